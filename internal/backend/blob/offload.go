@@ -201,6 +201,7 @@ type Piece struct {
 	Ino  fsapi.Ino
 	Off  int64
 	Data []byte
+	More bool // a later flush continues the file: an incomplete chunk at the end of Data is left to it
 }
 
 // DuplicateFinder is FindDuplicates for the volume and class of an offload.
@@ -254,9 +255,13 @@ func (b *Batch) cutAdjacent(items []*pendingChunk, pieces []Piece) (more []*pend
 	for consumed < size {
 		rest := run.Data[consumed:]
 		cut := b.cutter.Cut(rest)
-		if cut == len(rest) && cut < b.cutter.Max() && adjoins() { // the chunk goes on in the next piece
+		incomplete := cut == len(rest) && cut < b.cutter.Max()
+		if incomplete && adjoins() { // the chunk goes on in the next piece
 			n--
-			pieces[n] = Piece{run.Ino, run.Off + int64(consumed), rest}
+			pieces[n] = Piece{Ino: run.Ino, Off: run.Off + int64(consumed), Data: rest}
+			break
+		}
+		if incomplete && pieces[n-1].More {
 			break
 		}
 		if !isZero(rest[:cut]) {

@@ -58,7 +58,7 @@ func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stor
 		if err != nil {
 			return nil, err
 		}
-		pieces[i] = blob.Piece{Ino: p.Ino, Off: p.Off, Data: data}
+		pieces[i] = blob.Piece{Ino: p.Ino, Off: p.Off, Data: data, More: p.More}
 		bytes += p.N
 	}
 	stored, err := s.StoreOffload(ctx, q.Volume, plan, pieces, func(ctx context.Context, ids []fsapi.ChunkID) ([]fsapi.Chunk, error) {

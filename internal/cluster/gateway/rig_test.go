@@ -45,6 +45,7 @@ type rig struct {
 	meta     *meta.Store
 	fs       *local.FS
 	drives   relay.Reader
+	driveSet *blob.DriveSet
 	volume   fsapi.VolumeID
 	users    *iam.Table
 	tokens   *tokens.Table
@@ -98,7 +99,8 @@ func newRig(t *testing.T) *rig {
 	r.ok(err)
 	r.meta, err = meta.Open(t.Context(), engine, meta.Options{})
 	r.ok(err)
-	blobs, err := blob.New(blob.Options{Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: blob.NewDriveSet(blobtest.NewDrive(1))})
+	r.driveSet = blob.NewDriveSet(blobtest.NewDrive(1))
+	blobs, err := blob.New(blob.Options{Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: r.driveSet})
 	r.ok(err)
 	v, err := r.meta.CreateVolume(t.Context(), meta.Volume{Name: "main", Encrypted: true, Policy: policy.Default()})
 	r.ok(err)

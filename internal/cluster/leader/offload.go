@@ -28,7 +28,7 @@ func (s *Staging) Flush(ctx context.Context, vol fsapi.VolumeID, c blob.Class, p
 		}
 		node = on
 		size += p.N
-		q.Pieces = append(q.Pieces, peer.StagedPiece{ID: id, Skip: p.DataOff, Ino: p.Ino, Off: p.Off, N: p.N})
+		q.Pieces = append(q.Pieces, peer.StagedPiece{ID: id, Skip: p.DataOff, Ino: p.Ino, Off: p.Off, N: p.N, More: p.More})
 	}
 	p := s.peer(node)
 	if p == nil || size <= int64(s.blob().Options().JournalMaxBytes) {

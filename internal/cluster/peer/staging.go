@@ -47,6 +47,7 @@ type StagedPiece struct {
 	Ino  fsapi.Ino `json:"ino"`
 	Off  int64     `json:"off"`
 	N    int64     `json:"n"`
+	More bool      `json:"more,omitempty"` // see vfs.StagedRange; older nodes ignore it
 }
 
 // FlushDrive is a drive that a node may write to during a flush.

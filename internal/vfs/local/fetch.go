@@ -86,7 +86,7 @@ func (wb *writeback) fetchWrites(n *node, writes []stagedWrite) error {
 	for i := 0; i < len(writes) && !failed.Load(); i++ {
 		data[i] = make([]byte, writes[i].N)
 		all.Go(func() error {
-			if errs[i] = writes[i].Bytes.ReadAt(wb.ctx, data[i], 0); errs[i] != nil {
+			if errs[i] = writes[i].Bytes.ReadAt(wb.ctx, data[i], writes[i].skip); errs[i] != nil {
 				failed.Store(true)
 			}
 			return nil

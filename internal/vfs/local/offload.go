@@ -36,6 +36,7 @@ type offloadBatch struct {
 	flushBatch
 	key    offloadKey
 	pieces []vfs.StagedRange // of all its files
+	early  []*inodeFlush     // those of an earlyFlusher
 	slots  chan struct{}     // of its machine
 }
 
@@ -70,7 +71,7 @@ func (n *node) hasStagedUpTo(seq uint64) bool {
 func (wb *writeback) flushStaged(n *node, last uint64) error {
 	offloading := wb.o.StoreStaged != nil
 	for n.hasStagedUpTo(last) {
-		if offloading = offloading && wb.tryOffload(n, last); offloading {
+		if offloading = offloading && wb.tryOffload(n, last, false); offloading {
 			continue
 		}
 		if err := wb.fetchStaged(n, last, wb.flushDirty); err != nil {
@@ -114,13 +115,14 @@ func (wb *writeback) flushStagedFiles(nodes []*node) {
 	_ = all.Wait() // each node has its error on record
 }
 
-// tryOffload has the buffering machine store n's oldest staged writes, and reports success. REQUIRES n.flushMu.
-func (wb *writeback) tryOffload(n *node, last uint64) bool {
+// tryOffload has the buffering machine store n's oldest staged writes, and reports success. early is for an earlyFlusher.
+// REQUIRES n.flushMu.
+func (wb *writeback) tryOffload(n *node, last uint64, early bool) bool {
 	pol, err := wb.inherited.policyOf(wb.ctx, n)
 	if err != nil {
 		return false
 	}
-	o, first := wb.joinOffload(n, pol, last)
+	o, first := wb.joinOffload(n, pol, last, early)
 	if o == nil {
 		return false
 	}
@@ -134,7 +136,7 @@ func (wb *writeback) tryOffload(n *node, last uint64) bool {
 // joinOffload adds n's oldest staged writes to a batch, which the caller must run if first is set. It returns nil if
 // there are none, or if a pending truncation must be stored before them. It includes writes after number last only if n
 // has no dirty data, which the stored size would otherwise cover.
-func (wb *writeback) joinOffload(n *node, pol *effectivePolicy, last uint64) (o *offloadBatch, first bool) {
+func (wb *writeback) joinOffload(n *node, pol *effectivePolicy, last uint64, early bool) (o *offloadBatch, first bool) {
 	all := &wb.offloads
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -143,6 +145,9 @@ func (wb *writeback) joinOffload(n *node, pol *effectivePolicy, last uint64) (o 
 	staged, dirty := n.staged, n.hasBufferedData()
 	if i := slices.IndexFunc(staged, func(h stagedWrite) bool { return h.seq > last }); dirty && i >= 0 {
 		staged = staged[:i]
+	}
+	if early {
+		staged = earlyWritesLocked(n)
 	}
 	if len(staged) == 0 || n.truncatedAt() != noTruncate {
 		return nil, false
@@ -156,13 +161,17 @@ func (wb *writeback) joinOffload(n *node, pol *effectivePolicy, last uint64) (o 
 	}
 	l := o.addInodeLocked(n)
 	for i := range writes {
-		writes[i].flush = l
+		writes[i].flush, writes[i].flushEnd = l, writes[i].End()
 		l.staged = append(l.staged, writes[i].StagedWrite)
 	}
 	for _, p := range visiblePieces(n.ino, writes, 0, fsapi.MaxFileSize) {
 		l.pieces = append(l.pieces, flushPiece{off: p.Off, stagedLen: p.N})
 		o.pieces = append(o.pieces, p)
 		o.bytes += p.N
+	}
+	if early {
+		o.pieces[len(o.pieces)-1].More = true
+		o.early = append(o.early, l)
 	}
 	if !dirty {
 		l.coveredSize = n.sizeBeforeStaged()
@@ -213,7 +222,7 @@ func (wb *writeback) runOffload(o *offloadBatch) {
 	<-o.slots
 	var seq kv.Seq
 	if err == nil {
-		seq, err = wb.commit(o.inodes, stored)
+		seq, err = o.commit(stored)
 	}
 	if o.err = err; err == nil {
 		wb.stats.countFlush(&o.flushBatch)

@@ -23,8 +23,11 @@ import (
 type stagedWrite struct {
 	vfs.StagedWrite
 	seq        uint64        // increases across the volume
+	skip       int64         // offset in Bytes of Off, after an early flush has stored the start
 	sizeBefore int64         // file size before the write, lowered by later truncations
 	flush      *inodeFlush   // the flush that is storing it, or nil
+	flushEnd   int64         // the file offset up to which flush stores it
+	triedEarly bool          // an early flush has begun at Off: see earlyFlusher
 	total      *atomic.Int64 // offloadTable.bytes, which counts N
 }
 
@@ -53,7 +56,7 @@ func visiblePieces(ino fsapi.Ino, writes []stagedWrite, off, end int64) (list []
 				to = min(to, list[i].Off)
 			}
 			if at < to {
-				list = slices.Insert(list, i, vfs.StagedRange{Ino: ino, Off: at, N: to - at, DataOff: at - p.Off, Bytes: p.Bytes})
+				list = slices.Insert(list, i, vfs.StagedRange{Ino: ino, Off: at, N: to - at, DataOff: p.skip + at - p.Off, Bytes: p.Bytes})
 			}
 			at = list[i].End()
 		}
@@ -158,6 +161,9 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, g *vers
 	fs.writeback.recordWriteLocked(n, p.End(), c.Door.Name, c.Call.Write.Timestamp(fs.now()))
 	n.revalidateStableReadersLocked(before, p.Off, nil)
 	n.recordAppliedLocked(c, appendOff)
+	if !appends && (c.Door.Role == fsapi.RoleRequest || c.Door.Role == fsapi.RoleVersionOwner) {
+		earlyFlusher{&fs.writeback}.startLocked(n)
+	}
 	n.mu.Unlock()
 	fs.stats.writtenBytes.Add(p.N)
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: p.Off, Len: p.N, Door: c.Door.Name})
@@ -213,22 +219,25 @@ func (n *node) truncateStagedLocked(size int64) {
 // completeStagedLocked releases the staged writes of a flush if they were stored, and otherwise leaves them for the
 // next flush. REQUIRES n.mu.
 func (n *node) completeStagedLocked(l *inodeFlush, stored bool) {
-	for _, p := range l.staged {
-		if stored || !n.isStaged(p.Bytes) {
-			p.Bytes.Done()
-		}
-	}
-	if stored {
-		for i := range n.staged {
-			if w := &n.staged[i]; w.flush == l {
-				w.total.Add(-w.N)
+	kept := n.staged[:0]
+	for _, w := range n.staged {
+		if w.flush == l {
+			w.flush = nil
+			if done := min(w.flushEnd-w.Off, w.N); stored && done >= 0 {
+				w.total.Add(-done)
+				if done == w.N {
+					continue
+				}
+				w.Off, w.N, w.skip, w.sizeBefore = w.Off+done, w.N-done, w.skip+done, w.sizeBefore+done
 			}
 		}
-		n.staged = slices.DeleteFunc(n.staged, func(w stagedWrite) bool { return w.flush == l })
+		kept = append(kept, w)
 	}
-	for i := range n.staged {
-		if n.staged[i].flush == l {
-			n.staged[i].flush = nil
+	clear(n.staged[len(kept):])
+	n.staged = kept
+	for _, p := range l.staged {
+		if !n.isStaged(p.Bytes) {
+			p.Bytes.Done()
 		}
 	}
 	l.staged = nil

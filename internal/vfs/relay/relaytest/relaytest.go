@@ -59,7 +59,7 @@ func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID
 			if err != nil {
 				return nil, err
 			}
-			pieces[i] = blob.Piece{Ino: p.Ino, Off: p.Off, Data: data}
+			pieces[i] = blob.Piece{Ino: p.Ino, Off: p.Off, Data: data, More: p.More}
 			size += p.N
 		}
 		plan, end, err := s.NewOffload(ctx, vol, c, size, "")
