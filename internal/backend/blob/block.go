@@ -8,9 +8,11 @@ import (
 
 // A segment is written in blocks of blockSize bytes. A batch has at most maxBlocks at a time, which bounds its memory.
 // The first smallBlocksUntil bytes of a replicated segment use blocks of half the size: many such batches may run at once.
+// For the same reason, a block in its first fewBlocksUntil bytes counts as two.
 const (
 	blockSize        = 2 << 20
 	smallBlocksUntil = 16 << 20
+	fewBlocksUntil   = 8 << 20
 	maxBlocks        = 4
 )
 
@@ -29,15 +31,16 @@ type writeBlock struct {
 	refs     atomic.Int32 // replicas that have not written it
 	queued   atomic.Int32 // replicas that have not taken it
 	pool     *slab.Pool
+	weight   int           // tokens taken
 	tokens   chan struct{} // nil if the block belongs to a segment image, which frees the buffer
 }
 
 // newBlock waits until the batch may have another block, of n bytes.
-func newBlock(pool *slab.Pool, tokens chan struct{}, n, replicas int) *writeBlock {
-	if tokens != nil {
+func newBlock(pool *slab.Pool, tokens chan struct{}, weight, n, replicas int) *writeBlock {
+	for range weight {
 		tokens <- struct{}{}
 	}
-	b := &writeBlock{buf: pool.Get(n), ready: make(chan struct{}), pool: pool, tokens: tokens}
+	b := &writeBlock{buf: pool.Get(n), ready: make(chan struct{}), pool: pool, tokens: tokens, weight: weight}
 	b.unsealed.Store(1)
 	b.refs.Store(int32(replicas))
 	b.queued.Store(int32(replicas))
@@ -80,7 +83,9 @@ func (b *writeBlock) carryTo(next *writeBlock) {
 // markHandedOver records that one replica's drive writer has the block, and bounds the memory from now on.
 func (b *writeBlock) markHandedOver() {
 	if b.queued.Add(-1) == 0 {
-		<-b.tokens
+		for range b.weight {
+			<-b.tokens
+		}
 	}
 }
 

@@ -95,6 +95,9 @@ func (r *chunkRead) readThroughCache(ctx context.Context) error {
 		}
 		return r.fetch(ctx)
 	}
+	if r.isWhole() && !s.cache.Admits(k) && r.isCheap(ctx) && s.needsLoad(k) {
+		return r.fetch(ctx)
+	}
 	c, err := s.loadChunk(ctx, k, r.chunk)
 	if err != nil {
 		return err

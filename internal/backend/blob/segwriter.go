@@ -183,17 +183,20 @@ func (w *segWriter) reserveBytes(n int) []byte {
 func (w *segWriter) nextBlock(n int) *writeBlock {
 	b := w.b
 	if w.img != nil {
-		next := newBlock(b.store.pool, nil, max(n, blockSize), 0)
+		next := newBlock(b.store.pool, nil, 0, max(n, blockSize), 0)
 		w.imageBlocks = append(w.imageBlocks, next)
 		b.store.shardBuffered.Add(int64(len(next.buf.B)))
 		return next
 	}
 	b.out.sealPlaced()
-	size := blockSize
+	size, weight := blockSize, 1
 	if w.off < smallBlocksUntil {
 		size /= 2
 	}
-	next := newBlock(b.store.pool, b.out.tokens, max(n+diskPageSize, size), len(w.parts))
+	if w.off < fewBlocksUntil {
+		weight = 2
+	}
+	next := newBlock(b.store.pool, b.out.tokens, weight, max(n+diskPageSize, size), len(w.parts))
 	if w.blk != nil {
 		w.blk.carryTo(next)
 	}

@@ -124,6 +124,7 @@ type Store struct {
 	locations locationCache
 	layouts   layoutCache
 	runs      runDetector
+	packed    packedFrames
 	repairs   activeParts
 	stats     counters
 	uses      accessSampler

@@ -110,9 +110,6 @@ func (tx *Tx) Extents(ino fsapi.Ino, off, end int64, limit int) ([]fsapi.Extent,
 	}
 	var list []fsapi.Extent
 	err := tx.scanExtents(tx.r, ino, off, end, func(e *fsapi.Extent) (bool, error) {
-		if list == nil {
-			list = make([]fsapi.Extent, 0, min(limit, 8))
-		}
 		list = append(list, *e)
 		list[len(list)-1].Inline = bytes.Clone(e.Inline)
 		return len(list) < limit, nil

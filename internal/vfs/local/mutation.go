@@ -123,6 +123,9 @@ func (m *mutation) close() {
 	for _, u := range m.uses {
 		if u.n != nil {
 			u.n.unpin()
+			if u.keep == meta.UnlinkToTrash && !u.n.isDir() { // unlikely to be used again
+				m.fs.names.nodes.evictIfUnpinned(u.n)
+			}
 		}
 	}
 	pool := &m.fs.names.mutations

@@ -354,12 +354,10 @@ func (c *nodeCache) addLocked(shard *cacheShard, in *meta.Inode, seq kv.Seq) *no
 // evictLocked evicts a few unpinned nodes by the clock algorithm. The map's random iteration order serves as the hand.
 func (c *nodeCache) evictLocked(shard *cacheShard) {
 	visited := 0
-	for ino, n := range shard.nodes {
+	for _, n := range shard.nodes {
 		if n.refs.Load() == 0 {
 			if !n.referenced.Load() {
-				delete(shard.nodes, ino)
-				shard.evictedSeq = max(shard.evictedSeq, n.seq)
-				c.countEviction(n)
+				c.dropLocked(shard, n)
 				if len(shard.nodes) <= c.perShard {
 					return
 				}
@@ -369,6 +367,22 @@ func (c *nodeCache) evictLocked(shard *cacheShard) {
 		if visited++; visited >= 16 {
 			return
 		}
+	}
+}
+
+// dropLocked evicts an unpinned node. REQUIRES shard.mu.
+func (c *nodeCache) dropLocked(shard *cacheShard, n *node) {
+	delete(shard.nodes, n.ino)
+	shard.evictedSeq = max(shard.evictedSeq, n.seq)
+	c.countEviction(n)
+}
+
+func (c *nodeCache) evictIfUnpinned(n *node) {
+	shard := c.shardOf(n.ino)
+	shard.mu.Lock()
+	defer shard.mu.Unlock()
+	if shard.nodes[n.ino] == n && n.refs.Load() == 0 {
+		c.dropLocked(shard, n)
 	}
 }
 
@@ -451,11 +465,9 @@ func (c *nodeCache) evictUnpinned() {
 	for i := range c.shards {
 		shard := &c.shards[i]
 		shard.mu.Lock()
-		for ino, n := range shard.nodes {
+		for _, n := range shard.nodes {
 			if n.refs.Load() == 0 {
-				delete(shard.nodes, ino)
-				shard.evictedSeq = max(shard.evictedSeq, n.seq)
-				c.countEviction(n)
+				c.dropLocked(shard, n)
 			}
 		}
 		shard.mu.Unlock()

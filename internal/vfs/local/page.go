@@ -78,9 +78,11 @@ func pageClass(n int) int {
 func (ps *pagePool) get(n int) *page {
 	c := pageClass(n)
 	ps.charge(int64(minPageSize) << c)
-	if p, ok := ps.classes[c].Get().(*page); ok {
-		*p = page{mem: p.mem, refs: 1}
-		return p
+	for x := ps.classes[c].Get(); x != nil; x = ps.classes[c].Get() {
+		if p := x.(*page); p != nil {
+			*p = page{mem: p.mem, refs: 1}
+			return p
+		}
 	}
 	return &page{mem: make([]byte, minPageSize<<c), refs: 1}
 }
@@ -95,7 +97,11 @@ func (ps *pagePool) put(p *page) {
 		return
 	}
 	ps.charge(-int64(len(p.mem)))
-	ps.classes[pageClass(len(p.mem))].Put(p)
+	pool := &ps.classes[pageClass(len(p.mem))]
+	if len(p.mem) >= slabSize { // a sync.Pool keeps one item for each processor, which the others cannot take
+		pool.Put((*page)(nil))
+	}
+	pool.Put(p)
 }
 
 func (ps *pagePool) charge(delta int64) {

@@ -33,8 +33,9 @@ const maxFreq = 3
 
 // Cache is a sharded cache of decoded chunks. Safe for concurrent use.
 type Cache struct {
-	pool  *slab.Pool
-	shard []shard
+	pool    *slab.Pool
+	shard   []shard
+	refused doorkeeper
 }
 
 // Chunk is a decoded chunk that is being used. Its bytes must not be changed.

@@ -17,7 +17,7 @@ import (
 const directMin = 128 << 10
 
 // splitMin is the size in bytes from which a separate write of the last, partial page is cheaper than copying all pages.
-const splitMin = 512 << 10
+const splitMin = 64 << 10
 
 // writer writes a blob into a temporary file. WriteNoCopy writes whole pages from the caller's memory. Other bytes are
 // gathered in a buffer, which is written while the next one is being filled.
