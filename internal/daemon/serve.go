@@ -22,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/sdnotify"
@@ -90,6 +91,9 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 func serveOn(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer) error {
 	defer client.EndRestart(cfg.Data.Dir)
 	memory.PaceGC(ctx)
+	if cfg.Scale() >= 1 { // each slot keeps buffers of its own
+		host.AddSpareProcs()
+	}
 	var remount []mounts.Request
 	lasting := agent.NewMounts(&cfg, log, again)
 	return lasting.During(ctx, func(ctx context.Context) error {

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"io"
 	"log/slog"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
@@ -41,7 +41,7 @@ type Options struct {
 	JournalFull      func() bool
 	JournalMaxBytes  int   // sealed bytes that one Auto batch may journal; 512 KiB
 	InlineMaxBytes   int   // sealed bytes of an inline frame; 2048
-	Workers          int   // goroutines that hash, compress or seal at a time; GOMAXPROCS
+	Workers          int   // goroutines that hash, compress or seal at a time; host.Cores
 	ShardBufferBytes int64 // of segments buffered for erasure coding, beyond one block per batch; 256 MiB
 	PrefetchBytes    int64 // bytes of chunks being prefetched at one time; 32 MiB; negative: none
 	MaxImages        int   // segments in memory for copying; without a WorkerPool this bounds the repair rate; 2
@@ -212,7 +212,7 @@ func (o *Options) setDefaults() {
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, 64<<20)
 	o.JournalMaxBytes = cmp.Or(o.JournalMaxBytes, 512<<10)
 	o.InlineMaxBytes = cmp.Or(o.InlineMaxBytes, 2048)
-	o.Workers = cmp.Or(o.Workers, runtime.GOMAXPROCS(0))
+	o.Workers = cmp.Or(o.Workers, host.Cores())
 	o.MaxImages = cmp.Or(o.MaxImages, 2)
 	o.ShardBufferBytes = cmp.Or(o.ShardBufferBytes, DefaultShardBufferBytes)
 	o.PrefetchBytes = cmp.Or(o.PrefetchBytes, 32<<20)
