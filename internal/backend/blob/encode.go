@@ -128,12 +128,15 @@ func (b *Batch) countDup(it *pendingChunk) {
 
 // compress sets a chunk's body, which is its data if compression saves too little.
 func (b *Batch) compress(it *pendingChunk, divide bool) {
+	probe := b.store.pool.Get(frame.ProbeBytes)
+	comp := b.comp.For(probe.B, it.data)
+	b.store.pool.Put(probe)
 	var scratch []byte
-	if n := b.comp.Bound(len(it.data)); n > 0 {
+	if n := comp.Bound(len(it.data)); n > 0 {
 		it.scratch = b.store.pool.Get(n)
 		scratch = it.scratch.B
 	}
-	it.body = b.comp.Compress(scratch, it.data, divide)
+	it.body = comp.Compress(scratch, it.data, divide)
 	if it.body.Codec == frame.CodecNone {
 		b.releaseScratch(it)
 	}
