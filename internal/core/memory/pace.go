@@ -62,13 +62,13 @@ const (
 // next returns the limit after a collection that has left used bytes, elapsed after the previous one. garbage is how many more
 // bytes a busy process should get.
 func (f *footprint) next(used, garbage int64, elapsed time.Duration) int64 {
-	used += used / 32 // the runtime stays so far below its limit
-	if f.hurried++; used+garbage <= f.limit || elapsed.Seconds()*busyAllocation > float64(garbage) {
+	tight := used + used/32 + garbage/8 // the runtime stays 3 % below its limit
+	ample := tight + garbage/2          // used includes the garbage that arose during the collection
+	if f.hurried++; ample <= f.limit || elapsed.Seconds()*busyAllocation > float64(garbage) {
 		f.hurried = 0
 	}
-	if f.hurried < maxHurried {
-		garbage /= 8
+	if f.limit = max(f.limit, tight, leastFootprint); f.hurried >= maxHurried {
+		f.limit = max(f.limit, ample)
 	}
-	f.limit = max(f.limit, used+garbage, leastFootprint)
 	return f.limit
 }

@@ -52,7 +52,7 @@ func TestFootprintGrowsByNeed(t *testing.T) {
 	if room := after(maxHurried-1, time.Millisecond); room > leastGarbage/4 {
 		t.Errorf("a burst gets %d bytes", room)
 	}
-	if room := after(1, time.Millisecond); room < leastGarbage {
+	if room := after(1, time.Millisecond); room < leastGarbage*3/4 {
 		t.Errorf("a busy process gets %d bytes", room)
 	}
 }
