@@ -25,8 +25,9 @@ func (f *file) recordRead(off int64, n int) (sequential, cold bool) {
 	a := &f.ahead
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	// The kernel's own read-ahead may arrive a little out of order.
-	if off >= a.next-1<<20 && off <= a.next+1<<20 && (a.seqReads > 0 || off == a.next) {
+	// The kernel's own read-ahead, and the requests of a client's queue, may arrive a little out of order.
+	slack := max(1<<20, 8*int64(n))
+	if off >= a.next-slack && off <= a.next+slack && (a.seqReads > 0 || off == a.next) {
 		a.seqReads++
 	} else {
 		a.seqReads, a.seqBytes, a.prefetchEnd, a.cold = 0, 0, 0, false
