@@ -53,9 +53,9 @@ func call[Resp any](ctx context.Context, s *source, path string, req any) (Resp,
 
 // Describe implements replica.Source.
 func (s *source) Describe(ctx context.Context) (d replica.Description, err error) {
-	v, err := call[api.ReplicationVolume](ctx, s, replicationVolume, api.ReplicationDescribe{Volume: s.volume})
-	if errors.Is(err, fsapi.NotSupported) { // only now is it known that the source accepts the field
-		v, err = call[api.ReplicationVolume](ctx, s, replicationVolume, api.ReplicationDescribe{Volume: s.volume, AnyHash: true})
+	v, err := call[api.ReplicationVolume](ctx, s, replicationVolume, api.ReplicationDescribe{Volume: s.volume, AnyHash: true})
+	if errors.Is(err, fsapi.Invalid) { // sources before 0.20.0 refuse the field
+		v, err = call[api.ReplicationVolume](ctx, s, replicationVolume, api.ReplicationDescribe{Volume: s.volume})
 	}
 	if errors.Is(err, fsapi.NotExist) {
 		// Either the volume is missing, or the server does not know the endpoint.
