@@ -54,12 +54,14 @@ type footprint struct {
 
 const (
 	leastFootprint = 96 << 20
-	maxHurried     = 6
+	// Beyond maxFootprint there is no such limit: it would save a small share, and slow a writer that fills its buffers.
+	maxFootprint = 160 << 20
+	maxHurried   = 6
 	// busyAllocation is in bytes a second. A collection is early if it comes sooner than it would at this rate with enough room.
 	busyAllocation = 128 << 20
 )
 
-// next returns the limit after a collection that has left used bytes, elapsed after the previous one. garbage is how many more
+// next returns the limit, or 0 for none, after a collection that has left used bytes, elapsed after the previous one. garbage is how many more
 // bytes a busy process should get.
 func (f *footprint) next(used, garbage int64, elapsed time.Duration) int64 {
 	tight := used + used/32 + garbage/8 // the runtime stays 3 % below its limit
@@ -69,6 +71,9 @@ func (f *footprint) next(used, garbage int64, elapsed time.Duration) int64 {
 	}
 	if f.limit = max(f.limit, tight, leastFootprint); f.hurried >= maxHurried {
 		f.limit = max(f.limit, ample)
+	}
+	if f.limit > maxFootprint {
+		return 0
 	}
 	return f.limit
 }

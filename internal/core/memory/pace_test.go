@@ -55,6 +55,9 @@ func TestFootprintGrowsByNeed(t *testing.T) {
 	if room := after(1, time.Millisecond); room < leastGarbage*3/4 {
 		t.Errorf("a busy process gets %d bytes", room)
 	}
+	if limit := f.next(maxFootprint, leastGarbage, time.Second); limit != 0 {
+		t.Errorf("a large process is limited to %d bytes", limit)
+	}
 }
 
 func TestFootprintStaysBelowTheLimit(t *testing.T) {
