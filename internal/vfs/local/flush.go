@@ -460,11 +460,12 @@ func (wb *writeback) postponeFlush(n *node) {
 	}
 }
 
-// requeue queues n if it is dirty. The caller holds no node.flushMu.
+// requeue queues n if it is dirty or a batch of it is running: only the queue keeps it cached, and known to flushVolume.
+// The caller holds no node.flushMu.
 func (wb *writeback) requeue(n *node) {
 	n.mu.Lock()
 	abandoned := n.gone && n.openBatch != nil
-	if !n.gone && !n.queued && n.dirtyLocked() {
+	if !n.gone && !n.queued && (n.dirtyLocked() || len(n.flushes) > 0) {
 		wb.queue.pushLocked(n, wb.now())
 	}
 	n.mu.Unlock()
