@@ -129,7 +129,7 @@ func (s *Shipper) bufferAvailable(ctx context.Context, tail kv.Tail, b kv.Batch)
 		s.bufferBatch(b)
 		if full = s.pendingFull(); full || b.Seq >= newest {
 			if s.o.Consumed != nil {
-				s.o.Consumed(s.lastBuffered)
+				s.o.Consumed(b.Seq) // not lastBuffered: Flush may be ahead of this tail
 			}
 			return full, nil
 		}

@@ -425,6 +425,7 @@ func (s *Shipper) readTailTo(ctx context.Context, target kv.Seq) error {
 			if err := s.shipPending(ctx); err != nil {
 				return err
 			}
+			return s.readTailTo(ctx, target) // with a new tail: Run may have consumed this one's next batches meanwhile
 		}
 	}
 	return nil
