@@ -146,11 +146,7 @@ func (r *chunkRead) fetchCopies(ctx context.Context, loc fsapi.Location, hedged 
 	}
 	var first error
 	var bad []BadPart
-	seed := int(r.chunk.ID[0])
-	if isLargeRead(ctx) {
-		seed = stripeOf(loc)
-	}
-	all := s.sources(loc.Segment, at, seed)
+	all := sourcesOf(s, at, fsapi.Chunk{ID: r.chunk.ID, Len: r.chunk.Len, Loc: loc})
 	if hedged {
 		s.hedger.hedgeReads(ctx, all)
 	}

@@ -8,12 +8,23 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// stripeBytes is how much of a segment a large read takes from one replica before it turns to the next.
+// stripeBytes is how much of a segment a reader takes from one local replica before it turns to the next.
 const stripeBytes = 4 << 20
 
-// stripeOf returns the seed for partIO.sources on which a large read and its prefetch agree.
+// stripeOf returns the seed for partIO.sources on which a read and its prefetch agree.
 func stripeOf(loc fsapi.Location) int {
 	return int(loc.Segment[len(loc.Segment)-2]) + int(loc.Offset/stripeBytes)
+}
+
+// sourcesOf returns a chunk's sources, best first. Reads of any size go to the disk on which a kernelPrefetch reads
+// ahead. Other chunks are spread over the replicas one by one.
+func sourcesOf(s *Store, at *segmentLocation, c fsapi.Chunk) []segmentSource {
+	if c.Len >= minUncachedRead && frame.HasPlainBlocks(c.Len, c.Loc.Length) {
+		if all := s.sources(c.Loc.Segment, at, stripeOf(c.Loc)); len(all) < 2 || s.isLocalReplica(all[0]) {
+			return all
+		}
+	}
+	return s.sources(c.Loc.Segment, at, int(c.ID[0]))
 }
 
 // kernelPrefetch is the part of a prefetch that is left to the kernel's page cache: uncompressed blocks in directories

@@ -69,7 +69,7 @@ type advised struct {
 
 func (d *advised) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	if n := drive.NeededBytes(ctx); n > 0 {
-		d.announced = append(d.announced, [2]int64{off, off + n})
+		d.announced = append(d.announced, [2]int64{off, off + max(n, int64(len(p)))})
 	}
 	if !slices.ContainsFunc(d.announced, func(r [2]int64) bool { return r[0] <= off && off+int64(len(p)) <= r[1] }) {
 		return 0, fsapi.IO
@@ -101,5 +101,25 @@ func TestKernelReadsAhead(t *testing.T) {
 	}
 	if s := r.Stats(); len(a.announced) != 1 || len(b.announced) != 1 || s.BadReplicas > 0 || s.CacheBytes > 0 {
 		t.Errorf("announced %v and %v; %+v", a.announced, b.announced, s)
+	}
+	for _, e := range exts {
+		for off := int64(0); off < e.Len; off += 32 << 10 {
+			if err := r.ReadExtent(t.Context(), vol, &e, off, make([]byte, 32<<10)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if n := r.Stats().BadReplicas; n > 0 {
+		t.Errorf("%d small reads went to the disk that had not read ahead", n)
+	}
+}
+
+// The kernel would take the reads of a frame's head and of a block for the start of a stream, and read far beyond them.
+func TestSmallReadsAnnounceTheirRange(t *testing.T) {
+	r := newRig(t, fsapi.CipherAES256GCM, 0, nil)
+	r.set.Add(&advised{Drive: blobtest.NewDrive(1).OfKind("dir")})
+	st := r.store(t, class(1, "auto", cdc), blob.Segment, bytesOf(1, 1<<20, "text"))
+	if err := r.ReadExtent(t.Context(), vol, &st.Extents[0].Extent, 10_000, make([]byte, 4096)); err != nil {
+		t.Errorf("a range was not announced: %v", err)
 	}
 }

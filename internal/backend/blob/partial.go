@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/cache"
 	"github.com/strakefs/strake/internal/backend/blob/frame"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/lru"
 )
@@ -48,7 +49,7 @@ func (r *chunkRead) loadPages(ctx context.Context) error {
 		return nil
 	}
 	r.cachePages = true
-	return r.fetch(ctx)
+	return r.fetch(drive.WithoutReadAhead(ctx))
 }
 
 // fetchBlocks serves the read from the blocks of the frame at loc.

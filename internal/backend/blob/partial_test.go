@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -117,7 +118,7 @@ func TestDamagedBlock(t *testing.T) {
 			f := newMeteredFile(t, c, content, "dir", true)
 			seg, part := f.stored.Segments[0], 0
 			if c.Replicas == 2 { // the one that is read first
-				part = int(f.stored.Extents[0].Chunk[0]) % 2
+				part = slices.Index(seg.Copies[0].Drives, blob.PreferredDrive(t.Context(), f.Store, vol, &f.stored.Extents[0].Extent))
 			}
 			on := seg.Copies[0].Drives[part]
 			f.drives[on-1].Damage(blob.PartName(seg.ID, &seg.Copies[0], part), func(b []byte) []byte { b[1000] ^= 1; return b })

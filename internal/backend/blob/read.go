@@ -133,7 +133,7 @@ func (s *Store) preferredSource(ctx context.Context, vol fsapi.VolumeID, c *fsap
 		return nil
 	}
 	c.Loc = e.Loc
-	if all := s.sources(seg.ID, &segmentLocation{size: seg.Size, copies: seg.Copies}, int(c.ID[0])); len(all) > 0 {
+	if all := sourcesOf(s, &segmentLocation{size: seg.Size, copies: seg.Copies}, *c); len(all) > 0 {
 		return all[0]
 	}
 	return nil

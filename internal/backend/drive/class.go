@@ -112,7 +112,11 @@ func WillNeed(ctx context.Context, n int64) context.Context {
 	return context.WithValue(ctx, willNeedKey{}, n)
 }
 
-// NeededBytes returns the hint of WillNeed, or 0.
+// WithoutReadAhead marks reads that need only their own bytes. Announcing just those keeps the kernel from reading
+// further when two such reads happen to be adjacent.
+func WithoutReadAhead(ctx context.Context) context.Context { return WillNeed(ctx, 1) }
+
+// NeededBytes returns the hint of WillNeed, or 0. A hint always includes the read's own bytes.
 func NeededBytes(ctx context.Context) int64 {
 	n, _ := ctx.Value(willNeedKey{}).(int64)
 	return n

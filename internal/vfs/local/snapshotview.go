@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -270,6 +271,7 @@ func (f *snapshotFile) ReadAt(ctx context.Context, p []byte, off int64) (int, er
 // readExtents fills p from exts, which must be all extents of its range. It returns fsapi.Stale if the read failed
 // because the snapshot was deleted.
 func (f *snapshotFile) readExtents(ctx context.Context, exts []fsapi.Extent, p []byte, off int64) error {
+	ctx = blob.ForReadOf(ctx, len(p))
 	err := vfs.ReadExtents(f.fs.o.Blob, f.fs.vol, exts, p, off, func(e *fsapi.Extent, at int64, p []byte) error {
 		return f.readExtent(ctx, e, at, p)
 	})

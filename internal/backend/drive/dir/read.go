@@ -51,7 +51,7 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 	}
 	defer h.release()
 	if n := drive.NeededBytes(ctx); n > 0 {
-		osfs.WillNeed(h.file, off, n)
+		osfs.WillNeed(h.file, off, max(n, int64(len(p))))
 	}
 	return h.file.ReadAt(p, off)
 }
