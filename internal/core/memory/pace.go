@@ -53,7 +53,7 @@ type footprint struct {
 }
 
 const (
-	leastFootprint = 96 << 20
+	leastFootprint = 128 << 20
 	// Beyond maxFootprint there is no such limit: it would save a small share, and slow a writer that fills its buffers.
 	maxFootprint = 160 << 20
 	maxHurried   = 6

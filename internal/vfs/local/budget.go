@@ -26,6 +26,7 @@ type Budget struct {
 	spaceReserved atomic.Int64 // running total of the bytes that passed the free-space check of the drives
 
 	fetches fetchLimiter
+	idle    idleSlabs
 
 	mu           sync.Mutex
 	used         int64           // bytes of pages in use

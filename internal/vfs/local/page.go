@@ -78,11 +78,12 @@ func pageClass(n int) int {
 func (ps *pagePool) get(n int) *page {
 	c := pageClass(n)
 	ps.charge(int64(minPageSize) << c)
-	for x := ps.classes[c].Get(); x != nil; x = ps.classes[c].Get() {
-		if p := x.(*page); p != nil {
-			*p = page{mem: p.mem, refs: 1}
-			return p
-		}
+	if minPageSize<<c == maxSlab {
+		return &page{mem: ps.budget.idle.get(), refs: 1}
+	}
+	if p, ok := ps.classes[c].Get().(*page); ok {
+		*p = page{mem: p.mem, refs: 1}
+		return p
 	}
 	return &page{mem: make([]byte, minPageSize<<c), refs: 1}
 }
@@ -97,11 +98,11 @@ func (ps *pagePool) put(p *page) {
 		return
 	}
 	ps.charge(-int64(len(p.mem)))
-	pool := &ps.classes[pageClass(len(p.mem))]
-	if len(p.mem) >= slabSize { // a sync.Pool keeps one item for each processor, which the others cannot take
-		pool.Put((*page)(nil))
+	if len(p.mem) == maxSlab {
+		ps.budget.idle.put(p.mem)
+		return
 	}
-	pool.Put(p)
+	ps.classes[pageClass(len(p.mem))].Put(p)
 }
 
 func (ps *pagePool) charge(delta int64) {
