@@ -2,11 +2,12 @@ package frame
 
 import (
 	"flag"
-	"go/build"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 )
 
 var (
-	treeDir     = flag.String("tree", build.Default.GOROOT, "the directory that TestSpaceOfBlocks compresses")
+	treeDir     = flag.String("tree", "", "the directory that TestSpaceOfBlocks compresses, instead of GOROOT")
 	sampleEvery = flag.Int("every", 23, "TestSpaceOfBlocks takes one chunk in so many")
 )
 
@@ -23,8 +24,14 @@ var (
 func sampleTree(t *testing.T) (chunks [][]byte) {
 	t.Helper()
 	const size = 290 << 10
-	seen := 0
-	err := filepath.WalkDir(*treeDir+"/", func(path string, d fs.DirEntry, err error) error {
+	dir, seen := *treeDir, 0
+	if dir == "" { // a test that is built with -trimpath does not know its GOROOT
+		out, err := exec.CommandContext(t.Context(), "go", "env", "GOROOT").Output()
+		if dir = strings.TrimSpace(string(out)); err != nil || dir == "" {
+			t.Fatalf("go env GOROOT: %q, %v", out, err)
+		}
+	}
+	err := filepath.WalkDir(dir+"/", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
 		}
@@ -37,7 +44,7 @@ func sampleTree(t *testing.T) (chunks [][]byte) {
 		return err
 	})
 	if err != nil || len(chunks) == 0 {
-		t.Fatalf("%d chunks in %s: %v", len(chunks), *treeDir, err)
+		t.Fatalf("%d chunks in %s: %v", len(chunks), dir, err)
 	}
 	return chunks
 }
