@@ -77,8 +77,14 @@ type encoder struct {
 	encode func(dst, src []byte) []byte
 }
 
+// encodeMinLZ compresses a block. A long one has repetitive data, such as text, which loses the most by being divided
+// and so gets a closer search.
 func encodeMinLZ(dst, src []byte) []byte {
-	out, err := minlz.Encode(dst, src, minlz.LevelFastest)
+	level := minlz.LevelFastest
+	if len(src) >= firstBlockPages*PageSize {
+		level = minlz.LevelBalanced
+	}
+	out, err := minlz.Encode(dst, src, level)
 	if err != nil {
 		return src
 	}
