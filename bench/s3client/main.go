@@ -10,14 +10,11 @@ import (
 	"context"
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/hmac"
-	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"hash"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -28,6 +25,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/backend/object/url"
+	"github.com/strakefs/strake/internal/core/chunkid"
 )
 
 // outcome is what is printed. Rates are MiB/s.
@@ -56,7 +54,7 @@ func main() {
 	flag.IntVar(&w.parallel, "parallel", 4, "objects at a time")
 	flag.Int64Var(&w.piece, "range", 0, "bytes of each request that reads (default: the whole object)")
 	plain := flag.Bool("plain", false, "Amazon's client with its defaults, one request for each object, in place of Strake's")
-	flag.BoolVar(&w.seal, "seal", false, "also take HMAC-SHA-256 of all that is written and encrypt it with AES-256-GCM, as storing chunks does")
+	flag.BoolVar(&w.seal, "seal", false, "also hash all that is written and encrypt it with AES-256-GCM, as storing chunks does")
 	flag.Parse()
 	ctx := context.Background()
 	if err := w.open(ctx, *where, *plain); err != nil {
@@ -147,7 +145,7 @@ func (w *work) write(ctx context.Context, key string, body []byte) error {
 
 // sealer does what naming and sealing chunks takes at least.
 type sealer struct {
-	mac   hash.Hash
+	mac   *chunkid.Hasher
 	aead  cipher.AEAD
 	nonce uint64
 	buf   []byte
@@ -160,7 +158,7 @@ func newSealer(piece int) (*sealer, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &sealer{mac: hmac.New(sha256.New, key[:])}
+	s := &sealer{mac: chunkid.New(chunkid.Fastest(), key[:])}
 	if s.aead, err = cipher.NewGCM(block); err != nil {
 		return nil, err
 	}
@@ -171,10 +169,7 @@ func newSealer(piece int) (*sealer, error) {
 // seal is p encrypted, until the next call. The tag, which would make it longer
 // than the objects that are read, is left out.
 func (s *sealer) seal(p []byte) []byte {
-	s.mac.Reset()
-	_, _ = s.mac.Write(p)
-	var id [sha256.Size]byte
-	s.mac.Sum(id[:0])
+	id := s.mac.Sum(p)
 	var nonce [12]byte
 	s.nonce++
 	binary.LittleEndian.PutUint64(nonce[:], s.nonce)
