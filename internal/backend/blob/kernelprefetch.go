@@ -63,11 +63,15 @@ func (k *kernelPrefetch) add(e *fsapi.Extent) bool {
 	return next.src != nil
 }
 
+// minAnnounced is the length in bytes from which a single range is worth a call to its drive. A shorter one is the rest
+// of the current read, which has usually been announced already.
+const minAnnounced = 3 << 19
+
 // start announces the ranges to their drives in the background, unless too much is under way. It ignores errors, which
 // the reads will meet again.
 func (k *kernelPrefetch) start() {
 	s, ranges := k.s, slices.DeleteFunc(k.ranges, func(r replicaRange) bool { return r.src == nil })
-	if len(ranges) == 0 {
+	if len(ranges) == 0 || len(ranges) == 1 && ranges[0].Length < minAnnounced {
 		return
 	}
 	select {
