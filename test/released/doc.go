@@ -19,6 +19,7 @@
 // a protected schedule, a renamed file with history, and copies in their grace period. From v13 on its trash names
 // the users who deleted, and client.txt lists the API of the Go package client. rare-metrics, which is written by hand,
 // names the metrics that the cluster does not export after a start. From v14 on small files and the metadata in a bucket exist twice.
+// From v15 on there are volumes with both hashes, and frames in blocks with every codec.
 //
 // The directory reader is no version: it holds a second implementation of the stored format, in Python.
 //
