@@ -34,6 +34,8 @@ func newJournalWorld(t *testing.T) *journalWorld {
 }
 
 func (w *journalWorld) apply(ops ...kv.Op) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	state := maps.Clone(w.states[len(w.states)-1])
 	for _, op := range ops {
 		play(state, op)

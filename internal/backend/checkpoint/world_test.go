@@ -196,6 +196,8 @@ func (w *world) check(drives []*fakeDrive, from kv.Seq) Restored {
 	if err != nil {
 		w.t.Fatalf("%v; problems %q", err, r.Problems)
 	}
+	w.mu.Lock() // the shipper may be packing
+	defer w.mu.Unlock()
 	if r.Seq < from || int(r.Seq) >= len(w.states) {
 		w.t.Fatalf("restored up to batch %d, want %d to %d; problems %q", r.Seq, from, len(w.states)-1, r.Problems)
 	}
