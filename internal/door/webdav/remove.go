@@ -106,8 +106,13 @@ func (q *request) delete() error {
 	if err := q.unlocked(p, allOfIt); err != nil {
 		return err
 	}
+	if !p.isDir() { // a remover would report success for a file that somebody has just renamed
+		if err := p.fs.Unlink(q.ctx, cred, p.dir.Ino, p.name); err != nil {
+			return err
+		}
+	}
 	r := &remover{q: q}
-	if r.remove(p) {
+	if !p.isDir() || r.remove(p) {
 		q.d.locks.release(q.ctx, p.key())
 	}
 	if err := p.fs.SyncDir(q.ctx, cred, p.dir.Ino); err != nil {
