@@ -90,8 +90,12 @@ func (r *chunkRead) decodeIntoPages(l *frame.Layout, span frame.Span, sealed []b
 	return nil
 }
 
-// maxLayouts bounds the cached layouts, of about 600 bytes each.
-const maxLayouts = 8192
+const (
+	// maxLayoutBytes bounds the memory of the cached layouts.
+	maxLayoutBytes = 8 << 20
+	// A layout takes about layoutBytes, and at most layoutBytesPerPage for each page of a compressed chunk.
+	layoutBytes, layoutBytesPerPage = 512, 16
+)
 
 // layoutCache saves the read of a frame's head. It holds only verified layouts. Safe for concurrent use.
 type layoutCache struct {
@@ -120,7 +124,8 @@ func (lc *layoutCache) get(c *fsapi.Chunk, loc fsapi.Location) (*frame.Layout, b
 func (lc *layoutCache) put(c *fsapi.Chunk, loc fsapi.Location, l *frame.Layout) {
 	lc.mu.Lock()
 	defer lc.mu.Unlock()
-	lc.lru.Put(layoutKey(c, loc), l, 1)
+	k := layoutKey(c, loc)
+	lc.lru.Put(k, l, layoutBytes+layoutBytesPerPage*int64(k.Len/frame.PageSize))
 }
 
 // runDetector notices small reads that go through a chunk in order, without read-ahead. A request for each of their

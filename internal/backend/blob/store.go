@@ -197,7 +197,7 @@ func New(o Options) (*Store, error) {
 	s.cache, s.hedger = cache.New(o.CacheBytes, s.pool), newHedger(&s.o)
 	s.openedAt, s.wasted = o.Clock.Now(), &wastedDownloads{}
 	s.wasted.byTarget.MaxWait = MaxRetryWait
-	s.bucketBlocks.s, s.layouts.lru.Limit = s, maxLayouts
+	s.bucketBlocks.s, s.layouts.lru.Limit = s, maxLayoutBytes
 	s.onDamage = func(bad []BadPart) { s.reportBadParts(bad, false) } // a repair now would race with the copy
 	s.loads.m = make(map[cache.Key]*pendingLoad)
 	s.locations.m = make(map[fsapi.SegmentID]*segmentLocation)
