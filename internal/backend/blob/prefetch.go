@@ -17,7 +17,8 @@ const (
 
 // Prefetch starts loading the chunks of extents into the cache, in order, up to Options.PrefetchBytes bytes in flight. It
 // waits for no drive, and returns how many leading extents it accepted. Neighbours in a segment share a request whatever
-// their order, so one long list needs fewer requests than several short ones.
+// their order, so one long list needs fewer requests than several short ones. Large uncompressed chunks in local
+// directories go to the kernel's page cache instead, and do not count against that limit.
 func (s *Store) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
 	var missing []int
 	kernel := kernelPrefetch{s: s}

@@ -16,7 +16,7 @@ const minUncachedRead = 64 << 10
 type largeReadKey struct{}
 
 // ForReadOf returns the context for the calls of ReadExtent that together fill n bytes. The short ends of a large read
-// are then not mistaken for small reads, and cached.
+// then bypass the cache, as the rest of it does.
 func ForReadOf(ctx context.Context, n int) context.Context {
 	if n < minUncachedRead {
 		return ctx
