@@ -153,6 +153,12 @@ func (f *faults) caused(err error) bool {
 	return errors.Is(err, fsapi.IO)
 }
 
+// causedInUpkeep is caused for upkeep. Unlike a client, it is told that a drive on which reads keep failing is
+// unavailable, so that it takes nothing there for damaged (D28).
+func (f *faults) causedInUpkeep(err error) bool {
+	return f.caused(err) || f.errno == syscall.EIO && errors.Is(err, fsapi.NoDevice) && strings.Contains(err.Error(), f.errno.Error())
+}
+
 // settle checks, when the faults have ended, that everything is as if there had
 // been none.
 func (h *history) settle(ctx context.Context) error {

@@ -252,7 +252,7 @@ func (h *history) upkeep(ctx context.Context, done <-chan struct{}) error {
 			}
 		}
 		err := h.upkeepStep(ctx, r.IntN(10))
-		if err != nil && (h.faults == nil || !h.faults.caused(err)) {
+		if err != nil && (h.faults == nil || !h.faults.causedInUpkeep(err)) {
 			return err
 		}
 	}
