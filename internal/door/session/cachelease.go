@@ -2,15 +2,14 @@ package session
 
 import (
 	"context"
-	"maps"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/message"
 )
 
 // A cache lease lets a client serve an inode from its cache. Invariant: a mutation returns only after every other
@@ -20,6 +19,10 @@ import (
 //   - Leases last for CacheLeaseDuration from the start of the client's last call that got a reply on the control
 //     connection. Notices use that connection too, so the client has then received all earlier ones.
 //   - CacheLeaseDuration is shorter than ReclaimTimeout, so an earlier server's leases expire before a new one makes a change.
+//
+// The exception is a client whose kernel cannot drop a name until the client's own mutation in that directory is
+// answered. That mutation may depend on any other, for example through the recall of a delegation. So the client
+// releases the mutations that wait for it meanwhile. Later ones wait until its kernel has caught up.
 
 // CacheLeaseDuration is how long a client may use its cache without a reply from the server.
 const CacheLeaseDuration = 2 * time.Second
@@ -43,8 +46,9 @@ type invalidations struct {
 type invalidation struct {
 	noticeID uint64
 	session  fsapi.SessionID
-	expiry   time.Time     // of the client's leases; guarded by invalidations.mu
-	done     chan struct{} // closed on acknowledgement or expiry
+	expiry   time.Time       // of the client's leases; guarded by invalidations.mu
+	done     chan struct{}   // closed on acknowledgement or expiry
+	blocked  chans.Broadcast // notified on message.Invalidated.KernelBlocked
 }
 
 // begin registers an invalidation. Numbers start at random, since a client may acknowledge one of an earlier server.
@@ -72,6 +76,19 @@ func (i *invalidations) end(id fsapi.SessionID, number uint64) {
 	}
 }
 
+// acknowledge applies a client's acknowledgement. It ignores unknown numbers.
+func (i *invalidations) acknowledge(id fsapi.SessionID, m message.Invalidated) {
+	if !m.KernelBlocked {
+		i.end(id, m.NoticeID)
+		return
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if c := i.pending[m.NoticeID]; c != nil && c.session == id {
+		c.blocked.Notify()
+	}
+}
+
 // AwaitInvalidations blocks until every client has acknowledged all earlier invalidations or its lease has expired, or
 // until ctx ends. Call it before replying to a mutation.
 func (srv *Server) AwaitInvalidations(ctx context.Context) {
@@ -80,10 +97,13 @@ func (srv *Server) AwaitInvalidations(ctx context.Context) {
 		return
 	}
 	r.mu.Lock()
-	pending := slices.Collect(maps.Values(r.pending))
+	pending := make(map[*invalidation]<-chan struct{}, len(r.pending))
+	for _, c := range r.pending {
+		pending[c] = c.blocked.Next()
+	}
 	r.mu.Unlock()
-	for _, c := range pending {
-		for !c.isDone() {
+	for c, blocked := range pending {
+		for !c.isDone() && !chans.IsClosed(blocked) {
 			left := r.timeLeft(c, srv.o.Clock.Now())
 			if left <= 0 {
 				r.end(c.session, c.noticeID)
@@ -91,6 +111,7 @@ func (srv *Server) AwaitInvalidations(ctx context.Context) {
 			}
 			select {
 			case <-c.done:
+			case <-blocked:
 			case <-srv.o.Clock.After(left):
 			case <-ctx.Done():
 				return

@@ -232,7 +232,7 @@ func (h *handler) Notice(op uint16, head []byte) {
 	case message.NoticeInvalidated:
 		var m message.Invalidated
 		if message.Unmarshal(head, &m) == nil {
-			h.s.srv.invalidations.end(h.s.id, m.NoticeID)
+			h.s.srv.invalidations.acknowledge(h.s.id, m)
 		}
 	}
 }

@@ -794,10 +794,19 @@ func (m *Changes) Fields(c *Coder) {
 }
 
 // Invalidated is NoticeInvalidated.
-type Invalidated struct{ NoticeID uint64 }
+type Invalidated struct {
+	NoticeID uint64
+	// KernelBlocked means that only the client's kernel has yet to apply the notice, and may need a reply to one of the
+	// client's mutations first. It releases the mutations that wait now, and is repeated until the final acknowledgement.
+	// An older server takes it as final.
+	KernelBlocked bool
+}
 
 // Fields implements Message.
-func (m *Invalidated) Fields(c *Coder) { num(c, &m.NoticeID) }
+func (m *Invalidated) Fields(c *Coder) {
+	num(c, &m.NoticeID)
+	flag(c, &m.KernelBlocked)
+}
 
 // Committed is NoticeCommitted.
 type Committed struct{ Files []CommittedFile }

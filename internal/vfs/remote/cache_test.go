@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/transport/rpc"
@@ -215,6 +216,50 @@ func TestSilentClientWithLease(t *testing.T) {
 		cold.melt()
 		if s := <-seen; s != "newer" {
 			t.Errorf("who was silent reads %q", s)
+		}
+	})
+}
+
+// TestBlockedKernel has two clients remove files of one directory at once. The kernel of one can drop a name only some
+// time after its own call has returned. Neither call may wait for that, but the next mutation must.
+func TestBlockedKernel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		other := r.settled()
+		put(t, other, "a", "")
+		put(t, other, "b", "")
+		dropped := make(chan struct{})
+		mount := r.client(func(o *remote.Options) {
+			o.AwaitWatchers = func(ctx context.Context) error {
+				select {
+				case <-dropped:
+					return nil
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
+		})
+		if _, err := read(t, mount, "a"); err != nil {
+			t.Fatal(err)
+		}
+		var calls sync.WaitGroup
+		unlink := func(fs vfs.FS, name string) {
+			if err := fs.Unlink(t.Context(), fsapi.Root, fsapi.RootIno, name); err != nil {
+				t.Error(err)
+			}
+		}
+		start := time.Now()
+		calls.Go(func() { unlink(other, "a") })
+		time.Sleep(time.Millisecond)
+		unlink(mount, "b")
+		calls.Wait()
+		if took := time.Since(start); took > 50*time.Millisecond {
+			t.Errorf("the calls waited %v for each other", took)
+		}
+		time.AfterFunc(200*time.Millisecond, func() { close(dropped) })
+		put(t, other, "later", "")
+		if !chans.IsClosed(dropped) {
+			t.Error("a later mutation has returned, and the kernel still has the removed name")
 		}
 	})
 }

@@ -96,11 +96,11 @@ func (c *cache) applyNotice(m *message.Changes) {
 	}
 }
 
-// watcherTimeout is how long an acknowledgement waits for watchers. It is short because a kernel's invalidation may
-// need a lock that one of this FS's own blocked changes holds.
+// watcherTimeout is how long the watchers may take before this FS suspects that one of its own mutations blocks them:
+// the kernel locks a directory until a mutation in it is answered, and needs that lock to drop one of its names.
 const watcherTimeout = 20 * time.Millisecond
 
-// watcherAttempts is how often that wait is repeated while no such change is in flight, and the machine is merely busy.
+// watcherAttempts bounds the whole wait, in units of watcherTimeout, because it delays other clients' mutations.
 const watcherAttempts = 25
 
 // acknowledge confirms an invalidation, after promoting stale handles and waiting for the watchers.
@@ -111,8 +111,11 @@ func (c *cache) acknowledge(noticeID uint64, stale []*cachedOpen) {
 		ctx, cancel := context.WithTimeout(fs.ctx, watcherTimeout)
 		err := fs.o.AwaitWatchers(ctx) // after a timeout, the watchers still apply it soon
 		cancel()
-		if err == nil || fs.slots.busy() {
+		if err == nil {
 			break
+		}
+		if fs.slots.busy() {
+			fs.notify(message.NoticeInvalidated, &message.Invalidated{NoticeID: noticeID, KernelBlocked: true})
 		}
 	}
 	fs.notify(message.NoticeInvalidated, &message.Invalidated{NoticeID: noticeID}) // else the lease ends
