@@ -102,7 +102,7 @@ func newEngine(s Store, c *Config) *engine {
 	}
 	e.txs.New = func() any { return &tx{view: view{e: e}} }
 	e.views.New = func() any { return &view{e: e, issuesTokens: !e.isFollower} }
-	e.syncGroup.syncLog, e.syncGroup.detached, e.syncGroup.maxRunning = e.syncStore, c.SlowSync, max(c.MaxConcurrentSyncs, 1)
+	e.syncGroup = syncGroup{syncLog: e.syncStore, clock: e.clock, detached: c.SlowSync, maxRunning: max(c.MaxConcurrentSyncs, 1)}
 	return e
 }
 

@@ -4,12 +4,15 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/clock"
 )
 
 // syncGroup implements group commit: callers that arrive while the maximum number of log syncs is running share the
 // next one. A caller never joins a sync that has already started.
 type syncGroup struct {
 	syncLog    func() error
+	clock      clock.Clock
 	detached   bool // callers never run a sync inline
 	maxRunning int
 
@@ -64,7 +67,7 @@ func (g *syncGroup) wait(ctx context.Context) error {
 // runPending performs the pending sync and wakes its waiters.
 func (g *syncGroup) runPending(overlapping bool) {
 	if overlapping {
-		time.Sleep(batchDelay)
+		<-g.clock.After(batchDelay)
 	}
 	g.mu.Lock()
 	pending := g.next
