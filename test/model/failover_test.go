@@ -32,6 +32,16 @@ func failover(w *world, s step) error {
 	if err != nil {
 		return err
 	}
+	awaitSuccessor(w, old)
+	after, err := auditedChanges(w)
+	if err == nil && (len(after) <= len(before) || !slices.Equal(after[len(after)-len(before):], before)) {
+		return violated("audit", "the log had\n%s\nand has now\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
+	}
+	return err
+}
+
+// awaitSuccessor waits until another node leads a whole cluster. A move is answered before the old leader has stepped down.
+func awaitSuccessor(w *world, old *machine) {
 	w.await("another node leads", func() error {
 		if m, err := w.leader(); err != nil || m == old {
 			return errors.Join(err, errors.New("none does"))
@@ -39,11 +49,6 @@ func failover(w *world, s step) error {
 		return nil
 	})
 	awaitVoters(w)
-	after, err := auditedChanges(w)
-	if err == nil && (len(after) <= len(before) || !slices.Equal(after[len(after)-len(before):], before)) {
-		return violated("audit", "the log had\n%s\nand has now\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
-	}
-	return err
 }
 
 // auditedChanges lists the batches in the audit log, the newest first. Only the leader answers those.

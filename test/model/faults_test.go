@@ -83,7 +83,7 @@ func clockJump(w *world, s step) error {
 		if err := post(w.front, "/v1/cluster/move", api.Named{Name: except(w.nodes[:voters], old)[0].member}); err != nil {
 			return err
 		}
-		awaitVoters(w)
+		awaitSuccessor(w, old)
 	}
 	if err := errors.Join(quiesce(w), post(w.front, "/v1/admin/gc", api.GC{}), set(0)); err != nil {
 		return err
