@@ -264,6 +264,9 @@ func (l *publicLink) usable() bool {
 // offers reports whether a link gives a right to its target while that has a path.
 func (sc *scene) offers(l *publicLink, r right, p string) bool {
 	at := sc.place(p)
+	if l.through == nil { // a link gains nothing from shares that it was not made through
+		at.shares = nil
+	}
 	return l.usable() && l.worksAt(p) && at.allows(l.source, r) && (l.through == nil || slices.Contains(at.shares, l.through))
 }
 

@@ -50,10 +50,8 @@ func save(w *world, s step) error {
 		s.door == ownMount && sc.writesSomeNames(by.credential, s.path) {
 		return errSkip
 	}
-	for _, c := range sc.credentials {
-		if s.door == "webdav" && c.locked != nil && c.locked.node == old { // which answers 423, unless the lock has ended with its rights
-			return errSkip
-		}
+	if s.door == "webdav" && sc.isLocked(old) { // which answers 423, unless the lock has ended with its rights
+		return errSkip
 	}
 	by.streams = s.how == streamed && s.door != "s3"
 	sc.writes++
@@ -104,7 +102,7 @@ func move(w *world, s step) error {
 	sc, by := w.scene, w.actor(s)
 	n, old := sc.at(s.path), sc.at(s.to)
 	if n == nil || sc.fixed(s.path) || sc.fixed(s.to) || !sc.at(path.Dir(s.to)).isDir() || below(s.to, s.path) ||
-		old != nil && (old == n || old.isDir() || n.isDir()) ||
+		old != nil && (old == n || old.isDir() || n.isDir()) || s.door == "webdav" && sc.isLocked(old) || // as in save
 		below(s.path, docsDir) != below(s.to, docsDir) || below(s.path, docsDir) && s.door == ownMount {
 		return errSkip
 	}
@@ -262,13 +260,8 @@ func holdLock(w *world, s step) error {
 	sc, c := w.scene, w.scene.credentials[s.by]
 	n := sc.at(s.path)
 	if n == nil || n.isDir() || below(s.path, docsDir) || c.mount == nil || c.locked != nil || !sc.may(c, writing, s.path) ||
-		sc.writesSomeNames(c, s.path) {
+		sc.writesSomeNames(c, s.path) || sc.isLocked(n) {
 		return errSkip
-	}
-	for _, other := range sc.credentials {
-		if other.locked != nil && other.locked.node == n {
-			return errSkip
-		}
 	}
 	h, err := c.mount.open(s.path)
 	if err != nil {
@@ -280,6 +273,15 @@ func holdLock(w *world, s step) error {
 		return violated("locks", "nobody has the lock, but it is refused: %v", err)
 	}
 	return nil
+}
+
+func (sc *scene) isLocked(n *inode) bool {
+	for _, c := range sc.credentials {
+		if c.locked != nil && c.locked.node == n {
+			return true
+		}
+	}
+	return false
 }
 
 func (c *credential) closeLocked() {
