@@ -8,6 +8,7 @@ import (
 )
 
 func TestCollect(t *testing.T) {
+	t.Setenv("GOFLAGS", "") // -race, from `make race`, needs cgo, which collect turns off
 	own, err := os.ReadFile("../../../LICENSE")
 	if err != nil {
 		t.Fatal(err)

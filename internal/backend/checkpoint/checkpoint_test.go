@@ -468,6 +468,9 @@ func TestCrashPoints(t *testing.T) {
 				must(t, s.checkpointIfDue(t.Context())) // if due
 			}
 		}
+		mu.Lock()
+		based = false // the shippers may still be deleting old checkpoints
+		mu.Unlock()
 		if len(points) < 100 {
 			t.Fatalf("only %d crash points", len(points))
 		}

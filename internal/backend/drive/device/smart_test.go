@@ -160,6 +160,7 @@ func (s *spinner) after(idle time.Duration, busy bool) Condition {
 		s.write("stat", fmt.Sprint("1 0 8 0 1 0 ", s.io, " 0\n"))
 		list = s.health("0:31+sda+zfs tank", time.Now())
 		time.Sleep(5 * time.Second)
+		synctest.Wait() // sleeping does not order the accesses of a check before those of the test
 	}
 	if len(list) != 1 {
 		s.t.Fatalf("the disks are %+v", list)
