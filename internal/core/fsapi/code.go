@@ -22,6 +22,8 @@ const (
 	CodeBucketKeys   Code = 9 // a bucket's keys are missing or rejected, and the message says how to give them
 
 	CodeMediaError Code = 10 // see IsMediaError
+	// CodeOutage marks a file operation that gave up waiting for unavailable storage. It may succeed later unchanged.
+	CodeOutage Code = 11
 )
 
 // Error implements error.
