@@ -46,7 +46,7 @@ func (r *chunkRead) fetch(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if first == nil || errors.Is(first, fsapi.NotExist) {
+		if first == nil || errors.Is(first, fsapi.NotExist) || errors.Is(err, fsapi.CodeOutage) {
 			first = err
 		}
 		c, e := s.o.Index.Chunk(ctx, vol, r.chunk.ID)
@@ -58,7 +58,7 @@ func (r *chunkRead) fetch(ctx context.Context) error {
 		case c.Loc == loc && !loc.Segment.IsJournal() && s.awaitDrives(ctx, loc.Segment): // wait only now: the chunk may have been stored again
 			first = nil
 			continue
-		case c.Loc == loc && errors.Is(first, fsapi.NotExist) && !errors.Is(first, ErrNoKey):
+		case c.Loc == loc && fsapi.FailureOf(first) == fsapi.FailureAbsent:
 			return unreadableError(loc, fsapi.Errorf(fsapi.Corrupt, "chunk %v: its record says segment %v, which is not there: run fsck: %w", r.chunk.ID, loc.Segment, first))
 		case c.Loc == loc:
 			return unreadableError(loc, first)
@@ -82,19 +82,33 @@ func successorOf(ctx context.Context, s *Store, vol fsapi.VolumeID, id fsapi.Chu
 	return c.Loc, c.Loc != hint
 }
 
-// unreadableError returns the error for a chunk that no copy could supply. A missing drive becomes fsapi.IO: doors
-// would report fsapi.NoDevice as ENXIO or as a bad request.
+// unreadableError adds advice to the error of a chunk whose copies are all damaged.
 func unreadableError(loc fsapi.Location, err error) error {
-	kind := fsapi.KindOf(err)
-	switch {
-	case loc.Segment.IsJournal() || errors.Is(err, ErrNoKey):
-		return err
-	case kind == fsapi.NoDevice:
-		kind = fsapi.IO
-	case kind != fsapi.IO && kind != fsapi.Corrupt:
+	if loc.Segment.IsJournal() || !fsapi.IsDamage(err) {
 		return err
 	}
-	return fsapi.Wrap(kind, err, "the data is lost unless a drive comes back: no copy can be read ('strake status' names missing drives, 'strake fsck --online' the affected files)")
+	return fsapi.Wrap(fsapi.KindOf(err), err, "the data is lost unless a drive comes back: no copy can be read ('strake status' names missing drives, 'strake fsck --online' the affected files)")
+}
+
+// readError returns the error of a read that all sources have failed. The most hopeful failure decides (D28). The kind of
+// an inaccessible drive becomes fsapi.IO: doors would report it as ENXIO, or as the user's lack of permission.
+func readError(errs []error) error {
+	err := errs[0]
+	for _, e := range errs {
+		if errors.Is(e, ErrNoKey) { // no other copy would help
+			return e
+		}
+		if fsapi.IsDamage(err) && !fsapi.IsDamage(e) || fsapi.FailureOf(e) == fsapi.FailureUnavailable {
+			err = e
+		}
+	}
+	switch f := fsapi.FailureOf(err); {
+	case f == fsapi.FailureUnavailable:
+		return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "the data is on a drive that is unavailable now ('strake status' names it): %w", err)
+	case f == fsapi.FailureRefused && fsapi.KindOf(err) != fsapi.Archived:
+		return fsapi.Codef(fsapi.IO, fsapi.CodeRefused, "the data is on a drive that refuses to read it: %w", err)
+	}
+	return err
 }
 
 // fetchAt reads and decodes the frame at loc.
@@ -144,7 +158,7 @@ func (r *chunkRead) fetchCopies(ctx context.Context, loc fsapi.Location, hedged 
 	if err != nil {
 		return err
 	}
-	var first error
+	var errs []error
 	var bad []BadPart
 	all := sourcesOf(s, at, fsapi.Chunk{ID: r.chunk.ID, Len: r.chunk.Len, Loc: loc})
 	if hedged {
@@ -160,15 +174,13 @@ func (r *chunkRead) fetchCopies(ctx context.Context, loc fsapi.Location, hedged 
 			s.reportBadParts(bad, true)
 			return nil
 		}
-		if first == nil {
-			first = err
-		}
+		errs = append(errs, err)
 	}
-	if first == nil {
+	if len(errs) == 0 {
 		return fsapi.Errorf(fsapi.Corrupt, "chunk %v: segment %v has no copies on record: run fsck", r.chunk.ID, loc.Segment)
 	}
 	s.reportBadParts(bad, false)
-	return first
+	return readError(errs)
 }
 
 // fetchFrom serves the read from one source. The error names chunk, segment and drive.
@@ -248,7 +260,7 @@ func diagnose(ctx context.Context, d drive.Drive, err error) error {
 	if !fsapi.IsMediaError(err) {
 		return err
 	}
-	if _, probe := d.ReadAt(drive.Uncached(ctx), "strake-probe", 0, make([]byte, 1)); fsapi.IsMediaError(probe) || errors.Is(probe, fsapi.NoDevice) {
+	if _, probe := d.ReadAt(drive.Uncached(ctx), "strake-probe", 0, make([]byte, 1)); fsapi.IsMediaError(probe) || fsapi.IsInaccessible(probe) {
 		return fsapi.Errorf(fsapi.NoDevice, "%v, and the drive fails other reads too", err)
 	}
 	return err

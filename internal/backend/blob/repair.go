@@ -2,7 +2,6 @@ package blob
 
 import (
 	"context"
-	"errors"
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -44,10 +43,7 @@ func (p *activeParts) end(n PartRef) {
 // another copy served the read (repairable), it first repairs the part in the background.
 func (s *Store) reportBadParts(bad []BadPart, repairable bool) {
 	for _, b := range bad {
-		if st := s.o.Drives.State(b.Drive); !st.Readable() || st == drive.Suspect || IsUnavailable(b.Err) {
-			continue
-		}
-		if !repairable && errors.Is(b.Err, ErrNoKey) { // the keyring is out of date; the replica may be intact
+		if st := s.o.Drives.State(b.Drive); !st.Readable() || st == drive.Suspect || !fsapi.IsDamage(b.Err) {
 			continue
 		}
 		n := PartRef{b.Segment, b.Drive}
@@ -93,16 +89,6 @@ func (s *Store) dropDriveCache(b BadPart) {
 		f.Forget(SegmentName(b.Segment))
 		f.Forget(ShardName(b.Segment, b.Shard))
 	}
-}
-
-// IsUnavailable reports whether err means that a drive did not respond or denied access, which says nothing about the
-// blob's integrity.
-func IsUnavailable(err error) bool {
-	switch fsapi.KindOf(err) {
-	case fsapi.NoDevice, fsapi.TimedOut, fsapi.Closed, fsapi.Interrupted, fsapi.Archived, fsapi.Access, fsapi.Unauthorized:
-		return true
-	}
-	return false
 }
 
 func (s *Store) notifyBadPart(b BadPart) {

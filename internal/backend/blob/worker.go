@@ -155,7 +155,7 @@ type taskDrive struct {
 }
 
 func (d taskDrive) recordUnreachable(err error) error {
-	if IsUnavailable(err) {
+	if fsapi.IsInaccessible(err) {
 		d.task.unreached.CompareAndSwap(nil, &d.node)
 	}
 	return err

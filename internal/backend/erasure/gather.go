@@ -19,7 +19,6 @@ type gather struct {
 
 	mu     sync.Mutex
 	failed []int // shards whose read failed, for more than one block; guarded by mu
-	last   error // of a read; guarded by mu
 }
 
 // fill gets every block of the wanted shards into s: read where it can be, else
@@ -65,7 +64,7 @@ func (g *gather) more(ctx context.Context) error {
 		}
 		next := g.next()
 		if len(next) == 0 && !g.retry(ctx) {
-			return g.lost()
+			return g.lost(g.completedBy)
 		}
 		g.load(ctx, next)
 	}
@@ -107,7 +106,6 @@ func (g *gather) loadShard(ctx context.Context, shard, lo, hi int) {
 	s.fault(shard, part, span.First, fsapi.KindOf(err), err)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.last = err
 	if span.Blocks > 1 && fsapi.KindOf(err) != fsapi.NotExist {
 		g.failed = append(g.failed, shard)
 	}
@@ -187,9 +185,6 @@ func (g *gather) loadTable(ctx context.Context) error {
 		off := s.l.tableOffset(shard) + int64(s.first)*int64(s.l.tableRow())
 		if err := g.r.read(ctx, shard, off, b); err != nil {
 			s.fault(shard, PartTable, s.first, fsapi.KindOf(err), err)
-			g.mu.Lock()
-			g.last = err
-			g.mu.Unlock()
 			continue
 		}
 		for _, row := range s.table.parse(b, s.seeds[shard], s.first) {
@@ -199,7 +194,7 @@ func (g *gather) loadTable(ctx context.Context) error {
 			return nil
 		}
 	}
-	return g.lost()
+	return g.lost(g.mayComplete)
 }
 
 // trouble is 1 for a shard that was read in vain.
@@ -252,17 +247,59 @@ func (g *gather) reconstruct(row int) error {
 	return nil
 }
 
-// lost says that too little can be read, and of what was met the most telling.
-func (g *gather) lost() error {
-	g.mu.Lock()
-	why := g.last
-	g.mu.Unlock()
+// completedBy reports whether the wanted blocks could be had if the marked shards were read too.
+func (g *gather) completedBy(shards []bool) bool {
+	for row := g.lo; row < g.hi; row++ {
+		if !g.suffice(func(i int) bool { return shards[i] || g.s.has(i, row) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// mayComplete is completedBy while blocks are still being loaded: it counts every shard that is not absent. REQUIRES g.s.mu.
+func (g *gather) mayComplete([]bool) bool {
+	return g.suffice(func(i int) bool {
+		absent := func(f Fault) bool { return f.Shard == i && fsapi.FailureOf(f.Err) == fsapi.FailureAbsent }
+		return slices.Contains(g.r.have, i) && !slices.ContainsFunc(g.s.faults, absent)
+	})
+}
+
+// suffice reports whether the usable shards include the wanted ones, or any K.
+func (g *gather) suffice(usable func(shard int) bool) bool {
+	n, wanted := 0, true
+	for i := range g.s.l.Shards() {
+		if usable(i) {
+			n++
+		} else if slices.Contains(g.want, i) {
+			wanted = false
+		}
+	}
+	return wanted || n >= g.s.l.K
+}
+
+// cause returns the fault that decides why too little can be read, or nil. It is damage only if the shards that could not be
+// asked would not be enough (D28).
+func (g *gather) cause(enough func(shards []bool) bool) (why error) {
 	g.s.mu.Lock()
 	defer g.s.mu.Unlock()
-	if i := slices.IndexFunc(g.s.faults, func(f Fault) bool { return fsapi.KindOf(f.Err) == fsapi.Corrupt }); i >= 0 {
-		why = g.s.faults[i].Err
+	failed := make([]bool, g.s.l.Shards())
+	for _, class := range []fsapi.Failure{fsapi.FailureUnavailable, fsapi.FailureRefused, fsapi.FailureNone, fsapi.FailureCorrupt, fsapi.FailureAbsent} {
+		for _, f := range g.s.faults {
+			if fsapi.FailureOf(f.Err) == class {
+				failed[f.Shard], why = true, f.Err
+			}
+		}
+		if why != nil && (fsapi.IsDamage(why) || enough(failed)) {
+			break
+		}
 	}
-	l := g.s.l
+	return why
+}
+
+// lost returns the error for a strip of which too little can be read.
+func (g *gather) lost(enough func(shards []bool) bool) error {
+	why, l := g.cause(enough), g.s.l
 	msg := fmt.Sprintf("segment %s: fewer than %d of its %d+%d shards can be read in rows %d to %d: bring drives back, or repair from another copy",
 		g.s.id, l.K, l.K, l.M, g.s.first, g.s.first+g.s.rows-1)
 	if why == nil {

@@ -49,9 +49,8 @@ func (c *Coder) Open(id fsapi.SegmentID, l Layout, have []int, read ReadFunc) (*
 // had to be reconstructed too. Fewer bytes than len(p) come with io.EOF, at the
 // segment's end. The faults met are returned also where the bytes are right.
 //
-// Errors: fsapi.Corrupt where fewer than K shards have verified blocks in a row
-// that is needed and a block was bad; where reads failed alone, their kind; that
-// of ctx.
+// If too few shards can be read, the error is that of an inaccessible shard if those would
+// suffice, and otherwise that of a damaged one.
 func (r *Reader) ReadAt(ctx context.Context, p []byte, off int64) (int, []Fault, error) {
 	if off < 0 {
 		return 0, nil, fsapi.Errorf(fsapi.Invalid, "segment %s: read at %d", r.id, off)

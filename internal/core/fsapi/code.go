@@ -24,6 +24,8 @@ const (
 	CodeMediaError Code = 10 // see IsMediaError
 	// CodeOutage marks a file operation that gave up waiting for unavailable storage. It may succeed later unchanged.
 	CodeOutage Code = 11
+	// CodeRefused marks a drive's refusal whose kind must not blame the user, such as EACCES or EROFS from its directory.
+	CodeRefused Code = 12
 )
 
 // Error implements error.
@@ -36,11 +38,11 @@ func Codef(k Kind, c Code, format string, args ...any) error {
 	return e
 }
 
-// CodeOf returns the outermost code in err's tree, or 0. A disk's errno counts as CodeMediaError.
+// CodeOf returns the outermost code in err's tree, or 0. A disk's errno counts as CodeMediaError or CodeRefused.
 func CodeOf(err error) Code {
 	c, _ := errors.AsType[Code](err)
-	if c == 0 && hasMediaErrno(err) {
-		return CodeMediaError
+	if c == 0 {
+		return codeOfErrno(err)
 	}
 	return c
 }

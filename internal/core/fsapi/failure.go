@@ -3,6 +3,7 @@ package fsapi
 import (
 	"errors"
 	"io/fs"
+	"os"
 	"runtime"
 	"syscall"
 )
@@ -32,12 +33,11 @@ func FailureOf(err error) Failure {
 		return FailureCorrupt
 	}
 	switch KindOf(err) {
-	case NoDevice:
-		if c := CodeOf(err); c == CodeOtherStore || c == CodeTakenByStore || c == CodeTakenByClone || c == CodeBucketKeys {
+	case NoDevice, TimedOut, IO, Busy, Conflict:
+		switch CodeOf(err) {
+		case CodeRefused, CodeOtherStore, CodeTakenByStore, CodeTakenByClone, CodeBucketKeys:
 			return FailureRefused
 		}
-		return FailureUnavailable
-	case TimedOut, IO, Busy, Conflict:
 		return FailureUnavailable
 	case Access, NotPermitted, Unauthorized, ReadOnly, Archived:
 		return FailureRefused
@@ -48,11 +48,30 @@ func FailureOf(err error) Failure {
 	case Corrupt:
 		return FailureCorrupt
 	case Other:
-		if errors.Is(err, fs.ErrNotExist) {
-			return FailureAbsent
-		}
+		return failureOfOS(err)
 	}
 	return FailureNone
+}
+
+// failureOfOS classifies an error that no drive has given a kind.
+func failureOfOS(err error) Failure {
+	switch errno, _ := errors.AsType[syscall.Errno](err); {
+	case errors.Is(err, fs.ErrNotExist):
+		return FailureAbsent
+	case errno == 0, errors.Is(err, fs.ErrExist):
+		return FailureNone
+	case errno == syscall.ENOSPC, errno == syscall.EDQUOT:
+		return FailureFull
+	case codeOfErrno(err) == CodeRefused:
+		return FailureRefused
+	}
+	return FailureUnavailable // network file systems have many errnos for it
+}
+
+// IsInaccessible reports whether a drive was unavailable or refused a call, which leaves the state of its data unknown.
+func IsInaccessible(err error) bool {
+	f := FailureOf(err)
+	return f == FailureUnavailable || f == FailureRefused
 }
 
 // IsDamage reports whether a failed read shows a stored file or object to be absent or corrupt, so that it should be
@@ -70,8 +89,16 @@ func IsMediaError(err error) bool {
 	return (k == IO || k == Other) && CodeOf(err) == CodeMediaError
 }
 
-// hasMediaErrno reports whether err holds EIO, or what ext4 and XFS return for a damaged inode or extent tree.
-func hasMediaErrno(err error) bool {
-	const euclean = syscall.Errno(117)
-	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) || runtime.GOOS == "linux" && errors.Is(err, euclean)
+// codeOfErrno returns the code that an errno in err stands for, or 0.
+func codeOfErrno(err error) Code {
+	const euclean = syscall.Errno(117) // like EBADMSG, from ext4 and XFS for a damaged inode or extent tree
+	switch {
+	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.EBADMSG), runtime.GOOS == "linux" && errors.Is(err, euclean):
+		return CodeMediaError
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+		if _, socket := errors.AsType[*os.SyscallError](err); !socket { // a firewall fails connect(2) with these
+			return CodeRefused
+		}
+	}
+	return 0
 }

@@ -115,7 +115,7 @@ func (t *eventTranslator) eventsOf(ctx context.Context, change *pathChange) (lis
 // ifTransient drops permanent errors. They mean that the file is not an object or is gone, which another event reports.
 func ifTransient(err error) error {
 	// The last kinds are those of another metadata group during a failover or a move.
-	if fsapi.Transient(err) || slices.Contains([]fsapi.Kind{fsapi.Closed, fsapi.NoDevice, fsapi.Fenced}, fsapi.KindOf(err)) {
+	if fsapi.FailureOf(err) == fsapi.FailureUnavailable || fsapi.IsMediaError(err) || slices.Contains([]fsapi.Kind{fsapi.Closed, fsapi.Fenced}, fsapi.KindOf(err)) {
 		return err
 	}
 	return nil

@@ -249,7 +249,7 @@ func (l *listener) isVisible(user *iam.Identity, h *objectEvent) (bool, error) {
 		return false, nil
 	}
 	err := checkAncestorModes(l.q.ctx, h.bucket, cred, h.dir)
-	if err != nil && !fsapi.Transient(err) {
+	if err != nil && ifTransient(err) == nil {
 		return false, nil
 	}
 	return err == nil, err

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/bucket"
@@ -182,7 +181,7 @@ func (b *Manager) Problems(st checkpoint.Status) (list []problem.Problem) {
 		case ours:
 			list = append(list, problem.New("backup_behind", problem.Warning, d.Name, "metadata backup to %s is behind: %v", d.Name, d.Err).
 				WithAdvice("Check that the place exists and is writable. %s tries it now.", shell.Inline("strake meta backup --to %s", d.Name)))
-		case !blob.IsUnavailable(d.Err): // an unreachable drive is reported as such elsewhere
+		case fsapi.FailureOf(d.Err) != fsapi.FailureUnavailable: // an unreachable drive is reported as such elsewhere
 			list = append(list, driveBehind(d.Name, d.Err))
 		}
 	}
@@ -210,7 +209,9 @@ func driveBehind(name string, err error) problem.Problem {
 
 // EachBehind reports whether Problems already explains, for every place, why it lacks the metadata.
 func EachBehind(st checkpoint.Status) bool {
-	return len(st.Drives) > 0 && !slices.ContainsFunc(st.Drives, func(d checkpoint.DriveStatus) bool { return d.Err == nil || blob.IsUnavailable(d.Err) })
+	return len(st.Drives) > 0 && !slices.ContainsFunc(st.Drives, func(d checkpoint.DriveStatus) bool {
+		return d.Err == nil || fsapi.FailureOf(d.Err) == fsapi.FailureUnavailable
+	})
 }
 
 // At returns d reporting where as its location: the text that the user gave, and that its record will have.

@@ -143,7 +143,7 @@ func (n *Node) firstAnswer(ctx context.Context, mode Mode, load func() ([]byte, 
 	}
 	for begin, said := n.Clock.Now(), false; ; said = true {
 		data, err := load()
-		if err == nil || !object.Transient(err) || n.Clock.Now().Sub(begin) >= answerTime {
+		if fsapi.FailureOf(err) != fsapi.FailureUnavailable || fsapi.KindOf(err) == fsapi.NoDevice || n.Clock.Now().Sub(begin) >= answerTime {
 			return data, err
 		}
 		if !said {

@@ -354,7 +354,7 @@ func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart
 				if good++; deep {
 					known.Clear(ctx, seg.ID, id)
 				}
-			case !blob.IsUnavailable(err) && c.layers.Drives.Get(id).Readable:
+			case fsapi.IsDamage(err) && c.layers.Drives.Get(id).Readable:
 				known.Add(ctx, seg.ID, id, damage.ByFsck, err)
 			}
 		}

@@ -123,7 +123,7 @@ func (r *Register) Add(ctx context.Context, id fsapi.SegmentID, on fsapi.DriveID
 	text := cause.Error()
 	part := Part{
 		Drive: on, Source: by, Cause: text[:min(len(text), maxCause)],
-		Tentative: fsapi.Transient(cause) || by == ByRead && !fsapi.IsDamage(cause),
+		Tentative: fsapi.IsMediaError(cause) || !fsapi.IsDamage(cause),
 	}
 	added = r.editParts(id, func(parts []Part) []Part {
 		i := slices.IndexFunc(parts, func(p Part) bool { return p.Drive == on })

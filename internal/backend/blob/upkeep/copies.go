@@ -211,7 +211,7 @@ func (m *copyManager) removeParts(ctx context.Context, id fsapi.SegmentID, place
 				continue
 			}
 			err := m.o.Store.RemovePart(ctx, id, &places[i], n)
-			if err != nil && !errors.Is(err, fsapi.NotExist) && !blob.IsUnavailable(err) { // an offline drive is already logged
+			if err != nil && !errors.Is(err, fsapi.NotExist) && !fsapi.IsInaccessible(err) { // an offline drive is already logged
 				m.o.Log.Info("a part of a segment without a record is left to the orphan sweep", "segment", id, "drive", d, "err", err)
 			}
 		}

@@ -247,7 +247,7 @@ func (gc *collector) sweepOrphanPage(ctx context.Context, d drive.Drive, prefix,
 // skipDrive filters the error that ended the sweep of one drive. An unresponsive drive is reported but does not fail
 // the sweep: the next sweep covers it.
 func (r *OrphanReport) skipDrive(err error) error {
-	if r.dryRun || !blob.IsUnavailable(err) {
+	if r.dryRun || !fsapi.IsInaccessible(err) {
 		return err
 	}
 	r.Skipped = append(r.Skipped, SkippedItem{Name: "the search for orphan data did not run", Err: err})
@@ -356,7 +356,7 @@ func (gc *collector) skipOnError(ctx context.Context, p *storedPart, err error, 
 	if e := ctxErr(ctx); e != nil {
 		return e
 	}
-	if errors.Is(err, errCopyLags) || !r.dryRun && isUnresponsive(err) {
+	if errors.Is(err, errCopyLags) || !r.dryRun && fsapi.FailureOf(err) == fsapi.FailureUnavailable {
 		r.Waiting++ // nothing is wrong with this part, as far as is known
 		return nil
 	}
@@ -367,15 +367,6 @@ func (gc *collector) skipOnError(ctx context.Context, p *storedPart, err error, 
 		gc.reportSkipped(&r.Skipped, d)
 	}
 	return nil
-}
-
-// isUnresponsive reports whether err means only that a drive does not respond.
-func isUnresponsive(err error) bool {
-	switch fsapi.KindOf(err) {
-	case fsapi.NoDevice, fsapi.TimedOut, fsapi.Closed:
-		return true
-	}
-	return false
 }
 
 // deleteBlob deletes a blob that was proven dead. It ignores cancellation, because an abandoned delete could take

@@ -312,7 +312,7 @@ func (scrub *scrubber) scrubPart(ctx context.Context, p segmentPart, sc scrubSco
 		outcome = partArchived
 	case err != nil && ctx.Err() != nil:
 		return partUnchecked, err
-	case err != nil && (blob.IsUnavailable(err) || !scrub.o.Drives.State(id).Readable()): // that says nothing about the part
+	case err != nil && (!fsapi.IsDamage(err) || !scrub.o.Drives.State(id).Readable()): // that says nothing about the part
 		if sc.since.IsZero() {
 			err = nil
 		}

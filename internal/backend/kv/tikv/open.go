@@ -48,7 +48,8 @@ func (s *store) start(ctx context.Context) (kv.Engine, error) {
 	policy.Attempts = openAttempts
 	var ts uint64
 	rand.Read(s.head.writer[:])
-	err := policy.Do(ctx, fsapi.Transient, func(int) (err error) {
+	unavailable := func(err error) bool { return fsapi.FailureOf(err) == fsapi.FailureUnavailable }
+	err := policy.Do(ctx, unavailable, func(int) (err error) {
 		ts, err = s.takeOver(ctx)
 		return err
 	})

@@ -83,6 +83,12 @@ func (s *Store) once(ctx context.Context, counter *atomic.Int64, call func(conte
 	return s.ended(ctx, one, 0, call(one))
 }
 
+// retryable reports whether another attempt within seconds may do better. A missing bucket is more often a wrong name,
+// which should be reported at once. A directory on a soft mount reports a lost reply as a media error.
+func retryable(err error) bool {
+	return fsapi.FailureOf(err) == fsapi.FailureUnavailable && fsapi.KindOf(err) != fsapi.NoDevice || fsapi.IsMediaError(err)
+}
+
 // retry makes attempts of which each ends in time.
 func (s *Store) retry(ctx context.Context, attempt func() error) error {
 	return s.retryPaced(ctx, nil, attempt)
@@ -96,7 +102,7 @@ func (s *Store) retryPaced(ctx context.Context, pacer Pacer, attempt func() erro
 		policy.Total = 0
 	}
 	var wait time.Duration
-	return policy.Do(ctx, object.Transient, func(n int) error {
+	return policy.Do(ctx, retryable, func(n int) error {
 		if n > 0 {
 			s.pause(ctx, wait)
 			s.counts.retries.Add(1)

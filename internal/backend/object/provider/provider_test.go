@@ -391,7 +391,7 @@ func TestKindOfStatus(t *testing.T) {
 			continue
 		}
 		kind := provider.KindOfStatus(status)
-		if want := transient[status] || status > 504 && status != 507; object.Transient(kind) != want {
+		if want := transient[status] || status > 504 && status != 507; (fsapi.FailureOf(kind) == fsapi.FailureUnavailable) != want {
 			t.Errorf("%d is %q: transient is %v", status, kind, !want)
 		}
 	}

@@ -243,7 +243,7 @@ func (s *Store) write(ctx context.Context, key string, o PutOptions, body payloa
 				return err
 			}
 		}
-		unsure = unsure || err != nil && object.Transient(err)
+		unsure = unsure || retryable(err)
 		return err
 	})
 	return v, err

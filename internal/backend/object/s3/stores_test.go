@@ -359,7 +359,7 @@ func TestCompleteSaysOtherwise(t *testing.T) {
 	for code, status := range map[string]int{"NoSuchUpload": 404, "InvalidPart": 400} {
 		s := like(t, srv, strings.ToLower(code), servers.First(1, servers.Completes, servers.Answer(409, "ConditionalRequestConflict", "no")),
 			servers.First(1, servers.Completes, servers.Answer(status, code, "no")))
-		if err := write(t.Context(), s, "x", content); !object.Transient(err) {
+		if err := write(t.Context(), s, "x", content); fsapi.FailureOf(err) != fsapi.FailureUnavailable {
 			t.Errorf("%s: %v", code, err)
 		}
 		if err := write(t.Context(), s, "x", content); err != nil {
