@@ -169,11 +169,7 @@ func (t *Table) Available(ctx context.Context, copies []policy.Copy) (local.Free
 		}
 	}
 	t.o.Space.SetSmallestDrive(smallest)
-	r, err := t.LastAvailable(ctx, copies)
-	// The journal has yet to reach the drives twice: in a checkpoint, and in segments.
-	r.MinCopies = max(r.MinCopies-2*t.o.Space.JournalBytes(ctx), 0)
-	r.AllCopies = min(r.AllCopies, r.MinCopies)
-	return r, err
+	return t.LastAvailable(ctx, copies)
 }
 
 // LastAvailable is Available from the last reported capacities. It queries no drive.
@@ -182,10 +178,16 @@ func (t *Table) LastAvailable(ctx context.Context, copies []policy.Copy) (local.
 	if err != nil {
 		return local.FreeSpace{}, err
 	}
+	return availableWith(ctx, t, copies, func(id fsapi.DriveID) int64 { return held.Drives[id].Evictable.Bytes }), nil
+}
+
+// availableWith returns the free space if each drive had so many more bytes than it reported last. more is called with the
+// table locked.
+func availableWith(ctx context.Context, t *Table, copies []policy.Copy, more func(fsapi.DriveID) int64) local.FreeSpace {
 	pinned := slices.ContainsFunc(copies, func(c policy.Copy) bool { return !c.Evictable })
 	r := local.FreeSpace{AllCopies: UnknownCapacity}
 	for _, c := range copies {
-		on := t.FreeOn(c.Tier, func(id fsapi.DriveID) int64 { return held.Drives[id].Evictable.Bytes }, nil)
+		on := t.FreeOn(c.Tier, more, nil)
 		if len(on) == 0 && t.onTier(c.Tier) >= c.WriteQuorum() {
 			r.MinCopies = UnknownCapacity // a write fails at the drives, once they respond
 			continue
@@ -202,8 +204,10 @@ func (t *Table) LastAvailable(ctx context.Context, copies []policy.Copy) (local.
 			r.AllCopies = min(r.AllCopies, writable(c, c.Width(), on))
 		}
 	}
+	// The journal has yet to reach the drives twice: in a checkpoint, and in segments.
+	r.MinCopies = max(r.MinCopies-2*t.o.Space.JournalBytes(ctx), 0)
 	r.AllCopies = min(r.AllCopies, r.MinCopies)
-	return r, nil
+	return r
 }
 
 // FreeOn returns the free space of the writable drives of a tier, counting evictable bytes as free.
