@@ -36,6 +36,7 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/tokens"
 	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/internal/vfs/trace"
 )
@@ -94,6 +95,7 @@ type Store struct {
 	Trace       *trace.Log
 	Metrics     *telemetry.Registry
 	Budget      *local.Budget
+	Outages     *local.Outages
 	Sessions    atomic.Pointer[session.Server] // nil while no remote mounts are served
 
 	Engine       kv.Engine
@@ -133,7 +135,7 @@ func New(o Options) *Store {
 		o: o, Node: datadir.New(o.Config, o.Log), Started: time.Now(), Incarnation: identity.NewIncarnation(),
 		Trace: trace.NewLog(), Metrics: telemetry.NewRegistry(), Budget: local.NewBudget(o.Config.MemorySizes().Dirty),
 	}
-	n.Asked = o.Asked
+	n.Asked, n.Outages = o.Asked, newOutages(n)
 	if o.Leader != nil {
 		n.Clock = o.Leader.Clock
 	}
@@ -260,7 +262,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	}
 	backups := backup.Options{
 		Node: &n.Node, Engine: n.Engine, Meta: n.Meta, Drives: n.Drives, Space: n.Space, Shared: n.SharedEngine, Follower: n.Follower != nil,
-		Sync: func(ctx context.Context) error { return n.Volumes.Sync(ctx) },
+		Sync: func(ctx context.Context) error { return n.Volumes.Sync(vfs.WithRetries(ctx)) },
 	}
 	if l := n.o.Leader; l != nil {
 		o.MinNodes, o.Node, backups.Term = l.Apart, l.Position(), l.Term
@@ -324,6 +326,9 @@ func (n *Store) OpenVolumes(ctx context.Context, mode datadir.Mode) error {
 	}
 	if l := n.o.Leader; l != nil {
 		o.Confirm = l.Confirm
+	}
+	if mode != datadir.OpenExisting { // a tool has no health loop that would bring a drive back
+		o.Outages = n.Outages
 	}
 	n.Volumes = volumes.New(o)
 	umask, err := config.UmaskBits(n.Config.Users.Umask)

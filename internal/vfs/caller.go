@@ -5,13 +5,16 @@ import (
 	"net/netip"
 )
 
-// Caller identifies the origin of a call, as far as its door knows it. It is for tracing, never for access checks.
+// Caller identifies the origin of a call, as far as its door knows it. It is never used for access checks.
 type Caller struct {
 	Door    string // Cred.Door.Name; empty: not known
 	Address string // of the client, without its port; empty: on this machine
 	Uid     uint32
 	HasUid  bool
 	Pid     uint32 // of the calling thread on this machine; 0: unknown
+	// Retries says that the client can be told to try again later. A call then waits only briefly for unavailable
+	// storage, and fails with fsapi.CodeOutage.
+	Retries bool
 }
 
 // CallerKey is the context key of a Caller. It is exported so that a door's own context type can build the value lazily.
@@ -20,6 +23,13 @@ type CallerKey struct{}
 // WithCaller attaches c to a context.
 func WithCaller(ctx context.Context, c Caller) context.Context {
 	return context.WithValue(ctx, CallerKey{}, c)
+}
+
+// WithRetries sets Caller.Retries.
+func WithRetries(ctx context.Context) context.Context {
+	c := CallerOf(ctx)
+	c.Retries = true
+	return WithCaller(ctx, c)
 }
 
 // CallerOf returns the Caller of a context, or the zero value.

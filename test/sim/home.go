@@ -86,7 +86,7 @@ func (c *cluster) open(m *machine, e *raft.Leader) (h *home, err error) {
 		return nil, err
 	}
 	if h.local, err = local.New(local.Options{
-		Meta: h.meta, Blob: local.AdaptBlobStore(h.blob), Volume: vol.ID, StartInGrace: len(there) > 0, Clock: m, Log: log,
+		Meta: h.meta, Blob: local.AdaptBlobStore(h.blob), Volume: vol.ID, Outages: &local.Outages{}, StartInGrace: len(there) > 0, Clock: m, Log: log,
 		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { h.srv.NoteLockContention(o, ino) },
 	}); err != nil {
 		return nil, err

@@ -30,6 +30,7 @@ type DriveSet struct {
 	clock       clock.Clock
 	random      func(w *PlacementRequest, id fsapi.DriveID) float64
 	unreachable func(tier string) []string
+	expected    func(tier string) []drive.Info // see SetExpected
 	reconciled  func(id fsapi.DriveID) bool
 	scheduler   strideScheduler
 	groups      atomic.Pointer[map[string]string] // cached drive.DiskGroups of the members; nil if stale

@@ -70,7 +70,7 @@ func (b *Batch) flushOutput(mode Mode, st *fsapi.StoredData) error {
 	for i, w := range b.out.segs {
 		w, err := b.awaitSegment(w)
 		if b.out.segs[i] = w; err != nil {
-			return err
+			return markOutage(b, err, w.parts)
 		}
 		if err = w.wait(); err == nil {
 			err = parityLossError(w)
@@ -187,14 +187,14 @@ func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
 		err = w.start()
 	}
 	if err != nil {
-		return nil, errors.Join(cause, err)
+		return nil, markOutage(b, errors.Join(cause, err), old.parts)
 	}
 	b.resealItems(old, w)
 	if err = w.close(); err == nil {
 		err = w.wait()
 	}
 	if err != nil {
-		return nil, errors.Join(cause, err)
+		return nil, markOutage(b, errors.Join(cause, err), slices.Concat(old.parts, w.parts))
 	}
 	b.discardSegment(b.ctx, old)
 	return w, nil
@@ -267,7 +267,7 @@ func (b *Batch) Abort() {
 	if b.sendsTo != nil {
 		b.store.inbound.add(b.sendsTo, b.store.o.Node, -1)
 	}
-	if !b.out.returned && errors.Is(b.firstError(), fsapi.NoSpace) {
+	if err := b.firstError(); !b.out.returned && (errors.Is(err, fsapi.NoSpace) || errors.Is(err, fsapi.CodeOutage)) {
 		b.discardAll()
 	}
 	for _, it := range b.items {
@@ -278,8 +278,8 @@ func (b *Batch) Abort() {
 // discardTimeout bounds discardAll.
 const discardTimeout = 10 * time.Second
 
-// discardAll deletes the segments of a batch that ran out of space: a full drive cannot
-// wait for the orphan sweep.
+// discardAll deletes the segments of a batch that ran out of space or met an outage. A full drive cannot wait for the
+// orphan sweep, and the attempts during an outage would fill the others.
 func (b *Batch) discardAll() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(b.ctx), discardTimeout)
 	defer cancel()

@@ -93,7 +93,7 @@ func (o *batchOutput) reserveSlot(it *pendingChunk) (*frameSlot, error) {
 	if o.cur == nil {
 		w, err := o.b.beginSegment(o.b.sizeHint())
 		if err != nil {
-			return nil, err
+			return nil, markOutage(o.b, err, nil)
 		}
 		o.cur, o.segs = w, append(o.segs, w)
 	}

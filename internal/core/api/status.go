@@ -23,6 +23,7 @@ type Status struct {
 	// Following is set if the server is a read-only follower.
 	Following  *Following `json:"following,omitempty"`
 	Write      WriteState `json:"write"`
+	Waiting    *Waiting   `json:"waiting,omitempty"`
 	Backlog    Backlog    `json:"backlog"`
 	Redundancy Redundancy `json:"redundancy"`
 	// Survival is nil from a server of an earlier release, and from a node that cannot reach
@@ -122,6 +123,16 @@ type Metadata struct {
 type WriteState struct {
 	DirtyBytes   int64 `json:"dirty_bytes"`
 	JournalBytes int64 `json:"journal_bytes"`
+}
+
+// Waiting counts the calls that wait for unavailable storage.
+type Waiting struct {
+	Reads  int `json:"reads"`
+	Writes int `json:"writes"`
+	Syncs  int `json:"syncs"`
+	// Since is when the oldest of them began to wait, and Reason what it waits for.
+	Since  time.Time `json:"since"`
+	Reason string    `json:"reason"`
 }
 
 // Cache is the state of the cache of chunks. Bytes and counts since start.

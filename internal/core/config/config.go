@@ -328,6 +328,8 @@ type Cache struct {
 type Read struct {
 	Ahead    Size `toml:"ahead" doc:"How much to read ahead for one sequential reader. 0: nothing. Unless set, it follows memory.limit."`
 	Prefetch Size `toml:"prefetch" doc:"How much to read ahead for all readers at a time. Unless set, it follows memory.limit."`
+
+	OutageWait time.Duration `toml:"outage_wait" doc:"How long a read of uncached data waits while all of its copies are unreachable. Then it fails with EIO. 0: it fails at once. Writes and fsync wait without limit."`
 }
 
 // Write is [write].
@@ -453,7 +455,7 @@ func Default() Config {
 		NFS:        NFS{Listen: "auto", Locks: true, Grace: 90 * time.Second, PortMap: "auto", V4: true, Lease: 30 * time.Second, Delegations: true, Connections: 512, Memory: 64 << 20},
 		Memory:     Memory{Limit: memory.Usual},
 		Cache:      Cache{Chunks: 128 << 20, Metadata: 64 << 20, Inodes: 50_000},
-		Read:       Read{Ahead: 32 << 20, Prefetch: 64 << 20},
+		Read:       Read{Ahead: 32 << 20, Prefetch: 64 << 20, OutageWait: 5 * time.Minute},
 		Write:      Write{Dirty: 256 << 20, FlushAge: time.Second, Flushers: 2, Inline: 2 << 10},
 		Journal:    Journal{Max: 512 << 10, Pack: 32 << 20, PackAge: 5 * time.Minute},
 		Segment:    Segment{Size: 64 << 20},

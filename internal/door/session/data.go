@@ -206,14 +206,14 @@ func flush(ctx context.Context, s *session, req *message.Flush, _ []byte) (messa
 func syncFile(ctx context.Context, s *session, req *message.Sync, _ []byte) (message.Message, error) {
 	f, err := s.file(req.Handle)
 	if err == nil {
-		err = s.retrySync(ctx, func() error { return f.Sync(ctx, req.DataOnly) })
+		err = f.Sync(ctx, req.DataOnly)
 	}
 	return &message.Empty{}, err
 }
 
 // commit makes a file's writes durable, and returns its attributes if it still exists.
 func commit(ctx context.Context, s *session, req *message.Inode) (message.Message, error) {
-	if err := s.retrySync(ctx, func() error { return s.vol.Local.Commit(ctx, req.Ino) }); err != nil {
+	if err := s.vol.Local.Commit(ctx, req.Ino); err != nil {
 		return nil, err
 	}
 	var m message.Attr

@@ -347,7 +347,7 @@ func batch(ctx context.Context, s *session, req *message.Batch, _ []byte) (messa
 }
 
 func syncfs(ctx context.Context, s *session, _ *message.Empty) (message.Message, error) {
-	return &message.Empty{}, s.retrySync(ctx, func() error { return s.fs().Syncfs(ctx) })
+	return &message.Empty{}, s.fs().Syncfs(ctx)
 }
 
 func parent(ctx context.Context, s *session, req *message.Inode) (message.Message, error) {

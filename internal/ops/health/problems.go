@@ -23,6 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/vfs/local"
 )
 
 // Reporter is a part of the cluster that has problems of its own.
@@ -51,6 +52,7 @@ type Checker struct {
 	Copies   *admin.Copies
 	Jobs     *admin.Jobs
 	Survival *Survival
+	Outages  *local.Outages
 
 	Nodes       Nodes
 	Groups      Reporter
@@ -67,6 +69,9 @@ type Checker struct {
 // metadata.
 func (n *Checker) measure(ctx context.Context, out *api.Status) (err error) {
 	n.Drives.Table.Guard.Check(ctx)
+	if w := n.Outages.Waiting(); w.Err != nil {
+		out.Waiting = &api.Waiting{Reads: w.Reads, Writes: w.Writes, Syncs: w.Syncs, Since: w.Since, Reason: problem.FirstLine(w.Err.Error())}
+	}
 	if out.Redundancy, err = n.Copies.Redundancy(ctx); err != nil {
 		return err
 	}
@@ -153,6 +158,11 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	}
 	out = append(out, n.Backups.Problems(n.Backups.Status())...)
 	out = append(out, n.Maintenance.Problems(ctx)...)
+	if w := st.Waiting; w != nil {
+		out = append(out, problem.New("calls_waiting", problem.Warning, "", "programs have been waiting for storage since %s (reads: %d, writes: %d, fsyncs: %d): %s",
+			w.Since.UTC().Format("2006-01-02 15:04:05 MST"), w.Reads, w.Writes, w.Syncs, w.Reason).
+			WithAdvice("Bring back the unreachable drives. The programs then continue by themselves."))
+	}
 	if u := n.Unsaved(); u.Failed != nil {
 		out = append(out, unsavedProblem(&u, failure != nil))
 	}

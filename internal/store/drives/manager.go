@@ -103,6 +103,7 @@ func New(ctx context.Context, o Options) (*Manager, error) {
 	}
 	t.Guard = guard
 	t.Set.SetUnreachable(t.notOpen)
+	t.Set.SetExpected(func(tier string) []drive.Info { return expectedOn(t, tier) })
 	t.Set.SetReconciled(guard.counts)
 	m.entries = newConfigured(m, &m.n.Config)
 	t.queries, t.cancelQueries = context.WithCancel(context.WithoutCancel(ctx))

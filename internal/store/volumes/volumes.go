@@ -64,6 +64,7 @@ type Options struct {
 	Upkeep  *upkeep.Upkeep
 	Backups *backup.Manager
 	Budget  *local.Budget
+	Outages *local.Outages
 	Trace   *trace.Log
 	Clock   clock.Clock
 	Log     *slog.Logger
@@ -326,7 +327,7 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 		StartInGrace: vs.expectClients && vs.o.Sessions() == nil, OnLockConflict: vs.lockWanted, OpenVolumes: vs.locals, Linger: local.DefaultLinger,
 		StartUploads:    vs.Remote.startUploads,
 		OnCopiesChanged: func(ino fsapi.Ino) { vs.copiesChanged(rec.ID, ino) },
-		Meta:            vs.o.Meta, Blob: local.AdaptBlobStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget,
+		Meta:            vs.o.Meta, Blob: local.AdaptBlobStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget, Outages: vs.o.Outages,
 		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAheadBytes: readAhead(sizes.Ahead), CachedInodes: sizes.Inodes, MaxInlineBytes: int(vs.o.Config.Write.Inline),
 		SegmentBytes: sizes.Segment, FreeSpace: vs.o.Drives.Available, IsLocal: vs.o.Drives.Set.IsLocal, AwaitBucket: vs.Remote.wait, ValidatePolicy: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
 	}

@@ -64,11 +64,11 @@ func (f *file) tryAllocate(ctx context.Context, op allocOperation, r *extentEdit
 	if err := fs.writeback.dropPrivilegesBeforeWrite(&f.cred, n); err != nil {
 		return err
 	}
-	if err := fs.writeback.flushNode(n); err != nil {
+	if err := flushInterruptibly(ctx, &fs.writeback, n); err != nil {
 		return err
 	}
 	if err := op.apply(r); err != nil {
-		return err
+		return finalError{err} // some of its steps may have committed
 	}
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: r.off, Len: -1, Door: f.cred.Door.Name})
 	return nil

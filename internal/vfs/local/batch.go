@@ -247,7 +247,11 @@ func (b *batch) commit(again bool) error {
 	}
 	b.stored = nil
 	for _, puts := range byPolicy {
-		st, err := b.store(puts, again)
+		var st *fsapi.StoredData
+		err := b.m.fs.awaitStorage(b.m.ctx, writeCall, func() (err error) {
+			st, err = b.store(puts, again)
+			return err
+		})
 		if err != nil {
 			return err
 		}

@@ -75,7 +75,7 @@ func (f *file) cloneFrom(ctx context.Context, s *cloneSource, off, dstOff, lengt
 	}
 	var done int64
 	err := f.fs.retryWrite(ctx, &f.cred, f.n, &f.version, func() (err error) {
-		done, err = f.cloneExtents(s, off, dstOff, length)
+		done, err = f.cloneExtents(ctx, s, off, dstOff, length)
 		return err
 	})
 	if done > 0 {
@@ -104,16 +104,16 @@ type inlineError struct{ length int64 }
 func (e *inlineError) Error() string { return fmt.Sprintf("%d bytes are stored inline", e.length) }
 
 // cloneExtents flushes both files, then copies extent records in transactions of bounded size.
-func (f *file) cloneExtents(s *cloneSource, off, dstOff, length int64) (int64, error) {
+func (f *file) cloneExtents(ctx context.Context, s *cloneSource, off, dstOff, length int64) (int64, error) {
 	fs := f.fs
 	if s.n != nil && s.n != f.n {
-		if err := fs.syncOtherSession(fs.ctx, s.n, f.cred.Call.Session); err != nil {
+		if err := fs.syncOtherSession(ctx, s.n, f.cred.Call.Session); err != nil {
 			return 0, err
 		}
 	}
 	unlock := lockCopy(s.n, f.n)
 	defer unlock()
-	if err := cmp.Or(f.version.check(fs.ctx, fs, &f.cred, f.n), fs.checkMutable(fs.ctx, f.n), fs.syncOtherSessionLocked(fs.ctx, f.n, f.cred.Call.Session)); err != nil {
+	if err := cmp.Or(f.version.check(fs.ctx, fs, &f.cred, f.n), fs.checkMutable(fs.ctx, f.n), fs.syncOtherSessionLocked(ctx, f.n, f.cred.Call.Session)); err != nil {
 		return 0, err
 	}
 	if err := fs.writeback.dropPrivilegesBeforeWrite(&f.cred, f.n); err != nil {
@@ -123,7 +123,7 @@ func (f *file) cloneExtents(s *cloneSource, off, dstOff, length int64) (int64, e
 		if n == nil {
 			continue
 		}
-		if err := fs.writeback.flushNode(n); err != nil {
+		if err := flushInterruptibly(ctx, &fs.writeback, n); err != nil {
 			return 0, err
 		}
 	}

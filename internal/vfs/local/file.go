@@ -29,6 +29,7 @@ type file struct {
 	accessed   atomic.Bool   // it has served a read that counts for tiering (see scan.go)
 	seenErrSeq atomic.Uint64 // write-back errors up to this number were reported, or predate the handle
 	closed     atomic.Bool
+	gaveUpAt   atomic.Int64 // when a read last stopped waiting for storage, in nanoseconds since 1970
 
 	flocked atomic.Bool // an flock may have been taken through it
 
@@ -251,13 +252,13 @@ func (f *file) writeAs(ctx context.Context, c *fsapi.Cred, p []byte, off int64) 
 // under that lock, retryWrite meets it and calls try again. The caller must hold no lock of a node.
 func (fs *FS) retryWrite(ctx context.Context, c *fsapi.Cred, n *node, g *versionGuard, try func() error) (err error) {
 	for err == nil {
-		switch err = try(); {
+		switch err = fs.awaitStorage(ctx, writeCall, try); {
 		case errors.Is(err, errUnsavedVersion):
 			err = g.preserve(ctx, fs, c, n)
 		case errors.Is(err, errOtherSession):
 			err = fs.syncOtherSession(ctx, n, c.Call.Session)
 		case errors.Is(err, errStaged):
-			err = fs.writeback.drainStaged(n)
+			err = fs.awaitStorage(ctx, writeCall, func() error { return fs.writeback.drainStaged(n) })
 		default:
 			return err
 		}
@@ -448,6 +449,9 @@ func (f *file) Sync(ctx context.Context, _ bool) error {
 	err := f.fs.writeback.syncNode(ctx, f.n)
 	f.fs.stats.syncs.Add(1)
 	f.fs.stats.syncNanos.Add(int64(time.Since(start)))
+	if err != nil && (ctx.Err() != nil || f.fs.o.Outages != nil && errors.Is(err, fsapi.CodeOutage)) {
+		return err // the caller will retry, and must then learn of any loss (D6)
+	}
 	if writebackErr := f.takeWritebackError(); err == nil {
 		err = writebackErr
 	}
@@ -463,20 +467,22 @@ func (wb *writeback) syncNode(ctx context.Context, n *node) error {
 	if pol.Ack == policy.AckAsync {
 		return nil
 	}
-	if err := wb.syncLocal(ctx, n); err != nil || pol.Ack != policy.AckRemote {
-		return err
-	}
-	return syncToBucket(ctx, wb, n, pol.Copies)
+	return wb.awaitSync(ctx, &pol.Policy, func(ctx context.Context) error {
+		if err := wb.syncLocal(ctx, n); err != nil || pol.Ack != policy.AckRemote {
+			return err
+		}
+		return syncToBucket(ctx, wb, n, pol.Copies)
+	})
 }
 
 // syncLocal flushes n and syncs the metadata log. It waits for no copy to a bucket drive.
 func (wb *writeback) syncLocal(ctx context.Context, n *node) error {
-	if !wb.needsRemoteFlush(n) {
+	if !needsSegment(n) {
 		if done, err := wb.syncInGroup(ctx, n); done {
 			return err
 		}
 	}
-	if err := wb.flushNode(n); err != nil {
+	if err := flushInterruptibly(ctx, wb, n); err != nil {
 		return err
 	}
 	return wb.o.Meta.Sync(ctx)

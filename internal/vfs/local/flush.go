@@ -34,12 +34,14 @@ const (
 type writebackError struct {
 	seq     uint64 // counts errors
 	err     error  // the newest
+	delay   error  // why the data waits for storage, which no handle reports; nil: it does not
 	retryAt time.Time
 	backoff time.Duration
 }
 
 // runFlusher is the loop of a write-back goroutine. Dirty data leaves memory only when its flush has committed, or it is truncated
-// or deleted. A failed flush is retried with backoff, and reported to the file's handles (fsync hides no loss, D6).
+// or deleted. A failed flush is retried with backoff. Unless it only met an outage, it is reported to the file's
+// handles (fsync hides no loss, D6).
 func (wb *writeback) runFlusher() {
 	for {
 		w, ok := wb.queue.next()
@@ -685,7 +687,7 @@ func (f *inodeFlush) dropStoredBlocksLocked(ps *pagePool) {
 // resetBackoff clears the retry delay but keeps the error, which a handle may still have to report.
 func (e *writebackError) resetBackoff() *writebackError {
 	if e != nil {
-		e.retryAt, e.backoff = time.Time{}, 0
+		e.delay, e.retryAt, e.backoff = nil, time.Time{}, 0
 	}
 	return e
 }
@@ -734,12 +736,18 @@ func (wb *writeback) recordErrorLocked(n *node, err error) {
 		f = &writebackError{}
 		n.flushErr = f
 	}
-	f.seq++
-	f.err = err
+	wasDelayed := f.delay != nil
+	if wb.isDelay(err) {
+		f.delay = err
+	} else {
+		f.seq++
+		f.err, f.delay = err, nil
+	}
 	f.backoff = min(max(2*f.backoff, minBackoff), maxBackoff)
 	f.retryAt = wb.now().Add(f.backoff)
 	wb.budget.recordFailure(err)
 	switch {
+	case wasDelayed && f.delay != nil: // it has been logged
 	case errors.Is(err, fsapi.Lost): // nothing is left to retry
 	case !errors.Is(err, fsapi.Fenced):
 		wb.o.Log.Warn("write-back failed; the data stays in memory and will be retried", "ino", n.ino, "retry", f.backoff, "err", err)
@@ -839,15 +847,17 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	if err := fs.leases.recallAll(ctx, vfs.LeaseHolderOf(ctx)); err != nil && !errors.Is(err, vfs.ErrServerStopping) {
 		return err
 	}
-	if err := fs.writeback.flushVolume(); err != nil {
-		return err
-	}
-	if err := fs.o.Meta.Sync(ctx); err != nil {
-		return err
-	}
 	_, pol, err := fs.inherited.policiesOf(ctx, fsapi.RootIno)
-	if err != nil || pol.Ack != policy.AckRemote {
+	if err != nil {
 		return err
 	}
-	return fs.writeback.syncRemote(ctx, BucketWait{Copies: pol.Copies, Others: AllData})
+	return fs.awaitSync(ctx, &pol, func(ctx context.Context) error {
+		if err := fs.detach(ctx, fs.writeback.flushVolume); err != nil {
+			return err
+		}
+		if err := fs.o.Meta.Sync(ctx); err != nil || pol.Ack != policy.AckRemote {
+			return err
+		}
+		return fs.writeback.syncRemote(ctx, BucketWait{Copies: pol.Copies, Others: AllData})
+	})
 }

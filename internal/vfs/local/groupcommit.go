@@ -160,11 +160,9 @@ func (group *syncGroup) result(n *node) (done bool, err error) {
 // file alone.
 const maxGroupCommitBytes = 256 << 10
 
-// needsRemoteFlush reports whether n, in a cluster, has writes staged on another machine or too much dirty data for the
-// journal. Its flush crosses the network and would delay its group, whose batches run sequentially.
-func (wb *writeback) needsRemoteFlush(n *node) bool {
-	return wb.o.StoreStaged != nil && (n.lastStagedSeq() != 0 || n.dirtyBytes() > 2*maxGroupCommitBytes)
-}
+// needsSegment reports whether n has writes staged on another machine, or too much dirty data for the journal. Its flush
+// waits for drives and would delay its group, whose batches run sequentially.
+func needsSegment(n *node) bool { return n.lastStagedSeq() != 0 || n.dirtyBytes() > maxJournaledBytes }
 
 // commitGroup flushes the group's files and syncs the log. If the log is in an unreachable bucket, it blocks until ctx ends.
 func (wb *writeback) commitGroup(ctx context.Context, group *syncGroup) {

@@ -212,7 +212,7 @@ func (m *mutation) run(apply func(x *txOp) error) error {
 // runWithoutRecalls is run that fails if a lease or delegation is in the way.
 func (m *mutation) runWithoutRecalls(apply func(x *txOp) error) error {
 	for droppedOrphans := false; ; {
-		switch err := m.attempt(apply); {
+		switch err := m.fs.awaitStorage(m.ctx, writeCall, func() error { return m.attempt(apply) }); {
 		case err == nil:
 			return nil
 		case errors.Is(err, errRestart):
@@ -263,6 +263,9 @@ func (m *mutation) attempt(apply func(x *txOp) error) error {
 	if err != nil {
 		m.exclusiveGate = exclusive || m.inheritanceChanged
 		m.underQuota = m.underQuota || m.foundQuota
+		if m.submitted && fs.isDelay(err) {
+			return finalError{err}
+		}
 		return err
 	}
 	m.publish(seq)
@@ -282,14 +285,19 @@ func (m *mutation) pinAndFlush(u *inodeUse) (err error) {
 	case u.want&needQuiesce != 0:
 		u.n.io.Lock()
 		err = m.fs.syncOtherSessionLocked(m.ctx, u.n, m.c.Call.Session)
-		u.n.flushMu.Lock()
-		if u.have |= needQuiesce | needFlush; err != nil {
+		if err == nil && u.n.hasUncommittedData() {
+			err = flushInterruptibly(m.ctx, &m.fs.writeback, u.n)
+		}
+		if err != nil {
+			u.n.io.Unlock()
 			return err
 		}
+		u.n.flushMu.Lock()
+		u.have |= needQuiesce | needFlush
 		return m.fs.writeback.flushNodeLocked(u.n)
 	case u.want&needFlush != 0:
 		u.have |= needFlush
-		return m.fs.writeback.flushNode(u.n)
+		return flushInterruptibly(m.ctx, &m.fs.writeback, u.n)
 	}
 	return nil
 }

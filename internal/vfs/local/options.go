@@ -37,6 +37,9 @@ type Options struct {
 	Budget        *Budget
 	MaxDirtyBytes int64 // bytes; DefaultMaxDirtyBytes
 
+	// Outages, if set, makes calls wait for unavailable storage instead of failing; volumes may share one.
+	Outages *Outages
+
 	FlushAge       time.Duration // age at which dirty data is written back; DefaultFlushAge
 	Flushers       int           // goroutines that write back; DefaultFlushers
 	SegmentBytes   int64         // bytes of one file that are streamed into one batch; DefaultSegmentBytes

@@ -26,7 +26,12 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if cold {
 		f.readAhead(ctx, off, off+int64(len(p)))
 	}
-	n, stored, err := f.fs.read(ctx, f.n, p, off, sequential, f.cred.Call.Session)
+	var n int
+	var stored bool
+	err := f.fs.awaitRead(ctx, &f.gaveUpAt, func() (err error) {
+		n, stored, err = f.fs.read(ctx, f.n, p, off, sequential, f.cred.Call.Session)
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}

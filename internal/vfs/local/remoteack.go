@@ -139,16 +139,25 @@ func promiseOf(ctx context.Context, wb *writeback, ino, dir fsapi.Ino, copies []
 
 // uploadReplacement has a bucket store the data of n before it replaces a file with ack=remote. The rename may reach the
 // bucket at any time, and the loss of the machine would then leave neither file (D2). Either node may be nil. It fails only
-// if it is interrupted: fsync reports the other errors.
+// if it stops waiting: fsync reports the other errors.
 func uploadReplacement(ctx context.Context, wb *writeback, n, replaced *node) error {
 	if n == nil || replaced == nil || n.typ != fsapi.TypeRegular {
 		return nil
 	}
-	if pol, err := wb.inherited.policyOf(ctx, replaced); err == nil && pol.Ack == policy.AckRemote && wb.flushNode(n) == nil {
-		_ = wb.syncRemote(ctx, BucketWait{Copies: pol.Copies, Files: []fsapi.Ino{n.ino}, Shared: true, DataOnly: true})
-		return vfs.Interrupted(ctx)
+	pol, err := wb.inherited.policyOf(ctx, replaced)
+	if err != nil || pol.Ack != policy.AckRemote {
+		return nil
 	}
-	return nil
+	err = wb.awaitSync(ctx, &pol.Policy, func(ctx context.Context) error {
+		if err := flushInterruptibly(ctx, wb, n); err != nil {
+			return err
+		}
+		return wb.syncRemote(ctx, BucketWait{Copies: pol.Copies, Files: []fsapi.Ino{n.ino}, Shared: true, DataOnly: true})
+	})
+	if errors.Is(err, fsapi.CodeOutage) {
+		return err
+	}
+	return vfs.Interrupted(ctx)
 }
 
 // syncRemote blocks until a bucket has the metadata, and the locally durable data that w names.

@@ -68,12 +68,19 @@ func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override
 	if override.Governance && !isAdmin(c) {
 		return fsapi.Errorf(fsapi.NotPermitted, "only an administrator overrides retention")
 	}
-	n.io.Lock()
-	defer n.io.Unlock()
-	if err := cmp.Or(fs.syncOtherSessionLocked(ctx, n, c.Call.Session), fs.writeback.flushNode(n)); err != nil {
+	err := fs.awaitStorage(ctx, writeCall, func() error {
+		n.io.Lock()
+		err := cmp.Or(fs.syncOtherSessionLocked(ctx, n, c.Call.Session), flushInterruptibly(ctx, &fs.writeback, n))
+		if err != nil {
+			n.io.Unlock()
+		}
+		return err
+	})
+	if err != nil {
 		return err
 	}
-	err := fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
+	defer n.io.Unlock()
+	err = fs.names.updateInode(c, n, func(tx *meta.Tx, in *meta.Inode) error {
 		old, err := tx.Retention(in)
 		if err != nil {
 			return err

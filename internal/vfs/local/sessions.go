@@ -86,9 +86,11 @@ func (n *node) lastAppendInLocked(pieces []flushPiece) *replayableWrites {
 // syncOtherSession makes another session's writes to n durable, so that s may read and change it (D12).
 func (fs *FS) syncOtherSession(ctx context.Context, n *node, s fsapi.SessionID) error {
 	for {
-		n.io.Lock()
-		err := fs.syncOtherSessionLocked(ctx, n, s)
-		n.io.Unlock()
+		err := fs.awaitStorage(ctx, syncCall, func() error {
+			n.io.Lock()
+			defer n.io.Unlock()
+			return fs.syncOtherSessionLocked(ctx, n, s)
+		})
 		if !errors.Is(err, vfs.ErrSessionEnding) || fs.closed.Load() {
 			return err
 		}
@@ -136,9 +138,9 @@ func (fs *FS) syncOtherSessionLocked(ctx context.Context, n *node, s fsapi.Sessi
 	if u == nil {
 		return nil
 	}
-	err := fs.writeback.flushNode(n)
+	err := flushInterruptibly(ctx, &fs.writeback, n)
 	if errors.Is(err, fsapi.Lost) { // the writer is lost too: open handles report the error, and others see the earlier content
-		err = fs.writeback.flushNode(n)
+		err = flushInterruptibly(ctx, &fs.writeback, n)
 	}
 	if err != nil {
 		return err
@@ -198,7 +200,7 @@ func (fs *FS) NeedsReplay(ctx context.Context, ino fsapi.Ino) bool {
 func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
 	if n := fs.names.nodes.pinCached(ino); n != nil {
 		defer n.unpin()
-		return fs.writeback.syncLocal(ctx, n)
+		return fs.awaitSync(ctx, &policy.Policy{}, func(ctx context.Context) error { return fs.writeback.syncLocal(ctx, n) })
 	}
 	return fs.o.Meta.Sync(ctx)
 }

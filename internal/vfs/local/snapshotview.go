@@ -206,6 +206,8 @@ func (v snapshotView) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fl
 
 // snapshotFile is an open file of a snapshot.
 type snapshotFile struct {
+	gaveUpAt atomic.Int64 // see awaitRead
+
 	fs      *FS
 	id      fsapi.SnapshotID
 	origIno fsapi.Ino
@@ -259,7 +261,7 @@ func (f *snapshotFile) ReadAt(ctx context.Context, p []byte, off int64) (int, er
 			return 0, err
 		}
 		part := rest[:min(end-at, int64(len(rest)))]
-		if err := f.readExtents(ctx, exts, part, at); err != nil {
+		if err := f.fs.awaitRead(ctx, &f.gaveUpAt, func() error { return f.readExtents(ctx, exts, part, at) }); err != nil {
 			return 0, err
 		}
 		rest, at = rest[len(part):], at+int64(len(part))

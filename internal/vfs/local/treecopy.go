@@ -522,7 +522,7 @@ func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, 
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(t.fs.syncOtherSessionLocked(ctx, n, t.c.Call.Session), t.fs.writeback.flushNode(n)); err != nil {
+	if err := cmp.Or(t.fs.syncOtherSessionLocked(ctx, n, t.c.Call.Session), flushInterruptibly(ctx, &t.fs.writeback, n)); err != nil {
 		return err
 	}
 	changed := false

@@ -33,7 +33,7 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 		if !n.gone && (n.dirtyLocked() || len(n.flushes) > 0) {
 			f := file{ino: n.ino, bytes: n.dirtyBytesLocked()}
 			if n.flushErr != nil {
-				u.Err = cmp.Or(u.Err, n.flushErr.err)
+				u.Err = cmp.Or(u.Err, n.flushErr.delay, n.flushErr.err)
 			}
 			u.Bytes += f.bytes
 			files = append(files, f)
