@@ -391,6 +391,8 @@ type GC struct {
 	Ratio       float64       `toml:"ratio" doc:"Strake rewrites a segment when less than this part of it is needed. 0: only on drives that are nearly full."`
 	Interval    time.Duration `toml:"interval" doc:"Time between two passes."`
 	DefragAfter time.Duration `toml:"defrag_after" doc:"How long a fragmented part of a file must be unchanged before Strake rewrites it. 0: only with 'strake job start defrag'."`
+
+	TrashGivesWay bool `toml:"trash_gives_way" doc:"Count the trash as free space, and delete its oldest files early when a write needs their space. false: such a write fails."`
 }
 
 // Scrub is [scrub].
@@ -465,7 +467,7 @@ func Default() Config {
 			Gather: 1 << 30, GatherAge: time.Hour, UploadAge: time.Minute,
 		},
 		DiskCache: DiskCache{Page: 256 << 10, Bucket: 8 << 30, Thumbnails: 4 << 30},
-		GC:        GC{Delay: 10 * time.Minute, Grace: 7 * 24 * time.Hour, Ratio: 0.5, Interval: time.Minute, DefragAfter: 10 * time.Minute},
+		GC:        GC{Delay: 10 * time.Minute, Grace: 7 * 24 * time.Hour, Ratio: 0.5, Interval: time.Minute, DefragAfter: 10 * time.Minute, TrashGivesWay: true},
 		Scrub:     Scrub{Shallow: 24 * time.Hour, Deep: 30 * 24 * time.Hour, Sample: 0.05, Download: 50 << 30},
 		Repair:    Repair{After: time.Hour},
 		Jobs:      Jobs{Running: 2, Rate: 64 << 20, Orphans: 24 * time.Hour, Rebalance: time.Minute},

@@ -739,6 +739,7 @@ func (wb *writeback) recordErrorLocked(n *node, err error) {
 	wasDelayed := f.delay != nil
 	if wb.isDelay(err) {
 		f.delay = err
+		wb.o.Outages.probe()
 	} else {
 		f.seq++
 		f.err, f.delay = err, nil

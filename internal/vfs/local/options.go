@@ -62,6 +62,12 @@ type Options struct {
 
 	// FreeSpace returns the free space for data with these copies. If it is nil, no write is refused in advance.
 	FreeSpace func(ctx context.Context, copies []policy.Copy) (FreeSpace, error)
+	// Offer is FreeSpace plus the space that MakeRoom would give up (D30). trash is the part of the volume's usage that
+	// statfs leaves out. Offer and MakeRoom are set together, or both nil.
+	Offer func(ctx context.Context, copies []policy.Copy) (free FreeSpace, trash int64, err error)
+	// MakeRoom gives up some space towards need free bytes, and returns fsapi.NoSpace if it cannot. Only with wait does it
+	// wait for space that cannot be given up right now. With need 0 it works ahead in the background, and does not block.
+	MakeRoom func(ctx context.Context, copies []policy.Copy, need int64, wait bool) error
 	// IsLocal reports whether a small segment with these copies is cheap (blob.DriveSet.IsLocal). Write-back then
 	// gathers files that are not due yet, and avoids the journal. It must be fast. nil: never.
 	IsLocal func(copies []policy.Copy) bool

@@ -33,6 +33,8 @@ type Outages struct {
 	// SyncBlocked, if set, returns an error with fsapi.CodeOutage while a sync with these copies cannot complete. The
 	// metadata log and uploads retry by themselves, so that such a sync blocks without failing. It must do no I/O.
 	SyncBlocked func(copies []policy.Copy, ackRemote bool) error
+	// Probe, if set, is called again and again while data or calls wait, to have the drives probed. It must not block.
+	Probe func()
 
 	mu    sync.Mutex
 	calls map[*waitingCall]error // with the error of the last attempt, or nil; guarded by mu
@@ -86,6 +88,12 @@ func (o *Outages) blocked(c *waitingCall) error {
 		return nil
 	}
 	return o.SyncBlocked(c.policy.Copies, c.policy.Ack == policy.AckRemote)
+}
+
+func (o *Outages) probe() {
+	if o.Probe != nil {
+		o.Probe()
+	}
 }
 
 func (o *Outages) record(c *waitingCall, err error) {
@@ -143,6 +151,7 @@ func (v *volume) awaitRead(ctx context.Context, gaveUpAt *atomic.Int64, try func
 // retryDelayed continues a call whose first attempt has returned err.
 func (v *volume) retryDelayed(ctx context.Context, c *waitingCall, err error, try func() error) error {
 	for pause := minOutagePause; v.isDelay(err); pause = min(2*pause, maxOutagePause) {
+		v.o.Outages.probe()
 		waited, retries := v.now().Sub(c.since), vfs.CallerOf(ctx).Retries
 		switch {
 		case retries && waited >= RetryingWait, c.kind == readCall && waited >= v.o.Outages.ReadWait:
@@ -172,10 +181,10 @@ func (v *volume) awaitSync(ctx context.Context, pol *policy.Policy, try func(con
 	c := &waitingCall{kind: syncCall, policy: pol, since: v.now()}
 	o.record(c, nil)
 	defer o.remove(c)
-	if vfs.CallerOf(ctx).Retries {
+	if vfs.CallerOf(ctx).Retries || pol.Ack == policy.AckRemote {
 		bounded, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
-		defer time.AfterFunc(RetryingWait, func() { o.cancelWhenBlocked(bounded, c, cancel) }).Stop()
+		defer time.AfterFunc(RetryingWait, func() { o.watch(bounded, c, cancel) }).Stop()
 		ctx = bounded
 	}
 	err := v.retryDelayed(ctx, c, try(ctx), func() error { return try(ctx) })
@@ -185,11 +194,14 @@ func (v *volume) awaitSync(ctx context.Context, pol *policy.Policy, try func(con
 	return err
 }
 
-// cancelWhenBlocked ends a sync once its storage is known to be unavailable. One that is merely slow goes on.
-func (o *Outages) cancelWhenBlocked(ctx context.Context, c *waitingCall, cancel context.CancelCauseFunc) {
+// watch follows a long sync. If its client can retry, it ends the sync once the storage is known to be unavailable. One
+// that is merely slow goes on.
+func (o *Outages) watch(ctx context.Context, c *waitingCall, cancel context.CancelCauseFunc) {
 	for ctx.Err() == nil {
 		if err := o.blocked(c); err != nil {
-			cancel(err)
+			if o.probe(); vfs.CallerOf(ctx).Retries {
+				cancel(err)
+			}
 		}
 		select {
 		case <-ctx.Done():
