@@ -100,6 +100,12 @@ type Versioned interface {
 	KeepsDeleted(ctx context.Context, prefix string) (bool, error)
 }
 
+// ClassChecker is a Store that can test its storage class, which small objects do not get.
+type ClassChecker interface {
+	// CheckClass asks the provider to accept Info.Class for an unused key. It stores nothing.
+	CheckClass(ctx context.Context, key string) error
+}
+
 // Writer writes one object from its start to its end. One goroutine at a time.
 type Writer interface {
 	// Write copies p. It may wait for parts written earlier.
@@ -155,7 +161,7 @@ type Object struct {
 type Info struct {
 	Kind     string // "s3", "gcs", "azure", "dir", "mem"
 	URL      string // for people and for opening it again; never a secret
-	Class    string // storage class of new objects, as the provider calls it; empty: the bucket's own
+	Class    string // storage class of large, long-lived objects, as the provider calls it; empty: the bucket's own
 	PartSize int64  // bytes; see Store.Create
 }
 

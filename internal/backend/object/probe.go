@@ -43,6 +43,11 @@ func Probe(ctx context.Context, s Store) (c Capabilities, err error) {
 		if c, err = probePut(ctx, s, key); err != nil {
 			return err
 		}
+		if classes, ok := s.(ClassChecker); ok {
+			if err := classes.CheckClass(ctx, key+"-class"); errors.Is(err, fsapi.Invalid) { // other errors are not about the class
+				return err
+			}
+		}
 		if c.Parts = true; c.IfAbsent {
 			c.Parts, c.PartsRefused, err = probeParts(ctx, s, key)
 		}

@@ -38,7 +38,7 @@ type Options struct {
 	// Endpoint is the URL of the account's blob service; empty:
 	// https://ACCOUNT.blob.core.windows.net.
 	Endpoint string
-	// Class is the access tier of new blobs, "Cool"; empty: the account's own.
+	// Class is the access tier of large, long-lived blobs, "Cool"; empty: the account's own.
 	Class string
 	// ConnectionString and AccountKey are secrets.
 	ConnectionString, AccountKey string
@@ -54,11 +54,12 @@ func Open(o Options) (*provider.Store, error) {
 	}
 	query := o.query()
 	o.environment()
-	client, err := o.client()
+	conns := &http.Client{Transport: provider.NewTransport()}
+	client, err := o.client(conns)
 	if err != nil {
 		return nil, err
 	}
-	b := &bucket{client: client, traits: provider.Traits{
+	b := &bucket{client: client, conns: conns, traits: provider.Traits{
 		Kind: "azure", URL: "az://" + o.Container, Query: query, Class: o.Class,
 		DeleteBatch: 256, MaxParts: 50_000, MinPart: 1, Whole: provider.Whole,
 	}}
@@ -75,8 +76,9 @@ func (o *Options) environment() {
 }
 
 // client makes the client that the credentials call for.
-func (o *Options) client() (*container.Client, error) {
+func (o *Options) client(conns *http.Client) (*container.Client, error) {
 	opts := &container.ClientOptions{}
+	opts.Transport = conns
 	opts.Retry = policy.RetryOptions{MaxRetries: -1} // provider.Store makes the attempts
 	opts.PerCallPolicies = []policy.Policy{&serverTime{}}
 	opts.PerRetryPolicies = []policy.Policy{pacing{}}
@@ -143,6 +145,7 @@ func (o *Options) query() string {
 // bucket is a provider.API.
 type bucket struct {
 	client *container.Client
+	conns  *http.Client
 	traits provider.Traits
 }
 
@@ -152,4 +155,7 @@ var _ provider.API = (*bucket)(nil)
 func (b *bucket) Traits() provider.Traits { return b.traits }
 
 // Close implements provider.API.
-func (b *bucket) Close() error { return nil }
+func (b *bucket) Close() error {
+	b.conns.CloseIdleConnections()
+	return nil
+}

@@ -3,6 +3,7 @@ package azure
 import (
 	"errors"
 	"net/http"
+	"net/url"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
@@ -29,13 +30,26 @@ func kinded(err error) error {
 	var answer *azcore.ResponseError
 	var login *azidentity.AuthenticationFailedError
 	switch {
-	case errors.As(err, &login):
+	case errors.As(err, &login) && provider.Unavailable(login.RawResponse):
+		return fsapi.Wrap(fsapi.Busy, provider.Brief(err, err.Error(), ""), "the token service is unavailable")
+	case login != nil:
 		return fsapi.Wrap(fsapi.Unauthorized, provider.Brief(err, err.Error(), ""), "credentials")
 	case errors.As(err, &answer):
-		return refused(err, answer)
+		return refused(responseError{answer}, answer)
+	}
+	if sending, ok := errors.AsType[*url.Error](err); ok { // its URL may hold a shared access signature
+		err = sending.Err
 	}
 	return fsapi.Wrap(provider.KindOfFailure(err), provider.Brief(err, err.Error(), ""), "no answer")
 }
+
+// responseError gives the status and the code of a refusal the names that S3's errors use.
+type responseError struct{ answer *azcore.ResponseError }
+
+func (e responseError) Error() string       { return e.answer.Error() }
+func (e responseError) Unwrap() error       { return e.answer }
+func (e responseError) HTTPStatusCode() int { return e.answer.StatusCode }
+func (e responseError) ErrorCode() string   { return e.answer.ErrorCode }
 
 // refused is kinded for an answer that is an error. Azure puts the message into the line of
 // the status.
@@ -47,6 +61,8 @@ func refused(err error, answer *azcore.ResponseError) error {
 	}
 	help := held(answer)
 	switch {
+	case kind == fsapi.NotExist && answer.ErrorCode == "" && answer.RawResponse != nil && header.Get("X-Ms-Request-Id") == "":
+		kind, help = fsapi.IO, "the answer is not from Azure: check the proxy and the endpoint"
 	case kind == fsapi.Archived:
 		help = provider.ArchivedText
 	case answer.StatusCode == http.StatusForbidden && help == "":

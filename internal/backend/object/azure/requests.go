@@ -110,13 +110,12 @@ func conditions(c object.Condition) *blob.AccessConditions {
 	return &blob.AccessConditions{ModifiedAccessConditions: m}
 }
 
-// tier is the access tier of new blobs; nil: the account's.
-func (b *bucket) tier() *blob.AccessTier {
-	if b.traits.Class == "" {
+// tier is the access tier of a new blob; nil: the account's.
+func tier(o provider.PutOptions) *blob.AccessTier {
+	if o.Class == "" {
 		return nil
 	}
-	tier := blob.AccessTier(b.traits.Class)
-	return &tier
+	return new(blob.AccessTier(o.Class))
 }
 
 func metadata(o provider.PutOptions) map[string]*string {
@@ -127,7 +126,7 @@ func metadata(o provider.PutOptions) map[string]*string {
 // Put implements provider.API.
 func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions) (object.Version, error) {
 	out, err := b.client.NewBlockBlobClient(key).Upload(ctx, streaming.NopCloser(body), &blockblob.UploadOptions{
-		Metadata: metadata(o), Tier: b.tier(), AccessConditions: conditions(o.Cond),
+		Metadata: metadata(o), Tier: tier(o), AccessConditions: conditions(o.Cond),
 	})
 	if err != nil {
 		return "", kindedWrite(err, o.Cond)

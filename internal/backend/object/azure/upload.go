@@ -5,12 +5,15 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/streaming"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blockblob"
 
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // upload is a list of blocks to be. There is no beginning and no giving up:
@@ -24,6 +27,10 @@ type upload struct {
 
 // Begin implements provider.API.
 func (b *bucket) Begin(_ context.Context, key string, o provider.PutOptions) (provider.Upload, error) {
+	// Azure would refuse a wrong tier only at the end.
+	if !slices.Contains([]string{"", "hot", "cool", "cold", "archive", "premium", "smart"}, strings.ToLower(o.Class)) {
+		return nil, fsapi.Errorf(fsapi.Invalid, "there is no such access tier: give Hot, Cool or Cold")
+	}
 	return &upload{b: b, key: key, opts: o}, nil
 }
 
@@ -46,7 +53,7 @@ func (u *upload) Complete(ctx context.Context, n int) (object.Version, error) {
 		ids[i] = u.id(i)
 	}
 	out, err := u.b.client.NewBlockBlobClient(u.key).CommitBlockList(ctx, ids, &blockblob.CommitBlockListOptions{
-		Metadata: metadata(u.opts), Tier: u.b.tier(), AccessConditions: conditions(u.opts.Cond),
+		Metadata: metadata(u.opts), Tier: tier(u.opts), AccessConditions: conditions(u.opts.Cond),
 	})
 	if err != nil {
 		return "", kindedWrite(err, u.opts.Cond)

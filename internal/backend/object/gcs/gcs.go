@@ -37,7 +37,7 @@ type Options struct {
 	// Endpoint is the URL of a server that wants no credentials, for tests;
 	// empty: that of $STORAGE_EMULATOR_HOST, or Google's.
 	Endpoint string
-	// Class is the storage class of new objects, "NEARLINE"; empty: the
+	// Class is the storage class of large, long-lived objects, "NEARLINE"; empty: the
 	// bucket's own.
 	Class string
 	// CredentialsFile is the JSON file of a service account or of workload
@@ -55,8 +55,7 @@ func Open(ctx context.Context, o Options) (*provider.Store, error) {
 	}
 	b := &bucket{name: o.Bucket, class: o.Class, query: o.query()}
 	o.Endpoint = cmp.Or(o.Endpoint, os.Getenv(emulatorEnv))
-	base := http.DefaultTransport.(*http.Transport).Clone()
-	base.MaxIdleConnsPerHost = 32
+	base := provider.NewTransport()
 	b.client = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	if o.Endpoint != "" {
 		if !strings.Contains(o.Endpoint, "://") {
@@ -65,7 +64,8 @@ func Open(ctx context.Context, o Options) (*provider.Store, error) {
 		b.host, b.client.Transport = strings.TrimSuffix(o.Endpoint, "/"), base
 		return provider.New(b, o.Options)
 	}
-	source, err := o.credentials(ctx)
+	// A request for a token ignores the context of the call that needs it.
+	source, err := o.credentials(context.WithValue(ctx, oauth2.HTTPClient, &http.Client{Transport: base, Timeout: provider.DefaultTimeout}))
 	if err != nil {
 		return nil, err
 	}

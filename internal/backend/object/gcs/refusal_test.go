@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/gcs"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/backoff"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // TestRateLimits asks again where a limit of rate was exceeded, in whatever way that is told.
@@ -77,5 +80,24 @@ func TestRetryAfter(t *testing.T) {
 	begin := time.Now()
 	if _, err := s.Stat(t.Context(), "x"); err != nil || time.Since(begin) < time.Second {
 		t.Errorf("after %v: %v", time.Since(begin), err)
+	}
+}
+
+// An outage of the token service says nothing about the credentials. No request gets past that service.
+func TestTokenService(t *testing.T) {
+	t.Setenv("STORAGE_EMULATOR_HOST", "")
+	for status, want := range map[int]fsapi.Failure{500: fsapi.FailureUnavailable, 429: fsapi.FailureUnavailable, 400: fsapi.FailureRefused} {
+		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		file := filepath.Join(t.TempDir(), "credentials")
+		os.WriteFile(file, fmt.Appendf(nil, `{"type":"authorized_user","refresh_token":"x","token_uri":%q}`, srv.URL), 0o600)
+		s, err := gcs.Open(t.Context(), gcs.Options{Bucket: "bucket", CredentialsFile: file, Options: provider.Options{Retry: backoff.Policy{Attempts: 1}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Stat(t.Context(), "x"); fsapi.FailureOf(err) != want {
+			t.Errorf("%d: %v, want %v", status, err, want)
+		}
+		s.Close()
+		srv.Close()
 	}
 }

@@ -62,6 +62,9 @@ func (b *bucket) do(req *http.Request) (*http.Response, error) {
 	resp, err := b.client.Do(req)
 	if err != nil {
 		if token, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+			if provider.Unavailable(token.Response) {
+				return nil, fsapi.Wrap(fsapi.Busy, err, "the token service is unavailable")
+			}
 			help := "credentials"
 			if token.Response != nil { // a token is asked for with the time, which must be right
 				help = cmp.Or(provider.ClockText(provider.ClockOff(token.Response.Header)), help)
@@ -101,8 +104,14 @@ func (r *refusal) Unwrap() error {
 	if r.status == http.StatusForbidden && strings.Contains(strings.ToLower(r.said), "ratelimitexceeded") {
 		return fsapi.Busy
 	}
+	if r.status == http.StatusNotFound && strings.Contains(r.said, "bucket does not exist") {
+		return fsapi.NoDevice
+	}
 	return provider.KindOfStatus(r.status)
 }
+
+// HTTPStatusCode returns the status, under the name that S3's errors use.
+func (r *refusal) HTTPStatusCode() int { return r.status }
 
 // status is the HTTP status of a refusal, or 0.
 func status(err error) int {
@@ -242,7 +251,7 @@ func (b *bucket) upload() string {
 
 // resource describes an object to be made.
 func (b *bucket) resource(key string, o provider.PutOptions) resource {
-	return resource{Name: key, StorageClass: b.class, Metadata: map[string]string{markName: string(o.Mark)}}
+	return resource{Name: key, StorageClass: o.Class, Metadata: map[string]string{markName: string(o.Mark)}}
 }
 
 // made is the version of the object that an answer tells of.

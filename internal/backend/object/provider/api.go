@@ -90,6 +90,8 @@ type Mark string
 type PutOptions struct {
 	Cond object.Condition
 	Mark Mark
+	// Class is the storage class of this object; empty: the bucket's default.
+	Class string
 	// PartSize is bytes of each part of an upload but the last; 0 for Put.
 	PartSize int64
 }

@@ -53,6 +53,9 @@ type Options struct {
 	// Send and Receive pace the bodies of uploads and downloads, in every attempt; nil: no limit.
 	// Waiting for them causes no timeout.
 	Send, Receive Pacer
+	// LongLived reports whether the object of a key, without Prefix, is likely to stay for months. Only those get a
+	// cold storage class; nil: none does.
+	LongLived func(key string) bool
 	// Counts takes the store's requests, and Store.Requests returns its totals; nil: the store has its own.
 	Counts *Counts
 	// Tell is told of each request as it ends, by the goroutine that made it; nil: nobody is.
@@ -114,6 +117,9 @@ func New(api API, o Options) (*Store, error) {
 		api: api, opts: o, traits: t, counts: cmp.Or(o.Counts, &Counts{}), versioned: versioned,
 		label: strings.TrimSuffix(t.URL, "/"),
 		slots: make(chan struct{}, o.Parallel), budget: budget{m: o.Hold, whole: t.Whole, part: o.PartSize}, idle: make(chan struct{}), writers: map[*writer]struct{}{},
+	}
+	if t.Class != "" {
+		s.api = classed{api, s}
 	}
 	if o.Prefix != "" {
 		if err := object.CheckKey(o.Prefix); err != nil {

@@ -100,11 +100,20 @@ func refused(err error, answer *smithyhttp.ResponseError) error {
 		kind = fsapi.NoSpace
 	}
 	help := advice(err, kind, answer)
+	if code(err) == "NotFound" && fromProxy(answer.Response.Response) { // the SDK has made the code up
+		kind, help = fsapi.IO, "the answer is not from an S3 service: check the proxy and the endpoint"
+	}
 	err = provider.Brief(err, said, header.Get("X-Amz-Request-Id"))
 	if help != "" {
 		return fsapi.Wrap(kind, err, help)
 	}
 	return provider.Later(fsapi.Errorf(kind, "%w", err), answer.HTTPStatusCode(), header)
+}
+
+// fromProxy reports whether a 404 lacks every sign of an S3 service, so that it says nothing about the object (D28).
+func fromProxy(r *http.Response) bool {
+	bodyless := r.Request == nil || r.Request.Method == http.MethodHead || r.Request.Method == http.MethodDelete
+	return !bodyless && r.Header.Get("X-Amz-Request-Id") == "" && !strings.Contains(r.Header.Get("Content-Type"), "xml")
 }
 
 // advice is what somebody can do about a refusal; "" where nothing is known.
@@ -118,9 +127,8 @@ func advice(err error, kind fsapi.Kind, answer *smithyhttp.ResponseError) string
 	if answer.HTTPStatusCode() == http.StatusRequestEntityTooLarge && code(err) != "EntityTooLarge" {
 		return provider.TooBigText
 	}
-	region := answer.Response.Header.Get("X-Amz-Bucket-Region")
-	if region != "" && (answer.HTTPStatusCode() == http.StatusMovedPermanently || code(err) == "AuthorizationHeaderMalformed") {
-		return "the bucket is in the region " + region + ": add region=" + region + " to its URL"
+	if region := otherRegion(err); region != "" && code(err) != "BadRequest" { // a HEAD does not say why it was refused
+		return "the bucket is in the region " + region + ": add region=" + region + " to its URL, and give that region's endpoint if it has its own"
 	}
 	return provider.ClockText(clockOff(err))
 }

@@ -39,6 +39,12 @@ func newPlace(o Options) *place {
 	return p
 }
 
+// regionalEndpoint matches the endpoints that serve only the region in their name.
+var regionalEndpoint = regexp.MustCompile(`^(https?://s3)(?:\.[a-z0-9-]+)?\.((?:wasabisys|amazonaws)\.com/?)$`)
+
+// regionName matches a region that is safe in a host name.
+var regionName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,64}$`)
+
 // ResolveEndpoint implements s3.EndpointResolverV2. It is asked before each attempt.
 func (p *place) ResolveEndpoint(ctx context.Context, params s3.EndpointParameters) (smithyendpoints.Endpoint, error) {
 	if p.inPath.Load() {
@@ -47,13 +53,16 @@ func (p *place) ResolveEndpoint(ctx context.Context, params s3.EndpointParameter
 	}
 	if region := p.region.Load(); region != nil {
 		params.Region = region
+		if params.Endpoint != nil {
+			params.Endpoint = new(regionalEndpoint.ReplaceAllString(*params.Endpoint, "${1}."+*region+".${2}"))
+		}
 	}
 	return p.EndpointResolverV2.ResolveEndpoint(ctx, params)
 }
 
 // learn reports whether an error says that the bucket is to be asked for elsewhere.
 func (p *place) learn(err error) bool {
-	if region := otherRegion(err); region != "" {
+	if region := otherRegion(err); regionName.MatchString(region) {
 		p.region.Store(&region)
 		return true
 	}
@@ -94,7 +103,7 @@ func otherRegion(err error) string {
 	switch answer.HTTPStatusCode() {
 	case http.StatusMovedPermanently, http.StatusBadRequest:
 		switch code(err) {
-		case "PermanentRedirect", "AuthorizationHeaderMalformed", "InvalidRegion",
+		case "PermanentRedirect", "AuthorizationHeaderMalformed", "InvalidRegion", "IllegalLocationConstraintException",
 			"MovedPermanently", "BadRequest": // what the client makes of the status of a HEAD
 			return answer.Response.Header.Get(regionHeader)
 		}
@@ -102,7 +111,8 @@ func otherRegion(err error) string {
 	return ""
 }
 
-var regionElement = regexp.MustCompile(`<Region>([a-zA-Z0-9._-]{1,64})</Region>`)
+// regionElement finds the region in a refusal. Amazon names an opt-in region only in the message.
+var regionElement = regexp.MustCompile(`<Region>([^<]+)</Region>|The ([a-z-]+[0-9]+) location constraint is incompatible`)
 
 // regions has refusals tell the region in a header: not all services do, but most name it
 // in the text ("AuthorizationHeaderMalformed", Error Responses, Amazon S3 API Reference).
@@ -117,7 +127,7 @@ func regions(stack *middleware.Stack) error {
 		answer.Body.Close()
 		answer.Body = io.NopCloser(strings.NewReader(string(text)))
 		if m := regionElement.FindSubmatch(text); rerr == nil && m != nil {
-			answer.Header.Set(regionHeader, string(m[1]))
+			answer.Header.Set(regionHeader, string(m[1])+string(m[2]))
 		}
 		return out, metadata, err
 	}

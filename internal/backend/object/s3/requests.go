@@ -83,7 +83,7 @@ func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o 
 func (b *bucket) put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions, p preconditions, sum *string) (object.Version, error) {
 	out, err := b.client.PutObject(ctx, &s3.PutObjectInput{
 		Bucket: &b.name, Key: &key, Body: io.NewSectionReader(body, 0, body.Size()), ContentLength: aws.Int64(body.Size()), ChecksumCRC32C: sum,
-		IfNoneMatch: p.noneMatch, IfMatch: p.match, StorageClass: types.StorageClass(b.traits.Class),
+		IfNoneMatch: p.noneMatch, IfMatch: p.match, StorageClass: types.StorageClass(o.Class),
 		Metadata: map[string]string{markName: string(o.Mark)},
 	}, b.checks.options(sum)...)
 	if err != nil {

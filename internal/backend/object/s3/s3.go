@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -38,7 +39,7 @@ type Options struct {
 	// compares checksums: for networks that others can write to. With TLS they never
 	// are.
 	SignedPayload bool
-	// Class is the storage class of new objects, "STANDARD_IA"; empty: the
+	// Class is the storage class of large, long-lived objects, "STANDARD_IA"; empty: the
 	// bucket's own.
 	Class string
 	// Profile of the shared configuration; empty: $AWS_PROFILE, or default.
@@ -154,6 +155,9 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 func (o Options) client(c *s3.Options) {
 	at := newPlace(o)
 	c.Retryer, c.EndpointResolverV2 = once{place: at}, at
+	if own, ok := c.HTTPClient.(*awshttp.BuildableClient); ok { // it has the authorities of AWS_CA_BUNDLE
+		c.HTTPClient = own.WithTransportOptions(provider.TuneTransport)
+	}
 	c.HTTPSignerV4, c.HTTPClient = signer{c.HTTPSignerV4}, pacedClient{c.HTTPClient}
 	c.APIOptions = append(c.APIOptions, readableTimes, regions)
 	if o.Endpoint != "" {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,7 +53,7 @@ func (b *bucket) Begin(ctx context.Context, key string, o provider.PutOptions) (
 // begin is Begin of an upload that is checked by an algorithm; empty: by none.
 func (b *bucket) begin(ctx context.Context, key string, o provider.PutOptions, algorithm types.ChecksumAlgorithm) (provider.Upload, error) {
 	out, err := b.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-		Bucket: &b.name, Key: &key, StorageClass: types.StorageClass(b.traits.Class),
+		Bucket: &b.name, Key: &key, StorageClass: types.StorageClass(o.Class),
 		Metadata:          map[string]string{markName: string(o.Mark)},
 		ChecksumAlgorithm: algorithm,
 	})
@@ -113,7 +114,8 @@ func (u *upload) Complete(ctx context.Context, n int) (object.Version, error) {
 	u.mu.Unlock()
 	return u.b.conditional(ctx, u.key, u.opts.Cond, &u.b.unquotedComplete, func(p preconditions) (object.Version, error) {
 		v, err := u.complete(ctx, parts, p)
-		if u.sums && !u.confirmed && (refusal(err) || code(err) == "MalformedXML" || code(err) == "InvalidPart") {
+		// Google takes only numbers and ETags here, whatever it has said of the algorithm.
+		if u.sums && (strings.HasPrefix(code(err), "Malformed") || !u.confirmed && (refusal(err) || code(err) == "InvalidPart")) {
 			for i := range parts {
 				parts[i].ChecksumCRC32C = nil
 			}
