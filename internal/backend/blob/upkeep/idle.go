@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -36,9 +37,9 @@ func (k *idleSkipper) noteActivity(now time.Time) {
 	}
 }
 
-// startUnlessIdle starts a job without arguments, unless the last one of its kind succeeded and nothing has happened
+// startUnlessIdle starts a job, unless the last one of its kind succeeded and nothing has happened
 // since well before it began: the orphan sweep leaves young blobs to its next run.
-func (k *idleSkipper) startUnlessIdle(ctx context.Context, kind string) error {
+func (k *idleSkipper) startUnlessIdle(ctx context.Context, kind string, args ...string) error {
 	jobs, err := k.runner.Jobs(ctx)
 	if err != nil {
 		return err
@@ -47,7 +48,37 @@ func (k *idleSkipper) startUnlessIdle(ctx context.Context, kind string) error {
 	if i >= 0 && jobs[i].State == job.Done && jobs[i].Started.Sub(k.lastActive) > 2*orphanDelay {
 		return nil
 	}
-	_, err = k.runner.Start(ctx, kind, nil, false)
+	_, err = k.runner.Start(ctx, kind, args, false)
+	return err
+}
+
+// orphansAwake is the argument of a JobOrphans that leaves out the drives that spin down.
+const orphansAwake = "awake"
+
+// spindownSweepEvery is the least time between two scheduled searches of the drives that spin down.
+const spindownSweepEvery = 30 * 24 * time.Hour
+
+func checkOrphanArgs(args []string) ([]string, error) {
+	if len(args) > 1 || len(args) == 1 && args[0] != orphansAwake {
+		return nil, fsapi.Errorf(fsapi.Invalid, "give no argument, or 'awake' to leave out the drives that spin down")
+	}
+	return args, nil
+}
+
+// startOrphanSweep starts the periodic search for orphans. It wakes sleeping drives once after a start or their return,
+// which is when orphans arise, and then rarely, if the store has changed.
+func (sched *scheduler) startOrphanSweep(ctx context.Context) error {
+	if !slices.ContainsFunc(sched.o.Drives.All(), func(d drive.Drive) bool { return d.Info().Spindown }) {
+		return sched.idle.startUnlessIdle(ctx, JobOrphans)
+	}
+	now, last := sched.o.Clock.Now(), sched.drives.sweptAll
+	if isRecent(now, last, spindownSweepEvery) || last.Sub(sched.idle.lastActive) > 2*orphanDelay {
+		return sched.idle.startUnlessIdle(ctx, JobOrphans, orphansAwake)
+	}
+	_, err := sched.Runner.Start(ctx, JobOrphans, nil, false)
+	if err == nil {
+		sched.drives.sweptAll = now
+	}
 	return err
 }
 

@@ -63,6 +63,9 @@ func (gc *collector) sweepOrphans(ctx context.Context, t *job.Task, o GCOptions,
 	at := parseOrphanCursor(t.Cursor())
 	var errs []error
 	for _, d := range gc.o.Drives.All() {
+		if d.Info().Spindown && slices.Contains(t.Args(), orphansAwake) {
+			continue
+		}
 		id := d.Info().ID
 		if id > at.drive {
 			at = orphanCursor{drive: id}

@@ -66,7 +66,7 @@ func (sched *scheduler) periodicJobs() []periodicJob {
 		}
 	}
 	return []periodicJob{
-		{name: "orphans", every: sched.o.OrphanEvery, start: func(ctx context.Context) error { return sched.idle.startUnlessIdle(ctx, JobOrphans) }},
+		{name: "orphans", every: sched.o.OrphanEvery, start: sched.startOrphanSweep},
 		{name: "spread", every: sched.o.SpreadEvery, start: func(ctx context.Context) error { return sched.idle.startUnlessIdle(ctx, JobSpread) }},
 		{name: "scrub shallow", every: sched.o.ScrubEvery, start: job(JobScrub, "shallow")},
 		{name: "scrub deep", every: sched.o.DeepScrubEvery, start: job(JobScrub, "deep", ScrubAuto)},
@@ -91,6 +91,7 @@ type driveTracker struct {
 	// each check scans all segment records.
 	emptyBackoff map[fsapi.DriveID]time.Duration
 	returned     map[fsapi.DriveID]bool // drives whose failed verification is restarted at once
+	sweptAll     time.Time              // when a search for orphans last included the drives that spin down
 }
 
 func newDriveTracker() *driveTracker {
@@ -235,6 +236,9 @@ func (sched *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID,
 	delete(w.emptyBackoff, id)
 	_, offline := w.stored.OfflineSince[id.String()]
 	if st == drive.Online {
+		if d, err := sched.o.Drives.Drive(id); err == nil && d.Info().Spindown {
+			w.sweptAll = time.Time{}
+		}
 		if err := (autoRebalancer{sched}).driveReturned(ctx, id, offline); err != nil {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -193,4 +194,40 @@ func (r *tierRig) sweep() upkeep.CollectReport {
 		r.t.Fatal(err)
 	}
 	return rep
+}
+
+// The daily search for orphans includes a sleeping disk after a start, and then at most monthly, if the store has changed.
+func TestOrphanSearchLetsDisksSleep(t *testing.T) {
+	r := copiesRig(t, "hot:1", map[string]int{"hot": 1})
+	var searches atomic.Int64
+	r.join(drive.Info{ID: 99, Name: "archive", Tier: "cold", Spindown: true}, 1<<30).Fail = func(op, name string) error {
+		if op == "List" && name == blob.SegmentPrefix {
+			searches.Add(1)
+		}
+		return nil
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	stopped := make(chan struct{})
+	go func() { defer close(stopped); r.up.Runner.Run(ctx) }()
+	defer func() { cancel(); <-stopped }()
+	for i, step := range []struct {
+		write bool
+		days  time.Duration
+		want  int64
+	}{{true, 2, 1}, {true, 2, 1}, {false, 40, 2}, {false, 40, 2}} {
+		if step.write {
+			r.write(fmt.Sprint(i), blob.Segment, []byte(strings.Repeat(fmt.Sprint(i), 20_000)))
+		}
+		r.must(r.up.Attend(ctx))
+		r.clock.Advance(step.days * 24 * time.Hour)
+		r.must(r.up.Attend(ctx))
+		jobs, err := r.up.Runner.Jobs(ctx)
+		r.must(err)
+		for _, j := range jobs {
+			r.done(j.ID)
+		}
+		if n := searches.Load(); n != step.want {
+			t.Fatalf("step %d: %d searches of the disk, want %d", i, n, step.want)
+		}
+	}
 }
