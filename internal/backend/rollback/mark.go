@@ -13,7 +13,7 @@ import (
 const (
 	markName = drive.ClaimPrefix + "generation"
 	// KnockName is the blob that a starting server replaces to ask whether the server that has
-	// the drive still runs: see Answered.
+	// the drive still runs: see Process.Answered.
 	KnockName = drive.ClaimPrefix + "knock"
 
 	form     = 1    // of everything that is stored
@@ -30,6 +30,8 @@ type Mark struct {
 	Closed      bool      `json:"closed,omitempty"`
 	Process     Process   `json:"process,omitzero"`
 	Store       string    `json:"store,omitempty"`
+	// IdlePoll is Spec.IdlePoll of the server that wrote it.
+	IdlePoll time.Duration `json:"idle_poll_ns,omitempty"`
 
 	damaged bool // nothing is known of the generation
 	foreign bool // another store wrote it

@@ -2,8 +2,11 @@ package rollback
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -22,13 +25,30 @@ type Process struct {
 	PID       int    `json:"pid,omitempty"`
 	Start     string `json:"start,omitempty"`
 	Dir       string `json:"dir,omitempty"`
+	Machine   string `json:"machine,omitempty"`
 }
 
 // Self is this process. dir is the osfs.FileID of the lock of its data directory, which it holds.
 func Self(dir string) Process {
 	namespace, _ := os.Readlink("/proc/self/ns/pid") // what is not known stays empty
 	_, start := procStat("self")
-	return Process{Boot: host.BootID(), Namespace: namespace, PID: os.Getpid(), Start: start, Dir: dir}
+	return Process{Boot: host.BootID(), Namespace: namespace, PID: os.Getpid(), Start: start, Dir: dir, Machine: machine()}
+}
+
+// machine returns a hash of the hardware's identifiers, which a copy of a disk or of a virtual machine does not
+// share with its original; "": none is readable.
+func machine() string {
+	ids, _ := os.ReadFile("/sys/class/dmi/id/product_uuid") // only root may
+	cards, _ := filepath.Glob("/sys/class/net/*/device")
+	for _, card := range cards {
+		address, _ := os.ReadFile(filepath.Join(filepath.Dir(card), "address"))
+		ids = append(ids, address...)
+	}
+	if len(ids) == 0 {
+		return ""
+	}
+	sum := sha256.Sum256(ids)
+	return hex.EncodeToString(sum[:16])
 }
 
 // procStat is the state and the start time of a process, as in proc_pid_stat(5); "": not known.
@@ -68,9 +88,19 @@ func (p Process) Runs(other Process) (runs, known bool) {
 // Answered reports whether the server that wrote the mark m to a drive still runs. The caller has
 // just replaced the blob KnockName there. That server reads the blob every poll and then raises
 // the generation; a negative answer takes two and a half polls.
-func Answered(ctx context.Context, c clock.Clock, d drive.Drive, m Mark, poll time.Duration) (bool, error) {
-	for range 25 {
-		if err := clock.Sleep(ctx, c, poll/10); err != nil {
+//
+// It takes m.IdlePoll longer, unless p has that server's hardware and data directory, as after a power cut.
+func (p Process) Answered(ctx context.Context, c clock.Clock, d drive.Drive, m Mark, poll time.Duration) (bool, error) {
+	quick := poll * 5 / 2
+	limit := quick + m.IdlePoll
+	if p.Machine != "" && p.Machine == m.Process.Machine && p.Dir != "" && p.Dir == m.Process.Dir {
+		limit = quick
+	}
+	for waited, pause := time.Duration(0), poll/10; waited < limit; waited += pause {
+		if waited >= quick {
+			pause = poll // reads are billed
+		}
+		if err := clock.Sleep(ctx, c, pause); err != nil {
 			return false, err
 		}
 		if now, err := ReadMark(ctx, d); err != nil || now.Generation != m.Generation {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -142,7 +143,7 @@ func TestKnock(t *testing.T) {
 		if err := r.spec.Drive.Replace(t.Context(), KnockName, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
-		answered, err := Answered(t.Context(), clock.Real, r.spec.Drive, m, poll)
+		answered, err := Process{}.Answered(t.Context(), clock.Real, r.spec.Drive, m, poll)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -156,6 +157,33 @@ func TestKnock(t *testing.T) {
 	if knock("two", time.Millisecond) {
 		t.Error("a dead server answers")
 	}
+}
+
+// A copy of the store waits for the rare polls of an idle server. A machine that has lost power does not wait for itself.
+func TestKnockAtIdleServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Spec{Every: time.Hour, Poll: 10 * time.Second, IdlePoll: 5 * time.Minute, Costly: true, Shared: true})
+		knock := func(original, starting Process, want bool, least, most time.Duration) {
+			t.Helper()
+			time.Sleep(time.Minute)
+			m, began := r.mark(), time.Now()
+			m.Process = original
+			if err := r.spec.Drive.Replace(t.Context(), KnockName, []byte(began.String())); err != nil {
+				t.Fatal(err)
+			}
+			got, err := starting.Answered(t.Context(), clock.Real, r.spec.Drive, m, r.spec.Poll)
+			if took := time.Since(began); got != want || err != nil || took < least || took > most {
+				t.Errorf("answered: %v after %v, %v", got, took, err)
+			}
+		}
+		stop, original := r.run(), Process{Machine: "a", Dir: "1"}
+		knock(original, Process{Machine: "b", Dir: "1"}, true, time.Minute, 6*time.Minute)
+		knock(original, Process{Machine: "a", Dir: "2"}, true, time.Minute, 6*time.Minute)
+		knock(Process{Dir: "1"}, Process{Dir: "1"}, true, time.Minute, 6*time.Minute)
+		stop()
+		knock(original, Process{}, false, 5*time.Minute, 6*time.Minute)
+		knock(original, original, false, 25*time.Second, 25*time.Second)
+	})
 }
 
 // TestIdlePolls: they leave the mark alone, and the first one after a change finds an older image.

@@ -22,6 +22,8 @@ const (
 	// burst is how many advances may follow each other a tick apart. So the first changes after a
 	// pause are covered at once, and a steady load costs one advance in Spec.Every.
 	burst = 5
+	// quickPolls is how many polls in a row find nothing before Spec.IdlePoll applies.
+	quickPolls = 2
 	// retryVerify is the pause after a verification that failed or left copies missing.
 	retryVerify = 30 * time.Second
 	// closeTimeout bounds the last advance of each drive.
@@ -58,6 +60,8 @@ type Spec struct {
 	Every time.Duration
 	// Poll is between two reads of the drive while nothing changes; 0: it is left alone then.
 	Poll time.Duration
+	// IdlePoll, if set, replaces Poll once two polls have followed the last advance or failure.
+	IdlePoll time.Duration
 	// IdleCheck, if set, is between two polls that read the mark while nothing changes. The others only read the knock.
 	// An advance reads the mark first, and so does Tracker.Check.
 	IdleCheck time.Duration
@@ -92,6 +96,7 @@ type Tracked struct {
 	checked time.Time // when its mark was found current; zero: the last look found something else
 	failed  time.Time // when the last attempt failed
 	knock   string
+	quiet   int    // polls since the last advance, or the last failure to read the knock
 	seen    uint64 // the generation that was read last
 	marked  bool   // its generation was raised since it was opened
 	older   bool   // it was found to be an older image, and is to be reopened
@@ -237,7 +242,11 @@ func (t *Tracker) wants(d *Tracked, n int) (poll, advance bool) {
 		}
 		d.paid, advance = d.paid.Add(every), true
 	}
-	return d.Poll > 0 && now.Sub(d.polled) >= d.Poll, advance || d.due || d.doubted.Load()
+	pause := d.Poll
+	if d.quiet >= quickPolls {
+		pause = max(pause, d.IdlePoll)
+	}
+	return d.Poll > 0 && now.Sub(d.polled) >= pause, advance || d.due || d.doubted.Load()
 }
 
 // tend polls or advances a drive, and gives up its turn.
@@ -257,8 +266,12 @@ func (t *Tracker) tend(ctx context.Context, d *Tracked, advance bool) {
 func (t *Tracker) step(ctx context.Context, d *Tracked, advance bool) (Age, error) {
 	if d.Shared {
 		knock, err := drive.SmallBlobs(ctx, d.Drive, maxBytes).Read(KnockName)
-		if (err == nil || ditto.Missing(err)) && string(knock) != d.knock {
+		read := err == nil || ditto.Missing(err)
+		if read && string(knock) != d.knock {
 			d.knock, d.due, advance = string(knock), true, true
+		}
+		if d.quiet++; advance || !read {
+			d.quiet = 0
 		}
 	}
 	if idle := d.Activity() <= d.covered; !advance && (d.Costly || idle && t.o.Clock.Now().Sub(d.checked) < d.IdleCheck) {
@@ -374,6 +387,7 @@ func (t *Tracker) advance(ctx context.Context, d *Tracked, closed bool) error {
 	r := l.Record(d.id)
 	m := Mark{
 		Generation: r.Next, Lineage: r.Lineage, Time: t.o.Clock.Now().UTC(), Incarnation: d.Incarnation, Closed: closed, Process: t.o.Process, Store: t.o.Store,
+		IdlePoll: d.IdlePoll,
 	}
 	if err := writeMark(ctx, d.Drive, markName, m); err != nil {
 		// A disk that stays full or read-only must not keep an idle store writing metadata.

@@ -19,7 +19,7 @@ import (
 // That the leader reaches every node and bucket says nothing of its successors. So each of them tries for itself (D16).
 const (
 	reachNodesEvery   = 5 * time.Second
-	reachBucketsEvery = 15 * time.Minute // providers bill each request
+	reachBucketsEvery = time.Hour        // providers bill each request
 	reachBucketsRetry = 30 * time.Second // after a failure
 	reachTimeout      = 12 * time.Second
 )

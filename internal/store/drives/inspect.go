@@ -124,7 +124,7 @@ func (g *Guard) inUse(ctx context.Context, rec meta.DriveRecord, d drive.Drive, 
 	case rec.Kind == KindNode:
 		used, err = g.usedOnNode(ctx, rec)
 	default:
-		n.Log.Info("the server that had a drive last did not stop cleanly: waiting to see whether it still runs", "drive", rec.Name, "host", owner.Host)
+		n.Log.Info("the server that had a drive last did not stop cleanly: waiting to see whether it still runs, up to 6 minutes for a bucket", "drive", rec.Name, "host", owner.Host)
 		used, err = g.knock(ctx, rec, d, m)
 	}
 	if !used && err == nil && (known || rec.Kind != KindDir) {
@@ -141,7 +141,7 @@ func (g *Guard) knock(ctx context.Context, rec meta.DriveRecord, d drive.Drive, 
 		if err := osfs.ReplaceFile(n.FS, filepath.Join(rec.Where, rollback.KnockName), text, 0o600); err != nil {
 			n.Log.Warn("the server that had a drive last cannot be asked whether it still runs", "drive", rec.Name, "err", err) // a full disk must open
 		}
-		return rollback.Answered(ctx, n.Clock, d, m, dirPoll)
+		return g.self.Answered(ctx, n.Clock, d, m, dirPoll)
 	}
 	store, err := g.m.bucket(ctx, &rec)
 	if err != nil {
@@ -150,8 +150,9 @@ func (g *Guard) knock(ctx context.Context, rec meta.DriveRecord, d drive.Drive, 
 	_, err = object.PutBytes(ctx, store, rollback.KnockName, text, object.Condition{})
 	if err := errors.Join(err, store.Close()); err != nil {
 		n.Log.Warn("the server that had a drive last cannot be asked whether it still runs", "drive", rec.Name, "err", err)
+		m.IdlePoll = 0 // an idle server has nothing to answer
 	}
-	return rollback.Answered(ctx, n.Clock, d, m, bucketPoll)
+	return g.self.Answered(ctx, n.Clock, d, m, bucketPoll)
 }
 
 // usedOnNode reports whether a server keeps polling a drive of another node.

@@ -107,6 +107,10 @@ const (
 	bucketPoll    = 10 * time.Second
 )
 
+// BucketIdlePoll is the pause between an idle server's reads of a bucket. It keeps them under 500 a day (D26). Every
+// write and deletion checks the owner for itself (D7).
+const BucketIdlePoll = 5 * time.Minute
+
 // tracks reports whether a drive has generations. The buckets of a shared engine have none: there
 // each request is paid for, and the engine keeps two servers apart.
 func (g *Guard) tracks(rec *meta.DriveRecord) bool {
@@ -127,9 +131,9 @@ func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Driv
 	}
 	switch {
 	case rec.Kind == KindBucket:
-		s.Every, s.Poll, s.Costly, s.Shared = bucketAdvance, bucketPoll, true, true
-		if !g.embedded() { // no other server calls knock
-			s.Poll, s.Shared = 0, false
+		s.Every, s.Poll, s.Costly = bucketAdvance, 0, true
+		if g.embedded() { // no other server calls knock
+			s.Poll, s.IdlePoll, s.Shared = bucketPoll, BucketIdlePoll, true
 		}
 	case rec.Kind == KindDir && device.Shared(rec.Where):
 		s.Shared = true

@@ -24,7 +24,7 @@ import (
 // This file answers what a recovery asks before it takes the drives of a store over.
 
 // InUse reports whether a server still has the drive at a place open (D17). keys may be nil. waiting is called
-// before the server is asked through the drive, which takes up to 25 seconds. An idle cluster does not answer
+// before the server is asked through the drive, which takes up to 25 seconds plus BucketIdlePoll. An idle cluster does not answer
 // through a bucket.
 func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketKeys, waiting func()) (bool, error) {
 	knock := []byte(rand.Text())
@@ -42,7 +42,7 @@ func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketK
 			if err := osfs.ReplaceFile(n.FS, filepath.Join(where, rollback.KnockName), knock, 0o600); err != nil {
 				return false, fsapi.Wrap(fsapi.IO, err, "write to "+where)
 			}
-			return rollback.Answered(ctx, n.Clock, d, m, dirPoll)
+			return rollback.Self("").Answered(ctx, n.Clock, d, m, dirPoll)
 		})
 	}
 	store, err := OpenBucket(ctx, where, keys, provider.Options{})
@@ -59,7 +59,7 @@ func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketK
 		if _, err := object.PutBytes(ctx, store, rollback.KnockName, knock, object.Condition{}); err != nil {
 			return false, err
 		}
-		return rollback.Answered(ctx, n.Clock, d, m, bucketPoll)
+		return rollback.Self("").Answered(ctx, n.Clock, d, m, bucketPoll)
 	})
 }
 

@@ -242,9 +242,13 @@ func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte)
 // refuseRunning fails if a server still uses one of the drives: two would destroy each other's data (D17).
 // A drive that could not be asked becomes absent.
 func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
-	waiting := sync.OnceFunc(func() { k.req.Say("waiting up to 25 seconds to see whether the old server still runs") })
+	waiting := sync.OnceFunc(func() { k.req.Say("waiting to see whether the old server still runs: up to 6 minutes for a bucket") })
 	var probes []func() error
+	timeout := 2 * openTimeout
 	for _, s := range r.finder.found {
+		if drives.IsURL(s.where) {
+			timeout = 2 * (openTimeout + drives.BucketIdlePoll)
+		}
 		probes = append(probes, func() error {
 			used, err := drives.InUse(ctx, &r.Node, s.where, s.keys, waiting)
 			if used {
@@ -254,7 +258,7 @@ func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
 		})
 	}
 	places := r.finder.places()
-	for i, err := range inTime(ctx, 2*openTimeout, probes, errNoAnswer) {
+	for i, err := range inTime(ctx, timeout, probes, errNoAnswer) {
 		if errors.Is(err, fsapi.Busy) {
 			return err
 		} else if err != nil {

@@ -156,7 +156,7 @@ spec:
             httpGet: {path: /healthz, port: probes}
             periodSeconds: 30
             timeoutSeconds: 25
-            failureThreshold: 10
+            failureThreshold: 20 # a start after a crash may wait 6 minutes for a bucket drive
           {{- else }}
           readinessProbe:
             tcpSocket: {port: nfs}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/object"
@@ -36,6 +37,8 @@ type leasedStore struct {
 	duration time.Duration
 	ownerID  []byte // random prefix of the lease object
 
+	used atomic.Bool // something was written or deleted since the last heartbeat
+
 	stop context.CancelFunc
 	done sync.WaitGroup
 
@@ -55,7 +58,7 @@ func takeLease(ctx context.Context, r *bucketClient, o *Options) (*leasedStore, 
 	}
 	id := r.newSalt()
 	l.ownerID = id[:]
-	before, err := l.readLease(ctx)
+	before, err := l.read(ctx, keyLease)
 	if err != nil {
 		return nil, err
 	}
@@ -79,16 +82,24 @@ func takeLease(ctx context.Context, r *bucketClient, o *Options) (*leasedStore, 
 	return l, nil
 }
 
-// awaitExpiry waits 1.25 lease durations, and returns fsapi.Busy if the lease was renewed meanwhile.
+// awaitExpiry waits 1.25 lease durations, and returns fsapi.Busy if the lease or the heartbeat has changed meanwhile.
 func (l *leasedStore) awaitExpiry(ctx context.Context, before []byte) error {
-	if err := l.sleep(ctx, l.duration+l.duration/4); err != nil {
-		return err
-	}
-	now, err := l.readLease(ctx)
+	beatBefore, err := l.read(ctx, keyHeartbeat)
 	if err != nil {
 		return err
 	}
-	if now != nil && !bytes.Equal(now, before) {
+	if err := l.sleep(ctx, l.duration+l.duration/4); err != nil {
+		return err
+	}
+	beat, err := l.read(ctx, keyHeartbeat)
+	if err != nil {
+		return err
+	}
+	now, err := l.read(ctx, keyLease)
+	if err != nil {
+		return err
+	}
+	if now != nil && (!bytes.Equal(now, before) || !bytes.Equal(beat, beatBefore)) {
 		return fsapi.Errorf(fsapi.Busy, "kv: %s is served by another machine, which renews its lease: stop it first", l.Info().URL)
 	}
 	return nil
@@ -101,9 +112,9 @@ func (l *leasedStore) sleep(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// readLease returns the lease object, or nil if there is none.
-func (l *leasedStore) readLease(ctx context.Context) ([]byte, error) {
-	b, _, err := object.ReadAll(ctx, l.Store, keyLease, 0, 4<<10)
+// read returns the lease or the heartbeat, or nil if there is none.
+func (l *leasedStore) read(ctx context.Context, key string) ([]byte, error) {
+	b, _, err := object.ReadAll(ctx, l.Store, key, 0, 4<<10)
 	if errors.Is(err, fsapi.NotExist) {
 		return nil, nil
 	}
@@ -121,7 +132,7 @@ func (l *leasedStore) renew(ctx context.Context) error {
 		return l.lostErr
 	}
 	began := l.client.clock.Now()
-	current, err := l.readLease(ctx)
+	current, err := l.read(ctx, keyLease)
 	if err != nil {
 		return err
 	}
@@ -137,9 +148,20 @@ func (l *leasedStore) renew(ctx context.Context) error {
 	return nil
 }
 
+// idleRenewal is the pause between the renewals of an idle writer, by which it learns that it has lost the lease.
+const idleRenewal = time.Hour
+
+// heartbeat renews the lease while it is used. A renewal takes a read, and providers cap those, so an idle writer only
+// replaces keyHeartbeat. That keeps others out but grants nothing: the next write renews the lease first.
 func (l *leasedStore) heartbeat(ctx context.Context) {
 	for clock.Sleep(ctx, l.client.clock, l.duration/4) == nil {
-		if err := l.renew(ctx); errors.Is(err, fsapi.Fenced) {
+		l.mu.Lock()
+		idle := !l.used.Swap(false) && l.lostErr == nil && l.client.clock.Now().Sub(l.renewedAt) < idleRenewal
+		l.mu.Unlock()
+		if idle {
+			beat := l.client.newSalt()
+			_, _ = object.PutBytes(ctx, l.Store, keyHeartbeat, beat[:], object.Condition{}) // the next one follows soon
+		} else if err := l.renew(ctx); errors.Is(err, fsapi.Fenced) {
 			return
 		}
 	}
@@ -147,6 +169,7 @@ func (l *leasedStore) heartbeat(ctx context.Context) {
 
 // ensureFresh renews the lease unless at least half of its duration remains.
 func (l *leasedStore) ensureFresh(ctx context.Context) error {
+	l.used.Store(true)
 	l.mu.Lock()
 	fresh := l.lostErr == nil && l.client.clock.Now().Sub(l.renewedAt) < l.duration/2
 	l.mu.Unlock()
@@ -196,9 +219,9 @@ func (l *leasedStore) release() error {
 	l.lostErr = fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
 	ctx, cancel := context.WithTimeout(context.Background(), l.duration/4)
 	defer cancel()
-	current, err := l.readLease(ctx)
+	current, err := l.read(ctx, keyLease)
 	if err == nil && bytes.HasPrefix(current, l.ownerID) {
-		err = l.Store.Delete(ctx, keyLease)
+		err = l.Store.Delete(ctx, keyLease, keyHeartbeat)
 	}
 	if err != nil {
 		return fmt.Errorf("release the lease: %w", err)

@@ -11,6 +11,7 @@ import (
 const (
 	keyHead        = "head"
 	keyLease       = "lease"
+	keyHeartbeat   = "heartbeat"
 	prefixJournal  = "journal/"
 	prefixManifest = "manifest/"
 	prefixTable    = "table/"

@@ -24,7 +24,7 @@ const (
 	DefaultCheckpointObjects  = 1000
 	DefaultReadTimeout        = 20 * time.Second
 	DefaultCloseTimeout       = 30 * time.Second
-	DefaultFenceCheckInterval = time.Minute
+	DefaultFenceCheckInterval = 5 * time.Minute
 	DefaultGarbageAge         = time.Hour
 	DefaultPollMin            = 200 * time.Millisecond
 	DefaultPollMax            = 10 * time.Second
