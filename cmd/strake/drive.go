@@ -72,10 +72,13 @@ func (c *driveAddCmd) Run(g *globals) error {
 			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
 		},
 	})
+	if report := api.ReportOf(err); report != nil && g.JSON {
+		_ = g.out.done(map[string]any{"report": report}, "") // err matters more
+	}
 	if err != nil {
 		return err
 	}
-	if err := g.out.done(d, "added drive %s at %s with %s available%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note)); err != nil {
+	if err := g.out.done(d, "added drive %s at %s with %s available%s%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note), noteText(d.Report.Text())); err != nil {
 		return err
 	}
 	return c.mirror(g, &d)

@@ -258,6 +258,9 @@ func exitCode(ctx context.Context, err error) int {
 		return exitInterrupted
 	}
 	fmt.Fprintln(onTerminal(os.Stderr), "strake:", worded(err))
+	if report := api.ReportOf(err); report != nil {
+		fmt.Fprintln(onTerminal(os.Stderr), report.Text())
+	}
 	if errors.Is(err, fsapi.Invalid) {
 		return exitUsage
 	}

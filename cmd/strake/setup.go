@@ -223,7 +223,7 @@ func (s *setupSteps) folder(path string, nas bool) (err error) {
 func (s *setupSteps) bucket(req api.SetupBucket) error {
 	d, err := client.Call[api.Drive](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/bucket", req)
 	if err == nil {
-		s.say("The bucket works, and is drive %s. Its keys are stored encrypted.%s", d.Name, noteText(d.Note))
+		s.say("The bucket works, and is drive %s. Its keys are stored encrypted.%s%s", d.Name, noteText(d.Note), noteText(d.Report.Text()))
 	}
 	return err
 }

@@ -156,7 +156,7 @@ func (d *setupDialog) accepted(err error) bool {
 	if d.g.ctx.Err() != nil {
 		d.ended = d.g.ctx.Err()
 	} else if err != nil {
-		d.say("That did not work: %v", err)
+		d.say("That did not work: %v%s", err, noteText(api.ReportOf(err).Text()))
 	}
 	return err == nil
 }

@@ -254,7 +254,7 @@ func (c *Client) responseError(resp *http.Response) error {
 }
 
 func errorOf(e *api.Error) error {
-	return fsapi.InField(e.Field, &fsapi.Error{Kind: fsapi.Kind(e.Code), Msg: e.Message})
+	return api.WithReport(fsapi.InField(e.Field, &fsapi.Error{Kind: fsapi.Kind(e.Code), Msg: e.Message}), e.Report)
 }
 
 // Call sends req as the endpoint wants it (query for GET and DELETE, else JSON)

@@ -136,6 +136,8 @@ type Drive struct {
 	State string `json:"state"`
 	Error string `json:"error,omitempty"`
 	Note  string `json:"note,omitempty"` // advice for the operator
+	// Report is set only in the response to adding a bucket.
+	Report *BucketReport `json:"report,omitempty"`
 	// StoredKeys means that the bucket is opened with stored credentials, not those of the server's environment.
 	StoredKeys bool `json:"stored_keys,omitempty"`
 	// Restarting says that the server is about to restart, to take its drives over.
@@ -705,6 +707,8 @@ type Error struct {
 	Code    int    `json:"code"` // its number
 	Message string `json:"message"`
 	Field   string `json:"field,omitempty"` // of the request, if one is at fault
+	// Report is set if a bucket has failed its test.
+	Report *BucketReport `json:"report,omitempty"`
 }
 
 // Event is one change in GET /v1/events.

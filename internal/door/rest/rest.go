@@ -254,7 +254,7 @@ func (d *Door) handleError(w http.ResponseWriter, r *http.Request, err error) {
 
 func writeError(w http.ResponseWriter, status int, err error) {
 	kind := fsapi.KindOf(err)
-	_ = writeJSON(w, status, api.Error{Kind: kind.Error(), Code: int(kind), Message: err.Error(), Field: fsapi.FieldOf(err)})
+	_ = writeJSON(w, status, api.Error{Kind: kind.Error(), Code: int(kind), Message: err.Error(), Field: fsapi.FieldOf(err), Report: api.ReportOf(err)})
 }
 
 // WriteError sends err as the API's JSON error response.

@@ -44,7 +44,7 @@ type Drives struct {
 func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, error) {
 	id, err := h.manager.Add(ctx, req)
 	if err != nil {
-		return api.Drive{}, err
+		return api.Drive{}, drives.ReportFailure(req, err)
 	}
 	if h.drives.Kind(id) == drives.KindNode {
 		if err := h.meta.DeleteSetting(ctx, leader.DeclinedSetting+id.String()); err != nil {
@@ -52,6 +52,7 @@ func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, err
 		}
 	}
 	d, err := h.describeDrive(ctx, id)
+	d.Report = drives.ReportAdded(ctx, h.drives, id, req)
 	d.Note = problem.Lines(h.drives.Get(id).CreationNote, d.Note)
 	if h.drives.Guard.Preserved(id) {
 		return d, err

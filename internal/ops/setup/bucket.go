@@ -78,7 +78,7 @@ func (s *service) blame(err error) error {
 	default:
 		field = s.Fields[0].Name // it says where the service is
 	}
-	return fsapi.InField(field, fsapi.Errorf(fsapi.KindOf(err), "%s", err.Error()))
+	return fsapi.InField(field, err)
 }
 
 // maxField bounds a field of the form, in bytes.

@@ -1,15 +1,16 @@
 package drives
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
@@ -81,6 +82,9 @@ func OpenBucket(ctx context.Context, where string, keys *api.BucketKeys, o provi
 		}
 		secrets = url.Secrets{AccessKey: keys.AccessKey, SecretKey: keys.SecretKey, AccountKey: keys.SecretKey}
 	}
+	o.LongLived = func(key string) bool { // copies of the metadata are replaced within days
+		return strings.HasPrefix(key, blob.SegmentPrefix) || strings.HasPrefix(key, blob.ShardPrefix)
+	}
 	return url.All().Open(ctx, where, secrets, o)
 }
 
@@ -127,50 +131,66 @@ const trialKey = object.ProbePrefix + "trial"
 
 // TryBucket writes, reads, lists and deletes a small object, and makes a multipart upload. A failure is
 // fsapi.Invalid, and names the field that most likely has to change: endpoint, region, bucket, access_key
-// or secret_key. Conditional writes are probed whenever the drive is opened.
+// or secret_key. api.ReportOf finds its report. Conditional writes are probed whenever the drive is opened.
 func TryBucket(ctx context.Context, where string, keys api.BucketKeys) error {
+	return tryBucket(ctx, where, &keys)
+}
+
+// tryBucket is TryBucket with keys as OpenBucket takes them.
+func tryBucket(ctx context.Context, where string, keys *api.BucketKeys) error {
 	limited, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
-	store, err := OpenBucket(limited, where, &keys, provider.Options{Timeout: trialTimeout / 3, Retry: backoff.Policy{Attempts: 2, Base: 200 * time.Millisecond}})
+	store, err := OpenBucket(limited, where, keys, provider.Options{Timeout: trialTimeout / 3, Retry: backoff.Policy{Attempts: 2, Base: 200 * time.Millisecond}})
 	if errors.Is(err, fsapi.Unauthorized) {
-		return trialError("open", err)
+		return trialError("open", err, keys)
 	}
 	if err != nil {
 		return err
 	}
 	defer func() { _ = store.Close() }() // every request has been answered
-	verb, err := trial(limited, store)
-	if err == nil || ctx.Err() != nil {
-		return err
+	for i, step := range trialSteps {
+		err := step.run(limited, store)
+		if err == nil {
+			continue
+		}
+		if ctx.Err() != nil {
+			return err
+		}
+		if i > 0 {
+			_ = store.Delete(limited, trialKey) // or the next trial does
+		}
+		return api.WithReport(trialError(step.verb, err, keys), newReport(where, i, failedCheck(step.name, err)))
 	}
-	return trialError(verb, err)
+	return nil
 }
 
-// trial returns the step that failed, with its error.
-func trial(ctx context.Context, store object.Store) (verb string, err error) {
-	text := []byte("Strake tests this bucket. This object may be deleted.\n")
-	if _, err := object.PutBytes(ctx, store, trialKey, text, object.Condition{}); err != nil {
-		return "write to", err
-	}
-	verb = "read from"
-	got, _, err := object.ReadAll(ctx, store, trialKey, 0, 1<<16)
-	if err == nil && !bytes.Equal(got, text) {
-		err = fsapi.Errorf(fsapi.Corrupt, "it returned other bytes than were written")
-	}
-	if err == nil {
-		verb, err = "list", findTrial(ctx, store)
-	}
-	if gone := store.Delete(ctx, trialKey); err == nil {
-		verb, err = "delete from", gone
-	}
-	if err != nil {
-		return verb, err
-	}
-	const partsKey = trialKey + "-parts" // some services allow one write a second to an object
-	if _, err := object.PutInParts(ctx, store, partsKey, text, object.Condition{}); err != nil {
-		return "make a multipart upload to", err
-	}
-	return "delete from", store.Delete(ctx, partsKey)
+const trialText = "Strake tests this bucket. This object may be deleted.\n"
+
+// trialSteps are the steps of TryBucket, with their names for reports and their verbs for errors.
+var trialSteps = []struct {
+	name, verb string
+	run        func(context.Context, object.Store) error
+}{
+	{"write", "write to", func(ctx context.Context, s object.Store) error {
+		_, err := object.PutBytes(ctx, s, trialKey, []byte(trialText), object.Condition{})
+		return err
+	}},
+	{"read", "read from", func(ctx context.Context, s object.Store) error {
+		got, _, err := object.ReadAll(ctx, s, trialKey, 0, 1<<16)
+		if err == nil && string(got) != trialText {
+			return fsapi.Errorf(fsapi.Corrupt, "it returned other bytes than were written")
+		}
+		return err
+	}},
+	{"list", "list", findTrial},
+	{"delete", "delete from", func(ctx context.Context, s object.Store) error { return s.Delete(ctx, trialKey) }},
+	{"multipart upload", "make a multipart upload to", func(ctx context.Context, s object.Store) error {
+		const key = trialKey + "-parts" // some services allow one write a second to an object
+		if _, err := object.PutInParts(ctx, s, key, []byte(trialText), object.Condition{}); err != nil {
+			return err
+		}
+		return s.Delete(ctx, key)
+	}},
 }
 
 // findTrial checks that listings show the trial's object: a recovery finds the metadata by listing it.
@@ -188,7 +208,7 @@ func findTrial(ctx context.Context, store object.Store) error {
 
 // trialError words the failure of a trial. Its kind is never fsapi.Unauthorized, which clients take
 // for the end of their own session.
-func trialError(verb string, err error) error {
+func trialError(verb string, err error, keys *api.BucketKeys) error {
 	says := func(words ...string) bool {
 		text := strings.ToLower(err.Error())
 		return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(text, w) })
@@ -206,12 +226,27 @@ func trialError(verb string, err error) error {
 		return plain("bucket", "the service has no bucket of this name: create it there first, or check the name and the region")
 	case kind == fsapi.Unauthorized, says("authenticationfailed"):
 		field, text = "secret_key", "the service refuses these keys: copy them again, or make new ones"
-	case kind == fsapi.Access:
-		field, text = "access_key", "this key may not "+verb+" the bucket: allow it to read, write, list and delete"
-	case kind == fsapi.NoSpace:
+	case kind == fsapi.NoSpace, says("cap exceeded"):
 		field, text = "bucket", "the bucket is full, or its account has reached a limit"
-	case says("authorizationheadermalformed", "permanentredirect"):
+	case kind == fsapi.Access: // Cloudflare and Garage also answer so for a wrong name or secret
+		field, text = "access_key", "this key may not "+verb+" the bucket: allow it to read, write, list and delete, and check the secret key and the bucket's name"
+	case says("authorizationheadermalformed", "permanentredirect", "illegallocationconstraint"):
 		field, text = "region", "the bucket is in another region"
 	}
-	return plain(field, text+" ("+inert.Line(err.Error())+")")
+	return plain(field, text+" ("+inert.Line(redact(err.Error(), keys))+")")
+}
+
+// signedPart matches the credentials of a request, which some services repeat in their errors.
+var signedPart = regexp.MustCompile(`(?i)\b(signature|sig|credential|token)=[^\s,&]+`)
+
+// redact removes credentials from a provider's message. keys may be nil.
+func redact(text string, keys *api.BucketKeys) string {
+	if keys != nil {
+		for _, key := range []string{keys.SecretKey, keys.AccessKey} {
+			if len(key) >= 8 { // a shorter one may be an ordinary word
+				text = strings.ReplaceAll(text, key, "REDACTED")
+			}
+		}
+	}
+	return signedPart.ReplaceAllString(text, "$1=REDACTED")
 }

@@ -1,11 +1,17 @@
 package drives_test
 
 import (
+	"fmt"
+	"io"
 	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/strakefs/strake/internal/backend/object"
+	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/test/servers"
@@ -25,5 +31,52 @@ func TestTrialFindsLaterFailures(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+func TestReportHasNoSecrets(t *testing.T) {
+	keys := api.BucketKeys{AccessKey: "AKIA0PRIVATE", SecretKey: "secret/PRIVATE"}
+	for code, want := range map[string]string{"AccessDenied": "HTTP 403 AccessDenied", keys.AccessKey: "HTTP 403"} {
+		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet {
+				servers.Refuse(w, 403, code, "account 123456789012 sent "+r.Header.Get("Authorization")+" for "+keys.SecretKey)
+			}
+		}))
+		err := drives.TryBucket(t.Context(), "s3://family/photos?path-style=true&endpoint="+srv.URL, keys)
+		srv.Close()
+		report := api.ReportOf(err).Text()
+		if !regexp.MustCompile(`write +ok\n +read +failed: .*`+want+`$`).MatchString(report) || regexp.MustCompile(`PRIVATE|Signature|123456789012|family|photos|127\.0`).MatchString(report) {
+			t.Errorf("the report is:\n%s", report)
+		}
+		if regexp.MustCompile(`PRIVATE|[0-9a-f]{64}`).MatchString(err.Error()) {
+			t.Errorf("the error has credentials: %v", err)
+		}
+	}
+}
+
+func TestColdClassIsForLargeSegments(t *testing.T) {
+	var sent atomic.Value
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		sent.Store(fmt.Sprint(r.Header, string(body)))
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer srv.Close()
+	keys := &api.BucketKeys{AccessKey: "account", SecretKey: "c2VjcmV0"}
+	for _, p := range []struct {
+		url, class string
+		keys       *api.BucketKeys
+	}{{"s3://bucket/p?path-style=true&", "GLACIER_IR", keys}, {"gs://bucket/p?", "NEARLINE", nil}, {"az://bucket/p?", "Cool", keys}} {
+		s, err := drives.OpenBucket(t.Context(), p.url+"class="+p.class+"&endpoint="+srv.URL, p.keys, provider.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for key, size := range map[string]int{"seg/cold": 1 << 20, "shd/cold": 1 << 20, "seg/small": 100 << 10, "meta/checkpoint": 1 << 20, ".strake/owner": 100} {
+			object.PutBytes(t.Context(), s, key, make([]byte, size), object.Condition{})
+			if got := strings.Contains(sent.Load().(string), p.class); got != strings.HasSuffix(key, "cold") {
+				t.Errorf("%s has the class %s: %v", key, p.class, got)
+			}
+		}
+		s.Close()
 	}
 }

@@ -1,0 +1,100 @@
+package drives
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/strakefs/strake/internal/backend/drive/bucket"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/price"
+)
+
+// A report is put together from fixed words. Nothing is copied from the URL or from the provider's messages, which may
+// repeat keys, signatures and account ids in any form.
+
+// ReportAdded returns the report on a drive that req has just added; nil: it is not at a provider.
+func ReportAdded(ctx context.Context, t *Table, id fsapi.DriveID, req api.DriveAdd) *api.BucketReport {
+	t.mu.Lock()
+	w := t.watched[id]
+	t.mu.Unlock()
+	if w == nil || !atProvider(req.Path) {
+		return nil
+	}
+	r := newReport(req.Path, len(trialSteps))
+	if !hasKeys(req) { // then Add has made no trial
+		if err := tryBucket(ctx, req.Path, nil); err != nil {
+			return api.ReportOf(err)
+		}
+	}
+	if d, ok := undecorated(w).(*bucket.Drive); ok {
+		has, result := d.Has(), map[bool]string{true: "ok", false: "unsupported"}
+		r.Checks = append(r.Checks,
+			api.BucketCheck{Name: "If-None-Match", Result: result[has.IfAbsent]},
+			api.BucketCheck{Name: "If-Match", Result: result[has.IfVersion]},
+			api.BucketCheck{Name: "multipart If-None-Match", Result: result[has.IfAbsent && has.Parts]})
+	}
+	return r
+}
+
+// ReportFailure attaches a report to the error of Manager.Add, if a request to a provider has caused it.
+func ReportFailure(req api.DriveAdd, err error) error {
+	_, answered := errors.AsType[statusError](err)
+	silent := errors.Is(err, fsapi.IO) || errors.Is(err, fsapi.TimedOut)
+	if !atProvider(req.Path) || api.ReportOf(err) != nil || !answered && !silent {
+		return err
+	}
+	passed := 0
+	if hasKeys(req) {
+		passed = len(trialSteps)
+	}
+	return api.WithReport(err, newReport(req.Path, passed, failedCheck("open as a drive", err)))
+}
+
+func hasKeys(req api.DriveAdd) bool { return req.Keys != nil && *req.Keys != api.BucketKeys{} }
+
+func atProvider(where string) bool { return IsURL(where) && !strings.HasPrefix(where, "file:") }
+
+// newReport returns a report in which so many of trialSteps have passed, followed by more checks.
+func newReport(where string, passed int, more ...api.BucketCheck) *api.BucketReport {
+	scheme, _ := EndpointHost(where)
+	name := "another provider"
+	if known, ok := price.ByURL(where); ok {
+		name = known.Name
+	}
+	r := &api.BucketReport{Version: api.Version(), Service: name + " (" + scheme + ")"}
+	for _, step := range trialSteps[:passed] {
+		r.Checks = append(r.Checks, api.BucketCheck{Name: step.name, Result: "ok"})
+	}
+	r.Checks = append(r.Checks, more...)
+	return r
+}
+
+// The errors of all providers have these methods, if there was a response.
+type (
+	statusError interface {
+		error
+		HTTPStatusCode() int
+	}
+	codeError interface {
+		error
+		ErrorCode() string
+	}
+)
+
+// errorCode matches words in camel case, which no key or id is.
+var errorCode = regexp.MustCompile(`^X?([A-Z][a-z]{1,15}|XML|MD5|SHA256|KMS){1,8}$`)
+
+func failedCheck(name string, err error) api.BucketCheck {
+	detail := fsapi.KindOf(err).Error()
+	if e, ok := errors.AsType[statusError](err); ok && e.HTTPStatusCode() != 0 {
+		detail += fmt.Sprintf(", HTTP %d", e.HTTPStatusCode())
+	}
+	if e, ok := errors.AsType[codeError](err); ok && errorCode.MatchString(e.ErrorCode()) {
+		detail += " " + e.ErrorCode()
+	}
+	return api.BucketCheck{Name: name, Result: "failed", Detail: detail}
+}
