@@ -5,7 +5,7 @@ var folders = []string{"core", "transport", "backend", "vfs", "auth", "door", "c
 
 // everywhere may be imported by any package outside core. Not among them: osfs, through which a
 // package touches local disks, and config, since most packages take Options of their own.
-const everywhere = "core/age core/api core/backoff core/banner core/chans core/chunkid core/clock core/ditto core/host core/keymutex core/lru core/memory core/mountinfo core/namekey core/namesake core/policy core/price core/problem core/ratelimit core/retrybudget core/sdnotify core/sealed core/shell core/telemetry core/textfile core/tolerance core/units"
+const everywhere = "core/age core/api core/backoff core/banner core/chans core/chunkid core/clock core/ditto core/host core/keymutex core/lru core/memory core/mountinfo core/namekey core/namesake core/policy core/price core/problem core/progress core/ratelimit core/retrybudget core/sdnotify core/sealed core/shell core/telemetry core/textfile core/tolerance core/units"
 
 // layer says what a package may import of the module. Patterns are those of
 // path.Match, below internal/ unless they begin with cmd, test or bench.
@@ -46,6 +46,7 @@ var layers = []layer{
 	{pkg: "core/inert", std: true}, // allowed everywhere
 	{pkg: "core/price"},
 	{pkg: "core/problem"},
+	{pkg: "core/progress", std: true},
 	{pkg: "core/ratelimit", imports: "core/chans core/clock"},
 	{pkg: "core/retrybudget"},
 	{pkg: "core/banner"},
@@ -85,7 +86,7 @@ var layers = []layer{
 	{pkg: "backend/blob/upkeep/job"},
 	{pkg: "backend/blob/damage", imports: "backend/meta"},
 	{pkg: "backend/blob/redundancy", imports: "backend/blob backend/meta backend/kv"},
-	{pkg: "backend/blob", imports: "backend/blob/* backend/drive backend/drive/hedge backend/erasure"},
+	{pkg: "backend/blob", imports: "backend/blob/* backend/drive backend/drive/watch backend/erasure"},
 	{pkg: "backend/blob/blobtest", imports: "backend/blob backend/drive", support: true},
 	{pkg: "backend/blob/segment", imports: "backend/blob/frame backend/blob/chunker"},
 	{pkg: "backend/blob/cache", imports: "backend/blob/slab"},
@@ -117,9 +118,8 @@ var layers = []layer{
 	{pkg: "backend/drive/dir", imports: "backend/drive backend/drive/identity core/osfs"},
 	{pkg: "backend/drive/bucket", imports: "backend/drive backend/drive/identity backend/object"},
 	{pkg: "backend/drive/identity"},
-	{pkg: "backend/drive/hedge", imports: "backend/drive"},
 	{pkg: "backend/drive/remote", imports: "backend/drive backend/drive/device backend/drive/dir backend/drive/identity transport/rpc core/osfs"},
-	{pkg: "backend/drive/diskcache", imports: "backend/drive core/osfs"},
+	{pkg: "backend/drive/diskcache", imports: "backend/drive backend/drive/watch core/osfs"},
 	{pkg: "backend/drive/*", imports: "backend/drive"},
 	{pkg: "backend/keyring", imports: "core/osfs"},
 	{pkg: "backend/keyring/kms", imports: "backend/keyring core/osfs"},

@@ -10,7 +10,7 @@ import (
 
 // newOutages returns the state that the volumes of n share to wait for unavailable storage.
 func newOutages(n *Store) *local.Outages {
-	return &local.Outages{ReadWait: n.Config.Read.OutageWait, SyncBlocked: func(copies []policy.Copy, ackRemote bool) error {
+	return &local.Outages{ReadWait: n.Config.Read.OutageWait, Probe: func() { n.Drives.ProbeSoon() }, SyncBlocked: func(copies []policy.Copy, ackRemote bool) error {
 		err := n.Drives.Set.Outage(copies...)
 		for i, c := range copies {
 			if ackRemote && n.Drives.CheckRemoteAck(copies[i:i+1]) == nil {

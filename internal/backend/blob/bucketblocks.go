@@ -149,7 +149,7 @@ func (bc *bucketBlockCache) beginLoad(id fsapi.SegmentID, at *segmentLocation, b
 	}
 	return func(ctx context.Context) {
 		defer bc.s.loads.end(key, ld)
-		bc.loadBlock(ctx, bc.s.sources(id, at, 0)[0], key, off, size)
+		bc.loadBlock(ctx, bc.s.hedger.hedgeReads(ctx, bc.s.sources(id, at, 0))[0], key, off, size)
 	}
 }
 

@@ -35,8 +35,9 @@ func (o *Options) requestBytes() int64 {
 
 // readCost is what a request costs at a source.
 type readCost struct {
-	gap    int64 // the widest gap that is cheaper to read than to skip, in bytes
-	bucket bool  // each request is billed, and takes a round trip to the provider
+	gap      int64 // the widest gap that is cheaper to read than to skip, in bytes
+	bucket   bool  // each request is billed, and takes a round trip to the provider
+	spindown bool  // the disk may have to spin up first
 }
 
 // costOf returns the cost of a request to d, which may be nil.
@@ -46,7 +47,7 @@ func costOf(d drive.Drive) readCost {
 	}
 	i := d.Info()
 	if bucket := i.Kind == "bucket"; bucket || i.Spindown {
-		return readCost{gap: slowDriveGap, bucket: bucket}
+		return readCost{gap: slowDriveGap, bucket: bucket, spindown: i.Spindown}
 	}
 	return readCost{gap: fastDriveGap}
 }

@@ -3,6 +3,7 @@ package blob
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -47,7 +49,7 @@ type driveEntry struct {
 	topology  atomic.Pointer[driveTopology]
 	state     atomic.Uint32                  // drive.State
 	measuring chan struct{}                  // a mutex for measuring, whose wait a context can cancel
-	sample    atomic.Pointer[capacitySample] // nil if not measured; written while holding measuring
+	sample    atomic.Pointer[capacitySample] // nil if not measured; replaced while holding measuring
 	changed   atomic.Bool                    // a part was placed on it or removed since sample was measured
 	nextPass  float64                        // virtual time of its next round-robin pick, or 0; guarded by strideScheduler.mu
 }
@@ -222,7 +224,11 @@ func (s *DriveSet) Capacity(ctx context.Context, id fsapi.DriveID) (drive.Capaci
 		}
 		return m.cachedCapacity(ctx, s.clock.Now(), spindownCapacityTTL)
 	}
-	return m.Capacity(ctx)
+	c, err := m.Capacity(ctx)
+	if err == nil {
+		m.sample.CompareAndSwap(nil, &capacitySample{Capacity: c}) // never fresh, but of use if the drive stalls
+	}
+	return c, err
 }
 
 // State implements Drives.
@@ -512,7 +518,10 @@ func (e *driveEntry) capacityFor(ctx context.Context, now time.Time, need int64)
 	return c, err
 }
 
-// cachedCapacity returns a capacity that is at most maxAge old. Errors are not cached.
+// capacityFailover keeps one hung disk from delaying every placement on its tier.
+var capacityFailover = &watch.Failover{After: time.Second}
+
+// cachedCapacity returns a capacity that is at most maxAge old, or the last one of a disk that has stalled. Errors are not cached.
 func (e *driveEntry) cachedCapacity(ctx context.Context, now time.Time, maxAge time.Duration) (drive.Capacity, error) {
 	select {
 	case e.measuring <- struct{}{}:
@@ -520,11 +529,18 @@ func (e *driveEntry) cachedCapacity(ctx context.Context, now time.Time, maxAge t
 		return drive.Capacity{}, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "measure drive "+e.Info().Name)
 	}
 	defer func() { <-e.measuring }()
-	if last := e.sample.Load(); last.isFresh(now, maxAge) {
+	last := e.sample.Load()
+	if last.isFresh(now, maxAge) {
 		return last.Capacity, nil
+	}
+	if cost := costOf(e.Drive); last != nil && maxAge > 0 && !cost.bucket && !cost.spindown {
+		ctx = capacityFailover.Apply(ctx)
 	}
 	e.changed.Store(false)
 	c, err := e.Capacity(ctx)
+	if last != nil && errors.Is(err, watch.ErrStalled) {
+		c, err = last.Capacity, nil
+	}
 	if err != nil {
 		e.sample.Store(nil)
 		return c, err

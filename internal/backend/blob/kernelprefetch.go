@@ -56,7 +56,7 @@ func (k *kernelPrefetch) add(e *fsapi.Extent) bool {
 	next := replicaRange{Location: e.Loc}
 	if at, err := k.s.lookupStoredSegment(k.s.ctx, e.Loc.Segment); err == nil && !at.condemned {
 		if all := k.s.sources(e.Loc.Segment, at, stripeOf(e.Loc)); len(all) > 0 && k.s.isLocalReplica(all[0]) {
-			next.src = all[0]
+			next.src = k.s.hedger.hedgeReads(k.s.ctx, all)[0]
 		}
 	}
 	k.ranges = append(k.ranges, next)

@@ -262,9 +262,7 @@ func (m *multiRead) readCoalesced(ctx context.Context, g *segmentRead, r rangeRe
 		}
 		return
 	}
-	first := m.s.sources(g.id, g.location, int(m.chunks[r[0].n].ID[0]))[:1]
-	m.s.hedger.hedgeReads(ctx, first)
-	src := first[0]
+	src := m.s.hedger.hedgeReads(ctx, m.s.sources(g.id, g.location, int(m.chunks[r[0].n].ID[0])))[0]
 	var failed rangeRequest
 	rest, err := r.read(ctx, src, m.s.pool, func(f frameRange, sealed []byte) {
 		if err := m.decodeAndDeliver(g, f.n, sealed); err != nil {

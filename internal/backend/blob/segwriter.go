@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/frame"
 	"github.com/strakefs/strake/internal/backend/blob/segment"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -36,6 +37,9 @@ type segWriter struct {
 	parts       []*partWriter
 	wg          sync.WaitGroup // of the goroutines that write
 	closed      bool
+
+	mayOmitParts bool            // it may do without a stalled part that the write quorum does not need
+	failover     *watch.Failover // for its parts; may be nil
 }
 
 // partWriter writes one replica or shard to its drive. Each replica has its own goroutine, so a slow drive may lag by
@@ -52,7 +56,7 @@ type partWriter struct {
 
 // beginSegment chooses drives and starts a segment.
 func (b *Batch) beginSegment(size int64) (*segWriter, error) {
-	w := &segWriter{b: b, want: b.class.Copies}
+	w := &segWriter{b: b, want: b.class.Copies, mayOmitParts: true}
 	err := w.chooseTarget(size, nil)
 	if err == nil {
 		err = w.start()
@@ -66,7 +70,7 @@ func (w *segWriter) start() (err error) {
 	if w.key, err = b.store.keys.get(keyName{w.id, b.vol, b.keyVersion, b.cipher}); err != nil {
 		return err
 	}
-	w.timeWrites()
+	w.failover = w.chooseFailover()
 	if w.target.spec.K > 0 {
 		w.img = b.newShardImage()
 	} else {
@@ -109,7 +113,7 @@ func (w *segWriter) chooseTarget(size int64, bad []fsapi.DriveID) (err error) {
 func (w *segWriter) startReplicas() {
 	name := SegmentName(w.id)
 	for _, d := range w.target.drives {
-		r := w.b.store.newPartWriter(drive.LateErrors(w.b.ctx), d, name, 0, false)
+		r := w.b.store.newPartWriter(drive.LateErrors(w.failover.Apply(w.b.ctx)), d, name, 0, false)
 		r.blocks = make(chan *writeBlock, maxBlocks)
 		w.parts = append(w.parts, r)
 		w.wg.Go(func() { r.writeBlocks(w.b.ctx) })
@@ -304,7 +308,7 @@ func (w *segWriter) encodeShards(commit bool) {
 	if !commit || w.b.ctx.Err() != nil {
 		return
 	}
-	w.parts = w.b.store.writeShards(w.b.ctx, w.id, w.img, w.target.spec, w.target.drives, nil, false)
+	w.parts = w.b.store.writeShards(w.failover.Apply(w.b.ctx), w.id, w.img, w.target.spec, w.target.drives, nil, false)
 }
 
 // wait blocks until all parts are finished, and returns an error unless a write quorum is durable.

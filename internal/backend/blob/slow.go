@@ -6,12 +6,11 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/drive/hedge"
+	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/tolerance"
@@ -19,11 +18,11 @@ import (
 
 // A client's read or write gives up on a drive that stalls, if others can stand in: the read takes another replica or
 // reconstructs, and the segment is written again elsewhere. Speeds is told, and says which drives to go around meanwhile.
+// This file chooses the deadlines; package watch enforces them.
 
 // Speeds knows which drives are slow. A node is a drive.Info.Node. Its methods are concurrent, and must not block.
 type Speeds interface {
-	// Tracks reports whether a drive is expected to keep up with the others of its tier. The calls of such a drive must
-	// return when their context ends.
+	// Tracks reports whether a drive is expected to keep up with the others of its tier. Writes give up only on such drives.
 	Tracks(id fsapi.DriveID) bool
 	// Slow returns the drives that a node should go around. The caller must not change the slice.
 	Slow(node string) []fsapi.DriveID
@@ -39,44 +38,43 @@ type Speeds interface {
 type StallError struct{ Drives []fsapi.DriveID }
 
 // Error implements error.
-func (e *StallError) Error() string { return errStalled.Error() }
+func (e *StallError) Error() string { return watch.ErrStalled.Error() }
 
 // Unwrap gives the error its kind.
-func (e *StallError) Unwrap() error { return errStalled }
+func (e *StallError) Unwrap() error { return watch.ErrStalled }
 
-var errStalled = fsapi.Errorf(fsapi.TimedOut, "the drive is slow, so others are used")
+// MaxHedges is how often a segment is written again because of stalls. The last attempt waits.
+const MaxHedges = 2
 
-const (
-	// MaxHedges is how often a segment is written again because of stalls. The last attempt waits.
-	MaxHedges = 2
-	// delayedAfter is the duration of a call that is reported as Speeds.Delayed.
-	delayedAfter = time.Second
-	// commitRate is the bytes per second at which a busy hard disk syncs: a commit gets that long before it can stall.
-	commitRate = 16 << 20
-)
-
-// hedger has the timeouts of each drive's reads and writes. Safe for concurrent use.
+// hedger holds the deadlines after which a client's calls give up on a stalled drive. Safe for concurrent use.
 type hedger struct {
 	o         *Options
 	turnTaken atomic.Bool // see TakingTurns
 
-	mu  sync.Mutex
-	all map[laneKey]*hedge.Timeout // guarded by mu
+	read, costlyRead, lastRead, wakingRead, write, optionalWrite, neededWrite *watch.Failover
 }
 
-func newHedger(o *Options) *hedger { return &hedger{o: o, all: map[laneKey]*hedge.Timeout{}} }
+func newHedger(o *Options) *hedger {
+	h := &hedger{o: o}
+	after := func(d time.Duration) *watch.Failover { return &watch.Failover{After: d, Observer: h} }
+	h.read = after(500 * time.Millisecond)        // TCP may wait 200 ms to send a packet again
+	h.costlyRead = after(1500 * time.Millisecond) // a bucket is slow to begin, or the next copy is billed or asleep
+	h.lastRead = after(5 * time.Second)           // no copy is left, but one that was given up may be back by then
+	h.wakingRead = after(20 * time.Second)        // the disk may have to spin up
+	h.write = after(time.Second)                  // a write is dearer to repeat than a read
+	h.optionalWrite = after(5 * time.Second)      // no drive can stand in, so the write will lack this part for now
+	h.neededWrite = after(0)
+	return h
+}
 
-func (h *hedger) timeout(lane laneKey) *hedge.Timeout {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	t := h.all[lane]
-	if t == nil {
-		if t = hedge.NewReadTimeout(); lane.write {
-			t = hedge.NewWriteTimeout()
-		}
-		h.all[lane] = t
+// Stalled implements watch.Observer.
+func (h *hedger) Stalled(id fsapi.DriveID) { h.o.Speeds.Stalled(id, h.o.Node) }
+
+// Delayed implements watch.Observer.
+func (h *hedger) Delayed(id fsapi.DriveID) {
+	if h.o.Speeds.Tracks(id) {
+		h.o.Speeds.Delayed(id)
 	}
-	return t
 }
 
 // slowDrives is Speeds.Slow; nil without Options.Speeds.
@@ -87,194 +85,42 @@ func (o *Options) slowDrives(node string) []fsapi.DriveID {
 	return o.Speeds.Slow(node)
 }
 
-// timedIO times the calls for one read or one blob. Use ctx for them, and call end afterwards.
-type timedIO struct {
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
-	o       *Options
-	id      fsapi.DriveID
-	timeout *hedge.Timeout
-	giveUp  func() // nil: the calls wait
-}
-
-func (h *hedger) beginTimed(ctx context.Context, lane laneKey, mayGiveUp bool) *timedIO {
-	t := &timedIO{o: h.o, id: lane.drive, timeout: h.timeout(lane)}
-	t.ctx, t.cancel = context.WithCancelCause(ctx)
-	if mayGiveUp {
-		t.giveUp = func() {
-			h.o.Speeds.Stalled(lane.drive, h.o.Node)
-			t.cancel(errStalled)
-		}
-	}
-	return t
-}
-
-func (t *timedIO) end() { t.cancel(nil) }
-
-func (t *timedIO) gaveUp() bool { return errors.Is(context.Cause(t.ctx), errStalled) }
-
-// run runs one call, and returns errStalled if it was given up.
-func (t *timedIO) run(grace time.Duration, call func() error) error {
-	start := time.Now()
-	err := t.timeout.Run(grace, t.giveUp, call)
+// chooseFailover returns the deadline for the parts of a segment, or nil if no client waits for it.
+func (w *segWriter) chooseFailover() *watch.Failover {
+	s, to := w.b.store, &w.target
 	switch {
-	case err != nil && t.gaveUp():
-		return errStalled
-	case time.Since(start) > delayedAfter+grace, err != nil && t.ctx.Err() == nil && fsapi.KindOf(err) == fsapi.TimedOut:
-		t.o.Speeds.Delayed(t.id)
+	case s.o.Speeds == nil || w.b.repack || drive.IsBackground(w.b.ctx):
+		return nil
+	case slices.ContainsFunc(to.drives, func(d drive.Drive) bool { return !s.o.Speeds.Tracks(d.Info().ID) }):
+	case to.hasSpare:
+		return s.hedger.write
+	case w.mayOmitParts && s.o.Node == "" && len(to.drives) > to.spec.WriteQuorum(): // a cluster has heartbeats for this
+		return s.hedger.optionalWrite
 	}
-	return err
+	return s.hedger.neededWrite
 }
 
-// timedDrive is a drive as a client's read or write uses it.
-type timedDrive struct {
-	drive.Drive
-	h         *hedger
-	id        fsapi.DriveID
-	mayGiveUp bool
-}
-
-// timed returns d with timeouts, or d itself if Speeds does not track it.
-func (h *hedger) timed(d drive.Drive, id fsapi.DriveID, mayGiveUp bool) drive.Drive {
-	if !h.o.Speeds.Tracks(id) {
-		return d
-	}
-	return &timedDrive{d, h, id, mayGiveUp}
-}
-
-// timedForRead is timed for a read that has another source. The drives of a node that reports to the leader give up by themselves.
-func (h *hedger) timedForRead(d drive.Drive, id fsapi.DriveID) drive.Drive {
-	return h.timed(d, id, h.o.ReportToLeader == nil)
-}
-
-// ReadAt implements drive.Drive.
-func (d *timedDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (n int, err error) {
-	t := d.h.beginTimed(ctx, laneKey{drive: d.id}, d.mayGiveUp)
-	defer t.end()
-	err = t.run(0, func() (err error) {
-		n, err = d.Drive.ReadAt(t.ctx, name, off, p)
-		return err
-	})
-	return n, err
-}
-
-// Stream implements drive.Streamer.
-func (d *timedDrive) Stream(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
-	if _, ok := d.Drive.(drive.Streamer); !ok {
-		return nil, fsapi.NotSupported
-	}
-	s := &timedStream{t: d.h.beginTimed(ctx, laneKey{drive: d.id}, d.mayGiveUp)}
-	err := s.t.run(0, func() (err error) {
-		s.in, err = drive.OpenStream(s.t.ctx, d.Drive, name, off, n)
-		return err
-	})
-	if err != nil {
-		s.t.end()
-		return nil, err
-	}
-	return s, nil
-}
-
-type timedStream struct {
-	in drive.Stream
-	t  *timedIO
-}
-
-// Next implements drive.Stream.
-func (s *timedStream) Next(n int) (p []byte, err error) {
-	err = s.t.run(0, func() (err error) {
-		p, err = s.in.Next(n)
-		return err
-	})
-	return p, err
-}
-
-// Close implements drive.Stream.
-func (s *timedStream) Close() {
-	s.in.Close()
-	s.t.end()
-}
-
-// Create implements drive.Drive.
-func (d *timedDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
-	w := &timedWriter{t: d.h.beginTimed(ctx, laneKey{d.id, true}, d.mayGiveUp)}
-	err := w.t.run(0, func() (err error) {
-		w.w, err = d.Drive.Create(w.t.ctx, name, size)
-		return err
-	})
-	if err != nil {
-		w.t.end()
-		return nil, err
-	}
-	return w, nil
-}
-
-type timedWriter struct {
-	w       drive.Writer
-	t       *timedIO
-	written int64
-}
-
-// Write implements drive.Writer.
-func (w *timedWriter) Write(p []byte) (n int, err error) {
-	w.written += int64(len(p))
-	err = w.t.run(0, func() (err error) {
-		n, err = w.w.Write(p)
-		return err
-	})
-	return n, err
-}
-
-// WriteNoCopy implements drive.NoCopyWriter.
-func (w *timedWriter) WriteNoCopy(p []byte, done func()) error {
-	w.written += int64(len(p))
-	return w.t.run(0, func() error { return drive.WriteNoCopy(w.w, p, done) })
-}
-
-// Commit implements drive.Writer. It ends with the context of Create, which is the batch's too.
-func (w *timedWriter) Commit(context.Context) error {
-	defer w.t.end()
-	return w.t.run(time.Duration(w.written)*time.Second/commitRate, func() error { return w.w.Commit(w.t.ctx) })
-}
-
-// Abort implements drive.Writer. It does not wait for a drive that has stalled.
-func (w *timedWriter) Abort() {
-	if w.t.gaveUp() {
-		go w.w.Abort()
-		return
-	}
-	w.w.Abort()
-	w.t.end()
-}
-
-// timeWrites gives the drives of a client's segment their timeouts.
-func (w *segWriter) timeWrites() {
-	s := w.b.store
-	if s.o.Speeds == nil || w.b.repack || drive.IsBackground(w.b.ctx) {
-		return
-	}
-	w.target.drives = slices.Clone(w.target.drives)
-	for i, d := range w.target.drives {
-		w.target.drives[i] = s.hedger.timed(d, d.Info().ID, w.target.hasSpare)
-	}
-}
-
-// stallError returns a *StallError if a finished segment gave up on drives.
+// stallError returns a *StallError if a finished segment gave up on drives, and must be written again.
 func (w *segWriter) stallError() error {
 	var stalled []fsapi.DriveID
+	var written []drive.Drive
 	for _, r := range w.parts {
-		if r != nil && errors.Is(r.err, errStalled) {
+		switch {
+		case r == nil:
+		case r.err == nil:
+			written = append(written, r.d)
+		case errors.Is(r.err, watch.ErrStalled):
 			stalled = append(stalled, r.d.Info().ID)
 		}
 	}
-	if stalled == nil {
+	if stalled == nil || !w.target.hasSpare && w.b.store.meetsWriteQuorum(w.target.spec, written) {
 		return nil
 	}
 	return &StallError{stalled}
 }
 
 // awaitSegment waits for a segment, and writes it again if drives have stalled. It returns the last attempt, whose
-// drives may have failed. A stalled part is never just left out: the write would have fewer copies than it could get.
+// drives may have failed. A stalled part is left out only if no other drive can take it, as if its drive had failed.
 func (b *Batch) awaitSegment(w *segWriter) (*segWriter, error) {
 	for hedges := 1; ; hedges++ {
 		w.wg.Wait()
@@ -282,7 +128,7 @@ func (b *Batch) awaitSegment(w *segWriter) (*segWriter, error) {
 			return w, err
 		}
 		b.discardSegment(b.ctx, w)
-		next := &segWriter{b: b, want: b.class.Copies}
+		next := &segWriter{b: b, want: b.class.Copies, mayOmitParts: w.target.hasSpare && hedges < MaxHedges}
 		if err := next.chooseTarget(w.off, nil); err != nil {
 			return w, err
 		}
@@ -338,22 +184,55 @@ func staysApart(set *DriveSet, c policy.Copy, to copyTarget, slow []drive.Info) 
 	return true
 }
 
-// hedgeReads prepares unused sources for a client's read. A replica gives up if the next one of its copy can stand in, and a
-// shard if the others can. If all fail, the caller must try again with sources that wait.
-func (h *hedger) hedgeReads(ctx context.Context, all []segmentSource) {
+// hedgeReads prepares all of a segment's sources for a client's read, and returns them. A source gives up if a later one
+// can stand in, and a shard also if the other shards can. If all fail, the caller must try again with sources that wait.
+func (h *hedger) hedgeReads(ctx context.Context, all []segmentSource) []segmentSource {
 	if h.o.Speeds == nil || drive.IsBackground(ctx) {
-		return
+		return all
 	}
-	for _, src := range all {
-		switch src := src.(type) {
-		case *replicaSource:
-			if src.hasSpare {
-				src.d = h.timedForRead(src.d, src.driveID)
-			}
-		case *shardSource:
-			src.hedged = src.hasSpare
+	hedged := false
+	for i, src := range all {
+		var spare segmentSource
+		if n := slices.IndexFunc(all[i+1:], func(s segmentSource) bool { return hedgeStateOf(s).ready }); n >= 0 {
+			spare = all[i+1+n]
+		} else if shards, ok := src.(*shardSource); ok && shards.hasSpare {
+			spare = src
+		}
+		if hedged = hedged || spare != nil; hedged {
+			hedgeStateOf(src).failover = h.readFailover(src, spare)
 		}
 	}
+	return all
+}
+
+// readFailover returns the deadline for src. spare would stand in for it, and may be nil.
+func (h *hedger) readFailover(src, spare segmentSource) *watch.Failover {
+	switch cost := src.cost(); {
+	case cost.spindown:
+		return h.wakingRead
+	case spare == nil:
+		return h.lastRead
+	case cost.bucket:
+		return h.costlyRead
+	}
+	if next := spare.cost(); next.bucket || next.spindown {
+		return h.costlyRead
+	}
+	return h.read
+}
+
+// hedgeState is a segmentSource's part in hedgeReads. It does not change once the source is in use.
+type hedgeState struct {
+	ready    bool            // enough of its drives are healthy and not slow to stand in for another source
+	failover *watch.Failover // nil: its reads wait
+}
+
+// hedgeStateOf takes a result of partIO.sources.
+func hedgeStateOf(src segmentSource) *hedgeState {
+	if r, ok := src.(*replicaSource); ok {
+		return &r.hedgeState
+	}
+	return &src.(*shardSource).hedgeState
 }
 
 // ErrSlowDriveBusy is the error of a FillCopy under TakingTurns that has left out a part. Its kind is fsapi.Busy.

@@ -98,7 +98,8 @@ func TestWritesGoAroundASlowDrive(t *testing.T) {
 		{"a shard on every node", true, three, policy.Copy{K: 2, M: 1}, false, 2},
 		{"shards", true, append(three, "//d"), policy.Copy{K: 2, M: 1}, false, 3},
 		{"one server", false, []string{"", "", ""}, policy.Copy{Replicas: 2}, false, 2},
-		{"one server without a spare drive", false, []string{"", ""}, policy.Copy{Replicas: 2}, true, 2},
+		{"one server without a spare drive", false, []string{"", ""}, policy.Copy{Replicas: 2}, false, 1},
+		{"one server that needs both drives", false, []string{"", ""}, policy.Copy{Replicas: 2, Min: 2}, true, 2},
 		{"the only other node", false, []string{"//a", "//b", "//a"}, policy.Copy{Replicas: 2}, true, 2},
 		{"the only other site", true, []string{"//a", "far//b", "//c"}, policy.Copy{Replicas: 2}, true, 2},
 	} {
@@ -182,6 +183,49 @@ func TestReadsGoAroundASlowDrive(t *testing.T) {
 				}
 				read()
 			})
+		})
+	}
+}
+
+// TestReadsGoToAnotherTier: but a hiccup costs no request, and neither does a drive that has returned.
+func TestReadsGoToAnotherTier(t *testing.T) {
+	for _, c := range []policy.Copy{{Replicas: 1}, {Replicas: 2}, {K: 2, M: 1}} {
+		synctest.Test(t, func(t *testing.T) {
+			r, cold := newSlowRig(t, false, "", "", ""), blobtest.NewDrive(9).With("cold", "cloud").OfKind("bucket")
+			bucket := watch.New(cold, watch.Options{})
+			r.set.Add(bucket)
+			data := bytesOf(1, 3<<20, "random")
+			st := r.store(t, copies(c), blob.Segment, data)
+			seg := st.Segments[0]
+			added, err := r.FillCopy(t.Context(), &seg, policy.Copy{Tier: "cold", Replicas: 1}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			seg.Copies = append(seg.Copies, added)
+			r.x.Record(vol, &fsapi.StoredData{Segments: []fsapi.Segment{seg}})
+			r.InvalidateLocation(seg.ID)
+			read := func(delay time.Duration) (took time.Duration, billed bool) {
+				for i := range r.delays {
+					r.delays[i].Store(int64(delay))
+				}
+				r.DropCaches()
+				start, before := time.Now(), bucket.Stats(watch.Read).Calls
+				if got, err := r.read(t.Context(), st.Extents, len(data)); err != nil || !bytes.Equal(got, data) {
+					t.Fatalf("%v: what was read differs: %v", c, err)
+				}
+				return time.Since(start), bucket.Stats(watch.Read).Calls > before
+			}
+			if took, _ := read(slowCall); took > 3*time.Second {
+				t.Errorf("%v: the first read took %v", c, took)
+			}
+			if took, _ := read(slowCall); took > 0 {
+				t.Errorf("%v: the second read took %v", c, took)
+			}
+			time.Sleep(time.Hour)
+			r.speeds.slow = nil
+			if _, billed := read(1100 * time.Millisecond); billed {
+				t.Errorf("%v: the bucket was read although the disks respond", c)
+			}
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -38,9 +39,8 @@ type replicaSource struct {
 	id      fsapi.SegmentID
 	driveID fsapi.DriveID
 	d       drive.Drive // nil if the drive is not attached; see err
-	// hasSpare says that another replica of its copy follows it, on a drive that is healthy and not slow.
-	hasSpare bool
-	mu       sync.Mutex
+	hedgeState
+	mu sync.Mutex
 	// err is the first failure; guarded by mu.
 	err error
 }
@@ -49,7 +49,7 @@ func (r *replicaSource) readAt(ctx context.Context, off int64, p []byte) error {
 	if r.d == nil {
 		return r.err
 	}
-	err := readFull(ctx, r.d, SegmentName(r.id), off, p)
+	err := readFull(r.failover.Apply(ctx), r.d, SegmentName(r.id), off, p)
 	if err != nil && ctx.Err() == nil {
 		r.markBad(err)
 	}
@@ -60,7 +60,7 @@ func (r *replicaSource) stream(ctx context.Context, off, n int64) (drive.Stream,
 	if r.d == nil {
 		return nil, r.err
 	}
-	in, err := drive.OpenStream(ctx, r.d, SegmentName(r.id), off, n)
+	in, err := drive.OpenStream(r.failover.Apply(ctx), r.d, SegmentName(r.id), off, n)
 	return in, diagnose(ctx, r.d, err)
 }
 
@@ -119,7 +119,7 @@ type shardSource struct {
 
 	slow     []fsapi.DriveID
 	hasSpare bool // K of its shards are on healthy drives that are not slow
-	hedged   bool // it reconstructs rather than wait for a drive
+	hedgeState
 	// failed has the errors of uncheckedShards by shard, so that the checked read does not wait for the same drive again.
 	failed map[int]error
 
@@ -130,6 +130,7 @@ type shardSource struct {
 func (pi *partIO) shardSource(id fsapi.SegmentID, size int64, c *fsapi.Placement) *shardSource {
 	h := &shardSource{s: pi, id: id, bytes: size, c: c, slow: pi.o.slowDrives(pi.o.Node)}
 	order, quick := pi.shardOrder(c, h.slow)
+	h.ready = quick >= c.K
 	h.hasSpare = quick > c.K || quick == c.K && len(h.slow) > 0
 	h.r, h.openErr = pi.coder.Open(id, erasure.For(c.K, c.M, size), order, h.readShard)
 	return h
@@ -162,13 +163,10 @@ func (s *shardSource) readShard(ctx context.Context, shard int, off int64, p []b
 	if err != nil {
 		return unreachableError(on, err)
 	}
-	if s.hedged {
-		if slices.Contains(s.slow, on) {
-			return errStalled
-		}
-		d = s.s.hedger.timedForRead(d, on)
+	if s.failover != nil && s.hasSpare && slices.Contains(s.slow, on) {
+		return watch.ErrStalled
 	}
-	return readFull(ctx, d, ShardName(s.id, shard), off, p)
+	return readFull(s.failover.Apply(ctx), d, ShardName(s.id, shard), off, p)
 }
 
 func (s *shardSource) readAt(ctx context.Context, off int64, p []byte) error {
@@ -283,15 +281,15 @@ func (pi *partIO) sources(id fsapi.SegmentID, at *segmentLocation, seed int) []s
 			case r.d == nil || !st.Readable() || st == drive.Suspect:
 				unhealthy = append(unhealthy, r)
 			case r.d.Info().Spindown:
-				asleep = append(asleep, r)
+				r.ready, asleep = true, append(asleep, r)
 			default:
 				healthy = append(healthy, r)
 			}
 		}
 		quick := moveSlowBack(healthy[first:], pi.o.slowDrives(pi.o.Node))
 		pi.preferFastest(quick)
-		for n := range len(quick) - 1 {
-			quick[n].(*replicaSource).hasSpare = true
+		for _, src := range quick {
+			src.(*replicaSource).ready = true
 		}
 	}
 	return append(append(healthy, asleep...), unhealthy...)

@@ -4,11 +4,13 @@ import (
 	"context"
 	"strconv"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/drive/hedge"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
+	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -21,15 +23,60 @@ type nodeDrives struct {
 	x *directIO
 
 	mu     sync.Mutex
-	known  map[fsapi.DriveID]knownDrive // guarded by mu
-	links  map[member.NodeID]nodeLink   // guarded by mu
-	closed bool                         // guarded by mu
+	known  map[fsapi.DriveID]*knownDrive      // guarded by mu
+	writes map[fsapi.DriveID]*watch.Latencies // guarded by mu
+	links  map[member.NodeID]nodeLink         // guarded by mu
+	closed bool                               // guarded by mu
 }
 
-// knownDrive is a drive that may be read.
+// knownDrive is a drive that may be read. It looks up its node's link for each read, since links are replaced.
 type knownDrive struct {
-	vfs.DriveLocation
-	pace *hedge.Pace
+	drive.Drive // only for Info
+	ds          *nodeDrives
+	at          vfs.DriveLocation
+	watched     *watch.Drive // wraps this drive
+	pending     atomic.Int64 // bytes that are being read
+}
+
+// A read that fails here is repeated through the leader, so it gives up early, and the drive is then avoided for a while.
+const (
+	directReadTimeout = 4 * time.Second
+	directCoolDown    = 10 * time.Second
+)
+
+func newKnownDrive(ds *nodeDrives, at vfs.DriveLocation) *knownDrive {
+	info := drive.Info{ID: at.ID, Node: nodeLabel(member.NodeID(at.Node)), Spindown: at.Spindown}
+	k := &knownDrive{Drive: remote.DirectReader(nil, info), ds: ds, at: at}
+	o := watch.Options{MaxFailures: 1, CoolDown: directCoolDown, MaxCoolDown: directCoolDown, ReadWhileSuspect: true}
+	if !at.Spindown {
+		o.ReadTimeout = directReadTimeout
+	}
+	k.watched = watch.New(k, o)
+	return k
+}
+
+// open returns the drive as it can be reached now.
+func (k *knownDrive) open() (drive.Drive, error) {
+	node := member.NodeID(k.at.Node)
+	if node == k.ds.x.member.NodeID {
+		return k.ds.x.lender.ReadOnlyDrive(k.at.ID)
+	}
+	link, err := k.ds.link(node)
+	if err != nil {
+		return nil, err
+	}
+	return remote.DirectReader(link, k.Info()), nil
+}
+
+// ReadAt implements drive.Drive.
+func (k *knownDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+	d, err := k.open()
+	if err != nil {
+		return 0, err
+	}
+	k.pending.Add(int64(len(p)))
+	defer k.pending.Add(-int64(len(p)))
+	return d.ReadAt(ctx, name, off, p)
 }
 
 // nodeLink leads to the peer.DirectService of a node.
@@ -41,7 +88,7 @@ type nodeLink struct {
 var _ blob.Drives = (*nodeDrives)(nil)
 
 func newNodeDrives(x *directIO) *nodeDrives {
-	return &nodeDrives{x: x, known: map[fsapi.DriveID]knownDrive{}, links: map[member.NodeID]nodeLink{}}
+	return &nodeDrives{x: x, known: map[fsapi.DriveID]*knownDrive{}, writes: map[fsapi.DriveID]*watch.Latencies{}, links: map[member.NodeID]nodeLink{}}
 }
 
 // nodeLabel is drive.Info.Node of the drives that are read.
@@ -52,38 +99,29 @@ func (ds *nodeDrives) learn(places []vfs.DriveLocation) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	for _, p := range places {
-		if ds.known[p.ID].DriveLocation != p {
-			ds.known[p.ID] = knownDrive{p, hedge.NewPace(p.Spindown)}
+		if k := ds.known[p.ID]; k == nil || k.at != p {
+			ds.known[p.ID] = newKnownDrive(ds, p)
 		}
 	}
 }
 
-// get returns a drive; its pace is nil if the leader has not named it.
-func (ds *nodeDrives) get(id fsapi.DriveID) knownDrive {
+// get returns a drive, or nil if the leader has not named it.
+func (ds *nodeDrives) get(id fsapi.DriveID) *knownDrive {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	return ds.known[id]
 }
 
 // Drive implements blob.Drives. The drive can only be read.
-func (ds *nodeDrives) Drive(id fsapi.DriveID) (d drive.Drive, err error) {
+func (ds *nodeDrives) Drive(id fsapi.DriveID) (drive.Drive, error) {
 	k := ds.get(id)
-	if k.pace == nil {
+	if k == nil {
 		return nil, fsapi.Errorf(fsapi.NotExist, "the leader has not said where drive %v is", id)
 	}
-	node := member.NodeID(k.Node)
-	info := drive.Info{ID: id, Node: nodeLabel(node), Spindown: k.Spindown}
-	if node == ds.x.member.NodeID {
-		d, err = ds.x.lender.ReadOnlyDrive(id)
-	} else if link, lerr := ds.link(node); lerr == nil {
-		d = remote.DirectReader(link, info)
-	} else {
-		err = lerr
-	}
-	if err != nil {
+	if _, err := k.open(); err != nil {
 		return nil, err
 	}
-	return hedge.New(d, info, k.pace), nil
+	return k.watched, nil
 }
 
 // Place implements blob.Drives.
@@ -93,10 +131,12 @@ func (ds *nodeDrives) Place(context.Context, blob.PlacementRequest) ([]drive.Dri
 
 // State implements blob.Drives.
 func (ds *nodeDrives) State(id fsapi.DriveID) drive.State {
-	switch k := ds.get(id); {
-	case k.pace == nil:
+	k := ds.get(id)
+	if k == nil {
 		return drive.Offline
-	case k.pace.Stalled():
+	}
+	// After the cool-down a read probes it. A bad sector must still be reported to the leader.
+	if s := k.watched.Status(); time.Now().Before(s.RetryAt) && !fsapi.IsMediaError(s.LastErr) {
 		return drive.Suspect
 	}
 	return drive.ReadOnly
@@ -104,8 +144,8 @@ func (ds *nodeDrives) State(id fsapi.DriveID) drive.State {
 
 // pending is blob.Options.PendingReadBytes.
 func (ds *nodeDrives) pending(id fsapi.DriveID) int64 {
-	if k := ds.get(id); k.pace != nil {
-		return k.pace.Pending()
+	if k := ds.get(id); k != nil {
+		return k.pending.Load()
 	}
 	return 0
 }
@@ -120,6 +160,16 @@ func (ds *nodeDrives) target(d *peer.FlushDrive) (drive.Drive, error) {
 		return nil, err
 	}
 	return remote.DirectWriter(link, d.Info, d.Permit), nil
+}
+
+// writeLatencies returns what earlier flushes have learned about a drive.
+func (ds *nodeDrives) writeLatencies(id fsapi.DriveID) *watch.Latencies {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	if ds.writes[id] == nil {
+		ds.writes[id] = &watch.Latencies{}
+	}
+	return ds.writes[id]
 }
 
 // link returns the link to a member: fsapi.NoDevice.

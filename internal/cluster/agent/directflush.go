@@ -50,7 +50,7 @@ func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stor
 		if err != nil {
 			return nil, err
 		}
-		plan.Drives = append(plan.Drives, watch.New(d, watch.Options{})) // so that its calls can be given up
+		plan.Drives = append(plan.Drives, watch.New(d, watch.Options{Latencies: s.drives.writeLatencies(d.Info().ID)})) // so that its calls can be given up
 	}
 	pieces, bytes := make([]blob.Piece, len(q.Pieces)), int64(0)
 	for i, p := range q.Pieces {

@@ -26,13 +26,27 @@ const (
 	ProbeTimeout   = time.Second
 )
 
+const (
+	// maxBucketBackoff is the longest pause between probes of a bucket that nobody waits for.
+	maxBucketBackoff = 10 * time.Minute
+	// While a client waits, probes are awaitedProbePause apart, and have time for a handshake on a slow link.
+	awaitedProbePause   = time.Second
+	awaitedProbeTimeout = 3 * time.Second
+)
+
+// isMetered reports whether requests to a drive may be billed.
+func isMetered(rec meta.DriveRecord) bool {
+	return rec.Kind == KindBucket && !strings.HasPrefix(rec.Where, "file:")
+}
+
 // RefusalBackoff spaces the attempts to open a drive that refuses this store.
 var RefusalBackoff = backoff.Policy{Base: 2 * HealthInterval, Max: time.Minute}
 
 // Refusal counts the failures of a place that is reachable but needs an administrator: it holds
-// another drive, belongs to another store, or denies access.
+// another drive, belongs to another store, or denies access. For a bucket it counts every failure.
 type Refusal struct {
 	Times int       // in a row
+	Since time.Time // of the first
 	Until time.Time // no automatic retry before this
 }
 
@@ -47,12 +61,22 @@ func refuses(err error) bool {
 
 // backOffLocked records that a drive could not be opened. REQUIRES: mu held.
 func (t *Table) backOffLocked(id fsapi.DriveID, err error) {
-	if !refuses(err) {
+	metered := isMetered(t.recs[id])
+	if !refuses(err) && !metered {
 		delete(t.refused, id)
 		return
 	}
-	r := t.refused[id]
-	r.Until = t.n.Clock.Now().Add(RefusalBackoff.Wait(r.Times))
+	r, now, wait := t.refused[id], t.n.Clock.Now(), time.Duration(0)
+	if r.Times == 0 {
+		r.Since = now
+	}
+	if metered {
+		wait = watch.Backoff(now.Sub(r.Since), maxBucketBackoff)
+	}
+	if refuses(err) {
+		wait = max(wait, RefusalBackoff.Wait(r.Times))
+	}
+	r.Until = now.Add(wait)
 	r.Times++
 	t.refused[id] = r
 }
@@ -65,6 +89,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	var probing sync.WaitGroup
 	defer probing.Wait()
 	probing.Go(func() { m.Table.Speeds.run(ctx) })
+	probing.Go(func() { probeAwaited(ctx, m) })
 	last := map[fsapi.DriveID]drive.State{}
 	var done chan struct{}
 	for {
@@ -86,6 +111,41 @@ func (m *Manager) Run(ctx context.Context) error {
 			continue
 		case <-m.n.Clock.After(HealthInterval):
 		}
+	}
+}
+
+// ProbeSoon reports that a client waits for an unreachable drive. All such drives are then probed within seconds, whatever
+// their backoff. It does not block. Call it again for as long as the client waits.
+func (t *Table) ProbeSoon() { chans.Wake(t.awaited) }
+
+// probeAwaited serves Table.ProbeSoon until ctx ends.
+func probeAwaited(ctx context.Context, m *Manager) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.Table.awaited:
+		}
+		round, end := context.WithTimeout(ctx, awaitedProbeTimeout)
+		var probes sync.WaitGroup
+		for _, rec := range m.Table.records() {
+			m.Table.mu.Lock()
+			openErr, w := m.Table.errs[rec.ID], m.Table.watched[rec.ID]
+			m.Table.mu.Unlock()
+			switch {
+			case WantedState(rec) == drive.Retired:
+			case fsapi.FailureOf(openErr) == fsapi.FailureUnavailable:
+				probes.Go(func() { m.retryOpen(round, rec) })
+			case w == nil || w.Status().State == watch.Online:
+			case w.Status().StuckCalls > 0 && !isMetered(rec): // more calls would only hang too, and their return ends the cool-down
+				probes.Go(func() { _ = w.Probe(round) }) // the result shows in its status
+			default:
+				probes.Go(func() { _ = w.ProbeNow(round) }) // likewise
+			}
+		}
+		probes.Wait()
+		end()
+		_ = clock.Sleep(ctx, m.n.Clock, awaitedProbePause) // the loop checks ctx
 	}
 }
 

@@ -419,6 +419,9 @@ func WatchOptions(rec meta.DriveRecord, changed func(watch.Change)) watch.Option
 	// A suspect bucket is not read: its store may report an outage as an error of its own. For a
 	// node, an outage can be told from errors of its disk.
 	o := watch.Options{OnChange: changed, ReadWhileSuspect: own || rec.Kind != KindBucket}
+	if o.Metered = isMetered(rec); o.Metered {
+		o.MaxCoolDown = maxBucketBackoff
+	}
 	switch {
 	case rec.Deadline > 0:
 		o.ReadTimeout, o.WriteTimeout, o.CommitTimeout, o.OtherTimeout = rec.Deadline, rec.Deadline, 2*rec.Deadline, rec.Deadline

@@ -36,10 +36,12 @@ type Table struct {
 	o     *Options
 	tally *redundancy.Tally // nil until Manager.Attach
 
+	awaited chan struct{} // holds a token after ProbeSoon
+
 	mu            sync.Mutex // guards the fields up to arrivals
 	recs          map[fsapi.DriveID]meta.DriveRecord
 	errs          map[fsapi.DriveID]error                // why a drive is not open
-	refused       map[fsapi.DriveID]Refusal              // drives that need an administrator
+	refused       map[fsapi.DriveID]Refusal              // drives that are not opened at every health check
 	watched       map[fsapi.DriveID]*watch.Drive         // the health of open drives
 	lines         map[fsapi.DriveID]*limit.Line          // the bandwidth of open drives
 	capacities    map[fsapi.DriveID]*capacity            // the capacity of open drives
@@ -58,7 +60,7 @@ type Table struct {
 
 func newTable(o *Options) *Table {
 	t := &Table{
-		n: o.Node, o: o, Set: blob.NewDriveSet(),
+		n: o.Node, o: o, Set: blob.NewDriveSet(), awaited: make(chan struct{}, 1),
 		recs: map[fsapi.DriveID]meta.DriveRecord{}, errs: map[fsapi.DriveID]error{}, refused: map[fsapi.DriveID]Refusal{},
 		watched: map[fsapi.DriveID]*watch.Drive{}, capacities: map[fsapi.DriveID]*capacity{}, opening: map[fsapi.DriveID]meta.DriveRecord{},
 		unclean: map[fsapi.DriveID]drive.CrashTracker{}, retaken: map[fsapi.DriveID]identity.Incarnation{}, creationNotes: map[fsapi.DriveID]string{},

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/progress"
 )
 
 // ReadAt implements drive.Drive.
@@ -53,8 +54,17 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 	if n := drive.NeededBytes(ctx); n > 0 {
 		osfs.WillNeed(h.file, off, max(n, int64(len(p))))
 	}
-	return h.file.ReadAt(p, off)
+	for done := 0; ; {
+		n, err := h.file.ReadAt(p[done:min(done+readPieceBytes, len(p))], off+int64(done))
+		if done += n; err != nil || done == len(p) {
+			return done, err
+		}
+		progress.Add(ctx, n)
+	}
 }
+
+// readPieceBytes bounds one system call, so that a long read from a slow NAS shows its progress.
+const readPieceBytes = 512 << 10
 
 // openBlob opens a committed blob.
 func (d *Drive) openBlob(name string) (osfs.File, error) {

@@ -8,6 +8,7 @@ import (
 	"path"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -150,7 +151,7 @@ func (d *Drive) miss(ctx context.Context, k key, name string, in int, p []byte, 
 	}
 	buf = buf[:n]
 	for i, f := range run {
-		f.err, f.gaveUp = err, err != nil && ctx.Err() != nil
+		f.err, f.gaveUp = err, err != nil && ctx.Err() != nil || errors.Is(err, watch.ErrStalled)
 		f.data = buf[min(n, i*d.o.Page):min(n, (i+1)*d.o.Page)]
 		close(f.done)
 	}

@@ -25,15 +25,19 @@ func DirectWriter(n Node, info drive.Info, p Permit) drive.Drive {
 	return &directDrive{node: n, info: info, permit: p, usePut: true}
 }
 
-// DirectReader returns a drive of another node for reads of at most rpc.MaxData bytes, through Server.DirectHandler. They use
+// DirectReader returns a drive of another node for reads through Server.DirectHandler. They use
 // the control connection, so that they do not queue behind this node's uploads.
 func DirectReader(n Node, info drive.Info) drive.Drive { return &directDrive{node: n, info: info} }
 
 // Info implements drive.Drive.
 func (d *directDrive) Info() drive.Info { return d.info }
 
-// ReadAt implements drive.Drive.
+// ReadAt implements drive.Drive. Its pieces are small, since they share their connection with other calls.
 func (d *directDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+	return readInPieces(ctx, name, off, p, 256<<10, 8, d.readPiece)
+}
+
+func (d *directDrive) readPiece(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	c, err := d.node.Control(ctx)
 	if err != nil {
 		return 0, err

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/progress"
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
@@ -242,6 +243,9 @@ func markServerError(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, rpc.ErrBroken) {
 		return err
 	}
+	if k := fsapi.KindOf(err); k == fsapi.Closed || k == fsapi.Interrupted { // its context has ended, not ours
+		return fsapi.Errorf(fsapi.NoDevice, "the node is stopping: %v", err)
+	}
 	return serverError{err}
 }
 
@@ -327,22 +331,29 @@ func (d *Drive) Info() drive.Info { return d.o.Info }
 
 // ReadAt implements drive.Drive. It reads long ranges in parallel pieces, to overlap disk and network.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
-	if len(p) <= maxTransferBytes {
-		return d.readPiece(ctx, name, off, p)
+	return readInPieces(ctx, name, off, p, maxTransferBytes, 4, d.readPiece)
+}
+
+// readInPieces fills p with concurrent calls of readPiece, for at most size bytes each.
+func readInPieces(ctx context.Context, name string, off int64, p []byte, size, parallelism int,
+	readPiece func(context.Context, string, int64, []byte) (int, error),
+) (int, error) {
+	if len(p) <= size {
+		return readPiece(ctx, name, off, p)
 	}
-	const parallelism = 4
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	slots := make(chan struct{}, parallelism)
-	pieces := (len(p) + maxTransferBytes - 1) / maxTransferBytes
+	pieces := (len(p) + size - 1) / size
 	read, errs := make([]int, pieces), make([]error, pieces)
 	var all sync.WaitGroup
 	for i := range pieces {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
-			at := i * maxTransferBytes
-			read[i], errs[i] = d.readPiece(ctx, name, off+int64(at), p[at:min(at+maxTransferBytes, len(p))])
+			at := i * size
+			read[i], errs[i] = readPiece(ctx, name, off+int64(at), p[at:min(at+size, len(p))])
+			progress.Add(ctx, read[i])
 			if errs[i] != nil && !errors.Is(errs[i], io.EOF) {
 				cancel()
 			}

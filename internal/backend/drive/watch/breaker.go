@@ -60,7 +60,6 @@ type breaker struct {
 	mu sync.Mutex
 	// All below is guarded by mu.
 	status         Status
-	coolDown       time.Duration // the current backoff
 	suspectSince   time.Time
 	probing        bool // a probe is in flight
 	pendingChanges []Change
@@ -116,29 +115,35 @@ func (b *breaker) applyOutcome(now time.Time, probe bool, v verdict, err error) 
 	case v == unhealthy && s.State == Online:
 		s.LastErr = err
 		if s.Failures++; s.Failures >= b.opts.MaxFailures || fsapi.KindOf(err) == fsapi.NoDevice { // the drive is missing: no call can succeed
-			b.coolDown, b.suspectSince = b.opts.CoolDown, now
+			b.suspectSince = now
 			b.setState(Suspect, now, err)
-			s.RetryAt = now.Add(b.coolDown)
+			s.RetryAt = now.Add(b.opts.CoolDown)
 		}
 	case v == unhealthy && probe:
 		s.LastErr = err
 		s.Failures++
-		if fsapi.KindOf(err) != fsapi.NoDevice { // probing a missing drive is cheap, and it may return at any time
-			b.coolDown = min(2*b.coolDown, b.opts.MaxCoolDown)
+		coolDown := b.opts.CoolDown
+		if b.opts.Metered || fsapi.KindOf(err) != fsapi.NoDevice { // probing a missing disk is free, and it may return at any time
+			coolDown = max(coolDown, Backoff(now.Sub(b.suspectSince), b.opts.MaxCoolDown))
 		}
 		if now.Sub(b.suspectSince) >= b.opts.OfflineAfter {
 			b.setState(Offline, now, err)
 		}
-		s.RetryAt = now.Add(b.coolDown)
+		s.RetryAt = now.Add(coolDown)
 	case v == unhealthy: // a read that ReadWhileSuspect let through
 		s.LastErr = err
 	}
 }
 
+// Backoff returns the pause before the next probe of a drive that has been down for some time. It prolongs the outage by at
+// most an eighth, or by limit.
+func Backoff(down, limit time.Duration) time.Duration { return min(down/8, limit) }
+
+// endCoolDown lets the next call probe, even beside a probe that hangs on a dead connection.
 func (b *breaker) endCoolDown() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.status.RetryAt = time.Time{}
+	b.status.RetryAt, b.probing = time.Time{}, false
 }
 
 // setState changes the state and queues the notification. REQUIRES mu.

@@ -41,6 +41,12 @@ type driveCall struct {
 	// modifies lists the blobs that the call creates, replaces or deletes.
 	modifies []string
 
+	lane     *lane         // follows the call's progress; may be nil unless it is a read or has a failover
+	failover *Failover     // nil: the caller waits for the timeout
+	grace    time.Duration // the time that its size alone may take
+	moved    *atomic.Int64 // the bytes that have arrived; nil if they are not counted
+	rangeEnd int64         // the offset at which a read ends
+
 	probe bool // the call probes a suspect drive
 	start time.Time
 }
@@ -54,6 +60,12 @@ func (c *driveCall) begin(ctx context.Context) (err error) {
 	if c.bypassBreaker || c.continuation {
 		return nil
 	}
+	// Only reads are rechecked: for other calls, the return of the abandoned ones ends the stall. A writer that has begun
+	// goes on, since aborting it would hang too.
+	failFast := c.op == Read || (c.op == Create || c.op == Capacity) && c.d.stuck.Load() > 0
+	if failFast && c.mayFailOver() && c.lane.stalledFor(c.start, c.failover.After) {
+		return c.failOver(c.op != Read) // a writer depends on the observer to be given other drives
+	}
 	if n := c.d.stuck.Load(); n >= int64(c.d.opts.MaxStuck) {
 		return c.errorf(fsapi.NoDevice, "too many calls have not come back; nothing was tried")
 	}
@@ -66,6 +78,19 @@ func (c *driveCall) begin(ctx context.Context) (err error) {
 	return nil
 }
 
+func (c *driveCall) mayFailOver() bool { return c.failover != nil && c.failover.After > 0 }
+
+// failOver returns the error of a call that is given up because the drive has stalled.
+func (c *driveCall) failOver(notify bool) error {
+	if c.op == Read {
+		c.d.recheck(c.name, c.rangeEnd)
+	}
+	if notify && c.failover.Observer != nil {
+		c.failover.Observer.Stalled(c.d.Info().ID)
+	}
+	return c.wrap(fsapi.TimedOut, ErrStalled)
+}
+
 func (c *driveCall) errorf(k fsapi.Kind, why string) error { return c.wrap(k, errors.New(why)) }
 
 // wrap adds the drive and the call to an error. Cause removes them again.
@@ -75,10 +100,16 @@ func (c *driveCall) wrap(k fsapi.Kind, cause error) error {
 
 // end records the call's outcome.
 func (c *driveCall) end(ctx context.Context, err error) {
+	now := time.Now()
+	if c.lane != nil && isResponse(err) {
+		c.lane.advance(c.start.Add(c.grace), now)
+	}
+	if f := c.failover; f != nil && f.Observer != nil && (now.Sub(c.start) > delayedAfter+c.grace || err != nil && fsapi.KindOf(err) == fsapi.TimedOut) {
+		f.Observer.Delayed(c.d.Info().ID)
+	}
 	if c.continuation && !isDriveError(err) {
 		return
 	}
-	now := time.Now()
 	c.d.ops[c.op].add(now.Sub(c.start), err)
 	if c.d.opts.OnCall != nil {
 		c.d.opts.OnCall(ctx, Call{Op: c.op, Name: c.name, Bytes: c.bytes, Start: c.start, Took: now.Sub(c.start), Err: err})
@@ -88,15 +119,51 @@ func (c *driveCall) end(ctx context.Context, err error) {
 	}
 }
 
-// rateLimitWaits counts the waits for the rate limit that the call is subject to.
-func (c *driveCall) rateLimitWaits() int64 {
+// progress returns a count that rises while the call's bytes arrive, or wait for the rate limit.
+func (c *driveCall) progress() (n int64) {
+	if c.moved != nil {
+		n = c.moved.Load()
+	}
 	switch o := &c.d.opts; {
 	case c.op == Read && o.ReadWaits != nil:
-		return o.ReadWaits()
+		n += o.ReadWaits()
 	case (c.op == Write || c.op == Commit || c.op == Replace) && o.WriteWaits != nil:
-		return o.WriteWaits()
+		n += o.WriteWaits()
 	}
-	return 0
+	return n
+}
+
+// deadline decides when a running call is given up.
+type deadline struct {
+	progress   int64 // driveCall.progress at the last check
+	progressAt time.Time
+	// stallLimit is fixed at the first check: one stall must not prolong the calls that wait with it.
+	stallLimit time.Duration
+}
+
+// check returns an error if c is to be given up now.
+func (dl *deadline) check(c *driveCall) error {
+	now := time.Now()
+	if n := c.progress(); n != dl.progress {
+		if dl.progress, dl.progressAt = n, now; c.lane != nil {
+			c.lane.advance(c.start, now)
+		}
+		return nil
+	}
+	if now.Sub(dl.progressAt) >= c.timeout && (c.op != Read || c.lane.overdue(c, now, c.timeout)) { // a read may queue behind others
+		return c.timeoutError()
+	}
+	if !c.mayFailOver() {
+		return nil
+	}
+	if dl.stallLimit == 0 {
+		dl.stallLimit = c.lane.stallLimit(now, c.failover.After)
+	}
+	if !c.lane.overdue(c, now, dl.stallLimit) {
+		return nil
+	}
+	c.lane.stall(c, now, dl.stallLimit)
+	return c.failOver(true)
 }
 
 func (c *driveCall) timeoutError() error {
@@ -201,24 +268,33 @@ func runOrAbandon[T any](ctx context.Context, c driveCall, fn func(context.Conte
 	defer cancel()
 	f := &inflightCall{d: c.d, modifies: c.modifies}
 	result := make(chan callResult[T], 1)
+	dl, interval := deadline{progress: c.progress(), progressAt: c.start}, c.timeout
+	if c.op == Read || c.mayFailOver() {
+		interval = min(interval, pollInterval)
+	}
+	lane, start := c.lane, c.start // so that c stays on the stack
 	go func() {
 		v, err := fn(inner)
 		if f.tryComplete() {
 			result <- callResult[T]{v, err}
-		} else if cleanup != nil {
+			return
+		}
+		if isResponse(err) { // the drive no longer hangs
+			if f.d.breaker.endCoolDown(); lane != nil {
+				lane.advance(start, time.Now())
+			}
+		}
+		if cleanup != nil {
 			cleanup(v)
 		}
 	}()
 	for err == nil {
-		waits := c.rateLimitWaits()
 		select {
 		case a := <-result:
 			c.end(ctx, a.err)
 			return a.v, false, a.err
-		case <-time.After(c.timeout):
-			if c.rateLimitWaits() == waits {
-				err = c.timeoutError()
-			}
+		case <-time.After(interval):
+			err = dl.check(&c)
 		case <-ctx.Done():
 			err = c.contextError(ctx.Err())
 		}
@@ -242,17 +318,24 @@ const (
 )
 
 func verdictOf(err error, maySkipIO bool) verdict {
-	if err == nil || errors.Is(err, io.EOF) {
-		if maySkipIO {
-			return inconclusive
+	answered := err == nil || errors.Is(err, io.EOF)
+	if !answered {
+		switch kind, failure := fsapi.KindOf(err), fsapi.FailureOf(err); {
+		case errors.Is(err, ErrStalled):
+		// The kinds add drives that respond but must not be written to: a failing or read-only disk, and another owner's.
+		case failure == fsapi.FailureUnavailable, kind == fsapi.IO, kind == fsapi.NoDevice:
+			return unhealthy
+		case failure == fsapi.FailureAbsent, kind == fsapi.Exist:
+			return healthy
+		default:
+			answered = failure == fsapi.FailureRefused || failure == fsapi.FailureFull
 		}
-		return healthy
 	}
-	switch fsapi.KindOf(err) {
-	case fsapi.TimedOut, fsapi.IO, fsapi.NoDevice:
-		return unhealthy
-	case fsapi.NotExist, fsapi.Exist:
+	if answered && !maySkipIO {
 		return healthy
 	}
 	return inconclusive
 }
+
+// isResponse reports whether a call's outcome came from the drive itself, be it an error.
+func isResponse(err error) bool { return verdictOf(err, false) == healthy || fsapi.IsDamage(err) }

@@ -91,7 +91,7 @@ func (m *meter) add(took time.Duration, err error) {
 }
 
 func isDriveError(err error) bool {
-	if err == nil || errors.Is(err, io.EOF) {
+	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, ErrStalled) {
 		return false
 	}
 	switch fsapi.KindOf(err) {

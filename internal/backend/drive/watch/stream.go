@@ -16,9 +16,9 @@ type stream struct {
 	ctx      context.Context
 	cancel   context.CancelFunc // cancels the underlying stream
 	in       drive.Stream
-	name     string
-	err      error // set once the stream has ended
-	buffered bool  // in has read everything already, and cannot hang
+	next     driveCall // the template for Next
+	err      error     // set once the stream has ended
+	buffered bool      // in has read everything already, and cannot hang
 }
 
 var _ drive.Streamer = (*Drive)(nil)
@@ -26,9 +26,10 @@ var _ drive.Streamer = (*Drive)(nil)
 // Stream implements drive.Streamer. If the underlying drive cannot stream, it reads the whole range at once.
 // Options.ReadTimeout bounds opening and each Next.
 func (d *Drive) Stream(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
-	s := &stream{d: d, name: name}
+	ctx, c := d.readCall(ctx, name, off, n)
+	s := &stream{d: d, next: c}
+	s.next.bytes, s.next.continuation = 0, true
 	s.ctx, s.cancel = context.WithCancel(ctx)
-	c := driveCall{d: d, op: Read, name: name, timeout: d.opts.ReadTimeout, bytes: int(n)}
 	in, err := runWithTimeout(ctx, c, func(context.Context) (drive.Stream, error) {
 		// The stream outlives this call, so it gets s.ctx.
 		in, err := drive.OpenStream(s.ctx, d.inner, name, off, n)
@@ -54,7 +55,7 @@ func closeAbandoned(s drive.Stream) {
 
 // Next implements drive.Stream.
 func (s *stream) Next(n int) ([]byte, error) {
-	c := driveCall{d: s.d, op: Read, name: s.name, timeout: s.d.opts.ReadTimeout, continuation: true}
+	c := s.next
 	if s.err != nil {
 		return nil, c.errorf(fsapi.Closed, "the stream is done: "+s.err.Error())
 	}
@@ -84,7 +85,8 @@ func (s *stream) Close() {
 		s.in.Close()
 		return
 	}
-	c := driveCall{d: s.d, op: Read, name: s.name, timeout: s.d.opts.ReadTimeout, continuation: true}
+	c := s.next
+	c.lane, c.failover = &lane{}, nil // closing shows no progress of the drive
 	_, _ = runWithTimeout(context.WithoutCancel(s.ctx), c, func(context.Context) (none, error) {
 		s.in.Close()
 		return none{}, nil

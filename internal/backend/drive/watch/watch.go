@@ -1,18 +1,18 @@
 // Package watch decorates a drive with timeouts, a circuit breaker and metrics, so that a hung or failing drive never
-// blocks its callers.
+// blocks its callers. It is the only layer that times a drive's calls: a caller with another copy passes a Failover.
 //
 // It owns: timeouts, a drive's observed state (online, suspect, offline), latencies and counts. It must not know the
 // kind of drive, nor how an unreachable drive is handled.
 //
 // Goroutines: one per call, the only way to abandon a system call that hangs (a hard NFS mount). An abandoned call
 // keeps its goroutine and its own copy of the data until it returns. There are at most Options.MaxStuck, plus the calls
-// that were running when the drive hung. Close does not wait for them.
+// that were running when the drive hung. Close does not wait for them. One more rechecks a stalled drive.
 //
 // An abandoned call may take effect at any later time: a deletion could remove a blob that was written again. Until it
 // returns, all other calls that would modify the same blob fail.
 //
-// Locks: breaker.mu, abandonedWrites.mu and meter.mu are leaves and never held during calls. breaker.notifyMu is taken
-// before breaker.mu and held during OnChange.
+// Locks: breaker.mu, abandonedWrites.mu, lane.mu and meter.mu are leaves and never held during calls. breaker.notifyMu
+// is taken before breaker.mu and held during OnChange.
 package watch
 
 import (
@@ -26,6 +26,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/progress"
 )
 
 // Defaults of Options: for a disk or a NAS. A bucket's own attempts take longer.
@@ -43,8 +44,8 @@ const (
 
 // Options configures timeouts and the circuit breaker. Zero fields take the defaults.
 type Options struct {
-	// ReadTimeout bounds ReadAt; WriteTimeout each MiB of a Write; CommitTimeout, Commit and Replace; OtherTimeout most
-	// other calls, and each step of a listing.
+	// ReadTimeout bounds a read's time without progress; WriteTimeout each MiB of a Write; CommitTimeout, Commit and Replace;
+	// OtherTimeout most other calls, and each step of a listing.
 	ReadTimeout, WriteTimeout, CommitTimeout, OtherTimeout time.Duration
 	// UploadTimeout, if set, replaces WriteTimeout and CommitTimeout for writers that queue behind other uploads and
 	// detect stalls themselves.
@@ -54,12 +55,16 @@ type Options struct {
 	ReadWaits, WriteWaits func() int64
 	// MaxStuck is the number of abandoned calls at which new calls fail fast.
 	MaxStuck int
-	// MaxFailures is the number of consecutive timeouts or fsapi.IO errors that make a drive suspect. One fsapi.NoDevice
-	// suffices.
+	// MaxFailures is the number of consecutive failures that make a drive suspect: fsapi.FailureUnavailable, or a disk's
+	// fsapi.IO. One fsapi.NoDevice suffices.
 	MaxFailures int
-	// CoolDown is the delay before a suspect drive is probed. It doubles after each failed probe, up to MaxCoolDown,
-	// except after fsapi.NoDevice.
+	// CoolDown is the delay before a suspect drive is probed. It grows by Backoff up to MaxCoolDown, except after
+	// fsapi.NoDevice.
 	CoolDown, MaxCoolDown time.Duration
+	// Metered says that probes may be billed, so the cool-down always grows.
+	Metered bool
+	// Latencies, if set, is shared with other Drives that stand for the same drive.
+	Latencies *Latencies
 	// ReadWhileSuspect lets reads through while the last failure is fsapi.IO, since a disk with bad sectors can serve other data.
 	// Set it only if fsapi.IO implies that the drive responded; otherwise each read would wait for a timeout.
 	ReadWhileSuspect bool
@@ -78,6 +83,7 @@ func (o *Options) setDefaults() {
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, DefaultWriteTimeout)
 	o.CommitTimeout = cmp.Or(o.CommitTimeout, DefaultCommitTimeout)
 	o.OtherTimeout = cmp.Or(o.OtherTimeout, DefaultOtherTimeout)
+	o.Latencies = cmp.Or(o.Latencies, &Latencies{})
 	o.MaxStuck = cmp.Or(o.MaxStuck, DefaultMaxStuck)
 	o.MaxFailures = cmp.Or(o.MaxFailures, DefaultMaxFailures)
 	o.CoolDown = cmp.Or(o.CoolDown, DefaultCoolDown)
@@ -94,6 +100,10 @@ type Drive struct {
 	stuck     atomic.Int64
 	abandoned abandonedWrites
 	buffers   sync.Pool // of *[]byte
+
+	open       context.Context // ends at Close
+	cancelOpen context.CancelFunc
+	rechecking atomic.Bool
 }
 
 var (
@@ -105,6 +115,7 @@ var (
 func New(d drive.Drive, o Options) *Drive {
 	o.setDefaults()
 	w := &Drive{inner: d, opts: o, abandoned: abandonedWrites{calls: map[string]int{}}}
+	w.open, w.cancelOpen = context.WithCancel(context.Background())
 	w.breaker.opts = &w.opts
 	w.breaker.status.Since = time.Now()
 	return w
@@ -142,7 +153,7 @@ func (d *Drive) ProbeNow(ctx context.Context) error {
 // ReadAt implements drive.Drive.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	buf := d.getBuffer(len(p))
-	c := driveCall{d: d, op: Read, name: name, timeout: d.opts.ReadTimeout, bytes: len(p)}
+	ctx, c := d.readCall(ctx, name, off, int64(len(p)))
 	n, err := runWithTimeout(ctx, c, func(ctx context.Context) (int, error) {
 		return d.inner.ReadAt(ctx, name, off, *buf)
 	}, func(int) { d.buffers.Put(buf) })
@@ -153,6 +164,20 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 	d.buffers.Put(buf)
 	d.ops[Read].addBytes(n)
 	return n, err
+}
+
+// smallRead is the size in bytes up to which a read's progress is not counted.
+const smallRead = 16 << 10
+
+// readCall prepares a read of n bytes, and the context for it.
+func (d *Drive) readCall(ctx context.Context, name string, off, n int64) (context.Context, driveCall) {
+	c := driveCall{d: d, op: Read, name: name, timeout: d.opts.ReadTimeout, bytes: int(n), rangeEnd: off + n}
+	c.lane, c.failover = &d.opts.Latencies.read, failoverOf(ctx)
+	if n > smallRead {
+		c.moved = new(atomic.Int64)
+		ctx = progress.With(ctx, c.moved)
+	}
+	return ctx, c
 }
 
 // getBuffer returns n bytes that an abandoned call may keep using.
@@ -195,7 +220,8 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 
 // Capacity implements drive.Drive.
 func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
-	return runWithTimeout(ctx, driveCall{d: d, op: Capacity, timeout: d.opts.OtherTimeout, maySkipIO: true}, d.inner.Capacity, nil)
+	c := driveCall{d: d, op: Capacity, timeout: d.opts.OtherTimeout, maySkipIO: true, lane: &d.opts.Latencies.capacity, failover: failoverOf(ctx)}
+	return runWithTimeout(ctx, c, d.inner.Capacity, nil)
 }
 
 // Replace implements drive.Drive.
@@ -214,6 +240,7 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 
 // Close implements drive.Drive. It waits at most Options.CommitTimeout.
 func (d *Drive) Close() error {
+	d.cancelOpen()
 	_, err := runWithTimeout(context.Background(), driveCall{d: d, op: Close, timeout: d.opts.CommitTimeout, maySkipIO: true, bypassBreaker: true}, func(context.Context) (none, error) {
 		return none{}, d.inner.Close()
 	}, nil)

@@ -479,20 +479,20 @@ func TestStates(t *testing.T) {
 		if err := stat(); !errors.Is(err, fsapi.NoDevice) || reached != 3 {
 			t.Errorf("%d calls reached a drive that fails, the last: %v", reached, err)
 		}
-		// Every 100 ms a call: those at 1, 3, 7, 11, 15 s try it.
+		// Every 100 ms a call: one a second tries it, and fewer after 8 s.
 		reached = 0
 		for time.Since(start) < 16*time.Second {
 			time.Sleep(100 * time.Millisecond) // in a bubble
 			stat()
 		}
-		if reached != 5 {
-			t.Errorf("%d calls tried the drive within 16 s, want 5", reached)
+		if reached != 13 {
+			t.Errorf("%d calls tried the drive within 16 s, want 13", reached)
 		}
 		below.SetRule(nil)
 		time.Sleep(4 * time.Second) // in a bubble
 		must(t, d.Probe(t.Context()))
 		must(t, d.Probe(t.Context()))
-		want := []string{"0s online suspect true", "11s suspect offline true", "20s offline online false"}
+		want := []string{"0s online suspect true", "10.2s suspect offline true", "20s offline online false"}
 		if !slices.Equal(log, want) {
 			t.Errorf("changes %q, want %q", log, want)
 		}

@@ -19,12 +19,20 @@ type writer struct {
 	in   drive.Writer
 	name string
 	buf  []byte // a copy of the caller's data, which an abandoned call may keep
-	err  error  // set once a call was abandoned
+	err  error  // set once the writer has ended, or a call was abandoned
+
+	cancel   context.CancelFunc // ends ctx
+	failover *Failover          // of Create
+	written  int64              // bytes
 }
 
 // Create implements drive.Drive.
 func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	c := driveCall{d: d, op: Create, name: name, timeout: d.opts.OtherTimeout, maySkipIO: true, modifies: []string{name}}
+	if c.failover = failoverOf(ctx); c.failover != nil {
+		c.lane = &d.opts.Latencies.write
+	}
+	ctx, cancel := context.WithCancel(ctx)
 	in, err := runWithTimeout(ctx, c, func(below context.Context) (drive.Writer, error) {
 		// The writer outlives this call, so it gets the caller's ctx.
 		return d.inner.Create(ctx, name, size)
@@ -34,18 +42,25 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 		}
 	})
 	if err != nil {
+		cancel()
 		return nil, err
 	}
-	return &writer{d: d, ctx: ctx, in: in, name: name}, nil
+	return &writer{d: d, ctx: ctx, in: in, name: name, cancel: cancel, failover: c.failover}, nil
 }
 
 func (w *writer) runCall(ctx context.Context, c driveCall, fn func(context.Context) (int, error)) (int, error) {
 	if w.err != nil {
 		return 0, c.errorf(fsapi.Closed, "the writer is done: "+w.err.Error())
 	}
+	// The writes of other callers may only fill a buffer, so just their commits show progress.
+	if !c.bypassBreaker && (w.failover != nil || c.op == Commit) {
+		c.lane, c.failover = &w.d.opts.Latencies.write, w.failover
+	}
+	w.written += int64(c.bytes)
 	n, abandoned, err := runOrAbandon(ctx, c, fn, func(int) { w.in.Abort() })
 	if abandoned {
 		w.err, w.buf = err, nil
+		w.cancel()
 	}
 	return n, err
 }
@@ -80,12 +95,15 @@ func (w *writer) WriteNoCopy(p []byte, done func()) error {
 
 // Commit implements drive.Writer.
 func (w *writer) Commit(ctx context.Context) error {
-	_, err := w.runCall(ctx, driveCall{d: w.d, op: Commit, name: w.name, timeout: cmp.Or(w.d.opts.UploadTimeout, w.d.opts.CommitTimeout), modifies: []string{w.name}}, func(below context.Context) (int, error) {
+	c := driveCall{d: w.d, op: Commit, name: w.name, timeout: cmp.Or(w.d.opts.UploadTimeout, w.d.opts.CommitTimeout), modifies: []string{w.name}}
+	c.grace = time.Duration(w.written) * (time.Second / commitRate)
+	_, err := w.runCall(ctx, c, func(below context.Context) (int, error) {
 		return 0, w.in.Commit(below)
 	})
 	if err != nil && w.err == nil {
 		w.Abort() // the call may have failed before it reached the underlying writer
 	}
+	w.finish()
 	return err
 }
 
@@ -98,4 +116,12 @@ func (w *writer) Abort() {
 		w.in.Abort()
 		return 0, nil
 	})
+	w.finish()
+}
+
+// finish releases the writer's context, and fails later calls.
+func (w *writer) finish() {
+	if w.cancel(); w.err == nil {
+		w.err = fsapi.Closed
+	}
 }

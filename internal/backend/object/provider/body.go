@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/progress"
 )
 
 // body is a part of an object on its way. Its answer has a time to arrive in, as
@@ -52,7 +53,7 @@ func (s *Store) download(ctx context.Context, key string, off, n int64) (*downlo
 		d.end()
 		return nil, o, err
 	}
-	d.in = in
+	d.in = progress.Reader(ctx, in)
 	return d, o, nil
 }
 
