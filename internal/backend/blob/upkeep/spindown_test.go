@@ -200,7 +200,7 @@ func (r *tierRig) sweep() upkeep.CollectReport {
 func TestOrphanSearchLetsDisksSleep(t *testing.T) {
 	r := copiesRig(t, "hot:1", map[string]int{"hot": 1})
 	var searches atomic.Int64
-	r.join(drive.Info{ID: 99, Name: "archive", Tier: "cold", Spindown: true}, 1<<30).Fail = func(op, name string) error {
+	(&tierRig{rig: r}).join(drive.Info{ID: 99, Name: "archive", Tier: "cold", Spindown: true}, 1<<30).Fail = func(op, name string) error {
 		if op == "List" && name == blob.SegmentPrefix {
 			searches.Add(1)
 		}
