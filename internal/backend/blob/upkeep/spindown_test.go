@@ -199,8 +199,11 @@ func (r *tierRig) sweep() upkeep.CollectReport {
 // The daily search for orphans includes a sleeping disk after a start, and then at most monthly, if the store has changed.
 func TestOrphanSearchLetsDisksSleep(t *testing.T) {
 	r := copiesRig(t, "hot:1", map[string]int{"hot": 1})
+	archive := r.drives[0]
+	r.set.Remove(archive.Info().ID)
+	r.must(r.set.Add(sleepy{archive}))
 	var searches atomic.Int64
-	(&tierRig{rig: r}).join(drive.Info{ID: 99, Name: "archive", Tier: "cold", Spindown: true}, 1<<30).Fail = func(op, name string) error {
+	archive.Fail = func(op, name string) error {
 		if op == "List" && name == blob.SegmentPrefix {
 			searches.Add(1)
 		}

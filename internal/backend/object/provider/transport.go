@@ -14,11 +14,11 @@ import (
 const (
 	// With HTTP/2 all requests share one connection, and a retry would use a dead one again. A connection
 	// is pinged after pingAfter of silence, and closed if pingTimeout passes without a reply.
-	pingAfter   = 15 * time.Second
-	pingTimeout = 30 * time.Second
+	pingAfter   = 10 * time.Second
+	pingTimeout = 40 * time.Second
 	// maxUnsent bounds the bytes that wait in the kernel. A ping queues behind them, and a whole send buffer
 	// takes minutes on a slow uplink. Bytes in flight do not count, so a fast line stays full.
-	maxUnsent = 128 << 10
+	maxUnsent = 32 << 10
 	// maxIdleConns is as many as a bucket drive makes concurrent calls by default.
 	maxIdleConns = 64
 )
