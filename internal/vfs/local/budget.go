@@ -14,7 +14,7 @@ import (
 )
 
 // Budget limits the memory used for dirty data, for one volume or several. Above half of the limit write-back starts
-// early; at the limit writers block. Safe for concurrent use.
+// early; near the limit writers block, those with the most dirty data first: see limitFor. Safe for concurrent use.
 type Budget struct {
 	max        atomic.Int64 // bytes
 	initialMax int64        // fixes the slab size, also after Resize
@@ -29,13 +29,18 @@ type Budget struct {
 	idle    idleSlabs
 
 	mu           sync.Mutex
-	used         int64           // bytes of pages in use
-	wake         chans.Broadcast // notified when used falls or a flush fails
-	failures     uint64          // failed write-backs since the start
-	lastErr      error
-	fencedErr    error // another server has taken over, so no write-back can succeed
-	overLimitErr error // a write-back error since used went above max, or nil
+	used         int64            // bytes of pages in use
+	wake         chans.Broadcast  // notified when used falls or a flush fails
+	failure      writebackFailure // the latest of any volume
+	fencedErr    error            // another server has taken over, so no write-back can succeed
+	overLimitErr error            // a write-back error since used went above max, or nil
 	wakers       map[*FS]func()
+}
+
+// writebackFailure is the error of a write-back, with its number among those of a Budget.
+type writebackFailure struct {
+	seq uint64
+	err error
 }
 
 // NewBudget makes a budget of max bytes.
@@ -71,7 +76,10 @@ func (b *Budget) unstored() int64 {
 func (b *Budget) underPressure() bool { return b.usedMirror.Load() > b.max.Load()/2 }
 
 // maxSlabSize returns a power of two that is small enough for a half-empty slab not to crowd out other writers.
-func (b *Budget) maxSlabSize() int { return min(1<<bits.Len64(uint64(b.initialMax/32)), maxSlab) }
+func (b *Budget) maxSlabSize() int {
+	free := max(b.max.Load()-b.Used(), 0)
+	return min(1<<bits.Len64(uint64(min(b.initialMax/32, free/4))), maxSlab)
+}
 
 // isAmple reports whether less than a quarter is used.
 func (b *Budget) isAmple() bool { return b.usedMirror.Load() < b.max.Load()/4 }
@@ -81,23 +89,28 @@ func (b *Budget) hasWaiters() bool { return b.waiting.Load() > 0 }
 
 // admit blocks until n more bytes fit, and reserves them until endAdmission. Memory is charged only when pages are
 // allocated, so concurrent writers may overshoot the limit. It returns the error of ctx, or of a write-back that fails
-// during the wait. After fsapi.Fenced it fails at once.
-func (b *Budget) admit(ctx context.Context, n int64) error {
-	if b.fits(n) && !b.isFenced.Load() {
+// during the wait. After fsapi.Fenced it fails at once. writer is called only if memory is short, without a lock.
+func (b *Budget) admit(ctx context.Context, n int64, writer func() writerState) error {
+	if b.fits(n, b.max.Load()-b.headroom()) && !b.isFenced.Load() {
 		b.admitted.Add(n)
 		return nil
 	}
+	w := writer()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.fencedErr != nil {
 		return b.fencedErr
 	}
-	failuresBefore := b.failures
+	failuresBefore := b.failure.seq
 	b.waiting.Add(1)
 	defer b.waiting.Add(-1)
-	for !b.fits(n) {
-		if b.failures > failuresBefore {
-			return b.lastErr
+	for !b.fits(n, b.limitFor(w, n)) {
+		failure := w.pages.failure
+		if b.fencedErr != nil || w.pages.inUse.Load() == 0 { // its own volume will free nothing
+			failure = b.failure
+		}
+		if failure.seq > failuresBefore {
+			return failure.err
 		}
 		wake := b.wake.Next()
 		wakers := slices.Collect(maps.Values(b.wakers))
@@ -106,6 +119,7 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 			wakeFlushers()
 		}
 		err := waitFor(ctx, wake)
+		w = writer()
 		b.mu.Lock()
 		if err != nil {
 			return err
@@ -115,10 +129,28 @@ func (b *Budget) admit(ctx context.Context, n int64) error {
 	return nil
 }
 
-// fits reports whether n more bytes fit. An empty budget accepts a write of any size.
-func (b *Budget) fits(n int64) bool {
+// headroom returns the bytes below the limit that only small writers may use.
+func (b *Budget) headroom() int64 { return b.max.Load() / 8 }
+
+// limitFor returns up to how many bytes a write of n may fill the budget. Within the headroom, a file must leave twice its
+// own dirty data free, as with the dynamic thresholds of a switch's shared buffer. A copy thus stops while smaller files
+// still fit, also if it consists of many files. Files that expect an fsync have the same headroom again above the limit.
+// A third is for volumes with little dirty data, so that a volume whose drives are unavailable stops no other.
+func (b *Budget) limitFor(w writerState, n int64) int64 {
+	if w.pages.inUse.Load() < b.headroom() {
+		return b.max.Load() + 2*b.headroom()
+	}
+	limit := b.max.Load() - 2*(w.dirtyBytes+n)
+	if w.expectsSync {
+		limit += b.headroom()
+	}
+	return max(limit, b.max.Load()-b.headroom())
+}
+
+// fits reports whether n more bytes fit below limit. An empty budget accepts a write of any size.
+func (b *Budget) fits(n, limit int64) bool {
 	taken := b.usedMirror.Load() + b.admitted.Load()
-	return taken <= 0 || taken+n <= b.max.Load()
+	return taken <= 0 || taken+n <= limit
 }
 
 // endAdmission releases the reservation of admit, when the write is about to allocate its pages or has failed.
@@ -177,12 +209,12 @@ func (b *Budget) wakeLocked() {
 	b.wake.Notify()
 }
 
-// recordFailure passes a write-back error to the blocked writers.
-func (b *Budget) recordFailure(err error) {
+// recordFailure passes a write-back error of the volume with these pages to the writers that wait for it.
+func (b *Budget) recordFailure(pages *pagePool, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.failures++
-	b.lastErr = err
+	b.failure = writebackFailure{b.failure.seq + 1, err}
+	pages.failure = b.failure
 	if b.used > b.max.Load() && !errors.Is(err, fsapi.Lost) { // lost bytes use no memory
 		b.overLimitErr = err
 	}

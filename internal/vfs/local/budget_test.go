@@ -10,18 +10,19 @@ import (
 func TestAdmittedWritersCount(t *testing.T) {
 	const piece = 1 << 20
 	b := NewBudget(2 * piece)
+	writer := func() writerState { return writerState{pages: &pagePool{}} }
 	for range 2 {
-		if err := b.admit(t.Context(), piece); err != nil {
+		if err := b.admit(t.Context(), piece, writer); err != nil {
 			t.Fatal(err)
 		}
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if b.admit(ended, piece) == nil {
+	if b.admit(ended, piece, writer) == nil {
 		t.Fatal("a third writer got room for two")
 	}
 	third := make(chan error, 1)
-	go func() { third <- b.admit(t.Context(), piece) }()
+	go func() { third <- b.admit(t.Context(), piece, writer) }()
 	b.endAdmission(piece)
 	if err := <-third; err != nil {
 		t.Error(err)

@@ -275,7 +275,7 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 	if f.flags&vfs.OpenAppend == 0 && off > fsapi.MaxFileSize-int64(len(p)) {
 		return 0, 0, errTooBig(n.ino)
 	}
-	if err := fs.writeback.budget.admit(ctx, int64(len(p))); err != nil {
+	if err := fs.writeback.budget.admit(ctx, int64(len(p)), func() writerState { return writerStateOf(&fs.writeback, n) }); err != nil {
 		return 0, 0, err
 	}
 	err := fs.admission.admitWrite(ctx, n, writeOffset(off, f.flags&vfs.OpenAppend != 0), int64(len(p)))
@@ -446,6 +446,7 @@ func (f *file) Sync(ctx context.Context, _ bool) error {
 		return nil
 	}
 	start := time.Now()
+	noteSync(&f.fs.writeback, f.n)
 	err := f.fs.writeback.syncNode(ctx, f.n)
 	f.fs.stats.syncs.Add(1)
 	f.fs.stats.syncNanos.Add(int64(time.Since(start)))

@@ -54,7 +54,9 @@ func (wb *writeback) runFlusher() {
 		default:
 			local := wb.allLocal(w.group)
 			wb.queue.gather.Store(local)
-			wb.flushGroup(w.group, local)
+			for _, part := range splitBySync(wb, w.group) {
+				wb.flushGroup(part, local || wb.budget.underPressure()) // every fsync would wait for a copy in the journal
+			}
 			wb.queue.finish(w)
 			unpinAll(w.group)
 		}
@@ -746,7 +748,7 @@ func (wb *writeback) recordErrorLocked(n *node, err error) {
 	}
 	f.backoff = min(max(2*f.backoff, minBackoff), maxBackoff)
 	f.retryAt = wb.now().Add(f.backoff)
-	wb.budget.recordFailure(err)
+	wb.budget.recordFailure(&wb.pages, err)
 	switch {
 	case wasDelayed && f.delay != nil: // it has been logged
 	case errors.Is(err, fsapi.Lost): // nothing is left to retry

@@ -76,6 +76,8 @@ type node struct {
 	// noCapability caches that the file has no CapabilityXattr. It changes under ns.
 	noCapability atomic.Bool
 	inDirtySet   atomic.Bool
+	// expectSyncUntil is in seconds since 1970: see smallwriter.go.
+	expectSyncUntil atomic.Int64
 
 	next *node // in the dirty queue; guarded by its mutex
 }

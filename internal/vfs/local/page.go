@@ -65,6 +65,7 @@ type pagePool struct {
 	inUse   atomic.Int64 // bytes
 	copied  atomic.Int64 // bytes copied into slabs so far
 	classes [pageClasses]sync.Pool
+	failure writebackFailure // the volume's latest; guarded by budget.mu
 }
 
 func pageClass(n int) int {
