@@ -170,7 +170,7 @@ func advanceChangeCounter(a *fsapi.Attr) {
 func (d *dirLease) write(ctx context.Context, f *file, p []byte, off int64) bool {
 	ino, n := f.inode.ino, int64(len(p))
 	covered := func() bool { return d.files[ino] != nil }
-	if f.creator == nil || f.flags&vfs.OpenAppend != 0 || off > smallFileBytes-n || !d.underLease(ctx, covered) || d.fs.replay.reserve(ctx, n) != nil {
+	if f.creator == nil || f.flags&vfs.OpenAppend != 0 || off > smallFileBytes-n || !d.underLease(ctx, covered) || d.fs.replay.reserve(ctx, f.inode, n) != nil {
 		return false
 	}
 	pending := &pendingWrite{off: off, end: off + n, data: append(make([]byte, 0, n), p...)}

@@ -292,7 +292,7 @@ func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 		}
 		return int(a.N), nil
 	}
-	if err := f.fs.replay.reserve(ctx, int64(len(p))); err != nil {
+	if err := f.fs.replay.reserve(ctx, f.inode, int64(len(p))); err != nil {
 		return 0, err
 	}
 	pending.data = append(make([]byte, 0, len(p)), p...)

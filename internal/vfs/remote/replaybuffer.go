@@ -18,13 +18,14 @@ import (
 // replayBuffer bounds the memory of the writes that the FS keeps for replay after a server failure. It frees them by
 // asking the server to commit them, and never before they are durable or reported as lost.
 type replayBuffer struct {
-	limit  int64 // bytes; writers block beyond it
+	limit  int64 // bytes; writers block beyond it, small ones a little later: see headroomFor
 	fs     *FS
 	wakeup chan struct{} // capacity 1; wakes run
 
 	mu        sync.Mutex
 	freed     chans.Broadcast         // guarded by mu
 	bytes     int64                   // reserved; guarded by mu
+	waiting   int                     // writers in reserve; guarded by mu
 	err       error                   // of the last background commit; guarded by mu
 	committed []message.CommittedFile // to report to the server; guarded by mu
 
@@ -43,9 +44,9 @@ func NewReplayBudget(limit int64) *ReplayBudget { return &ReplayBudget{limit: li
 
 const guaranteedBytes = 2 << 20
 
-// full reports whether an FS that uses own bytes must wait for n more. b may be nil.
-func (b *ReplayBudget) full(own, n int64) bool {
-	return b != nil && own+n > guaranteedBytes && b.used.Load()+n > b.limit
+// full reports whether an FS that uses own bytes must wait for n more, with the limit raised by extra. b may be nil.
+func (b *ReplayBudget) full(own, n, extra int64) bool {
+	return b != nil && own+n > guaranteedBytes && b.used.Load()+n > b.limit+extra
 }
 
 // add may be called where b is nil.
@@ -66,13 +67,19 @@ func (b *replayBuffer) init(fs *FS) {
 	b.limit = int64(fs.o.MemoryScale.Buffer(128<<20, 16<<20))
 }
 
-// reserve waits for n bytes of space. While the buffer is full, it fails if commits fail, if the server is unreachable
+// reserve waits for n bytes of space for i. While the buffer is full, it fails if commits fail, if the server is unreachable
 // for Options.Timeout, and as waitOrPoll does.
-func (b *replayBuffer) reserve(ctx context.Context, n int64) error {
+func (b *replayBuffer) reserve(ctx context.Context, i *inode, n int64) error {
 	p := deadlineOf(ctx, b.fs)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for b.bytes > 0 && (b.bytes+n > b.limit || b.fs.o.ReplayBudget.full(b.bytes, n)) {
+	for b.fullLocked(n, 0) {
+		b.mu.Unlock()
+		extra := b.headroomFor(i, n)
+		b.mu.Lock()
+		if !b.fullLocked(n, extra) {
+			break
+		}
 		if b.err != nil {
 			return b.err
 		}
@@ -81,11 +88,13 @@ func (b *replayBuffer) reserve(ctx context.Context, n int64) error {
 				return err
 			}
 		}
+		b.waiting++
 		b.wake()
 		freed := b.freed.Next()
 		b.mu.Unlock()
 		err := b.fs.waitOrPoll(ctx, freed)
 		b.mu.Lock()
+		b.waiting--
 		if err != nil {
 			return err
 		}
@@ -93,6 +102,29 @@ func (b *replayBuffer) reserve(ctx context.Context, n int64) error {
 	b.bytes += n
 	b.fs.o.ReplayBudget.add(n)
 	return nil
+}
+
+// fullLocked reports whether n more bytes exceed a limit by more than extra. REQUIRES b.mu.
+func (b *replayBuffer) fullLocked(n, extra int64) bool {
+	return b.bytes > 0 && (b.bytes+n > b.limit+extra || b.fs.o.ReplayBudget.full(b.bytes, n, extra))
+}
+
+// headroomFor returns by how many bytes a write of n may exceed the limits: an eighth, less twice the file's own
+// uncommitted data. A large copy thus blocks while a small commit still fits.
+func (b *replayBuffer) headroomFor(i *inode, n int64) int64 {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	limit := b.limit
+	if shared := b.fs.o.ReplayBudget; shared != nil {
+		limit = min(limit, shared.limit)
+	}
+	left := limit/8 - 2*n
+	for _, w := range i.uncommitted {
+		if left -= 2 * int64(len(w.data)); left <= 0 {
+			break
+		}
+	}
+	return max(left, 0)
 }
 
 func (b *replayBuffer) releaseAll() {
@@ -151,11 +183,11 @@ func (b *replayBuffer) run() {
 	}
 }
 
-// underPressure reports whether writers may soon have to wait.
+// underPressure reports whether writers wait, or may soon have to.
 func (b *replayBuffer) underPressure() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.bytes > b.limit/2 || b.fs.o.ReplayBudget.full(b.bytes, 0)
+	return b.waiting > 0 || b.bytes > b.limit/2 || b.fs.o.ReplayBudget.full(b.bytes, 0, 0)
 }
 
 func (b *replayBuffer) hasUncommitted() bool {
