@@ -35,6 +35,11 @@ type sending struct {
 	pacer Pacer           // nil: no limit
 	sent  *atomic.Int64   // of the store
 	left  atomic.Int64    // bytes of the object that are not counted in sent yet
+
+	uplink        *uplink
+	size          int64     // bytes of the object in this request
+	priorityFrom  time.Time // guarded by uplink.mu
+	priorityBytes int64     // what larger uploads may send until its priority ends; guarded by uplink.mu
 }
 
 type sendingKey struct{}
@@ -86,12 +91,16 @@ type pacedBody struct {
 func (b *pacedBody) Read(p []byte) (int, error) {
 	p, limited := piece(b.s.pacer, p)
 	n, err := b.in.Read(p)
+	if n > 0 {
+		b.s.uplink.yield(b.s)
+	}
 	if limited && n > 0 {
 		if err := b.s.pacer.Take(b.ctx, int64(n)); err != nil {
 			return 0, err
 		}
 	}
 	b.s.count(int64(n))
+	b.s.uplink.charge(b.s, int64(n))
 	// After the count, so that a body that awaitResponse has seen incomplete is never completed.
 	if ended := b.s.ctx.Err(); ended != nil && n > 0 {
 		return 0, ended

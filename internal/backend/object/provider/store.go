@@ -88,6 +88,7 @@ type Store struct {
 	slots  chan struct{} // one for each part on its way
 	parts  parts         // memory of parts
 	budget budget        // for objects that are sent whole
+	uplink uplink
 	// versioned is api, if it can tell of versions.
 	versioned Versioned
 	// oneByOne is set once the provider has said that it deletes no batches.

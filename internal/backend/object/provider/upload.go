@@ -36,8 +36,9 @@ type payload struct {
 func (s *Store) upload(ctx context.Context, counter *atomic.Int64, body payload, call func(context.Context) error) error {
 	one, cancel := context.WithCancel(ctx)
 	defer cancel()
-	out := &sending{ctx: one, pacer: s.opts.Send, sent: &s.counts.sent}
+	out := &sending{ctx: one, pacer: s.opts.Send, sent: &s.counts.sent, uplink: &s.uplink, size: body.size}
 	out.left.Store(body.size)
+	defer s.uplink.join(out, s.counts.IsBackground != nil && s.counts.IsBackground(ctx))()
 	limit := s.patience(body.most)
 	var stuck atomic.Bool
 	stop := watch(body.moved, limit, func() {
