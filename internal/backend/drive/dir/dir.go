@@ -140,6 +140,7 @@ type Drive struct {
 	checking sync.Mutex // held by CheckRecords
 	damage   ditto.Log
 
+	priority commitPriority
 	attached attachment
 	used     *drive.Usage // bytes of blobs, and of those being written; counted where there is a quota
 

@@ -163,6 +163,7 @@ func (w *writer) Write(p []byte) (int, error) {
 // memory and in the blob.
 func (w *writer) WriteNoCopy(p []byte, done func()) error {
 	defer done()
+	defer w.d.priority.beginWrite()()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.file == nil {
@@ -171,7 +172,11 @@ func (w *writer) WriteNoCopy(p []byte, done func()) error {
 	n := len(p) - len(p)%osfs.DirectAlign
 	aligned := w.n == 0 && uintptr(unsafe.Pointer(unsafe.SliceData(p)))%osfs.DirectAlign == 0
 	if aligned && n > 0 && (n == len(p) || n >= splitMin) && w.mayWrite(n) {
-		w.err = w.writeOut(p[:n], w.off)
+		for at := 0; at < n && w.err == nil; {
+			k := w.d.priority.piece(n - at)
+			w.err = w.writeOut(p[at:at+k], w.off+int64(at))
+			at += k
+		}
 		w.off += int64(n)
 		if p = p[n:]; len(p) > 0 {
 			w.buf = osfs.DirectBuffer(len(p)) // probably the end of the blob
@@ -263,6 +268,7 @@ func (w *writer) Commit(ctx context.Context) error {
 		return err
 	}
 	defer w.d.leave()
+	defer w.d.priority.beginCommit(w.off + int64(w.n))()
 	w.d.prepareDir(ctx, w.name)
 	if err := w.finish(); err != nil {
 		w.drop()
