@@ -32,6 +32,16 @@ func WithRetries(ctx context.Context) context.Context {
 	return WithCaller(ctx, c)
 }
 
+// WithoutRetries clears Caller.Retries, for example because a response has begun.
+func WithoutRetries(ctx context.Context) context.Context {
+	c := CallerOf(ctx)
+	if !c.Retries {
+		return ctx
+	}
+	c.Retries = false
+	return WithCaller(ctx, c)
+}
+
 // CallerOf returns the Caller of a context, or the zero value.
 func CallerOf(ctx context.Context) Caller {
 	c, _ := ctx.Value(CallerKey{}).(Caller)

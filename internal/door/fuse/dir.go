@@ -91,7 +91,9 @@ func (r *raw) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	}
 	err := d.dir.Sync(r.once(cancel, &in.InHeader))
 	if retry(err, in.Pid) {
-		err = d.dir.Sync(r.patient(&in.InHeader))
+		ctx := killable(r, cancel, &in.InHeader)
+		defer ctx.end()
+		err = d.dir.Sync(ctx)
 	}
 	return r.status("fsyncdir", &in.InHeader, err)
 }

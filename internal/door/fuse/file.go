@@ -172,7 +172,9 @@ func (r *raw) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.Re
 	}
 	n, err := f.file.ReadAt(r.once(cancel, &in.InHeader), buf, int64(in.Offset))
 	if retry(err, in.Pid) && cached(f.ino) { // a virtual file may wait for others, as a pipe does
-		n, err = f.file.ReadAt(r.patient(&in.InHeader), buf, int64(in.Offset))
+		ctx := killable(r, cancel, &in.InHeader)
+		defer ctx.end()
+		n, err = f.file.ReadAt(ctx, buf, int64(in.Offset))
 	}
 	if err != nil {
 		return nil, r.status("read", &in.InHeader, err)
@@ -210,7 +212,7 @@ func (res *result) Done() {
 }
 
 // Write implements fuse.RawFileSystem.
-func (r *raw) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
+func (r *raw) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	f := r.files.get(in.Fh)
 	if f == nil {
 		return 0, fuse.EBADF
@@ -224,7 +226,9 @@ func (r *raw) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, f
 			return 0, r.status("write", &in.InHeader, err)
 		}
 	}
-	n, err := file.WriteAt(r.patient(&in.InHeader), data, int64(in.Offset))
+	ctx := killable(r, cancel, &in.InHeader)
+	defer ctx.end()
+	n, err := file.WriteAt(ctx, data, int64(in.Offset))
 	err = cmp.Or(err, r.written(&in.InHeader, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0))
 	if n < len(data) { // the kernel's pages have bytes that the file does not
 		r.inval.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f.ino, Off: int64(in.Offset), Len: int64(len(data))})
@@ -324,7 +328,9 @@ func (r *raw) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return r.published("fsync", &in.InHeader, 0, f.handles(func(v vfs.File) error {
 		err := v.Sync(r.once(cancel, &in.InHeader), dataOnly)
 		if retry(err, in.Pid) {
-			err = v.Sync(r.patient(&in.InHeader), dataOnly)
+			ctx := killable(r, cancel, &in.InHeader)
+			defer ctx.end()
+			err = v.Sync(ctx, dataOnly)
 		}
 		return err
 	}))
@@ -348,12 +354,14 @@ func (r *raw) closeFile(fh uint64) {
 }
 
 // Fallocate implements fuse.RawFileSystem.
-func (r *raw) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
+func (r *raw) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 	f := r.files.get(in.Fh)
 	if f == nil {
 		return fuse.EBADF
 	}
-	err := f.file.Allocate(r.patient(&in.InHeader), vfs.AllocMode(in.Mode), int64(in.Offset), int64(in.Length))
+	ctx := killable(r, cancel, &in.InHeader)
+	defer ctx.end()
+	err := f.file.Allocate(ctx, vfs.AllocMode(in.Mode), int64(in.Offset), int64(in.Length))
 	return r.published("fallocate", &in.InHeader, 0, cmp.Or(err, r.written(&in.InHeader, f, in.Uid != 0)))
 }
 
@@ -380,7 +388,7 @@ func (r *raw) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut
 const maxCopy = 1 << 30
 
 // CopyFileRange implements fuse.RawFileSystem.
-func (r *raw) CopyFileRange(_ <-chan struct{}, in *fuse.CopyFileRangeIn) (uint32, fuse.Status) {
+func (r *raw) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRangeIn) (uint32, fuse.Status) {
 	from, to := r.files.get(in.FhIn), r.files.get(in.FhOut)
 	if from == nil || to == nil {
 		return 0, fuse.EBADF
@@ -388,7 +396,9 @@ func (r *raw) CopyFileRange(_ <-chan struct{}, in *fuse.CopyFileRangeIn) (uint32
 	if in.Flags != 0 {
 		return 0, fuse.EINVAL
 	}
-	n, err := from.file.CopyRange(r.patient(&in.InHeader), int64(in.OffIn), to.file, int64(in.OffOut), int64(min(in.Len, maxCopy)))
+	ctx := killable(r, cancel, &in.InHeader)
+	defer ctx.end()
+	n, err := from.file.CopyRange(ctx, int64(in.OffIn), to.file, int64(in.OffOut), int64(min(in.Len, maxCopy)))
 	err = cmp.Or(err, r.written(&in.InHeader, to, in.Uid != 0))
 	if err != nil && n == 0 {
 		return 0, r.status("copy_file_range", &in.InHeader, err)

@@ -120,7 +120,7 @@ func (r *raw) attr(cancel <-chan struct{}, h *fuse.InHeader, fh uint64) (fsapi.A
 
 // SetAttr implements fuse.RawFileSystem. The kernel leaves clearing setuid and
 // setgid to vfs (FUSE_HANDLE_KILLPRIV_V2), which does so by the caller's ids.
-func (r *raw) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
+func (r *raw) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if own := r.ownResize(&in.InHeader); own != nil {
 		return r.resized(&in.InHeader, own, out)
 	}
@@ -129,7 +129,9 @@ func (r *raw) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) 
 		return r.status("setattr", &in.InHeader, err)
 	}
 	c := r.creds.of(&in.InHeader)
-	a, err := r.fs.Setattr(r.patient(&in.InHeader), c, ino(&in.InHeader), s)
+	ctx := killable(r, cancel, &in.InHeader)
+	defer ctx.end()
+	a, err := r.fs.Setattr(ctx, c, ino(&in.InHeader), s)
 	if err == nil && s.Size != nil && in.Valid&fuse.FATTR_KILL_SUIDGID != 0 {
 		err = r.dropSetID(&in.InHeader, c, &a)
 	}

@@ -79,13 +79,15 @@ func (r *raw) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Statu
 
 // Rename implements fuse.RawFileSystem: RENAME, and RENAME2 with the flags of
 // renameat2(2). There are no whiteouts.
-func (r *raw) Rename(_ <-chan struct{}, in *fuse.RenameIn, from, to string) fuse.Status {
+func (r *raw) Rename(cancel <-chan struct{}, in *fuse.RenameIn, from, to string) fuse.Status {
 	flags := vfs.RenameFlags(in.Flags)
 	if flags&^(vfs.RenameNoReplace|vfs.RenameExchange) != 0 {
 		return fuse.EINVAL
 	}
 	h, toDir := &in.InHeader, fsapi.Ino(in.Newdir)
-	err := r.fs.Rename(r.patient(h), r.creds.of(h), ino(h), from, toDir, to, flags)
+	ctx := killable(r, cancel, h)
+	defer ctx.end()
+	err := r.fs.Rename(ctx, r.creds.of(h), ino(h), from, toDir, to, flags)
 	if err == nil {
 		r.inval.absent.drop(toDir, to)
 		r.inval.renames.add(entry{ino(h), from}, entry{toDir, to})

@@ -3,6 +3,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -27,7 +28,8 @@ import (
 // by its progress timer. So only calls that wait for other processes (locks)
 // take the request's own channel. Calls that merely read take it too but are
 // tried again unless the caller dies (see retry); calls that change something
-// take the server's, which closes when the mount is given up.
+// take the server's, which closes when the mount is given up. Those that may wait
+// for storage take a killableCtx.
 type requestCtx struct{ done <-chan struct{} }
 
 var _ context.Context = requestCtx{}
@@ -49,6 +51,65 @@ func (c requestCtx) Err() error {
 // Value implements context.Context: there is none.
 func (requestCtx) Value(any) any { return nil }
 
+// killableCtx is the context of a call that may wait out an outage. As on a hard NFS mount, only a signal that ends the
+// caller ends the call: a database would take EINTR from fsync for a failed disk. The kernel sends one INTERRUPT for a
+// request, which a harmless signal may have used up, so the caller is polled from then on.
+type killableCtx struct {
+	context.Context // the patient one
+	interrupted     <-chan struct{}
+	pid             uint32
+
+	mu    sync.Mutex
+	done  chan struct{} // nil until somebody waits; guarded by mu
+	timer *time.Timer   // guarded by mu
+	ended bool          // guarded by mu
+}
+
+const killPoll = 200 * time.Millisecond
+
+// killable returns the context of a request, whose end the caller must call.
+func killable(r *raw, interrupted <-chan struct{}, h *fuse.InHeader) *killableCtx {
+	return &killableCtx{Context: r.patient(h), interrupted: interrupted, pid: h.Pid}
+}
+
+// Done implements context.Context.
+func (c *killableCtx) Done() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.done == nil {
+		c.done, c.timer = make(chan struct{}), time.AfterFunc(killPoll, c.poll)
+	}
+	return c.done
+}
+
+// Err implements context.Context.
+func (c *killableCtx) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return cmp.Or(requestCtx{c.done}.Err(), c.Context.Err())
+}
+
+func (c *killableCtx) poll() {
+	over := c.Context.Err() != nil || chans.IsClosed(c.interrupted) && Dying(c.pid)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.ended:
+	case over:
+		close(c.done)
+	default:
+		c.timer.Reset(killPoll)
+	}
+}
+
+func (c *killableCtx) end() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended = true; c.timer != nil {
+		c.timer.Stop()
+	}
+}
+
 // retry reports whether a call that failed with err because of an INTERRUPT
 // should be made again, patiently: it should unless process pid is dying, for
 // then nobody waits for the answer and the kernel waits only to reap it.
@@ -56,23 +117,23 @@ func retry(err error, pid uint32) bool {
 	return err != nil && fsapi.KindOf(err) == fsapi.Interrupted && !Dying(pid)
 }
 
-// Dying reports whether a thread has SIGKILL pending, has become a zombie, or
+// Dying reports whether a thread has a fatal signal pending, has become a zombie, or
 // is gone (proc(5)). pid 0 is the kernel itself, which does not die.
 func Dying(pid uint32) bool {
 	if pid == 0 {
 		return false
 	}
-	const kill = uint64(1) << (syscall.SIGKILL - 1)
+	// The kernel turns the others into SIGKILL only if no signal was pending before.
+	const fatal uint64 = 1<<(syscall.SIGKILL-1) | 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGTERM-1) | 1<<(syscall.SIGHUP-1) | 1<<(syscall.SIGQUIT-1)
 	s, ok := statusOf(pid)
 	if !ok || strings.HasPrefix(s["State"], "Z") || strings.HasPrefix(s["State"], "X") {
 		return true
 	}
-	for _, key := range []string{"SigPnd", "ShdPnd"} {
-		if set, err := strconv.ParseUint(s[key], 16, 64); err == nil && set&kill != 0 {
-			return true
-		}
+	signals := func(key string) uint64 {
+		set, _ := strconv.ParseUint(s[key], 16, 64) // 0 if the line is missing
+		return set
 	}
-	return false
+	return (signals("SigPnd")|signals("ShdPnd"))&^(signals("SigBlk")|signals("SigIgn")|signals("SigCgt"))&fatal != 0
 }
 
 // Descends reports whether a thread is of a process, or of one that it started, which may have its locks (flock(2)). It is

@@ -183,7 +183,7 @@ func (c *Content) next(asked int) error {
 	if err != nil {
 		return err
 	}
-	c.read = p
+	c.read, c.ctx = p, vfs.WithoutRetries(c.ctx) // from now on an error would cut the response
 	return nil
 }
 

@@ -58,6 +58,7 @@ func (s *Server) count(_ net.Conn, state http.ConnState) {
 // Serve answers on l until Shutdown, at whose beginning the contexts of all requests end. It
 // owns l, which may be a Listener, one goroutine and the connections' ones.
 func Serve(l net.Listener, o Options) *Server {
+	o.Handler = limitWaits(o.Handler)
 	own, ok := l.(Listener)
 	if !ok {
 		return serveOne(l, &Network{}, o)

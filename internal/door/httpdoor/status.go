@@ -1,10 +1,35 @@
 package httpdoor
 
 import (
+	"errors"
 	"net/http"
 
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
+
+// RetryAfter is the header Retry-After of a response during an outage, in seconds.
+const RetryAfter = "5"
+
+// StatusOf is the HTTP status of an error. For an outage that is 503, and it sets Retry-After in h.
+func StatusOf(h http.Header, err error) int {
+	if errors.Is(err, fsapi.CodeOutage) {
+		h.Set("Retry-After", RetryAfter)
+		return http.StatusServiceUnavailable
+	}
+	return Status(fsapi.KindOf(err))
+}
+
+// limitWaits has requests fail soon during an outage, unless they ask to wait.
+func limitWaits(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get(api.WaitHeader) == "" {
+			r = r.WithContext(vfs.WithRetries(r.Context()))
+		}
+		h.ServeHTTP(w, r)
+	})
+}
 
 // Status is the HTTP status (RFC 9110) of an error kind.
 func Status(k fsapi.Kind) int {

@@ -109,7 +109,7 @@ func (z *zipper) file(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
 			return err
 		}
 		defer func() { _ = f.Close() }() // reading said what went wrong
-		content := NewContent(z.ctx, f, a.Size)
+		content := NewContent(vfs.WithoutRetries(z.ctx), f, a.Size)
 		if a.Size > 0 { // while another version can still be taken
 			if err := content.next(piece); err != nil {
 				return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 	"github.com/strakefs/strake/internal/vfs"
@@ -76,6 +77,9 @@ func toAPIError(err error) *apiError {
 	}
 	if key, ok := errors.AsType[*keyspace.Error](err); ok {
 		return &apiError{Code: key.Code, Message: key.Message}
+	}
+	if errors.Is(err, fsapi.CodeOutage) {
+		return &apiError{Code: "ServiceUnavailable", Message: err.Error(), header: http.Header{"Retry-After": {httpdoor.RetryAfter}}}
 	}
 	if errors.Is(err, objectmeta.ErrTooLarge) {
 		return &apiError{Code: "MetadataTooLarge", Message: "Your metadata headers exceed the maximum allowed metadata size"}

@@ -100,7 +100,7 @@ func (q *request) sendContent(o *objectReader, part byteRange, status int) error
 		if !q.responseStarted {
 			setContentLength(q.w.Header(), part.n)
 			q.w.WriteHeader(status)
-			q.responseStarted = true
+			q.responseStarted, ctx = true, vfs.WithoutRetries(ctx)
 		}
 		_ = conn.SetWriteDeadline(ioDeadline(true))
 		if _, err := q.w.Write(buf[:n]); err != nil {

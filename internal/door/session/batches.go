@@ -26,6 +26,7 @@ func runBatches(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, error)
 		return rpc.Reply{}, err
 	}
 	ctx = vfs.WithCaller(s.ctx, vfs.CallerOf(ctx)) // they continue if the connection is lost
+	ctx = vfs.WithRetries(ctx)                     // only HTTP doors send them
 	slots, fresh := make([]*slot, len(calls)), make([]*vfs.BatchCall, 0, len(calls))
 	for i, call := range calls {
 		if slots[i] = takeSlot(s, &q.List[i].Head); slots[i] == nil {

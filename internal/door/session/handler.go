@@ -159,7 +159,7 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 		h.conn.Close()
 		return a, errSessionEnded
 	}
-	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.address()})
+	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.address(), Retries: message.DecodeRetries(ctx)})
 	ctx = vfs.WithLeaseHolder(ctx, &s.dirLease.holder)
 	confirm := func(context.Context) error { return nil }
 	if s.srv.o.ConfirmLeadership != nil {

@@ -183,7 +183,7 @@ func refuseRead(w http.ResponseWriter, err error) {
 		http.Error(w, "This link is not valid, or has expired. Ask the sender for a new one.", http.StatusNotFound)
 		return
 	}
-	http.Error(w, "This cannot be read now. Try again later.", httpdoor.Status(fsapi.KindOf(err)))
+	http.Error(w, "This cannot be read now. Try again later.", httpdoor.StatusOf(w.Header(), err))
 }
 
 // find goes name by name, and not through symlinks, which may lead out of what is shared.
@@ -269,7 +269,7 @@ func (p *place) file(w http.ResponseWriter, r *http.Request) (sent bool, err err
 	w.Header().Set("ETag", httpdoor.ETag(&a))
 	sent, err = c.Serve(w, r, p.name(), a.Mtime)
 	if err != nil && !sent && !errors.Is(err, vfs.ErrChanged) { // the cause names drives, which are not a visitor's business
-		http.Error(w, "The server cannot read this file: its data is lost or unreachable. Tell whoever gave you the link.", httpdoor.Status(fsapi.KindOf(err)))
+		http.Error(w, "The server cannot read this file: its data is lost or unreachable. Tell whoever gave you the link.", httpdoor.StatusOf(w.Header(), err))
 		return true, nil
 	}
 	return sent, err

@@ -99,7 +99,7 @@ func (d *Door) refuseUpload(w http.ResponseWriter, err error) {
 	default:
 		d.o.Log.Warn("share: upload failed", "err", err)
 	}
-	http.Error(w, text, httpdoor.Status(kind))
+	http.Error(w, text, httpdoor.StatusOf(w.Header(), fsapi.Wrap(kind, err, "upload")))
 }
 
 // limitError is a refusal by a Ticket, which the visitor may read.

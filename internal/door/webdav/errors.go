@@ -38,7 +38,7 @@ func status(err error) int {
 	if kind == fsapi.WouldBlock || errors.Is(err, vfs.ErrShareDenied) {
 		return http.StatusLocked // RFC 4918, 11.3
 	}
-	return httpdoor.Status(kind)
+	return httpdoor.StatusOf(http.Header{}, err)
 }
 
 // inodes is how the layers below name a file that they know by number only.
@@ -77,6 +77,9 @@ func (q *request) fail(err error) {
 		q.d.o.Log.Warn("webdav: request failed", "method", q.r.Method, "path", q.r.URL.Path, "err", err)
 	}
 	h := q.w.Header()
+	if code == http.StatusServiceUnavailable {
+		h.Set("Retry-After", httpdoor.RetryAfter)
+	}
 	if f, ok := errors.AsType[*refusal](err); ok && f.cond != "" {
 		h.Set("Content-Type", xmlType)
 		q.w.WriteHeader(code)

@@ -29,6 +29,7 @@ func (b requestBuffer) replySpace() []byte { return b[dataOffset:] }
 type bufferPool struct {
 	inUse     chan struct{} // semaphore
 	overLimit atomic.Int32  // buffers in use without a slot in inUse
+	spare     atomic.Int32  // buffers beyond the limit that were returned since a slot was last free
 	free      *sync.Pool
 }
 
@@ -56,6 +57,11 @@ func (b *bufferPool) get() *requestBuffer {
 }
 
 func (b *bufferPool) awaitSlot() {
+	// All slots may wait for an outage to end. Other requests must not take a second each meanwhile.
+	if n := b.spare.Load(); n > 0 && b.spare.CompareAndSwap(n, n-1) {
+		b.overLimit.Add(1)
+		return
+	}
 	select {
 	case b.inUse <- struct{}{}:
 	case <-time.After(maxBufferWait):
@@ -67,8 +73,10 @@ func (b *bufferPool) put(r *requestBuffer) {
 	b.free.Put(r)
 	for n := b.overLimit.Load(); n > 0; n = b.overLimit.Load() {
 		if b.overLimit.CompareAndSwap(n, n-1) {
+			b.spare.Add(1)
 			return
 		}
 	}
+	b.spare.Store(0)
 	<-b.inUse
 }

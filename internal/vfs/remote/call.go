@@ -37,7 +37,7 @@ func (fs *FS) callInto(ctx context.Context, op uint16, q, a message.Message, int
 			return 0, err
 		}
 		sentAt := fs.o.SinceBoot()
-		reply, n, err := l.connFor(op).Call(ctx, op, head, nil, into)
+		reply, n, err := l.connFor(op).Call(message.EncodeRetries(ctx), op, head, nil, into)
 		if errors.Is(err, rpc.ErrBroken) {
 			continue
 		}
@@ -317,7 +317,7 @@ func (o *onceCall) transmit(ctx context.Context, l *link) (reply []byte, got int
 		reply, err = sendBlind(ctx, o.fs, l, q)
 		return reply, 0, err
 	}
-	return l.connFor(o.op).Call(ctx, o.op, message.Marshal(o.req), o.data, o.into)
+	return l.connFor(o.op).Call(message.EncodeRetries(ctx), o.op, message.Marshal(o.req), o.data, o.into)
 }
 
 // send sends the call once. It applies the reply before the link can end, so a reclaim never misses it.
