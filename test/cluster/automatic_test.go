@@ -186,7 +186,7 @@ func TestWitness(t *testing.T) {
 	one.refused("is a witness", "cluster", "move", "n3")
 	one.refused("holds no data", "drive", "add", "disk", "n3:"+witness.data+"-disk")
 	witness.refused("is not its leader", "ls", "/")
-	one.prints("writes that need a drive fail", "cluster", "status")
+	one.prints("writes that need a drive wait", "cluster", "status")
 	both, single, small := n.file(2<<20), n.file(2<<20), n.file(1000)
 	one.run("put", both, "/both")
 	one.refused("its copies have nowhere to go", "cluster", "drain", "n2")
@@ -195,9 +195,21 @@ func TestWitness(t *testing.T) {
 	leader, _ := n.home(all...)
 	other := map[*machine]*machine{one: two, two: one}[leader]
 	other.kill()
-	leader.prints("until node "+other.host+" is back, writes that need a drive fail", "status")
-	leader.refused("must be on 2 nodes", "put", single, "/refused")
-	leader.run("cluster", "one-copy", "accept")
+	leader.prints("until node "+other.host+" is back, writes that need a drive wait", "status")
+	acceptWhilePutWaits := func(m *machine, path string) {
+		file, done := n.file(2<<20), make(chan string, 1)
+		go func() {
+			_, failure := m.try("put", file, path)
+			done <- failure
+		}()
+		m.prints("waiting for storage since", "status")
+		m.prints("must be on 2 nodes", "status")
+		m.run("cluster", "one-copy", "accept")
+		if failure := <-done; failure != "" {
+			t.Fatalf("put %s: %s", path, failure)
+		}
+	}
+	acceptWhilePutWaits(leader, "/delayed")
 	leader.run("put", single, "/single")
 	leader.prints("writes are acknowledged with one copy", "status")
 	leader.run("put", small, "/small") // its bytes are in the log
@@ -215,7 +227,7 @@ func TestWitness(t *testing.T) {
 	other.run("cluster", "cordon", leader.host)
 	other.prints("until node "+leader.host+" is uncordoned, writes are acknowledged with one copy", "status")
 	other.run("cluster", "one-copy", "refuse")
-	other.refused("must be on 2 nodes", "put", n.file(2<<20), "/cordoned")
+	acceptWhilePutWaits(other, "/cordoned")
 	witness.hasNoKeys()
 	witness.stop()
 	witness.refused("cannot continue alone", "cluster", "recover", "--alone")

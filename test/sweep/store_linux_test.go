@@ -86,7 +86,9 @@ func newStore(t *testing.T, program string, l layout, how end) *store {
 	return s
 }
 
-const commonConfig = `[write]
+const commonConfig = `[read]
+outage_wait = "0s"
+[write]
 flush_age = "1h"
 [scrub]
 shallow = "0s"

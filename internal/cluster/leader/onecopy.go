@@ -106,7 +106,7 @@ func checkCordonOfPair(ns *Nodes, name string, d member.AdminState) error {
 
 func oneCopyEffect(r member.Rules) string {
 	if r.OneCopy == member.OneCopyRefuse {
-		return "writes that need a drive fail, rather than have one copy only"
+		return "writes that need a drive wait, rather than have one copy only"
 	}
 	return "writes are acknowledged with one copy, and get the second later"
 }
