@@ -160,6 +160,9 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, head
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "make request")
 	}
 	maps.Copy(req.Header, header)
+	if c.patient && method != http.MethodGet && method != http.MethodHead { // a change cannot always be sent again
+		req.Header.Set(api.WaitHeader, "1")
+	}
 	c.authorize(req)
 	resp, err := c.http.Do(req)
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -83,11 +82,6 @@ func (c *Client) Repeat(ctx context.Context, fn func() error) error {
 
 // doPatiently is do, with repetitions for a request without a body.
 func (c *Client) doPatiently(ctx context.Context, method, path string, q url.Values, header http.Header, body io.Reader) (*http.Response, error) {
-	if c.patient && method != http.MethodGet && method != http.MethodHead { // a body cannot always be sent again
-		own := http.Header{api.WaitHeader: {"1"}}
-		maps.Copy(own, header)
-		header = own
-	}
 	for a := firstAttempt(); ; {
 		resp, err := c.do(ctx, method, path, q, header, body)
 		switch {

@@ -195,7 +195,7 @@ func (d *Door) endpointHandler(e Endpoint, onSocket bool) http.Handler {
 				if fsapi.KindOf(err) == fsapi.Unauthorized {
 					w.Header().Set("WWW-Authenticate", `Bearer realm="strake"`)
 				}
-				writeError(w, httpdoor.Status(fsapi.KindOf(err)), err)
+				writeError(w, httpdoor.StatusOf(w.Header(), err), err)
 				return
 			}
 			ctx := context.WithValue(r.Context(), callerKey{}, c)
@@ -242,7 +242,7 @@ func (d *Door) handleError(w http.ResponseWriter, r *http.Request, err error) {
 		err = withVolumeFlag(of.volume, err)
 	}
 	kind := fsapi.KindOf(err)
-	status := httpdoor.Status(kind)
+	status := httpdoor.StatusOf(w.Header(), err)
 	if own, ok := errors.AsType[*statusError](err); ok {
 		status = own.status
 	}
@@ -259,7 +259,7 @@ func writeError(w http.ResponseWriter, status int, err error) {
 
 // WriteError sends err as the API's JSON error response.
 func WriteError(w http.ResponseWriter, err error) {
-	writeError(w, httpdoor.Status(fsapi.KindOf(err)), err)
+	writeError(w, httpdoor.StatusOf(w.Header(), err), err)
 }
 
 // abortError is an error after part of the response has been sent.

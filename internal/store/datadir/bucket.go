@@ -227,7 +227,7 @@ func (n *Node) BucketOptions(ctx context.Context) (bucket.Options, error) {
 	n.OnClose(store.Close)
 	m := EngineMemoryOf(&n.Config)
 	o := bucket.Options{
-		Objects: store, Key: n.Keys.StoreKey(), FS: n.FS, Dir: n.Dir.bucket(), WriterName: Hostname(),
+		Objects: store, Key: n.Keys.StoreKey(), FS: n.FS, Dir: n.Dir.bucket(), WriterName: Hostname(), OutageWait: n.Config.Read.OutageWait,
 		DiskBytes: int64(n.Config.Engine.Cache), Clock: n.Clock, Log: n.Log,
 		CacheBytes: m.Cache, MemTableBytes: m.MemTable, TailBytes: m.Tail, PendingBytes: n.Config.Buffer(bucket.DefaultPendingBytes, 16<<20),
 	}

@@ -54,7 +54,7 @@ func TestBarriersGather(t *testing.T) {
 		large, gone    bool // the last file is
 	}{
 		{name: "together", updates: 1, syncs: 1},
-		{name: "a large file alone", updates: 2, syncs: 2, large: true},
+		{name: "a large file alone", updates: 1, syncs: 2, large: true}, // it has not waited for the group
 		{name: "a file that has gone", updates: 1, syncs: 2, gone: true},
 		{name: "each alone after a failure", fails: 1, updates: files, syncs: files},
 	} {

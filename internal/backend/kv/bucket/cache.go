@@ -41,6 +41,7 @@ type pageCache struct {
 	maxDiskBytes int64
 	remote       *bucketClient
 	timeout      time.Duration // of one fetch
+	outageWait   time.Duration
 	clock        clock.Clock
 	ctx          context.Context // ends with the engine
 	// checkFence is called when a table is missing, to detect that a new writer has garbage-collected it. It is nil for
@@ -84,7 +85,7 @@ type cacheFile struct {
 
 func newPageCache(ctx context.Context, fs osfs.FS, dir string, o *Options, r *bucketClient) *pageCache {
 	return &pageCache{
-		fs: fs, dir: dir, maxDiskBytes: o.DiskBytes, remote: r, timeout: o.ReadTimeout, clock: o.Clock, ctx: ctx,
+		fs: fs, dir: dir, maxDiskBytes: o.DiskBytes, remote: r, timeout: o.ReadTimeout, outageWait: o.OutageWait, clock: o.Clock, ctx: ctx,
 		files: map[salt]*cacheFile{}, memory: lru.Cache[pageID, []byte]{Limit: memoryPages}, fetches: map[pageID]*pageFetch{},
 	}
 }
@@ -319,7 +320,11 @@ func (c *pageCache) failRead(ctx context.Context, err error) error {
 	// Pebble retries a failed compaction immediately and forever. Without a delay it would flood a store that fails fast.
 	_ = clock.Sleep(ctx, c.clock, readErrorDelay)
 	// Do not wrap err: Pebble treats a missing file as fatal.
-	return fsapi.Errorf(readErrorKind(err), "read metadata that is not cached: %v", err)
+	var code fsapi.Code
+	if fsapi.FailureOf(err) == fsapi.FailureUnavailable {
+		code = fsapi.CodeOutage
+	}
+	return fsapi.Codef(readErrorKind(err), code, "read metadata that is not cached: %v", err)
 }
 
 // readErrorKind classifies a failed read. It never returns a kind, such as fsapi.NotExist, that upper layers would

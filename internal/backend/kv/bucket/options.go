@@ -62,6 +62,8 @@ type Options struct {
 	CheckpointBytes, CheckpointObjects int64
 	// ReadTimeout limits a read that misses the cache.
 	ReadTimeout time.Duration
+	// OutageWait is how long such a read is repeated while the bucket is unavailable. It then fails with fsapi.CodeOutage.
+	OutageWait time.Duration
 	// CloseTimeout limits how long Close waits for an unreachable bucket.
 	CloseTimeout time.Duration
 	// FenceCheckInterval is the interval at which an idle writer checks for a takeover, with one request. Negative disables it.

@@ -159,7 +159,7 @@ func uncached(t *testing.T, e kv.Engine, n int) (far string) {
 }
 
 // TestHangingStore: a store that takes requests and never answers holds up a read
-// of what is not cached for ReadTimeout only.
+// of what is not cached for OutageWait only.
 func TestHangingStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := mem.New(mem.Options{})
@@ -169,16 +169,16 @@ func TestHangingStore(t *testing.T) {
 		must(t, e.Checkpoint(t.Context()))
 		must(t, e.Close())
 		o := small(opened(t, b), osfstest.NewMem(osfstest.MemOptions{}))
-		o.ReadTimeout, o.disableCompactions = 50*time.Millisecond, true
+		o.ReadTimeout, o.OutageWait, o.disableCompactions = 50*time.Millisecond, 10*time.Second, true
 		e, err = Open(t.Context(), o)
 		must(t, err)
 		defer func() { must(t, e.Close()) }()
 		b.SetRule(func(r mem.Request) mem.Outcome { return mem.Outcome{Hang: r.Op == mem.Get} })
 		_, err = get(e, "f000300")
-		if err == nil || fsapi.KindOf(err) != fsapi.TimedOut {
+		if fsapi.CodeOf(err) != fsapi.CodeOutage || fsapi.KindOf(err) != fsapi.TimedOut {
 			t.Errorf("got %v", err)
 		}
-		b.SetRule(nil)
+		time.AfterFunc(o.OutageWait/2, func() { b.SetRule(nil) })
 		if ok, err := get(e, "f000300"); !ok || err != nil {
 			t.Errorf("after it answers again: %v, %v", ok, err)
 		}

@@ -3,6 +3,7 @@ package bucket
 import (
 	"context"
 	"crypto/cipher"
+	"errors"
 	"io"
 	"sync/atomic"
 
@@ -84,7 +85,7 @@ func (r *remoteTable) fetchPage(p int64) ([]byte, error) {
 	id := pageID{r.ref.salt, p - p%fetchPages}
 	fl, isNew := r.cache.joinFetch(id)
 	if isNew {
-		fl.pages, fl.err = r.downloadPages(id.page, r.readAheadPages(id.page))
+		fl.pages, fl.err = r.awaitPages(id.page, r.readAheadPages(id.page))
 		r.cache.finishFetch(id, fl)
 	} else {
 		<-fl.done
@@ -105,6 +106,17 @@ func (r *remoteTable) readAheadPages(p int64) int64 {
 	r.window.Store(max(n, fetchPages))
 	r.next.Store(p + n)
 	return n
+}
+
+// awaitPages repeats downloadPages during an outage. Transactions cannot wait instead: a scan would return its keys twice.
+func (r *remoteTable) awaitPages(p, n int64) ([][]byte, error) {
+	c := r.cache
+	for began := c.clock.Now(); ; {
+		pages, err := r.downloadPages(p, n) // which pauses after an error
+		if !errors.Is(err, fsapi.CodeOutage) || c.ctx.Err() != nil || c.clock.Now().Sub(began) >= c.outageWait {
+			return pages, err
+		}
+	}
 }
 
 // downloadPages downloads, authenticates and caches n pages, starting at p, within the timeout. It reads the twin if the
