@@ -139,10 +139,13 @@ func (v *volume) awaitStorage(ctx context.Context, kind callKind, try func() err
 // awaitRead is awaitStorage for a read. The kernel repeats a failed read at once, which must not wait again: gaveUpAt
 // remembers for a handle when it has waited in vain.
 func (v *volume) awaitRead(ctx context.Context, gaveUpAt *atomic.Int64, try func() error) (err error) {
-	if at := gaveUpAt.Load(); at != 0 && v.now().Sub(time.Unix(0, at)).Abs() < maxOutagePause {
-		return try()
+	began := v.now()
+	if err = try(); !v.isDelay(err) || began.Sub(time.Unix(0, gaveUpAt.Load())).Abs() < maxOutagePause {
+		return err
 	}
-	if err = v.awaitStorage(ctx, readCall, try); errors.Is(err, fsapi.CodeOutage) {
+	c := &waitingCall{kind: readCall, since: began}
+	defer v.o.Outages.remove(c)
+	if err = v.retryDelayed(ctx, c, err, try); errors.Is(err, fsapi.CodeOutage) {
 		gaveUpAt.Store(v.now().UnixNano())
 	}
 	return err
