@@ -29,6 +29,10 @@ const spindownCapacityTTL = time.Hour
 // DriveSet implements Drives for the drives that this process has attached, and decides placement. It picks only
 // writable drives with enough free space, and never one drive twice for a copy. Safe for concurrent use.
 type DriveSet struct {
+	// ProbeInherited says that an earlier process may have deleted segments that are still on record, to make room in a
+	// full bucket. Deduplication then checks that they exist (D21). Set it before the first write.
+	ProbeInherited bool
+
 	clock       clock.Clock
 	random      func(w *PlacementRequest, id fsapi.DriveID) float64
 	unreachable func(tier string) []string
@@ -255,6 +259,7 @@ func (s *DriveSet) Place(ctx context.Context, w PlacementRequest) ([]drive.Drive
 		defer s.scheduler.mu.Unlock()
 		s.scheduler.assignKeys(cands, w.Tier, func(m *driveEntry) float64 { return s.random(&w, m.id) })
 	}
+	preferLarge(cands, w.Desired)
 	var picked []drive.Drive
 	for len(picked) < w.Desired && len(cands) > 0 {
 		i := -1
@@ -392,6 +397,7 @@ type candidate struct {
 
 	slow   bool    // listed in PlacementRequest.Slow
 	stride float64 // virtual time between its round-robin picks
+	avail  int64   // bytes
 	free   float64 // free fraction of its size
 }
 
@@ -434,7 +440,7 @@ func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cand
 		default:
 			u := 1 - s.random(&w, c.topology.ID) // not 0
 			c.key, c.stride = -math.Log(u)/float64(avail), 1/float64(max(avail, 1))
-			c.free = float64(avail) / float64(max(results[n].Total, avail))
+			c.avail, c.free = avail, float64(avail)/float64(max(results[n].Total, avail))
 			fit = append(fit, c)
 		}
 	}

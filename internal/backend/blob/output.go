@@ -91,7 +91,7 @@ func (o *batchOutput) reserveSlot(it *pendingChunk) (*frameSlot, error) {
 		}
 	}
 	if o.cur == nil {
-		w, err := o.b.beginSegment(o.b.sizeHint())
+		w, err := beginFitting(o.b)
 		if err != nil {
 			return nil, markOutage(o.b, err, nil)
 		}

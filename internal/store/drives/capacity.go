@@ -196,7 +196,7 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, more fun
 		if t.o.Voter != nil {
 			apart = writableApart(c, t.o.NodesNeeded(copies, c.Tier), on)
 		}
-		r.MinCopies = max(r.MinCopies, min(writable(c, c.WriteQuorum(), on), apart))
+		r.MinCopies = max(r.MinCopies, min(acceptable(c, on, t.o.Voter != nil), apart))
 		if here := slices.DeleteFunc(slices.Clone(on), func(d Free) bool { return d.unreachable }); len(here) > 0 {
 			on = here
 		}
@@ -208,6 +208,16 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, more fun
 	r.MinCopies = max(r.MinCopies-2*t.o.Space.JournalBytes(ctx), 0)
 	r.AllCopies = min(r.AllCopies, r.MinCopies)
 	return r
+}
+
+// acceptable is how many bytes of a copy writers may add. An unreachable drive may cost a segment a part, but a full one may not
+// (D25, D30), unless the policy sets its own minimum. With failover, a full node is one of the failures that writes must survive.
+func acceptable(c policy.Copy, on []Free, failover bool) int64 {
+	if c.Min > 0 || failover {
+		return writable(c, c.WriteQuorum(), on)
+	}
+	reachable := slices.DeleteFunc(slices.Clone(on), func(d Free) bool { return d.unreachable })
+	return max(writable(c, c.Width(), on), writable(c, c.Width(), reachable))
 }
 
 // FreeOn returns the free space of the writable drives of a tier, counting evictable bytes as free.
