@@ -13,11 +13,12 @@ type gcCmd struct {
 	Now        bool `help:"Do not wait for gc.delay before deleting, and defragment files first."`
 	Unreadable bool `help:"Also delete dead or unrecorded segments that are too damaged to list their contents, after checking that no metadata refers to them."`
 	Surplus    bool `help:"End the grace period of the copies that a changed policy no longer asks for. They are removed in the background."`
+	TakeOver   bool `help:"With --now, on a store whose bucket was full when this server started: confirm that no other server of the store runs."`
 	yesFlag
 }
 
 func (c *gcCmd) Run(g *globals) error {
-	return reportConfirmed(g, c.yesFlag, "/v1/admin/gc", api.GC{SkipDelay: c.Now, Unreadable: c.Unreadable, Surplus: c.Surplus}, func(w io.Writer, r api.GCReport) {
+	return reportConfirmed(g, c.yesFlag, "/v1/admin/gc", api.GC{SkipDelay: c.Now, Unreadable: c.Unreadable, Surplus: c.Surplus, TakeOver: c.TakeOver}, func(w io.Writer, r api.GCReport) {
 		fmt.Fprintf(w, "freed %s\n", size(r.FreedBytes))
 		if c.Surplus {
 			fmt.Fprintln(w, "surplus copies are removed in the background: 'strake flush --copies' waits for that")

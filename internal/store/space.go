@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/backend/space"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -29,6 +30,9 @@ func (n *Store) newSpace() *space.Budget {
 		o.StepDown = func(why error) bool {
 			return stepDown(why) || l != nil && l.Voters() > 1 && disk.Capacity().Avail == 0
 		}
+	}
+	if e, ok := n.Engine.(*bucket.Engine); ok {
+		o.BucketFull = e.Full
 	}
 	return space.New(o)
 }

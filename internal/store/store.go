@@ -124,6 +124,8 @@ type Store struct {
 	heat     *heat.Table
 	openedAt clock.Stamp // of the embedded metadata, before this process changed it
 
+	takeOverDue bool // a full bucket has put off Node.TakeOver; owned by FlushLog
+
 	background sync.WaitGroup
 	ctx        context.Context    // of the background; nil before Start
 	stop       context.CancelFunc // ends the background
@@ -220,7 +222,10 @@ func (n *Store) bucketEngine(ctx context.Context) (kv.Engine, error) {
 		return nil, err
 	}
 	n.SharedEngine = e
-	if err := n.TakeOver(ctx); err != nil {
+	if err = e.Sync(ctx); err == nil { // it fails if the engine's own takeover waits for room
+		err = n.TakeOver(ctx)
+	}
+	if n.takeOverDue = fsapi.FailureOf(err) == fsapi.FailureFull; err != nil && !n.takeOverDue {
 		return nil, errors.Join(err, e.Close())
 	}
 	return e, nil
@@ -314,6 +319,7 @@ func (n *Store) openDrives(ctx context.Context, mode datadir.Mode, nodes drives.
 		return err
 	}
 	n.Drives = n.DriveManager.Table
+	n.Drives.Set.ProbeInherited = n.Config.Engine.Bucket()
 	return n.DriveManager.Open(ctx, mode)
 }
 
@@ -397,8 +403,12 @@ func (n *Store) FlushLog(ctx context.Context) {
 		tried := waited >= every
 		if tried {
 			waited = 0
-			if n.Engine.DurableSeq() < n.Engine.LastSeq() {
+			if n.Engine.DurableSeq() < n.Engine.LastSeq() || n.takeOverDue {
 				err = n.Engine.Sync(ctx)
+			}
+			if err == nil && n.takeOverDue {
+				err = n.TakeOver(ctx)
+				n.takeOverDue = err != nil
 			}
 		}
 		switch {

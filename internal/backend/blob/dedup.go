@@ -147,7 +147,7 @@ func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi
 		if st := s.o.Drives.State(id); err != nil || !st.Readable() || st == drive.Suspect || s.o.IsDamaged != nil && s.o.IsDamaged(seg.ID, id) {
 			continue
 		}
-		if set, ok := s.o.Drives.(reconciler); !costlyToProbe(d) || ok && !set.Reconciled(id) {
+		if set, ok := s.o.Drives.(reconciler); !costlyToProbe(d) || ok && !set.Reconciled(id) || mayBeDeleted(s, seg.ID) {
 			if b, err := d.Stat(drive.Uncached(ctx), PartName(seg.ID, c, n)); err != nil || b.Size != PartSize(seg.Size, c, n) {
 				continue
 			}
@@ -155,6 +155,13 @@ func (s *Store) reachableParts(ctx context.Context, seg *fsapi.Segment, c *fsapi
 		on = append(on, d)
 	}
 	return on
+}
+
+// mayBeDeleted reports whether DriveSet.ProbeInherited applies to a segment.
+func mayBeDeleted(s *Store, id fsapi.SegmentID) bool {
+	set, ok := s.o.Drives.(*DriveSet)
+	_, own := s.IssuedAt(id)
+	return ok && set.ProbeInherited && !own
 }
 
 // reconciler is implemented by Drives that know which drives may have been rolled back (rollback detection, D17).

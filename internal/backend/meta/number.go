@@ -85,7 +85,7 @@ func (s *Store) reserveBlock(ctx context.Context, v *volumeState, floor, count u
 		}
 		return putReserved(w, v.id, from+count)
 	})
-	return from, err
+	return from, IgnoreQueued(err) // deletions need numbers too, and no file is created while the bucket is full
 }
 
 // reserveNumbers reserves a block if fewer than need numbers remain. While some are left, one caller refills and the
@@ -147,7 +147,7 @@ func (s *Store) BeginChangeEpoch(ctx context.Context, vol fsapi.VolumeID) (first
 		return 0, err
 	}
 	v.numbers.changeEpochStart.Store(uint64(first))
-	return first, s.Sync(ctx) // otherwise a restart after a power cut could reuse the number
+	return first, IgnoreQueued(s.Sync(ctx)) // otherwise a restart after a power cut could reuse the number
 }
 
 // MinChange returns the value that an inode's change counter exceeds after its next change. first is the result of

@@ -145,9 +145,9 @@ func trimWritesPage(w kv.Tx, from, to []byte, below uint64) (next []byte, err er
 	return next, nil
 }
 
-// SaveSession durably stores a session's opaque record.
+// SaveSession durably stores a session's opaque record. A full bucket is no error: the session may then not survive a crash.
 func (s *Store) SaveSession(ctx context.Context, id fsapi.SessionID, value []byte) error {
-	return s.PutSetting(ctx, sessionName(id), value)
+	return IgnoreQueued(s.PutSetting(ctx, sessionName(id), value))
 }
 
 // Sessions returns the records of all sessions that have not ended.

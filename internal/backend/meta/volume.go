@@ -412,7 +412,10 @@ func (s *Store) changeVolume(ctx context.Context, id fsapi.VolumeID, fn func(w k
 	if err != nil {
 		return err
 	}
-	v.rec = rec
+	deletesSnapshot := len(rec.snaps) <= len(v.rec.snaps) && !slices.Equal(rec.snaps, v.rec.snaps)
+	if v.rec = rec; deletesSnapshot {
+		return IgnoreQueued(s.Sync(ctx))
+	}
 	return s.Sync(ctx)
 }
 

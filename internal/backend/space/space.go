@@ -26,10 +26,12 @@ type Disk interface {
 	Full() error
 }
 
-// Options of New. All but Disk are required, and are called concurrently.
+// Options of New. All but Disk and BucketFull are required, and are called concurrently.
 type Options struct {
 	// Disk is nil where the metadata is not on this machine.
 	Disk Disk
+	// BucketFull says why the bucket that holds the metadata takes no more. It is fast.
+	BucketFull func() error
 	// StepDown is told that Disk is full, and reports whether another node is taking over.
 	StepDown func(why error) bool
 	// PackBytes is the size at which the journal is packed anyway.
@@ -59,7 +61,15 @@ func (b *Budget) SetSmallestDrive(bytes int64) { b.smallestDrive.Store(bytes) }
 
 // MetaFull says why no inodes and no file data may be added to the metadata; nil: they may.
 func (b *Budget) MetaFull() error {
-	return cmp.Or(b.DiskFull(), b.VotersFull())
+	return cmp.Or(b.DiskFull(), b.VotersFull(), b.BucketFull())
+}
+
+// BucketFull is MetaFull for metadata in a bucket.
+func (b *Budget) BucketFull() error {
+	if b.o.BucketFull == nil {
+		return nil
+	}
+	return b.o.BucketFull()
 }
 
 // SetVotersFull notes why the other machines that store the metadata can take no more; nil: they can.

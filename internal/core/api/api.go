@@ -415,7 +415,8 @@ type Count struct {
 type GC struct {
 	SkipDelay  bool `json:"now,omitempty"`
 	Unreadable bool `json:"unreadable,omitempty"`
-	Surplus    bool `json:"surplus,omitempty"` // end the grace period of surplus copies
+	Surplus    bool `json:"surplus,omitempty"`   // end the grace period of surplus copies
+	TakeOver   bool `json:"take_over,omitempty"` // no other server runs: delete in a bucket that is too full to be taken over
 }
 
 // Evict is POST /v1/admin/evict: it drops evictable copies. An empty Tier means any tier, and an empty Path all files.

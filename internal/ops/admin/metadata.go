@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -70,6 +71,10 @@ func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
 	if req.SkipDelay && h.failover {
 		return out, errNotNow
 	}
+	ahead, err := h.aheadOfJournal(ctx, req)
+	if err != nil {
+		return out, err
+	}
 	if err := h.volumes.ReclaimDeleted(ctx); err != nil {
 		out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("deleted volumes could not be released yet: %v", err))
 	}
@@ -77,7 +82,10 @@ func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
 	if ctx.Err() != nil {
 		return out, stuck
 	}
-	r, err := h.upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: req.SkipDelay, DeleteUnreadable: req.Unreadable, Defrag: req.SkipDelay})
+	r, err := h.upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: req.SkipDelay, DeleteUnreadable: req.Unreadable, Defrag: req.SkipDelay, AheadOfJournal: ahead})
+	if meta.IsQueued(err) {
+		return out, fsapi.Errorf(fsapi.NoSpace, "%s were freed, but %w", units.FormatSize(r.Collect.Bytes), err)
+	}
 	if stuck != nil && r.Collect.Deleted > 0 && ctx.Err() == nil {
 		packed, stuck = h.pack(ctx)
 	}

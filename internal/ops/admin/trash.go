@@ -212,7 +212,7 @@ func (h *trashAdmin) emptyTrash(ctx context.Context, req api.TrashEmpty) (api.Co
 	if err != nil {
 		return api.Count{}, err
 	}
-	return api.Count{Count: int64(count)}, h.meta.Sync(ctx)
+	return api.Count{Count: int64(count)}, meta.IgnoreQueued(h.meta.Sync(ctx))
 }
 
 // emptyOwn purges those entries of listOwn that were in the member's private folder.
@@ -235,5 +235,5 @@ func (h *trashAdmin) emptyOwn(ctx context.Context, req api.TrashEmpty) (api.Coun
 	if err != nil {
 		return api.Count{}, err
 	}
-	return api.Count{Count: int64(count)}, h.meta.Sync(ctx)
+	return api.Count{Count: int64(count)}, meta.IgnoreQueued(h.meta.Sync(ctx))
 }

@@ -136,6 +136,11 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		stuck = "They could not be rebuilt yet: another problem here says why."
 	}
 	out = append(out, redundancyProblems(&st.Redundancy, away, given, n.deadAdvice(away), stuck)...)
+	if n.Space.BucketFull() != nil {
+		out = append(out, problem.New("bucket_full", problem.Critical, "", "the bucket of the store is full, and no change is stored: raise the provider's limit, or delete files and run 'strake trash empty' and 'strake gc --now'").
+			WithText("The bucket of the store is full. Files can be read and deleted, but no change is stored").
+			WithAdvice("Raise the provider's limit. Or delete files, and run 'strake trash empty' and 'strake gc --now'."))
+	}
 	out = append(out, n.metaDiskProblems(&st.Metadata)...)
 	for i := range st.Drives {
 		d := &st.Drives[i]

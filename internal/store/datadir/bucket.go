@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net/url"
@@ -99,6 +100,9 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 	}
 	if err := n.wantPassword(data); err != nil {
 		return err
+	}
+	if cached, err := osfs.ReadFile(n.FS, n.Dir.Keyring()); err == nil && bytes.Equal(cached, data) {
+		return nil // the disk may be full
 	}
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, n.Dir.Keyring(), data, 0o600), "write "+n.Dir.Keyring())
 }

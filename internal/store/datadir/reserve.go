@@ -111,7 +111,7 @@ func (r *reserve) adjust() {
 			return
 		}
 		// A directory in which no store was made must stay empty.
-		if c.Avail < leave+unit || !exists(r.fs, r.dir.Meta()) && !exists(r.fs, r.dir.Raft()) {
+		if c.Avail < leave+unit || !exists(r.fs, r.dir.Meta()) && !exists(r.fs, r.dir.Raft()) && !exists(r.fs, r.dir.bucket()) {
 			return
 		}
 		if r.fs.MkdirAll(r.dir.Reserve(), 0o700) != nil {

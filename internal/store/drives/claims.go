@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -265,7 +266,16 @@ func (t *Table) renewIncarnation(id fsapi.DriveID) {
 
 // claiming returns the callback that admits a drive and records its claim before it is marked.
 func (m *Manager) claiming(rec meta.DriveRecord, mine identity.Incarnation, takeOver bool) identity.ClaimHook {
-	return func(ctx context.Context, found identity.Owner) error {
+	return func(ctx context.Context, found identity.Owner) (err error) {
+		defer func() {
+			// The claim cannot be recorded, so the next attempt opens the drive under its last one. The engine keeps
+			// servers apart. A bucket makes its claim later instead.
+			if meta.IsQueued(err) && rec.Kind != KindBucket && !takeOver && found.Incarnation != (identity.Incarnation{}) {
+				m.Table.mu.Lock()
+				defer m.Table.mu.Unlock()
+				m.Table.retaken[rec.ID] = found.Incarnation
+			}
+		}()
 		c := m.claims
 		restored, err := c.takesAny(ctx, rec.ID)
 		if err != nil {
@@ -278,6 +288,16 @@ func (m *Manager) claiming(rec meta.DriveRecord, mine identity.Incarnation, take
 		defer c.mu.Unlock()
 		return c.put(ctx, rec.ID, claimRecord{Now: incarnationText(mine), Was: incarnationText(found.Incarnation)})
 	}
+}
+
+// soleServer implements bucket.Options.SoleServer. Voters and shared engines keep their servers apart themselves. Otherwise
+// the last mark must come from this data directory, whose lock this process holds: no copy of it can say the same.
+func (g *Guard) soleServer(ctx context.Context, d drive.Drive) bool {
+	if !g.embedded() {
+		return true
+	}
+	m, err := rollback.ReadMark(ctx, d)
+	return err == nil && g.self.Dir != "" && m.Process.Dir == g.self.Dir && g.ledger.Record(d.Info().ID).Age(m.For(g.store()), true) == rollback.Current
 }
 
 // refuseCopy is the error for a drive that a copy of this store has opened since.

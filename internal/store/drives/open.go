@@ -438,6 +438,9 @@ func WatchOptions(rec meta.DriveRecord, changed func(watch.Change)) watch.Option
 func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver bool, line *limit.Line) (drive.Drive, error) {
 	was := m.Table.Guard.Preserved(rec.ID)
 	d, err := openPlaceOnce(ctx, m, rec, takeOver, line)
+	if meta.IsQueued(err) { // see claiming
+		return openPlaceOnce(ctx, m, rec, takeOver, line)
+	}
 	if err != nil && !was && m.Table.Guard.Preserved(rec.ID) { // the attempt to claim it found that out
 		return openPlaceOnce(ctx, m, rec, takeOver, line)
 	}
@@ -469,7 +472,7 @@ func openPlaceOnce(ctx context.Context, m *Manager, rec meta.DriveRecord, takeOv
 	}
 	d, err := bucket.Open(ctx, bucket.Options{
 		Store: store, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: readOnly,
-		Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Quota: rec.Quota, Clock: m.n.Clock,
+		Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Quota: rec.Quota, Clock: m.n.Clock, SoleServer: m.Table.Guard.soleServer,
 	})
 	if err != nil {
 		return nil, errors.Join(err, store.Close())

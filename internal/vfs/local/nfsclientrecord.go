@@ -66,7 +66,7 @@ func (nc *NFSClients) storeRecords(put *clientRecord, deleted []*clientEntry) (e
 	if fs.o.ReadOnly || len(changes) == 0 { // the stored records belong to the writing machine
 		return nil
 	}
-	return fs.o.Meta.ChangeSettings(fs.ctx, changes)
+	return meta.IgnoreQueued(fs.o.Meta.ChangeSettings(fs.ctx, changes)) // else no client could open a file
 }
 
 // loadRecords starts a grace period for each stored record. One that cannot be read is deleted: its client reclaims nothing.

@@ -206,7 +206,7 @@ func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
 }
 
 // AwaitDurable blocks until earlier changes to the names and attributes of inos are durable. Call it before replying
-// with them, so that a failover cannot take the reply back (D9).
+// with them, so that a failover cannot take the reply back (D9). A store in a full bucket replies anyway, or nothing could be deleted.
 func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 	if fs.o.ReadOnly || fs.o.Meta.IsDurable(fs.o.Meta.LastSeq()) {
 		return nil
@@ -217,14 +217,14 @@ func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 		}
 		n := fs.names.nodes.pinCached(ino)
 		if n == nil { // evicted, so its last change is unknown
-			return fs.o.Meta.Sync(ctx)
+			return meta.IgnoreQueued(fs.o.Meta.Sync(ctx))
 		}
 		n.mu.RLock()
 		seq, pol := n.seq, n.policy
 		n.mu.RUnlock()
 		n.unpin()
 		if !fs.o.Meta.IsDurable(seq) && (pol == nil || pol.Ack != policy.AckAsync) {
-			return fs.o.Meta.Sync(ctx)
+			return meta.IgnoreQueued(fs.o.Meta.Sync(ctx))
 		}
 	}
 	return nil

@@ -96,7 +96,10 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 	if err := deleteDue(); err != nil {
 		return err
 	}
-	return gc.deleteUnreadableSegments(ctx, r)
+	if err := gc.deleteUnreadableSegments(ctx, r); err != nil {
+		return err
+	}
+	return gc.deleteQueued(ctx, o, r)
 }
 
 // deleteBatch is how many segments are condemned before any is deleted, so that they share an update of the metadata copies.
@@ -219,9 +222,20 @@ func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks 
 	}
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
-	if err := gc.o.Meta.Sync(ctx); err != nil {
-		return err
+	if len(gc.queued) == 0 {
+		if err = gc.o.Meta.Sync(ctx); err == nil {
+			gc.deleteParts(ctx, s, held, r)
+		}
+		if !meta.IsQueued(err) {
+			return err
+		}
 	}
+	gc.queued = append(gc.queued, meta.DroppedSegment{Segment: s, Chunks: chunks})
+	return nil
+}
+
+// deleteParts deletes a segment without a record from its drives, except for those in held.
+func (gc *collector) deleteParts(ctx context.Context, s fsapi.Segment, held []fsapi.DriveID, r *CollectReport) {
 	r.Deleted++
 	gc.counters.deleted.Add(1)
 	gc.o.Store.InvalidateLocation(s.ID)
@@ -235,7 +249,6 @@ func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks 
 			}
 		}
 	}
-	return nil
 }
 
 // deletePart deletes one replica or shard. On failure the part is left to the orphan sweep.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/ratelimit"
@@ -118,7 +119,8 @@ type collector struct {
 	mu         stepMutex // held by Sweep and Collect, and for each page of an orphan sweep
 	successors successorChecker
 	lag        lagGuard
-	lastSearch compactionSearch // owned by sweepAndCollect
+	queued     []meta.DroppedSegment // see deleteQueued; guarded by mu
+	lastSearch compactionSearch      // owned by sweepAndCollect
 }
 
 // reencryptor re-encrypts data after a key rotation.

@@ -19,6 +19,9 @@ type GCOptions struct {
 	DeleteUnreadable bool
 	// Defrag also defragments files, including recently written ones, unless automatic defragmentation is off.
 	Defrag bool
+	// AheadOfJournal, if set, deletes the data of deleted files even if a full bucket cannot record that yet. A crash may
+	// then bring them back unreadable, so only the owner's command may set it.
+	AheadOfJournal NeededAfterCrash
 }
 
 // GCReport is the result of GC.

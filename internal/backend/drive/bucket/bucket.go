@@ -20,7 +20,7 @@
 // Locks: Drive.mu guards commits in progress, usage.mu the stored count. They are
 // not held together. DeleteMany starts goroutines and waits for them. Another lists
 // the bucket to count its bytes, once after a crash, and now and then where another
-// machine writes; Close ends it.
+// machine writes; a third probes a full bucket for room. Close ends them.
 package bucket
 
 import (
@@ -57,6 +57,9 @@ type Options struct {
 	TakeOver bool
 	// Claiming is asked before Owner is written there; nil: nobody is.
 	Claiming identity.ClaimHook
+	// SoleServer reports whether no other server can be using a bucket that is too full to be claimed, so that this one
+	// may delete there; nil: it may not.
+	SoleServer func(context.Context, drive.Drive) bool
 	// ReadOnly opens a place that another machine writes to: it must belong to
 	// Owner already, nothing in it is changed, and what would fails with
 	// fsapi.ReadOnly.
@@ -77,9 +80,11 @@ type Drive struct {
 	opts   Options
 	store  object.Store
 	info   drive.Info
-	has    object.Capabilities
+	has    object.Capabilities // not valid while late is pending
 	usage  usage
 	damage ditto.Log
+	cap    providerCap
+	late   lateClaim
 	// claimed is nil where it does not matter whose the bucket is.
 	claimed *identity.Ownership
 	// buffers are of streams: *[]byte.
@@ -119,30 +124,16 @@ func Open(ctx context.Context, o Options) (*Drive, error) {
 	if err := id.CheckRole(o.Role, where); err != nil {
 		return nil, err
 	}
-	claim, err := admit(ctx, o)
-	if err != nil {
-		return nil, err
-	}
-	if o.ReadOnly {
-		o.Has = &object.Capabilities{} // nothing that is written depends on them
-	}
-	if o.Has == nil {
-		has, err := object.Probe(ctx, o.Store)
-		if err != nil {
-			return nil, fsapi.Errorf(fsapi.KindOf(err), "open drive %s: %w", id.ID, err)
-		}
-		o.Has = &has
-	}
 	d := &Drive{
-		opts: o, store: o.Store, has: *o.Has,
+		opts: o, store: o.Store,
 		info:    drive.Info{ID: id.ID, Name: o.Name, Kind: "bucket", Where: where, Tier: o.Tier, Domain: o.Domain, Disk: o.Disk},
 		commits: map[string]chan struct{}{},
 	}
-	if claim != nil {
-		if err := claim(d); err != nil {
-			return nil, err
-		}
-		d.claimed = identity.NewOwnership(o.Owner, where, o.Clock.Now, func(ctx context.Context) (identity.Owner, error) { return currentOwner(ctx, o.Store) })
+	if err := d.claimOrDefer(ctx); err != nil {
+		return nil, err
+	}
+	if !o.ReadOnly {
+		d.claimed = identity.NewOwnership(o.Owner, where, o.Clock.Now, d.readOwner)
 	}
 	d.usage.store, d.usage.at = o.Store, o.Clock.Now()
 	d.usage.Usage = drive.NewUsage(o.Clock, func(ctx context.Context, after string, fn func(drive.Blob) error) error {
@@ -152,6 +143,23 @@ func Open(ctx context.Context, o Options) (*Drive, error) {
 		return nil, d.fail(err, "read the count of bytes of", usageKey)
 	}
 	return d, nil
+}
+
+// claim admits the store, probes the bucket and marks it as that store's.
+func (d *Drive) claim(ctx context.Context, o Options) error {
+	mark, err := admit(ctx, o)
+	if err != nil || o.ReadOnly {
+		return err
+	}
+	if o.Has != nil {
+		d.has = *o.Has
+	} else if d.has, err = object.Probe(ctx, o.Store); err != nil {
+		return fsapi.Errorf(fsapi.KindOf(err), "open drive %s: %w", d.info.ID, err)
+	}
+	if mark == nil {
+		return nil
+	}
+	return mark(d)
 }
 
 // Info implements drive.Drive.
@@ -289,6 +297,9 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	if len(data) > drive.MaxReplace {
 		return fsapi.Errorf(fsapi.TooBig, "drive %s: replace %s: %d bytes, want at most %d", d.info.Label(), name, len(data), drive.MaxReplace)
 	}
+	if err := d.ensureClaimed(ctx); err != nil {
+		return d.fail(err, "replace", name)
+	}
 	if err := d.ours(ctx, 0, "replace", name); err != nil {
 		return err
 	}
@@ -300,7 +311,7 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 		return d.fail(err, "replace", name)
 	}
 	if _, err := object.PutBytes(ctx, d.store, name, data, object.Condition{}); err != nil {
-		return d.fail(err, "replace", name)
+		return d.fail(d.noteUpload(err, int64(len(data))), "replace", name)
 	}
 	d.usage.Add(name, int64(len(data))-old.Size)
 	return nil
@@ -318,6 +329,9 @@ func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
 	if err != nil {
 		return drive.Capacity{}, d.fail(err, "measure", "")
 	}
+	if d.isFull() && !drive.IsReclaiming(ctx) { // a compaction may need less room than the upload that was refused
+		return drive.Capacity{Total: max(used, 1), Used: used}, nil
+	}
 	if d.opts.Quota <= 0 {
 		return drive.Capacity{Total: used + Unbounded, Used: used, Avail: Unbounded}, nil
 	}
@@ -334,9 +348,13 @@ func (d *Drive) Close() error {
 	d.closed = true
 	d.mu.Unlock()
 	d.usage.Close()
+	d.cap.close()
 	var saved error
-	if !d.opts.ReadOnly && d.claimed.Verify(context.Background(), 0) == nil {
+	if !d.opts.ReadOnly && !d.late.pending.Load() && d.claimed.Verify(context.Background(), 0) == nil {
 		saved = d.usage.save(context.Background())
+	}
+	if fsapi.FailureOf(saved) == fsapi.FailureFull {
+		saved = nil // the next start counts
 	}
 	return d.fail(errors.Join(saved, d.store.Close()), "close", "")
 }

@@ -15,6 +15,9 @@ const statters = 16
 // mayDelete checks that the bucket still belongs to this store, and still is this drive. A bucket
 // that was emptied and made a drive again has the same owner, and its blobs have the same names.
 func (d *Drive) mayDelete(ctx context.Context, verb, name string) error {
+	if err := d.claimToDelete(ctx); err != nil {
+		return d.fail(err, verb, name)
+	}
 	if err := d.ours(ctx, 0, verb, name); err != nil || d.claimed == nil {
 		return err
 	}
@@ -47,6 +50,7 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 		return d.fail(err, "delete", name)
 	}
 	d.usage.Add(name, -o.Size)
+	d.cap.forget()
 	return nil
 }
 
@@ -79,6 +83,7 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 	for i, name := range once {
 		d.usage.Add(name, -sizes[i])
 	}
+	d.cap.forget()
 	return nil
 }
 

@@ -131,7 +131,7 @@ func parseOwner(read ditto.State, s object.Store) (identity.Owner, error) {
 
 // CheckRecords implements drive.RecordChecker.
 func (d *Drive) CheckRecords(ctx context.Context, repair bool) ([]ditto.Finding, error) {
-	if err := d.checkOpen(ctx, "check the records", ""); err != nil || d.opts.ReadOnly {
+	if err := d.checkOpen(ctx, "check the records", ""); err != nil || d.opts.ReadOnly || d.late.pending.Load() {
 		return nil, err
 	}
 	records, store := recordsOf(ctx, d.store)

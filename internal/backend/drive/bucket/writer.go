@@ -29,13 +29,16 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	if err := d.checkSpace(ctx, name, size); err != nil {
 		return nil, err
 	}
+	if err := d.ensureClaimed(ctx); err != nil {
+		return nil, d.fail(err, "create", name)
+	}
 	var cond object.Condition
 	if d.has.IfAbsent && !d.has.PartsRefused { // also if only single requests enforce it: most blobs are one
 		cond = object.IfAbsent()
 	}
 	out, err := d.store.Create(ctx, name, size, cond)
 	if err != nil {
-		return nil, d.fail(err, "create", name)
+		return nil, d.fail(d.noteUpload(err, size), "create", name)
 	}
 	return &writer{d: d, name: name, out: out}, nil
 }
@@ -63,7 +66,7 @@ func (d *Drive) checkSpace(ctx context.Context, name string, size int64) error {
 func (w *writer) Write(p []byte) (int, error) {
 	n, err := w.out.Write(p)
 	w.size += int64(n)
-	return n, w.d.fail(notBlobs(err), "write", w.name)
+	return n, w.fail(err, "write")
 }
 
 // WriteNoCopy implements drive.NoCopyWriter.
@@ -72,7 +75,11 @@ func (w *writer) WriteNoCopy(p []byte, done func()) error {
 	if err == nil {
 		w.size += int64(len(p))
 	}
-	return w.d.fail(notBlobs(err), "write", w.name)
+	return w.fail(err, "write")
+}
+
+func (w *writer) fail(err error, verb string) error {
+	return w.d.fail(w.d.noteUpload(notBlobs(err), w.size), verb, w.name)
 }
 
 // notBlobs keeps something missing from being taken for a missing blob.
@@ -105,7 +112,7 @@ func (w *writer) Commit(ctx context.Context) error {
 		return d.exist(w.name)
 	}
 	if err != nil {
-		return d.fail(notBlobs(err), "commit", w.name)
+		return w.fail(err, "commit")
 	}
 	d.usage.Add(w.name, w.size)
 	return nil

@@ -59,6 +59,9 @@ func (s *store) checkpointOnClose() {
 // checkpoint uploads the tables that the bucket lacks and commits a manifest of all current tables. The manifest refers
 // only to uploaded tables and journaled batches (B5 in doc.go).
 func (s *store) checkpoint(ctx context.Context) error {
+	if err := s.full.await(ctx, s.awaitTakeover); err != nil {
+		return err
+	}
 	s.chain.mu.Lock()
 	defer s.chain.mu.Unlock()
 	if s.chain.pendingHead != nil { // left by an interrupted checkpoint

@@ -25,6 +25,9 @@
 //	B7 Every object has a twin, and counts as written once both exist. The primary decides
 //	   races. A new writer that finds only the twin of a journal object wins the primary with
 //	   those bytes before it applies them. A fence gets its twin only after it has won.
+//	B8 A writer that finds the bucket full loads the state and queues its batches. It takes
+//	   over when there is room, and is fenced if the head or the journal has changed by then.
+//	   Until then it permits deletions only if the previous writer is known to have stopped.
 //
 // No committed state refers to tables or drive segments that a fenced writer uploads; they are garbage.
 //
@@ -39,13 +42,15 @@
 // the same bytes until the outcome is known. While the local disk rejects tables, writers stall or fail once memory is
 // full. Only a takeover or the loss of both heads stops an engine permanently.
 //
+// A full bucket is retried likewise, but Sync returns kv.ErrQueued instead of waiting, so that the owner can make room.
+//
 // A missing, corrupt or outdated copy is read from the other, and rewritten by Open or CheckObjects. Open checks before it writes, and
 // refuses a journal with a gap unless Options.AcceptLoss is set.
 //
 // # Goroutines and locks
 //
 // A store has three goroutines: for checkpoints, for uploading full journal objects, and for fence checks. A Follower has one that
-// polls, and a lease one that renews it. Journal replay uses replayAhead more. Close waits for all of them.
+// polls, a lease one that renews it, and a deferred takeover one. Journal replay uses replayAhead more. Close waits for all of them.
 //
 //	store.applyMu     makes applying and queueing a batch atomic
 //	  uploadQueue.mu

@@ -194,6 +194,9 @@ func (s *store) watchFence() {
 
 // checkFence fails the store if both copies of the head are lost, or it has a later epoch.
 func (s *store) checkFence(ctx context.Context) error {
+	if s.awaitsTakeover() {
+		return s.checkUnchanged(ctx)
+	}
 	h, err := s.remote.pollHead(ctx, func(h head) bool { return h.epoch >= s.journal.epoch })
 	switch {
 	case errors.Is(err, fsapi.NotExist), err == nil && h.salt == salt{}:

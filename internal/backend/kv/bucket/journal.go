@@ -149,6 +149,7 @@ func (s *store) finishUpload(put *conditionalPut, won bool, err error) error {
 		first := j.inFlight[0]
 		j.inFlight = j.inFlight[1:]
 		j.next++
+		s.full.err.Store(nil)
 		j.journaled = first.payload.last
 		s.queue.release(int64(len(first.payload.data)))
 		if j.countObject(int64(len(first.body)), &s.opts) {

@@ -32,7 +32,7 @@ type Engine struct {
 var _ kv.Engine = (*Engine)(nil)
 
 // Open takes over the state in the bucket, or initializes an empty bucket. Any previous writer is fenced from its next
-// write on.
+// write on. If the bucket is full, the takeover waits for room, and the engine works on the state that it has found.
 //
 // It returns fsapi.Fenced if yet another writer takes over meanwhile; fsapi.NotSupported if the store lacks conditional
 // writes and o.Lease is nil; fsapi.Corrupt if an object has no intact copy or is sealed with another key; and fsapi.Busy if o.Dir
@@ -41,6 +41,14 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	o.setDefaults()
 	s := newStore(o)
 	e, err := s.start(ctx)
+	if isFull(err) && !o.AcceptLoss {
+		s.cancel()
+		if failed := s.abortOpen(); failed != nil {
+			return nil, errors.Join(err, failed)
+		}
+		s = newStore(o)
+		e, err = s.startDeferred(ctx, err)
+	}
 	if err != nil {
 		s.cancel()
 		return nil, errors.Join(err, s.abortOpen())
@@ -55,6 +63,7 @@ const openAttempts = 3
 // newStore returns a store that is not open yet.
 func newStore(o Options) *store {
 	s := &store{opts: o, log: o.Log, checkpointDue: make(chan struct{}, 1), uploadDue: make(chan struct{}, 1)}
+	s.full.waiters = map[context.Context]context.CancelCauseFunc{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.backgroundCtx, s.stopBackground = context.WithCancel(s.ctx)
 	s.remote = &bucketClient{Store: o.Objects, key: o.Key, clock: o.Clock, random: o.Random, retryPolicy: o.retryPolicy()}
@@ -95,6 +104,11 @@ func (s *store) start(ctx context.Context) (*Engine, error) {
 	if err := s.repairCheckpoint(ctx); err != nil {
 		s.log.Warn("some metadata objects may have only one copy; the next scrub tries again", "err", err)
 	}
+	return s.run(config)
+}
+
+// run makes the engine of a loaded store, and starts the background goroutines.
+func (s *store) run(config kv.Config) (*Engine, error) {
 	inner, err := kv.NewEngine(s, config)
 	if err != nil {
 		return nil, err
@@ -298,9 +312,13 @@ func (s *store) takeJournal(ctx context.Context, p kv.Position, checked map[uint
 			s.noteRepairs(faults)
 		}
 	}
+	return s.engineConfig(&r), nil
+}
+
+func (s *store) engineConfig(r *replayer) kv.Config {
 	return kv.Config{
 		Last: r.last, Recovered: r.batches, TailBytes: s.opts.TailBytes, SlowSync: true, MaxConcurrentSyncs: maxInFlight, Clock: s.opts.Clock, Rand: s.opts.Rand,
-	}, nil
+	}
 }
 
 // writeFence writes the journal object that starts this writer's epoch. won is false if its number is taken.
@@ -346,7 +364,7 @@ func (s *store) abortOpen() error {
 	return s.releaseResources()
 }
 
-// Close implements kv.Engine. If the bucket is unreachable for Options.CloseTimeout, it returns an error, and unsynced
+// Close implements kv.Engine. If the bucket is full, or unreachable for Options.CloseTimeout, it returns an error, and unsynced
 // batches are lost.
 func (e *Engine) Close() error {
 	e.once.Do(func() {
@@ -358,6 +376,9 @@ func (e *Engine) Close() error {
 			case <-done:
 			}
 		}()
+		if e.Full() != nil && errors.Is(e.Sync(e.s.ctx), kv.ErrQueued) {
+			e.s.cancel()
+		}
 		e.closeErr = e.Engine.Close()
 		close(done)
 	})

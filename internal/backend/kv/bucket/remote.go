@@ -112,7 +112,7 @@ func isPermanent(err error) bool {
 // retry calls attempt with backoff until it succeeds, fails permanently, reaches maxAttempts or ctx ends.
 func (c *bucketClient) retry(ctx context.Context, attempt func(context.Context) error) error {
 	for n := 0; ; n++ {
-		err := attempt(ctx)
+		again, err := trackAttempt(ctx, attempt)
 		if err == nil {
 			c.outage.recordSuccess()
 			return nil
@@ -121,7 +121,10 @@ func (c *bucketClient) retry(ctx context.Context, attempt func(context.Context) 
 			return err
 		}
 		c.outage.recordFailure(c.clock.Now(), err)
-		if clock.Sleep(ctx, c.clock, c.retryPolicy.Wait(n)) != nil {
+		select {
+		case <-c.clock.After(c.retryPolicy.Wait(n)):
+		case <-again:
+		case <-ctx.Done():
 			return err
 		}
 	}

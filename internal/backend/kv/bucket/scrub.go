@@ -118,6 +118,9 @@ func (s *store) repairCheckpoint(ctx context.Context) error {
 // the check is incomplete. Safe for concurrent use.
 func (e *Engine) CheckObjects(ctx context.Context, deep, repair bool) (found []twin.Damage, err error) {
 	s := e.s
+	if err := s.full.await(ctx, s.awaitTakeover); err != nil {
+		return nil, err
+	}
 	if err := e.CheckFence(ctx); err != nil {
 		return nil, err
 	}

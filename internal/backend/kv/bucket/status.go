@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Outage returns the error with which writes to the bucket currently fail, or nil.
@@ -32,10 +33,13 @@ func (e *Engine) CheckpointTables() int {
 }
 
 // CheckFence returns fsapi.Fenced if another writer took over before the call. It makes one request unless the head
-// is damaged, and is safe for concurrent use.
+// is damaged, and is safe for concurrent use. It returns fsapi.NoSpace while there is a Rival.
 func (e *Engine) CheckFence(ctx context.Context) error {
 	if err := e.s.failure(); err != nil {
 		return err
+	}
+	if name, ok := e.Rival(); ok {
+		return fsapi.Errorf(fsapi.NoSpace, "kv: %s is too full to be taken over from the server on %s, which may still run", e.s.remote.Info().URL, name)
 	}
 	if err := e.s.checkFence(ctx); err != nil {
 		return err

@@ -32,9 +32,11 @@ type store struct {
 	checkpointDue  chan struct{} // wakes runCheckpoints
 	uploadDue      chan struct{} // wakes runUploads
 	unlock         func() error
-	lease          *leasedStore // nil if the bucket has conditional writes
-	hadTwins       bool         // the bucket had twins before this start
-	loss           *Loss        // set by the start
+	lease          *leasedStore      // nil if the bucket has conditional writes
+	hadTwins       bool              // the bucket had twins before this start
+	deferred       *deferredTakeover // nil if the start has taken over
+	full           fullTracker
+	loss           *Loss // set by the start
 
 	failed atomic.Pointer[error] // another writer took over, or the bucket is corrupt
 
@@ -153,10 +155,13 @@ func (s *store) applyAndQueue(c kv.Commit) (pending int64, err error) {
 
 // uploadApplied makes every applied batch durable.
 func (s *store) uploadApplied(ctx context.Context) error {
+	if err := s.awaitTakeover(ctx); err != nil {
+		return err
+	}
 	s.applyMu.Lock() // ensures that the last applied batch is queued
 	seq := s.Applied()
 	s.applyMu.Unlock()
-	return s.uploadThrough(ctx, seq)
+	return s.uploadThrough(s.full.track(ctx), seq)
 }
 
 // runUploads uploads the queue whenever it fills a journal object, even without a Sync.
@@ -184,12 +189,21 @@ func (s *store) Admit(ctx context.Context) error {
 		if drained == nil {
 			break
 		}
-		select {
-		case <-drained:
-		case <-s.ctx.Done():
-			return fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
-		case <-ctx.Done():
-			return s.errInterrupted(ctx)
+		err := s.full.await(ctx, func(ctx context.Context) error {
+			select {
+			case <-drained:
+				return nil
+			case <-s.ctx.Done():
+				return fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")
+			case <-ctx.Done():
+				return s.errInterrupted(ctx)
+			}
+		})
+		if isFull(err) { // without kv.ErrQueued, since nothing was committed
+			return fsapi.Errorf(fsapi.NoSpace, "kv: no more changes fit into memory: %v", err)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return s.Tables.Admit(ctx)
