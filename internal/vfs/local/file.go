@@ -468,7 +468,7 @@ func (wb *writeback) syncNode(ctx context.Context, n *node) error {
 	if pol.Ack == policy.AckAsync {
 		return nil
 	}
-	return wb.awaitSync(ctx, &pol.Policy, func(ctx context.Context) error {
+	return awaitSync(ctx, wb.volume, &pol.Policy, func(ctx context.Context) error {
 		if err := wb.syncLocal(ctx, n); err != nil || pol.Ack != policy.AckRemote {
 			return err
 		}

@@ -854,8 +854,8 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return fs.awaitSync(ctx, &pol, func(ctx context.Context) error {
-		if err := fs.detach(ctx, fs.writeback.flushVolume); err != nil {
+	return awaitSync(ctx, &fs.volume, &pol, func(ctx context.Context) error {
+		if err := detach(ctx, &fs.volume, fs.writeback.flushVolume); err != nil {
 			return err
 		}
 		if err := fs.o.Meta.Sync(ctx); err != nil || pol.Ack != policy.AckRemote {

@@ -133,26 +133,26 @@ func (v *volume) awaitStorage(ctx context.Context, kind callKind, try func() err
 	}
 	c := &waitingCall{kind: kind, since: v.now()}
 	defer v.o.Outages.remove(c)
-	return v.retryDelayed(ctx, c, err, try)
+	return retryDelayed(ctx, v, c, err, try)
 }
 
 // awaitRead is awaitStorage for a read. The kernel repeats a failed read at once, which must not wait again: gaveUpAt
 // remembers for a handle when it has waited in vain.
-func (v *volume) awaitRead(ctx context.Context, gaveUpAt *atomic.Int64, try func() error) (err error) {
+func awaitRead(ctx context.Context, v *volume, gaveUpAt *atomic.Int64, try func() error) (err error) {
 	began := v.now()
 	if err = try(); !v.isDelay(err) || began.Sub(time.Unix(0, gaveUpAt.Load())).Abs() < maxOutagePause {
 		return err
 	}
 	c := &waitingCall{kind: readCall, since: began}
 	defer v.o.Outages.remove(c)
-	if err = v.retryDelayed(ctx, c, err, try); errors.Is(err, fsapi.CodeOutage) {
+	if err = retryDelayed(ctx, v, c, err, try); errors.Is(err, fsapi.CodeOutage) {
 		gaveUpAt.Store(v.now().UnixNano())
 	}
 	return err
 }
 
 // retryDelayed continues a call whose first attempt has returned err.
-func (v *volume) retryDelayed(ctx context.Context, c *waitingCall, err error, try func() error) error {
+func retryDelayed(ctx context.Context, v *volume, c *waitingCall, err error, try func() error) error {
 	for pause := minOutagePause; v.isDelay(err); pause = min(2*pause, maxOutagePause) {
 		v.o.Outages.probe()
 		waited, retries := v.now().Sub(c.since), vfs.CallerOf(ctx).Retries
@@ -176,7 +176,7 @@ func (v *volume) retryDelayed(ctx context.Context, c *waitingCall, err error, tr
 }
 
 // awaitSync is awaitStorage for a sync, which may also block within an attempt: see Outages.SyncBlocked.
-func (v *volume) awaitSync(ctx context.Context, pol *policy.Policy, try func(context.Context) error) error {
+func awaitSync(ctx context.Context, v *volume, pol *policy.Policy, try func(context.Context) error) error {
 	o := v.o.Outages
 	if o == nil {
 		return try(ctx)
@@ -190,7 +190,7 @@ func (v *volume) awaitSync(ctx context.Context, pol *policy.Policy, try func(con
 		defer time.AfterFunc(RetryingWait, func() { o.watch(bounded, c, cancel) }).Stop()
 		ctx = bounded
 	}
-	err := v.retryDelayed(ctx, c, try(ctx), func() error { return try(ctx) })
+	err := retryDelayed(ctx, v, c, try(ctx), func() error { return try(ctx) })
 	if err != nil && errors.Is(context.Cause(ctx), fsapi.CodeOutage) {
 		return finalError{context.Cause(ctx)}
 	}
@@ -219,14 +219,14 @@ func flushInterruptibly(ctx context.Context, wb *writeback, n *node) error {
 		return wb.flushNode(n)
 	}
 	n.pin()
-	return wb.detach(ctx, func() error {
+	return detach(ctx, wb.volume, func() error {
 		defer n.unpin()
 		return wb.flushNode(n)
 	})
 }
 
 // detach runs flush to its end, but waits for it only until ctx ends.
-func (v *volume) detach(ctx context.Context, flush func() error) error {
+func detach(ctx context.Context, v *volume, flush func() error) error {
 	if v.o.Outages == nil {
 		return flush()
 	}

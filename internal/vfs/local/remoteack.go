@@ -148,7 +148,7 @@ func uploadReplacement(ctx context.Context, wb *writeback, n, replaced *node) er
 	if err != nil || pol.Ack != policy.AckRemote {
 		return nil
 	}
-	err = wb.awaitSync(ctx, &pol.Policy, func(ctx context.Context) error {
+	err = awaitSync(ctx, wb.volume, &pol.Policy, func(ctx context.Context) error {
 		if err := flushInterruptibly(ctx, wb, n); err != nil {
 			return err
 		}

@@ -200,7 +200,7 @@ func (fs *FS) NeedsReplay(ctx context.Context, ino fsapi.Ino) bool {
 func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
 	if n := fs.names.nodes.pinCached(ino); n != nil {
 		defer n.unpin()
-		return fs.awaitSync(ctx, &policy.Policy{}, func(ctx context.Context) error { return fs.writeback.syncLocal(ctx, n) })
+		return awaitSync(ctx, &fs.volume, &policy.Policy{}, func(ctx context.Context) error { return fs.writeback.syncLocal(ctx, n) })
 	}
 	return fs.o.Meta.Sync(ctx)
 }

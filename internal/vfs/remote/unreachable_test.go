@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
@@ -18,6 +19,7 @@ func TestNodesAway(t *testing.T) {
 	r := newRig(t)
 	r.stop()
 	r.confirm = func() func(context.Context) error { return func(context.Context) error { return nil } }
+	r.outages = &local.Outages{}
 	r.start()
 	fs := r.client(nil)
 	_, f, err := fs.Create(t.Context(), fsapi.Root, fsapi.RootIno, "file", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite)
