@@ -99,7 +99,7 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 	if err := gc.deleteUnreadableSegments(ctx, r); err != nil {
 		return err
 	}
-	return gc.deleteQueued(ctx, o, r)
+	return deleteQueued(ctx, gc, o, r)
 }
 
 // deleteBatch is how many segments are condemned before any is deleted, so that they share an update of the metadata copies.
@@ -224,7 +224,7 @@ func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks 
 	defer cancel()
 	if len(gc.queued) == 0 {
 		if err = gc.o.Meta.Sync(ctx); err == nil {
-			gc.deleteParts(ctx, s, held, r)
+			deleteParts(ctx, gc, s, held, r)
 		}
 		if !meta.IsQueued(err) {
 			return err
@@ -235,7 +235,7 @@ func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks 
 }
 
 // deleteParts deletes a segment without a record from its drives, except for those in held.
-func (gc *collector) deleteParts(ctx context.Context, s fsapi.Segment, held []fsapi.DriveID, r *CollectReport) {
+func deleteParts(ctx context.Context, gc *collector, s fsapi.Segment, held []fsapi.DriveID, r *CollectReport) {
 	r.Deleted++
 	gc.counters.deleted.Add(1)
 	gc.o.Store.InvalidateLocation(s.ID)

@@ -12,7 +12,7 @@ type NeededAfterCrash func(context.Context, []meta.DroppedSegment) (map[fsapi.Se
 
 // deleteQueued deletes the parts of the segments whose drop had to wait for room in the bucket of the metadata, once that is
 // durable. With o.AheadOfJournal it makes the room. REQUIRES gc.mu.
-func (gc *collector) deleteQueued(ctx context.Context, o GCOptions, r *CollectReport) error {
+func deleteQueued(ctx context.Context, gc *collector, o GCOptions, r *CollectReport) error {
 	if len(gc.queued) == 0 {
 		return nil
 	}
@@ -22,7 +22,7 @@ func (gc *collector) deleteQueued(ctx context.Context, o GCOptions, r *CollectRe
 			if needed[s.ID] || ctx.Err() != nil {
 				left = append(left, s)
 			} else {
-				gc.deleteParts(ctx, s.Segment, nil, r) // with the metadata in a bucket, no drive has a copy that could lag
+				deleteParts(ctx, gc, s.Segment, nil, r) // with the metadata in a bucket, no drive has a copy that could lag
 			}
 		}
 		gc.queued = left

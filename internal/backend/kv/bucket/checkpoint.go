@@ -59,7 +59,7 @@ func (s *store) checkpointOnClose() {
 // checkpoint uploads the tables that the bucket lacks and commits a manifest of all current tables. The manifest refers
 // only to uploaded tables and journaled batches (B5 in doc.go).
 func (s *store) checkpoint(ctx context.Context) error {
-	if err := s.full.await(ctx, s.awaitTakeover); err != nil {
+	if err := s.full.await(ctx, s.deferred.await); err != nil {
 		return err
 	}
 	s.chain.mu.Lock()

@@ -17,6 +17,7 @@ import (
 
 // deferredTakeover is a takeover that waits for room in the bucket. It succeeds only on exactly the state that was loaded (B8).
 type deferredTakeover struct {
+	s          *store
 	found      head            // when the state was loaded
 	put        *conditionalPut // of this writer's head
 	end        uint64          // of the journal that was loaded
@@ -27,17 +28,17 @@ type deferredTakeover struct {
 
 // dirTag returns the bytes that start the salts of this writer's heads. They identify its locked directory, so that the
 // next holder of the lock knows that this writer has stopped. It returns nil if the file system cannot tell.
-func (s *store) dirTag() []byte {
-	id := osfs.FileID(path.Join(s.opts.Dir, "lock"))
+func dirTag(o *Options) []byte {
+	id := osfs.FileID(path.Join(o.Dir, "lock"))
 	if id == "" {
 		return nil
 	}
-	sum := sha256.Sum256([]byte(s.opts.WriterName + "\x00" + id))
+	sum := sha256.Sum256([]byte(o.WriterName + "\x00" + id))
 	return sum[:8]
 }
 
 // startDeferred loads the state without writing. refusal is the error with which the full bucket has failed start.
-func (s *store) startDeferred(ctx context.Context, refusal error) (*Engine, error) {
+func startDeferred(ctx context.Context, s *store, refusal error) (*Engine, error) {
 	if err := s.lockDir(); err != nil {
 		return nil, err
 	}
@@ -46,9 +47,9 @@ func (s *store) startDeferred(ctx context.Context, refusal error) (*Engine, erro
 		return nil, refusal
 	}
 	s.chain.head, s.journal.epoch = h, h.epoch+1
-	d := &deferredTakeover{found: h, unrepaired: map[uint64]salt{}, done: make(chan struct{})}
+	d := &deferredTakeover{s: s, found: h, unrepaired: map[uint64]salt{}, done: make(chan struct{})}
 	d.put = s.newHeadPut(head{epoch: s.journal.epoch, writerName: s.opts.WriterName, manifest: h.manifest, replayFrom: h.replayFrom})
-	tag := s.dirTag()
+	tag := dirTag(&s.opts)
 	d.sole.Store(tag != nil && bytes.HasPrefix(h.salt[:], tag))
 	var leased *lateLease
 	if s.opts.Lease != nil {
@@ -74,13 +75,13 @@ func (s *store) startDeferred(ctx context.Context, refusal error) (*Engine, erro
 	s.deferred = d
 	s.journal.next, s.journal.fences, s.journal.journaled = d.end, append(r.fences, d.end), r.last
 	s.log.Warn("the store starts without taking its bucket over: files can be read and deleted", "err", s.full.set(refusal))
-	e, err := s.run(s.engineConfig(&r))
+	e, err := s.run(r.engineConfig(&s.opts))
 	if err != nil {
 		return nil, err
 	}
 	s.background.Go(func() {
 		defer close(d.done)
-		if err := s.takeOverLate(s.full.track(s.backgroundCtx), leased); s.backgroundCtx.Err() != nil {
+		if err := d.run(s.full.track(s.backgroundCtx), leased); s.backgroundCtx.Err() != nil {
 			s.failed.CompareAndSwap(nil, new(fsapi.Errorf(fsapi.Closed, "kv: the engine is closed")))
 		} else if err != nil {
 			_ = s.fail(err)
@@ -90,12 +91,12 @@ func (s *store) startDeferred(ctx context.Context, refusal error) (*Engine, erro
 	return e, nil
 }
 
-// takeOverLate takes the steps of start, each until there is room for it. No other goroutine writes meanwhile.
-func (s *store) takeOverLate(ctx context.Context, leased *lateLease) error {
-	d := s.deferred
+// run takes the steps of start, each until there is room for it. No other goroutine writes meanwhile.
+func (d *deferredTakeover) run(ctx context.Context, leased *lateLease) error {
+	s := d.s
 	err := s.remote.retry(ctx, func(ctx context.Context) (err error) {
 		if err = object.ProbeRoom(ctx, s.opts.Objects, 0); err == nil {
-			err = s.checkUnchanged(ctx)
+			err = d.checkUnchanged(ctx)
 		}
 		if err != nil {
 			return err
@@ -133,12 +134,12 @@ func (s *store) takeOverLate(ctx context.Context, leased *lateLease) error {
 	if won, err := s.writeFence(ctx); err != nil || !won {
 		return cmp.Or(err, s.errFenced(journalKey(d.end)))
 	}
-	return s.remote.retry(ctx, s.checkUnchanged) // B6
+	return s.remote.retry(ctx, d.checkUnchanged) // B6
 }
 
 // checkUnchanged fails the store if another writer has changed the head or the journal since they were loaded.
-func (s *store) checkUnchanged(ctx context.Context) error {
-	d := s.deferred
+func (d *deferredTakeover) checkUnchanged(ctx context.Context) error {
+	s := d.s
 	rec, grown, err := s.remote.readJournal(ctx, d.end)
 	if err != nil {
 		return err
@@ -147,7 +148,7 @@ func (s *store) checkUnchanged(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case !s.awaitsTakeover(): // it has ended meanwhile, and the changes may be this writer's
+	case !d.pending(): // it has ended meanwhile, and the changes may be this writer's
 		return s.checkFence(ctx)
 	case h.salt != d.found.salt && h.salt != d.put.head.salt:
 		return s.fail(s.errFenced(keyHead))
@@ -157,36 +158,36 @@ func (s *store) checkUnchanged(ctx context.Context) error {
 	return nil
 }
 
-// awaitsTakeover reports whether a deferred takeover is unfinished.
-func (s *store) awaitsTakeover() bool {
-	if s.deferred == nil {
+// pending reports whether the takeover is unfinished. d may be nil.
+func (d *deferredTakeover) pending() bool {
+	if d == nil {
 		return false
 	}
 	select {
-	case <-s.deferred.done:
+	case <-d.done:
 		return false
 	default:
 		return true
 	}
 }
 
-// awaitTakeover returns nil once the store may write.
-func (s *store) awaitTakeover(ctx context.Context) error {
-	if s.deferred == nil {
+// await returns nil once the store may write. d may be nil.
+func (d *deferredTakeover) await(ctx context.Context) error {
+	if d == nil {
 		return nil
 	}
 	select {
-	case <-s.deferred.done:
-		return s.failure()
+	case <-d.done:
+		return d.s.failure()
 	case <-ctx.Done():
-		return s.errInterrupted(ctx)
+		return d.s.errInterrupted(ctx)
 	}
 }
 
 // Rival returns the name of the previous writer if it may still run, because a full bucket has kept this one from fencing it.
 // CheckFence then forbids deletions.
 func (e *Engine) Rival() (name string, ok bool) {
-	if !e.s.awaitsTakeover() || e.s.deferred.sole.Load() {
+	if !e.s.deferred.pending() || e.s.deferred.sole.Load() {
 		return "", false
 	}
 	return e.s.deferred.found.writerName, true

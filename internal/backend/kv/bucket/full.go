@@ -89,7 +89,7 @@ func (e *Engine) Full() error {
 // Sync implements kv.Engine. It returns kv.ErrQueued if the bucket is full.
 func (e *Engine) Sync(ctx context.Context) error {
 	return e.s.full.await(ctx, func(ctx context.Context) error {
-		if err := e.s.awaitTakeover(ctx); err != nil {
+		if err := e.s.deferred.await(ctx); err != nil {
 			return err
 		}
 		return e.Engine.Sync(ctx)

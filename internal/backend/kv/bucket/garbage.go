@@ -194,8 +194,8 @@ func (s *store) watchFence() {
 
 // checkFence fails the store if both copies of the head are lost, or it has a later epoch.
 func (s *store) checkFence(ctx context.Context) error {
-	if s.awaitsTakeover() {
-		return s.checkUnchanged(ctx)
+	if s.deferred.pending() {
+		return s.deferred.checkUnchanged(ctx)
 	}
 	h, err := s.remote.pollHead(ctx, func(h head) bool { return h.epoch >= s.journal.epoch })
 	switch {

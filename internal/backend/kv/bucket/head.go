@@ -101,7 +101,7 @@ func (s *store) takeHead(ctx context.Context) error {
 // newHeadPut seals h with a fresh salt.
 func (s *store) newHeadPut(h head) *conditionalPut {
 	h.salt = s.remote.newSalt()
-	copy(h.salt[:], s.dirTag())
+	copy(h.salt[:], dirTag(&s.opts))
 	body := seal(s.remote.key, header{kind: kindHead, epoch: h.epoch, salt: h.salt}, h.encode())
 	return &conditionalPut{key: keyHead, body: body, head: h}
 }

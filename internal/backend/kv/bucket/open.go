@@ -47,7 +47,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 			return nil, errors.Join(err, failed)
 		}
 		s = newStore(o)
-		e, err = s.startDeferred(ctx, err)
+		e, err = startDeferred(ctx, s, err)
 	}
 	if err != nil {
 		s.cancel()
@@ -312,12 +312,12 @@ func (s *store) takeJournal(ctx context.Context, p kv.Position, checked map[uint
 			s.noteRepairs(faults)
 		}
 	}
-	return s.engineConfig(&r), nil
+	return r.engineConfig(&s.opts), nil
 }
 
-func (s *store) engineConfig(r *replayer) kv.Config {
+func (r *replayer) engineConfig(o *Options) kv.Config {
 	return kv.Config{
-		Last: r.last, Recovered: r.batches, TailBytes: s.opts.TailBytes, SlowSync: true, MaxConcurrentSyncs: maxInFlight, Clock: s.opts.Clock, Rand: s.opts.Rand,
+		Last: r.last, Recovered: r.batches, TailBytes: o.TailBytes, SlowSync: true, MaxConcurrentSyncs: maxInFlight, Clock: o.Clock, Rand: o.Rand,
 	}
 }
 

@@ -118,7 +118,7 @@ func (s *store) repairCheckpoint(ctx context.Context) error {
 // the check is incomplete. Safe for concurrent use.
 func (e *Engine) CheckObjects(ctx context.Context, deep, repair bool) (found []twin.Damage, err error) {
 	s := e.s
-	if err := s.full.await(ctx, s.awaitTakeover); err != nil {
+	if err := s.full.await(ctx, s.deferred.await); err != nil {
 		return nil, err
 	}
 	if err := e.CheckFence(ctx); err != nil {

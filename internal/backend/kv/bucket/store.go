@@ -155,7 +155,7 @@ func (s *store) applyAndQueue(c kv.Commit) (pending int64, err error) {
 
 // uploadApplied makes every applied batch durable.
 func (s *store) uploadApplied(ctx context.Context) error {
-	if err := s.awaitTakeover(ctx); err != nil {
+	if err := s.deferred.await(ctx); err != nil {
 		return err
 	}
 	s.applyMu.Lock() // ensures that the last applied batch is queued
