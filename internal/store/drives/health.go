@@ -190,7 +190,7 @@ func (m *Manager) checkHealth(ctx context.Context, last map[fsapi.DriveID]drive.
 	for _, rec := range m.Table.dueForRetry() {
 		m.retryOpen(ctx, rec)
 	}
-	for _, w := range m.Table.toProbe() {
+	for _, w := range toProbe(m.Table) {
 		probe, end := context.WithTimeout(ctx, ProbeTimeout)
 		_ = w.Probe(probe) // the result shows in its status
 		end()
@@ -284,7 +284,7 @@ func (t *Table) dueForRetry() (list []meta.DriveRecord) {
 // toProbe returns the open drives that failed lately, and all directories, here and on other nodes:
 // an idle one could be unmounted unnoticed. Healthy buckets are left out because requests cost
 // money, and drives that spin down because a probe may wake them.
-func (t *Table) toProbe() (list []*watch.Drive) {
+func toProbe(t *Table) (list []*watch.Drive) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, w := range t.watched {
