@@ -80,6 +80,9 @@ func (v *verdict) end(err error) error {
 		return fmt.Errorf("%s", v.last.Error)
 	case !v.last.Clean:
 		fmt.Fprintf(os.Stderr, "strake: %s\n", number(v.last.Problems, "problem"))
+		if n := v.last.UncheckedBytes; n > 0 {
+			fmt.Fprintf(os.Stderr, "strake: %s were not checked\n", size(n))
+		}
 		return errProblems
 	case !v.g.JSON:
 		fmt.Fprintln(v.g.out.w, "clean")

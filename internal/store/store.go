@@ -259,7 +259,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMaxBytes: int(n.Config.Journal.Max),
 		InlineMaxBytes: int(n.Config.Write.Inline), Workers: sizes.Workers, PrefetchBytes: sizes.Prefetch, MaxImages: segmentBuffers(&n.Config),
 		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
-		Clock: n.Clock, Log: n.Log, AwaitDrive: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, IsDamaged: n.Damage.Has, Heat: n.heat, OnTierFull: n.noRoom, JournalFull: n.Space.JournalFull,
+		Clock: n.Clock, Log: n.Log, AwaitDrive: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, IsDamaged: n.Damage.Has, MayReturn: drives.MayReturn(n.Drives), Heat: n.heat, OnTierFull: n.noRoom, JournalFull: n.Space.JournalFull,
 		AdmitWrite: func(ctx context.Context) error { return n.Upkeep.AdmitWrite(ctx) },
 		StagingCopy: func(want []fsapi.CopySpec, plain int64) (fsapi.CopySpec, bool) {
 			return n.Upkeep.Uploads.StagingCopy(want, plain)

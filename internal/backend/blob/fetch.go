@@ -92,7 +92,7 @@ func unreadableError(loc fsapi.Location, err error) error {
 
 // readError returns the error of a read that all sources have failed. The most hopeful failure decides (D28). The kind of
 // an inaccessible drive becomes fsapi.IO: doors would report it as ENXIO, or as the user's lack of permission.
-func readError(errs []error) error {
+func readError(errs []error, mayReturn bool) error {
 	err := errs[0]
 	for _, e := range errs {
 		if errors.Is(e, ErrNoKey) { // no other copy would help
@@ -103,6 +103,8 @@ func readError(errs []error) error {
 		}
 	}
 	switch f := fsapi.FailureOf(err); {
+	case f == fsapi.FailureUnavailable && !mayReturn:
+		return fsapi.Codef(fsapi.IO, fsapi.CodeRefused, "the data is on a drive that has failed or is out of use ('strake status' names it, 'strake fsck --online' the affected files): %w", err)
 	case f == fsapi.FailureUnavailable:
 		return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "the data is on a drive that is unavailable now ('strake status' names it): %w", err)
 	case f == fsapi.FailureRefused && fsapi.KindOf(err) != fsapi.Archived:
@@ -180,7 +182,10 @@ func (r *chunkRead) fetchCopies(ctx context.Context, loc fsapi.Location, hedged 
 		return fsapi.Errorf(fsapi.Corrupt, "chunk %v: segment %v has no copies on record: run fsck", r.chunk.ID, loc.Segment)
 	}
 	s.reportBadParts(bad, false)
-	return readError(errs)
+	return readError(errs, slices.ContainsFunc(bad, func(b BadPart) bool {
+		dead := fsapi.CodeOf(b.Err) == fsapi.CodeMediaError
+		return fsapi.FailureOf(b.Err) == fsapi.FailureUnavailable && !dead && (s.o.MayReturn == nil || s.o.MayReturn(b.Drive))
+	}))
 }
 
 // fetchFrom serves the read from one source. The error names chunk, segment and drive.
@@ -261,7 +266,7 @@ func diagnose(ctx context.Context, d drive.Drive, err error) error {
 		return err
 	}
 	if _, probe := d.ReadAt(drive.Uncached(ctx), "strake-probe", 0, make([]byte, 1)); fsapi.IsMediaError(probe) || fsapi.IsInaccessible(probe) {
-		return fsapi.Errorf(fsapi.NoDevice, "%v, and the drive fails other reads too", err)
+		return fsapi.Codef(fsapi.NoDevice, fsapi.CodeMediaError, "%v, and the drive fails other reads too", err)
 	}
 	return err
 }

@@ -97,6 +97,8 @@ type Options struct {
 	AwaitDrive func(ctx context.Context, drives []fsapi.DriveID) bool
 	// OnBadPart, if set, receives each bad part that a read met, after the attempt to repair it. It must not block.
 	OnBadPart func(BadPart)
+	// MayReturn, if set, reports whether an unavailable drive is worth waiting for: it is not retired, dead or refusing.
+	MayReturn func(fsapi.DriveID) bool
 	// IsDamaged, if set, reports whether a drive's part of a segment is known to be missing or damaged. No write relies
 	// on such a part (safe deduplication, D21). It must not block.
 	IsDamaged func(fsapi.SegmentID, fsapi.DriveID) bool

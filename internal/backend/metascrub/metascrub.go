@@ -103,16 +103,22 @@ type Finding struct {
 	Repaired bool
 }
 
-// Check verifies small objects. It skips those that are unavailable, since an outage is not damage (D28).
-type Check func(context.Context, Scope) []Finding
+// Check verifies small objects. Its error is for those that it could not read, since an outage is not damage (D28).
+type Check func(context.Context, Scope) ([]Finding, error)
 
 // Scrub verifies the engine, the small objects and the copy on each drive that answers, and returns the damage that it found
 // outside the engine. The error is of an engine that is damaged or cannot be read, or of a failed repair of a copy.
+// Otherwise it has fsapi.CodeOutage if an object or a copy could not be read.
 func (s *Scrubber) Scrub(ctx context.Context, sc Scope) (found []Finding, err error) {
+	var unchecked []error
 	for _, check := range s.o.Checks {
-		found = append(found, check(ctx, sc)...)
+		more, err := check(ctx, sc)
+		found, unchecked = append(found, more...), append(unchecked, err)
 	}
-	copies, err := s.scrubCopies(ctx, sc)
+	copies, err := s.scrubCopies(ctx, sc, &unchecked)
+	if first := cmp.Or(unchecked...); err == nil && first != nil {
+		err = fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "%w", first)
+	}
 	found = append(found, copies...)
 	for _, f := range found {
 		if f.Repaired && f.Drive != "" {
@@ -123,7 +129,7 @@ func (s *Scrubber) Scrub(ctx context.Context, sc Scope) (found []Finding, err er
 	return found, err
 }
 
-func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope) (found []Finding, err error) {
+func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope, unchecked *[]error) (found []Finding, err error) {
 	var damaged []drive.Drive
 	shipped := s.o.Shipped()
 	for _, d := range s.o.Drives() {
@@ -131,8 +137,10 @@ func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope) (found []Finding, 
 			continue
 		}
 		deep := sc.Deep && (sc.MayRead == nil || sc.MayRead(d.Info(), shipped.CheckpointBytes+shipped.BytesSinceCheckpoint))
-		if err := s.verify(ctx, d, deep); errors.Is(err, fsapi.Corrupt) {
+		if err := s.verify(ctx, d, deep); fsapi.FailureOf(err) == fsapi.FailureCorrupt {
 			damaged, found = append(damaged, d), append(found, Finding{Drive: d.Info().Name, Err: err})
+		} else {
+			*unchecked = append(*unchecked, err)
 		}
 	}
 	rewrite := len(damaged) > 0 && !sc.KeepCopies

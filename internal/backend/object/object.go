@@ -42,7 +42,7 @@ import (
 //	                    provider's 5xx, too many requests, a lost race between
 //	                    conditional writes that the provider left undecided
 //
-// The last line is what is worth another attempt (Transient): it is decided
+// The last line is what is worth another attempt: it is decided
 // here, by what the provider answered, and by nobody above. A store has already
 // made the attempts it was configured for. After one of these kinds or
 // Interrupted, a Put, Commit or Delete may have happened, or may yet. A store

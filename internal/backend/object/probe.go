@@ -231,6 +231,3 @@ func ReadAll(ctx context.Context, s Store, key string, guess, limit int64) ([]by
 	}
 	return nil, Object{}, fsapi.Errorf(fsapi.IO, "%s: %s was larger than its reported size in %d reads", s.Info().URL, key, readAttempts)
 }
-
-// Transient reports whether another attempt may do better: see Store.
-func Transient(err error) bool { return fsapi.Transient(err) }

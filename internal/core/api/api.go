@@ -489,6 +489,8 @@ type FsckEvent struct {
 	Repaired bool   `json:"mended,omitempty"`
 	// AsOf, in one line of a rebuild, is the time of the newest metadata change found on the drives.
 	AsOf *time.Time `json:"as_of,omitempty"`
+	// UncheckedBytes, in the last line, counts the replicas and shards on drives that were unavailable or refused.
+	UncheckedBytes int64 `json:"unchecked_bytes,omitempty"`
 	// Clean is set in the last line if no problem was found or all were repaired.
 	Clean    bool   `json:"clean,omitempty"`
 	Problems int64  `json:"problems,omitempty"`

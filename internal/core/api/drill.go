@@ -90,13 +90,15 @@ type DrillSummary struct {
 	LostFiles    int64 `json:"lost_files"`
 	LostBytes    int64 `json:"lost_bytes"`  // sizes of the lost files
 	NewerFiles   int64 `json:"newer_files"` // of LostFiles, those of reason DrillNewer
+	// UncheckedBytes were to be read, but their drives were unavailable or refused. Error says why.
+	UncheckedBytes int64 `json:"unchecked_bytes,omitempty"`
 	// Limited means that a scheduled drill left metadata or files unread, to stay within drill.download.
 	Limited bool `json:"limited,omitempty"`
 	// Fault describes data that is recorded as stored, and so counted by status, but could not be read.
 	Fault string `json:"fault,omitempty"`
 	// Verdict is what status said of this failure when the drill began; nil if status judges none like it.
 	Verdict *Verdict `json:"verdict,omitempty"`
-	// Error explains why a scheduled drill did not finish.
+	// Error explains why a drill did not finish.
 	Error string `json:"error,omitempty"`
 }
 

@@ -156,16 +156,6 @@ func Wrap(k Kind, err error, msg string) error {
 	return &Error{Kind: k, Msg: inert.Line(msg), Err: err}
 }
 
-// Transient reports whether a failed call to a drive or object store is worth retrying: after a timeout, an I/O error,
-// throttling or a conflict.
-func Transient(err error) bool {
-	switch KindOf(err) {
-	case TimedOut, IO, Busy, Conflict:
-		return true
-	}
-	return false
-}
-
 // KindOf is the kind of the outermost error in err's chain that has one.
 // Context errors are Interrupted and TimedOut; anything else is Other, and so
 // is nil.

@@ -161,7 +161,9 @@ func (d *Drills) repair(ctx context.Context, deep, scheduled bool) (notes []stri
 		}
 		notes = append(notes, state+problem.OneLine(f.Err))
 	}
-	if err != nil {
+	if errors.Is(err, fsapi.CodeOutage) {
+		notes = append(notes, "a copy of the metadata was not checked: "+problem.OneLine(err))
+	} else if err != nil {
 		notes = append(notes, "the repair of the metadata and its copies failed: "+problem.OneLine(err))
 	}
 	return notes

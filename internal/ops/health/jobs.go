@@ -38,6 +38,10 @@ func (n *Maintenance) jobProblems() (out []problem.Problem) {
 			out = append(out, p.WithAdvice("It is retried automatically. This ends when the missing drives are back or replaced: see 'strake drive list'."))
 			continue
 		}
+		if j.WillRetry() {
+			out = append(out, p.WithAdvice("It is retried automatically. This ends when the drives respond again: see 'strake drive list'."))
+			continue
+		}
 		out = append(out, p.WithAdvice("When the cause is gone, start it again: 'strake job start %s'.", what))
 	}
 	return out

@@ -60,6 +60,7 @@ type reader struct {
 	share      float64 // of the extents that are read
 	budget     int64   // bytes that the sample may still take
 	unreadable int64   // files
+	outage     error   // why some bytes are unchecked
 }
 
 func newReader(w *walker) (r *reader, err error) {
@@ -306,6 +307,10 @@ func (r *reader) judge(ctx context.Context, q *read) error {
 	case errors.Is(q.err, fsapi.Archived):
 		w.out.SkippedBytes += x.Len
 		return nil
+	case errors.Is(q.err, fsapi.CodeOutage), errors.Is(q.err, fsapi.CodeRefused):
+		w.out.UncheckedBytes += x.Len
+		r.outage = q.err
+		return nil
 	}
 	if len(w.failed) < maxSuspects && !q.segment.IsZero() {
 		w.failed[q.segment] = true
@@ -353,6 +358,9 @@ func (r *reader) finish(ctx context.Context) error {
 		if !w.req.ReadAll {
 			w.note("the sample met damage, and there may be more: --all reads every file")
 		}
+	}
+	if r.outage != nil {
+		w.out.Error = fmt.Sprintf("%s were not checked: %v", units.Size(w.out.UncheckedBytes).Short(), r.outage)
 	}
 	if n := r.unreadBytes; n > 0 {
 		w.noteLimit(units.Size(n).Short() + " of the sample were not read")

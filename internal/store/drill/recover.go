@@ -52,7 +52,8 @@ type run struct {
 	damaged       bool                     // something that a recovery needs is damaged, in at least one copy
 	closers       []func() error
 
-	downloaded atomic.Int64 // bytes read from buckets
+	downloaded atomic.Int64          // bytes read from buckets
+	outage     atomic.Pointer[error] // of a place that was inaccessible while its metadata was read
 }
 
 func (r *run) note(format string, args ...any) {
@@ -91,8 +92,13 @@ func (r *run) do(ctx context.Context) (err error) {
 		r.out.Verdict = r.plan.verdict(s)
 	}
 	promised := r.promised(ctx)
+	known := r.out.Fault
 	if err := r.recover(ctx); err != nil {
 		return err
+	}
+	if outage := r.outage.Load(); outage != nil && (r.out.Fault != known || r.left == nil) { // the copy may be intact (D28)
+		r.out.Fault = known
+		return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "no file was checked, because a copy of the metadata cannot be read now: %w", *outage)
 	}
 	r.damaged = r.damaged || r.out.Fault != ""
 	if promised && r.left == nil && r.out.Fault == "" && r.promised(ctx) {
@@ -104,7 +110,7 @@ func (r *run) do(ctx context.Context) (err error) {
 	if n := r.plan.UnsyncedBytes; n > 0 && r.plan.dataLost(r.plan.Machine) {
 		r.note("%s that were written but not synced are in memory only, and not covered", units.Size(n).Short())
 	}
-	r.out.OK = r.out.LostFiles == 0 && r.out.Fault == ""
+	r.out.OK = r.out.LostFiles == 0 && r.out.Fault == "" && r.out.Error == ""
 	if r.o.Repair != nil && (r.damaged || !r.out.Scheduled) { // otherwise the scheduled scrub checks the same
 		r.out.Notes = append(r.out.Notes, r.o.Repair(ctx, r.damaged, r.out.Scheduled)...)
 	}
@@ -237,9 +243,39 @@ func claimed(places []*Place) (seq kv.Seq) {
 
 func (r *run) readers(places []*Place) (list []drive.Drive) {
 	for _, at := range places {
-		list = append(list, r.metered(at))
+		list = append(list, outageRecorder{r.metered(at), &r.outage})
 	}
 	return list
+}
+
+// outageRecorder remembers that a drive was inaccessible, which a restore reports only as text.
+type outageRecorder struct {
+	drive.Drive
+	last *atomic.Pointer[error]
+}
+
+func (d outageRecorder) record(err error) error {
+	if fsapi.IsInaccessible(err) {
+		d.last.Store(&err)
+	}
+	return err
+}
+
+// ReadAt implements drive.Drive.
+func (d outageRecorder) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+	n, err := d.Drive.ReadAt(ctx, name, off, p)
+	return n, d.record(err)
+}
+
+// Stat implements drive.Drive.
+func (d outageRecorder) Stat(ctx context.Context, name string) (drive.Blob, error) {
+	b, err := d.Drive.Stat(ctx, name)
+	return b, d.record(err)
+}
+
+// List implements drive.Drive.
+func (d outageRecorder) List(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
+	return d.record(d.Drive.List(ctx, prefix, after, fn))
 }
 
 // names names places for people.
@@ -385,7 +421,7 @@ func (r *run) follow(ctx context.Context) (kv.Engine, error) {
 		return nil, err
 	}
 	e, err := r.o.Follow(ctx, r.keys.StoreKey(), cache)
-	if errors.Is(err, fsapi.Corrupt) || errors.Is(err, fsapi.NotExist) {
+	if fsapi.IsDamage(err) {
 		r.out.Metadata = "it cannot be read from " + where
 		r.fault("the metadata in %s cannot be read: %v", where, err)
 		return nil, nil

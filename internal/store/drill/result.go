@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -18,6 +19,8 @@ func Sum(first, other *api.DrillResult, name string) api.DrillResult {
 	sum.Bytes += other.Bytes
 	sum.ReadBytes += other.ReadBytes
 	sum.SkippedBytes += other.SkippedBytes
+	sum.UncheckedBytes += other.UncheckedBytes
+	sum.Error = cmp.Or(sum.Error, other.Error)
 	sum.LostFiles += other.LostFiles
 	sum.LostBytes += other.LostBytes
 	sum.NewerFiles += other.NewerFiles

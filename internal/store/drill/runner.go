@@ -268,6 +268,8 @@ func (r *Runner) tick(ctx context.Context, first time.Time) {
 	switch {
 	case s.Fault != nil:
 		loss = s.Fault.DrillLoss
+	case s.Last != nil && s.Last.UncheckedBytes > 0:
+		loss = s.Last.DrillLoss
 	case len(loss.Failed) == 0:
 		all := l.failures()
 		loss.Failed = []string{all[s.Turn%uint32(len(all))]}

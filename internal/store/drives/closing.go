@@ -55,9 +55,7 @@ func (p *CloseProbe) responds(ctx context.Context, d drive.Drive) bool {
 	if ctx.Err() != nil {
 		return true // the round is over
 	}
-	switch fsapi.KindOf(err) {
-	case fsapi.TimedOut, fsapi.IO, fsapi.NoDevice:
-	default:
+	if fsapi.FailureOf(err) != fsapi.FailureUnavailable && !fsapi.IsMediaError(err) {
 		return true // any other error is a response, too
 	}
 	p.mu.Lock()

@@ -11,15 +11,29 @@ func expectedOn(t *Table, tier string) (list []drive.Info) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, rec := range t.recs {
-		err := t.errs[id]
-		if w := t.watched[id]; w != nil && !Healthy(w) {
-			err = w.Status().LastErr
-		}
-		f := fsapi.FailureOf(err)
-		mayReturn := f == fsapi.FailureUnavailable || f != fsapi.FailureRefused && f != fsapi.FailureCorrupt && !refuses(err)
-		if rec.Tier == tier && t.Wanted(rec).Writable() && mayReturn && fsapi.CodeOf(err) != fsapi.CodeMediaError {
+		if rec.Tier == tier && t.Wanted(rec).Writable() && mayReturnLocked(t, id) {
 			list = append(list, drive.Info{ID: id, Name: rec.Name})
 		}
 	}
 	return list
+}
+
+// MayReturn returns blob.Options.MayReturn.
+func MayReturn(t *Table) func(fsapi.DriveID) bool {
+	return func(id fsapi.DriveID) bool {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		rec, ok := t.recs[id]
+		return ok && t.Wanted(rec) != drive.Retired && mayReturnLocked(t, id)
+	}
+}
+
+func mayReturnLocked(t *Table, id fsapi.DriveID) bool {
+	err := t.errs[id]
+	if w := t.watched[id]; w != nil && !Healthy(w) {
+		err = w.Status().LastErr
+	}
+	f := fsapi.FailureOf(err)
+	passes := f == fsapi.FailureUnavailable || f != fsapi.FailureRefused && f != fsapi.FailureCorrupt && !refuses(err)
+	return passes && fsapi.CodeOf(err) != fsapi.CodeMediaError
 }

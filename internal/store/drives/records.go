@@ -16,7 +16,7 @@ import (
 // SmallFiles returns the check of the files that are needed to open the data directory and the drives (D27). A drive of another
 // node brings the findings of that node's data directory along. places returns further locations, such as metadata backups.
 func SmallFiles(t *Table, places func() []drive.Drive) metascrub.Check {
-	return func(ctx context.Context, sc metascrub.Scope) (out []metascrub.Finding) {
+	return func(ctx context.Context, sc metascrub.Scope) (out []metascrub.Finding, unchecked error) {
 		add := func(driveName, where string, found []ditto.Finding) {
 			for _, f := range found {
 				out = append(out, metascrub.Finding{Drive: driveName, Err: fmt.Errorf("%s: %s", where, f), Repaired: f.Repaired})
@@ -32,27 +32,29 @@ func SmallFiles(t *Table, places func() []drive.Drive) metascrub.Check {
 			t.mu.Unlock()
 		}
 		for _, d := range list {
-			add(d.Info().Name, "drive "+d.Info().Name, checkRecords(ctx, t.Guard, d, sc.Repair))
+			found, err := checkRecords(ctx, t.Guard, d, sc.Repair)
+			if add(d.Info().Name, "drive "+d.Info().Name, found); err != nil {
+				unchecked = fmt.Errorf("drive %s: %w", d.Info().Name, err)
+			}
 		}
-		return out
+		return out, unchecked
 	}
 }
 
-// checkRecords checks the records and the mark of a drive, unless it is unavailable. The drive's health reports that.
-func checkRecords(ctx context.Context, g *Guard, d drive.Drive, repair bool) []ditto.Finding {
+// checkRecords checks the records and the mark of a drive.
+func checkRecords(ctx context.Context, g *Guard, d drive.Drive, repair bool) ([]ditto.Finding, error) {
 	c, ok := d.(drive.RecordChecker)
 	if !ok {
 		if w, ok := d.(interface{ Unwrap() drive.Drive }); ok {
 			return checkRecords(ctx, g, w.Unwrap(), repair)
 		}
-		return nil
+		return nil, nil
 	}
-	found, _ := within(ctx, g.n.Clock, OpenTimeout, func() ([]ditto.Finding, error) {
+	return within(ctx, g.n.Clock, OpenTimeout, func() ([]ditto.Finding, error) {
 		found, err := c.CheckRecords(ctx, repair)
 		if err != nil && !errors.Is(err, fsapi.NotSupported) { // as on a node of an earlier release
 			return nil, err
 		}
 		return append(found, g.tracker.CheckMark(ctx, d.Info().ID, repair)...), nil
 	}, func([]ditto.Finding) {})
-	return found
 }

@@ -1,9 +1,11 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -59,6 +61,15 @@ type checkRun struct {
 	err      error      // from emit: the reader is gone; guarded by mu
 	// lost maps each unreadable segment to its unreadable chunks, or to nil if those are unknown; guarded by mu.
 	lost map[fsapi.SegmentID]map[fsapi.ChunkID]bool
+	// unchecked has the drives that were inaccessible; guarded by mu.
+	unchecked map[fsapi.DriveID]uncheckedParts
+}
+
+// uncheckedParts are the replicas and shards on one drive whose state stays unknown (D28).
+type uncheckedParts struct {
+	count int
+	bytes int64
+	cause error // the first; nil for a drive that is not open
 }
 
 // FsckFailed returns the last event of a check that was aborted.
@@ -88,8 +99,8 @@ func Fsck(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emi
 // Fsck checks drives, metadata, segments, orphans and the journal, and repairs them if req says so. Findings
 // and the verdict go to emit, which is never called concurrently. An error means that the check was aborted.
 func (n *Checker) Fsck(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error {
-	c := &checkRun{layers: n, req: req, emit: emit}
-	for _, phase := range []func(context.Context) error{c.drives, c.metadata, c.oldFrames, c.segments, c.files, c.orphans, c.journal, c.copies, c.recordFindings} {
+	c := &checkRun{layers: n, req: req, emit: emit, unchecked: map[fsapi.DriveID]uncheckedParts{}}
+	for _, phase := range []func(context.Context) error{c.drives, c.metadata, c.oldFrames, c.segments, c.reportUnchecked, c.files, c.orphans, c.journal, c.copies, c.recordFindings} {
 		if err := phase(ctx); err != nil {
 			return err
 		}
@@ -97,7 +108,11 @@ func (n *Checker) Fsck(ctx context.Context, req api.Fsck, emit func(api.FsckEven
 			return err
 		}
 	}
-	return emit(api.FsckEvent{End: true, Clean: c.problems == c.repaired, Problems: c.problems - c.repaired})
+	end := api.FsckEvent{End: true, Clean: c.problems == c.repaired, Problems: c.problems - c.repaired}
+	for _, u := range c.unchecked {
+		end.UncheckedBytes += u.bytes
+	}
+	return emit(end)
 }
 
 func (c *checkRun) send(e api.FsckEvent) {
@@ -159,7 +174,9 @@ func (c *checkRun) copies(ctx context.Context) error {
 	for _, f := range found {
 		c.problem(f.Repaired, "%v", f.Err)
 	}
-	if err != nil && ctx.Err() == nil {
+	if errors.Is(err, fsapi.CodeOutage) {
+		c.problem(false, "a copy of the metadata was not checked: %v", err)
+	} else if err != nil && ctx.Err() == nil {
 		c.problem(false, "the metadata or a copy of it cannot be repaired: %v", err)
 	}
 	return ctx.Err()
@@ -300,15 +317,20 @@ type badPart struct {
 
 // segment checks one segment, and reports its problems unless nothing lives in it.
 func (c *checkRun) segment(ctx context.Context, seg *fsapi.Segment) error {
-	bad, readable, err := c.parts(ctx, seg)
+	bad, state, err := c.parts(ctx, seg)
+	readable := state == copyReadable
 	if err != nil || readable && len(bad) == 0 || !c.needed(ctx, seg.ID) {
 		return err
 	}
-	vacated := !readable && c.req.Repair && slices.ContainsFunc(bad, func(b badPart) bool { return fsapi.IsDamage(b.err) }) && c.vacate(ctx, seg)
+	vacated := state == copyUnreadable && c.req.Repair && slices.ContainsFunc(bad, func(b badPart) bool { return fsapi.IsDamage(b.err) }) && c.vacate(ctx, seg)
 	for _, b := range bad {
 		c.problem(b.repaired || vacated, "segment %v on drive %s: %v", seg.ID, c.layers.Drives.Label(b.drive), b.err)
 	}
 	if readable || vacated {
+		return nil
+	}
+	if state == copyUnknown {
+		c.noteUnreadable(seg.ID, nil)
 		return nil
 	}
 	where, chunks := c.damaged(ctx, seg)
@@ -317,24 +339,69 @@ func (c *checkRun) segment(ctx context.Context, seg *fsapi.Segment) error {
 		return nil
 	}
 	c.problem(false, "segment %v cannot be read whole from its remaining copies: the damaged data is lost unless a drive comes back%s", seg.ID, where)
+	c.noteUnreadable(seg.ID, chunks)
+	return nil
+}
+
+func (c *checkRun) noteUnreadable(id fsapi.SegmentID, chunks map[fsapi.ChunkID]bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.lost == nil {
 		c.lost = map[fsapi.SegmentID]map[fsapi.ChunkID]bool{}
 	}
-	c.lost[seg.ID] = chunks
-	return nil
+	c.lost[id] = chunks
 }
 
+func (c *checkRun) noteUnchecked(id fsapi.DriveID, bytes int64, cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	u := c.unchecked[id]
+	c.unchecked[id] = uncheckedParts{u.count + 1, u.bytes + bytes, cmp.Or(u.cause, cause)}
+}
+
+// reportUnchecked says how much was left out on each drive. A server leaves an open drive to a scrub, which waits for it.
+func (c *checkRun) reportUnchecked(ctx context.Context) error {
+	depth := "shallow"
+	if c.req.Deep {
+		depth = "deep"
+	}
+	for _, id := range slices.Sorted(maps.Keys(c.unchecked)) { // no lock: its writers have ended
+		u, next := c.unchecked[id], "run this again when the drive responds"
+		if u.cause == nil { // reported as a drive that cannot be opened
+			continue
+		}
+		if c.layers.MetaScrub != nil && !c.layers.offline {
+			if _, err := c.layers.Upkeep.Runner.Start(ctx, upkeep.JobScrub, []string{depth, id.String()}, false); err == nil {
+				next = "a scrub checks the drive when it responds"
+			}
+		}
+		c.problem(false, "%s in %d replicas or shards on drive %s were not checked (%s): %v", units.FormatSize(u.bytes), u.count, c.layers.Drives.Label(id), next, u.cause)
+	}
+	return ctx.Err()
+}
+
+// copyState is the state of a segment's best copy.
+type copyState int
+
+const (
+	copyUnreadable copyState = iota
+	copyUnknown              // it is readable if the parts that could not be checked are intact
+	copyReadable
+)
+
 // parts checks each replica and shard, with Repair rewrites a bad one from the others, and updates the register
-// that status shows. It skips parts on unreachable drives, which were reported already.
-func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart, readable bool, err error) {
+// that status shows. It counts the parts on inaccessible drives as unchecked.
+func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart, state copyState, err error) {
 	known := c.layers.Upkeep.Damage()
 	for i := range seg.Copies {
 		cp := &seg.Copies[i]
-		good := 0
+		good, unknown := 0, 0
 		for part, id := range cp.Drives {
-			if _, err := c.layers.Drives.Set.Drive(id); id == 0 || err != nil {
+			if id == 0 {
+				continue
+			}
+			if _, err := c.layers.Drives.Set.Drive(id); err != nil {
+				c.noteUnchecked(id, blob.PartSize(seg.Size, cp, part), nil)
 				continue
 			}
 			deep := c.req.Deep || known.Has(seg.ID, id) // that it is there does not clear it
@@ -343,7 +410,13 @@ func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart
 				err = c.part(ctx, seg, cp, part, true)
 			}
 			if err != nil && ctx.Err() != nil {
-				return nil, false, ctx.Err()
+				return nil, state, ctx.Err()
+			}
+			if fsapi.IsInaccessible(err) && !errors.Is(err, blob.ErrNoKey) {
+				if unknown++; c.needed(ctx, seg.ID) {
+					c.noteUnchecked(id, blob.PartSize(seg.Size, cp, part), err)
+				}
+				continue
 			}
 			repaired := err != nil && c.repair(ctx, seg, id)
 			if err != nil {
@@ -358,9 +431,13 @@ func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart
 				known.Add(ctx, seg.ID, id, damage.ByFsck, err)
 			}
 		}
-		readable = readable || good >= max(1, cp.K)
+		if need := max(1, cp.K); good >= need {
+			state = copyReadable
+		} else if good+unknown >= need {
+			state = max(state, copyUnknown)
+		}
 	}
-	return bad, readable, nil
+	return bad, state, nil
 }
 
 // vacate moves the intact data out of a damaged segment, and reports whether that was all of its live data.
@@ -377,12 +454,16 @@ func (c *checkRun) files(ctx context.Context) error {
 	if len(c.lost) == 0 { // no lock: its writers have ended
 		return nil
 	}
+	while := ""
+	if len(c.unchecked) > 0 {
+		while = " from the drives that respond"
+	}
 	lost := func(chunk fsapi.ChunkID, in fsapi.SegmentID) bool {
 		chunks, ok := c.lost[in]
 		return ok && (chunks == nil || chunks[chunk])
 	}
 	return c.layers.Meta.FilesWithChunks(ctx, lost, func(f meta.AffectedFile) bool {
-		c.problem(false, "file %v has %s in segments that cannot be read", f, units.FormatSize(f.Bytes))
+		c.problem(false, "file %v has %s in segments that cannot be read%s", f, units.FormatSize(f.Bytes), while)
 		return c.emitErr() == nil
 	})
 }

@@ -298,6 +298,9 @@ func (s *Store) metadataWeakness(kind string) []api.Weakness {
 	default:
 		w.Text = fmt.Sprintf("if %s fails, every copy of the metadata is lost, and all files with it", which)
 		w.Remedy = "Add a drive on another disk with 'strake drive add', or set backup.to in the configuration."
+		if s.Unreachable > 0 {
+			w.Remedy = "Bring back the unreachable drives, or replace them: see 'strake drive list'."
+		}
 	}
 	return []api.Weakness{w}
 }

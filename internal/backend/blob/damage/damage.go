@@ -45,6 +45,8 @@ type Part struct {
 	Cause  string        `json:"cause"`
 	// Tentative means that one read failed with an error that may pass. It is reported, but still counts as a copy.
 	Tentative bool `json:"tentative,omitempty"`
+	// Inherited means that an earlier process found it. Releases before 0.21 took some outages for damage.
+	Inherited bool `json:"-"`
 }
 
 // Segment is a segment with live data and damaged parts.
@@ -109,6 +111,9 @@ func (r *Register) Load(ctx context.Context) {
 	err := r.o.Meta.Settings(ctx, settingPrefix, func(name string, value []byte) bool {
 		var parts []Part
 		if id, err := fsapi.ParseSegmentID(strings.TrimPrefix(name, settingPrefix)); err == nil && json.Unmarshal(value, &parts) == nil {
+			for i := range parts {
+				parts[i].Inherited = true
+			}
 			r.parts[id] = parts
 		}
 		return true
@@ -146,6 +151,31 @@ func (r *Register) Clear(ctx context.Context, id fsapi.SegmentID, on fsapi.Drive
 	if r.remove(id, on) {
 		r.save(ctx)
 	}
+}
+
+// Confirm records that a registered part has been verified again, and is damaged. Flush stores that.
+func (r *Register) Confirm(id fsapi.SegmentID, on fsapi.DriveID) {
+	r.editParts(id, func(parts []Part) []Part {
+		if i := slices.IndexFunc(parts, func(p Part) bool { return p.Drive == on }); i >= 0 {
+			parts[i].Tentative, parts[i].Inherited = false, false
+		}
+		return parts
+	})
+}
+
+// Doubtful returns the tentative and inherited parts, by segment. It does no I/O.
+func (r *Register) Doubtful() map[fsapi.SegmentID][]Part {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	found := map[fsapi.SegmentID][]Part{}
+	for id, parts := range r.parts {
+		for _, p := range parts {
+			if p.Tentative || p.Inherited {
+				found[id] = append(found[id], p)
+			}
+		}
+	}
+	return found
 }
 
 // Has reports whether a part is registered, even tentatively. It does no I/O.

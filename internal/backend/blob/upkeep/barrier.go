@@ -38,6 +38,7 @@ func (b *Barrier) Pass(ctx context.Context) error {
 	retry := !b.begun || progress != b.progress
 	if !b.begun {
 		u.rechecks.retryNow.Store(true)
+		u.scheduler.drives.retryFailedJobs()
 	}
 	b.begun, b.progress = true, progress
 	for _, step := range []struct {

@@ -40,7 +40,58 @@ func (h *healer) healableParts(s damage.Segment) (on []fsapi.DriveID) {
 	return on
 }
 
-// startHeal starts a heal job if a damaged part has become repairable since the last one. A part that this fails to
+// doubtful returns the registered parts on readable drives that may be intact, each with whether it is tentative.
+func (h *healer) doubtful() map[blob.PartRef]bool {
+	found := map[blob.PartRef]bool{}
+	for id, parts := range h.o.Damage.Doubtful() {
+		for _, p := range parts {
+			if h.o.Drives.State(p.Drive).Readable() {
+				found[blob.PartRef{Segment: id, Drive: p.Drive}] = p.Tentative
+			}
+		}
+	}
+	return found
+}
+
+// recheck clears or confirms the doubtful parts, which needs no other copy. It returns an error if a drive was inaccessible.
+func (h *healer) recheck(ctx context.Context) (outage error) {
+	failures := map[fsapi.DriveID]int{}
+	for p, tentative := range h.doubtful() {
+		if failures[p.Drive] > maxGapsPerDrive {
+			continue
+		}
+		switch err := h.recheckPart(ctx, p, tentative); {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err == nil:
+			h.o.Damage.Clear(ctx, p.Segment, p.Drive)
+		case fsapi.IsDamage(err):
+			h.o.Damage.Confirm(p.Segment, p.Drive)
+		case fsapi.IsInaccessible(err) && !errors.Is(err, blob.ErrNoKey):
+			failures[p.Drive]++
+			outage = err
+		}
+	}
+	return outage
+}
+
+func (h *healer) recheckPart(ctx context.Context, p blob.PartRef, tentative bool) error {
+	d, err := h.o.Drives.Drive(p.Drive)
+	if err != nil {
+		return fsapi.Wrap(fsapi.NoDevice, err, "check a part")
+	}
+	// In a bucket only an outage has made a part tentative, which is no reason to pay for its download.
+	sc := scrubScope{deep: !tentative || d.Info().Kind != bucketKind}
+	s, err := h.o.Meta.Segment(ctx, p.Segment)
+	for i := range s.Copies {
+		if n := slices.Index(s.Copies[i].Drives, p.Drive); n >= 0 && err == nil {
+			_, err = h.copies.checkPart(ctx, &s, &s.Copies[i], n, sc)
+		}
+	}
+	return err
+}
+
+// startHeal starts a heal job if a damaged part has become repairable or doubtful since the last one. A part that this fails to
 // repair is left to the scrubs: every attempt reads the segment, which may cost money or wake a disk.
 func (h *healer) startHeal(ctx context.Context) error {
 	list, err := h.healable(ctx)
@@ -50,6 +101,9 @@ func (h *healer) startHeal(ctx context.Context) error {
 			part := blob.PartRef{Segment: s.ID, Drive: on}
 			parts[part], found = true, found || !h.tried[part]
 		}
+	}
+	for part := range h.doubtful() {
+		parts[part], found = true, found || !h.tried[part]
 	}
 	if found {
 		if _, err := h.runner.Start(ctx, JobHeal, nil, false); err != nil {
@@ -64,6 +118,16 @@ func (h *healer) startHeal(ctx context.Context) error {
 func (h *healer) runHeal(ctx context.Context, t *job.Task) error {
 	m := pageMover{migrator: h.migrator, task: t}
 	tried := map[fsapi.SegmentID][]fsapi.DriveID{}
+	// Repairs come first, and again for what the recheck has confirmed.
+	if err := h.healAll(ctx, t, &m, tried); err != nil {
+		return err
+	}
+	outage := h.recheck(ctx)
+	return errors.Join(h.healAll(ctx, t, &m, tried), outage)
+}
+
+// healAll repairs the healable segments that are not in tried, and adds them to it.
+func (h *healer) healAll(ctx context.Context, t *job.Task, m *pageMover, tried map[fsapi.SegmentID][]fsapi.DriveID) error {
 	for {
 		list, err := h.healable(ctx)
 		if list = slices.DeleteFunc(list, func(s damage.Segment) bool { _, ok := tried[s.ID]; return ok }); len(list) == 0 {

@@ -33,20 +33,20 @@ const (
 func (u *Upkeep) jobKinds() []job.Kind {
 	return []job.Kind{
 		{Name: JobRescue, Priority: topPriority, Run: u.runRescue, Help: "Rebuild missing parts of segments that would not survive another drive failure."},
-		{Name: JobHeal, Priority: topPriority, Run: u.healer.runHeal, Help: "Repair the damaged copies that reads and scrubs have left."},
+		{Name: JobHeal, Retry: job.RetryFromStart, Priority: topPriority, Run: u.healer.runHeal, Help: "Repair the damaged copies that reads and scrubs have left."},
 		{Name: JobRepair, Priority: passPriority, Usage: "DRIVE", CheckArgs: checkDriveArgs, Run: u.runRepair, Help: "Rebuild the data of a lost or retired drive."},
 		{Name: JobEvacuate, Lane: reservedLane, Usage: "DRIVE", CheckArgs: checkDriveArgs, Run: u.runEvacuate, Help: "Move the data of a draining drive to other drives."},
 		{Name: JobReplace, Priority: passPriority, Usage: "DRIVE BY", CheckArgs: checkReplaceArgs, Run: u.runReplace, Help: "Copy or rebuild the data of a drive on its replacement, then remove the old drive."},
-		{Name: JobRebalance, Usage: "[TIER [auto]]", CheckArgs: checkRebalanceArgs, Run: u.runRebalance, Help: "Move parts from the fullest drives of a tier to the emptiest; with auto slowly, and without buckets."},
-		{Name: JobSpread, Run: u.runSpread, Help: "Spread copies and shards that share a disk or machine over others, if there are any."},
-		{Name: JobRelayout, Usage: "VOLUME INODE", CheckArgs: checkRelayoutArgs, Run: u.runRelayout, Help: "Give data the copies that its policy asks for now."},
-		{Name: JobScrub, Lane: scrubLane, Usage: "shallow|deep [DRIVE|auto]", CheckArgs: checkScrubArgs, Run: u.runScrub, Help: "Check that stored data is present (shallow) and correct (deep), and repair it if not; with auto it downloads only a sample of each bucket."},
-		{Name: JobVerify, Lane: reservedLane, Usage: "DRIVE TIME", CheckArgs: checkVerifyArgs, Run: u.runVerify, Help: "After an unclean detach, verify what a drive received since a given time, and check that the rest is present."},
-		{Name: JobOrphans, Usage: "[awake]", CheckArgs: checkOrphanArgs, Run: u.runOrphans, Help: "Delete stored data that no record refers to, once it is proven unused; with awake not on drives that spin down."},
+		{Name: JobRebalance, Retry: job.RetryFromStart, Usage: "[TIER [auto]]", CheckArgs: checkRebalanceArgs, Run: u.runRebalance, Help: "Move parts from the fullest drives of a tier to the emptiest; with auto slowly, and without buckets."},
+		{Name: JobSpread, Retry: job.RetryFromStart, Run: u.runSpread, Help: "Spread copies and shards that share a disk or machine over others, if there are any."},
+		{Name: JobRelayout, Retry: job.RetryFromStart, Usage: "VOLUME INODE", CheckArgs: checkRelayoutArgs, Run: u.runRelayout, Help: "Give data the copies that its policy asks for now."},
+		{Name: JobScrub, Retry: job.RetryAtCursor, Lane: scrubLane, Usage: "shallow|deep [DRIVE|auto]", CheckArgs: checkScrubArgs, Run: u.runScrub, Help: "Check that stored data is present (shallow) and correct (deep), and repair it if not; with auto it downloads only a sample of each bucket."},
+		{Name: JobVerify, Retry: job.RetryAlways, Lane: reservedLane, Usage: "DRIVE TIME", CheckArgs: checkVerifyArgs, Run: u.runVerify, Help: "After an unclean detach, verify what a drive received since a given time, and check that the rest is present."},
+		{Name: JobOrphans, Retry: job.RetryFromStart, Usage: "[awake]", CheckArgs: checkOrphanArgs, Run: u.runOrphans, Help: "Delete stored data that no record refers to, once it is proven unused; with awake not on drives that spin down."},
 		{Name: JobReencrypt, Usage: "VOLUME", CheckArgs: u.checkReencryptArgs, Run: u.runReencrypt, Help: "Re-encrypt data that uses keys from before the last rotation, and drop those keys."},
-		{Name: JobGC, Run: u.runGC, Help: "Release chunks without references, compact, delete dead segments."},
-		{Name: JobCompact, Run: u.runCompact, Help: "Move live data out of segments that are mostly dead or small."},
-		{Name: JobDefrag, Usage: "[all|auto]", CheckArgs: checkDefragArgs, Run: u.scheduler.defrag.runDefrag, Help: "Rewrite fragmented and partly dead ranges of files; with all after a search of every file; with auto only those that are no longer written."},
+		{Name: JobGC, Retry: job.RetryFromStart, Run: u.runGC, Help: "Release chunks without references, compact, delete dead segments."},
+		{Name: JobCompact, Retry: job.RetryFromStart, Run: u.runCompact, Help: "Move live data out of segments that are mostly dead or small."},
+		{Name: JobDefrag, Retry: job.RetryFromStart, Usage: "[all|auto]", CheckArgs: checkDefragArgs, Run: u.scheduler.defrag.runDefrag, Help: "Rewrite fragmented and partly dead ranges of files; with all after a search of every file; with auto only those that are no longer written."},
 	}
 }
 

@@ -406,7 +406,7 @@ func (gc *collector) proveOrphanDead(ctx context.Context, id fsapi.SegmentID, di
 func (gc *collector) confirmUnrecorded(ctx context.Context, id fsapi.SegmentID) error {
 	_, err := gc.o.Meta.Segment(ctx, id)
 	if err == nil {
-		return fsapi.Errorf(fsapi.Busy, "segment %v has been recorded meanwhile", id)
+		return fsapi.Errorf(fsapi.Precondition, "segment %v has been recorded meanwhile", id)
 	}
 	if !errors.Is(err, fsapi.NotExist) {
 		return err

@@ -90,14 +90,14 @@ type driveTracker struct {
 	// emptyBackoff delays the next check of a drive that was found empty. Only a write in flight can change that, and
 	// each check scans all segment records.
 	emptyBackoff map[fsapi.DriveID]time.Duration
-	returned     map[fsapi.DriveID]bool // drives whose failed verification is restarted at once
-	sweptAll     time.Time              // when a search for orphans last included the drives that spin down
+	retryNow     bool      // a drive has returned, or retry was set
+	sweptAll     time.Time // when a search for orphans last included the drives that spin down
 }
 
 func newDriveTracker() *driveTracker {
 	return &driveTracker{
 		kick: make(chan struct{}, 1), passes: make(chan chan struct{}),
-		returned: make(map[fsapi.DriveID]bool), changes: make(map[fsapi.DriveID]drive.State),
+		changes: make(map[fsapi.DriveID]drive.State),
 		needJob: make(map[fsapi.DriveID]drive.State), tried: make(map[fsapi.DriveID]time.Time), emptyBackoff: make(map[fsapi.DriveID]time.Duration),
 	}
 }
@@ -213,6 +213,7 @@ func (sched *scheduler) handleDriveChanges(ctx context.Context) error {
 	w.changes, w.retry = make(map[fsapi.DriveID]drive.State), false
 	w.mu.Unlock()
 	if retry {
+		w.retryNow = true
 		clear(w.tried)
 	}
 	sched.driveEvents.Add(uint64(len(changes)))
@@ -254,7 +255,7 @@ func (sched *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID,
 	}
 	if !st.Leaving() && st != drive.Offline {
 		delete(w.needJob, id)
-		w.returned[id] = true
+		w.retryNow = w.retryNow || st != drive.Suspect
 		clear(w.tried) // failed jobs may find space now
 		sched.copier.WakeQueue()
 		return sched.cancelDriveJobs(ctx, id, JobRepair, JobEvacuate, JobReplace)
@@ -290,7 +291,7 @@ func (sched *scheduler) cancelDriveJobs(ctx context.Context, id fsapi.DriveID, k
 	return nil
 }
 
-// startDriveJobs starts or retries the repairs, evacuations and verifications that drives need.
+// startDriveJobs starts or retries the repairs and evacuations that drives need, and the jobs that an outage has failed.
 func (sched *scheduler) startDriveJobs(ctx context.Context) error {
 	w := sched.drives
 	now := sched.o.Clock.Now()
@@ -317,7 +318,9 @@ func (sched *scheduler) startDriveJobs(ctx context.Context) error {
 	if offline {
 		errs = append(errs, sched.retryRescue(ctx, now))
 	}
-	return errors.Join(append(errs, sched.retryVerifications(ctx, now))...)
+	errs = append(errs, sched.Runner.RetryFailed(ctx, w.retryNow))
+	w.retryNow = false
+	return errors.Join(errs...)
 }
 
 // retryRescue restarts the rescue job if the last one failed.

@@ -34,7 +34,8 @@ type ScrubReport struct {
 	Bad      []BadPart
 }
 
-// Scrub runs a JobScrub of all drives in the caller's goroutine, and returns its findings.
+// Scrub runs a JobScrub of all drives in the caller's goroutine, and returns its findings. If it could not read
+// something, the error has fsapi.CodeOutage.
 func (scrub *scrubber) Scrub(ctx context.Context, deep bool) (r ScrubReport, err error) {
 	depth := "shallow"
 	if deep {
@@ -51,6 +52,11 @@ type scrubScope struct {
 	since     time.Time       // if set, parts written since are verified deeply, and no drive is skipped
 	listings  *bucketListings // spares a request for each part in a bucket
 	sample    *bucketSample   // nil: a deep scrub reads buckets whole
+	cursor    *scrubCursor
+}
+
+func (sc scrubScope) covers(segment fsapi.SegmentID, on fsapi.DriveID) bool {
+	return cmp.Or(sc.onlyDrive, on) == on && sc.cursor.wants(segment, on)
 }
 
 // ScrubAuto is the last argument of a deep scrub of all drives that keeps to the ScrubBudget. The schedule starts those.
@@ -105,7 +111,7 @@ func (scrub *scrubber) runScrub(ctx context.Context, t *job.Task) error {
 // presence and size, and skips drives that spin down. A deep scrub verifies every frame.
 func (scrub *scrubber) scrub(ctx context.Context, t *job.Task, r *ScrubReport) (err error) {
 	args, resumed := t.Args(), len(t.Cursor()) > 0
-	sc := scrubScope{deep: args[0] == "deep"}
+	sc := scrubScope{deep: args[0] == "deep", cursor: parseScrubCursor(t.Cursor())}
 	auto := len(args) == 2 && args[1] == ScrubAuto
 	if len(args) == 2 && !auto {
 		if sc.onlyDrive, err = fsapi.ParseDriveID(args[1]); err != nil {
@@ -119,10 +125,8 @@ func (scrub *scrubber) scrub(ctx context.Context, t *job.Task, r *ScrubReport) (
 		err = cmp.Or(err, sc.sample.loadBuckets(ctx))
 	}
 	var metaErr error // of the metadata; it must not keep the data from being scrubbed
-	if scrub.o.ScrubMeta != nil && !resumed {
-		r.Bad, metaErr = scrub.o.ScrubMeta(ctx, sc.deep, func(d drive.Info, bytes int64) bool {
-			return !auto || d.Kind != bucketKind || sc.sample.admitMetadata(ctx, d, bytes)
-		})
+	if c := sc.cursor; scrub.o.ScrubMeta != nil && (!resumed || c.Only != nil && c.Only.Metadata && c.after.IsZero()) {
+		r.Bad, metaErr = scrub.scrubMetadata(ctx, sc)
 		if len(r.Bad) > 0 {
 			t.SetNote(r.summary())
 			err = cmp.Or(err, log.addFindings(ctx, r))
@@ -134,25 +138,48 @@ func (scrub *scrubber) scrub(ctx context.Context, t *job.Task, r *ScrubReport) (
 	if err == nil {
 		err = scrub.scrubAll(ctx, t, sc, log, r)
 	}
+	if errors.Is(err, fsapi.CodeOutage) && metaErr != nil { // a successful retry must not hide this failure
+		err = errors.Join(metaErr, err)
+	}
 	return cmp.Or(err, metaErr, scrub.o.Damage.Flush(ctx))
+}
+
+// scrubMetadata calls Options.ScrubMeta, and notes in the cursor if that was incomplete.
+func (scrub *scrubber) scrubMetadata(ctx context.Context, sc scrubScope) (bad []BadPart, err error) {
+	mayRead := func(d drive.Info, bytes int64) bool {
+		return sc.sample == nil || d.Kind != bucketKind || sc.sample.admitMetadata(ctx, d, bytes)
+	}
+	if sc.deep && sc.cursor.Only != nil { // a retry downloads nothing while the outage lasts
+		bad, err = scrub.o.ScrubMeta(ctx, false, mayRead)
+	}
+	if err == nil {
+		more, failure := scrub.o.ScrubMeta(ctx, sc.deep, mayRead)
+		bad, err = append(bad, more...), failure
+	}
+	if !fsapi.IsInaccessible(err) {
+		return bad, err
+	}
+	sc.cursor.Left.Metadata = true
+	sc.cursor.Left.setCause(err)
+	return bad, nil
 }
 
 // scrubAll checks all segments from the job's cursor. It adds the findings to r, and to log unless that is nil.
 func (scrub *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope, log *scrubLog, r *ScrubReport) error {
 	sc.listings = &bucketListings{before: sc.since}
-	size := func(s *meta.SegmentUse) int64 {
-		return partBytes(&s.Segment, func(id fsapi.DriveID) bool {
-			_, sampled := sc.sample.bucket(id)
-			return (sc.onlyDrive == 0 || id == sc.onlyDrive) && (!sampled || sc.sample.includes(s.ID, id))
-		})
+	counts := func(segment fsapi.SegmentID, on fsapi.DriveID) bool {
+		_, sampled := sc.sample.bucket(on)
+		return sc.covers(segment, on) && (!sampled || sc.sample.includes(segment, on))
 	}
-	_, after := parseSegmentCursor(t.Cursor(), 0)
-	if after.IsZero() {
+	size := func(s *meta.SegmentUse) int64 {
+		return partBytes(&s.Segment, func(id fsapi.DriveID) bool { return counts(s.ID, id) })
+	}
+	if sc.cursor.after.IsZero() && sc.cursor.Only == nil {
 		if err := scrub.reportTotal(ctx, t, size); err != nil {
 			return err
 		}
 	}
-	err := scrub.walkSegments(ctx, t, nil, after, anySegment, func(page []meta.SegmentUse) (items, bytes int64, err error) {
+	err := scrub.walkFrom(ctx, t, sc.cursor, func(page []meta.SegmentUse) (items, bytes int64, err error) {
 		if sc.deep { // a page may take minutes, for which other checks must not wait
 			unlock, err := scrub.mu.lock(ctx)
 			if err != nil {
@@ -160,20 +187,22 @@ func (scrub *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope,
 			}
 			defer unlock()
 		}
-		for i := range page {
-			if n := size(&page[i]); n > 0 {
+		err = scrub.scrubPage(ctx, page, sc, r)
+		for i := range page { // what is left counts when a retry has checked it
+			s := &page[i]
+			left := partBytes(&s.Segment, func(id fsapi.DriveID) bool { return counts(s.ID, id) && sc.cursor.Left.includes(s.ID, id) })
+			n := size(s) - left
+			if bytes += n; n > 0 && left == 0 {
 				items++
-				bytes += n
 			}
 		}
-		err = scrub.scrubPage(ctx, page, sc, r)
 		if len(r.Bad) > 0 || r.Archived > 0 {
 			t.SetNote(r.summary())
 		}
 		if log != nil {
 			err = errors.Join(err, log.addFindings(ctx, r))
 		}
-		if sc.sample != nil && err == nil && len(page) > 0 {
+		if sc.sample != nil && err == nil {
 			err = sc.sample.endPage(ctx, page[len(page)-1].ID)
 		}
 		return items, bytes, err
@@ -190,6 +219,30 @@ func (scrub *scrubber) scrubAll(ctx context.Context, t *job.Task, sc scrubScope,
 		bytes = max(bytes-unread, 0)
 	}
 	return log.finish(ctx, bytes)
+}
+
+// walkFrom is walkSegments for a scrub. If that leaves something unchecked, it sets the cursor for the retry and fails.
+func (scrub *scrubber) walkFrom(ctx context.Context, t *job.Task, c *scrubCursor, fn func([]meta.SegmentUse) (items, bytes int64, err error)) error {
+	for {
+		page, err := scrub.nextPage(ctx, c.after)
+		if err != nil {
+			return err
+		}
+		if len(page) == 0 {
+			break
+		}
+		items, bytes, err := fn(page)
+		if c.after = page[len(page)-1].ID; err == nil {
+			err = t.Advance(ctx, c.encode(), items, bytes)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := c.Left.err(); err != nil {
+		return cmp.Or(t.Advance(ctx, (&scrubCursor{Only: &c.Left}).encode(), 0, 0), err)
+	}
+	return nil
 }
 
 // partBytes returns the size of a segment's parts on the selected drives, or 0 if it is condemned.
@@ -251,7 +304,7 @@ func (scrub *scrubber) scrubSegment(ctx context.Context, s fsapi.Segment, sc scr
 	for i := range s.Copies {
 		for index, id := range s.Copies[i].Drives {
 			p := segmentPart{&s, &s.Copies[i], index}
-			if id == 0 || sc.onlyDrive != 0 && id != sc.onlyDrive {
+			if id == 0 || !sc.covers(s.ID, id) {
 				continue
 			}
 			if _, ok := sc.sample.bucket(id); ok {
@@ -288,12 +341,12 @@ const (
 // scrubPart checks a part, and repairs it if it is bad. An error ends the scrub.
 func (scrub *scrubber) scrubPart(ctx context.Context, p segmentPart, sc scrubScope, r *ScrubReport) (partOutcome, error) {
 	s, id := p.segment, p.drive()
-	readable := scrub.o.Drives.State(id).Readable()
-	if !readable && !sc.since.IsZero() {
-		return partUnchecked, fsapi.Errorf(fsapi.NoDevice, "drive %v is unreachable: its latest writes are verified when it is back", id)
-	}
-	if !readable || !sc.deep && sc.since.IsZero() && scrub.spinsDown(id) {
-		return partUnchecked, nil // unreadable drives are left to repair
+	switch st := scrub.o.Drives.State(id); {
+	case st == drive.Retired, !sc.deep && sc.since.IsZero() && scrub.spinsDown(id):
+		return partUnchecked, nil
+	case !st.Readable() || sc.cursor.hasGivenUp(p):
+		sc.cursor.skip(p, true, fmt.Errorf("drive %v is unreachable: see 'strake drive list'", id))
+		return partUnchecked, nil
 	}
 	r.Replicas++
 	sc.deep = sc.deep || scrub.o.Damage.Has(s.ID, id) // only a deep check clears known damage
@@ -303,8 +356,6 @@ func (scrub *scrubber) scrubPart(ctx context.Context, p segmentPart, sc scrubSco
 		}
 	}
 	n, err := scrub.copies.checkPart(ctx, s, p.copy, p.index, sc)
-	r.Bytes += n
-	scrub.counters.bytesScrubbed.Add(uint64(n))
 	outcome := partIntact
 	switch {
 	case errors.Is(err, fsapi.Archived):
@@ -313,13 +364,13 @@ func (scrub *scrubber) scrubPart(ctx context.Context, p segmentPart, sc scrubSco
 	case err != nil && ctx.Err() != nil:
 		return partUnchecked, err
 	case err != nil && (!fsapi.IsDamage(err) || !scrub.o.Drives.State(id).Readable()): // that says nothing about the part
-		if sc.since.IsZero() {
-			err = nil
-		}
-		return partUnchecked, err
+		sc.cursor.skip(p, fsapi.KindOf(err) == fsapi.NoDevice, err)
+		return partUnchecked, nil
 	case err != nil:
 		outcome = partBad
 	}
+	r.Bytes += n
+	scrub.counters.bytesScrubbed.Add(uint64(n))
 	if outcome != partBad && sc.deep {
 		scrub.o.Damage.Clear(ctx, s.ID, id)
 	} else if outcome == partBad && scrub.copies.stillExists(ctx, s.ID) {

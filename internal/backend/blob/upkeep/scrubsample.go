@@ -50,7 +50,7 @@ type BucketScrub struct {
 	Read     int64         `json:"read"`     // of these
 	Compared int64         `json:"compared"` // of the others: the provider's checksum is that of a verified replica
 
-	Unreachable     bool `json:"unreachable,omitempty"`      // some parts were not checked at all
+	Unreachable     bool `json:"unreachable,omitempty"`      // some parts are left to a retry
 	MetadataSkipped bool `json:"metadata_skipped,omitempty"` // its copy of the metadata exceeded the budget
 
 	// The sample is the arc from First to Last, both included, unless Planned is 0. Planned counts the bytes in it.
@@ -248,7 +248,7 @@ func (s *bucketSample) finish(ctx context.Context) (unread int64, err error) {
 	for _, b := range s.log.result.Buckets {
 		b.Bytes = max(b.Bytes, b.Held) // after an interruption the count may lack some pages
 		unread += max(b.Planned-b.Read, 0)
-		if b.Planned == 0 || b.Unreachable && b.Read < b.Planned { // then the same sample is taken again
+		if b.Unreachable = false; b.Planned == 0 {
 			continue
 		}
 		st, err := s.state(ctx, b.Drive)
@@ -266,13 +266,15 @@ func (s *bucketSample) finish(ctx context.Context) (unread int64, err error) {
 // check checks a part in a bucket for a scheduled deep scrub. It downloads the part if that is in the sample, or if
 // the provider's checksum differs from that of the replica on the drive verified, which may be 0.
 func (s *bucketSample) check(ctx context.Context, p segmentPart, verified fsapi.DriveID, sc scrubScope, r *ScrubReport) error {
-	if p.segment.ID.String() <= s.log.result.Through { // checked before the job was interrupted
-		return nil
-	}
 	var err error
 	scrub := s.log.scrubber
 	bucket, _ := s.bucket(p.drive())
-	readable, same, differs := scrub.o.Drives.State(p.drive()).Readable(), false, false
+	checked := false // before the job was interrupted
+	s.update(bucket, func(b *BucketScrub) { checked = !b.Unreachable && p.segment.ID.String() <= s.log.result.Through })
+	if checked {
+		return nil
+	}
+	readable, same, differs := scrub.o.Drives.State(p.drive()).Readable() && !sc.cursor.hasGivenUp(p), false, false
 	wanted := readable && s.includes(p.segment.ID, p.drive())
 	s.update(bucket, func(b *BucketScrub) {
 		if b.NotMD5 {
@@ -295,14 +297,19 @@ func (s *bucketSample) check(ctx context.Context, p segmentPart, verified fsapi.
 		return err
 	}
 	outcome, err := scrub.scrubPart(ctx, p, sc, r)
+	if err == nil && sc.deep && outcome == partUnchecked { // or the retries would use the budget up
+		_, err = s.charge(ctx, p.drive(), -p.size(), math.MaxInt64)
+	}
 	if err != nil {
 		return err
 	}
 	s.update(bucket, func(b *BucketScrub) {
+		if outcome == partUnchecked {
+			b.Unreachable = true
+			return
+		}
 		b.Bytes += p.size()
 		switch {
-		case outcome == partUnchecked:
-			b.Unreachable = true
 		case outcome == partArchived:
 		case sc.deep:
 			b.Read += p.size()

@@ -58,14 +58,14 @@ func TestBadPartsEndWithTheirCause(t *testing.T) {
 }
 
 // A drive that goes away while it is looked at says nothing of what is on it: a scrub
-// leaves it out, and a verification is made again.
+// and a verification fail, and are made again.
 func TestScrubOfADriveThatGoesAway(t *testing.T) {
 	r := copiesRig(t, "hot:2", map[string]int{"hot": 2})
 	r.write("a", blob.Segment, random(1, 30_000))
 	two := r.drives[1]
 	two.Fail = func(string, string) error { return fsapi.Errorf(fsapi.NoDevice, "pulled") }
-	if j := r.mustJob(upkeep.JobScrub, "deep"); j.Note != "" {
-		t.Errorf("the scrub says: %s", j.Note)
+	if j := r.job(upkeep.JobScrub, "deep"); !j.WillRetry() {
+		t.Errorf("the scrub: %+v", j)
 	}
 	if j := r.job(upkeep.JobVerify, two.Info().ID.String(), "2020-01-01T00:00:00Z"); j.State != job.Failed {
 		t.Errorf("nothing could be verified: %+v", j)

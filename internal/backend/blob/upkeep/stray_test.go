@@ -113,7 +113,7 @@ func TestOrphanShardsAreKept(t *testing.T) {
 				}
 				return nil
 			}
-		}},
+		}, doubt: true},
 		"too few, but some may be more": {do: func(t *testing.T, r *rig) {
 			r.orphaned(2)
 			r.drives[0].Remove(r.drives[0].Names()[0])

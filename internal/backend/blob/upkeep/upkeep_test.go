@@ -16,6 +16,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/blobtest"
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -184,6 +185,7 @@ type rig struct {
 	journalMax int64 // of upkeep; 0: the default
 	retryBytes int64 // likewise
 	budget     upkeep.ScrubBudget
+	damage     *damage.Register // nil: one in memory
 }
 
 func newRig(t *testing.T, replicas int) *rig {
@@ -260,7 +262,7 @@ func (r *rig) open() {
 	}
 	s := r.store
 	r.t.Cleanup(func() { s.Close() })
-	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Graces: meta.Graces{Store: r.meta.Store}, Drives: r.set, Keys: rotated, FlushVolume: r.settled, RenameCount: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, ReplacementOf: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, OnReplaced: func(context.Context, fsapi.DriveID) error { return nil }, Clock: clocktest.FixedTimers(r.clock, 0), BytesPerSecond: -1, BatchBytes: 512 << 10, JournalMaxBytes: r.journalMax, ScrubBudget: r.budget, RebalanceAfter: time.Minute})
+	r.up, err = upkeep.New(upkeep.Options{Store: r.store, Meta: r.meta, Graces: meta.Graces{Store: r.meta.Store}, Drives: r.set, Keys: rotated, FlushVolume: r.settled, RenameCount: func(fsapi.VolumeID) uint64 { return r.moves.Load() }, ReplacementOf: func(id fsapi.DriveID) fsapi.DriveID { return r.by[id] }, OnReplaced: func(context.Context, fsapi.DriveID) error { return nil }, Clock: clocktest.FixedTimers(r.clock, 0), BytesPerSecond: -1, BatchBytes: 512 << 10, JournalMaxBytes: r.journalMax, ScrubBudget: r.budget, Damage: r.damage, RebalanceAfter: time.Minute})
 	if err != nil {
 		r.t.Fatal(err)
 	}

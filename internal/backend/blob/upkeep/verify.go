@@ -2,8 +2,6 @@ package upkeep
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
@@ -29,7 +27,7 @@ func checkVerifyArgs(args []string) ([]string, error) {
 }
 
 // runVerify checks that all parts recorded on a drive exist, and verifies those written since a given time, which an unclean detach
-// may have damaged. It repairs bad parts. If the drive is unreachable it fails, and retryVerifications starts it again.
+// may have damaged. It repairs bad parts. It is retried after any failure: only the job records that the drive needs it.
 func (scrub *scrubber) runVerify(ctx context.Context, t *job.Task) error {
 	args, err := checkVerifyArgs(t.Args())
 	if err != nil {
@@ -37,29 +35,5 @@ func (scrub *scrubber) runVerify(ctx context.Context, t *job.Task) error {
 	}
 	on, _ := fsapi.ParseDriveID(args[0])
 	since, _ := time.Parse(time.RFC3339, args[1])
-	return scrub.scrubAll(ctx, t, scrubScope{onlyDrive: on, since: since.Add(-verifySlack)}, nil, &ScrubReport{})
-}
-
-// retryVerifications restarts failed verify jobs of readable drives, after failedJobRetry or as soon as the drive
-// returns. The drive no longer records that it needs verification, so only the job does.
-func (sched *scheduler) retryVerifications(ctx context.Context, now time.Time) error {
-	jobs, err := sched.Runner.Jobs(ctx)
-	if err != nil {
-		return err
-	}
-	var errs []error
-	for i, j := range jobs { // the newest first
-		like := func(o job.Job) bool { return o.Kind == JobVerify && slices.Equal(o.Args, j.Args) }
-		if j.Kind != JobVerify || j.State != job.Failed || slices.ContainsFunc(jobs[:i], like) {
-			continue
-		}
-		id, err := fsapi.ParseDriveID(j.Args[0])
-		if err != nil || isRecent(now, j.Ended, failedJobRetry) && !sched.drives.returned[id] || !sched.o.Drives.State(id).Readable() {
-			continue
-		}
-		delete(sched.drives.returned, id)
-		_, err = sched.Runner.Start(ctx, JobVerify, j.Args, false)
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
+	return scrub.scrubAll(ctx, t, scrubScope{onlyDrive: on, since: since.Add(-verifySlack), cursor: parseScrubCursor(t.Cursor())}, nil, &ScrubReport{})
 }

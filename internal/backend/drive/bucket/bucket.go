@@ -238,7 +238,7 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 		return 0, err
 	}
 	n, _, err := d.store.Get(ctx, name, off, p)
-	return n, d.fail(err, "read", name)
+	return n, d.fail(d.confirmAbsent(ctx, name, err), "read", name)
 }
 
 // Stat implements drive.Drive.
@@ -248,7 +248,7 @@ func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
 	}
 	o, err := d.store.Stat(ctx, name)
 	if err != nil {
-		return drive.Blob{}, d.fail(err, "stat", name)
+		return drive.Blob{}, d.fail(d.confirmAbsent(ctx, name, err), "stat", name)
 	}
 	return d.blob(o), nil
 }

@@ -27,7 +27,7 @@ func (d *Drive) Stream(ctx context.Context, name string, off, n int64) (drive.St
 	}
 	body, _, err := d.store.Open(ctx, name, off, n)
 	if err != nil {
-		return nil, d.fail(err, "read", name)
+		return nil, d.fail(d.confirmAbsent(ctx, name, err), "read", name)
 	}
 	buf, ok := d.buffers.Get().(*[]byte)
 	if !ok {

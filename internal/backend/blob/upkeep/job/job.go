@@ -87,6 +87,7 @@ type Kind struct {
 	// Priority ranks a job at a cursor; nil means 0. A job yields to those with a higher priority (see Runner.blockedBy).
 	// Jobs above 0 do not count towards Options.MaxRunning. It must not block.
 	Priority func(cursor []byte) int
+	Retry    Retry
 	// CheckArgs validates and normalizes the arguments. Unfinished jobs with the same kind and arguments are merged. If
 	// it is nil, the kind takes no arguments.
 	CheckArgs func(args []string) ([]string, error)

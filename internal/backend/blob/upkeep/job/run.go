@@ -162,6 +162,7 @@ func (r *Runner) finishRun(ctx context.Context, e *entry, err error, stopped boo
 		r.setState(e, Queued, "")
 	default:
 		r.setState(e, Failed, err.Error())
+		r.kinds[e.job.Kind].noteRetry(&e.job, err)
 		r.o.Log.Error("a job failed", "job", e.job.ID, "kind", e.job.Kind, "args", e.job.Args, "err", err)
 	}
 	r.mu.Unlock()

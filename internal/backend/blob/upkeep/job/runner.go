@@ -168,7 +168,12 @@ func (r *Runner) Start(ctx context.Context, kind string, args []string, restart 
 	if err != nil {
 		return Job{}, err
 	}
-	e, created, err := r.findOrCreate(kind, args, restart)
+	return r.enqueue(ctx, Job{Kind: kind, Args: args}, restart)
+}
+
+// enqueue is Start for a job whose kind and arguments are valid.
+func (r *Runner) enqueue(ctx context.Context, j Job, restart bool) (Job, error) {
+	e, created, err := r.findOrCreate(j, restart)
 	if err != nil {
 		return Job{}, err
 	}
@@ -196,13 +201,13 @@ func checkArgs(args []string) error {
 	return nil
 }
 
-func (r *Runner) findOrCreate(kind string, args []string, restart bool) (e *entry, created bool, err error) {
+func (r *Runner) findOrCreate(j Job, restart bool) (e *entry, created bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	unfinished := 0
 	var last Job // with this kind and these arguments
 	for _, e := range r.jobs {
-		same := e.job.Kind == kind && slices.Equal(e.job.Args, args)
+		same := e.job.Kind == j.Kind && slices.Equal(e.job.Args, j.Args)
 		if e.job.State.Ended() {
 			if same && e.job.ID > last.ID {
 				last = e.job
@@ -223,7 +228,8 @@ func (r *Runner) findOrCreate(kind string, args []string, restart bool) (e *entr
 	}
 	r.lastID++
 	now := r.o.Clock.Now()
-	e = &entry{saving: make(chan struct{}, 1), retry: last.State == Failed, job: Job{ID: r.lastID, Kind: kind, Args: args, State: Queued, Created: now, Updated: now}}
+	j.ID, j.State, j.Created, j.Updated = r.lastID, Queued, now, now
+	e = &entry{saving: make(chan struct{}, 1), retry: last.State == Failed, job: j}
 	r.jobs[e.job.ID] = e
 	return e, true, nil
 }

@@ -1,0 +1,26 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// confirmAbsent passes on fsapi.NotExist only if the drive's identity is there (D28). A proxy without its upstream answers
+// 404 to everything, and so does a missing bucket to a HEAD. Claims are polled, and their absence marks no data as damaged.
+func (d *Drive) confirmAbsent(ctx context.Context, name string, err error) error {
+	if fsapi.FailureOf(err) != fsapi.FailureAbsent || strings.HasPrefix(name, drive.ClaimPrefix) {
+		return err
+	}
+	switch _, failure := ReadIdentity(ctx, d.store); fsapi.FailureOf(failure) {
+	case fsapi.FailureAbsent:
+		return fsapi.Errorf(fsapi.NoDevice, "%v", failure) // not wrapped: no blob is missing
+	case fsapi.FailureCorrupt:
+		return err
+	default:
+		return cmp.Or(failure, err)
+	}
+}
