@@ -115,10 +115,10 @@ func (gc *collector) adoptPart(ctx context.Context, p *storedPart, seg *fsapi.Se
 		added := singlePart(c, n)
 		_, err = gc.o.Meta.ChangeSegment(ctx, seg.ID, func(s *fsapi.Segment) error {
 			if !s.Condemned.IsZero() || !slices.ContainsFunc(s.PendingCopies(), spec.SameLayout) {
-				return fsapi.Errorf(fsapi.Precondition, "segment %v has changed meanwhile", s.ID)
+				return fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", s.ID)
 			}
 			if left := mergeParts(s, spec, added); left.Count() > 0 {
-				return fsapi.Errorf(fsapi.Precondition, "the place in segment %v was taken meanwhile", s.ID)
+				return fsapi.Errorf(fsapi.Busy, "the place in segment %v was taken meanwhile", s.ID)
 			}
 			return nil
 		})

@@ -2,6 +2,7 @@ package upkeep_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"syscall"
@@ -81,7 +82,7 @@ func TestDeadDiskIsNotDamage(t *testing.T) {
 	r.writeFiles("f", 3)
 	for _, deep := range []bool{false, true} {
 		r.inject(r.drives[0], func(fault.Call) fault.Outcome { return fault.Outcome{Err: syscall.EIO} })
-		if rep, err := r.up.Scrub(t.Context(), deep); err != nil || len(rep.Bad) > 0 {
+		if rep, err := r.up.Scrub(t.Context(), deep); !errors.Is(err, fsapi.CodeOutage) || len(rep.Bad) > 0 {
 			t.Fatalf("%+v, %v", rep, err)
 		}
 	}
