@@ -163,8 +163,8 @@ func (r *Register) Confirm(id fsapi.SegmentID, on fsapi.DriveID) {
 	})
 }
 
-// Doubtful returns the tentative and inherited parts, by segment. It does no I/O.
-func (r *Register) Doubtful() map[fsapi.SegmentID][]Part {
+// Unconfirmed returns the tentative and inherited parts, by segment. It does no I/O.
+func (r *Register) Unconfirmed() map[fsapi.SegmentID][]Part {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	found := map[fsapi.SegmentID][]Part{}

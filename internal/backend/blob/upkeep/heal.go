@@ -40,10 +40,10 @@ func (h *healer) healableParts(s damage.Segment) (on []fsapi.DriveID) {
 	return on
 }
 
-// doubtful returns the registered parts on readable drives that may be intact, each with whether it is tentative.
-func (h *healer) doubtful() map[blob.PartRef]bool {
+// unconfirmed returns the registered parts on readable drives that may be intact, each with whether it is tentative.
+func (h *healer) unconfirmed() map[blob.PartRef]bool {
 	found := map[blob.PartRef]bool{}
-	for id, parts := range h.o.Damage.Doubtful() {
+	for id, parts := range h.o.Damage.Unconfirmed() {
 		for _, p := range parts {
 			if h.o.Drives.State(p.Drive).Readable() {
 				found[blob.PartRef{Segment: id, Drive: p.Drive}] = p.Tentative
@@ -53,10 +53,10 @@ func (h *healer) doubtful() map[blob.PartRef]bool {
 	return found
 }
 
-// recheck clears or confirms the doubtful parts, which needs no other copy. It returns an error if a drive was inaccessible.
+// recheck clears or confirms the unconfirmed parts, which needs no other copy. It returns an error if a drive was inaccessible.
 func (h *healer) recheck(ctx context.Context) (outage error) {
 	failures := map[fsapi.DriveID]int{}
-	for p, tentative := range h.doubtful() {
+	for p, tentative := range h.unconfirmed() {
 		if failures[p.Drive] > maxGapsPerDrive {
 			continue
 		}
@@ -91,7 +91,7 @@ func (h *healer) recheckPart(ctx context.Context, p blob.PartRef, tentative bool
 	return err
 }
 
-// startHeal starts a heal job if a damaged part has become repairable or doubtful since the last one. A part that this fails to
+// startHeal starts a heal job if a damaged part has become repairable or unconfirmed since the last one. A part that this fails to
 // repair is left to the scrubs: every attempt reads the segment, which may cost money or wake a disk.
 func (h *healer) startHeal(ctx context.Context) error {
 	list, err := h.healable(ctx)
@@ -102,7 +102,7 @@ func (h *healer) startHeal(ctx context.Context) error {
 			parts[part], found = true, found || !h.tried[part]
 		}
 	}
-	for part := range h.doubtful() {
+	for part := range h.unconfirmed() {
 		parts[part], found = true, found || !h.tried[part]
 	}
 	if found {

@@ -73,7 +73,7 @@ func TestWrongMarkOnTheOnlyCopyClears(t *testing.T) {
 			end := r.run()
 			r.find(upkeep.JobHeal, job.Done)
 			end()
-			if known := r.up.Damage(); known.Has(id, d.Info().ID) == intact || len(known.Doubtful()) > 0 {
+			if known := r.up.Damage(); known.Has(id, d.Info().ID) == intact || len(known.Unconfirmed()) > 0 {
 				t.Errorf("marked for %v, intact %v: %v", cause, intact, known.Drives(id))
 			}
 		}
