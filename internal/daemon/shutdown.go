@@ -23,13 +23,12 @@ import (
 const firstReport = 3 * time.Second
 
 // shutdownWatch logs what a shutdown waits for, and decides when a person may end it although
-// data is unsaved: only by asking again after having been told what would be lost. After health.MaxStall it ends by itself.
+// data is unsaved: only by asking again after having been told what would be lost.
 type shutdownWatch struct {
 	log     *slog.Logger
 	unsaved func() health.Unsaved
 	giveUp  func() error
 	told    time.Time // when the loss was first logged; zero: not yet
-	stall   health.Stall
 }
 
 // wait returns when the server has stopped, with its error, or when a person gives
@@ -53,9 +52,7 @@ func (p *shutdownWatch) wait(ctx context.Context, stopped <-chan error, again <-
 		case <-next:
 			next = clock.Real.After(agent.ReportEvery)
 		}
-		if p.report(); p.stall.Expired(p.unsaved(), clock.Real.Now()) {
-			return p.giveUp()
-		}
+		p.report()
 	}
 }
 
@@ -94,7 +91,7 @@ func (s *server) unsaved() (u health.Unsaved) {
 		u.Files += found.Files
 		u.Bytes += found.Bytes
 		u.Paths = append(u.Paths, found.Paths...)
-		u.Failed, u.Outage = errors.Join(u.Failed, found.Err), errors.Join(u.Outage, found.Outage)
+		u.Failed = errors.Join(u.Failed, found.Err)
 	}
 	u.Why = u.Failed
 	if n.IsShared() { // else the batches are the operating system's, which outlives this process

@@ -3,7 +3,6 @@ package health
 import (
 	"fmt"
 	"strings"
-	"time"
 )
 
 // Unsaved is what the end of this process would lose now.
@@ -14,25 +13,6 @@ type Unsaved struct {
 	Batches uint64   // of metadata changes, where those are in a bucket
 	Failed  error    // of the last attempt to store one of the files; nil: none failed
 	Why     error    // everything that blocks saving; nil: it is in progress
-	Outage  error    // why some of it has no available storage now; nil: all has
-}
-
-// MaxStall is how long a shutdown waits for unavailable storage while nothing is saved.
-const MaxStall = 10 * time.Minute
-
-// Stall times a shutdown that an outage blocks. The zero value is ready. It is for one goroutine.
-type Stall struct {
-	last  Unsaved
-	since time.Time
-}
-
-// Expired takes the current state, and reports whether an outage has prevented all progress for MaxStall.
-func (s *Stall) Expired(u Unsaved, now time.Time) bool {
-	if u.Outage == nil || s.last.Outage == nil || u.Bytes < s.last.Bytes || u.Batches < s.last.Batches {
-		s.since = now
-	}
-	s.last = u
-	return now.Sub(s.since) >= MaxStall
 }
 
 // Nothing reports whether everything is saved.

@@ -6,17 +6,15 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Unsaved summarizes the changes that exist only in memory, and would be lost if the process exited.
 type Unsaved struct {
-	Files  int      // inodes with data or attributes that are not stored
-	Bytes  int64    // of their data in memory
-	Paths  []string // some of them, those with the most data first
-	Err    error    // the last write-back error of one of them, or nil
-	Outage error    // Outages.SyncBlocked for one of them, or for the metadata
+	Files int      // inodes with data or attributes that are not stored
+	Bytes int64    // of their data in memory
+	Paths []string // some of them, those with the most data first
+	Err   error    // the last write-back error of one of them, or nil
 }
 
 // FindUnsaved scans the cached inodes. It resolves at most limit paths, and none if the volume is closed. It waits for
@@ -27,9 +25,8 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 		bytes int64
 	}
 	var (
-		u        Unsaved
-		files    []file
-		policies = map[string]*policy.Policy{"": {}} // by key
+		u     Unsaved
+		files []file
 	)
 	for _, n := range fs.names.nodes.pinReferenced() {
 		n.mu.RLock()
@@ -38,19 +35,11 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 			if n.flushErr != nil {
 				u.Err = cmp.Or(u.Err, n.flushErr.delay, n.flushErr.err)
 			}
-			if p := n.policy; p != nil {
-				policies[p.key] = &policy.Policy{Copies: p.Copies}
-			}
 			u.Bytes += f.bytes
 			files = append(files, f)
 		}
 		n.mu.RUnlock()
 		n.unpin()
-	}
-	if o := fs.o.Outages; o != nil {
-		for _, p := range policies {
-			u.Outage = cmp.Or(u.Outage, o.blocked(&waitingCall{policy: p}))
-		}
 	}
 	u.Files = len(files)
 	slices.SortFunc(files, func(a, b file) int {
