@@ -22,8 +22,6 @@ const (
 	// burst is how many advances may follow each other a tick apart. So the first changes after a
 	// pause are covered at once, and a steady load costs one advance in Spec.Every.
 	burst = 5
-	// quickPolls is how many polls in a row find nothing before Spec.IdlePoll applies.
-	quickPolls = 2
 	// retryVerify is the pause after a verification that failed or left copies missing.
 	retryVerify = 30 * time.Second
 	// closeTimeout bounds the last advance of each drive.
@@ -60,7 +58,7 @@ type Spec struct {
 	Every time.Duration
 	// Poll is between two reads of the drive while nothing changes; 0: it is left alone then.
 	Poll time.Duration
-	// IdlePoll, if set, replaces Poll once two polls have followed the last advance or failure.
+	// IdlePoll, if set, replaces Poll while the knock can be read. An advance reads the knock, too.
 	IdlePoll time.Duration
 	// IdleCheck, if set, is between two polls that read the mark while nothing changes. The others only read the knock.
 	// An advance reads the mark first, and so does Tracker.Check.
@@ -96,7 +94,7 @@ type Tracked struct {
 	checked time.Time // when its mark was found current; zero: the last look found something else
 	failed  time.Time // when the last attempt failed
 	knock   string
-	quiet   int    // polls since the last advance, or the last failure to read the knock
+	knockOK bool   // the last read of the knock has succeeded
 	seen    uint64 // the generation that was read last
 	marked  bool   // its generation was raised since it was opened
 	older   bool   // it was found to be an older image, and is to be reopened
@@ -243,7 +241,7 @@ func (t *Tracker) wants(d *Tracked, n int) (poll, advance bool) {
 		d.paid, advance = d.paid.Add(every), true
 	}
 	pause := d.Poll
-	if d.quiet >= quickPolls {
+	if d.knockOK {
 		pause = max(pause, d.IdlePoll)
 	}
 	return d.Poll > 0 && now.Sub(d.polled) >= pause, advance || d.due || d.doubted.Load()
@@ -266,12 +264,9 @@ func (t *Tracker) tend(ctx context.Context, d *Tracked, advance bool) {
 func (t *Tracker) step(ctx context.Context, d *Tracked, advance bool) (Age, error) {
 	if d.Shared {
 		knock, err := drive.SmallBlobs(ctx, d.Drive, maxBytes).Read(KnockName)
-		read := err == nil || ditto.Missing(err)
-		if read && string(knock) != d.knock {
+		d.knockOK = err == nil || ditto.Missing(err)
+		if d.knockOK && string(knock) != d.knock {
 			d.knock, d.due, advance = string(knock), true, true
-		}
-		if d.quiet++; advance || !read {
-			d.quiet = 0
 		}
 	}
 	if idle := d.Activity() <= d.covered; !advance && (d.Costly || idle && t.o.Clock.Now().Sub(d.checked) < d.IdleCheck) {
