@@ -160,7 +160,7 @@ func (l *Ledger) save(ctx context.Context) error {
 // right after another change of the metadata, and on their own only after more traffic than those two can make in days.
 const (
 	pollInterval = time.Second
-	saveInterval = 10 * time.Second // at least, between saves
+	saveInterval = 30 * time.Second // at least, between saves
 	fewRequests  = 8                // that are not saved sooner than after lateInterval
 	lateInterval = time.Hour
 	manyBytes    = 16 << 20
