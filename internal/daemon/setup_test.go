@@ -141,8 +141,11 @@ func TestSnapshotsGiveWay(t *testing.T) {
 		t.Fatalf("with a third of the drive free, %q are left of %q", left, all)
 	}
 
-	f.as("", 200, "", "POST /v1/admin/drives/set", `{"name": "main", "quota": 4096}`)
-	// Space is judged again only after the delay of GC.
+	for i, status := 0, 200; status/100 == 2; i++ { // until the drive is full
+		_, _ = rand.Read(content)
+		status, _ = f.ask(f.boss, "PUT", fmt.Sprint(f.s.restURL(), "/v1/files/", i), string(content[:512<<10]))
+	}
+	f.as("", 200, "", "POST /v1/admin/drives/set", `{"name": "main", "quota": 14000000}`)
 	harness.Eventually(t, "only the kept snapshots hold space", func() error {
 		f.as("", 200, "", setSchedule, "{}") // runs a round at once
 		left := f.snapshots()

@@ -181,6 +181,9 @@ func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
 		}
 	}
 	b.store.o.Log.Warn("a drive failed while a segment was written; writing it again elsewhere", "segment", old.id, "err", cause)
+	if errors.Is(cause, fsapi.NoSpace) { // the next attempt may need the space of its parts
+		b.discardSegment(b.ctx, old)
+	}
 	w := &segWriter{b: b, want: b.class.Copies}
 	err := w.chooseTarget(old.off, bad)
 	if w.target.hasSpare = false; err == nil { // this is the last attempt
@@ -194,6 +197,7 @@ func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
 		err = w.wait()
 	}
 	if err != nil {
+		b.out.segs = append(b.out.segs, w) // for Abort to discard
 		return nil, markOutage(b, errors.Join(cause, err), slices.Concat(old.parts, w.parts))
 	}
 	b.discardSegment(b.ctx, old)

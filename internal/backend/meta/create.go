@@ -204,6 +204,7 @@ func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
 		tx.key = inoKey(tx.key, tabOrphan, tx.vol, in.Ino)
 		tx.w.Delete(tx.key)
 	case in.Flags&Trashed != 0:
+		tx.observer.trashBytes -= in.Used
 		tx.key = trashKey(tx.key, tx.vol, in.deletedAt, in.Ino)
 		tx.w.Delete(tx.key)
 	default:

@@ -288,8 +288,10 @@ func (tx *Tx) addUsed(in *Inode, bytes int64) error {
 	in.Change++
 	tx.putInode(in)
 	tx.acct.chargeVolume(bytes, 0)
+	if in.Flags&Trashed != 0 {
+		tx.observer.trashed, tx.observer.trashBytes = true, tx.observer.trashBytes+bytes
+	}
 	if in.Nlink == 0 {
-		tx.observer.trashed = tx.observer.trashed || in.Flags&Trashed != 0
 		return nil
 	}
 	return tx.acct.chargeDir(in.Parent, bytes, 0)

@@ -212,3 +212,26 @@ func (gs Graces) Forget(ctx context.Context, vol fsapi.VolumeID) error {
 		return err
 	})
 }
+
+// Wanted returns copies that cover every policy in force in a volume, so that any further copy is surplus. It returns nil
+// if there are too many policies to check, or if a snapshot has a deleted one.
+func (gs Graces) Wanted(ctx context.Context, vol fsapi.VolumeID) (copies []fsapi.CopySpec, err error) {
+	err = gs.Store.View(ctx, vol, func(tx *Tx) error {
+		if err := tx.readVolume(); err != nil || tx.volume.policyCount > maxAckPolicies {
+			return err
+		}
+		if deleted, err := hasDeletedPolicy(tx); deleted || err != nil {
+			return err
+		}
+		copies = tx.volume.Policy.Or(policy.Default()).Copies
+		return scanPrefix(tx.r, volKey(nil, tabPolicy, vol), func(k, v []byte) (bool, error) {
+			p, err := decodePolicy(k, v)
+			if len(p.Copies) > 0 && keyIno(k) == fsapi.RootIno { // it comes first, and hides the volume's
+				copies = p.Copies
+			}
+			copies = fsapi.CoverCopies(copies, p.Copies)
+			return true, err
+		})
+	})
+	return copies, err
+}

@@ -88,8 +88,10 @@ func (ts *Trackers) FragmentMarkWrites() uint64 { return ts.markWrites.Load() }
 // TrashWrites counts the transactions that have added, removed or resized an entry of any volume's trash.
 func (ts *Trackers) TrashWrites() uint64 { return ts.trashWrites.Load() }
 
-// VolumeChanges counts the two kinds of changes that together can leave data with copies that no file wants.
+// VolumeChanges counts changes of a volume. Removals and Surplus together can leave data with copies that no file wants.
 type VolumeChanges struct {
+	// TrashBytes is the net change of the bytes that the inodes in the trash use. It misses repairs and replication.
+	TrashBytes atomic.Int64
 	// Removals counts the transactions that have removed a name, extent, reference or policy.
 	Removals atomic.Uint64
 	// Surplus grows whenever data may get, or is found to have, more copies than one of its files or names wants.
@@ -146,15 +148,16 @@ func (ts *Trackers) publish(w *writeObserver) {
 type writeObserver struct {
 	kv.Tx
 	segments, pending []fsapi.SegmentID
-	removed, surplus  bool // see VolumeChanges
-	marked            bool // see Trackers.FragmentMarkWrites
-	trashed           bool // see Trackers.TrashWrites
-	wrote             bool // any key
+	removed, surplus  bool  // see VolumeChanges
+	marked            bool  // see Trackers.FragmentMarkWrites
+	trashed           bool  // see Trackers.TrashWrites
+	wrote             bool  // any key
+	trashBytes        int64 // of the last attempt alone; see VolumeChanges
 }
 
 // observe returns w as a wrapper of one attempt.
 func (w *writeObserver) observe(tx kv.Tx) kv.Tx {
-	w.Tx = tx
+	w.Tx, w.trashBytes = tx, 0
 	return w
 }
 

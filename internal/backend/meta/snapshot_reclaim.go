@@ -137,7 +137,14 @@ func (s *Store) dropSnapshotRecord(ctx context.Context, vol fsapi.VolumeID, id f
 // is none, in which case the inode's records need not be preserved.
 func (tx *Tx) newestSnapshotWith(ino fsapi.Ino) (int, error) {
 	snaps, key := tx.volume.snaps, inoKey(nil, tabInode, tx.vol, ino)
-	_, named, err := tx.peek.Get(key) // a snapshot has the inode as the next state does, unless its history says otherwise
+	hasName := func(v []byte) (bool, error) {
+		p, err := decodeInode(key, v, ino)
+		return p.in == nil || p.in.Nlink > 0, err
+	}
+	now, named, err := tx.peek.Get(key) // a snapshot has the inode as the next state does, unless its history says otherwise
+	if named {
+		named, err = hasName(now)
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -148,9 +155,7 @@ func (tx *Tx) newestSnapshotWith(ino fsapi.Ino) (int, error) {
 			v, named, err = decodeHistory(k, v)
 		}
 		if saved && named {
-			var p inodeValue
-			p, err = decodeInode(key, v, ino)
-			named = p.in == nil || p.in.Nlink > 0
+			named, err = hasName(v)
 		}
 		if err != nil || named && !snaps[i].deleting {
 			return i, err

@@ -175,6 +175,9 @@ func (tx *Tx) tryCommit(ctx context.Context, v *volumeState, fn func(tx *Tx) err
 	if tx.observer.removed && seq != 0 {
 		tx.s.trackers.Volume(v.id).Removals.Add(1)
 	}
+	if tx.observer.trashBytes != 0 && seq != 0 {
+		tx.s.trackers.Volume(v.id).TrashBytes.Add(tx.observer.trashBytes)
+	}
 	if tx.observer.surplus {
 		tx.s.trackers.Volume(v.id).Surplus.Add(1)
 	}

@@ -22,6 +22,7 @@ func (tx *Tx) moveToTrash(in *Inode) error {
 		p = own.Or(p)
 	}
 	in.Flags |= Trashed
+	tx.observer.trashBytes += in.Used
 	in.deletedAt = tx.Now().UnixNano()
 	in.expiresAt = tx.Now().Add(max(p.Trash, 0)).UnixNano()
 	tx.trashed.add(in.deletedAt, in.expiresAt)
@@ -126,6 +127,7 @@ func (tx *Tx) TrashDrop(ino fsapi.Ino) error {
 	}
 	tx.key = trashKey(tx.key, tx.vol, in.deletedAt, in.Ino)
 	tx.w.Delete(tx.key)
+	tx.observer.trashBytes -= in.Used
 	return tx.releaseInode(in)
 }
 

@@ -67,6 +67,9 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 		if r.room.AllCopies >= segment {
 			continue
 		}
+		if offer, err := table.Space.Offer(ctx, r.copies); err == nil { // as df shows it
+			r.room = offer
+		}
 		total, disks := ds.DisksFor(r.copies)
 		if r.room.AllCopies >= drive.LowSpaceThreshold(segment, total) {
 			continue

@@ -68,6 +68,7 @@ func (n *Status) Get(ctx context.Context, _ api.Empty) (api.Status, error) {
 		return out, err
 	}
 	out.Volumes, out.Drives = vols.Volumes, ds.Drives
+	n.Volumes.Space.AddOffered(ctx, out.Drives)
 	if err := c.measure(ctx, &out); err != nil {
 		return out, err
 	}

@@ -2,7 +2,6 @@ package drives
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"strings"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/policy"
 )
 
 // readableLocked reports whether a drive's data can be read now. REQUIRES: mu held.
@@ -82,22 +80,6 @@ func (t *Table) GivenUp(name string) bool {
 	id := t.ByName(name)
 	rec, _ := t.Record(id)
 	return WantedState(rec) == drive.Retired || t.Successor(id) != 0
-}
-
-// StoredOn returns the bytes that the writable drives of a copy's tier hold, as the data that would fill them with such
-// copies. known is false while they are being counted, or while the free space for the copy says little: one of the
-// drives is unavailable, or they are too few.
-func StoredOn(ctx context.Context, t *Table, c policy.Copy) (bytes int64, known bool) {
-	sum, err := t.tally.Summary(ctx)
-	known = err == nil && sum.Ready
-	list, places, writable := t.List(), t.Places(), 0
-	for i := range list {
-		if d := &list[i]; d.Tier == c.Tier && t.Wanted(d.DriveRecord).Writable() {
-			writable, known = writable+1, known && places[d.ID].Available
-			bytes += sum.Drives[d.ID].Parts.Bytes
-		}
-	}
-	return bytes / int64(c.Width()) * int64(max(c.K, 1)), known && writable >= c.Width()
 }
 
 // unitsLocked returns the machine, rack and site of a drive. Outside a cluster, a NAS and a bucket with a local address

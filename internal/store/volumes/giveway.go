@@ -1,11 +1,15 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -13,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
 )
 
 const (
@@ -21,47 +26,269 @@ const (
 	KeptDays = 7
 	// shortDivisor says when space is short: less than this part of it is free.
 	shortDivisor = 10
-	// gaveWayShown is how long status reports that snapshots were deleted early.
+	// gaveWayShown is how long status reports that snapshots or files were deleted early.
 	gaveWayShown = 24 * time.Hour
 )
 
-// gaveWay records the snapshots that were deleted early in one shortage.
+// gaveWay records the snapshots, or the files of the trash, that were deleted early in one shortage.
 type gaveWay struct {
 	Last  time.Time `json:"last"`
 	Count int       `json:"count"`
-	Bytes int64     `json:"bytes"` // that they held
+	Bytes int64     `json:"bytes"` // that the snapshots held
 }
 
-// giveWay deletes scheduled snapshots of a volume while space is short, if its schedule asks for that. It returns what
-// the owner must be told.
-func (sc *scheduler) giveWay(ctx context.Context, v *Volume) (found []problem.Problem, err error) {
-	sc.changing.Lock()
-	defer sc.changing.Unlock()
-	s, err := sc.load(ctx, v.ID)
-	if err != nil || !s.GivesWay {
+func (g *gaveWay) isShown(now time.Time) bool {
+	return g.Count > 0 && now.Sub(g.Last).Abs() <= gaveWayShown
+}
+
+func (g *gaveWay) add(now time.Time, count int, bytes int64) {
+	if !g.isShown(now) {
+		*g = gaveWay{}
+	}
+	*g = gaveWay{now, g.Count + count, g.Bytes + bytes}
+}
+
+// changeable returns the volumes from which something can be deleted.
+func (s *Space) changeable() []*Volume {
+	return slices.DeleteFunc(s.volumes.All(), func(v *Volume) bool { return local.Deleted{FS: v.Local}.IsFrozen() })
+}
+
+func (s *Space) trashCursor(v *Volume) *trashCursor {
+	return &trashCursor{Expendable: meta.Expendable{Store: s.o.Meta, Volume: v.ID}, v: v}
+}
+
+// eachExpendable calls fn for the references that end with the spare snapshots of a volume, and with its trash if that gives
+// way. It returns the end of the trash, and the bytes that its files use.
+func (s *Space) eachExpendable(ctx context.Context, v *Volume, spare []vfs.Snapshot, fn func(meta.ExpendableRef)) (c *trashCursor, trash int64, err error) {
+	c = s.trashCursor(v)
+	for i := range spare {
+		c.Spare = append(c.Spare, spare[i].ID)
+	}
+	for _, id := range c.Spare {
+		if err := c.OfSnapshot(ctx, id, fn); err != nil {
+			return c, 0, err
+		}
+	}
+	if s.o.Config.GC.TrashGivesWay {
+		trash, err = c.readRest(ctx, fn)
+	}
+	return c, trash, err
+}
+
+// gain is the bytes of a segment that die with all of some holders.
+type gain struct {
+	segment fsapi.SegmentID
+	bytes   int64
+	holders []holder
+}
+
+// deletionPlan selects the holders whose deletion frees space on the drives of a shortage.
+type deletionPlan struct {
+	s        *Space
+	sh       *shortage
+	shared   sharedChunks
+	gains    []gain // not weighed yet
+	segments map[fsapi.SegmentID]*plannedSegment
+	chosen   map[holder]bool
+}
+
+type plannedSegment struct {
+	fsapi.Segment
+	live    int64    // bytes that remain
+	waiting []holder // they free too little of it so far
+}
+
+func (s *Space) newPlan(sh *shortage) *deletionPlan {
+	return &deletionPlan{s: s, sh: sh, shared: sharedChunks{}, segments: map[fsapi.SegmentID]*plannedSegment{}, chosen: map[holder]bool{}}
+}
+
+func (p *deletionPlan) see(r meta.ExpendableRef, h holder) {
+	holders := p.shared.see(r, h)
+	if n := len(p.gains) - 1; n >= 0 && p.gains[n].segment == r.Loc.Segment && slices.Equal(p.gains[n].holders, holders) {
+		p.gains[n].bytes += int64(r.Loc.Length)
+	} else if holders != nil {
+		p.gains = append(p.gains, gain{r.Loc.Segment, int64(r.Loc.Length), holders})
+	}
+}
+
+// weigh takes the gains in their order, and reports whether they meet the shortage.
+func (p *deletionPlan) weigh(ctx context.Context) (met bool, err error) {
+	for ; len(p.gains) > 0 && !met; p.gains = p.gains[1:] {
+		g, freer := p.gains[0], p.s.o.Upkeep.Space
+		seg := p.segments[g.segment]
+		if seg == nil {
+			rec, live, err := p.s.o.Meta.SegmentState(ctx, g.segment)
+			if err != nil { // if it was compacted meanwhile, the next round finds its data
+				return false, err
+			}
+			seg = &plannedSegment{Segment: rec.Segment, live: live}
+			p.segments[g.segment] = seg
+		}
+		more := upkeep.DriveBytes{}
+		more.Add(-1, freer.GarbageOf(&seg.Segment, seg.live))
+		seg.live, seg.waiting = max(seg.live-g.bytes, 0), append(seg.waiting, g.holders...)
+		if more.Add(1, freer.GarbageOf(&seg.Segment, seg.live)); p.sh.Plan(more) {
+			for _, h := range seg.waiting {
+				p.chosen[h] = true
+			}
+			seg.waiting, met = nil, p.sh.IsMet()
+		}
+	}
+	return met, nil
+}
+
+// freeTrash purges the files that were deleted first, in any volume. It keeps those whose space would not help.
+func (s *Space) freeTrash(ctx context.Context, sh *shortage) (freed bool, err error) {
+	if !s.o.Config.GC.TrashGivesWay {
+		return false, nil
+	}
+	var cursors []*trashCursor
+	for _, v := range s.changeable() {
+		cursors = append(cursors, s.trashCursor(v))
+	}
+	p := s.newPlan(sh)
+	for met := false; !met; {
+		cursors = slices.DeleteFunc(cursors, func(c *trashCursor) bool {
+			ok, failed := c.fill(ctx)
+			err = cmp.Or(err, failed)
+			return !ok
+		})
+		if err != nil || len(cursors) == 0 {
+			break
+		}
+		c := slices.MinFunc(cursors, func(a, b *trashCursor) int { return a.page[0].Deleted.Compare(b.page[0].Deleted) })
+		h := holder{v: c.v, ino: c.page[0].Ino, deleted: c.page[0].Deleted.UnixNano()}
+		c.page = c.page[1:]
+		if open, _ := (local.Deleted{FS: c.v.Local}).InUse(h.ino); open {
+			continue
+		}
+		if _, err = c.OfTrashed(ctx, h.ino, func(r meta.ExpendableRef) { p.see(r, h) }); err == nil {
+			met, err = p.weigh(ctx)
+		}
+	}
+	if err != nil || !sh.helps() {
+		return false, err
+	}
+	entries := map[*Volume][]local.TrashEntry{}
+	for h := range p.chosen {
+		entries[h.v] = append(entries[h.v], local.TrashEntry{Ino: h.ino, Deleted: time.Unix(0, h.deleted)})
+	}
+	for v, list := range entries {
+		n, failed := local.Deleted{FS: v.Local}.Purge(ctx, list)
+		if err = cmp.Or(err, failed); n > 0 {
+			freed, err = true, cmp.Or(err, s.noteTrash(ctx, v, n))
+		}
+	}
+	return freed, err
+}
+
+// trashGaveWaySetting holds Space.gaveWay as JSON, so that a restart or a failover does not lose the notice.
+const trashGaveWaySetting = "trash.gave-way"
+
+// noteTrash records that files were purged early; with count 0 it only loads the record. REQUIRES s.freeing.
+func (s *Space) noteTrash(ctx context.Context, v *Volume, count int) error {
+	all, now := map[fsapi.VolumeID]gaveWay{}, s.o.Clock.Now()
+	_, err := s.o.Meta.SettingJSON(ctx, trashGaveWaySetting, "the record of files that left the trash early", &all)
+	if count > 0 {
+		maps.DeleteFunc(all, func(_ fsapi.VolumeID, g gaveWay) bool { return !g.isShown(now) })
+		g := all[v.ID]
+		if g.Count == 0 {
+			s.o.Log.Warn("space is short: the oldest files leave the trash early", "volume", v.Name())
+		}
+		g.add(now, count, 0)
+		all[v.ID] = g
+		err = s.o.Meta.PutSettingJSON(ctx, trashGaveWaySetting, all)
+	}
+	s.gaveWay.Store(&all)
+	return err
+}
+
+// trashProblems reports that files have left a volume's trash early.
+func (s *Space) trashProblems(v *Volume) []problem.Problem {
+	g := (*s.gaveWay.Load())[v.ID]
+	if !g.isShown(s.o.Clock.Now()) {
+		return nil
+	}
+	return []problem.Problem{problem.New("trash_gave_way", problem.Warning, v.Name(),
+		"space ran short, so the oldest files in the trash of volume %s were deleted early: %d so far", v.Name(), g.Count).
+		WithAdvice("Add a drive to keep deleted files longer. For a folder that needs no trash, run 'strake policy set PATH trash=off'. With gc.trash_gives_way = false, writes fail instead.")}
+}
+
+// freeSnapshots deletes spare snapshots, in the order of splitSpare. It keeps those whose space would not help.
+func (s *Space) freeSnapshots(ctx context.Context, sh *shortage) (freed bool, err error) {
+	sc, p, spare := &s.volumes.scheduled, s.newPlan(sh), map[*Volume][]vfs.Snapshot{}
+	for _, v := range s.changeable() {
+		if spare[v], err = sc.spare(ctx, v); len(spare[v]) > 0 {
+			_, _, err = s.eachExpendable(ctx, v, spare[v], func(r meta.ExpendableRef) { p.see(r, holder{v: v, oldest: r.Oldest, newest: r.Newest}) })
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	// A gain ranks as the newest scheduled snapshot that it costs. One that costs no snapshot was weighed by freeTrash.
+	rank := func(g gain) (at int64) {
+		for _, h := range g.holders {
+			for _, snap := range spare[h.v] {
+				if h.has(snap) && snap.IsUndo() {
+					at = max(at, snap.Created.Unix()) // below all scheduled ones
+				} else if h.has(snap) {
+					at = max(at, snap.Created.UnixNano())
+				}
+			}
+		}
+		return at
+	}
+	byRank := map[int64][]gain{}
+	for _, g := range p.gains {
+		if at := rank(g); at > 0 {
+			byRank[at] = append(byRank[at], g)
+		}
+	}
+	p.gains = nil
+	for _, at := range slices.Sorted(maps.Keys(byRank)) {
+		p.gains = append(p.gains, byRank[at]...)
+	}
+	if _, err := p.weigh(ctx); err != nil || !sh.helps() {
+		return false, err
+	}
+	for h := range p.chosen {
+		deleted, failed := sc.deleteEarly(ctx, h)
+		freed, err = freed || deleted, cmp.Or(err, failed)
+	}
+	return freed, err
+}
+
+func (h holder) has(s vfs.Snapshot) bool { return h.oldest <= s.ID && s.ID <= h.newest }
+
+// spare returns the snapshots of a volume that give way.
+func (sc *scheduler) spare(ctx context.Context, v *Volume) ([]vfs.Snapshot, error) {
+	if s, err := sc.load(ctx, v.ID); err != nil || !s.GivesWay {
 		return nil, err
 	}
-	now, name := sc.o.Clock.Now(), v.Name()
-	if now.Sub(s.GaveWay.Last).Abs() > gaveWayShown {
-		s.GaveWay = gaveWay{}
+	list, err := v.Local.Snapshots(ctx)
+	now := sc.o.Meta.Ages().Earliest()
+	spare, _ := splitSpare(list, now)
+	return slices.DeleteFunc(spare, func(s vfs.Snapshot) bool { return now.Before(s.Until) }), err
+}
+
+// snapshotProblems reports that snapshots of a volume have given way, or hold space that is short and do not.
+func (s *Space) snapshotProblems(ctx context.Context, v *Volume, schedule *Schedule) (found []problem.Problem, err error) {
+	if !schedule.GivesWay {
+		return nil, nil
 	}
-	free, lack, err := sc.shortage(ctx, v)
-	// Deleted data is free only after the delay of GC. Judging sooner would delete more than is needed.
-	if gc := &sc.o.Config.GC; err == nil && lack > 0 && now.Sub(s.GaveWay.Last).Abs() > gc.Delay+3*gc.Interval {
+	name := v.Name()
+	free, short, err := s.isShort(ctx, v)
+	if short {
 		var list []vfs.Snapshot
 		list, err = v.Local.Snapshots(ctx)
-		spare, kept := splitSpare(list, sc.o.Meta.Ages().Earliest())
-		switch {
-		case worthDeleting(spare, free):
-			err = sc.deleteEarly(ctx, v, &s, spare, lack)
-		case worthDeleting(kept, free):
+		if _, kept := splitSpare(list, s.o.Meta.Ages().Earliest()); held(kept) > free/shortDivisor {
 			found = append(found, problem.New("snapshots_hold_space", problem.Warning, name,
 				"volume %s has %s left, and its last daily snapshots hold %s that it no longer has. They are not deleted for space", name, units.FormatSize(free), units.FormatSize(held(kept))).
 				WithAdvice("If you did not change or delete that much, suspect ransomware: %s lists the changes. Otherwise add a drive, or run %s on the server.",
 					shell.Inline("strake snapshot diff %s --volume %s", kept[0].Name, name), shell.Inline("strake snapshot remove %s --volume %s", kept[0].Name, name)))
 		}
 	}
-	if g := s.GaveWay; g.Count > 0 {
+	if g := schedule.GaveWay; g.isShown(s.o.Clock.Now()) {
 		found = append(found, problem.New("snapshots_gave_way", problem.Warning, name,
 			"space ran short, so the oldest scheduled snapshots of volume %s were deleted early: %d with %s", name, g.Count, units.FormatSize(g.Bytes)).
 			WithAdvice("If you did not write that much, suspect ransomware: the last %d daily snapshots are kept. Otherwise add a drive, or delete files.", KeptDays))
@@ -69,29 +296,20 @@ func (sc *scheduler) giveWay(ctx context.Context, v *Volume) (found []problem.Pr
 	return found, err
 }
 
-// shortage returns the bytes that still fit into a volume, and how many more must be free to end a shortage. Drives that
-// are away or cannot hold the volume's copies are no shortage: deleting snapshots would not help.
-func (sc *scheduler) shortage(ctx context.Context, v *Volume) (free, lack int64, err error) {
-	ds := sc.o.Drives
+// isShort reports whether a volume is short of space, and then the bytes that still fit. Unreachable drives are no shortage.
+func (s *Space) isShort(ctx context.Context, v *Volume) (free int64, short bool, err error) {
+	ds := s.o.Drives
 	_, p, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
-	if err == nil {
-		err = ds.RefreshCapacity(ctx, ds.Awake())
+	if err = cmp.Or(err, ds.RefreshCapacity(ctx, ds.Awake())); err != nil {
+		return 0, false, err
 	}
-	if err != nil {
-		return 0, 0, err
+	f, err := drives.NewForecast(ctx, ds, p.Copies)
+	little := f.Size(ctx)/shortDivisor + 1
+	if full, unreachable := f.Short(ctx, little); err != nil || len(full) == 0 || unreachable != "" {
+		return 0, false, err
 	}
-	free = drives.UnknownCapacity
-	for _, c := range p.Copies { // each tier by itself: a large one must not make a small one look full
-		stored, known := drives.StoredOn(ctx, ds, c)
-		room, err := ds.LastAvailable(ctx, []policy.Copy{c})
-		if err != nil || !known {
-			return 0, 0, err
-		}
-		if !c.Evictable {
-			free, lack = min(free, room.AllCopies), max(lack, room.AllCopies/shortDivisor+stored/shortDivisor-room.AllCopies)
-		}
-	}
-	return free, lack, nil
+	room, err := s.Offer(ctx, p.Copies)
+	return room.AllCopies, err == nil && room.AllCopies < little, err
 }
 
 // splitSpare returns the snapshots that may give way, and the scheduled ones that may not. Both keep the order of list,
@@ -125,21 +343,28 @@ func held(list []vfs.Snapshot) (bytes int64) {
 	return bytes
 }
 
-// worthDeleting reports whether snapshots hold a notable amount beside the free bytes. A store that is nearly full of
-// live files keeps its history.
-func worthDeleting(list []vfs.Snapshot, free int64) bool { return held(list) > free/shortDivisor }
-
-// deleteEarly deletes snapshots in their order until they held lack bytes, and records that in s. REQUIRES
-// sc.changing.
-func (sc *scheduler) deleteEarly(ctx context.Context, v *Volume, s *Schedule, spare []vfs.Snapshot, lack int64) (err error) {
-	for ; lack > 0 && held(spare) > 0; spare = spare[1:] {
-		old := &spare[0]
-		if err = v.Local.DeleteSnapshot(ctx, Admin, old.Name); err != nil {
+// deleteEarly deletes the snapshots of h that still give way, and records that in the schedule.
+func (sc *scheduler) deleteEarly(ctx context.Context, h holder) (deleted bool, err error) {
+	sc.changing.Lock()
+	defer sc.changing.Unlock()
+	s, err := sc.load(ctx, h.v.ID)
+	if err != nil {
+		return false, err
+	}
+	spare, err := sc.spare(ctx, h.v)
+	for _, old := range spare {
+		if !h.has(old) {
+			continue
+		}
+		if err = h.v.Local.DeleteSnapshot(ctx, Admin, old.Name); err != nil {
 			break
 		}
-		sc.o.Log.Warn("deleted a scheduled snapshot early, because space is short", "volume", v.Name(), "snapshot", old.Name, "bytes", old.Held)
-		s.GaveWay = gaveWay{Last: sc.o.Clock.Now(), Count: s.GaveWay.Count + 1, Bytes: s.GaveWay.Bytes + old.Held}
-		lack -= old.Held
+		sc.o.Log.Warn("deleted a scheduled snapshot early, because space is short", "volume", h.v.Name(), "snapshot", old.Name, "bytes", old.Held)
+		s.GaveWay.add(sc.o.Clock.Now(), 1, old.Held)
+		deleted = true
 	}
-	return errors.Join(IgnoreNotExist(err), sc.o.Meta.PutSettingJSON(ctx, scheduleSetting(v.ID), s))
+	if deleted {
+		err = errors.Join(err, sc.o.Meta.PutSettingJSON(ctx, scheduleSetting(h.v.ID), s))
+	}
+	return deleted, err
 }

@@ -77,9 +77,11 @@ func ScheduleOf(v *Volume, s Schedule) api.Schedule {
 const scheduleInterval = time.Minute
 
 // RunSchedules creates and deletes snapshots by schedule, until ctx ends. After downtime it creates one
-// snapshot, however many were missed.
+// snapshot, however many were missed. It also gives up space for pending copies.
 func (vs *Table) RunSchedules(ctx context.Context) error {
+	_ = vs.Space.freeing.run(ctx, nil, func(ctx context.Context) error { return vs.Space.noteTrash(ctx, nil, 0) }) // only a notice depends on it
 	for {
+		vs.Space.serveCopies(ctx)
 		for _, v := range vs.All() {
 			err := errors.Join(expireUndoSnapshots(ctx, v, vs.o.Meta.Ages()), vs.applySchedule(ctx, v))
 			if ctx.Err() != nil {
@@ -101,7 +103,7 @@ func (vs *Table) applySchedule(ctx context.Context, v *Volume) error {
 	s, err := vs.Schedule(ctx, v.ID)
 	if err == nil && !s.IsZero() && v.Local.ServedSnapshot() == 0 { // a site replica gets its snapshots from the source
 		var short error
-		found, short = vs.scheduled.giveWay(ctx, v) // first: a full store may refuse the next snapshot
+		found, short = vs.Space.snapshotProblems(ctx, v, &s)
 		err = errors.Join(short, vs.scheduled.rotate(ctx, v, s.Schedule))
 	}
 	if err != nil {
@@ -133,7 +135,7 @@ func (sc *scheduler) rotate(ctx context.Context, v *Volume, s policy.Schedule) e
 		}
 	}
 	if due {
-		if _, err := v.Local.CreateSnapshot(ctx, Admin, vfs.Snapshot{Name: policy.SlotName(slot), Auto: true}); err != nil && !errors.Is(err, fsapi.Exist) {
+		if _, err := v.Local.CreateSnapshot(vfs.WithRetries(ctx), Admin, vfs.Snapshot{Name: policy.SlotName(slot), Auto: true}); err != nil && !errors.Is(err, fsapi.Exist) {
 			return err
 		}
 	}
@@ -167,13 +169,13 @@ func (sc *scheduler) set(id fsapi.VolumeID, found []problem.Problem) {
 	}
 }
 
-// ScheduleProblems reports the volumes whose last scheduled snapshot failed, or whose snapshots lack space.
+// ScheduleProblems reports the volumes whose last scheduled snapshot failed, or whose snapshots or trash lack space.
 func (vs *Table) ScheduleProblems() (out []problem.Problem) {
 	all, s := vs.All(), &vs.scheduled
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, v := range all {
-		out = append(out, s.problems[v.ID]...)
+		out = append(append(out, s.problems[v.ID]...), vs.Space.trashProblems(v)...)
 	}
 	return out
 }

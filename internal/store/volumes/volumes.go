@@ -96,6 +96,8 @@ type Table struct {
 	Numbers Renumbering
 	// Trash measures the trash of all volumes.
 	Trash TrashUsage
+	// Space gives up space for writes.
+	Space *Space
 
 	o         Options
 	router    Router
@@ -195,6 +197,7 @@ func (vs *Table) All() []*Volume {
 func New(o Options) *Table {
 	vs := &Table{o: o, router: noRoutes{}, open: map[string]*Volume{}, ids: map[fsapi.VolumeID]*Volume{}, reclaiming: make(chan struct{}, 1)}
 	vs.scheduled.o, vs.Remote.o, vs.Trash.o, vs.Trash.volumes = &vs.o, &vs.o, &vs.o, vs
+	vs.Space = newSpace(vs)
 	return vs
 }
 
@@ -331,6 +334,7 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAheadBytes: readAhead(sizes.Ahead), CachedInodes: sizes.Inodes, MaxInlineBytes: int(vs.o.Config.Write.Inline),
 		SegmentBytes: sizes.Segment, FreeSpace: vs.o.Drives.Available, IsLocal: vs.o.Drives.Set.IsLocal, AwaitBucket: vs.Remote.wait, ValidatePolicy: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
 	}
+	vs.Space.configure(&o)
 	if err := vs.o.OnOpen(context.Background(), &o); err != nil {
 		return nil, err
 	}

@@ -221,6 +221,8 @@ func (b *batch) preparePut(c *fsapi.Cred, op *vfs.Op, put *putData, at *node) (e
 	}
 	if err == nil && m.putBytes > maxJournaledBytes { // must not take the space that buffered writes have reserved
 		err = fs.admission.space.reserve(m.ctx, &fs.admission, at, put.size)
+	} else if err == nil && fs.o.MakeRoom != nil {
+		_ = fs.admission.space.reserve(m.ctx, &fs.admission, at, put.size) // the journal may take it all the same
 	}
 	if fsapi.KindOf(err) != fsapi.Stale {
 		return err

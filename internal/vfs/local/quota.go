@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 )
 
 // Quota bounds a volume or a directory's subtree. Zero is no bound.
@@ -154,7 +155,15 @@ func (adm *admission) admitGrowth(ctx context.Context, n *node, off, length int6
 	if grow <= 0 {
 		return nil
 	}
-	return adm.admitWrite(ctx, n, off+length-grow, grow)
+	if err := adm.o.Meta.CheckDiskSpace(); err != nil {
+		return err
+	}
+	if _, full := adm.space.reserveFree(ctx, adm, n, grow); full != nil { // it stores nothing yet, so nothing is given up for it
+		if free, _, err := adm.space.offer(ctx, adm, n); err != nil || free.MinCopies < withOverhead(adm.writeback.budget.unstored()+grow) {
+			return full
+		}
+	}
+	return adm.chargeQuotas(ctx, n, off+length-grow, grow)
 }
 
 // chargeQuota subtracts a write from the headroom of one quota. It charges the full length while that fits; only near
@@ -284,6 +293,10 @@ type spaceSample struct {
 	// base is Budget.spaceReserved minus the dirty and staged bytes just before the measurement. FreeSpace does not reflect
 	// reservations beyond it.
 	base int64
+
+	copies []policy.Copy
+	// Each sample causes at most one call of Options.MakeRoom that works ahead, and one in vain that a write can do without.
+	askedAhead, askedInVain *atomic.Bool
 }
 
 // freeAfter returns the free bytes that remain after all reservations and grow more bytes.
@@ -324,15 +337,60 @@ func (s *freeSpaceCache) sample(ctx context.Context, fs *admission, n *node, max
 	if s.byPolicy == nil || len(s.byPolicy) >= maxSpaceSamples {
 		s.byPolicy = map[string]spaceSample{}
 	}
-	s.byPolicy[p.key] = spaceSample{now, free, base}
+	s.byPolicy[p.key] = spaceSample{now, free, base, p.class.Copies, new(atomic.Bool), new(atomic.Bool)}
 	return s.byPolicy[p.key], nil
 }
 
-// reserve reserves drive space for grow more bytes of n, or returns fsapi.NoSpace. It may flush dirty data, so the
-// caller must hold no lock.
+// offer returns the figures of Options.Offer for n's policy.
+func (s *freeSpaceCache) offer(ctx context.Context, fs *admission, n *node) (free FreeSpace, trash int64, err error) {
+	m, err := s.sample(ctx, fs, n, spaceSampleTTL)
+	if b := fs.writeback.budget; err == nil && b.spaceReserved.Load()-b.unstored()-m.base > m.AllCopies/100 { // it misses much that was stored since
+		m, err = s.sample(ctx, fs, n, -1)
+	}
+	if err != nil || fs.o.Offer == nil {
+		return m.FreeSpace, 0, err
+	}
+	return fs.o.Offer(ctx, m.copies)
+}
+
+// MaxSpaceMargin is the free space, in bytes, below which writes make Options.MakeRoom work ahead.
+const MaxSpaceMargin = 1 << 30
+
+// reserve reserves drive space for grow more bytes of n. It waits while the store gives up space for them (D30), and
+// returns fsapi.NoSpace if that is not enough. It may flush dirty data, so the caller must hold no lock.
 func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, grow int64) error {
+	m, full := s.reserveFree(ctx, fs, n, grow)
+	for fs.o.MakeRoom != nil && m.copies != nil {
+		// Space is also given up for a write that could succeed with fewer copies.
+		b := fs.writeback.budget
+		if left := m.freeAfter(b, 0) - (m.MinCopies - m.AllCopies); full == nil && (left >= 0 || m.askedInVain.Load()) {
+			if left < MaxSpaceMargin && !m.askedAhead.Swap(true) {
+				_ = fs.o.MakeRoom(ctx, m.copies, 0, false)
+			}
+			break
+		}
+		why := fs.o.MakeRoom(ctx, m.copies, withOverhead(b.unstored()+grow), full != nil)
+		var err error
+		if m, err = s.sample(ctx, fs, n, -1); err == nil && why != nil {
+			m.askedInVain.Store(true)
+		}
+		if full == nil {
+			b.spaceReserved.Add(grow) // the new sample does not know of it
+		} else if err = cmp.Or(ctx.Err(), err); err != nil {
+			return fsapi.Wrap(fsapi.KindOf(err), err, "wait for free space")
+		} else if fs.closed.Load() {
+			return fs.errClosed()
+		} else if m, full = s.reserveFree(ctx, fs, n, grow); full != nil && why != nil {
+			return fsapi.Errorf(fsapi.NoSpace, "%w (%v)", full, why)
+		}
+	}
+	return full
+}
+
+// reserveFree is reserve without giving up space. It also returns the sample by which it decided, or a zero one.
+func (s *freeSpaceCache) reserveFree(ctx context.Context, fs *admission, n *node, grow int64) (spaceSample, error) {
 	if fs.o.FreeSpace == nil {
-		return nil
+		return spaceSample{}, nil
 	}
 	b := fs.writeback.budget
 	m, err := s.sample(ctx, fs, n, spaceSampleTTL)
@@ -347,10 +405,16 @@ func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, gr
 		}
 	}
 	if err == nil && m.freeAfter(b, grow) < 0 {
-		return fsapi.Errorf(fsapi.NoSpace, "the drives have room for %d bytes, %d of them promised: delete something, or add a drive", m.MinCopies, b.spaceReserved.Load()-m.base)
+		return m, fsapi.Errorf(fsapi.NoSpace, "the drives have room for %d bytes, %d of them promised: delete something, or add a drive", m.MinCopies, b.spaceReserved.Load()-m.base)
 	}
 	b.spaceReserved.Add(grow)
-	return nil // if the drives cannot be measured, write-back reports the failure
+	return m, nil // if the drives cannot be measured, write-back reports the failure
+}
+
+// isFull reports whether the drives of n's policy have no unreserved space.
+func (s *freeSpaceCache) isFull(ctx context.Context, fs *admission, n *node) bool {
+	_, err := s.reserveFree(ctx, fs, n, 1)
+	return err != nil
 }
 
 // Quota returns a directory's own quota. It also returns the usage if the directory has a quota or is the root.
@@ -420,7 +484,7 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (st fsapi.StatFS, err e
 		return st, err
 	}
 	defer n.unpin()
-	free, err := fs.admission.space.sample(ctx, &fs.admission, n, spaceSampleTTL)
+	free, trash, err := fs.admission.space.offer(ctx, &fs.admission, n)
 	if err != nil {
 		return st, err
 	}
@@ -435,11 +499,16 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (st fsapi.StatFS, err e
 		if root, q, err = tx.NearestQuota(in); err != nil {
 			return err
 		}
-		u, err = tx.Usage(root)
+		if u, err = tx.Usage(root); root == fsapi.RootIno && q.Bytes == 0 { // the trash counts towards a volume's quota
+			u.Bytes -= trash
+		}
 		return err
 	})
 	if err != nil {
 		return st, err
+	}
+	if fs.o.Meta.CheckDiskSpace() != nil {
+		free.AllCopies = 0
 	}
 	return statfs(q, u, max(free.AllCopies-fs.writeback.budget.Used(), 0)), nil
 }

@@ -69,7 +69,7 @@ func (m *mutation) prepareMove(from, n, to *node) {
 	a, w := &m.fs.admission, &m.fs.writeback
 	if n.isDir() {
 		m.exclusiveGate = true
-		if w.budget.Used() > 0 && a.space.reserve(m.ctx, a, to, 1) != nil {
+		if w.budget.Used() > 0 && a.space.isFull(m.ctx, a, to) {
 			_ = w.flushVolume()
 		}
 		return
@@ -77,7 +77,7 @@ func (m *mutation) prepareMove(from, n, to *node) {
 	if q, err := a.quotaOf(m.ctx, to); err != nil || q.ino != fsapi.RootIno {
 		m.underQuota = true
 	}
-	if n.hasUncommittedData() && a.space.reserve(m.ctx, a, to, 1) != nil {
+	if n.hasUncommittedData() && a.space.isFull(m.ctx, a, to) {
 		_ = w.flushNode(n)
 	}
 }

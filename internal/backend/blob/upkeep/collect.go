@@ -80,7 +80,8 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 		}
 		deadAt[s.ID] = gc.lag.note(s)
 		switch {
-		case o.SkipDelay || !s.Condemned.IsZero() && gc.o.Ages().Since(s.Condemned) >= gc.o.DeleteDelay && gc.copies.mayDelete(&s.Segment):
+		case o.SkipDelay && (o.only == nil || o.only[s.ID]),
+			!s.Condemned.IsZero() && gc.o.Ages().Since(s.Condemned) >= gc.o.DeleteDelay && gc.copies.mayDelete(&s.Segment):
 			if due = append(due, s.Segment); len(due) == deleteBatch {
 				failed = deleteDue()
 			}
@@ -142,7 +143,7 @@ func (gc *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCO
 		r.Waiting++
 		return nil
 	}
-	if held, all := gc.lag.holders(ctx, &s); all {
+	if held, all := gc.lag.holders(ctx, &s); all || slices.ContainsFunc(held, func(id fsapi.DriveID) bool { return slices.Contains(o.awaited, id) }) {
 		r.Waiting++
 		r.noteHeld(held)
 		return nil

@@ -215,6 +215,6 @@ func newComponents(o Options) *Upkeep {
 	u.idle = &idleSkipper{sharedState: m, releases: map[fsapi.VolumeID]releaseRun{}}
 	u.healer = &healer{sharedState: m, copies: u.copyManager, migrator: u.migrator}
 	u.Grace = &GraceKeeper{sharedState: m, relayout: u.Relayout}
-	u.grace = u.Grace
+	u.grace, u.Space = u.Grace, SpaceFreer{u.collector, u.Grace}
 	return u
 }

@@ -22,6 +22,10 @@ type GCOptions struct {
 	// AheadOfJournal, if set, deletes the data of deleted files even if a full bucket cannot record that yet. A crash may
 	// then bring them back unreadable, so only the owner's command may set it.
 	AheadOfJournal NeededAfterCrash
+
+	only map[fsapi.SegmentID]bool // limits SkipDelay in Collect; nil: all segments
+	// awaited are the drives for whose copy of the metadata a deletion waits, so as not to leave their space to the orphan sweep.
+	awaited []fsapi.DriveID
 }
 
 // GCReport is the result of GC.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
@@ -23,6 +24,7 @@ type Graces interface {
 	IsOver(g *meta.Grace) bool
 	List(ctx context.Context) ([]meta.Grace, error)
 	Release(ctx context.Context, vol fsapi.VolumeID, keep func(*meta.Grace) []fsapi.CopySpec) ([]fsapi.Ino, error)
+	Wanted(ctx context.Context, vol fsapi.VolumeID) ([]fsapi.CopySpec, error)
 	Forget(ctx context.Context, vol fsapi.VolumeID) error
 }
 
@@ -82,6 +84,7 @@ type GraceKeeper struct {
 	*sharedState
 	relayout func(context.Context, fsapi.VolumeID, fsapi.Ino) (job.Job, error)
 	runner   *job.Runner
+	removing atomic.Pointer[[]uint64] // the jobs of the last release, until SpaceFreer has seen their copies go
 }
 
 // EndAll ends all grace periods now. The copies are removed in the background.
@@ -206,6 +209,9 @@ func (k *GraceKeeper) release(ctx context.Context, keep func(*meta.Grace) []fsap
 			j, err := k.relayout(ctx, g.Volume, ino)
 			jobs, errs = append(jobs, j.ID), append(errs, err)
 		}
+	}
+	if len(jobs) > 0 {
+		k.removing.Store(new(slices.Clone(jobs)))
 	}
 	return jobs, errors.Join(errs...)
 }

@@ -19,6 +19,7 @@ const (
 	classSparse                        // small, or below Options.LiveRatio
 	classThin                          // compacted only on nearly full drives
 	classEvictable                     // has an evictable copy
+	classGarbage                       // has space that a writer can have; its due time is only a rank
 	classCount
 )
 
@@ -36,10 +37,14 @@ type segmentIndex struct {
 	sets        [classCount]map[fsapi.SegmentID]int64
 	changes     [classCount]uint64          // counts the changes of members
 	thinLayouts map[string][]fsapi.CopySpec // the wanted copies in classThin, by layoutKey; may have more
+
+	needed     map[fsapi.SegmentID]int64      // see SpaceFreer.SetNeeded
+	garbage    map[fsapi.SegmentID]DriveBytes // dead and expendable bytes
+	garbageSum DriveBytes
 }
 
 func newSegmentIndex(o *Options) *segmentIndex {
-	return &segmentIndex{o: o, tracker: o.Meta.Trackers().TrackSegments(), mu: newStepMutex()}
+	return &segmentIndex{o: o, tracker: o.Meta.Trackers().TrackSegments(), mu: newStepMutex(), needed: map[fsapi.SegmentID]int64{}}
 }
 
 // read calls fn while the index is current and locked.
@@ -65,6 +70,8 @@ func (x *segmentIndex) read(ctx context.Context, fn func()) error {
 		for c := range x.sets {
 			delete(x.sets[c], id)
 		}
+		x.garbageSum.Add(-1, x.garbage[id])
+		delete(x.garbage, id)
 		if err == nil {
 			x.classify(meta.SegmentUse{Segment: s.Segment, LiveBytes: live})
 		}
@@ -77,7 +84,7 @@ func (x *segmentIndex) rebuild(ctx context.Context) error {
 	for c := range x.sets {
 		x.sets[c] = map[fsapi.SegmentID]int64{}
 	}
-	x.thinLayouts = map[string][]fsapi.CopySpec{}
+	x.thinLayouts, x.garbage, x.garbageSum = map[string][]fsapi.CopySpec{}, map[fsapi.SegmentID]DriveBytes{}, DriveBytes{}
 	return x.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		x.classify(s)
 		return true
@@ -102,6 +109,19 @@ func (x *segmentIndex) classify(s meta.SegmentUse) {
 	}
 	if due, ok := x.expiry(&s.Segment); ok {
 		add(classEvictable, due)
+	}
+	needed := s.LiveBytes
+	if n, ok := x.needed[s.ID]; ok {
+		needed = min(needed, n)
+	}
+	if b := garbageOf(x.o, &s.Segment, needed); len(b) > 0 {
+		x.garbage[s.ID] = b
+		x.garbageSum.Add(1, b)
+	}
+	if !s.Condemned.IsZero() {
+		add(classGarbage, s.Condemned.Unix()-never/2) // before all others
+	} else if isWorthFreeing(&s.Segment, s.LiveBytes) {
+		add(classGarbage, s.LiveBytes<<20/s.Payload)
 	}
 }
 

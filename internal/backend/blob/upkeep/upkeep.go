@@ -254,6 +254,7 @@ type Upkeep struct {
 	rechecker *rechecker
 	Grace     *GraceKeeper
 	Uploads   *Gatherer
+	Space     SpaceFreer
 }
 
 // New returns an Upkeep. Background work starts with Run.

@@ -29,6 +29,11 @@ func (d *Drive) grant(r *room, avail, n int64) bool {
 			avail -= w.room.left + w.room.flying
 		}
 	}
+	for w := range d.writers { // an unused grant refuses nobody: a writer that may use the reserve has a large one
+		if w.room != nil && avail < n {
+			avail, w.room.left = avail+w.room.left, 0
+		}
+	}
 	if avail < n {
 		return false
 	}

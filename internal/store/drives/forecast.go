@@ -1,0 +1,94 @@
+package drives
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/blob/redundancy"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// Forecast computes the free space for data with some copies if drives gave up bytes. It uses the capacities that they
+// reported last, and queries none.
+type Forecast struct {
+	t      *Table
+	copies []policy.Copy
+	held   map[fsapi.DriveID]redundancy.DriveUsage
+}
+
+// NewForecast returns the Forecast for data with these copies.
+func NewForecast(ctx context.Context, t *Table, copies []policy.Copy) (Forecast, error) {
+	sum, err := t.tally.Summary(ctx)
+	return Forecast{t, copies, sum.Drives}, err
+}
+
+// With returns the free space after drives have given up so many bytes, and with evicted all their evictable copies. An
+// evictable copy can always take the place of others.
+func (f Forecast) With(ctx context.Context, freed map[fsapi.DriveID]int64, evicted bool) local.FreeSpace {
+	return availableWith(ctx, f.t, f.copies, func(id fsapi.DriveID) int64 {
+		rec, c, more := f.t.recs[id], f.t.capacities[id].cap, freed[id]
+		if evicted || !slices.ContainsFunc(f.copies, func(c policy.Copy) bool { return c.Tier == rec.Tier && !c.Evictable }) {
+			more += f.held[id].Evictable.Bytes
+		}
+		switch { // a drive that is beyond its limit must first get back to it
+		case c.Avail > 0:
+		case isCapped(&rec, c):
+			return 0
+		case rec.Quota > 0:
+			more -= max(c.Used-rec.Quota, 0)
+		case rec.Kind == KindDir:
+			more -= max(cmp.Or(rec.Reserve, dir.DefaultReserve)-(c.Total-c.Used), 0)
+		}
+		return max(more, 0)
+	})
+}
+
+// isCapped reports whether a bucket is full by its provider's word. Nothing says how much deleting would help, if at all.
+func isCapped(rec *meta.DriveRecord, c drive.Capacity) bool {
+	return rec.Kind == KindBucket && c.Avail == 0 && (rec.Quota == 0 || c.Used < rec.Quota)
+}
+
+// Size returns the bytes of data that the smallest tier with a permanent copy has room for, used or not.
+func (f Forecast) Size(ctx context.Context) int64 {
+	all := map[fsapi.DriveID]int64{}
+	for id, u := range f.held {
+		all[id] = u.Parts.Bytes
+	}
+	return f.With(ctx, all, false).AllCopies
+}
+
+// Short returns the drives whose lack of space keeps so many bytes from getting all their permanent copies. unreachable
+// names a drive on any tier of the copies that cannot be read or relied on (D17); "": there is none.
+func (f Forecast) Short(ctx context.Context, bytes int64) (short []fsapi.DriveID, unreachable string) {
+	places := f.t.Places()
+	for _, c := range f.copies {
+		lacks := !c.Evictable && Forecast{f.t, []policy.Copy{c}, f.held}.With(ctx, nil, false).AllCopies < bytes
+		enough := (bytes + 2*f.t.o.Space.JournalBytes(ctx)) * int64(c.Width()) // the drives may share a disk
+		for id, p := range places {
+			rec, _ := f.t.Record(id)
+			switch last, known := f.t.LastCapacity(id); {
+			case rec.Tier != c.Tier || !f.t.Wanted(rec).Writable() || f.t.Successor(id) != 0:
+			case !p.Available:
+				unreachable = max(unreachable, rec.Name)
+			case lacks && known && last.Avail < enough && !isCapped(&rec, last):
+				short = append(short, id)
+			}
+		}
+	}
+	return short, unreachable
+}
+
+// Usage returns the used bytes that some drives reported last, and the bytes of the segments that are recorded on them.
+func (f Forecast) Usage(ids []fsapi.DriveID) (reported, recorded int64) {
+	for _, id := range ids {
+		c, _ := f.t.LastCapacity(id)
+		reported, recorded = reported+c.Used, recorded+f.held[id].Parts.Bytes
+	}
+	return reported, recorded
+}

@@ -1,0 +1,275 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// A file's size says little about the space that deleting it frees: it may be compressed, on another tier, or share its chunks.
+// So a census counts chunks, and only those whose references are all expendable. It records the bytes of each segment that
+// are still needed, a figure that stays right when the trash expires or is emptied.
+//
+// New entries of the trash are added when somebody asks. Other changes, such as a restore, show after a recount, which
+// runs for at most 1/trashShare of the time. Nothing is counted unless somebody asks (D26), and nothing is deleted on the
+// strength of an old count.
+
+const (
+	// countTimeout is how long statfs waits for a count. It waits longer on a store that is short of space, where a
+	// program may delete files because of a low figure.
+	countTimeout, shortCountTimeout = 500 * time.Millisecond, 5 * time.Second
+	// quickRecount is how long a recount may take for statfs to wait for it, and how long recounts may run without a pause.
+	quickRecount = 100 * time.Millisecond
+	// maxSharedChunks bounds the memory of a census to about 30 MB. Further shared chunks count as needed.
+	maxSharedChunks = 1 << 17
+)
+
+// holder is what must be deleted to end a reference: an entry of the trash, a range of snapshots, or both.
+type holder struct {
+	v              *Volume
+	ino            fsapi.Ino
+	deleted        int64 // Unix nanoseconds
+	oldest, newest fsapi.SnapshotID
+}
+
+// sharedChunks finds the chunks whose references have all been seen.
+type sharedChunks map[fsapi.Location]*sharedChunk
+
+type sharedChunk struct {
+	refs, seen int64
+	holders    []holder
+}
+
+// see returns the holders of a chunk if r is its last reference, and otherwise nil.
+func (m sharedChunks) see(r meta.ExpendableRef, h holder) []holder {
+	c := m[r.Loc]
+	if c == nil || c.refs != r.Refs { // those that were seen may have ended
+		c = &sharedChunk{refs: r.Refs}
+	}
+	if c.seen++; len(c.holders) == 0 || c.holders[len(c.holders)-1] != h {
+		c.holders = append(c.holders, h)
+	}
+	if c.seen == c.refs {
+		delete(m, r.Loc)
+		return c.holders
+	}
+	if len(m) < maxSharedChunks {
+		m[r.Loc] = c
+	}
+	return nil
+}
+
+// trashCursor reads a volume's trash from its oldest entry.
+type trashCursor struct {
+	meta.Expendable
+	v     *Volume
+	page  []meta.TrashEntry // read ahead; its user removes the first
+	last  *meta.TrashEntry
+	inUse []meta.TrashEntry // passed over, because they were open or dirty
+}
+
+// fill reports whether page has an entry.
+func (c *trashCursor) fill(ctx context.Context) (ok bool, err error) {
+	if len(c.page) == 0 {
+		if c.page, err = c.Trash(ctx, c.last); len(c.page) > 0 {
+			c.last = &c.page[len(c.page)-1]
+		}
+	}
+	return err == nil && len(c.page) > 0, err
+}
+
+// readRest calls fn for the references of the entries that it has not reported yet, and returns the bytes that they use.
+func (c *trashCursor) readRest(ctx context.Context, fn func(meta.ExpendableRef)) (bytes int64, err error) {
+	for c.page, c.inUse = append(c.inUse, c.page...), nil; ; {
+		if ok, err := c.fill(ctx); !ok {
+			return bytes, err
+		}
+		e, report := c.page[0], fn
+		if open, dirty := (local.Deleted{FS: c.v.Local}).InUse(e.Ino); open || dirty {
+			c.inUse, report = append(c.inUse, e), func(meta.ExpendableRef) {}
+		}
+		c.page = c.page[1:]
+		used, err := c.OfTrashed(ctx, e.Ino, report)
+		if bytes += used; err != nil {
+			return bytes, err
+		}
+	}
+}
+
+// census is one count of the expendable data. Not for concurrent use.
+type census struct {
+	shared          sharedChunks
+	needed, changed map[fsapi.SegmentID]int64 // changed is what upkeep has not been told
+	trash           map[*Volume]*trashCursor
+	trashWrites     uint64 // meta.Trackers.TrashWrites before the cursors last reached the end
+	surplus         upkeep.DriveBytes
+}
+
+func (c *census) add(r meta.ExpendableRef) {
+	if c.shared.see(r, holder{}) == nil {
+		return
+	}
+	id, needed := r.Loc.Segment, r.SegmentLive
+	if n, ok := c.needed[id]; ok {
+		needed = min(needed, n)
+	}
+	c.needed[id] = max(needed-int64(r.Loc.Length), 0)
+	c.changed[id] = c.needed[id]
+}
+
+// spaceCounter keeps a census current. Safe for concurrent use.
+type spaceCounter struct {
+	s *Space
+
+	recounting soloTask // may wait for updating
+	updating   soloTask
+	census     *census                   // nil before the first; owned by updating
+	released   map[fsapi.VolumeID]uint64 // meta.VolumeChanges.Removals before the last release; owned by updating
+
+	mu        sync.Mutex               // guards the rest
+	sum       upkeep.DriveBytes        // never changed, only replaced
+	trashBase map[fsapi.VolumeID]int64 // the bytes in the trash when meta.VolumeChanges.TrashBytes was 0; nil before the first census
+	seq       kv.Seq                   // before the last recount
+	took      time.Duration            // of the last recount
+	next      time.Time                // earliest start of the next
+}
+
+// current returns the bytes that the drives can give up, besides evictable copies. After timeout or an error it returns
+// the last figures.
+func (c *spaceCounter) current(ctx context.Context, timeout time.Duration) upkeep.DriveBytes {
+	expired := c.s.o.Clock.After(timeout)
+	var err error
+	if due, quick := c.isRecountDue(); due && quick {
+		err = c.recounting.run(ctx, expired, c.recount)
+	} else if due {
+		c.recounting.tryStart(c.recount)
+	}
+	if err == nil {
+		_ = c.updating.run(ctx, expired, c.update) // upkeep meets and reports the same errors
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.sum
+}
+
+func (c *spaceCounter) isRecountDue() (due, quick bool) {
+	seq, now := c.s.o.Engine.LastSeq(), c.s.o.Clock.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	wait := c.next.Sub(now)
+	return seq != c.seq && (wait <= 0 || wait > trashShare*c.took), c.took < quickRecount // the clock may have been set back
+}
+
+// trashOf returns the bytes that the files in a volume's trash use, if it gives way.
+func (c *spaceCounter) trashOf(vol fsapi.VolumeID) int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.trashBase == nil || !c.s.o.Config.GC.TrashGivesWay {
+		return 0
+	}
+	return max(c.trashBase[vol]+c.s.o.Meta.Trackers().Volume(vol).TrashBytes.Load(), 0)
+}
+
+// recount replaces the census, if that is due.
+func (c *spaceCounter) recount(ctx context.Context) (err error) {
+	if due, _ := c.isRecountDue(); !due {
+		return nil
+	}
+	o := c.s.o
+	if err := c.updating.run(ctx, nil, c.update); err != nil { // or dead chunks would count as needed
+		return err
+	}
+	seq, begun, base := o.Engine.LastSeq(), o.Clock.Now(), map[fsapi.VolumeID]int64{}
+	n := &census{shared: sharedChunks{}, needed: map[fsapi.SegmentID]int64{}, changed: map[fsapi.SegmentID]int64{}, trash: map[*Volume]*trashCursor{}}
+	for _, v := range c.s.changeable() {
+		spare, failed := c.s.volumes.scheduled.spare(ctx, v)
+		if failed == nil {
+			n.trash[v], base[v.ID], failed = c.s.eachExpendable(ctx, v, spare, n.add)
+			base[v.ID] -= o.Meta.Trackers().Volume(v.ID).TrashBytes.Load()
+		}
+		err = cmp.Or(err, IgnoreNotExist(failed))
+	}
+	if err == nil {
+		n.surplus, err = o.Upkeep.Space.Surplus(ctx, n.needed)
+	}
+	took := o.Clock.Now().Sub(begun).Abs()
+	if err == nil {
+		err = c.updating.run(ctx, nil, func(ctx context.Context) error {
+			c.census, n.changed = n, map[fsapi.SegmentID]int64{}
+			return cmp.Or(o.Upkeep.Space.SetNeeded(ctx, n.needed, true), c.update(ctx))
+		})
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	saved := min(max(begun.Sub(c.next), 0), trashShare*quickRecount)
+	if c.took, c.next = took, begun.Add(trashShare*took-saved); err == nil {
+		c.seq, c.trashBase = seq, base
+	} else if ctx.Err() == nil {
+		o.Log.Warn("cannot count the space of deleted files", "err", err)
+	}
+	return err
+}
+
+// update counts the deletions since its last call.
+func (c *spaceCounter) update(ctx context.Context) error {
+	o, vols, removed := c.s.o, c.s.changeable(), false
+	for _, v := range vols {
+		if n := o.Meta.Trackers().Volume(v.ID).Removals.Load(); n != c.released[v.ID] {
+			local.Deleted{FS: v.Local}.Release()
+			c.released[v.ID], removed = n, true
+		}
+	}
+	// Not through upkeep, whose lock is held while it waits for drives. If the metadata takes no changes, the rest still counts.
+	for more, err := removed, error(nil); more && err == nil; {
+		_, more, err = o.Meta.SweepChunks(ctx, 1<<16)
+	}
+	sum := upkeep.DriveBytes{}
+	if n := c.census; n != nil {
+		if err := c.addNewTrash(ctx, n, vols); err != nil {
+			return err
+		}
+		sum.Add(1, n.surplus)
+	}
+	garbage, err := o.Upkeep.Space.Garbage(ctx)
+	if err != nil {
+		return err
+	}
+	sum.Add(1, garbage)
+	if slices.ContainsFunc(slices.Collect(maps.Keys(c.sum)), func(id fsapi.DriveID) bool { return sum[id] < c.sum[id] }) {
+		err = o.Drives.RefreshCapacity(ctx, o.Drives.Awake()) // it may have become free space
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sum = sum
+	return err
+}
+
+func (c *spaceCounter) addNewTrash(ctx context.Context, n *census, vols []*Volume) error {
+	o := c.s.o
+	if !o.Config.GC.TrashGivesWay {
+		return nil
+	}
+	writes := o.Meta.Trackers().TrashWrites()
+	for _, v := range vols {
+		if n.trash[v] == nil {
+			n.trash[v] = c.s.trashCursor(v)
+		}
+		if t := n.trash[v]; writes != n.trashWrites || len(t.inUse) > 0 {
+			if _, err := t.readRest(ctx, n.add); err != nil {
+				return err
+			}
+		}
+	}
+	changed := n.changed
+	n.trashWrites, n.changed = writes, map[fsapi.SegmentID]int64{}
+	return o.Upkeep.Space.SetNeeded(ctx, changed, false)
+}
