@@ -119,7 +119,7 @@ func New(o Options) *API {
 		tokens:    &tokenAdmin{tokens: o.Tokens, grants: rights},
 		users:     &userAdmin{users: o.Users, access: o.Access, grants: rights},
 		quotas:    &quotaAdmin{config: cfg, meta: o.Meta, volumes: o.Volumes, users: o.Users, nodes: o.Nodes, routes: o.Routes, failover: o.Failover},
-		Metadata:  &Metadata{engine: o.Engine, meta: o.Meta, upkeep: o.Upkeep, budget: o.Budget, volumes: o.Volumes, backups: o.Backups, routes: o.Routes, failover: o.Failover},
+		Metadata:  &Metadata{engine: o.Engine, drives: table, meta: o.Meta, upkeep: o.Upkeep, budget: o.Budget, volumes: o.Volumes, backups: o.Backups, routes: o.Routes, failover: o.Failover},
 		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
 		server:    serverAdmin{users: o.Users, shares: o.Shares},
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/backup"
+	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
@@ -21,6 +22,7 @@ import (
 type Metadata struct {
 	engine   kv.Engine
 	meta     *meta.Store
+	drives   *drives.Table
 	upkeep   *upkeep.Upkeep
 	budget   *local.Budget
 	volumes  *volumes.Table
@@ -30,6 +32,7 @@ type Metadata struct {
 }
 
 func (h *Metadata) flush(ctx context.Context, _ api.Empty) (api.Empty, error) {
+	h.drives.ProbeSoon() // a bucket may have returned during its backoff
 	for _, v := range h.volumes.All() {
 		if err := v.Local.Syncfs(ctx); err != nil {
 			return api.Empty{}, err
