@@ -24,8 +24,8 @@ var (
 	// ErrChanged means that a file was changed or removed while it was read. The bytes read so far are of one version.
 	// Open the file again, or read it from a snapshot.
 	ErrChanged = errors.New("file changed while it was read")
-	// ErrUnavailable means that the server cannot be reached, has stopped, or has no leader. A change that fails with
-	// it may have been carried out.
+	// ErrUnavailable means that the server or its storage cannot be reached, or that it has stopped or has no leader.
+	// A change that fails with it may have been carried out.
 	ErrUnavailable = errors.New("server unavailable")
 	// ErrEventsLost means that the server no longer has the events at a position. See [Volume.Events].
 	ErrEventsLost = errors.New("events are no longer retained")
@@ -83,7 +83,7 @@ func classify(ctx context.Context, err error) error {
 		where, _, _ := strings.Cut(err.Error(), ": ")
 		where, _, _ = strings.Cut(where, ". ")
 		return &classified{where, []error{ErrUnavailable}}
-	case rest.Unavailable(err):
+	case rest.Unavailable(err), errors.Is(err, fsapi.CodeOutage):
 		return &classified{err.Error(), []error{ErrUnavailable}}
 	}
 	kind := fsapi.KindOf(err)

@@ -245,7 +245,7 @@ func (c *Client) responseError(resp *http.Response) error {
 		return fsapi.Errorf(fsapi.Unauthorized, "%s does not know this token: check that it belongs to that server and was not deleted (`strake token list` there); `strake token create NAME` makes a new one", c.where)
 	}
 	if json.Unmarshal(b, &e) == nil && e.Message != "" {
-		return errorOf(&e)
+		return errorOf(resp.StatusCode, &e)
 	}
 	if resp.StatusCode == http.StatusBadRequest && bytes.Contains(b, []byte("HTTP request to an HTTPS server")) {
 		return fsapi.Errorf(fsapi.Invalid, "%s speaks HTTPS only: write --server https://HOST:PORT", c.where)
@@ -256,8 +256,12 @@ func (c *Client) responseError(resp *http.Response) error {
 	return c.otherServer(resp.Header, resp.Status)
 }
 
-func errorOf(e *api.Error) error {
-	return api.WithReport(fsapi.InField(e.Field, &fsapi.Error{Kind: fsapi.Kind(e.Code), Msg: e.Message}), e.Report)
+func errorOf(status int, e *api.Error) error {
+	err := &fsapi.Error{Kind: fsapi.Kind(e.Code), Msg: e.Message}
+	if status == http.StatusServiceUnavailable && err.Kind == fsapi.IO {
+		err.Code = fsapi.CodeOutage
+	}
+	return api.WithReport(fsapi.InField(e.Field, err), e.Report)
 }
 
 // Call sends req as the endpoint wants it (query for GET and DELETE, else JSON)

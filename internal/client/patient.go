@@ -154,7 +154,7 @@ func replay(o *api.CommandOutcome, read func(*http.Response) (bool, error)) erro
 	}
 	var e api.Error
 	if o.Status >= 400 && json.Unmarshal([]byte(o.Body), &e) == nil {
-		return errorOf(&e)
+		return errorOf(o.Status, &e)
 	}
 	_, err := read(&http.Response{StatusCode: o.Status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(o.Body))})
 	return err
