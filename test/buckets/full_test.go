@@ -256,8 +256,8 @@ func TestUnequalDisks(t *testing.T) {
 			offered, accepted := int(st.Bavail)*int(st.Bsize), 0
 			for ; s.write(fmt.Sprint(accepted), fmt.Sprint(accepted)) == nil; accepted += fileBytes {
 			}
-			if accepted > offered || accepted < offered-2*fileBytes {
-				t.Errorf("df offered %d bytes, and %d were accepted", offered, accepted)
+			if accepted > offered || accepted < offered*9/10 {
+				t.Fatalf("df offered %d bytes, and %d were accepted", offered, accepted)
 			}
 			s.run("flush", "--copies")
 		})

@@ -192,6 +192,11 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, more fun
 			r.MinCopies = UnknownCapacity // a write fails at the drives, once they respond
 			continue
 		}
+		if c.Width() > 1 && len(on) > c.Width() {
+			for i := range on { // the last bytes of several drives do not add up to a part
+				on[i].free = max(on[i].free-smallestSegment/int64(max(c.K, 1)), 0)
+			}
+		}
 		apart := int64(UnknownCapacity)
 		if t.o.Voter != nil {
 			apart = writableApart(c, t.o.NodesNeeded(copies, c.Tier), on)
@@ -209,6 +214,9 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, more fun
 	r.AllCopies = min(r.AllCopies, r.MinCopies)
 	return r
 }
+
+// smallestSegment is the bytes for which placement wants room at least.
+const smallestSegment = 1 << 20
 
 // acceptable is how many bytes of a copy writers may add. An unreachable drive may cost a segment a part, but a full one may not
 // (D25, D30), unless the policy sets its own minimum. With failover, a full node is one of the failures that writes must survive.
