@@ -233,3 +233,10 @@ func TestFailedDrill(t *testing.T) {
 		}
 	}
 }
+
+func TestUnreachableDriveNeedsNoFurtherOne(t *testing.T) {
+	got := survival.Judge(&survival.Store{Unreachable: 1, Failures: []survival.Failure{{Kind: api.LossDisk, Key: "a"}}})
+	if remedy := got.Weaknesses[0].Remedy; !strings.HasPrefix(remedy, "Bring back") {
+		t.Error(remedy)
+	}
+}

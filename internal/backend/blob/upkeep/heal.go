@@ -122,8 +122,22 @@ func (h *healer) runHeal(ctx context.Context, t *job.Task) error {
 	if err := h.healAll(ctx, t, &m, tried); err != nil {
 		return err
 	}
+	if len(h.unconfirmed()) == 0 {
+		return nil
+	}
+	if err := t.Advance(ctx, []byte("recheck"), 0, 0); err != nil {
+		return err
+	}
 	outage := h.recheck(ctx)
 	return errors.Join(h.healAll(ctx, t, &m, tried), outage)
+}
+
+// healPriority lets repairs go before the recheck, which may read a whole drive (D26). Only the recheck sets a cursor.
+func healPriority(cursor []byte) int {
+	if len(cursor) > 0 {
+		return 0
+	}
+	return topPriority(nil)
 }
 
 // healAll repairs the healable segments that are not in tried, and adds them to it.

@@ -33,7 +33,7 @@ const (
 func (u *Upkeep) jobKinds() []job.Kind {
 	return []job.Kind{
 		{Name: JobRescue, Priority: topPriority, Run: u.runRescue, Help: "Rebuild missing parts of segments that would not survive another drive failure."},
-		{Name: JobHeal, Retry: job.RetryFromStart, Priority: topPriority, Run: u.healer.runHeal, Help: "Repair the damaged copies that reads and scrubs have left."},
+		{Name: JobHeal, Retry: job.RetryFromStart, Lane: reservedLane, Priority: healPriority, Run: u.healer.runHeal, Help: "Repair the damaged copies that reads and scrubs have left."},
 		{Name: JobRepair, Priority: passPriority, Usage: "DRIVE", CheckArgs: checkDriveArgs, Run: u.runRepair, Help: "Rebuild the data of a lost or retired drive."},
 		{Name: JobEvacuate, Lane: reservedLane, Usage: "DRIVE", CheckArgs: checkDriveArgs, Run: u.runEvacuate, Help: "Move the data of a draining drive to other drives."},
 		{Name: JobReplace, Priority: passPriority, Usage: "DRIVE BY", CheckArgs: checkReplaceArgs, Run: u.runReplace, Help: "Copy or rebuild the data of a drive on its replacement, then remove the old drive."},
