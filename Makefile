@@ -80,6 +80,7 @@ kubernetes: build ## the Helm chart on a real Kubernetes of one node; needs root
 
 buckets: build ## conformance and a store's whole life on real Ceph, Garage, SeaweedFS and MinIO (ONLY=Ceph for one); needs root, and installs them
 	@tools/needs buckets
+	@tools/needs acceptance
 	STRAKE_BUCKETS=1 STRAKE_BIN=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 1h -run '^Test$(ONLY)' ./test/buckets
 
 s3-tests: build ## Ceph's s3-tests, from the checkout S3TESTS=DIR (PYTHON=PROGRAM has its requirements); writes test/s3tests/README.md

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
@@ -183,9 +184,20 @@ func startSeaweedFS(t *testing.T) {
 	createBucket(t, harness.Start(t, cmd))
 }
 
-func startMinIO(t *testing.T) {
+// startMinIO returns a function that kills the service, and starts it again after a pause.
+func startMinIO(t *testing.T) (restart func(pause time.Duration)) {
 	t.Log(run(t, "minio", "--version"))
-	cmd := exec.Command("minio", "server", "--address", address, t.TempDir())
-	cmd.Env = append(os.Environ(), "MINIO_CI_CD=1", "MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_ROOT_USER="+accessKey, "MINIO_ROOT_PASSWORD="+secretKey)
-	createBucket(t, harness.Start(t, cmd))
+	dir := t.TempDir()
+	start := func() *harness.Process {
+		cmd := exec.Command("minio", "server", "--address", address, dir)
+		cmd.Env = append(os.Environ(), "MINIO_CI_CD=1", "MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_ROOT_USER="+accessKey, "MINIO_ROOT_PASSWORD="+secretKey)
+		return harness.Start(t, cmd)
+	}
+	minio := start()
+	createBucket(t, minio)
+	return func(pause time.Duration) {
+		minio.Kill()
+		time.Sleep(pause)
+		minio = start()
+	}
 }
