@@ -148,3 +148,8 @@ func says(err error, words string) bool {
 	var text streamError
 	return errors.As(err, &text) && strings.Contains(string(text), words)
 }
+
+// isRetryable reports whether an HTTP door has answered 503.
+func isRetryable(err error) bool {
+	return errors.Is(err, fsapi.CodeOutage) || errors.Is(err, public.ErrUnavailable)
+}

@@ -125,13 +125,14 @@ func tourOf(seed int, kind string) []string {
 	if kind == cluster && seed%64 == 32 {
 		return strings.Fields("put create slow-node put full-nodes read-all")
 	}
+	badDay := map[string]string{small: " record", cloud: " bucket-outage bucket-cap", bucket: " bucket-outage bucket-cap"}[kind]
 	return strings.Fields([]string{
 		fillVolume + "restart trash-restore",
 		fillVolume + "evacuate replace-drive volume-delete",
 		"dirty-rename dirty-link dirty-copy dirty-put dirty-truncate dirty-chmod dirty-remove dirty-snapshot dirty-over-quota dirty-chown",
 		"create race-writes race-names race-writes race-names",
 		"create chmod setxattr setxattr symlink symlink snapshot symlink-rename removexattr chmod symlink-remove",
-	}[seed%5])
+	}[seed%5] + badDay)
 }
 
 // playTour draws each operation until a step applies. A tour that creates a volume continues there. It reports whether

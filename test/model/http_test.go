@@ -177,6 +177,8 @@ func exchange(m *machine, req *http.Request) ([]byte, http.Header, error) {
 		cause = errors.Join(syscall.EPERM, cause)
 	case http.StatusInsufficientStorage:
 		cause = errors.Join(syscall.EDQUOT, cause)
+	case http.StatusServiceUnavailable:
+		cause = errors.Join(fsapi.CodeOutage, cause)
 	case http.StatusBadRequest:
 		cause = errors.Join(syscall.EINVAL, cause)
 	}

@@ -24,6 +24,7 @@ import (
 
 	public "github.com/strakefs/strake/client"
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/test/servers"
 )
 
 const subnet, loopback = "10.20.0.", "127.0.0.1"
@@ -188,23 +189,26 @@ const (
 )
 
 // serveBucket starts an S3 server whose one bucket is the directory dir, with a file for each object.
-func serveBucket(w *world, dir string) error {
+// Stores reach it through w.provider.
+func serveBucket(w *world, dir string) (err error) {
+	const behindProxy = loopback + ":7071"
 	objects := w.root + "/objects"
 	if err := errors.Join(os.MkdirAll(objects+"/bucket", 0o755), os.Symlink(objects+"/bucket", dir)); err != nil {
 		return err
 	}
-	cmd := exec.Command(w.s3Program, "--access", bucketKey, "--secret", bucketKey, "--port", bucketAddress, "--quiet", "posix", objects)
+	cmd := exec.Command(w.s3Program, "--access", bucketKey, "--secret", bucketKey, "--port", behindProxy, "--quiet", "posix", objects)
 	if _, err := w.processes.start(cmd, objects+".out"); err != nil {
 		return err
 	}
 	w.await("the S3 server listens", func() error {
-		c, err := net.Dial("tcp", bucketAddress)
+		c, err := net.Dial("tcp", behindProxy)
 		if err != nil {
 			return err
 		}
 		return c.Close()
 	})
-	return nil
+	w.provider, err = servers.NewSwitch(bucketAddress, behindProxy)
+	return err
 }
 
 // machine is a host with a network namespace, a disk for its data directory, and drives.

@@ -27,6 +27,7 @@ type operation struct {
 var (
 	oneMachine = []string{single, small, cloud}
 	withDrives = []string{single, small, cloud, cluster}
+	withBucket = []string{cloud, bucket}
 	anyDoor    = can[door]
 )
 
@@ -171,6 +172,7 @@ var operations = []operation{
 
 	{name: "churn", feature: "space", weight: 2, stores: []string{small}, run: churn},
 	{name: "fill", feature: "space", weight: 2, stores: []string{small}, run: fill},
+	{name: "record", feature: "space", weight: 2, stores: []string{small}, draw: drawHow("24h", "24h", "off"), run: record},
 
 	{name: "upgrade", run: upgrade},
 	{name: "restart", feature: "crashes", weight: 2, draw: drawNode("kill", "kill", "stop"), run: restart},
@@ -187,6 +189,8 @@ var operations = []operation{
 	{name: "damage", feature: faults, weight: 8, stores: withDrives, draw: drawDamage, run: damageFile},
 
 	{name: "outage", feature: "disasters", weight: 1, stores: withDrives, door: canStore, draw: drawOutage, run: outage},
+	{name: "bucket-outage", feature: "disasters", weight: 2, stores: withBucket, door: canStore, via: can[lister], draw: drawHow("reset", "503"), run: bucketOutage},
+	{name: "bucket-cap", feature: "disasters", weight: 2, stores: withBucket, door: can[putter], run: bucketCap},
 	{name: "full-disk", feature: "disasters", weight: 1, stores: withDrives, door: can[putter], draw: drawFullDisk, run: fullDisk},
 	{name: "full-nodes", feature: "disasters", stores: []string{cluster}, draw: drawFullDisk, run: fullNodes},
 	{name: "slow-node", feature: "disasters", stores: []string{cluster}, door: can[putter], draw: drawFullDisk, run: slowNode},

@@ -84,6 +84,7 @@ func fullDisk(w *world, s step) error {
 	if err := errors.Join(makeInbox(w, s.how), complete(w, s), fillDisk(full.disk)); err != nil {
 		return err
 	}
+	w.forgetTrash()
 	const name = inboxDir + "/f"
 	data := w.freshContent()
 	check := func() error { return checkStored(w, name, data) }

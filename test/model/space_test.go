@@ -28,6 +28,7 @@ func churn(w *world, _ step) error {
 		return err
 	}
 	const db, page = scratchDir + "/db", 256 << 10
+	w.forgetTrash()
 	err = m.create(db, nil, false)
 	for i := 0; err == nil && i < smallDisk/page; i++ {
 		err = m.patch(db, i%4*page, content(10_000+i, page), true)
@@ -47,6 +48,7 @@ func fill(w *world, _ step) error {
 	if err = errors.Join(err, syncAll(w)); err != nil {
 		return err
 	}
+	w.forgetTrash()
 	var files []string
 	for err == nil {
 		files = append(files, fmt.Sprint(scratchDir, "/", len(files)))
@@ -75,4 +77,51 @@ func awaitRoom(w *world, m *mount) error {
 		return errors.Join(collect(w, step{}), m.create(probe, data, true), m.remove(probe))
 	})
 	return errors.Join(collect(w, step{}), readAll(w, step{}))
+}
+
+// forgetTrash is for steps that run out of space: the trash may have given way.
+func (w *world) forgetTrash() {
+	for _, v := range w.volumes {
+		clear(v.trash)
+	}
+}
+
+// record acts as a camera recorder, with the trash set to s.how: it writes twice what df offers, and deletes its oldest
+// file whenever df shows no room for three more. Each deletion must show in df, and no write may fail.
+func record(w *world, s step) error {
+	m, err := makeScratch(w)
+	if err = errors.Join(err, complete(w, s), post(w.front, "/v1/admin/policy", api.PolicySet{Path: scratchDir, Policy: "trash=" + s.how})); err != nil {
+		return err
+	}
+	const size = 2 << 20
+	w.forgetTrash()
+	name := func(i int) string { return fmt.Sprint(scratchDir, "/", i) }
+	offered, err := m.available(scratchDir)
+	oldest := 0
+	for i := 0; err == nil && i < 2*offered/size; i++ {
+		var before int
+		if before, err = m.available(scratchDir); err == nil && before < 3*size && oldest < i {
+			err = m.remove(name(oldest))
+			oldest++
+			w.await("df shows the deletion", func() error {
+				after, err := m.available(scratchDir)
+				if err == nil && after < before+size/2 {
+					err = fmt.Errorf("it showed %d bytes, and shows %d", before, after)
+				}
+				return err
+			})
+		}
+		w.fresh++
+		if err := m.create(name(i), content(40_000+w.fresh, size), true); err != nil {
+			return violated("df", "it showed %d bytes, but recording %d failed: %v", before, i, err)
+		}
+	}
+	return errors.Join(err, removeTree(w, scratchDir), emptyTrash(w, s), collect(w, s), readBack(w))
+}
+
+// available returns the free bytes that df shows for a directory.
+func (m *mount) available(dir string) (int, error) {
+	var st syscall.Statfs_t
+	err := m.at(dir, func(local string) error { return syscall.Statfs(local, &st) })
+	return int(st.Bavail) * int(st.Bsize), err
 }

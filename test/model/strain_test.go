@@ -20,6 +20,7 @@ func fullNodes(w *world, s step) error {
 	if len(full) == len(w.nodes) {
 		full = full[1:]
 	}
+	w.forgetTrash()
 	const old = inboxDir + "/old"
 	data := w.freshContent()
 	err := errors.Join(makeInbox(w, s.how), store(w, "rest", old, data), complete(w, s))

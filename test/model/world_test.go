@@ -19,6 +19,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/test/servers"
 )
 
 // Kinds of store.
@@ -39,6 +40,7 @@ type world struct {
 
 	program   string
 	s3Program string
+	provider  *servers.Switch // before the S3 server; nil: the store has no bucket
 	root      string
 	kind      string
 	listen    string      // address of the REST and WebDAV doors
