@@ -296,7 +296,7 @@ type spaceSample struct {
 
 	copies []policy.Copy
 	// Each sample causes at most one call of Options.MakeRoom that works ahead, and one in vain that a write can do without.
-	askedAhead, askedInVain *atomic.Bool
+	askedAhead, exhausted *atomic.Bool
 }
 
 // freeAfter returns the free bytes that remain after all reservations and grow more bytes.
@@ -363,7 +363,7 @@ func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, gr
 	for fs.o.MakeRoom != nil && m.copies != nil {
 		// Space is also given up for a write that could succeed with fewer copies.
 		b := fs.writeback.budget
-		if left := m.freeAfter(b, 0) - (m.MinCopies - m.AllCopies); full == nil && (left >= 0 || m.askedInVain.Load()) {
+		if left := m.freeAfter(b, 0) - (m.MinCopies - m.AllCopies); full == nil && (left >= 0 || m.exhausted.Load()) {
 			if left < MaxSpaceMargin && !m.askedAhead.Swap(true) {
 				_ = fs.o.MakeRoom(ctx, m.copies, 0, false)
 			}
@@ -372,7 +372,7 @@ func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, gr
 		why := fs.o.MakeRoom(ctx, m.copies, withOverhead(b.unstored()+grow), full != nil)
 		var err error
 		if m, err = s.sample(ctx, fs, n, -1); err == nil && why != nil {
-			m.askedInVain.Store(true)
+			m.exhausted.Store(true)
 		}
 		if full == nil {
 			b.spaceReserved.Add(grow) // the new sample does not know of it
