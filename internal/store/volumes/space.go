@@ -226,7 +226,12 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	sh.IsMet = func() bool { return f.With(ctx, sh.Planned, false).AllCopies >= need+margin }
 	sh.helps = func() bool { return f.With(ctx, sh.Planned, false).AllCopies > free }
 	for _, v := range s.volumes.All() {
-		v.Local.ReclaimNow()
+		if d := (local.Deleted{FS: v.Local}); free >= need { // the margin is no reason to take replaced files from their readers
+			d.Release()
+			d.ReleaseSnapshots()
+		} else {
+			v.Local.ReclaimNow()
+		}
 	}
 	reported, recorded := f.Usage(short)
 	for _, source := range s.sources() {

@@ -22,6 +22,9 @@ func (d Deleted) Release() {
 	r.reclaimInodes()
 }
 
+// ReleaseSnapshots does the same for snapshots.
+func (d Deleted) ReleaseSnapshots() { d.FS.reclaimer.reclaimSnapshots() }
+
 // InUse reports whether a file is open, and whether it has data that is not stored yet.
 func (d Deleted) InUse(ino fsapi.Ino) (open, dirty bool) {
 	n := d.FS.names.nodes.pinCached(ino)
