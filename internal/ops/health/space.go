@@ -111,7 +111,7 @@ func makeRoom(ctx context.Context, table *volumes.Table, r *volumeSpace, failove
 		steps += ", empty the trash with " + strings.Join(empty, " and ") + ","
 	}
 	if failover {
-		steps += " and wait until 'strake gc' has freed their space, which takes gc.delay."
+		steps += " and write again."
 	} else {
 		steps += " and run 'strake gc --now'."
 	}

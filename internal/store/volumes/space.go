@@ -225,6 +225,7 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	sh := &shortage{Shortage: upkeep.Shortage{Drives: short, Planned: upkeep.DriveBytes{}}}
 	sh.IsMet = func() bool { return f.With(ctx, sh.Planned, false).AllCopies >= need+margin }
 	sh.helps = func() bool { return f.With(ctx, sh.Planned, false).AllCopies > free }
+	_ = s.volumes.ReclaimDeleted(ctx) // RunReclaim reports the error
 	for _, v := range s.volumes.All() {
 		if d := (local.Deleted{FS: v.Local}); free >= need { // the margin is no reason to take replaced files from their readers
 			d.Release()
