@@ -5,23 +5,31 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
 // newOutages returns the state that the volumes of n share to wait for unavailable storage.
 func newOutages(n *Store) *local.Outages {
-	return &local.Outages{ReadWait: n.Config.Read.OutageWait, Probe: func() { n.Drives.ProbeSoon() }, SyncBlocked: func(copies []policy.Copy, ackRemote bool) error {
-		err := n.Drives.Set.Outage(copies...)
-		for i, c := range copies {
-			if ackRemote && n.Drives.CheckRemoteAck(copies[i:i+1]) == nil {
-				err = cmp.Or(err, n.Drives.Set.Outage(c))
-			}
+	return &local.Outages{
+		ReadWait:    n.Config.Read.OutageWait,
+		Probe:       func() { n.Drives.ProbeSoon() },
+		ReadBlocked: func() error { return drives.ReadsHang(n.Drives) },
+		SyncBlocked: func(copies []policy.Copy, ackRemote bool) error { return syncBlocked(n, copies, ackRemote) },
+	}
+}
+
+func syncBlocked(n *Store, copies []policy.Copy, ackRemote bool) error {
+	err := cmp.Or(n.Drives.Set.Outage(copies...), drives.WritesHang(n.Drives, copies...))
+	for i, c := range copies {
+		if ackRemote && n.Drives.CheckRemoteAck(copies[i:i+1]) == nil {
+			err = cmp.Or(err, n.Drives.Set.Outage(c), drives.WritesHang(n.Drives, c))
 		}
-		if err == nil && n.SharedEngine != nil {
-			if cause := n.SharedEngine.Outage(); cause != nil {
-				err = fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "the metadata cannot be stored: %v", cause)
-			}
+	}
+	if err == nil && n.SharedEngine != nil {
+		if cause := n.SharedEngine.Outage(); cause != nil {
+			err = fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "the metadata is unreachable: %v", cause)
 		}
-		return err
-	}}
+	}
+	return err
 }

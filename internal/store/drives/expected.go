@@ -3,6 +3,7 @@ package drives
 import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 )
 
 // expectedOn lists the drives of a tier that writers may wait for. It leaves out those that need an administrator: dead
@@ -36,4 +37,42 @@ func mayReturnLocked(t *Table, id fsapi.DriveID) bool {
 	f := fsapi.FailureOf(err)
 	passes := f == fsapi.FailureUnavailable || f != fsapi.FailureRefused && f != fsapi.FailureCorrupt && !refuses(err)
 	return passes && fsapi.CodeOf(err) != fsapi.CodeMediaError
+}
+
+// ReadsHang returns an error with fsapi.CodeOutage if reads wait for a drive that hangs: see watch.Drive.Hangs.
+func ReadsHang(t *Table) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, w := range t.watched {
+		if w.Hangs(true) {
+			return errHangs(t.recs[id].Name)
+		}
+	}
+	return nil
+}
+
+// WritesHang returns an error with fsapi.CodeOutage if each of the copies needs a drive that hangs.
+func WritesHang(t *Table, copies ...policy.Copy) (err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range copies {
+		lacking := c.WriteQuorum()
+		for id, w := range t.watched {
+			switch rec := t.recs[id]; {
+			case rec.Tier != c.Tier || !t.Wanted(rec).Writable():
+			case w.Hangs(false):
+				err = errHangs(rec.Name)
+			default:
+				lacking--
+			}
+		}
+		if lacking <= 0 {
+			return nil
+		}
+	}
+	return err
+}
+
+func errHangs(name string) error {
+	return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "drive %s does not answer", name)
 }

@@ -46,7 +46,7 @@ func (f *file) allocate(ctx context.Context, call fsapi.Call, mode vfs.AllocMode
 		}
 	}
 	r := &extentEdit{fs: fs, n: n, off: off, end: off + length, keepSize: mode&vfs.AllocKeepSize != 0, cred: f.cred, call: call}
-	return fs.retryWrite(ctx, &f.cred, n, &f.version, func() error { return f.tryAllocate(ctx, op, r) })
+	return fs.retryWrite(ctx, &f.cred, n, &f.version, func(ctx context.Context) error { return f.tryAllocate(ctx, op, r) })
 }
 
 func (f *file) tryAllocate(ctx context.Context, op allocOperation, r *extentEdit) error {

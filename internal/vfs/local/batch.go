@@ -250,8 +250,9 @@ func (b *batch) commit(again bool) error {
 	b.stored = nil
 	for _, puts := range byPolicy {
 		var st *fsapi.StoredData
-		err := b.m.fs.awaitStorage(b.m.ctx, writeCall, func() (err error) {
-			st, err = b.store(puts, again)
+		err := b.m.fs.awaitStorage(b.m.ctx, writeCall, func(ctx context.Context) (err error) {
+			notePolicy(ctx, puts[0].policy)
+			st, err = b.store(ctx, puts, again)
 			return err
 		})
 		if err != nil {
@@ -273,13 +274,13 @@ func (b *batch) commit(again bool) error {
 }
 
 // store stores content that has one policy.
-func (b *batch) store(puts []*putData, again bool) (*fsapi.StoredData, error) {
+func (b *batch) store(ctx context.Context, puts []*putData, again bool) (*fsapi.StoredData, error) {
 	if puts[0].staged != nil {
 		if st, err := b.storeStaged(puts, again); st != nil || err != nil {
 			return st, err
 		}
 	}
-	ctx, fs := b.m.ctx, b.m.fs
+	fs := b.m.fs
 	bb := fs.o.Blob.NewBatch(ctx, fs.vol, puts[0].policy.class)
 	defer bb.Abort()
 	add := bb.Add

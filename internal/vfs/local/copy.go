@@ -74,7 +74,7 @@ func (f *file) cloneFrom(ctx context.Context, s *cloneSource, off, dstOff, lengt
 		}
 	}
 	var done int64
-	err := f.fs.retryWrite(ctx, &f.cred, f.n, &f.version, func() (err error) {
+	err := f.fs.retryWrite(ctx, &f.cred, f.n, &f.version, func(ctx context.Context) (err error) {
 		done, err = f.cloneExtents(ctx, s, off, dstOff, length)
 		return err
 	})

@@ -229,7 +229,7 @@ func (f *file) writeAs(ctx context.Context, c *fsapi.Cred, p []byte, off int64) 
 	for done < len(p) {
 		var n int
 		var at int64
-		err := f.fs.retryWrite(ctx, c, f.n, &f.version, func() (err error) {
+		err := f.fs.retryWrite(ctx, c, f.n, &f.version, func(ctx context.Context) (err error) {
 			n, at, err = f.writePart(ctx, c, p[done:min(len(p), done+maxAtomicWrite)], off+int64(done))
 			return err
 		})
@@ -250,7 +250,7 @@ func (f *file) writeAs(ctx context.Context, c *fsapi.Cred, p []byte, off int64) 
 
 // retryWrite calls try, which changes the content of n under n.io. If try reports a precondition that it cannot meet
 // under that lock, retryWrite meets it and calls try again. The caller must hold no lock of a node.
-func (fs *FS) retryWrite(ctx context.Context, c *fsapi.Cred, n *node, g *versionGuard, try func() error) (err error) {
+func (fs *FS) retryWrite(ctx context.Context, c *fsapi.Cred, n *node, g *versionGuard, try func(context.Context) error) (err error) {
 	for err == nil {
 		switch err = fs.awaitStorage(ctx, writeCall, try); {
 		case errors.Is(err, errUnsavedVersion):
@@ -258,7 +258,7 @@ func (fs *FS) retryWrite(ctx context.Context, c *fsapi.Cred, n *node, g *version
 		case errors.Is(err, errOtherSession):
 			err = fs.syncOtherSession(ctx, n, c.Call.Session)
 		case errors.Is(err, errStaged):
-			err = fs.awaitStorage(ctx, writeCall, func() error { return fs.writeback.drainStaged(n) })
+			err = fs.awaitStorage(ctx, writeCall, func(context.Context) error { return fs.writeback.drainStaged(n) })
 		default:
 			return err
 		}
@@ -275,7 +275,12 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 	if f.flags&vfs.OpenAppend == 0 && off > fsapi.MaxFileSize-int64(len(p)) {
 		return 0, 0, errTooBig(n.ino)
 	}
-	if err := fs.writeback.budget.admit(ctx, int64(len(p)), func() writerState { return writerStateOf(&fs.writeback, n) }); err != nil {
+	writer := func() writerState {
+		pol, _ := fs.inherited.policyOf(ctx, n) // admitWrite reports an error
+		notePolicy(ctx, pol)
+		return writerStateOf(&fs.writeback, n)
+	}
+	if err := fs.writeback.budget.admit(ctx, int64(len(p)), writer); err != nil {
 		return 0, 0, err
 	}
 	err := fs.admission.admitWrite(ctx, n, writeOffset(off, f.flags&vfs.OpenAppend != 0), int64(len(p)))
@@ -355,7 +360,7 @@ func (f *file) truncateAs(ctx context.Context, c *fsapi.Cred, size int64) error 
 // truncate sets a file's size in memory, and hides the stored extents beyond it. touchTimes sets the times even if the
 // size stays, as Linux does for ftruncate(2) and O_TRUNC but not for truncate(2).
 func (fs *FS) truncate(ctx context.Context, c *fsapi.Cred, n *node, g *versionGuard, size int64, touchTimes bool) error {
-	return fs.retryWrite(ctx, c, n, g, func() error { return fs.tryTruncate(ctx, c, n, g, size, touchTimes) })
+	return fs.retryWrite(ctx, c, n, g, func(ctx context.Context) error { return fs.tryTruncate(ctx, c, n, g, size, touchTimes) })
 }
 
 // tryTruncate is one attempt of truncate: see retryWrite.

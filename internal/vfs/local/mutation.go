@@ -212,7 +212,7 @@ func (m *mutation) run(apply func(x *txOp) error) error {
 // runWithoutRecalls is run that fails if a lease or delegation is in the way.
 func (m *mutation) runWithoutRecalls(apply func(x *txOp) error) error {
 	for droppedOrphans := false; ; {
-		switch err := m.fs.awaitStorage(m.ctx, writeCall, func() error { return m.attempt(apply) }); {
+		switch err := m.fs.awaitStorage(m.ctx, writeCall, func(ctx context.Context) error { return m.attempt(ctx, apply) }); {
 		case err == nil:
 			return nil
 		case errors.Is(err, errRestart):
@@ -226,13 +226,13 @@ func (m *mutation) runWithoutRecalls(apply func(x *txOp) error) error {
 }
 
 // attempt meets the needs that are known so far, in lock order, and runs the transaction.
-func (m *mutation) attempt(apply func(x *txOp) error) error {
+func (m *mutation) attempt(ctx context.Context, apply func(x *txOp) error) error {
 	fs := m.fs
 	slices.SortFunc(m.uses, func(a, b *inodeUse) int { return cmp.Compare(a.ino, b.ino) })
 	m.submitted = false
 	defer m.unlockNodes()
 	for _, u := range m.uses {
-		if err := m.pinAndFlush(u); err != nil {
+		if err := m.pinAndFlush(ctx, u); err != nil {
 			return err
 		}
 	}
@@ -273,7 +273,7 @@ func (m *mutation) attempt(apply func(x *txOp) error) error {
 }
 
 // pinAndFlush meets those needs of an inode that may wait for the drives.
-func (m *mutation) pinAndFlush(u *inodeUse) (err error) {
+func (m *mutation) pinAndFlush(ctx context.Context, u *inodeUse) (err error) {
 	if u.want != 0 && u.n == nil {
 		if u.n, err = m.fs.names.pinNode(m.ctx, u.ino); fsapi.KindOf(err) == fsapi.Stale {
 			u.want, u.deleted = 0, true
@@ -284,9 +284,9 @@ func (m *mutation) pinAndFlush(u *inodeUse) (err error) {
 	switch {
 	case u.want&needQuiesce != 0:
 		u.n.io.Lock()
-		err = m.fs.syncOtherSessionLocked(m.ctx, u.n, m.c.Call.Session)
+		err = m.fs.syncOtherSessionLocked(ctx, u.n, m.c.Call.Session)
 		if err == nil && u.n.hasUncommittedData() {
-			err = flushInterruptibly(m.ctx, &m.fs.writeback, u.n)
+			err = flushInterruptibly(ctx, &m.fs.writeback, u.n)
 		}
 		if err != nil {
 			u.n.io.Unlock()
@@ -297,7 +297,7 @@ func (m *mutation) pinAndFlush(u *inodeUse) (err error) {
 		return m.fs.writeback.flushNodeLocked(u.n)
 	case u.want&needFlush != 0:
 		u.have |= needFlush
-		return flushInterruptibly(m.ctx, &m.fs.writeback, u.n)
+		return flushInterruptibly(ctx, &m.fs.writeback, u.n)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -19,6 +20,9 @@ import (
 // RetryingWait is how long a call waits for storage if its client can be told to retry (vfs.Caller.Retries).
 const RetryingWait = 5 * time.Second
 
+// watchAfter is how long a call may block before the storage is checked.
+const watchAfter = 3 * time.Second
+
 // Bounds of the pause between two attempts.
 const (
 	minOutagePause = 125 * time.Millisecond
@@ -31,8 +35,10 @@ type Outages struct {
 	// ReadWait is how long a read waits. Writes and syncs have no limit.
 	ReadWait time.Duration
 	// SyncBlocked, if set, returns an error with fsapi.CodeOutage while a sync with these copies cannot complete. The
-	// metadata log and uploads retry by themselves, so that such a sync blocks without failing. It must do no I/O.
+	// metadata log and uploads retry by themselves, so that such a sync blocks without failing. It must not block.
 	SyncBlocked func(copies []policy.Copy, ackRemote bool) error
+	// ReadBlocked, if set, returns such an error while reads wait for a drive that does not answer. It must not block.
+	ReadBlocked func() error
 	// Probe, if set, is called again and again while data or calls wait, to have the drives probed. It must not block.
 	Probe func()
 
@@ -49,11 +55,104 @@ const (
 	syncCall
 )
 
-// waitingCall is a call that may have to wait for storage.
+// waitingCall is a call that may have to wait for storage, and the context of its attempts. An attempt can block without
+// failing, so the call is watched from its first use of Done. Calls that never block cost no timer.
 type waitingCall struct {
-	kind   callKind
-	policy *policy.Policy // of a sync; else nil
-	since  time.Time
+	context.Context // the caller's
+	v               *volume
+	kind            callKind
+	ackRemote       bool
+	since           time.Time
+	policy          atomic.Pointer[policy.Policy] // of the data that it stores; nil: not known yet
+
+	once    sync.Once
+	watcher atomic.Pointer[callWatcher] // nil until the first Done
+	ended   atomic.Bool
+}
+
+// callWatcher can end the attempts of a waitingCall.
+type callWatcher struct {
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	timer  *time.Timer
+}
+
+// Done implements context.Context.
+func (c *waitingCall) Done() <-chan struct{} {
+	c.once.Do(func() {
+		w := &callWatcher{ctx: c.Context, cancel: func(error) {}}
+		if c.kind == readCall || vfs.CallerOf(c.Context).Retries {
+			w.ctx, w.cancel = context.WithCancelCause(c.Context)
+		}
+		w.timer = time.AfterFunc(watchAfter, func() { c.watch(w) })
+		c.watcher.Store(w)
+	})
+	return c.current().Done()
+}
+
+// Err implements context.Context.
+func (c *waitingCall) Err() error { return c.current().Err() }
+
+// Value implements context.Context.
+func (c *waitingCall) Value(key any) any { return c.current().Value(key) }
+
+func (c *waitingCall) current() context.Context {
+	if w := c.watcher.Load(); w != nil {
+		return w.ctx
+	}
+	return c.Context
+}
+
+// expired reports whether the call has waited for as long as it may.
+func (c *waitingCall) expired() bool {
+	waited := c.v.now().Sub(c.since)
+	return waited >= RetryingWait && vfs.CallerOf(c.Context).Retries || c.kind == readCall && waited >= c.v.o.Outages.ReadWait
+}
+
+// watch follows a long call, and cancels it if it has expired and the storage is known to be unavailable. One that is merely
+// slow goes on.
+func (c *waitingCall) watch(w *callWatcher) {
+	o := c.v.o.Outages
+	if o.record(c, nil); c.ended.Load() {
+		return
+	}
+	if err := o.blocked(c); err != nil {
+		if o.probe(); c.expired() {
+			w.cancel(err)
+		}
+	}
+	time.AfterFunc(maxOutagePause, func() { c.watch(w) })
+}
+
+// end releases the call, and returns its error.
+func (c *waitingCall) end(err error) error {
+	c.once.Do(func() {})
+	w := c.watcher.Load()
+	if w == nil {
+		return err
+	}
+	c.ended.Store(true)
+	w.timer.Stop()
+	c.v.o.Outages.remove(c)
+	if err != nil && errors.Is(context.Cause(w.ctx), fsapi.CodeOutage) {
+		err = finalError{context.Cause(w.ctx)}
+	}
+	w.cancel(nil)
+	return err
+}
+
+// notePolicy tells the call whose attempt has ctx which drives it is about to wait for. pol may be nil.
+func notePolicy(ctx context.Context, pol *effectivePolicy) {
+	if c, ok := ctx.(*waitingCall); ok && pol != nil {
+		c.policy.CompareAndSwap(nil, &pol.Policy)
+	}
+}
+
+// cachedPolicy returns the policy that n was last seen to have, or nil.
+func cachedPolicy(n *node) *effectivePolicy {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.policy
 }
 
 // Waiting summarizes the calls that wait for storage.
@@ -63,7 +162,7 @@ type Waiting struct {
 	Err                  error     // what that one waits for; nil: no call waits
 }
 
-// Waiting returns the calls that wait now. It does no I/O.
+// Waiting returns the calls that wait now. It does not block.
 func (o *Outages) Waiting() (w Waiting) {
 	o.mu.Lock()
 	calls := maps.Clone(o.calls)
@@ -84,10 +183,13 @@ func (o *Outages) Waiting() (w Waiting) {
 }
 
 func (o *Outages) blocked(c *waitingCall) error {
-	if c.policy == nil || o.SyncBlocked == nil {
-		return nil
+	switch pol := c.policy.Load(); {
+	case c.kind == readCall && o.ReadBlocked != nil:
+		return o.ReadBlocked()
+	case pol != nil && o.SyncBlocked != nil:
+		return o.SyncBlocked(pol.Copies, c.ackRemote)
 	}
-	return o.SyncBlocked(c.policy.Copies, c.policy.Ack == policy.AckRemote)
+	return nil
 }
 
 func (o *Outages) probe() {
@@ -102,7 +204,9 @@ func (o *Outages) record(c *waitingCall, err error) {
 	if o.calls == nil {
 		o.calls = map[*waitingCall]error{}
 	}
-	o.calls[c] = err
+	if !c.ended.Load() {
+		o.calls[c] = cmp.Or(err, o.calls[c])
+	}
 }
 
 func (o *Outages) remove(c *waitingCall) {
@@ -125,90 +229,57 @@ func (v *volume) isDelay(err error) bool {
 	return !final && errors.Is(err, fsapi.CodeOutage)
 }
 
-// awaitStorage calls try until it succeeds or fails with an error that waiting cannot cure. The caller holds no lock.
-func (v *volume) awaitStorage(ctx context.Context, kind callKind, try func() error) error {
-	err := try()
-	if !v.isDelay(err) {
-		return err
-	}
-	c := &waitingCall{kind: kind, since: v.now()}
-	defer v.o.Outages.remove(c)
-	return retryDelayed(ctx, v, c, err, try)
+// awaitStorage calls try until it succeeds or fails with an error that waiting cannot cure. The context that try gets is
+// valid only until awaitStorage returns. The caller holds no lock.
+func (v *volume) awaitStorage(ctx context.Context, kind callKind, try func(context.Context) error) error {
+	return retryDelayed(&waitingCall{Context: ctx, v: v, kind: kind, since: v.now()}, try)
 }
 
 // awaitRead is awaitStorage for a read. The kernel repeats a failed read at once, which must not wait again: gaveUpAt
 // remembers for a handle when it has waited in vain.
-func awaitRead(ctx context.Context, v *volume, gaveUpAt *atomic.Int64, try func() error) (err error) {
-	began := v.now()
-	if err = try(); !v.isDelay(err) || began.Sub(time.Unix(0, gaveUpAt.Load())).Abs() < maxOutagePause {
-		return err
+func awaitRead(ctx context.Context, v *volume, gaveUpAt *atomic.Int64, try func(context.Context) error) error {
+	c := &waitingCall{Context: ctx, v: v, kind: readCall, since: v.now()}
+	repeated := v.o.Outages != nil && c.since.Sub(time.Unix(0, gaveUpAt.Load())).Abs() < maxOutagePause
+	if repeated {
+		c.since = c.since.Add(-v.o.Outages.ReadWait)
 	}
-	c := &waitingCall{kind: readCall, since: began}
-	defer v.o.Outages.remove(c)
-	if err = retryDelayed(ctx, v, c, err, try); errors.Is(err, fsapi.CodeOutage) {
+	err := retryDelayed(c, try)
+	if !repeated && errors.Is(err, fsapi.CodeOutage) {
 		gaveUpAt.Store(v.now().UnixNano())
 	}
 	return err
 }
 
-// retryDelayed continues a call whose first attempt has returned err.
-func retryDelayed(ctx context.Context, v *volume, c *waitingCall, err error, try func() error) error {
-	for pause := minOutagePause; v.isDelay(err); pause = min(2*pause, maxOutagePause) {
-		v.o.Outages.probe()
-		waited, retries := v.now().Sub(c.since), vfs.CallerOf(ctx).Retries
-		switch {
-		case retries && waited >= RetryingWait, c.kind == readCall && waited >= v.o.Outages.ReadWait:
-			return finalError{err}
-		case !retries && ctx.Done() == nil: // a cleanup, which not even a shutdown could end
-			return finalError{err}
+// awaitSync is awaitStorage for a sync of data with the given policy.
+func awaitSync(ctx context.Context, v *volume, pol *policy.Policy, try func(context.Context) error) error {
+	c := &waitingCall{Context: ctx, v: v, kind: syncCall, ackRemote: pol.Ack == policy.AckRemote, since: v.now()}
+	c.policy.Store(pol)
+	return retryDelayed(c, try)
+}
+
+// retryDelayed makes the attempts of c, and ends it.
+func retryDelayed(c *waitingCall, try func(context.Context) error) error {
+	v, o := c.v, c.v.o.Outages
+	if o == nil {
+		return try(c.Context)
+	}
+	for pause := minOutagePause; ; pause = min(2*pause, maxOutagePause) {
+		err := try(c)
+		if !v.isDelay(err) {
+			return c.end(err)
 		}
-		v.o.Outages.record(c, err)
+		o.probe()
+		isCleanup := c.Context.Done() == nil && !vfs.CallerOf(c).Retries // not even a shutdown could end it
+		if isCleanup || c.expired() {
+			return c.end(finalError{err})
+		}
+		o.record(c, err)
 		select {
 		case <-v.o.Clock.After(pause):
-		case <-ctx.Done():
-			return vfs.Interrupted(ctx)
+		case <-c.Done():
+			return c.end(vfs.Interrupted(c))
 		case <-v.stop:
-			return v.errClosed()
-		}
-		err = try()
-	}
-	return err
-}
-
-// awaitSync is awaitStorage for a sync, which may also block within an attempt: see Outages.SyncBlocked.
-func awaitSync(ctx context.Context, v *volume, pol *policy.Policy, try func(context.Context) error) error {
-	o := v.o.Outages
-	if o == nil {
-		return try(ctx)
-	}
-	c := &waitingCall{kind: syncCall, policy: pol, since: v.now()}
-	o.record(c, nil)
-	defer o.remove(c)
-	if vfs.CallerOf(ctx).Retries || pol.Ack == policy.AckRemote {
-		bounded, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		defer time.AfterFunc(RetryingWait, func() { o.watch(bounded, c, cancel) }).Stop()
-		ctx = bounded
-	}
-	err := retryDelayed(ctx, v, c, try(ctx), func() error { return try(ctx) })
-	if err != nil && errors.Is(context.Cause(ctx), fsapi.CodeOutage) {
-		return finalError{context.Cause(ctx)}
-	}
-	return err
-}
-
-// watch follows a long sync. If its client can retry, it ends the sync once the storage is known to be unavailable. One
-// that is merely slow goes on.
-func (o *Outages) watch(ctx context.Context, c *waitingCall, cancel context.CancelCauseFunc) {
-	for ctx.Err() == nil {
-		if err := o.blocked(c); err != nil {
-			if o.probe(); vfs.CallerOf(ctx).Retries {
-				cancel(err)
-			}
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(maxOutagePause):
+			return c.end(v.errClosed())
 		}
 	}
 }
@@ -218,6 +289,7 @@ func flushInterruptibly(ctx context.Context, wb *writeback, n *node) error {
 	if !n.hasUncommittedData() {
 		return wb.flushNode(n)
 	}
+	notePolicy(ctx, cachedPolicy(n))
 	n.pin()
 	return detach(ctx, wb.volume, func() error {
 		defer n.unpin()

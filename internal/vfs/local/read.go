@@ -28,7 +28,7 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	}
 	var n int
 	var stored bool
-	err := awaitRead(ctx, &f.fs.volume, &f.gaveUpAt, func() (err error) {
+	err := awaitRead(ctx, &f.fs.volume, &f.gaveUpAt, func(ctx context.Context) (err error) {
 		n, stored, err = f.fs.read(ctx, f.n, p, off, sequential, f.cred.Call.Session)
 		return err
 	})

@@ -68,7 +68,7 @@ func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override
 	if override.Governance && !isAdmin(c) {
 		return fsapi.Errorf(fsapi.NotPermitted, "only an administrator overrides retention")
 	}
-	err := fs.awaitStorage(ctx, writeCall, func() error {
+	err := fs.awaitStorage(ctx, writeCall, func(ctx context.Context) error {
 		n.io.Lock()
 		err := cmp.Or(fs.syncOtherSessionLocked(ctx, n, c.Call.Session), flushInterruptibly(ctx, &fs.writeback, n))
 		if err != nil {

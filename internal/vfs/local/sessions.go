@@ -86,7 +86,7 @@ func (n *node) lastAppendInLocked(pieces []flushPiece) *replayableWrites {
 // syncOtherSession makes another session's writes to n durable, so that s may read and change it (D12).
 func (fs *FS) syncOtherSession(ctx context.Context, n *node, s fsapi.SessionID) error {
 	for {
-		err := fs.awaitStorage(ctx, syncCall, func() error {
+		err := fs.awaitStorage(ctx, syncCall, func(ctx context.Context) error {
 			n.io.Lock()
 			defer n.io.Unlock()
 			return fs.syncOtherSessionLocked(ctx, n, s)
@@ -200,7 +200,11 @@ func (fs *FS) NeedsReplay(ctx context.Context, ino fsapi.Ino) bool {
 func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
 	if n := fs.names.nodes.pinCached(ino); n != nil {
 		defer n.unpin()
-		return awaitSync(ctx, &fs.volume, &policy.Policy{}, func(ctx context.Context) error { return fs.writeback.syncLocal(ctx, n) })
+		var local policy.Policy
+		if pol := cachedPolicy(n); pol != nil {
+			local.Copies = pol.Copies
+		}
+		return awaitSync(ctx, &fs.volume, &local, func(ctx context.Context) error { return fs.writeback.syncLocal(ctx, n) })
 	}
 	return fs.o.Meta.Sync(ctx)
 }

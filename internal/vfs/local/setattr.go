@@ -137,7 +137,7 @@ func (fs *FS) setattrInSteps(ctx context.Context, finalCred *fsapi.Cred, n *node
 		err = fs.applyDefaultRetention(ctx, finalCred, n)
 	}
 	if err == nil && flush {
-		err = fs.awaitStorage(ctx, writeCall, func() error { return flushInterruptibly(ctx, &fs.writeback, n) })
+		err = fs.awaitStorage(ctx, writeCall, func(ctx context.Context) error { return flushInterruptibly(ctx, &fs.writeback, n) })
 	}
 	return err
 }

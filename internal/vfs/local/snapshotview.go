@@ -261,7 +261,7 @@ func (f *snapshotFile) ReadAt(ctx context.Context, p []byte, off int64) (int, er
 			return 0, err
 		}
 		part := rest[:min(end-at, int64(len(rest)))]
-		if err := awaitRead(ctx, &f.fs.volume, &f.gaveUpAt, func() error { return f.readExtents(ctx, exts, part, at) }); err != nil {
+		if err := awaitRead(ctx, &f.fs.volume, &f.gaveUpAt, func(ctx context.Context) error { return f.readExtents(ctx, exts, part, at) }); err != nil {
 			return 0, err
 		}
 		rest, at = rest[len(part):], at+int64(len(part))

@@ -120,7 +120,7 @@ func (fs *FS) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appe
 	}
 	defer n.unpin()
 	var version versionGuard
-	err = fs.retryWrite(ctx, c, n, &version, func() (err error) {
+	err = fs.retryWrite(ctx, c, n, &version, func(ctx context.Context) (err error) {
 		off, ok, err = fs.tryStageWrite(ctx, c, n, &version, appends, p)
 		if errors.Is(err, errUnsavedVersion) && c.Door.Role != fsapi.RoleMount {
 			return nil // only the handle of a request knows whether it has preserved the version

@@ -485,7 +485,7 @@ func (t *treeCopy) updateFile(ctx context.Context, ino fsapi.Ino, source *meta.I
 	n.addWriter()
 	defer n.removeWriter()
 	var version versionGuard
-	return t.fs.retryWrite(ctx, t.c, n, &version, func() error { return t.tryUpdateFile(ctx, n, &version, source) })
+	return t.fs.retryWrite(ctx, t.c, n, &version, func(ctx context.Context) error { return t.tryUpdateFile(ctx, n, &version, source) })
 }
 
 // isPartialCopy reports whether live looks like a copy of source that createCopy has begun and nobody has finished.

@@ -90,7 +90,7 @@ func (g *versionGuard) preserve(ctx context.Context, fs *FS, c *fsapi.Cred, n *n
 func preserveBeforeSetattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, g *versionGuard, s *vfs.SetAttr) error {
 	switch {
 	case s.Size != nil && *s.Size != n.attr().Size:
-		return fs.retryWrite(ctx, c, n, g, func() error { return g.check(ctx, fs, c, n) })
+		return fs.retryWrite(ctx, c, n, g, func(ctx context.Context) error { return g.check(ctx, fs, c, n) })
 	case setsMoreThanAtime(s):
 		return checkNotHistory(ctx, fs, c, n)
 	}

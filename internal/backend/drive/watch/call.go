@@ -101,6 +101,9 @@ func (c *driveCall) wrap(k fsapi.Kind, cause error) error {
 // end records the call's outcome.
 func (c *driveCall) end(ctx context.Context, err error) {
 	now := time.Now()
+	if verdictOf(err, c.maySkipIO) == healthy {
+		c.d.hang.responses.Add(1)
+	}
 	if c.lane != nil && isResponse(err) {
 		c.lane.advance(c.start.Add(c.grace), now)
 	}
@@ -145,6 +148,7 @@ type deadline struct {
 func (dl *deadline) check(c *driveCall) error {
 	now := time.Now()
 	if n := c.progress(); n != dl.progress {
+		c.d.hang.responses.Add(1)
 		if dl.progress, dl.progressAt = n, now; c.lane != nil {
 			c.lane.advance(c.start, now)
 		}
@@ -263,6 +267,10 @@ func runWithTimeout[T any](ctx context.Context, c driveCall, fn func(context.Con
 func runOrAbandon[T any](ctx context.Context, c driveCall, fn func(context.Context) (T, error), cleanup func(T)) (v T, abandoned bool, err error) {
 	if err := c.begin(ctx); err != nil {
 		return v, false, err
+	}
+	if c.op == Read && !c.mayFailOver() && !drive.IsBackground(ctx) && ctx != c.d.open { // not a recheck
+		c.d.hang.reads.Add(1)
+		defer c.d.hang.reads.Add(-1)
 	}
 	inner, cancel := context.WithCancel(ctx)
 	defer cancel()

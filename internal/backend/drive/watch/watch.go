@@ -6,13 +6,14 @@
 //
 // Goroutines: one per call, the only way to abandon a system call that hangs (a hard NFS mount). An abandoned call
 // keeps its goroutine and its own copy of the data until it returns. There are at most Options.MaxStuck, plus the calls
-// that were running when the drive hung. Close does not wait for them. One more rechecks a stalled drive.
+// that were running when the drive hung. Close does not wait for them. One more rechecks a stalled drive, and one
+// probes for Drive.Hangs.
 //
 // An abandoned call may take effect at any later time: a deletion could remove a blob that was written again. Until it
 // returns, all other calls that would modify the same blob fail.
 //
-// Locks: breaker.mu, abandonedWrites.mu, lane.mu and meter.mu are leaves and never held during calls. breaker.notifyMu
-// is taken before breaker.mu and held during OnChange.
+// Locks: breaker.mu, abandonedWrites.mu, hangDetector.mu, lane.mu and meter.mu are leaves and never held during calls.
+// breaker.notifyMu is taken before breaker.mu and held during OnChange.
 package watch
 
 import (
@@ -96,6 +97,7 @@ type Drive struct {
 	inner     drive.Drive
 	opts      Options
 	breaker   breaker
+	hang      hangDetector
 	ops       [opCount]meter
 	stuck     atomic.Int64
 	abandoned abandonedWrites
