@@ -119,7 +119,7 @@ func (s *server) checker() *health.Checker {
 	return &health.Checker{
 		FS: st.FS, DataDir: st.Dir.Path, Engine: st.Engine, Space: st.Space, Drives: st.DriveManager, Tally: st.Tally, Damage: st.Damage, Backups: st.Backups,
 		Copies: k.admin.Copies, Jobs: k.admin.Jobs, Survival: k.survival, Nodes: k.nodes, Groups: k.groups,
-		Following: st.Follower.State, Ready: s.isReady, Unsaved: s.unsaved, Outages: st.Outages,
+		Following: st.Follower.State, Ready: s.isReady, Unsaved: s.unsaved, Outages: st.Outages, Shared: st.SharedEngine,
 		Maintenance: &health.Maintenance{
 			Dir: st.Dir, Shared: st.IsShared(), Engine: st.Engine, MetaScrub: st.MetaScrub, Upkeep: st.Upkeep,
 			Meta: st.Meta, Drives: st.Drives, Volumes: st.Volumes, Backups: st.Backups, Jobs: k.admin.Jobs,

@@ -53,6 +53,7 @@ type Checker struct {
 	Jobs     *admin.Jobs
 	Survival *Survival
 	Outages  *local.Outages
+	Shared   kv.Engine // the engine in a bucket or in TiKV, or nil
 
 	Nodes       Nodes
 	Groups      Reporter
@@ -69,7 +70,7 @@ type Checker struct {
 // metadata.
 func (n *Checker) measure(ctx context.Context, out *api.Status) (err error) {
 	n.Drives.Table.Guard.Check(ctx)
-	if w := n.Outages.Waiting(); w.Err != nil {
+	if w := waitingCalls(n); w.Err != nil {
 		out.Waiting = &api.Waiting{Reads: w.Reads, Writes: w.Writes, Syncs: w.Syncs, Since: w.Since, Reason: problem.FirstLine(w.Err.Error())}
 	}
 	if out.Redundancy, err = n.Copies.Redundancy(ctx); err != nil {

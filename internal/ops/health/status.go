@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/backup"
@@ -49,8 +50,50 @@ func memoryOf(c *config.Config) *api.Memory {
 	return &api.Memory{Limit: int64(c.Memory.Limit), Origin: string(c.OriginOf("memory.limit")), Chunks: s.Chunks, Metadata: s.Metadata, Dirty: s.Dirty}
 }
 
-// Get answers GET /v1/status.
+// pagedEngine is an engine that reads its metadata from a bucket on demand.
+type pagedEngine interface {
+	WaitingReads() (n int, since time.Time, cause error)
+}
+
+// waitingCalls returns the calls that wait for data or metadata.
+func waitingCalls(c *Checker) local.Waiting {
+	w := c.Outages.Waiting()
+	if engine, ok := c.Shared.(pagedEngine); ok {
+		n, since, cause := engine.WaitingReads()
+		if w.Reads += n; n > 0 && (w.Err == nil || since.Before(w.Since)) {
+			w.Since, w.Err = since, cause
+		}
+	}
+	return w
+}
+
+// Get answers GET /v1/status. If it needs metadata from an unreachable bucket, it fails with fsapi.CodeOutage.
 func (n *Status) Get(ctx context.Context, _ api.Empty) (api.Status, error) {
+	engine, ok := n.Checker.Shared.(pagedEngine)
+	if !ok {
+		return n.assemble(ctx)
+	}
+	var out api.Status
+	done := make(chan error, 1)
+	go func() { // the engine's reads cannot be cancelled
+		var err error
+		out, err = n.assemble(ctx)
+		done <- err
+	}()
+	for {
+		select {
+		case err := <-done:
+			return out, err
+		case <-time.After(local.RetryingWait):
+		}
+		if _, since, err := engine.WaitingReads(); err != nil {
+			return api.Status{}, fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "the bucket of the store is unreachable, and programs have been waiting for it since %s: %v",
+				since.UTC().Format("2006-01-02 15:04:05 MST"), err)
+		}
+	}
+}
+
+func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	c := n.Checker
 	stats := c.Engine.Stats()
 	out := api.Status{

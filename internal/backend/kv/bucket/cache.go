@@ -66,6 +66,10 @@ type pageID struct {
 
 // pageFetch is a GET in flight, which concurrent readers share.
 type pageFetch struct {
+	// While an outage has it repeated: its start and its last error. Guarded by pageCache.mu.
+	since time.Time
+	delay error
+
 	done  chan struct{} // closed when the rest is set
 	first int64
 	pages [][]byte

@@ -178,7 +178,12 @@ func TestHangingStore(t *testing.T) {
 		if fsapi.CodeOf(err) != fsapi.CodeOutage || fsapi.KindOf(err) != fsapi.TimedOut {
 			t.Errorf("got %v", err)
 		}
-		time.AfterFunc(o.OutageWait/2, func() { b.SetRule(nil) })
+		time.AfterFunc(o.OutageWait/2, func() {
+			if n, since, err := e.WaitingReads(); n != 1 || time.Since(since) != o.OutageWait/2 || err == nil {
+				t.Errorf("%d reads wait since %v: %v", n, since, err)
+			}
+			b.SetRule(nil)
+		})
 		if ok, err := get(e, "f000300"); !ok || err != nil {
 			t.Errorf("after it answers again: %v, %v", ok, err)
 		}

@@ -85,7 +85,7 @@ func (r *remoteTable) fetchPage(p int64) ([]byte, error) {
 	id := pageID{r.ref.salt, p - p%fetchPages}
 	fl, isNew := r.cache.joinFetch(id)
 	if isNew {
-		fl.pages, fl.err = r.awaitPages(id.page, r.readAheadPages(id.page))
+		fl.pages, fl.err = r.awaitPages(fl, id.page, r.readAheadPages(id.page))
 		r.cache.finishFetch(id, fl)
 	} else {
 		<-fl.done
@@ -109,13 +109,16 @@ func (r *remoteTable) readAheadPages(p int64) int64 {
 }
 
 // awaitPages repeats downloadPages during an outage. Transactions cannot wait instead: a scan would return its keys twice.
-func (r *remoteTable) awaitPages(p, n int64) ([][]byte, error) {
+func (r *remoteTable) awaitPages(fl *pageFetch, p, n int64) ([][]byte, error) {
 	c := r.cache
 	for began := c.clock.Now(); ; {
 		pages, err := r.downloadPages(p, n) // which pauses after an error
 		if !errors.Is(err, fsapi.CodeOutage) || c.ctx.Err() != nil || c.clock.Now().Sub(began) >= c.outageWait {
 			return pages, err
 		}
+		c.mu.Lock()
+		fl.since, fl.delay = began, err
+		c.mu.Unlock()
 	}
 }
 

@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"context"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -11,6 +12,22 @@ import (
 func (e *Engine) Outage() error {
 	_, err := e.s.remote.outage.state()
 	return err
+}
+
+// WaitingReads counts the downloads of metadata that wait for the bucket, and returns the start and the last error of the oldest.
+func (e *Engine) WaitingReads() (n int, since time.Time, cause error) {
+	c := e.s.cache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, f := range c.fetches {
+		if f.delay == nil {
+			continue
+		}
+		if n++; n == 1 || f.since.Before(since) {
+			since, cause = f.since, f.delay
+		}
+	}
+	return n, since, cause
 }
 
 // Stats implements kv.Engine. Failure also reports that an idle engine has been fenced.
