@@ -56,7 +56,7 @@ func withPaths(ctx context.Context, fs vfs.FS, err error) error {
 			return p
 		})
 	}
-	return fsapi.InField(fsapi.FieldOf(err), &fsapi.Error{Kind: fsapi.KindOf(err), Msg: strings.Join(parts, `"`)})
+	return fsapi.InField(fsapi.FieldOf(err), &fsapi.Error{Kind: fsapi.KindOf(err), Code: fsapi.CodeOf(err), Msg: strings.Join(parts, `"`)})
 }
 
 // volumeCommand matches the name of a command that works in one volume, where an error message advises it.
