@@ -15,6 +15,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/textfile"
 	"github.com/strakefs/strake/internal/transport/discovery"
@@ -30,6 +31,9 @@ const lookFor = 1500 * time.Millisecond
 func (g *globals) client() *client.Client {
 	if g.found == nil {
 		g.found = g.dial()
+		client.ReportWaits(g.found, func(w *api.Waiting) {
+			fmt.Fprintf(os.Stderr, "strake: the server is waiting for storage: %s\nThis command continues when it is back. Press Ctrl-C to give up.\n", w.Reason)
+		})
 	}
 	return g.found
 }

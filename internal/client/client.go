@@ -43,10 +43,11 @@ type Client struct {
 	err   error         // why nothing can be asked; nil: it can
 	nodes several       // that one of answers; nil: there is one server
 
-	refusal error     // see OnRefusal; nil: the usual words
-	patient bool      // see Patient
-	pin     *StorePin // nil: any store will do
-	dataDir string    // of the server, if it is reached by its socket
+	refusal error         // see OnRefusal; nil: the usual words
+	patient bool          // see Patient
+	waits   *waitReporter // see ReportWaits; nil: none
+	pin     *StorePin     // nil: any store will do
+	dataDir string        // of the server, if it is reached by its socket
 }
 
 // socketHost is the host of requests that go to a socket in a data directory.
@@ -162,6 +163,7 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, head
 	maps.Copy(req.Header, header)
 	if c.patient && method != http.MethodGet && method != http.MethodHead { // a change cannot always be sent again
 		req.Header.Set(api.WaitHeader, "1")
+		defer watchWait(ctx, c)()
 	}
 	c.authorize(req)
 	resp, err := c.http.Do(req)
