@@ -364,7 +364,9 @@ func (scrub *scrubber) scrubPart(ctx context.Context, p segmentPart, sc scrubSco
 	case err != nil && ctx.Err() != nil:
 		return partUnchecked, err
 	case err != nil && (!fsapi.IsDamage(err) || !scrub.o.Drives.State(id).Readable()): // that says nothing about the part
-		sc.cursor.skip(p, fsapi.KindOf(err) == fsapi.NoDevice, err)
+		if !sc.cursor.failedBefore(p) || !vacateUndelivered(ctx, scrub.compactor, p, err) {
+			sc.cursor.skip(p, fsapi.KindOf(err) == fsapi.NoDevice, err)
+		}
 		return partUnchecked, nil
 	case err != nil:
 		outcome = partBad

@@ -77,6 +77,13 @@ func (c *scrubCursor) wants(segment fsapi.SegmentID, on fsapi.DriveID) bool {
 	return c.Only == nil || c.Only.includes(segment, on)
 }
 
+// failedBefore reports whether the previous job has failed to read this very part.
+func (c *scrubCursor) failedBefore(p segmentPart) bool {
+	return c.Only != nil && slices.ContainsFunc(c.Only.Gaps, func(g scrubGap) bool {
+		return g.Drive == p.drive() && !g.Onward && bytes.Equal(g.Segment, p.segment.ID[:])
+	})
+}
+
 // hasGivenUp reports whether a part is already left to the next job.
 func (c *scrubCursor) hasGivenUp(p segmentPart) bool {
 	c.mu.Lock()

@@ -56,6 +56,28 @@ func TestRefusedObjectDoesNotStopAScrub(t *testing.T) {
 	}
 }
 
+func TestScrubReplacesAnObjectThatIsNeverDelivered(t *testing.T) {
+	for _, outage := range []bool{false, true} {
+		r, bucket, _ := bucketRig(t, upkeep.ScrubBudget{})
+		rotten := bucket.Names()[2]
+		bucket.Fail = func(op, name string) error {
+			return map[bool]error{true: fsapi.Busy}[op == "ReadAt" && (outage || name == rotten)]
+		}
+		if j := r.job(upkeep.JobScrub, "deep"); !j.WillRetry() || len(bucket.Names()) != bucketSegments {
+			t.Fatalf("%+v, %d objects", j, len(bucket.Names()))
+		}
+		r.open()
+		if err := r.up.Runner.RetryFailed(t.Context(), true); err != nil {
+			t.Fatal(err)
+		}
+		j := r.job(upkeep.JobScrub, "deep") // joins the retry
+		marked, _ := r.up.Damage().Segments(t.Context())
+		if uploaded := len(bucket.Names()) > bucketSegments; j.WillRetry() != outage || uploaded == outage || len(marked) > 0 {
+			t.Errorf("outage %v: %+v; uploaded %v, damage %v", outage, j, uploaded, marked)
+		}
+	}
+}
+
 func TestWrongMarkOnTheOnlyCopyClears(t *testing.T) {
 	for _, cause := range []error{fsapi.Busy, fsapi.NotExist} {
 		for _, intact := range []bool{true, false} {

@@ -3,10 +3,13 @@ package upkeep
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // A segment without an intact copy can be neither copied nor repaired in place: each damaged part may hold the last good
@@ -32,7 +35,7 @@ func (cp *compactor) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, erro
 		return false, err
 	}
 	if r.Chunks > 0 {
-		cp.o.Log.Warn("moved the intact chunks out of a damaged segment", "segment", id, "chunks", r.Chunks)
+		cp.o.Log.Warn("moved the intact chunks out of a segment with an unreadable copy", "segment", id, "chunks", r.Chunks)
 	}
 	if err = cp.o.Meta.Condemn(ctx, id); errors.Is(err, fsapi.Busy) { // something still lives in it
 		return false, r.WaitCause
@@ -63,6 +66,23 @@ func repairOrVacate(ctx context.Context, cp *compactor, s *fsapi.Segment, on fsa
 		return err
 	}
 	return cp.vacateIfDamaged(ctx, s.ID, err)
+}
+
+// vacateUndelivered vacates a segment whose part keeps failing with cause although its drive serves other reads, and reports
+// whether it has. MinIO, for one, answers for a rotten object as in an outage: with a 503, or by closing the connection.
+// The part may yet be intact, so it is neither marked nor replaced in place (D28).
+func vacateUndelivered(ctx context.Context, cp *compactor, p segmentPart, cause error) bool {
+	gone := append(cp.copies.unreadableDrives(p.segment), p.drive())
+	d, err := cp.o.Drives.Drive(p.drive())
+	if err != nil || fsapi.FailureOf(cause) != fsapi.FailureUnavailable || fsapi.KindOf(cause) == fsapi.TimedOut ||
+		!tolerance.Readable(p.segment.Copies, func(id fsapi.DriveID) bool { return slices.Contains(gone, id) }) {
+		return false
+	}
+	if _, err := d.ReadAt(drive.Uncached(ctx), "strake-probe", 0, make([]byte, 1)); fsapi.FailureOf(err) != fsapi.FailureAbsent {
+		return false
+	}
+	emptied, _ := cp.Vacate(ctx, p.segment.ID) // otherwise the caller reports cause
+	return emptied
 }
 
 // moveOrVacate is MoveOff for a segment that may be damaged.
