@@ -163,10 +163,19 @@ func (s *shardSource) readShard(ctx context.Context, shard int, off int64, p []b
 	if err != nil {
 		return unreachableError(on, err)
 	}
-	if s.failover != nil && s.hasSpare && slices.Contains(s.slow, on) {
+	if s.failover != nil && (s.hasSpare && slices.Contains(s.slow, on) || s.tooManyStalled()) {
 		return watch.ErrStalled
 	}
-	return readFull(s.failover.Apply(ctx), d, ShardName(s.id, shard), off, p)
+	err = readFull(s.failover.Apply(ctx), d, ShardName(s.id, shard), off, p)
+	if errors.Is(err, watch.ErrStalled) {
+		s.recordFaults([]erasure.Fault{{Shard: shard, Err: err}})
+	}
+	return err
+}
+
+// tooManyStalled reports whether the other shards would not suffice, so that waiting for them only delays the next source.
+func (s *shardSource) tooManyStalled() bool {
+	return len(slices.DeleteFunc(s.faults(), func(b BadPart) bool { return !errors.Is(b.Err, watch.ErrStalled) })) > s.c.M
 }
 
 func (s *shardSource) readAt(ctx context.Context, off int64, p []byte) error {
