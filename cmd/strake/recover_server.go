@@ -102,7 +102,7 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict) (*recovery
 	if err != nil {
 		return nil, err
 	}
-	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, AcceptLoss: c.AcceptLoss, Say: func(text string) { v.tell(recoverEvent{Note: text}, text) }}
+	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone, Say: func(text string) { v.tell(recoverEvent{Note: text}, text) }}
 	req.Confirm = func(risks []string) error {
 		v.tell(recoverEvent{Risks: risks}, risks...)
 		if c.Yes || c.AcceptLoss || agrees(g, "Go on?") {

@@ -24,9 +24,9 @@ import (
 // This file answers what a recovery asks before it takes the drives of a store over.
 
 // InUse reports whether a server still has the drive at a place open (D17). keys may be nil. waiting is called
-// before the server is asked through the drive, which takes up to 25 seconds plus BucketIdlePoll. An idle cluster does not answer
-// through a bucket.
-func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketKeys, waiting func()) (bool, error) {
+// before the server is asked through the drive, which takes up to 25 seconds plus BucketIdlePoll. quick leaves the
+// latter out, and so misses a server that idles on a bucket. An idle cluster never answers through a bucket.
+func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketKeys, quick bool, waiting func()) (bool, error) {
 	knock := []byte(rand.Text())
 	if !IsURL(where) {
 		d, err := dir.Open(dir.Options{FS: n.FS, Path: where, ReadOnly: true, Name: where})
@@ -58,6 +58,9 @@ func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketK
 		waiting()
 		if _, err := object.PutBytes(ctx, store, rollback.KnockName, knock, object.Condition{}); err != nil {
 			return false, err
+		}
+		if quick {
+			m.IdlePoll = 0
 		}
 		return rollback.Self("").Answered(ctx, n.Clock, d, m, bucketPoll)
 	})

@@ -32,6 +32,8 @@ type KitRequest struct {
 	// AcceptLoss goes on even if no checkpoint of the metadata is left, or the journal of a bucket store has a gap.
 	// Any other gap is a risk for Confirm.
 	AcceptLoss bool
+	// ServerGone is the owner's word that the old server is off. A server that idles on a bucket is then not waited for.
+	ServerGone bool
 	// Confirm is told what a recovery would risk, in sentences, before anything is changed. Its error ends it.
 	Confirm func(risks []string) error
 	// Say tells the user a sentence on what is done.
@@ -242,15 +244,17 @@ func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte)
 // refuseRunning fails if a server still uses one of the drives: two would destroy each other's data (D17).
 // A drive that could not be asked becomes absent.
 func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
-	waiting := sync.OnceFunc(func() { k.req.Say("waiting to see whether the old server still runs: up to 6 minutes for a bucket") })
+	text := "waiting up to 25 seconds to see whether the old server still runs"
+	waiting := sync.OnceFunc(func() { k.req.Say(text) })
 	var probes []func() error
 	timeout := 2 * openTimeout
 	for _, s := range r.finder.found {
-		if drives.IsURL(s.where) {
+		if drives.IsURL(s.where) && !k.req.ServerGone {
+			text = "waiting up to 6 minutes to see whether the old server still runs. If you know that it is off, press Ctrl-C and add --server-gone"
 			timeout = 2 * (openTimeout + drives.BucketIdlePoll)
 		}
 		probes = append(probes, func() error {
-			used, err := drives.InUse(ctx, &r.Node, s.where, s.keys, waiting)
+			used, err := drives.InUse(ctx, &r.Node, s.where, s.keys, k.req.ServerGone, waiting)
 			if used {
 				return fsapi.Errorf(fsapi.Busy, "the old server still runs, and uses %s: stop it first. To try the kit without taking the store over, add --dry-run", s.where)
 			}
