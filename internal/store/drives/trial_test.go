@@ -9,10 +9,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/test/servers"
 )
@@ -51,6 +54,20 @@ func TestReportHasNoSecrets(t *testing.T) {
 		if regexp.MustCompile(`PRIVATE|[0-9a-f]{64}`).MatchString(err.Error()) {
 			t.Errorf("the error has credentials: %v", err)
 		}
+	}
+}
+
+func TestHungBucketIsExplained(t *testing.T) {
+	srv := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+	defer srv.Close()
+	o := provider.Options{Timeout: time.Millisecond, Retry: backoff.Policy{Attempts: 1}}
+	s, err := drives.OpenBucket(t.Context(), "s3://family?path-style=true&endpoint="+srv.URL, &api.BucketKeys{AccessKey: "a", SecretKey: "b"}, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	if _, err := s.Stat(t.Context(), "x"); !strings.HasSuffix(fmt.Sprint(watch.Cause(err)), "no answer within 1ms") {
+		t.Error(err)
 	}
 }
 

@@ -30,7 +30,7 @@ func kinded(err error) error {
 	var answer *azcore.ResponseError
 	var login *azidentity.AuthenticationFailedError
 	switch {
-	case errors.As(err, &login) && provider.Unavailable(login.RawResponse):
+	case errors.As(err, &login) && (login.RawResponse == nil || provider.Unavailable(login.RawResponse)): // nil: no answer
 		return fsapi.Wrap(fsapi.Busy, provider.Brief(err, err.Error(), ""), "the token service is unavailable")
 	case login != nil:
 		return fsapi.Wrap(fsapi.Unauthorized, provider.Brief(err, err.Error(), ""), "credentials")

@@ -126,7 +126,7 @@ func (s *Store) ended(ctx, one context.Context, size int64, err error) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case one.Err() != nil:
-		return fsapi.Errorf(fsapi.TimedOut, "no answer within %v: %w", s.limit(size), err)
+		return fsapi.Errorf(fsapi.TimedOut, "no answer within %v", s.limit(size)) // err only says that the request was cancelled
 	}
 	return err
 }
