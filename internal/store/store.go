@@ -157,8 +157,8 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	}
 	if l := n.o.Leader; l != nil {
 		err = l.OpenNode(ctx, &n.Node, mode)
-	} else {
-		err = n.Open(ctx, mode)
+	} else if err = n.Open(ctx, mode); n.Config.Engine.Bucket() && mode == datadir.OpenOrCreate {
+		err = drives.ReportStart(n.Config.Engine.URL, err)
 	}
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"regexp"
 	"strings"
 
@@ -42,16 +43,24 @@ func ReportAdded(ctx context.Context, t *Table, id fsapi.DriveID, req api.DriveA
 
 // ReportFailure attaches a report to the error of Manager.Add, if a request to a provider has caused it.
 func ReportFailure(req api.DriveAdd, err error) error {
-	_, answered := errors.AsType[statusError](err)
-	silent := errors.Is(err, fsapi.IO) || errors.Is(err, fsapi.TimedOut)
-	if !atProvider(req.Path) || api.ReportOf(err) != nil || !answered && !silent {
-		return err
-	}
 	passed := 0
 	if hasKeys(req) {
 		passed = len(trialSteps)
 	}
-	return api.WithReport(err, newReport(req.Path, passed, failedCheck("open as a drive", err)))
+	return reportStep(req.Path, passed, "open as a drive", err)
+}
+
+// ReportStart is ReportFailure for the first requests of a store in a bucket. err may be nil.
+func ReportStart(where string, err error) error { return reportStep(where, 0, "open as a store", err) }
+
+func reportStep(where string, passed int, step string, err error) error {
+	_, answered := errors.AsType[statusError](err)
+	_, local := errors.AsType[*fs.PathError](err)
+	silent := !local && (errors.Is(err, fsapi.IO) || errors.Is(err, fsapi.TimedOut))
+	if !atProvider(where) || api.ReportOf(err) != nil || !answered && !silent {
+		return err
+	}
+	return api.WithReport(err, newReport(where, passed, failedCheck(step, err)))
 }
 
 func hasKeys(req api.DriveAdd) bool { return req.Keys != nil && *req.Keys != api.BucketKeys{} }
