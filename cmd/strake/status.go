@@ -265,6 +265,9 @@ func redundancyLines(r *api.Redundancy) []string {
 		return []string{"the copies of all data are being counted"}
 	}
 	line := r.State + ": "
+	if r.State == api.RedundancyLost { // its drives may only be unreachable (D28)
+		line = "unreadable: "
+	}
 	switch {
 	case r.Stored.Segments == 0:
 		line += "no segments yet; small data is on the drives with the metadata"

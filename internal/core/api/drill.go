@@ -92,6 +92,8 @@ type DrillSummary struct {
 	NewerFiles   int64 `json:"newer_files"` // of LostFiles, those of reason DrillNewer
 	// UncheckedBytes were to be read, but their drives were unavailable or refused. Error says why.
 	UncheckedBytes int64 `json:"unchecked_bytes,omitempty"`
+	// Unreachable names the drives and backups that were taken as lost only because they were unreachable.
+	Unreachable []string `json:"unreachable,omitempty"`
 	// Limited means that a scheduled drill left metadata or files unread, to stay within drill.download.
 	Limited bool `json:"limited,omitempty"`
 	// Fault describes data that is recorded as stored, and so counted by status, but could not be read.

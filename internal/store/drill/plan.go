@@ -159,12 +159,14 @@ func (p *plan) judge(at *Place) (lost bool, why string) {
 	case at.unfound:
 		return true, "a recovery would not find it"
 	case at.stores() && at.Drive == nil:
-		return true, "unreachable now"
+		return true, whyUnreachable
 	case kept:
 		return false, "kept"
 	}
 	return false, cmp.Or(at.Remote, at.Caveat)
 }
+
+const whyUnreachable = "unreachable now"
 
 func (p *plan) lost(at *Place) bool {
 	lost, _ := p.judge(at)

@@ -85,6 +85,11 @@ func (r *run) do(ctx context.Context) (err error) {
 	}()
 	r.findDrives(ctx)
 	r.out.DrillPlan = r.plan.describe()
+	for _, at := range r.out.Lost {
+		if at.Why == whyUnreachable {
+			r.out.Unreachable = append(r.out.Unreachable, at.Name)
+		}
+	}
 	if err := r.emit(api.DrillEvent{Plan: &r.out.DrillPlan}); err != nil {
 		return err
 	}

@@ -401,7 +401,9 @@ func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart
 				continue
 			}
 			if _, err := c.layers.Drives.Set.Drive(id); err != nil {
-				c.noteUnchecked(id, blob.PartSize(seg.Size, cp, part), nil)
+				if c.noteUnchecked(id, blob.PartSize(seg.Size, cp, part), nil); c.expectsBack(id) {
+					unknown++
+				}
 				continue
 			}
 			deep := c.req.Deep || known.Has(seg.ID, id) // that it is there does not clear it
@@ -438,6 +440,12 @@ func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart
 		}
 	}
 	return bad, state, nil
+}
+
+// expectsBack reports whether a drive is on record, and nobody has given it up.
+func (c *checkRun) expectsBack(id fsapi.DriveID) bool {
+	rec, ok := c.layers.Drives.Record(id)
+	return ok && !c.layers.Drives.GivenUp(rec.Name)
 }
 
 // vacate moves the intact data out of a damaged segment, and reports whether that was all of its live data.

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -25,5 +26,15 @@ func TestOwnershipErrorsKeepTheirWireForm(t *testing.T) {
 		if fsapi.CodeOf(err) != want.Code || fsapi.KindOf(err) != want.Kind || !strings.Contains(err.Error(), want.Msg) {
 			t.Errorf("got %#v, want %#v", err, want)
 		}
+	}
+}
+
+type busyStore struct{ ditto.Store }
+
+func (busyStore) Read(string) ([]byte, error) { return nil, fsapi.Busy }
+
+func TestCheckReportsAnOutageAsSuch(t *testing.T) {
+	if _, err := RecordsIn(busyStore{}, "").Check(1, nil, true); fsapi.KindOf(err) != fsapi.Busy {
+		t.Error(err)
 	}
 }

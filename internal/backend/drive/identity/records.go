@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"path"
 
 	"github.com/strakefs/strake/internal/core/ditto"
@@ -31,6 +32,9 @@ func claimedLater(second, first []byte) bool {
 func (r Records) Check(id fsapi.DriveID, mine *Owner, repair bool) ([]ditto.Finding, error) {
 	r.Owner.Newer = nil // never undo a takeover that is half written
 	identity, owner := r.Identity.Load(), r.Owner.Load()
+	if err := cmp.Or(identity.Err, owner.Err); fsapi.IsInaccessible(err) {
+		return nil, err
+	}
 	found, err := Parse(identity.Data)
 	claim, _ := ParseOwner(owner.Data) // zero after an error
 	if err != nil || found.ID != id || mine != nil && !claim.sameIncarnation(*mine) {
