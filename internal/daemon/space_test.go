@@ -32,11 +32,14 @@ type smallStore struct {
 	files int
 }
 
-func openSmallStore(t *testing.T, rules string, trashGivesWay bool) *smallStore {
+func openSmallStore(t *testing.T, rules string, trashGivesWay bool, change ...func(*config.Config)) *smallStore {
 	t.Parallel()
 	root, cfg := t.TempDir(), config.Default()
 	cfg.Data.Dir, cfg.Volume.Policy, cfg.GC.TrashGivesWay = filepath.Join(root, "data"), rules, trashGivesWay
 	cfg.Drives = []config.Drive{{Name: "a", Path: filepath.Join(root, "a"), Tier: "hot", Quota: 16 << 20}, {Name: "b", Path: filepath.Join(root, "b"), Tier: "cold"}}
+	for _, fn := range change {
+		fn(&cfg)
+	}
 	r := &threeDrives{stack: newStack(nil, cfg, slog.New(slog.DiscardHandler), nil), t: t, root: root}
 	r.must(r.open(t.Context(), datadir.OpenOrCreate))
 	t.Cleanup(func() { r.must(r.close(context.Background())) })
@@ -240,4 +243,38 @@ func TestSpaceThatWriteBackHasLost(t *testing.T) {
 	s.must(errors.Join(err, failed))
 	s.must(drivetest.Put(drive.Essential(ctx), d, "meta/other", make([]byte, 9<<20), 9<<20, 1<<20))
 	s.must(errors.Join(f.Sync(ctx, false), f.Close()))
+}
+
+func (s *smallStore) wantTrashOfAtLeast(files int) {
+	s.t.Helper()
+	if list, _, err := s.vol.Trash(s.t.Context(), 0); err != nil || len(list) < files {
+		s.t.Errorf("the trash has %d files, want at least %d: %v", len(list), files, err)
+	}
+}
+
+func TestSpaceOfOneTierDoesNotMakeUpForAnother(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1", true, func(c *config.Config) { c.Drives[1].Quota = 3 << 20 })
+	for i := range s.fill(14, "") {
+		s.remove(fmt.Sprint(i + 1))
+	}
+	s.must(s.put("both", "copies=hot:1,cold:1", randomMiB(2)))
+	s.wantTrashOfAtLeast(10)
+}
+
+func TestSpaceOfTrashStaysIfCompactionHasNoRoom(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1", true)
+	ctx := t.Context()
+	s.setPolicy(fsapi.RootIno, "copies=hot:1,cold:1")
+	for i := range 14 { // half of each segment stays in use
+		data := randomMiB(1)
+		s.must(errors.Join(s.put(fmt.Sprint(i), "chunking=fixed:256K", data), s.put(fmt.Sprint("half", i), "chunking=fixed:256K", data[:1<<19])))
+	}
+	quiesce(t, s.stack)
+	_, err := s.store.DriveManager.Set(ctx, api.DriveSet{Name: "b", Reserve: new(int64(1 << 50))})
+	s.must(err)
+	for i := range 14 {
+		s.remove(fmt.Sprint(i))
+	}
+	s.fill(1, "copies=hot:1")
+	s.wantTrashOfAtLeast(10)
 }

@@ -36,17 +36,23 @@ func (f Forecast) With(ctx context.Context, freed map[fsapi.DriveID]int64, evict
 		if evicted || !slices.ContainsFunc(f.copies, func(c policy.Copy) bool { return c.Tier == rec.Tier && !c.Evictable }) {
 			more += f.held[id].Evictable.Bytes
 		}
-		switch { // a drive that is beyond its limit must first get back to it
-		case c.Avail > 0:
-		case isCapped(&rec, c):
+		if isCapped(&rec, c) {
 			return 0
-		case rec.Quota > 0:
-			more -= max(c.Used-rec.Quota, 0)
-		case rec.Kind == KindDir:
-			more -= max(cmp.Or(rec.Reserve, dir.DefaultReserve)-(c.Total-c.Used), 0)
 		}
-		return max(more, 0)
+		return max(more-excessBytes(&rec, c), 0)
 	})
+}
+
+// excessBytes returns how far a drive is beyond its quota or into its reserve.
+func excessBytes(rec *meta.DriveRecord, c drive.Capacity) int64 {
+	switch {
+	case c.Avail > 0:
+	case rec.Quota > 0:
+		return max(c.Used-rec.Quota, 0)
+	case rec.Kind == KindDir:
+		return max(cmp.Or(rec.Reserve, dir.DefaultReserve)-(c.Total-c.Used), 0)
+	}
+	return 0
 }
 
 // isCapped reports whether a bucket is full by its provider's word. Nothing says how much deleting would help, if at all.
@@ -63,21 +69,22 @@ func (f Forecast) Size(ctx context.Context) int64 {
 	return f.With(ctx, all, false).AllCopies
 }
 
-// Short returns the drives whose lack of space keeps so many bytes from getting all their permanent copies. unreachable
-// names a drive on any tier of the copies that cannot be read or relied on (D17); "": there is none.
-func (f Forecast) Short(ctx context.Context, bytes int64) (short []fsapi.DriveID, unreachable string) {
-	places := f.t.Places()
+// Short returns the drives whose lack of space keeps so many bytes from getting all their permanent copies, each with the
+// most bytes that it may have to give up. unreachable names a drive on any tier of the copies that cannot be read or relied
+// on (D17); "": there is none.
+func (f Forecast) Short(ctx context.Context, bytes int64) (short map[fsapi.DriveID]int64, unreachable string) {
+	short, places := map[fsapi.DriveID]int64{}, f.t.Places()
 	for _, c := range f.copies {
 		lacks := !c.Evictable && Forecast{f.t, []policy.Copy{c}, f.held}.With(ctx, nil, false).AllCopies < bytes
 		enough := (bytes + 2*f.t.o.Space.JournalBytes(ctx)) * int64(c.Width()) // the drives may share a disk
 		for id, p := range places {
 			rec, _ := f.t.Record(id)
 			switch last, known := f.t.LastCapacity(id); {
-			case rec.Tier != c.Tier || !f.t.Wanted(rec).Writable() || f.t.Successor(id) != 0:
+			case rec.Tier != c.Tier || f.t.Wanted(rec).Leaving() || f.t.Successor(id) != 0:
 			case !p.Available:
 				unreachable = max(unreachable, rec.Name)
-			case lacks && known && last.Avail < enough && !isCapped(&rec, last):
-				short = append(short, id)
+			case lacks && known && f.t.Wanted(rec).Writable() && last.Avail < enough && !isCapped(&rec, last):
+				short[id] = enough - last.Avail + excessBytes(&rec, last)
 			}
 		}
 	}

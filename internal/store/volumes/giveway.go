@@ -111,7 +111,7 @@ func (p *deletionPlan) see(r meta.ExpendableRef, h holder) {
 	}
 }
 
-// weigh takes the gains in their order, and reports whether they meet the shortage.
+// weigh takes the gains in their order, and reports whether more would be of no use.
 func (p *deletionPlan) weigh(ctx context.Context) (met bool, err error) {
 	for ; len(p.gains) > 0 && !met; p.gains = p.gains[1:] {
 		g, freer := p.gains[0], p.s.o.Upkeep.Space
@@ -125,13 +125,13 @@ func (p *deletionPlan) weigh(ctx context.Context) (met bool, err error) {
 			p.segments[g.segment] = seg
 		}
 		more := upkeep.DriveBytes{}
-		more.Add(-1, freer.GarbageOf(&seg.Segment, seg.live))
+		more.Add(-1, freer.GarbageOf(&p.sh.Shortage, &seg.Segment, seg.live))
 		seg.live, seg.waiting = max(seg.live-g.bytes, 0), append(seg.waiting, g.holders...)
-		if more.Add(1, freer.GarbageOf(&seg.Segment, seg.live)); p.sh.Plan(more) {
+		if more.Add(1, freer.GarbageOf(&p.sh.Shortage, &seg.Segment, seg.live)); p.sh.Plan(more) {
 			for _, h := range seg.waiting {
 				p.chosen[h] = true
 			}
-			seg.waiting, met = nil, p.sh.IsMet()
+			seg.waiting, met = nil, p.sh.IsMet() || len(p.sh.Drives()) == 0
 		}
 	}
 	return met, nil

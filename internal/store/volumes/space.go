@@ -218,11 +218,11 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	if err != nil || free >= need+margin/2 {
 		return err
 	}
-	short, unreachable := f.Short(ctx, need+margin)
-	if len(short) == 0 || s.o.Shared && s.o.Meta.CheckDiskSpace() != nil { // a full bucket cannot record a deletion
+	lacks, unreachable := f.Short(ctx, need+margin)
+	if len(lacks) == 0 || s.o.Shared && s.o.Meta.CheckDiskSpace() != nil { // a full bucket cannot record a deletion
 		return errExhausted
 	}
-	sh := &shortage{Shortage: upkeep.Shortage{Drives: short, Planned: upkeep.DriveBytes{}}}
+	sh := &shortage{Shortage: upkeep.Shortage{Lacks: lacks, Planned: upkeep.DriveBytes{}}}
 	sh.IsMet = func() bool { return f.With(ctx, sh.Planned, false).AllCopies >= need+margin }
 	sh.helps = func() bool { return f.With(ctx, sh.Planned, false).AllCopies > free }
 	_ = s.volumes.ReclaimDeleted(ctx) // RunReclaim reports the error
@@ -234,6 +234,7 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 			v.Local.ReclaimNow()
 		}
 	}
+	short := sh.Drives()
 	reported, recorded := f.Usage(short)
 	for _, source := range s.sources() {
 		if sh.IsMet() {

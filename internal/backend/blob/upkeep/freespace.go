@@ -26,15 +26,35 @@ func (b DriveBytes) Add(sign int64, o DriveBytes) {
 
 // Shortage is a lack of space for a write, and the bytes that are planned to end it. Not for concurrent use.
 type Shortage struct {
-	Drives  []fsapi.DriveID // on which more space helps
+	Lacks   DriveBytes // the most that can help on each drive
 	Planned DriveBytes
 	// IsMet reports whether Planned is enough.
 	IsMet func() bool
+
+	// FreeDead sets the rest.
+	stuck         map[fsapi.SegmentID]bool
+	cannotCompact bool // for lack of space
+}
+
+// Drives returns the drives on which more space than Planned helps.
+func (sh *Shortage) Drives() []fsapi.DriveID {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(sh.Lacks)), func(id fsapi.DriveID) bool { return !sh.isShort(id) })
+}
+
+func (sh *Shortage) isShort(id fsapi.DriveID) bool { return sh.Planned[id] < sh.Lacks[id] }
+
+func (sh *Shortage) gainsFrom(b DriveBytes) bool {
+	for id, n := range b {
+		if n > 0 && sh.isShort(id) {
+			return true
+		}
+	}
+	return false
 }
 
 // Plan adds bytes to Planned if that helps, and reports whether it does.
 func (sh *Shortage) Plan(b DriveBytes) bool {
-	helps := slices.ContainsFunc(sh.Drives, func(id fsapi.DriveID) bool { return b[id] > 0 })
+	helps := sh.gainsFrom(b)
 	if helps {
 		sh.Planned.Add(1, b)
 	}
@@ -80,7 +100,10 @@ func (b DriveBytes) addCopy(s *fsapi.Segment, c *fsapi.Placement, fraction float
 }
 
 // GarbageOf returns the bytes that FreeDead can free of a segment with so many live bytes.
-func (f SpaceFreer) GarbageOf(s *fsapi.Segment, live int64) DriveBytes {
+func (f SpaceFreer) GarbageOf(sh *Shortage, s *fsapi.Segment, live int64) DriveBytes {
+	if sh.stuck[s.ID] || sh.cannotCompact && live > 0 {
+		return nil
+	}
 	return garbageOf(&f.gc.o, s, live)
 }
 
@@ -139,13 +162,14 @@ func (f SpaceFreer) FreeDead(ctx context.Context, sh *Shortage) (freed bool, err
 	if _, err := f.gc.Sweep(ctx); err != nil {
 		return false, err
 	}
-	x, stuck := f.gc.index, f.stuck()
+	x := f.gc.index
+	sh.stuck = f.stuck()
 	var ids []fsapi.SegmentID
 	err = x.read(ctx, func() {
 		rank := x.sets[classGarbage]
 		ids = slices.SortedFunc(maps.Keys(rank), func(a, b fsapi.SegmentID) int { return cmp.Or(cmp.Compare(rank[a], rank[b]), compareIDs(a, b)) })
 	})
-	o, moved := GCOptions{SkipDelay: true, only: map[fsapi.SegmentID]bool{}, awaited: sh.Drives}, int64(0)
+	o, moved := GCOptions{SkipDelay: true, only: map[fsapi.SegmentID]bool{}, awaited: sh.Drives()}, int64(0)
 	collect := func() error {
 		r, err := f.gc.Collect(ctx, o)
 		freed = r.Deleted > 0
@@ -154,7 +178,7 @@ func (f SpaceFreer) FreeDead(ctx context.Context, sh *Shortage) (freed bool, err
 	var sparse []meta.SegmentUse
 	for ; err == nil && len(ids) > 0 && !sh.IsMet(); ids = ids[1:] {
 		s, live, failed := f.gc.o.Meta.SegmentState(ctx, ids[0])
-		if err = ignoreNotExist(failed); failed != nil || stuck[s.ID] || !sh.Plan(f.GarbageOf(&s.Segment, live)) {
+		if err = ignoreNotExist(failed); failed != nil || !sh.Plan(f.GarbageOf(sh, &s.Segment, live)) {
 			continue
 		}
 		if o.only[s.ID] = true; live > 0 {
@@ -182,6 +206,7 @@ func (f SpaceFreer) FreeDead(ctx context.Context, sh *Shortage) (freed bool, err
 	unlock()
 	if !anyDead && r.Segments == 0 && errors.Is(r.WaitCause, fsapi.NoSpace) { // the reserve is too small: only whole segments help
 		clear(sh.Planned)
+		sh.cannotCompact = true
 	}
 	err = cmp.Or(err, collect())
 	return freed, err
@@ -199,7 +224,7 @@ func (f SpaceFreer) FreeEvictable(ctx context.Context, sh *Shortage) (freed bool
 	err = f.gc.index.each(ctx, fsapi.SegmentID{}, never, []segmentClass{classEvictable}, func(s meta.SegmentUse) bool {
 		for _, w := range s.Want {
 			c := s.FindCopy(w)
-			if c != nil && w.Evictable && hasColderPinned(&s.Segment, w.Tier) && slices.ContainsFunc(c.Drives, func(id fsapi.DriveID) bool { return slices.Contains(sh.Drives, id) }) {
+			if c != nil && w.Evictable && hasColderPinned(&s.Segment, w.Tier) && slices.ContainsFunc(c.Drives, sh.isShort) {
 				h, _ := t.Heat.Lookup(s.ID)
 				list = append(list, candidate{victim{seg: s.ID, score: t.Weights.Score(h, s.Created, now)}, w.Tier, DriveBytes{}})
 				list[len(list)-1].bytes.addCopy(&s.Segment, c, 1)
@@ -209,6 +234,9 @@ func (f SpaceFreer) FreeEvictable(ctx context.Context, sh *Shortage) (freed bool
 	})
 	slices.SortFunc(list, func(a, b candidate) int { return cmp.Compare(a.score, b.score) })
 	for ; err == nil && len(list) > 0 && !sh.IsMet(); list = list[1:] {
+		if !sh.gainsFrom(list[0].bytes) {
+			continue
+		}
 		failed := f.gc.copies.Evict(ctx, list[0].seg, list[0].tier)
 		if freed = freed || failed == nil; !fsapi.IsDamage(failed) {
 			sh.Plan(list[0].bytes)
@@ -254,7 +282,7 @@ func (f SpaceFreer) Surplus(ctx context.Context, needed map[fsapi.SegmentID]int6
 func (f SpaceFreer) FreeSurplus(ctx context.Context, sh *Shortage) (freed bool, err error) {
 	o := &f.gc.o
 	isShort := func(c fsapi.CopySpec) bool {
-		return slices.ContainsFunc(sh.Drives, func(id fsapi.DriveID) bool {
+		return slices.ContainsFunc(sh.Drives(), func(id fsapi.DriveID) bool {
 			d, err := o.Drives.Drive(id)
 			return err == nil && d.Info().Tier == c.Tier
 		})
