@@ -278,3 +278,24 @@ func TestSpaceOfTrashStaysIfCompactionHasNoRoom(t *testing.T) {
 	s.fill(1, "copies=hot:1")
 	s.wantTrashOfAtLeast(10)
 }
+
+func TestSpaceUnderVolumeQuota(t *testing.T) {
+	s := openSmallStore(t, "copies=cold:1", true)
+	ctx := t.Context()
+	s.must(s.vol.SetQuota(ctx, fsapi.Root, fsapi.RootIno, local.Quota{Bytes: 8 << 20}))
+	s.must(errors.Join(s.put("old", "", randomMiB(4)), s.put("new", "", randomMiB(4))))
+	s.remove("old", "new")
+	s.wantFree(8 + 1) // exactly 8
+	f := s.create("huge", "")
+	s.must(f.Allocate(ctx, vfs.AllocCheckQuota, 0, 8<<20))
+	if err := errors.Join(f.Allocate(ctx, 0, 0, 9<<20), f.Close()); !errors.Is(err, fsapi.Quota) {
+		t.Errorf("allocating more than the quota: %v", err)
+	}
+	s.wantTrash("old", "new")
+	s.fill(4, "")
+	s.wantTrash("new")
+	s.fill(4, "")
+	if err := s.put("more", "", randomMiB(1)); !errors.Is(err, fsapi.Quota) {
+		t.Errorf("writing more than the quota: %v", err)
+	}
+}

@@ -182,6 +182,65 @@ func (s *Space) freeTrash(ctx context.Context, sh *shortage) (freed bool, err er
 	return freed, err
 }
 
+// quotaPurger makes a volume's trash give way to the volume's quota.
+type quotaPurger struct {
+	s   *Space
+	vol fsapi.VolumeID
+	// The trash had less than tooMany bytes, unless 0, when meta.Trackers.TrashWrites was writes. That spares each refused
+	// write a scan. Owned by s.freeing.
+	tooMany int64
+	writes  uint64
+}
+
+// purge implements local.Options.PurgeTrash.
+func (q *quotaPurger) purge(ctx context.Context, bytes, limit int64, dryRun bool) (bool, error) {
+	s, v := q.s, q.s.volumes.ByID(q.vol)
+	if v == nil || !s.isActive() {
+		return false, nil
+	}
+	err := s.freeing.run(ctx, nil, func(ctx context.Context) error {
+		list, err := q.oldest(ctx, v, bytes, min(limit/marginDivisor, local.MaxSpaceMargin))
+		if err != nil || dryRun {
+			return err
+		}
+		n, err := local.Deleted{FS: v.Local}.Purge(ctx, list)
+		return cmp.Or(err, s.noteTrash(ctx, v, n))
+	})
+	if errors.Is(err, errExhausted) || errors.Is(err, fsapi.Busy) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// oldest returns the first closed files of the trash that use bytes, and if possible margin more, or else errExhausted.
+func (q *quotaPurger) oldest(ctx context.Context, v *Volume, bytes, margin int64) (list []local.TrashEntry, _ error) {
+	writes := q.s.o.Meta.Trackers().TrashWrites()
+	if q.tooMany > 0 && bytes >= q.tooMany && writes == q.writes {
+		return nil, errExhausted
+	}
+	var closed, all int64
+	for c := q.s.trashCursor(v); closed < bytes+margin; c.page = c.page[1:] {
+		if ok, err := c.fill(ctx); err != nil {
+			return nil, err
+		} else if !ok {
+			q.tooMany, q.writes = all+1, writes
+			break
+		}
+		e := c.page[0]
+		used, err := c.OfTrashed(ctx, e.Ino, func(meta.ExpendableRef) {})
+		if all += used; err != nil {
+			return nil, err
+		}
+		if open, _ := (local.Deleted{FS: v.Local}).InUse(e.Ino); !open && used > 0 {
+			closed, list = closed+used, append(list, local.TrashEntry{Ino: e.Ino, Deleted: e.Deleted})
+		}
+	}
+	if closed < bytes {
+		return nil, errExhausted
+	}
+	return list, nil
+}
+
 // trashGaveWaySetting holds Space.gaveWay as JSON, so that a restart or a failover does not lose the notice.
 const trashGaveWaySetting = "trash.gave-way"
 
@@ -211,7 +270,7 @@ func (s *Space) trashProblems(v *Volume) []problem.Problem {
 	}
 	return []problem.Problem{problem.New("trash_gave_way", problem.Warning, v.Name(),
 		"space ran short, so the oldest files in the trash of volume %s were deleted early: %d so far", v.Name(), g.Count).
-		WithAdvice("Add a drive to keep deleted files longer. For a folder that needs no trash, run 'strake policy set PATH trash=off'. With gc.trash_gives_way = false, writes fail instead.")}
+		WithAdvice("Add a drive, or raise the volume's quota, to keep deleted files longer. For a folder that needs no trash, run 'strake policy set PATH trash=off'. With gc.trash_gives_way = false, writes fail instead.")}
 }
 
 // freeSnapshots deletes spare snapshots, in the order of splitSpare. It keeps those whose space would not help.

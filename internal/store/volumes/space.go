@@ -110,6 +110,9 @@ func (s *Space) configure(o *local.Options) {
 		free, err := s.Offer(ctx, copies)
 		return free, s.counter.trashOf(vol), err
 	}
+	if s.o.Config.GC.TrashGivesWay {
+		o.PurgeTrash = (&quotaPurger{s: s, vol: vol}).purge
+	}
 }
 
 // isActive reports whether this process can give up space. An offline tool cannot.

@@ -68,6 +68,9 @@ type Options struct {
 	// MakeRoom gives up some space towards need free bytes, and returns fsapi.NoSpace if it cannot. Only with wait does it
 	// wait for space that cannot be given up right now. With need 0 it works ahead in the background, and does not block.
 	MakeRoom func(ctx context.Context, copies []policy.Copy, need int64, wait bool) error
+	// PurgeTrash, if set, deletes the oldest files of the trash to free bytes under the volume's quota, which is limit bytes.
+	// It reports whether the trash has that many. If not, or with dryRun, it deletes nothing.
+	PurgeTrash func(ctx context.Context, bytes, limit int64, dryRun bool) (bool, error)
 	// IsLocal reports whether a small segment with these copies is cheap (blob.DriveSet.IsLocal). Write-back then
 	// gathers files that are not due yet, and avoids the journal. It must be fast. nil: never.
 	IsLocal func(copies []policy.Copy) bool

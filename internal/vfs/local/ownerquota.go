@@ -67,7 +67,7 @@ func (adm *admission) admitOwners(ctx context.Context, n *node, off, length int6
 	for _, o := range ownersOf(&a) {
 		r, err := adm.ownerLimit(ctx, o)
 		if err == nil && r != nil {
-			err = adm.chargeQuota(ctx, r, n, off, length)
+			err = adm.chargeQuota(ctx, r, n, off, length, false)
 		}
 		if err != nil {
 			return err

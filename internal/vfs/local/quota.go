@@ -130,20 +130,26 @@ func (adm *admission) admitWrite(ctx context.Context, n *node, off, length int64
 	if err := adm.space.reserve(ctx, adm, n, length); err != nil {
 		return err
 	}
-	return adm.chargeQuotas(ctx, n, off, length)
+	return adm.admitQuotas(ctx, n, off, length, false)
 }
 
-// chargeQuotas is the part of admitWrite that concerns quotas. A charge for bytes that are never written takes nothing
-// from others: it only makes the usage be measured sooner.
+// chargeQuotas is admitQuotas for a write that is only announced.
 func (adm *admission) chargeQuotas(ctx context.Context, n *node, off, length int64) error {
-	r, err := adm.quotaOf(ctx, n)
-	for ; err == nil && r != nil && r.limit > 0; r = r.outer {
-		err = adm.chargeQuota(ctx, r, n, off, length)
-	}
-	if err != nil {
+	return adm.admitQuotas(ctx, n, off, length, true)
+}
+
+// admitQuotas is the part of admitWrite that concerns quotas. A charge for bytes that are never written takes nothing
+// from others: it only makes the usage be measured sooner. The volume's quota comes last, so that the trash gives way
+// only to a write that the others allow. With dryRun it only counts as free.
+func (adm *admission) admitQuotas(ctx context.Context, n *node, off, length int64, dryRun bool) error {
+	if err := adm.admitOwners(ctx, n, off, length); err != nil {
 		return err
 	}
-	return adm.admitOwners(ctx, n, off, length)
+	r, err := adm.quotaOf(ctx, n)
+	for ; err == nil && r != nil && r.limit > 0; r = r.outer {
+		err = adm.chargeQuota(ctx, r, n, off, length, dryRun)
+	}
+	return err
 }
 
 // admitGrowth is admitWrite for allocating or cloning a range, which needs no space where the file already has data.
@@ -163,12 +169,12 @@ func (adm *admission) admitGrowth(ctx context.Context, n *node, off, length int6
 			return full
 		}
 	}
-	return adm.chargeQuotas(ctx, n, off+length-grow, grow)
+	return adm.admitQuotas(ctx, n, off+length-grow, grow, false)
 }
 
 // chargeQuota subtracts a write from the headroom of one quota. It charges the full length while that fits; only near
 // the limit does it discount overwritten bytes and measure the usage.
-func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, off, length int64) error {
+func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, off, length int64, dryRun bool) error {
 	if r.ino != fsapi.RootIno {
 		adm.trackIfUnlinked(n)
 	}
@@ -189,6 +195,11 @@ func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, o
 			return meta.ErrOwnerQuota(*r.owner, r.limit-r.headroom, r.limit, "bytes")
 		}
 		if measured {
+			if ok, err := adm.purgeTrashFor(ctx, r, grow, dryRun); err != nil || ok && dryRun {
+				return err
+			} else if ok {
+				continue
+			}
 			return fsapi.Errorf(fsapi.Quota, "directory %d holds %d of %d bytes, and %d more do not fit: delete something, or raise its quota", r.ino, r.limit-r.headroom, r.limit, grow)
 		}
 		if err := adm.measureHeadroom(ctx, r); err != nil {
@@ -222,7 +233,25 @@ func (adm *admission) flushIfNearLimit(ctx context.Context, r *quotaLimit, bytes
 	if r.headroom-(adm.grantedBytes(r)-r.granted) >= bytes {
 		return nil
 	}
-	return adm.measureHeadroom(ctx, r)
+	err := adm.measureHeadroom(ctx, r)
+	if err == nil && r.headroom < bytes {
+		_, err = adm.purgeTrashFor(ctx, r, bytes, false)
+	}
+	return err
+}
+
+// purgeTrashFor makes room for bytes if r is the volume's quota, the only one that counts the trash (D30). It reports whether
+// that has helped, or with dryRun whether it would. REQUIRES r.mu, and a headroom that was just measured.
+func (adm *admission) purgeTrashFor(ctx context.Context, r *quotaLimit, bytes int64, dryRun bool) (bool, error) {
+	if r.ino != fsapi.RootIno || adm.o.PurgeTrash == nil {
+		return false, nil
+	}
+	before := r.headroom
+	if ok, err := adm.o.PurgeTrash(ctx, bytes-before, r.limit, dryRun); err != nil || !ok || dryRun {
+		return ok, err
+	}
+	err := adm.measureHeadroom(ctx, r)
+	return r.headroom > before, err
 }
 
 // unallocatedBytes returns how many bytes of a range of n lie in no stored extent.
@@ -499,7 +528,7 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (st fsapi.StatFS, err e
 		if root, q, err = tx.NearestQuota(in); err != nil {
 			return err
 		}
-		if u, err = tx.Usage(root); root == fsapi.RootIno && q.Bytes == 0 { // the trash counts towards a volume's quota
+		if u, err = tx.Usage(root); root == fsapi.RootIno {
 			u.Bytes -= trash
 		}
 		return err
