@@ -299,3 +299,12 @@ func TestSpaceUnderVolumeQuota(t *testing.T) {
 		t.Errorf("writing more than the quota: %v", err)
 	}
 }
+
+func TestSpaceOfTruncatedFile(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1", true, func(c *config.Config) { c.Write.Age = time.Hour })
+	ctx, f := t.Context(), s.create("f", "")
+	defer f.Close()
+	_, err := f.WriteAt(ctx, randomMiB(4), 0)
+	s.must(errors.Join(err, f.Sync(ctx, false), f.Truncate(ctx, 0)))
+	s.wantFree(16)
+}

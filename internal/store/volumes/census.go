@@ -223,6 +223,7 @@ func (c *spaceCounter) recount(ctx context.Context) (err error) {
 func (c *spaceCounter) update(ctx context.Context) error {
 	o, vols, removed := c.s.o, c.s.changeable(), false
 	for _, v := range vols {
+		local.Deleted{FS: v.Local}.CommitTruncations()
 		if n := o.Meta.Trackers().Volume(v.ID).Removals.Load(); n != c.released[v.ID] {
 			local.Deleted{FS: v.Local}.Release()
 			c.released[v.ID], removed = n, true

@@ -25,6 +25,21 @@ func (d Deleted) Release() {
 // ReleaseSnapshots does the same for snapshots.
 func (d Deleted) ReleaseSnapshots() { d.FS.reclaimer.reclaimSnapshots() }
 
+// CommitTruncations writes back the files that have only been shortened, so that their space shows as free. With many dirty
+// files it leaves some to write-back.
+func (d Deleted) CommitTruncations() {
+	nodes := d.FS.writeback.queue.pinOldest()
+	defer unpinAll(nodes)
+	for _, n := range nodes {
+		n.mu.RLock()
+		only := n.data != nil && n.data.truncateAt != noTruncate && len(n.data.blocks) == 0 && len(n.staged) == 0 && len(n.flushes) == 0
+		n.mu.RUnlock()
+		if only {
+			_ = d.FS.writeback.flushNode(n) // fsync reports a failure
+		}
+	}
+}
+
 // InUse reports whether a file is open, and whether it has data that is not stored yet.
 func (d Deleted) InUse(ino fsapi.Ino) (open, dirty bool) {
 	n := d.FS.names.nodes.pinCached(ino)

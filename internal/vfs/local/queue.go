@@ -105,6 +105,17 @@ func (q *flushQueue) appendLocked(n *node) {
 	q.tail.next, q.tail = n, n
 }
 
+// pinOldest returns up to maxFlushGroup nodes, which stay queued. The caller must unpin them.
+func (q *flushQueue) pinOldest() (nodes []*node) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for n := q.head; n != nil && len(nodes) < maxFlushGroup; n = n.next {
+		n.pin()
+		nodes = append(nodes, n)
+	}
+	return nodes
+}
+
 // pushStream pins n and queues it for immediate write-back.
 func (q *flushQueue) pushStream(n *node) {
 	n.pin()
