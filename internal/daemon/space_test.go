@@ -220,9 +220,17 @@ func TestSpaceOfCopies(t *testing.T) {
 }
 
 func TestSpaceOfTrashStaysWhileDriveIsUnreachable(t *testing.T) {
-	s := openSmallStore(t, "copies=hot:1,cold:1", true)
+	t.Run("online", func(t *testing.T) { testSpaceWithUnreachableDrive(t, "online") })
+	t.Run("readonly", func(t *testing.T) { testSpaceWithUnreachableDrive(t, "readonly") })
+}
+
+func testSpaceWithUnreachableDrive(t *testing.T, state string) {
+	s := openSmallStore(t, "copies=hot:1,cold:1", true, func(c *config.Config) {
+		c.Drives = append(c.Drives, config.Drive{Name: "c", Path: c.Drives[1].Path + "2", Tier: "cold"})
+	})
 	s.must(s.put("f", "", randomMiB(12)))
 	quiesce(t, s.stack)
+	s.must(s.store.DriveManager.Change(t.Context(), s.record("b").ID, api.DriveSet{State: &state}))
 	s.remove("f")
 	s.must(os.Rename(s.root+"/b", s.root+"/away"))
 	s.must(s.store.Drives.Set.SetState(s.record("b").ID, drive.Offline))
@@ -270,8 +278,7 @@ func TestSpaceOfTrashStaysIfCompactionHasNoRoom(t *testing.T) {
 		s.must(errors.Join(s.put(fmt.Sprint(i), "chunking=fixed:256K", data), s.put(fmt.Sprint("half", i), "chunking=fixed:256K", data[:1<<19])))
 	}
 	quiesce(t, s.stack)
-	_, err := s.store.DriveManager.Set(ctx, api.DriveSet{Name: "b", Reserve: new(int64(1 << 50))})
-	s.must(err)
+	s.must(s.store.DriveManager.Change(ctx, s.record("b").ID, api.DriveSet{DriveSettings: api.DriveSettings{ReserveBytes: new(int64(1 << 50))}}))
 	for i := range 14 {
 		s.remove(fmt.Sprint(i))
 	}
@@ -301,7 +308,7 @@ func TestSpaceUnderVolumeQuota(t *testing.T) {
 }
 
 func TestSpaceOfTruncatedFile(t *testing.T) {
-	s := openSmallStore(t, "copies=hot:1", true, func(c *config.Config) { c.Write.Age = time.Hour })
+	s := openSmallStore(t, "copies=hot:1", true, func(c *config.Config) { c.Write.FlushAge = time.Hour })
 	ctx, f := t.Context(), s.create("f", "")
 	defer f.Close()
 	_, err := f.WriteAt(ctx, randomMiB(4), 0)
