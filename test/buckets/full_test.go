@@ -151,7 +151,11 @@ func (s *fullStore) exceedCap() { s.limit.Store(s.used() - fileBytes/2) }
 
 func TestCappedStore(t *testing.T) {
 	s := newFullStore(t)
-	s.flags = []string{"--bucket", s.url}
+	var doors strings.Builder // none may need room to open
+	for _, door := range []string{"nfs", "s3", "webdav"} {
+		fmt.Fprintf(&doors, "[%s]\nlisten = \"127.0.0.1:0\"\n", door)
+	}
+	s.flags = []string{"--bucket", s.url, "--listen=127.0.0.1:0", "--config", tempFile(t, doors.String())}
 	s.serve()
 	s.run("drive", "add", "disk", t.TempDir(), "--tier=warm", "--no-mirror")
 	must(t, os.Mkdir(filepath.Join(s.dir, "disk"), 0o700))

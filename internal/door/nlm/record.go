@@ -193,5 +193,9 @@ func (d *Door) advance() error {
 		return err
 	}
 	d.state = uint32(max(last+2, uint64(d.o.Clock.Now().Unix())) | 1)
-	return d.o.Records.PutSetting(d.ctx, stateRecord, strconv.AppendUint(nil, uint64(d.state), 10))
+	err = d.o.Records.PutSetting(d.ctx, stateRecord, strconv.AppendUint(nil, uint64(d.state), 10))
+	if fsapi.KindOf(err) == fsapi.NoSpace { // a full store must still start
+		return nil
+	}
+	return err
 }
