@@ -282,7 +282,9 @@ func TestSpaceOfTrashStaysIfCompactionHasNoRoom(t *testing.T) {
 	for i := range 14 {
 		s.remove(fmt.Sprint(i))
 	}
-	s.fill(1, "copies=hot:1")
+	for range 10 {
+		s.fill(1, "copies=hot:1")
+	}
 	s.wantTrashOfAtLeast(10)
 }
 
@@ -314,4 +316,22 @@ func TestSpaceOfTruncatedFile(t *testing.T) {
 	_, err := f.WriteAt(ctx, randomMiB(4), 0)
 	s.must(errors.Join(err, f.Sync(ctx, false), f.Truncate(ctx, 0)))
 	s.wantFree(16)
+}
+
+func TestSpaceIsAwaitedWhileDriveIsUnreachable(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:2", true, func(c *config.Config) { c.Drives[1].Tier = "hot" })
+	s.must(s.put("f", "", randomMiB(12)))
+	quiesce(t, s.stack)
+	s.remove("f")
+	s.must(errors.Join(os.Rename(s.root+"/b", s.root+"/away"), s.store.Drives.Set.SetState(s.record("b").ID, drive.Offline)))
+	done := make(chan error, 1)
+	go func() { done <- s.put("new", "", randomMiB(6)) }()
+	harness.Eventually(t, "the write waits", func() error {
+		if w := s.store.Outages.Waiting(); w.Writes != 1 {
+			return fmt.Errorf("%+v", w)
+		}
+		return nil
+	})
+	s.wantTrash("f")
+	s.must(errors.Join(os.Rename(s.root+"/away", s.root+"/b"), s.store.Drives.Set.SetState(s.record("b").ID, drive.Online), <-done))
 }

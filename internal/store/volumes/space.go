@@ -171,8 +171,9 @@ func (s *Space) makeRoom(ctx context.Context, copies []policy.Copy, need int64, 
 	return err
 }
 
-// roundUnlessFutile runs a round, unless one has just failed. It returns fsapi.Busy while waiting may help, and otherwise
-// fsapi.NoSpace. urgent says that a write fails otherwise.
+// roundUnlessFutile runs a round, unless one has just failed. It returns fsapi.CodeOutage if the space depends on a drive's
+// return, fsapi.Busy while waiting may help for another reason, and otherwise fsapi.NoSpace.
+// urgent says that a write fails otherwise.
 func (s *Space) roundUnlessFutile(ctx context.Context, copies []policy.Copy, need int64, urgent bool) error {
 	key, now, removals := policy.Copies(copies).String(), s.o.Clock.Now(), s.removals()
 	f := s.failures[key]
@@ -183,25 +184,30 @@ func (s *Space) roundUnlessFutile(ctx context.Context, copies []policy.Copy, nee
 			delete(s.failures, key)
 			return nil
 		}
-		if f.err == nil || errors.Is(f.err, errExhausted) || idle > 2*blockedTimeout {
+		if f.err == nil || !isBlocked(f.err) || idle > 2*blockedTimeout {
 			f.since = time.Time{}
 		}
 		f.err, f.last, f.removals = err, s.o.Clock.Now(), removals
 		f.took = f.last.Sub(now)
 	}
 	if urgent && f.since.IsZero() {
-		if f.since = now; !errors.Is(f.err, errExhausted) {
+		if f.since = now; isBlocked(f.err) {
 			s.o.Log.Warn("writes wait for space that cannot be freed yet", "copies", key, "err", f.err)
 		}
 	}
 	s.failures[key] = f
 	switch {
-	case errors.Is(f.err, errExhausted):
-		return errExhausted
+	case !isBlocked(f.err):
+		return f.err
 	case urgent && now.Sub(f.since).Abs() < blockedTimeout:
 		return fsapi.Errorf(fsapi.Busy, "%v", f.err)
 	}
 	return fsapi.Errorf(fsapi.NoSpace, "%v", f.err)
+}
+
+// isBlocked reports whether blockedTimeout applies to the error of a round. An outage has no limit (D28).
+func isBlocked(err error) bool {
+	return !errors.Is(err, errExhausted) && !errors.Is(err, fsapi.CodeOutage)
 }
 
 // removals grows with each deletion.
@@ -247,7 +253,7 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 			if sh.Planned = s.counter.current(ctx, shortCountTimeout); !sh.helps() {
 				return errExhausted
 			}
-			return fsapi.Errorf(fsapi.Busy, "the trash and snapshots do not give way while drive %s is unreachable", unreachable)
+			return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "space is short, and the trash and snapshots do not give way while drive %s is unreachable", unreachable)
 		}
 		if source.precious && s.unseen >= maxUnseen && s.o.Clock.Now().Sub(time.Unix(0, s.freedAt.Load())).Abs() < unseenPause {
 			return fsapi.Errorf(fsapi.Busy, "deleting frees no space on the drives: see whether their file system keeps snapshots, or another program fills it")

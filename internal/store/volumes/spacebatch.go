@@ -67,6 +67,9 @@ func (b *spaceBatch) delayIfFull(ctx context.Context, err error) error {
 	onTier := len(s.o.Drives.FreeOn(c.Tier, func(fsapi.DriveID) int64 { return 0 }, nil))
 	need := max(s.o.Budget.Used()+1<<20, size*int64((onTier+c.Width()-1)/c.Width()))
 	why := s.freeing.run(ctx, s.o.Clock.After(writebackTimeout), func(ctx context.Context) error { return s.roundUnlessFutile(ctx, b.copies, need, true) })
+	if errors.Is(why, fsapi.CodeOutage) {
+		return why
+	}
 	if errors.Is(why, fsapi.Busy) || errors.Is(why, fsapi.TimedOut) || s.o.Clock.Now().Sub(time.Unix(0, s.freedAt.Load())).Abs() < justFreed {
 		return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "space is being freed: %s", err.Error())
 	}

@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -386,7 +387,8 @@ func (s *freeSpaceCache) offer(ctx context.Context, fs *admission, n *node) (fre
 const MaxSpaceMargin = 1 << 30
 
 // reserve reserves drive space for grow more bytes of n. It waits while the store gives up space for them (D30), and
-// returns fsapi.NoSpace if that is not enough. It may flush dirty data, so the caller must hold no lock.
+// returns fsapi.NoSpace if that is not enough, or fsapi.CodeOutage if it takes a drive that is unreachable.
+// It may flush dirty data, so the caller must hold no lock.
 func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, grow int64) error {
 	m, full := s.reserveFree(ctx, fs, n, grow)
 	for fs.o.MakeRoom != nil && m.copies != nil {
@@ -410,6 +412,9 @@ func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, gr
 		} else if fs.closed.Load() {
 			return fs.errClosed()
 		} else if m, full = s.reserveFree(ctx, fs, n, grow); full != nil && why != nil {
+			if errors.Is(why, fsapi.CodeOutage) {
+				return why
+			}
 			return fsapi.Errorf(fsapi.NoSpace, "%w (%v)", full, why)
 		}
 	}
