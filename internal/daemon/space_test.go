@@ -269,25 +269,6 @@ func TestSpaceOfOneTierDoesNotMakeUpForAnother(t *testing.T) {
 	s.wantTrashOfAtLeast(10)
 }
 
-func TestSpaceOfTrashStaysIfCompactionHasNoRoom(t *testing.T) {
-	s := openSmallStore(t, "copies=hot:1", true)
-	ctx := t.Context()
-	s.setPolicy(fsapi.RootIno, "copies=hot:1,cold:1")
-	for i := range 14 { // half of each segment stays in use
-		data := randomMiB(1)
-		s.must(errors.Join(s.put(fmt.Sprint(i), "chunking=fixed:256K", data), s.put(fmt.Sprint("half", i), "chunking=fixed:256K", data[:1<<19])))
-	}
-	quiesce(t, s.stack)
-	s.must(s.store.DriveManager.Change(ctx, s.record("b").ID, api.DriveSet{DriveSettings: api.DriveSettings{ReserveBytes: new(int64(1 << 50))}}))
-	for i := range 14 {
-		s.remove(fmt.Sprint(i))
-	}
-	for range 10 {
-		s.fill(1, "copies=hot:1")
-	}
-	s.wantTrashOfAtLeast(10)
-}
-
 func TestSpaceUnderVolumeQuota(t *testing.T) {
 	s := openSmallStore(t, "copies=cold:1", true)
 	ctx := t.Context()

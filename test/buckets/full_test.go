@@ -267,3 +267,26 @@ func TestUnequalDisks(t *testing.T) {
 		})
 	}
 }
+
+// Another program has taken the reserve, so that files which share their segments with live data free nothing.
+func TestTrashStaysIfCompactionHasNoRoom(t *testing.T) {
+	s := newFullStore(t)
+	s.serve()
+	disk, fill := smallDisk(t, 64)
+	s.run("drive", "add", "disk", filepath.Join(disk, "drive"), "--tier=warm", "--reserve=1MiB", "--no-mirror")
+	s.run("policy", "set", "/", "copies=warm:1", "chunking=fixed:256K")
+	for i := range 10 {
+		name := fmt.Sprint("deleted", i)
+		s.create(name)
+		must(t, os.WriteFile(filepath.Join(s.dir, fmt.Sprint("half", i)), contentOf(name)[:fileBytes/2], 0o600))
+		must(t, os.Remove(filepath.Join(s.dir, name)))
+	}
+	s.run("flush")
+	fill()
+	if err := s.write("refused", "refused"); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("a write to a full disk: %v", err)
+	}
+	if out := s.run("trash", "list"); !strings.Contains(out, "deleted9") {
+		t.Fatalf("the newest file has left the trash:\n%s", out)
+	}
+}
