@@ -220,7 +220,7 @@ func (b *batch) preparePut(c *fsapi.Cred, op *vfs.Op, put *putData, at *node) (e
 		b.quotas, err = fs.admission.appendLimits(m.ctx, b.quotas, c, at)
 	}
 	if err == nil && m.putBytes > maxJournaledBytes { // must not take the space that buffered writes have reserved
-		err = fs.admission.space.reserve(m.ctx, &fs.admission, at, put.size)
+		err = fs.awaitStorage(m.ctx, writeCall, func(ctx context.Context) error { return fs.admission.space.reserve(ctx, &fs.admission, at, put.size) })
 	} else if err == nil && fs.o.MakeRoom != nil {
 		_ = fs.admission.space.reserve(m.ctx, &fs.admission, at, put.size) // the journal may take it all the same
 	}

@@ -131,18 +131,13 @@ func (adm *admission) admitWrite(ctx context.Context, n *node, off, length int64
 	if err := adm.space.reserve(ctx, adm, n, length); err != nil {
 		return err
 	}
-	return adm.admitQuotas(ctx, n, off, length, false)
+	return adm.chargeQuotas(ctx, n, off, length, false)
 }
 
-// chargeQuotas is admitQuotas for a write that is only announced.
-func (adm *admission) chargeQuotas(ctx context.Context, n *node, off, length int64) error {
-	return adm.admitQuotas(ctx, n, off, length, true)
-}
-
-// admitQuotas is the part of admitWrite that concerns quotas. A charge for bytes that are never written takes nothing
+// chargeQuotas is the part of admitWrite that concerns quotas. A charge for bytes that are never written takes nothing
 // from others: it only makes the usage be measured sooner. The volume's quota comes last, so that the trash gives way
 // only to a write that the others allow. With dryRun it only counts as free.
-func (adm *admission) admitQuotas(ctx context.Context, n *node, off, length int64, dryRun bool) error {
+func (adm *admission) chargeQuotas(ctx context.Context, n *node, off, length int64, dryRun bool) error {
 	if err := adm.admitOwners(ctx, n, off, length); err != nil {
 		return err
 	}
@@ -170,7 +165,7 @@ func (adm *admission) admitGrowth(ctx context.Context, n *node, off, length int6
 			return full
 		}
 	}
-	return adm.admitQuotas(ctx, n, off+length-grow, grow, false)
+	return adm.chargeQuotas(ctx, n, off+length-grow, grow, false)
 }
 
 // chargeQuota subtracts a write from the headroom of one quota. It charges the full length while that fits; only near
