@@ -81,6 +81,7 @@ func awaitRoom(w *world, m *mount) error {
 
 // forgetTrash is for steps that run out of space: the trash may have given way.
 func (w *world) forgetTrash() {
+	w.ranShort = true
 	for _, v := range w.volumes {
 		clear(v.trash)
 	}

@@ -87,6 +87,9 @@ func awaitHealth(w *world) error {
 					return false // a cluster rightly warns of the story's own policy
 				}
 			}
+			if w.ranShort && strings.HasPrefix(p, "space ran short, so the oldest files in the trash") {
+				return false
+			}
 			return (w.kind != small || !strings.Contains(p, "is nearly full")) && !strings.HasPrefix(p, "a clone of node")
 		})
 	})

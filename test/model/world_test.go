@@ -60,6 +60,7 @@ type world struct {
 	rebuilt   bool              // the metadata, since the last backup of the data directory
 	keyFile   string            // opens the keyring; empty: a password does
 	backedUp  []drive           // the drives that the backup of the data directory knows, and that were not replaced since
+	ranShort  bool              // see forgetTrash
 	hasKit    bool              // in the file kitFile
 	fresh     int               // contents that freshContent has made
 	oldDisk   *drive            // copy of the last disk that a single server lost, and has replaced since
