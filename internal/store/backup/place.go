@@ -181,7 +181,7 @@ func (b *Manager) Problems(st checkpoint.Status) (list []problem.Problem) {
 		case ours:
 			list = append(list, problem.New("backup_behind", problem.Warning, d.Name, "metadata backup to %s is behind: %v", d.Name, d.Err).
 				WithAdvice("Check that the place exists and is writable. %s tries it now.", shell.Inline("strake meta backup --to %s", d.Name)))
-		case fsapi.FailureOf(d.Err) != fsapi.FailureUnavailable: // an unreachable drive is reported as such elsewhere
+		case wasAnswered(d.Err):
 			list = append(list, driveBehind(d.Name, d.Err))
 		}
 	}
@@ -209,9 +209,13 @@ func driveBehind(name string, err error) problem.Problem {
 
 // EachBehind reports whether Problems already explains, for every place, why it lacks the metadata.
 func EachBehind(st checkpoint.Status) bool {
-	return len(st.Drives) > 0 && !slices.ContainsFunc(st.Drives, func(d checkpoint.DriveStatus) bool {
-		return d.Err == nil || fsapi.FailureOf(d.Err) == fsapi.FailureUnavailable
-	})
+	return len(st.Drives) > 0 && !slices.ContainsFunc(st.Drives, func(d checkpoint.DriveStatus) bool { return d.Err == nil || !wasAnswered(d.Err) })
+}
+
+// wasAnswered reports whether err is a drive's answer. A drive that gives none is reported as unreachable elsewhere. One
+// that fails only the metadata's writes, even with "try later", stays online, so nothing else would report it.
+func wasAnswered(err error) bool {
+	return !slices.Contains([]fsapi.Kind{fsapi.NoDevice, fsapi.TimedOut, fsapi.Closed, fsapi.Interrupted}, fsapi.KindOf(err))
 }
 
 // At returns d reporting where as its location: the text that the user gave, and that its record will have.
