@@ -115,8 +115,8 @@ func workThroughOutages(t *testing.T, mount func(url, dir string) *machine) {
 	status, _ := m.try("status") // it exits with an error code for its problems
 	undo()
 	t.Log(status)
-	if !strings.Contains(status, "wait") || strings.Contains(status, "backup") {
-		t.Error("the status must say what waits, and advise no restore")
+	if !strings.Contains(status, "wait") || strings.Contains(status, "from a backup") || strings.Contains(status, "copies lost") {
+		t.Error("the status must say what waits, and speak of no loss")
 	}
 	finish()
 
