@@ -99,7 +99,8 @@ func recoverFromBucket(t *testing.T, p *page, s recoverySteps) {
 	fresh.write("kit.txt", paper)
 	sum := laptop.run("sha256sum <essay")
 	fresh.run(p.sh("You only need the files")+"sha256sum <out/main/home/anna/essay", sum)
-	fresh.answer(s.recover, []string{"y"}, "Drive disk1 was not found", "Go on?", "clean", "Start the server with: systemctl enable --now strake")
+	command := strings.Replace(s.recover, "strake recover", "strake recover --server-gone", 1) // it may have become idle
+	fresh.answer(command, []string{"y"}, "Drive disk1 was not found", "Go on?", "clean", "Start the server with: systemctl enable --now strake")
 	fresh.run(s.start, "family", "anna")
 	fresh.run("strake cat /home/anna/essay | sha256sum; strake snapshot list", sum, "monday")
 	fresh.disks("/mnt/disk1", "/mnt/disk2")

@@ -87,7 +87,7 @@ func (p Process) Runs(other Process) (runs, known bool) {
 
 // Answered reports whether the server that wrote the mark m to a drive still runs. The caller has
 // just replaced the blob KnockName there. That server reads the blob every poll and then raises
-// the generation; a negative answer takes two and a half polls.
+// the generation; a negative answer takes two and a half polls. Announcing that it is idle is an answer, too.
 //
 // It takes m.IdlePoll longer, unless p has that server's hardware and data directory, as after a power cut.
 func (p Process) Answered(ctx context.Context, c clock.Clock, d drive.Drive, m Mark, poll time.Duration) (bool, error) {
@@ -103,7 +103,7 @@ func (p Process) Answered(ctx context.Context, c clock.Clock, d drive.Drive, m M
 		if err := clock.Sleep(ctx, c, pause); err != nil {
 			return false, err
 		}
-		if now, err := ReadMark(ctx, d); err != nil || now.Generation != m.Generation {
+		if now, err := ReadMark(ctx, d); err != nil || now.Generation != m.Generation || !now.Time.Equal(m.Time) {
 			return err == nil, err
 		}
 	}

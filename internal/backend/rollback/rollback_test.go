@@ -180,6 +180,7 @@ func TestKnockAtIdleServer(t *testing.T) {
 		knock(original, Process{Machine: "b", Dir: "1"}, true, time.Minute, 6*time.Minute)
 		knock(original, Process{Machine: "a", Dir: "2"}, true, time.Minute, 6*time.Minute)
 		knock(Process{Dir: "1"}, Process{Dir: "1"}, true, time.Minute, 6*time.Minute)
+		time.Sleep(time.Minute) // it is idle again
 		stop()
 		knock(original, Process{}, false, 5*time.Minute, 6*time.Minute)
 		knock(original, original, false, 25*time.Second, 25*time.Second)
@@ -272,4 +273,22 @@ func TestMarkDuringTakeOver(t *testing.T) {
 // writeMarks replaces both copies of a mark, as another image or another server does.
 func writeMarks(ctx context.Context, d drive.Drive, m Mark) error {
 	return errors.Join(writeMark(ctx, d, markName, m), writeMark(ctx, d, markName+ditto.Suffix, m))
+}
+
+func TestOnlyAnIdleServerIsWaitedForLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Spec{Every: time.Hour, Poll: 10 * time.Second, IdlePoll: 5 * time.Minute, Costly: true, Shared: true})
+		atWork := r.mark()
+		if atWork.IdlePoll != 0 {
+			t.Errorf("the mark after an advance asks to wait for %v", atWork.IdlePoll)
+		}
+		// A knock that comes just too late for the last quick poll is not read, like none at all.
+		defer r.run()()
+		if runs, err := (Process{}).Answered(t.Context(), clock.Real, r.spec.Drive, atWork, r.spec.Poll); !runs || err != nil {
+			t.Errorf("a server that became idle counts as ended: %v", err)
+		}
+		if idle := r.mark(); idle.IdlePoll != r.spec.IdlePoll || idle.Generation != atWork.Generation {
+			t.Errorf("the mark was %+v, and is %+v", atWork, idle)
+		}
+	})
 }

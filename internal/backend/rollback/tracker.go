@@ -58,7 +58,7 @@ type Spec struct {
 	Every time.Duration
 	// Poll is between two reads of the drive while nothing changes; 0: it is left alone then.
 	Poll time.Duration
-	// IdlePoll, if set, replaces Poll while the knock can be read. An advance reads the knock, too.
+	// IdlePoll, if set, replaces Poll once a poll has found the store idle, while the knock can be read.
 	IdlePoll time.Duration
 	// IdleCheck, if set, is between two polls that read the mark while nothing changes. The others only read the knock.
 	// An advance reads the mark first, and so does Tracker.Check.
@@ -95,6 +95,7 @@ type Tracked struct {
 	failed  time.Time // when the last attempt failed
 	knock   string
 	knockOK bool   // the last read of the knock has succeeded
+	written Mark   // the last one
 	seen    uint64 // the generation that was read last
 	marked  bool   // its generation was raised since it was opened
 	older   bool   // it was found to be an older image, and is to be reopened
@@ -242,7 +243,7 @@ func (t *Tracker) wants(d *Tracked, n int) (poll, advance bool) {
 	}
 	pause := d.Poll
 	if d.knockOK {
-		pause = max(pause, d.IdlePoll)
+		pause = max(pause, d.written.IdlePoll)
 	}
 	return d.Poll > 0 && now.Sub(d.polled) >= pause, advance || d.due || d.doubted.Load()
 }
@@ -269,7 +270,11 @@ func (t *Tracker) step(ctx context.Context, d *Tracked, advance bool) (Age, erro
 			d.knock, d.due, advance = string(knock), true, true
 		}
 	}
-	if idle := d.Activity() <= d.covered; !advance && (d.Costly || idle && t.o.Clock.Now().Sub(d.checked) < d.IdleCheck) {
+	idle := d.Activity() <= d.covered
+	if !advance && idle && d.marked && d.knockOK && d.written.IdlePoll != d.IdlePoll && t.o.Clock.Now().Sub(d.written.Time).Abs() >= d.Poll {
+		return t.announceIdle(ctx, d)
+	}
+	if !advance && (d.Costly || idle && t.o.Clock.Now().Sub(d.checked) < d.IdleCheck) {
 		return Current, nil
 	}
 	doubted := d.doubted.Load()
@@ -284,6 +289,23 @@ func (t *Tracker) step(ctx context.Context, d *Tracked, advance bool) (Age, erro
 	if doubted {
 		d.doubted.Store(false)
 		t.o.Changed()
+	}
+	return Current, err
+}
+
+// announceIdle notes in the mark that the polls become rare. Until then, the successor of a server that has crashed at work
+// need not wait for one. REQUIRES turn.
+func (t *Tracker) announceIdle(ctx context.Context, d *Tracked) (Age, error) {
+	age, err := t.check(ctx, d)
+	if err != nil || age != Current || d.due {
+		return age, err
+	}
+	m := d.written
+	m.Generation = d.seen // the last advance may have failed
+	m.Time, m.IdlePoll = t.o.Clock.Now().UTC(), d.IdlePoll
+	// A bucket that refuses this write takes no knock either.
+	if err = writeMark(ctx, d.Drive, markName, m); fsapi.FailureOf(err) != fsapi.FailureUnavailable {
+		d.written = m
 	}
 	return Current, err
 }
@@ -382,8 +404,8 @@ func (t *Tracker) advance(ctx context.Context, d *Tracked, closed bool) error {
 	r := l.Record(d.id)
 	m := Mark{
 		Generation: r.Next, Lineage: r.Lineage, Time: t.o.Clock.Now().UTC(), Incarnation: d.Incarnation, Closed: closed, Process: t.o.Process, Store: t.o.Store,
-		IdlePoll: d.IdlePoll,
 	}
+	d.written = m
 	if err := writeMark(ctx, d.Drive, markName, m); err != nil {
 		// A disk that stays full or read-only must not keep an idle store writing metadata.
 		d.due, d.covered = false, activity
@@ -394,6 +416,9 @@ func (t *Tracker) advance(ctx context.Context, d *Tracked, closed bool) error {
 	}
 	// A second copy that lags is harmless: if it is needed, what was written since is verified.
 	if !d.Costly || !d.marked || closed {
+		if !closed { // announceIdle leaves this copy alone
+			m.IdlePoll = d.IdlePoll
+		}
 		_ = writeMark(ctx, d.Drive, markName+ditto.Suffix, m)
 	}
 	d.due, d.covered, d.marked, d.seen = false, activity, true, r.Next
