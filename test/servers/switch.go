@@ -34,7 +34,7 @@ func NewSwitch(address, target string) (*Switch, error) {
 		}
 		next.ServeHTTP(w, r)
 	})}
-	go s.server.Serve(l)
+	go func() { _ = s.server.Serve(l) }() // until Close
 	return s, nil
 }
 
@@ -52,7 +52,7 @@ func DropsConnections(http.ResponseWriter, *http.Request, http.Handler) { panic(
 
 // Overloaded answers everything with 503.
 func Overloaded(w http.ResponseWriter, r *http.Request, _ http.Handler) {
-	io.Copy(io.Discard, r.Body)
+	_, _ = io.Copy(io.Discard, r.Body) // or the client may see a reset instead
 	Refuse(w, http.StatusServiceUnavailable, "SlowDown", "Please reduce your request rate.")
 }
 
@@ -60,7 +60,7 @@ func Overloaded(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 func CappedAt(limit int64, used func() int64) Rule {
 	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if r.Method == http.MethodPut && used()+r.ContentLength > limit {
-			io.Copy(io.Discard, r.Body)
+			_, _ = io.Copy(io.Discard, r.Body) // or the client may see a reset instead
 			Refuse(w, http.StatusForbidden, "QuotaExceeded", "The storage cap is reached.")
 			return
 		}
