@@ -73,7 +73,7 @@ func printCheck(w io.Writer, s *api.Status) {
 	if s.StorageNode != nil && s.Redundancy.State == "" {
 		fmt.Fprintf(w, "%s: node %s does not know the state of the whole store\n", s.Health, s.StorageNode.Node)
 	} else {
-		fmt.Fprintf(w, "%s: %s\n", s.Health, redundancyLines(&s.Redundancy, s.Drives...)[0])
+		fmt.Fprintf(w, "%s: %s\n", s.Health, redundancyLines(&s.Redundancy)[0])
 	}
 	for _, p := range s.Problems {
 		inert.Fprintf(w, "%s\n", p)
@@ -201,7 +201,7 @@ func printStatus(w io.Writer, s api.Status) {
 		fmt.Fprintf(w, "follows %s, read-only, to batch %d\n", f.URL, f.Seq)
 	}
 	fmt.Fprintf(w, "write  %s dirty, %s in the journal\n", size(s.Write.DirtyBytes), size(s.Write.JournalBytes))
-	copies := append(redundancyLines(&s.Redundancy, s.Drives...), survivalLines(&s)...)
+	copies := append(redundancyLines(&s.Redundancy), survivalLines(&s)...)
 	if r := &s.Redundancy; s.Backlog.Segments > 0 || r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments == 0 { // else copies are missing that no queue has
 		copies = append(copies, backlogLine(s.Backlog))
 	}
@@ -251,7 +251,7 @@ func printLending(w io.Writer, s *api.Status) {
 	fmt.Fprintf(w, "node   %s is in a cluster, and does not lead it\nleader %s; %s\n", s.StorageNode.Node, leader, called)
 	printNodeCount(w, s.Nodes)
 	if s.Redundancy.State != "" {
-		fmt.Fprintf(w, "copies %s\n", strings.Join(append(redundancyLines(&s.Redundancy, s.Drives...), survivalLines(s)...), "\n       "))
+		fmt.Fprintf(w, "copies %s\n", strings.Join(append(redundancyLines(&s.Redundancy), survivalLines(s)...), "\n       "))
 	}
 	printBuckets(w, s.Buckets)
 	fmt.Fprintln(w)
@@ -259,16 +259,13 @@ func printLending(w io.Writer, s *api.Status) {
 }
 
 // redundancyLines say how many copies are missing, then what the next failure would
-// cost. drives are those of the store, if the caller has them.
-func redundancyLines(r *api.Redundancy, drives ...api.Drive) []string {
+// cost.
+func redundancyLines(r *api.Redundancy) []string {
 	if r.State == api.RedundancyCounting || r.State == "" { // "": an older server
 		return []string{"the copies of all data are being counted"}
 	}
 	line := r.State + ": "
-	// A bucket that does not answer has an outage (D28). A missing disk may as well be dead.
-	if r.State == api.RedundancyLost && slices.ContainsFunc(drives, func(d api.Drive) bool {
-		return d.Kind == "bucket" && (d.State == "suspect" || d.State == "offline")
-	}) {
+	if r.State == api.RedundancyLost && r.Outage {
 		line = "unreadable: "
 	}
 	switch {

@@ -128,7 +128,7 @@ func workThroughOutages(t *testing.T, mount func(url, dir string) *machine) {
 	if bad := regexp.MustCompile(`(ERROR|FATAL|PANIC|could not).*`).FindAll(log, 5); bad != nil {
 		t.Errorf("PostgreSQL logged %q", bad)
 	}
-	m.run("fsck", "--deep")
+	m.run("fsck", "--online", "--deep")
 }
 
 // startPostgres starts a server with pgbench's tables in dir. It returns a function that runs one of its programs.

@@ -49,7 +49,8 @@ func bucketOutage(w *world, s step) error {
 	if len(wrote) > 0 {
 		return violated("outage", "the write ended (%v) while its only drive was unavailable", <-wrote)
 	}
-	if problems := strings.Join(status.Problems, "\n"); strings.Contains(problems, "from a backup") || strings.Contains(problems, "damaged") {
+	problems := strings.Join(status.Problems, "\n")
+	if strings.Contains(problems, "from a backup") || strings.Contains(problems, "damaged") {
 		return violated("outage", "the status takes an outage for a loss: %q", status.Problems)
 	}
 	undo()

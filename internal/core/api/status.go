@@ -181,6 +181,8 @@ type Redundancy struct {
 	PendingPaths int64 `json:"pending_paths,omitempty"`
 
 	State string `json:"state"`
+	// Outage means that a bucket is unreachable, so that data in Lost may be intact.
+	Outage bool `json:"outage,omitempty"`
 	// Stale means that a drive has just come or gone and the amounts do not reflect that yet, or that
 	// the record of a damaged segment cannot be read.
 	Stale    bool   `json:"behind,omitempty"`

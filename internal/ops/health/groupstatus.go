@@ -53,7 +53,7 @@ func addFigures(out, g *api.Status) {
 	} {
 		sum.Segments, sum.Bytes = sum.Segments+more.Segments, sum.Bytes+more.Bytes
 	}
-	r.PendingPaths, r.Stale = r.PendingPaths+o.PendingPaths, r.Stale || o.Stale
+	r.PendingPaths, r.Stale, r.Outage = r.PendingPaths+o.PendingPaths, r.Stale || o.Stale, r.Outage || o.Outage
 	worse := []string{api.RedundancyFull, api.RedundancyWriting, api.RedundancyCounting, api.RedundancyReduced, api.RedundancyLost}
 	if slices.Index(worse, o.State) > slices.Index(worse, r.State) {
 		r.State = o.State

@@ -29,6 +29,18 @@ func MayReturn(t *Table) func(fsapi.DriveID) bool {
 	}
 }
 
+// HasBucketOutage reports whether a bucket is unreachable. A missing disk does not count, since it may as well be dead.
+func HasBucketOutage(t *Table) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, rec := range t.recs {
+		if w := t.watched[id]; rec.Kind == KindBucket && t.Wanted(rec) != drive.Retired && (w == nil || !Healthy(w)) {
+			return true
+		}
+	}
+	return false
+}
+
 func mayReturnLocked(t *Table, id fsapi.DriveID) bool {
 	err := t.errs[id]
 	if w := t.watched[id]; w != nil && !Healthy(w) {

@@ -38,7 +38,7 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		}
 		return say(api.OutcomeLoss, answer, s.with(f)+cmp.Or(s.remedy(f), why))
 	case s.Lost.Segments > 0:
-		return say(api.OutcomeLoss, size(s.Lost)+" are lost already", "they cannot be read now")
+		return say(api.OutcomeLoss, size(s.Lost)+" cannot be read even now", "none of their copies is both reachable and intact")
 	case f.Unreadable.Segments > s.Writing.Segments:
 		return say(api.OutcomeLoss, size(f.Unreadable)+" are lost", s.with(f)+"they lack copies that their policy asks for: 'strake pending' shows those that are being made")
 	case s.failedInDrill(f) && s.FailedDrill.LosesFiles:
