@@ -257,6 +257,11 @@ func awaitSync(ctx context.Context, v *volume, pol *policy.Policy, try func(cont
 	return retryDelayed(c, try)
 }
 
+// syncMetadata makes the committed transactions durable, as a call that Outages.Waiting counts.
+func syncMetadata(ctx context.Context, v *volume) error {
+	return awaitSync(ctx, v, &policy.Policy{}, v.o.Meta.Sync)
+}
+
 // retryDelayed makes the attempts of c, and ends it.
 func retryDelayed(c *waitingCall, try func(context.Context) error) error {
 	v, o := c.v, c.v.o.Outages

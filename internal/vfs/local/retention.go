@@ -102,7 +102,7 @@ func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override
 	if err != nil {
 		return err
 	}
-	return fs.o.Meta.Sync(ctx)
+	return syncMetadata(ctx, &fs.volume)
 }
 
 // defaultRetention returns the automatic retention that n's storage policy or S3 bucket prescribes.

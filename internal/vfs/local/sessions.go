@@ -206,7 +206,7 @@ func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
 		}
 		return awaitSync(ctx, &fs.volume, &local, func(ctx context.Context) error { return fs.writeback.syncLocal(ctx, n) })
 	}
-	return fs.o.Meta.Sync(ctx)
+	return syncMetadata(ctx, &fs.volume)
 }
 
 // AwaitDurable blocks until earlier changes to the names and attributes of inos are durable. Call it before replying
@@ -221,14 +221,14 @@ func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 		}
 		n := fs.names.nodes.pinCached(ino)
 		if n == nil { // evicted, so its last change is unknown
-			return meta.IgnoreQueued(fs.o.Meta.Sync(ctx))
+			return meta.IgnoreQueued(syncMetadata(ctx, &fs.volume))
 		}
 		n.mu.RLock()
 		seq, pol := n.seq, n.policy
 		n.mu.RUnlock()
 		n.unpin()
 		if !fs.o.Meta.IsDurable(seq) && (pol == nil || pol.Ack != policy.AckAsync) {
-			return meta.IgnoreQueued(fs.o.Meta.Sync(ctx))
+			return meta.IgnoreQueued(syncMetadata(ctx, &fs.volume))
 		}
 	}
 	return nil
