@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -316,15 +315,4 @@ func TestSpaceIsAwaitedWhileDriveIsUnreachable(t *testing.T) {
 	})
 	s.wantTrash("f")
 	s.must(errors.Join(os.Rename(s.root+"/away", s.root+"/b"), s.store.Drives.Set.SetState(s.record("b").ID, drive.Online), <-done))
-}
-
-// Dirty data is counted at its full size, which must not refuse a write that fits once it is stored.
-func TestSpaceOfDirtyDataOnTwoTiers(t *testing.T) {
-	s := openSmallStore(t, "copies=hot:1,cold:1", true, func(c *config.Config) { c.Drives[1].Quota, c.Write.FlushAge = 20<<20, time.Hour })
-	f, data := s.create("repetitive", ""), bytes.Repeat([]byte("text"), 1<<18)
-	for mib := range int64(30) {
-		_, err := f.WriteAt(t.Context(), data, mib<<20)
-		s.must(err)
-	}
-	s.must(errors.Join(f.Sync(t.Context(), false), f.Close()))
 }

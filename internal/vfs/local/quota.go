@@ -426,9 +426,9 @@ func (s *freeSpaceCache) reserveFree(ctx context.Context, fs *admission, n *node
 	if err == nil && m.freeAfter(b, grow) < 0 { // something may have been deleted since
 		m, err = s.sample(ctx, fs, n, fullSampleTTL)
 	}
-	if err == nil && m.freeAfter(b, grow) < 0 && m.AllCopies >= withOverhead(grow) {
+	if err == nil && m.freeAfter(b, grow) < 0 && m.MinCopies >= withOverhead(grow) && m.AllCopies == m.MinCopies {
 		// Reserved data may compress, overlap or be stored already, so flush it and measure again. Skip that if the
-		// write could succeed only with fewer copies than the policy wants.
+		// flush could succeed only with fewer copies than the policy wants.
 		if fs.writeback.flushVolume() == nil {
 			m, err = s.sample(ctx, fs, n, -1)
 		}
