@@ -163,7 +163,7 @@ func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope, unchecked *[]error
 
 // verify checks that a drive has all that was written to it.
 func (s *Scrubber) verify(ctx context.Context, d drive.Drive, deep bool) error {
-	if err := checkpoint.Verify(ctx, d, s.o.Key, s.o.Shipped, deep); err != nil {
+	if err := checkpoint.Verify(drive.Uncached(ctx), d, s.o.Key, s.o.Shipped, deep); err != nil {
 		return err
 	}
 	return checkpoint.VerifyKeyring(ctx, d, s.o.Shipped(), s.o.ValidKeyring)

@@ -15,12 +15,17 @@ func (d *Drive) confirmAbsent(ctx context.Context, name string, err error) error
 	if fsapi.FailureOf(err) != fsapi.FailureAbsent || strings.HasPrefix(name, drive.ClaimPrefix) {
 		return err
 	}
+	return cmp.Or(d.checkPresent(ctx), err)
+}
+
+// checkPresent returns an error unless the bucket has a drive's identity, even a damaged one.
+func (d *Drive) checkPresent(ctx context.Context) error {
 	switch _, failure := ReadIdentity(ctx, d.store); fsapi.FailureOf(failure) {
 	case fsapi.FailureAbsent:
 		return fsapi.Errorf(fsapi.NoDevice, "%v", failure) // not wrapped: no blob is missing
 	case fsapi.FailureCorrupt:
-		return err
+		return nil
 	default:
-		return cmp.Or(failure, err)
+		return failure
 	}
 }

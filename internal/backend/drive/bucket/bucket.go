@@ -269,12 +269,16 @@ func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Bl
 		return err
 	}
 	var stopped error
+	empty := true
 	err := d.list(ctx, prefix, after, func(b drive.Blob) error {
-		stopped = fn(b)
+		stopped, empty = fn(b), false
 		return stopped
 	})
 	if stopped != nil {
 		return err // nil where fn ended it so
+	}
+	if err == nil && empty && drive.IsUncached(ctx) { // a check would take all blobs for lost
+		err = d.checkPresent(ctx)
 	}
 	return d.fail(err, "list", prefix)
 }
