@@ -236,7 +236,7 @@ type scheduleSetCmd struct {
 	Weekly  *int   `help:"Weekly snapshots to keep." placeholder:"N"`
 	Monthly *int   `help:"Monthly snapshots to keep." placeholder:"N"`
 	Protect *bool  `help:"Let only commands on the server itself delete these snapshots, or keep fewer." negatable:""`
-	GiveWay *bool  `help:"When less than a tenth of the space is free, delete the oldest early, except the last 7 daily ones." negatable:""`
+	GiveWay *bool  `help:"When a write needs their space, delete the oldest early, except the last 7 daily ones." negatable:""`
 	yesFlag
 }
 
