@@ -146,6 +146,12 @@ func raceNames(w *world, s step) error {
 			return err
 		}
 		calls := [2]nameCall{drawNameCall(r, s.door, w.doors[s.door]), drawNameCall(r, s.via, w.doors[s.via])}
+		// Linux looks up source and target in turn, and reports success without a request if they are one inode. So a
+		// mount cannot tell that it has lost a race against the very same rename.
+		sameRename := calls[0].op == "rename" && calls[1].op == "rename" && calls[0].path == calls[1].path && calls[0].to == calls[1].to
+		if sameRename && (can[*mount](w.doors[s.door]) || can[*mount](w.doors[s.via])) {
+			continue
+		}
 		errs := concurrently(func(client int) error { return calls[client].send(w.doors[calls[client].door]) })
 		calls[0].err, calls[1].err = errs[0], errs[1]
 		// Two mounts that would wait for each other's invalidation do not. A further change waits for both.
