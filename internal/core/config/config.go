@@ -32,6 +32,8 @@ type Config struct {
 	// Origins has the keys that the file, a flag or the shared settings have given. Copies of a Config
 	// share the map, so it is replaced, never changed. It is no key.
 	Origins map[string]Origin
+	// Warnings are the values of the file that are valid, but probably slips. It is no key.
+	Warnings Problems `json:"-"`
 	// Share is the part of the node's memory that this process has; MemorySizes and Buffer give the sizes of its caches
 	// and buffers. It is no key.
 	Share *Share `json:"-"`

@@ -109,7 +109,7 @@ func TestParseRefuses(t *testing.T) {
 		{"[cache]\nchunks = true", `cache.chunks is true: want a size such as "64MiB"`},
 		{"[cache]\nchunks = \"many\"", `cache.chunks is "many": want a size`},
 		{"[cache]\nchunks = \"-1\"", "cache.chunks is \"-1\": want a size such as \"64MiB\" (it must not be negative)"},
-		{"[cache]\nchunks = \"1,5 GB\"", "write \"1.5 GB\""},
+		{"[cache]\nchunks = \"1,500 GB\"", "write \"1.5 GB\""},
 		{"[gc]\ndelay = \"2 months\"", "give days, as in 30d"},
 		{"[cache]\nchunks = \"9999999PiB\"", "cache.chunks"},
 		{"[cache]\nchunks = 0", "cache.chunks is 0: want 1MiB to"},
@@ -128,7 +128,7 @@ func TestParseRefuses(t *testing.T) {
 		{"[data]\nmax_format = 13", "data.max_format is 13"},
 		{"[data]\nmax_format = 14\n[volume]\nhash = \"blake3\"", "needs format 15"},
 		{"[volume]\ncipher = \"rot13\"", "volume.cipher"},
-		{"[volume]\npolicy = \"ack=maybe\"", "volume.policy: policy: ack=maybe"},
+		{"[volume]\npolicy = \"ack=maybe\"", "volume.policy: ack=maybe"},
 		{"[volume]\nname = \"a/b\"", "volume.name"},
 		{"[rest]\nlisten = \"7420\"", "rest.listen"},
 		{"[rest]\nlisten = \"localhost:http\"", "rest.listen"},
@@ -200,7 +200,7 @@ func TestSizeRoundTrip(t *testing.T) {
 			t.Fatalf("%d prints as %q, which is %d, %v", int64(s), s, int64(got), err)
 		}
 	})
-	for text, want := range map[string]Size{"0": 0, "1B": 1, "4k": 4 << 10, "16 MB": 16 << 20, "1K": 1 << 10, "1KB": 1 << 10, "2 MiB": 2 << 20, "3T": 3 << 40, "5i": -1, "": -1, "B": -1, "1.5G": 3 << 29, "1,5G": -1, "8192P": -1} {
+	for text, want := range map[string]Size{"0": 0, "1B": 1, "4k": 4 << 10, "16 MB": 16 << 20, "1K": 1 << 10, "1KB": 1 << 10, "2 MiB": 2 << 20, "3T": 3 << 40, "5i": -1, "": -1, "B": -1, "1.5G": 3 << 29, "1,500G": -1, "8192P": -1} {
 		got, err := units.ParseSize(text)
 		if (err != nil) != (want < 0) || (err == nil && got != want) {
 			t.Errorf("ParseSize(%q) = %d, %v; want %d", text, int64(got), err, int64(want))
@@ -345,7 +345,7 @@ func TestOIDC(t *testing.T) {
 		t.Error(err)
 	}
 	for _, bad := range []string{
-		`issuer = "https://a.example"`, "issuer = \"http://a.example\"\nclient_id = \"x\"", "issuer = \"a\"\nclient_id = \"x\"",
+		`issuer = "https://a.example"`, "issuer = \"http://a.example\"\nclient_id = \"x\"", "issuer = \"/a\"\nclient_id = \"x\"",
 		"issuer = \"https://a.example\"\nclient_id = \"x\"\nuser_claim = \"\"",
 		"issuer = \"https://a.example\"\nclient_id = \"x\"\nallowed_domains = [\"*.example.org\"]",
 		"issuer = \"https://a.example\"\nclient_id = \"x\"\nallowed_claims = [\"family\"]",
@@ -405,7 +405,7 @@ func TestProblems(t *testing.T) {
 		"[[drive]]\nname=\"a\"\npath=\"/x\"\n[[drive]]\npth=\"/x\"":                            "line 5: unknown key drive.pth: did you mean drive.path?",
 		"cache.chunk = 1":                         "line 1: unknown key cache.chunk: did you mean cache.chunks?",
 		"[log]\nlevel = \"inf\xf6\"":              "line 2: this is not UTF-8: save the file in that encoding",
-		"[volume]\npolicy = \"trash=soon\"":       "line 2: volume.policy: policy: trash=soon is not possible: want a time such as 90m, 24h or 7d, or off",
+		"[volume]\npolicy = \"trash=soon\"":       "line 2: volume.policy: trash=soon is not possible: want a time such as 90m, 24h or 7d, or off",
 		"[log]\nlevel = \"info\"\nlevel = “info”": "straight quotes",
 	} {
 		_, err := Parse([]byte(text), env(nil))

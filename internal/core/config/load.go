@@ -35,6 +35,9 @@ func Load(path string, getenv func(string) string) (Config, error) {
 	}
 	c, err := Parse(text, getenv)
 	c.File = path
+	for i := range c.Warnings {
+		c.Warnings[i].File = path
+	}
 	return c, inFile(path, err)
 }
 
@@ -79,14 +82,11 @@ func parse(text []byte, getenv func(string) string, check func(*Config) []error)
 	}
 	s := setter{getenv: getenv}
 	s.table("", "", reflect.ValueOf(&c).Elem(), doc)
-	c.Log.Level, c.Log.Format = strings.ToLower(c.Log.Level), strings.ToLower(c.Log.Format)
 	if c.Origins = s.given; len(s.errs) == 0 {
 		s.errs = check(&c)
 	}
-	if len(s.errs) == 0 {
-		return c, nil
-	}
 	l := linesOf(text, doc)
+	c.Warnings, _ = errors.AsType[Problems](l.problems(s.doubts))
 	return c, l.problems(s.errs)
 }
 
@@ -131,6 +131,7 @@ func decode(text []byte) (doc map[string]any, err error) {
 type setter struct {
 	getenv func(string) string // nil: nothing is expanded
 	errs   []error             // what was refused
+	doubts []error             // what was accepted, but is probably a slip
 	given  map[string]Origin   // the keys that were set; a list of tables is one
 }
 
@@ -180,11 +181,18 @@ func (s *setter) value(key, at string, v reflect.Value, raw any) error {
 		}
 		return s.list(key, v, raw)
 	}
-	if text, ok := raw.(string); ok {
-		text, err := s.expand(key, text)
-		if err != nil {
+	text, isText := raw.(string)
+	if isText {
+		var err error
+		if text, err = s.expand(key, text); err != nil {
 			return err
 		}
+		raw = text
+	}
+	if d := doubt(key, v.Type(), raw); d != "" {
+		s.doubts = append(s.doubts, &keyError{at, errors.New(key + ": " + d)})
+	}
+	if isText {
 		return setText(key, v, text)
 	}
 	return setPlain(key, v, raw)
@@ -206,7 +214,7 @@ func (s *setter) strings(key string, v reflect.Value, raw any) error {
 		if err != nil {
 			return err
 		}
-		v.Set(reflect.Append(v, reflect.ValueOf(text)))
+		v.Set(reflect.Append(v, reflect.ValueOf(canonical(key, text))))
 	}
 	return nil
 }
@@ -305,17 +313,17 @@ func setText(key string, v reflect.Value, text string) error {
 	var err error
 	switch p := v.Addr().Interface().(type) {
 	case *string:
-		*p = text
+		*p = canonical(key, text)
 	case *Size:
 		*p, err = parseSize(key, text)
 	case *time.Duration:
 		*p, err = units.ParseTime(text)
 	case *bool:
-		*p, err = strconv.ParseBool(text)
+		*p, err = units.ParseBool(text)
 	case *int:
 		*p, err = strconv.Atoi(text)
 	case *float64:
-		*p, err = strconv.ParseFloat(text, 64)
+		*p, err = units.ParseNumber(text)
 	case *uint32:
 		var n uint64
 		n, err = strconv.ParseUint(text, 10, 32)
@@ -323,25 +331,27 @@ func setText(key string, v reflect.Value, text string) error {
 	default: // not to be passed over: a default that is not set is 0, which is root as a user
 		err = fsapi.Errorf(fsapi.NotSupported, "values of type %v", v.Type())
 	}
+	if e, ok := errors.AsType[*units.Error](err); ok {
+		return refuse(key, "is %q: want %s%s", text, e.Want, hint(e))
+	}
 	if err != nil {
-		return refuse(key, "is %q: want %s%s", text, wanted(v.Type()), hint(err))
+		return refuse(key, "is %q: want %s", text, wanted(v.Type()))
 	}
 	return nil
 }
 
 // parseSize reads a size, and of a key that is one of bytes per second, a rate.
 func parseSize(key, text string) (Size, error) {
-	if !strings.HasSuffix(key, "rate") {
+	if !isRate(key) {
 		return units.ParseSize(text)
 	}
-	var r units.Rate
-	err := r.UnmarshalText([]byte(text))
+	r, err := units.ParseRate(text)
 	return Size(r), err
 }
 
 // hint is how to mend a value, in brackets, where that is known.
-func hint(err error) string {
-	if e, ok := errors.AsType[*units.Error](err); ok && e.Hint != "" {
+func hint(e *units.Error) string {
+	if e.Hint != "" {
 		return " (" + e.Hint + ")"
 	}
 	return ""

@@ -31,7 +31,7 @@ format = "ntfy"
 		{`after = "0"`, `after = "2d"`, "line 3: notify.after"},
 		{`["Ann <ann@example.org>"]`, `["ann"]`, `line 5: notify.email.to has "ann"`},
 		{`from = "strake@example.org"`, ``, "line 4: notify.email.from"},
-		{"smtps://mail", "mail", "line 7: notify.email.server"},
+		{"smtps://mail", "imap://mail", "line 7: notify.email.server"},
 		{"smtps://mail", "smtps://u:p@mail", "line 7: notify.email.server"},
 		{`"phone"`, `""`, "line 9: notify.webhook 1: name"},
 		{"https://ntfy", "ftp://ntfy", "line 10: notify.webhook 1: url"},

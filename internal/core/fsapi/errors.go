@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -91,14 +92,17 @@ type Error struct {
 	msgHasCause bool // Msg includes Err's text
 }
 
-// Error is "message: cause", or the kind's text where there is no message.
+// Error is "message: cause", or the kind's text where there is no message. A prefix that the cause has too is given once.
 func (e *Error) Error() string {
 	msg := e.Msg
 	if msg == "" {
 		msg = e.Kind.Error()
 	}
 	if e.Err != nil && !e.msgHasCause {
-		return msg + ": " + e.Err.Error()
+		msg += ": " + e.Err.Error()
+	}
+	if prefix, rest, _ := strings.Cut(msg, ": "); e.Err != nil && strings.HasPrefix(rest, prefix+": ") {
+		return rest
 	}
 	return msg
 }

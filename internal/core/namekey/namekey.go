@@ -5,6 +5,7 @@ package namekey
 
 import (
 	"encoding/binary"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -14,6 +15,39 @@ import (
 
 // Fold returns name case-folded and in normal form C. It preserves bytes that are not UTF-8.
 func Fold(name string) string { return foldCase(name, norm.NFC) }
+
+// Normal returns name in normal form C, in which new names of users and groups are stored.
+func Normal(name string) string { return norm.NFC.String(name) }
+
+// Spellings returns name, and then its normal forms C and D where they differ from it. Keyboards produce the first, and
+// macOS file names the second.
+func Spellings(name string) []string {
+	list := []string{name}
+	for _, form := range []norm.Form{norm.NFC, norm.NFD} {
+		if other := form.String(name); !slices.Contains(list, other) {
+			list = append(list, other)
+		}
+	}
+	return list
+}
+
+// Find returns the first of the Spellings of name that is a key of m, or name if none is.
+func Find[T any](m map[string]T, name string) string {
+	if _, ok := m[name]; ok {
+		return name
+	}
+	for _, spelling := range Spellings(name) {
+		if _, ok := m[spelling]; ok {
+			return spelling
+		}
+	}
+	return name
+}
+
+// Alphanumeric reports whether r is a visible letter, digit or combining mark of any script.
+func Alphanumeric(r rune) bool {
+	return unicode.In(r, unicode.L, unicode.M, unicode.Nd) && !unicode.In(r, unicode.Other_Default_Ignorable_Code_Point, unicode.Variation_Selector)
+}
 
 func foldCase(name string, form norm.Form) string {
 	if !strings.ContainsFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }) {

@@ -36,17 +36,17 @@ func Replace(p Policy) Change {
 func ParseChange(text string) (Change, error) {
 	var c Change
 	var rest []string
-	pairs := strings.Fields(text)
+	pairs := pairs(text)
 	all := len(pairs) == 0
 	named := map[string]bool{}
 	for _, pair := range pairs {
 		name, value, ok := strings.Cut(pair, "=")
-		if !ok || value != "" && value != Inherit {
+		if value = strings.ToLower(value); !ok || value != "" && value != Inherit {
 			rest = append(rest, pair)
 			continue
 		}
 		if named[name] {
-			return Change{}, fsapi.Errorf(fsapi.Invalid, "policy: %s is given twice", name)
+			return Change{}, fsapi.Errorf(fsapi.Invalid, "%s is given twice", name)
 		}
 		named[name] = true
 		if name == allKeys && value == Inherit {
@@ -65,7 +65,7 @@ func ParseChange(text string) (Change, error) {
 	}
 	for _, k := range c.cleared {
 		if k.get(&c.set) != "" {
-			return Change{}, fsapi.Errorf(fsapi.Invalid, "policy: %s is given twice", k.name)
+			return Change{}, fsapi.Errorf(fsapi.Invalid, "%s is given twice", k.name)
 		}
 	}
 	if all {

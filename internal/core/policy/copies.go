@@ -53,7 +53,13 @@ func Layout(c Copy) string {
 
 func parseCopies(v string) ([]Copy, bool) {
 	var copies []Copy
-	for part := range strings.SplitSeq(v, ",") {
+	parts := strings.Split(v, ",")
+	for i := 0; i < len(parts); i++ {
+		part := parts[i]
+		if i+1 < len(parts) && strings.HasSuffix(strings.TrimRight(part, "0123456789"), "evictable=") { // a decimal comma
+			i++
+			part += "," + parts[i]
+		}
 		c, ok := parseCopy(part)
 		if !ok || slices.ContainsFunc(copies, func(o Copy) bool { return o.Tier == c.Tier }) {
 			return nil, false
@@ -66,6 +72,9 @@ func parseCopies(v string) ([]Copy, bool) {
 
 func parseCopy(text string) (Copy, bool) {
 	parts := strings.Split(text, ":")
+	if _, ok := parseLayout(parts[0]); ok { // the default tier of a drive
+		parts = slices.Insert(parts, 0, "hot")
+	}
 	if len(parts) < 2 || !ValidTier(parts[0]) {
 		return Copy{}, false
 	}

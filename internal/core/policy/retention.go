@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // RetentionMode says who may end retention before its time.
@@ -111,7 +112,7 @@ func ParseRetained(text string) (Retained, error) {
 		return Retained{}, fsapi.Errorf(fsapi.Invalid, "%q is not a valid retention: want mode=governance or mode=compliance with until=TIME as in 2027-01-01T00:00:00Z and before 2242, hold=on or hold=off", text)
 	}
 	seen := map[string]bool{}
-	for _, pair := range strings.Fields(text) {
+	for _, pair := range strings.Fields(strings.ToLower(text)) {
 		key, value, _ := strings.Cut(pair, "=")
 		if seen[key] {
 			return bad()
@@ -121,7 +122,7 @@ func ParseRetained(text string) (Retained, error) {
 		case "mode":
 			r.Mode = RetentionMode(value)
 		case "until":
-			t, err := time.Parse(time.RFC3339Nano, value)
+			t, err := units.ParseMoment(value, time.UTC)
 			if err != nil || t.Unix() < 0 || t.Unix() > 1<<33 {
 				return bad()
 			}

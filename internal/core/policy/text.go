@@ -1,10 +1,12 @@
 package policy
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
@@ -70,7 +72,7 @@ func Keys() []string {
 }
 
 // Parse reads the text form: key=value pairs in any order, parted by white
-// space; a key that is absent stays zero, so that it is inherited. Sizes and times
+// space; a key that is absent stays zero, so that it is inherited. Letter case does not matter. Sizes and times
 // are as package units reads them. The error is fsapi.Invalid and names the key and
 // the allowed values.
 func Parse(text string) (Policy, error) {
@@ -79,35 +81,75 @@ func Parse(text string) (Policy, error) {
 	for _, pair := range pairs(text) {
 		name, value, ok := strings.Cut(pair, "=")
 		if !ok {
-			return Policy{}, fsapi.Errorf(fsapi.Invalid, "policy: %q is not key=value; keys are %s", pair, strings.Join(Keys(), ", "))
+			return Policy{}, fsapi.Errorf(fsapi.Invalid, "%q is not key=value; keys are %s", pair, strings.Join(Keys(), ", "))
 		}
 		k, err := find(name)
 		if err != nil {
 			return Policy{}, err
 		}
 		if seen[name] {
-			return Policy{}, fsapi.Errorf(fsapi.Invalid, "policy: %s is given twice", name)
+			return Policy{}, fsapi.Errorf(fsapi.Invalid, "%s is given twice", name)
 		}
 		seen[name] = true
-		if !k.set(&p, value) {
+		if !k.set(&p, lowerValue(value)) {
 			return Policy{}, k.refuse(value)
 		}
 	}
 	return p, nil
 }
 
-// pairs parts a text at white space, but not before the unit of a number, as in
-// "trash=30 days".
+// pairs splits a text at the white space between its pairs, and puts their keys in lower case. Space within a pair is
+// dropped, as in "trash = 30 days" and "copies=hot:2, cold:1".
 func pairs(text string) []string {
-	var list []string
-	for _, field := range strings.Fields(text) {
-		if n := len(list); n > 0 && !strings.Contains(field, "=") && isUnit(field) && strings.ContainsAny(list[n-1][len(list[n-1])-1:], "0123456789") {
-			list[n-1] += field
-			continue
+	var groups [][]string
+	last := ""
+	for field := range strings.FieldsSeq(text) {
+		if n := len(groups); n > 0 && continues(last, field) {
+			groups[n-1] = append(groups[n-1], field)
+		} else {
+			groups = append(groups, []string{field})
 		}
-		list = append(list, field)
+		last = field
+	}
+	list := make([]string, len(groups))
+	for i, group := range groups {
+		list[i] = strings.Join(group, "")
+		if name, value, ok := strings.Cut(list[i], "="); ok {
+			if i < len(groups)-1 && len(value) > 1 {
+				value = strings.TrimSuffix(value, ",")
+			}
+			list[i] = strings.ToLower(name) + "=" + value
+		}
 	}
 	return list
+}
+
+// continues reports whether field belongs to the same pair as the field before it.
+func continues(before, field string) bool {
+	const marks, digits = "=,:+", "0123456789"
+	end, start := before[len(before)-1:], field[:1]
+	name, _, _ := strings.Cut(strings.ToLower(field), "=")
+	switch {
+	case name == allKeys || slices.Contains(Keys(), name):
+		return false
+	case strings.Contains(marks, end) || strings.Contains(marks, start):
+		return true
+	case strings.Contains(digits, end):
+		return isUnit(name[:strings.IndexAny(name+",", marks)])
+	}
+	return strings.Contains(digits, start) // as in "1d 12h"
+}
+
+// lowerValue puts a value in lower case, except for an M after a digit, which units.ParseTime may find ambiguous.
+func lowerValue(value string) string {
+	var previous rune
+	return strings.Map(func(r rune) rune {
+		if r != 'M' || !unicode.IsDigit(previous) {
+			r = unicode.ToLower(r)
+		}
+		previous = r
+		return r
+	}, value)
 }
 
 func isUnit(s string) bool {
@@ -119,16 +161,27 @@ func isUnit(s string) bool {
 func find(name string) (*key, error) {
 	i := slices.IndexFunc(keys, func(k key) bool { return k.name == name })
 	if i < 0 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "policy: unknown key %q; keys are %s", name, strings.Join(Keys(), ", "))
+		return nil, fsapi.Errorf(fsapi.Invalid, "unknown key %q; keys are %s", name, strings.Join(Keys(), ", "))
 	}
 	return &keys[i], nil
 }
 
 func (k *key) refuse(value string) error {
-	if _, ok := parseLayout(value); ok && k.name == "copies" {
-		return fsapi.Errorf(fsapi.Invalid, "policy: copies=%s does not say where: write copies=hot:%s, or warm or cold for slower drives", value, value)
+	for _, text := range k.times(lowerValue(value)) {
+		_, err := units.ParseTime(text)
+		if e, ok := errors.AsType[*units.Error](err); ok && e.Hint != "" {
+			return fsapi.Errorf(fsapi.Invalid, "%s=%s is not possible (%s): want %s", k.name, value, e.Hint, k.allow)
+		}
 	}
-	return fsapi.Errorf(fsapi.Invalid, "policy: %s=%s is not possible: want %s", k.name, value, k.allow)
+	return fsapi.Errorf(fsapi.Invalid, "%s=%s is not possible: want %s", k.name, value, k.allow)
+}
+
+// times returns the parts of a value that may be durations.
+func (k *key) times(value string) []string {
+	if k.name == "trash" || k.name == "retention" {
+		return strings.Split(value, ":")
+	}
+	return strings.Split(value, "evictable=")[1:]
 }
 
 // String is the text form, with the keys that are set in the order of Keys.

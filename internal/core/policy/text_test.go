@@ -13,10 +13,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-func TestCopiesWithoutTier(t *testing.T) {
-	for _, text := range []string{"copies=2", "copies=4+2"} {
-		if _, err := Parse(text); err == nil || !strings.Contains(err.Error(), "write copies=hot:"+strings.TrimPrefix(text, "copies=")) {
-			t.Errorf("%s: %v", text, err)
+func TestAsTyped(t *testing.T) {
+	for text, want := range map[string]string{
+		"copies=2":                                      "copies=hot:2 trash=1h",
+		"Copies = 2 + 1, Cold:1, TRASH=Inherit":         "copies=hot:2+1,cold:1",
+		"copies=HOT:1:Evictable=1,5 Days,COLD:1 trash=": "copies=hot:1:evictable=36h,cold:1",
+		"trash= Compression=ZSTD-3 chunking=FIXED:1M":   "compression=zstd-3 chunking=fixed:1M",
+		"Trash=1H\u00a030M Retention=Compliance:1Y":     "trash=1h30m retention=compliance:365d",
+		"ack= ALL=INHERIT":                              "",
+	} {
+		c, err := ParseChange(text)
+		if got := c.Apply(Policy{Trash: time.Hour}).String(); err != nil || got != want {
+			t.Errorf("%q gives %q, %v; want %q", text, got, err, want)
 		}
 	}
 }
@@ -110,6 +118,11 @@ func TestParseRefuses(t *testing.T) {
 		{"chunking=cdc:", "MIN/AVG/MAX"},
 		{"ack=sure", "async, local, quorum or remote"},
 		{"trash=0", "off"},
+		{"TRASH=1M", "minutes or months"},
+		{"retention=compliance:6 M", "minutes or months"},
+		{"copies=hot:1:evictable=3M,cold:1", "minutes or months"},
+		{"copies=1 2", "key=value"},
+		{"copies=2,1", "each once"},
 		{"trash=-1h", "off"},
 		{"trash=999999999d", "off"},
 		{"atime=never", "relatime, strictatime or noatime"},
@@ -265,6 +278,7 @@ func TestRoundTrip(t *testing.T) {
 // Whatever Parse takes is valid and prints as something it takes as the same.
 func FuzzParse(f *testing.F) {
 	f.Add(Default().String())
+	f.Add("Copies = 2 + 1:Evictable=1,5 Days, COLD:1, Trash=1H 30M")
 	f.Add("copies=hot:2,cold:1 compression=zstd-3 chunking=fixed:65536 trash=off")
 	f.Add("chunking=cdc:1K/4K/16M trash=1h0.5s ack=quorum atime=strictatime")
 	f.Fuzz(func(t *testing.T, text string) {

@@ -17,9 +17,9 @@ var moments = []string{
 // loc where no offset is given. A date alone is its first instant. The error is an
 // *Error.
 func ParseMoment(text string, loc *time.Location) (time.Time, error) {
-	s := strings.ToUpper(strings.TrimSpace(text))
+	s := strings.ToUpper(strings.Join(strings.Fields(text), " "))
 	for _, form := range moments {
-		if t, err := time.ParseInLocation(form, s, loc); err == nil {
+		if t, err := time.ParseInLocation(form, strings.ReplaceAll(s, "/", "-"), loc); err == nil {
 			return t, nil
 		}
 	}

@@ -19,14 +19,14 @@ const prefixes = "KMGTPE"
 // ParseSize reads a number of bytes, not negative, with or without a unit: K, M,
 // G, T, P or E in either case, which iB or B may follow, and blanks between. All
 // units are powers of 1024, so that 1K, 1KB and 1KiB are the same. Fractions of a
-// unit are possible ("1.5GiB"). The error is an *Error.
+// unit are possible ("1.5GiB", "1,5 GB"). The error is an *Error.
 func ParseSize(text string) (Size, error) {
 	refuse := func(hint string) (Size, error) { return 0, &Error{Text: text, Want: wantSize, Hint: hint} }
-	n, rest, ok := number(strings.TrimPrefix(strings.TrimSpace(text), "+"))
+	n, unit, ok := quantity(text)
 	if !ok {
 		return refuse(hint(text))
 	}
-	shift, ok := sizeUnit(strings.TrimSpace(rest))
+	shift, ok := sizeUnit(unit)
 	switch {
 	case !ok:
 		return refuse(hint(text))
@@ -49,7 +49,7 @@ func sizeUnit(unit string) (shift int, ok bool) {
 	}
 	i := strings.IndexByte(prefixes, unit[0])
 	switch unit[1:] {
-	case "", "B", "I", "IB":
+	case "", "B", "I", "IB", "BYTE", "BYTES":
 		return 10 * (i + 1), i >= 0
 	}
 	return 0, false
@@ -94,27 +94,6 @@ func (s *Size) UnmarshalJSON(b []byte) error {
 	}
 	return s.UnmarshalText([]byte(text))
 }
-
-// Rate is a number of bytes per second. It is read as a Size is, and may end in
-// "/s".
-type Rate int64
-
-// UnmarshalText reads a rate: "64MiB", "10 MB/s".
-func (r *Rate) UnmarshalText(text []byte) error {
-	s := strings.TrimSpace(string(text))
-	if cut := len(s) - len("/s"); cut > 0 && strings.EqualFold(s[cut:], "/s") {
-		s = s[:cut]
-	}
-	if strings.Contains(s, ":") && strings.Contains(s, ",") {
-		return &Error{Text: s, Want: wantSize, Hint: "a drive takes a timetable in --rate-schedule, or rate_schedule"}
-	}
-	v, err := ParseSize(s)
-	*r = Rate(v)
-	return err
-}
-
-// String is the rate as it is read, exactly.
-func (r Rate) String() string { return Size(r).String() }
 
 // FormatSize is bytes for people.
 func FormatSize(n int64) string { return Size(n).Short() }

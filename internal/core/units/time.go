@@ -28,7 +28,8 @@ var timeUnits = map[string]time.Duration{
 
 // ParseTime reads a length of time, not negative: numbers with units, added up, as
 // in "90m", "1.5h", "1d12h" and "2 weeks". Beside those of time.ParseDuration
-// there are d (24 hours), w (7 days) and y (365 days). "0" needs no unit. The
+// there are d (24 hours), w (7 days) and y (365 days). "0" needs no unit. Letter case does not
+// matter, but M is minutes only after hours or before seconds: other programs read it as months. The
 // error is an *Error.
 func ParseTime(text string) (time.Duration, error) {
 	refuse := func(hint string) (time.Duration, error) {
@@ -38,7 +39,7 @@ func ParseTime(text string) (time.Duration, error) {
 	if rest == "" {
 		return refuse("")
 	}
-	var sum time.Duration
+	var sum, previous time.Duration
 	for rest != "" {
 		n, after, ok := number(rest)
 		if !ok {
@@ -57,7 +58,9 @@ func ParseTime(text string) (time.Duration, error) {
 			return 0, nil
 		case name == "" && rest == "":
 			return refuse("a unit is missing: s, m, h, d or w")
-		case name == "M" || !ok && strings.HasPrefix(strings.ToLower(name), "mo"):
+		case name == "M" && previous != time.Hour && Keyword(strings.TrimLeft(rest, digits+".,")) != "s":
+			return refuse("M may be minutes or months: write minutes as in 5m, and months as days, as in 30d")
+		case !ok && strings.HasPrefix(strings.ToLower(name), "mo"):
 			return refuse("months differ in length: give days, as in 30d, or minutes, as in 5m")
 		case !ok:
 			return refuse(hint(text))
@@ -66,7 +69,7 @@ func ParseTime(text string) (time.Duration, error) {
 		if !ok || time.Duration(v) > math.MaxInt64-sum {
 			return refuse("it must be less than 292 years")
 		}
-		sum += time.Duration(v)
+		sum, previous = sum+time.Duration(v), unit
 	}
 	return sum, nil
 }

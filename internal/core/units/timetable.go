@@ -17,6 +17,9 @@ func (r Rates) String() string {
 		if r == 0 {
 			return "no limit"
 		}
+		if r%1024 != 0 {
+			return Size(r).Short() + "/s"
+		}
 		return r.String() + "/s"
 	}
 	if r.Write == r.Read {
@@ -70,6 +73,52 @@ func ParseTimetable(text string) (Timetable, error) {
 	return t, nil
 }
 
+// CanonicalTimetable rewrites the rates of a valid timetable that older releases cannot read, such as bits, as bytes.
+func CanonicalTimetable(text string) string {
+	if _, err := ParseTimetable(text); err != nil {
+		return text
+	}
+	return mapRates(text, func(rate string) string {
+		r, err := ParseRate(rate)
+		if err != nil || isPlainRate(rate) {
+			return rate
+		}
+		return strings.TrimSuffix(r.String(), "B") + "B"
+	})
+}
+
+// isPlainRate reports whether a rate is a number without a comma, a short unit of bytes, and perhaps "/s".
+func isPlainRate(rate string) bool {
+	unit := strings.TrimLeft(strings.TrimSuffix(strings.ToUpper(rate), "/S"), digits+"+.")
+	_, ok := sizeUnit(unit)
+	return ok && len(unit) <= len("KiB")
+}
+
+// TimetableDoubt is RateDoubt for the first doubtful rate of a timetable.
+func TimetableDoubt(text string) (doubt string) {
+	if _, err := ParseTimetable(text); err == nil {
+		mapRates(text, func(rate string) string { doubt = cmp.Or(doubt, RateDoubt(rate)); return rate })
+	}
+	return doubt
+}
+
+// mapRates replaces each rate of a valid timetable. The text keeps its spacing unless a rate changes.
+func mapRates(text string, replace func(string) string) string {
+	entries := strings.Fields(text)
+	for i, entry := range entries {
+		when, both, _ := strings.Cut(entry, ",")
+		rates := strings.Split(both, ":")
+		for j := range rates {
+			rates[j] = replace(rates[j])
+		}
+		entries[i] = when + "," + strings.Join(rates, ":")
+	}
+	if slices.Equal(entries, strings.Fields(text)) {
+		return text
+	}
+	return strings.Join(entries, " ")
+}
+
 // parseEntry returns the minutes of the week at which an entry begins, and its rates.
 func parseEntry(entry string) (minutes []int, r Rates, err error) {
 	when, rates, ok := strings.Cut(entry, ",")
@@ -113,12 +162,12 @@ func parseSlotRate(text string) (r Rate, err error) {
 	if strings.EqualFold(text, "off") {
 		return 0, nil
 	}
-	switch err = r.UnmarshalText([]byte(text)); {
+	switch r, err = ParseRate(text); {
 	case err != nil:
 		return 0, fmt.Errorf("%q is no rate: want one such as 512KiB, or off", text)
 	case r < minSlotRate:
 		return 0, fmt.Errorf("the rate %q is too low: want at least 1KiB, or off for no limit", text)
-	case strings.Trim(text, "+.0123456789") == "": // rclone reads it as KiB, and --rate as bytes
+	case strings.Trim(text, digits+"+.,") == "": // rclone reads it as KiB, and --rate as bytes
 		return 0, fmt.Errorf("the rate %q needs a unit, as in %sKiB", text, text)
 	}
 	return r, nil

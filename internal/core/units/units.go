@@ -1,5 +1,5 @@
-// Package units reads sizes and times as people type them, and as Strake itself
-// prints them.
+// Package units reads sizes, rates, times, numbers, booleans and endpoints as people type them, and as Strake itself
+// prints them. Flags, the configuration and the REST API all use it.
 //
 // It owns: which units there are, what they mean, the messages about values that
 // are none. It must not know what a value is for, nor its bounds.
@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Error says why a text is no size or no time. Its kind is fsapi.Invalid.
+// Error says why a text is not a value of the wanted kind. Its kind is fsapi.Invalid.
 type Error struct {
 	Text string // as it was given
 	Want string // what was wanted, with an example
@@ -35,40 +35,53 @@ func (e *Error) Unwrap() error { return fsapi.Invalid }
 // maxNumber is how long a number may be, in bytes.
 const maxNumber = 40
 
-// number cuts a decimal number off the front of s. ok is false where there is none.
+const digits = "0123456789"
+
+// number cuts a decimal number, with a point or a comma, off the front of s. ok is false where there is none, or where
+// the comma may separate thousands.
 func number(s string) (n *big.Rat, rest string, ok bool) {
-	end, digits, points := 0, 0, 0
-	for ; end < len(s); end++ {
-		if s[end] == '.' {
-			points++
-		} else if s[end] >= '0' && s[end] <= '9' {
-			digits++
-		} else {
-			break
-		}
-	}
-	if digits == 0 || points > 1 || end > maxNumber {
+	rest = strings.TrimLeft(s, digits+".,")
+	text := s[:len(s)-len(rest)]
+	plain := strings.ReplaceAll(text, ",", ".")
+	if len(text) > maxNumber || strings.Count(plain, ".") > 1 || strings.Trim(text, ",") != text || groupsThousands(text, ",") {
 		return nil, s, false
 	}
-	n, ok = new(big.Rat).SetString(strings.TrimSuffix(s[:end], "."))
-	return n, s[end:], ok
+	n, ok = new(big.Rat).SetString(strings.TrimSuffix(plain, "."))
+	return n, rest, ok
+}
+
+// groupsThousands reports whether s begins with a number such as 1,500, whose mark may separate thousands or decimals.
+func groupsThousands(s, mark string) bool {
+	before, after, _ := strings.Cut(s, mark)
+	return before != "" && len(before) <= 3 && before[0] != '0' && strings.Trim(before, digits) == "" && len(after)-len(strings.TrimLeft(after, digits)) == 3
+}
+
+// quantity splits a text into a number and its unit.
+func quantity(text string) (n *big.Rat, unit string, ok bool) {
+	n, unit, ok = number(strings.TrimPrefix(strings.TrimSpace(text), "+"))
+	return n, strings.TrimSpace(unit), ok
 }
 
 // hint is what is wrong with many texts, whatever they stand for: signs and the
 // marks that some countries put into numbers.
 func hint(text string) string {
+	text = strings.TrimSpace(text)
+	unit := strings.TrimLeft(text, digits+".,'’_ \u00a0\u202f")
+	amount := strings.TrimSpace(strings.TrimSuffix(text, unit))
+	unit = text[len(amount):]
+	groups := strings.FieldsFunc(amount, func(r rune) bool { return r < '0' || r > '9' })
 	switch {
-	case strings.HasPrefix(strings.TrimSpace(text), "-"):
+	case strings.HasPrefix(text, "-"):
 		return "it must not be negative"
-	case strings.ContainsAny(text, ",'_"):
-		point := strings.NewReplacer(",", ".", "'", ".", "_", ".").Replace(text)
-		plain := strings.NewReplacer(",", "", "'", "", "_", "").Replace(text)
-		if strings.Count(point, ".") > 1 {
-			return fmt.Sprintf("write %q", strings.NewReplacer(",", "", "'", "", "_", "").Replace(text))
-		}
-		return fmt.Sprintf("write %q or %q, whichever is meant", point, plain)
+	case len(groups) == 2 && groupsThousands(amount, ","):
+		decimal := strings.TrimSuffix(strings.TrimRight(groups[0]+"."+groups[1], "0"), ".")
+		return fmt.Sprintf("the comma is ambiguous: write %q or %q", decimal+unit, groups[0]+groups[1]+unit)
+	case len(groups) < 2 || len(groups[1]) != 3 || len(groups) == 2 && strings.ContainsAny(amount, ".,"):
+		return ""
+	case len(groups[len(groups)-1]) != 3 || strings.Contains(amount, "."):
+		return "leave out the separators of thousands"
 	}
-	return ""
+	return fmt.Sprintf("write %q", strings.Join(groups, "")+unit)
 }
 
 // whole is n times unit, without what is left of the last whole one. ok is false

@@ -19,7 +19,7 @@ func TestParseSize(t *testing.T) {
 		"4k": 4 << 10, "4K": 4 << 10, "4KB": 4 << 10, "4kb": 4 << 10, "4KiB": 4 << 10, "4Ki": 4 << 10,
 		"16 MB": 16 << 20, "16.0 MiB": 16 << 20, "16\u00a0MiB": 16 << 20, " 2G\r\n": 2 << 30,
 		"1.5GiB": 3 << 29, "1.5 g": 3 << 29, ".5K": 512, "1T": 1 << 40, "3P": 3 << 50, "7E": 7 << 60,
-		"9223372036854775807": math.MaxInt64, "0.1K": 102,
+		"9223372036854775807": math.MaxInt64, "0.1K": 102, "1,5 GB": 3 << 29, "0,125K": 128, "2 GByte": 2 << 30,
 	} {
 		if got, err := ParseSize(text); err != nil || got != want {
 			t.Errorf("ParseSize(%q) = %d, %v; want %d", text, int64(got), err, int64(want))
@@ -32,7 +32,7 @@ func TestParseSizeRefuses(t *testing.T) {
 	for text, want := range map[string]string{
 		"": `such as "64MiB"`, "B": "64MiB", "many": "64MiB", "5i": "64MiB", "5iB": "64MiB", "1e5": "64MiB", "0x10": "64MiB", "1.2.3M": "64MiB",
 		"10%": "64MiB", "5 M M": "64MiB", "-5M": "must not be negative",
-		"1,5 GB": `"1.5 GB"`, "1,000,000": `"1000000"`, "1'000": `"1000"`, "1.5": "1.5G", "8E": "less than 8 EiB", "9223372036854775808": "less than 8 EiB",
+		"1,500 GB": `ambiguous: write "1.5 GB" or "1500 GB"`, "1.500,5M": "thousands", "1,G": "64MiB", "1,000,000": `"1000000"`, "1'000": `"1000"`, "1.5": "1.5G", "8E": "less than 8 EiB", "9223372036854775808": "less than 8 EiB",
 		strings.Repeat("9", 500) + "M": "64MiB",
 	} {
 		if got, err := ParseSize(text); !errors.Is(err, fsapi.Invalid) || fsapi.KindOf(err) != fsapi.Invalid || !strings.Contains(err.Error(), want) {
@@ -43,6 +43,7 @@ func TestParseSizeRefuses(t *testing.T) {
 
 func TestParseTime(t *testing.T) {
 	for text, want := range map[string]time.Duration{
+		"1H30M": 90 * time.Minute, "1M30S": 90 * time.Second, "1,5\u00a0Hours": 90 * time.Minute, "5 MIN": 5 * time.Minute,
 		"0": 0, "0s": 0, "90m": 90 * time.Minute, "1.5h": 90 * time.Minute, "30d": 30 * Day, "30D": 30 * Day, "1d12h": 36 * time.Hour, "1d 12h": 36 * time.Hour,
 		"2w": 2 * Week, "2 weeks": 2 * Week, "1 day": Day, "1y": Year, "10 min": 10 * time.Minute, "250ms": 250 * time.Millisecond, "1µs": time.Microsecond,
 		"720h0m0s": 30 * Day, "1h0m0.5s": time.Hour + time.Second/2, "+5m": 5 * time.Minute, ".5h": 30 * time.Minute, "1.5d": 36 * time.Hour, "30d\n": 30 * Day,
@@ -56,7 +57,7 @@ func TestParseTime(t *testing.T) {
 func TestParseTimeRefuses(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "30d", "soon": "30d", "h": "30d", "1:30": "30d", "5 x": "30d", "1h 5": "unit is missing", "30": "unit is missing",
-		"-1h": "must not be negative", "5M": "5m", "2 months": "30d", "3mo": "30d", "1,5h": `"1.5h"`, "300y": "292 years", "290y 290y": "292 years",
+		"-1h": "must not be negative", "5M": "5m", "2 months": "30d", "3mo": "30d", "1,500h": `"1.5h"`, "1Y6M": "minutes or months", "1M2D": "minutes or months", "300y": "292 years", "290y 290y": "292 years",
 	} {
 		if got, err := ParseTime(text); !errors.Is(err, fsapi.Invalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("ParseTime(%q) = %v, %v; want an error with %q", text, got, err, want)
