@@ -104,7 +104,13 @@ func hideClusterFlags(n *kong.Node) (found bool) {
 
 // printFullHelp prints the help of the selected command with all its flags, and without one all commands.
 func printFullHelp(o kong.HelpOptions, k *kong.Context) error {
+	o.FlagsLast = true
 	if at := k.Selected(); at != nil {
+		// Kong lists the flags from the root down, and their groups in that order.
+		for _, f := range k.Model.Flags {
+			f.Group = &kong.Group{Key: "global", Title: "Global flags:"}
+		}
+		at.Flags, k.Model.Flags = append(at.Flags, k.Model.Flags...), nil
 		for ; at != nil; at = at.Parent {
 			at.Group = nil // subcommands would be listed under its title
 		}
@@ -113,6 +119,5 @@ func printFullHelp(o kong.HelpOptions, k *kong.Context) error {
 	for _, n := range k.Model.Children {
 		n.Help = manual.Summary(n)
 	}
-	o.FlagsLast = true
 	return kong.DefaultHelpPrinter(o, k)
 }

@@ -80,6 +80,9 @@ func TestHelpIsShort(t *testing.T) {
 	if strings.Contains(short, "--group") || !strings.Contains(short, "'strake help --all drive add'") || !strings.Contains(full, "--group") {
 		t.Errorf("only the full help of an everyday command has its flags for a cluster:\n%s\n%s", short, full)
 	}
+	if !regexp.MustCompile(`(?s)\nFlags:.*--tier.*--group.*\nGlobal flags:.*--data=`).MatchString(full) || strings.Count(full, "--data=") != 1 {
+		t.Errorf("a command's own flags come before the global ones:\n%s", full)
+	}
 }
 
 // The console shows commands that are accepted.
