@@ -7,18 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 type benchCmd struct {
 	Volume string   `help:"Volume to write to and read from." short:"V"`
 	Size   sizeFlag `help:"Bytes of the large file." default:"256M"`
 	Files  int      `help:"How many small files." default:"1000"`
-	Dir    string   `help:"Directory to work in; made and removed." default:"/.strake-bench"`
+	Dir    string   `in:"volume" help:"Directory to work in; made and removed. If it exists, a new one is made in it." default:"/.strake-bench"`
 }
+
+const benchDir = ".strake-bench"
 
 // benchRow is one measurement.
 type benchRow struct {
@@ -31,6 +35,10 @@ type benchRow struct {
 func (c *benchCmd) Run(g *globals) error {
 	b := &bench{ctx: g.ctx, r: g.remote(c.Volume), dir: c.Dir, bar: newProgress(g)}
 	defer b.bar.clear()
+	// The directory is removed with all in it, so it must be the benchmark's own.
+	if _, err := b.r.meta(g.ctx, b.dir); !errors.Is(err, fsapi.NotExist) && path.Base(b.dir) != benchDir {
+		b.dir = path.Join(b.dir, benchDir)
+	}
 	if err := b.all(int64(c.Size), c.Files); err != nil {
 		return err
 	}

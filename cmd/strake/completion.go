@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/manual"
+	"github.com/strakefs/strake/internal/client/volumepath"
 	"github.com/strakefs/strake/internal/core/api"
 )
 
@@ -40,6 +41,9 @@ type completeCmd struct {
 const completeWithin = 3 * time.Second
 
 func (c *completeCmd) Run(g *globals) error {
+	if strings.Contains(c.Prefix, "/") && volumepath.IsRelative(c.Prefix) {
+		return nil // the shell completes it from the current directory
+	}
 	saved, _ := g.connected() // nil on an error
 	if _, err := os.Stat(client.Socket(g.Data)); err != nil && g.Server == "" && saved == nil {
 		return nil // nobody is to be asked for anything here

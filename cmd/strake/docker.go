@@ -26,7 +26,7 @@ type dockerCmd struct {
 	Socket string `help:"Socket to serve (default: /run/docker/plugins/NAME.sock, where Docker looks)." type:"path" placeholder:"FILE"`
 	Via    string `help:"How to mount: fuse, by a server on this machine or, with --server, by a process of its own; nfs or 9p, by the kernel, from a server anywhere (default: fuse; with --server: nfs, unless it belongs to a cluster with failover)." enum:",fuse,nfs,9p" default:""`
 	Volume string `help:"Strake volume for Docker volumes that name none (default: the default one)." short:"V"`
-	Path   string `help:"Directory in it that has a directory for each Docker volume." default:"/docker"`
+	Path   string `in:"volume,serverless" help:"Directory in it that has a directory for each Docker volume." default:"/docker"`
 	Mounts string `help:"Directory of this machine for the mounts (default: /run/strake/NAME)." type:"path" placeholder:"DIR"`
 	Host   string `help:"Where a managed plugin sees the root directory of the machine." type:"path" hidden:""`
 }

@@ -7,7 +7,7 @@ type extractCmd struct {
 	List     bool     `short:"l" help:"List the files. With neither this nor --to, the volumes and snapshots are listed." xor:"action"`
 	Volume   string   `short:"V" help:"Only this volume (default: all)." placeholder:"NAME"`
 	Snapshot string   `help:"Read this snapshot instead of the latest state." placeholder:"NAME"`
-	Path     []string `help:"Only this file or directory, from the root of its volume. May be given several times." placeholder:"PATH" sep:"none"`
+	Path     []string `in:"volume,serverless" help:"Only this file or directory, from the root of its volume. May be given several times." placeholder:"PATH" sep:"none"`
 	Versions bool     `help:"Include the earlier versions of S3 objects."`
 
 	Overwrite   bool `help:"Replace files in the destination that differ. Directories are never removed."`

@@ -147,6 +147,9 @@ type rmCmd struct {
 func (c *rmCmd) Run(g *globals) error {
 	r, removed := g.remote(c.Volume), []string{}
 	err := eachArg(g.ctx, c.Paths, func(p string) error {
+		if !path.IsAbs(p) || c.Volume != "" { // else the result has the full path
+			g.announce("removing", c.Volume, p)
+		}
 		switch err := r.c.Remove(g.ctx, r.volume, p, c.Recursive); {
 		case err == nil:
 			removed = append(removed, p)

@@ -138,6 +138,11 @@ type jobStartCmd struct {
 const jobPoll = 200 * time.Millisecond
 
 func (c *jobStartCmd) Run(g *globals) error {
+	if c.Kind == "relayout" && len(c.Args) == 2 { // VOLUME PATH
+		if err := g.resolvePaths(&c.Args[0], pathArg{word: &c.Args[1]}); err != nil {
+			return err
+		}
+	}
 	j, err := postConfirmed[api.Job](g, yesFlag{Yes: c.Yes}, "/v1/admin/jobs", api.JobStart{Kind: c.Kind, Args: c.Args})
 	if err != nil {
 		return err

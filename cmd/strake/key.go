@@ -228,7 +228,7 @@ type tokenCreateCmd struct {
 	Role string `help:"read, write or admin." default:"write" enum:"read,write,admin"`
 
 	Volume []string `help:"Restrict the token to this volume; may be given several times. It then has no access to the rest of the server (default: all volumes, and the server)." short:"V" placeholder:"VOLUME" sep:"none"`
-	Path   string   `help:"Restrict the token to this directory of one volume. It follows the directory through renames." placeholder:"DIR"`
+	Path   string   `in:"volume,echo" help:"Restrict the token to this directory of one volume. It follows the directory through renames." placeholder:"DIR"`
 }
 
 func (c *tokenCreateCmd) Run(g *globals) error {

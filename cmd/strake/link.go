@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -29,6 +30,27 @@ type linkCreateCmd struct {
 	UploadOnly bool     `help:"The same, but visitors see nothing of the directory." xor:"upload"`
 	MaxSize    sizeFlag `help:"Size of all uploads together (default: 10GiB)." placeholder:"SIZE"`
 	MaxFiles   int64    `help:"Number of uploads (default: 1000)." placeholder:"N"`
+
+	Yes bool `short:"y" help:"Do not ask on a terminal before a link to the top of a volume. The warning is still printed."`
+}
+
+// confirmTop warns of a link to the top of a volume or of its snapshot, and asks if a person is there.
+func (c *linkCreateCmd) confirmTop(g *globals) error {
+	m, err := g.client().Stat(g.ctx, c.Volume, c.Path)
+	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Access) {
+		return nil // the server gives the reason why there can be no link
+	} else if err != nil || m.Ino != fsapi.RootIno.Serial() && m.Ino != (fsapi.FirstSnapshotIno|fsapi.RootIno).Serial() {
+		return err
+	}
+	if c.UploadOnly {
+		printWarning("anybody who has this link can add files at the top of the volume")
+	} else {
+		printWarning("this link is to the top of the volume: anybody who has it can read the whole volume, private folders included")
+	}
+	if !c.Yes && attended(g) && !agrees(g, "Create the link?") {
+		return errors.New("no link was created")
+	}
+	return nil
 }
 
 // password is that of the link; "" if it is to have none.
@@ -51,6 +73,9 @@ func (c *linkCreateCmd) Run(g *globals) error {
 	if end.IsZero() {
 		return fsapi.Errorf(fsapi.Invalid, "give the link's lifetime: --for 7d, or --until 2027-01-31")
 	}
+	if err := c.confirmTop(g); err != nil {
+		return err
+	}
 	password, err := c.password()
 	if err != nil {
 		return err
@@ -62,6 +87,7 @@ func (c *linkCreateCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	g.announce("created a link to", c.Volume, s.Path)
 	if s.Address == "" {
 		return g.out.done(s, "%s (of the HTTP server, which listens nowhere now: see rest.listen)", s.Link)
 	}

@@ -26,7 +26,7 @@ type mountCmd struct {
 	Volume string `help:"Volume (default: the default one)." short:"V"`
 
 	Via   string `help:"How: fuse, by the running server itself, or with --server by this program (on macOS through a private NFS socket); nfs or 9p, by the kernel: then --server HOST[:PORT] names an NFS or 9P server." enum:"fuse,nfs,9p" default:"fuse"`
-	Path  string `help:"Directory of the volume, with --via nfs or 9p (default: all of it)." placeholder:"PATH"`
+	Path  string `in:"volume,serverless" help:"Directory of the volume, with --via nfs or 9p (default: all of it)." placeholder:"PATH"`
 	Print bool   `help:"With --via nfs or 9p: only print the command of mount(8), and the line for /etc/fstab."`
 
 	User       string `help:"With --server: mount as this user or access key instead of with a token, under the user's uid and policies." placeholder:"NAME"`

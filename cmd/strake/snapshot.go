@@ -137,7 +137,7 @@ func (c *snapshotDiffCmd) Run(g *globals) error {
 type snapshotRestoreCmd struct {
 	Name   string `arg:"" help:"Name of the snapshot."`
 	Path   string `arg:"" optional:"" in:"volume" help:"File or directory to restore (default: everything)."`
-	To     string `in:"volume" help:"Make a copy at this path instead of restoring in place." placeholder:"PATH"`
+	To     string `in:"volume,echo" help:"Make a copy at this path instead of restoring in place." placeholder:"PATH"`
 	Volume string `help:"Volume." short:"V"`
 
 	RemoveMissing bool `help:"Remove the path if the snapshot does not have it."`
@@ -145,6 +145,11 @@ type snapshotRestoreCmd struct {
 
 func (c *snapshotRestoreCmd) Run(g *globals) error {
 	req := api.SnapshotRestore{Volume: c.Volume, Name: c.Name, Path: c.Path, To: c.To, RemoveMissing: c.RemoveMissing}
+	if c.To == "" {
+		g.announce("restoring", c.Volume, c.Path)
+	} else {
+		g.announce("restoring a copy of", c.Volume, c.Path)
+	}
 	return followCopy(g, g.client().RestoreSnapshot, req, func(e *api.CopyEvent) string {
 		at := "/" + strings.TrimLeft(c.Path, "/")
 		switch {

@@ -21,7 +21,7 @@ import (
 
 type traceCmd struct {
 	inGroup
-	Path   string        `arg:"" optional:"" in:"volume" help:"Only this file, or this directory with all in it, or what matches a pattern such as '*.db' or '/photos/*/*.jpg' (default: everything, requests to drives and buckets too)."`
+	Path   string        `arg:"" optional:"" in:"volume,pattern" help:"Only this file, or this directory with all in it, or what matches a pattern such as '*.db' or '/photos/*/*.jpg' (default: everything, requests to drives and buckets too)."`
 	Op     []string      `help:"Only these operations: read, write, lookup, fsync, … (for drives and buckets: commit, get, put, …)." placeholder:"NAME"`
 	Layer  []string      `help:"Only these layers: file, drive, bucket." placeholder:"NAME"`
 	Volume string        `help:"Only this volume." short:"V"`

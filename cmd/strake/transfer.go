@@ -66,7 +66,7 @@ func addPatterns(list *exclude.List, file string) error {
 }
 
 type migrateCmd struct {
-	Paths []string `arg:"" in:"volume,last" help:"Local directories, then the directory of the volume that they go to. A directory keeps its name there, unless it ends in a slash: then what it holds goes there. Or buckets of an S3 server: s3://BUCKET for each, or s3:// for all."`
+	Paths []string `arg:"" in:"volume,last,url,echo" help:"Local directories, then the directory of the volume that they go to. A directory keeps its name there, unless it ends in a slash: then what it holds goes there. Or buckets of an S3 server: s3://BUCKET for each, or s3:// for all."`
 	copyFlags
 	Delete  bool   `help:"Remove what an earlier run brought and the source no longer has. It goes to the trash, unless the policy turns that off."`
 	Journal string `help:"Journal file, which remembers what earlier runs brought (default: one for these directories in the user's cache)." type:"path" placeholder:"FILE"`
@@ -171,8 +171,8 @@ func (c *migrateCmd) openJournal(o transfer.Options) (*transfer.Journal, error) 
 }
 
 type syncCmd struct {
-	From string `arg:"" help:"Source directory: a local one, or strake:PATH in the volume."`
-	To   string `arg:"" help:"Destination directory: strake:PATH, or a local one."`
+	From string `arg:"" in:"volume,marked,echo" help:"Source directory: a local one, or strake:PATH in the volume."`
+	To   string `arg:"" in:"volume,marked,echo" help:"Destination directory: strake:PATH, or a local one."`
 	copyFlags
 	Delete bool `help:"Remove from the destination what the source does not have."`
 }
@@ -191,11 +191,9 @@ func (c *syncCmd) Run(g *globals) error {
 		return err
 	}
 	if in {
-		if err = g.notMounted(c.Volume, cleanPath(to)); err == nil {
-			err = c.into(g, &o, cleanPath(to), []string{filepath.Clean(from) + "/"})
-		}
+		err = c.into(g, &o, to, []string{filepath.Clean(from) + "/"})
 	} else {
-		err = c.outOf(g, &o, cleanPath(from), to)
+		err = c.outOf(g, &o, from, to)
 	}
 	if err != nil {
 		return err
@@ -206,9 +204,6 @@ func (c *syncCmd) Run(g *globals) error {
 // outOf sets the ends of a copy from the volume to a local directory, which it makes. Volumes that are mounted in
 // there stay as they are: --delete would empty them.
 func (f *copyFlags) outOf(g *globals, o *transfer.Options, from, dir string) error {
-	if err := g.notMounted(f.Volume, from); err != nil {
-		return err
-	}
 	o.Sources = []transfer.Source{{Tree: transfer.NewRemote(g.client(), f.Volume, from).Resolved(g.ctx)}}
 	if _, err := o.Sources[0].Root(g.ctx); err != nil { // before anything is made
 		return err

@@ -22,7 +22,7 @@ type trashCmd struct {
 }
 
 type trashListCmd struct {
-	What    string `arg:"" optional:"" in:"volume" help:"Show what was deleted from this directory, deleted itself or not: a path, or an inode number as listed."`
+	What    string `arg:"" optional:"" in:"volume,inode" help:"Show what was deleted from this directory, deleted itself or not: a path, or an inode number as listed."`
 	Volume  string `help:"Volume." short:"V"`
 	Limit   int    `help:"Maximum entries to list." default:"1000"`
 	Reverse bool   `help:"The oldest first." short:"r"`
@@ -81,7 +81,7 @@ func userName(uid *uint32) string {
 }
 
 type trashRestoreCmd struct {
-	What      string        `arg:"" in:"volume" help:"Original path, of which the last deletion is restored; or an inode number, as listed."`
+	What      string        `arg:"" in:"volume,inode" help:"Original path, of which the last deletion is restored; or an inode number, as listed."`
 	To        string        `arg:"" optional:"" in:"volume" help:"Path to restore to (default: where it was)."`
 	Volume    string        `help:"Volume." short:"V"`
 	OlderThan time.Duration `help:"Choose what was deleted longer ago than this."`
@@ -129,6 +129,9 @@ func (c *trashEmptyCmd) Run(g *globals) error {
 	req := api.TrashEmpty{Volume: c.Volume, Ino: c.Ino, Path: c.Path}
 	if c.OlderThan > 0 {
 		req.Before = time.Now().Add(-c.OlderThan)
+	}
+	if c.Ino == 0 {
+		g.announce("emptying the trash of", c.Volume, c.Path)
 	}
 	n, err := client.Call[api.Count](g.ctx, g.client(), "POST", "/v1/admin/trash/empty", req)
 	if err != nil {

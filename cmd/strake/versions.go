@@ -24,6 +24,7 @@ func (c *versionsCmd) Run(g *globals) error {
 	case c.InPlace && c.Restore == "":
 		return fsapi.Errorf(fsapi.Invalid, "--in-place goes with --restore ID")
 	case c.InPlace:
+		g.announce("restoring", c.Volume, c.Path)
 		return followCopy(g, g.client().RestoreFolder, req, func(e *api.CopyEvent) string {
 			return g.advice("strake versions %s --restore snapshot/%s --in-place --volume %s", path.Join("/", c.Path), e.UndoSnapshot, c.Volume)
 		})

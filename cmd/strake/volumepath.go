@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"os"
 	"path"
 	"path/filepath"
@@ -11,82 +10,121 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/strakefs/strake/internal/client/volumepath"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// Arguments that are paths of the volume are tagged with in:"volume". Of a list with
-// in:"volume,last" only the last one is, and with in:"volume,first" all but that.
-
-// volumePaths makes the paths of the volume that a command was given what the server
-// takes, and refuses those that are typed as this machine has them.
-func volumePaths(g *globals, n *kong.Node) error {
-	volume := ""
-	values := slices.Clone(n.Positional)
-	for _, f := range n.Flags {
-		if values = append(values, f.Value); f.Name == "volume" {
-			volume = f.Target.String()
-		}
-	}
-	for _, v := range values {
-		for _, p := range pathsOf(v) {
-			clean := cleanPath(p.String())
-			if err := g.notMounted(volume, clean); err != nil {
-				return err
-			}
-			p.SetString(clean)
-		}
-	}
-	return nil
+// pathArg is a word of the command line that names a path in a volume. Its argument or flag has the tag in:"volume", which
+// TestPathsAreDeclared demands. Options may follow, after commas:
+//
+//	last, first  of a list only the last word, or all but that
+//	marked       only with strake: in front
+//	url          strake: may stand in front, and a bucket's URL is no path
+//	inode        a number is no path
+//	pattern      a pattern for names is no path
+//	echo         print the full path unless that was typed, as the command's output lacks it
+//	serverless   the command cannot ask a server
+type pathArg struct {
+	word    *string
+	options []string
 }
 
-// pathsOf are the strings of an argument that are paths of the volume.
-func pathsOf(v *kong.Value) (list []reflect.Value) {
-	kind, which, _ := strings.Cut(v.Tag.Get("in"), ",")
-	if kind != "volume" {
+func (a pathArg) has(option string) bool { return slices.Contains(a.options, option) }
+
+// path returns the end of the word that is the path; "" if it has none.
+func (a pathArg) path() string {
+	word := *a.word
+	rest, marked := strings.CutPrefix(word, remoteMark)
+	switch ino, _ := deleted(word); {
+	case marked && (a.has("marked") || a.has("url")):
+		return rest
+	case a.has("marked"), a.has("url") && isBucketURL(word), a.has("inode") && ino != 0,
+		a.has("pattern") && strings.ContainsAny(word, "*?[") && !strings.Contains(word, "/"):
+		return ""
+	}
+	return word
+}
+
+// pathsOf returns the words of an argument or flag that its tag declares.
+func pathsOf(v *kong.Value) (list []pathArg) {
+	options := strings.Split(v.Tag.Get("in"), ",")
+	if options[0] != "volume" {
 		return nil
 	}
-	if v.Target.Kind() != reflect.Slice {
-		return []reflect.Value{v.Target}
+	words, isList := v.Target.Interface().([]string)
+	if !isList {
+		return []pathArg{{v.Target.Addr().Interface().(*string), options}}
 	}
-	for i := range v.Target.Len() {
-		if last := i == v.Target.Len()-1; which == "" || last == (which == "last") {
-			list = append(list, v.Target.Index(i))
+	for i := range words {
+		if a, last := (pathArg{&words[i], options}), i == len(words)-1; last && !a.has("first") || !last && !a.has("last") {
+			list = append(list, a)
 		}
 	}
 	return list
 }
 
-// cleanPath resolves . and .., which the server does not have; the root is above itself.
-// A slash at the end stays, as it means a directory.
-func cleanPath(p string) string {
-	parts := strings.Split(p, "/")
-	if !slices.Contains(parts, ".") && !slices.Contains(parts, "..") {
-		return p
+// volumePaths resolves the paths of a command before it runs, and sets its --volume if they are in a mount of another one.
+func volumePaths(g *globals, n *kong.Node) error {
+	var args []pathArg
+	var flag reflect.Value
+	for _, v := range n.Positional {
+		args = append(args, pathsOf(v)...)
 	}
-	clean := path.Join("/", p)
-	if last := parts[len(parts)-1]; clean != "/" && (last == "" || last == "." || last == "..") {
-		clean += "/"
+	for _, f := range n.Flags {
+		if args = append(args, pathsOf(f.Value)...); f.Name == "volume" {
+			flag = f.Target
+		}
 	}
-	return clean
-}
-
-// notMounted refuses a path by way of a mount on this machine, such as
-// ~/strake/photos, unless the volume has such a directory, too.
-func (g *globals) notMounted(volume, p string) error {
-	if !strings.HasPrefix(p, "/") {
+	if len(args) == 0 {
 		return nil
 	}
-	for _, at := range volumeMounts("/") {
-		rel, err := filepath.Rel(at, realPath(p))
-		if err != nil || rel == ".." || strings.HasPrefix(rel, "../") {
+	volumes, isList := flag.Addr().Interface().(*[]string)
+	if !isList {
+		return g.resolvePaths(flag.Addr().Interface().(*string), args...)
+	} else if len(*volumes) > 0 {
+		return g.resolvePaths(&(*volumes)[0], args...)
+	}
+	volume := ""
+	err := g.resolvePaths(&volume, args...)
+	if volume != "" {
+		*volumes = []string{volume}
+	}
+	return err
+}
+
+// resolvePaths replaces each word by the path that the server takes, and volume by the one that has them all.
+func (g *globals) resolvePaths(volume *string, args ...pathArg) error {
+	r, previous := volumepath.New(g.client, *volume, mountinfo.Table("self"), printWarning), ""
+	for _, a := range args {
+		typed := a.path()
+		if typed == "" || a.has("serverless") {
+			if err := r.RefuseRelative(typed); err != nil {
+				return err
+			}
 			continue
 		}
-		if _, err := g.remote(volume).meta(g.ctx, at); !errors.Is(err, fsapi.NotExist) {
-			return nil //nolint:nilerr // the command says what is wrong
+		t, err := r.Resolve(g.ctx, typed)
+		if err != nil {
+			return err
 		}
-		return fsapi.Errorf(fsapi.Invalid, "%s is a path of this machine, where a volume is mounted at %s; a path of the volume begins there: %s", p, at, path.Join("/", rel))
+		if previous != "" && t.Volume != *volume {
+			return fsapi.Errorf(fsapi.Invalid, "%s and %s are in different volumes, and a command works in one: give both by their paths in one mount, or name the volume with --volume", previous, typed)
+		}
+		if a.has("echo") && (t.Path != typed || !path.IsAbs(typed)) {
+			g.announce(*a.word+" is", t.Volume, t.Path)
+		}
+		*a.word, *volume, previous = strings.TrimSuffix(*a.word, typed)+t.Path, t.Volume, typed
 	}
 	return nil
+}
+
+// announce names the full path that a command publishes, restores or deletes. It uses standard error, as scripts read the output.
+func (g *globals) announce(action, volume, p string) {
+	if !g.JSON {
+		inert.Fprintf(os.Stderr, "%s %s\n", action, volumepath.Target{Volume: volume, Path: p}.String())
+	}
 }
 
 // realPath is a path of this machine without symlinks, as far as it exists.

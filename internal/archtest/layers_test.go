@@ -185,6 +185,7 @@ var layers = []layer{
 	{pkg: "client/samba", imports: "core/osfs"},
 	{pkg: "client/s3migrate", imports: "auth/minio transport/wire/*"},
 	{pkg: "client/validate"},
+	{pkg: "client/volumepath", imports: "client"},
 	{pkg: "client/mountpoint", imports: "client client/transfer door/localmount"},
 	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs vfs/remote vfs/offline core/osfs"},
 	{pkg: "client/manual", imports: "core/config"},

@@ -25,12 +25,21 @@ func words(n *kong.Node) string {
 	return strings.Join(w, " ")
 }
 
-// pathCommands are the commands whose arguments are paths of the volume. Those of put
-// and sync may be local, too.
-var pathCommands = []string{
-	"ls", "cat", "get", "mv", "cp", "mkdir", "rm", "stat", "du", "info", "explain", "put", "clone", "warmup", "evict",
-	"policy set", "policy show", "policy unset", "quota set", "quota show",
-	"retention show", "retention set", "retention hold", "retention release",
+// pathCommands returns the commands with an argument that is a path of the volume, and those of them that begin with no
+// local path.
+func pathCommands(app *kong.Application) (all, remote []string) {
+	Walk(app.Node, "", func(path string, n *kong.Node) {
+		tags := ""
+		for _, v := range n.Positional {
+			tags += v.Tag.Get("in")
+		}
+		if tags != "" && !strings.Contains(tags, "marked") {
+			if all = append(all, path); !strings.Contains(tags, "last") {
+				remote = append(remote, path)
+			}
+		}
+	})
+	return all, remote
 }
 
 // valuedFlags returns the spellings of the flags that take a value, and may come before the last word of a command.
@@ -82,6 +91,7 @@ func BashCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
 	for i := len(cases) - 1; i >= 0; i-- { // the longest path first
 		fmt.Fprint(w, cases[i])
 	}
+	all, remote := pathCommands(app)
 	fmt.Fprintf(w, `	esac
 	COMPREPLY=($(compgen -W "$words" -- "$cur"))
 	[ ${#COMPREPLY[@]} = 0 ] || return
@@ -95,7 +105,7 @@ func BashCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
 	COMPREPLY+=($(compgen -f -- "$cur"))
 }
 complete -o filenames -F _strake strake
-`, bashPattern(pathCommands), bashPattern(slices.DeleteFunc(slices.Clone(pathCommands), func(p string) bool { return p == "put" })))
+`, bashPattern(all), bashPattern(remote))
 }
 
 // bashPattern matches the command lines that begin with one of the paths.
@@ -125,6 +135,7 @@ func FishCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
 	return 1
 end
 `, strings.Join(valuedFlags(app), "|"))
+	withPaths, _ := pathCommands(app)
 	Walk(app.Node, "", func(path string, n *kong.Node) {
 		typed := func(rest string) string {
 			if path == "" {
@@ -141,7 +152,7 @@ end
 		for _, f := range n.Flags {
 			fmt.Fprintf(w, "complete -c strake -n %q -l %s -d %q\n", condition, f.Name, f.Help)
 		}
-		if slices.Contains(pathCommands, path) {
+		if slices.Contains(withPaths, path) {
 			fmt.Fprintf(w, "complete -c strake -n %q -a '(strake complete -- (commandline -ct) 2>/dev/null)'\n", condition)
 		}
 	})

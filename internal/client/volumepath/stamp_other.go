@@ -1,0 +1,7 @@
+//go:build !linux && !darwin
+
+package volumepath
+
+import "errors"
+
+func stampOf(string) stamp { return stamp{err: errors.ErrUnsupported} }
