@@ -185,7 +185,7 @@ func (r *rig) press(text string) {
 const collect = `(async () => {
 	const values = {
 		name: 'new one', path: '/mnt/new disk', domain: 'shelf', quota: '5 GB', quota_bytes: '5 GB', reserve: '1GB', rate: '10MB/s', args: 'deep disk3', to: '/x y', policy: 'copies=hot:2 trash=3d',
-		until: '2027-03-01', days: '3', hourly: '24', daily: '7', confirm: 'main', policies: 'readonly', groups: 'family', note: "ann's laptop", bytes: '5GB', inodes: '1000', cipher: 'none',
+		until: '2027-03-01', days: '3', hourly: '24', daily: '7', confirm: 'main', note: "ann's laptop", bytes: '5GB', inodes: '1000', cipher: 'none',
 	}
 	const seen = [], pause = () => new Promise(r => setTimeout(r, 20))
 	const until = async what => { for (let i = 0; i < 250; i++) { const v = what(); if (v) return v; await pause() } throw new Error('it never came') }
@@ -277,16 +277,18 @@ func TestConsole(t *testing.T) {
 	r.see("Your data is complete.")
 
 	r.run("snapshot", "create", "first")
-	r.open("#machines", "This store is on one machine.")
+	r.run("group", "create", "family")
+	r.open("#storage/nodes", "This store is on one machine.")
 	typed := r.commands()
 	r.run("cluster", "init")
 	for _, p := range []struct{ hash, text string }{
-		{"#drives/disk3", "Reserve"}, {"#machines", "Add a machine"}, {"#activity", "Start a job"}, {"#volumes", "aes-256-gcm"}, {"#people", "Shared folders"}, {"#users", "made at the first start"}, {"#users/groups", "no group yet"},
-		{"#users/policies", "readwrite"}, {"#users/tokens", "first"}, {"#users/links", "Nothing is shared"}, {"#users/log", "sign in"}, {"#settings", "volume.policy"},
+		{"#storage/drives/disk3", "Reserve"}, {"#storage/nodes", "Add a machine"}, {"#activity", "Start a job"}, {"#storage/volumes", "aes-256-gcm"}, {"#sharing", "Nothing is shared"}, {"#people", "made at the first start"}, {"#people/groups", "family"},
+		{"#activity/log", "sign in"}, {"#settings", "volume.policy"},
 		{"#files/main/odd", "3 names"},
 	} {
 		r.open(p.hash, p.text)
 		typed = append(typed, r.commands()...)
+		r.shot(strings.ReplaceAll(p.hash[1:], "/", "-"))
 	}
 	compare(t, typed)
 	r.see(evil)
@@ -304,7 +306,7 @@ func TestConsole(t *testing.T) {
 	r.see("new one/")
 	r.see("4 names")
 
-	r.open("#users", "made at the first start")
+	r.open("#people", "made at the first start")
 	r.press("delete")
 	r.press("Delete")
 	r.until(`document.querySelector('main table') && !document.body.innerText.includes('made at the first start')`)

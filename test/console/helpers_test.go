@@ -72,8 +72,8 @@ func (r *rig) shot(name string) {
 		width, height int64
 	}{{"phone", 390, 844}, {"desktop", 1280, 860}} {
 		r.do(chromedp.EmulateViewport(screen.width, screen.height))
-		if wide := r.value(`document.documentElement.scrollWidth > innerWidth ? 'yes' : ''`); wide != "" {
-			r.Errorf("%s is wider than a %s", name, screen.name)
+		if found := r.value(misfits + `().join('; ')`); found != "" {
+			r.Errorf("%s does not fit a %s: %s", name, screen.name, found)
 		}
 		if dir := os.Getenv("SHOTS"); dir != "" {
 			picture, err := chromedp.Run(r.ctx, chromedp.FullScreenshot(100))

@@ -23,7 +23,7 @@ func TestLinksAndProvider(t *testing.T) {
 	r.do(chromedp.Navigate(r.url))
 	r.until(`document.querySelector('#user')`)
 	r.until(`(user.value = 'anna', password.value = "anna's secret", document.querySelector('form').requestSubmit(), true)`)
-	r.until(`document.querySelector('[data-page=link]')`)
+	r.until(`document.querySelector('[data-page=sharing]')`)
 	r.open("#files/main/home/anna/inbox", "inbox")
 	r.press("This folder…")
 	r.press("Link…")

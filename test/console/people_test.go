@@ -36,7 +36,7 @@ func TestPeople(t *testing.T) {
 		r.wrong("again", "differ")
 		r.fill(map[string]string{"again": "correct horse"})
 		r.press("Add")
-		r.wrong("name", "Latin letters")
+		r.wrong("name", "letters and digits")
 		r.shot("people-add")
 		r.fill(map[string]string{"name": name})
 		r.press("Add")
@@ -61,7 +61,7 @@ func TestPeople(t *testing.T) {
 
 	r.signInAs("Anna", "correct horse")
 	r.see("holiday/")
-	r.lacks("Drives", "Settings", "People")
+	r.lacks("Storage", "Settings", "People")
 	r.do(chromedp.Navigate(r.url + "/console/files/home/anna/holiday/")) // released addresses
 	r.see("plan.bin")
 	r.until("(fetch('/console/files/home/anna/holiday/plan.bin').then(r => r.text()).then(t => { window.got = t }), window.got === 'second')")
@@ -101,7 +101,8 @@ func TestPeople(t *testing.T) {
 	r.shot("people-share")
 	r.press("Share it")
 	r.see("is shared with juergen")
-	r.open("#account", "Take back…")
+	r.open("#sharing", "Take back…")
+	r.open("#account", "Present password")
 	r.fill(map[string]string{"old": "not this one", "password": "a new password", "again": "a new password"})
 	r.press("Change the password")
 	r.wrong("old", "not the present password")
@@ -126,7 +127,7 @@ func TestPeople(t *testing.T) {
 	r.press("Sign out")
 	r.do(chromedp.WaitVisible("#token"), chromedp.SendKeys("#token", r.token+"\n"))
 	r.see("Sign out")
-	r.open("#people", "Take back…")
+	r.open("#sharing", "Take back…")
 	r.shot("people")
 	r.quiet()
 }

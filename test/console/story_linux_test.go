@@ -185,6 +185,7 @@ func (r *home) addPeople() {
 	r.fill(map[string]string{"name": "Ben", "password": password("Ben"), "again": password("Ben")})
 	r.press("Add")
 	r.see("/home/ben")
+	r.open("#sharing", "Shared folders")
 	r.press("Share a folder…")
 	r.fill(map[string]string{"path": "/photos", "user": "everybody"})
 	r.press("Share it")

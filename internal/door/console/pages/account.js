@@ -1,20 +1,12 @@
-// One's own account: the password, the second factor, and what one has shared.
+// One's own account: the password and the second factor.
 import { h, section, sh } from './dom.js'
 import { post, signIn, me } from './api.js'
-import { attempt, toast } from './ask.js'
+import { toast } from './ask.js'
 import { form, Wrong } from './form.js'
 import { factorSection } from './factor.js'
 import { self } from './rights.js'
-import { folderLink, shareList } from './sharing.js'
-
-const again = () => {
-  window.dispatchEvent(new HashChangeEvent('hashchange'))
-}
-/** @param {Action} fn */
-const act = fn => () =>
-  attempt(async () => {
-    if (await fn()) again()
-  })
+import { folderLink } from './sharing.js'
+import { act, redraw } from './page.js'
 
 // newPassword are the fields that ask for one. typedTwice gives it, or throws.
 /** @param {string} label @returns {Field[]} */
@@ -80,13 +72,6 @@ export default async function open(main) {
         : h('p', 'You have no password here. An administrator can set one.'),
     ),
     i.has_password ? factorSection(i, act) : '',
-    i.home && !i.admin
-      ? section(
-          'Folders that you share',
-          await shareList(i.volumes[0], act),
-          h('p', 'To share one, open it under Files and choose This folder.'),
-        )
-      : '',
   )
 }
 
@@ -108,6 +93,6 @@ function passwordForm(user, admin) {
     ].filter(Boolean),
     command: () => 'strake user passwd ' + sh(user),
     go: v => setPassword(user, typedTwice(v), v.old),
-    done: again,
+    done: redraw,
   })
 }

@@ -1,7 +1,7 @@
 // What happens, now and over the last days: calls, clients, jobs, news.
-import { h, put, bytes, seconds, section, table, time, sh, command } from './dom.js'
+import { h, put, bytes, seconds, section, table, tabs, time, sh, command } from './dom.js'
 import { get, post, mayAdmin } from './api.js'
-import { every } from './app.js'
+import { every } from './page.js'
 import { ask, attempt, toast } from './ask.js'
 import { chart } from './chart.js'
 import { news, progress } from './safety.js'
@@ -82,19 +82,7 @@ export default async function open(main, at, signal) {
     charts = h('div.charts'),
     jobs = h('div'),
     past = h('div')
-  main.append(
-    h('h1', 'Activity'),
-    now,
-    h(
-      'div.tabs',
-      spans.map(([s, text]) =>
-        h('a', { href: '#activity?hours=' + s, 'aria-current': s === hours ? 'true' : null }, text),
-      ),
-    ),
-    charts,
-    jobs,
-    past,
-  )
+  main.append(now, tabs(spans.map(([s, text]) => ['#activity?hours=' + s, text, s === hours])), charts, jobs, past)
   const draw = async () => {
     const x = await get('admin/history', { since: new Date(Date.now() - Number(hours) * 36e5).toISOString() })
     const known = Object.values(x.series)
@@ -276,9 +264,9 @@ function limit(rate) {
     fields: [
       {
         name: 'rate',
-        label: 'Bytes per second',
-        value: rate > 0 ? bytes(rate) : '',
-        hint: 'Such as 100MB. Empty: no limit.',
+        label: 'Speed limit',
+        value: rate > 0 ? bytes(rate) + '/s' : '',
+        hint: 'Such as 100MB/s. Empty: no limit.',
         rest: true,
       },
     ],

@@ -12,6 +12,7 @@ export class Refused extends Error {
     this.status = status
     this.kind = body.kind
     this.field = body.field
+    this.report = body.report
   }
 }
 

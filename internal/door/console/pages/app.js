@@ -1,29 +1,13 @@
 // The frame: who is signed in, where one is, and which page that shows.
-import { h } from './dom.js'
+import { h, tabs } from './dom.js'
 import { me, resume, signIn, signOut, whenSignedOut, get, mayAdmin } from './api.js'
 import { attempt, toast } from './ask.js'
 import { providerButton, finishSignIn } from './oidc.js'
+import { member } from './rights.js'
+import { allowed, route } from './routes.js'
 
-const sees = () => me.role !== 'files'
-/** @type {[name: string, title: string, may: () => boolean][]} */
-const pages = [
-  ['safety', 'Safety', sees],
-  ['files', 'Files', () => true],
-  ['people', 'People', mayAdmin],
-  ['devices', 'Devices', () => mayAdmin() || !sees()],
-  ['link', 'Links', () => !sees()],
-  ['access', 'Access', () => mayAdmin() || !sees()],
-  ['drives', 'Drives', sees],
-  ['machines', 'Machines', sees],
-  ['activity', 'Activity', sees],
-  ['volumes', 'Volumes', sees],
-  ['users', 'Users', mayAdmin],
-  ['settings', 'Settings', mayAdmin],
-  ['setup', 'Set-up', mayAdmin],
-  ['account', 'Account', () => !/^(token |local administrator$)/.test(me.user)], // those are no users
-]
 const app = /** @type {HTMLElement} */ (document.getElementById('app'))
-const main = h('main', { id: 'main', tabindex: '-1' })
+let main = h('main')
 const nav = h('nav', { 'aria-label': 'Pages' })
 let leave = () => {} // ends what the page that is shown does by itself
 
@@ -38,31 +22,34 @@ function logo() {
   )
 }
 
-// The address after # is a page, then what it shows: #files/main/photos?sort=size
-export function place() {
-  const [path, query] = location.hash.slice(1).split('?')
-  const [page, ...rest] = path.split('/')
-  if (page === 'mine') return { page: 'files', rest: ['', ...rest], query: new URLSearchParams(query) } // a released address
-  return { page: page || 'safety', rest, query: new URLSearchParams(query) }
-}
-
 async function show() {
-  const at = place()
-  const [name, title] = pages.find(([n, , may]) => n === at.page && may()) || pages.filter(([, , may]) => may())[0]
+  const { page, hash, at } = route(location.hash)
+  if (location.hash && location.hash !== hash) history.replaceState(null, '', hash)
   leave()
   for (const d of document.querySelectorAll('dialog')) d.remove()
   main.setAttribute('aria-busy', 'true')
   const ending = new AbortController()
   leave = () => ending.abort()
   for (const a of nav.querySelectorAll('a')) {
-    if (a.dataset.page === name) a.setAttribute('aria-current', 'page')
+    if (a.textContent === page.entry) a.setAttribute('aria-current', 'page')
     else a.removeAttribute('aria-current')
   }
-  document.title = title + ' · Strake'
+  document.title = (page.tab ?? page.entry) + ' · Strake'
   unfold(false)
-  const { default: open } = await import('./' + name + '.js')
+  const { default: open } = await import('./' + page.module + '.js')
   if (ending.signal.aborted) return
-  main.replaceChildren()
+  // Each page gets its own element, so that one that is still loading cannot draw into the next.
+  const siblings = allowed().filter(p => p.entry === page.entry)
+  const fresh = h(
+    'main',
+    { id: 'main', tabindex: '-1', 'aria-busy': 'true' },
+    page.tab && [
+      h('h1', page.entry),
+      siblings.length > 1 && tabs(siblings.map(p => ['#' + p.address, p.tab, p === page])),
+    ],
+  )
+  main.replaceWith(fresh)
+  main = fresh
   try {
     await open(main, at, ending.signal)
   } catch (e) {
@@ -71,8 +58,7 @@ async function show() {
   if (!ending.signal.aborted) main.setAttribute('aria-busy', 'false')
 }
 
-// redraw shows the page again, after a change.
-export const redraw = () => show()
+export { every, redraw } from './page.js'
 
 // On a phone the navigation is folded behind a button.
 const menu = h('button.menu', { type: 'button', onclick: () => unfold(menu.ariaExpanded !== 'true') }, 'Menu')
@@ -80,26 +66,6 @@ const menu = h('button.menu', { type: 'button', onclick: () => unfold(menu.ariaE
 function unfold(open) {
   menu.setAttribute('aria-expanded', String(open))
   nav.classList.toggle('open', open)
-}
-
-// every calls fn now and again while the page is shown and looked at.
-/** @param {number} seconds @param {AbortSignal} signal @param {Action} fn */
-export function every(seconds, signal, fn) {
-  let busy = false
-  const tick = async () => {
-    if (busy || document.hidden) return
-    busy = true
-    try {
-      await fn()
-    } catch (e) {
-      if (!signal.aborted) console.warn(e.message)
-    } finally {
-      busy = false
-    }
-  }
-  const timer = setInterval(tick, seconds * 1000)
-  document.addEventListener('visibilitychange', tick, { signal })
-  signal.addEventListener('abort', () => clearInterval(timer))
 }
 
 // guided says whether the guide opens by itself. Somebody who has given the server its drives and signs in
@@ -112,16 +78,18 @@ async function guided(byLink) {
 
 /** @param {boolean} [byLink] */
 async function begin(byLink) {
+  const links = allowed()
+    .filter((p, i, list) => p.entry !== list[i - 1]?.entry)
+    .map(p => h('a', { href: '#' + p.address, 'data-page': p.address }, p.entry))
+  const account = links.find(a => a.dataset.page === 'account')
   nav.replaceChildren(
     h('span.brand', logo(), h('span', 'Strake')),
     menu,
-    ...pages
-      .filter(([, , may]) => may())
-      .map(([name, title]) => h('a', { href: '#' + name, 'data-page': name }, title)),
+    ...links.filter(a => a !== account),
     h(
       'div.self',
-      me.user,
-      h('br'),
+      h('div', me.user),
+      account,
       h(
         'button.quiet',
         {
@@ -139,8 +107,8 @@ async function begin(byLink) {
   if (!location.hash && mayAdmin() && (await guided(byLink))) history.replaceState(null, '', '#setup')
   app.replaceChildren(nav, main)
   await show()
-  const s = sees() && (await get('status').catch(() => null))
-  if (s) nav.querySelector('.self')?.prepend(h('span', s.version), h('br'))
+  const s = !member() && (await get('status').catch(() => null))
+  if (s) nav.querySelector('.self')?.prepend(h('div', s.version))
 }
 
 // forget leaves nothing of one person's folders to the next who signs in.

@@ -1,6 +1,7 @@
 // Dialogs, and short messages.
 import { h, copy } from './dom.js'
 import { form } from './form.js'
+import { reworded } from './refusal.js'
 
 // ask shows a form (see form.js) in a dialog, and calls go with its values until that succeeds. It answers
 // what go did, or undefined where the person changed their mind. text is a paragraph, or a list of them.
@@ -89,6 +90,6 @@ export async function attempt(fn) {
   try {
     return await fn()
   } catch (e) {
-    if (e.name !== 'AbortError') toast(e.message, true)
+    if (e.name !== 'AbortError') toast(reworded(e.message), true)
   }
 }

@@ -1,42 +1,26 @@
 // Devices: the computers and phones that have access, and how another one gets it.
-import { h, section, time, when, sh, put, command, copy } from './dom.js'
+import { h, section, time, when, count, seconds, sh, put, command, copy } from './dom.js'
 import { me, get, post, mayAdmin } from './api.js'
 import { ask, attempt, toast } from './ask.js'
-import { every } from './app.js'
+import { button, every } from './page.js'
+import { member } from './rights.js'
 import { kinds, keepField, sayEnded } from './grants.js'
 
 /** @param {HTMLElement} main @param {Place} at @param {AbortSignal} signal */
 export default async function open(main, at, signal) {
   const list = h('div')
+  const pairs = mayAdmin() || member() // a token that is no administrator's has no devices
   const refresh = async () => {
-    const { devices } = await get('paired')
+    const [devices, clients] = await Promise.all([
+      pairs ? get('paired').then(r => r.devices) : [],
+      member() ? [] : get('devices').then(r => r.clients),
+    ])
+    const rows = merged(devices, clients).map(m => row(m, refresh))
     put(
       list,
-      !devices.length
-        ? h('p', 'No device has access yet.')
-        : h(
-            'ul.devices',
-            devices.map(d =>
-              h(
-                'li',
-                h(
-                  'div',
-                  h('b', { title: d.id }, d.name),
-                  d.mounted && h('small.good', ' mounted now'),
-                  d.disabled && h('small.warn', ' disabled'),
-                  h(
-                    'p',
-                    kinds[d.kind] || d.kind,
-                    d.files_only && ' for files',
-                    mayAdmin() && ` of ${d.user}`,
-                    ', added ',
-                    time(d.created),
-                  ),
-                ),
-                h('button', { 'aria-label': `Revoke ${d.name}`, onclick: act(() => revoke(d)) }, 'Revoke…'),
-              ),
-            ),
-          ),
+      rows.length
+        ? h('ul.devices.people', rows)
+        : h('p', pairs ? 'No device has access yet.' : 'No device is connected.'),
     )
   }
   /** @param {Action} fn */
@@ -50,8 +34,10 @@ export default async function open(main, at, signal) {
     h('section.way', h('strong', title), h('p', text), h('button.primary', { onclick: act(fn) }, label))
   await refresh()
   if (signal.aborted) return
+  main.append(section('Devices that have access', list))
+  every(5, signal, refresh)
+  if (!pairs) return
   main.append(
-    h('h1', 'Devices'),
     h(
       'div.cards',
       way(
@@ -73,11 +59,64 @@ export default async function open(main, at, signal) {
         () => connectPhone(),
       ),
     ),
-    section('Devices that have access', list),
   )
-  every(5, signal, refresh)
   if (at.rest[0] === 'add') act(() => connectComputer())()
   if (at.rest[0] === 'samba') act(showSamba)()
+}
+
+/** @typedef {{ name: string, device?: Api.PairedDevice, mounts: Api.Client[] }} Machine */
+
+// merged has each paired device with its mounts, and then each other machine that has mounted something.
+/** @param {Api.PairedDevice[]} devices @param {Api.Client[]} clients */
+function merged(devices, clients) {
+  /** @type {Machine[]} */
+  const all = devices.map(device => ({ name: device.name, device, mounts: [] }))
+  for (const c of clients) {
+    const name = c.host || c.address?.replace(/^([\d.]+|\[.*\]):\d+$/, '$1') || 'The server itself'
+    const known = all.find(m => (m.device ? m.device.id === c.device : m.name === name))
+    if (known) known.mounts.push(c)
+    else all.push({ name, mounts: [c] })
+  }
+  return all
+}
+
+/** @param {Machine} machine @param {Action} refresh */
+function row({ name, device: d, mounts }, refresh) {
+  const session = mounts.find(c => c.id)
+  return h(
+    'li',
+    h(
+      'div',
+      h('b', { title: d?.id }, name),
+      (d?.mounted || mounts.some(c => !c.silent_seconds)) && h('span.tag', 'mounted now'),
+      d?.disabled && h('span.warn', ' disabled'),
+      d &&
+        h(
+          'small',
+          kinds[d.kind] || d.kind,
+          d.files_only && ' for files',
+          mayAdmin() && ` of ${d.user}`,
+          ', added ',
+          time(d.created),
+        ),
+      mounts.map(c =>
+        h(
+          'small',
+          'Has ',
+          c.volume || c.path,
+          c.read_only && ' read-only',
+          c.dir && [' at ', h('code', c.dir)],
+          !['remote', 'fuse'].includes(c.door) && ' by ' + c.door.toUpperCase(),
+          c.host && c.address && ', from ' + c.address,
+          c.since && [', since ', time(c.since)],
+          !!c.open && ', ' + count(c.open, 'open file'),
+          !!c.silent_seconds && h('span.warn', ', no response for ' + seconds(c.silent_seconds)),
+        ),
+      ),
+    ),
+    mayAdmin() && session && button('End the session…', () => end(session), refresh),
+    d && button([{ 'aria-label': `Revoke ${name}` }, 'Revoke…'], () => revoke(d), refresh),
+  )
 }
 
 // whoField asks an administrator for whom a device is; there is no field if that is known.
@@ -361,3 +400,17 @@ function revoke(d) {
     go: v => post('paired/revoke', { name: d.id, keep: !!v.keep }).then(sayEnded),
   })
 }
+
+/** @param {Api.Client} c */
+const end = c =>
+  ask({
+    title: `End the session of ${c.host}`,
+    label: 'End it',
+    danger: true,
+    text: 'For a machine that does not come back. Its locks are free then, and what it had not stored is lost.',
+    command: () => `strake lock release ${sh(c.host ?? '')}`,
+    go: async () => {
+      await post('admin/locks/free', { name: c.host })
+      return true
+    },
+  })

@@ -32,7 +32,7 @@ export const inert = text => text.replace(active, code)
 
 /** @param {HTMLElement | SVGElement} el @param {unknown} part */
 function add(el, part) {
-  if (part == null || part === false) return
+  if (part == null || part === false || part === '') return
   if (Array.isArray(part)) {
     for (const p of part) add(el, p)
     return
@@ -42,7 +42,11 @@ function add(el, part) {
     return
   }
   if (typeof part !== 'object') {
-    el.append(inert(String(part)))
+    const text = inert(String(part))
+    // A long path or address goes on in the next line after a slash, and not within a name.
+    if (text.includes('/') && /\S{20}/.test(text) && !el.matches('option'))
+      el.appendChild(h('span')).append(...text.split(/([/,]+)/).flatMap((s, i) => (i % 2 ? [s, h('wbr')] : [s])))
+    else el.append(text)
     return
   }
   for (const [key, value] of Object.entries(part)) {
@@ -188,13 +192,14 @@ export async function copy(text, button) {
   }, 1500)
 }
 
+// table shows rows. On a phone each is a block: the first cell as its title, the others beside their headings.
 /** @param {string[]} head @param {Part[][]} rows @param {Part} [empty] */
 export function table(head, rows, empty) {
   if (!rows.length) return h('p', empty || 'There is none.')
   return h(
     'div.scroll',
     h(
-      'table',
+      'table.stacked',
       h(
         'thead',
         h(
@@ -225,3 +230,14 @@ export function bar(share, kind) {
 export function section(title, ...children) {
   return h('section', title && h('h2', title), children)
 }
+
+// heading is that of a section, with its buttons.
+/** @param {string} title @param {...Part} buttons */
+export const heading = (title, ...buttons) => h('div.row.head', h('h2', title), buttons)
+
+/** @param {[href: string, text: Part, current: boolean][]} links */
+export const tabs = links =>
+  h(
+    'div.tabs',
+    links.map(([href, text, current]) => h('a', { href, 'aria-current': current && 'true' }, text)),
+  )

@@ -25,6 +25,8 @@ export function lastDrill(d) {
   return section(
     'Last drill',
     h('p', `Without ${d.without.join(' and ')}, at ${when(d.ended)}. `, outcome),
+    !!d.unreachable?.length &&
+      h('p.warn', `Also taken as lost, because they could not be reached: ${d.unreachable.join(', ')}.`),
     !d.error &&
       h(
         'p',

@@ -1,10 +1,10 @@
 // Drives: what they hold, how they fare, and what can be done with them.
 import { h, put, bytes, count, seconds, section, sh } from './dom.js'
 import { get, post, mayAdmin } from './api.js'
-import { every } from './app.js'
+import { button, every } from './page.js'
 import { ask, attempt, toast } from './ask.js'
 import { planks, away } from './planks.js'
-import { diskForm, nasForm, bucketForm, copiesForm } from './places.js'
+import { diskForm, nasForm, bucketForm, copiesForm, diskPicker, pickedPath } from './places.js'
 import { offerMirror } from './copies.js'
 
 /** @param {HTMLElement} main @param {Place} at @param {AbortSignal} signal */
@@ -12,7 +12,7 @@ export default async function open(main, at, signal) {
   const chosen = at.rest[0] ? decodeURIComponent(at.rest[0]) : ''
   const all = h('div'),
     one = h('div')
-  main.append(h('h1', 'Drives'), h('p', 'One line for each, by tier. Choose one to see its details.'), all, one)
+  main.append(all, one)
   const setup = mayAdmin() && (await get('admin/setup'))
   /** @typedef {Question<Api.Drive | Api.ProposalApplied>} Offer */
 
@@ -36,9 +36,10 @@ export default async function open(main, at, signal) {
       all,
       section(
         '',
+        h('p', 'Choose a drive to see its details, or to replace it.'),
         planks(drives, {
           open: d => {
-            location.hash = '#drives/' + encodeURIComponent(d.name)
+            location.hash = '#storage/drives/' + encodeURIComponent(d.name)
           },
         }),
         setup &&
@@ -55,16 +56,13 @@ export default async function open(main, at, signal) {
     put(one, chosen && (d ? details(d, look) : section(chosen, h('p', 'This drive no longer exists.'))))
   }
   await look()
+  if (chosen) one.scrollIntoView({ block: 'nearest' })
   every(5, signal, look)
 }
 
 /** @param {Api.Drive} d @param {Action} again */
 function details(d, again) {
-  /** @param {Action} fn */
-  const act = fn => () =>
-    attempt(async () => {
-      if (await fn()) await again()
-    })
+  const [state, switchTo] = d.state === 'readonly' ? ['online', 'Let it take data'] : ['readonly', 'Only read from it']
   const facts = [
     ['State', [d.state, d.error && h('p.bad', d.error)]],
     ['Where', h('code', d.where)],
@@ -105,58 +103,33 @@ function details(d, again) {
     mayAdmin() &&
       h(
         'div.row',
-        h('button', { onclick: act(() => setDrive(d)) }, 'Change…'),
-        d.kind === 'bucket' && h('button', { onclick: act(() => newKeys(d)) }, 'New keys…'),
-        d.state === 'readonly'
-          ? h(
-              'button',
-              {
-                onclick: act(() =>
-                  simple(
-                    d,
-                    'Let it take data again',
-                    `strake drive set ${sh(d.name)} --state online`,
-                    'admin/drives/set',
-                    { name: d.name, state: 'online' },
-                  ),
-                ),
-              },
-              'Let it take data',
-            )
-          : h(
-              'button',
-              {
-                onclick: act(() =>
-                  simple(
-                    d,
-                    'Only read from it',
-                    `strake drive set ${sh(d.name)} --state readonly`,
-                    'admin/drives/set',
-                    { name: d.name, state: 'readonly' },
-                  ),
-                ),
-              },
-              'Only read from it',
-            ),
-        d.state === 'online' && h('button', { onclick: act(() => offerMirror(d, true)) }, 'Keep another copy…'),
-        replaceable(d) && h('button', { onclick: act(() => replaceDrive(d)) }, 'Replace…'),
-        h(
-          'button',
-          {
-            onclick: act(() =>
-              simple(
-                d,
-                'Empty it',
-                `strake drive evacuate ${sh(d.name)}`,
-                'admin/drives/evacuate',
-                { name: d.name },
-                'Strake moves all its data to other drives. Then it can be removed.',
-              ),
-            ),
-          },
-          'Empty it…',
+        button('Change…', () => setDrive(d), again),
+        d.kind === 'bucket' && button('New keys…', () => newKeys(d), again),
+        button(
+          switchTo,
+          () =>
+            simple(d, switchTo, `strake drive set ${sh(d.name)} --state ${state}`, 'admin/drives/set', {
+              name: d.name,
+              state,
+            }),
+          again,
         ),
-        h('button', { onclick: act(() => removeDrive(d)) }, 'Remove…'),
+        d.state === 'online' && button('Keep another copy…', () => offerMirror(d, true), again),
+        replaceable(d) && button('Replace…', () => replaceDrive(d), again),
+        button(
+          'Empty it…',
+          () =>
+            simple(
+              d,
+              'Empty it',
+              `strake drive evacuate ${sh(d.name)}`,
+              'admin/drives/evacuate',
+              { name: d.name },
+              'Strake moves all its data to other drives. Then it can be removed.',
+            ),
+          again,
+        ),
+        button('Remove…', () => removeDrive(d), again),
       ),
   )
 }
@@ -182,10 +155,6 @@ function simple(d, title, typed, path, body, text) {
   })
 }
 
-/** @type {Pick<Field, 'check'>} */
-const size = {
-  check: v => (/^[\d.]+\s*([kmgtpe]i?b?|b)?(\/s)?$/i.test(v) ? '' : 'Enter a size, such as 500GB or 64 MiB.'),
-}
 const tiers = ['hot', 'warm', 'cold']
 /** @param {string} name @param {string | boolean} value */
 const flag = (name, value) => (value ? ` --${name} ${sh(String(value))}` : '')
@@ -225,8 +194,6 @@ function driveForm() {
         required: true,
         placeholder: '/mnt/disk2 or s3://BUCKET/PREFIX',
         hint: 'A path of the server, or the URL of a bucket.',
-        check: v =>
-          /^(\/|[a-z0-9]+:)/.test(v) ? '' : 'Enter an absolute path such as /mnt/disk2, or a URL such as s3://BUCKET.',
         rest: true,
       },
       {
@@ -241,7 +208,7 @@ function driveForm() {
         label: 'Failure domain',
         hint: 'Such as a shelf. Copies are spread over these. Empty: nothing.',
       },
-      { name: 'quota', label: 'At most', hint: 'How much may be stored there. Empty: all there is.', ...size },
+      { name: 'quota', label: 'At most', hint: 'How much may be stored there. Empty: all there is.' },
     ],
     command: v =>
       `strake drive add ${sh(v.name || 'NAME')} ${sh(v.path || 'PATH')}${v.tier !== 'hot' ? ' --tier ' + v.tier : ''}${flag('domain', v.domain)}${flag('quota', v.quota)}`,
@@ -264,7 +231,7 @@ function setDrive(d) {
     tier: d.tier,
     domain: d.domain,
     quota: d.quota ? bytes(d.quota) : '',
-    rate: d.rate ? bytes(d.rate) : '',
+    rate: d.rate ? bytes(d.rate) + '/s' : '',
     reserve: d.reserve ? bytes(d.reserve) : '',
     path: d.where,
   }
@@ -282,9 +249,9 @@ function setDrive(d) {
       { name: 'path', label: 'Where it is now', value: was.path, required: true, rest: true },
       { name: 'tier', label: 'Tier', choices: tiers, value: d.tier },
       { name: 'domain', label: 'Failure domain', value: d.domain, required: true },
-      { name: 'quota', label: 'At most', value: was.quota, ...size },
-      { name: 'reserve', label: 'Reserve on its disk', value: was.reserve, ...size },
-      { name: 'rate', label: 'Bytes per second', value: was.rate, ...size },
+      { name: 'quota', label: 'At most', value: was.quota },
+      { name: 'reserve', label: 'Reserve on its disk', value: was.reserve },
+      { name: 'rate', label: 'Speed limit', hint: 'Such as 10MB/s.', value: was.rate },
     ],
     command: v =>
       `strake drive set ${sh(d.name)}` +
@@ -303,7 +270,13 @@ function setDrive(d) {
 export const replaceable = d => d.kind !== 'node'
 
 /** @param {Api.Drive} d */
-export function replaceDrive(d) {
+export async function replaceDrive(d) {
+  // A cluster lists no disks. The new disk of a dead drive may be mounted where the old one was.
+  const listed =
+    d.kind === 'bucket' || (await get('admin/setup').catch(() => null))?.refused
+      ? null
+      : await get('admin/setup/disks').catch(() => null)
+  const disks = (listed?.disks ?? []).map(k => (away(d) && k.drive === d.name ? { ...k, drive: undefined } : k))
   return ask({
     title: `Replace ${d.name}`,
     label: 'Replace it',
@@ -311,7 +284,10 @@ export function replaceDrive(d) {
       ? 'Put in the new disk and mount it. Strake rebuilds the data of the old one from the other copies.'
       : 'Mount the new disk. Strake moves the data of the old one to it, and tells you when the old one can be removed.',
     fields: [
-      { name: 'path', label: 'Where the new one is', required: true, placeholder: '/mnt/disk7', rest: true },
+      ...diskPicker(disks, {
+        label: 'Where the new one is',
+        ...(d.kind === 'bucket' && { placeholder: 's3://BUCKET/PREFIX' }),
+      }),
       {
         name: 'same_disk',
         label: 'It is on the same disk',
@@ -319,9 +295,10 @@ export function replaceDrive(d) {
         hint: 'Only for trying this out: one failure loses both.',
       },
     ],
-    command: v => `strake drive replace ${sh(d.name)} ${sh(v.path || '/mnt/NEW')}${v.same_disk ? ' --same-disk' : ''}`,
+    command: v =>
+      `strake drive replace ${sh(d.name)} ${sh(pickedPath(v) || '/mnt/NEW')}${v.same_disk ? ' --same-disk' : ''}`,
     go: async v => {
-      await post('admin/drives/replace', { name: d.name, ...v })
+      await post('admin/drives/replace', { name: d.name, path: pickedPath(v), same_disk: v.same_disk })
       toast('The replacement has begun.')
     },
   })
@@ -350,7 +327,7 @@ async function removeDrive(d) {
     command: v => `strake drive remove ${sh(d.name)}${v.lose ? ' --lose' : ''}`,
     go: async v => {
       await post('admin/drives/remove', { name: d.name, lose: v.lose })
-      location.hash = '#drives'
+      location.hash = '#storage/drives'
       toast(`${d.name} was removed.`)
     },
   })

@@ -1,5 +1,6 @@
 // Forms, for pages and dialogs. Each says which command does the same, as it would be typed.
-import { h, command } from './dom.js'
+import { h, put, command } from './dom.js'
+import { blamed, reworded } from './refusal.js'
 
 // Wrong is an error that belongs beside one field. Errors of the server name their field, too.
 export class Wrong extends Error {
@@ -10,12 +11,16 @@ export class Wrong extends Error {
   }
 }
 
+// chosen lists the value of a field of the type checks.
+export const chosen = (value = '') => value.split(', ').filter(Boolean)
+
 // form returns a form that calls go with its values, and done with what go answered.
 //   fields: [{name, label, hint, value, type, choices, required, placeholder, autocomplete, check, when, rest}]
 //   check says what is wrong with a value. when says from all values whether the field is asked for.
-//   rest gives the field the server's refusals that name no other.
+//   rest gives the field the server's refusals that name no other. browse lets the person pick the value.
 //   label, hint, placeholder and required may be functions of all values.
-//   choices are [value, text], and with the type radio [value, content, disabled].
+//   choices are [value, text], and with the type radio [value, content, disabled]. With the type checks, any
+//   number of texts can be chosen, and the value has them with commas and spaces between: see chosen.
 //   go also gets a function that shows a note while it works. buttons come before the one that submits.
 //   id begins the ids of the fields, and must differ between the forms of one page.
 /**
@@ -25,7 +30,8 @@ export class Wrong extends Error {
 export function form({ id = 'form', head, fields = [], label = 'Save', danger, command: typed, go, done, buttons }) {
   const parts = fields.map(f => field(f, `${id}-${f.name}`))
   const overall = h('p.error', { role: 'alert' })
-  const shown = h('div')
+  const shown = h('div'),
+    report = h('div')
   const button = h(danger ? 'button.danger' : 'button.primary', { type: 'submit' }, label)
   /** @param {typeof parts} list */
   const read = list => /** @type {Values} */ (Object.fromEntries(list.map(p => [p.name, p.value()])))
@@ -36,6 +42,7 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
     head,
     parts.map(p => p.row),
     overall,
+    report,
     typed && h('div.same', h('small', 'The same as a command:'), shown),
     h('div.row.end', buttons, button),
   )
@@ -53,7 +60,7 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
     e.preventDefault()
     if (button.disabled) return
     show()
-    overall.textContent = ''
+    overall.textContent = report.textContent = ''
     const wrong = asked().filter(p => !p.check())
     if (wrong.length) {
       wrong[0].focus()
@@ -68,15 +75,28 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
       overall.textContent = ''
       await done?.(result)
     } catch (err) {
-      const refused = err.status >= 400 && err.status !== 401
-      const p = asked().find(p => p.name === err.field) || asked().findLast(p => refused && p.rest)
+      show() // the refusal may have brought up a field
+      const p = blamed(err, asked()),
+        text = reworded(err.message, asked())
       overall.className = 'error'
-      overall.textContent = p ? '' : err.message
-      p?.say(err.message)
+      put(overall, !p && text)
+      if (err.report) report.append(bucketReport(err.report))
+      p?.say(text)
       p?.focus()
     }
     button.disabled = false
   }
+}
+
+/** @param {Api.BucketReport} report */
+function bucketReport({ version, service, checks }) {
+  const lines = checks.map(c => [c.name, c.result, c.detail].filter(Boolean).join(': '))
+  return h(
+    'details.field',
+    h('summary', 'What the test of the bucket found'),
+    h('pre', [`strake: ${version}`, `service: ${service}`, ...lines].join('\n')),
+    h('small', 'These lines hold no names or keys, so you can paste them into a bug report.'),
+  )
 }
 
 /** @param {Field} f @param {string} id */
@@ -84,20 +104,28 @@ function field(f, id) {
   const input = /** @type {HTMLInputElement} */ (control(f, id)),
     hint = h('small', { id: id + '-hint' }),
     error = h('p.error', { id: id + '-error', 'aria-live': 'polite' })
-  const label = h('label', { id: id + '-label', for: f.type !== 'radio' && id })
-  const row = h('div.field' + (f.type === 'checkbox' ? '.check' : ''), label, input, hint, error)
+  const label = h('label', { id: id + '-label', for: !input.matches('div') && id })
+  const row = h(
+    'div.field' + (f.type === 'checkbox' ? '.check' : ''),
+    label,
+    f.browse ? h('div.browse', input, h('button', { type: 'button', onclick: browse }, 'Browse')) : input,
+    error,
+    hint,
+  )
   let required = false
   input.setAttribute('aria-describedby', `${id}-hint ${id}-error`)
   /** @param {string} state @returns {HTMLInputElement | null} */
   const radio = state => input.querySelector(state)
   const value = () => {
     if (f.type === 'radio') return radio(':checked')?.value ?? ''
+    if (f.type === 'checks')
+      return [...input.querySelectorAll('input')].flatMap(c => (c.checked ? c.value : [])).join(', ')
     return f.type === 'checkbox' ? input.checked : f.type === 'password' ? input.value : input.value.trim()
   }
-  const focus = () => (f.type === 'radio' ? radio(':checked') || radio(':enabled') : input)?.focus()
+  const focus = () => (input.matches('div') ? radio(':checked') || radio(':enabled') : input)?.focus()
   /** @param {string | false | undefined} text */
   const say = text => {
-    error.textContent = text || ''
+    put(error, text)
     input.setAttribute('aria-invalid', String(!!text))
     return !text
   }
@@ -116,10 +144,31 @@ function field(f, id) {
     input.setAttribute('aria-required', String(required))
     if (f.placeholder) input.placeholder = of(f.placeholder) || ''
   }
+  async function browse() {
+    try {
+      input.value = (await f.browse?.(input.value.trim())) ?? input.value
+      input.dispatchEvent(new Event('input', { bubbles: true }))
+    } catch (e) {
+      say(reworded(e.message))
+    }
+  }
+  row.addEventListener('input', () => say(''))
   const missing =
     f.type === 'radio' ? 'Choose one.' : f.type === 'checkbox' ? 'Confirm this to go on.' : 'This field is required.'
   const check = () => say(required && !value() ? missing : value() && f.check?.(String(value())))
-  return { name: f.name, rest: f.rest, row, focus, value, say, follow, check }
+  const typed = !f.choices && f.type !== 'checkbox'
+  return {
+    name: f.name,
+    rest: f.rest,
+    typed,
+    label: () => label.textContent ?? '',
+    row,
+    focus,
+    value,
+    say,
+    follow,
+    check,
+  }
 }
 
 /** @param {Field} f @param {string} id */
@@ -134,6 +183,25 @@ function control(f, id) {
           'label',
           h('input', { type: 'radio', name: f.name, value, disabled, checked: value === f.value }),
           h('span', content),
+        ),
+      ),
+    )
+  }
+  if (f.type === 'checks') {
+    return h(
+      'div.checks',
+      { id, role: 'group', 'aria-labelledby': id + '-label' },
+      f.choices?.map(String).map(value =>
+        h(
+          'label',
+          h('input', {
+            type: 'checkbox',
+            name: f.name,
+            value,
+            checked: chosen(String(f.value ?? '')).includes(value),
+          }),
+          ' ',
+          value,
         ),
       ),
     )

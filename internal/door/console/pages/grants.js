@@ -1,5 +1,7 @@
 // Rights as the server lists them: those that reach a path, and those that end with a credential.
-import { toast } from './ask.js'
+import { sh } from './dom.js'
+import { post } from './api.js'
+import { ask, toast } from './ask.js'
 
 /** @type {Record<string, string>} */
 export const kinds = {
@@ -57,3 +59,20 @@ export const keepField = made =>
           ],
         },
       ]
+
+// askDelete deletes something that gives rights, after asking. noun is that of its command.
+/**
+ * @param {string} noun
+ * @param {`admin/${'groups' | 'access-policies' | 'access-keys' | 'tokens'}/delete`} path
+ * @param {string} name
+ * @param {string} [text]
+ */
+export const askDelete = (noun, path, name, text) =>
+  ask({
+    title: `Delete the ${noun.replace('-', ' ')} ${name}`,
+    text,
+    label: 'Delete',
+    danger: true,
+    command: () => `strake ${noun} remove ${sh(name)}`,
+    go: async () => sayEnded(/** @type {Partial<Api.Revoked>} */ (await post(path, { name }))),
+  })

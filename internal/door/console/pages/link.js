@@ -1,15 +1,20 @@
 // Links for people without an account: the dialog that makes one, and their list.
 import { h, section, table, time, sh, count, bytes, part } from './dom.js'
 import { get, post, me } from './api.js'
-import { ask, tell, attempt } from './ask.js'
+import { ask, tell } from './ask.js'
+import { button } from './page.js'
 
 /** @type {Choice[]} */
-const spans = [
+export const spans = [
   ['1', 'a day'],
   ['7', 'a week'],
   ['30', 'a month'],
   ['365', 'a year'],
 ]
+// inDays is the end of one of the spans.
+/** @param {string} days */
+export const inDays = days => new Date(Date.now() + Number(days) * 864e5).toISOString()
+
 /** @type {Choice[]} */
 const uses = [
   ['', 'see and download'],
@@ -65,6 +70,17 @@ export function makeLink({ volume, path, dir, flag = '' }) {
         autocomplete: 'new-password',
         hint: 'Send it by another way than the link.',
       },
+      {
+        name: 'whole',
+        label: 'Publish the whole volume',
+        type: 'checkbox',
+        required: true,
+        when: v => /^\/(\.strake\/snapshots(\/[^/]+)?)?$/.test(path) && v.upload !== 'upload-only',
+        hint: h(
+          'span.warn',
+          `This link opens all of volume ${volume}, private folders included, to anybody who has it.`,
+        ),
+      },
     ],
     command: v =>
       `strake link create ${sh(path)} --for ${v.days}d${uploads(v) ? ` --${v.upload} --max-size ${v.max_bytes} --max-files ${sh(v.max_files)}` : ''}${v.password ? ' --password' : ''}${flag}`,
@@ -78,7 +94,7 @@ export function makeLink({ volume, path, dir, flag = '' }) {
       const s = await post('admin/shares', {
         volume,
         path,
-        expires: new Date(Date.now() + Number(v.days) * 864e5).toISOString(),
+        expires: inDays(v.days),
         password: v.password,
         ...limits,
       })
@@ -101,8 +117,8 @@ function show(s) {
   tell(
     'The link',
     'Copy it now: it is not shown again. Under ' +
-      (me.role === 'files' ? '' : 'Users, ') +
-      'Links you can end it.' +
+      (me.role === 'files' ? '' : 'People, ') +
+      'Sharing you can end it.' +
       reach,
     { Link: url },
   )
@@ -117,48 +133,36 @@ function allows({ uploads: u, protected: locked }) {
   ]
 }
 
+/** @param {{ id?: string, path?: string }} link */
+export const endButton = ({ id, path }) =>
+  button('End it…', () =>
+    ask({
+      title: 'End the link',
+      danger: true,
+      text: `The link no longer gives access to ${path}.`,
+      command: () => `strake link remove ${id}`,
+      go: () => post('admin/shares/delete', { id }),
+    }),
+  )
+
 // linkList is a section with a member's own links, or with all of them.
 export async function linkList() {
-  const body = h('div'),
+  const { shares } = await get('admin/shares'),
     all = me.role !== 'files'
-  /** @param {Api.Share} s */
-  const end = s =>
-    attempt(async () => {
-      const go = () => post('admin/shares/delete', { id: s.id })
-      if (
-        await ask({
-          title: 'End the link',
-          danger: true,
-          text: `The link no longer gives access to ${s.path}.`,
-          command: () => `strake link remove ${s.id}`,
-          go,
-        })
-      )
-        await draw()
-    })
   /** @param {Api.Share} s */
   const row = s => [
     all ? `${s.volume}: ${s.path}` : s.path,
     h('div', s.missing ? h('span.warn', 'nothing now: the file is gone') : allows(s)),
     [time(s.created), all && s.user && ' by ' + s.user],
     time(s.expires),
-    h('button', { onclick: () => end(s) }, 'End it…'),
+    endButton(s),
   ]
-  const draw = async () => {
-    const { shares } = await get('admin/shares')
-    body.replaceChildren(
-      table(
-        ['Path', 'Visitors may', 'Made', 'Works until', ''],
-        shares.map(row),
-        'Nothing is shared by a link. Open a file or folder under Files to make one.',
-      ),
-    )
-  }
-  await draw()
-  return section('Links to files', body)
-}
-
-/** @param {HTMLElement} main */
-export default async function open(main) {
-  main.append(h('h1', 'Links'), await linkList())
+  return section(
+    'Links',
+    table(
+      ['Path', 'Visitors may', 'Made', 'Works until', ''],
+      shares.map(row),
+      'Nothing is shared by a link. Open a file or folder under Files to make one.',
+    ),
+  )
 }

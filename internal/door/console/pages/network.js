@@ -1,7 +1,8 @@
 // The network: whether other machines reach the server, and the switch that opens it with HTTPS.
 import { h, command } from './dom.js'
 import { get, post } from './api.js'
-import { ask, attempt } from './ask.js'
+import { ask } from './ask.js'
+import { act } from './page.js'
 
 /** @param {string} host */
 export const loopback = host => /^(localhost|127\.\d+\.\d+\.\d+|\[?::1\]?)$/.test(host)
@@ -23,11 +24,6 @@ export async function moving(change) {
 /** @param {Action} again */
 export async function networkPanel(again) {
   const n = await get('admin/network')
-  /** @param {(n: Api.Network) => unknown} fn */
-  const act = fn => () =>
-    attempt(async () => {
-      if (await fn(n)) await again()
-    })
   const remote = !loopback(location.hostname)
   return {
     open: n.open,
@@ -49,14 +45,14 @@ export async function networkPanel(again) {
       n.open && n.fingerprint && h('details', h('summary', 'Browsers warn about the certificate'), trust(n)),
       !n.obstacles.length &&
         (!n.open
-          ? h('div.row', h('button.primary', { onclick: act(openUp) }, 'Open to the network…'))
+          ? h('div.row', h('button.primary', { onclick: act(() => openUp(n), again) }, 'Open to the network…'))
           : remote
             ? h(
                 'p',
                 h('small', 'Closing it would lock this browser out. On the server: '),
                 command('strake network close'),
               )
-            : h('div.row', h('button', { onclick: act(closeUp) }, 'Close to the network…'))),
+            : h('div.row', h('button', { onclick: act(closeUp, again) }, 'Close to the network…'))),
     ),
   }
 }

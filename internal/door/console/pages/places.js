@@ -1,13 +1,11 @@
 // The forms that add a disk, a NAS folder or a bucket, and choose the copies. The guide shows them on its
-// pages, and Drives in dialogs. Each is what form and ask take.
+// pages, and Storage in dialogs. Each is what form and ask take.
 import { h, bytes, sh } from './dom.js'
 import { get, post } from './api.js'
 import { toast } from './ask.js'
 import { snapshotsText } from './protect.js'
 
 const other = 'other'
-/** @param {string} v */
-const absolute = v => (v.startsWith('/') ? '' : 'Enter the whole path, such as /mnt/disk2.')
 
 /** @param {Api.Drive} d */
 function added(d) {
@@ -32,36 +30,48 @@ function diskChoice(d) {
   ]
 }
 
-// folderForm offers the mounted disks, or with nas the network mounts, and any other folder.
+// diskPicker is the fields that offer some disks, and any other folder: typed changes the field for that.
+// pickedPath is the answer.
+/** @param {Api.Disk[]} disks @param {Partial<Field>} [typed] @returns {Field[]} */
+export function diskPicker(disks, typed) {
+  const choices = disks.map(diskChoice)
+  return [
+    {
+      name: 'disk',
+      label: disks.every(d => d.kind === 'nas') ? 'Network folders that the server has mounted' : 'Disks of the server',
+      type: 'radio',
+      required: true,
+      choices: [...choices, [other, h('b', 'Another folder')]],
+      value: choices.every(([, , disabled]) => disabled) && other,
+      rest: true,
+      when: () => choices.length,
+    },
+    {
+      name: 'path',
+      label: 'Folder on the server',
+      required: true,
+      rest: true,
+      when: v => v.disk === other,
+      placeholder: '/mnt/disk2',
+      ...typed,
+    },
+  ]
+}
+
+/** @param {Values} v */
+export const pickedPath = v => (v.disk && v.disk !== other ? v.disk : v.path)
+
+// folderForm offers the mounted disks, or with nas the network mounts.
 /** @param {boolean} nas @returns {Promise<Form<Api.Drive>>} */
 async function folderForm(nas) {
-  const choices = (await get('admin/setup/disks')).disks.filter(d => (d.kind === 'nas') === nas).map(diskChoice)
-  /** @param {Values} v */
-  const path = v => (v.disk && v.disk !== other ? v.disk : v.path)
+  const disks = (await get('admin/setup/disks')).disks.filter(d => (d.kind === 'nas') === nas)
   return {
-    fields: /** @type {(Field | false)[]} */ ([
-      choices.length > 0 && {
-        name: 'disk',
-        label: nas ? 'Network folders that the server has mounted' : 'Disks of the server',
-        type: 'radio',
-        required: true,
-        choices: [...choices, [other, h('b', 'Another folder')]],
-        value: choices.every(([, , disabled]) => disabled) && other,
-        rest: true,
-      },
-      {
-        name: 'path',
-        label: 'Folder on the server',
-        required: true,
-        check: absolute,
-        rest: true,
-        when: v => !choices.length || v.disk === other,
-        placeholder: nas ? '/mnt/nas' : '/mnt/disk2',
-        hint: 'Files that are there stay as they are: Strake makes a folder of its own.',
-      },
-    ]).filter(Boolean),
-    command: v => `strake setup --${nas ? 'nas' : 'disk'} ${sh(path(v) || 'PATH')}`,
-    go: async v => added(await post('admin/setup/disks', { path: path(v), nas })),
+    fields: diskPicker(disks, {
+      ...(nas && { placeholder: '/mnt/nas' }),
+      hint: 'Files that are there stay as they are: Strake makes a folder of its own.',
+    }),
+    command: v => `strake setup --${nas ? 'nas' : 'disk'} ${sh(pickedPath(v) || 'PATH')}`,
+    go: async v => added(await post('admin/setup/disks', { path: pickedPath(v), nas })),
   }
 }
 

@@ -42,15 +42,19 @@ function plank(d, marks, open, since) {
   if (marks) text = marks[d.name] ? bytes(marks[d.name]) : ''
   else if (emptied) text = 'holds no files'
   else if (!lost && d.state !== 'online') text += ' · ' + d.state
+  // Only trouble has a colour of its own. Being full is none: a tier that caches is meant to be.
+  const ailing = ['failing', 'degraded'].find(c => d.disks?.some(k => k.condition === c))
+  if (ailing && !lost && !marks) text += ' · ' + ailing
   const took = d.latency_ns?.read ?? d.latency_ns?.stat
-  const classes = '.plank' + (lost ? '.lost' : '') + (marks && !marks[d.name] ? '.unmarked' : '')
+  const classes =
+    '.plank' + (lost ? '.lost' : ailing ? '.' + ailing : '') + (marks && !marks[d.name] ? '.unmarked' : '')
   return h(
     (open ? 'button' : 'div') + classes,
     open && { onclick: () => open(d), type: 'button' },
     h('span', { title: d.where }, d.name),
     unbounded && !marks && !lost
       ? h('span.bar.boundless', 'no size limit')
-      : h('span.bar.' + d.tier, h('i', { 'width%': Math.max(0, Math.min(100, share * 100)) })),
+      : h('span.bar', h('i', { 'width%': Math.max(0, Math.min(100, share * 100)) })),
     h('span.r', text, !lost && !marks && took && h('span.more', ' · ' + seconds(took / 1e9))),
   )
 }

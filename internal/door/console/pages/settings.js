@@ -3,7 +3,7 @@ import { h, section, table, sh, bytes } from './dom.js'
 import { get, post } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { Wrong } from './form.js'
-import { redraw } from './app.js'
+import { act, redraw } from './page.js'
 import { oidcHelp } from './oidc.js'
 import { networkPanel } from './network.js'
 import { change, reset, fixed, tableOf } from './configure.js'
@@ -17,7 +17,7 @@ export default async function open(main) {
     networkPanel(redraw),
   ])
   main.append(
-    h('h1', 'Settings'),
+    h('div.row.head', h('h1', 'Settings'), h('a.button', { href: '#setup' }, 'Set-up guide')),
     section('Network', network.panel),
     topics(config),
     doors(s),
@@ -27,18 +27,7 @@ export default async function open(main) {
 }
 
 /** @param {string} text @param {string} about @param {Action} fn */
-const button = (text, about, fn) =>
-  h(
-    'button',
-    {
-      'aria-label': `${text} ${about}`,
-      onclick: () =>
-        attempt(async () => {
-          if (await fn()) redraw()
-        }),
-    },
-    text,
-  )
+const button = (text, about, fn) => h('button', { 'aria-label': `${text} ${about}`, onclick: act(fn) }, text)
 
 /** @type {Record<string, string>} */
 const titles = {
@@ -88,16 +77,15 @@ function topics(config) {
 function doors(s) {
   return section(
     'Doors',
-    h('p', 'How clients reach the files, and who is there now.'),
+    h('p', 'How clients reach the files.'),
     table(
-      ['Door', 'Where', 'Connections', 'Mounts'],
+      ['Door', 'Where', 'Connections'],
       [
-        [h('span.word', 'console, REST'), h('code', s.urls?.[0] || 'off'), '', ''],
+        [h('b', 'console, REST'), h('code', s.urls?.[0] || 'off'), ''],
         ...s.doors.map(d => [
-          h('span.word', d.name),
+          h('b', d.name),
           h('code', d.url || d.address || d.socket || 'this machine'),
           d.connections || '',
-          d.mounts.map(m => h('div', m.path, m.dir && ' at ' + m.dir, m.client && ' by ' + m.client)),
         ]),
       ],
     ),
@@ -113,13 +101,13 @@ function encryption({ keys, wrappings, reencrypt, password }) {
       text: 'It opens the keys, without which nothing can be read. Keep the new one somewhere else, too.',
       fields: [
         { name: 'old', label: 'The old one', type: 'password', required: true, rest: true },
-        { name: 'fresh', label: 'The new one', type: 'password', required: true },
+        { name: 'new', label: 'The new one', type: 'password', required: true },
         { name: 'again', label: 'The new one again', type: 'password', required: true },
       ],
       command: () => 'strake key passwd',
       go: async v => {
-        if (v.fresh !== v.again) throw new Wrong('again', 'The new passwords differ.')
-        await post('admin/keys/passwd', { old: v.old, new: v.fresh })
+        if (v.new !== v.again) throw new Wrong('again', 'The new passwords differ.')
+        await post('admin/keys/passwd', { old: v.old, new: v.new })
         toast('The password is changed.')
       },
     })

@@ -4,6 +4,7 @@ import { get, post } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 import { self, member } from './rights.js'
 import { sayEnded } from './grants.js'
+import { button } from './page.js'
 
 /** @typedef {Partial<Api.FolderShareSet> & { volume: string, path: string }} Shared */
 
@@ -53,11 +54,11 @@ export async function shareButton(here, path, act) {
     : null
 }
 
-// accessButton leads to the page Access, for a path that this person may ask about; else null.
+// accessButton leads to the page Sharing, for a path that this person may ask about; else null.
 /** @param {Here} here @param {string | undefined} path */
 export async function accessButton(here, path) {
   if (path === undefined || path.startsWith('/.strake/') || !(await owns(here, path))) return null
-  return h('a.button', { href: '#access?' + new URLSearchParams({ volume: here.volume, path }) }, 'Who has access')
+  return h('a.button', { href: '#sharing?' + new URLSearchParams({ volume: here.volume, path }) }, 'Who has access')
 }
 
 /** @param {Here} here @param {string} path */
@@ -154,8 +155,8 @@ const takeBack = s =>
   }).then(sayEnded)
 
 // shareList lists the shares that this person manages. main is the name of the default volume.
-/** @param {string} main @param {Act} act */
-export async function shareList(main, act) {
+/** @param {string} main */
+export async function shareList(main) {
   const { shares } = await get('folders')
   /** @param {Api.FolderShare} s */
   const end = s =>
@@ -187,7 +188,7 @@ export async function shareList(main, act) {
             ),
           s.suspended && h('small.warn', 'Suspended: who shared it is disabled, or no longer an administrator.'),
         ),
-        (!member() || s.from) && h('button', { onclick: act(() => end(s)) }, 'Take back…'),
+        (!member() || s.from) && button('Take back…', () => end(s)),
       ),
     ),
   )

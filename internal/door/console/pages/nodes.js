@@ -1,41 +1,20 @@
-// Machines: the nodes of the cluster, and who is connected.
-import { h, put, section, table, time, count, seconds, command, sh } from './dom.js'
+// Nodes: the machines that store the files.
+import { h, put, section, table, time, count, sh } from './dom.js'
 import { get, post, mayAdmin } from './api.js'
-import { every } from './app.js'
+import { button, every } from './page.js'
 import { remedy } from './remedies.js'
-import { ask, attempt, tell, toast } from './ask.js'
+import { ask, tell, toast } from './ask.js'
 
 /** @param {HTMLElement} main @param {Place} _ @param {AbortSignal} signal */
 export default async function open(main, _, signal) {
-  const nodes = h('div'),
-    clients = h('div')
-  main.append(
-    h('h1', 'Machines'),
-    h('p', 'The nodes that store the files, and the clients that use them.'),
-    nodes,
-    clients,
-  )
+  const nodes = main.appendChild(h('div'))
   const look = async () => {
     const { nodes: known } = await get('status')
     put(nodes, known ? cluster(await get('cluster'), look) : alone(look))
-    put(clients, connected((await get('devices')).clients, look))
   }
   await look()
   every(5, signal, look)
 }
-
-/** @param {string} text @param {Action} fn @param {Action} look */
-const button = (text, fn, look) =>
-  h(
-    'button',
-    {
-      onclick: () =>
-        attempt(async () => {
-          if (await fn()) await look()
-        }),
-    },
-    text,
-  )
 
 /** @param {Action} look */
 function alone(look) {
@@ -43,17 +22,20 @@ function alone(look) {
     'Nodes',
     h('p', 'This store is on one machine. The disks of others can serve it, too.'),
     mayAdmin() &&
-      button(
-        'Make a cluster…',
-        () =>
-          ask({
-            title: 'Make a cluster',
-            label: 'Make it',
-            text: 'Nothing stops, and your data stays where it is. Other machines can join then.',
-            command: () => 'strake cluster init',
-            go: () => post('cluster/init'),
-          }),
-        look,
+      h(
+        'div.row',
+        button(
+          'Make a cluster…',
+          () =>
+            ask({
+              title: 'Make a cluster',
+              label: 'Make it',
+              text: 'Nothing stops, and your data stays where it is. Other machines can join then.',
+              command: () => 'strake cluster init',
+              go: () => post('cluster/init'),
+            }),
+          look,
+        ),
       ),
   )
 }
@@ -83,7 +65,7 @@ function cluster({ nodes }, look) {
           n.note && h('p', n.note),
           [!n.idle && n.error, ...(n.problems || [])].filter(Boolean).map(p => h('p.warn', p)),
         ],
-        h('a', { href: '#drives' }, count(n.drives, 'drive')),
+        h('a', { href: '#storage/drives' }, count(n.drives, 'drive')),
         [h('code', n.address), [n.site, n.rack].filter(Boolean).map(p => h('div', p))],
         mayAdmin() && [
           n.duty ? button('Use again…', () => use(n), look) : button('Drain…', () => drain(n), look),
@@ -152,43 +134,6 @@ const remove = n =>
     go: async v => {
       const r = await post('cluster/remove', { name: n.name, lose: v.lose })
       toast(r.note || `${n.name} was removed from the cluster.`)
-      return true
-    },
-  })
-
-/** @param {Api.Client[]} clients @param {Action} look */
-function connected(clients, look) {
-  return section(
-    'Connected',
-    table(
-      ['Machine', 'Volume', 'Mounted at', 'Protocol', ''],
-      clients.map(c => [
-        [h('b', c.host || c.address || 'this machine'), c.host && c.address && h('small', ' ' + c.address)],
-        [c.volume || c.path, c.read_only && h('small', ' read-only')],
-        c.dir && h('code', c.dir),
-        [
-          c.door,
-          c.since && [' since ', time(c.since)],
-          !!c.open && h('div', count(c.open, 'open file')),
-          !!c.silent_seconds && h('p.warn', 'no response for ' + seconds(c.silent_seconds)),
-        ],
-        mayAdmin() && c.id && button('End…', () => end(c), look),
-      ]),
-      ['No clients. On another machine: ', command('strake mount /mnt/files --server ' + sh(location.hostname))],
-    ),
-  )
-}
-
-/** @param {Api.Client} c */
-const end = c =>
-  ask({
-    title: `End the session of ${c.host}`,
-    label: 'End it',
-    danger: true,
-    text: 'For a machine that does not come back. Its locks are free then, and what it had not stored is lost.',
-    command: () => `strake lock release ${sh(c.host ?? '')}`,
-    go: async () => {
-      await post('admin/locks/free', { name: c.host })
       return true
     },
   })
