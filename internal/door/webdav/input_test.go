@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -102,7 +103,7 @@ func (r *rig) tree() string {
 	var b strings.Builder
 	var walk func(dir fsapi.Ino, path string) error
 	walk = func(dir fsapi.Ino, path string) error {
-		return members(r.t.Context(), r.fs, dir, func(e *fsapi.Dirent) error {
+		return httpdoor.EachEntry(r.t.Context(), r.fs, cred, dir, func(e *fsapi.Dirent) error {
 			fmt.Fprintln(&b, path+e.Name, e.Ino, e.Attr.Size, e.Attr.Mtime)
 			if e.Type != fsapi.TypeDirectory {
 				return nil

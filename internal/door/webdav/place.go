@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -221,10 +222,6 @@ func (w *walk) run(todo []string) error {
 	return nil
 }
 
-// ofS3 reports whether a name is one of those under which the S3 door keeps old versions and
-// keys that are no paths. File managers are not shown them, even with a token that reaches them.
-func ofS3(name string) bool { return strings.HasPrefix(name, ".s3~") }
-
 // lookup finds a name where the walk is. This door has neither the virtual tree nor the names of S3.
 func (w *walk) lookup(name string) (fsapi.Attr, error) {
 	at := w.attrs[len(w.names)]
@@ -234,7 +231,7 @@ func (w *walk) lookup(name string) (fsapi.Attr, error) {
 	if len(w.names) == 0 && name == vfs.VirtualName {
 		return at, fsapi.Errorf(fsapi.NotPermitted, "%s is not reachable over WebDAV", name)
 	}
-	if ofS3(name) {
+	if httpdoor.OfS3(name) {
 		return at, fsapi.Errorf(fsapi.NotPermitted, "%s is not reachable over WebDAV: it is reserved for S3", name)
 	}
 	return w.p.fs.Lookup(w.ctx, cred, at.Ino, name)
@@ -273,40 +270,7 @@ func (q *request) mayMake(p *place) error {
 	return nil
 }
 
-// pageSize is how many entries of a directory are read at a time.
-const pageSize = 256
-
-// members calls fn for what is in a directory. Entries that go or come meanwhile may be
-// left out.
-func members(ctx context.Context, fs vfs.FS, dir fsapi.Ino, fn func(e *fsapi.Dirent) error) error {
-	dh, err := fs.OpenDir(ctx, cred, dir)
-	if err != nil {
-		return err
-	}
-	defer dh.Close()
-	var page []fsapi.Dirent // grown as needed: a walk holds one for each level
-	for cookie := uint64(0); ; {
-		page = page[:0]
-		err := dh.Read(ctx, cookie, true, func(e fsapi.Dirent) bool {
-			page = append(page, e)
-			return len(page) < pageSize
-		})
-		if err != nil || len(page) == 0 {
-			return err
-		}
-		for i := range page {
-			if n := page[i].Name; n == "." || n == ".." {
-				continue
-			}
-			if err := fn(&page[i]); err != nil {
-				return err
-			}
-		}
-		cookie = page[len(page)-1].Cookie
-	}
-}
-
-// readable fails as members would, without reading the directory.
+// readable fails as httpdoor.EachEntry would, without reading the directory.
 func readable(ctx context.Context, fs vfs.FS, dir fsapi.Ino) error {
 	dh, err := fs.OpenDir(ctx, cred, dir)
 	if err != nil {

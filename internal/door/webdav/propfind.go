@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -113,8 +114,8 @@ func (q *request) propfind() error {
 
 // list describes what is in a directory.
 func (q *request) list(x *writer, dir *place, a *asked) error {
-	return members(q.ctx, dir.fs, dir.attr.Ino, func(e *fsapi.Dirent) error {
-		if x.err != nil || ofS3(e.Name) {
+	return httpdoor.EachEntry(q.ctx, dir.fs, cred, dir.attr.Ino, func(e *fsapi.Dirent) error {
+		if x.err != nil || httpdoor.OfS3(e.Name) {
 			return x.err
 		}
 		m := dir.member(e)

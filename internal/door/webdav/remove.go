@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -40,14 +41,14 @@ func (r *remover) fail(href string, err error) bool {
 
 // remove deletes what p is with everything below it. It reports whether it is gone.
 func (r *remover) remove(p *place) bool {
-	if r.copied && ofS3(p.name) {
+	if r.copied && httpdoor.OfS3(p.name) {
 		return true // its directory stays, and the answer says so
 	}
 	if !p.isDir() {
 		return r.fail(p.href, p.fs.Unlink(r.q.ctx, cred, p.dir.Ino, p.name))
 	}
 	empty := true
-	err := members(r.q.ctx, p.fs, p.attr.Ino, func(e *fsapi.Dirent) error {
+	err := httpdoor.EachEntry(r.q.ctx, p.fs, cred, p.attr.Ino, func(e *fsapi.Dirent) error {
 		if !r.remove(p.removed(e)) {
 			empty = false
 		}

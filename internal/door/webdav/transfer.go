@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -167,14 +168,14 @@ func (t *transfer) free() error {
 func (t *transfer) build() error {
 	dst := t.dst
 	tmp := dst.fs.TempName("copy", dst.name)
-	c := &copier{ctx: t.ctx, from: t.src.fs, to: dst.fs, flat: t.flat, move: t.move, sync: !t.src.isDir()}
+	c := &httpdoor.Copier{Cred: cred, From: t.src.fs, To: dst.fs, Flat: t.flat, Move: t.move, Sync: !t.src.isDir()}
 	if !t.src.isDir() {
-		c.admit = func(a *fsapi.Attr) error { // it may be newer than the one that the conditions held for
+		c.Admit = func(a *fsapi.Attr) error { // it may be newer than the one that the conditions held for
 			t.src.attr = *a
 			return t.holdsFor(t.src)
 		}
 	}
-	_, err := c.copy(t.src.dir.Ino, t.src.entry(), dst.dir.Ino, tmp)
+	_, err := c.Copy(t.ctx, t.src.dir.Ino, t.src.entry(), dst.dir.Ino, tmp)
 	if err == nil && t.src.isDir() {
 		err = dst.fs.Syncfs(t.ctx)
 	}

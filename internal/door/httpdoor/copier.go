@@ -1,0 +1,161 @@
+package httpdoor
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// Copier copies trees. Within a volume the copies share the content of files.
+type Copier struct {
+	Cred     *fsapi.Cred
+	From, To vfs.FS
+	Flat     bool // directories without what is in them
+	Move     bool // the source is deleted afterwards, so a file that was renamed meanwhile must not be left out
+	Sync     bool // files are durable when they are copied, not only after vfs.FS.Syncfs
+
+	// Admit, unless nil, may refuse the version of a file that is about to be copied.
+	Admit func(*fsapi.Attr) error
+}
+
+// Copy makes name in dir a copy of the entry e of the directory from. The results are those of vfs.ReadEntry.
+func (c *Copier) Copy(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, dir fsapi.Ino, name string) (removed bool, err error) {
+	switch a := &e.Attr; a.Type {
+	case fsapi.TypeRegular:
+		return c.file(ctx, from, e, dir, name)
+	case fsapi.TypeDirectory:
+		return false, c.directory(ctx, a, dir, name)
+	case fsapi.TypeSymlink:
+		return vfs.ReadEntry(ctx, c.From, c.Cred, from, e, func(a *fsapi.Attr) error {
+			target, err := c.From.Readlink(ctx, a.Ino)
+			if err == nil {
+				_, err = c.To.Mknod(ctx, c.Cred, dir, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: target})
+			}
+			return err
+		})
+	default:
+		_, err = c.To.Mknod(ctx, c.Cred, dir, name, vfs.NewNode{Type: a.Type, Mode: a.Mode & 0o777, Rdev: a.Rdev})
+		return false, err
+	}
+}
+
+// finish gives a copy the mode and time of its source.
+func (c *Copier) finish(ctx context.Context, a *fsapi.Attr, made fsapi.Ino) error {
+	mode := a.Mode & 0o777
+	_, err := c.To.Setattr(ctx, c.Cred, made, vfs.SetAttr{Mode: &mode, Mtime: &a.Mtime})
+	return err
+}
+
+// copied reports whether a copy gets an extended attribute. What Strake itself goes by
+// belongs to one file, and what S3 keeps to one bucket or object: its owner, its grants,
+// its policy.
+func copied(name string) bool {
+	return strings.HasPrefix(name, "user.") && !strings.HasPrefix(name, "user.strake.") && !strings.HasPrefix(name, "user.s3.") && name != vfs.RetentionXattr
+}
+
+func (c *Copier) directory(ctx context.Context, a *fsapi.Attr, dir fsapi.Ino, name string) error {
+	made, err := c.To.Mknod(ctx, c.Cred, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700})
+	if err == nil && !c.Flat {
+		err = EachEntry(ctx, c.From, c.Cred, a.Ino, func(e *fsapi.Dirent) error {
+			if OfS3(e.Name) || vfs.IsUploadTemp(e.Name) { // versions belong to the object that they are of
+				return nil
+			}
+			removed, err := c.Copy(ctx, a.Ino, e, made.Ino, e.Name)
+			if removed && !c.Move {
+				return nil
+			}
+			return err
+		})
+	}
+	if err == nil {
+		err = CopyXattrs(ctx, c.From, c.Cred, a.Ino, c.To, made.Ino, copied)
+	}
+	if err != nil {
+		return err
+	}
+	return c.finish(ctx, a, made.Ino)
+}
+
+// file copies one version of a file.
+func (c *Copier) file(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, dir fsapi.Ino, name string) (removed bool, err error) {
+	var dst vfs.File // further attempts use it again: the caller may have no right to delete it
+	removed, err = vfs.ReadEntry(ctx, c.From, c.Cred, from, e, func(found *fsapi.Attr) error {
+		src, a, err := OpenContent(ctx, c.From, c.Cred, found.Ino, vfs.OpenRead)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = src.Close() }() // it was only read
+		if c.Admit != nil {
+			if err := c.Admit(&a); err != nil {
+				return err
+			}
+		}
+		if dst != nil {
+			err = dst.Truncate(ctx, 0)
+		} else {
+			_, dst, err = c.To.Create(ctx, c.Cred, dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
+		}
+		if err != nil {
+			return err
+		}
+		return c.fill(ctx, src, &a, dst)
+	})
+	if dst == nil {
+		return removed, err
+	}
+	return false, errors.Join(err, dst.Close())
+}
+
+// fill makes an empty file a copy of src, whose attributes a is.
+func (c *Copier) fill(ctx context.Context, src vfs.File, a *fsapi.Attr, dst vfs.File) error {
+	// First, because users cannot read the attributes of a file that has been replaced.
+	err := CopyXattrs(ctx, c.From, c.Cred, a.Ino, c.To, dst.Ino(), copied)
+	if err == nil {
+		err = vfs.CopyContent(ctx, src, 0, dst, 0, a.Size)
+	}
+	if err == nil && c.Sync {
+		err = dst.Sync(ctx, false)
+	}
+	if err != nil {
+		return err
+	}
+	return c.finish(ctx, a, dst.Ino())
+}
+
+// OfS3 reports whether a name is one of those under which the S3 door keeps old versions and
+// keys that are no paths. File managers are not shown them, even with a token that reaches them.
+func OfS3(name string) bool { return strings.HasPrefix(name, ".s3~") }
+
+// EachEntry calls fn for what is in a directory. Entries that go or come meanwhile may be
+// left out.
+func EachEntry(ctx context.Context, fs vfs.FS, cred *fsapi.Cred, dir fsapi.Ino, fn func(e *fsapi.Dirent) error) error {
+	const pageSize = 256
+	dh, err := fs.OpenDir(ctx, cred, dir)
+	if err != nil {
+		return err
+	}
+	defer dh.Close()
+	var page []fsapi.Dirent // grown as needed: a walk holds one for each level
+	for cookie := uint64(0); ; {
+		page = page[:0]
+		err := dh.Read(ctx, cookie, true, func(e fsapi.Dirent) bool {
+			page = append(page, e)
+			return len(page) < pageSize
+		})
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		for i := range page {
+			if n := page[i].Name; n == "." || n == ".." {
+				continue
+			}
+			if err := fn(&page[i]); err != nil {
+				return err
+			}
+		}
+		cookie = page[len(page)-1].Cookie
+	}
+}
