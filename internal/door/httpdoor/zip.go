@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 	iofs "io/fs"
+	"iter"
 	"math"
 	"strings"
 	"unicode/utf8"
@@ -26,6 +27,29 @@ func Zip(ctx context.Context, w io.Writer, fs vfs.FS, cred *fsapi.Cred, dir fsap
 	}
 	if err := z.directory(&a, top+"/"); err != nil {
 		return err
+	}
+	return z.out.Close()
+}
+
+// ZipSelection is Zip for some paths below the directory base, which are also their names in the zip file. Those that
+// have been removed meanwhile are left out.
+func ZipSelection(ctx context.Context, w io.Writer, fs vfs.FS, cred *fsapi.Cred, base string, paths iter.Seq[string]) error {
+	z := &zipper{ctx: ctx, out: zip.NewWriter(w), fs: fs, cred: cred}
+	for path := range paths {
+		dir, name, err := vfs.WalkParent(ctx, fs, cred, base+"/"+path)
+		e := fsapi.Dirent{Name: name}
+		if err == nil {
+			e.Attr, err = fs.Lookup(ctx, cred, dir.Ino, name)
+		}
+		if fsapi.KindOf(err) == fsapi.NotExist {
+			continue
+		}
+		if err == nil {
+			err = z.entry(dir.Ino, &e, path)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	return z.out.Close()
 }
@@ -83,21 +107,25 @@ func (z *zipper) directory(a *fsapi.Attr, path string) error {
 	}
 	var failed error
 	err = d.Read(z.ctx, 0, true, func(e fsapi.Dirent) bool {
-		if e.Name == "." || e.Name == ".." || Own(e.Attr.Ino) || Temporary(e.Name) || vfs.IsUploadTemp(e.Name) {
-			return true
-		}
-		switch e.Attr.Type {
-		case fsapi.TypeDirectory:
-			failed = z.directory(&e.Attr, path+e.Name+"/")
-		case fsapi.TypeRegular:
-			failed = z.file(a.Ino, &e, path+e.Name)
-		}
+		failed = z.entry(a.Ino, &e, path+e.Name)
 		return failed == nil
 	})
 	if failed != nil || denied(err) {
 		return failed
 	}
 	return err
+}
+
+// entry adds an entry of dir, if it belongs in a zip file.
+func (z *zipper) entry(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
+	switch {
+	case e.Name == "." || e.Name == ".." || Own(e.Attr.Ino) || Temporary(e.Name) || vfs.IsUploadTemp(e.Name):
+	case e.Attr.Type == fsapi.TypeDirectory:
+		return z.directory(&e.Attr, path+"/")
+	case e.Attr.Type == fsapi.TypeRegular:
+		return z.file(dir, e, path)
+	}
+	return nil
 }
 
 // file adds one version of a file, unless it has been removed or is not for this reader.

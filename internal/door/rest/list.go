@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -54,6 +55,10 @@ func (d *Door) serveList(w http.ResponseWriter, r *http.Request, q listQuery) er
 			return err
 		}
 	}
+	if r.Header.Get("Prefer") == "return=minimal" { // not a parameter, which earlier releases in a cluster would refuse
+		w.Header().Set("Cache-Control", "no-store")
+		return writeJSON(w, http.StatusOK, minimalListingOf(page))
+	}
 	if r.Header.Get("Accept") != api.PackedListing {
 		return writeJSON(w, http.StatusOK, page)
 	}
@@ -61,6 +66,30 @@ func (d *Door) serveList(w http.ResponseWriter, r *http.Request, q listQuery) er
 	w.Header().Set("Cache-Control", "no-store") // a cache would not tell it from the JSON
 	_, err = w.Write(page.Pack())
 	return err
+}
+
+// minimalListing is an api.Listing with only the columns of a file manager, which takes a quarter of the bytes.
+type minimalListing struct {
+	api.Listing
+	Entries []minimalEntry `json:"entries"`
+}
+
+type minimalEntry struct {
+	Name    string    `json:"name"`
+	RawName []byte    `json:"raw_name,omitempty"`
+	Type    string    `json:"type"`
+	Size    int64     `json:"size"`
+	Mtime   time.Time `json:"mtime"`
+	Target  string    `json:"target,omitempty"`
+}
+
+func minimalListingOf(page api.Listing) minimalListing {
+	out := minimalListing{page, make([]minimalEntry, len(page.Entries))}
+	for i := range page.Entries {
+		m := &page.Entries[i]
+		out.Entries[i] = minimalEntry{m.Name, m.RawName, m.Type, m.Size, api.ClampTime(m.Mtime).Truncate(time.Millisecond), m.Target}
+	}
+	return out
 }
 
 // resolveDir returns the target's inode number, or fsapi.NotDir.

@@ -93,6 +93,8 @@ type Door struct {
 	o     Options
 	table []Endpoint
 	finds chan struct{} // semaphore for searches
+
+	selections selectionStore
 }
 
 // New returns a Door. Its Handler panics if two endpoints have the same pattern.
@@ -101,7 +103,7 @@ func New(o Options) *Door {
 		o.Access = access.New(o.Volumes, "")
 	}
 	d := &Door{o: o, finds: make(chan struct{}, maxFinds)}
-	d.table = slices.Concat(d.endpoints(), d.findEndpoints(), d.versionEndpoints(), []Endpoint{d.thumbnailEndpoint()}, o.Endpoints)
+	d.table = slices.Concat(d.endpoints(), d.findEndpoints(), d.versionEndpoints(), d.selectionEndpoints(), []Endpoint{d.thumbnailEndpoint()}, o.Endpoints)
 	return d
 }
 
@@ -288,10 +290,10 @@ func (d *Door) Serve(l net.Listener, onSocket bool, secure *tls.Config) *Server 
 }
 
 // servableByAnyNode reports whether a request needs no forwarding to the leader: it is about files and carries its
-// credentials. Only the leader knows the console's sessions.
+// credentials. Only the leader knows the console's sessions, and stored selections.
 func servableByAnyNode(r *http.Request) bool {
 	clean := path.Clean(r.URL.Path) + "/"
-	return r.Header.Get("Authorization") != "" &&
+	return r.Header.Get("Authorization") != "" && !r.URL.Query().Has("selection") &&
 		slices.ContainsFunc([]string{"/v1/files/", "/v1/ls/", "/v1/archive/", "/v1/ranges/"}, func(p string) bool { return strings.HasPrefix(clean, p) })
 }
 
