@@ -49,6 +49,14 @@ func TestEndpointsRefuseATokenOfOneDirectory(t *testing.T) {
 			switch seen++; {
 			case path == "/v1/batch":
 				body = `{"ops": [{"op": "remove", "path": "/x/a"}]}`
+			case path == "/v1/copy" || path == "/v1/move":
+				r.want(200, `"kind":"permission denied"`, made.Secret, method, url, `{"paths": ["/x/a"], "to": "/scans", "name": "b"}`)
+				body = `{"paths": ["/scans/a"], "to": "/x"}`
+			case path == "/v1/delete": // it reports each path's error
+				r.want(200, `"kind":"permission denied"`, made.Secret, method, url, `{"paths": ["/x/a"]}`)
+				continue
+			case path == "/v1/selections": // it only stores names, and the download checks them
+				continue
 			case strings.HasPrefix(path, "/v1/xattr"):
 				url += "?name=user.a"
 			case method == "PATCH":

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/chromedp/cdproto/input"
@@ -47,7 +48,7 @@ func (r *rig) swipeLeft() {
 	}
 }
 
-// Natural order over several pages, the grid, the viewer and the search, which a member has, too.
+// Natural order, the grid, the viewer and the search, which a member has, too.
 func TestBrowsing(t *testing.T) {
 	r := newRig(t)
 	files := map[string][]byte{"Rome/img2.jpg": photo(2400, 1600, 2, 40), "Rome/notes.txt": []byte("See the Pantheon."), "Rome/Ba\u0308ren\xff/" + evil + ".jpg": photo(300, 400, 1, 1)}
@@ -72,14 +73,16 @@ func TestBrowsing(t *testing.T) {
 	}
 
 	r.until(`document.querySelector("main").ariaBusy === "false"`)
-	r.open("#files/main/photos/many", "500 of 520 names")
+	r.open("#files/main/photos/many", "520 names")
 	r.shot("files-list")
-	r.press("p500.jpg")
-	r.see("500 of 500+")
+	r.until(`[...document.querySelectorAll('tbody a')].every((a, i) => a.textContent === 'p' + (i + 1) + '.jpg')`)
+	r.do(chromedp.KeyEvent(kb.End + strings.Repeat(kb.ArrowUp, 20) + kb.Enter))
+	r.see("500 of 520")
 	r.do(chromedp.KeyEvent(kb.ArrowRight))
 	r.see("501 of 520")
 	r.press("Close")
-	r.until(`!history.state && [...document.querySelectorAll('tbody a')].every((a, i) => a.textContent === 'p' + (i + 1) + '.jpg')`)
+	r.until(`!history.state`)
+	r.do(chromedp.KeyEvent(kb.Home))
 	r.press("Grid")
 	r.until(`document.querySelectorAll('.tiles img').length > 3 && %s === 0`, fetched("/thumbnail/photos/many/p400.jpg"))
 

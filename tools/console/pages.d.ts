@@ -83,13 +83,13 @@ type InVolume = { volume: string; main: boolean }
 /** A folder, by the names of its path in the encoding of URLs. */
 type Here = InVolume & { names: string[] }
 
-/** An entry of a feed: see listing.js. */
+/** An entry of a feed: see feed.js. */
 type Item = { entry: Api.Meta; names: string[]; folder: Here; found?: boolean }
 
 interface Feed {
   items: Item[]
   done: boolean
-  onItems(items: Item[]): void
+  sort(column: string, descending: boolean): void
   status(): string
   more(): Promise<void>
 }

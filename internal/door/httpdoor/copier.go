@@ -63,6 +63,9 @@ func (c *Copier) directory(ctx context.Context, a *fsapi.Attr, dir fsapi.Ino, na
 			if OfS3(e.Name) || vfs.IsUploadTemp(e.Name) { // versions belong to the object that they are of
 				return nil
 			}
+			if ctx.Err() != nil {
+				return ended(ctx)
+			}
 			removed, err := c.Copy(ctx, a.Ino, e, made.Ino, e.Name)
 			if removed && !c.Move {
 				return nil

@@ -1,15 +1,25 @@
 // Files: look, bring in, take out, move, get back.
-import { h, put, bytes, count, time, sh, section, table, command } from './dom.js'
-import { get, post, request, mayWrite, mayAdmin } from './api.js'
-import { ask, attempt, toast } from './ask.js'
-import { encoded, shown, asText, field, url } from './paths.js'
+import { h, put, bytes, sh, command } from './dom.js'
+import { post, mayWrite } from './api.js'
+import { attempt } from './ask.js'
+import * as actions from './actions.js'
+import { folderFeed, searchFeed, isFolder, itemOf, metaOf } from './feed.js'
+import { icon } from './icons.js'
+import { listenToKeys, showKeys } from './keyboard.js'
+import { button, redraw } from './page.js'
+import { shown, asText, field, flag, hash, pathKey, url } from './paths.js'
+import { makeFolder } from './picker.js'
+import { trash } from './trash.js'
 import { upload, fromDrop, fromInput } from './upload.js'
 import { details } from './file.js'
-import { listing, folderFeed, searchFeed } from './listing.js'
+import { listing, preference } from './listing.js'
 import { viewable } from './preview.js'
 import { member, rights, self } from './rights.js'
 import { places } from './sharing.js'
 import { view } from './viewer.js'
+
+/** @type {string[]} the folder that was shown before: its parent opens with the cursor on it */
+let previous = []
 
 /** @param {HTMLElement} main @param {Place} at @param {AbortSignal} signal */
 export default async function open(main, at, signal) {
@@ -46,12 +56,6 @@ export default async function open(main, at, signal) {
 }
 
 /** @param {Here} here */
-export const hash = here => '#files/' + [encodeURIComponent(here.volume), ...here.names].join('/')
-// flag is how commands name the volume.
-/** @param {InVolume} here */
-export const flag = here => (here.main ? '' : ' -V ' + sh(here.volume))
-
-/** @param {Here} here */
 function crumbs(here) {
   const below = here.names.map((n, i) => [
     ' / ',
@@ -62,14 +66,9 @@ function crumbs(here) {
 
 /** @param {HTMLElement} main @param {Here} here @param {URLSearchParams} query @param {AbortSignal} signal */
 async function browse(main, here, query, signal) {
-  const again = () => {
-    window.dispatchEvent(new HashChangeEvent('hashchange'))
-  }
   const may = await rights(here.volume, here.names)
   if (signal.aborted) return
-  /** @type {Set<Api.Meta>} */
-  const chosen = new Set()
-  const bulk = h('span'),
+  const bulk = h('div.bulk', { role: 'group', 'aria-label': 'Selection', hidden: true }),
     uploads = h('div'),
     list = h('section.files')
   /** @param {boolean} multiple */
@@ -94,28 +93,13 @@ async function browse(main, here, query, signal) {
           ...field('path', [...here.names, ...f.map(encodeURIComponent)]),
         })),
       })
-    again()
-  }
-  const showBulk = () => {
-    const n = count(chosen.size, 'item'),
-      act = (/** @type {(here: Here, entries: Api.Meta[]) => Promise<unknown>} */ fn) => () =>
-        attempt(() => fn(here, [...chosen]).then(ok => ok && again()))
-    put(
-      bulk,
-      chosen.size > 0 && [
-        h('button', { onclick: act(remove) }, 'Delete ' + n),
-        ' ',
-        h('button', { onclick: act(move) }, 'Move ' + n),
-      ],
-    )
-  }
-  /** @param {Item} item @param {boolean} yes */
-  const choose = (item, yes) => {
-    chosen[yes ? 'add' : 'delete'](item.entry)
-    showBulk()
+    redraw()
   }
   /** @param {Item} item */
-  const about = item => details(item.folder, item.entry, again)
+  async function about(item) {
+    const entry = await metaOf(here.volume, item.names)
+    if (!signal.aborted) await details(item.folder, entry, redraw)
+  }
 
   const search = h('input', {
     type: 'search',
@@ -132,7 +116,7 @@ async function browse(main, here, query, signal) {
       'button',
       {
         onclick: () => {
-          chosenView(name)
+          preference('view', name)
           attempt(show)
         },
       },
@@ -141,23 +125,29 @@ async function browse(main, here, query, signal) {
   )
   main.append(
     h(
-      'div.row',
+      'div.row.tools',
       may.write && [
         h('button.primary', { onclick: () => pick(true) }, 'Upload files'),
         h('button', { onclick: () => pick(false) }, 'Upload a folder'),
-        h('button', { onclick: () => attempt(() => makeFolder(here).then(ok => ok && again())) }, 'New folder'),
+        button('New folder', () => makeFolder(here).then(made => made && show({ cursor: made, select: true }))),
       ],
       may.list &&
         may.read &&
         h('a.button', { href: url('archive', here.volume, here.names), download: true }, 'Download all'),
-      may.list && h('button', { onclick: () => attempt(() => details(here, null, again)) }, 'This folder…'),
+      may.list && h('button', { onclick: () => attempt(() => details(here, null, redraw)) }, 'This folder…'),
       h('a.button', { href: hash(here) + '?trash' }, 'Trash'),
-      bulk,
     ),
     uploads,
-    h('div.row.finder', { role: 'search' }, search, h('div.switch', views)),
+    h(
+      'div.row.finder',
+      { role: 'search' },
+      search,
+      h('div.switch', views),
+      h('button.keyboard', { onclick: showKeys }, 'Shortcuts'),
+    ),
     note,
     list,
+    bulk,
   )
 
   let showing = new AbortController(),
@@ -168,18 +158,21 @@ async function browse(main, here, query, signal) {
     showing.abort()
     clearTimeout(typing)
   })
-  async function show() {
+  // show loads the list. With after, it keeps the scroll position, and puts the cursor on a path if that is there.
+  /** @param {{ cursor?: string[], select?: boolean }} [after] */
+  async function show(after) {
+    if (signal.aborted) return
     showing.abort()
     showing = new AbortController()
     shownFor = search.value.trim()
     const name = shownFor,
       asked = name && '?' + new URLSearchParams({ find: name }),
       ends = showing.signal
-    if (!signal.aborted && (queried || name)) history.replaceState(null, '', hash(here) + asked) // so that going back finds the results again
+    if (queried || name) history.replaceState(null, '', hash(here) + asked) // so that going back finds the results again
     queried = name !== ''
-    for (const b of views) b.setAttribute('aria-pressed', String(b.textContent === chosenView()))
-    chosen.clear()
-    showBulk()
+    for (const b of views) b.setAttribute('aria-pressed', String(b.textContent === preference('view')))
+    bulk.hidden = true
+    list.ariaBusy = 'true'
     search.removeAttribute('aria-invalid')
     put(
       note,
@@ -195,23 +188,78 @@ async function browse(main, here, query, signal) {
     const feed = name
       ? searchFeed(here, name, ends)
       : folderFeed(here, ends, 'There is nothing here.' + (may.write ? ' Drop files or folders to bring them in.' : ''))
-    /** @param {Item} item */
-    const open = item => (viewable(item.entry) ? view(feed, item, about, ends) : about(item))
     try {
-      await listing(
-        list,
-        feed,
-        chosenView() === 'Grid',
-        { hash, open, details: about, choose: may.delete && !name && choose },
-        ends,
-      )
+      await feed.more()
+      while (after && !name && !feed.done) await feed.more()
+      if (ends.aborted) return
+      const { focus } = present(feed, name !== '', ends)
+      const key = after?.cursor && pathKey(after.cursor)
+      const item = key ? feed.items.find(i => pathKey(i.names) === key) : undefined
+      if (after && document.activeElement !== search) focus(item, after.select ? 'only' : 'cursor')
     } catch (e) {
       if (ends.aborted) return
       list.replaceChildren()
       search.setAttribute('aria-invalid', String(e.field === 'name'))
       note.replaceChildren(h('p.error', { role: 'alert' }, e.message))
     }
+    list.ariaBusy = 'false'
   }
+
+  // present shows a feed, and connects the keys and the buttons of the selection with it.
+  /** @param {Feed} feed @param {boolean} found @param {AbortSignal} ends */
+  function present(feed, found, ends) {
+    /** @param {Item} item */
+    function open(item) {
+      if (isFolder(item)) return location.assign(hash({ ...here, names: item.names }))
+      return viewable(item.entry) ? view(feed, item, about, ends) : about(item)
+    }
+    const rows = listing(list, feed, { open, details: about, selected }, ends),
+      { selection } = rows
+    let busy = false // a second click must not open a second dialog
+    /** @param {boolean} allowed @param {(items: Item[]) => unknown} fn */
+    const onSelection = (allowed, fn) => async () => {
+      if (busy || !allowed || !selection.items.size || selection.pending) return
+      busy = true
+      if (await attempt(() => fn(selection.list()))) await show({ cursor: selection.survivor()?.names })
+      busy = false
+    }
+    const readable = may.read || found,
+      renamable = may.delete && may.write
+    const remove = onSelection(may.delete, actions.remove)
+    const rename = onSelection(renamable, ([item, other]) => {
+      if (!other) rows.edit(item, async name => show({ cursor: await actions.rename(item, name), select: true }))
+    })
+    /** @param {string} name @param {string} text @param {Action} onclick */
+    const tool = (name, text, onclick) => h('button', { name, onclick }, icon(name), text)
+    /** @param {'copy' | 'move'} route */
+    const transfer = route => onSelection(true, items => actions.transfer(route, here, items))
+    const tools = [
+      readable &&
+        tool(
+          'download',
+          'Download',
+          onSelection(true, items => actions.download(here, items)),
+        ),
+      readable && (member() || mayWrite()) && tool('copy', 'Copy', transfer('copy')),
+      may.delete && tool('move', 'Move', transfer('move')),
+      renamable && tool('rename', 'Rename', rename),
+      may.delete && tool('remove', 'Delete', remove),
+    ].filter(Boolean)
+    const summary = h('span', { role: 'status' })
+    const clear = h('button', { 'aria-label': 'Select nothing', onclick: () => selection.setAll(false) }, icon('close'))
+    bulk.replaceChildren(h('div.summary', clear, summary), ...tools)
+    function selected() {
+      const items = [...selection.items],
+        size = items.some(isFolder) ? '' : ' · ' + bytes(items.reduce((sum, i) => sum + i.entry.size, 0))
+      bulk.hidden = !items.length || ends.aborted
+      put(summary, selection.pending ? 'Selecting all …' : `${items.length.toLocaleString('en')} selected${size}`)
+      for (const b of tools) b.disabled = selection.pending || (b.name === 'rename' && items.length > 1)
+    }
+    const up = () => here.names.length && location.assign(hash({ ...here, names: here.names.slice(0, -1) }))
+    listenToKeys(rows, { open, details: about, up, rename, remove, search: () => search.focus() }, ends)
+    return rows
+  }
+
   const typed = () => {
     clearTimeout(typing)
     if (search.value.trim() !== shownFor) attempt(show)
@@ -223,7 +271,9 @@ async function browse(main, here, query, signal) {
   search.addEventListener('keydown', e => {
     if (e.key === 'Enter') typed()
   })
-  await show()
+  const cursor = previous
+  previous = here.names
+  await show(cursor.length === here.names.length + 1 ? { cursor } : undefined)
 
   if (!may.write) return
   main.addEventListener(
@@ -246,175 +296,13 @@ async function browse(main, here, query, signal) {
   )
 }
 
-let viewName = 'List'
-
-// chosenView is List or Grid. The browser remembers the choice, if it lets pages store anything.
-/** @param {string} [name] */
-function chosenView(name) {
-  viewName = name || viewName
-  try {
-    if (name) localStorage.setItem('files-view', name)
-    return localStorage.getItem('files-view') || viewName
-  } catch {
-    return viewName
-  }
-}
-
-/** @type {Pick<Field, 'check'>} */
-const plain = {
-  check: v =>
-    v.includes('/') || v === '.' || v === '..'
-      ? 'A name cannot contain a slash.'
-      : new TextEncoder().encode(v).length > 255
-        ? 'A name has at most 255 bytes.'
-        : '',
-}
-
-/** @param {Here} here */
-function makeFolder(here) {
-  return ask({
-    title: 'New folder',
-    label: 'Make it',
-    fields: [{ name: 'name', label: 'Name', required: true, ...plain, rest: true }],
-    command: v =>
-      `strake mkdir ${sh((asText(here.names) || '').replace(/^\/$/, '') + '/' + (v.name || 'NAME'))}${flag(here)}`,
-    go: v =>
-      post('batch', {
-        volume: here.volume,
-        ops: [{ op: 'mkdir', ...field('path', [...here.names, encodeURIComponent(v.name)]) }],
-      }),
-  })
-}
-
 /** @param {Here} here @param {Api.Meta[]} entries */
-export function remove(here, entries) {
-  const names = entries.map(e => sh(asText([...here.names, encoded(e)]) || 'PATH'))
-  return ask({
-    title: entries.length === 1 ? `Delete ${entries[0].name}` : `Delete ${count(entries.length, 'item')}`,
-    label: 'Delete',
-    danger: true,
-    text: 'It goes to the trash, if the policy of the folder keeps one.',
-    command: () => `strake rm -r ${names.slice(0, 20).join(' ')}${names.length > 20 ? ' …' : ''}${flag(here)}`,
-    go: async (_, say) => {
-      for (const [i, e] of entries.entries()) {
-        say(`${i} of ${entries.length}`)
-        await request('DELETE', url('files', here.volume, [...here.names, encoded(e)], { recursive: true }))
-      }
-      return true
-    },
-  })
-}
-
+export const remove = (here, entries) => actions.remove(entries.map(e => itemOf(here, e)))
 /** @param {Here} here @param {Api.Meta[]} entries */
-export function move(here, entries) {
-  const single = entries.length === 1,
-    from = asText(here.names) ?? ''
-  return ask({
-    title: single ? `Move or rename ${entries[0].name}` : `Move ${count(entries.length, 'item')}`,
-    label: 'Move',
-    fields: [
-      {
-        name: 'to',
-        label: single ? 'New path' : 'To the folder',
-        required: true,
-        value: single ? (from === '/' ? '' : from) + '/' + entries[0].name : from,
-        check: v => (v.startsWith('/') ? '' : 'Enter a path from the root of the volume, as in /photos/2026.'),
-        rest: true,
-      },
-    ],
-    command: v =>
-      `strake mv ${entries
-        .slice(0, 20)
-        .map(e => sh(asText([...here.names, encoded(e)]) || 'PATH'))
-        .join(' ')} ${sh(v.to || 'PATH')}${flag(here)}`,
-    go: async v => {
-      const to = v.to.split('/').filter(Boolean).map(encodeURIComponent)
-      const ops = entries.map(e => ({
-        op: 'rename',
-        ...field('path', [...here.names, encoded(e)]),
-        ...field('to', single ? to : [...to, encoded(e)]),
-      }))
-      for (const op of ops) {
-        const target = (op.to ?? '').split('/').filter(Boolean).map(encodeURIComponent)
-        if (
-          op.to &&
-          (await request('GET', url('meta', here.volume, target)).then(
-            () => true,
-            e => {
-              if (e.status !== 404) throw e
-            },
-          ))
-        )
-          throw new Error(`${op.to} is there already.`)
-      }
-      await post('batch', { volume: here.volume, ops })
-      return true
-    },
-  })
-}
-
-/** @param {HTMLElement} main @param {Here} here @param {string | undefined} home */
-async function trash(main, here, home) {
-  const path = asText(here.names)
-  const again = () => {
-    window.dispatchEvent(new HashChangeEvent('hashchange'))
-  }
-  const t = await get('admin/trash', {
-    volume: here.volume,
-    thrown: true,
-    limit: 1000,
-    path: here.names.length ? path : '',
-  })
-  const own = member() && home && here.main && t.entries.some(e => e.path.startsWith(home + '/'))
-  main.append(
-    h(
-      'div.row',
-      h('a.button', { href: hash(here) }, 'Back to the files'),
-      (own || (mayAdmin() && t.entries.length > 0)) &&
-        h(
-          'button',
-          {
-            onclick: () =>
-              attempt(() =>
-                ask({
-                  title: 'Empty the trash',
-                  label: 'Empty it',
-                  danger: true,
-                  text: `Everything in the trash of ${own ? home + ' and its folders' : 'this volume'} is deleted permanently, except from snapshots.`,
-                  command: () => 'strake trash empty' + flag(here),
-                  go: () => post('admin/trash/empty', { volume: here.volume }),
-                }).then(ok => ok && again()),
-              ),
-          },
-          'Empty the trash…',
-        ),
-    ),
-    section(
-      here.names.length ? 'What was deleted from here' : 'What was deleted',
-      table(
-        ['Name', 'Deleted', 'Kept until', 'Size', ''],
-        t.entries.map(e => [
-          e.path + (e.type === 'directory' ? '/' : ''),
-          time(e.deleted),
-          time(e.expires),
-          bytes(e.bytes ?? e.size),
-          (mayWrite() || member()) &&
-            h(
-              'button',
-              {
-                onclick: () =>
-                  attempt(async () => {
-                    const r = await post('admin/trash/restore', { volume: here.volume, ino: e.ino })
-                    toast(`${r.path} is back.`)
-                    again()
-                  }),
-              },
-              'Restore',
-            ),
-        ]),
-        'Nothing was deleted lately, or the policy keeps no trash.',
-      ),
-      t.entries.length > 0 && h('div.row', command(`strake trash restore ${sh(t.entries[0].path)}${flag(here)}`)),
-    ),
+export const move = (here, entries) =>
+  actions.transfer(
+    'move',
+    here,
+    entries.map(e => itemOf(here, e)),
   )
-}
+export { flag }

@@ -1,228 +1,220 @@
-// The entries of a folder, or those that a search finds, as a list or a grid. They come in pages, as one scrolls.
-import { h, bytes, count, when } from './dom.js'
-import { request } from './api.js'
-import { attempt } from './ask.js'
-import { encoded, encodedPath, shown, url } from './paths.js'
+// A feed as a list or a grid, which can be sorted, selected with mouse and touch, and renamed in place.
+import { h, bytes, put, time } from './dom.js'
+import { attempt, toast } from './ask.js'
+import { columns, isFolder, stem } from './feed.js'
+import { icon, typeOf } from './icons.js'
+import { hash, shown, url } from './paths.js'
+import { Selection } from './selection.js'
 import { isPicture, isVideo, thumbnails } from './thumbnails.js'
+import { viewport } from './viewport.js'
 
+const preferences = { view: 'List', column: 'Name', direction: 'ascending' }
+
+// preference returns a choice, after setting it if there is a value. The browser remembers it, if it lets pages
+// store anything.
+/** @param {keyof typeof preferences} name @param {string} [value] */
+export function preference(name, value) {
+  try {
+    if (value) localStorage.setItem('files-' + name, value)
+    else value = localStorage.getItem('files-' + name) ?? ''
+  } catch {}
+  preferences[name] = value || preferences[name]
+  return preferences[name]
+}
+
+// listing shows a feed in box, and loads the rest of it.
 /**
- * @typedef {object} Handlers
- * @property {(folder: Here) => string} hash
- * @property {(item: Item) => unknown} open
- * @property {(item: Item) => unknown} details
- * @property {false | ((item: Item, chosen: boolean) => void)} choose without it, nothing can be chosen
+ * @param {HTMLElement} box
+ * @param {Feed} feed
+ * @param {Record<'open' | 'details', (item: Item) => unknown> & { selected: Action }} on
+ * @param {AbortSignal} signal
  */
-
-const pageSize = 500
-const longToken = 2000 // from here it goes in the body: proxies limit URLs
-const natural = new Intl.Collator(undefined, { numeric: true })
-/** @param {number} n */
-const number = n => n.toLocaleString('en')
-
-// A feed has items, which more() adds to until done. An item is {entry, names, folder}: its path, and that of its
-// folder. status() says how far it is.
-/**
- * @param {(after: string) => Promise<{ next?: string, items: Item[] }>} fetchPage
- * @param {(f: Feed) => string} status
- */
-function feed(fetchPage, status) {
-  let next = ''
-  /** @type {Promise<void> | null} */
-  let loading = null
-  /** @type {Feed} */
-  const f = {
-    items: [],
-    done: false,
-    onItems() {},
-    status: () => status(f),
-    more: () =>
-      (loading ??= (async () => {
-        const page = await fetchPage(next)
-        next = page.next ?? ''
-        f.done = !next
-        f.items.push(...page.items)
-        f.onItems(page.items)
-      })().finally(() => {
-        loading = null
-      })),
-  }
-  return f
-}
-
-/** @param {Here} here @param {AbortSignal} signal @param {string} empty */
-export function folderFeed(here, signal, empty) {
-  /** @type {Pick<Partial<Api.Listing>, 'total' | 'order'>} */
-  let last = {}
-  return feed(
-    async after => {
-      /** @type {Api.Listing} */
-      const page = await (
-        await request(
-          'GET',
-          url('ls', here.volume, here.names, { order: 'natural', after, limit: after ? 4 * pageSize : pageSize }),
-          { signal },
-        )
-      ).json()
-      last = { total: page.total, order: page.order }
-      return {
-        next: page.next,
-        items: page.entries.map(entry => ({ entry, folder: here, names: [...here.names, encoded(entry)] })),
-      }
-    },
-    f => {
-      const n = f.items.length,
-        { total, order } = last
-      const text = f.done
-        ? n
-          ? count(n, 'name')
-          : empty
-        : total
-          ? `${number(n)} of ${number(total)} names`
-          : `${number(n)} names so far …`
-      return order === 'name' ? text + ' This folder is very large, so it is sorted character by character.' : text
-    },
+export function listing(box, feed, on, signal) {
+  const grid = preference('view') === 'Grid',
+    picture = thumbnails(signal),
+    state = h('p', { role: 'status' }),
+    body = h(grid ? 'tbody.tiles' : 'tbody.lines', { role: 'rowgroup' })
+  let column = preference('column') in columns ? preference('column') : 'Name',
+    descending = preference('direction') === 'descending',
+    touch = false
+  const selection = new Selection(feed, () => {
+    paint()
+    on.selected()
+  })
+  const all = h('input', {
+    type: 'checkbox',
+    'aria-label': 'Select all',
+    onchange: () => selection.setAll(all.checked),
+  })
+  const headers = Object.keys(columns).map(name =>
+    h('th.' + name.toLowerCase(), { role: 'columnheader' }, h('button', { onclick: () => sortBy(name) }, name)),
   )
-}
-
-/** @param {Here} here @param {string} name @param {AbortSignal} signal */
-export function searchFeed(here, name, signal) {
-  let searched = 0
-  return feed(
-    async after => {
-      const q = { name, limit: pageSize, after }
-      /** @type {Api.Found} */
-      const page = await (
-        await (after.length < longToken
-          ? request('GET', url('find', here.volume, here.names, q), { signal })
-          : request('POST', url('find', here.volume, here.names), {
-              signal,
-              body: JSON.stringify(q),
-              headers: { 'Content-Type': 'application/json' },
-            }))
-      ).json()
-      searched += page.searched
-      const items = page.entries.map(entry => {
-        const names = encodedPath(entry)
-        return { entry, names, folder: { ...here, names: names.slice(0, -1) }, found: true }
-      })
-      return { next: page.next, items: items.sort((a, b) => natural.compare(a.entry.path ?? '', b.entry.path ?? '')) }
-    },
-    f =>
-      f.done
-        ? `${f.items.length ? count(f.items.length, 'match', 'matches') : 'Nothing found'} among ${count(searched, 'name')}`
-        : `${count(f.items.length, 'match', 'matches')} among ${count(searched, 'name')} so far …`,
+  // The roles are explicit, because a table loses its own where CSS lays it out as a grid.
+  const table = h(
+    'table',
+    { role: 'grid', tabindex: '0', 'aria-label': 'Files', 'aria-multiselectable': 'true' },
+    h('thead', h('tr', { role: 'row' }, h('th.check', { role: 'columnheader' }, h('label', all)), headers)),
+    body,
   )
-}
+  table.addEventListener('pointerdown', e => {
+    touch = e.pointerType === 'touch'
+  })
+  const rows = viewport(body, feed, row, update, signal)
 
-// listing shows a feed in box, and returns when the first page is there.
-/** @param {HTMLElement} box @param {Feed} f @param {boolean} grid @param {Handlers} on @param {AbortSignal} signal */
-export async function listing(box, f, grid, on, signal) {
-  const state = h('p', { role: 'status' }, 'Loading …'),
-    body = grid ? h('ul.tiles') : h('tbody')
-  box.replaceChildren(
-    grid
-      ? body
-      : h(
-          'div.scroll',
-          h(
-            'table',
-            h(
-              'thead',
-              h(
-                'tr',
-                ['', 'Name', 'Size', 'Changed', ''].map(t => h('th', { scope: 'col' }, t)),
-              ),
-            ),
-            body,
-          ),
-        ),
-    state,
-  )
-  const picture = thumbnails(signal),
-    { choose } = on
-  /** @param {Item} i */
-  const isDir = i => i.entry.type === 'directory'
-  /** @param {Item} i @param {...Part} children */
-  const link = (i, ...children) =>
-    isDir(i)
-      ? h('a.dir', { href: on.hash({ ...i.folder, names: i.names }) }, children)
-      : h(
-          'a',
-          {
-            href: url('files', i.folder.volume, i.names),
-            onclick: e => {
-              if (!e.ctrlKey && !e.metaKey) {
-                e.preventDefault()
-                attempt(() => on.open(i))
-              }
-            },
-          },
-          children,
-        )
-  /** @param {Item} i */
-  const choice = i =>
-    choose &&
-    h('input', { type: 'checkbox', 'aria-label': 'Choose ' + i.entry.name, onchange: e => choose(i, e.target.checked) })
-  /** @param {Item} i */
-  const where = i =>
-    i.found && h('small.where', 'in ', h('a', { href: on.hash(i.folder) }, '/' + i.folder.names.map(shown).join('/')))
-  /** @param {Item} i */
-  const more = i =>
-    h(
-      'button.quiet.details',
-      { 'aria-label': 'Details of ' + i.entry.name, title: 'Details', onclick: () => attempt(() => on.details(i)) },
-      '⋯',
+  /** @param {Item} item */
+  function row(item) {
+    const { entry, folder, names } = item,
+      dir = isFolder(item),
+      byKeys = { tabindex: '-1' } // the whole list is one stop of the Tab key
+    /** @param {string} kind @param {...Part} content */
+    const cell = (kind, ...content) => h('td.' + kind, { role: 'gridcell' }, content)
+    const face = h(isVideo(entry) ? 'span.face.video' : 'span.face', icon(typeOf(entry)))
+    if (grid && !dir && (isPicture(entry) || isVideo(entry))) picture(face, url('thumbnail', folder.volume, names))
+    const href = dir ? hash({ ...folder, names }) : url('files', folder.volume, names)
+    const label = h(
+      'span.label',
+      h('bdi', entry.name),
+      dir && h('small', '/'),
+      entry.target && h('small', ' → ' + entry.target),
     )
-  /** @param {Item} i */
-  const row = i =>
-    h(
+    return h(
       'tr',
-      h('td', choice(i)),
-      h(
-        'td',
-        link(i, i.entry.name + (isDir(i) ? '/' : ''), i.entry.target && h('small', ' → ' + i.entry.target)),
-        where(i),
+      { role: 'row', class: item.found && 'found', onclick: e => clicked(e, item) },
+      cell('check', h('input', byKeys, { type: 'checkbox', 'aria-label': 'Select ' + entry.name })),
+      cell(
+        'name',
+        h(dir ? 'a.open.dir' : 'a.open', byKeys, { href, title: label.textContent, draggable: 'false' }, face, label),
+        item.found && h('small.where', 'in ', h('a', { href: hash(folder) }, '/' + folder.names.map(shown).join('/'))),
       ),
-      h('td', isDir(i) ? '' : bytes(i.entry.size)),
-      h('td', when(i.entry.mtime)),
-      h('td', more(i)),
+      !grid && [
+        cell('type', typeOf(entry)),
+        cell('size', !dir && bytes(entry.size)),
+        cell('changed', time(entry.mtime)),
+      ],
+      cell(
+        'more',
+        h('button.quiet.details', byKeys, { 'aria-label': 'Details of ' + entry.name, title: 'Details' }, '⋯'),
+      ),
     )
-  /** @param {Item} i */
-  const tile = i => {
-    const face = h(
-      isVideo(i.entry) ? 'span.face.video' : 'span.face',
-      { 'aria-hidden': 'true' },
-      icon(isDir(i)),
-      !isDir(i) && h('small', /\.(\w{1,5})$/.exec(i.entry.name)?.[1]),
-    )
-    if (!isDir(i) && (isPicture(i.entry) || isVideo(i.entry))) picture(face, url('thumbnail', i.folder.volume, i.names))
-    return h('li', link(i, face, h('span.name', { title: i.entry.name }, i.entry.name)), choice(i), more(i), where(i))
   }
-  f.onItems = items => {
-    body.append(...items.map(i => (grid ? tile(i) : row(i))))
-    state.textContent = f.status()
+  /** @param {HTMLElement} el @param {Item} item @param {number} index */
+  function update(el, item, index) {
+    const checked = selection.items.has(item)
+    el.id = 'file-' + index
+    el.setAttribute('aria-rowindex', String(index + 2)) // the header is the first
+    el.setAttribute('aria-selected', String(checked))
+    Object.assign(el.querySelector('input') ?? {}, { checked })
+    if (el.classList.toggle('cursor', item === selection.cursor)) table.setAttribute('aria-activedescendant', el.id)
+  }
+  function paint() {
+    const n = selection.items.size
+    all.checked = n > 0 && n === feed.items.length
+    all.indeterminate = n > 0 && !all.checked
+    table.classList.toggle('selecting', n > 0)
+    rows.paint()
   }
 
-  const wanted = () => !f.done && !signal.aborted && state.getBoundingClientRect().top < innerHeight + 800
-  const fill = async () => {
+  /** @param {MouseEvent} e @param {Item} item */
+  function clicked(e, item) {
+    /** @param {string} selector */
+    const hit = selector => /** @type {Element} */ (e.target).closest(selector)
+    if (hit('.where a, .rename')) return
+    if (hit('a')) e.preventDefault()
+    table.focus({ preventScroll: true })
+    if (hit('.details')) attempt(() => on.details(item))
+    else if (e.shiftKey) selection.pick(item, 'range')
+    else if (e.ctrlKey || e.metaKey || hit('.check') || (touch && selection.items.size)) selection.pick(item, 'toggle')
+    else if (hit('a') || touch ? e.detail < 2 : e.detail === 2 && selection.cursor === item) {
+      // A double click on a name opens once, and not also the row that then appears there.
+      selection.pick(item, 'cursor')
+      attempt(() => on.open(item))
+    } else if (e.detail < 2) selection.pick(item, 'only')
+  }
+
+  /** @param {string} name */
+  function sortBy(name) {
+    descending = name === column ? !descending : name === 'Size' || name === 'Changed' // the largest or newest first
+    column = preference('column', name)
+    preference('direction', descending ? 'descending' : 'ascending')
+    selection.anchor = selection.cursor // a range has no meaning in another order
+    sort()
+    if (table.getBoundingClientRect().top < 0) scrollTo(0, 0)
+  }
+  function sort() {
+    feed.sort(column, descending)
+    for (const th of headers)
+      th.setAttribute('aria-sort', th.textContent !== column ? 'none' : descending ? 'descending' : 'ascending')
+    table.hidden = !feed.items.length
+    table.setAttribute('aria-rowcount', String(feed.items.length + 1))
+    if (selection.everything) selection.setAll(true)
+    else paint()
+  }
+  async function load() {
     try {
-      while (wanted()) await f.more()
+      for (put(state, feed.status()); !feed.done; put(state, feed.status())) {
+        await feed.more()
+        if (signal.aborted) return
+        if (feed.done || feed.items.length < 1000) sort() // a long list would keep jumping
+      }
     } catch (e) {
-      if (!signal.aborted)
-        state.replaceChildren(h('span.error', e.message), ' ', h('button', { onclick: fill }, 'Try again'))
+      put(state, h('span.error', e.message), ' ', h('button', { onclick: load }, 'Try again'))
     }
   }
-  await f.more()
-  if (signal.aborted) return
-  const watch = new IntersectionObserver(fill, { rootMargin: '800px' })
-  watch.observe(state)
-  signal.addEventListener('abort', () => watch.disconnect())
-}
 
-/** @param {boolean} dir */
-function icon(dir) {
-  const d = dir
-    ? 'M2 6a2 2 0 0 1 2-2h5l2 2h9a2 2 0 0 1 2 2v10a2 2 0 0 1-2 2H4a2 2 0 0 1-2-2z'
-    : 'M7 2h7l5 5v13a2 2 0 0 1-2 2H7a2 2 0 0 1-2-2V4a2 2 0 0 1 2-2z'
-  return h('svg', { viewBox: '0 0 24 24' }, h('path', { d, fill: 'currentColor' }))
+  // focus gives the list the keyboard, and picks and reveals an item if there is one.
+  /** @param {Item | undefined} item @param {Parameters<Selection['pick']>[1]} how */
+  function focus(item, how) {
+    table.focus({ preventScroll: true })
+    if (!item) return
+    selection.pick(item, how)
+    rows.reveal(item)
+  }
+
+  // edit turns an item's name into a field. Enter or leaving the field calls save, and Escape cancels.
+  /** @param {Item} item @param {(name: string) => Promise<unknown>} save */
+  function edit(item, save) {
+    const input = h('input', {
+      value: item.entry.name,
+      'aria-label': 'New name',
+      spellcheck: 'false',
+      enterkeyhint: 'done',
+    })
+    const error = h('p.error', { role: 'alert' }),
+      editor = h('div.rename', input, error),
+      initial = input.value // a field drops line breaks
+    function close() {
+      input.readOnly = true
+      if (document.activeElement === input) table.focus({ preventScroll: true })
+      editor.remove()
+    }
+    async function commit() {
+      if (input.readOnly) return
+      input.readOnly = true
+      const name = input.value.trim()
+      try {
+        await (name && input.value !== initial && name !== item.entry.name && save(name))
+      } catch (e) {
+        input.readOnly = false
+        if (document.activeElement === input) return put(error, e.message)
+        toast(`${item.entry.name} was not renamed. ${e.message}`, true)
+      }
+      close()
+    }
+    input.addEventListener('blur', () => document.hasFocus() && commit())
+    input.addEventListener('keydown', e => {
+      if (e.key === 'Enter' && !e.isComposing) commit()
+      if (e.key === 'Escape' && !e.isComposing) close()
+    })
+    rows.reveal(item)?.querySelector('.name')?.append(editor)
+    input.focus()
+    input.setSelectionRange(0, stem(item).length)
+  }
+
+  const position = scrollY
+  box.replaceChildren(state, table)
+  sort()
+  scrollTo(0, position) // the page was short for a moment
+  rows.paint()
+  load()
+  return { selection, focus, edit, geometry: rows.geometry }
 }

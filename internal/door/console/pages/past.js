@@ -2,7 +2,7 @@
 import { h, bytes, count, time, when, sh } from './dom.js'
 import { get, post, stream, mayAdmin } from './api.js'
 import { ask, toast } from './ask.js'
-import { flag } from './files.js'
+import { flag } from './paths.js'
 import { asText } from './paths.js'
 
 // versions shows them in box, if there are any. may are the rights at the file; act makes a handler of an action.

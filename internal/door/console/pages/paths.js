@@ -1,5 +1,6 @@
 // Paths, as lists of names in the encoding of URLs: names of files are bytes, and need not be
 // UTF-8, which JavaScript's texts and JSON cannot say.
+import { sh } from './dom.js'
 
 // encoded is the name of an entry of a listing.
 /** @param {Api.Meta} entry */
@@ -47,6 +48,21 @@ export function asText(names) {
     return undefined
   }
 }
+
+// fromText is the reverse of asText.
+/** @param {string} path */
+export const fromText = path => path.split('/').filter(Boolean).map(encodeURIComponent)
+
+// pathKey is equal for all encodings of one path.
+/** @param {string[]} names */
+export const pathKey = names => asText(names) ?? octets(names.join('/')).join()
+
+// hash is the address of a folder in the console.
+/** @param {Here} here */
+export const hash = here => '#files/' + [encodeURIComponent(here.volume), ...here.names].join('/')
+// flag is how commands name the volume.
+/** @param {InVolume} here */
+export const flag = here => (here.main ? '' : ' -V ' + sh(here.volume))
 
 // field is a path for a request: as `name`, or as bytes where it is no UTF-8.
 /**

@@ -24,6 +24,7 @@ export function thumbnails(signal) {
       for (const c of changes) {
         if (c.isIntersecting) near.add(c.target)
         else near.delete(c.target)
+        if (!c.target.isConnected) watch.unobserve(c.target)
       }
       start()
     },

@@ -1,4 +1,4 @@
-// One file at a time on the whole screen, with the next and the previous of a feed (listing.js).
+// One file at a time on the whole screen, with the next and the previous of a feed (feed.js).
 import { h, bytes, put } from './dom.js'
 import { attempt } from './ask.js'
 import { url } from './paths.js'

@@ -1,0 +1,239 @@
+// Download, copy, move, rename and delete items of one volume. A true result says that something may have changed.
+import { h, bar, bytes, count, put, sh, when } from './dom.js'
+import { post, request } from './api.js'
+import { ask, toast } from './ask.js'
+import { isFolder, metaOf } from './feed.js'
+import { asText, flag, pathKey, shown, url } from './paths.js'
+import { checkName, nameTaken, pickFolder } from './picker.js'
+import { rights } from './rights.js'
+
+/** @typedef {{ item: Item, kind?: string, message: string }} Failure */
+
+const filesPerRequest = 200
+const listed = 20 // names in a command or a report
+const words = {
+  copy: { verb: 'Copy', doing: 'Copying', done: 'copied' },
+  move: { verb: 'Move', doing: 'Moving', done: 'moved' },
+  delete: { verb: 'Delete', doing: 'Deleting', done: 'deleted' },
+}
+
+/** @param {Item[]} items */
+const subject = items => (items.length === 1 ? items[0].entry.name : count(items.length, 'item'))
+/** @param {string[]} names */
+const quoted = names => sh(asText(names) ?? 'PATH')
+/** @param {Item[]} items */
+const operands = items =>
+  [...items.slice(0, listed).map(i => quoted(i.names)), ...(items.length > listed ? ['…'] : [])].join(' ')
+
+// within returns a test for paths that are in one of the items, or are one of its folders.
+/** @param {Item[]} items @returns {(names: string[]) => boolean} */
+function within(items) {
+  const folders = new Set(items.filter(isFolder).map(i => pathKey(i.names)))
+  return names => names.some((_, n) => folders.has(pathKey(names.slice(0, n + 1))))
+}
+
+// outermost leaves out the results of a search that are in a folder among them.
+/** @param {Item[]} items */
+function outermost(items) {
+  const covered = within(items)
+  return items.filter(i => !i.found || !covered(i.folder.names))
+}
+
+// download saves a file as it is, and anything else as one zip file. The items are below here.
+/** @param {Here} here @param {Item[]} items */
+export async function download(here, items) {
+  const [first] = items
+  let href = url(isFolder(first) ? 'archive' : 'files', here.volume, first.names)
+  if (items.length > 1) {
+    const paths = outermost(items).map(i => i.names.slice(here.names.length).join('/'))
+    const { id } = await post('selections', { volume: here.volume, paths })
+    href = url('archive', here.volume, here.names, { selection: id })
+  }
+  h('a', { href, download: items.length > 1 || isFolder(first) || first.entry.name }).click()
+}
+
+// rename never replaces another file. It returns the new path.
+/** @param {Item} item @param {string} name */
+export async function rename({ folder, names }, name) {
+  if (checkName(name)) throw new Error(checkName(name))
+  const to = { to: '/' + folder.names.join('/'), name: encodeURIComponent(name) }
+  const [failure] = (await post('move', { volume: folder.volume, paths: [names.join('/')], ...to })).failed
+  if (failure) throw new Error(failure.kind === 'file exists' ? nameTaken : failure.message)
+  return [...folder.names, to.name]
+}
+
+// fate says what becomes of the files that are deleted or replaced in a folder.
+/** @param {string} volume @param {string[]} names */
+async function fate(volume, names) {
+  const { keeps } = await rights(volume, names)
+  if (keeps === 'nothing') return 'are gone for good, because this folder keeps no trash.'
+  if (keeps === 'versions') return 'are kept as earlier versions.'
+  return keeps ? 'go to the trash.' : unknownFate
+}
+const unknownFate = 'go to the trash, if their folder keeps one.'
+
+/** @param {Item[]} items */
+export async function remove(items) {
+  const [{ folder, names }] = items,
+    single = items.length === 1,
+    varies = !single && items.some(i => i.found || isFolder(i)) // each folder has its own policy
+  const outcome = await fate(folder.volume, single && isFolder(items[0]) ? names : folder.names)
+  const sure = await ask({
+    title: 'Delete ' + subject(items),
+    label: 'Delete',
+    danger: true,
+    text: [
+      single ? '/' + names.map(shown).join('/') : '',
+      `Deleted files ${varies && !outcome.includes('no trash') ? unknownFate : outcome}`,
+    ],
+    command: () => `strake rm -r ${operands(items)}${flag(folder)}`,
+    go: () => {},
+  })
+  return sure && job('delete', outermost(items), (send, all) => send(all))
+}
+
+// transfer asks for a folder, and copies or moves the items there.
+/** @param {'copy' | 'move'} route @param {Here} here @param {Item[]} items */
+export async function transfer(route, here, items) {
+  const { verb } = words[route]
+  /** @param {string[]} names @returns {(item: Item) => boolean} */
+  const isIn = names => {
+    const key = pathKey(names)
+    return i => pathKey(i.folder.names) === key
+  }
+  const start = here.names[0] === '.strake' ? here.names.slice(3) : here.names // a snapshot's folder as it is today
+  const names = await pickFolder(
+    { ...here, names: start },
+    {
+      title: `${verb} ${subject(items)}`,
+      label: verb + ' here',
+      barred: within(items),
+      check: (names, may) =>
+        may.write
+          ? route === 'move' && items.every(isIn(names)) && 'That is the current folder. Choose another one.'
+          : 'You cannot add files to this folder. Choose another one.',
+      command: names => `strake ${route === 'copy' ? 'cp' : 'mv'} ${operands(items)} ${quoted(names)}${flag(here)}`,
+    },
+  )
+  if (!names) return false
+  const to = '/' + names.join('/'),
+    isThere = isIn(names)
+  return job(route, outermost(items), async (send, all) => {
+    if (route === 'copy') await send(all.filter(isThere), { to, conflict: 'keep_both' })
+    const others = all.filter(i => !isThere(i))
+    const taken = await send(others, { to, conflict: 'fail' })
+    while (taken.length) {
+      const choice = await askConflict(taken, names)
+      if (!choice) return
+      const some = taken.splice(0, choice.all ? taken.length : 1)
+      if (choice.conflict !== 'skip') await send(some, { to, conflict: choice.conflict })
+    }
+  })
+}
+
+// askConflict asks about the first of the items whose names are taken in a folder.
+/** @param {Item[]} taken @param {string[]} names */
+async function askConflict(taken, names) {
+  const [item] = taken,
+    { volume } = item.folder
+  const old = await metaOf(volume, [...names, ...item.names.slice(-1)]).catch(() => null)
+  /** @param {Api.Meta} e */
+  const facts = e => `${e.type === 'directory' ? 'folder' : bytes(e.size)}, changed ${when(e.mtime)}`
+  const merging = taken.some(isFolder) ? 'Folders are merged: only files with the same name are replaced. ' : ''
+  /** @type {Choice[]} */
+  const choices = [
+    ['keep_both', ['Keep both', h('small', 'The incoming one gets a number in its name.')]],
+    ['replace', ['Replace', h('small', `${merging}Replaced files ${await fate(volume, names)}`)]],
+    ['skip', ['Skip', h('small', 'Both stay where they are.')]],
+  ]
+  const all = `Do this for all ${count(taken.length, 'conflict')}`
+  return ask({
+    title: `${item.entry.name} already exists in ${names.length ? shown(names[names.length - 1]) : volume}`,
+    label: 'Continue',
+    cancel: 'Stop',
+    text: [old && 'Existing: ' + facts(old), 'Incoming: ' + facts(item.entry)],
+    fields: [
+      { name: 'conflict', label: 'What should happen?', type: 'radio', value: 'keep_both', choices },
+      { name: 'all', label: all, type: 'checkbox', when: () => taken.length > 1 },
+    ],
+    go: v => v,
+  })
+}
+
+// job shows the progress of work, and then its outcome. work gets a function that sends items to a route; with the
+// conflict 'fail', that returns those whose names are taken.
+/**
+ * @param {keyof typeof words} route
+ * @param {Item[]} items
+ * @param {(send: (some: Item[], target?: { to: string, conflict: string }) => Promise<Item[]>, all: Item[]) => Promise<unknown>} work
+ */
+async function job(route, items, work) {
+  const { doing, done } = words[route],
+    title = `${doing} ${subject(items)}`,
+    stop = new AbortController(),
+    progress = h('div.thin', { role: 'status' }),
+    button = h('button', { onclick: () => dialog.close() }, 'Stop'),
+    heading = h('h2', title)
+  const onclose = () => {
+    stop.abort()
+    dialog.remove()
+  }
+  const dialog = h('dialog.job', { 'aria-label': title, onclose }, heading, progress, h('div.row.end', button))
+  /** @type {Failure[]} */
+  const failures = []
+  let succeeded = 0,
+    interruption = ''
+
+  /** @type {Parameters<typeof work>[0]} */
+  async function send(some, target) {
+    const taken = []
+    for (let at = 0; at < some.length; ) {
+      const part = some.slice(at, at + filesPerRequest),
+        finished = succeeded + failures.length
+      if (part.some(isFolder)) part.length = part.findIndex(isFolder) || 1 // a folder can take long
+      at += part.length
+      const text = `${finished.toLocaleString('en')} of ${count(items.length, 'item')} · ${part[0].entry.name}`
+      put(progress, bar(finished / items.length), h('p', text))
+      const body = JSON.stringify({ volume: part[0].folder.volume, paths: part.map(i => i.names.join('/')), ...target })
+      const headers = { 'Content-Type': 'application/json' }
+      /** @type {Api.SelectionResult} */
+      const { failed } = await (await request('POST', '/v1/' + route, { body, headers, signal: stop.signal })).json()
+      succeeded += part.length - failed.length
+      for (const f of failed) {
+        if (f.kind === 'file exists' && target?.conflict === 'fail') taken.push(part[f.index])
+        else failures.push({ ...f, item: part[f.index] })
+      }
+    }
+    return taken
+  }
+
+  document.body.append(dialog)
+  dialog.showModal()
+  /** @param {Event} e */
+  const warn = e => e.preventDefault()
+  addEventListener('beforeunload', warn)
+  await work(send, items).catch(e => {
+    interruption = stop.signal.aborted ? 'You stopped it.' : e.message
+  })
+  removeEventListener('beforeunload', warn)
+  const skipped = items.length - succeeded - failures.length
+  const summary = interruption
+    ? `${succeeded.toLocaleString('en')} or more of ${count(items.length, 'item')} were ${done}.`
+    : `${count(succeeded, 'item')} ${done}${skipped ? `, ${skipped.toLocaleString('en')} skipped` : ''}.`
+  if (!failures.length && !interruption) {
+    dialog.close()
+    dialog.remove()
+    toast(summary)
+    return true
+  }
+  put(heading, interruption ? `${doing} was interrupted` : `${count(failures.length, 'item')} could not be ${done}`)
+  const lines = failures.slice(0, listed).map(f => h('li', h('b', f.item.entry.name), h('p.error', f.message)))
+  const more = failures.length > listed && h('li', `and ${count(failures.length - listed, 'other')}`)
+  put(progress, h('p.error', interruption), h('p', summary), h('ul.plain', lines, more))
+  put(button, 'Close')
+  if (!dialog.isConnected) {
+    dialog.open = false // Stop or another page has removed it
+    document.body.appendChild(dialog).showModal()
+  }
+  return new Promise(closed => dialog.addEventListener('close', () => closed(true)))
+}
