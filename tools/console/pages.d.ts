@@ -53,6 +53,7 @@ interface Field {
   rows?: number
   rest?: boolean
   check?(value: string): string | false
+  browse?(current: string): Promise<string | undefined>
   when?(all: Values): unknown
 }
 
