@@ -54,6 +54,14 @@ for via in nfs 9p; do
 	cat /mnt/asked-$via/f
 done
 $strake status
+
+# In these mounts, . is the current directory.
+$strake mkdir -p /up/here
+$strake mount --via nfs --path /up /mnt/up
+for dir in /mnt/nfs/up /mnt/asked-9p/up /mnt/up; do
+	(cd $dir/here && $strake du .) | grep "^/up/here "
+done
+umount /mnt/up
 ` + agent.command + `
 umount /mnt/asked-nfs /mnt/asked-9p
 `)
