@@ -24,6 +24,9 @@ func (c *durabilityCmd) Run(g *globals) error {
 		Copies: c.Copies, AFR: (*float64)(c.AFR), Latent: c.Latent, DomainLoss: (*float64)(c.DomainLoss), SiteLoss: (*float64)(c.SiteLoss),
 		BucketNines: c.BucketNines, BucketLoss: (*float64)(c.BucketLoss), Ingest: (*float64)(c.Ingest),
 	}, func(w io.Writer, d api.Durability) {
+		if d.Chance != nil {
+			fmt.Fprintf(w, "Chance of loss within a year: %s\n%s\n\n", d.Chance.Odds, d.Chance.Why)
+		}
 		if r := &d.Redundancy; r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments > 0 {
 			for _, line := range redundancyLines(r) {
 				fmt.Fprintln(w, line)
@@ -32,6 +35,9 @@ func (c *durabilityCmd) Run(g *globals) error {
 		}
 		if len(d.Policies) == 0 {
 			fmt.Fprintln(w, "there is no data in segments yet: ask about copies, as in 'strake durability hot:2'")
+		}
+		if d.Chance != nil && len(d.Policies) > 0 {
+			fmt.Fprint(w, "For comparison, each policy by itself, with healthy drives, a saved kit and constant writing:\n\n")
 		}
 		for _, p := range d.Policies {
 			printDurability(w, p)

@@ -44,11 +44,11 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 		Node: &st.Node, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Damage: st.Damage, Backups: st.Backups, Scrubber: st.MetaScrub, Budget: st.Budget,
 		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Failover: failover, GroupClient: s.term.GroupClient, Survival: s.survival.JudgeRecords,
 	})
-	s.survival.DrillFault = s.drills.Fault
+	s.survival.DrillFault, s.admin.Risks.Survival = s.drills.Fault, s.survival.Judge
 	*s.metrics = health.Metrics{
 		FS: st.FS, DataDir: st.Dir.Path, Clock: st.Clock, Log: st.Log, Trace: st.Trace, Engine: st.Engine, Meta: st.Meta, Space: st.Space,
 		Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Budget: st.Budget, Volumes: st.Volumes, Backups: st.Backups,
-		Copies: s.admin.Copies, Survival: s.survival, GroupSurvival: s.groups.AddSurvival, Drills: s.drills.Samples,
+		Copies: s.admin.Copies, Risks: s.admin.Risks, Survival: s.survival, GroupSurvival: s.groups.AddSurvival, Drills: s.drills.Samples,
 		Others: func(ctx context.Context) []telemetry.Sample {
 			return slices.Concat(s.notices.Samples(), s.nodes.Samples(), s.groups.Samples(ctx), s.sites.Samples(ctx))
 		},
@@ -178,6 +178,7 @@ func (s *server) endpoints() []rest.Endpoint {
 		admin.SambaEndpoints(st.Users, s.serveMount),
 		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),
 		[]rest.Endpoint{
+			k.setup.ProtectionEndpoint(),
 			rest.JSON("GET", "/v1/status", rest.RoleRead, "How the server is.", s.status),
 			rest.JSON("GET", "/v1/doors", rest.RoleRead, "The doors that clients mount, and who has.", s.doorHealth().List).ChecksOwnVolumes(),
 			rest.Raw("GET", "/v1/ca.pem", rest.RoleNone, "The server's own certificate authority, for clients to trust; 404 where it has none.", authority),

@@ -194,14 +194,10 @@ func (r *rig) download(button string) string {
 	return files[0]
 }
 
-// askSafety answers a question of the Safety page, and tries a recovery there.
+// askSafety reads the Safety page, and tries a recovery there.
 func (r *home) askSafety() {
 	r.see("no size limit")
-	r.see("how reliable the provider of your bucket is")
-	r.press("Enter it…")
-	r.fill(map[string]string{"bucket_nines": "11"})
-	r.press("Compute")
-	r.see("Buckets are taken to have 11 nines.")
+	r.see("so a bucket counts as one disk")
 	r.see("Buckets this month")
 	r.see("Scheduled scrubs may download 50")
 	r.press("Try a recovery…")

@@ -34,7 +34,9 @@ func TestLowering(t *testing.T) {
 	r.see("copies the existing files")
 
 	r.open("#volumes", "cold:1")
-	r.press("Policy…")
+	r.press("Protection…")
+	r.see("Advanced")
+	r.pick("Advanced")
 	r.fill(map[string]string{"policy": "copies=hot:1"})
 	r.press("Set it")
 	r.see("permanent copy in bucket cloud")

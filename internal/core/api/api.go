@@ -310,6 +310,8 @@ type Quota struct {
 	Inodes     int64  `json:"inodes"`
 	UsedBytes  int64  `json:"used_bytes"`
 	UsedInodes int64  `json:"used_inodes"`
+	// Uncounted says that the two zeros above mean nothing: use is counted only under a quota and at the root. See Du.
+	Uncounted bool `json:"uncounted,omitempty"`
 }
 
 // Du is the usage of a subtree. Bytes counts allocated space, like st_blocks, and Apparent sums the file sizes.
@@ -319,6 +321,8 @@ type Du struct {
 	Apparent int64  `json:"apparent"`
 	Files    int64  `json:"files"`
 	Dirs     int64  `json:"dirs"`
+	// Savings is set on request, but not for members or within a snapshot.
+	Savings *Savings `json:"savings,omitempty"`
 }
 
 // Key is one version of a volume's data key.
@@ -509,10 +513,21 @@ type DurabilityReq struct {
 	BucketNines *float64 `json:"bucket_nines,omitempty"` // of an object, as its provider states: 11
 	BucketLoss  *float64 `json:"bucket_loss,omitempty"`  // probability that the whole bucket is lost
 	Ingest      *float64 `json:"ingest,omitempty"`       // bytes per second that are written
+	Brief       bool     `json:"brief,omitempty"`        // leave out Durability.Policies, which takes reading every segment record
+}
+
+// Chance is the probability that a store loses anything within a year, if it stays as it is now.
+type Chance struct {
+	Loss *float64 `json:"loss,omitempty"` // absent while it is not known
+	Odds string   `json:"odds"`           // Loss for people, as in "1 in 1,000"
+	Why  string   `json:"why"`            // the largest risk, or why Loss is absent
 }
 
 // Durability is how likely data is to be lost within a year.
 type Durability struct {
+	// Chance is the figure for the whole store. It is absent with DurabilityReq.Copies, and from an earlier release.
+	Chance *Chance `json:"chance,omitempty"`
+	// Policies has each policy by itself. They share causes, such as a fire, so their figures must not be added.
 	Policies []DurabilityOf `json:"policies"`
 	// Redundancy is the current state. Policies assumes that all copies exist.
 	Redundancy Redundancy `json:"redundancy"`

@@ -71,6 +71,7 @@ type API struct {
 	Devices *Devices
 	Jobs    *Jobs
 	Copies  *Copies
+	Risks   *Risks
 	Tiers   *Tiers
 	Buckets *Buckets
 	SignIn  *WebSignIn
@@ -110,7 +111,7 @@ func New(o Options) *API {
 		Tiers:  &Tiers{volumes: o.Volumes, routes: o.Routes, upkeep: o.Upkeep, log: log},
 		SignIn: NewWebSignIn(o.Settings, o.Users, clk),
 
-		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs, grace: cfg.GC.Grace},
+		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs, grace: cfg.GC.Grace, walks: make(chan struct{}, maxWalks)},
 		snapshots: snapshots,
 		trash:     &trashAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, access: o.Access},
 		factors:   factorAdmin{users: o.Users, access: o.Access},
@@ -125,6 +126,8 @@ func New(o Options) *API {
 	}
 	a.Buckets = &Buckets{admin: a.Volumes, groups: o.Groups, settings: o.Settings, self: client.Dial("", "", o.Node.Dir.Path), clock: clk, log: log}
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
+	a.paths.ownVolume = a.trash.ownVolume
+	a.Risks = &Risks{Copies: a.Copies, groups: o.Groups, kits: a.Kits}
 	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, billing: o.Billing, paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
 	return a
 }
@@ -204,7 +207,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("GET", "/v1/admin/retention", read, "A file's retention and legal hold.", a.snapshots.showRetention).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/retention", admin, "Put a file under retention, or change it.", a.snapshots.setRetention).VolumeScoped(),
 
-		rest.JSON("GET", "/v1/admin/du", read, "What a subtree holds.", a.paths.du).VolumeScoped(),
+		rest.JSON("GET", "/v1/admin/du", read, "What a subtree holds. A member gets what they may list.", a.paths.du).VolumeScoped().AllowUsers().ForwardsUsers(),
 		rest.JSON("GET", "/v1/admin/info", read, "Describe a path.", a.paths.info).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/explain", read, "Where every byte of a file lies.", a.paths.explain).VolumeScoped(),
 
@@ -233,7 +236,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/jobs/rate", admin, "Change how many bytes per second all jobs may read, until the next start.", a.All.jobRate),
 		rest.JSON("GET", "/v1/admin/drives/only", read, "What on a drive has no other readable copy.", a.All.onlyOnDrive),
 		rest.JSON("GET", "/v1/admin/lost", read, "The files that cannot be read with the drives that are there now.", a.All.lostFiles),
-		rest.JSON("GET", "/v1/admin/durability", read, "How likely data is to be lost within a year.", a.Copies.durability),
+		rest.JSON("GET", "/v1/admin/durability", read, "How likely data is to be lost within a year.", a.Risks.durability),
 		rest.JSON("GET", "/v1/admin/pending", read, "List the segments with pending copies.", a.Copies.pending),
 		rest.JSON("POST", "/v1/admin/evict", admin, "Take evictable copies from a tier, of a path or all; without either, drop cached bytes from memory.", a.paths.evict),
 		rest.Stream("POST", "/v1/admin/warmup", admin, "Bring everything below a path to its hottest tier or the disk cache.", warmupFailed, a.paths.warmup),

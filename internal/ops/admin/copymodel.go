@@ -18,7 +18,7 @@ import (
 
 // copyModel describes a copy on the drives of its tier for the durability model.
 func copyModel(ds *drives.Table, spec fsapi.CopySpec, req *api.DurabilityReq) (durability.Copy, error) {
-	c := durability.Copy{Name: spec.Tier + ":" + policy.Layout(spec)}
+	c := durability.Copy{Name: spec.Tier + ":" + policy.Layout(spec), Disks: slices.Collect(maps.Keys(drivesByDisk(ds, spec.Tier)))}
 	domains := map[string]bool{}
 	count, buckets := 0, 0
 	var far meta.DriveRecord // one of the buckets
@@ -40,6 +40,9 @@ func copyModel(ds *drives.Table, spec fsapi.CopySpec, req *api.DurabilityReq) (d
 			return c, err
 		}
 		c.Bucket = &durability.Bucket{ObjectLoss: loss, AccountLoss: figure(req.BucketLoss)}
+		if drives.Nearby(far.Where) {
+			c.Site = here
+		}
 		return c, nil
 	}
 	if count < spec.Width() {
@@ -63,12 +66,15 @@ func copyModel(ds *drives.Table, spec fsapi.CopySpec, req *api.DurabilityReq) (d
 	return c, nil
 }
 
-// drivesByDisk counts the drives of a tier on each disk. A drive that is not open is assumed to have its own.
+// diskOf names the disk or bucket of a drive. A drive that is not open is assumed to have its own.
+func diskOf(e *drives.Entry) string { return cmp.Or(e.Disk, "drive "+e.Name) }
+
+// drivesByDisk counts the drives of a tier on each disk.
 func drivesByDisk(ds *drives.Table, tier string) map[string]int {
 	disks := map[string]int{}
 	for _, e := range ds.List() {
 		if e.Tier == tier && !ds.Wanted(e.DriveRecord).Leaving() {
-			disks[cmp.Or(e.Disk, "drive "+e.Name)]++
+			disks[diskOf(&e)]++
 		}
 	}
 	return disks

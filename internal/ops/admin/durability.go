@@ -16,10 +16,21 @@ import (
 	"github.com/strakefs/strake/internal/store/durability"
 )
 
-// durability estimates the annual probability of data loss, for each list of copies in use or for the
+// durability estimates the annual probability of data loss: for the store and each list of copies in use, or for the
 // one in the request.
-func (h *Copies) durability(ctx context.Context, req api.DurabilityReq) (api.Durability, error) {
-	out := api.Durability{Policies: []api.DurabilityOf{}}
+func (h *Risks) durability(ctx context.Context, req api.DurabilityReq) (out api.Durability, err error) {
+	out.Policies = []api.DurabilityOf{}
+	if req.Copies == "" {
+		v, err := h.Survival(ctx)
+		if err != nil {
+			return out, err
+		}
+		h.groups.AddSurvival(ctx, v)
+		out.Chance = new(h.Chance(ctx, v, req))
+	}
+	if out.Redundancy, err = h.Redundancy(ctx); err != nil || req.Brief {
+		return out, err
+	}
 	held, err := heldByCopies(ctx, h.meta)
 	if err != nil {
 		return out, err
@@ -47,8 +58,7 @@ func (h *Copies) durability(ctx context.Context, req api.DurabilityReq) (api.Dur
 		}
 		out.Policies = append(out.Policies, of)
 	}
-	out.Redundancy, err = h.Redundancy(ctx)
-	return out, err
+	return out, nil
 }
 
 func (h *Copies) durabilityOf(use heldCopies, repair durability.Figure, req *api.DurabilityReq) (api.DurabilityOf, error) {

@@ -2,10 +2,10 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -28,6 +28,9 @@ type pathAdmin struct {
 	volumes *volumes.Table
 	jobs    *Jobs
 	grace   time.Duration // gc.grace
+	walks   chan struct{} // see maxWalks
+	// ownVolume returns a volume with a member's view of it.
+	ownVolume func(ctx context.Context, name string) (*volumes.Volume, *access.View, error)
 }
 
 // place is a resolved path of a volume.
@@ -96,7 +99,8 @@ func (h *pathAdmin) showQuota(ctx context.Context, req api.PathReq) (api.Quota, 
 		return api.Quota{}, err
 	}
 	q, u, err := p.v.Local.Quota(ctx, p.attr.Ino)
-	return api.Quota{Path: p.path, Bytes: q.Bytes, Inodes: q.Inodes, UsedBytes: u.Bytes, UsedInodes: u.Inodes}, err
+	uncounted := q == (local.Quota{}) && p.attr.Ino != fsapi.RootIno
+	return api.Quota{Path: p.path, Bytes: q.Bytes, Inodes: q.Inodes, UsedBytes: u.Bytes, UsedInodes: u.Inodes, Uncounted: uncounted}, err
 }
 
 func (h *pathAdmin) setQuota(ctx context.Context, req api.QuotaSet) (api.Quota, error) {
@@ -114,65 +118,6 @@ func (h *pathAdmin) setQuota(ctx context.Context, req api.QuotaSet) (api.Quota, 
 	return h.showQuota(ctx, at)
 }
 
-// du walks a subtree. A file with several names counts once.
-func (h *pathAdmin) du(ctx context.Context, req api.PathReq) (api.Du, error) {
-	p, err := find(ctx, h.volumes, req)
-	if err != nil {
-		return api.Du{}, err
-	}
-	d := api.Du{Path: p.path}
-	linked := map[fsapi.Ino]bool{}
-	err = walkTree(ctx, p.v.Local, p.attr, func(a *fsapi.Attr) {
-		if a.Type == fsapi.TypeDirectory {
-			d.Dirs++
-			return
-		}
-		if a.Nlink > 1 {
-			if linked[a.Ino] {
-				return
-			}
-			linked[a.Ino] = true
-		}
-		d.Files++
-		d.Bytes += a.Used
-		d.Apparent += a.Size
-	})
-	return d, err
-}
-
-// walkTree calls fn for an inode and everything below it, parents first.
-func walkTree(ctx context.Context, fs vfs.FS, a fsapi.Attr, fn func(*fsapi.Attr)) error {
-	fn(&a)
-	if a.Type != fsapi.TypeDirectory {
-		return nil
-	}
-	dh, err := fs.OpenDir(ctx, volumes.Admin, a.Ino)
-	if err != nil {
-		return err
-	}
-	defer dh.Close()
-	var dirs []fsapi.Attr
-	err = dh.Read(ctx, 0, true, func(e fsapi.Dirent) bool {
-		switch {
-		case e.Name == "." || e.Name == "..":
-		case e.Type == fsapi.TypeDirectory:
-			dirs = append(dirs, e.Attr)
-		default:
-			fn(&e.Attr)
-		}
-		return ctx.Err() == nil
-	})
-	if err != nil {
-		return err
-	}
-	for _, d := range dirs {
-		if err := walkTree(ctx, fs, d, fn); err != nil {
-			return err
-		}
-	}
-	return ctx.Err()
-}
-
 func (h *pathAdmin) info(ctx context.Context, req api.PathReq) (api.Info, error) {
 	p, err := find(ctx, h.volumes, req)
 	if err != nil {
@@ -187,7 +132,7 @@ func (h *pathAdmin) info(ctx context.Context, req api.PathReq) (api.Info, error)
 		Size: p.attr.Size, Used: p.attr.Used, Policy: holds.String(),
 	}
 	if p.attr.Type == fsapi.TypeDirectory {
-		d, err := h.du(ctx, req)
+		d, err := h.du(ctx, api.DuReq{Volume: req.Volume, Path: req.Path})
 		out.Files, out.Dirs, out.Size, out.Used = d.Files, d.Dirs, d.Apparent, d.Bytes
 		return out, err
 	}
@@ -315,23 +260,10 @@ func (h *pathAdmin) segmentUse(ctx context.Context, id fsapi.SegmentID) (use met
 
 // eachFile calls fn for the regular files at and below a place.
 func (h *pathAdmin) eachFile(ctx context.Context, p place, fn func(*fsapi.Attr) error) error {
-	var failed error
-	stop, cancel := context.WithCancel(ctx)
-	defer cancel()
-	err := walkTree(stop, p.v.Local, p.attr, func(a *fsapi.Attr) {
-		if a.Type != fsapi.TypeRegular || failed != nil {
-			return
+	return treeWalk{fs: p.v.Local, visit: func(a *fsapi.Attr) error {
+		if a.Type != fsapi.TypeRegular {
+			return nil
 		}
-		err := fn(a)
-		if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) {
-			return // removed meanwhile
-		}
-		if failed = err; failed != nil {
-			cancel()
-		}
-	})
-	if failed != nil {
-		return failed
-	}
-	return err
+		return fn(a)
+	}}.run(ctx, p.attr)
 }

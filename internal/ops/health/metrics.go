@@ -46,6 +46,7 @@ type Metrics struct {
 	Volumes  *volumes.Table
 	Backups  *backup.Manager
 	Copies   *admin.Copies
+	Risks    *admin.Risks
 	Survival *Survival
 
 	GroupSurvival GroupSurvival

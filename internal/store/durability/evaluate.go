@@ -34,6 +34,8 @@ type Term struct {
 	Age    [2]float64
 	Copies []int   // the copies that there are of it then, as numbers in System.Copies
 	Causes []Cause // of each of them; SiteLoss is one event for all that have it
+
+	hit float64 // probability that the causes take any data of this age
 }
 
 // Input is one figure that the result rests on.
@@ -62,6 +64,7 @@ func Evaluate(s System) (Result, error) {
 			r.Terms = append(r.Terms, a.siteTerms(&s, site, modes)...)
 		}
 	}
+	s.countOnce(r.Terms)
 	slices.SortStableFunc(r.Terms, func(a, b Term) int { return cmp.Compare(b.Rate, a.Rate) })
 	for _, t := range r.Terms {
 		rate += t.Rate
@@ -71,6 +74,31 @@ func Evaluate(s System) (Result, error) {
 	r.Nines, r.Bytes = -math.Log10(r.Loss), r.Segments*float64(s.Segment)
 	r.Inputs = s.inputs()
 	return r, nil
+}
+
+// countOnce takes out of each term the events that lose younger data, too: one fire takes new and old data together.
+func (s *System) countOnce(terms []Term) {
+	for i := range terms {
+		for j := range terms {
+			if older, younger := &terms[i], &terms[j]; younger.Age[0] < older.Age[0] && s.hasCauses(older, younger) {
+				older.Rate *= 1 - younger.hit
+			}
+		}
+	}
+}
+
+// hasCauses reports whether each cause of o is the same event as one of t.
+func (s *System) hasCauses(t, o *Term) bool {
+	for i, cause := range o.Causes {
+		found := false
+		for j, c := range t.Copies {
+			found = found || t.Causes[j] == cause && (c == o.Copies[i] || cause == SiteLoss && s.Copies[c].Site == s.Copies[o.Copies[i]].Site)
+		}
+		if !found {
+			return false
+		}
+	}
+	return true
 }
 
 func alone(name string, modes []Mode) CopyResult {
@@ -137,7 +165,8 @@ func (a *age) term(modes []Mode) Term {
 		common *= m.Fraction
 	}
 	mean, _ := together(modes).Solve() // +Inf cannot be: every mode happens
-	t.Rate = min(common, 1) / mean
+	t.hit = min(common, 1)
+	t.Rate = t.hit / mean
 	t.Segments = common / mean
 	return t
 }

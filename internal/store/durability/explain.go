@@ -3,6 +3,7 @@ package durability
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 )
 
@@ -82,4 +83,37 @@ func amount(bytes float64) string {
 		bytes, unit = bytes/1000, u
 	}
 	return fmt.Sprintf("%.3g %s", bytes, unit)
+}
+
+// explainEvents names events that coincide, as in "a fire or burglary, together with the loss of a bucket".
+func explainEvents(events []Event) string {
+	var parts []string
+	for _, e := range events {
+		text := [...]string{"a dead disk", "a bad block", "the loss of a failure domain", "an object that a provider loses", "the loss of a bucket", "a fire or burglary"}[e.Cause]
+		if e.Count > 1 {
+			text = fmt.Sprintf("%d dead disks at once", e.Count)
+		}
+		if !slices.Contains(parts, text) {
+			parts = append(parts, text)
+		} else if e.Cause != SiteLoss {
+			parts = append(parts, text+" on another tier")
+		}
+	}
+	return strings.Join(parts, ", together with ")
+}
+
+// longestOdds is where figures stop to mean anything: bugs and mistakes, which the model leaves out, are likelier.
+const longestOdds = 1e6
+
+// Odds is a probability for people, to two digits, as in "1 in 1,200".
+func Odds(p float64) string {
+	unit := math.Pow(10, math.Floor(math.Log10(1/p))-1)
+	switch n := math.Round(1/p/unit) * unit; {
+	case p == 0 || n >= longestOdds:
+		return "less than 1 in 1,000,000"
+	case n >= 1000:
+		return fmt.Sprintf("1 in %d,%03d", int(n)/1000, int(n)%1000)
+	default:
+		return fmt.Sprintf("1 in %.3g", n)
+	}
 }

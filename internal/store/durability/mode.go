@@ -55,8 +55,9 @@ func (b Bucket) restore(s *System, fraction float64) float64 {
 	return b.Detect.Value + fraction*float64(s.Bytes)/b.Repair.Value/secondsAYear
 }
 
+// restore is the time until the copy can be read again, for which its redundancy need not be back.
 func (d Drives) restore(s *System, fraction, detect float64) float64 {
-	return detect + fraction*float64(s.Bytes)*float64(d.width())/float64(d.K)/d.Repair.Value/secondsAYear
+	return detect + fraction*float64(s.Bytes)/d.Repair.Value/secondsAYear
 }
 
 func (b Bucket) modes(s *System) []Mode {

@@ -34,6 +34,8 @@ type Copy struct {
 	// Site is where the copy is: copies with one Site are lost together when it is.
 	// "" is a place of its own that is never lost as a whole.
 	Site string
+	// Disks names its disks or buckets, by which Combine knows what copies of different systems share.
+	Disks []string
 
 	Drives *Drives // one of the two is set
 	Bucket *Bucket

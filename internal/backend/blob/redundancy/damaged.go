@@ -50,6 +50,9 @@ func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
 	for c, d := range delta.classes {
 		s.Classes[Class(c)] = s.Classes[Class(c)].plus(d)
 	}
+	for l, bytes := range delta.layouts {
+		addLayout(s.Layouts, l, max(bytes, -s.Layouts[l]))
+	}
 	for name, d := range delta.domains {
 		if s.Domains[name] = s.Domains[name].plus(*d); s.Domains[name].Segments == 0 {
 			delete(s.Domains, name)

@@ -72,11 +72,12 @@ type sums struct {
 	drives  map[fsapi.DriveID]*DriveUsage
 	domains map[string]*Sum // by domain, the segments that its loss would make unreadable
 	units   [UnitCount]map[string]*Loss
+	layouts map[Layout]int64
 	layout  tolerance.Layout // scratch space for count
 }
 
 func newSums() *sums {
-	s := &sums{drives: map[fsapi.DriveID]*DriveUsage{}, domains: map[string]*Sum{}}
+	s := &sums{drives: map[fsapi.DriveID]*DriveUsage{}, domains: map[string]*Sum{}, layouts: map[Layout]int64{}}
 	for u := range s.units {
 		s.units[u] = map[string]*Loss{}
 	}
@@ -128,6 +129,7 @@ func (s *sums) count(sign int64, p *meta.SegmentState, status map[fsapi.DriveID]
 	if !survives {
 		return
 	}
+	addLayout(s.layouts, layoutOf(p.Segment, available, class), sign*p.Size)
 	unprotected, colocated := len(critical) > 0, class == Complete && wantsRedundancy(p.Want)
 	for _, d := range critical {
 		sumOf(s.domains, s.layout.Names(0)[d]).add(sign, sign*p.Size)

@@ -65,6 +65,7 @@ type Summary struct {
 	Classes             map[Class]Sum
 	LostToMissingDrives Sum // the part of Lost that is due to missing drives alone, not to damage
 	Drives              map[fsapi.DriveID]DriveUsage
+	Layouts             map[Layout]int64           // bytes of the readable segments
 	Domains             map[string]Sum             // by failure domain, the segments that its loss would make unreadable
 	Units               [UnitCount]map[string]Loss // by name, what the loss of a unit would cost; those that cost nothing are left out
 }
@@ -264,6 +265,7 @@ func (t *Tally) summary(behind bool) Summary {
 		return out
 	}
 	out.Ready, out.Seq = true, max(t.current.seq, t.current.last)
+	out.Layouts = maps.Clone(t.current.sums.layouts)
 	for c, s := range t.current.sums.classes {
 		out.Classes[Class(c)] = s
 	}

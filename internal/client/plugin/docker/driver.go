@@ -183,7 +183,9 @@ func (d *Driver) Get(q *volume.GetRequest) (*volume.GetResponse, error) {
 		v.Status["containers"] = n
 	}
 	if u, err := d.catalog.c.Quota(ctx, p.volume, p.path); err == nil {
-		v.Status["used_bytes"], v.Status["quota_bytes"] = u.UsedBytes, u.Bytes
+		if v.Status["quota_bytes"] = u.Bytes; !u.Uncounted {
+			v.Status["used_bytes"] = u.UsedBytes
+		}
 	}
 	return &volume.GetResponse{Volume: v}, nil
 }

@@ -7,6 +7,8 @@ import { makeLink } from './link.js'
 import { planks } from './planks.js'
 import { preview } from './preview.js'
 import { versions, restoreFolderButton } from './past.js'
+import { chooseProtection, currentProtection } from './protection.js'
+import { usage } from './usage.js'
 import { member, rights, self } from './rights.js'
 import { shareButton, accessButton } from './sharing.js'
 import { remove, move, flag } from './files.js'
@@ -68,7 +70,9 @@ export async function details(here, entry, again) {
       await accessButton(here, path),
       isDir && may.write && (await restoreFolderButton(here, path, act)),
       removable && h('button', { onclick: act(() => move(here, [entry])) }, 'Move or rename…'),
-      mayWrite() && path !== undefined && h('button', { onclick: act(() => policy(here, path)) }, 'Policy…'),
+      mayWrite() &&
+        path !== undefined &&
+        h('button', { onclick: act(() => chooseProtection(here, path)) }, 'Protection…'),
       mayAdmin() && isDir && path !== undefined && h('button', { onclick: act(() => quota(here, path)) }, 'Quota…'),
       mayAdmin() &&
         !isDir &&
@@ -93,6 +97,7 @@ export async function details(here, entry, again) {
 
   const q = { volume: here.volume, path }
   if (!isDir) fact('Size', `${bytes(entry.size)}${entry.size < 1024 ? '' : `, ${count(entry.size, 'byte')}`}`)
+  else if (may.list) fact('Holds', usage(q, open.signal))
   if (entry) fact('Changed', time(entry.mtime))
   await Promise.all([
     !member() && administration(fact, lies, q, here, entry, isDir),
@@ -111,23 +116,20 @@ export async function details(here, entry, again) {
  */
 async function administration(fact, lies, q, here, entry, isDir) {
   if (entry) fact('Owner', `user ${entry.uid}, group ${entry.gid}, mode ${entry.mode.toString(8)}`)
-  const [p, used, held] = await Promise.all([
+  const [p, protection, limit, held] = await Promise.all([
     get('admin/policy', q).catch(() => null),
+    mayWrite() ? get('admin/protection', q).catch(() => null) : null,
     isDir ? get('admin/quota', q).catch(() => null) : null,
     isDir ? null : get('admin/retention', q).catch(() => null),
   ])
+  if (protection?.choices.length) fact('Protection', currentProtection(protection))
   if (p)
     fact('Policy', [
       h('code', p.effective),
       p.own ? ' (its own: ' + p.own + ')' : ' (from above)',
       p.note && h('p.warn', p.note),
     ])
-  if (used)
-    fact(
-      'Holds',
-      `${bytes(used.used_bytes)} in ${count(used.used_inodes, 'file')}` +
-        (used.bytes ? `, at most ${bytes(used.bytes)}` : ''),
-    )
+  if (limit?.bytes) fact('Quota', `${bytes(limit.used_bytes)} of ${bytes(limit.bytes)} are used`)
   if (held?.active)
     fact(
       'Held',
@@ -174,41 +176,16 @@ async function whereItLies(box, q, here) {
   )
 }
 
-/** @param {InVolume} here @param {string} path */
-export async function policy(here, path) {
-  const p = await get('admin/policy', { volume: here.volume, path })
-  return ask({
-    title: 'Policy of ' + path,
-    label: 'Set it',
-    text: 'Now: ' + p.effective,
-    fields: [
-      {
-        name: 'policy',
-        label: 'Keys to change',
-        value: p.own,
-        placeholder: 'copies=hot:2 trash=30d',
-        hint: 'As in copies=hot:2,cold:1 compression=zstd-9 trash=30d. KEY=inherit removes one.',
-        rest: true,
-      },
-    ],
-    command: v =>
-      v.policy
-        ? `strake policy set ${sh(path)} ${v.policy}${flag(here)}`
-        : `strake policy unset ${sh(path)}${flag(here)}`,
-    go: async v => {
-      await post('admin/policy', { volume: here.volume, path, policy: v.policy })
-      toast('The policy is in effect. Existing data is converted in the background.')
-    },
-  })
-}
-
 /** @param {Here} here @param {string} path */
 async function quota(here, path) {
   const q = await get('admin/quota', { volume: here.volume, path })
   return ask({
     title: 'Quota of ' + path,
     label: 'Set it',
-    text: `It holds ${bytes(q.used_bytes)} in ${count(q.used_inodes, 'file')}.`,
+    text:
+      q.bytes || q.inodes
+        ? `${bytes(q.used_bytes)} in ${count(q.used_inodes, 'file or folder', 'files and folders')} count to it now.`
+        : 'It has no quota now.',
     fields: [
       { name: 'bytes', label: 'At most', value: q.bytes ? bytes(q.bytes) : '', hint: 'Such as 50GB. Empty: no bound.' },
       {

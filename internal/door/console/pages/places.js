@@ -143,7 +143,7 @@ export function bucketForm({ providers }) {
 }
 
 /** @param {Api.Proposal} p @returns {Choice} */
-function proposalChoice(p) {
+export function proposalChoice(p) {
   return [
     p.id,
     [

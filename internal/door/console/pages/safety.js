@@ -3,17 +3,14 @@
 import { h, put, bytes, seconds, when, time, command, section, sh } from './dom.js'
 import { bucketsCard } from './buckets.js'
 import { get, mayAdmin } from './api.js'
-import { every, redraw } from './app.js'
+import { every } from './page.js'
 import { planks, away } from './planks.js'
 import { replaceable, replaceDrive } from './drives.js'
 import { lastDrill } from './drill.js'
 import { kitCard } from './kit.js'
 import { surplusCard } from './copies.js'
-import { ask } from './ask.js'
 import { verdictCards, reminders } from './verdicts.js'
 import { remedy, withCommands } from './remedies.js'
-
-/** @typedef {Pick<Api.Durability, 'policies'> & { error?: string }} Chance */
 
 /** @param {HTMLElement} main @param {Place} _ @param {AbortSignal} signal */
 export default async function open(main, _, signal) {
@@ -26,19 +23,18 @@ export default async function open(main, _, signal) {
     drill = h('div'),
     events = h('div')
   main.append(head, cards, needs, gone, lies, buckets, drill, events)
-  /** @type {Chance | null} */
-  let chance = null
   let listed = 0
   const look = async () => {
     const none = { notices: [] }
-    const [s, jobs, notices, open] = await Promise.all([
+    const [s, jobs, notices, open, { chance }] = await Promise.all([
       get('status'),
       get('admin/jobs'),
       get('admin/notices', { limit: 12 }).catch(() => none),
       get('admin/notices', { open: true }).catch(() => none),
+      get('admin/durability', { brief: true }).catch(e => ({ chance: { odds: 'not known', why: e.message } })),
     ])
     put(head, headline(s, jobs.jobs, open.notices))
-    put(cards, next(s, chance))
+    put(cards, verdictCards(s), chance && card('Chance of loss within a year', chance.odds, chance.why))
     put(needs, problems(s), surplusCard(s), reminders(s), kitCard(s))
     put(
       lies,
@@ -61,19 +57,9 @@ export default async function open(main, _, signal) {
           e => put(gone, section('Files that cannot be read', h('p', e.message), remedy('strake fsck --online'))),
         )
     }
-    return s
   }
-  const s = await look()
-  const durable = async () => {
-    chance = await get('admin/durability', { bucket_nines: localStorage.getItem(ninesKey) ?? '' }).catch(e => ({
-      error: e.message,
-      policies: [],
-    }))
-    put(cards, next(s, chance))
-  }
+  await look()
   every(3, signal, look)
-  every(60, signal, durable)
-  await durable()
 }
 
 const repairs = ['rescue', 'repair', 'replace', 'evacuate']
@@ -178,72 +164,6 @@ export function progress(j) {
 /** @param {string} title @param {string} strong @param {Part} small */
 function card(title, strong, small) {
   return h('section', h('h2', title), h('strong', strong), h('small', small))
-}
-
-/** @param {Api.Status} s @param {Chance | null} chance */
-const next = (s, chance) => [verdictCards(s), likely(chance)]
-
-/** @param {Chance | null} chance */
-function likely(chance) {
-  const title = 'Chance of loss within a year'
-  if (!chance) return card(title, '…', 'is being computed')
-  const known = chance.policies.filter(p => !p.error)
-  if (chance.policies.some(p => p.needs === 'bucket_nines')) {
-    return card(title, 'not known', [
-      'Strake does not know how reliable the provider of your bucket is. ',
-      h('button.inline', { onclick: askNines }, 'Enter it…'),
-    ])
-  }
-  const given = localStorage.getItem(ninesKey)
-  if (!known.length)
-    return card(title, 'not known', chance.policies[0]?.error || chance.error || 'there is no data yet')
-  const loss = 1 - known.reduce((whole, p) => whole * (1 - p.loss), 1)
-  const most = known.flatMap(p => p.terms).sort((a, b) => b.rate - a.rate)[0]
-  return card(title, loss > 0 ? '1 in ' + round(1 / loss) : 'none that is known', [
-    most ? 'likeliest: ' + most.text : 'computed from measured repair',
-    given && [`. Buckets are taken to have ${given} nines. `, h('button.inline', { onclick: askNines }, 'Change…')],
-  ])
-}
-
-// The durability that a bucket's provider states is an input of the computation only, so this browser keeps it.
-const ninesKey = 'bucket-nines'
-
-const askNines = () =>
-  ask({
-    title: 'How reliable is the bucket?',
-    label: 'Compute',
-    text: 'Providers state a durability, such as 99.999999999 %: those are 11 nines. This browser remembers the number.',
-    fields: [
-      {
-        name: 'bucket_nines',
-        label: 'Nines',
-        value: localStorage.getItem(ninesKey),
-        placeholder: '11',
-        hint: 'Empty: not known.',
-        rest: true,
-        check: v => (Number(v) >= 1 && Number(v) <= 20 ? '' : 'Enter a number from 1 to 20.'),
-      },
-    ],
-    command: v => 'strake durability' + (v.bucket_nines ? ' --bucket-nines ' + sh(v.bucket_nines) : ''),
-    go: async v => {
-      await get('admin/durability', { bucket_nines: v.bucket_nines })
-      if (v.bucket_nines) localStorage.setItem(ninesKey, v.bucket_nines)
-      else localStorage.removeItem(ninesKey)
-      redraw()
-    },
-  })
-
-/** @param {number} n */
-function round(n) {
-  for (const [unit, word] of /** @type {const} */ ([
-    [1e12, 'trillion'],
-    [1e9, 'billion'],
-    [1e6, 'million'],
-    [1e3, 'thousand'],
-  ])) {
-    if (n >= unit) return (n / unit < 10 ? (n / unit).toFixed(1).replace('.0', '') : Math.round(n / unit)) + ' ' + word
-  }
-  return n < 10 ? n.toFixed(1) : Math.round(n).toString()
 }
 
 /** @param {Api.Status} s */

@@ -1,27 +1,23 @@
 // Volumes: what they hold, what holds for them, and how they were.
 import { h, bytes, count, section, table, time, sh, none, when } from './dom.js'
 import { get, post, stream, mayAdmin } from './api.js'
-import { ask, attempt, toast } from './ask.js'
-import { policy } from './file.js'
+import { ask, toast } from './ask.js'
+import { act } from './page.js'
+import { chooseProtection } from './protection.js'
+import { usage } from './usage.js'
 
 const periods = /** @type {const} */ (['hourly', 'daily', 'weekly', 'monthly'])
-const again = () => {
-  window.dispatchEvent(new HashChangeEvent('hashchange'))
-}
-/** @param {Action} fn */
-const act = fn => () =>
-  attempt(async () => {
-    if (await fn()) again()
-  })
+// A volume with more files and folders is counted only on request.
+const countedAtOnce = 20_000
 
-/** @param {HTMLElement} main */
-export default async function open(main) {
+/** @param {HTMLElement} main @param {Place} _ @param {AbortSignal} signal */
+export default async function open(main, _, signal) {
   const [{ volumes }, { schedules }] = await Promise.all([get('admin/volumes'), get('admin/snapshots/schedules')])
   const first = volumes[0]?.name
   main.append(
     h(
       'div.row.head',
-      h('h1', 'Volumes'),
+      h('h2', 'Volumes'),
       mayAdmin() && h('button.primary', { onclick: act(makeVolume) }, 'New volume…'),
     ),
   )
@@ -34,6 +30,7 @@ export default async function open(main) {
         snapshots,
         schedules.find(s => s.volume === v.name),
         v.name === first,
+        signal,
       ),
     )
   }
@@ -44,8 +41,10 @@ export default async function open(main) {
  * @param {Api.Snapshot[]} snapshots
  * @param {Api.Schedule | undefined} schedule
  * @param {boolean} first
+ * @param {AbortSignal} signal
  */
-function volume(v, snapshots, schedule, first) {
+function volume(v, snapshots, schedule, first, signal) {
+  const counted = () => usage({ volume: v.name, path: '/' }, signal)
   const flag = first ? '' : ' -V ' + sh(v.name)
   const full = v.quota_bytes ? v.bytes / v.quota_bytes : 0
   return section(
@@ -57,7 +56,7 @@ function volume(v, snapshots, schedule, first) {
         ? h('small', 'is being deleted')
         : mayAdmin() && [
             h('button', { onclick: act(() => setVolume(v)) }, 'Change…'),
-            h('button', { onclick: act(() => policy({ volume: v.name, main: first }, '/')) }, 'Policy…'),
+            h('button', { onclick: act(() => chooseProtection({ volume: v.name, main: first }, '/')) }, 'Protection…'),
             h('button', { onclick: act(() => takeSnapshot(v, flag)) }, 'Take a snapshot…'),
             h('button', { onclick: act(() => setSchedule(v, schedule, flag)) }, 'Schedule…'),
             h('button', { onclick: act(() => deleteVolume(v)) }, 'Delete…'),
@@ -65,10 +64,19 @@ function volume(v, snapshots, schedule, first) {
     ),
     h(
       'dl',
-      h('dt', 'Holds'),
+      !v.deleting && [
+        h('dt', 'Holds'),
+        h(
+          'dd',
+          v.inodes <= countedAtOnce
+            ? counted()
+            : h('button.inline', { onclick: e => e.currentTarget.replaceWith(counted()) }, 'Count files and savings'),
+        ),
+      ],
+      h('dt', 'Used'),
       h(
         'dd',
-        `${bytes(v.bytes)} in ${count(v.inodes, 'file')}`,
+        bytes(v.bytes),
         v.quota_bytes
           ? [` of at most ${bytes(v.quota_bytes)}`, h('div.thin', h('div.bar', h('i', { 'width%': 100 * full })))]
           : '',
@@ -145,7 +153,7 @@ function makeVolume() {
         name: 'policy',
         label: 'Policy',
         placeholder: 'copies=hot:2 trash=30d',
-        hint: 'Empty: as the configuration says.',
+        hint: 'Empty: as the configuration says. Afterwards, Protection offers named choices.',
       },
       { name: 'quota_bytes', label: 'At most', ...size },
       {
