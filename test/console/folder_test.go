@@ -35,7 +35,7 @@ func TestFolder(t *testing.T) {
 	r.open("#files/main/photos", "text")
 	r.press("This folder…")
 	r.see("2.0 MiB in 3 files and 1 folder")
-	r.until(`/One copy takes 1.0 MiB. Deduplication saves 1.0 MiB \(49 %%\), and compression 1[56]\S* KiB/.test(document.body.innerText)`)
+	r.until(`/One copy takes 1.0 MiB. Deduplication saves 1.0 MiB \(49\s%%\), and compression 1[56]\S* KiB/.test(document.body.innerText)`)
 	r.shot("folder")
 	r.press("Protection…")
 	r.see("Takes 1.0 MiB on disk and 1.0 MiB in the bucket.")

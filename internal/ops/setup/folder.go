@@ -46,8 +46,8 @@ func (g *Guide) protection(ctx context.Context, req api.ProtectionReq) (api.Prot
 	inherits := at != "/" && len(own.Copies) == 0
 	choice := func(copies policy.Copies) api.Proposal {
 		c := p.describe(copies)
-		if !isNamed(copies) { // describe has no words for these
-			c.Title, c.Text = "Custom copies ("+c.ID+")", ""
+		if !isNamed(copies) { // describe has no words for these, and they may share disks
+			c.Title, c.Text, c.Space = "Custom copies ("+c.ID+")", "", ""
 		}
 		c.Current = !inherits && c.ID == policy.Copies(effective.Copies).String()
 		p.priceFor(&c, copies, req.Bytes, g.o.Node.Config.Prices)
@@ -119,6 +119,6 @@ func (p plan) priceFor(out *api.Proposal, copies policy.Copies, bytes int64, own
 		}
 	}
 	if out.Cost = strings.Join(costs, " "); len(spaces) > 0 {
-		out.Space = "Takes " + words(spaces) + ". " + out.Space
+		out.Space = strings.TrimSpace("Takes " + words(spaces) + ". " + out.Space)
 	}
 }

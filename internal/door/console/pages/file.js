@@ -118,7 +118,7 @@ async function administration(fact, lies, q, here, entry, isDir) {
   if (entry) fact('Owner', `user ${entry.uid}, group ${entry.gid}, mode ${entry.mode.toString(8)}`)
   const [p, protection, limit, held] = await Promise.all([
     get('admin/policy', q).catch(() => null),
-    mayWrite() ? get('admin/protection', q).catch(() => null) : null,
+    isDir && mayWrite() ? get('admin/protection', q).catch(() => null) : null,
     isDir ? get('admin/quota', q).catch(() => null) : null,
     isDir ? null : get('admin/retention', q).catch(() => null),
   ])

@@ -11,7 +11,12 @@ const advanced = 'keys'
 /** @param {Api.Protection} protection */
 export function currentProtection({ choices }) {
   const c = choices.find(c => c.current)
-  return c && [c.id === 'inherit' ? `${c.title}. ${c.text}` : c.title, h('div', h('small', c.survives_text))]
+  return (
+    c && [
+      c.id === 'inherit' ? `${c.title}. ${c.text}` : c.title,
+      h('div', h('small', c.survives_text, c.survived && ' This holds once its copies are written.')),
+    ]
+  )
 }
 
 /** @param {InVolume} here @param {string} path */

@@ -32,7 +32,7 @@ function saved({ savings: s, apparent, bytes: used }) {
   /** @param {number} n */
   const amount = n => (s.estimated ? 'about ' : '') + bytes(n)
   /** @param {number} n */
-  const share = n => (n ? `${amount(n)} (${Math.floor((100 * n) / used)} %)` : 'nothing')
+  const share = n => (n ? `${amount(n)} (${Math.floor((100 * n) / used) || 'under 1'}\u00a0%)` : 'nothing')
   return [
     `One copy takes ${amount(s.stored_bytes)}. `,
     `Deduplication saves ${share(s.deduplication_bytes)}, and compression ${share(s.compression_bytes)}.`,
