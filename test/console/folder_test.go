@@ -29,7 +29,8 @@ func TestFolder(t *testing.T) {
 	r.run("drive", "add", "cloud", "file://"+filepath.Join(r.dir, "cloud"), "--tier", "cold")
 	r.run("policy", "set", "/photos", "trash=3d")
 	r.do(chromedp.Navigate(r.url+"/"), chromedp.WaitVisible("#token"), chromedp.SendKeys("#token", r.token+"\n"))
-	r.until(`/Chance of loss within a year\s+1 in \d+\s+The largest risk/i.test(document.body.innerText)`)
+	// All drives, and the bucket, are on one disk.
+	r.until(`/Chance of loss within a year\s+1 in 63\s+The largest risk/i.test(document.body.innerText)`)
 	r.shot("chance")
 
 	r.open("#files/main/photos", "text")

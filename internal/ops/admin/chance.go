@@ -41,15 +41,17 @@ func (h *Risks) Chance(ctx context.Context, v *api.Survival, req api.DurabilityR
 	case !v.Known:
 		return api.Chance{Odds: unknown, Why: "Not all copies are counted yet."}
 	}
-	assumed := h.assumeBuckets(&req)
 	risks, err := h.layoutRisks(ctx, sum.Layouts, v, req)
 	if err != nil {
 		return api.Chance{Odds: unknown, Why: err.Error()}
 	}
 	loss, counted := durability.Combine(append(h.verdictRisks(ctx, v, &req), risks...))
 	out := api.Chance{Loss: &loss, Odds: durability.Odds(loss), Why: "None of the modelled failures can lose data."}
-	if len(counted) > 0 {
-		out.Why = "The largest risk is " + counted[0].Text + "." + assumed
+	if staying := stayingDrives(h.drives); len(counted) > 0 {
+		out.Why = "The largest risk is " + counted[0].Text + "."
+		if i := slices.IndexFunc(staying, func(e drives.Entry) bool { return countsAsDisk(&e, &req) }); i >= 0 {
+			out.Why += " The provider of " + staying[i].Name + " is unknown, so a bucket counts as one disk there."
+		}
 	} else if len(sum.Layouts) == 0 {
 		out = api.Chance{Odds: unknown, Why: "Too little is stored yet."}
 	}
@@ -65,20 +67,22 @@ func (h *Risks) Samples(ctx context.Context, v *api.Survival) []telemetry.Sample
 	return []telemetry.Sample{{Name: "annual_loss_probability", Help: "Chance that anything is lost within a year, if the store stays as it is now.", Gauge: true, Value: *loss}}
 }
 
-// assumeBuckets fills in the figures of buckets, and returns a sentence if it had to guess: a bucket of an unknown
-// provider may be a single disk.
-func (h *Risks) assumeBuckets(req *api.DurabilityReq) (note string) {
-	if req.BucketNines != nil {
-		return ""
+// countsAsDisk reports whether a drive is a bucket of which nothing is known. It may be a single disk.
+func countsAsDisk(e *drives.Entry, req *api.DurabilityReq) bool {
+	_, known := price.ByURL(e.Where)
+	return e.Kind == drives.KindBucket && !known && req.BucketNines == nil && req.BucketLoss == nil
+}
+
+// accountLoss is the probability that the least reliable of some buckets is lost within a year.
+func (h *Risks) accountLoss(buckets []string, req *api.DurabilityReq) float64 {
+	if slices.ContainsFunc(h.drives.List(), func(e drives.Entry) bool { return slices.Contains(buckets, diskOf(&e)) && countsAsDisk(&e, req) }) {
+		return givenOr(req.AFR, durability.AssumedAFR)
 	}
-	req.BucketNines = new(11.0)
-	for _, e := range stayingDrives(h.drives) {
-		if _, known := price.ByURL(e.Where); e.Kind == drives.KindBucket && !known && req.BucketLoss == nil {
-			req.BucketLoss = new(durability.AssumedAFR)
-			return " The provider of " + e.Name + " is unknown, so a bucket counts as one disk."
-		}
-	}
-	return ""
+	return givenOr(req.BucketLoss, durability.AssumedDomain)
+}
+
+func givenOr(probability *float64, assumed float64) float64 {
+	return min(*cmp.Or(probability, &assumed), 1)
 }
 
 // The model takes data to be spread over all drives of its tier, in at least minSegments segments of at most maxSegment
@@ -89,12 +93,14 @@ const (
 )
 
 // layoutRisks are the ways in which stored data loses the copies that it has now.
-func (h *Risks) layoutRisks(ctx context.Context, layouts map[redundancy.Layout]int64, v *api.Survival, req api.DurabilityReq) (all []durability.Risk, err error) {
+func (h *Risks) layoutRisks(ctx context.Context, layouts map[redundancy.Layout]int64, v *api.Survival, asked api.DurabilityReq) (all []durability.Risk, err error) {
 	repair, err := h.measuredRepair(ctx)
 	if err != nil {
 		return nil, err
 	}
-	req.Ingest = new(0.0) // verdictRisks has the data that is really pending
+	req := asked
+	req.BucketNines = cmp.Or(req.BucketNines, new(11.0)) // accountLoss allows for an unknown provider
+	req.Ingest = new(0.0)                                // verdictRisks has the data that is really pending
 	if sites := slices.DeleteFunc(slices.Clone(v.Failures), func(f api.SurvivalFailure) bool { return f.Kind != api.LossSite }); len(sites) > 1 {
 		req.SiteLoss = new(0.0) // the model knows one site only, and the verdict all
 	}
@@ -122,6 +128,8 @@ func (h *Risks) layoutRisks(ctx context.Context, layouts map[redundancy.Layout]i
 				c.Disks = slices.DeleteFunc(c.Disks, func(disk string) bool { return !working[disk] })
 				c.Drives.Count = max(len(c.Disks), c.Drives.K+c.Drives.M)
 				c.Drives.Domains = min(c.Drives.Domains, c.Drives.Count)
+			} else {
+				c.Bucket.AccountLoss = figure(new(h.accountLoss(c.Disks, &asked)))
 			}
 		}
 		risks, err := durability.Risks(sys, float64(bytes)/float64(total))
@@ -160,9 +168,8 @@ func (h *Risks) verdictRisks(ctx context.Context, v *api.Survival, req *api.Dura
 
 // eventOf returns a failure as the model knows it, with its probability within a year and its name.
 func (h *Risks) eventOf(f *api.SurvivalFailure, req *api.DurabilityReq) (e durability.Event, p float64, what string) {
-	given := func(v *float64, assumed float64) float64 { return min(*cmp.Or(v, &assumed), 1) }
 	if f.Kind == api.LossSite || f.Kind == api.LossMachine {
-		return durability.Event{Cause: durability.SiteLoss}, given(req.SiteLoss, durability.AssumedDomain), "a fire or burglary"
+		return durability.Event{Cause: durability.SiteLoss}, givenOr(req.SiteLoss, durability.AssumedDomain), "a fire or burglary"
 	}
 	buckets := 0
 	for _, d := range h.drives.List() {
@@ -172,20 +179,22 @@ func (h *Risks) eventOf(f *api.SurvivalFailure, req *api.DurabilityReq) (e durab
 			}
 		}
 	}
-	what = "the loss of drive " + strings.Join(f.Drives, " and ")
+	if what = "the loss of drive " + f.Name; len(f.Drives) > 1 {
+		what = "the loss of the disk or domain of drives " + strings.Join(f.Drives, ", ")
+	}
 	if len(e.Disks) == 0 {
 		e.Disks, what = []string{f.Kind + " " + f.Name}, "the loss of the disk with the data directory"
 	}
 	switch {
 	case f.Kind != api.LossDisk:
 		what = "the loss of " + f.Kind + " " + f.Name
-	case buckets == len(e.Disks):
+	case buckets == len(e.Disks) && buckets == len(f.Drives) && !f.LosesDataDir:
 		e.Cause = durability.AccountLoss
-		return e, given(req.BucketLoss, durability.AssumedDomain), what
+		return e, h.accountLoss(e.Disks, req), what
 	case len(e.Disks) == 1 || f.LosesDataDir:
 		e.Cause, e.Count = durability.DriveFailures, 1
-		return e, given(req.AFR, durability.AssumedAFR), what
+		return e, givenOr(req.AFR, durability.AssumedAFR), what
 	}
 	e.Cause = durability.DomainLoss
-	return e, given(req.DomainLoss, durability.AssumedDomain), what
+	return e, givenOr(req.DomainLoss, durability.AssumedDomain), what
 }

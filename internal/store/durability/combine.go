@@ -18,7 +18,8 @@ func (e Event) hitsOneSegment() bool { return e.Cause == LatentErrors || e.Cause
 
 // implies reports whether o has happened whenever e has.
 func (e Event) implies(o Event) bool {
-	return e.Cause == o.Cause && !e.hitsOneSegment() && e.Count >= o.Count &&
+	whole := func(c Cause) bool { return c == DriveFailures || c == AccountLoss } // a bucket may be a folder on a disk
+	return (e.Cause == o.Cause || whole(e.Cause) && whole(o.Cause)) && !e.hitsOneSegment() && max(e.Count, 1) >= o.Count &&
 		!slices.ContainsFunc(e.Disks, func(d string) bool { return !slices.Contains(o.Disks, d) })
 }
 

@@ -73,7 +73,7 @@ function volume(v, snapshots, schedule, first, signal) {
             : h('button.inline', { onclick: e => e.currentTarget.replaceWith(counted()) }, 'Count files and savings'),
         ),
       ],
-      h('dt', 'Used'),
+      h('dt', 'With the trash'),
       h(
         'dd',
         bytes(v.bytes),
