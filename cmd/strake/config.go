@@ -127,11 +127,13 @@ type configCheckCmd struct {
 type configReport struct {
 	File     string          `json:"file"`
 	Problems config.Problems `json:"problems"`
+	Warnings config.Problems `json:"warnings,omitempty"`
 }
 
 func (c *configCheckCmd) Run(g *globals) error {
 	cfg, err := config.Load(c.File, os.Getenv)
-	rep := configReport{File: c.File, Problems: config.Problems{}}
+	rep := configReport{File: c.File, Problems: config.Problems{}, Warnings: cfg.Warnings}
+	printWarning(cfg.Warnings.Error())
 	if err != nil && !errors.As(err, &rep.Problems) {
 		return err
 	}

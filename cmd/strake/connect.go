@@ -23,7 +23,7 @@ import (
 )
 
 type connectCmd struct {
-	Code    string `arg:"" optional:"" help:"Pairing code, from the console or strake pair. Without one, mount the server that this computer is connected to."`
+	Code    string `arg:"" optional:"" type:"code" help:"Pairing code, from the console or strake pair. Without one, mount the server that this computer is connected to."`
 	Address string `arg:"" optional:"" help:"HOST or HOST:PORT of the server (default: search the local network)."`
 
 	Dir        string `help:"Directory to mount at (default: ~/Strake)." type:"path" placeholder:"DIR"`

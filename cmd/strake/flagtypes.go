@@ -2,12 +2,12 @@ package main
 
 import (
 	"reflect"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/alecthomas/kong"
 
+	"github.com/strakefs/strake/internal/auth/pairing"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
 )
@@ -32,11 +32,7 @@ type chance float64
 
 // UnmarshalText reads a probability.
 func (f *chance) UnmarshalText(text []byte) error {
-	number, percent := strings.CutSuffix(strings.TrimSpace(string(text)), "%")
-	v, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
-	if percent {
-		v /= 100
-	}
+	v, err := units.ParseNumber(string(text))
 	if err != nil || !(v >= 0 && v < 1) { // refuses NaN, too
 		return fsapi.Errorf(fsapi.Invalid, "%q is not a probability such as 5%% or 0.05", text)
 	}
@@ -47,24 +43,38 @@ func (f *chance) UnmarshalText(text []byte) error {
 // flow is a rate that may be less than one byte per second.
 type flow float64
 
-// UnmarshalText reads a plain number, or a rate as units.Rate does.
-func (f *flow) UnmarshalText(text []byte) error {
-	if v, err := strconv.ParseFloat(string(text), 64); err == nil {
-		*f = flow(v)
-		return nil
+// parseFlow reads a plain number, or a rate.
+func parseFlow(text string) (flow, error) {
+	if v, err := units.ParseNumber(text); err == nil && !strings.Contains(text, "%") {
+		return flow(v), nil
 	}
-	var r units.Rate
-	err := r.UnmarshalText(text)
-	*f = flow(r)
-	return err
+	r, err := units.ParseRate(text)
+	return flow(r), err
 }
 
-// mappers read what flags and arguments hold in our way.
-func mappers() kong.Option {
+// mappers read what flags and arguments hold with the parsers of package units. They add to doubts what is probably a slip.
+func mappers(doubts *[]string) kong.Option {
+	doubted := func(doubt func(string) string, read kong.MapperFunc) kong.MapperFunc {
+		return func(ctx *kong.DecodeContext, target reflect.Value) error {
+			if d := doubt(ctx.Scan.Peek().String()); d != "" {
+				if ctx.Value.Flag != nil {
+					d = "--" + ctx.Value.Name + ": " + d
+				}
+				*doubts = append(*doubts, d)
+			}
+			return read(ctx, target)
+		}
+	}
 	return kong.OptionFunc(func(k *kong.Kong) error {
 		for _, o := range []kong.Option{
-			kong.TypeMapper(reflect.TypeFor[time.Duration](), kong.MapperFunc(durationValue)),
-			kong.KindMapper(reflect.String, kong.MapperFunc(stringValue)),
+			kong.TypeMapper(reflect.TypeFor[time.Duration](), parsed("time", units.ParseTime)),
+			kong.TypeMapper(reflect.TypeFor[float64](), parsed("number", units.ParseNumber)),
+			kong.TypeMapper(reflect.TypeFor[sizeFlag](), doubted(units.SizeDoubt, parsed("size", units.ParseSize))),
+			kong.TypeMapper(reflect.TypeFor[rateFlag](), doubted(units.RateDoubt, parsed("rate", units.ParseRate))),
+			kong.TypeMapper(reflect.TypeFor[flow](), doubted(units.RateDoubt, parsed("rate", parseFlow))),
+			kong.TypeMapper(reflect.TypeFor[bool](), boolMapper{}),
+			kong.NamedMapper("code", kong.MapperFunc(codeValue)),
+			kong.KindMapper(reflect.String, doubted(units.TimetableDoubt, stringValue)),
 			kong.NamedMapper("path", kong.MapperFunc(pathValue)),
 		} {
 			if err := o.Apply(k); err != nil {
@@ -81,24 +91,60 @@ func word(ctx *kong.DecodeContext, what string) (string, error) {
 	return t.String(), err
 }
 
-// durationValue reads a time as units.ParseTime does.
-func durationValue(ctx *kong.DecodeContext, target reflect.Value) error {
-	text, err := word(ctx, "time")
-	if err != nil {
+// parsed makes a mapper of a parser.
+func parsed[T any](what string, parse func(string) (T, error)) kong.MapperFunc {
+	return func(ctx *kong.DecodeContext, target reflect.Value) error {
+		text, err := word(ctx, what)
+		if err != nil {
+			return err
+		}
+		v, err := parse(text)
+		target.Set(reflect.ValueOf(v))
 		return err
 	}
-	d, err := units.ParseTime(text)
-	target.SetInt(int64(d))
+}
+
+// boolMapper reads --flag and --flag=VALUE.
+type boolMapper struct{}
+
+// IsBool implements kong.BoolMapper.
+func (boolMapper) IsBool() bool { return true }
+
+// Decode implements kong.Mapper.
+func (boolMapper) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
+	if ctx.Scan.Peek().Type == kong.FlagValueToken {
+		return parsed("true or false", units.ParseBool)(ctx, target)
+	}
+	target.SetBool(true)
+	return nil
+}
+
+// stringValue reads a text. Keywords, timetables and the URLs of buckets become canonical.
+func stringValue(ctx *kong.DecodeContext, target reflect.Value) error {
+	text, err := word(ctx, "string")
+	switch ctx.Value.Name {
+	case "alert-format", "door", "hash", "kind", "layer", "one-copy", "provider", "role", "tier":
+		text = units.Keyword(text)
+	case "bucket", "drive", "from", "history", "path", "to":
+		text = units.BucketURL(text)
+	case "rate-schedule":
+		text = units.CanonicalTimetable(text)
+	}
+	if ctx.Value.Enum != "" {
+		text = units.Keyword(text)
+	}
+	target.SetString(text)
 	return err
 }
 
-func stringValue(ctx *kong.DecodeContext, target reflect.Value) error {
-	text, err := word(ctx, "string")
-	if err != nil {
-		return err
+// codeValue reads a pairing code, whose groups may be separate arguments.
+func codeValue(ctx *kong.DecodeContext, target reflect.Value) error {
+	text, err := word(ctx, "code")
+	for err == nil && ctx.Scan.Peek().IsValue() && pairing.Continues(text, ctx.Scan.Peek().String()) {
+		text += ctx.Scan.Pop().String()
 	}
 	target.SetString(text)
-	return nil
+	return err
 }
 
 // pathValue reads a path of this machine and makes it absolute; "" stays, and "-",

@@ -51,6 +51,8 @@ type globals struct {
 	found *client.Client // once it was looked for
 	typed []typedFlag    // see advice
 
+	doubts []string // see confirmDoubts
+
 	behind bool // another strake started this one in the background
 	local  bool // the command takes a server that is not named for one on this machine, so it must not use a saved one
 }
@@ -179,10 +181,14 @@ func run(args []string) int {
 	c.ctx, c.end, c.out = ctx, end, newPrinter(c.JSON)
 	c.group, c.typed = selectedGroup(k), serverFlags(k)
 	c.behind = os.Getenv(behindEnv) != ""
+	if err := confirmDoubts(&c.globals, k); err != nil {
+		return exitCode(ctx, err)
+	}
+	respellNames(&c.globals, k)
 	if err := volumePaths(&c.globals, k.Selected()); err != nil {
 		return exitCode(ctx, err)
 	}
-	return exitCode(ctx, withCheck(k.Selected(), c.orLocked(k.Run(&c.globals))))
+	return exitCode(ctx, withCheck(k.Selected(), blameEnvironment(k, c.orLocked(k.Run(&c.globals)))))
 }
 
 func parse(args []string, options ...kong.Option) (*cli, *kong.Context, error) {
@@ -222,7 +228,7 @@ func newParser(c *cli, options ...kong.Option) (*kong.Kong, error) {
 		kong.Description("A file system on the disks, NAS and buckets that you own, which repairs itself."),
 		kong.Vars{"data": defaultData(), "version": "strake " + api.Version()},
 		kong.UsageOnError(),
-		mappers(),
+		mappers(&c.doubts),
 		kong.Help(printHelp),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 		kong.ExplicitGroups([]kong.Group{

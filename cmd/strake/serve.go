@@ -29,6 +29,7 @@ func (f configFlags) load(g *globals) (config.Config, error) {
 	if err != nil {
 		return cfg, err
 	}
+	printWarning(cfg.Warnings.Error())
 	cfg.FitMachine(memory.ReadMachine())
 	if cfg.Data.Dir == "" || g.Data != defaultData() {
 		cfg.Data.Dir = g.Data

@@ -13,7 +13,8 @@ import (
 func TestPersonName(t *testing.T) {
 	for typed, want := range map[string]string{
 		"Anna": "anna", " Jürgen  Maier ": "juergen-maier", "Ju\u0308rgen": "juergen", "Zoë": "zoe", "Rene\u0301": "rene", "O'Neil": "oneil",
-		"": "", "a/b": "", ".strake": "", "-x": "", "a*b": "", "李": "", "a name that is far too long to sign in with": "",
+		"李": "李", "Андрей": "андрей", "Андреи\u0306": "андрей", "ΝΊΚΟΣ": "νίκος", "प्रिया": "प्रिया", "Nguyễn": "nguyen", "Łukasz Žák": "lukasz-zak", "a\u202eb": "", "\u3164": "",
+		"": "", "a/b": "", ".strake": "", "-x": "", "a*b": "", "a name that is far too long to sign in with": "",
 	} {
 		if got, err := iam.PersonName(typed); got != want || (err == nil) != (want != "") {
 			t.Errorf("%q: %q, %v; want %q", typed, got, err, want)

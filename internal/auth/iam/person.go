@@ -3,8 +3,11 @@ package iam
 import (
 	"context"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 )
 
 // HomeBucket is the directory at the root of the default volume that has the private folders.
@@ -14,20 +17,26 @@ const HomeBucket = "home"
 // stored with the first person and not built in, so that earlier releases enforce it, too.
 const PrivateFolder = "private-folder"
 
-// maxPersonName bounds the name of a person, in bytes.
+// maxPersonName bounds the name of a person, in characters.
 const maxPersonName = 32
 
 // plainName writes a name as people type it in the characters that a user's name may have, as far as it can.
+// A Latin name loses its accents, so that every keyboard can type it. Any other keeps its letters, in normal form C.
 func plainName(typed string) string {
-	pairs := []string{"ä", "ae", "ö", "oe", "ü", "ue", "a\u0308", "ae", "o\u0308", "oe", "u\u0308", "ue", "ß", "ss", "æ", "ae", "ø", "oe", "œ", "oe", "'", "", "’", ""}
-	for _, letters := range strings.Fields("aàáâãåāăą cçćč dďđð eèéêëēėęě gğ iìíîïīı lľł nñńň oòóôõōő rř sśşšș tťţț uùúûūůű yýÿ zźżž") {
-		for _, c := range letters[1:] {
-			pairs = append(pairs, string(c), letters[:1])
-		}
+	name := strings.NewReplacer("'", "", "’", "", "\u200c", "", "\u200d", "", "·", " ", "・", " ").Replace(strings.ToLower(typed))
+	name = namekey.Normal(strings.Join(strings.Fields(name), "-"))
+	spellings := namekey.Spellings(name)
+	if latin := withoutAccents(spellings[len(spellings)-1]); utf8.RuneCountInString(latin) == len(latin) {
+		return latin
 	}
-	name := strings.NewReplacer(pairs...).Replace(strings.Join(strings.Fields(strings.ToLower(typed)), "-"))
+	return strings.TrimSuffix(strings.ReplaceAll(name+"-", "σ-", "ς-"), "-") // ToLower does not know the final sigma
+}
+
+// withoutAccents writes the Latin letters of a lower-case name in normal form D in ASCII.
+func withoutAccents(name string) string {
+	name = strings.NewReplacer("a\u0308", "ae", "o\u0308", "oe", "u\u0308", "ue", "ß", "ss", "æ", "ae", "ø", "oe", "œ", "oe", "đ", "d", "ð", "d", "ı", "i", "ł", "l").Replace(name)
 	return strings.Map(func(c rune) rune {
-		if c >= '\u0300' && c <= '\u036f' { // accents that follow their letter, as a Mac may send them
+		if c >= '\u0300' && c <= '\u036f' {
 			return -1
 		}
 		return c
@@ -37,13 +46,15 @@ func plainName(typed string) string {
 // PersonName is the user's name for a name as people type it: "Jürgen Maier" is juergen-maier. Both sign in.
 // fsapi.Invalid.
 func PersonName(typed string) (string, error) {
-	const lettersAndDigits = "abcdefghijklmnopqrstuvwxyz0123456789"
-	switch name := plainName(typed); {
+	name := plainName(typed)
+	first, _ := utf8.DecodeRuneInString(name)
+	forbidden := func(c rune) bool { return !namekey.Alphanumeric(c) && !strings.ContainsRune(".-_", c) }
+	switch {
 	case name == "":
 		return "", fsapi.Errorf(fsapi.Invalid, "give the person a name")
-	case strings.Trim(name, lettersAndDigits+".-_") != "" || strings.IndexByte(lettersAndDigits, name[0]) < 0 || strings.HasSuffix(name, "."):
-		return "", fsapi.Errorf(fsapi.Invalid, "%q cannot be a name to sign in with: write it in Latin letters and digits, with spaces, dots or hyphens between them", typed)
-	case len(name) > maxPersonName:
+	case strings.ContainsFunc(name, forbidden) || !unicode.In(first, unicode.L, unicode.Nd) || strings.HasSuffix(name, "."):
+		return "", fsapi.Errorf(fsapi.Invalid, "%q cannot be a name to sign in with: write it in letters and digits, with spaces, dots or hyphens between them", typed)
+	case utf8.RuneCountInString(name) > maxPersonName:
 		return "", fsapi.Errorf(fsapi.Invalid, "a name has at most %d characters", maxPersonName)
 	default:
 		return name, nil
@@ -65,10 +76,14 @@ func (t *Table) Find(typed string) string {
 
 func (s *state) meant(typed string) string {
 	_, isUser := s.users[typed]
-	if _, isKey := s.keys[typed]; isUser || isKey || len(typed) > 4*maxPersonName {
+	if _, isKey := s.keys[typed]; isUser || isKey || len(typed) > 12*maxPersonName {
 		return typed
 	}
-	return plainName(fromLatin1(typed))
+	typed = namekey.Find(s.users, fromLatin1(typed))
+	if _, ok := s.users[typed]; ok {
+		return typed
+	}
+	return plainName(typed)
 }
 
 // FreeName refuses a person's name that a user or an access key has, in whatever case: fsapi.Exist.

@@ -8,9 +8,11 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 )
 
 // Records keep what is known of users: the settings of the metadata. Put and delete return
@@ -251,9 +253,9 @@ func (t *Table) drop(ctx context.Context, name string) error {
 
 // checkName refuses names that do not fit into ARNs, Basic credentials and paths.
 func checkName(what, name string) error {
-	ok := name != "" && len(name) <= 64 && name != "." && name != ".."
+	ok := name != "" && utf8.RuneCountInString(name) <= 64 && len(name) <= fsapi.MaxName && name != "." && name != ".."
 	for _, c := range name {
-		ok = ok && inName(c)
+		ok = ok && (inName(c) || namekey.Alphanumeric(c))
 	}
 	if !ok {
 		return fsapi.Errorf(fsapi.Invalid, "the name %q of a %s: give 1 to 64 letters, digits and + = , . @ _ -", name, what)
@@ -398,6 +400,7 @@ func (t *Table) DeleteUser(ctx context.Context, name string) error {
 func (t *Table) CreateGroup(ctx context.Context, g Group) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
+	g.Name = namekey.Normal(g.Name)
 	if err := checkName("group", g.Name); err != nil {
 		return err
 	}

@@ -89,17 +89,7 @@ func (c Code) Text() string {
 // Parse reads a code in any case, with or without dashes and spaces, and with O for 0 and I or L for 1.
 // fsapi.Invalid for a typing mistake; the error does not repeat the code.
 func Parse(typed string) (Code, error) {
-	text := strings.Map(func(r rune) rune {
-		switch r = unicode.ToUpper(r); {
-		case unicode.IsSpace(r) || unicode.Is(unicode.Dash, r):
-			return -1
-		case r == 'O':
-			return '0'
-		case r == 'I' || r == 'L':
-			return '1'
-		}
-		return r
-	}, typed)
+	text := symbols(typed)
 	for _, r := range text {
 		if !strings.ContainsRune(alphabet, r) {
 			return Code{}, fsapi.Errorf(fsapi.Invalid, "a pairing code has no %q: compare it with the one that 'strake pair' or the console shows", r)
@@ -112,6 +102,26 @@ func Parse(typed string) (Code, error) {
 		return Code{}, fsapi.Errorf(fsapi.Invalid, "the pairing code has a typing mistake: compare it with the one that 'strake pair' or the console shows")
 	}
 	return Code{text[:secretLen], text[secretLen : secretLen+tagLen]}, nil
+}
+
+// symbols returns a typed code without separators, and with look-alikes replaced.
+func symbols(typed string) string {
+	return strings.Map(func(r rune) rune {
+		switch r = unicode.ToUpper(r); {
+		case unicode.IsSpace(r) || unicode.In(r, unicode.Dash, unicode.Cf):
+			return -1
+		case r == 'O':
+			return '0'
+		case r == 'I' || r == 'L':
+			return '1'
+		}
+		return r
+	}, typed)
+}
+
+// Continues reports whether the word next is a further part of a code that begins with typed, and not an address.
+func Continues(typed, next string) bool {
+	return len(symbols(typed)) < codeLen && len(symbols(next)) <= codeLen-groupLen && !strings.ContainsAny(next, ".:")
 }
 
 // Proves reports whether the code was made by the server that has an identity.

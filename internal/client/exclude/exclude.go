@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"unicode"
 
 	"github.com/strakefs/strake/internal/core/textfile"
 )
@@ -23,6 +24,9 @@ const maxFileSize = 64 << 20
 // Match is safe for concurrent use, but not during Add or AddFrom.
 type List struct {
 	rules []rule
+
+	// Warn, if set, is called by AddFrom for each line that is valid but probably a slip. Lines count from 1.
+	Warn func(line int, text string)
 }
 
 // Add appends a rule, as rsync's --exclude does. The prefix "+ " makes it include
@@ -68,6 +72,9 @@ func (l *List) AddFrom(r io.Reader) error {
 		}
 		if err := next.Add(line); err != nil {
 			return fmt.Errorf("line %d: %w", number, err)
+		}
+		if trimmed := strings.TrimRightFunc(line, unicode.IsSpace); l.Warn != nil && trimmed != line && trimmed != "" {
+			l.Warn(number, fmt.Sprintf("%q has trailing white space, so it matches only names that end with it: remove it, or write [ ] for a space", line))
 		}
 	}
 	*l = next

@@ -28,6 +28,7 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
@@ -57,7 +58,7 @@ type endpoint struct {
 }
 
 func newEndpoint(role string, s Server, roots *x509.CertPool, connections int) (*endpoint, error) {
-	u, err := url.Parse(s.URL)
+	u, err := url.Parse(units.Endpoint(s.URL))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
 		return nil, fsapi.Errorf(fsapi.Invalid, "write the address of %s as https://HOST:PORT or http://HOST:PORT, without keys or a path", role)
 	}

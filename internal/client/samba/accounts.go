@@ -50,7 +50,7 @@ const accountComment = "Strake SMB user "
 var (
 	accountName = regexp.MustCompile(`^strake-[0-9a-f]{12}$`)
 	// userName is what SMB clients send unchanged, and the username map takes literally.
-	userName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]*$`)
+	userName = regexp.MustCompile(`^[\pL\p{Nd}_][\pL\pM\p{Nd}._-]*$`)
 	ntHash   = regexp.MustCompile(`^[0-9A-Fa-f]{32}$`)
 )
 

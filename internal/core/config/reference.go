@@ -68,11 +68,7 @@ This holds for the file, and for flags, policies and REST, too. You can type bac
 
 | value | is written as |
 |---|---|
-| size | ` + "`512`" + `, ` + "`64k`" + `, ` + "`16 MB`" + `, ` + "`1.5GiB`" + `. K, M, G, T, P and E are powers of 1024, with or without ` + "`B`" + ` or ` + "`iB`" + ` |
-| rate | a size for each second: ` + "`50MB`" + ` or ` + "`50 MB/s`" + ` |
-| time | ` + "`90m`" + `, ` + "`1.5h`" + `, ` + "`1d12h`" + `, ` + "`30 days`" + `, ` + "`2w`" + `, ` + "`1y`" + ` (365 days). Months are refused, because they differ in length |
-| moment | ` + "`2027-01-31`" + `, ` + "`2027-01-31 15:04`" + ` (local time), or ` + "`2027-01-31T15:04:00Z`" + ` |
-
+` + valueSyntax + `
 Only in the file:
 
 | value | is written as |
@@ -127,3 +123,21 @@ func (s section) fallback(i int) string {
 		return fmt.Sprintf("`%v`", v)
 	}
 }
+
+// valueSyntax is the part of the reference that says how values are written.
+const valueSyntax = "| size | `512`, `64k`, `16 MB`, `1.5GiB`, `1,5 GB`. K, M, G, T, P and E are powers of 1024, with or without `B` or `iB`. `1,500 GB` is refused as ambiguous |\n" +
+	"| rate | bytes: `50MB`, `50 MB/s`, `50MBps`. Bits, in powers of 1000: `100 Mbit/s`, `100Mbps`. Strake prints bytes |\n" +
+	"| time | `90m`, `1,5h`, `1D12H`, `30 days`, `2w`, `1y` (365 days). Months are refused, because they differ in length, and so is `1M`, which may be a minute or a month |\n" +
+	"| moment | `2027-01-31`, `2027-01-31 15:04` (local time), or `2027-01-31T15:04:00Z` |\n" +
+	"| fraction | `0.05`, `0,05`, `5%` |\n" +
+	"| switch | `true`, `yes`, `on`; `false`, `no`, `off` |\n" +
+	"| storage policy | `copies=hot:2,cold:1 trash=30d`, in any letter case. `copies=2+1` means `copies=hot:2+1` |\n" +
+	"| endpoint | `s3.example.org:9000` means `https://s3.example.org:9000`. Only a Strake server and an emulator of `gs://` default to `http://` |\n" +
+	"| name | letters of any script, with accents in either Unicode normal form. Nodes, S3 buckets and Docker volumes need ASCII names |\n\n" +
+	"Some valid values are probably slips:\n\n" +
+	"| value | means | write instead |\n" +
+	"|---|---|---|\n" +
+	"| a size or rate below 65536 without a unit, such as `50` | 50 bytes | `50GB` or `50B` |\n" +
+	"| a rate of `100Mb/s` or `100mb` | 100 MiB per second | `100MB/s` or `100Mbit/s` |\n" +
+	"| `1.500 GB` | 1.5 GiB | `1500 GB` or `1.5 GB` |\n\n" +
+	"On a terminal, a command asks before it uses one. A script, `strake config check` and a starting server print a warning and go on. The console refuses them.\n"

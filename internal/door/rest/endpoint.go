@@ -20,6 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/textfile"
+	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
@@ -215,7 +216,7 @@ func decodeRequest(r *http.Request, req any) error {
 	}
 	if err == nil {
 		err = httpdoor.ParseJSON(r.Context(), body, func() error {
-			plain, err := expandQuantities(body, reflect.TypeOf(req).Elem())
+			plain, err := expandQuantities(body, reflect.TypeOf(req).Elem(), r.Header.Get(consoleHeader) != "")
 			if err != nil {
 				return err
 			}
@@ -227,8 +228,11 @@ func decodeRequest(r *http.Request, req any) error {
 			return textfile.JSONError(body, 0, err)
 		})
 	}
+	if fsapi.FieldOf(err) != "" { // a form shows it at the field
+		return err
+	}
 	if err != nil && !errors.Is(err, io.EOF) { // no body: all defaults
-		return fsapi.InField(fsapi.FieldOf(err), fsapi.Errorf(fsapi.Invalid, "request body is not what %s %s takes: %v", r.Method, r.URL.Path, err))
+		return fsapi.Errorf(fsapi.Invalid, "request body is not what %s %s takes: %v", r.Method, r.URL.Path, err)
 	}
 	return mergeQuery(r, reflect.ValueOf(req).Elem())
 }
@@ -315,7 +319,7 @@ func jsonName(f reflect.StructField) string {
 
 func setField(f reflect.Value, s string) error {
 	if f.Type() == reflect.TypeFor[time.Time]() {
-		t, err := time.Parse(time.RFC3339, s)
+		t, err := units.ParseMoment(s, time.Local)
 		f.Set(reflect.ValueOf(t))
 		return err
 	}
@@ -333,7 +337,7 @@ func setField(f reflect.Value, s string) error {
 			f.SetBool(true)
 			return nil
 		}
-		b, err := strconv.ParseBool(s)
+		b, err := units.ParseBool(s)
 		f.SetBool(b)
 		return err
 	case reflect.Int, reflect.Int64:
@@ -341,7 +345,7 @@ func setField(f reflect.Value, s string) error {
 		f.SetInt(n)
 		return err
 	case reflect.Float64:
-		n, err := strconv.ParseFloat(s, 64)
+		n, err := units.ParseNumber(s)
 		f.SetFloat(n)
 		return err
 	case reflect.Uint32, reflect.Uint64:

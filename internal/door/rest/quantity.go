@@ -24,17 +24,30 @@ func parseQuantity(f reflect.StructField, text string) (n int64, ok bool, err er
 	case f.Tag.Get("unit") != "bytes":
 		return 0, false, nil
 	case jsonName(f) == "rate":
-		var r units.Rate
-		err := r.UnmarshalText([]byte(text))
+		r, err := units.ParseRate(text)
 		return int64(r), true, err
 	}
 	s, err := units.ParseSize(text)
 	return int64(s), true, err
 }
 
+// consoleHeader comes with every request of the console's pages.
+const consoleHeader = "Strake-Csrf"
+
+// quantityDoubt explains why a value that parseQuantity accepts is probably a slip; "" if it is not.
+func quantityDoubt(f reflect.StructField, text string) string {
+	switch {
+	case f.Tag.Get("unit") != "bytes":
+		return ""
+	case jsonName(f) == "rate":
+		return units.RateDoubt(text)
+	}
+	return units.SizeDoubt(text)
+}
+
 // expandQuantities rewrites the strings with units in a JSON object as numbers, for the size and duration fields of t.
-// It leaves malformed JSON for the decoder to reject.
-func expandQuantities(body []byte, t reflect.Type) ([]byte, error) {
+// It leaves malformed JSON for the decoder to reject. If attended, a person can correct a probable slip, so it is refused.
+func expandQuantities(body []byte, t reflect.Type, attended bool) ([]byte, error) {
 	if t.Kind() != reflect.Struct {
 		return body, nil
 	}
@@ -57,6 +70,9 @@ func expandQuantities(body []byte, t reflect.Type) ([]byte, error) {
 		n, _, err := parseQuantity(f, text)
 		if err != nil {
 			return nil, fsapi.InField(jsonName(f), err)
+		}
+		if doubt := quantityDoubt(f, text); attended && doubt != "" {
+			return nil, fsapi.InField(jsonName(f), fsapi.Errorf(fsapi.Invalid, "%s", doubt))
 		}
 		doc[jsonName(f)], _ = json.Marshal(n) // a number cannot fail
 		changed = true

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/ops/grants"
 	"github.com/strakefs/strake/internal/store/tokens"
@@ -85,6 +86,7 @@ func (h *userAdmin) showUser(_ context.Context, req api.Named) (api.User, error)
 }
 
 func (h *userAdmin) createUser(ctx context.Context, req api.UserCreate) (out api.UserCreated, err error) {
+	req.Name = namekey.Normal(req.Name)
 	u := iam.User{Name: req.Name, Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid()), Groups: with(nil, req.Groups, nil), Policies: with(nil, req.Policies, nil)}
 	if req.UID != nil {
 		u.Uid = *req.UID

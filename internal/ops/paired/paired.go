@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/ops/grants"
@@ -131,7 +132,8 @@ func (a *API) mayAdd(user string) error {
 }
 
 func checkName(name string) error {
-	if n := utf8.RuneCountInString(name); strings.TrimSpace(name) == "" || n > maxName || inert.Line(name) != name {
+	visible := strings.NewReplacer("\u200c", "", "\u200d", "").Replace(name) // Persian and Indic spelling needs these joiners
+	if n := utf8.RuneCountInString(name); strings.TrimSpace(visible) == "" || n > maxName || inert.Line(visible) != visible {
 		return fsapi.InField("name", fsapi.Errorf(fsapi.Invalid, "name the device with 1 to %d printable characters, such as \"Anna's phone\"", maxName))
 	}
 	return nil
@@ -209,7 +211,7 @@ func find(all []api.PairedDevice, name string) (found api.PairedDevice, err erro
 		if d.ID == name {
 			return d, nil
 		}
-		if d.Name == name {
+		if namekey.Normal(d.Name) == namekey.Normal(name) {
 			found, same = d, append(same, d.ID+" of "+d.User)
 		}
 	}

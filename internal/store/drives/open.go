@@ -97,8 +97,9 @@ func (m *Manager) plan(ctx context.Context, req api.DriveAdd) (meta.DriveRecord,
 	return rec, nil
 }
 
-// check validates a drive's record, and fills in its kind.
+// check validates a drive's record, puts typed values into the form that older nodes read, and fills in its kind.
 func (m *Manager) check(rec *meta.DriveRecord) error {
+	rec.Tier, rec.Where, rec.RateSchedule = units.Keyword(rec.Tier), units.BucketURL(rec.Where), units.CanonicalTimetable(rec.RateSchedule)
 	if _, err := units.ParseTimetable(rec.RateSchedule); err != nil {
 		return fsapi.Errorf(fsapi.Invalid, "drive %s: rate schedule: %v", rec.Name, err)
 	}

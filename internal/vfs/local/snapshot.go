@@ -3,10 +3,12 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -26,9 +28,14 @@ func (fs *FS) Snapshots(ctx context.Context) ([]vfs.Snapshot, error) {
 	return list, nil
 }
 
-// Snapshot returns the snapshot with a name, or fsapi.NotExist.
+// Snapshot returns the snapshot with a name, in either Unicode normal form, or fsapi.NotExist.
 func (fs *FS) Snapshot(ctx context.Context, name string) (vfs.Snapshot, error) {
 	s, err := fs.o.Meta.SnapshotByName(ctx, fs.vol, name)
+	for _, spelling := range namekey.Spellings(name)[1:] {
+		if errors.Is(err, fsapi.NotExist) {
+			s, err = fs.o.Meta.SnapshotByName(ctx, fs.vol, spelling)
+		}
+	}
 	return vfs.Snapshot(s), err
 }
 
@@ -52,6 +59,9 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	}
 	if err := fs.Syncfs(ctx); err != nil {
 		return vfs.Snapshot{}, err
+	}
+	if twin, err := fs.Snapshot(ctx, s.Name); err == nil && !s.Auto {
+		s.Name = twin.Name // which is refused as taken
 	}
 	created, err := fs.o.Meta.CreateSnapshot(ctx, fs.vol, meta.Snapshot{Name: s.Name, Until: s.Until, Auto: s.Auto})
 	if err == nil {
@@ -80,7 +90,7 @@ func (fs *FS) DeleteSnapshot(ctx context.Context, c *fsapi.Cred, name string) er
 		return err
 	}
 	fs.notify(fsapi.Change{
-		Kind: fsapi.ChangeRemove, Ino: snapIno(s.ID, fsapi.RootIno), Dir: snapshotsDirIno, Name: name,
+		Kind: fsapi.ChangeRemove, Ino: snapIno(s.ID, fsapi.RootIno), Dir: snapshotsDirIno, Name: s.Name,
 		Type: fsapi.TypeDirectory, Door: c.Door.Name,
 	})
 	fs.reclaimer.wakeReclaim()

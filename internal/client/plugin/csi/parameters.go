@@ -124,7 +124,7 @@ func readPolicy(keys map[string]string, names []string) (string, error) {
 		if !slices.Contains(policy.Keys(), name) {
 			return "", fsapi.Errorf(fsapi.Invalid, "there is no parameter %s: there are %s", name, strings.Join(names, ", "))
 		}
-		if strings.ContainsFunc(v, unicode.IsSpace) {
+		if i := strings.IndexFunc(v, unicode.IsSpace); i >= 0 && strings.Contains(v[i:], "=") { // it could set another key
 			return "", fsapi.Errorf(fsapi.Invalid, "parameter %s=%q: write it without blanks", name, v)
 		}
 		parts = append(parts, name+"="+v)

@@ -1,0 +1,87 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/namekey"
+)
+
+// confirmDoubts warns of values that are probably slips. A person is asked whether to use them; a script goes on.
+func confirmDoubts(g *globals, k *kong.Context) error {
+	printWarning(strings.Join(g.doubts, "\n"))
+	yes := slices.ContainsFunc(k.Flags(), func(f *kong.Flag) bool { return f.Name == "yes" && !f.Target.IsZero() })
+	if len(g.doubts) > 0 && !yes && attended(g) && !agrees(g, "Use it anyway?") {
+		return errors.New("nothing was changed")
+	}
+	return nil
+}
+
+// nameLists are the collections under /v1/admin, by the command or flag that takes one of their names.
+var nameLists = map[string]string{"volume": "volumes", "drive": "drives", "group": "groups", "no-group": "groups", "token": "tokens"}
+
+// respellNames replaces a name by the stored one that looks the same, but is in another Unicode normal form. The server
+// compares these names exactly, because rights are granted by them.
+func respellNames(g *globals, k *kong.Context) {
+	if slices.ContainsFunc(k.Flags(), func(f *kong.Flag) bool { return f.Name == "config" }) { // the command needs no server
+		return
+	}
+	noun, _, _ := strings.Cut(k.Command(), " ")
+	for _, p := range k.Path {
+		switch {
+		case p.Flag != nil && p.Flag.Name != "token":
+			respellName(g, nameLists[p.Flag.Name], p.Flag.Target)
+		case p.Positional != nil && p.Positional.Name == "name":
+			respellName(g, nameLists[noun], p.Positional.Target)
+		}
+	}
+}
+
+func respellName(g *globals, list string, v reflect.Value) {
+	if v.Kind() == reflect.Slice {
+		for i := range v.Len() {
+			respellName(g, list, v.Index(i))
+		}
+	}
+	if list == "" || v.Kind() != reflect.String || len(namekey.Spellings(v.String())) == 1 {
+		return
+	}
+	type lists struct{ Volumes, Drives, Groups, Tokens []struct{ Name string } }
+	all, _ := client.Call[lists](g.ctx, g.client(), "GET", "/v1/admin/"+list, nil) // without it, the name stays as typed
+	stored := map[string]bool{}
+	for _, one := range slices.Concat(all.Volumes, all.Drives, all.Groups, all.Tokens) {
+		stored[one.Name] = true
+	}
+	v.SetString(namekey.Find(stored, v.String()))
+}
+
+// blameEnvironment names the variable in an error that objects to a flag whose value came from the environment.
+func blameEnvironment(k *kong.Context, err error) error {
+	for _, f := range k.Flags() {
+		typed := slices.ContainsFunc(k.Path, func(p *kong.Path) bool { return p.Flag == f })
+		if err == nil || typed || len(f.Envs) == 0 || os.Getenv(f.Envs[0]) == "" || strings.Contains(err.Error(), f.Envs[0]) {
+			continue
+		}
+		objection := regexp.MustCompile(`(^|without |leave out |work with )--` + f.Name + `($|[^-\w])`)
+		if text := objection.ReplaceAllString(err.Error(), "${1}"+f.Envs[0]+"${2}"); text != err.Error() {
+			err = rewordedError{text, err}
+		}
+	}
+	return err
+}
+
+// rewordedError has the kind and exit code of its cause, but another text.
+type rewordedError struct {
+	text  string
+	cause error
+}
+
+func (e rewordedError) Error() string { return e.text }
+func (e rewordedError) Unwrap() error { return e.cause }
