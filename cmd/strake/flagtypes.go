@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"reflect"
 	"strings"
 	"time"
@@ -67,11 +68,11 @@ func mappers(doubts *[]string) kong.Option {
 	}
 	return kong.OptionFunc(func(k *kong.Kong) error {
 		for _, o := range []kong.Option{
-			kong.TypeMapper(reflect.TypeFor[time.Duration](), parsed("time", units.ParseTime)),
-			kong.TypeMapper(reflect.TypeFor[float64](), parsed("number", units.ParseNumber)),
-			kong.TypeMapper(reflect.TypeFor[sizeFlag](), doubted(units.SizeDoubt, parsed("size", units.ParseSize))),
-			kong.TypeMapper(reflect.TypeFor[rateFlag](), doubted(units.RateDoubt, parsed("rate", units.ParseRate))),
-			kong.TypeMapper(reflect.TypeFor[flow](), doubted(units.RateDoubt, parsed("rate", parseFlow))),
+			typeMapper[time.Duration](parsed("time", units.ParseTime)),
+			typeMapper[float64](parsed("number", units.ParseNumber)),
+			typeMapper[sizeFlag](doubted(units.SizeDoubt, parsed("size", units.ParseSize))),
+			typeMapper[rateFlag](doubted(units.RateDoubt, parsed("rate", units.ParseRate))),
+			typeMapper[flow](doubted(units.RateDoubt, parsed("rate", parseFlow))),
 			kong.TypeMapper(reflect.TypeFor[bool](), boolMapper{}),
 			kong.NamedMapper("code", kong.MapperFunc(codeValue)),
 			kong.KindMapper(reflect.String, doubted(units.TimetableDoubt, stringValue)),
@@ -89,6 +90,14 @@ func mappers(doubts *[]string) kong.Option {
 func word(ctx *kong.DecodeContext, what string) (string, error) {
 	t, err := ctx.Scan.PopValue(what)
 	return t.String(), err
+}
+
+// typeMapper registers a mapper for T and *T. For the pointer, kong would prefer its UnmarshalText.
+func typeMapper[T any](read kong.MapperFunc) kong.Option {
+	indirect := kong.MapperFunc(func(ctx *kong.DecodeContext, target reflect.Value) error { return read(ctx, reflect.Indirect(target)) })
+	return kong.OptionFunc(func(k *kong.Kong) error {
+		return errors.Join(kong.TypeMapper(reflect.TypeFor[T](), read).Apply(k), kong.TypeMapper(reflect.TypeFor[*T](), indirect).Apply(k))
+	})
 }
 
 // parsed makes a mapper of a parser.

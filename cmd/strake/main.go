@@ -173,7 +173,7 @@ func run(args []string) int {
 	args = habits(respell(args))
 	c, k, err := parse(args, ignoreUnnamedCommands(args))
 	if err != nil {
-		c, k, err = parse(args) // the message may suggest any command
+		c, k, err = parse(joinUnits(args)) // the message may suggest any command
 	}
 	if err != nil {
 		return usage(onTerminal(os.Stderr), err)

@@ -54,12 +54,13 @@ func (f *copyFlags) options(remove bool) (transfer.Options, error) {
 }
 
 func addPatterns(list *exclude.List, file string) error {
+	list.Warn = func(line int, text string) { printWarning(fmt.Sprintf("%s: line %d: %s", printable(file), line, text)) }
 	if file == "-" {
 		return list.AddFrom(os.Stdin)
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return err
+		return errors.Unwrap(err) // the caller names the file
 	}
 	defer f.Close()
 	return list.AddFrom(f)

@@ -12,7 +12,21 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/namekey"
+	"github.com/strakefs/strake/internal/core/units"
 )
+
+// joinUnits makes one argument of a number and its unit, as in --quota 1,5 GB. It is for a command line that is not valid as it is.
+func joinUnits(args []string) (joined []string) {
+	number := regexp.MustCompile(`^(--[a-z-]+=)?\d[\d.,]*$`)
+	for i, a := range args {
+		if i > 0 && number.MatchString(args[i-1]) && units.IsUnit(a) {
+			joined[len(joined)-1] += " " + a
+		} else {
+			joined = append(joined, a)
+		}
+	}
+	return joined
+}
 
 // confirmDoubts warns of values that are probably slips. A person is asked whether to use them; a script goes on.
 func confirmDoubts(g *globals, k *kong.Context) error {

@@ -157,6 +157,9 @@ func TestUsersFollow(t *testing.T) {
 	h.await(user+"%not theirs", "strake", "ls", "NT_STATUS_LOGON_FAILURE")
 	h.await(user+"%theirs", "strake", "ls", "tree connect failed")
 
+	h.run("user", "add", "Андрей", h.password("his own secret"))
+	h.await("Андрей%his own secret", "strake", `cd home\андрей; put `+file+` letter; ls letter`, " 10 ")
+
 	// Samba sees that two users have the same file open.
 	h.run("user", "set", "bob", "--policy", "readwrite")
 	open := h.connect(anna)

@@ -120,7 +120,7 @@ func (w *password) open(_ context.Context, params, sealed, bind []byte) ([]byte,
 			return seed, nil
 		}
 	}
-	return nil, fsapi.Errorf(fsapi.Unauthorized, "keyring: wrong password: give the one this store was made with or the one set last with `strake key passwd`")
+	return nil, fsapi.Errorf(fsapi.Unauthorized, "wrong password: give the one this store was made with or the one set last with `strake key passwd`")
 }
 
 // passwordParamsOf are the parameters of a new password's wrapping, with a new salt.

@@ -66,7 +66,7 @@ func (w recoveryWrapper) Wrap(_ context.Context, secret, bind []byte) ([]byte, e
 func (w recoveryWrapper) Unwrap(_ context.Context, sealed, bind []byte) ([]byte, error) {
 	secret, ok := openLocal(w.kek(), sealed, bind, nil)
 	if !ok {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "keyring: it was wrapped with another recovery key")
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "it was wrapped with another recovery key")
 	}
 	return secret, nil
 }

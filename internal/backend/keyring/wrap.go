@@ -113,6 +113,9 @@ func (h *header) unlock(ctx context.Context, keks []KEK) (*lock, error) {
 	if len(errs) == 0 {
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "keyring: it is wrapped with %s, and none of these was given", h.names())
 	}
+	if len(errs) == 1 && len(h.wraps) == 1 && h.wraps[0].kind == KindPassword {
+		return nil, errs[0]
+	}
 	return nil, fsapi.Wrap(kind, errors.Join(errs...), "keyring: it is wrapped with "+h.names()+", and nothing given opens it")
 }
 

@@ -30,7 +30,7 @@ func listen(door string, c *config.Config) (net.Listener, error) {
 		}
 		where = "127.0.0.1:0"
 	}
-	if door == "rest" && c.OriginOf("rest.listen") != config.FromShared {
+	if door == "rest" && c.OriginOf("rest.listen") != config.FromShared && c.OriginOf("rest.listen") != config.FromFile {
 		advice = "give another with --listen, such as 127.0.0.1:0 for any free port"
 	}
 	return ListenTCP(door+".listen", where, advice)

@@ -367,7 +367,7 @@ type Tiering struct {
 	ColdLow         float64       `toml:"cold_low" doc:"low for tier cold."`
 	RecencyWeight   float64       `toml:"recency_weight" doc:"The lowest score is evicted first: recency_weight / seconds since the last access + frequency_weight × accesses in 30 days."`
 	FrequencyWeight float64       `toml:"frequency_weight" doc:"See recency_weight."`
-	MinAge          time.Duration `toml:"min_age" doc:"Younger segments are not evicted."`
+	MinAge          time.Duration `toml:"min_age" doc:"Younger segments are evicted only from a drive that is full."`
 	PromoteReads    int           `toml:"promote_reads" doc:"This many accesses within promote_window promote a segment to the tier again."`
 	PromoteWindow   time.Duration `toml:"promote_window" doc:"See promote_reads."`
 	PromoteApart    time.Duration `toml:"promote_apart" doc:"Reads within this time count as one access, so reading a file once promotes nothing."`

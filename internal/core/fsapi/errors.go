@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/inert"
@@ -92,7 +93,8 @@ type Error struct {
 	msgHasCause bool // Msg includes Err's text
 }
 
-// Error is "message: cause", or the kind's text where there is no message. A prefix that the cause has too is given once.
+// Error is "message: cause", or the kind's text where there is no message. A prefix that the cause has too is given once,
+// also where it ends a path, as in "/data/keyring: keyring: damaged".
 func (e *Error) Error() string {
 	msg := e.Msg
 	if msg == "" {
@@ -101,8 +103,8 @@ func (e *Error) Error() string {
 	if e.Err != nil && !e.msgHasCause {
 		msg += ": " + e.Err.Error()
 	}
-	if prefix, rest, _ := strings.Cut(msg, ": "); e.Err != nil && strings.HasPrefix(rest, prefix+": ") {
-		return rest
+	if prefix, rest, ok := strings.Cut(msg, ": "); ok && e.Err != nil {
+		return prefix + ": " + strings.TrimPrefix(strings.TrimPrefix(rest, prefix+": "), path.Base(prefix)+": ")
 	}
 	return msg
 }

@@ -135,7 +135,7 @@ func continues(before, field string) bool {
 	case strings.Contains(marks, end) || strings.Contains(marks, start):
 		return true
 	case strings.Contains(digits, end):
-		return isUnit(name[:strings.IndexAny(name+",", marks)])
+		return units.IsUnit(name[:strings.IndexAny(name+",", marks+"/")])
 	}
 	return strings.Contains(digits, start) // as in "1d 12h"
 }
@@ -150,12 +150,6 @@ func lowerValue(value string) string {
 		previous = r
 		return r
 	}, value)
-}
-
-func isUnit(s string) bool {
-	_, size := units.ParseSize("1" + s)
-	_, time := units.ParseTime("1" + s)
-	return (size == nil || time == nil) && !strings.ContainsAny(s[:1], "0123456789.")
 }
 
 func find(name string) (*key, error) {

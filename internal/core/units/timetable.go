@@ -56,7 +56,7 @@ func ParseTimetable(text string) (Timetable, error) {
 	}
 	var t Timetable
 	taken := map[int]string{}
-	for entry := range strings.FieldsSeq(text) {
+	for _, entry := range splitEntries(text) {
 		minutes, rates, err := parseEntry(entry)
 		if err != nil {
 			return Timetable{}, fmt.Errorf("entry %q: %w", entry, err)
@@ -71,6 +71,18 @@ func ParseTimetable(text string) (Timetable, error) {
 	}
 	slices.SortFunc(t.slots, func(a, b slot) int { return cmp.Compare(a.minute, b.minute) })
 	return t, nil
+}
+
+// splitEntries splits a timetable at white space, but not between a number and its unit.
+func splitEntries(text string) (entries []string) {
+	for field := range strings.FieldsSeq(text) {
+		if unit, _, _ := strings.Cut(field, ":"); len(entries) > 0 && IsUnit(unit) {
+			entries[len(entries)-1] += field
+		} else {
+			entries = append(entries, field)
+		}
+	}
+	return entries
 }
 
 // CanonicalTimetable rewrites the rates of a valid timetable that older releases cannot read, such as bits, as bytes.
@@ -104,7 +116,7 @@ func TimetableDoubt(text string) (doubt string) {
 
 // mapRates replaces each rate of a valid timetable. The text keeps its spacing unless a rate changes.
 func mapRates(text string, replace func(string) string) string {
-	entries := strings.Fields(text)
+	entries := splitEntries(text)
 	for i, entry := range entries {
 		when, both, _ := strings.Cut(entry, ",")
 		rates := strings.Split(both, ":")

@@ -45,7 +45,7 @@ func TestCanonicalForms(t *testing.T) {
 		{MailServer, "mail:587", "smtp://mail:587"}, {MailServer, "mail:465", "smtps://mail:465"}, {MailServer, "mail", "smtps://mail"}, {MailServer, "smtp://mail", "smtp://mail"},
 		{BucketURL, "s3://b?endpoint=nas:9000&path-style=Yes&part-size=8M", "s3://b?endpoint=https://nas:9000&path-style=true&part-size=8388608"},
 		{BucketURL, "s3://b?region=x&endpoint=http%3A%2F%2Fnas", "s3://b?region=x&endpoint=http%3A%2F%2Fnas"}, {BucketURL, "/a?endpoint=b", "/a?endpoint=b"},
-		{CanonicalTimetable, "08:00,512k/s  23:00,OFF", "08:00,512k/s  23:00,OFF"}, {CanonicalTimetable, "08:00,8Mbps:1,5M 23:00,off", "08:00,1000000B:1536KiB 23:00,off"},
+		{CanonicalTimetable, "08:00,512k/s  23:00,OFF", "08:00,512k/s  23:00,OFF"}, {CanonicalTimetable, "08:00,8 Mbps:1,5 M 23:00,off", "08:00,1000000B:1536KiB 23:00,off"},
 	} {
 		if got := c.canonical(c.text); got != c.want {
 			t.Errorf("%q becomes %q, want %q", c.text, got, c.want)

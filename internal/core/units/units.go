@@ -62,6 +62,14 @@ func quantity(text string) (n *big.Rat, unit string, ok bool) {
 	return n, strings.TrimSpace(unit), ok
 }
 
+// IsUnit reports whether a word is the unit of a size, a rate or a time, and so belongs to a number before it.
+func IsUnit(word string) bool {
+	_, notRate := ParseRate("8" + word)
+	_, notSize := ParseSize("1" + word)
+	_, notTime := ParseTime("1" + word)
+	return word != "" && !strings.Contains(digits+".,/", word[:1]) && (notRate == nil || notSize == nil || notTime == nil)
+}
+
 // hint is what is wrong with many texts, whatever they stand for: signs and the
 // marks that some countries put into numbers.
 func hint(text string) string {
