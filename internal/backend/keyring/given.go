@@ -23,11 +23,11 @@ func (givenKey) seal(context.Context, []byte, []byte) (params, sealed []byte, er
 func (w givenKey) open(_ context.Context, params, sealed, bind []byte) ([]byte, error) {
 	key := parseKey(w.content)
 	if key == nil {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "keyring: the key file does not have %d bytes, nor as many in hexadecimal or base64", keyLen)
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the key file does not have %d bytes, nor as many in hexadecimal or base64", keyLen)
 	}
 	seed, ok := openLocal(key, sealed, bind, params)
 	if !ok {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "keyring: the key file is another key (fingerprint %x) than the one that wraps the keyring (%x)", fingerprint(key), params)
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the key file is another key (fingerprint %x) than the one that wraps the keyring (%x)", fingerprint(key), params)
 	}
 	return seed, nil
 }

@@ -242,7 +242,7 @@ func (w *asked) open(ctx context.Context, params, sealed, bind []byte) (seed []b
 			return nil, err
 		}
 	}
-	return nil, fsapi.Errorf(fsapi.Unauthorized, "keyring: a wrong password was given %d times", maxAsks)
+	return nil, fsapi.Errorf(fsapi.Unauthorized, "a wrong password was given %d times", maxAsks)
 }
 
 // keyFile is 32 random bytes in a file.
@@ -338,7 +338,7 @@ func (w *keyFile) open(_ context.Context, params, sealed, bind []byte) ([]byte, 
 	defer clear(key)
 	seed, ok := openLocal(key, sealed, bind, params)
 	if !ok {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "keyring: key file %s is another key (fingerprint %x) than the one that wraps the keyring (%x)", w.path, fingerprint(key), params)
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "key file %s is another key (fingerprint %x) than the one that wraps the keyring (%x)", w.path, fingerprint(key), params)
 	}
 	return seed, nil
 }

@@ -216,7 +216,10 @@ func decodeRequest(r *http.Request, req any) error {
 	}
 	if err == nil {
 		err = httpdoor.ParseJSON(r.Context(), body, func() error {
-			plain, err := expandQuantities(body, reflect.TypeOf(req).Elem(), r.Header.Get(consoleHeader) != "")
+			plain, err := expandQuantities(body, reflect.TypeOf(req).Elem())
+			if err == nil {
+				err = refuseSlips(r, body, reflect.TypeOf(req).Elem())
+			}
 			if err != nil {
 				return err
 			}

@@ -2,6 +2,7 @@ package rest
 
 import (
 	"encoding/json"
+	"net/http"
 	"reflect"
 	"strings"
 	"time"
@@ -34,20 +35,33 @@ func parseQuantity(f reflect.StructField, text string) (n int64, ok bool, err er
 // consoleHeader comes with every request of the console's pages.
 const consoleHeader = "Strake-Csrf"
 
-// quantityDoubt explains why a value that parseQuantity accepts is probably a slip; "" if it is not.
-func quantityDoubt(f reflect.StructField, text string) string {
-	switch {
-	case f.Tag.Get("unit") != "bytes":
-		return ""
-	case jsonName(f) == "rate":
-		return units.RateDoubt(text)
+// refuseSlips refuses the sizes and rates of a request that are valid but probably slips, if a person typed them in the console.
+func refuseSlips(r *http.Request, body []byte, t reflect.Type) error {
+	if r.Header.Get(consoleHeader) == "" || t.Kind() != reflect.Struct {
+		return nil
 	}
-	return units.SizeDoubt(text)
+	var doc map[string]string
+	_ = json.Unmarshal(body, &doc) // values that are no strings stay empty
+	for _, f := range reflect.VisibleFields(t) {
+		name, doubt := jsonName(f), ""
+		switch {
+		case name == "rate":
+			doubt = units.RateDoubt(doc[name])
+		case name == "rate_schedule":
+			doubt = units.TimetableDoubt(doc[name])
+		case f.Tag.Get("unit") == "bytes":
+			doubt = units.SizeDoubt(doc[name])
+		}
+		if doubt != "" {
+			return fsapi.InField(name, fsapi.Errorf(fsapi.Invalid, "%s", doubt))
+		}
+	}
+	return nil
 }
 
 // expandQuantities rewrites the strings with units in a JSON object as numbers, for the size and duration fields of t.
-// It leaves malformed JSON for the decoder to reject. If attended, a person can correct a probable slip, so it is refused.
-func expandQuantities(body []byte, t reflect.Type, attended bool) ([]byte, error) {
+// It leaves malformed JSON for the decoder to reject.
+func expandQuantities(body []byte, t reflect.Type) ([]byte, error) {
 	if t.Kind() != reflect.Struct {
 		return body, nil
 	}
@@ -70,9 +84,6 @@ func expandQuantities(body []byte, t reflect.Type, attended bool) ([]byte, error
 		n, _, err := parseQuantity(f, text)
 		if err != nil {
 			return nil, fsapi.InField(jsonName(f), err)
-		}
-		if doubt := quantityDoubt(f, text); attended && doubt != "" {
-			return nil, fsapi.InField(jsonName(f), fsapi.Errorf(fsapi.Invalid, "%s", doubt))
 		}
 		doc[jsonName(f)], _ = json.Marshal(n) // a number cannot fail
 		changed = true
