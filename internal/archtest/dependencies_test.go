@@ -33,7 +33,7 @@ var dependencies = []dependency{
 	{"github.com/google/licensecheck", "", "identifies the licences of linked modules when packages are built"},
 	{"github.com/hanwen/go-fuse/v2", "transport/fuseconn door/fuse", "the structs of the FUSE protocol, and the interface of file systems that answer it"},
 	{"github.com/jedib0t/go-pretty/v6", "cmd/* client/topscreen", "tables and progress"},
-	{"github.com/klauspost/compress", "backend/blob/frame backend/checkpoint core/sealed backend/kv/bucket", "s2 and zstd"},
+	{"github.com/klauspost/compress", "backend/blob/frame backend/checkpoint core/sealed backend/kv/bucket door/console", "s2 and zstd, and compression for HTTP"},
 	{"github.com/klauspost/cpuid/v2", "door/s3/md5lanes", "which vector instructions the processor has"},
 	{"github.com/minio/minlz", "backend/blob/frame", "compresses short blocks as well as s2 compresses whole chunks"},
 	{"github.com/klauspost/reedsolomon", "backend/erasure", "Reed-Solomon"},

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/klauspost/compress/gzhttp"
+
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -148,7 +150,9 @@ func (c *Console) file(w http.ResponseWriter, r *http.Request, name string) {
 	h.Set("Content-Type", f.kind)
 	h.Set("Cache-Control", "no-cache") // a new version of the server has new pages
 	h.Set("ETag", f.etag)
-	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(f.body))
+	gzhttp.GzipHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(f.body))
+	})).ServeHTTP(w, r)
 }
 
 // session signs in (POST) and out (DELETE), and tells the pages who they are (GET).

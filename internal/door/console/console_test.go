@@ -247,7 +247,7 @@ func TestPages(t *testing.T) {
 		if name == "index.html" {
 			continue
 		}
-		resp, body := r.do("GET", Prefix+name, "")
+		resp, body := r.do("GET", Prefix+name, "", "Accept-Encoding: gzip") // with this header, the client does not decompress
 		if all += len(body); resp.StatusCode != http.StatusOK || strings.HasSuffix(name, ".js") && !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/javascript") {
 			t.Errorf("%s: %s %s", name, resp.Status, resp.Header.Get("Content-Type"))
 		}
@@ -256,8 +256,8 @@ func TestPages(t *testing.T) {
 			t.Errorf("%s is sent again: %s", name, resp.Status)
 		}
 	}
-	if all > 300_000 { // a browser loads each page when it is opened
-		t.Errorf("the pages have %d bytes", all)
+	if all > 160_000 { // a browser loads each page when it is opened
+		t.Errorf("a browser downloads %d bytes for all pages", all)
 	}
 	for path, want := range map[string]int{"/console/nothing.js": 404, "/console/../console.go": 404, "/console/index.html": 404} {
 		if resp, _ := r.do("GET", path, ""); resp.StatusCode != want {
