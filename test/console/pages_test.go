@@ -73,6 +73,7 @@ func TestPages(t *testing.T) {
 		{"#settings", "#settings", "Set-up guide"},
 		{"#nowhere/at/all", "#safety", "Where it is stored"},
 	})
+	r.until(`getComputedStyle(document.querySelector('.plank .bar i')).backgroundColor === getComputedStyle(document.querySelector('nav [aria-current]')).color`) // and not that of trouble
 	r.checkRefusals()
 	r.checkProgram()
 	r.checkDiskPicker()
@@ -97,6 +98,12 @@ func TestPages(t *testing.T) {
 		{"#account", "#account", "Second factor"},
 		{"#drives/disk3", "#files", "letter.txt"},
 	})
+	r.open("#sharing", "Shared folders")
+	r.press("Share a folder…")
+	r.see("They may")
+	r.press("Browse")
+	r.press("Choose")
+	r.see("strake folder share /home/anna ")
 	r.quiet()
 }
 
@@ -125,7 +132,7 @@ func (r *rig) visit(entries string, addresses []address) {
 }
 
 // jargon is what a person at a form cannot use.
-var jargon = regexp.MustCompile(`--[a-z]|/v1/|json:|Go (value|struct)|\b[a-z]+_[a-z]+\b|\bstat |^\w+: |console\.idle`)
+var jargon = regexp.MustCompile(`--[a-z]|/v1/|json:|Go (value|struct)|\b[a-z]+_[a-z]+\b|\bstat |^\w+: `)
 
 // checkRefusals gives forms bad input. Each error must stand at the field that is at fault.
 func (r *rig) checkRefusals() {
@@ -141,6 +148,7 @@ func (r *rig) checkRefusals() {
 		{"#people", "Quota…", values{"bytes": "lots"}, "bytes", `^"lots" is not a size`},
 		{"#people", "Add a person…", values{"name": "anna", "kind": "program"}, "name", `^There is a user named anna already\.$`},
 		{"#people", "Add a person…", values{"name": "ben", "password": "12345678", "again": "12345678"}, "keep_folder", "has files"},
+		{"#people", "Quota…", values{"bytes": "50"}, "bytes", "50 bytes"},
 		{"#people", "New token…", values{"name": "first"}, "name", "already"},
 		{"#people/groups", "New group…", values{"name": "a/b"}, "name", "letters"},
 		{"#people/groups", "New policy…", values{"name": "a/b"}, "name", "letters"},
@@ -151,6 +159,7 @@ func (r *rig) checkRefusals() {
 		{"#storage/drives/disk3", "Replace…", values{"path": r.drive(10)}, "path", "tick “It is on the same disk”"},
 		{"#storage/volumes", "New volume…", values{"name": "a/b"}, "name", "slash"},
 		{"#storage/volumes", "Schedule…", values{"daily": "5000"}, "daily", "1000"},
+		{"#storage/volumes", "Restore…", values{"path": "/gone/letter.txt"}, "path", "There is no"},
 		{"#activity", "Start a job…", values{"args": "wide"}, "args", "shallow or deep"},
 		{"#settings", "Change the password…", values{"old": "guess", "new": "a new password", "again": "a new password"}, "old", "^Wrong password"},
 	} {

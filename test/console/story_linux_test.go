@@ -240,6 +240,7 @@ func (r *home) connectLaptop() {
 		r.Errorf("connect does not say where Ben may write:\n%s", out)
 	}
 	r.see("mounted now")
+	r.until(`(rows => rows.length === 1 && /Computer of ben.*Has main/s.test(rows[0].innerText))([...document.querySelectorAll('ul.devices li')].filter(li => !li.innerText.includes('The server itself')))`)
 	r.shot("devices")
 }
 

@@ -3,6 +3,7 @@ import { h, section, heading, sh } from './dom.js'
 import { get } from './api.js'
 import { form } from './form.js'
 import { button } from './page.js'
+import { pickPath } from './picker.js'
 import { self } from './rights.js'
 import { kinds, grantee } from './grants.js'
 import { endButton, linkList } from './link.js'
@@ -41,7 +42,15 @@ export default async function open(main, at) {
   const question = form({
     id: 'access',
     label: 'Show',
-    fields: [{ name: 'path', label: 'File or folder', required: true, value: at.query.get('path') || i.home || '/' }],
+    fields: [
+      {
+        name: 'path',
+        label: 'File or folder',
+        required: true,
+        value: at.query.get('path') || i.home || '/',
+        browse: from => pickPath(volume, from, { files: true }),
+      },
+    ],
     command: v => `strake access ${sh(v.path || 'PATH')}${volume === first ? '' : ' -V ' + sh(volume)}`,
     go: async ({ path }) => {
       answer.replaceChildren()

@@ -159,7 +159,10 @@ export function command(text) {
   text = withoutFalseFlags(text)
   return h(
     'span.command',
-    h('code', text),
+    h(
+      'code',
+      text.split(/(--[a-z][a-z-]{0,20})/).map((s, i) => (i % 2 ? h('span.flag', s) : s)),
+    ),
     h(
       'button.quiet',
       {

@@ -153,8 +153,11 @@ function field(f, id) {
     }
   }
   row.addEventListener('input', () => say(''))
-  const missing =
-    f.type === 'radio' ? 'Choose one.' : f.type === 'checkbox' ? 'Confirm this to go on.' : 'This field is required.'
+  const missing = f.choices
+    ? 'Choose one.'
+    : f.type === 'checkbox'
+      ? 'Confirm this to go on.'
+      : 'This field is required.'
   const check = () => say(required && !value() ? missing : value() && f.check?.(String(value())))
   const typed = !f.choices && f.type !== 'checkbox'
   return {

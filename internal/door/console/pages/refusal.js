@@ -16,11 +16,13 @@ export function blamed({ message, field, status }, fields) {
   const typed = fields.filter(f => f.typed)
   /** @param {string} v */
   const repeats = v =>
-    message.includes(`"${v}"`) || message.startsWith(v + ' ') || (/.[/=]|^\d{3,}$/.test(v) && message.includes(v))
+    [v, ...v.split('/')].some(name => name && message.includes(`"${name}"`)) ||
+    message.startsWith(v + ' ') ||
+    (/.[/=]|^\d{3,}$/.test(v) && message.includes(v))
   return (
     typed.find(f => f.value() && repeats(String(f.value()))) ??
     fields.findLast(f => f.rest) ??
-    (typed.length === 1 ? typed[0] : undefined)
+    typed.find(f => typed.length === 1 && (f.value() || message.includes(f.name)))
   )
 }
 
@@ -34,10 +36,13 @@ const rewordings = [
   [/\b(Get|Head|Put|Post) "\S+": |\b(dial|listen) tcp:? |\b(bind|connect|x509|tls): /g, ''],
   [/^look at (.+): l?stat \1:/, '$1:'],
   [/context deadline exceeded|i\/o timeout/, 'no answer in time'],
-  [/^\w+(\.\w+)+ is (""|empty): /, ''],
+  [/^\w+(\.\w+)+ is (""|empty): /, 'this cannot be empty: '],
+  [/^(".*" in .*): no such file or directory$/, 'there is no $1'],
+  [/^the name (".*") of an? \w+: /, '$1 does not work here: '],
   [/^\w+(?:\.\w+)+ (?:is|has) ("[^"]*"): /, '$1 does not work here: '],
   [/(^|: )want /, '$1enter '],
   [/give the recovery kit with --kit, .*--key-file/, 'enter your own copy of the password'],
+  [/run 'strake drive evacuate [^']*'/, 'choose “Empty it”'],
   [/ with `strake [^`]*`| \(strake [^)]*\)/, ''],
   [/([^.:?])\n(?=[A-Z])/g, '$1. '],
 ]
@@ -58,5 +63,5 @@ export function reworded(message, fields = []) {
   }
   // A name at the start keeps its case, and a path or command at the end gets no full stop.
   if (/^(there|this|that|it|nothing) |^[a-z]+ (?!is |has )/.test(text)) text = text[0].toUpperCase() + text.slice(1)
-  return / "?[\w-]*\w[")”]?$/.test(text) ? text + '.' : text
+  return /( [\w-]*\w|[")”])$/.test(text) ? text + '.' : text
 }

@@ -5,6 +5,7 @@ import { ask, attempt, toast } from './ask.js'
 import { self, member } from './rights.js'
 import { sayEnded } from './grants.js'
 import { button } from './page.js'
+import { pickPath } from './picker.js'
 
 /** @typedef {Partial<Api.FolderShareSet> & { volume: string, path: string }} Shared */
 
@@ -71,6 +72,7 @@ async function owns(here, path) {
 /** @param {InVolume} here @param {string} [path] */
 export async function shareFolder(here, path) {
   const { shares, users, groups } = await get('folders')
+  const top = (member() && (await self()).home) || ''
   const now = shares.filter(s => s.volume === here.volume && s.path === path)
   /** @param {Values} v */
   const request = (v, whom = v.user) => {
@@ -113,7 +115,13 @@ export async function shareFolder(here, path) {
       now.map(shown),
     ],
     fields: /** @type {(Field | false)[]} */ ([
-      !path && { name: 'path', label: 'Folder', required: true, placeholder: '/photos' },
+      !path && {
+        name: 'path',
+        label: 'Folder',
+        required: true,
+        placeholder: top + '/photos',
+        browse: from => pickPath(here.volume, from || top),
+      },
       !path && { name: 'create', label: 'Make the folder if it is missing', type: 'checkbox', value: true },
       {
         name: 'user',
