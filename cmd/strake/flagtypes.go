@@ -8,7 +8,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/strakefs/strake/internal/auth/pairing"
+	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
 )
@@ -149,7 +149,7 @@ func stringValue(ctx *kong.DecodeContext, target reflect.Value) error {
 // codeValue reads a pairing code, whose groups may be separate arguments.
 func codeValue(ctx *kong.DecodeContext, target reflect.Value) error {
 	text, err := word(ctx, "code")
-	for err == nil && ctx.Scan.Peek().IsValue() && pairing.Continues(text, ctx.Scan.Peek().String()) {
+	for err == nil && ctx.Scan.Peek().IsValue() && connection.ContinuesCode(text, ctx.Scan.Peek().String()) {
 		text += ctx.Scan.Pop().String()
 	}
 	target.SetString(text)

@@ -147,7 +147,7 @@ func TestWrongNames(t *testing.T) {
 	r := newRig(t)
 	r.user("ann")
 	r.user("bob")
-	for _, name := range []string{"", ".", "..", "a b", "a/b", "a:b", "a*", "ä", strings.Repeat("a", 65)} {
+	for _, name := range []string{"", ".", "..", "a b", "a/b", "a:b", "a*", "a\u202eb", strings.Repeat("a", 65)} {
 		r.fails(fsapi.Invalid, r.CreateUser(t.Context(), iam.User{Name: name}))
 		r.fails(fsapi.Invalid, r.CreateGroup(t.Context(), iam.Group{Name: name}))
 		r.fails(fsapi.Invalid, r.PutPolicy(t.Context(), name, []byte(document(all))))

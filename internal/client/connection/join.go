@@ -170,3 +170,6 @@ func notFound(address string, failures map[string]error) error {
 	}
 	return fsapi.Errorf(fsapi.NoDevice, "no server was found in the local network; %s", advice)
 }
+
+// ContinuesCode reports whether the word next is a further part of the pairing code that begins with typed.
+func ContinuesCode(typed, next string) bool { return pairing.Continues(typed, next) }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -357,7 +358,7 @@ func (r *run) unlock(ctx context.Context, from origin, copies []*Place) error {
 
 // cause is the end of an error of the keyring, which says what is wrong with one key.
 func cause(err error) string {
-	parts := strings.Split(err.Error(), "keyring: ")
+	parts := regexp.MustCompile(`keyring: |nothing given opens it: `).Split(err.Error(), -1)
 	return parts[len(parts)-1]
 }
 
