@@ -216,7 +216,7 @@ func TestAlertsAreTestedAndKept(t *testing.T) {
 	mail := `{"email": "ann@example.org", "smtp_server": "smtp://` + mailServer(t, got) + `", "smtp_user": "ann", "smtp_password": %q}`
 	f.as("", 400, "404", add, `{"url": "`+hook.URL+`/typo"}`)
 	f.as("", 400, "wrong password", add, fmt.Sprintf(mail, "typo"))
-	f.as("", 400, "https://", add, `{"url": "ntfy.example/topic"}`)
+	f.as("", 400, "https://", add, `{"url": "ftp://ntfy.example/topic"}`)
 	f.as("", 200, "No alerts are set up", "GET /v1/status", "")
 
 	f.as("", 200, "", add, `{"url": "`+hook.URL+`/topic"}`)
