@@ -213,6 +213,8 @@ func (r filesPage) sortAndSelect() {
 		r.press(step[0])
 		r.rows("", "taxes,"+step[1])
 	}
+	r.press("Show folder sizes")
+	r.until(`document.querySelector('td.size').textContent === '15 B'`)
 	r.click("taxes", ".type", 0)
 	r.click("b10.pdf", "input", kb.ModifierShift)
 	r.click("b2.txt", "a", kb.ModifierCtrl)
@@ -250,7 +252,8 @@ func (r filesPage) renameAndDelete() {
 	r.run("retention", "set", "/docs/b10.pdf", "--mode", "governance", "--until", time.Now().AddDate(0, 0, 3).Format(time.DateOnly))
 	r.keys("a", kb.ModifierCtrl)
 	r.keys(kb.Delete)
-	r.inDialog("Delete")
+	r.inDialog()
+	r.keys(kb.Enter)
 	r.see("1 item could not be deleted")
 	r.see("5 items deleted.")
 	r.shot("files-failure")
@@ -344,6 +347,24 @@ func (r filesPage) longList() {
 	r.send("Move", "main", "from")
 	r.outcome("249 items moved.")
 	r.holds("long", "f248")
+	r.click("f248", ".details", 0)
+	r.press("Rename…")
+	r.fill(map[string]string{"name": "last"})
+	r.press("Rename")
+	r.rows("", "last")
+	r.holds("long", "last")
+
+	// The second request hangs until the person stops it.
+	r.value(`((real, n) => { window.fetch = (u, o) => u === '/v1/delete' && ++n === 2 ? new Promise((_, no) => { o.signal.onabort = no }) : real(u, o) })(fetch, 0), ''`)
+	r.open("#files/main/from", "250 names")
+	r.keys("a", kb.ModifierCtrl)
+	r.keys(kb.Delete)
+	r.inDialog("Delete")
+	r.see("200 of 250 items")
+	r.press("Stop")
+	r.see("Deleting was interrupted")
+	r.press("Close")
+	r.holds("from", slices.Delete(names, 248, 249)[199:]...)
 }
 
 func (r filesPage) memberOnPhone() {

@@ -120,7 +120,7 @@ func TestPeople(t *testing.T) {
 	r.shot("people-shared")
 	r.press("plan.bin")
 	r.until(`document.querySelector("dialog.wide dl dt")`)
-	r.lacks("Delete…", "Move or rename…", "Earlier versions", "Restore this folder…")
+	r.lacks("Delete…", "Move…", "Rename…", "Earlier versions", "Restore this folder…")
 	r.open("#files/main/home/anna", "holiday/")
 	r.lacks("diary.bin")
 

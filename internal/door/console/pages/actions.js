@@ -3,6 +3,7 @@ import { h, bar, bytes, count, put, sh, when } from './dom.js'
 import { post, request } from './api.js'
 import { ask, toast } from './ask.js'
 import { isFolder, metaOf } from './feed.js'
+import { Wrong } from './form.js'
 import { asText, flag, pathKey, shown, url } from './paths.js'
 import { checkName, nameTaken, pickFolder } from './picker.js'
 import { rights } from './rights.js'
@@ -10,7 +11,8 @@ import { rights } from './rights.js'
 /** @typedef {{ item: Item, kind?: string, message: string }} Failure */
 
 const filesPerRequest = 200
-const listed = 20 // names in a command or a report
+const maxOperands = 5 // in the command that a form shows
+const maxFailures = 100 // in a report
 const words = {
   copy: { verb: 'Copy', doing: 'Copying', done: 'copied' },
   move: { verb: 'Move', doing: 'Moving', done: 'moved' },
@@ -20,10 +22,12 @@ const words = {
 /** @param {Item[]} items */
 const subject = items => (items.length === 1 ? items[0].entry.name : count(items.length, 'item'))
 /** @param {string[]} names */
+const readable = names => '/' + names.map(shown).join('/')
+/** @param {string[]} names */
 const quoted = names => sh(asText(names) ?? 'PATH')
 /** @param {Item[]} items */
 const operands = items =>
-  [...items.slice(0, listed).map(i => quoted(i.names)), ...(items.length > listed ? ['…'] : [])].join(' ')
+  [...items.slice(0, maxOperands).map(i => quoted(i.names)), ...(items.length > maxOperands ? ['…'] : [])].join(' ')
 
 // within returns a test for paths that are in one of the items, or are one of its folders.
 /** @param {Item[]} items @returns {(names: string[]) => boolean} */
@@ -55,41 +59,56 @@ export async function download(here, items) {
 // rename never replaces another file. It returns the new path.
 /** @param {Item} item @param {string} name */
 export async function rename({ folder, names }, name) {
-  if (checkName(name)) throw new Error(checkName(name))
+  if (checkName(name)) throw new Wrong('name', checkName(name))
   const to = { to: '/' + folder.names.join('/'), name: encodeURIComponent(name) }
   const [failure] = (await post('move', { volume: folder.volume, paths: [names.join('/')], ...to })).failed
-  if (failure) throw new Error(failure.kind === 'file exists' ? nameTaken : failure.message)
+  if (failure) throw new Wrong('name', failure.kind === 'file exists' ? nameTaken : failure.message)
   return [...folder.names, to.name]
 }
 
-// fate says what becomes of the files that are deleted or replaced in a folder.
-/** @param {string} volume @param {string[]} names */
-async function fate(volume, names) {
+// askName is rename for an item that is not in a list.
+/** @param {Item} item */
+export function askName(item) {
+  const { entry, folder, names } = item
+  /** @param {string} name */
+  const path = name => quoted([...folder.names, encodeURIComponent(name || 'NAME')])
+  return ask({
+    title: 'Rename ' + entry.name,
+    label: 'Rename',
+    fields: [{ name: 'name', label: 'New name', value: entry.name, required: true }],
+    command: v => `strake mv ${quoted(names)} ${path(v.name)}${flag(folder)}`,
+    go: async v => v.name !== entry.name && rename(item, v.name),
+  })
+}
+
+// fate says what becomes of the files that are deleted or replaced in a folder. With nested, files in other folders are
+// affected too, whose policies may differ.
+/** @param {string} volume @param {string[]} names @param {boolean} nested */
+async function fate(volume, names, nested) {
   const { keeps } = await rights(volume, names)
   if (keeps === 'nothing') return 'are gone for good, because this folder keeps no trash.'
   if (keeps === 'versions') return 'are kept as earlier versions.'
-  return keeps ? 'go to the trash.' : unknownFate
+  return keeps && !nested ? 'go to the trash.' : 'go to the trash, if their folder keeps one.'
 }
-const unknownFate = 'go to the trash, if their folder keeps one.'
 
 /** @param {Item[]} items */
 export async function remove(items) {
-  const [{ folder, names }] = items,
+  const [{ folder, names, entry }] = items,
     single = items.length === 1,
-    varies = !single && items.some(i => i.found || isFolder(i)) // each folder has its own policy
-  const outcome = await fate(folder.volume, single && isFolder(items[0]) ? names : folder.names)
-  const sure = await ask({
+    nested = items.some(i => i.found || isFolder(i))
+  const outcome = await fate(folder.volume, single && entry.type !== 'symlink' ? names : folder.names, nested)
+  const sure = ask({
     title: 'Delete ' + subject(items),
     label: 'Delete',
     danger: true,
-    text: [
-      single ? '/' + names.map(shown).join('/') : '',
-      `Deleted files ${varies && !outcome.includes('no trash') ? unknownFate : outcome}`,
-    ],
+    text: [single && readable(names), 'Deleted files ' + outcome],
     command: () => `strake rm -r ${operands(items)}${flag(folder)}`,
     go: () => {},
   })
-  return sure && job('delete', outermost(items), (send, all) => send(all))
+  /** @type {HTMLElement | null} */
+  const confirm = document.querySelector('dialog:last-of-type .danger')
+  confirm?.focus() // for Delete, then Enter
+  return (await sure) && job('delete', outermost(items), (send, all) => send(all))
 }
 
 // transfer asks for a folder, and copies or moves the items there.
@@ -138,17 +157,17 @@ async function askConflict(taken, names) {
     { volume } = item.folder
   const old = await metaOf(volume, [...names, ...item.names.slice(-1)]).catch(() => null)
   /** @param {Api.Meta} e */
-  const facts = e => `${e.type === 'directory' ? 'folder' : bytes(e.size)}, changed ${when(e.mtime)}`
+  const facts = e => `${e.type === 'directory' ? 'folder' : bytes(e.size)} · ${when(e.mtime)}`
   const merging = taken.some(isFolder) ? 'Folders are merged: only files with the same name are replaced. ' : ''
   /** @type {Choice[]} */
   const choices = [
     ['keep_both', ['Keep both', h('small', 'The incoming one gets a number in its name.')]],
-    ['replace', ['Replace', h('small', `${merging}Replaced files ${await fate(volume, names)}`)]],
+    ['replace', ['Replace', h('small', `${merging}Replaced files ${await fate(volume, names, !!merging)}`)]],
     ['skip', ['Skip', h('small', 'Both stay where they are.')]],
   ]
-  const all = `Do this for all ${count(taken.length, 'conflict')}`
+  const all = `Do the same for ${count(taken.length - 1, 'other conflict')}`
   return ask({
-    title: `${item.entry.name} already exists in ${names.length ? shown(names[names.length - 1]) : volume}`,
+    title: `${item.entry.name} already exists in ${names.length ? readable(names) : volume}`,
     label: 'Continue',
     cancel: 'Stop',
     text: [old && 'Existing: ' + facts(old), 'Incoming: ' + facts(item.entry)],
@@ -209,13 +228,11 @@ async function job(route, items, work) {
 
   document.body.append(dialog)
   dialog.showModal()
-  /** @param {Event} e */
-  const warn = e => e.preventDefault()
-  addEventListener('beforeunload', warn)
+  addEventListener('beforeunload', e => dialog.isConnected && e.preventDefault(), { signal: stop.signal })
   await work(send, items).catch(e => {
     interruption = stop.signal.aborted ? 'You stopped it.' : e.message
   })
-  removeEventListener('beforeunload', warn)
+  stop.abort()
   const skipped = items.length - succeeded - failures.length
   const summary = interruption
     ? `${succeeded.toLocaleString('en')} or more of ${count(items.length, 'item')} were ${done}.`
@@ -227,8 +244,8 @@ async function job(route, items, work) {
     return true
   }
   put(heading, interruption ? `${doing} was interrupted` : `${count(failures.length, 'item')} could not be ${done}`)
-  const lines = failures.slice(0, listed).map(f => h('li', h('b', f.item.entry.name), h('p.error', f.message)))
-  const more = failures.length > listed && h('li', `and ${count(failures.length - listed, 'other')}`)
+  const lines = failures.slice(0, maxFailures).map(f => h('li', h('b', f.item.entry.name), h('p.error', f.message)))
+  const more = failures.length > maxFailures && h('li', `and ${count(failures.length - maxFailures, 'other')}`)
   put(progress, h('p.error', interruption), h('p', summary), h('ul.plain', lines, more))
   put(button, 'Close')
   if (!dialog.isConnected) {

@@ -26,12 +26,15 @@ export function stem({ entry: { name, type } }) {
   return dot > 0 && type !== 'directory' ? name.slice(0, dot) : name
 }
 
+/** @type {WeakMap<Api.Meta, number>} the bytes in the folders that have been counted */
+export const folderSizes = new WeakMap()
+
 // columns has the sort key of each column; rank is the position by name.
 /** @type {Record<string, (entry: Api.Meta, rank: number) => string | number>} */
 export const columns = {
   Name: (_, rank) => rank,
   Type: typeOf,
-  Size: e => (e.type === 'directory' ? 0 : e.size),
+  Size: e => (e.type === 'directory' ? (folderSizes.get(e) ?? -1) : e.size),
   Changed: e => Date.parse(e.mtime),
 }
 

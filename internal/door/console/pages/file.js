@@ -2,7 +2,7 @@
 import { h, bytes, count, when, time, sh, command } from './dom.js'
 import { get, post, mayWrite, mayAdmin } from './api.js'
 import { ask, attempt, toast } from './ask.js'
-import { encoded, asText, url } from './paths.js'
+import { encoded, asText, flag, url } from './paths.js'
 import { makeLink } from './link.js'
 import { planks } from './planks.js'
 import { preview } from './preview.js'
@@ -11,7 +11,8 @@ import { chooseProtection, currentProtection } from './protection.js'
 import { usage } from './usage.js'
 import { member, rights, self } from './rights.js'
 import { shareButton, accessButton } from './sharing.js'
-import { remove, move, flag } from './files.js'
+import { askName, remove, transfer } from './actions.js'
+import { itemOf } from './feed.js'
 
 // details shows an entry of a folder, or the folder itself where that is null.
 /** @param {Here} here @param {Api.Meta | null} entry @param {Action} again */
@@ -69,7 +70,12 @@ export async function details(here, entry, again) {
       isDir && (await shareButton(here, path, act)),
       await accessButton(here, path),
       isDir && may.write && (await restoreFolderButton(here, path, act)),
-      removable && h('button', { onclick: act(() => move(here, [entry])) }, 'Move or rename…'),
+      removable && h('button', { onclick: act(() => askName(itemOf(here, entry))) }, 'Rename…'),
+      removable && h('button', { onclick: act(() => transfer('move', here, [itemOf(here, entry)])) }, 'Move…'),
+      entry &&
+        may.read &&
+        (member() || mayWrite()) &&
+        h('button', { onclick: act(() => transfer('copy', here, [itemOf(here, entry)])) }, 'Copy…'),
       mayWrite() &&
         path !== undefined &&
         h('button', { onclick: act(() => chooseProtection(here, path)) }, 'Protection…'),
@@ -78,7 +84,7 @@ export async function details(here, entry, again) {
         !isDir &&
         path !== undefined &&
         h('button', { onclick: act(() => retention(here, path)) }, 'Retention…'),
-      removable && h('button', { onclick: act(() => remove(here, [entry])) }, 'Delete…'),
+      removable && h('button', { onclick: act(() => remove([itemOf(here, entry)])) }, 'Delete…'),
     ),
     h('p'),
     facts,

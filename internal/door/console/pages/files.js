@@ -3,7 +3,7 @@ import { h, put, bytes, sh, command } from './dom.js'
 import { post, mayWrite } from './api.js'
 import { attempt } from './ask.js'
 import * as actions from './actions.js'
-import { folderFeed, searchFeed, isFolder, itemOf, metaOf } from './feed.js'
+import { folderFeed, searchFeed, isFolder, metaOf } from './feed.js'
 import { icon } from './icons.js'
 import { listenToKeys, showKeys } from './keyboard.js'
 import { button, redraw } from './page.js'
@@ -295,14 +295,3 @@ async function browse(main, here, query, signal) {
     { signal },
   )
 }
-
-/** @param {Here} here @param {Api.Meta[]} entries */
-export const remove = (here, entries) => actions.remove(entries.map(e => itemOf(here, e)))
-/** @param {Here} here @param {Api.Meta[]} entries */
-export const move = (here, entries) =>
-  actions.transfer(
-    'move',
-    here,
-    entries.map(e => itemOf(here, e)),
-  )
-export { flag }

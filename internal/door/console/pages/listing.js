@@ -1,11 +1,12 @@
 // A feed as a list or a grid, which can be sorted, selected with mouse and touch, and renamed in place.
 import { h, bytes, put, time } from './dom.js'
 import { attempt, toast } from './ask.js'
-import { columns, isFolder, stem } from './feed.js'
+import { columns, folderSizes, isFolder, stem } from './feed.js'
 import { icon, typeOf } from './icons.js'
-import { hash, shown, url } from './paths.js'
+import { asText, hash, shown, url } from './paths.js'
 import { Selection } from './selection.js'
 import { isPicture, isVideo, thumbnails } from './thumbnails.js'
+import { du } from './usage.js'
 import { viewport } from './viewport.js'
 
 const preferences = { view: 'List', column: 'Name', direction: 'ascending' }
@@ -22,6 +23,9 @@ export function preference(name, value) {
   return preferences[name]
 }
 
+/** @param {Item} item */
+const isUncounted = item => isFolder(item) && !folderSizes.has(item.entry) && asText(item.names) !== undefined
+
 // listing shows a feed in box, and loads the rest of it.
 /**
  * @param {HTMLElement} box
@@ -32,6 +36,7 @@ export function preference(name, value) {
 export function listing(box, feed, on, signal) {
   const grid = preference('view') === 'Grid',
     picture = thumbnails(signal),
+    sizes = h('button.quiet', { onclick: countFolders }, 'Show folder sizes'),
     state = h('p', { role: 'status' }),
     body = h(grid ? 'tbody.tiles' : 'tbody.lines', { role: 'rowgroup' })
   let column = preference('column') in columns ? preference('column') : 'Name',
@@ -73,7 +78,7 @@ export function listing(box, feed, on, signal) {
     const href = dir ? hash({ ...folder, names }) : url('files', folder.volume, names)
     const label = h(
       'span.label',
-      h('bdi', entry.name),
+      h('bdi', { dir: 'ltr' }, entry.name),
       dir && h('small', '/'),
       entry.target && h('small', ' → ' + entry.target),
     )
@@ -100,6 +105,7 @@ export function listing(box, feed, on, signal) {
   /** @param {HTMLElement} el @param {Item} item @param {number} index */
   function update(el, item, index) {
     const checked = selection.items.has(item)
+    if (folderSizes.has(item.entry)) el.querySelector('.size')?.replaceChildren(bytes(folderSizes.get(item.entry)))
     el.id = 'file-' + index
     el.setAttribute('aria-rowindex', String(index + 2)) // the header is the first
     el.setAttribute('aria-selected', String(checked))
@@ -144,6 +150,7 @@ export function listing(box, feed, on, signal) {
     feed.sort(column, descending)
     for (const th of headers)
       th.setAttribute('aria-sort', th.textContent !== column ? 'none' : descending ? 'descending' : 'ascending')
+    sizes.hidden = grid || !feed.items.some(isUncounted)
     table.hidden = !feed.items.length
     table.setAttribute('aria-rowcount', String(feed.items.length + 1))
     if (selection.everything) selection.setAll(true)
@@ -159,6 +166,24 @@ export function listing(box, feed, on, signal) {
     } catch (e) {
       put(state, h('span.error', e.message), ' ', h('button', { onclick: load }, 'Try again'))
     }
+  }
+
+  // countFolders runs only on request, because the server walks each tree.
+  async function countFolders() {
+    sizes.disabled = true
+    let failure = ''
+    for (const { entry, folder, names } of feed.items.filter(isUncounted)) {
+      try {
+        folderSizes.set(entry, (await du({ volume: folder.volume, path: asText(names) ?? '' }, signal)).apparent)
+      } catch (e) {
+        failure ||= `${entry.name} cannot be counted: ${e.message}`
+      }
+      if (signal.aborted) return
+      paint()
+    }
+    if (failure) toast(failure, true)
+    sizes.disabled = false
+    sort()
   }
 
   // focus gives the list the keyboard, and picks and reveals an item if there is one.
@@ -211,7 +236,7 @@ export function listing(box, feed, on, signal) {
   }
 
   const position = scrollY
-  box.replaceChildren(state, table)
+  box.replaceChildren(h('div.state', state, sizes), table)
   sort()
   scrollTo(0, position) // the page was short for a moment
   rows.paint()

@@ -74,7 +74,7 @@ export async function pickFolder(start, { title, label, files, barred, check, co
   /** @param {string[]} folder @param {Api.Meta} entry */
   function row(folder, entry) {
     const names = [...folder, encoded(entry)],
-      content = [icon(typeOf(entry)), h('bdi', entry.name)]
+      content = [icon(typeOf(entry)), h('bdi', { dir: 'ltr' }, entry.name)]
     if (entry.type === 'directory') return link([content, { disabled: barred?.(names) }], names)
     return files && h('label', content, h('input', { type: 'radio', name: 'file', onchange: () => choose(names) }))
   }
@@ -96,7 +96,7 @@ export async function pickFolder(start, { title, label, files, barred, check, co
     const trail = [volume, ...names.map(shown)].map((name, i) => [i > 0 && '/', link(name, names.slice(0, i))])
     const up = link([icon('up'), { 'aria-label': 'Parent folder', disabled: !names.length }], names.slice(0, -1))
     const create = button('New folder', () => makeFolder({ ...start, names }).then(made => made && visit(made)))
-    error.replaceChildren()
+    for (const old of box.closest('form')?.querySelectorAll('.error') ?? []) old.replaceChildren()
     box.replaceChildren(h('div.trail', up, trail), list, error, h('div.row', may.write && create, shortcuts))
     list.focus()
     choose(names)
