@@ -299,6 +299,14 @@ func (r filesPage) conflicts() {
 	r.resolve("sub", "Replace")
 	r.outcome("4 items copied.")
 	r.cameFrom("to/c.txt", "to/c.txt")
+
+	r.open("#volumes", "monday") // the picker of a form's field
+	r.until(`[...document.querySelectorAll('tr button')].some(b => /^restore/i.test(b.textContent) && b.closest('tr').innerText.includes('monday') && !b.click())`)
+	r.inDialog("Browse", "from", "sub")
+	r.until(`(l => l?.innerText.trim() === 'new' && !l.click())(document.querySelector('.entries label'))`)
+	r.press("Choose")
+	r.until(`document.querySelector('[name=path]').value === '/from/sub/new'`)
+	r.press("Cancel")
 }
 
 func (r filesPage) oddNames() {

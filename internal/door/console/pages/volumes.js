@@ -2,6 +2,7 @@
 import { h, bytes, count, section, table, time, sh, none, when } from './dom.js'
 import { get, post, stream, mayAdmin } from './api.js'
 import { ask, toast } from './ask.js'
+import { pickPath } from './picker.js'
 import { act } from './page.js'
 import { chooseProtection } from './protection.js'
 import { usage } from './usage.js'
@@ -282,14 +283,19 @@ function setSchedule(v, s = {}, flag) {
 
 /** @param {Api.Volume} v @param {Api.Snapshot} s @param {string} flag */
 function restore(v, s, flag) {
+  const top = `/.strake/snapshots/${s.name}`
+  /** @param {string} path */
+  const source = async path => (await pickPath(v.name, `${top}/${path}`, { files: true }))?.replace(top, '')
+  /** @param {string} path */
+  const target = async path => (await pickPath(v.name, path))?.replace(/\/?$/, () => '/restored-' + s.name) // a new name
   return ask({
     title: `Restore from ${s.name}`,
     label: 'Restore',
     danger: true,
     text: 'The files are restored from this snapshot. A snapshot of the current state is taken first.',
     fields: [
-      { name: 'path', label: 'File or folder', hint: 'Empty: the whole volume.' },
-      { name: 'to', label: 'Make a copy at', hint: 'Empty: restore in place.' },
+      { name: 'path', label: 'File or folder', hint: 'Empty: the whole volume.', browse: source },
+      { name: 'to', label: 'Make a copy at', hint: 'Empty: restore in place.', browse: target },
     ],
     command: x =>
       `strake snapshot restore ${sh(s.name)}${x.path ? ' ' + sh(x.path) : ''}${x.to ? ' --to ' + sh(x.to) : ''}${flag}`,
