@@ -18,7 +18,8 @@ import (
 
 type statusCmd struct {
 	inGroup
-	Check bool `help:"For monitoring: print only what needs attention, and which failures would lose data. Exit with 0 if the data has the copies that its policies ask for, 1 if something needs attention (a drive is unreachable, copies are missing or share a disk, a cluster of three would not survive a node), 2 if data cannot be read or the server does not answer. On any node of a cluster, it reports on the whole store. Without this flag the exit code is 0 whenever the server answers; for a member on a connected computer it is 3 if the directory is not mounted or something is not saved."`
+	Verbose bool `short:"v" help:"On a terminal, print all details, as into a pipe."`
+	Check   bool `help:"For monitoring: print only what needs attention, and which failures would lose data. Exit with 0 if the data has the copies that its policies ask for, 1 if something needs attention (a drive is unreachable, copies are missing or share a disk, a cluster of three would not survive a node), 2 if data cannot be read or the server does not answer. On any node of a cluster, it reports on the whole store. Without this flag the exit code is 0 whenever the server answers; for a member on a connected computer it is 3 if the directory is not mounted or something is not saved."`
 }
 
 // Exit codes of status --check, as monitoring plugins have them.
@@ -40,10 +41,7 @@ func (c *statusCmd) Run(g *globals) error {
 		if err != nil {
 			return err
 		}
-		if !g.JSON {
-			atRoot(g, s.Volumes)
-		}
-		return g.out.value(s, func(w io.Writer) { printStatus(w, s) })
+		return g.out.value(s, func(w io.Writer) { c.print(g, w, "", &s) })
 	}
 	if err == nil && s.StorageNode != nil && s.Health != api.HealthLost && s.Redundancy.State == "" { // a node of an earlier release speaks of itself only
 		s, err = client.Call[api.Status](g.ctx, g.client(), "GET", "/v1/cluster/status", nil)
@@ -55,6 +53,23 @@ func (c *statusCmd) Run(g *globals) error {
 		return err
 	}
 	return healthExit(s.Health)
+}
+
+// isBrief reports whether the output is for a person who has not asked for details.
+func (c *statusCmd) isBrief(w io.Writer) bool {
+	_, ok := w.(terminal)
+	return ok && !c.Verbose
+}
+
+// print prints the status of a server. prefix begins its first line.
+func (c *statusCmd) print(g *globals, w io.Writer, prefix string, s *api.Status) {
+	if c.isBrief(w) {
+		printBrief(g, w, prefix, s)
+		return
+	}
+	atRoot(g, s.Volumes)
+	fmt.Fprint(w, prefix)
+	printStatus(w, *s)
 }
 
 // healthExit ends a check with the exit code for a state of health.
@@ -81,43 +96,26 @@ func printCheck(w io.Writer, s *api.Status) {
 	printRisks(w, s)
 }
 
-// printRisks lists the weaknesses that are not among the problems.
+// risks returns the weaknesses that are not among the problems.
+func risks(s *api.Status) []api.Weakness {
+	if s.Survival == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(s.Survival.Weaknesses), func(k api.Weakness) bool {
+		return slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(strings.ToLower(p), strings.ToLower(k.Text)) })
+	})
+}
+
 func printRisks(w io.Writer, s *api.Status) {
 	if s.Survival == nil {
 		return
 	}
-	for _, k := range s.Survival.Weaknesses {
-		if !slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(strings.ToLower(p), strings.ToLower(k.Text)) }) {
-			inert.Fprintf(w, "risk: %s. %s\n", k.Text, k.Remedy)
-		}
+	for _, k := range risks(s) {
+		inert.Fprintf(w, "risk: %s. %s\n", k.Text, k.Remedy)
 	}
 	for _, text := range s.Survival.Assumptions {
 		inert.Fprintf(w, "note: %s\n", text)
 	}
-}
-
-// summary is whether all is well, in a few words.
-func summary(s *api.Status) string {
-	v := s.Survival
-	switch {
-	case s.Health == api.HealthAttention:
-		return "something needs attention"
-	case s.Health == api.HealthLost && s.StorageNode != nil && s.Redundancy.State == "":
-		return "the leader cannot be reached"
-	case s.Health == api.HealthLost && s.Ready:
-		return "some data cannot be read now"
-	case s.Health == api.HealthLost:
-		return "the server is not ready"
-	case s.Redundancy.State == api.RedundancyCounting:
-		return "no problem is known yet: the copies are still being counted"
-	case v == nil || !v.Known:
-		return "no problem is known, but what the store would survive is not known either"
-	case len(v.Weaknesses) > 0 && !slices.ContainsFunc(v.Failures, func(f api.SurvivalFailure) bool { return f.Survives && len(f.Drives) > 0 }):
-		return "nothing is damaged, but the store survives no failure"
-	case len(v.Weaknesses) > 0:
-		return "nothing is damaged, but one failure can lose data or stop the store"
-	}
-	return "all is well"
 }
 
 // survivalLines say which failures the store survives now. A statement covers stored data,
@@ -128,11 +126,8 @@ func survivalLines(s *api.Status) (lines []string) {
 		return nil
 	}
 	well := s.Health == api.HealthOK // a problem may be one that the judgement knows nothing of
-	drives := well && len(v.Weaknesses) == 0
-	for i := range v.Failures {
-		f := &v.Failures[i]
-		drives = drives && (f.Survives || f.Kind != api.LossDisk || len(f.Drives) == 0)
-	}
+	// Without a recovery kit, the disk that has the password must not fail.
+	drives := well && v.AnyDisk && !slices.ContainsFunc(v.Verdicts, func(k api.Verdict) bool { return k.Failure == api.LossDisk && k.Outcome != api.OutcomeSafe })
 	for i := range v.Verdicts {
 		k := &v.Verdicts[i]
 		if said := k.Failure == api.LossDisk && drives || k.Failure == api.LossNode && well && v.AnyNode; !said || k.Outcome != api.OutcomeSafe {
@@ -165,7 +160,8 @@ func printReminders(w io.Writer, s *api.Status) {
 }
 
 func printStatus(w io.Writer, s api.Status) {
-	fmt.Fprintln(w, summary(&s))
+	summary, _ := s.Summarize()
+	fmt.Fprintln(w, summary)
 	for _, p := range s.Problems {
 		inert.Fprintf(w, "problem: %s\n", p)
 	}
@@ -202,8 +198,8 @@ func printStatus(w io.Writer, s api.Status) {
 	}
 	fmt.Fprintf(w, "write  %s dirty, %s in the journal\n", size(s.Write.DirtyBytes), size(s.Write.JournalBytes))
 	copies := append(redundancyLines(&s.Redundancy), survivalLines(&s)...)
-	if r := &s.Redundancy; s.Backlog.Segments > 0 || r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments == 0 { // else copies are missing that no queue has
-		copies = append(copies, backlogLine(s.Backlog))
+	if r := &s.Redundancy; s.Backlog.Segments > 0 || r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments+r.Writing.Segments == 0 { // else copies are missing that no queue has
+		copies = append(copies, backlogLine(s.Backlog)+pendingMetadata(&s))
 	}
 	fmt.Fprintf(w, "copies %s\n", strings.Join(copies, "\n       "))
 	fmt.Fprintf(w, "scrub  %s\n", scrubText(s.Scrubs))
@@ -227,6 +223,16 @@ func printStatus(w io.Writer, s api.Status) {
 	printVolumes(w, s.Volumes)
 	fmt.Fprintln(w)
 	printDrives(w, s.Drives, true)
+}
+
+// pendingMetadata qualifies an empty backlog while a verdict says that the newest changes are still being copied.
+func pendingMetadata(s *api.Status) string {
+	if s.Backlog.Segments+s.Backlog.Paths == 0 && s.Survival != nil && slices.ContainsFunc(s.Survival.Failures, func(f api.SurvivalFailure) bool {
+		return !f.Survives && f.Verdict != nil && (f.Verdict.Outcome == api.OutcomePending || f.Verdict.Outcome == api.OutcomeNeedsKit)
+	}) {
+		return " but the copy of the newest changes"
+	}
+	return ""
 }
 
 func printNodeCount(w io.Writer, n *api.NodeCount) {

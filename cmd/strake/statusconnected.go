@@ -68,17 +68,16 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 	if st.Server, st.Connected = s.Address(), err == nil; err != nil {
 		st.Error, st.refused = err.Error(), errors.Is(err, fsapi.Unauthorized)
 	}
-	if server != nil && !g.JSON {
-		atRoot(g, server.Volumes)
-	}
 	both := struct {
 		*api.Status
 		Connection *connectionStatus `json:"connection"`
 	}{server, &st}
 	err = g.out.value(both, func(w io.Writer) {
 		if st.print(w); server != nil {
-			fmt.Fprint(w, "\non the server: ")
-			printStatus(w, *server)
+			if !c.isBrief(w) {
+				fmt.Fprintln(w)
+			}
+			c.print(g, w, "on the server: ", server)
 		}
 	})
 	if err != nil || server != nil {

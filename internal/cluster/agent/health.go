@@ -76,13 +76,14 @@ func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error
 		out.Health, out.Problems, out.Redundancy, out.Survival, out.Nodes = v.Health, v.Problems, v.Redundancy, v.Survival, v.Count
 		out.Kit = v.Kit
 		out.Surplus, out.Buckets = v.Surplus, v.Buckets
-		out.Reminders = v.Reminders
+		out.Reminders, out.Advice = v.Reminders, v.Advice
 	} else {
 		f := cmp.Or(o, &outage{err: err}).finding(l)
 		out.Health = api.HealthLost
 		out.Problems = append([]string{f.Text + ". " + f.Remedy}, out.Problems...)
 	}
 	l.reportClone(&out)
+	_, out.Summary = out.Summarize()
 	return out, nil
 }
 

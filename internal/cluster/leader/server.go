@@ -211,5 +211,5 @@ func (m *memberCalls) health(ctx context.Context, c *rpc.Call) (peer.Health, err
 		return peer.Health{Check: &v}, err
 	}
 	v, err := m.a.o.Status(ctx, api.Empty{})
-	return peer.Health{Surplus: v.Surplus, Buckets: v.Buckets, Health: v.Health, Problems: v.Problems, Redundancy: v.Redundancy, Survival: v.Survival, Count: v.Nodes, Kit: v.Kit, Reminders: v.Reminders}, err
+	return peer.Health{Surplus: v.Surplus, Buckets: v.Buckets, Health: v.Health, Problems: v.Problems, Redundancy: v.Redundancy, Survival: v.Survival, Count: v.Nodes, Kit: v.Kit, Reminders: v.Reminders, Advice: v.Advice}, err
 }

@@ -191,5 +191,6 @@ type Health struct {
 	Check *api.ClusterCheck `json:"check,omitempty"` // likewise
 	Kit   *api.KitReminder  `json:"kit,omitempty"`
 
-	Reminders []api.Reminder `json:"reminders,omitempty"`
+	Reminders []api.Reminder    `json:"reminders,omitempty"`
+	Advice    map[string]string `json:"advice,omitempty"`
 }

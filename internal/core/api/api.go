@@ -73,13 +73,22 @@ type Volume struct {
 	ShadowedInS3 bool `json:"hidden,omitempty"`
 	// BucketSettings holds the volume's S3 bucket settings, if VolumesReq.Buckets requested them.
 	BucketSettings json.RawMessage `json:"bucket,omitempty"`
+	// Space is set if VolumesReq.Free requested it, and it could be measured.
+	Space *VolumeSpace `json:"space,omitempty"`
 	Warned
+}
+
+// VolumeSpace is what df shows of a volume, in bytes.
+type VolumeSpace struct {
+	Used int64 `json:"used"`
+	Free int64 `json:"free"`
 }
 
 // VolumesReq selects the details in a list of volumes.
 type VolumesReq struct {
 	Brief   bool `json:"brief,omitempty"` // omit the usage
 	Buckets bool `json:"buckets,omitempty"`
+	Free    bool `json:"free,omitempty"` // measure Volume.Space
 }
 
 // VolumeCreate creates a volume. Cipher is aes-256-gcm (the default), xchacha20-poly1305 or none. Policy is a storage

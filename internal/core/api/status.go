@@ -12,6 +12,10 @@ type Status struct {
 	URLs     []string  `json:"urls,omitempty"` // at which clients reach it, the best first
 	Ready    bool      `json:"ready"`
 	Problems []string  `json:"problems"` // what needs the operator's attention, empty when all is well
+	// Advice says what to do about those Problems, its keys, that do not say so themselves.
+	Advice map[string]string `json:"advice,omitempty"`
+	// Summary is the precise result of Summarize. It is missing from an earlier release.
+	Summary string `json:"summary,omitempty"`
 	// Health is ok; attention where there are problems or copies are missing; lost
 	// where data cannot be read now, or the server is not ready.
 	Health   string   `json:"health"`
@@ -181,7 +185,7 @@ type Redundancy struct {
 	PendingPaths int64 `json:"pending_paths,omitempty"`
 
 	State string `json:"state"`
-	// Outage means that a bucket is unreachable, so that data in Lost may be intact.
+	// Outage means that a drive is unreachable, so that data in Lost may be intact.
 	Outage bool `json:"outage,omitempty"`
 	// Stale means that a drive has just come or gone and the amounts do not reflect that yet, or that
 	// the record of a damaged segment cannot be read.
@@ -298,6 +302,8 @@ type Survival struct {
 	Weaknesses []Weakness        `json:"weaknesses"`
 	// Verdicts has the worst verdict of each kind of failure but racks. It is missing from an earlier release.
 	Verdicts []Verdict `json:"verdicts,omitempty"`
+	// Scenarios are Verdicts for people: a bucket whose loss would lose data has an entry of its own, apart from the disks.
+	Scenarios []Verdict `json:"scenarios,omitempty"`
 	// Assumptions lists conditions that the result assumes although they do not hold.
 	Assumptions []string `json:"assumptions,omitempty"`
 }
@@ -306,6 +312,7 @@ type Survival struct {
 const (
 	LossDisk    = "disk"    // or a bucket, or a failure domain; in a cluster, all disks of another node
 	LossMachine = "machine" // that of a store which is in no cluster
+	LossBucket  = "bucket"  // only in Survival.Scenarios
 )
 
 // SurvivalFailure is what one failure would do to the data that is stored now.
@@ -314,6 +321,8 @@ type SurvivalFailure struct {
 	Name         string   `json:"name"`
 	Drives       []string `json:"drives"`   // that fail with it
 	LosesDataDir bool     `json:"data_dir"` // the data directory of the server, or of the leader, goes with it
+	// Bucket says that a failure of the kind LossDisk takes only buckets.
+	Bucket bool `json:"bucket,omitempty"`
 	// Survives means that no synced data would be lost.
 	Survives bool `json:"survives"`
 	// CausesOutage says that no file could be reached until it is back, or the store is recovered.
@@ -375,4 +384,6 @@ type Weakness struct {
 	Subject string `json:"subject,omitempty"` // the copies of the policy
 	Text    string `json:"text"`
 	Remedy  string `json:"todo"`
+	// Bucket says that it takes the loss of a bucket: no disk's failure is enough.
+	Bucket bool `json:"bucket,omitempty"`
 }

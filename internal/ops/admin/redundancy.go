@@ -43,7 +43,7 @@ func (h *Copies) Redundancy(ctx context.Context) (api.Redundancy, error) {
 	if out.PendingPaths = paths; paths > 0 && out.State == api.RedundancyFull {
 		out.State = api.RedundancyWriting
 	}
-	out.Outage = drives.HasBucketOutage(h.drives)
+	out.Outage = drives.HasOutage(h.drives)
 	self, _ := h.nodes.Table.Leader()
 	out.LocalOnly = api.Amount(s.Units[redundancy.Machine][cmp.Or(self.Name, drives.ThisMachine)].Unreadable)
 	return out, nil

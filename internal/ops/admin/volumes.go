@@ -63,6 +63,9 @@ func (h *Volumes) List(ctx context.Context, req api.VolumesReq) (api.Volumes, er
 				return out, err
 			}
 		}
+		if req.Free {
+			v.Space = h.space(ctx, rec.Name)
+		}
 		if req.Buckets {
 			v.BucketSettings = h.volumes.BucketSettings(ctx, rec.ID)
 		}
@@ -282,4 +285,17 @@ func (h *Volumes) deleteVolume(ctx context.Context, req api.VolumeDelete, refuse
 		return api.Empty{}, h.routes.Delete(ctx, l)
 	}
 	return api.Empty{}, h.volumes.Delete(ctx, req.Name)
+}
+
+// space returns what df shows of a volume, or nil if that is not known.
+func (h *Volumes) space(ctx context.Context, name string) *api.VolumeSpace {
+	v, err := h.volumes.Get(name)
+	if err != nil {
+		return nil
+	}
+	st, err := v.Local.Statfs(ctx, fsapi.RootIno)
+	if err != nil {
+		return nil
+	}
+	return &api.VolumeSpace{Used: st.Used, Free: st.Avail}
 }

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -54,6 +55,14 @@ func addFigures(out, g *api.Status) {
 		sum.Segments, sum.Bytes = sum.Segments+more.Segments, sum.Bytes+more.Bytes
 	}
 	r.PendingPaths, r.Stale, r.Outage = r.PendingPaths+o.PendingPaths, r.Stale || o.Stale, r.Outage || o.Outage
+	for _, f := range o.Failures { // the verdicts have the same sums
+		if i := slices.IndexFunc(r.Failures, func(k api.Failure) bool { return k.Domain == f.Domain }); i >= 0 {
+			r.Failures[i].Segments, r.Failures[i].Bytes = r.Failures[i].Segments+f.Segments, r.Failures[i].Bytes+f.Bytes
+		} else {
+			r.Failures = append(r.Failures, f)
+		}
+	}
+	slices.SortStableFunc(r.Failures, func(a, b api.Failure) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	worse := []string{api.RedundancyFull, api.RedundancyWriting, api.RedundancyCounting, api.RedundancyReduced, api.RedundancyLost}
 	if slices.Index(worse, o.State) > slices.Index(worse, r.State) {
 		r.State = o.State

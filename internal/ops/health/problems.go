@@ -216,6 +216,17 @@ func (n *Checker) metaDiskProblems(m *api.Metadata) []problem.Problem {
 	return nil
 }
 
+// problemAdvice is api.Status.Advice.
+func problemAdvice(list []problem.Problem) map[string]string {
+	advice := map[string]string{}
+	for _, p := range list {
+		if p.Level != problem.Info && !strings.Contains(p.Line, p.Todo) && !strings.Contains(p.Line, "'strake ") {
+			advice[p.Line] = p.Todo
+		}
+	}
+	return advice
+}
+
 // problemLines formats problems for status. Informational ones appear only as notices.
 func problemLines(list []problem.Problem) []string {
 	out := make([]string, 0, len(list))

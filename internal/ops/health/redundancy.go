@@ -87,6 +87,9 @@ func redundancyProblems(r *api.Redundancy, away, given []string, dead, stuck str
 				worst = r.Failures[0].Bytes // also new data that has one copy so far
 			}
 			text += fmt.Sprintf(" One more failure would lose %s.", units.FormatSize(worst))
+			if worst > fewer {
+				text += " That includes other data that has one copy now."
+			}
 		}
 		add(kindMissing, problem.Warning, text, todo)
 	}

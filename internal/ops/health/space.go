@@ -85,6 +85,9 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 		if len(commands) > 0 {
 			todo = "Lower the reserve with " + strings.Join(commands, " and ") + ". Or add a disk, or " + what
 		}
+		if len(r.copies) > 1 && !r.copies[0].Evictable {
+			todo += " If the slower drives have room, 'strake setup' can keep only recent files on the disks."
+		}
 		left, why := units.FormatSize(r.room.AllCopies), strings.Join(causes, "")
 		out = append(out, problem.New("volume_full", problem.Critical, name, "volume %s is nearly full: its drives have room for %s with copies=%s.%s %s", name, left, policy.Copies(r.copies), why, todo).
 			WithText("Volume %s is nearly full: there is room for only %s of new files.%s", name, left, why).WithAdvice("%s", todo))

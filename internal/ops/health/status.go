@@ -122,7 +122,7 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	if err != nil {
 		return out, err
 	}
-	out.Problems = problemLines(found)
+	out.Problems, out.Advice = problemLines(found), problemAdvice(found)
 	out.Write.DirtyBytes = n.Budget.Used()
 	if out.Write.JournalBytes, err = n.Meta.JournalBytes(ctx); err != nil {
 		return out, err
@@ -135,6 +135,7 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	n.addBuckets(ctx, &out)
 	n.addGroups(ctx, &out)
 	n.priceBuckets(&out)
+	_, out.Summary = out.Summarize()
 	return out, nil
 }
 

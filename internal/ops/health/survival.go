@@ -149,7 +149,9 @@ func (in *survivalInput) addDrives() {
 			in.images = append(in.images, d.Name)
 		}
 		in.drives[d.ID], in.domains[d.Disk] = at, p.Domain
-		in.store.Drives = append(in.store.Drives, survival.Drive{Place: at, Name: d.Name, Tier: d.Tier, Disk: d.Disk, Writable: in.Drives.Wanted(d.DriveRecord).Writable()})
+		in.store.Drives = append(in.store.Drives, survival.Drive{
+			Place: at, Name: d.Name, Tier: d.Tier, Disk: d.Disk, Writable: in.Drives.Wanted(d.DriveRecord).Writable(), Bucket: strings.HasPrefix(d.Disk, drives.BucketDisk),
+		})
 	}
 }
 
@@ -304,5 +306,5 @@ func (n *Metrics) survivalSamples(ctx context.Context) []telemetry.Sample {
 	if len(n.Survival.Members.Members()) > 0 {
 		out = append(out, telemetry.Gauge("survives_any", help, is[v.AnyNode], "failure", api.LossNode))
 	}
-	return out
+	return append(out, n.Risks.Samples(ctx, v)...)
 }

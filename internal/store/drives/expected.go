@@ -29,12 +29,17 @@ func MayReturn(t *Table) func(fsapi.DriveID) bool {
 	}
 }
 
-// HasBucketOutage reports whether a bucket is unreachable. A missing disk does not count, since it may as well be dead.
-func HasBucketOutage(t *Table) bool {
+// HasOutage reports whether a drive is unreachable that nobody has retired. That says nothing about its data (D28).
+func HasOutage(t *Table) bool { return hasOutage(t, false) }
+
+// HasBucketOutage is HasOutage for buckets alone. Unlike a missing disk, a bucket is unlikely to be dead.
+func HasBucketOutage(t *Table) bool { return hasOutage(t, true) }
+
+func hasOutage(t *Table, bucketsOnly bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, rec := range t.recs {
-		if w := t.watched[id]; rec.Kind == KindBucket && t.Wanted(rec) != drive.Retired && (w == nil || !Healthy(w)) {
+		if w := t.watched[id]; (!bucketsOnly || rec.Kind == KindBucket) && t.Wanted(rec) != drive.Retired && (w == nil || !Healthy(w)) {
 			return true
 		}
 	}

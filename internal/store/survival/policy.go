@@ -26,7 +26,8 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 	}
 	for _, name := range order {
 		p := same[name][0]
-		which := s.name(kind, func(f *Failure) bool { return s.exposed(p.Copies, f) })
+		fatal := func(f *Failure) bool { return s.exposed(p.Copies, f) }
+		which := s.name(kind, fatal)
 		if which == "" {
 			continue
 		}
@@ -34,7 +35,7 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 		if more := len(same[name]) - 1; more > 0 {
 			where += fmt.Sprintf(" and in %d more", more)
 		}
-		w := api.Weakness{Kind: api.WeakCopiesTogether, Failure: kind, Subject: name}
+		w := api.Weakness{Kind: api.WeakCopiesTogether, Failure: kind, Subject: name, Bucket: s.onlyBuckets(kind, fatal)}
 		lasting := slices.DeleteFunc(slices.Clone(p.Copies), func(c fsapi.CopySpec) bool { return c.Evictable })
 		if len(lasting) == 1 && lasting[0].FaultTolerance() == 0 {
 			w.Kind, w.Remedy = api.WeakOneCopy, s.secondCopy(p, lasting[0], kind)

@@ -35,6 +35,7 @@ type Drive struct {
 	Name, Tier string
 	Disk       string // drives with the same one share a disk or a bucket
 	Writable   bool
+	Bucket     bool // in an object store
 }
 
 // Policy is what a directory or a file asks for.
@@ -145,8 +146,9 @@ func Judge(s *Store) api.Survival {
 				out.Weaknesses = append(out.Weaknesses, w)
 			}
 		}
-		if !slices.ContainsFunc(out.Weaknesses, func(w api.Weakness) bool { return w.Kind != api.WeakMetadata }) {
-			out.Weaknesses = append(out.Weaknesses, s.dataWeakness(kind)...)
+		if !slices.ContainsFunc(out.Weaknesses, func(w api.Weakness) bool { return w.Kind != api.WeakMetadata && !w.Bucket }) {
+			said := slices.ContainsFunc(out.Weaknesses, func(w api.Weakness) bool { return w.Kind != api.WeakMetadata })
+			out.Weaknesses = append(out.Weaknesses, s.dataWeakness(kind, said)...)
 		}
 	}
 	out.Weaknesses = append(append(out.Weaknesses, s.takeoverWeakness()...), s.unknownDisksWeakness()...) // stays non-nil: clients expect a list
@@ -167,7 +169,7 @@ func conclude(v *api.Survival) {
 		}
 		return some && v.Known
 	}
-	v.Verdicts = worstVerdicts(v.Failures)
+	v.Verdicts, v.Scenarios = worstVerdicts(v.Failures), scenarios(v.Failures)
 	v.AnyDisk = all(api.LossDisk) && len(v.Weaknesses) == 0
 	v.AnyNode = all(api.LossNode) && !slices.ContainsFunc(v.Weaknesses, func(w api.Weakness) bool { return w.Failure == api.LossNode })
 }
@@ -178,6 +180,7 @@ func (s *Store) cost(f *Failure) api.SurvivalFailure {
 	switch f.Kind {
 	case api.LossDisk:
 		out.Name = cmp.Or(strings.Join(out.Drives, "+"), "metadata")
+		out.Bucket = s.isBucket(f)
 	case api.LossMachine:
 		out.Name = "this machine"
 	case api.LossSite:
@@ -247,6 +250,17 @@ func (s *Store) drivesOf(f *Failure) []string {
 	return names
 }
 
+// isBucket reports whether a failure takes buckets, and no disk.
+func (s *Store) isBucket(f *Failure) bool {
+	return f.Kind == api.LossDisk && len(s.drivesOf(f)) > 0 && !f.takes(s.DataDir) &&
+		!slices.ContainsFunc(s.Drives, func(d Drive) bool { return !d.Bucket && f.takes(d.Place) })
+}
+
+// onlyBuckets reports whether all failures of a kind for which something holds are those of buckets.
+func (s *Store) onlyBuckets(kind string, holds func(*Failure) bool) bool {
+	return s.name(kind, func(f *Failure) bool { return holds(f) && !s.isBucket(f) }) == ""
+}
+
 // mostNamed bounds the failures that one sentence names.
 const mostNamed = 4
 
@@ -277,11 +291,11 @@ func (s *Store) name(kind string, holds func(*Failure) bool) string {
 
 // metadataWeakness is that the metadata, or in a cluster the service, depends on one thing.
 func (s *Store) metadataWeakness(kind string) []api.Weakness {
-	w := api.Weakness{Kind: api.WeakMetadata, Failure: kind}
-	which := s.name(kind, func(f *Failure) bool {
+	fatal := func(f *Failure) bool {
 		left, _ := s.metadataWithout(f)
 		return !left || f.NoQuorum
-	})
+	}
+	w, which := api.Weakness{Kind: api.WeakMetadata, Failure: kind, Bucket: s.onlyBuckets(kind, fatal)}, s.name(kind, fatal)
 	switch {
 	case which == "":
 		return nil
@@ -318,9 +332,13 @@ func (s *Store) takeoverWeakness() (out []api.Weakness) {
 
 // dataWeakness is stored data that depends on one thing although the policies do not: it was
 // written under an earlier policy, or has lost copies. New data on its way is no weakness.
-func (s *Store) dataWeakness(kind string) []api.Weakness {
+// skipBuckets says that the loss of a bucket is reported already.
+func (s *Store) dataWeakness(kind string, skipBuckets bool) []api.Weakness {
 	var worst api.Amount
 	which := s.name(kind, func(f *Failure) bool {
+		if skipBuckets && s.isBucket(f) {
+			return false
+		}
 		if f.Unreadable.Bytes > worst.Bytes {
 			worst = f.Unreadable
 		}

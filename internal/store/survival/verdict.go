@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 const (
@@ -35,6 +36,8 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		answer := "new files are lost"
 		if f.Unreadable.Segments > 0 {
 			answer = size(f.Unreadable) + " are lost"
+		} else if s.sparesEvictable(exposed[0].Copies, f) {
+			answer = "older files are lost, once they are only there"
 		}
 		return say(api.OutcomeLoss, answer, s.with(f)+cmp.Or(s.remedy(f), why))
 	case s.Lost.Segments > 0:
@@ -57,10 +60,22 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		say(api.OutcomeSafe, "nothing is lost", "")
 	}
 	if withKit := *v; s.NoKit && cost.LosesDataDir && !s.Voters {
-		say(api.OutcomeNeedsKit, needsPassword, s.with(f)+"no up-to-date recovery kit is saved: run 'strake kit'")
+		with := s.with(f)
+		if with != "" {
+			with += "the store must be recovered, and "
+		}
+		say(api.OutcomeNeedsKit, needsPassword, with+"no up-to-date recovery kit is saved: run 'strake kit'")
 		addPendingLoss(v, &withKit)
 	}
 	return v
+}
+
+// sparesEvictable reports whether a disk failure leaves a tier with evictable copies, which new files have.
+func (s *Store) sparesEvictable(copies []fsapi.CopySpec, f *Failure) bool {
+	return f.Kind == api.LossDisk && slices.ContainsFunc(copies, func(c fsapi.CopySpec) bool {
+		on := s.writable(c.Tier)
+		return c.Evictable && len(on) > 0 && !slices.ContainsFunc(on, func(d *Drive) bool { return f.takes(d.Place) })
+	})
 }
 
 // addPendingLoss keeps a verdict that only asks for the password from hiding that another, which it outranks, loses what is
@@ -144,6 +159,34 @@ func worstVerdicts(failures []api.SurvivalFailure) (list []api.Verdict) {
 			}
 			list = append(list, worst)
 		}
+	}
+	return list
+}
+
+// scenarios is api.Survival.Scenarios.
+func scenarios(failures []api.SurvivalFailure) []api.Verdict {
+	var buckets, others []api.SurvivalFailure
+	stops := false
+	for _, f := range failures {
+		stops = stops || f.Kind == api.LossNode && f.CausesOutage
+		if f.Bucket && f.Verdict != nil && f.Verdict.Outcome == api.OutcomeLoss {
+			buckets = append(buckets, f)
+		} else {
+			others = append(others, f)
+		}
+	}
+	list := worstVerdicts(others)
+	for i := range list {
+		switch v := &list[i]; {
+		case v.Failure == api.LossDisk && len(buckets) > 0:
+			v.If = "a disk fails"
+		case v.Failure == api.LossNode && stops && severity(v.Outcome) <= severity(api.OutcomePending):
+			v.Answer += ", but the store may stop"
+		}
+	}
+	for _, v := range worstVerdicts(buckets) {
+		v.Failure, v.If = api.LossBucket, "the bucket is lost"
+		list = append(list, v)
 	}
 	return list
 }

@@ -9,7 +9,7 @@ import { replaceable, replaceDrive } from './drives.js'
 import { lastDrill } from './drill.js'
 import { kitCard } from './kit.js'
 import { surplusCard } from './copies.js'
-import { verdictCards, reminders } from './verdicts.js'
+import { headline, verdictCards, reminders } from './verdicts.js'
 import { remedy, withCommands } from './remedies.js'
 
 /** @param {HTMLElement} main @param {Place} _ @param {AbortSignal} signal */
@@ -33,7 +33,8 @@ export default async function open(main, _, signal) {
       get('admin/notices', { open: true }).catch(() => none),
       get('admin/durability', { brief: true }).catch(e => ({ chance: { odds: 'not known', why: e.message } })),
     ])
-    put(head, headline(s, jobs.jobs, open.notices))
+    const repair = jobs.jobs.find(j => j.state === 'running' && repairs.includes(j.kind))
+    put(head, headline(s, open.notices, repair && progress(repair)))
     put(cards, verdictCards(s), chance && card('Chance of loss within a year', chance.odds, chance.why))
     put(needs, problems(s), surplusCard(s), reminders(s), kitCard(s))
     put(
@@ -63,74 +64,6 @@ export default async function open(main, _, signal) {
 }
 
 const repairs = ['rescue', 'repair', 'replace', 'evacuate']
-
-/** @param {Api.Status} s @param {Api.Job[]} jobs @param {Api.Notice[]} open */
-function headline(s, jobs, open) {
-  const r = s.redundancy,
-    lost = s.drives.filter(away),
-    names = lost.map(d => d.name).join(', ')
-  const costly = r.next_failure[0],
-    worst = open.find(n => n.level === 'critical')
-  const v = s.survival,
-    weak = v?.weaknesses[0],
-    disk = v?.verdicts?.find(k => k.failure === 'disk')
-  const repair = jobs.find(j => j.state === 'running' && repairs.includes(j.kind))
-  let first,
-    second = ''
-  if (r.state === 'counting') first = ['Strake has just started, and counts your data.']
-  else if (r.lost.bytes)
-    first = [h('span.bad', bytes(r.lost.bytes) + ' cannot be read now.'), r.unverified ? '' : ' Everything else can.']
-  else if (!s.ready) first = [h('span.bad', 'The server is not ready.')]
-  else if (s.health === 'lost' && !worst) first = [h('span.bad', 'Some data cannot be read now.')]
-  else if (worst) first = [h('span.bad', worst.text)]
-  else if (r.unverified)
-    first = [h('span.warn', bytes(r.unverified.bytes) + ' are only on drives that do not count yet.')]
-  else if (r.pending_paths)
-    first = ['Your data can be read. ', h('span.warn', 'Some files are still getting the copies of their policy.')]
-  else if (r.one_failure_from_loss.bytes)
-    first = [
-      'Your data is complete. ',
-      h('span.warn', 'One more failure would lose ' + bytes((costly ?? r.one_failure_from_loss).bytes) + '.'),
-    ]
-  else if (costly)
-    first = [
-      'Your data is complete. ',
-      h('span.warn', `If ${costly.drives?.join(', ') || costly.domain} fails, ${bytes(costly.bytes)} would be lost.`),
-    ]
-  else if (weak)
-    first = [
-      'Your data is complete. ',
-      h('span.warn', s.nodes ? 'One failure can lose data or stop the store.' : 'One failure can lose data.'),
-    ]
-  else if (!disk || disk.outcome === 'unknown')
-    first = ['Your data is complete. ', h('span.warn', 'What it would survive is not known now.')]
-  else if (disk.outcome !== 'safe')
-    first = ['Your data is complete. ', h('span.warn', `If ${disk.if}, ${disk.answer}.`)]
-  else if (r.fewer_copies.bytes)
-    first = [
-      'Your data is complete. ',
-      h('span.warn', 'Copies are missing, but it would survive the loss of one more drive.'),
-    ]
-  else if (s.problems.length) first = ['Your data is complete. ', h('span.warn', 'Something needs attention.')]
-  else
-    first = [
-      'Your data is complete. ',
-      h('span.ok', v?.any_node ? 'Any one node may fail.' : 'Any one drive may fail.'),
-    ]
-  if (lost.length) second = `${names} ${lost.length > 1 ? 'are' : 'is'} unreachable. `
-  if (repair) second += `The missing copies are being rebuilt: ${progress(repair)}.`
-  else if (r.being_written.bytes)
-    second += lost.length
-      ? `${bytes(r.being_written.bytes + r.fewer_copies.bytes + r.one_failure_from_loss.bytes)} lack some of their copies.`
-      : `${bytes(r.being_written.bytes)} of new data are being copied to the other drives.`
-  else if (lost.length)
-    second += r.lost.bytes ? 'Bring the drives back, or restore from a backup.' : 'Reads and writes are not affected.'
-  else if (r.unverified) second += 'Data on a restored drive counts again when the drive is reconciled.'
-  else if (r.pending_paths) second += 'They were moved or copied, or their policy was changed.'
-  else if (costly) second += 'That data has one copy only, as its policy says.'
-  else if (!s.problems.length) second += `Every copy that your policies ask for is there, of ${bytes(r.stored.bytes)}.`
-  return [h('h1', first), h('p', second)]
-}
 
 /** @param {Api.LostFiles} lostFiles */
 function lostFiles({ files, more }) {
@@ -178,7 +111,7 @@ function problems(s) {
         h('h2', 'Needs attention'),
         h(
           'ul.events',
-          s.problems.map(p => h('li', withCommands(p))),
+          s.problems.map(p => h('li', h('span', withCommands(p), s.advice?.[p] && h('p', withCommands(s.advice[p]))))),
         ),
       ),
     risks.length > 0 &&
