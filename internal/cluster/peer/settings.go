@@ -43,6 +43,7 @@ type SettingsState struct {
 	Digest  string            `json:"digest"`            // of the Settings that it has
 	Values  map[string]string `json:"values,omitempty"`  // in effect, of the keys that can be shared, unless they are the default
 	Own     []string          `json:"own,omitempty"`     // those of these keys that its file or flags give
+	Flags   []string          `json:"flags,omitempty"`   // those of Own that a flag gives; releases before 0.22 name none
 	File    string            `json:"file,omitempty"`    // its configuration file
 	Trouble []string          `json:"trouble,omitempty"` // the settings that it cannot honour
 }

@@ -38,9 +38,14 @@ func (r *Report) value(key string) string {
 // open reports whether other machines reach a door of the node.
 func (r *Report) open(door string) bool { return discovery.Beyond(r.value(door + ".listen")) }
 
-// source names where the node's own settings are.
-func (r *Report) source() string {
-	if r.State.File == "" {
+// byFlag reports whether a flag, and not the file, gives a key that the node owns.
+func (r *Report) byFlag(key string) bool {
+	return r.State.File == "" || slices.Contains(r.State.Flags, key)
+}
+
+// source names where the node's own value of a key is.
+func (r *Report) source(key string) string {
+	if r.byFlag(key) {
 		return "the flags of " + r.Name
 	}
 	return r.State.File + " on " + r.Name
@@ -52,11 +57,24 @@ const KeepsOwn = "keeps its own value of"
 // Overridden returns a note for each of the changed keys whose shared value does not hold on the node.
 func (r *Report) Overridden(got config.Shared, changed []string) (notes []string) {
 	for _, key := range changed {
-		if text, ok := got[key]; ok && r.value(key) != summary(key, text) {
-			notes = append(notes, fmt.Sprintf("%s "+KeepsOwn+" %s: to use the shared one, take it out of %s, and restart that server", r.Name, key, r.source()))
+		switch text, ok := got[key]; {
+		case !ok || r.value(key) == summary(key, text) || len(r.State.Own) == 0:
+		case !r.owns(key): // as with another mail server, which takes no shared password
+			notes = append(notes, fmt.Sprintf("%s "+KeepsOwn+" %s, because the shared one does not go with its own %s: 'strake config show' there says where that is set", r.Name, key, strings.Join(r.ownBeside(key), ", ")))
+		default:
+			notes = append(notes, fmt.Sprintf("%s "+KeepsOwn+" %s: to use the shared one, take it out of %s, and restart that server", r.Name, key, r.source(key)))
 		}
 	}
 	return notes
+}
+
+// ownBeside returns the node's own keys in the table of a key, or else all of them.
+func (r *Report) ownBeside(key string) []string {
+	table := key[:strings.LastIndexByte(key, '.')+1]
+	if list := slices.DeleteFunc(slices.Clone(r.State.Own), func(own string) bool { return !strings.HasPrefix(own, table) }); len(list) > 0 {
+		return list
+	}
+	return r.State.Own
 }
 
 // aspect is something that the clients of one node rely on at the next.
@@ -149,7 +167,7 @@ func (a *aspect) problem(among []*Report) problem.Problem {
 			values = append(values, v)
 		}
 		if nodes[v] = append(nodes[v], r.Name); slices.Contains(r.State.Own, a.key) {
-			own = append(own, r.source())
+			own = append(own, r.source(a.key))
 		}
 	}
 	for i, v := range values {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
@@ -108,15 +107,11 @@ func (r *Report) owns(key string) bool { return slices.Contains(r.State.Own, key
 
 // fixes says that the node's own value of a key has an effect, and how to end that.
 func (r *Report) fixes(key, effect string) string {
-	var places []string
-	if key == "rest.listen" {
-		places = append(places, "the flag --listen")
+	place := "that value"
+	if !r.byFlag(key) {
+		place = "that line in " + r.State.File
+	} else if key == "rest.listen" {
+		place = "the flag --listen"
 	}
-	if r.State.File != "" {
-		places = append(places, "that line in "+r.State.File)
-	}
-	if len(places) == 0 {
-		places = append(places, "that value")
-	}
-	return fmt.Sprintf("%s was started with %s = %s, so %s: remove %s, and restart it", r.Name, key, r.value(key), effect, strings.Join(places, " or "))
+	return fmt.Sprintf("%s was started with %s = %s, so %s: remove %s, and restart it", r.Name, key, r.value(key), effect, place)
 }

@@ -33,7 +33,7 @@ func TestPlanNetwork(t *testing.T) {
 		"certificates stay":  {shared: files, own: []keys{nil}, set: without("tls.mode")},
 		"off stays off":      {shared: keys{"s3.listen": "off"}, own: []keys{nil}, set: without("s3.listen"), note: "s3.listen is off"},
 		"container":          {own: []keys{{"rest.listen": "0.0.0.0:7420"}}, set: without("rest.listen")},
-		"fixed address":      {own: []keys{{"rest.listen": "127.0.0.1:1"}}, obstacle: "--listen or that line in /etc/strake.toml"},
+		"fixed address":      {own: []keys{{"rest.listen": "127.0.0.1:1"}}, obstacle: "remove that line in /etc/strake.toml"},
 		"fixed door":         {own: []keys{{"webdav.listen": "127.0.0.1:1"}}, set: opened, note: "webdav.listen = 127.0.0.1:1"},
 		"only the leader's":  {own: []keys{files, nil}, set: opened},
 		"a node without TLS": {own: []keys{nil, {"tls.mode": "off"}}, obstacle: "HTTPS cannot be turned on"},

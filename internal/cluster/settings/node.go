@@ -121,13 +121,16 @@ func (x *Node) hold(s peer.Settings) {
 		if own.Overrides(s.Values, key) == key {
 			state.Own = append(state.Own, key)
 		}
+		if own.Origins[key] == config.FromFlag {
+			state.Flags = append(state.Flags, key)
+		}
 	}
 	x.held.Store(&held{s, state})
 }
 
 // summary stands for a value in a SettingsState and in messages: lists of tables are long, and may hold secrets.
 func summary(key, text string) string {
-	if text == "[]" || len(text) <= 120 && !strings.HasPrefix(text, "[{") && !config.IsSecret(key) {
+	if text == "" || text == "[]" || len(text) <= 120 && !strings.HasPrefix(text, "[{") && !config.IsSecret(key) {
 		return text
 	}
 	sum := sha256.Sum256([]byte(text))
