@@ -170,23 +170,26 @@ func (b *Batch) journalStaged(st *fsapi.StoredData) error {
 }
 
 // retrySegment writes the chunks of a failed segment once more, under a new id and without the drives that failed.
-func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
+// bad are those of earlier attempts.
+func (b *Batch) retrySegment(old *segWriter, cause error, bad ...fsapi.DriveID) (*segWriter, error) {
 	if b.ctx.Err() != nil || errors.Is(cause, fsapi.Fenced) {
 		return nil, cause
 	}
-	var bad []fsapi.DriveID
+	before := len(bad)
 	for _, r := range old.parts {
 		if r != nil && r.err != nil {
 			bad = append(bad, r.d.Info().ID)
 		}
 	}
-	b.store.o.Log.Warn("a drive failed while a segment was written; writing it again elsewhere", "segment", old.id, "err", cause)
+	if !old.target.spec.Evictable || !errors.Is(cause, fsapi.NoSpace) { // a tier of evictable copies is meant to fill up
+		b.store.o.Log.Warn("a drive failed while a segment was written; writing it again elsewhere", "segment", old.id, "err", cause)
+	}
 	if errors.Is(cause, fsapi.NoSpace) { // the next attempt may need the space of its parts
 		b.discardSegment(b.ctx, old)
 	}
 	w := &segWriter{b: b, want: b.class.Copies}
 	err := w.chooseTarget(old.off, bad)
-	if w.target.hasSpare = false; err == nil { // this is the last attempt
+	if w.target.hasSpare = false; err == nil { // no stall ends this attempt
 		err = w.start()
 	}
 	if err != nil {
@@ -195,6 +198,11 @@ func (b *Batch) retrySegment(old *segWriter, cause error) (*segWriter, error) {
 	b.resealItems(old, w)
 	if err = w.close(); err == nil {
 		err = w.wait()
+	}
+	if errors.Is(err, fsapi.NoSpace) && w.target.spec.Evictable && b.plan == nil && len(bad) > before {
+		// Concurrent segments have filled this cache too, and a colder tier is left.
+		b.discardSegment(b.ctx, old)
+		return b.retrySegment(w, err, bad...)
 	}
 	if err != nil {
 		b.out.segs = append(b.out.segs, w) // for Abort to discard

@@ -44,7 +44,7 @@ func (m *copyManager) completeCopiesExcept(ctx context.Context, id fsapi.Segment
 		}
 		if err := m.fillCopy(ctx, &seg, spec); errors.Is(err, blob.ErrSlowDriveBusy) {
 			waits = err
-		} else if err != nil {
+		} else if err != nil && (!spec.Evictable || seg.FindCopy(spec) != nil) { // a pinned copy makes an absent evictable one needless
 			errs = append(errs, err)
 		}
 	}
@@ -66,6 +66,9 @@ func (m *copyManager) fillCopy(ctx context.Context, seg *fsapi.Segment, spec fsa
 	defer unlock()
 	return placeAgain(func() error {
 		added, err := m.o.Store.FillCopy(ctx, seg, spec, append(m.unreadableDrives(seg), avoid...))
+		if full := m.o.Store.Options().OnTierFull; full != nil && spec.Evictable && errors.Is(err, fsapi.NoSpace) {
+			full(spec.Tier)
+		}
 		if added.Count() == 0 {
 			return err
 		}

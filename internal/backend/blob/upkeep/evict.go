@@ -20,8 +20,11 @@ const maxVictims = 1 << 14
 type evictionPlan struct {
 	d            drive.Drive
 	marks        Watermarks
-	needBytes    int64 // to reach the low watermark
-	plannedBytes int64 // of victims
+	minAge       time.Duration // younger segments stay
+	minIdle      time.Duration // segments that were read since stay
+	spared       bool          // a segment stays for one of these reasons
+	needBytes    int64         // to reach the low watermark
+	plannedBytes int64         // of victims
 	victims      []victim
 }
 
@@ -63,40 +66,62 @@ func bytesAbove(c drive.Capacity, fraction float64) int64 {
 	return c.Total - c.Avail - int64(fraction*float64(c.Total))
 }
 
+const (
+	// A drive is full when it has room for neither a segment nor this part of its size.
+	fullDivisor = 50
+	// promoteIdle is how long a copy must be unused to give way to a promotion. A working set that is larger than its tier
+	// would otherwise be downloaded over and over.
+	promoteIdle = 24 * time.Hour
+)
+
 // overfullDrives returns an empty plan for each drive that needs eviction and is not backing off.
 func (tm *tierManager) overfullDrives(ctx context.Context) []*evictionPlan {
 	requested := tm.state.takeSpaceRequests()
 	var list []*evictionPlan
 	for _, d := range tm.o.Drives.All() {
 		i := d.Info()
-		if !tm.o.Drives.State(i.ID).Readable() || tm.inBackoff(i.ID) {
+		if !tm.o.Drives.State(i.ID).Readable() || tm.inBackoff(i.ID, true) {
 			continue
 		}
 		c, err := tm.o.Drives.Capacity(ctx, i.ID)
 		if err != nil || c.Total <= 0 {
 			continue // unreachable, or of unknown size
 		}
-		m := tm.o.Tiering.watermarksFor(i.Tier)
-		need := bytesAbove(c, m.Low)
-		if need > 0 && (bytesAbove(c, m.High) > 0 || requested[i.Tier]) {
-			list = append(list, &evictionPlan{d: d, marks: m, needBytes: need})
+		p := &evictionPlan{d: d, marks: tm.o.Tiering.watermarksFor(i.Tier), minAge: tm.o.Tiering.MinAge}
+		switch high, promoted := bytesAbove(c, p.marks.High) > 0, tm.state.promoteBytes[i.Tier]; {
+		case requested[i.Tier] || high && c.Avail < min(tm.o.Store.Options().SegmentBytes, c.Total/fullDivisor):
+			p.minAge = 0 // the data that finds no room is younger still
+		case tm.inBackoff(i.ID, false):
+			continue
+		case high:
+		case promoted > 0:
+			p.marks.Low -= min(float64(promoted)/float64(c.Total), p.marks.Low/2)
+			p.minAge, p.minIdle = max(p.minAge, promoteIdle), promoteIdle
+		default:
+			continue
+		}
+		if p.needBytes = bytesAbove(c, p.marks.Low); p.needBytes > 0 {
+			list = append(list, p)
 		}
 	}
 	return list
 }
 
 // inBackoff reports whether eviction recently failed to free enough on a drive. Newly copied parts shorten the backoff,
-// since they may make more copies evictable.
-func (tm *tierManager) inBackoff(id fsapi.DriveID) bool {
+// since they may make more copies evictable. A full drive waits only as long as it takes to keep the scans cheap.
+func (tm *tierManager) inBackoff(id fsapi.DriveID, full bool) bool {
 	r := tm.state.backoff[id]
 	if r == nil {
 		return false
 	}
-	until := r.until
-	if r.copied != tm.counters.partsCopied.Load() && r.pause > minEvictionBackoff {
-		until = until.Add(minEvictionBackoff - r.pause)
+	pause, copied := r.pause, r.copied != tm.counters.partsCopied.Load()
+	if copied {
+		pause = minEvictionBackoff
 	}
-	return tm.o.Clock.Now().Before(until)
+	if full && (copied || r.spared) {
+		pause = min(pause, tm.state.scanTook*scanTimeDivisor)
+	}
+	return tm.o.Clock.Now().Before(r.since.Add(pause))
 }
 
 // offerVictim offers a copy to the plans of its drives.
@@ -107,6 +132,10 @@ func (tm *tierManager) offerVictim(full []*evictionPlan, s *fsapi.Segment, c *fs
 			continue
 		}
 		h, _ := tm.o.Tiering.Heat.Lookup(s.ID)
+		if p.minAge > 0 && now.Sub(s.Created) < p.minAge || p.minIdle > 0 && now.Sub(h.LastRead) < p.minIdle {
+			p.spared = true
+			continue
+		}
 		p.offer(victim{seg: s.ID, size: blob.PartSize(s.Size, c, n), score: tm.o.Tiering.Weights.Score(h, s.Created, now)})
 	}
 }
@@ -136,7 +165,7 @@ func (tm *tierManager) evictPlanned(ctx context.Context, p *evictionPlan, r *Tie
 	}
 	if len(p.victims) < maxVictims {
 		r.FullDrives = append(r.FullDrives, i.Name)
-		tm.extendBackoff(i.ID)
+		tm.extendBackoff(i.ID, p.spared)
 	}
 	return nil
 }
@@ -147,13 +176,24 @@ func (tm *tierManager) reachedLowMark(ctx context.Context, p *evictionPlan) bool
 }
 
 // extendBackoff suspends eviction from a drive, for twice as long each time.
-func (tm *tierManager) extendBackoff(id fsapi.DriveID) {
+func (tm *tierManager) extendBackoff(id fsapi.DriveID, spared bool) {
 	r := tm.state.backoff[id]
 	if r == nil {
 		r = &evictionBackoff{pause: minEvictionBackoff / 2}
 		tm.state.backoff[id] = r
 	}
 	r.pause = min(2*r.pause, maxEvictionBackoff)
-	r.until = tm.o.Clock.Now().Add(r.pause)
-	r.copied = tm.counters.partsCopied.Load()
+	r.since, r.copied, r.spared = tm.o.Clock.Now(), tm.state.scanCopied, spared
+}
+
+// demote writes the evictable copy below a tier that a segment lacks, before its copy on that tier is evicted. A NAS thus gets
+// the data that was written while it was unreachable, full or not yet added. The copy is optional, so a failure is ignored.
+func (tm *tierManager) demote(ctx context.Context, s *fsapi.Segment, tier string) {
+	for _, w := range s.Want {
+		due := tm.o.Tiering.evictionTime(s, w)
+		if w.Evictable && fsapi.TierRank(w.Tier) > fsapi.TierRank(tier) && s.FindCopy(w) == nil && hasColderPinned(s, w.Tier) &&
+			!tm.copies.tierSpinsDown(w.Tier) && (due.IsZero() || due.After(tm.o.Clock.Now())) {
+			_ = tm.copies.fillCopy(ctx, new(*s), w)
+		}
+	}
 }

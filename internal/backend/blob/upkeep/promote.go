@@ -7,10 +7,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// promoteCandidates promotes frequently read segments to a hotter tier. A segment that does not fit is skipped; later
-// reads make it a candidate again.
+// promoteCandidates promotes frequently read segments to a hotter tier. A segment that does not fit gets a second attempt
+// after the next eviction: a tier in use stays above its low watermark. Later reads make it a candidate again.
 func (tm *tierManager) promoteCandidates(ctx context.Context, r *TierReport) error {
-	for _, id := range tm.o.Tiering.Heat.TakeCandidates(promoteStep) {
+	again := tm.state.promoteAgain
+	tm.state.promoteAgain, tm.state.promoteBytes = nil, map[string]int64{}
+	for i, id := range append(again, tm.o.Tiering.Heat.TakeCandidates(promoteStep)...) {
 		n, err := tm.PromoteIfSpace(ctx, id, "")
 		if ctx.Err() != nil {
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "promote segments")
@@ -21,6 +23,12 @@ func (tm *tierManager) promoteCandidates(ctx context.Context, r *TierReport) err
 			tm.o.Log.Warn("a segment that is read often could not be promoted", "segment", id, "err", err)
 		case err == nil && n > 0:
 			r.Promoted++
+		case err != nil && i >= len(again):
+			seg, err := tm.o.Meta.Segment(ctx, id)
+			if w := missingEvictable(&seg, ""); err == nil && w != nil {
+				tm.state.promoteAgain = append(tm.state.promoteAgain, id)
+				tm.state.promoteBytes[w.Tier] += seg.Size
+			}
 		}
 	}
 	return nil

@@ -22,7 +22,7 @@ type Tiering struct {
 	Watermarks     Watermarks            // 0.9, 0.8
 	TierWatermarks map[string]Watermarks // overrides Watermarks
 	Weights        heat.Weights          // of the score; 86400, 1: an access a day ago is worth one in 30 days
-	MinAge         time.Duration         // below it segments are not evicted; 10 minutes
+	MinAge         time.Duration         // below it segments are evicted only from a full drive; 10 minutes
 	PromoteRate    int64                 // bytes per second; 32 MiB; negative: no limit
 	Interval       time.Duration         // between passes in Run; 10 seconds
 	SaveEvery      time.Duration         // between saves of the access statistics; 5 minutes
@@ -75,6 +75,12 @@ type tierState struct {
 
 	backoff     map[fsapi.DriveID]*evictionBackoff
 	nextAgeScan time.Time
+	scanTook    time.Duration // the last scanForEviction
+	scanCopied  uint64        // counters.partsCopied before it
+
+	// The promotions that found no room in the last pass. The next one evicts for them, and tries them once more.
+	promoteAgain []fsapi.SegmentID
+	promoteBytes map[string]int64 // by tier
 }
 
 func newTierState() tierState {
@@ -84,8 +90,9 @@ func newTierState() tierState {
 // evictionBackoff limits repeated scans for a drive that has nothing to evict.
 type evictionBackoff struct {
 	pause  time.Duration
-	until  time.Time
-	copied uint64 // counters.partsCopied when the backoff began
+	since  time.Time
+	copied uint64 // counters.partsCopied before the scan that began the backoff
+	spared bool   // as in evictionPlan
 }
 
 const (
@@ -181,9 +188,11 @@ func (tm *tierManager) TierOnce(ctx context.Context) (TierReport, error) {
 	now := tm.o.Clock.Now()
 	aging := !now.Before(tm.state.nextAgeScan)
 	if len(full) > 0 || aging {
+		tm.state.scanCopied = tm.counters.partsCopied.Load()
 		if err := tm.scanForEviction(ctx, full, aging, &r); err != nil {
 			return r, err
 		}
+		tm.state.scanTook = tm.o.Clock.Now().Sub(now)
 	}
 	for _, p := range full {
 		if err := tm.evictPlanned(ctx, p, &r); err != nil {
@@ -202,7 +211,7 @@ func (tm *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan
 		dueBy = never
 	}
 	err := tm.index.each(ctx, fsapi.SegmentID{}, dueBy, []segmentClass{classEvictable}, func(s meta.SegmentUse) bool {
-		if age := now.Sub(s.Created); age < tm.o.Tiering.MinAge || !s.Condemned.IsZero() || len(s.PendingCopies()) > 0 {
+		if !s.Condemned.IsZero() || len(s.PendingCopies()) > 0 {
 			return true
 		}
 		for _, w := range s.Want {
@@ -210,7 +219,7 @@ func (tm *tierManager) scanForEviction(ctx context.Context, full []*evictionPlan
 			if c == nil || !w.Evictable || !hasColderPinned(&s.Segment, w.Tier) {
 				continue
 			}
-			if due := tm.o.Tiering.evictionTime(&s.Segment, w); aging && !due.IsZero() {
+			if due := tm.o.Tiering.evictionTime(&s.Segment, w); aging && !due.IsZero() && now.Sub(s.Created) >= tm.o.Tiering.MinAge {
 				if !due.After(now) {
 					tm.tryEvict(ctx, &s.Segment, w.Tier, r, &r.Aged)
 					continue
@@ -256,6 +265,7 @@ func (t *Tiering) evictionTime(s *fsapi.Segment, w fsapi.CopySpec) time.Time {
 
 // tryEvict calls Evict and logs a failure. On success it increments both r.Evicted and count.
 func (tm *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier string, r *TierReport, count *int) {
+	tm.demote(ctx, s, tier)
 	err := tm.copies.Evict(ctx, s.ID, tier)
 	switch {
 	case err == nil:

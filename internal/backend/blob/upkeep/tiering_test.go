@@ -421,3 +421,45 @@ func TestCompactionKeepsHeat(t *testing.T) {
 		t.Error("nothing was written anew")
 	}
 }
+
+// A full drive gives up young data too, and hands it to a tier that has missed it.
+func TestFullDriveDemotes(t *testing.T) {
+	r := newTierRig(t, "hot:1:evictable,warm:1:evictable,cold:1")
+	for i := 0; r.part() < 0.91; i++ {
+		r.write(fmt.Sprint("f", i), blob.Segment, random(uint64(i+1), 20_000))
+		r.clock.Advance(time.Second)
+		if err := r.up.CompleteCopies(t.Context(), r.segmentOf(fmt.Sprint("f", i)).ID); err != nil {
+			t.Fatalf("without the warm tier: %v", err)
+		}
+	}
+	r.join(drive.Info{ID: 3, Name: "nas", Tier: "warm"}, 10*hotBytes)
+	if rep := r.tier(); rep.Evicted != 0 {
+		t.Fatalf("young data left a drive that has room: %+v", rep)
+	}
+	r.up.RequestSpace("hot")
+	if rep := r.tier(); r.part() > 0.8 || r.on("hot")["f0"] || !r.on("warm")["f0"] {
+		t.Errorf("%+v: %v in use, and the oldest file is on %+v", rep, r.part(), r.segmentOf("f0").Copies)
+	}
+	r.check()
+}
+
+// Between the watermarks, data that is read often takes the place of data that was not used for a day.
+func TestPromotionMakesRoom(t *testing.T) {
+	r := newTierRig(t, "hot:1:evictable,cold:1")
+	r.fillHot(0.86)
+	if err := r.up.Evict(t.Context(), r.segmentOf("f0").ID, "hot"); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []bool{false, true} {
+		for range 4 {
+			r.clock.Advance(10 * time.Minute)
+			r.read("f0")
+		}
+		r.tier()
+		if rep := r.tier(); r.on("hot")["f0"] != want || (rep.Evicted > 0) != want {
+			t.Errorf("%+v; want a promotion: %v", rep, want)
+		}
+		r.clock.Advance(48 * time.Hour)
+	}
+	r.check()
+}
