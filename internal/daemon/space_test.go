@@ -316,3 +316,40 @@ func TestSpaceIsAwaitedWhileDriveIsUnreachable(t *testing.T) {
 	s.wantTrash("f")
 	s.must(errors.Join(os.Rename(s.root+"/away", s.root+"/b"), s.store.Drives.Set.SetState(s.record("b").ID, drive.Online), <-done))
 }
+
+// Buffered writes reserve their full size, but these take little. They must not be refused while both tiers have room.
+func TestSpaceOfUnsyncedWritesOnTwoTiers(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1,cold:1", true, func(c *config.Config) { c.Drives[1].Quota, c.Write.FlushAge = 18<<20, time.Hour })
+	f, data := s.create("f", ""), randomMiB(1)
+	for i := range int64(24) {
+		_, err := f.WriteAt(t.Context(), data, i<<20)
+		s.must(err)
+	}
+	s.must(errors.Join(f.Sync(t.Context(), false), f.Close()))
+}
+
+// The cold drive spins down, so its copies stay pending. Their space is not given to writes that overflow the hot drive.
+func TestSpaceOfPendingCopies(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1,cold:1", true, func(c *config.Config) { c.Drives[1].Quota, c.Drives[1].Spindown = 16<<20, true })
+	s.must(s.put("f", "", randomMiB(12)))
+	free, err := s.store.Drives.Available(t.Context(), []policy.Copy{{Tier: "hot", Replicas: 1}, {Tier: "cold", Replicas: 1}})
+	if err != nil || free.MinCopies > 4<<20 {
+		t.Errorf("%+v is free: %v", free, err)
+	}
+}
+
+// One unsynced file is larger than the disk and the NAS together. The disk then makes room by itself.
+func TestSpaceOfThreeTiers(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1:evictable,warm:1:evictable,cold:1", true, func(c *config.Config) {
+		c.Drives = append(c.Drives, config.Drive{Name: "nas", Path: c.Drives[1].Path + "2", Tier: "warm", Quota: 24 << 20})
+	})
+	s.fill(15, "")
+	quiesce(t, s.stack)
+	s.must(s.put("large", "", randomMiB(44)))
+	harness.Eventually(t, "a copy is evicted", func() error {
+		if s.store.Upkeep.Progress().Evicted == 0 {
+			return errors.New("none is")
+		}
+		return nil
+	})
+}

@@ -178,18 +178,19 @@ func (t *Table) LastAvailable(ctx context.Context, copies []policy.Copy) (local.
 	if err != nil {
 		return local.FreeSpace{}, err
 	}
-	return availableWith(ctx, t, copies, func(id fsapi.DriveID) int64 { return held.Drives[id].Evictable.Bytes }), nil
+	return availableWith(ctx, t, copies, held.PendingBytes, func(id fsapi.DriveID) int64 { return held.Drives[id].Evictable.Bytes }), nil
 }
 
 // availableWith returns the free space if each drive had so many more bytes than it reported last. more is called with the
-// table locked.
-func availableWith(ctx context.Context, t *Table, copies []policy.Copy, more func(fsapi.DriveID) int64) local.FreeSpace {
+// table locked. pending is redundancy.Summary.PendingBytes.
+func availableWith(ctx context.Context, t *Table, copies []policy.Copy, pending [3]int64, more func(fsapi.DriveID) int64) local.FreeSpace {
 	pinned := slices.ContainsFunc(copies, func(c policy.Copy) bool { return !c.Evictable })
 	r := local.FreeSpace{AllCopies: UnknownCapacity}
+	unclaimed := int64(0) // MinCopies once the pending copies are written
 	for _, c := range copies {
 		on := t.FreeOn(c.Tier, more, nil)
 		if len(on) == 0 && t.onTier(c.Tier) >= c.WriteQuorum() {
-			r.MinCopies = UnknownCapacity // a write fails at the drives, once they respond
+			r.MinCopies, unclaimed = UnknownCapacity, UnknownCapacity // a write fails at the drives, once they respond
 			continue
 		}
 		if c.Width() > 1 && len(on) > c.Width() {
@@ -201,7 +202,12 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, more fun
 		if t.o.Voter != nil {
 			apart = writableApart(c, t.o.NodesNeeded(copies, c.Tier), on)
 		}
-		r.MinCopies = max(r.MinCopies, min(acceptable(c, on, t.o.Voter != nil), apart))
+		room := min(acceptable(c, on, t.o.Voter != nil), apart)
+		r.MinCopies = max(r.MinCopies, room)
+		if rank := fsapi.TierRank(c.Tier); rank >= 0 && len(copies) > 1 {
+			room -= pending[rank]
+		}
+		unclaimed = max(unclaimed, room)
 		if here := slices.DeleteFunc(slices.Clone(on), func(d Free) bool { return d.unreachable }); len(here) > 0 {
 			on = here
 		}
@@ -210,8 +216,10 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, more fun
 		}
 	}
 	// The journal has yet to reach the drives twice: in a checkpoint, and in segments.
-	r.MinCopies = max(r.MinCopies-2*t.o.Space.JournalBytes(ctx), 0)
-	r.AllCopies = min(r.AllCopies, r.MinCopies)
+	journal := 2 * t.o.Space.JournalBytes(ctx)
+	r.AllCopies = min(r.AllCopies, max(r.MinCopies-journal, 0))
+	// A write that overflows to another tier must not count on the space that pending copies are about to take there.
+	r.MinCopies = max(r.AllCopies, unclaimed-journal)
 	return r
 }
 

@@ -17,21 +17,22 @@ import (
 // Forecast computes the free space for data with some copies if drives gave up bytes. It uses the capacities that they
 // reported last, and queries none.
 type Forecast struct {
-	t      *Table
-	copies []policy.Copy
-	held   map[fsapi.DriveID]redundancy.DriveUsage
+	t       *Table
+	copies  []policy.Copy
+	held    map[fsapi.DriveID]redundancy.DriveUsage
+	pending [3]int64 // as in redundancy.Summary.PendingBytes
 }
 
 // NewForecast returns the Forecast for data with these copies.
 func NewForecast(ctx context.Context, t *Table, copies []policy.Copy) (Forecast, error) {
 	sum, err := t.tally.Summary(ctx)
-	return Forecast{t, copies, sum.Drives}, err
+	return Forecast{t, copies, sum.Drives, sum.PendingBytes}, err
 }
 
 // With returns the free space after drives have given up so many bytes, and with evicted all their evictable copies. An
 // evictable copy can always take the place of others.
 func (f Forecast) With(ctx context.Context, freed map[fsapi.DriveID]int64, evicted bool) local.FreeSpace {
-	return availableWith(ctx, f.t, f.copies, func(id fsapi.DriveID) int64 {
+	return availableWith(ctx, f.t, f.copies, f.pending, func(id fsapi.DriveID) int64 {
 		rec, c, more := f.t.recs[id], f.t.capacities[id].cap, freed[id]
 		if evicted || !slices.ContainsFunc(f.copies, func(c policy.Copy) bool { return c.Tier == rec.Tier && !c.Evictable }) {
 			more += f.held[id].Evictable.Bytes
@@ -75,7 +76,7 @@ func (f Forecast) Size(ctx context.Context) int64 {
 func (f Forecast) Short(ctx context.Context, bytes int64) (short map[fsapi.DriveID]int64, unreachable string) {
 	short, places := map[fsapi.DriveID]int64{}, f.t.Places()
 	for _, c := range f.copies {
-		lacks := !c.Evictable && Forecast{f.t, []policy.Copy{c}, f.held}.With(ctx, nil, false).AllCopies < bytes
+		lacks := !c.Evictable && Forecast{f.t, []policy.Copy{c}, f.held, f.pending}.With(ctx, nil, false).AllCopies < bytes
 		enough := (bytes + 2*f.t.o.Space.JournalBytes(ctx)) * int64(c.Width()) // the drives may share a disk
 		for id, p := range places {
 			rec, _ := f.t.Record(id)
@@ -98,4 +99,26 @@ func (f Forecast) Usage(ids []fsapi.DriveID) (reported, recorded int64) {
 		reported, recorded = reported+c.Used, recorded+f.held[id].Parts.Bytes
 	}
 	return reported, recorded
+}
+
+// Caches returns the drives on the tiers of evictable copies that have less than so many bytes free, each with what it lacks.
+func (f Forecast) Caches(bytes int64) map[fsapi.DriveID]int64 {
+	short := map[fsapi.DriveID]int64{}
+	for id, u := range f.held {
+		rec, _ := f.t.Record(id)
+		last, _ := f.t.LastCapacity(id)
+		if u.Evictable.Bytes > 0 && last.Avail < bytes && slices.ContainsFunc(f.copies, func(c policy.Copy) bool { return c.Evictable && c.Tier == rec.Tier }) {
+			short[id] = bytes - last.Avail + excessBytes(&rec, last)
+		}
+	}
+	return short
+}
+
+// Held returns the usage of each drive, and the bytes of all segments, each counted once.
+func Held(ctx context.Context, t *Table) (byDrive map[fsapi.DriveID]redundancy.DriveUsage, bytes int64, err error) {
+	sum, err := t.tally.Summary(ctx)
+	for _, s := range sum.Classes {
+		bytes += s.Bytes
+	}
+	return sum.Drives, bytes, err
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -66,7 +67,12 @@ func (b *spaceBatch) delayIfFull(ctx context.Context, err error) error {
 	c, size := b.copies[0], min(b.Size(), s.o.Config.MemorySizes().Segment)+1<<20
 	onTier := len(s.o.Drives.FreeOn(c.Tier, func(fsapi.DriveID) int64 { return 0 }, nil))
 	need := max(s.o.Budget.Used()+1<<20, size*int64((onTier+c.Width()-1)/c.Width()))
-	why := s.freeing.run(ctx, s.o.Clock.After(writebackTimeout), func(ctx context.Context) error { return s.roundUnlessFutile(ctx, b.copies, need, true) })
+	why := s.freeing.run(ctx, s.o.Clock.After(writebackTimeout), func(ctx context.Context) error {
+		if s.evictFor(ctx, b.copies, need) {
+			return nil
+		}
+		return s.roundUnlessFutile(ctx, b.copies, need, true)
+	})
 	if errors.Is(why, fsapi.CodeOutage) {
 		return why
 	}
@@ -74,4 +80,19 @@ func (b *spaceBatch) delayIfFull(ctx context.Context, err error) error {
 		return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "space is being freed: %s", err.Error())
 	}
 	return err
+}
+
+// evictFor makes room on the tiers of evictable copies, and reports whether it has. Writes are admitted to that space, but a
+// round looks only at the tiers of permanent copies.
+func (s *Space) evictFor(ctx context.Context, copies []policy.Copy, need int64) bool {
+	f, err := s.measure(ctx, copies)
+	sh := &upkeep.Shortage{Lacks: f.Caches(need), Planned: upkeep.DriveBytes{}}
+	if sh.IsMet = func() bool { return len(sh.Drives()) == 0 }; err != nil || sh.IsMet() {
+		return false
+	}
+	freed, _ := s.o.Upkeep.Space.FreeEvictable(ctx, sh) // the round that follows meets the error, too
+	if freed {
+		s.freedAt.Store(s.o.Clock.Now().UnixNano())
+	}
+	return freed
 }

@@ -410,6 +410,13 @@ func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, gr
 			if errors.Is(why, fsapi.CodeOutage) {
 				return why
 			}
+			// reserveFree has put off the flush, because more space might have given the dirty data all its copies. None comes.
+			if m.AllCopies >= withOverhead(grow) && m.AllCopies < m.MinCopies && fs.writeback.flushVolume() == nil {
+				_, _ = s.sample(ctx, fs, n, -1) // after a failure the old sample refuses the write
+				if _, full = s.reserveFree(ctx, fs, n, grow); full == nil {
+					return nil
+				}
+			}
 			return fsapi.Errorf(fsapi.NoSpace, "%w (%v)", full, why)
 		}
 	}

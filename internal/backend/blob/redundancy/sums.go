@@ -69,6 +69,7 @@ type DriveUsage struct {
 // for concurrent use.
 type sums struct {
 	classes [classes]Sum
+	pending [3]int64 // Summary.PendingBytes
 	drives  map[fsapi.DriveID]*DriveUsage
 	domains map[string]*Sum // by domain, the segments that its loss would make unreadable
 	units   [UnitCount]map[string]*Loss
@@ -110,6 +111,11 @@ func (s *sums) count(sign int64, p *meta.SegmentState, status map[fsapi.DriveID]
 	}
 	if !used {
 		return
+	}
+	for _, w := range p.Want {
+		if !w.Evictable && !slices.ContainsFunc(p.Copies, func(c fsapi.Placement) bool { return c.Tier == w.Tier }) && fsapi.TierRank(w.Tier) >= 0 {
+			s.pending[fsapi.TierRank(w.Tier)] += sign * p.Size
+		}
 	}
 	available := fsapi.SurvivingCopies(p.Copies, func(id fsapi.DriveID) bool { return !status[id].Available })
 	unverified := !tolerance.Readable(available, nil) && PossiblyReadable(p.Copies, status, nil)

@@ -59,6 +59,8 @@ type Summary struct {
 	// Stale is set if a drive's status has changed and the counters predate that, or if the record of a damaged
 	// segment cannot be read. What the counters show as lost or reduced must still be reported.
 	Stale bool
+	// PendingBytes is, by fsapi.TierRank, the size of the segments that want a pinned copy on a tier and have nothing there.
+	PendingBytes [3]int64
 	// Seq is the newest batch that the counts depend on. Metadata without it may not know
 	// of a copy that is counted here.
 	Seq                 kv.Seq
@@ -264,6 +266,7 @@ func (t *Tally) summary(behind bool) Summary {
 	if t.current == nil {
 		return out
 	}
+	out.PendingBytes = t.current.sums.pending
 	out.Ready, out.Seq = true, max(t.current.seq, t.current.last)
 	out.Layouts = maps.Clone(t.current.sums.layouts)
 	for c, s := range t.current.sums.classes {
