@@ -25,6 +25,7 @@ func TestSetUp(t *testing.T) {
 	all := machines(t, "server", "laptop", "s3.example.com")
 	server, laptop, provider := all[0], all[1], all[2]
 	server.disks("/mnt/disk1", "/mnt/disk2")
+	server.run("for d in /mnt/disk?; do mount -o remount,size=400m $d; done") // small beside the NAS
 	server.nas("/mnt/nas")
 	provider.write("s3.toml", "[s3]\nlisten = \"10.0.0.3:443\"\n[tls]\nmode = \"own\"")
 	provider.serve("strake serve --config s3.toml")
@@ -42,7 +43,7 @@ func TestSetUp(t *testing.T) {
 	server.run(p.sh("Add the disks"), "/mnt/disk1/strake", "/mnt/disk2/strake")
 	server.run(p.sh("Add a NAS or a bucket"), "/mnt/nas/strake")
 	server.run(p.sh("Add a NAS or a bucket"))
-	server.run(p.sh("Choose the copies"), "24 hourly, 14 daily and 8 weekly")
+	server.run(p.sh("Choose the copies"), "Copies: Recent files on a disk, more on the NAS and everything in the bucket", "24 hourly, 14 daily and 8 weekly")
 	server.run(p.sh("Open the network and add people"), "https://10.0.0.1:7420/", "/home/ben")
 	server.run(p.sh("In the browser"), "https://10.0.0.1:7420/#signin=")
 	server.run(p.sh("Get alerts"))

@@ -3,6 +3,7 @@
 package model
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,7 +14,7 @@ import (
 
 // addDrive gives a single server another hot drive.
 func addDrive(w *world, s step) error {
-	d, err := w.newDrive(w.nextDriveName(), "hot")
+	d, err := w.newDrive(w.nextDriveName(), cmp.Or(s.name, "hot"))
 	if err != nil {
 		return err
 	}

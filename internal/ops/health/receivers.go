@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"net"
 	"net/mail"
 	"net/url"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/ops/notice"
 )
 
@@ -82,6 +82,7 @@ func invalidField(field, format string, args ...any) error {
 
 // webhookSettings names a webhook after its host, which is no secret, and puts it in the place of one of that name.
 func webhookSettings(req *api.SetupAlerts, have []config.NotifyWebhook) (alone, all config.Shared, err error) {
+	req.URL = units.Endpoint(req.URL)
 	u, err := url.Parse(req.URL)
 	if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" {
 		return nil, nil, invalidField("url", "want a URL that begins with https:// or http://, as in https://ntfy.sh/YOUR-TOPIC")
@@ -125,11 +126,7 @@ func emailSettings(req *api.SetupAlerts) (config.Shared, error) {
 		e.From = cmp.Or(e.From, e.User)
 	}
 	e.From = cmp.Or(e.From, e.To[0])
-	if _, port, _ := net.SplitHostPort(e.Server); port == "25" || port == "587" {
-		e.Server = "smtp://" + e.Server
-	} else if !strings.Contains(e.Server, "://") {
-		e.Server = "smtps://" + e.Server
-	}
+	e.Server = units.MailServer(e.Server)
 	c, set := config.Config{Notify: config.Notify{Email: e}}, config.Shared{}
 	for _, key := range []string{"to", "from", "server", "user", "password", "password_file"} {
 		set["notify.email."+key] = c.Text("notify.email." + key)

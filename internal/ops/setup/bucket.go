@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -39,6 +40,7 @@ func (g *Guide) addBucket(ctx context.Context, req api.SetupBucket) (api.Drive, 
 		return d, s.blame(err)
 	}
 	g.tick(ctx, api.StepBucket)
+	d.Note = problem.Lines(d.Note, g.unusedNote(ctx, d.Tier))
 	if strings.Contains(where, "endpoint=http:") && !drives.Nearby(where) {
 		d.Note = problem.Lines(d.Note, "The endpoint has no HTTPS. Files are encrypted before they leave, but prefer https:// if the service has it.")
 	}
@@ -153,10 +155,7 @@ func isWord(text string) bool { return text != "" && plainName(text) == strings.
 
 // cleanEndpoint completes a typed address. Its error does not repeat the address, which may hold a secret.
 func cleanEndpoint(text string) (string, error) {
-	if !strings.Contains(text, "://") {
-		text = "https://" + text
-	}
-	u, err := url.Parse(text)
+	u, err := url.Parse(units.Endpoint(text))
 	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
 		return "", invalid("endpoint", "give the address of the service, as in https://s3.example.com, without keys or parameters")
 	}

@@ -9,9 +9,9 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // offer is the proposals, with the move off the system disk that they count on.
@@ -34,6 +34,15 @@ func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err er
 	if i := slices.IndexFunc(p, func(d place) bool { return !d.open }); i >= 0 { // which disk it is on is not known
 		return o, fsapi.Errorf(fsapi.Busy, "drive %s cannot be reached, so copies cannot be planned: bring it back, or remove it (%s says what is wrong)", p[i].name, shell.Inline("strake drive show %s", p[i].name))
 	}
+	usage, stored, err := drives.Held(ctx, g.o.Drives)
+	if err != nil {
+		return o, err
+	}
+	for i := range p {
+		if p[i].held = usage[p[i].id].Evictable.Bytes; len(others) == 0 { // else it is not known whose the data is
+			p[i].held, p[i].stored = usage[p[i].id].Parts.Bytes, stored
+		}
+	}
 	if rest, first := p.withoutSystemDisk(others); first != "" && g.fitsOn(ctx, first, rest) {
 		o.LeaveSystemDisk = "Take files off the system disk: move those in drive " + first + " to the other disks, and store no new ones there."
 		if !keepSystemDisk {
@@ -50,13 +59,26 @@ func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err er
 // fitsOn reports whether the other drives of its tier have room for what a drive holds.
 func (g *Guide) fitsOn(ctx context.Context, name string, rest plan) bool {
 	d, err := g.o.Admin.ShowDrive(ctx, api.Named{Name: name})
-	room := rest.usable(policy.Copies{{Tier: d.Tier, Replicas: 1}})
-	return err == nil && (room == unlimited || d.Bytes <= room)
+	room := rest.tierSize(d.Tier)
+	for _, other := range rest.on(d.Tier) {
+		room -= other.held
+	}
+	return err == nil && d.Bytes <= room
 }
 
 func (g *Guide) listProposals(ctx context.Context, req api.ProposalsReq) (api.Proposals, error) {
 	o, err := g.offer(ctx, req.KeepSystemDisk)
 	return o.Proposals, err
+}
+
+// unusedNote says how a new drive gets files, if the owner has chosen copies before and none is on its tier.
+func (g *Guide) unusedNote(ctx context.Context, tier string) string {
+	p, _ := g.progress(ctx) // the note is only advice
+	policies, err := g.o.Policies(ctx)
+	if err != nil || g.refusal() != nil || !p.Finished && !slices.Contains(p.Done, api.StepCopies) || strings.Contains(g.currentCopies(policies), tier+":") {
+		return ""
+	}
+	return "It gets files once you choose the copies again: in the step Copies, or with 'strake setup --copies recommended'."
 }
 
 // metadataTimeout is how long a person is kept waiting for copies that are also made without them.

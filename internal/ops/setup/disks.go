@@ -131,7 +131,7 @@ func (g *Guide) addFolder(ctx context.Context, req api.SetupFolder) (api.Drive, 
 		return d, fsapi.InField("path", ofAnotherStore(err))
 	}
 	g.tick(ctx, step)
-	d.Note = folderNote(&f, g.o.Drives.SharedDiskWarning(g.o.Drives.ByName(d.Name)), d.AvailBytes)
+	d.Note = problem.Lines(folderNote(&f, g.o.Drives.SharedDiskWarning(g.o.Drives.ByName(d.Name)), d.AvailBytes), g.unusedNote(ctx, d.Tier))
 	return d, nil
 }
 

@@ -21,6 +21,9 @@ type place struct {
 	kind              string // api.SetupDriveDisk and its like
 	fs, disk, domain  string // it shares space with those of its fs, and fails with those of its domain
 	avail             int64  // bytes, or unlimited
+	// held are the bytes of files on it that new copies may replace, and stored those of all files that need such copies.
+	held, stored int64
+	headroom     int64 // bytes that eviction keeps free
 
 	open, writable bool
 	system         bool // on the disk of the operating system
@@ -46,7 +49,9 @@ func (g *Guide) places(ctx context.Context) (list []place) {
 			unknownDisks: e.UnknownDisks, host: cmp.Or(device.Server(e.Share), at[e.ID].UnitNames[redundancy.Machine]),
 		}
 		if c, ok := t.LastCapacity(e.ID); ok {
-			p.avail = c.Avail
+			marks := &g.o.Node.Config.Tiering
+			low := cmp.Or(map[string]float64{diskTier: marks.HotLow, nasTier: marks.WarmLow}[e.Tier], marks.Low)
+			p.avail, p.headroom = c.Avail, int64((1-low)*float64(c.Total))
 		}
 		switch {
 		case e.Kind == drives.KindBucket:

@@ -23,16 +23,17 @@ func (p plan) all(kind string) bool {
 	return !slices.ContainsFunc(p, func(d place) bool { return d.kind != kind })
 }
 
-// free returns the free bytes of each failure domain. Drives on one file system share its space.
+// free returns the bytes that each failure domain has for files, those that it holds included. Drives on one file system share its space.
 func (p plan) free() []int64 {
 	byFS, domain := map[string]int64{}, map[string]string{}
+	byDomain := map[string]int64{}
 	for _, d := range p {
 		if d.avail == unlimited {
 			d.avail = drives.UnknownCapacity / int64(len(p))
 		}
 		byFS[d.fs], domain[d.fs] = max(byFS[d.fs], d.avail), d.domain
+		byDomain[d.domain] += d.held
 	}
-	byDomain := map[string]int64{}
 	for fs, n := range byFS {
 		byDomain[domain[fs]] += n
 	}
@@ -43,7 +44,7 @@ func (p plan) free() []int64 {
 const maxDataShards = 4
 
 // candidates returns the copies worth proposing: each layout of the fastest tier alone, and with one
-// further copy on the slower tiers.
+// further copy on the slower tiers; and faster tiers as caches of a larger one.
 func (p plan) candidates() (list []policy.Copies) {
 	var ones []policy.Copy
 	for _, tier := range fsapi.Tiers() {
@@ -75,26 +76,58 @@ func (p plan) candidates() (list []policy.Copies) {
 	if len(further) == 2 {
 		list = append(list, policy.Copies{one, further[0]}, policy.Copies{one, further[0], further[1]})
 	}
-	if last := ones[len(ones)-1]; len(further) > 0 && p.on(last.Tier).all(api.SetupDriveBucket) {
-		one.Evictable = true
-		list = append(list, policy.Copies{one, last})
+	cache := policy.Copy{Tier: one.Tier, Replicas: 1, Evictable: true}
+	for _, c := range further {
+		if p.on(c.Tier).all(api.SetupDriveBucket) || p.outgrows(c.Tier, one.Tier) {
+			list = append(list, policy.Copies{cache, c})
+		}
+	}
+	if len(further) == 2 {
+		middle, last := further[0], further[1]
+		if p.outgrows(middle.Tier, one.Tier) {
+			list = append(list, policy.Copies{cache, middle, last})
+			if middle.Evictable = true; p.outgrows(last.Tier, middle.Tier) {
+				list = append(list, policy.Copies{cache, middle, last})
+			}
+		}
 	}
 	return list
 }
 
-// usable returns the bytes of new files that fit with each part of a copy on a disk of its own.
-func (p plan) usable(copies policy.Copies) int64 {
-	least := int64(unlimited)
+// size returns the bytes of files, old and new, that fit with each part of a copy on a disk of its own;
+// drives.UnknownCapacity if there is no limit.
+func (p plan) size(copies policy.Copies) int64 {
+	least := int64(drives.UnknownCapacity)
 	for _, c := range copies {
-		on := p.on(c.Tier)
-		if c.Evictable || slices.ContainsFunc(on, func(d place) bool { return d.avail == unlimited }) {
-			continue
-		}
-		if n := drives.Usable(c, on.free()); least == unlimited || n < least {
-			least = n
+		if on := p.on(c.Tier); !c.Evictable && !slices.ContainsFunc(on, func(d place) bool { return d.avail == unlimited }) {
+			least = min(least, drives.Usable(c, on.free()))
 		}
 	}
 	return least
+}
+
+func (p plan) tierSize(tier string) int64 { return p.size(policy.Copies{{Tier: tier, Replicas: 1}}) }
+
+// outgrows reports whether a tier is larger than another by an eighth, which is worth a proposal.
+func (p plan) outgrows(tier, other string) bool { return p.tierSize(tier) > p.tierSize(other)/8*9 }
+
+// smallDisk reports whether a copy of everything on the disks would leave more than half of the NAS unused.
+func (p plan) smallDisk() bool {
+	return len(p.on(diskTier)) > 0 && p.tierSize(nasTier) > 2*p.tierSize(diskTier)
+}
+
+// fits reports whether the files that are stored already have room with these copies.
+func (p plan) fits(copies policy.Copies) bool { return len(p) == 0 || p.size(copies) >= p[0].stored }
+
+// usable returns the bytes of new files that fit once the stored ones have these copies, or unlimited.
+func (p plan) usable(copies policy.Copies) int64 {
+	switch n := p.size(copies); {
+	case n == drives.UnknownCapacity:
+		return unlimited
+	case len(p) > 0:
+		return max(n-p[0].stored, 0)
+	}
+	return 0
 }
 
 // The keys of the failures that take many drives.
@@ -141,10 +174,10 @@ const minShare = 4
 func (p plan) rank(copies policy.Copies) []int {
 	s, bucket := p.survives(copies)
 	first := copies[0]
-	roomy := true
-	if n := p.usable(copies); n != unlimited {
-		roomy = n >= p.usable(policy.Copies{{Tier: first.Tier, Replicas: 1}})/minShare
-	}
+	size := p.size(copies)
+	roomy := size >= p.tierSize(first.Tier)/minShare
+	// A large NAS behind a small disk is there to be filled, and neither is to limit the store.
+	tiered := p.smallDisk() && slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == nasTier }) && size > p.tierSize(diskTier)
 	inBucket, local := false, 0
 	for _, c := range copies {
 		if p.on(c.Tier).all(api.SetupDriveBucket) {
@@ -155,13 +188,24 @@ func (p plan) rank(copies policy.Copies) []int {
 	}
 	is := map[bool]int{true: 1}
 	// With two local copies, a dead disk is rebuilt without a download. A third adds little.
-	return []int{is[s.Site], is[s.Machine], is[inBucket], is[s.Disk], is[bucket], is[roomy], min(local, 2), is[first.K == 0], len(copies)}
+	return []int{
+		is[s.Site], is[s.Machine], is[inBucket], is[s.Disk], is[p.fits(copies)], is[tiered], is[tiered && size > p.tierSize(nasTier)],
+		is[bucket], is[roomy], min(local, 2), is[!first.Evictable], is[first.K == 0], len(copies),
+	}
 }
 
 // proposals describes the candidates, the recommended one first.
 func (p plan) proposals(current string) []api.Proposal {
 	list := p.candidates()
-	slices.SortStableFunc(list, func(a, b policy.Copies) int { return cmp.Compare(0, slices.Compare(p.rank(a), p.rank(b))) })
+	rank := func(c policy.Copies) []int {
+		if !p.fits(c) && c.String() != current { // last; but a full store is not advised to give up its safety
+			return nil
+		}
+		return p.rank(c)
+	}
+	slices.SortStableFunc(list, func(a, b policy.Copies) int {
+		return cmp.Compare(0, slices.Compare(rank(a), rank(b)))
+	})
 	out := make([]api.Proposal, len(list))
 	for i, copies := range list {
 		out[i] = p.describe(copies)

@@ -29,6 +29,12 @@ func bucket(where string) place {
 
 func TestRecommendation(t *testing.T) {
 	a, b, c, far := disk("a", "sda", 4*tb), disk("b", "sdb", 2*tb), disk("c", "sdc", 2*tb), bucket("s3://b/strake")
+	ssd, all := disk("ssd", "sde", tb/4), api.Survives{Disk: true, Machine: true, Site: true}
+	const tiers = "hot:1:evictable,warm:1:evictable,cold:1"
+	sized := func(d place, avail, held, stored int64) place {
+		d.avail, d.held, d.stored = avail, held, stored
+		return d
+	}
 	for _, c := range []struct {
 		name   string
 		drives plan
@@ -46,6 +52,14 @@ func TestRecommendation(t *testing.T) {
 		{"two disks and a bucket", plan{a, b, far}, "hot:2,cold:1", api.Survives{Disk: true, Machine: true, Site: true}, 2 * tb},
 		{"a stick and a bucket", plan{a, disk("stick", "sdd", tb/32), far}, "hot:1,cold:1", api.Survives{Disk: true, Machine: true, Site: true}, 4*tb + tb/32},
 		{"a NAS and a bucket", plan{a, nas(), far}, "hot:1,warm:1,cold:1", api.Survives{Disk: true, Machine: true, Site: true}, 4 * tb},
+		{"a small disk, a NAS and a bucket", plan{ssd, nas(), far}, tiers, all, unlimited},
+		{"two small disks, a NAS and a bucket", plan{ssd, disk("ssd2", "sdf", tb/4), nas(), far}, tiers, all, unlimited},
+		{"the same when both are full", plan{sized(ssd, 0, tb/4, 9*tb), sized(nas(), 0, 8*tb, 9*tb), sized(far, 11*tb, 9*tb, 9*tb)}, tiers, all, 11 * tb},
+		{"a bucket that is smaller than the NAS", plan{ssd, nas(), sized(far, 2*tb, 0, 0)}, "hot:1:evictable,warm:1,cold:1", all, 2 * tb},
+		{"a small disk and a NAS", plan{ssd, nas()}, "hot:1,warm:1", api.Survives{Disk: true, Machine: true}, tb / 4},
+		{"files that have outgrown the disk", plan{sized(ssd, 0, tb/4, tb), sized(nas(), 7*tb, tb, tb)}, "hot:1:evictable,warm:1", api.Survives{Machine: true}, 7 * tb},
+		{"a small NAS and a bucket", plan{a, sized(nas(), tb/2, 0, 0), far}, "hot:1,cold:1", all, 4 * tb},
+		{"a NAS that is added later", plan{sized(a, 3*tb, tb, tb), sized(nas(), 2*tb, 0, tb)}, "hot:1,warm:1", api.Survives{Disk: true, Machine: true}, tb},
 		{"a bucket in the house", plan{a, bucket("s3://b?endpoint=http://192.168.1.9:9000")}, "hot:1,cold:1", api.Survives{Disk: true, Machine: true}, 4 * tb},
 	} {
 		got := c.drives.proposals("hot:1")[0]
@@ -60,10 +74,10 @@ func TestProposalsSayNoMore(t *testing.T) {
 	a, b := disk("a", "sda", tb), disk("b", "sdb", tb)
 	for _, p := range (plan{a, b, nas(), bucket("s3://b")}).proposals("") {
 		off := strings.Contains(p.ID, "cold")
-		if p.Survives.Site != off || p.Survives.Machine != (off || strings.Contains(p.ID, "warm")) || p.Survives.Disk != (p.ID != "hot:1") || (p.Cost != "") != off {
+		if p.Survives.Site != off || p.Survives.Machine != (off || strings.Contains(p.ID, "warm")) || p.Survives.Disk != (p.ID != "hot:1" && p.ID != "hot:1:evictable,warm:1") || (p.Cost != "") != off {
 			t.Errorf("%+v", p)
 		}
-		if strings.Contains(p.ID, "evictable") != strings.Contains(p.SurvivesText, "the loss of the bucket") {
+		if strings.Contains(p.ID, "evictable,cold") != strings.Contains(p.SurvivesText, "the loss of the bucket") {
 			t.Errorf("%s: %s", p.ID, p.SurvivesText)
 		}
 	}

@@ -7,11 +7,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -238,7 +240,7 @@ func (g *Guide) freeName(name string) string {
 	return free
 }
 
-// maxName bounds the name of a drive, in bytes.
+// maxName bounds the name of a drive, in characters.
 const maxName = 64
 
 // driveName checks the name that was asked for, or makes one from usual.
@@ -246,7 +248,8 @@ func (g *Guide) driveName(asked, usual string) (string, error) {
 	switch {
 	case asked == "":
 		return g.freeName(usual), nil
-	case len(asked) > maxName || plainName(asked) != strings.ToLower(asked):
+	case utf8.RuneCountInString(asked) > maxName || strings.ContainsAny(asked[:1], "-._") ||
+		strings.ContainsFunc(asked, func(r rune) bool { return !namekey.Alphanumeric(r) && !strings.ContainsRune("-._", r) }):
 		return "", invalid("name", "a drive's name has up to %d letters, digits, dots, dashes and underscores, and begins with a letter or digit", maxName)
 	case g.o.Drives.ByName(asked) != 0:
 		return "", invalid("name", "there is a drive named %s already: choose another name", asked)

@@ -16,18 +16,27 @@ import (
 // describe puts copies into plain words.
 func (p plan) describe(copies policy.Copies) api.Proposal {
 	out := api.Proposal{ID: copies.String(), UsableBytes: p.usable(copies), Space: "No limit to the space."}
-	if out.UsableBytes != unlimited {
+	if !p.fits(copies) {
+		out.Space = "Too small for the files that you have."
+	} else if out.UsableBytes != unlimited {
 		out.Space = "Room for about " + units.Size(out.UsableBytes).Short() + " of new files."
 	}
 	var titles, texts, costs []string
 	for i, c := range copies {
+		cached := i > 0 && copies[i-1].Evictable
 		on := p.on(c.Tier)
-		title, text := on.wordCopy(c, i == 0)
+		title, text := on.wordCopy(c, i == 0, cached)
 		titles, texts = append(titles, title), append(texts, text)
 		for _, d := range on {
 			if d.kind == api.SetupDriveBucket && !d.inHouse {
 				costs = append(costs, cost(&d))
+				if cached {
+					costs = append(costs, "Each time data leaves a full disk or NAS, its copy in the bucket is downloaded as a check.")
+				}
 			}
+		}
+		if c.Evictable {
+			out.Space += " " + on.wordCache()
 		}
 	}
 	out.Title = words(titles)
@@ -39,26 +48,52 @@ func (p plan) describe(copies policy.Copies) api.Proposal {
 	return out
 }
 
-// wordCopy describes one copy on the drives of its tier. The first copy is written at once.
-func (p plan) wordCopy(c policy.Copy, first bool) (title, text string) {
-	var names []string
+func (p plan) names() (list []string) {
 	for _, d := range p {
-		names = append(names, d.name)
+		list = append(list, d.name)
 	}
+	return list
+}
+
+// wordCache says how much the drives of a tier keep of an evictable copy.
+func (p plan) wordCache() string {
+	if len(p) == 0 {
+		return ""
+	}
+	bytes, counted := p.tierSize(p[0].tier), map[string]bool{}
+	for _, d := range p {
+		if !counted[d.fs] {
+			bytes, counted[d.fs] = bytes-min(d.headroom, d.avail+d.held), true
+		}
+	}
+	if bytes <= 0 {
+		return "Files do not stay on " + words(p.names()) + ": too little space is free there."
+	}
+	return "About " + units.Size(bytes).Short() + " stay on " + words(p.names()) + "."
+}
+
+// wordCopy describes one copy on the drives of its tier. The first copy is written at once. cached says that the copy before
+// it is evictable.
+func (p plan) wordCopy(c policy.Copy, first, cached bool) (title, text string) {
+	names := p.names()
 	at := "on " + strings.Join(names, " or ")
 	switch {
 	case p.all(api.SetupDriveBucket):
 		title, at = "in the bucket", "in the bucket ("+strings.Join(names, " or ")+")"
 	case p.all(api.SetupDriveNAS):
 		title = "on the NAS"
-	case p.all(api.SetupDriveDisk):
+	case p.all(api.SetupDriveDisk) && !cached:
 		title = "on a disk"
 	default:
 		title = at
 	}
 	switch {
+	case c.Evictable && cached:
+		return "more " + title, "Older ones stay " + at + " until that fills up, too."
+	case cached:
+		return "everything " + title, "Every file gets an encrypted copy " + at + ", in the background."
 	case c.Evictable:
-		return "recent files " + title, "Files that were used lately stay " + at + " while there is room. Others are downloaded when they are opened."
+		return "recent files " + title, "Files that were used lately stay " + at + " while there is room. Others open as usual, but more slowly."
 	case c.K > 0:
 		return fmt.Sprintf("spread over %d disks with parity", c.Width()),
 			fmt.Sprintf("Each file is cut into %d parts and one of parity, each on another of %s. It takes %.3g times its size.", c.K, words(names), float64(c.Width())/float64(c.K))
@@ -96,6 +131,9 @@ func (p plan) note() string {
 		} else if !known {
 			list = append(list, "It is assumed that "+d.name+" is not in your house.")
 		}
+	}
+	if !bucket && p.smallDisk() {
+		list = append(list, "Two copies limit the space to that of the disk, and files that are only on the NAS are lost with it. A bucket gives you both space and safety.")
 	}
 	if !bucket {
 		list = append(list, "Add a bucket to survive a fire or burglary.")

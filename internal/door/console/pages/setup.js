@@ -4,7 +4,7 @@ import { h, bytes, section } from './dom.js'
 import { get, post } from './api.js'
 import { attempt, toast } from './ask.js'
 import { form } from './form.js'
-import { redraw } from './app.js'
+import { redraw } from './page.js'
 import { diskForm, nasForm, bucketForm, copiesForm } from './places.js'
 import { networkPanel, sentence } from './network.js'
 import { personForm } from './people.js'
@@ -21,14 +21,14 @@ const steps = [
     name: 'disks',
     tab: 'Disks',
     title: 'Where should your files be stored?',
-    why: 'With two disks, one may die and nothing is lost.',
+    why: 'With two disks, one may die and nothing is lost. With a NAS and a bucket, one small disk is enough.',
     show: disks,
   },
   {
     name: 'nas',
     tab: 'NAS',
     title: 'Do you have a NAS?',
-    why: 'A copy on it outlives this machine. Skip this if you have none.',
+    why: 'It holds what a small disk cannot, and outlives this machine. Skip this if you have none.',
     show: nas,
   },
   {
