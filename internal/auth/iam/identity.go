@@ -12,10 +12,11 @@ import (
 // Identity is who makes a request, as POSIX and as policies see them. It is not changed
 // once it was given out.
 type Identity struct {
-	Name    string      // of the user; empty for somebody who did not sign in
-	Key     string      // id of the access key that was used; empty: none
-	Cred    *fsapi.Cred // with which files are reached
-	Expires time.Time   // of the key, its issuers or temporary credentials; zero: they do not end
+	Name     string      // of the user; empty for somebody who did not sign in
+	Key      string      // id of the access key that was used; empty: none
+	IsDevice bool        // Key is that of a paired device
+	Cred     *fsapi.Cred // with which files are reached
+	Expires  time.Time   // of the key, its issuers or temporary credentials; zero: they do not end
 
 	docs    []*Document // one that allows is enough
 	shares  []*received // likewise

@@ -306,6 +306,7 @@ func (s *state) keyHolder(ref keyRef, now time.Time) (*Identity, error) {
 	}
 	who := s.identity(&u)
 	who.Key, who.Expires, who.proof.key = ref.ID, earlier(k.Expires, until), ref
+	who.IsDevice = k.Device != ""
 	if k.limit != nil { // an imported key may not reach the private folder
 		who.session, who.home = k.limit, who.home && k.Device != ""
 	}

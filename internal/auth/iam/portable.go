@@ -12,6 +12,7 @@ type Portable struct {
 	Name     string          `json:"name"`
 	Account  string          `json:"account"`
 	Key      string          `json:"key,omitempty"`
+	IsDevice bool            `json:"device,omitempty"`
 	Since    time.Time       `json:"since,omitzero"`
 	Uid      uint32          `json:"uid"`
 	Gid      uint32          `json:"gid"`
@@ -31,7 +32,7 @@ type portableShare struct {
 
 // Portable is the identity as it is now.
 func (who *Identity) Portable() *Portable {
-	p := &Portable{Name: who.Name, Account: who.account, Key: who.Key, Since: who.since, Uid: who.Cred.Uid, Gid: who.Cred.Gid, Groups: who.Cred.Groups}
+	p := &Portable{Name: who.Name, Account: who.account, Key: who.Key, IsDevice: who.IsDevice, Since: who.since, Uid: who.Cred.Uid, Gid: who.Cred.Gid, Groups: who.Cred.Groups}
 	for _, d := range who.docs {
 		if d != nil {
 			p.Policies = append(p.Policies, d.text)
@@ -53,7 +54,7 @@ func (who *Identity) Portable() *Portable {
 // Identity decides as the identity that p was made of. fsapi.Invalid for a policy that this
 // version does not understand.
 func (p *Portable) Identity() (who *Identity, err error) {
-	who = &Identity{Name: p.Name, account: p.Account, Key: p.Key, since: p.Since, Cred: &fsapi.Cred{Uid: p.Uid, Gid: p.Gid, Groups: p.Groups}}
+	who = &Identity{Name: p.Name, account: p.Account, Key: p.Key, IsDevice: p.IsDevice, since: p.Since, Cred: &fsapi.Cred{Uid: p.Uid, Gid: p.Gid, Groups: p.Groups}}
 	for _, text := range p.Policies {
 		d, err := ParseIdentity(text)
 		if err != nil {

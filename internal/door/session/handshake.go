@@ -145,6 +145,7 @@ func (s *session) resume(caller rights) error {
 	granted, err := s.srv.rightsForVolume(caller, &s.vol)
 	if err == nil {
 		s.setRights(granted, nil)
+		s.superseded.Store(false)
 	}
 	return err
 }
@@ -195,6 +196,8 @@ func (srv *Server) addSession(s *session) (*session, error) {
 		}
 		delete(srv.missing, s.id)
 		stored.grace.reconnected, stored.grace.since = append(stored.grace.reconnected, s), srv.o.Clock.Now()
+	} else {
+		srv.supersedeLocked(&s.rec)
 	}
 	srv.sessions[s.id] = s
 	s.subscriber.register()
@@ -203,6 +206,17 @@ func (srv *Server) addSession(s *session) (*session, error) {
 	first := *s.rights.Load()
 	s.setRights(&first, nil) // only now: a revocation ends sessions that are in the table
 	return s, nil
+}
+
+// supersedeLocked marks the earlier sessions of a new mount, whose process was probably killed or lost its power. While
+// they are silent, Mounts leaves them out. Only those of a paired device also end early: machines that share a token
+// may have the same name, and may return with unsaved data. REQUIRES srv.mu.
+func (srv *Server) supersedeLocked(by *record) {
+	for _, s := range srv.sessions {
+		if r := &s.rec; r.Host == by.Host && r.Dir == by.Dir && r.VolumeID == by.VolumeID && r.CredentialID == by.CredentialID {
+			s.superseded.Store(true)
+		}
+	}
 }
 
 func newID() fsapi.SessionID {

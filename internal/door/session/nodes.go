@@ -22,9 +22,9 @@ func (r *record) nodeName() string {
 	return name
 }
 
-// Mounts is List without the sessions of nodes.
+// Mounts is List without the sessions of nodes, and those that a restarted mount has left behind.
 func (srv *Server) Mounts() []Info {
-	return slices.DeleteFunc(srv.List(), func(s Info) bool { return s.IsNode })
+	return slices.DeleteFunc(srv.List(), func(s Info) bool { return s.IsNode || s.superseded })
 }
 
 // silenceTimeout returns the silence after which the session ends even if it blocks nobody.

@@ -62,6 +62,9 @@ func (r *rights) refresh() (err error) {
 	return nil
 }
 
+// isDevice reports whether the credential belongs to one paired device.
+func (r *rights) isDevice() bool { return r.accessKeyID() != "" && r.grant.User.IsDevice }
+
 func (r *rights) accessKeyID() string {
 	if r.grant == nil || r.grant.User == nil {
 		return ""

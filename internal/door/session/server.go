@@ -204,6 +204,8 @@ func (srv *Server) expireSessions() {
 				s.resetSilence()
 			case silent >= s.rec.silenceTimeout(), silent >= LockLease && s.notices.anyPending(), silent >= LockLease && !s.canLoseLocks() && len(s.contendedFiles()) > 0:
 				srv.endSession(s, silent)
+			case silent >= LockLease && s.superseded.Load() && s.rights.Load().isDevice():
+				srv.endSession(s, 0)
 			default:
 				s.revokeContendedLocks(silent)
 				s.revokeUnreachableLocks() // a file may have been moved out of the client's reach
@@ -290,6 +292,8 @@ type Info struct {
 	Files         int           // and directories that are open
 	CanFollowMove bool          // it finds its volume again in another store
 	IsNode        bool          // it is that of a node's doors: see NodeHostPrefix
+
+	superseded bool // and not connected
 }
 
 // List returns all sessions, sorted by host and directory.

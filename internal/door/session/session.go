@@ -41,6 +41,7 @@ type session struct {
 
 	canResend     atomic.Bool // the client resends staged writes on request
 	canFollowMove atomic.Bool // message.Hello.CanFollowMove
+	superseded    atomic.Bool // see supersedeLocked
 
 	ending        sync.Mutex    // held while the session is ended or saved
 	endDurable    chan struct{} // closed when the session's end is durable
@@ -278,7 +279,7 @@ func (s *session) info() Info {
 	return Info{
 		ID: s.id, Host: s.rec.Host, Dir: s.rec.Dir, Address: s.address(), Volume: s.vol.Name, ReadOnly: s.rec.ReadOnly,
 		Since: s.rec.Since, SilentFor: silent, Files: len(s.files) + len(s.dirs), CanFollowMove: s.canFollowMove.Load(),
-		IsNode: s.rec.nodeName() != "", AccessKeyID: s.rights.Load().accessKeyID(),
+		superseded: s.superseded.Load() && silent > 0, IsNode: s.rec.nodeName() != "", AccessKeyID: s.rights.Load().accessKeyID(),
 	}
 }
 
