@@ -12,8 +12,7 @@ import (
 // up. It fails with fsapi.Precondition unless the directory at Path has the BucketDigest Data. An earlier release
 // refuses it, and so the batch. The transaction then decides what the lookups would have:
 //
-//   - OpPut may have MaxBlindBytes. It replaces a file that has other names or more than MaxOverwriteBytes, instead of
-//     overwriting it. With the Target PutReplaces it replaces any file.
+//   - OpPut may have MaxBlindBytes.
 //   - OpRemove removes only a regular file, and accepts a missing one. Its result is the parent directory, or none if
 //     it has left that empty.
 //   - A version operation needs a key that is a regular file or missing, and an id that sorts before the key's versions.
@@ -22,16 +21,11 @@ import (
 // then looks the key up and sends an ordinary batch, which gives the true answer.
 const OpAssume OpKind = 13
 
-// PutReplaces is a Target of OpPut: see OpAssume.
+// PutReplaces, as the Target of a blind OpPut, keeps a leader of release 0.21 or earlier from overwriting the file in place.
 const PutReplaces = "replace"
 
-// Sizes in bytes: see OpAssume.
-const (
-	MaxBlindBytes = 4 << 20
-	// MaxOverwriteBytes is the size above which an upload replaces a file instead of overwriting it, so that its readers
-	// can finish.
-	MaxOverwriteBytes = 1 << 20
-)
+// MaxBlindBytes is the largest content of a blind batch: see OpAssume.
+const MaxBlindBytes = 4 << 20
 
 // IsBlind reports whether a batch begins with OpAssume.
 func IsBlind(ops []Op) bool { return len(ops) > 0 && ops[0].Kind == OpAssume }

@@ -19,6 +19,10 @@ const CapabilityXattr = "security.capability"
 // other than the root. It is empty, and not listed.
 const QuotaXattr = "trusted.strake.quota"
 
+// KeepsXattr is an attribute that tells the superuser where a file, or one in a directory, goes when a request deletes
+// or replaces it: "trash", "versions" or "nothing". It is not listed.
+const KeepsXattr = "trusted.strake.keeps"
+
 // PathXattrPrefix begins the attributes that tell where a directory was: see PathAt. They are not listed.
 const PathXattrPrefix = "trusted.strake.path"
 

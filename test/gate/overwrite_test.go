@@ -156,7 +156,7 @@ func (d *httpDoors) checkStalled(bucket string) {
 	}
 }
 
-// checkRacing reads a file in every way while uploads replace it, in place and by rename.
+// checkRacing reads a file in every way while uploads replace it, in one transaction and by rename.
 func (d *httpDoors) checkRacing(bucket string) {
 	r := d.r
 	var versions [][]byte

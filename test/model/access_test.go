@@ -23,7 +23,7 @@ import (
 // It changes nothing, unless the product allows too much.
 func checkAccess(w *world, s step) error {
 	sc := w.scene
-	if err := cmp.Or(learnTrash(w), learnVersions(w), checkCaller(w.operator(), s, true)); err != nil {
+	if err := cmp.Or(learnVersions(w), checkCaller(w.operator(), s, true)); err != nil {
 		return labelled(err, "the operator")
 	}
 	var checks []func() error
@@ -210,20 +210,6 @@ func listTrash(c caller) (lines []string, count int, err error) {
 		}
 	}
 	return lines, count, err
-}
-
-// learnTrash asks whether the file that a step has replaced was kept.
-func learnTrash(w *world) error {
-	sc := w.scene
-	last := len(sc.deleted) - 1
-	if last < 0 || !sc.deleted[last].optional {
-		return nil
-	}
-	_, count, err := listTrash(w.operator())
-	if sc.deleted[last].optional = false; count == last {
-		sc.deleted = sc.deleted[:last]
-	}
-	return err
 }
 
 func checkTrash(c caller) error {

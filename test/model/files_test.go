@@ -5,14 +5,17 @@ package model
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 )
 
@@ -143,7 +146,22 @@ func (w *world) rewrite(s step, data []byte, sync bool) {
 // ordinary reports whether p is a file that may be renamed, cut and removed.
 func (w *world) ordinary(p string) bool { return w.files[p] != nil && p != diskPath }
 
-func put(w *world, s step) error { return putData(w, s, content(s.salt, s.size)) }
+// put uploads a file. One that it replaces must be in the trash, unless that may have given way.
+func put(w *world, s step) error {
+	old, data := w.files[s.path], content(s.salt, s.size)
+	if old == nil || len(old.data) == 0 || w.trashOff || w.ranShort || below(s.path, quotaDir) || below(s.path, versionsDir) {
+		return putData(w, s, data)
+	}
+	before, err := w.stat(s.path)
+	if err = cmp.Or(err, putData(w, s, data)); err != nil || w.files[s.path] == old { // refused
+		return err
+	}
+	trash, err := client.Call[api.Trash](context.Background(), w.front.api, http.MethodGet, "/v1/admin/trash", api.TrashList{Volume: w.volumeName})
+	if err == nil && !trash.More && !slices.ContainsFunc(trash.Entries, func(e api.TrashEntry) bool { return e.Ino == before.Ino }) {
+		return violated("trash", "the file that an upload has replaced at %s is not in the trash", s.path)
+	}
+	return err
+}
 
 func putData(w *world, s step, data []byte) error {
 	return w.change(s, change{

@@ -305,7 +305,6 @@ type deletion struct {
 	node     *inode
 	then     place
 	hardLink bool // the file had another name
-	optional bool // the file was replaced, and the store need not have kept it
 }
 
 func (sc *scene) seesDeleted(c *credential, d *deletion) bool {
@@ -337,12 +336,12 @@ func (sc *scene) seesEarlier(c *credential, v *earlierVersion) bool {
 }
 
 // discard takes a name and all below it away, and keeps that in the trash or as a version.
-func (sc *scene) discard(p string, replaced bool) {
+func (sc *scene) discard(p string) {
 	for _, p := range slices.Backward(sc.tree(p)) {
 		n := sc.at(p)
 		if sc.supersede(p); !below(p, docsDir) {
 			sc.deleted = append(sc.deleted, &deletion{
-				dirEntry: sc.entry(p), node: n, then: sc.place(p), hardLink: len(sc.names(n)) > 1, optional: replaced,
+				dirEntry: sc.entry(p), node: n, then: sc.place(p), hardLink: len(sc.names(n)) > 1,
 			})
 		}
 		sc.detach(p)
@@ -352,7 +351,7 @@ func (sc *scene) discard(p string, replaced bool) {
 // replace gives an inode a path. The links of a file that had the path go on with the new one.
 func (sc *scene) replace(p string, n *inode) {
 	if old := sc.at(p); old != nil {
-		sc.discard(p, true)
+		sc.discard(p)
 		for _, l := range sc.linksTo(old) {
 			l.target, l.vague = n, l.vague || len(sc.names(n)) > 0
 		}

@@ -69,24 +69,21 @@ func save(w *world, s step) error {
 	if s.how == aside {
 		sc.attach(backup, old)
 		sc.attach(s.path, n)
-		sc.discard(backup, false)
+		sc.discard(backup)
 		for _, l := range sc.linksTo(old) {
 			l.target = n
 		}
 		return expect(true, errors.Join(by.rename(s.path, backup), by.write(s.path, data), by.remove(backup)))
 	}
-	before, _ := w.stat(s.path) // it may be missing
 	if err := expect(true, by.write(s.path, data)); err != nil {
 		return err
 	}
-	after, err := w.stat(s.path)
-	// An upload may keep the inode, too, unless other names or a version still need the old content.
-	if old != nil && (s.door == ownMount || after.Ino == before.Ino && len(sc.names(old)) == 1 && !below(s.path, docsDir)) {
+	if old != nil && s.door == ownMount {
 		old.data = data
 	} else {
 		sc.replace(s.path, n)
 	}
-	return err
+	return nil
 }
 
 // expectCrossing checks that a request that would take a hard link across the edge of a share fails as between file systems.
@@ -179,7 +176,7 @@ func deletePath(w *world, s step) error {
 			l.vague = l.vague || !l.target.isDir() && slices.ContainsFunc(l.former, func(e dirEntry) bool { return e.path() != p && e.dir.entries[e.name] != nil })
 		}
 	}
-	sc.discard(s.path, false)
+	sc.discard(s.path)
 	return expect(true, by.remove(s.path))
 }
 

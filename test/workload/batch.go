@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"maps"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -30,11 +31,6 @@ func (c *Client) batch() error {
 	}
 	attrs, err := c.fs.Batch(c.ctx, fsapi.Root, ops)
 	if err != nil {
-		for n := range used {
-			if k := len(n.versions); k > 0 && n.versions[k-1].tied && n.versions[k-1].op == len(c.ops)-1 {
-				c.unwrite(n)
-			}
-		}
 		return c.fail(o, err)
 	}
 	for i, done := range after {
@@ -64,23 +60,27 @@ func (c *Client) batchOp(o *operation, used map[*node]bool, taken map[string]boo
 			used[old.n] = true
 		}
 	}
+	uploaded := func(at place, n *node, data []byte) {
+		c.made(at, n)
+		n.versions = append(n.versions, version{op: len(c.ops) - 1, tied: true, c: (&content{}).write(0, data)})
+		o.commit(n)
+	}
 	switch r := c.rng.IntN(6); {
 	case r == 0 || old.n == nil:
 		data := c.data(c.length())
 		mark("put " + freePath)
 		return vfs.Op{Kind: vfs.OpPut, Path: freePath, Data: data, Mode: 0o644}, func(a fsapi.Attr) {
-			n := &node{ino: a.Ino, typ: fsapi.TypeRegular, mode: 0o644}
-			c.made(free, n)
-			n.versions = append(n.versions, version{op: len(c.ops) - 1, tied: true, c: (&content{}).write(0, data)})
-			o.commit(n)
+			uploaded(free, &node{ino: a.Ino, typ: fsapi.TypeRegular, mode: 0o644}, data)
 		}
 	case r == 1:
 		data := c.data(c.length())
 		mark("replace " + c.path(old))
-		// It may be seen before the call returns.
-		old.n.versions = append(old.n.versions, version{op: len(c.ops) - 1, tied: true, c: (&content{}).write(0, data)})
-		o.commit(old.n)
-		return vfs.Op{Kind: vfs.OpPut, Path: c.path(old), Data: data}, func(fsapi.Attr) {}
+		return vfs.Op{Kind: vfs.OpPut, Path: c.path(old), Data: data}, func(a fsapi.Attr) {
+			if c.dropped(old.n); old.n.versions[len(old.n.versions)-1].c.size == 0 {
+				old.n.trashed = false
+			}
+			uploaded(old, &node{ino: a.Ino, typ: fsapi.TypeRegular, mode: old.n.mode, xattrs: maps.Clone(old.n.xattrs)}, data)
+		}
 	case r == 2:
 		mark("remove " + c.path(old))
 		return vfs.Op{Kind: vfs.OpRemove, Path: c.path(old)}, func(fsapi.Attr) {

@@ -75,7 +75,7 @@ type batchCheck struct {
 }
 
 // replacement reports whether a batch only renames a temporary file over one that c may write, with
-// preconditions and a time. See decision.replaces.
+// preconditions, checksums and a time. See decision.replaces.
 func (b *batchCheck) replacement(c *fsapi.Cred, ops []vfs.Op) bool {
 	i := slices.IndexFunc(ops, func(op vfs.Op) bool { return op.Kind == vfs.OpRename })
 	if i < 0 || c.Uid == 0 {
@@ -83,7 +83,8 @@ func (b *batchCheck) replacement(c *fsapi.Cred, ops []vfs.Op) bool {
 	}
 	from, to := ops[i].Path, ops[i].To
 	for j, op := range ops {
-		if j != i && (op.Kind != vfs.OpSetattr || op.Path != to || op.Set != vfs.SetAttr{Mtime: op.Set.Mtime}) {
+		checksums := op.Kind == vfs.OpXattr && op.WithContentStamp
+		if j != i && (op.Kind != vfs.OpSetattr && !checksums || op.Path != to || op.Set != vfs.SetAttr{Mtime: op.Set.Mtime}) {
 			return false
 		}
 	}

@@ -19,6 +19,12 @@ type Trash struct{ v *View }
 // TrashOf is the trash as a view's principal may use it.
 func TrashOf(v *View) Trash { return Trash{v} }
 
+// Keeps returns the vfs.KeepsXattr of an inode that the principal has looked up, or "" if it cannot be read.
+func (t Trash) Keeps(ctx context.Context, ino fsapi.Ino) string {
+	value, _ := t.v.fs.Getxattr(ctx, fsapi.Root, ino, vfs.KeepsXattr) // a leader of an earlier release has none
+	return string(value)
+}
+
 // Deleted is an entry of the trash.
 type Deleted struct {
 	Path string    // where it would come back to; that changes when a directory above it moves

@@ -28,9 +28,19 @@ func recordFormerName(tx *Tx, dir *Inode, name string, in, replaced *Inode) erro
 			_, value, _ = bytes.Cut(value, []byte{0})
 		}
 	default:
-		if value, err = tx.storedXattr(replaced.Ino, formerPathsXattr); value == nil {
-			return err
-		}
+		return InheritFormerNames(tx, in, replaced)
+	}
+	return putFormerPaths(tx, in, value)
+}
+
+// InheritFormerNames gives a new file the record of the one that it replaces in this transaction. The caller stores the inode.
+func InheritFormerNames(tx *Tx, in, replaced *Inode) error {
+	if replaced.Flags&HasXattr == 0 {
+		return nil
+	}
+	value, err := tx.storedXattr(replaced.Ino, formerPathsXattr)
+	if value == nil {
+		return err
 	}
 	return putFormerPaths(tx, in, value)
 }

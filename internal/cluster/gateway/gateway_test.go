@@ -214,7 +214,7 @@ func noise(seed byte, size int) []byte {
 	return b
 }
 
-// TestObjectChangesAfterLookup: an object that is replaced in its place between its lookup and its open, which brings
+// TestObjectChangesAfterLookup: an object that is changed in place between its lookup and its open, which brings
 // its bytes, is sent with the headers of those bytes.
 func TestObjectChangesAfterLookup(t *testing.T) {
 	t.Parallel()
@@ -222,9 +222,9 @@ func TestObjectChangesAfterLookup(t *testing.T) {
 	r.serving()
 	r.publicBucket()
 	r.transfer("PUT", "/box/a/b/c", noise(1, 1<<20))
-	shorter := noise(2, 1<<20-1)
+	shorter := noise(1, 1<<20)[:1<<20-1]
 	replace := func() {
-		if _, err := r.fs.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpPut, Path: "/box/a/b/c", Data: shorter}}); err != nil {
+		if _, err := r.fs.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpSetattr, Path: "/box/a/b/c", Set: vfs.SetAttr{Size: new(int64(len(shorter)))}}}); err != nil {
 			t.Error(err)
 		}
 	}

@@ -46,6 +46,8 @@ type Rights struct {
 	Read   bool `json:"read"`
 	Write  bool `json:"write"`
 	Delete bool `json:"delete"`
+	// Keeps is where a file that is deleted or replaced there goes: trash, versions or nothing. Empty: unknown.
+	Keeps string `json:"keeps,omitempty"`
 }
 
 // FolderAccess is what a shared folder allows.

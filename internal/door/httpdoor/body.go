@@ -46,10 +46,6 @@ func CheckQuota(ctx context.Context, f vfs.File, off, n int64) error {
 	return nil
 }
 
-// MaxOverwriteBytes is the size of a file above which a small upload replaces it instead of overwriting it. An overwrite
-// drops all extents in one transaction, and those of a larger file may not fit.
-const MaxOverwriteBytes = 1 << 30
-
 // receiveBuffer is the most bytes that Receive writes at once.
 const receiveBuffer = 1 << 20
 

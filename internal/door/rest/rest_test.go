@@ -553,18 +553,3 @@ func TestErrorsNamePaths(t *testing.T) {
 		t.Errorf("%v; want %s", got, want)
 	}
 }
-
-// A small upload does not empty a huge file in its transaction: the extents might not fit.
-func TestSmallPutReplacesHugeFile(t *testing.T) {
-	r := newRig(t)
-	for size, kept := range map[int64]bool{1 << 30: true, 1 << 40: false} {
-		old, err := r.fs.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpPut, Path: "/f"}, {Kind: vfs.OpSetattr, Path: "/f", Set: vfs.SetAttr{Size: &size}}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.want(200, "PUT", "/v1/files/f", "x")
-		if a, err := vfs.Walk(t.Context(), r.fs, fsapi.Root, "f", true); err != nil || a.Size != 1 || (a.Ino == old[0].Ino) != kept {
-			t.Errorf("a file of %d bytes with inode %d became %+v: %v", size, old[0].Ino, a, err)
-		}
-	}
-}

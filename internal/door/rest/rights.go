@@ -51,5 +51,6 @@ func (d *Door) serveRights(w http.ResponseWriter, r *http.Request, q volumeQuery
 	out.Read = may(access.GetObject) && modes(modeRead)
 	out.Write = may(access.PutObject) && modes(modeWrite)
 	out.Delete = may(access.DeleteObject) && (!dir || modes(modeWrite))
+	out.Keeps = access.TrashOf(t.fs).Keeps(ctx, a.Ino)
 	return writeJSON(w, http.StatusOK, out)
 }

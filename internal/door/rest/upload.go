@@ -165,14 +165,18 @@ func (u *upload) isExclusiveCreate() bool {
 	return !u.replaces && (u.cond.noneMatch != nil || u.part != nil)
 }
 
+// needsRename reports whether vfs.OpPut cannot replace the existing file as the request asks.
+func (u *upload) needsRename() bool {
+	who := UserOf(u.ctx)
+	return u.old.Type != fsapi.TypeRegular ||
+		u.old.Nlink > 1 || // a leader of release 0.21 or earlier would overwrite its other names, too
+		u.modeParam != "" && u.mode != u.old.Mode&0o7777 ||
+		u.mtime != nil && who != nil && who.Cred.Uid != 0 && who.Cred.Uid != u.old.Uid // only the owner may set the time afterwards
+}
+
 func (u *upload) store() (fsapi.Attr, error) {
-	// storeSmall overwrites the existing inode, which would change its other hard links too, and fails for a symlink.
-	inPlace := u.old.Nlink <= 1 && u.old.Type != fsapi.TypeSymlink && u.old.Size <= httpdoor.MaxOverwriteBytes
-	if u.replaces && u.modeParam != "" && u.mode != u.old.Mode&0o7777 { // it would keep the old mode, too
-		inPlace = false
-	}
-	if n := u.r.ContentLength; n >= 0 && n <= smallPutBytes && u.part == nil && inPlace {
-		// Whether a file keeps its inode must not depend on the load.
+	if n := u.r.ContentLength; n >= 0 && n <= smallPutBytes && u.part == nil && (!u.replaces || !u.needsRename()) {
+		// Whether a quota needs room for both files must not depend on the load.
 		if release, ok := httpdoor.Reserve(u.r.Context(), n); ok || u.old.Ino != 0 {
 			defer release()
 			return u.storeSmall(n)

@@ -107,9 +107,8 @@ func (a *blindAttempt) put(q *request, t *keyspace.Target, in *requestBody, rec 
 	}
 	q.received = data
 	rec.setDigests(in)
-	// A larger object would have come through a temporary file, and sent the one that it replaces to the trash.
-	v, dirSync := keyspace.NewVersion{Data: data, NewInode: in.size > q.opts.maxSmallPut()}, &vfs.DirSync{Dir: q.bucket.root.Ino}
-	_, err = q.commitOnce(t, rec, v, dirSync)
+	dirSync := &vfs.DirSync{Dir: q.bucket.root.Ino}
+	_, err = q.commitOnce(t, rec, keyspace.NewVersion{Data: data}, dirSync)
 	return a.finish(q, dirSync, err)
 }
 

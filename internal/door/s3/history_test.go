@@ -112,7 +112,9 @@ func TestVersionsAndOtherDoors(t *testing.T) {
 	harness.Slow(t)
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			r, random := newUnversionedRig(t).rig, rand.New(rand.NewPCG(seed, 0))
+			volume, random := newUnversionedRig(t), rand.New(rand.NewPCG(seed, 0))
+			r, editor := volume.rig, volume.mount
+			editor.c = r.door.serverCred // as in mounted
 			r.put("a", "before versioning")
 			r.put("b", "also before")
 			r.versioning(types.BucketVersioningStatusEnabled)
@@ -144,7 +146,8 @@ func TestVersionsAndOtherDoors(t *testing.T) {
 				case op < 6 && len(all) > 0:
 					r.deleteOnly(key, all, random.IntN(len(all)))
 				case op == 6:
-					r.mounted(vfs.Op{Kind: vfs.OpPut, Path: path, Data: []byte(body)}, touch)
+					must(t, editor.write(key, body, vfs.OpenTrunc))
+					r.mounted(touch)
 					if now := r.history(key)[0]; now.Body != body || there && (now.ETag == all[0].ETag || now.ID != all[0].ID) {
 						t.Fatalf("step %d: an edit made %v of %v", step, now, all)
 					}

@@ -228,7 +228,7 @@ func TestMountsKeepVersions(t *testing.T) {
 
 	_, err := r.local.Link(t.Context(), r.mount.c, r.mount.ino("linked"), fsapi.RootIno, "outside")
 	must(t, err)
-	must(t, r.web.put("../outside", "web"))
+	must(t, r.web.write("../outside", "web", 0))
 	must(t, r.mount.write("../outside", "mnt", 0))
 	r.put("linked", "new")
 	must(t, r.mount.write("../outside", "xxx", 0))

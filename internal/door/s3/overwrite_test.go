@@ -110,14 +110,10 @@ func TestOverwriteKeepsPermissions(t *testing.T) {
 			k, err := r.users.CreateKey(t.Context(), iam.AccessKey{User: "u" + c.name})
 			must(t, err)
 			for _, how := range []string{"small", "small over large", "large", "copy", "multipart"} {
-				want := c
-				if c.name == "shared" && how == "small" && status != types.BucketVersioningStatusEnabled {
-					want.newOwner = 0 // a write in place
-				}
 				if c.name == "reader" && how == "large" {
 					continue // refused before the body is read, which the client may see as a reset
 				}
-				t.Run(fmt.Sprint(status, ",", c.name, ",", how), func(t *testing.T) { want.run(t, r, r.as(k), how) })
+				t.Run(fmt.Sprint(status, ",", c.name, ",", how), func(t *testing.T) { c.run(t, r, r.as(k), how) })
 			}
 		}
 	}

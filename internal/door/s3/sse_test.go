@@ -339,7 +339,7 @@ func TestNewKeyLeavesNothingInTheTrash(t *testing.T) {
 		}},
 		{"no key", "", 1, func() { inPlace("b", "") }},
 		{"first key in parts", "a", 0, func() { r.copyInParts("f", "", "f", "a") }},
-		{"upload with a key over other content", "a", 1, func() {
+		{"upload with a key over other content", "a", 2, func() {
 			r.ok("PUT", "f", strings.Repeat("x", len(text)))
 			r.ok("PUT", "f", text, withKey("a")...)
 		}},

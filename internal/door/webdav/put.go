@@ -133,9 +133,9 @@ func (u *upload) free() error {
 }
 
 func (u *upload) store() (fsapi.Attr, error) {
-	// small writes into the file that is there, which would change it under its other names, too.
-	if n := u.r.ContentLength; n >= 0 && n <= smallPut && u.old.Nlink <= 1 && u.old.Size <= httpdoor.MaxOverwriteBytes {
-		// Whether a file keeps its inode must not depend on the load.
+	// With a leader of release 0.21 or earlier, small would change the file under its other names, too.
+	if n := u.r.ContentLength; n >= 0 && n <= smallPut && u.old.Nlink <= 1 {
+		// Whether a quota needs room for both files must not depend on the load.
 		if release, ok := httpdoor.Reserve(u.r.Context(), n); ok || u.old.Ino != 0 {
 			defer release()
 			return u.small(n)

@@ -50,8 +50,8 @@ func TestReplaceWithoutMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.as("ann").want(204, "PUT", "/d/f", strings.Repeat("b", 200_001))
-	if after, err := vfs.Walk(t.Context(), r.fs, fsapi.Root, "/d/f", true); err != nil || after.Ino != before.Ino || after.Size != 200_001 {
-		t.Errorf("inode %d of %d bytes in place of inode %d: %v", after.Ino, after.Size, before.Ino, err)
+	if after, err := vfs.Walk(t.Context(), r.fs, fsapi.Root, "/d/f", true); err != nil || after.Uid != before.Uid || after.Size != 200_001 {
+		t.Errorf("the file has %d bytes and belongs to %d, not %d: %v", after.Size, after.Uid, before.Uid, err)
 	}
 }
 

@@ -27,10 +27,11 @@ const maxJournaledBytes = 480 << 10
 // batch is a mutation whose operations name their inodes by path, and may carry file content. It runs one Batch, or
 // several blind ones (blind.go).
 type batch struct {
-	m      *mutation
-	parts  []batchPart // that have not failed
-	stored []*fsapi.StoredData
-	quotas []*quotaLimit // that apply to the data
+	m        *mutation
+	parts    []batchPart // that have not failed
+	stored   []*fsapi.StoredData
+	quotas   []*quotaLimit // that apply to the data
+	putBytes int64         // the data of all parts
 
 	failed  int // the part that ended the last run of the transaction with failure
 	failure error
@@ -139,7 +140,7 @@ func (b *batch) prepare() error {
 	m := b.m
 	for _, p := range b.parts {
 		for i := range p.puts {
-			m.putBytes += p.puts[i].size
+			b.putBytes += p.puts[i].size
 		}
 	}
 	b.parts = slices.DeleteFunc(b.parts, func(p batchPart) bool {
@@ -156,11 +157,11 @@ func (b *batch) prepare() error {
 	}
 	for _, limit := range b.quotas {
 		m.underQuota = true
-		if err := m.fs.admission.flushIfNearLimit(m.ctx, limit, m.putBytes); err != nil {
+		if err := m.fs.admission.flushIfNearLimit(m.ctx, limit, b.putBytes); err != nil {
 			return err
 		}
 	}
-	if m.putBytes <= maxJournaledBytes {
+	if b.putBytes <= maxJournaledBytes {
 		return nil
 	}
 	m.dryRun = true
@@ -186,9 +187,8 @@ func (b *batch) prepareOp(c *fsapi.Cred, op *vfs.Op, put *putData) error {
 			m.willChange(dir)
 		}
 	case vfs.OpPut:
-		m.willChange(cmp.Or(n, dir))
-		if n != nil && op.Target == vfs.PutReplaces {
-			m.willChange(dir)
+		if m.willChange(dir, n); n != nil && n.attr().Nlink > 1 && n.flags()&meta.HasPolicy == 0 {
+			n = nil // it may inherit from the directory of another name
 		}
 		return b.preparePut(c, op, put, cmp.Or(n, dir))
 	case vfs.OpSetattr, vfs.OpXattr:
@@ -219,7 +219,7 @@ func (b *batch) preparePut(c *fsapi.Cred, op *vfs.Op, put *putData, at *node) (e
 	if put.policy, err = fs.inherited.policyOf(m.ctx, at); err == nil {
 		b.quotas, err = fs.admission.appendLimits(m.ctx, b.quotas, c, at)
 	}
-	if err == nil && m.putBytes > maxJournaledBytes { // must not take the space that buffered writes have reserved
+	if err == nil && b.putBytes > maxJournaledBytes { // must not take the space that buffered writes have reserved
 		err = fs.awaitStorage(m.ctx, writeCall, func(ctx context.Context) error { return fs.admission.space.reserve(ctx, &fs.admission, at, put.size) })
 	} else if err == nil && fs.o.MakeRoom != nil {
 		_ = fs.admission.space.reserve(m.ctx, &fs.admission, at, put.size) // the journal may take it all the same
@@ -318,19 +318,18 @@ func (b *batch) apply(x *txOp) error {
 }
 
 // apply runs the operations of p.
-func (p batchPart) apply(x *txOp) error {
+func (p batchPart) apply(x *txOp) (err error) {
 	x.c, x.sharesTx, x.blind, x.purgedIno = p.Cred, len(p.Ops) > 1, vfs.IsBlind(p.Ops), 0
 	x.tx.SetCaller(p.Cred)
 	x.tx.SetUser(p.Cred)
 	defer func() { x.c = x.m.c }() // also undoes skipPermissionChecks
-	replaced, err := x.beginReplace(p.Ops)
-	if err != nil {
+	if x.object, err = x.beginReplace(p.Ops); err != nil {
 		return err
 	}
 	for i := range p.Ops {
 		x.op, x.newIno = &p.Ops[i], p.puts[i].ino
-		if x.op == replaced.recordOp {
-			if err := x.finishReplace(&replaced); err != nil {
+		if x.op == x.object.recordOp {
+			if err := x.finishReplace(&x.object); err != nil {
 				return err
 			}
 		}

@@ -2,7 +2,6 @@ package local
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -104,14 +103,8 @@ func (x *txOp) applyWithTarget(dir *meta.Inode, name string, in *meta.Inode) err
 	return x.rename(dir, name, in, to, toName, 0)
 }
 
-// put creates a file or replaces its content. in is the existing file, or nil.
+// put creates a file with its content. in is the file that it replaces, or nil.
 func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode, put *putData) (*meta.Inode, error) {
-	if x.mustReplace(in) {
-		if err := x.remove(dir, name, in, false); err != nil {
-			return nil, err
-		}
-		in = nil
-	}
 	size, extents, replaced := put.size, put.extents, in != nil
 	k, err := x.versions.keyOf(dir, name)
 	switch {
@@ -125,7 +118,7 @@ func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode, put *putData) (
 	case in.Type != fsapi.TypeRegular:
 		err = fsapi.Errorf(fsapi.NoDevice, "%s is not a regular file", x.op.Path)
 	default:
-		in, err = x.emptyForPut(k, dir, name, in)
+		in, err = x.replaceFile(k, dir, name, in)
 	}
 	if err == nil && len(extents) > 0 {
 		err = x.tx.SetExtents(in, 0, size, extents)
@@ -140,25 +133,6 @@ func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode, put *putData) (
 		return nil, err
 	}
 	return in, x.versions.makeCurrent(k, in, !k.inTemp, replaced)
-}
-
-// emptyForPut returns the empty file that gets the new content: in, or a new file if in has become a noncurrent S3 version.
-func (x *txOp) emptyForPut(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, error) {
-	if err := x.checkAccess(in, mayWrite); err != nil {
-		return nil, err
-	}
-	x.requestQuiesce(in)
-	in, err := x.versions.beforePut(k, dir, name, in)
-	if err != nil {
-		return nil, err
-	}
-	if err := x.tx.CheckMutable(in); err != nil {
-		return nil, err
-	}
-	x.m.use(in.Ino).overwritten = true
-	_, err = x.tx.TruncateExtents(in, 0, math.MaxInt)
-	in.Size = 0
-	return in, err
 }
 
 // applyXattrOp sets an attribute of the user namespace.

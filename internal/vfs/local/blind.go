@@ -156,12 +156,6 @@ func (x *txOp) assume() error {
 	return nil
 }
 
-// mustReplace reports whether an OpPut gives its key a new inode in place of in.
-func (x *txOp) mustReplace(in *meta.Inode) bool {
-	return x.blind && in != nil && in.Type == fsapi.TypeRegular &&
-		(x.op.Target == vfs.PutReplaces || in.Nlink > 1 || x.visibleAttr(in).Size > vfs.MaxOverwriteBytes)
-}
-
 // removeBlind is the OpRemove of a blind batch. in may be nil.
 func (x *txOp) removeBlind(dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, error) {
 	if in == nil {

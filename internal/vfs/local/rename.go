@@ -166,6 +166,9 @@ func (x *txOp) flushBeforeRename(dir, in, to *meta.Inode, replaces bool) error {
 func (x *txOp) renameEntry(dir *meta.Inode, name string, in, to *meta.Inode, toName string, victim *meta.Inode) (err error) {
 	keep := meta.UnlinkDelete
 	if victim != nil {
+		if isUploadTemp(in) {
+			x.purgeIfEmpty(victim)
+		}
 		if keep, err = x.chooseKeep(to, toName, victim); err != nil {
 			return err
 		}

@@ -1,6 +1,8 @@
 package local
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -11,17 +13,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// An S3 upload is one batch, which puts the content at the key's path and then stamps its record. Depending on size and
-// versioning, the key gets another inode. This file gives that the result of a write in place, as access.View.Inherit
-// does for other doors: it needs write permission on the file only, and keeps the owner, mode, extended attributes
-// and storage policy.
+// An upload never changes a file in place, whatever its door and size (D19). The name gets a new inode, by OpPut or by
+// the rename of a temporary file, and the old one leaves like a deleted file: for the key's versions or the trash. Its
+// other hard links and open handles keep the old content.
+//
+// Still, an upload needs write permission on the file only, and keeps the owner, mode, extended attributes and storage
+// policy. This file does that for OpPut, and for S3, whose batch puts the content at the key's path and then stamps its
+// record. access.View.Inherit does it for the temporary files of other doors.
 //
 // S3 users who share a folder also replace each other's objects, which they may only read. That needs permission on the
 // directory, and makes the uploader the owner. Neither case adds a reader.
 
-// replacedFile is what an S3 upload keeps of the file that it replaces.
+// replacedFile is what an upload keeps of the file that it replaces.
 type replacedFile struct {
-	recordOp       *vfs.Op // when it runs, the new content is in place
+	recordOp       *vfs.Op // of S3; when it runs, the new content is in place
 	ino            fsapi.Ino
 	mode, uid, gid uint32
 	xattrs         []xattrChange
@@ -57,7 +62,9 @@ func (x *txOp) beginReplace(ops []vfs.Op) (r replacedFile, err error) {
 	if err != nil || old == nil || old.Type != fsapi.TypeRegular {
 		return replacedFile{}, err
 	}
-	r.ino, r.mode, r.uid, r.gid = old.Ino, modeAfterWrite(x.c, old.Mode, old.Gid), old.Uid, old.Gid
+	if err := r.read(x, old); err != nil {
+		return r, err
+	}
 	if r.recordOp.Target == vfs.PurgeReplaced {
 		x.purgedIno = old.Ino
 	}
@@ -69,13 +76,7 @@ func (x *txOp) beginReplace(ops []vfs.Op) (r replacedFile, err error) {
 	default:
 		return r, fsapi.Wrap(fsapi.KindOf(err), err, x.op.Path)
 	}
-	if old.Flags&meta.HasPolicy != 0 {
-		if r.policy, err = x.tx.Policy(old.Ino); err != nil {
-			return r, err
-		}
-	}
-	r.xattrs, err = keptXattrs(x.tx, old)
-	return r, err
+	return r, nil
 }
 
 // lookupPath returns the entry at a path, or nil if it or one of its directories does not exist.
@@ -98,20 +99,65 @@ func (x *txOp) skipPermissionChecks() {
 	}
 }
 
-// keptXattrs reads the extended attributes that outlast the content of a file, including its ACL.
-func keptXattrs(tx *meta.Tx, in *meta.Inode) (kept []xattrChange, err error) {
-	names, err := tx.Xattrs(in.Ino)
+// read notes the attributes that outlast the content of a file, including its ACL.
+func (r *replacedFile) read(x *txOp, old *meta.Inode) (err error) {
+	r.ino, r.mode, r.uid, r.gid = old.Ino, modeAfterWrite(x.c, old.Mode, old.Gid), old.Uid, old.Gid
+	if old.Flags&meta.HasPolicy != 0 {
+		if r.policy, err = x.tx.Policy(old.Ino); err != nil {
+			return err
+		}
+	}
+	names, err := x.tx.Xattrs(old.Ino)
 	for _, name := range names {
-		if slices.Contains([]string{vfs.ObjectXattr, vfs.RetentionXattr, vfs.CapabilityXattr, vfs.PolicyXattr}, name) {
+		if name == vfs.ObjectXattr && r.recordOp != nil || slices.Contains([]string{vfs.RetentionXattr, vfs.CapabilityXattr, vfs.PolicyXattr}, name) {
 			continue
 		}
-		value, err := tx.Xattr(in.Ino, name)
+		value, err := x.tx.Xattr(old.Ino, name)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		kept = append(kept, xattrChange{name: name, value: value})
+		r.xattrs = append(r.xattrs, xattrChange{name: name, value: value})
 	}
-	return kept, err
+	return err
+}
+
+// replaceFile takes its name from the regular file old, and returns the empty file that gets the content of an OpPut.
+func (x *txOp) replaceFile(k objectKey, dir *meta.Inode, name string, old *meta.Inode) (in *meta.Inode, err error) {
+	r, before := &x.object, x.visibleAttr(old)
+	if r.ino == old.Ino { // beginReplace has exempted those who may write the file from this check
+		err = x.mayDelete(dir, old)
+		x.skipPermissionChecks() // a read-only file needs its record, too
+	} else {
+		r = new(replacedFile)
+		err = cmp.Or(x.checkAccess(old, mayWrite), r.read(x, old))
+	}
+	if err != nil {
+		return nil, err
+	}
+	x.m.use(old.Ino).truncated = true // a share reservation that denies writing refuses it
+	moved, _, err := x.versions.preserveEntry(k, dir, name, old)
+	if err == nil && !moved {
+		x.purgeIfEmpty(old)
+		err = x.unlink(dir, name, old)
+	}
+	if err == nil {
+		in, err = x.createInode(dir, name, meta.NewInode{Type: fsapi.TypeRegular, Mode: r.mode, Uid: r.uid, Gid: r.gid, Ino: x.newIno})
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.ino = in.Ino                                // finishReplace has nothing left to do
+	in.Mtime, in.Skew = before.Mtime, before.Skew // the content stamp moves on from the old one, so inherited checksums never match
+	x.notifyCreate(dir, name, in)
+	return in, cmp.Or(meta.InheritFormerNames(x.tx, in, old), r.copyTo(x.tx, in), x.scheduleRetention(dir, in))
+}
+
+// purgeIfEmpty keeps an empty file that an upload replaces out of the trash. Finder and Explorer send one ahead of the
+// content, and a restore by path would find it instead of the file that they replaced.
+func (x *txOp) purgeIfEmpty(old *meta.Inode) {
+	if old.Type == fsapi.TypeRegular && x.visibleAttr(old).Size == 0 {
+		x.purgedIno = old.Ino
+	}
 }
 
 // finishReplace gives the key's new inode, if it has one, the attributes of r.
@@ -131,13 +177,33 @@ func (x *txOp) finishReplace(r *replacedFile) error {
 			return err
 		}
 	}
+	return r.copyTo(x.tx, in)
+}
+
+// copyTo gives a file the extended attributes and the storage policy of r.
+func (r *replacedFile) copyTo(tx *meta.Tx, in *meta.Inode) error {
 	for _, a := range r.xattrs {
-		if err := x.tx.CopyXattr(in, a.name, a.value); err != nil {
+		if err := tx.CopyXattr(in, a.name, a.value); err != nil {
 			return err
 		}
 	}
 	if r.policy.IsZero() { // SetPolicy reruns the transaction under meta's exclusive volume lock
 		return nil
 	}
-	return x.tx.SetPolicy(in, r.policy) // also queues the copies that the new content lacks (D15)
+	return tx.SetPolicy(in, r.policy) // also queues the copies that the new content lacks (D15)
+}
+
+// keepsText returns the vfs.KeepsXattr of n.
+func (i *inheritance) keepsText(ctx context.Context, n *node) ([]byte, error) {
+	p, errPolicy := i.policyOf(ctx, n)
+	z, err := i.zoneAt(ctx, n)
+	switch err = cmp.Or(err, errPolicy); {
+	case err != nil:
+		return nil, err
+	case z.hasKeys() && !z.bucket.suspended():
+		return []byte("versions"), nil
+	case p.Trash > 0:
+		return []byte("trash"), nil
+	}
+	return []byte("nothing"), nil
 }

@@ -10,13 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-const (
-	// maxClonedExtents bounds what one transaction clones: kv.MaxBatchBytes holds about twice as many.
-	maxClonedExtents = 100_000
-	// maxPutClone is the size in bytes up to which OpPut preserves the old version as a clone, so that the file keeps
-	// its inode number as it does outside buckets.
-	maxPutClone = 64 << 20
-)
+// maxClonedExtents bounds what one transaction clones: kv.MaxBatchBytes holds about twice as many.
+const maxClonedExtents = 100_000
 
 // versionTx applies the S3 versioning rules (versionzone.go) inside one transaction: an old version enters history, the
 // directory of its key's noncurrent versions, atomically with the change that replaces it.
@@ -257,9 +252,9 @@ func (v *versionTx) copyPolicy(from, to *meta.Inode) error {
 	return v.txOp.tx.SetPolicy(to, p)
 }
 
-// createLike makes an empty file with the owner, mode, attributes and policy of another. ino may be 0.
-func (v *versionTx) createLike(dir *meta.Inode, name string, like *meta.Inode, ino fsapi.Ino) (*meta.Inode, error) {
-	in, err := v.txOp.createInode(dir, name, meta.NewInode{Type: like.Type, Mode: like.Mode, Uid: like.Uid, Gid: like.Gid, Ino: ino})
+// createLike makes an empty file with the owner, mode, attributes and policy of another.
+func (v *versionTx) createLike(dir *meta.Inode, name string, like *meta.Inode) (*meta.Inode, error) {
+	in, err := v.txOp.createInode(dir, name, meta.NewInode{Type: like.Type, Mode: like.Mode, Uid: like.Uid, Gid: like.Gid})
 	if err != nil {
 		return nil, err
 	}
@@ -277,7 +272,7 @@ func (v *versionTx) cloneVersion(in, dir *meta.Inode, name string) (bool, error)
 		return false, err
 	}
 	v.clonedExtents += len(exts)
-	created, err := v.createLike(dir, name, in, 0)
+	created, err := v.createLike(dir, name, in)
 	if err == nil && len(exts) > 0 {
 		err = v.txOp.tx.SetExtents(created, 0, exts[len(exts)-1].End(), exts)
 	}
@@ -423,32 +418,6 @@ func (v *versionTx) beforeWriteByLink(dir *meta.Inode, name string, in *meta.Ino
 		return err
 	}
 	return v.beforeWrite(primary, in.Name, in)
-}
-
-// beforePut preserves the version that an OpPut replaces. It returns the file to write to: in, or an empty replacement.
-func (v *versionTx) beforePut(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (*meta.Inode, error) {
-	if err := v.beforeWriteByLink(dir, name, in); err != nil {
-		return nil, err
-	}
-	if is, err := k.isVersion(v.txOp.tx, in, v.role); err != nil || !is {
-		return in, err
-	}
-	if v.txOp.tx.CheckMutable(in) == nil && (in.Used <= maxPutClone || v.isWritableElsewhere(in)) {
-		if err := v.cloneToHistory(k, in); err != nil || in.Nlink > 1 || !v.hasWriters(in) {
-			return in, err
-		}
-		// Open handles keep the old inode, so that their later writes do not mix with the upload.
-		temp := historyTempName()
-		created, err := v.createLike(dir, temp, in, v.txOp.newIno)
-		if err != nil {
-			return nil, err
-		}
-		return created, v.txOp.renameEntry(dir, temp, created, dir, name, in)
-	}
-	if moved, err := v.moveToHistory(k, dir, name, in); err != nil || !moved {
-		return in, err
-	}
-	return v.createLike(dir, name, in, v.txOp.newIno)
 }
 
 // remove unlinks a name, preserving its version and adding a delete marker where the rules require.

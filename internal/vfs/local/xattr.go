@@ -121,6 +121,9 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		}
 		return []byte{}, nil
 	}
+	if name == vfs.KeepsXattr {
+		return fs.inherited.keepsText(ctx, n)
+	}
 	if name == vfs.PolicyXattr {
 		return fs.inherited.policyText(ctx, n, flags)
 	}

@@ -198,10 +198,11 @@ func (f *FS) doMake(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*n
 			return nil, err
 		}
 		n = made
-	} else if h, err := f.open(c, n, vfs.OpenWrite|vfs.OpenTrunc); err != nil {
+	} else if h, err := f.open(c, n, vfs.OpenWrite); err != nil {
 		return nil, err
 	} else {
 		h.(*file).n.handles--
+		n = f.replace(c, d, name, n)
 	}
 	if f.used+int64(len(op.Data)) > f.o.Capacity {
 		return nil, fsapi.Errorf(fsapi.NoSpace, "the volume is full")
@@ -210,6 +211,17 @@ func (f *FS) doMake(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*n
 	f.written(c, n)
 	f.notifyContent(c, n, 0, -1)
 	return n, nil
+}
+
+// replace gives the name of a file to an empty one with the same owner, mode and attributes.
+func (f *FS) replace(c *fsapi.Cred, d *node, name string, old *node) *node {
+	n, kept := f.newNode(fsapi.TypeRegular, old.attr.Mode, old.attr.Uid, old.attr.Gid), old.clone()
+	n.attr.Nlink, n.attr.Mtime, n.attr.Skew, n.xattrs, n.access = 1, old.attr.Mtime, old.attr.Skew, kept.xattrs, kept.access
+	delete(n.xattrs, vfs.CapabilityXattr)
+	f.remove(c, d, name, old)
+	d.enter(name, n)
+	f.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.attr.Ino, Dir: d.attr.Ino, Name: name, Type: n.attr.Type, Door: c.Door.Name})
+	return n
 }
 
 // doXattr is OpXattr.

@@ -19,7 +19,7 @@ import (
 	"github.com/strakefs/strake/test/harness"
 )
 
-// putRandom overwrites the file "f" in place.
+// putRandom replaces the file "f".
 func (r *rig) putRandom(fs vfs.FS, size int, seed byte) (fsapi.Ino, []byte) {
 	data := make([]byte, size)
 	rand.NewChaCha8([32]byte{seed}).Read(data)
@@ -66,20 +66,18 @@ func TestStableAtAnotherNode(t *testing.T) {
 	}
 }
 
-// TestStableFails: a write in place, or a restart that loses the overwritten version, is an error and never a mix.
+// TestStableFails: a write in place is an error and never a mix. A replaced file outlasts a restart.
 func TestStableFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, ctx := newRig(t), t.Context()
 		fs := r.client(nil)
 		ino, old := r.putRandom(fs, 1<<20, 1)
 		overwritten := r.openStable(fs, ino)
-		_, current := r.putRandom(fs, 1<<20, 2)
+		ino, current := r.putRandom(fs, 1<<20, 2)
 		untouched := r.openStable(fs, ino)
 		r.crash()
 		r.start()
-		if err := readsAs(ctx, overwritten, old); !errors.Is(err, vfs.ErrChanged) {
-			t.Errorf("after a restart: %v", err)
-		}
+		r.ok(readsAs(ctx, overwritten, old))
 		r.ok(readsAs(ctx, untouched, current))
 		w, err := fs.Open(ctx, fsapi.Root, ino, vfs.OpenWrite)
 		r.ok(err)
@@ -112,7 +110,8 @@ func TestReplacedNameIsNeverMissing(t *testing.T) {
 			runtime.Gosched()
 		}
 	})
-	for range 3000 {
+	for range 2000 {
+		r.putRandom(fs, 1, 1)
 		_, err := fs.Mknod(ctx, fsapi.Root, fsapi.RootIno, "new", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600})
 		r.ok(err)
 		r.ok(fs.Rename(ctx, fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "f", 0))

@@ -165,7 +165,7 @@ func setattrContentVersion(e *env) {
 		func() { e.write(h, []byte("two"), 0) },
 		func() { e.ok(e.truncate(fsapi.Root, f, 1)) },
 		func() { e.ok(h.Allocate(e.ctx, vfs.AllocPunch|vfs.AllocKeepSize, 0, 1)) },
-		func() { e.batch(put("f", "new")) },
+		func() { f = e.batch(put("f", "new"))[0].Ino },
 		func() {
 			e.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "f", Set: vfs.SetAttr{Size: new(int64(2)), Mtime: &then}})
 		},

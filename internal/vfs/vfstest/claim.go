@@ -274,7 +274,7 @@ func changesRecall(e *env) {
 		c.recalled(ino, done)
 		e.equal("attributes during the recall", still(e.attr(ino)), still(before))
 		e.ok(e.touch(c.cred, ino, rw)) // the caller holds no lock meanwhile
-		e.ok(e.batchAs(c.cred, vfs.Op{Kind: vfs.OpPut, Path: name, Data: []byte("flushed")}))
+		e.ok(e.batchAs(c.cred, vfs.Op{Kind: vfs.OpSetattr, Path: name, Set: vfs.SetAttr{Size: new(int64(7))}}))
 		e.equal("calls that did not wait", len(done), 0)
 		e.ok(c.try(ino, vfs.Claim{}))
 		e.ok(<-done)

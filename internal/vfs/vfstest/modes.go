@@ -78,7 +78,7 @@ func capabilityCleared(e *env) {
 		e.write(h, []byte("before it has any"), 0)
 		e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, f, vfs.CapabilityXattr, []byte("caps"), 0))
 		e.ok(change(h))
-		names, err := e.fs.Listxattr(e.ctx, fsapi.Root, f)
+		names, err := e.fs.Listxattr(e.ctx, fsapi.Root, e.lookup(root, name))
 		e.ok(err)
 		e.equal("attributes after "+name, names, []string{"user.a"})
 	}

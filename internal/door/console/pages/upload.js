@@ -3,6 +3,7 @@ import { h, bytes, count } from './dom.js'
 import { me, reason, Refused } from './api.js'
 import { ask, toast } from './ask.js'
 import { url } from './paths.js'
+import { rights } from './rights.js'
 
 const atATime = 3
 
@@ -112,7 +113,7 @@ export async function upload(volume, dir, { files, folders }, box, signal) {
       await ask({
         title: there.length === 1 ? 'It is there already' : `${there.length} files are there already`,
         label: 'Replace',
-        text: names + '. The old ones go to the trash, if the policy keeps one.',
+        text: `${names}. ${await fateOf(volume, dir, there)}`,
         go: () => true,
       })
     )
@@ -126,6 +127,20 @@ export async function upload(volume, dir, { files, folders }, box, signal) {
     )
   else if (!stop.signal.aborted) toast(count(done, 'file') + ' uploaded.')
   return folders
+}
+
+// fateOf says what becomes of the files that an upload replaces. Each may have a policy of its own, so it promises
+// nothing for more files than it asks the server about.
+/** @param {string} volume @param {string[]} dir @param {Upload[]} files */
+async function fateOf(volume, dir, files) {
+  const asked = files.slice(0, 50).map(f => rights(volume, [...dir, ...f.path.map(encodeURIComponent)]))
+  const keeps = (await Promise.allSettled(asked)).map(r => (r.status === 'fulfilled' ? r.value.keeps : ''))
+  const all = (/** @type {string} */ where) => keeps.filter(k => k === where).length === files.length
+  if (all('trash')) return 'The old content goes to the trash.'
+  if (all('versions')) return 'The old content stays under Earlier versions.'
+  if (all('nothing')) return 'The old content will be gone for good, unless a snapshot has it.'
+  if (keeps.includes('nothing')) return 'Some or all of the old content will be gone for good, unless a snapshot has it.'
+  return 'The old content is kept wherever its folder keeps deleted files.'
 }
 
 // send is one file. XMLHttpRequest is what tells how much was sent.

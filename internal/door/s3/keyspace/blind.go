@@ -24,11 +24,7 @@ func (b *Bucket) blindContentOps(t *Target, v *NewVersion, ifAbsent bool) []vfs.
 	if b.Versioned {
 		ops = append(ops, vfs.Op{Kind: vfs.OpPutVersion, To: t.path, Target: objectmeta.VersionID(v.Record.Version), Parents: true, IfAbsent: ifAbsent})
 	}
-	put := vfs.Op{Kind: vfs.OpPut, Path: t.path, Data: v.Data, Parents: true, IfAbsent: ifAbsent}
-	if v.NewInode {
-		put.Target = vfs.PutReplaces
-	}
-	return append(ops, put)
+	return append(ops, vfs.Op{Kind: vfs.OpPut, Path: t.path, Target: vfs.PutReplaces, Data: v.Data, Parents: true, IfAbsent: ifAbsent})
 }
 
 // DeleteBlind deletes the key of a target from Assume. In a versioned bucket it adds a delete marker with the record

@@ -25,8 +25,6 @@ type NewVersion struct {
 	Retention policy.Retained
 	// PurgeReplaced keeps a replaced file out of the trash. Retention and versioning still protect it.
 	PurgeReplaced bool
-	// NewInode replaces an existing file instead of overwriting it, as Temp does. Only for a target from Assume.
-	NewInode bool
 }
 
 // withPrecondition makes op conditional on the version o, or on there being none.
@@ -96,7 +94,7 @@ func (b *Bucket) keyOps(t *Target, v *NewVersion, ifUnmodified bool) []vfs.Op {
 func (b *Bucket) contentOps(t *Target, old *Object, v *NewVersion, ifUnmodified bool) []vfs.Op {
 	put := vfs.Op{Kind: vfs.OpPut, Path: t.path, Data: v.Data}
 	switch {
-	case v.Temp == nil && old != nil && (old.Attr.Size > vfs.MaxOverwriteBytes || old.Attr.Nlink > 1): // its other names keep the content
+	case v.Temp == nil && old != nil && old.Attr.Nlink > 1: // a leader of release 0.21 or earlier would overwrite its other names, too
 		return []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpRemove, Path: t.path}, old, ifUnmodified), put}
 	case v.Temp == nil && ifUnmodified:
 		return []vfs.Op{withPrecondition(put, old, true)}
