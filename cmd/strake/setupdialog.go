@@ -74,8 +74,12 @@ func (d *setupDialog) finish() error {
 	}
 	d.say("\nThe server is set up.")
 	if s.Survival != nil {
-		for i := range s.Survival.Verdicts {
-			d.say("  %s", verdictLine(&s.Survival.Verdicts[i]))
+		verdicts := s.Survival.Scenarios
+		if verdicts == nil { // a server before 0.22
+			verdicts = s.Survival.Verdicts
+		}
+		for i := range verdicts {
+			d.say("  %s", verdictLine(&verdicts[i]))
 		}
 	}
 	printReminders(d.w, &s)

@@ -133,9 +133,8 @@ func (p plan) note() string {
 		}
 	}
 	if !bucket && p.smallDisk() {
-		list = append(list, "Two copies limit the space to that of the disk, and files that are only on the NAS are lost with it. A bucket gives you both space and safety.")
-	}
-	if !bucket {
+		list = append(list, "Two copies limit the space to that of the disk, and files that are only on the NAS are lost with it. Add a bucket for both space and safety, also in a fire or burglary.")
+	} else if !bucket {
 		list = append(list, "Add a bucket to survive a fire or burglary.")
 	}
 	return strings.Join(list, " ")
