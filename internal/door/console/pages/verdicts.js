@@ -23,7 +23,8 @@ export function headline(s, open, repair) {
   const facts = [
     colour !== '.bad' && r.state !== 'counting' && !r.unverified && 'Your data is complete.',
     r.lost.bytes && `${bytes(r.lost.bytes)} of ${bytes(r.stored.bytes)} cannot be read now.`,
-    gone.length && `${gone.join(', ')} ${gone.length > 1 ? 'are' : 'is'} unreachable. The answers below count only the other drives.`,
+    gone.length &&
+      `${gone.join(', ')} ${gone.length > 1 ? 'are' : 'is'} unreachable. The answers below count only the other drives.`,
     r.unverified && `${bytes(r.unverified.bytes)} are only on drives that do not count yet.`,
     fewer && `${bytes(fewer)} have fewer copies than they should.`,
     repair && `The missing copies are being rebuilt: ${repair}.`,
