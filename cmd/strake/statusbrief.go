@@ -110,7 +110,9 @@ func printScenarios(w io.Writer, s *api.Status) {
 	}
 }
 
-func isUnreachable(d api.Drive) bool { return d.State == "offline" || d.State == "suspect" }
+func isUnreachable(d api.Drive) bool {
+	return d.State == "offline" || d.State == "suspect" || d.State == "online" && d.Error != ""
+}
 
 // briefFiles gives the used and free space as df does (D30), and what the buckets cost.
 func briefFiles(g *globals, s *api.Status) string {

@@ -90,6 +90,9 @@ func (h *host) live(patterns ...string) {
 func (h *host) lose(name string, patterns ...string) (long string) {
 	h.Helper()
 	h.unplug(name)
+	if short, _ := h.look(); strings.Contains(short, "drive "+name+":") && !strings.Contains(short, name+" unreachable") {
+		h.Error("the status that notices the failure lists the drive as online")
+	}
 	return h.atRest(append(patterns, `\A.*\nproblem`, `'strake drive replace `+name+` PATH'`, name+` unreachable`)...)
 }
 

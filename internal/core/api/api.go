@@ -78,12 +78,6 @@ type Volume struct {
 	Warned
 }
 
-// VolumeSpace is what df shows of a volume, in bytes.
-type VolumeSpace struct {
-	Used int64 `json:"used"`
-	Free int64 `json:"free"`
-}
-
 // VolumesReq selects the details in a list of volumes.
 type VolumesReq struct {
 	Brief   bool `json:"brief,omitempty"` // omit the usage

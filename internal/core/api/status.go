@@ -61,6 +61,12 @@ type Status struct {
 	StorageNode *Lending `json:"lends,omitempty"`
 }
 
+// VolumeSpace is what df shows of a volume, in bytes.
+type VolumeSpace struct {
+	Used int64 `json:"used"`
+	Free int64 `json:"free"`
+}
+
 // NodeCount counts the nodes of a cluster, including the leader.
 type NodeCount struct {
 	Total       int `json:"total"`

@@ -115,6 +115,11 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	if err := c.measure(ctx, &out); err != nil {
 		return out, err
 	}
+	for i := range out.Drives { // measure probes the drives, and may be the first to find one gone
+		if d, t := &out.Drives[i], c.Drives.Table; d.Error != "" {
+			d.State = t.Set.State(t.ByName(d.Name)).String()
+		}
+	}
 	if err := n.holdings(ctx, &out); err != nil {
 		return out, err
 	}

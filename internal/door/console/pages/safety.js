@@ -133,7 +133,7 @@ function whereItLies(s, since) {
     planks(s.drives, {
       since,
       open: d => {
-        location.hash = '#drives/' + encodeURIComponent(d.name)
+        location.hash = '#storage/drives/' + encodeURIComponent(d.name)
       },
     }),
     dead &&
