@@ -202,7 +202,7 @@ func (f *FS) doMake(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*n
 		return nil, err
 	} else {
 		h.(*file).n.handles--
-		n = f.replace(c, d, name, n)
+		n = replaceFile(f, c, d, name, n)
 	}
 	if f.used+int64(len(op.Data)) > f.o.Capacity {
 		return nil, fsapi.Errorf(fsapi.NoSpace, "the volume is full")
@@ -213,8 +213,8 @@ func (f *FS) doMake(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*n
 	return n, nil
 }
 
-// replace gives the name of a file to an empty one with the same owner, mode and attributes.
-func (f *FS) replace(c *fsapi.Cred, d *node, name string, old *node) *node {
+// replaceFile gives the name of a file to an empty one with the same owner, mode and attributes.
+func replaceFile(f *FS, c *fsapi.Cred, d *node, name string, old *node) *node {
 	n, kept := f.newNode(fsapi.TypeRegular, old.attr.Mode, old.attr.Uid, old.attr.Gid), old.clone()
 	n.attr.Nlink, n.attr.Mtime, n.attr.Skew, n.xattrs, n.access = 1, old.attr.Mtime, old.attr.Skew, kept.xattrs, kept.access
 	delete(n.xattrs, vfs.CapabilityXattr)

@@ -139,7 +139,8 @@ async function fateOf(volume, dir, files) {
   if (all('trash')) return 'The old content goes to the trash.'
   if (all('versions')) return 'The old content stays under Earlier versions.'
   if (all('nothing')) return 'The old content will be gone for good, unless a snapshot has it.'
-  if (keeps.includes('nothing')) return 'Some or all of the old content will be gone for good, unless a snapshot has it.'
+  if (keeps.includes('nothing'))
+    return 'Some or all of the old content will be gone for good, unless a snapshot has it.'
   return 'The old content is kept wherever its folder keeps deleted files.'
 }
 
