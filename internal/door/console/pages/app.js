@@ -58,8 +58,6 @@ async function show() {
   if (!ending.signal.aborted) main.setAttribute('aria-busy', 'false')
 }
 
-export { every, redraw } from './page.js'
-
 // On a phone the navigation is folded behind a button.
 const menu = h('button.menu', { type: 'button', onclick: () => unfold(menu.ariaExpanded !== 'true') }, 'Menu')
 /** @param {boolean} open */
