@@ -42,7 +42,7 @@ const misfitsOfDialogs = `(async misfits => {
 	return found
 })(` + misfits + `)`
 
-// TestPages goes through the console on a phone, as an administrator and as a member.
+// TestPages goes through the console on a phone, as an administrator, as a member and with a token that only reads.
 func TestPages(t *testing.T) {
 	r := newRig(t)
 	password := filepath.Join(r.dir, "password")
@@ -87,6 +87,16 @@ func TestPages(t *testing.T) {
 	r.press("Make a link")
 	r.see("/share/")
 	r.press("Done")
+
+	secret, err := chromedp.Run(r.ctx, chromedp.Evaluate[string](
+		`import('/console/api.js').then(api => api.post('admin/tokens', {name: 'reader', role: 'read'})).then(t => t.secret)`, chromedp.EvalAwaitPromise))
+	r.must(err)
+	r.press("Sign out")
+	r.do(chromedp.WaitVisible("#token"), chromedp.SendKeys("#token", secret+"\n"))
+	r.visit("Safety,Files,Devices,Storage,Activity", []address{
+		{"#machines", "#devices", "No device is connected."},
+		{"#storage", "#storage/drives", "disk9"},
+	})
 
 	r.press("Sign out")
 	r.do(chromedp.WaitVisible("#user"), chromedp.SendKeys("#user", "anna"), chromedp.SendKeys("#password", "anna's secret\n"))

@@ -187,6 +187,7 @@ func (r *home) addPeople() {
 	r.see("/home/ben")
 	r.open("#sharing", "Shared folders")
 	r.press("Share a folder…")
+	r.see("They may") // the page has a field for a path, too
 	r.fill(map[string]string{"path": "/photos", "user": "everybody"})
 	r.press("Share it")
 	r.see("/photos is shared with everybody")
@@ -240,7 +241,7 @@ func (r *home) connectLaptop() {
 		r.Errorf("connect does not say where Ben may write:\n%s", out)
 	}
 	r.see("mounted now")
-	r.until(`(rows => rows.length === 1 && /Computer of ben.*Has main/s.test(rows[0].innerText))([...document.querySelectorAll('ul.devices li')].filter(li => !li.innerText.includes('The server itself')))`)
+	r.until(`(rows => rows.length === 1 && /Computer of ben.*Volume main/s.test(rows[0].innerText))([...document.querySelectorAll('ul.devices li')].filter(li => !li.innerText.includes('The server itself')))`)
 	r.shot("devices")
 }
 

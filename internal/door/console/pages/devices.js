@@ -102,7 +102,7 @@ function row({ name, device: d, mounts }, refresh) {
       mounts.map(c =>
         h(
           'small',
-          'Has ',
+          c.volume ? 'Volume ' : 'Export ',
           c.volume || c.path,
           c.read_only && ' read-only',
           c.dir && [' at ', h('code', c.dir)],
