@@ -98,7 +98,7 @@ func (f *faults) below(c osfstest.Call) (o osfstest.Outcome) {
 	case f.where == inLog:
 		return f.belowLog(c)
 	}
-	writes := c.Op == osfstest.OpWrite || c.Op == osfstest.OpOpen || c.Op == osfstest.OpSync || c.Op == osfstest.OpLink || c.Op == osfstest.OpRename
+	writes := c.Op == osfstest.OpWrite || c.Creates || c.Op == osfstest.OpSync || c.Op == osfstest.OpLink || c.Op == osfstest.OpRename
 	fails, delay := f.strike(writes)
 	o.Delay = delay
 	if fails {

@@ -3,6 +3,7 @@ package osfstest
 import (
 	"io"
 	"io/fs"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -23,6 +24,8 @@ type Call struct {
 	Name string
 	Off  int64
 	Len  int
+	// Creates says that an OpOpen has O_CREATE.
+	Creates bool
 }
 
 // Outcome is what Fault does to a call. The zero Outcome lets it pass.
@@ -123,7 +126,7 @@ func (f *Fault) change(op Op, name string, call func() error) error {
 
 // OpenFile implements osfs.FS.
 func (f *Fault) OpenFile(name string, flag int, perm fs.FileMode) (osfs.File, error) {
-	if err := f.check(OpOpen, name); err != nil {
+	if err := f.before(Call{Op: OpOpen, Name: name, Creates: flag&os.O_CREATE != 0}).Err; err != nil {
 		return nil, err
 	}
 	file, err := f.fs.OpenFile(name, flag, perm)
