@@ -27,7 +27,6 @@ async function show() {
   if (location.hash && location.hash !== hash) history.replaceState(null, '', hash)
   leave()
   for (const d of document.querySelectorAll('dialog')) d.remove()
-  main.setAttribute('aria-busy', 'true')
   const ending = new AbortController()
   leave = () => ending.abort()
   for (const a of nav.querySelectorAll('a')) {
@@ -36,9 +35,7 @@ async function show() {
   }
   document.title = (page.tab ?? page.entry) + ' · Strake'
   unfold(false)
-  const { default: open } = await import('./' + page.module + '.js')
-  if (ending.signal.aborted) return
-  // Each page gets its own element, so that one that is still loading cannot draw into the next.
+  // Each page gets its own element at once: the one that has ended takes no more clicks, and cannot draw into the next.
   const siblings = allowed().filter(p => p.entry === page.entry)
   const fresh = h(
     'main',
@@ -51,6 +48,8 @@ async function show() {
   main.replaceWith(fresh)
   main = fresh
   try {
+    const { default: open } = await import('./' + page.module + '.js')
+    if (ending.signal.aborted) return
     await open(main, at, ending.signal)
   } catch (e) {
     if (!ending.signal.aborted) main.append(h('section', h('h2', 'This cannot be shown'), h('p.error', e.message)))
