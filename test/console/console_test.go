@@ -185,7 +185,7 @@ func (r *rig) press(text string) {
 const collect = `(async () => {
 	const values = {
 		name: 'new one', path: '/mnt/new disk', domain: 'shelf', quota: '5 GB', quota_bytes: '5 GB', reserve: '1GB', rate: '10MB/s', args: 'deep disk3', to: '/x y', policy: 'copies=hot:2 trash=3d',
-		until: '2027-03-01', days: '3', hourly: '24', daily: '7', confirm: 'main', note: "ann's laptop", bytes: '5GB', inodes: '1000', cipher: 'none',
+		until: '2027-03-01', days: '3', hourly: '24', daily: '7', confirm: 'main', note: 'old laptop', bytes: '5GB', inodes: '1000', cipher: 'none',
 	}
 	const seen = [], pause = () => new Promise(r => setTimeout(r, 20))
 	const until = async what => { for (let i = 0; i < 250; i++) { const v = what(); if (v) return v; await pause() } throw new Error('it never came') }

@@ -44,8 +44,8 @@ func TestScreenshot(t *testing.T) {
 	for _, name := range lost {
 		r.must(os.RemoveAll(name))
 	}
-	r.do(chromedp.EmulateViewport(1280, 590), chromedp.Reload())
-	r.until(`(text => text.includes('strake drive replace') && text.includes('one more drive'))(document.querySelector('main').innerText)`)
+	r.do(chromedp.EmulateViewport(1280, 605), chromedp.Reload())
+	r.until(`(text => text.includes('strake drive replace') && text.includes('fewer copies') && text.includes('nothing is lost'))(document.querySelector('main').innerText)`)
 	picture, err := chromedp.Run(r.ctx, chromedp.CaptureScreenshot())
 	r.must(err)
 	r.must(os.WriteFile(*screenshot, picture, 0o644))
