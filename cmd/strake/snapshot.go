@@ -136,7 +136,7 @@ func (c *snapshotDiffCmd) Run(g *globals) error {
 
 type snapshotRestoreCmd struct {
 	Name   string `arg:"" help:"Name of the snapshot."`
-	Path   string `arg:"" optional:"" in:"volume" help:"File or directory to restore (default: everything)."`
+	Path   string `arg:"" optional:"" in:"volume,deleted" help:"File or directory to restore (default: everything)."`
 	To     string `in:"volume,echo" help:"Make a copy at this path instead of restoring in place." placeholder:"PATH"`
 	Volume string `help:"Volume." short:"V"`
 
@@ -146,6 +146,9 @@ type snapshotRestoreCmd struct {
 func (c *snapshotRestoreCmd) Run(g *globals) error {
 	req := api.SnapshotRestore{Volume: c.Volume, Name: c.Name, Path: c.Path, To: c.To, RemoveMissing: c.RemoveMissing}
 	if c.To == "" {
+		if err := g.confirmOmitted(c.Volume, c.Path, "Restore everybody's files?"); err != nil {
+			return err
+		}
 		g.announce("restoring", c.Volume, c.Path)
 	} else {
 		g.announce("restoring a copy of", c.Volume, c.Path)

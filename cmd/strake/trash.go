@@ -22,7 +22,7 @@ type trashCmd struct {
 }
 
 type trashListCmd struct {
-	What    string `arg:"" optional:"" in:"volume,inode" help:"Show what was deleted from this directory, deleted itself or not: a path, or an inode number as listed."`
+	What    string `arg:"" optional:"" in:"volume,inode,deleted" help:"Show what was deleted from this directory, deleted itself or not: a path, or an inode number as listed."`
 	Volume  string `help:"Volume." short:"V"`
 	Limit   int    `help:"Maximum entries to list." default:"1000"`
 	Reverse bool   `help:"The oldest first." short:"r"`
@@ -81,7 +81,7 @@ func userName(uid *uint32) string {
 }
 
 type trashRestoreCmd struct {
-	What      string        `arg:"" in:"volume,inode" help:"Original path, of which the last deletion is restored; or an inode number, as listed."`
+	What      string        `arg:"" in:"volume,inode,deleted" help:"Original path, of which the last deletion is restored; or an inode number, as listed."`
 	To        string        `arg:"" optional:"" in:"volume" help:"Path to restore to (default: where it was)."`
 	Volume    string        `help:"Volume." short:"V"`
 	OlderThan time.Duration `help:"Choose what was deleted longer ago than this."`
@@ -116,7 +116,7 @@ func (c *trashRestoreCmd) Run(g *globals) error {
 }
 
 type trashEmptyCmd struct {
-	Path      string        `arg:"" optional:"" in:"volume" help:"Only what was deleted at this path last, with all in it."`
+	Path      string        `arg:"" optional:"" in:"volume,deleted" help:"Only what was deleted at this path last, with all in it."`
 	Volume    string        `help:"Volume." short:"V"`
 	OlderThan time.Duration `help:"Only what was deleted longer ago than this."`
 	Ino       uint64        `help:"Only this inode." placeholder:"N"`
@@ -131,6 +131,9 @@ func (c *trashEmptyCmd) Run(g *globals) error {
 		req.Before = time.Now().Add(-c.OlderThan)
 	}
 	if c.Ino == 0 {
+		if err := g.confirmOmitted(c.Volume, c.Path, "Empty the whole trash?"); err != nil {
+			return err
+		}
 		g.announce("emptying the trash of", c.Volume, c.Path)
 	}
 	n, err := client.Call[api.Count](g.ctx, g.client(), "POST", "/v1/admin/trash/empty", req)

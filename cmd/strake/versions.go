@@ -12,7 +12,7 @@ import (
 )
 
 type versionsCmd struct {
-	Path    string `arg:"" in:"volume" help:"The file or folder."`
+	Path    string `arg:"" in:"volume,deleted" help:"The file or folder."`
 	Restore string `help:"Restore this version as a copy beside the file, with its date in the name." placeholder:"ID"`
 	InPlace bool   `help:"With --restore, for a folder: give it the files that it had then, and remove the others. A snapshot is taken first."`
 	Volume  string `help:"Volume." short:"V"`

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path"
 	"path/filepath"
@@ -23,6 +24,7 @@ import (
 //	marked       only with strake: in front
 //	url          strake: may stand in front, and a bucket's URL is no path
 //	inode        a number is no path
+//	deleted      the path may be that of a deleted file
 //	pattern      a pattern for names is no path
 //	echo         print the full path unless that was typed, as the command's output lacks it
 //	serverless   the command cannot ask a server
@@ -105,7 +107,7 @@ func (g *globals) resolvePaths(volume *string, args ...pathArg) error {
 			}
 			continue
 		}
-		t, err := r.Resolve(g.ctx, typed)
+		t, err := r.Resolve(g.ctx, typed, a.has("deleted"))
 		if err != nil {
 			return err
 		}
@@ -116,6 +118,21 @@ func (g *globals) resolvePaths(volume *string, args ...pathArg) error {
 			g.announce(*a.word+" is", t.Volume, t.Path)
 		}
 		*a.word, *volume, previous = strings.TrimSuffix(*a.word, typed)+t.Path, t.Volume, typed
+	}
+	return nil
+}
+
+// confirmOmitted asks a person in a folder of a mount who gave no path, and may have meant only that folder.
+func (g *globals) confirmOmitted(volume, typed, question string) error {
+	if typed != "" || !attended(g) {
+		return nil
+	}
+	top, here := volumepath.Target{Volume: volume, Path: "/"}, volumepath.Target{Volume: volume, Path: "."}
+	if err := g.resolvePaths(&here.Volume, pathArg{word: &here.Path}); err != nil || here != top {
+		printWarning("without a path, this command acts on " + top.String() + ", whatever the current directory is")
+		if !agrees(g, question) {
+			return errors.New("nothing was changed")
+		}
 	}
 	return nil
 }

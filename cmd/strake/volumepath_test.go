@@ -37,7 +37,7 @@ func TestPathsAreDeclared(t *testing.T) {
 		exempt = append(exempt, list...)
 	}
 	pathLike := regexp.MustCompile(`(?i)\b(path|dir|directory|directories|folder|file|destination)s?\b`)
-	valid := regexp.MustCompile(`^volume(,(last|first|marked|url|inode|pattern|echo|serverless))*$`)
+	valid := regexp.MustCompile(`^volume(,(last|first|marked|url|inode|deleted|pattern|echo|serverless))*$`)
 	manual.Walk(k.Model.Node, "", func(command string, n *kong.Node) {
 		values := slices.Clone(n.Positional)
 		for _, f := range n.Flags {

@@ -8,12 +8,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path"
 	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -54,8 +56,9 @@ func IsRelative(p string) bool {
 }
 
 // Resolve returns the meaning of a path, which need not exist. A slash at its end stays. It fails with fsapi.Invalid if the
-// path is ambiguous, leaves its mount, or leads to another server or volume than the command names.
-func (r *Resolver) Resolve(ctx context.Context, typed string) (t Target, err error) {
+// path is ambiguous, leaves its mount, or leads to another server or volume than the command names. With deleted, a bare
+// name is also ambiguous if the current directory once had it.
+func (r *Resolver) Resolve(ctx context.Context, typed string, deleted bool) (t Target, err error) {
 	t = Target{r.volume, clean(typed)}
 	switch {
 	case typed == "" || len(r.mounts) == 0: // as on Windows
@@ -64,7 +67,7 @@ func (r *Resolver) Resolve(ctx context.Context, typed string) (t Target, err err
 	case IsRelative(typed):
 		t, err = r.relative(ctx, typed, t)
 	default:
-		err = r.checkBare(ctx, typed)
+		err = r.checkBare(ctx, typed, deleted)
 	}
 	if err == nil && r.volume != "" && t.Volume != r.volume {
 		err = fsapi.Errorf(fsapi.Invalid, "%s is in volume %s, but the command names volume %s: name %s instead, or %s", typed, t.Volume, r.volume, t.Volume, fromTop)
@@ -187,7 +190,7 @@ func (r *Resolver) relative(ctx context.Context, typed string, literal Target) (
 }
 
 // checkBare refuses a bare name that means something else to the shell.
-func (r *Resolver) checkBare(ctx context.Context, typed string) error {
+func (r *Resolver) checkBare(ctx context.Context, typed string, deleted bool) error {
 	cwd, _ := workingDir()
 	here, err := r.locate(ctx, cwd)
 	foreign := errors.Is(err, errForeign)
@@ -208,13 +211,33 @@ func (r *Resolver) checkBare(ctx context.Context, typed string) error {
 		return failed
 	case both && foreign:
 		return fmt.Errorf("%s is ambiguous: %w, as in %s", typed, err, top)
-	case both:
+	case both || deleted && !foreign && r.hadName(ctx, here, name):
 		return fsapi.Errorf(fsapi.Invalid, "%s is ambiguous: write %s for %s, or %s to start at the top of %s",
 			typed, shell.Quote("./"+typed), Target{here.Volume, path.Join(here.Path, name)}, top, volumeName(r.volume))
 	case !foreign:
 		r.warn(fmt.Sprintf("%s means %s, from the top of %s; %s would start at the current directory", typed, top, volumeName(r.volume), shell.Quote("./"+typed)))
 	}
 	return nil
+}
+
+// hadName reports whether a name in dir is among the newest entries of the trash, or in a snapshot. What the caller may not
+// see does not count.
+func (r *Resolver) hadName(ctx context.Context, dir Target, name string) bool {
+	p := path.Join(dir.Path, name)
+	trash, _ := client.Call[api.Trash](ctx, r.client(), http.MethodGet, "/v1/admin/trash", api.TrashList{Volume: dir.Volume, Path: dir.Path, Trees: true, Limit: 1000})
+	if slices.ContainsFunc(trash.Entries, func(e api.TrashEntry) bool { return strings.HasPrefix(p+"/", path.Join("/", e.Path)+"/") }) {
+		return true
+	}
+	old, _ := client.Call[api.FileVersions](ctx, r.client(), http.MethodGet, "/v1/versions", api.PathReq{Volume: dir.Volume, Path: p})
+	if len(old.Versions)+len(old.Folder) > 0 {
+		return true
+	}
+	// A deleted directory has no versions.
+	all, _ := client.Call[api.Snapshots](ctx, r.client(), http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: dir.Volume})
+	return slices.ContainsFunc(all.Snapshots, func(s api.Snapshot) bool {
+		_, err := r.client().Stat(ctx, dir.Volume, path.Join("/.strake/snapshots", s.Name, p))
+		return err == nil
+	})
 }
 
 // maxSymlinks is as many as Linux follows in one path.

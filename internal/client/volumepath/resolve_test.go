@@ -45,7 +45,7 @@ func TestKernelMounts(t *testing.T) {
 		}))
 		c.mount.At, c.mount.Root = dir, "/"
 		r := New(func() *client.Client { return client.Dial(s.URL, "token", "") }, "", []mountinfo.Mount{c.mount}, nil)
-		if got, err := r.Resolve(t.Context(), "./x"); err != nil || got != c.want {
+		if got, err := r.Resolve(t.Context(), "./x", false); err != nil || got != c.want {
 			t.Errorf("./x in %s is %v (%v), want %v", c.mount.Source, got, err, c.want)
 		}
 		s.Close()
