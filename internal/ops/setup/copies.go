@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -99,6 +100,10 @@ func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out 
 	p, err := g.progress(ctx)
 	if err != nil {
 		return out, err
+	}
+	req.ID = strings.TrimPrefix(strings.ToLower(strings.TrimSpace(req.ID)), "copies=")
+	if typed, err := policy.Parse("copies=" + req.ID); err == nil && !strings.Contains(typed.String(), " ") { // no other key
+		req.ID = policy.Copies(typed.Copies).String()
 	}
 	recommended := req.ID == api.RecommendedProposal
 	snapshots := recommended && !slices.Contains(p.Declined, api.RemindSnapshots)
