@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"os"
 
 	"github.com/strakefs/strake/internal/core/api"
 )
@@ -24,8 +25,12 @@ func (c *durabilityCmd) Run(g *globals) error {
 		Copies: c.Copies, AFR: (*float64)(c.AFR), Latent: c.Latent, DomainLoss: (*float64)(c.DomainLoss), SiteLoss: (*float64)(c.SiteLoss),
 		BucketNines: c.BucketNines, BucketLoss: (*float64)(c.BucketLoss), Ingest: (*float64)(c.Ingest),
 	}, func(w io.Writer, d api.Durability) {
+		person := w
+		if _, ok := w.(terminal); !ok { // scripts read the lines of the policies by position
+			person = os.Stderr
+		}
 		if d.Chance != nil {
-			fmt.Fprintf(w, "Chance of loss within a year: %s\n%s\n\n", d.Chance.Odds, d.Chance.Why)
+			fmt.Fprintf(person, "Chance of loss within a year: %s\n%s\n\n", d.Chance.Odds, d.Chance.Why)
 		}
 		if r := &d.Redundancy; r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments > 0 {
 			for _, line := range redundancyLines(r) {
@@ -37,7 +42,7 @@ func (c *durabilityCmd) Run(g *globals) error {
 			fmt.Fprintln(w, "there is no data in segments yet: ask about copies, as in 'strake durability hot:2'")
 		}
 		if d.Chance != nil && len(d.Policies) > 0 {
-			fmt.Fprint(w, "For comparison, each policy by itself, with healthy drives, a saved kit and constant writing:\n\n")
+			fmt.Fprint(person, "For comparison, each policy by itself, with healthy drives, a saved kit and constant writing:\n\n")
 		}
 		for _, p := range d.Policies {
 			printDurability(w, p)

@@ -29,3 +29,11 @@ func TestStatusWaitsForABusyMount(t *testing.T) {
 		})
 	}
 }
+
+func TestEmptiedDriveIsNotCalledDraining(t *testing.T) {
+	s := api.Status{Drives: []api.Drive{{Name: "main", State: "draining"}, {Name: "old", State: "draining", Segments: 1}}}
+	s.Redundancy.State = api.RedundancyFull
+	if got := briefDrives(&s); got != "main not used for files; old draining" {
+		t.Error(got)
+	}
+}

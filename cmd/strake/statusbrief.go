@@ -182,6 +182,8 @@ func briefDrives(s *api.Status) string {
 	for _, d := range s.Drives {
 		if isUnreachable(d) {
 			d.State = states[0]
+		} else if d.State == "draining" && d.Segments == 0 && s.StorageNode == nil && s.Redundancy.State == api.RedundancyFull {
+			d.State = "not used for files" // the set-up leaves the system disk so for good
 		}
 		if names[d.State] = append(names[d.State], d.Name); !slices.Contains(states, d.State) {
 			states = append(states, d.State)

@@ -197,7 +197,7 @@ func (r *rig) download(button string) string {
 // askSafety reads the Safety page, and tries a recovery there.
 func (r *home) askSafety() {
 	r.see("no size limit")
-	r.see("so a bucket counts as one disk")
+	r.see("The largest risk is")
 	r.see("Buckets this month")
 	r.see("Scheduled scrubs may download 50")
 	r.press("Try a recovery…")

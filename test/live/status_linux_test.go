@@ -20,7 +20,7 @@ var contradictions = [][2]string{
 	{`any one node may fail`, `if a node is lost|^problem`},
 	{`survives no failure`, `nothing is lost|come back|may fail|only the (newest|last)`},
 	{`all is well`, `^problem|^risk|if a (drive|disk) fails: (everything|new|\d)`},
-	{`^all is well$(.|\n)*^more`, `with the password`},
+	{`^all is well(.|\n)*^more`, `with the password`},
 	{`the recovery kit brings`, `'strake kit'`},
 	{`nothing is pending$`, `still being copied|fewer copies|cannot be read`},
 	{`^copies lost`, `Bring back`},

@@ -34,7 +34,7 @@ func (s *Status) Summarize() (plain, precise string) {
 		return both(plain)
 	}
 	if slices.ContainsFunc(v.Scenarios, func(k Verdict) bool { return k.Outcome == OutcomeNeedsKit }) {
-		precise += ", but you need a recovery kit"
+		precise = "nothing is damaged, but you need a recovery kit"
 	}
 	return plain, precise
 }

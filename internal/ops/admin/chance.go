@@ -47,15 +47,27 @@ func (h *Risks) Chance(ctx context.Context, v *api.Survival, req api.DurabilityR
 	}
 	loss, counted := durability.Combine(append(h.verdictRisks(ctx, v, &req), risks...))
 	out := api.Chance{Loss: &loss, Odds: durability.Odds(loss), Why: "None of the modelled failures can lose data."}
-	if staying := stayingDrives(h.drives); len(counted) > 0 {
-		out.Why = "The largest risk is " + counted[0].Text + "."
-		if i := slices.IndexFunc(staying, func(e drives.Entry) bool { return countsAsDisk(&e, &req) }); i >= 0 {
-			out.Why += " The provider of " + staying[i].Name + " is unknown, so a bucket counts as one disk there."
+	if len(counted) > 0 {
+		out.Why = "The largest risk is " + counted[0].Text + "." + h.bucketAssumption(counted[0], &req)
+		if sum.Classes[redundancy.Critical].Segments+sum.Classes[redundancy.Degraded].Segments > 0 { // the rounded odds may hide it
+			out.Why += " Some copies are missing now, and are not counted."
 		}
 	} else if len(sum.Layouts) == 0 {
 		out = api.Chance{Odds: unknown, Why: "Too little is stored yet."}
 	}
 	return out
+}
+
+// bucketAssumption is a further sentence for a risk that rests on countsAsDisk, or empty.
+func (h *Risks) bucketAssumption(r durability.Risk, req *api.DurabilityReq) string {
+	for _, d := range stayingDrives(h.drives) {
+		if countsAsDisk(&d, req) && slices.ContainsFunc(r.Events, func(e durability.Event) bool {
+			return e.Cause == durability.AccountLoss && slices.Contains(e.Disks, diskOf(&d))
+		}) {
+			return " Strake does not know the provider of drive " + d.Name + ", and assumes that it fails as often as a single disk."
+		}
+	}
+	return ""
 }
 
 // Samples returns Chance as a metric, unless it is not known.

@@ -240,3 +240,12 @@ func TestUnreachableDriveNeedsNoFurtherOne(t *testing.T) {
 		t.Error(remedy)
 	}
 }
+
+// Other copies do not help while the metadata is on its way to a bucket.
+func TestMissingMetadataDoesNotBlameThePolicy(t *testing.T) {
+	s := store(t, "hot:1,cold:1", "hot/./1", "cold//s3")
+	s.Nodes, s.Metadata, s.Failures = 0, nil, []survival.Failure{{Kind: api.LossMachine, Key: "."}}
+	if why := survival.Judge(s).Verdicts[0].Why; !strings.Contains(why, "metadata is confirmed on drive b") {
+		t.Error(why)
+	}
+}

@@ -131,6 +131,8 @@ func (s *Store) remedy(f *Failure) string {
 		}
 	}
 	switch {
+	case len(spared) > 0 && !slices.ContainsFunc(s.Policies, func(p Policy) bool { return s.exposed(p.Copies, f) }):
+		return "no copy of the metadata is confirmed on drive " + and(spared) + " now"
 	case len(spared) > 0:
 		return "not everything has a lasting copy on drive " + and(spared) + ": choose other copies with 'strake setup'"
 	case s.Unreachable > 0:

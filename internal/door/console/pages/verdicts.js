@@ -17,7 +17,7 @@ export function headline(s, open, repair) {
     gone = s.drives.filter(away).map(d => d.name),
     summary = s.summary ?? `the state is '${s.health}'`,
     urgent = s.health === 'attention' && open.find(n => n.level === 'critical'),
-    well = summary.startsWith('all is well') && !s.survival?.scenarios?.some(v => v.outcome === 'needs_kit'),
+    well = summary.startsWith('all is well'),
     colour = urgent || s.health === 'lost' ? '.bad' : well ? '.ok' : '.warn',
     fewer = r.fewer_copies.bytes + r.one_failure_from_loss.bytes
   const facts = [
