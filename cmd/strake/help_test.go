@@ -110,9 +110,10 @@ func parseLine(args []string) error {
 func arguments(text string) (args []string) {
 	text, _, _ = strings.Cut(text, " > ")
 	text, _, _ = strings.Cut(text, " && ")
-	for i, part := range strings.Split(text, "'") {
+	const apostrophe = "\x00" // inside quotes
+	for i, part := range strings.Split(strings.ReplaceAll(text, `'\''`, apostrophe), "'") {
 		if i%2 == 1 {
-			args = append(args, part)
+			args = append(args, strings.ReplaceAll(part, apostrophe, "'"))
 			continue
 		}
 		args = append(args, strings.Fields(part)...)

@@ -25,7 +25,7 @@ const (
 )
 
 // unbreakable matches a word, or a quoted command, which must stay on one line to be pasted.
-var unbreakable = regexp.MustCompile(`\(?(?:'strake .*?'|"strake .*?")[.,;:)]*(?: |$)|\S+`)
+var unbreakable = regexp.MustCompile(`\(?(?:'strake\s.*?'|"strake\s.*?")[.,;:)]*(?: |$)|\S+`)
 
 // printField prints a label and a text, which continues below itself. An empty text prints nothing.
 func printField(w io.Writer, label, text string) {

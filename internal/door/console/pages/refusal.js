@@ -43,7 +43,7 @@ const rewordings = [
   [/(^|: )want /, '$1enter '],
   [/give the recovery kit with --kit, .*--key-file/, 'enter your own copy of the password'],
   [/run 'strake drive evacuate [^']*'/, 'choose “Empty it”'],
-  [/ with `strake [^`]*`| \(strake [^)]*\)/, ''],
+  [/ with `strake\s[^`]*`| \(strake\s[^)]*\)/, ''],
   [/([^.:?])\n(?=[A-Z])/g, '$1. '],
 ]
 
