@@ -43,6 +43,7 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 	})
 	s.background("binding of links", s.store.Shares.BindAll)
 	s.background("links that follow saves", s.store.Shares.FollowSaves)
+	s.background("links in further groups", s.store.Shares.FollowGroups(&s.stack.routes.Feeds))
 	own, err := s.listenOwn()
 	if err != nil {
 		return nil, err

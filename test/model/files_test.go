@@ -231,7 +231,7 @@ func remove(w *world, s step) error {
 		return err
 	}
 	return w.change(s, change{
-		do: func() error { return w.doors[s.door].(remover).remove(s.path) },
+		do: func() error { return doorOf(w, s).(remover).remove(s.path) },
 		apply: func() {
 			w.supersede(s.door, s.path, false)
 			delete(w.files, s.path)
@@ -251,7 +251,7 @@ func rename(w *world, s step) error {
 	}
 	entersQuota := w.quota > 0 && below(s.to, quotaDir) && w.files[s.to] == nil && !f.charged && len(w.names(f)) == 1
 	return w.change(s, change{
-		do: func() error { return w.doors[s.door].(renamer).rename(s.path, s.to) },
+		do: func() error { return doorOf(w, s).(renamer).rename(s.path, s.to) },
 		apply: func() {
 			w.supersede(s.door, s.path, false)
 			w.supersede(s.door, s.to, false)
@@ -285,7 +285,7 @@ func copyFile(w *world, s step) error {
 		return errSkip
 	}
 	return w.change(s, change{
-		do:     func() error { return w.doors[s.door].(copier).copy(s.path, s.to) },
+		do:     func() error { return doorOf(w, s).(copier).copy(s.path, s.to) },
 		apply:  func() { w.writeCopy(s.to, f.data, attributesOfCopy(s.door, f)) },
 		target: s.to, adds: len(f.data), partial: true,
 	})
@@ -339,7 +339,7 @@ func changeDir(w *world, s step, do func() error, from tree, keep bool) error {
 }
 
 func renameDir(w *world, s step) error {
-	return changeDir(w, s, func() error { return w.doors[s.door].(renamer).rename(s.path, s.to) }, w.tree, false)
+	return changeDir(w, s, func() error { return doorOf(w, s).(renamer).rename(s.path, s.to) }, w.tree, false)
 }
 
 func cloneDir(w *world, s step) error {

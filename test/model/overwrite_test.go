@@ -141,6 +141,12 @@ func newReader(w *world, s step, p string) (func() ([]byte, error), error) {
 			}
 			return unzip(data, path.Base(p))
 		}, nil
+	case "file-link":
+		req := api.ShareCreate{Volume: w.volumeName, Path: p, Expires: time.Now().Add(time.Hour)}
+		share, err := client.Call[api.Share](context.Background(), w.front.api, http.MethodPost, "/v1/admin/shares", req)
+		return func() ([]byte, error) { return rest.fetch(share.Link, nil) }, err
+	case bySelection:
+		return func() ([]byte, error) { return selectionDoor{rest}.archived(p) }, nil
 	case "link":
 		req := api.ShareCreate{Path: path.Dir(p), Expires: time.Now().Add(time.Hour)}
 		share, err := client.Call[api.Share](context.Background(), w.front.api, http.MethodPost, "/v1/admin/shares", req)

@@ -101,6 +101,26 @@ func (fs *Feeds) Feed(group uint32, hooked bool) s3.GroupFeed {
 	return groupFeed{fs, fs.table.group(group), hooked}
 }
 
+// GroupOf implements tokens.GroupFeeds.
+func (fs *Feeds) GroupOf(id fsapi.VolumeID) uint32 {
+	for _, rec := range fs.table.all() {
+		if rec.ID == id {
+			return rec.Group
+		}
+	}
+	return 0
+}
+
+// Last implements tokens.GroupFeeds.
+func (fs *Feeds) Last(ctx context.Context, group uint32) (uint64, error) {
+	return fs.Feed(group, false).Last(ctx)
+}
+
+// Follow implements tokens.GroupFeeds.
+func (fs *Feeds) Follow(ctx context.Context, group uint32, from uint64, fn func(seq uint64, changes []fsapi.Change) error) error {
+	return fs.Feed(group, false).Follow(ctx, from, fn)
+}
+
 // groupFeed implements s3.GroupFeed.
 type groupFeed struct {
 	all    *Feeds

@@ -78,6 +78,7 @@ type Shares struct {
 	o      *Options
 	tokens *Table
 	saves  saves
+	groups atomic.Pointer[groupSaves] // nil before FollowGroups
 
 	// checking has a value while a password is checked. One at a time leaves the hasher free for sign-ins, and
 	// guesses that arrive together are refused together.
@@ -159,13 +160,26 @@ func (s *Shares) find(ctx context.Context, secret string) (share.Link, error) {
 // locate returns the present record of a link, and the path of its target: "" if that is in a snapshot, or
 // perhaps deleted.
 // fsapi.NotExist if the link has expired, or does not follow its target to that place.
-func (s *Shares) locate(ctx context.Context, r *shareRecord) (_ *shareRecord, path string, err error) {
-	if r.File != nil {
-		err = s.catchUp(ctx)
-		r = s.byID(r.ID)
+func (s *Shares) locate(ctx context.Context, r *shareRecord) (*shareRecord, string, error) {
+	var tried fsapi.Ino
+	for r.File != nil { // a save may come between the feed and the lookup
+		_ = s.groups.Load().catchUp(ctx, r.VolumeID) // the lookup waits for a group that is down
+		err := s.catchUp(ctx)
+		if r = s.byID(r.ID); err != nil || r == nil || r.Ino == tried {
+			return nil, "", cmp.Or(err, errNoShare)
+		}
+		if found, path, err := s.locateRecord(ctx, r); !errors.Is(err, fsapi.NotExist) {
+			return found, path, err
+		}
+		tried = r.Ino
 	}
-	if err != nil || r == nil || s.expired(r) {
-		return nil, "", cmp.Or(err, errNoShare)
+	return s.locateRecord(ctx, r)
+}
+
+// locateRecord is locate for a record that is up to date.
+func (s *Shares) locateRecord(ctx context.Context, r *shareRecord) (_ *shareRecord, path string, err error) {
+	if s.expired(r) {
+		return nil, "", errNoShare
 	}
 	if r, err = s.bind(ctx, r); err != nil {
 		return nil, "", err
