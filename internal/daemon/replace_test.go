@@ -82,6 +82,22 @@ func TestUploadKeepsReplacedFile(t *testing.T) {
 			r.want(http.StatusLocked, "", token, "PUT", dav+p, "")
 			do("UNLOCK", dav+p, "", "Lock-Token: <"+lock+">")
 		},
+		"locked": func(p, data string) {
+			before, err := vfs.Walk(ctx, fs, fsapi.Root, p, false)
+			r.must(err)
+			reader, err := fs.Open(ctx, fsapi.Root, before.Ino, vfs.OpenRead|vfs.OpenStable)
+			r.must(err)
+			defer reader.Close()
+			r.must(reader.SetLock(ctx, vfs.Lock{Flock: true, Type: vfs.LockRead}, false))
+			do("PUT", files+p, data)
+			if after, _ := vfs.Walk(ctx, fs, fsapi.Root, p, false); after.Ino != before.Ino && before.Nlink == 1 && len(data) <= 256<<10 {
+				t.Errorf("%s has left its lock behind (D18)", p)
+			}
+			first := make([]byte, 1)
+			if _, err := reader.ReadAt(ctx, first, 0); err != nil || first[0] != 'o' {
+				t.Errorf("a download of %s goes on with %q: %v", p, first, err)
+			}
+		},
 		"batch": func(p, data string) {
 			do("POST", rest+"/v1/batch", fmt.Sprintf(`{"ops": [{"op": "put", "path": %q, "data": %q}]}`, p, base64.StdEncoding.EncodeToString([]byte(data))))
 		},
@@ -137,6 +153,9 @@ func TestUploadKeepsReplacedFile(t *testing.T) {
 			}
 			do("POST", rest+"/v1/admin/trash/restore", fmt.Sprintf(`{"path": %q, "to": %q}`, p, p+".old"))
 			holds(files+p+".old", old)
+			if restored := describe(p + ".old"); restored != before {
+				t.Errorf("%s was %s, and comes back as %s", p, before, restored)
+			}
 		}
 	}
 
@@ -152,12 +171,13 @@ func TestUploadKeepsReplacedFile(t *testing.T) {
 
 	// Old files give way to new ones under the volume's quota, whether they are in the trash or only linger.
 	do("POST", rest+"/v1/admin/volumes", `{"name": "tight"}`)
-	do("POST", rest+"/v1/admin/quota", `{"volume": "tight", "path": "/", "bytes": 350000}`)
+	do("POST", rest+"/v1/admin/quota", `{"volume": "tight", "path": "/", "bytes": 150000}`)
 	for trash, keeps := range map[string]string{"1d": "trash", "off": "nothing"} {
 		do("PUT", rest+"/v1/xattr/?volume=tight&name="+vfs.PolicyXattr, "trash="+trash)
 		for range 6 {
 			do("PUT", files+"/f?volume=tight", strings.Repeat("n", 100<<10))
 		}
+		r.want(http.StatusInsufficientStorage, "", token, "PUT", files+"/f?volume=tight", strings.Repeat("n", 200<<10))
 		r.want(200, `"keeps":"`+keeps+`"`, token, "GET", rest+"/v1/rights/f?volume=tight", "")
 	}
 	do("PUT", rest+"/v1/xattr/box?name="+vfs.BucketXattr, `{"versioning": "Enabled"}`)

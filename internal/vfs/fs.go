@@ -189,7 +189,7 @@ const (
 	// reservations and delegations.
 	OpenScan OpenFlags = 1 << 12
 	// OpenStable is for FS.Open without OpenWrite. Attr, ReadAt, Seek and CopyRange of the handle see the file as it was
-	// when it was opened, also after an append. After other changes of the content, reads may fail with ErrChanged.
+	// when it was opened, also after an OpPut or an append. After other changes of the content, reads may fail with ErrChanged.
 	OpenStable OpenFlags = 1 << 13
 )
 
@@ -278,7 +278,7 @@ type OpKind uint8
 // The batch operations.
 const (
 	OpMkdir   OpKind = 1 // Path; Parents makes missing ones
-	OpPut     OpKind = 2 // Path is a new file with Data; it takes the owner, mode and attributes of one that it replaces
+	OpPut     OpKind = 2 // Path gets Data and, unless it is locked, a new inode; owner, mode and attributes stay
 	OpRemove  OpKind = 3 // Path: a file, symlink or empty directory
 	OpRename  OpKind = 4 // Path to To, replacing
 	OpLink    OpKind = 5 // Path gets the second name To

@@ -39,11 +39,12 @@ func (r *rig) withWebDAV(t *testing.T, dir, name string) {
 	const rounds = 18 // every order of the calls in shows
 	flock := func(fd uintptr, how int) error { return again(func() error { return unix.Flock(int(fd), how) }) }
 
-	// A PUT replaces the file. As docs/guides/mounts.md says, the program locks another one, and opens this one under the lock.
+	// A small PUT writes into the file, which stays open here. A large one replaces it: as docs/guides/mounts.md says, the
+	// program locks another file then, and opens this one under the lock.
 	for _, c := range []struct {
 		lock, file string
 		start      int
-	}{{name + ".lock", name, 0}, {name + ".lock", name + ".large", 300 << 10}} {
+	}{{name, name, 0}, {name + ".lock", name + ".large", 300 << 10}} {
 		lock, want := open(t, dir, c.lock, 0), bytes.Repeat([]byte("."), c.start)
 		f := open(t, dir, c.file, 0)
 		_, err := f.Write(want)
@@ -51,13 +52,17 @@ func (r *rig) withWebDAV(t *testing.T, dir, name string) {
 		for n := range rounds {
 			must(t, flock(lock.Fd(), unix.LOCK_EX|unix.LOCK_NB))
 			r.dav(t, "LOCK", c.lock, lockInfo, http.StatusLocked)
-			must(t, f.Close())
-			f = open(t, dir, c.file, 0)
+			if c.lock != c.file {
+				must(t, f.Close())
+				f = open(t, dir, c.file, 0)
+			}
 			shows(t, f, n, want)
 			_, err := f.Seek(0, io.SeekEnd)
 			_, werr := f.Write(record(2 * n))
 			must(t, errors.Join(err, werr))
-			must(t, f.Sync()) // with writeback
+			if c.lock != c.file {
+				must(t, f.Sync()) // with writeback
+			}
 			must(t, flock(lock.Fd(), unix.LOCK_UN))
 			want = append(want, record(2*n)...)
 

@@ -29,6 +29,7 @@ type accountant struct {
 	owners     []ownerUsage // net changes; chargeOwners checks and writes them
 	skipQuotas bool         // see Tx.SkipQuotas
 	exempt     *Inode       // see Tx.SkipQuotasOf
+	overdraft  fsapi.Usage  // see SetOverdraft
 	err        error        // first error of accountInode; chargeOwners returns it
 
 	key []byte // scratch
@@ -36,7 +37,7 @@ type accountant struct {
 
 // begin resets a for one attempt of a transaction.
 func (a *accountant) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
-	a.vol, a.r, a.w = vol, r, w
+	a.vol, a.r, a.w, a.overdraft = vol, r, w, fsapi.Usage{}
 	a.owners, a.skipQuotas, a.exempt, a.err = a.owners[:0], false, nil, nil
 }
 
@@ -75,8 +76,22 @@ func (a *accountant) checkVolumeQuota(bytes, inodes int64) error {
 	if err := a.checkDiskSpace(); err != nil || a.exempt != nil {
 		return err
 	}
+	q := a.volume.Quota
+	if q.Bytes > 0 {
+		q.Bytes += a.overdraft.Bytes
+	}
+	if q.Inodes > 0 {
+		q.Inodes += a.overdraft.Inodes
+	}
+	if q != a.volume.Quota && a.checkQuota(dirQuota{0, q}, bytes, inodes) == nil {
+		return nil
+	}
 	return a.checkQuota(dirQuota{0, a.volume.Quota}, bytes, inodes)
 }
+
+// SetOverdraft lets the rest of the transaction exceed the volume's quota by the usage of the files that it has replaced.
+// They count while they are in the trash or open, but must not keep their replacements out.
+func SetOverdraft(tx *Tx, replaced fsapi.Usage) { tx.acct.overdraft = replaced }
 
 // checkDirQuotas returns fsapi.Quota if the addition exceeds a quota at or above dir.
 func (a *accountant) checkDirQuotas(dir fsapi.Ino, bytes, inodes int64) error {

@@ -27,11 +27,11 @@ const maxJournaledBytes = 480 << 10
 // batch is a mutation whose operations name their inodes by path, and may carry file content. It runs one Batch, or
 // several blind ones (blind.go).
 type batch struct {
-	m        *mutation
-	parts    []batchPart // that have not failed
-	stored   []*fsapi.StoredData
-	quotas   []*quotaLimit // that apply to the data
-	putBytes int64         // the data of all parts
+	m             *mutation
+	parts         []batchPart // that have not failed
+	stored        []*fsapi.StoredData
+	quotas        []*quotaLimit // that apply to the data
+	replacedBytes int64         // of the files that the data is expected to replace
 
 	failed  int // the part that ended the last run of the transaction with failure
 	failure error
@@ -140,7 +140,7 @@ func (b *batch) prepare() error {
 	m := b.m
 	for _, p := range b.parts {
 		for i := range p.puts {
-			b.putBytes += p.puts[i].size
+			m.putBytes += p.puts[i].size
 		}
 	}
 	b.parts = slices.DeleteFunc(b.parts, func(p batchPart) bool {
@@ -157,11 +157,11 @@ func (b *batch) prepare() error {
 	}
 	for _, limit := range b.quotas {
 		m.underQuota = true
-		if err := m.fs.admission.flushIfNearLimit(m.ctx, limit, b.putBytes); err != nil {
+		if err := m.fs.admission.flushIfNearLimit(m.ctx, limit, m.putBytes, b.replacedBytes); err != nil {
 			return err
 		}
 	}
-	if b.putBytes <= maxJournaledBytes {
+	if m.putBytes <= maxJournaledBytes {
 		return nil
 	}
 	m.dryRun = true
@@ -189,6 +189,8 @@ func (b *batch) prepareOp(c *fsapi.Cred, op *vfs.Op, put *putData) error {
 	case vfs.OpPut:
 		if m.willChange(dir, n); n != nil && n.attr().Nlink > 1 && n.flags()&meta.HasPolicy == 0 {
 			n = nil // it may inherit from the directory of another name
+		} else if n != nil {
+			b.replacedBytes += n.attr().Used
 		}
 		return b.preparePut(c, op, put, cmp.Or(n, dir))
 	case vfs.OpSetattr, vfs.OpXattr:
@@ -219,7 +221,7 @@ func (b *batch) preparePut(c *fsapi.Cred, op *vfs.Op, put *putData, at *node) (e
 	if put.policy, err = fs.inherited.policyOf(m.ctx, at); err == nil {
 		b.quotas, err = fs.admission.appendLimits(m.ctx, b.quotas, c, at)
 	}
-	if err == nil && b.putBytes > maxJournaledBytes { // must not take the space that buffered writes have reserved
+	if err == nil && m.putBytes > maxJournaledBytes { // must not take the space that buffered writes have reserved
 		err = fs.awaitStorage(m.ctx, writeCall, func(ctx context.Context) error { return fs.admission.space.reserve(ctx, &fs.admission, at, put.size) })
 	} else if err == nil && fs.o.MakeRoom != nil {
 		_ = fs.admission.space.reserve(m.ctx, &fs.admission, at, put.size) // the journal may take it all the same
@@ -322,6 +324,8 @@ func (p batchPart) apply(x *txOp) (err error) {
 	x.c, x.sharesTx, x.blind, x.purgedIno = p.Cred, len(p.Ops) > 1, vfs.IsBlind(p.Ops), 0
 	x.tx.SetCaller(p.Cred)
 	x.tx.SetUser(p.Cred)
+	x.overdraft = fsapi.Usage{}
+	meta.SetOverdraft(x.tx, x.overdraft)
 	defer func() { x.c = x.m.c }() // also undoes skipPermissionChecks
 	if x.object, err = x.beginReplace(p.Ops); err != nil {
 		return err

@@ -117,6 +117,8 @@ func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode, put *putData) (
 		err = fsapi.Errorf(fsapi.Loop, "%s is a symlink", x.op.Path)
 	case in.Type != fsapi.TypeRegular:
 		err = fsapi.Errorf(fsapi.NoDevice, "%s is not a regular file", x.op.Path)
+	case staysInPlace(x, k, in, size):
+		err = emptyInPlace(x, k, in)
 	default:
 		in, err = x.replaceFile(k, dir, name, in)
 	}

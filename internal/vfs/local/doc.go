@@ -57,7 +57,7 @@
 //	admission.commitMu
 //	node.ns                 several: by inode number, or TryLock
 //	LockTable.mu
-//	node.mu
+//	node.mu                 of a file before that of its clone: see stable.go
 //	cacheShard.mu, Budget.mu, dirtySet.mu, the mutexes of the dirty queue and of the delegations
 //
 // All other mutexes are leaves.

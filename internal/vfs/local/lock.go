@@ -71,6 +71,13 @@ func (t *LockTable) close() {
 	}
 }
 
+// inUse reports whether anybody holds or awaits a lock of an inode.
+func (t *LockTable) inUse(ino fsapi.Ino) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.inodes[ino] != nil
+}
+
 // getOrCreate returns the locks of an inode. REQUIRES t.mu.
 func (t *LockTable) getOrCreate(ino fsapi.Ino) *inodeLocks {
 	il := t.inodes[ino]

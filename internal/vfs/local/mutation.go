@@ -30,6 +30,7 @@ type mutation struct {
 	foundQuota    bool   // set underQuota for the next attempt
 	dryRun        bool   // roll back instead of committing
 	submitted     bool   // the last run of the transaction went on to commit, so an error leaves its outcome open
+	putBytes      int64  // the data that the mutation adds
 	afterInstall  func() // if set, called after the caches are updated, with the locks held
 
 	uses  []*inodeUse
@@ -65,6 +66,7 @@ const (
 	needLock    needs = 1 << iota // node.ns is held exclusively
 	needFlush                     // the data written before the call is committed
 	needQuiesce                   // nothing is dirty, and node.io and node.flushMu are held
+	needClone                     // its point-in-time readers have moved to a clone (see stable.go)
 )
 
 // inodeUse is an inode that a mutation reads or changes.
@@ -88,12 +90,12 @@ type inodeState struct {
 	name         string
 	nlink        uint32
 
-	created, attrsSet, atimeSet bool
-	truncated                   bool            // even to the size that it had
-	madeCurrent                 bool            // it has become the current S3 version of a key
-	replaced                    bool            // another inode has taken one of its names
-	keep                        meta.UnlinkMode // if it has lost its last link
-	trash                       trashCharge     // if it has gone to the trash
+	created, attrsSet, atimeSet, overwritten bool
+	truncated                                bool            // even to the size that it had
+	madeCurrent                              bool            // it has become the current S3 version of a key
+	replaced                                 bool            // another inode has taken one of its names
+	keep                                     meta.UnlinkMode // if it has lost its last link
+	trash                                    trashCharge     // if it has gone to the trash
 }
 
 // isChanged relies on package meta advancing Change whenever it stores an inode.
@@ -251,6 +253,10 @@ func (m *mutation) attempt(ctx context.Context, apply func(x *txOp) error) error
 			u.n.ns.Lock()
 			u.have, u.lockedEarly = u.have|needLock, true
 		}
+		if u.want&needClone != 0 {
+			fs.cloneForReaders(u.n, m.putBytes)
+			u.have |= needClone
+		}
 	}
 	m.runs = 0
 	seq, err := fs.update(func(tx *meta.Tx) error { return m.transact(tx, apply) })
@@ -376,7 +382,9 @@ func (m *mutation) checkNeeds(commits bool) (err error) {
 			continue
 		}
 		if commits && (u.isChanged() || u.truncated || m.runs > maxOptimisticRuns && u.in.Nlink > 0) {
-			u.tryLock()
+			if u.tryLock() && u.overwritten && !m.dryRun && u.n.hasStableReaders() {
+				u.want |= needClone
+			}
 		}
 		m.inheritanceChanged = m.inheritanceChanged || m.movesDirectory(u)
 		if u.want&^u.have != 0 {

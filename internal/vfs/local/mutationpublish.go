@@ -117,7 +117,7 @@ func (m *mutation) installChanged(u *inodeUse, seq kv.Seq) {
 			return
 		}
 	}
-	if u.madeCurrent {
+	if u.overwritten || u.madeCurrent {
 		n.versionSeq.Add(1)
 	}
 	if u.atimeSet {

@@ -222,16 +222,19 @@ func (adm *admission) appendLimits(ctx context.Context, list []*quotaLimit, c *f
 }
 
 // flushIfNearLimit flushes the dirty data if bytes may not fit into a quota, so that the transaction that adds them
-// checks the quota against all accepted writes.
-func (adm *admission) flushIfNearLimit(ctx context.Context, r *quotaLimit, bytes int64) error {
+// checks the quota against all accepted writes. If the trash cannot make room for all bytes, it does for those beyond
+// the replaced ones (meta.SetOverdraft).
+func (adm *admission) flushIfNearLimit(ctx context.Context, r *quotaLimit, bytes, replaced int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.headroom-(adm.grantedBytes(r)-r.granted) >= bytes {
 		return nil
 	}
 	err := adm.measureHeadroom(ctx, r)
-	if err == nil && r.headroom < bytes {
-		_, err = adm.purgeTrashFor(ctx, r, bytes, false)
+	for _, need := range slices.Compact([]int64{bytes, bytes - replaced}) {
+		if err == nil && r.headroom < need {
+			_, err = adm.purgeTrashFor(ctx, r, need, false)
+		}
 	}
 	return err
 }

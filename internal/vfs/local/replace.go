@@ -13,9 +13,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// An upload never changes a file in place, whatever its door and size (D19). The name gets a new inode, by OpPut or by
+// An upload keeps the file that it replaces, whatever its door and size (D19). The name gets a new inode, by OpPut or by
 // the rename of a temporary file, and the old one leaves like a deleted file: for the key's versions or the trash. Its
-// other hard links and open handles keep the old content.
+// other hard links and open handles keep the old content. For a locked file, see replacelocked.go.
 //
 // Still, an upload needs write permission on the file only, and keeps the owner, mode, extended attributes and storage
 // policy. This file does that for OpPut, and for S3, whose batch puts the content at the key's path and then stamps its
@@ -139,6 +139,9 @@ func (x *txOp) replaceFile(k objectKey, dir *meta.Inode, name string, old *meta.
 	if err == nil && !moved {
 		x.purgeIfEmpty(old)
 		err = x.unlink(dir, name, old)
+		if old.Nlink == 0 && x.m.use(old.Ino).keep != meta.UnlinkDelete {
+			allowOverdraft(x, old)
+		}
 	}
 	if err == nil {
 		in, err = x.createInode(dir, name, meta.NewInode{Type: fsapi.TypeRegular, Mode: r.mode, Uid: r.uid, Gid: r.gid, Ino: x.newIno})
@@ -150,6 +153,13 @@ func (x *txOp) replaceFile(k objectKey, dir *meta.Inode, name string, old *meta.
 	in.Mtime, in.Skew = before.Mtime, before.Skew // the content stamp moves on from the old one, so inherited checksums never match
 	x.notifyCreate(dir, name, in)
 	return in, cmp.Or(meta.InheritFormerNames(x.tx, in, old), r.copyTo(x.tx, in), x.scheduleRetention(dir, in))
+}
+
+// allowOverdraft exempts a replaced file from the volume's quota for the rest of the batch.
+func allowOverdraft(x *txOp, old *meta.Inode) {
+	x.overdraft.Bytes += old.Used
+	x.overdraft.Inodes++
+	meta.SetOverdraft(x.tx, x.overdraft)
 }
 
 // purgeIfEmpty keeps an empty file that an upload replaces out of the trash. Finder and Explorer send one ahead of the

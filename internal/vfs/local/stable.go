@@ -2,22 +2,24 @@ package local
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
 // stableFile is a point-in-time reader, opened with vfs.OpenStable. A read returns the content as of the open, or
-// vfs.ErrChanged, never a mix of versions (D23): it compares the content version after reading. An append advances
-// its expected version, and so keeps it valid. Opening and reading store nothing and block no writer.
+// vfs.ErrChanged, never a mix of versions (D23): it compares the content version after reading. Two kinds of change
+// keep the handle valid. An append advances its expected version, and an OpPut first moves it to a clone. Opening and
+// reading store nothing and block no writer.
 type stableFile struct {
 	*file
 	attr fsapi.Attr // when it was opened
 
 	version fsapi.ContentVersion // the node's version while it still begins with the opened content; guarded by node.mu
+	clone   *file                // an orphan with that content; nil: the node has it; guarded by node.mu
 }
 
 // wrapIfStable returns f, as a stableFile if its flags ask for one. REQUIRES n.ns, shared, and n.mu.
@@ -30,28 +32,32 @@ func (f *file) wrapIfStable() vfs.File {
 	return s
 }
 
-// isCurrent reports whether the file still has the opened content. REQUIRES n.mu.
+// isCurrent reports whether the original file still has the opened content. REQUIRES n.mu.
 func (s *stableFile) isCurrent() bool {
-	return !s.n.gone && s.version == s.n.in.ContentVersion() && s.attr.Size <= s.n.in.Size
+	return s.clone == nil && !s.n.gone && s.version == s.n.in.ContentVersion() && s.attr.Size <= s.n.in.Size
 }
 
-// check returns vfs.ErrChanged unless the file still has the opened content.
-func (s *stableFile) check() error {
+// source returns the file that has the opened content, or nil.
+func (s *stableFile) source() *file {
 	s.n.mu.RLock()
 	defer s.n.mu.RUnlock()
-	if !s.isCurrent() {
-		return vfs.ErrChanged
+	if s.isCurrent() {
+		return s.file
 	}
-	return nil
+	return s.clone
 }
 
-// read calls fn between two checks.
-func (s *stableFile) read(fn func() error) error {
-	if err := s.check(); err != nil {
-		return err
+// read calls fn for the source, and once more if the content has moved to a clone meanwhile.
+func (s *stableFile) read(fn func(from *file) error) error {
+	for from := s.source(); from != nil; {
+		err := fn(from)
+		after := s.source()
+		if after == from {
+			return err
+		}
+		from = after
 	}
-	err := fn()
-	return cmp.Or(s.check(), err)
+	return vfs.ErrChanged
 }
 
 // clampLength returns how many of n bytes at off the opened content has.
@@ -62,8 +68,8 @@ func (s *stableFile) Attr(context.Context) (fsapi.Attr, error) { return s.attr, 
 
 // ReadAt implements vfs.File.
 func (s *stableFile) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
-	err = s.read(func() (err error) {
-		n, err = s.file.ReadAt(ctx, p[:s.clampLength(off, int64(len(p)))], off)
+	err = s.read(func(from *file) (err error) {
+		n, err = from.ReadAt(ctx, p[:s.clampLength(off, int64(len(p)))], off)
 		return err
 	})
 	if err != nil {
@@ -74,8 +80,8 @@ func (s *stableFile) ReadAt(ctx context.Context, p []byte, off int64) (n int, er
 
 // Seek implements vfs.File.
 func (s *stableFile) Seek(ctx context.Context, off int64, hole bool) (at int64, err error) {
-	err = s.read(func() (err error) {
-		at, err = s.file.Seek(ctx, off, hole)
+	err = s.read(func(from *file) (err error) {
+		at, err = from.Seek(ctx, off, hole)
 		return err
 	})
 	if err == nil && (off >= s.attr.Size || !hole && at >= s.attr.Size) {
@@ -86,8 +92,8 @@ func (s *stableFile) Seek(ctx context.Context, off int64, hole bool) (at int64, 
 
 // CopyRange implements vfs.File.
 func (s *stableFile) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, length int64) (n int64, err error) {
-	err = s.read(func() (err error) {
-		n, err = s.file.CopyRange(ctx, off, dst, dstOff, s.clampLength(off, length))
+	err = s.read(func(from *file) (err error) {
+		n, err = from.CopyRange(ctx, off, dst, dstOff, s.clampLength(off, length))
 		return err
 	})
 	if err != nil {
@@ -102,7 +108,11 @@ func (s *stableFile) Close() error {
 	if s.n.stableReaders = slices.DeleteFunc(s.n.stableReaders, func(o *stableFile) bool { return o == s }); len(s.n.stableReaders) == 0 {
 		s.n.stableReaders = nil
 	}
+	clone := s.clone
 	s.n.mu.Unlock()
+	if clone != nil {
+		_ = clone.Close() // it fails only at a second call, as does the next line
+	}
 	return s.file.Close()
 }
 
@@ -138,4 +148,42 @@ func (f *file) stableReadersUnaffectedBy(ctx context.Context, p []byte, off int6
 		return nil
 	}
 	return list
+}
+
+// hasStableReaders reports whether overwriting n would fail a stable handle.
+func (n *node) hasStableReaders() bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return slices.ContainsFunc(n.stableReaders, (*stableFile).isCurrent)
+}
+
+// cloneForReaders moves the stable handles of a quiesced file to a clone, before newSize bytes overwrite it. It only
+// logs a failure: a reader must not fail a writer. REQUIRES gate, and n.ns exclusively.
+func (fs *FS) cloneForReaders(n *node, newSize int64) {
+	if !n.hasStableReaders() {
+		return
+	}
+	var stored *meta.Inode
+	seq, err := fs.update(func(tx *meta.Tx) error {
+		in, err := n.loadStored(tx)
+		if err == nil {
+			stored, err = tx.CloneAsOrphan(in, newSize, maxClonedExtents)
+		}
+		return err
+	})
+	if err != nil {
+		fs.o.Log.Warn("the old content of an overwritten file cannot be kept: its downloads will fail", "inode", n.ino, "err", err)
+		return
+	}
+	clone := fs.names.nodes.addCommitted(stored, seq)
+	defer clone.unpin()
+	own := fs.openNode(fsapi.Root, clone, vfs.OpenRead) // its Close drops the orphan if all readers have left
+	n.mu.Lock()
+	for _, s := range n.stableReaders {
+		if s.isCurrent() {
+			s.clone = fs.openNode(&s.cred, clone, s.flags|vfs.OpenNoAtime)
+		}
+	}
+	n.mu.Unlock()
+	_ = own.Close() // only a second Close fails
 }

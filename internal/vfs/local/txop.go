@@ -23,6 +23,7 @@ type txOp struct {
 	newIno      fsapi.Ino     // reserved for the file that the operation creates; 0: none
 	purgedIno   fsapi.Ino     // the replaced file that must not go to the trash; 0: none
 	object      replacedFile  // that an S3 upload replaces
+	overdraft   fsapi.Usage   // see meta.SetOverdraft
 	sharesTx    bool          // the transaction has other operations
 	blind       bool          // the operation is part of a blind batch
 	assumed     *vfs.Op       // the last vfs.OpAssume that held
