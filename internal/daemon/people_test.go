@@ -256,3 +256,13 @@ func TestRoutesRefuseMembers(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusedMergeMovesNothing(t *testing.T) {
+	t.Parallel()
+	f := newFamily(t)
+	f.as("anna", 201, "", "PUT /v1/files/home/anna/trip/f", "hers")
+	f.as("ben", 201, "", "PUT /v1/files/home/ben/trip/g", "his")
+	f.as("anna", 200, "", "POST /v1/folders", `{"path": "/home/anna/trip", "user": "ben", "access": "write"}`)
+	f.as("ben", 200, "permission denied", "POST /v1/move", `{"paths": ["/home/anna/trip"], "to": "/home/ben", "conflict": "replace"}`)
+	f.as("anna", 200, "hers", "GET /v1/files/home/anna/trip/f", "")
+}

@@ -115,6 +115,11 @@ func (t *transfer) merge(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, i
 	if inside, err := t.contains(ctx, into, from); err != nil || inside {
 		return cmp.Or(err, fsapi.Errorf(fsapi.Invalid, "%q cannot be merged with a folder that contains it: rename one of them", e.Name))
 	}
+	if t.move { // a folder that must stay, such as another person's share, is not emptied first
+		if err := (&target{fs: t.fs}).mayRemove(ctx, e.Attr.Ino); err != nil {
+			return err
+		}
+	}
 	err := httpdoor.EachEntry(ctx, t.fs, cred, e.Attr.Ino, func(child *fsapi.Dirent) error {
 		if err := vfs.Interrupted(ctx); err != nil || httpdoor.OfS3(child.Name) || vfs.IsUploadTemp(child.Name) {
 			return err
