@@ -156,7 +156,7 @@ func put(w *world, s step) error {
 	if err = cmp.Or(err, putData(w, s, data)); err != nil || w.files[s.path] == old { // refused
 		return err
 	}
-	trash, err := client.Call[api.Trash](context.Background(), w.front.api, http.MethodGet, "/v1/admin/trash", api.TrashList{Volume: w.volumeName})
+	trash, err := client.Call[api.Trash](context.Background(), w.front.api, http.MethodGet, "/v1/admin/trash", api.TrashList{Volume: w.volumeName, Trees: true})
 	if err == nil && !trash.More && !slices.ContainsFunc(trash.Entries, func(e api.TrashEntry) bool { return e.Ino == before.Ino }) {
 		return violated("trash", "the file that an upload has replaced at %s is not in the trash", s.path)
 	}
