@@ -151,6 +151,7 @@ func TestUploadKeepsReplacedFile(t *testing.T) {
 			if c.names > 1 {
 				holds(files+p+".link", old)
 			}
+			r.want(200, p, token, "GET", rest+"/v1/admin/trash?path="+p, "")
 			do("POST", rest+"/v1/admin/trash/restore", fmt.Sprintf(`{"path": %q, "to": %q}`, p, p+".old"))
 			holds(files+p+".old", old)
 			if restored := describe(p + ".old"); restored != before {

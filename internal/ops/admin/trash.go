@@ -97,7 +97,8 @@ func (h *trashAdmin) listOwn(ctx context.Context, req api.TrashList) (api.Trash,
 	within := strings.TrimSuffix(path.Clean("/"+req.Path), "/") + "/"
 	return h.listThrown(ctx, v, local.TrashQuery{Limit: min(req.Limit, mostOwn), Filter: func(e *local.TrashEntry) bool {
 		at := "/" + strings.TrimPrefix(e.Path, "/")
-		return strings.HasPrefix(at, within) && access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), "") == nil
+		named := at+"/" == within && e.Attr.Type != fsapi.TypeDirectory
+		return (named || strings.HasPrefix(at, within)) && access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), "") == nil
 	}})
 }
 

@@ -21,7 +21,7 @@ type TrashedTree struct {
 // TrashQuery selects what TrashedTrees lists.
 type TrashQuery struct {
 	Ino   fsapi.Ino // only what was deleted from this directory, which may be deleted itself
-	Path  string    // the same, by path
+	Path  string    // the same, by path; or the files that had this path
 	Limit int       // maximum number of trees; 0: 1000
 	// Filter selects the entries that are listed and counted; nil selects all. It may call the FS.
 	Filter func(*TrashEntry) bool
@@ -39,7 +39,7 @@ func (fs *FS) TrashedTrees(ctx context.Context, q TrashQuery) (list []TrashedTre
 		l.limit = 1000
 	}
 	if q.Ino != 0 || len(splitPath(q.Path)) > 0 {
-		if l.within, err = fs.resolveTrashQuery(ctx, &q); err != nil {
+		if l.within, l.name, err = fs.resolveTrashQuery(ctx, &q); err != nil {
 			return nil, false, err
 		}
 	}
@@ -82,26 +82,29 @@ func (fs *FS) nextTrashPage(ctx context.Context, cursor *meta.TrashIterator, pat
 	return page, cmp.Or(err, ctx.Err())
 }
 
-// resolveTrashQuery returns the live or trashed directory that q names.
-func (fs *FS) resolveTrashQuery(ctx context.Context, q *TrashQuery) (fsapi.Ino, error) {
+// resolveTrashQuery returns the live or trashed directory that q names or, for a deleted file, its directory and name.
+func (fs *FS) resolveTrashQuery(ctx context.Context, q *TrashQuery) (fsapi.Ino, string, error) {
 	if q.Ino != 0 {
-		return q.Ino, nil
+		return q.Ino, "", nil
 	}
 	e, err := fs.findTrash(ctx, &Undelete{Path: q.Path})
 	if err != nil {
-		return 0, err
+		return 0, "", err
 	}
-	if e != nil {
-		return e.Ino, nil
+	if e != nil && e.Attr.Type != fsapi.TypeDirectory {
+		return e.Parent, e.Name, nil
+	} else if e != nil {
+		return e.Ino, "", nil
 	}
 	a, err := vfs.Walk(ctx, fs, fsapi.Root, q.Path, true)
-	return a.Ino, err
+	return a.Ino, "", err
 }
 
 // trashGrouper groups trash entries into at most limit trees. Its memory does not depend on their size.
 type trashGrouper struct {
 	limit    int
 	within   fsapi.Ino // 0: anywhere
+	name     string    // only this entry of within; "": all below it
 	list     []TrashedTree
 	earliest []int64           // per tree, its earliest removal so far, in Unix nanoseconds
 	roots    map[fsapi.Ino]int // the index in list of each directory
@@ -111,6 +114,9 @@ type trashGrouper struct {
 // add counts an entry towards its tree, or starts a new one. Entries must come newest first, so a directory precedes
 // its contents.
 func (g *trashGrouper) add(tx *meta.Tx, e *TrashEntry) error {
+	if g.name != "" && (e.Parent != g.within || e.Name != g.name) {
+		return nil
+	}
 	if g.within != 0 {
 		if in, err := tx.IsAncestor(g.within, e.Parent); err != nil && fsapi.KindOf(err) != fsapi.Stale || !in {
 			return err
