@@ -29,15 +29,7 @@ func (g *Guide) protection(ctx context.Context, req api.ProtectionReq) (api.Prot
 	if err != nil {
 		return out, err
 	}
-	if g.refusal() != nil {
-		out.Note = "Named choices exist only for a single server that keeps its own metadata."
-		return out, nil
-	}
-	p := plan(slices.DeleteFunc(g.places(ctx), func(d place) bool { return !d.writable }))
-	if i := slices.IndexFunc(p, func(d place) bool { return !d.open }); i >= 0 {
-		out.Note = "There are no named choices while drive " + p[i].name + " is unreachable: bring it back, or replace it."
-		return out, nil
-	}
+	p, note := g.presentPlan(ctx)
 	named := p.candidates()
 	slices.SortStableFunc(named, func(a, b policy.Copies) int { return slices.Compare(p.rank(b), p.rank(a)) })
 	isNamed := func(copies policy.Copies) bool {
@@ -49,6 +41,7 @@ func (g *Guide) protection(ctx context.Context, req api.ProtectionReq) (api.Prot
 		if !isNamed(copies) { // describe has no words for these, and they may share disks
 			c.Title, c.Text, c.Space = "Custom copies ("+c.ID+")", "", ""
 		}
+		p.qualify(&c, copies)
 		c.Current = !inherits && c.ID == policy.Copies(effective.Copies).String()
 		p.priceFor(&c, copies, req.Bytes, g.o.Node.Config.Prices)
 		return c
@@ -68,8 +61,46 @@ func (g *Guide) protection(ctx context.Context, req api.ProtectionReq) (api.Prot
 	for _, copies := range named {
 		out.Choices = append(out.Choices, choice(copies))
 	}
-	out.Note = p.note()
+	out.Note = note
 	return out, nil
+}
+
+// presentPlan returns the drives that are meant to take data, and what choices on them assume. Unreachable drives are
+// among them, or an outage would leave only the choices with fewer copies.
+func (g *Guide) presentPlan(ctx context.Context) (p plan, note string) {
+	p = slices.DeleteFunc(g.places(ctx), func(d place) bool { return !d.writable })
+	for i := range p {
+		d := &p[i]
+		if d.metadata = d.metadata && d.open; d.open || d.fs != "" {
+			continue
+		}
+		// Its space is not known, and must not count against the choices that use it.
+		if d.fs, d.avail = d.name, unlimited; d.kind == api.SetupDriveDisk && d.tier == nasTier {
+			d.kind = "" // a share that is not mounted looks like a disk
+		}
+	}
+	switch {
+	case g.o.Cluster():
+		return p.byNode(), "This holds for the content of files, once the copies are written. Safety shows whether the cluster and its metadata survive a failure."
+	case g.o.Node.Config.Engine.Shared():
+		return p, p.note() + " It is assumed that the metadata, which is kept elsewhere, is safe."
+	}
+	return p, p.note()
+}
+
+// qualify corrects what describe says of a single server with all its drives.
+func (p plan) qualify(out *api.Proposal, copies policy.Copies) {
+	absent := slices.DeleteFunc(slices.Clone(p), func(d place) bool {
+		return d.open || !slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == d.tier })
+	})
+	switch {
+	case len(absent) > 0:
+		out.Space, out.UsableBytes, out.Survives, out.Survived = "", 0, api.Survives{}, ""
+		out.NotSurvived = "What it survives is not known while " + words(absent.names()) + " cannot be reached."
+	case len(p.nodes()) > 1:
+		p.judgeNodes(out, copies)
+	}
+	out.SurvivesText = strings.TrimSpace(out.Survived + " " + out.NotSurvived)
 }
 
 func (g *Guide) policyAt(ctx context.Context, volume, at string) (own, effective policy.Policy, err error) {

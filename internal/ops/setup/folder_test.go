@@ -8,6 +8,32 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
+func TestChoicesOfACluster(t *testing.T) {
+	var p plan
+	for _, name := range []string{"a1", "a2", "b1", "c1"} { // file systems of different nodes may have the same number
+		p = append(p, place{name: name, node: name[:1], fs: name[1:], disk: name, domain: name, tier: "hot", kind: api.SetupDriveNode, avail: 1 << 30, open: true, onMachine: true})
+	}
+	choices := func() (all string) {
+		for _, copies := range p.byNode().candidates() {
+			c := p.byNode().describe(copies)
+			p.byNode().qualify(&c, copies)
+			all += c.Title + ". " + c.SurvivesText + "\n"
+		}
+		return all
+	}
+	if got := choices(); got != `One copy on a disk. Does not survive the loss of a node.
+Two copies on two nodes. Survives the loss of any one node.
+Spread over 3 nodes with parity. Survives the loss of any one node.
+Three copies on three nodes. Survives the loss of any one node.
+` {
+		t.Error(got)
+	}
+	p[3].open = false
+	if got := choices(); strings.Count(got, "while c1 cannot be reached") != 4 || strings.Contains(got, "Survives") {
+		t.Error(got)
+	}
+}
+
 func TestCostOfAFolder(t *testing.T) {
 	p := plan{
 		{name: "a", tier: "hot", kind: api.SetupDriveDisk, where: "/a"},

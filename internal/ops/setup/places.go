@@ -34,6 +34,7 @@ type place struct {
 	storedKeys     bool
 	unknownDisks   bool
 	host           string // that has its disks: this machine or a NAS
+	node           string // the machine that it is lost with, if any
 }
 
 // places describes all drives, by name.
@@ -46,7 +47,7 @@ func (g *Guide) places(ctx context.Context) (list []place) {
 			id: e.ID, name: e.Name, where: e.Where, tier: e.Tier, kind: api.SetupDriveDisk, fs: e.FS, disk: e.Disk, domain: at[e.ID].Domain,
 			open: e.Readable, writable: t.Wanted(e.DriveRecord).Writable(), first: e.Where == g.o.Node.Dir.MainDrive(),
 			onMachine: at[e.ID].UnitNames[redundancy.Machine] != "", inHouse: at[e.ID].UnitNames[redundancy.Site] != "", metadata: !e.Spindown, storedKeys: e.Keys != "",
-			unknownDisks: e.UnknownDisks, host: cmp.Or(device.Server(e.Share), at[e.ID].UnitNames[redundancy.Machine]),
+			unknownDisks: e.UnknownDisks, node: at[e.ID].UnitNames[redundancy.Machine], host: cmp.Or(device.Server(e.Share), at[e.ID].UnitNames[redundancy.Machine]),
 		}
 		if c, ok := t.LastCapacity(e.ID); ok {
 			marks := &g.o.Node.Config.Tiering

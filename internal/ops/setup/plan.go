@@ -67,6 +67,9 @@ func (p plan) candidates() (list []policy.Copies) {
 	if disks >= 3 {
 		layouts = append(layouts, policy.Copy{Tier: one.Tier, K: min(disks-1, maxDataShards), M: 1})
 	}
+	if len(p.on(one.Tier).nodes()) >= 3 {
+		layouts = append(layouts, policy.Copy{Tier: one.Tier, Replicas: 3})
+	}
 	for _, first := range layouts {
 		list = append(list, policy.Copies{first})
 		if len(further) > 0 {

@@ -75,7 +75,10 @@ func (p plan) wordCache() string {
 // wordCopy describes one copy on the drives of its tier. The first copy is written at once. cached says that the copy before
 // it is evictable.
 func (p plan) wordCopy(c policy.Copy, first, cached bool) (title, text string) {
-	names := p.names()
+	names, unit := p.names(), "disks"
+	if nodes := p.nodes(); len(nodes) > 1 {
+		names, unit = nodes, "nodes"
+	}
 	at := "on " + strings.Join(names, " or ")
 	switch {
 	case p.all(api.SetupDriveBucket):
@@ -95,10 +98,12 @@ func (p plan) wordCopy(c policy.Copy, first, cached bool) (title, text string) {
 	case c.Evictable:
 		return "recent files " + title, "Files that were used lately stay " + at + " while there is room. Others open as usual, but more slowly."
 	case c.K > 0:
-		return fmt.Sprintf("spread over %d disks with parity", c.Width()),
+		return fmt.Sprintf("spread over %d %s with parity", c.Width(), unit),
 			fmt.Sprintf("Each file is cut into %d parts and one of parity, each on another of %s. It takes %.3g times its size.", c.K, words(names), float64(c.Width())/float64(c.K))
 	case c.Replicas == 2:
-		return "two copies on two disks", "Each file is stored twice, on different disks (" + strings.Join(names, ", ") + ")."
+		return "two copies on two " + unit, "Each file is stored twice, on different " + unit + " (" + strings.Join(names, ", ") + ")."
+	case c.Replicas == 3:
+		return "three copies on three " + unit, "Each file is stored three times, on different " + unit + "."
 	case first:
 		return "one copy " + title, "Each file is stored " + at + "."
 	}
