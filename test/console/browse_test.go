@@ -73,7 +73,7 @@ func TestBrowsing(t *testing.T) {
 	}
 
 	r.until(`document.querySelector("main").ariaBusy === "false"`)
-	r.open("#files/main/photos/many", "520 names")
+	r.open("#files/main/photos/many", "520 items")
 	r.shot("files-list")
 	r.until(`[...document.querySelectorAll('tbody a')].every((a, i) => a.textContent === 'p' + (i + 1) + '.jpg')`)
 	r.do(chromedp.KeyEvent(kb.End + strings.Repeat(kb.ArrowUp, 20) + kb.Enter))
@@ -86,7 +86,7 @@ func TestBrowsing(t *testing.T) {
 	r.press("Grid")
 	r.until(`document.querySelectorAll('.tiles img').length > 3 && %s === 0`, fetched("/thumbnail/photos/many/p400.jpg"))
 
-	r.open("#files/main/photos/Rome", "14 names")
+	r.open("#files/main/photos/Rome", "14 items")
 	r.until(`document.querySelectorAll('.tiles img').length === 12`)
 	r.shot("files-grid")
 	r.press("img1.jpg")

@@ -284,7 +284,7 @@ func TestConsole(t *testing.T) {
 	for _, p := range []struct{ hash, text string }{
 		{"#storage/drives/disk3", "Reserve"}, {"#storage/nodes", "Add a machine"}, {"#activity", "Start a job"}, {"#storage/volumes", "aes-256-gcm"}, {"#sharing", "Nothing is shared"}, {"#people", "made at the first start"}, {"#people/groups", "family"},
 		{"#activity/log", "sign in"}, {"#settings", "volume.policy"},
-		{"#files/main/odd", "3 names"},
+		{"#files/main/odd", "3 items"},
 	} {
 		r.open(p.hash, p.text)
 		typed = append(typed, r.commands()...)
@@ -303,8 +303,8 @@ func TestConsole(t *testing.T) {
 	r.do(chromedp.SendKeys("#ask-name", "a/b\n"))
 	r.see("A name cannot contain a slash.")
 	r.do(chromedp.SendKeys("#ask-name", strings.Repeat("\b", 3)+"new one\n"))
-	r.see("new one/")
-	r.see("4 names")
+	r.see("new one\nFolder")
+	r.see("4 items")
 
 	r.open("#people", "made at the first start")
 	r.press("delete")

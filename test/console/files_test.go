@@ -194,6 +194,7 @@ func TestFileActions(t *testing.T) {
 	r.run("policy", "set", "/", "trash=1d")
 	r.sortAndSelect()
 	r.renameAndDelete()
+	r.slips()
 	r.conflicts()
 	r.oddNames()
 	r.longList()
@@ -203,7 +204,7 @@ func TestFileActions(t *testing.T) {
 
 func (r filesPage) sortAndSelect() {
 	r.create("docs", "b10.pdf", "Cello.mp3", "b2.txt", "accounts.xlsx", "taxes/form")
-	r.open("#files/main/docs", "5 names")
+	r.open("#files/main/docs", "5 items")
 	r.until(`[...document.querySelectorAll('.files .icon')].map(e => e.dataset.icon).join() === 'Folder,Spreadsheet,Text,PDF,Audio'`)
 	for _, step := range [][2]string{
 		{"Name", "Cello.mp3,b10.pdf,b2.txt,accounts.xlsx"}, {"Size", "accounts.xlsx,Cello.mp3,b10.pdf,b2.txt"},
@@ -213,7 +214,6 @@ func (r filesPage) sortAndSelect() {
 		r.press(step[0])
 		r.rows("", "taxes,"+step[1])
 	}
-	r.press("Show folder sizes")
 	r.until(`document.querySelector('td.size').textContent === '15 B'`)
 	r.click("taxes", ".type", 0)
 	r.click("b10.pdf", "input", kb.ModifierShift)
@@ -262,11 +262,43 @@ func (r filesPage) renameAndDelete() {
 	r.holds("docs", "b10.pdf")
 }
 
+// slips covers what a hasty person does: no action may hit other files, and no upload may end unnoticed.
+func (r filesPage) slips() {
+	r.create("haste", "day one", "day two", "junk", "huge/a", "small/a")
+	// Counting the huge folder takes for ever, and uploads wait until they are released.
+	r.value(`(real => { window.fetch = (u, o) => u.endsWith('%2Fhuge') ? new Promise((_, no) => { o.signal.onabort = no }) : real(u, o) })(fetch), ''`)
+	r.value(`(real => { XMLHttpRequest.prototype.send = function (f) { window.release = () => real.call(this, f) } })(XMLHttpRequest.prototype.send), ''`)
+	r.value(`HTMLInputElement.prototype.click = function () { delete HTMLInputElement.prototype.click; const d = new DataTransfer()
+		d.items.add(new File(['sent'], 'late')); this.files = d.files; this.dispatchEvent(new Event('change')) }, ''`)
+	r.open("#files/main/haste/small", "1 item")
+	r.press("Upload files")
+	r.open("#files/main/haste", "Show all folder sizes")
+	r.see("Upload to /haste/small")
+
+	r.keys("day t" + kb.F2 + "half")
+	r.value(`release(), ''`)
+	r.outcome("1 file uploaded.")
+	r.cameFrom("haste/small/late", "sent")
+	r.keys(" done")
+	r.click("junk", ".type", 0)
+	r.rows("", "huge,small,day one,half done,junk")
+	r.selected("junk")
+	r.until(`document.querySelector(".state button:not([hidden])")`) // the list has come to rest
+
+	r.keys(kb.Delete)
+	r.inDialog()
+	r.until(`!document.activeElement.dispatchEvent(new KeyboardEvent('keydown', {key: 'Enter', repeat: true, bubbles: true, cancelable: true}))`)
+	r.press("Cancel")
+	r.value(`(b => { b.click(); b.click() })([...document.querySelectorAll('button')].find(b => b.textContent === 'New folder')), ''`)
+	r.inDialog("Cancel")
+	r.until(`!document.querySelector('dialog')`)
+}
+
 func (r filesPage) conflicts() {
 	r.create("from", "a.txt", "b.txt", "c.txt", "free", "sub/new")
 	r.create("to", "a.txt", "b.txt", "c.txt", "sub/old")
 	r.run("snapshot", "create", "monday")
-	r.open("#files/main/from", "5 names")
+	r.open("#files/main/from", "5 items")
 	r.keys("a", kb.ModifierCtrl)
 	r.send("Move")
 	r.see("That is the current folder.")
@@ -289,7 +321,7 @@ func (r filesPage) conflicts() {
 		r.cameFrom("to/"+name+".txt", origin+".txt")
 	}
 
-	r.open("#files/main/.strake/snapshots/monday/to", "4 names")
+	r.open("#files/main/.strake/snapshots/monday/to", "4 items")
 	r.keys("a", kb.ModifierCtrl)
 	r.see("4 selected")
 	r.lacks("Move", "Rename", "Delete")
@@ -312,7 +344,7 @@ func (r filesPage) conflicts() {
 func (r filesPage) oddNames() {
 	names := []string{"#1?", "100%41", `"it's"`, "two\nlines", "caf\xe9", "日本語", "שלום.txt", " a+b ", evil}
 	r.create("odd\xff", names...)
-	r.open("#files/main/odd%FF", "9 names")
+	r.open("#files/main/odd%FF", "9 items")
 	r.click("two\nlines", ".type", 0)
 	r.keys(kb.F2 + kb.Enter) // changes nothing
 	r.keys("a", kb.ModifierCtrl)
@@ -346,7 +378,7 @@ func (r filesPage) longList() {
 	}
 	r.create("long", names...)
 	r.value(`(real => { window.fetch = (u, o) => real(u.replace('limit=10000', 'limit=100'), o) })(fetch), ''`)
-	r.open("#files/main/long", "250 names")
+	r.open("#files/main/long", "250 items")
 	r.keys(kb.End)
 	r.selected("f249")
 	r.until(`document.querySelectorAll('.files tr').length < 60`)
@@ -364,7 +396,7 @@ func (r filesPage) longList() {
 
 	// The second request hangs until the person stops it.
 	r.value(`((real, n) => { window.fetch = (u, o) => u === '/v1/delete' && ++n === 2 ? new Promise((_, no) => { o.signal.onabort = no }) : real(u, o) })(fetch, 0), ''`)
-	r.open("#files/main/from", "250 names")
+	r.open("#files/main/from", "250 items")
 	r.keys("a", kb.ModifierCtrl)
 	r.keys(kb.Delete)
 	r.inDialog("Delete")
@@ -395,7 +427,7 @@ func (r filesPage) memberOnPhone() {
 	r.outcome("2 items copied.")
 
 	r.press("Grid")
-	r.open("#files/main/home/anna", "2 names")
+	r.open("#files/main/home/anna", "2 items")
 	r.tap("a.txt", ".check")
 	r.selected("a.txt")
 	r.press("Rename")

@@ -57,7 +57,7 @@ func TestLinksAndProvider(t *testing.T) {
 	r.shot("link-list")
 	r.press("End it…")
 	r.press("End the link")
-	r.see("Nothing is shared")
+	r.see("You have made no link")
 
 	issuer := oidctest.Start(t)
 	r.run("config", "set", "oidc.issuer="+issuer.URL, "oidc.client_id="+oidctest.ClientID, "oidc.client_secret=hidden")

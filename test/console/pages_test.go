@@ -78,7 +78,7 @@ func TestPages(t *testing.T) {
 	r.checkProgram()
 	r.checkDiskPicker()
 
-	r.open("#files/main", "home/")
+	r.open("#files/main", "\nhome\n")
 	r.press("This folder…")
 	r.press("Link…")
 	r.press("Make a link")

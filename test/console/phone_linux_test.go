@@ -36,7 +36,7 @@ func TestPhonePictures(t *testing.T) {
 
 	r.do(chromedp.Navigate(r.url+"/"), chromedp.WaitVisible("#token"), chromedp.SendKeys("#token", r.token+"\n"), chromedp.WaitVisible("nav a"))
 	r.until(`document.querySelector("main").ariaBusy === "false"`)
-	r.open("#files/main/album", "6 names")
+	r.open("#files/main/album", "6 items")
 	r.press("Grid")
 	r.until(`document.querySelectorAll('.tiles img').length === 3`)
 	r.shot("phone-grid")

@@ -205,7 +205,7 @@ func (r *home) shareHoliday() {
 	for _, name := range []string{"diary", "holiday"} {
 		r.press("New folder")
 		r.do(chromedp.SendKeys("#ask-name", name+"\n"))
-		r.see(name + "/")
+		r.see(name + "\nFolder")
 	}
 	r.open("#files/main/home/anna/holiday", "Upload files")
 	plan, file := []byte("We sail at dawn.\n"), filepath.Join(r.dir, "plan.txt")
@@ -344,7 +344,7 @@ func (r *home) checkPeople() {
 	r.see("plan.txt")
 	r.lacks("Upload files", "New folder")
 	r.signInAs("Anna", password("Anna"))
-	r.open("#files/main/home/anna", "diary/")
+	r.open("#files/main/home/anna", "diary\nFolder")
 	r.open("#safety", "Recovery kit")
 	r.shot("safety-recovered")
 }

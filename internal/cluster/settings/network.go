@@ -56,7 +56,7 @@ func PlanOpen(now *config.Config, nodes []Report, port func(door string) string)
 		}
 		for _, door := range webDoors()[1:] {
 			if key := door + ".listen"; r.owns(key) && !r.open(door) && r.value(key) != "off" {
-				p.Notes = append(p.Notes, r.fixes(key, "other machines cannot reach that door"))
+				p.Notes = append(p.Notes, r.fixes(key, "other machines cannot reach that port"))
 			}
 		}
 		if r.Leader && r.owns("discovery.announce") && !now.Discovery.Announce {

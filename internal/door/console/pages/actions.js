@@ -11,7 +11,7 @@ import { rights } from './rights.js'
 /** @typedef {{ item: Item, kind?: string, message: string }} Failure */
 
 const filesPerRequest = 200
-const maxOperands = 5 // in the command that a form shows
+const maxOperands = 5 // that a form and its command name
 const maxFailures = 100 // in a report
 const words = {
   copy: { verb: 'Copy', doing: 'Copying', done: 'copied' },
@@ -101,7 +101,14 @@ export async function remove(items) {
     title: 'Delete ' + subject(items),
     label: 'Delete',
     danger: true,
-    text: [single && readable(names), 'Deleted files ' + outcome],
+    text: [
+      h(
+        'ul.subjects',
+        items.slice(0, maxOperands).map(i => h('li', readable(i.names))),
+        items.length > maxOperands && h('li', `and ${count(items.length - maxOperands, 'other')}`),
+      ),
+      'Deleted files ' + outcome,
+    ],
     command: () => `strake rm -r ${operands(items)}${flag(folder)}`,
     go: () => {},
   })

@@ -144,7 +144,7 @@ function busy(a) {
     'Now',
     h(
       'p',
-      `${calls(a.total.calls)} calls, ${perSecond(a.total.read)} read, ${perSecond(a.total.written)} written`,
+      `${calls(a.total.calls).replace('/s', ' calls/s')}, ${perSecond(a.total.read)} read, ${perSecond(a.total.written)} written`,
       a.total.errors > 0 && h('span.warn', `, ${calls(a.total.errors)} failed`),
     ),
     (a.clients.length > 0 || a.files.length > 0) &&

@@ -22,11 +22,18 @@ function logo() {
   )
 }
 
+function closeDialogs() {
+  for (const d of document.querySelectorAll('dialog')) {
+    d.dispatchEvent(new Event('cancel')) // whoever waits for an answer goes on
+    d.remove()
+  }
+}
+
 async function show() {
   const { page, hash, at } = route(location.hash)
   if (location.hash && location.hash !== hash) history.replaceState(null, '', hash)
   leave()
-  for (const d of document.querySelectorAll('dialog')) d.remove()
+  closeDialogs()
   const ending = new AbortController()
   leave = () => ending.abort()
   for (const a of nav.querySelectorAll('a')) {
@@ -117,6 +124,7 @@ function forget() {
 /** @param {string} [why] */
 function askWho(why) {
   leave()
+  dispatchEvent(new Event('signedout'))
   // Each request that was under way when the session ended comes here. A new form would lose what was typed since.
   const shown = app.querySelector('.signin .error')
   if (shown) {

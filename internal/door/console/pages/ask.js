@@ -22,6 +22,10 @@ export function ask({ title, text, label = title, cancel = 'Cancel', ...rest }) 
       'dialog',
       {
         'aria-label': title,
+        onkeydown: e => {
+          // The key that opened the question, or answered the one before, must not answer this one.
+          if (e.repeat && e.key === 'Enter') e.preventDefault()
+        },
         oncancel: e => {
           e.preventDefault()
           close()

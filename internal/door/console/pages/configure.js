@@ -144,7 +144,7 @@ function guard(was, now) {
     if (plain(now) && !plain(was)) {
       throw new Wrong(
         now['tls.mode'] === was['tls.mode'] ? name + '.listen' : 'tls.mode',
-        `The ${name} door would be on the network without HTTPS, and show passwords and files on the way. Use the Network section to open or close the server. ${instead}`,
+        `${name}.listen would be on the network without HTTPS, and show passwords and files on the way. Use the Network section to open or close the server. ${instead}`,
       )
     }
   }

@@ -3,7 +3,7 @@ import { h, section, heading, table, time, sh, none } from './dom.js'
 import { get, post } from './api.js'
 import { ask, tell } from './ask.js'
 import { askDelete } from './grants.js'
-import { spans, inDays } from './link.js'
+import { inDays } from './link.js'
 import { act, button } from './page.js'
 
 /** @param {Api.AccessKey} k */
@@ -50,7 +50,12 @@ export const makeKey = u =>
     label: 'Make it',
     fields: [
       { name: 'note', label: 'What it is for' },
-      { name: 'days', label: 'It works for', choices: [['', 'ever'], ...spans] },
+      {
+        name: 'days',
+        label: 'Days until it expires',
+        placeholder: 'Never',
+        check: v => (/^[1-9]\d{0,4}$/.test(v) ? '' : 'Enter a number of days.'),
+      },
     ],
     command: v =>
       `strake access-key create ${sh(u.name)}${v.note ? ' --note ' + sh(v.note) : ''}${v.days ? ` --expires-in ${v.days}d` : ''}`,

@@ -115,6 +115,13 @@ function row({ name, device: d, mounts }, refresh) {
       ),
     ),
     mayAdmin() && session && button('End the session…', () => end(session), refresh),
+    mayAdmin() &&
+      d &&
+      button(
+        d.disabled ? 'Enable' : 'Disable',
+        () => post('admin/access-keys/set', { id: d.id, disabled: !d.disabled }),
+        refresh,
+      ),
     d && button([{ 'aria-label': `Revoke ${name}` }, 'Revoke…'], () => revoke(d), refresh),
   )
 }

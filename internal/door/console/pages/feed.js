@@ -89,7 +89,7 @@ export function folderFeed(here, signal, empty) {
       const page = await (await request('GET', address, { signal, headers: { Prefer: 'return=minimal' } })).json()
       return { next: page.next, items: page.entries.map(entry => itemOf(here, entry)) }
     },
-    n => (n ? count(n, 'name') : empty),
+    n => (n ? count(n, 'item') : empty),
   )
 }
 

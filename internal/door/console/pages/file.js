@@ -7,7 +7,7 @@ import { makeLink } from './link.js'
 import { planks } from './planks.js'
 import { preview } from './preview.js'
 import { versions, restoreFolderButton } from './past.js'
-import { chooseProtection, currentProtection } from './protection.js'
+import { chooseProtection, currentProtection, protectionOf } from './protection.js'
 import { usage } from './usage.js'
 import { member, rights, self } from './rights.js'
 import { shareButton, accessButton } from './sharing.js'
@@ -91,6 +91,7 @@ export async function details(here, entry, again) {
     lies,
     past,
   )
+  if (document.querySelector('dialog.wide')) return close() // a double click
   document.body.append(dialog)
   dialog.showModal()
   if (path === undefined) {
@@ -124,17 +125,11 @@ async function administration(fact, lies, q, here, entry, isDir) {
   if (entry) fact('Owner', `user ${entry.uid}, group ${entry.gid}, mode ${entry.mode.toString(8)}`)
   const [p, protection, limit, held] = await Promise.all([
     get('admin/policy', q).catch(() => null),
-    isDir && mayWrite() ? get('admin/protection', q).catch(() => null) : null,
+    mayWrite() && protectionOf(q),
     isDir ? get('admin/quota', q).catch(() => null) : null,
     isDir ? null : get('admin/retention', q).catch(() => null),
   ])
-  if (protection?.choices.length) fact('Protection', currentProtection(protection))
-  if (p)
-    fact('Policy', [
-      h('code', p.effective),
-      p.own ? ' (its own: ' + p.own + ')' : ' (from above)',
-      p.note && h('p.warn', p.note),
-    ])
+  if (p) fact('Protection', currentProtection(p, protection))
   if (limit?.bytes) fact('Quota', `${bytes(limit.used_bytes)} of ${bytes(limit.bytes)} are used`)
   if (held?.active)
     fact(
@@ -215,7 +210,7 @@ function retention(here, path) {
   return ask({
     title: 'Retention of ' + path,
     label: 'Set it',
-    text: 'Until then nobody can change, move or delete the file, through any door.',
+    text: 'Until then nobody can change, move or delete the file, through any protocol.',
     fields: [
       {
         name: 'mode',

@@ -1,16 +1,16 @@
 // Files: look, bring in, take out, move, get back.
 import { h, put, bytes, sh, command } from './dom.js'
-import { post, mayWrite } from './api.js'
+import { mayWrite } from './api.js'
 import { attempt } from './ask.js'
 import * as actions from './actions.js'
 import { folderFeed, searchFeed, isFolder, metaOf } from './feed.js'
 import { icon } from './icons.js'
 import { listenToKeys, showKeys } from './keyboard.js'
 import { button, redraw } from './page.js'
-import { shown, asText, field, flag, hash, pathKey, url } from './paths.js'
+import { shown, asText, flag, hash, pathKey, url } from './paths.js'
 import { makeFolder } from './picker.js'
 import { trash } from './trash.js'
-import { upload, fromDrop, fromInput } from './upload.js'
+import { upload, uploads, fromDrop, fromInput } from './upload.js'
 import { details } from './file.js'
 import { listing, preference } from './listing.js'
 import { viewable } from './preview.js'
@@ -69,7 +69,6 @@ async function browse(main, here, query, signal) {
   const may = await rights(here.volume, here.names)
   if (signal.aborted) return
   const bulk = h('div.bulk', { role: 'group', 'aria-label': 'Selection', hidden: true }),
-    uploads = h('div'),
     list = h('section.files')
   /** @param {boolean} multiple */
   const pick = multiple => {
@@ -82,19 +81,7 @@ async function browse(main, here, query, signal) {
     input.click()
   }
   /** @param {Uploads} what */
-  const bring = async what => {
-    const folders = await upload(here.volume, here.names, what, uploads, signal)
-    if (folders.length)
-      await post('batch', {
-        volume: here.volume,
-        ops: folders.map(f => ({
-          op: 'mkdir',
-          parents: true,
-          ...field('path', [...here.names, ...f.map(encodeURIComponent)]),
-        })),
-      })
-    redraw()
-  }
+  const bring = what => upload(here.volume, here.names, what)
   /** @param {Item} item */
   async function about(item) {
     const entry = await metaOf(here.volume, item.names)
@@ -129,7 +116,7 @@ async function browse(main, here, query, signal) {
       may.write && [
         h('button.primary', { onclick: () => pick(true) }, 'Upload files'),
         h('button', { onclick: () => pick(false) }, 'Upload a folder'),
-        button('New folder', () => makeFolder(here).then(made => made && show({ cursor: made, select: true }))),
+        button('New folder', () => makeFolder(here).then(made => made && show({ cursor: made, select: () => [made] }))),
       ],
       may.list &&
         may.read &&
@@ -153,13 +140,24 @@ async function browse(main, here, query, signal) {
   let showing = new AbortController(),
     typing = 0,
     shownFor = ''
+  /** @type {import('./selection.js').Selection | undefined} */
+  let current
+  const selectedPaths = () => current?.list().map(i => i.names) ?? []
+  // refresh waits until the person has finished with a dialog or a new name.
+  function refresh() {
+    if (signal.aborted) return
+    if (document.querySelector('dialog, .files .rename')) setTimeout(refresh, 300)
+    else attempt(() => show({ select: selectedPaths }))
+  }
+  uploads.addEventListener('uploaded', refresh, { signal })
   let queried = String(query) !== '' // not by location, which may already be that of the next page
   signal.addEventListener('abort', () => {
     showing.abort()
     clearTimeout(typing)
   })
   // show loads the list. With after, it keeps the scroll position, and puts the cursor on a path if that is there.
-  /** @param {{ cursor?: string[], select?: boolean }} [after] */
+  // select returns the paths to select. It is called last, because the old list takes clicks until then.
+  /** @param {{ cursor?: string[], select?: () => string[][] }} [after] */
   async function show(after) {
     if (signal.aborted) return
     showing.abort()
@@ -192,10 +190,13 @@ async function browse(main, here, query, signal) {
       await feed.more()
       while (after && !name && !feed.done) await feed.more()
       if (ends.aborted) return
-      const { focus } = present(feed, name !== '', ends)
+      const keys = new Set(after?.select?.().map(pathKey))
+      const { focus, selection } = present(feed, name !== '', ends)
+      current = selection
+      if (keys.size) selection.set(feed.items.filter(i => keys.has(pathKey(i.names))))
       const key = after?.cursor && pathKey(after.cursor)
       const item = key ? feed.items.find(i => pathKey(i.names) === key) : undefined
-      if (after && document.activeElement !== search) focus(item, after.select ? 'only' : 'cursor')
+      if (after && document.activeElement !== search) focus(item, 'cursor')
     } catch (e) {
       if (ends.aborted) return
       list.replaceChildren()
@@ -227,7 +228,13 @@ async function browse(main, here, query, signal) {
       renamable = may.delete && may.write
     const remove = onSelection(may.delete, actions.remove)
     const rename = onSelection(renamable, ([item, other]) => {
-      if (!other) rows.edit(item, async name => show({ cursor: await actions.rename(item, name), select: true }))
+      if (other) return
+      rows.edit(item, async name => {
+        const renamed = await actions.rename(item, name)
+        /** @param {Item} i */
+        const path = i => (i === item ? renamed : i.names) // a click on another row may have ended the edit
+        await show({ cursor: path(selection.cursor ?? item), select: () => selection.list().map(path) })
+      })
     })
     /** @param {string} name @param {string} text @param {Action} onclick */
     const tool = (name, text, onclick) => h('button', { name, onclick }, icon(name), text)

@@ -81,6 +81,7 @@ export function form({ id = 'form', head, fields = [], label = 'Save', danger, c
       overall.className = 'error'
       put(overall, !p && text)
       if (err.report) report.append(bucketReport(err.report))
+      if (!p) overall.scrollIntoView({ block: 'nearest' })
       p?.say(text)
       p?.focus()
     }

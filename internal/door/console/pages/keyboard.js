@@ -52,6 +52,8 @@ export function listenToKeys({ selection, focus, geometry }, on, signal) {
     const { cursor } = selection,
       { items } = selection.feed,
       control = e.ctrlKey || e.metaKey
+    if (e.repeat && ['Enter', 'Backspace', 'Delete'].includes(e.key)) return // it was meant for what was shown before
+    if (e.timeStamp - typedAt > typingPause || (e.key.length > 1 && e.key !== 'Shift')) typed = ''
     if (e.key === 'Enter') return cursor && (() => (e.altKey ? on.details : on.open)(cursor))
     if (e.altKey) return
 
@@ -65,7 +67,7 @@ export function listenToKeys({ selection, focus, geometry }, on, signal) {
       const item = items[Math.max(0, Math.min(items.length - 1, index))]
       return () => focus(item, e.shiftKey ? 'range' : control ? 'cursor' : 'only')
     }
-    if (e.key === ' ') return () => focus(cursor ?? items[0], 'toggle')
+    if (e.key === ' ' && !typed) return () => focus(cursor ?? items[0], 'toggle')
     if (e.key === 'Backspace') return e.metaKey ? on.remove : on.up
     const letter = /^[a-z]$/i.test(e.key) ? 'Key' + e.key.toUpperCase() : e.code // other scripts go by position
     if (control) return letter === 'KeyA' && !e.shiftKey && (() => selection.setAll(true))
@@ -77,7 +79,7 @@ export function listenToKeys({ selection, focus, geometry }, on, signal) {
       '?': showKeys,
     }[e.key]
     if (named || e.key.length > 1) return named
-    typed = (e.timeStamp - typedAt < typingPause ? typed : '') + e.key.toLowerCase()
+    typed += e.key.toLowerCase()
     typedAt = e.timeStamp
     const match = items.find(i => i.entry.name.toLowerCase().startsWith(typed))
     return () => focus(match, 'only')

@@ -3,15 +3,16 @@ import { h, section, table, time, sh, count, bytes, part } from './dom.js'
 import { get, post, me } from './api.js'
 import { ask, tell } from './ask.js'
 import { button } from './page.js'
+import { member } from './rights.js'
 
 /** @type {Choice[]} */
-export const spans = [
+const spans = [
   ['1', 'a day'],
   ['7', 'a week'],
   ['30', 'a month'],
   ['365', 'a year'],
 ]
-// inDays is the end of one of the spans.
+// inDays is the time so many days from now.
 /** @param {string} days */
 export const inDays = days => new Date(Date.now() + Number(days) * 864e5).toISOString()
 
@@ -162,7 +163,7 @@ export async function linkList() {
     table(
       ['Path', 'Visitors may', 'Made', 'Works until', ''],
       shares.map(row),
-      'Nothing is shared by a link. Open a file or folder under Files to make one.',
+      `${member() ? 'You have made no link' : 'Nothing is shared by a link'}. Open a file or folder under Files to make one.`,
     ),
   )
 }

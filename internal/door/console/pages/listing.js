@@ -9,6 +9,8 @@ import { isPicture, isVideo, thumbnails } from './thumbnails.js'
 import { du } from './usage.js'
 import { viewport } from './viewport.js'
 
+// The server walks a folder to count it, so counting without a request has limits. Times are in milliseconds.
+const unasked = { folders: 200, each: 1000, total: 4000 }
 const preferences = { view: 'List', column: 'Name', direction: 'ascending' }
 
 // preference returns a choice, after setting it if there is a value. The browser remembers it, if it lets pages
@@ -36,7 +38,7 @@ const isUncounted = item => isFolder(item) && !folderSizes.has(item.entry) && as
 export function listing(box, feed, on, signal) {
   const grid = preference('view') === 'Grid',
     picture = thumbnails(signal),
-    sizes = h('button.quiet', { onclick: countFolders }, 'Show folder sizes'),
+    sizes = h('button.quiet', { onclick: () => countFolders(), hidden: true }, 'Show all folder sizes'),
     state = h('p', { role: 'status' }),
     body = h(grid ? 'tbody.tiles' : 'tbody.lines', { role: 'rowgroup' })
   let column = preference('column') in columns ? preference('column') : 'Name',
@@ -79,7 +81,6 @@ export function listing(box, feed, on, signal) {
     const label = h(
       'span.label',
       h('bdi', { dir: 'ltr' }, entry.name),
-      dir && h('small', '/'),
       entry.target && h('small', ' → ' + entry.target),
     )
     return h(
@@ -150,7 +151,6 @@ export function listing(box, feed, on, signal) {
     feed.sort(column, descending)
     for (const th of headers)
       th.setAttribute('aria-sort', th.textContent !== column ? 'none' : descending ? 'descending' : 'ascending')
-    sizes.hidden = grid || !feed.items.some(isUncounted)
     table.hidden = !feed.items.length
     table.setAttribute('aria-rowcount', String(feed.items.length + 1))
     if (selection.everything) selection.setAll(true)
@@ -163,27 +163,32 @@ export function listing(box, feed, on, signal) {
         if (signal.aborted) return
         if (feed.done || feed.items.length < 1000) sort() // a long list would keep jumping
       }
+      if (!grid) await countFolders(feed.items[0]?.found ? { ...unasked, folders: 0 } : unasked)
     } catch (e) {
       put(state, h('span.error', e.message), ' ', h('button', { onclick: load }, 'Try again'))
     }
   }
 
-  // countFolders runs only on request, because the server walks each tree.
-  async function countFolders() {
+  /** @param {typeof unasked} [limits] */
+  async function countFolders(limits) {
+    const start = performance.now()
     sizes.disabled = true
     let failure = ''
-    for (const { entry, folder, names } of feed.items.filter(isUncounted)) {
+    for (const { entry, folder, names } of feed.items.filter(isUncounted).slice(0, limits?.folders)) {
+      if (limits && performance.now() - start > limits.total) break
+      const ends = limits ? AbortSignal.timeout(limits.each) : signal
       try {
-        folderSizes.set(entry, (await du({ volume: folder.volume, path: asText(names) ?? '' }, signal)).apparent)
+        folderSizes.set(entry, (await du({ volume: folder.volume, path: asText(names) ?? '' }, ends)).apparent)
       } catch (e) {
         failure ||= `${entry.name} cannot be counted: ${e.message}`
       }
       if (signal.aborted) return
       paint()
     }
-    if (failure) toast(failure, true)
+    if (failure && !limits) toast(failure, true)
     sizes.disabled = false
-    sort()
+    sizes.hidden = !feed.items.some(isUncounted)
+    if (column === 'Size' && !(limits && selection.items.size)) sort() // rows stay put while somebody selects
   }
 
   // focus gives the list the keyboard, and picks and reveals an item if there is one.

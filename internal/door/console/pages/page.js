@@ -8,13 +8,18 @@ export function redraw() {
 }
 
 // act makes the handler of a button. It shows the error of fn, and calls again if fn has changed something.
+// A double click runs fn once.
 /** @param {Action} fn @param {Action} [again] */
-export const act =
-  (fn, again = redraw) =>
-  () =>
-    attempt(async () => {
-      if (await fn()) await again()
-    })
+export function act(fn, again = redraw) {
+  let busy = false
+  return async () => {
+    if (busy) return
+    busy = true
+    const changed = await attempt(fn)
+    busy = false
+    if (changed) await attempt(again)
+  }
+}
 
 /** @param {Part} content @param {Action} fn @param {Action} [again] */
 export const button = (content, fn, again) => h('button', { onclick: act(fn, again) }, content)

@@ -41,7 +41,7 @@ export default async function open(main, at, signal) {
         policies.length > 0 && h('small', 'Access policies: ' + policies.join(', ')),
         u.groups.length > 0 && h('small', 'Groups: ' + u.groups.join(', ')),
         own.length > 0 && h('small', 'Devices: ', h('a', { href: '#devices' }, own.map(d => d.name).join(', '))),
-        keys.filter(k => k.user === u.name && !own.some(d => d.id === k.id && !d.disabled)).map(keyLine),
+        keys.filter(k => k.user === u.name && !own.some(d => d.id === k.id)).map(keyLine),
       ),
       isPerson(u) && button('Password…', () => password(u)),
       q && button('Quota…', () => quota(u, q)),
@@ -121,8 +121,8 @@ async function setRights(u) {
     title: `Rights of ${u.name}`,
     label: 'Change them',
     fields: [
-      ...(await rightsFields(u)),
       { name: 'disabled', label: 'May not sign in', type: 'checkbox', value: u.disabled },
+      ...(await rightsFields(u)),
     ],
     command: v =>
       `strake user set ${sh(u.name)}` +

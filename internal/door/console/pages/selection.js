@@ -35,8 +35,13 @@ export class Selection {
 
   /** @param {boolean} selected */
   setAll(selected) {
-    this.everything = selected
-    this.items = new Set(selected ? this.feed.items : [])
+    this.set(selected ? this.feed.items : [], selected)
+  }
+
+  /** @param {Item[]} items */
+  set(items, everything = false) {
+    this.everything = everything
+    this.items = new Set(items)
     this.changed()
   }
 

@@ -2,7 +2,7 @@
 import { h, bytes, time, sh, section, table, command } from './dom.js'
 import { get, post, mayWrite, mayAdmin } from './api.js'
 import { ask, attempt, toast } from './ask.js'
-import { redraw } from './page.js'
+import { button, redraw } from './page.js'
 import { asText, flag, hash } from './paths.js'
 import { member } from './rights.js'
 
@@ -49,18 +49,10 @@ export async function trash(main, here, home) {
           time(e.expires),
           bytes(e.bytes ?? e.size),
           (mayWrite() || member()) &&
-            h(
-              'button',
-              {
-                onclick: () =>
-                  attempt(async () => {
-                    const r = await restore(here.volume, e)
-                    toast(`${r.path} is back.`)
-                    redraw()
-                  }),
-              },
-              'Restore',
-            ),
+            button('Restore', async () => {
+              toast(`${(await restore(here.volume, e)).path} is back.`)
+              return true
+            }),
         ]),
         'Nothing was deleted lately, or the policy keeps no trash.',
       ),

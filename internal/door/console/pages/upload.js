@@ -1,11 +1,15 @@
 // Uploads: files and folders, several at a time, with progress.
 import { h, bytes, count } from './dom.js'
-import { me, reason, Refused } from './api.js'
-import { ask, toast } from './ask.js'
-import { url } from './paths.js'
+import { me, post, reason, Refused } from './api.js'
+import { ask, attempt, toast } from './ask.js'
+import { field, shown, url } from './paths.js'
 import { rights } from './rights.js'
 
 const atATime = 3
+
+// uploads shows those that are running. They go on while the person looks at other folders and pages.
+export const uploads = h('div')
+addEventListener('beforeunload', e => uploads.firstChild && e.preventDefault())
 
 // fromInput are the files of an input element, with their paths below what was chosen.
 /** @param {HTMLInputElement} input */
@@ -47,15 +51,14 @@ export async function fromDrop(transfer) {
   return out
 }
 
-// upload sends files to a directory. It shows how far it is in box, and asks before it replaces.
+// upload sends files to a directory. It asks before it replaces, and ends with the event 'uploaded' on uploads.
 /**
  * @param {string} volume
  * @param {string[]} dir
  * @param {Uploads} options
- * @param {HTMLElement} box
- * @param {AbortSignal} signal
  */
-export async function upload(volume, dir, { files, folders }, box, signal) {
+export async function upload(volume, dir, { files, folders }) {
+  const where = dir.length ? '/' + dir.map(shown).join('/') : volume
   const total = files.reduce((n, f) => n + f.file.size, 0)
   const sent = new Map()
   /** @type {Upload[]} */
@@ -67,12 +70,12 @@ export async function upload(volume, dir, { files, folders }, box, signal) {
     stop = new AbortController()
   const panel = h(
     'section',
-    h('div.row.head', h('h2', 'Upload'), h('button', { onclick: () => stop.abort() }, 'Stop')),
+    h('div.row.head', h('h2', 'Upload to ' + where), h('button', { onclick: () => stop.abort() }, 'Stop')),
     h('div.bar', bar),
     text,
   )
-  box.append(panel)
-  signal.addEventListener('abort', () => stop.abort())
+  uploads.append(panel)
+  addEventListener('signedout', () => stop.abort(), { signal: stop.signal })
   let done = 0
   const show = () => {
     const n = [...sent.values()].reduce((a, b) => a + b, 0)
@@ -111,22 +114,31 @@ export async function upload(volume, dir, { files, folders }, box, signal) {
         .join(', ') + (there.length > 5 ? ' …' : '')
     if (
       await ask({
-        title: there.length === 1 ? 'It is there already' : `${there.length} files are there already`,
+        title: `${count(there.length, 'file already exists', 'files already exist')} in ${where}`,
         label: 'Replace',
-        text: `${names}. ${await fateOf(volume, dir, there)}`,
+        cancel: 'Skip',
+        text: [names, await fateOf(volume, dir, there)],
         go: () => true,
       })
     )
       await run(there, true)
   }
+  const ops = folders.map(f => ({
+    op: 'mkdir',
+    parents: true,
+    ...field('path', [...dir, ...f.map(encodeURIComponent)]),
+  }))
+  if (ops.length && !stop.signal.aborted) await attempt(() => post('batch', { volume, ops }))
   panel.remove()
   if (failed.length)
     toast(
       `${count(failed.length, 'file')} could not be uploaded. ${failed[0][0].path.join('/')}: ${failed[0][1].message}`,
       true,
     )
-  else if (!stop.signal.aborted) toast(count(done, 'file') + ' uploaded.')
-  return folders
+  else if (!stop.signal.aborted)
+    toast(`${count(done, 'file')} uploaded${done < files.length ? `, ${files.length - done} skipped` : ''}.`)
+  stop.abort() // removes the listener, which holds the files
+  uploads.dispatchEvent(new Event('uploaded'))
 }
 
 // fateOf says what becomes of the files that an upload replaces. Each may have a policy of its own, so it promises

@@ -32,10 +32,12 @@ function saved({ savings: s, apparent, bytes: used }) {
   /** @param {number} n */
   const amount = n => (s.estimated ? 'about ' : '') + bytes(n)
   /** @param {number} n */
-  const share = n => (n ? `${amount(n)} (${Math.floor((100 * n) / used) || 'under 1'}\u00a0%)` : 'nothing')
+  const share = n => `${amount(n)} (${Math.floor((100 * n) / used) || 'under 1'}\u00a0%)`
   return [
     `One copy takes ${amount(s.stored_bytes)}. `,
-    `Deduplication saves ${share(s.deduplication_bytes)}, and compression ${share(s.compression_bytes)}.`,
+    s.deduplication_bytes > 0 && `Deduplication saves ${share(s.deduplication_bytes)}. `,
+    s.compression_bytes > 0 && `Compression saves ${share(s.compression_bytes)}.`,
+    !s.deduplication_bytes && !s.compression_bytes && 'Deduplication and compression save nothing here.',
     apparent - used > apparent / 100 && ` ${bytes(apparent - used)} are holes, which take no space.`,
   ]
 }

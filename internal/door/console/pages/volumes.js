@@ -1,15 +1,15 @@
 // Volumes: what they hold, what holds for them, and how they were.
 import { h, bytes, count, section, table, time, sh, none, when } from './dom.js'
-import { get, post, stream, mayAdmin } from './api.js'
+import { get, post, stream, mayAdmin, mayWrite } from './api.js'
 import { ask, toast } from './ask.js'
 import { pickPath } from './picker.js'
 import { act } from './page.js'
-import { chooseProtection } from './protection.js'
+import { chooseProtection, currentProtection, policyOf, protectionFields, protectionOf } from './protection.js'
 import { usage } from './usage.js'
 
 const periods = /** @type {const} */ (['hourly', 'daily', 'weekly', 'monthly'])
-// A volume with more files and folders is counted only on request.
-const countedAtOnce = 20_000
+// Counting reads every inode and extent. Beyond this, in all volumes together, it runs only on request.
+const countedAtOnce = { inodes: 20_000, bytes: 20 * 2 ** 30 }
 
 /** @param {HTMLElement} main @param {Place} _ @param {AbortSignal} signal */
 export default async function open(main, _, signal) {
@@ -22,16 +22,31 @@ export default async function open(main, _, signal) {
       mayAdmin() && h('button.primary', { onclick: act(makeVolume) }, 'New volume…'),
     ),
   )
+  const small = /** @type {const} */ (['inodes', 'bytes']).every(
+    k => volumes.reduce((sum, v) => sum + v[k], 0) <= countedAtOnce[k],
+  )
   for (const v of volumes) {
     const { snapshots } = v.deleting ? { snapshots: [] } : await get('admin/snapshots', { volume: v.name })
-    if (!v.deleting) v.policy = (await get('admin/policy', { volume: v.name, path: '/' })).effective // the root may have one of its own
+    const top = { volume: v.name, path: '/' },
+      counted = () => usage(top, signal)
+    const facts = !v.deleting && [
+      h('dt', 'Protection'),
+      h('dd', currentProtection(await get('admin/policy', top), mayWrite() && (await protectionOf(top)))),
+      h('dt', 'Holds'),
+      h(
+        'dd',
+        small
+          ? counted()
+          : h('button.inline', { onclick: e => e.currentTarget.replaceWith(counted()) }, 'Count files and savings'),
+      ),
+    ]
     main.append(
       volume(
         v,
         snapshots,
         schedules.find(s => s.volume === v.name),
         v.name === first,
-        signal,
+        facts,
       ),
     )
   }
@@ -42,10 +57,9 @@ export default async function open(main, _, signal) {
  * @param {Api.Snapshot[]} snapshots
  * @param {Api.Schedule | undefined} schedule
  * @param {boolean} first
- * @param {AbortSignal} signal
+ * @param {Part} facts
  */
-function volume(v, snapshots, schedule, first, signal) {
-  const counted = () => usage({ volume: v.name, path: '/' }, signal)
+function volume(v, snapshots, schedule, first, facts) {
   const flag = first ? '' : ' -V ' + sh(v.name)
   const full = v.quota_bytes ? v.bytes / v.quota_bytes : 0
   return section(
@@ -65,15 +79,7 @@ function volume(v, snapshots, schedule, first, signal) {
     ),
     h(
       'dl',
-      !v.deleting && [
-        h('dt', 'Holds'),
-        h(
-          'dd',
-          v.inodes <= countedAtOnce
-            ? counted()
-            : h('button.inline', { onclick: e => e.currentTarget.replaceWith(counted()) }, 'Count files and savings'),
-        ),
-      ],
+      facts,
       h('dt', 'With the trash'),
       h(
         'dd',
@@ -82,8 +88,6 @@ function volume(v, snapshots, schedule, first, signal) {
           ? [` of at most ${bytes(v.quota_bytes)}`, h('div.thin', h('div.bar', h('i', { 'width%': 100 * full })))]
           : '',
       ),
-      h('dt', 'Policy'),
-      h('dd', h('code', v.policy)),
       h('dt', 'Encryption'),
       h('dd', v.encrypted ? `${v.cipher}, key version ${v.key_version}` : 'none'),
       h('dt', 'Snapshots'),
@@ -144,18 +148,23 @@ function volume(v, snapshots, schedule, first, signal) {
 
 const size = { hint: 'Such as 500GB. Empty: no bound.' }
 
-function makeVolume() {
+// makeVolume proposes the copies of the default volume.
+async function makeVolume() {
+  const { choices, note } = await protectionOf({ path: '/' }),
+    usual = choices.find(c => c.current)?.id
+  // A cluster gives a volume its second copy only if nobody has asked for a single one.
+  /** @param {Values} v */
+  const policy = v => (v.copies === usual && usual === 'hot:1' ? '' : policyOf(v))
   return ask({
     title: 'New volume',
     label: 'Make it',
     fields: [
       { name: 'name', label: 'Name', required: true, rest: true },
-      {
-        name: 'policy',
-        label: 'Policy',
-        placeholder: 'copies=hot:2 trash=30d',
-        hint: 'Empty: as the configuration says. Afterwards, Protection offers named choices.',
-      },
+      ...protectionFields(
+        { choices: choices.map(c => ({ ...c, current: false })), note },
+        { label: 'Policy', hint: 'Keys that you leave out have their defaults.' },
+        usual,
+      ),
       { name: 'quota_bytes', label: 'At most', ...size },
       {
         name: 'cipher',
@@ -165,11 +174,11 @@ function makeVolume() {
       },
     ],
     command: v =>
-      `strake volume create ${sh(v.name || 'NAME')}${v.policy ? ' --policy ' + sh(v.policy) : ''}${v.quota_bytes ? ' --quota-bytes ' + sh(v.quota_bytes) : ''}${v.cipher === 'aes-256-gcm' ? '' : ' --cipher ' + v.cipher}`,
+      `strake volume create ${sh(v.name || 'NAME')}${policy(v) ? ' --policy ' + sh(policy(v)) : ''}${v.quota_bytes ? ' --quota-bytes ' + sh(v.quota_bytes) : ''}${v.cipher === 'aes-256-gcm' ? '' : ' --cipher ' + v.cipher}`,
     go: v =>
       post('admin/volumes', {
         name: v.name,
-        policy: v.policy,
+        policy: policy(v),
         cipher: v.cipher,
         ...(v.quota_bytes && { quota_bytes: v.quota_bytes }),
       }),
