@@ -21,6 +21,7 @@ import (
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 	return upkeep.New(upkeep.Options{
 		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.settle, RenameCount: n.volumeMoves, ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
+		Leaving:   func(id fsapi.DriveID) bool { return n.Drives.Wanted(n.Drives.Get(id).DriveRecord).Leaving() },
 		ScrubMeta: n.scrubMeta, Damage: n.Damage, MustKeep: n.Drives.Guard.OtherHistoryNeeds, Graces: meta.Graces{Store: n.Meta}, MetadataCopies: n.Backups,
 		DeleteDelay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
 		JournalMaxBytes: int64(n.Config.Journal.Pack), JournalAge: n.Config.Journal.PackAge,

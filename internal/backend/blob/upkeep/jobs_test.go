@@ -158,6 +158,26 @@ func TestLostDriveIsRepairedByItself(t *testing.T) {
 	r.check()
 }
 
+// A NAS that is off for a night keeps its evictable copies. They go only when the drive is given up.
+func TestOutageEvictsNothing(t *testing.T) {
+	r := copiesRig(t, "warm:1:evictable,cold:1", map[string]int{"cold": 1})
+	nas := r.addDrive("warm")
+	r.write("a", blob.Segment, random(1, 50_000))
+	r.fulfil()
+	r.state(nas, drive.Offline)
+	r.mustJob(upkeep.JobRescue)
+	r.mustJob(upkeep.JobRepair, nas.Info().ID.String())
+	if r.on(nas) != 1 {
+		t.Errorf("after an outage: %+v", r.segment().Copies)
+	}
+	r.must(r.set.SetState(nas.Info().ID, drive.Retired))
+	r.mustJob(upkeep.JobRepair, nas.Info().ID.String())
+	if r.on(nas) != 0 {
+		t.Errorf("after the drive was retired: %+v", r.segment().Copies)
+	}
+	r.check()
+}
+
 // A repair goes by how little else there is.
 func TestRepairOrder(t *testing.T) {
 	r := copiesRig(t, "hot:2", map[string]int{"hot": 3}) // files with fewer copies than this would get more meanwhile

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -43,7 +45,7 @@ func (mg *migrator) runRescue(ctx context.Context, t *job.Task) error {
 				return false, nil
 			}
 			var errs []error
-			for _, d := range mg.copies.unreadableDrives(&s.Segment) {
+			for _, d := range drivesToRebuild(mg.copies, &s.Segment) {
 				errs = append(errs, moveOrVacate(ctx, mg, s.ID, d))
 			}
 			return true, errors.Join(errs...)
@@ -52,9 +54,31 @@ func (mg *migrator) runRescue(ctx context.Context, t *job.Task) error {
 	return m.jobError(err, "segments that would not survive another drive failure could not be repaired")
 }
 
-// isCritical reports whether a segment has unreachable parts and would not survive another drive failure.
+// isCritical reports whether a segment has parts to rebuild and would not survive another drive failure.
 func (mg *migrator) isCritical(s *meta.SegmentUse) bool {
-	return s.Condemned.IsZero() && mg.copies.diskTolerance(&s.Segment) == 0 && len(mg.copies.unreadableDrives(&s.Segment)) > 0
+	return s.Condemned.IsZero() && mg.copies.diskTolerance(&s.Segment) == 0 && len(drivesToRebuild(mg.copies, &s.Segment)) > 0
+}
+
+// drivesToRebuild returns the unreadable drives of a segment whose parts cannot wait for them.
+func drivesToRebuild(m *copyManager, seg *fsapi.Segment) []fsapi.DriveID {
+	return slices.DeleteFunc(m.unreadableDrives(seg), func(id fsapi.DriveID) bool { return waitsForDrive(m, seg, id) })
+}
+
+// waitsForDrive reports whether the parts of a segment on an offline drive stay there until it returns or is removed. That holds
+// for copies that a repair would only evict. A NAS that is off for a night would lose all of them, each after a download
+// from the bucket, and no data would be safer.
+func waitsForDrive(m *copyManager, seg *fsapi.Segment, id fsapi.DriveID) bool {
+	if m.o.Drives.State(id) != drive.Offline || m.o.Leaving != nil && m.o.Leaving(id) {
+		return false
+	}
+	for i := range seg.Copies {
+		c := &seg.Copies[i]
+		backs := func(w fsapi.CopySpec) bool { return m.usablePinned(seg, w, fsapi.TierRank(c.Tier)) != nil }
+		if slices.Contains(c.Drives, id) && (!isEvictable(seg, c) || !slices.ContainsFunc(seg.Want, backs)) {
+			return false
+		}
+	}
+	return true
 }
 
 // The passes of a repair, by the number of further failures that a segment tolerates.
@@ -87,7 +111,7 @@ func (mg *migrator) runRepair(ctx context.Context, t *job.Task) error {
 			}
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 				n := mg.copies.diskTolerance(&s.Segment)
-				if n > pass && pass != passRest {
+				if n > pass && pass != passRest || waitsForDrive(mg.copies, &s.Segment, id) {
 					return false, nil
 				}
 				if n < 0 {

@@ -381,7 +381,7 @@ func (sched *scheduler) startForDrives(ctx context.Context, kinds map[fsapi.Driv
 	return errors.Join(errs...)
 }
 
-// drivesInUse returns those of ids that hold any part. One scan serves all, since a failed rack has hundreds of drives.
+// drivesInUse returns those of ids that hold a part to move. One scan serves all, since a failed rack has hundreds of drives.
 func (sched *scheduler) drivesInUse(ctx context.Context, ids map[fsapi.DriveID][]string) (used map[fsapi.DriveID]bool, err error) {
 	used = map[fsapi.DriveID]bool{}
 	if len(ids) == 0 {
@@ -390,7 +390,7 @@ func (sched *scheduler) drivesInUse(ctx context.Context, ids map[fsapi.DriveID][
 	err = sched.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		for i := range s.Copies {
 			for _, id := range s.Copies[i].Drives {
-				if _, ok := ids[id]; ok && s.Condemned.IsZero() {
+				if _, ok := ids[id]; ok && s.Condemned.IsZero() && !waitsForDrive(sched.copier.copies, &s.Segment, id) {
 					used[id] = true
 				}
 			}

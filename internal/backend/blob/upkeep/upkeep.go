@@ -149,6 +149,10 @@ type Options struct {
 	// MetadataCopies keeps dead segments on the drives whose copies of the metadata need them. Nil: drives have no copies.
 	MetadataCopies MetadataCopies
 
+	// Leaving reports whether a drive is being drained or removed. Drives.State says Offline for such a drive if it is not open.
+	// Nil: Drives.State decides.
+	Leaving func(id fsapi.DriveID) bool
+
 	// ReplacementOf returns the drive that replaces a drive, or 0. OnReplaced is called when the replacement is
 	// complete and no record lists the old drive. Both may be nil.
 	ReplacementOf func(id fsapi.DriveID) fsapi.DriveID
