@@ -189,9 +189,17 @@ func (d *setupDialog) askDisks() error {
 }
 
 func (d *setupDialog) askNAS() error {
+	st, err := d.state()
+	if err != nil {
+		return err
+	}
+	which := "a"
+	if slices.ContainsFunc(st.Drives, func(d api.SetupDrive) bool { return d.Kind == api.SetupDriveNAS }) {
+		which = "another"
+	}
 	d.say("\nNAS")
 	for {
-		path := d.ask("Folder at which a NAS is mounted (Enter for none):")
+		path := d.ask("Folder at which %s NAS is mounted (Enter for none):", which)
 		if path == "" || d.accepted(d.folder(path, true)) {
 			return nil
 		}

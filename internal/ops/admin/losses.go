@@ -81,6 +81,8 @@ func consequence(before tierDrives, from []policy.Copy, after tierDrives, to []p
 	case now == 0:
 		return ": no drive is left for them"
 	case now >= was:
+	case now == 1 && after.inBucket(to):
+		text = ": they then do not survive the loss of the bucket"
 	case now == 1:
 		text = ": one dead drive then loses them"
 	default:

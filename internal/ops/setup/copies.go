@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -147,7 +148,7 @@ func (g *Guide) setCopies(ctx context.Context, req api.ProposalChoice) (out api.
 	}
 	set, err := g.o.Admin.SetPolicy(ctx, api.PolicySet{Path: "/", Policy: "copies=" + out.Proposal.ID})
 	if err != nil {
-		return out, fsapi.InField("id", err)
+		return out, fsapi.InField(cmp.Or(fsapi.FieldOf(err), "id"), err) // a request for consent is recognized by its field
 	}
 	out.Proposal.Current, out.Note = true, set.Note
 	// The drive is not removed. It goes on getting the metadata, so that 'strake fsck --rebuild' finds
