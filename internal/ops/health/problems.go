@@ -147,7 +147,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		d := &st.Drives[i]
 		if d.Error != "" && !n.Drives.Table.GivenUp(d.Name) && !n.Nodes.ReportsUnreachable(d.Location) {
 			why := strings.TrimPrefix(d.Error, "drive "+d.Name+": ")
-			out = append(out, problem.New("drive_away", problem.Warning, d.Name, "drive %s: %s", d.Name, why).
+			out = append(out, problem.New(kindAway, problem.Warning, d.Name, "drive %s: %s", d.Name, why).
 				WithText("Drive %s (%s) is unreachable: %s. The error is: %s", d.Name, d.Location, unreachableCause(d), why).
 				WithAdvice("%s", unreachableAdvice(d)))
 		}
@@ -173,8 +173,21 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		out = append(out, unsavedProblem(&u, failure != nil))
 	}
 	others, err := n.Others(ctx)
-	return append(out, others...), err
+	return withoutEchoes(append(out, others...)), err
 }
+
+// withoutEchoes drops the problem that a drive's metadata is behind if that drive is reported as unreachable.
+func withoutEchoes(list []problem.Problem) []problem.Problem {
+	away := map[string]bool{}
+	for i := range list {
+		if list[i].Kind == kindAway {
+			away[list[i].Subject] = true
+		}
+	}
+	return slices.DeleteFunc(list, func(p problem.Problem) bool { return p.Kind == "drive_metadata_behind" && away[p.Subject] })
+}
+
+const kindAway = "drive_away"
 
 // unsavedProblem reports files that are only in memory. refused means that the metadata cannot be
 // written, which is a problem of its own.

@@ -4,7 +4,17 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/strakefs/strake/internal/core/problem"
 )
+
+func TestUnreachableDriveIsNotAlsoBehind(t *testing.T) {
+	of := func(kind, drive string) problem.Problem { return problem.New(kind, problem.Warning, drive, "text") }
+	got := withoutEchoes([]problem.Problem{of(kindAway, "cloud"), of("drive_metadata_behind", "cloud"), of("drive_metadata_behind", "nas")})
+	if len(got) != 2 || got[0].Kind != kindAway || got[1].Subject != "nas" {
+		t.Errorf("%+v", got)
+	}
+}
 
 // Files that wait for the metadata do not repeat why that cannot be written.
 func TestUnsavedSaysWhatToDo(t *testing.T) {

@@ -220,7 +220,8 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 				}
 			}
 		}
-		if there && d.Err == nil {
+		// A write that got no answer leaves the copy that the drive had.
+		if there && (d.Err == nil || d.Behind && d.Seq > 0 && fsapi.KindOf(d.Err) == fsapi.TimedOut) {
 			s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Current: shipped.HasBase && !d.Behind && d.Seq >= max(durable, counted)})
 		}
 	}

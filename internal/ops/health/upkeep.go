@@ -41,8 +41,8 @@ func (n *Maintenance) Problems(ctx context.Context) (out []problem.Problem) {
 			WithAdvice("'strake gc' names them."))
 	}
 	if b := n.Upkeep.Backlog(); b.Failing > 0 {
-		out = append(out, problem.New("copies_failing", problem.Warning, "", "%d segments lack copies, and the last attempt to write them failed: 'strake pending' names them: %s", b.Failing, b.Err).
-			WithText("%d segments lack copies, and the last attempt to write them failed: %s", b.Failing, b.Err).
+		out = append(out, problem.New("copies_failing", problem.Warning, "", "%d segments lack copies, and the last attempt to write them failed: 'strake pending' names them: %s", b.Failing, problem.FirstLine(b.Err)).
+			WithText("%d segments lack copies, and the last attempt to write them failed: %s", b.Failing, problem.FirstLine(b.Err)).
 			WithAdvice("'strake pending' says what each waits for."))
 	}
 	out = append(out, n.damageProblems()...)

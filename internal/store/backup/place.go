@@ -195,7 +195,7 @@ func slowCopy(name string, lag time.Duration, place bool) problem.Problem {
 		kind = "backup_behind"
 	}
 	return problem.New(kind, problem.Warning, name, "the copy of the metadata on %s is %v behind: a recovery from it alone would lack the changes since", name, lag.Round(time.Second)).
-		WithAdvice("It catches up by itself, and does not delay the other copies. If this lasts, it is too slow for the rate of changes: check its connection and its rate limit.")
+		WithAdvice("Its connection may be down or slow. It catches up by itself; if this lasts, check the connection and its rate limit.")
 }
 
 // driveBehind is the problem of a reachable drive that does not accept the metadata.
