@@ -290,6 +290,25 @@ func TestSpaceUnderVolumeQuota(t *testing.T) {
 	}
 }
 
+// Replaced files in the trash do not keep new files out of a volume with a quota of inodes.
+func TestSpaceUnderInodeQuota(t *testing.T) {
+	s := openSmallStore(t, "copies=cold:1", true)
+	s.must(s.vol.SetQuota(t.Context(), fsapi.Root, fsapi.RootIno, local.Quota{Inodes: 5})) // one is the root
+	upload := func(name string) error {
+		_, err := s.vol.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpPut, Path: name, Data: []byte("text")}})
+		return err
+	}
+	for range 20 {
+		s.must(upload("a"))
+	}
+	s.must(errors.Join(upload("b"), s.put("c", "", []byte("text"))))
+	s.wantTrash("a")
+	s.must(upload("d"))
+	if err := upload("e"); !errors.Is(err, fsapi.Quota) {
+		t.Errorf("a file beyond the quota: %v", err)
+	}
+}
+
 func TestSpaceOfTruncatedFile(t *testing.T) {
 	s := openSmallStore(t, "copies=hot:1", true, func(c *config.Config) { c.Write.FlushAge = time.Hour })
 	ctx, f := t.Context(), s.create("f", "")

@@ -184,22 +184,23 @@ func (s *Space) freeTrash(ctx context.Context, sh *shortage) (freed bool, err er
 
 // quotaPurger makes a volume's trash give way to the volume's quota.
 type quotaPurger struct {
-	s   *Space
-	vol fsapi.VolumeID
-	// The trash had less than tooMany bytes, unless 0, when meta.Trackers.TrashWrites was writes. That spares each refused
+	s      *Space
+	vol    fsapi.VolumeID
+	inodes bool // all amounts are numbers of files with content, instead of bytes
+	// The trash had less than tooMany, unless 0, when meta.Trackers.TrashWrites was writes. That spares each refused
 	// write a scan. Owned by s.freeing.
 	tooMany int64
 	writes  uint64
 }
 
-// purge implements local.Options.PurgeTrash.
-func (q *quotaPurger) purge(ctx context.Context, bytes, limit int64, dryRun bool) (bool, error) {
+// purge implements local.Options.PurgeTrash and PurgeTrashInodes.
+func (q *quotaPurger) purge(ctx context.Context, amount, limit int64, dryRun bool) (bool, error) {
 	s, v := q.s, q.s.volumes.ByID(q.vol)
 	if v == nil || !s.isActive() {
 		return false, nil
 	}
 	err := s.freeing.run(ctx, nil, func(ctx context.Context) error {
-		list, err := q.oldest(ctx, v, bytes, min(limit/marginDivisor, local.MaxSpaceMargin))
+		list, err := q.oldest(ctx, v, amount, min(limit/marginDivisor, local.MaxSpaceMargin))
 		if err != nil || dryRun {
 			return err
 		}
@@ -212,14 +213,14 @@ func (q *quotaPurger) purge(ctx context.Context, bytes, limit int64, dryRun bool
 	return err == nil, err
 }
 
-// oldest returns the first closed files of the trash that use bytes, and if possible margin more, or else errExhausted.
-func (q *quotaPurger) oldest(ctx context.Context, v *Volume, bytes, margin int64) (list []local.TrashEntry, _ error) {
+// oldest returns the first closed files of the trash that use an amount, and if possible margin more, or else errExhausted.
+func (q *quotaPurger) oldest(ctx context.Context, v *Volume, amount, margin int64) (list []local.TrashEntry, _ error) {
 	writes := q.s.o.Meta.Trackers().TrashWrites()
-	if q.tooMany > 0 && bytes >= q.tooMany && writes == q.writes {
+	if q.tooMany > 0 && amount >= q.tooMany && writes == q.writes {
 		return nil, errExhausted
 	}
 	var closed, all int64
-	for c := q.s.trashCursor(v); closed < bytes+margin; c.page = c.page[1:] {
+	for c := q.s.trashCursor(v); closed < amount+margin; c.page = c.page[1:] {
 		if ok, err := c.fill(ctx); err != nil {
 			return nil, err
 		} else if !ok {
@@ -228,6 +229,9 @@ func (q *quotaPurger) oldest(ctx context.Context, v *Volume, bytes, margin int64
 		}
 		e := c.page[0]
 		used, err := c.OfTrashed(ctx, e.Ino, func(meta.ExpendableRef) {})
+		if q.inodes {
+			used = min(used, 1)
+		}
 		if all += used; err != nil {
 			return nil, err
 		}
@@ -235,7 +239,7 @@ func (q *quotaPurger) oldest(ctx context.Context, v *Volume, bytes, margin int64
 			closed, list = closed+used, append(list, local.TrashEntry{Ino: e.Ino, Deleted: e.Deleted})
 		}
 	}
-	if closed < bytes {
+	if closed < amount {
 		return nil, errExhausted
 	}
 	return list, nil

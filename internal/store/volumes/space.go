@@ -112,6 +112,7 @@ func (s *Space) configure(o *local.Options) {
 	}
 	if s.o.Config.GC.TrashGivesWay {
 		o.PurgeTrash = (&quotaPurger{s: s, vol: vol}).purge
+		o.PurgeTrashInodes = (&quotaPurger{s: s, vol: vol, inodes: true}).purge
 	}
 }
 

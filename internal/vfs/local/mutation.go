@@ -219,6 +219,7 @@ func (m *mutation) runWithoutRecalls(apply func(x *txOp) error) error {
 		case fsapi.KindOf(err) == fsapi.Quota && !droppedOrphans: // closed files without links may still count
 			m.fs.reclaimer.orphans.dropAll(&m.fs.reclaimer)
 			droppedOrphans = true
+		case fsapi.KindOf(err) == fsapi.Quota && purgeTrashForInodes(m):
 		default:
 			return err
 		}

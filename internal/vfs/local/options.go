@@ -72,6 +72,8 @@ type Options struct {
 	// PurgeTrash, if set, deletes the oldest files of the trash to free bytes under the volume's quota, which is limit bytes.
 	// It reports whether the trash has that many. If not, or with dryRun, it deletes nothing.
 	PurgeTrash func(ctx context.Context, bytes, limit int64, dryRun bool) (bool, error)
+	// PurgeTrashInodes is PurgeTrash for the volume's quota of inodes.
+	PurgeTrashInodes func(ctx context.Context, inodes, limit int64, dryRun bool) (bool, error)
 	// IsLocal reports whether a small segment with these copies is cheap (blob.DriveSet.IsLocal). Write-back then
 	// gathers files that are not due yet, and avoids the journal. It must be fast. nil: never.
 	IsLocal func(copies []policy.Copy) bool

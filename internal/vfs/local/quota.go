@@ -253,6 +253,34 @@ func (adm *admission) purgeTrashFor(ctx context.Context, r *quotaLimit, bytes in
 	return r.headroom > before, err
 }
 
+// purgeTrashForInodes makes room under the volume's quota of inodes for a mutation that was refused, and reports whether it
+// has. Each upload over a file leaves an inode in the trash, so rewriting one file would otherwise use up that quota.
+func purgeTrashForInodes(m *mutation) bool {
+	fs, need := m.fs, int64(1)
+	for _, u := range m.uses {
+		if u.created {
+			need++
+		}
+	}
+	var q meta.Quota
+	var used fsapi.Usage
+	measure := func(tx *meta.Tx) (err error) {
+		if q, err = tx.Quota(fsapi.RootIno); err == nil {
+			used, err = tx.Usage(fsapi.RootIno)
+		}
+		return err
+	}
+	if fs.o.PurgeTrashInodes == nil || fs.view(m.ctx, measure) != nil || q.Inodes == 0 || used.Inodes+need <= q.Inodes {
+		return false
+	}
+	before := used.Inodes
+	if ok, _ := fs.o.PurgeTrashInodes(m.ctx, before+need-q.Inodes, q.Inodes, false); !ok { // the caller reports the quota
+		return false
+	}
+	fs.reclaimer.orphans.dropAll(&fs.reclaimer)
+	return fs.view(m.ctx, measure) == nil && used.Inodes < before
+}
+
 // unallocatedBytes returns how many bytes of a range of n lie in no stored extent.
 func (adm *admission) unallocatedBytes(ctx context.Context, n *node, off, length int64) (int64, error) {
 	n.mu.RLock()
