@@ -209,7 +209,7 @@ func (pb *pieceBuilder) makeContiguous() (pg *page, at int32) {
 		at -= before
 		pb.copyToSlab(pb.run[:pb.tailStart], pg, at)
 	default:
-		pg, at = pb.ps.get(int(pb.runBytes)), 0
+		pg, at = pb.ps.getForFlush(int(pb.runBytes)), 0
 		pb.copyToSlab(pb.run, pg, at)
 		return pg, at
 	}

@@ -89,6 +89,16 @@ func (ps *pagePool) get(n int) *page {
 	return &page{mem: make([]byte, minPageSize<<c), refs: 1}
 }
 
+// getForFlush is get for memory that the budget has not admitted. In a small budget, rounding up to a size class could
+// take the whole headroom of small writers, so such a page gets its exact size and is not recycled.
+func (ps *pagePool) getForFlush(n int) *page {
+	if unused := minPageSize<<pageClass(n) - n; !ps.budget.underPressure() || int64(unused) <= ps.budget.headroom()/8 {
+		return ps.get(n)
+	}
+	ps.charge(int64(n))
+	return &page{mem: make([]byte, n), refs: 1}
+}
+
 // put drops one reference. p may be nil.
 func (ps *pagePool) put(p *page) {
 	if p == nil {
@@ -103,7 +113,9 @@ func (ps *pagePool) put(p *page) {
 		ps.budget.idle.put(p.mem)
 		return
 	}
-	ps.classes[pageClass(len(p.mem))].Put(p)
+	if c := pageClass(len(p.mem)); len(p.mem) == minPageSize<<c {
+		ps.classes[c].Put(p)
+	}
 }
 
 func (ps *pagePool) charge(delta int64) {
