@@ -86,7 +86,7 @@ func TestPeople(t *testing.T) {
 	t.Parallel()
 	f := newFamily(t)
 	for body, field := range map[string]string{
-		`{"name": "Иван", "password": "long enough"}`:                    "name",
+		`{"name": "a/b", "password": "long enough"}`:                     "name",
 		`{"name": "..", "password": "long enough"}`:                      "name",
 		`{"name": "carl", "password": "short"}`:                          "password",
 		`{"name": "carl", "password": "long enough", "quota_bytes": -1}`: "quota_bytes",

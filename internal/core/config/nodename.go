@@ -14,5 +14,5 @@ func CheckNodeName(name string) error {
 	if nodeNameForm.MatchString(name) {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Invalid, "%q is not a valid node name: want 1 to 63 lower-case letters, digits, dots and hyphens, as in nas2: set cluster.name", name)
+	return fsapi.Errorf(fsapi.Invalid, "%q is not a valid node name: want 1 to 63 lower-case letters, digits, dots and hyphens, as in nas2. Choose one with --name or cluster.name", name)
 }

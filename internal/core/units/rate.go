@@ -18,7 +18,7 @@ func ParseRate(text string) (Rate, error) {
 	n, unit, ok := quantity(text)
 	switch unit = withoutPerSecond(unit); {
 	case strings.Contains(text, ":") && strings.Contains(text, ","):
-		return refuse("a timetable belongs in a drive's rate schedule")
+		return refuse("a drive takes a timetable in --rate-schedule, or rate_schedule")
 	case !ok:
 		return refuse(hint(text))
 	case strings.HasSuffix(unit, "BPS"):
