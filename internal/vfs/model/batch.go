@@ -198,6 +198,12 @@ func (f *FS) doMake(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*n
 			return nil, err
 		}
 		n = made
+	} else if n.attr.Nlink == 1 && len(n.locks)+len(n.flocks) > 0 { // it keeps its inode, and so its locks (D18)
+		h, err := f.open(c, n, vfs.OpenWrite|vfs.OpenTrunc)
+		if err != nil {
+			return nil, err
+		}
+		h.(*file).n.handles--
 	} else if h, err := f.open(c, n, vfs.OpenWrite); err != nil {
 		return nil, err
 	} else {
