@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -34,9 +32,11 @@ func (m *machine) plugin(socket string, args ...string) {
 		_ = cmd.Wait()
 	})
 	m.until("a plugin listens", func() string {
-		if _, err := os.Stat(socket); errors.Is(err, fs.ErrNotExist) {
+		conn, err := net.Dial("unix", socket) // the file exists before the plugin listens
+		if err != nil {
 			return err.Error()
 		}
+		_ = conn.Close()
 		return ""
 	})
 }
