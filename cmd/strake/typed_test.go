@@ -30,7 +30,8 @@ func TestBadValuesOfAllCommands(t *testing.T) {
 			for _, text := range []string{"", "many", "-1", "1,500", "1M", "08:00,1M"} {
 				if err := read(text); err != nil {
 					parts := strings.Split(err.Error(), ": ")
-					other := slices.ContainsFunc(flags.FindAllString(err.Error(), -1), func(f string) bool { return f != v.ShortSummary() })
+					blame := strings.Replace(err.Error(), "takes a timetable in --rate-schedule", "", 1) // that is advice
+					other := slices.ContainsFunc(flags.FindAllString(blame, -1), func(f string) bool { return f != v.ShortSummary() })
 					if other || len(slices.Compact(slices.Sorted(slices.Values(parts)))) < len(parts) {
 						t.Errorf("%s: %v", command.Path(), err)
 					}
