@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // capacityTTL is how long a drive's capacity is cached.
@@ -251,7 +252,11 @@ func (s *DriveSet) Place(ctx context.Context, w PlacementRequest) ([]drive.Drive
 	cands, rejected := s.eligibleDrives(ctx, w)
 	if len(cands) < w.Min {
 		why, advice := s.explainShortage(ctx, w, rejected)
-		return nil, fsapi.Errorf(rejected.kind, "a segment needs %d drives of tier %s with room for %d bytes each, and %d can take it%s: %s", w.Min, w.Tier, w.BytesPerDrive, len(cands), why, advice)
+		needs := fmt.Sprintf("%d drives of tier %s, each", w.Min, w.Tier)
+		if w.Min == 1 {
+			needs = "a drive of tier " + w.Tier
+		}
+		return nil, fsapi.Errorf(rejected.kind, "a segment needs %s with room for %s, and %d can take it%s: %s", needs, units.FormatSize(w.BytesPerDrive), len(cands), why, advice)
 	}
 	used := newDomainUsage(s.infos(slices.Concat(w.SameCopy, w.OtherTiers)))
 	if w.RoundRobin {
