@@ -28,15 +28,15 @@ func TestKernelMounts(t *testing.T) {
 		shows, want Target
 	}{
 		{mountinfo.Mount{Type: "nfs4", Source: "nas:/family"}, Target{"main", "/family"}, Target{"", "/family/x"}},
-		{mountinfo.Mount{Type: "nfs", Source: "[::1]:/work/a"}, Target{"work", "/a"}, Target{"work", "/a/x"}},
-		{mountinfo.Mount{Type: "9p", Source: "/run/9p.sock", Super: []string{"rw", "aname=/work"}}, Target{"work", "/"}, Target{"work", "/x"}},
-		{mountinfo.Mount{Type: mountinfo.NFSType, Source: "</tmp/strake-nfs.sock>:/"}, Target{"work", "/"}, Target{"work", "/x"}},
+		{mountinfo.Mount{Type: "nfs", Source: "[::1]:/media/a"}, Target{"media", "/a"}, Target{"media", "/a/x"}},
+		{mountinfo.Mount{Type: "9p", Source: "/run/9p.sock", Super: []string{"rw", "aname=/media"}}, Target{"media", "/"}, Target{"media", "/x"}},
+		{mountinfo.Mount{Type: mountinfo.NFSType, Source: "</tmp/strake-nfs.sock>:/"}, Target{"media", "/"}, Target{"media", "/x"}},
 		{mountinfo.Mount{Type: "nfs4", Source: "another-kind-of-server:/family"}, Target{}, Target{"", "/x"}},
 	} {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			var reply any = api.Meta{Btime: time.Unix(1, 0), Ctime: time.Unix(1, 0)}
 			if r.URL.Path == "/v1/me" {
-				reply = api.Me{Volumes: []string{"main", "work"}}
+				reply = api.Me{Volumes: []string{"main", "media"}}
 			} else if r.URL.Path == "/v1/meta"+c.shows.Path && r.FormValue("volume") == c.shows.Volume {
 				reply = api.Meta{Btime: mounted.birth, Ctime: mounted.change}
 			}
