@@ -27,11 +27,12 @@ type Risks struct {
 }
 
 // Chance estimates the probability that the store loses anything within a year, if it stays as it is now. v is the verdict
-// of status, and req may replace assumed figures. Its cost does not grow with the stored data.
-func (h *Risks) Chance(ctx context.Context, v *api.Survival, req api.DurabilityReq) api.Chance {
+// of status, groups are the statuses of the further metadata groups (nil for a silent one), and req may replace assumed
+// figures. Its cost does not grow with the stored data.
+func (h *Risks) Chance(ctx context.Context, v *api.Survival, groups map[uint32]*api.Status, req api.DurabilityReq) api.Chance {
 	const unknown = "not known"
 	sum, err := h.tally.Summary(ctx)
-	switch lost := sum.Classes[redundancy.Lost].Segments > 0; {
+	switch lost := sum.Classes[redundancy.Lost].Segments > 0 || anyLost(groups); {
 	case err != nil:
 		return api.Chance{Odds: unknown, Why: err.Error()}
 	case lost && drives.HasBucketOutage(h.drives): // D28
@@ -58,6 +59,16 @@ func (h *Risks) Chance(ctx context.Context, v *api.Survival, req api.DurabilityR
 	return out
 }
 
+// anyLost reports whether a group has data that cannot be read now.
+func anyLost(groups map[uint32]*api.Status) bool {
+	for _, s := range groups {
+		if s != nil && s.Redundancy.Lost.Segments > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // bucketAssumption is a further sentence for a risk that rests on countsAsDisk, or empty.
 func (h *Risks) bucketAssumption(r durability.Risk, req *api.DurabilityReq) string {
 	for _, d := range stayingDrives(h.drives) {
@@ -71,8 +82,8 @@ func (h *Risks) bucketAssumption(r durability.Risk, req *api.DurabilityReq) stri
 }
 
 // Samples returns Chance as a metric, unless it is not known.
-func (h *Risks) Samples(ctx context.Context, v *api.Survival) []telemetry.Sample {
-	loss := h.Chance(ctx, v, api.DurabilityReq{}).Loss
+func (h *Risks) Samples(ctx context.Context, v *api.Survival, groups map[uint32]*api.Status) []telemetry.Sample {
+	loss := h.Chance(ctx, v, groups, api.DurabilityReq{}).Loss
 	if loss == nil {
 		return nil
 	}

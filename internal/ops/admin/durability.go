@@ -25,8 +25,9 @@ func (h *Risks) durability(ctx context.Context, req api.DurabilityReq) (out api.
 		if err != nil {
 			return out, err
 		}
-		h.groups.AddSurvival(ctx, v)
-		out.Chance = new(h.Chance(ctx, v, req))
+		groups := h.groups.AddSurvival(ctx, v)
+		chance := h.Chance(ctx, v, groups, req)
+		out.Chance = &chance
 	}
 	if out.Redundancy, err = h.Redundancy(ctx); err != nil || req.Brief {
 		return out, err

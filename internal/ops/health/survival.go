@@ -300,12 +300,12 @@ func (n *Metrics) survivalSamples(ctx context.Context) []telemetry.Sample {
 	if err != nil {
 		v = &api.Survival{}
 	}
-	n.GroupSurvival(ctx, v)
+	groups := n.GroupSurvival(ctx, v)
 	is := map[bool]int{true: 1}
 	const help = "1 while any one disk, or any one node, may fail without loss, for stored data and for every policy."
 	out := []telemetry.Sample{telemetry.Gauge("survives_any", help, is[v.AnyDisk], "failure", api.LossDisk)}
 	if len(n.Survival.Members.Members()) > 0 {
 		out = append(out, telemetry.Gauge("survives_any", help, is[v.AnyNode], "failure", api.LossNode))
 	}
-	return append(out, n.Risks.Samples(ctx, v)...)
+	return append(out, n.Risks.Samples(ctx, v, groups)...)
 }
