@@ -395,7 +395,7 @@ func (n *Store) FlushLog(ctx context.Context) {
 		every = bucketFlushInterval
 	}
 	for waited := time.Duration(0); ; {
-		if clock.Sleep(ctx, n.Clock, logFlushInterval) != nil {
+		if clock.Sleep(ctx, clock.Aligned(n.Clock), logFlushInterval) != nil {
 			return
 		}
 		err := n.Engine.Stats().Failure

@@ -68,7 +68,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 		} else {
 			pause = pollInterval
 		}
-		if clock.Sleep(ctx, s.o.Clock, pause) != nil {
+		if clock.Sleep(ctx, clock.Aligned(s.o.Clock), pause) != nil {
 			return nil
 		}
 	}

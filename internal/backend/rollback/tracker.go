@@ -217,7 +217,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 				work.Go(func() { t.reconcile(ctx, d) })
 			}
 		}
-		if clock.Sleep(ctx, t.o.Clock, tick) != nil {
+		if clock.Sleep(ctx, clock.Aligned(t.o.Clock), tick) != nil {
 			return nil
 		}
 	}

@@ -150,7 +150,7 @@ func (b *Budget) JournalFull() bool {
 // ends. It returns nil.
 func (b *Budget) Run(ctx context.Context) error {
 	for pause := checkInterval; ; {
-		if clock.Sleep(ctx, b.o.Clock, pause) != nil {
+		if clock.Sleep(ctx, clock.Aligned(b.o.Clock), pause) != nil {
 			return nil
 		}
 		pause = checkInterval

@@ -108,15 +108,14 @@ func (x *Proxy) Context() context.Context { return x.ctx }
 // Run opens the ports that the configuration wants at any time, and serves them until ctx ends.
 func (x *Proxy) Run(ctx context.Context) {
 	unfollow := x.o.Config.Follow(x.follow)
-	for t := time.NewTicker(LeaderPoll); ; {
+	for {
 		select {
 		case <-ctx.Done():
-			t.Stop()
 			unfollow()
 			x.withdraw()
 			x.close()
 			return
-		case now := <-t.C:
+		case now := <-clock.Aligned(clock.Real).After(time.Second / 4):
 			x.dropStale()
 			x.bindings.sweep(now)
 		}

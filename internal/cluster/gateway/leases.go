@@ -184,7 +184,7 @@ func (l *Leases) renew(ctx context.Context, q renewal) (grant, error) {
 	if q.Wait && news != nil {
 		select {
 		case <-news:
-		case <-time.After(renewEvery):
+		case <-clock.Aligned(clock.Real).After(renewEvery):
 		case <-ctx.Done():
 			return grant{}, ctx.Err()
 		}

@@ -210,7 +210,7 @@ const (
 
 // rest closes unused sessions until ctx ends.
 func (vs *Volumes) rest(ctx context.Context) {
-	for clock.Sleep(ctx, clock.Real, restAfterLeading) == nil {
+	for clock.Sleep(ctx, clock.Aligned(clock.Real), restAfterLeading) == nil {
 		unused := restAfter
 		if vs.n.o.Proxy.Leads() {
 			unused = restAfterLeading

@@ -52,7 +52,7 @@ func NewStateFiles(ns *Nodes) *StateFiles {
 
 // Run keeps the copies current until ctx ends.
 func (s *StateFiles) Run(ctx context.Context) error {
-	for s.ns.o.Term != nil && clock.Sleep(ctx, clock.Real, stateFilePoll) == nil {
+	for s.ns.o.Term != nil && clock.Sleep(ctx, clock.Aligned(clock.Real), stateFilePoll) == nil {
 		s.sendChanged(ctx)
 	}
 	s.copiers.Wait()

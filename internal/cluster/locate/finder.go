@@ -146,7 +146,7 @@ func (f *Finder) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-f.wake:
-		case <-f.o.Clock.After(pause):
+		case <-clock.Aligned(f.o.Clock).After(pause):
 		}
 		f.expire()
 		if !f.lost() {

@@ -2,7 +2,7 @@
 // so that tests decide what time it is. It also makes hybrid logical clock
 // stamps.
 //
-// It owns: Clock, Real, Sleep, HLC. It must not know who asks.
+// It owns: Clock, Real, Sleep, Aligned, HLC. It must not know who asks.
 package clock
 
 import (
@@ -35,6 +35,21 @@ func Sleep(ctx context.Context, c Clock, d time.Duration) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// Aligned returns c with timers that Align has shortened. It is for loops that also run while the server is idle: waking
+// the process costs more than most of them do, and aligned timers share one wake-up. Do not use it for timeouts.
+func Aligned(c Clock) Clock { return aligned{c} }
+
+type aligned struct{ Clock }
+
+func (a aligned) After(d time.Duration) <-chan time.Time { return a.Clock.After(Align(a.Now(), d)) }
+
+// Align shortens a wait that begins at now so that it ends on a whole second, or on a multiple of d if d is shorter. A
+// positive d stays positive, and loses less than a second.
+func Align(now time.Time, d time.Duration) time.Duration {
+	end := now.Add(d)
+	return d - end.Sub(end.Truncate(min(d, time.Second)))
 }
 
 // Stamp is a hybrid logical clock value (Kulkarni et al., "Logical Physical

@@ -49,3 +49,15 @@ func TestStampsOnlyGrow(t *testing.T) {
 		t.Errorf("stamp %d is not past the one observed", s)
 	}
 }
+
+func TestAlign(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ now, d, want time.Duration }{
+		{0, 250 * ms, 250 * ms}, {260 * ms, 250 * ms, 240 * ms}, {999 * ms, time.Second, ms},
+		{300 * ms, time.Hour, time.Hour - 300*ms}, {-300 * ms, time.Second, 300 * ms}, {300 * ms, 0, 0},
+	} {
+		if got := Align(time.Unix(0, int64(c.now)), c.d); got != c.want {
+			t.Errorf("a wait of %v at %v takes %v, want %v", c.d, c.now, got, c.want)
+		}
+	}
+}

@@ -196,7 +196,7 @@ func (srv *Server) expireSessions() {
 		srv.o.Log.Warn("files that were removed while clients had them open stay until the next start", "err", err)
 	}
 	close(srv.restartGrace.done)
-	for clock.Sleep(srv.ctx, srv.o.Clock, LockLease/10) == nil {
+	for clock.Sleep(srv.ctx, clock.Aligned(srv.o.Clock), LockLease/10) == nil {
 		for _, s := range srv.allSessions() {
 			silent := s.silentFor()
 			switch {

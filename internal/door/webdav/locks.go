@@ -83,7 +83,7 @@ func newLockTable(o *Options) *lockTable {
 
 // expire removes the locks that have ended, until ctx does.
 func (t *lockTable) expire(ctx context.Context) {
-	for clock.Sleep(ctx, t.o.Clock, expireEvery) == nil {
+	for clock.Sleep(ctx, clock.Aligned(t.o.Clock), expireEvery) == nil {
 		_, _ = t.remove(ctx, func(*lock) bool { return false }) // a record that stays has expired, too
 	}
 }

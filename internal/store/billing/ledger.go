@@ -195,7 +195,7 @@ func (l *Ledger) Run(ctx context.Context) error {
 	if l.Shared != nil {
 		saved = l.clock.Now()
 	}
-	for seq := l.lastSeq(); clock.Sleep(ctx, l.clock, pollInterval) == nil; seq = l.lastSeq() {
+	for seq := l.lastSeq(); clock.Sleep(ctx, clock.Aligned(l.clock), pollInterval) == nil; seq = l.lastSeq() {
 		changed := l.lastSeq() != seq && (l.Shared == nil || l.Shared.DurableSeq() < l.lastSeq())
 		if now := l.clock.Now(); l.due(changed, now.Sub(saved).Abs()) {
 			_, saved = l.save(ctx), now // those who watch the metadata report why

@@ -53,7 +53,7 @@ func keepReserve(fs osfs.FS, dir Layout, lock io.Closer) *reserve {
 			case <-r.stop:
 				r.adjust() // for the next start
 				return
-			case <-clock.Real.After(reserveTick):
+			case <-clock.Aligned(clock.Real).After(reserveTick):
 				r.adjust()
 			}
 		}

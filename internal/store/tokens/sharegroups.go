@@ -47,7 +47,7 @@ func (s *Shares) FollowGroups(feeds GroupFeeds) func(context.Context) error {
 				all.Go(func() { _ = g.catchUp(ctx, volume) }) // the next round continues
 			}
 			all.Wait()
-			_ = clock.Sleep(ctx, clock.Real, groupInterval)
+			_ = clock.Sleep(ctx, clock.Aligned(clock.Real), groupInterval)
 		}
 		return nil
 	}

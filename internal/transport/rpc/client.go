@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -268,13 +269,11 @@ func (c *Client) handleFrame(f *frameHeader) error {
 
 // pingLoop keeps an idle connection from timing out.
 func (c *Client) pingLoop(every time.Duration) {
-	t := time.NewTicker(every)
-	defer t.Stop()
 	for {
 		select {
 		case <-c.done:
 			return
-		case <-t.C:
+		case <-clock.Aligned(clock.Real).After(every):
 		}
 		c.frames.keepAlive(kindPing)
 	}

@@ -12,7 +12,7 @@ import (
 const (
 	// IdleTimeout is how long a connection may receive nothing before it counts as lost. Clients ping more often.
 	IdleTimeout  = 10 * time.Second
-	pingInterval = IdleTimeout / 6
+	pingInterval = IdleTimeout / 5
 	// writeTimeout allows for a large frame on a slow network.
 	writeTimeout     = 30 * time.Second
 	handshakeTimeout = 10 * time.Second

@@ -172,7 +172,7 @@ func (t *Tally) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-t.kick:
-		case <-t.o.Clock.After(pollInterval):
+		case <-clock.Aligned(t.o.Clock).After(pollInterval):
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -17,10 +18,12 @@ import (
 // it changes: see pendingQueue.
 const (
 	queueTick       = 200 * time.Millisecond // minimum interval between scans
-	scanTimeDivisor = 20                     // scanning takes at most 1/scanTimeDivisor of the time
-	queueBackoff    = time.Second            // after the first failure
-	queueMaxBackoff = 5 * time.Minute        // between attempts
-	maxFresh        = 200_000                // new segments without their copies, at which writers block
+	idleQueueTick   = 500 * time.Millisecond // between scans, after idleScans in a row have found nothing
+	idleScans       = 10
+	scanTimeDivisor = 20              // scanning takes at most 1/scanTimeDivisor of the time
+	queueBackoff    = time.Second     // after the first failure
+	queueMaxBackoff = 5 * time.Minute // between attempts
+	maxFresh        = 200_000         // new segments without their copies, at which writers block
 )
 
 // Backlog summarizes the pending copies.
@@ -74,11 +77,17 @@ func (c *pendingCopier) runQueue(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	var tick <-chan time.Time
-	for scan := true; ctx.Err() == nil; {
+	for scan, empty := true, 0; ctx.Err() == nil; {
 		var err error
 		if begun := c.o.Clock.Now(); scan {
 			err = c.scanQueue(ctx, c.queueWidth(), &wg)
-			tick = c.o.Clock.After(max(queueTick, min(c.o.Clock.Now().Sub(begun)*scanTimeDivisor, queueBackoff)))
+			pause := max(queueTick, min(c.o.Clock.Now().Sub(begun)*scanTimeDivisor, queueBackoff))
+			if b := c.Backlog(); b.Segments+b.PendingPaths > 0 || c.packer.full.Load() || pause > queueTick {
+				empty = 0
+			} else if empty++; empty > idleScans {
+				pause = clock.Align(c.o.Clock.Now(), idleQueueTick)
+			}
+			tick = c.o.Clock.After(pause)
 		} else {
 			err = c.startDue(ctx, c.queueWidth(), &wg)
 		}

@@ -335,7 +335,7 @@ func (u *Upkeep) runSteps(ctx context.Context, steps []periodicStep) {
 	for i := range steps {
 		steps[i].last = u.o.Clock.Now()
 	}
-	for clock.Sleep(ctx, u.o.Clock, u.o.Tick) == nil {
+	for clock.Sleep(ctx, clock.Aligned(u.o.Clock), u.o.Tick) == nil {
 		for i := range steps {
 			u.runIfDue(ctx, &steps[i])
 		}

@@ -63,6 +63,7 @@ func openDatabase(s *store, prev *database) (*database, error) {
 	if po.DisableAutomaticCompactions {
 		d.throttle.maxL0Sublevels = math.MaxInt64 // nothing would ever lower it
 	}
+	po.Experimental.CompactionScheduler = newScheduler()
 	resolved := po.Clone()
 	resolved.EnsureDefaults()
 	d.scrubOptions = resolved.MakeReaderOptions()

@@ -19,7 +19,7 @@ func (s *store) runReclaim(ctx context.Context) {
 		doneSeq uint64    // its last batch at that time
 	)
 	for pause := reclaimEvery; ; {
-		if clock.Sleep(ctx, s.o.Clock, pause) != nil {
+		if clock.Sleep(ctx, clock.Aligned(s.o.Clock), pause) != nil {
 			return
 		}
 		pause = reclaimEvery

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -235,13 +236,11 @@ func (fs *files) stable(ctx context.Context, f *File) error {
 // tend closes files that nobody used for a while.
 func (fs *files) tend() {
 	defer close(fs.done)
-	t := time.NewTicker(idleTime / 2)
-	defer t.Stop()
 	for {
 		select {
 		case <-fs.stop:
 			return
-		case <-t.C:
+		case <-clock.Aligned(clock.Real).After(idleTime / 2):
 			fs.sweep(idleTime)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/nfs/fsal"
 )
@@ -17,7 +18,7 @@ func (t *Table) tend() {
 		case <-t.stop:
 			return
 		case <-t.wake:
-		case <-t.o.Clock.After(min(t.o.Lease/8, time.Second)):
+		case <-clock.Aligned(t.o.Clock).After(min(t.o.Lease/8, time.Second)):
 		}
 		t.mu.Lock()
 		now := t.o.Clock.Now()
