@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -89,7 +90,7 @@ func (lc *logCompactor) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-lc.wake:
-		case <-lc.node.opts.Clock.After(lc.node.opts.electionTimeout()):
+		case <-clock.Aligned(lc.node.opts.Clock).After(lc.node.opts.electionTimeout()):
 		}
 	}
 }

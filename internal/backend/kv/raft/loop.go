@@ -54,6 +54,9 @@ type loop struct {
 	laggard         NodeID                // a candidate with a shorter log, since a leader was last heard; 0: none
 	inDiskIO        atomic.Bool
 
+	nextTick <-chan time.Time
+	idle     idleState
+
 	timeouts       *timeouts
 	hint           strainHint // attached to outgoing messages
 	beatsSinceTick int        // heartbeats since Raft's last tick
@@ -122,7 +125,7 @@ func (l *loop) save(s logState, entries []*pb.Entry) error {
 
 // run processes the inbox and heartbeat ticks until ctx ends.
 func (l *loop) run(ctx context.Context) {
-	tick := l.node.opts.Clock.After(l.node.opts.Heartbeat)
+	l.tickSoon()
 	for err := l.runOnce(false); ; l.iterations.Add(1) {
 		if err != nil && !l.recoverFromFailure(ctx, err) {
 			return
@@ -132,8 +135,7 @@ func (l *loop) run(ctx context.Context) {
 			return
 		case <-l.node.inbox.wake:
 			err = l.runOnce(false)
-		case <-tick:
-			tick = l.node.opts.Clock.After(l.node.opts.Heartbeat)
+		case <-l.nextTick:
 			err = l.runOnce(true)
 		}
 	}
@@ -143,6 +145,7 @@ func (l *loop) run(ctx context.Context) {
 // backoff. The node sends nothing meanwhile. It returns false if ctx ends.
 func (l *loop) recoverFromFailure(ctx context.Context, cause error) bool {
 	defer l.beginDiskIO()()
+	l.tickSoon()
 	l.endTerm(cause)
 	l.publishStatus(cause)
 	l.node.opts.Log.Error("metadata: this node is out of the Raft group until its log is repaired", "dir", l.node.opts.Dir, "err", cause)
@@ -179,12 +182,17 @@ func (l *loop) recoverFromFailure(ctx context.Context, cause error) bool {
 func (l *loop) runOnce(tick bool) (err error) {
 	defer catchPanic(&err)
 	w := l.node.inbox.take()
+	if len(w.calls)+len(w.proposals) > 0 {
+		l.noteActivity()
+	}
+	l.idle.announced = false
 	for _, m := range w.messages {
 		l.receive(m)
 	}
-	if tick {
+	if tick = tick || l.idle.announced; tick { // the leader's heartbeats drive an idle follower
 		l.tick()
 		l.onHeartbeat()
+		l.scheduleTick()
 	}
 	for _, f := range w.calls {
 		f()
@@ -233,7 +241,8 @@ func (l *loop) tick() {
 }
 
 func (l *loop) receive(m *pb.Message) {
-	l.timeouts.recordHint(NodeID(m.GetFrom()), strainHint(m.GetVote()))
+	l.timeouts.recordHint(NodeID(m.GetFrom()), strainHint(m.GetVote()&^idleFlag))
+	l.noteMessage(m)
 	m.Vote = nil
 	l.noteLaggard(m)
 	if m.GetType() == pb.MsgSnap {
@@ -381,10 +390,11 @@ func (l *loop) send(messages []*pb.Message, now func(m *pb.Message) bool) (later
 		if l.ineligible && l.laggard == 0 && (m.GetType() == pb.MsgPreVote || m.GetType() == pb.MsgVote) {
 			continue
 		}
-		if l.hint != 0 {
-			m.Vote = new(uint64(l.hint))
+		if hint := uint64(l.hint) | l.idleFlagFor(m); hint != 0 {
+			m.Vote = &hint
 		}
 		if out, err := encodeMessage(m); err == nil { // cannot fail for a locally built message
+			out.Idle = l.idle.announced && len(m.GetContext()) == 0
 			l.node.opts.Transport.Send(out)
 		}
 	}

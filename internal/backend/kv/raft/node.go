@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -248,7 +249,7 @@ func (n *Node) AwaitApplied(ctx context.Context, seq kv.Seq) error {
 // AwaitLeadership blocks until this node leads, and returns the term's engine, which all callers share. Closing the engine ends the term.
 func (n *Node) AwaitLeadership(ctx context.Context) (*Leader, error) {
 	var leader *Leader
-	err := n.awaitCondition(ctx, "to lead", func() (bool, error) {
+	err := n.awaitChange(ctx, "to lead", func() <-chan time.Time { return nil }, func() (bool, error) {
 		leader = n.leader.Load()
 		return leader != nil && leader.term.failure() == nil, nil
 	})
@@ -257,6 +258,11 @@ func (n *Node) AwaitLeadership(ctx context.Context) (*Leader, error) {
 
 // awaitCondition calls done after every change and every heartbeat, until it returns true or an error.
 func (n *Node) awaitCondition(ctx context.Context, what string, done func() (bool, error)) error {
+	return n.awaitChange(ctx, what, func() <-chan time.Time { return n.opts.Clock.After(n.opts.Heartbeat) }, done)
+}
+
+// awaitChange is awaitCondition with the timers of poll in place of heartbeats.
+func (n *Node) awaitChange(ctx context.Context, what string, poll func() <-chan time.Time, done func() (bool, error)) error {
 	for {
 		changed := n.changed.Next()
 		if ok, err := done(); ok || err != nil {
@@ -264,7 +270,7 @@ func (n *Node) awaitCondition(ctx context.Context, what string, done func() (boo
 		}
 		select {
 		case <-changed:
-		case <-n.opts.Clock.After(n.opts.Heartbeat):
+		case <-poll():
 		case <-n.ctx.Done():
 			return fsapi.Errorf(fsapi.Closed, "kv: node %d is closed", n.opts.ID)
 		case <-ctx.Done():

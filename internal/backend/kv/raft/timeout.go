@@ -87,24 +87,31 @@ type timeouts struct {
 	o *Options
 
 	mu       sync.Mutex
-	lastWake time.Time           // of the watchdog; guarded by mu
+	wakeDue  time.Time           // when the watchdog should wake; guarded by mu
 	stalls   []stall             // oldest first; guarded by mu
 	deposals []time.Time         // of this node; guarded by mu
 	peers    map[NodeID]peerHint // non-zero hints only; guarded by mu
 }
 
 func newTimeouts(o *Options) *timeouts {
-	return &timeouts{o: o, lastWake: o.Clock.Now(), peers: map[NodeID]peerHint{}}
+	return &timeouts{o: o, wakeDue: o.Clock.Now().Add(o.Heartbeat), peers: map[NodeID]peerHint{}}
 }
 
-// recordWake records that the watchdog woke from a sleep of one heartbeat, and reports whether the process stalled.
-func (t *timeouts) recordWake() (late bool) {
+// recordWake records that the watchdog woke, and will again after next. It reports whether the process stalled.
+func (t *timeouts) recordWake(next time.Duration) (late bool) {
 	now := t.o.Clock.Now()
 	t.mu.Lock()
-	slept := now.Sub(t.lastWake)
-	t.lastWake = now
+	delay := now.Sub(t.wakeDue)
+	t.wakeDue = now.Add(next)
 	t.mu.Unlock()
-	return t.recordStall(slept - t.o.Heartbeat)
+	return t.recordStall(delay)
+}
+
+// stalled reports whether a stall is on record; strain forgets them after stallWindow.
+func (t *timeouts) stalled() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.stalls) > 0
 }
 
 // recordStall records a stall that just ended. It returns false if the stall is too short to matter.
@@ -124,7 +131,7 @@ func (t *timeouts) recordDeposal() (longest time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.deposals = append(t.deposals, now)
-	longest = now.Sub(t.lastWake) - t.o.Heartbeat // the watchdog may not have woken yet
+	longest = now.Sub(t.wakeDue) // the watchdog may not have woken yet
 	for _, s := range t.stalls {
 		if now.Sub(s.end).Abs() < maxStretch*t.o.electionTimeout() {
 			longest = max(longest, s.length)

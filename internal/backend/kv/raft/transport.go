@@ -34,6 +34,9 @@ type Message struct {
 	// Bulk marks entries and snapshots, which may be many megabytes. Send them on a separate connection, so that votes
 	// and heartbeats do not queue behind them.
 	Bulk bool
+	// Idle marks the heartbeat of an idle group, or its answer. No request waits for it, and other groups send theirs at
+	// the same moment, so it may wait briefly to share a packet with them.
+	Idle bool
 	Data []byte
 }
 

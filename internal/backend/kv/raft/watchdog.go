@@ -19,8 +19,11 @@ func (l *loop) runWatchdog(ctx context.Context) {
 	o := &l.node.opts
 	var iterations uint64
 	var stuck, onDisk, busy int // heartbeats without progress: all, and the punctual ones inside and outside disk I/O
-	for clock.Sleep(ctx, o.Clock, o.Heartbeat) == nil {
-		late := l.timeouts.recordWake()
+	for pause := o.Heartbeat; clock.Sleep(ctx, o.Clock, pause) == nil; {
+		if pause = o.Heartbeat; l.idle.on.Load() && stuck < 2 { // an idle loop may run just before one look and just after the next
+			pause = clock.Align(o.Clock.Now(), idleBeats*o.Heartbeat)
+		}
+		late := l.timeouts.recordWake(pause)
 		if now := l.iterations.Load(); now != iterations {
 			l.timeouts.recordStall(time.Duration(busy) * o.Heartbeat)
 			iterations, stuck, onDisk, busy = now, 0, 0, 0
