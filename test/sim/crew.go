@@ -67,8 +67,8 @@ func (c *crew) Workers() []blob.WorkerNode {
 // NodeOf implements blob.WorkerPool.
 func (c *crew) NodeOf(d drive.Info) string { return d.Node }
 
-// taskTrips is how many round trips a task costs the leader: for tickets, the task, the look at what was
-// written, and the end of the tickets.
+// taskTrips is how many round trips a task costs the leader: for grants, the task, the look at what was
+// written, and the end of the grants.
 const taskTrips = 4
 
 // Send implements blob.WorkerPool.
@@ -76,13 +76,13 @@ func (c *crew) Send(ctx context.Context, node string, e *blob.Task) (blob.TaskRe
 	time.Sleep(time.Duration(taskTrips * float64(c.disks.trip) * c.disks.calls))
 	h := c.nodes[node]
 	return h.worker.Run(ctx, e, blobtest.Keys{}, func(p *blob.Part) drive.Drive {
-		return seenFrom{c.disks.list[p.Ticket.Drive-1], h.card}
+		return seenFrom{c.disks.list[p.Grant.Drive-1], h.card}
 	})
 }
 
-// Ticket implements drive.TicketIssuer.
-func (d *disk) Ticket(context.Context, drive.BlobAccess) (drive.Ticket, func(bool), error) {
-	return drive.Ticket{Drive: d.Info().ID}, func(bool) {}, d.away()
+// Grant implements drive.GrantIssuer.
+func (d *disk) Grant(context.Context, drive.BlobAccess) (drive.Grant, func(bool), error) {
+	return drive.Grant{Drive: d.Info().ID}, func(bool) {}, d.away()
 }
 
 // seenFrom is a disk for another node than the home.

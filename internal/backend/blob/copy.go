@@ -227,7 +227,7 @@ func PartSize(size int64, c *fsapi.Placement, n int) int64 {
 // writeParts writes slots of a copy to drives. Shards are rebuilt from the copy's other shards if enough exist;
 // anything else is written from an in-memory image whose frames have all been verified (verified reads, D8). The result
 // has each part's outcome; an error means that no source was usable. The work is delegated to a node if possible,
-// except for replacements: no ticket allows a deletion.
+// except for replacements: no grant allows a deletion.
 func (pi *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) (writers []*partWriter, err error) {
 	a := &copyAttempt{pi: pi, seg: seg, targets: drives}
 	defer func() { a.end(ctx, writers, err) }()

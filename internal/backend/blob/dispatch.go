@@ -94,7 +94,7 @@ func (disp *dispatcher) delegate(ctx context.Context, seg *fsapi.Segment, plan f
 	switch {
 	case err == nil:
 		disp.succeeded.Add(1)
-	case ctx.Err() == nil && !errors.Is(err, fsapi.NotSupported): // a drive that issues no tickets is no failure
+	case ctx.Err() == nil && !errors.Is(err, fsapi.NotSupported): // a drive that issues no grants is no failure
 		disp.failed.Add(1)
 		disp.o.Log.Debug("a task failed; the leader does the work", "segment", seg.ID, "kind", d.Kind, "node", a.node, "err", err)
 	}
@@ -149,7 +149,7 @@ func (disp *dispatcher) backOffRoute(r nodeRoute, reason string) {
 	}
 }
 
-// runAssigned issues the task's tickets, sends it, and confirms the result.
+// runAssigned issues the task's grants, sends it, and confirms the result.
 func (disp *dispatcher) runAssigned(ctx context.Context, d *taskDraft, a *assignment) (err error) {
 	planned := slices.Concat(d.targets, a.sources)
 	release, err := disp.acquireLanes(ctx, planned)
@@ -157,7 +157,7 @@ func (disp *dispatcher) runAssigned(ctx context.Context, d *taskDraft, a *assign
 		return err
 	}
 	defer release()
-	parts, end, err := issueTickets(ctx, planned)
+	parts, end, err := issueGrants(ctx, planned)
 	defer func() { end(err == nil) }()
 	if err != nil {
 		return err
@@ -244,12 +244,12 @@ func forEachPart(planned []plannedPart, fn func(i int, s *plannedPart) error) er
 	return errors.Join(errs...)
 }
 
-// issueTickets gets a ticket for each part. The caller must call end, even after an error.
-func issueTickets(ctx context.Context, planned []plannedPart) (parts []Part, end func(used bool), err error) {
+// issueGrants gets a grant for each part. The caller must call end, even after an error.
+func issueGrants(ctx context.Context, planned []plannedPart) (parts []Part, end func(used bool), err error) {
 	parts, ends := make([]Part, len(planned)), make([]func(bool), len(planned))
 	err = forEachPart(planned, func(i int, s *plannedPart) (err error) {
 		parts[i] = Part{Shard: s.shard, Node: s.node, Drive: s.d.Info().Name}
-		parts[i].Ticket, ends[i], err = drive.IssueTicket(ctx, s.d, s.BlobAccess)
+		parts[i].Grant, ends[i], err = drive.IssueGrant(ctx, s.d, s.BlobAccess)
 		return err
 	})
 	return parts, func(used bool) {

@@ -10,7 +10,7 @@ import (
 )
 
 // In a cluster, the leader plans upkeep and the nodes move the bytes. To copy, rebuild or check parts of a segment, the
-// store picks sources and a node, gets a ticket (a capability for one blob) from each drive, and sends the node a Task.
+// store picks sources and a node, gets a grant (a capability for one blob) from each drive, and sends the node a Task.
 // The node's Worker runs the code that the store would run.
 //
 //   - Only success is trusted. After any failure the store does the work itself, so another node's report never marks a
@@ -19,11 +19,11 @@ import (
 //     preferably the node of the source or the target.
 //   - Shards have their own checksums. A node without keys rebuilds and checks only those on its own drives, which it
 //     could lose anyway.
-//   - Tickets never allow a deletion, and expire with the task and with the term (fencing, D7).
+//   - Grants never allow a deletion, and expire with the task and with the term (fencing, D7).
 
 // WorkerPool is the nodes that run tasks. Safe for concurrent use.
 type WorkerPool interface {
-	// Workers returns the reachable nodes whose drives issue tickets. It does no I/O.
+	// Workers returns the reachable nodes whose drives issue grants. It does no I/O.
 	Workers() []WorkerNode
 	// NodeOf returns the name of the node that serves a drive, or "".
 	NodeOf(d drive.Info) string
@@ -66,14 +66,14 @@ type PartSet struct {
 
 // Part is a replica or shard that a task reads or writes.
 type Part struct {
-	Shard  int          `json:"shard,omitempty"` // index, if the part is a shard
-	Node   string       `json:"node"`
-	Drive  string       `json:"drive"` // its name, for messages
-	Ticket drive.Ticket `json:"ticket"`
+	Shard int         `json:"shard,omitempty"` // index, if the part is a shard
+	Node  string      `json:"node"`
+	Drive string      `json:"drive"` // its name, for messages
+	Grant drive.Grant `json:"ticket"`
 }
 
 // Info returns the id and name of the part's drive.
-func (p *Part) Info() drive.Info { return drive.Info{ID: p.Ticket.Drive, Name: p.Drive} }
+func (p *Part) Info() drive.Info { return drive.Info{ID: p.Grant.Drive, Name: p.Drive} }
 
 // TaskReport is the outcome of a task.
 type TaskReport struct {
@@ -119,8 +119,8 @@ func (s *PartSet) validate(size int64) error {
 	}
 	seen := map[int]bool{}
 	for _, p := range s.Parts {
-		if p.Ticket.Drive == 0 || p.Shard < 0 || p.Shard >= max(s.K+s.M, 1) || s.K > 0 && seen[p.Shard] {
-			return fsapi.Errorf(fsapi.Invalid, "a task names shard %d of %d+%d on drive %v", p.Shard, s.K, s.M, p.Ticket.Drive)
+		if p.Grant.Drive == 0 || p.Shard < 0 || p.Shard >= max(s.K+s.M, 1) || s.K > 0 && seen[p.Shard] {
+			return fsapi.Errorf(fsapi.Invalid, "a task names shard %d of %d+%d on drive %v", p.Shard, s.K, s.M, p.Grant.Drive)
 		}
 		seen[p.Shard] = true
 	}
@@ -132,9 +132,9 @@ func (s *PartSet) asCopy() *fsapi.Placement {
 	c := &fsapi.Placement{K: s.K, M: s.M, Drives: make([]fsapi.DriveID, s.K+s.M)}
 	for _, p := range s.Parts {
 		if c.Sharded() {
-			c.Drives[p.Shard] = p.Ticket.Drive
+			c.Drives[p.Shard] = p.Grant.Drive
 		} else {
-			c.Drives = append(c.Drives, p.Ticket.Drive)
+			c.Drives = append(c.Drives, p.Grant.Drive)
 		}
 	}
 	return c

@@ -30,10 +30,10 @@ type crew struct {
 	cut     func(from, to string) bool
 	forge   func(node string) *blob.TaskReport // what a node answers without doing anything; nil: it works
 
-	mu      sync.Mutex
-	tickets map[drive.Ticket]drive.BlobAccess
-	issued  uint64
-	sent    []sentTask
+	mu     sync.Mutex
+	grants map[drive.Grant]drive.BlobAccess
+	issued uint64
+	sent   []sentTask
 }
 
 type sentTask struct {
@@ -47,7 +47,7 @@ func newCrew(t *testing.T, nodes int) *crew {
 	t.Helper()
 	never := func(string) bool { return false }
 	c := &crew{
-		t: t, keyless: never, old: never, tickets: map[drive.Ticket]drive.BlobAccess{},
+		t: t, keyless: never, old: never, grants: map[drive.Grant]drive.BlobAccess{},
 		cut: func(_, _ string) bool { return false }, forge: func(string) *blob.TaskReport { return nil },
 	}
 	c.rig = newRig(t, fsapi.CipherAES256GCM, 0, func(o *blob.Options) { o.WorkerPool = c })
@@ -63,8 +63,8 @@ func newCrew(t *testing.T, nodes int) *crew {
 	}
 	t.Cleanup(func() {
 		c.worker.Close()
-		if len(c.tickets) > 0 {
-			t.Errorf("tickets have outlived their tasks: %v", c.tickets)
+		if len(c.grants) > 0 {
+			t.Errorf("grants have outlived their tasks: %v", c.grants)
 		}
 	})
 	return c
@@ -86,21 +86,21 @@ func (d nodeDrive) Create(ctx context.Context, name string, size int64) (drive.W
 	return d.Drive.Create(ctx, name, size)
 }
 
-func (d nodeDrive) Ticket(_ context.Context, a drive.BlobAccess) (drive.Ticket, func(bool), error) {
+func (d nodeDrive) Grant(_ context.Context, a drive.BlobAccess) (drive.Grant, func(bool), error) {
 	c := d.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.issued++
-	t := drive.Ticket{Drive: d.Info().ID, Token: c.issued}
-	c.tickets[t] = a
+	t := drive.Grant{Drive: d.Info().ID, Token: c.issued}
+	c.grants[t] = a
 	return t, func(bool) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		delete(c.tickets, t)
+		delete(c.grants, t)
 	}, nil
 }
 
-// bearer is a drive as a node has it with a ticket.
+// bearer is a drive as a node has it with a grant.
 type bearer struct {
 	drive.Drive
 	may drive.BlobAccess
@@ -112,7 +112,7 @@ func (d bearer) check(name string, write bool) error {
 	case d.cut:
 		return fsapi.Errorf(fsapi.NoDevice, "the node does not answer")
 	case name != d.may.Name || write != d.may.Write:
-		return fsapi.Errorf(fsapi.Access, "no ticket for %s", name)
+		return fsapi.Errorf(fsapi.Access, "no grant for %s", name)
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ func (c *crew) Send(ctx context.Context, node string, sent *blob.Task) (blob.Tas
 	return c.worker.Run(ctx, &e, keys, func(p *blob.Part) drive.Drive {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return bearer{c.drives[p.Ticket.Drive-1], c.tickets[p.Ticket], c.cut(node, p.Node)}
+		return bearer{c.drives[p.Grant.Drive-1], c.grants[p.Grant], c.cut(node, p.Node)}
 	})
 }
 
@@ -366,7 +366,7 @@ func TestTargetsTakeTurns(t *testing.T) {
 // FuzzTask: no task makes a worker panic, or succeed with drives that hold nothing.
 func FuzzTask(f *testing.F) {
 	part := func(shard int) blob.Part {
-		return blob.Part{Shard: shard, Node: "n", Ticket: drive.Ticket{Drive: fsapi.DriveID(shard + 1), Token: 1}}
+		return blob.Part{Shard: shard, Node: "n", Grant: drive.Grant{Drive: fsapi.DriveID(shard + 1), Token: 1}}
 	}
 	shards := blob.PartSet{K: 2, M: 1, Parts: []blob.Part{part(0), part(1)}}
 	one := blob.PartSet{Parts: []blob.Part{part(0)}}
@@ -395,7 +395,7 @@ func FuzzTask(f *testing.F) {
 		if json.Unmarshal(text, &e) != nil || e.Segment.Size > 1<<20 {
 			return
 		}
-		r, _ := w.Run(t.Context(), &e, blobtest.Keys{}, func(p *blob.Part) drive.Drive { return blobtest.NewDrive(p.Ticket.Drive) })
+		r, _ := w.Run(t.Context(), &e, blobtest.Keys{}, func(p *blob.Part) drive.Drive { return blobtest.NewDrive(p.Grant.Drive) })
 		if r.Done {
 			t.Errorf("done: %s", text)
 		}

@@ -12,7 +12,7 @@ import (
 type plannedPart struct {
 	drive.BlobAccess
 	d     drive.Drive
-	node  string // "" if its drive issues no tickets now
+	node  string // "" if its drive issues no grants now
 	shard int
 }
 
@@ -60,13 +60,13 @@ func (p *taskPlanner) healthyParts(c *fsapi.Placement, wanted func(n int) bool) 
 
 func anyPart(int) bool { return true }
 
-func lacksTickets(s plannedPart) bool { return s.node == "" }
+func lacksGrants(s plannedPart) bool { return s.node == "" }
 
 func spinsDown(s plannedPart) bool { return s.d.Info().Spindown }
 
-// newDraft drafts a task that reads need of the sources. It returns nil if too few of their drives issue tickets.
+// newDraft drafts a task that reads need of the sources. It returns nil if too few of their drives issue grants.
 func (p *taskPlanner) newDraft(kind TaskKind, from *fsapi.Placement, sources []plannedPart, need int) *taskDraft {
-	if sources = slices.DeleteFunc(sources, lacksTickets); len(sources) < need {
+	if sources = slices.DeleteFunc(sources, lacksGrants); len(sources) < need {
 		return nil
 	}
 	if quick := slices.DeleteFunc(slices.Clone(sources), func(s plannedPart) bool { return slices.Contains(p.slow, s.d.Info().ID) }); len(quick) >= need {
@@ -85,7 +85,7 @@ func (p *taskPlanner) planWrite(c *fsapi.Placement, slots []int, drives []drive.
 		t.Write = true
 		targets = append(targets, t)
 	}
-	if len(targets) == 0 || slices.ContainsFunc(targets, lacksTickets) {
+	if len(targets) == 0 || slices.ContainsFunc(targets, lacksGrants) {
 		return nil
 	}
 	d := p.planRebuild(c, slots)

@@ -16,7 +16,7 @@ import (
 )
 
 // Worker runs the leader's upkeep tasks on a node. It has no metadata, and reaches drives only through each task's
-// tickets. It reports success only if all was verified and is durable. Safe for concurrent use.
+// grants. It reports success only if all was verified and is durable. Safe for concurrent use.
 type Worker struct {
 	template partIO // lacks keys and drives, which each task supplies
 	budget   int64
@@ -110,7 +110,7 @@ func newTaskDrives(e *Task, open func(p *Part) drive.Drive) *taskDrives {
 	all := &taskDrives{sources: map[fsapi.DriveID]drive.Drive{}}
 	for i := range e.From.Parts {
 		p := &e.From.Parts[i]
-		all.sources[p.Ticket.Drive] = taskDrive{open(p), all, p.Node}
+		all.sources[p.Grant.Drive] = taskDrive{open(p), all, p.Node}
 	}
 	for i := range e.To.Parts {
 		p := &e.To.Parts[i]

@@ -20,13 +20,12 @@ import (
 // nodeDrives are the drives of all nodes as this one reaches them: those that the leader has named for a read or a flush.
 // Safe for concurrent use.
 type nodeDrives struct {
-	x *directIO
+	x     *directIO
+	links nodeLinks
 
 	mu     sync.Mutex
 	known  map[fsapi.DriveID]*knownDrive      // guarded by mu
 	writes map[fsapi.DriveID]*watch.Latencies // guarded by mu
-	links  map[member.NodeID]nodeLink         // guarded by mu
-	closed bool                               // guarded by mu
 }
 
 // knownDrive is a drive that may be read. It looks up its node's link for each read, since links are replaced.
@@ -46,7 +45,7 @@ const (
 
 func newKnownDrive(ds *nodeDrives, at vfs.DriveLocation) *knownDrive {
 	info := drive.Info{ID: at.ID, Node: nodeLabel(member.NodeID(at.Node)), Spindown: at.Spindown}
-	k := &knownDrive{Drive: remote.DirectReader(nil, info), ds: ds, at: at}
+	k := &knownDrive{Drive: remote.Direct(nil, info, drive.Grant{}), ds: ds, at: at}
 	o := watch.Options{MaxFailures: 1, CoolDown: directCoolDown, MaxCoolDown: directCoolDown, ReadWhileSuspect: true}
 	if !at.Spindown {
 		o.ReadTimeout = directReadTimeout
@@ -61,11 +60,7 @@ func (k *knownDrive) open() (drive.Drive, error) {
 	if node == k.ds.x.member.NodeID {
 		return k.ds.x.lender.ReadOnlyDrive(k.at.ID)
 	}
-	link, err := k.ds.link(node)
-	if err != nil {
-		return nil, err
-	}
-	return remote.DirectReader(link, k.Info()), nil
+	return k.ds.remote(node, k.Info(), drive.Grant{})
 }
 
 // ReadAt implements drive.Drive.
@@ -79,16 +74,13 @@ func (k *knownDrive) ReadAt(ctx context.Context, name string, off int64, p []byt
 	return d.ReadAt(ctx, name, off, p)
 }
 
-// nodeLink leads to the peer.DirectService of a node.
-type nodeLink struct {
-	*member.Link
-	key string
-}
-
 var _ blob.Drives = (*nodeDrives)(nil)
 
 func newNodeDrives(x *directIO) *nodeDrives {
-	return &nodeDrives{x: x, known: map[fsapi.DriveID]*knownDrive{}, writes: map[fsapi.DriveID]*watch.Latencies{}, links: map[member.NodeID]nodeLink{}}
+	return &nodeDrives{
+		x: x, links: nodeLinks{self: x.member, service: peer.DirectService},
+		known: map[fsapi.DriveID]*knownDrive{}, writes: map[fsapi.DriveID]*watch.Latencies{},
+	}
 }
 
 // nodeLabel is drive.Info.Node of the drives that are read.
@@ -153,13 +145,9 @@ func (ds *nodeDrives) pending(id fsapi.DriveID) int64 {
 // target returns a drive that a flush may write to.
 func (ds *nodeDrives) target(d *peer.FlushDrive) (drive.Drive, error) {
 	if d.Node == ds.x.member.NodeID {
-		return ds.x.lender.DriveForPermit(d.Permit)
+		return ds.x.lender.GrantedDrive(d.Info, d.Grant), nil
 	}
-	link, err := ds.link(d.Node)
-	if err != nil {
-		return nil, err
-	}
-	return remote.DirectWriter(link, d.Info, d.Permit), nil
+	return ds.remote(d.Node, d.Info, d.Grant)
 }
 
 // writeLatencies returns what earlier flushes have learned about a drive.
@@ -172,34 +160,59 @@ func (ds *nodeDrives) writeLatencies(id fsapi.DriveID) *watch.Latencies {
 	return ds.writes[id]
 }
 
-// link returns the link to a member: fsapi.NoDevice.
-func (ds *nodeDrives) link(n member.NodeID) (*member.Link, error) {
+// remote returns a drive of another member, or fsapi.NoDevice if the member is unknown.
+func (ds *nodeDrives) remote(n member.NodeID, info drive.Info, g drive.Grant) (drive.Drive, error) {
 	m := ds.x.roster.member(n)
-	ds.mu.Lock()
-	defer ds.mu.Unlock()
-	if m.NodeID == 0 || ds.closed {
+	if m.NodeID == 0 {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node does not know where node %d is", n)
 	}
-	l, ok := ds.links[n]
-	if ok && l.key == m.KeyFingerprint {
-		return l.Link, nil
-	}
-	if ok {
-		go l.Close()
-	}
-	l = nodeLink{key: m.KeyFingerprint, Link: member.NewLink(member.LinkOptions{
-		Identity: ds.x.member.Identity, Service: peer.DirectService, KeyFingerprint: m.KeyFingerprint,
-		Target: func() ([]string, member.NodeID) { return []string{ds.x.roster.member(n).Address}, n },
-	})}
-	ds.links[n] = l
-	return l.Link, nil
+	return remote.Direct(ds.links.get(peer.TaskNode{Number: n, Address: m.Address, Key: m.KeyFingerprint}), info, g), nil
 }
 
-func (ds *nodeDrives) close() {
-	ds.mu.Lock()
-	defer ds.mu.Unlock()
-	ds.closed = true
-	for _, l := range ds.links {
+func (ds *nodeDrives) close() { ds.links.close() }
+
+// nodeLinks are the links to one service of other nodes. Safe for concurrent use.
+type nodeLinks struct {
+	self    *member.Membership
+	service string
+
+	mu     sync.Mutex
+	all    map[member.NodeID]nodeLink // guarded by mu
+	closed bool                       // guarded by mu
+}
+
+type nodeLink struct {
+	*member.Link
+	to peer.TaskNode
+}
+
+// get returns the link to a node. It replaces a link to another address or key.
+func (ls *nodeLinks) get(to peer.TaskNode) *member.Link {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	switch old, ok := ls.all[to.Number]; {
+	case ok && old.to == to:
+		return old.Link
+	case ok:
+		go old.Close()
+	case ls.all == nil:
+		ls.all = map[member.NodeID]nodeLink{}
+	}
+	l := member.NewLink(member.LinkOptions{
+		Identity: ls.self.Identity, Service: ls.service, KeyFingerprint: to.Key,
+		Target: func() ([]string, member.NodeID) { return []string{to.Address}, to.Number },
+	})
+	if ls.all[to.Number] = (nodeLink{l, to}); ls.closed {
+		l.Close()
+	}
+	return l
+}
+
+func (ls *nodeLinks) close() {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ls.closed = true
+	for _, l := range ls.all {
 		l.Close()
 	}
 }

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"slices"
-	"sync"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -22,15 +21,7 @@ type tasks struct {
 	lender *remote.Server
 	direct *directIO // has the keys
 	worker *blob.Worker
-
-	mu    sync.Mutex
-	links map[member.NodeID]ticketLink // guarded by mu
-}
-
-// ticketLink leads to the peer.TicketService of a node.
-type ticketLink struct {
-	*member.Link
-	to peer.TaskNode
+	links  nodeLinks
 }
 
 // newTasks gives tasks a sixth of the memory limit, and room for two segments at least.
@@ -39,12 +30,12 @@ func newTasks(l *Agent) (*tasks, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &tasks{member: l.member, lender: l.lender, direct: l.direct, worker: w, links: map[member.NodeID]ticketLink{}}, nil
+	return &tasks{member: l.member, lender: l.lender, direct: l.direct, worker: w, links: nodeLinks{self: l.member, service: peer.GrantService}}, nil
 }
 
-// service is where other nodes redeem tickets for this node's drives.
+// service is where other nodes redeem grants for this node's drives.
 func (t *tasks) service() member.Service {
-	return member.Service{Name: peer.TicketService, AllowedCallers: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return t.lender.TicketHandler(), nil }}
+	return member.Service{Name: peer.GrantService, AllowedCallers: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return t.lender.GrantHandler(), nil }}
 }
 
 // answer answers peer.OpTask.
@@ -74,33 +65,12 @@ func (t *tasks) answer(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 // drive is that of a part, as it is reached from here.
 func (t *tasks) drive(p *blob.Part, on peer.TaskNode) drive.Drive {
 	if on.Number == t.member.NodeID {
-		return t.lender.DriveForTicket(p.Info(), p.Ticket)
+		return t.lender.GrantedDrive(p.Info(), p.Grant)
 	}
-	return remote.Redeem(t.link(on), p.Info(), p.Ticket)
-}
-
-func (t *tasks) link(to peer.TaskNode) *member.Link {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	l, ok := t.links[to.Number]
-	if ok && l.to == to {
-		return l.Link
-	}
-	if ok {
-		go l.Close()
-	}
-	l = ticketLink{to: to, Link: member.NewLink(member.LinkOptions{
-		Identity: t.member.Identity, Service: peer.TicketService, KeyFingerprint: to.Key, Target: func() ([]string, member.NodeID) { return []string{to.Address}, to.Number },
-	})}
-	t.links[to.Number] = l
-	return l.Link
+	return remote.Redeem(t.links.get(on), p.Info(), p.Grant)
 }
 
 func (t *tasks) close() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, l := range t.links {
-		l.Close()
-	}
+	t.links.close()
 	return t.worker.Close()
 }

@@ -60,11 +60,11 @@ func (s *Staging) flushOnce(ctx context.Context, p *Peer, q peer.FlushRequest, s
 		if on == nil {
 			return nil, fsapi.Errorf(fsapi.NotSupported, "only the leader writes to drive %s", d.Info().Name)
 		}
-		permit, err := s.permit(ctx, on, d.Info().ID)
+		grant, err := s.grant(ctx, on, d.Info().ID)
 		if err != nil {
 			return nil, err
 		}
-		q.Drives, targets = append(q.Drives, peer.FlushDrive{Permit: permit, Info: d.Info(), Node: on.Number}), append(targets, on)
+		q.Drives, targets = append(q.Drives, peer.FlushDrive{Grant: grant, Info: d.Info(), Node: on.Number}), append(targets, on)
 	}
 	reply, err := callFlush(ctx, p, &q, size, targets)
 	if err == nil && len(reply.Stalled) > 0 {
@@ -79,7 +79,7 @@ func (s *Staging) flushOnce(ctx context.Context, p *Peer, q peer.FlushRequest, s
 		err = s.blob().ValidateOffload(&e, &st)
 	}
 	if err != nil || slices.ContainsFunc(st.Segments, func(g fsapi.Segment) bool { return g.Copies[0].Count() < len(e.Drives) }) {
-		s.forgetPermits(q.Drives)
+		s.forgetGrants(q.Drives)
 	}
 	if err == nil {
 		err = s.blob().ValidateDuplicates(ctx, q.Volume, q.Class, &st)
@@ -113,43 +113,39 @@ func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, t
 	return peer.CallOver[peer.FlushReply](ctx, connect, peer.OpStagedFlush, q)
 }
 
-// heldPermit is a permit that serves many flushes.
-type heldPermit struct {
-	remote.Permit
+// cachedGrant is a grant that serves many flushes.
+type cachedGrant struct {
+	drive.Grant
+	started int64 // peer.NodeStatus.Started of the process that issued it
 	from    *Peer
-	started int64 // peer.NodeStatus.Started of the process that gave it
 	term    remote.Term
 	at      time.Time
 }
 
-// permitUse is for how long a permit is passed on. The rest of its time is for the flushes.
-const permitUse = 5 * time.Minute
-
-// permit returns a permit for a drive of a node.
-func (s *Staging) permit(ctx context.Context, on *Peer, id fsapi.DriveID) (permit remote.Permit, err error) {
+// grant returns a grant for a drive of a node. At least half of its lifetime is left for the flush.
+func (s *Staging) grant(ctx context.Context, on *Peer, id fsapi.DriveID) (_ drive.Grant, err error) {
 	_, status, _, _ := on.Status()
 	term := s.nodes().Term()
 	s.mu.Lock()
-	p := s.permits[id]
+	g := s.grants[id]
 	s.mu.Unlock()
-	if p.from == on && p.started == status.Started && p.term == term && time.Since(p.at) < permitUse {
-		return p.Permit, nil
+	if g.from == on && g.started == status.Started && g.term == term && time.Since(g.at) < remote.GrantTTL/2 {
+		return g.Grant, nil
 	}
-	p = heldPermit{from: on, started: status.Started, term: term, at: time.Now()}
-	if p.Permit, err = remote.NewPermit(ctx, peerConn{on}, id, term); err != nil {
-		return permit, err
+	g = cachedGrant{from: on, started: status.Started, term: term, at: time.Now()}
+	if g.Grant, err = remote.GrantAnyName(ctx, peerConn{on}, id, term); err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.grants[id] = g
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.permits[id] = p
-	return p.Permit, nil
+	return g.Grant, err
 }
 
-// forgetPermits drops permits that may be why a flush failed.
-func (s *Staging) forgetPermits(drives []peer.FlushDrive) {
+// forgetGrants drops grants that may be why a flush failed.
+func (s *Staging) forgetGrants(drives []peer.FlushDrive) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range drives {
-		delete(s.permits, drives[i].Info.ID)
+		delete(s.grants, drives[i].Info.ID)
 	}
 }

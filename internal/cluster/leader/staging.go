@@ -20,14 +20,14 @@ type Staging struct {
 	blob  func() *blob.Store
 
 	mu       sync.Mutex
-	released map[member.NodeID][]uint64   // IDs that each node has yet to be told of; an entry has a goroutine; guarded by mu
-	permits  map[fsapi.DriveID]heldPermit // guarded by mu
+	released map[member.NodeID][]uint64    // IDs that each node has yet to be told of; an entry has a goroutine; guarded by mu
+	grants   map[fsapi.DriveID]cachedGrant // guarded by mu
 }
 
 // NewStaging returns a Staging. It is needed before the nodes and the blob store are open, so it takes them
 // as functions.
 func NewStaging(nodes func() *Nodes, blobs func() *blob.Store) *Staging {
-	return &Staging{nodes: nodes, blob: blobs, released: map[member.NodeID][]uint64{}, permits: map[fsapi.DriveID]heldPermit{}}
+	return &Staging{nodes: nodes, blob: blobs, released: map[member.NodeID][]uint64{}, grants: map[fsapi.DriveID]cachedGrant{}}
 }
 
 var _ session.StagingBuffers = (*Staging)(nil)

@@ -3,7 +3,6 @@ package peer
 import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -52,7 +51,7 @@ type StagedPiece struct {
 
 // FlushDrive is a drive that a node may write to during a flush.
 type FlushDrive struct {
-	Permit remote.Permit `json:"permit"`
-	Info   drive.Info    `json:"info"`
-	Node   member.NodeID `json:"node"`
+	Grant drive.Grant   `json:"permit"`
+	Info  drive.Info    `json:"info"`
+	Node  member.NodeID `json:"node"`
 }

@@ -5,9 +5,9 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 )
 
-// TicketService is for all nodes: it reads and writes the blobs for which the leader has issued tickets. It has
+// GrantService is for all nodes: it reads and writes the blobs for which the leader has issued grants. It has
 // connections of its own, so that clients do not wait behind upkeep.
-const TicketService = "tickets"
+const GrantService = "tickets"
 
 // OpTask is a call of DriveService: a TaskRequest, answered with blob.TaskReport.
 const OpTask = 140

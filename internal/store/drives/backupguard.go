@@ -28,7 +28,7 @@ var (
 	_ drive.BatchDeleter = backupGuard{}
 	_ drive.Streamer     = backupGuard{}
 	_ drive.OwnerChecker = backupGuard{}
-	_ drive.TicketIssuer = backupGuard{}
+	_ drive.GrantIssuer = backupGuard{}
 )
 
 // Unwrap returns the wrapped drive.
@@ -44,9 +44,9 @@ func (d backupGuard) Create(ctx context.Context, name string, size int64) (drive
 	return d.Drive.Create(ctx, name, size)
 }
 
-// Ticket implements drive.TicketIssuer. Tickets are for segments, never for backups.
-func (d backupGuard) Ticket(ctx context.Context, a drive.BlobAccess) (drive.Ticket, func(used bool), error) {
-	return drive.IssueTicket(ctx, d.Drive, a)
+// Grant implements drive.GrantIssuer. Grants are for segments, never for backups.
+func (d backupGuard) Grant(ctx context.Context, a drive.BlobAccess) (drive.Grant, func(used bool), error) {
+	return drive.IssueGrant(ctx, d.Drive, a)
 }
 
 // CheckOwner implements drive.OwnerChecker.

@@ -61,7 +61,7 @@ func New(d drive.Drive, o Options) *Drive {
 		o.Line = NewLine(clock.Real, o.BackgroundShare)
 		o.Line.Set(units.Rates{Read: units.Rate(o.Read), Write: units.Rate(o.Write)}, units.Timetable{})
 	}
-	l := &Drive{Drive: d, line: o.Line, fewCalls: o.Calls > 0 && o.Calls < ticketCalls}
+	l := &Drive{Drive: d, line: o.Line, fewCalls: o.Calls > 0 && o.Calls < grantCalls}
 	if !o.Paced {
 		l.read, l.write = o.Line.Read, o.Line.Write
 	}
@@ -170,18 +170,18 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	return d.Drive.Replace(ctx, name, data)
 }
 
-// ticketCalls is how many calls at once a drive must bear to issue tickets: their bearers make about half as many.
-const ticketCalls = 64
+// grantCalls is how many calls at once a drive must bear to issue grants: their bearers make about half as many.
+const grantCalls = 64
 
-var _ drive.TicketIssuer = (*Drive)(nil)
+var _ drive.GrantIssuer = (*Drive)(nil)
 
-// Ticket implements drive.TicketIssuer. What is done with a ticket is not seen here, so a drive with a rate, or with few
+// Grant implements drive.GrantIssuer. What is done with a grant is not seen here, so a drive with a rate, or with few
 // calls, issues none.
-func (d *Drive) Ticket(ctx context.Context, a drive.BlobAccess) (drive.Ticket, func(used bool), error) {
+func (d *Drive) Grant(ctx context.Context, a drive.BlobAccess) (drive.Grant, func(used bool), error) {
 	if d.fewCalls || d.line.limited() {
-		return drive.Ticket{}, nil, fsapi.Errorf(fsapi.NotSupported, "drive %s is limited, and issues no tickets", d.Info().Label())
+		return drive.Grant{}, nil, fsapi.Errorf(fsapi.NotSupported, "drive %s is limited, and issues no grants", d.Info().Label())
 	}
-	return drive.IssueTicket(ctx, d.Drive, a)
+	return drive.IssueGrant(ctx, d.Drive, a)
 }
 
 // writer is limited too.

@@ -12,11 +12,13 @@
 // Like every drive, a remote drive also belongs to a store: see package identity. The leader reads the owner record and
 // decides; the server replaces the record only if it is unchanged.
 //
-// A Permit lets another node create blobs on a drive during the leader's term. Nodes that serve clients also read
-// without the leader: see Server.DirectHandler.
+// # Grants
 //
-// For upkeep, in which nodes without keys take part, the leader issues tickets (drive.Ticket). Each lets its bearer
-// read or create one blob, until the leader revokes it, disconnects or loses its term.
+// A grant (drive.Grant) lets another node read or create blobs on one drive during the leader's term. It never allows
+// deleting or replacing one. A grant for upkeep names its blob, so nodes without keys may bear it, and lasts until the
+// leader revokes it or disconnects. A grant for offloaded flushes names none, and expires.
+//
+// Nodes that have the keys also read without a grant: see Server.DirectHandler.
 //
 // # Calls
 //

@@ -23,6 +23,12 @@ var _ rpc.Handler = (*leaderConn)(nil)
 // Notice implements rpc.Handler.
 func (lc *leaderConn) Notice(uint16, []byte) {}
 
+// Close aborts the connection's writers and revokes its grants.
+func (lc *leaderConn) Close() error {
+	lc.server.revoke(func(_ drive.Grant, g *grant) bool { return g.issuer == lc })
+	return lc.writerTable.Close()
+}
+
 // operation is a call on an open drive. A fenced operation requires the current term.
 type operation struct {
 	fenced bool
@@ -31,11 +37,11 @@ type operation struct {
 
 // operations are the calls of open drives.
 var operations = map[uint16]operation{
-	opCreate:             {true, (*leaderConn).create},
+	opCreate:             {true, (*leaderConn).write},
 	opWrite:              {false, (*leaderConn).write}, // invisible until the commit, which is fenced
-	opCommit:             {true, (*leaderConn).commit},
-	opPut:                {true, (*leaderConn).put},
-	opAbort:              {false, (*leaderConn).abort},
+	opCommit:             {true, (*leaderConn).write},
+	opPut:                {true, (*leaderConn).write},
+	opAbort:              {false, (*leaderConn).write},
 	opRead:               {false, (*leaderConn).read},
 	opStat:               {false, (*leaderConn).stat},
 	opListBlobs:          {false, (*leaderConn).listBlobs},
@@ -45,10 +51,6 @@ var operations = map[uint16]operation{
 	opCheckOwner:         {true, (*leaderConn).checkOwner},
 	opCheckRecords:       {true, (*leaderConn).checkRecords},
 	opAcknowledgeUnclean: {true, (*leaderConn).acknowledgeUnclean},
-
-	opReadTicket:  {true, (*leaderConn).issueTicket},
-	opWriteTicket: {true, (*leaderConn).issueTicket},
-	opEndTicket:   {false, (*leaderConn).endTicket},
 }
 
 // Call implements rpc.Handler.
@@ -82,9 +84,12 @@ func (lc *leaderConn) dispatch(ctx context.Context, q *request, c *rpc.Call) (*r
 		return &response{Owner: owner, Idle: d.idleTime()}, nil, err
 	case opHighestTerm:
 		return &response{Term: d.fence.highestTerm()}, nil, nil
-	case opIssuePermit:
-		a, err := lc.server.issuePermit(d, q)
+	case opGrantRead, opGrantCreate, opGrantAnyName:
+		a, err := lc.issueGrant(d, q, c.Op)
 		return a, nil, err
+	case opRevoke:
+		lc.server.revoke(func(id drive.Grant, _ *grant) bool { return id == drive.Grant{Drive: q.Drive, Token: q.Grant} })
+		return nil, nil, nil
 	case opAttach:
 		a, err := lc.server.attach(d, offer, q)
 		return a, nil, err
@@ -132,26 +137,9 @@ func (lc *leaderConn) inspect(ctx context.Context, o Offer, q *request, c *rpc.C
 	return operations[c.Op].run(lc, ctx, d, q, c)
 }
 
-func (lc *leaderConn) create(ctx context.Context, d *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
-	w, err := d.Create(context.WithoutCancel(ctx), q.Name, q.Size) // the writer outlives the call
-	if err != nil {
-		return nil, nil, err
-	}
-	a, err := lc.add(w)
+func (lc *leaderConn) write(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
+	a, err := lc.serveWrite(ctx, d, q, c)
 	return a, nil, err
-}
-
-func (lc *leaderConn) write(_ context.Context, _ *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
-	return nil, nil, lc.writerTable.write(q, c.Data)
-}
-
-func (lc *leaderConn) commit(ctx context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
-	return nil, nil, lc.writerTable.commit(ctx, q)
-}
-
-func (lc *leaderConn) abort(_ context.Context, _ *dir.Drive, q *request, _ *rpc.Call) (*response, []byte, error) {
-	lc.writerTable.abort(q)
-	return nil, nil, nil
 }
 
 func (lc *leaderConn) read(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {

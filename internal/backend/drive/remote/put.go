@@ -2,21 +2,20 @@ package remote
 
 import (
 	"context"
-	"errors"
 
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// putWriter is the leader's writer under drive.LateErrors. It sends a blob of up to maxPutBytes in one call, and
-// becomes an ordinary writer for a larger one.
+// maxPutBytes is the largest blob that is sent in one call. Each further call would queue behind other uploads.
+const maxPutBytes = 2 << 20
+
+// putWriter sends a blob of up to maxPutBytes in one call, and becomes an ordinary writer for a larger one.
 type putWriter struct {
-	ctx      context.Context // of Create
-	d        *Drive
-	name     string
-	size     int64
+	open func() (drive.Writer, error) // creates the ordinary writer
+	// put makes the one call. With retry, the ordinary writer may still succeed.
+	put func(ctx context.Context, data []byte) (retry bool, err error)
+
 	buffered []byte
 	created  drive.Writer // nil until the blob has outgrown the buffer
 	done     bool
@@ -42,7 +41,7 @@ func (w *putWriter) create() (err error) {
 	if w.created != nil {
 		return nil
 	}
-	if w.created, err = w.d.createNow(w.ctx, w.name, w.size); err == nil {
+	if w.created, err = w.open(); err == nil {
 		_, err = w.created.Write(w.buffered)
 	}
 	if w.buffered = nil; err != nil {
@@ -54,13 +53,9 @@ func (w *putWriter) create() (err error) {
 // Commit implements drive.Writer.
 func (w *putWriter) Commit(ctx context.Context) error {
 	if w.created == nil && !w.done {
-		err := w.put(ctx)
-		if !errors.Is(err, fsapi.BadHandle) && !errors.Is(err, rpc.ErrBroken) { // from which createNow recovers
+		if retry, err := w.put(ctx, w.buffered); !retry {
 			w.Abort()
-			if err != nil {
-				return w.d.callError(mapUnreachable(err), "commit", w.name)
-			}
-			return nil
+			return err
 		}
 	}
 	if err := w.create(); err != nil {
@@ -69,33 +64,9 @@ func (w *putWriter) Commit(ctx context.Context) error {
 	return w.created.Commit(ctx)
 }
 
-func (w *putWriter) put(ctx context.Context) (err error) {
-	call := &writer{d: w.d, name: w.name, class: classOf(w.ctx)}
-	if call.handle, err = w.d.currentHandle(ctx); err != nil {
-		return err
-	}
-	if call.client, err = w.d.o.Node.Bulk(ctx); err != nil {
-		return err
-	}
-	_, err = call.call(ctx, opPut, request{}, w.buffered)
-	return err
-}
-
 // Abort implements drive.Writer.
 func (w *putWriter) Abort() {
 	if w.done, w.buffered = true, nil; w.created != nil {
 		w.created.Abort()
 	}
-}
-
-func (lc *leaderConn) put(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
-	w, err := d.Create(ctx, q.Name, int64(len(c.Data)))
-	if err != nil {
-		return nil, nil, err
-	}
-	defer w.Abort()
-	if _, err := w.Write(c.Data); err != nil {
-		return nil, nil, err
-	}
-	return nil, nil, w.Commit(ctx)
 }

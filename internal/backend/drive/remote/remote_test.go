@@ -249,23 +249,22 @@ type third struct {
 func (o third) Control(context.Context) (*rpc.Client, error) { return o.c, nil }
 func (o third) Bulk(context.Context) (*rpc.Client, error)    { return o.c, nil }
 
-// TestPermits: another machine writes what the home permits, here and from afar, and nothing once there is a new home.
-func TestPermits(t *testing.T) {
+// TestGrantForAnyName: another machine writes what the home permits, here and from afar, and nothing once there is a new home.
+func TestGrantForAnyName(t *testing.T) {
 	ctx, m := t.Context(), newMachine(t)
 	term := remote.Term{Number: 3, Leader: "a"}
 	d := home{term: term}.mustOpen(m)
 	c, err := m.talk(ctx, m.lender.DirectHandler(func() error { return nil }))
 	must(t, err)
 	defer c.Close()
-	p, err := remote.NewPermit(ctx, m, testID, term)
+	p, err := remote.GrantAnyName(ctx, m, testID, term)
 	must(t, err)
-	near, err := m.lender.DriveForPermit(p)
-	must(t, err)
-	far := remote.DirectWriter(third{m, c}, d.Info(), p)
-	if _, err := m.lender.DriveForPermit(remote.Permit{Drive: testID, Token: p.Token + 2}); !errors.Is(err, fsapi.Access) {
+	near := m.lender.GrantedDrive(d.Info(), p)
+	far := remote.Direct(third{m, c}, d.Info(), p)
+	if _, err := m.lender.GrantedDrive(d.Info(), drive.Grant{Drive: testID, Token: p.Token + 2}).Create(ctx, "x", 0); !errors.Is(err, fsapi.Access) {
 		t.Errorf("a number that the home did not give: %v", err)
 	}
-	if err := drivetest.Put(ctx, remote.DirectWriter(third{m, c}, d.Info(), remote.Permit{Drive: testID, Token: 1}), "x", nil, 0, 1); !errors.Is(err, fsapi.Access) {
+	if err := drivetest.Put(ctx, remote.Direct(third{m, c}, d.Info(), drive.Grant{Drive: testID, Token: 1}), "x", nil, 0, 1); !errors.Is(err, fsapi.Access) {
 		t.Errorf("the same from afar: %v", err)
 	}
 
@@ -281,7 +280,7 @@ func TestPermits(t *testing.T) {
 		late[name], err = d.Create(ctx, name+"-late", 0)
 		must(t, err)
 	}
-	p2, err := remote.NewPermit(ctx, m, testID, term)
+	p2, err := remote.GrantAnyName(ctx, m, testID, term)
 	must(t, err)
 	next := home{term: remote.Term{Number: 4, Leader: "next"}}.mustOpen(m)
 	for name, w := range late {
@@ -289,11 +288,11 @@ func TestPermits(t *testing.T) {
 			t.Errorf("%s: written as an old home permitted", name)
 		}
 	}
-	if old, err := m.lender.DriveForPermit(p2); err == nil && drivetest.Put(ctx, old, "old", nil, 0, 1) == nil {
+	if old := m.lender.GrantedDrive(d.Info(), p2); drivetest.Put(ctx, old, "old", nil, 0, 1) == nil {
 		t.Error("begun as an old home permitted")
 	}
-	if _, err := remote.NewPermit(ctx, m, testID, term); !errors.Is(err, fsapi.Fenced) {
-		t.Errorf("a permit of an old home: %v", err)
+	if _, err := remote.GrantAnyName(ctx, m, testID, term); !errors.Is(err, fsapi.Fenced) {
+		t.Errorf("a grant of an old home: %v", err)
 	}
 	text := make([]byte, 4)
 	if _, err := next.ReadAt(ctx, "far", 0, text); err != nil || string(text) != "text" {
@@ -424,9 +423,9 @@ func TestPushAndPull(t *testing.T) {
 	}))
 	must(t, err)
 	defer c.Close()
-	p, err := remote.NewPermit(ctx, m, testID, term)
+	p, err := remote.GrantAnyName(ctx, m, testID, term)
 	must(t, err)
-	to, from := remote.DirectWriter(third{m, c}, d.Info(), p), remote.DirectReader(third{m, c}, d.Info())
+	to, from := remote.Direct(third{m, c}, d.Info(), p), remote.Direct(third{m, c}, d.Info(), drive.Grant{})
 	for name, size := range map[string]int{"small": 1<<20 + 1, "large": 5<<20 + 1} {
 		want, got := bytes.Repeat([]byte("seven b"), size/7), make([]byte, size+1)
 		must(t, drivetest.Put(ctx, to, name, want, 0, 700_000))
@@ -435,7 +434,7 @@ func TestPushAndPull(t *testing.T) {
 		}
 	}
 	if err := drivetest.Put(ctx, from, "x", nil, 0, 1); err == nil {
-		t.Error("written without a permit")
+		t.Error("written without a grant")
 	}
 	removed.Store(true)
 	if _, err := from.ReadAt(ctx, "small", 0, make([]byte, 1)); !errors.Is(err, fsapi.Access) {

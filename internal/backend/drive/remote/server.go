@@ -36,9 +36,7 @@ type Server struct {
 	mu     sync.Mutex
 	offers []Offer                        // guarded by mu; not changed in place
 	drives map[fsapi.DriveID]*servedDrive // created on first use; guarded by mu
-
-	permits map[uint64]permitState        // guarded by mu
-	tickets map[drive.Ticket]*ticketState // guarded by mu
+	grants map[drive.Grant]*grant         // guarded by mu
 }
 
 // servedDrive is the server's state for one drive.
@@ -54,7 +52,7 @@ type servedDrive struct {
 
 // NewServer makes a server that has no drives yet.
 func NewServer(o ServerOptions) *Server {
-	return &Server{o: o, drives: map[fsapi.DriveID]*servedDrive{}, permits: map[uint64]permitState{}, tickets: map[drive.Ticket]*ticketState{}}
+	return &Server{o: o, drives: map[fsapi.DriveID]*servedDrive{}, grants: map[drive.Grant]*grant{}}
 }
 
 // SetOffers replaces the list of drives to serve.

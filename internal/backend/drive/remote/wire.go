@@ -35,28 +35,24 @@ const (
 	opCheckOwner         = 16
 	opAcknowledgeUnclean = 17
 	opHighestTerm        = 18 // the highest term that a drive has seen
-	opIssuePermit        = 19 // returns the Token of a Permit, with which another node may create blobs
+	opGrantAnyName       = 19 // returns, in Token, a grant to create any blob
 	opDirectRead         = 20 // opRead for a node that serves clients
 	opPut                = 21 // opCreate, opWrite and opCommit in one
 	opCheckRecords       = 22
+	opGrantRead          = 30 // returns a Grant for the blob Name
+	opGrantCreate        = 31 // likewise
+	opRevoke             = 32 // ends Grant
 )
 
 const (
 	listPageSize     = 1000
-	maxTransferBytes = 1 << 20 // size into which transfers are split; also limits ticketed reads
-)
-
-// The opcodes that issue and revoke a drive.Ticket, the capability for one blob.
-const (
-	opReadTicket  = 30 // for Name; returns Ticket
-	opWriteTicket = 31
-	opEndTicket   = 32
+	maxTransferBytes = 1 << 20 // size into which transfers are split; also limits reads under a grant
 )
 
 // request is the JSON header of a call. Blob data follows it raw.
 type request struct {
 	Drive    fsapi.DriveID `json:"drive,omitempty,string"`
-	Token    uint64        `json:"open,omitempty"` // authorizes the call: the handle from opAttach, or the token of a permit or ticket
+	Token    uint64        `json:"open,omitempty"` // authorizes the call: the handle from opAttach, or the token of a grant
 	Term     Term          `json:"term,omitzero"`  // checked for mutations
 	IOClass  uint8         `json:"class,omitempty"`
 	Name     string        `json:"name,omitempty"`
@@ -66,7 +62,7 @@ type request struct {
 	Size     int64         `json:"size,omitempty"`
 	WriterID uint64        `json:"writer,omitempty"`
 	Attach   *attachParams `json:"attach,omitempty"`
-	Ticket   uint64        `json:"ticket,omitempty"`
+	Grant    uint64        `json:"ticket,omitempty"`
 	Inspect  bool          `json:"look,omitempty"` // read without a handle
 	Repair   bool          `json:"repair,omitempty"`
 }
@@ -78,7 +74,7 @@ type response struct {
 	Token        uint64          `json:"open,omitempty"`
 	UncleanSince *time.Time      `json:"at_risk,omitempty"` // see drive.CrashTracker; absent if clean
 	WriterID     uint64          `json:"writer,omitempty"`
-	Ticket       uint64          `json:"ticket,omitempty"`
+	Grant        uint64          `json:"ticket,omitempty"`
 	Blobs        []drive.Blob    `json:"blobs,omitempty"`
 	More         bool            `json:"more,omitempty"`
 	Capacity     *drive.Capacity `json:"capacity,omitempty"`

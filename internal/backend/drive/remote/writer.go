@@ -9,34 +9,56 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// writer writes a blob on another node for the leader. It is bound to one connection and never retries: if that is
-// lost, the server aborts the blob.
+// writer writes a blob on another node. It is bound to one connection and never retries: if that is lost, the server
+// aborts the blob.
 type writer struct {
-	d      *Drive
+	ctx    context.Context // its end stops Write between two calls
+	d      writerDrive
 	client *rpc.Client
-	handle uint64 // of the open drive
-	id     uint64
-	name   string
-	class  uint8
+	q      request // common to all calls
 	done   bool
 }
+
+// writerDrive is the drive of a writer: a Drive or a peerDrive.
+type writerDrive interface {
+	currentHandle(ctx context.Context) (uint64, error)
+	term() Term
+	callError(err error, verb, name string) error
+}
+
+func (d *Drive) term() Term { return d.o.Term() }
 
 // Create implements drive.Drive.
 func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	if err := drive.CheckName(name); err != nil {
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "drive "+d.o.Info.Label()+": create")
 	}
-	if drive.AcceptsLateErrors(ctx) {
-		return &putWriter{ctx: ctx, d: d, name: name, size: size}, nil
+	create := func() (drive.Writer, error) { return d.createNow(ctx, name, size) }
+	if !drive.AcceptsLateErrors(ctx) {
+		return create()
 	}
-	return d.createNow(ctx, name, size)
+	class := classOf(ctx)
+	return &putWriter{open: create, put: func(ctx context.Context, data []byte) (retry bool, err error) {
+		w, err := d.newWriter(ctx, name, size, class)
+		if err == nil {
+			_, err = w.call(ctx, opPut, data)
+		}
+		if err == nil {
+			return false, nil
+		}
+		retry = errors.Is(err, fsapi.BadHandle) || errors.Is(err, rpc.ErrBroken) // from which createNow recovers
+		return retry, d.callError(mapUnreachable(err), "commit", name)
+	}}, nil
 }
 
 func (d *Drive) createNow(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	for attempt := 0; ; attempt++ {
-		w, err := d.createOnce(ctx, name, size)
+		w, err := d.newWriter(ctx, name, size, classOf(ctx))
+		if err == nil {
+			err = w.create(ctx)
+		}
 		if errors.Is(err, fsapi.BadHandle) && attempt < 2 {
-			if err = d.attach(ctx, w.handle); err == nil {
+			if err = d.attach(ctx, w.q.Token); err == nil {
 				continue
 			}
 		}
@@ -50,21 +72,24 @@ func (d *Drive) createNow(ctx context.Context, name string, size int64) (drive.W
 	}
 }
 
-func (d *Drive) createOnce(ctx context.Context, name string, size int64) (w *writer, err error) {
-	w = &writer{d: d, name: name, class: classOf(ctx)}
-	if w.handle, err = d.currentHandle(ctx); err != nil {
-		return w, err
+// newWriter returns a writer that has sent nothing yet, even with an error.
+func (d *Drive) newWriter(ctx context.Context, name string, size int64, class uint8) (w *writer, err error) {
+	w = &writer{ctx: context.Background(), d: d, q: request{Drive: d.o.Info.ID, IOClass: class, Name: name, Size: size}}
+	if w.q.Token, err = d.currentHandle(ctx); err == nil {
+		w.client, err = d.o.Node.Bulk(ctx)
 	}
-	if w.client, err = d.o.Node.Bulk(ctx); err != nil {
-		return w, err
-	}
-	a, err := w.call(ctx, opCreate, request{Size: size}, nil)
-	w.id = a.WriterID
 	return w, err
 }
 
-func (w *writer) call(ctx context.Context, op uint16, q request, data []byte) (a response, err error) {
-	q.Drive, q.Token, q.Term, q.IOClass, q.Name, q.WriterID = w.d.o.Info.ID, w.handle, w.d.o.Term(), w.class, w.name, w.id
+func (w *writer) create(ctx context.Context) error {
+	a, err := w.call(ctx, opCreate, nil)
+	w.q.WriterID = a.WriterID
+	return err
+}
+
+func (w *writer) call(ctx context.Context, op uint16, data []byte) (a response, err error) {
+	q := w.q
+	q.Term = w.d.term()
 	a, _, err = roundTrip(ctx, w.client, op, &q, data, nil)
 	return a, markServerError(ctx, err)
 }
@@ -82,15 +107,14 @@ func (w *writer) checkOpen(ctx context.Context) error {
 
 // Write implements io.Writer.
 func (w *writer) Write(p []byte) (n int, err error) {
-	if err := w.checkOpen(context.Background()); err != nil {
-		return 0, w.d.callError(err, "write", w.name)
-	}
-	for n < len(p) {
+	for err = w.checkOpen(w.ctx); err == nil && n < len(p); {
 		k := min(len(p)-n, maxTransferBytes)
-		if _, err := w.call(context.Background(), opWrite, request{}, p[n:n+k]); err != nil { // ends with the connection
-			return n, w.d.callError(mapUnreachable(err), "write", w.name)
+		if _, err = w.call(context.Background(), opWrite, p[n:n+k]); err == nil { // not cancelled: an abort must not overtake it
+			n, err = n+k, w.ctx.Err()
 		}
-		n += k
+	}
+	if err != nil {
+		return n, w.d.callError(mapUnreachable(err), "write", w.q.Name)
 	}
 	return n, nil
 }
@@ -99,11 +123,11 @@ func (w *writer) Write(p []byte) (n int, err error) {
 func (w *writer) Commit(ctx context.Context) error {
 	if err := w.checkOpen(ctx); err != nil {
 		w.Abort()
-		return w.d.callError(err, "commit", w.name)
+		return w.d.callError(err, "commit", w.q.Name)
 	}
 	w.done = true
-	if _, err := w.call(ctx, opCommit, request{}, nil); err != nil {
-		return w.d.callError(mapUnreachable(err), "commit", w.name)
+	if _, err := w.call(ctx, opCommit, nil); err != nil {
+		return w.d.callError(mapUnreachable(err), "commit", w.q.Name)
 	}
 	return nil
 }
@@ -114,5 +138,5 @@ func (w *writer) Abort() {
 		return
 	}
 	w.done = true
-	_, _ = w.call(context.Background(), opAbort, request{}, nil) // if this fails, the server aborts on disconnect
+	_, _ = w.call(context.Background(), opAbort, nil) // if this fails, the server aborts on disconnect
 }
