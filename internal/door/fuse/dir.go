@@ -48,6 +48,7 @@ func (r *raw) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList
 // ReadDirPlus implements fuse.RawFileSystem. "." and ".." are not looked up by
 // it (NodeId 0), nor is what vfs gives no attributes for.
 func (r *raw) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
+	r.inval.past.noteListing(ino(&in.InHeader))
 	return r.readDir(in, true, func(e *fsapi.Dirent) bool {
 		o := out.AddDirLookupEntry(dirEntry(e))
 		if o == nil {

@@ -99,6 +99,7 @@ func (r *raw) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	if err := r.mayWrite(flags); err != nil {
 		return r.status("create", h, err)
 	}
+	r.inval.past.noteName(ino(h), name)
 	a, f, err := r.fs.Create(r.patient(&in.InHeader), c, ino(h), name, vfs.NewNode{
 		Type: fsapi.TypeRegular, Mode: in.Mode & fsapi.ModeMask, Umask: in.Umask,
 	}, flags)

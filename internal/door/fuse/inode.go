@@ -23,13 +23,16 @@ func (r *raw) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out 
 		return r.lookupHandle(cancel, h, out)
 	}
 	c := r.creds.of(h)
+	r.inval.past.noteName(ino(h), name)
 	a, err := r.fs.Lookup(r.once(cancel, h), c, ino(h), name)
 	if retry(err, h.Pid) {
 		a, err = r.fs.Lookup(r.patient(h), c, ino(h), name)
 	}
 	if err != nil {
 		if fsapi.KindOf(err) == fsapi.NotExist && cached(ino(h)) {
-			out.NodeId = 0
+			if out.NodeId = 0; r.disputed(ino(h)) { // not cached, so there is nothing to invalidate later
+				return fuse.OK
+			}
 			if r.o.Shared { // first, so that a change either finds the name or keeps it from being cached
 				r.inval.absent.add(ino(h), name, r.o.NegativeTimeout)
 			}

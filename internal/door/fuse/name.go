@@ -15,6 +15,7 @@ import (
 func (r *raw) make(op string, h *fuse.InHeader, name string, n vfs.NewNode, out *fuse.EntryOut) fuse.Status {
 	r.inval.begin()
 	defer r.inval.end()
+	r.inval.past.noteName(ino(h), name)
 	a, err := r.fs.Mknod(r.patient(h), r.creds.of(h), ino(h), name, n)
 	if err != nil {
 		return r.status(op, h, err)
@@ -58,6 +59,7 @@ func (r *raw) Symlink(_ <-chan struct{}, h *fuse.InHeader, target, name string, 
 func (r *raw) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	r.inval.begin()
 	defer r.inval.end()
+	r.inval.past.noteName(ino(&in.InHeader), name)
 	a, err := r.fs.Link(r.patient(&in.InHeader), r.creds.of(&in.InHeader), fsapi.Ino(in.Oldnodeid), ino(&in.InHeader), name)
 	if err != nil {
 		return r.status("link", &in.InHeader, err)
@@ -87,6 +89,7 @@ func (r *raw) Rename(cancel <-chan struct{}, in *fuse.RenameIn, from, to string)
 	h, toDir := &in.InHeader, fsapi.Ino(in.Newdir)
 	ctx := killable(r, cancel, h)
 	defer ctx.end()
+	r.inval.past.noteName(toDir, to)
 	err := r.fs.Rename(ctx, r.creds.of(h), ino(h), from, toDir, to, flags)
 	if err == nil {
 		r.inval.absent.drop(toDir, to)

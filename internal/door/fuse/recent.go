@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -34,7 +36,9 @@ type history struct {
 
 	// These hold the end of a period, as nanoseconds since start.
 	changed, cached [1 << stampBits]atomic.Int64
-	known           [1 << knownBits / 64]atomic.Uint64 // a bit for each inode that the kernel was ever told of
+
+	inodes keySet // that the kernel was ever told of
+	names  keySet // that it ever asked for, by nameKey; and the directories whose entries it got from a listing, by listKey
 }
 
 func newHistory() *history {
@@ -57,22 +61,59 @@ func (k key) stamp() key { return k >> (64 - stampBits) }
 
 func (h *history) now() int64 { return int64(time.Since(h.start)) }
 
-func (h *history) bit(i fsapi.Ino) (*atomic.Uint64, uint64) {
-	n := inodeKey(i) >> (64 - knownBits)
-	return &h.known[n/64], 1 << (n % 64)
+// keySet is a Bloom filter with one hash. Safe for concurrent use.
+type keySet [1 << knownBits / 64]atomic.Uint64
+
+func (s *keySet) bit(k key) (*atomic.Uint64, uint64) {
+	n := k >> (64 - knownBits)
+	return &s[n/64], 1 << (n % 64)
 }
 
-// tell notes that the kernel gets to know an inode.
-func (h *history) tell(i fsapi.Ino) {
-	if word, bit := h.bit(i); word.Load()&bit == 0 {
+func (s *keySet) add(k key) {
+	if word, bit := s.bit(k); word.Load()&bit == 0 {
 		word.Or(bit)
 	}
 }
 
+func (s *keySet) mayHave(k key) bool {
+	word, bit := s.bit(k)
+	return word.Load()&bit != 0
+}
+
+// tell notes that the kernel gets to know an inode.
+func (h *history) tell(i fsapi.Ino) { h.inodes.add(inodeKey(i)) }
+
 // knows reports whether the kernel may know an inode.
-func (h *history) knows(i fsapi.Ino) bool {
-	word, bit := h.bit(i)
-	return i != 0 && word.Load()&bit != 0
+func (h *history) knows(i fsapi.Ino) bool { return i != 0 && h.inodes.mayHave(inodeKey(i)) }
+
+// noteName notes that the kernel may cache a name. Call it before asking vfs: then either the answer includes another
+// door's change, or the invalidation of that change is sent.
+func (h *history) noteName(dir fsapi.Ino, name string) { h.names.add(h.nameKey(dir, name)) }
+
+// noteListing is noteName for all names of a directory.
+func (h *history) noteListing(dir fsapi.Ino) { h.names.add(listKey(dir)) }
+
+// filteredKernel answers for the kernel where that cannot know the inode or name. Otherwise each file that one of n mounts
+// creates in a shared directory would cost 4n system calls, half of them waiting for the directory's lock.
+type filteredKernel struct {
+	kernel
+	past *history
+}
+
+// InodeNotify implements kernel.
+func (k filteredKernel) InodeNotify(node uint64, off, length int64) fuse.Status {
+	if i := fsapi.Ino(node); cached(i) && !k.past.knows(i) {
+		return fuse.ENOENT
+	}
+	return k.kernel.InodeNotify(node, off, length)
+}
+
+// EntryNotify implements kernel.
+func (k filteredKernel) EntryNotify(parent uint64, name string) fuse.Status {
+	if dir := fsapi.Ino(parent); !k.past.names.mayHave(listKey(dir)) && !k.past.names.mayHave(k.past.nameKey(dir, name)) {
+		return fuse.ENOENT
+	}
+	return k.kernel.EntryNotify(parent, name)
 }
 
 // mayCache notes a reply about what, and reports whether it may be cached: not while guard is contested. The note comes

@@ -119,7 +119,7 @@ func (s *Server) mount() error {
 		return fsapi.Wrap(fsapi.IO, errors.Join(err, detachStale(o.Dir)), "mounting on "+o.Dir)
 	}
 	s.r.inval = newInvalidator(s.kernel, o.Door)
-	s.r.inval.open = s.r.openInodes
+	s.r.inval.k, s.r.inval.open = filteredKernel{s.kernel, s.r.inval.past}, s.r.openInodes
 	s.r.writeback, s.r.writeLocked = s.kernel.Capabilities()&fuse.CAP_WRITEBACK_CACHE != 0, map[fsapi.Ino]int{}
 	s.r.directMmap = s.kernel.Capabilities()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
 	if err := s.openPlain(); err != nil {
