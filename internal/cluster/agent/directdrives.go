@@ -134,12 +134,18 @@ func (ds *nodeDrives) State(id fsapi.DriveID) drive.State {
 	return drive.ReadOnly
 }
 
+// leaderHandicap, in pending bytes, steers small reads to other replicas: the leader's processor limits the whole group.
+// Large reads outweigh it, and use the leader's link like any other.
+const leaderHandicap = 128 << 10
+
 // pending is blob.Options.PendingReadBytes.
-func (ds *nodeDrives) pending(id fsapi.DriveID) int64 {
+func (ds *nodeDrives) pending(id fsapi.DriveID) (bytes int64) {
 	if k := ds.get(id); k != nil {
-		return k.pending.Load()
+		if bytes = k.pending.Load(); member.NodeID(k.at.Node) == ds.x.roster.leader().NodeID {
+			bytes += leaderHandicap
+		}
 	}
-	return 0
+	return bytes
 }
 
 // target returns a drive that a flush may write to.
