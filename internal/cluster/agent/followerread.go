@@ -67,7 +67,11 @@ func (x *directIO) Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*foll
 	if err != nil {
 		return nil, err
 	}
-	q := peer.BarrierRequest{Volumes: volumes, Read: s.accessed.take()}
+	r := x.replica.running()
+	if r == nil {
+		return nil, errNoIndex
+	}
+	q := peer.BarrierRequest{Volumes: volumes, Read: s.accessed.take(), Ack: r.Ack()}
 	if have := s.index.readable.Load(); have != nil {
 		q.Drives = have.Version
 	}
@@ -76,8 +80,7 @@ func (x *directIO) Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*foll
 		return nil, err
 	}
 	// The numbers of batches mean the same only within one Raft group: this node may be left over from before a recovery.
-	r := x.replica.running()
-	if r == nil || len(b.Dirty) != len(volumes) || r.Status().Term != b.Term || x.replica.leader() != x.roster.leader().NodeID {
+	if len(b.Dirty) != len(volumes) || r.Status().Term != b.Term || x.replica.leader() != x.roster.leader().NodeID {
 		return nil, fsapi.Errorf(fsapi.Busy, "this node does not follow the leader of term %d", b.Term)
 	}
 	if b.Drives != nil {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -30,7 +31,7 @@ func barrier(ctx context.Context, ns *Nodes, q *peer.BarrierRequest) (b peer.Bar
 	for _, id := range q.Read {
 		ns.o.Blob().Options().Heat.Touch(id)
 	}
-	return b, confirm(ctx)
+	return b, confirm(raft.WithAck(ctx, q.Ack))
 }
 
 // readableDrives caches the drives that nodes may read. Safe for concurrent use.

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -16,6 +17,7 @@ type BarrierRequest struct {
 	Volumes []fsapi.VolumeID  `json:"volumes"`
 	Drives  uint64            `json:"drives,omitempty"` // ReadableDrives.Version that the node has
 	Read    []fsapi.SegmentID `json:"read,omitempty"`   // since it last said so, for tiering
+	Ack     raft.Ack          `json:"ack,omitzero"`     // older leaders ignore it
 }
 
 // Barrier says that every acknowledged change is in the batches up to Seq, or is one of a dirty inode.

@@ -44,9 +44,9 @@ func (l *Leader) confirm(ctx context.Context, since kv.Seq) error {
 		return err
 	}
 	// The commit of a batch proposed after the request arrived also proves leadership. ReadIndex is needed only if
-	// there is no such batch.
+	// there is no such batch, and the request has not brought the proof.
 	last := l.LastSeq()
-	if last > since {
+	if last > since || l.ackedByMajority(ctx) {
 		return l.term.awaitQuorum(ctx, l.term.committed.reached(last))
 	}
 	confirmed := l.node.inbox.requestReadIndex(l.term)

@@ -13,9 +13,14 @@ import (
 )
 
 // Members lists the nodes of a group in ascending order. Learners replicate the log but do not vote.
-type Members struct{ Voters, Learners []NodeID }
+type Members struct {
+	Voters, Learners []NodeID
+
+	joint bool // a majority of the former voters is needed, too
+}
 
 func membersOf(c *pb.ConfState) (m Members) {
+	m.joint = len(c.GetVotersOutgoing()) > 0
 	for _, id := range c.GetVoters() {
 		m.Voters = append(m.Voters, NodeID(id))
 	}
@@ -95,7 +100,7 @@ func queryLoop[T any](ctx context.Context, n *Node, f func() (T, error)) (value 
 // agreed. A node must be a learner before it becomes a voter, and Reconfigure waits for it to catch up. It returns
 // fsapi.ReadOnly if this node is not the leader. After an error the change may still take effect.
 func (n *Node) Reconfigure(ctx context.Context, want Members) error {
-	want = Members{slices.Sorted(slices.Values(want.Voters)), slices.Sorted(slices.Values(want.Learners))}
+	want = Members{Voters: slices.Sorted(slices.Values(want.Voters)), Learners: slices.Sorted(slices.Values(want.Learners))}
 	all := slices.Sorted(slices.Values(slices.Concat(want.Voters, want.Learners)))
 	if len(want.Voters) == 0 || len(slices.Compact(slices.Clone(all))) < len(all) || all[0] == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "kv: a group needs voters, and each member once: %v", want)

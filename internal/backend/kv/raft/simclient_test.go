@@ -255,6 +255,11 @@ func (c *client) ask(ctx context.Context, n *simNode, h *Leader, q request) {
 }
 
 func (c *client) do(ctx context.Context, h *Leader, q request) (value string, seq kv.Seq, err error) {
+	if nodes := c.w.alive(); q.text == "" && len(nodes) > 0 && c.r.IntN(2) == 0 { // a read at a follower
+		if n := nodes[c.r.IntN(len(nodes))].node.Load(); n != nil {
+			ctx = WithAck(ctx, n.Ack())
+		}
+	}
 	confirm := h.BeginRequest()
 	if q.text == "" {
 		c.sleep(ctx, 2) // others change something meanwhile
