@@ -16,7 +16,7 @@ func Pin(s *Store) (pinned *Store, unpin func(), err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	e := &pinnedEngine{Engine: s.engine, snapshot: snapshot}
+	e := &pinnedEngine{Engine: s.engine, seq: snapshot.Seq(), snapshot: snapshot}
 	// The two large caches are shared. Each use of an entry is validated.
 	pinned = &Store{engine: e, clock: s.clock, txs: s.txs, inodes: s.inodes, reads: s.reads, ages: s.ages}
 	return pinned, e.unpin, nil
@@ -25,10 +25,14 @@ func Pin(s *Store) (pinned *Store, unpin func(), err error) {
 // pinnedEngine is a kv.Engine whose views all read one snapshot.
 type pinnedEngine struct {
 	kv.Engine
+	seq kv.Seq // of the snapshot
 
 	mu       sync.Mutex
 	snapshot kv.Snapshot // nil after unpin; guarded by mu
 }
+
+// LastSeq implements kv.Engine.
+func (e *pinnedEngine) LastSeq() kv.Seq { return e.seq }
 
 // View implements kv.Engine.
 func (e *pinnedEngine) View(_ context.Context, fn func(kv.Reader) error) error {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/follower"
@@ -61,6 +62,17 @@ func (x *directIO) VolumeID(ctx context.Context, name string) (fsapi.VolumeID, e
 	return v.ID, err
 }
 
+// Tail implements follower.Replica.
+func (x *directIO) Tail() (kv.Tail, kv.Seq, error) {
+	r := x.replica.running()
+	if r == nil {
+		return nil, 0, errNoIndex
+	}
+	last := r.Follower().LastSeq()
+	tail, err := r.Follower().Tail(last + 1)
+	return tail, last, err
+}
+
 // Barrier implements follower.Replica.
 func (x *directIO) Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*follower.State, error) {
 	s, err := x.store(ctx, anyGeneration)
@@ -93,7 +105,7 @@ func (x *directIO) Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*foll
 	if err := r.AwaitApplied(ctx, b.Seq); err != nil {
 		return nil, err
 	}
-	state := &follower.State{Blob: followerBlob{local.AdaptBlobStore(s.Store), s}, Dirty: make(map[fsapi.VolumeID]local.InoRanges, len(volumes))}
+	state := &follower.State{Before: b.Before, Blob: followerBlob{local.AdaptBlobStore(s.Store), s}, Dirty: make(map[fsapi.VolumeID]local.InoRanges, len(volumes))}
 	for i, id := range volumes {
 		state.Dirty[id] = b.Dirty[i]
 	}

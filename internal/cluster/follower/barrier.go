@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/local"
@@ -20,6 +21,8 @@ type Replica interface {
 	Following() bool
 	// VolumeID looks a volume up in the copy, as it is now.
 	VolumeID(ctx context.Context, name string) (fsapi.VolumeID, error)
+	// Tail follows the batches that the copy applies after the one that it returns, which is its last.
+	Tail() (kv.Tail, kv.Seq, error)
 	// Barrier returns when the copy has every change that was acknowledged before the call, except those of State.Dirty.
 	Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*State, error)
 }
@@ -29,6 +32,10 @@ type State struct {
 	Meta  *meta.Store
 	Blob  local.Blob
 	Dirty map[fsapi.VolumeID]local.InoRanges // has an entry for each volume that was asked for
+	// Before is a batch that the leader had before it read Dirty.
+	Before kv.Seq
+
+	later laterChanges
 }
 
 const (
@@ -74,6 +81,9 @@ type barrier struct {
 func (b *barrier) release() {
 	if b.unanswered.Add(-1) == 0 {
 		close(b.answered)
+		if b.state != nil {
+			b.state.later.tail.Close()
+		}
 	}
 }
 
@@ -124,11 +134,26 @@ func (bs *barriers) join(volume fsapi.VolumeID) *barrier {
 func (bs *barriers) run() {
 	for more := true; more; {
 		b, volumes := bs.gather()
-		ctx, cancel := context.WithTimeout(context.Background(), barrierTimeout)
-		state, err := bs.replica.Barrier(ctx, volumes)
-		cancel()
+		state, err := bs.send(volumes)
 		more = bs.finish(b, state, err)
 	}
+}
+
+// send performs a barrier. The tail is opened first, so that it misses nothing that follows State.Dirty.
+func (bs *barriers) send(volumes []fsapi.VolumeID) (*State, error) {
+	tail, seq, err := bs.replica.Tail()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), barrierTimeout)
+	defer cancel()
+	state, err := bs.replica.Barrier(ctx, volumes)
+	if err != nil {
+		tail.Close()
+		return nil, err
+	}
+	state.later.tail, state.later.seq = tail, seq
+	return state, nil
 }
 
 // gather waits for more requests, and closes the next barrier to them.

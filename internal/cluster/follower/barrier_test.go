@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -23,6 +24,12 @@ const roundTrip = time.Millisecond
 func (*slowReplica) Following() bool { return true }
 
 func (*slowReplica) VolumeID(context.Context, string) (fsapi.VolumeID, error) { return 1, nil }
+
+type unreadTail struct{ kv.Tail }
+
+func (unreadTail) Close() {}
+
+func (*slowReplica) Tail() (kv.Tail, kv.Seq, error) { return unreadTail{}, 0, nil }
 
 func (r *slowReplica) Barrier(ctx context.Context, _ []fsapi.VolumeID) (*State, error) {
 	s := new(State)

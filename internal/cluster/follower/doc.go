@@ -10,7 +10,7 @@
 //     (ReadIndex), and returns its last batch and the inodes that are newer in some memory (local.FS.DirtyInodes).
 //  2. The node waits until it has applied that batch.
 //  3. The request pins the metadata, and reads it through a read-only local.FS of its own. So there is no cache to
-//     invalidate, and a node without readers does no work.
+//     invalidate, and a node without readers does no work. Files that have changed since step 1 count as dirty.
 //
 // A call goes to the leader if it meets a dirty inode or fails for a reason that may be this node's, and so do the
 // request's later calls on that volume: it never goes back in time. Files above maxFileBytes are opened at the leader, too, which keeps

@@ -33,12 +33,13 @@ func isVerdict(err error) bool {
 
 // pinned is a source on the pinned metadata of this process.
 type pinned struct {
-	fs    *local.FS
-	dirty local.InoRanges
+	fs      *local.FS
+	dirty   local.InoRanges
+	changed map[fsapi.Ino]bool // see laterChanges
 }
 
 func (p *pinned) isDirty(ino fsapi.Ino) bool {
-	return ino >= fsapi.FirstVirtualIno || p.dirty.Contains(ino)
+	return ino >= fsapi.FirstVirtualIno || p.dirty.Contains(ino) || p.changed[ino]
 }
 
 func (p *pinned) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, _ []string) (a fsapi.Attr, x vfs.Xattrs, err error) {

@@ -145,11 +145,15 @@ func (q *request) openPinnedLocked(ctx context.Context, volume fsapi.VolumeID) s
 	if rec, err := q.meta.Volume(ctx, volume); err != nil || rec.Deleting { // since the barrier
 		return nil
 	}
+	changed, ok := q.state.changedFiles(ctx, volume, q.meta.LastSeq())
+	if !ok {
+		return nil
+	}
 	fs, err := local.New(local.Options{Meta: q.meta, Blob: q.state.Blob, Volume: volume, ReadOnly: true, CachedInodes: cachedInodes, ReadAheadBytes: -1})
 	if err != nil {
 		return nil
 	}
-	return &pinned{fs, q.state.Dirty[volume]}
+	return &pinned{fs, q.state.Dirty[volume], changed}
 }
 
 // coversLocked reports whether the last barrier asked for a volume. REQUIRES q.mu.

@@ -19,7 +19,7 @@ func barrier(ctx context.Context, ns *Nodes, q *peer.BarrierRequest) (b peer.Bar
 		return b, fsapi.Errorf(fsapi.NotSupported, "no other node has the metadata")
 	}
 	term, confirm := ns.o.Term.BeginRequest()
-	b.Dirty = make([]local.InoRanges, len(q.Volumes))
+	b.Before, b.Dirty = ns.o.Meta.LastSeq(), make([]local.InoRanges, len(q.Volumes))
 	for i, id := range q.Volumes {
 		b.Dirty[i] = ns.o.DirtyInodes(id)
 	}

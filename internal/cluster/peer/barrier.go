@@ -24,6 +24,7 @@ type BarrierRequest struct {
 type Barrier struct {
 	Term   uint64            `json:"term"`
 	Seq    kv.Seq            `json:"seq"`
+	Before kv.Seq            `json:"before,omitempty"` // the last batch before Dirty was read; 0 from an earlier release
 	Dirty  []local.InoRanges `json:"dirty"`            // of each of BarrierRequest.Volumes
 	Keys   uint64            `json:"keys"`             // generation of a keyring that can decrypt those batches
 	Drives *ReadableDrives   `json:"drives,omitempty"` // nil: the node has them

@@ -121,8 +121,12 @@ func (ee *extentEdit) markFinal(tx *meta.Tx) {
 
 // commitStep runs fn in one transaction, updates the timestamps and refreshes the cached inode.
 func (ee *extentEdit) commitStep(fn func(tx *meta.Tx, in *meta.Inode) error) error {
+	ee.fs.gate.RLock()
+	defer ee.fs.gate.RUnlock()
+	ee.n.ns.Lock() // for dirtySet.awaitPublished
+	defer ee.n.ns.Unlock()
 	var stored *meta.Inode
-	seq, err := ee.fs.updateShared(func(tx *meta.Tx) error {
+	seq, err := ee.fs.update(func(tx *meta.Tx) error {
 		tx.SetCaller(&ee.cred)
 		in, err := ee.n.loadForUpdate(tx)
 		if err != nil {

@@ -203,7 +203,7 @@ func readNames(ctx context.Context, d vfs.Dir, ordered bool, after string, xattr
 
 // overlayCachedAttr replaces the entry's stored attributes with the cached ones, which may be newer.
 func (ns *namespace) overlayCachedAttr(e *fsapi.Dirent) {
-	if a, ok := ns.nodes.cachedAttr(e.Ino); ok {
+	if a, ok := ns.nodes.publishedAttr(e.Ino); ok {
 		e.Attr = a
 	}
 }

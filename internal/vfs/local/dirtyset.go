@@ -54,8 +54,7 @@ func cover(list []InoRange) InoRanges {
 // dirtySet holds the cached inodes for which leaderOnlyLocked may be true. An inode enters before a caller can see it
 // dirty, and leaves when it is evicted or a sweep finds it clean. Safe for concurrent use.
 type dirtySet struct {
-	// followed is set once other nodes read the stored metadata. A lookup must then wait for a mutation that has committed but
-	// not yet updated the cache (M1), because one of them may have returned its result.
+	// followed is set once other nodes read the stored metadata: see awaitPublished.
 	followed atomic.Bool
 
 	mu      sync.Mutex
@@ -135,6 +134,26 @@ func (n *node) leaderOnlyLocked() bool {
 	}
 	s := n.claims.Load()
 	return s != nil && slices.ContainsFunc(s.grants, func(g claimGrant) bool { return g.Delegation == vfs.LockWrite || g.Deny&vfs.OpenRead != 0 })
+}
+
+// awaitPublished waits for a change of n that has committed but not yet updated the cache (M1), because another node may
+// have returned its result already. Readers of the cache call it first, without any lock.
+func (s *dirtySet) awaitPublished(n *node) {
+	if s.followed.Load() {
+		n.ns.RLock()
+		n.ns.RUnlock() //nolint:staticcheck // it waits for a mutation
+	}
+}
+
+// publishedAttr is cachedAttr after dirtySet.awaitPublished.
+func (c *nodeCache) publishedAttr(ino fsapi.Ino) (fsapi.Attr, bool) {
+	if c.names.dirty.followed.Load() {
+		if n := c.pinCached(ino); n != nil {
+			defer n.unpin()
+			c.names.dirty.awaitPublished(n)
+		}
+	}
+	return c.cachedAttr(ino)
 }
 
 // DirtyInodes returns a superset of the inodes that cannot be read from the stored metadata alone, because they are newer

@@ -2,11 +2,13 @@ package local_test
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/test/harness"
 )
 
 func (r *rig) wantDirty(ino fsapi.Ino, want bool, when string) {
@@ -67,4 +69,50 @@ func TestManyDirtyInodesTakeFewRanges(t *testing.T) {
 	r.wantDirty(old.Ino(), false, "beside many writers")
 	r.wantDirty(dirty[0], true, "beside many writers")
 	r.ok(old.Close())
+}
+
+// A follower can show a change as soon as it is committed. The leader must not answer from its older cache after that.
+func TestLeaderIsNeverBehindItsLog(t *testing.T) {
+	r, spy := newSpiedRig(t)
+	f := r.create("f")
+	defer f.Close()
+	r.fs.DirtyInodes()
+	var size int64
+	grow := func() { size++; r.ok(f.Allocate(r.ctx, 0, 0, size)) }
+	put := func() { size++; r.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "f", Set: vfs.SetAttr{Size: &size}}) }
+	for _, c := range []struct {
+		name   string
+		change func()
+		shows  func() bool
+	}{
+		{"Getattr", put, func() bool { a, _ := r.fs.Getattr(r.ctx, f.Ino()); return a.Size == size }},
+		{"Attr", put, func() bool { a, _ := f.Attr(r.ctx); return a.Size == size }},
+		{"ReadNames", put, func() (ok bool) {
+			d, _ := r.fs.OpenDir(r.ctx, fsapi.Root, fsapi.RootIno)
+			defer d.Close()
+			d.ReadNames(r.ctx, "e", "", func(e fsapi.Dirent, _ []byte) bool { ok = e.Attr.Size == size; return false })
+			return ok
+		}},
+		{"Lookup", grow, func() bool { a, _ := r.fs.Lookup(r.ctx, fsapi.Root, fsapi.RootIno, "f"); return a.Size == size }},
+		{"Getxattr", func() { r.ok(r.fs.Setxattr(r.ctx, fsapi.Root, f.Ino(), "user.a", nil, 0)) },
+			func() bool { _, err := r.fs.Getxattr(r.ctx, fsapi.Root, f.Ino(), "user.a"); return err == nil }},
+		{"Parent", func() { r.mv("/f", "/g") }, func() bool { _, name, _ := r.fs.Parent(r.ctx, f.Ino()); return name == "g" }},
+	} {
+		r.ok(r.fs.FlushAll())
+		shown, before := make(chan bool, 1), r.meta.LastSeq()
+		var read atomic.Bool
+		var hook func()
+		hook = func() {
+			if r.meta.LastSeq() == before { // a transaction that is restarted
+				spy.afterCommit.Store(&hook)
+				return
+			}
+			go func() { shown <- c.shows(); read.Store(true) }()
+			harness.Until(t, "the read ends or waits", func() bool { return read.Load() || harness.OnStack("awaitPublished") })
+		}
+		spy.afterCommit.Store(&hook)
+		if c.change(); !<-shown {
+			t.Errorf("%s does not show a committed change", c.name)
+		}
+	}
 }

@@ -177,7 +177,10 @@ func errGone(ino fsapi.Ino) error { return fsapi.Errorf(fsapi.Stale, "inode %d i
 func (f *file) Ino() fsapi.Ino { return f.n.ino }
 
 // Attr implements vfs.File.
-func (f *file) Attr(context.Context) (fsapi.Attr, error) { return f.n.attr(), nil }
+func (f *file) Attr(context.Context) (fsapi.Attr, error) {
+	f.fs.dirty.awaitPublished(f.n)
+	return f.n.attr(), nil
+}
 
 func (f *file) checkUsable(need vfs.OpenFlags) error {
 	switch {

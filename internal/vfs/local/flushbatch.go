@@ -463,6 +463,7 @@ func (wb *writeback) truncateInSteps(l *inodeFlush) error {
 			}
 			in.Size = min(in.Size, at)
 			in.Change = nextPartialCounter(max(in.Change, l.n.counterFloor())) - 1 // SetInode adds 1
+			wb.logChange(tx, l.changeEvent(nil))
 			return tx.SetInode(in)
 		})
 		switch {
@@ -518,7 +519,7 @@ func (wb *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent
 			return err
 		}
 	}
-	if len(ranges) > 0 || l.truncateAt != noTruncate {
+	if len(ranges) > 0 || l.truncateAt != noTruncate || l.modifiesFile() && l.attrMask&attrChange == 0 { // followers must learn of every partial flush
 		wb.logChange(tx, l.changeEvent(ranges))
 	}
 	l.committed = in
@@ -547,7 +548,9 @@ func (f *inodeFlush) ranges() []byteRange {
 func (f *inodeFlush) changeEvent(ranges []byteRange) fsapi.Change {
 	c := fsapi.Change{Kind: fsapi.ChangeContent, Ino: f.n.ino, Type: fsapi.TypeRegular, Door: f.door, Len: -1}
 	if len(ranges) == 0 {
-		c.Off = f.truncateAt
+		if c.Off = f.truncateAt; c.Off == noTruncate {
+			c.Off = f.attr.Size
+		}
 		return c
 	}
 	c.Off = min(ranges[0].off, f.truncateAt)

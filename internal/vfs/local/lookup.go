@@ -40,6 +40,7 @@ func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		return fsapi.Attr{}, err
 	}
 	defer d.unpin()
+	fs.dirty.awaitPublished(d)
 	if err := fs.checkAccess(ctx, c, d, mayExec); err != nil {
 		return fsapi.Attr{}, err
 	}
@@ -52,8 +53,7 @@ func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	if err := checkName(name); err != nil {
 		return fsapi.Attr{}, err
 	}
-	followed := fs.dirty.followed.Load()
-	if ino, ok := d.cachedEntry(name); ok && !followed {
+	if ino, ok := d.cachedEntry(name); ok && !fs.dirty.followed.Load() {
 		if a, ok := fs.names.nodes.cachedAttr(ino); ok && a.Rdev == 0 { // else it may be a hidden directory with old S3 versions (V3 in versionzone.go)
 			return a, nil
 		}
@@ -63,10 +63,7 @@ func (fs *FS) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		return fsapi.Attr{}, err
 	}
 	defer n.unpin()
-	if followed {
-		n.ns.RLock()
-		n.ns.RUnlock() //nolint:staticcheck // it waits for a mutation
-	}
+	fs.dirty.awaitPublished(n)
 	a := n.attr()
 	if deleted, err := fs.inherited.isDeletedDir(ctx, c, d, &a); err != nil || deleted {
 		return fsapi.Attr{}, cmp.Or(err, meta.ErrMissing(dir, name))
@@ -166,7 +163,7 @@ func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	if err := fs.leases.recall(ctx, ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	if a, ok := fs.names.nodes.cachedAttr(ino); ok {
+	if a, ok := fs.names.nodes.publishedAttr(ino); ok {
 		return a, nil
 	}
 	n, err := fs.names.pinNode(ctx, ino)
@@ -193,6 +190,7 @@ func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uin
 		return err
 	}
 	defer n.unpin()
+	fs.dirty.awaitPublished(n)
 	return fs.checkAccess(ctx, c, n, want)
 }
 
@@ -229,6 +227,7 @@ func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, err
 		return 0, "", err
 	}
 	defer n.unpin()
+	fs.dirty.awaitPublished(n)
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	switch {

@@ -109,6 +109,7 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		return nil, err
 	}
 	defer n.unpin()
+	fs.dirty.awaitPublished(n)
 	if err := mayReadXattr(c, ino, n.typ, name, func() error { return fs.checkAccess(ctx, c, n, mayRead) }); err != nil {
 		return nil, err
 	}
@@ -361,6 +362,7 @@ func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]st
 		return nil, err
 	}
 	defer n.unpin()
+	fs.dirty.awaitPublished(n)
 	n.mu.RLock()
 	flags := n.in.Flags
 	n.mu.RUnlock()
