@@ -25,6 +25,7 @@ func (c *durabilityCmd) Run(g *globals) error {
 		Copies: c.Copies, AFR: (*float64)(c.AFR), Latent: c.Latent, DomainLoss: (*float64)(c.DomainLoss), SiteLoss: (*float64)(c.SiteLoss),
 		BucketNines: c.BucketNines, BucketLoss: (*float64)(c.BucketLoss), Ingest: (*float64)(c.Ingest),
 	}, func(w io.Writer, d api.Durability) {
+		noteMissingGroups(d.GroupErrors)
 		person := w
 		if _, ok := w.(terminal); !ok { // scripts read the lines of the policies by position
 			person = os.Stderr

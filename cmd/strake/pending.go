@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 
@@ -25,6 +26,7 @@ func (c *pendingCmd) Run(g *globals) error {
 			req.After = l.Pending[n-1].Segment
 		}
 		page, err := client.Call[api.PendingList](g.ctx, g.client(), "GET", "/v1/admin/pending", req)
+		l.GroupErrors = cmp.Or(l.GroupErrors, page.GroupErrors)
 		l.Backlog, l.Redundancy, l.Pending = page.Backlog, page.Redundancy, append(l.Pending, page.Pending...)
 		for _, d := range page.Drives {
 			if !slices.ContainsFunc(l.Drives, func(o api.DriveTrouble) bool { return o.Name == d.Name }) {
@@ -36,7 +38,15 @@ func (c *pendingCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	noteMissingGroups(l.GroupErrors)
 	return g.out.value(l, func(w io.Writer) { printPending(w, l) })
+}
+
+// noteMissingGroups prints the GroupErrors of an answer, if it has any.
+func noteMissingGroups(why string) {
+	if why != "" {
+		fmt.Fprintln(os.Stderr, "strake: not included:", printable(why))
+	}
 }
 
 // pageSize is how many entries of a list are asked for at a time.

@@ -113,6 +113,7 @@ func (t *tracing) event(e api.TraceEvent) error {
 		return fsapi.Errorf(fsapi.IO, "the trace broke off: %s", e.Error)
 	}
 	t.missed += e.Missed
+	noteMissingGroups(e.GroupErrors)
 	if t.g.JSON {
 		if err := json.NewEncoder(t.g.out.w).Encode(e); err != nil {
 			return err

@@ -15,6 +15,8 @@ type Caller struct {
 	// Retries says that the client can be told to try again later. A call then waits only briefly for unavailable
 	// storage, and fails with fsapi.CodeOutage.
 	Retries bool
+	// Relayed says that the leader of group 0 has passed the call on, and shows it in its own trace.
+	Relayed bool
 }
 
 // CallerKey is the context key of a Caller. It is exported so that a door's own context type can build the value lazily.

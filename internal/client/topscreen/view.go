@@ -141,6 +141,9 @@ func (v *View) before(a, b topRow) int {
 // Lines are all there is to see, cut to a screen of so many columns and lines; 0 is no bound.
 func (v *View) Lines(a *api.Activity, width, height int) []Line {
 	out := v.summary(a)
+	if a.GroupErrors != "" {
+		out = append(out, Line{Text: fmt.Sprintf("not included: %q", a.GroupErrors)})
+	}
 	all := topTables(a)
 	var shown []topTable
 	for i, t := range all {

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
 )
 
 // Answer is what one further group answered.
@@ -58,6 +61,21 @@ func CallEach[Resp any](ctx context.Context, t *Table, method, path string, req 
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	return Each(ctx, t, func(_ uint32, c *client.Client) (Resp, error) { return client.Call[Resp](ctx, c, method, path, req) })
+}
+
+// listTimeout is how long a listing waits for a further group.
+const listTimeout = 10 * time.Second
+
+// Gather is CallEach for a listing that is of use without some groups. It returns the answers that came, and in one
+// line why the others did not.
+func Gather[Resp any](ctx context.Context, t *Table, path string, req any) (answers []Answer[Resp], missing string) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	answers = CallEach[Resp](ctx, t, http.MethodGet, path, req)
+	if err := Failures(answers); err != nil {
+		missing = problem.OneLine(err)
+	}
+	return slices.DeleteFunc(answers, func(a Answer[Resp]) bool { return a.Err != nil }), missing
 }
 
 // InGroup adds the group to the text of an error; nil stays nil.

@@ -534,12 +534,15 @@ type Durability struct {
 	Policies []DurabilityOf `json:"policies"`
 	// Redundancy is the current state. Policies assumes that all copies exist.
 	Redundancy Redundancy `json:"redundancy"`
+	// GroupErrors says which metadata groups are not included, and why.
+	GroupErrors string `json:"missing,omitempty"`
 }
 
 // DurabilityOf is the estimate for all data with the same copies setting.
 type DurabilityOf struct {
 	Copies       string            `json:"copies"`
 	Bytes        int64             `json:"bytes"`
+	Segments     int64             `json:"segments,omitempty"`
 	Hypothetical bool              `json:"supposed,omitempty"` // no data is stored this way yet
 	Loss         float64           `json:"loss"`               // probability that anything is lost
 	Nines        *float64          `json:"nines,omitempty"`    // -log10 of loss; absent where nothing can be lost
@@ -645,6 +648,8 @@ type PendingList struct {
 	Drives []DriveTrouble `json:"drives,omitempty"`
 	// Redundancy covers all data. Copies on an unreachable drive are not pending until a job rebuilds them.
 	Redundancy Redundancy `json:"redundancy"`
+	// GroupErrors says which metadata groups are not included, and why.
+	GroupErrors string `json:"missing,omitempty"`
 }
 
 // DriveTrouble explains why a drive accepts no copies.

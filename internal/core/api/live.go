@@ -5,6 +5,8 @@ import "time"
 // ActivityReq requests the activity of the last Seconds: at most 30, by default 5.
 type ActivityReq struct {
 	Seconds int `json:"seconds,omitempty"`
+	// SkipRelayed leaves out the calls that the leader of group 0 has passed on to this group. That leader sets it.
+	SkipRelayed bool `json:"skip_relayed,omitempty"`
 }
 
 // Activity holds recent call rates, each list with the busiest first. The server collects them only for a minute after
@@ -26,6 +28,8 @@ type Activity struct {
 	Cache   CacheRate    `json:"cache"`
 	Write   WriteState   `json:"write"`
 	Jobs    []Job        `json:"jobs"` // those that have not ended
+	// GroupErrors says which metadata groups are not included, and why.
+	GroupErrors string `json:"missing,omitempty"`
 }
 
 // Rate holds per-second values of the calls that reach the server, which excludes hits in client caches.
@@ -114,9 +118,11 @@ type TraceReq struct {
 	Drive            string `json:"drive,omitempty"`  // calls of this drive, and requests to its bucket
 	MinDurationNanos int64  `json:"slower_ns,omitempty"`
 	OnlyErrors       bool   `json:"errors,omitempty"`
+	// SkipRelayed leaves out the calls that the leader of group 0 has passed on to this group. That leader sets it.
+	SkipRelayed bool `json:"skip_relayed,omitempty"`
 }
 
-// TraceEvent is a completed call. The first line of a trace has only Began. A line that only reports Missed has no Operation.
+// TraceEvent is a completed call. The first line of a trace has only Began. A line that only reports Missed or GroupErrors has no Operation.
 type TraceEvent struct {
 	Began     bool          `json:"began,omitempty"`
 	Time      time.Time     `json:"time"` // when the call began
@@ -143,6 +149,8 @@ type TraceEvent struct {
 	Failed bool `json:"failed,omitempty"`
 	// Missed counts the events dropped before this one because the reader was too slow.
 	Missed int64 `json:"missed,omitempty"`
+	// GroupErrors says which metadata groups are not included, and why.
+	GroupErrors string `json:"missing,omitempty"`
 	// End marks the last line, with Error, of a trace that was aborted.
 	End bool `json:"end,omitempty"`
 }

@@ -57,8 +57,18 @@ type Status struct {
 	Replicas []VolumeReplica `json:"replicas,omitempty"`
 	// Nodes is set in a cluster.
 	Nodes *NodeCount `json:"nodes,omitempty"`
+	// Layouts has the stored bytes by the copies that they have now. Only a further metadata group reports it.
+	Layouts []LayoutUse `json:"layouts,omitempty"`
 	// StorageNode is set if the server has no store and only serves its drives to a cluster.
 	StorageNode *Lending `json:"lends,omitempty"`
+}
+
+// LayoutUse is the data that has K data and M further parts on each tier, from hot to cold. K is 1 for replicas, and 0
+// where it has no copy.
+type LayoutUse struct {
+	K     []int `json:"k"`
+	M     []int `json:"m"`
+	Bytes int64 `json:"bytes"`
 }
 
 // VolumeSpace is what df shows of a volume, in bytes.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"runtime/debug"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/clock"
@@ -159,7 +160,7 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 		h.conn.Close()
 		return a, errSessionEnded
 	}
-	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.address(), Retries: message.DecodeRetries(ctx)})
+	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.address(), Retries: message.DecodeRetries(ctx), Relayed: strings.HasPrefix(s.rec.Host, RelayHostPrefix)})
 	ctx = vfs.WithLeaseHolder(ctx, &s.dirLease.holder)
 	confirm := func(context.Context) error { return nil }
 	if s.srv.o.ConfirmLeadership != nil {
@@ -193,6 +194,9 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 	s.changes.flush(!h.bulk, changed) // notices precede the reply
 	return a, err
 }
+
+// RelayHostPrefix begins the host names of sessions whose calls have vfs.Caller.Relayed.
+const RelayHostPrefix = "doors of "
 
 // awaitGrace blocks during a grace period, unless the call reclaims state.
 func (s *session) awaitGrace(ctx context.Context, spec *callSpec, c *rpc.Call) error {

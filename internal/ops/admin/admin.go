@@ -127,7 +127,7 @@ func New(o Options) *API {
 	a.Buckets = &Buckets{admin: a.Volumes, groups: o.Groups, settings: o.Settings, self: client.Dial("", "", o.Node.Dir.Path), clock: clk, log: log}
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
 	a.paths.ownVolume = a.trash.ownVolume
-	a.Risks = &Risks{Copies: a.Copies, groups: o.Groups, kits: a.Kits}
+	a.Risks = &Risks{Copies: a.Copies, groups: o.Groups, routes: o.Routes, kits: a.Kits}
 	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, billing: o.Billing, paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
 	return a
 }
@@ -173,7 +173,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/drives/replace", admin, "Replace a drive with a new disk or bucket, and move or rebuild its data there.", a.All.replaceDrive),
 		rest.JSON("POST", "/v1/admin/drives/evacuate", admin, "Move everything on a drive elsewhere.", a.All.evacuateDrive),
 		rest.JSON("POST", "/v1/admin/drives/remove", admin, "Forget a drive; refused while it holds the only copy of anything.", a.All.removeDrive),
-		rest.JSON("GET", "/v1/admin/drives/replicas", read, "List the replicas and shards on a drive.", a.Drives.driveReplicas),
+		rest.JSON("GET", "/v1/admin/drives/replicas", read, "List the replicas and shards on a drive.", a.All.driveReplicas),
 
 		rest.JSON("GET", "/v1/admin/policy", read, "A path's own and effective storage policy.", a.paths.showPolicy).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/policy", write, "Change the keys of a path's policy that are named; KEY=inherit takes one away, an empty text all.", a.paths.setPolicy).VolumeScoped(),
@@ -237,7 +237,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("GET", "/v1/admin/drives/only", read, "What on a drive has no other readable copy.", a.All.onlyOnDrive),
 		rest.JSON("GET", "/v1/admin/lost", read, "The files that cannot be read with the drives that are there now.", a.All.lostFiles),
 		rest.JSON("GET", "/v1/admin/durability", read, "How likely data is to be lost within a year.", a.Risks.durability),
-		rest.JSON("GET", "/v1/admin/pending", read, "List the segments with pending copies.", a.Copies.pending),
+		rest.JSON("GET", "/v1/admin/pending", read, "List the segments with pending copies.", a.All.pending(a.Copies)),
 		rest.JSON("POST", "/v1/admin/evict", admin, "Take evictable copies from a tier, of a path or all; without either, drop cached bytes from memory.", a.paths.evict),
 		rest.Stream("POST", "/v1/admin/warmup", admin, "Bring everything below a path to its hottest tier or the disk cache.", warmupFailed, a.paths.warmup),
 	})

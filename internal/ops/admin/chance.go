@@ -3,12 +3,14 @@ package admin
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/price"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -23,6 +25,7 @@ type Risks struct {
 	Survival func(context.Context) (*api.Survival, error)
 
 	groups *group.Groups
+	routes *route.Table
 	kits   *Kits
 }
 
@@ -42,7 +45,22 @@ func (h *Risks) Chance(ctx context.Context, v *api.Survival, groups map[uint32]*
 	case !v.Known:
 		return api.Chance{Odds: unknown, Why: "Not all copies are counted yet."}
 	}
-	risks, err := h.layoutRisks(ctx, sum.Layouts, v, req)
+	layouts, missing := map[redundancy.Layout]int64{}, sum.Classes[redundancy.Critical].Segments+sum.Classes[redundancy.Degraded].Segments > 0
+	maps.Copy(layouts, sum.Layouts)
+	for _, g := range groups {
+		if g == nil {
+			continue // v is not known then
+		}
+		for _, use := range g.Layouts {
+			var l redundancy.Layout
+			for i := range min(len(l), len(use.K), len(use.M)) {
+				l[i].K, l[i].M = use.K[i], use.M[i]
+			}
+			layouts[l] += use.Bytes
+		}
+		missing = missing || g.Redundancy.Critical.Segments+g.Redundancy.Degraded.Segments > 0
+	}
+	risks, err := h.layoutRisks(ctx, layouts, v, req)
 	if err != nil {
 		return api.Chance{Odds: unknown, Why: err.Error()}
 	}
@@ -50,13 +68,22 @@ func (h *Risks) Chance(ctx context.Context, v *api.Survival, groups map[uint32]*
 	out := api.Chance{Loss: &loss, Odds: durability.Odds(loss), Why: "None of the modelled failures can lose data."}
 	if len(counted) > 0 {
 		out.Why = "The largest risk is " + counted[0].Text + "." + h.bucketAssumption(counted[0], &req)
-		if sum.Classes[redundancy.Critical].Segments+sum.Classes[redundancy.Degraded].Segments > 0 { // the rounded odds may hide it
+		if missing { // the rounded odds may hide it
 			out.Why += " Some copies are missing now, and are not counted."
 		}
-	} else if len(sum.Layouts) == 0 {
+	} else if len(layouts) == 0 {
 		out = api.Chance{Odds: unknown, Why: "Too little is stored yet."}
 	}
 	return out
+}
+
+// Layouts returns api.Status.Layouts of this group.
+func (h *Copies) Layouts(ctx context.Context) (list []api.LayoutUse) {
+	sum, _ := h.tally.Summary(ctx) // Redundancy reports the error
+	for l, bytes := range sum.Layouts {
+		list = append(list, api.LayoutUse{K: []int{l[0].K, l[1].K, l[2].K}, M: []int{l[0].M, l[1].M, l[2].M}, Bytes: bytes})
+	}
+	return list
 }
 
 // anyLost reports whether a group has data that cannot be read now.

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -29,10 +30,19 @@ func (h *Risks) durability(ctx context.Context, req api.DurabilityReq) (out api.
 		chance := h.Chance(ctx, v, groups, req)
 		out.Chance = &chance
 	}
-	if out.Redundancy, err = h.Redundancy(ctx); err != nil || req.Brief {
+	if out.Redundancy, err = h.Redundancy(ctx); err != nil {
 		return out, err
 	}
-	held, err := heldByCopies(ctx, h.meta)
+	var further []api.DurabilityOf
+	answers, missing := route.Gather[api.Durability](ctx, h.routes, "/v1/admin/durability", api.DurabilityReq{Brief: req.Brief})
+	for _, a := range answers {
+		AddRedundancy(&out.Redundancy, &a.Value.Redundancy)
+		further = append(further, a.Value.Policies...)
+	}
+	if out.GroupErrors = missing; req.Brief {
+		return out, nil
+	}
+	held, err := heldByCopies(ctx, h.meta, further...)
 	if err != nil {
 		return out, err
 	}
@@ -54,7 +64,7 @@ func (h *Risks) durability(ctx context.Context, req api.DurabilityReq) (out api.
 		}
 		if err != nil { // still report the others
 			of = api.DurabilityOf{
-				Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Error: err.Error(), MissingField: fsapi.FieldOf(err), Terms: []api.DurabilityTerm{}, Inputs: []api.DurabilityInput{},
+				Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Segments: use.segments, Error: err.Error(), MissingField: fsapi.FieldOf(err), Terms: []api.DurabilityTerm{}, Inputs: []api.DurabilityInput{},
 			}
 		}
 		out.Policies = append(out.Policies, of)
@@ -83,22 +93,30 @@ type heldCopies struct {
 	supposed bool  // the totals are hypothetical
 }
 
-// heldByCopies sums the segments by the copies they should have, skipping condemned ones.
-func heldByCopies(ctx context.Context, m *meta.Store) ([]heldCopies, error) {
+// heldByCopies sums the segments by the copies they should have, skipping condemned ones. It adds the sums of further groups.
+func heldByCopies(ctx context.Context, m *meta.Store, further ...api.DurabilityOf) ([]heldCopies, error) {
 	by, stored := map[string]*heldCopies{}, int64(0)
+	add := func(copies []fsapi.CopySpec, segments, bytes int64) {
+		key := policy.Copies(copies).String()
+		if by[key] == nil {
+			by[key] = &heldCopies{copies: copies}
+		}
+		by[key].segments += segments
+		by[key].bytes += bytes
+		stored += bytes
+	}
+	for i := range further {
+		of := &further[i]
+		p, err := policy.Parse("copies=" + of.Copies)
+		if err != nil {
+			return nil, err
+		}
+		add(p.Copies, max(of.Segments, of.Bytes/maxSegment), of.Bytes) // an earlier release does not count them
+	}
 	err := m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		if !s.Condemned.IsZero() {
-			return true
+		if s.Condemned.IsZero() {
+			add(s.Want, 1, s.Size)
 		}
-		key := policy.Copies(s.Want).String()
-		use := by[key]
-		if use == nil {
-			use = &heldCopies{copies: s.Want}
-			by[key] = use
-		}
-		use.segments++
-		use.bytes += s.Size
-		stored += s.Size
 		return true
 	})
 	list := make([]heldCopies, 0, len(by))
@@ -252,7 +270,7 @@ const maxTerms = 5
 
 func durabilityText(use heldCopies, sys *durability.System, r *durability.Result) api.DurabilityOf {
 	out := api.DurabilityOf{
-		Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Hypothetical: use.supposed,
+		Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Segments: use.segments, Hypothetical: use.supposed,
 		Loss: r.Loss, BytesLost: r.Bytes, Terms: []api.DurabilityTerm{}, Inputs: []api.DurabilityInput{},
 	}
 	if !math.IsInf(r.Nines, 1) {

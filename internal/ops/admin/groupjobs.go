@@ -10,7 +10,6 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/problem"
 )
 
 // jobsPerGroup makes job IDs unique in a cluster: job 7 of group 1 is 1000000007.
@@ -18,7 +17,7 @@ const jobsPerGroup = 1_000_000_000
 
 // adopt gives a job of a further group its ID in the cluster, and its volume's name.
 func adopt(j api.Job, group uint32, volumeName func(uint32, string) string) api.Job {
-	j.ID, j.Group = j.ID+uint64(group)*jobsPerGroup, group
+	j.ID, j.Group = ClusterJobID(group, j.ID), group
 	if namesVolume(j.Kind, j.Args) {
 		j.Args[0] = volumeName(group, j.Args[0])
 	}
@@ -34,10 +33,8 @@ func (h *AllGroups) listJobs(ctx context.Context, req api.Empty) (api.Jobs, erro
 	if err != nil {
 		return out, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
-	defer cancel()
-	answers := route.CallEach[api.Jobs](ctx, h.routes, http.MethodGet, "/v1/admin/jobs", nil)
-	if len(answers) == 0 {
+	answers, missing := route.Gather[api.Jobs](ctx, h.routes, "/v1/admin/jobs", nil)
+	if out.GroupErrors = missing; len(answers) == 0 {
 		return out, nil
 	}
 	name := h.volumeNames()
@@ -47,9 +44,6 @@ func (h *AllGroups) listJobs(ctx context.Context, req api.Empty) (api.Jobs, erro
 		}
 	}
 	slices.SortStableFunc(out.Jobs, func(a, b api.Job) int { return b.Created.Compare(a.Created) })
-	if err := route.Failures(answers); err != nil {
-		out.GroupErrors = problem.OneLine(err)
-	}
 	return out, nil
 }
 
@@ -121,7 +115,7 @@ func appendJob(ids []uint64, group uint32, id uint64) []uint64 {
 	if id == 0 {
 		return ids
 	}
-	return append(ids, id+uint64(group)*jobsPerGroup)
+	return append(ids, ClusterJobID(group, id))
 }
 
 func (h *AllGroups) jobRate(ctx context.Context, req api.JobRate) (api.JobRate, error) {

@@ -1,7 +1,6 @@
 package health
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -10,10 +9,14 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/ops/admin"
 )
 
 // addGroups adds the statuses of the further metadata groups to that of the first, and sets its health.
 func (n *Status) addGroups(ctx context.Context, out *api.Status) {
+	if n.Node.Config.Group != 0 {
+		out.Layouts = n.Checker.Copies.Layouts(ctx)
+	}
 	groups := n.GroupSurvival(ctx, out.Survival)
 	own, lost := len(out.Problems), false
 	var lists []route.Answer[api.Drives]
@@ -48,23 +51,5 @@ func addFigures(out, g *api.Status) {
 	out.Cache = api.Cache{Bytes: out.Cache.Bytes + g.Cache.Bytes, Hits: out.Cache.Hits + g.Cache.Hits, Misses: out.Cache.Misses + g.Cache.Misses}
 	out.Buckets = sumBuckets(out.Buckets, g.Buckets)
 	out.Backlog = route.SumBacklogs(out.Backlog, g.Backlog)
-	r, o := &out.Redundancy, &g.Redundancy
-	for sum, more := range map[*api.Amount]api.Amount{
-		&r.Stored: o.Stored, &r.Lost: o.Lost, &r.Critical: o.Critical, &r.Degraded: o.Degraded, &r.Writing: o.Writing, &r.Unverified: o.Unverified, &r.LocalOnly: o.LocalOnly,
-	} {
-		sum.Segments, sum.Bytes = sum.Segments+more.Segments, sum.Bytes+more.Bytes
-	}
-	r.PendingPaths, r.Stale, r.Outage = r.PendingPaths+o.PendingPaths, r.Stale || o.Stale, r.Outage || o.Outage
-	for _, f := range o.Failures { // the verdicts have the same sums
-		if i := slices.IndexFunc(r.Failures, func(k api.Failure) bool { return k.Domain == f.Domain }); i >= 0 {
-			r.Failures[i].Segments, r.Failures[i].Bytes = r.Failures[i].Segments+f.Segments, r.Failures[i].Bytes+f.Bytes
-		} else {
-			r.Failures = append(r.Failures, f)
-		}
-	}
-	slices.SortStableFunc(r.Failures, func(a, b api.Failure) int { return cmp.Compare(b.Bytes, a.Bytes) })
-	worse := []string{api.RedundancyFull, api.RedundancyWriting, api.RedundancyCounting, api.RedundancyReduced, api.RedundancyLost}
-	if slices.Index(worse, o.State) > slices.Index(worse, r.State) {
-		r.State = o.State
-	}
+	admin.AddRedundancy(&out.Redundancy, &g.Redundancy)
 }

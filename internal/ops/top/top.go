@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -32,17 +33,18 @@ func (w *Monitor) Endpoints() []rest.Endpoint {
 
 // Options are the sources that a Monitor reads.
 type Options struct {
-	Hub          *live.Hub
-	Meta         *meta.Store
-	Blob         *blob.Store
-	Drives       *drives.Table
-	Volumes      *volumes.Table
-	Budget       *local.Budget
-	Jobs         func(context.Context) ([]job.Job, error)
-	DescribeJob  func(context.Context, job.Job) api.Job
-	FindUser     func(typed string) string // as iam.Table.Find
-	RoutedVolume func(vfs.FS) string       // names a volume of another metadata group; "": unknown
-	Clock        clock.Clock
+	Hub         *live.Hub
+	Meta        *meta.Store
+	Blob        *blob.Store
+	Drives      *drives.Table
+	Volumes     *volumes.Table
+	Budget      *local.Budget
+	Jobs        func(context.Context) ([]job.Job, error)
+	DescribeJob func(context.Context, job.Job) api.Job
+	FindUser    func(typed string) string // as iam.Table.Find
+	Routes      *route.Table
+	AdoptJob    func(j api.Job, group uint32) api.Job // as admin.AllGroups.AdoptJob
+	Clock       clock.Clock
 }
 
 // pathTimeout bounds the lookup of the busiest files' paths.
@@ -60,6 +62,7 @@ type Monitor struct {
 	o        Options
 	programs *programs
 	calls    *live.Recorder
+	direct   *live.Recorder // for api.ActivityReq.SkipRelayed
 
 	mu      sync.Mutex
 	samples []sample // of the permanent counters, oldest first; guarded by mu
@@ -68,7 +71,9 @@ type Monitor struct {
 // New returns a Monitor. It records nothing until the first request.
 func New(o Options) *Monitor {
 	p := newPrograms(o.Clock)
-	return &Monitor{o: o, programs: p, calls: live.NewRecorder(o.Hub, o.Clock, p.name)}
+	w := &Monitor{o: o, programs: p, calls: live.NewRecorder(o.Hub, o.Clock, p.name), direct: live.NewRecorder(o.Hub, o.Clock, p.name)}
+	w.direct.SkipRelayed = true
+	return w
 }
 
 func (w *Monitor) activity(ctx context.Context, req api.ActivityReq) (api.Activity, error) {
@@ -77,7 +82,12 @@ func (w *Monitor) activity(ctx context.Context, req api.ActivityReq) (api.Activi
 	if req.Seconds < 1 || req.Seconds > most {
 		return api.Activity{}, fsapi.Errorf(fsapi.Invalid, "seconds=%d: want 1 to %d", req.Seconds, most)
 	}
-	since := w.calls.Listen()
+	calls := w.calls
+	if req.SkipRelayed {
+		calls = w.direct
+	}
+	addGroups := w.askGroups(ctx, req.Seconds)
+	since := calls.Listen()
 	w.sample(since)
 	if early := time.Second - w.o.Clock.Now().Sub(since); early > 0 {
 		if err := clock.Sleep(ctx, w.o.Clock, early); err != nil {
@@ -87,7 +97,7 @@ func (w *Monitor) activity(ctx context.Context, req api.ActivityReq) (api.Activi
 	}
 	last := time.Duration(req.Seconds) * time.Second
 	a := api.Activity{Operations: []api.OperationRate{}, Doors: []api.DoorRate{}, Clients: []api.ClientRate{}, Files: []api.FileRate{}, Jobs: []api.Job{}}
-	w.addCalls(ctx, &a, w.calls.Last(last))
+	w.addCalls(ctx, &a, calls.Last(last))
 	w.addCounters(&a, last)
 	a.Write.DirtyBytes = w.o.Budget.Used()
 	var err error
@@ -100,6 +110,8 @@ func (w *Monitor) activity(ctx context.Context, req api.ActivityReq) (api.Activi
 			a.Jobs = append(a.Jobs, w.o.DescribeJob(ctx, j))
 		}
 	}
+	addGroups(&a)
+	rank(&a)
 	return a, err
 }
 
@@ -121,6 +133,11 @@ func (w *Monitor) addCalls(ctx context.Context, a *api.Activity, in *live.Window
 		}
 		a.Clients = append(a.Clients, x)
 	}
+	w.addFiles(ctx, a, in.Files, took)
+}
+
+// rank sorts the lists of calls, and cuts them to their bounds.
+func rank(a *api.Activity) {
 	slices.SortFunc(a.Operations, func(x, y api.OperationRate) int {
 		return cmp.Or(busier(&x.Rate, &y.Rate), strings.Compare(x.Operation, y.Operation))
 	})
@@ -132,14 +149,12 @@ func (w *Monitor) addCalls(ctx context.Context, a *api.Activity, in *live.Window
 	})
 	if len(a.Clients) > maxClients {
 		for _, c := range a.Clients[maxClients:] {
-			a.Unlisted.Calls += c.Calls
-			a.Unlisted.Errors += c.Errors
-			a.Unlisted.Read += c.Read
-			a.Unlisted.Written += c.Written
+			addRate(&a.Unlisted, &c.Rate)
 		}
 		a.Clients = a.Clients[:maxClients]
 	}
-	w.addFiles(ctx, a, in.Files, took)
+	slices.SortStableFunc(a.Files, func(x, y api.FileRate) int { return busier(&x.Rate, &y.Rate) })
+	a.Files = a.Files[:min(len(a.Files), maxFiles)]
 }
 
 // addFiles fills in the busiest files. Only their paths are looked up.
@@ -169,7 +184,7 @@ func (w *Monitor) volumeName(fs vfs.FS) string {
 			return v.Name()
 		}
 	}
-	return w.o.RoutedVolume(fs)
+	return w.o.Routes.Serving(fs)
 }
 
 // busier orders rates, the busiest first.

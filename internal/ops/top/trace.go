@@ -28,6 +28,13 @@ func (w *Monitor) trace(ctx context.Context, req api.TraceReq, emit func(api.Tra
 	}
 	feed := live.NewFeed(w.o.Hub, f, w.describe)
 	defer feed.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	req.User = f.User
+	further, err := w.traceGroups(ctx, req)
+	if err != nil {
+		return err
+	}
 	if err := emit(api.TraceEvent{Began: true, Time: w.o.Clock.Now()}); err != nil {
 		return err
 	}
@@ -35,7 +42,17 @@ func (w *Monitor) trace(ctx context.Context, req api.TraceReq, emit func(api.Tra
 		select {
 		case <-ctx.Done():
 			return nil
+		case e := <-further:
+			if err := emit(e); err != nil {
+				return err
+			}
 		case e := <-feed.Events():
+			if req.SkipRelayed && e.Caller.Relayed {
+				if e.Missed == 0 {
+					continue
+				}
+				e = live.Event{Call: live.Call{Start: e.Start}, Missed: e.Missed}
+			}
 			if err := emit(traceEvent(&e)); err != nil {
 				return err
 			}
@@ -69,7 +86,7 @@ func (w *Monitor) filter(req *api.TraceReq) (f live.Filter, err error) {
 			return f, fsapi.Errorf(fsapi.Invalid, "there is no operation %q: there are %s", name, strings.Join(known, ", "))
 		}
 	}
-	if f.Volume != "" {
+	if f.Volume != "" && w.o.Routes.Named(f.Volume) == nil {
 		if _, err := w.o.Volumes.Get(f.Volume); err != nil {
 			return f, err
 		}

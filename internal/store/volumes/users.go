@@ -58,7 +58,7 @@ func (v *Volume) refuseClaims(ctx context.Context) (err error) {
 }
 
 // DoorsHost is the prefix of the host names under which the first group's leader opens sessions in other groups.
-const DoorsHost = "doors of "
+const DoorsHost = session.RelayHostPrefix
 
 // ErrMoving refuses changes during the last step of a move. Doors tell their clients to try again.
 var ErrMoving = fsapi.Errorf(fsapi.Closed, "this volume is moving to another group: try again in some seconds")

@@ -121,6 +121,9 @@ type cell struct {
 // Recorder adds up calls of files, for as long as somebody asks now and then. It takes a few
 // megabytes at most, whatever clients do. Safe for concurrent use.
 type Recorder struct {
+	// SkipRelayed leaves out the calls with vfs.Caller.Relayed. Set it before Listen.
+	SkipRelayed bool
+
 	hub   *Hub
 	clock clock.Clock
 	names func(pid uint32) string
@@ -140,7 +143,7 @@ var _ Observer = (*Recorder)(nil)
 
 // Called implements Observer.
 func (r *Recorder) Called(_ context.Context, c *Call) {
-	if c.Layer != File {
+	if c.Layer != File || r.SkipRelayed && c.Caller.Relayed {
 		return
 	}
 	one := Sum{Calls: 1, Read: c.Read, Written: c.Written, Took: c.Took}
