@@ -10,7 +10,6 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/core/problem"
-	"github.com/strakefs/strake/internal/daemon"
 )
 
 func (c *clusterJoinCmd) Run(g *globals) error {
@@ -78,8 +77,4 @@ func logPosition(r *agent.Remains) string {
 		last = "of " + r.Last.UTC().Format(time.RFC3339)
 	}
 	return fmt.Sprintf("term %d, index %d; its newest change is %s", r.Term, r.Index, last)
-}
-
-func (c *clusterGroupServeCmd) Run(g *globals) error {
-	return daemon.ServeGroup(g.ctx, g.end.serving(), os.Stdin, os.Stdout)
 }

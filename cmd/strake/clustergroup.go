@@ -13,7 +13,6 @@ type clusterGroupCmd struct {
 	Create clusterGroupCreateCmd `cmd:"" help:"Create another metadata group. All nodes join it."`
 	List   clusterGroupListCmd   `cmd:"" help:"List the additional metadata groups and their state."`
 	Remove clusterGroupRemoveCmd `cmd:"" help:"Remove a metadata group that has no volumes."`
-	Serve  clusterGroupServeCmd  `cmd:"" hidden:"" help:"Run this node's member of a metadata group. The node's server starts this itself."`
 }
 
 type clusterGroupCreateCmd struct{}
@@ -54,6 +53,3 @@ func (c *clusterGroupRemoveCmd) Run(g *globals) error {
 	}
 	return g.out.done(v, "group %d is being removed from all nodes", c.Number)
 }
-
-// clusterGroupServeCmd is started by the server of a node, which gives the configuration by standard input.
-type clusterGroupServeCmd struct{}

@@ -25,17 +25,17 @@ func orServer(command string) error {
 	return fsapi.Errorf(fsapi.NotSupported, "no server was named: give --server URL, or set STRAKE_SERVER; only on Linux and macOS 'strake %s' works without one", command)
 }
 
-func (c *serveCmd) Run(*globals) error             { return onLinux("serve") }
-func (c *initCmd) Run(*globals) error              { return onLinux("init") }
-func (c *clusterJoinCmd) Run(*globals) error       { return onLinux("cluster join") }
-func (c *clusterRecoverCmd) Run(*globals) error    { return onLinux("cluster recover") }
-func (c *clusterGroupServeCmd) Run(*globals) error { return onLinux("cluster group serve") }
-func (c *recoverCmd) Run(*globals) error           { return onLinux("recover") }
-func (c *extractCmd) Run(*globals) error           { return onLinux("extract") }
-func (c *keyUnlockCmd) Run(*globals) error         { return onLinux("key unlock") }
-func (c *metaLoadCmd) Run(*globals) error          { return onLinux("meta load") }
-func (c *metaHistoryCmd) Run(*globals) error       { return onLinux("meta history") }
-func (c *metaRestoreCmd) Run(*globals) error       { return onLinux("meta restore") }
+func (c *serveCmd) Run(*globals) error          { return onLinux("serve") }
+func (c *initCmd) Run(*globals) error           { return onLinux("init") }
+func (c *clusterJoinCmd) Run(*globals) error    { return onLinux("cluster join") }
+func (c *clusterRecoverCmd) Run(*globals) error { return onLinux("cluster recover") }
+
+func (c *recoverCmd) Run(*globals) error     { return onLinux("recover") }
+func (c *extractCmd) Run(*globals) error     { return onLinux("extract") }
+func (c *keyUnlockCmd) Run(*globals) error   { return onLinux("key unlock") }
+func (c *metaLoadCmd) Run(*globals) error    { return onLinux("meta load") }
+func (c *metaHistoryCmd) Run(*globals) error { return onLinux("meta history") }
+func (c *metaRestoreCmd) Run(*globals) error { return onLinux("meta restore") }
 
 func readKit(string) ([]byte, error) { return nil, onLinux("drill --kit") }
 

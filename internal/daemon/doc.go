@@ -6,7 +6,7 @@
 // (serve.go) is a stack with its doors. On a node of a cluster, package agent runs first, and has a
 // server made for each term in which the node leads. A node with the keys also runs doors on sessions
 // with the leader, which outlast the terms (nodedoors.go). Offline tools open a stack without doors
-// (offline.go). The process of each further metadata group is a server of its own (groupserve.go).
+// (offline.go). Each further metadata group has an agent and servers of its own, in the same process.
 //
 // # Order
 //

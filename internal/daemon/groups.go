@@ -24,7 +24,11 @@ func (s *stack) newGroupParts() {
 	st := s.store
 	o := group.Options{
 		Config: st.Config, Dir: st.Dir, FS: st.FS, Meta: st.Meta, Drives: st.Drives, Nodes: s.nodes, Clock: st.Clock, Log: st.Log,
-		Place: agent.GroupPlace, Volumes: st.Volumes, Jobs: func(ctx context.Context) ([]job.Job, error) { return st.Upkeep.Runner.Jobs(ctx) },
+		Place: agent.GroupPlace, Volumes: st.Volumes, Host: s.part.Host, Voters: s.term != nil,
+		Notices: func(ctx context.Context) (api.Notices, error) {
+			return s.notices.List(ctx, api.NoticesReq{OnlyActive: true})
+		},
+		Jobs: func(ctx context.Context) ([]job.Job, error) { return st.Upkeep.Runner.Jobs(ctx) },
 		VolumeName: func(group uint32, there string) string {
 			return s.routes.Names()[route.RemoteName{Group: group, Name: there}]
 		},
@@ -32,9 +36,6 @@ func (s *stack) newGroupParts() {
 			_, err := agent.GroupConfig(st.Config, number, "", nil)
 			return err
 		},
-	}
-	if s.term != nil {
-		o.Client = s.term.GroupClient
 	}
 	s.groups = group.New(o)
 	s.routes = route.New(route.Options{
@@ -61,6 +62,9 @@ func (s *stack) newGroupParts() {
 // openRoutes reads the stored routes and moves, and lets doors find the volumes of further groups.
 func (s *stack) openRoutes(ctx context.Context, _ datadir.Mode) error {
 	s.store.Volumes.SetRouter(s.routes)
+	if err := s.groups.Open(ctx); err != nil { // group 0 must start on a full disk, too
+		s.store.Log.Error("further groups cannot reach other nodes until the next start", "err", err)
+	}
 	return cmp.Or(s.routes.Load(ctx), s.moves.Load(ctx))
 }
 

@@ -42,7 +42,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	s.admin.Kits.Policies, s.admin.Drives.Policies = s.survival.Policies, s.survival.Policies
 	s.drills = admin.NewDrills(admin.DrillOptions{
 		Node: &st.Node, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Damage: st.Damage, Backups: st.Backups, Scrubber: st.MetaScrub, Budget: st.Budget,
-		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Failover: failover, GroupClient: s.term.GroupClient, Survival: s.survival.JudgeRecords,
+		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Failover: failover, GroupClient: s.part.Host.Client, Survival: s.survival.JudgeRecords,
 	})
 	s.survival.DrillFault, s.admin.Risks.Survival = s.drills.Fault, s.survival.Judge
 	*s.metrics = health.Metrics{

@@ -48,7 +48,7 @@ type server struct {
 	log   *slog.Logger
 	term  *agent.Term // nil: no other node can lead
 
-	restored *agent.RestoredGroups // nil with a term, whose agent serves all groups
+	part *agent.Part // nil: see newStack
 
 	restarting  chan struct{} // closed when the server is to end, and the process to start again in its new role
 	restartOnce sync.Once
@@ -84,11 +84,7 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 	}
 	store.ShareMemory(&cfg)
 	store.WarnOfMemory(&cfg, memory.ReadMachine(), log)
-	return serveOn(ctx, again, cfg, log, out)
-}
 
-// serveOn is Serve for as long as the process has a part in the cluster, whichever that is.
-func serveOn(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer) error {
 	defer client.EndRestart(cfg.Data.Dir)
 	memory.PaceGC(ctx)
 	if cfg.Scale() >= 1 { // each slot keeps buffers of its own
@@ -98,9 +94,10 @@ func serveOn(ctx context.Context, again <-chan struct{}, cfg config.Config, log 
 	lasting := agent.NewMounts(&cfg, log, again)
 	return lasting.During(ctx, func(ctx context.Context) error {
 		for {
-			err := serveOnce(ctx, again, cfg, log, out, lasting, &remount)
+			node := agent.NewHost(cfg, log, servePart)
+			err := serveOnce(ctx, again, cfg, log, out, node.Part(0), lasting, &remount)
 			if !errors.Is(err, datadir.ErrRestart) {
-				return err
+				return errors.Join(err, node.Exit())
 			}
 			if ctx.Err() != nil {
 				return nil
@@ -109,10 +106,19 @@ func serveOn(ctx context.Context, again <-chan struct{}, cfg config.Config, log 
 	})
 }
 
+// servePart implements agent.ServePart.
+func servePart(ctx context.Context, cfg config.Config, log *slog.Logger, p *agent.Part) error {
+	lasting := agent.NewMounts(&cfg, log, nil)
+	return lasting.During(ctx, func(ctx context.Context) error {
+		return serveOnce(ctx, nil, cfg, log, io.Discard, p, lasting, new([]mounts.Request))
+	})
+}
+
 // serveOnce serves as what the data directory says that this process is. remount are the mounts to
 // bring back, and then those for the next call.
-func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer, lasting *agent.Mounts, remount *[]mounts.Request) error {
-	if l, err := agent.New(cfg, log); l != nil || err != nil {
+func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer,
+	p *agent.Part, lasting *agent.Mounts, remount *[]mounts.Request) error {
+	if l, err := agent.New(cfg, log, p); l != nil || err != nil {
 		if err != nil {
 			return err
 		}
@@ -120,17 +126,22 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 			l.Doors = func(ctx context.Context) { serveNode(ctx, l) }
 		}
 		l.Mounts = lasting
-		return l.Run(ctx, again, out, func(ctx context.Context, t *agent.Term) (closed bool, err error) {
-			s := newServer(log, t)
+		return l.Run(ctx, again, out, func(ctx context.Context, p *agent.Part) (closed bool, err error) {
+			s := newServer(log, p)
 			err = s.serve(ctx, again, cfg, out)
 			return s.ended.Load(), err
 		})
 	}
-	s := newServer(log, nil)
-	s.remount, s.lasting, s.restored = *remount, lasting, agent.NewRestoredGroups(cfg, log)
+	s := newServer(log, p)
+	s.remount, s.lasting = *remount, lasting
 	err := s.serve(ctx, again, cfg, out)
-	if lost := s.restored.Stop(again, !s.ended.Load()); lost != nil { // after the doors, which save to them
-		return lost
+	if s.ended.Load() {
+		defer s.cluster.Close()
+	}
+	if cfg.Group == 0 && s.ended.Load() { // after the doors, which save to further groups
+		if lost := p.Host.Stop(again); lost != nil {
+			return lost
+		}
 	}
 	if errors.Is(err, datadir.ErrRestart) {
 		*remount = s.mounts.Interrupted()
@@ -141,11 +152,11 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 	return err
 }
 
-func newServer(log *slog.Logger, t *agent.Term) *server {
-	s := &server{log: log, doors: doorSet{log: log}, term: t, gates: new(forward.Gates), restarting: make(chan struct{})}
+func newServer(log *slog.Logger, p *agent.Part) *server {
+	s := &server{log: log, doors: doorSet{log: log}, part: p, gates: new(forward.Gates), restarting: make(chan struct{})}
 	s.addDoors()
-	if t != nil {
-		s.gates = t.Gates
+	if p != nil && p.Term != nil {
+		s.term, s.gates = p.Term, p.Term.Gates
 	}
 	return s
 }
@@ -183,13 +194,13 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 	if cfg.Engine.ReadOnly {
 		mode = datadir.OpenFollowing
 	}
-	if s.stack, err = openStack(ctx, s.term, cfg, s.log, mode, nil); err != nil {
+	if s.stack, err = openStack(ctx, s.part, cfg, s.log, mode, nil); err != nil {
 		return err
 	}
 	s.store, s.cfg, s.live = s.stack.store, &s.stack.store.Config, s.stack.settings.Live
 	s.open.Store(s.store)
-	if s.restored != nil {
-		s.restored.Start()
+	if s.ownsProcess() {
+		s.stack.part.Host.Start(s.store.Drives.OnNode(""))
 	}
 	s.stack.nodes.OnStepDown(s.restart)
 	s.store.Drives.Guard.OnRestart(s.restart)
@@ -207,7 +218,7 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 	select {
 	case <-ctx.Done():
 		s.log.Info("stopping")
-		if s.term == nil {
+		if s.ownsProcess() {
 			sdnotify.Notify("STOPPING=1")
 		}
 	case <-s.restarting:
@@ -269,16 +280,21 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	if err := s.startNotices(ctx); err != nil {
 		return err
 	}
-	if s.term == nil {
+	if s.ownsProcess() {
 		s.feedWatchdog(ctx)
 		memory.ReleaseProgram()
 	}
 	if err := s.announce(out, secret); err != nil {
 		s.log.Warn("nobody reads what the server prints", "err", err)
 	}
-	sdnotify.Notify("READY=1")
+	if s.ownsProcess() {
+		sdnotify.Notify("READY=1")
+	}
 	return nil
 }
+
+// ownsProcess reports whether the server runs below neither an agent nor another group.
+func (s *server) ownsProcess() bool { return s.term == nil && s.cfg.Group == 0 }
 
 // writes reports whether the server may change its store.
 func (s *server) writes() bool {

@@ -11,7 +11,6 @@ import (
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/ops/health"
@@ -152,12 +151,8 @@ func (s *server) shutdown() error {
 	// Writing back may take longer than the grace for requests: what was
 	// written is not given up for it.
 	errs = append(errs, s.save(), s.stack.close(context.Background()))
-	switch {
-	case !s.store.Drives.Closing.Skipped():
-	case s.term != nil: // the process goes on
-		s.term.LeaveFilesOpen()
-	default:
-		errs = append(errs, osfs.LeaveOpen())
+	if s.store.Drives.Closing.Skipped() {
+		s.stack.part.Host.LeaveFilesOpen()
 	}
 	return errors.Join(errs...)
 }

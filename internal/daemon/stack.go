@@ -33,6 +33,7 @@ import (
 // This file decides the order in which they open, run and close.
 type stack struct {
 	store *store.Store
+	part  *agent.Part
 	term  *agent.Term // nil: no other node can lead
 
 	settings *settings.Node // of the process
@@ -54,10 +55,10 @@ type stack struct {
 	recorder *health.Recorder // nil before start
 }
 
-// openStack opens every layer without starting loops. term and asked may be nil. After an error nothing is open.
-func openStack(ctx context.Context, term *agent.Term, cfg config.Config, log *slog.Logger, mode datadir.Mode, asked keyring.KEK) (*stack, error) {
+// openStack opens every layer without starting loops. p and asked may be nil. After an error nothing is open.
+func openStack(ctx context.Context, p *agent.Part, cfg config.Config, log *slog.Logger, mode datadir.Mode, asked keyring.KEK) (*stack, error) {
 	for {
-		s := newStack(term, cfg, log, asked)
+		s := newStack(p, cfg, log, asked)
 		err := s.open(ctx, mode)
 		if err == nil {
 			return s, nil
@@ -71,9 +72,12 @@ func openStack(ctx context.Context, term *agent.Term, cfg config.Config, log *sl
 	}
 }
 
-// newStack returns a stack with nothing open.
-func newStack(term *agent.Term, cfg config.Config, log *slog.Logger, asked keyring.KEK) *stack {
-	s := &stack{term: term}
+// newStack returns a stack with nothing open. p is nil for a tool, which runs no further groups.
+func newStack(p *agent.Part, cfg config.Config, log *slog.Logger, asked keyring.KEK) *stack {
+	if p == nil {
+		p = agent.NewHost(cfg, log, nil).Part(cfg.Group)
+	}
+	s := &stack{part: p, term: p.Term}
 	s.newMonitors()
 	s.newStaging()
 	s.store = store.New(store.Options{
@@ -82,8 +86,8 @@ func newStack(term *agent.Term, cfg config.Config, log *slog.Logger, asked keyri
 		OnDelete:  func(ctx context.Context, v *volumes.Volume) error { return s.sites.Forget(ctx, v) },
 		OnReclaim: func(ctx context.Context, id fsapi.VolumeID) error { return replica.ForgetAll(ctx, s.store.Meta, id) },
 	})
-	if s.settings = settings.NewNode(&s.store.Node); term != nil {
-		s.settings = term.Settings
+	if s.settings = settings.NewNode(&s.store.Node); s.term != nil {
+		s.settings = s.term.Settings
 	}
 	return s
 }
@@ -154,8 +158,8 @@ func (s *stack) start(ctx context.Context) error {
 	}
 	if s.term != nil {
 		st.Run(ctx, "voters", s.nodes.RunVoters)
-		st.Run(ctx, "groups", s.groups.Run)
 	}
+	st.Run(ctx, "groups", s.groups.Run)
 	st.OnClose(st.Backups.ClosePlaces)
 	for _, where := range st.Config.Backup.To {
 		st.Run(ctx, "backup to "+where, func(ctx context.Context) error { return st.Backups.KeepOpen(ctx, where) })

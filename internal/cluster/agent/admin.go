@@ -14,7 +14,6 @@ import (
 	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
-	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -114,8 +113,8 @@ func (l *Agent) problems() []string {
 			out = append(out, "drive "+o.Name+": "+o.Error)
 		}
 	}
-	for number, part := range l.parts.states() {
-		if part.Error != "" {
+	for number, part := range l.part.Host.States() {
+		if part.Error != "" && l.Config.Group == 0 {
 			out = append(out, fmt.Sprintf("this node does not serve its part in group %d: %s", number, part.Error))
 		}
 	}
@@ -128,7 +127,7 @@ func (v *replica) leader() member.NodeID {
 	if r == nil {
 		return 0
 	}
-	return voter.Number(r.Status().Leader)
+	return v.book.Number(r.Status().Leader)
 }
 
 // leaderName is the leader's name; "": there is none.

@@ -58,7 +58,7 @@ type Agent struct {
 	tasks   *tasks // set by run
 	proxy   *forward.Proxy
 	search  *addressSearch
-	parts   *groupParts        // in further groups of the cluster
+	part    *Part
 	server  *member.Server     // set by run
 	socket  *rest.Server       // answers on the administration socket while this node does not lead; set by run
 	waiting *forward.Gate      // of socket; set by run
@@ -78,7 +78,6 @@ type Agent struct {
 	refused       error     // why the leader does not want this node; guarded by mu
 
 	abandoned atomic.Bool // the process is to end with nothing closed
-	leaveOpen atomic.Bool // files may be open on drives that hang, when it ends
 
 	removed    chan struct{} // closed when the node has left its cluster
 	restarting chan struct{} // closed when its role has changed
@@ -89,11 +88,16 @@ type Agent struct {
 
 // New returns the agent of a data directory, or nil if that holds, or will hold, a store that
 // is not shared with other voters.
-func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
-	l := &Agent{Node: datadir.New(cfg, log), started: time.Now(), removed: make(chan struct{}), restarting: make(chan struct{})}
+func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
+	l := &Agent{part: p, Node: datadir.New(cfg, log), started: time.Now(), removed: make(chan struct{}), restarting: make(chan struct{})}
 	book, err := voter.OpenState(l.FS, l.Dir.Voter())
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return nil, err
+	}
+	if p.Member != nil {
+		if err := p.convert(&l.Node, book); err != nil {
+			return nil, err
+		}
 	}
 	if book != nil && book.Ended() {
 		if err := forgetMetadata(&l.Node, book.Aside()); err != nil {
@@ -101,18 +105,26 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 		}
 		book = nil
 	}
-	if made, err := l.Dir.Exists(l.FS); made && book == nil || err != nil || cfg.Engine.Shared() {
+	if made, err := l.Dir.Exists(l.FS); (made || p.founds) && book == nil || err != nil || cfg.Engine.Shared() {
 		return nil, err
 	}
-	m, err := member.OpenMembership(l.FS, l.Dir.Cluster(), l.Clock)
-	if errors.Is(err, fsapi.NotExist) {
+	m := p.Member
+	if m == nil {
+		m, err = member.OpenMembership(l.FS, l.Dir.Cluster(), l.Clock)
+	} else {
+		err = fsapi.Wrap(fsapi.IO, osfs.MkdirSynced(l.FS, l.Dir.Cluster(), 0o700), "make "+l.Dir.Cluster())
+	}
+	switch {
+	case errors.Is(err, fsapi.NotExist) && cfg.Group == 0:
 		return nil, nil //nolint:nilnil // as said above
-	}
-	if err != nil {
+	case errors.Is(err, fsapi.NotExist):
+		return nil, fsapi.Errorf(fsapi.Busy, "this node joins group %d when it gets the cluster map, for which all nodes must be upgraded", cfg.Group)
+	case err != nil:
 		return nil, err
+	case cfg.Group == 0:
+		p.Host.SetMembership(m) // this one gets the renewals
 	}
 	l.member = m
-	shareMemory(&l.Node)
 	l.Settings = openSettings(&l.Node, l.leaderLink, l.term.Load)
 	l.lender = remote.NewServer(remote.ServerOptions{
 		FS: l.FS, FallbackTermDir: l.termsDir(), Clock: l.Clock, Buffer: int(l.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer)),
@@ -133,8 +145,9 @@ func New(cfg config.Config, log *slog.Logger) (*Agent, error) {
 	if l.dirs, err = driveDirsFor(&l.Node, m, l.lender, book != nil); err != nil {
 		return nil, err
 	}
-	l.parts = newGroupParts(&l.Node, m, l.dirs)
-	l.dirs.found = l.parts.makeGroupDirs
+	if cfg.Group == 0 {
+		l.dirs.found = p.Host.makeGroupDirs
+	}
 	return l, nil
 }
 
@@ -154,24 +167,24 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		if !l.abandoned.Load() {
 			err = errors.Join(err, l.CloseLayers())
 		}
-		if l.leaveOpen.Load() && !errors.Is(err, datadir.ErrRestart) {
-			err = errors.Join(err, osfs.LeaveOpen())
-		}
+
 	}()
 
 	if l.tasks, err = newTasks(l); err != nil {
 		return err
 	}
 	l.OnClose(l.tasks.close)
-	at, err := forward.ListenTCP("cluster.listen", l.Config.Cluster.Listen, "give another")
-	if err != nil {
-		return err
+	host, first, listen := l.part.Host, l.Config.Group == 0, l.Config.Cluster.Listen
+	var at net.Listener // nil: it answers on the port of group 0
+	if l.part.Member == nil {
+		if at, err = forward.ListenTCP("cluster.listen", listen, "give another"); err != nil {
+			return err
+		}
+		defer at.Close()
+		listen = at.Addr().String()
 	}
-	_, l.port, err = net.SplitHostPort(at.Addr().String())
-	if err != nil {
-		return errors.Join(err, at.Close())
-	}
-	o := member.ServerOptions{Identity: l.member.Identity, Log: l.Log, MaxInFlightBytes: int(l.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)), Services: []member.Service{{
+	_, l.port, _ = net.SplitHostPort(listen) // it was validated
+	o := member.ServerOptions{Identity: l.member.Identity, Port: &host.Port, Log: l.Log, MaxInFlightBytes: int(l.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)), Services: []member.Service{{
 		Name: peer.DriveService, AllowedCallers: member.LeaderOnly, Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.lender.Handler(), l}, nil },
 	}, l.direct.service(), l.search.finder.Service()}}
 	o.AcceptForwarded, o.AllowedForwarders = l.proxy.Receive, member.Anybody
@@ -184,9 +197,8 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	defer l.Reads.Close()
 	o.Services = append(o.Services, l.tasks.service())
 	defer l.Config.Share.Follow(func() { l.direct.staged.Resize(l.Config.MemorySizes().Dirty) })()
-	l.server = member.NewServer(o)
 	if err := l.openSocket(); err != nil {
-		return errors.Join(err, at.Close())
+		return err
 	}
 
 	if l.replica == nil || !l.replica.onlyCopy() { // which is about to lead again
@@ -197,21 +209,32 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	var loops sync.WaitGroup
 	l.dirs.probeAll()
 	loops.Go(func() { l.dirs.run(background) })
-	loops.Go(func() { l.register(background) })
-	loops.Go(func() { l.search.finder.Run(background) })
 	loops.Go(func() { l.proxy.Run(background) })
 	loops.Go(func() { // the leader's scrub reaches only nodes with drives
 		metascrub.Periodically(background, func(context.Context) error { datadir.RepairFiles(&l.Node); return nil }, l.Clock, l.Log)
 	})
-	l.parts.start()
-	l.server.Serve(at)
-	if err := l.announce(out, at.Addr().String()); err != nil {
+	if first {
+		host.start(l.dirs)
+	}
+	host.update(l.Config.Group, func(p *runningPart) { p.agent = l })
+	defer host.update(l.Config.Group, func(p *runningPart) { p.agent = nil })
+	if l.server = member.NewServer(o); at != nil { // otherwise the cluster map has all addresses
+		loops.Go(func() { l.register(background) })
+		loops.Go(func() { l.search.finder.Run(background) })
+		l.server.Serve(at)
+	}
+	if err := l.announce(out, listen); err != nil {
 		l.Log.Warn("nobody reads what the server prints", "err", err)
 	}
-	sdnotify.FeedWatchdog(ctx, l.Log, client.Dial("", "", l.Dir.Path).Ping)
-	sdnotify.Notify("READY=1")
-	err = l.wait(ctx, lead)
-	err = errors.Join(err, l.parts.stop(again, l.abandoned.Load())) // after the leader, which may use them
+	if first {
+		sdnotify.FeedWatchdog(ctx, l.Log, client.Dial("", "", l.Dir.Path).Ping)
+		sdnotify.Notify("READY=1")
+	}
+	if err = l.wait(ctx, lead); first && !l.abandoned.Load() { // after the leader, which may use the other groups
+		if lost := host.Stop(again); lost != nil {
+			err = lost
+		}
+	}
 	if stop(); l.abandoned.Load() {
 		return err
 	}
@@ -248,7 +271,7 @@ func (l *Agent) wait(ctx context.Context, lead Lead) (err error) {
 		return err
 	}
 	l.Log.Info("stopping")
-	if err == nil {
+	if err == nil && l.Config.Group == 0 {
 		sdnotify.Notify("STOPPING=1")
 	}
 	closeDoors()
@@ -262,12 +285,12 @@ func (l *Agent) wait(ctx context.Context, lead Lead) (err error) {
 
 // Lead serves the store for one term as leader, until ctx or the term ends. closed is false if a
 // person gave up unsaved data: nothing was closed then, and the process must end.
-type Lead func(ctx context.Context, t *Term) (closed bool, err error)
+type Lead func(ctx context.Context, p *Part) (closed bool, err error)
 
 func (l *Agent) serveTerm(ctx context.Context, t *Term, lead Lead) error {
-	t.Gates, t.server, t.parts, t.leaveOpen = l.proxy.Lead(t.Engine.Done()), l.server, l.parts, &l.leaveOpen
+	t.Gates, t.server = l.proxy.Lead(t.Engine.Done()), l.server
 	t.Settings = l.Settings.Node
-	closed, err := lead(ctx, t)
+	closed, err := lead(ctx, &Part{Host: l.part.Host, Member: l.part.Member, Term: t})
 	l.proxy.StepDown()
 	if !closed {
 		l.abandoned.Store(true)
@@ -321,7 +344,10 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		c.l.onHeartbeat(&g)
 		conf := &c.l.Config.Cluster
 		about := peer.NodeStatus{Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(), Level: member.NewestLevel, Started: c.l.started.UnixMilli()}
-		about.Groups, about.Features = c.l.parts.states(), peer.AllFeatures
+		if about.Features = peer.AllFeatures; c.l.Config.Group == 0 {
+			m, _ := c.l.part.Host.Map()
+			about.Groups, about.Map = c.l.part.Host.States(), cmp.Or(m, new(peer.Map)).Version
+		}
 		about.Settings, about.Delayed = new(c.l.Settings.State()), c.l.direct.speeds.exchange(g.Slow)
 		if c.l.replica != nil {
 			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(c.l.Settings.Live.Now()), c.l.replica.book.Incarnation()
@@ -344,16 +370,20 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 			err = c.l.becomeVoter(ctx, &q)
 		}
 		return peer.EncodeReply(struct{}{}, err)
-	case peer.OpGroup:
+	case peer.OpFound:
 		q, err := peer.DecodeRequest[peer.GroupOrder](q)
-		if err == nil {
-			err = c.l.parts.order(ctx, &q)
+		if err == nil && c.l.Config.Group == 0 {
+			err = c.l.part.Host.create(&q)
+		}
+		return peer.EncodeReply(struct{}{}, err)
+	case peer.OpMap:
+		m, err := peer.DecodeRequest[peer.Map](q)
+		if err == nil && c.l.Config.Group == 0 {
+			err = c.l.part.Host.SetMap(&m, false)
 		}
 		return peer.EncodeReply(struct{}{}, err)
 	case peer.OpSettings, peer.OpCheckSettings:
 		return peer.EncodeReply(c.l.Settings.answer(ctx, q))
-	case peer.OpGroupRequest:
-		return c.l.parts.ask(ctx, q)
 	case peer.OpStagedRead, peer.OpStagedRelease, peer.OpStagedFlush:
 		return c.l.direct.answer(ctx, q)
 	case peer.OpAuditAppend, peer.OpAuditSearch, peer.OpStateFile:
@@ -413,6 +443,11 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 	_, err := peer.Call[struct{}](ctx, link, peer.OpRegister, peer.Registration{Address: at, Started: l.started.UnixMilli()})
 	if errors.Is(err, fsapi.Unauthorized) {
 		l.direct.expel()
+		l.part.Host.each(func(_ uint32, p *runningPart) {
+			if p.agent != nil && l.Config.Group == 0 {
+				p.agent.direct.expel()
+			}
+		})
 		if l.replica != nil && l.replica.learns() && !l.replica.book.Ended() {
 			l.replica.retire("this learner was removed from its cluster", false)
 		}

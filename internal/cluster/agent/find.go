@@ -64,7 +64,7 @@ func callerAddresses(l *Agent, c member.Caller) []string {
 // seedsOf implements locate.Options.Seeds. A further group has the nodes of the first, whose leader has accepted their
 // addresses.
 func seedsOf(l *Agent) (addresses []string, confirmed bool) {
-	if l.Config.Group == 0 {
+	if l.Config.Group == 0 || l.part.Member != nil {
 		return l.member.LeaderAddresses(), false
 	}
 	first, err := voter.OpenState(l.FS, l.Dir.First().Voter())

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/core/config"
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -32,35 +30,12 @@ func GroupPlace(where string, number uint32) (string, error) {
 	return datadir.Below(where, groupDir("/", number)[1:])
 }
 
-// groupPort is an address with the port that a group has there.
-func groupPort(address string, number uint32) (string, error) {
-	host, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return "", fsapi.Errorf(fsapi.Invalid, "%q is no address", address)
-	}
-	first, err := strconv.ParseUint(port, 10, 16)
-	next := first + uint64(number)
-	if err != nil || first == 0 || next > 65535 {
-		return "", fsapi.Errorf(fsapi.Invalid, "group %d has the port %d above that of the node, and there is none above %q: set another port in cluster.listen (and cluster.address)", number, number, port)
-	}
-	return net.JoinHostPort(host, strconv.FormatUint(next, 10)), nil
-}
-
 // GroupConfig is the configuration for the part in a group of a node that is called name, and serves drives.
 func GroupConfig(c config.Config, number uint32, name string, drives []config.Drive) (config.Config, error) {
 	var err error
 	c.Group = number
 	c.Data.Dir = datadir.Layout{Path: c.Data.Dir}.Group(number).Path
 	c.Cluster.Name = name
-	if c.Cluster.Listen, err = groupPort(c.Cluster.Listen, number); err != nil {
-		return c, err
-	}
-	if c.Cluster.Address != "" {
-		if c.Cluster.Address, err = groupPort(c.Cluster.Address, number); err != nil {
-			return c, err
-		}
-	}
-
 	c.Drives, c.Typed = slices.Clone(drives), nil
 	for i := range c.Drives {
 		d := &c.Drives[i]
@@ -79,7 +54,7 @@ func GroupConfig(c config.Config, number uint32, name string, drives []config.Dr
 	c.Fuse.Mount, c.Rest.Listen, c.S3.Listen, c.WebDAV.Listen, c.NFS.Listen = "", "off", "off", "off", "off"
 	c.NBD.Listen, c.NBD.Socket, c.NineP.Listen, c.NineP.Socket, c.Containerd.Socket = "off", false, "off", false, false
 	c.TLS, c.Notify, c.Discovery.Announce = none.TLS, none.Notify, false
-	c.Share = nil // its process has its own
+
 	return c, nil
 }
 

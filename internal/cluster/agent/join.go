@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -54,8 +55,9 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	case made:
 		return out, errOwnStore(n.Dir.Path, cfg.Drives)
 	}
-	if m, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); err == nil && !m.MatchesInvite(i) {
-		return out, fsapi.Errorf(fsapi.Exist, "this machine is node %s of another cluster: run 'strake cluster leave' first, or give another directory with --data", m.Name())
+	was, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock)
+	if err == nil && !was.MatchesInvite(i) {
+		return out, fsapi.Errorf(fsapi.Exist, "this machine is node %s of another cluster: run 'strake cluster leave' first, or give another directory with --data", was.Name())
 	} else if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return out, err
 	}
@@ -80,10 +82,22 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 		FS: n.FS, Dir: n.Dir.Cluster(), Invite: i, Name: forward.NodeName(c), Address: address, Site: c.Site, Rack: c.Rack, Clock: n.Clock,
 		HasDrives: len(cfg.Drives) > 0,
 	})
+	if err == nil && (was == nil || was.NodeID != m.NodeID) {
+		err = setGroupsAside(&n)
+	}
 	if err != nil {
 		return out, err
 	}
 	return Joined{Node: m.Name(), Number: uint32(m.NodeID), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name(), Notes: fetchSettings(ctx, &n, m)}, nil
+}
+
+// setGroupsAside keeps a machine that has become another node from using its former parts in further groups.
+func setGroupsAside(n *datadir.Node) error {
+	err := n.FS.RemoveAll(n.Dir.ClusterMap())
+	if groups := n.Dir.Groups(); err == nil && isFile(n.FS, groups) {
+		err = cmp.Or(n.FS.Rename(groups, groups+".before-"+datadir.Timestamp(n.Clock.Now())), n.FS.SyncDir(n.Dir.Path))
+	}
+	return fsapi.Wrap(fsapi.IO, err, "put the former groups of this machine aside")
 }
 
 // errOwnStore names every directory to set aside: the cluster refuses a drive that is overlooked.

@@ -7,6 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
@@ -18,6 +19,9 @@ const (
 
 // leave asks the leader to let this node go, and ends the process when it has.
 func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error) {
+	if l.Config.Group != 0 {
+		return api.ClusterLeft{}, fsapi.Errorf(fsapi.Invalid, "all groups share the nodes: run 'strake cluster leave' without --group")
+	}
 	out, err := leaveCluster(ctx, func() error {
 		link := l.leaderLink()
 		defer link.Close()

@@ -38,7 +38,7 @@ func Recover(_ context.Context, cfg config.Config, alone bool) (out Remains, err
 	if err != nil {
 		return out, err
 	}
-	l, err := New(cfg, log)
+	l, err := New(cfg, log, NewHost(cfg, log, nil).Part(cfg.Group))
 	if err != nil {
 		return out, err
 	}

@@ -3,11 +3,9 @@ package agent
 import (
 	"context"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv/raft"
-	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -32,8 +30,6 @@ type Term struct {
 	v         *replica
 	raft      *raft.Node
 	server    *member.Server
-	parts     *groupParts
-	leaveOpen *atomic.Bool
 	successor func() member.NodeID // nil before the store is open
 	begun     time.Time
 }
@@ -64,20 +60,16 @@ func (t *Term) NodeClock() *leader.Clock { return t.v.clock }
 // Server is where this node answers other nodes.
 func (t *Term) Server() *member.Server { return t.server }
 
-// GroupClient reaches the process that serves this node's part in a further metadata group.
-func (t *Term) GroupClient(number uint32) *client.Client { return t.parts.Client(number) }
-
 // SetSuccessor sets how Leave chooses the next leader; 0 means that there is no candidate.
 func (t *Term) SetSuccessor(choose func() member.NodeID) { t.successor = choose }
 
-// LeaveFilesOpen notes that files are still open on drives that hang: the process must not wait
-// for them when it exits.
-func (t *Term) LeaveFilesOpen() { t.leaveOpen.Store(true) }
-
 // RaftID is the Raft id of a voter; 0 if the node is not one.
 func (t *Term) RaftID(n member.NodeID) raft.NodeID {
-	all := t.raft.Status().Members.Voters
-	if i := slices.IndexFunc(all, func(id raft.NodeID) bool { return voter.Number(id) == n }); i >= 0 {
+	all, m := t.raft.Status().Members.Voters, t.v.book.Member(n)
+	if m.NodeID == 0 { // it has joined since the last heartbeat
+		return 0
+	}
+	if i := slices.IndexFunc(all, func(id raft.NodeID) bool { return voter.Is(&m, id) }); i >= 0 {
 		return all[i]
 	}
 	return 0

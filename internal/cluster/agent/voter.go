@@ -56,7 +56,7 @@ const leastTail = 16 << 20
 func (v *replica) options() raft.Options {
 	m := datadir.EngineMemoryOf(&v.node.Config)
 	return raft.Options{
-		ID: voter.ID(&member.Member{NodeID: v.member.NodeID, Incarnation: v.book.Incarnation()}), MustExist: v.book.Begun(),
+		ID: voter.ID(&member.Member{NodeID: v.member.NodeID, Replica: v.book.Member(v.member.NodeID).Replica, Incarnation: v.book.Incarnation()}), MustExist: v.book.Begun(),
 		FS: v.node.FS, Dir: v.node.Dir.Raft(), Transport: v.links, Clock: v.clock, Log: v.node.Log,
 		CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: max(m.Tail, leastTail),
 		PendingBytes: v.node.Config.NodeBuffer(raft.DefaultPendingBytes, 16<<20), BufferBytes: v.node.Config.NodeBuffer(raft.DefaultBufferBytes, 16<<20),

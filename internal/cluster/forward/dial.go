@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"os"
+	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
@@ -41,6 +43,11 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 		return nil, errors.Join(err, merr)
 	}
 	m, merr := member.OpenMembership(fs, dir.Cluster(), clock.Real)
+	if group, err := strconv.ParseUint(filepath.Base(dataDir), 10, 32); err == nil && errors.Is(merr, fsapi.NotExist) {
+		if m, merr = member.OpenMembership(fs, dir.First().Cluster(), clock.Real); merr == nil {
+			m = m.InGroup(uint32(group), func(n member.NodeID) (member.Member, bool) { v := b.Member(n); return v, v.Trusted() }, nil)
+		}
+	}
 	if merr != nil {
 		return nil, errors.Join(err, merr)
 	}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
@@ -20,7 +21,7 @@ import (
 func (gs *Groups) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
 		rest.JSON("GET", "/v1/cluster/groups", rest.RoleRead, "List the further metadata groups and their states.", gs.listGroups),
-		rest.JSON("POST", "/v1/cluster/groups", rest.RoleAdmin, "Create another metadata group: a separate store with its own leader.", gs.addGroup),
+		rest.JSON("POST", "/v1/cluster/groups", rest.RoleAdmin, "Create another metadata group: a log with its own leader.", gs.addGroup),
 		rest.JSON("POST", "/v1/cluster/groups/remove", rest.RoleAdmin, "Remove a group; refused while it has volumes.", gs.removeGroup),
 		rest.JSON("POST", trustPath, rest.RoleAdmin, "Between groups: make a storage node of a further group a full node, as it is in the first.", gs.trust),
 		rest.JSON("GET", loadPath, rest.RoleRead, "The work of this group's leader over the last minute.", gs.ownLoad),
@@ -57,7 +58,7 @@ func (gs *Groups) checkSupported() error {
 	switch {
 	case gs.o.Config.Group != 0:
 		return fsapi.Errorf(fsapi.Invalid, "this is group %d: ask the first group, whose data directory is %s", gs.o.Config.Group, filepath.Dir(filepath.Dir(gs.o.Dir.Path)))
-	case gs.o.Client == nil || len(gs.voters()) < 3:
+	case len(gs.voters()) < 3:
 		return fsapi.Errorf(fsapi.Invalid, "further groups need three or more voters: add nodes, or see 'strake cluster voters'. If there are three, try again in some seconds")
 	}
 	return nil
@@ -65,6 +66,9 @@ func (gs *Groups) checkSupported() error {
 
 func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGroup, err error) {
 	if err := gs.checkSupported(); err != nil {
+		return out, err
+	}
+	if err := gs.o.Nodes.RequireVersion(ctx, member.OneClusterLevel); err != nil {
 		return out, err
 	}
 	gs.changing.Lock()
@@ -88,7 +92,7 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 	all = slices.DeleteFunc(all, func(r Record) bool { return r.Ended })
 	r := Record{Number: number, Created: gs.o.Clock.Now().UTC(), SpreadsBuckets: true}
 	voters := namesOf(gs.voters())
-	if own := gs.chooseVoters(all, nil, ""); own != nil && !slices.Equal(own, voters) {
+	if own := gs.chooseVoters(all, nil); len(own) == len(voters) && !slices.Equal(own, voters) {
 		r.Voters, voters = own, own
 	}
 	founder, err := gs.o.Nodes.Table.ByName(leastLoaded(gs.candidates(voters), weights(gs.seats(all))))

@@ -59,15 +59,24 @@ type State struct {
 	Removed bool           // it is being removed, and takes no new volume
 	Load    api.GroupLoad  // zero if its leader does not tell
 
-	Settled   bool              // it is created and has voters
-	nodes     []api.ClusterNode // as its leader sees them
-	oneCopy   member.OneCopy    // its choice
-	problems  []api.Notice      // its open notices
-	counted   time.Time         // when Volumes was counted
-	votersSet time.Time         // when its voters were last set
+	Settled  bool              // it is created and has voters
+	nodes    []api.ClusterNode // as its leader sees them
+	problems []api.Notice      // its open notices
+	counted  time.Time         // when Volumes was counted
+	report   peer.GroupReport  // before it was last asked
 }
 
-// Options are the dependencies of Groups. All but Client are required.
+// Host is this node, as agent.Host describes it.
+type Host interface {
+	Client(number uint32) *client.Client
+	Map() (*peer.Map, <-chan struct{})
+	SetMap(m *peer.Map, force bool) error
+	SetMembership(*member.Membership)
+	States() map[uint32]peer.GroupPartState
+	Report(number uint32, r peer.GroupReport)
+}
+
+// Options are the dependencies of Groups. All are required.
 type Options struct {
 	Config  config.Config
 	Dir     datadir.Layout
@@ -79,12 +88,14 @@ type Options struct {
 	Clock   clock.Clock
 	Log     *slog.Logger
 
-	// Client reaches a group's leader through this node's part in that group. It is nil while the metadata is not
-	// replicated: there are no further groups then.
-	Client func(number uint32) *client.Client
+	Host Host
+	// Voters says that the metadata is replicated. It is not after a restore.
+	Voters bool
+	// Notices returns the open notices of this store.
+	Notices func(context.Context) (api.Notices, error)
 	// Place returns the directory or URL that a group uses within a drive of the first group.
 	Place func(where string, number uint32) (string, error)
-	// CheckConfig returns an error if the configuration leaves no port or place for a group.
+	// CheckConfig returns an error if the configuration leaves no place for a group.
 	CheckConfig func(number uint32) error
 	// Jobs lists the background jobs of this store.
 	Jobs func(context.Context) ([]job.Job, error)
@@ -99,7 +110,7 @@ type Groups struct {
 	meter meter
 	wake  chan struct{} // holds a token when Run should reconcile at once
 
-	changing sync.Mutex // held while a record is changed
+	changing sync.Mutex // held while a record or the cluster map is changed
 
 	mu            sync.Mutex
 	seen          map[uint32]State // by the last poll; guarded by mu
@@ -140,12 +151,8 @@ func (gs *Groups) records(ctx context.Context) ([]Record, error) {
 	return slices.DeleteFunc(list, func(r Record) bool { return r.Ended }), err
 }
 
-// AllRecords includes the records of groups that are gone. A leader without other voters, as after a rebuild, has no
-// groups: they return when it has voters again.
+// AllRecords includes the records of groups that are gone.
 func (gs *Groups) AllRecords(ctx context.Context) ([]Record, error) {
-	if gs.o.Client == nil {
-		return nil, nil
-	}
 	return ReadRecords(ctx, gs.o.Meta)
 }
 
@@ -186,43 +193,22 @@ func (gs *Groups) put(ctx context.Context, r *Record) error {
 // Wake makes Run reconcile the groups at once.
 func (gs *Groups) Wake() { chans.Wake(gs.wake) }
 
-// peer returns a node by its number. It may be this node.
-func (gs *Groups) peer(number uint32) (*leader.Peer, error) {
-	if p := gs.o.Nodes.Peer(member.NodeID(number)); p != nil {
-		return p, nil
-	}
-	return nil, fsapi.Errorf(fsapi.NotExist, "node %d is no longer in the cluster", number)
-}
-
 // voters returns the voters of the first group.
 func (gs *Groups) voters() (list []member.Member) {
 	for _, m := range gs.o.Nodes.Table.Members() {
-		if m.Voter {
+		if m.Leader || m.Voter && gs.o.Voters {
 			list = append(list, m)
 		}
 	}
 	return list
 }
 
-// call makes a request to a group: through its founder until the group has voters, then through this node's part in it.
+// call makes a request to a group: through this node's part in it.
 func call[Resp any](ctx context.Context, gs *Groups, r *Record, method, path string, req any) (out Resp, err error) {
 	if _, bound := ctx.Deadline(); !bound {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		ctx = limited
 	}
-	if r.Settled {
-		return client.Call[Resp](ctx, gs.o.Client(r.Number), method, path, req)
-	}
-	p, err := gs.peer(r.Founder)
-	if err != nil {
-		return out, err
-	}
-	q := peer.GroupRequest{Number: r.Number, Method: method, Path: path}
-	if req != nil {
-		if q.Body, err = json.Marshal(req); err != nil {
-			return out, err
-		}
-	}
-	return peer.Call[Resp](ctx, p.Link, peer.OpGroupRequest, q)
+	return client.Call[Resp](ctx, gs.o.Host.Client(r.Number), method, path, req)
 }

@@ -37,7 +37,7 @@ func newGroups(t *testing.T) *Groups {
 	}
 	return New(Options{
 		Meta: m, Nodes: &leader.Nodes{}, Clock: clock.Real, Log: slog.New(slog.DiscardHandler),
-		Client: func(uint32) *client.Client { return client.Refused(fsapi.NoDevice) },
+		Host: oneClient{c: client.Refused(fsapi.NoDevice)},
 	})
 }
 
@@ -50,7 +50,7 @@ func TestGroupStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.Removed = true // as it was read before
-	if err := gs.discard(t.Context(), &r); err == nil {
+	if err := gs.discard(t.Context(), &r, nil); err == nil {
 		t.Error("the group was removed")
 	}
 	if left, err := gs.records(t.Context()); len(left) != 1 || err != nil {
@@ -76,15 +76,15 @@ func TestSilentGroupKeepsNodes(t *testing.T) {
 	if gs.RemovalBlocker(t.Context(), "n1") == "" || gs.DrainBlocker(t.Context(), "n1") == "" {
 		t.Error("a node may leave that the group may need")
 	}
-	if err := gs.RemoveNode(t.Context(), api.ClusterRemove{Name: "n1"}); !errors.Is(err, fsapi.Busy) {
+	if err := gs.ReleaseNode(t.Context(), api.ClusterRemove{Name: "n1"}); !errors.Is(err, fsapi.Busy) {
 		t.Errorf("a node is removed that the group may need: %v", err)
 	}
 	gs.seen[1] = State{nodes: []api.ClusterNode{{Name: "n2"}}}
 	if why := gs.RemovalBlocker(t.Context(), "n1") + gs.DrainBlocker(t.Context(), "n1"); why != "" {
 		t.Error(why)
 	}
-	if err := gs.RemoveNode(t.Context(), api.ClusterRemove{Name: "n1"}); err != nil {
-		t.Error(err)
+	if err := gs.ReleaseNode(t.Context(), api.ClusterRemove{Name: "n1", AcceptLoss: true}); err != nil {
+		t.Errorf("a silent group keeps a stolen node in the cluster: %v", err)
 	}
 }
 
@@ -99,13 +99,11 @@ func TestKeyCommandWaitsForSlowGroup(t *testing.T) {
 		gate := forward.NewForwardedGate(&net.TCPAddr{})
 		go func() { _ = slow.Serve(gate) }()
 		gs := newGroups(t)
-		gs.o.Client = func(uint32) *client.Client {
-			return client.Through("http://group", "", func(context.Context) (net.Conn, error) {
-				near, far := net.Pipe()
-				gate.Pass(far)
-				return near, nil
-			})
-		}
+		gs.o.Host = oneClient{c: client.Through("http://group", "", func(context.Context) (net.Conn, error) {
+			near, far := net.Pipe()
+			gate.Pass(far)
+			return near, nil
+		})}
 		if err := errors.Join(gs.put(t.Context(), &Record{Number: 1, Settled: true}), gs.ChangeKeys(t.Context(), "passwd", api.Empty{})); err != nil {
 			t.Error(err)
 		}
@@ -119,3 +117,13 @@ func TestLive(t *testing.T) {
 		t.Errorf("the groups are %v", got)
 	}
 }
+
+// oneClient is a node without a cluster map, which reaches all groups through c.
+type oneClient struct {
+	Host
+	c *client.Client
+}
+
+func (h oneClient) Client(uint32) *client.Client { return h.c }
+
+func (oneClient) Map() (*peer.Map, <-chan struct{}) { return nil, nil }

@@ -1,11 +1,13 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -46,12 +48,6 @@ func (gs *Groups) unresponsive(ctx context.Context) string {
 	return ""
 }
 
-// Any reports whether there are further groups, or their list cannot be read.
-func (gs *Groups) Any(ctx context.Context) bool {
-	recs, err := gs.records(ctx)
-	return err != nil || len(recs) > 0
-}
-
 // DrainBlocker says why a drained node must stay on; "" if no group needs it.
 func (gs *Groups) DrainBlocker(ctx context.Context, name string) string {
 	if why := gs.unresponsive(ctx); why != "" {
@@ -83,30 +79,59 @@ func (gs *Groups) RemovalBlocker(ctx context.Context, name string) string {
 	return ""
 }
 
-// RemoveNode removes a node from all further groups. Call it before removing the node from the first.
-func (gs *Groups) RemoveNode(ctx context.Context, req api.ClusterRemove) error {
+// ReleaseNode has all further groups give up the drives of a node that is about to be removed. It fails if one would lose
+// data or its majority, or does not answer, unless req accepts that.
+func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error {
 	recs, err := gs.records(ctx)
 	if err != nil {
 		return err
 	}
-	if why := gs.unresponsive(ctx); why != "" && !req.AcceptLoss {
-		return fsapi.Errorf(fsapi.Busy, "%s", why)
-	}
-	if err := gs.releaseVotes(ctx, recs, req.Name); err != nil {
-		return err
-	}
-	on := gs.nodeStates(req.Name)
+	var asked sync.WaitGroup
+	states := make([]State, len(recs))
 	for i := range recs {
-		r := &recs[i]
-		if _, has := on[r.Number]; !has || r.Removed {
+		asked.Go(func() { gs.pollNodes(ctx, &recs[i], &states[i]) })
+	}
+	asked.Wait()
+	for i, r := range recs {
+		if err := gs.checkMajority(ctx, &r, &states[i], req.Name); err != nil && r.Settled && !r.Removed && !req.AcceptLoss {
+			return err
+		}
+	}
+	for i, r := range recs {
+		if !r.Settled || r.Removed || states[i].Err != nil {
 			continue
 		}
-		err := gs.repeat(ctx, r, "/v1/cluster/remove", req)
+		err := gs.repeat(ctx, &r, "/v1/cluster/remove", req)
+		if m, _ := gs.o.Host.Map(); m == nil && errors.Is(err, fsapi.Invalid) && states[i].Leader != req.Name {
+			continue // an unconverted group has checked its data, and keeps a voter until the conversion
+		}
 		if err != nil && !errors.Is(err, fsapi.NotExist) {
-			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("remove it from group %d first", r.Number))
+			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("group %d", r.Number))
 		}
 	}
 	return nil
+}
+
+// checkMajority returns fsapi.Busy unless a group has a majority without a node. Of two voters that both run, it has the
+// other go on alone.
+func (gs *Groups) checkMajority(ctx context.Context, r *Record, st *State, name string) error {
+	if st.Err != nil {
+		return fsapi.Errorf(fsapi.Busy, "group %d does not answer now, and may need the node: try again when it does, or add --lose", r.Number)
+	}
+	var left []string
+	for i := range st.nodes {
+		if v := &st.nodes[i]; v.Voter && v.State == api.NodeOnline && v.Name != name {
+			left = append(left, v.Name)
+		}
+	}
+	switch all := st.voters(); {
+	case !slices.Contains(all, name) || len(left) > len(all)/2:
+		return nil
+	case len(all) == 2 && len(left) == 1:
+		return cmp.Or(gs.change(ctx, r.Number, func(r *Record) { r.Voters = left }),
+			fsapi.Errorf(fsapi.Busy, "%s is giving up its vote in group %d: run this command again in some seconds", name, r.Number))
+	}
+	return fsapi.Errorf(fsapi.Busy, "group %d would have no majority without %s: first bring its other voters back, or add --lose and recover the group", r.Number, name)
 }
 
 // ChangeKeys repeats in all groups a key command ("passwd", "wrap" or "unwrap") that the first group has carried out.

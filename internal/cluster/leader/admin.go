@@ -2,10 +2,8 @@ package leader
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
@@ -29,14 +27,14 @@ import (
 type Groups interface {
 	// Wake makes the groups follow a change of the nodes soon.
 	Wake()
-	// Any reports whether there are further groups, or may be.
-	Any(context.Context) bool
+	// Publish returns when all reachable nodes have a cluster map with the members as they are now.
+	Publish(context.Context) error
 	// DrainBlocker says why a drained node may not be switched off yet; "": it may.
 	DrainBlocker(ctx context.Context, node string) string
 	// RemovalBlocker says why a node may not leave yet; "": it may.
 	RemovalBlocker(ctx context.Context, node string) string
-	// RemoveNode removes a node from every group.
-	RemoveNode(context.Context, api.ClusterRemove) error
+	// ReleaseNode has every group stop relying on a node that is about to be removed.
+	ReleaseNode(context.Context, api.ClusterRemove) error
 	// Check returns the groups' findings, and whether one of them is unavailable.
 	Check(context.Context) (found []problem.Problem, lost bool)
 }
@@ -103,7 +101,7 @@ func NewAdmin(ns *Nodes, o AdminOptions) *Admin {
 
 // Endpoints returns the REST routes of the configuration, and those below /v1/cluster except for groups.
 func (a *Admin) Endpoints() []rest.Endpoint {
-	return []rest.Endpoint{
+	return refuseInGroup(a.ns, []rest.Endpoint{
 		rest.JSON("GET", "/v1/admin/config", rest.RoleAdmin, "The effective configuration.", a.ns.settings.node.Show),
 		rest.JSON("POST", "/v1/admin/config", rest.RoleAdmin, "Change shared settings on all nodes; refused if a node cannot honour them.", a.ns.settings.change),
 		rest.JSON("GET", "/v1/cluster", rest.RoleRead, "The nodes of the cluster and their state; 404 where there is none.", a.show).ChecksOwnVolumes().AllowConfined(),
@@ -123,7 +121,7 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 		rest.JSON("POST", "/v1/cluster/uncordon", rest.RoleAdmin, "Use a node again after cordon or drain.", a.uncordon),
 		rest.JSON("POST", "/v1/cluster/remove", rest.RoleAdmin, "Remove a node; refused while its drives hold the only copy of anything.", a.remove),
 		rest.JSON("POST", "/v1/cluster/leave", rest.RoleAdmin, "Asked of a node that is not the leader: leave the cluster, when its drives are empty.", a.leave),
-	}
+	})
 }
 
 func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
@@ -248,34 +246,16 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 	return out, nil
 }
 
-// ErrVoteMoving is in the refusal to remove a node whose vote in a further group is still passing to another.
-var ErrVoteMoving = errors.New("is not removed yet")
-
-// voteTimeout is how long remove waits while ErrVoteMoving holds.
-const voteTimeout = time.Minute
-
-// remove ends a node's membership, reachable or not. The data on its drives is rebuilt from other copies.
-func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (api.ClusterLeft, error) {
-	for timeout := a.n.Clock.After(voteTimeout); ; {
-		out, err := a.tryRemove(ctx, req)
-		if !errors.Is(err, ErrVoteMoving) {
-			return out, err
-		}
-		select {
-		case <-a.n.Clock.After(2 * time.Second):
-		case <-timeout:
-			return out, err
-		case <-ctx.Done():
-			return out, err
-		}
-	}
-}
-
-// tryRemove is one attempt of remove, with all its checks.
-func (a *Admin) tryRemove(ctx context.Context, req api.ClusterRemove) (out api.ClusterLeft, err error) {
+// remove ends a node's membership, reachable or not. The data on its drives is rebuilt from other copies. A further group
+// only gives up the drives: the cluster map ends the membership.
+func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.ClusterLeft, err error) {
 	m, err := a.ns.Table.ByName(req.Name)
 	if err != nil {
 		return out, err
+	}
+	follows := a.ns.o.Member != nil
+	if follows && a.term != nil {
+		m.Leader, m.Voter = false, false // an election replaces it
 	}
 	recs := a.drives.OnNode(m.Name)
 	ids := make([]fsapi.DriveID, len(recs))
@@ -296,15 +276,17 @@ func (a *Admin) tryRemove(ctx context.Context, req api.ClusterRemove) (out api.C
 	if err := a.confirmRemoval(ctx, m, &only); err != nil {
 		return out, err
 	}
-	grouped := a.o.Groups.Any(ctx) // they need an odd number of voters
-	vote, err := a.releaseVote(ctx, m, grouped)
+	if left, need := a.ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID }); !follows && !m.Leader &&
+		(!m.Voter || a.term == nil || a.ns.Table.Rules().ChoosesVoters() && left >= need) { // otherwise it is refused below
+		if err := a.o.Groups.ReleaseNode(ctx, req); err != nil {
+			return out, err
+		}
+	}
+	vote, err := a.releaseVote(ctx, m, false)
 	if err != nil {
 		return out, err
 	}
-	if vote != "" && grouped {
-		return out, fsapi.Errorf(fsapi.Busy, "%s %w: %s, and the further groups follow. Run this command again when 'strake cluster group list' shows no change under way", m.Name, ErrVoteMoving, vote)
-	}
-	if !m.Leader && !a.ns.Member(m.NodeID).Voter { // otherwise Remove refuses
+	if !m.Leader && (follows || !a.ns.Member(m.NodeID).Voter) { // otherwise Remove refuses
 		release, err := a.manager.Bar(ctx, ids...)
 		if err != nil {
 			return out, err
@@ -313,16 +295,18 @@ func (a *Admin) tryRemove(ctx context.Context, req api.ClusterRemove) (out api.C
 		if only, retained, err = a.checkLoss(ctx, m, ids, req.AcceptLoss); err != nil { // for what was written meanwhile
 			return out, err
 		}
-		if err := a.o.Groups.RemoveNode(ctx, req); err != nil {
+	}
+	if !follows || m.Leader {
+		if err := a.ns.Table.Remove(ctx, m.NodeID); err != nil {
 			return out, err
 		}
+		a.ns.membersChanged(m.NodeID)
+		a.ns.disconnect(m.NodeID)
+		a.n.Log.Warn("a node was removed from the cluster", "node", m.Name)
+		if err := a.o.Groups.Publish(ctx); err != nil {
+			vote = problem.Lines(vote, "further groups do not refuse it everywhere yet: "+problem.OneLine(err))
+		}
 	}
-	if err := a.ns.Table.Remove(ctx, m.NodeID); err != nil {
-		return out, err
-	}
-	a.ns.membersChanged(m.NodeID)
-	a.ns.disconnect(m.NodeID)
-	a.n.Log.Warn("a node was removed from the cluster", "node", m.Name)
 	out.Name, out.HasLeft = m.Name, true
 	var bytes int64
 	for _, rec := range recs {

@@ -41,8 +41,11 @@ const (
 	joinWait = 10 * time.Second
 )
 
-// RunAutopilot makes the cluster safe while it is automatic, until ctx ends.
+// RunAutopilot makes the cluster safe while it is automatic, until ctx ends. In a further group it follows the cluster map.
 func (a *Admin) RunAutopilot(ctx context.Context) error {
+	if a.ns.o.Member != nil {
+		return runFollow(ctx, a)
+	}
 	p := a.ns.Auto
 	var raised []string // the tiers on which all volumes have their second copy
 	var retry time.Time
@@ -89,7 +92,9 @@ func (p *Autopilot) report(ctx context.Context, err error) {
 	}
 	text := problem.OneLine(err)
 	if was := p.blocker.Swap(&text); was == nil || *was != text {
-		p.ns.n.Log.Warn("the cluster cannot get its voters yet", "why", text)
+		if p.ns.o.Member == nil { // group 0 logs what a further group waits for
+			p.ns.n.Log.Warn("the cluster cannot get its voters yet", "why", text)
+		}
 	}
 }
 

@@ -4,6 +4,7 @@
 //   - voters.go: which nodes replicate the metadata with Raft, and their keys
 //   - autopilot.go, choose.go: the voters and the second copy that come with the third node
 //   - invite.go, replace.go: roles of new nodes, and the replacement of dead ones
+//   - follow.go: how a further metadata group follows the cluster map
 //   - onecopy.go: writes while only one node with drives is left
 //   - failover.go: choosing a successor, and handing the leadership over
 //   - clock.go: clock skew, which can keep a voter from winning an election

@@ -74,13 +74,10 @@ func (a *Admin) setAdminState(ctx context.Context, name string, d member.AdminSt
 	if err := a.ns.Table.Update(ctx, m.NodeID, func(m *member.Member) { m.AdminState = d }); err != nil {
 		return out, err
 	}
-	for _, rec := range a.ns.drivesOf(m) {
-		if err := a.drives.Set.SetState(rec.ID, a.drives.State(rec)); err != nil && !errors.Is(err, fsapi.NotExist) {
-			return out, err
-		}
+	if err := a.applyAdminState(m); err != nil {
+		return out, err
 	}
-	a.manager.Changed()
-	a.o.Groups.Wake()
+	_ = a.o.Groups.Publish(ctx) // a node that has missed it gets it later
 	a.n.Log.Info("the admin state of a node changed", "node", m.Name, "was", string(m.AdminState), "is", string(d))
 	if now, err := a.ns.Table.ByName(name); err == nil {
 		out.Note, _ = a.adminStateNote(ctx, now)
@@ -89,6 +86,17 @@ func (a *Admin) setAdminState(ctx context.Context, name string, d member.AdminSt
 		out.Note = a.upkeep.RebalanceNote(drives.KindNode)
 	}
 	return out, nil
+}
+
+// applyAdminState brings the drives of a node into the state that the member table calls for.
+func (a *Admin) applyAdminState(m member.Member) error {
+	for _, rec := range a.ns.drivesOf(m) {
+		if err := a.drives.Set.SetState(rec.ID, a.drives.State(rec)); err != nil && !errors.Is(err, fsapi.NotExist) {
+			return err
+		}
+	}
+	a.manager.Changed()
+	return nil
 }
 
 // drivesOf returns the drives on a member's machine.

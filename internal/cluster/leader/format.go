@@ -52,6 +52,9 @@ func requireStoredVersion(ctx context.Context, ns *Nodes) error {
 	if ns.n.Keys.Format() >= keyring.Format15 {
 		level = member.Format15Level
 	}
+	if ns.o.Member != nil {
+		level = member.OneClusterLevel
+	}
 	all := map[member.NodeID]member.Level{}
 	for _, m := range ns.Table.Members() {
 		all[m.NodeID] = level

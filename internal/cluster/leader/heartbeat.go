@@ -243,7 +243,7 @@ func (ns *Nodes) heartbeatMembers() []member.Member {
 	list := ns.Table.Members()
 	for i := range list {
 		m := &list[i]
-		is := func(id raft.NodeID) bool { return voter.Number(id) == m.NodeID }
+		is := func(id raft.NodeID) bool { return voter.Is(m, id) }
 		m.Voter = m.Voter || slices.ContainsFunc(now.Voters, is)
 		if !m.Voter && !m.Learner && slices.ContainsFunc(now.Learners, is) {
 			m.Learner = wasLearner(ns.Peer(m.NodeID))

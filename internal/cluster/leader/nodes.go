@@ -67,6 +67,12 @@ type Options struct {
 	Incarnation identity.Incarnation
 	Settings    *settings.Node // of this process
 
+	Port *member.Port // of this node
+	// Member is this node in a further group that follows the cluster map; nil in group 0, and before the conversion.
+	Member *member.Membership
+	// Map returns this node's cluster map, and a channel that is closed when there is a newer one.
+	Map func() (*peer.Map, <-chan struct{})
+
 	// These layers open after the nodes.
 	Drives func() *drives.Manager
 	Blob   func() *blob.Store
@@ -149,6 +155,12 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 		return nil, err
 	}
 	n.OnClose(ns.close)
+	if o.Member != nil {
+		m, _ := o.Map()
+		if err := ns.Table.Follow(ctx, o.Member.Identity, m.Members, m.OneCopy); err != nil {
+			return nil, err
+		}
+	}
 	if o.Term != nil {
 		err := ns.Table.SetLeader(ctx, o.Term.Number())
 		if err == nil {
@@ -162,7 +174,7 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 			return nil, err
 		}
 	}
-	if self, ok := ns.Table.Leader(); ok { // the machine or its configuration may have changed
+	if self, ok := ns.Table.Leader(); ok && o.Member == nil { // the machine or its configuration may have changed
 		c := &n.Config.Cluster
 		if !slices.Contains(ns.addresses(), self.Address) && len(ns.Table.Members()) > 1 {
 			ns.beacon.Announce(self.Address) // for mounts

@@ -24,7 +24,7 @@ type Server struct {
 	receiver *forward.Receiver
 
 	mu     sync.Mutex
-	server *member.Server // nil: closed, or the port is the agent's; guarded by mu
+	server *member.Server // nil: there is no cluster, or the port is the agent's; guarded by mu
 	end    func()         // withdraws the leader's services from the agent's port; guarded by mu
 	listen string         // guarded by mu
 	ended  bool           // guarded by mu
@@ -38,12 +38,16 @@ func NewServer(a *Admin, r *forward.Receiver) *Server {
 // Start begins to answer other nodes, if there is a cluster.
 func (d *Server) Start() error {
 	cut := d.cut
-	d.ns.cut.Store(&cut)
+	defer d.ns.cut.Store(&cut)
 	if d.ns.Table.Identity() == nil {
 		return nil
 	}
 	if d.ns.o.Term != nil {
 		d.end = d.ns.o.Term.Server().Lead(d.options())
+		return nil
+	}
+	if d.ns.o.Member != nil {
+		d.server = member.NewServer(d.options())
 		return nil
 	}
 	l, err := forward.ListenTCP("cluster.listen", d.ns.n.Config.Cluster.Listen, "give another")
@@ -58,7 +62,7 @@ func (d *Server) Start() error {
 func (d *Server) options() member.ServerOptions {
 	t := d.ns.Table
 	return member.ServerOptions{
-		Identity: t.Identity(), Admit: t.Admit, AcceptForwarded: d.receive, AllowedForwarders: member.MembersOnly, Log: d.ns.n.Log,
+		Identity: t.Identity(), Port: d.ns.o.Port, Admit: t.Admit, AcceptForwarded: d.receive, AllowedForwarders: member.MembersOnly, Log: d.ns.n.Log,
 		Addresses:        func(c member.Caller) []string { return []string{d.ns.Member(c.NodeID).Address} },
 		MaxInFlightBytes: int(d.ns.n.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)),
 		Services: []member.Service{
@@ -100,11 +104,11 @@ func (d *Server) cut(n member.NodeID) {
 	}
 }
 
-// Shutdown stops answering other nodes.
+// Shutdown stops answering other nodes. The port stays open for further groups until Close.
 func (d *Server) Shutdown(ctx context.Context) error {
 	d.mu.Lock()
 	server, end := d.server, d.end
-	d.server, d.end, d.ended = nil, nil, true
+	d.end, d.ended = nil, true
 	d.mu.Unlock()
 	if end != nil {
 		end()
@@ -112,7 +116,16 @@ func (d *Server) Shutdown(ctx context.Context) error {
 	if server == nil {
 		return nil
 	}
-	return server.Shutdown(ctx)
+	return server.Withdraw(ctx)
+}
+
+// Close closes the port, after Shutdown. d may be nil.
+func (d *Server) Close() {
+	if d != nil && d.server != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), heartbeatTimeout)
+		defer cancel()
+		_ = d.server.Shutdown(ctx) // Shutdown has reported the calls that hang
+	}
 }
 
 // Announce prints the cluster port, unless that is the agent's.

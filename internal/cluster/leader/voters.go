@@ -171,7 +171,11 @@ func (ns *Nodes) checkVoter(self, m member.Member) error {
 // convertToRaft prepares this machine to be one of several voters. The voter state (voter.State) is written
 // last: it commits the change, which the next start carries out.
 func (a *Admin) convertToRaft(ctx context.Context, self member.NodeID, want []member.NodeID) error {
-	if err := a.ns.Table.WriteLeaderMembership(ctx, a.n.FS, a.n.Dir.Cluster()); err != nil {
+	err := fsapi.Wrap(fsapi.IO, osfs.MkdirSynced(a.n.FS, a.n.Dir.Cluster(), 0o700), "make "+a.n.Dir.Cluster())
+	if err == nil && a.ns.o.Member == nil {
+		_, err = a.ns.Table.LeaderMembership(ctx, a.n.FS, a.n.Dir.Cluster())
+	}
+	if err != nil {
 		return err
 	}
 	if err := a.dropLoggedKeyring(ctx); err != nil {

@@ -300,7 +300,7 @@ func TestStrangers(t *testing.T) {
 		t.Error("the home speaks TLS 1.2")
 	}
 	conf := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // it is this test's
-	cl, _, _, err := dialService(ctx, h.address, conf, joinService, h.clock)
+	cl, _, _, err := dialService(ctx, h.address, conf, hello{Service: joinService}, h.clock)
 	must(t, err)
 	defer cl.Close()
 	if _, _, err := cl.Call(ctx, opJoin, make([]byte, 1<<20), nil, nil); !errors.Is(err, rpc.ErrBroken) {

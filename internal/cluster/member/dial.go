@@ -23,7 +23,7 @@ const dialTimeout = 5 * time.Second
 
 // dialService connects to a service at address. leaf is set once the peer is authenticated, even if it then refuses the
 // service.
-func dialService(ctx context.Context, address string, conf *tls.Config, service string, c clock.Clock) (cl *rpc.Client, leaf *x509.Certificate, peer hello, err error) {
+func dialService(ctx context.Context, address string, conf *tls.Config, q hello, c clock.Clock) (cl *rpc.Client, leaf *x509.Certificate, peer hello, err error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
@@ -36,7 +36,8 @@ func dialService(ctx context.Context, address string, conf *tls.Config, service 
 		return nil, nil, peer, explainDialError(address, err)
 	}
 	leaf = t.ConnectionState().PeerCertificates[0]
-	text, err := json.Marshal(hello{Service: service, Now: c.Now().UnixMilli(), Release: ownRelease()})
+	q.Now, q.Release = c.Now().UnixMilli(), ownRelease()
+	text, err := json.Marshal(q)
 	if err != nil {
 		return nil, nil, peer, err
 	}
@@ -104,7 +105,8 @@ type LinkOptions struct {
 	Service  string
 	// Target returns the peer's addresses and node id. 0 means the current leader.
 	Target func() (addresses []string, n NodeID)
-	// KeyFingerprint is the fingerprint that the node's key must have; "": any.
+	// KeyFingerprint is the fingerprint that the node's key must have; "": any. In a further group, the Roster has
+	// the key and the address of a node.
 	KeyFingerprint string
 }
 
@@ -174,19 +176,17 @@ func (l *Link) getOrDial(ctx context.Context, c *lazyConn) (*rpc.Client, error) 
 func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 	addresses, n := l.o.Target()
 	i := l.o.Identity
-	name := nodeCertName(i.Cluster, n)
-	if n == 0 {
-		name = leaderCertName(i.Cluster)
-	}
-	conf := i.clientTLS(name)
-	conf.VerifyConnection = func(s tls.ConnectionState) error {
-		if l.o.KeyFingerprint == "" {
+	conf := i.clientTLS(n)
+	if i.group != 0 && n != 0 {
+		m, _ := i.roster(n)
+		addresses = []string{m.Address}
+	} else if l.o.KeyFingerprint != "" {
+		conf.VerifyConnection = func(s tls.ConnectionState) error {
+			if key, err := fingerprint(s.PeerCertificates[0].PublicKey); err != nil || key != l.o.KeyFingerprint {
+				return fsapi.Errorf(fsapi.NoDevice, "the node has another key than when it joined: join it again, with an invite of 'strake cluster invite --replace NAME'")
+			}
 			return nil
 		}
-		if key, err := fingerprint(s.PeerCertificates[0].PublicKey); err != nil || key != l.o.KeyFingerprint {
-			return fsapi.Errorf(fsapi.NoDevice, "the node has another key than when it joined: join it again, with an invite of 'strake cluster invite --replace NAME'")
-		}
-		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -231,7 +231,7 @@ type dialResult struct {
 }
 
 func (l *Link) dialAddress(ctx context.Context, address string, conf *tls.Config, to chan<- dialResult) {
-	cl, leaf, peer, err := dialService(ctx, address, conf, l.o.Service, l.o.Identity.clock)
+	cl, leaf, peer, err := dialService(ctx, address, conf, hello{Service: l.o.Service, Leads: l.o.Identity.leads}, l.o.Identity.clock)
 	if err == nil {
 		if err = l.o.Identity.checkServer(ctx, address, peer.Release); err != nil {
 			cl.Close()

@@ -21,7 +21,7 @@ func (i *Identity) CAFingerprint() string {
 // DialAny connects to a service of whichever node of this cluster is at address. peer is set once the node is
 // authenticated, even if it then refuses the service.
 func (i *Identity) DialAny(ctx context.Context, address, service string) (_ *rpc.Client, peer Caller, err error) {
-	conf := i.clientTLS("")
+	conf := i.clientTLS(i.NodeID)  // as for any node but the leader
 	conf.InsecureSkipVerify = true // no name is expected: VerifyConnection checks the rest
 	conf.VerifyConnection = func(s tls.ConnectionState) error {
 		if _, err := i.authenticate(s.PeerCertificates); err != nil {
@@ -29,7 +29,7 @@ func (i *Identity) DialAny(ctx context.Context, address, service string) (_ *rpc
 		}
 		return nil
 	}
-	cl, leaf, _, err := dialService(ctx, address, conf, service, i.clock)
+	cl, leaf, _, err := dialService(ctx, address, conf, hello{Service: service}, i.clock)
 	if leaf != nil {
 		peer, _ = i.authenticate([]*x509.Certificate{leaf}) // as above
 	}
@@ -49,7 +49,7 @@ func DialPinned(ctx context.Context, address, service, authority string) (*rpc.C
 			_, err := verifyPinnedCA(s.PeerCertificates, [sha256.Size]byte(pin), clock.Real.Now())
 			return err
 		},
-	}, service, clock.Real)
+	}, hello{Service: service}, clock.Real)
 	return cl, err
 }
 

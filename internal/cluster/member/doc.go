@@ -20,6 +20,13 @@
 // Keys are ECDSA on P-256. Certificates last 90 days. The leader renews a node's certificate when 30 days are left, and
 // its own at each start.
 //
+// # Further metadata groups
+//
+// A further group uses the certificates and ports of the nodes. The server name of the TLS handshake selects the group:
+// "group-2", or "home.group-2" for its leader. Both ends check each other against the Roster. The leader of such a group
+// has no certificate of its own, since it must take over while group 0 cannot sign one: it says in its hello that it
+// leads, and is believed if it has the keys anyway. Terms fence a former leader, as in group 0.
+//
 // # Invites
 //
 // An invite is "strake-join-1-" followed by these bytes, in base64url without padding (RFC 4648, 5). Numbers are big-endian.

@@ -67,14 +67,10 @@ func (i *Identity) Forward(ctx context.Context, addresses []string, n NodeID, v 
 	if err != nil {
 		return nil, err
 	}
-	name := nodeCertName(i.Cluster, n)
-	if n == 0 {
-		name = leaderCertName(i.Cluster)
-	}
 	errs := make([]error, 0, len(addresses))
 	for _, at := range addresses {
 		ctx, cancel := context.WithTimeout(ctx, forwardTimeout) // another may answer
-		c, err := i.forwardTo(ctx, at, name, append(text, '\n'))
+		c, err := i.forwardTo(ctx, at, n, append(text, '\n'))
 		cancel()
 		if err == nil || fsapi.KindOf(err) != fsapi.NoDevice {
 			return c, err
@@ -84,12 +80,12 @@ func (i *Identity) Forward(ctx context.Context, addresses []string, n NodeID, v 
 	return nil, fsapi.Errorf(fsapi.NoDevice, "the node cannot be reached: %w", errors.Join(errs...))
 }
 
-func (i *Identity) forwardTo(ctx context.Context, address, name string, text []byte) (net.Conn, error) {
+func (i *Identity) forwardTo(ctx context.Context, address string, n NodeID, text []byte) (net.Conn, error) {
 	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, explainDialError(address, err)
 	}
-	conf := i.clientTLS(name)
+	conf := i.clientTLS(n)
 	conf.NextProtos = []string{forwardProtocol}
 	c := tls.Client(raw, conf)
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
@@ -160,7 +156,7 @@ func (sc *serverConn) serveForwarded(c *tls.Conn) error {
 // authorizeForward checks that the peer may forward clients, and returns the door's entry point.
 func (sc *serverConn) authorizeForward(state tls.ConnectionState, v *forwardRequest) (enter func(net.Conn), err error) {
 	s := sc.s
-	peer, err := s.o.Identity.authenticate(state.PeerCertificates)
+	peer, err := s.identify(state, false)
 	if err != nil {
 		return nil, err
 	}

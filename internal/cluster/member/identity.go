@@ -22,12 +22,21 @@ type Identity struct {
 	clock clock.Clock
 	issue func() (*tls.Certificate, error) // renews the leader's certificate; nil on other nodes
 
+	// In a further metadata group: see Membership.InGroup.
+	group  uint32
+	node   *Identity // has the certificate
+	roster Roster
+	leads  bool
+
 	mu   sync.Mutex
 	cert *tls.Certificate // guarded by mu
 }
 
 // Certificate returns the current certificate. On the leader, it renews one that expires soon.
 func (i *Identity) Certificate() (*tls.Certificate, error) {
+	if i.node != nil {
+		return i.node.Certificate()
+	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.issue != nil && (i.cert == nil || certificates.Renewable(i.cert.Leaf, i.clock.Now())) {
@@ -61,12 +70,25 @@ func (i *Identity) serverTLS() *tls.Config {
 	}
 }
 
-// clientTLS returns the configuration for dialling the member with that certificate name.
-func (i *Identity) clientTLS(name string) *tls.Config {
-	return &tls.Config{
-		MinVersion: tls.VersionTLS13, RootCAs: i.roots(), ServerName: name, Time: i.clock.Now,
+// clientTLS returns the configuration for dialling node n, or the leader if n is 0.
+func (i *Identity) clientTLS(n NodeID) *tls.Config {
+	conf := &tls.Config{
+		MinVersion: tls.VersionTLS13, RootCAs: i.roots(), ServerName: nodeCertName(i.Cluster, n), Time: i.clock.Now,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return i.Certificate() },
 	}
+	if n == 0 {
+		conf.ServerName = leaderCertName(i.Cluster)
+	}
+	if i.group != 0 {
+		conf.ServerName, conf.InsecureSkipVerify = groupName(i.group, n == 0), true // no certificate has that name
+		conf.VerifyConnection = func(s tls.ConnectionState) error {
+			if c, err := i.identify(s.PeerCertificates, true); err != nil || c.NodeID != n && (n != 0 || !c.IsLeader) {
+				return fsapi.Errorf(fsapi.NoDevice, "another machine answers than the cluster map says")
+			}
+			return nil
+		}
+	}
+	return conf
 }
 
 // Caller identifies the peer of a connection.

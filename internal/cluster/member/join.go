@@ -125,7 +125,7 @@ func sendJoinRequest(ctx context.Context, address string, req *joinRequest, o Jo
 			return nil
 		},
 	}
-	cl, _, leader, err := dialService(ctx, address, conf, joinService, o.Clock)
+	cl, _, leader, err := dialService(ctx, address, conf, hello{Service: joinService}, o.Clock)
 	if err != nil {
 		return a, nil, err
 	}

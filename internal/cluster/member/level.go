@@ -24,7 +24,10 @@ const (
 	// Format15Level allows stored format 15: frames of version 2, and BLAKE3.
 	Format15Level Level = 7
 
-	NewestLevel = Format15Level // that this release knows
+	// OneClusterLevel lets further metadata groups use the cluster map, and the certificates and ports of their nodes.
+	OneClusterLevel Level = 8
+
+	NewestLevel = OneClusterLevel // that this release knows
 )
 
 // levelSetting names the stored levelRecord. It is separate from the table, which an older leader rewrites without

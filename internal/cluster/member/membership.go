@@ -163,8 +163,10 @@ func (m *Membership) update(fn func(r *memberRecord), cert *tls.Certificate) err
 	defer m.mu.Unlock()
 	next := m.rec
 	fn(&next)
-	if err := writeMember(m.fs, m.dir, &next); err != nil {
-		return err
+	if m.group == 0 {
+		if err := writeMember(m.fs, m.dir, &next); err != nil {
+			return err
+		}
 	}
 	m.rec = next
 	if cert != nil {

@@ -75,7 +75,7 @@ func (n *formerNode) Notice(uint16, []byte) {}
 
 // connect opens a service of the leader. The connection lasts until the test ends.
 func (n *formerNode) connect(t *testing.T, h *home) (*rpc.Client, error) {
-	c, err := tls.Dial("tcp", h.address, n.id.clientTLS(leaderCertName(n.id.Cluster)))
+	c, err := tls.Dial("tcp", h.address, n.id.clientTLS(0))
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
 	cl, _, err := rpc.Connect(t.Context(), c, versions, []byte(`{"service":"members","now":1}`), nil)
@@ -84,7 +84,7 @@ func (n *formerNode) connect(t *testing.T, h *home) (*rpc.Client, error) {
 
 // forward brings a client to the leader.
 func (n *formerNode) forward(h *home) error {
-	conf := n.id.clientTLS(leaderCertName(n.id.Cluster))
+	conf := n.id.clientTLS(0)
 	conf.NextProtos = []string{forwardProtocol}
 	c, err := tls.Dial("tcp", h.address, conf)
 	if err != nil {

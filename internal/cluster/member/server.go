@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -34,6 +35,7 @@ type hello struct {
 	Service string `json:"service"`
 	Now     int64  `json:"now"`               // its clock: milliseconds since the Unix epoch
 	Release string `json:"release,omitempty"` // as api.Version; absent up to 0.17.0
+	Leads   bool   `json:"leads,omitempty"`   // the caller leads the further group that it calls in
 }
 
 // Callers selects which peers may use a service.
@@ -58,6 +60,8 @@ type Service struct {
 // ServerOptions configure NewServer.
 type ServerOptions struct {
 	Identity *Identity
+	// Port joins the servers of a node's metadata groups. It is required in a further group, and may be nil otherwise.
+	Port *Port
 	// Admit returns an error unless the caller is a current member. If it is nil, MembersOnly services are refused.
 	Admit    func(Caller) error
 	Services []Service
@@ -80,12 +84,15 @@ type Server struct {
 	leader  atomic.Pointer[ServerOptions] // additional services while this node leads; otherwise nil
 	tls     *tls.Config
 	pool    *rpc.Pool
-	clients *stream.Server[*serverConn]
+	clients *stream.Server[*serverConn] // of all groups, if it listens
+
+	mu    sync.Mutex
+	conns map[*serverConn]struct{} // that it answers; nil after Withdraw; guarded by mu
 }
 
 // serverConn is an accepted connection.
 type serverConn struct {
-	s        *Server
+	s        *Server // that has accepted it, and after the TLS handshake that of its group
 	raw      *stream.Conn
 	ctx      context.Context        // ends with Serve
 	caller   atomic.Pointer[Caller] // nil until the handshake
@@ -114,15 +121,20 @@ func (c *limitedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// NewServer makes a server that listens nowhere yet.
+// NewServer makes a server that listens nowhere yet. That of a further group needs no listener: it answers on its Port.
 func NewServer(o ServerOptions) *Server {
-	s := &Server{o: o, tls: o.Identity.serverTLS(), pool: rpc.NewPool(cmp.Or(o.MaxInFlightBytes, DefaultMaxInFlightBytes))}
+	s := &Server{o: o, conns: map[*serverConn]struct{}{}}
+	if o.Identity.group != 0 {
+		o.Port.servers.Store(o.Identity.group, s)
+		return s
+	}
+	s.tls, s.pool = o.Identity.serverTLS(), rpc.NewPool(cmp.Or(o.MaxInFlightBytes, DefaultMaxInFlightBytes))
 	s.tls.NextProtos = []string{forwardProtocol} // RPC clients offer none
 	s.tls.GetCertificate = func(q *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		if h := s.leader.Load(); h != nil && q.ServerName == leaderCertName(h.Identity.Cluster) {
 			return h.Identity.Certificate()
 		}
-		return o.Identity.Certificate()
+		return s.route(q.ServerName).o.Identity.Certificate()
 	}
 	s.clients = stream.New(stream.Options[*serverConn]{Name: "cluster", Most: maxConnections, Log: o.Log})
 	return s
@@ -138,25 +150,62 @@ func (s *Server) Lead(o ServerOptions) (end func()) {
 	s.leader.Store(&o)
 	return func() {
 		s.leader.CompareAndSwap(&o, nil)
-		for _, a := range s.clients.All() {
-			if a.servedBy.Load() == &o {
-				_ = a.raw.Close()
-			}
-		}
+		s.drop(func(a *serverConn) bool { return a.servedBy.Load() == &o })
 	}
 }
 
 // Disconnect closes the connections from a removed or lost node.
 func (s *Server) Disconnect(n NodeID) {
-	for _, a := range s.clients.All() {
-		if c := a.caller.Load(); c != nil && c.NodeID == n {
+	s.drop(func(a *serverConn) bool { c := a.caller.Load(); return c != nil && c.NodeID == n })
+}
+
+func (s *Server) drop(which func(*serverConn) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for a := range s.conns {
+		if which(a) {
 			_ = a.raw.Close()
 		}
 	}
 }
 
+// track adds or removes a connection. It returns false after Withdraw.
+func (s *Server) track(sc *serverConn, open bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if delete(s.conns, sc); open && s.conns != nil {
+		s.conns[sc] = struct{}{}
+	}
+	return s.conns != nil
+}
+
+// Withdraw is Shutdown, except that the listener stays open for the other groups.
+func (s *Server) Withdraw(ctx context.Context) error {
+	if g := s.o.Identity.group; g != 0 {
+		s.o.Port.servers.CompareAndDelete(g, s)
+	}
+	s.mu.Lock()
+	conns := s.conns
+	s.conns = nil
+	s.mu.Unlock()
+	for a := range conns {
+		_ = a.raw.Close()
+	}
+	for a := range conns {
+		select {
+		case <-a.ctx.Done():
+		case <-ctx.Done():
+			return fsapi.Wrap(fsapi.TimedOut, ctx.Err(), "end the calls of other nodes")
+		}
+	}
+	return nil
+}
+
 // Shutdown closes all connections, and waits for running calls or until ctx ends.
 func (s *Server) Shutdown(ctx context.Context) error {
+	if s.clients == nil {
+		return s.Withdraw(ctx)
+	}
 	ended := make(chan error, 1)
 	go func() { ended <- s.clients.Shutdown(ctx) }()
 	for _, a := range s.clients.All() {
@@ -177,11 +226,16 @@ func (sc *serverConn) Serve() error {
 	if err != nil {
 		return err
 	}
+	pool := sc.s.pool
+	if sc.s = sc.s.route(c.ConnectionState().ServerName); !sc.s.track(sc, true) {
+		return nil
+	}
+	defer sc.s.track(sc, false)
 	if c.ConnectionState().NegotiatedProtocol == forwardProtocol {
 		return sc.serveForwarded(c)
 	}
 	in := &limitedConn{Conn: c, remaining: maxAnonymousBytes}
-	r, h, err := rpc.Accept(in, versions, sc.s.pool, func(_ *rpc.Server, text []byte) (rpc.Handler, []byte, error) {
+	r, h, err := rpc.Accept(in, versions, pool, func(_ *rpc.Server, text []byte) (rpc.Handler, []byte, error) {
 		h, reply, err := sc.openService(c.ConnectionState(), text)
 		peer := sc.caller.Load()
 		in.authenticated = err == nil && peer != nil && peer.NodeID != 0
@@ -204,7 +258,7 @@ func (sc *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.H
 		return nil, nil, fsapi.Errorf(fsapi.Invalid, "the greeting cannot be read: %w", err)
 	}
 	s := sc.s
-	peer, err := s.o.Identity.authenticate(state.PeerCertificates)
+	peer, err := s.identify(state, q.Leads)
 	if peer.Address, _, _ = net.SplitHostPort(sc.raw.RemoteAddr().String()); err != nil && q.Service != joinService {
 		return nil, nil, err
 	}
@@ -227,6 +281,9 @@ func (sc *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.H
 		}
 		sc.caller.Store(&peer)
 		sc.servedBy.Store(opts)
+		if _, err := s.o.Identity.admit(peer); err != nil { // a concurrent Port.Revoke may have missed this connection
+			return nil, nil, err
+		}
 		if v.AllowedCallers == MembersOnly { // check again: a concurrent Disconnect may have missed this connection
 			if err := opts.authorize(v, peer); err != nil {
 				return nil, nil, err

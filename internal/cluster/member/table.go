@@ -74,6 +74,9 @@ type Member struct {
 	AdminState     AdminState `json:"duty,omitempty"`
 	// Replaces is the node whose name this one took, until the drives that did not survive that node are forgotten.
 	Replaces NodeID `json:"replaces,omitempty"`
+	// Replica, unless it is 0, stands for the node in Raft IDs. Groups of releases before 0.23.0 numbered their nodes
+	// themselves, and their logs keep those numbers.
+	Replica NodeID `json:"replica,omitempty"`
 	// Incarnation counts how often the node had to rejoin Raft with empty state, after losing its metadata or its vote.
 	// It only grows.
 	Incarnation uint32    `json:"life,omitempty"`
@@ -138,6 +141,9 @@ func OpenTable(ctx context.Context, r Records, storeKey []byte, c clock.Clock) (
 func (t *Table) install(r *tableRecord, a *authority) {
 	i := &Identity{Cluster: r.ID, NodeID: r.leader().NodeID, root: a.cert, clock: t.clock}
 	i.issue = func() (*tls.Certificate, error) {
+		if a.key == nil {
+			return nil, fsapi.Errorf(fsapi.NoDevice, "this node has no cluster map yet")
+		}
 		key, err := certificates.NewKey()
 		if err != nil {
 			return nil, err
@@ -153,10 +159,12 @@ func (t *Table) install(r *tableRecord, a *authority) {
 	t.current.Store(r)
 }
 
-func (t *Table) sealAuthority(r *tableRecord, a *authority) error {
-	der, err := x509.MarshalPKCS8PrivateKey(a.key)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Other, err, "encode the key of the cluster's authority")
+func (t *Table) sealAuthority(r *tableRecord, a *authority) (err error) {
+	var der []byte // none in a further group, where the seal only proves the store key
+	if a.key != nil {
+		if der, err = x509.MarshalPKCS8PrivateKey(a.key); err != nil {
+			return fsapi.Wrap(fsapi.Other, err, "encode the key of the cluster's authority")
+		}
 	}
 	salt := make([]byte, 16, 16+len(der)+16)
 	rand.Read(salt)
@@ -173,6 +181,9 @@ func (t *Table) unsealAuthority(r *tableRecord) (*authority, error) {
 	der, err := sealed.Cipher(t.storeKey, r.Key[:16], sealInfo).Open(nil, sealed.Nonce(0, true), r.Key[16:], r.ID[:])
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Corrupt, err, "open the key of the cluster's authority")
+	}
+	if len(der) == 0 {
+		return &authority{cert: cert}, nil
 	}
 	key, err := x509.ParsePKCS8PrivateKey(der)
 	if err != nil {
@@ -390,7 +401,7 @@ func hashSecret(secret [16]byte) string {
 func (t *Table) RenewCertificate(n NodeID, l *Link, deliver func(leaf []byte) error) error {
 	current := l.PeerCertificate()
 	now := t.clock.Now()
-	if current == nil || !certificates.Renewable(current, now) {
+	if current == nil || t.ca.Load().key == nil || !certificates.Renewable(current, now) {
 		return nil
 	}
 	leaf, err := t.ca.Load().issueCert(t.Identity().Cluster, n, current.PublicKey, false, now)

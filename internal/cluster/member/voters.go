@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"slices"
 
@@ -70,12 +71,37 @@ func (t *Table) NewIncarnation(ctx context.Context, n NodeID, lost uint32) error
 	return t.Update(ctx, n, func(m *Member) { m.Incarnation = max(m.Incarnation, lost+1) })
 }
 
-// WriteLeaderMembership writes a Membership for the leader to dir, so that it can also run as a follower.
-func (t *Table) WriteLeaderMembership(ctx context.Context, fsys osfs.FS, dir string) error {
+// LeaderMembership returns a Membership for the leader, so that it can also run as a follower, or in further groups.
+// It writes one to dir unless a valid one is there. The certificate renews itself.
+func (t *Table) LeaderMembership(ctx context.Context, fsys osfs.FS, dir string) (*Membership, error) {
 	leader, ok := t.Leader()
 	if !ok {
-		return errNoCluster
+		return nil, errNoCluster
 	}
+	m, err := OpenMembership(fsys, dir, t.clock)
+	var self Caller
+	if err == nil {
+		self, err = t.Identity().authenticate([]*x509.Certificate{m.cert.Leaf})
+	}
+	if err != nil || self.NodeID != leader.NodeID || self.KeyFingerprint != leader.KeyFingerprint {
+		if err = t.writeLeaderMembership(ctx, fsys, dir, leader); err == nil {
+			m, err = OpenMembership(fsys, dir, t.clock)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	m.issue = func() (*tls.Certificate, error) {
+		leaf, err := t.ca.Load().issueCert(m.Cluster, m.NodeID, m.key.Public(), false, t.clock.Now())
+		if err != nil {
+			return nil, err
+		}
+		return tlsCertificate(leaf, m.key, m.root)
+	}
+	return m, nil
+}
+
+func (t *Table) writeLeaderMembership(ctx context.Context, fsys osfs.FS, dir string, leader Member) error {
 	key, err := certificates.NewKey()
 	if err != nil {
 		return err

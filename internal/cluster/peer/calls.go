@@ -28,8 +28,8 @@ const (
 	OpStagedRead    = 104 // StagedRead, answered with the data
 	OpStagedRelease = 105 // IDs of staged writes that are no longer needed
 	OpStagedFlush   = 135 // FlushRequest, answered with fsapi.StoredData; 106 was that for one file
-	OpGroup         = 107 // GroupOrder
-	OpGroupRequest  = 108 // GroupRequest, answered with the server's response
+	OpFound         = 160 // GroupOrder; 107 and 108 were for groups with a cluster of their own
+	OpMap           = 161 // Map
 )
 
 // MemberService is the service that the leader offers to nodes.
@@ -84,6 +84,7 @@ type NodeStatus struct {
 	Features
 
 	Groups   map[uint32]GroupPartState `json:"groups,omitempty"` // by metadata group
+	Map      MapVersion                `json:"map,omitzero"`     // that it has
 	Settings *SettingsState            `json:"settings,omitempty"`
 
 	read time.Time // the local monotonic time at which the node's clock read Now

@@ -1,30 +1,77 @@
 package peer
 
-import "encoding/json"
+import (
+	"slices"
 
-// GroupOrder tells a node to create, join or drop a further metadata group. The leader of the first group
-// sends it.
+	"github.com/strakefs/strake/internal/cluster/member"
+)
+
+// GroupOrder tells a node to create the store of a further metadata group.
 type GroupOrder struct {
 	Number         uint32 `json:"number"`
-	Invite         string `json:"invite,omitempty"`          // to join the group with; "": the node creates its store
 	Password       []byte `json:"password,omitempty"`        // the generated password for that store
 	MemoryPassword []byte `json:"memory_password,omitempty"` // as in VoterKeys
-	Format         int    `json:"format,omitempty"`          // the stored format for that store, which every node supports; 0: 14
-	Drop           bool   `json:"drop,omitempty"`            // delete all that the node has of the group
+	Format         int    `json:"format,omitempty"`          // the stored format for that store, which every node supports
 }
 
-// GroupRequest is a REST request for the administration socket of a node's server in a group. Until the
-// group has voters, only that server can answer for it.
-type GroupRequest struct {
-	Number uint32          `json:"number"`
-	Method string          `json:"method"`
-	Path   string          `json:"path"`
-	Body   json.RawMessage `json:"body,omitempty"`
-}
-
-// GroupPartState is the state of a node's server in a further group.
+// GroupPartState is the state of a node's part in a further group.
 type GroupPartState struct {
-	Ready   bool   `json:"ready,omitempty"`   // it has started
-	Error   string `json:"error,omitempty"`   // why it stopped, or does not start
-	Missing bool   `json:"missing,omitempty"` // the node has no data of the group
+	Ready bool   `json:"ready,omitempty"` // it runs
+	Error string `json:"error,omitempty"` // why it stopped, or does not start
+	GroupReport
+}
+
+// GroupReport is what the leader of a further group adds to its node's heartbeat. It is zero on other nodes.
+type GroupReport struct {
+	Term    uint64 `json:"term,omitempty"`
+	Pending string `json:"pending,omitempty"` // why the group does not match the map yet
+	// Calm is a digest of the state of an idle, healthy group, and 0 otherwise. Nobody need ask while it stays the same.
+	Calm uint32 `json:"calm,omitempty"`
+}
+
+// Map is the cluster map: what group 0 has decided for all groups (D31). Its leader sends it to every node of a cluster
+// with further groups, from member.OneClusterLevel on. It is never changed in place, and has no secret in the clear.
+type Map struct {
+	Version MapVersion      `json:"version"`
+	OneCopy member.OneCopy  `json:"one_copy,omitempty"`
+	Members []member.Member `json:"members"` // with their votes in group 0
+	Groups  []GroupSpec     `json:"groups"`
+}
+
+// MapVersion orders the maps of a cluster.
+type MapVersion struct {
+	Term uint64 `json:"term"` // the fencing term of group 0
+	Seq  uint64 `json:"seq"`
+}
+
+// Before reports whether v is older than w.
+func (v MapVersion) Before(w MapVersion) bool {
+	return v.Term < w.Term || v.Term == w.Term && v.Seq < w.Seq
+}
+
+// GroupSpec is a further group in the Map.
+type GroupSpec struct {
+	Number  uint32        `json:"number"`
+	Founder member.NodeID `json:"founder,omitempty"` // that creates its store; 0: the group is complete
+	Removed bool          `json:"removed,omitempty"` // every node is to delete its part
+	Want    []string      `json:"want,omitempty"`    // sorted names of the voters that it is to have; none: those that it has
+	Voters  []string      `json:"voters,omitempty"`  // that it had when it last answered
+}
+
+// Group returns the entry of a group; zero if there is none. m may be nil.
+func (m *Map) Group(number uint32) GroupSpec {
+	for i := 0; m != nil && i < len(m.Groups); i++ {
+		if m.Groups[i].Number == number {
+			return m.Groups[i]
+		}
+	}
+	return GroupSpec{}
+}
+
+// Member returns a node; zero if it is not in the cluster.
+func (m *Map) Member(n member.NodeID) member.Member {
+	if i := slices.IndexFunc(m.Members, func(o member.Member) bool { return o.NodeID == n }); i >= 0 {
+		return m.Members[i]
+	}
+	return member.Member{}
 }

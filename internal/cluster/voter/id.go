@@ -1,6 +1,8 @@
 package voter
 
 import (
+	"cmp"
+
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/cluster/member"
 )
@@ -15,7 +17,20 @@ import (
 // an old vote may matter, does not bring back the changes. To take only its vote from it, until it has
 // everything again, needs the same two steps as a new number, and late messages to the old one could
 // still reach the new.
-func ID(m *member.Member) raft.NodeID { return raft.NodeID(m.Incarnation)<<32 | raft.NodeID(m.NodeID) }
+func ID(m *member.Member) raft.NodeID {
+	return raft.NodeID(m.Incarnation)<<32 | raft.NodeID(cmp.Or(m.Replica, m.NodeID))
+}
 
-// Number is the member that an ID is of.
-func Number(id raft.NodeID) member.NodeID { return member.NodeID(id & 0xffffffff) }
+// Is reports whether id is that of any incarnation of a member.
+func Is(m *member.Member, id raft.NodeID) bool { return uint32(id) == uint32(ID(m)) }
+
+// Number returns the member that an ID is of; 0 if this node knows none.
+func (s *State) Number(id raft.NodeID) member.NodeID {
+	all := s.Members()
+	for i := range all {
+		if Is(&all[i], id) {
+			return all[i].NodeID
+		}
+	}
+	return 0
+}

@@ -155,6 +155,15 @@ func (s *State) Heard(term uint64, level member.Level, members []member.Member) 
 	return s.changeLocked(next)
 }
 
+// Renumber applies member.Renumber to the members.
+func (s *State) Renumber(nodes []member.Member) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := s.rec
+	next.Members, next.Level = member.Renumber(next.Members, nodes), max(next.Level, member.OneClusterLevel)
+	return s.changeLocked(next)
+}
+
 // changeLocked requires mu.
 func (s *State) changeLocked(next stateRecord) error {
 	err := s.write(next)

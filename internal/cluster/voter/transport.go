@@ -81,7 +81,7 @@ func (t *Transport) Redirect(n member.NodeID, address string) {
 	t.mu.Lock()
 	t.moved[n] = address
 	for id, p := range t.peers {
-		if Number(id) == n && address != "" {
+		if t.state.Number(id) == n && address != "" {
 			stale = append(stale, p.link)
 		}
 	}
@@ -108,7 +108,7 @@ func (t *Transport) peer(id raft.NodeID) *peer {
 	if p := t.peers[id]; p != nil || t.ctx.Err() != nil {
 		return p
 	}
-	number := Number(id)
+	number := t.state.Number(id)
 	key := t.state.Member(number).KeyFingerprint
 	if key == "" {
 		return nil // it is not known here yet
@@ -271,7 +271,7 @@ func (r *received) Notice(op uint16, head []byte) {
 		if r.parts != nil {
 			head, r.parts = append(r.parts, head...), nil
 		}
-		_ = r.t.node.Load().Receive(func(id raft.NodeID) bool { return Number(id) == r.from }, head) // what cannot be read is as good as lost
+		_ = r.t.node.Load().Receive(func(id raft.NodeID) bool { return r.t.state.Number(id) == r.from }, head) // what cannot be read is as good as lost
 	}
 }
 

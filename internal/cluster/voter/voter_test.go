@@ -59,7 +59,8 @@ func members(t *testing.T) []*node {
 		listeners = append(listeners, l)
 		at := filepath.Join(n.dir, "cluster")
 		if i == 0 {
-			must(t, table.WriteLeaderMembership(t.Context(), osfs.OS{}, at))
+			_, err := table.LeaderMembership(t.Context(), osfs.OS{}, at)
+			must(t, err)
 			must(t, table.Update(t.Context(), 1, func(m *member.Member) { m.Address = l.Addr().String() }))
 		} else {
 			invite, _, err := table.Invite(t.Context(), time.Minute, []string{at0}, member.Grant{})

@@ -45,13 +45,14 @@ var openNotices = notice.Filter{Open: true}
 // Endpoints returns the routes of notices.
 func (n *Notices) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/notices", rest.RoleRead, "List notices, newest first.", n.list),
+		rest.JSON("GET", "/v1/admin/notices", rest.RoleRead, "List notices, newest first.", n.List),
 		rest.JSON("POST", "/v1/admin/notices/test", rest.RoleAdmin, "Send a test message to every receiver of notices.", n.test),
 		rest.JSON("POST", "/v1/admin/setup/alerts", rest.RoleAdmin, "Send a test message to a webhook or by e-mail, and keep that receiver of notices if it takes it.", n.addReceiver),
 	}
 }
 
-func (n *Notices) list(_ context.Context, req api.NoticesReq) (api.Notices, error) {
+// List returns the notices that req selects.
+func (n *Notices) List(_ context.Context, req api.NoticesReq) (api.Notices, error) {
 	out := api.Notices{Notices: []api.Notice{}}
 	req.Limit = cmp.Or(req.Limit, noticesPage)
 	if req.Limit < 0 || req.Limit > noticesPageMax {

@@ -88,10 +88,16 @@ func (l Layout) DriveIDs() string { return filepath.Join(l.Cluster(), "drives") 
 // Raft is the directory of that metadata.
 func (l Layout) Raft() string { return filepath.Join(l.Path, "raft") }
 
+// ClusterMap is the file in which a node keeps the last cluster map.
+func (l Layout) ClusterMap() string { return filepath.Join(l.Cluster(), "map") }
+
+// Groups is the directory above those of Group.
+func (l Layout) Groups() string { return filepath.Join(l.Path, "groups") }
+
 // Group is the data directory of this node's part in another group of the cluster, from 1 up: a store of
 // its own, with its own metadata, for some of the volumes.
 func (l Layout) Group(number uint32) Layout {
-	return Layout{filepath.Join(l.Path, "groups", strconv.FormatUint(uint64(number), 10))}
+	return Layout{filepath.Join(l.Groups(), strconv.FormatUint(uint64(number), 10))}
 }
 
 // First is the data directory of this node's part in the first group, whichever l is of.

@@ -22,7 +22,7 @@ import (
 // vitalNames are the files of a data directory that a start needs. Each is kept twice (D27).
 var vitalNames = []string{
 	"keyring", "password", "protected", config.KeptEngineFile, "groups/parts",
-	"cluster/member", "cluster/voter", "cluster/machine", "cluster/settings", "cluster/places", "cluster/drives",
+	"cluster/member", "cluster/voter", "cluster/machine", "cluster/settings", "cluster/places", "cluster/drives", "cluster/map",
 }
 
 // vitalFile describes one of vitalNames.

@@ -1,0 +1,311 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/sdnotify"
+	"github.com/strakefs/strake/internal/store/datadir"
+)
+
+// Host runs a node's parts in the further metadata groups, and has what they share: the node's certificate, its
+// cluster port and the cluster map (D31). Safe for concurrent use.
+type Host struct {
+	// Port is the node's cluster port.
+	Port member.Port
+
+	node      datadir.Node // of group 0
+	serve     ServePart
+	leaveOpen atomic.Bool                       // files may be open on drives that hang, when the process ends
+	member    atomic.Pointer[member.Membership] // nil: the node is in no cluster
+	latest    atomic.Pointer[mapState]
+	running   sync.WaitGroup
+
+	changing sync.Mutex            // held while a file is written, or parts are started; taken before mu
+	records  map[uint32]partRecord // guarded by changing
+	unread   error                 // why records is unknown
+	dirs     *driveDirs            // nil before Start; guarded by changing
+	stopped  bool                  // guarded by changing
+
+	mu      sync.Mutex
+	parts   map[uint32]*runningPart   // guarded by mu
+	clients map[uint32]*client.Client // guarded by mu
+}
+
+// mapState is one version of the cluster map.
+type mapState struct {
+	*peer.Map // nil: there is none
+	outdated  chan struct{}
+}
+
+// ServePart serves a part until ctx ends, or returns datadir.ErrRestart when its role has changed.
+type ServePart func(ctx context.Context, cfg config.Config, log *slog.Logger, p *Part) error
+
+// partRecord is what a node stores about its part in a group, as JSON.
+type partRecord struct {
+	First  bool `json:"first,omitempty"`  // it creates the store
+	Made   bool `json:"made,omitempty"`   // the store was there once, and is never created again
+	Gone   bool `json:"gone,omitempty"`   // it is being removed
+	Format int  `json:"format,omitempty"` // as in peer.GroupOrder
+	// Restored says that a command has made its metadata from drives, a backup or a dump.
+	Restored bool `json:"restored,omitempty"`
+	// Found are directories of the group that held a drive before this node had a part. They may belong to a store that
+	// was rebuilt from an older group of this number, and are not removed.
+	Found []string `json:"found,omitempty"`
+}
+
+// NewHost reads what the node knows about its groups. cfg may be that of any of them if serve is nil, as it is for a
+// tool, which runs no parts.
+func NewHost(cfg config.Config, log *slog.Logger, serve ServePart) *Host {
+	if cfg.Group != 0 {
+		cfg.Data.Dir = datadir.Layout{Path: cfg.Data.Dir}.First().Path
+	}
+	h := &Host{node: datadir.New(cfg, log), serve: serve, records: map[uint32]partRecord{}, parts: map[uint32]*runningPart{}, clients: map[uint32]*client.Client{}}
+	n, state := &h.node, &mapState{outdated: make(chan struct{})}
+	h.unread = readJSON(n.FS, h.recordsFile(), &h.records)
+	if m, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); err == nil {
+		h.member.Store(m)
+		if err := readJSON(n.FS, n.Dir.ClusterMap(), &state.Map); err != nil {
+			state.Map = nil
+			log.Warn("further groups wait until the leader sends the cluster map again", "err", err)
+		}
+	}
+	h.latest.Store(state)
+	cfg.Share.SetGroups(len(h.records))
+	return h
+}
+
+func (h *Host) recordsFile() string { return filepath.Join(h.node.Dir.Groups(), "parts") }
+
+// record stores the record of a part; nil forgets it. REQUIRES h.changing.
+func (h *Host) record(number uint32, r *partRecord) error {
+	next := maps.Clone(h.records)
+	if delete(next, number); r != nil {
+		next[number] = *r
+	}
+	err := h.unread
+	if err == nil {
+		err = writeJSON(h.node.FS, h.recordsFile(), next)
+	}
+	if err == nil {
+		h.records = next
+		h.node.Config.Share.SetGroups(len(next))
+	}
+	return err
+}
+
+func writeJSON[T any](fsys osfs.FS, path string, v T) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return writeSecret(fsys, path, b)
+}
+
+// Map returns the node's cluster map, which may be nil, and a channel that is closed when there is a newer one.
+func (h *Host) Map() (*peer.Map, <-chan struct{}) {
+	s := h.latest.Load()
+	return s.Map, s.outdated
+}
+
+// SetMap makes m the node's cluster map, unless it is older and force is false. The map holds even if it cannot be
+// stored, so that a full disk delays no revocation.
+func (h *Host) SetMap(m *peer.Map, force bool) error {
+	h.changing.Lock()
+	defer h.changing.Unlock()
+	was := h.latest.Load()
+	if was.Map != nil && m.Version.Before(was.Version) && !force {
+		return fsapi.Errorf(fsapi.Fenced, "this node has a newer cluster map, of term %d", was.Version.Term)
+	}
+	h.latest.Store(&mapState{m, make(chan struct{})})
+	h.Port.Revoke()
+	defer close(was.outdated)
+	return errors.Join(writeJSON(h.node.FS, h.node.Dir.ClusterMap(), m), h.syncLocked())
+}
+
+// SetMembership gives the parts the certificate of a leader without voters, before Start.
+func (h *Host) SetMembership(m *member.Membership) { h.member.Store(m) }
+
+// Start begins to serve the parts of a server without an Agent, whose own drives are own.
+func (h *Host) Start(own []meta.DriveRecord) {
+	dirs := new(driveDirs)
+	for i := range own {
+		dirs.list = append(dirs.list, config.NewDrive(own[i].Name, own[i].Where))
+	}
+	h.start(dirs)
+}
+
+func (h *Host) start(dirs *driveDirs) {
+	h.changing.Lock()
+	defer h.changing.Unlock()
+	h.dirs = dirs
+	if err := cmp.Or(h.unread, h.syncLocked()); err != nil {
+		h.node.Log.Error("this node does not serve all its groups", "err", err)
+	}
+}
+
+// syncLocked starts and ends parts as the map says. A part that the map does not name goes on, since group 0 may have
+// been restored from an older backup. REQUIRES h.changing.
+func (h *Host) syncLocked() (err error) {
+	if h.dirs == nil || h.stopped || h.serve == nil {
+		return nil
+	}
+	m, _ := h.Map()
+	for i := 0; m != nil && i < len(m.Groups); i++ {
+		g := &m.Groups[i]
+		switch r, has := h.records[g.Number]; {
+		case g.Removed && has && !r.Gone:
+			r.Gone = true
+			err = errors.Join(err, h.record(g.Number, &r))
+		case !g.Removed && !has && g.Founder != h.member.Load().NodeID:
+			err = errors.Join(err, h.record(g.Number, &partRecord{Found: h.found(g.Number)}))
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for number, r := range h.records {
+		if p := h.parts[number]; p == nil {
+			ctx, stop := context.WithCancel(context.Background())
+			p = &runningPart{stop: stop, restart: func() {}}
+			h.parts[number] = p
+			h.running.Go(func() { h.run(ctx, number, p) })
+		} else if r.Gone || p.unconverted && m != nil {
+			p.restart()
+		}
+	}
+	return err
+}
+
+// found returns the directories of a group that hold a drive, or may.
+func (h *Host) found(number uint32) (list []string) {
+	for _, d := range h.dirs.list {
+		room := groupDir(d.Path, number)
+		if _, err := dir.ReadIdentity(h.node.FS, room); !errors.Is(err, fsapi.NotExist) {
+			list = append(list, room)
+		}
+	}
+	return list
+}
+
+// create answers peer.OpFound. It is idempotent.
+func (h *Host) create(q *peer.GroupOrder) error {
+	h.changing.Lock()
+	defer h.changing.Unlock()
+	if _, has := h.records[q.Number]; has || q.Number == 0 {
+		return nil
+	}
+	err := h.node.Dir.Group(q.Number).WritePassword(h.node.FS, datadir.StoredPassword{Disk: q.Password, Memory: q.MemoryPassword})
+	if err == nil {
+		err = h.record(q.Number, &partRecord{First: true, Format: q.Format, Found: h.found(q.Number)})
+	}
+	return cmp.Or(err, h.syncLocked())
+}
+
+// Times of a shutdown that waits for unsaved data.
+const (
+	// ReportEvery is the interval at which it logs what it waits for.
+	ReportEvery = 10 * time.Second
+	// ConfirmDelay is how long a person has to read that, before another signal gives the data up.
+	ConfirmDelay = 3 * time.Second
+)
+
+// Stop ends all parts, however long they take to store what was written. A request on again, after that was logged,
+// gives up with an error. The process must end then.
+func (h *Host) Stop(again <-chan struct{}) error {
+	h.changing.Lock()
+	h.stopped = true
+	h.changing.Unlock()
+	h.each(func(_ uint32, p *runningPart) { p.stop() })
+	ended := make(chan struct{})
+	go func() { h.running.Wait(); close(ended) }()
+	for told := (time.Time{}); ; told = cmp.Or(told, time.Now()) {
+		select {
+		case <-ended:
+			return nil
+		case <-again:
+			if !told.IsZero() && time.Since(told) >= ConfirmDelay {
+				return fsapi.Errorf(fsapi.IO, "ended before all groups had stored everything: writes that were not synced may be lost")
+			}
+		case <-time.After(ReportEvery):
+		}
+		sdnotify.ExtendStop()
+		h.node.Log.Warn("the stop waits until a group has stored everything; Ctrl-C ends it now")
+	}
+}
+
+// LeaveFilesOpen notes that files are still open on drives that hang.
+func (h *Host) LeaveFilesOpen() { h.leaveOpen.Store(true) }
+
+// Exit keeps the process from waiting for those files. Call it when all groups have closed their stores.
+func (h *Host) Exit() error {
+	if h.leaveOpen.Load() {
+		return osfs.LeaveOpen()
+	}
+	return nil
+}
+
+func (h *Host) each(fn func(number uint32, p *runningPart)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for number, p := range h.parts {
+		fn(number, p)
+	}
+}
+
+// States returns the states of the parts, by group.
+func (h *Host) States() map[uint32]peer.GroupPartState {
+	out := map[uint32]peer.GroupPartState{}
+	h.each(func(number uint32, p *runningPart) { out[number] = p.state })
+	return out
+}
+
+// Report sets what this node's heartbeats say about a group that it leads.
+func (h *Host) Report(number uint32, r peer.GroupReport) {
+	h.update(number, func(p *runningPart) { p.state.GroupReport = r })
+}
+
+// update calls fn with a part, if there is one.
+func (h *Host) update(number uint32, fn func(*runningPart)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if p := h.parts[number]; p != nil {
+		fn(p)
+	}
+}
+
+// Client reaches the leader of a group through this node's part.
+func (h *Host) Client(number uint32) *client.Client {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.clients[number] == nil {
+		h.clients[number] = client.Dial("", "", h.node.Dir.Group(number).Path)
+	}
+	return h.clients[number]
+}
+
+// makeGroupDirs makes the groups' directories in a drive that was found. Where that fails, the group says what is wrong.
+func (h *Host) makeGroupDirs(path string) {
+	for number, state := range h.States() {
+		if room := groupDir(path, number); state.Ready && !isFile(h.node.FS, room) {
+			if err := osfs.MkdirSynced(h.node.FS, room, 0o700); err != nil {
+				h.node.Log.Debug("cannot create a group's directory on a drive", "group", number, "path", path, "err", err)
+			}
+		}
+	}
+}

@@ -1,0 +1,167 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/backoff"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/store/datadir"
+)
+
+// Part is a node's part in one metadata group, which may be group 0.
+type Part struct {
+	Host *Host
+	// Member is the node in a further group. It is nil in group 0, and in a group that still has a cluster of its own.
+	Member *member.Membership
+	// Term is set while the part leads a group with voters.
+	Term *Term
+
+	founds bool // it is to create the group's store
+}
+
+// Part returns the node's part in a group. A further group uses the node's certificate as soon as there is a map.
+func (h *Host) Part(number uint32) *Part {
+	m, _ := h.Map()
+	if number == 0 || m == nil {
+		return &Part{Host: h}
+	}
+	var leaders []string
+	for i := range m.Members {
+		if node := &m.Members[i]; node.Trusted() {
+			leaders = append(leaders, node.Address)
+		}
+	}
+	return &Part{Host: h, Member: h.member.Load().InGroup(number, func(n member.NodeID) (member.Member, bool) {
+		m, _ := h.Map()
+		node := m.Member(n)
+		return node, node.Trusted() || node.Role == member.RoleStorage && slices.Contains(m.Group(number).Voters, node.Name)
+	}, leaders)}
+}
+
+// runningPart is the goroutine that serves a part in a further group. It is guarded by Host.mu.
+type runningPart struct {
+	stop        context.CancelFunc // for good
+	restart     context.CancelFunc
+	unconverted bool // it started without a cluster map
+	state       peer.GroupPartState
+	agent       *Agent // nil while none runs
+}
+
+// A part that fails is started again: soon at first, then ever later.
+var partBackoff = backoff.Policy{Base: 2 * time.Second, Max: time.Minute}
+
+// run serves a part until ctx ends, or the part has been deleted.
+func (h *Host) run(ctx context.Context, number uint32, p *runningPart) {
+	log := h.node.Log.With("group", number)
+	for failures := 0; ctx.Err() == nil; {
+		round, restart := context.WithCancel(ctx)
+		h.changing.Lock()
+		rec, part := h.records[number], h.Part(number)
+		h.update(number, func(p *runningPart) {
+			p.restart, p.unconverted, p.state = restart, part.Member == nil, peer.GroupPartState{Ready: !rec.Gone}
+		})
+		h.changing.Unlock()
+
+		var err error
+		begun := time.Now()
+		if !rec.Gone {
+			err = h.serveOnce(round, log, number, rec, part)
+		} else if err = h.drop(number, rec); err == nil {
+			p.stop()
+		}
+		switch {
+		case errors.Is(err, datadir.ErrRestart):
+		case round.Err() == nil:
+			if failures++; time.Since(begun) > partBackoff.Max {
+				failures = 1
+			}
+			err = cmp.Or(err, errors.New("it has left the group"))
+			log.Error("this node does not serve its part in a group; trying again", "err", err)
+			h.update(number, func(p *runningPart) { p.state = peer.GroupPartState{Error: problem.OneLine(err)} })
+			_ = clock.Sleep(round, h.node.Clock, partBackoff.Wait(failures-1)) // the loop notices the end
+		case err != nil:
+			log.Warn("a group did not stop cleanly", "err", problem.OneLine(err))
+		}
+		restart()
+	}
+	client.EndRestart(h.node.Dir.Group(number).Path)
+}
+
+// serveOnce serves a part in the role that its directory calls for.
+func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, rec partRecord, part *Part) error {
+	n, at := &h.node, h.node.Dir.Group(number)
+	made, err := at.Exists(n.FS)
+	if err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "look into "+at.Path)
+	}
+	if made && !rec.Made {
+		h.changing.Lock()
+		rec = h.records[number]
+		rec.Made = true
+		err = h.record(number, &rec)
+		h.changing.Unlock()
+	}
+	part.founds = rec.First && !rec.Made
+	name, dirs := n.Config.Cluster.Name, h.dirs.list
+	if m := h.member.Load(); m != nil {
+		name = m.Name()
+	}
+	if err == nil && made && rec.Restored && !isFile(n.FS, at.Voter()) {
+		dirs = nil // its metadata names them
+		if !isFile(n.FS, at.Password()) {
+			var password datadir.StoredPassword
+			if password, err = n.Dir.ReadPassword(n.FS); err == nil {
+				err = at.WritePassword(n.FS, password)
+			}
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if h.dirs.lender != nil {
+		h.dirs.probeAll() // it makes the group's directories
+	}
+	cfg, err := GroupConfig(n.Config, number, name, dirs)
+	if cfg.GroupFormat = rec.Format; err == nil && part.Member == nil {
+		err = useOwnPort(&cfg)
+	}
+	if err != nil {
+		return err
+	}
+	return h.serve(ctx, cfg, log, part)
+}
+
+// drop deletes all that this node has of a group.
+func (h *Host) drop(number uint32, rec partRecord) error {
+	var errs []error
+	for _, d := range h.dirs.list {
+		room := groupDir(d.Path, number)
+		if slices.Contains(rec.Found, room) {
+			h.node.Log.Warn("a drive stays where a group was, as it is older than this node's part in that: remove it if nobody needs it", "group", number, "path", room)
+			continue
+		}
+		errs = append(errs, h.node.FS.RemoveAll(room))
+	}
+	if err := errors.Join(append(errs, h.node.FS.RemoveAll(h.node.Dir.Group(number).Path))...); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "remove what this node has of the group")
+	}
+	h.changing.Lock()
+	defer h.changing.Unlock()
+	if err := h.record(number, nil); err != nil {
+		return err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.parts, number)
+	return nil
+}

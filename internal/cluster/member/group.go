@@ -1,0 +1,166 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Roster looks a node up in the latest cluster map, and says whether it may lead the further group that asks. It returns
+// the zero Member for a node that is not in the cluster. It must not block.
+type Roster func(NodeID) (m Member, mayLead bool)
+
+// InGroup returns this node's membership as a further group uses it. It has the node's certificate, and stores nothing.
+func (m *Membership) InGroup(group uint32, roster Roster, leaderAddresses []string) *Membership {
+	return &Membership{
+		Identity: &Identity{Cluster: m.Cluster, NodeID: m.NodeID, root: m.root, clock: m.clock, group: group, node: m.Identity, roster: roster},
+		key:      m.key, root: m.root, rec: memberRecord{Name: m.Name(), Role: m.Role(), LeaderAddresses: leaderAddresses},
+	}
+}
+
+// admit returns fsapi.Unauthorized, in a further group, for a peer that the roster does not have.
+func (i *Identity) admit(c Caller) (mayLead bool, err error) {
+	if i.group == 0 {
+		return c.IsLeader, nil
+	}
+	m, mayLead := i.roster(c.NodeID)
+	if m.NodeID == 0 || m.KeyFingerprint != c.KeyFingerprint {
+		return false, fsapi.Errorf(fsapi.Unauthorized, "node %d is not in the cluster, as far as node %d knows", c.NodeID, i.NodeID)
+	}
+	return mayLead, nil
+}
+
+// identify authenticates and admits a peer. leads is what the peer says of itself in a further group.
+func (i *Identity) identify(chain []*x509.Certificate, leads bool) (Caller, error) {
+	c, err := i.authenticate(chain)
+	if err != nil || i.group == 0 {
+		return c, err
+	}
+	mayLead, err := i.admit(c)
+	c.IsLeader = leads && mayLead
+	return c, err
+}
+
+// Port lets the servers of a node's further groups answer on the listener of group 0. The zero Port has none. Safe for
+// concurrent use.
+type Port struct {
+	servers sync.Map // *Server by group number
+}
+
+// Revoke closes the connections to further groups from all nodes that the rosters no longer have.
+func (p *Port) Revoke() {
+	for _, s := range p.servers.Range {
+		s.(*Server).drop(func(a *serverConn) bool {
+			c := a.caller.Load()
+			if c == nil {
+				return false
+			}
+			_, err := a.s.o.Identity.admit(*c)
+			return err != nil
+		})
+	}
+}
+
+func groupName(group uint32, leader bool) string {
+	if leader {
+		return leaderPrefix + groupName(group, false)
+	}
+	return fmt.Sprint("group-", group)
+}
+
+// parseGroupName is the inverse of groupName. Any other name is of group 0.
+func parseGroupName(name string) (group uint32, leader bool) {
+	name, leader = strings.CutPrefix(name, leaderPrefix)
+	_, _ = fmt.Sscanf(name, "group-%d", &group)
+	return group, leader
+}
+
+// route returns the server for the name in a TLS handshake, or s if that group does not run here.
+func (s *Server) route(name string) *Server {
+	if group, _ := parseGroupName(name); s.o.Port != nil {
+		if to, ok := s.o.Port.servers.Load(group); ok {
+			return to.(*Server)
+		}
+	}
+	return s
+}
+
+// identify is Identity.identify for a caller. It returns fsapi.NoDevice if this is not the server that was asked for.
+func (s *Server) identify(state tls.ConnectionState, leads bool) (Caller, error) {
+	i := s.o.Identity
+	switch group, leader := parseGroupName(state.ServerName); {
+	case group != i.group:
+		return Caller{}, fsapi.Errorf(fsapi.NoDevice, "node %d does not serve group %d now", i.NodeID, group)
+	case group != 0 && leader && !i.leads && s.leader.Load() == nil:
+		return Caller{}, fsapi.Errorf(fsapi.NoDevice, "node %d is not the leader of group %d, or is still taking over", i.NodeID, group)
+	}
+	return i.identify(state.PeerCertificates, leads)
+}
+
+// Renumber converts the members of a group that had a cluster of its own: each becomes the node of its name, and keeps
+// its Raft ID. It leaves out those that are no nodes.
+func Renumber(own, nodes []Member) (list []Member) {
+	for _, m := range own {
+		if i := slices.IndexFunc(nodes, func(n Member) bool { return n.Name == m.Name }); i >= 0 {
+			m.Replica = cmp.Or(m.Replica, m.NodeID)
+			list = append(list, m.as(&nodes[i]))
+		}
+	}
+	return list
+}
+
+// as returns a member of a further group with all that group 0 decides about its node. The group learns a change of site
+// or rack from the node, because it must reopen drives for that.
+func (m Member) as(node *Member) Member {
+	m.NodeID, m.Name, m.Address, m.KeyFingerprint, m.Joined = node.NodeID, node.Name, node.Address, node.KeyFingerprint, node.Joined
+	m.Role, m.Keyless, m.AdminState, m.NFS4 = node.Role, node.Keyless, node.AdminState, true
+	return m
+}
+
+// Follow makes the table of a further group list the nodes of the cluster, with self, from Membership.InGroup, as the
+// leader. Only the votes are the group's own. It creates a missing table, and converts one that has its own authority.
+// It returns fsapi.NotExist if self is not among nodes.
+func (t *Table) Follow(ctx context.Context, self *Identity, nodes []Member, oneCopy OneCopy) error {
+	t.updateMu.Lock()
+	defer t.updateMu.Unlock()
+	was, a := cmp.Or(t.current.Load(), &tableRecord{}), &authority{cert: self.root}
+	next, own := *was, was.Members
+	if was.ID != self.Cluster {
+		next, own = tableRecord{FormatVersion: recordVersion, ID: self.Cluster, Term: was.Term, LastNodeID: was.LastNodeID}, Renumber(own, nodes)
+		if err := t.sealAuthority(&next, a); err != nil {
+			return err
+		}
+	}
+	next.Members, next.Rules = nil, Rules{OneCopy: oneCopy}
+	for _, node := range nodes {
+		m := Member{Site: node.Site, Rack: node.Rack, Replica: next.LastNodeID + node.NodeID} // above all of the group's own numbers
+		if i := slices.IndexFunc(own, func(o Member) bool { return o.NodeID == node.NodeID }); i >= 0 {
+			m = own[i]
+		} else if i := slices.IndexFunc(own, func(o Member) bool { return o.Name == node.Name }); i >= 0 {
+			m.Replaces = own[i].NodeID
+		}
+		m.Leader = node.NodeID == self.NodeID
+		next.Members = append(next.Members, m.as(&node))
+	}
+	if !slices.ContainsFunc(next.Members, isLeader) {
+		return fsapi.Errorf(fsapi.NotExist, "this node is not in the cluster map")
+	}
+	if next.ID != was.ID || next.Rules != was.Rules || !slices.Equal(next.Members, was.Members) {
+		if err := t.storeRecord(ctx, &next); err != nil {
+			return err
+		}
+	}
+	t.ca.Store(a)
+	t.identity.Store(&Identity{
+		Cluster: self.Cluster, NodeID: self.NodeID, root: self.root, clock: self.clock, group: self.group, node: self.node, roster: self.roster, leads: true,
+	})
+	t.current.Store(&next)
+	return nil
+}
