@@ -9,19 +9,11 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// ShareMemory gives c a share of its node's memory, and keeps the process within it from then on. The processes of
-// further groups map the same program, so only the first counts that.
+// ShareMemory keeps the process within memory.limit, which all configurations that derive from c then share.
 func ShareMemory(c *config.Config) {
-	share, first := config.NewShare(c), c.Group == 0
-	c.Share = share
-	share.Follow(func() {
-		limit := int64(share.Limit())
-		if limit = max(limit-OffHeap(c), limit/2); first {
-			memory.LimitRuntime(limit)
-		} else if limit > 0 {
-			memory.LimitHeap(limit)
-		}
-	})
+	limit := int64(c.Memory.Limit)
+	memory.LimitRuntime(max(limit-OffHeap(c), limit/2))
+	c.Share = config.NewShare()
 }
 
 // WarnOfMemory logs a limit that is more than the machine or control group has.
@@ -38,7 +30,7 @@ func OffHeap(c *config.Config) int64 {
 	return pebble.OffHeap(m.Cache, m.MemTable)
 }
 
-// followShare resizes the largest buffers with the process's share, until the store is closed.
+// followShare resizes the largest buffers with the group's share, until the store is closed.
 func (n *Store) followShare() {
 	c := &n.Config
 	if c.Share == nil {

@@ -34,7 +34,7 @@ type Config struct {
 	Origins map[string]Origin
 	// Warnings are the values of the file that are valid, but probably slips. It is no key.
 	Warnings Problems `json:"-"`
-	// Share is the part of the node's memory that this process has; MemorySizes and Buffer give the sizes of its caches
+	// Share divides the node's memory among its groups; MemorySizes and Buffer give the sizes of one group's caches
 	// and buffers. It is no key.
 	Share *Share `json:"-"`
 
@@ -62,7 +62,7 @@ type Config struct {
 	OIDC       OIDC       `toml:"oidc" doc:"Signing in with the tokens of another service, by OpenID Connect. See docs/guides/users.md."`
 	Cluster    Cluster    `toml:"cluster" doc:"Several machines whose disks serve one store. See docs/cluster/setup.md."`
 	Discovery  Discovery  `toml:"discovery" doc:"Announcing the server in the local network, for 'strake discover'."`
-	Memory     Memory     `toml:"memory" doc:"The memory of the server, with the processes of further metadata groups. It sizes all caches and buffers that are not set. See docs/guides/monitoring.md."`
+	Memory     Memory     `toml:"memory" doc:"The memory of the server, with all its metadata groups. It sizes all caches and buffers that are not set. See docs/guides/monitoring.md."`
 	Cache      Cache      `toml:"cache" doc:"Caches in memory."`
 	Read       Read       `toml:"read" doc:"Reading ahead."`
 	Write      Write      `toml:"write" doc:"Write-back: how written data gets from memory to the drives."`

@@ -23,23 +23,23 @@ type MemorySizes struct {
 	NFS, NineP       int // their memory
 }
 
-// MemorySizes returns what this process may use now: see Share.
+// MemorySizes returns what c.Group may use now: see Share.
 func (c *Config) MemorySizes() MemorySizes {
-	d, s := c.derived(), c.Share
+	d := c.derived()
 	return MemorySizes{
-		Chunks: s.Of(d.Cache.Chunks), Metadata: s.Of(d.Cache.Metadata), Inodes: int(s.Scale(int64(d.Cache.Inodes))),
-		Ahead: s.Of(d.Read.Ahead), Prefetch: s.Of(d.Read.Prefetch), Dirty: s.Of(d.Write.Dirty), Workers: d.Write.Workers,
+		Chunks: c.sizeOf(d.Cache.Chunks), Metadata: c.sizeOf(d.Cache.Metadata), Inodes: int(c.shareOf(int64(d.Cache.Inodes))),
+		Ahead: c.sizeOf(d.Read.Ahead), Prefetch: c.sizeOf(d.Read.Prefetch), Dirty: c.sizeOf(d.Write.Dirty), Workers: d.Write.Workers,
 		Segment: int64(d.Segment.Size), NFS: int(d.NFS.Memory), NineP: int(d.NineP.Memory),
 	}
 }
 
-// Buffer returns the bytes that this process may use for a buffer without a key: usual at the default memory.limit
+// Buffer returns the bytes that c.Group may use for a buffer without a key: usual at the default memory.limit
 // of a large machine and above, less in proportion below it and beside further groups, but at least least.
 func (c *Config) Buffer(usual, least Size) int64 {
-	return max(c.Share.Of(Size(c.NodeBuffer(usual, least))), int64(min(usual, least)))
+	return max(c.sizeOf(Size(c.NodeBuffer(usual, least))), int64(min(usual, least)))
 }
 
-// NodeBuffer is Buffer for what only the first process of a node has, or what costs requests if it is smaller: further
+// NodeBuffer is Buffer for what a node has only once, or what costs requests if it is smaller: further
 // groups do not shrink it.
 func (c *Config) NodeBuffer(usual, least Size) int64 { return int64(c.Scale().Buffer(usual, least)) }
 

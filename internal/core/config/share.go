@@ -5,32 +5,27 @@ import (
 	"sync/atomic"
 )
 
-// A node runs one process for each metadata group, and memory.limit holds for all together. The process of the first
-// group, which has the doors, gets two shares, and each further one gets one.
+// All metadata groups of a node run within its one memory.limit. Each has a fixed share of the caches and buffers, so
+// that a group without a leader or drives cannot take the memory of another.
 const (
-	leastShare  Size = 128 << 20
-	fixedMemory Size = 64 << 20 // of a process: it does not shrink with the caches
+	groupMemory Size = 48 << 20 // of a busy further group with the smallest caches and buffers
 	leastBuffer Size = 8 << 20  // to which a cache or buffer shrinks
 )
 
 // MemoryFor is the lowest memory.limit for a node with further groups.
-func MemoryFor(groups int) Size { return Size(groups+2) * leastShare }
+func MemoryFor(groups int) Size { return 2*working + Size(groups)*groupMemory }
 
-// Share is the part of its node's memory that a process may use. It changes when a group is added or removed. A nil
-// Share is all of it. Safe for concurrent use.
+// Share counts the further groups among which a node divides its caches and buffers. A nil Share has none. Safe for
+// concurrent use.
 type Share struct {
-	limit  Size // memory.limit; 0: none
-	first  bool
 	groups atomic.Int64 // further groups on this node
 
 	mu        sync.Mutex // held while followers are called
 	followers map[*func()]struct{}
 }
 
-// NewShare returns the share of the process that has configuration c, while its node has no further groups.
-func NewShare(c *Config) *Share {
-	return &Share{limit: c.Memory.Limit, first: c.Group == 0, followers: map[*func()]struct{}{}}
-}
+// NewShare returns the Share of a node without further groups.
+func NewShare() *Share { return &Share{followers: map[*func()]struct{}{}} }
 
 // Groups is the number of further groups on the node.
 func (s *Share) Groups() int {
@@ -72,37 +67,26 @@ func (s *Share) Follow(fn func()) (stop func()) {
 	}
 }
 
-// Limit is the memory limit of the process; 0: none. Below MemoryFor, the limits of a node add up to that instead.
-func (s *Share) Limit() Size {
-	groups := s.Groups()
-	if groups == 0 || s.limit == 0 {
-		return s.limit
-	}
-	one := max(s.limit/Size(groups+2), leastShare)
-	if s.first {
-		return min(2*one, s.limit)
-	}
-	return one
-}
-
-// Of scales the node's size of a cache or buffer to this process.
-func (s *Share) Of(size Size) int64 { return max(s.Scale(int64(size)), int64(min(size, leastBuffer))) }
-
-// Scale is Of without a lower bound, for counts.
-func (s *Share) Scale(n int64) int64 {
+// shareOf scales a count or size of the node to c.Group. Group 0 has the doors, and so gets twice as much as another,
+// and at least a third.
+func (c *Config) shareOf(n int64) int64 {
+	groups := int64(c.Share.Groups())
+	first := max(2*n/(groups+2), n/3)
 	switch {
-	case s.Groups() == 0 || s.limit == 0 && s.first:
+	case groups == 0 || c.Memory.Limit == 0 && c.Group == 0:
 		return n
-	case s.limit == 0:
+	case c.Memory.Limit == 0:
 		return n / 2
+	case c.Group == 0:
+		return first
 	}
-	return int64(float64(n) * float64(s.Limit()-fixedMemory) / float64(s.limit-fixedMemory))
+	return (n - first) / groups
 }
 
-// MemoryLimit is this process's part of memory.limit now; 0: no limit.
-func (c *Config) MemoryLimit() Size {
-	if c.Share.Groups() == 0 {
-		return c.Memory.Limit
-	}
-	return c.Share.Limit()
+// sizeOf is shareOf for a cache or buffer, which does not shrink below leastBuffer.
+func (c *Config) sizeOf(size Size) int64 {
+	return max(c.shareOf(int64(size)), int64(min(size, leastBuffer)))
 }
+
+// MemoryLimit is the share that c.Group has of memory.limit now; 0: no limit.
+func (c *Config) MemoryLimit() Size { return Size(c.shareOf(int64(c.Memory.Limit))) }
