@@ -57,13 +57,27 @@ func (m *Machine) Kill() {
 }
 
 // PeakMemory is the largest resident set that the running server has had, in MiB.
-func (m *Machine) PeakMemory() (float64, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.server.Process.Pid))
+func (m *Machine) PeakMemory() (float64, error) { return statusMiB(m.server.Process.Pid, "VmHWM:") }
+
+// Memory is the resident set of the running server and of the processes that it runs now, in MiB.
+func (m *Machine) Memory() (sum float64, err error) {
+	for _, pid := range WithChildren(m.server.Process.Pid) {
+		mib, err := statusMiB(pid, "VmRSS:")
+		if err != nil {
+			return 0, err
+		}
+		sum += mib
+	}
+	return sum, nil
+}
+
+func statusMiB(pid int, field string) (float64, error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
 	var kib float64
-	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	_, rest, _ := strings.Cut(string(status), field)
 	_, err = fmt.Sscan(rest, &kib)
 	return kib / 1024, err
 }

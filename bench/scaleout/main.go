@@ -41,7 +41,7 @@ func main() {
 	flag.StringVar(&o.strake, "strake", "", "strake binary (default: built from this tree)")
 	flag.StringVar(&o.garage, "garage", "", "garage binary (default: Garage is not measured)")
 	flag.StringVar(&o.minio, "minio", "", "minio binary (default: MinIO is not measured)")
-	flag.Func("only", "measure only what matches: s3 nfs nbd repair groups cpu", func(text string) (err error) {
+	flag.Func("only", "measure only what matches: s3 nfs nbd repair groups idle cpu", func(text string) (err error) {
 		o.only, err = regexp.Compile(text)
 		return err
 	})
@@ -78,6 +78,12 @@ func (o *options) run(ctx context.Context) (missed bool, err error) {
 	if o.only.MatchString("groups") {
 		if err := o.measureGroups(ctx, os.Stdout); err != nil {
 			return missed, err
+		}
+	}
+	if o.only.MatchString("idle") {
+		costly, err := o.measureIdle(ctx, os.Stdout)
+		if missed = missed || costly; err != nil {
+			return missed, fmt.Errorf("idle: %w", err)
 		}
 	}
 	if !o.only.MatchString("cpu") {
