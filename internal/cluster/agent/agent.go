@@ -134,7 +134,7 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 		// A new leader opens the keyring and has each voter check it. Argon2id would then take the processors from Raft
 		// just when no voter can be spared.
 		l.KeyCache = new(keyring.KeyCache)
-		l.replica = newReplica(&l.Node, m, book, l.restart)
+		l.replica = newReplica(&l.Node, m, book, p.transport(cfg.Group, m, book), l.restart)
 	}
 	l.direct = newDirectIO(l)
 	l.Reads = follower.NewReads(l.direct, l.direct.dialPart, l.Log)

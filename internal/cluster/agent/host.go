@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -46,6 +47,21 @@ type Host struct {
 	mu      sync.Mutex
 	parts   map[uint32]*runningPart   // guarded by mu
 	clients map[uint32]*client.Client // guarded by mu
+	links   *voter.Links              // nil until a part needs them; guarded by mu
+}
+
+// transport returns the Raft transport of a part.
+func (p *Part) transport(group uint32, m *member.Membership, book *voter.State) *voter.Transport {
+	h := p.Host
+	if p.Member == nil {
+		return voter.NewTransport(m.Identity, book)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.links == nil {
+		h.links = voter.SharedLinks(h.member.Load(), &h.Port, func(n member.NodeID) member.Member { return h.latest.Load().Member(n) }, h.node.Log)
+	}
+	return h.links.Transport(group, book)
 }
 
 // mapState is one version of the cluster map.
@@ -237,6 +253,9 @@ func (h *Host) Stop(again <-chan struct{}) error {
 	for told := (time.Time{}); ; told = cmp.Or(told, time.Now()) {
 		select {
 		case <-ended:
+			if h.links != nil { // no part is left to set it
+				h.links.Close()
+			}
 			return nil
 		case <-again:
 			if !told.IsZero() && time.Since(told) >= ConfirmDelay {

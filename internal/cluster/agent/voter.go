@@ -45,8 +45,8 @@ type replica struct {
 	damaged time.Time  // since when raft says that what it has is damaged; zero: it does not; guarded by mu
 }
 
-func newReplica(n *datadir.Node, m *member.Membership, b *voter.State, restart func()) *replica {
-	return &replica{node: n, member: m, restart: restart, witness: m.Role() == member.RoleWitness, book: b, links: voter.NewTransport(m.Identity, b), clock: leader.NewClock(n.Clock), disk: datadir.NewGauge(n.FS, n.Dir.Path)}
+func newReplica(n *datadir.Node, m *member.Membership, b *voter.State, links *voter.Transport, restart func()) *replica {
+	return &replica{node: n, member: m, restart: restart, witness: m.Role() == member.RoleWitness, book: b, links: links, clock: leader.NewClock(n.Clock), disk: datadir.NewGauge(n.FS, n.Dir.Path)}
 }
 
 // leastTail is the fewest bytes of recent changes that a group keeps in memory. Who follows them and falls further behind

@@ -109,13 +109,19 @@ func (x *Proxy) Context() context.Context { return x.ctx }
 func (x *Proxy) Run(ctx context.Context) {
 	unfollow := x.o.Config.Follow(x.follow)
 	for {
+		pause := time.Second // less than it takes to replace a dead leader
+		x.mu.Lock()
+		if len(x.conns) > 0 {
+			pause /= 4
+		}
+		x.mu.Unlock()
 		select {
 		case <-ctx.Done():
 			unfollow()
 			x.withdraw()
 			x.close()
 			return
-		case now := <-clock.Aligned(clock.Real).After(time.Second / 4):
+		case now := <-clock.Aligned(clock.Real).After(pause):
 			x.dropStale()
 			x.bindings.sweep(now)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 )
@@ -61,7 +62,7 @@ func (a *Admin) RunAutopilot(ctx context.Context) error {
 				}
 			}
 			p.report(ctx, a.chooseVoters(ctx))
-			next = a.n.Clock.After(autoInterval)
+			next = clock.Aligned(a.n.Clock).After(autoInterval)
 		}
 		select {
 		case <-ctx.Done():

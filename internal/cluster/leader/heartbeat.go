@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -20,6 +21,8 @@ import (
 const (
 	heartbeatInterval = time.Second
 	heartbeatTimeout  = 3 * time.Second
+	// idleRounds is how many intervals a further group leaves between heartbeats to the members of its idle Raft group.
+	idleRounds = 5
 	// lostTimeout is how long a node may be unreachable before its connections are closed. The clients that it
 	// forwarded may hold locks and disks, and will reconnect through another node.
 	lostTimeout = 15 * time.Second
@@ -46,16 +49,24 @@ func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 	defer reconciling.Wait()
 	var raising sync.Mutex
 	reconciling.Go(func() { ns.beacon.Run(ctx, ns.Table.Identity) })
-	for {
+	var idle uint64 // raft.Node.IdlePeriod at the last round
+	for round := 0; ; round++ {
 		var next <-chan time.Time // never, while this is the only node
 		if list := ns.Peers(); len(list) > 0 {
+			if was := idle; ns.o.Member != nil && ns.o.Term != nil {
+				// Raft's shared heartbeats show that these nodes run, and that the metadata has not changed.
+				if idle = ns.o.Term.RaftNode().IdlePeriod(); idle != 0 && idle == was && round%idleRounds != 0 {
+					list = slices.DeleteFunc(list, func(p *Peer) bool { return p.Unreachable() == nil && inRaft(ns.o.Term, p.Number) })
+				}
+			}
 			var asked sync.WaitGroup
 			for _, p := range list {
 				asked.Go(func() { ns.sendHeartbeat(ctx, p, heartbeatTimeout) })
 			}
-			asked.Wait()
-			preferSuccessors(ns)
-			noteFullVoters(ns)
+			if asked.Wait(); len(list) > 0 {
+				preferSuccessors(ns)
+				noteFullVoters(ns)
+			}
 			for _, p := range list {
 				if p.reaching.TryLock() {
 					reconciling.Go(func() {
@@ -70,7 +81,7 @@ func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 					})
 				}
 			}
-			next = ns.n.Clock.After(heartbeatInterval)
+			next = clock.Aligned(ns.n.Clock).After(heartbeatInterval)
 		}
 		if raising.TryLock() {
 			reconciling.Go(func() {
@@ -85,6 +96,7 @@ func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-ns.wake:
+			idle = 0
 		case <-next:
 		}
 	}

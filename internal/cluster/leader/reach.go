@@ -19,6 +19,7 @@ import (
 // That the leader reaches every node and bucket says nothing of its successors. So each of them tries for itself (D16).
 const (
 	reachNodesEvery   = 5 * time.Second
+	reachInGroupEvery = time.Minute      // each trial is a TLS handshake with the port that group 0 tries, too
 	reachBucketsEvery = time.Hour        // providers bill each request
 	reachBucketsRetry = 30 * time.Second // after a failure
 	reachTimeout      = 12 * time.Second
@@ -57,7 +58,7 @@ func askReach(ctx context.Context, ns *Nodes, p *Peer, force bool) {
 		every = reachBucketsRetry
 	}
 	if !force && was.started == next.started && slices.Equal(was.buckets, next.buckets) && now.Sub(was.bucketsAt).Abs() < every {
-		if now.Sub(was.nodesAt).Abs() < reachNodesEvery && len(was.Nodes) == 0 {
+		if age := now.Sub(was.nodesAt).Abs(); (age < reachNodesEvery || ns.o.Member != nil && age < reachInGroupEvery) && len(was.Nodes) == 0 {
 			return
 		}
 		q.Buckets, next.bucketsAt, next.Buckets = nil, was.bucketsAt, was.Buckets

@@ -13,10 +13,11 @@ import (
 
 // Timing of the copies of state files.
 const (
-	stateFilePoll    = 250 * time.Millisecond
-	stateFileTimeout = 10 * time.Second
-	stateFileRetry   = 10 * time.Second
-	stateFileLinger  = 500 * time.Millisecond // for the last copies, which delay the next leader
+	stateFilePoll      = 500 * time.Millisecond
+	stateFileGroupPoll = 5 * time.Second // in a further group, which sends no alerts
+	stateFileTimeout   = 10 * time.Second
+	stateFileRetry     = 10 * time.Second
+	stateFileLinger    = 500 * time.Millisecond // for the last copies, which delay the next leader
 )
 
 // StateFiles copies datadir.Layout.StateFiles to each voter that may lead next. They are not in the metadata,
@@ -52,7 +53,11 @@ func NewStateFiles(ns *Nodes) *StateFiles {
 
 // Run keeps the copies current until ctx ends.
 func (s *StateFiles) Run(ctx context.Context) error {
-	for s.ns.o.Term != nil && clock.Sleep(ctx, clock.Aligned(clock.Real), stateFilePoll) == nil {
+	pause := stateFilePoll
+	if s.ns.o.Member != nil {
+		pause = stateFileGroupPoll
+	}
+	for s.ns.o.Term != nil && clock.Sleep(ctx, clock.Aligned(clock.Real), pause) == nil {
 		s.sendChanged(ctx)
 	}
 	s.copiers.Wait()

@@ -270,7 +270,7 @@ func (ns *Nodes) RunVoters(ctx context.Context) error {
 			ns.voterErr.Store(&text)
 			ns.n.Log.Info("not all voters have the metadata and keys yet", "err", text)
 		}
-		if clock.Sleep(ctx, ns.n.Clock, voterInterval) != nil {
+		if clock.Sleep(ctx, clock.Aligned(ns.n.Clock), voterInterval) != nil {
 			return nil
 		}
 	}

@@ -18,8 +18,11 @@
 //	notice 2  a part that others follow
 //	call 1    fileRequest, answered with at most filePart bytes; none: the file has ended
 //
+// Further groups share their two connections (Links). There, a notice has several messages, each after its group and its
+// length: four bytes each, big-endian. Group 0 has its own, since it must elect a leader before there is a cluster map.
+//
 // # Goroutines and locks
 //
-// Two for each node that there are messages for; Close ends them. State.mu and Transport.mu are
+// Two for each node that there are messages for; Close ends them. State.mu, Links.mu and Transport.mu are
 // innermost.
 package voter

@@ -3,9 +3,15 @@ package voter
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"io"
+	"log/slog"
+	"maps"
+	"math"
+	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +24,8 @@ import (
 
 const (
 	service = "metadata"
+	// allGroups stands for the group in the handshake of shared connections.
+	allGroups = math.MaxUint32
 
 	noticeEnd  = 1
 	noticePart = 2
@@ -26,68 +34,120 @@ const (
 	messagePart = 8 << 20   // bytes of a message in one notice
 	messageMost = 512 << 20 // bytes of a message: a batch is far smaller
 	filePart    = 4 << 20   // bytes of a file in one answer
+	batchBytes  = 64 << 10  // from which a notice takes no further messages
 
 	queued   = 1024        // messages that wait for a connection
 	patience = time.Second // for a connection: the next message comes soon
 )
 
-// Transport carries the messages of Raft. Safe for concurrent use.
-type Transport struct {
+// Links are a node's two connections to each other node, which the Transports of all further groups share. Safe for
+// concurrent use.
+type Links struct {
 	identity *member.Identity
-	state    *State
-	node     atomic.Pointer[raft.Node] // nil: it does not run yet
+	member   func(member.NodeID) member.Member // the zero Member for a node that is not in the cluster
+	shared   bool                              // messages carry the number of their group
+	groups   sync.Map                          // *Transport by group
 	ctx      context.Context
 	stop     context.CancelFunc
 	work     sync.WaitGroup
 
 	mu    sync.Mutex
-	peers map[raft.NodeID]*peer    // guarded by mu
-	moved map[member.NodeID]string // see Redirect; guarded by mu
+	peers map[member.Caller]*peer // by number and key; guarded by mu
 }
 
 // peer is another node.
 type peer struct {
-	id            raft.NodeID
+	number        member.NodeID
 	link          *member.Link
-	control, bulk chan []byte
+	control, bulk chan envelope
+}
+
+// envelope is a message that waits for its connection.
+type envelope struct {
+	raft.Message
+	from *Transport
+}
+
+func newLinks(i *member.Identity, find func(member.NodeID) member.Member) *Links {
+	l := &Links{identity: i, member: find, peers: map[member.Caller]*peer{}}
+	l.ctx, l.stop = context.WithCancel(context.Background())
+	return l
+}
+
+// SharedLinks returns the Links of a node's further groups, and answers for them on its port. find looks a node up in
+// the cluster map.
+func SharedLinks(m *member.Membership, port *member.Port, find func(member.NodeID) member.Member, log *slog.Logger) *Links {
+	l := newLinks(m.InGroup(allGroups, func(n member.NodeID) (member.Member, bool) { return find(n), false }, nil).Identity, find)
+	l.shared = true
+	admit := func(member.Caller) error { return nil } // the identity admits the nodes of the map, and each group its voters
+	member.NewServer(member.ServerOptions{Identity: l.identity, Port: port, Log: log, Admit: admit, Services: []member.Service{l.service()}})
+	return l
+}
+
+// Close ends all connections to others.
+func (l *Links) Close() {
+	l.stop()
+	for _, p := range l.allPeers() {
+		p.link.Close()
+	}
+	l.work.Wait()
+}
+
+func (l *Links) allPeers() []*peer {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Values(l.peers))
+}
+
+// Transport carries the messages of one Raft group. Safe for concurrent use.
+type Transport struct {
+	links *Links
+	group uint32 // 0: the links are its own
+	state *State
+	node  atomic.Pointer[raft.Node] // nil: it does not run
+
+	mu    sync.Mutex
+	moved map[member.NodeID]string // see Redirect; guarded by mu
 }
 
 var _ raft.Transport = (*Transport)(nil)
 
-// NewTransport makes a transport, to which Run gives the node that it is of.
-func NewTransport(i *member.Identity, b *State) *Transport {
-	t := &Transport{identity: i, state: b, peers: map[raft.NodeID]*peer{}, moved: map[member.NodeID]string{}}
-	t.ctx, t.stop = context.WithCancel(context.Background())
-	return t
+// Transport returns the transport of a further group.
+func (l *Links) Transport(group uint32, b *State) *Transport {
+	return &Transport{links: l, group: group, state: b, moved: map[member.NodeID]string{}}
+}
+
+// NewTransport returns a transport with connections of its own, for a group that must work without a cluster map.
+func NewTransport(i *member.Identity, b *State) (t *Transport) {
+	return newLinks(i, func(n member.NodeID) member.Member {
+		m := b.Member(n)
+		m.Address = cmp.Or(t.Redirected(n), m.Address)
+		return m
+	}).Transport(0, b)
 }
 
 // Run gives messages that come to a node.
-func (t *Transport) Run(n *raft.Node) { t.node.Store(n) }
+func (t *Transport) Run(n *raft.Node) {
+	t.node.Store(n)
+	t.links.groups.Store(t.group, t)
+}
 
-// Close ends all connections to others.
+// Close ends that, and the connections that are its own.
 func (t *Transport) Close() {
-	t.stop()
-	t.mu.Lock()
-	for _, p := range t.peers {
-		p.link.Close()
+	if t.node.Store(nil); !t.links.shared {
+		t.links.Close()
 	}
-	t.mu.Unlock()
-	t.work.Wait()
 }
 
 // Redirect has a node reached at another address than the recorded one; "" ends that.
 func (t *Transport) Redirect(n member.NodeID, address string) {
-	var stale []*member.Link
 	t.mu.Lock()
 	t.moved[n] = address
-	for id, p := range t.peers {
-		if t.state.Number(id) == n && address != "" {
-			stale = append(stale, p.link)
-		}
-	}
 	t.mu.Unlock()
-	for _, l := range stale {
-		l.DropConnections()
+	for _, p := range t.links.allPeers() {
+		if p.number == n && address != "" {
+			p.link.DropConnections()
+		}
 	}
 }
 
@@ -98,28 +158,23 @@ func (t *Transport) Redirected(n member.NodeID) string {
 	return t.moved[n]
 }
 
-func (t *Transport) address(n member.NodeID) string {
-	return cmp.Or(t.Redirected(n), t.state.Member(n).Address)
-}
-
+// peer returns nil for a node that is not known here yet.
 func (t *Transport) peer(id raft.NodeID) *peer {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if p := t.peers[id]; p != nil || t.ctx.Err() != nil {
+	l, number := t.links, t.state.Number(id)
+	key := t.state.Member(number).KeyFingerprint
+	who := member.Caller{NodeID: number, KeyFingerprint: key}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if p := l.peers[who]; p != nil || key == "" || l.ctx.Err() != nil {
 		return p
 	}
-	number := t.state.Number(id)
-	key := t.state.Member(number).KeyFingerprint
-	if key == "" {
-		return nil // it is not known here yet
-	}
-	p := &peer{id: id, control: make(chan []byte, queued), bulk: make(chan []byte, queued), link: member.NewLink(member.LinkOptions{
-		Identity: t.identity, Service: service, KeyFingerprint: key,
-		Target: func() ([]string, member.NodeID) { return []string{t.address(number)}, number },
+	p := &peer{number: number, control: make(chan envelope, queued), bulk: make(chan envelope, queued), link: member.NewLink(member.LinkOptions{
+		Identity: l.identity, Service: service, KeyFingerprint: key,
+		Target: func() ([]string, member.NodeID) { return []string{l.member(number).Address}, number },
 	})}
-	t.peers[id] = p
-	t.work.Go(func() { t.carry(p, p.control, p.link.Control) })
-	t.work.Go(func() { t.carry(p, p.bulk, p.link.Bulk) })
+	l.peers[who] = p
+	l.work.Go(func() { l.carry(p, p.control, p.link.Control) })
+	l.work.Go(func() { l.carry(p, p.bulk, p.link.Bulk) })
 	return p
 }
 
@@ -134,37 +189,55 @@ func (t *Transport) Send(m raft.Message) {
 		q = p.bulk
 	}
 	select {
-	case q <- m.Data:
+	case q <- envelope{m, t}:
 	default: // it is lost, and Raft sends it again
 	}
 }
 
 // carry sends what comes from a queue, until Close.
-func (t *Transport) carry(p *peer, q chan []byte, connect func(context.Context) (*rpc.Client, error)) {
+func (l *Links) carry(p *peer, q chan envelope, connect func(context.Context) (*rpc.Client, error)) {
 	for wait := patience; ; {
-		var data []byte
+		var batch []envelope
 		select {
-		case <-t.ctx.Done():
+		case <-l.ctx.Done():
 			return
-		case data = <-q:
+		case e := <-q:
+			batch = append(batch, e)
 		}
-		ctx, cancel := context.WithTimeout(t.ctx, wait)
+		data := batch[0].Data
+		if l.shared {
+			if l.member(p.number).NodeID == 0 { // it was removed, and must get no more entries while it keeps its vote
+				p.link.DropConnections()
+				continue
+			}
+			if batch[0].Idle {
+				runtime.Gosched() // the other groups are about to send theirs
+			}
+			for data = batch[0].appendTo(nil); len(q) > 0 && len(data) < batchBytes; {
+				e := <-q
+				batch, data = append(batch, e), e.appendTo(data)
+			}
+		}
+		ctx, cancel := context.WithTimeout(l.ctx, wait)
 		c, err := connect(ctx)
-		cancel()
-		if err == nil {
-			err = send(c, data)
-		}
-		if err == nil {
+		if cancel(); err == nil && send(c, data) == nil {
 			continue
 		}
 		for len(q) > 0 { // they are old
-			<-q
+			batch = append(batch, <-q)
 		}
-		if n := t.node.Load(); n != nil {
-			n.ReportUnreachable(p.id)
-			wait = n.Status().Strain.Stretch(patience) // starved nodes need longer for a handshake
+		for _, e := range batch {
+			if n := e.from.node.Load(); n != nil {
+				n.ReportUnreachable(e.To)
+				wait = n.Status().Strain.Stretch(patience) // starved nodes need longer for a handshake
+			}
 		}
 	}
+}
+
+func (e *envelope) appendTo(b []byte) []byte {
+	b = binary.BigEndian.AppendUint32(b, e.from.group)
+	return append(binary.BigEndian.AppendUint32(b, uint32(len(e.Data))), e.Data...)
 }
 
 func send(c *rpc.Client, data []byte) error {
@@ -182,6 +255,7 @@ type fileRequest struct {
 	Checkpoint uint64 `json:"checkpoint,string"`
 	Name       string `json:"name"`
 	Offset     int64  `json:"offset"`
+	Group      uint32 `json:"group,omitempty"`
 }
 
 // Fetch implements raft.Transport.
@@ -190,7 +264,7 @@ func (t *Transport) Fetch(ctx context.Context, from raft.NodeID, f raft.Checkpoi
 	if p == nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "node %d is not known here yet", from)
 	}
-	r := &fetched{ctx: ctx, p: p, q: fileRequest{f.Checkpoint, f.Name, offset}}
+	r := &fetched{ctx: ctx, p: p, q: fileRequest{f.Checkpoint, f.Name, offset, t.group}}
 	return r, r.more() // also to learn whether there is such a file
 }
 
@@ -243,21 +317,43 @@ func (r *fetched) Read(b []byte) (int, error) {
 // Close implements io.Closer.
 func (r *fetched) Close() error { return nil }
 
-// Service is what this node offers to the others.
-func (t *Transport) Service() member.Service {
+// Service is what a transport from NewTransport offers to the others.
+func (t *Transport) Service() member.Service { return t.links.service() }
+
+func (l *Links) service() member.Service {
 	return member.Service{Name: service, AllowedCallers: member.MembersOnly, Open: func(c member.Caller) (rpc.Handler, error) {
-		if t.node.Load() == nil {
-			return nil, fsapi.Errorf(fsapi.Busy, "this node is starting")
-		}
-		return &received{t: t, from: c.NodeID}, nil
+		return &received{links: l, from: c}, nil
 	}}
 }
 
 // received is a connection from another node. One goroutine calls Notice.
 type received struct {
-	t     *Transport
-	from  member.NodeID
-	parts []byte
+	links    *Links
+	from     member.Caller
+	admitted sync.Map // by *Transport. That lasts, since a voter that leaves takes part in that change
+	parts    []byte
+}
+
+// to returns a group that runs here and admits the caller; n is nil otherwise.
+func (r *received) to(group uint32) (t *Transport, n *raft.Node) {
+	v, ok := r.links.groups.Load(group)
+	if !ok {
+		return nil, nil
+	}
+	t = v.(*Transport)
+	if _, ok := r.admitted.Load(t); !ok {
+		if t.state.Admit(r.from) != nil {
+			return nil, nil
+		}
+		r.admitted.Store(t, true)
+	}
+	return t, t.node.Load()
+}
+
+func (r *received) deliver(group uint32, message []byte) {
+	if t, n := r.to(group); n != nil {
+		_ = n.Receive(func(id raft.NodeID) bool { return t.state.Number(id) == r.from.NodeID }, message) // what cannot be read is as good as lost
+	}
 }
 
 // Notice implements rpc.Handler.
@@ -271,7 +367,18 @@ func (r *received) Notice(op uint16, head []byte) {
 		if r.parts != nil {
 			head, r.parts = append(r.parts, head...), nil
 		}
-		_ = r.t.node.Load().Receive(func(id raft.NodeID) bool { return r.t.state.Number(id) == r.from }, head) // what cannot be read is as good as lost
+		if !r.links.shared {
+			r.deliver(0, head)
+			return
+		}
+		for len(head) >= 8 {
+			end := 8 + int64(binary.BigEndian.Uint32(head[4:]))
+			if end > int64(len(head)) {
+				return
+			}
+			r.deliver(binary.BigEndian.Uint32(head), head[8:end])
+			head = head[end:]
+		}
 	}
 }
 
@@ -284,7 +391,11 @@ func (r *received) Call(_ context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if err := json.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Reply{}, fsapi.Wrap(fsapi.Invalid, err, "read a message from another node")
 	}
-	f, err := r.t.node.Load().ReadFile(raft.CheckpointFile{Checkpoint: q.Checkpoint, Name: q.Name}, q.Offset)
+	_, node := r.to(q.Group)
+	if node == nil {
+		return rpc.Reply{}, fsapi.Errorf(fsapi.Busy, "this node is starting, or does not know node %d as a voter", r.from.NodeID)
+	}
+	f, err := node.ReadFile(raft.CheckpointFile{Checkpoint: q.Checkpoint, Name: q.Name}, q.Offset)
 	if err != nil {
 		return rpc.Reply{}, err
 	}

@@ -98,7 +98,9 @@ func (r *reserve) file(i int) string { return filepath.Join(r.dir.Reserve(), str
 
 // adjust releases space on a disk that is full, and takes it back when there is room.
 func (r *reserve) adjust() {
-	r.release(runNeeds, startUnits)
+	if r.held > startUnits {
+		r.release(runNeeds, startUnits)
+	}
 	for r.held < reserveUnits {
 		c, err := r.fs.StatFS(r.dir.Path)
 		if err != nil {

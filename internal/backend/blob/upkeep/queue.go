@@ -19,11 +19,11 @@ import (
 const (
 	queueTick       = 200 * time.Millisecond // minimum interval between scans
 	idleQueueTick   = 500 * time.Millisecond // between scans, after idleScans in a row have found nothing
-	idleScans       = 10
-	scanTimeDivisor = 20              // scanning takes at most 1/scanTimeDivisor of the time
-	queueBackoff    = time.Second     // after the first failure
-	queueMaxBackoff = 5 * time.Minute // between attempts
-	maxFresh        = 200_000         // new segments without their copies, at which writers block
+	idleScans       = 10                     // then every other one only looks for new entries, which reads no metadata
+	scanTimeDivisor = 20                     // scanning takes at most 1/scanTimeDivisor of the time
+	queueBackoff    = time.Second            // after the first failure
+	queueMaxBackoff = 5 * time.Minute        // between attempts
+	maxFresh        = 200_000                // new segments without their copies, at which writers block
 )
 
 // Backlog summarizes the pending copies.
@@ -80,9 +80,13 @@ func (c *pendingCopier) runQueue(ctx context.Context) {
 	for scan, empty := true, 0; ctx.Err() == nil; {
 		var err error
 		if begun := c.o.Clock.Now(); scan {
-			err = c.scanQueue(ctx, c.queueWidth(), &wg)
+			if empty < idleScans || empty%2 == 0 {
+				err = c.scanQueue(ctx, c.queueWidth(), &wg)
+			} else {
+				err = c.startDue(ctx, c.queueWidth(), &wg)
+			}
 			pause := max(queueTick, min(c.o.Clock.Now().Sub(begun)*scanTimeDivisor, queueBackoff))
-			if b := c.Backlog(); b.Segments+b.PendingPaths > 0 || c.packer.full.Load() || pause > queueTick {
+			if b := c.Backlog(); err != nil || b.Segments+b.PendingPaths > 0 || c.packer.full.Load() || pause > queueTick {
 				empty = 0
 			} else if empty++; empty > idleScans {
 				pause = clock.Align(c.o.Clock.Now(), idleQueueTick)
@@ -99,7 +103,7 @@ func (c *pendingCopier) runQueue(ctx context.Context) {
 		case <-c.queue.freed:
 			scan = false
 		case <-c.queue.kick:
-			scan = true
+			scan, empty = true, 0
 		case <-tick:
 			scan = true
 		}

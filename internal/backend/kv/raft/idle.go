@@ -26,12 +26,22 @@ const (
 	idleFlag = 1 << 24
 )
 
-// idleState belongs to the loop. The watchdog reads on.
+// idleState belongs to the loop. Others read its atomic fields.
 type idleState struct {
-	on        atomic.Bool // the next tick has been put off
-	announced bool        // this iteration sends or has received a heartbeat that announces a pause
-	calm      int         // ticks without activity, up to calmBeats
-	agreed    []uint64    // the members that have agreed since the last tick
+	on        atomic.Bool   // the next tick has been put off
+	period    atomic.Uint64 // grows whenever on becomes true
+	announced bool          // this iteration sends or has received a heartbeat that announces a pause
+	calm      int           // ticks without activity, up to calmBeats
+	agreed    []uint64      // the members that have agreed since the last tick
+}
+
+// IdlePeriod returns 0 unless the group is idle. While a leader gets the same number, nothing has been proposed, and no
+// member has restarted or missed a heartbeat.
+func (n *Node) IdlePeriod() uint64 {
+	if !n.loop.idle.on.Load() {
+		return 0
+	}
+	return n.loop.idle.period.Load()
 }
 
 // tickSoon has the loop tick after one heartbeat.
@@ -72,13 +82,16 @@ func (l *loop) scheduleTick() {
 	case l.leadsIdleGroup():
 		l.idle.announced, pause = true, clock.Align(o.Clock.Now(), idleBeats*o.Heartbeat)
 	}
+	if l.idle.announced && !l.idle.on.Load() {
+		l.idle.period.Add(1)
+	}
 	l.idle.on.Store(l.idle.announced)
 	l.idle.calm, l.idle.agreed = min(l.idle.calm+1, calmBeats), l.idle.agreed[:0]
 	l.nextTick = o.Clock.After(pause)
 }
 
 func (l *loop) leadsIdleGroup() bool {
-	if l.idle.calm < calmBeats || l.term == nil || l.term.failure() != nil || !l.mayIdle() {
+	if l.term == nil || l.term.failure() != nil || !l.mayIdle() {
 		return false
 	}
 	last, _ := l.log.LastIndex() // cannot fail
@@ -89,7 +102,9 @@ func (l *loop) leadsIdleGroup() bool {
 	return idle
 }
 
-func (l *loop) mayIdle() bool { return !l.strained && !l.timeouts.stalled() }
+func (l *loop) mayIdle() bool {
+	return l.idle.calm == calmBeats && !l.strained && !l.timeouts.stalled()
+}
 
 // idleFlagFor returns idleFlag if an outgoing message is to carry it, or else 0.
 func (l *loop) idleFlagFor(m *pb.Message) uint64 {

@@ -26,10 +26,15 @@ func TestIdleGroupSendsFewerHeartbeats(t *testing.T) {
 		l := g.leader(0)
 		other := g.nodes[l.node.opts.ID%3+1]
 		must(g.t, l.node.runOnLoop(g.t.Context(), func() error { l.node.opts.Transport = countingWire{l.node.opts.Transport, &sent}; return nil }))
+		var period uint64
 		expect := func(when string, perSecond int64) {
 			time.Sleep(3*time.Second + time.Microsecond)
 			sent.Store(0)
 			time.Sleep(5 * time.Second)
+			if now := l.node.IdlePeriod(); (now > period) != (perSecond == 2) || now != 0 && now == period {
+				g.t.Errorf("%s: idle period %d after %d", when, now, period)
+			}
+			period = max(period, l.node.IdlePeriod())
 			if got := sent.Load() / 2 / 5; got != perSecond || l.term.failure() != nil {
 				g.t.Errorf("%s: %d heartbeats a second, want %d; the term: %v", when, got, perSecond, l.term.failure())
 			}
