@@ -215,13 +215,13 @@ func (s *Server) Shutdown(ctx context.Context) error {
 }
 
 // Serve implements stream.Client.
-func (sc *serverConn) Serve() error {
+func (sc *serverConn) Serve() (err error) {
 	ctx, end := context.WithCancel(sc.s.clients.Context())
 	defer end()
 	sc.ctx = ctx
 	c := tls.Server(sc.raw, sc.s.tls)
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
-	err := c.HandshakeContext(ctx)
+	err = c.HandshakeContext(ctx)
 	cancel()
 	if err != nil {
 		return err
@@ -230,7 +230,12 @@ func (sc *serverConn) Serve() error {
 	if sc.s = sc.s.route(c.ConnectionState().ServerName); !sc.s.track(sc, true) {
 		return nil
 	}
-	defer sc.s.track(sc, false)
+	defer func() {
+		sc.s.track(sc, false)
+		if group, _ := parseGroupName(c.ConnectionState().ServerName); group != 0 && errors.Is(err, fsapi.NoDevice) {
+			err = nil // the caller looks for a group or its leader, which is not worth a line in the log
+		}
+	}()
 	if c.ConnectionState().NegotiatedProtocol == forwardProtocol {
 		return sc.serveForwarded(c)
 	}
