@@ -98,7 +98,7 @@ func nodeOpeners() []nodeOpener {
 // serveNode runs the doors of a node until ctx ends.
 func serveNode(ctx context.Context, l *agent.Agent) {
 	gateway.Run(ctx, gateway.Options{
-		Number: l.Number(), Name: l.Name(), Config: l.Settings.Live.Now, Dir: l.Dir, Proxy: l.Proxy(), Reads: l.Reads,
+		Number: l.Number(), Name: l.Name(), Config: l.Settings.Live.Now, Dir: l.Dir, Proxy: l.Proxy(), Reads: l.Reads, Ready: l.Ready,
 		Trusted: l.Trusted, StoreKey: l.StoreKey, DialSession: l.DialSession, Patient: patient, Clock: l.Clock, Log: l.Log,
 		Open: func(ctx context.Context, n *gateway.Node) gateway.Doors { return openNodeDoors(ctx, l, n) },
 	})

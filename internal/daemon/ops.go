@@ -66,9 +66,10 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 
 func (s *stack) newRecorder() {
 	st := s.store
+	s.uplink = health.NewUplink(&st.Node)
 	s.recorder = health.NewRecorder(health.RecorderOptions{
 		FS: st.FS, Path: st.Dir.History(), Clock: st.Clock, Log: st.Log, Trace: st.Trace,
-		Meta: st.Meta, Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Tally: st.Tally, Budget: st.Budget,
+		Meta: st.Meta, Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Tally: st.Tally, Budget: st.Budget, Uplink: s.uplink,
 	})
 }
 
@@ -90,7 +91,7 @@ func (s *server) startNotices(ctx context.Context) error {
 	self, _ := s.stack.nodes.Table.Leader()
 	return s.stack.notices.Start(ctx, health.NoticeOptions{
 		Node: &st.Node, Name: self.Name, Settings: s.live, Drives: st.Drives, Upkeep: st.Upkeep, Backups: st.Backups, Jobs: s.stack.admin.Jobs,
-		Problems: s.checker().Problems, Certificates: s.certificates, Run: st.Run, ChangeSettings: s.stack.nodes.ChangeSettings,
+		Problems: s.checker().Problems, Certificates: s.certificates, Run: st.Run, ChangeSettings: s.stack.nodes.ChangeSettings, Uplink: s.stack.uplink,
 	})
 }
 
@@ -173,7 +174,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	authority := func(ctx context.Context, req api.Empty, w io.Writer) error { return s.certs.AuthorityPEM(ctx, req, w) }
 	network := &admin.Network{Settings: s.live, Nodes: k.nodes, Certs: s.certs, URLs: s.restURLs, Doors: s.doorHealth().States}
 	return st.RefuseChanges(k.admin.GuardSnapshots(slices.Concat(
-		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint(), s.commands.Endpoint()},
+		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint(), s.commands.Endpoint(), health.UplinkEndpoint(k.notices, k.recorder, s.audit)},
 		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(), s.pairedEndpoints(),
 		admin.SambaEndpoints(st.Users, s.serveMount),
 		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),

@@ -73,7 +73,7 @@ func openNodeRest(_ context.Context, h *doorHost) (door, error) {
 		go h.node.ServeMount(conn, session.Client{ReadOnly: readOnly, Principal: who})
 	}
 	d := rest.New(rest.Options{
-		Volumes: h.volumes, Tokens: h.tokens, Users: h.users, Access: h.access, Log: h.log, Version: api.Version(), Audit: h.audit,
+		Volumes: h.volumes, Tokens: h.tokens, Users: h.users, Access: h.access, Log: h.log, Version: api.Version(), Audit: h.audit, Ready: h.node.Ready,
 		StoreID: datadir.StoreID(h.storeKey).String(), Endpoints: append(tokenMountEndpoints(h.tokens, mount), userUpgrades(h.users, mount)...),
 	})
 	return webDoor{d.Serve(l, false, secure)}, nil

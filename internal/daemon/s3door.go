@@ -50,7 +50,7 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 	o.Tiers, o.WebIdentity, o.Groups, o.BucketVolumes = s.stack.admin.Tiers, s.stack.admin.SignIn.Session, &s.stack.routes.Feeds, s.stack.admin.Buckets
 	o.Webhooks, o.Feed, o.Cursors, o.Replicated = hooks, s.store.Volumes.Feed(), s.store.Meta, s.term != nil
 	o.Health = func(ctx context.Context, p httpdoor.Probe) error {
-		return leader.Prober{Admin: s.clusterAdmin(), Doors: s.live.Trouble, Unsaved: func() error { return s.unsaved().Failed }}.Check(ctx, p)
+		return leader.Prober{Admin: s.clusterAdmin(), Doors: s.mayServe, Unsaved: func() error { return s.unsaved().Failed }}.Check(ctx, p)
 	}
 	o.Ages = s.store.Meta.Ages
 	d := s3.New(o)

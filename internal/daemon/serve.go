@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -308,6 +309,9 @@ func (s *server) openAudit() (*audit.Log, error) {
 	if c.Audit == "off" {
 		return nil, nil //nolint:nilnil // nil keeps nothing
 	}
+	if u := s.stack.uplink; u != nil {
+		return audit.Forwarding(audit.Options{Clock: s.store.Clock}, u.Audit), nil
+	}
 	return audit.Open(audit.Options{FS: s.store.FS, Path: s.store.Dir.Audit(), All: c.Audit == "all", Clock: s.store.Clock, Log: s.log})
 }
 
@@ -329,10 +333,10 @@ func (s *server) firstToken(ctx context.Context) (string, error) {
 
 // mayServe is isReady for those who send clients elsewhere: also while changes are refused.
 func (s *server) mayServe() error {
-	if err := s.storeServes(); err != nil {
+	if err := s.storeServes(); err != nil || s.cfg.Group != 0 {
 		return err
 	}
-	return s.live.Trouble()
+	return cmp.Or(s.live.Trouble(), s.stack.part.Host.Ready())
 }
 
 // storeServes is mayServe without the doors of this node.

@@ -53,6 +53,7 @@ type stack struct {
 	metrics  *health.Metrics
 	notices  *health.Notices
 	recorder *health.Recorder // nil before start
+	uplink   *health.Uplink   // nil in group 0
 }
 
 // openStack opens every layer without starting loops. p and asked may be nil. After an error nothing is open.

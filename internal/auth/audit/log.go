@@ -41,6 +41,8 @@ type Event struct {
 
 	// Changes says that this changes something where it succeeds.
 	Changes bool `json:"-"`
+	// Direct says that a command has sent the request to this metadata group itself, and not through another.
+	Direct bool `json:"-"`
 }
 
 // refused reports whether somebody was not let do it.

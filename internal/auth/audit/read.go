@@ -37,7 +37,7 @@ const lateLines = 2000
 
 // Last returns the events that q selects, the newest first. A nil Log has none.
 func (l *Log) Last(q Query) (list []Event, err error) {
-	if l == nil {
+	if l == nil || l.forward != nil {
 		return nil, nil
 	}
 	late := 0

@@ -40,7 +40,6 @@ func (l *Agent) endpoints() []rest.Endpoint {
 		rest.Raw[api.Empty]("POST", "/v1/cluster/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
 	}
 	return append(own,
-		rest.Upgrade(followerPath, rest.RoleAdmin, "The reads of this node's doors in a further group.", api.SessionProtocol, l.direct.serveFollower(l.Reads, l.proxy.Context)),
 		rest.Upgrade(mount.SessionPath(false), rest.RoleWrite, "The connections of a mount on this machine, to the leader.", api.SessionProtocol, l.serveMount(false)),
 		rest.Upgrade(mount.SessionPath(true), rest.RoleRead, "The same for a mount that only reads.", api.SessionProtocol, l.serveMount(true)))
 }

@@ -54,6 +54,7 @@ type Agent struct {
 	replica *replica // nil: the node is neither voter nor learner
 	roster  roster
 	copies  leaderCopies
+	ready   readiness
 	direct  *directIO
 	tasks   *tasks // set by run
 	proxy   *forward.Proxy
@@ -137,7 +138,7 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 		l.replica = newReplica(&l.Node, m, book, p.transport(cfg.Group, m, book), l.restart)
 	}
 	l.direct = newDirectIO(l)
-	l.Reads = follower.NewReads(l.direct, l.direct.dialPart, l.Log)
+	l.Reads = follower.NewReads(l.direct, p.Host.reads, l.Log)
 	l.search = newAddressSearch(l)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
 		Config: l.Settings.Live, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
@@ -194,7 +195,6 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())
 	}
 	l.OnClose(l.direct.close)
-	defer l.Reads.Close()
 	o.Services = append(o.Services, l.tasks.service())
 	defer l.Config.Share.Follow(func() { l.direct.staged.Resize(l.Config.MemorySizes().Dirty) })()
 	if err := l.openSocket(); err != nil {
@@ -462,10 +462,9 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 
 // door answers on the administration socket. What only the leader can do is refused, with its name.
 func (l *Agent) door() *rest.Door {
-	ready := &readiness{live: l.Settings.Live, replica: l.replica, link: l.leaderLink}
 	return rest.New(rest.Options{
 		Volumes: noStore{l}, Tokens: noStore{l}, Feed: noStore{l}, Endpoints: l.endpoints(),
-		Metrics: l.metrics(), Ready: ready.check, Log: l.Log, Version: api.Version(),
+		Metrics: l.metrics(), Ready: l.Ready, Log: l.Log, Version: api.Version(),
 	})
 }
 

@@ -31,9 +31,10 @@ func newAddressSearch(l *Agent) *addressSearch {
 	conf.Multicast = conf.Multicast && l.Config.Group == 0 // further groups follow the first
 	s.finder = locate.NewFinder(locate.Options{
 		Identity: l.member.Identity, Config: &conf, Clock: l.Clock, Log: l.Log,
-		Self:     func() locate.Greeting { return greetingOf(l) },
-		Seeds:    func() ([]string, bool) { return seedsOf(l) },
-		Redirect: func(n member.NodeID, address string) { l.replica.links.Redirect(n, address) }, // only on a voter
+		Self:          func() locate.Greeting { return greetingOf(l) },
+		Seeds:         func() ([]string, bool) { return seedsOf(l) },
+		Redirect:      func(n member.NodeID, address string) { l.replica.links.Redirect(n, address) }, // only on a voter
+		ReachesLeader: func() bool { return askReady(l) == nil },
 		LeaderFound: func() {
 			chans.Wake(s.found)
 		},

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"maps"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,29 +11,21 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/follower"
 	"github.com/strakefs/strake/internal/cluster/peer"
-	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// followerPath is where a node's part in a further group answers follower reads, on its administration socket.
-const followerPath = "/v1/remote/follower"
-
-// dialPart is follower.DialPart.
-func (x *directIO) dialPart(ctx context.Context, group uint32) (net.Conn, error) {
-	return client.Dial("", "", x.node.Dir.Group(group).Path).Upgrade(ctx, followerPath, api.SessionProtocol)
-}
-
-// serveFollower returns the other end of dialPart, whose connections end with ctx.
-func (x *directIO) serveFollower(reads *follower.Reads, ctx func() context.Context) func(context.Context, net.Conn) error {
-	return func(_ context.Context, conn net.Conn) error {
-		go func() { _ = reads.Serve(ctx(), conn, x.pool) }() // the doors ask the leader instead
-		return nil
-	}
+// reads returns the follower reads of a further group; nil if its part does not run.
+func (h *Host) reads(group uint32) (rs *follower.Reads) {
+	h.update(group, func(p *runningPart) {
+		if p.agent != nil {
+			rs = p.agent.Reads
+		}
+	})
+	return rs
 }
 
 var _ follower.Replica = (*directIO)(nil)

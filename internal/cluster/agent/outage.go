@@ -19,6 +19,7 @@ import (
 type outage struct {
 	survey locate.Survey
 	err    error // of the request to the leader
+	cutOff error // set if other nodes reach the leader
 }
 
 // kindNoLeader is the kind of an outage's finding.
@@ -72,11 +73,13 @@ func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, p
 		case o.survey = <-surveys:
 			// A leader that still sends heartbeats may only be slow.
 			if surveyed = true; !o.survey.Hopeful() && (!errors.Is(o.err, errUnanswered) || l.Clock.Now().Sub(l.heartbeatTime()) > surveyAfter+time.Second) {
-				return peer.Health{}, o, nil
+				asking = false
+				break
 			}
 			go survey()
 		}
 	}
+	o.cutOff = cutOff(ctx, l, &o.survey)
 	return peer.Health{}, o, nil
 }
 
@@ -104,6 +107,8 @@ func (o *outage) finding(l *Agent) api.ClusterFinding {
 		f.Remedy = "The leader runs at " + o.survey.Leader + ", and may be starting: try again soon, or read its log."
 	case o.survey.TooOld != nil && !o.survey.Hopeful(): // the cluster may run without this node, and must not be recovered
 		f.Text, f.Remedy = "node "+self+" takes no part in the cluster: "+o.survey.TooOld.Cause(), member.UpgradeAdvice+"."
+	case o.cutOff != nil:
+		f.Text, f.Remedy = problem.OneLine(o.cutOff), "The group itself works. Check the network and the firewall between node "+self+" and the group's voters."
 	case o.survey.Hopeful() && l.replica != nil && l.replica.locked.Load():
 		f.Text, f.Remedy = "the cluster has no leader, and node "+self+" is locked", "On one voter, "+l.Dir.UnlockAdvice()+"."
 	case o.survey.Hopeful():

@@ -1,54 +1,115 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
 	"time"
 
-	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// readyTimeout is how long the leader may take to say that it serves.
-const readyTimeout = 2 * time.Second
+const (
+	readyTimeout = 2 * time.Second // for the leader to say that it serves
+	// verdictWait is how long a probe waits for news of the further groups. One that is down must not time it out.
+	verdictWait = 500 * time.Millisecond
+)
 
-// readiness answers /readyz on a node that does not lead. Safe for concurrent use.
+// readiness is what a node last found out about the leader of one group. Safe for concurrent use.
 type readiness struct {
-	live    *config.Live
-	replica *replica            // nil: the node is not a voter
-	link    func() *member.Link // returns a new link to the leader
-
 	mu  sync.Mutex
-	at  time.Time // when the leader was last asked; guarded by mu
-	err error     // its answer; guarded by mu
+	at  time.Time // when the leader last answered or failed; guarded by mu
+	err error     // guarded by mu
+
+	judged chan struct{} // closed when cutOff is current; nil: it never was; guarded by Host.mu
+	cutOff error         // guarded by Host.mu
 }
 
-// check fails unless this node can serve clients now: its doors are open, and it reaches a leader that has a
-// majority. It takes at most a few seconds.
-func (r *readiness) check() error {
-	if err := r.live.Trouble(); err != nil {
-		return err
+// Ready fails unless this node can serve clients now: its doors are open, it reaches a leader that has a majority, and
+// Host.Ready holds. It takes at most a few seconds.
+func (l *Agent) Ready() error {
+	err := l.Settings.Live.Trouble()
+	if err == nil {
+		err = reachLeader(l)
 	}
-	if r.replica != nil && !r.replica.learns() && r.replica.running() != nil && r.replica.leader() == 0 {
-		return errors.New("the cluster has no leader, or this node is cut off from it")
+	if err == nil && l.Config.Group == 0 {
+		err = l.part.Host.Ready()
 	}
+	return err
+}
+
+// Ready fails if this node is cut off from a further group that other nodes reach. A group that is down everywhere does
+// not count: a load balancer would drop all nodes, and with them the healthy groups. It may return the previous verdict.
+func (h *Host) Ready() (err error) {
+	waits := map[*readiness]chan struct{}{}
+	h.each(func(number uint32, p *runningPart) {
+		l := p.agent
+		if l == nil {
+			return
+		}
+		if r := &l.ready; r.judged == nil || chans.IsClosed(r.judged) {
+			judged := make(chan struct{})
+			r.judged = judged
+			go func() {
+				defer close(judged)
+				var verdict error
+				if l.Trusted() && reachLeader(l) != nil { // a node without the keys passes its clients on
+					s := l.search.finder.Survey(context.Background())
+					verdict = cutOff(context.Background(), l, &s)
+				}
+				h.update(number, func(*runningPart) { r.cutOff = verdict })
+			}()
+		}
+		waits[&l.ready] = l.ready.judged
+	})
+	ctx, cancel := context.WithTimeout(context.Background(), verdictWait)
+	defer cancel()
+	for r, judged := range waits {
+		select {
+		case <-judged:
+		case <-ctx.Done():
+		}
+		h.mu.Lock()
+		err = cmp.Or(err, r.cutOff)
+		h.mu.Unlock()
+	}
+	return err
+}
+
+// cutOff returns an error if one of the surveyed nodes reaches the leader of the group, and this node still does not.
+func cutOff(ctx context.Context, l *Agent, s *locate.Survey) error {
+	other := l.search.finder.WhoReachesLeader(ctx, s)
+	if other == "" || askReady(l) == nil {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.NoDevice, "node %s is cut off from the leader of group %d, which serves node %s", l.member.Name(), l.Config.Group, other)
+}
+
+// reachLeader is askReady, whose answer concurrent and frequent callers share.
+func reachLeader(l *Agent) error {
+	r := &l.ready
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.at) >= leaderRetry {
-		r.err = r.ask()
+		r.err = askReady(l)
 		r.at = time.Now()
 	}
 	return r.err
 }
 
-func (r *readiness) ask() error {
+// askReady fails unless this node reaches a leader that has a majority.
+func askReady(l *Agent) error {
+	if r := l.replica; r != nil && !r.learns() && r.running() != nil && r.leader() == 0 {
+		return errors.New("the cluster has no leader, or this node is cut off from it")
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
-	link := r.link()
+	link := l.leaderLink()
 	defer link.Close()
 	if _, err := link.Control(ctx); err != nil {
 		return fsapi.Wrap(fsapi.NoDevice, err, "reach the leader")

@@ -17,5 +17,5 @@
 // their content for a slow reader (D4, D23). Without a barrier everything goes to the leader, so a node that is cut off
 // answers nothing.
 //
-// The metadata of a further group is in another process of the node, which does these steps: see part.go and serve.go.
+// Each metadata group has its own copy on the node, and its own barriers.
 package follower

@@ -25,7 +25,7 @@ func (fs *FS) view(ctx context.Context) *view { return viewOf(ctx, fs.Location()
 
 // Lookup implements vfs.FS.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
-	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, _, err = s.lookup(ctx, c, dir, name, nil); return err }); ok {
+	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, err = s.lookup(ctx, c, dir, name); return err }); ok {
 		return a, err
 	}
 	return fs.FS.Lookup(ctx, c, dir, name)
@@ -33,7 +33,7 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // LookupXattrs implements vfs.Combiner.
 func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
-	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, x, err = s.lookup(ctx, c, dir, name, xattrs); return err }); ok {
+	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, err = s.lookup(ctx, c, dir, name); return err }); ok {
 		return a, x, err
 	}
 	return fs.FS.LookupXattrs(ctx, c, dir, name, xattrs)

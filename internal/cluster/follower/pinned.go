@@ -12,7 +12,7 @@ import (
 
 // source reads one volume as of one moment, and keeps nothing open. After an error that is no verdict, ask the leader.
 type source interface {
-	lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (fsapi.Attr, vfs.Xattrs, error)
+	lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error)
 	getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error)
 	getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error)
 	access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error
@@ -31,7 +31,7 @@ func isVerdict(err error) bool {
 	return kind == fsapi.NotExist || kind == fsapi.NoAttr || kind == fsapi.Access || kind == fsapi.NotDir
 }
 
-// pinned is a source on the pinned metadata of this process.
+// pinned is a source on the pinned metadata.
 type pinned struct {
 	fs      *local.FS
 	dirty   local.InoRanges
@@ -42,14 +42,14 @@ func (p *pinned) isDirty(ino fsapi.Ino) bool {
 	return ino >= fsapi.FirstVirtualIno || p.dirty.Contains(ino) || p.changed[ino]
 }
 
-func (p *pinned) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, _ []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
+func (p *pinned) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
 	if p.isDirty(dir) {
-		return a, x, errAskLeader
+		return a, errAskLeader
 	}
 	if a, err = p.fs.Lookup(ctx, c, dir, name); err == nil && p.isDirty(a.Ino) {
 		err = errAskLeader
 	}
-	return a, x, err
+	return a, err
 }
 
 func (p *pinned) getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {

@@ -12,21 +12,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// Reads are the follower reads of one process. Safe for concurrent use.
+// Reads are the follower reads of a node in one metadata group. Those of group 0 begin all requests. Safe for concurrent use.
 type Reads struct {
 	barriers barriers
-	parts    parts
+	further  func(group uint32) *Reads
 	epoch    atomic.Uint64 // see Expire
 
 	served, forwarded atomic.Int64 // requests
 }
 
-// NewReads returns the reads of a process that may have a copy of the metadata.
-func NewReads(r Replica, dial DialPart, log *slog.Logger) *Reads {
-	return &Reads{
-		barriers: barriers{replica: r, log: log, volumes: map[fsapi.VolumeID]time.Time{}},
-		parts:    parts{dial: dial, links: map[uint32]*partLink{}},
-	}
+// NewReads returns the reads of a node that may have a copy of the metadata. further returns those of another group, or nil.
+func NewReads(r Replica, further func(group uint32) *Reads, log *slog.Logger) *Reads {
+	return &Reads{barriers: barriers{replica: r, log: log, volumes: map[fsapi.VolumeID]time.Time{}}, further: further}
 }
 
 // Counts returns how many requests the node has answered alone, and for how many it has asked a leader.
@@ -100,7 +97,7 @@ func (q *request) view(ctx context.Context, at Location) *view {
 	switch {
 	case q.expired():
 	case at.Group != 0:
-		v.source = q.openPartLocked(at)
+		v.source = q.openFurtherLocked(ctx, at)
 	case q.reads.barriers.replica.Following():
 		v.source = q.openPinnedLocked(ctx, at.Volume)
 	}
@@ -137,7 +134,22 @@ func (v *view) leave() {
 // cachedInodes bounds the inode cache of a view.
 const cachedInodes = 256
 
-// openPinnedLocked returns a volume of this process's metadata, or nil. REQUIRES q.mu.
+// openFurtherLocked returns a volume of a further group, or nil. REQUIRES q.mu.
+func (q *request) openFurtherLocked(ctx context.Context, at Location) source {
+	rs := q.reads.further(at.Group)
+	if rs == nil || !rs.barriers.replica.Following() {
+		return nil
+	}
+	volume, err := rs.barriers.replica.VolumeID(ctx, at.Name)
+	if err != nil {
+		return nil
+	}
+	there := rs.newRequest()
+	q.releases = append(q.releases, there.end)
+	return there.view(ctx, Location{Volume: volume}).source
+}
+
+// openPinnedLocked returns a volume of this group, or nil. REQUIRES q.mu.
 func (q *request) openPinnedLocked(ctx context.Context, volume fsapi.VolumeID) source {
 	if !q.coversLocked(volume) && (!q.pinLocked(ctx, volume) || !q.coversLocked(volume)) {
 		return nil

@@ -187,6 +187,10 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 		if section == "s3" && n.answerProbe(w, r) {
 			return
 		}
+		if section == "rest" && r.URL.Path == "/readyz" { // the leader would answer for its own node
+			own.ServeHTTP(w, r)
+			return
+		}
 		// An address that guesses secrets meets the leader's brake, whichever nodes it tries.
 		if !anywhere(r) && !n.takesMount(section, r) || n.Users.Guard().Braked(audit.ClientAddress(r)) {
 			leader.ServeHTTP(w, r)
@@ -209,6 +213,9 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 	})
 }
 
+// Ready implements rest.Options.Ready.
+func (n *Node) Ready() error { return n.o.Ready() }
+
 // answerProbe answers a health check, unless the request is none, or the leader must judge. A lease shows that this
 // node reaches a leader that has a majority.
 func (n *Node) answerProbe(w http.ResponseWriter, r *http.Request) bool {
@@ -217,7 +224,7 @@ func (n *Node) answerProbe(w http.ResponseWriter, r *http.Request) bool {
 	if p == httpdoor.NoProbe || served && p != httpdoor.ProbeLive && p != httpdoor.ProbeReady {
 		return false
 	}
-	p.Answer(w, served)
+	p.Answer(w, served && (p != httpdoor.ProbeReady || n.Ready() == nil))
 	return true
 }
 

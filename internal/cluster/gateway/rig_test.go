@@ -177,7 +177,8 @@ func (r *rig) start() {
 			Number: 2, Name: "two", Config: r.nodeCfg.Load, Proxy: r, Trusted: func() bool { return true }, Open: r.open,
 			Patient:     func(context.Context) bool { return false },
 			StoreKey:    func(context.Context) ([]byte, error) { return storeKey, nil },
-			DialSession: r.dialSession, Reads: follower.NewReads(noReplica{}, nil, slog.New(slog.DiscardHandler)),
+			Ready:       func() error { return nil },
+			DialSession: r.dialSession, Reads: follower.NewReads(noReplica{}, func(uint32) *follower.Reads { return nil }, slog.New(slog.DiscardHandler)),
 			Clock: &r.clock, Log: slog.New(slog.DiscardHandler), sinceBoot: r.sinceBoot,
 		})
 	})

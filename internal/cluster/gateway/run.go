@@ -29,6 +29,7 @@ type Options struct {
 	Dir    datadir.Layout
 	Proxy  Proxy
 	Reads  *follower.Reads
+	Ready  func() error // why this node cannot serve
 	// Trusted reports whether the node may have the keys now.
 	Trusted  func() bool
 	StoreKey func(context.Context) ([]byte, error)

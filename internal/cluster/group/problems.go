@@ -63,6 +63,9 @@ func (gs *Groups) relay(st *State, kind, level, subject, text, todo string) []pr
 	if level == string(problem.Info) || slices.Contains(machineKinds, kind) {
 		return nil
 	}
+	if kind == "drive_away" { // a drive exists once, whichever group misses it first
+		return []problem.Problem{problem.New(kind, problem.Level(level), subject, "%s", strings.TrimSuffix(text, ".")).WithAdvice("%s", todo)}
+	}
 	subject = strings.TrimSpace(fmt.Sprint(st.Number, " ", subject))
 	return []problem.Problem{problem.New(leader.KindGroup+kind, problem.Level(level), subject, "group %d: %s", st.Number, strings.TrimSuffix(text, ".")).
 		WithAdvice("%s Commands for this group need --group %d.", todo, st.Number)}

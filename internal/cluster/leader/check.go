@@ -24,6 +24,31 @@ import (
 // KindGroup is the prefix of the kinds of problems of further metadata groups.
 const KindGroup = "group_"
 
+// FoldGroups drops the warnings of further groups that repeat an earlier problem of the list: a dead drive or node
+// is one problem. It keeps those for which each group needs a command of its own.
+func FoldGroups(list []problem.Problem) []problem.Problem {
+	keyOf := func(p *problem.Problem) (key [2]string, further bool) {
+		kind, further := strings.CutPrefix(p.Kind, KindGroup)
+		subject, text := p.Subject, p.Text
+		if further { // both begin with the group's number
+			_, subject, _ = strings.Cut(subject, " ")
+			_, text, _ = strings.Cut(text, ": ")
+		}
+		if kind == KindVoters { // groups may have different ones
+			subject = text
+		}
+		return [2]string{kind, subject}, further
+	}
+	seen := map[[2]string]bool{}
+	return slices.DeleteFunc(list, func(p problem.Problem) bool {
+		key, further := keyOf(&p)
+		again := seen[key]
+		seen[key] = again || p.Level != problem.Info
+		return again && p.Level == problem.Warning && (further || p.Kind == "drive_away") &&
+			!slices.Contains([]string{"part", "waits", "job_failed", "drill_failed", "fsck_findings"}, key[0])
+	})
+}
+
 // failureDomain is a node, a rack or a site, and the cost of losing it.
 type failureDomain struct {
 	api.ClusterLoss
@@ -83,6 +108,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 		found = append(found, problem.New("counting", problem.Warning, "", "the count of copies may be out of date: a drive came or went, or a metadata record is unreadable").
 			WithAdvice("Run the check again in a moment. If this remains, the metadata may be damaged."))
 	}
+	found = FoldGroups(found)
 	slices.SortStableFunc(found, func(x, y problem.Problem) int {
 		switch {
 		case x.Level == y.Level:

@@ -30,6 +30,9 @@ const (
 
 // Options configure a Finder. All must be set. The functions may be called concurrently.
 type Options struct {
+	// ReachesLeader asks the leader whether it serves.
+	ReachesLeader func() bool
+
 	Identity *member.Identity
 	Config   *config.Cluster
 	Clock    clock.Clock
@@ -247,6 +250,7 @@ func (f *Finder) greeted(from member.Caller, g *Greeting) (Greeting, error) {
 		return Greeting{}, fsapi.Errorf(fsapi.Exist, "the machine there is a refused clone of a node")
 	}
 	own := f.greeting()
+	own.Ready = g.Ready && f.o.ReachesLeader()
 	i := slices.IndexFunc(own.Members, func(m member.Member) bool { return m.NodeID == from.NodeID && m.KeyFingerprint == from.KeyFingerprint })
 	if i < 0 {
 		own.Members = nil
@@ -299,6 +303,24 @@ func (f *Finder) Survey(ctx context.Context) Survey {
 		f.learn(&r, &s, votes)
 	}
 	return s
+}
+
+// WhoReachesLeader asks the other nodes that have answered a survey, and names one that reaches a leader now; "": none does.
+func (f *Finder) WhoReachesLeader(ctx context.Context, s *Survey) string {
+	var others []string
+	for i := range s.Nodes {
+		if n := &s.Nodes[i]; n.At != "" && n.NodeID != f.o.Identity.NodeID {
+			others = append(others, n.At)
+		}
+	}
+	hello := f.greeting()
+	hello.Members, hello.Ready = nil, true
+	for _, a := range greet(ctx, f.o.Identity, others, &hello) {
+		if a.err == nil && a.Ready {
+			return a.Name
+		}
+	}
+	return ""
 }
 
 func addressesOf(members []member.Member) []string {

@@ -38,6 +38,8 @@ type Greeting struct {
 	Started int64  `json:"started"` // as in peer.NodeStatus: it tells two processes of one node apart
 	Leads   bool   `json:"leads,omitempty"`
 	Trouble string `json:"trouble,omitempty"` // why this voter cannot vote
+	// Ready, in a call, asks whether the node reaches a leader that serves. The answer has it if so.
+	Ready bool `json:"ready,omitempty"`
 	// Was is the address at which a leader last reached this very machine; "": that is not known.
 	Was string `json:"was,omitempty"`
 	// Known are the addresses at which nodes have just answered. Confirmed says that an administrator named them.

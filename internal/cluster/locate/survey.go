@@ -64,7 +64,7 @@ func (s *Survey) Outage() (text, todo string) {
 	if len(unconfirmed) > 0 {
 		return text, fmt.Sprintf("If the machine has moved, and nothing runs at its old address, run 'strake cluster find %s' on this node.", strings.Join(unconfirmed, " "))
 	}
-	return text, "Start the missing voters. If their addresses have changed, run 'strake cluster find ADDRESS...' with the new ones. If they are gone for good, see 'strake cluster recover'."
+	return text, "Start the missing voters. If their addresses have changed, run 'strake cluster find ADDRESS...' with the new ones. If they run, this node is cut off from them. If they are gone for good, see 'strake cluster recover'."
 }
 
 // round is the answers that a node has got, and what it needs to judge them.

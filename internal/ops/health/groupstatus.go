@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -33,7 +34,9 @@ func (n *Status) addGroups(ctx context.Context, out *api.Status) {
 			continue
 		}
 		for _, text := range g.Problems {
-			out.Problems = append(out.Problems, fmt.Sprintf("group %d: %s", number, text))
+			if !slices.ContainsFunc(out.Problems, func(p string) bool { return strings.HasSuffix(p, ": "+text) }) {
+				out.Problems = append(out.Problems, fmt.Sprintf("group %d: %s", number, text))
+			}
 		}
 	}
 	out.Surplus, _ = n.AllGroups.Surplus(ctx, groups) // status must work on damaged metadata

@@ -3,7 +3,9 @@ package health
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -44,14 +46,26 @@ type RecorderOptions struct {
 	Upkeep *upkeep.Upkeep
 	Tally  *redundancy.Tally
 	Budget *local.Budget
+	Uplink *Uplink // gets the figures of a further group, which has no history of its own
 }
 
 // Recorder keeps a history of metrics for the console's graphs.
 type Recorder struct {
 	o    RecorderOptions
-	log  *history.Log
-	last *reading // nil: none yet
+	log  *history.Log // nil in a further group
+	last *reading     // nil: none yet
+
+	sent    groupFigures // by a further group
+	further sync.Map     // the last groupFigures of each, by its number
 }
+
+type groupFigures struct {
+	at     time.Time
+	values map[string]float64
+}
+
+// resendInterval is how often a further group repeats figures that have not changed. They count for twice as long.
+const resendInterval = time.Minute
 
 // reading holds the counters at one moment.
 type reading struct {
@@ -63,6 +77,9 @@ type reading struct {
 
 // NewRecorder loads the history. If that fails, it logs why and starts an empty one.
 func NewRecorder(o RecorderOptions) *Recorder {
+	if o.Uplink != nil {
+		return &Recorder{o: o}
+	}
 	log, err := history.Open(history.Options{FS: o.FS, Path: o.Path})
 	if err != nil {
 		o.Log.Warn("cannot load the history of metrics: the graphs start empty", "err", err)
@@ -87,20 +104,46 @@ func (r *Recorder) Run(ctx context.Context) error {
 }
 
 func (r *Recorder) save() {
+	if r.log == nil {
+		return
+	}
 	if err := r.log.Save(); err != nil {
 		r.o.Log.Warn("cannot save the history of metrics", "err", err)
 	}
 }
 
 func (r *Recorder) note(ctx context.Context) {
+	if r.log == nil {
+		r.send(ctx)
+		return
+	}
 	now := &reading{at: r.o.Clock.Now(), calls: telemetry.Read(r.o.Trace), blob: r.o.Blob.Stats(), bucket: r.o.Drives.Requests()}
 	figures := r.now(ctx)
 	if r.last != nil && now.at.After(r.last.at) {
 		now.since(r.last, figures)
 	}
 	r.last = now
+	for _, v := range r.further.Range {
+		if g, _ := v.(groupFigures); now.at.Sub(g.at) < 2*resendInterval {
+			for name, value := range g.values {
+				figures[name] += value
+			}
+		}
+	}
 	at, _ := r.logTime()
 	r.log.Add(at, figures)
+}
+
+// send reports the gauges and bucket requests of a further group. Its calls are left out: group 0 has counted some of them.
+func (r *Recorder) send(ctx context.Context) {
+	now, figures := &reading{at: r.o.Clock.Now(), bucket: r.o.Drives.Requests()}, r.now(ctx)
+	if r.last != nil && now.at.After(r.last.at) {
+		now.since(r.last, figures)
+	}
+	if r.last = now; !maps.Equal(figures, r.sent.values) || now.at.Sub(r.sent.at) >= resendInterval {
+		r.sent = groupFigures{now.at, figures}
+		r.o.Uplink.queue(func(q *groupEvents) { q.Figures = figures })
+	}
 }
 
 // logTime returns the present in the log, and how far the machine's date is ahead of it. One sample with a wrong date
@@ -168,6 +211,9 @@ func took(kind string, h telemetry.Histogram, seconds float64, figures map[strin
 
 // Endpoints returns the route of the history.
 func (r *Recorder) Endpoints() []rest.Endpoint {
+	if r.log == nil {
+		return nil
+	}
 	return []rest.Endpoint{rest.JSON("GET", "/v1/admin/history", rest.RoleRead, "The history of the main metrics, at equal intervals since a time.", r.past)}
 }
 

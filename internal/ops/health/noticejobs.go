@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/ops/admin"
 )
 
 // jobWatch announces the start and end of jobs that operators wait for. A failed job is reported as a
@@ -58,12 +59,12 @@ func (w *watcher) announceJob(x *job.Job, begun bool) {
 	news := announcedJobs[x.Kind]
 	name := w.driveOf(x)
 	if !begun && x.State != job.Queued {
-		w.book.Add(problem.Fact{
-			Kind: x.Kind + "_started", Level: problem.Info, Subject: name, Text: fmt.Sprintf(news.began, name), Todo: fmt.Sprintf("'strake job show %d' shows how far it is.", x.ID),
+		w.log.add(problem.Fact{
+			Kind: x.Kind + "_started", Level: problem.Info, Subject: name, Text: fmt.Sprintf(news.began, name), Todo: fmt.Sprintf("'strake job show %d' shows how far it is.", admin.ClusterJobID(w.o.Node.Config.Group, x.ID)),
 		}, nil)
 	}
 	if x.State == job.Done {
-		w.book.Add(problem.Fact{
+		w.log.add(problem.Fact{
 			Kind: x.Kind + "_ended", Level: problem.Info, Subject: name, Text: fmt.Sprintf(news.done, name) + copiedText(x.Progress.DoneBytes),
 		}, nil)
 	}
@@ -101,7 +102,7 @@ func (w *watcher) scrubbed(ctx context.Context, x *job.Job) {
 			}
 		}
 	}
-	w.book.Add(f, nil)
+	w.log.add(f, nil)
 }
 
 func scrubFact(s *upkeep.ScrubResult) problem.Fact {

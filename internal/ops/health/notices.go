@@ -120,6 +120,9 @@ type noticeLog struct {
 
 // follow returns the teller for [notify] as it is now. After an error the one before goes on.
 func (l *noticeLog) follow() (*notice.Teller, error) {
+	if o := &l.o; o.Uplink != nil {
+		return nil, fsapi.Errorf(fsapi.Invalid, "group %d sends no notices itself: ask the node's server", o.Node.Config.Group)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c, node := &l.o.Settings.Now().Notify, l.o.Node
@@ -173,6 +176,7 @@ type NoticeOptions struct {
 	Upkeep   *upkeep.Upkeep
 	Backups  *backup.Manager
 	Jobs     *admin.Jobs
+	Uplink   *Uplink // gets the events of a further group, whose log has only its conditions, in memory
 
 	ChangeSettings func(context.Context, api.SettingsChange) (api.SettingsChanged, error)       // the shared ones
 	Problems       func(context.Context) (found []problem.Problem, unknown []string, err error) // Checker.Problems
@@ -187,11 +191,17 @@ func (n *Notices) Start(ctx context.Context, o NoticeOptions) error {
 	if _, err := noticeReceivers(&node.Config.Notify); err != nil {
 		return err
 	}
-	book := notice.Open(notice.Options{FS: node.FS, Path: node.Dir.Notices(), Node: o.Name, Clock: node.Clock, Log: node.Log})
+	path := node.Dir.Notices()
+	if o.Uplink != nil {
+		path = ""
+	}
+	book := notice.Open(notice.Options{FS: node.FS, Path: path, Node: o.Name, Clock: node.Clock, Log: node.Log})
 	node.OnClose(func() error { _ = book.Close(); return nil }) // which logs it: a stop does not fail for it
 	current := &noticeLog{book: book, dataDir: node.Dir.Path, o: o, ctx: ctx}
 	_, _ = current.follow() // Problems reports the error
-	noteStart(book, book.Killed())
+	if o.Uplink == nil {
+		noteStart(book, book.Killed())
+	}
 	current.watcher = &watcher{o: o, book: book, log: current}
 	n.started.Store(current)
 	o.Run(ctx, "notices", current.watcher.run)
@@ -202,6 +212,9 @@ func (n *Notices) Start(ctx context.Context, o NoticeOptions) error {
 func (n *Notices) Poll(ctx context.Context) {
 	if current := n.started.Load(); current != nil {
 		current.watcher.poll(ctx)
+		if u := current.o.Uplink; u != nil {
+			_ = u.flush(ctx) // it goes on in the background
+		}
 	}
 }
 
@@ -256,20 +269,31 @@ func (n *Notices) Problems() (out []problem.Problem) {
 	return out
 }
 
+// add is notice.Book.Add for the log of the cluster.
+func (l *noticeLog) add(f problem.Fact, many func(times int) string) {
+	if u := l.o.Uplink; u != nil {
+		u.queue(func(q *groupEvents) { q.Notices = append(q.Notices, f) })
+		return
+	}
+	l.book.Add(f, many)
+}
+
+const kindCopyRepaired = "copy_repaired"
+
 // Repaired notes that damage on a drive was repaired, or in the metadata if drive is "". It does no I/O.
 func (n *Notices) Repaired(drive string) {
 	current := n.started.Load()
 	switch {
 	case current == nil:
 	case drive == "":
-		current.book.Add(problem.Fact{
+		current.add(problem.Fact{
 			Kind: "metadata_repaired", Level: problem.Warning,
 			Text: "The metadata in " + current.dataDir + " was damaged. Strake has repaired it from its copies, and nothing is lost.",
 			Todo: "Check the disk and the memory of this machine.",
 		}, nil)
 	default:
-		current.book.Add(problem.Fact{
-			Kind: "copy_repaired", Level: problem.Warning, Subject: drive, Text: "Drive " + drive + " had a damaged or missing copy. Strake has repaired it from another one.",
+		current.add(problem.Fact{
+			Kind: kindCopyRepaired, Level: problem.Warning, Subject: drive, Text: "Drive " + drive + " had a damaged or missing copy. Strake has repaired it from another one.",
 			Todo: "Nothing now. A drive that does this often should be replaced.",
 		}, func(times int) string {
 			return fmt.Sprintf("Drive %s had %d damaged or missing copies. Strake has repaired them from others.", drive, times)

@@ -58,7 +58,7 @@ type Checker struct {
 	Nodes       Nodes
 	Groups      Reporter
 	Maintenance Reporter
-	// Others returns the problems that are listed last.
+	// Others returns the problems that are listed last, before those of Groups.
 	Others func(context.Context) ([]problem.Problem, error)
 
 	Following func() *api.Following // returns nil if this server writes
@@ -154,7 +154,6 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	}
 	out = append(append(out, n.Nodes.Problems(ctx)...), n.Drives.Problems()...)
 	out = append(out, survivalProblems(st.Survival, leader.CountNodes(n.Survival.Members.Members()), out)...)
-	out = append(out, n.Groups.Problems(ctx)...)
 	failure := n.Engine.Stats().Failure
 	if failure != nil && !errors.Is(failure, fsapi.Fenced) { // Ready has reported that
 		why := watch.Cause(failure)
@@ -173,7 +172,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		out = append(out, unsavedProblem(&u, failure != nil))
 	}
 	others, err := n.Others(ctx)
-	return withoutEchoes(append(out, others...)), err
+	return withoutEchoes(leader.FoldGroups(slices.Concat(out, others, n.Groups.Problems(ctx)))), err
 }
 
 // withoutEchoes drops the problem that a drive's metadata is behind if that drive is reported as unreachable.

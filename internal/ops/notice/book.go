@@ -36,7 +36,7 @@ const (
 // Options are those of a Book.
 type Options struct {
 	FS    osfs.FS
-	Path  string // of the file
+	Path  string // of the file; "": there is none
 	Node  string // this one in its cluster, whose other nodes may have written the file; "": there is none
 	Clock clock.Clock
 	Log   *slog.Logger
@@ -75,6 +75,9 @@ const fileForm = 1
 func Open(o Options) *Book {
 	o.Keep = cmp.Or(o.Keep, defaultKeep)
 	b := &Book{o: o, changed: true}
+	if o.Path == "" {
+		return b
+	}
 	text, err := readFile(o.FS, o.Path)
 	var f file
 	switch {
@@ -122,7 +125,7 @@ func (b *Book) save(running bool) error {
 	b.saving.Lock()
 	defer b.saving.Unlock()
 	b.mu.Lock()
-	if !b.changed {
+	if !b.changed || b.o.Path == "" {
 		b.mu.Unlock()
 		return nil
 	}

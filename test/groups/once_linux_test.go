@@ -1,0 +1,107 @@
+package groups
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/test/harness"
+)
+
+// TestGroupsAreReportedAsOne has all data in group 1, and asks without --group.
+func TestGroupsAreReportedAsOne(t *testing.T) {
+	harness.Slow(t)
+	t.Parallel()
+	c := newCluster(t, harness.NewNetns(t), "", "full", "full", "full")
+	n := c.nodes[0]
+	c.run(n, "cluster", "group", "create")
+	c.awaitGroup("is ready", func(g api.ClusterGroup) bool { return g.Note == "" })
+	c.run(n, "volume", "create", "far", "--group", "1")
+	data, file := make([]byte, 4<<20), filepath.Join(c.dir, "file")
+	rand.Read(data)
+	c.ok(os.WriteFile(file, data, 0o600))
+
+	t.Log("top and trace show its calls")
+	var activity api.Activity
+	c.ok(c.call(&activity, "GET", "/v1/admin/activity", nil))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	seen := errors.New("seen")
+	if err := client.Follow(ctx, client.Dial("", "", n.data), "GET", "/v1/admin/trace", api.TraceReq{Volume: "far"}, func(e api.TraceEvent) error {
+		if e.Began {
+			c.run(n, "put", file, "/file", "--volume", "far")
+		} else if e.Volume == "far" {
+			return seen
+		}
+		return nil
+	}); !errors.Is(err, seen) {
+		t.Fatal(err)
+	}
+	harness.Eventually(t, "top lists a file of group 1", func() error {
+		c.run(n, "ls", "/", "--volume", "far")
+		c.ok(c.call(&activity, "GET", "/v1/admin/activity", api.ActivityReq{Seconds: 30}))
+		if !slices.ContainsFunc(activity.Files, func(f api.FileRate) bool { return f.Volume == "far" }) || activity.GroupErrors != "" {
+			return fmt.Errorf("%+v", activity)
+		}
+		return nil
+	})
+
+	t.Log("its data is counted")
+	c.run(n, "debug", "quiesce")
+	var pending api.PendingList
+	var durability api.Durability
+	var drives api.Drives
+	c.ok(c.call(&pending, "GET", "/v1/admin/pending", nil))
+	c.ok(c.call(&drives, "GET", "/v1/admin/drives", nil))
+	c.ok(c.call(&durability, "GET", "/v1/admin/durability", api.DurabilityReq{SiteLoss: new(0.0)}))
+	stored := pending.Redundancy.Stored.Bytes
+	if stored < int64(len(data)) || len(durability.Policies) != 1 || durability.Policies[0].Bytes < int64(len(data)) {
+		t.Errorf("%d bytes are stored, with %+v", stored, durability.Policies)
+	}
+	if loss := durability.Chance.Loss; loss == nil || *loss == 0 {
+		t.Errorf("two disks may fail, but the chance of loss is %+v", durability.Chance)
+	}
+	var listed int64
+	for _, d := range drives.Drives {
+		for page, after := (api.Replicas{More: true}), ""; page.More; {
+			page = api.Replicas{}
+			c.ok(c.call(&page, "GET", "/v1/admin/drives/replicas", api.ReplicasReq{Name: d.Name, After: after, Limit: 1}))
+			for _, r := range page.Replicas {
+				listed, after = listed+r.Bytes, r.Segment
+			}
+		}
+	}
+	if listed < 2*int64(len(data)) {
+		t.Errorf("the drives list replicas of %d bytes", listed)
+	}
+
+	t.Log("its events reach the one list and the one audit log, once")
+	c.run(n, "snapshot", "create", "once", "--volume", "far")
+	c.run(n, "job", "start", "scrub", "deep", "--group", "1")
+	c.run(n, "debug", "quiesce")
+	if out := c.run(n, "notice", "list"); strings.Count(out, "Group 1: A deep scrub") == 0 || strings.Contains(out, "Group 1: The server") {
+		t.Errorf("the notices are:\n%s", out)
+	}
+	if out := c.run(n, "audit"); strings.Count(out, "(group 1)") != 1 || strings.Count(out, "/v1/admin/snapshots") != 1 || strings.Contains(out, "groups/events") {
+		t.Errorf("the audit log is:\n%s", out)
+	}
+	for _, n := range c.nodes {
+		dir := datadir.Layout{Path: n.data}.Group(1)
+		for _, path := range []string{dir.Notices(), dir.Audit()} {
+			if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("group 1 keeps %s: %v", path, err)
+			}
+		}
+	}
+}
