@@ -34,6 +34,8 @@ type proposal struct {
 	seq  kv.Seq
 	size int64
 	data []byte // the encoded entry; nil once it is in the log
+
+	reads []*readIndexRequest // that its commit confirms
 }
 
 // readIndexRequest asks a majority to confirm that this node still leads the term. done is closed on success.
@@ -60,7 +62,9 @@ func (i *inbox) receive(m *pb.Message, size int) {
 }
 
 func (i *inbox) propose(t *leaderTerm, seq kv.Seq, data []byte) {
-	i.updateAndWake(func() { i.proposals = append(i.proposals, proposal{t, seq, int64(len(data)), data}) })
+	i.updateAndWake(func() {
+		i.proposals = append(i.proposals, proposal{term: t, seq: seq, size: int64(len(data)), data: data})
+	})
 }
 
 func (i *inbox) requestReadIndex(t *leaderTerm) <-chan struct{} {

@@ -46,6 +46,8 @@ type loop struct {
 	readIndexes     map[uint64][]*readIndexRequest // by round
 	lastReadIndexID uint64
 
+	probed map[uint64]uint64 // by member, the commit index of the last empty append since the last tick
+
 	iterations      atomic.Uint64         // shows progress to the watchdog
 	hangErr         atomic.Pointer[error] // set by the watchdog while the loop hangs
 	beatsSinceOffer int                   // heartbeats since snapshot offers were last repeated
@@ -68,7 +70,7 @@ type loop struct {
 }
 
 func newLoop(n *Node) (*loop, error) {
-	l := &loop{node: n, log: n.log, timeouts: newTimeouts(&n.opts)}
+	l := &loop{node: n, log: n.log, probed: map[uint64]uint64{}, timeouts: newTimeouts(&n.opts)}
 	if err := l.restart(); err != nil {
 		return nil, err
 	}
@@ -221,6 +223,7 @@ func (l *loop) runOnce(tick bool) (err error) {
 // tick is called with each heartbeat. The library's election timeout is a fixed number of its ticks, so it gets fewer
 // of them while the timeout is stretched.
 func (l *loop) tick() {
+	clear(l.probed)
 	s := l.raw.BasicStatus()
 	var strain Strain
 	strain, l.hint = l.timeouts.strain(NodeID(s.Lead))
@@ -245,6 +248,9 @@ func (l *loop) receive(m *pb.Message) {
 	l.noteMessage(m)
 	m.Vote = nil
 	l.noteLaggard(m)
+	if m.GetReject() { // the member has not taken the commit index
+		delete(l.probed, m.GetFrom())
+	}
 	if m.GetType() == pb.MsgSnap {
 		l.node.fetcher.queueOffer(m)
 		return
@@ -323,13 +329,17 @@ func (l *loop) proposeBacklog() (more bool) {
 }
 
 func (l *loop) readIndexDue() bool {
-	return len(l.waitingReads) > 0 && len(l.readIndexes) < maxReadIndexes
+	return len(l.waitingReads) > 0 && (len(l.readIndexes) < maxReadIndexes || len(l.backlog) > 0)
 }
 
 // startReadIndex asks a majority to confirm that this node leads, for the requests that wait.
 func (l *loop) startReadIndex() {
 	reads := slices.DeleteFunc(l.waitingReads, func(c *readIndexRequest) bool { return c.term != l.term })
 	if l.waitingReads = nil; len(reads) == 0 {
+		return
+	}
+	if len(l.backlog) > 0 && l.backlog[0].term == l.term { // it is yet to be sent, so its commit proves as much as a round
+		l.backlog[0].reads = append(l.backlog[0].reads, reads...)
 		return
 	}
 	l.lastReadIndexID++
@@ -347,7 +357,7 @@ func (l *loop) handleReady() error {
 	}
 	// 1. A leader replicates entries in parallel with its own write (Ongaro, "Consensus: Bridging Theory and Practice",
 	// 10.2.1).
-	deferred := l.send(rd.Messages, func(m *pb.Message) bool {
+	deferred := l.send(l.withoutRedundantAppends(&rd), func(m *pb.Message) bool {
 		return m.GetTerm() == durableTerm && (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgHeartbeat)
 	})
 	if !etcd.IsEmptySnap(rd.Snapshot) {
@@ -378,6 +388,24 @@ func (l *loop) handleReady() error {
 	}
 	l.raw.Advance(rd)
 	return nil
+}
+
+// withoutRedundantAppends returns the messages of rd that are worth sending. The library sends an empty append after each
+// commit, and after each answer to a ReadIndex round from a member that is still writing; each gets an answer. It is
+// redundant if it repeats the commit index, or if a later commit will follow. The first after each tick is always sent,
+// since it reveals lost entries.
+func (l *loop) withoutRedundantAppends(rd *etcd.Ready) []*pb.Message {
+	last, _ := l.log.LastIndex() // cannot fail
+	return slices.DeleteFunc(slices.Clone(rd.Messages), func(m *pb.Message) bool {
+		if m.GetType() != pb.MsgApp || len(m.GetEntries()) > 0 {
+			return false
+		}
+		if sent, ok := l.probed[m.GetTo()]; ok && (sent == m.GetCommit() || m.GetCommit() < last || len(rd.Entries) > 0) {
+			return true
+		}
+		l.probed[m.GetTo()] = m.GetCommit()
+		return false
+	})
 }
 
 // send sends the messages for which now returns true, and returns the others.
@@ -435,6 +463,9 @@ func (l *loop) handleCommitted(entries []*pb.Entry) error {
 			l.beginTerm(e)
 		case l.term != nil && e.GetTerm() == l.term.number:
 			seq, size = l.proposed[0].seq, size+l.proposed[0].size
+			for _, c := range l.proposed[0].reads {
+				close(c.done)
+			}
 			l.proposed = l.proposed[1:]
 		}
 	}

@@ -103,7 +103,7 @@ func (n *Node) Reconfigure(ctx context.Context, want Members) error {
 	want = Members{Voters: slices.Sorted(slices.Values(want.Voters)), Learners: slices.Sorted(slices.Values(want.Learners))}
 	all := slices.Sorted(slices.Values(slices.Concat(want.Voters, want.Learners)))
 	if len(want.Voters) == 0 || len(slices.Compact(slices.Clone(all))) < len(all) || all[0] == 0 {
-		return fsapi.Errorf(fsapi.Invalid, "kv: a group needs voters, and each member once: %v", want)
+		return fsapi.Errorf(fsapi.Invalid, "kv: a group needs voters, and each member once: voters %v, learners %v", want.Voters, want.Learners)
 	}
 	return n.awaitCondition(ctx, "for the members to change", func() (bool, error) {
 		return queryLoop(ctx, n, func() (bool, error) { return n.loop.reconfigure(want) })
@@ -115,12 +115,12 @@ func (n *Node) Reconfigure(ctx context.Context, want Members) error {
 func (l *loop) reconfigure(want Members) (done bool, err error) {
 	current := membersOf(l.state.conf)
 	s := l.raw.BasicStatus()
-	switch joint := len(l.state.conf.GetVotersOutgoing()) > 0; {
-	case !joint && current.equal(want):
+	switch {
+	case !current.joint && current.equal(want):
 		return true, nil
 	case s.RaftState != etcd.StateLeader:
 		return false, fsapi.Errorf(fsapi.ReadOnly, "kv: node %d is not the leader: change the members at the leader, node %d", l.node.opts.ID, s.Lead)
-	case joint:
+	case current.joint:
 		return false, nil
 	}
 	for _, id := range want.Voters {
