@@ -126,7 +126,7 @@ func (p *driveDirs) probeAll() {
 func (p *driveDirs) run(ctx context.Context) {
 	busy := make([]sync.Mutex, len(p.list))
 	for {
-		if clock.Sleep(ctx, p.n.Clock, drives.HealthInterval) != nil {
+		if clock.Sleep(ctx, clock.Aligned(p.n.Clock), drives.HealthInterval) != nil {
 			return
 		}
 		for i := range p.list {
@@ -153,8 +153,8 @@ func (p *driveDirs) probe(i int) {
 	if err != nil {
 		o.Error = err.Error()
 	} else {
-		at := device.Of(o.Path)
-		o.ID, o.FS, o.Disk, o.Health = id, at.FS, at.Disk, device.HealthOf(at.Disk)
+		o.FS, o.Disk = device.Recent(o.Path)
+		o.ID, o.Health = id, device.HealthOf(o.Disk)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 	"net"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,6 +36,19 @@ type node struct {
 	book      *voter.State
 	transport *voter.Transport
 	raft      *raft.Node
+	port      member.Port
+	accepted  atomic.Int32 // connections
+}
+
+type countingListener struct {
+	net.Listener
+	accepted *atomic.Int32
+}
+
+func (l countingListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	l.accepted.Add(1)
+	return c, err
 }
 
 // members makes a cluster of three, whose nodes listen and know each other.
@@ -81,8 +95,8 @@ func members(t *testing.T) []*node {
 		n.book, err = voter.OpenState(osfs.OS{}, file)
 		must(t, err)
 		n.transport = voter.NewTransport(n.Identity, n.book)
-		s := member.NewServer(member.ServerOptions{Identity: n.Identity, Admit: n.book.Admit, Services: []member.Service{n.transport.Service()}})
-		s.Serve(listeners[i])
+		s := member.NewServer(member.ServerOptions{Identity: n.Identity, Port: &n.port, Admit: n.book.Admit, Services: []member.Service{n.transport.Service()}})
+		s.Serve(countingListener{listeners[i], &n.accepted})
 		t.Cleanup(func() {
 			if n.raft != nil {
 				must(t, n.raft.Close())
@@ -151,6 +165,61 @@ func TestTransport(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// Each group gets its own checkpoint and entries over the same two connections, and a removed node gets no more.
+func TestGroupsShareConnections(t *testing.T) {
+	all := members(t)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
+	defer cancel()
+	var removed atomic.Bool // node 3, which does not hear of it
+	var groups [3][]*node
+	for _, n := range all {
+		links := voter.SharedLinks(n.Membership, &n.port, func(id member.NodeID) member.Member {
+			if removed.Load() && id == 3 {
+				return member.Member{}
+			}
+			return n.book.Member(id)
+		}, nil)
+		t.Cleanup(links.Close)
+		for g := range groups {
+			part := &node{Membership: n.Membership, dir: t.TempDir(), book: n.book, transport: links.Transport(uint32(g+1), n.book)}
+			part.open(t)
+			t.Cleanup(func() { must(t, part.raft.Close()) })
+			groups[g] = append(groups[g], part)
+		}
+	}
+	put := func(g int) kv.Seq {
+		leader, err := groups[g][0].raft.AwaitLeadership(ctx)
+		must(t, err)
+		seq, err := leader.Update(ctx, kv.UpdateOptions{Sync: true}, func(tx kv.Tx) error { tx.Put([]byte("k"), []byte{byte(g)}); return nil })
+		must(t, err)
+		return seq
+	}
+	for g, parts := range groups {
+		put(g)
+		must(t, parts[0].raft.Reconfigure(ctx, raft.Members{Voters: []raft.NodeID{1}, Learners: []raft.NodeID{2, 3}}))
+		must(t, parts[0].raft.Reconfigure(ctx, raft.Members{Voters: []raft.NodeID{1, 2, 3}}))
+		must(t, parts[2].raft.AwaitApplied(ctx, put(g)))
+		must(t, parts[2].raft.Follower().View(ctx, func(r kv.Reader) error {
+			v, _, err := r.Get([]byte("k"))
+			if !bytes.Equal(v, []byte{byte(g)}) {
+				t.Errorf("group %d has %v", g, v)
+			}
+			return err
+		}))
+	}
+	if n := int(all[2].accepted.Load()); n >= 2*len(groups) { // two, unless a handshake timed out
+		t.Errorf("%d connections for %d groups", n, len(groups))
+	}
+	removed.Store(true)
+	secret := put(0)
+	for range 10 {
+		put(0)
+	}
+	if groups[0][2].raft.Follower().LastSeq() >= secret {
+		t.Error("a removed node still gets the log")
 	}
 }
 

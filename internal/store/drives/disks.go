@@ -76,7 +76,8 @@ func (d Disks) Problems() (out []problem.Problem, complete bool) {
 		return h.Condition.Bad()
 	}
 	dir := d.t.n.Dir
-	own := device.HealthOf(device.Of(dir.Path).Disk)
+	_, disk := device.Recent(dir.Path)
+	own := device.HealthOf(disk)
 	moveData := fmt.Sprintf("The data directory is on this disk. Save a recovery kit with 'strake kit', stop the server, copy all of %s to another disk, and mount that at the same path.", dir.Path)
 	reported := map[string]bool{}
 	for _, e := range d.t.List() {

@@ -344,7 +344,7 @@ func (u *Upkeep) runSteps(ctx context.Context, steps []periodicStep) {
 
 func (u *Upkeep) runIfDue(ctx context.Context, s *periodicStep) {
 	now := u.o.Clock.Now()
-	if isRecent(now, s.last, s.every) || ctx.Err() != nil {
+	if s.every > u.o.Tick && isRecent(now, s.last, s.every) || ctx.Err() != nil { // aligned ticks may be less than Tick apart
 		return
 	}
 	s.last = now

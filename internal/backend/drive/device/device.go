@@ -13,7 +13,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
@@ -39,6 +41,28 @@ type Place struct {
 // Of is where a directory lies, or will lie where it does not exist yet.
 func Of(path string) Place { return system.of(path) }
 
+// recentAge is just under the interval of the health checks, so that each round looks once.
+const recentAge = 4 * time.Second
+
+// recentPlace is an answer of Of, and its time.
+type recentPlace struct {
+	Place
+	at time.Time
+}
+
+// Recent returns the FS and Disk of Of, for periodic checks. The directories of one device share an answer for up to
+// four seconds, because finding it reads the whole mount table. Safe for concurrent use.
+func Recent(path string) (fs, disk string) {
+	dev := number(path)
+	v, _ := system.recent.Load(dev)
+	p, ok := v.(recentPlace)
+	if !ok || time.Since(p.at).Abs() >= recentAge {
+		p = recentPlace{Of(path), time.Now()}
+		system.recent.Store(dev, p)
+	}
+	return p.FS, p.Disk
+}
+
 // Missing is the mount point of fstab(5) that a path is at or below while nothing is
 // mounted there; "": none. What is written there would be on the disk of the directory
 // above.
@@ -53,6 +77,7 @@ func Mounted(dir string) bool {
 // host is a system's files about its devices, below root.
 type host struct {
 	root     string
+	recent   *sync.Map // recentPlace by device number
 	zpool    func(pool string) (nodes []string)
 	branches func(mergerfs string) (dirs []string)
 	// A Mac has no such files; these are nil on other systems.
@@ -65,9 +90,9 @@ var system = thisHost()
 func thisHost() host {
 	if runtime.GOOS != "darwin" {
 		pools := &zpools{known: map[string]zpoolAnswer{}}
-		return host{root: "/", zpool: pools.devices, branches: mergerfsBranches}
+		return host{root: "/", recent: new(sync.Map), zpool: pools.devices, branches: mergerfsBranches}
 	}
-	return host{root: "/", mac: &macDisks{info: diskutilInfo}, table: func() []mountinfo.Mount { return mountinfo.Table("self") }}
+	return host{root: "/", recent: new(sync.Map), mac: &macDisks{info: diskutilInfo}, table: func() []mountinfo.Mount { return mountinfo.Table("self") }}
 }
 
 // mount is a line of /proc/self/mountinfo.
