@@ -47,7 +47,7 @@ func (c *driveAddCmd) mirror(g *globals, d *api.Drive) error {
 	if c.Mirror == nil && attended(g) {
 		plan, err := client.Call[api.Mirror](g.ctx, g.client(), "GET", mirrorPath, req)
 		if err == nil && plan.Recommended { // an earlier release has no such route
-			inert.Fprintf(onTerminal(os.Stderr), "It can hold another copy of your files. %s\n", plan.Text)
+			inert.Fprintf(onTerminal(os.Stderr), "It can hold another copy of your files. %s\n", inert.Lines(plan.Text)+noteText(plan.Note))
 			c.Mirror = new(agrees(g, "Keep them that way? Otherwise "+shell.Inline("strake drive mirror %s", d.Name)+" does it later."))
 		}
 	}

@@ -3,6 +3,7 @@ package client
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -43,21 +44,23 @@ func (c *Client) Events(ctx context.Context, volume string, from uint64) iter.Se
 
 // followFeed returns nil only if fn has returned false.
 func (c *Client) followFeed(ctx context.Context, volume string, from uint64, fn func(*api.Event) bool) error {
-	var group *uint32 // in whose log from is a position; nil until the first connection
+	var group string // in whose log from is a position; "" until the first connection
 	a := firstAttempt()
 	follow := func() error {
 		v, err := c.feedVolume(ctx, volume)
 		if err != nil {
 			return err
 		}
-		if group != nil && *group != v.Group {
-			return ErrEventsLost
-		}
 		resp, first, err := c.openFeed(ctx, v.Name, from)
 		if err != nil {
 			return err
 		}
-		from, group = first, &v.Group
+		now := cmp.Or(resp.Header.Get(api.EventGroupHeader), strconv.Itoa(int(v.Group))) // earlier releases send none
+		if group != "" && group != now {
+			_ = resp.Body.Close()
+			return ErrEventsLost
+		}
+		from, group = first, now
 		defer func() { a = firstAttempt() }()
 		return c.readFeed(resp, func(e *api.Event) bool {
 			from = e.Seq

@@ -131,7 +131,7 @@ func (s *server) checker() *health.Checker {
 			if err != nil {
 				return own, err
 			}
-			return slices.Concat(own, sites, certs.Problems(s.certificates(), st.Clock.Now()), k.routes.Problems(), k.notices.Problems()), nil
+			return slices.Concat(own, sites, certs.Problems(s.certificates(), st.Clock.Now()), k.routes.Problems(), k.admin.Buckets.Problems(), k.notices.Problems()), nil
 		},
 	}
 }

@@ -35,7 +35,7 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 	s.pages.thumbnails = s.newThumbnails()
 	s.rest = rest.New(rest.Options{
 		Console: &s.pages,
-		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed().Durable(), Endpoints: s.endpoints(),
+		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed().Durable(), Groups: &s.stack.routes.Feeds, Endpoints: s.endpoints(),
 		Tiers: s.store.Volumes.Tiers, Snapshots: &volumes.History{Volumes: s.store.Volumes}, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.pages.thumbnails,
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
 		Publish: s.leases.Publish, StoreID: s.store.Owner().Store.String(), BeginCommand: s.commands.Begin,

@@ -146,6 +146,7 @@ func (s *server) save() error {
 // shutdown stops the doors, then the node, in the order that loses nothing.
 func (s *server) shutdown() error {
 	s.ready.Store(false)
+	s.stack.admin.HandOverLocks()
 	errs := append(s.doors.shut(stream.ShutdownGrace, doorGrace), s.audit.Close())
 	s.dav.Close()
 	// Writing back may take longer than the grace for requests: what was

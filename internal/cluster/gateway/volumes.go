@@ -163,10 +163,10 @@ func (vs *Volumes) Original(id fsapi.VolumeID) fsapi.VolumeID {
 	return id
 }
 
-// Names returns the default volume, then the others of the first metadata group by name.
+// Names returns the default volume, then the others by name.
 func (vs *Volumes) Names() (names []string) {
 	for _, v := range vs.all() {
-		if name := v.name(); name != vs.home && v.now.Load().Group == 0 {
+		if name := v.name(); name != vs.home {
 			names = append(names, name)
 		}
 	}

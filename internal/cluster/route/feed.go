@@ -5,39 +5,45 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/s3"
 )
 
 // The first group's leader has the users, the webhooks and the names of the buckets. So it reads the changes of the
-// further groups, and the S3 door makes events of them as of its own.
+// further groups, for S3 events, /v1/events and links. A request waits in the group until there is a change.
 
 const (
 	changesPath = "/v1/cluster/changes"
-	changesWait = 2 * time.Second        // for a batch, before a group answers without one
+	changesWait = 25 * time.Second       // for a batch, before a group answers without one; below ChangeTimeout
 	maxChanges  = 5000                   // in an answer, unless one batch has more
 	quietPause  = 100 * time.Millisecond // after an answer without changes
+	// repeatDelay is when an idle feed reports its position once more, for readers that store it at most once a second.
+	repeatDelay = 2 * time.Second
 )
 
-// Feeds implements s3.Groups, and answers the first group in a further one. Safe for concurrent use.
+// Feeds implements httpdoor.Groups, and answers the first group in a further one. Safe for concurrent use.
 type Feeds struct {
-	table *Table
-	moved sync.Map // the places that volumes leave or have left: fsapi.VolumeID by RemoteName
+	table   *Table
+	changed chans.Broadcast
+	moved   sync.Map // the places that volumes leave or have left: fsapi.VolumeID by RemoteName
 }
 
-// Numbers implements s3.Groups.
+// Numbers implements httpdoor.Groups.
 func (fs *Feeds) Numbers(ctx context.Context) ([]uint32, error) { return fs.table.Numbers(ctx) }
 
 // Endpoints are the calls that a group answers for the first one.
 func (fs *Feeds) Endpoints() []rest.Endpoint {
-	return []rest.Endpoint{rest.JSON("GET", changesPath, rest.RoleAdmin, "Between groups: the changes of files, for S3 event notifications.", fs.ownChanges)}
+	return []rest.Endpoint{rest.JSON("GET", changesPath, rest.RoleAdmin, "Between groups: the changes of files, for events and links.", fs.ownChanges)}
 }
 
 var errEnough = errors.New("the answer is full")
@@ -46,9 +52,11 @@ var errEnough = errors.New("the answer is full")
 func (fs *Feeds) ownChanges(ctx context.Context, req api.GroupChangesReq) (out api.GroupChanges, err error) {
 	t := fs.table
 	feed := t.o.Volumes.Feed()
-	if out.Last = feed.Last(); req.From == 0 {
-		return out, nil
+	if req.From == 0 {
+		out.Last, err = feed.Durable().Last(ctx)
+		return out, err
 	}
+	out.Last = feed.Last()
 	names := map[fsapi.VolumeID][]byte{} // empty for a volume that is left out
 	nameOf := func(id fsapi.VolumeID) []byte {
 		v := t.o.Volumes.ByID(id)
@@ -69,7 +77,7 @@ func (fs *Feeds) ownChanges(ctx context.Context, req api.GroupChangesReq) (out a
 			if _, known := names[c.Volume]; !known {
 				names[c.Volume] = nameOf(c.Volume)
 			}
-			if name := names[c.Volume]; len(name) > 0 && c.Kind != fsapi.ChangeAttr {
+			if name := names[c.Volume]; len(name) > 0 && (!req.Hooked || c.Kind != fsapi.ChangeAttr) {
 				out.Changes = append(out.Changes, api.GroupChange{
 					Seq: seq, Volume: name, Kind: uint8(c.Kind), Type: uint8(c.Type), Ino: uint64(c.Ino), Dir: uint64(c.Dir), Name: []byte(c.Name),
 					FromDir: uint64(c.FromDir), From: []byte(c.From), Door: c.Door,
@@ -93,60 +101,60 @@ func (fs *Feeds) ownChanges(ctx context.Context, req api.GroupChangesReq) (out a
 		srv.AwaitInvalidations(ctx)
 	}
 	out.Last = done
-	return out, ctx.Err()
+	_, err = feed.Durable().Last(ctx) // readers store the numbers, and those of lost batches are used again
+	return out, cmp.Or(err, ctx.Err())
 }
 
-// Feed implements s3.Groups.
-func (fs *Feeds) Feed(group uint32, hooked bool) s3.GroupFeed {
+// Feed implements httpdoor.Groups.
+func (fs *Feeds) Feed(group uint32, hooked bool) httpdoor.GroupFeed {
 	return groupFeed{fs, fs.table.group(group), hooked}
 }
 
-// GroupOf implements tokens.GroupFeeds.
-func (fs *Feeds) GroupOf(id fsapi.VolumeID) uint32 {
+// Holding implements httpdoor.Groups.
+func (fs *Feeds) Holding(match func(id fsapi.VolumeID, name string) bool) (groups []uint32) {
 	for _, rec := range fs.table.all() {
-		if rec.ID == id {
-			return rec.Group
+		if !slices.Contains(groups, rec.Group) && match(rec.ID, rec.Name) {
+			groups = append(groups, rec.Group)
 		}
 	}
-	return 0
+	slices.Sort(groups)
+	return groups
 }
 
-// Last implements tokens.GroupFeeds.
-func (fs *Feeds) Last(ctx context.Context, group uint32) (uint64, error) {
-	return fs.Feed(group, false).Last(ctx)
-}
+// Changed implements httpdoor.Groups.
+func (fs *Feeds) Changed() <-chan struct{} { return fs.changed.Next() }
 
-// Follow implements tokens.GroupFeeds.
-func (fs *Feeds) Follow(ctx context.Context, group uint32, from uint64, fn func(seq uint64, changes []fsapi.Change) error) error {
-	return fs.Feed(group, false).Follow(ctx, from, fn)
-}
-
-// groupFeed implements s3.GroupFeed.
+// groupFeed implements httpdoor.GroupFeed.
 type groupFeed struct {
 	all    *Feeds
 	group  *groupClient
 	hooked bool
 }
 
-func (f groupFeed) read(ctx context.Context, from uint64) (api.GroupChanges, error) {
-	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
+func (f groupFeed) read(ctx context.Context, from uint64, wait time.Duration) (api.GroupChanges, error) {
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	got, err := client.Call[api.GroupChanges](ctx, f.group.api, http.MethodGet, changesPath, api.GroupChangesReq{From: from, Hooked: f.hooked})
 	return got, InGroup(f.group.number, err)
 }
 
-// Last implements s3.GroupFeed.
+// Last implements httpdoor.GroupFeed.
 func (f groupFeed) Last(ctx context.Context) (uint64, error) {
-	got, err := f.read(ctx, 0)
+	got, err := f.read(ctx, 0, ChangeTimeout)
 	return got.Last, err
 }
 
-// Follow implements s3.GroupFeed.
+// Follow implements httpdoor.GroupFeed.
 func (f groupFeed) Follow(ctx context.Context, from uint64, fn func(seq uint64, changes []fsapi.Change) error) error {
-	for {
-		got, err := f.read(ctx, from)
-		if err != nil {
+	for wait := ChangeTimeout; ; {
+		got, err := f.read(ctx, from, wait)
+		if err != nil && (wait != repeatDelay || ctx.Err() != nil) {
 			return err
+		}
+		if wait = ChangeTimeout; err != nil { // the next read reports a failure that lasts
+			got = api.GroupChanges{Last: from - 1}
+		} else if got.Last >= from {
+			wait = repeatDelay
 		}
 		if got.Lost {
 			return fsapi.Errorf(fsapi.NotExist, "group %d no longer retains batch %d", f.group.number, from)

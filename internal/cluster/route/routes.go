@@ -183,6 +183,7 @@ func ReadRecords(ctx context.Context, m *meta.Store) (list []Record, err error) 
 
 // put adds or updates a route in memory.
 func (t *Table) put(rec Record) *Route {
+	defer t.Feeds.changed.Notify()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	rt := t.byID[rec.ID]
@@ -211,6 +212,7 @@ func (t *Table) newRoute(id fsapi.VolumeID) *Route {
 
 // drop removes a route from memory.
 func (t *Table) drop(rt *Route) {
+	defer t.Feeds.changed.Notify()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byID[rt.id] == rt {

@@ -132,3 +132,7 @@ type ReplicationSnapshot struct {
 	Auto    bool      `json:"auto,omitempty"`
 	Newest  uint32    `json:"newest,omitempty"` // the highest number of a snapshot at the source
 }
+
+// EventGroupHeader, in the answer to GET /v1/events, is the metadata group in whose log Event.Seq counts, unless
+// that is 0. A move changes it.
+const EventGroupHeader = "Strake-Event-Group"

@@ -2,9 +2,13 @@ package nbd
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
@@ -150,24 +154,52 @@ func (c *conn) startTLS(data []byte) (*attached, error) {
 // though it is an error of the network.
 type plainError struct{ error }
 
+// The list of devices reads listWidth volumes at a time, and leaves one out after listTimeout: a metadata group that is
+// down must not hide the disks of the others.
+const (
+	listWidth   = 64
+	listTimeout = 10 * time.Second
+)
+
+// devicesOf returns none for a volume that was deleted, or does not answer.
+func (c *conn) devicesOf(volume string) ([]Device, error) {
+	fs, _, err := c.d.o.Volumes.Volume(volume)
+	if err != nil {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, listTimeout)
+	defer cancel()
+	devices, err := List(ctx, fs)
+	if err != nil && (ctx.Err() != nil || errors.Is(err, fsapi.NoDevice)) {
+		c.d.o.Log.Warn("nbd: the list of devices leaves out a volume that does not answer", "volume", volume, "err", err)
+		return nil, nil
+	}
+	return devices, err
+}
+
 func (c *conn) list(data []byte) (*attached, error) {
 	if ok, err := c.plain(nbd.OptList, data); !ok {
 		return nil, err
 	}
-	for i, volume := range c.d.o.Volumes.Names() {
-		fs, _, err := c.d.o.Volumes.Volume(volume)
-		if err != nil {
-			continue // it was deleted
-		}
-		devices, err := List(c.ctx, fs)
-		if err != nil {
-			return nil, c.refuse(nbd.OptList, nbd.RepErrPlatform, err.Error())
-		}
+	names := c.d.o.Volumes.Names()
+	devices := make([][]Device, len(names))
+	var reads errgroup.Group
+	reads.SetLimit(listWidth)
+	for i, volume := range names {
+		reads.Go(func() (err error) {
+			devices[i], err = c.devicesOf(volume)
+			return err
+		})
+	}
+	if err := reads.Wait(); err != nil {
+		return nil, c.refuse(nbd.OptList, nbd.RepErrPlatform, err.Error())
+	}
+	for i, volume := range names {
 		prefix := volume + "/"
 		if i == 0 {
 			prefix = ""
 		}
-		for _, dev := range devices {
+		for _, dev := range devices[i] {
 			if err := c.reply(nbd.OptList, nbd.RepServer, nbd.AppendServer(nil, prefix+dev.Name, "")); err != nil {
 				return nil, err
 			}

@@ -49,6 +49,6 @@ func Asks(ctx context.Context) bool {
 // addTo puts the warning into the answer that resp points to.
 func (c *confirmation) addTo(resp any) {
 	if w, ok := resp.(interface{ Warnings() *api.Warned }); ok && c.warning != "" {
-		w.Warnings().Warning = c.warning
+		w.Warnings().Warning = problem.Lines(c.warning, w.Warnings().Warning)
 	}
 }

@@ -54,11 +54,12 @@ type Endpoint struct {
 	Raw           bool // the response is bytes
 	http          httpSpec
 	scope         endpointScope
-	allowConfined bool // see AllowConfined
-	allowUsers    bool // see AllowUsers
-	neverForward  bool // see NeverForward
-	forwardsUsers bool // see ForwardsUsers
-	undocumented  bool // see Undocumented
+	allowConfined bool                                                                 // see AllowConfined
+	allowUsers    bool                                                                 // see AllowUsers
+	neverForward  bool                                                                 // see NeverForward
+	forwardsUsers bool                                                                 // see ForwardsUsers
+	undocumented  bool                                                                 // see Undocumented
+	aroundForward func(ctx context.Context, volume string, forward func() error) error // see AroundForward
 	serve         func(w http.ResponseWriter, r *http.Request) error
 }
 

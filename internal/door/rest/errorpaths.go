@@ -2,7 +2,6 @@ package rest
 
 import (
 	"context"
-	"reflect"
 	"regexp"
 	"strconv"
 	"strings"
@@ -21,14 +20,10 @@ type volumeError struct {
 func (e *volumeError) Error() string { return e.err.Error() }
 func (e *volumeError) Unwrap() error { return e.err }
 
-// withVolume wraps err in a volumeError if req has a Volume field.
-func withVolume(req any, err error) error {
-	v := reflect.ValueOf(req)
-	if err == nil || v.Kind() != reflect.Struct {
-		return err
-	}
-	if f := v.FieldByName("Volume"); f.IsValid() && f.Kind() == reflect.String {
-		return &volumeError{f.String(), err}
+// withVolume wraps err in a volumeError if req names a volume.
+func withVolume[Req any](req Req, err error) error {
+	if name := volumeField(&req); err != nil && name != nil {
+		return &volumeError{*name, err}
 	}
 	return err
 }

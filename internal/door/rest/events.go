@@ -7,12 +7,16 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -24,64 +28,82 @@ var changeNames = map[fsapi.ChangeKind]string{
 // keepAlive is the interval of heartbeats on the feed, by which proxies and clients detect a dead connection.
 const keepAlive = 15 * time.Second
 
-// serveEvents streams changes as server-sent events (WHATWG HTML, 9.2). An event's id is its transaction's sequence
-// number. Delivery is at least once: a client that resumes may see the last transaction again.
+// feedPosition is the place of an event stream in the logs of its metadata groups.
+type feedPosition struct {
+	groups []uint32          // in order; never empty
+	seq    map[uint32]uint64 // by group, the transaction at which to resume
+}
+
+// String returns the id of an event: the position in the first group, then ",GROUP:POSITION" for each other one.
+func (p *feedPosition) String() string {
+	id := strconv.AppendUint(nil, p.seq[p.groups[0]], 10)
+	for _, group := range p.groups[1:] {
+		id = fmt.Appendf(id, ",%d:%d", group, cmp.Or(p.seq[group], 1))
+	}
+	return string(id)
+}
+
+// feedItem is one transaction of a group.
+type feedItem struct {
+	group   uint32
+	seq     uint64
+	changes []fsapi.Change
+}
+
+// serveEvents streams changes as server-sent events (WHATWG HTML, 9.2). An event's id is a feedPosition. Delivery is at
+// least once: a client that resumes may see the last transaction of each group again.
 func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery) error {
 	if IsNonAdminUser(r.Context()) { // an event is not checked against the modes of directories
 		return fsapi.Errorf(fsapi.Access, "the feed of changes is for tokens and administrators")
 	}
-	from, err := d.firstEventSeq(r, q)
-	if err != nil {
-		return err
-	}
-	filter, err := d.eventFilter(r.Context(), q.Volume)
-	if err != nil {
-		return err
-	}
-	w.Header().Set(api.FirstEventHeader, strconv.FormatUint(from, 10))
-	s := &sseWriter{w: w, ctl: http.NewResponseController(w)}
-	type item struct {
-		seq     uint64
-		changes []fsapi.Change
-	}
-	items := make(chan item)
-	done := make(chan error, 1)
+	var following sync.WaitGroup
+	defer following.Wait()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
+	groups, changed, err := d.eventGroups(ctx, q.Volume)
+	if err != nil {
+		return err
+	}
+	at, err := d.firstPosition(ctx, groups, cmp.Or(r.Header.Get("Last-Event-ID"), q.From))
+	if err != nil {
+		return err
+	}
+	w.Header().Set(api.FirstEventHeader, strconv.FormatUint(at.seq[groups[0]], 10))
+	if groups[0] != 0 {
+		w.Header().Set(api.EventGroupHeader, fmt.Sprint(groups[0]))
+	}
+	s := &sseWriter{w: w, ctl: http.NewResponseController(w), at: at}
+	items, done := make(chan feedItem), make(chan error, len(groups))
 	existed := q.Volume != "" && !d.lacksVolume(ctx, q.Volume)
-	go func() {
-		done <- d.o.Feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
-			select {
-			case items <- item{seq, changes}:
-				return nil
-			case <-ctx.Done():
-				return ctx.Err()
-			}
+	for group, from := range at.seq {
+		following.Go(func() {
+			done <- d.feedOf(group).Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
+				select {
+				case items <- feedItem{group, seq, changes}:
+					return nil
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			})
 		})
-	}()
+	}
 	tick := time.NewTicker(keepAlive)
 	defer tick.Stop()
 	opened := time.NewTimer(10 * time.Millisecond) // send the headers soon, but let Follow fail first
 	defer opened.Stop()
-	for {
-		if existed && (d.lacksVolume(ctx, q.Volume) || d.inOtherGroup(q.Volume)) { // it was renamed, removed or moved, and the feed would stay silent
-			cancel()
-			return awaitFollower(ctx.Done(), done)
-		}
+	for !existed || !d.lacksVolume(ctx, q.Volume) { // else it was renamed or removed, and the feed would stay silent
 		select {
 		case it := <-items:
-			for i := range it.changes {
-				c, ok := filter(it.changes[i])
-				if !ok {
-					continue
-				}
-				e := d.eventOf(it.seq, &c)
-				if q.Paths {
-					d.addPaths(ctx, &e, &c)
-				}
-				if err := s.send(e); err != nil {
-					return awaitFollower(ctx.Done(), done)
-				}
+			if d.sendEvents(ctx, s, &q, it) != nil {
+				return nil
+			}
+		case <-changed:
+			if at.groups, changed, err = d.eventGroups(ctx, q.Volume); err != nil {
+				return nil
+			}
+			if !slices.Equal(at.groups, groups) { // the client resumes with the feeds that it needs now
+				s.sendKeepAlive()
+				return nil
 			}
 		case <-tick.C:
 			s.sendKeepAlive()
@@ -94,6 +116,54 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery
 			return err
 		}
 	}
+	return nil
+}
+
+func (d *Door) sendEvents(ctx context.Context, s *sseWriter, q *eventsQuery, it feedItem) error {
+	if len(it.changes) == 0 { // a further group has sent all up to here
+		it.seq++
+	}
+	s.at.seq[it.group] = it.seq
+	for i := range it.changes {
+		c, ok := d.shownChange(ctx, q.Volume, it.changes[i])
+		if !ok {
+			continue
+		}
+		e := d.eventOf(s.at.seq[s.at.groups[0]], &c) // clients resume by Seq, too, so it always counts in one log
+		if q.Paths {
+			d.addPaths(ctx, &e, &c)
+		}
+		if err := s.send(e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eventGroups returns the metadata groups that have the events of a volume, or for "" of all the caller's volumes.
+// changed is closed when they may be others.
+func (d *Door) eventGroups(ctx context.Context, only string) (groups []uint32, changed <-chan struct{}, err error) {
+	if d.o.Groups == nil {
+		return []uint32{0}, nil, nil
+	}
+	if changed = d.o.Groups.Changed(); only == "" && !VolumeLimited(ctx) {
+		groups, err = d.o.Groups.Numbers(ctx)
+	} else {
+		groups = d.o.Groups.Holding(func(_ fsapi.VolumeID, name string) bool {
+			return (only == "" || name == only) && CheckVolume(ctx, name) == nil
+		})
+	}
+	if only == "" || len(groups) == 0 {
+		groups = slices.Insert(groups, 0, 0)
+	}
+	return groups, changed, err
+}
+
+func (d *Door) feedOf(group uint32) httpdoor.GroupFeed {
+	if group == 0 {
+		return d.o.Feed
+	}
+	return d.o.Groups.Feed(group, false)
 }
 
 // lacksVolume reports whether the caller has no volume of a name.
@@ -102,48 +172,57 @@ func (d *Door) lacksVolume(ctx context.Context, name string) bool {
 	return errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Access)
 }
 
-// eventFilter returns a function that drops or redacts the changes that the caller may not see. only selects a volume;
-// "" selects all.
-func (d *Door) eventFilter(ctx context.Context, only string) (func(fsapi.Change) (fsapi.Change, bool), error) {
-	confined := callerOf(ctx).grant.Confined()
-	if confined && d.inOtherGroup(only) {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "another group keeps volume %s, and its events cannot be limited to a directory: use a token that was made without --path", only)
+// shownChange drops or redacts a change that the caller may not see. only selects a volume; "" selects all.
+func (d *Door) shownChange(ctx context.Context, only string, c fsapi.Change) (fsapi.Change, bool) {
+	volume := d.o.Feed.VolumeName(c.Volume)
+	if only != "" && volume != only || CheckVolume(ctx, volume) != nil {
+		return c, false
 	}
-	return func(c fsapi.Change) (fsapi.Change, bool) {
-		volume := d.o.Feed.VolumeName(c.Volume)
-		if only != "" && volume != only || CheckVolume(ctx, volume) != nil {
-			return c, false
-		}
-		if !confined {
-			return c, true
-		}
-		view, err := d.openView(ctx, volume)
-		if err != nil || volume == "" { // a deleted volume has no name, and is not the default one
-			return c, false
-		}
-		return view.Shown(ctx, c)
-	}, nil
+	if !callerOf(ctx).grant.Confined() {
+		return c, true
+	}
+	view, err := d.openView(ctx, volume)
+	if err != nil || volume == "" { // a deleted volume has no name, and is not the default one
+		return c, false
+	}
+	return view.Shown(ctx, c)
 }
 
-// awaitFollower waits for the follower, which ends with the request's context.
-func awaitFollower(ctxDone <-chan struct{}, done <-chan error) error {
-	<-ctxDone
-	<-done
-	return nil
+// firstPosition returns where a stream begins: at the event with an id, or for "" at the present. An id that is one
+// number counts in the first group, and the others begin at the present. fsapi.NotExist if a further group no longer has
+// the position.
+func (d *Door) firstPosition(ctx context.Context, groups []uint32, id string) (*feedPosition, error) {
+	given := map[uint32]uint64{}
+	for part := range strings.SplitSeq(fmt.Sprint(groups[0], ":", id), ",") {
+		left, right, _ := strings.Cut(part, ":")
+		group, gerr := strconv.ParseUint(left, 10, 32)
+		if seq, err := strconv.ParseUint(right, 10, 64); err == nil && gerr == nil {
+			given[uint32(group)] = seq
+		} else if id != "" {
+			return nil, fsapi.Errorf(fsapi.Invalid, "%q is not the id of an event", id)
+		}
+	}
+	at := &feedPosition{groups, map[uint32]uint64{}}
+	for _, group := range groups {
+		from, named := given[group]
+		if at.seq[group] = from; named && group == 0 {
+			continue
+		}
+		last, err := d.feedOf(group).Last(ctx)
+		if from = max(from, 1); !named && len(given) < 2 { // else a group without a position is newer than the id
+			from = last + 1
+		}
+		if at.seq[group] = from; err == nil && from != last+1 { // its refusal would come after the headers
+			err = d.feedOf(group).Follow(ctx, from, func(uint64, []fsapi.Change) error { return errRetained })
+		}
+		if err != nil && !errors.Is(err, errRetained) {
+			return nil, err
+		}
+	}
+	return at, nil
 }
 
-func (d *Door) firstEventSeq(r *http.Request, q eventsQuery) (uint64, error) {
-	s := cmp.Or(r.Header.Get("Last-Event-ID"), q.From)
-	if s == "" {
-		last, err := d.o.Feed.Last(r.Context())
-		return last + 1, err
-	}
-	n, err := strconv.ParseUint(s, 10, 64)
-	if err != nil {
-		return 0, fsapi.Errorf(fsapi.Invalid, "%q is not the id of an event", s)
-	}
-	return n, nil
-}
+var errRetained = errors.New("the feed has the position")
 
 func (d *Door) eventOf(seq uint64, c *fsapi.Change) api.Event {
 	return api.Event{
@@ -172,6 +251,7 @@ func (d *Door) addPaths(ctx context.Context, e *api.Event, c *fsapi.Change) {
 type sseWriter struct {
 	w       http.ResponseWriter
 	ctl     *http.ResponseController
+	at      *feedPosition
 	started bool
 }
 
@@ -189,7 +269,7 @@ func (s *sseWriter) send(e api.Event) error {
 	if err != nil {
 		return err
 	}
-	if _, err := fmt.Fprintf(s.w, "id: %d\nevent: %s\ndata: %s\n\n", e.Seq, e.Kind, b); err != nil {
+	if _, err := fmt.Fprintf(s.w, "id: %s\nevent: %s\ndata: %s\n\n", s.at, e.Kind, b); err != nil {
 		return err
 	}
 	return s.ctl.Flush()
@@ -198,6 +278,9 @@ func (s *sseWriter) send(e api.Event) error {
 // sendKeepAlive writes a comment line, which clients ignore. A failed write cancels the request's context.
 func (s *sseWriter) sendKeepAlive() {
 	s.start()
+	if len(s.at.groups) > 1 { // api.FirstEventHeader has room for one number
+		_, _ = fmt.Fprintf(s.w, "id: %s\n", s.at)
+	}
 	_, _ = fmt.Fprint(s.w, ":\n\n")
 	_ = s.ctl.Flush()
 }

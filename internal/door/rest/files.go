@@ -116,7 +116,7 @@ func (d *Door) endpoints() []Endpoint {
 		httpEndpoint[archiveQuery, api.Empty]("GET", "/v1/archive/{path...}", RoleRead, "A directory with all in it as a zip file, but for symlinks and special files.", httpSpec{response: "application/zip"}, d.serveArchive).VolumeScoped().AllowConfined(),
 		JSON("POST", "/v1/batch", RoleWrite, "Several operations in one transaction: all happen, in order, or none.", d.serveBatch).VolumeScoped().AllowConfined(),
 		httpEndpoint[eventsQuery, api.Event]("GET", "/v1/events", RoleRead, "The feed of changes as server-sent events, whose data this is in JSON. 404 says that what was asked for is no longer retained.",
-			httpSpec{headers: []string{"Last-Event-ID"}, response: "text/event-stream"}, d.serveEvents).ChecksOwnVolumes().AllowConfined(),
+			httpSpec{headers: []string{"Last-Event-ID"}, response: "text/event-stream"}, d.serveEvents).NeverForward().ChecksOwnVolumes().AllowConfined(),
 		httpEndpoint[noQuery, api.Empty]("GET", "/v1/openapi.json", RoleNone, "This document.", httpSpec{response: jsonType}, d.serveOpenAPI),
 		httpEndpoint[noQuery, api.Empty]("GET", "/healthz", RoleNone, "200 while the process lives.", httpSpec{response: textType}, d.serveHealth),
 		httpEndpoint[noQuery, api.Empty]("GET", "/readyz", RoleNone, "200 while every door answers.", httpSpec{response: textType}, d.serveReady),

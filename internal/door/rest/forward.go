@@ -1,7 +1,9 @@
 package rest
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -11,7 +13,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -33,6 +34,23 @@ func (e Endpoint) NeverForward() Endpoint {
 	return e
 }
 
+// AroundForward has around make the call that forwards a request for a volume to another metadata group. forward fails
+// if the group does. The client has its response when forward returns, so a later error is only logged.
+func (e Endpoint) AroundForward(around func(ctx context.Context, volume string, forward func() error) error) Endpoint {
+	e.aroundForward = around
+	return e
+}
+
+// volumeField returns the field Volume of the request or reply that p points to; nil if it has none.
+func volumeField(p any) (name *string) {
+	if v := reflect.ValueOf(p).Elem(); v.Kind() == reflect.Struct {
+		if f := v.FieldByName("Volume"); f.IsValid() {
+			name, _ = f.Addr().Interface().(*string)
+		}
+	}
+	return name
+}
+
 // upstreamKey is the context key of Options.UpstreamOf in a request that may be forwarded.
 type upstreamKey struct{}
 
@@ -43,9 +61,6 @@ func (d *Door) allowForwarding(r *http.Request, e *Endpoint) *http.Request {
 	}
 	// The upstream cannot check a grant that is confined to a user or directory, so this server accesses the volume remotely.
 	if g := callerOf(r.Context()).grant; d.o.UpstreamOf == nil || e.neverForward || g.Confined() && (g.User == nil || !e.forwardsUsers) {
-		return r
-	}
-	if f, ok := e.Req.FieldByName("Volume"); !ok || f.Type.Kind() != reflect.String {
 		return r
 	}
 	return r.WithContext(context.WithValue(r.Context(), upstreamKey{}, d.o.UpstreamOf))
@@ -67,10 +82,11 @@ func (fe *forwardError) Error() string { return "another server keeps volume " +
 // checkForward returns a forwardError if another metadata group owns the volume in req, a pointer to a struct.
 func checkForward(ctx context.Context, req any) error {
 	find, ok := ctx.Value(upstreamKey{}).(func(string) *Upstream)
-	if !ok {
+	field := volumeField(req)
+	if !ok || field == nil {
 		return nil
 	}
-	name := reflect.ValueOf(req).Elem().FieldByName("Volume").String()
+	name := *field
 	to := find(name)
 	if to == nil {
 		return nil
@@ -81,12 +97,15 @@ func checkForward(ctx context.Context, req any) error {
 	return &forwardError{to, name, req}
 }
 
-// proxyRequest forwards an authorized request, with the caller's role in place of its credentials.
+// proxyRequest forwards an authorized request, with the caller's role in place of its credentials. It responds,
+// and returns an error if the response is one.
 func (d *Door) proxyRequest(w http.ResponseWriter, r *http.Request, e *Endpoint, fwd *forwardError) error {
 	out, err := fwd.upstreamRequest(r, e)
 	if err != nil {
+		WriteError(w, err)
 		return err
 	}
+	failed := errUpstream
 	p := &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", "group", ""
@@ -105,7 +124,13 @@ func (d *Door) proxyRequest(w http.ResponseWriter, r *http.Request, e *Endpoint,
 			}
 		},
 		Transport: fwd.to.Transport, FlushInterval: -1, ErrorLog: nil,
-		ModifyResponse: func(resp *http.Response) error { return fwd.rewriteResponse(resp, e) },
+		ModifyResponse: func(resp *http.Response) error {
+			if resp.StatusCode < http.StatusBadRequest {
+				failed = nil
+			}
+			fwd.localize(resp, e)
+			return nil
+		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			if r.Context().Err() == nil {
 				d.o.Log.Warn("rest: the group that keeps a volume did not answer", "volume", fwd.volume, "err", err)
@@ -114,8 +139,10 @@ func (d *Door) proxyRequest(w http.ResponseWriter, r *http.Request, e *Endpoint,
 		},
 	}
 	p.ServeHTTP(w, out)
-	return nil
+	return failed
 }
+
+var errUpstream = errors.New("the group of the volume has refused the request, or does not answer")
 
 // upstreamRequest returns a copy of r that uses the upstream's name for the volume.
 func (fe *forwardError) upstreamRequest(r *http.Request, e *Endpoint) (*http.Request, error) {
@@ -129,10 +156,8 @@ func (fe *forwardError) upstreamRequest(r *http.Request, e *Endpoint) (*http.Req
 		out.URL.RawQuery = q.Encode()
 		return out, nil
 	}
-	upstreamReq := reflect.New(e.Req)
-	upstreamReq.Elem().Set(reflect.ValueOf(fe.req).Elem())
-	upstreamReq.Elem().FieldByName("Volume").SetString(fe.to.Volume)
-	b, err := json.Marshal(upstreamReq.Interface())
+	*volumeField(fe.req) = fe.to.Volume
+	b, err := json.Marshal(fe.req)
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Other, err, "encode the request")
 	}
@@ -143,97 +168,69 @@ func (fe *forwardError) upstreamRequest(r *http.Request, e *Endpoint) (*http.Req
 	return out, nil
 }
 
-// maxErrorBody bounds an error response, in bytes.
-const maxErrorBody = 64 << 10
-
-// rewriteResponse replaces the upstream's name for the volume with the local one.
-func (fe *forwardError) rewriteResponse(resp *http.Response, e *Endpoint) error {
-	if resp.StatusCode >= 400 && strings.HasPrefix(resp.Header.Get("Content-Type"), jsonType) {
-		b, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
-		if err != nil {
-			return err
-		}
-		var x api.Error
-		if json.Unmarshal(b, &x) == nil {
-			x.Message = strings.ReplaceAll(x.Message, fe.to.Volume, fe.volume)
-			if b, err = json.Marshal(x); err != nil {
-				return err
-			}
-			b = append(b, '\n')
-		}
-		_ = resp.Body.Close()
-		resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(b)), int64(len(b))
-		resp.Header.Set("Content-Length", strconv.Itoa(len(b)))
-		return nil
+// localize gives the volume its local name in an error or a JSON reply. It never changes file content.
+func (fe *forwardError) localize(resp *http.Response, e *Endpoint) {
+	reply := e.Resp
+	if resp.StatusCode >= http.StatusBadRequest && strings.HasPrefix(resp.Header.Get("Content-Type"), jsonType) {
+		reply = reflect.TypeFor[api.Error]()
+	} else if e.Raw || e.http.custom {
+		return
 	}
-	if e.Raw || e.http.response != "" && e.http.response != "text/event-stream" || !hasVolumeField(e.Resp) {
-		return nil // never rewrite file content
-	}
-	resp.Body = &replacingReader{in: resp.Body, from: volumeJSON(fe.to.Volume), to: volumeJSON(fe.volume)}
-	resp.ContentLength = -1
+	resp.Body, resp.ContentLength = &localizedBody{Closer: resp.Body, in: bufio.NewReader(resp.Body), reply: reply, of: fe}, -1
 	resp.Header.Del("Content-Length")
-	return nil
 }
 
-// hasVolumeField reports whether t or the elements of its lists have a Volume field.
-func hasVolumeField(t reflect.Type) bool {
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice:
-		return hasVolumeField(t.Elem())
-	case reflect.Struct:
-		return slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
-			return f.Name == "Volume" || f.Type.Kind() == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct && f.Type.Elem() != t && hasVolumeField(f.Type.Elem())
-		})
-	}
-	return false
+// localizedBody applies forwardError.rename to a body that has one JSON value of the type reply on each line.
+type localizedBody struct {
+	io.Closer
+	in    *bufio.Reader
+	reply reflect.Type
+	of    *forwardError
+	line  []byte // output not returned yet
+	err   error  // of in
 }
 
-// volumeJSON returns the encoded "volume" member. It cannot occur inside a JSON string, where quotes are escaped.
-func volumeJSON(volume string) []byte {
-	b, _ := json.Marshal(volume) // a string can always be encoded
-	return append([]byte(`"volume":`), b...)
-}
-
-// replacingReader replaces every occurrence of from in a stream with to.
-type replacingReader struct {
-	in       io.ReadCloser
-	from, to []byte
-	pending  []byte // input that may be the start of from
-	out      []byte // output not returned yet
-	err      error  // of in
-}
-
-// Close implements io.Closer.
-func (r *replacingReader) Close() error { return r.in.Close() }
-
-// Read implements io.Reader. It holds back only what may be the beginning of from.
-func (r *replacingReader) Read(p []byte) (int, error) {
-	for len(r.out) == 0 {
-		if r.err != nil {
-			return 0, r.err
+// Read implements io.Reader.
+func (b *localizedBody) Read(p []byte) (int, error) {
+	for len(b.line) == 0 {
+		if b.err != nil {
+			return 0, b.err
 		}
-		n, err := r.in.Read(p)
-		r.pending, r.err = append(r.pending, p[:n]...), err
-		done := bytes.ReplaceAll(r.pending, r.from, r.to)
-		keep := 0
-		if err == nil {
-			keep = partialMatchLen(done, r.from)
+		b.line, b.err = b.in.ReadBytes('\n')
+		if v := reflect.New(b.reply); json.Unmarshal(b.line, v.Interface()) == nil && b.of.rename(v) {
+			text, err := json.Marshal(v.Interface())
+			b.line, b.err = append(text, '\n'), cmp.Or(err, b.err)
 		}
-		r.out, r.pending = done[:len(done)-keep], bytes.Clone(done[len(done)-keep:])
 	}
-	n := copy(p, r.out)
-	r.out = r.out[n:]
+	n := copy(p, b.line)
+	b.line = b.line[n:]
 	return n, nil
 }
 
-// partialMatchLen returns the length of the longest suffix of b that is a proper prefix of text.
-func partialMatchLen(b, text []byte) int {
-	for n := min(len(b), len(text)-1); n > 0; n-- {
-		if bytes.HasSuffix(b, text[:n]) {
-			return n
+// rename replaces the upstream's name for the volume in the fields of a decoded reply that hold a volume or a message,
+// and reports whether there was one.
+func (fe *forwardError) rename(v reflect.Value) (changed bool) {
+	switch v.Kind() {
+	case reflect.Pointer:
+		return fe.rename(v.Elem())
+	case reflect.Slice:
+		for i := 0; i < v.Len() && v.Type().Elem().Kind() != reflect.Uint8; i++ {
+			changed = fe.rename(v.Index(i)) || changed
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			switch f, name := v.Field(i), v.Type().Field(i).Name; {
+			case !f.CanSet():
+			case f.Kind() != reflect.String:
+				changed = fe.rename(f) || changed
+			case name == "Volume" && f.String() == fe.to.Volume,
+				(name == "Message" || name == "Error" || name == "Warning" || name == "Note") && strings.Contains(f.String(), fe.to.Volume):
+				f.SetString(strings.ReplaceAll(f.String(), fe.to.Volume, fe.volume))
+				changed = true
+			}
 		}
 	}
-	return 0
+	return changed
 }
 
 // forwardIfNeeded proxies the request if err is a forwardError, and reports whether a response was sent.
@@ -245,8 +242,18 @@ func (d *Door) forwardIfNeeded(w http.ResponseWriter, r *http.Request, e *Endpoi
 	if !e.http.custom {
 		auditResource(r.Context(), reflect.ValueOf(fwd.req).Elem().Interface())
 	}
-	err = d.proxyRequest(w, r, e, fwd)
-	return err, err == nil
+	sent := false
+	forward := func() error {
+		sent = true
+		return d.proxyRequest(w, r, e, fwd)
+	}
+	if e.aroundForward == nil {
+		return forward(), true
+	}
+	if err = e.aroundForward(r.Context(), fwd.volume, forward); sent && err != nil && !errors.Is(err, errUpstream) {
+		d.o.Log.Warn("rest: cannot record a change that another group has made", "volume", fwd.volume, "err", err)
+	}
+	return err, sent
 }
 
 // isDetour reports whether r comes from a mount whose volume another metadata group owns. Other nodes connect it

@@ -29,7 +29,7 @@ const (
 
 // VolumeScoped opens the endpoint to volume-limited tokens. Its requests must affect only the volume in their Volume field.
 func (e Endpoint) VolumeScoped() Endpoint {
-	if f, ok := e.Req.FieldByName("Volume"); !ok || f.Type.Kind() != reflect.String {
+	if volumeField(reflect.New(e.Req).Interface()) == nil {
 		panic(fmt.Sprintf("requests of %s %s name no volume", e.Method, e.Path))
 	}
 	e.scope = scopeVolume
@@ -177,6 +177,14 @@ func FromServer(ctx context.Context) bool {
 	return c.grant.Administers() && c.user == nil && c.grant.Origin == "" && !c.relayed
 }
 
+// AsServer returns a context for work that the server does on its own authority in the course of a request: FromServer
+// holds, no token limits the volumes, and Confirm asks nobody.
+func AsServer(ctx context.Context) context.Context {
+	g := Grant{Role: RoleAdmin}
+	ctx = context.WithValue(ctx, confirmationKey{}, nil)
+	return context.WithValue(ctx, callerKey{}, &caller{principal: &access.Principal{Credential: access.Fixed(g)}, grant: &g})
+}
+
 // PrincipalOf returns the request's principal, never nil. On the socket it is an administrator.
 func PrincipalOf(ctx context.Context) *access.Principal { return callerOf(ctx).principal }
 
@@ -200,7 +208,7 @@ func VolumeLimited(ctx context.Context) bool { return callerOf(ctx).grant.Within
 // if another metadata group owns the volume.
 func checkRequestVolume(ctx context.Context, req any) error {
 	if callerOf(ctx).scope == scopeVolume {
-		if err := CheckVolume(ctx, reflect.ValueOf(req).Elem().FieldByName("Volume").String()); err != nil {
+		if err := CheckVolume(ctx, *volumeField(req)); err != nil {
 			return err
 		}
 	}

@@ -54,6 +54,8 @@ type Options struct {
 	Access    *access.Checker // of Volumes; nil: one with the defaults
 	Feed      Feed
 	Endpoints []Endpoint // administration
+	// Groups has the feeds of further metadata groups. Optional.
+	Groups httpdoor.Groups
 	// UpstreamOf returns the server of the metadata group that owns a volume, or nil if this server does. Optional.
 	UpstreamOf func(volume string) *Upstream
 	// Snapshots are the source of earlier versions. Optional.

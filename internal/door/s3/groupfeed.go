@@ -3,23 +3,11 @@ package s3
 import (
 	"context"
 
-	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// Groups gives the changes of further metadata groups. Safe for concurrent use.
-type Groups interface {
-	// Numbers lists the groups in order.
-	Numbers(ctx context.Context) ([]uint32, error)
-	// Feed returns the feed of one. With hooked it may leave out the buckets without webhooks.
-	Feed(group uint32, hooked bool) GroupFeed
-}
-
-// GroupFeed is the Feed of one metadata group, whose batches have numbers of their own. Its changes have the volume
-// numbers that Feed.VolumeName knows. Follow may call fn without changes, also again for the same batch.
-type GroupFeed interface {
-	Last(ctx context.Context) (uint64, error)
-	Follow(ctx context.Context, from uint64, fn func(seq uint64, changes []fsapi.Change) error) error
-}
+// GroupFeed is the Feed of one metadata group.
+type GroupFeed = httpdoor.GroupFeed
 
 // ownFeed is the GroupFeed of group 0.
 type ownFeed struct{ Feed }

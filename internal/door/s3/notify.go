@@ -9,13 +9,12 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
 // Feed follows committed changes of all volumes. fn gets each batch's changes in order; the
@@ -44,36 +43,16 @@ const (
 	maxBackoff     = time.Minute
 	hookTimeout    = 30 * time.Second // for one attempt
 	cursorInterval = time.Second
-	groupsInterval = 2 * time.Second // between looks for new metadata groups
 )
 
 // RunWebhook delivers the object events of all doors to the named webhook until ctx ends. Delivery is at least once, and
 // in order within a metadata group: it retries without limit, and resumes from stored cursors after a restart. Events
 // that a feed drops in the meantime are lost, which it logs.
 func (d *Door) RunWebhook(ctx context.Context, name string) {
-	var notifiers sync.WaitGroup
-	defer notifiers.Wait()
-	stops := map[uint32]context.CancelFunc{}
-	for {
-		groups, err := d.opts.groupNumbers(ctx)
-		for group, stop := range stops {
-			if err == nil && !slices.Contains(groups, group) {
-				stop()
-				delete(stops, group)
-			}
-		}
-		for _, group := range groups {
-			if stops[group] == nil {
-				running, stop := context.WithCancel(ctx)
-				stops[group] = stop
-				n := &notifier{door: d, name: name, hook: d.opts.Webhooks[name], client: &http.Client{Timeout: hookTimeout}, group: group, feed: d.opts.feedOf(group, true)}
-				notifiers.Go(func() { n.run(running) })
-			}
-		}
-		if clock.Sleep(ctx, clock.Real, groupsInterval) != nil {
-			return
-		}
-	}
+	httpdoor.FollowGroups(ctx, d.opts.Groups, nil, d.opts.groupNumbers, func(ctx context.Context, group uint32) {
+		n := &notifier{door: d, name: name, hook: d.opts.Webhooks[name], client: &http.Client{Timeout: hookTimeout}, group: group, feed: d.opts.feedOf(group, true)}
+		n.run(ctx)
+	})
 }
 
 // notifier delivers the events of one metadata group to one webhook.

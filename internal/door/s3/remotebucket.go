@@ -67,6 +67,12 @@ func HasWebhooks(settings []byte) bool {
 	return err != nil || len(b.settings.Webhooks) > 0
 }
 
+// IsOwnVolume reports whether stored bucket settings are those of a volume that CreateBucket has made.
+func IsOwnVolume(settings []byte) bool {
+	b, err := (&RemoteBucket{Settings: settings}).unopened()
+	return err == nil && b.settings.OwnVolume
+}
+
 // UsesWebhook is HasWebhooks for the webhook of one name.
 func UsesWebhook(settings []byte, name string) bool {
 	b, err := (&RemoteBucket{Settings: settings}).unopened()

@@ -38,7 +38,7 @@ type Options struct {
 	Users         *iam.Table
 	Webhooks      map[string]Webhook // by name
 	Feed          Feed               // for webhooks and event listeners
-	Groups        Groups             // nil: there are no further metadata groups
+	Groups        httpdoor.Groups    // nil: there are no further metadata groups
 	BucketVolumes BucketVolumes      // nil: every new bucket is a directory
 	Cursors       CursorStore        // for RunWebhook
 	// WebIdentity issues temporary credentials for the subject of an OpenID Connect token. from is the client's

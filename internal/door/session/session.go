@@ -221,6 +221,7 @@ func (s *session) stopNotices() {
 func (s *session) releaseState() {
 	defer close(s.locksReleased)
 	s.nfsClients.abandonAll() // first: their grace period must begin before their locks are released
+	s.keepLocks(nil)
 	s.stopNotices()
 	s.dirLease.end()
 	ctx := context.Background()

@@ -108,7 +108,12 @@ func (t *lockTable) close() {
 	t.mu.Lock()
 	t.closed = true
 	t.mu.Unlock()
-	_, _ = t.remove(context.Background(), func(*lock) bool { return true }) // which stores nothing now
+	ctx, released := context.WithTimeout(context.Background(), 2*time.Second) // a metadata group that is down must not delay the stop
+	go func() {
+		defer released()
+		_, _ = t.remove(ctx, func(*lock) bool { return true }) // which stores nothing now
+	}()
+	<-ctx.Done()
 }
 
 // remove takes away the locks for which gone says so, and those that have ended. It counts them. After an error a

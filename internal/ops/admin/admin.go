@@ -115,7 +115,7 @@ func New(o Options) *API {
 		snapshots: snapshots,
 		trash:     &trashAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, access: o.Access},
 		factors:   factorAdmin{users: o.Users, access: o.Access},
-		people:    &peopleAdmin{users: o.Users, access: o.Access, grants: rights, volumes: o.Volumes, routes: o.Routes, refuseDevice: snapshots.refuseDevice},
+		people:    &peopleAdmin{users: o.Users, access: o.Access, grants: rights, volumes: o.Volumes, refuseDevice: snapshots.refuseDevice},
 		keys:      &keyAdmin{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},
 		tokens:    &tokenAdmin{tokens: o.Tokens, grants: rights},
 		users:     &userAdmin{users: o.Users, access: o.Access, grants: rights},
@@ -124,7 +124,9 @@ func New(o Options) *API {
 		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
 		server:    serverAdmin{users: o.Users, shares: o.Shares},
 	}
-	a.Buckets = &Buckets{admin: a.Volumes, groups: o.Groups, settings: o.Settings, self: client.Dial("", "", o.Node.Dir.Path), clock: clk, log: log}
+	buckets := &inheritance{admin: a.Volumes, snapshots: snapshots, groups: o.Groups, self: client.Dial("", "", o.Node.Dir.Path), wake: make(chan struct{}, 1)}
+	a.Volumes.buckets, a.paths.buckets, a.Metadata.buckets = buckets, buckets, buckets
+	a.Buckets = &Buckets{inheritance: buckets, settings: o.Settings, clock: clk, log: log}
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
 	a.paths.ownVolume = a.trash.ownVolume
 	a.Risks = &Risks{Copies: a.Copies, groups: o.Groups, routes: o.Routes, kits: a.Kits}
@@ -189,6 +191,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 
 		rest.JSON("GET", "/v1/admin/locks", read, "List the locks of files that are held now.", locks.listLocks),
 		rest.JSON("POST", "/v1/admin/locks/free", admin, "Free the locks of a client that does not come back: of NFS, or of strake mount --server.", locks.freeLocks),
+		rest.JSON("POST", keepLocksPath, admin, "Between groups: keep the locks of a leader's doors for the next leader.", locks.keepLocks).Undocumented(),
 
 		rest.JSON("GET", "/v1/admin/devices", read, "List the disks that the NBD door serves.", a.Devices.listDevices),
 		rest.JSON("POST", "/v1/admin/devices", admin, "Make a disk.", a.Devices.createDevice).VolumeScoped().NeverForward(),
@@ -202,7 +205,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.Stream("GET", "/v1/admin/snapshots/diff", read, "What differs between two snapshots, or one and the present.", diffFailed, a.snapshots.diffSnapshots).VolumeScoped(),
 		rest.Stream("POST", "/v1/admin/snapshots/restore", admin, "Restore a volume or a path from a snapshot, in place or as a copy.", api.CopyFailed, a.snapshots.restoreSnapshot).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/snapshots/schedules", read, "List the schedules by which snapshots are taken.", a.snapshots.listSchedules),
-		rest.JSON("POST", "/v1/admin/snapshots/schedules", admin, "Change a volume's schedule: what is not given stays. Zeros for all end it.", a.snapshots.setSchedule).VolumeScoped(),
+		rest.JSON("POST", "/v1/admin/snapshots/schedules", admin, "Change a volume's schedule: what is not given stays. Zeros for all end it.", a.Buckets.changeSchedule).VolumeScoped().AroundForward(a.Buckets.ownSchedule),
 		rest.Stream("POST", "/v1/admin/clone", admin, "Copy a file or directory by sharing its content.", api.CopyFailed, a.snapshots.clone).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/retention", read, "A file's retention and legal hold.", a.snapshots.showRetention).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/retention", admin, "Put a file under retention, or change it.", a.snapshots.setRetention).VolumeScoped(),

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -18,33 +19,38 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/store/tokens"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
 // Buckets implements s3.BucketVolumes. A directory cannot be in another metadata group than its volume, so in a cluster
-// with several groups a new S3 bucket is a volume, with what it would have inherited from the default one. Safe for
-// concurrent use.
+// with several groups a new S3 bucket is a volume, which inherits from the default one. Safe for concurrent use.
 type Buckets struct {
-	admin    *Volumes
-	groups   *group.Groups
+	*inheritance
 	settings *config.Live
-	self     *client.Client // this server, which passes requests on to the group of their volume
 	clock    clock.Clock
 	log      *slog.Logger
 }
 
 const (
 	// deletedPrefix begins the name of a deleted bucket's volume. The time in Unix milliseconds, a hyphen and the bucket's name follow.
-	deletedPrefix = ".deleted-bucket-"
+	deletedPrefix = tokens.DeletedBucketPrefix
 	// maxBucketVolumes is the number of volumes per group from which on new buckets are directories again. Any user may
 	// create buckets, and must not use up the keyring.
 	maxBucketVolumes = 1000
 	reapInterval     = 10 * time.Minute
+	// inheritInterval is how long a change of the default volume may go unnoticed if no command made it, as through an
+	// extended attribute. inheritRetry is the pause while a bucket may be behind.
+	inheritInterval, inheritRetry = 30 * time.Second, 5 * time.Second
+
+	schedulesPath = "/v1/admin/snapshots/schedules"
 )
 
 // Create implements s3.BucketVolumes. The volume gets its name last, so that no client sees it half made.
@@ -52,28 +58,26 @@ func (h *Buckets) Create(ctx context.Context, name string, setUp func(vfs.FS) er
 	if spread, err := h.spreads(ctx); !spread || name == iam.HomeBucket || name == h.admin.config.Volume.Name {
 		return false, err
 	}
-	req, schedule, err := h.inheritance(ctx)
+	req, err := h.newVolume(ctx)
 	if req == nil {
 		return false, err
 	}
 	ctx = context.WithoutCancel(ctx)
+	before, _, _ := h.defaults(ctx) // update reports an error
 	req.Name = route.NewBucketPrefix + name
 	if err := h.delete(ctx, req.Name); err != nil { // of an attempt that failed
 		return false, err
 	}
-	_, err = h.admin.createVolume(ctx, *req)
+	v, err := h.admin.createVolume(ctx, *req)
 	if route.Refused(err) { // the group may lack a drive that the storage policy needs
 		req.Group = new(uint32)
-		_, err = h.admin.createVolume(ctx, *req)
+		v, err = h.admin.createVolume(ctx, *req)
 	}
 	if err != nil {
 		return false, err
 	}
-	if !schedule.IsZero() {
-		set := api.ScheduleSet{Volume: req.Name, Hourly: &schedule.Hourly, Daily: &schedule.Daily, Weekly: &schedule.Weekly, Monthly: &schedule.Monthly, Protected: &schedule.Protected, GivesWay: &schedule.GivesWay}
-		if _, err := client.Call[api.Schedule](ctx, h.self, http.MethodPost, "/v1/admin/snapshots/schedules", set); err != nil {
-			return false, err
-		}
+	if err := h.update(ctx, &v, rulesOf(req.Policy, api.Schedule{})); err != nil {
+		return false, err
 	}
 	fs, _, err := h.admin.volumes.Volume(req.Name)
 	if err == nil {
@@ -81,6 +85,10 @@ func (h *Buckets) Create(ctx context.Context, name string, setUp func(vfs.FS) er
 	}
 	if err == nil {
 		err = h.rename(ctx, req.Name, name)
+	}
+	if now, _, _ := h.defaults(ctx); !maps.Equal(before, now) { // a pass may have skipped it
+		h.done.Store(nil)
+		chans.Wake(h.wake)
 	}
 	return err == nil, err
 }
@@ -96,38 +104,36 @@ func (h *Buckets) spreads(ctx context.Context) (bool, error) {
 	return err == nil && (mode == "volumes" || slices.ContainsFunc(recs, func(r group.Record) bool { return r.SpreadsBuckets && slices.Contains(here, r.Number) })), err
 }
 
-// inheritance returns what a directory at the root of the default volume would get. req is nil if a volume cannot have
+// newVolume returns what a directory at the root of the default volume would get. req is nil if a volume cannot have
 // that: a share in quotas, a default ACL, or a site replica.
-func (h *Buckets) inheritance(ctx context.Context) (req *api.VolumeCreate, s volumes.Schedule, err error) {
+func (h *Buckets) newVolume(ctx context.Context) (req *api.VolumeCreate, err error) {
 	home, err := h.admin.volumes.Get("")
 	if err != nil {
-		return nil, s, err
+		return nil, err
 	}
 	quotas, err := home.Local.Quotas(ctx)
 	if err != nil || len(quotas.Owners) > 0 || slices.ContainsFunc(quotas.Dirs, func(q local.DirQuota) bool { return q.Dir == fsapi.RootIno }) {
-		return nil, s, err
+		return nil, err
 	}
 	if standbys, err := replica.Standbys(ctx, h.admin.meta, home.ID); err != nil || len(standbys) > 0 {
-		return nil, s, err
+		return nil, err
 	}
 	if _, err := home.Local.Getxattr(ctx, fsapi.Root, fsapi.RootIno, "system.posix_acl_default"); !errors.Is(err, fsapi.NoAttr) {
-		return nil, s, err
+		return nil, err
 	}
 	v, err := h.admin.showVolume(ctx, api.Named{Name: home.Name()})
 	if err != nil {
-		return nil, s, err
+		return nil, err
 	}
 	_, holds, err := home.Local.EffectivePolicy(ctx, fsapi.RootIno)
-	if err == nil {
-		s, err = h.admin.volumes.Schedule(ctx, home.ID)
-	}
 	if err != nil {
-		return nil, s, err
+		return nil, err
 	}
-	return &api.VolumeCreate{Cipher: v.Cipher, Policy: holds.String(), Normalization: v.Normalization}, s, nil
+	return &api.VolumeCreate{Cipher: v.Cipher, Policy: holds.String(), Normalization: v.Normalization}, nil
 }
 
 // Hide implements s3.BucketVolumes. The volume stays until its history has expired, as that of a directory would.
+// Its new name ends its links and tokens.
 func (h *Buckets) Hide(ctx context.Context, name string) (undo func() error, err error) {
 	ctx = context.WithoutCancel(ctx)
 	hidden := fmt.Sprintf("%s%d-%s", deletedPrefix, h.clock.Now().UnixMilli(), name)
@@ -152,17 +158,41 @@ func (h *Buckets) delete(ctx context.Context, volume string) error {
 	return volumes.IgnoreNotExist(err)
 }
 
-// Run deletes the volumes of deleted and half-made buckets when they hold nothing any more, until ctx ends.
+// Run passes changes of the default volume on to the buckets, and deletes the volumes of deleted and half-made buckets
+// when they hold nothing any more, until ctx ends.
 func (h *Buckets) Run(ctx context.Context) error {
-	for h.admin.config.Group == 0 && clock.Sleep(ctx, h.clock, reapInterval) == nil {
-		if err := h.Reap(ctx, h.admin.meta.Ages()); err != nil && ctx.Err() == nil {
-			h.log.Warn("cannot delete the volume of a deleted bucket; retrying", "err", err)
+	for reap := h.clock.After(reapInterval); h.admin.config.Group == 0; {
+		pause := inheritInterval
+		if h.sync(ctx) != nil || h.done.Load() == nil && !h.admin.routes.Empty() { // Problems reports an error
+			pause = inheritRetry
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-h.wake:
+		case <-clock.Aligned(h.clock).After(pause):
+		case <-reap:
+			if err := h.Reap(ctx, h.admin.meta.Ages()); err != nil && ctx.Err() == nil {
+				h.log.Warn("cannot delete the volume of a deleted bucket; retrying", "err", err)
+			}
+			reap = h.clock.After(reapInterval)
+			h.done.Store(nil) // a group may have been restored from a backup
 		}
 	}
 	return nil
 }
 
-// Reap is one pass of Run at the time now.
+// Problems reports the buckets that a change of the default volume has not reached (D15).
+func (h *Buckets) Problems() []problem.Problem {
+	err := h.failure.Load()
+	if err == nil {
+		return nil
+	}
+	return []problem.Problem{problem.New("bucket_policy_pending", problem.Warning, "", "%s%s", behindText, problem.OneLine(*err)).
+		WithAdvice("Strake keeps trying. 'strake volume list' shows the policy of each bucket, and its group.")}
+}
+
+// Reap deletes the volumes that have expired at the time now.
 func (h *Buckets) Reap(ctx context.Context, now age.Reading) (err error) {
 	for _, e := range h.admin.volumes.Entries() {
 		if !strings.HasPrefix(e.Name, deletedPrefix) && !strings.HasPrefix(e.Name, route.NewBucketPrefix) {
@@ -199,7 +229,7 @@ func (h *Buckets) expired(ctx context.Context, volume string, now age.Reading) (
 		if err != nil {
 			return false, nil //nolint:nilerr // a user has named it so
 		}
-		all, err := client.Call[api.Schedules](ctx, h.self, http.MethodGet, "/v1/admin/snapshots/schedules", nil)
+		all, err := client.Call[api.Schedules](ctx, h.self, http.MethodGet, schedulesPath, nil)
 		i := slices.IndexFunc(all.Schedules, func(s api.Schedule) bool { return s.Volume == volume })
 		if err != nil || i < 0 && len(snaps.Snapshots) > 0 { // without a schedule, snapshots do not expire
 			return false, err

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/route"
@@ -30,7 +31,7 @@ var deviceUse = map[vfs.LockType]string{vfs.LockRead: "shared", vfs.LockWrite: "
 // listDevices lists the disks of one volume, or of all.
 func (h *Devices) listDevices(ctx context.Context, req api.Named) (api.Devices, error) {
 	out := api.Devices{Devices: []api.Device{}, Socket: h.socket}
-	names := h.volumes.Names()
+	names := slices.DeleteFunc(h.volumes.Names(), func(name string) bool { return h.routes.Named(name) != nil }) // their groups list those
 	if req.Name != "" {
 		names = []string{req.Name}
 	}

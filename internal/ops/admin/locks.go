@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -133,6 +135,30 @@ func describeOwner(o vfs.LockOwner, lockers []Locker) (door, client string) {
 		door, client, _ = strings.Cut(session.InnerDoor(o.Door), ":")
 	}
 	return door, client
+}
+
+const keepLocksPath = "/v1/cluster/keep-locks"
+
+// HandOverLocks makes the further groups keep the locks of this leader's doors for the next leader. Call it before the
+// doors release them. A group that does not answer does the same when it ends their sessions.
+func (a *API) HandOverLocks() {
+	if routes := a.locks.routes; !routes.Empty() {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		route.CallEach[api.Empty](ctx, routes, http.MethodPost, keepLocksPath, api.Named{Name: routes.Host()})
+	}
+}
+
+// keepLocks answers HandOverLocks in a further group.
+func (h *lockAdmin) keepLocks(_ context.Context, host api.Named) (api.Empty, error) {
+	lockers := h.lockers()
+	for _, v := range h.volumes.All() {
+		v.KeepLocks(func(_ fsapi.Ino, o vfs.LockOwner) bool {
+			_, client := describeOwner(o, lockers)
+			return strings.HasPrefix(client, host.Name+":")
+		})
+	}
+	return api.Empty{}, nil
 }
 
 func (h *lockAdmin) freeLocks(ctx context.Context, req api.Named) (out api.LocksFreed, err error) {

@@ -149,7 +149,11 @@ func (h *pathAdmin) confirmAt(ctx context.Context, p place, change policy.Change
 	if err := h.drives.CheckPolicy(change.Asks(next, next.Or(above)), next.Or(above)); err != nil { // before anybody is asked
 		return err
 	}
-	return confirmPolicy(ctx, h.drives, "in "+p.path, own.Or(above), next.Or(above), h.grace)
+	where := "in " + p.path
+	if p.attr.Ino == fsapi.RootIno {
+		where += h.buckets.alsoBuckets(ctx, p.name)
+	}
+	return confirmPolicy(ctx, h.drives, where, own.Or(above), next.Or(above), h.grace)
 }
 
 // confirmVolume confirms a change of the policy in a volume's record. The policy of its root wins over that.
@@ -162,7 +166,7 @@ func (h *Volumes) confirmVolume(ctx context.Context, rec *meta.Volume, next poli
 	if err != nil {
 		return err
 	}
-	return confirmPolicy(ctx, h.drives, "in the volume", root.Or(rec.Policy), root.Or(next), h.config.GC.Grace)
+	return confirmPolicy(ctx, h.drives, "in the volume"+h.buckets.alsoBuckets(ctx, rec.Name), root.Or(rec.Policy), root.Or(next), h.config.GC.Grace)
 }
 
 // LossesWithout describes the copies that policies ask for, and that would have no place if some drives took no more
@@ -216,8 +220,8 @@ func (h *Drives) confirmReplacement(ctx context.Context, id fsapi.DriveID, req *
 	return rest.Confirm(ctx, losses...)
 }
 
-// setSchedule confirms a schedule that keeps fewer snapshots, and sets it.
-func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet) (api.Schedule, error) {
+// setSchedule confirms a schedule that keeps fewer snapshots, and sets it. also is inheritance.alsoBuckets.
+func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet, also string) (api.Schedule, error) {
 	v, err := h.volumes.Get(req.Volume)
 	if err != nil {
 		return api.Schedule{}, err
@@ -256,6 +260,9 @@ func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet) (a
 		losses = append(losses, "Without a schedule no more snapshots are taken: a file that is overwritten, or encrypted by ransomware, can only be brought back from the existing ones.")
 	default:
 		losses = append(losses, "The schedule keeps "+strings.Join(fewer, ", and ")+". The older ones are deleted at once, with the versions of files that only they have.")
+	}
+	if len(losses) > 0 && also != "" {
+		losses = append(losses, "That holds in volume "+v.Name()+also+".")
 	}
 	if !was.Protected || rest.FromServer(ctx) { // others are refused, and need no question first
 		if err := rest.Confirm(ctx, losses...); err != nil {

@@ -20,6 +20,7 @@ import (
 
 // Metadata flushes the metadata and the journal, and collects garbage.
 type Metadata struct {
+	buckets  *inheritance
 	engine   kv.Engine
 	meta     *meta.Store
 	drives   *drives.Table
@@ -32,7 +33,8 @@ type Metadata struct {
 }
 
 func (h *Metadata) flush(ctx context.Context, _ api.Empty) (api.Empty, error) {
-	h.drives.ProbeSoon() // a bucket may have returned during its backoff
+	h.buckets.passOn(ctx, "") // wal reports a failure
+	h.drives.ProbeSoon()      // a bucket may have returned during its backoff
 	for _, v := range h.volumes.All() {
 		if err := v.Local.Syncfs(ctx); err != nil {
 			return api.Empty{}, err
@@ -60,6 +62,9 @@ func (h *Metadata) flush(ctx context.Context, _ api.Empty) (api.Empty, error) {
 func (h *Metadata) wal(ctx context.Context, _ api.Empty) (api.Wal, error) {
 	journal, err := h.meta.JournalBytes(ctx)
 	backlog := h.routes.AddBacklog(ctx, Backlog(ctx, h.upkeep))
+	if failed := h.buckets.failure.Load(); failed != nil {
+		backlog = route.SumBacklogs(backlog, api.Backlog{Paths: 1, PathError: behindText + (*failed).Error()})
+	}
 	h.upkeep.Uploads.BacklogPolled(backlog.Segments+backlog.Paths == 0)
 	return api.Wal{
 		LastSeq: uint64(h.engine.LastSeq()), DurableSeq: uint64(h.engine.DurableSeq()), BackupSeq: h.backups.Seq(),

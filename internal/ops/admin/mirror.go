@@ -77,6 +77,11 @@ func (h *pathAdmin) planMirror(ctx context.Context, req api.MirrorReq) (out api.
 	if len(below) > 0 {
 		out.Note = problem.Lines(out.Note, "Folders with copies of their own keep theirs, such as "+below[0].Path+".")
 	}
+	if err == nil && h.buckets.isDefault(req.Volume) {
+		var others string
+		others, err = h.buckets.withoutCopies(ctx, out.Copies)
+		out.Note = problem.Lines(out.Note, others)
+	}
 	return out, err
 }
 
@@ -84,7 +89,11 @@ func (h *pathAdmin) planMirror(ctx context.Context, req api.MirrorReq) (out api.
 func (h *pathAdmin) mirror(ctx context.Context, req api.MirrorReq) (api.Mirror, error) {
 	out, err := h.planMirror(ctx, req)
 	if err == nil && out.Copies != out.Before {
-		_, err = h.setPolicy(ctx, api.PolicySet{Volume: req.Volume, Path: "/", Policy: "copies=" + out.Copies})
+		var set api.Policy
+		set, err = h.setPolicy(ctx, api.PolicySet{Volume: req.Volume, Path: "/", Policy: "copies=" + out.Copies})
+		out.Note = problem.Lines(out.Note, set.Warning)
+	} else if err == nil {
+		out.Note = problem.Lines(out.Note, h.buckets.passOn(ctx, req.Volume))
 	}
 	return out, err
 }

@@ -27,6 +27,7 @@ type pathAdmin struct {
 	upkeep  *upkeep.Upkeep
 	volumes *volumes.Table
 	jobs    *Jobs
+	buckets *inheritance
 	grace   time.Duration // gc.grace
 	walks   chan struct{} // see maxWalks
 	// ownVolume returns a volume with a member's view of it.
@@ -90,7 +91,13 @@ func (h *pathAdmin) setPolicy(ctx context.Context, req api.PolicySet) (api.Polic
 	if err := h.meta.Sync(ctx); err != nil {
 		return api.Policy{}, err
 	}
-	return h.showPolicy(ctx, at)
+	var behind string
+	if p.attr.Ino == fsapi.RootIno {
+		behind = h.buckets.passOn(ctx, p.name)
+	}
+	out, err := h.showPolicy(ctx, at)
+	out.Warning = behind
+	return out, err
 }
 
 func (h *pathAdmin) showQuota(ctx context.Context, req api.PathReq) (api.Quota, error) {

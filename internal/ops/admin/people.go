@@ -10,7 +10,6 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
-	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -27,7 +26,6 @@ type peopleAdmin struct {
 	access  *access.Checker
 	grants  *grants.Registry
 	volumes *volumes.Table
-	routes  *route.Table
 
 	refuseDevice func(context.Context) error // as snapshotAdmin.refuseDevice
 
@@ -103,17 +101,10 @@ func administers(who *iam.Identity) bool { return (&access.Grant{User: who}).Adm
 
 // refuseAmbiguous refuses a directory at the root of the default volume that policies cannot tell from another volume.
 func (h *peopleAdmin) refuseAmbiguous(top string) error {
-	if slices.Contains(h.volumeNames()[1:], top) {
+	if slices.Contains(h.volumes.Names()[1:], top) {
 		return fsapi.Errorf(fsapi.Conflict, "a right to /%s would also hold in the volume %s: rename one of them first", top, top)
 	}
 	return nil
-}
-
-// volumeNames are those of all metadata groups, the default volume first.
-func (h *peopleAdmin) volumeNames() []string {
-	names := slices.Concat(h.volumes.Names(), h.routes.RoutedNames())
-	slices.Sort(names[1:])
-	return slices.Compact(names)
 }
 
 // makeHome makes a private folder. One that is there must be empty, unless keep is set.
@@ -247,7 +238,7 @@ func (h *peopleAdmin) checkOld(ctx context.Context, name, old string) error {
 const volumeTimeout = 2 * time.Second
 
 func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
-	out := api.Me{Admin: rest.IsAdmin(ctx), Volumes: h.volumeNames(), Shared: []api.FolderShare{}}
+	out := api.Me{Admin: rest.IsAdmin(ctx), Volumes: h.volumes.Names(), Shared: []api.FolderShare{}}
 	who := rest.UserOf(ctx)
 	if who == nil {
 		return out, nil

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
 )
 
 // Storage implements setup.Admin with the handlers of the commands.
@@ -39,6 +40,19 @@ func (s Storage) SetPolicy(ctx context.Context, req api.PolicySet) (api.Policy, 
 // SetVolume is 'strake volume set'.
 func (s Storage) SetVolume(ctx context.Context, req api.VolumeSet) (api.Volume, error) {
 	return s.a.Volumes.Set(ctx, req)
+}
+
+// WithoutCopies implements setup.Admin.
+func (s Storage) WithoutCopies(ctx context.Context, copies string) (string, error) {
+	return s.a.Buckets.withoutCopies(ctx, copies)
+}
+
+// SetSchedule implements setup.Admin.
+func (s Storage) SetSchedule(ctx context.Context, req api.ScheduleSet) (set api.Schedule, note string, err error) {
+	if set, err = s.a.Buckets.changeSchedule(ctx, req); err == nil {
+		note, err = s.a.Buckets.withoutSchedule(ctx)
+	}
+	return set, problem.Lines(set.Warning, note), err
 }
 
 // CopyMetadata brings the copies of the metadata on all drives up to date.

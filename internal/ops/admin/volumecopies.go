@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -94,9 +95,13 @@ func (h *Volumes) raiseCopies(ctx context.Context, name string) error {
 	if _, err := h.meta.Setting(ctx, explicitSetting(v.ID)); !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
+	if rec, err := h.buckets.load(ctx, v.ID); err != nil || rec[copiesKey] != nil { // the default volume decides
+		return err
+	}
 	if c := &h.config.Volume; name == c.Name && singleReplica(c.Policy) != "" { // the next leader may have another file
 		return h.noteExplicit(ctx, v.ID, c.Policy)
 	}
 	_, err = h.changeVolume(ctx, api.VolumeSet{Name: name, Policy: new("copies=" + tier + ":2")})
+	chans.Wake(h.buckets.wake)
 	return err
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -38,6 +39,7 @@ type Volumes struct {
 	routes   *route.Table
 	moves    *move.Mover
 	devices  *Devices
+	buckets  *inheritance
 	nodes    *leader.Nodes
 	failover bool
 
@@ -177,12 +179,23 @@ func (h *Volumes) setNormalization(ctx context.Context, volume, text string) err
 }
 
 // Set changes a volume's name, storage policy, quota or normalization. New copies start a relayout.
-func (h *Volumes) Set(ctx context.Context, req api.VolumeSet) (api.Volume, error) {
+func (h *Volumes) Set(ctx context.Context, req api.VolumeSet) (v api.Volume, err error) {
 	h.choosing.RLock()
 	defer h.choosing.RUnlock()
-	v, err := h.changeVolume(ctx, req)
+	err = h.buckets.change(ctx, req.Name, func(rec inherited) (err error) {
+		if req.Policy != nil {
+			text, err := h.buckets.ownPolicy(ctx, rec, *req.Policy)
+			if err != nil {
+				return err
+			}
+			req.Policy = &text
+		}
+		v, err = h.changeVolume(ctx, req)
+		return err
+	})
 	if err == nil && req.Policy != nil {
 		err = h.noteExplicit(ctx, v.ID, *req.Policy)
+		v.Warning = problem.Lines(v.Warning, h.buckets.passOn(ctx, v.Name))
 	}
 	v.ShadowedInS3 = err == nil && h.volumes.Hidden(ctx, v.Name)
 	return v, err

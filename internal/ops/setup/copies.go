@@ -150,7 +150,11 @@ func (g *Guide) setCopies(ctx context.Context, req api.ProposalChoice) (out api.
 	if err != nil {
 		return out, fsapi.InField(cmp.Or(fsapi.FieldOf(err), "id"), err) // a request for consent is recognized by its field
 	}
-	out.Proposal.Current, out.Note = true, set.Note
+	others, err := g.o.Admin.WithoutCopies(ctx, out.Proposal.ID)
+	if err != nil {
+		return out, err
+	}
+	out.Proposal.Current, out.Note = true, problem.Lines(set.Note, others)
 	// The drive is not removed. It goes on getting the metadata, so that 'strake fsck --rebuild' finds
 	// a current copy in the data directory, and in that copy the other drives.
 	if o.evacuate != "" {

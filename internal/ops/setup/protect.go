@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
@@ -38,12 +39,12 @@ func (g *Guide) startSchedule(ctx context.Context) (note string, err error) {
 	if s, err := g.schedule(ctx); err != nil || s != nil {
 		return "", err
 	}
-	s, err := g.o.Volumes.SetSchedule(ctx, api.ScheduleSet{Hourly: new(keepHourly), Daily: new(keepDaily), Weekly: new(keepWeekly), Protected: new(true), GivesWay: new(true)})
+	s, others, err := g.o.Admin.SetSchedule(ctx, api.ScheduleSet{Hourly: new(keepHourly), Daily: new(keepDaily), Weekly: new(keepWeekly), Protected: new(true), GivesWay: new(true)})
 	if err != nil {
 		return "", fsapi.Wrap(fsapi.KindOf(err), err, "schedule snapshots")
 	}
-	return fmt.Sprintf("Snapshots: volume %s keeps %d hourly, %d daily and %d weekly ones. %s When space runs short, all but the last %d daily ones give way.",
-		s.Volume, s.Hourly, s.Daily, s.Weekly, protectedText, volumes.KeptDays), nil
+	return problem.Lines(fmt.Sprintf("Snapshots: volume %s keeps %d hourly, %d daily and %d weekly ones. %s When space runs short, all but the last %d daily ones give way.",
+		s.Volume, s.Hourly, s.Daily, s.Weekly, protectedText, volumes.KeptDays), others), nil
 }
 
 func (g *Guide) protect(ctx context.Context, _ api.Empty) (out api.SetupDone, err error) {
@@ -52,8 +53,8 @@ func (g *Guide) protect(ctx context.Context, _ api.Empty) (out api.SetupDone, er
 	if out.Note, err = g.startSchedule(ctx); err != nil || out.Note != "" {
 		return out, err
 	}
-	s, err := g.o.Volumes.SetSchedule(ctx, api.ScheduleSet{Protected: new(true)})
-	return api.SetupDone{Note: fmt.Sprintf("Snapshots: volume %s keeps the schedule that it has. %s", s.Volume, protectedText)}, err
+	s, others, err := g.o.Admin.SetSchedule(ctx, api.ScheduleSet{Protected: new(true)})
+	return api.SetupDone{Note: problem.Lines(fmt.Sprintf("Snapshots: volume %s keeps the schedule that it has. %s", s.Volume, protectedText), others)}, err
 }
 
 // familyFolder is shared with everybody, and so also with people who are added later.

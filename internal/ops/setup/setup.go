@@ -30,6 +30,10 @@ type Admin interface {
 	EvacuateDrive(context.Context, api.Named) (api.Drive, error)
 	SetPolicy(context.Context, api.PolicySet) (api.Policy, error)
 	SetVolume(context.Context, api.VolumeSet) (api.Volume, error)
+	// SetSchedule changes the default volume's snapshot schedule. note names the volumes that have none then.
+	SetSchedule(context.Context, api.ScheduleSet) (set api.Schedule, note string, err error)
+	// WithoutCopies returns a sentence that names the volumes which these copies of the default volume leave out, or "".
+	WithoutCopies(ctx context.Context, copies string) (string, error)
 	// CopyMetadata brings the copies of the metadata on all drives up to date.
 	CopyMetadata(context.Context) error
 	// ShareNewFolder makes a folder in which everybody may write; fsapi.Exist if the path is taken.

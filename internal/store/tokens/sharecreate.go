@@ -190,7 +190,11 @@ func mayOffer(ctx context.Context, fs *access.View, r *shareRecord, dir bool) (e
 
 // add stores a new link durably.
 func (s *Shares) add(ctx context.Context, r *shareRecord) error {
-	if err := errors.Join(s.Prune(ctx), s.catchUp(ctx), s.groups.Load().catchUp(ctx, r.VolumeID)); err != nil { // so that no earlier change counts as a save
+	err := errors.Join(s.Prune(ctx), s.catchUp(ctx)) // so that no earlier change counts as a save
+	if err == nil && r.File != nil {
+		err = s.groups.Load().catchUp(ctx, r.VolumeID, true)
+	}
+	if err != nil {
 		return err
 	}
 	s.changing.Lock()

@@ -3,13 +3,15 @@ package tokens
 import (
 	"context"
 	"errors"
-	"strconv"
+	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
 const (
@@ -17,94 +19,121 @@ const (
 	groupInterval = 500 * time.Millisecond
 	// groupTimeout bounds the wait for a group's changes.
 	groupTimeout = 5 * time.Second
+	// cursorPrefix and the number of a group with linked files are the setting that holds the last of its transactions that
+	// was handled. The group takes changes while this one elects a leader, which continues from there.
+	cursorPrefix = "rest.link-cursor/"
+	// cursorInterval is how often that is stored while the transactions change no link.
+	cursorInterval = 5 * time.Second
 )
-
-// GroupFeeds are the logs of changes in the further metadata groups. Each numbers its own transactions.
-type GroupFeeds interface {
-	// GroupOf returns 0 for a volume of this group.
-	GroupOf(id fsapi.VolumeID) uint32
-	Last(ctx context.Context, group uint32) (uint64, error)
-	// Follow is Feed.Read without an end. It reports its progress by calls without changes.
-	Follow(ctx context.Context, group uint32, from uint64, fn func(seq uint64, changes []fsapi.Change) error) error
-}
 
 // groupSaves follows saves (sharefollow.go) in the further groups that have linked files. Safe for concurrent use.
 type groupSaves struct {
 	s       *Shares
-	feeds   GroupFeeds
-	reading keymutex.Mutex // by group, so that one that is down delays no other; taken before saves.mu
-	seen    sync.Map       // by group, the last transaction that was handled
+	feeds   httpdoor.Groups
+	reading keymutex.Mutex // by setting, so that a group that is down delays no other; taken before saves.mu
+	cursors sync.Map       // groupCursor by group
+}
+
+// groupCursor is the last transaction of a group that was handled, and the last one stored.
+type groupCursor struct {
+	seen, stored uint64
+	storedAt     time.Time
 }
 
 // FollowGroups makes links follow saves in further groups. The caller runs the returned loop.
-func (s *Shares) FollowGroups(feeds GroupFeeds) func(context.Context) error {
+func (s *Shares) FollowGroups(feeds httpdoor.Groups) func(context.Context) error {
 	g := &groupSaves{s: s, feeds: feeds}
 	s.groups.Store(g)
 	return func(ctx context.Context) error {
-		for ctx.Err() == nil {
-			var all sync.WaitGroup
-			for _, volume := range g.linkedGroups() {
-				all.Go(func() { _ = g.catchUp(ctx, volume) }) // the next round continues
-			}
-			all.Wait()
-			_ = clock.Sleep(ctx, clock.Aligned(clock.Real), groupInterval)
-		}
+		httpdoor.FollowGroups(ctx, feeds, s.changed, func(context.Context) ([]uint32, error) { return g.linkedGroups(), nil }, g.follow)
 		return nil
 	}
 }
 
-// linkedGroups returns the further groups that have linked files, each with one such volume.
-func (g *groupSaves) linkedGroups() map[uint32]fsapi.VolumeID {
-	groups, asked := map[uint32]fsapi.VolumeID{}, map[fsapi.VolumeID]bool{}
+// linkedGroups returns the further groups that have linked files.
+func (g *groupSaves) linkedGroups() []uint32 {
+	linked := map[fsapi.VolumeID]bool{}
 	for _, r := range g.s.all() {
-		if r.File != nil && !asked[r.VolumeID] && !g.s.expired(r) {
-			groups[g.feeds.GroupOf(g.s.o.Renumbered(r.VolumeID))], asked[r.VolumeID] = r.VolumeID, true
+		if r.File != nil && !g.s.expired(r) && !g.s.o.Follower {
+			linked[g.s.o.Renumbered(r.VolumeID)] = true
 		}
 	}
-	delete(groups, 0)
-	return groups
+	return g.feeds.Holding(func(id fsapi.VolumeID, _ string) bool { return linked[id] })
 }
 
 var errCaughtUp = errors.New("all changes are handled")
 
-// catchUp is Shares.catchUp for the further group of a volume, if it is in one. g may be nil.
-func (g *groupSaves) catchUp(ctx context.Context, volume fsapi.VolumeID) error {
+// follow handles the changes of a group until ctx ends.
+func (g *groupSaves) follow(ctx context.Context, group uint32) {
+	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, clock.Real, groupInterval) {
+		if seen, err := g.read(ctx, group, false); err == nil { // else the next round continues
+			_ = g.feeds.Feed(group, true).Follow(ctx, seen+1, func(uint64, []fsapi.Change) error { return errCaughtUp }) // sleeps until a transaction commits
+		}
+	}
+	setting := fmt.Sprint(cursorPrefix, group)
+	defer g.reading.Lock(setting)()
+	if !slices.Contains(g.linkedGroups(), group) { // a volume that moves there must not meet its own past
+		g.cursors.Delete(group)
+		_ = g.s.meta.DeleteSetting(context.WithoutCancel(ctx), setting)
+	}
+}
+
+// catchUp is Shares.catchUp for the further group of a volume, if it is in one. With durable, no later leader handles
+// these changes again. g may be nil.
+func (g *groupSaves) catchUp(ctx context.Context, volume fsapi.VolumeID, durable bool) (err error) {
 	if g == nil || g.s.o.Follower {
 		return nil
 	}
-	group := g.feeds.GroupOf(g.s.o.Renumbered(volume))
-	if group == 0 {
-		return nil
+	volume = g.s.o.Renumbered(volume)
+	for _, group := range g.feeds.Holding(func(id fsapi.VolumeID, _ string) bool { return id == volume }) {
+		_, err = g.read(ctx, group, durable)
 	}
+	return err
+}
+
+// read is catchUp for a group. It returns the last transaction that was handled.
+func (g *groupSaves) read(ctx context.Context, group uint32, durable bool) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, groupTimeout)
 	defer cancel()
-	unlock, err := g.reading.LockContext(ctx, strconv.Itoa(int(group)))
+	setting, feed := fmt.Sprint(cursorPrefix, group), g.feeds.Feed(group, false)
+	unlock, err := g.reading.LockContext(ctx, setting)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer unlock()
-	last, err := g.feeds.Last(ctx, group)
-	if err != nil {
-		return err
+	last, err := feed.Last(ctx)
+	cached, _ := g.cursors.Load(group)
+	c, known := cached.(groupCursor)
+	if err == nil && !known {
+		known, err = g.s.meta.SettingJSON(ctx, setting, "the position of links in a group's log", &c.seen)
 	}
-	if seen, ok := g.seen.Load(group); ok && seen.(uint64) < last && g.linkedGroups()[group] != 0 {
-		err := g.feeds.Follow(ctx, group, seen.(uint64)+1, func(seq uint64, changes []fsapi.Change) error {
+	if err != nil {
+		return 0, err
+	}
+	defer func() { g.cursors.Store(group, c) }()
+	links := g.s.list.Load()
+	if known && c.seen < last && slices.Contains(g.linkedGroups(), group) {
+		err = feed.Follow(ctx, c.seen+1, func(seq uint64, changes []fsapi.Change) error {
 			g.s.saves.mu.Lock()
 			defer g.s.saves.mu.Unlock()
 			if err := g.s.follow(ctx, changes); err != nil {
 				return err
 			}
-			if g.seen.Store(group, seq); seq >= last && len(changes) == 0 {
+			if c.seen = seq; seq >= last && len(changes) == 0 {
+				last = seq
 				return errCaughtUp
 			}
 			return nil
 		})
-		if errors.Is(err, errCaughtUp) {
-			return nil
-		} else if !errors.Is(err, fsapi.NotExist) {
-			return err
+		if !errors.Is(err, errCaughtUp) && !errors.Is(err, fsapi.NotExist) {
+			return 0, err
 		}
 	}
-	g.seen.Store(group, last)
-	return nil
+	if c.seen = last; last != c.stored && (durable || links != g.s.list.Load() || time.Since(c.storedAt) >= cursorInterval) {
+		if err := g.s.meta.PutSettingJSON(ctx, setting, last); err != nil {
+			return 0, err
+		}
+		c.stored, c.storedAt = last, time.Now()
+	}
+	return last, nil
 }

@@ -92,7 +92,7 @@ type Shares struct {
 func OpenShares(ctx context.Context, t *Table, feed Feed) (*Shares, error) {
 	s := &Shares{
 		o: &t.o, tokens: t, checking: make(chan struct{}, 1), receiving: map[string]*uploadUse{},
-		shareStore: shareStore{meta: t.o.Meta}, saves: saves{feed: feed, seen: feed.Last(), pending: map[dentry]*save{}},
+		shareStore: shareStore{meta: t.o.Meta, changed: make(chan struct{}, 1)}, saves: saves{feed: feed, seen: feed.Last(), pending: map[dentry]*save{}},
 	}
 	return s, s.Load(ctx)
 }
@@ -163,7 +163,7 @@ func (s *Shares) find(ctx context.Context, secret string) (share.Link, error) {
 func (s *Shares) locate(ctx context.Context, r *shareRecord) (*shareRecord, string, error) {
 	var tried fsapi.Ino
 	for r.File != nil { // a save may come between the feed and the lookup
-		_ = s.groups.Load().catchUp(ctx, r.VolumeID) // the lookup waits for a group that is down
+		_ = s.groups.Load().catchUp(ctx, r.VolumeID, false) // the lookup waits for a group that is down
 		err := s.catchUp(ctx)
 		if r = s.byID(r.ID); err != nil || r == nil || r.Ino == tried {
 			return nil, "", cmp.Or(err, errNoShare)
@@ -275,6 +275,9 @@ func (s *Shares) credential(r *shareRecord) (access.Credential, error) {
 
 // works reports whether the creator's grant and credential allow a link now.
 func (s *Shares) works(r *shareRecord, creator *access.Grant) bool {
+	if r.VolumeID != 0 && s.o.Volumes.NameOf(r.VolumeID) == "" { // also ends a transfer that is under way
+		return false
+	}
 	return !s.expired(r) && (creator.User == nil || r.Member || creator.Administers()) && s.o.Users.Issuers().Check(r.Issuer, iam.OriginName(r.Origin)) == nil
 }
 

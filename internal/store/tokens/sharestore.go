@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -19,7 +20,8 @@ const (
 
 // shareStore keeps the records of links. Safe for concurrent use.
 type shareStore struct {
-	meta Settings
+	meta    Settings
+	changed chan struct{} // gets a token after each change
 
 	changing sync.Mutex                     // held by change; readers do not wait for its writes
 	list     atomic.Pointer[[]*shareRecord] // the oldest first; neither it nor a record is changed in place
@@ -94,6 +96,7 @@ func (st *shareStore) replace(ctx context.Context, old, next *shareRecord) (err 
 	}
 	if err == nil {
 		st.list.Store(&list)
+		chans.Wake(st.changed)
 	}
 	return err
 }

@@ -71,6 +71,28 @@ type Volumes interface {
 	NameOf(id fsapi.VolumeID) string
 }
 
+// DeletedBucketPrefix begins the name of a deleted S3 bucket's volume, which stays for its trash and snapshots.
+const DeletedBucketPrefix = ".deleted-bucket-"
+
+// liveVolumes treats the volume of a deleted bucket as deleted, so that its links and tokens end with the bucket (D24).
+type liveVolumes struct{ Volumes }
+
+// NameOf implements Volumes.
+func (vs liveVolumes) NameOf(id fsapi.VolumeID) string {
+	if name := vs.Volumes.NameOf(id); !strings.HasPrefix(name, DeletedBucketPrefix) {
+		return name
+	}
+	return ""
+}
+
+// Number implements Volumes.
+func (vs liveVolumes) Number(name string) (fsapi.VolumeID, error) {
+	if strings.HasPrefix(name, DeletedBucketPrefix) {
+		return 0, fsapi.Errorf(fsapi.NotExist, "volume %s belongs to a deleted bucket, and has no links or tokens: rename it first, with 'strake volume set'", name)
+	}
+	return vs.Volumes.Number(name)
+}
+
 // Options are what tokens and share links use. All are required.
 type Options struct {
 	Meta    Settings
@@ -96,6 +118,7 @@ type Table struct {
 
 // Open reads the tokens from the metadata.
 func Open(ctx context.Context, o Options) (*Table, error) {
+	o.Volumes = liveVolumes{o.Volumes}
 	t := &Table{settingList: settingList[Record]{meta: o.Meta, setting: Setting, what: "the tokens"}, o: o}
 	t.fresh = func() error { return nil }
 	if err := t.Load(ctx); err != nil {

@@ -22,11 +22,7 @@ func (vs *Table) Hidden(ctx context.Context, name string) bool {
 
 // HiddenProblems reports the hidden volumes of all groups.
 func (vs *Table) HiddenProblems(ctx context.Context) (out []problem.Problem) {
-	var names []string
-	for _, v := range vs.All() {
-		names = append(names, v.Name())
-	}
-	for _, name := range append(names, vs.router.RoutedNames()...) {
+	for _, name := range vs.Names() {
 		if vs.Hidden(ctx, name) {
 			out = append(out, problem.New("volume_hidden", problem.Warning, name, "volume %s is hidden from S3 by the directory /%s of the default volume: rename one of them", name, name).
 				WithAdvice("Rename the directory with 'strake mv', or the volume with %s.", shell.Inline("strake volume set %s --rename NEW", name)))
@@ -35,17 +31,15 @@ func (vs *Table) HiddenProblems(ctx context.Context) (out []problem.Problem) {
 	return out
 }
 
-// Names implements nbd.Volumes: the default volume, then the other local ones by name.
+// Names implements nbd.Volumes: the default volume, then the others of all groups by name.
 func (vs *Table) Names() []string {
 	def := vs.o.Config.Volume.Name
-	vs.mu.RLock()
-	defer vs.mu.RUnlock()
-	names := []string{def}
-	for name := range vs.open {
-		if name != def {
+	names := vs.router.RoutedNames()
+	for _, v := range vs.All() {
+		if name := v.Name(); name != def && name != "" {
 			names = append(names, name)
 		}
 	}
-	slices.Sort(names[1:])
-	return names
+	slices.Sort(names)
+	return slices.Insert(slices.Compact(names), 0, def)
 }

@@ -3,6 +3,7 @@ package volumes
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -17,6 +18,18 @@ import (
 type sessionKeeper struct {
 	session.Backend
 	traced *trace.FS
+	volume *Volume
+}
+
+// KeepLocks is called by package session before a session loses locks.
+func (k *sessionKeeper) KeepLocks(lost func(fsapi.Ino, vfs.LockOwner) bool) { k.volume.KeepLocks(lost) }
+
+// KeepLocks starts a grace period for the NLM and WebDAV locks that the leader of group 0 holds in a volume of a further
+// group, so that they can be reclaimed through the next leader. lost selects among them.
+func (v *Volume) KeepLocks(lost func(fsapi.Ino, vfs.LockOwner) bool) {
+	v.Local.Locks().Keep(func(ino fsapi.Ino, o vfs.LockOwner) bool {
+		return (strings.HasSuffix(o.Door, ":nfs:nlm") || strings.HasSuffix(o.Door, ":webdav")) && lost(ino, o)
+	}, v.lockGrace)
 }
 
 // Reopen implements session.Backend.
@@ -80,7 +93,7 @@ func (vs *Table) ForSessionOf(id fsapi.VolumeID) (session.Volume, error) {
 
 // ForSession returns the volume for a remote mount, under a name.
 func (v *Volume) ForSession(name string) session.Volume {
-	return session.Volume{ID: v.ID, Name: name, FS: v.traced, Local: &sessionKeeper{v.Local, v.traced}, ResumeNFSClient: v.Local.NFSClients().Resume}
+	return session.Volume{ID: v.ID, Name: name, FS: v.traced, Local: &sessionKeeper{v.Local, v.traced, v}, ResumeNFSClient: v.Local.NFSClients().Resume}
 }
 
 // ImportRequests is local.ImportRequests.

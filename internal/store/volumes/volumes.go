@@ -40,6 +40,8 @@ type Volume struct {
 	Served *trace.FS // for all other doors
 	name   atomic.Pointer[string]
 	fence  sync.RWMutex // held shared while a request of a move runs
+
+	lockGrace time.Duration // nfs.grace
 }
 
 // Name returns the volume's current name; "" once it is closed.
@@ -324,7 +326,7 @@ func (vs *Table) Add(rec meta.Volume) error {
 
 // openVolume opens a volume's vfs.
 func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
-	v := &Volume{ID: rec.ID}
+	v := &Volume{ID: rec.ID, lockGrace: vs.o.Config.NFS.Grace}
 	sizes := vs.o.Config.MemorySizes()
 	o := local.Options{
 		StartInGrace: vs.expectClients && vs.o.Sessions() == nil, OnLockConflict: vs.lockWanted, OpenVolumes: vs.locals, Linger: local.DefaultLinger,

@@ -24,6 +24,7 @@ type LockTable struct {
 	inodes       map[fsapi.Ino]*inodeLocks
 	waiting      map[vfs.LockOwner][]*lockWaiter // of POSIX locks, for finding deadlocks
 	reservations map[*lockReservation]struct{}
+	kept         map[fsapi.Ino][]*vfs.Lock // see Keep
 	closed       bool
 	onConflict   func(vfs.LockOwner, fsapi.Ino) // Options.OnLockConflict; may be nil
 }
@@ -54,6 +55,7 @@ type lockWaiter struct {
 func (t *LockTable) init(onConflict func(vfs.LockOwner, fsapi.Ino)) {
 	t.onConflict = onConflict
 	t.reservations = map[*lockReservation]struct{}{}
+	t.kept = map[fsapi.Ino][]*vfs.Lock{}
 	t.inodes = map[fsapi.Ino]*inodeLocks{}
 	t.waiting = map[vfs.LockOwner][]*lockWaiter{}
 }
@@ -230,6 +232,11 @@ func (t *LockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool
 		}
 		h, reserved := il.findConflict(&l), t.blockedByGrace(il, &l)
 		if l.Type == vfs.LockNone || h == nil && !reserved {
+			if l.Reclaim { // under a new owner
+				t.dropKeptLocked(n.ino, func(k *vfs.Lock) bool {
+					return k.Flock == l.Flock && k.Type == l.Type && k.Start == l.Start && k.End == l.End
+				})
+			}
 			il.apply(l, handle)
 			il.recordClient(&l, handle.cred.Client)
 			il.wakeAll()

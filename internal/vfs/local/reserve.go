@@ -1,6 +1,9 @@
 package local
 
 import (
+	"slices"
+	"time"
+
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -21,8 +24,11 @@ func (t *LockTable) isReserved(ino fsapi.Ino) bool {
 	return false
 }
 
-// blockedByGrace reports whether l is a new lock on a reserved inode. REQUIRES t.mu.
+// blockedByGrace reports whether l is a new lock on a reserved inode, or in the way of a kept one. REQUIRES t.mu.
 func (t *LockTable) blockedByGrace(il *inodeLocks, l *vfs.Lock) bool {
+	if len(t.kept) > 0 && !l.Reclaim && l.Type != vfs.LockNone && slices.ContainsFunc(t.kept[il.ino], func(k *vfs.Lock) bool { return excludes(k, l) }) {
+		return true
+	}
 	return len(t.reservations) > 0 && !l.Reclaim && l.Type != vfs.LockNone && t.isReserved(il.ino) &&
 		(l.OfBothKinds() || !l.Flock && !il.alreadyHeld(l))
 }
@@ -76,5 +82,49 @@ func (t *LockTable) Reserve(inodes map[fsapi.Ino]bool) (release func()) {
 func (t *LockTable) HasReservations() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.reservations) > 0
+	return len(t.reservations)+len(t.kept) > 0
+}
+
+// Keep makes the matching locks that are held now exclude new locks even after their release, until each has been
+// reclaimed or the grace period has passed. It is for a door that restarts while the volume goes on.
+func (t *LockTable) Keep(match func(fsapi.Ino, vfs.LockOwner) bool, grace time.Duration) {
+	for ino, locks := range t.Held() {
+		for _, l := range locks {
+			if !match(ino, l.Owner) {
+				continue
+			}
+			t.mu.Lock()
+			if !slices.ContainsFunc(t.kept[ino], func(k *vfs.Lock) bool { return *k == l }) {
+				t.kept[ino] = append(t.kept[ino], &l)
+				time.AfterFunc(grace, func() {
+					t.mu.Lock()
+					defer t.mu.Unlock()
+					t.dropKeptLocked(ino, func(k *vfs.Lock) bool { return k == &l })
+				})
+			}
+			t.mu.Unlock()
+		}
+	}
+}
+
+// dropKeptLocked forgets the first matching lock that Keep has kept. REQUIRES t.mu.
+func (t *LockTable) dropKeptLocked(ino fsapi.Ino, match func(*vfs.Lock) bool) {
+	i := slices.IndexFunc(t.kept[ino], match)
+	if i < 0 {
+		return
+	}
+	if t.kept[ino] = slices.Delete(t.kept[ino], i, i+1); len(t.kept[ino]) == 0 {
+		delete(t.kept, ino)
+	}
+	if il := t.inodes[ino]; il != nil {
+		il.wakeAll()
+	}
+}
+
+// excludes is inodeLocks.findConflict for a single held lock.
+func excludes(held, l *vfs.Lock) bool {
+	if held.OfBothKinds() && !l.Flock {
+		held = new(held.AsRange())
+	}
+	return (held.Flock == l.Flock || l.OfBothKinds()) && locksConflict(held, l)
 }

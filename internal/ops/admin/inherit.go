@@ -1,0 +1,418 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/keymutex"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/door/s3"
+	"github.com/strakefs/strake/internal/store/volumes"
+)
+
+const (
+	// inheritedPrefix, followed by the number that a bucket's volume was created with, names the setting with its
+	// inherited record. It is in group 0, whichever group has the volume.
+	inheritedPrefix = "volume.inherits."
+	maxInherited    = 8 // values that a record remembers for a key
+
+	copiesKey, scheduleKey = "copies", "schedule"
+)
+
+// inherited has an entry for each key that a volume takes from the default volume: the last values that it was sent.
+// The volume has one of them, whichever request was lost and whichever backup its group was restored from. Any other
+// value is its own, as one that was set through a leader of an earlier release.
+type inherited map[string][]string
+
+// rules are a volume's storage policy and snapshot schedule as text, by key. A missing key has the value "".
+type rules map[string]string
+
+func rulesOf(policyText string, s api.Schedule) rules {
+	r := rules{}
+	for pair := range strings.FieldsSeq(policyText) {
+		key, value, _ := strings.Cut(pair, "=")
+		r[key] = value
+	}
+	if s.Hourly+s.Daily+s.Weekly+s.Monthly > 0 {
+		r[scheduleKey] = fmt.Sprint(s.Hourly, s.Daily, s.Weekly, s.Monthly, s.Protected, s.GivesWay)
+	}
+	return r
+}
+
+// covers reports whether the copies of r are at least as safe as those of other.
+func (r rules) covers(other rules) bool {
+	have, err := policy.Parse("copies=" + r[copiesKey])
+	want, werr := policy.Parse("copies=" + other[copiesKey])
+	return err == nil && werr == nil && fsapi.Covers(have.Copies, want.Copies)
+}
+
+// inheritance gives the volumes of S3 buckets the storage policy at the root of the default volume and its snapshot
+// schedule, as a directory there would have them. It writes a volume's record, so a policy on the bucket's root wins.
+// Safe for concurrent use.
+type inheritance struct {
+	admin     *Volumes
+	snapshots *snapshotAdmin
+	groups    *group.Groups
+	self      *client.Client // this server, which passes requests on to the group of their volume
+
+	locks   keymutex.Mutex        // by setting, while a volume and its record change; before that "", during a pass
+	done    atomic.Pointer[rules] // those that the last pass gave to all; nil: a pass is due
+	failure atomic.Pointer[error] // of the last pass; nil: none
+	wake    chan struct{}         // of Buckets.Run
+}
+
+func (h *inheritance) setting(id uint32) string {
+	return fmt.Sprint(inheritedPrefix, h.admin.volumes.Numbers.Original(fsapi.VolumeID(id)))
+}
+
+// load returns nil for a volume without a record.
+func (h *inheritance) load(ctx context.Context, id uint32) (rec inherited, err error) {
+	_, err = h.admin.meta.SettingJSON(ctx, h.setting(id), "the inherited policy of a bucket", &rec)
+	return rec, err
+}
+
+// defaults returns the rules at the root of the default volume, and the schedule among them.
+func (h *inheritance) defaults(ctx context.Context) (rules, api.Schedule, error) {
+	v, err := h.admin.volumes.Get("")
+	if err != nil {
+		return nil, api.Schedule{}, err
+	}
+	_, holds, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
+	stored, serr := h.admin.volumes.Schedule(ctx, v.ID)
+	s := volumes.ScheduleOf(v, stored)
+	return rulesOf(holds.String(), s), s, cmp.Or(err, serr)
+}
+
+// sync brings all buckets up to date. It asks no group if the default volume is unchanged since its last success.
+func (h *inheritance) sync(ctx context.Context) error {
+	unlock, err := h.locks.LockContext(ctx, "")
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if groups, err := h.groups.AllRecords(ctx); err != nil || len(groups) == 0 && h.admin.routes.Empty() && !h.hasRecords(ctx) {
+		return err
+	}
+	want, _, err := h.defaults(ctx)
+	if done := h.done.Load(); err != nil || done != nil && maps.Equal(*done, want) {
+		return err
+	}
+	h.done.Store(&want) // first: the pass withdraws it for a volume that moves
+	if err := h.pass(rest.AsServer(ctx), want); err != nil {
+		h.done.Store(nil)
+		h.failure.Store(&err)
+		return err
+	}
+	h.failure.Store(nil)
+	return nil
+}
+
+func (h *inheritance) hasRecords(ctx context.Context) (found bool) {
+	err := h.admin.meta.Settings(ctx, inheritedPrefix, func(string, []byte) bool { found = true; return false })
+	return found || err != nil
+}
+
+// pass updates each bucket that it can. Its error names the others.
+func (h *inheritance) pass(ctx context.Context, want rules) error {
+	list, err := h.admin.List(ctx, api.VolumesReq{Buckets: true})
+	if err != nil {
+		return err
+	}
+	schedules, silent := h.schedules(ctx)
+	var behind []string
+	for i := range list.Volumes {
+		v := &list.Volumes[i]
+		if v.Deleting || v.Name == h.admin.config.Volume.Name || strings.HasPrefix(v.Name, route.NewBucketPrefix) {
+			continue
+		}
+		rec, failed := h.load(ctx, v.ID)
+		switch {
+		case failed != nil:
+		case v.Error != "" || silent[v.Group] != nil:
+			if h.done.Store(nil); rec.lacks(want) || len(rec) > 0 && h.failure.Load() != nil {
+				failed = cmp.Or(silent[v.Group], errors.New(v.Error))
+			}
+		case rec != nil || s3.IsOwnVolume(v.BucketSettings):
+			failed = h.update(ctx, v, rulesOf(v.Policy, schedules[route.RemoteName{Group: v.Group, Name: cmp.Or(v.NameInGroup, v.Name)}]))
+			if v.Moving != nil || h.admin.moves.Refuse(v.Name) != nil { // the target may have copied the earlier rules
+				h.done.Store(nil)
+			}
+		}
+		if failed != nil {
+			behind, err = append(behind, v.Name), cmp.Or(err, failed)
+		}
+	}
+	if err != nil {
+		return fsapi.Wrap(fsapi.KindOf(err), err, someNames(behind))
+	}
+	return h.prune(ctx)
+}
+
+// lacks reports whether an inherited key has not been sent its value in want yet.
+func (rec inherited) lacks(want rules) bool {
+	for key, sent := range rec {
+		if slices.Index(sent, want[key]) != len(sent)-1 {
+			return true
+		}
+	}
+	return false
+}
+
+// schedules returns the schedules of all volumes, and the errors of the groups that did not tell theirs.
+func (h *inheritance) schedules(ctx context.Context) (map[route.RemoteName]api.Schedule, map[uint32]error) {
+	all, silent := map[route.RemoteName]api.Schedule{}, map[uint32]error{}
+	for _, v := range h.admin.volumes.All() {
+		s, err := h.admin.volumes.Schedule(ctx, v.ID)
+		all[route.RemoteName{Name: v.Name()}], silent[0] = volumes.ScheduleOf(v, s), cmp.Or(silent[0], err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	for _, a := range route.CallEach[api.Schedules](ctx, h.admin.routes, http.MethodGet, schedulesPath, nil) {
+		for _, s := range a.Value.Schedules {
+			all[route.RemoteName{Group: a.Group, Name: s.Volume}] = s
+		}
+		silent[a.Group] = a.Err
+	}
+	return all, silent
+}
+
+// prune deletes the records of deleted volumes.
+func (h *inheritance) prune(ctx context.Context) error {
+	gone := map[string][]byte{}
+	err := h.admin.meta.Settings(ctx, inheritedPrefix, func(name string, _ []byte) bool {
+		if id, _ := strconv.ParseUint(name[len(inheritedPrefix):], 10, 32); h.admin.volumes.NameOf(fsapi.VolumeID(id)) == "" {
+			gone[name] = nil
+		}
+		return true
+	})
+	if err != nil || len(gone) == 0 {
+		return err
+	}
+	return h.admin.meta.ChangeSettings(ctx, gone)
+}
+
+// update sends a bucket's volume, which has the rules has, the values of the keys that it inherits.
+func (h *inheritance) update(ctx context.Context, v *api.Volume, has rules) error {
+	defer h.locks.Lock(h.setting(v.ID))()
+	want, s, err := h.defaults(ctx)
+	rec, lerr := h.load(ctx, v.ID)
+	if err != nil || lerr != nil {
+		return cmp.Or(err, lerr)
+	}
+	was := maps.Clone(rec)
+	if rec == nil {
+		rec = h.firstRecord(ctx, v, has, want)
+	}
+	var pairs []string
+	var reschedule bool
+	for key, sent := range rec {
+		if !slices.Contains(sent, has[key]) && has[key] != want[key] {
+			continue
+		}
+		sent = append(slices.DeleteFunc(slices.Clone(sent), func(old string) bool { return old == has[key] || old == want[key] }), has[key], want[key])
+		rec[key] = slices.Compact(sent[max(0, len(sent)-maxInherited):])
+		if key == scheduleKey {
+			reschedule = has[key] != want[key]
+		} else if has[key] != want[key] {
+			pairs = append(pairs, key+"="+cmp.Or(want[key], policy.Inherit))
+		}
+	}
+	if was == nil || !maps.EqualFunc(was, rec, slices.Equal) { // first: a value that the record lacks would count as the volume's own
+		if err := h.admin.meta.PutSettingJSON(ctx, h.setting(v.ID), rec); err != nil {
+			return err
+		}
+	}
+	name := h.admin.volumes.NameOf(fsapi.VolumeID(v.ID)) // another bucket may have v.Name by now
+	if name != "" && len(pairs) > 0 {
+		_, err = h.admin.changeVolume(ctx, api.VolumeSet{Name: name, Policy: new(strings.Join(pairs, " "))})
+	}
+	if name != "" && reschedule {
+		err = errors.Join(err, h.setSchedule(ctx, name, s))
+	}
+	return err
+}
+
+// firstRecord decides which keys a volume inherits. A new one inherits all. Earlier releases did not record whether a
+// value that differs is the volume's own or merely old, so it is replaced only to add copies or a first schedule.
+func (h *inheritance) firstRecord(ctx context.Context, v *api.Volume, has, want rules) inherited {
+	_, unmarked := h.admin.meta.Setting(ctx, explicitSetting(v.ID))
+	rec := inherited{}
+	for _, key := range append(policy.Keys(), scheduleKey) {
+		gains := key == scheduleKey && has[key] == "" || key == copiesKey && unmarked != nil && want.covers(has)
+		if gains || has[key] == want[key] || strings.HasPrefix(v.Name, route.NewBucketPrefix) {
+			rec[key] = []string{has[key]}
+		}
+	}
+	return rec
+}
+
+func (h *inheritance) setSchedule(ctx context.Context, volume string, s api.Schedule) (err error) {
+	req := api.ScheduleSet{Volume: volume, Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly, Protected: &s.Protected, GivesWay: &s.GivesWay}
+	if r, routed := h.admin.routes.RouteByName(volume); routed {
+		ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
+		defer cancel()
+		req.Volume = r.RemoteName
+		_, err = client.Call[api.Schedule](ctx, h.admin.routes.Client(r.Group), http.MethodPost, schedulesPath, req)
+	} else {
+		_, err = h.admin.volumes.SetSchedule(ctx, req)
+	}
+	return err
+}
+
+// change runs a user's change of a volume, and stores what do makes of its record. rec is nil unless it is a bucket.
+func (h *inheritance) change(ctx context.Context, volume string, do func(rec inherited) error) error {
+	id, err := h.admin.volumes.Number(volume)
+	if err != nil {
+		return do(nil) // which reports it
+	}
+	defer h.locks.Lock(h.setting(uint32(id)))()
+	rec, err := h.load(ctx, uint32(id))
+	if err == nil {
+		err = do(rec)
+	}
+	if err != nil || rec == nil {
+		return err
+	}
+	return h.admin.meta.PutSettingJSON(context.WithoutCancel(ctx), h.setting(uint32(id)), rec)
+}
+
+// ownSchedule runs set, after which a bucket keeps its schedule even if that equals the default volume's.
+func (h *inheritance) ownSchedule(ctx context.Context, volume string, set func() error) error {
+	return h.change(ctx, volume, func(rec inherited) error {
+		delete(rec, scheduleKey)
+		return set()
+	})
+}
+
+// changeSchedule is 'strake snapshot schedule set' for a volume of this group.
+func (h *inheritance) changeSchedule(ctx context.Context, req api.ScheduleSet) (s api.Schedule, err error) {
+	err = h.ownSchedule(ctx, req.Volume, func() error {
+		s, err = h.snapshots.setSchedule(ctx, req, h.alsoBuckets(ctx, req.Volume))
+		return err
+	})
+	if err == nil {
+		s.Warning = h.passOn(ctx, req.Volume)
+	}
+	return s, err
+}
+
+// ownPolicy notes a change of a bucket's policy in rec, and returns the change with the default volume's value for each
+// key that is to be inherited again.
+func (h *inheritance) ownPolicy(ctx context.Context, rec inherited, text string) (string, error) {
+	change, err := policy.ParseChange(text)
+	if err != nil || rec == nil || strings.TrimSpace(text) == "" {
+		return text, err
+	}
+	want, _, err := h.defaults(ctx)
+	set, left := rulesOf(change.Apply(policy.Policy{}).String(), api.Schedule{}), rulesOf(change.Apply(policy.Default()).String(), api.Schedule{})
+	var pairs []string
+	for _, key := range policy.Keys() {
+		if set[key] != "" {
+			delete(rec, key)
+			pairs = append(pairs, key+"="+set[key])
+		} else if left[key] == "" {
+			rec[key] = []string{want[key]}
+			pairs = append(pairs, key+"="+cmp.Or(want[key], policy.Inherit))
+		}
+	}
+	return strings.Join(pairs, " "), err
+}
+
+const behindText = "these S3 buckets do not have the default volume's storage policy and snapshot schedule yet: "
+
+// passOn is called after a command has changed a volume. If that is the default one, it updates the buckets, and
+// returns a sentence about those that are left to Buckets.Run.
+func (h *inheritance) passOn(ctx context.Context, volume string) (note string) {
+	if !h.isDefault(volume) {
+		return ""
+	}
+	defer chans.Wake(h.wake)
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	if err := h.sync(ctx); err != nil && !rest.VolumeLimited(ctx) {
+		return "Strake keeps trying, but " + behindText + problem.OneLine(err)
+	}
+	return ""
+}
+
+func (h *inheritance) isDefault(volume string) bool {
+	return h.admin.config.Group == 0 && (volume == "" || volume == h.admin.config.Volume.Name)
+}
+
+// alsoBuckets returns the words that extend a warning about a volume to the buckets that follow it; mostly none.
+func (h *inheritance) alsoBuckets(ctx context.Context, volume string) string {
+	if h.isDefault(volume) && h.hasRecords(ctx) {
+		return " and in the S3 buckets that follow the default volume"
+	}
+	return ""
+}
+
+// leftOut names the volumes that the caller may see, and that a change of a key of the default volume does not reach.
+// It omits those of which served says that they do not need it.
+func (h *inheritance) leftOut(ctx context.Context, key string, served func(v *api.Volume, inherits bool) bool) (string, error) {
+	list, err := h.admin.List(ctx, api.VolumesReq{})
+	var names []string
+	for i := range list.Volumes {
+		v := &list.Volumes[i]
+		rec, failed := h.load(ctx, v.ID)
+		inherits := rec[key] != nil && (key == scheduleKey || v.Error != "" || slices.Contains(rec[key], rulesOf(v.Policy, api.Schedule{})[key]))
+		if err = cmp.Or(err, failed); !v.Deleting && !h.isDefault(v.Name) && !strings.HasPrefix(v.Name, deletedPrefix) && !served(v, inherits) {
+			names = append(names, v.Name)
+		}
+	}
+	return someNames(names), err
+}
+
+// withoutCopies returns a sentence that names the volumes that lack some of the copies when the default volume has
+// them; "" if none does.
+func (h *inheritance) withoutCopies(ctx context.Context, copies string) (string, error) {
+	names, err := h.leftOut(ctx, copiesKey, func(v *api.Volume, inherits bool) bool {
+		if v.Error != "" {
+			return inherits
+		}
+		root, err := client.Call[api.Policy](ctx, h.self, http.MethodGet, "/v1/admin/policy", api.PathReq{Volume: v.Name, Path: "/"})
+		return err == nil && (inherits && !strings.Contains(root.Explicit, "copies=") || rulesOf(root.Effective, api.Schedule{}).covers(rules{copiesKey: copies}))
+	})
+	if names == "" {
+		return "", err
+	}
+	return fmt.Sprintf("These volumes are left out, and keep their own copies: %s. 'strake policy set / copies=%s --volume NAME' includes one.", names, copies), err
+}
+
+// withoutSchedule is withoutCopies for a snapshot schedule.
+func (h *inheritance) withoutSchedule(ctx context.Context) (string, error) {
+	all, serr := h.snapshots.listSchedules(ctx, api.Empty{})
+	names, err := h.leftOut(ctx, scheduleKey, func(v *api.Volume, inherits bool) bool {
+		return inherits || slices.ContainsFunc(all.Schedules, func(s api.Schedule) bool { return s.Volume == v.Name })
+	})
+	if names == "" || serr != nil {
+		return "", cmp.Or(err, serr)
+	}
+	return "These volumes are left out, and have no scheduled snapshots: " + names + ". 'strake snapshot schedule set --daily 14 --volume NAME' includes one.", err
+}
+
+// someNames lists the first names, and counts the others.
+func someNames(names []string) string {
+	const shown = 20
+	if len(names) > shown {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+	}
+	return strings.Join(names, ", ")
+}
