@@ -245,7 +245,7 @@ func (c *clusterLearnersCmd) Run(g *globals) error {
 type clusterRecoverCmd struct {
 	inGroup
 	configFlags
-	Alone bool `help:"Continue with this node alone. Changes that only the lost nodes had are lost, and those nodes must never run again."`
+	Alone bool `help:"Continue with this node alone, in each metadata group that has lost its majority. Changes that only the lost nodes had are lost, and those nodes must never run again."`
 }
 
 type clusterMoveCmd struct {

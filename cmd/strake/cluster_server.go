@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/agent"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -37,37 +40,88 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	v, err := agent.Recover(g.ctx, cfg, c.Alone)
+	left := agent.FindSurvivors(g.ctx, cfg)
+	v, err := left.Recover(cfg, c.Alone)
 	if err != nil {
 		return err
 	}
-	var groups string
 	others, failed := g.otherGroups(&cfg)
+	if g.group == nil {
+		others = left.Groups(others)
+	}
 	for _, number := range others {
 		var part agent.Remains
 		in, err := groupConfig(cfg, number)
 		if err == nil {
-			part, err = agent.Recover(g.ctx, in, c.Alone)
+			part, err = left.Recover(in, c.Alone)
 		}
-		switch {
-		case err != nil:
-			failed = errors.Join(failed, fmt.Errorf("group %d was left as it is: repeat the command with --group %[1]d, here or on another voter: %w", number, err))
-			continue
-		case c.Alone:
-			groups = problem.Lines(groups, fmt.Sprintf("group %d continues alone, too, from %s", number, logPosition(&part)))
-		default:
-			groups = problem.Lines(groups, fmt.Sprintf("group %d has %s", number, logPosition(&part)))
+		if err != nil {
+			part.Group, part.Refused = number, problem.OneLine(err)
 		}
 		v.Groups = append(v.Groups, part)
 	}
-	if v.Alone {
-		return errors.Join(failed, g.out.done(v, "node %s continues alone: start its server. Never start the lost nodes again with their old data directories%s", v.Node, noteText(groups)))
+	if v.Refused != "" && len(others) == 0 && v.Index == 0 && len(v.Present)+len(v.Missing) == 0 {
+		return fsapi.Errorf(fsapi.Invalid, "%s: there is nothing to recover", v.Refused)
 	}
-	if groups != "" {
-		groups += "\nIf another node has more of a group, recover each group where it has the most, with --alone --group N: --alone by itself takes all groups from this node, and asks no other"
+	return errors.Join(failed, c.report(g, left, &v))
+}
+
+// report says for each group what was done, or is to be done. With --alone it fails if a group is left without a majority,
+// or if none needed it.
+func (c *clusterRecoverCmd) report(g *globals, left *agent.Survivors, v *agent.Remains) (failed error) {
+	text, needed := "", false
+	for i, r := range append([]agent.Remains{*v}, v.Groups...) {
+		switch {
+		case r.Alone && i == 0:
+			text = fmt.Sprintf("node %s continues alone: start its server. Never start the lost nodes again with their old data directories", r.Node)
+		case r.Alone:
+			text = problem.Lines(text, fmt.Sprintf("group %d continues alone, from %s", r.Group, logPosition(&r)))
+		case c.Alone || r.Index == 0:
+		case i == 0:
+			text = fmt.Sprintf("node %s has %s.", r.Node, logPosition(&r))
+		default:
+			text = problem.Lines(text, fmt.Sprintf("group %d has %s", r.Group, logPosition(&r)))
+		}
+		lost := fmt.Sprintf("group %d has no majority (no answer from %s)", r.Group, strings.Join(r.Missing, ", "))
+		switch {
+		case r.Healthy:
+			text = problem.Lines(text, healthyText(r.Group, r.Quorum))
+		case r.Refused != "" && c.Alone:
+			failed = errors.Join(failed, fsapi.Errorf(fsapi.Invalid, "%s, but %s: %s", lost, r.Refused, recoverAdvice(left, r.Group)))
+		case r.Refused != "":
+			text = problem.Lines(text, fmt.Sprintf("%s, but %s: %s", lost, r.Refused, recoverAdvice(left, r.Group)))
+		default:
+			if needed = true; !c.Alone && len(r.Missing) > 0 {
+				text = problem.Lines(text, lost)
+			}
+		}
 	}
-	return errors.Join(failed, g.out.done(v, "node %s has %s.\nRun this on each remaining node, and choose the one with the highest term, and of these the highest index. There, add --alone%s",
-		v.Node, logPosition(&v), noteText(groups)))
+	switch {
+	case c.Alone && !needed:
+		return errors.Join(failed, fsapi.Errorf(fsapi.Invalid, "%s", problem.Lines("nothing was changed: start this node's server again", text)))
+	case !c.Alone && needed:
+		text += "\nRun this on each remaining node, and choose the one with the highest term, and of these the highest index. There, add --alone"
+		if len(v.Groups) > 0 {
+			text += "\nKeep all other nodes running for that: a stopped one counts as lost. --group N recovers one group only"
+		}
+	}
+	return errors.Join(failed, g.out.done(v, "%s", inert.Lines(text)))
+}
+
+func healthyText(number uint32, q agent.Quorum) string {
+	return fmt.Sprintf("group %d has its majority (%s), and is left alone", number, strings.Join(q.Present, ", "))
+}
+
+// recoverAdvice says where to recover a group that has lost its majority.
+func recoverAdvice(left *agent.Survivors, number uint32) string {
+	if node := left.Best(number, 0); node != "" {
+		return fmt.Sprintf("stop the server of node %s, and run 'strake cluster recover --alone --group %d' there", node, number)
+	}
+	const other = "start its voters, or run this command on one that has drives. If none is left, "
+	if number == 0 {
+		return other + "see 'strake recover'"
+	}
+	return other + fmt.Sprintf("run 'strake fsck --rebuild --group %d' on a stopped full node", number)
 }
 
 // logPosition says how much of a group's log a voter has.

@@ -56,7 +56,7 @@ func (c *fsckCmd) here(*globals, *verdict) error {
 	return orServer("fsck")
 }
 
-func metaBackupHere(context.Context, config.Config, api.MetaBackup, func(api.MetaBackupEvent) error) error {
+func metaBackupHere(*globals, config.Config, api.MetaBackup, func(api.MetaBackupEvent) error) error {
 	return orServer("meta backup")
 }
 

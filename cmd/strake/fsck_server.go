@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/strakefs/strake/internal/core/config"
@@ -15,16 +16,16 @@ import (
 func (c *fsckCmd) here(g *globals, v *verdict) error {
 	say := func(text string) { g.noteAll([]string{text}) }
 	if c.Rebuild {
-		return g.restoreGroups(c.configFlags, origins{drives: c.Drive}, func(open recovery.Opener, cfg config.Config, from origins) error {
-			req := recovery.RebuildRequest{From: from.drives, Deep: c.Deep, AcceptLoss: c.AcceptLoss, Ask: password(), Say: say}
-			return v.end(recovery.Rebuild(g.ctx, open, cfg, req, v.event))
+		r := restorer{g: g}
+		return r.run(c.configFlags, origins{drives: c.Drive}, func(cfg config.Config, from origins) error {
+			req := recovery.RebuildRequest{From: from.drives, Deep: c.Deep, AcceptLoss: c.AcceptLoss, Ask: password(), Say: say, Vet: r.vet()}
+			return v.end(recovery.Rebuild(g.ctx, daemon.OpenOffline, cfg, req, v.event))
 		})
 	}
 	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
-	defer g.noteOtherGroups(&cfg)
 	if c.AcceptLoss {
 		err = recovery.AcceptLoss(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event, say)
 	} else {
@@ -33,5 +34,11 @@ func (c *fsckCmd) here(g *globals, v *verdict) error {
 	if errors.Is(err, fsapi.Busy) {
 		err = fsapi.Errorf(fsapi.Busy, "%s is in use by a server: 'strake fsck --online' checks it without stopping the server", cfg.Data.Dir)
 	}
-	return v.end(err)
+	if err = v.end(err); err != nil && !errors.Is(err, errProblems) {
+		return err
+	}
+	return cmp.Or(g.eachOtherGroup(&cfg, nil, func(cfg config.Config) error {
+		noteGroup(cfg.Group)
+		return v.end(recovery.Fsck(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event))
+	}), err)
 }

@@ -66,8 +66,7 @@ func (c *metaBackupCmd) Run(g *globals) error {
 	if server := c.running(g, cfg.Data.Dir); server != nil {
 		err = client.Follow(g.ctx, server, "POST", "/v1/admin/meta/backup", req, event)
 	} else {
-		err = metaBackupHere(g.ctx, cfg, req, event)
-		defer g.noteOtherGroups(&cfg)
+		err = metaBackupHere(g, cfg, req, event)
 	}
 	bar.clear()
 	switch {

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,8 +24,24 @@ import (
 
 // metaBackupHere and metaDumpHere work on a data directory that no server has open.
 
-func metaBackupHere(ctx context.Context, cfg config.Config, req api.MetaBackup, emit func(api.MetaBackupEvent) error) error {
-	return recovery.MetaBackup(ctx, daemon.OpenOffline, cfg, req, emit)
+func metaBackupHere(g *globals, cfg config.Config, req api.MetaBackup, emit func(api.MetaBackupEvent) error) error {
+	var first *api.MetaBackedUp
+	relay := func(e api.MetaBackupEvent) error {
+		first = cmp.Or(first, e.Backup)
+		e.Backup = first
+		return emit(e)
+	}
+	if err := recovery.MetaBackup(g.ctx, daemon.OpenOffline, cfg, req, relay); err != nil {
+		return err
+	}
+	return g.eachOtherGroup(&cfg, nil, func(cfg config.Config) error {
+		to, err := groupPlace(req.To, cfg.Group)
+		if err != nil {
+			return err
+		}
+		first.Groups = append(first.Groups, cfg.Group)
+		return recovery.MetaBackup(g.ctx, daemon.OpenOffline, cfg, api.MetaBackup{To: to}, relay)
+	})
 }
 
 func metaDumpHere(ctx context.Context, cfg config.Config, req api.MetaDump, w io.Writer) error {
@@ -37,6 +54,9 @@ func password() func() ([]byte, error) { return datadir.AskPassword(os.Stdin, os
 func (c *metaLoadCmd) Run(g *globals) error {
 	cfg, err := c.loadGroup(g)
 	if err != nil {
+		return err
+	}
+	if err := (&restorer{left: *agent.FindSurvivors(g.ctx, cfg)}).refuseHealthy(cfg.Group); err != nil {
 		return err
 	}
 	in := &moved{bar: newProgress(g), what: "read the dump", r: os.Stdin}
@@ -96,35 +116,42 @@ func (c *metaHistoryCmd) Run(g *globals) error {
 	if err := errors.Join(ferr, derr); err != nil {
 		return err
 	}
-	defer g.noteOtherGroups(&cfg, slices.Concat(from, drives)...)
 	spans, err := recovery.MetaHistory(g.ctx, cfg, recovery.RestoreRequest{From: from, Drives: drives, Ask: password()})
 	if err != nil {
 		return err
 	}
-	return g.out.value(spans, func(w io.Writer) {
+	failed := g.eachOtherGroup(&cfg, slices.Concat(from, drives), func(cfg config.Config) error {
+		from, ferr := agent.GroupPlaces(from, cfg.Group)
+		drives, derr := agent.GroupPlaces(drives, cfg.Group)
+		more, err := recovery.MetaHistory(g.ctx, cfg, recovery.RestoreRequest{From: from, Drives: drives, Ask: password()})
+		spans = append(spans, more...)
+		return cmp.Or(ferr, derr, err)
+	})
+	return errors.Join(failed, g.out.value(spans, func(w io.Writer) {
 		var t [][]any
 		for _, s := range spans {
 			t = append(t, []any{s.Drive, s.From.Format(time.RFC3339Nano), s.To.Format(time.RFC3339Nano), size(s.Bytes)})
 		}
 		rows(w, []any{"PLACE", "FROM", "TO", "SIZE"}, t)
-	})
+	}))
 }
 
 func (c *metaRestoreCmd) Run(g *globals) error {
 	if c.At.IsZero() && len(c.From) == 0 && len(c.Drive) == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "give a time with --at, or a backup or drive with --from or --drive")
 	}
-	return g.restoreGroups(c.configFlags, origins{c.From, c.Drive}, func(open recovery.Opener, cfg config.Config, from origins) error {
-		return c.restore(g, open, cfg, from)
+	r := restorer{g: g, dryRun: c.DryRun}
+	return r.run(c.configFlags, origins{c.From, c.Drive}, func(cfg config.Config, from origins) error {
+		return c.restore(g, r.vet(), cfg, from)
 	})
 }
 
 // restore restores one group, and prints the result.
-func (c *metaRestoreCmd) restore(g *globals, open recovery.Opener, cfg config.Config, from origins) error {
+func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config, from origins) error {
 	v := &verdict{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
-	r, err := recovery.MetaRestore(g.ctx, open, cfg, recovery.RestoreRequest{
-		At: c.At.Time, From: from.backups, Drives: from.drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: password(),
+	r, err := recovery.MetaRestore(g.ctx, daemon.OpenOffline, cfg, recovery.RestoreRequest{
+		At: c.At.Time, From: from.backups, Drives: from.drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: password(), Vet: vet,
 	}, v.event)
 	if err != nil {
 		return err

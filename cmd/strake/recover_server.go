@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/shell"
+	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/internal/store/recovery"
 )
 
@@ -33,12 +35,13 @@ func (c *recoverCmd) Run(g *globals) error {
 	}
 	v := &verdict{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
-	k, err := c.begin(g, cfg, v)
+	r := &restorer{g: g, dryRun: c.DryRun, fresh: c.DryRun}
+	k, err := c.begin(g, cfg, v, r.vet())
 	if err != nil {
 		return err
 	}
 	if c.DryRun {
-		return tryKit(g, k, v)
+		return c.tryKit(r, k, v)
 	}
 	groups, err := agent.GroupsIn(cfg.Data.Dir, nil)
 	if err != nil {
@@ -46,8 +49,8 @@ func (c *recoverCmd) Run(g *globals) error {
 	}
 	done, err := k.ResetPassword(g.ctx, groups)
 	if !done && err == nil {
-		err = g.restoreGroups(c.configFlags, origins{drives: k.Places()}, func(open recovery.Opener, cfg config.Config, from origins) error {
-			return v.end(k.Restore(g.ctx, open, cfg, from.drives, v.event))
+		err = r.run(c.configFlags, origins{drives: k.Places()}, func(cfg config.Config, from origins) error {
+			return v.end(k.Restore(g.ctx, daemon.OpenOffline, cfg, from.drives, v.event))
 		})
 	}
 	ready, ferr := k.Finish(g.ctx)
@@ -94,7 +97,7 @@ func (v *verdict) tell(e recoverEvent, lines ...string) {
 	}
 }
 
-func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict) (*recovery.KitRecovery, error) {
+func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict, vet recovery.Vet) (*recovery.KitRecovery, error) {
 	if g.Server != "" {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a recovery works on the machine that is to be the server: run it there, without --server and STRAKE_SERVER")
 	}
@@ -102,7 +105,7 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict) (*recovery
 	if err != nil {
 		return nil, err
 	}
-	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone, Say: func(text string) { v.tell(recoverEvent{Note: text}, text) }}
+	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone, Say: func(text string) { v.tell(recoverEvent{Note: text}, text) }}
 	req.Confirm = func(risks []string) error {
 		v.tell(recoverEvent{Risks: risks}, risks...)
 		if c.Yes || c.AcceptLoss || agrees(g, "Go on?") {
@@ -123,8 +126,19 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict) (*recovery
 	return recovery.NewKitRecovery(g.ctx, cfg, req)
 }
 
-func tryKit(g *globals, k *recovery.KitRecovery, v *verdict) error {
-	asOf, err := k.Try(g.ctx)
+func (c *recoverCmd) tryKit(r *restorer, k *recovery.KitRecovery, v *verdict) error {
+	var asOf time.Time
+	err := r.run(c.configFlags, origins{drives: k.Places()}, func(cfg config.Config, from origins) (err error) {
+		if cfg.Group == 0 {
+			asOf, err = k.Try(r.g.ctx)
+			return err
+		}
+		at, err := k.TryGroup(r.g.ctx, cfg, from.drives)
+		if text := fmt.Sprintf("the kit opens group %d, as of %s", cfg.Group, at.Format(time.RFC3339)); err == nil {
+			v.tell(recoverEvent{Note: text}, text)
+		}
+		return err
+	})
 	switch {
 	case err != nil:
 	case asOf.IsZero():

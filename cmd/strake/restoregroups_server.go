@@ -12,7 +12,6 @@ import (
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/internal/store/recovery"
 )
 
@@ -20,11 +19,41 @@ import (
 type origins struct{ backups, drives []string }
 
 // restoreStore restores one group. errProblems means that it was restored, and the check has found problems.
-type restoreStore func(open recovery.Opener, cfg config.Config, from origins) error
+type restoreStore func(cfg config.Config, from origins) error
 
-// restoreGroups restores the group of --group. Without that flag it restores the first group, and then each further one
-// of which the data directory has no metadata. from are the node's own places.
-func (g *globals) restoreGroups(f configFlags, from origins, restore restoreStore) error {
+// restorer restores the metadata groups that need it.
+type restorer struct {
+	g      *globals
+	dryRun bool // it also reads the healthy groups, since it may be the test of a kit or backup
+	fresh  bool // it ignores what the data directory holds
+	left   agent.Survivors
+}
+
+// vet refuses to restore group 0 beside a cluster that runs.
+func (r *restorer) vet() recovery.Vet {
+	return r.left.Vet(func() error { return r.refuseHealthy(0) })
+}
+
+func (r *restorer) refuseHealthy(number uint32) error {
+	if q := r.left.Quorum(number); q.Healthy && !r.dryRun {
+		return fsapi.Errorf(fsapi.Exist, "%s: nothing was changed. To replace its metadata all the same, stop those nodes first", healthyText(number, q))
+	}
+	return nil
+}
+
+// skips reports whether a group is left out because it is healthy, and says so.
+func (r *restorer) skips(number uint32) bool {
+	q := r.left.Quorum(number)
+	if q.Healthy {
+		fmt.Fprintln(os.Stderr, "strake:", healthyText(number, q))
+	}
+	return q.Healthy && !r.dryRun
+}
+
+// run restores the group of --group. Without that flag it restores group 0, and then each further one of which neither the
+// data directory nor a running voter has the metadata. from are the node's own places.
+func (r *restorer) run(f configFlags, from origins, restore restoreStore) error {
+	g := r.g
 	node, err := f.load(g)
 	if err == nil && g.Server != "" && g.group != nil && *g.group != 0 {
 		_, err = g.groupData() // it refuses that
@@ -32,35 +61,58 @@ func (g *globals) restoreGroups(f configFlags, from origins, restore restoreStor
 	if err != nil {
 		return err
 	}
-	from = origins{absolute(from.backups), absolute(from.drives)}
-	if g.group != nil && *g.group != 0 {
-		return restoreGroup(node, uint32(*g.group), from, restore)
+	from, r.left = origins{absolute(from.backups), absolute(from.drives)}, *agent.FindSurvivors(g.ctx, node)
+	if g.group != nil {
+		return r.group(node, uint32(*g.group), from, restore)
 	}
 	places := slices.Concat(from.backups, from.drives)
-	var first daemon.FirstGroup // its records name the groups in buckets, too
-	problems := restore(first.Open, node, from)
-	if g.group != nil || problems != nil && !errors.Is(problems, errProblems) {
-		g.noteOtherGroups(&node, places...)
-		return problems
+	var problems error
+	needless := r.refuseHealthy(0) // on a node of a cluster that runs, a further group may be lost
+	if needless == nil {
+		if problems = restore(node, from); problems != nil && !errors.Is(problems, errProblems) {
+			return problems
+		}
 	}
+	r.skips(0)
 	others, failed := g.otherGroups(&node, places...)
-	for _, number := range first.Others(others) {
-		if agent.HasGroup(node.Data.Dir, number) {
+	for _, number := range r.left.Groups(others) {
+		if r.skips(number) {
+			continue
+		}
+		if !r.left.Quorum(number).Healthy && r.left.Best(number, 0) != "" {
+			err := fmt.Errorf("group %d is not restored, since a voter has newer metadata: %s", number, recoverAdvice(&r.left, number))
+			if !r.dryRun {
+				failed = errors.Join(failed, err)
+				continue
+			}
+			fmt.Fprintln(os.Stderr, "strake:", err)
+		}
+		if agent.HasGroup(node.Data.Dir, number) && !r.fresh {
 			noteGroupLeftOut(number)
 			continue
 		}
-		fmt.Fprintf(os.Stderr, "strake: metadata group %d:\n", number)
-		if err := restoreGroup(node, number, from, restore); errors.Is(err, errProblems) {
+		noteGroup(number)
+		switch err := r.group(node, number, from, restore); {
+		case errors.Is(err, errProblems):
 			problems = err
-		} else if err != nil {
+		case err != nil && r.dryRun:
+			failed = errors.Join(failed, fmt.Errorf("group %d could not be restored: %w", number, err))
+		case err != nil:
 			failed = errors.Join(failed, fmt.Errorf("group %d was not restored: repeat the command with --group %[1]d: %w", number, err))
 		}
+		needless = nil
 	}
-	return cmp.Or(failed, problems)
+	return cmp.Or(failed, problems, needless)
 }
 
-// restoreGroup restores a further group from its places in the node's origins, for the node's server to serve.
-func restoreGroup(node config.Config, number uint32, from origins, restore restoreStore) error {
+// group restores one group from its places in the node's origins, for the node's server to serve.
+func (r *restorer) group(node config.Config, number uint32, from origins, restore restoreStore) error {
+	if err := r.refuseHealthy(number); err != nil {
+		return err
+	}
+	if number == 0 {
+		return restore(node, from)
+	}
 	cfg, err := groupConfig(node, number)
 	backups, berr := agent.GroupPlaces(from.backups, number)
 	drives, derr := agent.GroupPlaces(from.drives, number)
@@ -71,8 +123,8 @@ func restoreGroup(node config.Config, number uint32, from origins, restore resto
 		return fsapi.Errorf(fsapi.NotExist, "none of the given places has anything of group %d: name the drives or the backup of another node", number)
 	}
 	had := agent.HasGroup(node.Data.Dir, number)
-	err = restore(daemon.OpenOffline, cfg, origins{backups, drives})
-	if had {
+	err = restore(cfg, origins{backups, drives})
+	if had || r.dryRun {
 		return err
 	}
 	return cmp.Or(agent.RecordRestored(node, number), err) // also if only the check has failed

@@ -30,7 +30,7 @@ func (s *stack) openNodes(ctx context.Context, _ datadir.Mode) (err error) {
 	st := s.store
 	o := leader.Options{
 		Node: &st.Node, Meta: st.Meta, Space: st.Space, Incarnation: st.Incarnation, Settings: s.settings,
-		Port: &s.part.Host.Port, Member: s.part.Member, Map: s.part.Host.Map,
+		Part: s.part, Port: &s.part.Host.Port, Member: s.part.Member, Map: s.part.Host.Map,
 		Drives: func() *drives.Manager { return st.DriveManager },
 		Blob:   func() *blob.Store { return st.Blob },
 		Upkeep: func() *upkeep.Upkeep { return st.Upkeep },

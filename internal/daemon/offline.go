@@ -8,7 +8,6 @@ import (
 	"os"
 
 	"github.com/strakefs/strake/internal/backend/keyring"
-	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -25,24 +24,6 @@ func OpenOffline(ctx context.Context, cfg config.Config, log *slog.Logger, asked
 	}
 	return s.store, s.close, nil
 }
-
-// FirstGroup opens a store offline, and remembers its further groups. Not safe for concurrent use.
-type FirstGroup struct{ records []group.Record }
-
-// Open implements recovery.Opener.
-func (f *FirstGroup) Open(ctx context.Context, cfg config.Config, log *slog.Logger, asked keyring.KEK) (*store.Store, func(context.Context) error, error) {
-	s, closeStore, err := OpenOffline(ctx, cfg, log, asked)
-	if err != nil {
-		return nil, nil, err
-	}
-	if f.records, err = group.ReadRecords(ctx, s.Meta); err != nil {
-		return nil, nil, errors.Join(err, closeStore(ctx))
-	}
-	return s, closeStore, nil
-}
-
-// Others is group.Live with the records of the store; with none if it was not opened.
-func (f *FirstGroup) Others(found []uint32) []uint32 { return group.Live(found, f.records) }
 
 // Init creates a store without serving it.
 func Init(ctx context.Context, cfg config.Config, out io.Writer) error {

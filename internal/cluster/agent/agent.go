@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/follower"
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
@@ -195,7 +196,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())
 	}
 	l.OnClose(l.direct.close)
-	o.Services = append(o.Services, l.tasks.service())
+	o.Services = append(o.Services, l.tasks.service(), l.part.Census(l.Config.Group, func() locate.Holding { return holdingOf(l) }))
 	defer l.Config.Share.Follow(func() { l.direct.staged.Resize(l.Config.MemorySizes().Dirty) })()
 	if err := l.openSocket(); err != nil {
 		return err
@@ -338,6 +339,9 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 	switch q.Op {
 	case peer.OpHeartbeat:
 		g, err := peer.DecodeRequest[peer.Heartbeat](q)
+		if err == nil {
+			err = admitEra(c.l, &g)
+		}
 		if err != nil {
 			return rpc.Reply{}, err
 		}

@@ -1,9 +1,13 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"log/slog"
+	"maps"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
@@ -11,10 +15,16 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
+	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/cluster/locate"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/cluster/voter"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/store/backup"
+	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -29,24 +39,122 @@ type Remains struct {
 	// Group is the metadata group that this is about, and Groups are the further ones where it is the first.
 	Group  uint32    `json:"group,omitempty"`
 	Groups []Remains `json:"groups,omitempty"`
+	Quorum
+	// Refused says why the group cannot be recovered on this node.
+	Refused string `json:"refused,omitempty"`
 }
 
-// Recover says what this node has of the metadata, and with alone makes it the only one that keeps it:
-// most of the others are lost for good. Its server must not run.
-func Recover(_ context.Context, cfg config.Config, alone bool) (out Remains, err error) {
+// Quorum says which voters of a group are left.
+type Quorum struct {
+	Present []string `json:"present,omitempty"`
+	Missing []string `json:"missing,omitempty"`
+	Healthy bool     `json:"healthy,omitempty"` // they are a majority, and the group must not be recovered
+}
+
+// censusTimeout is how long a recovery waits for a node, before it takes that for lost.
+const censusTimeout = 5 * time.Second
+
+// Survivors is what the running nodes have of all groups. Every recovery decides by it. Not safe for concurrent use.
+type Survivors struct {
+	census  locate.Census
+	voters  map[uint32][]string // as last known here
+	records []group.Record      // of a restored group 0
+	self    string              // the stopped node that asks, if it is one
+}
+
+// FindSurvivors asks the nodes that a stopped node knows. It finds none for any other data directory.
+func FindSurvivors(ctx context.Context, cfg config.Config) *Survivors {
+	h, s := NewHost(cfg, slog.New(slog.DiscardHandler), nil), &Survivors{census: locate.Census{}, voters: map[uint32][]string{}}
+	self := h.member.Load()
+	if self == nil {
+		return s
+	}
+	m, _ := h.Map()
+	m = cmp.Or(m, new(peer.Map))
+	nodes := m.Members
+	if book, err := voter.OpenState(h.node.FS, h.node.Dir.Voter()); err == nil && (nodes == nil || !book.IsAlone()) {
+		nodes = book.Members()
+	}
+	s.self, s.voters[0] = self.Name(), votersOf(nodes)
+	for _, g := range m.Groups {
+		s.voters[g.Number], s.records = g.Voters, append(s.records, group.Record{Number: g.Number, Ended: g.Removed})
+	}
+	s.census = locate.TakeCensus(ctx, self.Identity, nodes, censusTimeout)
+	return s
+}
+
+// Vet returns a recovery.Vet that finds further survivors, and then calls judge.
+func (s *Survivors) Vet(judge func() error) func(context.Context, *meta.Store, []byte) error {
+	return func(ctx context.Context, m *meta.Store, storeKey []byte) error {
+		return cmp.Or(s.ask(ctx, m, storeKey), judge())
+	}
+}
+
+// ask asks the nodes that restored metadata of group 0 knows, with its authority, and those that these know.
+func (s *Survivors) ask(ctx context.Context, m *meta.Store, storeKey []byte) (err error) {
+	if s.records, err = group.ReadRecords(ctx, m); err != nil {
+		return err
+	}
+	t, err := member.OpenTable(ctx, m, storeKey, clock.Real)
+	if err != nil || t.Identity() == nil {
+		return err
+	}
+	known := t.Members()
+	s.voters[0] = votersOf(known)
+	for _, r := range s.records {
+		if s.voters[r.Number] = r.Voters; len(r.Voters) == 0 {
+			s.voters[r.Number] = s.voters[0]
+		}
+	}
+	maps.Copy(s.census, locate.TakeCensus(ctx, t.Identity(), known, censusTimeout))
+	later := slices.DeleteFunc(slices.Clone(s.census.Members()), func(m member.Member) bool { return slices.Contains(known, m) })
+	maps.Copy(s.census, locate.TakeCensus(ctx, t.Identity(), later, censusTimeout))
+	return ctx.Err()
+}
+
+// Groups returns the further groups that may have volumes, given those that were found on disks.
+func (s *Survivors) Groups(found []uint32) []uint32 {
+	for _, h := range s.census {
+		found = slices.AppendSeq(found, maps.Keys(h.Groups))
+	}
+	return slices.DeleteFunc(group.Live(found, s.records), func(number uint32) bool { return number == 0 })
+}
+
+// Quorum judges a group.
+func (s *Survivors) Quorum(number uint32) (q Quorum) {
+	q.Present, q.Missing = s.census.Voters(number, s.voters[number])
+	q.Healthy = len(q.Present) > len(q.Missing)
+	return q
+}
+
+// Best returns the running voter that has committed most of a group's log, if that is more than index; otherwise "".
+func (s *Survivors) Best(number uint32, index uint64) (name string) {
+	for _, node := range s.Quorum(number).Present {
+		if commit := s.census[node].Groups[number].Commit; commit > index {
+			name, index = node, commit
+		}
+	}
+	return name
+}
+
+// Recover says what this stopped node has of the group of cfg. With alone it makes the node the only voter, unless the
+// group is healthy, or the result is Refused. fsapi.Busy: the server runs.
+func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err error) {
+	out = Remains{Node: s.self, Group: cfg.Group, Quorum: s.Quorum(cfg.Group)}
 	log, err := telemetry.NewLogger(os.Stderr, cfg.Log.Level, cfg.Log.Format)
 	if err != nil {
 		return out, err
 	}
 	l, err := New(cfg, log, NewHost(cfg, log, nil).Part(cfg.Group))
-	if err != nil {
+	switch {
+	case err != nil:
 		return out, err
-	}
-	if l == nil || l.replica == nil || l.replica.learns() {
-		return out, fsapi.Errorf(fsapi.Invalid, "%s is not the data directory of a voter: there is nothing to recover", cfg.Data.Dir)
-	}
-	if l.replica.witness {
-		return out, fsapi.Errorf(fsapi.Invalid, "node %s is a witness: it has no keys, and cannot continue alone. Start it together with one other voter, or run this command on a voter that has drives", l.member.Name())
+	case l == nil && s.self != "" && len(storedHolding(datadir.Layout{Path: cfg.Data.Dir}, s.self).Voters) > 0: // restored, and without voters yet
+		out.Quorum = Quorum{Present: []string{s.self}, Healthy: true}
+		return out, nil
+	case l == nil || l.replica == nil || l.replica.learns():
+		out.Refused = cfg.Data.Dir + " is not the data directory of a voter"
+		return out, nil
 	}
 	lock, err := l.Dir.Take(l.FS)
 	if err != nil {
@@ -57,18 +165,26 @@ func Recover(_ context.Context, cfg config.Config, alone bool) (out Remains, err
 	if err != nil {
 		return out, err
 	}
-	out = Remains{Node: l.member.Name(), Group: cfg.Group, Term: r.Term, Index: r.Index}
-	if r.Last.Seq != 0 {
+	s.census[s.self] = locate.Holdings{Groups: map[uint32]locate.Holding{cfg.Group: holdingOf(l)}}
+	if out.Term, out.Index, out.Quorum = r.Term, r.Index, s.Quorum(cfg.Group); r.Last.Seq != 0 {
 		out.Last = r.Last.Stamp.Time()
 	}
-	if !alone {
-		return out, nil
+	if slices.Equal(out.Present, []string{s.self}) && (l.replica.book.IsAlone() || cfg.Group == 0 && len(s.records) == 0) {
+		out.Healthy = false // an only voter may repeat the command, as after a crash in it
 	}
-	if err := l.replica.book.Alone(l.member.NodeID); err != nil {
-		return out, err
+	switch {
+	case out.Healthy:
+	case l.replica.witness:
+		out.Refused = "node " + s.self + " is a witness: it has no keys, and cannot continue alone"
+	case s.Best(cfg.Group, r.Index) != "":
+		out.Refused = "node " + s.self + " lacks changes that another voter has"
+	case alone:
+		if err = l.replica.book.Alone(l.member.NodeID, locate.NewEra(s.census.Term(cfg.Group), l.Clock.Now())); err == nil {
+			err = raft.Recover(l.replica.options())
+		}
+		out.Alone = err == nil
 	}
-	out.Alone = true
-	return out, raft.Recover(l.replica.options())
+	return out, err
 }
 
 // lastBatch returns the position of an engine, without an epoch.

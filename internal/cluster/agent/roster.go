@@ -69,3 +69,13 @@ func (r *roster) leaderFirst(addresses []string) []string {
 	}
 	return slices.Concat(addresses[i:i+1], addresses[:i], addresses[i+1:])
 }
+
+// freshTerm returns the term of the heartbeats; 0 if none arrive any more.
+func (r *roster) freshTerm() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.at) >= heartbeatTimeout {
+		return 0
+	}
+	return r.term
+}

@@ -51,6 +51,14 @@ func (t *Term) RaftNode() *raft.Node { return t.raft }
 // Alone reports whether 'strake cluster recover' has made this node the only voter.
 func (t *Term) Alone() bool { return t.v.book.IsAlone() }
 
+// Floor is the fencing term that 'strake cluster recover' has chosen; 0 unless Alone.
+func (t *Term) Floor() uint64 {
+	if !t.Alone() {
+		return 0
+	}
+	return t.v.book.Term()
+}
+
 // Moved returns the new address at which a voter was found before the election; "": it has not moved.
 func (t *Term) Moved(n member.NodeID) string { return t.v.links.Redirected(n) }
 

@@ -181,7 +181,7 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 			return fsapi.Wrap(fsapi.IO, err, "make "+before)
 		}
 	}
-	for _, path := range []string{n.Dir.Raft(), n.Dir.Keyring(), n.Dir.Password(), n.Dir.TLS(), n.Dir.Token(), n.Dir.Credentials(), n.Dir.Voter()} {
+	for _, path := range []string{n.Dir.Raft(), n.Dir.Meta(), n.Dir.Keyring(), n.Dir.Password(), n.Dir.TLS(), n.Dir.Token(), n.Dir.Credentials(), n.Dir.Voter()} {
 		err := error(nil)
 		if _, missing := n.FS.Stat(path); aside && path != n.Dir.Voter() && missing == nil {
 			to := filepath.Join(before, filepath.Base(path))

@@ -47,6 +47,11 @@ func (gs *Groups) Publish(ctx context.Context) error {
 	if err := gs.o.Nodes.RequireVersion(ctx, member.OneClusterLevel); err != nil {
 		return err
 	}
+	if m, _ := gs.o.Host.Map(); m == nil { // a restored leader may have learned of its first group just now
+		if err := gs.Open(ctx); err != nil {
+			return err
+		}
+	}
 	m, err := gs.updateMap(ctx)
 	if m == nil {
 		return err
@@ -151,7 +156,7 @@ func (gs *Groups) report(ctx context.Context) {
 	defer gs.o.Host.Report(gs.o.Config.Group, peer.GroupReport{})
 	for {
 		gs.o.Host.Report(gs.o.Config.Group, peer.GroupReport{Term: gs.o.Nodes.Fence(), Pending: gs.o.Nodes.Auto.Pending(), Calm: gs.calm(ctx)})
-		if clock.Sleep(ctx, gs.o.Clock, reconcileInterval) != nil {
+		if clock.Sleep(ctx, clock.Aligned(gs.o.Clock), reconcileInterval) != nil {
 			return
 		}
 	}

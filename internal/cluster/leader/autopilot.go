@@ -44,6 +44,9 @@ const (
 
 // RunAutopilot makes the cluster safe while it is automatic, until ctx ends. In a further group it follows the cluster map.
 func (a *Admin) RunAutopilot(ctx context.Context) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() { watchEra(ctx, a.ns) })
 	if a.ns.o.Member != nil {
 		return runFollow(ctx, a)
 	}

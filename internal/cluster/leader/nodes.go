@@ -47,6 +47,8 @@ type Term interface {
 	RaftNode() *raft.Node
 	// Alone reports whether all other voters were declared lost for good, and none has been heard of since.
 	Alone() bool
+	// Floor is a fencing term above which this one must be.
+	Floor() uint64
 	// Moved is the new address at which a voter was found before the election; "": it has not moved.
 	Moved(member.NodeID) string
 	// NodeClock is this node's guarded clock.
@@ -58,6 +60,16 @@ type Term interface {
 	Server() *member.Server
 }
 
+// Part is this node's part in the group that it leads.
+type Part interface {
+	// Census returns the service that tells what this node has of all groups.
+	Census(group uint32, own func() locate.Holding) member.Service
+	// MayRetire is false for a tool, and for group 0 without voters, whose node could not go on as a follower.
+	MayRetire() bool
+	// Retire has the node put the metadata aside, and returns the error that ends the term.
+	Retire(*datadir.Node) error
+}
+
 // Options configure Nodes.
 type Options struct {
 	Node        *datadir.Node
@@ -67,6 +79,7 @@ type Options struct {
 	Incarnation identity.Incarnation
 	Settings    *settings.Node // of this process
 
+	Part Part
 	Port *member.Port // of this node
 	// Member is this node in a further group that follows the cluster map; nil in group 0, and before the conversion.
 	Member *member.Membership
@@ -186,19 +199,22 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 			return nil, err
 		}
 	}
-	if err := ns.BeginTerm(ctx, 0); err != nil {
+	if err := beginFirstTerm(ctx, ns); err != nil {
 		return nil, err
 	}
 	if ns.settings, err = openSettings(ctx, ns); err != nil {
 		return nil, err
 	}
+	fenced := make(chan error, 1) // beside the heartbeats, which wait for the same dead nodes
+	go func() { fenced <- checkEra(ctx, ns) }()
 	if o.Term != nil {
 		o.Term.SetSuccessor(ns.successor)
 		ns.sendFirstHeartbeats(ctx)
 		preferSuccessors(ns)
-		if err := ns.clocks().compare(); err != nil {
-			return nil, err
-		}
+		err = ns.clocks().compare()
+	}
+	if err := cmp.Or(<-fenced, err); err != nil {
+		return nil, err
 	}
 	return ns, nil
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -67,6 +68,10 @@ func (d *Server) options() member.ServerOptions {
 		MaxInFlightBytes: int(d.ns.n.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)),
 		Services: []member.Service{
 			locateService(d.ns),
+			d.ns.o.Part.Census(d.ns.n.Config.Group, func() locate.Holding { // without voters; otherwise the agent answers
+				self, _ := t.Leader()
+				return locate.Holding{Term: t.Term(), Voters: []string{self.Name}}
+			}),
 			t.JoinService(d.ns.replacer.joined, d.ns.replacer.running),
 			{Name: peer.MemberService, AllowedCallers: member.MembersOnly, Open: func(c member.Caller) (rpc.Handler, error) { return &memberCalls{d.admin, c}, nil }},
 		},

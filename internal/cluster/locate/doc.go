@@ -33,6 +33,8 @@
 //	call 1  Greeting, answered with Greeting; for nodes
 //	call 2  answered with the hosts at which the node is reached; for anybody
 //
+// The service "census" has one call, answered with Holdings. Recoveries and new leaders use it.
+//
 // # Goroutines and locks
 //
 // Finder.Run and Beacon.Run block; a round has one goroutine for each address. All mutexes are innermost.

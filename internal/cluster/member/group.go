@@ -25,6 +25,9 @@ func (m *Membership) InGroup(group uint32, roster Roster, leaderAddresses []stri
 	}
 }
 
+// Node returns the identity of this node in group 0.
+func (i *Identity) Node() *Identity { return cmp.Or(i.node, i) }
+
 // admit returns fsapi.Unauthorized, in a further group, for a peer that the roster does not have.
 func (i *Identity) admit(c Caller) (mayLead bool, err error) {
 	if i.group == 0 {
@@ -163,4 +166,27 @@ func (t *Table) Follow(ctx context.Context, self *Identity, nodes []Member, oneC
 	})
 	t.current.Store(&next)
 	return nil
+}
+
+// CatchUp adds to a restored table the nodes of a cluster map that have joined since, without their votes. Each displaces
+// an older node of its name, except for the leader.
+func (t *Table) CatchUp(ctx context.Context, nodes []Member) error {
+	if len(nodes) == 0 {
+		return nil
+	}
+	err := t.updateRecord(ctx, func(r *tableRecord) error {
+		for _, m := range nodes { // in the order of their numbers
+			if m.NodeID > r.LastNodeID && m.Name != r.leader().Name {
+				m.Leader, m.Voter, m.Learner, m.Incarnation = false, false, false, m.Incarnation+1
+				r.Members = append(slices.DeleteFunc(r.Members, func(o Member) bool { return o.Name == m.Name }), m)
+			}
+			r.LastNodeID = max(r.LastNodeID, m.NodeID)
+		}
+		return nil
+	})
+	supported := map[NodeID]Level{} // the map proves it, also of the nodes that are lost
+	for _, m := range t.Members() {
+		supported[m.NodeID] = OneClusterLevel
+	}
+	return cmp.Or(err, t.RaiseLevel(ctx, OneClusterLevel, supported, ownRelease()))
 }

@@ -77,6 +77,11 @@ func CreateState(fsys osfs.FS, file string, self member.NodeID, first bool, memb
 	return s.write(s.rec)
 }
 
+// CreateEnded has a node that keeps the metadata alone put it aside at its next start.
+func CreateEnded(fsys osfs.FS, file string) error {
+	return (&State{fs: fsys, file: file}).write(stateRecord{Form: stateForm, Ended: true, Aside: true})
+}
+
 func (s *State) write(r stateRecord) error {
 	text, err := json.Marshal(&r)
 	if err == nil {
@@ -197,8 +202,8 @@ func (s *State) End(aside bool) error {
 	return s.changeLocked(next)
 }
 
-// Alone notes that all others that kept the metadata are lost for good.
-func (s *State) Alone(self member.NodeID) error {
+// Alone notes that all others that kept the metadata are lost for good. No leader below term is heeded any more.
+func (s *State) Alone(self member.NodeID, term uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	next := s.rec
@@ -206,7 +211,7 @@ func (s *State) Alone(self member.NodeID) error {
 	for i := range next.Members {
 		next.Members[i].Voter = next.Members[i].NodeID == self
 	}
-	next.Alone = true
+	next.Alone, next.Term = true, term
 	return s.changeLocked(next)
 }
 

@@ -38,11 +38,12 @@ type KitRequest struct {
 	Confirm func(risks []string) error
 	// Say tells the user a sentence on what is done.
 	Say func(text string)
+	Vet Vet
 }
 
 // KitRecovery brings a store back with its recovery kit: it finds the drives, rebuilds each metadata group from
 // them, and leaves a data directory that a server starts on as it is. Call Restore for the first group, then for
-// the others, then Finish; or only Try. Not safe for concurrent use.
+// the others, then Finish; or only Try and TryGroup. Not safe for concurrent use.
 type KitRecovery struct {
 	req    KitRequest
 	kit    *kit.Kit
@@ -178,9 +179,19 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	return asOf, err
 }
 
+// TryGroup is Try for the further group of cfg, from its places. Call it after Try.
+func (k *KitRecovery) TryGroup(ctx context.Context, cfg config.Config, from []string) (asOf time.Time, err error) {
+	r := k.newRun(cfg, func(api.FsckEvent) error { return nil })
+	r.finder.look(ctx, nil, from)
+	if _, asOf, err = k.readAhead(ctx, r); err == nil && r.gap != nil {
+		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s", r.gap, gapAdvice(r.gap))
+	}
+	return asOf, errors.Join(err, r.CloseLayers())
+}
+
 // newRun returns the rebuild of one group. It logs nothing: the log would only repeat that drives are missing.
 func (k *KitRecovery) newRun(cfg config.Config, emit func(api.FsckEvent) error) *rebuild {
-	r := &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, say: k.req.Say, finder: k.finder}
+	r := &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, say: k.req.Say, vet: k.req.Vet, finder: k.finder}
 	if cfg.Group != 0 {
 		r.finder = newFinder(r.FS)
 		r.finder.parent, r.finder.unowned = k.finder, true

@@ -31,6 +31,7 @@ type RestoreRequest struct {
 	LoseRetained bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask func() ([]byte, error)
+	Vet Vet
 }
 
 // RestoreResult says what MetaRestore did, or would do.
@@ -42,6 +43,7 @@ type RestoreResult struct {
 	RetainedLost int64    `json:"retained_lost,omitempty"`
 	Retained     []string `json:"retained,omitempty"`
 	Note         string   `json:"note,omitempty"` // why these could not be counted
+	Group        uint32   `json:"group,omitempty"`
 }
 
 // MetaRestore restores the metadata from backups and drives, as of a moment or in its newest state. Existing
@@ -90,6 +92,12 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 		} else if res, err = checkpoint.RestoreAt(ctx, metered, key, req.At, apply); err == nil {
 			err = refuseMisdated(&res, req.At, r.Clock.Now())
 		}
+		if err == nil && res.Seq > 0 && req.Vet != nil && r.Config.Group == 0 {
+			var m *meta.Store
+			if m, err = meta.OpenReadOnly(ctx, t.engine, meta.Options{}); err == nil {
+				err = req.Vet(ctx, m, key)
+			}
+		}
 		if err == nil && res.Seq > 0 {
 			err = r.checkRetained(ctx, req, metered, t.engine, &out)
 		}
@@ -105,7 +113,7 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 	if err == nil && !req.DryRun {
 		err = r.saveKeyring(ctx)
 	}
-	out.As = res.Stamp.Time().UTC()
+	out.As, out.Group = res.Stamp.Time().UTC(), r.Config.Group
 	if err != nil || req.DryRun {
 		return out, errors.Join(err, t.drop())
 	}
@@ -182,6 +190,7 @@ type MetaSpan struct {
 	From  time.Time `json:"from"`
 	To    time.Time `json:"to"`
 	Bytes int64     `json:"bytes"`
+	Group uint32    `json:"group,omitempty"`
 }
 
 // MetaHistory lists the periods that the backups and drives of req can restore.
@@ -204,7 +213,7 @@ func MetaHistory(ctx context.Context, cfg config.Config, req RestoreRequest) (sp
 			r.skipped = append(r.skipped, fmt.Sprintf("drive %s is left out: %v", d.Info().Where, err))
 		}
 		for _, s := range list {
-			spans = append(spans, MetaSpan{Drive: filepath.ToSlash(d.Info().Where), From: s.From.Time().UTC(), To: s.To.Time().UTC(), Bytes: s.Bytes})
+			spans = append(spans, MetaSpan{Drive: filepath.ToSlash(d.Info().Where), From: s.From.Time().UTC(), To: s.To.Time().UTC(), Bytes: s.Bytes, Group: cfg.Group})
 		}
 	}
 	for _, text := range r.skipped {

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -39,7 +40,12 @@ type RebuildRequest struct {
 	Ask func() ([]byte, error)
 	// Say tells the user a sentence on what is done; may be nil.
 	Say func(text string)
+	Vet Vet
 }
+
+// Vet may refuse to restore group 0, before anything is changed. m has at least the settings of the cluster. It may be called
+// again with newer ones. A nil Vet refuses nothing.
+type Vet func(ctx context.Context, m *meta.Store, storeKey []byte) error
 
 // Rebuild recreates the metadata from the drives alone. It restores the newest checkpoint and the batches
 // after it, and adopts later segments into lost+found. It ends with a check that repairs counters. Until the
@@ -49,7 +55,7 @@ func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildReq
 	if err != nil {
 		return err
 	}
-	if req.Say != nil {
+	if r.vet = req.Vet; req.Say != nil {
 		r.say = req.Say
 	}
 	if err := errors.Join(r.restore(ctx, req), r.CloseLayers()); err != nil {
@@ -63,6 +69,7 @@ type rebuild struct {
 	datadir.Node
 	emit     func(api.FsckEvent) error
 	say      func(text string)
+	vet      Vet
 	finder   *finder
 	backups  []drive.Drive
 	skipped  []string // problems that were reported before the check, such as drives that could not be opened
@@ -189,16 +196,21 @@ func (r *rebuild) readAhead(ctx context.Context, unlock func(context.Context) er
 	}
 }
 
-// readRecords reads all metadata on the drives, also beyond a gap, but keeps only the records of drives.
+// readRecords reads all metadata on the drives, also beyond a gap, but keeps only the records of drives, and those
+// for Vet.
 func (r *rebuild) readRecords(ctx context.Context) (res readonly.Restored, recs []meta.DriveRecord, err error) {
 	e, err := mem.Open(mem.Options{})
 	if err != nil {
 		return res, nil, err
 	}
 	defer func() { _ = e.Close() }() // it is only in memory
+	m, err := meta.Open(ctx, e, meta.Options{})
+	if err != nil {
+		return res, nil, err
+	}
 	job := readonly.Restore{From: r.finder.drives(), StoreKey: r.Keys.StoreKey(), Complete: (*checkpoint.Restored).Whole}
 	job.Each = func(b kv.Batch) error {
-		b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool { return !meta.IsDriveKey(op.Key) })
+		b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool { return !meta.IsDriveKey(op.Key) && !bytes.Contains(op.Key, []byte("cluster")) })
 		return replayInto(ctx, e)(b)
 	}
 	err = drives.Reporting(ctx, r.progress("verify metadata"), func(ctx context.Context, bytes *atomic.Int64) (err error) {
@@ -208,6 +220,9 @@ func (r *rebuild) readRecords(ctx context.Context) (res readonly.Restored, recs 
 		}
 		return res.Gap.Later(job.From, job.StoreKey)(ctx, job.Each)
 	})
+	if err == nil && r.vet != nil && r.Config.Group == 0 {
+		err = r.vet(ctx, m, job.StoreKey)
+	}
 	if err != nil {
 		return res, nil, err
 	}

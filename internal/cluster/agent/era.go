@@ -1,0 +1,104 @@
+package agent
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/strakefs/strake/internal/cluster/locate"
+	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/cluster/voter"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/datadir"
+)
+
+var errSuperseded = fsapi.Errorf(fsapi.Fenced, "the metadata was recovered on another node: this node puts its own aside")
+
+// votersOf returns the names of the voters among members.
+func votersOf(members []member.Member) (names []string) {
+	for i := range members {
+		if m := &members[i]; m.Voter {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// storedHolding reads what a node has of a group whose agent does not run. name is the node's.
+func storedHolding(at datadir.Layout, name string) locate.Holding {
+	if book, err := voter.OpenState(at.FS(), at.Voter()); err == nil && !book.Ended() {
+		return locate.Holding{Term: book.Term(), Voters: votersOf(book.Members())}
+	} else if err != nil && isFile(at.FS(), at.Meta()) {
+		return locate.Holding{Voters: []string{name}}
+	}
+	return locate.Holding{}
+}
+
+// newestTerm returns locate.Holding.Term.
+func newestTerm(l *Agent) uint64 {
+	if l.replica != nil {
+		return max(l.roster.freshTerm(), l.replica.book.Term())
+	}
+	return l.roster.freshTerm()
+}
+
+func holdingOf(l *Agent) locate.Holding {
+	h := locate.Holding{Term: newestTerm(l)}
+	if v := l.replica; v != nil && !v.book.Ended() {
+		if _, lost := v.failureState(); !lost {
+			h.Voters = votersOf(v.book.Members())
+		}
+		if r := v.running(); r != nil && !v.witness {
+			h.Commit = r.Status().Commit
+		}
+	}
+	return h
+}
+
+// Census returns the node's answer to a census. own returns the Holding of this part, which is in group number.
+func (p *Part) Census(number uint32, own func() locate.Holding) member.Service {
+	return locate.CensusService(func() locate.Holdings {
+		h, parts := p.Host, map[uint32]runningPart{}
+		h.each(func(number uint32, p *runningPart) { parts[number] = *p })
+		m, _ := h.Map()
+		all := locate.Holdings{Groups: map[uint32]locate.Holding{}, Map: m}
+		for number, p := range parts {
+			if p.agent != nil {
+				all.Groups[number] = holdingOf(p.agent)
+			} else if self := h.member.Load(); self != nil {
+				g := storedHolding(h.node.Dir.Group(number), self.Name())
+				g.Term = max(g.Term, p.state.Term)
+				all.Groups[number] = g
+			}
+		}
+		all.Groups[number] = own()
+		return all
+	})
+}
+
+// MayRetire implements leader.Part.
+func (p *Part) MayRetire() bool { return p.Term != nil || p.Member != nil && p.Host.serve != nil }
+
+// Retire implements leader.Part.
+func (p *Part) Retire(n *datadir.Node) error {
+	if p.Term != nil {
+		p.Term.v.retire(errSuperseded.Error(), true)
+		return errSuperseded
+	}
+	return cmp.Or(voter.CreateEnded(n.FS, n.Dir.Voter()), errSuperseded)
+}
+
+// admitEra refuses the heartbeat of a leader from before a recovery, and retires a replica from before one.
+func admitEra(l *Agent, g *peer.Heartbeat) error {
+	if locate.Era(g.Term) < locate.Era(newestTerm(l)) {
+		return fsapi.Errorf(fsapi.Fenced, "it follows a leader whose metadata was recovered later")
+	}
+	if v := l.replica; v != nil && !v.book.Ended() && locate.Era(g.Term) > locate.Era(v.book.Term()) && !slices.ContainsFunc(g.Members, func(m member.Member) bool {
+		return m.NodeID == l.member.NodeID && (m.Voter || m.Learner) && m.Incarnation == v.book.Incarnation()
+	}) {
+		if v.retire(errSuperseded.Error(), true); !v.book.Ended() { // a later heartbeat would delete the log
+			return fsapi.Errorf(fsapi.IO, "it cannot put its old metadata aside: see its log")
+		}
+	}
+	return nil
+}
