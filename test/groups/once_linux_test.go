@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,10 +24,10 @@ import (
 func TestGroupsAreReportedAsOne(t *testing.T) {
 	harness.Slow(t)
 	t.Parallel()
-	c := newCluster(t, harness.NewNetns(t), "", "full", "full", "full")
+	c := newCluster(t, harness.NewNetns(t), "", "full", "full", "full", "full")
 	n := c.nodes[0]
 	c.run(n, "cluster", "group", "create")
-	c.awaitGroup("is ready", func(g api.ClusterGroup) bool { return g.Note == "" })
+	g := c.awaitGroup("is ready", func(g api.ClusterGroup) bool { return g.Note == "" })
 	c.run(n, "volume", "create", "far", "--group", "1")
 	data, file := make([]byte, 4<<20), filepath.Join(c.dir, "file")
 	rand.Read(data)
@@ -104,4 +105,24 @@ func TestGroupsAreReportedAsOne(t *testing.T) {
 			}
 		}
 	}
+
+	t.Log("a group that is down everywhere takes no node out of service")
+	n = c.leader()
+	c.named("n4").server.Kill()
+	c.named(g.Voters[slices.IndexFunc(g.Voters, func(v string) bool { return v != n.name && v != "n4" })]).server.Kill()
+	harness.Eventually(t, "top names the missing group, and the nodes are ready", func() error {
+		if err := c.call(&activity, "GET", "/v1/admin/activity", nil); err != nil || !strings.Contains(activity.GroupErrors, "group 1") {
+			return fmt.Errorf("%q: %w", activity.GroupErrors, err)
+		}
+		for _, n := range slices.Concat(c.nodes, c.nodes) { // the first probe may get an older verdict
+			if !n.server.Exited() {
+				resp, err := client.Dial("", "", n.data).Do(t.Context(), http.MethodGet, "/readyz", nil, nil, nil)
+				if err != nil {
+					return err
+				}
+				resp.Body.Close()
+			}
+		}
+		return nil
+	})
 }

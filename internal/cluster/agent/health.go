@@ -82,14 +82,14 @@ func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error
 		out.Health = api.HealthLost
 		out.Problems = append([]string{f.Text + ". " + f.Remedy}, out.Problems...)
 	}
-	l.reportClone(&out)
+	reportClone(l, &out)
 	_, out.Summary = out.Summarize()
 	return out, nil
 }
 
 // reportClone adds to the status of the whole store that this machine is a refused clone, if it is.
 // The leader's answer is about the real node.
-func (l *Agent) reportClone(st *api.Status) {
+func reportClone(l *Agent, st *api.Status) {
 	why := l.search.finder.Clone()
 	if why == nil {
 		return

@@ -151,3 +151,19 @@ func TestWritesOfUnusualKeys(t *testing.T) {
 		}
 	}
 }
+
+// Another node may show a change before its invalidation arrives here, so only a mount may trust the cache.
+func TestHTTPDoorsLookFilesUpAtTheLeader(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.behind(vfs.Op{Kind: vfs.OpPut, Path: "/file"})
+	fs, _, err := r.serving().Volumes.Volume("")
+	r.ok(err)
+	for _, door := range []string{"nfs", "s3", "rest", "webdav"} { // the first fills the cache
+		before := r.calls.Load()
+		_, err := fs.Lookup(t.Context(), &fsapi.Cred{Door: fsapi.ParseDoor(door)}, fsapi.RootIno, "file")
+		if r.ok(err); r.calls.Load() == before {
+			t.Errorf("%s got the file from the cache", door)
+		}
+	}
+}

@@ -90,25 +90,32 @@ func addRate(r, o *api.Rate) {
 }
 
 // traceGroups follows the traces of the further groups until ctx ends. It returns when they have begun, or after groupTimeout.
-func (w *Monitor) traceGroups(ctx context.Context, req api.TraceReq) (<-chan api.TraceEvent, error) {
-	groups, err := w.o.Routes.Numbers(ctx)
-	if rt := w.o.Routes.Named(req.Volume); rt != nil {
-		rec := rt.Record()
-		groups, req.Volume = []uint32{rec.Group}, rec.There
-	} else if req.Volume != "" {
-		groups = nil
+func (w *Monitor) traceGroups(ctx context.Context, req api.TraceReq) <-chan api.TraceEvent {
+	events, started := make(chan api.TraceEvent, 1), make(chan struct{})
+	go func() { // a trace must work while the metadata, which lists the groups, hangs or is damaged
+		defer close(started)
+		groups, err := w.o.Routes.Numbers(ctx)
+		if rt := w.o.Routes.Named(req.Volume); rt != nil {
+			rec := rt.Record()
+			groups, req.Volume = []uint32{rec.Group}, rec.There
+		} else if req.Volume != "" {
+			return
+		} else if err != nil {
+			events <- api.TraceEvent{Time: w.o.Clock.Now(), GroupErrors: problem.OneLine(err)}
+		}
+		req.SkipRelayed = true
+		var starting sync.WaitGroup
+		for _, group := range groups {
+			starting.Add(1)
+			go w.traceGroup(ctx, group, req, sync.OnceFunc(starting.Done), events)
+		}
+		starting.Wait()
+	}()
+	select {
+	case <-started:
+	case <-time.After(groupTimeout):
 	}
-	req.SkipRelayed = true
-	events := make(chan api.TraceEvent)
-	var starting sync.WaitGroup
-	for _, group := range groups {
-		starting.Add(1)
-		began := sync.OnceFunc(starting.Done)
-		defer time.AfterFunc(groupTimeout, began).Stop()
-		go w.traceGroup(ctx, group, req, began, events)
-	}
-	starting.Wait()
-	return events, err
+	return events
 }
 
 // traceGroup follows a group through changes of its leader, and reports each gap once.
@@ -119,6 +126,7 @@ func (w *Monitor) traceGroup(ctx context.Context, group uint32, req api.TraceReq
 		case <-ctx.Done():
 		}
 	}
+	defer began()
 	names := map[string]string{}
 	for reported := false; ctx.Err() == nil; _ = clock.Sleep(ctx, w.o.Clock, time.Second) {
 		err := client.Follow(ctx, w.o.Routes.Client(group), http.MethodGet, "/v1/admin/trace", req, func(e api.TraceEvent) error {

@@ -31,10 +31,7 @@ func (w *Monitor) trace(ctx context.Context, req api.TraceReq, emit func(api.Tra
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	req.User = f.User
-	further, err := w.traceGroups(ctx, req)
-	if err != nil {
-		return err
-	}
+	further := w.traceGroups(ctx, req)
 	if err := emit(api.TraceEvent{Began: true, Time: w.o.Clock.Now()}); err != nil {
 		return err
 	}
