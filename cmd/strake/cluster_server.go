@@ -56,12 +56,13 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 			part, err = left.Recover(in, c.Alone)
 		}
 		if err != nil {
-			part.Group, part.Refused = number, problem.OneLine(err)
+			failed = errors.Join(failed, fmt.Errorf("group %d was left as it is: repeat the command with --group %[1]d, here or on another voter: %w", number, err))
+			continue
 		}
 		v.Groups = append(v.Groups, part)
 	}
-	if v.Refused != "" && len(others) == 0 && v.Index == 0 && len(v.Present)+len(v.Missing) == 0 {
-		return fsapi.Errorf(fsapi.Invalid, "%s: there is nothing to recover", v.Refused)
+	if v.Refused != "" && len(others) == 0 && v.Index == 0 && (g.group == nil || v.Node == "") {
+		return fsapi.Errorf(fsapi.Invalid, "%s: run this command on a voter that has drives", v.Refused)
 	}
 	return errors.Join(failed, c.report(g, left, &v))
 }

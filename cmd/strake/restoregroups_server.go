@@ -69,7 +69,7 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 	var problems error
 	needless := r.refuseHealthy(0) // on a node of a cluster that runs, a further group may be lost
 	if needless == nil {
-		if problems = restore(node, from); problems != nil && !errors.Is(problems, errProblems) {
+		if problems = r.group(node, 0, from, restore); problems != nil && !errors.Is(problems, errProblems) {
 			return problems
 		}
 	}
@@ -87,7 +87,7 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 			}
 			fmt.Fprintln(os.Stderr, "strake:", err)
 		}
-		if agent.HasGroup(node.Data.Dir, number) && !r.fresh {
+		if agent.HasGroup(node.Data.Dir, number) && !r.fresh && !r.left.HasLog(number) {
 			noteGroupLeftOut(number)
 			continue
 		}
@@ -98,7 +98,7 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 		case err != nil && r.dryRun:
 			failed = errors.Join(failed, fmt.Errorf("group %d could not be restored: %w", number, err))
 		case err != nil:
-			failed = errors.Join(failed, fmt.Errorf("group %d was not restored: repeat the command with --group %[1]d: %w", number, err))
+			failed = errors.Join(failed, fmt.Errorf("group %d was not restored (--group %[1]d tries it again): %w", number, err))
 		}
 		needless = nil
 	}
@@ -109,6 +109,9 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 func (r *restorer) group(node config.Config, number uint32, from origins, restore restoreStore) error {
 	if err := r.refuseHealthy(number); err != nil {
 		return err
+	}
+	if r.left.HasLog(number) && !r.dryRun {
+		return fsapi.Errorf(fsapi.Exist, "%s holds a voter of a cluster with the log of group %d, and nothing was changed: run 'strake cluster recover', or give another directory with --data", node.Data.Dir, number)
 	}
 	if number == 0 {
 		return restore(node, from)

@@ -1,12 +1,15 @@
 package groups
 
 import (
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -41,6 +44,13 @@ func TestDriveReplacedAndMachineLost(t *testing.T) {
 	}
 	r.run("drive", "replace", "main", at("disk"), "--same-disk", "--wait")
 	r.run("meta", "backup", "--to", at("backup"))
+	group := client.Dial("", "", filepath.Join(r.data, "groups", "1"))
+	got, err := backup.Receive(at("backup/.strake/groups/1"), func(_ backup.ArchiveRequest, w io.Writer) error { // as from another machine
+		return group.Download(t.Context(), "/v1/admin/meta/archive", backup.ArchiveRequest{}, w)
+	})
+	if err != nil || !got {
+		t.Fatal("group 1 does not send its backup:", err)
+	}
 	if out := r.run("meta", "dump", at("dump")); !strings.Contains(out, "--group 1") {
 		t.Errorf("a dump does not say that it lacks group 1:\n%s", out)
 	}
@@ -57,6 +67,11 @@ func TestDriveReplacedAndMachineLost(t *testing.T) {
 		whole()
 		r.run("put", at("file"), "/after-"+command[0], "--volume", "far")
 		must(server.Stop())
-		r.run("fsck", "--group", "1") // its process has ended with the server
+		if out := r.run("fsck"); strings.Count(out, "clean") != 2 {
+			t.Errorf("fsck does not check both groups:\n%s", out)
+		}
+		if out := r.run("meta", "history"); !strings.Contains(out, "groups/1") {
+			t.Errorf("the history lacks group 1:\n%s", out)
+		}
 	}
 }

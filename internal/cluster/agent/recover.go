@@ -80,6 +80,17 @@ func FindSurvivors(ctx context.Context, cfg config.Config) *Survivors {
 		s.voters[g.Number], s.records = g.Voters, append(s.records, group.Record{Number: g.Number, Ended: g.Removed})
 	}
 	s.census = locate.TakeCensus(ctx, self.Identity, nodes, censusTimeout)
+	own := map[uint32]locate.Holding{} // its votes count, since it can be started again
+	for _, number := range append(slices.Collect(maps.Keys(h.records)), 0) {
+		at := h.node.Dir
+		if number != 0 {
+			at = at.Group(number)
+		}
+		if isFile(h.node.FS, at.Voter()) {
+			own[number] = storedHolding(at, s.self)
+		}
+	}
+	s.census[s.self] = locate.Holdings{Groups: own}
 	return s
 }
 
@@ -127,6 +138,11 @@ func (s *Survivors) Quorum(number uint32) (q Quorum) {
 	return q
 }
 
+// HasLog reports whether the node that asks keeps the Raft log of a group.
+func (s *Survivors) HasLog(number uint32) bool {
+	return len(s.census[s.self].Groups[number].Voters) > 0
+}
+
 // Best returns the running voter that has committed most of a group's log, if that is more than index; otherwise "".
 func (s *Survivors) Best(number uint32, index uint64) (name string) {
 	for _, node := range s.Quorum(number).Present {
@@ -155,6 +171,9 @@ func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err err
 	case l == nil || l.replica == nil || l.replica.learns():
 		out.Refused = cfg.Data.Dir + " is not the data directory of a voter"
 		return out, nil
+	case l.replica.witness:
+		out.Refused = "node " + s.self + " is a witness: it has no keys, and cannot continue alone"
+		return out, nil
 	}
 	lock, err := l.Dir.Take(l.FS)
 	if err != nil {
@@ -165,8 +184,7 @@ func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err err
 	if err != nil {
 		return out, err
 	}
-	s.census[s.self] = locate.Holdings{Groups: map[uint32]locate.Holding{cfg.Group: holdingOf(l)}}
-	if out.Term, out.Index, out.Quorum = r.Term, r.Index, s.Quorum(cfg.Group); r.Last.Seq != 0 {
+	if out.Term, out.Index = r.Term, r.Index; r.Last.Seq != 0 {
 		out.Last = r.Last.Stamp.Time()
 	}
 	if slices.Equal(out.Present, []string{s.self}) && (l.replica.book.IsAlone() || cfg.Group == 0 && len(s.records) == 0) {
@@ -174,8 +192,6 @@ func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err err
 	}
 	switch {
 	case out.Healthy:
-	case l.replica.witness:
-		out.Refused = "node " + s.self + " is a witness: it has no keys, and cannot continue alone"
 	case s.Best(cfg.Group, r.Index) != "":
 		out.Refused = "node " + s.self + " lacks changes that another voter has"
 	case alone:

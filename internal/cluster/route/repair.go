@@ -26,15 +26,17 @@ const (
 
 // Run closes idle volumes and repairs the routes until ctx ends.
 func (t *Table) Run(ctx context.Context) error {
+	pause := time.Second // short at first: after a restore, groups with unknown volumes are about to answer
 	for compared := (time.Time{}); ; {
 		t.closeIdle(ctx, idleTimeout)
-		if now := t.o.Clock.Now(); now.Sub(compared) >= repairInterval {
+		if now := t.o.Clock.Now(); pause < idleInterval || now.Sub(compared) >= repairInterval {
 			compared = now
 			t.repair(ctx)
 		}
-		if clock.Sleep(ctx, t.o.Clock, idleInterval) != nil {
+		if clock.Sleep(ctx, t.o.Clock, pause) != nil {
 			return nil
 		}
+		pause = min(pause*3/2, idleInterval)
 	}
 }
 

@@ -225,6 +225,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON("POST", "/v1/admin/tokens/delete", admin, "Revoke a token, and what was made with it.", a.tokens.deleteToken),
 
 		rest.Stream("POST", "/v1/admin/meta/backup", admin, "Write an encrypted backup of all metadata, and verify it.", backupFailed, a.All.backup),
+		rest.Raw("GET", archivePath, admin, "Between groups: an encrypted backup of this group's metadata, as a tar archive.", a.Metadata.backups.Archive),
 		rest.Raw("GET", "/v1/admin/meta/dump", admin, "All metadata as of one moment, as lines of JSON, or with encrypt as a sealed file of them.", a.Metadata.backups.Dump),
 		rest.JSON("POST", "/v1/admin/flush", admin, "Make everything written durable, on drives, with the metadata's copies.", a.Metadata.flush),
 		rest.JSON("POST", "/v1/admin/gc", admin, "One pass of packing, compaction and release.", a.All.gc),

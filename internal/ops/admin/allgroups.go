@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
+	"path/filepath"
 	"slices"
 
 	"github.com/strakefs/strake/internal/client"
@@ -13,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/billing"
 )
 
@@ -149,6 +152,8 @@ func (h *AllGroups) Fsck(first FsckFunc) FsckFunc {
 	}
 }
 
+const archivePath = "/v1/admin/meta/archive"
+
 // backup backs up each further group below the backup of the first, where backup.to has it too.
 func (h *AllGroups) backup(ctx context.Context, req api.MetaBackup, emit func(api.MetaBackupEvent) error) error {
 	var end api.MetaBackupEvent
@@ -170,10 +175,16 @@ func (h *AllGroups) backup(ctx context.Context, req api.MetaBackup, emit func(ap
 	for _, number := range groups {
 		end = api.MetaBackupEvent{}
 		to, err := h.place(req.To, number)
-		if err == nil {
+		fetched := false
+		if err == nil && filepath.IsAbs(to) {
+			fetched, err = backup.Receive(to, func(q backup.ArchiveRequest, w io.Writer) error {
+				return h.routes.Client(number).Download(ctx, archivePath, q, w)
+			})
+		}
+		if err == nil && !fetched || errors.Is(err, fsapi.NotExist) { // a leader before 0.23.0 writes on its own machine
 			err = client.Follow(ctx, h.routes.Client(number), http.MethodPost, "/v1/admin/meta/backup", api.MetaBackup{To: to}, relay)
 		}
-		if err == nil && end.Backup == nil {
+		if err == nil && !fetched && end.Backup == nil {
 			err = errors.New(cmp.Or(end.Error, "its leader stopped before the backup finished"))
 		}
 		failed, all.Backup.Groups = errors.Join(failed, route.InGroup(number, err)), append(all.Backup.Groups, number)

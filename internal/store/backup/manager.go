@@ -40,10 +40,11 @@ type Options struct {
 // Manager keeps the copies of the metadata and the keyring up to date: on the drives, or in the
 // shared engine, and in the places of backup.to. Safe for concurrent use once started.
 type Manager struct {
-	o      Options
-	copies copier // nil before Start
-	ages   copyAges
-	taking chan struct{} // holds a token during Take
+	o         Options
+	copies    copier // nil before Start
+	ages      copyAges
+	taking    chan struct{} // holds a token during Take
+	archiving sync.Mutex    // held during Archive
 
 	salvaging sync.Mutex
 	salvaged  []byte // the last keyring that salvageKeys has handled; guarded by salvaging
