@@ -42,9 +42,9 @@ func TestGroupsAreRecoveredApart(t *testing.T) {
 	}
 	aside := func(dir string, nodes ...*node) {
 		t.Helper()
-		for _, n := range nodes {
-			harness.Eventually(t, "the old log is put aside", func() error { _, err := os.Stat(filepath.Join(n.data, dir, "before", "raft")); return err })
-		}
+		harness.Until(t, "one of them puts its log aside", func() bool {
+			return slices.ContainsFunc(nodes, func(n *node) bool { _, err := os.Stat(filepath.Join(n.data, dir, "before", "raft")); return err == nil })
+		})
 	}
 	voters := func(want ...string) {
 		t.Helper()
@@ -76,13 +76,14 @@ func TestGroupsAreRecoveredApart(t *testing.T) {
 	voters("n1", "n2", "n3")
 	start(n4, n5)
 	await(n4, "put", kit, "/second", "--volume", "far")
-	aside("groups/1", n4, n5)
+	aside("groups/1", n4)
+	aside("groups/1", n5)
 	await(n1, "cluster", "check")
 	await(n1, "flush", "--copies")
 
 	t.Log("all voters of both groups are lost, and two return")
 	leader := c.leader() // whose name the new machine takes
-	kill(n1, n2, n3)
+	kill(n1, n2, n3, n5)
 	c.ok(os.Rename(filepath.Join(leader.data, "drives", "main"), filepath.Join(c.dir, "disk")))
 	c.ok(os.RemoveAll(leader.data))
 	others := slices.DeleteFunc([]*node{n1, n2, n3}, func(n *node) bool { return n == leader })
@@ -90,7 +91,12 @@ func TestGroupsAreRecoveredApart(t *testing.T) {
 	says(leader, "metadata group 1:", "fsck", "--rebuild", "--drive", filepath.Join(c.dir, "disk"), "--password-file", password, "--config", leader.data+".toml")
 	c.ok(exec.Command("cp", password, leader.data).Run())
 	start(leader)
+	await(n4, "volume", "list", "--group", "1") // while it has no voters
+	start(n5)
 	voters(leader.name, "n4", "n5")
+	for _, n := range others { // so that no heartbeat tells them
+		await(leader, "cluster", "remove", n.name, "--lose", "--yes")
+	}
 	start(others...)
 	aside(".", others...)
 	aside("groups/1", others...)

@@ -74,7 +74,7 @@ func (l *Agent) handler() http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case l.replica != nil && !l.replica.witness || l.Trusted():
+		case l.replica != nil && !l.replica.witness || l.Trusted() || l.part.trusted():
 			mux.ServeHTTP(w, r)
 		case strings.HasPrefix(r.URL.Path, mount.SessionPath(false)):
 			rest.WriteError(w, fsapi.Errorf(fsapi.NotSupported, "node %s does not have the keys: 'strake mount DIR --server URL' mounts the files here", l.member.Name()))
@@ -82,6 +82,13 @@ func (l *Agent) handler() http.Handler {
 			own.ServeHTTP(w, r)
 		}
 	})
+}
+
+// trusted reports whether the cluster map trusts this node of a further group. The heartbeats of a restored group do not
+// say so until it has voters.
+func (p *Part) trusted() bool {
+	m, _ := p.Host.Map()
+	return p.Member != nil && new(m.Member(p.Member.NodeID)).Trusted()
 }
 
 // unsentError is the error of a request that no leader has got.
