@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -155,6 +156,34 @@ func TestDoorsShowAllGroups(t *testing.T) {
 	fmt.Fprint(conn, flags+list+abort)
 	if got, _ := io.ReadAll(conn); !strings.Contains(string(got), "far/vm") {
 		t.Errorf("NBD lists %q", got)
+	}
+}
+
+func TestMemberRestoresInAnotherGroup(t *testing.T) {
+	harness.Slow(t)
+	t.Parallel()
+	r := newRig(t)
+	r.run("volume", "create", "far", "--group", "1")
+	anna := r.member("anna", "--policy", "readwrite")
+	at := strings.Replace(r.url("rest"), "//", "//"+url.UserPassword(anna.key, anna.secret).String()+"@", 1) + "/v1"
+	files := byHTTP(func(*http.Request) {}, func(name string) string { return at + "/files/" + name + "?volume=far" })
+	r.run("mkdir", "/d", "--volume", "far")
+	r.ok(files.put("d/f", "old"))
+	r.run("snapshot", "create", "before", "--volume", "far")
+	r.ok(files.put("d/f", "newer"))
+	for _, want := range []string{"old", "newer"} { // the second restore undoes the first
+		var list api.FileVersions
+		resp, err := http.Get(at + "/versions?volume=far&path=/d")
+		r.ok(err)
+		if err := json.NewDecoder(resp.Body).Decode(&list); err != nil || len(list.Folder) == 0 {
+			t.Fatalf("%s: %+v, %v", resp.Status, list, err)
+		}
+		resp, err = http.Post(at+"/versions/restore-folder", "application/json", strings.NewReader(fmt.Sprintf(`{"volume": "far", "path": "/d", "id": %q}`, list.Folder[0].ID)))
+		r.ok(err)
+		said, _ := io.ReadAll(resp.Body)
+		if got := r.run("cat", "/d/f", "--volume", "far"); got != want {
+			t.Fatalf("the file has %q, want %q: %s", got, want, said)
+		}
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Snapshots are those of the volumes of this metadata group.
+// Snapshots are those of the volumes of all metadata groups.
 type Snapshots interface {
 	// Snapshots lists them, the oldest first.
 	Snapshots(ctx context.Context, volume string) ([]vfs.Snapshot, error)
@@ -38,9 +38,6 @@ func (d *Door) viewWithSnapshots(ctx context.Context, volume string) (*access.Vi
 	fs, err := d.openView(ctx, volume)
 	if err != nil || d.o.Snapshots == nil {
 		return fs, nil, err
-	}
-	if d.inOtherGroup(fs.Volume()) {
-		return nil, nil, fsapi.Errorf(fsapi.NotSupported, "another metadata group keeps volume %s: ask an administrator for earlier versions of its files", fs.Volume())
 	}
 	snapshots, err := d.o.Snapshots.Snapshots(ctx, fs.Volume())
 	return fs, snapshots, err
