@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -74,9 +75,9 @@ func (gs *Groups) relay(st *State, kind, level, subject, text, todo string) []pr
 // CheckTimeout limits the check of a group, which waits until all its copies are counted.
 const CheckTimeout = time.Minute
 
-// Check reports what the next failure would cost the groups' volumes. lost is true if some of their data cannot be read
-// now.
-func (gs *Groups) Check(ctx context.Context) (out []problem.Problem, lost bool) {
+// Check reports what the next failure would cost the groups' volumes, and adds that to losses. lost is true if some of
+// their data cannot be read now.
+func (gs *Groups) Check(ctx context.Context, losses []api.ClusterLoss) (out []problem.Problem, lost bool) {
 	list, err := gs.List(ctx)
 	if err != nil {
 		return nil, true
@@ -98,6 +99,7 @@ func (gs *Groups) Check(ctx context.Context) (out []problem.Problem, lost bool) 
 			mu.Lock()
 			defer mu.Unlock()
 			lost = lost || err != nil || c.Health == api.HealthLost
+			addLosses(losses, c.Losses)
 			out = append(out, gs.ownProblems(st)...)
 			for _, f := range c.Findings {
 				out = append(out, gs.relay(st, f.Kind, f.Level, f.Subject, f.Text, f.Remedy)...)
@@ -107,4 +109,18 @@ func (gs *Groups) Check(ctx context.Context) (out []problem.Problem, lost bool) 
 	all.Wait()
 	slices.SortFunc(out, func(a, b problem.Problem) int { return strings.Compare(a.Subject+a.Line, b.Subject+b.Line) })
 	return out, lost
+}
+
+// addLosses adds the costs in a further group to those of the same failures in sum.
+func addLosses(sum, group []api.ClusterLoss) {
+	add := func(to *api.Amount, a api.Amount) { to.Segments, to.Bytes = to.Segments+a.Segments, to.Bytes+a.Bytes }
+	for _, g := range group {
+		if i := slices.IndexFunc(sum, func(l api.ClusterLoss) bool { return l.Kind == g.Kind && l.Name == g.Name }); i >= 0 {
+			l := &sum[i]
+			add(&l.Unreadable, g.Unreadable)
+			add(&l.Unprotected, g.Unprotected)
+			l.RebuildBytes += g.RebuildBytes
+			l.CausesOutage, l.Obstacle = l.CausesOutage || g.CausesOutage, cmp.Or(l.Obstacle, g.Obstacle)
+		}
+	}
 }

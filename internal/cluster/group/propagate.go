@@ -66,14 +66,14 @@ func (gs *Groups) DrainBlocker(ctx context.Context, name string) string {
 	return strings.Join(why, "; ")
 }
 
-// RemovalBlocker says what to do before a node that has a part in groups can leave the cluster; "" if nothing.
+// RemovalBlocker says what must happen before a node that has a part in groups can leave the cluster; "" if nothing.
 func (gs *Groups) RemovalBlocker(ctx context.Context, name string) string {
 	if why := gs.unresponsive(ctx); why != "" {
 		return why
 	}
 	for number, v := range gs.nodeStates(name) {
 		if !v.Drained {
-			return fmt.Sprintf("it has a part in group %d, too. Run 'strake cluster drain %s'; when that says that nothing is on it, run this command again", number, name)
+			return fmt.Sprintf("Strake moves its part of group %d to other nodes. 'strake cluster status' shows the progress: run this command again when it is done", number)
 		}
 	}
 	return ""

@@ -35,8 +35,8 @@ type Groups interface {
 	RemovalBlocker(ctx context.Context, node string) string
 	// ReleaseNode has every group stop relying on a node that is about to be removed.
 	ReleaseNode(context.Context, api.ClusterRemove) error
-	// Check returns the groups' findings, and whether one of them is unavailable.
-	Check(context.Context) (found []problem.Problem, lost bool)
+	// Check returns the groups' findings, and whether one of them is unavailable. It adds their costs to losses.
+	Check(ctx context.Context, losses []api.ClusterLoss) (found []problem.Problem, lost bool)
 }
 
 // DriveAdmin empties drives, and lists the files that would be lost with them. each visits the segments in question.
@@ -187,7 +187,10 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 	}
 	out.Name = m.Name
 	if out.Note = a.o.Groups.RemovalBlocker(ctx, m.Name); out.Note != "" {
-		return out, nil
+		if m.AdminState != member.Draining { // further groups then move their data, votes and leaders away
+			_, err = a.setAdminState(ctx, m.Name, member.Draining)
+		}
+		return out, err
 	}
 	var left []string
 	var bytes int64

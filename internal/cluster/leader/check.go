@@ -94,7 +94,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	if err != nil {
 		return out, err
 	}
-	groups, groupLost := a.o.Groups.Check(ctx)
+	groups, groupLost := a.o.Groups.Check(ctx, out.Losses)
 	coming := a.pendingVoters()
 	if len(coming) > 0 && !slices.ContainsFunc(found, func(p problem.Problem) bool { return p.Kind == KindVotersMissing }) {
 		found = append(found, problem.New(KindVotersMissing, problem.Warning, "", "%s cannot take over yet: Strake is copying the metadata there", strings.Join(coming, ", ")).

@@ -48,7 +48,7 @@ func (p Prober) readable(ctx context.Context) error {
 	if !sum.Ready {
 		return errors.New("the copies have not been counted yet")
 	}
-	if _, groupLost := p.Admin.o.Groups.Check(ctx); groupLost || sum.LostToMissingDrives.Segments > 0 { // one damaged block must not take all nodes out of a load balancer
+	if _, groupLost := p.Admin.o.Groups.Check(ctx, nil); groupLost || sum.LostToMissingDrives.Segments > 0 { // one damaged block must not take all nodes out of a load balancer
 		return errors.New("some data cannot be read now: 'strake status' says why")
 	}
 	return nil

@@ -55,4 +55,13 @@ func addFigures(out, g *api.Status) {
 	out.Buckets = sumBuckets(out.Buckets, g.Buckets)
 	out.Backlog = route.SumBacklogs(out.Backlog, g.Backlog)
 	admin.AddRedundancy(&out.Redundancy, &g.Redundancy)
+	for _, s := range g.Scrubs {
+		if i := slices.IndexFunc(out.Scrubs, func(o api.Scrub) bool { return o.Kind == s.Kind }); i >= 0 {
+			sum := &out.Scrubs[i]
+			sum.Bytes, sum.Bad, sum.Repaired = sum.Bytes+s.Bytes, sum.Bad+s.Bad, sum.Repaired+s.Repaired
+			if s.Ended.Before(sum.Ended) { // all data has been checked only since the oldest
+				sum.Started, sum.Ended = s.Started, s.Ended
+			}
+		}
+	}
 }
