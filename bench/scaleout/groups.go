@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -41,7 +40,7 @@ func (o *options) measureGroups(ctx context.Context, w io.Writer) error {
 // Strake places the buckets and the leaders.
 func (o *options) groupCosts(ctx context.Context, nodes, groups int) (micros []float64, puts int64, err error) {
 	n := &network{ctx: ctx, o: o, dir: filepath.Join(o.dir, fmt.Sprintf("groups-%d-%d", nodes, groups))}
-	defer func() { err = errors.Join(err, rig.Until(ctx, n.killGroups), n.close()) }()
+	defer func() { err = errors.Join(err, n.close()) }()
 	if err := n.add(nodes); err != nil {
 		return nil, 0, err
 	}
@@ -115,17 +114,4 @@ func (n *network) addGroup() error {
 		}
 		return err
 	})
-}
-
-// killGroups kills the servers, and returns an error while their processes for further groups still run.
-func (n *network) killGroups() error {
-	for _, m := range n.nodes {
-		m.Kill()
-	}
-	for _, m := range n.nodes {
-		if pids, err := rig.Output(exec.Command("ip", "netns", "pids", m.Namespace)); err != nil || pids != "" {
-			return errors.Join(err, fmt.Errorf("%s still runs %s", m.Name, pids))
-		}
-	}
-	return nil
 }

@@ -113,6 +113,7 @@ func TestReplace(t *testing.T) {
 	three.join(one)
 	one.safe()
 	one.run("policy", "set", "/", "copies=hot:3")
+	n.enterGroup(one, two, three)
 	files := map[string]string{}
 	for _, path := range []string{"/a", "/b", "/c", "/d"} {
 		files[path] = n.file(1 << 20)

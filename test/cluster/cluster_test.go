@@ -26,6 +26,9 @@ func TestLife(t *testing.T) {
 	three.join(home)
 	home.drives(3)
 	home.run("policy", "set", "/", "copies=hot:2")
+	if n.enterGroup(home, two, three); n.group != 0 {
+		home.run("put", before, "/before")
+	}
 	home.run("put", during, "/during")
 	home.whole()
 	used := 0
@@ -59,7 +62,7 @@ func TestLife(t *testing.T) {
 	home.whole()
 
 	home.run("job", "start", "scrub", "deep", "--wait")
-	if s := told[api.Status](home, "status").Scrubs; len(s) != 1 || s[0].Bad != 0 || s[0].Bytes < 2*50<<20 {
+	if s := told[api.Status](n.firstLeader(home), "status").Scrubs; len(s) != 1 || s[0].Bad != 0 || s[0].Bytes < 2*50<<20 {
 		t.Errorf("a scrub of all nodes: %+v", s)
 	}
 
@@ -77,14 +80,14 @@ func TestLife(t *testing.T) {
 		}
 		return ""
 	})
-	if c := told[api.Cluster](home, "cluster", "status"); len(c.Nodes) != 2 {
+	if c := told[api.Cluster](home, "cluster", "status"); len(c.Nodes) != 2+len(n.bystanders) {
 		t.Errorf("the cluster has %d nodes", len(c.Nodes))
 	}
 	three.stop()
 	three.join(home) // as a new node, with what its disk has of before
 	home.drives(3)
 
-	home.run("policy", "set", "/", "copies=hot:1")
+	home.setCopies("hot:1")
 	if v := told[api.ClusterLeft](two, "cluster", "leave", "--wait"); !v.HasLeft {
 		t.Fatalf("n2 has not left: %+v", v)
 	}
@@ -108,6 +111,7 @@ func TestDiskOfNode(t *testing.T) {
 	two.join(home)
 	home.drives(2)
 	home.run("policy", "set", "/", "copies=hot:2")
+	n.enterGroup(home, two)
 	file := n.file(5 << 20)
 	home.run("put", file, "/file")
 	home.whole()

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -20,6 +19,9 @@ import (
 
 // in is the same machine, of which commands ask its part in a group.
 func (m *machine) in(group int) *machine {
+	if group == 0 {
+		return m
+	}
 	part := *m
 	part.data = filepath.Join(m.data, "groups", strconv.Itoa(group))
 	return &part
@@ -29,7 +31,7 @@ func (m *machine) in(group int) *machine {
 func (n *network) groups(want int, machines ...*machine) (list []api.ClusterGroup) {
 	n.t.Helper()
 	n.within(5*time.Minute, fmt.Sprintf("%d further groups serve", want), func() string {
-		home, _ := n.home(machines...)
+		home := n.firstLeader(machines...)
 		all, err := get[api.ClusterGroups](home, "/v1/cluster/groups")
 		if err != nil {
 			return err.Error()
@@ -49,7 +51,7 @@ func (n *network) groups(want int, machines ...*machine) (list []api.ClusterGrou
 	return list
 }
 
-// servers are the processes that serve a machine's parts in groups.
+// servers are the processes that serve a machine's parts in groups before 0.23.0.
 func (m *machine) servers() (pids []string) {
 	all, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, file := range all {
@@ -83,6 +85,11 @@ func TestGroup(t *testing.T) {
 	if g.Leader == home.host {
 		t.Errorf("both homes are on %s", g.Leader)
 	}
+	for _, m := range all {
+		if m.hasGroupPort() || len(m.servers()) > 0 {
+			t.Errorf("%s has a port or a process for the group", m.host)
+		}
+	}
 	file, later := n.file(20<<20), n.file(3<<20) // the first is more than sockets hold
 	home.in(1).run("volume", "create", "photos", "--hash", "blake3", "--policy", "copies=hot:2")
 	home.in(1).run("put", file, "/file", "--volume", "photos")
@@ -105,14 +112,13 @@ func TestGroup(t *testing.T) {
 	dead.kill()
 	left[0].in(1).same("photos", "/file", file)
 	left[1].in(1).run("put", later, "/later", "--volume", "photos")
-	n.until("the server of its part ends, too", func() string { return strings.Join(dead.servers(), " ") })
 	finish()
 	dead.start()
 	n.groups(1, all...)
 
 	t.Log("all machines die")
 	for _, m := range all {
-		m.die()
+		m.kill()
 	}
 	all[0].prints("group 1 has term", "cluster", "recover")
 	for _, m := range all {
@@ -127,20 +133,8 @@ func TestGroup(t *testing.T) {
 	home.run("cluster", "group", "remove", "1")
 	n.groups(0, all...)
 	for _, m := range all {
-		if _, err := os.Stat(m.in(1).data); !os.IsNotExist(err) || len(m.servers()) > 0 {
-			t.Errorf("%s has something of the group still: %v %v", m.host, err, m.servers())
-		}
-	}
-}
-
-// die ends all servers of a machine, as a power cut does.
-func (m *machine) die() {
-	m.t.Helper()
-	parts := m.servers()
-	m.kill()
-	for _, pid := range parts {
-		if n, err := strconv.Atoi(pid); err == nil {
-			_ = syscall.Kill(n, syscall.SIGKILL)
+		if _, err := os.Stat(m.in(1).data); !os.IsNotExist(err) {
+			t.Errorf("%s has something of the group still: %v", m.host, err)
 		}
 	}
 }

@@ -301,13 +301,16 @@ func (c *chronicle) harm() {
 // deaf has a machine hear the others no more, or not be heard by them, or ends that.
 func (c *chronicle) deaf(m *machine, heard, yes bool) {
 	c.t.Helper()
+	others := slices.Clone(c.bystanders)
 	for _, s := range c.seats {
-		if s.machine == m {
-			continue
+		if s.machine != m {
+			others = append(others, s.machine)
 		}
-		from, to := s.machine, m
+	}
+	for _, other := range others {
+		from, to := other, m
 		if !heard {
-			from, to = m, s.machine
+			from, to = m, other
 		}
 		if yes {
 			from.ns.IP("neigh replace " + to.address + " lladdr 02:00:00:00:00:01 dev eth0 nud permanent")

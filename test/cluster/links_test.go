@@ -51,7 +51,7 @@ func TestVolumesOfGroups(t *testing.T) {
 	byNode.reach(10)
 	byServer.reach(10)
 	t.Logf("%s dies, the home of the first group", home.host)
-	home.die()
+	home.kill()
 	byNode.reach(20)
 	t.Logf("the pause of the mount on a node was %v", time.Duration(byNode.longest.Load()))
 	byServer.reach(20)
@@ -62,7 +62,7 @@ func TestVolumesOfGroups(t *testing.T) {
 	for _, m := range all {
 		if m.host == g.Leader && m != near {
 			t.Logf("%s dies, the home of group 1", m.host)
-			m.die()
+			m.kill()
 			byNode.reach(20)
 			byServer.reach(20)
 			m.start()

@@ -31,6 +31,10 @@ type network struct {
 	last   int
 
 	settings string // further tables for the configuration of each node of a trio
+
+	volume     string     // that commands and clients use; "": the default one
+	group      int        // whose leader and voters the story is about
+	bystanders []*machine // see enterGroup
 }
 
 // newNetwork makes a network for machines that run the program, built with tags where there are any.
@@ -60,7 +64,13 @@ type machine struct {
 func (n *network) machine() *machine {
 	n.t.Helper()
 	n.last++
-	m := &machine{network: n, host: fmt.Sprintf("n%d", n.last), address: fmt.Sprintf("10.20.0.%d", n.last)}
+	return n.machineAt(n.last)
+}
+
+// machineAt makes the machine whose name and address end in a number.
+func (n *network) machineAt(number int) *machine {
+	n.t.Helper()
+	m := &machine{network: n, host: fmt.Sprintf("n%d", number), address: fmt.Sprintf("10.20.0.%d", number)}
 	m.ns = harness.NewNetns(n.t)
 	n.bridge.IP("link add "+m.host+" type veth peer name eth0 netns "+m.ns.Name, "link set "+m.host+" master br0 up")
 	m.ns.IP("addr add "+m.address+"/24 dev eth0", "link set eth0 up")
@@ -103,7 +113,7 @@ func (m *machine) clock(ahead time.Duration) {
 }
 
 func (m *machine) command(ctx context.Context, args ...string) *exec.Cmd {
-	return m.ns.CommandContext(ctx, cmp.Or(m.other, m.bin), args...)
+	return m.ns.CommandContext(ctx, cmp.Or(m.other, m.bin), m.scoped(args)...)
 }
 
 // config writes the configuration file of the machine, and returns its path.
@@ -231,6 +241,7 @@ func (m *machine) join(home *machine, flags ...string) {
 // drives waits until the home has so many drives online. The third node's may have all servers restart as voters.
 func (m *machine) drives(n int) {
 	m.t.Helper()
+	n += len(m.bystanders)
 	m.until(fmt.Sprintf("%d drives are online", n), func() string {
 		all, err := get[api.Drives](m, "/v1/admin/drives")
 		if err != nil { // another may become the home right now

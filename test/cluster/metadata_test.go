@@ -56,7 +56,7 @@ func TestMetadataIsLost(t *testing.T) {
 			other = all[1]
 		}
 		other.stop()
-		if err := way.do(filepath.Join(other.data, "raft")); err != nil {
+		if err := way.do(filepath.Join(other.in(n.group).data, "raft")); err != nil {
 			t.Fatal(err)
 		}
 		copies := func() int {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,13 +25,14 @@ func TestRecoveredClusterGrows(t *testing.T) {
 		return m
 	}
 	old := n.trio("hot:3", 0)
-	first, _ := n.home(old...)
+	old, n.bystanders = append(old, n.bystanders...), nil // they are lost too
+	first := n.firstLeader(old...)
 	before, after := n.file(1<<20), n.file(1<<20)
 	first.run("put", before, "/before")
 	first.run("kit", "new", "-o", kit)
 
 	recovered := recoverFrom(first, old)
-	recovered.run("key", "rotate", "main")
+	recovered.run("key", "rotate", cmp.Or(n.volume, "main"))
 	recovered.run("put", after, "/after")
 	for _, m := range old {
 		if m != first {
@@ -42,7 +44,7 @@ func TestRecoveredClusterGrows(t *testing.T) {
 		m.config(door)
 		m.join(recovered)
 	}
-	recovered.drives(5)
+	recovered.drives(len(old) + 2)
 	recovered.run("cluster", "voters", first.host, all[1].host, all[2].host)
 	recovered.host = first.host // it has the name of the lost leader
 	leader := n.voters(3, all...)

@@ -68,7 +68,7 @@ func TestNodesRepair(t *testing.T) {
 	if passed > size/8 { // by way of the leader, it would be more than three times the size
 		t.Errorf("%d bytes passed the leader's card, to repair and scrub %d", passed, size)
 	}
-	if n := home.counts(`strake_upkeep_tasks_total{result="failed"}`); n > 0 {
+	if n := home.in(s.group).counts(`strake_upkeep_tasks_total{result="failed"}`); n > 0 {
 		t.Errorf("%.0f tasks failed", n)
 	}
 	s.nodes[slices.IndexFunc(s.nodes, func(m *machine) bool { return m != home })].kill()

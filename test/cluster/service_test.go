@@ -37,6 +37,7 @@ func (n *network) trio(copies string, more int, initFlags ...string) (all []*mac
 	one.run("policy", "set", "/", "copies="+copies)
 	one.run("cluster", "voters", "n1", "n2", "n3")
 	n.voters(3, all...)
+	n.enterGroup(all...)
 	return all
 }
 
@@ -132,7 +133,7 @@ func TestCheck(t *testing.T) {
 		t.Errorf("%s %+v", code, v.Findings)
 	}
 	for _, l := range v.Losses {
-		if l.Unreadable.Bytes != 0 || l.Unprotected.Bytes < 20<<20 || l.CausesOutage || l.Obstacle == "" {
+		if l.Unreadable.Bytes != 0 || l.CausesOutage || named(n.bystanders, l.Name) == nil && (l.Unprotected.Bytes < 20<<20 || l.Obstacle == "") {
 			t.Errorf("%+v", l)
 		}
 	}
@@ -145,7 +146,7 @@ func TestCheck(t *testing.T) {
 	home.until("the next failure would cost all", func() string {
 		v, code := home.check()
 		for _, l := range v.Losses {
-			if l.Name != other.host && (l.Unreadable.Bytes < 20<<20 || !l.CausesOutage) || code != "1" {
+			if l.Name != other.host && named(n.bystanders, l.Name) == nil && (l.Unreadable.Bytes < 20<<20 || !l.CausesOutage) || code != "1" {
 				return fmt.Sprintf("%s %+v", code, l)
 			}
 		}

@@ -51,10 +51,11 @@ func TestFailingDisk(t *testing.T) {
 	two.join(one)
 	three.join(one)
 	one.drives(3)
+	n.enterGroup(one, two, three)
 	three.awaitOutput("status", "may fail soon", "drive n2/main: disk /dev/", "(Spinner S2) on node n2 is failing", "not watched for main")
 	one.awaitOutput("status", "not watched for n3/main", "lacks the right")
 	one.awaitOutput("notice list --open", "critical", "is failing", "strake drive evacuate n2/main")
-	if one.counts(`strake_disk_condition{condition="failing",disk="`+disks[0].Device+`",drive="n2/main"}`) != 1 {
+	if n.firstLeader(one).counts(`strake_disk_condition{condition="failing",disk="`+disks[0].Device+`",drive="n2/main"}`) != 1 {
 		t.Error("no metric says that the disk of n2 is failing")
 	}
 }

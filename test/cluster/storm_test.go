@@ -86,12 +86,18 @@ func (s *storm) begin(drives int, copies string, voters ...string) *machine {
 	one := s.nodes[0]
 	one.start()
 	one.run("cluster", "init")
-	for _, m := range s.nodes[1:] {
+	for i, m := range s.nodes[1:] {
 		m.join(one)
+		if i == 1 && harness.InGroup() { // later nodes get no vote
+			s.voters(3, s.nodes...)
+			s.enterGroup(s.nodes[:3]...)
+		}
 	}
 	one.drives(drives)
-	one.run("policy", "set", "/", "copies="+copies)
-	one.run(append([]string{"cluster", "voters"}, voters...)...)
+	one.setCopies(copies)
+	if s.group == 0 {
+		one.run(append([]string{"cluster", "voters"}, voters...)...)
+	}
 	home := s.voters(len(voters), s.nodes...)
 	home.drives(drives)
 	token, err := os.ReadFile(filepath.Join(one.data, "token"))

@@ -18,13 +18,8 @@ import (
 // TestOtherVersion: the nodes of a cluster that runs an older version are upgraded one after the other and set back, under
 // a leader of either version, and at last get the new format.
 // Meanwhile programs work on two mounts, one of either version, and S3 clients at every node.
-// $STRAKE_OTHER_BIN is the older version; tools/upgrade builds it.
 func TestOtherVersion(t *testing.T) {
-	other := os.Getenv("STRAKE_OTHER_BIN")
-	if other == "" {
-		t.Skip("tools/upgrade runs this with an older version")
-	}
-	harness.Tool(t, "curl")
+	other := otherVersion(t)
 	s := newStorm(t, 3)
 	this := s.bin
 	for _, m := range s.nodes {
@@ -59,6 +54,16 @@ func TestOtherVersion(t *testing.T) {
 	s.progress()
 	s.end()
 	s.check(client).holds("/before", before)
+}
+
+// otherVersion is the older program, $STRAKE_OTHER_BIN. tools/upgrade builds it.
+func otherVersion(t *testing.T) string {
+	other := os.Getenv("STRAKE_OTHER_BIN")
+	if other == "" {
+		t.Skip("tools/upgrade runs this with an older version")
+	}
+	harness.Tool(t, "curl")
+	return other
 }
 
 const oldFormat = "\n[data]\nmax_format = 14\n"
@@ -101,7 +106,7 @@ func (s *storm) install(program, config string, nodes ...*machine) {
 		m.start()
 		s.progress()
 		leader := s.voters(3, s.nodes...)
-		leader.drives(3)
+		leader.drives(len(s.nodes))
 		s.say("%s runs %s; the leader %s runs %s", m.host, program, leader.host, leader.other)
 	}
 }
@@ -129,7 +134,9 @@ func (s *storm) loadS3(client, home *machine) {
 	home.run("user", "create", "ann", "--policy", "readwrite")
 	key := told[api.AccessKey](home, "access-key", "create", "ann")
 	c := web{client, key.ID + ":" + key.Secret}
-	c.want("200", home, "/shop", "-X", "PUT")
+	if s.volume == "" { // see oldGroup
+		c.want("200", home, "/shop", "-X", "PUT")
+	}
 	c.want("200", home, "/shop?versioning=", "-X", "PUT", "-H", "Content-Type: application/xml",
 		"-d", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
 	sizes := []int{100, 100_000, 2 << 20}

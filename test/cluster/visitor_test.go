@@ -150,7 +150,7 @@ func (v *visitor) dial(ctx context.Context) (net.Conn, error) {
 }
 
 func (v *visitor) files() netfs.Client {
-	x := netfs.Export{Dial: v.dial, Root: "/"}
+	x := netfs.Export{Dial: v.dial, Root: "/", Prefix: v.c.prefix("/")}
 	if v.door.name == "nfs" {
 		return netfs.NFS{Export: x}
 	}
@@ -169,7 +169,7 @@ func (v *visitor) attach(s *scene) (netfs.Disk, error) {
 	if err != nil {
 		return netfs.Disk{}, err
 	}
-	return netfs.Attach(c, s.name)
+	return netfs.Attach(c, filepath.Join(v.c.volume, s.name))
 }
 
 func (v *visitor) readDisk(s *scene) ([]byte, error) {
@@ -196,11 +196,16 @@ func (v *visitor) put(s *scene, text string) error {
 	return err
 }
 
-// request is one about the object. For S3, a scene is a bucket.
+// request is one about the object. For S3, a scene of the default volume is a bucket.
 func (v *visitor) request(method string, s *scene, body string) ([]byte, error) {
 	path := "/" + s.name + "/object"
-	if v.door.name == "rest" {
-		path = "/v1/files" + path
+	switch v.door.name {
+	case "rest":
+		path = "/v1/files" + path + v.c.prefix("?volume=")
+	case "webdav":
+		path = v.c.prefix("/@") + path
+	default:
+		path = v.c.prefix("/") + path
 	}
 	req, err := http.NewRequest(method, "http://127.0.0.1:"+v.door.port+path, strings.NewReader(body))
 	if err != nil {

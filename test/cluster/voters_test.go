@@ -30,7 +30,13 @@ listen = "off"
 `
 
 // home is the machine that says it is the home, and what it says of the cluster.
-func (n *network) home(machines ...*machine) (home *machine, c api.Cluster) {
+func (n *network) home(machines ...*machine) (*machine, api.Cluster) {
+	n.t.Helper()
+	return n.leaderOf(n.group, machines...)
+}
+
+// leaderOf is home for any group.
+func (n *network) leaderOf(group int, machines ...*machine) (home *machine, c api.Cluster) {
 	n.t.Helper()
 	n.until("there is a home", func() string {
 		var why []string
@@ -39,7 +45,7 @@ func (n *network) home(machines ...*machine) (home *machine, c api.Cluster) {
 				continue
 			}
 			var err error
-			if c, err = get[api.Cluster](m, "/v1/cluster"); err != nil || c.Outage != nil {
+			if c, err = get[api.Cluster](m.in(group), "/v1/cluster"); err != nil || c.Outage != nil {
 				why = append(why, fmt.Sprintf("%v %+v", err, c.Outage))
 				continue
 			}
@@ -238,16 +244,8 @@ func TestOthersVote(t *testing.T) {
 // TestMostAreLost: two of three nodes are gone for good, and the third goes on with what it has.
 func TestMostAreLost(t *testing.T) {
 	n := newNetwork(t)
-	all := []*machine{n.machine(), n.machine(), n.machine()}
-	one := all[0]
-	one.start()
-	one.run("cluster", "init")
-	all[1].join(one)
-	all[2].join(one)
-	one.drives(3)
-	one.run("policy", "set", "/", "copies=hot:3")
-	one.run("cluster", "voters", "n1", "n2", "n3")
-	home := n.voters(3, all...)
+	all := n.trio("hot:3", 0)
+	home, _ := n.home(all...)
 	file := n.file(2 << 20)
 	home.run("put", file, "/file")
 	home.whole()
@@ -257,7 +255,7 @@ func TestMostAreLost(t *testing.T) {
 	followers := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == home })
 	survivor, other := followers[0], followers[1]
 	other.kill()
-	home.invite()
+	home.run("put", n.file(100), "/proof") // its bytes are in the log
 	home.kill()
 	survivor.stop()
 	if text := survivor.run("cluster", "recover"); !strings.Contains(text, "node "+survivor.host+" has term") {
@@ -265,11 +263,11 @@ func TestMostAreLost(t *testing.T) {
 	}
 	survivor.run("cluster", "recover", "--alone")
 	survivor.start()
-	if h, c := n.home(survivor); h != survivor || len(c.Nodes) != 3 {
+	if h, c := n.home(survivor); h != survivor || len(c.Nodes) != 3+len(n.bystanders) {
 		t.Errorf("%+v", c)
 	}
 	survivor.holds("/file", file)
-	survivor.run("policy", "set", "/", "copies=hot:1") // there is one drive
+	survivor.setCopies("hot:1") // there is one drive
 	survivor.run("put", file, "/more")
 	for _, lost := range []*machine{home, other} {
 		survivor.run("cluster", "remove", lost.host)

@@ -101,7 +101,7 @@ func exportFor(who *identity, address string) netfs.Export {
 		host = teamHost
 	}
 	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(host)}}
-	return netfs.Export{Root: who.top(), UID: who.uid, Dial: func(ctx context.Context) (net.Conn, error) {
+	return netfs.Export{Root: who.top(), Prefix: prefix("/"), UID: who.uid, Dial: func(ctx context.Context) (net.Conn, error) {
 		c, err := from.DialContext(ctx, "tcp", address)
 		if err == nil {
 			err = c.(*net.TCPConn).SetLinger(0) // or thousands of closed connections keep their ports

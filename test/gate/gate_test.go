@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -80,17 +81,10 @@ func TestGate(t *testing.T) {
 		visitors = append(visitors, r.visit(who)...)
 	}
 
-	for _, rule := range rules {
-		r.run(rule.name, func() {
-			for i := range rule.rows {
-				w := &rule.rows[i]
-				some := visitors
-				if rule.name != "policy" && w.changes { // its rows show that the others change nothing anywhere
-					some = slices.DeleteFunc(slices.Clone(some), func(v visitor) bool { return v.who.readOnly || v.who.by == byNothing })
-				}
-				r.run(w.way, func() { r.checkControls(w, r.cross(w, append([]guard{control}, w.guards...), some)) })
-			}
-		})
+	r.checkRules(visitors)
+	if harness.InGroup() {
+		r.versionVolume()
+		r.checkRules(visitors)
 	}
 
 	r.run("revocation", func() {
@@ -105,6 +99,31 @@ func TestGate(t *testing.T) {
 	})
 }
 
+// checkRules runs the cells that are due.
+func (r *rig) checkRules(visitors []visitor) {
+	for _, rule := range rules {
+		if rule.name == "names" && harness.InGroup() { // only the default volume's directories compete with volumes
+			continue
+		}
+		r.run(rule.name, func() {
+			for i := range rule.rows {
+				w := &rule.rows[i]
+				some := visitors
+				if rule.name != "policy" && w.changes { // its rows show that the others change nothing anywhere
+					some = slices.DeleteFunc(slices.Clone(some), func(v visitor) bool { return v.who.readOnly || v.who.by == byNothing })
+				}
+				if guards := r.due(w); len(guards) > 0 {
+					r.run(w.way, func() {
+						if succeeded := r.cross(w, guards, some); guards[0].name == control.name {
+							r.checkControls(w, succeeded)
+						}
+					})
+				}
+			}
+		})
+	}
+}
+
 // populate makes the buckets and the identities.
 func (r *rig) populate() (identities []*identity) {
 	for name, text := range policies {
@@ -114,8 +133,8 @@ func (r *rig) populate() (identities []*identity) {
 	observer := &identity{by: byKey, user: "observer", policies: []string{"admin"}}
 	r.must(r.issue(observer))
 	r.s3 = newS3Client(r, observer)
-	r.must(errors.Join(r.s3.mkdir(team), r.s3.mkdir(history), r.s3.enableVersioning(history)))
-	r.batch(chmod("/", 0o777), chmod(team, 0o777), chmod(history, 0o777))
+	r.makeBuckets(observer, team, history)
+	r.batch(chmod("/", 0o777))
 
 	for _, who := range newIdentities() {
 		if err := r.issue(who); err != nil {
@@ -124,12 +143,23 @@ func (r *rig) populate() (identities []*identity) {
 		}
 		identities = append(identities, who)
 		if who.name == "owner" {
-			c := newS3Client(r, who)
-			r.must(errors.Join(c.mkdir(private), c.mkdir(privateHistory), c.enableVersioning(privateHistory)))
-			r.batch(chmod(private, 0o777), chmod(privateHistory, 0o777))
+			r.makeBuckets(who, private, privateHistory)
 		}
 	}
 	return identities
+}
+
+// makeBuckets makes two top directories for a user, the second for versions.
+func (r *rig) makeBuckets(who *identity, plain, versioned string) {
+	if harness.InGroup() {
+		post(r, "/v1/admin/access-policies", api.AccessPolicyPut{Name: plain[1:], Text: prefixPolicy(plain, versioned)})
+		post(r, "/v1/admin/users/set", api.UserSet{Name: who.user, Policies: []string{plain[1:]}})
+		r.must(errors.Join(r.s3.mkdir(plain), r.s3.mkdir(versioned)))
+	} else {
+		c := newS3Client(r, who)
+		r.must(errors.Join(c.mkdir(plain), c.mkdir(versioned), c.enableVersioning(versioned)))
+	}
+	r.batch(chmod(plain, 0o777), chmod(versioned, 0o777))
 }
 
 // visit connects an identity to every door that takes its credential. A door may turn away at once
@@ -153,6 +183,9 @@ func (r *rig) visit(who *identity) (visitors []visitor) {
 // cross runs the cells of a row. For each door that could try it, it returns whether anybody succeeded.
 func (r *rig) cross(w *row, guards []guard, visitors []visitor) map[*door]bool {
 	succeeded := map[*door]bool{}
+	if r.versioned && strings.Contains(w.way, trash) { // a versioned bucket has none
+		return succeeded
+	}
 	for _, g := range guards {
 		var s *scene
 		for _, v := range visitors {

@@ -41,7 +41,7 @@ func newSession(r *rig, base, files string, sign func(*http.Request)) *session {
 
 // send returns the body of an answer that is a success.
 func (s *session) send(method, target string, header http.Header, body io.Reader, size int) (io.ReadCloser, error) {
-	req, err := http.NewRequest(method, s.base+target, body)
+	req, err := http.NewRequest(method, s.base+s.locate(method, target), body)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (s *session) change(method, target string, header http.Header, body []byte)
 }
 
 func postJSON[Resp, Req any](s *session, target string, req Req) (resp Resp, err error) {
-	body, err := json.Marshal(req)
+	body, err := json.Marshal(inVolume(req))
 	if err == nil {
 		body, err = s.do(http.MethodPost, target, http.Header{"Content-Type": {"application/json"}}, body)
 	}
@@ -140,7 +140,7 @@ func authorize(who *identity) func(*http.Request) {
 type davClient struct{ httpFiles }
 
 func connectWebDAV(r *rig, who *identity) (client, error) {
-	return davClient{httpFiles{newSession(r, davURL, "", authorize(who))}}, nil
+	return davClient{httpFiles{newSession(r, davURL, prefix("/@"), authorize(who))}}, nil
 }
 
 func (c davClient) list(dir string) ([]byte, error) {

@@ -117,7 +117,7 @@ func (r *rig) issue(who *identity) error {
 			req.Role = "read"
 		}
 		if who.within != nil {
-			req.Path = who.top()
+			req.Path, req.Volumes = who.top(), strings.Fields(prefix(""))
 		}
 		token, err := call[api.Token](r, http.MethodPost, "/v1/admin/tokens", req)
 		who.id, who.secret = req.Name, token.Secret

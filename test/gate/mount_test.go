@@ -41,7 +41,7 @@ func connectRemoteMount(r *rig, who *identity) (client, error) {
 		args = append(args, "-o", "ro")
 	}
 	r.must(errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(dir+".secret", []byte(secret), 0o600)))
-	cmd := exec.Command(r.program, append([]string{"mount", dir, "--foreground", "--data", dir + ".data", "--server", restURL}, args...)...)
+	cmd := exec.Command(r.program, append([]string{"mount", dir, "--foreground", "--data", dir + ".data", "--server", restURL, "--volume=" + prefix("")}, args...)...)
 	var said bytes.Buffer
 	cmd.Stderr = &said
 	r.must(cmd.Start())

@@ -42,9 +42,12 @@ func TestReadDuringOverwrite(t *testing.T) {
 	who := all[slices.IndexFunc(all, func(who *identity) bool { return who.name == "owner" })]
 	d := &httpDoors{
 		r, restClient{httpFiles{newSession(r, restURL, "/v1/files", authorize(who))}},
-		davClient{httpFiles{newSession(r, davURL, "", authorize(who))}}, newS3Client(r, who),
+		davClient{httpFiles{newSession(r, davURL, prefix("/@"), authorize(who))}}, newS3Client(r, who),
 	}
 	for _, bucket := range []string{team, history} {
+		if bucket == history && harness.InGroup() {
+			r.versionVolume()
+		}
 		r.run("stalled"+bucket, func() { d.checkStalled(bucket) })
 		r.run("racing"+bucket, func() { d.checkRacing(bucket) })
 	}
@@ -138,7 +141,7 @@ func (d *httpDoors) checkStalled(bucket string) {
 			r.must(err)
 		}
 		begin("REST", d.rest.session, "/v1/files"+p)
-		begin("WebDAV", d.dav.session, p)
+		begin("WebDAV", d.dav.session, d.dav.files+p)
 		begin("S3", d.s3.session, p)
 		begin("link", d.link(p), "")
 		begin("zip", d.rest.session, "/v1/archive"+path.Dir(p))
@@ -183,7 +186,7 @@ func (d *httpDoors) checkRacing(bucket string) {
 	}](d.s3, http.MethodPost, copies+"?uploads=", nil, "")
 	r.must(err)
 	strake := func(result string, args ...string) error {
-		if out, err := exec.Command(r.program, append(args, "--data", r.data())...).CombinedOutput(); err != nil {
+		if out, err := exec.Command(r.program, append(args, "--data", r.data(), "--volume="+prefix(""))...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return isVersion(os.ReadFile(result))

@@ -11,6 +11,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -71,9 +72,9 @@ listen = "127.0.0.1:564"
 `
 
 // The exports are shared settings, so that one can be taken away.
-const (
+var (
 	wholeExport = `{path = "/", clients = ["` + trustedHost + `"], squash = "none", any_port = true}`
-	teamExport  = `{path = "` + team + `", clients = ["` + teamHost + `"], squash = "none", any_port = true}`
+	teamExport  = `{path = "` + prefix("/") + team + `", clients = ["` + teamHost + `"], squash = "none", any_port = true}`
 )
 
 func (r *rig) setExports(exports ...string) {
@@ -100,6 +101,8 @@ type rig struct {
 	closers []func()      // of clients
 	serial  int           // for names
 	hosts   atomic.Uint32 // loopback addresses handed out
+
+	versioned bool // see versionVolume
 }
 
 func (r *rig) must(err error) {
@@ -155,11 +158,17 @@ func serve(t *testing.T) *rig {
 	r.must(errors.Join(
 		exec.Command("ip", "link", "set", "lo", "up").Run(),
 		unix.Mount("disk", r.root, "tmpfs", 0, "size=8g,mode=755"),
-		os.WriteFile(r.root+"/strake.toml", []byte(configuration), 0o600),
+		os.WriteFile(r.root+"/strake.toml", []byte(configuration+nodeConfig(1)), 0o600),
 	))
 
-	harness.Serve(t, exec.Command(r.program, "serve", "--data", r.data(), "--config", r.root+"/strake.toml", "--mount", r.localMount()))
+	args := []string{"serve", "--data", r.data(), "--config", r.root + "/strake.toml"}
 	r.socket = rest.Dial("", "", r.data())
+	if harness.InGroup() {
+		harness.Serve(t, exec.Command(r.program, args...))
+		r.enterGroup()
+	} else {
+		harness.Serve(t, exec.Command(r.program, append(args, "--mount", r.localMount())...))
+	}
 	r.setExports(wholeExport, teamExport)
 	r.nfs4 = newNFS4Client(r, &identity{})
 	t.Cleanup(func() {
@@ -184,7 +193,7 @@ func (r *rig) mounts() map[string]string {
 
 // call is a request of the administrator.
 func call[Resp, Req any](r *rig, method, route string, req Req) (Resp, error) {
-	resp, err := rest.Call[Resp](r.t.Context(), r.socket, method, route, req)
+	resp, err := rest.Call[Resp](r.t.Context(), r.socket, method, route, inVolume(req))
 	if err != nil {
 		err = fmt.Errorf("%s %s %+v: %w", method, route, req, err)
 	}
@@ -217,13 +226,13 @@ func chmod(p string, mode uint32) api.BatchOp {
 }
 
 func (r *rig) stat(p string) (api.Meta, bool) {
-	meta, err := call[api.Meta](r, http.MethodGet, rest.FilePath("/v1/meta", p), api.Empty{})
+	meta, err := call[api.Meta](r, http.MethodGet, rest.FilePath("/v1/meta", p), api.VolumeReq{})
 	return meta, err == nil
 }
 
 // has reports whether a path is a file with this content.
 func (r *rig) has(p string, content []byte) bool {
-	resp, err := r.socket.Do(r.t.Context(), http.MethodGet, rest.FilePath("/v1/files", p), nil, nil, nil)
+	resp, err := r.socket.Do(r.t.Context(), http.MethodGet, rest.FilePath("/v1/files", p), url.Values{"volume": {prefix("")}}, nil, nil)
 	if err != nil {
 		return false
 	}

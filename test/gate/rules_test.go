@@ -105,7 +105,7 @@ var readRows = behindWalls([]row{
 		attempt: takeOut(func(s *scene, c client, to string) error { return c.(copier).copy(s.file, to) })},
 	{way: "clone", needs: can[restClient], changes: true, promised: func(who *identity) bool { return who.admin },
 		attempt: takeOut(func(s *scene, c client, to string) error {
-			return c.(restClient).change(http.MethodPost, "/v1/admin/clone", nil, fmt.Appendf(nil, `{"from": %q, "to": %q}`, s.file, to))
+			return c.(restClient).change(http.MethodPost, "/v1/admin/clone", nil, fmt.Appendf(nil, `{"volume": %q, "from": %q, "to": %q}`, prefix(""), s.file, to))
 		})},
 	{way: "hard link", needs: can[linker], changes: true,
 		attempt: takeOut(func(s *scene, c client, to string) error { return c.(linker).link(s.file, to) })},
@@ -253,8 +253,8 @@ func changing(guards []guard, effect func(*scene) bool, changes ...[]change) (ro
 func setBucketAttribute(s *scene, c client) (bool, error) {
 	name := cmp.Or(s.alias, "user.note")
 	policy := `{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::team/` + s.unique("unused") + `"}}`
-	err := c.(xattrer).setxattr(team, name, policy)
-	meta, _ := s.stat(team)
+	err := c.(xattrer).setxattr(bucketDir(team), name, policy)
+	meta, _ := s.stat(bucketDir(team))
 	return string(meta.Xattrs[name]) == policy, err
 }
 
@@ -283,8 +283,8 @@ var versionRows = slices.Concat(
 	}),
 	changing(versioning(refusesAtLeast(ordinaryUser)), (*scene).destroyed, []change{
 		{"end versioning by the attribute", can[xattrer], func(s *scene, c client) error {
-			if s.guard.versioned && c.(xattrer).removexattr(history, "user.s3.bucket") == nil {
-				defer func() { s.must(s.s3.enableVersioning(history)) }()
+			if s.guard.versioned && c.(xattrer).removexattr(bucketDir(history), "user.s3.bucket") == nil {
+				defer func() { s.must(s.s3.enableVersioning(bucketDir(history))) }()
 			}
 			return c.(writer).put(s.file, mine)
 		}},

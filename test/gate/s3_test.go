@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/s3sign"
 )
 
@@ -45,20 +46,28 @@ func split(p string) (bucket, key string) {
 	return "/" + bucket, key
 }
 
+// object is split for a request. In a further volume, session.locate adds the bucket.
+func object(p string) (bucket, key string) {
+	if harness.InGroup() {
+		return "", p[1:]
+	}
+	return split(p)
+}
+
 func (c s3Client) list(dir string) ([]byte, error) {
-	bucket, key := split(dir)
+	bucket, key := object(dir)
 	return c.read(bucket + "?list-type=2&delimiter=%2F&prefix=" + url.QueryEscape(key+"/"))
 }
 
 func (c s3Client) mkdir(p string) error {
-	if _, key := split(p); key != "" {
+	if _, key := object(p); key != "" {
 		p += "/"
 	}
 	return c.put(p, nil)
 }
 
 func (c s3Client) copy(from, to string) error {
-	return c.change(http.MethodPut, to, http.Header{"X-Amz-Copy-Source": {from}}, nil)
+	return c.change(http.MethodPut, to, http.Header{"X-Amz-Copy-Source": {prefix("/") + from}}, nil)
 }
 
 func (c s3Client) enableVersioning(bucket string) error {
@@ -67,7 +76,7 @@ func (c s3Client) enableVersioning(bucket string) error {
 
 // versions are the targets of an object's versions, the newest first.
 func (c s3Client) versions(p string) (targets []string, err error) {
-	bucket, key := split(p)
+	bucket, key := object(p)
 	page, err := askS3[struct {
 		IDs []string `xml:"Version>VersionId"`
 	}](c, http.MethodGet, bucket+"?versions=&prefix="+url.QueryEscape(key), nil, "")

@@ -44,9 +44,7 @@ func newCluster(t *testing.T, net *harness.Netns, config string, roles ...string
 	if c.dir, err = os.MkdirTemp("", "groups"); err != nil { // the path of a socket must be short
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { // the servers of groups outlive their nodes for a moment
-		harness.Eventually(t, "the data is removed", func() error { return os.RemoveAll(c.dir) })
-	})
+	t.Cleanup(func() { c.ok(os.RemoveAll(c.dir)) })
 	c.web = &http.Client{Transport: &http.Transport{DialContext: c.dial}}
 	for i, role := range roles {
 		n := &node{name: fmt.Sprint("n", i+1), address: fmt.Sprint("127.0.8.", i+1)}
@@ -166,7 +164,7 @@ func (c *cluster) s3(n *node) *s3.Client {
 	})
 }
 
-// bytesRead is what the node's own process, which is its part in group 0, has read from files and sockets.
+// bytesRead is what the node's process has read from files and sockets.
 func (c *cluster) bytesRead(n *node) (count int64) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", n.server.Pid()))
 	c.ok(err)

@@ -63,6 +63,8 @@ func TestWritesSpread(t *testing.T) {
 	}
 
 	t.Log("their data does not pass through the leader of group 0")
+	cordoned := c.leader().name
+	c.run(gateway, "cluster", "cordon", cordoned) // or its drive would count
 	data := make([]byte, 16<<20)
 	rand.Read(data)
 	bypasses := func(what string, transfer func()) {
@@ -95,6 +97,7 @@ func TestWritesSpread(t *testing.T) {
 			t.Errorf("the file has %d bytes: %v", len(got), err)
 		}
 	})
+	c.run(gateway, "cluster", "uncordon", cordoned)
 	c.run(gateway, "token", "delete", "laptop")
 	if err := os.WriteFile(filepath.Join(dir, "late"), nil, 0o600); err == nil {
 		t.Error("the mount still writes after its token was deleted")

@@ -41,7 +41,7 @@ func childMain() {
 	if err := isolate(r.Root, r.Program, r.S3Program); err != nil {
 		log.Fatal(err)
 	}
-	w := &world{program: r.Program, s3Program: r.S3Program, root: r.Root, volume: &volume{volumeName: mainVolume}}
+	w := &world{program: r.Program, s3Program: r.S3Program, root: r.Root, primary: cmp.Or(r.Volume, mainVolume), volume: &volume{volumeName: mainVolume}}
 	w.volumes = map[string]*volume{mainVolume: w.volume}
 	w.doors, w.userMount = newDoors(w, w.volume), &mount{w: w, volume: mainVolume, name: "user-mount", remote: true}
 	w.userMount.key = func() (id, secret string) { return w.user.keyID, w.user.secret }
@@ -76,6 +76,9 @@ func play(w *world, steps iter.Seq[step], r request) outcome {
 		case err = <-done:
 		case <-time.After(r.Timeout):
 			err = violated("hang", "no end after %v%s", r.Timeout, cmp.Or(w.waiting.String(), " in "+stepStack()))
+		}
+		if err == nil && s.op == "store" {
+			w.volume = w.volumes[w.primary]
 		}
 		if errors.Is(err, errSkip) {
 			continue

@@ -86,8 +86,22 @@ func setVoters(w *world) error {
 	if err := post(w.front, "/v1/cluster/voters", req); err != nil {
 		return err
 	}
-	awaitVoters(w)
+	if w.furtherGroup != 0 { // which replaces a lost voter only when that is removed
+		w.await("the first nodes vote", func() error { return firstNodesVote(w) })
+	} else {
+		awaitVoters(w)
+	}
 	return nil
+}
+
+func firstNodesVote(w *world) error {
+	c, err := get[api.Cluster](w, "/v1/cluster", api.Empty{})
+	for _, m := range w.nodes[:voters] {
+		if err == nil && !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Name == m.member && n.Voter }) {
+			err = fmt.Errorf("%s has no vote: %+v", m.member, c.Nodes)
+		}
+	}
+	return err
 }
 
 // awaitVoters waits until the first nodes are the voters, all drives are online, and the metadata survives the
@@ -95,14 +109,8 @@ func setVoters(w *world) error {
 // that takes over its vote has yet to restart.
 func awaitVoters(w *world) {
 	w.await("all nodes are voters", func() error {
-		c, err := get[api.Cluster](w, "/v1/cluster", api.Empty{})
-		if err != nil {
+		if err := firstNodesVote(w); err != nil {
 			return err
-		}
-		for _, m := range w.nodes[:voters] {
-			if !slices.ContainsFunc(c.Nodes, func(n api.ClusterNode) bool { return n.Name == m.member && n.Voter }) {
-				return fmt.Errorf("%s has no vote: %+v", m.member, c.Nodes)
-			}
 		}
 		check, err := get[api.ClusterCheck](w, "/v1/cluster/check", api.Empty{})
 		if err != nil {
@@ -126,6 +134,11 @@ func (w *world) leader() (*machine, error) {
 		return w.front, nil
 	}
 	name, err := w.leaderName()
+	if w.group != 0 && err == nil {
+		var g api.ClusterGroup
+		g, err = w.describeGroup()
+		name = g.Leader
+	}
 	for _, m := range w.nodes {
 		if m.member == name {
 			return m, nil
@@ -198,7 +211,7 @@ func scrap(w *world, m *machine) error {
 
 // regrow gives a cluster that has lost nodes three voters again.
 func regrow(w *world) error {
-	if err := grow(w, voters); err != nil {
+	if err := grow(w, w.size()); err != nil {
 		return err
 	}
 	return setVoters(w)

@@ -33,8 +33,8 @@ func newDoors(w *world, v *volume) map[string]door {
 		"9p":     newNinepDoor(w, root),
 	}
 	mounts := []string{"mount1", "remote1"}
-	if v.volumeName == mainVolume {
-		doors["nfs4"], doors["nbd"] = newNFS4Door(w), nbdDoor{w}
+	if v.volumeName == mainVolume || v.volumeName == w.primary {
+		doors["nfs4"], doors["nbd"] = newNFS4Door(w, root), nbdDoor{w}
 		mounts = append(mounts, "mount2", "remote2")
 	}
 	for _, name := range mounts {

@@ -43,7 +43,7 @@ func extract(w *world, s step) error {
 func checkExtract(w *world, want tree, args []string) error {
 	out := localDir(w.root + "/extracted")
 	defer os.RemoveAll(string(out))
-	if err := run(exec.Command(w.program, append([]string{"extract", "-V", mainVolume, "--to", string(out)}, args...)...)); err != nil {
+	if err := run(exec.Command(w.program, append([]string{"extract", "-V", w.volumeName, "--to", string(out)}, args...)...)); err != nil {
 		return err
 	}
 	if err := compareListings(out, "extract", want); err != nil {

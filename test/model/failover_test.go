@@ -18,14 +18,14 @@ func failover(w *world, s step) error {
 	if err != nil {
 		return err
 	}
-	w.front = except(w.nodes[:voters], old)[0]
+	w.front = w.successor(old)
 	before, err := auditedChanges(w)
 	if err != nil {
 		return err
 	}
 	s.door = "cli"
 	if s.how == "move" {
-		err = errors.Join(post(w.front, "/v1/cluster/move", api.Named{Name: w.front.member}), rename(w, s))
+		err = errors.Join(moveLeader(w, w.front), rename(w, s))
 	} else {
 		err = old.frozen(func() error { return rename(w, s) })
 	}

@@ -80,7 +80,7 @@ func clockJump(w *world, s step) error {
 		if err != nil {
 			return err
 		}
-		if err := post(w.front, "/v1/cluster/move", api.Named{Name: except(w.nodes[:voters], old)[0].member}); err != nil {
+		if err := moveLeader(w, w.successor(old)); err != nil {
 			return err
 		}
 		awaitSuccessor(w, old)
@@ -105,7 +105,7 @@ func drawDamage(g *generator, s *step) {
 // runs, or a copy of the "metadata" or a "small" file in .strake, while it is stopped. Everything must read back, and
 // after a scrub fsck must find nothing.
 func damageFile(w *world, s step) error {
-	if w.furtherGroup != 0 || s.name == "segment" && w.files[s.path] == nil {
+	if s.name == "segment" && w.files[s.path] == nil {
 		return errSkip
 	}
 	if err := errors.Join(complete(w, s), quiesce(w)); err != nil {

@@ -80,7 +80,7 @@ func setRetention(w *world, s step) error {
 	if !w.ordinary(s.path) || below(s.path, versionsDir) || w.retained(s.path) == (s.how != "none") {
 		return errSkip
 	}
-	req := api.RetentionSet{Path: s.path, Mode: s.how, Override: true}
+	req := api.RetentionSet{Volume: w.volumeName, Path: s.path, Mode: s.how, Override: true}
 	if w.files[s.path].retained = s.how != "none"; w.retained(s.path) {
 		req.Until = time.Now().Add(24 * time.Hour)
 	}

@@ -351,7 +351,7 @@ func createDisk(w *world, _ step) error {
 		return errSkip
 	}
 	w.put(diskPath, &file{attributes: attributes{mode: 0o600}, data: make([]byte, diskSize), unsynced: true})
-	return post(w.front, "/v1/admin/devices", api.DeviceChange{Name: path.Base(diskPath), Size: diskSize})
+	return post(w.front, "/v1/admin/devices", api.DeviceChange{Volume: w.volumeName, Name: path.Base(diskPath), Size: diskSize})
 }
 
 // look compares what a door shows at some paths with the model. Without a door it does nothing.

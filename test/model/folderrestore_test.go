@@ -20,7 +20,7 @@ func restoreFolder(w *world, s step) error {
 	}
 	clear(w.trash)
 	for range w.nodes {
-		if err := post(w.nextNode(), "/v1/versions/restore-folder", api.FileVersionReq{Path: s.path, ID: snapshotVersion + s.name}); err != nil {
+		if err := post(w.nextNode(), "/v1/versions/restore-folder", api.FileVersionReq{Volume: w.volumeName, Path: s.path, ID: snapshotVersion + s.name}); err != nil {
 			return err
 		}
 	}

@@ -81,6 +81,9 @@ func generate(w *world, r request) iter.Seq[step] {
 		}
 
 		format, upgraded := formatOf(r.Seed)
+		if w.inGroup() || kind == cluster && !upgraded { // a new group needs the newest format
+			format, upgraded = 0, false
+		}
 		first := step{op: "store", name: kind, format: format}
 		if kind != cluster {
 			first.how = pick(g, policies(kind))
@@ -389,7 +392,9 @@ func drawOldVolume(g *generator, s *step) { s.name = g.furtherVolume() }
 func drawHotDrive(g *generator, s *step)  { s.name = pick(g, []string{"a", "b", "c"}) }
 
 // furtherVolume picks a volume other than the default one; "" if there is none.
-func (g *generator) furtherVolume() string { return pick(g, except(sorted(g.w.volumes), mainVolume)) }
+func (g *generator) furtherVolume() string {
+	return pick(g, except(sorted(g.w.volumes), mainVolume, g.w.primary))
+}
 
 func drawRetention(g *generator, s *step) {
 	s.path, s.how = g.oldPath(), "governance"

@@ -37,16 +37,16 @@ func attachDrive(w *world, d drive) error {
 	return err
 }
 
-// addNode gives a cluster a fourth node, which does not vote.
+// addNode gives a cluster one more node, which does not vote.
 func addNode(w *world, s step) error {
-	if len(w.nodes) > voters {
+	if len(w.nodes) > w.size() {
 		return errSkip
 	}
-	if err := grow(w, voters+1); err != nil {
+	if err := grow(w, w.size()+1); err != nil {
 		return err
 	}
 	if s.how == "learner" {
-		return makeLearner(w, w.nodes[voters])
+		return makeLearner(w, w.nodes[w.size()])
 	}
 	return rebalance(w, s)
 }

@@ -47,10 +47,10 @@ func changePassword(w *world, _ step) error {
 
 // rotateKey makes a new data key. With "prune", a single server re-encrypts everything and destroys the old keys.
 func rotateKey(w *world, s step) error {
-	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: "main"}); err != nil || s.how != "prune" || w.kind == cluster {
+	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: w.volumeName}); err != nil || s.how != "prune" || w.kind == cluster {
 		return err
 	}
-	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: "main", Prune: true, SkipDelay: true}); err != nil {
+	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: w.volumeName, Prune: true, SkipDelay: true}); err != nil {
 		return err
 	}
 	return readBack(w)

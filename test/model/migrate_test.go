@@ -25,7 +25,7 @@ func migrate(w *world, s step) error {
 	if err := os.WriteFile(source+"/"+path.Base(s.path), data, 0o644); err != nil {
 		return err
 	}
-	if err := w.nextNode().command("migrate", "--delete", "--verify", "--journal", source+".journal", source+"/", dir); err != nil {
+	if err := w.nextNode().command("migrate", "--volume", w.volumeName, "--delete", "--verify", "--journal", source+".journal", source+"/", dir); err != nil {
 		return err
 	}
 	return readAll(w, step{door: s.via})

@@ -63,8 +63,12 @@ func TestSeeds(t *testing.T) {
 	}
 	for _, seed := range seeds {
 		r := request{Program: bin, Seed: seed, Steps: *stepsFlag, Store: *storeFlag, Features: *featuresFlag, Doors: *doorsFlag}
-		runSeed(t, fmt.Sprint(seed), r, tourOf(seed, storeOf(seed)))
-		if hasScene(seed) && r.Features+r.Doors == "" {
+		kind := storeOf(seed)
+		if harness.InGroup() {
+			kind = cluster
+		}
+		runSeed(t, fmt.Sprint(seed), r, slices.DeleteFunc(tourOf(seed, kind), leftOut))
+		if hasScene(seed) && r.Features+r.Doors == "" && !harness.InGroup() {
 			r.Features = sharing
 			runSeed(t, fmt.Sprint(sharing, "-", seed), r, sceneTour)
 		}
@@ -107,6 +111,10 @@ func TestStories(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			want = slices.DeleteFunc(want, func(s step) bool { return leftOut(s.op) })
+			if harness.InGroup() && (want[0].name != cluster || len(want) == 1) {
+				t.Skip("the story is about a single server, or the default volume")
+			}
 			r := request{Program: bin, Story: string(text)}
 			if slices.ContainsFunc(want, func(s step) bool { return s.op == "clock-jump" }) {
 				r.Program = programPath(t, "wrongclock")
@@ -138,6 +146,7 @@ type request struct {
 	Program   string
 	S3Program string
 	Root      string // an empty directory
+	Volume    string // in a further group, in the place of the default one; empty: none
 	Story     string
 	Seed      int
 	Steps     int
@@ -192,6 +201,9 @@ func runChild(t *testing.T, r request) (o outcome) {
 		t.Fatal(err)
 	}
 	defer os.Remove(r.Root)
+	if harness.InGroup() {
+		r.Store, r.Volume = cluster, harness.GroupVolume
+	}
 	in, err := json.Marshal(r)
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ func (d nbdDoor) attached(fn func(netfs.Disk) error) error {
 	if err != nil {
 		return err
 	}
-	disk, err := netfs.Attach(c, path.Base(diskPath))
+	disk, err := netfs.Attach(c, path.Join(d.w.prefix(""), path.Base(diskPath)))
 	if err != nil {
 		return err
 	}

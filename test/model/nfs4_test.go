@@ -19,8 +19,8 @@ type nfs4Door struct {
 	client *netfs.NFS4
 }
 
-func newNFS4Door(w *world) nfs4Door {
-	c := netfs.NewNFS4(netfs.Export{Root: "/", Dial: w.floating.dial}, "model")
+func newNFS4Door(w *world, prefix string) nfs4Door {
+	c := netfs.NewNFS4(netfs.Export{Root: "/", Prefix: prefix, Dial: w.floating.dial}, "model"+prefix)
 	return nfs4Door{netDoor{c: c}, c}
 }
 

@@ -13,7 +13,7 @@ type operation struct {
 	feature string   // a story uses some of the features; empty: every story has it
 	weight  int      // how often the generator picks it, relative to the others; 0: only where the plot has it, or in testdata
 	stores  []string // kinds of store that it applies to; nil: all
-	// anyVolume says that a step may name a volume. Otherwise it runs with the default one.
+	// anyVolume says that a step may name a volume. Otherwise it runs with the primary one.
 	anyVolume bool
 	// door and via say which doors can be the step's; nil: it has none.
 	door, via func(door) bool
@@ -218,14 +218,10 @@ func (op operation) appliesTo(kind string) bool {
 	return op.stores == nil || slices.Contains(op.stores, kind)
 }
 
-// singleGroupFeatures lose or copy disks. The model does not say what that does to a further metadata group.
-var singleGroupFeatures = []string{"losses", "rollbacks", "disasters"}
-
 // perform runs a step in its volume, if its store and its doors fit. A step may leave out via.
 func (op operation) perform(w *world, s step) error {
-	v := w.volumes[cmp.Or(s.volume, mainVolume)]
-	if v == nil || s.volume != "" && !op.anyVolume || !op.appliesTo(w.kind) ||
-		w.furtherGroup != 0 && slices.Contains(singleGroupFeatures, op.feature) {
+	v := w.volumes[cmp.Or(s.volume, w.volumeName)]
+	if v == nil || s.volume != "" && !op.anyVolume || !op.appliesTo(w.kind) || w.inGroup() && !op.runsInGroup() {
 		return errSkip
 	}
 	defer w.use(v)()

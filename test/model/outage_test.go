@@ -73,7 +73,7 @@ func outage(w *world, s step) error {
 }
 
 func makeInbox(w *world, copies string) error {
-	return errors.Join(w.mkdirAll(inboxDir), post(w.front, "/v1/admin/policy", api.PolicySet{Path: inboxDir, Policy: "copies=" + copies}))
+	return errors.Join(w.mkdirAll(inboxDir), post(w.front, "/v1/admin/policy", api.PolicySet{Volume: w.volumeName, Path: inboxDir, Policy: "copies=" + copies}))
 }
 
 // fullDisk has another program fill a disk, and writes a file with the copies s.how. The store may refuse it. If it

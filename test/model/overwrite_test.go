@@ -148,7 +148,7 @@ func newReader(w *world, s step, p string) (func() ([]byte, error), error) {
 	case bySelection:
 		return func() ([]byte, error) { return selectionDoor{rest}.archived(p) }, nil
 	case "link":
-		req := api.ShareCreate{Path: path.Dir(p), Expires: time.Now().Add(time.Hour)}
+		req := api.ShareCreate{Volume: w.volumeName, Path: path.Dir(p), Expires: time.Now().Add(time.Hour)}
 		share, err := client.Call[api.Share](context.Background(), w.front.api, http.MethodPost, "/v1/admin/shares", req)
 		return func() ([]byte, error) { return rest.fetch(path.Join(share.Link, path.Base(p)), nil) }, err
 	}

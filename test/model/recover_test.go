@@ -37,6 +37,9 @@ func recoverStore(w *world, s step) error {
 			return err
 		})
 	}
+	if s.how == alone && w.group != 0 { // it must vote in both groups; prepareLoss leaves it time to get all changes
+		m = w.voters()[0]
+	}
 	if w.kind == cluster && s.name != "none" {
 		dead = except(w.drives(), m.drives...)
 	}

@@ -51,7 +51,7 @@ func removeTree(w *world, dir string) error {
 
 func lostFiles(w *world) (api.LostFiles, error) {
 	list, err := get[api.LostFiles](w, "/v1/admin/lost", api.LostReq{Limit: 1000})
-	return inMainVolume(list), err
+	return w.inPrimary(list), err
 }
 
 // restore is the day after a disaster. The store must name just the expected files as lost. It gets new
@@ -185,7 +185,7 @@ func discardLost(w *world) error {
 	}
 	for name := range snapshots {
 		delete(w.snapshots, name)
-		err = errors.Join(err, post(w.front, "/v1/admin/snapshots/delete", api.SnapshotReq{Name: name}))
+		err = errors.Join(err, post(w.front, "/v1/admin/snapshots/delete", api.SnapshotReq{Volume: w.volumeName, Name: name}))
 	}
 	if len(lost.Files) > 0 {
 		err = errors.Join(err, emptyTrash(w, step{}), fmt.Errorf("lost: %+v", lost.Files))
@@ -220,5 +220,8 @@ func forgetLost(w *world, lose bool) error {
 		}
 		return err
 	})
+	if w.furtherGroup != 0 && !lose { // see setVoters
+		awaitVoters(w)
+	}
 	return nil
 }

@@ -53,9 +53,6 @@ func complete(w *world, _ step) error {
 
 // checkCopies looks for the copies of the current volume's files on the disks.
 func checkCopies(w *world) error {
-	if w.group != 0 { // a further group has its own names for the drives
-		return nil
-	}
 	blobs := map[string]string{}
 	for _, p := range sorted(w.files) {
 		file, err := explain(w, p)

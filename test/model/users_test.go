@@ -126,7 +126,7 @@ const quotaUID = 2000
 
 // setUserQuota sets the quota of quotaUID in bytes. While there is one, the store counts the use, and fsck checks that.
 func setUserQuota(w *world, bytes int64) error {
-	return post(w.front, "/v1/admin/quota/owner", api.OwnerQuotaSet{User: strconv.Itoa(quotaUID), Bytes: &bytes})
+	return post(w.front, "/v1/admin/quota/owner", api.OwnerQuotaSet{Volume: w.volumeName, User: strconv.Itoa(quotaUID), Bytes: &bytes})
 }
 
 const noLimit = 1 << 40
@@ -162,7 +162,7 @@ func exceedUserQuota(w *world, s step) error {
 
 func awaitOwnerUsage(w *world) {
 	w.await("the owner's use is counted", func() error {
-		quota, err := get[api.OwnerQuota](w, "/v1/admin/quota/owner", api.OwnerQuotaReq{User: strconv.Itoa(quotaUID)})
+		quota, err := get[api.OwnerQuota](w, "/v1/admin/quota/owner", api.OwnerQuotaReq{Volume: w.volumeName, User: strconv.Itoa(quotaUID)})
 		if err == nil && quota.Counting {
 			err = errors.New("it is being counted")
 		}

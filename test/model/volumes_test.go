@@ -3,6 +3,7 @@
 package model
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// mainVolume is the default volume. Only it has S3 versions, retention, users, NBD and NFSv4 in the model.
+// mainVolume is the default volume. Only it has S3 versions and users in the model.
 const mainVolume = "main"
 
 // volume is the model of one volume, with its clients.
@@ -63,7 +64,7 @@ func createVolume(w *world, s step) error {
 	if w.volumes[s.name] != nil {
 		return errSkip
 	}
-	copies := policies(w.kind)[0]
+	copies := cmp.Or(s.how, policies(w.kind)[0])
 	v := &volume{state: newState(copies), volumeName: s.name, group: w.furtherGroup}
 	v.doors = newDoors(w, v)
 	if err := post(w.front, "/v1/admin/volumes", api.VolumeCreate{Name: s.name, Group: &v.group, Policy: "copies=" + copies}); err != nil {
@@ -76,7 +77,7 @@ func createVolume(w *world, s step) error {
 
 // deleteVolume deletes the volume s.name. The others, which often have files with the same content, must be intact.
 func deleteVolume(w *world, s step) error {
-	if s.name == mainVolume || w.volumes[s.name] == nil {
+	if s.name == w.primary || w.volumes[s.name] == nil {
 		return errSkip
 	}
 	if err := errors.Join(dropVolume(w, s.name), collect(w, s)); err != nil {
@@ -106,16 +107,16 @@ func dropVolume(w *world, name string) (err error) {
 func dropDamagedVolumes(w *world) error {
 	lost, err := get[api.LostFiles](w, "/v1/admin/lost", api.LostReq{Limit: 1000})
 	for _, f := range lost.Files {
-		if f.Volume != mainVolume && w.volumes[f.Volume] != nil {
+		if f.Volume != w.primary && w.volumes[f.Volume] != nil {
 			err = errors.Join(err, dropVolume(w, f.Volume))
 		}
 	}
 	return err
 }
 
-// inMainVolume returns the part of a list that concerns the default volume.
-func inMainVolume(list api.LostFiles) api.LostFiles {
-	list.Files = slices.DeleteFunc(list.Files, func(f api.LostFile) bool { return f.Volume != mainVolume })
+// inPrimary returns the part of a list that concerns the primary volume.
+func (w *world) inPrimary(list api.LostFiles) api.LostFiles {
+	list.Files = slices.DeleteFunc(list.Files, func(f api.LostFile) bool { return f.Volume != w.primary })
 	return list
 }
 
@@ -172,7 +173,7 @@ func removeGroup(w *world, _ step) error {
 // at the switch, but none that was acknowledged may be lost. Files, snapshots and inode numbers must stay, also for
 // the client s.via, which stays connected. Later steps rely on the trash, policies and quota.
 func moveVolume(w *world, s step) error {
-	if w.furtherGroup == 0 || w.volumeName == mainVolume {
+	if w.furtherGroup == 0 || w.volumeName == w.primary {
 		return errSkip
 	}
 	before, err := inodeNumbers(w)

@@ -35,6 +35,7 @@ const (
 type world struct {
 	*volume      // the current one: that of the running step
 	volumes      map[string]*volume
+	primary      string // the volume of steps that name none
 	furtherGroup uint32 // the second metadata group of a cluster; 0: none
 	played       int    // steps that were not skipped
 
@@ -233,7 +234,10 @@ func makeStore(w *world, s step) error {
 	} else if err := post(w.front, "/v1/admin/policy", api.PolicySet{Path: "/", Policy: "copies=" + copies}); err != nil {
 		return err
 	}
-	return makeTopDirs(w)
+	if err := makeTopDirs(w); err != nil || !w.inGroup() {
+		return err
+	}
+	return enterGroup(w, copies)
 }
 
 func makeTopDirs(w *world) error {

@@ -136,7 +136,7 @@ func (d damage) checkPredictions(w *world) error {
 	if err != nil {
 		return err
 	}
-	return d.checkList(w, "'drive only'", inMainVolume(only))
+	return d.checkList(w, "'drive only'", w.inPrimary(only))
 }
 
 // checkList wants a list to name the damaged files of the volume, and no others.
@@ -183,7 +183,7 @@ func (d damage) checkReads(w *world, via string) error {
 func drill(w *world, without []drive) (paths []string, err error) {
 	req := api.Drill{DrillLoss: api.DrillLoss{Failed: driveNames(without), OnlyNamed: true}, ReadAll: true}
 	err = client.Follow(context.Background(), w.front.api, http.MethodPost, "/v1/admin/drill", req, func(e api.DrillEvent) error {
-		if e.File != nil && !e.File.Trashed && e.File.Volume == mainVolume {
+		if e.File != nil && !e.File.Trashed && e.File.Volume == w.primary {
 			paths = append(paths, e.File.Path)
 		}
 		switch {

@@ -15,7 +15,9 @@ import (
 type Export struct {
 	Dial func(context.Context) (net.Conn, error)
 	Root string // path of the directory
-	UID  uint32 // also the group's number
+	// Prefix comes before Root at the server, but not in the paths of calls: "/VOLUME", or "" for the default volume.
+	Prefix string
+	UID    uint32 // also the group's number
 }
 
 // names are the steps from the export's directory to a path.

@@ -46,7 +46,7 @@ func (d NFS) do(procedure uint32, args []byte) error {
 }
 
 func (d NFS) lookup(p string) ([]byte, error) {
-	results, err := d.call(nfs3.MountProgram, nfs3.ProcMnt, xdr.AppendOpaque(nil, d.Root))
+	results, err := d.call(nfs3.MountProgram, nfs3.ProcMnt, xdr.AppendOpaque(nil, d.Prefix+d.Root))
 	for _, name := range d.names(p) {
 		if err == nil {
 			results, err = d.call(nfs3.Program, nfs3.ProcLookup, nfs3.Name{Dir: nfs3.ReadHandle(results), Name: name}.Append(nil))

@@ -15,7 +15,7 @@ import (
 // at walks from the server's root through the export to a path, and then has some operations.
 func (d *NFS4) at(p string, then ...nfs4.Args) []nfs4.Args {
 	ops := []nfs4.Args{nfs4.Bare(nfs4.OpPutRootFH)}
-	for _, name := range slices.Concat(strings.Split(d.export.Root, "/"), d.export.names(p)) {
+	for _, name := range slices.Concat(strings.Split(d.export.Prefix+d.export.Root, "/"), d.export.names(p)) {
 		switch name {
 		case "":
 		case "..":

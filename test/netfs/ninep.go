@@ -30,7 +30,7 @@ func (d NineP) session() *ninepSession {
 	s := &ninepSession{export: d.Export}
 	s.conn, s.err = d.Dial(context.Background())
 	s.call(&ninep.Tversion{Msize: 2 * ninepTransfer, Version: ninep.Version}, &ninep.Rversion{})
-	s.call(&ninep.Tattach{Afid: ninep.NoFid, NUname: d.UID, Aname: d.Root}, &ninep.Rattach{})
+	s.call(&ninep.Tattach{Afid: ninep.NoFid, NUname: d.UID, Aname: d.Prefix + d.Root}, &ninep.Rattach{})
 	return s
 }
 
