@@ -48,6 +48,9 @@ func protectedDirs(g *globals) ([]datadir.Layout, error) {
 		return nil, fmt.Errorf("%w: run this as the server's user, and name its data directory with --data", err)
 	}
 	first := datadir.Layout{Path: data}
+	if !first.Protected() { // a group has the password of its node
+		first = first.First()
+	}
 	numbers, err := datadir.GroupNumbers(filepath.Dir(first.Group(1).Path))
 	dirs := []datadir.Layout{first}
 	for _, n := range numbers {

@@ -33,7 +33,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 		Node: &st.Node, Settings: s.settings.Live, Started: st.Started, Failover: failover, NBDSocket: nbdSocket(&st.Node),
 		Engine: st.Engine, Meta: st.Meta, Drives: st.DriveManager, Blob: st.Blob, Upkeep: st.Upkeep, Tally: st.Tally, Budget: st.Budget,
 		Volumes: st.Volumes, Backups: st.Backups, Billing: st.Billing, Tokens: st.Tokens, Shares: st.Shares, Users: st.Users, Access: st.Access,
-		Nodes: s.nodes, Groups: s.groups, Routes: s.routes, Moves: s.moves, GroupPlace: agent.GroupPlace,
+		Nodes: s.nodes, Groups: s.groups, Host: s.part.Host, Routes: s.routes, Moves: s.moves, GroupPlace: agent.GroupPlace,
 	})
 	s.survival = &health.Survival{
 		Config: &st.Config, DataDir: st.Dir.Path, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Tally: st.Tally, Volumes: st.Volumes,

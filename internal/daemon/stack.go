@@ -87,6 +87,7 @@ func newStack(p *agent.Part, cfg config.Config, log *slog.Logger, asked keyring.
 		OnDelete:  func(ctx context.Context, v *volumes.Volume) error { return s.sites.Forget(ctx, v) },
 		OnReclaim: func(ctx context.Context, id fsapi.VolumeID) error { return replica.ForgetAll(ctx, s.store.Meta, id) },
 	})
+	s.store.KeyAgent = &p.Host.Keys
 	if s.settings = settings.NewNode(&s.store.Node); s.term != nil {
 		s.settings = s.term.Settings
 	}
@@ -176,6 +177,7 @@ func (s *stack) start(ctx context.Context) error {
 	st.Run(writing, "metadata repair", st.MetaScrub.Run)
 	st.Run(writing, "volumes", st.Volumes.RunReclaim)
 	st.Run(writing, "schedules", st.Volumes.RunSchedules)
+	st.Run(writing, "master key", s.admin.Master.Run)
 	st.Run(writing, "drills", s.drills.Schedule)
 	st.Run(writing, "replicas", s.sites.Run)
 	st.Run(writing, "routes", s.routes.Run)

@@ -56,6 +56,7 @@ func TestDriveReplacedAndMachineLost(t *testing.T) {
 	}
 	must(os.WriteFile(at("password"), []byte("one for all groups\n"), 0o600))
 	r.run("key", "passwd", "--new-file", at("password"))
+	r.run("key", "passwd", "--new-file", at("password"), "--group", "1") // the rig's group is a store with a master key of its own
 	must(r.first.Stop())
 	must(r.group.Stop())
 

@@ -241,6 +241,9 @@ func (k *Keyring) commit(next *state, l *lock) error {
 	if k.fs == nil {
 		return fsapi.Errorf(fsapi.ReadOnly, "keyring: it was opened from a copy: bind it to a file before changing it")
 	}
+	if next.masters != nil {
+		next.masters = withKeys(next.masters, k.lock.master, l.master)
+	}
 	k.last++
 	next.generation = k.last
 	file, err := l.seal(next)

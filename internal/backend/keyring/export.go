@@ -2,11 +2,12 @@ package keyring
 
 import "time"
 
-// Export returns all keys unwrapped, and their generation, for another machine that keeps them in memory.
+// Export returns all keys but the master keys, unwrapped, and their generation, for another machine's memory.
 // They must travel only over a connection that is encrypted. The caller owns the slice.
 func (k *Keyring) Export() (plain []byte, generation uint64) {
-	s := k.state.Load()
-	return encodeBody(s), s.generation
+	s := *k.state.Load()
+	s.masters = nil
+	return encodeBody(&s), s.generation
 }
 
 // Import makes a keyring of what Export returned. It has no file and no wrappings, and must only be read.

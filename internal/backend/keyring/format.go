@@ -15,6 +15,7 @@ const (
 	magic     = "STRKKEYS"
 	version14 = 2 // of a store in Format14
 	version15 = 3
+	version16 = 4 // after ShareMaster
 
 	// fastCDC is the chunker of every volume so far, numbered as in a segment's header.
 	fastCDC = 2
@@ -64,8 +65,8 @@ func parseHeader(data []byte) (*header, error) {
 	if crc32.Checksum(rest, castagnoli) != sum {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "keyring: the checksum is wrong: the file is damaged; take the copy meta/keyring of a drive")
 	}
-	if v := le.Uint16(data[offVersion:]); v != version14 && v != version15 {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "keyring: the file has version %d, this program knows versions %d and %d: use the release that wrote it", v, version14, version15)
+	if v := le.Uint16(data[offVersion:]); v < version14 || v > version16 {
+		return nil, fsapi.Errorf(fsapi.NotSupported, "keyring: the file has version %d, this program knows versions %d to %d: use the release that wrote it", v, version14, version16)
 	}
 	r := reader{rest: rest[offWraps:]}
 	table := r.take(int(min(le.Uint32(data[offWrapLen:]), maxFile)))
@@ -105,7 +106,7 @@ func (h *header) parseWraps(n int, table []byte) error {
 // encodeBody is the plaintext of the body.
 func encodeBody(s *state) []byte {
 	le := binary.LittleEndian
-	n := keyLen + 4 + 1
+	n := keyLen + 4 + 1 + 4 + len(s.masters)
 	for _, v := range s.volumes {
 		n += maxVolume + len(v.data)*dataLen
 	}
@@ -127,11 +128,14 @@ func encodeBody(s *state) []byte {
 			b = append(b, d.key...)
 		}
 	}
-	if s.format >= Format15 {
+	if s.format >= Format15 || s.masters != nil {
 		b = append(b, byte(s.format))
 		for _, id := range s.ids() {
 			b = append(b, byte(s.volumes[id].hash), fastCDC)
 		}
+	}
+	if s.masters != nil {
+		b = append(le.AppendUint32(b, uint32(len(s.masters)/keyLen)), s.masters...)
 	}
 	return b
 }
@@ -150,12 +154,16 @@ func decodeBody(body []byte) (*state, error) {
 	}
 	if len(r.rest) > 0 {
 		s.format = Format(r.byte())
-		r.fail(s.format != Format15)
 		for _, id := range s.ids() {
 			v := s.volumes[id]
 			v.hash = chunkid.Hash(r.byte())
 			r.fail(!v.hash.Known() || r.byte() != fastCDC)
 		}
+		if len(r.rest) > 0 {
+			s.masters = slices.Clone(r.take(keyLen * r.count(keyLen)))
+			r.fail(len(s.masters) == 0)
+		}
+		r.fail(s.format != Format15 && (s.format != Format14 || s.masters == nil))
 	}
 	if r.bad || len(r.rest) != 0 {
 		s.wipe()

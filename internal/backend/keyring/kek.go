@@ -106,6 +106,10 @@ func (w *password) open(_ context.Context, params, sealed, bind []byte) ([]byte,
 	if err != nil {
 		return nil, err
 	}
+	if w.cache != nil {
+		w.cache.deriving.Lock()
+		defer w.cache.deriving.Unlock()
+	}
 	if kek := w.cache.get(params, w.text); kek != nil {
 		defer clear(kek)
 		if seed, ok := openLocal(kek, sealed, bind, params); ok {

@@ -11,6 +11,8 @@ import (
 // still needs the password. The cache holds a fast hash of it, so it suits only a process that can read the password
 // at any time anyway. A nil KeyCache remembers nothing. Safe for concurrent use.
 type KeyCache struct {
+	deriving sync.Mutex // held during an open, so that groups which start together derive the key once
+
 	mu    sync.Mutex
 	input [sha256.Size]byte // hash of salt, cost and password; guarded by mu
 	key   []byte            // guarded by mu

@@ -37,6 +37,7 @@ type state struct {
 	generation uint64
 	format     Format
 	store      []byte
+	masters    []byte // every master key since ShareMaster, 32 bytes each; nil before
 	volumes    map[fsapi.VolumeID]*volume
 }
 
@@ -63,12 +64,6 @@ func CreateWith(ctx context.Context, fsys osfs.FS, path string, keks ...KEK) (*K
 
 // CreateInFormat is CreateWith for a store of a given format, instead of the newest.
 func CreateInFormat(ctx context.Context, fsys osfs.FS, path string, format Format, keks ...KEK) (*Keyring, error) {
-	if _, err := fsys.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-		if err == nil {
-			err = fs.ErrExist
-		}
-		return nil, wrapIO(err, "create keyring "+path)
-	}
 	var wraps []*wrapping
 	for _, kek := range keks {
 		if find(wraps, kek.Name()) >= 0 {
@@ -83,6 +78,16 @@ func CreateInFormat(ctx context.Context, fsys osfs.FS, path string, format Forma
 	l, err := newLock(wraps)
 	if err != nil {
 		return nil, err
+	}
+	return createLocked(fsys, path, format, l)
+}
+
+func createLocked(fsys osfs.FS, path string, format Format, l *lock) (*Keyring, error) {
+	if _, err := fsys.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		if err == nil {
+			err = fs.ErrExist
+		}
+		return nil, wrapIO(err, "create keyring "+path)
 	}
 	k := &Keyring{fs: fsys, path: path, lock: l, now: time.Now}
 	s := &state{format: format, store: random(keyLen), volumes: map[fsapi.VolumeID]*volume{}}
@@ -307,6 +312,7 @@ func (s *state) ids() []fsapi.VolumeID {
 
 func (s *state) wipe() {
 	clear(s.store)
+	clear(s.masters)
 	for _, v := range s.volumes {
 		v.wipe()
 	}

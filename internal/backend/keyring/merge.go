@@ -86,7 +86,7 @@ func (l *lock) clone() *lock {
 
 // union returns s with copies of the keys that other has drawn later.
 func (s *state) union(other *state) (next *state, conflict bool) {
-	next = &state{format: max(s.format, other.format), store: s.store, volumes: maps.Clone(s.volumes)}
+	next = &state{format: max(s.format, other.format), store: s.store, masters: withKeys(s.masters, other.masters), volumes: maps.Clone(s.volumes)}
 	lastID := slices.Max(append(s.ids(), 0))
 	for id, theirs := range other.volumes {
 		var v volume

@@ -16,6 +16,8 @@ type Format uint8
 const (
 	Format14 Format = 14 // or older: releases up to 0.19 can read the store
 	Format15 Format = 15 // adds frames of version 2, and BLAKE3
+	// Format16 adds what metadata groups share. A keyring shows it by ShareMaster, and Keyring.Format never returns it.
+	Format16 Format = 16
 )
 
 // Format returns the store's format.

@@ -97,6 +97,11 @@ func (h *header) unlock(ctx context.Context, keks []KEK) (*lock, error) {
 	var errs []error
 	kind := fsapi.Unauthorized
 	for _, kek := range keks {
+		if get, ok := kek.(MasterFunc); ok && h.body != nil { // Unwrap asks about the wrappings alone
+			if master := get(ctx).keyFor(h); master != nil {
+				return &lock{master: master, wraps: h.wraps, head: bytes.Clone(h.head)}, nil
+			}
+		}
 		i := find(h.wraps, kek.Name())
 		if i < 0 || h.wraps[i].kind != kek.kind() {
 			continue
@@ -149,7 +154,9 @@ func (l *lock) seal(s *state) ([]byte, error) {
 	le := binary.LittleEndian
 	b := make([]byte, 0, size)
 	version := uint16(version14)
-	if s.format >= Format15 {
+	if s.masters != nil {
+		version = version16
+	} else if s.format >= Format15 {
 		version = version15
 	}
 	b = le.AppendUint16(append(b, magic...), version)

@@ -92,6 +92,10 @@ type Agent struct {
 // is not shared with other voters.
 func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 	l := &Agent{part: p, Node: datadir.New(cfg, log), started: time.Now(), removed: make(chan struct{}), restarting: make(chan struct{})}
+	// A new leader has each voter check the keyring. Argon2id would take the processors from Raft just then.
+	if l.KeyAgent, l.KeyCache = &p.Host.Keys, &p.Host.Keys.Cache; cfg.Group != 0 && p.Member == nil {
+		l.KeyCache = new(keyring.KeyCache)
+	}
 	book, err := voter.OpenState(l.FS, l.Dir.Voter())
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return nil, err
@@ -133,9 +137,6 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 		CheckNode: func(repair bool) []ditto.Finding { return datadir.CheckFiles(&l.Node, repair) },
 	})
 	if book != nil {
-		// A new leader opens the keyring and has each voter check it. Argon2id would then take the processors from Raft
-		// just when no voter can be spared.
-		l.KeyCache = new(keyring.KeyCache)
 		l.replica = newReplica(&l.Node, m, book, p.transport(cfg.Group, m, book), l.restart)
 	}
 	l.direct = newDirectIO(l)
@@ -374,10 +375,12 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 			err = c.l.becomeVoter(ctx, &q)
 		}
 		return peer.EncodeReply(struct{}{}, err)
-	case peer.OpFound:
-		q, err := peer.DecodeRequest[peer.GroupOrder](q)
-		if err == nil && c.l.Config.Group == 0 {
-			err = c.l.part.Host.create(&q)
+	case peer.OpGroupKeys:
+		q, err := peer.DecodeRequest[peer.GroupKeys](q)
+		if m, _ := c.l.part.Host.Map(); err == nil && m != nil && q.Term < m.Version.Term {
+			err = fsapi.Errorf(fsapi.Fenced, "this node knows a newer leader")
+		} else if err == nil && c.l.Config.Group == 0 {
+			err = c.l.KeyAgent.Receive(ctx, &c.l.Node, q.SharedKeys)
 		}
 		return peer.EncodeReply(struct{}{}, err)
 	case peer.OpMap:

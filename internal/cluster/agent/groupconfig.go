@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -72,10 +71,6 @@ func OfflineConfig(c config.Config, number uint32) (config.Config, error) {
 			d.Path, err = GroupPlace(d.Path, number)
 			g.Drives = append(g.Drives, d)
 		}
-	}
-	given := c.Data.PasswordFile != "" || os.Getenv(c.Data.PasswordEnv) != ""
-	if !given && !isFile(node.FS(), node.Group(number).Password()) && isFile(node.FS(), node.Password()) {
-		g.Data.PasswordFile = node.Password() // one password opens all groups
 	}
 	return g, err
 }

@@ -30,6 +30,7 @@ import (
 type Host struct {
 	// Port is the node's cluster port.
 	Port member.Port
+	Keys datadir.KeyAgent
 
 	node      datadir.Node // of group 0
 	serve     ServePart
@@ -75,10 +76,9 @@ type ServePart func(ctx context.Context, cfg config.Config, log *slog.Logger, p 
 
 // partRecord is what a node stores about its part in a group, as JSON.
 type partRecord struct {
-	First  bool `json:"first,omitempty"`  // it creates the store
-	Made   bool `json:"made,omitempty"`   // the store was there once, and is never created again
-	Gone   bool `json:"gone,omitempty"`   // it is being removed
-	Format int  `json:"format,omitempty"` // as in peer.GroupOrder
+	First bool `json:"first,omitempty"` // it creates the store
+	Made  bool `json:"made,omitempty"`  // the store was there once, and is never created again
+	Gone  bool `json:"gone,omitempty"`  // it is being removed
 	// Restored says that a command has made its metadata from drives, a backup or a dump.
 	Restored bool `json:"restored,omitempty"`
 	// Found are directories of the group that held a drive before this node had a part. They may belong to a store that
@@ -189,8 +189,8 @@ func (h *Host) syncLocked() (err error) {
 		case g.Removed && has && !r.Gone:
 			r.Gone = true
 			err = errors.Join(err, h.record(g.Number, &r))
-		case !g.Removed && !has && g.Founder != h.member.Load().NodeID:
-			err = errors.Join(err, h.record(g.Number, &partRecord{Found: h.found(g.Number)}))
+		case !g.Removed && !has:
+			err = errors.Join(err, h.record(g.Number, &partRecord{First: g.Founder == h.member.Load().NodeID, Found: h.found(g.Number)}))
 		}
 	}
 	h.mu.Lock()
@@ -217,20 +217,6 @@ func (h *Host) found(number uint32) (list []string) {
 		}
 	}
 	return list
-}
-
-// create answers peer.OpFound. It is idempotent.
-func (h *Host) create(q *peer.GroupOrder) error {
-	h.changing.Lock()
-	defer h.changing.Unlock()
-	if _, has := h.records[q.Number]; has || q.Number == 0 {
-		return nil
-	}
-	err := h.node.Dir.Group(q.Number).WritePassword(h.node.FS, datadir.StoredPassword{Disk: q.Password, Memory: q.MemoryPassword})
-	if err == nil {
-		err = h.record(q.Number, &partRecord{First: true, Format: q.Format, Found: h.found(q.Number)})
-	}
-	return cmp.Or(err, h.syncLocked())
 }
 
 // Times of a shutdown that waits for unsaved data.

@@ -118,12 +118,6 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 	}
 	if err == nil && made && rec.Restored && !isFile(n.FS, at.Voter()) {
 		dirs = nil // its metadata names them
-		if !isFile(n.FS, at.Password()) {
-			var password datadir.StoredPassword
-			if password, err = n.Dir.ReadPassword(n.FS); err == nil {
-				err = at.WritePassword(n.FS, password)
-			}
-		}
 	}
 	if err != nil {
 		return err
@@ -132,7 +126,7 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 		h.dirs.probeAll() // it makes the group's directories
 	}
 	cfg, err := GroupConfig(n.Config, number, name, dirs)
-	if cfg.GroupFormat = rec.Format; err == nil && part.Member == nil {
+	if err == nil && part.Member == nil {
 		err = useOwnPort(&cfg)
 	}
 	if err != nil {
@@ -152,7 +146,7 @@ func (h *Host) drop(number uint32, rec partRecord) error {
 		}
 		errs = append(errs, h.node.FS.RemoveAll(room))
 	}
-	if err := errors.Join(append(errs, h.node.FS.RemoveAll(h.node.Dir.Group(number).Path))...); err != nil {
+	if err := errors.Join(append(errs, h.node.FS.RemoveAll(h.node.Dir.Group(number).Path), h.Keys.ForgetPassword(h.node.Dir))...); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "remove what this node has of the group")
 	}
 	h.changing.Lock()

@@ -116,7 +116,7 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 		}
 		_ = e.Close() // its term has ended, or does now
 		if v.locked.Load() {
-			_ = v.node.Dir.AwaitPassword(ctx, v.node.Clock) // the next round notices that ctx has ended
+			_ = datadir.AwaitPassword(ctx, v.node) // the next round notices that ctx has ended
 			v.locked.Store(false)
 		}
 	}
@@ -172,16 +172,13 @@ func (v *replica) retire(why string, aside bool) {
 // forgetMetadata removes a former voter's metadata and keys, or puts them aside: into the directory
 // "before" of its data directory. The voter state goes last, since it says that this is to be done.
 func forgetMetadata(n *datadir.Node, aside bool) error {
-	if err := n.Dir.Unprotect(n.FS); err != nil {
-		return err
-	}
 	before := filepath.Join(n.Dir.Path, "before")
 	if aside {
-		if err := osfs.MkdirSynced(n.FS, before, 0o700); err != nil {
+		if err := errors.Join(osfs.MkdirSynced(n.FS, before, 0o700), datadir.CopyPassword(n, before)); err != nil {
 			return fsapi.Wrap(fsapi.IO, err, "make "+before)
 		}
 	}
-	for _, path := range []string{n.Dir.Raft(), n.Dir.Meta(), n.Dir.Keyring(), n.Dir.Password(), n.Dir.TLS(), n.Dir.Token(), n.Dir.Credentials(), n.Dir.Voter()} {
+	for _, path := range []string{n.Dir.Raft(), n.Dir.Meta(), n.Dir.Keyring(), n.Dir.TLS(), n.Dir.Token(), n.Dir.Credentials(), n.Dir.Voter()} {
 		err := error(nil)
 		if _, missing := n.FS.Stat(path); aside && path != n.Dir.Voter() && missing == nil {
 			to := filepath.Join(before, filepath.Base(path))
@@ -192,7 +189,7 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 			err = n.FS.RemoveAll(path)
 		}
 		if err == nil {
-			err = n.FS.SyncDir(filepath.Dir(path))
+			err = errors.Join(n.FS.SyncDir(filepath.Dir(path)), n.KeyAgent.ForgetPassword(n.Dir))
 		}
 		if err != nil {
 			return fsapi.Wrap(fsapi.IO, err, "put "+path+" aside")
@@ -219,11 +216,11 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 	if err := l.Dir.WritePassword(l.FS, datadir.StoredPassword{Disk: q.Password, Memory: q.MemoryPassword}); err != nil {
 		return err
 	}
+	if err := datadir.CheckKeyring(ctx, &l.Node, q.Keyring); err != nil {
+		return fsapi.Errorf(fsapi.KindOf(err), "node %s cannot open the keys of the store: %w", l.member.Name(), err)
+	}
 	tried := filepath.Join(l.Dir.Cluster(), "keyring")
 	if err := writeSecret(l.FS, tried, q.Keyring); err != nil {
-		return err
-	}
-	if err := l.checkKeyring(ctx, tried); err != nil {
 		return err
 	}
 	if l.replica == nil {
@@ -237,9 +234,9 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 		err = l.FS.SyncDir(l.Dir.Path)
 	}
 	if err == nil && len(q.MemoryPassword) > 0 {
-		return l.Dir.EraseDiskPassword(ctx, l.FS)
+		err = l.Dir.EraseDiskPassword(ctx, l.FS)
 	}
-	return fsapi.Wrap(fsapi.IO, err, "write "+l.Dir.Keyring())
+	return errors.Join(fsapi.Wrap(fsapi.IO, err, "write "+l.Dir.Keyring()), l.KeyAgent.StorePassword(ctx, &l.Node))
 }
 
 // joinWithoutKeys is becomeVoter for a learner, and for a witness, which stores no keys whatever it is sent. REQUIRES l.voterMu.
@@ -252,19 +249,6 @@ func (l *Agent) joinWithoutKeys(members []member.Member) error {
 	}
 	l.restart()
 	return nil
-}
-
-// checkKeyring fails unless this node can open the keyring at path.
-func (l *Agent) checkKeyring(ctx context.Context, path string) error {
-	keks, err := l.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
-	if err != nil {
-		return err
-	}
-	keys, err := keyring.OpenWith(ctx, l.FS, path, keks...)
-	if err != nil {
-		return fsapi.Errorf(fsapi.Unauthorized, "node %s cannot open the keys of the store: give its server what the leader opens them with, such as --password-file, and start it again (%w)", l.member.Name(), err)
-	}
-	return keys.Close()
 }
 
 // writeSecret replaces a file that only its owner may read, durably.

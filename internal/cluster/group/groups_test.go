@@ -1,21 +1,14 @@
 package group
 
 import (
-	"context"
 	"errors"
-	"io"
 	"log/slog"
-	"net"
-	"net/http"
 	"slices"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	kvmem "github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -86,28 +79,6 @@ func TestSilentGroupKeepsNodes(t *testing.T) {
 	if err := gs.ReleaseNode(t.Context(), api.ClusterRemove{Name: "n1", AcceptLoss: true}); err != nil {
 		t.Errorf("a silent group keeps a stolen node in the cluster: %v", err)
 	}
-}
-
-// TestKeyCommandWaitsForSlowGroup: a group that is given up on would keep the old password, or change it unnoticed.
-func TestKeyCommandWaitsForSlowGroup(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		slow := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			time.Sleep(2 * callTimeout)
-			_, _ = io.WriteString(w, "{}")
-		})}
-		defer slow.Close()
-		gate := forward.NewForwardedGate(&net.TCPAddr{})
-		go func() { _ = slow.Serve(gate) }()
-		gs := newGroups(t)
-		gs.o.Host = oneClient{c: client.Through("http://group", "", func(context.Context) (net.Conn, error) {
-			near, far := net.Pipe()
-			gate.Pass(far)
-			return near, nil
-		})}
-		if err := errors.Join(gs.put(t.Context(), &Record{Number: 1, Settled: true}), gs.ChangeKeys(t.Context(), "passwd", api.Empty{})); err != nil {
-			t.Error(err)
-		}
-	})
 }
 
 // TestLive: a restore covers a group that only a record names, and one that is newer than the records, but none that was removed.

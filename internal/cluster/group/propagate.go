@@ -101,7 +101,9 @@ func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error 
 		if !r.Settled || r.Removed || states[i].Err != nil {
 			continue
 		}
-		err := gs.repeat(ctx, &r, "/v1/cluster/remove", req)
+		limited, cancel := context.WithTimeout(ctx, time.Minute) // it looks at all its segments
+		_, err := call[api.Empty](limited, gs, &r, "POST", "/v1/cluster/remove", req)
+		cancel()
 		if m, _ := gs.o.Host.Map(); m == nil && errors.Is(err, fsapi.Invalid) && states[i].Leader != req.Name {
 			continue // an unconverted group has checked its data, and keeps a voter until the conversion
 		}
@@ -132,41 +134,4 @@ func (gs *Groups) checkMajority(ctx context.Context, r *Record, st *State, name 
 			fsapi.Errorf(fsapi.Busy, "%s is giving up its vote in group %d: run this command again in some seconds", name, r.Number))
 	}
 	return fsapi.Errorf(fsapi.Busy, "group %d would have no majority without %s: first bring its other voters back, or add --lose and recover the group", r.Number, name)
-}
-
-// ChangeKeys repeats in all groups a key command ("passwd", "wrap" or "unwrap") that the first group has carried out.
-func (gs *Groups) ChangeKeys(ctx context.Context, what string, req any) error {
-	recs, err := gs.records(ctx)
-	if err != nil {
-		return err
-	}
-	var errs []error
-	for i := range recs {
-		r := &recs[i]
-		if r.Removed {
-			continue
-		}
-		errs = append(errs, KeysUnchanged(r.Number, gs.repeat(ctx, r, "/v1/admin/keys/"+what, req)))
-	}
-	return errors.Join(errs...)
-}
-
-// commandTimeout bounds an administrator's command in one group. Unlike a step of Run, it is not tried again, and it may
-// wait for every voter to derive a key from a password, which takes seconds on a small or busy machine.
-const commandTimeout = time.Minute
-
-// repeat posts an administrator's command to a group.
-func (gs *Groups) repeat(ctx context.Context, r *Record, path string, req any) error {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
-	defer cancel()
-	_, err := call[api.Empty](ctx, gs, r, "POST", path, req)
-	return err
-}
-
-// KeysUnchanged is the error of a key command that has failed with err in a further group; nil stays nil.
-func KeysUnchanged(number uint32, err error) error {
-	if err == nil {
-		return nil
-	}
-	return fsapi.Errorf(fsapi.KindOf(err), "the change applies to the first group, but not yet to group %d: run the same command with --group %[1]d (%w)", number, err)
 }

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
@@ -162,12 +161,12 @@ func (gs *Groups) countVolumes(ctx context.Context, r *Record) (n int, err error
 // converge takes the next steps for a group that should exist. The error says what it waits for.
 func (gs *Groups) converge(ctx context.Context, r *Record, st *State, parts map[member.NodeID]peer.GroupPartState) error {
 	m, _ := gs.o.Host.Map()
-	founder, founded := parts[member.NodeID(r.Founder)]
+	founder := parts[member.NodeID(r.Founder)]
 	switch want := m.Group(r.Number).Want; {
 	case m == nil:
 		return cmp.Or(st.Err, gs.syncAdminStates(ctx, r, st))
-	case !r.Settled && !founded:
-		return gs.found(ctx, r)
+	case !r.Settled && gs.o.Nodes.Member(member.NodeID(r.Founder)).NodeID == 0:
+		return fsapi.Errorf(fsapi.NotExist, "the node that should create it is gone: run 'strake cluster group remove %d', and add another", r.Number)
 	case !r.Settled && founder.Error != "":
 		return fsapi.Errorf(fsapi.Busy, "the node that creates it does not serve its part: %s", founder.Error)
 	case st.report.Pending != "":
@@ -187,23 +186,6 @@ func (gs *Groups) converge(ctx context.Context, r *Record, st *State, parts map[
 	gs.o.Log.Info("a group is ready for volumes", "group", r.Number)
 	defer gs.Wake()
 	return gs.change(ctx, r.Number, func(r *Record) { r.Settled = true })
-}
-
-// found has the founder create the store of a group, with the password of the first.
-func (gs *Groups) found(ctx context.Context, r *Record) error {
-	p := gs.o.Nodes.Peer(member.NodeID(r.Founder))
-	if p == nil {
-		return fsapi.Errorf(fsapi.NotExist, "the node that should create it is gone: run 'strake cluster group remove %d', and add another", r.Number)
-	}
-	password, err := gs.o.Dir.ReadPassword(gs.o.FS)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	q := peer.GroupOrder{Number: r.Number, Password: password.Disk, MemoryPassword: password.Memory, Format: int(leader.Format(gs.o.Nodes))}
-	_, err = peer.Call[api.Empty](ctx, p.Link, peer.OpFound, q)
-	return fsapi.Wrap(fsapi.KindOf(err), err, "create it on node "+gs.o.Nodes.Member(p.Number).Name)
 }
 
 // change updates a record, unless the group is being removed.

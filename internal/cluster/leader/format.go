@@ -11,9 +11,6 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// Format returns the stored format, which every node supports.
-func Format(ns *Nodes) keyring.Format { return ns.n.Keys.Format() }
-
 // RaiseFormat raises the store to the newest format, if the configuration allows it and every node supports it. It
 // raises the cluster version first, which keeps older nodes out. After a failure the store goes on in its format, and
 // the next heartbeat or start tries again. Calls must not overlap.

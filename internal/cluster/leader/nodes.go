@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
+	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/space"
@@ -322,6 +323,9 @@ func (ns *Nodes) membersChanged(member.NodeID) {
 // RequireVersion raises the cluster version to l. Call it before using a feature that came with l:
 // fsapi.NotSupported while a node does not support it.
 func (ns *Nodes) RequireVersion(ctx context.Context, l member.Level) error {
+	if l >= member.OneClusterLevel && ns.Table.Level() < l && !datadir.AllowsFormat(ns.n, keyring.Format16) {
+		return fsapi.Errorf(fsapi.NotSupported, "this needs format 16: remove data.max_format from the configuration of the voters, and restart them")
+	}
 	self, _ := ns.Table.Leader()
 	known := map[member.NodeID]member.Level{self.NodeID: member.NewestLevel}
 	for _, p := range ns.Peers() {

@@ -28,7 +28,7 @@ const (
 	OpStagedRead    = 104 // StagedRead, answered with the data
 	OpStagedRelease = 105 // IDs of staged writes that are no longer needed
 	OpStagedFlush   = 135 // FlushRequest, answered with fsapi.StoredData; 106 was that for one file
-	OpFound         = 160 // GroupOrder; 107 and 108 were for groups with a cluster of their own
+	OpGroupKeys     = 160 // GroupKeys; 107 and 108 were for groups with a cluster of their own
 	OpMap           = 161 // Map
 )
 

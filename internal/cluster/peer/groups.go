@@ -4,14 +4,13 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// GroupOrder tells a node to create the store of a further metadata group.
-type GroupOrder struct {
-	Number         uint32 `json:"number"`
-	Password       []byte `json:"password,omitempty"`        // the generated password for that store
-	MemoryPassword []byte `json:"memory_password,omitempty"` // as in VoterKeys
-	Format         int    `json:"format,omitempty"`          // the stored format for that store, which every node supports
+// GroupKeys gives a node the master key, from member.OneClusterLevel on.
+type GroupKeys struct {
+	Term uint64 `json:"term"` // as in MapVersion
+	datadir.SharedKeys
 }
 
 // GroupPartState is the state of a node's part in a further group.

@@ -26,9 +26,6 @@ type Config struct {
 	File  string   // it was read from; "": none. It is no key
 	Typed []string // paths of those of Drives that flags name. It is no key
 	Group uint32   // of a cluster, whose part on this node is served; 0: the first. It is no key
-	// GroupFormat is the stored format that the first group had when it ordered this node to create Group; 0: unknown.
-	// It is no key.
-	GroupFormat int
 	// Origins has the keys that the file, a flag or the shared settings have given. Copies of a Config
 	// share the map, so it is replaced, never changed. It is no key.
 	Origins map[string]Origin

@@ -57,6 +57,7 @@ type Options struct {
 
 	Nodes  *leader.Nodes
 	Groups *group.Groups
+	Host   group.Host
 	Routes *route.Table
 	Moves  *move.Mover
 	// GroupPlace returns the directory or URL that a further group uses within a drive or backup of the first.
@@ -76,6 +77,7 @@ type API struct {
 	Buckets *Buckets
 	SignIn  *WebSignIn
 	Kits    *Kits
+	Master  *MasterKey
 	Grants  *grants.Registry
 	All     *AllGroups
 
@@ -100,8 +102,9 @@ func New(o Options) *API {
 	devices := &Devices{routes: o.Routes, config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
 	rights := grants.New(grants.Options{Users: o.Users, Tokens: o.Tokens, Links: o.Shares, Access: o.Access, Volumes: o.Volumes, Config: o.Settings.Now})
 	snapshots := &snapshotAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, routes: o.Routes}
+	master := &MasterKey{node: o.Node, meta: o.Meta, nodes: o.Nodes, host: o.Host, backups: o.Backups, failover: o.Failover, turn: make(chan struct{}, 1)}
 	a := &API{
-		Grants: rights, Jobs: jobs, Devices: devices,
+		Master: master, Grants: rights, Jobs: jobs, Devices: devices,
 		Volumes: &Volumes{
 			config: cfg, keys: o.Node.Keys, meta: o.Meta, drives: table, upkeep: o.Upkeep, volumes: o.Volumes,
 			routes: o.Routes, moves: o.Moves, devices: devices, failover: o.Failover, nodes: o.Nodes,
@@ -116,7 +119,7 @@ func New(o Options) *API {
 		trash:     &trashAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, access: o.Access},
 		factors:   factorAdmin{users: o.Users, access: o.Access},
 		people:    &peopleAdmin{users: o.Users, access: o.Access, grants: rights, volumes: o.Volumes, refuseDevice: snapshots.refuseDevice},
-		keys:      &keyAdmin{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, groups: o.Groups, routes: o.Routes, failover: o.Failover},
+		keys:      &keyAdmin{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, master: master, routes: o.Routes, failover: o.Failover},
 		tokens:    &tokenAdmin{tokens: o.Tokens, grants: rights},
 		users:     &userAdmin{users: o.Users, access: o.Access, grants: rights},
 		quotas:    &quotaAdmin{config: cfg, meta: o.Meta, volumes: o.Volumes, users: o.Users, nodes: o.Nodes, routes: o.Routes, failover: o.Failover},

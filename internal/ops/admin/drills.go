@@ -276,8 +276,8 @@ func (d *Drills) ownKeys() (keys []drill.Key, err error) {
 		case os.Getenv(c.PasswordEnv) != "":
 			keys = append(keys, drill.Key{KEK: kek, Name: "the password in the server's " + c.PasswordEnv, At: drill.Place{Node: d.machine(), InData: true}})
 		default: // not kek itself, which would finish a change of the password that is under way
-			if text, err := keyring.PasswordFrom(keyring.Sources{FS: n.FS, File: n.Dir.Password()}); err == nil {
-				keys = append(keys, inFile(keyring.Password(text, keyring.Params{}), "the password in ", n.Dir.Password()))
+			if text, err := keyring.PasswordFrom(keyring.Sources{FS: n.FS, File: datadir.PasswordDir(n).Password()}); err == nil {
+				keys = append(keys, inFile(keyring.Password(text, keyring.Params{}), "the password in ", datadir.PasswordDir(n).Password()))
 			}
 		}
 	}

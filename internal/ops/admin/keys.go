@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -15,8 +14,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -37,32 +34,19 @@ type keyAdmin struct {
 	upkeep   *upkeep.Upkeep
 	volumes  *volumes.Table
 	backups  *backup.Manager
-	groups   *group.Groups
+	master   *MasterKey
 	routes   *route.Table
 	nodes    *leader.Nodes
 	failover bool
 }
 
-// inGroups repeats a key command in all further groups: those of the cluster, and those that a server without voters
-// serves since they were restored.
-func (h *keyAdmin) inGroups(ctx context.Context, what string, req any) error {
-	here, managed, err := h.routes.Groups(ctx)
-	err = errors.Join(err, h.groups.ChangeKeys(ctx, what, req))
-	for _, number := range here {
-		if managed[number] {
-			continue
-		}
-		limited, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
-		_, failed := client.Call[api.Empty](limited, h.routes.Client(number), http.MethodPost, "/v1/admin/keys/"+what, req)
-		cancel()
-		err = errors.Join(err, group.KeysUnchanged(number, failed))
-	}
-	return err
-}
-
 // passwd re-wraps the keyring. With a generated password its file follows, so
 // that the next start finds the new one.
 func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error) {
+	defer h.master.lock()()
+	if err := h.master.checkChange(); err != nil {
+		return api.Empty{}, err
+	}
 	if req.New == "" {
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "the new password is empty")
 	}
@@ -83,7 +67,7 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 		return api.Empty{}, err
 	}
 	leader.ShareKeys(ctx, h.nodes)
-	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.inGroups(ctx, "passwd", req)) // the copies on the drives
+	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.master.publish(ctx)) // the copies on the drives
 }
 
 // minProtectedLen is the least length of a password that must hold against a thief's guesses, in characters.
@@ -98,6 +82,10 @@ func checkProtectedLen(password string) error {
 
 // protect takes the password off the disks of the server and all voters, or puts it back.
 func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, error) {
+	defer h.master.lock()()
+	if err := h.master.checkChange(); err != nil {
+		return api.Empty{}, err
+	}
 	n := h.node
 	stored, err := n.Dir.ReadPassword(n.FS)
 	given, errGiven := n.GivenPassword()
@@ -111,11 +99,11 @@ func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, 
 	case req.Off && req.New != "":
 		err = fsapi.Errorf(fsapi.Invalid, "ending the protection takes no new password: change it with 'strake key passwd'")
 	case req.Off:
-		if err = leader.CheckProtection(h.nodes); err == nil { // a voter that missed it would stay locked
+		if err = h.master.checkVoters(); err == nil { // a voter that missed it would stay locked
 			err = n.Dir.WritePassword(n.FS, datadir.StoredPassword{Disk: stored.Memory})
 		}
 	default:
-		if err = cmp.Or(checkProtectedLen(req.New), leader.CheckProtection(h.nodes)); err == nil {
+		if err = cmp.Or(checkProtectedLen(req.New), h.master.checkVoters()); err == nil {
 			err = datadir.Protect(n, []byte(req.New))
 		}
 	}
@@ -125,18 +113,22 @@ func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, 
 	leader.ShareKeys(ctx, h.nodes)
 	if !req.Off {
 		if err = h.backups.Flush(ctx); err == nil { // until then the drives' keyrings need the old password
-			err = errors.Join(n.Dir.EraseDiskPassword(ctx, n.FS), leader.CheckProtection(h.nodes))
+			err = errors.Join(n.Dir.EraseDiskPassword(ctx, n.FS), h.master.checkVoters())
 		}
 	}
 	if err != nil {
 		err = fmt.Errorf("the new password is in use, but the old one may still open copies of the keyring: run the command again (%w)", err)
 	}
-	return api.Empty{}, errors.Join(err, h.inGroups(ctx, "protect", req))
+	return api.Empty{}, errors.Join(err, h.master.publish(ctx))
 }
 
 // wrapKeys lets another key open the keyring. A password that is not the
 // configured one replaces the generated file, which would open nothing.
 func (h *keyAdmin) wrapKeys(ctx context.Context, req api.KeyWrap) (api.Empty, error) {
+	defer h.master.lock()()
+	if err := h.master.checkChange(); err != nil {
+		return api.Empty{}, err
+	}
 	if req.Password != "" && req.Name != keyring.KindPassword.String() {
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "a password was given, but %s is not a password", req.Name)
 	}
@@ -155,7 +147,7 @@ func (h *keyAdmin) wrapKeys(ctx context.Context, req api.KeyWrap) (api.Empty, er
 		return api.Empty{}, err
 	}
 	leader.ShareKeys(ctx, h.nodes)
-	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.inGroups(ctx, "wrap", req))
+	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.master.publish(ctx))
 }
 
 // keepPassword puts a new password where the next start looks for it, unless
@@ -170,6 +162,10 @@ func (h *keyAdmin) keepPassword(req api.KeyWrap) error {
 }
 
 func (h *keyAdmin) unwrapKeys(ctx context.Context, req api.Named) (api.Empty, error) {
+	defer h.master.lock()()
+	if err := h.master.checkChange(); err != nil {
+		return api.Empty{}, err
+	}
 	keks, err := h.node.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
 	if err != nil {
 		return api.Empty{}, err
@@ -177,16 +173,13 @@ func (h *keyAdmin) unwrapKeys(ctx context.Context, req api.Named) (api.Empty, er
 	if err := h.node.Keys.Unwrap(ctx, req.Name, keks...); err != nil {
 		return api.Empty{}, err
 	}
-	if err := errors.Join(h.backups.Flush(ctx), h.inGroups(ctx, "unwrap", req)); err != nil {
-		return api.Empty{}, err
-	}
-	if req.Name != keyring.KindPassword.String() {
-		return api.Empty{}, nil
+	if err := h.backups.Flush(ctx); err != nil || req.Name != keyring.KindPassword.String() {
+		return api.Empty{}, errors.Join(err, h.master.publish(ctx))
 	}
 	if err := h.node.FS.Remove(h.node.Dir.Password()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return api.Empty{}, fsapi.Wrap(fsapi.IO, err, "remove the obsolete password file")
 	}
-	return api.Empty{}, h.node.Dir.Unprotect(h.node.FS)
+	return api.Empty{}, errors.Join(h.node.Dir.Unprotect(h.node.FS), h.master.publish(ctx))
 }
 
 // rotateKey creates a data key, which new frames use at once, or drops unused old ones. Upkeep
@@ -273,7 +266,8 @@ func (h *keyAdmin) pruneNow(ctx context.Context, vol fsapi.VolumeID, now bool) e
 
 func (h *keyAdmin) listKeys(ctx context.Context, _ api.Empty) (api.Keys, error) {
 	out := api.Keys{Keys: []api.Key{}, Wrappings: []api.Wrapping{}, Reencrypt: []api.Rekeying{}}
-	if _, missing := h.node.FS.Stat(h.node.Dir.Password()); h.node.Dir.Protected() {
+	dir := datadir.PasswordDir(h.node)
+	if _, missing := h.node.FS.Stat(dir.Password()); dir.Protected() {
 		out.Password = api.PasswordInMemory
 	} else if missing == nil {
 		out.Password = api.PasswordOnDisk

@@ -5,7 +5,6 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -27,7 +26,7 @@ import (
 )
 
 // Kits issues and revokes recovery kits, and knows whether one is saved. Each kit has a key of its own, which
-// wraps the keyring of every metadata group and is kept nowhere: whoever once knew the store key could read it
+// wraps the master key and is kept nowhere: whoever once knew the store key could read it
 // in the metadata, and would open all later keyrings.
 type Kits struct {
 	// Policies lists the copies that the volumes ask for. Set it before the first call.
@@ -57,7 +56,7 @@ type kitRecord struct {
 	Saved *time.Time `json:"saved,omitempty"`
 	// Places has, by path or URL, a digest of the keys that the kit has for it; "": none.
 	Places map[string]string `json:"places"`
-	Groups []uint32          `json:"groups,omitempty"`
+	Groups []uint32          `json:"groups,omitempty"` // whose own keyrings a release before 0.23.0 has wrapped with it
 }
 
 func (h *Kits) endpoints() []rest.Endpoint {
@@ -166,6 +165,8 @@ func (h *Kits) list(ctx context.Context) ([]api.KitInfo, error) {
 	if err != nil {
 		return nil, err
 	}
+	m, _ := h.keys.master.host.Map()
+	groups = slices.DeleteFunc(groups, func(number uint32) bool { return m.Group(number).Founder != 0 || h.keys.master.opens(ctx, number) })
 	for i := range list {
 		rec, err := h.record(ctx, list[i].ID)
 		if err != nil {
@@ -221,6 +222,9 @@ func (h *Kits) create(ctx context.Context, _ api.Empty) (api.Kit, error) {
 	}
 	h.changing.Lock()
 	defer h.changing.Unlock()
+	if err := h.keys.master.checkChange(); err != nil {
+		return api.Kit{}, err
+	}
 	notes, err := h.makeRoom(ctx)
 	if err != nil {
 		return api.Kit{}, err
@@ -231,7 +235,7 @@ func (h *Kits) create(ctx context.Context, _ api.Empty) (api.Kit, error) {
 	if err != nil {
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 		defer cancel()
-		_ = errors.Join(h.keys.inGroups(undo, "kit", api.KitKey{ID: key.ID()}), h.remove(undo, key.ID())) // what stays opens with a key that is gone
+		_ = h.remove(undo, key.ID()) // what stays opens with a key that is gone
 		return api.Kit{}, fsapi.Wrap(fsapi.KindOf(err), err, "no recovery kit was made")
 	}
 	out.Notes = append(out.Notes, notes...)
@@ -249,19 +253,18 @@ func (h *Kits) makeRoom(ctx context.Context) (notes []string, err error) {
 		return nil, fsapi.Errorf(fsapi.Busy, "there are %d saved recovery kits, which is the most: revoke the oldest with 'strake kit remove %s'", len(list), list[0].ID)
 	}
 	note := fmt.Sprintf("Kit %s, which nobody said was saved, was revoked: a store has at most %d.", list[i].ID, maxKits)
-	return []string{note}, h.removeEverywhere(ctx, list[i].ID)
+	return []string{note}, h.remove(ctx, list[i].ID)
 }
 
 // issue lets a key open the keyrings, brings these and the metadata to the drives, and writes the page.
 func (h *Kits) issue(ctx context.Context, key keyring.RecoveryKey) (out api.Kit, err error) {
 	k, rec, notes := h.assemble(ctx, key)
-	if rec.Groups, _, err = h.keys.routes.Groups(ctx); err != nil {
-		return out, err
-	}
 	if err := h.node.Keys.Wrap(ctx, key.KEK()); err != nil {
 		return out, err
 	}
-	if err := h.keys.inGroups(ctx, "kit", api.KitKey{ID: key.ID(), Key: key[:]}); err != nil {
+	unlock := h.keys.master.lock()
+	err = h.keys.master.sendAll(ctx)
+	if unlock(); err != nil {
 		return out, fsapi.Errorf(fsapi.KindOf(err), "a metadata group did not take the key: try again when 'strake status' shows all groups (%w)", err)
 	}
 	if err := h.meta.PutSettingJSON(ctx, kitSetting+key.ID(), rec); err != nil {
@@ -345,27 +348,23 @@ func (h *Kits) revoke(ctx context.Context, req api.KitID) (out api.Warned, err e
 	if !h.isValid(id) {
 		return out, errNoKit(req.ID)
 	}
+	if err := h.keys.master.checkChange(); err != nil {
+		return out, err
+	}
 	list, _ := h.list(ctx) // records that cannot be read must not keep a stolen kit valid
 	if remind(list).State == api.KitSaved && remind(slices.DeleteFunc(list, func(k api.KitInfo) bool { return k.ID == id })).State != api.KitSaved {
 		if err := rest.Confirm(ctx, "No other up-to-date recovery kit is saved: if this machine is lost, the files come back only with the password. 'strake kit' makes a new kit."); err != nil {
 			return out, err
 		}
 	}
-	if err := h.removeEverywhere(ctx, id); err != nil {
+	if err := h.remove(ctx, id); err != nil {
 		return out, err
 	}
 	if err := h.keys.backups.Flush(ctx); err != nil {
 		return out, fsapi.Errorf(fsapi.KindOf(err), "kit %s is revoked, but still opens the keyring on drives that cannot be written now: %w", id, err)
 	}
-	return out, nil
-}
-
-// removeEverywhere begins with the further groups: the kit is listed, and can be revoked again, until all are done.
-func (h *Kits) removeEverywhere(ctx context.Context, id string) error {
-	if err := h.keys.inGroups(ctx, "kit", api.KitKey{ID: id}); err != nil {
-		return fsapi.Errorf(fsapi.KindOf(err), "kit %s is still valid: revoke it again when 'strake status' shows all metadata groups (%w)", id, err)
-	}
-	return h.remove(ctx, id)
+	defer h.keys.master.lock()()
+	return out, h.keys.master.publish(ctx)
 }
 
 // remove takes a kit out of this group's keyring, if it is there.
@@ -382,12 +381,14 @@ func (h *Kits) remove(ctx context.Context, id string) error {
 	return h.meta.DeleteSetting(ctx, kitSetting+id)
 }
 
-// setKey is the part of a further group in making or revoking a kit.
+// setKey is the part of a further group in making or revoking a kit, while a release before 0.23.0 leads group 0.
 func (h *Kits) setKey(ctx context.Context, req api.KitKey) (_ api.Empty, err error) {
 	var key keyring.RecoveryKey
 	switch {
 	case h.node.Config.Group == 0:
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "this is the first metadata group: use 'strake kit'")
+	case h.keys.master.shared():
+		err = h.keys.master.checkChange()
 	case len(req.Key) == 0:
 		if err = h.remove(ctx, req.ID); err == nil {
 			_, err = h.metadata.flush(ctx, api.Empty{})

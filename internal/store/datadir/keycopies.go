@@ -101,6 +101,9 @@ func SalvageKeys(ctx context.Context, n *Node, data []byte) error {
 
 // openCopy opens a copy of the open keyring. ask allows a prompt for its password.
 func openCopy(ctx context.Context, n *Node, data []byte, ask bool) (*keyring.Keyring, error) {
+	if keys, err := n.Keys.OpenCopy(ctx, data, n.KeyAgent.held().Master.KEK()); err == nil { // without Argon2id
+		return keys, nil
+	}
 	keks, err := n.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
 	if err != nil {
 		return n.Keys.OpenCopy(ctx, data) // the password file was taken away after the start
@@ -108,7 +111,7 @@ func openCopy(ctx context.Context, n *Node, data []byte, ask bool) (*keyring.Key
 	if given, _ := n.GivenPassword(); given == nil && !ask { // KEKs has read it
 		// keyring.PasswordFile would undo a change of the password that is under way.
 		keks = slices.DeleteFunc(keks, func(k keyring.KEK) bool { return k.Name() == keyring.KindPassword.String() })
-		if text, err := keyring.PasswordFrom(keyring.Sources{FS: n.FS, File: n.Dir.Password()}); err == nil {
+		if text, err := keyring.PasswordFrom(keyring.Sources{FS: n.FS, File: PasswordDir(n).Password()}); err == nil {
 			defer clear(text)
 			keks = slices.Insert(keks, 0, keyring.Password(text, keyring.Params{}))
 		}

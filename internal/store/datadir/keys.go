@@ -55,6 +55,9 @@ func (n *Node) openKeys(ctx context.Context) error {
 }
 
 func (n *Node) newKeyring(ctx context.Context) (*keyring.Keyring, error) {
+	if n.Config.Group != 0 {
+		return newGroupKeyring(ctx, n)
+	}
 	var keks []keyring.KEK
 	for _, name := range n.Config.Keys.Names() {
 		kek, err := n.FreshKEK(name, "")
@@ -64,8 +67,7 @@ func (n *Node) newKeyring(ctx context.Context) (*keyring.Keyring, error) {
 		keks = append(keks, kek)
 	}
 	format := keyring.Format15
-	// A further group starts on one node, and all the others must be able to join it.
-	if c := &n.Config; c.Group == 0 && !AllowsFormat(n, format) || c.Group != 0 && c.GroupFormat < int(format) {
+	if !AllowsFormat(n, format) {
 		format = keyring.Format14
 	}
 	return keyring.CreateInFormat(ctx, n.KeyFS, n.Dir.Keyring(), format, keks...)
@@ -102,8 +104,12 @@ func (n *Node) FreshKEK(name, text string) (keyring.KEK, error) {
 		}
 	}
 	if given == nil {
+		at := PasswordDir(n)
+		if at.Locked() { // that is up to group 0
+			at = n.Dir
+		}
 		var generated bool // a file that was there already may hold a person's password
-		if given, generated, err = keyring.EnsurePasswordFile(n.FS, n.Dir.Password()); generated {
+		if given, generated, err = keyring.EnsurePasswordFile(n.FS, at.Password()); generated {
 			return keyring.Password(given, keyring.GeneratedParams()), nil
 		}
 	}
@@ -171,6 +177,26 @@ func kitAdvice(n *Node) string {
 
 // KEKs are the keys that the configuration gives. decorate wraps services.
 func (n *Node) KEKs(decorate func(keyring.Wrapper) keyring.Wrapper) ([]keyring.KEK, error) {
+	keks, err := wrappingKEKs(n, passwords(n), decorate)
+	if err == nil && n.Config.Group != 0 {
+		keks = withMaster(n, keks)
+	}
+	return keks, err
+}
+
+// passwords are those to try if the configuration gives none.
+func passwords(n *Node) []keyring.KEK {
+	shared := nodePasswords(n)
+	if _, err := n.FS.Stat(n.Dir.Password()); errors.Is(err, os.ErrNotExist) && len(shared) > 0 {
+		return shared
+	} else if errors.Is(err, os.ErrNotExist) && n.Asked != nil {
+		return []keyring.KEK{n.Asked}
+	}
+	return append([]keyring.KEK{keyring.PasswordFile(n.FS, n.Dir.Password(), n.KeyCache)}, shared...)
+}
+
+// wrappingKEKs are the key file, the configured password or else saved, and the services.
+func wrappingKEKs(n *Node, saved []keyring.KEK, decorate func(keyring.Wrapper) keyring.Wrapper) ([]keyring.KEK, error) {
 	var keks []keyring.KEK
 	if n.Config.Keys.File != "" {
 		keks = append(keks, keyring.KeyFile(n.FS, n.Config.Keys.File))
@@ -179,15 +205,10 @@ func (n *Node) KEKs(decorate func(keyring.Wrapper) keyring.Wrapper) ([]keyring.K
 	if err != nil {
 		return nil, err
 	}
-	_, generated := n.FS.Stat(n.Dir.Password())
-	switch {
-	case given != nil:
-		keks = append(keks, n.KeyCache.Password(given))
-	case n.Asked != nil && errors.Is(generated, os.ErrNotExist):
-		keks = append(keks, n.Asked)
-	default:
-		keks = append(keks, keyring.PasswordFile(n.FS, n.Dir.Password(), n.KeyCache))
+	if given != nil {
+		saved = []keyring.KEK{n.KeyCache.Password(given)}
 	}
+	keks = append(keks, saved...)
 	for i := range n.Config.KMS {
 		w, err := n.kms(&n.Config.KMS[i])
 		if err != nil {

@@ -37,6 +37,7 @@ type Node struct {
 	Held     bool              // the data directory is locked by who made this
 	Asked    keyring.KEK       // the password that a person is asked for; nil: nobody
 	KeyCache *keyring.KeyCache // for the password; nil: each open runs Argon2id
+	KeyAgent *KeyAgent         // of the process; nil in some tools
 	Keys     *keyring.Keyring  // nil: not open yet
 	Shared   *BucketKeyring    // nil: the store is on this machine
 

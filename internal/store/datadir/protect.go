@@ -96,7 +96,7 @@ func (l Layout) makeMemoryDir() error {
 	return fsapi.Wrap(fsapi.IO, err, "make a directory for the password")
 }
 
-// StoredPassword is the content of Layout.Password on its way to another node or group. At most one field is set.
+// StoredPassword is the content of Layout.Password on its way to another node. At most one field is set.
 // Earlier releases ignore Memory, so they never write it to a disk.
 type StoredPassword struct {
 	Disk, Memory []byte
@@ -161,36 +161,54 @@ func (l Layout) EraseDiskPassword(ctx context.Context, fs osfs.FS) error {
 		return err
 	}
 	defer clear(fresh)
+	numbers, err := GroupNumbers(l.Groups())
+	for _, number := range numbers {
+		if at := l.Group(number); !at.hasPassword() {
+			err = errors.Join(err, eraseIn(ctx, fs, at, fresh, false))
+		}
+	}
+	if err != nil {
+		return err
+	}
 	return eraseIn(ctx, fs, l, fresh, false)
 }
 
-// eraseIn is EraseDiskPassword in one directory. The groups of a directory that is in use have servers that do it.
+// eraseIn is EraseDiskPassword in one directory.
 func eraseIn(ctx context.Context, fs osfs.FS, l Layout, fresh []byte, aside bool) error {
 	names, err := fs.ReadDir(l.Path)
 	if errors.Is(err, syscall.ENOTDIR) {
 		return nil
 	}
 	old, unusable := keyring.PasswordFrom(keyring.Sources{FS: fs, File: l.diskPassword()})
+	if unusable != nil {
+		old, unusable = keyring.PasswordFrom(keyring.Sources{FS: fs, File: l.First().diskPassword()})
+	}
 	defer clear(old)
 	for _, name := range names {
 		switch path := filepath.Join(l.Path, name); {
 		case strings.HasPrefix(name, "before"), aside && (name == "groups" || filepath.Base(l.Path) == "groups"):
 			err = errors.Join(err, eraseIn(ctx, fs, Layout{path}, fresh, true))
-		case unusable == nil && (strings.HasPrefix(name, "keyring.") || aside && name == "keyring"):
+		case unusable == nil && (strings.HasPrefix(name, "keyring.") && (aside || !strings.HasSuffix(name, ".tmp")) || aside && name == "keyring"):
 			if keys, closed := keyring.OpenWith(ctx, fs, path, keyring.Password(old, keyring.Params{})); closed == nil {
 				err = errors.Join(err, keys.Wrap(ctx, keyring.Password(fresh, keyring.DefaultParams)), keys.Close())
 			}
 		}
 	}
+	if err == nil {
+		err = erasePasswordFiles(l)
+	}
+	return fsapi.Wrap(fsapi.IO, err, "erase the old password in "+l.Path)
+}
+
+func erasePasswordFiles(l Layout) error {
 	defer lockFor(l.diskPassword())()
-	names, unlisted := osfs.OS{}.ReadDir(l.Path) // fs hides the second copy
-	err = errors.Join(err, unlisted)
+	names, err := osfs.OS{}.ReadDir(l.Path)                                                                                             // Layout.FS hides the second copy
 	for _, name := range []string{"password.tmp", "password.next", ditto.TempName("password"), "password" + ditto.Suffix, "password"} { // the first three after a crash
 		if err == nil && slices.Contains(names, name) {
 			err = overwriteAndRemove(osfs.OS{}, filepath.Join(l.Path, name))
 		}
 	}
-	return fsapi.Wrap(fsapi.IO, err, "erase the old password in "+l.Path)
+	return err
 }
 
 // overwriteAndRemove destroys a small file as far as the file system and the disk write in place. A symlink is only removed.
@@ -211,12 +229,10 @@ func overwriteAndRemove(fs osfs.FS, path string) error {
 // Unlock gives a protected data directory its password, whether or not its server runs. fsapi.Unauthorized if that
 // does not open the keyring.
 func (l Layout) Unlock(ctx context.Context, password []byte) error {
-	fs := l.FS()
-	keys, err := keyring.OpenWith(ctx, fs, l.Keyring(), keyring.Password(password, keyring.Params{}))
-	if err != nil {
+	if err := l.checkPassword(ctx, password); err != nil {
 		return err
 	}
-	return errors.Join(keys.Close(), l.WritePassword(fs, StoredPassword{Memory: password}))
+	return l.WritePassword(l.FS(), StoredPassword{Memory: password})
 }
 
 // Protect moves the password that Strake keeps into memory, and changes it to fresh. After a crash, fresh or the
@@ -239,14 +255,15 @@ func Protect(n *Node, fresh []byte) error {
 // prepareProtected comes before a keyring is opened. With wait, and no other way to open it, it returns when the
 // data directory is unlocked or ctx ends.
 func prepareProtected(ctx context.Context, n *Node, wait bool) error {
-	if !n.Dir.Protected() {
+	dir := PasswordDir(n)
+	if !dir.Protected() {
 		return nil
 	}
-	err := n.Dir.makeMemoryDir()
-	if given, _ := n.GivenPassword(); given != nil || n.Config.Keys.File != "" || len(n.Config.KMS) > 0 || !n.Dir.Locked() {
+	err := dir.makeMemoryDir()
+	if given, _ := n.GivenPassword(); given != nil || n.Config.Keys.File != "" || len(n.Config.KMS) > 0 || !dir.Locked() {
 		return nil
 	}
-	if left, _ := keyring.PasswordFrom(keyring.Sources{FS: n.FS, File: n.Dir.diskPassword()}); left != nil && n.Dir.Unlock(ctx, left) == nil {
+	if left, _ := keyring.PasswordFrom(keyring.Sources{FS: n.FS, File: dir.diskPassword()}); left != nil && dir.Unlock(ctx, left) == nil {
 		n.Log.Warn("'strake key protect' was interrupted, and the old password on the disk still opens the store: run it again")
 		return nil
 	}
@@ -256,18 +273,18 @@ func prepareProtected(ctx context.Context, n *Node, wait bool) error {
 	case err != nil:
 		return err
 	case !wait:
-		return fsapi.Errorf(fsapi.Unauthorized, "%w: %s", ErrLocked, n.Dir.UnlockAdvice())
+		return fsapi.Errorf(fsapi.Unauthorized, "%w: %s", ErrLocked, dir.UnlockAdvice())
 	}
-	n.Log.Warn(ErrLocked.Error() + ": " + n.Dir.UnlockAdvice())
+	n.Log.Warn(ErrLocked.Error() + ": " + dir.UnlockAdvice())
 	sdnotify.Notify("STATUS=locked: run 'strake key unlock'")
 	defer sdnotify.Notify("STATUS=")
-	return n.Dir.AwaitPassword(ctx, n.Clock)
+	return AwaitPassword(ctx, n)
 }
 
 // AwaitPassword returns when the data directory is not locked, or with fsapi.Interrupted when ctx ends.
-func (l Layout) AwaitPassword(ctx context.Context, c clock.Clock) error {
-	for l.Locked() {
-		if err := clock.Sleep(ctx, c, unlockInterval); err != nil {
+func AwaitPassword(ctx context.Context, n *Node) error {
+	for PasswordDir(n).Locked() {
+		if err := clock.Sleep(ctx, n.Clock, unlockInterval); err != nil {
 			return fsapi.Wrap(fsapi.Interrupted, err, "wait for the password")
 		}
 	}

@@ -43,8 +43,22 @@ func (l Layout) vitalFile(name string) ditto.File {
 
 // opens reports whether the content of a password file opens the keyring.
 func (l Layout) opens(password []byte) bool {
-	keys, err := keyring.OpenWith(context.Background(), l.FS(), l.Keyring(), keyring.Password(password, keyring.Params{}))
-	return err == nil && keys.Close() == nil
+	return l.checkPassword(context.Background(), password) == nil
+}
+
+// checkPassword tries a password on the keyring, or on those of further groups if the node votes only in them.
+func (l Layout) checkPassword(ctx context.Context, password []byte) (err error) {
+	dirs := l.groupsWithKeys()
+	if len(dirs) == 0 || l.hasKeys() {
+		dirs = []Layout{l}
+	}
+	for _, at := range dirs {
+		var keys *keyring.Keyring
+		if keys, err = keyring.OpenWith(ctx, l.FS(), at.Keyring(), keyring.Password(password, keyring.Params{})); err == nil {
+			return keys.Close()
+		}
+	}
+	return err
 }
 
 // PasswordSource returns the path of the good copy of the password in the data directory, or "" if there is none.

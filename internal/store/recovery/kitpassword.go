@@ -44,6 +44,9 @@ func (k *KitRecovery) ResetPassword(ctx context.Context, groups []uint32) (done 
 		password = keyring.GeneratePassword()
 	}
 	for _, number := range groups { // before the first group, so that an interrupted run can be repeated
+		if keys, err := keyring.OpenWith(ctx, n.FS, n.Dir.Group(number).Keyring(), k.master.KEK()); err == nil && keys.Close() == nil {
+			continue // the server reseals it
+		}
 		if err := k.setPassword(ctx, n.FS, n.Dir.Group(number), password, generated); errors.Is(err, fsapi.Unauthorized) {
 			k.req.Say(fmt.Sprintf("metadata group %d is newer than the kit, and keeps the old password", number))
 		} else if err != nil && !errors.Is(err, fsapi.NotExist) {
@@ -58,10 +61,13 @@ func (k *KitRecovery) ResetPassword(ctx context.Context, groups []uint32) (done 
 	return true, nil
 }
 
-// onlyKitOpens reports whether the kit opens the keyring of a data directory, and a server would not.
+// onlyKitOpens reports whether the kit opens the keyring of a data directory, and a server would not. It sets k.master.
 func (k *KitRecovery) onlyKitOpens(ctx context.Context, n *datadir.Node) bool {
 	opens := func(keks ...keyring.KEK) bool {
 		keys, err := keyring.OpenWith(ctx, n.FS, n.Dir.Keyring(), keks...)
+		if err == nil {
+			k.master = keys.Master()
+		}
 		return err == nil && keys.Close() == nil
 	}
 	keks, err := n.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })

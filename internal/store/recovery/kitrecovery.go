@@ -51,6 +51,7 @@ type KitRecovery struct {
 	finder *finder       // of the first group
 	places []string      // of all drives that it has found, also of those that the recovery then leaves out
 	owner  *owner
+	master *keyring.Master // of the first group, once that was read
 
 	mount Mount // of the lost server
 
@@ -240,14 +241,16 @@ func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 }
 
 func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte) error {
-	keys, err := keyring.ParseWith(ctx, data, k.kit.Key.KEK())
+	keys, err := keyring.ParseWith(ctx, data, k.kit.Key.KEK(), k.master.KEK())
 	if errors.Is(err, fsapi.Unauthorized) {
 		return fsapi.Errorf(fsapi.Unauthorized, "kit %s does not open the keyring: it was revoked, or is newer than what these drives have. Use another kit, or the password with 'strake fsck --rebuild'", k.kit.Key.ID())
 	}
 	if err != nil {
 		return err
 	}
-	r.Keys = keys
+	if r.Keys = keys; r.Config.Group == 0 {
+		k.master = keys.Master()
+	}
 	r.OnClose(keys.Close)
 	return nil
 }

@@ -125,7 +125,7 @@ func (s *Source) Group(ctx context.Context, number uint32, placeIn func(where st
 		}
 		likely = append(likely, where)
 	}
-	return openSource(ctx, &Source{req: req, keks: s.keks, finder: f}, likely)
+	return openSource(ctx, &Source{req: req, keks: append([]keyring.KEK{s.Keys.Master().KEK()}, s.keks...), finder: f}, likely)
 }
 
 // scratchSpare is what the copy of the metadata leaves free, in bytes.

@@ -269,7 +269,7 @@ def master_key(seed, wrapping):
 
 def open_keyring(copies, kind, secret):
     """Returns the store key, and for each volume its id key, its data keys by version, and its hash."""
-    rings = list(readable(lambda b: checked(b, (b"STRKKEYS\2\0", b"STRKKEYS\3\0")), copies))
+    rings = list(readable(lambda b: checked(b, (b"STRKKEYS\2\0", b"STRKKEYS\3\0", b"STRKKEYS\4\0")), copies))
     need(rings, "no intact keyring: are these the drives?")
     ring = max(rings, key=lambda b: le(b[16 + le(b[12:16]):][:8]))
     f, wrappings = Fields(ring, 16), []
@@ -294,9 +294,9 @@ def open_keyring(copies, kind, secret):
         volumes[number] = None, {}
         if body.int(1):
             volumes[number] = body.take(32), {body.int(4): body.take(40)[8:] for _ in range(body.int(4))}
-    need(ring[8] == 2 or body.int(1) == 15, "unknown format")
+    need(ring[8] == 2 or body.int(1) in (14, 15), "unknown format")
     for number in volumes:
-        algorithm = body.take(2)[0] if ring[8] == 3 else 0
+        algorithm = body.take(2)[0] if ring[8] >= 3 else 0
         need(algorithm < 2, "unknown hash")
         volumes[number] += ((sha256, blake3)[algorithm],)
     return store_key, volumes

@@ -1,0 +1,57 @@
+package datadir
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+	"testing"
+
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/core/config"
+)
+
+// A group whose password has diverged is converted on a node that does not vote in group 0. It opens after a restart at
+// each step, and through group 0's keyring after a change that it has missed.
+func TestConvertGroupKeys(t *testing.T) {
+	ctx, node, cfg := t.Context(), Layout{t.TempDir()}, config.Default()
+	cfg.Group, cfg.Data.Dir = 1, node.Group(1).Path
+	check := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	start := func() *Node { return new(New(cfg, slog.New(slog.DiscardHandler))) }
+	restart := func(errs ...error) {
+		t.Helper()
+		_, err := start().Unlock(ctx)
+		check(append(errs, err)...)
+	}
+	password := func(text string) keyring.KEK {
+		return keyring.Password([]byte(text), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
+	}
+	n, agent := start(), new(KeyAgent)
+	first, err := keyring.CreateWith(ctx, n.FS, Layout{t.TempDir()}.Keyring(), password("shared"))
+	check(err, n.Dir.WritePassword(n.FS, StoredPassword{Disk: []byte("own")}))
+	group, err := keyring.CreateWith(ctx, n.FS, n.Dir.Keyring(), password("own"))
+	check(err, first.ShareMaster())
+	aside := n.Dir.Keyring() + ".found-1"
+	check(os.WriteFile(aside, group.Bytes(), 0o600))
+
+	restart(agent.Receive(ctx, n, SharedKeys{Master: first.Master(), Password: StoredPassword{Disk: []byte("shared")}}))
+	_, err = group.Reseal(first.Master())
+	restart(err)
+	restart(agent.StorePassword(ctx, n))
+	if _, err := keyring.OpenWith(ctx, n.FS, aside, password("shared")); err != nil || n.Dir.hasPassword() {
+		t.Errorf("the group keeps its password, or a keyring that was set aside is lost: %v", err)
+	}
+	restart(agent.ForgetPassword(node)) // as when the node loses a vote in group 0
+
+	check(first.Wrap(ctx, password("later")))
+	restart(os.WriteFile(node.Keyring(), first.Bytes(), 0o600), node.WritePassword(n.FS, StoredPassword{Disk: []byte("later")}))
+
+	check(n.FS.Remove(node.Keyring()), n.FS.Remove(n.Dir.Keyring()), agent.ForgetPassword(n.Dir))
+	if node.hasPassword() {
+		t.Error("a node without a vote keeps the password")
+	}
+}
