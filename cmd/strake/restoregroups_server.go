@@ -61,7 +61,11 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 	if err != nil {
 		return err
 	}
-	from, r.left = origins{absolute(from.backups), absolute(from.drives)}, *agent.FindSurvivors(g.ctx, node)
+	known := node
+	if r.fresh {
+		known.Data.Dir = os.DevNull
+	}
+	from, r.left = origins{absolute(from.backups), absolute(from.drives)}, *agent.FindSurvivors(g.ctx, known)
 	if g.group != nil {
 		return r.group(node, uint32(*g.group), from, restore)
 	}
@@ -74,7 +78,7 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 		}
 	}
 	r.skips(0)
-	others, failed := g.otherGroups(&node, places...)
+	others, failed := g.otherGroups(&known, places...)
 	for _, number := range r.left.Groups(others) {
 		if r.skips(number) {
 			continue

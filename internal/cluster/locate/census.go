@@ -83,8 +83,8 @@ func TakeCensus(ctx context.Context, id *member.Identity, nodes []member.Member,
 				}
 				h.Map = nil
 			}
-			i := slices.IndexFunc(nodes, func(o member.Member) bool { return o.NodeID == from.NodeID })
-			if i >= 0 && (from.IsLeader || from.KeyFingerprint == m.KeyFingerprint) && (err == nil || errors.Is(err, fsapi.NotSupported)) {
+			i := slices.IndexFunc(nodes, func(o member.Member) bool { return o.NodeID == from.NodeID }) // a restored node has a new key
+			if i >= 0 && (from.IsLeader || from.NodeID == m.NodeID) && (err == nil || errors.Is(err, fsapi.NotSupported)) {
 				mu.Lock()
 				defer mu.Unlock()
 				census[nodes[i].Name] = h
