@@ -17,9 +17,10 @@ const calls = "errors.New fmt.Errorf fsapi.Errorf fsapi.Codef regexp.MustCompile
 
 // allowedGlobals are package variables that may stay, with the reason.
 var allowedGlobals = map[string]string{
-	"internal/core/memory.runtimeLimit":    "the Go runtime has one memory limit, which the configuration and the pacer share",
-	"internal/backend/drive/device.system": "the disks are of the machine; on macOS it remembers the slow answers of diskutil",
-	"test/servers.given":                   "ports are of the process, whichever test asks for one",
+	"internal/core/memory.runtimeLimit":     "the Go runtime has one memory limit, which the configuration and the pacer share",
+	"internal/backend/drive/device.system":  "the disks are of the machine; on macOS it remembers the slow answers of diskutil",
+	"internal/backend/drive/dir.quotaUsers": "a directory is of the machine, whichever store or node of the process opens it",
+	"test/servers.given":                    "ports are of the process, whichever test asks for one",
 }
 
 // allowedInits are init functions that may stay, with the reason.

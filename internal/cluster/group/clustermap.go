@@ -10,16 +10,21 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // Open gives the groups of a leader without voters, as after a restore, its certificate and a cluster map. An agent has
 // both from before.
 func (gs *Groups) Open(ctx context.Context) error {
+	if gs.o.Host.States()[gs.o.Config.Group].Ready { // not in group 0, nor in a tool
+		gs.o.Drives.Sharing.Prepare(ctx, gs.driveSource())
+	}
 	if gs.o.Voters || gs.o.Config.Group != 0 || gs.o.Nodes.Fence() == 0 {
 		return nil
 	}
@@ -81,6 +86,7 @@ func (gs *Groups) updateMap(ctx context.Context) (*peer.Map, error) {
 	was, _ := gs.o.Host.Map()
 	t := gs.o.Nodes.Table
 	m := &peer.Map{Version: peer.MapVersion{Term: t.Term()}, OneCopy: t.Rules().OneCopy, Members: t.Members()}
+	use := map[uint32]*drives.Use{}
 	for i := range recs {
 		r, stored := &recs[i], recs[i].Voters
 		g := peer.GroupSpec{Number: r.Number, Removed: r.Removed, Voters: was.Group(r.Number).Voters}
@@ -99,7 +105,10 @@ func (gs *Groups) updateMap(ctx context.Context) (*peer.Map, error) {
 				return nil, err
 			}
 		}
-		m.Groups = append(m.Groups, g)
+		m.Groups, use[r.Number] = append(m.Groups, g), newestReport(gs.parts(r.Number)).Drives
+	}
+	if m.Drives, err = gs.o.Drives.Sharing.Catalog(ctx, gs.driveSource().Self, cmp.Or(was, m).Drives, use); err != nil {
+		return nil, err
 	}
 	if was != nil {
 		if m.Version.Seq = was.Version.Seq; reflect.DeepEqual(m, was) {
@@ -155,7 +164,7 @@ func (gs *Groups) adopt(ctx context.Context) error {
 func (gs *Groups) report(ctx context.Context) {
 	defer gs.o.Host.Report(gs.o.Config.Group, peer.GroupReport{})
 	for {
-		gs.o.Host.Report(gs.o.Config.Group, peer.GroupReport{Term: gs.o.Nodes.Fence(), Pending: gs.o.Nodes.Auto.Pending(), Calm: gs.calm(ctx)})
+		gs.o.Host.Report(gs.o.Config.Group, peer.GroupReport{Term: gs.o.Nodes.Fence(), Pending: gs.o.Nodes.Auto.Pending(), Calm: gs.calm(ctx), Drives: gs.o.Drives.Sharing.Use()})
 		if clock.Sleep(ctx, clock.Aligned(gs.o.Clock), reconcileInterval) != nil {
 			return
 		}
@@ -181,4 +190,24 @@ func (gs *Groups) calm(ctx context.Context) uint32 {
 		fmt.Fprintln(sum, open.Notices[i].Text)
 	}
 	return sum.Sum32()
+}
+
+// driveSource is what the drives of a further group follow.
+func (gs *Groups) driveSource() drives.Source {
+	self, _ := gs.o.Nodes.Table.Leader()
+	return drives.Source{Self: self.Name, Place: gs.o.Place, Catalog: func() (*drives.Catalog, <-chan struct{}) {
+		if m, changed := gs.o.Host.Map(); leader.FollowsMap(gs.o.Nodes) {
+			return m.Drives, changed
+		}
+		return nil, nil
+	}}
+}
+
+func newestReport(parts map[member.NodeID]peer.GroupPartState) (r peer.GroupReport) {
+	for _, p := range parts {
+		if p.Term > r.Term {
+			r = p.GroupReport
+		}
+	}
+	return r
 }

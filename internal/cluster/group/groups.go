@@ -40,7 +40,6 @@ type Record struct {
 	Removed bool      `json:"removed,omitempty"` // its parts are being removed
 	Ended   bool      `json:"ended,omitempty"`   // it is gone; its number is never reused
 
-	Buckets []string `json:"buckets,omitempty"` // bucket drives of the first group that were added to it
 	// Voters names its voters. If there are none, it has those of the first group.
 	Voters []string `json:"voters,omitempty"`
 	// SpreadsBuckets makes new S3 buckets volumes, unless the configuration says otherwise. Groups of earlier releases

@@ -91,6 +91,7 @@ func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error 
 	for i := range recs {
 		asked.Go(func() { gs.pollNodes(ctx, &recs[i], &states[i]) })
 	}
+	_ = gs.Publish(ctx) // see drives.Sharing.BeginRemoval; a group that misses it refuses
 	asked.Wait()
 	for i, r := range recs {
 		if err := gs.checkMajority(ctx, &r, &states[i], req.Name); err != nil && r.Settled && !r.Removed && !req.AcceptLoss {

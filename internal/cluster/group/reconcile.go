@@ -34,6 +34,7 @@ func (gs *Groups) Run(ctx context.Context) error {
 		measuring.Go(func() { gs.measure(ctx) })
 	}
 	if gs.o.Config.Group != 0 {
+		measuring.Go(func() { gs.o.Drives.Sharing.Follow(ctx, gs.driveSource()) })
 		gs.report(ctx)
 		return nil
 	}
@@ -71,11 +72,8 @@ func (gs *Groups) reconcile(ctx context.Context, r *Record, unpublished error) {
 	gs.mu.Unlock()
 	st := State{Volumes: was.Volumes, problems: was.problems, counted: was.counted}
 	parts := gs.parts(r.Number)
-	for _, p := range parts {
-		if p.Term > st.report.Term {
-			st.report = p.GroupReport
-		}
-	}
+	st.report = newestReport(parts)
+	st.report.Drives = nil // reports are compared
 	var err error
 	if r.Removed {
 		st.Err = fsapi.Errorf(fsapi.NotExist, "group %d is being removed", r.Number)
@@ -175,10 +173,8 @@ func (gs *Groups) converge(ctx context.Context, r *Record, st *State, parts map[
 		return st.Err
 	case len(want) >= minVoters && !slices.Equal(want, st.voters()):
 		return fsapi.Errorf(fsapi.Busy, "its voters are changing to %s", strings.Join(want, ", "))
-	}
-	err := gs.addBuckets(ctx, r)
-	if err != nil || r.Settled {
-		return err
+	case r.Settled:
+		return nil
 	}
 	if err := gs.copyPolicy(ctx, r); err != nil {
 		return err
@@ -233,37 +229,6 @@ func (gs *Groups) copyPolicy(ctx context.Context, r *Record) error {
 	text := rec.Policy.String()
 	_, err = call[api.Volume](ctx, gs, r, "POST", "/v1/admin/volumes/set", api.VolumeSet{Name: rec.Name, Policy: &text})
 	return fsapi.Wrap(fsapi.KindOf(err), err, "give it the policy of the first group")
-}
-
-// addBuckets gives a group its own prefix in each bucket drive of the first, once.
-func (gs *Groups) addBuckets(ctx context.Context, r *Record) error {
-	removed := func(name string) bool { return gs.o.Drives.ByName(name) == 0 }
-	if slices.ContainsFunc(r.Buckets, removed) { // another bucket may get its name
-		return gs.change(ctx, r.Number, func(r *Record) { r.Buckets = slices.DeleteFunc(r.Buckets, removed) })
-	}
-	for _, rec := range gs.o.Drives.Buckets() {
-		if slices.Contains(r.Buckets, rec.Name) || gs.o.Drives.Wanted(rec).Leaving() {
-			continue
-		}
-		at, err := gs.o.Place(rec.Where, r.Number)
-		if err != nil {
-			return err
-		}
-		keys, err := gs.o.Drives.StoredKeys(rec) // the group seals them under its own store key
-		if err != nil {
-			return err
-		}
-		_, err = call[api.Drive](ctx, gs, r, "POST", "/v1/admin/drives", api.DriveAdd{
-			Name: rec.Name, Path: at, Keys: keys, Tier: rec.Tier, Domain: rec.Domain, ReserveBytes: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits),
-		})
-		if err != nil && !errors.Is(err, fsapi.Exist) {
-			return fsapi.Wrap(fsapi.KindOf(err), err, "add bucket drive "+rec.Name)
-		}
-		if err := gs.change(ctx, r.Number, func(r *Record) { r.Buckets = append(r.Buckets, rec.Name) }); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // discard ends the record of a removed group when no node has a part in it any more.

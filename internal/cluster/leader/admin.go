@@ -265,6 +265,9 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	for i := range recs {
 		ids[i] = recs[i].ID
 	}
+	if err := a.drives.Sharing.CheckRemoval(ctx, "cluster remove", ids...); err != nil && !req.AcceptLoss {
+		return out, err
+	}
 	err = a.ns.AwaitSettled(ctx, m.NodeID, func() bool {
 		_, _, err := a.checkLoss(ctx, m, ids, false) // --lose must not give up what a node is about to bring back
 		return err == nil && a.canReleaseVote(m)
@@ -281,6 +284,7 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	}
 	if left, need := a.ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID }); !follows && !m.Leader &&
 		(!m.Voter || a.term == nil || a.ns.Table.Rules().ChoosesVoters() && left >= need) { // otherwise it is refused below
+		defer a.drives.Sharing.BeginRemoval(ids...)()
 		if err := a.o.Groups.ReleaseNode(ctx, req); err != nil {
 			return out, err
 		}

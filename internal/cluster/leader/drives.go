@@ -75,6 +75,8 @@ func (a *adopter) adopt(ctx context.Context, p *Peer) {
 			if err := ds.Relocate(ctx, rec, where); err != nil {
 				a.ns.n.Log.Error("a drive has moved to another node, and cannot be opened there", "drive", rec.Name, "was", rec.Where, "is", where, "err", err)
 			}
+		case FollowsMap(a.ns):
+			ds.Table.Sharing.Wake()
 		default:
 			a.add(ctx, m, o)
 		}

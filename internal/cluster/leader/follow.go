@@ -8,19 +8,20 @@ import (
 	"strings"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
-	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // The leader of a further group decides nothing about nodes: it follows the cluster map (D31).
 
 // followRetry is the pause between attempts while a group does not match the map.
 const followRetry = 500 * time.Millisecond
+
+// FollowsMap reports whether ns are those of a further group that is converted.
+func FollowsMap(ns *Nodes) bool { return ns.o.Member != nil }
 
 // refuseInGroup refuses the commands that change the cluster map, in a group that follows it.
 func refuseInGroup(ns *Nodes, list []rest.Endpoint) []rest.Endpoint {
@@ -69,14 +70,6 @@ func followMembers(ctx context.Context, a *Admin, m *peer.Map) error {
 		a.ns.membersChanged(0)
 		for _, node := range now {
 			if err := a.applyAdminState(node); err != nil {
-				return err
-			}
-		}
-	}
-	for _, d := range a.drives.List() {
-		name, _, _ := drives.SplitNodePath(d.Where)
-		if _, gone := a.ns.Table.ByName(name); d.Kind == drives.KindNode && gone != nil && drives.WantedState(d.DriveRecord) != drive.Retired {
-			if _, err := a.o.Drives.Leave(ctx, d.Name, drive.Retired); err != nil {
 				return err
 			}
 		}

@@ -47,7 +47,7 @@ func (r replacer) settle(ctx context.Context, m member.Member, offers []remote.O
 	ds := r.ns.o.Drives()
 	var gone []meta.DriveRecord
 	for _, rec := range ds.Table.OnNode(m.Name) {
-		if !slices.ContainsFunc(offers, func(o remote.Offer) bool { return o.ID == rec.ID }) {
+		if !slices.ContainsFunc(offers, func(o remote.Offer) bool { return o.ID == rec.ID }) && !FollowsMap(r.ns) { // group 0 decides
 			gone = append(gone, rec)
 		}
 		if back { // it may be open on the old node's connection

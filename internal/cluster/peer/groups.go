@@ -5,6 +5,7 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // GroupKeys gives a node the master key, from member.OneClusterLevel on.
@@ -26,6 +27,8 @@ type GroupReport struct {
 	Pending string `json:"pending,omitempty"` // why the group does not match the map yet
 	// Calm is a digest of the state of an idle, healthy group, and 0 otherwise. Nobody need ask while it stays the same.
 	Calm uint32 `json:"calm,omitempty"`
+
+	Drives *drives.Use `json:"drives,omitempty"`
 }
 
 // Map is the cluster map: what group 0 has decided for all groups (D31). Its leader sends it to every node of a cluster
@@ -35,6 +38,7 @@ type Map struct {
 	OneCopy member.OneCopy  `json:"one_copy,omitempty"`
 	Members []member.Member `json:"members"` // with their votes in group 0
 	Groups  []GroupSpec     `json:"groups"`
+	Drives  *drives.Catalog `json:"drives,omitempty"`
 }
 
 // MapVersion orders the maps of a cluster.

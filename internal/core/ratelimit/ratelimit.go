@@ -21,6 +21,7 @@ type Limiter struct {
 
 	mu     sync.Mutex
 	rate   int64     // guarded by mu
+	others int64     // see ShareWith; guarded by mu
 	paidAt time.Time // when all charged bytes are paid for; guarded by mu
 }
 
@@ -33,6 +34,20 @@ func (l *Limiter) SetRate(rate int64) {
 	defer l.mu.Unlock()
 	l.rate, l.paidAt = rate, time.Time{}
 	l.changed.Notify()
+}
+
+// ShareWith divides the rate evenly between l and so many limiters elsewhere. Rate still returns all of it.
+func (l *Limiter) ShareWith(others int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.others = others
+}
+
+// UsedWithin reports whether bytes were being paid for in the last d, which must exceed a second. Without a limit, none are.
+func (l *Limiter) UsedWithin(d time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.clock.Now().Sub(l.paidAt) < d
 }
 
 // Rate returns the rate in bytes per second.
@@ -79,7 +94,7 @@ func (l *Limiter) charge(n int64) (delay time.Duration) {
 		return 0
 	}
 	now := l.clock.Now()
-	delay = max(l.paidAt.Sub(now), -time.Second) + time.Duration(float64(n)/float64(l.rate)*float64(time.Second))
+	delay = max(l.paidAt.Sub(now), -time.Second) + time.Duration(float64(n)*float64(1+l.others)/float64(l.rate)*float64(time.Second))
 	l.paidAt = now.Add(delay)
 	return delay
 }

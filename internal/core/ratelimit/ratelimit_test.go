@@ -33,6 +33,9 @@ func TestLimiter(t *testing.T) {
 		expect(ctx, "nothing to pay for", 0, 0, nil)
 		expect(ctx, "only the first of these was charged", 100, 2*time.Second, nil)
 
+		l.ShareWith(2)
+		expect(ctx, "a third of the rate", 100, 3*time.Second, nil)
+
 		time.AfterFunc(time.Second, func() { l.SetRate(-1) })
 		expect(ctx, "released by a new rate", 1000, time.Second, nil)
 		expect(ctx, "no limit", 1<<40, 0, nil)

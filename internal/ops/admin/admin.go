@@ -133,7 +133,7 @@ func New(o Options) *API {
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
 	a.paths.ownVolume = a.trash.ownVolume
 	a.Risks = &Risks{Copies: a.Copies, groups: o.Groups, routes: o.Routes, kits: a.Kits}
-	a.All = &AllGroups{routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, billing: o.Billing, paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
+	a.All = &AllGroups{groups: o.Groups, routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, billing: o.Billing, paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
 	return a
 }
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -22,6 +23,7 @@ import (
 // AllGroups extends commands to the further metadata groups, and merges the answers into those of the first. Without
 // further groups, as in such a group itself, each handler is that of this store.
 type AllGroups struct {
+	groups   *group.Groups
 	routes   *route.Table
 	fs       osfs.FS
 	place    func(where string, number uint32) (string, error)
@@ -38,7 +40,7 @@ func partly(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.KindOf(err), "done, except in %w\nRepeat the command, or give it to that group alone with --group N. A group has its own names for drives: 'strake drive list --group N' shows them", err)
+	return fsapi.Errorf(fsapi.KindOf(err), "done, except in %w\nRepeat the command, or give it to that group alone with --group N", err)
 }
 
 // volumeNames returns a function that gives a volume of a further group the name by which users know it.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -20,8 +21,25 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// A further group has a drive of its own within a drive of the first: its part of that drive. Parts are matched by
-// place, because each group names the drives of nodes by itself.
+// A further group has a part of each drive, which follows the cluster map (see drives.Catalog). Only what concerns a group's
+// own data is asked of it: figures, checks for loss, and take-overs. Until all nodes are upgraded there is no map. Changes
+// are then repeated in each group, which has its own names for its parts.
+
+// publish sends the drives to the further groups, and reports whether those follow them.
+func (h *AllGroups) publish(ctx context.Context) bool {
+	_ = h.groups.Publish(ctx) // it is repeated, and 'strake cluster group list' shows a failure
+	return h.drives.drives.Sharing.Active()
+}
+
+// refusePart returns drives.ErrShared in a further group, unless only that group has the drive.
+func (h *AllGroups) refusePart(ctx context.Context, command, name string) error {
+	if t := h.drives.drives; t.Sharing.Follows(ctx) {
+		if d := t.Sharing.Parent(t.ByName(name)); d.ID != 0 && !d.Removed {
+			return drives.ErrShared(command)
+		}
+	}
+	return nil
+}
 
 // listTimeout is how long a listing waits for a further group.
 const listTimeout = 10 * time.Second
@@ -36,10 +54,14 @@ func (h *AllGroups) partOf(name, where string, group uint32, list []api.Drive) i
 	if i := slices.IndexFunc(list, func(p api.Drive) bool { return p.Location == at && p.Name == name }); i >= 0 {
 		return i
 	}
-	return slices.IndexFunc(list, func(p api.Drive) bool {
+	i := slices.IndexFunc(list, func(p api.Drive) bool {
 		other, known := h.drives.drives.Record(h.drives.drives.ByName(p.Name))
 		return p.Location == at && (!known || other.Where != where)
 	})
+	if i < 0 && h.drives.drives.Sharing.Active() { // a restored group reaches the disk by another path
+		return slices.IndexFunc(list, func(p api.Drive) bool { return p.Name == name })
+	}
+	return i
 }
 
 // partIn asks a group for its part of a drive; nil if it has none.
@@ -157,6 +179,7 @@ func (h *AllGroups) pullNote(ctx context.Context, d *api.Drive, ps parts) string
 }
 
 func (h *AllGroups) listDrives(ctx context.Context, req api.Empty) (api.Drives, error) {
+	h.drives.drives.Sharing.Follows(ctx) // by this wait, a command of group 0 returns when its change holds here, too
 	out, err := h.drives.listDrives(ctx, req)
 	if err == nil {
 		out.Drives = h.AddParts(ctx, out.Drives, h.lists(ctx))
@@ -177,12 +200,18 @@ func (h *AllGroups) showDrive(ctx context.Context, req api.Named) (api.Drive, er
 	return h.whole(ctx, d), nil
 }
 
-// addDrive adds the parts of a node's drive too, as they may have been removed with it. Package group adds those of
-// buckets.
 func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, error) {
+	sharing := h.drives.drives.Sharing
+	if sharing.Follows(ctx) && !req.TakeOver {
+		return api.Drive{}, drives.ErrShared("drive add")
+	}
+	defer sharing.Wake()
 	d, err := h.drives.addDrive(ctx, req)
-	if err != nil || d.Kind != drives.KindNode {
+	if err != nil {
 		return d, err
+	}
+	if h.publish(ctx) && !req.TakeOver || d.Kind == drives.KindDir {
+		return h.whole(ctx, d), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
 	defer cancel()
@@ -201,10 +230,20 @@ func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, 
 }
 
 func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, error) {
+	own := api.DriveSet{Name: req.Name, Path: req.Path, TakeOver: req.TakeOver} // these only help a group to open its part
+	if err := h.refusePart(ctx, "drive set", req.Name); err != nil && req != own {
+		return api.Drive{}, err
+	}
 	ps := h.parts(ctx, req.Name) // before the name or the place changes
 	d, err := h.drives.setDrive(ctx, req)
 	if err != nil || d.Restarting {
 		return d, err
+	}
+	if h.publish(ctx) {
+		if !req.TakeOver {
+			return h.whole(ctx, d), nil
+		}
+		req, ps = own, h.parts(ctx, d.Name)
 	}
 	answers := onParts[api.Drive](ctx, h, ps, http.MethodPost, "/set", func(group uint32, name string) (any, error) {
 		there := req
@@ -219,9 +258,15 @@ func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, 
 }
 
 func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive, error) {
+	if err := h.refusePart(ctx, "drive evacuate", req.Name); err != nil {
+		return api.Drive{}, err
+	}
 	d, err := h.drives.evacuateDrive(ctx, req)
 	if err != nil {
 		return d, err
+	}
+	if h.publish(ctx) {
+		return h.whole(ctx, d), nil
 	}
 	answers := onParts[api.Drive](ctx, h, h.parts(ctx, req.Name), http.MethodPost, "/evacuate", func(_ uint32, name string) (any, error) {
 		return api.Named{Name: name}, nil
@@ -230,6 +275,9 @@ func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive
 }
 
 func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api.DriveReplaced, error) {
+	if err := h.refusePart(ctx, "drive replace", req.Name); err != nil {
+		return api.DriveReplaced{}, err
+	}
 	ps := h.parts(ctx, req.Name)
 	if err := route.Failures(ps); err != nil {
 		return api.DriveReplaced{}, fsapi.Errorf(fsapi.NoDevice, "nothing was changed: try again when all groups answer: %w", err)
@@ -237,6 +285,11 @@ func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api
 	out, err := h.drives.replaceDrive(ctx, req)
 	if err != nil {
 		return out, err
+	}
+	var unstarted error
+	if h.publish(ctx) {
+		out.Job.SiblingIDs, unstarted = h.replaceJobs(ctx, ps, out.Drive.Name)
+		ps = nil
 	}
 	answers := onParts[api.DriveReplaced](ctx, h, ps, http.MethodPost, "/replace", func(group uint32, name string) (_ any, err error) {
 		there := req
@@ -253,17 +306,38 @@ func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api
 	if out.Old.Name != "" {
 		out.Old = h.whole(ctx, out.Old)
 	}
-	return out, partly(route.Failures(answers))
+	return out, cmp.Or(unstarted, partly(route.Failures(answers)))
+}
+
+// replaceJobs returns the jobs with which further groups copy their parts to a new drive.
+func (h *AllGroups) replaceJobs(ctx context.Context, old parts, to string) (ids []uint64, err error) {
+	h.lists(ctx) // waits until they follow
+	for _, p := range old {
+		if p.Value == nil {
+			continue
+		}
+		list, _ := client.Call[api.Jobs](ctx, h.routes.Client(p.Group), http.MethodGet, "/v1/admin/jobs", nil)
+		if i := slices.IndexFunc(list.Jobs, func(j api.Job) bool { return j.Kind == upkeep.JobReplace && j.Args[1] == to }); i >= 0 {
+			ids = appendJob(ids, p.Group, list.Jobs[i].ID)
+		} else {
+			err = fsapi.Errorf(fsapi.Busy, "the drive is replaced, but group %d has not begun to copy its data: keep the old one as long as 'strake drive list' shows it", p.Group)
+		}
+	}
+	return ids, err
 }
 
 // removeDrive changes nothing unless no group would lose data. The first group forgets the drive last: until then its
 // name stands for all parts.
 func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.Drive, error) {
+	sharing, id := h.drives.drives.Sharing, h.drives.drives.ByName(req.Name)
+	if err := sharing.CheckRemoval(ctx, "drive remove", id); err != nil {
+		return api.Drive{}, err
+	}
 	ps := h.parts(ctx, req.Name)
 	if !slices.ContainsFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Value != nil || p.Err != nil }) {
 		return h.drives.removeDrive(ctx, req)
 	}
-	if err := h.drives.awaitOtherCopies(ctx, h.drives.drives.ByName(req.Name)); err != nil {
+	if err := h.drives.awaitOtherCopies(ctx, id); err != nil {
 		return api.Drive{}, err
 	}
 	if !req.AcceptLoss {
@@ -281,6 +355,9 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 			return api.Drive{}, err
 		}
 	}
+	defer h.publish(ctx)
+	defer sharing.BeginRemoval(id)()
+	h.publish(ctx)
 	var notes, waiting string
 	if err := route.Failures(ps); err != nil { // with Lose: a group that is gone for good must not keep a dead drive
 		notes = "it was not removed from " + problem.OneLine(err)

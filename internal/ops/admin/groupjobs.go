@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // jobsPerGroup makes job IDs unique in a cluster: job 7 of group 1 is 1000000007.
@@ -119,8 +120,11 @@ func appendJob(ids []uint64, group uint32, id uint64) []uint64 {
 }
 
 func (h *AllGroups) jobRate(ctx context.Context, req api.JobRate) (api.JobRate, error) {
+	if h.drives.drives.Sharing.Follows(ctx) {
+		return req, drives.ErrShared("job rate")
+	}
 	out, err := h.jobs.jobRate(ctx, req)
-	if err != nil {
+	if err != nil || h.publish(ctx) {
 		return out, err
 	}
 	return out, partly(route.Failures(route.CallEach[api.JobRate](ctx, h.routes, http.MethodPost, "/v1/admin/jobs/rate", req)))

@@ -24,6 +24,9 @@ func (n *Status) addBuckets(ctx context.Context, out *api.Status) {
 	var places []place
 	for _, d := range out.Drives {
 		if d.Kind == drives.KindBucket {
+			if t := n.Checker.Drives.Table; d.Quota > 0 { // sumBuckets adds those
+				d.UsedBytes -= t.Sharing.BytesOfOthers(t.ByName(d.Name))
+			}
 			places = append(places, place{bucketOf(d.Location), d.Name, max(d.UsedBytes, d.Bytes), true}) // the first has the copies of the metadata too, but may not be known
 		}
 	}
@@ -67,7 +70,7 @@ func sumBuckets(list, more []api.BucketUse) []api.BucketUse {
 		}
 		list[i].Add(b.BucketCounts)
 		list[i].Stored += b.Stored
-		list[i].ScrubBudget += b.ScrubBudget
+		list[i].ScrubBudget = max(list[i].ScrubBudget, b.ScrubBudget) // the groups share it
 	}
 	return list
 }

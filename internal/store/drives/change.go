@@ -54,7 +54,7 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 	defer m.changing.Unlock()
 	defer m.Table.Set.Withhold(id)()
 	rec, _ := m.Table.Record(id)
-	if err := m.entries.remove(ctx, id); err != nil {
+	if err := errors.Join(m.entries.remove(ctx, id), m.Table.Sharing.putTombstone(ctx, rec)); err != nil {
 		return api.Drive{}, err
 	}
 	if err := m.o.Meta.DeleteDrive(ctx, id); err != nil {
@@ -78,7 +78,7 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 			m.n.Log.Warn("a drive that was removed keeps the mark of this store, where it is: another store takes it with 'strake drive add --take-over'", "drive", rec.Name, "where", rec.Where, "err", err)
 		}
 	}
-	for _, setting := range []string{successorSetting, mountSetting} {
+	for _, setting := range []string{successorSetting, mountSetting, parentSetting} {
 		if err := m.o.Meta.DeleteSetting(ctx, setting+id.String()); err != nil {
 			m.n.Log.Warn("cannot delete a setting of a removed drive", "drive", rec.Name, "err", err)
 		}

@@ -308,7 +308,7 @@ func (c *configured) retry(ctx context.Context) {
 // Problems reports each bucket that keeps deleted objects, and each [[drive]] that could not be added.
 func (m *Manager) Problems() []problem.Problem {
 	out, _ := m.Table.Disks.Problems()
-	out = slices.Concat(out, m.Table.Versioning.problems(), m.Table.Speeds.problems())
+	out = slices.Concat(out, m.Table.Versioning.problems(), m.Table.Speeds.problems(), m.Table.Sharing.problems())
 	c := m.entries
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -4,6 +4,7 @@
 //   - [Table] answers questions about drives, and hands out copies.
 //   - [Manager] opens, adds, changes, replaces and removes drives, and runs the health loop.
 //   - [Guard] compares the drives with the metadata, and holds the store read-only if they are newer.
+//   - [Sharing] gives all metadata groups the drives of group 0, and divides their limits.
 //   - [CloseProbe] lets a closing store skip drives that hang.
 //
 // The package knows nothing of volumes, of how backups are written or restored, or of cluster

@@ -36,13 +36,18 @@ const maxKeyLen = 1024
 
 // SealKeys returns keys as meta.DriveRecord.Keys holds them, encrypted under the store key.
 func SealKeys(storeKey []byte, keys api.BucketKeys) string {
+	salt := make([]byte, keysSaltLen)
+	rand.Read(salt)
+	return sealKeys(storeKey, salt, keys)
+}
+
+// sealKeys is SealKeys with a salt, which must never be used for other keys.
+func sealKeys(storeKey, salt []byte, keys api.BucketKeys) string {
 	plain, err := json.Marshal(keys) //nolint:gosec // sealed below
 	if err != nil {
 		panic(err) // two strings
 	}
 	defer clear(plain)
-	salt := make([]byte, keysSaltLen)
-	rand.Read(salt)
 	head := append([]byte{keysForm}, salt...)
 	return string(sealed.Cipher(storeKey, salt, keysInfo).Seal(head, sealed.Nonce(0, true), plain, nil))
 }

@@ -97,6 +97,7 @@ func New(ctx context.Context, o Options) (*Manager, error) {
 		Table: t, n: o.Node, o: &o, claims: &claims{meta: o.Meta}, uploads: uploadMemory(o.Node.Config.MemoryLimit()),
 		wakeup: make(chan struct{}, 1), checks: make(chan chan struct{}),
 	}
+	t.Sharing = newSharing(m)
 	guard, err := newGuard(ctx, m)
 	if err != nil {
 		return nil, err
@@ -174,7 +175,7 @@ func (m *Manager) Open(ctx context.Context, mode datadir.Mode) error {
 
 // addConfigured adds the drives of the configuration, or the first drive of a store that has none.
 func (m *Manager) addConfigured(ctx context.Context, none bool) error {
-	if m.o.Voter != nil { // the node's agent serves them
+	if m.o.Voter != nil || m.n.Config.Group != 0 && !none { // the node's agent serves them, or group 0 decides
 		return nil
 	}
 	if none && len(m.n.Config.Drives) == 0 {

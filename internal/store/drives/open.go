@@ -474,6 +474,7 @@ func openPlaceOnce(ctx context.Context, m *Manager, rec meta.DriveRecord, takeOv
 	d, err := bucket.Open(ctx, bucket.Options{
 		Store: store, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: readOnly,
 		Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Quota: rec.Quota, Clock: m.n.Clock, SoleServer: m.Table.Guard.soleServer,
+		UsedByOthers: func() int64 { return m.Table.Sharing.BytesOfOthers(rec.ID) },
 	})
 	if err != nil {
 		return nil, errors.Join(err, store.Close())

@@ -31,6 +31,7 @@ type Table struct {
 	Versioning *Versioning
 	Disks      Disks
 	Speeds     *Speeds
+	Sharing    *Sharing
 
 	n     *datadir.Node
 	o     *Options

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/ratelimit"
 )
 
 // SetRate sets the combined byte rate of all jobs until the next restart. A negative rate means no limit. It returns
@@ -18,6 +19,9 @@ func (ss *sharedState) SetRate(bytesPerSecond int64) error {
 
 // Rate returns the current limit in bytes per second.
 func (ss *sharedState) Rate() int64 { return ss.limiter.Rate() }
+
+// Limiter returns what keeps the jobs of u to that rate.
+func Limiter(u *Upkeep) *ratelimit.Limiter { return u.limiter }
 
 // Progress counts the work done since New. The counters only grow.
 type Progress struct {

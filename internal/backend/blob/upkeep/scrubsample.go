@@ -27,6 +27,16 @@ import (
 type ScrubBudget struct {
 	Sample   float64 // the part of its segments that one scrub reads, from 0 to 1; rounded up to a whole segment
 	Download int64   // bytes in a budgetPeriod, with the copy of the metadata
+	// Share returns the part of Download, from 0 to 1, that this store may use in a bucket; nil: all.
+	Share func(fsapi.DriveID) float64
+}
+
+// bytes returns this store's Download for a bucket.
+func (b ScrubBudget) bytes(id fsapi.DriveID) int64 {
+	if b.Share == nil {
+		return b.Download
+	}
+	return b.Download - int64(float64(b.Download)*(1-b.Share(id)))
 }
 
 // budgetPeriod is shorter than the default interval of deep scrubs, so that each of those has a whole budget.
@@ -168,7 +178,7 @@ func (s *bucketSample) admitMetadata(ctx context.Context, d drive.Info, bytes in
 	budget := s.log.scrubber.o.ScrubBudget
 	ok := budget.Sample > 0 && budget.Download > 0
 	if ok {
-		ok, _ = s.charge(ctx, d.ID, bytes, budget.Download/2) // the next write of the log reports an error
+		ok, _ = s.charge(ctx, d.ID, bytes, budget.bytes(d.ID)/2) // the next write of the log reports an error
 	}
 	s.update(d, func(b *BucketScrub) { b.MetadataSkipped = !ok })
 	return ok
@@ -209,7 +219,7 @@ func (s *bucketSample) plan(ctx context.Context) error {
 			return err
 		}
 		s.update(buckets[id], func(b *BucketScrub) {
-			b.chooseArc(rings[id], st.Next, o.ScrubBudget.Sample, o.ScrubBudget.Download-st.Spent)
+			b.chooseArc(rings[id], st.Next, o.ScrubBudget.Sample, o.ScrubBudget.bytes(id)-st.Spent)
 		})
 	}
 	return s.log.save(ctx, s.log.running)
@@ -291,7 +301,7 @@ func (s *bucketSample) check(ctx context.Context, p segmentPart, verified fsapi.
 		// The sample may have used the budget up, but damage must not wait for the next period. There is one false alarm at most.
 		sc.deep, err = s.charge(ctx, p.drive(), p.size(), math.MaxInt64)
 	} else if sc.deep = false; wanted {
-		sc.deep, err = s.charge(ctx, p.drive(), p.size(), scrub.o.ScrubBudget.Download)
+		sc.deep, err = s.charge(ctx, p.drive(), p.size(), scrub.o.ScrubBudget.bytes(p.drive()))
 	}
 	if err != nil {
 		return err

@@ -69,6 +69,8 @@ type Options struct {
 	// Quota is bytes of blobs; 0: none, see Unbounded. Replace may exceed it, and
 	// some writes, see drive.EffectiveQuota.
 	Quota int64
+	// UsedByOthers returns further bytes that count towards Quota. It may be nil.
+	UsedByOthers func() int64
 	// Has is what the store can do; nil: Open probes it.
 	Has *object.Capabilities
 	// Clock says how old what is known of the owner is; nil: the machine's.
@@ -329,7 +331,7 @@ func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
 	if d.opts.ReadOnly && d.opts.Quota > 0 { // without one what is said to be there is the same anyway
 		d.usage.recount(d.opts.Clock.Now())
 	}
-	used, err := d.usage.Measure(ctx)
+	used, err := d.measure(ctx)
 	if err != nil {
 		return drive.Capacity{}, d.fail(err, "measure", "")
 	}
@@ -341,6 +343,18 @@ func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
 	}
 	return drive.Capacity{Total: max(d.opts.Quota, used), Used: used, Avail: max(drive.EffectiveQuota(ctx, d.opts.Quota)-used, 0)}, nil
 }
+
+// measure returns the bytes that count towards the quota; without one, those of this drive.
+func (d *Drive) measure(ctx context.Context) (int64, error) {
+	used, err := d.usage.Measure(ctx)
+	if d.opts.Quota > 0 && d.opts.UsedByOthers != nil {
+		used += d.opts.UsedByOthers()
+	}
+	return used, err
+}
+
+// StoredBytes is drive.Usage.Bytes for the blobs of this drive.
+func (d *Drive) StoredBytes() (bytes int64, known bool) { return d.usage.Bytes() }
 
 // Close implements drive.Drive. It waits for running calls.
 func (d *Drive) Close() error {

@@ -51,7 +51,7 @@ func (d *Drive) checkSpace(ctx context.Context, name string, size int64) error {
 		}
 		return nil
 	}
-	used, err := d.usage.Measure(ctx)
+	used, err := d.measure(ctx)
 	if err != nil {
 		return d.fail(err, "create", name)
 	}

@@ -465,7 +465,7 @@ func (d *Drive) capacity(b bounds) (drive.Capacity, error) {
 		if err != nil {
 			return drive.Capacity{}, err
 		}
-		out = d.withinQuota(c.Total, free, b.quota, used)
+		out = d.withinQuota(c.Total, free, b.quota, used+usedByOthers(d))
 	}
 	out.Scratch = drive.ScratchBytes(d.opts.Reserve, c.Total)
 	return out, nil

@@ -78,6 +78,9 @@ func (d *Drive) countUsed() error {
 		return nil
 	}
 	_, err := d.used.Measure(context.Background())
+	if err == nil && !d.opts.ReadOnly {
+		shareQuota(d)
+	}
 	return err
 }
 

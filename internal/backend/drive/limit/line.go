@@ -12,7 +12,8 @@ import (
 type Line struct {
 	Read, Write *Rate
 
-	plan atomic.Pointer[plan] // nil: no limit
+	plan             atomic.Pointer[plan] // nil: no limit
+	readers, writers atomic.Int64         // see ShareWith
 }
 
 // plan is the limits of a Line.
@@ -25,8 +26,8 @@ type plan struct {
 // time zone is that of schedules.
 func NewLine(c clock.Clock, share int) *Line {
 	l := &Line{}
-	l.Read = newRate(c, share, func() int64 { return int64(l.now(c).Read) })
-	l.Write = newRate(c, share, func() int64 { return int64(l.now(c).Write) })
+	l.Read = newRate(c, share, func() int64 { return divide(l.now(c).Read, l.readers.Load()) })
+	l.Write = newRate(c, share, func() int64 { return divide(l.now(c).Write, l.writers.Load()) })
 	return l
 }
 
@@ -39,6 +40,15 @@ func (l *Line) Set(most units.Rates, schedule units.Timetable) {
 	}
 	l.plan.Store(&plan{most, schedule})
 }
+
+// ShareWith divides the limits evenly between l and so many other lines to the same drive.
+func (l *Line) ShareWith(readers, writers int64) {
+	l.readers.Store(readers)
+	l.writers.Store(writers)
+}
+
+// divide never rounds a limit down to 0, which is none.
+func divide(r units.Rate, others int64) int64 { return max(int64(r)/(1+others), min(int64(r), 1)) }
 
 // limited reports whether the line has a limit at any time of the week.
 func (l *Line) limited() bool { return l.plan.Load() != nil }

@@ -1,0 +1,82 @@
+package groups
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/test/harness"
+)
+
+func TestDrivesExistOnce(t *testing.T) {
+	harness.Slow(t)
+	t.Parallel()
+	c := newCluster(t, harness.NewNetns(t), "", "full", "full", "full")
+	n := c.nodes[0]
+	c.run(n, "cluster", "group", "create")
+	c.awaitGroup("is ready", func(g api.ClusterGroup) bool { return g.Note == "" })
+	await := func(name, flags, what string, wanted func(api.Drive) bool) (d api.Drive) {
+		t.Helper()
+		harness.Eventually(t, "drive "+name+" "+what, func() error {
+			out, err := c.try(n, strings.Fields("drive show --json "+name+" "+flags)...)
+			if err == nil && (json.Unmarshal([]byte(out), &d) != nil || !wanted(d)) {
+				return fmt.Errorf("it is %s", out)
+			}
+			return err
+		})
+		return d
+	}
+	refused := func(words string, args ...string) {
+		t.Helper()
+		if out, err := c.try(n, args...); err == nil || !strings.Contains(out, words) {
+			t.Errorf("%v is not refused with %q: %s", args, words, out)
+		}
+	}
+	var list api.Drives
+	c.ok(c.call(&list, "GET", "/v1/admin/drives", nil))
+	for _, d := range list.Drives {
+		await(d.Name, "--group 1", "is the same disk", func(p api.Drive) bool { return p.Location == d.Location+"/.strake/groups/1" })
+	}
+	for _, command := range []string{"drive set main --tier cold", "drive evacuate main", "drive remove main", "job rate 1MiB"} {
+		refused("without --group", strings.Fields(command+" --group 1")...)
+	}
+
+	t.Log("group 1 uses the quota and the rate of a bucket")
+	bucket := func(name string) string {
+		c.ok(os.Mkdir(filepath.Join(c.dir, name), 0o700))
+		return "file://" + filepath.Join(c.dir, name)
+	}
+	c.run(n, "drive", "add", "cloud", bucket("old"), "--tier", "cold", "--no-mirror", "--quota", "256MiB", "--rate", "2MiB")
+	await("cloud", "--group 1", "is added", func(d api.Drive) bool { return d.Quota == 256<<20 })
+	c.run(n, "volume", "create", "far", "--group", "1", "--policy", "copies=cold:1")
+	data, file := make([]byte, 2<<20), filepath.Join(c.dir, "file")
+	harness.Eventually(t, "the cluster map shows it as busy", func() error {
+		rand.Read(data)
+		c.ok(os.WriteFile(file, data, 0o600))
+		c.run(n, "put", file, "/file", "--volume", "far")
+		var m peer.Map
+		text, err := os.ReadFile(datadir.Layout{Path: n.data}.ClusterMap())
+		if err == nil && (json.Unmarshal(text, &m) != nil || len(m.Drives.Use[1].Writing) != 1) {
+			return fmt.Errorf("it is %s", text)
+		}
+		return err
+	})
+	await("cloud", "", "has less room", func(d api.Drive) bool { return d.AvailBytes > 0 && d.AvailBytes <= 254<<20 })
+	refused("/file", "drive", "remove", "cloud")
+
+	t.Log("it follows a replacement and a removal")
+	c.run(n, "drive", "set", "cloud", "--rate", "0")
+	c.run(n, "drive", "replace", "cloud", bucket("new"), "--wait")
+	await("cloud", "--group 1", "has the data", func(d api.Drive) bool { return strings.Contains(d.Location, "/new/") && d.Segments > 0 })
+	c.run(n, "drive", "remove", "n3/main", "--wait")
+	if out := c.run(n, "drive", "list", "--group", "1"); strings.Contains(out, "n3/main") || strings.Contains(out, "cloud-old") {
+		t.Errorf("group 1 still has a drive:\n%s", out)
+	}
+}
