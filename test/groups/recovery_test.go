@@ -55,8 +55,8 @@ func TestDriveReplacedAndMachineLost(t *testing.T) {
 		t.Errorf("a dump does not say that it lacks group 1:\n%s", out)
 	}
 	must(os.WriteFile(at("password"), []byte("one for all groups\n"), 0o600))
-	r.run("key", "passwd", "--new-file", at("password"))
 	r.run("key", "passwd", "--new-file", at("password"), "--group", "1") // the rig's group is a store with a master key of its own
+	r.run("key", "passwd", "--new-file", at("password"))
 	must(r.first.Stop())
 	must(r.group.Stop())
 

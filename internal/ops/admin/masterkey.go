@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/group"
@@ -205,23 +203,23 @@ func (h *MasterKey) send(ctx context.Context, all bool) error {
 	defer cancel()
 	nodes, leaders, err := h.plan(m)
 	for _, list := range [][]keyDelivery{nodes, leaders} { // a voter needs the password before the keyring
-		var calls errgroup.Group
-		for _, d := range list {
+		var calls sync.WaitGroup
+		errs := make([]error, len(list))
+		for i, d := range list {
 			var key any = d.node
 			if d.group != 0 {
 				key = d.group
 			}
 			if was, _ := h.sent.Load(key); was != d {
-				calls.Go(func() error {
-					err := h.deliver(ctx, d, all)
-					if err == nil {
+				calls.Go(func() {
+					if errs[i] = h.deliver(ctx, d, all); errs[i] == nil {
 						h.sent.Store(key, d)
 					}
-					return err
 				})
 			}
 		}
-		err = cmp.Or(calls.Wait(), err)
+		calls.Wait()
+		err = errors.Join(append(errs, err)...)
 	}
 	return err
 }
