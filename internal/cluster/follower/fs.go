@@ -25,7 +25,7 @@ func (fs *FS) view(ctx context.Context) *view { return viewOf(ctx, fs.Location()
 
 // Lookup implements vfs.FS.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
-	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, err = s.lookup(ctx, c, dir, name); return err }); ok {
+	if ok, err := fs.view(ctx).try(dir, func(s *pinned) (err error) { a, err = s.lookup(ctx, c, dir, name); return err }); ok {
 		return a, err
 	}
 	return fs.FS.Lookup(ctx, c, dir, name)
@@ -33,7 +33,7 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // LookupXattrs implements vfs.Combiner.
 func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
-	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, err = s.lookup(ctx, c, dir, name); return err }); ok {
+	if ok, err := fs.view(ctx).try(dir, func(s *pinned) (err error) { a, err = s.lookup(ctx, c, dir, name); return err }); ok {
 		return a, x, err
 	}
 	return fs.FS.LookupXattrs(ctx, c, dir, name, xattrs)
@@ -41,7 +41,7 @@ func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 
 // Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err error) {
-	if ok, err := fs.view(ctx).try(func(s source) (err error) { a, err = s.getattr(ctx, ino); return err }); ok {
+	if ok, err := fs.view(ctx).try(ino, func(s *pinned) (err error) { a, err = s.fs.Getattr(ctx, ino); return err }); ok {
 		return a, err
 	}
 	return fs.FS.Getattr(ctx, ino)
@@ -49,7 +49,7 @@ func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err err
 
 // Getxattr implements vfs.FS.
 func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) (value []byte, err error) {
-	if ok, err := fs.view(ctx).try(func(s source) (err error) { value, err = s.getxattr(ctx, c, ino, name); return err }); ok {
+	if ok, err := fs.view(ctx).try(ino, func(s *pinned) (err error) { value, err = s.fs.Getxattr(ctx, c, ino, name); return err }); ok {
 		return value, err
 	}
 	return fs.FS.Getxattr(ctx, c, ino, name)
@@ -57,7 +57,7 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 
 // Access implements vfs.FS.
 func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
-	if ok, err := fs.view(ctx).try(func(s source) error { return s.access(ctx, c, ino, want) }); ok {
+	if ok, err := fs.view(ctx).try(ino, func(s *pinned) error { return s.fs.Access(ctx, c, ino, want) }); ok {
 		return err
 	}
 	return fs.FS.Access(ctx, c, ino, want)
@@ -84,7 +84,7 @@ func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, err
 // Parent implements vfs.FS.
 func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, error) {
 	var l vfs.HardLink
-	if ok, err := fs.view(ctx).try(func(s source) (err error) { l, err = s.parent(ctx, ino); return err }); ok {
+	if ok, err := fs.view(ctx).try(ino, func(s *pinned) (err error) { l.Dir, l.Name, err = s.fs.Parent(ctx, ino); return err }); ok {
 		return l.Dir, l.Name, err
 	}
 	return fs.FS.Parent(ctx, ino)
@@ -112,16 +112,16 @@ func (fs *FS) OpenAndRead(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p [
 func (fs *FS) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, p []byte, off int64) (_ vfs.File, n int, ok bool, err error) {
 	v := fs.view(ctx)
 	var a fsapi.Attr
-	if ok, err = v.try(func(s source) (err error) { a, n, err = s.readFile(ctx, c, ino, flags, p, off); return err }); !ok || err != nil {
+	if ok, err = v.try(ino, func(s *pinned) (err error) { a, n, err = s.readFile(ctx, c, ino, flags, p, off); return err }); !ok || err != nil {
 		return nil, 0, ok, err
 	}
-	return &file{view: v, leader: fs.FS, cred: *c, flags: flags, attr: a}, n, true, nil
+	return &file{view: v, read: v.source.readFile, leader: fs.FS, cred: *c, flags: flags, attr: a}, n, true, nil
 }
 
 // OpenDir implements vfs.FS.
 func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
 	v := fs.view(ctx)
-	switch ok, err := v.try(func(s source) error { return s.readNames(ctx, c, ino, "", "", nil) }); {
+	switch ok, err := v.try(ino, func(s *pinned) error { return s.readNames(ctx, c, ino, "", "", nil) }); {
 	case !ok:
 		return fs.FS.OpenDir(ctx, c, ino)
 	case err != nil:

@@ -12,6 +12,7 @@ import (
 // file is a stable handle of a view. What the view cannot do is done with the same content at the leader.
 type file struct {
 	view   *view
+	read   func(context.Context, *fsapi.Cred, fsapi.Ino, vfs.OpenFlags, []byte, int64) (fsapi.Attr, int, error) // pinned.readFile
 	leader vfs.FS
 	cred   fsapi.Cred
 	flags  vfs.OpenFlags
@@ -60,8 +61,8 @@ func (f *file) readAlone(ctx context.Context, p []byte, off int64) (n int, ok bo
 		if to-from > int64(len(p)) && !f.view.atLeader.Load() {
 			into = make([]byte, to-from)
 		}
-		ok, err = f.view.try(func(s source) (err error) {
-			_, n, err = s.readFile(ctx, &f.cred, f.attr.Ino, f.flags, into, from)
+		ok, err = f.view.try(f.attr.Ino, func(*pinned) (err error) {
+			_, n, err = f.read(ctx, &f.cred, f.attr.Ino, f.flags, into, from)
 			return err
 		})
 		if !ok || err != nil || len(into) == len(p) {
@@ -140,7 +141,7 @@ type dir struct {
 }
 
 func (d *dir) ReadNames(ctx context.Context, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error {
-	ok, err := d.view.try(func(s source) error {
+	ok, err := d.view.try(d.ino, func(s *pinned) error {
 		return s.readNames(ctx, &d.cred, d.ino, after, xattr, func(e fsapi.Dirent, value []byte) bool {
 			after = e.Name
 			return fn(e, value)
@@ -154,12 +155,11 @@ func (d *dir) ReadNames(ctx context.Context, after, xattr string, fn func(fsapi.
 
 // Read lists only from the start without the leader, whose cache finds the name of a cookie without a search.
 func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error {
-	ok, err := d.view.try(func(s source) error {
-		p, here := s.(*pinned)
-		if !here || cookie > vfs.AfterDots {
+	ok, err := d.view.try(d.ino, func(s *pinned) error {
+		if cookie > vfs.AfterDots {
 			return errAskLeader
 		}
-		return p.list(ctx, &d.cred, d.ino, func(h vfs.Dir, clean func(fsapi.Ino) bool) error {
+		return s.list(ctx, &d.cred, d.ino, func(h vfs.Dir, clean func(fsapi.Ino) bool) error {
 			return h.Read(ctx, cookie, attrs, func(e fsapi.Dirent) bool {
 				if !clean(e.Ino) {
 					return false

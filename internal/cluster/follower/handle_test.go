@@ -14,7 +14,6 @@ import (
 
 // oneFile is a source with one file.
 type oneFile struct {
-	source
 	data []byte
 	read int // bytes
 }
@@ -53,7 +52,7 @@ func TestDownloadOutlastsView(t *testing.T) {
 				ctx = vfs.WithReadEnd(ctx, c.end)
 			}
 			q := &request{reads: reads, deadline: time.Now().Add(time.Hour)}
-			f := &file{view: &view{source: s, request: q}, leader: emptyLeader{}, attr: fsapi.Attr{Size: size}}
+			f := &file{view: &view{source: &pinned{}, request: q}, read: s.readFile, leader: emptyLeader{}, attr: fsapi.Attr{Size: size}}
 			for _, off := range c.offsets {
 				p := make([]byte, piece)
 				if n, err := f.ReadAt(ctx, p, off); err != nil || !bytes.Equal(p[:n], s.data[off:min(off+piece, size)]) {

@@ -10,19 +10,6 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// source reads one volume as of one moment, and keeps nothing open. After an error that is no verdict, ask the leader.
-type source interface {
-	lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error)
-	getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error)
-	getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error)
-	access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error
-	parent(ctx context.Context, ino fsapi.Ino) (vfs.HardLink, error)
-	// readFile opens a file, fills p from off, and closes it.
-	readFile(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, p []byte, off int64) (fsapi.Attr, int, error)
-	// readNames opens a directory, calls vfs.Dir.ReadNames unless fn is nil, and closes it.
-	readNames(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error
-}
-
 var errAskLeader = fsapi.Errorf(fsapi.Busy, "only the leader can answer this")
 
 // isVerdict reports whether an error follows from the metadata, so that the leader would return it, too.
@@ -31,7 +18,7 @@ func isVerdict(err error) bool {
 	return kind == fsapi.NotExist || kind == fsapi.NoAttr || kind == fsapi.Access || kind == fsapi.NotDir
 }
 
-// pinned is a source on the pinned metadata.
+// pinned reads one volume as of one moment, and keeps nothing open. After an error that is no verdict, ask the leader.
 type pinned struct {
 	fs      *local.FS
 	dirty   local.InoRanges
@@ -43,50 +30,19 @@ func (p *pinned) isDirty(ino fsapi.Ino) bool {
 }
 
 func (p *pinned) lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (a fsapi.Attr, err error) {
-	if p.isDirty(dir) {
-		return a, errAskLeader
-	}
 	if a, err = p.fs.Lookup(ctx, c, dir, name); err == nil && p.isDirty(a.Ino) {
 		err = errAskLeader
 	}
 	return a, err
 }
 
-func (p *pinned) getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
-	if p.isDirty(ino) {
-		return fsapi.Attr{}, errAskLeader
-	}
-	return p.fs.Getattr(ctx, ino)
-}
-
-func (p *pinned) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
-	if p.isDirty(ino) {
-		return nil, errAskLeader
-	}
-	return p.fs.Getxattr(ctx, c, ino, name)
-}
-
-func (p *pinned) access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
-	if p.isDirty(ino) {
-		return errAskLeader
-	}
-	return p.fs.Access(ctx, c, ino, want)
-}
-
-func (p *pinned) parent(ctx context.Context, ino fsapi.Ino) (l vfs.HardLink, err error) {
-	if p.isDirty(ino) {
-		return l, errAskLeader
-	}
-	l.Dir, l.Name, err = p.fs.Parent(ctx, ino)
-	return l, err
-}
-
 // maxFileBytes is the size of the largest file that is read without the leader. A handle may keep that much in memory.
 const maxFileBytes = 1 << 20
 
-// readFile refuses the files whose policy asks for exact access times, which only the leader can store.
+// readFile opens a file, fills into from off, and closes it. It refuses the files whose policy asks for
+// exact access times, which only the leader can store.
 func (p *pinned) readFile(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, into []byte, off int64) (a fsapi.Attr, n int, err error) {
-	if a, err = p.getattr(ctx, ino); err != nil || a.Size > maxFileBytes {
+	if a, err = p.fs.Getattr(ctx, ino); err != nil || a.Size > maxFileBytes {
 		return a, 0, errAskLeader
 	}
 	if _, holds, err := p.fs.EffectivePolicy(ctx, ino); err != nil || holds.Atime == policy.StrictAtime {
@@ -103,6 +59,7 @@ func (p *pinned) readFile(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fla
 	return a, n, nil
 }
 
+// readNames opens a directory, calls vfs.Dir.ReadNames unless fn is nil, and closes it.
 func (p *pinned) readNames(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error {
 	return p.list(ctx, c, ino, func(d vfs.Dir, clean func(fsapi.Ino) bool) error {
 		if fn == nil {
@@ -114,9 +71,6 @@ func (p *pinned) readNames(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, af
 
 // list opens a directory for read, which must stop at the first entry that is not clean.
 func (p *pinned) list(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, read func(d vfs.Dir, clean func(fsapi.Ino) bool) error) error {
-	if p.isDirty(ino) {
-		return errAskLeader
-	}
 	d, err := p.fs.OpenDir(ctx, c, ino)
 	if err != nil {
 		return err

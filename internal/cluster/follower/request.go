@@ -71,7 +71,7 @@ type request struct {
 
 // view is one volume as a request sees it.
 type view struct {
-	source   source
+	source   *pinned
 	request  *request
 	at       Location
 	atLeader atomic.Bool // all further calls go there, so that none goes back in time
@@ -110,12 +110,12 @@ func (q *request) expired() bool {
 	return q.ended.Load() || q.reads.epoch.Load() != q.epoch || time.Now().After(q.deadline)
 }
 
-// try makes a call at the source of v, which may be nil. It reports whether the result counts.
-func (v *view) try(call func(source) error) (ok bool, err error) {
+// try makes a call about an inode at the source of v, which may be nil. It reports whether the result counts.
+func (v *view) try(ino fsapi.Ino, call func(*pinned) error) (ok bool, err error) {
 	if v == nil || v.atLeader.Load() {
 		return false, nil
 	}
-	if !v.request.expired() {
+	if !v.request.expired() && !v.source.isDirty(ino) {
 		if err = call(v.source); err == nil || isVerdict(err) {
 			return true, err
 		}
@@ -135,7 +135,7 @@ func (v *view) leave() {
 const cachedInodes = 256
 
 // openFurtherLocked returns a volume of a further group, or nil. REQUIRES q.mu.
-func (q *request) openFurtherLocked(ctx context.Context, at Location) source {
+func (q *request) openFurtherLocked(ctx context.Context, at Location) *pinned {
 	rs := q.reads.further(at.Group)
 	if rs == nil || !rs.barriers.replica.Following() {
 		return nil
@@ -150,7 +150,7 @@ func (q *request) openFurtherLocked(ctx context.Context, at Location) source {
 }
 
 // openPinnedLocked returns a volume of this group, or nil. REQUIRES q.mu.
-func (q *request) openPinnedLocked(ctx context.Context, volume fsapi.VolumeID) source {
+func (q *request) openPinnedLocked(ctx context.Context, volume fsapi.VolumeID) *pinned {
 	if !q.coversLocked(volume) && (!q.pinLocked(ctx, volume) || !q.coversLocked(volume)) {
 		return nil
 	}
