@@ -114,9 +114,7 @@ func (f *Follower) State() (State, error) {
 
 // updateState applies fn to a copy of the state, stores it durably and publishes it. REQUIRES workMu.
 func (f *Follower) updateState(ctx context.Context, fn func(s *State)) error {
-	f.mu.Lock()
-	s := f.state
-	f.mu.Unlock()
+	s, _ := f.State()
 	fn(&s)
 	if err := s.save(ctx, f.o.Meta); err != nil {
 		return err
@@ -261,20 +259,15 @@ func (f *Follower) syncAndWait(ctx context.Context) error {
 // continues.
 func (f *Follower) FinalSync(ctx context.Context) error {
 	f.Stop()
-	f.mu.Lock()
-	inProgress := f.state.Pass != nil
-	f.mu.Unlock()
-	if inProgress { // it began before the source was read-only
-		if err := f.syncWithRetry(ctx); err != nil {
-			f.Start()
-			return err
-		}
+	was, _ := f.State()
+	err := f.syncWithRetry(ctx)
+	if err == nil && was.Pass != nil { // that pass began before the source was read-only
+		err = f.syncWithRetry(ctx)
 	}
-	if err := f.syncWithRetry(ctx); err != nil {
+	if err != nil {
 		f.Start()
-		return err
 	}
-	return nil
+	return err
 }
 
 // finalSyncAttempts limits the attempts of each pass of FinalSync.

@@ -28,7 +28,7 @@ func (f *Follower) reclaimSpace(ctx context.Context) error {
 	}
 	// Older sync points pin data that the source has deleted, until this pass completes.
 	for len(f.state.SyncPoints) > 1 && f.state.SyncPoints[0].Name != r.Base {
-		if err := f.dropSnapshot(ctx, f.state.SyncPoints[0].Name); err != nil {
+		if err := f.dropSnapshots(ctx, f.state.SyncPoints[0].Name); err != nil {
 			return err
 		}
 		if err := f.updateState(ctx, func(s *State) { s.SyncPoints = s.SyncPoints[1:] }); err != nil {

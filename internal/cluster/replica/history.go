@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -20,13 +21,7 @@ import (
 // reuse its name meanwhile.
 
 // Snapshot is a snapshot of the source that is copied. Name and Created identify it.
-type Snapshot struct {
-	Name    string    `json:"name"`
-	Created time.Time `json:"created"`
-	Until   time.Time `json:"until,omitzero"`
-	Auto    bool      `json:"auto,omitempty"`
-	Newest  uint32    `json:"newest,omitempty"` // the highest number of a snapshot at the source
-}
+type Snapshot = api.ReplicationSnapshot
 
 const copyInfix = "-snapshot-"
 
@@ -107,7 +102,7 @@ func (f *Follower) importSnapshot(ctx context.Context, c *Snapshot) error {
 	if c == nil {
 		return nil
 	}
-	if err := f.dropSnapshot(ctx, c.Name); err != nil { // of an attempt whose end was not recorded
+	if err := f.dropSnapshots(ctx, c.Name); err != nil { // of an attempt whose end was not recorded
 		return err
 	}
 	snap := meta.Snapshot{Name: c.Name, Created: c.Created, Auto: c.Auto}

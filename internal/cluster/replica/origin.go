@@ -96,17 +96,11 @@ func Standbys(ctx context.Context, m *meta.Store, vol fsapi.VolumeID) (list []St
 	return list, err
 }
 
-// Standbys returns the volume's replicas, with current contact times.
-func (s *Origin) Standbys(ctx context.Context) ([]Standby, error) {
-	list, err := Standbys(ctx, s.o.Meta, s.o.Volume)
+// LastContact returns a replica's current contact time.
+func (s *Origin) LastContact(sb *Standby) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := range list {
-		if at := s.lastPoll[list[i].Name]; at.After(list[i].LastContact) {
-			list[i].LastContact = at
-		}
-	}
-	return list, err
+	return slices.MaxFunc([]time.Time{sb.LastContact, s.lastPoll[sb.Name]}, time.Time.Compare)
 }
 
 func putStandby(ctx context.Context, m *meta.Store, s *Standby) error {
@@ -282,12 +276,17 @@ func (s *Origin) createSyncPoint(ctx context.Context, replica string) (snap vfs.
 
 // deleteSnapshots deletes the named snapshots, except those in keep.
 func (s *Origin) deleteSnapshots(ctx context.Context, names, keep []string) error {
-	for _, name := range names {
+	return dropSnapshots(ctx, s.o.FS, slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		// A replica may name any snapshot as its base, but those of a schedule are not its to delete.
-		if _, scheduled := policy.ParseSlotName(name); scheduled || slices.Contains(keep, name) {
-			continue
-		}
-		if err := s.o.FS.DeleteSnapshot(ctx, fsapi.Root, name); err != nil && !errors.Is(err, fsapi.NotExist) {
+		_, scheduled := policy.ParseSlotName(name)
+		return scheduled || slices.Contains(keep, name)
+	}))
+}
+
+// dropSnapshots deletes those of the named snapshots that exist.
+func dropSnapshots(ctx context.Context, fs *local.FS, names []string) error {
+	for _, name := range names {
+		if err := fs.DeleteSnapshot(ctx, fsapi.Root, name); err != nil && !errors.Is(err, fsapi.NotExist) {
 			return err
 		}
 	}

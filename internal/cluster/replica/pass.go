@@ -88,10 +88,8 @@ func (f *Follower) beginPass(ctx context.Context) error {
 	if pass.SyncPoint, err = f.source.BeginPass(ctx, Request{ReplicaName: f.state.Name, ReplicaID: replicaID, SourceID: f.state.SourceID, SyncPoints: have, WithHistory: f.state.WithHistory, CopiedSnapshots: copies}); err != nil {
 		return err
 	}
-	for _, name := range pass.DeletedSnapshots {
-		if err := f.dropSnapshot(ctx, name); err != nil {
-			return err
-		}
+	if err := f.dropSnapshots(ctx, pass.DeletedSnapshots...); err != nil {
+		return err
 	}
 	if pass.Total, err = f.source.EstimateSize(ctx, Span{From: pass.Base, To: pass.Name, WithHistory: f.state.WithHistory}); err != nil {
 		return err
@@ -173,22 +171,16 @@ func (f *Follower) deleteSurplus(ctx context.Context, from, to meta.Cursor, page
 
 // storePage applies entries and fetches the chunks that they need.
 func (f *Follower) storePage(ctx context.Context, list []meta.Entry) error {
-	for len(list) > 0 {
-		var err error
-		tries := 0
-		for {
-			var batch *entryBatch
-			if batch, err = f.planBatch(ctx, list); err != nil {
-				return err
-			}
-			if err = f.storeBatch(ctx, batch); err == nil {
-				list = list[len(batch.entries):]
-				break
-			}
-			// fsapi.Conflict: garbage collection removed a chunk that planBatch had found here.
-			if tries++; !errors.Is(err, fsapi.Conflict) || tries == 5 {
-				return err
-			}
+	for conflicts := 0; len(list) > 0; {
+		batch, err := f.planBatch(ctx, list)
+		if err != nil {
+			return err
+		}
+		// fsapi.Conflict: garbage collection removed a chunk that planBatch had found here.
+		if err := f.storeBatch(ctx, batch); err == nil {
+			list, conflicts = list[len(batch.entries):], 0
+		} else if conflicts++; !errors.Is(err, fsapi.Conflict) || conflicts == 5 {
+			return err
 		}
 	}
 	return nil
@@ -394,14 +386,14 @@ func (f *Follower) publishPass(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var old []LocalSyncPoint
+	var old []string
 	if f.state.InitialSnapshot != 0 && f.state.DivergedSnapshot == "" {
-		old = append(old, LocalSyncPoint{Name: f.state.InitialSnapshotName})
+		old = append(old, f.state.InitialSnapshotName)
 	}
 	err = f.updateState(ctx, func(s *State) {
 		// Keep the previous sync point for reads in progress.
 		keep := s.SyncPoints[max(0, len(s.SyncPoints)-1):]
-		old = append(old, s.SyncPoints[:len(s.SyncPoints)-len(keep)]...)
+		old = append(old, s.olderSyncPoints()...)
 		s.SyncPoints = append(slices.Clone(keep), LocalSyncPoint{Name: pass.Name, Snapshot: snap.ID, Taken: pass.Taken})
 		if s.Pass, s.InitialSnapshot, s.InitialSnapshotName = nil, 0, ""; pass.Copy == nil {
 			s.AsOf = pass.Started
@@ -430,21 +422,12 @@ func (f *Follower) publishPass(ctx context.Context) error {
 	for _, s := range all { // including leftovers of a crash
 		internal := s.Auto && !s.Deleting && (isSyncPointName(s.Name, f.state.Name) || isHistoryPointName(s.Name, f.state.Name) || strings.HasPrefix(s.Name, unfinishedPrefix))
 		if internal && !slices.ContainsFunc(f.state.SyncPoints, func(m LocalSyncPoint) bool { return m.Name == s.Name }) {
-			old = append(old, LocalSyncPoint{Name: s.Name})
+			old = append(old, s.Name)
 		}
 	}
-	for _, m := range old {
-		if err := f.dropSnapshot(ctx, m.Name); err != nil {
-			return err
-		}
-	}
-	return nil
+	return f.dropSnapshots(ctx, old...)
 }
 
-func (f *Follower) dropSnapshot(ctx context.Context, name string) error {
-	err := f.o.FS.DeleteSnapshot(ctx, fsapi.Root, name)
-	if errors.Is(err, fsapi.NotExist) {
-		return nil
-	}
-	return err
+func (f *Follower) dropSnapshots(ctx context.Context, names ...string) error {
+	return dropSnapshots(ctx, f.o.FS, names)
 }

@@ -149,13 +149,8 @@ func (f *Follower) dropSuccessorStandby(ctx context.Context) error {
 		if err := f.o.Meta.DeleteSetting(ctx, standbySetting(sb.Volume, sb.Name)); err != nil {
 			return err
 		}
-		for _, name := range sb.SyncPoints {
-			if isShared(name) {
-				continue
-			}
-			if err := f.dropSnapshot(ctx, name); err != nil {
-				return err
-			}
+		if err := f.dropSnapshots(ctx, slices.DeleteFunc(sb.SyncPoints, isShared)...); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -199,7 +194,7 @@ func (f *Follower) runRollback(ctx context.Context) error {
 	if drop == "" {
 		return nil
 	}
-	return f.dropSnapshot(ctx, drop)
+	return f.dropSnapshots(ctx, drop)
 }
 
 // abortPass rolls an incomplete pass back to the last sync point. REQUIRES workMu.
@@ -269,10 +264,6 @@ func (f *Follower) Promote(ctx context.Context) (LocalSyncPoint, error) {
 		return last, err
 	}
 	// Keep the last sync point, so that the former source can follow incrementally.
-	var old []string
-	for _, m := range f.state.SyncPoints[:len(f.state.SyncPoints)-1] {
-		old = append(old, m.Name)
-	}
 	sb := Standby{Volume: f.state.Volume, Name: FormerSource, SyncPoints: []string{last.Name}, LastContact: f.o.Clock.Now()}
 	if err := putStandby(ctx, f.o.Meta, &sb); err != nil {
 		return last, err
@@ -298,8 +289,8 @@ func (f *Follower) Promote(ctx context.Context) (LocalSyncPoint, error) {
 	if err := f.o.FS.Thaw(ctx); err != nil {
 		return last, err
 	}
-	for _, name := range old {
-		if err := f.dropSnapshot(ctx, name); err != nil { // the volume is writable anyway
+	for _, name := range f.state.olderSyncPoints() {
+		if err := f.dropSnapshots(ctx, name); err != nil { // the volume is writable anyway
 			f.o.Log.Warn("cannot delete a snapshot that is no longer needed", "snapshot", name, "err", err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -44,19 +45,9 @@ type Description struct {
 	SyncPoints []string
 }
 
-// Request is the argument of Source.BeginPass.
-type Request struct {
-	ReplicaName string // the replica's name, unique for the volume
-	ReplicaID   string // identifies the replica's store and volume
-	// SourceID is the expected Description.SourceID, in case another volume has taken the name.
-	SourceID string
-	// SyncPoints lists the replica's complete sync points, newest first. The first that the source also has becomes the base
-	// of the pass.
-	SyncPoints []string
-	// WithHistory requests the volume's snapshots before its live tree. CopiedSnapshots lists those that the replica has.
-	WithHistory     bool
-	CopiedSnapshots []Snapshot
-}
+// Request is the argument of Source.BeginPass, which sets its Volume. The first of its SyncPoints that the source also
+// has becomes the base of the pass. SourceID guards against another volume that has taken the name.
+type Request = api.ReplicationBegin
 
 // SyncPoint describes the source snapshot that a pass transfers.
 type SyncPoint struct {
@@ -72,13 +63,8 @@ type SyncPoint struct {
 	DeletedSnapshots []string  `json:"-"`          // names of those of Request.CopiedSnapshots that the source does not have
 }
 
-// Span names the two sync points whose difference a pass transfers.
-type Span struct {
-	From string // "": everything
-	To   string
-	// WithHistory includes the trash, and lets From and To be sync points that have a Copy.
-	WithHistory bool
-}
+// Span names the two sync points whose difference a pass transfers. WithHistory lets them be ones that have a Copy.
+type Span = api.ReplicationSpan
 
 // Amount is an upper bound on the size of a pass: it includes chunks that the replica already has.
 type Amount struct {

@@ -77,6 +77,14 @@ func (s *State) lastSyncPoint() LocalSyncPoint {
 	return s.SyncPoints[len(s.SyncPoints)-1]
 }
 
+// olderSyncPoints names all but the last.
+func (s *State) olderSyncPoints() (names []string) {
+	for i := range len(s.SyncPoints) - 1 {
+		names = append(names, s.SyncPoints[i].Name)
+	}
+	return names
+}
+
 // ShownSnapshot returns the snapshot that readers of the replica see: the last sync point, or else its content from
 // before it followed. It returns 0, the live tree, if there is neither.
 func (s *State) ShownSnapshot() fsapi.SnapshotID {

@@ -287,20 +287,12 @@ func (r *Replicas) probe(ctx context.Context, src *source) error {
 }
 
 func (r *Replicas) list(ctx context.Context, _ api.Empty) (api.VolumeReplicas, error) {
-	out := api.VolumeReplicas{Replicas: []api.VolumeReplica{}, Standbys: []api.Standby{}}
-	for _, v := range r.o.Volumes.All() {
-		if f := r.follower(v.ID); f != nil {
-			out.Replicas = append(out.Replicas, r.show(v, f))
-			continue
-		}
-		list, err := r.standbys(ctx, v)
-		if err != nil {
-			return out, err
-		}
-		out.Standbys = append(out.Standbys, list...)
+	standbys, err := r.localStandbys(ctx)
+	if err != nil {
+		return api.VolumeReplicas{}, err
 	}
-	far := r.o.Routes.Replicas(ctx)
-	out.Replicas, out.Standbys = append(out.Replicas, far.Replicas...), append(out.Standbys, far.Standbys...)
+	out, far := api.VolumeReplicas{Replicas: []api.VolumeReplica{}, Standbys: []api.Standby{}}, r.o.Routes.Replicas(ctx)
+	out.Replicas, out.Standbys = append(append(out.Replicas, r.local()...), far.Replicas...), append(append(out.Standbys, standbys...), far.Standbys...)
 	return out, nil
 }
 
@@ -339,9 +331,6 @@ func (r *Replicas) standbys(ctx context.Context, v *volumes.Volume) ([]api.Stand
 	if err != nil {
 		return nil, err
 	}
-	if list, err = o.Standbys(ctx); err != nil {
-		return nil, err
-	}
 	snaps, err := v.Local.Snapshots(ctx)
 	if err != nil {
 		return nil, err
@@ -356,7 +345,7 @@ func (r *Replicas) standbys(ctx context.Context, v *volumes.Volume) ([]api.Stand
 	}
 	out := make([]api.Standby, len(list))
 	for i, s := range list {
-		out[i] = api.Standby{Volume: v.Name(), ReplicaName: s.Name, LastContact: s.LastContact, Frozen: frozen == s.Name}
+		out[i] = api.Standby{Volume: v.Name(), ReplicaName: s.Name, LastContact: o.LastContact(&s), Frozen: frozen == s.Name}
 		for _, name := range s.SyncPoints {
 			out[i].PinnedBytes += held[name]
 		}

@@ -47,13 +47,9 @@ func (r *Replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.Rep
 	if err != nil {
 		return api.ReplicationMoment{}, err
 	}
-	q := replica.Request{ReplicaName: req.ReplicaName, ReplicaID: req.ReplicaID, SourceID: req.SourceID, SyncPoints: req.SyncPoints, WithHistory: req.WithHistory}
-	for _, s := range req.CopiedSnapshots {
-		q.CopiedSnapshots = append(q.CopiedSnapshots, replica.Snapshot(s))
-	}
-	m, err := o.BeginPass(ctx, q)
+	m, err := o.BeginPass(ctx, req)
 	return api.ReplicationMoment{
-		Name: m.Name, Taken: m.Taken, Base: m.Base, NextIno: uint64(m.InoLimit), ChangeToken: m.ChangeToken, Bytes: m.Bytes, UserSnapshot: (*api.ReplicationSnapshot)(m.Copy), DeletedSnapshots: m.DeletedSnapshots,
+		Name: m.Name, Taken: m.Taken, Base: m.Base, NextIno: uint64(m.InoLimit), ChangeToken: m.ChangeToken, Bytes: m.Bytes, UserSnapshot: m.Copy, DeletedSnapshots: m.DeletedSnapshots,
 	}, err
 }
 
@@ -62,7 +58,7 @@ func (r *Replicas) size(ctx context.Context, req api.ReplicationSpan) (api.Repli
 	if err != nil {
 		return api.ReplicationSize{}, err
 	}
-	a, err := o.EstimateSize(ctx, replica.Span{From: req.From, To: req.To, WithHistory: req.WithHistory})
+	a, err := o.EstimateSize(ctx, req)
 	return api.ReplicationSize(a), err
 }
 

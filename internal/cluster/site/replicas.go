@@ -7,7 +7,6 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -151,8 +150,9 @@ func (r *Replicas) Run(ctx context.Context) error {
 func (r *Replicas) Stop() {
 	r.mu.Lock()
 	r.running = false
+	all := maps.Clone(r.followers)
 	r.mu.Unlock()
-	for _, f := range r.allFollowers() {
+	for _, f := range all {
 		f.Close()
 	}
 }
@@ -216,12 +216,6 @@ func (r *Replicas) follower(id fsapi.VolumeID) *replica.Follower {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.followers[id]
-}
-
-func (r *Replicas) allFollowers() []*replica.Follower {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Collect(maps.Values(r.followers))
 }
 
 // origin returns a local volume as a source for replicas.
@@ -304,10 +298,8 @@ func (r *Replicas) sealToken(server, token string) []byte {
 }
 
 func accessOf(s *replica.State) (a sourceAccess, err error) {
-	if err = json.Unmarshal(s.SourceAccess, &a); err != nil {
-		err = fsapi.Wrap(fsapi.Corrupt, err, "read how the source of volume "+strconv.Itoa(int(s.Volume))+" is reached")
-	}
-	return a, err
+	err = json.Unmarshal(s.SourceAccess, &a)
+	return a, fsapi.Wrap(fsapi.Corrupt, err, "read how the source of volume "+strconv.Itoa(int(s.Volume))+" is reached")
 }
 
 // dialSource returns a client of a replica's source.

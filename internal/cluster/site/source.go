@@ -81,13 +81,10 @@ func (s *source) Describe(ctx context.Context) (d replica.Description, err error
 
 // BeginPass implements replica.Source.
 func (s *source) BeginPass(ctx context.Context, r replica.Request) (replica.SyncPoint, error) {
-	q := api.ReplicationBegin{Volume: s.volume, ReplicaName: r.ReplicaName, ReplicaID: r.ReplicaID, SourceID: r.SourceID, SyncPoints: r.SyncPoints, WithHistory: r.WithHistory}
-	for _, c := range r.CopiedSnapshots {
-		q.CopiedSnapshots = append(q.CopiedSnapshots, api.ReplicationSnapshot(c))
-	}
-	m, err := call[api.ReplicationMoment](ctx, s, replicationBegin, q)
+	r.Volume = s.volume
+	m, err := call[api.ReplicationMoment](ctx, s, replicationBegin, r)
 	return replica.SyncPoint{
-		Name: m.Name, Taken: m.Taken, Base: m.Base, InoLimit: fsapi.Ino(m.NextIno), ChangeToken: m.ChangeToken, Bytes: m.Bytes, Copy: (*replica.Snapshot)(m.UserSnapshot), DeletedSnapshots: m.DeletedSnapshots,
+		Name: m.Name, Taken: m.Taken, Base: m.Base, InoLimit: fsapi.Ino(m.NextIno), ChangeToken: m.ChangeToken, Bytes: m.Bytes, Copy: m.UserSnapshot, DeletedSnapshots: m.DeletedSnapshots,
 	}, err
 }
 

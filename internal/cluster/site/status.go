@@ -27,6 +27,18 @@ func (r *Replicas) local() (list []api.VolumeReplica) {
 	return list
 }
 
+// localStandbys returns the replicas elsewhere of the volumes of this group.
+func (r *Replicas) localStandbys(ctx context.Context) (all []api.Standby, err error) {
+	for _, v := range r.o.Volumes.All() {
+		if r.follower(v.ID) == nil && err == nil {
+			var list []api.Standby
+			list, err = r.standbys(ctx, v)
+			all = append(all, list...)
+		}
+	}
+	return all, err
+}
+
 // All returns the replicas of all groups.
 func (r *Replicas) All(ctx context.Context) []api.VolumeReplica {
 	return append(r.local(), r.o.Routes.Replicas(ctx).Replicas...)
@@ -50,32 +62,20 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 				WithAdvice("Strake goes on by itself when it can. If the source is lost, %s makes this one the volume.", shell.Inline("strake replica promote %s", x.Volume)))
 		}
 	}
-	for _, v := range r.o.Volumes.All() {
-		if r.follower(v.ID) != nil {
+	list, err := r.localStandbys(ctx)
+	for _, s := range list {
+		if now := r.o.Clock.Now(); min(now.Sub(s.LastContact), now.Sub(r.o.Started)) < standbyTimeout {
 			continue
 		}
-		list, err := r.standbys(ctx, v)
-		if err != nil {
-			return out, err
+		what := fmt.Sprintf("replica %s of volume %s", s.ReplicaName, s.Volume)
+		if s.ReplicaName == replica.FormerSource {
+			what = "the former source of volume " + s.Volume
 		}
-		for _, s := range list {
-			seen := s.LastContact
-			if seen.Before(r.o.Started) {
-				seen = r.o.Started
-			}
-			if r.o.Clock.Now().Sub(seen) < standbyTimeout {
-				continue
-			}
-			what := fmt.Sprintf("replica %s of volume %s", s.ReplicaName, s.Volume)
-			if s.ReplicaName == replica.FormerSource {
-				what = "the former source of volume " + s.Volume
-			}
-			out = append(out, problem.New("standby_gone", problem.Warning, s.Volume+"/"+s.ReplicaName, "%s has not asked since %s, and %s are kept for it",
-				what, s.LastContact.UTC().Format(time.RFC3339), units.FormatSize(s.PinnedBytes)).
-				WithAdvice("See that it runs and reaches this server. If it is gone for good, %s releases the space.", shell.Inline("strake replica forget %s --volume %s", s.ReplicaName, s.Volume)))
-		}
+		out = append(out, problem.New("standby_gone", problem.Warning, s.Volume+"/"+s.ReplicaName, "%s has not asked since %s, and %s are kept for it",
+			what, s.LastContact.UTC().Format(time.RFC3339), units.FormatSize(s.PinnedBytes)).
+			WithAdvice("See that it runs and reaches this server. If it is gone for good, %s releases the space.", shell.Inline("strake replica forget %s --volume %s", s.ReplicaName, s.Volume)))
 	}
-	return out, nil
+	return out, err
 }
 
 // Samples returns the metrics of the replicas of all groups.
