@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"log/slog"
 	"maps"
@@ -117,21 +116,13 @@ func (h *Host) record(number uint32, r *partRecord) error {
 	}
 	err := h.unread
 	if err == nil {
-		err = writeJSON(h.node.FS, h.recordsFile(), next)
+		err = member.WriteJSON(h.node.FS, h.recordsFile(), next)
 	}
 	if err == nil {
 		h.records = next
 		h.node.Config.Share.SetGroups(len(next))
 	}
 	return err
-}
-
-func writeJSON[T any](fsys osfs.FS, path string, v T) error {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return writeSecret(fsys, path, b)
 }
 
 // Map returns the node's cluster map, which may be nil, and a channel that is closed when there is a newer one.
@@ -152,7 +143,7 @@ func (h *Host) SetMap(m *peer.Map, force bool) error {
 	h.latest.Store(&mapState{m, make(chan struct{})})
 	h.Port.Revoke()
 	defer close(was.outdated)
-	return errors.Join(writeJSON(h.node.FS, h.node.Dir.ClusterMap(), m), h.syncLocked())
+	return errors.Join(member.WriteJSON(h.node.FS, h.node.Dir.ClusterMap(), m), h.syncLocked())
 }
 
 // SetMembership gives the parts the certificate of a leader without voters, before Start.

@@ -2,11 +2,8 @@ package agent
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -85,19 +82,10 @@ func newDriveDirs(n *datadir.Node, lender *remote.Server, votes bool) (*driveDir
 
 // readJSON reads a small file; v stays as it is where there is none.
 func readJSON(fsys osfs.FS, path string, v any) error {
-	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
+	if err := member.ReadJSON(fsys, path, v); fsapi.KindOf(err) != fsapi.NotExist {
+		return err
 	}
-	if err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "read "+path)
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, 1<<20))
-	if err == nil {
-		err = json.Unmarshal(b, v)
-	}
-	return fsapi.Wrap(fsapi.Corrupt, err, "read "+path)
+	return nil
 }
 
 func offerOf(d *config.Drive) remote.Offer {
@@ -213,10 +201,7 @@ func (p *driveDirs) remember(name string, id fsapi.DriveID) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.known[name] = id
-	b, err := json.Marshal(p.known)
-	if err == nil {
-		err = osfs.ReplaceFile(p.n.FS, p.n.Dir.DriveIDs(), b, 0o600)
-	}
+	err := member.WriteJSON(p.n.FS, p.n.Dir.DriveIDs(), p.known)
 	if err != nil {
 		delete(p.known, name)
 	}

@@ -137,7 +137,7 @@ func (v *replica) generation() uint64 {
 
 // onHeartbeat records the cluster's members, and retires this replica if the node is no longer a voter.
 func (v *replica) onHeartbeat(g *peer.Heartbeat) {
-	if len(g.Members) == 0 && v.book.Older(g.Term) && !v.book.Ended() {
+	if len(g.Members) == 0 && g.Term > v.book.Term() && !v.book.Ended() {
 		v.retire("the leader is now the only voter, as after a rebuild: this node's metadata is put aside", true)
 		return
 	}
@@ -209,7 +209,7 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 		if name != filepath.Base(name) {
 			return fsapi.Errorf(fsapi.Invalid, "%q is no name of a file", name)
 		}
-		if err := writeSecret(l.FS, filepath.Join(l.Dir.TLS(), name), data); err != nil {
+		if err := member.WriteFile(l.FS, filepath.Join(l.Dir.TLS(), name), data); err != nil {
 			return err
 		}
 	}
@@ -220,7 +220,7 @@ func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 		return fsapi.Errorf(fsapi.KindOf(err), "node %s cannot open the keys of the store: %w", l.member.Name(), err)
 	}
 	tried := filepath.Join(l.Dir.Cluster(), "keyring")
-	if err := writeSecret(l.FS, tried, q.Keyring); err != nil {
+	if err := member.WriteFile(l.FS, tried, q.Keyring); err != nil {
 		return err
 	}
 	if l.replica == nil {
@@ -249,13 +249,4 @@ func (l *Agent) joinWithoutKeys(members []member.Member) error {
 	}
 	l.restart()
 	return nil
-}
-
-// writeSecret replaces a file that only its owner may read, durably.
-func writeSecret(fsys osfs.FS, path string, data []byte) error {
-	err := osfs.MkdirSynced(fsys, filepath.Dir(path), 0o700)
-	if err == nil {
-		err = osfs.ReplaceFile(fsys, path, data, 0o600)
-	}
-	return fsapi.Wrap(fsapi.IO, err, "write "+path)
 }

@@ -3,7 +3,6 @@ package leader
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -171,12 +170,10 @@ func (ns *Nodes) checkVoter(self, m member.Member) error {
 // convertToRaft prepares this machine to be one of several voters. The voter state (voter.State) is written
 // last: it commits the change, which the next start carries out.
 func (a *Admin) convertToRaft(ctx context.Context, self member.NodeID, want []member.NodeID) error {
-	err := fsapi.Wrap(fsapi.IO, osfs.MkdirSynced(a.n.FS, a.n.Dir.Cluster(), 0o700), "make "+a.n.Dir.Cluster())
-	if err == nil && a.ns.o.Member == nil {
-		_, err = a.ns.Table.LeaderMembership(ctx, a.n.FS, a.n.Dir.Cluster())
-	}
-	if err != nil {
-		return err
+	if a.ns.o.Member == nil {
+		if _, err := a.ns.Table.LeaderMembership(ctx, a.n.FS, a.n.Dir.Cluster()); err != nil {
+			return err
+		}
 	}
 	if err := a.dropLoggedKeyring(ctx); err != nil {
 		return err
@@ -186,12 +183,8 @@ func (a *Admin) convertToRaft(ctx context.Context, self member.NodeID, want []me
 		places[rec.Name], known[rec.Name] = filepath.Clean(rec.Where), rec.ID
 	}
 	for file, v := range map[string]any{a.n.Dir.DrivePaths(): places, a.n.Dir.DriveIDs(): known} {
-		b, err := json.Marshal(v)
-		if err == nil {
-			err = osfs.ReplaceFile(a.n.FS, file, b, 0o600)
-		}
-		if err != nil {
-			return fsapi.Wrap(fsapi.IO, err, "write "+file)
+		if err := member.WriteJSON(a.n.FS, file, v); err != nil {
+			return err
 		}
 	}
 	entries, err := a.manager.ConfigRecords(ctx)

@@ -1,11 +1,11 @@
 package locate
 
 import (
-	"encoding/json"
 	"net"
 	"slices"
 	"sync"
 
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
@@ -18,7 +18,6 @@ type Machine struct {
 	mu     sync.Mutex
 	rec    machineRecord // guarded by mu
 	looked string        // the address of the last Reached; guarded by mu
-	stored bool          // rec is in the file; guarded by mu
 }
 
 // machineRecord is a Machine as it is stored, as JSON.
@@ -30,8 +29,7 @@ type machineRecord struct {
 // OpenMachine reads a file. One that is missing or damaged says nothing.
 func OpenMachine(fsys osfs.FS, file string) *Machine {
 	m := &Machine{fs: fsys, file: file}
-	text, err := osfs.ReadFile(fsys, file)
-	if m.stored = err == nil && json.Unmarshal(text, &m.rec) == nil; !m.stored {
+	if member.ReadJSON(fsys, file, &m.rec) != nil {
 		m.rec = machineRecord{}
 	}
 	return m
@@ -41,23 +39,19 @@ func OpenMachine(fsys osfs.FS, file string) *Machine {
 // lasts until the process ends.
 func (m *Machine) Reached(address string) error {
 	m.mu.Lock()
+	was := m.rec
 	if address != m.looked {
 		m.looked = address
-		if now := (machineRecord{address, hardwareOf(address)}); now.Hardware != "" && now != m.rec {
-			m.rec, m.stored = now, false
+		if now := (machineRecord{address, hardwareOf(address)}); now.Hardware != "" {
+			m.rec = now
 		}
 	}
-	rec, write := m.rec, !m.stored && m.rec.Hardware != ""
-	m.stored = m.stored || write
+	rec := m.rec
 	m.mu.Unlock()
-	if !write {
+	if rec == was {
 		return nil
 	}
-	text, err := json.Marshal(rec)
-	if err != nil {
-		return err
-	}
-	return osfs.ReplaceFile(m.fs, m.file, text, 0o600)
+	return member.WriteJSON(m.fs, m.file, rec)
 }
 
 // Was returns Greeting.Was.

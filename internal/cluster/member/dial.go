@@ -9,6 +9,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -95,8 +96,7 @@ type Link struct {
 	control lazyConn
 	bulk    lazyConn
 
-	mu   sync.Mutex
-	leaf *x509.Certificate // the peer's latest certificate; guarded by mu
+	leaf atomic.Pointer[x509.Certificate] // the peer's latest certificate
 }
 
 // LinkOptions configure NewLink.
@@ -207,9 +207,7 @@ func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 				errs = append(errs, a.err)
 				continue
 			}
-			l.mu.Lock()
-			l.leaf = a.leaf
-			l.mu.Unlock()
+			l.leaf.Store(a.leaf)
 			return a.client, nil
 		}
 	}
@@ -247,11 +245,7 @@ func (l *Link) dialAddress(ctx context.Context, address string, conf *tls.Config
 }
 
 // PeerCertificate returns the certificate that the node last presented, or nil.
-func (l *Link) PeerCertificate() *x509.Certificate {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.leaf
-}
+func (l *Link) PeerCertificate() *x509.Certificate { return l.leaf.Load() }
 
 // DropConnections closes the connections and fails their calls, for a node that is found unresponsive before they time out. The
 // next call reconnects.

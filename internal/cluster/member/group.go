@@ -19,10 +19,9 @@ type Roster func(NodeID) (m Member, mayLead bool)
 
 // InGroup returns this node's membership as a further group uses it. It has the node's certificate, and stores nothing.
 func (m *Membership) InGroup(group uint32, roster Roster, leaderAddresses []string) *Membership {
-	return &Membership{
-		Identity: &Identity{Cluster: m.Cluster, NodeID: m.NodeID, root: m.root, clock: m.clock, group: group, node: m.Identity, roster: roster},
-		key:      m.key, root: m.root, rec: memberRecord{Name: m.Name(), Role: m.Role(), LeaderAddresses: leaderAddresses},
-	}
+	in := &Membership{key: m.key, Identity: &Identity{Cluster: m.Cluster, NodeID: m.NodeID, root: m.root, clock: m.clock, group: group, node: m.Identity, roster: roster}}
+	in.rec.Store(&memberRecord{Name: m.Name(), Role: m.Role(), LeaderAddresses: leaderAddresses})
+	return in
 }
 
 // Node returns the identity of this node in group 0.

@@ -2,9 +2,6 @@ package member
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -49,37 +46,20 @@ func (r levelRecord) checkSupported(supported Level) error {
 }
 
 func (t *Table) readLevel(ctx context.Context) error {
-	b, err := t.records.Setting(ctx, levelSetting)
-	if errors.Is(err, fsapi.NotExist) {
-		return nil
-	}
-	if err != nil {
+	var r levelRecord
+	if _, err := t.records.SettingJSON(ctx, levelSetting, "the cluster version", &r); err != nil {
 		return err
 	}
-	var r levelRecord
-	if err := json.Unmarshal(b, &r); err != nil {
-		return fsapi.Wrap(fsapi.Corrupt, err, "read the cluster version")
-	}
-	if err := r.checkSupported(NewestLevel); err != nil {
-		return fsapi.Wrap(fsapi.Invalid, err, "this machine cannot be the leader")
-	}
 	t.level.Store(&r)
-	return nil
+	return fsapi.Wrap(fsapi.Invalid, r.checkSupported(NewestLevel), "this machine cannot be the leader")
 }
 
 // Level returns the cluster version, or 0 if none is set or there is no cluster.
-func (t *Table) Level() Level { return t.currentLevel().Level }
-
-func (t *Table) currentLevel() levelRecord {
-	if r := t.level.Load(); r != nil {
-		return *r
-	}
-	return levelRecord{}
-}
+func (t *Table) Level() Level { return t.level.Load().Level }
 
 // CheckNodeLevel returns fsapi.Invalid if a node that supports only that level is too old for the cluster.
 func (t *Table) CheckNodeLevel(supported Level) error {
-	return t.currentLevel().checkSupported(supported)
+	return t.level.Load().checkSupported(supported)
 }
 
 // RaiseLevel raises the cluster version to at least l. supported holds the levels that the members reported; it returns
@@ -105,11 +85,7 @@ func (t *Table) RaiseLevel(ctx context.Context, l Level, supported map[NodeID]Le
 			"An unreachable node must be started or removed", strings.Join(old, ", "))
 	}
 	r := &levelRecord{Level: l, Release: release}
-	b, err := json.Marshal(r)
-	if err == nil {
-		err = t.records.PutSetting(ctx, levelSetting, b)
-	}
-	if err != nil {
+	if err := t.records.PutSettingJSON(ctx, levelSetting, r); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "store the cluster version")
 	}
 	t.level.Store(r)
@@ -128,12 +104,6 @@ const (
 
 // AdminStateOf returns a node's admin state, or InService for an unknown name.
 func (t *Table) AdminStateOf(name string) AdminState {
-	r := t.current.Load()
-	if r == nil {
-		return InService
-	}
-	if i := slices.IndexFunc(r.Members, func(m Member) bool { return m.Name == name }); i >= 0 {
-		return r.Members[i].AdminState
-	}
-	return InService
+	m, _ := t.ByName(name)
+	return m.AdminState
 }

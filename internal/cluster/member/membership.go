@@ -5,14 +5,11 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
-	"io"
-	"io/fs"
-	"os"
 	"path"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -40,13 +37,12 @@ type memberRecord struct {
 // atomically before it takes effect. Safe for concurrent use.
 type Membership struct {
 	*Identity
-	fs   osfs.FS
-	dir  string
-	key  *ecdsa.PrivateKey
-	root *x509.Certificate
+	fs  osfs.FS
+	dir string
+	key *ecdsa.PrivateKey
 
-	mu  sync.Mutex
-	rec memberRecord // guarded by mu
+	mu  sync.Mutex // held during update
+	rec atomic.Pointer[memberRecord]
 }
 
 // OpenMembership reads the membership in dir. It returns fsapi.NotExist if this machine has not joined.
@@ -70,29 +66,22 @@ func newMembership(fsys osfs.FS, dir string, rec memberRecord, key *ecdsa.Privat
 	if err != nil {
 		return nil, err
 	}
-	m := &Membership{fs: fsys, dir: dir, key: key, root: root, rec: rec}
+	m := &Membership{fs: fsys, dir: dir, key: key}
+	m.rec.Store(&rec)
 	m.Identity = &Identity{Cluster: rec.Cluster, NodeID: rec.NodeID, root: root, clock: c, cert: cert}
 	return m, nil
 }
 
 func readMember(fsys osfs.FS, dir string) (rec memberRecord, key *ecdsa.PrivateKey, err error) {
 	name := path.Join(dir, memberFile)
-	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
-	if errors.Is(err, fs.ErrNotExist) {
+	switch err := ReadJSON(fsys, name, &rec); {
+	case fsapi.KindOf(err) == fsapi.NotExist:
 		return rec, nil, fsapi.Errorf(fsapi.NotExist, "there is no %s: this machine has not joined a cluster", name)
-	}
-	if err != nil {
-		return rec, nil, fsapi.Wrap(fsapi.IO, err, "read the membership of this node")
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, 1<<20))
-	if err != nil {
-		return rec, nil, fsapi.Wrap(fsapi.IO, err, "read "+name)
-	}
-	if err := json.Unmarshal(b, &rec); err != nil {
-		return rec, nil, fsapi.Errorf(fsapi.Corrupt, "%s is damaged: remove it and its copy, and join again with a new invite: %w", name, err)
-	}
-	if rec.FormatVersion != recordVersion {
+	case fsapi.KindOf(err) == fsapi.Corrupt:
+		return rec, nil, fsapi.Errorf(fsapi.Corrupt, "%s is damaged: remove it and its copy, and join again with a new invite: %w", name, errors.Unwrap(err))
+	case err != nil:
+		return rec, nil, fsapi.Wrap(fsapi.IO, errors.Unwrap(err), "read the membership of this node")
+	case rec.FormatVersion != recordVersion:
 		return rec, nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", name, rec.FormatVersion)
 	}
 	k, err := x509.ParsePKCS8PrivateKey(rec.Key)
@@ -104,36 +93,17 @@ func readMember(fsys osfs.FS, dir string) (rec memberRecord, key *ecdsa.PrivateK
 }
 
 func writeMember(fsys osfs.FS, dir string, rec *memberRecord) error {
-	b, err := json.Marshal(rec)
-	if err == nil {
-		err = osfs.MkdirSynced(fsys, dir, 0o700)
-	}
-	if err == nil {
-		err = osfs.ReplaceFile(fsys, path.Join(dir, memberFile), b, 0o600)
-	}
-	return fsapi.Wrap(fsapi.IO, err, "write the membership of this node")
+	return WriteJSON(fsys, path.Join(dir, memberFile), rec)
 }
 
 // Name returns the node's name in the cluster.
-func (m *Membership) Name() string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.rec.Name
-}
+func (m *Membership) Name() string { return m.rec.Load().Name }
 
 // Role returns the role with which the node joined. A storage node may have become a full one since; no other role changes.
-func (m *Membership) Role() Role {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.rec.Role
-}
+func (m *Membership) Role() Role { return m.rec.Load().Role }
 
 // LeaderAddresses returns the leader's last known addresses.
-func (m *Membership) LeaderAddresses() []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.rec.LeaderAddresses
-}
+func (m *Membership) LeaderAddresses() []string { return m.rec.Load().LeaderAddresses }
 
 // MatchesInvite reports whether an invite is for the cluster that this node is in.
 func (m *Membership) MatchesInvite(i *Invite) bool { return sha256.Sum256(m.root.Raw) == i.CAHash }
@@ -161,14 +131,14 @@ func (m *Membership) Renew(leaf []byte) error {
 func (m *Membership) update(fn func(r *memberRecord), cert *tls.Certificate) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	next := m.rec
+	next := *m.rec.Load()
 	fn(&next)
 	if m.group == 0 {
 		if err := writeMember(m.fs, m.dir, &next); err != nil {
 			return err
 		}
 	}
-	m.rec = next
+	m.rec.Store(&next)
 	if cert != nil {
 		m.setCertificate(cert)
 	}

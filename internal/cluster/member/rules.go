@@ -39,12 +39,7 @@ func ParseOneCopy(text string) (OneCopy, error) {
 }
 
 // Rules returns the cluster's rules, or the zero Rules if there is no cluster.
-func (t *Table) Rules() (rules Rules) {
-	if r := t.current.Load(); r != nil {
-		return r.Rules
-	}
-	return rules
-}
+func (t *Table) Rules() Rules { return t.record().Rules }
 
 // ChangeRules changes the rules.
 func (t *Table) ChangeRules(ctx context.Context, fn func(*Rules)) error {

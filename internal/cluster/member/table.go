@@ -1,13 +1,13 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"slices"
 	"sync"
@@ -23,10 +23,10 @@ import (
 
 // Records is where the leader keeps its table: the settings in the metadata.
 type Records interface {
-	// Setting returns a record's value, or fsapi.NotExist.
-	Setting(ctx context.Context, name string) ([]byte, error)
-	// PutSetting sets a record, durably when it returns. It has at most 64 KiB.
-	PutSetting(ctx context.Context, name string, value []byte) error
+	// SettingJSON decodes a record into v. what names it in errors.
+	SettingJSON(ctx context.Context, name, what string, v any) (found bool, err error)
+	// PutSettingJSON sets a record, durably when it returns. It has at most 64 KiB.
+	PutSettingJSON(ctx context.Context, name string, v any) error
 }
 
 // tableSetting is the record's name.
@@ -85,6 +85,16 @@ type Member struct {
 	NFS4 bool `json:"nfs4,omitempty"`
 }
 
+// Find returns a node's entry in list, or the zero Member.
+func Find(list []Member, n NodeID) Member {
+	for i := range list {
+		if list[i].NodeID == n {
+			return list[i]
+		}
+	}
+	return Member{}
+}
+
 // inviteRecord is the stored state of an Invite.
 type inviteRecord struct {
 	ID             string    `json:"id"`     // hexadecimal
@@ -106,7 +116,7 @@ type Table struct {
 	current  atomic.Pointer[tableRecord]
 	ca       atomic.Pointer[authority]
 	identity atomic.Pointer[Identity]
-	level    atomic.Pointer[levelRecord] // nil until first raised; changed under updateMu
+	level    atomic.Pointer[levelRecord] // changed under updateMu
 }
 
 // OpenTable reads the table. storeKey encrypts the CA's key in it.
@@ -115,16 +125,11 @@ func OpenTable(ctx context.Context, r Records, storeKey []byte, c clock.Clock) (
 	if err := t.readLevel(ctx); err != nil {
 		return nil, err
 	}
-	b, err := r.Setting(ctx, tableSetting)
-	if errors.Is(err, fsapi.NotExist) {
-		return t, nil
-	}
-	if err != nil {
-		return nil, err
-	}
 	var rec tableRecord
-	if err := json.Unmarshal(b, &rec); err != nil {
-		return nil, fsapi.Wrap(fsapi.Corrupt, err, "read the table of the cluster")
+	if found, err := r.SettingJSON(ctx, tableSetting, "the table of the cluster", &rec); err != nil {
+		return nil, err
+	} else if !found {
+		return t, nil
 	}
 	if rec.FormatVersion != recordVersion {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "the table of the cluster has format version %d, which this release does not know; use a newer one", rec.FormatVersion)
@@ -218,11 +223,7 @@ func (t *Table) storeRecord(ctx context.Context, r *tableRecord) error {
 	for i := range r.Members {
 		r.Members[i].NFS4 = true
 	}
-	b, err := json.Marshal(r)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Other, err, "encode the table of the cluster")
-	}
-	return fsapi.Wrap(fsapi.IO, t.records.PutSetting(ctx, tableSetting, b), "store the table of the cluster")
+	return fsapi.Wrap(fsapi.IO, t.records.PutSettingJSON(ctx, tableSetting, r), "store the table of the cluster")
 }
 
 // Create creates the cluster with first as its leader. It returns fsapi.Exist if there is one.
@@ -253,16 +254,14 @@ func (t *Table) Create(ctx context.Context, first Member) error {
 	return nil
 }
 
+// record returns the current record, which is empty if there is no cluster.
+func (t *Table) record() *tableRecord { return cmp.Or(t.current.Load(), &tableRecord{}) }
+
 // Identity returns the leader's identity, or nil if there is no cluster.
 func (t *Table) Identity() *Identity { return t.identity.Load() }
 
 // Members returns the members in the order in which they joined, or nil if there is no cluster.
-func (t *Table) Members() []Member {
-	if r := t.current.Load(); r != nil {
-		return slices.Clone(r.Members)
-	}
-	return nil
-}
+func (t *Table) Members() []Member { return slices.Clone(t.record().Members) }
 
 func (r *tableRecord) leader() Member { return r.Members[slices.IndexFunc(r.Members, isLeader)] }
 
@@ -321,18 +320,13 @@ func (t *Table) RaiseTerm(ctx context.Context, above uint64) (term uint64, err e
 }
 
 // Term returns the latest fencing term, or 0 if there is no cluster.
-func (t *Table) Term() uint64 {
-	if r := t.current.Load(); r != nil {
-		return r.Term
-	}
-	return 0
-}
+func (t *Table) Term() uint64 { return t.record().Term }
 
 // Update applies fn to a member, and stores the table if that changed it.
 func (t *Table) Update(ctx context.Context, n NodeID, fn func(m *Member)) error {
 	errUnchanged := errors.New("nothing changed")
 	err := t.updateRecord(ctx, func(r *tableRecord) error {
-		i := slices.IndexFunc(r.Members, func(m Member) bool { return m.NodeID == n })
+		i := r.indexOf(n)
 		if i < 0 {
 			return fsapi.Errorf(fsapi.NotExist, "node %d is not a member", n)
 		}
@@ -351,7 +345,7 @@ func (t *Table) Update(ctx context.Context, n NodeID, fn func(m *Member)) error 
 // Remove removes a member that is neither leader nor voter. The caller must close its connections.
 func (t *Table) Remove(ctx context.Context, n NodeID) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
-		i := slices.IndexFunc(r.Members, func(m Member) bool { return m.NodeID == n })
+		i := r.indexOf(n)
 		switch {
 		case i < 0:
 			return fsapi.Errorf(fsapi.NotExist, "node %d is not a member", n)
@@ -415,8 +409,6 @@ func (t *Table) RenewCertificate(n NodeID, l *Link, deliver func(leaf []byte) er
 	if err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.leaf = cert
+	l.leaf.Store(cert)
 	return nil
 }

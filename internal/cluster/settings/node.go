@@ -15,10 +15,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/ditto"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -54,15 +56,11 @@ func NewNode(n *datadir.Node) *Node {
 func OpenNode(n *datadir.Node) *Node {
 	x := NewNode(n)
 	var s peer.Settings
-	b, err := osfs.ReadFile(x.fs, x.path)
-	if err == nil {
-		err = json.Unmarshal(b, &s)
-	}
-	switch {
+	switch err := member.ReadJSON(x.fs, x.path, &s); {
 	case err == nil:
 		x.Live.Set(context.Background(), s.Values)
 		x.hold(s)
-	case !errors.Is(err, fs.ErrNotExist):
+	case !errors.Is(err, fsapi.NotExist):
 		x.log.Warn("cannot read the cached shared settings: this node goes without until the leader sends them", "file", x.path, "err", err)
 	}
 	return x
@@ -105,10 +103,7 @@ func (x *Node) cache(s peer.Settings) error {
 	if err != nil || slices.Equal(b, ditto.Unseal(there)) {
 		return err
 	}
-	if err := osfs.MkdirSynced(x.fs, filepath.Dir(x.path), 0o700); err != nil {
-		return err
-	}
-	return osfs.ReplaceFile(x.fs, x.path, b, 0o600)
+	return member.WriteFile(x.fs, x.path, b)
 }
 
 func (x *Node) hold(s peer.Settings) {

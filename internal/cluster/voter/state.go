@@ -1,14 +1,11 @@
 package voter
 
 import (
-	"encoding/json"
-	"errors"
-	"io"
-	"io/fs"
-	"os"
-	"path/filepath"
+	"cmp"
+	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -37,220 +34,132 @@ type State struct {
 	fs   osfs.FS
 	file string
 
-	mu  sync.Mutex
-	rec stateRecord // its members are not changed in place; guarded by mu
+	mu  sync.Mutex                  // held during change
+	rec atomic.Pointer[stateRecord] // not changed in place
 }
 
 // OpenState reads the state: fsapi.NotExist where this node keeps no metadata with others; fsapi.NotSupported
 // where the others do so in a way that this release does not know.
 func OpenState(fsys osfs.FS, file string) (*State, error) {
-	f, err := fsys.OpenFile(file, os.O_RDONLY, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fsapi.Errorf(fsapi.NotExist, "there is no %s", file)
+	s, rec := &State{fs: fsys, file: file}, new(stateRecord)
+	if err := member.ReadJSON(fsys, file, rec); err != nil {
+		return nil, err
 	}
-	if err != nil {
-		return nil, fsapi.Wrap(fsapi.IO, err, "read "+file)
+	if rec.Form != stateForm {
+		return nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", file, rec.Form)
 	}
-	defer f.Close()
-	s := &State{fs: fsys, file: file}
-	text, err := io.ReadAll(io.LimitReader(f, 1<<20))
-	if err != nil {
-		return nil, fsapi.Wrap(fsapi.IO, err, "read "+file)
-	}
-	if err := json.Unmarshal(text, &s.rec); err != nil {
-		return nil, fsapi.Wrap(fsapi.Corrupt, err, "read "+file)
-	}
-	if s.rec.Form != stateForm {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", file, s.rec.Form)
-	}
-	if s.rec.Level > member.NewestLevel {
+	if rec.Level > member.NewestLevel {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "the other nodes of this cluster have a newer strake, whose records this one cannot read: install the same here")
 	}
+	s.rec.Store(rec)
 	return s, nil
 }
 
 // CreateState makes this node one that keeps the metadata from its next start on. first: it had it alone.
 func CreateState(fsys osfs.FS, file string, self member.NodeID, first bool, members []member.Member) error {
-	s := &State{fs: fsys, file: file}
-	s.rec = stateRecord{Form: stateForm, First: first, Members: members}
-	s.rec.Incarnation = s.Member(self).Incarnation
-	return s.write(s.rec)
+	return member.WriteJSON(fsys, file, stateRecord{Form: stateForm, First: first, Members: members, Incarnation: member.Find(members, self).Incarnation})
 }
 
 // CreateEnded has a node that keeps the metadata alone put it aside at its next start.
 func CreateEnded(fsys osfs.FS, file string) error {
-	return (&State{fs: fsys, file: file}).write(stateRecord{Form: stateForm, Ended: true, Aside: true})
+	return member.WriteJSON(fsys, file, stateRecord{Form: stateForm, Ended: true, Aside: true})
 }
 
-func (s *State) write(r stateRecord) error {
-	text, err := json.Marshal(&r)
-	if err == nil {
-		err = osfs.MkdirSynced(s.fs, filepath.Dir(s.file), 0o700)
+// change applies fn to a copy of the record. If that differs, it is stored before it takes effect.
+func (s *State) change(fn func(*stateRecord)) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := *s.rec.Load()
+	if fn(&next); reflect.DeepEqual(&next, s.rec.Load()) {
+		return nil
 	}
+	err := member.WriteJSON(s.fs, s.file, &next)
 	if err == nil {
-		err = osfs.ReplaceFile(s.fs, s.file, text, 0o600)
+		s.rec.Store(&next)
 	}
-	return fsapi.Wrap(fsapi.IO, err, "write "+s.file)
+	return err
 }
 
 // First reports whether this node had the metadata alone before.
-func (s *State) First() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rec.First
-}
+func (s *State) First() bool { return s.rec.Load().First }
 
 // Incarnation is how often this node has begun anew to keep the metadata (member.Member).
-func (s *State) Incarnation() uint32 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rec.Incarnation
-}
+func (s *State) Incarnation() uint32 { return s.rec.Load().Incarnation }
 
 // Begun reports whether the metadata here was opened in this incarnation. If it is gone then, it is lost.
-func (s *State) Begun() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rec.Begun
-}
+func (s *State) Begun() bool { return s.rec.Load().Begun }
 
 // Begin notes that the metadata was opened in an incarnation. No message of the node may leave before.
 // fsapi.Stale: Renew was called meanwhile, and what was opened is to be removed.
 func (s *State) Begin(incarnation uint32) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if incarnation != s.rec.Incarnation {
-		return fsapi.Errorf(fsapi.Stale, "the leader has reset this node while it opened its metadata")
-	}
-	if s.rec.Begun && !s.rec.Renewed {
-		return nil
-	}
-	next := s.rec
-	next.Begun, next.Renewed = true, false
-	return s.changeLocked(next)
+	stale := fsapi.Errorf(fsapi.Stale, "the leader has reset this node while it opened its metadata")
+	err := s.change(func(r *stateRecord) {
+		if r.Incarnation == incarnation {
+			r.Begun, r.Renewed, stale = true, false, nil
+		}
+	})
+	return cmp.Or(stale, err)
 }
 
 // Renew notes that the leader has given this node a new incarnation, and so counts on nothing that it has: its
 // metadata is to be removed, and got from the others.
 func (s *State) Renew(incarnation uint32) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := s.rec
-	next.Incarnation, next.First, next.Begun, next.Renewed = incarnation, false, false, true
-	return s.changeLocked(next)
+	return s.change(func(r *stateRecord) { r.Incarnation, r.First, r.Begun, r.Renewed = incarnation, false, false, true })
 }
 
 // Renewed reports whether Renew was called since Begin.
-func (s *State) Renewed() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rec.Renewed
-}
+func (s *State) Renewed() bool { return s.rec.Load().Renewed }
 
 // Heard notes who belongs to the cluster, and its level, as a leader says in its term. An older one than that of which
 // this node has heard knows less: it is not heeded.
 func (s *State) Heard(term uint64, level member.Level, members []member.Member) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(members) == 0 || term < s.rec.Term || term == s.rec.Term && level <= s.rec.Level && slices.Equal(members, s.rec.Members) {
-		return nil
-	}
-	next := s.rec
-	next.Term, next.Members, next.Alone, next.Level = term, members, false, max(level, next.Level)
-	return s.changeLocked(next)
+	return s.change(func(r *stateRecord) {
+		if len(members) > 0 && (term > r.Term || term == r.Term && (level > r.Level || !slices.Equal(members, r.Members))) {
+			r.Term, r.Members, r.Alone, r.Level = term, members, false, max(level, r.Level)
+		}
+	})
 }
 
 // Renumber applies member.Renumber to the members.
 func (s *State) Renumber(nodes []member.Member) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := s.rec
-	next.Members, next.Level = member.Renumber(next.Members, nodes), max(next.Level, member.OneClusterLevel)
-	return s.changeLocked(next)
-}
-
-// changeLocked requires mu.
-func (s *State) changeLocked(next stateRecord) error {
-	err := s.write(next)
-	if err == nil {
-		s.rec = next
-	}
-	return err
+	return s.change(func(r *stateRecord) {
+		r.Members, r.Level = member.Renumber(r.Members, nodes), max(r.Level, member.OneClusterLevel)
+	})
 }
 
 // Term is that of the newest leader of which this node has heard.
-func (s *State) Term() uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rec.Term
-}
-
-// Older reports whether a leader's term is after that of all leaders that this node has heard of.
-func (s *State) Older(term uint64) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return term > s.rec.Term
-}
+func (s *State) Term() uint64 { return s.rec.Load().Term }
 
 // End notes that this node is to keep the metadata no more, from its next start on. aside: others may not
 // have all that it has.
 func (s *State) End(aside bool) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := s.rec
-	next.Ended, next.Aside = true, aside
-	return s.changeLocked(next)
+	return s.change(func(r *stateRecord) { r.Ended, r.Aside = true, aside })
 }
 
 // Alone notes that all others that kept the metadata are lost for good. No leader below term is heeded any more.
 func (s *State) Alone(self member.NodeID, term uint64) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := s.rec
-	next.Members = slices.Clone(next.Members)
-	for i := range next.Members {
-		next.Members[i].Voter = next.Members[i].NodeID == self
-	}
-	next.Alone, next.Term = true, term
-	return s.changeLocked(next)
+	return s.change(func(r *stateRecord) {
+		r.Alone, r.Term, r.Members = true, term, slices.Clone(r.Members)
+		for i := range r.Members {
+			r.Members[i].Voter = r.Members[i].NodeID == self
+		}
+	})
 }
 
 // IsAlone reports whether Alone was called, and no member was heard of since.
-func (s *State) IsAlone() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rec.Alone
-}
+func (s *State) IsAlone() bool { return s.rec.Load().Alone }
 
 // Ended reports whether End was called.
-func (s *State) Ended() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rec.Ended
-}
+func (s *State) Ended() bool { return s.rec.Load().Ended }
 
 // Aside is what End was told.
-func (s *State) Aside() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rec.Aside
-}
+func (s *State) Aside() bool { return s.rec.Load().Aside }
 
 // Members are all nodes.
-func (s *State) Members() []member.Member {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rec.Members
-}
+func (s *State) Members() []member.Member { return s.rec.Load().Members }
 
 // Member is a node; nothing where there is none with that number.
-func (s *State) Member(n member.NodeID) (m member.Member) {
-	all := s.Members()
-	if i := slices.IndexFunc(all, func(m member.Member) bool { return m.NodeID == n }); i >= 0 {
-		return all[i]
-	}
-	return m
-}
+func (s *State) Member(n member.NodeID) member.Member { return member.Find(s.Members(), n) }
 
 // Admit lets in who keeps the metadata, too: fsapi.Unauthorized.
 func (s *State) Admit(c member.Caller) error {

@@ -5,34 +5,26 @@ package membertest
 
 import (
 	"context"
+	"encoding/json"
 	"sync"
-
-	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Records is a cluster.Records in memory. The zero value is empty. Safe for concurrent use.
+// Records is a member.Records in memory. The zero value is empty. Safe for concurrent use.
 type Records struct {
-	mu sync.Mutex
-	m  map[string][]byte // guarded by mu
+	m sync.Map // []byte by name
 }
 
-// Setting implements cluster.Records.
-func (r *Records) Setting(_ context.Context, name string) ([]byte, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if b, ok := r.m[name]; ok {
-		return b, nil
+// SettingJSON implements member.Records.
+func (r *Records) SettingJSON(_ context.Context, name, _ string, v any) (found bool, err error) {
+	if b, ok := r.m.Load(name); ok {
+		return true, json.Unmarshal(b.([]byte), v)
 	}
-	return nil, fsapi.Errorf(fsapi.NotExist, "no %s", name)
+	return false, nil
 }
 
-// PutSetting implements cluster.Records.
-func (r *Records) PutSetting(_ context.Context, name string, value []byte) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.m == nil {
-		r.m = map[string][]byte{}
-	}
-	r.m[name] = value
-	return nil
+// PutSettingJSON implements member.Records.
+func (r *Records) PutSettingJSON(_ context.Context, name string, v any) error {
+	b, err := json.Marshal(v)
+	r.m.Store(name, b)
+	return err
 }
