@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/remote"
 	"github.com/strakefs/strake/internal/backend/keyring"
@@ -370,11 +371,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		}
 		return peer.EncodeReply(about, nil)
 	case peer.OpMakeVoter:
-		q, err := peer.DecodeRequest[peer.VoterKeys](q)
-		if err == nil {
-			err = c.l.becomeVoter(ctx, &q)
-		}
-		return peer.EncodeReply(struct{}{}, err)
+		return peer.Acknowledge(q, func(k *peer.VoterKeys) error { return c.l.becomeVoter(ctx, k) })
 	case peer.OpGroupKeys:
 		q, err := peer.DecodeRequest[peer.GroupKeys](q)
 		if m, _ := c.l.part.Host.Map(); err == nil && m != nil && q.Term < m.Version.Term {
@@ -390,21 +387,17 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		}
 		return peer.EncodeReply(struct{}{}, err)
 	case peer.OpSettings, peer.OpCheckSettings:
-		return peer.EncodeReply(c.l.Settings.answer(ctx, q))
+		return peer.Answer(q, func(s *peer.Settings) (peer.SettingsState, error) { return c.l.Settings.answer(ctx, q.Op, *s) })
 	case peer.OpStagedRead, peer.OpStagedRelease, peer.OpStagedFlush:
 		return c.l.direct.answer(ctx, q)
 	case peer.OpAuditAppend, peer.OpAuditSearch, peer.OpStateFile:
 		return c.l.copies.answer(c.l, q)
 	case peer.OpReach:
-		return peer.EncodeReply(answerReach(ctx, c.l.search.finder, q))
+		return peer.Answer(q, func(r *peer.ReachRequest) (peer.Reach, error) { return answerReach(ctx, c.l.search.finder, r) })
 	case peer.OpTask:
-		return c.l.tasks.answer(ctx, q)
+		return peer.Answer(q, func(t *peer.TaskRequest) (blob.TaskReport, error) { return c.l.tasks.answer(ctx, t) })
 	case peer.OpCertificate:
-		leaf, err := peer.DecodeRequest[[]byte](q)
-		if err == nil {
-			err = c.l.member.Renew(leaf)
-		}
-		return peer.EncodeReply(struct{}{}, err)
+		return peer.Acknowledge(q, func(leaf *[]byte) error { return c.l.member.Renew(*leaf) })
 	}
 	return c.Handler.Call(ctx, q)
 }
@@ -443,11 +436,15 @@ func (l *Agent) leaderLink() *member.Link {
 	}})
 }
 
+// callOnce makes one call over a link, and closes that.
+func callOnce[Reply any](ctx context.Context, link *member.Link, op uint16, q any) (Reply, error) {
+	defer link.Close()
+	return peer.Call[Reply](ctx, link, op, q)
+}
+
 func (l *Agent) sendRegistration(ctx context.Context) error {
 	at := cmp.Or(l.Config.Cluster.Address, ":"+l.port)
-	link := l.leaderLink()
-	defer link.Close()
-	_, err := peer.Call[struct{}](ctx, link, peer.OpRegister, peer.Registration{Address: at, Started: l.started.UnixMilli()})
+	_, err := callOnce[api.Empty](ctx, l.leaderLink(), peer.OpRegister, peer.Registration{Address: at, Started: l.started.UnixMilli()})
 	if errors.Is(err, fsapi.Unauthorized) {
 		l.direct.expel()
 		l.part.Host.each(func(_ uint32, p *runningPart) {

@@ -20,11 +20,7 @@ type leaderCopies struct {
 
 func (k *leaderCopies) answer(l *Agent, c *rpc.Call) (rpc.Reply, error) {
 	if c.Op == peer.OpAuditSearch {
-		q, err := peer.DecodeRequest[audit.Query](c)
-		if err != nil {
-			return rpc.Reply{}, err
-		}
-		return peer.EncodeReply(audit.Search(l.FS, l.Dir.Audit(), q))
+		return peer.Answer(c, func(q *audit.Query) ([]audit.Event, error) { return audit.Search(l.FS, l.Dir.Audit(), *q) })
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()

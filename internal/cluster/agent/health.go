@@ -17,15 +17,6 @@ import (
 // healthTimeout is how long the leader may take to say how the store is.
 const healthTimeout = 5 * time.Second
 
-// askHealth sends a request to the leader.
-func (l *Agent) askHealth(ctx context.Context, q peer.HealthRequest, timeout time.Duration) (peer.Health, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	link := l.leaderLink()
-	defer link.Close()
-	return peer.Call[peer.Health](ctx, link, peer.OpHealth, q)
-}
-
 // electionPatience is how long the commands about the cluster wait for a leader that is being elected, or is starting.
 const electionPatience = 20 * time.Second
 

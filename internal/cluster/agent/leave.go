@@ -23,17 +23,13 @@ func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error)
 		return api.ClusterLeft{}, fsapi.Errorf(fsapi.Invalid, "all groups share the nodes: run 'strake cluster leave' without --group")
 	}
 	out, err := leaveCluster(ctx, func() error {
-		link := l.leaderLink()
-		defer link.Close()
-		h, err := peer.Call[peer.Health](ctx, link, peer.OpHealth, peer.HealthRequest{Leave: true})
+		h, err := callOnce[peer.Health](ctx, l.leaderLink(), peer.OpHealth, peer.HealthRequest{Leave: true})
 		if err != nil {
 			return err
 		}
 		return rest.Confirm(ctx, h.Losses...)
 	}, func() (api.ClusterLeft, error) {
-		link := l.leaderLink()
-		defer link.Close()
-		return peer.Call[api.ClusterLeft](ctx, link, peer.OpLeave, api.Empty{})
+		return callOnce[api.ClusterLeft](ctx, l.leaderLink(), peer.OpLeave, api.Empty{})
 	})
 	if err != nil || !out.HasLeft {
 		return out, err

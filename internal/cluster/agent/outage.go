@@ -45,7 +45,9 @@ func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, p
 	replies, surveys := make(chan reply, 1), make(chan locate.Survey, 1)
 	ask := func(pause time.Duration) {
 		_ = clock.Sleep(ctx, l.Clock, pause) // the request fails then, too
-		v, err := l.askHealth(ctx, q, timeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		v, err := callOnce[peer.Health](ctx, l.leaderLink(), peer.OpHealth, q)
 		replies <- reply{v, err}
 	}
 	survey := func() {

@@ -14,18 +14,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/drives"
-	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
 // reachBucketTimeout bounds the trial of one bucket.
 const reachBucketTimeout = 8 * time.Second
 
 // answerReach implements peer.OpReach.
-func answerReach(ctx context.Context, finder *locate.Finder, call *rpc.Call) (out peer.Reach, err error) {
-	q, err := peer.DecodeRequest[peer.ReachRequest](call)
-	if err != nil {
-		return out, err
-	}
+func answerReach(ctx context.Context, finder *locate.Finder, q *peer.ReachRequest) (out peer.Reach, err error) {
 	errs := make([]error, len(q.Buckets))
 	var all sync.WaitGroup
 	for i, b := range q.Buckets {

@@ -14,7 +14,6 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
-	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
 // Settings are what the doors of a node need of the shared settings. Agent.Config is only what its file and
@@ -38,14 +37,11 @@ func openSettings(n *datadir.Node, link func() *member.Link, term func() uint64)
 }
 
 // answer answers peer.OpSettings and peer.OpCheckSettings.
-func (s *Settings) answer(ctx context.Context, c *rpc.Call) (peer.SettingsState, error) {
-	q, err := peer.DecodeRequest[peer.Settings](c)
+func (s *Settings) answer(ctx context.Context, op uint16, q peer.Settings) (peer.SettingsState, error) {
 	switch {
-	case err != nil:
-		return peer.SettingsState{}, err
 	case q.Term < s.term():
 		return peer.SettingsState{}, fsapi.Errorf(fsapi.Fenced, "another node is the leader now")
-	case c.Op == peer.OpCheckSettings:
+	case op == peer.OpCheckSettings:
 		return s.State(), s.Check(q)
 	}
 	return s.Apply(context.WithoutCancel(ctx), q), nil
@@ -59,8 +55,7 @@ func fetchSettings(ctx context.Context, n *datadir.Node, m *member.Membership) (
 	link := member.NewLink(member.LinkOptions{
 		Identity: m.Identity, Service: peer.MemberService, Target: func() ([]string, member.NodeID) { return m.LeaderAddresses(), 0 },
 	})
-	defer link.Close()
-	s, _ := peer.Call[peer.Settings](ctx, link, peer.OpFetchSettings, api.Empty{}) // none replace those of an earlier cluster, too
+	s, _ := callOnce[peer.Settings](ctx, link, peer.OpFetchSettings, api.Empty{}) // none replace those of an earlier cluster, too
 	node := settings.NewNode(n)
 	if err := node.Check(s); err != nil {
 		notes = append(notes, "this machine cannot use all shared settings of the cluster: "+problem.OneLine(err)+". Until that is put right, the doors in question stay closed here")
@@ -88,9 +83,7 @@ func (a *leaderAuthority) pair(ctx context.Context) ([]byte, error) {
 	if term := a.term(); (a.last == nil || a.of != term) && time.Since(a.asked) >= leaderRetry {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), healthTimeout)
 		defer cancel()
-		link := a.link()
-		defer link.Close()
-		if pair, err := peer.Call[[]byte](ctx, link, peer.OpAuthority, api.Empty{}); err == nil {
+		if pair, err := callOnce[[]byte](ctx, a.link(), peer.OpAuthority, api.Empty{}); err == nil {
 			a.last, a.of = pair, term
 		} else {
 			a.asked, a.err = time.Now(), err

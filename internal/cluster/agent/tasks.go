@@ -17,8 +17,6 @@ import (
 // tasks is this node's share of upkeep: it copies, rebuilds and checks what the leader tells it to. Safe for
 // concurrent use.
 type tasks struct {
-	member *member.Membership
-	lender *remote.Server
 	direct *directIO // has the keys
 	worker *blob.Worker
 	links  nodeLinks
@@ -30,42 +28,38 @@ func newTasks(l *Agent) (*tasks, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &tasks{member: l.member, lender: l.lender, direct: l.direct, worker: w, links: nodeLinks{self: l.member, service: peer.GrantService}}, nil
+	return &tasks{direct: l.direct, worker: w, links: nodeLinks{self: l.member, service: peer.GrantService}}, nil
 }
 
 // service is where other nodes redeem grants for this node's drives.
 func (t *tasks) service() member.Service {
-	return member.Service{Name: peer.GrantService, AllowedCallers: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return t.lender.GrantHandler(), nil }}
+	return member.Service{Name: peer.GrantService, AllowedCallers: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return t.direct.lender.GrantHandler(), nil }}
 }
 
 // answer answers peer.OpTask.
-func (t *tasks) answer(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
-	q, err := peer.DecodeRequest[peer.TaskRequest](c)
-	if err != nil {
-		return rpc.Reply{}, err
-	}
+func (t *tasks) answer(ctx context.Context, q *peer.TaskRequest) (blob.TaskReport, error) {
 	for _, p := range slices.Concat(q.Task.From.Parts, q.Task.To.Parts) {
 		if q.Nodes[p.Node].Number == 0 {
-			return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "a task does not say where node %q is", p.Node)
+			return blob.TaskReport{}, fsapi.Errorf(fsapi.Invalid, "a task does not say where node %q is", p.Node)
 		}
 	}
 	var keys blob.Keys
 	if q.Task.NeedsKeys() {
 		s, err := t.direct.store(ctx, q.Keys)
 		if err != nil {
-			return rpc.Reply{}, err
+			return blob.TaskReport{}, err
 		}
 		keys = s.keys
 	}
-	return peer.EncodeReply(t.worker.Run(ctx, &q.Task, keys, func(p *blob.Part) drive.Drive {
+	return t.worker.Run(ctx, &q.Task, keys, func(p *blob.Part) drive.Drive {
 		return watch.New(t.drive(p, q.Nodes[p.Node]), watch.Options{}) // for its deadlines
-	}))
+	})
 }
 
 // drive is that of a part, as it is reached from here.
 func (t *tasks) drive(p *blob.Part, on peer.TaskNode) drive.Drive {
-	if on.Number == t.member.NodeID {
-		return t.lender.GrantedDrive(p.Info(), p.Grant)
+	if on.Number == t.direct.member.NodeID {
+		return t.direct.lender.GrantedDrive(p.Info(), p.Grant)
 	}
 	return remote.Redeem(t.links.get(on), p.Info(), p.Grant)
 }

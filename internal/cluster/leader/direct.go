@@ -19,17 +19,11 @@ func (ns *Nodes) answerTrusted(ctx context.Context, from member.Caller, c *rpc.C
 	}
 	switch c.Op {
 	case peer.OpDuplicates:
-		q, err := peer.DecodeRequest[peer.DuplicatesRequest](c)
-		if err != nil {
-			return rpc.Reply{}, err
-		}
-		return peer.EncodeReply(blob.FindDuplicates(ctx, ns.o.Meta, q.Volume, q.Want, q.IDs))
+		return peer.Answer(c, func(q *peer.DuplicatesRequest) ([]fsapi.Chunk, error) {
+			return blob.FindDuplicates(ctx, ns.o.Meta, q.Volume, q.Want, q.IDs)
+		})
 	case peer.OpBarrier:
-		q, err := peer.DecodeRequest[peer.BarrierRequest](c)
-		if err != nil {
-			return rpc.Reply{}, err
-		}
-		return peer.EncodeReply(barrier(ctx, ns, &q))
+		return peer.Answer(c, func(q *peer.BarrierRequest) (peer.Barrier, error) { return barrier(ctx, ns, q) })
 	case peer.OpSuspect:
 		bad, err := peer.DecodeRequest[blob.PartRef](c)
 		if err == nil {

@@ -73,7 +73,7 @@ func (d *Server) options() member.ServerOptions {
 				return locate.Holding{Term: t.Term(), Voters: []string{self.Name}}
 			}),
 			t.JoinService(d.ns.replacer.joined, d.ns.replacer.running),
-			{Name: peer.MemberService, AllowedCallers: member.MembersOnly, Open: func(c member.Caller) (rpc.Handler, error) { return &memberCalls{d.admin, c}, nil }},
+			member.Stateless(peer.MemberService, member.MembersOnly, d.answer),
 		},
 	}
 }
@@ -170,64 +170,46 @@ func (d *Server) Create(ctx context.Context) error {
 	return nil
 }
 
-// memberCalls answers one node's calls of peer.MemberService.
-type memberCalls struct {
-	a    *Admin
-	from member.Caller
-}
-
-var _ rpc.Handler = (*memberCalls)(nil)
-
-// Notice implements rpc.Handler.
-func (m *memberCalls) Notice(uint16, []byte) {}
-
-// Call implements rpc.Handler.
-func (m *memberCalls) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
+// answer answers a call of peer.MemberService.
+func (d *Server) answer(ctx context.Context, from member.Caller, c *rpc.Call) (rpc.Reply, error) {
 	switch c.Op {
 	case peer.OpRegister:
-		q, err := peer.DecodeRequest[peer.Registration](c)
-		if err != nil {
-			return rpc.Reply{}, err
-		}
-		return peer.EncodeReply(api.Empty{}, m.a.ns.register(ctx, m.from, q))
+		return peer.Acknowledge(c, func(q *peer.Registration) error { return d.ns.register(ctx, from, *q) })
 	case peer.OpKeys, peer.OpDuplicates, peer.OpSuspect, peer.OpBarrier:
-		return m.a.ns.answerTrusted(ctx, m.from, c)
+		return d.ns.answerTrusted(ctx, from, c)
 	case peer.OpHealth:
-		return peer.EncodeReply(m.health(ctx, c))
+		return peer.Answer(c, func(q *peer.HealthRequest) (peer.Health, error) { return d.health(ctx, from, q) })
 	case peer.OpFetchSettings:
-		return peer.EncodeReply(m.a.ns.settings.fetch(m.from.NodeID))
+		return peer.EncodeReply(d.ns.settings.fetch(from.NodeID))
 	case peer.OpAuthority:
-		if node := m.a.ns.Member(m.from.NodeID); !node.Trusted() {
+		if node := d.ns.Member(from.NodeID); !node.Trusted() {
 			return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "only a node that is trusted with the keys may sign certificates")
 		}
-		return peer.EncodeReply(m.a.o.Authority(ctx))
+		return peer.EncodeReply(d.admin.o.Authority(ctx))
 	case peer.OpReady:
-		return peer.EncodeReply(api.Empty{}, m.a.o.MayServe(ctx))
+		return peer.EncodeReply(api.Empty{}, d.admin.o.MayServe(ctx))
 	case peer.OpLeave:
-		return peer.EncodeReply(m.a.decommission(ctx, m.a.ns.Member(m.from.NodeID)))
+		return peer.EncodeReply(d.admin.decommission(ctx, d.ns.Member(from.NodeID)))
 	}
 	return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "the leader runs an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
 }
 
 // health answers peer.OpHealth.
-func (m *memberCalls) health(ctx context.Context, c *rpc.Call) (peer.Health, error) {
-	q, err := peer.DecodeRequest[peer.HealthRequest](c)
+func (d *Server) health(ctx context.Context, from member.Caller, q *peer.HealthRequest) (peer.Health, error) {
 	switch {
-	case err != nil:
-		return peer.Health{}, err
 	case q.Nodes:
-		v, err := m.a.show(ctx, api.Empty{})
+		v, err := d.admin.show(ctx, api.Empty{})
 		return peer.Health{Nodes: &v}, err
 	case q.Leave:
-		node := m.a.ns.Member(m.from.NodeID)
-		if err := m.a.awaitSpareFor(ctx, node); err != nil {
+		node := d.ns.Member(from.NodeID)
+		if err := d.admin.awaitSpareFor(ctx, node); err != nil {
 			return peer.Health{}, err
 		}
-		return peer.Health{Losses: m.a.lossesWithout(ctx, node, true)}, nil
+		return peer.Health{Losses: d.admin.lossesWithout(ctx, node, true)}, nil
 	case q.Check:
-		v, err := m.a.check(ctx, api.Empty{})
+		v, err := d.admin.check(ctx, api.Empty{})
 		return peer.Health{Check: &v}, err
 	}
-	v, err := m.a.o.Status(ctx, api.Empty{})
+	v, err := d.admin.o.Status(ctx, api.Empty{})
 	return peer.Health{Surplus: v.Surplus, Buckets: v.Buckets, Health: v.Health, Problems: v.Problems, Redundancy: v.Redundancy, Survival: v.Survival, Count: v.Nodes, Kit: v.Kit, Reminders: v.Reminders, Advice: v.Advice}, err
 }

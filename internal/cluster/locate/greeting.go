@@ -2,7 +2,6 @@ package locate
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net"
 	"slices"
@@ -66,39 +65,22 @@ func OwnAddress(c *config.Cluster) string {
 // Service returns what a node with a configuration offers. greeted answers the greeting of a caller that has a
 // certificate of the cluster; the greeting's Address has a host.
 func Service(c *config.Cluster, greeted func(member.Caller, *Greeting) (Greeting, error)) member.Service {
-	return member.Service{Name: service, AllowedCallers: member.Anybody, Open: func(from member.Caller) (rpc.Handler, error) {
-		return &calls{c, from, greeted}, nil
-	}}
-}
-
-// calls answers one connection.
-type calls struct {
-	config  *config.Cluster
-	from    member.Caller
-	greeted func(member.Caller, *Greeting) (Greeting, error)
-}
-
-// Notice implements rpc.Handler.
-func (*calls) Notice(uint16, []byte) {}
-
-// Call implements rpc.Handler.
-func (c *calls) Call(_ context.Context, q *rpc.Call) (rpc.Reply, error) {
-	switch {
-	case q.Op == callHosts:
-		return peer.EncodeReply(hostsOf(forward.NodeAddresses(c.config)), nil)
-	case q.Op != callGreet:
-		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", q.Op)
-	case c.from.NodeID == 0:
-		return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "this machine is not a node of the cluster")
-	}
-	g, err := peer.DecodeRequest[Greeting](q)
-	if err != nil {
-		return rpc.Reply{}, err
-	}
-	if port, ok := strings.CutPrefix(g.Address, ":"); ok {
-		g.Address = net.JoinHostPort(c.from.Address, port)
-	}
-	return peer.EncodeReply(c.greeted(c.from, &g))
+	return member.Stateless(service, member.Anybody, func(_ context.Context, from member.Caller, q *rpc.Call) (rpc.Reply, error) {
+		switch {
+		case q.Op == callHosts:
+			return peer.EncodeReply(hostsOf(forward.NodeAddresses(c)), nil)
+		case q.Op != callGreet:
+			return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", q.Op)
+		case from.NodeID == 0:
+			return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "this machine is not a node of the cluster")
+		}
+		return peer.Answer(q, func(g *Greeting) (Greeting, error) {
+			if port, ok := strings.CutPrefix(g.Address, ":"); ok {
+				g.Address = net.JoinHostPort(from.Address, port)
+			}
+			return greeted(from, g)
+		})
+	})
 }
 
 func hostsOf(addresses []string) (hosts []string) {
@@ -153,14 +135,7 @@ func greetOne(ctx context.Context, id *member.Identity, address string, hello *G
 // call makes one call, and closes the connection.
 func call[Request, Reply any](ctx context.Context, c *rpc.Client, op uint16, q Request, reply *Reply) error {
 	defer c.Close()
-	head, err := json.Marshal(q)
-	if err == nil {
-		head, _, err = c.Call(ctx, op, head, nil, nil)
-	}
-	if err != nil {
-		return err
-	}
-	return fsapi.Wrap(fsapi.Invalid, json.Unmarshal(head, reply), "decode the answer of a node")
+	return member.CallJSON(ctx, c, op, q, reply)
 }
 
 // FindPath is the REST route of 'strake cluster find', and FindSummary its description.

@@ -56,6 +56,18 @@ func dialService(ctx context.Context, address string, conf *tls.Config, q hello,
 	return cl, leaf, peer, nil
 }
 
+// CallJSON sends a request as JSON, and decodes the reply: fsapi.Invalid if that fails.
+func CallJSON(ctx context.Context, c *rpc.Client, op uint16, request, reply any) error {
+	head, err := json.Marshal(request)
+	if err == nil {
+		head, _, err = c.Call(ctx, op, head, nil, nil)
+	}
+	if err != nil {
+		return err
+	}
+	return fsapi.Wrap(fsapi.Invalid, json.Unmarshal(head, reply), "decode the reply of another node")
+}
+
 // explainDialError turns a connection error into a message with a next step.
 func explainDialError(address string, err error) error {
 	var host x509.HostnameError

@@ -135,16 +135,9 @@ func sendJoinRequest(ctx context.Context, address string, req *joinRequest, o Jo
 		return a, nil, err
 	}
 	req.Now = localTime.UnixMilli()
-	text, err := json.Marshal(req)
-	if err != nil {
-		return a, nil, err
-	}
-	reply, _, err := cl.Call(ctx, opJoin, text, nil, nil)
+	err = CallJSON(ctx, cl, opJoin, req, &a)
 	if errors.Is(err, rpc.ErrBroken) {
 		return a, nil, fsapi.Errorf(fsapi.IO, "the connection was lost before the answer came: run the same command again (%w)", err)
-	}
-	if err == nil {
-		err = json.Unmarshal(reply, &a)
 	}
 	return a, root, err
 }
@@ -178,60 +171,44 @@ func verifyPinnedCA(chain []*x509.Certificate, pin [32]byte, now time.Time) (*x5
 // JoinService returns the service that admits invited machines, and calls onJoin for each. running, if set, reports
 // whether a member is alive and so must not be replaced.
 func (t *Table) JoinService(onJoin func(NodeID), running func(context.Context, NodeID) bool) Service {
-	return Service{Name: joinService, AllowedCallers: Anybody, Open: func(c Caller) (rpc.Handler, error) {
-		return &joinHandler{t: t, from: c, onJoin: onJoin, running: running}, nil
-	}}
+	return Stateless(joinService, Anybody, func(ctx context.Context, from Caller, c *rpc.Call) (rpc.Reply, error) {
+		var req joinRequest
+		if c.Op != opJoin {
+			return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", c.Op)
+		}
+		if err := json.Unmarshal(c.Head, &req); err != nil {
+			return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "the request to join cannot be read: %w", err)
+		}
+		if err := checkClockSkew(time.UnixMilli(req.Now).Sub(t.clock.Now())); err != nil {
+			return rpc.Reply{}, err
+		}
+		csr, err := x509.ParseCertificateRequest(req.CSR)
+		if err == nil {
+			err = csr.CheckSignature()
+		}
+		if err != nil {
+			return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "the request for a certificate is damaged: %w", err)
+		}
+		host, port, err := net.SplitHostPort(req.Address)
+		if err != nil {
+			return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST:PORT or :PORT", req.Address)
+		}
+		if host == "" {
+			req.Address = net.JoinHostPort(from.Address, port)
+		}
+		key, err := fingerprint(csr.PublicKey)
+		if err != nil {
+			return rpc.Reply{}, err
+		}
+		if old := t.memberToReplace(&req, key); old.NodeID != 0 && running != nil && running(ctx, old.NodeID) {
+			return rpc.Reply{}, ErrNodeRunning(&old)
+		}
+		a, err := t.acceptJoin(ctx, &req, key, csr.PublicKey)
+		if err != nil {
+			return rpc.Reply{}, err
+		}
+		onJoin(a.NodeID)
+		text, err := json.Marshal(a)
+		return rpc.Reply{Head: text}, err
+	})
 }
-
-// joinHandler serves the connection of one joining machine.
-type joinHandler struct {
-	t       *Table
-	from    Caller
-	onJoin  func(NodeID)
-	running func(context.Context, NodeID) bool
-}
-
-// Call implements rpc.Handler.
-func (j *joinHandler) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
-	var req joinRequest
-	if c.Op != opJoin {
-		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "there is no call %d", c.Op)
-	}
-	if err := json.Unmarshal(c.Head, &req); err != nil {
-		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "the request to join cannot be read: %w", err)
-	}
-	if err := checkClockSkew(time.UnixMilli(req.Now).Sub(j.t.clock.Now())); err != nil {
-		return rpc.Reply{}, err
-	}
-	csr, err := x509.ParseCertificateRequest(req.CSR)
-	if err == nil {
-		err = csr.CheckSignature()
-	}
-	if err != nil {
-		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "the request for a certificate is damaged: %w", err)
-	}
-	host, port, err := net.SplitHostPort(req.Address)
-	if err != nil {
-		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "%q is not an address: want HOST:PORT or :PORT", req.Address)
-	}
-	if host == "" {
-		req.Address = net.JoinHostPort(j.from.Address, port)
-	}
-	key, err := fingerprint(csr.PublicKey)
-	if err != nil {
-		return rpc.Reply{}, err
-	}
-	if old := j.t.memberToReplace(&req, key); old.NodeID != 0 && j.running != nil && j.running(ctx, old.NodeID) {
-		return rpc.Reply{}, ErrNodeRunning(&old)
-	}
-	a, err := j.t.acceptJoin(ctx, &req, key, csr.PublicKey)
-	if err != nil {
-		return rpc.Reply{}, err
-	}
-	j.onJoin(a.NodeID)
-	text, err := json.Marshal(a)
-	return rpc.Reply{Head: text}, err
-}
-
-// Notice implements rpc.Handler.
-func (j *joinHandler) Notice(uint16, []byte) {}

@@ -2,7 +2,6 @@ package member
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -154,10 +153,7 @@ func (i *Identity) askRelease(ctx context.Context, address string) (NodeID, erro
 	cl, peer, err := i.DialAny(ctx, address, LocateService)
 	if err == nil {
 		defer cl.Close()
-		var reply []byte
-		if reply, _, err = cl.Call(ctx, OpGreet, []byte("{}"), nil, nil); err == nil {
-			err = json.Unmarshal(reply, &greeting)
-		}
+		err = CallJSON(ctx, cl, OpGreet, struct{}{}, &greeting)
 	}
 	switch {
 	case errors.Is(err, fsapi.NotSupported): // before 0.8.0

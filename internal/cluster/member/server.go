@@ -57,6 +57,19 @@ type Service struct {
 	Open func(c Caller) (rpc.Handler, error)
 }
 
+// Stateless returns a service that has only calls, and keeps nothing for a connection.
+func Stateless(name string, allowed Callers, call func(context.Context, Caller, *rpc.Call) (rpc.Reply, error)) Service {
+	return Service{Name: name, AllowedCallers: allowed, Open: func(from Caller) (rpc.Handler, error) {
+		return callFunc(func(ctx context.Context, c *rpc.Call) (rpc.Reply, error) { return call(ctx, from, c) }), nil
+	}}
+}
+
+// callFunc is an rpc.Handler that ignores notices.
+type callFunc func(context.Context, *rpc.Call) (rpc.Reply, error)
+
+func (f callFunc) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) { return f(ctx, c) }
+func (callFunc) Notice(uint16, []byte)                                      {}
+
 // ServerOptions configure NewServer.
 type ServerOptions struct {
 	Identity *Identity

@@ -128,22 +128,14 @@ func Call[Reply any](ctx context.Context, l *member.Link, op uint16, q any) (Rep
 
 // CallOver is Call over either connection of a link.
 func CallOver[Reply any](ctx context.Context, connect func(context.Context) (*rpc.Client, error), op uint16, q any) (a Reply, err error) {
-	head, err := json.Marshal(q)
-	if err != nil {
-		return a, err
-	}
 	c, err := connect(ctx)
 	if err != nil {
 		return a, err
 	}
-	head, _, err = c.Call(ctx, op, head, nil, nil)
-	switch {
-	case errors.Is(err, rpc.ErrBroken):
-		return a, fsapi.Wrap(fsapi.NoDevice, err, "lost the connection to the node")
-	case err != nil:
-		return a, err
+	if err = member.CallJSON(ctx, c, op, q, &a); errors.Is(err, rpc.ErrBroken) {
+		err = fsapi.Wrap(fsapi.NoDevice, err, "lost the connection to the node")
 	}
-	return a, fsapi.Wrap(fsapi.Invalid, json.Unmarshal(head, &a), "decode the reply of another node")
+	return a, err
 }
 
 // DecodeRequest decodes what Call sent: fsapi.Invalid.
@@ -158,6 +150,20 @@ func EncodeReply(v any, err error) (rpc.Reply, error) {
 	}
 	head, err := json.Marshal(v)
 	return rpc.Reply{Head: head}, err
+}
+
+// Answer is the other end of Call: it decodes the request for fn, and encodes its result.
+func Answer[Request, Reply any](c *rpc.Call, fn func(*Request) (Reply, error)) (rpc.Reply, error) {
+	q, err := DecodeRequest[Request](c)
+	if err != nil {
+		return rpc.Reply{}, err
+	}
+	return EncodeReply(fn(&q))
+}
+
+// Acknowledge is Answer for a call without a result.
+func Acknowledge[Request any](c *rpc.Call, fn func(*Request) error) (rpc.Reply, error) {
+	return Answer(c, func(q *Request) (api.Empty, error) { return api.Empty{}, fn(q) })
 }
 
 // SendHeartbeat sends a heartbeat. It assumes that the node read its clock halfway through the round trip.
