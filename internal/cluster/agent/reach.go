@@ -3,12 +3,12 @@ package agent
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive/bucket"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/cluster/locate"
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -21,13 +21,10 @@ const reachBucketTimeout = 8 * time.Second
 
 // answerReach implements peer.OpReach.
 func answerReach(ctx context.Context, finder *locate.Finder, q *peer.ReachRequest) (out peer.Reach, err error) {
-	errs := make([]error, len(q.Buckets))
-	var all sync.WaitGroup
-	for i, b := range q.Buckets {
-		all.Go(func() { errs[i] = reachBucket(ctx, b) })
-	}
-	out = peer.Reach{Nodes: finder.Unreachable(ctx, q.Nodes), Buckets: map[string]string{}}
-	all.Wait()
+	nodes := make(chan []member.NodeID)
+	go func() { nodes <- finder.Unreachable(ctx, q.Nodes) }()
+	errs := peer.Gather(q.Buckets, func(b peer.ReachBucket) error { return reachBucket(ctx, b) })
+	out = peer.Reach{Nodes: <-nodes, Buckets: map[string]string{}}
 	for i, err := range errs {
 		if err != nil {
 			out.Buckets[q.Buckets[i].Where] = problem.OneLine(err)

@@ -44,11 +44,7 @@ func (gs *Groups) Run(ctx context.Context) error {
 		if err != nil && ctx.Err() == nil {
 			gs.o.Log.Error("cannot read the records of the groups", "err", err)
 		}
-		var all sync.WaitGroup
-		for i := range recs {
-			all.Go(func() { gs.reconcile(ctx, &recs[i], unpublished) })
-		}
-		all.Wait()
+		peer.Each(recs, func(r Record) { gs.reconcile(ctx, &r, unpublished) })
 		gs.rebalance(ctx, recs)
 		var next <-chan time.Time // stays nil outside a cluster
 		if len(recs) > 0 || err != nil {

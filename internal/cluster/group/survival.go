@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/leader"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/store/survival"
 )
@@ -25,15 +25,10 @@ func (gs *Groups) AddSurvival(ctx context.Context, v *api.Survival) map[uint32]*
 	list = slices.DeleteFunc(list, func(st State) bool { return st.Removed || !st.Settled })
 	ctx, cancel := context.WithTimeout(ctx, survivalTimeout)
 	defer cancel()
-	answers := make([]api.Status, len(list))
-	var asked sync.WaitGroup
-	for i := range list {
-		asked.Go(func() { // without an answer there is no Survival, and Merge says so
-			r := &Record{Number: list[i].Number, Settled: true}
-			answers[i], _ = call[api.Status](ctx, gs, r, "GET", leader.StatusPath, nil)
-		})
-	}
-	asked.Wait()
+	answers := peer.Gather(list, func(st State) api.Status {
+		status, _ := call[api.Status](ctx, gs, &Record{Number: st.Number}, "GET", leader.StatusPath, nil)
+		return status // without an answer there is no Survival, and Merge says so
+	})
 	statuses := map[uint32]*api.Status{}
 	for i := range list {
 		number := list[i].Number

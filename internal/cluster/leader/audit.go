@@ -37,16 +37,10 @@ func (a AuditLog) Run(ctx context.Context) error {
 	}
 	var copiers sync.WaitGroup
 	defer copiers.Wait()
-	var running sync.Map // by member.NodeID
 	for {
-		for _, m := range a.Nodes.Table.Members() {
-			p := a.Nodes.Peer(m.NodeID)
-			if p == nil || !keepsCopies(&m) {
-				continue
-			}
-			if _, is := running.LoadOrStore(m.NodeID, true); !is {
-				copiers.Go(func() {
-					defer running.Delete(m.NodeID)
+		for _, p := range a.Nodes.Peers() {
+			if m := a.Nodes.Member(p.Number); keepsCopies(&m) {
+				goUnlessBusy(&copiers, &p.copyingAudit, func() {
 					if err := a.copyTo(ctx, p); err != nil {
 						a.Nodes.n.Log.Debug("cannot copy the audit log", "node", m.Name, "err", err)
 					}

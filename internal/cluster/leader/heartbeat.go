@@ -34,11 +34,7 @@ const firstHeartbeatTimeout = time.Second
 
 // sendFirstHeartbeats finds out which nodes are reachable, before their drives are opened.
 func (ns *Nodes) sendFirstHeartbeats(ctx context.Context) {
-	var asked sync.WaitGroup
-	for _, p := range ns.Peers() {
-		asked.Go(func() { ns.sendHeartbeat(ctx, p, firstHeartbeatTimeout) })
-	}
-	asked.Wait()
+	peer.Each(ns.Peers(), func(p *Peer) { ns.sendHeartbeat(ctx, p, firstHeartbeatTimeout) })
 	noteFullVoters(ns)
 }
 
@@ -59,36 +55,18 @@ func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 					list = slices.DeleteFunc(list, func(p *Peer) bool { return p.Unreachable() == nil && inRaft(ns.o.Term, p.Number) })
 				}
 			}
-			var asked sync.WaitGroup
-			for _, p := range list {
-				asked.Go(func() { ns.sendHeartbeat(ctx, p, heartbeatTimeout) })
-			}
-			if asked.Wait(); len(list) > 0 {
+			if len(list) > 0 {
+				peer.Each(list, func(p *Peer) { ns.sendHeartbeat(ctx, p, heartbeatTimeout) })
 				preferSuccessors(ns)
 				noteFullVoters(ns)
 			}
 			for _, p := range list {
-				if p.reaching.TryLock() {
-					reconciling.Go(func() {
-						defer p.reaching.Unlock()
-						askReach(ctx, ns, p, false)
-					})
-				}
-				if p.reconciling.TryLock() {
-					reconciling.Go(func() {
-						defer p.reconciling.Unlock()
-						ns.reconcile(ctx, p)
-					})
-				}
+				goUnlessBusy(&reconciling, &p.reaching, func() { askReach(ctx, ns, p, false) })
+				goUnlessBusy(&reconciling, &p.reconciling, func() { ns.reconcile(ctx, p) })
 			}
 			next = clock.Aligned(ns.n.Clock).After(heartbeatInterval)
 		}
-		if raising.TryLock() {
-			reconciling.Go(func() {
-				defer raising.Unlock()
-				RaiseFormat(ctx, ns)
-			})
-		}
+		goUnlessBusy(&reconciling, &raising, func() { RaiseFormat(ctx, ns) })
 		if ns.adopter.forgetRemoved(ctx) && next == nil {
 			next = ns.n.Clock.After(heartbeatInterval)
 		}
@@ -99,6 +77,16 @@ func (ns *Nodes) RunHeartbeats(ctx context.Context) error {
 			idle = 0
 		case <-next:
 		}
+	}
+}
+
+// goUnlessBusy starts fn with busy held, unless that is held already.
+func goUnlessBusy(all *sync.WaitGroup, busy *sync.Mutex, fn func()) {
+	if busy.TryLock() {
+		all.Go(func() {
+			defer busy.Unlock()
+			fn()
+		})
 	}
 }
 

@@ -150,6 +150,9 @@ type Peer struct {
 	clone   string    // address of the clone that was refused last; guarded by mu
 	cloneAt time.Time // when; guarded by mu
 
+	copyingAudit sync.Mutex // held during AuditLog.copyTo
+	stateFiles   stateCopy
+
 	reach    reachReport // guarded by mu
 	reaching sync.Mutex  // held during the periodic askReach
 

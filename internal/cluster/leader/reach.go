@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -35,11 +34,7 @@ type reachReport struct {
 
 // refreshReach has all successors try now, and waits for them.
 func refreshReach(ctx context.Context, ns *Nodes) {
-	var asked sync.WaitGroup
-	for _, p := range ns.Peers() {
-		asked.Go(func() { askReach(ctx, ns, p, true) })
-	}
-	asked.Wait()
+	peer.Each(ns.Peers(), func(p *Peer) { askReach(ctx, ns, p, true) })
 }
 
 // askReach renews the report of a node that could lead, if that is due or forced. A node that does not answer

@@ -125,26 +125,21 @@ func (s *sharedSettings) ask(ctx context.Context, op uint16, values config.Share
 	if len(members) == 0 {
 		members = []member.Member{s.self()}
 	}
-	answers := make([]answer, len(members))
-	var asked sync.WaitGroup
-	for i, m := range members {
-		a, q := &answers[i], s.of(&m, values)
+	return peer.Gather(members, func(m member.Member) (a answer) {
+		q := s.of(&m, values)
 		a.Member = m
-		asked.Go(func() {
-			switch p := s.ns.Peer(m.NodeID); {
-			case m.Leader && op == peer.OpSettings:
-				a.State = s.node.Apply(ctx, q)
-			case m.Leader:
-				a.State, a.err = s.node.State(), s.node.Check(q)
-			case p == nil || p.Unreachable() != nil:
-				a.err = fsapi.NoDevice
-			default:
-				a.State, a.err = s.call(ctx, p, op, q)
-			}
-		})
-	}
-	asked.Wait()
-	return answers
+		switch p := s.ns.Peer(m.NodeID); {
+		case m.Leader && op == peer.OpSettings:
+			a.State = s.node.Apply(ctx, q)
+		case m.Leader:
+			a.State, a.err = s.node.State(), s.node.Check(q)
+		case p == nil || p.Unreachable() != nil:
+			a.err = fsapi.NoDevice
+		default:
+			a.State, a.err = s.call(ctx, p, op, q)
+		}
+		return a
+	})
 }
 
 // change implements 'strake config set' and 'unset'. Every reachable node checks the new settings before

@@ -2,9 +2,9 @@ package leader
 
 import (
 	"context"
-	"sync"
 
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -16,14 +16,12 @@ func ShareKeys(ctx context.Context, ns *Nodes) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
-	var sends sync.WaitGroup
-	for _, p := range ns.Peers() {
+	peer.Each(ns.Peers(), func(p *Peer) {
 		m := ns.Member(p.Number)
 		if _, status, _, err := p.Status(); err == nil && m.Voter && status.Votes && !m.Leader && m.Role != member.RoleWitness {
-			sends.Go(func() { _ = ns.sendKeys(ctx, m, p, &status) }) // it records its error for RunVoters
+			_ = ns.sendKeys(ctx, m, p, &status) // it records its error for RunVoters
 		}
-	}
-	sends.Wait()
+	})
 }
 
 // CheckProtection fails with fsapi.Busy unless every voter that has the password is reachable, and has opened the

@@ -25,7 +25,6 @@ const (
 type StateFiles struct {
 	ns      *Nodes
 	copiers sync.WaitGroup
-	copies  map[*Peer]*stateCopy // belongs to Run, and then to the close of the store
 }
 
 // stateCopy is what a node has got.
@@ -40,7 +39,7 @@ type fileVersion struct{ modified, size int64 }
 
 // NewStateFiles returns the copier. It sends the files once more when the store closes, after what was opened later.
 func NewStateFiles(ns *Nodes) *StateFiles {
-	s := &StateFiles{ns: ns, copies: map[*Peer]*stateCopy{}}
+	s := &StateFiles{ns: ns}
 	ns.n.OnClose(func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), stateFileLinger)
 		defer cancel()
@@ -75,24 +74,19 @@ func (s *StateFiles) sendChanged(ctx context.Context) {
 		if err != nil || !keepsCopies(&m) {
 			continue
 		}
-		if s.copies[p] == nil {
-			s.copies[p] = new(stateCopy)
-		}
-		if c := s.copies[p]; c.busy.TryLock() { // a slow node delays no other
-			s.copiers.Go(func() {
-				defer c.busy.Unlock()
-				if c.sent == nil || c.started != status.Started {
-					c.started, c.sent, c.failed = status.Started, map[string]fileVersion{}, time.Time{}
-				}
-				if time.Since(c.failed) < stateFileRetry {
-					return
-				}
-				if err := s.send(ctx, p, c); err != nil && ctx.Err() == nil {
-					c.failed = time.Now()
-					s.ns.n.Log.Debug("cannot copy a state file", "node", m.Name, "err", err)
-				}
-			})
-		}
+		c := &p.stateFiles
+		goUnlessBusy(&s.copiers, &c.busy, func() { // a slow node delays no other
+			if c.sent == nil || c.started != status.Started {
+				c.started, c.sent, c.failed = status.Started, map[string]fileVersion{}, time.Time{}
+			}
+			if time.Since(c.failed) < stateFileRetry {
+				return
+			}
+			if err := s.send(ctx, p, c); err != nil && ctx.Err() == nil {
+				c.failed = time.Now()
+				s.ns.n.Log.Debug("cannot copy a state file", "node", m.Name, "err", err)
+			}
+		})
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
@@ -105,13 +104,7 @@ func greet(ctx context.Context, id *member.Identity, addresses []string, hello *
 	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
 	defer cancel()
 	addresses = slices.Compact(slices.Sorted(slices.Values(addresses)))
-	answers := make([]answer, len(addresses))
-	var all sync.WaitGroup
-	for i, at := range addresses {
-		all.Go(func() { answers[i] = greetOne(ctx, id, at, hello) })
-	}
-	all.Wait()
-	return answers
+	return peer.Gather(addresses, func(at string) answer { return greetOne(ctx, id, at, hello) })
 }
 
 func greetOne(ctx context.Context, id *member.Identity, address string, hello *Greeting) answer {

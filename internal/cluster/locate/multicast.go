@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
@@ -41,18 +42,14 @@ func Hosts(ctx context.Context, authority string) ([]string, error) {
 	found, err := search(ctx, authority)
 	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
 	defer cancel()
-	proven := make([]string, len(found))
-	var all sync.WaitGroup
-	for i, at := range found {
-		all.Go(func() {
-			var own []string
-			c, err := member.DialPinned(ctx, at, service, authority)
-			if err == nil && call(ctx, c, callHosts, struct{}{}, &own) == nil && slices.Contains(own, hostsOf(found[i : i+1])[0]) {
-				proven[i] = at
-			}
-		})
-	}
-	all.Wait()
+	proven := peer.Gather(found, func(at string) string {
+		var own []string
+		c, err := member.DialPinned(ctx, at, service, authority)
+		if err == nil && call(ctx, c, callHosts, struct{}{}, &own) == nil && slices.Contains(own, hostsOf([]string{at})[0]) {
+			return at
+		}
+		return ""
+	})
 	return hostsOf(proven), err
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -136,6 +137,25 @@ func CallOver[Reply any](ctx context.Context, connect func(context.Context) (*rp
 		err = fsapi.Wrap(fsapi.NoDevice, err, "lost the connection to the node")
 	}
 	return a, err
+}
+
+// Gather calls ask for all of a list in parallel, and returns the results in the list's order.
+func Gather[T, Result any](list []T, ask func(T) Result) []Result {
+	results := make([]Result, len(list))
+	var all sync.WaitGroup
+	for i := range list {
+		all.Go(func() { results[i] = ask(list[i]) })
+	}
+	all.Wait()
+	return results
+}
+
+// Each is Gather without results.
+func Each[T any](list []T, do func(T)) {
+	Gather(list, func(x T) struct{} {
+		do(x)
+		return struct{}{}
+	})
 }
 
 // DecodeRequest decodes what Call sent: fsapi.Invalid.

@@ -1,15 +1,16 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -172,38 +173,27 @@ func (t *Table) Show(ctx context.Context, rt *Route) (api.Volume, error) {
 
 // List returns the routed volumes for which may returns nil. Those of an unreachable group are listed with an error.
 func (t *Table) List(ctx context.Context, req api.VolumesReq, may func(volume string) error) []api.Volume {
-	var recs []Record
-	groups := map[uint32]map[string]api.Volume{}
+	recs := map[uint32][]Record{}
 	for _, rec := range t.all() {
 		if rec.State != stateCreating && may(rec.Name) == nil {
-			recs, groups[rec.Group] = append(recs, rec), nil
+			recs[rec.Group] = append(recs[rec.Group], rec)
 		}
 	}
-	failed := map[uint32]error{}
-	var mu sync.Mutex
-	var asked sync.WaitGroup
-	for _, number := range slices.Collect(maps.Keys(groups)) {
-		asked.Go(func() {
-			there, err := t.group(number).volumes(ctx, req)
-			mu.Lock()
-			defer mu.Unlock()
-			groups[number], failed[number] = there, err
-		})
-	}
-	asked.Wait()
-	out := make([]api.Volume, 0, len(recs))
-	for i := range recs {
-		rec := &recs[i]
-		v, ok := groups[rec.Group][rec.There]
-		switch err := failed[rec.Group]; {
-		case ok:
-			out = append(out, rec.localize(v))
-		case err == nil && rec.State != stateDeleting:
-			out = append(out, rec.placeholder(errMissing(rec)))
-		default:
-			out = append(out, rec.placeholder(err))
+	out := slices.Concat(peer.Gather(slices.Collect(maps.Keys(recs)), func(number uint32) (list []api.Volume) {
+		there, err := t.group(number).volumes(ctx, req)
+		for _, rec := range recs[number] {
+			switch v, ok := there[rec.There]; {
+			case ok:
+				list = append(list, rec.localize(v))
+			case err == nil && rec.State != stateDeleting:
+				list = append(list, rec.placeholder(errMissing(&rec)))
+			default:
+				list = append(list, rec.placeholder(err))
+			}
 		}
-	}
+		return list
+	})...)
+	slices.SortFunc(out, func(a, b api.Volume) int { return cmp.Compare(a.ID, b.ID) })
 	return out
 }
 

@@ -7,10 +7,10 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 )
@@ -44,16 +44,10 @@ func Each[T any](ctx context.Context, t *Table, ask func(number uint32, c *clien
 }
 
 func each[T any](t *Table, groups []uint32, ask func(number uint32, c *client.Client) (T, error)) []Answer[T] {
-	answers := make([]Answer[T], len(groups))
-	var all sync.WaitGroup
-	for i, number := range groups {
-		all.Go(func() {
-			v, err := ask(number, t.Client(number))
-			answers[i] = Answer[T]{number, v, InGroup(number, err)}
-		})
-	}
-	all.Wait()
-	return answers
+	return peer.Gather(groups, func(number uint32) Answer[T] {
+		v, err := ask(number, t.Client(number))
+		return Answer[T]{number, v, InGroup(number, err)}
+	})
 }
 
 // CallEach is Each for one request. It waits up to ChangeTimeout.

@@ -38,9 +38,8 @@ type groupClient struct {
 	takeoverMu sync.Mutex // held while the sessions of earlier leaders are ended
 	tookOver   bool       // they have been; guarded by takeoverMu
 
-	mu      sync.Mutex
-	failure error    // of the last repair; guarded by mu
-	missing []string // routed volumes that the group lacks; guarded by mu
+	failure error    // of the last repair, unless package group reports the outage; guarded by Table.mu
+	missing []string // routed volumes that the group lacks; guarded by Table.mu
 }
 
 // group returns the client of a group, which it creates on first use.

@@ -40,15 +40,10 @@ func (t *Table) routeOfMount(ctx context.Context, hello *message.Hello) *Route {
 }
 
 // withName returns the routes that have or had a name.
-func (t *Table) withName(name string) (list []*Route) {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	for _, rt := range t.byID {
-		if rt.rec.State != stateCreating && (rt.rec.Name == name || slices.Contains(rt.rec.Before, name)) {
-			list = append(list, rt)
-		}
-	}
-	return list
+func (t *Table) withName(name string) []*Route {
+	return t.matching(func(rt *Route) bool {
+		return rt.rec.State != stateCreating && (rt.rec.Name == name || slices.Contains(rt.rec.Before, name))
+	})
 }
 
 // ForwardMount forwards a mount to the group of its volume, and returns nil when the connection has ended. For a volume

@@ -7,9 +7,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -42,15 +43,7 @@ func (t *Table) Run(ctx context.Context) error {
 
 // closeIdle closes the volumes that have been unused for the given time.
 func (t *Table) closeIdle(ctx context.Context, unused time.Duration) {
-	t.mu.RLock()
-	var open []*Route
-	for _, rt := range t.byID {
-		if rt.fs.IsOpen() {
-			open = append(open, rt)
-		}
-	}
-	t.mu.RUnlock()
-	for _, rt := range open {
+	for _, rt := range t.matching((*Route).isOpen) {
 		ending, cancel := context.WithTimeout(ctx, queryTimeout)
 		if _, err := rt.fs.Rest(ending, unused); err != nil && ctx.Err() == nil {
 			t.o.Log.Warn("a volume of another group was not closed cleanly", "volume", rt.Record().Name, "err", err)
@@ -62,31 +55,22 @@ func (t *Table) closeIdle(ctx context.Context, unused time.Duration) {
 // repair completes creations and deletions that a crash or an outage interrupted, in all groups in parallel.
 func (t *Table) repair(ctx context.Context) {
 	t.forgetRemoved(ctx)
-	var all sync.WaitGroup
 	here, managed, err := t.Groups(ctx)
 	if err != nil && ctx.Err() == nil {
 		t.o.Log.Warn("cannot repair the routes of volumes", "err", err)
 	}
-	for _, number := range here {
-		all.Go(func() {
-			g := t.group(number)
-			err := t.repairGroup(ctx, g)
-			if managed[number] {
-				err = nil
-			}
-			if ctx.Err() == nil {
-				g.setFailure(err)
-			}
-		})
-	}
-	all.Wait()
-}
-
-// setFailure records why a repair failed; nil if it succeeded, or package group reports the outage.
-func (g *groupClient) setFailure(failure error) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.failure = failure
+	peer.Each(here, func(number uint32) {
+		g := t.group(number)
+		err := t.repairGroup(ctx, g)
+		if managed[number] {
+			err = nil
+		}
+		if ctx.Err() == nil {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			g.failure = err
+		}
+	})
 }
 
 // repairGroup compares the routes to a group with its volumes. It deletes only volumes that a user asked to delete: a
@@ -134,8 +118,8 @@ func (t *Table) repairGroup(ctx context.Context, g *groupClient) error {
 			errs = append(errs, t.adopt(ctx, g, there[name]))
 		}
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	g.missing = lost
 	return errors.Join(errs...)
 }
@@ -167,21 +151,16 @@ func (t *Table) adopt(ctx context.Context, g *groupClient, v api.Volume) error {
 
 // Problems reports unreachable groups and missing volumes, as of the last repair.
 func (t *Table) Problems() (out []problem.Problem) {
-	count := t.counts()
 	t.mu.RLock()
-	groups := slices.Collect(maps.Values(t.groups))
-	t.mu.RUnlock()
-	slices.SortFunc(groups, func(a, b *groupClient) int { return int(a.number) - int(b.number) })
-	for _, g := range groups {
-		g.mu.Lock()
-		failure, lost := g.failure, g.missing
-		g.mu.Unlock()
+	defer t.mu.RUnlock()
+	for _, number := range slices.Sorted(maps.Keys(t.groups)) {
+		g := t.groups[number]
 		subject := fmt.Sprint("group ", g.number)
-		if failure != nil && count[g.number] > 0 {
-			out = append(out, problem.New("group_away", problem.Critical, subject, "group %d does not answer: its %d volumes cannot be used now: %s", g.number, count[g.number], problem.OneLine(failure)).
+		if g.failure != nil && t.count[number] > 0 {
+			out = append(out, problem.New("group_away", problem.Critical, subject, "group %d does not answer: its %d volumes cannot be used now: %s", g.number, t.count[number], problem.OneLine(g.failure)).
 				WithAdvice("Check with 'strake status' on each node of the group that it is running."))
 		}
-		for _, name := range lost {
+		for _, name := range g.missing {
 			out = append(out, problem.New("volume_gone", problem.Critical, name, "volume %s: group %d does not have it any more", name, g.number).
 				WithAdvice("If the group was restored from a backup, restore a newer one. To give the volume up, run %s.", shell.Inline("strake volume remove %s --confirm %s", name, name)))
 		}
@@ -192,12 +171,7 @@ func (t *Table) Problems() (out []problem.Problem) {
 // groupRemoved reports whether a group is known to have been removed completely.
 func (t *Table) groupRemoved(ctx context.Context, number uint32) bool {
 	made, _ := t.o.Groups(ctx)
-	for i := range made {
-		if made[i].Number == number {
-			return made[i].Ended
-		}
-	}
-	return false
+	return slices.ContainsFunc(made, func(r group.Record) bool { return r.Number == number && r.Ended })
 }
 
 // forgetRemoved frees the names of volumes that were being created or deleted when their group was removed.

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -233,9 +234,7 @@ func (t *Table) Named(name string) *Route {
 
 // numbered is Named by number.
 func (t *Table) numbered(id fsapi.VolumeID) *Route {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	if rt := t.byID[id]; rt != nil && rt.rec.State != stateCreating {
+	if rt := t.byNumber(id); rt != nil && rt.Record().State != stateCreating {
 		return rt
 	}
 	return nil
@@ -258,6 +257,15 @@ func (t *Table) countLocked(group uint32, n int) {
 	}
 }
 
+// matching returns the routes for which match holds, in any order. It calls match with t.mu held.
+func (t *Table) matching(match func(*Route) bool) []*Route {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return slices.DeleteFunc(slices.Collect(maps.Values(t.byID)), func(rt *Route) bool { return !match(rt) })
+}
+
+func (rt *Route) isOpen() bool { return rt.fs.IsOpen() }
+
 // all returns the records of all routes, by number.
 func (t *Table) all() []Record {
 	t.mu.RLock()
@@ -275,25 +283,10 @@ func (t *Table) all() []Record {
 func (t *Table) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stream.ShutdownGrace)
 	defer cancel()
-	t.mu.RLock()
-	list := slices.Collect(maps.Values(t.byID))
-	t.mu.RUnlock()
-	var mu sync.Mutex
-	var errs []error
-	var all sync.WaitGroup
-	for _, rt := range list {
-		if !rt.fs.IsOpen() {
-			continue
-		}
-		all.Go(func() {
-			if err := rt.fs.Close(ctx, fsapi.Errorf(fsapi.Closed, "the server is stopping")); err != nil {
-				mu.Lock()
-				defer mu.Unlock()
-				errs = append(errs, fsapi.Wrap(fsapi.KindOf(err), err, "save volume "+rt.Record().Name))
-			}
-		})
-	}
-	all.Wait()
+	errs := peer.Gather(t.matching((*Route).isOpen), func(rt *Route) error {
+		err := rt.fs.Close(ctx, fsapi.Errorf(fsapi.Closed, "the server is stopping"))
+		return fsapi.Wrap(fsapi.KindOf(err), err, "save volume "+rt.Record().Name)
+	})
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for _, g := range t.groups {
