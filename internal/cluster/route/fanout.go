@@ -44,43 +44,40 @@ func (t *Table) Names() map[RemoteName]string {
 	return names
 }
 
+// routed returns the entries of a group's list that are of routed volumes, with the names that those have here.
+func routed[T any](t *Table, g *groupClient, list []T, volume func(*T) *string) (out []T) {
+	names := t.Names()
+	for _, x := range list {
+		if here := names[RemoteName{g.number, *volume(&x)}]; here != "" {
+			*volume(&x) = here
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
 // Schedules returns the snapshot schedules of routed volumes. With an error, those of some groups are missing.
 func (t *Table) Schedules(ctx context.Context) (list []api.Schedule, err error) {
-	names := t.Names()
 	err = askAll(ctx, t, http.MethodGet, "/v1/admin/snapshots/schedules", api.Empty{}, func(g *groupClient, r api.Schedules) {
-		for _, s := range r.Schedules {
-			if s.Volume = names[RemoteName{g.number, s.Volume}]; s.Volume != "" {
-				list = append(list, s)
-			}
-		}
+		list = append(list, routed(t, g, r.Schedules, func(s *api.Schedule) *string { return &s.Volume })...)
 	})
 	return list, err
 }
 
 // Clients returns the mounts of routed volumes, without the sessions of this leader's doors.
 func (t *Table) Clients(ctx context.Context) (list []api.Client) {
-	names := t.Names()
 	_ = askAll(ctx, t, http.MethodGet, "/v1/devices", api.Empty{}, func(g *groupClient, r api.Clients) {
-		for _, c := range r.Clients {
-			if c.Volume = names[RemoteName{g.number, c.Volume}]; c.Volume != "" && !strings.HasPrefix(c.Host, volumes.DoorsHost) {
-				list = append(list, c)
-			}
-		}
+		list = append(list, routed(t, g, r.Clients, func(c *api.Client) *string { return &c.Volume })...)
 	})
-	return list
+	return slices.DeleteFunc(list, func(c api.Client) bool { return strings.HasPrefix(c.Host, volumes.DoorsHost) })
 }
 
 // Locks returns the file locks in one routed volume, or in all if volume is "".
 func (t *Table) Locks(ctx context.Context, volume string) (list []api.Lock) {
-	names := t.Names()
 	_ = askAll(ctx, t, http.MethodGet, "/v1/admin/locks", api.Empty{}, func(g *groupClient, r api.Locks) {
-		for _, rt := range r.Locks {
-			if rt.Volume = names[RemoteName{g.number, rt.Volume}]; rt.Volume != "" && (volume == "" || rt.Volume == volume) {
-				list = append(list, rt)
-			}
-		}
+		list = append(list, routed(t, g, r.Locks, func(l *api.Lock) *string { return &l.Volume })...)
 	})
-	return list
+	return slices.DeleteFunc(list, func(l api.Lock) bool { return volume != "" && l.Volume != volume })
 }
 
 // FreeLocks releases the locks that a client holds directly in further groups. known reports whether a group knew it.
@@ -93,13 +90,10 @@ func (t *Table) FreeLocks(ctx context.Context, name string) (freed int, known bo
 
 // Devices returns the disks in routed volumes. With an error, those of some groups are missing.
 func Devices(ctx context.Context, t *Table) (list []api.Device, err error) {
-	names := t.Names()
 	err = askAll(ctx, t, http.MethodGet, "/v1/admin/devices", nil, func(g *groupClient, r api.Devices) {
-		for _, d := range r.Devices {
-			if d.Volume = names[RemoteName{g.number, d.Volume}]; d.Volume != "" {
-				d.Export = d.Volume + "/" + d.Name
-				list = append(list, d)
-			}
+		for _, d := range routed(t, g, r.Devices, func(d *api.Device) *string { return &d.Volume }) {
+			d.Export = d.Volume + "/" + d.Name
+			list = append(list, d)
 		}
 	})
 	return list, err

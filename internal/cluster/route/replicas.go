@@ -14,18 +14,9 @@ import (
 
 // Replicas implements site.Routes: the replicas and standbys of further groups, under their names here.
 func (t *Table) Replicas(ctx context.Context) (out api.VolumeReplicas) {
-	names := t.Names()
 	_ = askAll(ctx, t, http.MethodGet, "/v1/admin/replicas", api.Empty{}, func(g *groupClient, rt api.VolumeReplicas) {
-		for _, x := range rt.Replicas {
-			if x.Volume = names[RemoteName{g.number, x.Volume}]; x.Volume != "" {
-				out.Replicas = append(out.Replicas, x)
-			}
-		}
-		for _, x := range rt.Standbys {
-			if x.Volume = names[RemoteName{g.number, x.Volume}]; x.Volume != "" {
-				out.Standbys = append(out.Standbys, x)
-			}
-		}
+		out.Replicas = append(out.Replicas, routed(t, g, rt.Replicas, func(r *api.VolumeReplica) *string { return &r.Volume })...)
+		out.Standbys = append(out.Standbys, routed(t, g, rt.Standbys, func(s *api.Standby) *string { return &s.Volume })...)
 	})
 	slices.SortFunc(out.Replicas, func(a, b api.VolumeReplica) int { return cmp.Compare(a.Volume, b.Volume) })
 	slices.SortStableFunc(out.Standbys, func(a, b api.Standby) int { return cmp.Compare(a.Volume, b.Volume) })
