@@ -11,8 +11,6 @@ import (
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/clock"
-	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/relay"
 )
 
@@ -51,22 +49,16 @@ func (l *Agent) DialSession(ctx context.Context, readOnly bool) (net.Conn, error
 // StoreKey returns the key of what belongs to no volume, which must not be stored. It waits for a leader as
 // DialSession does. fsapi.Unauthorized unless the node is Trusted.
 func (l *Agent) StoreKey(ctx context.Context) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, forward.LeaderWait)
-	defer cancel()
-	for {
-		s, err := l.direct.store(ctx, anyGeneration)
-		if err == nil {
-			return bytes.Clone(s.keys.StoreKey()), nil
-		}
-		if fsapi.KindOf(err) != fsapi.NoDevice || clock.Sleep(ctx, clock.Real, forward.LeaderPoll) != nil {
-			return nil, err
-		}
+	s, err := forward.AwaitLeader(ctx, func(ctx context.Context) (*termStore, error) { return l.direct.store(ctx, anyGeneration) })
+	if err != nil {
+		return nil, err
 	}
+	return bytes.Clone(s.keys.StoreKey()), nil
 }
 
 // dialLeader opens a session's connection with the leader, without a relay.
 func (l *Agent) dialLeader(ctx context.Context, readOnly bool) (net.Conn, error) {
-	conn, err := l.proxy.DialSocket(ctx)
+	conn, err := l.proxy.Dial(ctx, forward.SocketPort)
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func (l *Agent) openSocket() error {
 func (l *Agent) handler() http.Handler {
 	own := l.door().Handler(true)
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		c, err := l.proxy.DialSocket(ctx)
+		c, err := l.proxy.Dial(ctx, forward.SocketPort)
 		if err != nil {
 			return nil, unsentError{err}
 		}

@@ -51,8 +51,11 @@ func NewForwardedGate(at net.Addr) *Gate {
 }
 
 // Pass hands a client to the door, and reports whether the door took it. It blocks until the door accepts or
-// closes.
+// closes. A nil Gate takes nobody.
 func (g *Gate) Pass(c net.Conn) bool {
+	if g == nil {
+		return false
+	}
 	select {
 	case g.arrived <- c:
 		return true
@@ -93,8 +96,7 @@ type Gates struct {
 	proxy  *Proxy // owns the ports; nil: the gates open their own
 	hosted bool   // they are those of a Host, and not of a term
 
-	mu sync.Mutex
-	m  map[string]*Gate // guarded by mu
+	m sync.Map // *Gate by section
 
 	once   sync.Once
 	bodies *httpdoor.Budget // of all HTTP doors; set by once
@@ -102,20 +104,15 @@ type Gates struct {
 
 // Add registers a gate in place of an earlier one, and returns it. nil removes that.
 func (gs *Gates) Add(section string, g *Gate) *Gate {
-	gs.mu.Lock()
-	defer gs.mu.Unlock()
-	if gs.m == nil {
-		gs.m = map[string]*Gate{}
-	}
-	gs.m[section] = g
+	gs.m.Store(section, g)
 	return g
 }
 
 // get returns the gate of a door; nil if there is none.
 func (gs *Gates) get(section string) *Gate {
-	gs.mu.Lock()
-	defer gs.mu.Unlock()
-	return gs.m[section]
+	v, _ := gs.m.Load(section)
+	g, _ := v.(*Gate)
+	return g
 }
 
 // Has reports whether the door of a section listens.

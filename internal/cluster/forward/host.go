@@ -58,8 +58,7 @@ func (x *Proxy) passHost(section string, c net.Conn) bool {
 	if h == nil || isHTTP(section) && x.Leads() || !h.Serves(section) {
 		return false
 	}
-	g := h.gates.get(section)
-	return g != nil && g.Pass(c)
+	return h.gates.get(section).Pass(c)
 }
 
 // Receive is the member.ServerOptions.AcceptForwarded of a node that does not lead. It checks its callers itself.
@@ -85,13 +84,6 @@ func (x *Proxy) Receive(from member.Caller, v *member.ForwardedClient) (enter fu
 // Spread names the nodes to which this one, which has no keys, forwards its clients; none: to the leader.
 func (x *Proxy) Spread(hosts []member.DoorHost) { x.hosts.Store(&hosts) }
 
-func (x *Proxy) spreadOver() []member.DoorHost {
-	if hosts := x.hosts.Load(); hosts != nil {
-		return *hosts
-	}
-	return nil
-}
-
 // dialDoor connects a client to a node that serves its door, or else to the leader. HTTP connections take turns.
 // All other connections of one client go to the same node, which has its mounts and locks.
 func (x *Proxy) dialDoor(ctx context.Context, v member.ForwardedClient) (*proxiedConn, error) {
@@ -114,7 +106,7 @@ func (x *Proxy) dialDoor(ctx context.Context, v member.ForwardedClient) (*proxie
 
 // hostsOf returns the nodes that serve the door of a section.
 func (x *Proxy) hostsOf(section string) []member.DoorHost {
-	return slices.DeleteFunc(slices.Clone(x.spreadOver()), func(h member.DoorHost) bool { return !slices.Contains(h.Doors, section) })
+	return slices.DeleteFunc(slices.Clone(*x.hosts.Load()), func(h member.DoorHost) bool { return !slices.Contains(h.Doors, section) })
 }
 
 // hostFor chooses by rendezvous hashing: alike on every node, and a host that comes or goes moves only its own clients.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/member"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -126,28 +125,13 @@ func isClosed(c net.Conn) bool {
 func (x *Proxy) handleNFS(c net.Conn) {
 	b, release := x.bindings.hold(nfsClientAt(0, c.RemoteAddr().String()))
 	defer release()
-	ctx, cancel := context.WithTimeout(x.ctx, LeaderWait)
-	defer cancel()
-	for since := time.Now(); ; {
+	since := time.Now()
+	x.connect(nfsSection, c, func(ctx context.Context) (*proxiedConn, error) {
 		if at, _ := x.o.Leader(); len(at) == 0 { // no node serves during an election
 			since = time.Now()
 		}
-		g, err := x.routeNFS(ctx, b, c, time.Since(since) < x.hostWait)
-		if err == nil {
-			if g != nil {
-				Splice(c, g)
-			}
-			return
-		}
-		if fsapi.KindOf(err) != fsapi.NoDevice {
-			x.logOnce("cannot forward a client to the leader", nfsSection, err)
-			break
-		}
-		if clock.Sleep(ctx, clock.Real, LeaderPoll) != nil {
-			break
-		}
-	}
-	_ = c.Close()
+		return x.routeNFS(ctx, b, c, time.Since(since) < x.hostWait)
+	})
 }
 
 // routeNFS makes one attempt to find the door for c. g is the connection to it; nil if a door on this node has taken c. A
@@ -192,7 +176,7 @@ func (x *Proxy) passNFS(b *binding, c net.Conn) bool {
 		}
 	}
 	for _, g := range gates {
-		if g != nil && g.Pass(c) {
+		if g.Pass(c) {
 			x.bindings.bind(b, nfsDoor{gate: g}, c)
 			return true
 		}

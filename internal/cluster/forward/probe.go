@@ -71,6 +71,5 @@ func (x *Proxy) passWaiting(section string, c net.Conn) bool {
 	if level, _ := x.o.Config.Now().SecurityOf(section); section != "s3" || level == config.Plain || h == nil || x.Leads() || !h.Opened(section) {
 		return false
 	}
-	g := h.gates.get(section)
-	return g != nil && g.Pass(c)
+	return h.gates.get(section).Pass(c)
 }

@@ -95,10 +95,22 @@ const (
 	dialTimeout = 2 * time.Second        // how long a single peer may take to answer
 )
 
+// AwaitLeader repeats try while it returns fsapi.NoDevice, for up to LeaderWait, and returns its last result.
+func AwaitLeader[T any](ctx context.Context, try func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, LeaderWait)
+	defer cancel()
+	for {
+		if v, err := try(ctx); fsapi.KindOf(err) != fsapi.NoDevice || clock.Sleep(ctx, clock.Real, LeaderPoll) != nil {
+			return v, err
+		}
+	}
+}
+
 // NewProxy returns a Proxy with no port open.
 func NewProxy(o ProxyOptions) *Proxy {
 	x := &Proxy{o: o, ports: map[string]proxyPort{}, conns: map[*proxiedConn]bool{}, logged: map[string]bool{}, hostWait: hostWait}
 	x.ctx, x.end = context.WithCancel(context.Background())
+	x.Spread(nil)
 	return x
 }
 
@@ -162,9 +174,6 @@ func (x *Proxy) publish() {
 func (x *Proxy) withdraw() {
 	x.nfsMu.Lock()
 	defer x.nfsMu.Unlock()
-	if x.nfs == nil {
-		return
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
 	if err := x.nfs.Close(ctx); err != nil {
@@ -224,34 +233,34 @@ func (x *Proxy) handle(section string, c net.Conn) {
 		answerProbe(c, probe, size)
 		return
 	}
-	ctx, cancel := context.WithTimeout(x.ctx, LeaderWait)
-	defer cancel()
-	for {
-		v := visitOf(x.o.Config.Now(), section, c)
-		g, err := x.dialDoor(ctx, v)
-		if err == nil {
-			x.forward(c, g, v.Security > 0 && isHTTP(section))
-			return
+	x.connect(section, c, func(ctx context.Context) (*proxiedConn, error) {
+		if x.passHost(section, c) || x.passLocal(section, c) {
+			return nil, nil
 		}
+		g, err := x.dialDoor(ctx, visitOf(x.o.Config.Now(), section, c))
 		if fsapi.KindOf(err) != fsapi.NoDevice {
-			x.logOnce("cannot forward a client to the leader", section, err)
-			_ = c.Close()
-			return
+			return g, err
 		}
 		if probe != httpdoor.NoProbe {
 			answerProbe(c, probe, size)
-			return
+		} else if !x.passWaiting(section, c) {
+			return nil, err
 		}
-		if x.passWaiting(section, c) {
-			return
+		return nil, nil
+	})
+}
+
+// connect forwards a client over the connection that route finds, or closes it. A nil one means that it was taken here.
+func (x *Proxy) connect(section string, c net.Conn, route func(context.Context) (*proxiedConn, error)) {
+	switch g, err := AwaitLeader(x.ctx, route); {
+	case err != nil:
+		if fsapi.KindOf(err) != fsapi.NoDevice {
+			x.logOnce("cannot forward a client to the leader", section, err)
 		}
-		if clock.Sleep(ctx, clock.Real, LeaderPoll) != nil {
-			_ = c.Close()
-			return
-		}
-		if x.passHost(section, c) || x.passLocal(section, c) {
-			return
-		}
+		_ = c.Close()
+	case g != nil:
+		level, _ := x.o.Config.Now().SecurityOf(section)
+		x.forward(c, g, level > 0 && isHTTP(section))
 	}
 }
 
@@ -275,11 +284,7 @@ func (x *Proxy) forward(c, leader net.Conn, onlyTLS bool) {
 // passLocal hands a client to a door on this node, if the node leads and has the door.
 func (x *Proxy) passLocal(section string, c net.Conn) bool {
 	s := x.local.Load()
-	if s == nil || !x.Leads() {
-		return false
-	}
-	g := s.gates.get(section)
-	return g != nil && g.Pass(c)
+	return s != nil && x.Leads() && s.gates.get(section).Pass(c)
 }
 
 // ServeSocket accepts clients of the socket in the data directory. The proxy closes l.
@@ -290,29 +295,19 @@ func (x *Proxy) ServeSocket(l net.Listener) {
 	x.running.Go(func() { x.accept(SocketPort, l) })
 }
 
-// DialSocket connects to the administration socket of the leader, which may be this node. During an
-// election it waits for up to LeaderWait.
-func (x *Proxy) DialSocket(ctx context.Context) (net.Conn, error) { return x.Dial(ctx, SocketPort) }
-
-// Dial is DialSocket for any gate that only trusted nodes may use.
+// Dial connects to SocketPort of the leader, which may be this node, or to another gate that only trusted nodes may use.
+// During an election it waits for up to LeaderWait.
 func (x *Proxy) Dial(ctx context.Context, gate string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, LeaderWait)
-	defer cancel()
-	for {
+	return AwaitLeader(ctx, func(ctx context.Context) (net.Conn, error) {
 		if near, far := net.Pipe(); x.passLocal(gate, far) {
 			return near, nil
 		}
 		g, err := x.dialLeader(ctx, member.ForwardedClient{Door: gate})
-		if err == nil {
-			return g, nil
-		}
-		if fsapi.KindOf(err) != fsapi.NoDevice {
+		if err != nil {
 			return nil, err
 		}
-		if clock.Sleep(ctx, clock.Real, LeaderPoll) != nil {
-			return nil, err
-		}
-	}
+		return g, nil
+	})
 }
 
 // logOnce logs each error of a door once.
@@ -358,7 +353,7 @@ func (x *Proxy) dropStale() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for g := range x.conns {
-		serves := slices.ContainsFunc(x.spreadOver(), func(h member.DoorHost) bool { return h.NodeID == g.host })
+		serves := slices.ContainsFunc(*x.hosts.Load(), func(h member.DoorHost) bool { return h.NodeID == g.host })
 		if g.host == 0 && g.leader != at || g.host != 0 && !serves {
 			_ = g.Conn.Close()
 		}

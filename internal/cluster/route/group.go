@@ -16,7 +16,6 @@ import (
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -72,19 +71,17 @@ func (t *Table) Groups(ctx context.Context) (list []uint32, managed map[uint32]b
 	return slices.DeleteFunc(list, func(number uint32) bool { return unfit[number] }), managed, err
 }
 
-// dial connects to the group's socket. It waits while the group's process is down, as after a crash.
+// dial connects to the group's socket. It waits while the group's part is down, as after a crash.
 func (g *groupClient) dial(ctx context.Context, _, _ string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, forward.LeaderWait)
-	defer cancel()
-	for {
+	return forward.AwaitLeader(ctx, func(ctx context.Context) (net.Conn, error) {
 		c, err := (&net.Dialer{}).DialContext(ctx, "unix", client.Socket(g.dir))
-		if err == nil {
-			return c, nil
-		}
-		if clock.Sleep(ctx, clock.Real, forward.LeaderPoll) != nil {
-			return nil, fsapi.Errorf(fsapi.NoDevice, "group %d is unreachable: %w", g.number, err)
-		}
-	}
+		return c, g.unreachable(err)
+	})
+}
+
+// unreachable gives the error of a connection the kind fsapi.NoDevice; nil stays nil.
+func (g *groupClient) unreachable(err error) error {
+	return fsapi.Wrap(fsapi.NoDevice, err, fmt.Sprintf("group %d is unreachable", g.number))
 }
 
 // Elsewhere implements rest.Options.UpstreamOf. It waits while a move switches the volume.
@@ -143,10 +140,7 @@ func (rt *Route) dial(ctx context.Context) (net.Conn, error) {
 // session opens a connection for the mount protocol to the group's leader.
 func (g *groupClient) session(ctx context.Context, readOnly bool) (net.Conn, error) {
 	c, err := forward.Dial(ctx, g.dir, readOnly)
-	if err != nil {
-		return nil, fsapi.Errorf(fsapi.NoDevice, "group %d is unreachable: %w", g.number, err)
-	}
-	return c, nil
+	return c, g.unreachable(err)
 }
 
 // takeOver ends the sessions of earlier leaders' doors, so that their clients can reclaim their locks through this one.
@@ -158,7 +152,7 @@ func (g *groupClient) takeOver(ctx context.Context, host string) error {
 	}
 	list, err := client.Call[api.Clients](ctx, g.api, http.MethodGet, "/v1/devices", nil)
 	if err != nil {
-		return fsapi.Errorf(fsapi.NoDevice, "group %d is unreachable: %w", g.number, err)
+		return g.unreachable(err)
 	}
 	done := map[string]bool{host: true}
 	for _, c := range list.Clients {
