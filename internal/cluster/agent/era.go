@@ -15,14 +15,7 @@ import (
 var errSuperseded = fsapi.Errorf(fsapi.Fenced, "the metadata was recovered on another node: this node puts its own aside")
 
 // votersOf returns the names of the voters among members.
-func votersOf(members []member.Member) (names []string) {
-	for i := range members {
-		if m := &members[i]; m.Voter {
-			names = append(names, m.Name)
-		}
-	}
-	return names
-}
+func votersOf(members []member.Member) []string { return member.Names(member.Voters(members)) }
 
 // storedHolding reads what a node has of a group whose agent does not run. name is the node's.
 func storedHolding(at datadir.Layout, name string) locate.Holding {

@@ -193,14 +193,7 @@ func (gs *Groups) put(ctx context.Context, r *Record) error {
 func (gs *Groups) Wake() { chans.Wake(gs.wake) }
 
 // voters returns the voters of the first group.
-func (gs *Groups) voters() (list []member.Member) {
-	for _, m := range gs.o.Nodes.Table.Members() {
-		if m.Leader || m.Voter && gs.o.Voters {
-			list = append(list, m)
-		}
-	}
-	return list
-}
+func (gs *Groups) voters() []member.Member { return gs.o.Nodes.Auto.Voters() }
 
 // call makes a request to a group: through this node's part in it.
 func call[Resp any](ctx context.Context, gs *Groups, r *Record, method, path string, req any) (out Resp, err error) {

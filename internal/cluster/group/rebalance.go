@@ -70,13 +70,10 @@ func bestTransfer(seats []seat) (best seat, to string) {
 }
 
 // candidates returns those of voters that are reachable and can lead.
-func (gs *Groups) candidates(voters []string) (names []string) {
-	for _, m := range gs.o.Nodes.Table.Members() {
-		if slices.Contains(voters, m.Name) && gs.reachable(&m) && m.AdminState == member.InService && m.Role != member.RoleWitness {
-			names = append(names, m.Name)
-		}
-	}
-	return names
+func (gs *Groups) candidates(voters []string) []string {
+	return member.Names(member.Where(gs.o.Nodes.Table.Members(), func(m member.Member) bool {
+		return slices.Contains(voters, m.Name) && gs.reachable(&m) && m.AdminState == member.InService && m.Role != member.RoleWitness
+	}))
 }
 
 // seats returns that of each group. The first group's never moves, and a new group's is with its founder.

@@ -37,13 +37,7 @@ func pickVoters(first, keep, spare []member.Member, votes map[string]int) []stri
 }
 
 // namesOf returns the sorted names of nodes.
-func namesOf(list []member.Member) (names []string) {
-	for i := range list {
-		names = append(names, list[i].Name)
-	}
-	slices.Sort(names)
-	return names
-}
+func namesOf(list []member.Member) []string { return slices.Sorted(slices.Values(member.Names(list))) }
 
 // chooseVoters returns the value for Record.Voters of a group that keeps the voters keep.
 func (gs *Groups) chooseVoters(recs []Record, keep []string) []string {
@@ -72,11 +66,7 @@ func (gs *Groups) chooseVoters(recs []Record, keep []string) []string {
 
 func (gs *Groups) reachable(m *member.Member) bool {
 	p := gs.o.Nodes.Peer(m.NodeID)
-	if p == nil {
-		return m.Leader
-	}
-	_, _, _, err := p.Status()
-	return err == nil
+	return p.Answers() || p == nil && m.Leader
 }
 
 // wantedVoters returns peer.GroupSpec.Want for a group that has the voters have, and updates r.Voters. A healthy group

@@ -111,7 +111,7 @@ func (a *Admin) chooseVoters(ctx context.Context) error {
 	if !a.ns.Table.Rules().ChoosesVoters() || p.converting {
 		return nil
 	}
-	voters, spare := p.voters(), p.spareLocked()
+	voters, spare := p.Voters(), p.spareLocked()
 	want := completeVoters(voters, spare)
 	if want == nil && len(spare) > 0 && p.settled(voters) {
 		want = spreadVoters(voters, spare)
@@ -130,13 +130,13 @@ func (a *Admin) chooseVoters(ctx context.Context) error {
 			return nil
 		}
 	}
-	a.n.Log.Info("choosing voters", "voters", strings.Join(namesOf(want), ", "))
+	a.n.Log.Info("choosing voters", "voters", strings.Join(member.Names(want), ", "))
 	return a.changeVotersLocked(ctx, numbersOf(want))
 }
 
-// voters returns the voters of the member table. Without Raft the leader is the only one, whatever the table has
+// Voters returns the voters of the member table. Without Raft the leader is the only one, whatever the table has
 // from before a rebuild.
-func (p *Autopilot) voters() []member.Member {
+func (p *Autopilot) Voters() []member.Member {
 	return slices.DeleteFunc(p.ns.Table.Members(), func(m member.Member) bool { return !m.Leader && (!m.Voter || p.ns.o.Term == nil) })
 }
 
@@ -145,10 +145,7 @@ func (p *Autopilot) settled(voters []member.Member) bool {
 	if len(voters) < minVoters || len(voters)%2 == 0 || p.ns.voterErr.Load() != nil {
 		return false
 	}
-	return !slices.ContainsFunc(voters, func(m member.Member) bool {
-		peer := p.ns.Peer(m.NodeID)
-		return peer == nil || !p.ns.inSync(peer)
-	})
+	return !slices.ContainsFunc(voters, func(m member.Member) bool { return !p.ns.inSync(p.ns.Peer(m.NodeID)) })
 }
 
 // mayVote reports whether a node's role lets Strake choose it as a voter.
@@ -157,11 +154,10 @@ func mayVote(m member.Member) bool { return m.Role == member.RoleFull || m.Role 
 // spareLocked returns the nodes that could become voters now. REQUIRES p.mu.
 func (p *Autopilot) spareLocked() []member.Member {
 	return slices.DeleteFunc(p.ns.Table.Members(), func(m member.Member) bool {
-		peer := p.ns.Peer(m.NodeID)
-		if peer == nil || m.Leader || m.Voter && p.ns.o.Term != nil || !mayVote(m) || m.AdminState != member.InService || p.leaving[m.NodeID] {
+		if m.Leader || m.Voter && p.ns.o.Term != nil || !mayVote(m) || m.AdminState != member.InService || p.leaving[m.NodeID] {
 			return true
 		}
-		if _, status, _, err := peer.Status(); err != nil || status.Votes && !m.Learner { // a former voter has not removed its metadata yet
+		if _, status, _, err := p.ns.Peer(m.NodeID).Status(); err != nil || status.Votes && !m.Learner { // a former voter has not removed its metadata yet
 			return true
 		}
 		return m.Role.HasDrives() && !p.ns.takesData(m)
@@ -174,27 +170,22 @@ func (p *Autopilot) TwoCopies(tier string) bool {
 }
 
 // CountNodes counts the members that can help a cluster to survive a failure: all but gateways.
-func CountNodes(members []member.Member) (n int) {
-	for i := range members {
-		if members[i].Role != member.RoleGateway {
-			n++
-		}
-	}
-	return n
+func CountNodes(members []member.Member) int {
+	return len(member.Where(members, func(m member.Member) bool { return m.Role != member.RoleGateway }))
 }
 
 // Advice says how a cluster with fewer than three voters gets them; "" if it has them, or is a further group.
 func (p *Autopilot) Advice() string {
 	members, rules := p.ns.Table.Members(), p.ns.Table.Rules()
-	if p.ns.n.Config.Group != 0 || len(p.voters()) >= minVoters {
+	if p.ns.n.Config.Group != 0 || len(p.Voters()) >= minVoters {
 		return ""
 	}
-	able := slices.DeleteFunc(slices.Clone(members), func(m member.Member) bool { return !mayVote(m) })
+	able := member.Where(members, mayVote)
 	switch why := p.blocker.Load(); {
 	case !rules.ChoosesVoters() && CountNodes(members) < minVoters:
 		return "That takes three nodes: add them with 'strake cluster invite', then run 'strake cluster auto' or 'strake cluster voters'."
 	case !rules.ChoosesVoters():
-		return fmt.Sprintf("Run 'strake cluster auto': it makes three voters and two copies%s. Or name three nodes with 'strake cluster voters'.", keysClause(namesOf(toTrust(members, rules))))
+		return fmt.Sprintf("Run 'strake cluster auto': it makes three voters and two copies%s. Or name three nodes with 'strake cluster voters'.", keysClause(member.Names(toTrust(members, rules))))
 	case why != nil:
 		return "Strake cannot make three voters yet: " + *why + "."
 	case len(able) < minVoters || witnesses(able) > len(able)-2:
@@ -227,7 +218,7 @@ func (a *Admin) automate(ctx context.Context, req api.ClusterAuto) (out api.Clus
 	if err != nil {
 		return out, err
 	}
-	out.Trusted = append([]string{}, namesOf(trust)...)
+	out.Trusted = append([]string{}, member.Names(trust)...)
 	keys := "No further node gets the keys"
 	if len(trust) > 0 {
 		keys = "These nodes get the keys, and can then read all files: " + strings.Join(out.Trusted, ", ")
@@ -277,7 +268,7 @@ func (a *Admin) hasSpareFor(m member.Member) bool {
 	if a.term == nil || p.converting || !a.ns.Table.Rules().ChoosesVoters() {
 		return false
 	}
-	rest := slices.DeleteFunc(p.voters(), func(o member.Member) bool { return o.NodeID == m.NodeID })
+	rest := slices.DeleteFunc(p.Voters(), func(o member.Member) bool { return o.NodeID == m.NodeID })
 	return completeVoters(rest, p.spareLocked()) != nil
 }
 
@@ -315,11 +306,11 @@ func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool
 	if left, need := a.ns.VotesWithout(is); left < need {
 		return "", fsapi.Errorf(fsapi.Busy, "%s is a voter, and without it %d of the voters are in sync where %d must be: first bring the others back, add a node, or name voters with 'strake cluster voters'", m.Name, left, need)
 	}
-	rest := slices.DeleteFunc(p.voters(), is)
+	rest := slices.DeleteFunc(p.Voters(), is)
 	want := completeVoters(rest, p.spareLocked())
 	switch {
 	case want != nil:
-		note = strings.Join(namesOf(want[len(rest):]), ", ") + " takes its vote"
+		note = strings.Join(member.Names(want[len(rest):]), ", ") + " takes its vote"
 	case needSpare:
 		return "", fsapi.Errorf(fsapi.Busy, "%s is a voter, and no other node can take its vote: first add one with 'strake cluster invite'. If it is dead or was reinstalled, use 'strake cluster invite --replace %[1]s'", m.Name)
 	default:

@@ -12,9 +12,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// virtualDialer is CallbackDialer for an address that is no member's own, such as one that moves between the nodes. Nobody
-// records where that is, so it tries the nodes in turn: only the one that has the address can connect from it.
-func virtualDialer(ns *Nodes, local netip.Addr) (dial func(ctx context.Context, address string) (net.Conn, error), name string) {
+// CallbackDialer implements nlm.Options.Elsewhere: if local is the address of another node, it returns a dialer that calls
+// NFS clients through that node, and the node's name. Nobody records where an address is that moves between the nodes, so
+// for that it tries them in turn: only the one that has the address can connect from it.
+func (ns *Nodes) CallbackDialer(local netip.Addr) (dial func(ctx context.Context, address string) (net.Conn, error), name string) {
+	through := func(ctx context.Context, m member.Member, address string) (net.Conn, error) {
+		v := member.ForwardedClient{Door: forward.CallbackPort, ClientAddress: address, LocalAddress: netip.AddrPortFrom(local, 0).String()}
+		return ns.Table.Identity().Forward(ctx, []string{m.Address}, m.NodeID, v)
+	}
+	for _, m := range ns.Table.Members() {
+		if at, err := netip.ParseAddrPort(m.Address); err == nil && at.Addr() == local && !m.Leader {
+			return func(ctx context.Context, address string) (net.Conn, error) { return through(ctx, m, address) }, m.Name
+		}
+	}
 	peers := ns.Peers()
 	if len(peers) == 0 || !local.IsValid() || local.IsLoopback() || isOwn(local) {
 		return nil, ""
@@ -26,8 +36,7 @@ func virtualDialer(ns *Nodes, local netip.Addr) (dial func(ctx context.Context, 
 			if m.Leader || p.Unreachable() != nil {
 				continue
 			}
-			v := member.ForwardedClient{Door: forward.CallbackPort, ClientAddress: address, LocalAddress: netip.AddrPortFrom(local, 0).String()}
-			c, err := ns.Table.Identity().Forward(ctx, []string{m.Address}, m.NodeID, v)
+			c, err := through(ctx, m, address)
 			if err == nil {
 				return c, nil
 			}

@@ -74,13 +74,8 @@ func crowding(voters []member.Member) []int {
 }
 
 // witnesses counts those among voters. They must be a minority: every quorum needs a node that can lead.
-func witnesses(voters []member.Member) (n int) {
-	for i := range voters {
-		if voters[i].Role == member.RoleWitness {
-			n++
-		}
-	}
-	return n
+func witnesses(voters []member.Member) int {
+	return len(member.Where(voters, func(m member.Member) bool { return m.Role == member.RoleWitness }))
 }
 
 func numbersOf(list []member.Member) (numbers []member.NodeID) {
@@ -88,11 +83,4 @@ func numbersOf(list []member.Member) (numbers []member.NodeID) {
 		numbers = append(numbers, list[i].NodeID)
 	}
 	return numbers
-}
-
-func namesOf(list []member.Member) (names []string) {
-	for i := range list {
-		names = append(names, list[i].Name)
-	}
-	return names
 }

@@ -35,7 +35,7 @@ func TestCompleteVoters(t *testing.T) {
 		{"n1@a", "w2@c n3@a n4@b", "n1 n4 w2"},
 		{"n1", "w2 w3", ""}, // a quorum would have no node that can lead
 	} {
-		if got := strings.Join(namesOf(completeVoters(nodes(c.voters), nodes(c.spare))), " "); got != c.want {
+		if got := strings.Join(member.Names(completeVoters(nodes(c.voters), nodes(c.spare))), " "); got != c.want {
 			t.Errorf("%s with spare %s: %q, want %q", c.voters, c.spare, got, c.want)
 		}
 	}
@@ -51,7 +51,7 @@ func TestSpreadVoters(t *testing.T) {
 		{"n1@a/1 n2@a/1 n3@a/1", "n4@a/2", "n1 n2 n4"},
 		{"n1@a n2@a w3@b", "w4@c", ""},
 	} {
-		if got := strings.Join(namesOf(spreadVoters(nodes(c.voters), nodes(c.spare))), " "); got != c.want {
+		if got := strings.Join(member.Names(spreadVoters(nodes(c.voters), nodes(c.spare))), " "); got != c.want {
 			t.Errorf("%s with spare %s: %q, want %q", c.voters, c.spare, got, c.want)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 // voterLosses describes a change to so many voters, if they tolerate fewer failures than the present ones (D25).
 func voterLosses(members []member.Member, next int) []string {
-	switch was, now := (countVoters(members)-1)/2, (next-1)/2; {
+	switch was, now := (len(member.Voters(members))-1)/2, (next-1)/2; {
 	case now >= was:
 		return nil
 	case now == 0:
@@ -22,15 +22,6 @@ func voterLosses(members []member.Member, next int) []string {
 	default:
 		return []string{fmt.Sprintf("With %d voters, the store stops when %d of them fail, instead of %d.", next, now+1, was+1)}
 	}
-}
-
-func countVoters(members []member.Member) (n int) {
-	for i := range members {
-		if members[i].Voter {
-			n++
-		}
-	}
-	return n
 }
 
 // lossesWithout describes what is given up if a node takes no more data, and with forGood no longer votes either.
@@ -41,7 +32,7 @@ func (a *Admin) lossesWithout(ctx context.Context, m member.Member, forGood bool
 	}
 	losses, _ := a.o.Drives.LossesWithout(ctx, "node "+m.Name, ids...) // damaged metadata must not keep a dead node
 	if members := a.ns.Table.Members(); m.Voter && forGood && !a.hasSpareFor(m) {
-		losses = append(losses, voterLosses(members, countVoters(members)-1)...)
+		losses = append(losses, voterLosses(members, len(member.Voters(members))-1)...)
 	}
 	return losses
 }

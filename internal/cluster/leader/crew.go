@@ -21,11 +21,7 @@ func (ns *Nodes) Crew() blob.WorkerPool { return crew{ns} }
 func (c crew) Workers() (list []blob.WorkerNode) {
 	slow := slowNodes(c.ns)
 	for _, m := range c.ns.Table.Members() {
-		p := c.ns.Peer(m.NodeID)
-		if p == nil {
-			continue
-		}
-		if offers, _, _, err := p.Status(); err == nil && len(offers) > 0 {
+		if offers, _, _, err := c.ns.Peer(m.NodeID).Status(); err == nil && len(offers) > 0 {
 			list = append(list, blob.WorkerNode{Node: m.Name, HasKeys: m.Trusted() && c.ns.o.Term != nil, Slow: slow[m.Name].Text != ""})
 		}
 	}

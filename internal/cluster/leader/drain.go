@@ -231,16 +231,6 @@ func (ns *Nodes) usage(ctx context.Context, m member.Member) (segments, bytes in
 	return segments, bytes
 }
 
-// cordoned names the nodes that are cordoned or draining.
-func (ns *Nodes) cordoned() (names []string) {
-	for _, m := range ns.Table.Members() {
-		if m.AdminState != member.InService {
-			names = append(names, m.Name)
-		}
-	}
-	return names
-}
-
 // adminStateProblems reports cordoned and draining nodes, so that they are not forgotten.
 func (ns *Nodes) adminStateProblems() (out []problem.Problem) {
 	for _, m := range ns.Table.Members() {

@@ -34,9 +34,8 @@ func (ns *Nodes) Conn(name string) (conn remote.Node, position string, err error
 
 // Offers implements drives.Nodes.
 func (ns *Nodes) Offers(name string) (offers []remote.Offer) {
-	if p, _, err := ns.peerByName(name); err == nil {
-		offers, _, _, _ = p.Status()
-	}
+	p, _, _ := ns.peerByName(name)
+	offers, _, _, _ = p.Status()
 	return offers
 }
 

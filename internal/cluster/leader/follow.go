@@ -83,7 +83,7 @@ func followVoters(ctx context.Context, a *Admin, names []string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	self, _ := a.ns.Table.Leader()
-	have := namesOf(p.voters())
+	have := member.Names(p.Voters())
 	var want []member.NodeID
 	for _, name := range names {
 		m, err := a.ns.Table.ByName(name)
@@ -116,7 +116,7 @@ func followVoters(ctx context.Context, a *Admin, names []string) error {
 		}
 		want[0] = self.NodeID // none of them can take over yet, so the leader goes last
 	}
-	if len(want) == len(have) && !slices.ContainsFunc(p.voters(), func(m member.Member) bool { return !slices.Contains(want, m.NodeID) }) {
+	if len(want) == len(have) && !slices.ContainsFunc(p.Voters(), func(m member.Member) bool { return !slices.Contains(want, m.NodeID) }) {
 		return changing
 	}
 	return cmp.Or(a.changeVotersLocked(ctx, want), changing)

@@ -52,9 +52,5 @@ func requireStoredVersion(ctx context.Context, ns *Nodes) error {
 	if ns.o.Member != nil {
 		level = member.OneClusterLevel
 	}
-	all := map[member.NodeID]member.Level{}
-	for _, m := range ns.Table.Members() {
-		all[m.NodeID] = level
-	}
-	return ns.Table.RaiseLevel(ctx, level, all, api.Version())
+	return ns.Table.RaiseLevel(ctx, level, nil, api.Version())
 }

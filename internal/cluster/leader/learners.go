@@ -48,11 +48,7 @@ func checkLearner(ns *Nodes, m *member.Member) error {
 	case !m.Trusted():
 		return fsapi.Errorf(fsapi.Invalid, "node %s does not have the keys, and so serves no reads: name a node with the role full or gateway", m.Name)
 	}
-	p, _, err := ns.peerByName(m.Name)
-	if err != nil {
-		return err
-	}
-	switch _, status, _, err := p.Status(); {
+	switch _, status, _, err := ns.Peer(m.NodeID).Status(); {
 	case err != nil:
 		return fsapi.Errorf(fsapi.Busy, "node %s is unreachable: %w", m.Name, err)
 	case status.Votes:
@@ -97,9 +93,6 @@ func isLearning(ns *Nodes, m *member.Member, status *peer.NodeStatus) bool {
 // wasLearner tells a former learner from a node that was about to vote, which has the keys or is a witness. p may be nil.
 // A learner that took itself for a voter would keep its metadata when it is removed from the cluster.
 func wasLearner(p *Peer) bool {
-	if p == nil {
-		return false
-	}
 	_, status, _, _ := p.Status() // the last one will do
 	return status.Version != "" && status.Keys == 0 && !status.Witness
 }

@@ -68,10 +68,7 @@ func (s *Staging) addDrive(l *vfs.Layout, id fsapi.DriveID) bool {
 // driveLocation returns where a drive is, if nodes can read it.
 func driveLocation(ns *Nodes, id fsapi.DriveID) (at vfs.DriveLocation, ok bool) {
 	on, spindown := servedBy(ns, id)
-	if state := ns.o.Drives().Table.Set.State(id); on == nil || !state.Readable() || state == drive.Suspect {
-		return at, false
-	}
-	if _, _, _, err := on.Status(); err != nil {
+	if state := ns.o.Drives().Table.Set.State(id); !on.Answers() || !state.Readable() || state == drive.Suspect {
 		return at, false
 	}
 	return vfs.DriveLocation{ID: id, Node: uint32(on.Number), Spindown: spindown}, true

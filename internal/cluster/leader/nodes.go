@@ -6,7 +6,6 @@ import (
 	"errors"
 	"maps"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -111,8 +110,8 @@ type Nodes struct {
 	term  atomic.Uint64 // fences changes to the drives of other nodes; 0: there is no cluster
 	wake  chan struct{} // holds a token when the members may have changed
 
-	stepDown func()                              // see OnStepDown
-	cut      atomic.Pointer[func(member.NodeID)] // closes the connections from a node; nil until the Server starts
+	stepDown func()                        // see OnStepDown
+	server   atomic.Pointer[member.Server] // that other nodes connect to; nil while there is none
 
 	voterErr  atomic.Pointer[string] // why Raft's voters differ from the member table's; nil: they match
 	formatErr string                 // the failure that RaiseFormat logged last
@@ -239,8 +238,8 @@ func (ns *Nodes) Peer(n member.NodeID) *Peer {
 
 // disconnect closes the connections from a node that was removed or is lost.
 func (ns *Nodes) disconnect(n member.NodeID) {
-	if cut := ns.cut.Load(); cut != nil {
-		(*cut)(n)
+	if s := ns.server.Load(); s != nil {
+		s.Disconnect(n)
 	}
 }
 
@@ -295,12 +294,9 @@ func (ns *Nodes) syncPeers() {
 
 // Member returns a node's entry in the member table; only Number is set if the node was removed.
 func (ns *Nodes) Member(n member.NodeID) member.Member {
-	for _, m := range ns.Table.Members() {
-		if m.NodeID == n {
-			return m
-		}
-	}
-	return member.Member{NodeID: n}
+	m := member.Find(ns.Table.Members(), n)
+	m.NodeID = n
+	return m
 }
 
 // Peers returns all peers, by member number.
@@ -406,8 +402,11 @@ func (r peerConn) Bulk(ctx context.Context) (*rpc.Client, error) {
 }
 
 // Status returns the node's last reply, and since when it has been reachable or not. err is set if it is
-// unreachable or no heartbeat was sent yet.
+// unreachable, no heartbeat was sent yet, or p is nil.
 func (p *Peer) Status() (offers []remote.Offer, status peer.NodeStatus, since time.Time, err error) {
+	if p == nil {
+		return nil, status, since, errors.New("it is not a member")
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err = p.err; p.since.IsZero() {
@@ -416,19 +415,10 @@ func (p *Peer) Status() (offers []remote.Offer, status peer.NodeStatus, since ti
 	return p.offers, p.status, p.since, err
 }
 
-// CallbackDialer implements nlm.Options.Elsewhere: if local is the address of another node, it returns a
-// dialer that calls NFS clients through that node, and the node's name.
-func (ns *Nodes) CallbackDialer(local netip.Addr) (dial func(ctx context.Context, address string) (net.Conn, error), name string) {
-	self, _ := ns.Table.Leader()
-	for _, m := range ns.Table.Members() {
-		if at, err := netip.ParseAddrPort(m.Address); err != nil || at.Addr() != local || m.NodeID == self.NodeID {
-			continue
-		}
-		return func(ctx context.Context, address string) (net.Conn, error) {
-			return ns.Table.Identity().Forward(ctx, []string{m.Address}, m.NodeID, member.ForwardedClient{Door: forward.CallbackPort, ClientAddress: address, LocalAddress: m.Address})
-		}, m.Name
-	}
-	return virtualDialer(ns, local)
+// Answers reports whether Status returns no error.
+func (p *Peer) Answers() bool {
+	_, _, _, err := p.Status()
+	return err == nil
 }
 
 // addresses returns where other nodes reach this machine.

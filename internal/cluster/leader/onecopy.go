@@ -66,12 +66,8 @@ func Storing(ns *Nodes, tier string) int {
 
 // steadilyReachable reports whether a node has answered heartbeats for long enough to have its drives opened.
 func steadilyReachable(ns *Nodes, name string) bool {
-	p, _, err := ns.peerByName(name)
-	if err != nil {
-		return false
-	}
-	_, _, since, err := p.Status()
-	return err == nil && !since.IsZero() && ns.n.Clock.Now().Sub(since) >= heartbeatTimeout
+	p, _, _ := ns.peerByName(name)
+	return reachableSince(p, ns.n.Clock.Now().Add(-heartbeatTimeout))
 }
 
 // meantForData reports whether a drive takes new data while its node is reachable and in service.

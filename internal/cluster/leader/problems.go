@@ -153,11 +153,7 @@ func (ns *Nodes) togetherProblems(ctx context.Context) (out []problem.Problem) {
 // drive needs no report of its own.
 func (ns *Nodes) ReportsUnreachable(where string) bool {
 	name, _, ok := drives.SplitNodePath(where)
-	if !ok {
-		return false
-	}
-	p, _, err := ns.peerByName(name)
-	return err == nil && p.Unreachable() != nil
+	return ok && Away(ns, name)
 }
 
 // Kinds of problems with the voters.

@@ -165,9 +165,6 @@ func obstacleOf(ns *Nodes, p *Peer, gone func(member.Member) bool) *survival.Obs
 
 // reachableSince reports whether the leader has reached a node, which may be nil, without a break since a time.
 func reachableSince(p *Peer, t time.Time) bool {
-	if p == nil {
-		return false
-	}
 	_, _, since, err := p.Status()
 	return err == nil && !since.After(t)
 }

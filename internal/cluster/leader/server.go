@@ -38,17 +38,17 @@ func NewServer(a *Admin, r *forward.Receiver) *Server {
 
 // Start begins to answer other nodes, if there is a cluster.
 func (d *Server) Start() error {
-	cut := d.cut
-	defer d.ns.cut.Store(&cut)
 	if d.ns.Table.Identity() == nil {
 		return nil
 	}
 	if d.ns.o.Term != nil {
+		d.ns.server.Store(d.ns.o.Term.Server())
 		d.end = d.ns.o.Term.Server().Lead(d.options())
 		return nil
 	}
 	if d.ns.o.Member != nil {
 		d.server = member.NewServer(d.options())
+		d.ns.server.Store(d.server)
 		return nil
 	}
 	l, err := forward.ListenTCP("cluster.listen", d.ns.n.Config.Cluster.Listen, "give another")
@@ -94,19 +94,8 @@ func (d *Server) serve(l net.Listener) {
 		return
 	}
 	d.server, d.listen = server, l.Addr().String()
+	d.ns.server.Store(server)
 	server.Serve(l)
-}
-
-// cut closes the connections from a node.
-func (d *Server) cut(n member.NodeID) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	switch {
-	case d.server != nil:
-		d.server.Disconnect(n)
-	case d.end != nil:
-		d.ns.o.Term.Server().Disconnect(n)
-	}
 }
 
 // Shutdown stops answering other nodes. The port stays open for further groups until Close.
@@ -116,6 +105,7 @@ func (d *Server) Shutdown(ctx context.Context) error {
 	d.end, d.ended = nil, true
 	d.mu.Unlock()
 	if end != nil {
+		d.ns.server.Store(nil)
 		end()
 	}
 	if server == nil {

@@ -24,13 +24,6 @@ func (s *Serving) hostsFor(m member.Member) []member.DoorHost {
 
 // Away reports whether the last heartbeat to the node of a name failed.
 func Away(ns *Nodes, name string) bool {
-	for _, p := range ns.Peers() {
-		if ns.Member(p.Number).Name == name {
-			p.mu.Lock()
-			away := p.err != nil
-			p.mu.Unlock()
-			return away
-		}
-	}
-	return false
+	p, _, err := ns.peerByName(name)
+	return err == nil && p.Unreachable() != nil
 }

@@ -32,12 +32,11 @@ func CheckProtection(ns *Nodes) error {
 		if !m.Voter || m.Leader || m.Role == member.RoleWitness {
 			continue
 		}
-		_, _, _, err := p.Status()
 		p.mu.Lock()
 		failed := p.keysErr
 		p.mu.Unlock()
 		switch {
-		case err != nil:
+		case !p.Answers():
 			return fsapi.Errorf(fsapi.Busy, "voter %s is unreachable, and would miss the change of its password file: start it, or remove it from the cluster", m.Name)
 		case failed != nil:
 			return fsapi.Errorf(fsapi.Busy, "voter %s has not taken the keys: %v", m.Name, failed)

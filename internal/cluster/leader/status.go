@@ -42,7 +42,8 @@ func (ns *Nodes) Count() *api.NodeCount {
 	if members == nil {
 		return nil
 	}
-	c := &api.NodeCount{Total: len(members), Cordoned: ns.cordoned()}
+	cordoned := member.Where(members, func(m member.Member) bool { return m.AdminState != member.InService })
+	c := &api.NodeCount{Total: len(members), Cordoned: member.Names(cordoned)}
 	for _, p := range ns.Peers() {
 		if p.Unreachable() != nil {
 			c.Unreachable++

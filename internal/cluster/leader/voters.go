@@ -154,11 +154,7 @@ func (ns *Nodes) checkVoter(self, m member.Member) error {
 	if m.NodeID == self.NodeID || m.Voter && ns.o.Term != nil { // without Raft, m.Voter is left over from before a rebuild
 		return nil
 	}
-	p, _, err := ns.peerByName(m.Name)
-	if err != nil {
-		return err
-	}
-	switch _, status, _, err := p.Status(); {
+	switch _, status, _, err := ns.Peer(m.NodeID).Status(); {
 	case err != nil:
 		return fsapi.Errorf(fsapi.Busy, "node %s is unreachable: %w", m.Name, err)
 	case status.Votes && ns.o.Term == nil:
@@ -200,7 +196,7 @@ func (a *Admin) convertToRaft(ctx context.Context, self member.NodeID, want []me
 		}
 	}
 	// Voters from before a rebuild must not mistake the new Raft log for theirs.
-	past := slices.DeleteFunc(a.ns.Table.Members(), func(m member.Member) bool { return !m.Voter })
+	past := member.Voters(a.ns.Table.Members())
 	if err := cmp.Or(a.ns.Table.SetVoters(ctx, want), a.ns.Table.SetLearners(ctx, nil)); err != nil { // learners, too, are from before a rebuild
 		return err
 	}
@@ -324,11 +320,7 @@ func (v *voterSync) reconcile(ctx context.Context) error {
 // reincarnate gives a new incarnation, and so a new Raft ID, to a voter that has lost its Raft state, and
 // updates m. Only the node itself can report that loss: one that is merely unreachable keeps its ID.
 func (v *voterSync) reincarnate(ctx context.Context, m *member.Member, now raft.Members) error {
-	p, _, err := v.ns.peerByName(m.Name)
-	if err != nil {
-		return err
-	}
-	_, status, _, err := p.Status()
+	_, status, _, err := v.ns.Peer(m.NodeID).Status()
 	id := voter.ID(m)
 	forgot := !status.Votes && (slices.Contains(now.Voters, id) || slices.Contains(now.Learners, id))
 	if err != nil || !forgot && (!status.Lost || status.Incarnation < m.Incarnation) || v.ns.n.Clock.Now().Sub(v.reincarnated[m.NodeID]) < minIncarnationAge {
@@ -346,10 +338,7 @@ func (v *voterSync) reincarnate(ctx context.Context, m *member.Member, now raft.
 // ensureKeys sends the keys to a node whose keyring is out of date, and again after each of its restarts: it
 // may have been started without the password.
 func (v *voterSync) ensureKeys(ctx context.Context, m member.Member) error {
-	p, _, err := v.ns.peerByName(m.Name)
-	if err != nil {
-		return err
-	}
+	p := v.ns.Peer(m.NodeID)
 	_, status, _, err := p.Status()
 	if err != nil {
 		return fsapi.Errorf(fsapi.NoDevice, "node %s is unreachable: %w", m.Name, err)

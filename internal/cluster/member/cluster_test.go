@@ -13,13 +13,13 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/strakefs/strake/test/harness"
 
 	"github.com/strakefs/strake/internal/cluster/member/membertest"
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/transport/rpc"
-	"github.com/strakefs/strake/test/harness"
 )
 
 func must(t testing.TB, err error) {
@@ -357,7 +357,7 @@ func TestLevel(t *testing.T) {
 	h := newHome(t)
 	m, err := Join(t.Context(), h.joining("n2", h.invite()))
 	must(t, err)
-	must(t, h.table.RaiseLevel(t.Context(), OldestLevel, nil, "v8")) // although no node has answered
+	must(t, h.table.RaiseLevel(t.Context(), OldestLevel, map[NodeID]Level{}, "v8")) // although no node has answered
 	again, err := OpenTable(t.Context(), h.records, []byte(storeKey), h.clock)
 	if must(t, err); again.Level() != OldestLevel {
 		t.Errorf("after a restart the level is %d", again.Level())

@@ -183,9 +183,5 @@ func (t *Table) CatchUp(ctx context.Context, nodes []Member) error {
 		}
 		return nil
 	})
-	supported := map[NodeID]Level{} // the map proves it, also of the nodes that are lost
-	for _, m := range t.Members() {
-		supported[m.NodeID] = OneClusterLevel
-	}
-	return cmp.Or(err, t.RaiseLevel(ctx, OneClusterLevel, supported, ownRelease()))
+	return cmp.Or(err, t.RaiseLevel(ctx, OneClusterLevel, nil, ownRelease())) // the map proves it, also of the nodes that are lost
 }

@@ -64,6 +64,7 @@ func (t *Table) CheckNodeLevel(supported Level) error {
 
 // RaiseLevel raises the cluster version to at least l. supported holds the levels that the members reported; it returns
 // fsapi.NotSupported if l is above OldestLevel and one of them is lower or missing. release is this program's version.
+// A nil supported raises it whatever they support.
 func (t *Table) RaiseLevel(ctx context.Context, l Level, supported map[NodeID]Level, release string) error {
 	t.updateMu.Lock() // blocks joins
 	defer t.updateMu.Unlock()
@@ -76,7 +77,7 @@ func (t *Table) RaiseLevel(ctx context.Context, l Level, supported map[NodeID]Le
 	}
 	var old []string
 	for i := range now.Members {
-		if m := &now.Members[i]; max(supported[m.NodeID], OldestLevel) < l {
+		if m := &now.Members[i]; supported != nil && max(supported[m.NodeID], OldestLevel) < l {
 			old = append(old, m.Name)
 		}
 	}

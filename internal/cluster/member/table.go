@@ -95,6 +95,22 @@ func Find(list []Member, n NodeID) Member {
 	return Member{}
 }
 
+// Where returns the members of list that match.
+func Where(list []Member, match func(Member) bool) []Member {
+	return slices.DeleteFunc(slices.Clone(list), func(m Member) bool { return !match(m) })
+}
+
+// Voters returns the members of list that vote.
+func Voters(list []Member) []Member { return Where(list, func(m Member) bool { return m.Voter }) }
+
+// Names returns the names of the members of list, in its order.
+func Names(list []Member) (names []string) {
+	for i := range list {
+		names = append(names, list[i].Name)
+	}
+	return names
+}
+
 // inviteRecord is the stored state of an Invite.
 type inviteRecord struct {
 	ID             string    `json:"id"`     // hexadecimal

@@ -1,8 +1,6 @@
 package peer
 
 import (
-	"slices"
-
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -72,9 +70,4 @@ func (m *Map) Group(number uint32) GroupSpec {
 }
 
 // Member returns a node; zero if it is not in the cluster.
-func (m *Map) Member(n member.NodeID) member.Member {
-	if i := slices.IndexFunc(m.Members, func(o member.Member) bool { return o.NodeID == n }); i >= 0 {
-		return m.Members[i]
-	}
-	return member.Member{}
-}
+func (m *Map) Member(n member.NodeID) member.Member { return member.Find(m.Members, n) }
