@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -46,10 +47,7 @@ func (l *Agent) endpoints() []rest.Endpoint {
 
 // errNotLeader refuses a request, and names the leader.
 func (l *Agent) errNotLeader() error {
-	lead := strings.Join(l.member.LeaderAddresses(), ", ")
-	if l.replica != nil && l.replica.leaderName() != "" {
-		lead = l.replica.leaderName()
-	}
+	lead := cmp.Or(l.replica.leaderName(), strings.Join(l.member.LeaderAddresses(), ", "))
 	return fsapi.Errorf(fsapi.NotSupported, "this machine is node %s of a cluster, and is not its leader: run the command there (%s), or name its HTTP server with --server", l.member.Name(), lead)
 }
 
@@ -57,10 +55,7 @@ func (l *Agent) status() api.Status {
 	out := api.Status{
 		Version: api.Version(), Started: l.started, DataDir: l.Dir.Path, Ready: true, Health: api.HealthOK,
 		Problems: l.problems(), Volumes: []api.Volume{}, Drives: []api.Drive{}, Scrubs: []api.Scrub{}, Doors: []api.Door{}, Overhead: store.LocalOverhead(&l.Node),
-		StorageNode: &api.Lending{Node: l.member.Name(), LeaderAddresses: l.member.LeaderAddresses()},
-	}
-	if l.replica != nil {
-		out.StorageNode.Leader = l.replica.leaderName()
+		StorageNode: &api.Lending{Node: l.member.Name(), LeaderAddresses: l.member.LeaderAddresses(), Leader: l.replica.leaderName()},
 	}
 	if at := l.heartbeatTime(); !at.IsZero() {
 		out.StorageNode.LastHeartbeat = &at
@@ -84,11 +79,7 @@ func (l *Agent) status() api.Status {
 	return out
 }
 
-func (l *Agent) heartbeatTime() time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.lastHeartbeat
-}
+func (l *Agent) heartbeatTime() time.Time { return l.search.finder.LastHeartbeat() }
 
 // problems are those of this node alone.
 func (l *Agent) problems() []string {
@@ -98,12 +89,9 @@ func (l *Agent) problems() []string {
 			out = append(out, text)
 		}
 	}
-	l.mu.Lock()
-	called, refused := l.lastHeartbeat, l.refused
-	l.mu.Unlock()
-	switch {
+	switch called, refused := l.heartbeatTime(), l.refused.Load(); {
 	case refused != nil:
-		out = append(out, "the leader refuses this node: "+refused.Error())
+		out = append(out, "the leader refuses this node: "+(*refused).Error())
 	case l.Clock.Now().Sub(called) > heartbeatTimeout && l.Clock.Now().Sub(l.started) > heartbeatTimeout:
 		out = append(out, "no heartbeat from the leader: check that it runs, and that it reaches port "+l.port+" of this machine")
 	}
@@ -121,16 +109,15 @@ func (l *Agent) problems() []string {
 }
 
 // leader is the leader's number; 0: there is none, or it is not known.
-func (v *replica) leader() member.NodeID {
-	r := v.running()
-	if r == nil {
-		return 0
-	}
-	return v.book.Number(r.Status().Leader)
-}
+func (v *replica) leader() member.NodeID { return v.book.Number(v.status().Leader) }
 
-// leaderName is the leader's name; "": there is none.
-func (v *replica) leaderName() string { return v.book.Member(v.leader()).Name }
+// leaderName is the leader's name; "": there is none, or v is nil.
+func (v *replica) leaderName() string {
+	if v == nil {
+		return ""
+	}
+	return v.book.Member(v.leader()).Name
+}
 
 // failureText says why this voter cannot vote; "": it can.
 func (v *replica) failureText() string {
@@ -144,10 +131,10 @@ func (v *replica) failureText() string {
 	return ""
 }
 
-// strain says why this voter's timeouts are longer than usual.
-func (v *replica) strain() (s raft.Strain) {
+// status is that of Raft; zero while the metadata is not open.
+func (v *replica) status() (s raft.Status) {
 	if r := v.running(); r != nil {
-		return r.Status().Strain
+		return r.Status()
 	}
 	return s
 }
@@ -160,7 +147,7 @@ func (v *replica) ownProblem() string {
 	if off := v.clock.Skew(); off != 0 {
 		return leader.ClockProblem(off)
 	}
-	if s := v.strain(); s.Starved {
+	if s := v.status().Strain; s.Starved {
 		return "this node is slow: " + s.String()
 	}
 	return ""
@@ -171,21 +158,14 @@ func (v *replica) problem() string {
 	if text := v.ownProblem(); text != "" {
 		return text
 	}
-	r := v.running()
-	if r == nil {
-		return ""
-	}
-	if s := r.Status(); s.Leader == 0 && len(s.Members.Voters) > 1 {
+	if s := v.status(); s.Leader == 0 && len(s.Members.Voters) > 1 {
 		return fmt.Sprintf("the cluster has no leader: of its %d voters, %d must run and reach each other. Until then everything waits. 'strake cluster status' says which are missing", len(s.Members.Voters), len(s.Members.Voters)/2+1)
 	}
 	return ""
 }
 
 func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
-	name := "(the leader)"
-	if l.replica != nil && l.replica.leaderName() != "" {
-		name = l.replica.leaderName()
-	}
+	name := cmp.Or(l.replica.leaderName(), "(the leader)")
 	lead := api.ClusterNode{Name: name, Leader: true, Address: strings.Join(l.member.LeaderAddresses(), ", "), State: api.NodeOnline}
 	if at := l.heartbeatTime(); l.Clock.Now().Sub(at) > heartbeatTimeout {
 		lead.State, lead.Error = api.NodeUnreachable, "it sends no heartbeats"

@@ -76,9 +76,7 @@ type Agent struct {
 	term    atomic.Uint64 // of the last heartbeat
 	voterMu sync.Mutex    // held by becomeVoter
 
-	mu            sync.Mutex
-	lastHeartbeat time.Time // zero: none yet; guarded by mu
-	refused       error     // why the leader does not want this node; guarded by mu
+	refused atomic.Pointer[error] // why the leader does not want this node; nil: it does
 
 	abandoned atomic.Bool // the process is to end with nothing closed
 
@@ -362,7 +360,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 			}
 			about.URLs = c.l.urls.Get(about.HTTP, c.l.Clock.Now())
 			about.Full = c.l.replica.disk.Full() != nil
-			strain := c.l.replica.strain()
+			strain := c.l.replica.status().Strain
 			about.Strain, about.Starved = strain.String(), strain.Starved
 			why, lost := c.l.replica.failureState()
 			if about.Lost = lost; why != nil {
@@ -404,9 +402,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 
 // onHeartbeat records a heartbeat of the leader.
 func (l *Agent) onHeartbeat(g *peer.Heartbeat) {
-	l.mu.Lock()
-	l.lastHeartbeat, l.refused = l.Clock.Now(), nil
-	l.mu.Unlock()
+	l.refused.Store(nil)
 	l.term.Store(g.Term)
 	l.direct.onHeartbeat(g)
 	l.proxy.Spread(g.Hosts)
@@ -445,21 +441,19 @@ func callOnce[Reply any](ctx context.Context, link *member.Link, op uint16, q an
 func (l *Agent) sendRegistration(ctx context.Context) error {
 	at := cmp.Or(l.Config.Cluster.Address, ":"+l.port)
 	_, err := callOnce[api.Empty](ctx, l.leaderLink(), peer.OpRegister, peer.Registration{Address: at, Started: l.started.UnixMilli()})
-	if errors.Is(err, fsapi.Unauthorized) {
-		l.direct.expel()
-		l.part.Host.each(func(_ uint32, p *runningPart) {
-			if p.agent != nil && l.Config.Group == 0 {
-				p.agent.direct.expel()
-			}
-		})
-		if l.replica != nil && l.replica.learns() && !l.replica.book.Ended() {
-			l.replica.retire("this learner was removed from its cluster", false)
-		}
+	if !errors.Is(err, fsapi.Unauthorized) {
+		l.refused.Store(nil)
+		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.refused = nil; errors.Is(err, fsapi.Unauthorized) {
-		l.refused = err
+	l.refused.Store(&err)
+	l.direct.expel()
+	l.part.Host.each(func(_ uint32, p *runningPart) {
+		if p.agent != nil && l.Config.Group == 0 {
+			p.agent.direct.expel()
+		}
+	})
+	if l.replica != nil && l.replica.learns() && !l.replica.book.Ended() {
+		l.replica.retire("this learner was removed from its cluster", false)
 	}
 	return err
 }

@@ -107,7 +107,7 @@ func (x *directIO) store(ctx context.Context, generation uint64) (*termStore, er
 
 // admit refuses a node that may not read and write this one's drives: fsapi.Access. Without heartbeats, nobody may.
 func (x *directIO) admit(c member.Caller) error {
-	if m := x.roster.member(c.NodeID); m.NodeID == 0 || m.KeyFingerprint != c.KeyFingerprint || !m.Trusted() || !x.roster.fresh() {
+	if m := x.roster.member(c.NodeID); m.NodeID == 0 || m.KeyFingerprint != c.KeyFingerprint || !m.Trusted() || x.roster.freshTerm() == 0 {
 		return fsapi.Errorf(fsapi.Access, "node %d may not use the drives of this node, as far as the last heartbeat says", c.NodeID)
 	}
 	return nil

@@ -52,10 +52,7 @@ func greetingOf(l *Agent) locate.Greeting {
 
 // callerAddresses implements member.ServerOptions.Addresses.
 func callerAddresses(l *Agent, c member.Caller) []string {
-	m := l.roster.member(c.NodeID)
-	if m.NodeID == 0 && l.replica != nil {
-		m = l.replica.book.Member(c.NodeID)
-	}
+	m := knownMember(l, c.NodeID)
 	if m.NodeID == 0 && c.IsLeader {
 		return l.member.LeaderAddresses()
 	}

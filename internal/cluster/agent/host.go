@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -35,7 +36,8 @@ type Host struct {
 	serve     ServePart
 	leaveOpen atomic.Bool                       // files may be open on drives that hang, when the process ends
 	member    atomic.Pointer[member.Membership] // nil: the node is in no cluster
-	latest    atomic.Pointer[mapState]
+	latest    atomic.Pointer[peer.Map]          // nil: there is none
+	newMap    chans.Broadcast
 	running   sync.WaitGroup
 
 	changing sync.Mutex            // held while a file is written, or parts are started; taken before mu
@@ -64,12 +66,6 @@ func (p *Part) transport(group uint32, m *member.Membership, book *voter.State) 
 	return h.links.Transport(group, book)
 }
 
-// mapState is one version of the cluster map.
-type mapState struct {
-	*peer.Map // nil: there is none
-	outdated  chan struct{}
-}
-
 // ServePart serves a part until ctx ends, or returns datadir.ErrRestart when its role has changed.
 type ServePart func(ctx context.Context, cfg config.Config, log *slog.Logger, p *Part) error
 
@@ -92,16 +88,16 @@ func NewHost(cfg config.Config, log *slog.Logger, serve ServePart) *Host {
 		cfg.Data.Dir = datadir.Layout{Path: cfg.Data.Dir}.First().Path
 	}
 	h := &Host{node: datadir.New(cfg, log), serve: serve, records: map[uint32]partRecord{}, parts: map[uint32]*runningPart{}, clients: map[uint32]*client.Client{}}
-	n, state := &h.node, &mapState{outdated: make(chan struct{})}
+	n, stored := &h.node, (*peer.Map)(nil)
 	h.unread = readJSON(n.FS, h.recordsFile(), &h.records)
 	if m, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); err == nil {
 		h.member.Store(m)
-		if err := readJSON(n.FS, n.Dir.ClusterMap(), &state.Map); err != nil {
-			state.Map = nil
+		if err := readJSON(n.FS, n.Dir.ClusterMap(), &stored); err != nil {
+			stored = nil
 			log.Warn("further groups wait until the leader sends the cluster map again", "err", err)
 		}
 	}
-	h.latest.Store(state)
+	h.latest.Store(stored)
 	cfg.Share.SetGroups(len(h.records))
 	return h
 }
@@ -127,8 +123,8 @@ func (h *Host) record(number uint32, r *partRecord) error {
 
 // Map returns the node's cluster map, which may be nil, and a channel that is closed when there is a newer one.
 func (h *Host) Map() (*peer.Map, <-chan struct{}) {
-	s := h.latest.Load()
-	return s.Map, s.outdated
+	newer := h.newMap.Next()
+	return h.latest.Load(), newer
 }
 
 // SetMap makes m the node's cluster map, unless it is older and force is false. The map holds even if it cannot be
@@ -137,12 +133,12 @@ func (h *Host) SetMap(m *peer.Map, force bool) error {
 	h.changing.Lock()
 	defer h.changing.Unlock()
 	was := h.latest.Load()
-	if was.Map != nil && m.Version.Before(was.Version) && !force {
+	if was != nil && m.Version.Before(was.Version) && !force {
 		return fsapi.Errorf(fsapi.Fenced, "this node has a newer cluster map, of term %d", was.Version.Term)
 	}
-	h.latest.Store(&mapState{m, make(chan struct{})})
+	h.latest.Store(m)
 	h.Port.Revoke()
-	defer close(was.outdated)
+	defer h.newMap.Notify()
 	return errors.Join(member.WriteJSON(h.node.FS, h.node.Dir.ClusterMap(), m), h.syncLocked())
 }
 

@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
@@ -67,19 +67,8 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	c := &cfg.Cluster
-	address := c.Address
-	if address == "" {
-		host, port, err := net.SplitHostPort(c.Listen)
-		if err != nil {
-			return out, err
-		}
-		if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-			host = ""
-		}
-		address = net.JoinHostPort(host, port)
-	}
 	m, err := joinPatiently(ctx, member.JoinOptions{
-		FS: n.FS, Dir: n.Dir.Cluster(), Invite: i, Name: forward.NodeName(c), Address: address, Site: c.Site, Rack: c.Rack, Clock: n.Clock,
+		FS: n.FS, Dir: n.Dir.Cluster(), Invite: i, Name: forward.NodeName(c), Address: locate.OwnAddress(c), Site: c.Site, Rack: c.Rack, Clock: n.Clock,
 		HasDrives: len(cfg.Drives) > 0,
 	})
 	if err == nil && (was == nil || was.NodeID != m.NodeID) {

@@ -29,13 +29,6 @@ func (r *roster) note(g *peer.Heartbeat) bool {
 	return true
 }
 
-// fresh reports whether heartbeats still arrive.
-func (r *roster) fresh() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return time.Since(r.at) < heartbeatTimeout
-}
-
 // clear forgets all members: this node is none of them any more.
 func (r *roster) clear() {
 	r.mu.Lock()

@@ -25,12 +25,15 @@ func (l *Agent) Proxy() *forward.Proxy { return l.proxy }
 
 // Trusted reports whether this node may have the keys, and so serve clients itself. A node that is not a voter
 // learns it from heartbeats: it is false before the first one, and in a cluster without voters.
-func (l *Agent) Trusted() bool {
-	m := l.roster.member(l.member.NodeID)
+func (l *Agent) Trusted() bool { return new(knownMember(l, l.member.NodeID)).Trusted() }
+
+// knownMember returns a node as of the last heartbeat, or else as this one has stored it.
+func knownMember(l *Agent, n member.NodeID) member.Member {
+	m := l.roster.member(n)
 	if m.NodeID == 0 && l.replica != nil {
-		m = l.replica.book.Member(l.member.NodeID)
+		m = l.replica.book.Member(n)
 	}
-	return m.Trusted()
+	return m
 }
 
 // DialSession opens a connection of a session (package vfs/remote) with the leader, which may be this node. The

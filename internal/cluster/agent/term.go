@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/settings"
 	"github.com/strakefs/strake/internal/cluster/voter"
+	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -88,12 +89,7 @@ const transferTimeout = 3 * time.Second
 
 // Leave ends the term, after transferring leadership to the successor if there is one.
 func (t *Term) Leave() error {
-	select {
-	case <-t.Engine.Done():
-	default:
-		if t.successor == nil {
-			break
-		}
+	if !t.Over() && t.successor != nil {
 		if to := t.successor(); to != 0 {
 			ctx, cancel := context.WithTimeout(context.Background(), transferTimeout)
 			defer cancel()
@@ -131,14 +127,11 @@ func (t *Term) OpenNode(ctx context.Context, n *datadir.Node, mode datadir.Mode)
 // After is meta.Options.MinTime: no file gets a time before those that the previous leader gave,
 // whose clock may have been ahead.
 func (t *Term) After() time.Time {
-	s, err := t.Engine.Snapshot()
+	end, err := lastBatch(t.Engine)
 	if err != nil {
 		return time.Time{} // opening the metadata will report the error
 	}
-	newest := s.Stamp().Time().Add(time.Millisecond) // a stamp is rounded down
-	if err := s.Close(); err != nil {
-		return time.Time{}
-	}
+	newest := end.Stamp.Time().Add(time.Millisecond) // a stamp is rounded down
 	ahead := newest.Sub(t.v.clock.Now())
 	switch {
 	case ahead > leader.MaxClockRegress:
@@ -190,11 +183,4 @@ func (v *replica) stepAside(why error, begun time.Time, hadRoom bool) bool {
 }
 
 // Over reports whether the node has lost the leadership.
-func (t *Term) Over() bool {
-	select {
-	case <-t.Engine.Done():
-		return true
-	default:
-		return false
-	}
-}
+func (t *Term) Over() bool { return chans.IsClosed(t.Engine.Done()) }

@@ -124,14 +124,8 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 
 // generation is that of the keyring that is here; 0: there is none.
 func (v *replica) generation() uint64 {
-	data, err := osfs.ReadFile(v.node.FS, v.node.Dir.Keyring())
-	if err != nil {
-		return 0
-	}
-	g, err := keyring.Generation(data)
-	if err != nil {
-		return 0
-	}
+	data, _ := osfs.ReadFile(v.node.FS, v.node.Dir.Keyring())
+	g, _ := keyring.Generation(data) // 0 if it is missing or damaged
 	return g
 }
 

@@ -129,11 +129,14 @@ func (f *Finder) Leader() string {
 	return f.leader
 }
 
-func (f *Finder) lost() bool {
+// LastHeartbeat returns when Heartbeat was called last; zero: never.
+func (f *Finder) LastHeartbeat() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.o.Clock.Now().Sub(f.heartbeat) > lostAfter
+	return f.heartbeat
 }
+
+func (f *Finder) lost() bool { return f.o.Clock.Now().Sub(f.LastHeartbeat()) > lostAfter }
 
 // Run looks for the others whenever heartbeats stay away, until ctx ends or this node turns out to be a clone.
 func (f *Finder) Run(ctx context.Context) {
