@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -58,7 +59,7 @@ func TestGroupPartGone(t *testing.T) {
 		return h.serveOnce(t.Context(), log, number, h.records[number], h.Part(number))
 	}
 	dir := h.node.Dir.Group(1)
-	if err := errors.Join(h.record(1, &partRecord{First: true}), serve(1), writeSecret(h.node.FS, dir.Keyring(), []byte("keys")), serve(1), os.RemoveAll(dir.Path)); err != nil {
+	if err := errors.Join(h.record(1, &partRecord{First: true}), serve(1), member.WriteFile(h.node.FS, dir.Keyring(), []byte("keys")), serve(1), os.RemoveAll(dir.Path)); err != nil {
 		t.Fatalf("the first node of a group may not make its store: %v", err)
 	}
 	if err := serve(1); !errors.Is(err, fsapi.Busy) {

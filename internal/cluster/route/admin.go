@@ -50,11 +50,16 @@ func (t *Table) forget(ctx context.Context, rt *Route) error {
 	return rt.fs.Close(ctx, fsapi.Errorf(fsapi.NotExist, "volume %s was deleted", rec.Name))
 }
 
+// ask makes one request to a group's leader.
+func ask[Resp any](ctx context.Context, g *groupClient, timeout time.Duration, method, path string, req any) (Resp, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return client.Call[Resp](ctx, g.api, method, path, req)
+}
+
 // ping returns an error unless the group's leader answers.
 func (g *groupClient) ping(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	_, err := client.Call[api.Volume](ctx, g.api, http.MethodGet, "/v1/admin/volumes/show", nil) // the default one
+	_, err := ask[api.Volume](ctx, g, queryTimeout, http.MethodGet, "/v1/admin/volumes/show", nil) // the default one
 	return volumes.IgnoreNotExist(err)
 }
 
@@ -120,9 +125,7 @@ func (t *Table) Set(ctx context.Context, rt *Route, req api.VolumeSet) (api.Volu
 	if req.Policy != nil || req.QuotaBytes != nil || req.QuotaInodes != nil || req.Normalization != nil { // first: the group may refuse
 		there := req
 		there.Name, there.Rename = rec.There, nil
-		ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
-		defer cancel()
-		v, err := client.Call[api.Volume](ctx, g.api, http.MethodPost, "/v1/admin/volumes/set", there)
+		v, err := ask[api.Volume](ctx, g, ChangeTimeout, http.MethodPost, "/v1/admin/volumes/set", there)
 		if err != nil || req.Rename == nil {
 			return rec.localize(v), err
 		}
@@ -161,10 +164,8 @@ func (rec *Record) placeholder(err error) api.Volume {
 
 // Show describes a routed volume. If its group does not answer, the description says so and the error is nil.
 func (t *Table) Show(ctx context.Context, rt *Route) (api.Volume, error) {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
 	rec := rt.Record()
-	v, err := client.Call[api.Volume](ctx, t.group(rec.Group).api, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: rec.There})
+	v, err := ask[api.Volume](ctx, t.group(rec.Group), queryTimeout, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: rec.There})
 	if err != nil {
 		return rec.placeholder(err), nil //nolint:nilerr // the answer carries the error
 	}
@@ -207,9 +208,7 @@ func (g *groupClient) volumes(ctx context.Context, req api.VolumesReq) (map[stri
 	if err := g.ping(ctx); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout) // there may be thousands
-	defer cancel()
-	list, err := client.Call[api.Volumes](ctx, g.api, http.MethodGet, "/v1/admin/volumes", req)
+	list, err := ask[api.Volumes](ctx, g, ChangeTimeout, http.MethodGet, "/v1/admin/volumes", req) // there may be thousands
 	if err != nil {
 		return nil, err
 	}

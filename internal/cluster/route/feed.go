@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -132,9 +131,7 @@ type groupFeed struct {
 }
 
 func (f groupFeed) read(ctx context.Context, from uint64, wait time.Duration) (api.GroupChanges, error) {
-	ctx, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	got, err := client.Call[api.GroupChanges](ctx, f.group.api, http.MethodGet, changesPath, api.GroupChangesReq{From: from, Hooked: f.hooked})
+	got, err := ask[api.GroupChanges](ctx, f.group, wait, http.MethodGet, changesPath, api.GroupChangesReq{From: from, Hooked: f.hooked})
 	return got, InGroup(f.group.number, err)
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -28,8 +27,6 @@ func (rt *Route) Retain(ctx context.Context, ino fsapi.Ino, r policy.Retained, o
 	if r.Hold || override.Hold {
 		req.Hold = &r.Hold
 	}
-	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
-	defer cancel()
-	_, err = client.Call[api.Retention](ctx, rt.table.group(rec.Group).api, http.MethodPost, "/v1/admin/retention", req)
+	_, err = ask[api.Retention](ctx, rt.table.group(rec.Group), ChangeTimeout, http.MethodPost, "/v1/admin/retention", req)
 	return err
 }

@@ -192,9 +192,9 @@ func (t *Table) put(rec Record) *Route {
 		rt = t.newRoute(rec.ID)
 		t.byID[rec.ID] = rt
 	} else {
-		t.countLocked(rt.rec.Group, -1)
+		t.count[rt.rec.Group]--
 	}
-	t.countLocked(rec.Group, 1)
+	t.count[rec.Group]++
 	if t.byName[rt.rec.Name] == rt {
 		delete(t.byName, rt.rec.Name)
 	}
@@ -217,7 +217,7 @@ func (t *Table) drop(rt *Route) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byID[rt.id] == rt {
-		t.countLocked(rt.rec.Group, -1)
+		t.count[rt.rec.Group]--
 		delete(t.byID, rt.id)
 	}
 	if t.byName[rt.rec.Name] == rt {
@@ -247,14 +247,9 @@ func (t *Table) Empty() bool { return len(t.counts()) == 0 }
 func (t *Table) counts() map[uint32]int {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return maps.Clone(t.count)
-}
-
-// countLocked adds n to a group's count. REQUIRES t.mu.
-func (t *Table) countLocked(group uint32, n int) {
-	if t.count[group] += n; t.count[group] == 0 {
-		delete(t.count, group)
-	}
+	count := maps.Clone(t.count)
+	maps.DeleteFunc(count, func(_ uint32, n int) bool { return n == 0 })
+	return count
 }
 
 // matching returns the routes for which match holds, in any order. It calls match with t.mu held.
