@@ -91,17 +91,18 @@ func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error 
 	for i := range recs {
 		asked.Go(func() { gs.pollNodes(ctx, &recs[i], &states[i]) })
 	}
-	_ = gs.Publish(ctx) // see drives.Sharing.BeginRemoval; a group that misses it refuses
 	asked.Wait()
 	for i, r := range recs {
 		if err := gs.checkMajority(ctx, &r, &states[i], req.Name); err != nil && r.Settled && !r.Removed && !req.AcceptLoss {
 			return err
 		}
 	}
+	publish := sync.OnceValue(func() error { return gs.Publish(ctx) })
 	for i, r := range recs {
 		if !r.Settled || r.Removed || states[i].Err != nil {
 			continue
 		}
+		_ = publish() // see drives.Sharing.BeginRemoval; a group that misses it refuses
 		limited, cancel := context.WithTimeout(ctx, time.Minute) // it looks at all its segments
 		_, err := call[api.Empty](limited, gs, &r, "POST", "/v1/cluster/remove", req)
 		cancel()

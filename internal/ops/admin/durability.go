@@ -211,10 +211,13 @@ const neverRead = 100
 
 // allowForSampling tells the model that scheduled scrubs read only a sample of a bucket (D16). bytes is what the bucket may hold.
 func (h *Copies) allowForSampling(c *durability.Copy, spec fsapi.CopySpec, bytes int64) {
-	if !slices.ContainsFunc(h.drives.List(), func(e drives.Entry) bool { return e.Tier == spec.Tier && e.Kind == drives.KindBucket }) {
+	list := h.drives.List()
+	i := slices.IndexFunc(list, func(e drives.Entry) bool { return e.Tier == spec.Tier && e.Kind == drives.KindBucket })
+	if i < 0 {
 		return
 	}
 	s := h.config.Scrub
+	bytes = int64(float64(bytes) / h.drives.Sharing.ScrubShare(list[i].ID)) // other groups use the rest of the budget
 	every := durability.Figure{Value: neverRead, Source: durability.Given}
 	if scrubs := (upkeep.ScrubBudget{Sample: s.Sample, Download: int64(s.Download)}).Rotation(bytes, s.Deep); !math.IsInf(scrubs, 1) {
 		every.Value = min(scrubs*durability.Years(s.Deep), neverRead)
