@@ -39,24 +39,16 @@ const censusService = "census"
 
 // CensusService answers a census. It also answers removed nodes, which must learn that their logs are void.
 func CensusService(own func() Holdings) member.Service {
-	return member.Service{Name: censusService, AllowedCallers: member.Anybody, Open: func(from member.Caller) (rpc.Handler, error) {
+	return member.Stateless(censusService, member.Anybody, func(_ context.Context, from member.Caller, _ *rpc.Call) (rpc.Reply, error) {
 		if from.NodeID == 0 {
-			return nil, fsapi.Errorf(fsapi.Unauthorized, "this machine is not a node of the cluster")
+			return rpc.Reply{}, fsapi.Errorf(fsapi.Unauthorized, "this machine is not a node of the cluster")
 		}
 		h := own()
 		if !from.IsLeader {
 			h.Map = nil
 		}
-		return &h, nil
-	}}
-}
-
-// Notice implements rpc.Handler.
-func (*Holdings) Notice(uint16, []byte) {}
-
-// Call implements rpc.Handler.
-func (h *Holdings) Call(context.Context, *rpc.Call) (rpc.Reply, error) {
-	return peer.EncodeReply(h, nil)
+		return peer.EncodeReply(h, nil)
+	})
 }
 
 // Census has the answers of the nodes that run, by name.
@@ -69,29 +61,25 @@ func TakeCensus(ctx context.Context, id *member.Identity, nodes []member.Member,
 	defer cancel()
 	census := Census{}
 	var mu sync.Mutex
-	var all sync.WaitGroup
-	for _, m := range nodes {
-		all.Go(func() {
-			var h Holdings
-			c, from, err := id.Node().DialAny(ctx, m.Address, censusService)
-			if err == nil {
-				err = call(ctx, c, 1, struct{}{}, &h)
+	peer.Each(nodes, func(m member.Member) {
+		var h Holdings
+		c, from, err := id.Node().DialAny(ctx, m.Address, censusService)
+		if err == nil {
+			err = call(ctx, c, 1, struct{}{}, &h)
+		}
+		if m.Role == member.RoleStorage && !m.Trusted() && !from.IsLeader {
+			for number, g := range h.Groups {
+				h.Groups[number] = Holding{Voters: g.Voters, Commit: g.Commit}
 			}
-			if m.Role == member.RoleStorage && !m.Trusted() && !from.IsLeader {
-				for number, g := range h.Groups {
-					h.Groups[number] = Holding{Voters: g.Voters, Commit: g.Commit}
-				}
-				h.Map = nil
-			}
-			i := slices.IndexFunc(nodes, func(o member.Member) bool { return o.NodeID == from.NodeID }) // a restored node has a new key
-			if i >= 0 && (from.IsLeader || from.NodeID == m.NodeID) && (err == nil || errors.Is(err, fsapi.NotSupported)) {
-				mu.Lock()
-				defer mu.Unlock()
-				census[nodes[i].Name] = h
-			}
-		})
-	}
-	all.Wait()
+			h.Map = nil
+		}
+		i := slices.IndexFunc(nodes, func(o member.Member) bool { return o.NodeID == from.NodeID }) // a restored node has a new key
+		if i >= 0 && (from.IsLeader || from.NodeID == m.NodeID) && (err == nil || errors.Is(err, fsapi.NotSupported)) {
+			mu.Lock()
+			defer mu.Unlock()
+			census[nodes[i].Name] = h
+		}
+	})
 	return census
 }
 
