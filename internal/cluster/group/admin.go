@@ -34,9 +34,7 @@ func (gs *Groups) listGroups(ctx context.Context, _ api.Empty) (out api.ClusterG
 	for i := range list {
 		st := &list[i]
 		v := api.ClusterGroup{GroupID: st.Number, Leader: st.Leader, State: api.GroupOnline, Volumes: st.Volumes, Note: st.Pending, Voters: st.voters(), Load: st.Load}
-		if v.DataDir, err = filepath.Rel(gs.o.Dir.Path, st.Dir.Path); err != nil {
-			return out, err
-		}
+		v.DataDir = fmt.Sprintf("groups/%d", st.Number)
 		switch {
 		case st.Removed:
 			v.State = api.GroupRemoving
@@ -86,10 +84,10 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 	if err := gs.o.CheckConfig(number); err != nil {
 		return out, err
 	}
-	if err := gs.checkMemory(all); err != nil {
-		return out, err
-	}
 	all = slices.DeleteFunc(all, func(r Record) bool { return r.Ended })
+	if limit, need := gs.o.Config.Memory.Limit, config.MemoryFor(len(all)+1); limit != 0 && limit < need {
+		return out, fsapi.Errorf(fsapi.Invalid, "memory.limit is %v, and all groups of a node share it: with this group it must be at least %v. Raise it on each node, and restart them one at a time", limit, need)
+	}
 	r := Record{Number: number, Created: gs.o.Clock.Now().UTC(), SpreadsBuckets: true}
 	voters := namesOf(gs.voters())
 	if own := gs.chooseVoters(all, nil); len(own) == len(voters) && !slices.Equal(own, voters) {
@@ -106,20 +104,6 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 	gs.o.Log.Info("creating a group", "group", number, "first_on", founder.Name)
 	gs.Wake()
 	return api.ClusterGroup{GroupID: number, State: api.GroupCreating, DataDir: fmt.Sprintf("groups/%d", number)}, nil
-}
-
-// checkMemory refuses another group that memory.limit has no room for.
-func (gs *Groups) checkMemory(all []Record) error {
-	groups := 1
-	for i := range all {
-		if !all[i].Ended {
-			groups++
-		}
-	}
-	if limit, need := gs.o.Config.Memory.Limit, config.MemoryFor(groups); limit != 0 && limit < need {
-		return fsapi.Errorf(fsapi.Invalid, "memory.limit is %v, and all groups of a node share it: with this group it must be at least %v. Raise it on each node, and restart them one at a time", limit, need)
-	}
-	return nil
 }
 
 // highestNumber returns the highest number that a group has or had. After the first group was restored from a backup, nodes

@@ -50,13 +50,12 @@ type Record struct {
 // State is a further group as the leader of the first last saw it.
 type State struct {
 	Number  uint32
-	Dir     datadir.Layout // of its part on this node, whose administration socket reaches the group's leader
-	Leader  string         // node name; "" if it has none now
-	Err     error          // why its volumes are unavailable; nil if they are available
-	Volumes int            // at the last count; the default volume counts only if it is not empty
-	Pending string         // the step in progress, or what blocks it; "" if none
-	Removed bool           // it is being removed, and takes no new volume
-	Load    api.GroupLoad  // zero if its leader does not tell
+	Leader  string        // node name; "" if it has none now
+	Err     error         // why its volumes are unavailable; nil if they are available
+	Volumes int           // at the last count; the default volume counts only if it is not empty
+	Pending string        // the step in progress, or what blocks it; "" if none
+	Removed bool          // it is being removed, and takes no new volume
+	Load    api.GroupLoad // zero if its leader does not tell
 
 	Settled  bool              // it is created and has voters
 	nodes    []api.ClusterNode // as its leader sees them
@@ -138,10 +137,16 @@ func (gs *Groups) List(ctx context.Context) ([]State, error) {
 		if !known {
 			st.Err = fsapi.Errorf(fsapi.NoDevice, "group %d was not asked yet", r.Number)
 		}
-		st.Number, st.Dir, st.Removed, st.Settled = r.Number, gs.o.Dir.Group(r.Number), r.Removed, r.Settled
+		st.Number, st.Removed, st.Settled = r.Number, r.Removed, r.Settled
 		out = append(out, st)
 	}
 	return out, nil
+}
+
+// inService is List without the groups that are being created or removed.
+func (gs *Groups) inService(ctx context.Context) ([]State, error) {
+	list, err := gs.List(ctx)
+	return slices.DeleteFunc(list, func(st State) bool { return st.Removed || !st.Settled }), err
 }
 
 // records returns the records of all existing further groups, by number.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/leader"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/problem"
 )
@@ -78,35 +79,27 @@ const CheckTimeout = time.Minute
 // Check reports what the next failure would cost the groups' volumes, and adds that to losses. lost is true if some of
 // their data cannot be read now.
 func (gs *Groups) Check(ctx context.Context, losses []api.ClusterLoss) (out []problem.Problem, lost bool) {
-	list, err := gs.List(ctx)
+	list, err := gs.inService(ctx)
 	if err != nil {
 		return nil, true
 	}
 	var mu sync.Mutex
-	var all sync.WaitGroup
-	for i := range list {
-		st := &list[i]
-		if st.Removed || !st.Settled {
-			continue
+	peer.Each(list, func(st State) {
+		limited, cancel := context.WithTimeout(ctx, CheckTimeout)
+		defer cancel()
+		c, err := call[api.ClusterCheck](limited, gs, &Record{Number: st.Number, Settled: true}, "GET", "/v1/cluster/check", nil)
+		if err != nil {
+			st.Err = err
 		}
-		all.Go(func() {
-			limited, cancel := context.WithTimeout(ctx, CheckTimeout)
-			defer cancel()
-			c, err := call[api.ClusterCheck](limited, gs, &Record{Number: st.Number, Settled: true}, "GET", "/v1/cluster/check", nil)
-			if err != nil {
-				st.Err = err
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			lost = lost || err != nil || c.Health == api.HealthLost
-			addLosses(losses, c.Losses)
-			out = append(out, gs.ownProblems(st)...)
-			for _, f := range c.Findings {
-				out = append(out, gs.relay(st, f.Kind, f.Level, f.Subject, f.Text, f.Remedy)...)
-			}
-		})
-	}
-	all.Wait()
+		mu.Lock()
+		defer mu.Unlock()
+		lost = lost || err != nil || c.Health == api.HealthLost
+		addLosses(losses, c.Losses)
+		out = append(out, gs.ownProblems(&st)...)
+		for _, f := range c.Findings {
+			out = append(out, gs.relay(&st, f.Kind, f.Level, f.Subject, f.Text, f.Remedy)...)
+		}
+	})
 	slices.SortFunc(out, func(a, b problem.Problem) int { return strings.Compare(a.Subject+a.Line, b.Subject+b.Line) })
 	return out, lost
 }

@@ -3,7 +3,6 @@ package group
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/leader"
@@ -18,11 +17,10 @@ const survivalTimeout = 3 * time.Second
 // AddSurvival merges what the further groups would survive into v. It returns their statuses by number, with nil
 // for a group that does not answer.
 func (gs *Groups) AddSurvival(ctx context.Context, v *api.Survival) map[uint32]*api.Status {
-	list, err := gs.List(ctx)
+	list, err := gs.inService(ctx)
 	if err != nil {
 		survival.Merge(v, nil, 0, "")
 	}
-	list = slices.DeleteFunc(list, func(st State) bool { return st.Removed || !st.Settled })
 	ctx, cancel := context.WithTimeout(ctx, survivalTimeout)
 	defer cancel()
 	answers := peer.Gather(list, func(st State) api.Status {
