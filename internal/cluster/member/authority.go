@@ -110,11 +110,11 @@ func tlsCertificate(leaf []byte, key *ecdsa.PrivateKey, root *x509.Certificate) 
 	return &tls.Certificate{Certificate: [][]byte{leaf, root.Raw}, PrivateKey: key, Leaf: cert}, nil
 }
 
-// loadAuthority returns a stored CA, after checking that its key matches its certificate.
-func loadAuthority(cert *x509.Certificate, key any) (*authority, error) {
-	k, ok := key.(*ecdsa.PrivateKey)
-	if !ok || !k.PublicKey.Equal(cert.PublicKey) {
-		return nil, fsapi.Errorf(fsapi.Corrupt, "the key of the cluster's authority does not match its certificate")
+// issueTLS returns a new certificate for this node's own key.
+func (a *authority) issueTLS(i *Identity, key *ecdsa.PrivateKey, leader bool) (*tls.Certificate, error) {
+	leaf, err := a.issueCert(i.Cluster, i.NodeID, key.Public(), leader, i.clock.Now())
+	if err != nil {
+		return nil, err
 	}
-	return &authority{cert, k}, nil
+	return tlsCertificate(leaf, key, a.cert)
 }

@@ -3,12 +3,13 @@ package member
 import (
 	"cmp"
 	"context"
+	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
-	"errors"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -169,11 +170,7 @@ func (t *Table) install(r *tableRecord, a *authority) {
 		if err != nil {
 			return nil, err
 		}
-		leaf, err := a.issueCert(i.Cluster, i.NodeID, key.Public(), true, t.clock.Now())
-		if err != nil {
-			return nil, err
-		}
-		return tlsCertificate(leaf, key, a.cert)
+		return a.issueTLS(i, key, true)
 	}
 	t.ca.Store(a)
 	t.identity.Store(i)
@@ -210,10 +207,13 @@ func (t *Table) unsealAuthority(r *tableRecord) (*authority, error) {
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Corrupt, err, "read the key of the cluster's authority")
 	}
-	return loadAuthority(cert, key)
+	if k, ok := key.(*ecdsa.PrivateKey); ok && k.PublicKey.Equal(cert.PublicKey) {
+		return &authority{cert, k}, nil
+	}
+	return nil, fsapi.Errorf(fsapi.Corrupt, "the key of the cluster's authority does not match its certificate")
 }
 
-// updateRecord applies fn to a copy of the record, stores the copy and then publishes it.
+// updateRecord applies fn to a copy of the record, and if that differs, stores and then publishes it.
 func (t *Table) updateRecord(ctx context.Context, fn func(r *tableRecord) error) error {
 	t.updateMu.Lock()
 	defer t.updateMu.Unlock()
@@ -223,7 +223,7 @@ func (t *Table) updateRecord(ctx context.Context, fn func(r *tableRecord) error)
 	}
 	next := *current
 	next.Members, next.Removed, next.Invites = slices.Clone(current.Members), slices.Clone(current.Removed), slices.Clone(current.Invites)
-	if err := fn(&next); err != nil {
+	if err := fn(&next); err != nil || reflect.DeepEqual(&next, current) {
 		return err
 	}
 	if err := t.storeRecord(ctx, &next); err != nil {
@@ -340,22 +340,14 @@ func (t *Table) Term() uint64 { return t.record().Term }
 
 // Update applies fn to a member, and stores the table if that changed it.
 func (t *Table) Update(ctx context.Context, n NodeID, fn func(m *Member)) error {
-	errUnchanged := errors.New("nothing changed")
-	err := t.updateRecord(ctx, func(r *tableRecord) error {
+	return t.updateRecord(ctx, func(r *tableRecord) error {
 		i := r.indexOf(n)
 		if i < 0 {
 			return fsapi.Errorf(fsapi.NotExist, "node %d is not a member", n)
 		}
-		was := r.Members[i]
-		if fn(&r.Members[i]); r.Members[i] == was {
-			return errUnchanged
-		}
+		fn(&r.Members[i])
 		return nil
 	})
-	if errors.Is(err, errUnchanged) {
-		return nil
-	}
-	return err
 }
 
 // Remove removes a member that is neither leader nor voter. The caller must close its connections.

@@ -91,13 +91,7 @@ func (t *Table) LeaderMembership(ctx context.Context, fsys osfs.FS, dir string) 
 	if err != nil {
 		return nil, err
 	}
-	m.issue = func() (*tls.Certificate, error) {
-		leaf, err := t.ca.Load().issueCert(m.Cluster, m.NodeID, m.key.Public(), false, t.clock.Now())
-		if err != nil {
-			return nil, err
-		}
-		return tlsCertificate(leaf, m.key, m.root)
-	}
+	m.issue = func() (*tls.Certificate, error) { return t.ca.Load().issueTLS(m.Identity, m.key, false) }
 	return m, nil
 }
 
