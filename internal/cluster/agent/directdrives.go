@@ -175,8 +175,6 @@ func (ds *nodeDrives) remote(n member.NodeID, info drive.Info, g drive.Grant) (d
 	return remote.Direct(ds.links.get(peer.TaskNode{Number: n, Address: m.Address, Key: m.KeyFingerprint}), info, g), nil
 }
 
-func (ds *nodeDrives) close() { ds.links.close() }
-
 // nodeLinks are the links to one service of other nodes. Safe for concurrent use.
 type nodeLinks struct {
 	self    *member.Membership

@@ -102,7 +102,7 @@ func (s *termStore) openBlob(keys *keyring.Keyring) (err error) {
 // close ends what goes on. Later calls fail.
 func (s *termStore) close() {
 	s.leader.Close()
-	s.drives.close()
+	s.drives.links.close()
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
 	if s.keys == nil {

@@ -79,7 +79,7 @@ func OfflineConfig(c config.Config, number uint32) (config.Config, error) {
 // which are drives or backups. Buckets are not searched. It fails if the data directory cannot be read, but skips
 // unreadable places: a dead drive must not prevent a recovery.
 func GroupsIn(dataDir string, places []string) ([]uint32, error) {
-	numbers, err := datadir.GroupNumbers(filepath.Dir(datadir.Layout{Path: dataDir}.Group(1).Path))
+	numbers, err := datadir.GroupNumbers(datadir.Layout{Path: dataDir}.Groups())
 	if err != nil {
 		return nil, err
 	}

@@ -7,10 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -26,8 +27,8 @@ type readiness struct {
 	at  time.Time // when the leader last answered or failed; guarded by mu
 	err error     // guarded by mu
 
-	judged chan struct{} // closed when cutOff is current; nil: it never was; guarded by Host.mu
-	cutOff error         // guarded by Host.mu
+	judging singleflight.Group
+	cutOff  error // guarded by Host.mu
 }
 
 // Ready fails unless this node can serve clients now: its doors are open, it reaches a leader that has a majority, and
@@ -46,26 +47,20 @@ func (l *Agent) Ready() error {
 // Ready fails if this node is cut off from a further group that other nodes reach. A group that is down everywhere does
 // not count: a load balancer would drop all nodes, and with them the healthy groups. It may return the previous verdict.
 func (h *Host) Ready() (err error) {
-	waits := map[*readiness]chan struct{}{}
+	waits := map[*readiness]<-chan singleflight.Result{}
 	h.each(func(number uint32, p *runningPart) {
 		l := p.agent
 		if l == nil {
 			return
 		}
-		if r := &l.ready; r.judged == nil || chans.IsClosed(r.judged) {
-			judged := make(chan struct{})
-			r.judged = judged
-			go func() {
-				defer close(judged)
-				var verdict error
-				if l.Trusted() && reachLeader(l) != nil { // a node without the keys passes its clients on
-					s := l.search.finder.Survey(context.Background())
-					verdict = cutOff(context.Background(), l, &s)
-				}
-				h.update(number, func(*runningPart) { r.cutOff = verdict })
-			}()
-		}
-		waits[&l.ready] = l.ready.judged
+		waits[&l.ready] = l.ready.judging.DoChan("", func() (_ any, verdict error) {
+			if l.Trusted() && reachLeader(l) != nil { // a node without the keys passes its clients on
+				s := l.search.finder.Survey(context.Background())
+				verdict = cutOff(context.Background(), l, &s)
+			}
+			h.update(number, func(*runningPart) { l.ready.cutOff = verdict })
+			return nil, verdict
+		})
 	})
 	ctx, cancel := context.WithTimeout(context.Background(), verdictWait)
 	defer cancel()

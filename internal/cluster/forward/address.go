@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"cmp"
 	"net"
 	"os"
 	"slices"
@@ -11,15 +12,9 @@ import (
 
 // NodeName returns this machine's name in a cluster: the configured one, or its host name.
 func NodeName(c *config.Cluster) string {
-	if c.Name != "" {
-		return c.Name
-	}
-	host, err := os.Hostname()
-	if err != nil {
-		return ""
-	}
+	host, _ := os.Hostname() // an empty name is refused later
 	host, _, _ = strings.Cut(strings.ToLower(host), ".")
-	return host
+	return cmp.Or(c.Name, host)
 }
 
 // NodeAddresses returns where other nodes reach this machine: as configured, or at all its interfaces. It is

@@ -78,17 +78,13 @@ func CheckPorts(was, now *config.Config) error {
 	}
 	change("", "tls.http", was.TLS.HTTP, now.TLS.HTTP)
 	var errs []error
-	var open []net.Listener // until the end, so that two doors cannot have one port
 	for _, key := range keys {
 		l, err := ListenTCP(key, wanted[key], "stop it, or give another port")
 		if err == nil {
-			open = append(open, l)
+			defer func() { _ = l.Close() }() // only at the end, so that two doors cannot have one port
 		} else if !errors.Is(err, syscall.EADDRINUSE) || !slices.Contains(freed, portOf("", wanted[key])) {
 			errs = append(errs, err)
 		}
-	}
-	for _, l := range open {
-		_ = l.Close() // it has accepted nobody
 	}
 	return errors.Join(errs...)
 }

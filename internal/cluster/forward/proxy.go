@@ -34,11 +34,11 @@ type Proxy struct {
 
 	published atomic.Pointer[config.Config] // that follow has seen last
 
-	mu     sync.Mutex
-	ports  map[string]proxyPort  // by section of the configuration; guarded by mu
-	conns  map[*proxiedConn]bool // guarded by mu
-	logged map[string]bool       // refusals that were logged; guarded by mu
+	mu    sync.Mutex
+	ports map[string]proxyPort  // by section of the configuration; guarded by mu
+	conns map[*proxiedConn]bool // guarded by mu
 
+	logged   sync.Map      // the texts of refusals that were logged
 	bindings bindings      // of NFS clients
 	hostWait time.Duration // the constant, but for tests
 
@@ -108,7 +108,7 @@ func AwaitLeader[T any](ctx context.Context, try func(context.Context) (T, error
 
 // NewProxy returns a Proxy with no port open.
 func NewProxy(o ProxyOptions) *Proxy {
-	x := &Proxy{o: o, ports: map[string]proxyPort{}, conns: map[*proxiedConn]bool{}, logged: map[string]bool{}, hostWait: hostWait}
+	x := &Proxy{o: o, ports: map[string]proxyPort{}, conns: map[*proxiedConn]bool{}, hostWait: hostWait}
 	x.ctx, x.end = context.WithCancel(context.Background())
 	x.Spread(nil)
 	return x
@@ -312,10 +312,7 @@ func (x *Proxy) Dial(ctx context.Context, gate string) (net.Conn, error) {
 
 // logOnce logs each error of a door once.
 func (x *Proxy) logOnce(message, section string, err error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if text := section + err.Error(); !x.logged[text] {
-		x.logged[text] = true
+	if _, was := x.logged.LoadOrStore(section+err.Error(), true); !was {
 		x.o.Log.Warn(message, "door", section, "err", err)
 	}
 }
@@ -362,13 +359,10 @@ func (x *Proxy) dropStale() {
 
 // Splice copies between two connections in both directions until both have ended, then closes them.
 func Splice(a, b net.Conn) {
-	back := make(chan struct{})
-	go func() {
-		defer close(back)
-		pipe(a, b)
-	}()
+	var back sync.WaitGroup
+	back.Go(func() { pipe(a, b) })
 	pipe(b, a)
-	<-back
+	back.Wait()
 	_, _ = a.Close(), b.Close()
 }
 

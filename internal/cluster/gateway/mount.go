@@ -58,7 +58,7 @@ func (n *Node) ServeMount(conn net.Conn, c session.Client) {
 	}
 	m.ID, m.Name, m.Group = now.Numbers[0], v.name, client.Dial("", "", dir.Path)
 	defer m.Group.CloseIdle()
-	m.Dial = func(ctx context.Context) (remote.RoutedConn, error) { return v.dialAs(ctx, c.ReadOnly) }
+	m.Dial = func(ctx context.Context) (remote.RoutedConn, error) { return v.dial(ctx, c.ReadOnly) }
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	go func() { // without a lease the node misses revocations

@@ -13,7 +13,6 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
@@ -230,19 +229,13 @@ func (n *Node) answerProbe(w http.ResponseWriter, r *http.Request) bool {
 
 // Locked implements webdav.Options.Locked.
 func (n *Node) Locked(ctx context.Context, volume string, paths []string) (href string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, forward.LeaderWait)
-	defer cancel()
 	q := lockQuery{Volume: []byte(volume)}
 	for _, p := range paths {
 		q.Paths = append(q.Paths, []byte(p))
 	}
-	for {
+	a, err := forward.AwaitLeader(ctx, func(ctx context.Context) (lockAnswer, error) {
 		a, err := call[lockAnswer](ctx, n.leader, lockedPath, q)
-		if err == nil {
-			return a.Href, nil
-		}
-		if clock.Sleep(ctx, clock.Real, forward.LeaderPoll) != nil {
-			return "", fsapi.Errorf(fsapi.TimedOut, "ask the leader for locks: %w", err)
-		}
-	}
+		return a, fsapi.Wrap(fsapi.NoDevice, err, "no answer")
+	})
+	return a.Href, fsapi.Wrap(fsapi.TimedOut, errors.Unwrap(err), "ask the leader for locks")
 }

@@ -164,14 +164,8 @@ func (vs *Volumes) Original(id fsapi.VolumeID) fsapi.VolumeID {
 }
 
 // Names returns the default volume, then the others by name.
-func (vs *Volumes) Names() (names []string) {
-	for _, v := range vs.all() {
-		if name := v.name(); name != vs.home {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return slices.Insert(names, 0, vs.home)
+func (vs *Volumes) Names() []string {
+	return append([]string{vs.home}, slices.DeleteFunc(vs.AllNames(), func(name string) bool { return name == vs.home })...)
 }
 
 // AllNames returns the volumes of all metadata groups, sorted.
@@ -252,8 +246,9 @@ func (v *nodeVolume) close(why error) {
 func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 	n := v.vs.n
 	fs, err := remote.Open(ctx, remote.Options{
-		Dial: v.dial, IdleTimeout: func() time.Duration { return mount.FailoverTimeout },
-		Volume: v.name(), Host: session.NodeHostPrefix + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
+		Dial:        func(ctx context.Context) (net.Conn, error) { return v.dial(ctx, false) },
+		IdleTimeout: func() time.Duration { return mount.FailoverTimeout },
+		Volume:      v.name(), Host: session.NodeHostPrefix + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
 		Yield: n.Guests.Yield, ReplayBudget: v.vs.memory, MemoryScale: n.o.Config().Scale(), Timeout: forward.LeaderWait, NoTimeout: n.o.Patient,
 		SinceBoot: n.o.sinceBoot, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
 	})
@@ -265,15 +260,7 @@ func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 
 // dial connects to the leader of the group that has the volume now. Where this node has no part in that group,
 // the first group's leader forwards the session.
-func (v *nodeVolume) dial(ctx context.Context) (net.Conn, error) {
-	c, err := v.dialAs(ctx, false)
-	if err != nil {
-		return nil, err
-	}
-	return c, nil
-}
-
-func (v *nodeVolume) dialAs(ctx context.Context, readOnly bool) (remote.RoutedConn, error) {
+func (v *nodeVolume) dial(ctx context.Context, readOnly bool) (remote.RoutedConn, error) {
 	now, o := v.now.Load(), &v.vs.n.o
 	if now.Group != 0 {
 		if c, err := forward.DialGroup(ctx, o.Dir.Group(now.Group), readOnly); !errors.Is(err, forward.ErrNoPart) {

@@ -27,10 +27,6 @@ func (mv *Mover) Endpoints(refuseMounted func(volume string) error) []rest.Endpo
 	)
 }
 
-func (mv *Mover) list(context.Context, api.Empty) (api.Movings, error) {
-	return api.Movings{Moves: mv.all()}, nil
-}
-
 // newRecord returns the record that a requested move would have.
 func (mv *Mover) newRecord(req *api.VolumeMove) (rec record, err error) {
 	o := &mv.o

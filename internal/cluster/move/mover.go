@@ -65,10 +65,10 @@ type move struct {
 	// lastBatch is a batch of the source's group by which the source had all its changes; 0: not asked yet. Guarded by step.
 	lastBatch uint64
 
-	rec         record        // guarded by Mover.mu
-	done, total int64         // bytes of the current round; guarded by Mover.mu
-	lastErr     error         // why the last step failed; guarded by Mover.mu
-	switching   chan struct{} // closed when the switch ends; nil outside a switch; guarded by Mover.mu
+	rec         record                        // guarded by Mover.mu
+	done, total int64                         // bytes of the current round; guarded by Mover.mu
+	lastErr     error                         // why the last step failed; guarded by Mover.mu
+	switching   atomic.Pointer[chan struct{}] // closed when the last switch has ended; nil: none has begun
 }
 
 // Options are the dependencies of a Mover. All are required.
@@ -173,16 +173,12 @@ func (mv *Mover) get(id fsapi.VolumeID) *move {
 
 // hold makes doors wait for the volume until release is called.
 func (m *move) hold() (release func()) {
-	m.mover.mu.Lock()
-	defer m.mover.mu.Unlock()
+	ended := make(chan struct{})
+	m.switching.Store(&ended)
 	m.mover.held.Add(1)
-	m.switching = make(chan struct{})
 	return func() {
-		m.mover.mu.Lock()
-		defer m.mover.mu.Unlock()
 		m.mover.held.Add(-1)
-		close(m.switching)
-		m.switching = nil
+		close(ended)
 	}
 }
 
@@ -191,15 +187,8 @@ func (mv *Mover) Await(id fsapi.VolumeID) {
 	if mv.held.Load() == 0 {
 		return
 	}
-	m := mv.get(id)
-	if m == nil {
-		return
-	}
-	mv.mu.Lock()
-	switching := m.switching
-	mv.mu.Unlock()
-	if switching != nil {
-		<-switching
+	if m := mv.get(id); m != nil && m.switching.Load() != nil {
+		<-*m.switching.Load()
 	}
 }
 
@@ -309,7 +298,7 @@ func (mv *Mover) client(group uint32) *client.Client {
 	return mv.o.Routes.Client(group)
 }
 
-func (mv *Mover) all() []api.Moving {
+func (mv *Mover) list(context.Context, api.Empty) (api.Movings, error) {
 	mv.mu.Lock()
 	list := slices.Collect(maps.Values(mv.byID))
 	mv.mu.Unlock()
@@ -318,5 +307,5 @@ func (mv *Mover) all() []api.Moving {
 		out[i] = m.status()
 	}
 	slices.SortFunc(out, func(a, b api.Moving) int { return cmp.Compare(a.Volume, b.Volume) })
-	return out
+	return api.Movings{Moves: out}, nil
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -31,8 +32,8 @@ type Origin struct {
 
 	mu       sync.Mutex
 	lastPoll map[string]time.Time // by replica name; guarded by mu
-	changes  uint64               // guarded by mu
-	changed  chans.Broadcast      // notified at the next change
+	changes  atomic.Uint64
+	changed  chans.Broadcast // notified at the next change
 	stop     func()
 }
 
@@ -57,9 +58,7 @@ func NewOrigin(o OriginOptions) *Origin {
 		if c.Ino >= fsapi.FirstVirtualIno {
 			return // a snapshot was taken
 		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.changes++
+		s.changes.Add(1)
 		s.changed.Notify()
 	})
 	return s
@@ -433,9 +432,8 @@ func (s *Origin) rereadChunk(ctx context.Context, id fsapi.ChunkID) ([]byte, err
 
 // changeToken returns a token for the volume's current state, and a channel that the next change closes.
 func (s *Origin) changeToken() (text string, changed <-chan struct{}) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return fmt.Sprintf("%s-%d", s.o.Instance, s.changes), s.changed.Next()
+	changed = s.changed.Next() // first, so that no change falls between the two
+	return fmt.Sprintf("%s-%d", s.o.Instance, s.changes.Load()), changed
 }
 
 // pollTimeout is how long AwaitChange waits. It is also the largest lag that an idle replica reports.

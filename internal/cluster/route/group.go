@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -67,7 +66,7 @@ func (t *Table) Groups(ctx context.Context) (list []uint32, managed map[uint32]b
 	for _, r := range made {
 		managed[r.Number], unfit[r.Number] = true, !r.Settled || r.Removed || r.Ended
 	}
-	list, err = datadir.GroupNumbers(filepath.Dir(t.o.Dir.Group(1).Path))
+	list, err = datadir.GroupNumbers(t.o.Dir.Groups())
 	return slices.DeleteFunc(list, func(number uint32) bool { return unfit[number] }), managed, err
 }
 

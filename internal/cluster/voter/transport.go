@@ -106,15 +106,14 @@ type Transport struct {
 	state *State
 	node  atomic.Pointer[raft.Node] // nil: it does not run
 
-	mu    sync.Mutex
-	moved map[member.NodeID]string // see Redirect; guarded by mu
+	moved sync.Map // addresses by member.NodeID: see Redirect
 }
 
 var _ raft.Transport = (*Transport)(nil)
 
 // Transport returns the transport of a further group.
 func (l *Links) Transport(group uint32, b *State) *Transport {
-	return &Transport{links: l, group: group, state: b, moved: map[member.NodeID]string{}}
+	return &Transport{links: l, group: group, state: b}
 }
 
 // NewTransport returns a transport with connections of its own, for a group that must work without a cluster map.
@@ -141,9 +140,7 @@ func (t *Transport) Close() {
 
 // Redirect has a node reached at another address than the recorded one; "" ends that.
 func (t *Transport) Redirect(n member.NodeID, address string) {
-	t.mu.Lock()
-	t.moved[n] = address
-	t.mu.Unlock()
+	t.moved.Store(n, address)
 	for _, p := range t.links.allPeers() {
 		if p.number == n && address != "" {
 			p.link.DropConnections()
@@ -153,9 +150,8 @@ func (t *Transport) Redirect(n member.NodeID, address string) {
 
 // Redirected returns the address of Redirect; "": there is none.
 func (t *Transport) Redirected(n member.NodeID) string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.moved[n]
+	address, _ := t.moved.LoadOrStore(n, "")
+	return address.(string)
 }
 
 // peer returns nil for a node that is not known here yet.
@@ -264,8 +260,8 @@ func (t *Transport) Fetch(ctx context.Context, from raft.NodeID, f raft.Checkpoi
 	if p == nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "node %d is not known here yet", from)
 	}
-	r := &fetched{ctx: ctx, p: p, q: fileRequest{f.Checkpoint, f.Name, offset, t.group}}
-	return r, r.more() // also to learn whether there is such a file
+	r := &fetched{ctx: ctx, p: p, buf: make([]byte, filePart), q: fileRequest{f.Checkpoint, f.Name, offset, t.group}}
+	return io.NopCloser(r), r.more() // also to learn whether there is such a file
 }
 
 // fetched reads a file on another node.
@@ -286,9 +282,6 @@ func (r *fetched) more() error {
 	c, err := r.p.link.Bulk(r.ctx)
 	if err != nil {
 		return err
-	}
-	if r.buf == nil {
-		r.buf = make([]byte, filePart)
 	}
 	_, n, err := c.Call(r.ctx, callFile, head, nil, r.buf)
 	if err != nil {
@@ -313,9 +306,6 @@ func (r *fetched) Read(b []byte) (int, error) {
 	r.rest = r.rest[n:]
 	return n, nil
 }
-
-// Close implements io.Closer.
-func (r *fetched) Close() error { return nil }
 
 // Service is what a transport from NewTransport offers to the others.
 func (t *Transport) Service() member.Service { return t.links.service() }
