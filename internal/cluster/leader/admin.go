@@ -116,9 +116,9 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 		rest.JSON("POST", "/v1/cluster/learners", rest.RoleAdmin, "Set the learners, which keep a copy of the metadata to answer reads, and do not vote.", a.setLearners),
 		rest.JSON("POST", "/v1/cluster/move", rest.RoleAdmin, "Make another voter the leader.", a.transferLeadership),
 		rest.JSON("POST", locate.FindPath, rest.RoleAdmin, locate.FindSummary, a.find),
-		rest.JSON("POST", "/v1/cluster/cordon", rest.RoleAdmin, "Store nothing new on the drives of a node.", a.cordon),
-		rest.JSON("POST", "/v1/cluster/drain", rest.RoleAdmin, "Move the leadership and all data away from a node, as before it is serviced.", a.drain),
-		rest.JSON("POST", "/v1/cluster/uncordon", rest.RoleAdmin, "Use a node again after cordon or drain.", a.uncordon),
+		rest.JSON("POST", "/v1/cluster/cordon", rest.RoleAdmin, "Store nothing new on the drives of a node.", a.adminStateCommand(member.Cordoned)),
+		rest.JSON("POST", "/v1/cluster/drain", rest.RoleAdmin, "Move the leadership and all data away from a node, as before it is serviced.", a.adminStateCommand(member.Draining)),
+		rest.JSON("POST", "/v1/cluster/uncordon", rest.RoleAdmin, "Use a node again after cordon or drain.", a.adminStateCommand(member.InService)),
 		rest.JSON("POST", "/v1/cluster/remove", rest.RoleAdmin, "Remove a node; refused while its drives hold the only copy of anything.", a.remove),
 		rest.JSON("POST", "/v1/cluster/leave", rest.RoleAdmin, "Asked of a node that is not the leader: leave the cluster, when its drives are empty.", a.leave),
 	})
@@ -224,14 +224,12 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 		out.Note = fmt.Sprintf("Strake moves %s to other drives, from %s. 'strake drive list' on the leader shows the progress: run this command again when it is done", units.FormatSize(bytes), strings.Join(left, ", "))
 		return out, nil
 	}
-	if p := a.ns.Peer(m.NodeID); p != nil {
-		if _, status, _, _ := p.Status(); status.Votes { // it must hear that it is to remove its metadata and keys
-			out.Note = "its vote is moving to another node: run this command again in some seconds"
-			if wasLearner(p) {
-				out.Note = "it is removing its copy of the metadata: run this command again in some seconds"
-			}
-			return out, nil
+	if _, status, _, _ := a.ns.Peer(m.NodeID).Status(); status.Votes { // it must hear that it is to remove its metadata and keys
+		out.Note = "its vote is moving to another node: run this command again in some seconds"
+		if wasLearner(a.ns.Peer(m.NodeID)) {
+			out.Note = "it is removing its copy of the metadata: run this command again in some seconds"
 		}
+		return out, nil
 	}
 	a.ns.adopter.leaving.Lock()
 	defer a.ns.adopter.leaving.Unlock()

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -110,13 +110,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	}
 	found = FoldGroups(found)
 	slices.SortStableFunc(found, func(x, y problem.Problem) int {
-		switch {
-		case x.Level == y.Level:
-			return 0
-		case x.Level.AtLeast(y.Level):
-			return -1
-		}
-		return 1
+		return slices.Index(problem.Levels(), y.Level) - slices.Index(problem.Levels(), x.Level)
 	})
 	out.Findings = []api.ClusterFinding{}
 	out.Health = api.HealthOK
@@ -364,28 +358,20 @@ func (a *Admin) keyFindings(ctx context.Context) (out []problem.Problem) {
 	if a.term == nil {
 		return nil
 	}
-	var mu sync.Mutex
-	var asked sync.WaitGroup
-	for _, p := range a.ns.Peers() {
+	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
+	defer cancel()
+	out = slices.Concat(peer.Gather(a.ns.Peers(), func(p *Peer) []problem.Problem {
 		m := a.ns.Member(p.Number)
 		_, status, _, err := p.Status()
 		if err != nil || m.Leader || m.Role == member.RoleWitness || !a.ns.isVoter(m.NodeID) {
-			continue
+			return nil
 		}
-		asked.Go(func() {
-			limited, cancel := context.WithTimeout(ctx, keysTimeout)
-			defer cancel()
-			err := a.ns.sendKeys(limited, m, p, &status)
-			if err == nil || errors.Is(err, fsapi.NoDevice) { // an unreachable node is reported elsewhere
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			out = append(out, problem.New("voter_keys", problem.Warning, m.Name, "node %s could not become the leader: %s", m.Name, problem.OneLine(err)).
-				WithAdvice("Start its server with the option that unlocks the leader's keys, such as --password-file."))
-		})
-	}
-	asked.Wait()
+		if err = a.ns.sendKeys(ctx, m, p, &status); err == nil || errors.Is(err, fsapi.NoDevice) { // an unreachable node is reported elsewhere
+			return nil
+		}
+		return []problem.Problem{problem.New("voter_keys", problem.Warning, m.Name, "node %s could not become the leader: %s", m.Name, problem.OneLine(err)).
+			WithAdvice("Start its server with the option that unlocks the leader's keys, such as --password-file.")}
+	})...)
 	slices.SortFunc(out, func(x, y problem.Problem) int { return strings.Compare(x.Subject, y.Subject) })
 	return out
 }

@@ -41,16 +41,11 @@ func (ns *Nodes) AdminState(rec *meta.DriveRecord) drive.State {
 	return drive.Online
 }
 
-func (a *Admin) cordon(ctx context.Context, req api.Named) (api.ClusterChanged, error) {
-	return a.setAdminState(ctx, req.Name, member.Cordoned)
-}
-
-func (a *Admin) drain(ctx context.Context, req api.Named) (api.ClusterChanged, error) {
-	return a.setAdminState(ctx, req.Name, member.Draining)
-}
-
-func (a *Admin) uncordon(ctx context.Context, req api.Named) (api.ClusterChanged, error) {
-	return a.setAdminState(ctx, req.Name, member.InService)
+// adminStateCommand returns 'strake cluster cordon', 'drain' or 'uncordon'.
+func (a *Admin) adminStateCommand(d member.AdminState) func(context.Context, api.Named) (api.ClusterChanged, error) {
+	return func(ctx context.Context, req api.Named) (api.ClusterChanged, error) {
+		return a.setAdminState(ctx, req.Name, d)
+	}
 }
 
 // setAdminState cordons, drains or uncordons a node. New data obeys the change when it returns.

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -141,12 +142,7 @@ func successors(ns *Nodes) []member.NodeID {
 }
 
 // successor chooses the next leader for a planned failover; 0: there is none.
-func (ns *Nodes) successor() member.NodeID {
-	if list := successors(ns); len(list) > 0 {
-		return list[0]
-	}
-	return 0
-}
+func (ns *Nodes) successor() member.NodeID { return cmp.Or(successors(ns)...) }
 
 // preferSuccessors tells Raft who could lead next. Raft ends the term by itself as soon as this node's clock is found
 // wrong, so it must know before: it sees only the voters' logs, and not their clocks.
