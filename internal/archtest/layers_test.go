@@ -218,7 +218,7 @@ var layers = []layer{
 	{pkg: "cluster/site", imports: "cluster/replica", below: true},
 	{pkg: "cluster/group", imports: "cluster/member cluster/peer cluster/leader", below: true},
 	{pkg: "cluster/route", imports: "cluster/peer cluster/forward cluster/group", below: true},
-	{pkg: "cluster/move", imports: "cluster/member cluster/replica cluster/leader cluster/site cluster/route", below: true},
+	{pkg: "cluster/move", imports: "cluster/member cluster/replica cluster/leader cluster/site cluster/group cluster/route", below: true},
 	{pkg: "cluster/agent", imports: "cluster/follower cluster/settings cluster/locate cluster/member cluster/voter cluster/peer cluster/forward cluster/leader cluster/group", below: true},
 	{pkg: "cluster/member", imports: "auth/authority transport/rpc transport/stream core/config core/osfs"},
 	{pkg: "cluster/member/membertest", support: true},

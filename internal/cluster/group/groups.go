@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -162,15 +161,21 @@ func (gs *Groups) AllRecords(ctx context.Context) ([]Record, error) {
 
 // ReadRecords returns all records in the metadata of a first group, by number.
 func ReadRecords(ctx context.Context, m *meta.Store) (list []Record, err error) {
-	err = m.EachSetting(ctx, recordSetting, func(name string, value []byte) error {
-		var r Record
+	list, err = ReadSettings[Record](ctx, m, recordSetting)
+	slices.SortFunc(list, func(a, b Record) int { return cmp.Compare(a.Number, b.Number) })
+	return list, err
+}
+
+// ReadSettings decodes the JSON settings whose names have a prefix, up to the first that is fsapi.Corrupt.
+func ReadSettings[T any](ctx context.Context, m *meta.Store, prefix string) (list []T, err error) {
+	err = m.EachSetting(ctx, prefix, func(name string, value []byte) error {
+		var r T
 		if err := json.Unmarshal(value, &r); err != nil {
-			return fsapi.Wrap(fsapi.Corrupt, err, "read the record of group "+strings.TrimPrefix(name, recordSetting))
+			return fsapi.Wrap(fsapi.Corrupt, err, "read the setting "+name)
 		}
 		list = append(list, r)
 		return nil
 	})
-	slices.SortFunc(list, func(a, b Record) int { return cmp.Compare(a.Number, b.Number) })
 	return list, err
 }
 

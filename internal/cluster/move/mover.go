@@ -3,7 +3,6 @@ package move
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
@@ -111,14 +111,11 @@ func New(o Options) *Mover {
 
 // Load reads the stored moves. Call it before the route table runs, which would adopt their volumes.
 func (mv *Mover) Load(ctx context.Context) error {
-	return mv.o.Meta.EachSetting(ctx, recordSetting, func(name string, value []byte) error {
-		var rec record
-		if err := json.Unmarshal(value, &rec); err != nil {
-			return fsapi.Wrap(fsapi.Corrupt, err, "read the setting "+name)
-		}
+	list, err := group.ReadSettings[record](ctx, mv.o.Meta, recordSetting)
+	for _, rec := range list {
 		mv.add(rec)
-		return nil
-	})
+	}
+	return err
 }
 
 // Run continues all moves until ctx ends.

@@ -171,15 +171,7 @@ func (t *Table) Load(ctx context.Context) error {
 
 // ReadRecords returns the routes in the metadata of the first group.
 func ReadRecords(ctx context.Context, m *meta.Store) (list []Record, err error) {
-	err = m.EachSetting(ctx, recordSetting, func(name string, value []byte) error {
-		var rec Record
-		if err := json.Unmarshal(value, &rec); err != nil {
-			return fsapi.Wrap(fsapi.Corrupt, err, "read the setting "+name)
-		}
-		list = append(list, rec)
-		return nil
-	})
-	return list, err
+	return group.ReadSettings[Record](ctx, m, recordSetting)
 }
 
 // put adds or updates a route in memory.
