@@ -130,17 +130,17 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 		p.Host.SetMembership(m) // this one gets the renewals
 	}
 	l.member = m
+	l.search = newAddressSearch(l)
 	l.Settings = openSettings(&l.Node, l.leaderLink, l.term.Load)
 	l.lender = remote.NewServer(remote.ServerOptions{
 		FS: l.FS, FallbackTermDir: l.termsDir(), Clock: l.Clock, Buffer: int(l.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer)),
 		CheckNode: func(repair bool) []ditto.Finding { return datadir.CheckFiles(&l.Node, repair) },
 	})
 	if book != nil {
-		l.replica = newReplica(&l.Node, m, book, p.transport(cfg.Group, m, book), l.restart)
+		l.replica = newReplica(&l.Node, m, book, p.transport(cfg.Group, m, book, l.search.finder), l.restart)
 	}
 	l.direct = newDirectIO(l)
 	l.Reads = follower.NewReads(l.direct, p.Host.reads, l.Log)
-	l.search = newAddressSearch(l)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
 		Config: l.Settings.Live, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
 	})
@@ -290,7 +290,7 @@ type Lead func(ctx context.Context, p *Part) (closed bool, err error)
 
 func (l *Agent) serveTerm(ctx context.Context, t *Term, lead Lead) error {
 	t.Gates, t.server = l.proxy.Lead(t.Engine.Done()), l.server
-	t.Settings = l.Settings.Node
+	t.Settings, t.finder = l.Settings.Node, l.search.finder
 	closed, err := lead(ctx, &Part{Host: l.part.Host, Member: l.part.Member, Term: t})
 	l.proxy.StepDown()
 	if !closed {

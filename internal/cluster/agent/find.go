@@ -33,7 +33,7 @@ func newAddressSearch(l *Agent) *addressSearch {
 		Identity: l.member.Identity, Config: &conf, Clock: l.Clock, Log: l.Log,
 		Self:          func() locate.Greeting { return greetingOf(l) },
 		Seeds:         func() ([]string, bool) { return seedsOf(l) },
-		Redirect:      func(n member.NodeID, address string) { l.replica.links.Redirect(n, address) }, // only on a voter
+		Redirected:    func(n member.NodeID) { l.replica.links.Reconnect(n) }, // only on a voter
 		ReachesLeader: func() bool { return askReady(l) == nil },
 		LeaderFound: func() {
 			chans.Wake(s.found)

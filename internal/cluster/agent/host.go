@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
@@ -53,10 +54,10 @@ type Host struct {
 }
 
 // transport returns the Raft transport of a part.
-func (p *Part) transport(group uint32, m *member.Membership, book *voter.State) *voter.Transport {
+func (p *Part) transport(group uint32, m *member.Membership, book *voter.State, f *locate.Finder) *voter.Transport {
 	h := p.Host
 	if p.Member == nil {
-		return voter.NewTransport(m.Identity, book)
+		return voter.NewTransport(m.Identity, book, f.Address)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/leader"
+	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/settings"
 	"github.com/strakefs/strake/internal/cluster/voter"
@@ -31,6 +32,7 @@ type Term struct {
 	v         *replica
 	raft      *raft.Node
 	server    *member.Server
+	finder    *locate.Finder
 	successor func() member.NodeID // nil before the store is open
 	begun     time.Time
 }
@@ -61,7 +63,7 @@ func (t *Term) Floor() uint64 {
 }
 
 // Moved returns the new address at which a voter was found before the election; "": it has not moved.
-func (t *Term) Moved(n member.NodeID) string { return t.v.links.Redirected(n) }
+func (t *Term) Moved(n member.NodeID) string { return t.finder.Address(&member.Member{NodeID: n}) }
 
 // NodeClock is this node's clock, with its known skew.
 func (t *Term) NodeClock() *leader.Clock { return t.v.clock }

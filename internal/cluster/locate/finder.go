@@ -42,8 +42,8 @@ type Options struct {
 	Self func() Greeting
 	// Seeds returns further addresses to try, and whether they count as confirmed.
 	Seeds func() (addresses []string, confirmed bool)
-	// Redirect says that Raft is to reach a voter at an address; "": at the recorded one again.
-	Redirect func(n member.NodeID, address string)
+	// Redirected is called when Address returns a new address for a voter.
+	Redirected func(member.NodeID)
 	// LeaderFound is called when another node leads, but sends this one no heartbeats. It must not block.
 	LeaderFound func()
 }
@@ -220,19 +220,10 @@ func (f *Finder) consider(addresses []string, confirmed bool) {
 // expire forgets old candidates and redirections.
 func (f *Finder) expire() {
 	now := f.o.Clock.Now()
-	var ended []member.NodeID
 	f.mu.Lock()
+	defer f.mu.Unlock()
 	maps.DeleteFunc(f.candidates, func(_ string, c candidate) bool { return now.After(c.until) })
-	for n, r := range f.redirects {
-		if now.After(r.until) {
-			delete(f.redirects, n)
-			ended = append(ended, n)
-		}
-	}
-	f.mu.Unlock()
-	for _, n := range ended {
-		f.o.Redirect(n, "")
-	}
+	maps.DeleteFunc(f.redirects, func(_ member.NodeID, r redirect) bool { return now.After(r.until) })
 }
 
 // greeting describes this node to others.
@@ -382,6 +373,8 @@ func (f *Finder) redirect(n *Node) {
 	f.mu.Unlock()
 	if to != was {
 		f.o.Log.Info("a voter answers at another address", "node", n.Name, "recorded", n.Address, "address", n.At)
-		f.o.Redirect(n.NodeID, to)
+		if to != "" {
+			f.o.Redirected(n.NodeID)
+		}
 	}
 }

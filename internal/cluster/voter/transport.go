@@ -1,7 +1,6 @@
 package voter
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -106,7 +105,6 @@ type Transport struct {
 	state *State
 	node  atomic.Pointer[raft.Node] // nil: it does not run
 
-	moved sync.Map // addresses by member.NodeID: see Redirect
 }
 
 var _ raft.Transport = (*Transport)(nil)
@@ -117,10 +115,11 @@ func (l *Links) Transport(group uint32, b *State) *Transport {
 }
 
 // NewTransport returns a transport with connections of its own, for a group that must work without a cluster map.
-func NewTransport(i *member.Identity, b *State) (t *Transport) {
+// address returns where a member is reached now.
+func NewTransport(i *member.Identity, b *State, address func(*member.Member) string) *Transport {
 	return newLinks(i, func(n member.NodeID) member.Member {
 		m := b.Member(n)
-		m.Address = cmp.Or(t.Redirected(n), m.Address)
+		m.Address = address(&m)
 		return m
 	}).Transport(0, b)
 }
@@ -138,20 +137,13 @@ func (t *Transport) Close() {
 	}
 }
 
-// Redirect has a node reached at another address than the recorded one; "" ends that.
-func (t *Transport) Redirect(n member.NodeID, address string) {
-	t.moved.Store(n, address)
+// Reconnect closes the connections to a node that has moved.
+func (t *Transport) Reconnect(n member.NodeID) {
 	for _, p := range t.links.allPeers() {
-		if p.number == n && address != "" {
+		if p.number == n {
 			p.link.DropConnections()
 		}
 	}
-}
-
-// Redirected returns the address of Redirect; "": there is none.
-func (t *Transport) Redirected(n member.NodeID) string {
-	address, _ := t.moved.LoadOrStore(n, "")
-	return address.(string)
 }
 
 // peer returns nil for a node that is not known here yet.

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/test/harness"
+
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -19,7 +21,6 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
-	"github.com/strakefs/strake/test/harness"
 )
 
 func must(t testing.TB, err error) {
@@ -94,7 +95,7 @@ func members(t *testing.T) []*node {
 		must(t, voter.CreateState(osfs.OS{}, file, n.NodeID, i == 0, table.Members()))
 		n.book, err = voter.OpenState(osfs.OS{}, file)
 		must(t, err)
-		n.transport = voter.NewTransport(n.Identity, n.book)
+		n.transport = voter.NewTransport(n.Identity, n.book, func(m *member.Member) string { return m.Address })
 		s := member.NewServer(member.ServerOptions{Identity: n.Identity, Port: &n.port, Admit: n.book.Admit, Services: []member.Service{n.transport.Service()}})
 		s.Serve(countingListener{listeners[i], &n.accepted})
 		t.Cleanup(func() {
