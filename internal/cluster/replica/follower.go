@@ -243,9 +243,9 @@ func (f *Follower) syncAndWait(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if poll.UnchangedFor > 0 {
+		if poll.UnchangedMillis > 0 {
 			f.mu.Lock()
-			f.state.AsOf = requested.Add(poll.UnchangedFor)
+			f.state.AsOf = requested.Add(time.Duration(poll.UnchangedMillis) * time.Millisecond)
 			f.mu.Unlock()
 		}
 		if poll.ChangeToken != token {

@@ -456,7 +456,7 @@ func (s *Origin) AwaitChange(ctx context.Context, replica, token string) (PollRe
 		now, _ = s.changeToken()
 		return PollResult{ChangeToken: now}, nil
 	case <-s.o.Clock.After(pollTimeout):
-		return PollResult{ChangeToken: now, UnchangedFor: s.o.Clock.Now().Sub(start)}, nil
+		return PollResult{ChangeToken: now, UnchangedMillis: s.o.Clock.Now().Sub(start).Milliseconds()}, nil
 	}
 }
 

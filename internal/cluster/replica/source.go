@@ -74,8 +74,6 @@ type Amount struct {
 	More bool
 }
 
-// PollResult is the result of Source.AwaitChange. ChangeToken stands for the volume's current state.
-type PollResult struct {
-	ChangeToken  string
-	UnchangedFor time.Duration // how long after the call arrived the volume was still unchanged
-}
+// PollResult is the result of Source.AwaitChange. ChangeToken stands for the volume's current state, and UnchangedMillis
+// counts from when the call arrived.
+type PollResult = api.ReplicationQuiet

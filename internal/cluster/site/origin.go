@@ -98,8 +98,7 @@ func (r *Replicas) changed(ctx context.Context, req api.ReplicationChanged) (api
 	if err != nil {
 		return api.ReplicationQuiet{}, err
 	}
-	q, err := o.AwaitChange(ctx, req.ReplicaName, req.ChangeToken)
-	return api.ReplicationQuiet{ChangeToken: q.ChangeToken, UnchangedMillis: q.UnchangedFor.Milliseconds()}, err
+	return o.AwaitChange(ctx, req.ReplicaName, req.ChangeToken)
 }
 
 func (r *Replicas) freeze(ctx context.Context, req api.ReplicationFreeze) (api.Empty, error) {

@@ -135,8 +135,7 @@ func (s *source) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data [
 
 // AwaitChange implements replica.Source.
 func (s *source) AwaitChange(ctx context.Context, as, seen string) (replica.PollResult, error) {
-	q, err := call[api.ReplicationQuiet](ctx, s, replicationChanged, api.ReplicationChanged{Volume: s.volume, ReplicaName: as, ChangeToken: seen})
-	return replica.PollResult{ChangeToken: q.ChangeToken, UnchangedFor: time.Duration(q.UnchangedMillis) * time.Millisecond}, err
+	return call[api.ReplicationQuiet](ctx, s, replicationChanged, api.ReplicationChanged{Volume: s.volume, ReplicaName: as, ChangeToken: seen})
 }
 
 // Freeze calls replica.Origin.Freeze at the source.
