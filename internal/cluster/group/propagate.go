@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -34,15 +35,13 @@ func (gs *Groups) nodeStates(name string) map[uint32]api.ClusterNode {
 // unresponsive names a group whose nodes are unknown, because it is unreachable or this leader has just started. Any
 // node may hold its only copy of some data. It returns "" if all groups have answered.
 func (gs *Groups) unresponsive(ctx context.Context) string {
-	recs, err := gs.records(ctx)
+	list, err := gs.inService(ctx)
 	if err != nil {
 		return "the list of groups cannot be read: " + problem.OneLine(err)
 	}
-	gs.mu.Lock()
-	defer gs.mu.Unlock()
-	for _, r := range recs {
-		if r.Settled && !r.Removed && len(gs.seen[r.Number].nodes) == 0 {
-			return fmt.Sprintf("group %d does not answer now, and may need the node: try again when it does", r.Number)
+	for i := range list {
+		if len(list[i].nodes) == 0 {
+			return fmt.Sprintf("group %d does not answer now, and may need the node: try again when it does", list[i].Number)
 		}
 	}
 	return ""
@@ -86,12 +85,10 @@ func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error 
 	if err != nil {
 		return err
 	}
-	var asked sync.WaitGroup
-	states := make([]State, len(recs))
-	for i := range recs {
-		asked.Go(func() { gs.pollNodes(ctx, &recs[i], &states[i]) })
-	}
-	asked.Wait()
+	states := peer.Gather(recs, func(r Record) (st State) {
+		gs.pollNodes(ctx, &r, &st)
+		return st
+	})
 	for i, r := range recs {
 		if err := gs.checkMajority(ctx, &r, &states[i], req.Name); err != nil && r.Settled && !r.Removed && !req.AcceptLoss {
 			return err
@@ -102,7 +99,7 @@ func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error 
 		if !r.Settled || r.Removed || states[i].Err != nil {
 			continue
 		}
-		_ = publish() // see drives.Sharing.BeginRemoval; a group that misses it refuses
+		_ = publish()                                            // see drives.Sharing.BeginRemoval; a group that misses it refuses
 		limited, cancel := context.WithTimeout(ctx, time.Minute) // it looks at all its segments
 		_, err := call[api.Empty](limited, gs, &r, "POST", "/v1/cluster/remove", req)
 		cancel()
