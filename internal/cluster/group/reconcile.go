@@ -159,7 +159,7 @@ func (gs *Groups) converge(ctx context.Context, r *Record, st *State, parts map[
 	switch want := m.Group(r.Number).Want; {
 	case m == nil:
 		return cmp.Or(st.Err, gs.syncAdminStates(ctx, r, st))
-	case !r.Settled && gs.o.Nodes.Member(member.NodeID(r.Founder)).NodeID == 0:
+	case !r.Settled && gs.o.Nodes.Member(member.NodeID(r.Founder)).Name == "":
 		return fsapi.Errorf(fsapi.NotExist, "the node that should create it is gone: run 'strake cluster group remove %d', and add another", r.Number)
 	case !r.Settled && founder.Error != "":
 		return fsapi.Errorf(fsapi.Busy, "the node that creates it does not serve its part: %s", founder.Error)

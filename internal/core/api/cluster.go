@@ -203,7 +203,7 @@ const (
 	GroupRemoving    = "removing"
 )
 
-// ClusterGroup is a further metadata group: a separate store on the same nodes that owns some of the volumes.
+// ClusterGroup is a further metadata group: a Raft log on the same nodes that owns some of the volumes.
 type ClusterGroup struct {
 	GroupID uint32 `json:"number"`
 	Leader  string `json:"home,omitempty"` // node name
