@@ -13,13 +13,13 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/strakefs/strake/test/harness"
 
 	"github.com/strakefs/strake/internal/cluster/member/membertest"
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/transport/rpc"
+	"github.com/strakefs/strake/test/harness"
 )
 
 func must(t testing.TB, err error) {
