@@ -68,7 +68,9 @@ func recoverStore(w *world, s step) error {
 	}
 	if w.kind == cluster {
 		w.await("the recovered node leads", func() (err error) {
-			w.front.member, err = w.leaderName()
+			if w.front.member, err = w.leaderName(); err == nil {
+				_, err = w.leader() // a further group starts later
+			}
 			return err
 		})
 	}
