@@ -57,7 +57,12 @@ func (r *raw) setLock(ctx context.Context, in *fuse.LkIn, wait bool) fuse.Status
 	if l.Type != vfs.LockWrite {
 		r.writeBack(f.ino)
 	}
-	if err := f.file.SetLock(ctx, l, wait); err != nil {
+	err = f.file.SetLock(ctx, l, wait)
+	// A server may cancel the wait when a connection breaks. Without a signal, the kernel turns EINTR into errno 512.
+	for wait && retry(err, in.Pid) && ctx.Err() == nil && r.patient(nil).Err() == nil {
+		err = f.file.SetLock(ctx, l, wait)
+	}
+	if err != nil {
 		return r.status("setlk", &in.InHeader, err)
 	}
 	r.noteLock(f, &l)
