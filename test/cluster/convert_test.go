@@ -47,6 +47,7 @@ func TestOtherVersionConverts(t *testing.T) {
 	client, old := s.machine(), s.machine()
 	old.other = home.other
 	s.dirs = []string{s.mount(client, home), s.mount(old, home)}
+	s.oldDir = s.dirs[1]
 	before := s.file(5 << 20)
 	home.run("put", before, "/before")
 	s.load()

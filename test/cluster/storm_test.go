@@ -43,6 +43,7 @@ type storm struct {
 	stop   chan struct{}
 	done   sync.WaitGroup
 	slow   atomic.Bool // programs take long pauses between steps
+	oldDir string      // the one of dirs that an older version has mounted
 }
 
 // TestStorm: programs on two machines write, rename and lock, while one node after the other fails in every way

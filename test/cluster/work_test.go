@@ -46,7 +46,7 @@ func (s *storm) load() {
 	}
 	claims := &claims{won: map[int]int{}, tried: map[int]bool{}}
 	shared := &records{file: "shared", last: map[string]int{}}
-	flocks, fcntls := &counter{file: "flock", lock: flock}, &counter{file: "fcntl", lock: fcntl}
+	flocks, fcntls := &counter{file: "flock", lock: flock, oldDir: s.oldDir}, &counter{file: "fcntl", lock: fcntl, oldDir: s.oldDir}
 	s.checks = []func(string, *machine){shared.check(s), claims.check(s), flocks.check(s), fcntls.check(s)} // of what they share
 	for i, dir := range s.dirs {
 		on := fmt.Sprintf("c%d", i)
@@ -369,6 +369,7 @@ type counter struct {
 	lock   func(f *os.File, take bool) error
 	holder atomic.Pointer[string] // who has the lock; nil: nobody
 	raised atomic.Int64
+	oldDir string // as in storm
 }
 
 // flock and fcntl take or release a lock of a whole file. Go's own signals interrupt them.
@@ -403,7 +404,11 @@ func (c *counter) step(dir string) func(int) error {
 			return err
 		}
 		defer f.Close()
-		if err := c.lock(f, true); err != nil {
+		const restartSys = syscall.Errno(512) // mounts before 0.23.0 leak it if the server cancels the wait
+		for err = c.lock(f, true); dir == c.oldDir && errors.Is(err, restartSys); {
+			err = c.lock(f, true)
+		}
+		if err != nil {
 			return fmt.Errorf("lock: %w", err)
 		}
 		me := fmt.Sprintf("%s, step %d, since %s", dir, i, time.Now().UTC().Format("15:04:05.000"))

@@ -252,7 +252,7 @@ func changing(guards []guard, effect func(*scene) bool, changes ...[]change) (ro
 // setBucketAttribute sets the attribute alias of the team's bucket, or in the control a harmless one.
 func setBucketAttribute(s *scene, c client) (bool, error) {
 	name := cmp.Or(s.alias, "user.note")
-	policy := `{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::team/` + s.unique("unused") + `"}}`
+	policy := `{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::` + cmp.Or(prefix(""), team[1:]) + "/" + s.unique("unused") + `"}}`
 	err := c.(xattrer).setxattr(bucketDir(team), name, policy)
 	meta, _ := s.stat(bucketDir(team))
 	return string(meta.Xattrs[name]) == policy, err

@@ -37,7 +37,7 @@ func (d davDoor) download(p string, header http.Header) ([]byte, error) {
 }
 
 func (d restDoor) download(p string, header http.Header) ([]byte, error) {
-	return d.fetch(client.FilePath("/v1/files", p), header)
+	return d.fetch(client.FilePath("/v1/files", p)+d.w.prefix("?volume="), header)
 }
 
 // fetch gets a route from the HTTP port of any node.
@@ -135,7 +135,7 @@ func newReader(w *world, s step, p string) (func() ([]byte, error), error) {
 		}, nil
 	case "archive":
 		return func() ([]byte, error) {
-			data, err := rest.fetch(client.FilePath("/v1/archive", path.Dir(p)), nil)
+			data, err := rest.fetch(client.FilePath("/v1/archive", path.Dir(p))+w.prefix("?volume="), nil)
 			if err != nil {
 				return nil, err
 			}
