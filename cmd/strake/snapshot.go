@@ -245,14 +245,36 @@ type scheduleSetCmd struct {
 	Monthly *int   `help:"Monthly snapshots to keep." placeholder:"N"`
 	Protect *bool  `help:"Let only commands on the server itself delete these snapshots, or keep fewer." negatable:""`
 	GiveWay *bool  `help:"When a write needs their space, delete the oldest early, except the last 7 daily ones." negatable:""`
+	Inherit bool   `help:"Let the volume of an S3 bucket follow the default volume's schedule again."`
 	yesFlag
 }
 
 func (c *scheduleSetCmd) Run(g *globals) error {
-	if c.Hourly == nil && c.Daily == nil && c.Weekly == nil && c.Monthly == nil && c.Protect == nil && c.GiveWay == nil {
+	switch none := c.Hourly == nil && c.Daily == nil && c.Weekly == nil && c.Monthly == nil && c.Protect == nil && c.GiveWay == nil; {
+	case c.Inherit && none:
+		return c.inherit(g)
+	case c.Inherit:
+		return fsapi.Errorf(fsapi.Invalid, "--inherit takes the whole schedule of the default volume: leave out the other values")
+	case none:
 		return fsapi.Errorf(fsapi.Invalid, "give how many to keep, as in --hourly 24 --daily 7; 'strake snapshot schedule unset' ends a schedule")
 	}
 	return setSchedule(g, c.yesFlag, api.ScheduleSet{Volume: c.Volume, Hourly: c.Hourly, Daily: c.Daily, Weekly: c.Weekly, Monthly: c.Monthly, Protected: c.Protect, GivesWay: c.GiveWay})
+}
+
+func (c *scheduleSetCmd) inherit(g *globals) error {
+	const path = "/v1/admin/snapshots/schedules"
+	s, err := client.Call[api.Schedule](g.ctx, g.client(), "GET", path+"/inherit", api.Named{Name: c.Volume})
+	if err != nil {
+		return err
+	}
+	same := api.ScheduleSet{Volume: c.Volume, Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly, Protected: &s.Protected, GivesWay: &s.GivesWay}
+	if s, err = postConfirmed[api.Schedule](g, c.yesFlag, path, same); err != nil {
+		return err
+	}
+	if _, err := client.Call[api.Empty](g.ctx, g.client(), "POST", path+"/inherit", api.Named{Name: c.Volume}); err != nil {
+		return err
+	}
+	return g.out.done(s, "volume %s follows the snapshot schedule of the default volume", s.Volume)
 }
 
 type scheduleUnsetCmd struct {

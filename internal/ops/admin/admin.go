@@ -209,6 +209,8 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.Stream("POST", "/v1/admin/snapshots/restore", admin, "Restore a volume or a path from a snapshot, in place or as a copy.", api.CopyFailed, a.snapshots.restoreSnapshot).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/snapshots/schedules", read, "List the schedules by which snapshots are taken.", a.snapshots.listSchedules),
 		rest.JSON("POST", "/v1/admin/snapshots/schedules", admin, "Change a volume's schedule: what is not given stays. Zeros for all end it.", a.Buckets.changeSchedule).VolumeScoped().AroundForward(a.Buckets.ownSchedule),
+		rest.JSON("GET", schedulesPath+"/inherit", admin, "The default volume's schedule, if the named volume is an S3 bucket that can follow it.", a.Buckets.inheritableSchedule),
+		rest.JSON("POST", schedulesPath+"/inherit", admin, "Let an S3 bucket follow the default volume's schedule again. First give it an equal one.", a.Buckets.inheritSchedule),
 		rest.Stream("POST", "/v1/admin/clone", admin, "Copy a file or directory by sharing its content.", api.CopyFailed, a.snapshots.clone).VolumeScoped(),
 		rest.JSON("GET", "/v1/admin/retention", read, "A file's retention and legal hold.", a.snapshots.showRetention).VolumeScoped(),
 		rest.JSON("POST", "/v1/admin/retention", admin, "Put a file under retention, or change it.", a.snapshots.setRetention).VolumeScoped(),
