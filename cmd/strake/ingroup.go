@@ -63,7 +63,7 @@ func (f configFlags) loadGroup(g *globals) (config.Config, error) {
 }
 
 func noteGroupLeftOut(number uint32) {
-	fmt.Fprintf(os.Stderr, "strake: metadata group %d is a store of its own: if it needs this too, repeat the command with --group %[1]d\n", number)
+	fmt.Fprintf(os.Stderr, "strake: metadata group %d is not included: if it needs this too, repeat the command with --group %[1]d\n", number)
 }
 
 // noteGroupsOf is noteOtherGroups for a running server, whose data directory may be on another machine.

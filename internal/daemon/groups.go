@@ -28,14 +28,8 @@ func (s *stack) newGroupParts() {
 		Notices: func(ctx context.Context) (api.Notices, error) {
 			return s.notices.List(ctx, api.NoticesReq{OnlyActive: true})
 		},
-		Jobs: func(ctx context.Context) ([]job.Job, error) { return st.Upkeep.Runner.Jobs(ctx) },
-		VolumeName: func(group uint32, there string) string {
-			return s.routes.Names()[route.RemoteName{Group: group, Name: there}]
-		},
-		CheckConfig: func(number uint32) error {
-			_, err := agent.GroupConfig(st.Config, number, "", nil)
-			return err
-		},
+		Jobs:     func(ctx context.Context) ([]job.Job, error) { return st.Upkeep.Runner.Jobs(ctx) },
+		Localize: func(group uint32, text string) string { return admin.Localize(s.routes.Names(), group, text) },
 	}
 	s.groups = group.New(o)
 	s.routes = route.New(route.Options{

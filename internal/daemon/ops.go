@@ -48,7 +48,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	*s.metrics = health.Metrics{
 		FS: st.FS, DataDir: st.Dir.Path, Clock: st.Clock, Log: st.Log, Trace: st.Trace, Engine: st.Engine, Meta: st.Meta, Space: st.Space,
 		Drives: st.Drives, Blob: st.Blob, Upkeep: st.Upkeep, Budget: st.Budget, Volumes: st.Volumes, Backups: st.Backups,
-		Copies: s.admin.Copies, Risks: s.admin.Risks, Survival: s.survival, GroupSurvival: s.groups.AddSurvival, Drills: s.drills.Samples,
+		Copies: s.admin.Copies, Risks: s.admin.Risks, Survival: s.survival, GroupSurvival: s.groups.AddSurvival, Drills: s.drills.Samples, Routes: s.routes,
 		Others: func(ctx context.Context) []telemetry.Sample {
 			return slices.Concat(s.notices.Samples(), s.nodes.Samples(), s.groups.Samples(ctx), s.sites.Samples(ctx))
 		},
@@ -174,7 +174,7 @@ func (s *server) endpoints() []rest.Endpoint {
 	authority := func(ctx context.Context, req api.Empty, w io.Writer) error { return s.certs.AuthorityPEM(ctx, req, w) }
 	network := &admin.Network{Settings: s.live, Nodes: k.nodes, Certs: s.certs, URLs: s.restURLs, Doors: s.doorHealth().States}
 	return st.RefuseChanges(k.admin.GuardSnapshots(slices.Concat(
-		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint(), s.commands.Endpoint(), health.UplinkEndpoint(k.notices, k.recorder, s.audit)},
+		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint(), s.commands.Endpoint(), k.metrics.Endpoint(), health.UplinkEndpoint(k.notices, k.recorder, s.audit, k.admin.All)},
 		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(), s.pairedEndpoints(),
 		admin.SambaEndpoints(st.Users, s.serveMount),
 		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),

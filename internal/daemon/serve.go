@@ -336,7 +336,7 @@ func (s *server) mayServe() error {
 	if err := s.storeServes(); err != nil || s.cfg.Group != 0 {
 		return err
 	}
-	return cmp.Or(s.live.Trouble(), s.stack.part.Host.Ready())
+	return cmp.Or(s.live.Trouble(), s.stack.part.Host.Ready(), s.stack.groups.Ready())
 }
 
 // storeServes is mayServe without the doors of this node.

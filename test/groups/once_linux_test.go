@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/http"
 	"os"
@@ -104,6 +105,44 @@ func TestGroupsAreReportedAsOne(t *testing.T) {
 				t.Errorf("group 1 keeps %s: %v", path, err)
 			}
 		}
+	}
+
+	t.Log("metrics and advice name its volume as users do")
+	var metrics strings.Builder
+	c.ok(client.Dial("", "", c.leader().data).Download(t.Context(), "/metrics", nil, &metrics))
+	for _, series := range []string{`volume_used_bytes{group="1",volume="far"}`, `unrepaired_parts{group="1"} 0`, "unrepaired_parts 0"} {
+		if !strings.Contains(metrics.String(), series) {
+			t.Errorf("the metrics lack %s", series)
+		}
+	}
+	if out := c.run(n, "policy", "set", "/", "copies=hot:1", "--volume", "far"); strings.Count(out, "(job ") != strings.Count(out, "(job 100000") {
+		t.Errorf("the job has a number of group 0:\n%s", out)
+	}
+	harness.Eventually(t, "the check advises a command that works", func() error {
+		if out, _ := c.try(n, "cluster", "check"); !strings.Contains(out, "--volume far'") || strings.Contains(out, "need --group") {
+			return errors.New(out)
+		}
+		return nil
+	})
+
+	t.Log("a new leader raises no alarm, and is not ready without its part")
+	n = c.nodes[slices.IndexFunc(c.nodes, func(o *node) bool { return o != c.leader() })]
+	n.server.Kill()
+	run := filepath.Dir(datadir.Layout{Path: n.data}.Group(1).Socket())
+	c.ok(errors.Join(os.RemoveAll(run), os.WriteFile(run, nil, 0o600)))
+	n.server = harness.Serve(t, c.serve(n))
+	ready := func() error { return client.Dial("", "", n.data).Download(t.Context(), "/readyz", nil, io.Discard) }
+	harness.Eventually(t, "it leads", func() error { _, err := c.try(n, "cluster", "move", n.name); return err })
+	harness.Eventually(t, "it is not ready", func() error {
+		if err := ready(); err == nil || !strings.Contains(err.Error(), "its part in group 1") {
+			return fmt.Errorf("/readyz: %w", err)
+		}
+		return nil
+	})
+	c.ok(os.Remove(run))
+	harness.Eventually(t, "it is ready", ready)
+	if out := c.run(n, "notice", "list"); strings.Contains(out, "not asked yet") {
+		t.Errorf("the notices are:\n%s", out)
 	}
 
 	t.Log("a group that is down everywhere takes no node out of service")

@@ -1,10 +1,10 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 
 	"github.com/strakefs/strake/internal/cluster/member"
@@ -41,10 +41,7 @@ func (gs *Groups) listGroups(ctx context.Context, _ api.Empty) (out api.ClusterG
 		case !st.Settled:
 			v.State = api.GroupCreating
 		case st.Err != nil:
-			v.State = api.GroupUnreachable
-			if v.Note == "" {
-				v.Note = problem.OneLine(st.Err)
-			}
+			v.State, v.Note = api.GroupUnreachable, cmp.Or(v.Note, problem.OneLine(st.Err))
 		}
 		out.Groups = append(out.Groups, v)
 	}
@@ -55,7 +52,7 @@ func (gs *Groups) listGroups(ctx context.Context, _ api.Empty) (out api.ClusterG
 func (gs *Groups) checkSupported() error {
 	switch {
 	case gs.o.Config.Group != 0:
-		return fsapi.Errorf(fsapi.Invalid, "this is group %d: ask the first group, whose data directory is %s", gs.o.Config.Group, filepath.Dir(filepath.Dir(gs.o.Dir.Path)))
+		return fsapi.Errorf(fsapi.Invalid, "this is group %d: ask the first group, whose data directory is %s", gs.o.Config.Group, gs.o.Dir.First().Path)
 	case len(gs.voters()) < 3:
 		return fsapi.Errorf(fsapi.Invalid, "further groups need three or more voters: add nodes, or see 'strake cluster voters'. If there are three, try again in some seconds")
 	}
@@ -81,9 +78,6 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 		nodes = append(nodes, status)
 	}
 	number := highestNumber(all, nodes) + 1
-	if err := gs.o.CheckConfig(number); err != nil {
-		return out, err
-	}
 	all = slices.DeleteFunc(all, func(r Record) bool { return r.Ended })
 	if limit, need := gs.o.Config.Memory.Limit, config.MemoryFor(len(all)+1); limit != 0 && limit < need {
 		return out, fsapi.Errorf(fsapi.Invalid, "memory.limit is %v, and all groups of a node share it: with this group it must be at least %v. Raise it on each node, and restart them one at a time", limit, need)
@@ -170,10 +164,7 @@ func (gs *Groups) refuseVolumes(ctx context.Context, r *Record) error {
 
 // Samples returns the metrics of the groups.
 func (gs *Groups) Samples(ctx context.Context) (out []telemetry.Sample) {
-	list, err := gs.List(ctx)
-	if err != nil {
-		return nil
-	}
+	list, _ := gs.List(ctx) // none after an error
 	for i := range list {
 		st, up := &list[i], 0
 		if st.Err == nil {

@@ -56,6 +56,7 @@ type State struct {
 	Removed bool          // it is being removed, and takes no new volume
 	Load    api.GroupLoad // zero if its leader does not tell
 
+	Unasked  bool              // this leader has just started, and Err only says so
 	Settled  bool              // it is created and has voters
 	nodes    []api.ClusterNode // as its leader sees them
 	problems []api.Notice      // its open notices
@@ -92,12 +93,10 @@ type Options struct {
 	Notices func(context.Context) (api.Notices, error)
 	// Place returns the directory or URL that a group uses within a drive of the first group.
 	Place func(where string, number uint32) (string, error)
-	// CheckConfig returns an error if the configuration leaves no place for a group.
-	CheckConfig func(number uint32) error
 	// Jobs lists the background jobs of this store.
 	Jobs func(context.Context) ([]job.Job, error)
-	// VolumeName returns the name by which users know a volume of a further group; "" if it has none.
-	VolumeName func(group uint32, there string) string
+	// Localize rewrites a text of a further group with the names and commands that hold in the whole cluster.
+	Localize func(group uint32, text string) string
 }
 
 // Groups manages the further metadata groups, on the leader of the first. Safe for concurrent use.
@@ -134,7 +133,7 @@ func (gs *Groups) List(ctx context.Context) ([]State, error) {
 			st.Pending = "it is being created"
 		}
 		if !known {
-			st.Err = fsapi.Errorf(fsapi.NoDevice, "group %d was not asked yet", r.Number)
+			st.Unasked, st.Err = true, fsapi.Errorf(fsapi.NoDevice, "group %d was not asked yet", r.Number)
 		}
 		st.Number, st.Removed, st.Settled = r.Number, r.Removed, r.Settled
 		out = append(out, st)

@@ -137,15 +137,7 @@ func (gs *Groups) Loads() map[uint32]api.GroupLoad {
 	return loads
 }
 
-// loadProblems reports the leaders that limit their groups.
-func (gs *Groups) loadProblems() []problem.Problem {
-	if gs.o.Config.Group != 0 { // only the first group knows where there is room
-		return nil
-	}
-	return saturation(gs.Loads(), gs.o.VolumeName)
-}
-
-// saturation returns a problem for each saturated leader. name is Options.VolumeName.
+// saturation returns a problem for each saturated leader. name is Options.Localize.
 func saturation(loads map[uint32]api.GroupLoad, name func(group uint32, there string) string) (out []problem.Problem) {
 	const (
 		dominant = 90 // percent of a group's calls: a move of such a volume takes the problem along

@@ -21,10 +21,10 @@ var machineKinds = []string{"node_away", "node_clock", "node_starved", "metadata
 // Problems returns the problems of the groups at the last poll.
 func (gs *Groups) Problems(ctx context.Context) (out []problem.Problem) {
 	list, err := gs.List(ctx)
-	if err != nil {
+	if err != nil || gs.o.Config.Group != 0 { // only the first group knows where there is room
 		return nil
 	}
-	out = gs.loadProblems()
+	out = saturation(gs.Loads(), gs.o.Localize)
 	for i := range list {
 		st := &list[i]
 		out = append(out, gs.ownProblems(st)...)
@@ -45,7 +45,7 @@ func (gs *Groups) ownProblems(st *State) (out []problem.Problem) {
 		if part, has := about.Groups[st.Number]; err == nil && has && !part.Ready && part.Error != "" {
 			on := gs.o.Nodes.Member(p.Number).Name
 			out = append(out, problem.New(leader.KindGroup+"part", problem.Warning, name+" on "+on, "group %s: node %s does not serve its part: %s", name, on, part.Error).
-				WithAdvice("Strake tries again by itself. The log of node %s has more.", on))
+				WithAdvice("Strake tries again by itself. The log of node %s has more. If that node leads group 0, let another lead with 'strake cluster move NAME'.", on))
 		}
 	}
 	switch {
@@ -65,12 +65,31 @@ func (gs *Groups) relay(st *State, kind, level, subject, text, todo string) []pr
 	if level == string(problem.Info) || slices.Contains(machineKinds, kind) {
 		return nil
 	}
+	text = gs.o.Localize(st.Number, text)
 	if kind == "drive_away" { // a drive exists once, whichever group misses it first
 		return []problem.Problem{problem.New(kind, problem.Level(level), subject, "%s", strings.TrimSuffix(text, ".")).WithAdvice("%s", todo)}
 	}
 	subject = strings.TrimSpace(fmt.Sprint(st.Number, " ", subject))
 	return []problem.Problem{problem.New(leader.KindGroup+kind, problem.Level(level), subject, "group %d: %s", st.Number, strings.TrimSuffix(text, ".")).
-		WithAdvice("%s Commands for this group need --group %d.", todo, st.Number)}
+		WithAdvice("%s", gs.advice(st.Number, todo))}
+}
+
+// advice localizes a group's advice. Until the group is converted, it has its own names for drives.
+func (gs *Groups) advice(number uint32, todo string) string {
+	if m, _ := gs.o.Host.Map(); m == nil {
+		return fmt.Sprintf("%s Commands for this group need --group %d.", todo, number)
+	}
+	return gs.o.Localize(number, todo)
+}
+
+// Ready fails while a group has a leader, but this node's part, through which it passes clients there, cannot start.
+func (gs *Groups) Ready() error {
+	for number, part := range gs.o.Host.States() {
+		if part.Error != "" && newestReport(gs.parts(number)).Term != 0 {
+			return fmt.Errorf("this node does not serve its part in group %d: %s", number, part.Error)
+		}
+	}
+	return nil
 }
 
 // CheckTimeout limits the check of a group, which waits until all its copies are counted.

@@ -2,7 +2,6 @@ package group
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/leader"
@@ -19,7 +18,7 @@ const survivalTimeout = 3 * time.Second
 func (gs *Groups) AddSurvival(ctx context.Context, v *api.Survival) map[uint32]*api.Status {
 	list, err := gs.inService(ctx)
 	if err != nil {
-		survival.Merge(v, nil, 0, "")
+		survival.Merge(v, nil, 0, nil, nil)
 	}
 	ctx, cancel := context.WithTimeout(ctx, survivalTimeout)
 	defer cancel()
@@ -30,7 +29,7 @@ func (gs *Groups) AddSurvival(ctx context.Context, v *api.Survival) map[uint32]*
 	statuses := map[uint32]*api.Status{}
 	for i := range list {
 		number := list[i].Number
-		survival.Merge(v, answers[i].Survival, number, fmt.Sprint("--group ", number))
+		survival.Merge(v, answers[i].Survival, number, gs.o.Localize, gs.advice)
 		if statuses[number] = nil; answers[i].Survival != nil {
 			statuses[number] = &answers[i]
 		}

@@ -8,7 +8,9 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/group"
@@ -49,6 +51,33 @@ func (h *AllGroups) volumeNames() func(group uint32, name string) string {
 	return func(group uint32, name string) string {
 		return cmp.Or(names[route.RemoteName{Group: group, Name: name}], name)
 	}
+}
+
+// oneGroupCommand matches a quoted command that acts on one group. Longer job numbers are those of ClusterJobID.
+var oneGroupCommand = regexp.MustCompile(`'strake (job [a-z]+ \d{1,9}|(cluster move|fsck --rebuild|meta (dump|load|restore))[^']*)'`)
+
+// Localize rewrites a message of a further group for the whole cluster. Its volumes get the names by which users know
+// them, from route.Table.Names, and the commands that need it get --group.
+func Localize(names map[route.RemoteName]string, group uint32, text string) string {
+	for there, name := range names {
+		if there.Group != group || !strings.Contains(text, there.Name) {
+			continue
+		}
+		if word, err := regexp.Compile(`(^|[ '"])` + regexp.QuoteMeta(there.Name) + `(\.?(?:$|[\s'",:;)]))`); err == nil { // a name may not be UTF-8
+			text = word.ReplaceAllString(text, "${1}"+strings.ReplaceAll(name, "$", "$$")+"${2}")
+		}
+	}
+	return oneGroupCommand.ReplaceAllStringFunc(text, func(command string) string {
+		if strings.Contains(command, "--group") || strings.Contains(command, "--data") {
+			return command
+		}
+		return fmt.Sprintf("%s --group %d'", strings.TrimSuffix(command, "'"), group)
+	})
+}
+
+// Localize calls the function Localize with the current names.
+func (h *AllGroups) Localize(group uint32, text string) string {
+	return Localize(h.routes.Names(), group, text)
 }
 
 func (h *AllGroups) gc(ctx context.Context, req api.GC) (api.GCReport, error) {
@@ -126,7 +155,7 @@ func (h *AllGroups) Fsck(first FsckFunc) FsckFunc {
 					return nil
 				}
 				if e.Problem != "" && number != 0 {
-					e.Problem = fmt.Sprintf("group %d: %s", number, e.Problem)
+					e.Problem = fmt.Sprintf("group %d: %s", number, h.Localize(number, e.Problem))
 				}
 				return emit(e)
 			}

@@ -69,6 +69,10 @@ func (h *pathAdmin) showPolicy(ctx context.Context, req api.PathReq) (api.Policy
 	}
 	out := api.Policy{Path: p.path, Explicit: own.String(), Effective: holds.String(), Backlog: Backlog(ctx, h.upkeep), Note: h.drives.CrowdingWarning(holds.Copies)}
 	out.Relayouts, err = h.jobs.relayoutsOf(ctx, p)
+	for i := range out.Relayouts {
+		j, group := &out.Relayouts[i], h.jobs.node.Config.Group
+		j.ID, j.Group = ClusterJobID(group, j.ID), group
+	}
 	return out, err
 }
 

@@ -34,6 +34,7 @@ func (n *Status) addGroups(ctx context.Context, out *api.Status) {
 			continue
 		}
 		for _, text := range g.Problems {
+			text = n.AllGroups.Localize(number, text)
 			if !slices.ContainsFunc(out.Problems, func(p string) bool { return strings.HasSuffix(p, ": "+text) }) {
 				out.Problems = append(out.Problems, fmt.Sprintf("group %d: %s", number, text))
 			}

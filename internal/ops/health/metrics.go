@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
@@ -15,11 +17,13 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/space"
+	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/telemetry"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -48,6 +52,7 @@ type Metrics struct {
 	Copies   *admin.Copies
 	Risks    *admin.Risks
 	Survival *Survival
+	Routes   *route.Table
 
 	GroupSurvival GroupSurvival
 	Drills        func() []telemetry.Sample
@@ -61,10 +66,58 @@ func (n *Metrics) Samples() []telemetry.Sample {
 	ctx := context.Background()
 	list := slices.Concat(
 		[]telemetry.Sample{telemetry.Gauge("build_info", "1, with the version that runs.", 1, "version", api.Version())},
-		n.redundancySamples(ctx), n.copySamples(), n.scrubSamples(ctx), n.Drills(), n.volumeSamples(ctx), n.Drives.Samples(ctx), n.bucketSamples(), n.cacheSamples(), n.blobSamples(),
-		n.upkeepSamples(), n.metadataSamples(), n.Others(ctx),
+		n.survivalSamples(ctx), n.groupSamples(ctx), n.Drills(), n.Drives.Samples(ctx), n.Others(ctx),
 	)
-	return append(list, formerSamples(list)...)
+	return n.appendFurther(ctx, append(list, formerSamples(list)...))
+}
+
+// groupSamples are those that each metadata group has for itself.
+func (n *Metrics) groupSamples(ctx context.Context) []telemetry.Sample {
+	return slices.Concat(n.redundancySamples(ctx), n.copySamples(), n.scrubSamples(ctx), n.volumeSamples(ctx), n.bucketSamples(), n.cacheSamples(),
+		n.blobSamples(), n.upkeepSamples(), n.metadataSamples())
+}
+
+const (
+	groupMetricsPath    = "/v1/cluster/groups/metrics"
+	groupMetricsTimeout = 2 * time.Second // a group that is down must not time a scrape out
+)
+
+type groupMetrics struct {
+	Samples []telemetry.Sample `json:"samples"`
+}
+
+// Endpoint gives the leader of group 0 the samples of a further group.
+func (n *Metrics) Endpoint() rest.Endpoint {
+	return rest.JSON("GET", groupMetricsPath, rest.RoleAdmin, "Between groups: the metrics of this group.", func(ctx context.Context, _ api.Empty) (groupMetrics, error) {
+		return groupMetrics{n.groupSamples(ctx)}, nil
+	}).Undocumented()
+}
+
+// appendFurther appends the samples of the further groups that answer, with the label group. Sums would fall whenever
+// a group changes its leader.
+func (n *Metrics) appendFurther(ctx context.Context, list []telemetry.Sample) []telemetry.Sample {
+	ctx, cancel := context.WithTimeout(ctx, groupMetricsTimeout)
+	defer cancel()
+	answers, _ := route.Gather[groupMetrics](ctx, n.Routes, groupMetricsPath, nil) // group_up reports the others
+	names, help := n.Routes.Names(), map[string]string{}
+	for _, s := range list {
+		help[s.Name] = s.Help
+	}
+	for _, a := range answers {
+		for _, s := range a.Value.Samples {
+			labels := map[string]string{"group": fmt.Sprint(a.Group)}
+			maps.Copy(labels, s.Labels)
+			if there, ok := labels["volume"]; ok {
+				if labels["volume"] = names[route.RemoteName{Group: a.Group, Name: there}]; labels["volume"] == "" {
+					continue // its unused default volume, or the target of a move
+				}
+			}
+			help[s.Name] = cmp.Or(help[s.Name], s.Help) // another release's wording would fail the scrape
+			s.Labels, s.Help = labels, help[s.Name]
+			list = append(list, s)
+		}
+	}
+	return list
 }
 
 // former are metrics that had other names. They stay for one release beside the new ones.

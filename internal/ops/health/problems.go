@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/space"
+	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -56,7 +57,7 @@ type Checker struct {
 	Shared   kv.Engine // the engine in a bucket or in TiKV, or nil
 
 	Nodes       Nodes
-	Groups      Reporter
+	Groups      *group.Groups
 	Maintenance Reporter
 	// Others returns the problems that are listed last, before those of Groups.
 	Others func(context.Context) ([]problem.Problem, error)
@@ -103,7 +104,16 @@ func (n *Checker) Problems(ctx context.Context) (found []problem.Problem, unknow
 		unknown = append(unknown, drives.KindDiskFailing)
 	}
 	st.Drives = n.Drives.Table.Failing()
+	groups, _ := n.Groups.List(ctx) // first: a group may answer meanwhile
 	found, err = n.problems(ctx, &st)
+	for i := range groups {
+		if g := &groups[i]; g.Unasked && g.Settled { // a failover neither takes a group away nor ends its problems
+			unknown = append(unknown, leader.KindGroup)
+			found = slices.DeleteFunc(found, func(p problem.Problem) bool {
+				return p.Kind == leader.KindGroup+"away" && p.Subject == fmt.Sprint(g.Number)
+			})
+		}
+	}
 	return found, unknown, err
 }
 

@@ -100,9 +100,9 @@ func redundancyProblems(r *api.Redundancy, away, given []string, dead, stuck str
 func (n *Metrics) redundancySamples(ctx context.Context) []telemetry.Sample {
 	r, err := n.Copies.Redundancy(ctx)
 	if err != nil || r.State == api.RedundancyCounting {
-		return n.survivalSamples(ctx)
+		return nil
 	}
-	out := n.survivalSamples(ctx)
+	var out []telemetry.Sample
 	for _, x := range []struct {
 		class string
 		api.Amount

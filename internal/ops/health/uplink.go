@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -145,7 +146,7 @@ func (u *Uplink) flush(ctx context.Context) error {
 }
 
 // UplinkEndpoint is the other end of all Uplinks. log may be nil.
-func UplinkEndpoint(n *Notices, r *Recorder, log *audit.Log) rest.Endpoint {
+func UplinkEndpoint(n *Notices, r *Recorder, log *audit.Log, groups *admin.AllGroups) rest.Endpoint {
 	return rest.JSON("POST", groupEventsPath, rest.RoleAdmin, "Between groups: record notices, audit events and metrics.", func(ctx context.Context, q groupEvents) (out api.Empty, _ error) {
 		if !rest.OnSocket(ctx) {
 			return out, fsapi.Errorf(fsapi.Access, "only the nodes of the cluster report events")
@@ -160,7 +161,7 @@ func UplinkEndpoint(n *Notices, r *Recorder, log *audit.Log) rest.Endpoint {
 				n.Repaired(f.Subject)
 				continue
 			}
-			f.Text = fmt.Sprintf("Group %d: %s", q.Group, f.Text)
+			f.Text, f.Todo = fmt.Sprintf("Group %d: %s", q.Group, groups.Localize(q.Group, f.Text)), groups.Localize(q.Group, f.Todo)
 			current.book.Add(f, nil)
 		}
 		for _, e := range q.Audit {

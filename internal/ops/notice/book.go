@@ -11,6 +11,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -166,14 +167,17 @@ func (b *Book) Add(f problem.Fact, many func(times int) string) {
 
 // Hold says all that is so now and lasts. What was so before and is not among facts is
 // over, but for the kinds of which nothing is known now. Of several facts about one thing the
-// first is kept, with how many there are.
+// first is kept, with how many there are. An unknown kind that ends in "_" is a prefix.
 func (b *Book) Hold(facts []problem.Fact, unknown ...string) {
 	now := b.o.Clock.Now()
 	facts = single(facts)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, n := range b.list {
-		if n.Open() && !slices.Contains(unknown, n.Kind) && !slices.ContainsFunc(facts, func(f problem.Fact) bool { return f.SameAs(&n.Fact) }) {
+		covers := func(kind string) bool {
+			return kind == n.Kind || strings.HasSuffix(kind, "_") && strings.HasPrefix(n.Kind, kind)
+		}
+		if n.Open() && !slices.ContainsFunc(unknown, covers) && !slices.ContainsFunc(facts, func(f problem.Fact) bool { return f.SameAs(&n.Fact) }) {
 			n.Ended, b.changed = now, true
 		}
 	}

@@ -354,9 +354,9 @@ func (s *Store) dataWeakness(kind string, skipBuckets bool) []api.Weakness {
 }
 
 // Merge adds the judgement of a further metadata group, which keeps its volumes on the same
-// nodes and disks. group is nil if it did not answer: nothing is survivable then. flags direct
-// a command to that group.
-func Merge(into, group *api.Survival, number uint32, flags string) {
+// nodes and disks. group is nil if it did not answer: nothing is survivable then. text and advice
+// rewrite the group's words for the whole cluster.
+func Merge(into, group *api.Survival, number uint32, text, advice func(group uint32, words string) string) {
 	prefix := fmt.Sprintf("group %d: ", number)
 	into.Known = into.Known && group != nil && group.Known
 	for i := range into.Failures {
@@ -377,13 +377,16 @@ func Merge(into, group *api.Survival, number uint32, flags string) {
 			f.Unreadable.Segments += g.Unreadable.Segments
 			f.Unreadable.Bytes += g.Unreadable.Bytes
 			if f.Survives && !g.Survives {
-				f.Survives, f.Why = false, prefix+g.Why
+				f.Survives, f.Why = false, prefix+text(number, g.Why)
 			}
 		}
 	}
 	if group != nil {
 		for _, w := range group.Weaknesses {
-			w.Text, w.Remedy = prefix+w.Text, w.Remedy+" Commands for this group need "+flags+"."
+			if w.Kind == api.WeakMetadata && slices.Contains(into.Weaknesses, w) { // the same voters
+				continue
+			}
+			w.Text, w.Remedy = prefix+text(number, w.Text), advice(number, w.Remedy)
 			into.Weaknesses = append(into.Weaknesses, w)
 		}
 	}

@@ -133,7 +133,7 @@ func TestGroups(t *testing.T) {
 		"no quorum": {judge(func(s *survival.Store) { s.Failures[1].NoQuorum = true }), false},
 	} {
 		v := judge(whole)
-		survival.Merge(v, c.group, 1, "--data DIR")
+		survival.Merge(v, c.group, 1, verbatim, verbatim)
 		if n1 := v.Failures[1]; v.AnyNode != c.want || n1.Survives != c.want || !c.want && !strings.HasPrefix(n1.Why, "group 1: ") {
 			t.Errorf("%s: %+v", name, v)
 		}
@@ -198,7 +198,7 @@ func TestMissingKitHidesNoLoss(t *testing.T) {
 		return func(s *survival.Store) { s.Writing, s.Failures[failure].Unreadable = some, some }
 	}
 	merged := func(v, group *api.Survival) *api.Survival {
-		survival.Merge(v, group, 1, "")
+		survival.Merge(v, group, 1, verbatim, verbatim)
 		return v
 	}
 	for name, c := range map[string]struct {
@@ -249,3 +249,5 @@ func TestMissingMetadataDoesNotBlameThePolicy(t *testing.T) {
 		t.Error(why)
 	}
 }
+
+func verbatim(_ uint32, words string) string { return words }
