@@ -1,12 +1,16 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/store/datadir"
 )
 
 // The leaders of two groups cannot reach each other. Only the third node serves everything.
@@ -56,6 +60,28 @@ func TestNodeCutOffFromGroup(t *testing.T) {
 	})
 	first.ns.IP("route del unreachable " + second.address)
 	probe(first, "ready\n")
+
+	t.Log("a voter that loses its part gets a new Raft ID each time")
+	part := datadir.Layout{Path: third.data}.Group(1)
+	for range 2 {
+		third.kill()
+		was, err := voter.OpenState(part.FS(), part.Voter())
+		if err := errors.Join(err, os.RemoveAll(part.Path)); err != nil {
+			t.Fatal(err)
+		}
+		third.start()
+		n.until("it has a log again", func() string {
+			now, err := voter.OpenState(part.FS(), part.Voter())
+			if err != nil || !now.Begun() {
+				return fmt.Sprint("it has none: ", err)
+			}
+			if now.Incarnation() == was.Incarnation() {
+				t.Fatalf("its empty log has the incarnation of the lost one, %d", was.Incarnation())
+			}
+			return ""
+		})
+		n.voters(3, all[0].in(1), all[1].in(1), all[2].in(1))
+	}
 
 	t.Log("a dead node is one problem")
 	third.kill()

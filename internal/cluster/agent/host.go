@@ -198,10 +198,15 @@ func (h *Host) syncLocked() (err error) {
 
 // found returns the directories of a group that hold a drive, or may.
 func (h *Host) found(number uint32) (list []string) {
-	for _, d := range h.dirs.list {
-		room := groupDir(d.Path, number)
-		if _, err := dir.ReadIdentity(h.node.FS, room); !errors.Is(err, fsapi.NotExist) {
-			list = append(list, room)
+	const spinUp = 10 * time.Second // further maps and Stop wait meanwhile
+	dirs, empty := h.dirs, make([]atomic.Bool, len(h.dirs.list))
+	dirs.each(h.node.Clock.After(spinUp), func(i int) {
+		_, err := dir.ReadIdentity(h.node.FS, groupDir(dirs.list[i].Path, number))
+		empty[i].Store(errors.Is(err, fsapi.NotExist))
+	})
+	for i := range empty {
+		if !empty[i].Load() {
+			list = append(list, groupDir(dirs.list[i].Path, number))
 		}
 	}
 	return list

@@ -5,13 +5,17 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"slices"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -68,4 +72,32 @@ func TestGroupPartGone(t *testing.T) {
 	if err := serve(2); !errors.Is(err, fsapi.Busy) {
 		t.Errorf("a node that did not join yet would make a store: %v", err)
 	}
+}
+
+// hungDir blocks the opening of files below a directory, until done is closed.
+type hungDir struct {
+	osfs.FS
+	path string
+	done <-chan struct{}
+}
+
+func (h hungDir) OpenFile(name string, flag int, perm os.FileMode) (osfs.File, error) {
+	if strings.HasPrefix(name, h.path) {
+		<-h.done
+	}
+	return h.FS.OpenFile(name, flag, perm)
+}
+
+// TestNewGroupWithHungDrive: the search for older drives ends, since cluster maps and the node's stop wait for it.
+func TestNewGroupWithHungDrive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, hung := config.Default(), t.TempDir()
+		c.Data.Dir = t.TempDir()
+		h := NewHost(c, slog.New(slog.DiscardHandler), nil)
+		h.node.FS = hungDir{h.node.FS, hung, t.Context().Done()}
+		h.dirs = &driveDirs{list: []config.Drive{config.NewDrive("a", hung), config.NewDrive("b", t.TempDir())}}
+		if got := h.found(1); !slices.Equal(got, []string{groupDir(hung, 1)}) {
+			t.Errorf("%q may hold a drive, want only the one that hangs", got)
+		}
+	})
 }

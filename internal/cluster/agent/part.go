@@ -116,7 +116,7 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 	if m := h.member.Load(); m != nil {
 		name = m.Name()
 	}
-	if err == nil && made && rec.Restored && !isFile(n.FS, at.Voter()) {
+	if made && rec.Restored && !isFile(n.FS, at.Voter()) {
 		dirs = nil // its metadata names them
 	}
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
@@ -96,16 +97,19 @@ func offerOf(d *config.Drive) remote.Offer {
 }
 
 // probeAll finds the drives that are there at once.
-func (p *driveDirs) probeAll() {
+func (p *driveDirs) probeAll() { p.each(p.n.Clock.After(drives.ProbeTimeout), p.probe) }
+
+// each calls fn for all directories at once. It leaves the calls behind that still hang at the timeout.
+func (p *driveDirs) each(timeout <-chan time.Time, fn func(i int)) {
 	var all sync.WaitGroup
 	done := make(chan struct{})
 	for i := range p.list {
-		all.Go(func() { p.probe(i) })
+		all.Go(func() { fn(i) })
 	}
 	go func() { all.Wait(); close(done) }()
 	select {
 	case <-done:
-	case <-p.n.Clock.After(drives.ProbeTimeout): // one hangs: the leader hears of it when it answers
+	case <-timeout:
 	}
 }
 

@@ -118,7 +118,7 @@ func (s *Survivors) ask(ctx context.Context, m *meta.Store, storeKey []byte) (er
 		}
 	}
 	maps.Copy(s.census, locate.TakeCensus(ctx, t.Identity(), known, censusTimeout))
-	later := slices.DeleteFunc(slices.Clone(s.census.Members()), func(m member.Member) bool { return slices.Contains(known, m) })
+	later := slices.DeleteFunc(slices.Clone(s.census.Map().Members), func(m member.Member) bool { return slices.Contains(known, m) })
 	maps.Copy(s.census, locate.TakeCensus(ctx, t.Identity(), later, censusTimeout))
 	return ctx.Err()
 }

@@ -85,7 +85,7 @@ func (gs *Groups) updateMap(ctx context.Context) (*peer.Map, error) {
 	}
 	was, _ := gs.o.Host.Map()
 	t := gs.o.Nodes.Table
-	m := &peer.Map{Version: peer.MapVersion{Term: t.Term()}, OneCopy: t.Rules().OneCopy, Members: t.Members()}
+	m := &peer.Map{Version: member.MapVersion{Term: t.Term()}, OneCopy: t.Rules().OneCopy, Members: t.Members(), LastNode: t.LastNodeID()}
 	use := map[uint32]*drives.Use{}
 	for i := range recs {
 		r, stored := &recs[i], recs[i].Voters
@@ -97,7 +97,7 @@ func (gs *Groups) updateMap(ctx context.Context) (*peer.Map, error) {
 			}
 		}
 		gs.mu.Unlock()
-		if !r.Settled {
+		if !r.Settled && gs.o.Voters { // a restored record may be older than the group's store
 			g.Founder = member.NodeID(r.Founder)
 		}
 		if g.Want = gs.wantedVoters(recs, r, g.Voters); !slices.Equal(stored, r.Voters) {

@@ -32,8 +32,8 @@ func beginFirstTerm(ctx context.Context, ns *Nodes) error {
 		return ns.BeginTerm(ctx, 0)
 	}
 	c, group := takeCensus(ctx, ns), ns.n.Config.Group
-	if group == 0 {
-		if err := ns.Table.CatchUp(ctx, c.Members()); err != nil {
+	if m := c.Map(); group == 0 && len(m.Members) > 0 {
+		if err := ns.Table.CatchUp(ctx, m.Members, m.LastNode); err != nil {
 			return err
 		}
 	}

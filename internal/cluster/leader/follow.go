@@ -63,7 +63,7 @@ func runFollow(ctx context.Context, a *Admin) error {
 // followMembers updates the member table, and the states of the drives that depend on it.
 func followMembers(ctx context.Context, a *Admin, m *peer.Map) error {
 	was := a.ns.Table.Members()
-	if err := a.ns.Table.Follow(ctx, a.ns.o.Member.Identity, m.Members, m.OneCopy); err != nil {
+	if err := a.ns.Table.Follow(ctx, a.ns.o.Member.Identity, m.Version, m.Members, m.OneCopy); err != nil {
 		return err
 	}
 	if now := a.ns.Table.Members(); !slices.Equal(was, now) {

@@ -173,7 +173,11 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	n.OnClose(ns.close)
 	if o.Member != nil {
 		m, _ := o.Map()
-		if err := ns.Table.Follow(ctx, o.Member.Identity, m.Members, m.OneCopy); err != nil {
+		var v member.MapVersion // restored metadata may know maps that are lost
+		if o.Term != nil {
+			v = m.Version
+		}
+		if err := ns.Table.Follow(ctx, o.Member.Identity, v, m.Members, m.OneCopy); err != nil && !errors.Is(err, fsapi.Stale) {
 			return nil, err
 		}
 	}

@@ -232,7 +232,7 @@ const keysTimeout = 15 * time.Second
 const voterInterval = 2 * time.Second
 
 // catchUpTimeout is how long the leader waits for a learner before it reads the member table again.
-// minIncarnationAge limits how often a node that keeps losing its metadata gets a new incarnation.
+// minIncarnationAge limits how often a node whose metadata is damaged gets a new incarnation.
 const (
 	catchUpTimeout    = 30 * time.Second
 	minIncarnationAge = 10 * time.Minute
@@ -323,7 +323,8 @@ func (v *voterSync) reincarnate(ctx context.Context, m *member.Member, now raft.
 	_, status, _, err := v.ns.Peer(m.NodeID).Status()
 	id := voter.ID(m)
 	forgot := !status.Votes && (slices.Contains(now.Voters, id) || slices.Contains(now.Learners, id))
-	if err != nil || !forgot && (!status.Lost || status.Incarnation < m.Incarnation) || v.ns.n.Clock.Now().Sub(v.reincarnated[m.NodeID]) < minIncarnationAge {
+	damaged := status.Lost && status.Incarnation >= m.Incarnation && v.ns.n.Clock.Now().Sub(v.reincarnated[m.NodeID]) >= minIncarnationAge
+	if err != nil || !forgot && !damaged { // one that forgot cannot wait: ensureKeys would give it an empty log under its old ID
 		return nil //nolint:nilerr // an unreachable node is reported elsewhere
 	}
 	if err := v.ns.Table.NewIncarnation(ctx, m.NodeID, max(m.Incarnation, status.Incarnation)); err != nil {

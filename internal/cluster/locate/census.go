@@ -91,15 +91,15 @@ func (c Census) Term(group uint32) (term uint64) {
 	return term
 }
 
-// Members returns those of the newest cluster map; none if no node has one.
-func (c Census) Members() []member.Member {
+// Map returns the newest cluster map; an empty one if no node has any.
+func (c Census) Map() *peer.Map {
 	newest := new(peer.Map)
 	for _, h := range c {
 		if h.Map != nil && newest.Version.Before(h.Map.Version) {
 			newest = h.Map
 		}
 	}
-	return newest.Members
+	return newest
 }
 
 // Voters returns the voters of a group that have answered with their log, and the others. known are the voters if no

@@ -126,10 +126,22 @@ func (m Member) as(node *Member) Member {
 	return m
 }
 
+// MapVersion orders the maps of a cluster.
+type MapVersion struct {
+	Term uint64 `json:"term"` // the fencing term of group 0
+	Seq  uint64 `json:"seq"`
+}
+
+// Before reports whether v is older than w.
+func (v MapVersion) Before(w MapVersion) bool {
+	return v.Term < w.Term || v.Term == w.Term && v.Seq < w.Seq
+}
+
 // Follow makes the table of a further group list the nodes of the cluster, with self, from Membership.InGroup, as the
 // leader. Only the votes are the group's own. It creates a missing table, and converts one that has its own authority.
-// It returns fsapi.NotExist if self is not among nodes.
-func (t *Table) Follow(ctx context.Context, self *Identity, nodes []Member, oneCopy OneCopy) error {
+// It returns fsapi.NotExist if self is not among nodes. If an earlier leader has followed a newer map than v, only the
+// leader changes, and it returns fsapi.Stale. A zero v is followed in any case.
+func (t *Table) Follow(ctx context.Context, self *Identity, v MapVersion, nodes []Member, oneCopy OneCopy) (stale error) {
 	t.updateMu.Lock()
 	defer t.updateMu.Unlock()
 	was, a := cmp.Or(t.current.Load(), &tableRecord{}), &authority{cert: self.root}
@@ -139,8 +151,10 @@ func (t *Table) Follow(ctx context.Context, self *Identity, nodes []Member, oneC
 		if err := t.sealAuthority(&next, a); err != nil {
 			return err
 		}
+	} else if v != (MapVersion{}) && v.Before(was.Map) { // it would drop voters, and reuse their Raft IDs later
+		v, nodes, oneCopy, stale = was.Map, own, was.Rules.OneCopy, fsapi.Errorf(fsapi.Stale, "its leader waits for the current cluster map")
 	}
-	next.Members, next.Rules = nil, Rules{OneCopy: oneCopy}
+	next.Map, next.Members, next.Rules = v, nil, Rules{OneCopy: oneCopy}
 	for _, node := range nodes {
 		m := Member{Site: node.Site, Rack: node.Rack, Replica: next.LastNodeID + node.NodeID} // above all of the group's own numbers
 		if i := slices.IndexFunc(own, func(o Member) bool { return o.NodeID == node.NodeID }); i >= 0 {
@@ -164,23 +178,27 @@ func (t *Table) Follow(ctx context.Context, self *Identity, nodes []Member, oneC
 		Cluster: self.Cluster, NodeID: self.NodeID, root: self.root, clock: self.clock, group: self.group, node: self.node, roster: self.roster, leads: true,
 	})
 	t.current.Store(&next)
-	return nil
+	return stale
 }
 
 // CatchUp adds to a restored table the nodes of a cluster map that have joined since, without their votes. Each displaces
-// an older node of its name, except for the leader.
-func (t *Table) CatchUp(ctx context.Context, nodes []Member) error {
-	if len(nodes) == 0 {
-		return nil
-	}
+// an older node of its name, except for the leader. Any other node up to last that the map lacks was removed: it is
+// refused, but stays in the table, because the restored metadata still counts on its drives.
+func (t *Table) CatchUp(ctx context.Context, nodes []Member, last NodeID) error {
 	err := t.updateRecord(ctx, func(r *tableRecord) error {
+		for i, m := range r.Members {
+			if m.NodeID <= last && !m.Leader && Find(nodes, m.NodeID).NodeID == 0 {
+				r.Members[i].KeyFingerprint = "revoked"
+			}
+		}
 		for _, m := range nodes { // in the order of their numbers
 			if m.NodeID > r.LastNodeID && m.Name != r.leader().Name {
 				m.Leader, m.Voter, m.Learner, m.Incarnation = false, false, false, m.Incarnation+1
 				r.Members = append(slices.DeleteFunc(r.Members, func(o Member) bool { return o.Name == m.Name }), m)
 			}
-			r.LastNodeID = max(r.LastNodeID, m.NodeID)
+			last = max(last, m.NodeID)
 		}
+		r.LastNodeID = max(r.LastNodeID, last)
 		return nil
 	})
 	return cmp.Or(err, t.RaiseLevel(ctx, OneClusterLevel, nil, ownRelease())) // the map proves it, also of the nodes that are lost

@@ -92,7 +92,7 @@ func TestFollowConverts(t *testing.T) {
 	for range 2 {
 		table, err := OpenTable(ctx, group.records, []byte(storeKey), group.clock)
 		must(t, err)
-		must(t, table.Follow(ctx, self.InGroup(1, nil, nil).Identity, cluster.table.Members(), OneCopyRefuse))
+		must(t, table.Follow(ctx, self.InGroup(1, nil, nil).Identity, MapVersion{}, cluster.table.Members(), OneCopyRefuse))
 		var got []string
 		for _, m := range table.Members() {
 			got = append(got, fmt.Sprintf("%s node %d replica %d %v", m.Name, m.NodeID, m.Replica, m.Voter))
@@ -105,5 +105,44 @@ func TestFollowConverts(t *testing.T) {
 	}
 	if _, err := OpenTable(ctx, group.records, []byte(strings.ToUpper(storeKey)), group.clock); !errors.Is(err, fsapi.Corrupt) {
 		t.Errorf("the key of another store opens the table: %v", err)
+	}
+}
+
+// TestFollowKeepsNewerMembers: a leader that has missed cluster maps neither drops a new voter nor brings a node back.
+func TestFollowKeepsNewerMembers(t *testing.T) {
+	ctx, cluster, group := t.Context(), newHome(t), newHome(t)
+	node, err := cluster.table.LeaderMembership(ctx, osfs.OS{}, t.TempDir())
+	must(t, err)
+	self := node.InGroup(1, nil, nil).Identity
+	older := append(cluster.table.Members(), Member{NodeID: 2, Name: "removed"})
+	newer := append(cluster.table.Members(), Member{NodeID: 3, Name: "new"})
+	must(t, group.table.Follow(ctx, self, MapVersion{2, 1}, newer, OneCopyRefuse))
+	must(t, group.table.SetVoters(ctx, []NodeID{1, 3}))
+
+	next, err := OpenTable(ctx, group.records, []byte(storeKey), group.clock)
+	must(t, err)
+	err = next.Follow(ctx, self, MapVersion{1, 7}, older, OneCopyRefuse)
+	if !errors.Is(err, fsapi.Stale) || !slices.Equal(next.Members(), group.table.Members()) || !next.Identity().leads {
+		t.Errorf("after an older map, the members are %v: %v", Names(next.Members()), err)
+	}
+	must(t, next.Follow(ctx, self, MapVersion{}, older, OneCopyRefuse)) // as after a restore
+	must(t, next.Follow(ctx, self, MapVersion{1, 7}, older, OneCopyRefuse))
+}
+
+// TestCatchUpRevokes: a restored table refuses the nodes that were removed after its backup, and reuses no number.
+func TestCatchUpRevokes(t *testing.T) {
+	ctx, h := t.Context(), newHome(t)
+	for _, name := range []string{"kept", "stolen"} {
+		_, err := Join(ctx, h.joining(name, h.invite()))
+		must(t, err)
+	}
+	all := h.table.Members()
+	admit := func(m Member) error { return h.table.Admit(Caller{NodeID: m.NodeID, KeyFingerprint: m.KeyFingerprint}) }
+	must(t, h.table.CatchUp(ctx, all[:2], 2)) // a map from before it joined
+	must(t, admit(all[2]))
+	must(t, h.table.CatchUp(ctx, all[:2], 4))
+	must(t, admit(all[1]))
+	if err := admit(all[2]); !errors.Is(err, fsapi.Unauthorized) || h.table.LastNodeID() != 4 {
+		t.Errorf("the removed node gets %v, and the last number is %d", err, h.table.LastNodeID())
 	}
 }

@@ -55,6 +55,7 @@ type tableRecord struct {
 	Removed       []Member       `json:"gone,omitempty"` // newest last; kept to give them a clear error
 	Invites       []inviteRecord `json:"invites,omitempty"`
 	Rules         Rules          `json:"rules,omitzero"`
+	Map           MapVersion     `json:"map,omitzero"` // that a further group has followed last
 }
 
 const recordVersion = 1
@@ -334,6 +335,9 @@ func (t *Table) RaiseTerm(ctx context.Context, above uint64) (term uint64, err e
 	})
 	return term, err
 }
+
+// LastNodeID returns the highest number that a node has had.
+func (t *Table) LastNodeID() NodeID { return t.record().LastNodeID }
 
 // Term returns the latest fencing term, or 0 if there is no cluster.
 func (t *Table) Term() uint64 { return t.record().Term }

@@ -85,7 +85,7 @@ type NodeStatus struct {
 	Features
 
 	Groups   map[uint32]GroupPartState `json:"groups,omitempty"` // by metadata group
-	Map      MapVersion                `json:"map,omitzero"`     // that it has
+	Map      member.MapVersion         `json:"map,omitzero"`     // that it has
 	Settings *SettingsState            `json:"settings,omitempty"`
 
 	read time.Time // the local monotonic time at which the node's clock read Now

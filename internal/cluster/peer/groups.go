@@ -8,7 +8,7 @@ import (
 
 // GroupKeys gives a node the master key, from member.OneClusterLevel on.
 type GroupKeys struct {
-	Term uint64 `json:"term"` // as in MapVersion
+	Term uint64 `json:"term"` // as in member.MapVersion
 	datadir.SharedKeys
 }
 
@@ -32,22 +32,12 @@ type GroupReport struct {
 // Map is the cluster map: what group 0 has decided for all groups (D31). Its leader sends it to every node of a cluster
 // with further groups, from member.OneClusterLevel on. It is never changed in place, and has no secret in the clear.
 type Map struct {
-	Version MapVersion      `json:"version"`
-	OneCopy member.OneCopy  `json:"one_copy,omitempty"`
-	Members []member.Member `json:"members"` // with their votes in group 0
-	Groups  []GroupSpec     `json:"groups"`
-	Drives  *drives.Catalog `json:"drives,omitempty"`
-}
-
-// MapVersion orders the maps of a cluster.
-type MapVersion struct {
-	Term uint64 `json:"term"` // the fencing term of group 0
-	Seq  uint64 `json:"seq"`
-}
-
-// Before reports whether v is older than w.
-func (v MapVersion) Before(w MapVersion) bool {
-	return v.Term < w.Term || v.Term == w.Term && v.Seq < w.Seq
+	Version  member.MapVersion `json:"version"`
+	OneCopy  member.OneCopy    `json:"one_copy,omitempty"`
+	Members  []member.Member   `json:"members"`             // with their votes in group 0
+	LastNode member.NodeID     `json:"last_node,omitempty"` // a node up to this number that is no member was removed
+	Groups   []GroupSpec       `json:"groups"`
+	Drives   *drives.Catalog   `json:"drives,omitempty"`
 }
 
 // GroupSpec is a further group in the Map.
