@@ -169,7 +169,6 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		if !l.abandoned.Load() {
 			err = errors.Join(err, l.CloseLayers())
 		}
-
 	}()
 
 	if l.tasks, err = newTasks(l); err != nil {
@@ -232,9 +231,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		sdnotify.Notify("READY=1")
 	}
 	if err = l.wait(ctx, lead); first && !l.abandoned.Load() { // after the leader, which may use the other groups
-		if lost := host.Stop(again); lost != nil {
-			err = lost
-		}
+		err = cmp.Or(host.Stop(again), err)
 	}
 	if stop(); l.abandoned.Load() {
 		return err

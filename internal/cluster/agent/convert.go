@@ -54,10 +54,7 @@ func useOwnPort(c *config.Config) (err error) {
 
 // groupPort is an address with the port that a group has there until it is converted.
 func groupPort(address string, number uint32) (string, error) {
-	host, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return "", fsapi.Errorf(fsapi.Invalid, "%q is no address", address)
-	}
+	host, port, _ := net.SplitHostPort(address) // it was validated
 	first, err := strconv.ParseUint(port, 10, 16)
 	next := first + uint64(number)
 	if err != nil || first == 0 || next > 65535 {

@@ -117,10 +117,7 @@ func (p *driveDirs) each(timeout <-chan time.Time, fn func(i int)) {
 // waits for it.
 func (p *driveDirs) run(ctx context.Context) {
 	busy := make([]sync.Mutex, len(p.list))
-	for {
-		if clock.Sleep(ctx, clock.Aligned(p.n.Clock), drives.HealthInterval) != nil {
-			return
-		}
+	for clock.Sleep(ctx, clock.Aligned(p.n.Clock), drives.HealthInterval) == nil {
 		for i := range p.list {
 			if busy[i].TryLock() {
 				go func() {

@@ -23,7 +23,6 @@ const (
 	reconcileInterval = 2 * time.Second
 	callTimeout       = 5 * time.Second  // for a request without a deadline
 	countInterval     = 30 * time.Second // between counts of a group's volumes
-
 )
 
 // Run reconciles all groups until ctx ends. In a further group, it reports on that one.
@@ -185,12 +184,9 @@ func (gs *Groups) change(ctx context.Context, number uint32, fn func(*Record)) e
 	gs.changing.Lock()
 	defer gs.changing.Unlock()
 	recs, err := gs.records(ctx)
-	if err != nil {
-		return err
-	}
 	i := slices.IndexFunc(recs, func(r Record) bool { return r.Number == number })
-	if i < 0 || recs[i].Removed {
-		return fsapi.Errorf(fsapi.Busy, "group %d is being removed", number)
+	if err != nil || i < 0 || recs[i].Removed {
+		return cmp.Or(err, fsapi.Errorf(fsapi.Busy, "group %d is being removed", number))
 	}
 	fn(&recs[i])
 	return gs.put(ctx, &recs[i])

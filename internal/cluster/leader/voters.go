@@ -273,17 +273,12 @@ func (v *voterSync) reconcile(ctx context.Context) error {
 	var want, fresh []raft.NodeID
 	var names []string
 	var errs []error
-	for _, m := range v.ns.Table.Members() {
-		if !m.Voter {
-			continue
-		}
+	for _, m := range member.Voters(v.ns.Table.Members()) {
 		if m.NodeID == h.Number() {
 			want = append(want, h.RaftID(m.NodeID))
 			continue
 		}
-		if err := v.reincarnate(ctx, &m, now); err != nil {
-			errs = append(errs, err)
-		}
+		errs = append(errs, v.reincarnate(ctx, &m, now))
 		id := voter.ID(&m)
 		want = append(want, id)
 		votes := slices.Contains(now.Voters, id)
@@ -372,8 +367,7 @@ func readKeys(n *datadir.Node) (q peer.VoterKeys, err error) {
 	}
 	q.Password, q.MemoryPassword = password.Disk, password.Memory
 	for _, name := range []string{"ca-key.pem", "ca.pem"} {
-		b, err := osfs.ReadFile(n.FS, filepath.Join(n.Dir.TLS(), name))
-		if err == nil {
+		if b, err := osfs.ReadFile(n.FS, filepath.Join(n.Dir.TLS(), name)); err == nil {
 			q.TLS[name] = b
 		}
 	}

@@ -196,7 +196,6 @@ func (t *Table) CatchUp(ctx context.Context, nodes []Member, last NodeID) error 
 				m.Leader, m.Voter, m.Learner, m.Incarnation = false, false, false, m.Incarnation+1
 				r.Members = append(slices.DeleteFunc(r.Members, func(o Member) bool { return o.Name == m.Name }), m)
 			}
-			last = max(last, m.NodeID)
 		}
 		r.LastNodeID = max(r.LastNodeID, last)
 		return nil

@@ -104,7 +104,6 @@ type Transport struct {
 	group uint32 // 0: the links are its own
 	state *State
 	node  atomic.Pointer[raft.Node] // nil: it does not run
-
 }
 
 var _ raft.Transport = (*Transport)(nil)
