@@ -103,8 +103,8 @@ func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error 
 		limited, cancel := context.WithTimeout(ctx, time.Minute) // it looks at all its segments
 		_, err := call[api.Empty](limited, gs, &r, "POST", "/v1/cluster/remove", req)
 		cancel()
-		if m, _ := gs.o.Host.Map(); m == nil && errors.Is(err, fsapi.Invalid) && states[i].Leader != req.Name {
-			continue // an unconverted group has checked its data, and keeps a voter until the conversion
+		if m, _ := gs.o.Host.Map(); m == nil && errors.Is(err, fsapi.Invalid) && (states[i].Leader != req.Name || gs.o.Host.States()[r.Number].Term != 0) {
+			continue // an unconverted group has checked its data. It keeps a voter, and if it was restored here its lost leader's name
 		}
 		if err != nil && !errors.Is(err, fsapi.NotExist) {
 			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("group %d", r.Number))
