@@ -80,16 +80,16 @@ func (c *metaLoadCmd) Run(g *globals) error {
 		return err
 	}
 	in.bar.clear()
+	node := cfg
 	if cfg.Group != 0 {
-		node, err := c.load(g)
-		if err == nil {
+		if node, err = c.load(g); err == nil {
 			err = agent.RecordRestored(node, cfg.Group)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "loaded. Start the server with: %s", c.startCommand(&cfg))
+	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "loaded. Start the server with: %s", c.startCommand(&node))
 }
 
 // untilInterrupted is r until ctx ends: then a Read that waits fails. What reads r
