@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -9,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/age"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/test/harness"
 )
@@ -45,11 +48,19 @@ func TestDriveReplacedAndMachineLost(t *testing.T) {
 	r.run("drive", "replace", "main", at("disk"), "--same-disk", "--wait")
 	r.run("meta", "backup", "--to", at("backup"))
 	group := client.Dial("", "", filepath.Join(r.data, "groups", "1"))
-	got, err := backup.Receive(at("backup/.strake/groups/1"), func(_ backup.ArchiveRequest, w io.Writer) error { // as from another machine
-		return group.Download(t.Context(), "/v1/admin/meta/archive", backup.ArchiveRequest{}, w)
-	})
-	if err != nil || !got {
-		t.Fatal("group 1 does not send its backup:", err)
+	limits, collected := config.Default().Backup, at("backup/.strake/groups/1")
+	must(os.RemoveAll(collected))
+	for i, want := range []int{1, 2, 1, 2} { // earlier backups stay as far as they fit
+		if limits.KeepBytes = 0; want == 1 {
+			limits.KeepBytes = 1
+		}
+		r.run("mkdir", fmt.Sprint("/", i), "--volume", "far")
+		_, err := backup.Receive(collected, &limits, age.Reading{}, func(_ backup.ArchiveRequest, w io.Writer) error { // as from another machine
+			return group.Download(t.Context(), "/v1/admin/meta/archive", backup.ArchiveRequest{}, w)
+		})
+		if kept, _ := os.ReadDir(filepath.Join(collected, "meta", "c")); err != nil || len(kept) != want {
+			t.Fatalf("backup %d of group 1 leaves the checkpoints %v, want %d: %v", i, kept, want, err)
+		}
 	}
 	if out := r.run("meta", "dump", at("dump")); !strings.Contains(out, "--group 1") {
 		t.Errorf("a dump does not say that it lacks group 1:\n%s", out)
@@ -75,4 +86,7 @@ func TestDriveReplacedAndMachineLost(t *testing.T) {
 			t.Errorf("the history lacks group 1:\n%s", out)
 		}
 	}
+	r.run("meta", "dump", at("dump1"), "--group", "1")
+	must(os.RemoveAll(filepath.Join(r.data, "groups", "1", "meta")))
+	r.says("serve --data "+r.data+"\n", "meta", "load", at("dump1"), "--group", "1") // not the group's directory
 }

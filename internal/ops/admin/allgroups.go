@@ -208,7 +208,7 @@ func (h *AllGroups) backup(ctx context.Context, req api.MetaBackup, emit func(ap
 		to, err := h.place(req.To, number)
 		fetched := false
 		if err == nil && filepath.IsAbs(to) {
-			fetched, err = backup.Receive(to, func(q backup.ArchiveRequest, w io.Writer) error {
+			fetched, err = backup.Receive(to, &h.keys.node.Config.Backup, h.metadata.meta.Ages(), func(q backup.ArchiveRequest, w io.Writer) error {
 				return h.routes.Client(number).Download(ctx, archivePath, q, w)
 			})
 		}

@@ -6,10 +6,17 @@ import (
 	"context"
 	"errors"
 	"io"
+	iofs "io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
+	"time"
 
+	dirdrive "github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
@@ -44,51 +51,99 @@ func (b *Manager) Archive(ctx context.Context, req ArchiveRequest, w io.Writer) 
 	return cmp.Or(archive.AddFS(os.DirFS(dir)), archive.Close())
 }
 
-// Receive replaces the backup in dir by the Archive that fetch writes, durably. It changes nothing if fetch fails or
-// sends nothing; got is false then.
-func Receive(dir string, fetch func(ArchiveRequest, io.Writer) error) (got bool, err error) {
+// Receive adds the Archive that fetch writes to the backup in dir, durably. Earlier ones stay within the limits of c, and
+// an interruption leaves them usable. It changes nothing if fetch fails or sends nothing; got is false then.
+func Receive(dir string, c *config.Backup, now age.Reading, fetch func(ArchiveRequest, io.Writer) error) (got bool, err error) {
 	fs, parent := osfs.OS{}, filepath.Dir(dir)
 	if err := osfs.MkdirSynced(fs, parent, 0o700); err != nil {
 		return false, err
+	}
+	for _, f := range filesIn(parent, "receiving-*") {
+		if now.Since(f.ModTime()) > abandonedAfter {
+			_ = os.RemoveAll(filepath.Join(parent, f.path)) // it only takes space
+		}
 	}
 	work, err := os.MkdirTemp(parent, "receiving-")
 	if err != nil {
 		return false, err
 	}
-	fresh, old := filepath.Join(work, "new"), filepath.Join(work, "old")
+	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
 	r, w := io.Pipe()
 	defer func() { _ = r.Close() }() // it ends fetch
 	go func() { w.CloseWithError(fetch(ArchiveRequest{Unless: work}, w)) }()
-	if got, err = unpack(r, fresh); err != nil || !got {
-		return false, errors.Join(err, os.RemoveAll(work))
+	names, err := unpack(r, work)
+	if err != nil || len(names) == 0 {
+		return false, err
 	}
-	if err = os.Rename(dir, old); err == nil || errors.Is(err, os.ErrNotExist) {
-		err = cmp.Or(os.Rename(fresh, dir), fs.SyncDir(parent))
+	if err := moveIn(dir, work, names); err != nil {
+		return false, fsapi.Wrap(fsapi.IO, err, "add the backup to "+dir)
 	}
-	if err != nil {
-		return false, fsapi.Wrap(fsapi.IO, err, "put the backup in "+fresh+" in place")
+	var bytes int64
+	for _, f := range filesIn(dir, "meta/[bc]/*") {
+		if slices.Contains(names, f.path) {
+			continue
+		}
+		if bytes += f.Size(); c.Keep == 0 || now.Since(f.ModTime()) > c.Keep || c.KeepBytes > 0 && bytes > int64(c.KeepBytes) {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, f.path)))
+		}
 	}
-	return true, os.RemoveAll(work)
+	return true, err
 }
 
-// unpack writes the files of a tar archive below dir, durably, and reports whether there were any.
-func unpack(r io.Reader, dir string) (got bool, err error) {
-	for archive := tar.NewReader(r); err == nil; got = true {
+// abandonedAfter is the age at which a half-received backup is taken for the leftover of a crash.
+const abandonedAfter = 24 * time.Hour
+
+// moveIn moves the named files of the backup in from into the one in to, which keeps its identity if it has one.
+func moveIn(to, from string, names []string) error {
+	fs := osfs.OS{}
+	_, unknown := dirdrive.ReadIdentity(fs, to)
+	for _, prefix := range []string{".strake/", "meta/keyring", "meta/c/", "meta/b/"} { // each needs those before it
+		for _, name := range names {
+			if !strings.HasPrefix(name, prefix) || prefix == ".strake/" && unknown == nil {
+				continue
+			}
+			at := filepath.Join(to, name)
+			if err := cmp.Or(osfs.MkdirSynced(fs, filepath.Dir(at), 0o700), os.Rename(filepath.Join(from, name), at), fs.SyncDir(filepath.Dir(at))); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+type foundFile struct {
+	os.FileInfo
+	path string // relative
+}
+
+// filesIn returns what matches a pattern below root and can be read, the newest first.
+func filesIn(root, pattern string) (list []foundFile) {
+	names, _ := iofs.Glob(os.DirFS(root), pattern) // the pattern is valid
+	for _, name := range names {
+		if info, err := os.Stat(filepath.Join(root, name)); err == nil {
+			list = append(list, foundFile{info, name})
+		}
+	}
+	slices.SortFunc(list, func(a, b foundFile) int { return b.ModTime().Compare(a.ModTime()) })
+	return list
+}
+
+// unpack writes the files of a tar archive below dir, durably, and returns their names.
+func unpack(r io.Reader, dir string) (names []string, err error) {
+	for archive := tar.NewReader(r); err == nil; {
 		var h *tar.Header
 		switch h, err = archive.Next(); {
 		case err == io.EOF: //nolint:errorlint // a wrapped one is a broken connection
 			_, err = io.Copy(io.Discard, r) // for the sender's verdict
-			return got, err
+			return names, err
 		case err != nil:
 		case !filepath.IsLocal(h.Name):
 			err = fsapi.Errorf(fsapi.Invalid, "the backup has the invalid name %q", h.Name)
-		case h.Typeflag == tar.TypeDir:
-			err = osfs.MkdirSynced(osfs.OS{}, filepath.Join(dir, h.Name), 0o700)
-		default:
-			err = writeSynced(filepath.Join(dir, h.Name), archive)
+		case h.Typeflag != tar.TypeDir:
+			names, err = append(names, h.Name), writeSynced(filepath.Join(dir, h.Name), archive)
 		}
 	}
-	return false, err
+	return nil, err
 }
 
 func writeSynced(path string, r io.Reader) error {
