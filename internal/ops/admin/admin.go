@@ -102,7 +102,7 @@ func New(o Options) *API {
 	devices := &Devices{routes: o.Routes, config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
 	rights := grants.New(grants.Options{Users: o.Users, Tokens: o.Tokens, Links: o.Shares, Access: o.Access, Volumes: o.Volumes, Config: o.Settings.Now})
 	snapshots := &snapshotAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, routes: o.Routes}
-	master := &MasterKey{node: o.Node, meta: o.Meta, nodes: o.Nodes, host: o.Host, backups: o.Backups, failover: o.Failover, turn: make(chan struct{}, 1)}
+	master := &MasterKey{node: o.Node, meta: o.Meta, nodes: o.Nodes, host: o.Host, routes: o.Routes, backups: o.Backups, failover: o.Failover, turn: make(chan struct{}, 1)}
 	a := &API{
 		Master: master, Grants: rights, Jobs: jobs, Devices: devices,
 		Volumes: &Volumes{

@@ -218,7 +218,9 @@ func (h *inheritance) update(ctx context.Context, v *api.Volume, has rules) erro
 	}
 	was := maps.Clone(rec)
 	if rec == nil {
-		rec = h.firstRecord(ctx, v, has, want)
+		if rec, err = h.firstRecord(ctx, v, has, want); err != nil {
+			return err
+		}
 	}
 	var pairs []string
 	var reschedule bool
@@ -251,7 +253,7 @@ func (h *inheritance) update(ctx context.Context, v *api.Volume, has rules) erro
 
 // firstRecord decides which keys a volume inherits. A new one inherits all. Earlier releases did not record whether a
 // value that differs is the volume's own or merely old, so it is replaced only to add copies or a first schedule.
-func (h *inheritance) firstRecord(ctx context.Context, v *api.Volume, has, want rules) inherited {
+func (h *inheritance) firstRecord(ctx context.Context, v *api.Volume, has, want rules) (inherited, error) {
 	_, unmarked := h.admin.meta.Setting(ctx, explicitSetting(v.ID))
 	rec := inherited{}
 	for _, key := range append(policy.Keys(), scheduleKey) {
@@ -260,7 +262,16 @@ func (h *inheritance) firstRecord(ctx context.Context, v *api.Volume, has, want 
 			rec[key] = []string{has[key]}
 		}
 	}
-	return rec
+	if has[scheduleKey] != "" || strings.HasPrefix(v.Name, route.NewBucketPrefix) {
+		return rec, nil
+	}
+	list, err := client.Call[api.Snapshots](ctx, h.self, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: v.Name})
+	for _, s := range list.Snapshots {
+		if _, scheduled := policy.ParseSlotName(s.Name); scheduled && s.Auto {
+			delete(rec, scheduleKey) // its schedule was ended, and another would delete what that has left
+		}
+	}
+	return rec, err
 }
 
 func (h *inheritance) setSchedule(ctx context.Context, volume string, s api.Schedule) (err error) {

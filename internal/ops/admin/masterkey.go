@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -30,6 +31,7 @@ type MasterKey struct {
 	meta     *meta.Store
 	nodes    *leader.Nodes
 	host     group.Host
+	routes   *route.Table
 	backups  *backup.Manager
 	failover bool
 
@@ -119,7 +121,7 @@ func (h *MasterKey) checkChange() error {
 	switch first := h.node.Config.Group == 0; {
 	case !first && h.shared():
 		return fsapi.Errorf(fsapi.Invalid, "all groups share the password and the other keys: run the command without --group")
-	case first && !h.shared() && len(h.host.States()) > 0:
+	case first && !h.shared() && (len(h.host.States()) > 0 || !h.routes.Empty()): // a node that joins meanwhile has no parts
 		return errOwnKeys
 	}
 	return nil
