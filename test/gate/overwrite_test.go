@@ -70,7 +70,7 @@ func (d *httpDoors) link(p string) *session {
 
 // fetch is a request whose response headers matter.
 func (s *session) fetch(method, target string, header http.Header) (http.Header, []byte, error) {
-	req, err := http.NewRequest(method, s.base+s.files+target, nil)
+	req, err := http.NewRequest(method, s.base+s.locate(method, s.files+target), nil)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -213,7 +213,7 @@ func (d *httpDoors) checkRacing(bucket string) {
 		"strake get":  func() error { return strake(local+"/get/"+path.Base(dir)+"/f", "get", dir, local+"/get/") },
 		"strake sync": func() error { return strake(local+"/sync/f", "sync", "strake:"+dir, local+"/sync") },
 		"UploadPartCopy": func() error {
-			part, err := askS3[struct{ ETag string }](d.s3, http.MethodPut, copies+"?partNumber=1&uploadId="+upload.ID, http.Header{"X-Amz-Copy-Source": {p}}, "")
+			part, err := askS3[struct{ ETag string }](d.s3, http.MethodPut, copies+"?partNumber=1&uploadId="+upload.ID, http.Header{"X-Amz-Copy-Source": {prefix("/") + p}}, "")
 			return errors.Join(err, tagged(part.ETag))
 		},
 		"HeadObject": func() error {

@@ -69,10 +69,11 @@ func isNoSpace(err error) bool {
 // it. They must survive the loss of another node, and the node must count as healthy again afterwards.
 func slowNode(w *world, s step) error {
 	leader, err := w.leader()
-	if err := errors.Join(err, makeInbox(w, s.how), complete(w, s)); err != nil {
+	first, firstErr := w.leaderName() // of group 0
+	if err := errors.Join(err, firstErr, makeInbox(w, s.how), complete(w, s)); err != nil {
 		return err
 	}
-	others := except(w.nodes, leader)
+	others := slices.DeleteFunc(except(w.nodes, leader), func(m *machine) bool { return m.member == first })
 	slow := others[s.n%len(others)]
 	tc := func(args string) error {
 		return run(exec.Command("tc", strings.Fields(fmt.Sprintf(args, slow.name))...))

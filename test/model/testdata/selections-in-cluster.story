@@ -22,16 +22,16 @@ copy door=rest how=selection path=/two/g to=/versions/f via=s3
 rename door=rest how=selection path=/one/f to=/versions/f via=s3
 remove door=rest how=selection path=/versions/f via=s3
 group-add
-volume-create name=far
-put volume=far door=rest path=/one/d/f size=5000 salt=1
-put volume=far door=rest path=/two/g size=600000 salt=2
-copy volume=far door=rest how=selection path=/two/g to=/one/d/g via=s3
-rename volume=far door=rest how=selection path=/one/d/f to=/two/g via=webdav
-rename-dir volume=far door=rest how=selection path=/one/d to=/two/d via=s3
-quota volume=far size=50000
-copy volume=far door=rest how=selection path=/two/d/g to=/quota/g via=rest
-rename volume=far door=rest how=selection path=/two/d/g to=/quota/g via=rest
-remove volume=far door=rest how=selection path=/two/d/g via=webdav
-volume-overwrite volume=far door=rest via=rest how=selection size=5000 n=10
-volume-overwrite volume=far door=rest via=rest how=file-link size=5000 n=20
-volume-overwrite volume=far door=webdav via=rest how=file-link size=300000 n=3
+volume-create name=second
+put volume=second door=rest path=/one/d/f size=5000 salt=1
+put volume=second door=rest path=/two/g size=600000 salt=2
+copy volume=second door=rest how=selection path=/two/g to=/one/d/g via=s3
+rename volume=second door=rest how=selection path=/one/d/f to=/two/g via=webdav
+rename-dir volume=second door=rest how=selection path=/one/d to=/two/d via=s3
+quota volume=second size=50000
+copy volume=second door=rest how=selection path=/two/d/g to=/quota/g via=rest
+rename volume=second door=rest how=selection path=/two/d/g to=/quota/g via=rest
+remove volume=second door=rest how=selection path=/two/d/g via=webdav
+volume-overwrite volume=second door=rest via=rest how=selection size=5000 n=10
+volume-overwrite volume=second door=rest via=rest how=file-link size=5000 n=20
+volume-overwrite volume=second door=webdav via=rest how=file-link size=300000 n=3
