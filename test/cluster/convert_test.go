@@ -123,7 +123,7 @@ func (m *machine) killAt(ctx context.Context, reached func(*machine) bool, kille
 }
 
 // TestOtherVersionRestored: a group that the older version has recovered from a kit converts and gets voters again,
-// whether new nodes join before the upgrade or after it.
+// whether the lost nodes are replaced before the upgrade or after it.
 func TestOtherVersionRestored(t *testing.T) {
 	for _, grows := range []string{"before", "after"} {
 		t.Run(grows, func(t *testing.T) {
@@ -150,13 +150,21 @@ func TestOtherVersionRestored(t *testing.T) {
 			one.host = told[api.Cluster](one, "cluster", "status").Self
 			one.prints("before", "ls", "/", "--volume", s.volume)
 			one.run("put", after, "/after")
-			for _, m := range s.nodes {
-				if m.host != one.host {
-					one.run("cluster", "remove", m.host)
-				}
-			}
 			all := []*machine{one}
+			upgrade := func() {
+				for _, m := range slices.Backward(all) {
+					m.stop()
+					m.other = s.bin
+					m.start()
+				}
+				one.prints("before", "ls", "/", "--volume", s.volume)
+			}
 			grow := func() {
+				for _, m := range s.nodes {
+					if m.host != one.host {
+						one.run("cluster", "remove", m.host)
+					}
+				}
 				for range 2 {
 					m := s.machine()
 					m.other = one.other
@@ -167,16 +175,12 @@ func TestOtherVersionRestored(t *testing.T) {
 				one.run("cluster", "voters", one.host, all[1].host, all[2].host)
 				s.voters(3, all...)
 			}
-			if grows == "before" {
-				grow()
-			}
-			for _, m := range slices.Backward(all) {
-				m.stop()
-				m.other = s.bin
-				m.start()
-			}
 			if grows == "after" {
-				grow()
+				upgrade()
+			}
+			grow()
+			if grows == "before" {
+				upgrade()
 			}
 			s.converted(all...)
 			one.kill()
