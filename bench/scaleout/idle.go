@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
-
-	"github.com/strakefs/strake/bench/rig"
 )
 
 // This file measures what a node costs while no client uses the cluster.
@@ -25,7 +23,7 @@ const (
 // a bar was missed.
 func (o *options) measureIdle(ctx context.Context, w io.Writer) (missed bool, err error) {
 	n := &network{ctx: ctx, o: o, dir: filepath.Join(o.dir, "idle")}
-	defer func() { err = errors.Join(err, rig.Until(ctx, n.killGroups), n.close()) }()
+	defer func() { err = errors.Join(err, n.close()) }()
 	if err := n.add(few); err != nil {
 		return false, err
 	}
