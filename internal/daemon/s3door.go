@@ -28,7 +28,7 @@ type s3Door struct {
 	server   *s3.Server // not embedded: no successor may serve while this door has requests, so it is no retirer
 	urls     func() []string
 	listen   string
-	endLoops func() // and waits for them
+	endLoops func() // and waits for them, unless the store is about to
 }
 
 func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
@@ -62,7 +62,13 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 			loops.Go(func() { d.RunWebhook(ctx, name) })
 		}
 	}
-	return &s3Door{d.Serve(l, secure), urls, l.Addr().String(), func() { cancel(); loops.Wait() }}, nil
+	s.background("loops of S3", func(context.Context) error { loops.Wait(); return nil })
+	return &s3Door{d.Serve(l, secure), urls, l.Addr().String(), func() {
+		// At a stop they may be waiting for mounts to come back, until the session door closes after this one.
+		if cancel(); s.ready.Load() {
+			loops.Wait()
+		}
+	}}, nil
 }
 
 // Shutdown implements door.

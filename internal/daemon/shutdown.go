@@ -146,6 +146,12 @@ func (s *server) save() error {
 // shutdown stops the doors, then the node, in the order that loses nothing.
 func (s *server) shutdown() error {
 	s.ready.Store(false)
+	// Doors wait for requests that wait for the grace period, whose end cannot be stored after the term.
+	defer time.AfterFunc(stream.ShutdownGrace+doorGrace, func() {
+		if srv := s.store.Sessions.Load(); srv != nil && s.term != nil && s.term.Over() {
+			srv.Close()
+		}
+	}).Stop()
 	s.stack.admin.HandOverLocks()
 	errs := append(s.doors.shut(stream.ShutdownGrace, doorGrace), s.audit.Close())
 	s.dav.Close()
