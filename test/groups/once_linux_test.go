@@ -124,6 +124,9 @@ func TestGroupsAreReportedAsOne(t *testing.T) {
 		}
 		return nil
 	})
+	if out, _ := c.try(n, "status"); strings.Contains(out, "volume far.") {
+		t.Errorf("status shows an internal name:\n%s", out)
+	}
 
 	t.Log("a new leader raises no alarm, and is not ready without its part")
 	n = c.nodes[slices.IndexFunc(c.nodes, func(o *node) bool { return o != c.leader() })]

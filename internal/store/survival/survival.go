@@ -372,6 +372,9 @@ func Merge(into, group *api.Survival, number uint32, text, advice func(group uin
 			if g.Kind != f.Kind || g.Name != f.Name && !shared {
 				continue
 			}
+			if g.Verdict != nil {
+				g.Verdict.Why = text(number, g.Verdict.Why)
+			}
 			mergeVerdict(f, g.Verdict, prefix)
 			f.CausesOutage = f.CausesOutage || g.CausesOutage
 			f.Unreadable.Segments += g.Unreadable.Segments
