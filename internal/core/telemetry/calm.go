@@ -19,10 +19,11 @@ const (
 
 // calm passes records on to a handler, but for most of those that repeat themselves:
 // one cause, such as a disk that is gone, may be met by every file there is. Records
-// are alike where message, level and drive are. Safe for concurrent use.
+// are alike where message, level, metadata group and drive are. Safe for concurrent use.
 type calm struct {
 	slog.Handler
-	seen *repeats
+	seen  *repeats
+	group string // from WithAttrs
 }
 
 type repeats struct {
@@ -33,6 +34,7 @@ type repeats struct {
 type alike struct {
 	message string
 	level   slog.Level
+	group   string
 	drive   string
 }
 
@@ -45,17 +47,20 @@ type repeat struct {
 }
 
 func newCalm(h slog.Handler) slog.Handler {
-	return &calm{h, &repeats{by: map[alike]*repeat{}}}
+	return &calm{Handler: h, seen: &repeats{by: map[alike]*repeat{}}}
 }
 
 // Handle implements slog.Handler.
 func (c *calm) Handle(ctx context.Context, r slog.Record) error {
-	key := alike{message: r.Message, level: r.Level}
+	key := alike{message: r.Message, level: r.Level, group: c.group}
 	r.Attrs(func(a slog.Attr) bool {
-		if a.Key == "drive" {
+		switch {
+		case a.Key == "drive" && key.drive == "":
 			key.drive = a.Value.String()
+		case a.Key == "group":
+			key.group = a.Value.String()
 		}
-		return key.drive == ""
+		return true
 	})
 	left, ok := c.seen.admit(key, r.Time)
 	if !ok {
@@ -70,11 +75,19 @@ func (c *calm) Handle(ctx context.Context, r slog.Record) error {
 
 // WithAttrs implements slog.Handler.
 func (c *calm) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &calm{c.Handler.WithAttrs(attrs), c.seen}
+	with := &calm{c.Handler.WithAttrs(attrs), c.seen, c.group}
+	for _, a := range attrs {
+		if a.Key == "group" {
+			with.group = a.Value.String()
+		}
+	}
+	return with
 }
 
 // WithGroup implements slog.Handler.
-func (c *calm) WithGroup(name string) slog.Handler { return &calm{c.Handler.WithGroup(name), c.seen} }
+func (c *calm) WithGroup(name string) slog.Handler {
+	return &calm{c.Handler.WithGroup(name), c.seen, c.group}
+}
 
 // admit says whether a record is written, and how many like it were left out before.
 func (s *repeats) admit(key alike, now time.Time) (left int, ok bool) {

@@ -44,3 +44,16 @@ func TestRepeatedMessagesAreFew(t *testing.T) {
 		t.Errorf("a day later 2 messages are %d lines", n)
 	}
 }
+
+func TestGroupsDoNotHideEachOther(t *testing.T) {
+	var out strings.Builder
+	log := slog.New(newCalm(slog.NewTextHandler(&out, nil)))
+	for range 2 * calmBurst {
+		log.Warn("no leader")
+		log.With("group", 1).With("node", "a").Warn("no leader")
+		log.Warn("no leader", "group", 2)
+	}
+	if n := strings.Count(out.String(), "\n"); n != 3*calmBurst {
+		t.Errorf("three groups have %d lines:\n%s", n, out.String())
+	}
+}
