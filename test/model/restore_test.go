@@ -208,9 +208,6 @@ func forgetLost(w *world, lose bool) error {
 		for _, d := range list.Drives {
 			switch {
 			case len(w.drivesNamed(d.Name)) > 0:
-			case d.Group != 0: // a recovery has added it to that group alone, and its note asks for --group
-				verb := map[bool]string{true: "evacuate", false: "remove"}[d.State == "online"]
-				err = errors.Join(err, w.front.command("drive", verb, d.Name, "--group", fmt.Sprint(d.Group)), errors.New(d.Name+": "+d.Note))
 			case d.State == "online": // a recovery has added it for a policy that had no drive left
 				err = errors.Join(err, post(w.front, "/v1/admin/drives/evacuate", api.Named{Name: d.Name}), errors.New(d.Name+" is in use"))
 			case lose: // the drive may stay for the rebuild of its other segments, which the answer reports

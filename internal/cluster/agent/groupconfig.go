@@ -3,9 +3,7 @@ package agent
 import (
 	"path/filepath"
 	"slices"
-	"strconv"
 
-	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -14,19 +12,12 @@ import (
 // What the server of a node's part in another group is given is made from what the node's own server has. Where
 // something must not be used by two stores, the group has a place of its own beside it.
 
-// groupDir is where a group keeps what the first one keeps in a directory: on the same disk, and among what
-// belongs to the drive itself (dir.Private), of which no store takes anything for its data. While the disk is not
-// mounted, it is not there either.
-func groupDir(path string, number uint32) string {
-	return filepath.Join(dir.Private(path), "groups", strconv.FormatUint(uint64(number), 10))
-}
-
-// GroupPlace is groupDir, also for the URL of a bucket.
+// GroupPlace is datadir.GroupDir, also for the URL of a bucket.
 func GroupPlace(where string, number uint32) (string, error) {
 	if !drives.IsURL(where) {
-		return groupDir(where, number), nil
+		return datadir.GroupDir(where, number), nil
 	}
-	return datadir.Below(where, groupDir("/", number)[1:])
+	return datadir.Below(where, datadir.GroupDir("/", number)[1:])
 }
 
 // GroupConfig is the configuration for the part in a group of a node that is called name, and serves drives.
@@ -38,7 +29,7 @@ func GroupConfig(c config.Config, number uint32, name string, drives []config.Dr
 	c.Drives, c.Typed = slices.Clone(drives), nil
 	for i := range c.Drives {
 		d := &c.Drives[i]
-		d.Path = groupDir(d.Path, number)
+		d.Path = datadir.GroupDir(d.Path, number)
 		c.Typed = append(c.Typed, d.Path) // so that it is not made where the disk is not mounted
 	}
 	c.Backup.To = slices.Clone(c.Backup.To)
@@ -85,7 +76,7 @@ func GroupsIn(dataDir string, places []string) ([]uint32, error) {
 	}
 	for _, where := range places {
 		if !drives.IsURL(where) {
-			found, _ := datadir.GroupNumbers(filepath.Dir(groupDir(where, 1)))
+			found, _ := datadir.GroupNumbers(filepath.Dir(datadir.GroupDir(where, 1)))
 			numbers = append(numbers, found...)
 		}
 	}

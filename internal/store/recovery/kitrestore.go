@@ -7,7 +7,6 @@ import (
 	"errors"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
@@ -154,7 +153,7 @@ func (r *kitRebuild) survey(ctx context.Context, m *meta.Store) error {
 	// An earlier run of this recovery has made these, and no server has used them: makeWritable takes them again.
 	for _, s := range slices.Clone(f.found) {
 		recorded := slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == s.drive.Info().ID })
-		if !recorded && strings.HasPrefix(s.where, spareDrivePath(r.run.Dir, spareDrive)) {
+		if !recorded && isSpare(r.run.Dir, s.where) {
 			f.drop(s.where, nil)
 		}
 	}

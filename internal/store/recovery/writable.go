@@ -4,9 +4,12 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strings"
 
+	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -17,6 +20,11 @@ const spareDrive = "recovered"
 
 func spareDrivePath(at datadir.Layout, name string) string {
 	return filepath.Join(filepath.Dir(at.MainDrive()), name)
+}
+
+// isSpare reports whether a path is that of a spare drive, or of a further group's part in one.
+func isSpare(at datadir.Layout, path string) bool {
+	return strings.HasPrefix(path, spareDrivePath(at, spareDrive)) || strings.HasPrefix(path, spareDrivePath(at.First(), spareDrive))
 }
 
 // makeWritable adds drives inside the data directory until each storage policy has one copy that can be written.
@@ -68,7 +76,13 @@ func addSpare(ctx context.Context, n *store.Store, tier string, say func(string)
 	for i := 2; n.Drives.ByName(name) != 0; i++ {
 		name = fmt.Sprintf("%s%d", spareDrive, i)
 	}
-	path := spareDrivePath(n.Dir, name)
+	path, shared := spareDrivePath(n.Dir, name), spareDrivePath(n.Dir.First(), name)
+	if _, err := dir.ReadIdentity(n.FS, shared); err == nil && n.Config.Group != 0 { // where the next recovery looks for it
+		path = datadir.GroupDir(shared, n.Config.Group)
+		if err := osfs.MkdirSynced(n.FS, path, 0o700); err != nil {
+			return fsapi.Wrap(fsapi.IO, err, "add a drive for new files")
+		}
+	}
 	if _, err := n.DriveManager.Add(ctx, api.DriveAdd{Name: name, Path: path, Tier: tier}); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "add a drive for new files")
 	}
