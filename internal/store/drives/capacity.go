@@ -193,6 +193,10 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, pending 
 			r.MinCopies, unclaimed = UnknownCapacity, UnknownCapacity // a write fails at the drives, once they respond
 			continue
 		}
+				if len(on) < c.WriteQuorum() && len(on)+t.unreported(c.Tier) >= c.WriteQuorum() {
+			r.AllCopies, r.MinCopies, unclaimed = 0, UnknownCapacity, UnknownCapacity
+			continue
+		}
 		if c.Width() > 1 && len(on) > c.Width() {
 			for i := range on { // the last bytes of several drives do not add up to a part
 				on[i].free = max(on[i].free-smallestSegment/int64(max(c.K, 1)), 0)
@@ -221,6 +225,18 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, pending 
 	// A write that overflows to another tier must not count on the space that pending copies are about to take there.
 	r.MinCopies = max(r.AllCopies, unclaimed-journal)
 	return r
+}
+
+// unreported counts the writable drives of a tier whose capacity is not known yet.
+func (t *Table) unreported(tier string) (n int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, rec := range t.recs {
+		if r := t.capacities[id]; rec.Tier == tier && t.Wanted(rec).Writable() && (r == nil || !r.known) {
+			n++
+		}
+	}
+	return n
 }
 
 // smallestSegment is the bytes for which placement wants room at least.

@@ -75,3 +75,26 @@ func TestWritable(t *testing.T) {
 		}
 	}
 }
+
+// A new leader has heard from its own drive before it hears from the others. That is no reason for ENOSPC, which would cost the
+// data that clients replay.
+func TestDrivesThatHaveNotReportedAreNotFull(t *testing.T) {
+	n, _, root := driveRig(t)
+	for _, name := range []string{"a", "b", "c"} {
+		if _, err := n.Add(t.Context(), api.DriveAdd{Name: name, Path: filepath.Join(root, name), Tier: "warm"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	copies := []policy.Copy{{Tier: "warm", Replicas: 3}}
+	if _, err := n.Table.Available(t.Context(), copies); err != nil {
+		t.Fatal(err)
+	}
+	n.Table.mu.Lock()
+	for id, rec := range n.Table.recs {
+		n.Table.capacities[id].known = rec.Name == "a"
+	}
+	n.Table.mu.Unlock()
+	if r, err := n.Table.LastAvailable(t.Context(), copies); err != nil || r.AllCopies != 0 || r.MinCopies < 1<<30 {
+		t.Errorf("%d bytes are promised and %d accepted, want none and all; %v", r.AllCopies, r.MinCopies, err)
+	}
+}
