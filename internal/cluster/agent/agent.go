@@ -181,7 +181,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		if at, err = forward.ListenTCP("cluster.listen", listen, "give another"); err != nil {
 			return err
 		}
-		defer at.Close()
+		defer func() { _ = at.Close() }()
 		listen = at.Addr().String()
 	}
 	_, l.port, _ = net.SplitHostPort(listen) // it was validated

@@ -87,8 +87,12 @@ func (l *Agent) handler() http.Handler {
 // trusted reports whether the cluster map trusts this node of a further group. The heartbeats of a restored group do not
 // say so until it has voters.
 func (p *Part) trusted() bool {
+	if p.Member == nil {
+		return false
+	}
 	m, _ := p.Host.Map()
-	return p.Member != nil && new(m.Member(p.Member.NodeID)).Trusted()
+	self := m.Member(p.Member.NodeID)
+	return self.Trusted()
 }
 
 // unsentError is the error of a request that no leader has got.

@@ -48,7 +48,8 @@ func (a *Admin) RunAutopilot(ctx context.Context) error {
 	defer watching.Wait()
 	watching.Go(func() { watchEra(ctx, a.ns) })
 	if a.ns.o.Member != nil {
-		return runFollow(ctx, a)
+		runFollow(ctx, a)
+		return nil
 	}
 	p := a.ns.Auto
 	var raised []string // the tiers on which all volumes have their second copy

@@ -39,7 +39,7 @@ func refuseInGroup(ns *Nodes, list []rest.Endpoint) []rest.Endpoint {
 // Pending says why a further group does not match the cluster map yet; "" if it does.
 func (p *Autopilot) Pending() string { return *cmp.Or(p.blocker.Load(), new("")) }
 
-func runFollow(ctx context.Context, a *Admin) error {
+func runFollow(ctx context.Context, a *Admin) {
 	for {
 		m, changed := a.ns.o.Map()
 		err := followMembers(ctx, a, m)
@@ -53,7 +53,7 @@ func runFollow(ctx context.Context, a *Admin) error {
 		}
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-changed:
 		case <-again:
 		}

@@ -21,11 +21,8 @@ func LimitRuntime(limit int64) {
 	if err != nil {
 		maps = nil // not Linux
 	}
-	LimitHeap(max(limit-programSize(maps), limit/2))
+	runtimeLimit.set(&runtimeLimit.configured, max(limit-programSize(maps), limit/2))
 }
-
-// LimitHeap is LimitRuntime for a process whose mapped program another one counts. 0 is no limit.
-func LimitHeap(limit int64) { runtimeLimit.set(&runtimeLimit.configured, limit) }
 
 // softLimit keeps the runtime's memory limit at the lower of two, in bytes, of which 0 is none.
 type softLimit struct {

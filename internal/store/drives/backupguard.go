@@ -28,7 +28,7 @@ var (
 	_ drive.BatchDeleter = backupGuard{}
 	_ drive.Streamer     = backupGuard{}
 	_ drive.OwnerChecker = backupGuard{}
-	_ drive.GrantIssuer = backupGuard{}
+	_ drive.GrantIssuer  = backupGuard{}
 )
 
 // Unwrap returns the wrapped drive.

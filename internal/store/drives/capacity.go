@@ -193,7 +193,7 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, pending 
 			r.MinCopies, unclaimed = UnknownCapacity, UnknownCapacity // a write fails at the drives, once they respond
 			continue
 		}
-				if len(on) < c.WriteQuorum() && len(on)+t.unreported(c.Tier) >= c.WriteQuorum() {
+		if len(on) < c.WriteQuorum() && len(on)+t.unreported(c.Tier) >= c.WriteQuorum() {
 			r.AllCopies, r.MinCopies, unclaimed = 0, UnknownCapacity, UnknownCapacity
 			continue
 		}

@@ -129,10 +129,11 @@ func (v *volume) update(fn func(tx *meta.Tx) error) (kv.Seq, error) {
 }
 
 // updateShared is update with the gate held shared.
-func (v *volume) updateShared(fn func(tx *meta.Tx) error) (kv.Seq, error) {
+func (v *volume) updateShared(fn func(tx *meta.Tx) error) error {
 	v.gate.RLock()
 	defer v.gate.RUnlock()
-	return v.update(fn)
+	_, err := v.update(fn)
+	return err
 }
 
 // updateEvenIfFrozen is update for write-back, which must store data that was accepted before the volume was frozen.

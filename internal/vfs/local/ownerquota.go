@@ -163,7 +163,7 @@ func (fs *FS) SetOwnerQuota(c *fsapi.Cred, o fsapi.Owner, q Quota) error {
 		return err
 	}
 	defer resume()
-	_, err = fs.updateShared(func(tx *meta.Tx) error { return tx.SetOwnerQuota(o, meta.Quota(q)) })
+	err = fs.updateShared(func(tx *meta.Tx) error { return tx.SetOwnerQuota(o, meta.Quota(q)) })
 	if err == nil {
 		fs.admission.quotas.owners.Store(new(ownerQuotas))
 		fs.admission.wakeUsageCounter()

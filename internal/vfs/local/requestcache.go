@@ -102,7 +102,7 @@ func (rs *requestCache) runOnce(ctx context.Context, c *fsapi.Cred, ino fsapi.In
 	cred.Call.Request, cred.Call.Record = fsapi.RequestID{}, &r.RequestRecord
 	a, err := change(&cred)
 	if err == nil && r.At.IsZero() && !rs.readOnly() { // no transaction of the call has stored it
-		_, err = rs.updateShared(func(tx *meta.Tx) error {
+		err = rs.updateShared(func(tx *meta.Tx) error {
 			tx.SetCaller(&cred)
 			return nil
 		})

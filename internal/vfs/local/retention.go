@@ -134,7 +134,7 @@ func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node)
 	}
 	if unfinished {
 		later := meta.AutoCommit{Ino: n.ino, Due: fs.o.Meta.Ages().Trusted.Add(max(want.Grace, time.Second))}
-		_, err = fs.updateShared(func(tx *meta.Tx) error { return tx.AddAutoCommit(later) })
+		err = fs.updateShared(func(tx *meta.Tx) error { return tx.AddAutoCommit(later) })
 		return err
 	}
 	root := &fsapi.Cred{Door: c.Door, Client: c.Client, Call: fsapi.Call{Session: c.Call.Session, Record: c.Call.Record}}
@@ -287,7 +287,7 @@ func (fs *FS) isUnfinished(ctx context.Context, n *node) (temp bool, err error) 
 
 // dequeueRetention removes d from the queue, and adds later unless it is nil.
 func (fs *FS) dequeueRetention(d meta.AutoCommit, later *meta.AutoCommit) error {
-	_, err := fs.updateShared(func(tx *meta.Tx) error {
+	err := fs.updateShared(func(tx *meta.Tx) error {
 		if err := tx.DropAutoCommit(d); err != nil || later == nil {
 			return err
 		}

@@ -9,7 +9,7 @@ func (fs *FS) SwapExtents(s *meta.Swap) (done []int, err error) {
 	if fs.closed.Load() {
 		return nil, fs.errClosed()
 	}
-	_, err = fs.updateShared(func(tx *meta.Tx) (err error) {
+	err = fs.updateShared(func(tx *meta.Tx) (err error) {
 		done, err = tx.Swap(s)
 		return err
 	})

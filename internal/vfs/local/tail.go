@@ -211,7 +211,7 @@ func (tc tailCutter) swapTail(ctx context.Context, n *node, pol *effectivePolicy
 	for _, e := range stored.Extents {
 		s.Parts[0].New, s.Verified[e.Chunk] = append(s.Parts[0].New, e.Extent), true // Add has checked the duplicates
 	}
-	_, err = tc.wb.updateShared(func(tx *meta.Tx) error {
+	err = tc.wb.updateShared(func(tx *meta.Tx) error {
 		_, err := tx.Swap(s)
 		return err
 	})

@@ -111,7 +111,7 @@ func (r *reclaimer) reclaimInodes() {
 			return
 		}
 		var more bool
-		_, err := r.updateShared(func(tx *meta.Tx) (err error) {
+		err := r.updateShared(func(tx *meta.Tx) (err error) {
 			more, err = tx.Reclaim(reclaimRecordsPerTx)
 			return err
 		})
@@ -258,7 +258,7 @@ func (r *reclaimer) expireTrash(ctx context.Context, restoring []undeletePlan) e
 	return meta.ExpireTrash(ctx, r.o.Meta, r.vol, r.o.Meta.Ages(), func(page []meta.TrashEntry) (int, error) {
 		page = slices.DeleteFunc(page, func(e meta.TrashEntry) bool { return isBeingRestored(restoring, &e) })
 		if len(page) > 0 && page[0].IsRemovedLink {
-			_, err := r.updateShared(func(tx *meta.Tx) error { return tx.DropRemovedLinks(page) })
+			err := r.updateShared(func(tx *meta.Tx) error { return tx.DropRemovedLinks(page) })
 			return len(page), err
 		}
 		inos := make([]fsapi.Ino, len(page))
@@ -343,7 +343,7 @@ func (r *reclaimer) purgeRemovedLinks(ctx context.Context, match func(*meta.Tras
 			return err
 		})
 		if err == nil && len(list) > 0 {
-			_, err = r.updateShared(func(tx *meta.Tx) error { return tx.DropRemovedLinks(list) })
+			err = r.updateShared(func(tx *meta.Tx) error { return tx.DropRemovedLinks(list) })
 		}
 		if err != nil || len(list) == 0 {
 			return count, err

@@ -248,7 +248,7 @@ func (t *trashTrimmer) measure(s meta.TrashScope, class meta.TrashClass) (size f
 			}
 		}
 		if anyGone {
-			_, err = t.updateShared(func(tx *meta.Tx) error { return s.DropGone(tx, page) })
+			err = t.updateShared(func(tx *meta.Tx) error { return s.DropGone(tx, page) })
 		}
 		return true, err
 	})
