@@ -20,6 +20,7 @@
 // the users who deleted, and client.txt lists the API of the Go package client. rare-metrics, which is written by hand,
 // names the metrics that the cluster does not export after a start. From v14 on small files and the metadata in a bucket exist twice.
 // From v15 on there are volumes with both hashes, and frames in blocks with every codec.
+// From v16 on the groups of the cluster share its members, drives and master key.
 //
 // The directory reader is no version: it holds a second implementation of the stored format, in Python.
 //
