@@ -12,24 +12,24 @@ import (
 // What the server of a node's part in another group is given is made from what the node's own server has. Where
 // something must not be used by two stores, the group has a place of its own beside it.
 
-// GroupPlace is datadir.GroupDir, also for the URL of a bucket.
+// GroupPlace is drives.GroupDir, also for the URL of a bucket.
 func GroupPlace(where string, number uint32) (string, error) {
 	if !drives.IsURL(where) {
-		return datadir.GroupDir(where, number), nil
+		return drives.GroupDir(where, number), nil
 	}
-	return datadir.Below(where, datadir.GroupDir("/", number)[1:])
+	return datadir.Below(where, drives.GroupDir("/", number)[1:])
 }
 
 // GroupConfig is the configuration for the part in a group of a node that is called name, and serves drives.
-func GroupConfig(c config.Config, number uint32, name string, drives []config.Drive) (config.Config, error) {
+func GroupConfig(c config.Config, number uint32, name string, dirs []config.Drive) (config.Config, error) {
 	var err error
 	c.Group = number
 	c.Data.Dir = datadir.Layout{Path: c.Data.Dir}.Group(number).Path
 	c.Cluster.Name = name
-	c.Drives, c.Typed = slices.Clone(drives), nil
+	c.Drives, c.Typed = slices.Clone(dirs), nil
 	for i := range c.Drives {
 		d := &c.Drives[i]
-		d.Path = datadir.GroupDir(d.Path, number)
+		d.Path = drives.GroupDir(d.Path, number)
 		c.Typed = append(c.Typed, d.Path) // so that it is not made where the disk is not mounted
 	}
 	c.Backup.To = slices.Clone(c.Backup.To)
@@ -76,7 +76,7 @@ func GroupsIn(dataDir string, places []string) ([]uint32, error) {
 	}
 	for _, where := range places {
 		if !drives.IsURL(where) {
-			found, _ := datadir.GroupNumbers(filepath.Dir(datadir.GroupDir(where, 1)))
+			found, _ := datadir.GroupNumbers(filepath.Dir(drives.GroupDir(where, 1)))
 			numbers = append(numbers, found...)
 		}
 	}

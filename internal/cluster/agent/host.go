@@ -24,6 +24,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // Host runs a node's parts in the further metadata groups, and has what they share: the node's certificate, its
@@ -201,12 +202,12 @@ func (h *Host) found(number uint32) (list []string) {
 	const spinUp = 10 * time.Second // further maps and Stop wait meanwhile
 	dirs, empty := h.dirs, make([]atomic.Bool, len(h.dirs.list))
 	dirs.each(h.node.Clock.After(spinUp), func(i int) {
-		_, err := dir.ReadIdentity(h.node.FS, datadir.GroupDir(dirs.list[i].Path, number))
+		_, err := dir.ReadIdentity(h.node.FS, drives.GroupDir(dirs.list[i].Path, number))
 		empty[i].Store(errors.Is(err, fsapi.NotExist))
 	})
 	for i := range empty {
 		if !empty[i].Load() {
-			list = append(list, datadir.GroupDir(dirs.list[i].Path, number))
+			list = append(list, drives.GroupDir(dirs.list[i].Path, number))
 		}
 	}
 	return list
@@ -300,7 +301,7 @@ func (h *Host) Client(number uint32) *client.Client {
 // makeGroupDirs makes the groups' directories in a drive that was found. Where that fails, the group says what is wrong.
 func (h *Host) makeGroupDirs(path string) {
 	for number, state := range h.States() {
-		if room := datadir.GroupDir(path, number); state.Ready && !isFile(h.node.FS, room) {
+		if room := drives.GroupDir(path, number); state.Ready && !isFile(h.node.FS, room) {
 			if err := osfs.MkdirSynced(h.node.FS, room, 0o700); err != nil {
 				h.node.Log.Debug("cannot create a group's directory on a drive", "group", number, "path", path, "err", err)
 			}

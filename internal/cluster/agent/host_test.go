@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // TestGroupDropKeepsOlder: a drive that was where a group's is to be before the node had a part in that, as of a store that was
@@ -27,14 +28,14 @@ func TestGroupDropKeepsOlder(t *testing.T) {
 	n := datadir.New(c, slog.New(slog.DiscardHandler))
 	older, fresh := t.TempDir(), t.TempDir()
 	places := &driveDirs{n: &n, list: []config.Drive{config.NewDrive("a", older), config.NewDrive("b", fresh)}}
-	room := datadir.GroupDir(older, 1)
+	room := drives.GroupDir(older, 1)
 	if err := dir.Init(n.FS, room, dir.Identity{ID: 7, Created: time.Unix(1e9, 0)}); err != nil {
 		t.Fatal(err)
 	}
 	ps := NewHost(c, n.Log, nil)
 	ps.dirs = places
 	p := partRecord{First: true, Found: ps.found(1)}
-	if err := os.MkdirAll(datadir.GroupDir(fresh, 1), 0o700); err != nil {
+	if err := os.MkdirAll(drives.GroupDir(fresh, 1), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if err := ps.drop(1, p); err != nil {
@@ -43,7 +44,7 @@ func TestGroupDropKeepsOlder(t *testing.T) {
 	if id, err := dir.ReadIdentity(n.FS, room); err != nil || id.ID != 7 {
 		t.Errorf("the older drive is gone: %v", err)
 	}
-	if isFile(n.FS, datadir.GroupDir(fresh, 1)) {
+	if isFile(n.FS, drives.GroupDir(fresh, 1)) {
 		t.Error("the group's own directory is there")
 	}
 }
@@ -96,7 +97,7 @@ func TestNewGroupWithHungDrive(t *testing.T) {
 		h := NewHost(c, slog.New(slog.DiscardHandler), nil)
 		h.node.FS = hungDir{h.node.FS, hung, t.Context().Done()}
 		h.dirs = &driveDirs{list: []config.Drive{config.NewDrive("a", hung), config.NewDrive("b", t.TempDir())}}
-		if got := h.found(1); !slices.Equal(got, []string{datadir.GroupDir(hung, 1)}) {
+		if got := h.found(1); !slices.Equal(got, []string{drives.GroupDir(hung, 1)}) {
 			t.Errorf("%q may hold a drive, want only the one that hangs", got)
 		}
 	})

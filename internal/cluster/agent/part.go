@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // Part is a node's part in one metadata group, which may be group 0.
@@ -139,7 +140,7 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 func (h *Host) drop(number uint32, rec partRecord) error {
 	var errs []error
 	for _, d := range h.dirs.list {
-		room := datadir.GroupDir(d.Path, number)
+		room := drives.GroupDir(d.Path, number)
 		if slices.Contains(rec.Found, room) {
 			h.node.Log.Warn("a drive stays where a group was, as it is older than this node's part in that: remove it if nobody needs it", "group", number, "path", room)
 			continue

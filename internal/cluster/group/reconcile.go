@@ -45,8 +45,9 @@ func (gs *Groups) Run(ctx context.Context) error {
 		}
 		peer.Each(recs, func(r Record) { gs.reconcile(ctx, &r, unpublished) })
 		gs.rebalance(ctx, recs)
-		var next <-chan time.Time                                                                              // stays nil outside a cluster
-		if len(recs) > 0 || err != nil || !gs.o.Voters && gs.o.Nodes.Table.Level() >= member.OneClusterLevel { // restored: see adopt
+		var next <-chan time.Time // stays nil outside a cluster
+		// A restored leader may still find groups to adopt.
+		if len(recs) > 0 || err != nil || !gs.o.Voters && gs.o.Nodes.Table.Level() >= member.OneClusterLevel {
 			next = gs.o.Clock.After(reconcileInterval)
 		} else if gs.o.Nodes.Fence() != 0 {
 			next = gs.o.Clock.After(countInterval)

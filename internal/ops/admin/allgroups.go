@@ -54,7 +54,7 @@ func (h *AllGroups) volumeNames() func(group uint32, name string) string {
 }
 
 // oneGroupCommand matches a quoted command that acts on one group. Longer job numbers are those of ClusterJobID.
-var oneGroupCommand = regexp.MustCompile(`'strake (job [a-z]+ \d{1,9}|(cluster move|fsck --rebuild|meta (dump|load|restore))[^']*)'`)
+var oneGroupCommand = regexp.MustCompile(`'strake\s(job [a-z]+ \d{1,9}|(cluster move|fsck --rebuild|meta (dump|load|restore))[^']*)'`)
 
 // Localize rewrites a message of a further group for the whole cluster. Its volumes get the names by which users know
 // them, from route.Table.Names, and the commands that need it get --group.

@@ -193,7 +193,7 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, pending 
 			r.MinCopies, unclaimed = UnknownCapacity, UnknownCapacity // a write fails at the drives, once they respond
 			continue
 		}
-		if len(on) < c.WriteQuorum() && len(on)+t.unreported(c.Tier) >= c.WriteQuorum() {
+		if len(on) < c.WriteQuorum() && len(on)+unreported(t, c.Tier) >= c.WriteQuorum() {
 			r.AllCopies, r.MinCopies, unclaimed = 0, UnknownCapacity, UnknownCapacity
 			continue
 		}
@@ -228,7 +228,7 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, pending 
 }
 
 // unreported counts the writable drives of a tier whose capacity is not known yet.
-func (t *Table) unreported(tier string) (n int) {
+func unreported(t *Table, tier string) (n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, rec := range t.recs {

@@ -78,7 +78,7 @@ func addSpare(ctx context.Context, n *store.Store, tier string, say func(string)
 	}
 	path, shared := spareDrivePath(n.Dir, name), spareDrivePath(n.Dir.First(), name)
 	if _, err := dir.ReadIdentity(n.FS, shared); err == nil && n.Config.Group != 0 { // where the next recovery looks for it
-		path = datadir.GroupDir(shared, n.Config.Group)
+		path = drives.GroupDir(shared, n.Config.Group)
 		if err := osfs.MkdirSynced(n.FS, path, 0o700); err != nil {
 			return fsapi.Wrap(fsapi.IO, err, "add a drive for new files")
 		}
