@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
@@ -148,7 +149,9 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 		}
 		d.Segments, d.Bytes, d.CachedBytes, d.Errors = d.Segments+p.Segments, d.Bytes+p.Bytes, d.CachedBytes+p.CachedBytes, d.Errors+p.Errors
 		d.LastError = cmp.Or(d.LastError, p.LastError)
-		if p.State != d.State {
+		if unreachable := p.State == drive.Suspect.String() || p.State == drive.Offline.String(); unreachable && p.Error != "" && d.State == drive.Online.String() {
+			d.State, d.Error = p.State, fmt.Sprintf("group %d: %s", a.Group, p.Error) // it is online only when all groups can use it
+		} else if p.State != d.State {
 			notes = problem.Lines(notes, fmt.Sprintf("in group %d it is %s", a.Group, p.State))
 		}
 	}
