@@ -189,6 +189,9 @@ func (s *stack) start(ctx context.Context) error {
 // quiesce is admin.AllGroups.Quiesce, after which the notices are current, too. It needs start.
 func (s *stack) quiesce(ctx context.Context, req admin.QuiesceRequest) (api.Empty, error) {
 	err := s.admin.All.Quiesce(ctx, req)
+	if err == nil && !s.routes.Empty() {
+		_, err = s.groups.ReconcileAll(ctx, true)
+	}
 	if err == nil {
 		s.notices.Poll(ctx)
 	}

@@ -20,7 +20,7 @@ func GroupPlace(where string, number uint32) (string, error) {
 	return datadir.Below(where, drives.GroupDir("/", number)[1:])
 }
 
-// GroupConfig is the configuration for the part in a group of a node that is called name, and serves drives.
+// GroupConfig is the configuration for the part in a group of a node that is called name, and serves dirs.
 func GroupConfig(c config.Config, number uint32, name string, dirs []config.Drive) (config.Config, error) {
 	var err error
 	c.Group = number

@@ -107,6 +107,7 @@ type Groups struct {
 	wake  chan struct{} // holds a token when Run should reconcile at once
 
 	changing sync.Mutex // held while a record or the cluster map is changed
+	polling  sync.Mutex // held during ReconcileAll
 
 	mu            sync.Mutex
 	seen          map[uint32]State // by the last poll; guarded by mu

@@ -38,12 +38,10 @@ func (gs *Groups) Run(ctx context.Context) error {
 		return nil
 	}
 	for {
-		unpublished := cmp.Or(gs.adopt(ctx), gs.Publish(ctx))
-		recs, err := gs.records(ctx)
+		recs, err := gs.ReconcileAll(ctx, false)
 		if err != nil && ctx.Err() == nil {
 			gs.o.Log.Error("cannot read the records of the groups", "err", err)
 		}
-		peer.Each(recs, func(r Record) { gs.reconcile(ctx, &r, unpublished) })
 		gs.rebalance(ctx, recs)
 		var next <-chan time.Time // stays nil outside a cluster
 		// A restored leader may still find groups to adopt.
@@ -61,8 +59,19 @@ func (gs *Groups) Run(ctx context.Context) error {
 	}
 }
 
+// ReconcileAll is one pass of Run in group 0, and returns the records. With always, it also polls the groups that have
+// reported no change, so that Problems is current.
+func (gs *Groups) ReconcileAll(ctx context.Context, always bool) ([]Record, error) {
+	gs.polling.Lock()
+	defer gs.polling.Unlock()
+	unpublished := cmp.Or(gs.adopt(ctx), gs.Publish(ctx))
+	recs, err := gs.records(ctx)
+	peer.Each(recs, func(r Record) { gs.reconcile(ctx, &r, always, unpublished) })
+	return recs, err
+}
+
 // reconcile takes the next steps for one group, and records its state.
-func (gs *Groups) reconcile(ctx context.Context, r *Record, unpublished error) {
+func (gs *Groups) reconcile(ctx context.Context, r *Record, always bool, unpublished error) {
 	gs.mu.Lock()
 	was := gs.seen[r.Number]
 	gs.mu.Unlock()
@@ -75,7 +84,7 @@ func (gs *Groups) reconcile(ctx context.Context, r *Record, unpublished error) {
 		st.Err = fsapi.Errorf(fsapi.NotExist, "group %d is being removed", r.Number)
 		err = gs.discard(ctx, r, parts)
 	} else {
-		if st.report.Calm != 0 && st.report == was.report && was.Err == nil && gs.o.Clock.Now().Sub(was.counted).Abs() < countInterval {
+		if !always && st.report.Calm != 0 && st.report == was.report && was.Err == nil && gs.o.Clock.Now().Sub(was.counted).Abs() < countInterval {
 			st, st.Pending = was, ""
 		} else {
 			gs.poll(ctx, r, &st)
