@@ -90,6 +90,9 @@ func restore(w *world, s step, expected damage, lose bool) error {
 	if err != nil {
 		return err
 	}
+	if w.kind == cluster && !lose && s.via != "" && isMount(s.via) {
+		s.via = "rest" // a mount waits for read.outage_wait, because the dead nodes may return until they are removed
+	}
 	if err := expected.checkReads(w, s.via); err != nil {
 		return err
 	}
