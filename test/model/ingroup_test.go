@@ -32,7 +32,7 @@ func (op operation) runsInGroup() bool {
 // leftOut reports whether harness.InGroup keeps an operation out of the stories.
 func leftOut(name string) bool {
 	op, _ := operationNamed(name)
-	return harness.InGroup() && !op.runsInGroup()
+	return harness.InGroup() && (!op.runsInGroup() || !op.appliesTo(cluster))
 }
 
 // enterGroup gives a new cluster its further nodes, the group and the volume.
