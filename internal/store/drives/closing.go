@@ -207,8 +207,14 @@ func (p *CloseProbe) CloseAll(list []drive.Drive) error {
 
 // probe asks a drive for a blob that does not exist: a healthy drive returns fsapi.NotExist.
 func (p *CloseProbe) probe(ctx context.Context, d drive.Drive) error {
-	w := p.t.Get(d.Info().ID).Watch
-	if w != nil { // this bypasses the drive's queue of calls
+	id := d.Info().ID
+	if w := p.t.Get(id).Watch; w != nil { // this bypasses the drive's queue of calls
+		// A disk that was missing may be back within its breaker's cool-down, and must then be closed cleanly. Trying a
+		// hung disk, a bucket or a node again would only delay the shutdown.
+		if p.t.Kind(id) == KindDir && w.Status().StuckCalls == 0 {
+			return w.ProbeNow(ctx)
+		}
+
 		return w.Probe(ctx)
 	}
 	_, err := d.Stat(ctx, "strake-probe")

@@ -204,3 +204,26 @@ func TestUnresponsiveDriveIsUnreachable(t *testing.T) {
 		t.Errorf("after %v without a response, %d are failing, readable %v, up %v", unresponsiveAfter, failing, readable, up)
 	}
 }
+
+// A skipped drive is closed in the background, so it would write after the store has closed.
+func TestCloseWaitsForDiskThatJustReturned(t *testing.T) {
+	n, _, root := driveRig(t)
+	ctx, path := t.Context(), filepath.Join(root, "usb")
+	added, err := n.Add(ctx, api.DriveAdd{Name: "usb", Path: path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	disk := n.Table.Get(added).Watch
+	if err := os.Rename(path, path+".unplugged"); err != nil {
+		t.Fatal(err)
+	}
+	if err := disk.Probe(ctx); !errors.Is(err, fsapi.NoDevice) {
+		t.Fatalf("probing an unplugged disk: %v", err)
+	}
+	if err := os.Rename(path+".unplugged", path); err != nil {
+		t.Fatal(err)
+	}
+	if !n.Table.Closing.responds(ctx, disk) {
+		t.Error("a closing store would skip the disk")
+	}
+}
