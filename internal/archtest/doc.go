@@ -3,5 +3,7 @@
 // files stay readable, there is no hidden state, and nothing of the machine it
 // was written on is in it.
 //
+// Each test file states its rules, and lists their exceptions with a reason.
+//
 // It owns: the tables of what may import what. It must not be imported.
 package archtest
