@@ -29,7 +29,7 @@ func (s *Stack) openKeys() (err error) {
 	k, err := keyring.OpenWith(context.Background(), s.FS, file, keyring.Password([]byte(password), keyring.Params{}))
 	if errors.Is(err, fsapi.NotExist) {
 		// The least that Argon2 takes: a test does not wait for a password.
-		k, err = keyring.CreateWith(context.Background(), s.FS, file, keyring.Password([]byte(password), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}))
+		k, err = keyring.CreateInFormat(context.Background(), s.FS, file, keyring.Format15, keyring.Password([]byte(password), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}))
 	}
 	if err != nil {
 		return err

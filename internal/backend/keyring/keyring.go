@@ -55,14 +55,8 @@ type dataKey struct {
 	key     []byte
 }
 
-// CreateWith makes a keyring with a fresh store key and no volumes in a new
-// file, mode 0600, durably, wrapped with each of keks. fsapi.Exist where the
-// file is there already; fsapi.Invalid where two have one name.
-func CreateWith(ctx context.Context, fsys osfs.FS, path string, keks ...KEK) (*Keyring, error) {
-	return CreateInFormat(ctx, fsys, path, Format15, keks...)
-}
-
-// CreateInFormat is CreateWith for a store of a given format, instead of the newest.
+// CreateInFormat durably creates a keyring file of mode 0600, with a fresh store key and no volumes, wrapped with each of
+// keks. It returns fsapi.Exist if the file exists, and fsapi.Invalid if two of keks have the same name.
 func CreateInFormat(ctx context.Context, fsys osfs.FS, path string, format Format, keks ...KEK) (*Keyring, error) {
 	var wraps []*wrapping
 	for _, kek := range keks {

@@ -507,9 +507,9 @@ func OpenWithFile(fsys osfs.FS, path, file string) (*Keyring, error) {
 	return OpenWith(context.Background(), fsys, path, PasswordFile(fsys, file, nil))
 }
 
-// Create is CreateWith one password, which stays the caller's to wipe.
+// Create is CreateInFormat with one password, which stays the caller's to wipe.
 func Create(fsys osfs.FS, path string, password []byte, p Params) (*Keyring, error) {
-	return CreateWith(context.Background(), fsys, path, Password(password, p))
+	return CreateInFormat(context.Background(), fsys, path, Format15, Password(password, p))
 }
 
 // Open is OpenWith a password.

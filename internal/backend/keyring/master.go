@@ -65,7 +65,7 @@ func (m *Master) lock() (*lock, error) {
 	return &lock{master: bytes.Clone(m.Keys[len(m.Keys)-keyLen:]), wraps: h.wraps, head: m.Wrappings}, nil
 }
 
-// Create is CreateWith for a keyring that is sealed with m, in its format.
+// Create is CreateInFormat for a keyring that is sealed with m, in its format.
 func (m *Master) Create(fsys osfs.FS, path string) (*Keyring, error) {
 	l, err := m.lock()
 	if err != nil {

@@ -19,7 +19,7 @@ func TestSharedMaster(t *testing.T) {
 		old, fresh, own := Password(right, cheap), Password([]byte("fresh"), cheap), Password([]byte("own"), cheap)
 		first, err := CreateInFormat(ctx, osfs.OS{}, filepath.Join(dir, "first"), format, old, kit)
 		must(t, err)
-		group, err := CreateWith(ctx, osfs.OS{}, filepath.Join(dir, "group"), own)
+		group, err := CreateInFormat(ctx, osfs.OS{}, filepath.Join(dir, "group"), Format15, own)
 		must(t, err)
 		unshared, err := ParseWith(ctx, first.Bytes(), old)
 		must(t, errors.Join(err, group.AddVolume(1, fsapi.CipherAES256GCM, chunkid.SHA256), first.ShareMaster()))

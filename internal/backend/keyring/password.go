@@ -134,7 +134,7 @@ func GeneratePassword() []byte {
 
 // EnsurePasswordFile is the password in a file that is made, mode 0600 and
 // durable, with a generated password where it is not there; made says so. It
-// comes before CreateWith, so that no keyring exists whose password was lost.
+// comes before CreateInFormat, so that no keyring exists whose password was lost.
 func EnsurePasswordFile(fsys osfs.FS, path string) (password []byte, made bool, err error) {
 	password, err = PasswordFrom(Sources{FS: fsys, File: path})
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -87,7 +87,7 @@ func TestPasswordsAsTheyWere(t *testing.T) {
 		}
 		for _, was := range []string{string(saved), string([]rune(string(saved)))} { // from the file, and through JSON
 			kek := &asIs{password{text: []byte(was), p: cheap}}
-			k, err := CreateWith(context.Background(), osfs.OS{}, ring, kek)
+			k, err := CreateInFormat(context.Background(), osfs.OS{}, ring, Format15, kek)
 			if err != nil {
 				t.Fatal(err)
 			}

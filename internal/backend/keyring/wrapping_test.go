@@ -159,7 +159,7 @@ func TestUnwrap(t *testing.T) {
 func TestWrapAgain(t *testing.T) {
 	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	v := newVault("vault1")
-	k, err := CreateWith(ctx, m, "keyring", External(v))
+	k, err := CreateInFormat(ctx, m, "keyring", Format15, External(v))
 	must(t, err)
 	before := k.Wrappings()[0]
 	must(t, k.Wrap(ctx, External(v)))
@@ -184,11 +184,11 @@ func TestWrapAgain(t *testing.T) {
 	if !errors.Is(err, fsapi.TooBig) {
 		t.Errorf("too many wrappings: %v", err)
 	}
-	_, err = CreateWith(ctx, m, "other", External(v), External(v))
+	_, err = CreateInFormat(ctx, m, "other", Format15, External(v), External(v))
 	if !errors.Is(err, fsapi.Invalid) {
 		t.Errorf("two of a name: %v", err)
 	}
-	_, err = CreateWith(ctx, m, "other")
+	_, err = CreateInFormat(ctx, m, "other", Format15)
 	if !errors.Is(err, fsapi.Busy) {
 		t.Errorf("none: %v", err)
 	}
@@ -197,7 +197,7 @@ func TestWrapAgain(t *testing.T) {
 func TestKeyFile(t *testing.T) {
 	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	must(t, replace(m, "key", random(keyLen)))
-	k, err := CreateWith(ctx, m, "keyring", KeyFile(m, "key"))
+	k, err := CreateInFormat(ctx, m, "keyring", Format15, KeyFile(m, "key"))
 	must(t, err)
 	must(t, k.Close())
 	for _, c := range []struct {

@@ -38,7 +38,7 @@ func TestStaleLoggedKeyringIsRepaired(t *testing.T) {
 			check(err)
 			defer func() { check(e.Close()) }()
 			cheap := keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}
-			keys, err := keyring.CreateWith(t.Context(), n.FS, n.Dir.Keyring(), keyring.Password([]byte("old"), cheap))
+			keys, err := keyring.CreateInFormat(t.Context(), n.FS, n.Dir.Keyring(), keyring.Format15, keyring.Password([]byte("old"), cheap))
 			check(err)
 			check(keys.AddVolume(1, fsapi.CipherAES256GCM, chunkid.BLAKE3))
 			stale := keys.Bytes()

@@ -1,5 +1,5 @@
 // Package host answers the questions about the machine that each operating system answers in its own way: its
-// cores, its uptime, its boot, and where programs find themselves and keep their sockets.
+// cores, its uptime, its boot, and where programs keep their sockets.
 //
 // It must not know what the answers are for. The other system-specific code of a server is in core/osfs (files),
 // core/mountinfo (mounts) and door/localmount (how a volume is mounted).
@@ -16,10 +16,6 @@ func BootID() string { return bootID() }
 
 // Memory returns the bytes of the machine's memory; 0: unknown, or /proc tells it.
 func Memory() int64 { return memory() }
-
-// Executable returns a path that starts this program again. On Linux it is the running program, whatever has taken
-// its name since.
-func Executable() (string, error) { return executable() }
 
 // RunDir is the directory for the sockets of root's processes.
 const RunDir = runDir

@@ -1,7 +1,6 @@
 package host
 
 import (
-	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -27,5 +26,3 @@ func memory() int64 {
 	n, _ := unix.SysctlUint64("hw.memsize") // unknown is 0
 	return int64(n)
 }
-
-func executable() (string, error) { return os.Executable() }

@@ -24,5 +24,3 @@ func bootID() string {
 }
 
 func memory() int64 { return 0 }
-
-func executable() (string, error) { return "/proc/self/exe", nil }

@@ -2,10 +2,7 @@
 
 package host
 
-import (
-	"os"
-	"time"
-)
+import "time"
 
 // No server runs on these systems.
 
@@ -16,5 +13,3 @@ func uptime() time.Duration { return time.Duration(time.Now().UnixNano()) }
 func bootID() string { return "" }
 
 func memory() int64 { return 0 }
-
-func executable() (string, error) { return os.Executable() }

@@ -44,7 +44,7 @@ func TestDescribeVolumeWithUnreadableXattrs(t *testing.T) {
 	defer func() { must(e.Close()) }()
 	h.meta, err = meta.Open(ctx, badXattrEngine{e}, meta.Options{})
 	must(err)
-	h.keys, err = keyring.CreateWith(ctx, osfs.OS{}, filepath.Join(t.TempDir(), "keyring"), keyring.Password([]byte("secret"), keyring.GeneratedParams()))
+	h.keys, err = keyring.CreateInFormat(ctx, osfs.OS{}, filepath.Join(t.TempDir(), "keyring"), keyring.Format15, keyring.Password([]byte("secret"), keyring.GeneratedParams()))
 	must(err)
 	rec, err := h.meta.CreateVolume(ctx, meta.Volume{Name: "v"})
 	must(err)

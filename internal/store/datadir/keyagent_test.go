@@ -31,9 +31,9 @@ func TestConvertGroupKeys(t *testing.T) {
 		return keyring.Password([]byte(text), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
 	}
 	n, agent := start(), new(KeyAgent)
-	first, err := keyring.CreateWith(ctx, n.FS, Layout{t.TempDir()}.Keyring(), password("shared"))
+	first, err := keyring.CreateInFormat(ctx, n.FS, Layout{t.TempDir()}.Keyring(), keyring.Format15, password("shared"))
 	check(err, n.Dir.WritePassword(n.FS, StoredPassword{Disk: []byte("own")}))
-	group, err := keyring.CreateWith(ctx, n.FS, n.Dir.Keyring(), password("own"))
+	group, err := keyring.CreateInFormat(ctx, n.FS, n.Dir.Keyring(), keyring.Format15, password("own"))
 	check(err, first.ShareMaster())
 	aside := n.Dir.Keyring() + ".found-1"
 	check(os.WriteFile(aside, group.Bytes(), 0o600))

@@ -41,7 +41,7 @@ type loading struct {
 
 func newLoading(t *testing.T) *loading {
 	t.Helper()
-	keys, err := keyring.CreateWith(t.Context(), osfstest.NewMem(osfstest.MemOptions{}), "keyring", keyring.Password([]byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}))
+	keys, err := keyring.CreateInFormat(t.Context(), osfstest.NewMem(osfstest.MemOptions{}), "keyring", keyring.Format15, keyring.Password([]byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}))
 	if err != nil {
 		t.Fatal(err)
 	}

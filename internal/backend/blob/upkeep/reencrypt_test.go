@@ -52,7 +52,7 @@ func (r *rig) keyed() *rig {
 	t := r.t
 	t.Helper()
 	var err error
-	r.keys, err = keyring.CreateWith(t.Context(), osfstest.NewMem(osfstest.MemOptions{}), "keyring", keyring.Password([]byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}))
+	r.keys, err = keyring.CreateInFormat(t.Context(), osfstest.NewMem(osfstest.MemOptions{}), "keyring", keyring.Format15, keyring.Password([]byte("p"), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -136,7 +136,7 @@ func TestKeyring(t *testing.T) {
 	for name, o := range options(t, s) {
 		m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 		w := wrapper(t, o, s.URL)
-		k, err := keyring.CreateWith(ctx, m, "keyring", keyring.External(w))
+		k, err := keyring.CreateInFormat(ctx, m, "keyring", keyring.Format15, keyring.External(w))
 		if err != nil {
 			t.Fatal(name, err)
 		}
@@ -152,7 +152,7 @@ func TestKeyring(t *testing.T) {
 	}
 	s.Down(-1)
 	for name, o := range options(t, s) {
-		_, err := keyring.CreateWith(t.Context(), osfstest.NewMem(osfstest.MemOptions{}), "keyring", keyring.External(wrapper(t, o, s.URL)))
+		_, err := keyring.CreateInFormat(t.Context(), osfstest.NewMem(osfstest.MemOptions{}), "keyring", keyring.Format15, keyring.External(wrapper(t, o, s.URL)))
 		if !errors.Is(err, fsapi.IO) {
 			t.Errorf("%s: service down: %v", name, err)
 		}
