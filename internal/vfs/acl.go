@@ -187,32 +187,12 @@ func (a ACL) Mode() (bits uint32, minimal bool) {
 // Inherit derives the access ACL and mode of a new inode from its directory's default ACL, as Linux's posix_acl_create
 // does. The ACL is nil if the mode is equivalent.
 func (a ACL) Inherit(mode uint32) (ACL, uint32) {
-	acc := append(ACL(nil), a...)
-	group := -1
-	for i := range acc {
-		e := &acc[i]
-		switch e.Tag {
-		case ACLUserObj:
-			e.Perm &= uint16(mode >> 6 & 7)
-			mode = mode&^0o700 | uint32(e.Perm)<<6
-		case ACLGroupObj:
-			if group < 0 {
-				group = i
-			}
-		case ACLMask:
-			group = i
-		case ACLOther:
-			e.Perm &= uint16(mode & 7)
-			mode = mode&^0o007 | uint32(e.Perm)
-		}
-	}
-	if group >= 0 {
-		e := &acc[group]
-		e.Perm &= uint16(mode >> 3 & 7)
-		mode = mode&^0o070 | uint32(e.Perm)<<3
-	}
-	if _, minimal := acc.Mode(); minimal {
+	allowed, minimal := a.Mode()
+	mode &^= 0o777 &^ allowed
+	if minimal {
 		return nil, mode
 	}
-	return acc, mode
+	access := append(ACL(nil), a...)
+	access.Chmod(mode)
+	return access, mode
 }

@@ -99,6 +99,9 @@ func TestACLModeAndInheritance(t *testing.T) {
 	if bits, _ := got.Mode(); bits != 0o404 || got[2].Perm != 5 {
 		t.Fatalf("after chmod: %#o, %v", bits, got)
 	}
+	if got, mode := def.Inherit(0o3777); mode != 0o3775 || string(got.Bytes()) != string(def.Bytes()) {
+		t.Fatalf("with set-gid and sticky bits: %#o, %v", mode, got)
+	}
 	small := acl(ACLEntry{ACLUserObj, 6, 0}, ACLEntry{ACLGroupObj, 4, 0}, ACLEntry{ACLOther, 0, 0})
 	if got, mode := small.Inherit(0o777); got != nil || mode != 0o640 {
 		t.Fatalf("a minimal default ACL gives %v and %#o", got, mode)
