@@ -117,9 +117,7 @@ func ChangePolicy(tx *Tx, in *Inode, next policy.Policy) error {
 			return err
 		}
 	}
-	bare := *in
-	bare.Flags &^= HasPolicy
-	above, err := tx.EffectivePolicy(&bare)
+	above, err := PolicyAbove(tx, in)
 	if err != nil {
 		return err
 	}

@@ -193,6 +193,13 @@ func (tx *Tx) EffectivePolicy(in *Inode) (policy.Policy, error) {
 	return own.Or(above), err
 }
 
+// PolicyAbove returns the policy that an inode would have without its own. The caller must not modify the slices.
+func PolicyAbove(tx *Tx, in *Inode) (policy.Policy, error) {
+	bare := *in
+	bare.Flags &^= HasPolicy
+	return tx.EffectivePolicy(&bare)
+}
+
 // inheritedPolicy returns the policy that the entries of dir inherit. For dir 0 that is the volume's.
 func (tx *Tx) inheritedPolicy(dir fsapi.Ino) (policy.Policy, error) {
 	p, err := inheritedValue[policy.Policy]{

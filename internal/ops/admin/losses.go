@@ -137,9 +137,7 @@ func (h *pathAdmin) confirmAt(ctx context.Context, p place, change policy.Change
 		if own, err = tx.Policy(in.Ino); err != nil {
 			return err
 		}
-		bare := *in
-		bare.Flags &^= meta.HasPolicy
-		above, err = tx.EffectivePolicy(&bare)
+		above, err = meta.PolicyAbove(tx, in)
 		return err
 	})
 	if err != nil {

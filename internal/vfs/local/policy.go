@@ -176,9 +176,7 @@ func (fs *FS) checkPolicyFeasible(n *node, change policy.Change) error {
 		if own, err = tx.Policy(n.ino); err != nil {
 			return err
 		}
-		bare := *in
-		bare.Flags &^= meta.HasPolicy
-		parentPolicy, err = tx.EffectivePolicy(&bare)
+		parentPolicy, err = meta.PolicyAbove(tx, in)
 		return err
 	})
 	if err != nil {

@@ -664,9 +664,7 @@ func (t *treeCopy) copyAttrs(tx, snap *meta.Tx, in, source *meta.Inode) (changed
 // keepProtection returns next, which is to replace the own policy have of an inode, with the keys of have wherever next
 // would protect less (D25). Whoever goes back to older files must not lose the bucket that was added since.
 func keepProtection(tx *meta.Tx, in *meta.Inode, have, next policy.Policy) (policy.Policy, error) {
-	bare := *in
-	bare.Flags &^= meta.HasPolicy
-	above, err := tx.EffectivePolicy(&bare)
+	above, err := meta.PolicyAbove(tx, in)
 	if err != nil {
 		return next, err
 	}
