@@ -106,16 +106,7 @@ func (c *Checker) Folder(volume, path string) iam.Folder {
 func (c *Checker) Intrudes(was, is iam.Folder, maker string) bool {
 	name, _, _ := strings.Cut(is.Key, "/")
 	home := iam.Folder{Bucket: iam.HomeBucket, Key: name}
-	return c.users != nil && home.Holds(is) && !home.Holds(was) && name != maker && c.hasHome(name)
-}
-
-func (c *Checker) hasHome(user string) bool {
-	owner, err := c.users.Identity(user)
-	if err != nil {
-		return false
-	}
-	_, private := owner.Home()
-	return private
+	return c.users != nil && home.Holds(is) && !home.Holds(was) && name != maker && iam.HasHome(c.users, name)
 }
 
 // SharedFolder is where the folder of a share is now. ok is false if the share gives nothing: its folder was
@@ -158,7 +149,7 @@ func (b *Bucket) Keeps(key string, dir *fsapi.Attr) bool {
 	if c == nil || c.users == nil {
 		return false
 	}
-	return b.Name == iam.HomeBucket && c.isDefault(b.Volume) && c.hasHome(key) || c.users.Shares().BoundTo(dir.Ino, dir.Btime)
+	return b.Name == iam.HomeBucket && c.isDefault(b.Volume) && iam.HasHome(c.users, key) || c.users.Shares().BoundTo(dir.Ino, dir.Btime)
 }
 
 // MovesShare reports whether a directory is, or lies above, a folder that is shared with the principal. It says yes

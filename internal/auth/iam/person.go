@@ -134,6 +134,12 @@ func (t *Table) CreatePerson(ctx context.Context, u User, password string) error
 // Home is the user's private folder, if they have one.
 func (who *Identity) Home() (Folder, bool) { return Folder{HomeBucket, who.Name}, who.home }
 
+// HasHome reports whether a user exists and has a private folder.
+func HasHome(t *Table, name string) bool {
+	who, err := t.Identity(name)
+	return err == nil && who.home
+}
+
 // Identity is a user as such, without a key: fsapi.NotExist. It lets nobody in, and may be that of a disabled user.
 func (t *Table) Identity(name string) (*Identity, error) {
 	s := t.state()

@@ -93,12 +93,12 @@ func (h *peopleAdmin) recipients(ctx context.Context) (users, groups []string) {
 	var own iam.User
 	if rest.IsNonAdminUser(ctx) {
 		var err error
-		if own, err = h.users.User(rest.UserOf(ctx).Name); err != nil || !h.hasHome(own.Name) {
+		if own, err = h.users.User(rest.UserOf(ctx).Name); err != nil || !iam.HasHome(h.users, own.Name) {
 			return users, groups
 		}
 	}
 	for _, u := range h.users.Users() {
-		if own.Name == "" || u.Name != own.Name && h.hasHome(u.Name) {
+		if own.Name == "" || u.Name != own.Name && iam.HasHome(h.users, u.Name) {
 			users = append(users, u.Name)
 		}
 	}
@@ -108,15 +108,6 @@ func (h *peopleAdmin) recipients(ctx context.Context) (users, groups []string) {
 		}
 	}
 	return users, groups
-}
-
-func (h *peopleAdmin) hasHome(name string) bool {
-	who, err := h.users.Identity(name)
-	if err != nil {
-		return false
-	}
-	_, ok := who.Home()
-	return ok
 }
 
 func (h *peopleAdmin) listShares(ctx context.Context, _ api.Empty) (api.FolderShares, error) {
@@ -240,7 +231,7 @@ func (h *peopleAdmin) shareOf(ctx context.Context, req *api.FolderShareSet) (sh 
 func (h *peopleAdmin) checkShare(ctx context.Context, sh *locatedShare) error {
 	users, groups := h.recipients(ctx)
 	switch to := sh.To; {
-	case sh.By != "" && !h.hasHome(sh.By):
+	case sh.By != "" && !iam.HasHome(h.users, sh.By):
 		return fsapi.Errorf(fsapi.Access, "only users of this server can share folders")
 	case to.User != "" && !slices.Contains(users, to.User):
 		return fsapi.InField("user", fsapi.Errorf(fsapi.NotExist, "there is nobody named %s to share with; there are: %s", to.User, cmp.Or(strings.Join(users, ", "), "none")))

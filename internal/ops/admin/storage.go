@@ -81,7 +81,7 @@ func (s Storage) People() (names []string) {
 	users := s.a.people.users.Users()
 	slices.SortStableFunc(users, func(a, b iam.User) int { return a.Created.Compare(b.Created) })
 	for _, u := range users {
-		if !u.Disabled && s.a.people.hasHome(u.Name) {
+		if !u.Disabled && iam.HasHome(s.a.people.users, u.Name) {
 			names = append(names, u.Name)
 		}
 	}
