@@ -71,6 +71,6 @@ func (c *servePodCmd) serve(g *globals, p *pod.Pod, cfg *config.Config) error {
 	}
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
-	go p.Tend(ctx)
+	go p.Reconcile(ctx)
 	return daemon.Serve(g.ctx, g.end.serving(), *cfg, os.Stdout)
 }

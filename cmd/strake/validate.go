@@ -40,7 +40,7 @@ func (c *validateCmd) Run(g *globals) error {
 	bar := newProgress(g)
 	o := validate.Options{
 		Dir: c.Dir, For: c.For, Size: int64(c.Size), Rate: int64(c.Rate), Workers: c.Workers, Seed: c.Seed, Keep: c.Keep,
-		Say: func(f validate.Fault) {
+		OnFault: func(f validate.Fault) {
 			if !g.JSON {
 				bar.clear()
 				fmt.Fprintln(g.out.w, "fault:", f)

@@ -1,13 +1,13 @@
-// Package pod does for a server in a pod of the Helm chart what an administrator does on a machine: it creates the
-// cluster, invites the other pods, and gives the nodes of Kubernetes a token.
+// Package pod automates the setup of the servers in the Helm chart's StatefulSet: it creates the cluster, invites
+// the other pods, and issues the token with which the CSI node plugins mount.
 //
-// It owns: the content of the chart's two Secrets, the addresses of the pods, and the answers to kubelet's probes. It
-// must not know how a server runs: it calls the admin API on the server's socket.
+// It owns: the content of the chart's two Secrets, the addresses of the pods, and kubelet's probes. It must not
+// know how a server runs, and only calls the admin API on the server's socket.
 //
 // # Addresses
 //
-// Each pod of a cluster has a Service of its own name, and is known by that Service's IP address. It outlives the pod,
-// and mounts reach it from the host, where the names of Kubernetes do not resolve.
+// Each pod of a cluster has a Service with the pod's name, and advertises that Service's IP address. The address
+// outlives the pod, and mounts can use it from the host, where cluster DNS names do not resolve.
 //
 // # Secrets
 //
@@ -15,6 +15,6 @@
 //
 //	NAME-join    cluster: the cluster's ID. While it is set, no pod creates a store
 //	             POD: an invite for that pod, until it has joined
-//	NAME-mounts  token, token-name, ca.pem: what the driver on the nodes mounts with
-//	             url-REPLICAS: the servers. The driver's pod cannot start before its key is there
+//	NAME-mounts  token, token-name, ca.pem: the credentials of the node plugins
+//	             url-REPLICAS: the servers' URLs. A node plugin's pod cannot start until this key exists
 package pod

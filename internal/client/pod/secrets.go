@@ -15,30 +15,30 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Secrets are those of the pod's namespace.
+// Secrets reads and updates the Kubernetes Secrets in the pod's namespace.
 type Secrets interface {
 	// Get returns all keys of a Secret.
 	Get(ctx context.Context, name string) (map[string]string, error)
-	// Patch sets some keys at once, and removes those whose value is "".
+	// Patch atomically sets the given keys, and removes those whose value is "".
 	Patch(ctx context.Context, name string, keys map[string]string) error
 }
 
-// account is where kubelet keeps the credentials of a pod's service account.
-const account = "/var/run/secrets/kubernetes.io/serviceaccount"
+// serviceAccountDir is where kubelet keeps the credentials of a pod's service account.
+const serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 
-// APIServer is Secrets, by the API server of Kubernetes. Safe for concurrent use.
+// APIServer implements Secrets with the Kubernetes API. It is safe for concurrent use.
 type APIServer struct {
 	url  string // of the namespace's Secrets
 	http *http.Client
 }
 
-// InCluster finds the API server from within a pod. fsapi.Invalid elsewhere.
+// InCluster returns a client that uses the pod's service account. It returns fsapi.Invalid outside a pod.
 func InCluster(getenv func(string) string) (*APIServer, error) {
-	namespace, err := os.ReadFile(filepath.Join(account, "namespace"))
+	namespace, err := os.ReadFile(filepath.Join(serviceAccountDir, "namespace"))
 	if err != nil {
-		return nil, fsapi.Errorf(fsapi.Invalid, "this is no pod with a service account: elsewhere, run 'strake serve': %w", err)
+		return nil, fsapi.Errorf(fsapi.Invalid, "not in a pod with a service account: outside Kubernetes, run 'strake serve': %w", err)
 	}
-	ca, err := os.ReadFile(filepath.Join(account, "ca.crt"))
+	ca, err := os.ReadFile(filepath.Join(serviceAccountDir, "ca.crt"))
 	if err != nil {
 		return nil, err
 	}
@@ -46,8 +46,11 @@ func InCluster(getenv func(string) string) (*APIServer, error) {
 	roots.AppendCertsFromPEM(ca)
 	host := net.JoinHostPort(getenv("KUBERNETES_SERVICE_HOST"), getenv("KUBERNETES_SERVICE_PORT"))
 	return &APIServer{
-		url:  "https://" + host + "/api/v1/namespaces/" + string(namespace) + "/secrets/",
-		http: &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}}},
+		url: "https://" + host + "/api/v1/namespaces/" + string(namespace) + "/secrets/",
+		http: &http.Client{
+			Timeout:   30 * time.Second,
+			Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}},
+		},
 	}, nil
 }
 
@@ -70,7 +73,8 @@ func (a *APIServer) Get(ctx context.Context, name string) (map[string]string, er
 func (a *APIServer) Patch(ctx context.Context, name string, keys map[string]string) error {
 	s := secret{Data: map[string][]byte{}}
 	for key, value := range keys {
-		if s.Data[key] = nil; value != "" {
+		s.Data[key] = nil
+		if value != "" {
 			s.Data[key] = []byte(value)
 		}
 	}
@@ -82,7 +86,7 @@ func (a *APIServer) Patch(ctx context.Context, name string, keys map[string]stri
 }
 
 func (a *APIServer) call(ctx context.Context, method, name string, body []byte) (s secret, err error) {
-	token, err := os.ReadFile(filepath.Join(account, "token")) // kubelet renews it
+	token, err := os.ReadFile(filepath.Join(serviceAccountDir, "token")) // read each time, because kubelet rotates it
 	if err != nil {
 		return s, err
 	}

@@ -10,15 +10,15 @@ import (
 	"path/filepath"
 )
 
-// Fault is something that is not as it was written.
+// Fault describes a mismatch between written and read data, or a failed system call.
 type Fault struct {
 	Path   string `json:"path"`
 	Offset int64  `json:"offset"`
-	Bytes  int64  `json:"bytes"` // from Offset on; 0: it is of the whole file
+	Bytes  int64  `json:"bytes"` // length of the affected range; 0 if the fault concerns the whole file
 	What   string `json:"what"`
 }
 
-// String is the fault in a line.
+// String formats the fault as one line.
 func (f Fault) String() string {
 	if f.Bytes == 0 {
 		return f.Path + ": " + f.What
@@ -26,38 +26,39 @@ func (f Fault) String() string {
 	return fmt.Sprintf("%s: %d bytes at offset %d: %s", f.Path, f.Bytes, f.Offset, f.What)
 }
 
-// checker compares a file with what it should be.
+// checker compares a file with its model. After a crash the model is the last synced state, and the checker
+// also accepts any name, size or byte that the unsynced steps could have produced.
 type checker struct {
 	file
-	dir   string
-	is    *state
-	maybe []step // after is: each may have happened or not, also in part
-	read  func(n int)
-	fault func(Fault)
+	dir      string
+	model    *model
+	unsynced []step // later steps, each of which may have been applied fully, partly or not at all
+	read     func(n int)
+	fault    func(Fault)
 }
 
-// pending has the checker take what a crash may have left of the cycles up to last.
-func (c *checker) pending(from, last int) {
-	s := &state{size: c.is.size, moves: c.is.moves, spans: append([]span(nil), c.is.spans...)}
+// addUnsynced adds the steps of the cycles from through last to c.unsynced.
+func (c *checker) addUnsynced(from, last int) {
+	s := &model{size: c.model.size, renames: c.model.renames, spans: append([]span(nil), c.model.spans...)}
 	for cycle := from; cycle <= last; cycle++ {
 		steps, _ := c.steps(s, cycle)
 		for _, st := range steps {
 			s.apply(st)
 		}
-		c.maybe = append(c.maybe, steps...)
+		c.unsynced = append(c.unsynced, steps...)
 	}
 }
 
-// find opens the file by the newest name that it may have.
-func (c *checker) find() (f *os.File, name string, err error) {
-	moves := c.is.moves
-	for _, st := range c.maybe {
-		if st.verb == doRename {
-			moves++
+// open opens the file, trying each name that unsynced renames may have given it, newest first.
+func (c *checker) open() (f *os.File, name string, err error) {
+	renames := c.model.renames
+	for _, st := range c.unsynced {
+		if st.stepKind == doRename {
+			renames++
 		}
 	}
-	for ; moves >= c.is.moves; moves-- {
-		name = filepath.Join(c.dir, c.name(moves))
+	for ; renames >= c.model.renames; renames-- {
+		name = filepath.Join(c.dir, c.name(renames))
 		if f, err = os.Open(name); !errors.Is(err, fs.ErrNotExist) {
 			return f, name, err
 		}
@@ -65,9 +66,9 @@ func (c *checker) find() (f *os.File, name string, err error) {
 	return nil, name, err
 }
 
-// check reads the whole file.
+// check verifies the file's existence, size and content, and reports mismatches to c.fault.
 func (c *checker) check() {
-	f, name, err := c.find()
+	f, name, err := c.open()
 	if err != nil {
 		what := "it cannot be opened: " + cause(err)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -77,14 +78,14 @@ func (c *checker) check() {
 		return
 	}
 	defer f.Close()
-	uncache(f)
-	least, most := c.is.size, c.is.size
-	for _, st := range c.maybe {
-		switch st.verb {
+	dropCache(f)
+	minSize, maxSize := c.model.size, c.model.size
+	for _, st := range c.unsynced {
+		switch st.stepKind {
 		case doTruncate:
-			least, most = min(least, st.off), max(most, st.off)
+			minSize, maxSize = min(minSize, st.off), max(maxSize, st.off)
 		case doWrite:
-			most = max(most, st.off+st.n)
+			maxSize = max(maxSize, st.off+st.n)
 		}
 	}
 	info, err := f.Stat()
@@ -92,49 +93,49 @@ func (c *checker) check() {
 		c.fault(Fault{Path: name, What: "its size cannot be asked for: " + cause(err)})
 		return
 	}
-	if n := info.Size(); n < least || n > most {
-		c.fault(Fault{Path: name, What: fmt.Sprintf("it has %d bytes instead of %d", n, c.is.size)})
+	if n := info.Size(); n < minSize || n > maxSize {
+		c.fault(Fault{Path: name, What: fmt.Sprintf("it has %d bytes instead of %d", n, c.model.size)})
 	}
 	c.compare(f, name)
 }
 
-// piece is how much is read at a time.
-const piece = 256 << 10
+// ioSize is the maximum size of one read or write, in bytes.
+const ioSize = 256 << 10
 
 func (c *checker) compare(f *os.File, name string) {
-	got, want := make([]byte, piece), make([]byte, piece)
-	g := grouper{fault: c.fault, name: name}
-	defer g.end()
-	for off := int64(0); ; off += piece {
+	got, want := make([]byte, ioSize), make([]byte, ioSize)
+	g := faultMerger{fault: c.fault, name: name}
+	defer g.flush()
+	for off := int64(0); ; off += ioSize {
 		n, err := f.ReadAt(got, off)
 		c.read(n)
 		if err != nil && !errors.Is(err, io.EOF) {
-			c.fault(Fault{Path: name, Offset: off, Bytes: piece, What: "it cannot be read: " + cause(err)})
+			c.fault(Fault{Path: name, Offset: off, Bytes: ioSize, What: "it cannot be read: " + cause(err)})
 			return
 		}
-		// What is beyond the expected end is zeros, unless something else may be there.
-		known := int(max(min(int64(n), c.is.size-off), 0))
-		c.expect(c.is, want[:known], off)
+		// Expect zeros beyond the model's size. reportMismatches allows for unsynced writes there.
+		known := int(max(min(int64(n), c.model.size-off), 0))
+		c.expect(c.model, want[:known], off)
 		clear(want[known:n])
 		if !bytes.Equal(got[:n], want[:n]) {
-			c.differ(&g, got[:n], want[:n], off)
+			c.reportMismatches(&g, got[:n], want[:n], off)
 		}
-		if n < piece {
+		if n < ioSize {
 			return
 		}
 	}
 }
 
-// differ looks at each unit that is not as expected.
-func (c *checker) differ(g *grouper, got, want []byte, at int64) {
+// reportMismatches reports, for each unit, the range of differing bytes that no unsynced step explains.
+func (c *checker) reportMismatches(g *faultMerger, got, want []byte, at int64) {
 	for i := 0; i < len(got); i += unitSize {
 		end := min(i+unitSize, len(got))
 		if bytes.Equal(got[i:end], want[i:end]) {
 			continue
 		}
-		from, to := -1, 0 // the first and last byte that must not be there
+		from, to := -1, 0 // the half-open range of unexplained bytes
 		for k := i; k < end; k++ {
-			if got[k] != want[k] && !c.may(at+int64(k), got[k]) {
+			if got[k] != want[k] && !c.explainedByUnsynced(at+int64(k), got[k]) {
 				if from < 0 {
 					from = k
 				}
@@ -142,22 +143,22 @@ func (c *checker) differ(g *grouper, got, want []byte, at int64) {
 			}
 		}
 		if from >= 0 {
-			write, _ := c.is.at(at + int64(from))
-			g.add(at+int64(from), int64(to-from), c.naming(got[i:end], got[from:to], write, at+int64(i), at+int64(from)))
+			write, _ := c.model.at(at + int64(from))
+			g.add(at+int64(from), int64(to-from), c.diagnose(got[i:end], got[from:to], write, at+int64(i), at+int64(from)))
 		}
 	}
 }
 
-// may reports whether a step that was not made durable may have left a byte.
-func (c *checker) may(off int64, b byte) bool {
-	for _, st := range c.maybe {
-		switch st.verb {
+// explainedByUnsynced reports whether an unsynced step could have left the byte b at off.
+func (c *checker) explainedByUnsynced(off int64, b byte) bool {
+	for _, st := range c.unsynced {
+		switch st.stepKind {
 		case doTruncate:
-			if b == 0 { // it was cut off and the file has grown again
+			if b == 0 { // the file may have been truncated and extended again
 				return true
 			}
 		case doWrite:
-			if b == 0 && off >= c.is.size {
+			if b == 0 && off >= c.model.size {
 				return true
 			}
 			if off >= st.off && off < st.off+st.n {
@@ -172,22 +173,23 @@ func (c *checker) may(off int64, b byte) bool {
 	return false
 }
 
-// newest is the last write that the record knows.
+// newest returns the number of the last write that the journal accounts for.
 func (c *checker) newest() uint32 {
-	n := c.is.newest
-	for _, st := range c.maybe {
+	n := c.model.newest
+	for _, st := range c.unsynced {
 		n = max(n, st.write)
 	}
 	return n
 }
 
-// naming says what a unit has, of which some bytes from off on are wrong.
-func (c *checker) naming(unit, wrong []byte, write uint32, unitOff, off int64) string {
-	what := verdict(unit, c.seed, c.number, write, c.newest(), unitOff)
+// diagnose describes a bad unit at unitOff. wrong holds its mismatching bytes, which start at off and should
+// come from the given write.
+func (c *checker) diagnose(unit, wrong []byte, write uint32, unitOff, off int64) string {
+	what := diagnoseUnit(unit, c.seed, c.number, write, c.newest(), unitOff)
 	if what != damaged || len(wrong) < 4 {
 		return what
 	}
-	// The unit is of several writes: one may be missing.
+	// A unit that several writes share fails its checksum. Check whether the bytes are from an earlier write.
 	old := make([]byte, len(wrong))
 	for w := write; w > 1; {
 		w--
@@ -198,30 +200,30 @@ func (c *checker) naming(unit, wrong []byte, write uint32, unitOff, off int64) s
 	return what
 }
 
-// grouper makes one fault of equal ones that follow each other.
-type grouper struct {
-	fault func(Fault)
-	name  string
-	open  Fault
+// faultMerger coalesces adjacent faults that have the same description.
+type faultMerger struct {
+	fault   func(Fault)
+	name    string
+	pending Fault
 }
 
-func (g *grouper) add(off, n int64, what string) {
-	if g.open.Bytes > 0 && g.open.What == what && off-(g.open.Offset+g.open.Bytes) < unitSize {
-		g.open.Bytes = off + n - g.open.Offset
+func (g *faultMerger) add(off, n int64, what string) {
+	if g.pending.Bytes > 0 && g.pending.What == what && off-(g.pending.Offset+g.pending.Bytes) < unitSize {
+		g.pending.Bytes = off + n - g.pending.Offset
 		return
 	}
-	g.end()
-	g.open = Fault{Path: g.name, Offset: off, Bytes: n, What: what}
+	g.flush()
+	g.pending = Fault{Path: g.name, Offset: off, Bytes: n, What: what}
 }
 
-func (g *grouper) end() {
-	if g.open.Bytes > 0 {
-		g.fault(g.open)
+func (g *faultMerger) flush() {
+	if g.pending.Bytes > 0 {
+		g.fault(g.pending)
 	}
-	g.open = Fault{}
+	g.pending = Fault{}
 }
 
-// cause is an error without the path, which is said already.
+// cause returns the message of err without its path, which a Fault already names.
 func cause(err error) string {
 	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		return p.Err.Error()

@@ -1,23 +1,27 @@
-// Package validate writes known data to a directory, reads it back and says what is not as it
-// was written.
+// Package validate implements `strake validate`: it writes reproducible data to a directory, reads it back and
+// diagnoses every difference. After a crash it verifies that all synced data has survived.
 //
-// It owns: what is written, the record of what was made durable, and the naming of faults. It
-// must not know what serves the directory: it uses what every operating system has.
+// It owns: the workload, the journal of synced changes, and the diagnosis of faults. It must not know which file
+// system serves the directory, and uses only ordinary system calls.
 //
-// # What is written
+// # Workload
 //
-// A file lives through cycles. What a cycle does is computed from the seed of the run, the
-// file's number and the cycle's, so that the record need only say which cycles began and which
-// were made durable: after a crash the rest is computed again.
+// Each file goes through cycles of a few writes, truncations and renames, most of which end with fsync. The steps
+// of a cycle are derived from the seed, the file number and the cycle number. The journal therefore records only
+// which cycles began and which were synced, and the expected content is recomputed after a crash.
 //
-// Every byte is of a unit of 64 bytes, which says of which run, file, write and offset it is,
-// with a checksum. So a unit that is where it should not be is named.
+// Data consists of 64-byte units. Each holds its seed, file, write and offset and a checksum, so that stale and
+// misdirected data can be told from corruption.
 //
-// # The record
+// # Journal
 //
-// Lines of text, each made durable before what it allows: "n FILE MOST" a file of at most so
-// many bytes, "b FILE CYCLE" a cycle begins, "e FILE CYCLE" it and those before it are durable,
-// "d FILE" the file is being removed. A last line without its end does not count.
+// The journal is the text file "record". Each line is synced before the worker proceeds, and an unterminated last
+// line is ignored.
 //
-// Locks: record.mu and run.mu, each alone.
+//	n FILE MAX     a file of at most MAX bytes will be created
+//	b FILE CYCLE   the cycle begins
+//	e FILE CYCLE   this cycle and all earlier ones are durable
+//	d FILE         the file will be removed
+//
+// Locks: journal.flushMu is acquired before journal.mu. run.mu is never held with either.
 package validate

@@ -8,8 +8,7 @@ import (
 	"syscall"
 )
 
-// lockFile does nothing: nothing keeps a second run away.
+// lockFile does nothing on this platform, so concurrent runs are not detected.
 func lockFile(*os.File) error { return nil }
 
-// noRoom reports whether a call failed as there is no space.
-func noRoom(err error) bool { return errors.Is(err, syscall.ENOSPC) }
+func isNoSpace(err error) bool { return errors.Is(err, syscall.ENOSPC) }

@@ -10,8 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// lockFile locks a record until it is closed. Where a mount has no locks, nothing keeps a
-// second run away.
+// lockFile locks the journal until f is closed, or returns fsapi.Busy. On a file system without locks it
+// succeeds, and concurrent runs are not detected.
 func lockFile(f *os.File) error {
 	err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
@@ -20,5 +20,6 @@ func lockFile(f *os.File) error {
 	return nil
 }
 
-// noRoom reports whether a call failed as there is no space.
-func noRoom(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+func isNoSpace(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}

@@ -11,17 +11,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// enter finds out whether an earlier run left something, and locks its record against another
-// that goes on now. nil: there is nothing.
-func (r *run) enter() (left *os.File, err error) {
+// openPrevious opens and locks the journal of an interrupted run, or returns nil if there is none. It refuses a
+// work directory that has content but no journal, since those files may be the user's.
+func (r *run) openPrevious() (previous *os.File, err error) {
 	if _, err := os.Lstat(r.dir); errors.Is(err, os.ErrNotExist) {
-		return nil, nil //nolint:nilnil // nil is nothing
+		return nil, nil //nolint:nilnil // no earlier run
 	}
-	f, err := os.OpenFile(r.recordName(), os.O_RDWR, 0)
+	f, err := os.OpenFile(r.journalPath(), os.O_RDWR, 0)
 	if errors.Is(err, os.ErrNotExist) {
 		list, err := os.ReadDir(r.dir)
 		if err == nil && len(list) > 0 {
-			err = fsapi.Errorf(fsapi.Exist, "%s exists and has no record of an earlier run: it may belong to something else, or the record was lost; move it away", r.dir)
+			err = fsapi.Errorf(fsapi.Exist, "%s exists and has no record of an earlier run: it may belong to something else, "+
+				"or the record was lost; move it away", r.dir)
 		}
 		return nil, err
 	}
@@ -34,38 +35,39 @@ func (r *run) enter() (left *os.File, err error) {
 	return f, nil
 }
 
-// resume checks that what was durable is there, and removes the files.
-func (r *run) resume(ctx context.Context, left *os.File) error {
-	defer left.Close()
-	p, err := readRecord(left)
+// resume verifies that everything an interrupted run had synced is intact, and then cleans up.
+func (r *run) resume(ctx context.Context, previous *os.File) error {
+	defer previous.Close()
+	p, err := readJournal(previous)
 	if p == nil {
-		return fsapi.Errorf(fsapi.Corrupt, "%s: %w; if no run of strake validate was interrupted here, move it away", r.recordName(), err)
+		return fsapi.Errorf(fsapi.Corrupt, "%s: %w; if no run of strake validate was interrupted here, move it away", r.journalPath(), err)
 	}
 	if err != nil {
-		r.fault(Fault{Path: r.recordName(), What: cause(err)})
+		r.fault(Fault{Path: r.journalPath(), What: cause(err)})
 	}
 	for _, k := range p.files {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if k.removing || k.synced < 0 {
-			continue // it may be there or not
+			continue // the file need not exist
 		}
-		c := checker{file: k.file, dir: r.dir, is: k.after(k.synced), read: r.reading(ctx), fault: r.fault}
-		c.pending(k.synced+1, k.begun)
+		c := checker{file: k.file, dir: r.dir, model: k.replay(k.synced), read: r.readHook(ctx), fault: r.fault}
+		c.addUnsynced(k.synced+1, k.begun)
 		c.check()
-		r.count(func(r *Report) { r.Resumed++; r.Checks++ })
+		r.updateReport(func(r *Report) { r.Resumed++; r.Checks++ })
 	}
-	if err := r.strangers(p); err != nil {
+	if err := r.checkUnjournaled(p); err != nil {
 		return err
 	}
-	_ = left.Close() // some systems remove no open files
-	return r.tidy()
+	_ = previous.Close() // some systems cannot remove an open file
+	return r.cleanUp()
 }
 
-// strangers finds files that the record should know.
-func (r *run) strangers(p *past) error {
-	return r.each(func(name string, number uint32) error {
+// checkUnjournaled reports files that the journal does not list. A file is journaled before it is created, so
+// such a file proves that synced lines were lost.
+func (r *run) checkUnjournaled(p *journalState) error {
+	return r.eachFile(func(name string, number uint32) error {
 		if number > p.last {
 			r.fault(Fault{Path: name, What: "the run's record does not know it: the record has lost what was made durable"})
 		}
@@ -73,16 +75,17 @@ func (r *run) strangers(p *past) error {
 	})
 }
 
-// each calls fn for all files that runs have made.
-func (r *run) each(fn func(name string, number uint32) error) error {
+// eachFile calls fn for each test file in the work directory, and skips files with other names.
+func (r *run) eachFile(fn func(name string, number uint32) error) error {
 	for _, d := range []string{"a", "b"} {
 		list, err := os.ReadDir(filepath.Join(r.dir, d))
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 		for _, e := range list {
-			var number, moves int
-			if n, err := fmt.Sscanf(e.Name(), "file-%d-%d", &number, &moves); n != 2 || err != nil || e.Name() != fmt.Sprintf("file-%d-%d", number, moves) {
+			var number, renames int
+			_, err := fmt.Sscanf(e.Name(), "file-%d-%d", &number, &renames)
+			if err != nil || e.Name() != fmt.Sprintf("file-%d-%d", number, renames) {
 				continue
 			}
 			if err := fn(filepath.Join(r.dir, d, e.Name()), uint32(number)); err != nil {
@@ -93,16 +96,16 @@ func (r *run) each(fn func(name string, number uint32) error) error {
 	return nil
 }
 
-// tidy removes what runs have made, unless somebody may want to look at it. What is not theirs
-// stays.
-func (r *run) tidy() error {
+// cleanUp removes the test files and the journal, and never any other file. After a fault, or with
+// Options.Keep, it preserves them for inspection instead.
+func (r *run) cleanUp() error {
 	if r.o.Keep || r.report.Found > 0 {
-		return r.keep()
+		return r.preserve()
 	}
-	if err := r.each(func(name string, _ uint32) error { return os.Remove(name) }); err != nil {
+	if err := r.eachFile(func(name string, _ uint32) error { return os.Remove(name) }); err != nil {
 		return err
 	}
-	for _, name := range []string{filepath.Join(r.dir, "a"), filepath.Join(r.dir, "b"), r.recordName(), r.dir} {
+	for _, name := range []string{filepath.Join(r.dir, "a"), filepath.Join(r.dir, "b"), r.journalPath(), r.dir} {
 		if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
@@ -110,8 +113,8 @@ func (r *run) tidy() error {
 	return nil
 }
 
-// keep moves what there is out of the way of the next run.
-func (r *run) keep() error {
+// preserve renames the work directory, so that the next run does not touch it.
+func (r *run) preserve() error {
 	list, err := os.ReadDir(r.o.Dir)
 	if err != nil {
 		return err
@@ -124,12 +127,12 @@ func (r *run) keep() error {
 		if err := os.Rename(r.dir, filepath.Join(r.o.Dir, name)); err != nil {
 			return err
 		}
-		r.count(func(p *Report) { p.Kept = append(p.Kept, filepath.Join(p.Dir, name)) })
+		r.updateReport(func(p *Report) { p.Kept = append(p.Kept, filepath.Join(p.Dir, name)) })
 		return nil
 	}
 }
 
-// syncDir makes names durable. Some systems have no such call, as they need none.
+// syncDir makes a directory's entries durable. It ignores errors, because some systems cannot sync a directory.
 func syncDir(name string) {
 	if d, err := os.Open(name); err == nil {
 		_ = d.Sync()

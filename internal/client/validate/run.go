@@ -18,70 +18,70 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// Bounds of Options.
+// Limits of a run.
 const (
 	MinSize    = 1 << 20
 	MaxWorkers = 64
 	// MaxFaults is how many faults a report lists. All are counted.
 	MaxFaults = 100
-	// maxInARow is how many faults of calls end a run: the directory is gone.
-	maxInARow = 20
+	// maxConsecutiveErrors is the number of failed system calls in a row after which the mount is presumed
+	// dead.
+	maxConsecutiveErrors = 20
 )
 
-// Folder is the directory in Options.Dir that everything is in.
+// Folder is the name of the work directory that Run creates in Options.Dir.
 const Folder = "strake-validate"
 
-// Options of Run.
+// Options configures Run.
 type Options struct {
-	Dir     string        // is there, and is not changed but for Folder in it
-	For     time.Duration // 0: only check what an earlier run left
-	Size    int64         // most bytes that the files have together; at least MinSize
-	Rate    int64         // most bytes written and read each second; 0: no bound
+	Dir     string        // an existing directory; its other content is not touched
+	For     time.Duration // duration of the workload; 0 only verifies an interrupted run
+	Size    int64         // limit on the total size of the files in bytes; at least MinSize
+	Rate    int64         // limit on bytes written and read per second; 0 for none
 	Workers int           // 1 to MaxWorkers
-	Seed    uint64        // 0: a random one
-	Keep    bool          // the files at the end
-	// Say is told of each fault as it is found, if it is not nil. It is not called
-	// concurrently.
-	Say func(Fault)
+	Seed    uint64        // 0 picks a random seed
+	Keep    bool          // preserve the files even if there is no fault
+	// OnFault, if not nil, is called for each of the first MaxFaults faults as it is found. Calls are
+	// serialized.
+	OnFault func(Fault)
 }
 
-// Report is what a run did and found.
+// Report holds the counters and faults of a run.
 type Report struct {
 	Dir     string        `json:"dir"`
 	Seed    uint64        `json:"seed"`
 	Took    time.Duration `json:"took_ns"`
-	Files   int64         `json:"files"`   // made
+	Files   int64         `json:"files"`   // files created
 	Steps   int64         `json:"steps"`   // writes, truncations and renames
-	Syncs   int64         `json:"syncs"`   // of files
-	Checks  int64         `json:"checks"`  // of whole files
+	Syncs   int64         `json:"syncs"`   // fsync calls on files
+	Checks  int64         `json:"checks"`  // verifications of a whole file
 	Written int64         `json:"written"` // bytes
 	Read    int64         `json:"read"`    // bytes
-	// Resumed is how many files an earlier run had left, which were checked first.
+	// Resumed is the number of files of an interrupted run that were verified first.
 	Resumed int64    `json:"resumed"`
-	Found   int64    `json:"found"`          // faults
-	Faults  []Fault  `json:"faults"`         // the first of them
-	Kept    []string `json:"kept,omitempty"` // directories that were left, for people to look at
+	Found   int64    `json:"found"`          // total number of faults
+	Faults  []Fault  `json:"faults"`         // the first MaxFaults
+	Kept    []string `json:"kept,omitempty"` // directories preserved for inspection
 }
 
-// run is one under way. Safe for concurrent use.
+// run is the state that the workers of one Run share. It is safe for concurrent use.
 type run struct {
-	o       Options
-	dir     string // Folder
-	seed    uint64
-	rec     *record
-	limiter *ratelimit.Limiter
-	dead    atomic.Bool // the record cannot be written
+	o             Options
+	dir           string // absolute path of Folder
+	seed          uint64
+	journal       *journal
+	limiter       *ratelimit.Limiter
+	journalBroken atomic.Bool // a write to the journal has failed
 
-	mu     sync.Mutex
-	report Report // guarded by mu
-	number uint32 // of the newest file; guarded by mu
-	inARow int    // faults of calls since one went well; guarded by mu
+	mu          sync.Mutex
+	report      Report // guarded by mu
+	number      uint32 // number of the newest file; guarded by mu
+	errorStreak int    // failed system calls since the last good cycle; guarded by mu
 }
 
-// Run checks what an earlier run left in the directory, and then writes and checks until the
-// time is over or ctx ends, which is no error. Both remove what they made, unless there are
-// faults, which somebody may want to look at. watch is called with how far it is each second,
-// if it is not nil.
+// Run verifies the files of an interrupted run, if any, and then runs the workload until o.For has passed or
+// ctx is done, neither of which is an error. Faults are returned in the report. The files are removed unless
+// there were faults or o.Keep is set. watch, if not nil, receives the progress every second.
 func Run(ctx context.Context, o Options, watch func(Report)) (Report, error) {
 	if err := o.check(); err != nil {
 		return Report{}, err
@@ -98,8 +98,8 @@ func Run(ctx context.Context, o Options, watch func(Report)) (Report, error) {
 	}
 	r.report = Report{Dir: dir, Seed: r.seed, Faults: []Fault{}}
 	start := time.Now()
-	stop := r.tell(start, watch)
-	err = r.all(ctx)
+	stop := r.startProgress(start, watch)
+	err = r.execute(ctx)
 	stop()
 	r.report.Took = time.Since(start)
 	return r.report, err
@@ -123,8 +123,8 @@ func (o *Options) check() error {
 	return err
 }
 
-// tell calls watch each second until stop.
-func (r *run) tell(start time.Time, watch func(Report)) (stop func()) {
+// startProgress calls watch every second until stop is called.
+func (r *run) startProgress(start time.Time, watch func(Report)) (stop func()) {
 	if watch == nil {
 		return func() {}
 	}
@@ -149,16 +149,16 @@ func (r *run) tell(start time.Time, watch func(Report)) (stop func()) {
 	return func() { close(quit); <-done }
 }
 
-func (r *run) recordName() string { return filepath.Join(r.dir, "record") }
+func (r *run) journalPath() string { return filepath.Join(r.dir, "record") }
 
-// all checks, works and tidies up.
-func (r *run) all(ctx context.Context) error {
-	left, err := r.enter()
+// execute resumes an interrupted run, and then runs the workload.
+func (r *run) execute(ctx context.Context) error {
+	previous, err := r.openPrevious()
 	if err != nil {
 		return err
 	}
-	if left != nil {
-		if err := r.resume(ctx, left); err != nil {
+	if previous != nil {
+		if err := r.resume(ctx, previous); err != nil {
 			return err
 		}
 	} else if r.o.For == 0 {
@@ -172,18 +172,18 @@ func (r *run) all(ctx context.Context) error {
 	return err
 }
 
-// work writes and checks until ctx ends or the record is long.
+// work runs the workers on a new journal until ctx is done or the journal is full, and then cleans up.
 func (r *run) work(ctx context.Context) (err error) {
 	for _, d := range []string{r.dir, filepath.Join(r.dir, "a"), filepath.Join(r.dir, "b")} {
 		if err := os.Mkdir(d, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 			return err
 		}
 	}
-	if r.rec, err = createRecord(r.recordName(), r.seed); err != nil {
+	if r.journal, err = createJournal(r.journalPath(), r.seed); err != nil {
 		return err
 	}
-	if err := lockFile(r.rec.f); err != nil {
-		return errors.Join(err, r.rec.f.Close())
+	if err := lockFile(r.journal.f); err != nil {
+		return errors.Join(err, r.journal.f.Close())
 	}
 	syncDir(r.dir)
 	syncDir(r.o.Dir)
@@ -200,17 +200,17 @@ func (r *run) work(ctx context.Context) (err error) {
 		})
 	}
 	all.Wait()
-	_ = r.rec.f.Close() // each line was synced
+	_ = r.journal.f.Close() // each line was synced
 	for _, e := range errs {
 		if e != nil && !errors.Is(e, fsapi.NoSpace) {
-			return e // what is there can be resumed
+			return e // leave the files, so that a later run can verify them
 		}
 		err = cmp.Or(err, e)
 	}
-	return errors.Join(err, r.tidy())
+	return errors.Join(err, r.cleanUp())
 }
 
-// fault takes a fault down.
+// fault adds a fault to the report.
 func (r *run) fault(f Fault) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -220,39 +220,40 @@ func (r *run) fault(f Fault) {
 	r.report.Found++
 	if len(r.report.Faults) < MaxFaults {
 		r.report.Faults = append(r.report.Faults, f)
-		if r.o.Say != nil {
-			r.o.Say(f)
+		if r.o.OnFault != nil {
+			r.o.OnFault(f)
 		}
 	}
 }
 
-// count changes the report.
-func (r *run) count(fn func(*Report)) {
+// updateReport calls fn with the report locked.
+func (r *run) updateReport(fn func(*Report)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	fn(&r.report)
 }
 
-// failed takes a call down that failed. The error ends the run: there is no room, or nothing
-// works any more.
-func (r *run) failed(path, what string, err error) error {
-	if noRoom(err) {
+// callFailed records a failed system call as a fault. It returns an error if the run must stop: the file system
+// is full, which is not a fault, or too many calls have failed in a row.
+func (r *run) callFailed(path, what string, err error) error {
+	if isNoSpace(err) {
 		return fsapi.Errorf(fsapi.NoSpace, "%s is full: give less with --size (%s: %w)", r.o.Dir, what, err)
 	}
 	r.fault(Fault{Path: path, What: what + " failed: " + cause(err)})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.inARow++; r.inARow >= maxInARow {
-		return fsapi.Errorf(fsapi.IO, "%d calls in a row failed, the last one with: %s", r.inARow, cause(err))
+	if r.errorStreak++; r.errorStreak >= maxConsecutiveErrors {
+		return fsapi.Errorf(fsapi.IO, "%d calls in a row failed, the last one with: %s", r.errorStreak, cause(err))
 	}
 	return nil
 }
 
-// lost is the error of a record that cannot be written, without which nothing can be known.
-func (r *run) lost(err error) error {
-	if noRoom(err) {
-		return r.failed(r.recordName(), "writing the record", err)
+// journalFailed returns the error that ends a run whose journal cannot be written.
+func (r *run) journalFailed(err error) error {
+	if isNoSpace(err) {
+		return r.callFailed(r.journalPath(), "writing the record", err)
 	}
-	r.dead.Store(true)
-	return fsapi.Errorf(fsapi.IO, "the run's record cannot be written: %s; when the mount works again, %s checks what was durable", cause(err), shell.Inline("strake validate %s --resume", r.o.Dir))
+	r.journalBroken.Store(true)
+	return fsapi.Errorf(fsapi.IO, "the run's record cannot be written: %s; when the mount works again, %s checks what was durable",
+		cause(err), shell.Inline("strake validate %s --resume", r.o.Dir))
 }

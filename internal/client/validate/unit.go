@@ -5,13 +5,13 @@ import (
 	"fmt"
 )
 
-// unitSize is bytes of a unit. Units lie at multiples of it.
+// unitSize is the size and alignment, in bytes, of the self-describing units that make up the test data.
 const unitSize = 64
 
 const unitMagic = 0x5a1d
 
-// origin is what a unit says of itself.
-type origin struct {
+// unitHeader identifies a unit, and determines all of its bytes.
+type unitHeader struct {
 	seed  uint64
 	file  uint32
 	write uint32 // number of the write in the file, from 1
@@ -25,8 +25,8 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// put writes a unit into p.
-func (o origin) put(p *[unitSize]byte) {
+// encode writes the header, a pseudorandom filler and a checksum to p.
+func (o unitHeader) encode(p *[unitSize]byte) {
 	le := binary.LittleEndian
 	le.PutUint64(p[0:], o.seed)
 	le.PutUint32(p[8:], o.file)
@@ -42,40 +42,40 @@ func (o origin) put(p *[unitSize]byte) {
 	le.PutUint64(p[unitSize-8:], mix(sum))
 }
 
-// parse reads a unit; false: it is none.
-func parse(p []byte) (o origin, ok bool) {
+// parseUnit decodes the header of a unit. ok is false unless p starts with a complete, intact unit.
+func parseUnit(p []byte) (o unitHeader, ok bool) {
 	if len(p) < unitSize {
 		return o, false
 	}
 	le := binary.LittleEndian
 	where := le.Uint64(p[16:])
-	o = origin{seed: le.Uint64(p), file: le.Uint32(p[8:]), write: le.Uint32(p[12:]), off: int64(where >> 16)}
+	o = unitHeader{seed: le.Uint64(p), file: le.Uint32(p[8:]), write: le.Uint32(p[12:]), off: int64(where >> 16)}
 	var want [unitSize]byte
-	o.put(&want)
+	o.encode(&want)
 	return o, where&0xffff == unitMagic && string(want[:]) == string(p[:unitSize])
 }
 
-// fill writes to p what a write has from off on.
+// fill generates into p the data of a write at the file offset off, which need not be aligned.
 func fill(p []byte, seed uint64, file, write uint32, off int64) {
 	var u [unitSize]byte
 	for len(p) > 0 {
 		in := off % unitSize
-		origin{seed, file, write, off - in}.put(&u)
+		unitHeader{seed, file, write, off - in}.encode(&u)
 		n := copy(p, u[in:])
 		p, off = p[n:], off+int64(n)
 	}
 }
 
-// Verdicts that others compare with.
+// Diagnoses that checker.diagnose also uses.
 const (
 	damaged = "damaged bytes"
 	stale   = "stale data, of an earlier write"
 )
 
-// verdict says what somebody found in place of what should be there, which is of the write want
-// of the file; 0: zeros. The write newest is the last one that the record knows.
-func verdict(got []byte, seed uint64, file, want, newest uint32, off int64) string {
-	o, ok := parse(got)
+// diagnoseUnit describes the unit got, found at off instead of the data of write want (0 for a hole). newest is
+// the last write that the journal accounts for.
+func diagnoseUnit(got []byte, seed uint64, file, want, newest uint32, off int64) string {
+	o, ok := parseUnit(got)
 	switch {
 	case !ok && allZero(got):
 		return "zeros where data should be"
@@ -85,8 +85,10 @@ func verdict(got []byte, seed uint64, file, want, newest uint32, off int64) stri
 		return "data of another run"
 	case o.file != file:
 		return fmt.Sprintf("data of file %d", o.file)
-	case o.off != off:
-		return fmt.Sprintf("misplaced data, which belongs %d bytes %s", abs(o.off-off), map[bool]string{true: "further on", false: "before"}[o.off > off])
+	case o.off > off:
+		return fmt.Sprintf("misplaced data, which belongs %d bytes further on", o.off-off)
+	case o.off < off:
+		return fmt.Sprintf("misplaced data, which belongs %d bytes before", off-o.off)
 	case want == 0 && o.write <= newest:
 		return "old data where zeros should be"
 	case o.write < want:
@@ -94,8 +96,6 @@ func verdict(got []byte, seed uint64, file, want, newest uint32, off int64) stri
 	}
 	return "data of a write that the run's record does not know: the record has lost what was made durable"
 }
-
-func abs(n int64) int64 { return max(n, -n) }
 
 func allZero(p []byte) bool {
 	for _, b := range p {

@@ -81,14 +81,14 @@ func killed(t *testing.T) string {
 }
 
 // durable finds a file of at least so many bytes whose content is certain, and what it is.
-func durable(t *testing.T, dir string, least int64) (string, *known, *state) {
+func durable(t *testing.T, dir string, least int64) (string, *fileProgress, *model) {
 	t.Helper()
 	f, err := os.Open(filepath.Join(dir, Folder, "record"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	p, err := readRecord(f)
+	p, err := readJournal(f)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,8 +96,8 @@ func durable(t *testing.T, dir string, least int64) (string, *known, *state) {
 		if k.removing || k.synced < 0 || k.synced != k.begun {
 			continue
 		}
-		if s := k.after(k.synced); s.size >= least {
-			return filepath.Join(dir, Folder, k.name(s.moves)), k, s
+		if s := k.replay(k.synced); s.size >= least {
+			return filepath.Join(dir, Folder, k.name(s.renames)), k, s
 		}
 	}
 	t.Skip("the run was killed when no such file was durable")
@@ -116,8 +116,8 @@ func TestResume(t *testing.T) {
 
 func TestFaults(t *testing.T) {
 	harness.Slow(t)
-	edit := func(off int64, fn func([]byte)) func(t *testing.T, name string, k *known, s *state) {
-		return func(t *testing.T, name string, _ *known, _ *state) {
+	edit := func(off int64, fn func([]byte)) func(t *testing.T, name string, k *fileProgress, s *model) {
+		return func(t *testing.T, name string, _ *fileProgress, _ *model) {
 			t.Helper()
 			b, err := os.ReadFile(name)
 			if err != nil {
@@ -131,34 +131,34 @@ func TestFaults(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, want string
-		do         func(t *testing.T, name string, k *known, s *state)
+		do         func(t *testing.T, name string, k *fileProgress, s *model)
 	}{
-		{"gone", "it is gone", func(t *testing.T, name string, _ *known, _ *state) {
+		{"gone", "it is gone", func(t *testing.T, name string, _ *fileProgress, _ *model) {
 			t.Helper()
 			if err := os.Remove(name); err != nil {
 				t.Fatal(err)
 			}
 		}},
-		{"short", "bytes instead of", func(t *testing.T, name string, _ *known, s *state) {
+		{"short", "bytes instead of", func(t *testing.T, name string, _ *fileProgress, s *model) {
 			t.Helper()
 			if err := os.Truncate(name, s.size-1); err != nil {
 				t.Fatal(err)
 			}
 		}},
-		{"other file", "data of file 9999", func(t *testing.T, name string, k *known, s *state) {
+		{"other file", "data of file 9999", func(t *testing.T, name string, k *fileProgress, s *model) {
 			t.Helper()
 			edit(0, func(b []byte) { fill(b[:4096], k.seed, 9999, 1, 0) })(t, name, k, s)
 		}},
-		{"misplaced", "misplaced data, which belongs 65536 bytes further on", func(t *testing.T, name string, k *known, s *state) {
+		{"misplaced", "misplaced data, which belongs 65536 bytes further on", func(t *testing.T, name string, k *fileProgress, s *model) {
 			t.Helper()
 			edit(0, func(b []byte) { fill(b[:4096], k.seed, k.number, 1, 65536) })(t, name, k, s)
 		}},
-		{"another run", "data of another run", func(t *testing.T, name string, k *known, s *state) {
+		{"another run", "data of another run", func(t *testing.T, name string, k *fileProgress, s *model) {
 			t.Helper()
 			edit(0, func(b []byte) { fill(b[:4096], k.seed+1, k.number, 1, 0) })(t, name, k, s)
 		}},
 		{"a bit", "1 bytes at offset", edit(1000, func(b []byte) { b[0] ^= 1 })},
-		{"record", "record does not know", func(t *testing.T, name string, k *known, s *state) {
+		{"record", "record does not know", func(t *testing.T, name string, k *fileProgress, s *model) {
 			t.Helper()
 			edit(0, func(b []byte) { fill(b[:4096], k.seed, k.number, maxCycles*maxSteps+1, 0) })(t, name, k, s)
 		}},
@@ -180,8 +180,8 @@ func TestFaults(t *testing.T) {
 
 // A unit that was not overwritten is stale.
 func TestStale(t *testing.T) {
-	f := file{seed: 1, number: 2, most: 1 << 20}
-	s := &state{}
+	f := file{seed: 1, number: 2, maxSize: 1 << 20}
+	s := &model{}
 	s.apply(step{off: 0, n: 8192, write: 1})
 	old := make([]byte, 8192)
 	f.expect(s, old, 0)
@@ -194,7 +194,7 @@ func TestStale(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got []Fault
-	c := checker{file: f, dir: filepath.Dir(filepath.Dir(name)), is: s, read: func(int) {}, fault: func(f Fault) { got = append(got, f) }}
+	c := checker{file: f, dir: filepath.Dir(filepath.Dir(name)), model: s, read: func(int) {}, fault: func(f Fault) { got = append(got, f) }}
 	c.check()
 	if len(got) != 1 || got[0].Offset != 1000 || got[0].Bytes != 3000 || got[0].What != stale {
 		t.Errorf("got %v", got)
@@ -202,16 +202,16 @@ func TestStale(t *testing.T) {
 }
 
 // What stands where zeros should be is of an earlier write, or of one that nobody knows.
-func TestWhereZerosShouldBe(t *testing.T) {
+func TestDataInHole(t *testing.T) {
 	for _, c := range []struct {
 		write uint32
 		want  string
 	}{{1, "old data where zeros should be"}, {3, "record does not know"}} {
-		f := file{seed: 1, number: 2, most: 1 << 20}
-		s := &state{}
-		s.apply(step{verb: doWrite, n: 4096, write: 1})
-		s.apply(step{verb: doTruncate, off: 0, write: 2})
-		s.apply(step{verb: doTruncate, off: 4096, write: 2})
+		f := file{seed: 1, number: 2, maxSize: 1 << 20}
+		s := &model{}
+		s.apply(step{stepKind: doWrite, n: 4096, write: 1})
+		s.apply(step{stepKind: doTruncate, off: 0, write: 2})
+		s.apply(step{stepKind: doTruncate, off: 4096, write: 2})
 		b := make([]byte, 4096)
 		fill(b, f.seed, f.number, c.write, 0)
 		name := filepath.Join(t.TempDir(), f.name(0))
@@ -222,7 +222,7 @@ func TestWhereZerosShouldBe(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got []Fault
-		k := checker{file: f, dir: filepath.Dir(filepath.Dir(name)), is: s, read: func(int) {}, fault: func(f Fault) { got = append(got, f) }}
+		k := checker{file: f, dir: filepath.Dir(filepath.Dir(name)), model: s, read: func(int) {}, fault: func(f Fault) { got = append(got, f) }}
 		k.check()
 		if len(got) != 1 || !strings.Contains(got[0].What, c.want) {
 			t.Errorf("write %d: %v", c.write, got)

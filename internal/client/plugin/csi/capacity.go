@@ -14,10 +14,10 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// GetCapacity implements the specification: what the drives have room for with the copies that
-// the class asks for, and what the quota of the Strake volume leaves.
+// GetCapacity implements spec.ControllerServer. It reports the usable free space under the storage policy of
+// the class, capped by the remaining quota of the Strake volume.
 func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest) (*spec.GetCapacityResponse, error) {
-	p, err := readParameters(r.GetParameters(), nil, c.volumes.home)
+	p, err := parseParameters(r.GetParameters(), nil, c.volumes.defaultVolume)
 	if err != nil {
 		return nil, err
 	}
@@ -25,13 +25,13 @@ func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest
 	if err != nil {
 		return nil, err
 	}
-	holds := policy.Default()
+	effective := policy.Default()
 	left := int64(math.MaxInt64)
 	v, err := client.Call[api.Volume](ctx, c.volumes.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: p.Volume})
 	switch {
 	case err == nil:
 		if own, err := policy.Parse(v.Policy); err == nil {
-			holds = own.Or(holds)
+			effective = own.Or(effective)
 		}
 		if v.QuotaBytes > 0 {
 			left = max(v.QuotaBytes-v.Bytes, 0)
@@ -39,15 +39,16 @@ func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest
 	case !errors.Is(err, fsapi.NotExist):
 		return nil, err
 	}
-	if asked, err := policy.Parse(p.Policy); err == nil {
-		holds = asked.Or(holds)
+	if requested, err := policy.Parse(p.Policy); err == nil {
+		effective = requested.Or(effective)
 	}
-	return &spec.GetCapacityResponse{AvailableCapacity: min(left, room(st.Drives, holds.Copies))}, nil
+	return &spec.GetCapacityResponse{AvailableCapacity: min(left, usableBytes(st.Drives, effective.Copies))}, nil
 }
 
-// room is how many bytes drives have room for, with these copies of each.
-func room(drives []api.Drive, copies []policy.Copy) int64 {
-	least := int64(math.MaxInt64)
+// usableBytes returns how much user data fits on the online drives, after the overhead of replication or
+// erasure coding. The most constrained copy decides. Evictable copies are caches and do not count.
+func usableBytes(drives []api.Drive, copies []policy.Copy) int64 {
+	usable := int64(math.MaxInt64)
 	for _, c := range copies {
 		if c.Evictable {
 			continue
@@ -55,7 +56,7 @@ func room(drives []api.Drive, copies []policy.Copy) int64 {
 		var avail int64
 		for i := range drives {
 			if d := &drives[i]; d.Tier == c.Tier && d.State == "online" {
-				avail += min(d.AvailBytes, math.MaxInt64-avail) // of a bucket it is without a bound
+				avail += min(d.AvailBytes, math.MaxInt64-avail) // saturate: a bucket reports unlimited space
 			}
 		}
 		if c.K > 0 {
@@ -63,7 +64,7 @@ func room(drives []api.Drive, copies []policy.Copy) int64 {
 		} else {
 			avail /= int64(max(c.Replicas, 1))
 		}
-		least = min(least, avail)
+		usable = min(usable, avail)
 	}
-	return least
+	return usable
 }

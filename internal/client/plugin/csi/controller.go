@@ -15,7 +15,8 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// controller makes, changes and deletes volumes and snapshots.
+// controller is the CSI Controller service. It validates requests and serializes them per volume or snapshot.
+// Calls are idempotent, because the container orchestrator (CO) retries them until they succeed.
 type controller struct {
 	spec.UnimplementedControllerServer
 	volumes  *volumes
@@ -25,8 +26,10 @@ type controller struct {
 	log      *slog.Logger
 }
 
-// ControllerGetCapabilities implements the specification.
-func (c *controller) ControllerGetCapabilities(context.Context, *spec.ControllerGetCapabilitiesRequest) (*spec.ControllerGetCapabilitiesResponse, error) {
+// ControllerGetCapabilities implements spec.ControllerServer.
+func (c *controller) ControllerGetCapabilities(
+	context.Context, *spec.ControllerGetCapabilitiesRequest,
+) (*spec.ControllerGetCapabilitiesResponse, error) {
 	resp := &spec.ControllerGetCapabilitiesResponse{}
 	for _, t := range []spec.ControllerServiceCapability_RPC_Type{
 		spec.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME,
@@ -47,80 +50,86 @@ func (c *controller) ControllerGetCapabilities(context.Context, *spec.Controller
 	return resp, nil
 }
 
-// block is the unit of the sizes of disks, in bytes.
-const block = 4096
+// diskAlignment is the multiple, in bytes, to which the size of a block volume is rounded up.
+const diskAlignment = 4096
 
-// smallDisk is a disk for which no size was asked.
-const smallDisk = 1 << 30
+// defaultDiskSize is the size of a block volume whose request has no capacity range.
+const defaultDiskSize = 1 << 30
 
-// bounds are what a caller wants of the size of a volume; most 0: anything from least on.
-type bounds struct{ least, most int64 }
+// capacityRange is a validated CSI CapacityRange, in bytes. A field that is 0 is unspecified.
+type capacityRange struct{ required, limit int64 }
 
-func readBounds(r *spec.CapacityRange) (bounds, error) {
-	b := bounds{r.GetRequiredBytes(), r.GetLimitBytes()}
-	if b.least < 0 || b.most < 0 || b.most > 0 && b.most < b.least {
-		return b, fsapi.Errorf(fsapi.Range, "no volume has from %d to %d bytes", b.least, b.most)
+func parseCapacityRange(r *spec.CapacityRange) (capacityRange, error) {
+	b := capacityRange{r.GetRequiredBytes(), r.GetLimitBytes()}
+	if b.required < 0 || b.limit < 0 || b.limit > 0 && b.limit < b.required {
+		return b, fsapi.Errorf(fsapi.Range, "invalid capacity range: required_bytes is %d and limit_bytes is %d", b.required, b.limit)
 	}
 	return b, nil
 }
 
-// holds reports whether a size is within; 0 is without a bound.
-func (b bounds) holds(size int64) bool {
+// contains reports whether an existing volume of the given size satisfies the range. Size 0 means that the
+// volume has no quota, which satisfies only an unspecified range.
+func (b capacityRange) contains(size int64) bool {
 	if size == 0 {
-		return b == bounds{}
+		return b == capacityRange{}
 	}
-	return size >= b.least && (b.most == 0 || size <= b.most)
+	return size >= b.required && (b.limit == 0 || size <= b.limit)
 }
 
-// choose is the size of a new volume.
-func (b bounds) choose(disk bool, from *source) (int64, error) {
-	size := cmp.Or(b.least, b.most)
+// chooseSize returns the size for a new volume, or 0 for a filesystem volume without a quota. from is nil for
+// an empty volume. It returns fsapi.Range if the size is below that of the source, or exceeds the limit once
+// aligned.
+func (b capacityRange) chooseSize(disk bool, from *contentSource) (int64, error) {
+	size := cmp.Or(b.required, b.limit)
 	switch {
 	case from != nil && size == 0:
 		size = from.size
 	case from != nil && size < from.size:
 		return 0, fsapi.Errorf(fsapi.Range, "%s has %d bytes: a copy cannot have %d", from.name, from.size, size)
 	case disk && size == 0:
-		size = smallDisk
+		size = defaultDiskSize
 	}
 	if disk {
-		size = (size + block - 1) / block * block
+		size = (size + diskAlignment - 1) / diskAlignment * diskAlignment
 	}
-	if b.most > 0 && size > b.most {
-		return 0, fsapi.Errorf(fsapi.Range, "disks have a multiple of %d bytes: there is none from %d to %d", block, b.least, b.most)
+	if b.limit > 0 && size > b.limit {
+		return 0, fsapi.Errorf(fsapi.Range, "the size of a block volume must be a multiple of %d bytes, and none lies between %d and %d",
+			diskAlignment, b.required, b.limit)
 	}
 	return size, nil
 }
 
-// isDisk says whether capabilities ask for a disk or for files: fsapi.Invalid for both, or none.
-func isDisk(caps []*spec.VolumeCapability) (bool, error) {
+// isBlockAccess reports whether caps request the block access type rather than the mount access type. It
+// returns fsapi.Invalid if they request both or neither.
+func isBlockAccess(caps []*spec.VolumeCapability) (bool, error) {
 	var disk, files bool
 	for _, c := range caps {
-		disk, files = disk || c.GetBlock() != nil, files || c.GetMount() != nil
+		disk = disk || c.GetBlock() != nil
+		files = files || c.GetMount() != nil
 		if t := c.GetMount().GetFsType(); t != "" && !slices.Contains(Protocols, t) {
 			return false, fsapi.Errorf(fsapi.Invalid, "volumes are directories of the server and cannot be formatted as %s: omit fsType", t)
 		}
 	}
 	if disk == files {
-		return false, fsapi.Errorf(fsapi.Invalid, "the request must ask for files or for a disk, and not for both (volume_capabilities)")
+		return false, fsapi.Errorf(fsapi.Invalid, "volume_capabilities must request either mount or block access, and not both")
 	}
 	return disk, nil
 }
 
-// CreateVolume implements the specification.
+// CreateVolume implements spec.ControllerServer.
 func (c *controller) CreateVolume(ctx context.Context, r *spec.CreateVolumeRequest) (*spec.CreateVolumeResponse, error) {
-	if err := need("name", r.GetName()); err != nil {
+	if err := require("name", r.GetName()); err != nil {
 		return nil, err
 	}
-	disk, err := isDisk(r.GetVolumeCapabilities())
+	disk, err := isBlockAccess(r.GetVolumeCapabilities())
 	if err != nil {
 		return nil, err
 	}
-	p, err := readParameters(r.GetParameters(), r.GetMutableParameters(), c.volumes.home)
+	p, err := parseParameters(r.GetParameters(), r.GetMutableParameters(), c.volumes.defaultVolume)
 	if err != nil {
 		return nil, err
 	}
-	size, err := readBounds(r.GetCapacityRange())
+	size, err := parseCapacityRange(r.GetCapacityRange())
 	if err != nil {
 		return nil, err
 	}
@@ -128,67 +137,74 @@ func (c *controller) CreateVolume(ctx context.Context, r *spec.CreateVolumeReque
 	if err != nil {
 		return nil, err
 	}
-	v := volume{id: i, record: record{Name: r.GetName(), Created: c.now().UTC(), Disk: disk, Source: sourceName(r.GetVolumeContentSource()), Parameters: p}}
-	v, err = do(ctx, c.runner, "volume "+i.String(), func(ctx context.Context) (volume, error) {
+	v := volume{id: i, volumeRecord: volumeRecord{
+		Name: r.GetName(), Created: c.now().UTC(), Disk: disk, Source: sourceName(r.GetVolumeContentSource()), Parameters: p,
+	}}
+	v, err = runExclusive(ctx, c.runner, "volume "+i.String(), func(ctx context.Context) (volume, error) {
 		return c.create(ctx, v, size, r.GetVolumeContentSource())
 	})
 	if err != nil {
 		return nil, err
 	}
 	return &spec.CreateVolumeResponse{Volume: &spec.Volume{
-		VolumeId: i.String(), CapacityBytes: v.size, VolumeContext: v.context(), ContentSource: r.GetVolumeContentSource(),
+		VolumeId: i.String(), CapacityBytes: v.size, VolumeContext: v.volumeContext(), ContentSource: r.GetVolumeContentSource(),
 	}}, nil
 }
 
-// context is what nodes are told of a volume.
-func (v *volume) context() map[string]string {
+// volumeContext returns the volume_context that the CO passes on to the Node service.
+func (v *volume) volumeContext() map[string]string {
 	if v.Disk {
 		return nil
 	}
 	return map[string]string{"protocol": v.Parameters.Protocol}
 }
 
-// create finds the volume, or makes it.
-func (c *controller) create(ctx context.Context, want volume, size bounds, from *spec.VolumeContentSource) (volume, error) {
+// create returns the existing volume if it is compatible with want, and fsapi.Exist if it is not. Otherwise it
+// provisions the volume, resuming any interrupted attempt.
+func (c *controller) create(ctx context.Context, want volume, size capacityRange, from *spec.VolumeContentSource) (volume, error) {
 	have, err := c.volumes.find(ctx, want.id)
 	if err == nil {
-		if have.Name != want.Name || have.Disk != want.Disk || have.Source != want.Source || !have.Parameters.same(&want.Parameters) || !size.holds(have.size) {
-			err = fsapi.Errorf(fsapi.Exist, "there is a volume %s already, which has %d bytes or differs in its parameters, source or kind: choose another name", want.id, have.size)
+		compatible := have.Name == want.Name && have.Disk == want.Disk && have.Source == want.Source &&
+			have.Parameters.satisfies(&want.Parameters) && size.contains(have.size)
+		if !compatible {
+			err = fsapi.Errorf(fsapi.Exist, "there is a volume %s already, which has %d bytes or differs in its parameters, "+
+				"source or kind: choose another name", want.id, have.size)
 		}
 		return have, err
 	}
 	if !errors.Is(err, fsapi.NotExist) {
 		return have, err
 	}
-	src, err := c.source(ctx, &want, from)
+	src, err := c.resolveSource(ctx, &want, from)
 	if err == nil {
-		want.size, err = size.choose(want.Disk, src)
+		want.size, err = size.chooseSize(want.Disk, src)
 	}
 	if err == nil && want.Parameters.Protocol == "" {
-		want.Parameters.Protocol, err = c.choose(ctx)
+		want.Parameters.Protocol, err = c.defaultProtocol(ctx)
 	}
 	if err == nil {
-		err = c.volumes.build(ctx, &want, src)
+		err = c.volumes.provision(ctx, &want, src)
 	}
-	if err != nil && final(err) { // an earlier call may have begun it
-		err = errors.Join(err, c.volumes.clean(ctx, want.id))
+	if err != nil && isFinal(err) { // the CO will not resume, so remove what this or an earlier attempt left
+		err = errors.Join(err, c.volumes.removePartial(ctx, want.id))
 	}
 	return want, err
 }
 
-// choose is the protocol of a new volume whose class names none. The kernel's clients do not follow a home that moves.
-func (c *controller) choose(ctx context.Context) (string, error) {
+// defaultProtocol returns the protocol for a new volume whose storage class names none. With failover it is
+// FUSE, because the kernel's clients do not follow a change of leader.
+func (c *controller) defaultProtocol(ctx context.Context) (string, error) {
 	if c.protocol != "" {
 		return c.protocol, nil
 	}
-	moves, err := c.volumes.c.HasFailover(ctx)
-	if moves {
+	failover, err := c.volumes.c.HasFailover(ctx)
+	if failover {
 		return FUSE, err
 	}
 	return kernelmount.NFS, err
 }
 
-// sourceName is the source of a new volume as its record has it.
+// sourceName formats a content source for volumeRecord.Source.
 func sourceName(from *spec.VolumeContentSource) string {
 	switch {
 	case from.GetSnapshot() != nil:
@@ -199,10 +215,11 @@ func sourceName(from *spec.VolumeContentSource) string {
 	return ""
 }
 
-// source finds what a new volume is to be copied from; nil: nothing.
-func (c *controller) source(ctx context.Context, want *volume, from *spec.VolumeContentSource) (*source, error) {
+// resolveSource looks up the snapshot or volume from which want is cloned. It returns nil if from is nil. The
+// source must have the same access type and be in the same Strake volume.
+func (c *controller) resolveSource(ctx context.Context, want *volume, from *spec.VolumeContentSource) (*contentSource, error) {
 	var at id
-	var src *source
+	var src *contentSource
 	switch {
 	case from == nil:
 		return nil, nil
@@ -214,7 +231,7 @@ func (c *controller) source(ctx context.Context, want *volume, from *spec.Volume
 		if !s.ready {
 			return nil, fsapi.Errorf(fsapi.WouldBlock, "snapshot %s is not complete yet: retry later", s.id)
 		}
-		at, src = s.id, &source{path: s.id.past(), disk: s.Disk, size: s.Size}
+		at, src = s.id, &contentSource{path: s.id.snapshotDataPath(), disk: s.Disk, size: s.Size}
 	case from.GetVolume() != nil:
 		i, err := parseID(from.GetVolume().GetVolumeId())
 		if err != nil {
@@ -224,13 +241,14 @@ func (c *controller) source(ctx context.Context, want *volume, from *spec.Volume
 		if err != nil {
 			return nil, err
 		}
-		at, src = i, &source{path: i.data(v.Disk), disk: v.Disk, size: v.size}
+		at, src = i, &contentSource{path: i.dataPath(v.Disk), disk: v.Disk, size: v.size}
 	default:
 		return nil, fsapi.Errorf(fsapi.Invalid, "volumes are copied from snapshots and volumes only")
 	}
 	src.name = want.Source
 	if at.volume != want.id.volume {
-		return nil, fsapi.Errorf(fsapi.Invalid, "%s is in Strake volume %s, and a copy stays there: the storage class must have volume=%[2]s, not %s", want.Source, at.volume, want.id.volume)
+		return nil, fsapi.Errorf(fsapi.Invalid, "%s is in Strake volume %s, and a copy stays there: "+
+			"the storage class must have volume=%[2]s, not %s", want.Source, at.volume, want.id.volume)
 	}
 	if src.disk != want.Disk {
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s and its copy must both be disks (volumeMode: Block), or neither", want.Source)
@@ -238,31 +256,31 @@ func (c *controller) source(ctx context.Context, want *volume, from *spec.Volume
 	return src, nil
 }
 
-// DeleteVolume implements the specification.
+// DeleteVolume implements spec.ControllerServer.
 func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeRequest) (*spec.DeleteVolumeResponse, error) {
-	if err := need("volume_id", r.GetVolumeId()); err != nil {
+	if err := require("volume_id", r.GetVolumeId()); err != nil {
 		return nil, err
 	}
 	i, err := parseID(r.GetVolumeId())
-	if err != nil { // nothing has such an id
-		return &spec.DeleteVolumeResponse{}, nil //nolint:nilerr // which is as good as deleted
+	if err != nil {
+		return &spec.DeleteVolumeResponse{}, nil //nolint:nilerr // CSI requires OK for a volume that does not exist
 	}
-	return do(ctx, c.runner, "volume "+i.String(), func(ctx context.Context) (*spec.DeleteVolumeResponse, error) {
+	return runExclusive(ctx, c.runner, "volume "+i.String(), func(ctx context.Context) (*spec.DeleteVolumeResponse, error) {
 		return &spec.DeleteVolumeResponse{}, c.volumes.delete(ctx, i)
 	})
 }
 
-// change finds a volume and changes it.
-func change[T any](ctx context.Context, c *controller, volumeID string, fn func(ctx context.Context, v *volume) (T, error)) (T, error) {
+// withVolume looks up a volume and calls fn while holding the volume's lock.
+func withVolume[T any](ctx context.Context, c *controller, volumeID string, fn func(ctx context.Context, v *volume) (T, error)) (T, error) {
 	var none T
-	if err := need("volume_id", volumeID); err != nil {
+	if err := require("volume_id", volumeID); err != nil {
 		return none, err
 	}
 	i, err := parseID(volumeID)
 	if err != nil {
 		return none, err
 	}
-	return do(ctx, c.runner, "volume "+i.String(), func(ctx context.Context) (T, error) {
+	return runExclusive(ctx, c.runner, "volume "+i.String(), func(ctx context.Context) (T, error) {
 		v, err := c.volumes.find(ctx, i)
 		if err != nil {
 			return none, err
@@ -271,49 +289,57 @@ func change[T any](ctx context.Context, c *controller, volumeID string, fn func(
 	})
 }
 
-// ControllerExpandVolume implements the specification. Nodes that have a disk must hear of it.
-func (c *controller) ControllerExpandVolume(ctx context.Context, r *spec.ControllerExpandVolumeRequest) (*spec.ControllerExpandVolumeResponse, error) {
-	if err := need("volume_id", r.GetVolumeId()); err != nil {
+// ControllerExpandVolume implements spec.ControllerServer. Only a block volume also needs NodeExpandVolume,
+// which passes the new size to the kernel.
+func (c *controller) ControllerExpandVolume(
+	ctx context.Context, r *spec.ControllerExpandVolumeRequest,
+) (*spec.ControllerExpandVolumeResponse, error) {
+	if err := require("volume_id", r.GetVolumeId()); err != nil {
 		return nil, err
 	}
-	size, err := readBounds(r.GetCapacityRange())
+	size, err := parseCapacityRange(r.GetCapacityRange())
 	if err != nil {
 		return nil, err
 	}
-	if size == (bounds{}) {
-		return nil, need("capacity_range", "")
+	if size == (capacityRange{}) {
+		return nil, require("capacity_range", "")
 	}
-	return change(ctx, c, r.GetVolumeId(), func(ctx context.Context, v *volume) (*spec.ControllerExpandVolumeResponse, error) {
-		want, err := size.choose(v.Disk, nil)
+	return withVolume(ctx, c, r.GetVolumeId(), func(ctx context.Context, v *volume) (*spec.ControllerExpandVolumeResponse, error) {
+		want, err := size.chooseSize(v.Disk, nil)
 		if err != nil {
 			return nil, err
 		}
-		if err := c.volumes.grow(ctx, v, want); err != nil {
+		if err := c.volumes.expand(ctx, v, want); err != nil {
 			return nil, err
 		}
-		// One without a quota holds as much, too; 0 would become the size of the claim.
+		// A volume without a quota keeps size 0 and satisfies any request. Report the requested size for it,
+		// because Kubernetes records the response as the capacity of the claim.
 		return &spec.ControllerExpandVolumeResponse{CapacityBytes: max(v.size, want), NodeExpansionRequired: v.Disk}, nil
 	})
 }
 
-// ControllerModifyVolume implements the specification: what may change is the policy.
-func (c *controller) ControllerModifyVolume(ctx context.Context, r *spec.ControllerModifyVolumeRequest) (*spec.ControllerModifyVolumeResponse, error) {
-	return change(ctx, c, r.GetVolumeId(), func(ctx context.Context, v *volume) (*spec.ControllerModifyVolumeResponse, error) {
-		text, err := readPolicy(r.GetMutableParameters(), policy.Keys())
+// ControllerModifyVolume implements spec.ControllerServer. Only the keys of the storage policy are mutable.
+func (c *controller) ControllerModifyVolume(
+	ctx context.Context, r *spec.ControllerModifyVolumeRequest,
+) (*spec.ControllerModifyVolumeResponse, error) {
+	return withVolume(ctx, c, r.GetVolumeId(), func(ctx context.Context, v *volume) (*spec.ControllerModifyVolumeResponse, error) {
+		text, err := parsePolicy(r.GetMutableParameters(), policy.Keys())
 		if err == nil && text != "" {
-			err = c.volumes.c.SetPolicy(ctx, v.id.volume, v.id.data(v.Disk), text)
+			err = c.volumes.c.SetPolicy(ctx, v.id.volume, v.id.dataPath(v.Disk), text)
 		}
 		return &spec.ControllerModifyVolumeResponse{}, err
 	})
 }
 
-// ValidateVolumeCapabilities implements the specification.
-func (c *controller) ValidateVolumeCapabilities(ctx context.Context, r *spec.ValidateVolumeCapabilitiesRequest) (*spec.ValidateVolumeCapabilitiesResponse, error) {
-	if err := need("volume_id", r.GetVolumeId()); err != nil {
+// ValidateVolumeCapabilities implements spec.ControllerServer.
+func (c *controller) ValidateVolumeCapabilities(
+	ctx context.Context, r *spec.ValidateVolumeCapabilitiesRequest,
+) (*spec.ValidateVolumeCapabilitiesResponse, error) {
+	if err := require("volume_id", r.GetVolumeId()); err != nil {
 		return nil, err
 	}
 	if len(r.GetVolumeCapabilities()) == 0 {
-		return nil, need("volume_capabilities", "")
+		return nil, require("volume_capabilities", "")
 	}
 	i, err := parseID(r.GetVolumeId())
 	if err != nil {
@@ -323,14 +349,15 @@ func (c *controller) ValidateVolumeCapabilities(ctx context.Context, r *spec.Val
 	if err != nil {
 		return nil, err
 	}
-	disk, err := isDisk(r.GetVolumeCapabilities())
+	disk, err := isBlockAccess(r.GetVolumeCapabilities())
 	switch {
 	case err != nil:
 		return &spec.ValidateVolumeCapabilitiesResponse{Message: err.Error()}, nil
 	case disk != v.Disk:
-		return &spec.ValidateVolumeCapabilitiesResponse{Message: "a disk has no files, and a directory is not a disk"}, nil
+		return &spec.ValidateVolumeCapabilitiesResponse{Message: "the access type (block or mount) differs from the volume's"}, nil
 	}
 	return &spec.ValidateVolumeCapabilitiesResponse{Confirmed: &spec.ValidateVolumeCapabilitiesResponse_Confirmed{
-		VolumeContext: r.GetVolumeContext(), VolumeCapabilities: r.GetVolumeCapabilities(), Parameters: r.GetParameters(), MutableParameters: r.GetMutableParameters(),
+		VolumeContext: r.GetVolumeContext(), VolumeCapabilities: r.GetVolumeCapabilities(), Parameters: r.GetParameters(),
+		MutableParameters: r.GetMutableParameters(),
 	}}, nil
 }

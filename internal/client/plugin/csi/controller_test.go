@@ -28,7 +28,7 @@ func newController(t *testing.T, answers map[string]any) *controller {
 
 // An administrator took the quota away: the claim still gets the size that it asks for.
 func TestExpandWithoutQuota(t *testing.T) {
-	c := newController(t, map[string]any{"GET /v1/files/csi/volumes/a/volume.json": record{Name: "a"}, "GET /v1/admin/quota": api.Quota{}})
+	c := newController(t, map[string]any{"GET /v1/files/csi/volumes/a/volume.json": volumeRecord{Name: "a"}, "GET /v1/admin/quota": api.Quota{}})
 	resp, err := c.ControllerExpandVolume(t.Context(), &spec.ControllerExpandVolumeRequest{VolumeId: "v/a", CapacityRange: &spec.CapacityRange{RequiredBytes: 1 << 30}})
 	if err != nil || resp.GetCapacityBytes() != 1<<30 {
 		t.Errorf("it has %d bytes, %v", resp.GetCapacityBytes(), err)

@@ -20,46 +20,46 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
 )
 
-// disks are those of the server that the kernel of this node has attached, by its NBD client. The
-// kernel knows of which volume each is, so that nothing has to be remembered here, and goes on
-// with them while no driver runs. Safe for concurrent use.
+// disks attaches block volumes through the kernel's NBD client. The kernel stores the export name of each
+// device as its backend identifier, so the driver needs no state of its own, and devices keep working while the
+// driver is down. It is safe for concurrent use.
 type disks struct {
 	locate func(ctx context.Context) (addresses []string, err error)
 	log    *slog.Logger
 
-	mu     sync.Mutex // held while the kernel is told something
-	family *family    // nil: not found yet; guarded by mu
+	mu     sync.Mutex // serializes netlink commands
+	family *family    // resolved on first use; guarded by mu
 }
 
-// Times of an attached disk, in seconds. A request that has no answer is sent again, on a new
-// connection where the old one is dead. Without a connection, programs wait as long as for NFS.
+// Timeouts of an NBD device, in seconds. After requestTimeout the kernel resends a request, on a new connection
+// if the old one is dead. Without a connection, I/O blocks for up to deadConnTimeout, much as on a hard NFS
+// mount.
 const (
-	requestTime = 30
-	awayTime    = 7 * 24 * 3600
+	requestTimeout  = 30
+	deadConnTimeout = 7 * 24 * 3600
 )
 
-// ours begins what the kernel knows of our disks: the name of an export follows, which is the
-// volume with options.
-const ours = "strake:"
+// backendPrefix marks the backend identifiers of this driver's devices. The export name follows it: a volume ID
+// and colon-separated options.
+const backendPrefix = "strake:"
 
-// exports are the names of our disks that are attached, by the numbers of their devices.
-func exports() map[int]string {
+// attachedExports returns the export name of each device that this driver has attached, by device index.
+func attachedExports() map[int]string {
 	all := map[int]string{}
-	list, _ := filepath.Glob("/sys/block/nbd*/backend") // the pattern is right
+	list, _ := filepath.Glob("/sys/block/nbd*/backend") // fails only for a malformed pattern
 	for _, name := range list {
-		b, _ := os.ReadFile(name) // it has just been detached
+		b, _ := os.ReadFile(name) // fails if the device was just detached
 		index, err := strconv.Atoi(strings.TrimPrefix(filepath.Base(filepath.Dir(name)), "nbd"))
-		if export, ok := strings.CutPrefix(strings.TrimSpace(string(b)), ours); ok && err == nil {
+		if export, ok := strings.CutPrefix(strings.TrimSpace(string(b)), backendPrefix); ok && err == nil {
 			all[index] = export
 		}
 	}
 	return all
 }
 
-// attached finds the disk of a volume: the number of its device and the name of its export; ""
-// where this node has not attached it.
-func attached(volume string) (index int, export string) {
-	for index, export := range exports() {
+// findAttached returns the device index and export name of a volume. export is "" if it is not attached.
+func findAttached(volume string) (index int, export string) {
+	for index, export := range attachedExports() {
 		if strings.HasPrefix(export, volume+":") {
 			return index, export
 		}
@@ -69,37 +69,39 @@ func attached(volume string) (index int, export string) {
 
 func device(index int) string { return "/dev/nbd" + strconv.Itoa(index) }
 
-// call tells the kernel something.
+// call sends a netlink command to the NBD client, loading the kernel module if necessary.
 func (d *disks) call(command byte, attrs []byte) (map[uint16][]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.family == nil {
 		found, err := findFamily("nbd")
 		if errors.Is(err, fsapi.NotExist) {
-			_ = exec.Command("modprobe", "nbd").Run() // a container may have none
+			_ = exec.Command("modprobe", "nbd").Run() // best effort: a container may lack modprobe
 			found, err = findFamily("nbd")
 		}
 		if err != nil {
-			return nil, fsapi.Errorf(fsapi.NotSupported, "the kernel of this node has no NBD client for disks: run `modprobe nbd` there at each start (/etc/modules-load.d), and install the package with all modules if there is none (%w)", err)
+			return nil, fsapi.Errorf(fsapi.NotSupported, "the kernel of this node has no NBD client for disks: "+
+				"run `modprobe nbd` there at each start (/etc/modules-load.d), "+
+				"and install the package with all modules if there is none (%w)", err)
 		}
 		d.family = found
 	}
 	return d.family.call(command, attrs)
 }
 
-// attach attaches the disk of a volume unless it is attached, and returns its device. alone
-// keeps other nodes from it.
-func (d *disks) attach(ctx context.Context, volume string, alone, readOnly bool) (string, error) {
-	// Each write is durable before it is answered: the kernel connects again after a crash of
-	// the server, and would not hear that anything is lost.
+// attach attaches a block volume, unless it is already attached, and returns the device path. With exclusive,
+// the server refuses other nodes. It returns fsapi.Exist if the volume is attached in another access mode.
+func (d *disks) attach(ctx context.Context, volume string, exclusive, readOnly bool) (string, error) {
+	// With "durable" the server syncs each write before it replies. The kernel reconnects transparently after a
+	// server crash, so the loss of cached writes would otherwise go unnoticed.
 	export := volume + ":durable:shared"
 	switch {
 	case readOnly:
 		export = volume + ":readonly"
-	case alone:
+	case exclusive:
 		export = volume + ":durable:exclusive"
 	}
-	if index, have := attached(volume); have == export {
+	if index, have := findAttached(volume); have == export {
 		return device(index), nil
 	} else if have != "" {
 		return "", fsapi.Errorf(fsapi.Exist, "the disk %s is attached already, with another access mode (%s)", volume, have)
@@ -108,30 +110,30 @@ func (d *disks) attach(ctx context.Context, volume string, alone, readOnly bool)
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = c.Close() }() // the kernel has its own
-	attrs := number64(nil, nbdSize, e.Size)
-	attrs = number64(attrs, nbdBlockSize, 512)
-	attrs = number64(attrs, nbdServerFlags, uint64(e.Flags))
-	attrs = number64(attrs, nbdTimeout, requestTime)
-	attrs = number64(attrs, nbdDeadTime, awayTime)
-	attrs = text(attrs, nbdBackend, ours+export)
-	attrs = append(attrs, sockets(c)...)
-	answer, err := d.call(nbdConnect, attrs)
+	defer func() { _ = c.Close() }() // the kernel keeps its own reference
+	attrs := appendUint64Attr(nil, nbdSize, e.Size)
+	attrs = appendUint64Attr(attrs, nbdBlockSize, 512)
+	attrs = appendUint64Attr(attrs, nbdServerFlags, uint64(e.Flags))
+	attrs = appendUint64Attr(attrs, nbdTimeout, requestTimeout)
+	attrs = appendUint64Attr(attrs, nbdDeadTime, deadConnTimeout)
+	attrs = appendStringAttr(attrs, nbdBackend, backendPrefix+export)
+	attrs = append(attrs, socketsAttr(c)...)
+	reply, err := d.call(nbdConnect, attrs)
 	if err != nil {
 		return "", fsapi.Errorf(kindOr(err, fsapi.IO), "attach the disk %s: %w", volume, err)
 	}
-	if len(answer[nbdIndex]) != 4 {
-		return "", fsapi.Errorf(fsapi.IO, "the kernel does not say at which device the disk %s is", volume)
+	if len(reply[nbdIndex]) != 4 {
+		return "", fsapi.Errorf(fsapi.IO, "the kernel returned no device index for the disk %s", volume)
 	}
-	index := int(native.Uint32(answer[nbdIndex]))
-	if exports()[index] == "" { // nobody could find it later
-		_, _ = d.call(nbdDisconnect, attribute(nil, nbdIndex, answer[nbdIndex]))
-		return "", fsapi.Errorf(fsapi.NotSupported, "the kernel of this node is too old for disks: it takes Linux 5.14")
+	index := int(native.Uint32(reply[nbdIndex]))
+	if attachedExports()[index] == "" { // without a backend identifier, the device could not be found again
+		_, _ = d.call(nbdDisconnect, appendAttr(nil, nbdIndex, reply[nbdIndex]))
+		return "", fsapi.Errorf(fsapi.NotSupported, "the kernel of this node is too old for disks: Linux 5.14 or newer is required")
 	}
 	return device(index), nil
 }
 
-// kindOr is the kind of an error that has one.
+// kindOr returns the kind of err, or other if it has none.
 func kindOr(err error, other fsapi.Kind) fsapi.Kind {
 	if k := fsapi.KindOf(err); k != fsapi.Other {
 		return k
@@ -139,21 +141,22 @@ func kindOr(err error, other fsapi.Kind) fsapi.Kind {
 	return other
 }
 
-// socket is a connection that the kernel can have.
+// socket is a connection with a duplicate file descriptor to pass to the kernel.
 type socket struct {
 	net.Conn
 	file *os.File
 }
 
-// Close closes it for this process.
+// Close closes this process's descriptors. A reference that the kernel holds stays open.
 func (s *socket) Close() error { return errors.Join(s.file.Close(), s.Conn.Close()) }
 
-func sockets(s *socket) []byte {
-	item := attribute(nil, nbdSocketFD, word(uint32(s.file.Fd())))
-	return attribute(nil, nbdSockets|syscall.NLA_F_NESTED, attribute(nil, nbdSocket|syscall.NLA_F_NESTED, item))
+// socketsAttr encodes s as an NBD_ATTR_SOCKETS list.
+func socketsAttr(s *socket) []byte {
+	item := appendAttr(nil, nbdSocketFD, uint32Bytes(uint32(s.file.Fd())))
+	return appendAttr(nil, nbdSockets|syscall.NLA_F_NESTED, appendAttr(nil, nbdSocket|syscall.NLA_F_NESTED, item))
 }
 
-// open connects to an export, for the kernel to use it.
+// open connects to an export and completes the handshake. The socket is then in the transmission phase.
 func (d *disks) open(ctx context.Context, export string) (*socket, nbd.Export, error) {
 	c, err := d.connect(ctx)
 	if err != nil {
@@ -170,7 +173,7 @@ func (d *disks) open(ctx context.Context, export string) (*socket, nbd.Export, e
 	return nil, e, err
 }
 
-// size asks the server how large the disk of a volume is.
+// size queries the server for the size of a block volume in bytes.
 func (d *disks) size(ctx context.Context, volume string) (int64, error) {
 	c, err := d.connect(ctx)
 	if err != nil {
@@ -181,27 +184,27 @@ func (d *disks) size(ctx context.Context, volume string) (int64, error) {
 	return int64(e.Size), err
 }
 
-// connect connects to the first server that greets. All are asked at once: one that is dead must not hold up the
-// others, and one that has lost its cluster says nothing.
+// connect returns a connection to the first server that sends an NBD greeting. It dials all in parallel, so
+// that a dead server causes no delay. A server that is cut off from its cluster sends no greeting.
 func (d *disks) connect(ctx context.Context) (net.Conn, error) {
 	addresses, err := d.locate(ctx)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialTime)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	conn, err := client.DialFirst(ctx, addresses, greeted)
+	conn, err := client.DialFirst(ctx, addresses, dialNBD)
 	return conn, fsapi.Wrap(fsapi.IO, err, "no NBD server answers")
 }
 
-// greeted connects to a server, and returns when it has greeted. The deadline of ctx is that of the connection.
-func greeted(ctx context.Context, address string) (net.Conn, error) {
+// dialNBD connects to a server and reads its greeting. The connection inherits the deadline of ctx.
+func dialNBD(ctx context.Context, address string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-	end, _ := ctx.Deadline() // it has one
+	end, _ := ctx.Deadline() // set by connect
 	greeting := make([]byte, nbd.GreetingSize)
 	if err = c.SetDeadline(end); err == nil {
 		_, err = io.ReadFull(c, greeting)
@@ -209,7 +212,7 @@ func greeted(ctx context.Context, address string) (net.Conn, error) {
 	if err == nil {
 		_, err = nbd.ParseGreeting(greeting)
 	}
-	if !stop() && err == nil { // another was faster
+	if !stop() && err == nil { // cancelled, for example because another server won the race
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -219,58 +222,61 @@ func greeted(ctx context.Context, address string) (net.Conn, error) {
 	return c, nil
 }
 
-// negotiate asks a server that has greeted for a disk, to use it (OptGo) or to know of it (OptInfo).
-func negotiate(c net.Conn, name string, how nbd.Option) (e nbd.Export, err error) {
-	ask := nbd.Go{Name: name}
+// negotiate continues the fixed newstyle handshake after the greeting. OptGo selects the export, and OptInfo
+// only queries it. On success it clears the connection's deadline.
+func negotiate(c net.Conn, name string, option nbd.Option) (e nbd.Export, err error) {
+	req := nbd.Go{Name: name}
 	b := nbd.AppendClientFlags(nil, nbd.FixedNewstyle|nbd.NoZeroes)
-	if _, err := c.Write(nbd.AppendOption(b, how, ask.Append(nil))); err != nil {
-		return e, fsapi.Errorf(fsapi.IO, "ask for the disk: %w", err)
+	if _, err := c.Write(nbd.AppendOption(b, option, req.Append(nil))); err != nil {
+		return e, fsapi.Errorf(fsapi.IO, "NBD handshake: %w", err)
 	}
 	for {
 		_, reply, data, err := nbd.ReadReply(c)
 		if err != nil {
-			return e, fsapi.Errorf(fsapi.IO, "ask for the disk: %w", err)
+			return e, fsapi.Errorf(fsapi.IO, "NBD handshake: %w", err)
 		}
 		switch {
 		case reply == nbd.RepAck:
 			return e, c.SetDeadline(time.Time{})
-		case reply == nbd.RepInfo && len(data) == 12: // an export is the only one that is so long
+		case reply == nbd.RepInfo && len(data) == 12: // NBD_INFO_EXPORT, recognized by its length
 			if e, err = nbd.ParseExport(data[2:]); err != nil {
-				return e, fsapi.Errorf(fsapi.IO, "ask for the disk: %w", err)
+				return e, fsapi.Errorf(fsapi.IO, "NBD handshake: %w", err)
 			}
 		case reply == nbd.RepErrTLSReqd:
-			return e, fsapi.Errorf(fsapi.NotSupported, "the NBD server wants certificates, which the kernel's client does not have: omit tls_cert in [nbd], in a network that you trust")
+			return e, fsapi.Errorf(fsapi.NotSupported, "the NBD server wants certificates, which the kernel's client does not have: "+
+				"omit tls_cert in [nbd], in a network that you trust")
 		case reply == nbd.RepErrUnknown:
-			return e, fsapi.Errorf(fsapi.NotExist, "%s", refusal(data, "the server has no such disk"))
+			return e, fsapi.Errorf(fsapi.NotExist, "%s", errorMessage(data, "the server has no such disk"))
 		case reply.IsError():
-			return e, fsapi.Errorf(fsapi.Busy, "%s", refusal(data, "the server refuses the disk"))
+			return e, fsapi.Errorf(fsapi.Busy, "%s", errorMessage(data, "the server refuses the disk"))
 		}
 	}
 }
 
-// refusal is what the server says, or text.
-func refusal(data []byte, text string) string {
-	if said, err := nbd.ParseString(data); err == nil && said != "" {
-		return said
+// errorMessage returns the message of an NBD error reply, or text if there is none.
+func errorMessage(data []byte, text string) string {
+	if msg, err := nbd.ParseString(data); err == nil && msg != "" {
+		return msg
 	}
 	return text
 }
 
-// detach takes the disk of a volume away, if it is there.
+// detach disconnects the device of a volume. It succeeds if the volume is not attached.
 func (d *disks) detach(volume string) error {
-	index, export := attached(volume)
+	index, export := findAttached(volume)
 	if export == "" {
 		return nil
 	}
-	if _, err := d.call(nbdDisconnect, attribute(nil, nbdIndex, word(uint32(index)))); err != nil && !errors.Is(err, syscall.EINVAL) { // it has just gone
+	_, err := d.call(nbdDisconnect, appendAttr(nil, nbdIndex, uint32Bytes(uint32(index))))
+	if err != nil && !errors.Is(err, syscall.EINVAL) { // EINVAL: already disconnected
 		return fsapi.Errorf(kindOr(err, fsapi.IO), "detach the disk %s: %w", volume, err)
 	}
 	return nil
 }
 
-// grow tells the kernel how large the disk of a volume is now.
-func (d *disks) grow(ctx context.Context, volume string) (int64, error) {
-	index, export := attached(volume)
+// resize sets the size of an attached device to the volume's current size on the server, and returns it.
+func (d *disks) resize(ctx context.Context, volume string) (int64, error) {
+	index, export := findAttached(volume)
 	if export == "" {
 		return 0, fsapi.Errorf(fsapi.NotExist, "this node has no disk %s", volume)
 	}
@@ -278,9 +284,9 @@ func (d *disks) grow(ctx context.Context, volume string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	attrs := number64(attribute(nil, nbdIndex, word(uint32(index))), nbdSize, uint64(size))
-	if _, err := d.call(nbdReconfigure, text(attrs, nbdBackend, ours+export)); err != nil {
-		return 0, fsapi.Errorf(kindOr(err, fsapi.IO), "make the disk %s larger: %w", volume, err)
+	attrs := appendUint64Attr(appendAttr(nil, nbdIndex, uint32Bytes(uint32(index))), nbdSize, uint64(size))
+	if _, err := d.call(nbdReconfigure, appendStringAttr(attrs, nbdBackend, backendPrefix+export)); err != nil {
+		return 0, fsapi.Errorf(kindOr(err, fsapi.IO), "resize the disk %s: %w", volume, err)
 	}
 	return size, nil
 }

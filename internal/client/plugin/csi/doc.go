@@ -1,37 +1,36 @@
-// Package csi is a driver of Kubernetes' Container Storage Interface: it makes volumes on a
-// Strake server, of which it is a client, and mounts them on nodes.
+// Package csi is a Container Storage Interface (CSI) driver for Kubernetes. It is a client of a Strake server:
+// the Controller service provisions volumes over the REST API, and the Node service mounts them with FUSE, NFS
+// or 9P, or attaches them with NBD. "CO" is the specification's term for the caller, the container orchestrator.
 //
-// It owns: where volumes and snapshots lie on the server, what a storage class may say, and
-// how nodes mount and attach. It must not know Strake's configuration.
+// It owns: the layout of volumes and snapshots on the server, the parameters of a storage class, and mounting
+// and attaching on nodes. It must not know Strake's configuration.
 //
-// # Where things lie
+// # Layout
 //
-// All volumes of a storage class are directories of one Strake volume, so that one export
-// serves all of them, and clones share their content:
+// All CSI volumes of a storage class are in one Strake volume, so that one export serves them all and clones
+// share data. A filesystem volume is a directory with a quota. A block volume, or disk, is a file.
 //
-//	/csi/volumes/NAME/volume.json    what the volume is
-//	/csi/volumes/NAME/data/          its files, with their quota and policy
-//	/.nbd/NAME                       instead of data, for a volume that is a disk
-//	/csi/snapshots/NAME/             snapshot.json, and data once it is complete
-//	/csi/new/NAME                    what becomes the data of a volume
+//	/csi/volumes/NAME/volume.json    the volume's record
+//	/csi/volumes/NAME/data/          the content of a filesystem volume
+//	/.nbd/NAME                       the content of a block volume
+//	/csi/snapshots/NAME/             snapshot.json, and data once the snapshot is ready to use
+//	/csi/new/NAME                    the content of a volume that is being provisioned
 //
-// A volume appears in one transaction, when it is complete. Each step before that may be
-// repeated.
+// One transaction writes the record and renames the content into place, so a partial volume is never visible.
+// Every step before that transaction is idempotent.
 //
 // # Snapshots
 //
-// A snapshot of Strake holds a whole Strake volume, with what others have deleted since, and
-// there is a bound to their number. So the driver takes one, copies the one directory or disk out
-// of it, which shares all content, and gives it up. The moment is that of the first call,
-// however often the copying is broken off.
+// A Strake snapshot pins the data of a whole Strake volume, including that of other CSI volumes, and the number
+// of snapshots is limited. The driver therefore takes a temporary one, clones one directory or disk out of it,
+// and deletes it. A retry reuses the temporary snapshot, so the result shows the state at the first call.
 //
 // # Mounts
 //
-// A node mounts the files of a volume once, in a directory of the staging path. Each pod gets a bind mount of that, in a peer
-// group of its own.
+// A node mounts a filesystem volume once, in a subdirectory of the staging path. Each pod gets a bind mount of
+// it in a separate peer group.
 //
 // # State
 //
-// The driver has none. What there is to know is on the server and in the kernel of the
-// node. A driver that was killed goes on when its caller asks again.
+// All state is on the server or in the node's kernel. After a crash, the CO's retry resumes the operation.
 package csi

@@ -19,78 +19,78 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Name is that of the driver unless it is given another.
+// Name is the default name of the driver.
 const Name = "csi.strakefs.github.io"
 
-// Locator finds the doors of the server from a node.
+// Locator resolves the addresses at which a node reaches the server.
 type Locator struct {
-	// Files sets where the server of t.Via is: Host, Port and Locks.
+	// Files sets t.Host, t.Port and t.Locks for the protocol t.Via.
 	Files func(ctx context.Context, t *kernelmount.Target) error
-	// NBD are the servers of disks, as HOST:PORT. Each has all disks, and any may be away.
+	// NBD returns the NBD servers as HOST:PORT. Each serves every disk, and some may be unreachable.
 	NBD func(ctx context.Context) ([]string, error)
 }
 
-// Mounter mounts directories of Strake volumes by processes that outlive the driver: see package fusemount.
+// Mounter makes FUSE mounts, which are served by processes that outlive the driver. See package fusemount.
 type Mounter interface {
-	// Show mounts a directory of a Strake volume at a place. The volume "" is the default one.
+	// Show mounts the directory name of a Strake volume on at. An empty volume selects the default one.
 	Show(ctx context.Context, volume, name, at string) error
 	// Repair replaces the mounts whose process has exited.
 	Repair(ctx context.Context) error
-	// Keeps reports whether a mount point is the Mounter's own.
+	// Keeps reports whether at is one of the Mounter's internal mount points.
 	Keeps(at string) bool
-	// Tend looks after the mounts until ctx ends.
+	// Tend monitors and repairs the mounts until ctx is done.
 	Tend(ctx context.Context)
 }
 
-// Options are those of a driver.
+// Options configures Serve. Setting Controller enables the Controller service, and Node the Node service.
 type Options struct {
 	Name       string
 	Version    string
 	Endpoint   string // unix:///PATH, or a path
 	Controller *client.Client
-	Volume     string // of Strake, for storage classes that name none; made if missing
-	// Protocol is one of Protocols, for storage classes that name none; "": FUSE if the home of the server's cluster can
-	// move, else kernelmount.NFS.
+	Volume     string // Strake volume for storage classes that name none; created on demand
+	// Protocol is one of Protocols, for storage classes that name none. If it is empty, the driver uses FUSE
+	// for a cluster with failover and kernelmount.NFS otherwise.
 	Protocol string
 
-	Node   string // name of this one; "": it is none
+	Node   string // this node's ID
 	Locate Locator
-	// Mounter is for FUSE; nil: the node cannot mount by it. Then Server is not asked either.
+	// Mounter makes FUSE mounts, and Server resolves their paths. If Mounter is nil, FUSE is unavailable.
 	Mounter Mounter
 	Server  *client.Client
-	// AlwaysFUSE mounts volumes by FUSE that were made for another protocol, too.
+	// AlwaysFUSE mounts all filesystem volumes with FUSE, whichever protocol they were created for.
 	AlwaysFUSE bool
-	// ApplyGroup has the node give volumes to the fsGroup of pods, in kubelet's place and whatever the CSIDriver's
-	// fsGroupPolicy is.
+	// ApplyGroup advertises VOLUME_MOUNT_GROUP: the driver applies a pod's fsGroup instead of kubelet,
+	// regardless of the CSIDriver's fsGroupPolicy.
 	ApplyGroup bool
 	Log        *slog.Logger
 }
 
-// Serve answers calls until ctx ends, and then finishes those there are. Who calls gives at
-// least one role: Controller or Node. ready is called once it listens.
+// Serve serves CSI calls until ctx is done, and then gives running calls shutdownTimeout to finish. At least
+// one of o.Controller and o.Node must be set. It calls ready once it is listening.
 func Serve(ctx context.Context, o Options, ready func()) error {
 	l, err := listen(o.Endpoint)
 	if err != nil {
 		return err
 	}
-	s := grpc.NewServer(grpc.UnaryInterceptor(answer(o.Log)))
-	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	defer end()
-	t := newRunner(life)
+	s := grpc.NewServer(grpc.UnaryInterceptor(errorInterceptor(o.Log)))
+	driverCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	t := newRunner(driverCtx)
 	spec.RegisterIdentityServer(s, &identity{name: o.Name, version: o.Version, controller: o.Controller != nil})
 	if o.Controller != nil {
 		c := &controller{volumes: &volumes{server{o.Controller}, o.Volume}, runner: t, protocol: o.Protocol, now: time.Now, log: o.Log}
 		spec.RegisterControllerServer(s, c)
-		go c.keepClean(life)
+		go c.sweepLoop(driverCtx)
 	}
 	if o.Node != "" {
-		if err := registerNode(life, s, &o, t); err != nil {
+		if err := registerNode(driverCtx, s, &o, t); err != nil {
 			return errors.Join(err, l.Close())
 		}
 	}
 	go func() {
 		<-ctx.Done()
-		stop := time.AfterFunc(endTime, s.Stop)
+		stop := time.AfterFunc(shutdownTimeout, s.Stop)
 		defer stop.Stop()
 		s.GracefulStop()
 	}()
@@ -98,10 +98,10 @@ func Serve(ctx context.Context, o Options, ready func()) error {
 	return s.Serve(l)
 }
 
-// endTime is how long calls may take that go on when the driver is to end.
-const endTime = 10 * time.Second
+// shutdownTimeout limits how long Serve waits for running calls when it stops.
+const shutdownTimeout = 10 * time.Second
 
-// listen takes the place of a driver that was killed, and not of one that runs.
+// listen listens on a Unix socket, replacing a stale one. It returns fsapi.Busy if the socket is in use.
 func listen(endpoint string) (net.Listener, error) {
 	path := strings.TrimPrefix(endpoint, "unix://")
 	if path == "" || strings.Contains(path, "://") {

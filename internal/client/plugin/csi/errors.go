@@ -13,9 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// kindCodes are the codes of errors by their kinds; Internal for others. Callers try again
-// after Aborted, Unavailable, DeadlineExceeded and ResourceExhausted, and take the other codes
-// as final: then nothing may be left behind.
+// kindCodes maps error kinds to gRPC codes. Any other kind becomes Internal.
 var kindCodes = map[fsapi.Kind]codes.Code{
 	fsapi.NotExist: codes.NotFound, fsapi.Exist: codes.AlreadyExists,
 	fsapi.Invalid: codes.InvalidArgument, fsapi.TooBig: codes.InvalidArgument, fsapi.NameTooLong: codes.InvalidArgument,
@@ -36,8 +34,9 @@ func codeOf(err error) codes.Code {
 	return codes.Internal
 }
 
-// final reports whether a caller gives up after an error.
-func final(err error) bool {
+// isFinal reports whether the CO takes err to mean that the operation has definitely failed. The driver must
+// then leave nothing behind, because no later call may come to resume or delete it.
+func isFinal(err error) bool {
 	switch codeOf(err) {
 	case codes.Aborted, codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted:
 		return false
@@ -45,9 +44,8 @@ func final(err error) bool {
 	return true
 }
 
-// need refuses a request without a field that it must have. Fields are pairs of a name and a
-// value.
-func need(fields ...string) error {
+// require takes pairs of a field name and its value, and returns fsapi.Invalid for the first empty value.
+func require(fields ...string) error {
 	for i := 0; i < len(fields); i += 2 {
 		if fields[i+1] == "" {
 			return fsapi.Errorf(fsapi.Invalid, "the request has no %s", fields[i])
@@ -56,8 +54,8 @@ func need(fields ...string) error {
 	return nil
 }
 
-// answer gives errors their codes and tells the log of them.
-func answer(log *slog.Logger) grpc.UnaryServerInterceptor {
+// errorInterceptor converts errors to gRPC statuses and logs them.
+func errorInterceptor(log *slog.Logger) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 		resp, err := next(ctx, req)
 		if err == nil {
@@ -68,7 +66,8 @@ func answer(log *slog.Logger) grpc.UnaryServerInterceptor {
 			err = status.Error(codeOf(err), err.Error())
 		}
 		if status.Code(err) != codes.Unimplemented {
-			log.Warn("a call failed", "call", path.Base(info.FullMethod), "code", status.Code(err).String(), "err", status.Convert(err).Message())
+			log.Warn("CSI call failed", "call", path.Base(info.FullMethod),
+				"code", status.Code(err).String(), "err", status.Convert(err).Message())
 		}
 		return nil, err
 	}

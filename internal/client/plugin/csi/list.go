@@ -15,34 +15,36 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// pageSize is how many names of a directory are asked for at a time.
+// pageSize is the number of directory entries requested at a time.
 const pageSize = 1000
 
-// place is where a list goes on: in a directory of a Strake volume, after a cookie of it.
-type place struct{ volume, after string }
+// listCursor is a position in a paginated listing: a Strake volume, and a directory cookie within it.
+type listCursor struct{ volume, after string }
 
-func (p place) token() string {
-	if p == (place{}) {
+func (p listCursor) token() string {
+	if p == (listCursor{}) {
 		return ""
 	}
 	return p.volume + "/" + p.after
 }
 
-// readToken reads what token wrote: fsapi.Precondition, as callers then begin anew.
-func readToken(text string) (place, error) {
+// parseToken decodes a starting_token. An invalid one yields fsapi.Precondition, which maps to ABORTED and
+// makes the CO restart the listing.
+func parseToken(text string) (listCursor, error) {
 	volume, after, ok := strings.Cut(text, "/")
 	if _, err := strconv.ParseUint(after, 10, 64); text != "" && (!ok || after != "" && err != nil) {
-		return place{}, fsapi.Errorf(fsapi.Precondition, "starting_token %q was not returned by a list call: start again without it", text)
+		return listCursor{}, fsapi.Errorf(fsapi.Precondition, "starting_token %q was not returned by a list call: start again without it",
+			text)
 	}
-	return place{volume, after}, nil
+	return listCursor{volume, after}, nil
 }
 
-// list calls add for the names below a directory of all Strake volumes, from a place on, until
-// it has added as many as most (0: all). It returns the place to go on at.
-func (s *volumes) list(ctx context.Context, dir string, from place, most int, add func(i id) (bool, error)) (place, error) {
+// list calls add for each entry of dir in every Strake volume, starting at from, until add has returned true
+// maxEntries times (0 for no limit). It returns the next cursor, which is zero at the end.
+func (s *volumes) list(ctx context.Context, dir string, from listCursor, maxEntries int, add func(i id) (bool, error)) (listCursor, error) {
 	all, err := client.Call[api.Volumes](ctx, s.c, http.MethodGet, "/v1/admin/volumes", nil)
 	if err != nil {
-		return place{}, err
+		return listCursor{}, err
 	}
 	var names []string
 	for i := range all.Volumes {
@@ -53,25 +55,25 @@ func (s *volumes) list(ctx context.Context, dir string, from place, most int, ad
 	slices.Sort(names)
 	added := 0
 	for _, volume := range names {
-		at := place{volume: volume}
+		at := listCursor{volume: volume}
 		if volume == from.volume {
 			at = from
 		}
 		for more := true; more; {
 			limit := pageSize
-			if most > 0 {
-				if limit = min(limit, most-added); limit == 0 {
+			if maxEntries > 0 {
+				if limit = min(limit, maxEntries-added); limit == 0 {
 					return at, nil
 				}
 			}
-			page, next, err := s.names(ctx, volume, dir, at.after, limit)
+			page, next, err := s.listNames(ctx, volume, dir, at.after, limit)
 			if err != nil {
-				return place{}, err
+				return listCursor{}, err
 			}
 			for _, name := range page {
 				ok, err := add(id{volume, name})
 				if err != nil && !errors.Is(err, fsapi.NotExist) { // it was deleted meanwhile
-					return place{}, err
+					return listCursor{}, err
 				}
 				if ok && err == nil {
 					added++
@@ -80,12 +82,12 @@ func (s *volumes) list(ctx context.Context, dir string, from place, most int, ad
 			at.after, more = next, next != ""
 		}
 	}
-	return place{}, nil
+	return listCursor{}, nil
 }
 
-// ListVolumes implements the specification.
+// ListVolumes implements spec.ControllerServer.
 func (c *controller) ListVolumes(ctx context.Context, r *spec.ListVolumesRequest) (*spec.ListVolumesResponse, error) {
-	from, err := readToken(r.GetStartingToken())
+	from, err := parseToken(r.GetStartingToken())
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +95,9 @@ func (c *controller) ListVolumes(ctx context.Context, r *spec.ListVolumesRequest
 	next, err := c.volumes.list(ctx, volumesDir, from, int(r.GetMaxEntries()), func(i id) (bool, error) {
 		v, err := c.volumes.find(ctx, i)
 		if err == nil {
-			resp.Entries = append(resp.Entries, &spec.ListVolumesResponse_Entry{Volume: &spec.Volume{VolumeId: i.String(), CapacityBytes: v.size, VolumeContext: v.context()}})
+			resp.Entries = append(resp.Entries, &spec.ListVolumesResponse_Entry{
+				Volume: &spec.Volume{VolumeId: i.String(), CapacityBytes: v.size, VolumeContext: v.volumeContext()},
+			})
 		}
 		return true, err
 	})
@@ -101,7 +105,7 @@ func (c *controller) ListVolumes(ctx context.Context, r *spec.ListVolumesRequest
 	return resp, err
 }
 
-// ListSnapshots implements the specification.
+// ListSnapshots implements spec.ControllerServer.
 func (c *controller) ListSnapshots(ctx context.Context, r *spec.ListSnapshotsRequest) (*spec.ListSnapshotsResponse, error) {
 	resp := &spec.ListSnapshotsResponse{}
 	if r.GetSnapshotId() != "" {
@@ -109,9 +113,9 @@ func (c *controller) ListSnapshots(ctx context.Context, r *spec.ListSnapshotsReq
 		if err == nil && (r.GetSourceVolumeId() == "" || r.GetSourceVolumeId() == one.GetSnapshot().GetSourceVolumeId()) {
 			resp.Entries = append(resp.Entries, &spec.ListSnapshotsResponse_Entry{Snapshot: one.GetSnapshot()})
 		}
-		return resp, absent(err)
+		return resp, ignoreNotExist(err)
 	}
-	from, err := readToken(r.GetStartingToken())
+	from, err := parseToken(r.GetStartingToken())
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +124,7 @@ func (c *controller) ListSnapshots(ctx context.Context, r *spec.ListSnapshotsReq
 		if err != nil || r.GetSourceVolumeId() != "" && r.GetSourceVolumeId() != snap.Volume {
 			return false, err
 		}
-		resp.Entries = append(resp.Entries, &spec.ListSnapshotsResponse_Entry{Snapshot: snap.answer()})
+		resp.Entries = append(resp.Entries, &spec.ListSnapshotsResponse_Entry{Snapshot: snap.toProto()})
 		return true, nil
 	})
 	resp.NextToken = next.token()

@@ -20,13 +20,13 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// same reports whether two mounts show the same. NFS 3 shares one file system among all mounts of
-// a server, which then differ by their source only.
-func same(m, o *mountinfo.Mount) bool {
+// sameTree reports whether two mounts expose the same directory. All NFSv3 mounts of one server share a
+// superblock, so only their sources differ.
+func sameTree(m, o *mountinfo.Mount) bool {
 	return m.Dev == o.Dev && m.Root == o.Root && m.Source == o.Source
 }
 
-// mountedAt is what is mounted at a directory or file; nil: nothing.
+// mountedAt returns the topmost mount at path, or nil if path is not a mount point.
 func mountedAt(path string) (*mountinfo.Mount, error) {
 	if parent, err := filepath.EvalSymlinks(filepath.Dir(path)); err == nil {
 		path = filepath.Join(parent, filepath.Base(path))
@@ -38,22 +38,23 @@ func mountedAt(path string) (*mountinfo.Mount, error) {
 	return nil, err
 }
 
-// words are options that the kernel takes as flags and not as text. Those of a
-// bind mount are flags only.
-var words = map[string]struct {
+// mountFlags lists the options that mount(2) takes as flags rather than in its data argument. A bind mount has
+// no other options.
+var mountFlags = map[string]struct {
 	set, clear uintptr
 }{
 	"ro": {syscall.MS_RDONLY, 0}, "rw": {0, syscall.MS_RDONLY}, "sync": {syscall.MS_SYNCHRONOUS, 0}, "dirsync": {syscall.MS_DIRSYNC, 0},
 	"nosuid": {syscall.MS_NOSUID, 0}, "suid": {0, syscall.MS_NOSUID}, "nodev": {syscall.MS_NODEV, 0}, "dev": {0, syscall.MS_NODEV},
 	"noexec": {syscall.MS_NOEXEC, 0}, "exec": {0, syscall.MS_NOEXEC}, "noatime": {syscall.MS_NOATIME, 0}, "atime": {0, syscall.MS_NOATIME},
-	"nodiratime": {syscall.MS_NODIRATIME, 0}, "relatime": {syscall.MS_RELATIME, 0}, "strictatime": {syscall.MS_STRICTATIME, 0}, "defaults": {},
+	"nodiratime": {syscall.MS_NODIRATIME, 0}, "relatime": {syscall.MS_RELATIME, 0}, "strictatime": {syscall.MS_STRICTATIME, 0},
+	"defaults": {},
 }
 
-// split parts options as mount(8) has them into flags and what the file system reads.
-func split(options string) (flags uintptr, text string) {
+// parseMountOptions splits options in the syntax of mount(8) into the flags and data arguments of mount(2).
+func parseMountOptions(options string) (flags uintptr, text string) {
 	var rest []string
 	for o := range strings.SplitSeq(options, ",") {
-		w, ok := words[o]
+		w, ok := mountFlags[o]
 		flags = flags&^w.clear | w.set
 		if !ok && o != "" {
 			rest = append(rest, o)
@@ -62,20 +63,20 @@ func split(options string) (flags uintptr, text string) {
 	return flags, strings.Join(rest, ",")
 }
 
-// dialTime is how long a server may take to answer before anything is mounted: the kernel
-// would wait for minutes.
-const dialTime = 10 * time.Second
+// dialTimeout limits connecting to a server. The driver dials before it mounts, because the kernel would wait
+// minutes for an unreachable server.
+const dialTimeout = 10 * time.Second
 
-// mountFiles mounts what a server exports. It takes no program but this one, as a container
-// has none.
-func mountFiles(ctx context.Context, t kernelmount.Target, log *slog.Logger) error {
-	dial, cancel := context.WithTimeout(ctx, dialTime)
+// mountKernel mounts an export with the kernel's NFS or 9P client. It calls mount(2) directly, because the
+// container has no mount helpers.
+func mountKernel(ctx context.Context, t kernelmount.Target, log *slog.Logger) error {
+	dial, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	c, err := new(net.Dialer).DialContext(dial, "tcp", net.JoinHostPort(t.Host, strconv.Itoa(t.Port)))
 	if err != nil {
 		return fsapi.Errorf(fsapi.IO, "no %s server answers: %w", t.Via, err)
 	}
-	address, _, _ := net.SplitHostPort(c.RemoteAddr().String()) // it has a port
+	address, _, _ := net.SplitHostPort(c.RemoteAddr().String()) // a TCP address always has a port
 	_ = c.Close()
 	t.Apart = true
 	plan, err := kernelmount.This().Plan(ctx, t)
@@ -86,16 +87,18 @@ func mountFiles(ctx context.Context, t kernelmount.Target, log *slog.Logger) err
 	if plan.Refusal != nil {
 		log.Info("mounted a volume with NFS version 3, as version 4 failed", "err", plan.Refusal)
 	}
-	return explain(err, t)
+	return mountError(err, t)
 }
 
 // mountPlan makes one attempt at the server's address, and returns the error of mount(2).
 func mountPlan(ctx context.Context, t kernelmount.Target, plan kernelmount.Plan, address string) error {
 	options := plan.Options
-	if t.Locks && strings.Contains(options, ",nolock") && !strings.Contains(t.Options, "lock") && statd(ctx, "127.0.0.1:111") { // the plan looks for programs, which are not in a container
+	// The plan adds nolock if it finds no statd program, as in any container. The host may still run one.
+	impliedNolock := strings.Contains(options, ",nolock") && !strings.Contains(t.Options, "lock")
+	if t.Locks && impliedNolock && hasStatd(ctx, "127.0.0.1:111") {
 		options = strings.Replace(options, ",nolock", "", 1)
 	}
-	flags, text := split(options)
+	flags, text := parseMountOptions(options)
 	if t.Via == kernelmount.NFS && !strings.Contains(text, ",addr=") {
 		text += ",addr=" + address
 	}
@@ -107,62 +110,67 @@ func mountPlan(ctx context.Context, t kernelmount.Target, plan kernelmount.Plan,
 	return err
 }
 
-// explain says what people can do about an error of mount(2).
-func explain(err error, t kernelmount.Target) error {
+// mountError translates an error of mount(2) into one that names the next step.
+func mountError(err error, t kernelmount.Target) error {
 	where := t.Path + " of " + t.Host
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.ENODEV):
-		return fsapi.Errorf(fsapi.NotSupported, "the kernel of this node has no %s client: install the package with all modules of its kernel, or choose another protocol in the storage class", t.Via)
+		return fsapi.Errorf(fsapi.NotSupported, "the kernel of this node has no %s client: "+
+			"install the package with all modules of its kernel, or choose another protocol in the storage class", t.Via)
 	case errors.Is(err, syscall.EPROTONOSUPPORT) && t.Via == kernelmount.NFS:
 		return fsapi.Errorf(fsapi.NotSupported, "mount %s: %s (mountOptions in the storage class)", where, kernelmount.VersionHint)
 	case errors.Is(err, syscall.EPROTONOSUPPORT):
-		return fsapi.Errorf(fsapi.NotSupported, "the kernel of this node lacks a part of its %s client: run `modprobe 9pnet_fd` there at each start", t.Via)
+		return fsapi.Errorf(fsapi.NotSupported, "the kernel of this node lacks a part of its %s client: "+
+			"run `modprobe 9pnet_fd` there at each start", t.Via)
 	case errors.Is(err, syscall.ENOENT):
 		return fsapi.Errorf(fsapi.NotExist, "there is no %s", where)
 	case errors.Is(err, syscall.EACCES), errors.Is(err, syscall.EPERM):
-		return fsapi.Errorf(fsapi.Access, "this node may not mount %s: an [[export]] of the server must name it; the server's log says why it refuses", where)
+		return fsapi.Errorf(fsapi.Access, "this node may not mount %s: an [[export]] of the server must name it; "+
+			"the server's log says why it refuses", where)
 	case errors.Is(err, syscall.EINVAL):
-		return fsapi.Errorf(fsapi.Invalid, "the kernel refuses the mount options of %s: its log says which (mountOptions in the storage class)", where)
+		return fsapi.Errorf(fsapi.Invalid, "the kernel refuses the mount options of %s: "+
+			"its log says which (mountOptions in the storage class)", where)
 	}
 	return fsapi.Errorf(fsapi.IO, "mount %s: %w", where, err)
 }
 
-// bind shows at a path, too, what is at another: a directory, or a device. What is there
-// already must be that.
+// bind bind-mounts a directory or device on to. An existing mount there is assumed to be from an earlier call.
+// It is made read-only if necessary, but never writable: that returns fsapi.Exist.
 func bind(from, to string, readOnly bool) error {
-	there, err := mountedAt(to)
+	existing, err := mountedAt(to)
 	if err != nil {
 		return err
 	}
-	if there == nil {
+	if existing == nil {
 		if err := makeTarget(from, to); err != nil {
 			return err
 		}
-		if err := bindApart(from, to, readOnly); err != nil {
+		if err := bindIsolated(from, to, readOnly); err != nil {
 			return fsapi.Errorf(fsapi.IO, "mount %s: %w", to, err)
 		}
-		if there, err = mountedAt(to); err != nil || there == nil {
-			return fsapi.Errorf(fsapi.IO, "%s is not mounted though the kernel says so: %w", to, err)
+		if existing, err = mountedAt(to); err != nil || existing == nil {
+			return fsapi.Errorf(fsapi.IO, "%s is missing from the mount table after mounting: %w", to, err)
 		}
 	}
-	if (there.Flags[0] == "ro") == readOnly {
+	if (existing.Flags[0] == "ro") == readOnly {
 		return nil
 	}
 	if !readOnly {
 		return fsapi.Errorf(fsapi.Exist, "%s is mounted already, for reading only", to)
 	}
-	flags, _ := split(strings.Join(there.Flags, ",")) // which the kernel would take away
+	flags, _ := parseMountOptions(strings.Join(existing.Flags, ",")) // a remount clears the flags that it omits
 	if err := syscall.Mount("", to, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY|flags, ""); err != nil {
 		return fsapi.Errorf(fsapi.IO, "make %s read-only: %w", to, err)
 	}
 	return nil
 }
 
-// bindApart makes a bind mount that is no peer of other pods' mounts. It is read-only from the start, as the node gets a copy
-// of the mount as it was made. Linux before 5.12 can do neither.
-func bindApart(from, to string, readOnly bool) error {
+// bindIsolated makes a bind mount that shares no peer group with the mounts of other pods. It sets read-only
+// before attaching, because a later remount would not propagate to the host. On Linux before 5.12, which can do
+// neither, it makes a plain bind mount.
+func bindIsolated(from, to string, readOnly bool) error {
 	var flags []string
 	if readOnly {
 		flags = []string{"ro"}
@@ -178,7 +186,7 @@ func bindApart(from, to string, readOnly bool) error {
 	return tree.Attach(to)
 }
 
-// makeTarget makes what something is mounted over.
+// makeTarget creates the mount point: a file if from is a device, and otherwise a directory.
 func makeTarget(from, to string) error {
 	if !strings.HasPrefix(from, "/dev/") {
 		return os.MkdirAll(to, 0o750)
@@ -193,7 +201,7 @@ func makeTarget(from, to string) error {
 	return f.Close()
 }
 
-// unmount takes down all that is mounted at a path.
+// unmount removes every mount that is stacked on path.
 func unmount(path string) error {
 	for {
 		m, err := mountedAt(path)
@@ -202,7 +210,7 @@ func unmount(path string) error {
 		}
 		const noFollow = 8 // UMOUNT_NOFOLLOW
 		err = syscall.Unmount(path, noFollow)
-		if errors.Is(err, syscall.EBUSY) && dead(new(fusemount.Probe), path) { // it has nothing left to save
+		if errors.Is(err, syscall.EBUSY) && isDeadMount(new(fusemount.Probe), path) { // a dead mount has nothing to flush
 			err = syscall.Unmount(path, noFollow|syscall.MNT_DETACH)
 		}
 		if errors.Is(err, syscall.EBUSY) {
@@ -214,10 +222,10 @@ func unmount(path string) error {
 	}
 }
 
-// removeTarget removes what something was mounted over. It never removes what has content.
+// removeTarget removes a mount point. It fails on a directory that is not empty.
 func removeTarget(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fsapi.Errorf(fsapi.IO, "remove what was mounted over: %w", err)
+		return fsapi.Errorf(fsapi.IO, "remove the mount point: %w", err)
 	}
 	return nil
 }

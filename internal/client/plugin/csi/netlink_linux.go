@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Numbers of linux/nbd-netlink.h.
+// Commands and attributes from linux/nbd-netlink.h.
 const (
 	nbdConnect     = 1
 	nbdDisconnect  = 2
@@ -32,21 +32,23 @@ const (
 
 var native = binary.NativeEndian
 
-// attribute appends an attribute and its padding.
-func attribute(b []byte, kind uint16, value []byte) []byte {
+// appendAttr appends an attribute and its padding.
+func appendAttr(b []byte, kind uint16, value []byte) []byte {
 	return append(b, nl.NewRtAttr(int(kind), value).Serialize()...)
 }
 
-func word(v uint32) []byte { return native.AppendUint32(nil, v) }
+func uint32Bytes(v uint32) []byte { return native.AppendUint32(nil, v) }
 
-func number64(b []byte, kind uint16, v uint64) []byte {
-	return attribute(b, kind, native.AppendUint64(nil, v))
+func appendUint64Attr(b []byte, kind uint16, v uint64) []byte {
+	return appendAttr(b, kind, native.AppendUint64(nil, v))
 }
 
-func text(b []byte, kind uint16, v string) []byte { return attribute(b, kind, append([]byte(v), 0)) }
+func appendStringAttr(b []byte, kind uint16, v string) []byte {
+	return appendAttr(b, kind, append([]byte(v), 0))
+}
 
-// attributes decodes the attributes that the kernel sent. It returns none if they are malformed.
-func attributes(b []byte) map[uint16][]byte {
+// parseAttrs decodes the attributes that the kernel sent. It returns none if they are malformed.
+func parseAttrs(b []byte) map[uint16][]byte {
 	all := map[uint16][]byte{}
 	list, _ := nl.ParseRouteAttr(b)
 	for _, a := range list {
@@ -65,13 +67,13 @@ type family struct {
 // findFamily returns fsapi.NotExist if the kernel has no such family.
 func findFamily(name string) (*family, error) {
 	control := family{id: nl.GENL_ID_CTRL}
-	found, err := control.call(nl.GENL_CTRL_CMD_GETFAMILY, text(nil, nl.GENL_CTRL_ATTR_FAMILY_NAME, name))
+	found, err := control.call(nl.GENL_CTRL_CMD_GETFAMILY, appendStringAttr(nil, nl.GENL_CTRL_ATTR_FAMILY_NAME, name))
 	if err != nil || len(found[nl.GENL_CTRL_ATTR_FAMILY_ID]) < 2 {
 		return nil, fsapi.Errorf(fsapi.NotExist, "the kernel has no %s: %w", name, err)
 	}
 	f := &family{id: native.Uint16(found[nl.GENL_CTRL_ATTR_FAMILY_ID]), groups: map[string]uint32{}}
-	for _, g := range attributes(found[nl.GENL_CTRL_ATTR_MCAST_GROUPS]) {
-		if a := attributes(g); len(a[nl.GENL_CTRL_ATTR_MCAST_GRP_ID]) == 4 {
+	for _, g := range parseAttrs(found[nl.GENL_CTRL_ATTR_MCAST_GROUPS]) {
+		if a := parseAttrs(g); len(a[nl.GENL_CTRL_ATTR_MCAST_GRP_ID]) == 4 {
 			group := bytes.TrimRight(a[nl.GENL_CTRL_ATTR_MCAST_GRP_NAME], "\x00")
 			f.groups[string(group)] = native.Uint32(a[nl.GENL_CTRL_ATTR_MCAST_GRP_ID])
 		}
@@ -88,5 +90,5 @@ func (f *family) call(command byte, attrs []byte) (map[uint16][]byte, error) {
 	if err != nil || len(replies) == 0 || len(replies[0]) < nl.SizeofGenlmsg {
 		return nil, err
 	}
-	return attributes(replies[0][nl.SizeofGenlmsg:]), nil
+	return parseAttrs(replies[0][nl.SizeofGenlmsg:]), nil
 }

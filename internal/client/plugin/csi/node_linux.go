@@ -19,11 +19,12 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// node mounts volumes on the machine that it runs on. Calls of one volume take turns.
+// node is the CSI Node service. Staging mounts or attaches a volume once per node, and publishing bind-mounts
+// it for a pod. Calls that change a volume's mounts are serialized per volume.
 type node struct {
 	spec.UnimplementedNodeServer
 	name   string
-	remote *remote // nil: this node cannot mount by FUSE
+	fuse   *fuseStager // nil if FUSE is unavailable
 	locate func(ctx context.Context, t *kernelmount.Target) error
 	disks  *disks
 	runner *runner
@@ -31,26 +32,26 @@ type node struct {
 	log    *slog.Logger
 }
 
-// registerNode adds the node's service to a server.
+// registerNode registers the Node service and starts its background tasks, which run until ctx is done.
 func registerNode(ctx context.Context, s *grpc.Server, o *Options, t *runner) error {
 	d := &disks{log: o.Log, locate: func(ctx context.Context) ([]string, error) { return o.Locate.NBD(ctx) }}
 	n := &node{name: o.Node, locate: o.Locate.Files, runner: t, disks: d, groups: o.ApplyGroup, log: o.Log}
 	if o.Mounter != nil {
-		n.remote = &remote{m: o.Mounter, c: o.Server, always: o.AlwaysFUSE}
+		n.fuse = &fuseStager{mounter: o.Mounter, c: o.Server, always: o.AlwaysFUSE}
 		go o.Mounter.Tend(ctx)
 	}
 	spec.RegisterNodeServer(s, n)
-	go d.keep(ctx)
-	go n.adopt(ctx, o.Name)
+	go d.reconnectLoop(ctx)
+	go n.migrateLegacyMounts(ctx, o.Name)
 	return nil
 }
 
-// NodeGetInfo implements the specification.
+// NodeGetInfo implements spec.NodeServer.
 func (n *node) NodeGetInfo(context.Context, *spec.NodeGetInfoRequest) (*spec.NodeGetInfoResponse, error) {
 	return &spec.NodeGetInfoResponse{NodeId: n.name}, nil
 }
 
-// NodeGetCapabilities implements the specification.
+// NodeGetCapabilities implements spec.NodeServer.
 func (n *node) NodeGetCapabilities(context.Context, *spec.NodeGetCapabilitiesRequest) (*spec.NodeGetCapabilitiesResponse, error) {
 	resp := &spec.NodeGetCapabilitiesResponse{}
 	types := []spec.NodeServiceCapability_RPC_Type{
@@ -70,9 +71,9 @@ func (n *node) NodeGetCapabilities(context.Context, *spec.NodeGetCapabilitiesReq
 	return resp, nil
 }
 
-// oneNode reports whether a volume is for one node at a time, and reading whether it is for
-// reading only.
-func oneNode(c *spec.VolumeCapability) (one, reading bool) {
+// accessMode reports whether the access mode of c reserves the volume for one writing node, and whether it is
+// read-only.
+func accessMode(c *spec.VolumeCapability) (exclusive, readerOnly bool) {
 	switch c.GetAccessMode().GetMode() {
 	case spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER, spec.VolumeCapability_AccessMode_MULTI_NODE_SINGLE_WRITER:
 		return false, false
@@ -82,41 +83,41 @@ func oneNode(c *spec.VolumeCapability) (one, reading bool) {
 	return true, false
 }
 
-// capable refuses a capability that says nothing.
-func capable(c *spec.VolumeCapability) error {
+// checkCapability returns fsapi.Invalid if c is missing, has no access type, or names an unsupported fsType.
+func checkCapability(c *spec.VolumeCapability) error {
 	if c == nil {
-		return need("volume_capability", "")
+		return require("volume_capability", "")
 	}
-	_, err := isDisk([]*spec.VolumeCapability{c})
+	_, err := isBlockAccess([]*spec.VolumeCapability{c})
 	return err
 }
 
-// NodeStageVolume implements the specification: it mounts or attaches a volume, once on a node.
+// NodeStageVolume implements spec.NodeServer. It mounts a filesystem volume or attaches a block volume.
 func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeRequest) (*spec.NodeStageVolumeResponse, error) {
-	if err := need("volume_id", r.GetVolumeId(), "staging_target_path", r.GetStagingTargetPath()); err != nil {
+	if err := require("volume_id", r.GetVolumeId(), "staging_target_path", r.GetStagingTargetPath()); err != nil {
 		return nil, err
 	}
-	if err := capable(r.GetVolumeCapability()); err != nil {
+	if err := checkCapability(r.GetVolumeCapability()); err != nil {
 		return nil, err
 	}
-	return do(ctx, n.runner, "volume "+r.GetVolumeId(), func(ctx context.Context) (*spec.NodeStageVolumeResponse, error) {
+	return runExclusive(ctx, n.runner, "volume "+r.GetVolumeId(), func(ctx context.Context) (*spec.NodeStageVolumeResponse, error) {
 		resp := &spec.NodeStageVolumeResponse{}
 		if r.GetVolumeCapability().GetBlock() == nil {
 			_, err := n.stageFiles(ctx, r)
 			return resp, err
 		}
-		one, reading := oneNode(r.GetVolumeCapability())
-		_, err := n.disks.attach(ctx, r.GetVolumeId(), one, reading)
+		exclusive, readerOnly := accessMode(r.GetVolumeCapability())
+		_, err := n.disks.attach(ctx, r.GetVolumeId(), exclusive, readerOnly)
 		return resp, err
 	})
 }
 
-// NodeUnstageVolume implements the specification.
+// NodeUnstageVolume implements spec.NodeServer.
 func (n *node) NodeUnstageVolume(ctx context.Context, r *spec.NodeUnstageVolumeRequest) (*spec.NodeUnstageVolumeResponse, error) {
-	if err := need("volume_id", r.GetVolumeId(), "staging_target_path", r.GetStagingTargetPath()); err != nil {
+	if err := require("volume_id", r.GetVolumeId(), "staging_target_path", r.GetStagingTargetPath()); err != nil {
 		return nil, err
 	}
-	return do(ctx, n.runner, "volume "+r.GetVolumeId(), func(context.Context) (*spec.NodeUnstageVolumeResponse, error) {
+	return runExclusive(ctx, n.runner, "volume "+r.GetVolumeId(), func(context.Context) (*spec.NodeUnstageVolumeResponse, error) {
 		err := unstageFiles(r.GetStagingTargetPath())
 		if err == nil {
 			err = n.disks.detach(r.GetVolumeId())
@@ -125,36 +126,36 @@ func (n *node) NodeUnstageVolume(ctx context.Context, r *spec.NodeUnstageVolumeR
 	})
 }
 
-// NodePublishVolume implements the specification: it shows a pod what is staged. A disk for
-// reading only is the same device; kubelet keeps the pod from writing to it.
+// NodePublishVolume implements spec.NodeServer. It bind-mounts the staged volume on the target path. A block
+// volume that is published read-only uses the same device, and kubelet prevents the pod from writing.
 func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeRequest) (*spec.NodePublishVolumeResponse, error) {
-	if err := need("volume_id", r.GetVolumeId(), "target_path", r.GetTargetPath()); err != nil {
+	if err := require("volume_id", r.GetVolumeId(), "target_path", r.GetTargetPath()); err != nil {
 		return nil, err
 	}
-	if err := capable(r.GetVolumeCapability()); err != nil {
+	if err := checkCapability(r.GetVolumeCapability()); err != nil {
 		return nil, err
 	}
 	if r.GetStagingTargetPath() == "" {
 		return nil, fsapi.Errorf(fsapi.Busy, "the request has no staging_target_path: stage the volume first")
 	}
-	return do(ctx, n.runner, "volume "+r.GetVolumeId(), func(ctx context.Context) (*spec.NodePublishVolumeResponse, error) {
+	return runExclusive(ctx, n.runner, "volume "+r.GetVolumeId(), func(ctx context.Context) (*spec.NodePublishVolumeResponse, error) {
 		return &spec.NodePublishVolumeResponse{}, n.publish(ctx, r)
 	})
 }
 
 func (n *node) publish(ctx context.Context, r *spec.NodePublishVolumeRequest) error {
-	from, err := n.source(ctx, r)
+	from, err := n.bindSource(ctx, r)
 	if err != nil {
 		return err
 	}
 	c := r.GetVolumeCapability()
 	if c.GetAccessMode().GetMode() == spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER {
-		if err := n.nobodyElse(from, r.GetTargetPath()); err != nil {
+		if err := n.checkSinglePod(from, r.GetTargetPath()); err != nil {
 			return err
 		}
 	}
-	_, reading := oneNode(c)
-	readOnly := r.GetReadonly() || reading
+	_, readerOnly := accessMode(c)
+	readOnly := r.GetReadonly() || readerOnly
 	if group := c.GetMount().GetVolumeMountGroup(); group != "" && !readOnly {
 		if err := applyGroup(ctx, from, group, n.log.With("volume", r.GetVolumeId())); err != nil {
 			return err
@@ -163,51 +164,54 @@ func (n *node) publish(ctx context.Context, r *spec.NodePublishVolumeRequest) er
 	return bind(from, r.GetTargetPath(), readOnly)
 }
 
-// source is the device or the directory that pods get.
-func (n *node) source(ctx context.Context, r *spec.NodePublishVolumeRequest) (string, error) {
+// bindSource returns the staged device or directory of a volume.
+func (n *node) bindSource(ctx context.Context, r *spec.NodePublishVolumeRequest) (string, error) {
 	if r.GetVolumeCapability().GetBlock() != nil {
-		index, export := attached(r.GetVolumeId())
+		index, export := findAttached(r.GetVolumeId())
 		if export == "" {
 			return "", fsapi.Errorf(fsapi.NotExist, "the disk %s is not attached: stage the volume first", r.GetVolumeId())
 		}
 		return device(index), nil
 	}
-	// kubelet does not stage again what it takes for staged, so a mount that was lost is made here.
+	// kubelet does not repeat NodeStageVolume for a volume that it considers staged, so restore a lost mount
+	// here.
 	dir, err := n.stageFiles(ctx, r)
 	if err != nil {
 		return "", err
 	}
-	return dir, n.remote.revive(ctx, dir)
+	return dir, n.fuse.repairIfDead(ctx, dir)
 }
 
-// nobodyElse refuses a volume that is for one pod, and which another one has (fsapi.Busy).
-func (n *node) nobodyElse(from, target string) error {
+// checkSinglePod enforces ReadWriteOncePod. It returns fsapi.Busy if from is published anywhere but at target.
+func (n *node) checkSinglePod(from, target string) error {
 	list, err := mountinfo.Read("self")
 	if err != nil {
 		return err
 	}
-	show := func(*mountinfo.Mount) bool { return false }
+	exposesVolume := func(*mountinfo.Mount) bool { return false }
 	if strings.HasPrefix(from, "/dev/") {
-		show = func(m *mountinfo.Mount) bool {
+		exposesVolume = func(m *mountinfo.Mount) bool {
 			return m.Type == "devtmpfs" && m.Root == strings.TrimPrefix(from, "/dev")
 		}
 	} else if source, err := mountedAt(from); err == nil && source != nil {
-		show = func(m *mountinfo.Mount) bool { return same(source, m) && (n.remote == nil || !n.remote.m.Keeps(m.At)) }
+		exposesVolume = func(m *mountinfo.Mount) bool {
+			return sameTree(source, m) && (n.fuse == nil || !n.fuse.mounter.Keeps(m.At))
+		}
 	}
 	for i := range list {
-		if m := &list[i]; show(m) && m.At != target && m.At != from {
+		if m := &list[i]; exposesVolume(m) && m.At != target && m.At != from {
 			return fsapi.Errorf(fsapi.Busy, "the volume is for one pod alone (ReadWriteOncePod), and is mounted at %s already", m.At)
 		}
 	}
 	return nil
 }
 
-// NodeUnpublishVolume implements the specification.
+// NodeUnpublishVolume implements spec.NodeServer.
 func (n *node) NodeUnpublishVolume(ctx context.Context, r *spec.NodeUnpublishVolumeRequest) (*spec.NodeUnpublishVolumeResponse, error) {
-	if err := need("volume_id", r.GetVolumeId(), "target_path", r.GetTargetPath()); err != nil {
+	if err := require("volume_id", r.GetVolumeId(), "target_path", r.GetTargetPath()); err != nil {
 		return nil, err
 	}
-	return do(ctx, n.runner, "volume "+r.GetVolumeId(), func(context.Context) (*spec.NodeUnpublishVolumeResponse, error) {
+	return runExclusive(ctx, n.runner, "volume "+r.GetVolumeId(), func(context.Context) (*spec.NodeUnpublishVolumeResponse, error) {
 		err := unmount(r.GetTargetPath())
 		if err == nil {
 			err = removeTarget(r.GetTargetPath())
@@ -216,17 +220,18 @@ func (n *node) NodeUnpublishVolume(ctx context.Context, r *spec.NodeUnpublishVol
 	})
 }
 
-// at finds what of a volume is mounted at a path: fsapi.NotExist.
-func at(volume, path string) (*mountinfo.Mount, error) {
-	m, err := staged(path)
-	if _, export := attached(volume); err == nil && m == nil && export == "" {
+// findMount returns the mount at a staging or target path. It returns nil for an attached block volume without
+// a mount there, and fsapi.NotExist if the volume is neither mounted nor attached.
+func findMount(volume, path string) (*mountinfo.Mount, error) {
+	m, err := stagedMount(path)
+	if _, export := findAttached(volume); err == nil && m == nil && export == "" {
 		err = fsapi.Errorf(fsapi.NotExist, "volume %s is not at %s", volume, path)
 	}
 	return m, err
 }
 
-// sysSize is the size of a device that is mounted at a path.
-func sysSize(m *mountinfo.Mount) (int64, error) {
+// deviceSize returns the size in bytes of the block device that m bind-mounts.
+func deviceSize(m *mountinfo.Mount) (int64, error) {
 	b, err := os.ReadFile(filepath.Join("/sys/block", filepath.Base(m.Root), "size"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, fsapi.Errorf(fsapi.NotExist, "the disk that was at %s is gone", m.At)
@@ -238,12 +243,12 @@ func sysSize(m *mountinfo.Mount) (int64, error) {
 	return sectors * 512, err
 }
 
-// NodeGetVolumeStats implements the specification.
+// NodeGetVolumeStats implements spec.NodeServer.
 func (n *node) NodeGetVolumeStats(ctx context.Context, r *spec.NodeGetVolumeStatsRequest) (*spec.NodeGetVolumeStatsResponse, error) {
-	if err := need("volume_id", r.GetVolumeId(), "volume_path", r.GetVolumePath()); err != nil {
+	if err := require("volume_id", r.GetVolumeId(), "volume_path", r.GetVolumePath()); err != nil {
 		return nil, err
 	}
-	m, err := staged(r.GetVolumePath())
+	m, err := stagedMount(r.GetVolumePath())
 	if err != nil {
 		return nil, err
 	}
@@ -251,38 +256,43 @@ func (n *node) NodeGetVolumeStats(ctx context.Context, r *spec.NodeGetVolumeStat
 		return nil, fsapi.Errorf(fsapi.NotExist, "volume %s is not at %s", r.GetVolumeId(), r.GetVolumePath())
 	}
 	if m.Type == "devtmpfs" {
-		size, err := sysSize(m)
+		size, err := deviceSize(m)
 		return &spec.NodeGetVolumeStatsResponse{Usage: []*spec.VolumeUsage{{Unit: spec.VolumeUsage_BYTES, Total: size}}}, err
 	}
-	// The server may be away: then this waits, and others that ask meanwhile do not.
-	return do(ctx, n.runner, "the usage of volume "+r.GetVolumeId(), func(context.Context) (*spec.NodeGetVolumeStatsResponse, error) {
+	// statfs blocks while the server is unreachable. With a lock of its own, further calls for statistics fail
+	// at once instead of piling up, and other operations on the volume can proceed.
+	key := "the usage of volume " + r.GetVolumeId()
+	return runExclusive(ctx, n.runner, key, func(context.Context) (*spec.NodeGetVolumeStatsResponse, error) {
 		var st syscall.Statfs_t
 		if err := syscall.Statfs(m.At, &st); err != nil {
-			return nil, fsapi.Wrap(fsapi.IO, err, "ask for the usage of "+r.GetVolumePath())
+			return nil, fsapi.Wrap(fsapi.IO, err, "statfs "+r.GetVolumePath())
 		}
 		unit := st.Bsize
 		return &spec.NodeGetVolumeStatsResponse{Usage: []*spec.VolumeUsage{
-			{Unit: spec.VolumeUsage_BYTES, Total: int64(st.Blocks) * unit, Available: int64(st.Bavail) * unit, Used: int64(st.Blocks-st.Bfree) * unit},
+			{
+				Unit: spec.VolumeUsage_BYTES, Total: int64(st.Blocks) * unit, Available: int64(st.Bavail) * unit,
+				Used: int64(st.Blocks-st.Bfree) * unit,
+			},
 			{Unit: spec.VolumeUsage_INODES, Total: int64(st.Files), Available: int64(st.Ffree), Used: int64(st.Files - st.Ffree)},
 		}}, nil
 	})
 }
 
-// NodeExpandVolume implements the specification. Files need nothing: their server knows their
-// quota.
+// NodeExpandVolume implements spec.NodeServer. It resizes the device of a block volume. A filesystem volume
+// needs no action, because the server enforces its quota.
 func (n *node) NodeExpandVolume(ctx context.Context, r *spec.NodeExpandVolumeRequest) (*spec.NodeExpandVolumeResponse, error) {
-	if err := need("volume_id", r.GetVolumeId(), "volume_path", r.GetVolumePath()); err != nil {
+	if err := require("volume_id", r.GetVolumeId(), "volume_path", r.GetVolumePath()); err != nil {
 		return nil, err
 	}
-	m, err := at(r.GetVolumeId(), r.GetVolumePath())
+	m, err := findMount(r.GetVolumeId(), r.GetVolumePath())
 	if err != nil {
 		return nil, err
 	}
 	if m != nil && m.Type != "devtmpfs" {
 		return &spec.NodeExpandVolumeResponse{CapacityBytes: r.GetCapacityRange().GetRequiredBytes()}, nil
 	}
-	return do(ctx, n.runner, "volume "+r.GetVolumeId(), func(ctx context.Context) (*spec.NodeExpandVolumeResponse, error) {
-		size, err := n.disks.grow(ctx, r.GetVolumeId())
+	return runExclusive(ctx, n.runner, "volume "+r.GetVolumeId(), func(ctx context.Context) (*spec.NodeExpandVolumeResponse, error) {
+		size, err := n.disks.resize(ctx, r.GetVolumeId())
 		return &spec.NodeExpandVolumeResponse{CapacityBytes: size}, err
 	})
 }

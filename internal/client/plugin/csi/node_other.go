@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// registerNode refuses: only Linux mounts volumes for pods.
+// registerNode fails, because the Node service requires Linux.
 func registerNode(context.Context, *grpc.Server, *Options, *runner) error {
-	return fsapi.Errorf(fsapi.NotSupported, "only Linux can be a node: choose --role controller")
+	return fsapi.Errorf(fsapi.NotSupported, "the CSI Node service requires Linux: choose --role controller")
 }

@@ -9,18 +9,18 @@ import (
 )
 
 func TestParameters(t *testing.T) {
-	p, err := readParameters(map[string]string{"protocol": "9p", "copies": "hot:2,cold:1", "trash": "7d", "csi.storage.k8s.io/pvc/name": "data"}, map[string]string{"trash": "off"}, "kubernetes")
+	p, err := parseParameters(map[string]string{"protocol": "9p", "copies": "hot:2,cold:1", "trash": "7d", "csi.storage.k8s.io/pvc/name": "data"}, map[string]string{"trash": "off"}, "kubernetes")
 	if err != nil || p.Protocol != "9p" || p.Volume != "kubernetes" || p.mode() != 0o777 || p.Policy != "copies=hot:2,cold:1 trash=off" || p.For["pvc/name"] != "data" {
 		t.Errorf("%+v, %v", p, err)
 	}
 	for name, value := range map[string]string{
 		"x": "1", "volume": "a/b", "protocol": "smb", "onDelete": "no", "mode": "rwx", "uid": "-1", "compression": "s2 trash=off", "copies": "hot:99",
 	} {
-		if _, err := readParameters(map[string]string{name: value}, nil, "kubernetes"); !errors.Is(err, fsapi.Invalid) {
+		if _, err := parseParameters(map[string]string{name: value}, nil, "kubernetes"); !errors.Is(err, fsapi.Invalid) {
 			t.Errorf("%s=%s: %v", name, value, err)
 		}
 	}
-	if _, err := readParameters(nil, map[string]string{"protocol": "9p"}, "kubernetes"); !errors.Is(err, fsapi.Invalid) {
+	if _, err := parseParameters(nil, map[string]string{"protocol": "9p"}, "kubernetes"); !errors.Is(err, fsapi.Invalid) {
 		t.Errorf("the protocol can change: %v", err)
 	}
 }
@@ -29,7 +29,7 @@ func TestID(t *testing.T) {
 	long := strings.Repeat("ä/", 43)
 	a, err := newID("kubernetes", long)
 	b, err2 := newID("kubernetes", long+"x")
-	if err != nil || err2 != nil || a == b || len(a.String()) > maxID {
+	if err != nil || err2 != nil || a == b || len(a.String()) > maxIDLen {
 		t.Errorf("%v, %v; %v, %v", a, err, b, err2)
 	}
 	if back, err := parseID(a.String()); back != a || err != nil {
@@ -42,22 +42,22 @@ func TestID(t *testing.T) {
 	}
 }
 
-func TestBounds(t *testing.T) {
+func TestCapacityRange(t *testing.T) {
 	for _, c := range []struct {
-		b    bounds
+		b    capacityRange
 		disk bool
-		from *source
+		from *contentSource
 		want int64 // -1: fsapi.Range
 	}{
-		{bounds{}, false, nil, 0},
-		{bounds{}, true, nil, smallDisk},
-		{bounds{5000, 0}, true, nil, 8192},
-		{bounds{5000, 6000}, true, nil, -1},
-		{bounds{0, 8192}, false, nil, 8192},
-		{bounds{}, true, &source{size: 4096}, 4096},
-		{bounds{4096, 0}, false, &source{size: 8192}, -1},
+		{capacityRange{}, false, nil, 0},
+		{capacityRange{}, true, nil, defaultDiskSize},
+		{capacityRange{5000, 0}, true, nil, 8192},
+		{capacityRange{5000, 6000}, true, nil, -1},
+		{capacityRange{0, 8192}, false, nil, 8192},
+		{capacityRange{}, true, &contentSource{size: 4096}, 4096},
+		{capacityRange{4096, 0}, false, &contentSource{size: 8192}, -1},
 	} {
-		got, err := c.b.choose(c.disk, c.from)
+		got, err := c.b.chooseSize(c.disk, c.from)
 		if err != nil {
 			got = -1
 		}

@@ -8,31 +8,32 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
-// snapshotRecord is what the file snapshot.json says.
+// snapshotRecord is the stored content of snapshot.json.
 type snapshotRecord struct {
-	Name    string    `json:"name"` // that the caller gave
+	Name    string    `json:"name"` // from the create request
 	Created time.Time `json:"created"`
-	Volume  string    `json:"volume"` // the id of what it is of
+	Volume  string    `json:"volume"` // ID of the source volume
 	Disk    bool      `json:"disk,omitempty"`
-	Size    int64     `json:"size"` // that the volume had; 0: no bound
+	Size    int64     `json:"size"` // of the source volume in bytes; 0 if it had no quota
 }
 
-// snapshot is what a volume was.
+// snapshot is a CSI snapshot. It is created in two steps: cut fixes the point in time and writes the record,
+// and complete clones the data.
 type snapshot struct {
 	id id
 	snapshotRecord
-	ready bool // it is complete
+	ready bool // the data has been cloned (ready_to_use)
 }
 
-// Where a snapshot lies. past is a directory or a file.
-func (i id) pastHome() string { return snapshotsDir + "/" + i.name }
-func (i id) pastNote() string { return i.pastHome() + "/snapshot.json" }
-func (i id) past() string     { return i.pastHome() + "/data" }
+// Paths of a snapshot. Its data is a directory, or a file for a block volume.
+func (i id) snapshotDir() string        { return snapshotsDir + "/" + i.name }
+func (i id) snapshotRecordPath() string { return i.snapshotDir() + "/snapshot.json" }
+func (i id) snapshotDataPath() string   { return i.snapshotDir() + "/data" }
 
-// pastMoment is the name of the Strake snapshot that a snapshot is copied from.
-func (i id) pastMoment() string { return "csi-snapshot-" + i.name }
+// cutTempSnapshot returns the name of the temporary Strake snapshot from which a CSI snapshot is cloned.
+func (i id) cutTempSnapshot() string { return "csi-snapshot-" + i.name }
 
-// findSnapshot describes a snapshot: fsapi.NotExist.
+// findSnapshot looks up a snapshot by its external ID. It returns fsapi.NotExist if there is none.
 func (s *volumes) findSnapshot(ctx context.Context, text string) (snapshot, error) {
 	i, err := parseID(text)
 	if err != nil {
@@ -43,48 +44,47 @@ func (s *volumes) findSnapshot(ctx context.Context, text string) (snapshot, erro
 
 func (s *volumes) snapshot(ctx context.Context, i id) (snapshot, error) {
 	snap := snapshot{id: i}
-	if err := s.read(ctx, i.volume, i.pastNote(), &snap.snapshotRecord); err != nil {
-		return snap, missing(err, "there is no snapshot %s", i)
+	if err := s.readJSON(ctx, i.volume, i.snapshotRecordPath(), &snap.snapshotRecord); err != nil {
+		return snap, rewordNotExist(err, "there is no snapshot %s", i)
 	}
-	_, err := s.c.Meta(ctx, i.volume, i.past())
+	_, err := s.c.Meta(ctx, i.volume, i.snapshotDataPath())
 	snap.ready = err == nil
-	return snap, absent(err)
+	return snap, ignoreNotExist(err)
 }
 
-// cut fixes the moment of a new snapshot, which then has to be completed.
-func (s *volumes) cut(ctx context.Context, i id, name string, of *volume) (snapshot, error) {
-	taken, err := s.take(ctx, i.volume, i.pastMoment())
+// cut takes the temporary Strake snapshot and writes the record. The result is not yet ready to use.
+func (s *volumes) cut(ctx context.Context, i id, name string, source *volume) (snapshot, error) {
+	taken, err := s.ensureTempSnapshot(ctx, i.volume, i.cutTempSnapshot())
 	if err != nil {
 		return snapshot{}, err
 	}
-	r := snapshotRecord{Name: name, Created: taken.Created.UTC(), Volume: of.id.String(), Disk: of.Disk, Size: of.size}
+	r := snapshotRecord{Name: name, Created: taken.Created.UTC(), Volume: source.id.String(), Disk: source.Disk, Size: source.size}
 	b, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return snapshot{}, err
 	}
 	err = s.c.Batch(ctx, i.volume,
-		api.BatchOp{Op: "mkdir", Path: i.pastHome(), IfAbsent: true},
-		api.BatchOp{Op: "put", Path: i.pastNote(), Data: append(b, '\n')},
+		api.BatchOp{Op: "mkdir", Path: i.snapshotDir(), IfAbsent: true},
+		api.BatchOp{Op: "put", Path: i.snapshotRecordPath(), Data: append(b, '\n')},
 	)
 	return snapshot{id: i, snapshotRecord: r}, err
 }
 
-// complete copies what a snapshot is to have. It may take long.
+// complete clones the snapshot's data and deletes the temporary snapshot. It is idempotent and may take long.
 func (s *volumes) complete(ctx context.Context, snap *snapshot) error {
-	of, err := parseID(snap.Volume)
+	source, err := parseID(snap.Volume)
 	if err != nil {
 		return err
 	}
-	err = s.copy(ctx, snap.id.volume, snap.id.pastMoment(), of.data(snap.Disk), snap.id.past())
+	err = s.cloneFromSnapshot(ctx, snap.id.volume, snap.id.cutTempSnapshot(), source.dataPath(snap.Disk), snap.id.snapshotDataPath())
 	snap.ready = err == nil
 	return err
 }
 
-// deleteSnapshot deletes a snapshot for good, or what was begun of it. It is no error that there
-// is none.
+// deleteSnapshot permanently deletes a complete or partial snapshot. It succeeds if there is none.
 func (s *volumes) deleteSnapshot(ctx context.Context, i id) error {
-	if err := s.giveUp(ctx, i.volume, i.pastMoment()); err != nil {
+	if err := s.deleteTempSnapshot(ctx, i.volume, i.cutTempSnapshot()); err != nil {
 		return err
 	}
-	return s.destroy(ctx, i.volume, i.pastHome(), i.past())
+	return s.purge(ctx, i.volume, i.snapshotDir(), i.snapshotDataPath())
 }

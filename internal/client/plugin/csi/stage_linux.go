@@ -19,20 +19,21 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// stagedDir is the directory in a staging path at which files are mounted. kubelet does not unstage a volume while any other
-// mount has the device and root of the staging path itself, as all NFS 3 mounts of one server do, and all mounts of a whole
-// Strake volume.
+// stagedDir is the subdirectory of the staging path on which a filesystem volume is mounted. The staging path
+// itself is unsuitable: kubelet refuses to unstage it while another mount has the same device and root. That
+// holds for all NFSv3 mounts of one server, and for all mounts of a whole Strake volume.
 const stagedDir = "volume"
 
-// staged is the mount of a staging path; nil: there is none. Earlier releases mounted at the path itself.
-func staged(path string) (*mountinfo.Mount, error) {
+// stagedMount returns the mount that belongs to a staging path, or nil. It also finds one on the path itself,
+// where earlier releases mounted.
+func stagedMount(path string) (*mountinfo.Mount, error) {
 	if m, err := mountedAt(path); m != nil || err != nil {
 		return m, err
 	}
 	return mountedAt(filepath.Join(path, stagedDir))
 }
 
-// stageRequest is a request to stage or to publish.
+// stageRequest is the common part of NodeStageVolumeRequest and NodePublishVolumeRequest.
 type stageRequest interface {
 	GetVolumeId() string
 	GetStagingTargetPath() string
@@ -40,15 +41,15 @@ type stageRequest interface {
 	GetVolumeCapability() *spec.VolumeCapability
 }
 
-// stageFiles mounts the files of a volume unless they are mounted, and returns where. A volume that the driver did not make
-// says in its context which path of the server it is.
+// stageFiles mounts a filesystem volume, unless it is already staged, and returns the mount point. A statically
+// provisioned volume names its export in the "path" key of the volume context.
 func (n *node) stageFiles(ctx context.Context, r stageRequest) (dir string, err error) {
-	there, err := staged(r.GetStagingTargetPath())
+	existing, err := stagedMount(r.GetStagingTargetPath())
 	if err != nil {
 		return "", err
 	}
-	if there != nil {
-		return there.At, nil
+	if existing != nil {
+		return existing.At, nil
 	}
 	t := kernelmount.Target{
 		Via: kernelmount.NFS, Path: r.GetVolumeContext()["path"], Dir: filepath.Join(r.GetStagingTargetPath(), stagedDir),
@@ -64,17 +65,17 @@ func (n *node) stageFiles(ctx context.Context, r stageRequest) (dir string, err 
 	return t.Dir, nil
 }
 
-// mount mounts the files of a volume at t.Dir, which it makes.
+// mount creates t.Dir and mounts a filesystem volume on it.
 func (n *node) mount(ctx context.Context, volumeID string, t kernelmount.Target) error {
-	if t.Via == FUSE || n.remote != nil && n.remote.always {
-		return n.remote.stage(ctx, volumeID, t)
+	if t.Via == FUSE || n.fuse != nil && n.fuse.always {
+		return n.fuse.stage(ctx, volumeID, t)
 	}
 	if t.Path == "" {
 		i, err := parseID(volumeID)
 		if err != nil {
 			return err
 		}
-		t.Path = "/" + i.volume + i.files()
+		t.Path = "/" + i.volume + i.filesPath()
 	}
 	if err := n.locate(ctx, &t); err != nil {
 		return err
@@ -82,12 +83,12 @@ func (n *node) mount(ctx context.Context, volumeID string, t kernelmount.Target)
 	if err := os.MkdirAll(t.Dir, 0o750); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "make the staging directory")
 	}
-	return mountFiles(ctx, t, n.log.With("volume", volumeID))
+	return mountKernel(ctx, t, n.log.With("volume", volumeID))
 }
 
-// unstageFiles leaves a staging path empty.
+// unstageFiles unmounts a filesystem volume and leaves its staging path empty.
 func unstageFiles(path string) error {
-	if err := unmount(path); err != nil { // first, or dir would be a name in the volume
+	if err := unmount(path); err != nil { // must come first, or dir would resolve inside the volume
 		return err
 	}
 	dir := filepath.Join(path, stagedDir)
@@ -101,52 +102,58 @@ func unstageFiles(path string) error {
 	return nil
 }
 
-// adopt moves the mounts that an earlier release has made at kubelet's staging paths to stagedDir, so that kubelet unstages
-// them. Pods have mounts of their own, and notice nothing.
-func (n *node) adopt(ctx context.Context, driver string) {
-	if n.remote != nil {
-		_ = n.remote.m.Repair(ctx) // first, as it moves mounts, too. Tend reports errors and tries again
+// migrateLegacyMounts moves the mounts that an earlier release made directly on staging paths to stagedDir, so
+// that kubelet can unstage them. Pods have their own bind mounts and are not affected.
+func (n *node) migrateLegacyMounts(ctx context.Context, driver string) {
+	if n.fuse != nil {
+		_ = n.fuse.mounter.Repair(ctx) // first, because it also moves mounts; Tend logs errors and retries
 	}
 	for _, m := range mountinfo.Table("self") {
 		id := stagedVolume(m.At, driver)
 		if id == "" {
 			continue
 		}
-		go func() { // each may wait for its server
+		go func() { // a move blocks while its server is unreachable
 			move := func() error {
 				defer n.runner.locks.Lock("volume " + id)()
-				return moveDown(m.At)
+				return moveToStagedDir(m.At)
 			}
 			err := move()
 			// Even a stat(2) by kubelet keeps a mount busy for a moment.
-			for pause := 100 * time.Millisecond; errors.Is(err, fsapi.Busy) && pause < time.Minute && clock.Sleep(ctx, clock.Real, pause) == nil; pause *= 2 {
+			for pause := 100 * time.Millisecond; errors.Is(err, fsapi.Busy) && pause < time.Minute; pause *= 2 {
+				if clock.Sleep(ctx, clock.Real, pause) != nil {
+					break
+				}
 				err = move()
 			}
 			if err != nil {
-				n.log.Warn("cannot move the mount of an earlier release: kubelet may not unstage it before the driver restarts", "dir", m.At, "err", err)
+				n.log.Warn("cannot move the mount of an earlier release: kubelet may not unstage it before the driver restarts",
+					"dir", m.At, "err", err)
 			}
 		}()
 	}
 }
 
-// stagedVolume is the volume of a driver for which kubelet has made a staging path; "": the path is another one.
+// stagedVolume returns the volume ID that kubelet has recorded for a staging path, or "" if path is not a
+// staging path of driver.
 func stagedVolume(path, driver string) string {
 	if filepath.Base(path) != "globalmount" {
 		return ""
 	}
-	var note struct {
+	var volData struct {
 		Driver string `json:"driverName"`
 		Volume string `json:"volumeHandle"`
 	}
 	b, err := os.ReadFile(filepath.Join(filepath.Dir(path), "vol_data.json"))
-	if err != nil || json.Unmarshal(b, &note) != nil || note.Driver != driver {
+	if err != nil || json.Unmarshal(b, &volData) != nil || volData.Driver != driver {
 		return ""
 	}
-	return note.Volume
+	return volData.Volume
 }
 
-// moveDown moves the mount at a staging path to stagedDir. If it is lost on the way, the next pod has it mounted again.
-func moveDown(path string) error {
+// moveToStagedDir moves the mount on a staging path to stagedDir. If a failure loses the mount, the next
+// NodePublishVolume restores it.
+func moveToStagedDir(path string) error {
 	if m, err := mountedAt(path); m == nil {
 		return err
 	}

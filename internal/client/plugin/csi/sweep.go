@@ -13,28 +13,28 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// abandoned is after how long nobody comes back for what was begun: a caller that asks again does
-// so every few minutes.
-const abandoned = 7 * 24 * time.Hour
+// abandonedAfter is the age at which an incomplete operation counts as abandoned. A CO that still wants the
+// result retries every few minutes.
+const abandonedAfter = 7 * 24 * time.Hour
 
-// sweepTime is between looks for what was abandoned, as when a claim was deleted while no
-// driver ran.
-const sweepTime = 24 * time.Hour
+// sweepInterval is the pause between sweeps.
+const sweepInterval = 24 * time.Hour
 
-// keepClean removes what was abandoned, until ctx ends.
-func (c *controller) keepClean(ctx context.Context) {
+// sweepLoop cleans up after abandoned operations until ctx is done. They arise, for example, when a claim is
+// deleted while the driver is down.
+func (c *controller) sweepLoop(ctx context.Context) {
 	for {
-		if err := c.sweep(ctx, c.now().Add(-abandoned)); err != nil && ctx.Err() == nil {
+		if err := c.sweep(ctx, c.now().Add(-abandonedAfter)); err != nil && ctx.Err() == nil {
 			c.log.Warn("cannot remove an abandoned volume or snapshot; retrying", "err", err)
 		}
-		if clock.Sleep(ctx, clock.Real, sweepTime) != nil {
+		if clock.Sleep(ctx, clock.Real, sweepInterval) != nil {
 			return
 		}
 	}
 }
 
-// sweep removes what was begun before a time and is not complete, but for snapshots, which it
-// completes.
+// sweep handles the incomplete operations that began before the given time. It removes partial volumes and
+// temporary snapshots, but completes CSI snapshots that have been cut.
 func (c *controller) sweep(ctx context.Context, before time.Time) error {
 	all, err := client.Call[api.Volumes](ctx, c.volumes.c, http.MethodGet, "/v1/admin/volumes", nil)
 	for i := range all.Volumes {
@@ -46,14 +46,14 @@ func (c *controller) sweep(ctx context.Context, before time.Time) error {
 }
 
 func (c *controller) sweepVolume(ctx context.Context, volume string, before time.Time) error {
-	names, _, err := c.volumes.names(ctx, volume, newDir, "", pageSize)
+	names, _, err := c.volumes.listNames(ctx, volume, newDir, "", pageSize)
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
 		m, merr := c.volumes.c.Meta(ctx, volume, newDir+"/"+name)
-		if merr == nil && m.Btime.Before(before) && plain.MatchString(name) {
-			err = errors.Join(err, c.drop(ctx, "volume ", id{volume, name}, c.volumes.clean))
+		if merr == nil && m.Btime.Before(before) && safeName.MatchString(name) {
+			err = errors.Join(err, c.runIfIdle(ctx, "volume ", id{volume, name}, c.volumes.removePartial))
 		}
 	}
 	snaps, serr := c.volumes.c.Snapshots(ctx, volume)
@@ -63,18 +63,19 @@ func (c *controller) sweepVolume(ctx context.Context, volume string, before time
 		if !s.Created.Before(before) || s.Deleting {
 			continue
 		}
-		if name, ok := strings.CutPrefix(s.Name, id{}.moment()); ok && plain.MatchString(name) {
-			err = errors.Join(err, c.drop(ctx, "volume ", id{volume, name}, c.volumes.clean))
+		if name, ok := strings.CutPrefix(s.Name, id{}.cloneTempSnapshot()); ok && safeName.MatchString(name) {
+			err = errors.Join(err, c.runIfIdle(ctx, "volume ", id{volume, name}, c.volumes.removePartial))
 		}
-		if name, ok := strings.CutPrefix(s.Name, id{}.pastMoment()); ok && plain.MatchString(name) {
-			err = errors.Join(err, c.drop(ctx, "snapshot ", id{volume, name}, c.volumes.finish))
+		if name, ok := strings.CutPrefix(s.Name, id{}.cutTempSnapshot()); ok && safeName.MatchString(name) {
+			err = errors.Join(err, c.runIfIdle(ctx, "snapshot ", id{volume, name}, c.volumes.completeOrDelete))
 		}
 	}
 	return err
 }
 
-// finish completes a snapshot that its caller knows of, and removes what is left of another.
-func (s *volumes) finish(ctx context.Context, i id) error {
+// completeOrDelete completes a snapshot that has a record, since the CO may know its ID. Otherwise it deletes
+// the leftovers.
+func (s *volumes) completeOrDelete(ctx context.Context, i id) error {
 	snap, err := s.snapshot(ctx, i)
 	if errors.Is(err, fsapi.NotExist) {
 		return s.deleteSnapshot(ctx, i)
@@ -85,9 +86,11 @@ func (s *volumes) finish(ctx context.Context, i id) error {
 	return err
 }
 
-// drop does away with something unless somebody is at it.
-func (c *controller) drop(ctx context.Context, what string, i id, end func(context.Context, id) error) error {
-	_, err := do(ctx, c.runner, what+i.String(), func(ctx context.Context) (struct{}, error) { return struct{}{}, end(ctx, i) })
+// runIfIdle calls fn under the lock of a volume or snapshot. It does nothing if the lock is taken.
+func (c *controller) runIfIdle(ctx context.Context, keyPrefix string, i id, fn func(context.Context, id) error) error {
+	_, err := runExclusive(ctx, c.runner, keyPrefix+i.String(), func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, fn(ctx, i)
+	})
 	if errors.Is(err, fsapi.WouldBlock) {
 		return nil
 	}

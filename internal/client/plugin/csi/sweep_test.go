@@ -17,7 +17,7 @@ import (
 // What was begun long ago goes; what is new, or not the driver's, stays.
 func TestSweep(t *testing.T) {
 	now := time.Now()
-	old := now.Add(-abandoned - time.Hour)
+	old := now.Add(-abandonedAfter - time.Hour)
 	var gone []string
 	mux := http.NewServeMux()
 	answer := func(pattern string, v any) {
@@ -47,7 +47,7 @@ func TestSweep(t *testing.T) {
 	s := httptest.NewServer(mux)
 	defer s.Close()
 	c := &controller{volumes: &volumes{server{client.Dial(s.URL, "", "")}, "v"}, runner: newRunner(t.Context())}
-	if err := c.sweep(t.Context(), now.Add(-abandoned)); err != nil {
+	if err := c.sweep(t.Context(), now.Add(-abandonedAfter)); err != nil {
 		t.Fatal(err)
 	}
 	slices.Sort(gone)

@@ -14,51 +14,51 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// record is what the file volume.json says: all of a volume that does not change.
-type record struct {
-	Name       string     `json:"name"` // that the caller gave
+// volumeRecord is the stored content of volume.json: the immutable attributes of a volume.
+type volumeRecord struct {
+	Name       string     `json:"name"` // from the create request
 	Created    time.Time  `json:"created"`
 	Disk       bool       `json:"disk,omitempty"`
-	Source     string     `json:"source,omitempty"` // what it was copied from
+	Source     string     `json:"source,omitempty"` // see sourceName
 	Parameters parameters `json:"parameters"`
 }
 
-// volume is one that is complete.
+// volume is a CSI volume.
 type volume struct {
 	id id
-	record
-	size int64 // the quota, or that of the disk; 0: no bound
+	volumeRecord
+	size int64 // quota or disk size in bytes; 0 means no quota
 }
 
-// volumes are those of a server. Each call can be repeated when it was broken off. Only one call at
-// a time may concern a volume.
+// volumes manages CSI volumes and snapshots on a server. Every operation can be retried after an interruption.
+// The caller must serialize the changes to each volume.
 type volumes struct {
 	server
-	home string // the Strake volume that is made when it is missing
+	defaultVolume string // Options.Volume
 }
 
-// find describes a volume: fsapi.NotExist.
+// find looks up a volume. It returns fsapi.NotExist if the volume is missing or partly deleted.
 func (s *volumes) find(ctx context.Context, i id) (volume, error) {
 	v := volume{id: i}
-	if err := s.read(ctx, i.volume, i.note(), &v.record); err != nil {
-		return v, missing(err, "there is no volume %s", i)
+	if err := s.readJSON(ctx, i.volume, i.recordPath(), &v.volumeRecord); err != nil {
+		return v, rewordNotExist(err, "there is no volume %s", i)
 	}
 	var err error
-	if v.size, err = s.sizeOf(ctx, i.volume, i.data(v.Disk), v.Disk); err != nil {
-		return v, missing(err, "volume %s is being deleted", i)
+	if v.size, err = s.sizeOf(ctx, i.volume, i.dataPath(v.Disk), v.Disk); err != nil {
+		return v, rewordNotExist(err, "volume %s is being deleted", i)
 	}
 	return v, nil
 }
 
-// missing says more of an error that something is not there.
-func missing(err error, format string, args ...any) error {
+// rewordNotExist replaces the message of an fsapi.NotExist error, and returns other errors unchanged.
+func rewordNotExist(err error, format string, args ...any) error {
 	if errors.Is(err, fsapi.NotExist) {
 		return fsapi.Errorf(fsapi.NotExist, format, args...)
 	}
 	return err
 }
 
-// size is the size of a disk, or the quota of a directory.
+// sizeOf returns the size of a disk or the quota of a directory, in bytes.
 func (s *volumes) sizeOf(ctx context.Context, volume, path string, disk bool) (int64, error) {
 	if disk {
 		m, err := s.c.Meta(ctx, volume, path)
@@ -68,51 +68,54 @@ func (s *volumes) sizeOf(ctx context.Context, volume, path string, disk bool) (i
 	return q.Bytes, err
 }
 
-// source is what a new volume is copied from.
-type source struct {
-	name string // for people
+// contentSource is the snapshot or volume from which a new volume is cloned.
+type contentSource struct {
+	name string // for error messages
 	path string
 	disk bool
 	size int64
 }
 
-// clean removes what is left of a volume that was not completed.
-func (s *volumes) clean(ctx context.Context, i id) error {
-	if err := s.giveUp(ctx, i.volume, i.moment()); err != nil {
+// removePartial removes the leftovers of interrupted provisioning. It never touches a committed volume.
+func (s *volumes) removePartial(ctx context.Context, i id) error {
+	if err := s.deleteTempSnapshot(ctx, i.volume, i.cloneTempSnapshot()); err != nil {
 		return err
 	}
-	return s.destroy(ctx, i.volume, i.growing())
+	return s.purge(ctx, i.volume, i.pendingPath())
 }
 
-// build makes a volume. It has nothing, or what the source has.
-func (s *volumes) build(ctx context.Context, v *volume, from *source) error {
-	if err := s.open(ctx, v.id.volume); err != nil {
+// provision builds a volume under newDir and then commits it. The volume is empty if from is nil.
+func (s *volumes) provision(ctx context.Context, v *volume, from *contentSource) error {
+	if err := s.ensureLayout(ctx, v.id.volume); err != nil {
 		return err
 	}
-	grow := s.plant
-	if from != nil {
-		grow = func(ctx context.Context, v *volume) error { return s.graft(ctx, v, from) }
+	var err error
+	if from == nil {
+		err = s.createEmpty(ctx, v)
+	} else {
+		err = s.createClone(ctx, v, from)
 	}
-	if err := grow(ctx, v); err != nil {
+	if err != nil {
 		return err
 	}
 	if v.Parameters.Policy != "" {
-		if err := s.c.SetPolicy(ctx, v.id.volume, v.id.growing(), v.Parameters.Policy); err != nil {
+		if err := s.c.SetPolicy(ctx, v.id.volume, v.id.pendingPath(), v.Parameters.Policy); err != nil {
 			return err
 		}
 	}
 	if !v.Disk {
-		if err := s.setQuota(ctx, v.id.volume, v.id.growing(), v.size); err != nil {
+		if err := s.setQuota(ctx, v.id.volume, v.id.pendingPath(), v.size); err != nil {
 			return err
 		}
 	}
-	return s.appear(ctx, v)
+	return s.commit(ctx, v)
 }
 
-// open makes the directories of the driver, and the Strake volume if it is the one for this.
-func (s *volumes) open(ctx context.Context, volume string) error {
-	private := uint32(0o700) // what is in them may be open to all
-	ops := []api.BatchOp{{Op: "mkdir", Path: top, Mode: &private, Parents: true}}
+// ensureLayout creates the driver's directories. It creates a missing Strake volume only if that is the
+// driver's default volume.
+func (s *volumes) ensureLayout(ctx context.Context, volume string) error {
+	private := uint32(0o700) // the volumes below may be world-writable
+	ops := []api.BatchOp{{Op: "mkdir", Path: rootDir, Mode: &private, Parents: true}}
 	for _, dir := range []string{volumesDir, snapshotsDir, newDir} {
 		ops = append(ops, api.BatchOp{Op: "mkdir", Path: dir, Parents: true})
 	}
@@ -120,97 +123,103 @@ func (s *volumes) open(ctx context.Context, volume string) error {
 	if !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
-	if volume != s.home {
-		return fsapi.Errorf(fsapi.Invalid, "the server has no volume %s, which the storage class names: make it with `%s`, or correct the class", volume, shell.Command("strake volume create %s", volume))
+	if volume != s.defaultVolume {
+		return fsapi.Errorf(fsapi.Invalid, "the server has no volume %s, which the storage class names: make it with `%s`, "+
+			"or correct the class", volume, shell.Command("strake volume create %s", volume))
 	}
 	_, err = client.Call[api.Volume](ctx, s.c, http.MethodPost, "/v1/admin/volumes", api.VolumeCreate{Name: volume})
-	if err = present(err); err != nil {
+	if err = ignoreExist(err); err != nil {
 		return err
 	}
 	return s.c.Batch(ctx, volume, ops...)
 }
 
-// plant begins a volume that has nothing.
-func (s *volumes) plant(ctx context.Context, v *volume) error {
-	at, p := v.id.growing(), &v.Parameters
+// createEmpty creates an empty directory or a sparse disk at the volume's pending path.
+func (s *volumes) createEmpty(ctx context.Context, v *volume) error {
+	at, p := v.id.pendingPath(), &v.Parameters
 	if v.Disk {
 		mode := uint32(0o600)
-		return s.c.Batch(ctx, v.id.volume, api.BatchOp{Op: "put", Path: at, Mode: &mode}, api.BatchOp{Op: "setattr", Path: at, Size: &v.size})
+		return s.c.Batch(ctx, v.id.volume, api.BatchOp{Op: "put", Path: at, Mode: &mode},
+			api.BatchOp{Op: "setattr", Path: at, Size: &v.size})
 	}
 	mode := p.mode()
-	return s.c.Batch(ctx, v.id.volume, api.BatchOp{Op: "mkdir", Path: at, Parents: true}, api.BatchOp{Op: "setattr", Path: at, Mode: &mode, Uid: &p.UID, Gid: &p.GID})
+	return s.c.Batch(ctx, v.id.volume, api.BatchOp{Op: "mkdir", Path: at, Parents: true},
+		api.BatchOp{Op: "setattr", Path: at, Mode: &mode, Uid: &p.UID, Gid: &p.GID})
 }
 
-// graft begins a volume that has what a source has.
-func (s *volumes) graft(ctx context.Context, v *volume, from *source) error {
-	if _, err := s.take(ctx, v.id.volume, v.id.moment()); err != nil {
+// createClone clones from to the volume's pending path, and extends a disk to the requested size.
+func (s *volumes) createClone(ctx context.Context, v *volume, from *contentSource) error {
+	if _, err := s.ensureTempSnapshot(ctx, v.id.volume, v.id.cloneTempSnapshot()); err != nil {
 		return err
 	}
-	if err := s.copy(ctx, v.id.volume, v.id.moment(), from.path, v.id.growing()); err != nil {
+	if err := s.cloneFromSnapshot(ctx, v.id.volume, v.id.cloneTempSnapshot(), from.path, v.id.pendingPath()); err != nil {
 		return err
 	}
 	if !v.Disk || v.size == from.size {
 		return nil
 	}
-	return s.c.Batch(ctx, v.id.volume, api.BatchOp{Op: "setattr", Path: v.id.growing(), Size: &v.size})
+	return s.c.Batch(ctx, v.id.volume, api.BatchOp{Op: "setattr", Path: v.id.pendingPath(), Size: &v.size})
 }
 
-// appear gives a volume that is complete its name, if nothing has it.
-func (s *volumes) appear(ctx context.Context, v *volume) error {
-	b, err := json.MarshalIndent(v.record, "", "  ")
+// commit writes the record and renames the content into place, in one transaction. It fails if the name is
+// taken.
+func (s *volumes) commit(ctx context.Context, v *volume) error {
+	b, err := json.MarshalIndent(v.volumeRecord, "", "  ")
 	if err != nil {
 		return err
 	}
 	if v.Disk {
-		if _, err := s.c.Meta(ctx, v.id.volume, v.id.disk()); !errors.Is(err, fsapi.NotExist) {
-			return cmp.Or(err, fsapi.Errorf(fsapi.Exist, "Strake volume %s has a disk %s already, which is not of this driver", v.id.volume, v.id.name))
+		if _, err := s.c.Meta(ctx, v.id.volume, v.id.diskPath()); !errors.Is(err, fsapi.NotExist) {
+			return cmp.Or(err, fsapi.Errorf(fsapi.Exist, "Strake volume %s has a disk %s already, which this driver did not create",
+				v.id.volume, v.id.name))
 		}
 	}
 	private := uint32(0o700)
 	return s.c.Batch(ctx, v.id.volume,
-		api.BatchOp{Op: "mkdir", Path: v.id.home(), IfAbsent: true},
-		api.BatchOp{Op: "put", Path: v.id.note(), Data: append(b, '\n')},
+		api.BatchOp{Op: "mkdir", Path: v.id.volumeDir(), IfAbsent: true},
+		api.BatchOp{Op: "put", Path: v.id.recordPath(), Data: append(b, '\n')},
 		api.BatchOp{Op: "mkdir", Path: disksDir, Mode: &private, Parents: true},
-		api.BatchOp{Op: "rename", Path: v.id.growing(), To: v.id.data(v.Disk)},
+		api.BatchOp{Op: "rename", Path: v.id.pendingPath(), To: v.id.dataPath(v.Disk)},
 	)
 }
 
-// delete deletes a volume, or what was begun of it. It is no error that there is none.
+// delete deletes a complete or partial volume, to the trash or permanently as its onDelete parameter says. A
+// disk is removed before its record, so that a retry still finds it. It succeeds if the volume does not exist.
 func (s *volumes) delete(ctx context.Context, i id) error {
-	var r record
-	err := s.read(ctx, i.volume, i.note(), &r)
+	var r volumeRecord
+	err := s.readJSON(ctx, i.volume, i.recordPath(), &r)
 	if errors.Is(err, fsapi.NotExist) {
-		return s.clean(ctx, i)
+		return s.removePartial(ctx, i)
 	}
 	if err != nil {
 		return err
 	}
-	good := r.Parameters.OnDelete == forGood
+	permanent := r.Parameters.OnDelete == onDeletePurge
 	if r.Disk {
-		if good {
-			if err := absent(s.c.SetPolicy(ctx, i.volume, i.disk(), "trash=off")); err != nil {
+		if permanent {
+			if err := ignoreNotExist(s.c.SetPolicy(ctx, i.volume, i.diskPath(), "trash=off")); err != nil {
 				return err
 			}
 		}
 		_, err := client.Call[api.Device](ctx, s.c, http.MethodPost, "/v1/admin/devices/remove", api.DeviceChange{Volume: i.volume, Name: i.name})
-		if err := absent(err); err != nil {
+		if err := ignoreNotExist(err); err != nil {
 			return err
 		}
 	}
-	if good {
-		return s.destroy(ctx, i.volume, i.home(), i.files())
+	if permanent {
+		return s.purge(ctx, i.volume, i.volumeDir(), i.filesPath())
 	}
-	return absent(s.c.Remove(ctx, i.volume, i.home(), true))
+	return ignoreNotExist(s.c.Remove(ctx, i.volume, i.volumeDir(), true))
 }
 
-// grow makes a volume larger, if it is not.
-func (s *volumes) grow(ctx context.Context, v *volume, size int64) error {
+// expand grows a volume to size bytes. It never shrinks a volume, or sets a quota on one that has none.
+func (s *volumes) expand(ctx context.Context, v *volume, size int64) error {
 	if v.size >= size || v.size == 0 && !v.Disk {
 		return nil
 	}
 	v.size = size
 	if !v.Disk {
-		return s.setQuota(ctx, v.id.volume, v.id.files(), size)
+		return s.setQuota(ctx, v.id.volume, v.id.filesPath(), size)
 	}
 	_, err := client.Call[api.Device](ctx, s.c, http.MethodPost, "/v1/admin/devices/resize", api.DeviceChange{Volume: v.id.volume, Name: v.id.name, Size: size})
 	return err

@@ -17,31 +17,32 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// catalog is the Docker volumes that a server has. Safe for concurrent use.
+// catalog manages Docker volumes on the server. Each is an entry of dir in some Strake volume: either a
+// directory, or a symlink to a directory elsewhere in that Strake volume. It is safe for concurrent use.
 type catalog struct {
-	c    *client.Client
-	home string // Strake volume for those that ask for none; "" is the default one
-	dir  string // directory of each Strake volume whose entries are Docker volumes
-	// mounts is where the machine has those that it uses: two plugins on one differ in it.
+	c             *client.Client
+	defaultVolume string // Options.Volume
+	dir           string // directory of each Strake volume whose entries are Docker volumes
+	// mounts is the plugin's mount directory on the host. It distinguishes two plugins on one machine.
 	mounts string
 }
 
-// place is where the files of a Docker volume are.
-type place struct {
+// location says where the files of a Docker volume are on the server.
+type location struct {
 	name    string
 	volume  string // Strake volume
 	path    string // directory in it, absolute and clean
 	created time.Time
 }
 
-// entry is the path by which a Docker volume is found.
+// entry returns the path of the catalog entry for a Docker volume.
 func (c *catalog) entry(name string) string { return path.Join(c.dir, name) }
 
-// place reads an entry; ok is false for one that is no Docker volume.
-func (c *catalog) place(volume string, m *api.Meta) (p place, ok bool) {
-	p = place{name: m.Name, volume: volume, path: c.entry(m.Name), created: m.Btime}
+// parseEntry returns the location that a catalog entry describes. ok is false if it is not a Docker volume.
+func (c *catalog) parseEntry(volume string, m *api.Meta) (p location, ok bool) {
+	p = location{name: m.Name, volume: volume, path: c.entry(m.Name), created: m.Btime}
 	switch {
-	case !named.MatchString(m.Name):
+	case !validName.MatchString(m.Name):
 		return p, false
 	case m.Type == "symlink":
 		if p.path = m.Target; !path.IsAbs(m.Target) {
@@ -52,30 +53,31 @@ func (c *catalog) place(volume string, m *api.Meta) (p place, ok bool) {
 	return p, m.Type == "directory"
 }
 
-// volumes are the names of the Strake volumes, that of the plugin first.
+// volumes returns the names of the Strake volumes in search order, with the plugin's default volume first.
 func (c *catalog) volumes(ctx context.Context) (names []string, err error) {
 	list, err := client.Call[api.Volumes](ctx, c.c, http.MethodGet, "/v1/admin/volumes", nil)
 	if err != nil {
 		return nil, err
 	}
-	home, err := client.Call[api.Volume](ctx, c.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: c.home})
-	if errors.Is(err, fsapi.NotExist) { // which must not pass for a Docker volume that is gone
-		return nil, fsapi.Errorf(fsapi.Invalid, "the Strake volume %s, which --volume names, does not exist: create it with: %s", c.home, shell.Command("strake volume create %s", c.home))
+	first, err := client.Call[api.Volume](ctx, c.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: c.defaultVolume})
+	if errors.Is(err, fsapi.NotExist) { // change the kind, or callers would take the Docker volume for deleted
+		return nil, fsapi.Errorf(fsapi.Invalid, "the Strake volume %s, which --volume names, does not exist: create it with: %s",
+			c.defaultVolume, shell.Command("strake volume create %s", c.defaultVolume))
 	}
 	if err != nil {
 		return nil, err
 	}
-	names = []string{home.Name}
+	names = []string{first.Name}
 	for _, v := range list.Volumes {
-		if !v.Deleting && v.Name != home.Name {
+		if !v.Deleting && v.Name != first.Name {
 			names = append(names, v.Name)
 		}
 	}
 	return names, nil
 }
 
-// all are the Docker volumes there are, by name.
-func (c *catalog) all(ctx context.Context) (list []place, err error) {
+// all returns all Docker volumes, sorted by name. Of two with the same name, the first in search order wins.
+func (c *catalog) all(ctx context.Context) (list []location, err error) {
 	volumes, err := c.volumes(ctx)
 	if err != nil {
 		return nil, err
@@ -89,25 +91,25 @@ func (c *catalog) all(ctx context.Context) (list []place, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if p, ok := c.place(v, m); ok && !seen[p.name] {
+			if p, ok := c.parseEntry(v, m); ok && !seen[p.name] {
 				seen[p.name] = true
 				list = append(list, p)
 			}
 		}
 	}
-	slices.SortFunc(list, func(a, b place) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(list, func(a, b location) int { return strings.Compare(a.name, b.name) })
 	return list, nil
 }
 
-// find is a Docker volume: fsapi.NotExist.
-func (c *catalog) find(ctx context.Context, name string) (place, error) {
+// find looks up a Docker volume. It returns fsapi.NotExist if there is none.
+func (c *catalog) find(ctx context.Context, name string) (location, error) {
 	missing := fsapi.Errorf(fsapi.NotExist, "there is no volume %s", name)
-	if !named.MatchString(name) {
-		return place{}, missing
+	if !validName.MatchString(name) {
+		return location{}, missing
 	}
 	volumes, err := c.volumes(ctx)
 	if err != nil {
-		return place{}, err
+		return location{}, err
 	}
 	for _, v := range volumes {
 		m, err := c.c.Meta(ctx, v, c.entry(name))
@@ -115,37 +117,37 @@ func (c *catalog) find(ctx context.Context, name string) (place, error) {
 			continue
 		}
 		if err != nil {
-			return place{}, err
+			return location{}, err
 		}
 		m.Name = name
-		if p, ok := c.place(v, &m); ok {
+		if p, ok := c.parseEntry(v, &m); ok {
 			return p, nil
 		}
 	}
-	return place{}, missing
+	return location{}, missing
 }
 
-// remove takes a path away, to the trash, with all that is in it, however long that takes.
+// remove moves a tree to the trash. It ignores cancellation, so that a large tree is not left half removed.
 func (c *catalog) remove(ctx context.Context, volume, p string) error {
 	return c.c.Remove(context.WithoutCancel(ctx), volume, p, true)
 }
 
-// create makes a Docker volume. One that is there, where it is asked for, gets the policy,
-// quota, owner and mode that are asked for: so two machines may ask for the same. Where
-// anything fails, nothing new stays.
-func (c *catalog) create(ctx context.Context, name string, w wish) (err error) {
-	volume := cmp.Or(w.volume, c.home)
+// create creates a Docker volume, and on failure removes whatever it has created. If the volume already exists
+// at a matching location, create only applies the options, so that several machines can create the same volume.
+func (c *catalog) create(ctx context.Context, name string, w createOptions) (err error) {
+	volume := cmp.Or(w.volume, c.defaultVolume)
 	old, err := c.find(ctx, name)
 	if err == nil {
 		if w.volume != "" && w.volume != old.volume || w.path != "" && w.path != old.path {
-			return fsapi.Errorf(fsapi.Exist, "volume %s already exists, at %s of the Strake volume %s: choose another name", name, old.path, old.volume)
+			return fsapi.Errorf(fsapi.Exist, "volume %s already exists, at %s of the Strake volume %s: choose another name",
+				name, old.path, old.volume)
 		}
 		return c.apply(ctx, old.volume, old.path, w)
 	}
 	if !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTime) // once begun, it is done whole or undone
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout) // finish or roll back even if ctx is cancelled
 	defer cancel()
 	var undo []func() error
 	defer func() {
@@ -173,9 +175,9 @@ func (c *catalog) create(ctx context.Context, name string, w wish) (err error) {
 	return c.createLinked(ctx, volume, name, w, &undo)
 }
 
-// createOwn makes a directory. Should this program end here, the volume lacks some of what was
-// asked for: Docker, which got no answer, asks again for the same.
-func (c *catalog) createOwn(ctx context.Context, volume, name string, w wish, undo *[]func() error) error {
+// createOwn creates a volume that has its own directory in the catalog. After a crash the volume may lack some
+// options, which Docker's retry then applies.
+func (c *catalog) createOwn(ctx context.Context, volume, name string, w createOptions, undo *[]func() error) error {
 	if err := c.mkdir(ctx, volume, c.dir); err != nil {
 		return err
 	}
@@ -191,7 +193,7 @@ func (c *catalog) createOwn(ctx context.Context, volume, name string, w wish, un
 	return c.apply(ctx, volume, at, w)
 }
 
-// mkdir makes a directory, and those it is in, where they are missing.
+// mkdir creates a directory and its missing parents.
 func (c *catalog) mkdir(ctx context.Context, volume, dir string) error {
 	err := c.c.Batch(ctx, volume, api.BatchOp{Op: "mkdir", Path: dir, Parents: true})
 	if errors.Is(err, fsapi.Exist) {
@@ -200,8 +202,8 @@ func (c *catalog) mkdir(ctx context.Context, volume, dir string) error {
 	return err
 }
 
-// createLinked makes a symlink to a directory, which is made where it is missing.
-func (c *catalog) createLinked(ctx context.Context, volume, name string, w wish, undo *[]func() error) error {
+// createLinked creates a volume that is a symlink to w.path, and creates that directory if it is missing.
+func (c *catalog) createLinked(ctx context.Context, volume, name string, w createOptions, undo *[]func() error) error {
 	if w.path == c.dir || strings.HasPrefix(w.path, strings.TrimSuffix(c.dir, "/")+"/") {
 		return fsapi.Errorf(fsapi.Invalid, "option path=%s: the entries of %s are already volumes, under their own names", w.path, c.dir)
 	}
@@ -220,7 +222,7 @@ func (c *catalog) createLinked(ctx context.Context, volume, name string, w wish,
 	if err := c.apply(ctx, volume, w.path, w); err != nil {
 		return err
 	}
-	target, err := filepath.Rel(c.dir, w.path) // so that it also leads there in a mount
+	target, err := filepath.Rel(c.dir, w.path) // a relative target also resolves inside a mount
 	if err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "option path")
 	}
@@ -230,15 +232,15 @@ func (c *catalog) createLinked(ctx context.Context, volume, name string, w wish,
 	return c.c.Batch(ctx, volume, api.BatchOp{Op: "symlink", Path: c.entry(name), Target: filepath.ToSlash(target)})
 }
 
-// apply gives a directory the policy, quota, owner and mode that are asked for.
-func (c *catalog) apply(ctx context.Context, volume, dir string, w wish) error {
+// apply sets the policy, quota, owner and mode of a directory, as far as w specifies them.
+func (c *catalog) apply(ctx context.Context, volume, dir string, w createOptions) error {
 	if w.policy != "" {
 		if err := c.c.SetPolicy(ctx, volume, dir, w.policy); err != nil {
 			return fsapi.Errorf(fsapi.KindOf(err), "option policy: %w", err)
 		}
 	}
 	if w.bytes != nil || w.inodes != nil {
-		if err := c.limit(ctx, volume, dir, w); err != nil {
+		if err := c.setQuota(ctx, volume, dir, w); err != nil {
 			return fsapi.Errorf(fsapi.KindOf(err), "option quota: %w", err)
 		}
 	}
@@ -248,8 +250,8 @@ func (c *catalog) apply(ctx context.Context, volume, dir string, w wish) error {
 	return c.c.Batch(ctx, volume, api.BatchOp{Op: "setattr", Path: dir, Uid: w.uid, Gid: w.gid, Mode: w.mode})
 }
 
-// limit sets a quota. What is not asked for of it stays.
-func (c *catalog) limit(ctx context.Context, volume, dir string, w wish) error {
+// setQuota sets the byte and inode limits that w specifies, and keeps any other.
+func (c *catalog) setQuota(ctx context.Context, volume, dir string, w createOptions) error {
 	if dir == "/" {
 		_, err := client.Call[api.Volume](ctx, c.c, http.MethodPost, "/v1/admin/volumes/set", api.VolumeSet{Name: volume, QuotaBytes: w.bytes, QuotaInodes: w.inodes})
 		return err
@@ -269,9 +271,9 @@ func (c *catalog) limit(ctx context.Context, volume, dir string, w wish) error {
 	return err
 }
 
-// exported is the path by which the server exports a place. The names in the root of the default
-// volume go before those of volumes.
-func (c *catalog) exported(ctx context.Context, p place) (string, error) {
+// exportPath returns the NFS or 9P path of a location. The default Strake volume is exported as the root, where
+// its entries take precedence, and other volumes appear under their names.
+func (c *catalog) exportPath(ctx context.Context, p location) (string, error) {
 	main, err := client.Call[api.Volume](ctx, c.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{})
 	if err != nil || main.Name == p.volume {
 		return p.path, err

@@ -1,32 +1,30 @@
-// Package docker is a volume plugin for Docker and Podman, beside a Strake server of which it
-// is a client.
+// Package docker implements Docker's volume plugin protocol, for Docker and Podman, as a client of a Strake
+// server.
 //
-// It owns: what the calls of Docker's volume plugins mean, and the mounts that it makes on this
-// machine. It must not know how a server stores anything.
+// It owns: the VolumeDriver calls and the mounts that they make on this machine. It must not know how a server
+// stores data.
 //
 // # State
 //
-// The plugin has none that it could lose. What there is, the server knows: each directory in
-// Options.Path of a Strake volume is a Docker volume, and a symlink there is one whose files are
-// elsewhere in that Strake volume. What is mounted, the kernel's table of mounts knows; who asked
-// for it, files in Options.Mounts, which a restart of the machine makes void.
+// The plugin can be killed at any time without losing state. The server has the catalog: each directory or
+// symlink in Options.Path of a Strake volume is a Docker volume. The kernel has the mount table. The references
+// to each mount, one per ID in a Mount request, are files below Options.Mounts that are valid until a reboot.
 //
-// Each machine tells the others which volumes it uses, by a file on the server that it renews.
-// One that is not renewed for expiry does not count: its machine is gone.
+// Each machine lists the volumes that it uses in a lease file on the server, which keeps other machines from
+// removing them. A lease expires if it is not renewed within leaseDuration.
 //
 // # Mounts
 //
-//	MOUNTS/NAME              a Docker volume: what containers get
-//	MOUNTS/.volumes/VOLUME   with Via "fuse": a Strake volume, mounted by a server on this machine
-//	MOUNTS/.volumes/…        the same of a server elsewhere: see package fusemount, which looks after such mounts
-//	MOUNTS/.users/BOOT/NAME  who uses a Docker volume, a file each
+//	MOUNTS/NAME              the mount point of a Docker volume, which containers bind-mount
+//	MOUNTS/.volumes/VOLUME   a FUSE mount of a Strake volume, served by a local server
+//	MOUNTS/.volumes/…        a FUSE mount of a remote server, managed by package fusemount
+//	MOUNTS/.users/BOOT/NAME  one file per reference to a Docker volume
 //
-// A mount whose server was killed is dead, also when that runs again. The plugin then mounts
-// anew, and puts the new mount in the place of the dead one in all containers that have it.
+// A FUSE or 9P mount stays dead after its server was killed and restarted. The plugin then mounts the volume
+// again, and replaces the dead mount in every container that has it.
 //
 // # Locks
 //
-// Driver.locks gives each Docker volume to one call at a time. Driver.shared is held while a Strake
-// volume is mounted or unmounted, and Driver.telling while the machine's file is written; both
-// are taken after a turn, telling last.
+// Driver.locks serializes the calls for each Docker volume. Driver.sharedMu is held while a Strake volume is
+// mounted or unmounted, and Driver.leaseMu while the lease file is written. They are acquired in that order.
 package docker

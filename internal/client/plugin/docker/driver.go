@@ -24,94 +24,91 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// FUSE is the way to mount by a server that runs on this machine, or by Options.Remote.
+// FUSE is the value of Options.Via for FUSE mounts, served by a local server or through Options.Remote.
 const FUSE = "fuse"
 
 const (
-	// renewal is how often a machine says which volumes it uses, and expiry how long that
-	// holds: some renewals may fail.
-	renewal = 30 * time.Second
-	expiry  = 3 * time.Minute
-	// A container has its volume a moment after that was mounted for it. Who does not have it
-	// then does not use it: its Docker daemon was killed. starting is the longest moment for
-	// those who delete a volume: that daemon itself deletes none that its containers have.
-	// gone is it for ending a mount that nobody asked to end.
-	starting = 10 * time.Second
-	gone     = 2 * time.Minute
-	// callTime bounds what the server is asked for in one call of Docker, which itself waits
-	// for about as long.
-	callTime = 2 * time.Minute
-	// patience is how long a container waits for a server that is being started, as when the
-	// whole machine is.
-	patience = 50 * time.Second
-	// look is how often dead mounts are looked for.
-	look = 2 * time.Second
+	// The lease is several renewal intervals long, so that it survives a few failed renewals.
+	renewInterval = 30 * time.Second
+	leaseDuration = 3 * time.Minute
+	// A volume shows up in a container's mount table shortly after Mount. A reference that is older than a
+	// grace period and has no such container was leaked by a killed Docker daemon. removeGrace applies to
+	// Remove, and can be short because Docker does not remove a volume that its containers use. pruneGrace
+	// applies when the plugin unmounts on its own initiative.
+	removeGrace = 10 * time.Second
+	pruneGrace  = 2 * time.Minute
+	// callTimeout limits one plugin call. Docker itself waits about as long.
+	callTimeout = 2 * time.Minute
+	// serverWait is how long Get and Mount wait for a server that is still starting, as after a reboot.
+	serverWait = 50 * time.Second
+	// checkInterval is the pause between checks for dead mounts.
+	checkInterval = 2 * time.Second
 )
 
-// Options of New. Client, Path, Mounts, Log and, where Via is not FUSE, Target must be set.
+// Options configures New. Client, Path, Mounts and Log are required, and so is Target unless Via is FUSE.
 type Options struct {
 	Client *client.Client
 	Volume string // Strake volume for Docker volumes that name none; "" is the default one
-	Path   string // directory in Strake volumes that has the Docker volumes
-	Mounts string // directory of this machine for mounts
-	Host   string // where the root directory of the machine is seen from here; "" is /
-	// Via is FUSE, kernelmount.NFS or kernelmount.NineP; "" is FUSE for a server whose home can move, else NFS.
+	Path   string // directory in each Strake volume that holds the Docker volumes
+	Mounts string // local directory for mount points
+	Host   string // path at which a managed plugin sees the host's root directory; "" means /
+	// Via is FUSE, kernelmount.NFS or kernelmount.NineP. Empty selects FUSE with failover, and NFS without.
 	Via string
-	// Target says where the server of a Via is reached from here, without Path and Dir.
+	// Target returns the server's address for a protocol. The driver fills in Path and Dir.
 	Target func(ctx context.Context, via string) (kernelmount.Target, error)
-	// Remote says for FUSE how the server is reached, without Dir, Outside and Log. One on this machine mounts by itself,
-	// unless its home can move.
+	// Remote configures the FUSE client processes. New fills in Dir, Outside and Log. A local server without
+	// failover needs none, because it serves the mounts itself.
 	Remote fusemount.Options
 	Log    *slog.Logger
 }
 
 // Driver implements volume.Driver. Safe for concurrent use.
 type Driver struct {
-	o       Options
-	catalog catalog
-	users   users
-	locks   keymutex.Mutex // by Docker volume
-	shared  sync.Mutex
-	telling sync.Mutex
-	seen    string // Options.Mounts as the server sees it
-	remote  *fusemount.Mounter
-	probe   fusemount.Probe
+	o          Options
+	catalog    catalog
+	refs       mountRefs
+	locks      keymutex.Mutex // by Docker volume
+	sharedMu   sync.Mutex
+	leaseMu    sync.Mutex
+	hostMounts string // Options.Mounts as the server sees it
+	remote     *fusemount.Mounter
+	probe      fusemount.Probe
 
-	// mended is, by Docker volume, the device of the mount that all containers have who use
-	// it, and said what was last wrong with one. Both are for Tend alone.
-	mended, said map[string]string
+	// By Docker volume, repaired holds the device of the mount that was last installed in its containers, and
+	// lastError the error that was last logged. Only the goroutine of Monitor uses them.
+	repaired, lastError map[string]string
 }
 
 var _ volume.Driver = (*Driver)(nil)
 
-// New makes a driver and its directory. What an earlier one had mounted is its own from then on.
+// New creates the mount directory and returns a driver, which adopts the mounts of an earlier instance.
 func New(o Options) (*Driver, error) {
 	if err := os.MkdirAll(o.Mounts, 0o711); err != nil {
 		return nil, err
 	}
-	at, err := filepath.EvalSymlinks(o.Mounts) // as the kernel's table has it
+	at, err := filepath.EvalSymlinks(o.Mounts) // the mount table has resolved paths
 	if err != nil {
 		return nil, err
 	}
 	o.Mounts = at
-	d := &Driver{o: o, seen: outside(at, o.Host), mended: map[string]string{}, said: map[string]string{}}
-	d.catalog = catalog{c: o.Client, home: o.Volume, dir: path.Clean("/" + o.Path), mounts: d.seen}
-	if d.users, err = openUsers(filepath.Join(at, ".users")); err != nil {
+	d := &Driver{o: o, hostMounts: hostPath(at, o.Host), repaired: map[string]string{}, lastError: map[string]string{}}
+	d.catalog = catalog{c: o.Client, defaultVolume: o.Volume, dir: path.Clean("/" + o.Path), mounts: d.hostMounts}
+	if d.refs, err = openMountRefs(filepath.Join(at, ".users")); err != nil {
 		return nil, err
 	}
 	r := o.Remote
-	r.Dir, r.Outside, r.Log = filepath.Join(at, volumesDir), filepath.Join(d.seen, volumesDir), o.Log
+	r.Dir, r.Outside, r.Log = filepath.Join(at, volumesDir), filepath.Join(d.hostMounts, volumesDir), o.Log
 	d.remote, err = fusemount.New(r)
 	return d, err
 }
 
-// call is the context of one call of Docker.
-func call() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), callTime)
+// callContext returns the context for one plugin call.
+func callContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), callTimeout)
 }
 
-// Capabilities implements volume.Driver. Volumes of a server that other machines can reach are
-// global: Swarm then makes each once.
+// Capabilities implements volume.Driver. The scope is global if other machines can reach the server, so that
+// Swarm creates each volume only once.
 func (d *Driver) Capabilities() *volume.CapabilitiesResponse {
 	scope := "global"
 	if d.o.Via == FUSE && d.o.Remote.Server == "" {
@@ -122,9 +119,9 @@ func (d *Driver) Capabilities() *volume.CapabilitiesResponse {
 
 // Create implements volume.Driver.
 func (d *Driver) Create(q *volume.CreateRequest) error {
-	ctx, cancel := call()
+	ctx, cancel := callContext()
 	defer cancel()
-	w, err := parse(q.Name, q.Options)
+	w, err := parseOptions(q.Name, q.Options)
 	if err != nil {
 		return err
 	}
@@ -132,7 +129,7 @@ func (d *Driver) Create(q *volume.CreateRequest) error {
 	return d.catalog.create(ctx, q.Name, w)
 }
 
-// mountpoint is where a volume is mounted; "" while it is not.
+// mountpoint returns the mount point of a volume, or "" if it is not mounted.
 func (d *Driver) mountpoint(table []mountinfo.Mount, name string) string {
 	at := filepath.Join(d.o.Mounts, name)
 	if _, ok := mountinfo.At(table, at); !ok {
@@ -141,13 +138,13 @@ func (d *Driver) mountpoint(table []mountinfo.Mount, name string) string {
 	return at
 }
 
-func (d *Driver) describe(table []mountinfo.Mount, p place) *volume.Volume {
+func (d *Driver) describe(table []mountinfo.Mount, p location) *volume.Volume {
 	return &volume.Volume{Name: p.name, Mountpoint: d.mountpoint(table, p.name), CreatedAt: p.created.UTC().Format(time.RFC3339)}
 }
 
 // List implements volume.Driver.
 func (d *Driver) List() (*volume.ListResponse, error) {
-	ctx, cancel := call()
+	ctx, cancel := callContext()
 	defer cancel()
 	all, err := d.catalog.all(ctx)
 	if err != nil {
@@ -161,15 +158,15 @@ func (d *Driver) List() (*volume.ListResponse, error) {
 	return out, nil
 }
 
-// Get implements volume.Driver. `docker volume inspect` shows what it says.
+// Get implements volume.Driver. `docker volume inspect` shows its response.
 //
-// Docker takes every error for a volume that is gone, and then makes a local one of the same
-// name, to which containers would write. So nothing is answered while the server is away, and
-// the connection ends at last: that Docker takes for what it is.
+// Docker takes any error response to mean that the volume does not exist, and creates a local volume of the
+// same name, to which containers would then write. If the lookup fails for another reason, Get therefore aborts
+// the connection, which Docker treats as a failure of the plugin.
 func (d *Driver) Get(q *volume.GetRequest) (*volume.GetResponse, error) {
-	ctx, cancel := call()
+	ctx, cancel := callContext()
 	defer cancel()
-	p, err := d.await(ctx, q.Name)
+	p, err := d.findWithRetry(ctx, q.Name)
 	if errors.Is(err, fsapi.NotExist) {
 		return nil, err
 	}
@@ -179,11 +176,12 @@ func (d *Driver) Get(q *volume.GetRequest) (*volume.GetResponse, error) {
 	}
 	v := d.describe(mountinfo.Table("self"), p)
 	v.Status = map[string]any{"volume": p.volume, "path": p.path}
-	if n, err := d.users.count(p.name, 0); err == nil {
+	if n, err := d.refs.count(p.name, 0); err == nil {
 		v.Status["containers"] = n
 	}
 	if u, err := d.catalog.c.Quota(ctx, p.volume, p.path); err == nil {
-		if v.Status["quota_bytes"] = u.Bytes; !u.Uncounted {
+		v.Status["quota_bytes"] = u.Bytes
+		if !u.Uncounted {
 			v.Status["used_bytes"] = u.UsedBytes
 		}
 	}
@@ -195,11 +193,10 @@ func (d *Driver) Path(q *volume.PathRequest) (*volume.PathResponse, error) {
 	return &volume.PathResponse{Mountpoint: d.mountpoint(mountinfo.Table("self"), q.Name)}, nil
 }
 
-// Remove implements volume.Driver: fsapi.Busy while a container here or elsewhere uses the
-// volume. A directory of the volume's own goes to the trash; one that the volume only points to
-// stays. A volume that is gone is removed already.
+// Remove implements volume.Driver. It returns fsapi.Busy while a container on any machine uses the volume. It
+// moves the catalog entry to the trash, so the target of a symlink is kept. Removing a missing volume succeeds.
 func (d *Driver) Remove(q *volume.RemoveRequest) error {
-	ctx, cancel := call()
+	ctx, cancel := callContext()
 	defer cancel()
 	defer d.locks.Lock(q.Name)()
 	p, err := d.catalog.find(ctx, q.Name)
@@ -209,7 +206,7 @@ func (d *Driver) Remove(q *volume.RemoveRequest) error {
 	if err != nil {
 		return err
 	}
-	n, err := d.inUse(q.Name, starting)
+	n, err := d.inUse(q.Name, removeGrace)
 	if err != nil {
 		return err
 	}
@@ -219,11 +216,11 @@ func (d *Driver) Remove(q *volume.RemoveRequest) error {
 	if err := d.unmount(ctx, q.Name); err != nil {
 		return err
 	}
-	now, err := d.tell(ctx)
+	now, err := d.renewLease(ctx)
 	if err != nil {
 		return err
 	}
-	others, err := d.catalog.elsewhere(ctx, q.Name, now)
+	others, err := d.catalog.otherLeaseHolders(ctx, q.Name, now)
 	if err != nil {
 		return err
 	}
@@ -233,24 +230,24 @@ func (d *Driver) Remove(q *volume.RemoveRequest) error {
 	return d.catalog.remove(ctx, p.volume, d.catalog.entry(q.Name))
 }
 
-// inUse counts the containers of this machine that have a volume, or for which it was mounted
-// within a time.
-func (d *Driver) inUse(name string, lately time.Duration) (int, error) {
-	if !seesAll() { // then Docker is believed
-		return d.users.count(name, 0)
+// inUse returns the number of local containers that have a volume mounted, or the number of references that are
+// younger than grace if that is greater.
+func (d *Driver) inUse(name string, grace time.Duration) (int, error) {
+	if !inHostPIDNamespace() { // containers cannot be inspected, so trust all references
+		return d.refs.count(name, 0)
 	}
-	n, err := d.users.count(name, lately)
+	n, err := d.refs.count(name, grace)
 	if m, ok := mountinfo.At(mountinfo.Table("self"), filepath.Join(d.o.Mounts, name)); ok {
-		n = max(n, len(d.having(m)))
+		n = max(n, len(d.containersUsing(m)))
 	}
 	return n, err
 }
 
-// tell tells other machines what this one uses.
-func (d *Driver) tell(ctx context.Context) (time.Time, error) {
-	d.telling.Lock()
-	defer d.telling.Unlock()
-	used, err := d.users.volumes()
+// renewLease publishes the volumes that are referenced and mounted here, and returns the server's time.
+func (d *Driver) renewLease(ctx context.Context) (time.Time, error) {
+	d.leaseMu.Lock()
+	defer d.leaseMu.Unlock()
+	used, err := d.refs.volumes()
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -261,94 +258,93 @@ func (d *Driver) tell(ctx context.Context) (time.Time, error) {
 			names = append(names, name)
 		}
 	}
-	return d.catalog.tell(ctx, names)
+	return d.catalog.writeLease(ctx, names)
 }
 
-// Mount implements volume.Driver: a container begins to use a volume.
+// Mount implements volume.Driver. It adds a reference, mounts the volume if necessary, and succeeds only once
+// the lease lists the volume.
 func (d *Driver) Mount(q *volume.MountRequest) (*volume.MountResponse, error) {
-	ctx, cancel := call()
+	ctx, cancel := callContext()
 	defer cancel()
 	defer d.locks.Lock(q.Name)()
-	p, err := d.await(ctx, q.Name)
+	p, err := d.findWithRetry(ctx, q.Name)
 	if err != nil {
 		return nil, err
 	}
-	if err := d.users.add(q.Name, q.ID); err != nil {
+	if err := d.refs.add(q.Name, q.ID); err != nil {
 		return nil, err
 	}
 	if err = d.mount(ctx, p); err == nil {
-		_, err = d.tell(ctx)
+		_, err = d.renewLease(ctx)
 	}
 	if err != nil {
 		d.o.Log.Error("a volume cannot be mounted", "volume", q.Name, "err", err)
-		return nil, errors.Join(err, d.leave(ctx, q.Name, q.ID))
+		return nil, errors.Join(err, d.unref(ctx, q.Name, q.ID))
 	}
 	return &volume.MountResponse{Mountpoint: filepath.Join(d.o.Mounts, q.Name)}, nil
 }
 
-// await finds a volume, also if the server answers only after a while.
-func (d *Driver) await(ctx context.Context, name string) (place, error) {
+// findWithRetry looks up a volume, retrying for up to serverWait while the server is unreachable.
+func (d *Driver) findWithRetry(ctx context.Context, name string) (location, error) {
 	for began := time.Now(); ; {
 		p, err := d.catalog.find(ctx, name)
-		if !errors.Is(err, fsapi.NoDevice) || time.Since(began) > patience {
+		if !errors.Is(err, fsapi.NoDevice) || time.Since(began) > serverWait {
 			return p, err
 		}
-		if clock.Sleep(ctx, clock.Real, look/4) != nil {
+		if clock.Sleep(ctx, clock.Real, checkInterval/4) != nil {
 			return p, err
 		}
 	}
 }
 
-// Unmount implements volume.Driver: a container no longer uses a volume. With the last one the
-// mount ends.
+// Unmount implements volume.Driver. It drops a reference, and unmounts the volume if that was the last.
 func (d *Driver) Unmount(q *volume.UnmountRequest) error {
-	ctx, cancel := call()
+	ctx, cancel := callContext()
 	defer cancel()
 	defer d.locks.Lock(q.Name)()
-	if err := d.leave(ctx, q.Name, q.ID); err != nil {
+	if err := d.unref(ctx, q.Name, q.ID); err != nil {
 		return err
 	}
-	if _, err := d.tell(ctx); err != nil {
+	if _, err := d.renewLease(ctx); err != nil {
 		d.o.Log.Warn("cannot tell the server yet that a volume is no longer in use", "volume", q.Name, "err", err)
 	}
 	return nil
 }
 
-// leave forgets a user of a volume, and with the last one ends the mount.
-func (d *Driver) leave(ctx context.Context, name, id string) error {
-	if err := d.users.remove(name, id); err != nil {
+// unref drops a reference, and unmounts the volume if that was the last. The caller holds the volume's lock.
+func (d *Driver) unref(ctx context.Context, name, id string) error {
+	if err := d.refs.remove(name, id); err != nil {
 		return err
 	}
-	if n, err := d.users.count(name, 0); err != nil || n > 0 {
+	if n, err := d.refs.count(name, 0); err != nil || n > 0 {
 		return err
 	}
 	return d.unmount(ctx, name)
 }
 
-// Tend keeps what is mounted alive until ctx ends: see the package's comment.
-func (d *Driver) Tend(ctx context.Context) {
-	told := time.Time{}
+// Monitor repairs dead mounts, prunes leaked references and renews the lease, until ctx is done.
+func (d *Driver) Monitor(ctx context.Context) {
+	renewed := time.Time{}
 	for {
-		d.mend(ctx)
-		if names, err := d.users.volumes(); err == nil && time.Since(told) > renewal && len(names) > 0 {
+		d.repairAll(ctx)
+		if names, err := d.refs.volumes(); err == nil && time.Since(renewed) > renewInterval && len(names) > 0 {
 			for _, name := range names {
 				d.prune(ctx, name)
 			}
-			if _, err := d.tell(ctx); err == nil {
-				told = time.Now()
+			if _, err := d.renewLease(ctx); err == nil {
+				renewed = time.Now()
 			}
 		}
-		if clock.Sleep(ctx, clock.Real, look) != nil {
+		if clock.Sleep(ctx, clock.Real, checkInterval) != nil {
 			return
 		}
 	}
 }
 
-// prune ends the mount of a volume whose containers are gone, though Docker never said so: it
-// was killed, too.
+// prune unmounts a volume whose containers have exited without an Unmount call, as when Docker was killed.
 func (d *Driver) prune(ctx context.Context, name string) {
 	defer d.locks.Lock(name)()
-	if n, err := d.inUse(name, gone); err != nil || n > 0 {
+	if n, err := d.inUse(name, pruneGrace); err != nil || n > 0 {
 		return
 	}
 	if err := d.unmount(ctx, name); err != nil {
@@ -356,8 +352,8 @@ func (d *Driver) prune(ctx context.Context, name string) {
 	}
 }
 
-// mend looks after each volume that is mounted.
-func (d *Driver) mend(ctx context.Context) {
+// repairAll calls repair for each mounted volume. It logs an error only if it differs from the previous one.
+func (d *Driver) repairAll(ctx context.Context) {
 	var names []string
 	for _, m := range mountinfo.Table("self") {
 		if filepath.Dir(m.At) == d.o.Mounts && !slices.Contains(names, filepath.Base(m.At)) {
@@ -368,13 +364,13 @@ func (d *Driver) mend(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		said := ""
-		if err := d.revive(ctx, name); err != nil {
-			said = err.Error()
+		msg := ""
+		if err := d.repair(ctx, name); err != nil {
+			msg = err.Error()
 		}
-		if said != "" && said != d.said[name] {
-			d.o.Log.Warn("the server of a volume is or was unreachable", "volume", name, "err", said)
+		if msg != "" && msg != d.lastError[name] {
+			d.o.Log.Warn("the server of a volume is or was unreachable", "volume", name, "err", msg)
 		}
-		d.said[name] = said
+		d.lastError[name] = msg
 	}
 }

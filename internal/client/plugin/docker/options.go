@@ -13,10 +13,10 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// wish is what the options of a new Docker volume ask for. nil is not asked for.
-type wish struct {
-	volume   string // Strake volume; "": that of the plugin
-	path     string // absolute and clean; "": a directory of its own
+// createOptions holds the parsed options of `docker volume create`. A zero field was not given.
+type createOptions struct {
+	volume   string // Strake volume; "" for the plugin's default
+	path     string // absolute and clean; "" for a new directory in the catalog
 	policy   string
 	bytes    *int64
 	inodes   *int64
@@ -24,66 +24,68 @@ type wish struct {
 	mode     *uint32
 }
 
-// option is one that people give with -o NAME=VALUE.
+// option parses one -o NAME=VALUE. set reports whether the value is valid.
 type option struct {
-	want string // what its values are, for people
-	set  func(w *wish, value string) bool
+	want string // describes the valid values in error messages
+	set  func(w *createOptions, value string) bool
 }
 
-// options are all there are. Some have a second name, by which other plugins know them.
+// options lists all options. "size" is an alias of "quota", for compatibility with other plugins.
 var options = map[string]option{
-	"volume": {"the name of a Strake volume", func(w *wish, v string) bool {
+	"volume": {"the name of a Strake volume", func(w *createOptions, v string) bool {
 		w.volume = v
 		return v != "" && !strings.ContainsAny(v, "/\x00")
 	}},
-	"path": {"a directory of the Strake volume, such as /media, or / for all of it", func(w *wish, v string) bool {
+	"path": {"a directory of the Strake volume, such as /media, or / for all of it", func(w *createOptions, v string) bool {
 		w.path = path.Clean(v)
 		return strings.HasPrefix(v, "/") && !strings.Contains(v, "\x00")
 	}},
-	"policy": {"a policy such as 'copies=hot:2 compression=zstd-9'", func(w *wish, v string) bool {
+	"policy": {"a policy such as 'copies=hot:2 compression=zstd-9'", func(w *createOptions, v string) bool {
 		w.policy = v
 		return strings.TrimSpace(v) != ""
 	}},
 	"quota":  {"a size such as 10GiB", setSize},
 	"size":   {"a size such as 10GiB", setSize},
-	"inodes": {"a number of files", func(w *wish, v string) bool { return number(&w.inodes, v) }},
-	"uid":    {"the number of a user", func(w *wish, v string) bool { return id(&w.uid, v, 10) }},
-	"gid":    {"the number of a group", func(w *wish, v string) bool { return id(&w.gid, v, 10) }},
-	"mode":   {"permissions such as 0770", func(w *wish, v string) bool { return id(&w.mode, v, 8) && *w.mode <= 0o7777 }},
+	"inodes": {"a number of files", func(w *createOptions, v string) bool { return setPositive(&w.inodes, v) }},
+	"uid":    {"the number of a user", func(w *createOptions, v string) bool { return setUint32(&w.uid, v, 10) }},
+	"gid":    {"the number of a group", func(w *createOptions, v string) bool { return setUint32(&w.gid, v, 10) }},
+	"mode":   {"permissions such as 0770", func(w *createOptions, v string) bool { return setUint32(&w.mode, v, 8) && *w.mode <= 0o7777 }},
 }
 
-func setSize(w *wish, v string) bool {
+func setSize(w *createOptions, v string) bool {
 	s, err := units.ParseSize(v)
 	n := int64(s)
 	w.bytes = &n
 	return err == nil && n > 0
 }
 
-func number(to **int64, v string) bool {
+func setPositive(to **int64, v string) bool {
 	n, err := strconv.ParseInt(v, 10, 64)
 	*to = &n
 	return err == nil && n > 0
 }
 
-func id(to **uint32, v string, base int) bool {
+func setUint32(to **uint32, v string, base int) bool {
 	n, err := strconv.ParseUint(v, base, 32)
 	u := uint32(n)
 	*to = &u
 	return err == nil
 }
 
-// named is what Docker lets people call a volume.
-var named = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
+// validName matches the volume names that Docker accepts.
+var validName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
 
-// parse reads the options of a new Docker volume: fsapi.Invalid, with what there is.
-func parse(name string, given map[string]string) (w wish, err error) {
-	if !named.MatchString(name) || len(name) > 200 {
-		return w, fsapi.Errorf(fsapi.Invalid, "%q is not a valid volume name: want letters, digits and _.-, the first a letter or digit, at most 200", name)
+// parseOptions validates the name and options of a new Docker volume. It returns fsapi.Invalid on failure.
+func parseOptions(name string, given map[string]string) (w createOptions, err error) {
+	if !validName.MatchString(name) || len(name) > 200 {
+		return w, fsapi.Errorf(fsapi.Invalid, "%q is not a valid volume name: want letters, digits and _.-, "+
+			"the first a letter or digit, at most 200", name)
 	}
 	for _, k := range slices.Sorted(maps.Keys(given)) {
 		o, ok := options[k]
 		if !ok {
-			return w, fsapi.Errorf(fsapi.Invalid, "there is no option %q; there are %s", k, strings.Join(slices.Sorted(maps.Keys(options)), ", "))
+			return w, fsapi.Errorf(fsapi.Invalid, "there is no option %q; there are %s",
+				k, strings.Join(slices.Sorted(maps.Keys(options)), ", "))
 		}
 		if !o.set(&w, given[k]) {
 			return w, fsapi.Errorf(fsapi.Invalid, "option %s=%s: want %s", k, given[k], o.want)

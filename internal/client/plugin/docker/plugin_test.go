@@ -186,7 +186,7 @@ func TestSymlinkOut(t *testing.T) {
 
 // Two machines use one volume of a server elsewhere, by NFS. Neither can remove it from under
 // the other. The second one has no mount(8), as a managed plugin.
-func TestElsewhere(t *testing.T) {
+func TestInUseOnAnotherMachine(t *testing.T) {
 	n := vm.New(t)
 	bin := harness.Program(t)
 	dir := t.TempDir()

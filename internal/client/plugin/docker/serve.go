@@ -13,8 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Serve answers Docker on a socket until ctx ends. It takes the place of a socket that a killed
-// plugin left: fsapi.Busy where one answers there. Mounts stay as they are when it ends.
+// Serve serves the plugin protocol on a Unix socket until ctx is done, and leaves all mounts in place. It
+// replaces a stale socket, and returns fsapi.Busy if another plugin is listening.
 func (d *Driver) Serve(ctx context.Context, socket string) error {
 	l, err := listen(socket)
 	if err != nil {
@@ -22,9 +22,9 @@ func (d *Driver) Serve(ctx context.Context, socket string) error {
 	}
 	d.o.Log.Info("volumes for Docker", "socket", socket, "mounts", d.o.Mounts, "via", d.o.Via)
 	ctx, cancel := context.WithCancel(ctx)
-	var tending sync.WaitGroup
-	tending.Go(func() { d.Tend(ctx) })
-	tending.Go(func() { d.remote.Tend(ctx) })
+	var monitors sync.WaitGroup
+	monitors.Go(func() { d.Monitor(ctx) })
+	monitors.Go(func() { d.remote.Tend(ctx) })
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() })
 	err = volume.NewHandler(d).Serve(l)
 	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
@@ -32,13 +32,14 @@ func (d *Driver) Serve(ctx context.Context, socket string) error {
 	}
 	stop()
 	cancel()
-	tending.Wait()
+	monitors.Wait()
 	return err
 }
 
 func listen(socket string) (net.Listener, error) {
 	if c, err := net.Dial("unix", socket); err == nil {
-		return nil, errors.Join(fsapi.Errorf(fsapi.Busy, "a plugin answers at %s already: stop it, or choose another --name", socket), c.Close())
+		return nil, errors.Join(fsapi.Errorf(fsapi.Busy, "a plugin answers at %s already: stop it, or choose another --name",
+			socket), c.Close())
 	}
 	if err := os.MkdirAll(filepath.Dir(socket), 0o755); err != nil {
 		return nil, err
@@ -50,5 +51,5 @@ func listen(socket string) (net.Listener, error) {
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.IO, "listen on %s: %w", socket, err)
 	}
-	return l, os.Chmod(socket, 0o600) // who may connect mounts as root
+	return l, os.Chmod(socket, 0o600) // any client of the socket can mount as root
 }

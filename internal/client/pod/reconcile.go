@@ -17,32 +17,33 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Tend keeps the cluster complete and the Secrets current, until ctx ends. Each step may be repeated, also by another
-// leader.
-func (p *Pod) Tend(ctx context.Context) {
-	var said string
-	for pause := retry; clock.Sleep(ctx, clock.Real, pause) == nil; {
-		round, cancel := context.WithTimeout(ctx, time.Minute)
-		err := p.tendOnce(round)
+// Reconcile creates the cluster, invites missing pods and keeps the Secrets current, until ctx is done. Every
+// step is idempotent, so a new leader can take over at any point.
+func (p *Pod) Reconcile(ctx context.Context) {
+	var lastReason string
+	for pause := retryInterval; clock.Sleep(ctx, clock.Real, pause) == nil; {
+		attempt, cancel := context.WithTimeout(ctx, time.Minute)
+		err := p.reconcileOnce(attempt)
 		cancel()
 		if err == nil {
-			pause, said = recheck, ""
+			pause, lastReason = recheckInterval, ""
 			continue
 		}
-		if pause = retry; err.Error() != said && ctx.Err() == nil {
-			said = err.Error()
-			p.o.Log.Info("the set-up for Kubernetes is not complete", "reason", said)
+		pause = retryInterval
+		if err.Error() != lastReason && ctx.Err() == nil {
+			lastReason = err.Error()
+			p.o.Log.Info("the set-up for Kubernetes is not complete", "reason", lastReason)
 		}
 	}
 }
 
-func (p *Pod) tendOnce(ctx context.Context) error {
+func (p *Pod) reconcileOnce(ctx context.Context) error {
 	if p.o.Replicas == 1 {
 		return p.publish(ctx)
 	}
 	c, err := client.Call[api.Cluster](ctx, p.o.Server, http.MethodGet, "/v1/cluster", nil)
 	if errors.Is(err, fsapi.NotExist) {
-		c, err = p.found(ctx)
+		c, err = p.initCluster(ctx)
 	}
 	if err != nil {
 		return err
@@ -73,34 +74,35 @@ func voters(c *api.Cluster) (n int) {
 	return n
 }
 
-// found creates the cluster on the first pod, unless the others have one.
-func (p *Pod) found(ctx context.Context) (api.Cluster, error) {
+// initCluster creates the cluster. Only pod 0 may do so, and only if the Secret records no cluster yet.
+func (p *Pod) initCluster(ctx context.Context) (api.Cluster, error) {
 	s, err := p.o.Secrets.Get(ctx, p.joinSecret())
 	if err != nil {
 		return api.Cluster{}, err
 	}
 	if s[keyCluster] != "" || p.o.Name != p.names[0] {
-		return api.Cluster{}, p.errStranger()
+		return api.Cluster{}, p.errForeignStore()
 	}
 	return client.Call[api.Cluster](ctx, p.o.Server, http.MethodPost, "/v1/cluster/init", api.ClusterInit{})
 }
 
-func (p *Pod) errStranger() error {
-	return fsapi.Errorf(fsapi.Exist, "the volume of %s holds another store than that of the cluster in the Secret %s: give the pod its own volume back", p.o.Name, p.joinSecret())
+func (p *Pod) errForeignStore() error {
+	return fsapi.Errorf(fsapi.Exist, "the volume of %s holds a store that does not belong to the cluster in the Secret %s: "+
+		"give the pod its own volume back", p.o.Name, p.joinSecret())
 }
 
-// inviteAgain is half the life of an invite.
-const inviteAgain = 30 * time.Minute
+// inviteRenewal is the age at which an invite is replaced: half of its lifetime.
+const inviteRenewal = 30 * time.Minute
 
-// invite records the cluster, and keeps an invite for each pod that is no member. It never replaces a member: a volume
-// that looks empty may only be the wrong one.
+// invite records the cluster ID, and maintains an invite for each pod that is not a member. It never replaces a
+// member, because a pod that looks empty may merely have the wrong persistent volume.
 func (p *Pod) invite(ctx context.Context, c *api.Cluster) error {
 	s, err := p.o.Secrets.Get(ctx, p.joinSecret())
 	if err != nil {
 		return err
 	}
 	if s[keyCluster] != "" && s[keyCluster] != c.ID {
-		return p.errStranger()
+		return p.errForeignStore()
 	}
 	want := map[string]string{keyCluster: c.ID}
 	for _, name := range p.names {
@@ -108,8 +110,8 @@ func (p *Pod) invite(ctx context.Context, c *api.Cluster) error {
 		switch {
 		case i >= 0 && c.Nodes[i].State == api.NodeOnline:
 			want[name] = ""
-		case i < 0 && (s[name] == "" || time.Since(p.invited[name]) > inviteAgain):
-			v, err := client.Call[api.ClusterInvited](ctx, p.o.Server, http.MethodPost, "/v1/cluster/invite", api.ClusterInvite{Lifetime: 2 * inviteAgain})
+		case i < 0 && (s[name] == "" || time.Since(p.invited[name]) > inviteRenewal):
+			v, err := client.Call[api.ClusterInvited](ctx, p.o.Server, http.MethodPost, "/v1/cluster/invite", api.ClusterInvite{Lifetime: 2 * inviteRenewal})
 			if err != nil {
 				return err
 			}
@@ -119,7 +121,7 @@ func (p *Pod) invite(ctx context.Context, c *api.Cluster) error {
 	return p.update(ctx, p.joinSecret(), s, want)
 }
 
-// publish gives the nodes of Kubernetes what they mount with.
+// publish writes the URLs, the CA certificate and a valid token to the Secret of the node plugins.
 func (p *Pod) publish(ctx context.Context) error {
 	s, err := p.o.Secrets.Get(ctx, p.mountsSecret())
 	if err != nil {
@@ -142,11 +144,11 @@ func (p *Pod) publish(ctx context.Context) error {
 	if s[keyToken] != "" && slices.ContainsFunc(l.Tokens, valid) {
 		return p.update(ctx, p.mountsSecret(), s, want)
 	}
-	return p.issue(ctx, s, want)
+	return p.issueToken(ctx, s, want)
 }
 
-// issue publishes a new token. Earlier ones stay valid, since mounts may use them.
-func (p *Pod) issue(ctx context.Context, s, want map[string]string) error {
+// issueToken publishes a new token. Earlier ones stay valid, since mounts may use them.
+func (p *Pod) issueToken(ctx context.Context, s, want map[string]string) error {
 	_, err := client.Call[api.Volume](ctx, p.o.Server, http.MethodPost, "/v1/admin/volumes", api.VolumeCreate{Name: p.o.Volume})
 	if err != nil && !errors.Is(err, fsapi.Exist) {
 		return err
@@ -164,7 +166,7 @@ func (p *Pod) issue(ctx context.Context, s, want map[string]string) error {
 	return p.update(ctx, p.mountsSecret(), s, want)
 }
 
-// update writes want, unless the Secret has it.
+// update patches a Secret with want, unless its current content, has, already includes it.
 func (p *Pod) update(ctx context.Context, secret string, has, want map[string]string) error {
 	for key, value := range want {
 		if has[key] != value {

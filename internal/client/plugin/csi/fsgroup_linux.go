@@ -13,16 +13,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// applyGroup gives the files in a directory to a pod's fsGroup, as kubelet does with fsGroupChangePolicy OnRootMismatch:
-// nothing happens if the directory itself is as it should be. That is changed last, so a walk that was broken off is repeated.
+// applyGroup applies a pod's fsGroup to the tree at dir, as kubelet does with fsGroupChangePolicy
+// OnRootMismatch: it does nothing if the root already has the right group and mode. The root is changed last,
+// so an interrupted walk is repeated.
 func applyGroup(ctx context.Context, dir, group string, log *slog.Logger) error {
 	gid, err := strconv.ParseUint(group, 10, 32)
 	if err != nil || gid == math.MaxUint32 {
 		return fsapi.Errorf(fsapi.Invalid, "volume_mount_group %q is not the number of a group", group)
 	}
 	w := groupWalk{gid: uint32(gid)}
-	if err := w.volume(ctx, dir); err != nil {
-		return fsapi.Errorf(fsapi.IO, "give the volume's files to fsGroup %s (with squash = \"root\", set driver.fsGroupPolicy=None in the Helm chart): %w", group, err)
+	if err := w.run(ctx, dir); err != nil {
+		return fsapi.Errorf(fsapi.IO, "give the volume's files to fsGroup %s (with squash = \"root\", "+
+			"set driver.fsGroupPolicy=None in the Helm chart): %w", group, err)
 	}
 	if w.refused > 0 {
 		log.Warn("some files cannot be given to the pod's fsGroup", "group", gid, "files", w.refused)
@@ -30,15 +32,16 @@ func applyGroup(ctx context.Context, dir, group string, log *slog.Logger) error 
 	return nil
 }
 
-// groupWalk changes a tree. Pods may change it meanwhile: os.Root keeps their symlinks from leading out of it.
+// groupWalk sets the group and mode throughout a tree. Pods may modify the tree concurrently, so it uses
+// os.Root, which keeps their symlinks from escaping.
 type groupWalk struct {
 	gid     uint32
 	refused int // files that may not be changed, such as those under retention
 }
 
-func (w *groupWalk) volume(ctx context.Context, dir string) error {
+func (w *groupWalk) run(ctx context.Context, dir string) error {
 	info, err := os.Stat(dir)
-	if err != nil || w.has(info) {
+	if err != nil || w.matches(info) {
 		return err
 	}
 	if m, err := mountedAt(dir); err != nil || m != nil && m.Flags[0] == "ro" {
@@ -49,10 +52,10 @@ func (w *groupWalk) volume(ctx context.Context, dir string) error {
 		return err
 	}
 	defer func() { _ = root.Close() }()
-	return w.change(ctx, root, ".")
+	return w.apply(ctx, root, ".")
 }
 
-// groupMode is the mode with which the group may use a file. New files inherit the group of their directory.
+// groupMode adds group and owner access to mode. Directories get setgid, so that new files inherit the group.
 func groupMode(mode fs.FileMode) fs.FileMode {
 	switch {
 	case mode.IsDir():
@@ -63,34 +66,34 @@ func groupMode(mode fs.FileMode) fs.FileMode {
 	return mode | 0o660
 }
 
-// has reports whether a file needs no change.
-func (w *groupWalk) has(info fs.FileInfo) bool {
+// matches reports whether a file already has the right group and mode.
+func (w *groupWalk) matches(info fs.FileInfo) bool {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	return ok && st.Gid == w.gid && info.Mode() == groupMode(info.Mode())
 }
 
-// change changes a name of a directory, after all below it.
-func (w *groupWalk) change(ctx context.Context, dir *os.Root, name string) error {
+// apply updates one entry of dir, after its descendants.
+func (w *groupWalk) apply(ctx context.Context, dir *os.Root, name string) error {
 	info, err := dir.Lstat(name)
 	if err == nil && info.IsDir() {
-		err = w.below(ctx, dir, name)
+		err = w.applyToChildren(ctx, dir, name)
 	}
-	if err != nil || w.has(info) {
+	if err != nil || w.matches(info) {
 		return err
 	}
 	err = dir.Lchown(name, -1, int(w.gid))
 	if err == nil && info.Mode()&fs.ModeSymlink == 0 {
 		err = dir.Chmod(name, groupMode(info.Mode()))
 	}
-	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) { // kubelet starts the pod all the same
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) { // kubelet also tolerates these
 		w.refused++
 		return nil
 	}
 	return err
 }
 
-// below changes all that is in a directory.
-func (w *groupWalk) below(ctx context.Context, parent *os.Root, name string) error {
+// applyToChildren calls apply for each entry of a directory, ignoring entries that vanish meanwhile.
+func (w *groupWalk) applyToChildren(ctx context.Context, parent *os.Root, name string) error {
 	dir, err := parent.OpenRoot(name)
 	if err != nil {
 		return err
@@ -109,7 +112,7 @@ func (w *groupWalk) below(ctx context.Context, parent *os.Root, name string) err
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := w.change(ctx, dir, name); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESTALE) {
+		if err := w.apply(ctx, dir, name); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESTALE) {
 			return err
 		}
 	}

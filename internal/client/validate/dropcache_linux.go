@@ -7,9 +7,8 @@ import (
 	"syscall"
 )
 
-// uncache has the system forget what it has of a file in memory, so that it is read from where
-// it is stored. It is a hint: what is not stored yet stays.
-func uncache(f *os.File) {
+// dropCache evicts a file from the page cache, so that reads reach the file system. Dirty pages may stay.
+func dropCache(f *os.File) {
 	const dontNeed = 4 // POSIX_FADV_DONTNEED
 	_, _, _ = syscall.Syscall6(syscall.SYS_FADVISE64, f.Fd(), 0, 0, dontNeed, 0, 0)
 }
