@@ -23,12 +23,6 @@ func (s *S3Server) Like(t testing.TB, rules ...Rule) (endpoint string) {
 	return like(t, s.Endpoint, signing{s}, rules)
 }
 
-// Like is the endpoint of a store that has what s has and differs from it by rules.
-func (s *GCSServer) Like(t testing.TB, rules ...Rule) (endpoint string) {
-	t.Helper()
-	return like(t, s.Endpoint, http.DefaultTransport, rules)
-}
-
 // Like is a connection string of a store that has what s has and differs from it by
 // rules. These cannot change what of a request is signed.
 func (s *AzureServer) Like(t testing.TB, rules ...Rule) (connection string) {
