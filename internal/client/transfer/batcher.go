@@ -75,7 +75,10 @@ func (b *batcher) run(ctx context.Context, jobs []*job) {
 			if j.Err == nil {
 				b.Links.Add(j.links)
 				j.done(true)
-			} else if b.report(ctx, j); ctx.Err() == nil && j.skipFailed() {
+				continue
+			}
+			b.report(ctx, j)
+			if ctx.Err() == nil && j.skipFailed() {
 				rest = append(rest, j)
 			} else {
 				b.discard(ctx, j.temp)

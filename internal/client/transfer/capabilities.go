@@ -70,7 +70,9 @@ func (c *Capabilities) bestTime(t, stored time.Time) bool {
 		first, last = 1980, 2107 // FAT, whose local time may move the year
 	}
 	year, wanted := stored.UTC().Year(), t.UTC().Year()
-	return wanted < year && year <= first && year >= first-1 || wanted > year && year >= last && year <= last+1
+	clampedUp := wanted < year && (year == first || year == first-1)
+	clampedDown := wanted > year && (year == last || year == last+1)
+	return clampedUp || clampedDown
 }
 
 // Loss is something of the source that the destination cannot store.
@@ -93,8 +95,10 @@ func (r *Run) lose(what, path string, harmless bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l, ok := r.losses[what]
+	// Prefer an example that is not the root, and one whose loss matters.
 	if !ok || l.Example == "." || l.Harmless && !harmless {
-		l.What, l.Example, l.Harmless = what, cmp.Or(path, "."), harmless && (!ok || l.Harmless)
+		l.What, l.Example = what, cmp.Or(path, ".")
+		l.Harmless = harmless && (!ok || l.Harmless)
 	}
 	l.Files++
 	r.losses[what] = l

@@ -77,7 +77,8 @@ func (c *Capabilities) attrsDiffer(e, old *Entry) (kinds []Kind) {
 // xattrsDiffer names the extended attributes that must be set or removed to make old like e.
 func (c *Capabilities) xattrsDiffer(e, old *Entry) (names []string) {
 	for name, value := range e.Xattrs {
-		if was, ok := old.Xattrs[name]; !ok || !bytes.Equal(value, was) && (name != vfs.ObjectXattr || !c.Transactions) { // a server rewrites that
+		rewrittenByServer := name == vfs.ObjectXattr && c.Transactions
+		if was, ok := old.Xattrs[name]; !ok || !bytes.Equal(value, was) && !rewrittenByServer {
 			names = append(names, name)
 		}
 	}

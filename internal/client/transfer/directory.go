@@ -87,7 +87,8 @@ func (c *copier) enter(ctx context.Context, dirs []*dir) (entered []*dir) {
 	changes := make([]*Change, len(dirs))
 	for i, d := range dirs {
 		changes[i] = &Change{}
-		if brought, _ := c.o.Journal.brought(d.to, d.old); d.old.isDir() {
+		brought, _ := c.o.Journal.brought(d.to, d.old)
+		if d.old.isDir() {
 			c.o.Journal.add(d.to, d.entry, brought, false)
 			continue
 		}
@@ -97,18 +98,19 @@ func (c *copier) enter(ctx context.Context, dirs []*dir) (entered []*dir) {
 			c.modify(ctx, d.parent)
 		}
 		if d.old != nil {
-			brought, _ := c.o.Journal.brought(d.to, d.old)
 			c.noteReplaced(d.to, brought)
 		}
 		changes[i].Steps = c.can.mkdirSteps(d)
 	}
 	c.apply(ctx, changes...)
 	for i, d := range dirs {
-		if c.fail(ctx, d.to, changes[i].Err); changes[i].Err != nil && !changes[i].Steps[0].isXattr() {
+		c.fail(ctx, d.to, changes[i].Err)
+		if changes[i].Err != nil && !changes[i].Steps[0].isXattr() {
 			continue
 		}
 		d.hold()
-		if entered = append(entered, d); d.parent != nil {
+		entered = append(entered, d)
+		if d.parent != nil {
 			d.parent.hold()
 			if !d.old.isDir() {
 				c.Dirs.Add(1)

@@ -105,17 +105,20 @@ func (c *copier) clearDir(ctx context.Context, old *Entry, ours bool) bool {
 		changes = nil
 	}
 	for e, err := range c.o.Dest.List(ctx, old.Path) {
-		if c.fail(ctx, old.Path, err); err != nil || ctx.Err() != nil || !c.clear(ctx, e) {
+		c.fail(ctx, old.Path, err)
+		if err != nil || ctx.Err() != nil || !c.clear(ctx, e) {
 			ours = false
 			continue
 		}
 		c.say("delete", e.Path)
 		c.modify(ctx, d)
-		if changes = append(changes, &Change{Steps: []Step{{Op: OpRemove, Path: e.Path}}}); len(changes) == batchChanges {
+		changes = append(changes, &Change{Steps: []Step{{Op: OpRemove, Path: e.Path}}})
+		if len(changes) == batchChanges {
 			flush()
 		}
 	}
-	if flush(); !ours {
+	flush()
+	if !ours {
 		c.Deleted.Add(removed)
 		if d.changed && c.can.locked(old) {
 			c.apply(ctx, &Change{Steps: []Step{{Op: OpChmod, Path: old.Path, Entry: old}}})

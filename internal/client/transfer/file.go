@@ -35,20 +35,23 @@ func (c *checkedReader) Ranges(ctx context.Context, fn func(off, n int64) error)
 // create makes a new copy of an inode under all its names. Unless it fails, it releases these.
 func (c *copier) create(ctx context.Context, in *inode) error {
 	first := &in.names[0]
-	to, counter := first.to(), &c.Other
+	to, counter := first.to(), &c.Files
 	c.modify(ctx, first.dir)
-	data, temp := []byte(nil), ""
-	if in.entry.Type != fsapi.TypeRegular {
+	var data []byte
+	var temp string
+	switch {
+	case in.entry.Type != fsapi.TypeRegular:
 		c.say("make", to)
-	} else if c.say("copy", to); c.o.DryRun {
-		counter = &c.Files
+		counter = &c.Other
+	case c.o.DryRun:
+		c.say("copy", to)
 		c.Bytes.Add(in.entry.Size)
-	} else {
+	default:
+		c.say("copy", to)
 		var err error
 		if data, temp, err = c.read(ctx, in); err != nil {
 			return err
 		}
-		counter = &c.Files
 	}
 	c.announceLinks(ctx, in.names[1:])
 	e := in.entry

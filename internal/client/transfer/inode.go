@@ -59,7 +59,11 @@ func (c *copier) file(ctx context.Context, d *dir, e, old *Entry) {
 	}
 	if old != nil {
 		known, brought := c.o.Journal.knows(n.to(), e, old)
-		n.id, n.like, n.taken, n.shared, n.brought = old.ID, c.quickCheck(e, old, known), true, old.Nlink > 1, brought
+		n.taken = true
+		n.id = old.ID
+		n.shared = old.Nlink > 1
+		n.brought = brought
+		n.like = c.quickCheck(e, old, known)
 		if n.like == unsure || n.like == alike && len(c.can.attrsDiffer(e, old)) > 0 {
 			n.old = old
 		}
@@ -78,7 +82,9 @@ func (c *copier) file(ctx context.Context, d *dir, e, old *Entry) {
 }
 
 func (in *inode) add(n name, e *Entry) {
-	if right := n.like == alike && n.old == nil && (len(in.names) == 0 || n.id == in.names[0].id); !right && in.entry == nil {
+	sameFile := len(in.names) == 0 || n.id == in.names[0].id
+	upToDate := n.like == alike && n.old == nil && sameFile
+	if !upToDate && in.entry == nil {
 		in.entry, in.src = e, n.dir.src.Tree
 	}
 	in.names = append(in.names, n)
@@ -91,9 +97,10 @@ func (c *copier) gather(fresh *inode, n name, e *Entry) *inode {
 	defer c.mu.Unlock()
 	in := cmp.Or(c.inodes[key], fresh)
 	if last := len(in.names) - 1; last >= 0 && n.old != nil && in.names[last].old != nil && in.names[last].id == n.id {
-		n.old = in.names[last].old
+		n.old = in.names[last].old // share one entry, to save memory
 	}
-	if in.add(n, e); len(in.names) < int(e.Nlink) {
+	in.add(n, e)
+	if len(in.names) < int(e.Nlink) {
 		c.inodes[key] = in
 		return nil
 	}
@@ -192,7 +199,8 @@ func (c *copier) keep(ctx context.Context, in *inode, kept *name) {
 	var links []name
 	for _, n := range in.names {
 		stays := n.taken && n.id == kept.id
-		if c.o.Journal.add(n.to(), e, n.brought || !stays, stays || n.like == unlike); !stays {
+		c.o.Journal.add(n.to(), e, n.brought || !stays, stays || n.like == unlike)
+		if !stays {
 			links = append(links, n)
 		}
 		if n.taken && n.like == unlike {

@@ -163,7 +163,8 @@ func (j *Journal) brought(to string, old *Entry) (brought, seen bool) {
 	}
 	sum := copySum(old)
 	for _, r := range j.recordsAt(sumOf(to).path) {
-		brought, seen = brought || r.copy == sum|broughtBit, seen || r.copy&^broughtBit == sum
+		brought = brought || r.copy == sum|broughtBit
+		seen = seen || r.copy&^broughtBit == sum
 	}
 	return brought, seen
 }

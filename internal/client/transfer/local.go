@@ -84,7 +84,8 @@ func (l *Local) List(_ context.Context, dir string) iter.Seq2[*Entry, error] {
 			if errors.Is(err, fsapi.NotExist) { // removed meanwhile
 				continue
 			}
-			if e.Path, e.Err = p, err; !yield(e, nil) {
+			e.Path, e.Err = p, err
+			if !yield(e, nil) {
 				return
 			}
 		}
@@ -143,12 +144,14 @@ func (l *Local) Apply(_ context.Context, changes ...*Change) {
 
 // explain says what file systems such as exFAT mean by their errors.
 func explain(err error, s *Step) error {
+	isMkdir := s.Op == OpCreate && s.Entry.isDir()
+	createsSpecial := s.Op == OpCreate && !isMkdir && s.Entry.Type != fsapi.TypeRegular
 	switch kind := localKind(err); {
-	case s.Op == OpCreate && s.Entry.Type != fsapi.TypeRegular && !s.Entry.isDir() && (kind == fsapi.NotSupported || kind == fsapi.NotPermitted || kind == fsapi.IO):
+	case createsSpecial && (kind == fsapi.NotSupported || kind == fsapi.NotPermitted || kind == fsapi.IO):
 		return fsapi.Errorf(kind, "%w: if the destination cannot store a %s, --exclude it", err, api.TypeName(s.Entry.Type))
 	case s.Op == OpSetXattr && kind == fsapi.NoSpace:
 		return fsapi.Errorf(kind, "%w, or the attribute is too large for this file system", err)
-	case s.Op != OpRename && (s.Op != OpCreate || !s.Entry.isDir()):
+	case s.Op != OpRename && !isMkdir: // the hints below are for steps that add a final name
 	case kind == fsapi.NotExist, kind == fsapi.Invalid:
 		return fsapi.Errorf(kind, "%w: if the destination does not accept this name, rename it or --exclude it", err)
 	case kind == fsapi.Exist:
@@ -242,7 +245,8 @@ type exactReader struct {
 
 func (e *exactReader) Read(p []byte) (int, error) {
 	n, err := e.r.Read(p)
-	if e.n -= int64(n); errors.Is(err, io.EOF) && e.n > 0 {
+	e.n -= int64(n)
+	if errors.Is(err, io.EOF) && e.n > 0 {
 		err = errShort
 	}
 	return n, err

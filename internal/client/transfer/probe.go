@@ -62,7 +62,8 @@ func (l *Local) Capabilities(ctx context.Context) Capabilities {
 		}
 		return !works(s, func(got *Entry) bool { return got.Xattrs[s.Name] != nil })
 	})
-	if can.Owners = can.Modes; can.Superuser {
+	can.Owners = can.Modes
+	if can.Superuser {
 		can.Owners = works(Step{Op: OpChown}, func(got *Entry) bool { return got.Uid == want.Uid })
 	}
 	_, err = l.Stat(ctx, tempPrefix+strings.ToLower(id))

@@ -82,7 +82,8 @@ func (r *Remote) List(ctx context.Context, dir string) iter.Seq2[*Entry, error] 
 				return
 			}
 			for _, e := range list {
-				if last = e.Path; !yield(e, nil) {
+				last = e.Path
+				if !yield(e, nil) {
 					return
 				}
 			}
@@ -98,7 +99,8 @@ func (r *Remote) entriesOf(dir string, page *api.Listing, last string) ([]*Entry
 	list := make([]*Entry, len(page.Entries))
 	for i := range page.Entries {
 		name := api.TextOrRaw(page.Entries[i].Name, page.Entries[i].RawName)
-		if list[i] = r.entryOf(join(dir, name), &page.Entries[i]); list[i].Path <= last {
+		list[i] = r.entryOf(join(dir, name), &page.Entries[i])
+		if list[i].Path <= last {
 			return nil, fsapi.Errorf(fsapi.Corrupt, "%s: the server lists %q out of order", r.at(dir), name)
 		}
 	}

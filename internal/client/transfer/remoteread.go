@@ -35,7 +35,8 @@ func (r *Remote) Open(ctx context.Context, p string, size int64) (_ Reader, err 
 			return nil, err
 		}
 	}
-	if (page.Size == 0 || len(page.Ranges) == 1 && page.Ranges[0].Len == page.Size) && !r.older.Load() {
+	dense := page.Size == 0 || len(page.Ranges) == 1 && page.Ranges[0].Len == page.Size
+	if dense && !r.older.Load() {
 		content, err := r.c.Open(ctx, r.volume, r.at(p))
 		if err != nil {
 			return nil, r.about(p, err)

@@ -30,7 +30,8 @@ type prefix struct {
 // Apply implements Tree, in as few transactions as will do. Extended attributes take a request each.
 func (r *Remote) Apply(ctx context.Context, changes ...*Change) {
 	for changes = slices.Clone(changes); ; {
-		if changes = slices.DeleteFunc(changes, func(c *Change) bool { return c.Err != nil || len(c.Steps) == 0 }); len(changes) == 0 {
+		changes = slices.DeleteFunc(changes, func(c *Change) bool { return c.Err != nil || len(c.Steps) == 0 })
+		if len(changes) == 0 {
 			return
 		}
 		var parts []prefix
@@ -82,7 +83,8 @@ func (r *Remote) together(ctx context.Context, parts ...prefix) {
 		r.together(ctx, parts[:len(parts)/2]...)
 		r.together(ctx, parts[len(parts)/2:]...)
 	default:
-		if r.together(ctx, prefix{first.Change, first.n / 2}); first.Err == nil {
+		r.together(ctx, prefix{first.Change, first.n / 2})
+		if first.Err == nil {
 			r.together(ctx, prefix{first.Change, first.n - first.n/2})
 		}
 	}
@@ -123,9 +125,10 @@ func (r *Remote) taken(ctx context.Context, parts []prefix) (taken bool) {
 			continue
 		}
 		_, err := r.Stat(ctx, p)
-		if taken = is && err == nil || !is && (errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir)); !taken {
-			break
+		if is && err != nil || !is && !absent(err) {
+			return false
 		}
+		taken = true
 	}
 	return taken
 }

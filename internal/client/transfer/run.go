@@ -191,7 +191,8 @@ func (r *Run) fail(ctx context.Context, p string, err error) {
 		return
 	}
 	r.failed[key] = struct{}{}
-	if r.Failed.Add(1); len(r.failures) < maxFailures {
+	r.Failed.Add(1)
+	if len(r.failures) < maxFailures {
 		r.failures = append(r.failures, Failure{cmp.Or(p, "."), err})
 	}
 }

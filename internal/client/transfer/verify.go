@@ -59,7 +59,9 @@ func (v *verifier) wrong(ctx context.Context, to string, kinds ...Kind) {
 
 // conclude compares the attributes of a copy that has the right type, and differs in kinds so far.
 func (v *verifier) conclude(ctx context.Context, e, got *Entry, kinds ...Kind) {
-	if v.can.Owners && keepsOwners && (e.Uid != got.Uid && !v.can.setsOwner() || e.Gid != got.Gid && !v.can.setsGroup(e.Gid)) {
+	ownerLost := e.Uid != got.Uid && !v.can.setsOwner()
+	groupLost := e.Gid != got.Gid && !v.can.setsGroup(e.Gid)
+	if v.can.Owners && keepsOwners && (ownerLost || groupLost) {
 		v.lose("owners", got.Path, false)
 	}
 	if !e.Mtime.Equal(got.Mtime) && v.can.bestTime(e.Mtime, got.Mtime) {

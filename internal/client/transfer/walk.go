@@ -75,12 +75,15 @@ func (r *Run) walkDir(ctx context.Context, v visitor, d *dir) {
 	defer v.leave(ctx, d)
 	// Where "a" and "A" are one name, the old one must go before the new one is written.
 	extrasFirst := r.can.FoldsCase && d.old.isDir()
-	if extrasFirst && !r.merge(ctx, v, d, func(e, old *Entry) {
-		if e == nil {
-			r.visitExtra(ctx, v, d, old)
+	if extrasFirst {
+		complete := r.merge(ctx, v, d, func(e, old *Entry) {
+			if e == nil {
+				r.visitExtra(ctx, v, d, old)
+			}
+		})
+		if !complete {
+			return
 		}
-	}) {
-		return
 	}
 	var below []*dir
 	names := Names{foldsCase: r.can.FoldsCase, remote: r.can.Transactions}
@@ -97,7 +100,10 @@ func (r *Run) walkDir(ctx context.Context, v visitor, d *dir) {
 		}
 		if !e.isDir() {
 			v.file(ctx, d, e, old)
-		} else if below = append(below, &dir{src: d.src, parent: d, to: to, entry: e, old: old}); len(below) == batchChanges {
+			return
+		}
+		below = append(below, &dir{src: d.src, parent: d, to: to, entry: e, old: old})
+		if len(below) == batchChanges {
 			r.descend(ctx, v, below)
 			below = nil
 		}
