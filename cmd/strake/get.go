@@ -72,7 +72,7 @@ func (c *getCmd) Run(g *globals) error {
 // endsInSlash reports whether a local path ends in a separator, which on Windows is also a backslash.
 func endsInSlash(p string) bool { return p != "" && os.IsPathSeparator(p[len(p)-1]) }
 
-// get copies trees out.
+// get downloads trees as cp does: it always overwrites, and copies no owners, extended attributes or hard links.
 type get struct {
 	r            remote
 	bar          *progress
@@ -81,22 +81,22 @@ type get struct {
 	left         leftOut
 }
 
-// argument copies what the command line names.
+// argument copies one source of the command line.
 func (w *get) argument(ctx context.Context, p, to string) error {
 	m, err := w.r.c.Stat(ctx, w.r.volume, p)
 	if err != nil {
 		return err
 	}
 	if m.Type == "directory" {
-		if err := w.apart(ctx, p, to); err != nil {
+		if err := w.checkOverlap(ctx, p, to); err != nil {
 			return err
 		}
 	}
 	return w.tree(ctx, p, to, m)
 }
 
-// apart refuses to copy a directory of the volume into itself, by way of a mount.
-func (w *get) apart(ctx context.Context, from, to string) error {
+// checkOverlap refuses to copy a directory of the volume into itself through a mount.
+func (w *get) checkOverlap(ctx context.Context, from, to string) error {
 	at, err := filepath.Abs(to)
 	for err == nil && at != "/" {
 		if _, err := os.Stat(at); err == nil {
@@ -107,11 +107,11 @@ func (w *get) apart(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	src, err := transfer.NewRemote(w.r.c, w.r.volume, from).Above(ctx)
+	src, err := transfer.NewRemote(w.r.c, w.r.volume, from).Ancestors(ctx)
 	if err != nil {
 		return err
 	}
-	dest, err := transfer.NewLocal(at).Above(ctx)
+	dest, err := transfer.NewLocal(at).Ancestors(ctx)
 	if err == nil && slices.Contains(dest, src[0]) {
 		err = fsapi.Errorf(fsapi.Invalid, "%s lies in %s of the volume, by way of a mount: it cannot be copied into itself", to, from)
 	}
@@ -169,7 +169,7 @@ func (w *get) dir(ctx context.Context, p, to string, m api.Meta) error {
 	if err != nil {
 		return err
 	}
-	if path.Join("/", p) == "/" { // whoever is given its content has a directory for it
+	if path.Join("/", p) == "/" { // the root's contents go into the user's own directory, which keeps its attributes
 		return nil
 	}
 	if err := os.Chmod(to, os.FileMode(m.Mode&0o777)); err != nil {
@@ -185,7 +185,7 @@ func (w *get) keepTime(to string, m api.Meta) error {
 	return transfer.SetMtime(to, m.Mtime)
 }
 
-// file writes a local file whole or not at all.
+// file downloads a file under a temporary name, and renames it when it is complete.
 func (w *get) file(ctx context.Context, p, to string, m api.Meta) error {
 	content, err := w.r.c.Open(ctx, w.r.volume, p)
 	if err != nil {
@@ -206,7 +206,7 @@ func (w *get) file(ctx context.Context, p, to string, m api.Meta) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(f.Name()) }() // it is gone where it got its name
+	defer func() { _ = os.Remove(f.Name()) }() // fails harmlessly after the rename
 	defer f.Close()
 	if _, err := io.Copy(f, body); err != nil {
 		return fmt.Errorf("%s: after %s: %w", printable(p), size(body.n), err)
@@ -225,7 +225,7 @@ func (w *get) file(ctx context.Context, p, to string, m api.Meta) error {
 	return os.Rename(f.Name(), to)
 }
 
-// device writes into what is no file, as /dev/stdout, and stays what it is.
+// device writes into a special file such as /dev/stdout, which must not be replaced.
 func (w *get) device(to string, body *counter) error {
 	f, err := os.OpenFile(to, os.O_WRONLY, 0)
 	if err != nil {

@@ -68,20 +68,20 @@ func holding(ctx context.Context, dirs []string, dest transfer.Tree) (list []str
 	if len(dirs) == 0 {
 		return nil, nil
 	}
-	above, err := dest.Above(ctx)
+	above, err := dest.Ancestors(ctx)
 	for range 10 { // until nobody changes them meanwhile
 		if err != nil {
 			return nil, err
 		}
 		list = nil
 		for _, d := range dirs {
-			at, err := transfer.NewLocal(d).Above(ctx)
+			at, err := transfer.NewLocal(d).Ancestors(ctx)
 			if err == nil && slices.Contains(above, at[0]) {
 				list = append(list, d)
 			}
 		}
 		before := above
-		if above, err = dest.Above(ctx); err == nil && slices.Equal(before, above) {
+		if above, err = dest.Ancestors(ctx); err == nil && slices.Equal(before, above) {
 			break
 		}
 	}

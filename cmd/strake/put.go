@@ -59,8 +59,8 @@ func (c *putCmd) Run(g *globals) error {
 	return errors.Join(g.out.done(p.total, "put %s, %s", number(p.total.Files, "file"), size(p.total.Bytes)), p.left.err())
 }
 
-// baseOf is the name that a copy of a local path gets in a directory; "" where its
-// content goes there, as of "." and "/".
+// baseOf returns the name that a copy of the local path p gets in a directory. It returns "" for paths such as
+// "." and "/", whose contents go directly into that directory.
 func baseOf(p string) string {
 	switch b := filepath.Base(p); b {
 	case ".", "..", string(filepath.Separator):
@@ -70,8 +70,8 @@ func baseOf(p string) string {
 	}
 }
 
-// into reports whether n things go into the path to, and not to its name: it is a
-// directory, or ends in a slash.
+// into reports whether n sources are copied into the directory to, as opposed to one source getting that name.
+// They are if it is a directory or ends in a slash.
 func (r remote) into(ctx context.Context, to string, n int) (bool, error) {
 	m, err := r.c.Stat(ctx, r.volume, to)
 	switch {
@@ -87,31 +87,32 @@ func (r remote) into(ctx context.Context, to string, n int) (bool, error) {
 	return false, nil
 }
 
-// put copies local trees in.
+// put uploads local trees as cp does: it always overwrites, and copies no owners, extended attributes or hard
+// links. Unlike package transfer, it sends each file in one PUT, which also works for standard input.
 type put struct {
 	r     remote
 	bar   *progress
-	times bool // those of last change are kept
+	times bool // preserve modification times
 	total struct {
 		Files int64 `json:"files"`
 		Bytes int64 `json:"bytes"`
 	}
 	left leftOut
-	dirs []api.BatchOp // the times of directories, which change while they are filled
+	dirs []api.BatchOp // sets the mtimes of directories at the end, since filling them changes these
 }
 
 func (p *put) tree(ctx context.Context, from, to string) error {
 	if from == "-" {
 		return p.file(ctx, os.Stdin, nil, to)
 	}
-	passOver, err := p.apart(ctx, from, to)
+	skip, err := p.checkOverlap(ctx, from, to)
 	if err != nil {
 		return err
 	}
 	p.dirs = nil
 	err = filepath.WalkDir(from, func(name string, d os.DirEntry, err error) error {
 		rel, rerr := filepath.Rel(from, name)
-		if rerr == nil && slices.Contains(passOver, rel) {
+		if rerr == nil && slices.Contains(skip, rel) {
 			return filepath.SkipDir
 		}
 		if err = errors.Join(err, rerr); err == nil {
@@ -133,7 +134,7 @@ func (p *put) tree(ctx context.Context, from, to string) error {
 	return err
 }
 
-// entry copies one name of a tree; what a directory holds comes later.
+// entry copies one name of a tree, without the contents of a directory.
 func (p *put) entry(ctx context.Context, name, dst string, d os.DirEntry) error {
 	fi, err := d.Info()
 	if err != nil {
@@ -162,12 +163,11 @@ func (p *put) entry(ctx context.Context, name, dst string, d os.DirEntry) error 
 	return p.file(ctx, f, fi, dst)
 }
 
-// apart refuses to copy a directory into itself, which would not end. Where only a mount
-// in it holds the destination, as ~/strake does for those who copy ~, it is that which is
-// passed over; relative to from.
-func (p *put) apart(ctx context.Context, from, to string) (passOver []string, err error) {
+// checkOverlap refuses to copy a directory into itself, which would never end. If the destination is only inside
+// a mount below from, as with ~/strake in a copy of ~, it returns the mounts to skip, relative to from.
+func (p *put) checkOverlap(ctx context.Context, from, to string) (skip []string, err error) {
 	if fi, err := os.Stat(from); err != nil || !fi.IsDir() {
-		return nil, nil //nolint:nilerr // the copy says it
+		return nil, nil //nolint:nilerr // the copy reports the error
 	}
 	root, err := filepath.Abs(from)
 	if err != nil {
@@ -189,9 +189,9 @@ func (p *put) apart(ctx context.Context, from, to string) (passOver []string, er
 		if err != nil {
 			return nil, err
 		}
-		passOver = append(passOver, rel)
+		skip = append(skip, rel)
 	}
-	return passOver, nil
+	return skip, nil
 }
 
 func (p *put) setTime(dst string, fi os.FileInfo) api.BatchOp {
@@ -200,7 +200,7 @@ func (p *put) setTime(dst string, fi os.FileInfo) api.BatchOp {
 	return op
 }
 
-// symlink makes a symlink like a local one, in the place of one that is there.
+// symlink copies a local symlink. It replaces an existing symlink, but no other type of file.
 func (p *put) symlink(ctx context.Context, name, dst string, fi os.FileInfo) error {
 	target, err := os.Readlink(name)
 	if err != nil {
@@ -216,7 +216,7 @@ func (p *put) symlink(ctx context.Context, name, dst string, fi os.FileInfo) err
 	return p.r.batch(ctx, ops...)
 }
 
-// file copies one file in; fi is nil where nothing is known of it.
+// file uploads one file. fi is nil for standard input.
 func (p *put) file(ctx context.Context, f io.Reader, fi os.FileInfo, to string) error {
 	var u client.Upload
 	if fi != nil {
@@ -253,7 +253,8 @@ func (p *put) file(ctx context.Context, f io.Reader, fi os.FileInfo, to string) 
 	return nil
 }
 
-// arrived reports whether a file on the server is as an interrupted upload would have left it.
+// arrived reports whether an upload whose outcome is unknown has succeeded, by comparing size, mtime and
+// content.
 func (p *put) arrived(ctx context.Context, content io.Reader, fi os.FileInfo, to string) bool {
 	if m, err := p.r.meta(ctx, to); err != nil || m.Size != fi.Size() || p.times && !m.Mtime.Equal(fi.ModTime()) {
 		return false

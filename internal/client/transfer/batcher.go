@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of what is gathered before it is sent.
+// A batch is sent when it reaches either of these limits.
 const (
 	batchChanges = 256
 	batchBytes   = 4 << 20
@@ -20,15 +20,16 @@ const (
 type job struct {
 	Change
 	to           string // for messages
-	temp         string // a file that goes if the job cannot be finished; "": none
-	links        int64  // that are to be made, and have not failed
-	mayBeRefused bool   // a lack of permission is no failure
+	temp         string // temporary file to remove if the job is abandoned, or ""
+	links        int64  // hard links to create, minus those that failed
+	mayBeRefused bool   // a permission error is not reported as a failure
 	failed       bool   // a step has failed
-	// done is called at the end. finished says that no step has failed that others depend on.
+	// done is called once, at the end. finished is false if the remaining steps had to be abandoned.
 	done func(finished bool)
 }
 
-// batcher gathers jobs from all goroutines, for a destination with transactions. Whoever fills it sends it.
+// batcher collects jobs from all goroutines to save round trips. The goroutine that fills a batch sends it. If
+// the destination has no transactions, each job runs immediately.
 type batcher struct {
 	*Run
 	mu    sync.Mutex
@@ -63,6 +64,7 @@ func (b *batcher) drain(ctx context.Context) {
 	}
 }
 
+// run applies jobs. A job whose failed step can be skipped continues in the next round.
 func (b *batcher) run(ctx context.Context, jobs []*job) {
 	for len(jobs) > 0 {
 		changes := make([]*Change, len(jobs))
@@ -89,9 +91,10 @@ func (b *batcher) run(ctx context.Context, jobs []*job) {
 	}
 }
 
+// report records the failure of a job's first remaining step.
 func (b *batcher) report(ctx context.Context, j *job) {
 	if j.mayBeRefused && (errors.Is(j.Err, fsapi.Access) || errors.Is(j.Err, fsapi.NotPermitted)) {
-		j.Steps = j.Steps[:1] // nor may its mode be changed in part
+		j.Steps = j.Steps[:1] // drop the other steps, so that the mode is not partly changed
 		return
 	}
 	to := j.to
@@ -103,7 +106,7 @@ func (b *batcher) report(ctx context.Context, j *job) {
 	b.fail(ctx, to, &renamedError{j.Err, j.temp, j.to})
 }
 
-// renamedError speaks of a file by its own name instead of its temporary one.
+// renamedError replaces a file's temporary name with its final name in an error message.
 type renamedError struct {
 	err      error
 	temp, to string
@@ -118,11 +121,11 @@ func (e *renamedError) Error() string {
 	return strings.ReplaceAll(e.err.Error(), e.temp, e.to)
 }
 
-// discard removes a temporary file, if there is one. The next copy removes what stays.
+// discard removes a temporary file, even after ctx has ended. If that fails, the next copy removes it.
 func (r *Run) discard(ctx context.Context, temp string) {
 	if temp != "" {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
-		_ = do(ctx, r.o.Dest, Step{Op: OpRemove, Path: temp})
+		_ = applySteps(ctx, r.o.Dest, Step{Op: OpRemove, Path: temp})
 	}
 }

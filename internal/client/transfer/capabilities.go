@@ -12,16 +12,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Capabilities is what a caller can store in a tree.
+// Capabilities describes the metadata that the caller can store in a tree. A copy neither sets nor compares
+// anything else, and reports it as a Loss.
 type Capabilities struct {
 	// Transactions says that Apply does many steps atomically, and that each call costs a round trip.
 	Transactions bool
-	// Superuser may set any owner, and write where the mode forbids it. Others may set only Groups.
+	// Superuser may set any owner, and write regardless of the mode. Other users may only set one of their
+	// Groups.
 	Superuser bool
 	Groups    []uint32
 
 	Owners, Modes, HardLinks bool
-	ReadOnly                 bool          // it is mounted so
+	ReadOnly                 bool          // mounted read-only
 	FoldsCase                bool          // names that differ only in case are the same
 	Resolution               time.Duration // of modification times
 	Xattrs                   []string      // prefixes of the names that it stores
@@ -33,9 +35,12 @@ var (
 	allXattrs  = []string{"user.", aclPrefix, "trusted.", "security."}
 )
 
-// posixCapabilities are those of a file system that stores everything.
+// posixCapabilities returns the capabilities of a file system that stores everything.
 func posixCapabilities(superuser bool, groups []uint32) Capabilities {
-	c := Capabilities{Superuser: superuser, Groups: groups, Owners: true, Modes: true, HardLinks: true, Resolution: time.Nanosecond, Xattrs: userXattrs}
+	c := Capabilities{
+		Superuser: superuser, Groups: groups,
+		Owners: true, Modes: true, HardLinks: true, Resolution: time.Nanosecond, Xattrs: userXattrs,
+	}
 	if superuser {
 		c.Xattrs = allXattrs
 	}
@@ -54,14 +59,14 @@ func (c *Capabilities) setsGroup(gid uint32) bool {
 	return keepsOwners && c.Owners && (c.Superuser || slices.Contains(c.Groups, gid))
 }
 
-// sameTime reports whether stored is what the tree makes of t. Some file systems round up.
+// sameTime reports whether stored equals t within the tree's resolution. Some file systems round up.
 func (c *Capabilities) sameTime(t, stored time.Time) bool {
 	return t.Sub(stored).Abs() < c.Resolution
 }
 
-// bestTime reports whether stored is the same time as t, or the nearest date that an old file system has. These are
-// known by their coarse times.
-func (c *Capabilities) bestTime(t, stored time.Time) bool {
+// closestTime is like sameTime, but also accepts a time that was clamped to the range of an old file system. It
+// recognizes such a file system by its coarse resolution.
+func (c *Capabilities) closestTime(t, stored time.Time) bool {
 	if same := c.sameTime(t, stored); same || c.Resolution < 10*time.Millisecond {
 		return same
 	}
@@ -75,7 +80,7 @@ func (c *Capabilities) bestTime(t, stored time.Time) bool {
 	return clampedUp || clampedDown
 }
 
-// Loss is something of the source that the destination cannot store.
+// Loss is a kind of metadata that the source has and the destination cannot store.
 type Loss struct {
 	What    string // "owners", "modes", "hard links", "exact times", "earlier versions of objects", or "attribute NAME"
 	Files   int64
@@ -91,7 +96,7 @@ func (r *Run) Losses() []Loss {
 	return slices.SortedFunc(maps.Values(r.losses), func(a, b Loss) int { return strings.Compare(a.What, b.What) })
 }
 
-func (r *Run) lose(what, path string, harmless bool) {
+func (r *Run) recordLoss(what, path string, harmless bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l, ok := r.losses[what]
@@ -104,31 +109,32 @@ func (r *Run) lose(what, path string, harmless bool) {
 	r.losses[what] = l
 }
 
-// fit takes from e what the destination cannot store at the path to, and counts it as lost.
-func (r *Run) fit(e *Entry, to string) {
+// dropUnsupported removes the metadata that the destination cannot store from e, and records it as lost at the
+// path to.
+func (r *Run) dropUnsupported(e *Entry, to string) {
 	private := e.Err != nil
 	for name, value := range e.Xattrs {
 		if !r.can.storesXattr(name) {
 			delete(e.Xattrs, name)
-			r.lose("attribute "+name, to, harmlessXattr(name, value))
+			r.recordLoss("attribute "+name, to, harmlessXattr(name, value))
 			private = private || name == accessACL
 		}
 	}
 	if bytes.Contains(e.Xattrs[vfs.BucketXattr], []byte(`"versioning"`)) {
-		r.lose("earlier versions of objects", to, false)
+		r.recordLoss("earlier versions of objects", to, false)
 	}
-	if private { // without its ACL, the mode might admit somebody whom that kept out
+	if private { // without its ACL, the mode might admit users whom the ACL denied
 		e.Mode &= 0o700
 	}
 	if !r.can.HardLinks && e.Nlink > 1 && !e.isDir() {
 		e.Nlink = 1
-		r.lose("hard links", to, false)
+		r.recordLoss("hard links", to, false)
 	}
 	if !r.can.Modes && keepsModes {
-		r.lose("modes", to, false)
+		r.recordLoss("modes", to, false)
 	}
 	if !r.can.Owners && keepsOwners {
-		r.lose("owners", to, false)
+		r.recordLoss("owners", to, false)
 	}
 }
 
@@ -136,7 +142,8 @@ func harmlessXattr(name string, value []byte) bool {
 	return strings.HasPrefix(name, "btrfs.") || strings.HasPrefix(name, "bcachefs") || name == "system.nfs4_acl" && trivialNFS4ACL(value)
 }
 
-// trivialNFS4ACL reports whether an ACL in XDR (RFC 7530, 6.2.1) names nobody but those whom a mode names.
+// trivialNFS4ACL reports whether an ACL in XDR (RFC 7530, 6.2.1) has entries only for the owner, the group and
+// everyone.
 func trivialNFS4ACL(b []byte) bool {
 	const beforeWho = 16 // type, flags, access mask, length of the name
 	if len(b) < 4 {

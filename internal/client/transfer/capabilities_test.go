@@ -15,7 +15,7 @@ func TestBestTime(t *testing.T) {
 		wanted, stored int
 		best           bool
 	}{{ext4, 2300, 2038, false}, {ext4, 1970, 1980, false}, {ext3, 2300, 2038, true}, {ext3, 1970, 1980, false}, {fat, 1970, 1980, true}, {fat, 2050, 2038, false}, {fat, 2300, 2107, true}} {
-		if got := c.can.bestTime(in(c.wanted), in(c.stored)); got != c.best {
+		if got := c.can.closestTime(in(c.wanted), in(c.stored)); got != c.best {
 			t.Errorf("%d: %d stored as %d: %v", i, c.wanted, c.stored, got)
 		}
 	}

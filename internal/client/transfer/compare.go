@@ -20,8 +20,8 @@ type Kind string
 // The kinds of difference.
 const (
 	Missing    Kind = "missing"    // only the source has the name
-	Leftover   Kind = "leftover"   // an earlier run brought it, and the source no longer has it
-	Extra      Kind = "extra"      // only the destination has it, and no run is known to have brought it
+	Leftover   Kind = "leftover"   // an earlier run imported it, and the source no longer has it
+	Extra      Kind = "extra"      // only the destination has it, and no run is known to have imported it
 	Unreadable Kind = "unreadable" // on either side, so it could not be compared
 
 	DiffType    Kind = "type"
@@ -37,7 +37,8 @@ const (
 	DiffXattr   Kind = "xattr"
 )
 
-// shapeDiffers returns the difference that makes old no copy of e whatever its bytes are, or "".
+// shapeDiffers compares existence, type, size, symlink target and device number. It returns the first
+// difference, or "". A file that differs in one of these must be recreated.
 func shapeDiffers(e, old *Entry) Kind {
 	switch {
 	case old == nil:
@@ -65,7 +66,7 @@ func (c *Capabilities) attrsDiffer(e, old *Entry) (kinds []Kind) {
 	add(DiffOwner, e.Uid != old.Uid && c.setsOwner())
 	add(DiffGroup, e.Gid != old.Gid && c.setsGroup(e.Gid))
 	add(DiffMode, (e.Mode^old.Mode)&keptModeBits != 0 && keepsModes && c.Modes && !isSymlink)
-	add(DiffMtime, !c.bestTime(e.Mtime, old.Mtime) && (keepsSymlinkTimes || !isSymlink))
+	add(DiffMtime, !c.closestTime(e.Mtime, old.Mtime) && (keepsSymlinkTimes || !isSymlink))
 	for _, name := range c.xattrsDiffer(e, old) {
 		isACL := strings.HasPrefix(name, aclPrefix)
 		add(DiffACL, isACL)
@@ -96,31 +97,32 @@ func setByDestination(name string) bool {
 	return strings.HasPrefix(name, "user.s3.") || name == fsapi.RetentionXattr || name == "security.selinux"
 }
 
-// likeness is what the attributes of two files say about their content.
-type likeness uint8
+// contentMatch is the result of comparing two files without reading them.
+type contentMatch uint8
 
 const (
-	unlike likeness = iota
-	unsure          // the bytes must be compared
-	alike
+	contentDiffers contentMatch = iota
+	contentUnknown              // the bytes must be compared
+	contentSame
 )
 
-// quickCheck judges by size and time. known is false if the journal has no record of e as it is now: a write
-// may have restored its time, but a new hard link or a chmod has the same effect.
-func (r *Run) quickCheck(e, old *Entry, known bool) likeness {
+// quickCheck compares two files by size and mtime, like rsync's quick check. known is false if the journal has
+// no record of the source with its current ctime. The bytes must then be compared: a program may have written
+// the file and reset its mtime, but a chmod or a new hard link changes the ctime too.
+func (r *Run) quickCheck(e, old *Entry, known bool) contentMatch {
 	sameTime := old != nil && r.can.sameTime(e.Mtime, old.Mtime)
 	switch year := e.Mtime.UTC().Year(); {
 	case shapeDiffers(e, old) != "":
-		return unlike
+		return contentDiffers
 	case e.Type != fsapi.TypeRegular, sameTime && known && !r.o.Checksum:
-		return alike
+		return contentSame
 	case sameTime, r.o.Checksum, year <= 1980, year >= 2038: // FAT, ext3 and XFS cannot store such dates
-		return unsure
+		return contentUnknown
 	}
-	return unlike
+	return contentDiffers
 }
 
-// sameBytes reads a file of a source and the file to of the destination, which has the same size.
+// sameBytes reports whether the source file e has the same content as the destination's file at the path to.
 func (r *Run) sameBytes(ctx context.Context, src Tree, e *Entry, to string) (bool, error) {
 	a, err := digestOf(ctx, src, e.Path, e.Size)
 	if err != nil {
@@ -130,7 +132,7 @@ func (r *Run) sameBytes(ctx context.Context, src Tree, e *Entry, to string) (boo
 	return a == b, err
 }
 
-// digestOf reads the data of a file, and not its holes.
+// digestOf returns the sparseDigest of a file, without reading its holes.
 func digestOf(ctx context.Context, t Tree, p string, size int64) (sum [sha256.Size]byte, err error) {
 	f, err := t.Open(ctx, p, size)
 	if err != nil {
@@ -138,7 +140,7 @@ func digestOf(ctx context.Context, t Tree, p string, size int64) (sum [sha256.Si
 	}
 	defer f.Close()
 	d := sparseDigest{hash: sha256.New()}
-	buf := make([]byte, min(f.Size()+1, small))
+	buf := make([]byte, min(f.Size()+1, maxSmallFile))
 	err = f.Ranges(ctx, func(off, n int64) error {
 		s, err := f.Section(ctx, off, n)
 		if err != nil {

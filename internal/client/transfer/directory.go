@@ -9,17 +9,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// copier is the visitor that makes the destination like the sources.
+// copier is the visitor that makes the destination match the sources.
+//
+// Directories are created on the way down, and get their attributes on the way up. Files are copied in the
+// background, so each directory counts its unfinished work: every hold must be matched by one release.
 type copier struct {
 	*Run
 	batch   batcher
-	inodes  map[inodeKey]*inode // of the sources, with names that have not been found yet; guarded by mu
+	inodes  map[inodeKey]*inode // hard-linked source inodes with names still to be found; guarded by mu
 	claimed map[FileID]struct{} // see claim; guarded by mu
 }
 
-// Copy copies. The error is of what ended the copy as a whole; what could not be
-// copied is in Failures. After an error, or when ctx ended, running it again
-// goes on.
+// Copy makes the destination match the sources. It returns an error only if the run as a whole failed; errors of
+// single files are in Failures. Repeating a failed or cancelled copy resumes it.
 func (r *Run) Copy(ctx context.Context) error {
 	ctx, r.abort = context.WithCancelCause(ctx)
 	defer r.abort(nil)
@@ -28,19 +30,19 @@ func (r *Run) Copy(ctx context.Context) error {
 	for i := 0; i < len(r.o.Sources) && err == nil; i++ {
 		err = c.copySource(ctx, &r.o.Sources[i])
 	}
-	c.settleRest(ctx)
+	c.reconcileRemaining(ctx)
 	c.batch.drain(ctx)
 	if !r.o.DryRun {
 		err = errors.Join(err, r.o.Journal.Flush(), r.o.Dest.Sync(ctx))
 	}
 	if ctx.Err() != nil {
-		return stopped(ctx)
+		return interruptedError(ctx)
 	}
 	return err
 }
 
-// stopped returns why ctx has ended.
-func stopped(ctx context.Context) error {
+// interruptedError returns the cause of ctx's cancellation, with the next step.
+func interruptedError(ctx context.Context) error {
 	return fmt.Errorf("%w. Run the command again to go on", context.Cause(ctx))
 }
 
@@ -57,18 +59,19 @@ func (c *copier) copySource(ctx context.Context, s *Source) error {
 	return nil
 }
 
-// refuseEmpty keeps a migration from deleting all that it brought, when its source is not mounted or has been erased.
-func (c *copier) refuseEmpty(ctx context.Context, root *dir) error {
-	if !c.o.Delete || !c.o.Journal.continues() {
+// refuseEmpty keeps a migration from deleting everything it imported when its source is unmounted or was erased.
+func (c *copier) refuseEmpty(ctx context.Context, root *dirPair) error {
+	if !c.o.Delete || !c.o.Journal.hasHistory() {
 		return nil
 	}
 	for range root.src.Tree.List(ctx, "") {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Invalid, "%s is empty, so --delete would remove all that it brought: mount it, or leave --delete out", root.src.Tree)
+	return fsapi.Errorf(fsapi.Invalid, "%s is empty, so --delete would remove all that it brought: mount it, or leave --delete out",
+		root.src.Tree)
 }
 
-// MakeAll is mkdir -p, with directories that only their owner may use.
+// MakeAll creates the directory p and its missing parents, with mode 0700.
 func MakeAll(ctx context.Context, t Tree, p string) error {
 	_, err := t.Stat(ctx, p)
 	if p == "" || !errors.Is(err, fsapi.NotExist) {
@@ -79,26 +82,26 @@ func MakeAll(ctx context.Context, t Tree, p string) error {
 			return err
 		}
 	}
-	return do(ctx, t, Step{Op: OpCreate, Path: p, Entry: &Entry{Type: fsapi.TypeDirectory}})
+	return applySteps(ctx, t, Step{Op: OpCreate, Path: p, Entry: &Entry{Type: fsapi.TypeDirectory}})
 }
 
-// enter makes the directories that are missing.
-func (c *copier) enter(ctx context.Context, dirs []*dir) (entered []*dir) {
+// enter implements visitor. It creates the missing directories in one batch.
+func (c *copier) enter(ctx context.Context, dirs []*dirPair) (entered []*dirPair) {
 	changes := make([]*Change, len(dirs))
 	for i, d := range dirs {
 		changes[i] = &Change{}
-		brought, _ := c.o.Journal.brought(d.to, d.old)
+		imported, _ := c.o.Journal.imported(d.to, d.old)
 		if d.old.isDir() {
-			c.o.Journal.add(d.to, d.entry, brought, false)
+			c.o.Journal.add(d.to, d.entry, imported, false)
 			continue
 		}
 		c.o.Journal.add(d.to, d.entry, true, false)
 		if d.parent != nil {
-			c.say("mkdir", d.to)
-			c.modify(ctx, d.parent)
+			c.announce("mkdir", d.to)
+			c.prepareChange(ctx, d.parent)
 		}
 		if d.old != nil {
-			c.noteReplaced(d.to, brought)
+			c.noteReplaced(d.to, imported)
 		}
 		changes[i].Steps = c.can.mkdirSteps(d)
 	}
@@ -120,29 +123,30 @@ func (c *copier) enter(ctx context.Context, dirs []*dir) (entered []*dir) {
 	return entered
 }
 
-// apply is Tree.Apply on the destination, after the journal has noted what is coming.
+// apply flushes the journal and then applies changes to the destination. It does nothing in a dry run.
 func (r *Run) apply(ctx context.Context, changes ...*Change) {
 	if !r.o.DryRun {
-		_ = r.o.Journal.Flush() // the error stays, and Copy returns it
+		_ = r.o.Journal.Flush() // the error is sticky, and Copy returns it
 		r.o.Dest.Apply(ctx, changes...)
 	}
 }
 
-// modify must be called before a name in d is changed.
-func (c *copier) modify(ctx context.Context, d *dir) {
+// prepareChange must be called before an entry is added to d or removed from it. It makes a read-only directory
+// writable; release restores the mode and the times.
+func (c *copier) prepareChange(ctx context.Context, d *dirPair) {
 	d.once.Do(func() {
 		d.changed = true
-		if c.can.locked(d.old) {
+		if c.can.writeProtected(d.old) {
 			c.apply(ctx, &Change{Steps: []Step{unlockStep(d.to, d.old)}}) // if this fails, so does the change
 		}
 	})
 }
 
-func (d *dir) hold() { d.pending.Add(1) }
+func (d *dirPair) hold() { d.pending.Add(1) }
 
 // release ends one piece of work in d. After the last one d gets its attributes: until then its times would
 // change again, its default ACL would pass to new files, and its mode might forbid writing.
-func (c *copier) release(ctx context.Context, d *dir) {
+func (c *copier) release(ctx context.Context, d *dirPair) {
 	if d == nil || d.pending.Add(-1) > 0 || ctx.Err() != nil {
 		return
 	}
@@ -155,12 +159,14 @@ func (c *copier) release(ctx context.Context, d *dir) {
 		c.release(ctx, d.parent)
 		return
 	}
-	c.batch.add(ctx, &job{to: d.to, mayBeRefused: c.othersRoot(d), Change: Change{Steps: steps}, done: func(bool) { c.release(ctx, d.parent) }})
+	done := func(bool) { c.release(ctx, d.parent) }
+	c.batch.add(ctx, &job{to: d.to, mayBeRefused: c.mayBeForeignRoot(d), Change: Change{Steps: steps}, done: done})
 }
 
-// othersRoot reports whether d is the destination itself, and may be somebody else's: a shared folder, or the top of a disk.
-func (r *Run) othersRoot(d *dir) bool { return d.to == "" && !r.can.Superuser }
+// mayBeForeignRoot reports whether d is the destination's root and may belong to another user, as a shared
+// folder or the top of a disk does. The caller cannot be expected to set its attributes.
+func (r *Run) mayBeForeignRoot(d *dirPair) bool { return d.to == "" && !r.can.Superuser }
 
-func (c *copier) leave(ctx context.Context, d *dir) { c.release(ctx, d) }
+func (c *copier) leave(ctx context.Context, d *dirPair) { c.release(ctx, d) }
 
 func (c *copier) unreadable(ctx context.Context, to string, err error) { c.fail(ctx, to, err) }

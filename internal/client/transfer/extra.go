@@ -7,13 +7,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// sortExtras names what only the destination has, at and below old, as a Leftover or as Extra. It looks only into
-// directories that a source once had, and reports whether all was a leftover.
-func (r *Run) sortExtras(ctx context.Context, v visitor, old *Entry, found func(to string, k Kind)) (leftover bool) {
-	if r.isOthers(old) {
+// classifyExtras calls found for old, which only the destination has, and for the names below it. Each is a
+// Leftover if an earlier run imported it, and Extra otherwise. It descends only into directories that a source
+// once had, and reports whether the whole subtree consists of leftovers.
+func (r *Run) classifyExtras(ctx context.Context, v visitor, old *Entry, found func(to string, k Kind)) (leftover bool) {
+	if r.ignores(old) {
 		return false
 	}
-	leftover, seen := r.o.Journal.brought(old.Path, old)
+	leftover, seen := r.o.Journal.imported(old.Path, old)
 	if seen && old.isDir() {
 		for e, err := range r.o.Dest.List(ctx, old.Path) {
 			if err != nil {
@@ -21,7 +22,7 @@ func (r *Run) sortExtras(ctx context.Context, v visitor, old *Entry, found func(
 				return false
 			}
 			if !r.isStaleTemp(e.Name()) {
-				leftover = r.sortExtras(ctx, v, e, found) && leftover
+				leftover = r.classifyExtras(ctx, v, e, found) && leftover
 			}
 		}
 	}
@@ -33,25 +34,27 @@ func (r *Run) sortExtras(ctx context.Context, v visitor, old *Entry, found func(
 	return leftover
 }
 
-// isOthers reports whether a name of the destination is none of this run's business: excluded, or an upload under way.
-func (r *Run) isOthers(old *Entry) bool { return r.excludes(old.Path, old) || Unfinished(old.Name()) }
+// ignores reports whether a name in the destination must be left alone, because it is excluded or an upload in
+// progress.
+func (r *Run) ignores(old *Entry) bool { return r.excludes(old.Path, old) || Unfinished(old.Name()) }
 
-// extra implements visitor.
-func (c *copier) extra(ctx context.Context, d *dir, old *Entry) {
+// extra implements visitor. It always removes the temporary files of interrupted runs, and other names only with
+// Options.Delete.
+func (c *copier) extra(ctx context.Context, d *dirPair, old *Entry) {
 	stale := c.isStaleTemp(old.Name())
 	if !stale && !c.o.Delete {
 		if c.o.Journal != nil {
-			c.sortExtras(ctx, c, old, c.differs)
+			c.classifyExtras(ctx, c, old, c.recordDifference)
 		}
 		return
 	}
-	if !c.clear(ctx, old) {
+	if !c.prepareRemoval(ctx, old) {
 		return
 	}
 	if !stale {
-		c.say("delete", old.Path)
+		c.announce("delete", old.Path)
 	}
-	c.modify(ctx, d)
+	c.prepareChange(ctx, d)
 	d.hold()
 	j := &job{to: old.Path, Change: Change{Steps: []Step{{Op: OpRemove, Path: old.Path}}}}
 	j.done = func(bool) {
@@ -63,33 +66,33 @@ func (c *copier) extra(ctx context.Context, d *dir, old *Entry) {
 	c.batch.add(ctx, j)
 }
 
-// clear reports whether a name that only the destination has may be removed now. From a directory it first removes
-// all that may be.
-func (c *copier) clear(ctx context.Context, old *Entry) bool {
-	ours, seen := true, true
+// prepareRemoval reports whether old, which only the destination has, may be removed now. If it is a directory,
+// its removable contents are removed first. With a journal, only unchanged imports are removable.
+func (c *copier) prepareRemoval(ctx context.Context, old *Entry) bool {
+	removable, seen := true, true
 	switch {
 	case c.isStaleTemp(old.Name()):
 		return true
-	case c.isOthers(old):
+	case c.ignores(old):
 		return false
 	case old.Err != nil:
 		c.fail(ctx, old.Path, old.Err)
 		return false
 	case c.o.Journal != nil:
-		ours, seen = c.o.Journal.brought(old.Path, old)
+		removable, seen = c.o.Journal.imported(old.Path, old)
 	}
 	if seen && old.isDir() {
-		ours = c.clearDir(ctx, old, ours)
+		removable = c.clearDir(ctx, old, removable)
 	}
-	if !ours && c.o.Journal != nil {
-		c.differs(old.Path, Extra)
+	if !removable && c.o.Journal != nil {
+		c.recordDifference(old.Path, Extra)
 	}
-	return ours
+	return removable
 }
 
-// clearDir removes from a directory what may be removed. It reports whether the directory is empty, and may go too.
-func (c *copier) clearDir(ctx context.Context, old *Entry, ours bool) bool {
-	d := &dir{to: old.Path, entry: old, old: old}
+// clearDir removes the removable contents of a directory. It returns removable, or false if any entry remains.
+func (c *copier) clearDir(ctx context.Context, old *Entry, removable bool) bool {
+	d := &dirPair{to: old.Path, entry: old, old: old}
 	var changes []*Change
 	removed := int64(0)
 	flush := func() {
@@ -97,7 +100,7 @@ func (c *copier) clearDir(ctx context.Context, old *Entry, ours bool) bool {
 		for _, ch := range changes {
 			if ch.Err != nil && !errors.Is(ch.Err, fsapi.NotExist) {
 				c.fail(ctx, ch.Steps[0].Path, ch.Err)
-				ours = false
+				removable = false
 			} else {
 				removed++
 			}
@@ -106,43 +109,44 @@ func (c *copier) clearDir(ctx context.Context, old *Entry, ours bool) bool {
 	}
 	for e, err := range c.o.Dest.List(ctx, old.Path) {
 		c.fail(ctx, old.Path, err)
-		if err != nil || ctx.Err() != nil || !c.clear(ctx, e) {
-			ours = false
+		if err != nil || ctx.Err() != nil || !c.prepareRemoval(ctx, e) {
+			removable = false
 			continue
 		}
-		c.say("delete", e.Path)
-		c.modify(ctx, d)
+		c.announce("delete", e.Path)
+		c.prepareChange(ctx, d)
 		changes = append(changes, &Change{Steps: []Step{{Op: OpRemove, Path: e.Path}}})
 		if len(changes) == batchChanges {
 			flush()
 		}
 	}
 	flush()
-	if !ours {
+	if !removable {
 		c.Deleted.Add(removed)
-		if d.changed && c.can.locked(old) {
+		if d.changed && c.can.writeProtected(old) {
 			c.apply(ctx, &Change{Steps: []Step{{Op: OpChmod, Path: old.Path, Entry: old}}})
 		}
 	}
-	return ours
+	return removable
 }
 
-// removeDir removes a directory of the destination, with what it holds, for
-// what is no directory in the source. It reports whether that may be made now.
-func (c *copier) removeDir(ctx context.Context, d *dir, old *Entry) bool {
+// removeDir recursively removes a destination directory whose name is a non-directory in the source. It reports
+// whether the name is now free.
+func (c *copier) removeDir(ctx context.Context, d *dirPair, old *Entry) bool {
 	if !c.o.Delete {
 		if c.o.Journal != nil {
-			c.sortExtras(ctx, c, old, c.differs)
+			c.classifyExtras(ctx, c, old, c.recordDifference)
 		}
 		c.fail(ctx, old.Path, fsapi.Errorf(fsapi.IsDir, "a directory is in its place, which only --delete removes"))
 		return false
 	}
-	if !c.clear(ctx, old) {
-		c.fail(ctx, old.Path, fsapi.Errorf(fsapi.IsDir, "a directory is in its place, with files that this run may not remove: move it away"))
+	if !c.prepareRemoval(ctx, old) {
+		c.fail(ctx, old.Path, fsapi.Errorf(fsapi.IsDir,
+			"a directory is in its place, with files that this run may not remove: move it away"))
 		return false
 	}
-	c.say("replace directory", old.Path)
-	c.modify(ctx, d)
+	c.announce("replace directory", old.Path)
+	c.prepareChange(ctx, d)
 	ch := &Change{Steps: []Step{{Op: OpRemove, Path: old.Path}}}
 	c.apply(ctx, ch)
 	c.fail(ctx, old.Path, ch.Err)

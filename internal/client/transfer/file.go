@@ -9,15 +9,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// small is the size up to which the content of files travels with their attributes, in bytes.
-const small = 256 << 10
+// maxSmallFile is the size in bytes up to which a file's content is sent in one batch with its attributes.
+const maxSmallFile = 256 << 10
 
-// attempts is how often a file is copied that changes meanwhile.
-const attempts = 3
+// maxAttempts bounds the attempts to copy a file that keeps changing.
+const maxAttempts = 3
 
 var errChanged = fsapi.Errorf(fsapi.Stale, "the file changed while it was read: try again")
 
-// checkedReader fails at the end of Ranges if the file has changed, so that a mix of versions never gets its name.
+// checkedReader fails at the end of Ranges if the file has changed, so that a mix of two versions is never
+// renamed into place.
 type checkedReader struct {
 	Reader
 	changed bool
@@ -32,22 +33,23 @@ func (c *checkedReader) Ranges(ctx context.Context, fn func(off, n int64) error)
 	return cmp.Or(err, cerr)
 }
 
-// create makes a new copy of an inode under all its names. Unless it fails, it releases these.
+// create makes a new copy of an inode under all its names. If it returns an error, the caller must release the
+// names.
 func (c *copier) create(ctx context.Context, in *inode) error {
 	first := &in.names[0]
 	to, counter := first.to(), &c.Files
-	c.modify(ctx, first.dir)
+	c.prepareChange(ctx, first.dir)
 	var data []byte
 	var temp string
 	switch {
 	case in.entry.Type != fsapi.TypeRegular:
-		c.say("make", to)
+		c.announce("make", to)
 		counter = &c.Other
 	case c.o.DryRun:
-		c.say("copy", to)
+		c.announce("copy", to)
 		c.Bytes.Add(in.entry.Size)
 	default:
-		c.say("copy", to)
+		c.announce("copy", to)
 		var err error
 		if data, temp, err = c.read(ctx, in); err != nil {
 			return err
@@ -56,16 +58,17 @@ func (c *copier) create(ctx context.Context, in *inode) error {
 	c.announceLinks(ctx, in.names[1:])
 	e := in.entry
 	for i := range in.names {
-		if in.names[i].taken {
-			c.noteReplaced(in.names[i].to(), in.names[i].brought)
+		if in.names[i].exists {
+			c.noteReplaced(in.names[i].to(), in.names[i].imported)
 		}
-		// If the old copy looks right, the next run could not tell whether it has been replaced.
-		c.o.Journal.add(in.names[i].to(), e, true, in.names[i].like == unlike)
+		// The record precedes the change. If the old file has the same size and time, a run after a crash could
+		// not tell whether it was replaced, so the record must not vouch for its content.
+		c.o.Journal.add(in.names[i].to(), e, true, in.names[i].match == contentDiffers)
 	}
 	var steps []Step
 	written := temp != ""
 	if !written {
-		if first.taken || !c.appearsWhole(e, first.dir) {
+		if first.exists || !c.createsAtomically(e, first.dir) {
 			temp = c.tempBeside(to)
 		}
 		steps = append(steps, Step{Op: OpCreate, Path: cmp.Or(temp, to), Entry: e, Data: data})
@@ -78,7 +81,7 @@ func (c *copier) create(ctx context.Context, in *inode) error {
 		}
 		c.releaseNames(ctx, in.names)
 	}}
-	if written { // it does not wait for a batch to fill: an interruption would lose it
+	if written { // rename it now: an interruption while the batch fills would waste the upload
 		c.batch.run(ctx, []*job{j})
 	} else {
 		c.batch.add(ctx, j)
@@ -86,21 +89,23 @@ func (c *copier) create(ctx context.Context, in *inode) error {
 	return nil
 }
 
-// appearsWhole reports whether e can be created in d under its own name, without anybody seeing a part of it.
-func (c *copier) appearsWhole(e *Entry, d *dir) bool {
-	return c.can.Transactions && len(e.Xattrs) == 0 && !d.passesACL()
+// createsAtomically reports whether one transaction can create e with all its attributes, so that it needs no
+// temporary name. Extended attributes are set and removed outside transactions.
+func (c *copier) createsAtomically(e *Entry, d *dirPair) bool {
+	return c.can.Transactions && len(e.Xattrs) == 0 && !d.hasDefaultACL()
 }
 
 // read returns the content of a small file, or else writes it to the temporary file temp. It updates in.entry if
 // the file has changed since it was listed.
 func (c *copier) read(ctx context.Context, in *inode) (data []byte, temp string, err error) {
-	for range attempts {
+	for range maxAttempts {
 		var changed bool
 		if data, temp, changed, err = c.readOnce(ctx, in); !changed {
 			return data, temp, err
 		}
 	}
-	return nil, "", fsapi.Errorf(fsapi.Stale, "%s changed while it was copied, %d times: copy it again when it is not being written", join(in.src.String(), in.entry.Path), attempts)
+	return nil, "", fsapi.Errorf(fsapi.Stale, "%s changed while it was copied, %d times: copy it again when it is not being written",
+		join(in.src.String(), in.entry.Path), maxAttempts)
 }
 
 func (c *copier) readOnce(ctx context.Context, in *inode) (data []byte, temp string, changed bool, err error) {
@@ -118,8 +123,8 @@ func (c *copier) readOnce(ctx context.Context, in *inode) (data []byte, temp str
 		in.entry = e
 	}
 	f := &checkedReader{Reader: opened}
-	data, whole, err := readSmall(ctx, f)
-	if err != nil || whole {
+	data, complete, err := readSmall(ctx, f)
+	if err != nil || complete {
 		return data, "", f.changed, err
 	}
 	temp = c.tempBeside(to)
@@ -136,7 +141,7 @@ func describes(e *Entry, f Reader) bool { return e.Size == f.Size() && e.Mtime.E
 func (r *Run) restat(ctx context.Context, src Tree, p, to string) (*Entry, error) {
 	e, err := src.Stat(ctx, p)
 	if err == nil {
-		r.fit(e, to)
+		r.dropUnsupported(e, to)
 	}
 	return e, err
 }
@@ -156,9 +161,9 @@ func (c *copier) entryOfOpened(ctx context.Context, in *inode, f Reader) (*Entry
 	return e, nil
 }
 
-// readSmall reads a small file that has no holes.
-func readSmall(ctx context.Context, f Reader) (data []byte, whole bool, err error) {
-	if f.Size() > small {
+// readSmall reads a file of up to maxSmallFile bytes. complete is false if the file is larger or has holes.
+func readSmall(ctx context.Context, f Reader) (data []byte, complete bool, err error) {
+	if f.Size() > maxSmallFile {
 		return nil, false, nil
 	}
 	data = make([]byte, f.Size())
@@ -179,5 +184,6 @@ func readSmall(ctx context.Context, f Reader) (data []byte, whole bool, err erro
 	return data, got == f.Size(), err
 }
 
-// errShort is of a file that has fewer bytes than its size says, as those of /sys do, or whose download was cut.
+// errShort means that a file has fewer bytes than its size, as files in /sys do, or that its download was cut
+// off.
 var errShort = fsapi.Errorf(fsapi.IO, "the file ended before its size")

@@ -9,16 +9,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// inode is a file of a source that is no directory, with its names. It is decided on as a whole, when all these
-// are known: any of them may have a copy already that the others can be linked to.
+// inode is a non-directory of a source, with the hard links to it that the walk has found. It is reconciled only
+// when all its names are known, because any of them may already have a copy that the others can be linked to.
 type inode struct {
 	src   Tree
-	entry *Entry // nil while the copies of all names are right: most inodes of a second run
+	entry *Entry // nil while all names are up to date, which saves memory in a repeated run
 	size  int64
-	names []name
+	names []destName
 }
 
-// inodeKey tells the inodes of the sources apart. Size and time do so where numbers repeat, as with btrfs
+// inodeKey identifies a source inode. It includes size and mtime because inode numbers can repeat, as with btrfs
 // subvolumes behind NFS.
 type inodeKey struct {
 	id          FileID
@@ -27,27 +27,28 @@ type inodeKey struct {
 
 func keyOf(e *Entry) inodeKey { return inodeKey{e.ID, e.Size, e.Mtime.UnixNano()} }
 
-// name is a name of an inode, and what the destination has under it.
-type name struct {
-	dir  *dir
+// destName is one name of a source inode, and the state of the destination's file of that name.
+type destName struct {
+	dir  *dirPair
 	base string
 
-	old     *Entry // only if it may be kept, and needs a look at its content or attributes
-	id      FileID
-	like    likeness
-	taken   bool // something has the name
-	shared  bool // that has further names
-	brought bool // by an earlier run
+	old      *Entry // set only if the file may be kept, but needs a comparison of content or new attributes
+	id       FileID
+	match    contentMatch
+	exists   bool // the destination has the name
+	shared   bool // its file has other hard links
+	imported bool // an earlier run created that file
 }
 
-func (n *name) to() string { return join(n.dir.to, n.base) }
+func (n *destName) to() string { return join(n.dir.to, n.base) }
 
 // file implements visitor.
-func (c *copier) file(ctx context.Context, d *dir, e, old *Entry) {
-	n := name{dir: d, base: strings.Clone(e.Name())}
+func (c *copier) file(ctx context.Context, d *dirPair, e, old *Entry) {
+	n := destName{dir: d, base: strings.Clone(e.Name())}
 	if s, other := c.inOtherSource(ctx, d.src, n.to(), true); s != nil {
-		if other == nil || c.quickCheck(e, other, true) == unlike {
-			c.fail(ctx, n.to(), fsapi.Errorf(fsapi.Exist, "both %s and %s have it, and the latter's is copied: copy them to different directories", d.src.Tree, s.Tree))
+		if other == nil || c.quickCheck(e, other, true) == contentDiffers {
+			c.fail(ctx, n.to(), fsapi.Errorf(fsapi.Exist,
+				"both %s and %s have it, and the latter's is copied: copy them to different directories", d.src.Tree, s.Tree))
 		}
 		return
 	}
@@ -58,40 +59,41 @@ func (c *copier) file(ctx context.Context, d *dir, e, old *Entry) {
 		old = nil
 	}
 	if old != nil {
-		known, brought := c.o.Journal.knows(n.to(), e, old)
-		n.taken = true
+		known, imported := c.o.Journal.lookup(n.to(), e, old)
+		n.exists = true
 		n.id = old.ID
 		n.shared = old.Nlink > 1
-		n.brought = brought
-		n.like = c.quickCheck(e, old, known)
-		if n.like == unsure || n.like == alike && len(c.can.attrsDiffer(e, old)) > 0 {
+		n.imported = imported
+		n.match = c.quickCheck(e, old, known)
+		if n.match == contentUnknown || n.match == contentSame && len(c.can.attrsDiffer(e, old)) > 0 {
 			n.old = old
 		}
-		if n.like == alike && n.old == nil {
-			c.o.Journal.add(n.to(), e, brought, true)
+		if n.match == contentSame && n.old == nil {
+			c.o.Journal.add(n.to(), e, imported, true)
 		}
 	}
 	d.hold()
 	in := &inode{size: e.Size}
 	if e.Nlink <= 1 {
 		in.add(n, e)
-	} else if in = c.gather(in, n, e); in == nil {
+	} else if in = c.collectLink(in, n, e); in == nil {
 		return
 	}
-	c.settle(ctx, in)
+	c.reconcile(ctx, in)
 }
 
-func (in *inode) add(n name, e *Entry) {
+func (in *inode) add(n destName, e *Entry) {
 	sameFile := len(in.names) == 0 || n.id == in.names[0].id
-	upToDate := n.like == alike && n.old == nil && sameFile
+	upToDate := n.match == contentSame && n.old == nil && sameFile
 	if !upToDate && in.entry == nil {
 		in.entry, in.src = e, n.dir.src.Tree
 	}
 	in.names = append(in.names, n)
 }
 
-// gather adds a name to its inode, which is fresh if it is the first one. It returns the inode if it was the last.
-func (c *copier) gather(fresh *inode, n name, e *Entry) *inode {
+// collectLink adds a name to its hard-linked inode, and uses fresh if it is the first. It returns the inode once
+// all its names are known, and nil until then.
+func (c *copier) collectLink(fresh *inode, n destName, e *Entry) *inode {
 	key := keyOf(e)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,18 +110,19 @@ func (c *copier) gather(fresh *inode, n name, e *Entry) *inode {
 	return in
 }
 
-// settleRest settles the inodes that have names outside the sources. No walk may be running.
-func (c *copier) settleRest(ctx context.Context) {
+// reconcileRemaining reconciles the inodes that have hard links outside the sources. No walk may be running.
+func (c *copier) reconcileRemaining(ctx context.Context) {
 	for key, in := range c.inodes {
 		delete(c.inodes, key)
-		c.settle(ctx, in)
+		c.reconcile(ctx, in)
 	}
 	c.running.Wait()
 }
 
-// claim reports whether the file under n may stay as the copy of n's inode. A file of the destination can be that
-// of one inode only: if a hard link was broken at the source, the other gets a new copy.
-func (c *copier) claim(n *name) bool {
+// claim reserves the destination's file at n as the copy of n's inode, and reports whether it was still free. A
+// file can be the copy of only one inode: if a hard link was broken at the source, the second inode gets a new
+// copy.
+func (c *copier) claim(n *destName) bool {
 	if !n.shared {
 		return true
 	}
@@ -130,8 +133,8 @@ func (c *copier) claim(n *name) bool {
 	return !taken
 }
 
-// settle makes all names of an inode one right copy.
-func (c *copier) settle(ctx context.Context, in *inode) {
+// reconcile makes all names of an inode hard links to one up-to-date copy, and then releases their directories.
+func (c *copier) reconcile(ctx context.Context, in *inode) {
 	switch {
 	case ctx.Err() != nil:
 	case in.entry == nil && c.claim(&in.names[0]):
@@ -139,7 +142,7 @@ func (c *copier) settle(ctx context.Context, in *inode) {
 		c.SameBytes.Add(in.size)
 		c.releaseNames(ctx, in.names)
 	default:
-		c.work(func() {
+		c.startWorker(func() {
 			if err := c.update(ctx, in); err != nil {
 				c.fail(ctx, in.names[0].to(), err)
 				c.releaseNames(ctx, in.names)
@@ -148,15 +151,16 @@ func (c *copier) settle(ctx context.Context, in *inode) {
 	}
 }
 
-func (c *copier) releaseNames(ctx context.Context, names []name) {
+func (c *copier) releaseNames(ctx context.Context, names []destName) {
 	for i := range names {
 		c.release(ctx, names[i].dir)
 	}
 }
 
-// update keeps a copy that the destination has of an inode, or else makes one. Unless it fails, it releases the names.
+// update reuses an existing copy of an inode, or creates one. If it returns an error, the caller must release
+// the names.
 func (c *copier) update(ctx context.Context, in *inode) (err error) {
-	if n := &in.names[0]; in.entry == nil { // its copy has become another inode's
+	if n := &in.names[0]; in.entry == nil { // it looked up to date, but another inode has claimed its copy
 		in.src = n.dir.src.Tree
 		if in.entry, err = c.restat(ctx, in.src, join(n.dir.entry.Path, n.base), n.to()); err != nil {
 			return err
@@ -166,9 +170,10 @@ func (c *copier) update(ctx context.Context, in *inode) (err error) {
 		}
 		return c.create(ctx, in)
 	}
-	candidates := slices.DeleteFunc(slices.Clone(in.names), func(n name) bool { return n.like == unlike })
-	// Where the source has linked files that look alike, only the bytes tell which one it has kept.
-	several := slices.ContainsFunc(candidates, func(n name) bool { return n.id != candidates[0].id })
+	candidates := slices.DeleteFunc(slices.Clone(in.names), func(n destName) bool { return n.match == contentDiffers })
+	// If separate files of equal size and time have since been linked at the source, only the bytes tell which
+	// survived.
+	several := slices.ContainsFunc(candidates, func(n destName) bool { return n.id != candidates[0].id })
 	tried := map[FileID]bool{}
 	for i := range candidates {
 		n := &candidates[i]
@@ -177,40 +182,40 @@ func (c *copier) update(ctx context.Context, in *inode) (err error) {
 		}
 		tried[n.id] = true
 		same := true
-		if in.entry.Type == fsapi.TypeRegular && (several || n.like == unsure) {
+		if in.entry.Type == fsapi.TypeRegular && (several || n.match == contentUnknown) {
 			same, err = c.sameBytes(ctx, in.src, in.entry, n.to())
-			same = same && err == nil // what cannot be read is written anew, or fails then
+			same = same && err == nil // after a read error, copy the file again; that reports a lasting error
 		}
 		if same && c.claim(n) {
-			c.keep(ctx, in, n)
+			c.reuse(ctx, in, n)
 			return nil
 		}
 	}
 	return c.create(ctx, in)
 }
 
-// keep gives the file under the name kept the attributes and the other names of its inode.
-func (c *copier) keep(ctx context.Context, in *inode, kept *name) {
+// reuse keeps the destination's file at kept, updates its attributes, and links the inode's other names to it.
+func (c *copier) reuse(ctx context.Context, in *inode, kept *destName) {
 	e, to := in.entry, kept.to()
 	var plan attrPlan
 	if kept.old != nil {
 		plan = c.can.attrSteps(to, e, kept.old, false)
 	}
-	var links []name
+	var links []destName
 	for _, n := range in.names {
-		stays := n.taken && n.id == kept.id
-		c.o.Journal.add(n.to(), e, n.brought || !stays, stays || n.like == unlike)
+		stays := n.exists && n.id == kept.id
+		c.o.Journal.add(n.to(), e, n.imported || !stays, stays || n.match == contentDiffers)
 		if !stays {
 			links = append(links, n)
 		}
-		if n.taken && n.like == unlike {
-			c.noteReplaced(n.to(), n.brought)
+		if n.exists && n.match == contentDiffers {
+			c.noteReplaced(n.to(), n.imported)
 		}
 	}
 	c.announceLinks(ctx, links)
 	same := len(in.names) - len(links)
 	if len(plan.all()) > 0 {
-		c.say("attributes", to)
+		c.announce("attributes", to)
 		c.Attrs.Add(1)
 		same--
 	} else {
@@ -218,12 +223,13 @@ func (c *copier) keep(ctx context.Context, in *inode, kept *name) {
 	}
 	c.Same.Add(int64(same))
 	steps := slices.Concat(plan.first, linkSteps(to, links), plan.mode, plan.retention)
-	c.batch.add(ctx, &job{to: to, links: int64(len(links)), Change: Change{Steps: steps}, done: func(bool) { c.releaseNames(ctx, in.names) }})
+	done := func(bool) { c.releaseNames(ctx, in.names) }
+	c.batch.add(ctx, &job{to: to, links: int64(len(links)), Change: Change{Steps: steps}, done: done})
 }
 
-func (c *copier) announceLinks(ctx context.Context, links []name) {
+func (c *copier) announceLinks(ctx context.Context, links []destName) {
 	for i := range links {
-		c.say("link", links[i].to())
-		c.modify(ctx, links[i].dir)
+		c.announce("link", links[i].to())
+		c.prepareChange(ctx, links[i].dir)
 	}
 }

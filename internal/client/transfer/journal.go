@@ -18,27 +18,31 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// journalHead is the first line of a journal, with what it is about. Each line that follows is a record in 32
-// hexadecimal digits, a space, and the CRC-32C of these digits in 8. What is cut short or damaged is passed over.
+// journalHead begins the first line of a journal, and is followed by the description of the copy in hexadecimal.
+// Each further line is a record in 32 hexadecimal digits, a space, and the CRC-32C of those digits in 8.
+// Truncated and damaged lines are skipped.
 const journalHead = "strake copy journal 1 "
 
-// record says what a run did under one path of the destination. It is written before the change, so that a killed run
-// leaves nothing unrecorded. Its parts are the first bytes of SHA-256 sums.
+// record describes the file that a run created or found at one destination path. It is written before the
+// change, so that a killed run leaves nothing unrecorded. Its fields are truncated SHA-256 hashes.
 type record struct {
 	path uint64
-	// copy covers what tells the copy from a file that somebody has changed or put there. Its lowest bit is broughtBit.
+	// copy hashes the type, size, mtime, target and device number of the copy, to detect that a user has changed
+	// or replaced it. Its lowest bit is importedBit.
 	copy uint32
-	// source covers the source's size, mtime and ctime. 0: the copy is not known to have the content of that version.
+	// source hashes the source's size, mtime and ctime. It is 0 if the copy is not known to have that version's
+	// content.
 	source uint32
 }
 
-// broughtBit says that a run created the name, and did not find it there.
-const broughtBit = 1
+// importedBit is set if a run created the file, as opposed to finding it in the destination.
+const importedBit = 1
 
 func recordOf(b []byte) record {
 	return record{binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:]), binary.BigEndian.Uint32(b[12:])}
 }
 
+// sumOf spreads a hash of its arguments over the fields of a record.
 func sumOf(text string, numbers ...int64) record {
 	b := append(make([]byte, 0, 256), text...)
 	for _, n := range numbers {
@@ -50,40 +54,44 @@ func sumOf(text string, numbers ...int64) record {
 
 func copySum(e *Entry) uint32 {
 	var mtime int64
-	if e.Type == fsapi.TypeRegular { // of others it says nothing about the content
+	if e.Type == fsapi.TypeRegular { // for other types the mtime says nothing about the content
 		mtime = e.Mtime.UnixNano()
 	}
-	return sumOf(e.Target, int64(e.Type), e.Size, mtime, int64(e.Rdev)).copy &^ broughtBit
+	return sumOf(e.Target, int64(e.Type), e.Size, mtime, int64(e.Rdev)).copy &^ importedBit
 }
 
 func sourceSum(e *Entry) uint32 {
 	return max(1, sumOf("", e.Size, e.Mtime.UnixNano(), e.Ctime.UnixNano()).source)
 }
 
-// formerRecord is what releases before 0.14.0 wrote for a file that they had copied, or found to be there.
-func formerRecord(e *Entry) record {
-	who := "path\x00" + e.Path
+// legacyRecord returns the record that releases before 0.14.0 wrote for a file that they had copied or found.
+func legacyRecord(e *Entry) record {
+	identity := "path\x00" + e.Path
 	if e.Nlink > 1 {
-		who = fmt.Sprintf("inode\x00%d:%d", e.ID.Dev, e.ID.Ino)
+		identity = fmt.Sprintf("inode\x00%d:%d", e.ID.Dev, e.ID.Ino)
 	}
-	return sumOf(fmt.Sprintf("%s\x00%d\x00%d\x00%d", who, e.Size, e.Mtime.UnixNano(), e.Ctime.UnixNano()))
+	return sumOf(fmt.Sprintf("%s\x00%d\x00%d\x00%d", identity, e.Size, e.Mtime.UnixNano(), e.Ctime.UnixNano()))
 }
 
-// Journal remembers what earlier runs of one copy have brought to its destination. A nil Journal knows nothing. Safe
-// for concurrent use.
+// Journal is an append-only log of the files that the runs of one migration have imported. It lets
+// Options.Delete spare files that users wrote in the destination, and reveals source files that changed without
+// a new mtime.
+//
+// Lookups see only the records of earlier runs. A nil Journal is empty and records nothing. Safe for concurrent
+// use.
 type Journal struct {
 	earlier []record // sorted by path; not changed after OpenJournal
 
 	mu sync.Mutex
-	f  *os.File      // nil: it is only read
+	f  *os.File      // nil if read-only
 	w  *bufio.Writer // guarded by mu
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// OpenJournal reads the journal of copies of what. Unless readOnly is set, it creates a missing one, and adds to it.
-// fsapi.Exist where it is another's.
-func OpenJournal(path, what string, readOnly bool) (*Journal, error) {
+// OpenJournal loads the journal at path. Unless readOnly is set, it opens the file for appending and creates it
+// if necessary. description identifies the copy; if the file has another, OpenJournal returns fsapi.Exist.
+func OpenJournal(path, description string, readOnly bool) (*Journal, error) {
 	flags := os.O_RDWR | os.O_CREATE | os.O_APPEND
 	if readOnly {
 		flags = os.O_RDONLY
@@ -95,14 +103,14 @@ func OpenJournal(path, what string, readOnly bool) (*Journal, error) {
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "open the journal of the copy")
 	}
-	j, head := &Journal{}, journalHead+hex.EncodeToString([]byte(what))
+	j, head := &Journal{}, journalHead+hex.EncodeToString([]byte(description))
 	empty, err := j.load(f, head)
 	if err != nil || readOnly {
 		f.Close()
 		return j, err
 	}
 	j.f, j.w = f, bufio.NewWriterSize(f, 64<<10)
-	if !empty { // a line that was cut short is ended, so that the next is whole
+	if !empty { // write only a newline, which ends a truncated last line
 		head = ""
 	}
 	fmt.Fprintln(j.w, head)
@@ -117,7 +125,8 @@ func (j *Journal) load(f *os.File, head string) (empty bool, err error) {
 	r := bufio.NewReaderSize(f, 1<<20)
 	line, err := r.ReadSlice('\n')
 	if empty = len(line) == 0; !empty && string(line) != head+"\n" {
-		return false, fsapi.Errorf(fsapi.Exist, "%s is the journal of another copy, or no journal: name another with --journal, or remove it", f.Name())
+		return false, fsapi.Errorf(fsapi.Exist,
+			"%s is the journal of another copy, or no journal: name another with --journal, or remove it", f.Name())
 	}
 	for err == nil || errors.Is(err, bufio.ErrBufferFull) {
 		line, err = r.ReadSlice('\n')
@@ -143,8 +152,8 @@ func lineOf(b [16]byte) []byte {
 
 const lineLen = 32 + 1 + 8 + 1
 
-// continues reports whether there was an earlier run.
-func (j *Journal) continues() bool { return j != nil && len(j.earlier) > 0 }
+// hasHistory reports whether an earlier run left any record.
+func (j *Journal) hasHistory() bool { return j != nil && len(j.earlier) > 0 }
 
 func (j *Journal) recordsAt(path uint64) []record {
 	i, _ := slices.BinarySearchFunc(j.earlier, path, func(r record, path uint64) int { return cmp.Compare(r.path, path) })
@@ -155,46 +164,46 @@ func (j *Journal) recordsAt(path uint64) []record {
 	return j.earlier[i:end]
 }
 
-// brought reports whether an earlier run created old at the path to, and nobody has changed its content since. seen
-// says that a source had such a file there, whoever created it.
-func (j *Journal) brought(to string, old *Entry) (brought, seen bool) {
-	if !j.continues() || old == nil || old.Type == 0 {
+// imported reports whether an earlier run created old at the path to, and its content has not changed since.
+// seen reports whether a source ever had such a file there, even if no run created it.
+func (j *Journal) imported(to string, old *Entry) (imported, seen bool) {
+	if !j.hasHistory() || old == nil || old.Type == 0 {
 		return false, false
 	}
 	sum := copySum(old)
 	for _, r := range j.recordsAt(sumOf(to).path) {
-		brought = brought || r.copy == sum|broughtBit
-		seen = seen || r.copy&^broughtBit == sum
+		imported = imported || r.copy == sum|importedBit
+		seen = seen || r.copy&^importedBit == sum
 	}
-	return brought, seen
+	return imported, seen
 }
 
-// knows reports whether old, if it has the size and time of e, can be taken for its copy: because e was copied as
-// it is now, or because nothing was ever noted. brought is as above.
-func (j *Journal) knows(to string, e, old *Entry) (known, brought bool) {
-	if !j.continues() {
+// lookup reports in known whether equal size and mtime suffice to accept old as the copy of e. They do if this
+// version of e was recorded, or if this is the first run. imported is as for the method of that name.
+func (j *Journal) lookup(to string, e, old *Entry) (known, imported bool) {
+	if !j.hasHistory() {
 		return true, false
 	}
 	records := j.recordsAt(sumOf(to).path)
 	if len(records) == 0 {
-		former := formerRecord(e)
+		former := legacyRecord(e)
 		known = slices.Contains(j.recordsAt(former.path), former)
 		return known, known && copySum(e) == copySum(old)
 	}
 	source := sourceSum(e)
-	brought, _ = j.brought(to, old)
-	return slices.ContainsFunc(records, func(r record) bool { return r.source == source }), brought
+	imported, _ = j.imported(to, old)
+	return slices.ContainsFunc(records, func(r record) bool { return r.source == source }), imported
 }
 
-// add notes that the path to has, or is about to get, a copy of e. known says that a file there with the size and
-// time of e has its content. Flush returns the errors.
-func (j *Journal) add(to string, e *Entry, brought, known bool) {
+// add records that the path to has, or is about to get, a copy of e. known asserts that a file there with the
+// size and mtime of e has its content. Write errors are returned by Flush.
+func (j *Journal) add(to string, e *Entry, imported, known bool) {
 	if j == nil || j.f == nil {
 		return
 	}
 	r := record{path: sumOf(to).path, copy: copySum(e)}
-	if brought {
-		r.copy |= broughtBit
+	if imported {
+		r.copy |= importedBit
 	}
 	if known && e.Type == fsapi.TypeRegular {
 		r.source = sourceSum(e)
@@ -211,7 +220,7 @@ func (j *Journal) add(to string, e *Entry, brought, known bool) {
 	_, _ = j.w.Write(lineOf(b))
 }
 
-// Flush writes what was noted.
+// Flush writes the buffered records to the file, without syncing it.
 func (j *Journal) Flush() error {
 	if j == nil || j.f == nil {
 		return nil

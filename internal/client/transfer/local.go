@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Local is a directory of this machine.
+// Local implements Tree for a directory on this machine.
 type Local struct {
 	name   string   // as it was given
 	root   string   // without symlinks
@@ -24,17 +24,17 @@ type Local struct {
 
 var _ Tree = (*Local)(nil)
 
-// NewLocal is the tree below a directory, or below the one that a symlink leads to.
+// NewLocal returns the tree below dir, which may be a symlink to a directory.
 func NewLocal(dir string) *Local {
 	root, err := filepath.EvalSymlinks(dir)
-	if err != nil { // the first use says why
+	if err != nil { // the first use of the tree reports the error
 		root = dir
 	}
 	return &Local{name: dir, root: root}
 }
 
-// Without returns the tree without some names in it, such as mounts of volumes, which are absolute paths without
-// symlinks. They are not listed, and the directories around them cannot be removed.
+// Without returns a copy of the tree that hides some paths, such as mounts of volumes. They must be absolute and
+// free of symlinks. They are not listed, and the directories that contain them cannot be removed.
 func (l *Local) Without(names ...string) *Local {
 	return &Local{l.name, l.root, slices.Concat(l.hidden, names)}
 }
@@ -60,12 +60,12 @@ func (l *Local) wrap(err error, what, p string) error {
 	return fsapi.Wrap(kind, err, what+" "+l.at(p))
 }
 
-// Perm is the permissions that a copy of a local file gets.
+// Perm returns the permissions for a copy of a local file.
 func Perm(fi os.FileInfo) os.FileMode {
 	switch {
 	case keepsModes:
 		return fi.Mode().Perm()
-	case fi.IsDir(): // what Windows says lets everybody write
+	case fi.IsDir(): // the modes that Windows reports are world-writable
 		return 0o755
 	}
 	return 0o644
@@ -122,7 +122,7 @@ func (l *Local) Stat(_ context.Context, p string) (*Entry, error) {
 	return l.stat(p)
 }
 
-// opTexts say in messages what a step does.
+// opTexts describes each operation in error messages.
 var opTexts = [...]string{
 	OpCreate: "create", OpRemove: "remove", OpLink: "link", OpRename: "rename", OpChown: "set the owner of", OpChgrp: "set the group of",
 	OpChmod: "set the mode of", OpTimes: "set the times of", OpSetXattr: "set %s of", OpRemoveXattr: "remove %s of",
@@ -142,7 +142,7 @@ func (l *Local) Apply(_ context.Context, changes ...*Change) {
 	}
 }
 
-// explain says what file systems such as exFAT mean by their errors.
+// explain adds a hint to the misleading errors of limited file systems such as exFAT.
 func explain(err error, s *Step) error {
 	isMkdir := s.Op == OpCreate && s.Entry.isDir()
 	createsSpecial := s.Op == OpCreate && !isMkdir && s.Entry.Type != fsapi.TypeRegular
@@ -170,7 +170,8 @@ func (l *Local) step(s *Step) error {
 		return l.create(name, s)
 	case OpRemove:
 		if i := slices.IndexFunc(l.hidden, func(m string) bool { return strings.HasPrefix(m, name+"/") }); i >= 0 {
-			return fsapi.Errorf(fsapi.Busy, "a volume is mounted at %s, and would be emptied: unmount it first (or the server keeps its data there)", l.hidden[i])
+			return fsapi.Errorf(fsapi.Busy,
+				"a volume is mounted at %s, and would be emptied: unmount it first (or the server keeps its data there)", l.hidden[i])
 		}
 		return bare(os.Remove(name))
 	case OpLink, OpRename:
@@ -224,7 +225,7 @@ func (l *Local) Write(ctx context.Context, p string, from Reader, tick func(int6
 				return err
 			}
 			defer s.Close()
-			_, err = io.CopyBuffer(&ticking{io.NewOffsetWriter(f, off), tick}, &exactReader{s, n}, buf)
+			_, err = io.CopyBuffer(&progressWriter{io.NewOffsetWriter(f, off), tick}, &exactReader{s, n}, buf)
 			return err
 		})
 		if err != nil {
@@ -237,7 +238,7 @@ func (l *Local) Write(ctx context.Context, p string, from Reader, tick func(int6
 	}), "write", p)
 }
 
-// exactReader fails if it ends before n bytes, where the copy would get zeros.
+// exactReader returns errShort if r ends before n bytes. Otherwise the rest of the copy would silently be zeros.
 type exactReader struct {
 	r io.Reader
 	n int64
@@ -252,13 +253,13 @@ func (e *exactReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ticking counts what is written through it.
-type ticking struct {
+// progressWriter calls tick with the size of each write.
+type progressWriter struct {
 	w    io.Writer
 	tick func(int64)
 }
 
-func (t *ticking) Write(p []byte) (int, error) {
+func (t *progressWriter) Write(p []byte) (int, error) {
 	n, err := t.w.Write(p)
 	t.tick(int64(n))
 	return n, err

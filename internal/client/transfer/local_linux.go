@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// What files of this machine have in common with those of a volume.
+// The metadata that this package can copy on Linux.
 const (
 	keepsOwners = true
 	keepsModes  = true
@@ -26,10 +26,11 @@ const (
 	keptModeBits      = 0o7777
 )
 
-// localKinds are errnos whose kind matters.
+// localKinds maps errnos to error kinds. All others become fsapi.IO.
 var localKinds = map[unix.Errno]fsapi.Kind{
-	unix.ENOENT: fsapi.NotExist, unix.EEXIST: fsapi.Exist, unix.ENOTDIR: fsapi.NotDir, unix.EISDIR: fsapi.IsDir, unix.ENOTEMPTY: fsapi.NotEmpty,
-	unix.EACCES: fsapi.Access, unix.EPERM: fsapi.NotPermitted, unix.ENOSPC: fsapi.NoSpace, unix.EDQUOT: fsapi.Quota,
+	unix.ENOENT: fsapi.NotExist, unix.EEXIST: fsapi.Exist, unix.ENOTDIR: fsapi.NotDir, unix.EISDIR: fsapi.IsDir,
+	unix.ENOTEMPTY: fsapi.NotEmpty,
+	unix.EACCES:    fsapi.Access, unix.EPERM: fsapi.NotPermitted, unix.ENOSPC: fsapi.NoSpace, unix.EDQUOT: fsapi.Quota,
 	unix.EOPNOTSUPP: fsapi.NotSupported, unix.ENODATA: fsapi.NoAttr, unix.ELOOP: fsapi.Loop, unix.EROFS: fsapi.ReadOnly,
 	unix.ENOSYS: fsapi.NotSupported, unix.EINVAL: fsapi.Invalid,
 }
@@ -43,7 +44,7 @@ func localKind(err error) fsapi.Kind {
 	return fsapi.IO
 }
 
-// checkName refuses what is no name on this system: Linux has all those of a volume.
+// checkName rejects names that are invalid on this system. Linux accepts every name that a volume can have.
 func checkName(string) error { return nil }
 
 // openDir does not follow a symlink that has taken the place of a directory since it was listed.
@@ -52,7 +53,7 @@ func openDir(name string) (*os.File, error) {
 	return f, bare(err)
 }
 
-// stat returns an entry without a type, or with incomplete Xattrs, beside an error.
+// stat returns an entry even with an error. It then has either no Type or incomplete Xattrs.
 func (l *Local) stat(p string) (*Entry, error) {
 	name := l.at(p)
 	var st unix.Stat_t
@@ -73,9 +74,9 @@ func (l *Local) stat(p string) (*Entry, error) {
 	return e, l.wrap(err, "read the extended attributes of", p)
 }
 
-// Above implements Tree. A mount is asked anew, whatever the kernel remembers
-// of it.
-func (l *Local) Above(context.Context) (list []Place, err error) {
+// Ancestors implements Tree. It bypasses the kernel's attribute cache, so that a mount shows the server's
+// current times.
+func (l *Local) Ancestors(context.Context) (list []Fingerprint, err error) {
 	at, err := filepath.EvalSymlinks(l.root)
 	for err == nil {
 		var st unix.Statx_t
@@ -83,7 +84,7 @@ func (l *Local) Above(context.Context) (list []Place, err error) {
 			break
 		}
 		nano := func(t unix.StatxTimestamp) int64 { return time.Unix(t.Sec, int64(t.Nsec)).UnixNano() }
-		list = append(list, Place{st.Ino, nano(st.Mtime), nano(st.Ctime)})
+		list = append(list, Fingerprint{st.Ino, nano(st.Mtime), nano(st.Ctime)})
 		if at == filepath.Dir(at) {
 			return list, nil
 		}
@@ -112,10 +113,9 @@ func entryOf(p string, st *unix.Stat_t) *Entry {
 	return e
 }
 
-// xattrs reads all that can be read: who may not see a name space does not
-// copy it.
+// xattrs returns the extended attributes of a file. It skips namespaces that the caller may not read.
 func xattrs(file string) (all map[string][]byte, failed error) {
-	names, err := grow(func(b []byte) (int, error) { return unix.Llistxattr(file, b) })
+	names, err := readSized(func(b []byte) (int, error) { return unix.Llistxattr(file, b) })
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) {
 		return nil, nil
 	}
@@ -124,9 +124,9 @@ func xattrs(file string) (all map[string][]byte, failed error) {
 	}
 	all = map[string][]byte{}
 	for name := range strings.SplitSeq(strings.TrimSuffix(string(names), "\x00"), "\x00") {
-		switch v, err := grow(func(b []byte) (int, error) { return unix.Lgetxattr(file, name, b) }); {
-		case !copied(name), errors.Is(err, unix.ENODATA), errors.Is(err, unix.EPERM), errors.Is(err, unix.EOPNOTSUPP):
-		case err != nil && hasPrefixOf(allXattrs, name): // the value of another is not copied anyway
+		switch v, err := readSized(func(b []byte) (int, error) { return unix.Lgetxattr(file, name, b) }); {
+		case !isCopiedXattr(name), errors.Is(err, unix.ENODATA), errors.Is(err, unix.EPERM), errors.Is(err, unix.EOPNOTSUPP):
+		case err != nil && hasPrefixOf(allXattrs, name): // values in other namespaces are not copied anyway
 			failed = err
 		default:
 			all[name] = v
@@ -135,8 +135,8 @@ func xattrs(file string) (all map[string][]byte, failed error) {
 	return all, failed
 }
 
-// grow calls fn with a buffer that is large enough.
-func grow(fn func([]byte) (int, error)) ([]byte, error) {
+// readSized calls fn with nil to get the size, as getxattr(2) allows, and then with a buffer of that size.
+func readSized(fn func([]byte) (int, error)) ([]byte, error) {
 	for {
 		n, err := fn(nil)
 		if err != nil || n == 0 {
@@ -158,8 +158,7 @@ type localReader struct {
 	st unix.Stat_t
 }
 
-// Open implements Tree. What is no regular file is not opened, as a FIFO would
-// wait.
+// Open implements Tree. It rejects anything but a regular file. O_NONBLOCK keeps a FIFO from blocking it.
 func (l *Local) Open(_ context.Context, p string, _ int64) (Reader, error) {
 	f, err := os.OpenFile(l.at(p), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -179,9 +178,9 @@ func (l *Local) Open(_ context.Context, p string, _ int64) (Reader, error) {
 func (r *localReader) Size() int64 { return r.st.Size }
 func (r *localReader) Close()      { r.f.Close() }
 
-// Ranges is lseek(2) with SEEK_DATA and SEEK_HOLE.
+// Ranges implements Reader with SEEK_DATA and SEEK_HOLE. A small, fully allocated file needs no system call.
 func (r *localReader) Ranges(_ context.Context, fn func(off, n int64) error) error {
-	if size := r.st.Size; size > 0 && size <= small && r.st.Blocks*512 >= size {
+	if size := r.st.Size; size > 0 && size <= maxSmallFile && r.st.Blocks*512 >= size {
 		return fn(0, size)
 	}
 	for at := int64(0); at < r.st.Size; {
@@ -197,7 +196,7 @@ func (r *localReader) Ranges(_ context.Context, fn func(off, n int64) error) err
 		}
 		at = min(at, r.st.Size)
 		if off >= at {
-			return nil // it grew meanwhile, which Changed says
+			return nil // the file has grown, which Changed reports
 		}
 		if err := fn(off, at-off); err != nil {
 			return err
@@ -253,8 +252,7 @@ func setAttr(name string, s *Step) error {
 	return unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{atime, mtime}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
-// SetMtime sets the time at which a local file was last changed, also one that
-// os.Chtimes cannot (after 2262). A symlink is followed.
+// SetMtime sets the mtime of a local file, following a symlink. Unlike os.Chtimes, it handles dates after 2262.
 func SetMtime(name string, t time.Time) error {
 	at, err := unix.TimeToTimespec(t)
 	if err == nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// What files of this machine have in common with those of a volume. Windows has no modes.
+// The metadata that this package can copy on other systems. Windows has no modes.
 const (
 	keepsOwners = false
 	keepsModes  = runtime.GOOS != "windows"
@@ -27,7 +27,8 @@ const (
 
 func localKind(err error) fsapi.Kind {
 	for is, kind := range map[error]fsapi.Kind{
-		fs.ErrNotExist: fsapi.NotExist, fs.ErrExist: fsapi.Exist, fs.ErrPermission: fsapi.Access, errors.ErrUnsupported: fsapi.NotSupported, errName: fsapi.Invalid,
+		fs.ErrNotExist: fsapi.NotExist, fs.ErrExist: fsapi.Exist, fs.ErrPermission: fsapi.Access,
+		errors.ErrUnsupported: fsapi.NotSupported, errName: fsapi.Invalid,
 	} {
 		if errors.Is(err, is) {
 			return kind
@@ -36,8 +37,8 @@ func localKind(err error) fsapi.Kind {
 	return fsapi.IO
 }
 
-// errName is of a name that a volume may have and this system does not, or takes for a
-// path: on Windows a\..\b.
+// errName means that a name is valid in a volume but not on this system, or would be a path here, as a\..\b on
+// Windows.
 var errName = errors.New("this system has no such names")
 
 func checkName(p string) error {
@@ -52,7 +53,7 @@ func checkName(p string) error {
 
 func openDir(name string) (*os.File, error) { return os.Open(name) }
 
-// stat returns an entry without a type beside an error.
+// stat returns an entry even with an error. It then has no Type.
 func (l *Local) stat(p string) (*Entry, error) {
 	fi, err := os.Lstat(l.at(p))
 	if err != nil {
@@ -81,13 +82,13 @@ func (l *Local) stat(p string) (*Entry, error) {
 	return e, nil
 }
 
-// Above implements Tree. The root is no directory of a server: what is mounted here is
-// not recognized.
-func (l *Local) Above(context.Context) ([]Place, error) {
+// Ancestors implements Tree. It returns a fingerprint that matches no directory of a server, so mounts of
+// volumes are not recognized on these systems.
+func (l *Local) Ancestors(context.Context) ([]Fingerprint, error) {
 	if _, err := os.Stat(l.root); err != nil {
 		return nil, l.wrap(err, "stat", "")
 	}
-	return []Place{{}}, nil
+	return []Fingerprint{{}}, nil
 }
 
 // localReader is an open file.
@@ -98,7 +99,7 @@ type localReader struct {
 	st fs.FileInfo
 }
 
-// Open implements Tree. What is no regular file is not opened, as a FIFO would wait.
+// Open implements Tree. It checks the type first, because opening a FIFO would block.
 func (l *Local) Open(_ context.Context, p string, _ int64) (Reader, error) {
 	was, err := os.Lstat(l.at(p))
 	if err == nil && !was.Mode().IsRegular() {
@@ -125,7 +126,7 @@ func (l *Local) Open(_ context.Context, p string, _ int64) (Reader, error) {
 func (r *localReader) Size() int64 { return r.st.Size() }
 func (r *localReader) Close()      { r.f.Close() }
 
-// Ranges takes the whole file for data.
+// Ranges implements Reader. It does not detect holes.
 func (r *localReader) Ranges(_ context.Context, fn func(off, n int64) error) error {
 	if r.st.Size() == 0 {
 		return nil
@@ -149,7 +150,7 @@ func (r *localReader) Changed(context.Context) (bool, error) {
 
 func mknod(string, *Entry) error { return errors.ErrUnsupported }
 
-// setAttr sets a mode or a time. A symlink has none of its own here.
+// setAttr sets a mode or an mtime. It skips the time of a symlink, which package os cannot set.
 func setAttr(name string, s *Step) error {
 	switch {
 	case s.Op == OpChmod:
@@ -162,8 +163,9 @@ func setAttr(name string, s *Step) error {
 	return bare(os.Chtimes(name, time.Time{}, s.Entry.Mtime))
 }
 
-// SetMtime sets the time at which a local file was last changed. A symlink is followed.
+// SetMtime sets the mtime of a local file, following a symlink.
 func SetMtime(name string, t time.Time) error { return os.Chtimes(name, time.Time{}, t) }
 
-// Sync implements Tree. Each file was made durable when it was written.
+// Sync does nothing, because these systems have no syncfs(2). Write syncs each large file, but small files and
+// directory entries are durable only once the kernel has written them back.
 func (l *Local) Sync(context.Context) error { return nil }

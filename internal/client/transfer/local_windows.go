@@ -2,5 +2,5 @@ package transfer
 
 import "io/fs"
 
-// inodeOf knows no hard links: Windows tells them only of an open file.
+// inodeOf reports no hard links, because Windows gives the link count only for an open file.
 func inodeOf(fs.FileInfo) (id FileID, nlink uint32) { return FileID{}, 1 }

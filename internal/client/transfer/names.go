@@ -15,12 +15,13 @@ import (
 // Windows and macOS do not, so one file would silently replace another. The zero value is ready. Not for concurrent use.
 type Names struct {
 	goos      string            // "": this system
-	foldsCase bool              // the file system does, as exFAT
-	remote    bool              // the names go to a volume, which has them all
+	foldsCase bool              // the file system ignores case, as exFAT does
+	remote    bool              // the destination is a volume, which accepts every name
 	seen      map[string]string // by folded name
 }
 
-// Admit refuses a name that the system cannot store, or takes for one admitted before: fsapi.NotSupported.
+// Admit returns fsapi.NotSupported if the system cannot store name, or if name collides with one admitted
+// earlier.
 func (n *Names) Admit(name string) error {
 	goos := cmp.Or(n.goos, runtime.GOOS)
 	if n.remote || goos != "windows" && goos != "darwin" && !n.foldsCase {

@@ -10,8 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A file is written under a temporary name until it is whole. The name ends in tempIDLen random characters, which
-// vfs.IsUploadTemp asks for.
+// A file has a temporary name until it is complete. The name ends in tempIDLen random characters, as
+// vfs.IsUploadTemp requires. The first half of them identifies the run.
 const (
 	tempPrefix = fsapi.TempPrefix + "copy-"
 	tempIDLen  = 26
@@ -22,13 +22,15 @@ func (r *Run) tempBeside(p string) string {
 	return dir + r.temp + rand.Text()[:tempIDLen/2]
 }
 
-// isStaleTemp reports whether an interrupted run has left a name.
+// isStaleTemp reports whether name is a temporary file of another run, which is assumed to have been
+// interrupted.
 func (r *Run) isStaleTemp(name string) bool {
 	return Unfinished(name) && strings.HasPrefix(name, tempPrefix) && !strings.HasPrefix(name, r.temp)
 }
 
-// attrPlan is the steps that give a file its attributes. Under a retention policy a mode without write permission
-// commits the file, as does its retention attribute. So these come apart, for hard links to be made before them.
+// attrPlan holds the steps that set a file's attributes. Under a retention policy, a read-only mode or the
+// retention attribute makes a file immutable. Those steps are separate, so that hard links can be created before
+// them.
 type attrPlan struct{ first, mode, retention []Step }
 
 func (p attrPlan) all() []Step { return slices.Concat(p.first, p.mode, p.retention) }
@@ -59,7 +61,7 @@ func (c *Capabilities) attrSteps(p string, e, old *Entry, touched bool) (plan at
 		}
 		names = slices.AppendSeq(names, maps.Keys(e.Xattrs))
 	}
-	if len(names) > 0 && c.locked(old) {
+	if len(names) > 0 && c.writeProtected(old) {
 		plan.first = append(plan.first, unlockStep(p, old))
 	}
 	slices.Sort(names)
@@ -74,7 +76,7 @@ func (c *Capabilities) attrSteps(p string, e, old *Entry, touched bool) (plan at
 			plan.first = append(plan.first, s)
 		}
 	}
-	setsMode := len(plan.first) > 0 && keepsModes || differs(DiffMode) || touched && c.locked(old)
+	setsMode := len(plan.first) > 0 && keepsModes || differs(DiffMode) || touched && c.writeProtected(old)
 	if differs(DiffMtime) || touched {
 		plan.first = append(plan.first, step(OpTimes))
 	}
@@ -84,8 +86,8 @@ func (c *Capabilities) attrSteps(p string, e, old *Entry, touched bool) (plan at
 	return plan
 }
 
-// locked reports whether the mode of old keeps even its owner from changing it.
-func (c *Capabilities) locked(old *Entry) bool {
+// writeProtected reports whether the caller must add write permission to old before changing it.
+func (c *Capabilities) writeProtected(old *Entry) bool {
 	return old != nil && old.Mode&0o200 == 0 && !c.Superuser && c.Modes && (old.isDir() || old.Type == fsapi.TypeRegular)
 }
 
@@ -93,32 +95,33 @@ func unlockStep(p string, old *Entry) Step {
 	return Step{Op: OpChmod, Path: p, Entry: &Entry{Mode: old.Mode | 0o200}}
 }
 
-// passesACL reports whether what is created in d inherits an ACL. A new directory has no default ACL yet.
-func (d *dir) passesACL() bool {
+// hasDefaultACL reports whether files created in d inherit an ACL. A new directory gets its default ACL only at
+// the end.
+func (d *dirPair) hasDefaultACL() bool {
 	return keepsXattrs && d.old.isDir() && d.old.Xattrs[defaultACL] != nil
 }
 
-// mkdirSteps makes d in the destination. Its attributes come when all in it is done.
-func (c *Capabilities) mkdirSteps(d *dir) (steps []Step) {
+// mkdirSteps returns the steps that create d without inherited ACLs. copier.release sets its attributes later.
+func (c *Capabilities) mkdirSteps(d *dirPair) (steps []Step) {
 	if d.old != nil {
 		steps = append(steps, Step{Op: OpRemove, Path: d.to})
 	}
 	steps = append(steps, Step{Op: OpCreate, Path: d.to, Entry: d.entry})
-	if keepsXattrs && c.storesXattr(defaultACL) && (d.parent == nil || d.parent.passesACL()) {
+	if keepsXattrs && c.storesXattr(defaultACL) && (d.parent == nil || d.parent.hasDefaultACL()) {
 		steps = append(steps, Step{Op: OpRemoveXattr, Path: d.to, Name: defaultACL}, Step{Op: OpRemoveXattr, Path: d.to, Name: accessACL})
 	}
 	return steps
 }
 
 // finishSteps gives the new file at the path temp the attributes of e, and its names. temp may be the first name.
-func (c *Capabilities) finishSteps(temp string, e *Entry, names []name) (steps []Step) {
+func (c *Capabilities) finishSteps(temp string, e *Entry, names []destName) (steps []Step) {
 	to := names[0].to()
-	if names[0].dir.passesACL() && e.Xattrs[accessACL] == nil && e.Type != fsapi.TypeSymlink {
+	if names[0].dir.hasDefaultACL() && e.Xattrs[accessACL] == nil && e.Type != fsapi.TypeSymlink {
 		steps = append(steps, Step{Op: OpRemoveXattr, Path: temp, Name: accessACL})
 	}
 	plan := c.attrSteps(temp, e, nil, false)
 	steps = append(steps, plan.first...)
-	if len(names) == 1 { // nobody sees the file with another mode
+	if len(names) == 1 { // set the mode before the rename, so that the file never appears with another
 		steps, plan.mode = append(steps, plan.mode...), nil
 	}
 	steps = append(steps, linkSteps(temp, names[1:])...)
@@ -133,9 +136,9 @@ func (c *Capabilities) finishSteps(temp string, e *Entry, names []name) (steps [
 }
 
 // linkSteps makes names hard links of the file at p.
-func linkSteps(p string, names []name) (steps []Step) {
+func linkSteps(p string, names []destName) (steps []Step) {
 	for i := range names {
-		if names[i].taken {
+		if names[i].exists {
 			steps = append(steps, Step{Op: OpRemove, Path: names[i].to()})
 		}
 		steps = append(steps, Step{Op: OpLink, Path: p, Name: names[i].to()})
@@ -143,8 +146,8 @@ func linkSteps(p string, names []name) (steps []Step) {
 	return steps
 }
 
-// skipFailed drops the step that has failed, and reports whether the others can go on: content counts more than
-// an attribute. Without its owner or ACL a file stays private, since its mode might admit somebody whom these kept out.
+// skipFailed drops the failed step and reports whether the rest can proceed, since content matters more than an
+// attribute. A file that did not get its owner or ACL stays private: its mode alone might admit the wrong users.
 func (c *Change) skipFailed() bool {
 	failed := c.Steps[0]
 	if failed.Op == OpCreate || failed.Op == OpRename {

@@ -28,22 +28,23 @@ func (l *Local) Capabilities(ctx context.Context) Capabilities {
 	name, link := tempPrefix+id, tempPrefix+rand.Text()
 	want := &Entry{Type: fsapi.TypeRegular, Uid: 1, Gid: 1, Mode: 0o741, Mtime: time.Unix(1e9+1, 987654321)}
 	if err == nil {
-		err = do(ctx, l, Step{Op: OpCreate, Path: name, Entry: want})
+		err = applySteps(ctx, l, Step{Op: OpCreate, Path: name, Entry: want})
 	}
 	if err != nil {
 		can = l.guess(can)
 		can.ReadOnly = errors.Is(err, syscall.EROFS)
 		return can
 	}
-	defer func() { // what stays is removed by the next copy
+	defer func() { // the next copy removes anything that this leaves
 		for _, s := range []Step{{Op: OpRemove, Path: name}, {Op: OpRemove, Path: link}, {Op: OpTimes, Entry: root}} {
-			_ = do(ctx, l, s)
+			_ = applySteps(ctx, l, s)
 		}
 	}()
-	// works reports whether a step has its effect. A full or failing disk does not show that it never could.
+	// works reports whether a step takes effect. An error of a full or failing disk does not count as lack of
+	// support.
 	works := func(s Step, effect func(got *Entry) bool) bool {
 		s.Path, s.Entry = name, want
-		if err := do(ctx, l, s); err != nil {
+		if err := applySteps(ctx, l, s); err != nil {
 			return !slices.Contains([]fsapi.Kind{fsapi.NotSupported, fsapi.NotPermitted, fsapi.Access, fsapi.Invalid}, fsapi.KindOf(err))
 		}
 		got, err := l.Stat(ctx, name)
@@ -71,7 +72,8 @@ func (l *Local) Capabilities(ctx context.Context) Capabilities {
 	return can
 }
 
-// guess judges by the type of a file system that cannot be tried, because it is read-only or full.
+// guess derives the capabilities from the file system's type, if it is read-only or full and so cannot be
+// probed.
 func (l *Local) guess(can Capabilities) Capabilities {
 	table := mountinfo.Table("self")
 	for dir, below := l.root, ""; dir != below; dir, below = filepath.Dir(dir), dir {

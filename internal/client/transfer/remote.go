@@ -18,17 +18,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Remote is a directory of a volume of a server.
+// Remote implements Tree for a directory of a volume, through the server's REST API.
 type Remote struct {
-	c      *client.Client
-	volume string
-	root   string
-	older  atomic.Bool // the server is of a release whose downloads may mix versions: they lack api.MtimeHeader
+	c            *client.Client
+	volume       string
+	root         string
+	legacyServer atomic.Bool // its downloads lack api.MtimeHeader, and may mix versions of a file
 }
 
 var _ Tree = (*Remote)(nil)
 
-// NewRemote is the tree below root of a volume ("": the default one).
+// NewRemote returns the tree below root in a volume. An empty volume means the default one.
 func NewRemote(c *client.Client, volume, root string) *Remote {
 	return &Remote{c: c, volume: volume, root: path.Join("/", root)}
 }
@@ -38,12 +38,14 @@ func (r *Remote) String() string { return "strake:" + r.volume + r.root }
 
 func (r *Remote) at(p string) string { return path.Join(r.root, p) }
 
-// about adds the path to an error.
-func (r *Remote) about(p string, err error) error { return fsapi.Wrap(fsapi.KindOf(err), err, r.at(p)) }
+// withPath adds the path to an error. It returns nil for nil.
+func (r *Remote) withPath(p string, err error) error {
+	return fsapi.Wrap(fsapi.KindOf(err), err, r.at(p))
+}
 
 func (r *Remote) meta(ctx context.Context, p string) (api.Meta, error) {
 	m, err := r.c.Meta(ctx, r.volume, r.at(p))
-	return m, r.about(p, err)
+	return m, r.withPath(p, err)
 }
 
 // ranges returns a page of the data ranges of a file, from an offset on.
@@ -52,17 +54,17 @@ func (r *Remote) ranges(ctx context.Context, p string, from int64) (api.Ranges, 
 		Volume string `json:"volume"`
 		From   int64  `json:"from"`
 	}{r.volume, from})
-	return page, r.about(p, err)
+	return page, r.withPath(p, err)
 }
 
-// send is a request whose answer does not matter.
+// send makes a request and discards the body of the response.
 func (r *Remote) send(ctx context.Context, method, prefix, p string, q url.Values, body io.Reader) error {
 	if r.volume != "" {
 		q.Set("volume", r.volume)
 	}
 	resp, err := r.c.Do(ctx, method, client.FilePath(prefix, r.at(p)), q, nil, body)
 	if err != nil {
-		return r.about(p, err)
+		return r.withPath(p, err)
 	}
 	_, err = io.Copy(io.Discard, resp.Body)
 	return errors.Join(err, resp.Body.Close())
@@ -74,7 +76,7 @@ func (r *Remote) List(ctx context.Context, dir string) iter.Seq2[*Entry, error] 
 		for after, last := "", ""; ; {
 			page, err := r.c.ListPage(ctx, r.volume, r.at(dir), client.Page{After: after, Packed: true})
 			var list []*Entry
-			if err = r.about(dir, err); err == nil {
+			if err = r.withPath(dir, err); err == nil {
 				list, err = r.entriesOf(dir, &page, last)
 			}
 			if err != nil {
@@ -119,7 +121,7 @@ func (r *Remote) Resolved(ctx context.Context) *Remote {
 	const maxSymlinks = 40 // as Linux
 	for range maxSymlinks {
 		e, err := r.Stat(ctx, "")
-		if err != nil || e.Type != fsapi.TypeSymlink { // the first use says what is wrong
+		if err != nil || e.Type != fsapi.TypeSymlink { // the first use of the tree reports an error
 			break
 		}
 		if !path.IsAbs(e.Target) {
@@ -139,13 +141,13 @@ func (r *Remote) Capabilities(ctx context.Context) Capabilities {
 }
 
 // Above implements Tree.
-func (r *Remote) Above(ctx context.Context) (list []Place, err error) {
+func (r *Remote) Ancestors(ctx context.Context) (list []Fingerprint, err error) {
 	for at := r.root; ; at = path.Dir(at) {
 		m, err := NewRemote(r.c, r.volume, at).meta(ctx, "")
 		if err != nil {
 			return nil, err
 		}
-		list = append(list, Place{m.Ino, m.Mtime.UnixNano(), m.Ctime.UnixNano()})
+		list = append(list, Fingerprint{m.Ino, m.Mtime.UnixNano(), m.Ctime.UnixNano()})
 		if at == "/" {
 			return list, nil
 		}
@@ -167,7 +169,7 @@ func (r *Remote) entryOf(p string, m *api.Meta) *Entry {
 		e.ID.Dev = sumOf(name).path
 	}
 	for name, v := range m.Xattrs {
-		if !copied(name) {
+		if !isCopiedXattr(name) {
 			continue
 		}
 		if e.Xattrs == nil {

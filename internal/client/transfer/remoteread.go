@@ -21,7 +21,7 @@ type remoteReader struct {
 	etag  string
 
 	body io.ReadCloser // all of the content; nil: it is read by ranges
-	off  atomic.Int64  // how much of body was read; the request to a remote destination does that
+	off  atomic.Int64  // bytes read from body; atomic because an HTTP transport may be the reader
 }
 
 // minSparse is the size in bytes up to which the holes of a file are not worth a request.
@@ -36,15 +36,15 @@ func (r *Remote) Open(ctx context.Context, p string, size int64) (_ Reader, err 
 		}
 	}
 	dense := page.Size == 0 || len(page.Ranges) == 1 && page.Ranges[0].Len == page.Size
-	if dense && !r.older.Load() {
+	if dense && !r.legacyServer.Load() {
 		content, err := r.c.Open(ctx, r.volume, r.at(p))
 		if err != nil {
-			return nil, r.about(p, err)
+			return nil, r.withPath(p, err)
 		}
 		if content.Mtime != nil && content.Size >= 0 {
 			return &remoteReader{r: r, p: p, size: content.Size, mtime: *content.Mtime, etag: content.ETag, body: content}, nil
 		}
-		r.older.Store(true)
+		r.legacyServer.Store(true)
 		_ = content.Close()
 	}
 	m, err := r.meta(ctx, p)
@@ -90,13 +90,13 @@ func (f *remoteReader) Ranges(ctx context.Context, fn func(off, n int64) error) 
 
 func (f *remoteReader) Section(ctx context.Context, off, n int64) (io.ReadCloser, error) {
 	if f.body != nil && off == f.off.Load() {
-		return io.NopCloser(io.TeeReader(io.LimitReader(f.body, n), &ticking{io.Discard, func(n int64) { f.off.Add(n) }})), nil
+		return io.NopCloser(io.TeeReader(io.LimitReader(f.body, n), &progressWriter{io.Discard, func(n int64) { f.off.Add(n) }})), nil
 	}
 	body, err := f.r.c.OpenRange(ctx, f.r.volume, f.r.at(f.p), f.etag, off, n)
 	if errors.Is(err, fsapi.Precondition) {
 		return nil, errChanged
 	}
-	return body, f.r.about(f.p, err)
+	return body, f.r.withPath(f.p, err)
 }
 
 func (f *remoteReader) Changed(ctx context.Context) (bool, error) {

@@ -15,26 +15,27 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A request to /v1/batch takes no further change beyond these bounds, which are well below the server's.
+// Apply stops adding changes to a batch at these limits, which are well below the server's.
 const (
 	maxSteps = 2048
 	maxData  = 6 << 20 // bytes
 )
 
-// prefix is the first n steps of a change.
-type prefix struct {
+// changePrefix is the first n steps of a change.
+type changePrefix struct {
 	*Change
 	n int
 }
 
-// Apply implements Tree, in as few transactions as will do. Extended attributes take a request each.
+// Apply implements Tree with as few transactions as possible. Each extended attribute needs a request of its
+// own, so Apply alternates between a transaction and the attributes that are next in each change.
 func (r *Remote) Apply(ctx context.Context, changes ...*Change) {
 	for changes = slices.Clone(changes); ; {
 		changes = slices.DeleteFunc(changes, func(c *Change) bool { return c.Err != nil || len(c.Steps) == 0 })
 		if len(changes) == 0 {
 			return
 		}
-		var parts []prefix
+		var parts []changePrefix
 		steps, data := 0, 0
 		for _, c := range changes {
 			if steps >= maxSteps || data >= maxData {
@@ -45,10 +46,10 @@ func (r *Remote) Apply(ctx context.Context, changes ...*Change) {
 				steps, data = steps+1, data+len(c.Steps[n].Data)
 			}
 			if n > 0 {
-				parts = append(parts, prefix{c, n})
+				parts = append(parts, changePrefix{c, n})
 			}
 		}
-		r.together(ctx, parts...)
+		r.applyBatch(ctx, parts...)
 		for _, c := range changes {
 			for c.Err == nil && len(c.Steps) > 0 && c.Steps[0].isXattr() {
 				if c.Err = r.xattr(ctx, &c.Steps[0]); c.Err == nil {
@@ -61,8 +62,9 @@ func (r *Remote) Apply(ctx context.Context, changes ...*Change) {
 
 func (s *Step) isXattr() bool { return s.Op == OpSetXattr || s.Op == OpRemoveXattr }
 
-// together sends one transaction. One that is refused is halved, to find the steps that fail.
-func (r *Remote) together(ctx context.Context, parts ...prefix) {
+// applyBatch sends parts as one transaction. If the server rejects it, applyBatch bisects it to find the failing
+// steps.
+func (r *Remote) applyBatch(ctx context.Context, parts ...changePrefix) {
 	if len(parts) == 0 {
 		return
 	}
@@ -80,31 +82,31 @@ func (r *Remote) together(ctx context.Context, parts ...prefix) {
 			p.Err = fsapi.Wrap(fsapi.KindOf(err), err, p.Steps[0].verb())
 		}
 	case len(parts) > 1:
-		r.together(ctx, parts[:len(parts)/2]...)
-		r.together(ctx, parts[len(parts)/2:]...)
+		r.applyBatch(ctx, parts[:len(parts)/2]...)
+		r.applyBatch(ctx, parts[len(parts)/2:]...)
 	default:
-		r.together(ctx, prefix{first.Change, first.n / 2})
+		r.applyBatch(ctx, changePrefix{first.Change, first.n / 2})
 		if first.Err == nil {
-			r.together(ctx, prefix{first.Change, first.n - first.n/2})
+			r.applyBatch(ctx, changePrefix{first.Change, first.n - first.n/2})
 		}
 	}
 }
 
-// commit sends the transaction of some steps. If a change of the leader leaves its outcome unknown, it looks
-// whether the steps were taken, and sends it again if not.
-func (r *Remote) commit(ctx context.Context, ops []api.BatchOp, parts []prefix) error {
+// commit sends a transaction. If a change of leader leaves the outcome unknown, it checks whether the steps were
+// applied, and sends them again if not.
+func (r *Remote) commit(ctx context.Context, ops []api.BatchOp, parts []changePrefix) error {
 	return r.c.Repeat(ctx, func() error {
 		err := r.c.Batch(ctx, r.volume, ops...)
-		if errors.Is(err, client.ErrUnknownOutcome) && r.taken(ctx, parts) {
+		if errors.Is(err, client.ErrUnknownOutcome) && r.wasApplied(ctx, parts) {
 			return nil
 		}
 		return err
 	})
 }
 
-// taken reports whether all names that some steps add are there, and all that they remove are gone. It is false for
-// steps that do neither: those only set attributes or replace files, and leave the same result a second time.
-func (r *Remote) taken(ctx context.Context, parts []prefix) (taken bool) {
+// wasApplied reports whether all names that the steps add exist, and all that they remove are gone. It returns
+// false if they do neither: such steps only set attributes or replace files, and are safe to repeat.
+func (r *Remote) wasApplied(ctx context.Context, parts []changePrefix) (applied bool) {
 	before, after := map[string]bool{}, map[string]bool{} // whether a path exists
 	note := func(p string, was, is bool) {
 		if _, ok := before[p]; !ok {
@@ -128,12 +130,12 @@ func (r *Remote) taken(ctx context.Context, parts []prefix) (taken bool) {
 		if is && err != nil || !is && !absent(err) {
 			return false
 		}
-		taken = true
+		applied = true
 	}
-	return taken
+	return applied
 }
 
-// op is a batch's operation on a path.
+// op returns a batch operation on the path p.
 func (r *Remote) op(kind, p string) api.BatchOp { return api.BatchOp{Op: kind, Path: r.at(p)} }
 
 var opNames = map[Op]string{OpRemove: "remove", OpLink: "link", OpRename: "rename"}
@@ -197,13 +199,12 @@ func (r *Remote) xattr(ctx context.Context, s *Step) (err error) {
 	return fsapi.Wrap(fsapi.KindOf(err), err, s.verb())
 }
 
-// maxPatch bounds the body of one request, so that a lost connection does not
-// cost a whole large file's worth of waiting, in bytes.
+// maxPatch bounds the body of one request in bytes, and thus the data to send again after a lost connection.
 const maxPatch = 256 << 20
 
 // Write implements Tree.
 func (r *Remote) Write(ctx context.Context, p string, from Reader, tick func(int64)) error {
-	if err := do(ctx, r, Step{Op: OpCreate, Path: p, Entry: &Entry{Type: fsapi.TypeRegular}}); err != nil {
+	if err := applySteps(ctx, r, Step{Op: OpCreate, Path: p, Entry: &Entry{Type: fsapi.TypeRegular}}); err != nil {
 		return err
 	}
 	size, end := from.Size(), int64(0)
@@ -233,8 +234,9 @@ func (r *Remote) patch(ctx context.Context, p string, from Reader, off, n int64,
 		}
 		defer s.Close()
 		var sent atomic.Int64 // by the transport's goroutine
+		progress := &progressWriter{io.Discard, func(n int64) { sent.Add(n); tick(n) }}
 		q := url.Values{"offset": {strconv.FormatInt(off, 10)}, "sync": {"true"}}
-		err = r.send(ctx, "PATCH", "/v1/files", p, q, io.TeeReader(&exactReader{s, n}, &ticking{io.Discard, func(n int64) { sent.Add(n); tick(n) }}))
+		err = r.send(ctx, "PATCH", "/v1/files", p, q, io.TeeReader(&exactReader{s, n}, progress))
 		if err != nil {
 			tick(-sent.Load())
 		}
@@ -242,5 +244,5 @@ func (r *Remote) patch(ctx context.Context, p string, from Reader, off, n int64,
 	})
 }
 
-// Sync implements Tree: every answer of the server was durable.
+// Sync implements Tree. The server has made each change durable before acknowledging it.
 func (r *Remote) Sync(context.Context) error { return nil }

@@ -16,13 +16,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Source is a tree and where below the destination it goes.
+// Source is a tree to copy, and its location in the destination.
 type Source struct {
 	Tree Tree
 	Into string // a name in the destination; "" is the destination itself
 }
 
-// Root examines the top directory of a source: fsapi.NotExist, fsapi.NotDir.
+// Root returns the top directory of a source, or fsapi.NotExist or fsapi.NotDir.
 func (s *Source) Root(ctx context.Context) (*Entry, error) {
 	e, err := s.Tree.Stat(ctx, "")
 	if err == nil && !e.isDir() {
@@ -31,42 +31,42 @@ func (s *Source) Root(ctx context.Context) (*Entry, error) {
 	return e, err
 }
 
-// Options of Run. Sources and Dest must be set.
+// Options configures a Run. Sources and Dest must be set.
 type Options struct {
 	Sources []Source
 	Dest    Tree
 
-	// Delete removes from the destination what is in no source; with a Journal, only what that says was brought.
+	// Delete removes the destination's names that no source has. With a Journal it removes only those that an
+	// earlier run imported, and whose content has not changed since.
 	Delete   bool
 	Checksum bool          // content is compared, not size and time
 	DryRun   bool          // nothing is changed
 	Exclude  *exclude.List // by path in the destination: neither copied, compared nor deleted; may be nil
-	Workers  int           // 8
+	Workers  int           // default: 8
 	Journal  *Journal      // may be nil
-	// Say is told of each thing that is done, or in a DryRun would be. Called
-	// by several goroutines, one at a time. May be nil.
+	// Say is called for each action, including those that a DryRun skips. Calls are serialized. May be nil.
 	Say func(action, path string)
 }
 
-// Counts is what was done. The counters only grow while a Copy or Verify goes on.
+// Counts holds the progress of a Run.
 type Counts struct {
 	Files, Bytes            atomic.Int64 // copied
-	Dirs, Links, Other      atomic.Int64 // made: directories; names of files that have one; symlinks and special files
-	Attrs                   atomic.Int64 // of which only the attributes were set
-	Same, SameBytes         atomic.Int64 // passed over
-	Deleted                 atomic.Int64 // a directory with all that it held counts once
+	Dirs, Links, Other      atomic.Int64 // created: directories; additional hard links; symlinks and special files
+	Attrs                   atomic.Int64 // files that only needed their attributes updated
+	Same, SameBytes         atomic.Int64 // already up to date
+	Deleted                 atomic.Int64 // a directory and its contents count as one
 	Excluded                atomic.Int64 // likewise
 	Verified, VerifiedBytes atomic.Int64
 	Failed                  atomic.Int64 // could not be copied, or failed verification
 }
 
-// Failure is one thing that could not be copied, or whose copy is wrong.
+// Failure is a path that could not be copied, or that failed verification.
 type Failure struct {
 	Path string
 	Err  error
 }
 
-// maxFailures bounds the failures that are kept one by one.
+// maxFailures bounds the list of failures. Further ones are only counted.
 const maxFailures = 1000
 
 // Difference is one way in which a path of the destination differs from its source.
@@ -75,20 +75,21 @@ type Difference struct {
 	Kind Kind
 }
 
-// Run is one Copy, one Verify, or one after the other. Its Counts may be read while these go on.
+// Run holds the state of a Copy, a Verify, or a Copy followed by a Verify. Its Counts may be read while they
+// run.
 type Run struct {
 	Counts
 	o    Options
 	can  Capabilities // of the destination
-	temp string       // begins the names of this run's temporary files
+	temp string       // prefix of this run's temporary names
 
-	walkers, workers chan struct{} // a token for each goroutine
+	walkers, workers chan struct{} // semaphores that bound the goroutines
 	running          sync.WaitGroup
 	abort            context.CancelCauseFunc // ends the present Copy or Verify
 
 	mu          sync.Mutex
 	failures    []Failure           // guarded by mu
-	failed      map[uint64]struct{} // hashes of their paths, all of them; guarded by mu
+	failed      map[uint64]struct{} // path hashes of all failures, even beyond maxFailures; guarded by mu
 	differences []Difference        // guarded by mu
 	replaced    []string            // guarded by mu
 	losses      map[string]Loss     // by What; guarded by mu
@@ -102,14 +103,17 @@ func New(ctx context.Context, o Options) (*Run, error) {
 	if o.Workers <= 0 {
 		o.Workers = 8
 	}
-	// The destination itself gets its time after the others have been made in it.
-	o.Sources = slices.SortedStableFunc(slices.Values(o.Sources), func(a, b Source) int { return min(len(b.Into), 1) - min(len(a.Into), 1) })
+	// Sources that go into the destination's root come last, so that its mtime is set after the others are
+	// created.
+	o.Sources = slices.SortedStableFunc(slices.Values(o.Sources), func(a, b Source) int {
+		return min(len(b.Into), 1) - min(len(a.Into), 1)
+	})
 	r := &Run{
 		o: o, temp: tempPrefix + rand.Text()[:tempIDLen/2], losses: map[string]Loss{}, failed: map[uint64]struct{}{},
 		walkers: make(chan struct{}, o.Workers-1), workers: make(chan struct{}, o.Workers),
 	}
 	for _, s := range o.Sources {
-		if err := r.apart(ctx, s); err != nil {
+		if err := r.checkOverlap(ctx, s); err != nil {
 			return nil, err
 		}
 	}
@@ -117,15 +121,15 @@ func New(ctx context.Context, o Options) (*Run, error) {
 	return r, nil
 }
 
-// apart refuses a source that holds the destination, which would be copied into
-// itself for ever, and where things are deleted one that lies in it: one of the
-// two may be a mount of the other.
-func (r *Run) apart(ctx context.Context, s Source) error {
-	src, err := s.Tree.Above(ctx)
+// checkOverlap rejects a source that contains the destination, because the copy would never end. It also rejects
+// a source inside the destination that Delete would remove. Either tree may be a mount of the other, so it
+// compares fingerprints instead of paths.
+func (r *Run) checkOverlap(ctx context.Context, s Source) error {
+	src, err := s.Tree.Ancestors(ctx)
 	if err != nil {
 		return err
 	}
-	dest, err := r.o.Dest.Above(ctx)
+	dest, err := r.o.Dest.Ancestors(ctx)
 	switch {
 	case r.o.DryRun && absent(err):
 		return nil
@@ -140,7 +144,7 @@ func (r *Run) apart(ctx context.Context, s Source) error {
 		return nil
 	}
 	// Every file would be compared with itself, and the verdict would be that the source can be erased.
-	if to, err := r.o.Dest.Stat(ctx, s.Into); err == nil && src[0] == to.place() {
+	if to, err := r.o.Dest.Stat(ctx, s.Into); err == nil && src[0] == to.fingerprint() {
 		return fsapi.Errorf(fsapi.Invalid, "%s is the same directory as %s: it cannot be copied into itself", s.Tree, r.destPath(s.Into))
 	}
 	return nil
@@ -150,8 +154,8 @@ func absent(err error) bool { return errors.Is(err, fsapi.NotExist) || errors.Is
 
 func (r *Run) destPath(p string) string { return path.Join(r.o.Dest.String(), p) }
 
-// rootOf examines the top directory of a source, and its place in the destination.
-func (r *Run) rootOf(ctx context.Context, s *Source) (*dir, error) {
+// rootOf pairs the top directory of a source with its counterpart in the destination.
+func (r *Run) rootOf(ctx context.Context, s *Source) (*dirPair, error) {
 	e, err := s.Root(ctx)
 	if err != nil {
 		return nil, err
@@ -165,17 +169,18 @@ func (r *Run) rootOf(ctx context.Context, s *Source) (*dir, error) {
 	case !old.isDir():
 		return nil, fsapi.Errorf(fsapi.NotDir, "%s is not a directory", r.destPath(s.Into))
 	}
-	return &dir{src: s, to: s.Into, entry: e, old: old}, nil
+	return &dirPair{src: s, to: s.Into, entry: e, old: old}, nil
 }
 
-// Failures are what could not be copied or verified, at most the first 1,000 of Failed.
+// Failures returns the first 1,000 failures. Counts.Failed has the total.
 func (r *Run) Failures() []Failure {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.failures)
 }
 
-// fail counts the first failure of a path, or ends the run.
+// fail records the first failure of a path, and ignores a nil error. An error that affects every file aborts the
+// run.
 func (r *Run) fail(ctx context.Context, p string, err error) {
 	if err == nil || ctx.Err() != nil {
 		return
@@ -207,29 +212,30 @@ func (r *Run) Differences() []Difference {
 	return slices.Clone(r.differences)
 }
 
-func (r *Run) differs(p string, k Kind) {
+func (r *Run) recordDifference(p string, k Kind) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.differences = append(r.differences, Difference{cmp.Or(p, "."), k})
 }
 
-// Replaced returns the paths of files that Copy has replaced, although the Journal does not say that they were brought as they were.
+// Replaced returns the sorted paths at which Copy overwrote a file that no earlier run imported, or that was
+// changed since its import. It is empty without a Journal.
 func (r *Run) Replaced() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Sorted(slices.Values(r.replaced))
 }
 
-// noteReplaced is told of each name that loses its file.
-func (r *Run) noteReplaced(to string, brought bool) {
-	if r.o.Journal != nil && !brought {
+// noteReplaced must be called for each name whose existing file is overwritten.
+func (r *Run) noteReplaced(to string, imported bool) {
+	if r.o.Journal != nil && !imported {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.replaced = append(r.replaced, to)
 	}
 }
 
-func (r *Run) say(action, p string) {
+func (r *Run) announce(action, p string) {
 	if r.o.Say != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()

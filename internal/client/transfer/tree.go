@@ -11,9 +11,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Entry is one name of an inode, and what lstat(2) says of it.
+// Entry describes one name of an inode, with the attributes that lstat(2) returns.
 type Entry struct {
-	Path     string // from the root of its tree, slash-separated, not cleaned of any byte; "" is the root
+	Path     string // relative to the tree's root, slash-separated, not necessarily UTF-8; "" is the root
 	Type     fsapi.FileType
 	Mode     uint32 // permission bits with set-id and sticky
 	Uid, Gid uint32
@@ -33,7 +33,7 @@ type Entry struct {
 // FileID is the same for all names of an inode.
 type FileID struct{ Dev, Ino uint64 }
 
-// Name is the last part of Path.
+// Name returns the last element of Path.
 func (e *Entry) Name() string { return e.Path[strings.LastIndexByte(e.Path, '/')+1:] }
 
 func (e *Entry) isDir() bool { return e != nil && e.Type == fsapi.TypeDirectory }
@@ -46,40 +46,42 @@ func join(dir, name string) string {
 	return dir + "/" + name
 }
 
-// Place tells a directory from others, also one on the server from a mount of
-// it here: file systems number inodes alike, but do not change those of one
-// number in the same nanosecond.
-type Place struct {
+// Fingerprint identifies a directory, whether it is reached through the server's API or through a local mount.
+// The two have no common device number, and inode numbers repeat across file systems, so the times in
+// nanoseconds tell unrelated directories apart.
+type Fingerprint struct {
 	Ino                  uint64
 	MtimeNano, CtimeNano int64 // Unix
 }
 
-func (e *Entry) place() Place { return Place{e.ID.Ino, e.Mtime.UnixNano(), e.Ctime.UnixNano()} }
+func (e *Entry) fingerprint() Fingerprint {
+	return Fingerprint{e.ID.Ino, e.Mtime.UnixNano(), e.Ctime.UnixNano()}
+}
 
-// Tree is a file system below one directory. Safe for concurrent use. Errors are
-// of fsapi kinds and name the path.
+// Tree is a directory tree that can be the source or the destination of a copy. Its errors have an fsapi.Kind
+// and name the path. Safe for concurrent use.
 type Tree interface {
-	// String says where it is, for messages.
+	// String returns the tree's location, for messages.
 	String() string
 	// List yields the entries of a directory in byte order of their names, with
 	// their extended attributes. An error ends it: fsapi.NotExist, fsapi.NotDir.
 	List(ctx context.Context, dir string) iter.Seq2[*Entry, error]
-	// Stat is one entry.
+	// Stat returns the entry at path, without following a symlink.
 	Stat(ctx context.Context, path string) (*Entry, error)
-	// Above is the root, which must be there, and the directories above it.
-	Above(ctx context.Context) ([]Place, error)
+	// Ancestors returns the fingerprints of the root, which must exist, and then of each directory above it.
+	Ancestors(ctx context.Context) ([]Fingerprint, error)
 	// Open opens a regular file for reading. size is the one expected, in bytes.
 	Open(ctx context.Context, path string, size int64) (Reader, error)
 
-	// Capabilities says what the caller can store. What cannot be found out counts as possible.
+	// Capabilities reports what the caller can store. A feature that cannot be probed is assumed to work.
 	Capabilities(ctx context.Context) Capabilities
 	// Apply carries out the steps of each change in order, until one fails.
 	// Changes must not depend on each other.
 	Apply(ctx context.Context, changes ...*Change)
-	// Write creates a private regular file with the content and the holes of
-	// from, durably. tick is told of bytes as they go.
+	// Write durably creates a regular file of mode 0600 with the content and holes of from. It calls tick with
+	// each number of bytes written, which is negative if bytes must be sent again.
 	Write(ctx context.Context, path string, from Reader, tick func(int64)) error
-	// Sync returns when everything done is durable.
+	// Sync blocks until all earlier changes are durable.
 	Sync(ctx context.Context) error
 }
 
@@ -88,14 +90,14 @@ type Reader interface {
 	// Size and Mtime are those of the file when it was opened.
 	Size() int64
 	Mtime() time.Time
-	// Ranges calls fn for what is not a hole, ascending.
+	// Ranges calls fn for each range of data in ascending order, skipping holes.
 	Ranges(ctx context.Context, fn func(off, n int64) error) error
 	// Section reads [off, off+n).
 	Section(ctx context.Context, off, n int64) (io.ReadCloser, error)
 	// Changed reports whether the bytes read so far may not be those that the
 	// file had when it was opened.
 	Changed(ctx context.Context) (bool, error)
-	// Close releases the file: nothing is to be lost by it.
+	// Close releases the file. It returns no error, because the file was only read.
 	Close()
 }
 
@@ -120,7 +122,7 @@ type Op uint8
 
 // The operations.
 const (
-	OpCreate Op = iota // a file of Entry's type, which only its owner may use
+	OpCreate Op = iota // a file of Entry's type, accessible only to its owner
 	OpRemove           // a name, or an empty directory
 	OpLink
 	OpRename
@@ -132,8 +134,8 @@ const (
 	OpRemoveXattr
 )
 
-// do carries out steps that depend on each other, and returns the first error.
-func do(ctx context.Context, t Tree, steps ...Step) error {
+// applySteps applies steps in order, and stops at the first error.
+func applySteps(ctx context.Context, t Tree, steps ...Step) error {
 	c := Change{Steps: steps}
 	t.Apply(ctx, &c)
 	return c.Err
@@ -146,7 +148,8 @@ const (
 	defaultACL = aclPrefix + "default"
 )
 
-// copied reports whether an extended attribute is copied: a policy is the store's own, and XFS shows each ACL twice.
-func copied(name string) bool {
+// isCopiedXattr reports whether an extended attribute is copied. A storage policy applies only to its own store,
+// and XFS lists each ACL a second time as trusted.SGI_ACL_*.
+func isCopiedXattr(name string) bool {
 	return name != vfs.PolicyXattr && !strings.HasPrefix(name, "trusted.SGI_ACL_")
 }

@@ -14,15 +14,15 @@ type verifier struct {
 	sources map[FileID]inodeKey     // likewise, by inode of the destination; guarded by mu
 }
 
-// linkedCopy is the file that was found first under a name of an inode.
+// linkedCopy is the first destination file that was found under any name of a hard-linked source inode.
 type linkedCopy struct {
 	id        FileID
 	sameBytes bool // known to have the inode's content
 }
 
-// Verify compares the sources and the destination in both directions, reading all data. It replaces Differences,
-// Losses and Excluded. Each path that differs is a failure, but for an Extra one that Options.Delete would leave.
-// The error is of what ended it as a whole.
+// Verify compares the sources and the destination in both directions, reading all data. It resets Differences,
+// Losses and Excluded. Each path that differs is a failure, except an Extra one that Options.Delete would leave.
+// It returns an error only if the run as a whole failed.
 func (r *Run) Verify(ctx context.Context) error {
 	ctx, r.abort = context.WithCancelCause(ctx)
 	defer r.abort(nil)
@@ -47,61 +47,63 @@ var explanations = map[Kind]string{
 	DiffLinks: "has other hard links", DiffACL: "has another ACL", DiffXattr: "has other extended attributes",
 }
 
-// wrong records the ways in which a path differs, as one failure.
-func (v *verifier) wrong(ctx context.Context, to string, kinds ...Kind) {
+// mismatch records the ways in which a path differs, as one failure.
+func (v *verifier) mismatch(ctx context.Context, to string, kinds ...Kind) {
 	var texts []string
 	for _, k := range kinds {
-		v.differs(to, k)
+		v.recordDifference(to, k)
 		texts = append(texts, explanations[k])
 	}
 	v.fail(ctx, to, fsapi.Errorf(fsapi.Corrupt, "the copy %s", strings.Join(texts, ", ")))
 }
 
-// conclude compares the attributes of a copy that has the right type, and differs in kinds so far.
-func (v *verifier) conclude(ctx context.Context, e, got *Entry, kinds ...Kind) {
+// finishEntry compares the attributes of a copy of the right type, and counts it as verified or failed. kinds
+// are the differences already found.
+func (v *verifier) finishEntry(ctx context.Context, e, got *Entry, kinds ...Kind) {
 	ownerLost := e.Uid != got.Uid && !v.can.setsOwner()
 	groupLost := e.Gid != got.Gid && !v.can.setsGroup(e.Gid)
 	if v.can.Owners && keepsOwners && (ownerLost || groupLost) {
-		v.lose("owners", got.Path, false)
+		v.recordLoss("owners", got.Path, false)
 	}
-	if !e.Mtime.Equal(got.Mtime) && v.can.bestTime(e.Mtime, got.Mtime) {
-		v.lose("exact times", got.Path, false)
+	if !e.Mtime.Equal(got.Mtime) && v.can.closestTime(e.Mtime, got.Mtime) {
+		v.recordLoss("exact times", got.Path, false)
 	}
 	if kinds = append(kinds, v.can.attrsDiffer(e, got)...); len(kinds) > 0 {
-		v.wrong(ctx, got.Path, kinds...)
+		v.mismatch(ctx, got.Path, kinds...)
 	} else if e.Path != "" {
 		v.Verified.Add(1)
 		v.VerifiedBytes.Add(e.Size)
 	}
 }
 
-func (v *verifier) enter(ctx context.Context, dirs []*dir) (entered []*dir) {
+func (v *verifier) enter(ctx context.Context, dirs []*dirPair) (entered []*dirPair) {
 	for _, d := range dirs {
 		if k := shapeDiffers(d.entry, d.old); k != "" {
-			v.wrong(ctx, d.to, k)
+			v.mismatch(ctx, d.to, k)
 			continue
 		}
-		if d.entry.place() == d.old.place() {
-			v.unreadable(ctx, d.to, fsapi.Errorf(fsapi.Invalid, "%s is a mount of its own copy: unmount it", join(d.src.Tree.String(), d.entry.Path)))
+		if d.entry.fingerprint() == d.old.fingerprint() {
+			v.unreadable(ctx, d.to, fsapi.Errorf(fsapi.Invalid, "%s is a mount of its own copy: unmount it",
+				join(d.src.Tree.String(), d.entry.Path)))
 			continue
 		}
 		// A directory cannot have the attributes of two sources.
-		if s, _ := v.inOtherSource(ctx, d.src, d.to, false); s == nil && !v.othersRoot(d) {
-			v.conclude(ctx, d.entry, d.old)
+		if s, _ := v.inOtherSource(ctx, d.src, d.to, false); s == nil && !v.mayBeForeignRoot(d) {
+			v.finishEntry(ctx, d.entry, d.old)
 		}
 		entered = append(entered, d)
 	}
 	return entered
 }
 
-func (v *verifier) file(ctx context.Context, d *dir, e, got *Entry) {
+func (v *verifier) file(ctx context.Context, d *dirPair, e, got *Entry) {
 	k := shapeDiffers(e, got)
 	if k == Missing || k == DiffType {
-		v.wrong(ctx, join(d.to, e.Name()), k)
+		v.mismatch(ctx, join(d.to, e.Name()), k)
 		return
 	}
 	var kinds []Kind
-	sameLinks, sameBytes := v.pair(e, got)
+	sameLinks, sameBytes := v.checkLinks(e, got)
 	if !sameLinks {
 		kinds = append(kinds, DiffLinks)
 	}
@@ -109,10 +111,10 @@ func (v *verifier) file(ctx context.Context, d *dir, e, got *Entry) {
 		kinds = append(kinds, k)
 	}
 	if k != "" || sameBytes || e.Type != fsapi.TypeRegular {
-		v.conclude(ctx, e, got, kinds...)
+		v.finishEntry(ctx, e, got, kinds...)
 		return
 	}
-	v.work(func() {
+	v.startWorker(func() {
 		switch same, err := v.sameBytes(ctx, d.src.Tree, e, got.Path); {
 		case err != nil:
 			v.unreadable(ctx, got.Path, err)
@@ -124,13 +126,13 @@ func (v *verifier) file(ctx context.Context, d *dir, e, got *Entry) {
 			v.copies[keyOf(e)] = linkedCopy{got.ID, true}
 			v.mu.Unlock()
 		}
-		v.conclude(ctx, e, got, kinds...)
+		v.finishEntry(ctx, e, got, kinds...)
 	})
 }
 
-// pair checks that names which share an inode on one side share one on the other. sameBytes says that the two inodes
-// have been compared under another name.
-func (v *verifier) pair(e, got *Entry) (sameLinks, sameBytes bool) {
+// checkLinks checks that names which share an inode on one side share one on the other. sameBytes reports that
+// the content was already found equal under another name.
+func (v *verifier) checkLinks(e, got *Entry) (sameLinks, sameBytes bool) {
 	if e.Nlink <= 1 && got.Nlink <= 1 || !v.can.HardLinks {
 		return true, false
 	}
@@ -148,23 +150,24 @@ func (v *verifier) pair(e, got *Entry) (sameLinks, sameBytes bool) {
 	return true, copied.sameBytes
 }
 
-func (v *verifier) extra(ctx context.Context, _ *dir, got *Entry) {
-	v.sortExtras(ctx, v, got, func(to string, k Kind) {
-		if k == Leftover || v.o.Delete && v.o.Journal == nil && !v.protects(ctx, got) {
-			v.wrong(ctx, to, k)
+func (v *verifier) extra(ctx context.Context, _ *dirPair, got *Entry) {
+	v.classifyExtras(ctx, v, got, func(to string, k Kind) {
+		if k == Leftover || v.o.Delete && v.o.Journal == nil && !v.containsIgnored(ctx, got) {
+			v.mismatch(ctx, to, k)
 		} else {
-			v.differs(to, k)
+			v.recordDifference(to, k)
 		}
 	})
 }
 
-// protects reports whether got is a directory with an excluded name below it, which keeps it from being deleted.
-func (v *verifier) protects(ctx context.Context, got *Entry) bool {
+// containsIgnored reports whether got is a directory with an ignored name below it, which keeps it from being
+// deleted.
+func (v *verifier) containsIgnored(ctx context.Context, got *Entry) bool {
 	if !got.isDir() {
 		return false
 	}
 	for e, err := range v.o.Dest.List(ctx, got.Path) {
-		if err == nil && (v.isOthers(e) || v.protects(ctx, e)) {
+		if err == nil && (v.ignores(e) || v.containsIgnored(ctx, e)) {
 			return true
 		}
 	}
@@ -172,8 +175,8 @@ func (v *verifier) protects(ctx context.Context, got *Entry) bool {
 }
 
 func (v *verifier) unreadable(ctx context.Context, to string, err error) {
-	v.differs(to, Unreadable)
+	v.recordDifference(to, Unreadable)
 	v.fail(ctx, to, err)
 }
 
-func (v *verifier) leave(context.Context, *dir) {}
+func (v *verifier) leave(context.Context, *dirPair) {}

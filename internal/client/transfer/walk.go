@@ -10,45 +10,45 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// dir is a directory of a source, and its place in the destination.
-type dir struct {
+// dirPair is a directory of a source and its counterpart in the destination.
+type dirPair struct {
 	src    *Source
-	parent *dir
+	parent *dirPair
 	to     string // its path in the destination
 	entry  *Entry // in the source
-	old    *Entry // what had its name in the destination; nil: nothing
+	old    *Entry // the destination's entry before the copy, of any type; nil if there was none
 
 	pending atomic.Int32 // unfinished work in and below it; see copier.release
-	once    sync.Once    // of copier.modify
-	changed bool         // a name in it; set by once
+	once    sync.Once    // for copier.prepareChange
+	changed bool         // an entry is added or removed; set under once
 }
 
-// visitor is what a walk does. Its methods are called concurrently for different directories.
+// visitor receives the names that a walk finds. Its methods are called concurrently for different directories.
 type visitor interface {
-	// enter gets directories before they are walked, and returns those to walk.
-	enter(ctx context.Context, dirs []*dir) []*dir
-	// file gets each name of d that is no directory. old is nil if the destination lacks it.
-	file(ctx context.Context, d *dir, e, old *Entry)
-	// extra gets each name that only the destination has.
-	extra(ctx context.Context, d *dir, old *Entry)
-	// unreadable gets a path of the destination that could not be examined on one side.
+	// enter is called with sibling directories before they are walked, and returns those to walk.
+	enter(ctx context.Context, dirs []*dirPair) []*dirPair
+	// file is called for each non-directory e in d. old is nil if the destination lacks the name.
+	file(ctx context.Context, d *dirPair, e, old *Entry)
+	// extra is called for each name that only the destination has.
+	extra(ctx context.Context, d *dirPair, old *Entry)
+	// unreadable is called with the destination path of a name that could not be examined on one of the sides.
 	unreadable(ctx context.Context, to string, err error)
 	// leave is called when all names of d have been visited. Its subdirectories may not have been.
-	leave(ctx context.Context, d *dir)
+	leave(ctx context.Context, d *dirPair)
 }
 
 // walk visits a source, and returns when the work that it started has ended.
-func (r *Run) walk(ctx context.Context, v visitor, root *dir) {
+func (r *Run) walk(ctx context.Context, v visitor, root *dirPair) {
 	if r.o.Exclude.Match(root.to, true) {
 		r.Excluded.Add(1)
 		return
 	}
-	r.fit(root.entry, root.to)
-	r.descend(ctx, v, []*dir{root})
+	r.dropUnsupported(root.entry, root.to)
+	r.descend(ctx, v, []*dirPair{root})
 	r.running.Wait()
 }
 
-func (r *Run) descend(ctx context.Context, v visitor, dirs []*dir) {
+func (r *Run) descend(ctx context.Context, v visitor, dirs []*dirPair) {
 	for _, d := range v.enter(ctx, dirs) {
 		select {
 		case r.walkers <- struct{}{}:
@@ -62,8 +62,8 @@ func (r *Run) descend(ctx context.Context, v visitor, dirs []*dir) {
 	}
 }
 
-// work runs fn in one of the goroutines that read files, and waits until one is free.
-func (r *Run) work(fn func()) {
+// startWorker waits for a free worker slot, and then runs fn in the background.
+func (r *Run) startWorker(fn func()) {
 	r.workers <- struct{}{}
 	r.running.Go(func() {
 		fn()
@@ -71,7 +71,7 @@ func (r *Run) work(fn func()) {
 	})
 }
 
-func (r *Run) walkDir(ctx context.Context, v visitor, d *dir) {
+func (r *Run) walkDir(ctx context.Context, v visitor, d *dirPair) {
 	defer v.leave(ctx, d)
 	// Where "a" and "A" are one name, the old one must go before the new one is written.
 	extrasFirst := r.can.FoldsCase && d.old.isDir()
@@ -85,7 +85,7 @@ func (r *Run) walkDir(ctx context.Context, v visitor, d *dir) {
 			return
 		}
 	}
-	var below []*dir
+	var below []*dirPair
 	names := Names{foldsCase: r.can.FoldsCase, remote: r.can.Transactions}
 	r.merge(ctx, v, d, func(e, old *Entry) {
 		if e == nil {
@@ -102,7 +102,7 @@ func (r *Run) walkDir(ctx context.Context, v visitor, d *dir) {
 			v.file(ctx, d, e, old)
 			return
 		}
-		below = append(below, &dir{src: d.src, parent: d, to: to, entry: e, old: old})
+		below = append(below, &dirPair{src: d.src, parent: d, to: to, entry: e, old: old})
 		if len(below) == batchChanges {
 			r.descend(ctx, v, below)
 			below = nil
@@ -111,7 +111,8 @@ func (r *Run) walkDir(ctx context.Context, v visitor, d *dir) {
 	r.descend(ctx, v, below)
 }
 
-// admit reports what is wrong with a name of a source, and whether it can be visited all the same.
+// admit reports whether a source entry can be visited, and passes its errors to v. An entry whose extended
+// attributes could not be read counts as a failure, but is still visited.
 func (r *Run) admit(ctx context.Context, v visitor, names *Names, e, old *Entry, to string) bool {
 	if old != nil && old.Err != nil {
 		v.unreadable(ctx, to, old.Err)
@@ -127,19 +128,20 @@ func (r *Run) admit(ctx context.Context, v visitor, names *Names, e, old *Entry,
 	if e.Type == 0 {
 		return false
 	}
-	r.fit(e, to)
+	r.dropUnsupported(e, to)
 	return true
 }
 
-func (r *Run) visitExtra(ctx context.Context, v visitor, d *dir, old *Entry) {
+func (r *Run) visitExtra(ctx context.Context, v visitor, d *dirPair, old *Entry) {
 	if s, _ := r.inOtherSource(ctx, d.src, old.Path, false); s == nil {
 		v.extra(ctx, d, old)
 	}
 }
 
-// merge calls fn for each name that either side has in d, in order; the other entry is then nil. It reports
-// whether both listings were complete. After an error it stops: what a source failed to list is not extra.
-func (r *Run) merge(ctx context.Context, v visitor, d *dir, fn func(e, old *Entry)) bool {
+// merge joins the two sorted listings of d. It calls fn for each name in order, with nil for a side that lacks
+// it, and reports whether both listings were complete. It stops at the first error: otherwise names that the
+// source failed to list would look deleted.
+func (r *Run) merge(ctx context.Context, v visitor, d *dirPair, fn func(e, old *Entry)) bool {
 	next, stop := iter.Pull2(func(yield func(*Entry, error) bool) {
 		if d.old.isDir() {
 			r.o.Dest.List(ctx, d.to)(yield)
@@ -190,15 +192,17 @@ func (r *Run) excludes(to string, e *Entry) bool {
 	return r.o.Exclude.Match(to, e.isDir()) || e.Type == 0 && r.o.Exclude.Match(to, true)
 }
 
-// Unfinished reports whether a name is that of an upload under way, which the copy of a tree leaves out.
+// Unfinished reports whether name is the temporary name of an upload in progress. Copies of a tree skip such
+// names.
 func Unfinished(name string) bool { return vfs.IsUploadTemp(name) }
 
-// inOtherSource returns another source that may have the path to of the destination, and its entry if that could be
-// read. later leaves out the sources that are copied before this one.
-func (r *Run) inOtherSource(ctx context.Context, this *Source, to string, later bool) (*Source, *Entry) {
+// inOtherSource looks for another source that maps to the destination path to. If a source cannot be examined,
+// it is assumed to have the path, and is returned with a nil entry. With onlyLater, the sources that are copied
+// before this one are ignored.
+func (r *Run) inOtherSource(ctx context.Context, this *Source, to string, onlyLater bool) (*Source, *Entry) {
 	for i := len(r.o.Sources) - 1; i >= 0; i-- {
 		s := &r.o.Sources[i]
-		if s == this && later {
+		if s == this && onlyLater {
 			break
 		}
 		if s == this || s.Into != "" && !strings.HasPrefix(to+"/", s.Into+"/") {
