@@ -28,7 +28,7 @@ type Job struct {
 	Label string   // unique in the domain, in reverse DNS form
 	Args  []string // the first is the absolute path of the program
 	Log   string   // file that its output is appended to; "": none
-	User  string   // who runs a job of the System domain; "": root
+	User  string   // the account that runs a job of the System domain; "": root
 }
 
 // Plist returns the property list of the job.
@@ -37,29 +37,29 @@ func (j *Job) Plist() string {
 	entry := func(key, value string) { fmt.Fprintf(&b, "\t<key>%s</key>\n\t%s\n", key, value) }
 	b.WriteString(xml.Header + `<!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">` + "\n")
 	b.WriteString("<plist version=\"1.0\">\n<dict>\n")
-	entry("Label", text(j.Label))
+	entry("Label", plistString(j.Label))
 	args := ""
 	for _, a := range j.Args {
-		args += "\t\t" + text(a) + "\n"
+		args += "\t\t" + plistString(a) + "\n"
 	}
 	entry("ProgramArguments", "<array>\n"+args+"\t</array>")
 	if j.User != "" {
-		entry("UserName", text(j.User))
+		entry("UserName", plistString(j.User))
 	}
 	if j.Log != "" {
-		entry("StandardOutPath", text(j.Log))
-		entry("StandardErrorPath", text(j.Log))
+		entry("StandardOutPath", plistString(j.Log))
+		entry("StandardErrorPath", plistString(j.Log))
 	}
 	entry("RunAtLoad", "<true/>")
 	entry("KeepAlive", "<dict><key>SuccessfulExit</key><false/></dict>")
 	entry("ExitTimeOut", fmt.Sprintf("<integer>%d</integer>", StopTimeout/time.Second))
-	entry("ProcessType", text("Interactive")) // launchd throttles the processor and disk use of other types
+	entry("ProcessType", plistString("Interactive")) // launchd throttles the processor and disk use of other types
 	entry("Umask", fmt.Sprintf("<integer>%d</integer>", 0o077))
 	b.WriteString("</dict>\n</plist>\n")
 	return b.String()
 }
 
-func text(s string) string {
+func plistString(s string) string {
 	var b strings.Builder
 	_ = xml.EscapeText(&b, []byte(s)) // a Builder does not fail
 	return "<string>" + b.String() + "</string>"
@@ -74,17 +74,17 @@ type Domain struct {
 
 const launchctl = "/bin/launchctl"
 
-// System is the domain that starts at boot. Only root may change it.
+// System returns the domain that starts at boot. Only root may change it.
 func System() Domain {
 	return Domain{Target: "system", Dir: "/Library/LaunchDaemons", Launchctl: launchctl}
 }
 
-// Login is the domain that starts when a user logs in at the screen.
+// Login returns the domain that starts when a user logs in at the screen.
 func Login(uid int, home string) Domain {
 	return Domain{Target: fmt.Sprint("gui/", uid), Dir: filepath.Join(home, "Library", "LaunchAgents"), Launchctl: launchctl}
 }
 
-// Path is the property list of a job.
+// Path returns the file name of a job's property list.
 func (d Domain) Path(label string) string { return filepath.Join(d.Dir, label+".plist") }
 
 // Loaded reports whether launchd has a job, running or not.
@@ -147,7 +147,8 @@ func (d Domain) stop(ctx context.Context, label string) error {
 func (d Domain) run(ctx context.Context, args ...string) error {
 	out, err := exec.CommandContext(ctx, d.Launchctl, args...).CombinedOutput()
 	if err != nil {
-		return fsapi.Errorf(fsapi.Other, "launchctl %s: %s (%w)", strings.Join(args, " "), strings.Join(strings.Fields(string(out)), " "), err)
+		line := strings.Join(strings.Fields(string(out)), " ")
+		return fsapi.Errorf(fsapi.Other, "launchctl %s: %s (%w)", strings.Join(args, " "), line, err)
 	}
 	return nil
 }

@@ -9,5 +9,8 @@ const (
 
 // archCalls are the allowed system calls that only this architecture has.
 func archCalls() []uint32 {
-	return []uint32{unix.SYS_ARCH_PRCTL, unix.SYS_ACCESS, unix.SYS_STAT, unix.SYS_LSTAT, unix.SYS_READLINK, unix.SYS_DUP2, unix.SYS_POLL, unix.SYS_TIME}
+	return []uint32{
+		unix.SYS_ARCH_PRCTL, unix.SYS_ACCESS, unix.SYS_STAT, unix.SYS_LSTAT, unix.SYS_READLINK,
+		unix.SYS_DUP2, unix.SYS_POLL, unix.SYS_TIME,
+	}
 }

@@ -34,13 +34,14 @@ func Main() {
 	}
 	memory, _ := strconv.ParseUint(os.Args[2], 10, 64) // 0 allows nothing
 	seconds, _ := strconv.ParseUint(os.Args[3], 10, 64)
-	fmt.Fprintln(os.Stderr, become(os.Args[4:], memory, seconds))
+	fmt.Fprintln(os.Stderr, confineAndExec(os.Args[4:], memory, seconds))
 	os.Exit(exitUnconfined)
 }
 
-// become returns only if it fails.
-func become(args []string, memory, seconds uint64) error {
-	runtime.LockOSThread() // the restrictions are those of a thread, and exec keeps only the one that calls it
+// confineAndExec restricts this process and executes args, with limits in bytes and CPU seconds. It returns
+// only if it fails.
+func confineAndExec(args []string, memory, seconds uint64) error {
+	runtime.LockOSThread() // the restrictions apply per thread, and exec keeps only the calling thread
 	debug.SetGCPercent(-1) // under the limits, the runtime can map no more memory
 	argv, err := syscall.SlicePtrFromStrings(args)
 	if err != nil {
@@ -60,7 +61,7 @@ func become(args []string, memory, seconds uint64) error {
 	if err := unix.CloseRange(5, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil { // the server may have inherited some
 		return fmt.Errorf("closing files: %w", err)
 	}
-	// With no_new_privs, not even root gets them back by exec.
+	// With no_new_privs, not even root regains capabilities through exec.
 	if err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &new([2]unix.CapUserData)[0]); err != nil {
 		return fmt.Errorf("dropping capabilities: %w", err)
 	}
@@ -69,15 +70,15 @@ func become(args []string, memory, seconds uint64) error {
 	}
 	for _, l := range []struct {
 		resource int
-		most     uint64
+		limit    uint64
 	}{
 		{unix.RLIMIT_CORE, 0}, {unix.RLIMIT_FSIZE, 0}, {unix.RLIMIT_NOFILE, 64}, {unix.RLIMIT_CPU, seconds},
-		{unix.RLIMIT_STACK, 2 << 20}, // each thread's counts as memory
+		{unix.RLIMIT_STACK, 2 << 20}, // each thread's stack counts towards RLIMIT_DATA
 		{unix.RLIMIT_DATA, memory}, {unix.RLIMIT_AS, memory + libraries},
 	} {
 		var limit unix.Rlimit
 		if err = unix.Getrlimit(l.resource, &limit); err == nil {
-			limit.Max = min(limit.Max, l.most)
+			limit.Max = min(limit.Max, l.limit)
 			limit.Cur = limit.Max
 			err = unix.Setrlimit(l.resource, &limit)
 		}
@@ -86,15 +87,16 @@ func become(args []string, memory, seconds uint64) error {
 		}
 	}
 	// syscall.Exec would allocate.
-	_, _, errno := unix.RawSyscall(unix.SYS_EXECVE, uintptr(unsafe.Pointer(argv[0])), uintptr(unsafe.Pointer(&argv[0])), uintptr(unsafe.Pointer(&env[0])))
+	_, _, errno := unix.RawSyscall(unix.SYS_EXECVE,
+		uintptr(unsafe.Pointer(argv[0])), uintptr(unsafe.Pointer(&argv[0])), uintptr(unsafe.Pointer(&env[0])))
 	return fmt.Errorf("%s: %w", args[0], errno)
 }
 
-// restrictFiles leaves the thread the right to read and run a program and the system's libraries. Landlock does not
-// restrict pipes and files in memory, so the input and the output can still be opened.
+// restrictFiles uses Landlock to limit the thread to reading and executing program and the system's programs
+// and libraries. Landlock does not restrict pipes and memfds, so the input and the output can still be opened.
 func restrictFiles(program string) error {
 	const (
-		all  = unix.LANDLOCK_ACCESS_FS_MAKE_SYM<<1 - 1 // of its first version; restrictCalls refuses what later ones add
+		all  = unix.LANDLOCK_ACCESS_FS_MAKE_SYM<<1 - 1 // the rights of ABI 1; restrictCalls blocks those of later ABIs
 		read = unix.LANDLOCK_ACCESS_FS_READ_FILE | unix.LANDLOCK_ACCESS_FS_EXECUTE
 		list = read | unix.LANDLOCK_ACCESS_FS_READ_DIR // for plugins
 	)
@@ -109,7 +111,9 @@ func restrictFiles(program string) error {
 		return err
 	}
 	allowed := map[string]uint64{program: read, "/etc/ld.so.cache": read}
-	for _, dir := range []string{"/bin", "/usr/bin", "/lib", "/lib64", "/usr/lib", "/usr/lib64", "/usr/local/lib", "/usr/local/lib64", "/nix/store"} {
+	for _, dir := range []string{
+		"/bin", "/usr/bin", "/lib", "/lib64", "/usr/lib", "/usr/lib64", "/usr/local/lib", "/usr/local/lib64", "/nix/store",
+	} {
 		allowed[dir] = list
 	}
 	if bin := filepath.Dir(program); filepath.Base(bin) == "bin" { // as in /opt/ffmpeg/bin

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// NewInput returns an empty file in memory. Its holes take none. It fails with ErrUnavailable.
+// NewInput returns an empty, sparse file in memory. It fails with ErrUnavailable.
 func NewInput() (*os.File, error) {
 	fd, err := unix.MemfdCreate("input", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
@@ -26,34 +26,34 @@ func NewInput() (*os.File, error) {
 	return os.NewFile(uintptr(fd), "input"), nil
 }
 
-// Run starts the program, passes its output to read, and kills it when read returns or ctx ends. The result is that of
-// read, which alone judges the output; an error also tells what the program said. The caller's main function must
-// call Main.
+// Run starts the program, passes its output to read, and kills it when read returns or ctx ends. Success
+// depends only on read, not on the exit status. An error includes the first line of the program's standard
+// error. The caller's main function must call Main.
 func (c *Command) Run(ctx context.Context, read func(io.Reader) error) error {
 	if _, err := unix.FcntlInt(c.Input.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK); err != nil {
 		return fmt.Errorf("%w: sealing the input: %w", ErrUnavailable, err)
 	}
-	out, theirs, err := os.Pipe()
+	out, childOut, err := os.Pipe()
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	defer func() { _ = out.Close() }() // it was only read
 	args := append([]string{mainFlag, strconv.FormatInt(c.Memory, 10), strconv.Itoa(int(c.Time.Seconds()) + 1), c.Path}, c.Args...)
-	var said firstBytes
+	var stderr firstBytes
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
-	cmd.Dir, cmd.Env, cmd.Stderr, cmd.ExtraFiles = cmp.Or(c.Dir, "/"), []string{"MALLOC_ARENA_MAX=1"}, &said, []*os.File{c.Input, theirs}
+	cmd.Dir, cmd.Env, cmd.Stderr, cmd.ExtraFiles = cmp.Or(c.Dir, "/"), []string{"MALLOC_ARENA_MAX=1"}, &stderr, []*os.File{c.Input, childOut}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	runtime.LockOSThread() // Pdeathsig is sent when the thread ends
 	defer runtime.UnlockOSThread()
 	err = cmd.Start()
-	_ = theirs.Close() // the program has its own
+	_ = childOut.Close() // the program has its own
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	err = read(out)
 	_ = cmd.Process.Kill() // it may have ended
 	_ = cmd.Wait()
-	line, _, _ := strings.Cut(strings.TrimSpace(strings.ToValidUTF8(string(said), "")), "\n")
+	line, _, _ := strings.Cut(strings.TrimSpace(strings.ToValidUTF8(string(stderr), "")), "\n")
 	switch {
 	case err == nil:
 		return nil

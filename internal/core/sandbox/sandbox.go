@@ -19,15 +19,15 @@ const (
 	OutputPath = "/proc/self/fd/4"
 )
 
-// ErrUnavailable is in the error if the program was not run, because it could not be confined.
+// ErrUnavailable means that the program was not run, because it could not be confined.
 var ErrUnavailable = errors.New("programs cannot be confined on this server")
 
 // Command is a program and its limits.
 type Command struct {
 	Path   string // absolute
 	Args   []string
-	Dir    string        // in which it starts; that gives it no access to the files there
-	Input  *os.File      // of NewInput
+	Dir    string        // working directory; the program gets no access to the files there
+	Input  *os.File      // created by NewInput
 	Memory int64         // bytes that it may allocate
-	Time   time.Duration // of the processor; a context limits the time that passes
+	Time   time.Duration // CPU time; the context of Run limits elapsed time
 }

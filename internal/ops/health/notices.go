@@ -83,11 +83,11 @@ func (n *Notices) test(ctx context.Context, _ api.Empty) (api.NoticeTest, error)
 	if current == nil {
 		return out, fsapi.Errorf(fsapi.Busy, "the server has just started: try again")
 	}
-	teller, err := current.follow()
+	notifier, err := current.follow()
 	if err != nil {
 		return out, err
 	}
-	list, err := teller.Test(ctx)
+	list, err := notifier.Test(ctx)
 	for _, o := range list {
 		r := api.NoticeReceiver{Name: o.Receiver}
 		if o.Err != nil {
@@ -104,30 +104,30 @@ type Notices struct{ started atomic.Pointer[noticeLog] }
 
 // noticeLog is the log of notices and its sender.
 type noticeLog struct {
-	book    *notice.Book
+	book    *notice.Log
 	watcher *watcher
 	dataDir string
 	o       NoticeOptions
-	ctx     context.Context // of the tellers
+	ctx     context.Context // of the notifiers
 	adding  sync.Mutex      // held while a receiver is added
 
-	mu     sync.Mutex
-	teller *notice.Teller // nil: [notify] was never usable; guarded by mu
-	of     config.Notify  // that teller was made for; guarded by mu
-	stop   func()         // ends teller, and waits for it; guarded by mu
-	failed error          // why teller is not that of [notify]; guarded by mu
+	mu       sync.Mutex
+	notifier *notice.Notifier // nil: [notify] was never usable; guarded by mu
+	of       config.Notify    // that notifier was made for; guarded by mu
+	stop     func()           // ends notifier, and waits for it; guarded by mu
+	failed   error            // why notifier is not that of [notify]; guarded by mu
 }
 
-// follow returns the teller for [notify] as it is now. After an error the one before goes on.
-func (l *noticeLog) follow() (*notice.Teller, error) {
+// follow returns the notifier for [notify] as it is now. After an error the one before goes on.
+func (l *noticeLog) follow() (*notice.Notifier, error) {
 	if o := &l.o; o.Uplink != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "group %d sends no notices itself: ask the node's server", o.Node.Config.Group)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c, node := &l.o.Settings.Now().Notify, l.o.Node
-	if l.failed = nil; l.teller != nil && (reflect.DeepEqual(&l.of, c) || l.ctx.Err() != nil) {
-		return l.teller, nil
+	if l.failed = nil; l.notifier != nil && (reflect.DeepEqual(&l.of, c) || l.ctx.Err() != nil) {
+		return l.notifier, nil
 	}
 	receivers, err := noticeReceivers(c)
 	if err != nil {
@@ -137,14 +137,14 @@ func (l *noticeLog) follow() (*notice.Teller, error) {
 	if l.stop != nil {
 		l.stop()
 	}
-	teller := notice.NewTeller(notice.TellerOptions{
-		Book: l.book, Receivers: receivers, Server: serverName(c), After: c.After, Repeat: c.Repeat, Clock: node.Clock, Log: node.Log,
+	notifier := notice.NewNotifier(notice.NotifierOptions{
+		Notices: l.book, Receivers: receivers, Server: serverName(c), After: c.After, Repeat: c.Repeat, Clock: node.Clock, Log: node.Log,
 	})
 	ctx, cancel := context.WithCancel(l.ctx)
 	ended := make(chan struct{})
-	l.teller, l.of, l.stop = teller, *c, func() { cancel(); <-ended }
-	l.o.Run(ctx, "notice delivery", func(ctx context.Context) error { defer close(ended); return teller.Run(ctx) })
-	return teller, nil
+	l.notifier, l.of, l.stop = notifier, *c, func() { cancel(); <-ended }
+	l.o.Run(ctx, "notice delivery", func(ctx context.Context) error { defer close(ended); return notifier.Run(ctx) })
+	return notifier, nil
 }
 
 // serverName is what messages call this server.
@@ -158,8 +158,8 @@ func (l *noticeLog) failing() map[string]error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	out := map[string]error{}
-	if l.teller != nil {
-		maps.Copy(out, l.teller.Failing())
+	if l.notifier != nil {
+		maps.Copy(out, l.notifier.Failing())
 	}
 	if l.failed != nil {
 		out["the receivers of [notify]"] = l.failed
@@ -220,7 +220,7 @@ func (n *Notices) Poll(ctx context.Context) {
 
 // noteStart records the server's start, and an unclean stop before it. Repeated starts, as by a
 // service manager, merge into one notice.
-func noteStart(book *notice.Book, killed bool) {
+func noteStart(book *notice.Log, killed bool) {
 	if killed {
 		const where = "it was killed, or the machine lost power. What was synced is there."
 		book.Add(problem.Fact{
@@ -269,7 +269,7 @@ func (n *Notices) Problems() (out []problem.Problem) {
 	return out
 }
 
-// add is notice.Book.Add for the log of the cluster.
+// add is notice.Log.Add for the log of the cluster.
 func (l *noticeLog) add(f problem.Fact, many func(times int) string) {
 	if u := l.o.Uplink; u != nil {
 		u.queue(func(q *groupEvents) { q.Notices = append(q.Notices, f) })
@@ -304,7 +304,7 @@ func (n *Notices) Repaired(drive string) {
 // watcher polls problems, jobs and certificates, and records them in the notice log.
 type watcher struct {
 	o    NoticeOptions
-	book *notice.Book
+	book *notice.Log
 	log  *noticeLog
 
 	mu      sync.Mutex // held by poll; guards all below
@@ -349,7 +349,7 @@ func (w *watcher) poll(ctx context.Context) {
 	}
 	// Problems with a subject go first: they usually cause the general ones.
 	slices.SortStableFunc(facts, func(a, b problem.Fact) int { return cmp.Compare(len(b.Subject), 0) - cmp.Compare(len(a.Subject), 0) })
-	w.book.Hold(facts, unknown...)
+	w.book.SetActive(facts, unknown...)
 	w.jobs.poll(ctx, w)
 	w.renewed()
 }

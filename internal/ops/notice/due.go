@@ -7,83 +7,84 @@ import (
 	"time"
 )
 
-// item is a notice that somebody is to be told of, and why.
+// item is a copy of a notice that is due for a receiver, with the event to report.
 type item struct {
 	event Event
 	Notice
 }
 
-// knows sets who is told. Of what happened before somebody was there he is not told.
-func (b *Book) knows(names []string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.since == nil {
-		b.since = map[string]time.Time{}
+// setReceivers records when each receiver was added, and forgets removed ones. A receiver is not sent events
+// from before it was added.
+func (l *Log) setReceivers(names []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.since == nil {
+		l.since = map[string]time.Time{}
 	}
-	maps.DeleteFunc(b.since, func(name string, _ time.Time) bool { return !slices.Contains(names, name) })
-	now := b.o.Clock.Now()
+	maps.DeleteFunc(l.since, func(name string, _ time.Time) bool { return !slices.Contains(names, name) })
+	now := l.o.Clock.Now()
 	for _, name := range names {
-		since, ok := b.since[name]
+		since, ok := l.since[name]
 		if ok && !since.After(now) {
 			continue
 		}
-		b.since[name] = now
-		if ok { // the clock was wrong, or is: what was before cannot be told by its time
-			b.forgo(name, now)
+		l.since[name] = now
+		if ok { // the clock went back, so timestamps no longer show which notices predate the receiver
+			l.skipPast(name, now)
 		}
 	}
-	for _, n := range b.list {
-		maps.DeleteFunc(n.Told, func(name string, _ told) bool { return !slices.Contains(names, name) })
+	for _, n := range l.list {
+		maps.DeleteFunc(n.Delivered, func(name string, _ delivery) bool { return !slices.Contains(names, name) })
 	}
-	b.changed = true
+	l.changed = true
 }
 
-// forgo has a receiver not be told of what is over. REQUIRES: mu held.
-func (b *Book) forgo(name string, now time.Time) {
-	for _, n := range b.list {
-		if _, knows := n.Told[name]; knows || n.Open() {
+// skipPast marks the closed notices that a receiver was never sent as delivered. REQUIRES: mu held.
+func (l *Log) skipPast(name string, now time.Time) {
+	for _, n := range l.list {
+		if _, notified := n.Delivered[name]; notified || n.Open() {
 			continue
 		}
-		if n.Told == nil {
-			n.Told = map[string]told{}
+		if n.Delivered == nil {
+			n.Delivered = map[string]delivery{}
 		}
-		n.Told[name] = told{At: now, Level: n.Level, Over: true}
+		n.Delivered[name] = delivery{At: now, Level: n.Level, Over: true}
 	}
 }
 
-// due is what a receiver is to be told now, the oldest first. One cause often has several
-// effects, each some seconds after the other: who is told of one is told of those that began,
-// or ended, half of the time ago, too, and gets one message.
-func (b *Book) due(r *Receiver, after, repeat time.Duration) []item {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	list := b.dueAfter(r, after, after, repeat)
+// due returns the notices to send to r now, oldest first. A problem is due once it has lasted, or been over,
+// for the duration after. One cause often has several effects seconds apart, so as soon as one notice is due,
+// those that have waited half as long join it in the same message.
+func (l *Log) due(r *Receiver, after, repeat time.Duration) []item {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	list := l.dueAfter(r, after, after, repeat)
 	if len(list) > 0 {
-		list = b.dueAfter(r, after, after/2, repeat)
+		list = l.dueAfter(r, after, after/2, repeat)
 	}
 	return list
 }
 
-// dueAfter is due where something must last for the time after, or known, if it is so now or
-// the receiver knows of it. REQUIRES: mu held.
-func (b *Book) dueAfter(r *Receiver, after, known, repeat time.Duration) (list []item) {
-	now := b.o.Clock.Now()
-	for _, n := range b.list {
+// dueAfter implements due. The delay early applies to notices that are open or were sent before. The others
+// must have lasted for the full delay, so that a brief problem is never reported. REQUIRES: mu held.
+func (l *Log) dueAfter(r *Receiver, after, early, repeat time.Duration) (list []item) {
+	now := l.o.Clock.Now()
+	for _, n := range l.list {
 		lasted := after
-		if _, knows := n.Told[r.Name]; knows || n.Open() {
-			lasted = known
+		if _, notified := n.Delivered[r.Name]; notified || n.Open() {
+			lasted = early
 		}
-		if e := n.due(r, b.since[r.Name], now, lasted, repeat); e != "" {
+		if e := n.due(r, l.since[r.Name], now, lasted, repeat); e != "" {
 			c := *n
-			c.Told = nil
+			c.Delivered = nil
 			list = append(list, item{e, c})
 		}
 	}
 	return list
 }
 
-// age is how long ago something was. What is yet to come was noted while the clock was wrong:
-// that is long ago, or nobody would hear of it before.
+// age returns the time since then. A timestamp in the future was taken while the clock was wrong. It counts as
+// infinitely old, so that its alert does not wait for that date.
 func age(now, then time.Time) time.Duration {
 	if d := now.Sub(then); d > -time.Minute {
 		return d
@@ -91,48 +92,48 @@ func age(now, then time.Time) time.Duration {
 	return math.MaxInt64
 }
 
-// due is why a receiver, who is there since a time, is to be told of a notice; "": he is
-// not.
+// due returns the event to report to r, which was added at since, or "" if there is none.
 func (n *Notice) due(r *Receiver, since, now time.Time, after, repeat time.Duration) Event {
-	was, knows := n.Told[r.Name]
+	was, notified := n.Delivered[r.Name]
 	matters := n.Level.AtLeast(r.Level)
 	switch {
 	case !n.Lasts:
-		if matters && !knows && !n.Time.Before(since) {
+		if matters && !notified && !n.Time.Before(since) {
 			return Happened
 		}
 	case n.Open():
 		switch {
 		case !matters || age(now, n.Began()) < after:
-		case !knows || was.Over || !was.Level.AtLeast(n.Level):
+		case !notified || was.Over || !was.Level.AtLeast(n.Level):
 			return Began
 		case repeat > 0 && age(now, was.At) >= repeat:
 			return Still
 		}
-	case knows && !was.Over:
-		if age(now, n.Ended) >= min(after<<min(n.Times-1, 20), max(after, calmest)) {
+	case notified && !was.Over:
+		delay := min(after<<min(n.Times-1, 20), max(after, maxFlapDelay)) // longer for a flapping problem
+		if age(now, n.Ended) >= delay {
 			return Over
 		}
-	case !knows && matters && !n.Ended.Before(since) && n.Ended.Sub(n.Began()) >= max(after, tellEvery):
-		return Over // it could not be told in time
+	case !notified && matters && !n.Ended.Before(since) && n.Ended.Sub(n.Began()) >= max(after, sendInterval):
+		return Over // it ended before its start could be delivered
 	}
 	return ""
 }
 
-// tell notes that a receiver knows.
-func (b *Book) tell(r *Receiver, items []item) {
-	now := b.o.Clock.Now()
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.changed = true
-	for _, n := range b.list {
+// markDelivered records that r has accepted a message about items.
+func (l *Log) markDelivered(r *Receiver, items []item) {
+	now := l.o.Clock.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.changed = true
+	for _, n := range l.list {
 		i := slices.IndexFunc(items, func(x item) bool { return x.ID == n.ID })
 		if i < 0 {
 			continue
 		}
-		if n.Told == nil {
-			n.Told = map[string]told{}
+		if n.Delivered == nil {
+			n.Delivered = map[string]delivery{}
 		}
-		n.Told[r.Name] = told{At: now, Level: items[i].Level, Over: items[i].event == Over}
+		n.Delivered[r.Name] = delivery{At: now, Level: items[i].Level, Over: items[i].event == Over}
 	}
 }

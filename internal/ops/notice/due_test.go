@@ -12,8 +12,8 @@ import (
 // What one cause brings about within seconds comes in one message, and so does its end.
 func TestOneCauseIsOneMessage(t *testing.T) {
 	s, c := newService(t), newHand(1)
-	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
-	telling(t, b, c, notice.Receiver{Name: "phone", Level: problem.Warning, Sender: hook(t, s.URL, notice.JSON)})
+	b := openLog(t, osfstest.NewMem(osfstest.MemOptions{}), c)
+	runNotifier(t, b, c, notice.Receiver{Name: "phone", Level: problem.Warning, Sender: hook(t, s.URL, notice.JSON)})
 	all := []problem.Fact{away("a", "x"), away("b", "x"), away("c", "x")}
 	messages := func(want string) {
 		t.Helper()
@@ -25,22 +25,22 @@ func TestOneCauseIsOneMessage(t *testing.T) {
 		}
 	}
 	for i := range all {
-		b.Hold(all[:i+1])
+		b.SetActive(all[:i+1])
 		c.advance(10 * time.Second)
 	}
 	c.advance(time.Hour)
 	messages("began a, began b, began c")
 	for i := range all {
-		b.Hold(all[i+1:])
+		b.SetActive(all[i+1:])
 		c.advance(10 * time.Second)
 	}
 	c.advance(time.Hour)
 	messages("over a, over b, over c")
 
 	// What was short stays quiet, whatever else is told.
-	b.Hold(all[1:2])
+	b.SetActive(all[1:2])
 	c.advance(40 * time.Second)
-	b.Hold(all[2:])
+	b.SetActive(all[2:])
 	c.advance(time.Hour)
 	messages("began c")
 }
@@ -51,12 +51,12 @@ func TestClockWasWrong(t *testing.T) {
 	phone := notice.Receiver{Name: "phone", Level: problem.Warning, Sender: hook(t, s.URL, notice.JSON)}
 	right := c.now
 	c.now = right.AddDate(5, 0, 0)
-	b := openBook(t, fsys, c)
-	_, end := telling(t, b, c, phone)
+	b := openLog(t, fsys, c)
+	_, end := runNotifier(t, b, c, phone)
 	happened := problem.Fact{Kind: "copy_repaired", Level: problem.Warning, Subject: "happened", Text: "Something."}
 	many := func(int) string { return "Something, often." }
 	b.Add(happened, many)
-	b.Hold([]problem.Fact{away("a", "x")})
+	b.SetActive([]problem.Fact{away("a", "x")})
 	c.advance(10 * time.Second)
 	if got := s.take(t); got != "happened happened" {
 		t.Errorf("told %q", got)
@@ -67,9 +67,9 @@ func TestClockWasWrong(t *testing.T) {
 	}
 
 	c.now = right
-	b = openBook(t, fsys, c)
-	telling(t, b, c, phone)
-	b.Hold([]problem.Fact{away("a", "x"), away("b", "x")})
+	b = openLog(t, fsys, c)
+	runNotifier(t, b, c, phone)
+	b.SetActive([]problem.Fact{away("a", "x"), away("b", "x")})
 	b.Add(happened, many)
 	c.advance(5 * time.Minute)
 	if got := s.take(t); got != "began a, happened happened, began b" {

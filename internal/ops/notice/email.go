@@ -20,12 +20,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// EmailOptions are those of an Email.
+// EmailOptions configure an Email.
 type EmailOptions struct {
 	To           []string // addresses, with names or without
 	From         string
 	Server       string // smtps://HOST:PORT or smtp://HOST:PORT
-	User         string // "": no signing in
+	User         string // "": no authentication
 	Password     string // "": it is in PasswordFile
 	PasswordFile string
 	CAFile       string // PEM certificates to trust besides the system's; "": none
@@ -33,30 +33,30 @@ type EmailOptions struct {
 
 // Email sends messages by SMTP: over TLS, except to a server on this machine.
 type Email struct {
-	o          EmailOptions
-	host, port string
-	now        bool        // TLS from the first byte, else STARTTLS
-	trust      *tls.Config // nil: no TLS
+	o           EmailOptions
+	host, port  string
+	implicitTLS bool        // TLS from the first byte, else STARTTLS
+	tlsConfig   *tls.Config // nil: no TLS
 }
 
-// NewEmail makes one of options that were checked. fsapi.Invalid where the certificates
+// NewEmail returns a sender for options that the caller has validated. It fails with fsapi.Invalid if CAFile
 // cannot be read.
 func NewEmail(o EmailOptions) (*Email, error) {
 	u, err := url.Parse(o.Server)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "server: %w", err)
 	}
-	e := &Email{o: o, host: u.Hostname(), port: u.Port(), now: u.Scheme == "smtps"}
+	e := &Email{o: o, host: u.Hostname(), port: u.Port(), implicitTLS: u.Scheme == "smtps"}
 	if e.port == "" {
-		e.port = map[bool]string{true: "465", false: "587"}[e.now]
+		e.port = map[bool]string{true: "465", false: "587"}[e.implicitTLS]
 	}
 	ip := net.ParseIP(e.host)
 	here := e.host == "localhost" || ip != nil && ip.IsLoopback()
-	if e.now || !here || o.CAFile != "" {
-		if e.trust, err = trusted(o.CAFile); err != nil {
+	if e.implicitTLS || !here || o.CAFile != "" {
+		if e.tlsConfig, err = newTLSConfig(o.CAFile); err != nil {
 			return nil, err
 		}
-		e.trust.ServerName = e.host
+		e.tlsConfig.ServerName = e.host
 	}
 	return e, nil
 }
@@ -64,7 +64,7 @@ func NewEmail(o EmailOptions) (*Email, error) {
 // Send implements Sender.
 func (e *Email) Send(ctx context.Context, m *Message) error {
 	err := e.send(ctx, m)
-	if part := new(Partly); errors.As(err, &part) {
+	if part := new(PartialError); errors.As(err, &part) {
 		return part
 	}
 	if err != nil {
@@ -81,15 +81,15 @@ func (e *Email) send(ctx context.Context, m *Message) (err error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	secure := conn
-	if e.now {
-		secure = tls.Client(conn, e.trust)
+	if e.implicitTLS {
+		secure = tls.Client(conn, e.tlsConfig)
 	}
 	c, err := smtp.NewClient(secure, e.host)
 	if err != nil {
 		return errors.Join(err, conn.Close())
 	}
-	defer func() { _ = c.Close() }() // after Quit it says that it is closed
-	if err := e.greet(c, conn.LocalAddr()); err != nil {
+	defer func() { _ = c.Close() }() // fails harmlessly after Quit
+	if err := e.handshake(c, conn.LocalAddr()); err != nil {
 		return err
 	}
 	from, err := mail.ParseAddress(e.o.From)
@@ -122,23 +122,23 @@ func (e *Email) send(ctx context.Context, m *Message) (err error) {
 	if err := w.Close(); err != nil {
 		return err
 	}
-	_ = c.Quit() // the message has been taken
+	_ = c.Quit() // the message has been accepted
 	if len(refused) > 0 {
-		return &Partly{errors.Join(refused...)}
+		return &PartialError{errors.Join(refused...)}
 	}
 	return nil
 }
 
-// greet makes the connection private, where it leaves this machine, and signs in.
-func (e *Email) greet(c *smtp.Client, from net.Addr) error {
+// handshake sends EHLO, starts TLS if it is required, and authenticates.
+func (e *Email) handshake(c *smtp.Client, from net.Addr) error {
 	if err := c.Hello(helloName(from)); err != nil {
 		return err
 	}
-	if e.trust != nil && !e.now {
+	if e.tlsConfig != nil && !e.implicitTLS {
 		if ok, _ := c.Extension("STARTTLS"); !ok {
 			return fsapi.Errorf(fsapi.NotSupported, "it offers no STARTTLS, and mail is not sent without encryption: use smtps:// or another server")
 		}
-		if err := c.StartTLS(e.trust); err != nil {
+		if err := c.StartTLS(e.tlsConfig); err != nil {
 			return err
 		}
 	}
@@ -148,7 +148,7 @@ func (e *Email) greet(c *smtp.Client, from net.Addr) error {
 	password := e.o.Password
 	if password == "" {
 		var err error
-		if password, err = secret(e.o.PasswordFile); err != nil {
+		if password, err = readSecret(e.o.PasswordFile); err != nil {
 			return err
 		}
 	}
@@ -157,13 +157,13 @@ func (e *Email) greet(c *smtp.Client, from net.Addr) error {
 		return fsapi.Errorf(fsapi.NotSupported, "it does not support authentication: leave user and password_file empty")
 	}
 	if !strings.Contains(" "+how+" ", " PLAIN ") && strings.Contains(" "+how+" ", " LOGIN ") {
-		return c.Auth(&login{e.o.User, password})
+		return c.Auth(&loginAuth{e.o.User, password})
 	}
 	return c.Auth(smtp.PlainAuth("", e.o.User, password, e.host))
 }
 
-// helloName is what we say we are called: RFC 5321, 4.1.1.1, wants a whole name, or else an
-// address.
+// helloName returns the argument of EHLO: a fully qualified host name, or else an address literal (RFC 5321,
+// 4.1.1.1).
 func helloName(from net.Addr) string {
 	if name, err := os.Hostname(); err == nil && strings.Contains(name, ".") && !strings.ContainsAny(name, " \r\n") {
 		return name
@@ -178,12 +178,12 @@ func helloName(from net.Addr) string {
 	return "[" + a.IP.String() + "]"
 }
 
-// login is AUTH LOGIN, which some servers have alone. They ask for the name, then for the
-// password.
-type login struct{ user, password string }
+// loginAuth implements AUTH LOGIN, for servers that do not offer PLAIN. They prompt for the user name and then
+// for the password.
+type loginAuth struct{ user, password string }
 
 // Start implements smtp.Auth.
-func (*login) Start(s *smtp.ServerInfo) (string, []byte, error) {
+func (*loginAuth) Start(s *smtp.ServerInfo) (string, []byte, error) {
 	if ip := net.ParseIP(s.Name); !s.TLS && s.Name != "localhost" && (ip == nil || !ip.IsLoopback()) {
 		return "", nil, fsapi.Errorf(fsapi.NotPermitted, "a password is not sent without encryption")
 	}
@@ -191,7 +191,7 @@ func (*login) Start(s *smtp.ServerInfo) (string, []byte, error) {
 }
 
 // Next implements smtp.Auth.
-func (l *login) Next(asked []byte, more bool) ([]byte, error) {
+func (l *loginAuth) Next(asked []byte, more bool) ([]byte, error) {
 	switch {
 	case !more:
 		return nil, nil
@@ -201,7 +201,7 @@ func (l *login) Next(asked []byte, more bool) ([]byte, error) {
 	return []byte(l.password), nil
 }
 
-// text is a message as RFC 5322 has it.
+// text formats m as an RFC 5322 message.
 func (e *Email) text(m *Message, from *mail.Address) []byte {
 	var to []string
 	for _, one := range e.o.To {
@@ -212,10 +212,11 @@ func (e *Email) text(m *Message, from *mail.Address) []byte {
 	_, domain, _ := strings.Cut(from.Address, "@")
 	var b bytes.Buffer
 	for _, h := range [][2]string{
-		{"From", from.String()}, {"To", strings.Join(to, ",\r\n ")}, {"Subject", strings.ReplaceAll(mime.QEncoding.Encode("utf-8", m.Title), "?= =?", "?=\r\n =?")},
+		{"From", from.String()}, {"To", strings.Join(to, ",\r\n ")},
+		{"Subject", strings.ReplaceAll(mime.QEncoding.Encode("utf-8", m.Title), "?= =?", "?=\r\n =?")},
 		{"Date", m.time.Format(time.RFC1123Z)}, {"Message-ID", "<" + strings.ToLower(rand.Text()) + "@" + domain + ">"},
 		{"MIME-Version", "1.0"}, {"Content-Type", "text/plain; charset=utf-8"}, {"Content-Transfer-Encoding", "quoted-printable"},
-		{"Auto-Submitted", "auto-generated"}, // so that nobody's holiday notice answers
+		{"Auto-Submitted", "auto-generated"}, // suppresses out-of-office replies (RFC 3834)
 	} {
 		fmt.Fprintf(&b, "%s: %s\r\n", h[0], h[1])
 	}

@@ -148,10 +148,10 @@ func mailTo(t *testing.T, o notice.EmailOptions) error {
 		t.Fatal(err)
 	}
 	c := newHand(0)
-	teller := notice.NewTeller(notice.TellerOptions{
-		Book: openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c), Receivers: []notice.Receiver{{Name: "e-mail", Sender: e}}, Server: "näs", Clock: c, Log: quiet,
+	notifier := notice.NewNotifier(notice.NotifierOptions{
+		Notices: openLog(t, osfstest.NewMem(osfstest.MemOptions{}), c), Receivers: []notice.Receiver{{Name: "e-mail", Sender: e}}, Server: "näs", Clock: c, Log: quiet,
 	})
-	out, err := teller.Test(t.Context())
+	out, err := notifier.Test(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +209,7 @@ func TestEmail(t *testing.T) {
 func TestEmailPartly(t *testing.T) {
 	s := newMailServer(t, "", nil, false)
 	err := mailTo(t, notice.EmailOptions{To: []string{"nobody@example.org", "ann@example.org"}, From: "strake@example.org", Server: "smtp://" + s.addr})
-	if part := new(notice.Partly); !errors.As(err, &part) || !strings.Contains(err.Error(), "nobody@example.org") {
+	if part := new(notice.PartialError); !errors.As(err, &part) || !strings.Contains(err.Error(), "nobody@example.org") {
 		t.Errorf("got %v", err)
 	}
 	if said := <-s.got; !strings.Contains(said, "DATA") || !regexp.MustCompile(`EHLO (\[127\.0\.0\.1\]|\S+\.\S+)\n`).MatchString(said) {

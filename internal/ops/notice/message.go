@@ -8,14 +8,14 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// Message is what receivers get: one or several notices in words, and as data. Its JSON is
-// what webhooks of the format json get, so that its fields stay.
+// Message is one alert, with one or more notices both as text and as data. Its JSON encoding is the body of
+// webhooks in the format json, so its fields must stay compatible.
 type Message struct {
 	Server   string        `json:"server"`
 	Title    string        `json:"title"`    // one line
-	Message  string        `json:"message"`  // the rest, in lines
-	Level    problem.Level `json:"level"`    // the highest of all; info where all are over
-	Priority int           `json:"priority"` // 2, 5 or 8 by Level, as Gotify has it
+	Message  string        `json:"message"`  // the body
+	Level    problem.Level `json:"level"`    // the highest of the notices that are not over; else info
+	Priority int           `json:"priority"` // 2, 5 or 8 by Level, on Gotify's scale
 	Items    []Item        `json:"notices"`
 
 	time time.Time // when it was made
@@ -40,7 +40,7 @@ func newMessage(server string, now time.Time, items []item) *Message {
 		if x.event != Over && !m.Level.AtLeast(x.Level) {
 			m.Level, m.Title = x.Level, server+": "+headline(x) // the worst one first
 		}
-		if i < mostItems {
+		if i < maxItems {
 			m.Items = append(m.Items, Item{x.event, x.ID, x.Began(), x.Fact, x.Lasts, x.Ended})
 			x.write(&b, now)
 		}
@@ -48,7 +48,7 @@ func newMessage(server string, now time.Time, items []item) *Message {
 	if n := len(items) - 1; n > 0 {
 		m.Title += fmt.Sprintf(" (and %d more)", n)
 	}
-	if n := len(items) - mostItems; n > 0 {
+	if n := len(items) - maxItems; n > 0 {
 		fmt.Fprintf(&b, "And %d more: 'strake notice list' on %s shows all.\n", n, server)
 	}
 	m.Message = strings.TrimSpace(b.String())
@@ -59,13 +59,13 @@ func newMessage(server string, now time.Time, items []item) *Message {
 // maxHeadline bounds the notice's part of a title, in bytes.
 const maxHeadline = 120
 
-// headline is the first sentence of a notice, on one line.
+// headline returns the first sentence of a notice, on one line.
 func headline(x *item) string {
 	text, _, _ := strings.Cut(x.Text, "\n")
 	if first, _, more := strings.Cut(text, ". "); more {
 		text = first
 	}
-	text = short(strings.TrimSuffix(strings.ToValidUTF8(text, "?"), "."), maxHeadline)
+	text = truncate(strings.TrimSuffix(strings.ToValidUTF8(text, "?"), "."), maxHeadline)
 	switch x.event {
 	case Over:
 		return "over: " + text
@@ -75,7 +75,7 @@ func headline(x *item) string {
 	return text
 }
 
-// write adds a notice in a few lines.
+// write appends the paragraph about x to a message body.
 func (x *item) write(b *strings.Builder, now time.Time) {
 	const layout = "2006-01-02 15:04 MST"
 	switch x.event {

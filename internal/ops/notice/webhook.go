@@ -34,10 +34,10 @@ type Webhook struct {
 	client    *http.Client
 }
 
-// NewWebhook makes a webhook that trusts the certificates in a PEM file besides the
-// system's; "": only these. fsapi.Invalid where that cannot be read.
+// NewWebhook returns a sender that trusts the system's certificates and those in the optional PEM file caFile.
+// It fails with fsapi.Invalid if that file cannot be read.
 func NewWebhook(address, format, tokenFile, caFile string) (*Webhook, error) {
-	trust, err := trusted(caFile)
+	trust, err := newTLSConfig(caFile)
 	if err != nil {
 		return nil, err
 	}
@@ -51,8 +51,8 @@ func NewWebhook(address, format, tokenFile, caFile string) (*Webhook, error) {
 	}}, nil
 }
 
-// trusted are the system's certificates and those in a file.
-func trusted(caFile string) (*tls.Config, error) {
+// newTLSConfig trusts the system's certificates and, unless caFile is "", those in that file.
+func newTLSConfig(caFile string) (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if caFile == "" {
 		return c, nil
@@ -70,8 +70,8 @@ func trusted(caFile string) (*tls.Config, error) {
 	return c, nil
 }
 
-// secret is what a file holds, read anew for each message.
-func secret(path string) (string, error) {
+// readSecret reads a password or token. It is called for each message, so that a new secret needs no restart.
+func readSecret(path string) (string, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return "", fsapi.Wrap(fsapi.Invalid, err, "read a secret")
@@ -92,7 +92,7 @@ func (w *Webhook) Send(ctx context.Context, m *Message) error {
 	req.Header = header
 	req.Header.Set("User-Agent", "strake")
 	if w.TokenFile != "" {
-		token, err := secret(w.TokenFile)
+		token, err := readSecret(w.TokenFile)
 		if err != nil {
 			return err
 		}
@@ -108,13 +108,13 @@ func (w *Webhook) Send(ctx context.Context, m *Message) error {
 	defer resp.Body.Close()
 	said, _ := io.ReadAll(io.LimitReader(resp.Body, 300))
 	if resp.StatusCode/100 != 2 {
-		return fsapi.Errorf(fsapi.IO, "%s answers %s%s", req.URL.Host, resp.Status, saidText(resp, string(said)))
+		return fsapi.Errorf(fsapi.IO, "%s answers %s%s", req.URL.Host, resp.Status, responseDetail(resp, string(said)))
 	}
 	return nil
 }
 
-// saidText is why a request was refused, as far as it is said.
-func saidText(resp *http.Response, body string) string {
+// responseDetail returns the explanation in an error response, as a suffix for an error message.
+func responseDetail(resp *http.Response, body string) string {
 	if to := resp.Header.Get("Location"); resp.StatusCode/100 == 3 && to != "" {
 		return ": the url has moved, correct it in the configuration"
 	}
@@ -124,7 +124,7 @@ func saidText(resp *http.Response, body string) string {
 	return ""
 }
 
-// body is a message in the webhook's format, with the headers that belong to it.
+// body encodes m in the webhook's format, and returns the matching headers.
 func (w *Webhook) body(m *Message) ([]byte, http.Header, error) {
 	h := http.Header{}
 	switch w.Format {
@@ -133,7 +133,7 @@ func (w *Webhook) body(m *Message) ([]byte, http.Header, error) {
 		h.Set("Title", mime.BEncoding.Encode("utf-8", m.Title))
 		h.Set("Priority", map[problem.Level]string{problem.Info: "2", problem.Warning: "4", problem.Critical: "5"}[m.Level])
 		h.Set("Tags", map[problem.Level]string{problem.Info: "information_source", problem.Warning: "warning", problem.Critical: "rotating_light"}[m.Level])
-		return []byte(short(m.Message, maxNtfy)), h, nil
+		return []byte(truncate(m.Message, maxNtfy)), h, nil
 	case Slack:
 		h.Set("Content-Type", "application/json")
 		b, err := json.Marshal(map[string]string{"text": slackText.Replace(m.Title + "\n" + m.Message)})

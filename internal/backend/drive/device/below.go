@@ -7,14 +7,15 @@ import (
 	"strings"
 )
 
-// diskSearch follows a Linux mount down to its disks, through file systems and block devices that lie on others.
+// diskSearch resolves a Linux mount to its physical disks, through stacked file systems and block devices. Its
+// add methods report whether they found all disks of their argument.
 type diskSearch struct {
 	host
 	all  []mount
 	seen map[*mount]bool // a file system may be mounted over its own source
 
 	disks   []string
-	unknown bool // there may be further ones
+	unknown bool // disks may be incomplete
 	image   bool // as Place.Image
 }
 
@@ -22,7 +23,7 @@ type diskSearch struct {
 func mountOf(mounts []mount, path string) (on *mount) {
 	for i := range mounts {
 		m := &mounts[i]
-		if below(path, m.at) && (on == nil || len(m.at) >= len(on.at)) { // the last one covers those before
+		if below(path, m.at) && (on == nil || len(m.at) >= len(on.at)) { // a later mount hides earlier ones
 			on = m
 		}
 	}
@@ -46,15 +47,15 @@ func (s *diskSearch) addMount(m *mount) {
 		s.disks, known = append(s.disks, m.dev), true
 	case m.fileSystem().Network:
 	case m.kind == "zfs":
-		name, known = "zfs "+m.pool(), each(s.zpool(m.pool()), s.addNode)
+		name, known = "zfs "+m.pool(), addAll(s.zpool(m.pool()), s.addNode)
 	case m.kind == "btrfs":
 		known = s.addBtrfs(m)
 	case m.kind == "fuse.mergerfs":
-		known = each(s.branches(m.at), s.addPath)
+		known = addAll(s.branches(m.at), s.addPath)
 	case m.kind == "overlay":
 		known = s.addPath(m.option("upperdir"))
 	case m.kind == "bcachefs":
-		known = each(strings.Split(m.source, ":"), s.addNode)
+		known = addAll(strings.Split(m.source, ":"), s.addNode)
 	case !strings.HasPrefix(m.dev, "0:"):
 		known = s.addBlock(filepath.Join(s.root, "sys/dev/block", m.dev))
 	case strings.HasPrefix(m.source, "/dev/"):
@@ -67,8 +68,8 @@ func (s *diskSearch) addMount(m *mount) {
 	}
 }
 
-// each calls add for all of a list, and reports whether there were some and all were found.
-func each(list []string, add func(string) bool) bool {
+// addAll calls add for every name. It reports whether the list was not empty and all calls succeeded.
+func addAll(list []string, add func(string) bool) bool {
 	found := len(list) > 0
 	for _, name := range list {
 		found = add(name) && found
@@ -89,7 +90,8 @@ func (s *diskSearch) addPath(path string) bool {
 	return true
 }
 
-// sysDir is the directory in sysfs of a device node. A container lacks most nodes, but not their names.
+// sysDir returns the sysfs directory of a device node. A container lacks most nodes, so it falls back to the
+// name.
 func (s *diskSearch) sysDir(node string) string {
 	if n := blockNumber(filepath.Join(s.root, node)); n != "" {
 		return filepath.Join(s.root, "sys/dev/block", n)
@@ -107,10 +109,10 @@ func (s *diskSearch) addBtrfs(m *mount) bool {
 	}
 	s.addBlock(named)
 	found, _ := filepath.Glob(filepath.Join(s.root, "sys/fs/btrfs/*/devices", filepath.Base(named))) // the pattern is valid
-	return each(found, func(member string) bool { return each(entries(filepath.Dir(member)), s.addBlock) })
+	return addAll(found, func(member string) bool { return addAll(entries(filepath.Dir(member)), s.addBlock) })
 }
 
-// entries are the paths in a directory; none if it cannot be read.
+// entries returns the paths in a directory, or nil if it cannot be read.
 func entries(dir string) (paths []string) {
 	list, _ := os.ReadDir(dir)
 	for _, e := range list {
@@ -119,7 +121,8 @@ func entries(dir string) (paths []string) {
 	return paths
 }
 
-// addBlock adds the disks of a block device: of a partition its disk, of a volume, array or loop device those below it.
+// addBlock adds the disks of the block device with the given sysfs directory. It resolves a partition to its
+// disk, and a logical volume, RAID array or loop device to the devices that back it.
 func (s *diskSearch) addBlock(sys string) bool {
 	dir, err := filepath.EvalSymlinks(sys)
 	if err != nil {
@@ -129,7 +132,7 @@ func (s *diskSearch) addBlock(sys string) bool {
 		dir = filepath.Dir(dir)
 	}
 	if slaves := entries(filepath.Join(dir, "slaves")); len(slaves) > 0 {
-		return each(slaves, s.addBlock)
+		return addAll(slaves, s.addBlock)
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "loop/backing_file"))
 	switch file := strings.TrimSuffix(string(text), "\n"); {
@@ -147,8 +150,9 @@ func (s *diskSearch) addBlock(sys string) bool {
 	return true
 }
 
-// isTrialImage reports whether an image file is in a directory for temporary files. Nobody keeps data there: such
-// images stand in for disks while somebody tries out failures. A disk that is mounted there is not temporary.
+// isTrialImage reports whether an image file is in a temporary directory. Such images simulate disks in tests
+// of failures and hold no real data, so each counts as a disk. A real disk mounted below /tmp is not
+// temporary.
 func (s *diskSearch) isTrialImage(file string) bool {
 	on := mountOf(s.all, file)
 	return slices.ContainsFunc([]string{os.TempDir(), "/tmp", "/var/tmp", "/dev/shm"}, func(dir string) bool {
@@ -159,13 +163,13 @@ func (s *diskSearch) isTrialImage(file string) bool {
 
 func (m *mount) inMemory() bool { return m.kind == "tmpfs" || m.kind == "ramfs" }
 
-// pool is that of a ZFS dataset.
+// pool returns the pool name of a mounted ZFS dataset.
 func (m *mount) pool() string {
 	pool, _, _ := strings.Cut(m.source, "/")
 	return pool
 }
 
-// option is the value of an option of the file system; "": it is not set.
+// option returns the value of a mount option, or "" if it is not set.
 func (m *mount) option(name string) string {
 	for o := range strings.SplitSeq(m.options, ",") {
 		if value, ok := strings.CutPrefix(o, name+"="); ok {

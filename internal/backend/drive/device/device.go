@@ -1,8 +1,11 @@
-// Package device says which disk a directory is on, how healthy that is, and where a disk should be
-// mounted and is not.
+// Package device finds the physical disks below a directory, monitors their health, and detects mount points
+// whose disk is not mounted.
 //
-// It owns: what the kernel or diskutil(8) tells of mounts and block devices, fstab(5) and smartctl(8). It must
-// not know drives. On systems without /proc and /sys the device number is all there is.
+// It owns: reading the mount table, sysfs and fstab(5), and running diskutil(8), zpool(8) and smartctl(8). It
+// must not know drives. Without /proc and /sys it falls back to device numbers.
+//
+// Callers use the result to decide whether two copies can fail together. A disk that cannot be identified must
+// therefore never be presented as an independent one (D16).
 package device
 
 import (
@@ -20,40 +23,40 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// Place is where a directory lies.
+// Place describes the storage below a directory.
 type Place struct {
-	// FS tells file systems apart: directories on one share its free space.
+	// FS identifies the file system or pool. Directories with the same FS share their free space.
 	FS string
-	// Disk tells apart what fails by itself: partitions of one disk share it, and so
-	// do volumes on the same disks. Several disks are joined by "+": see Overlap.
+	// Disk names the physical disks, joined by "+", as in "sda+sdb". Partitions and logical volumes are resolved
+	// to their disks. Compare two values with Overlap.
 	Disk string
-	// Unknown says that not all disks could be determined. Disk then names the file system in their place.
+	// Unknown is set if not all disks could be determined. Disk then names the file system in their place.
 	Unknown bool
-	// Image says that Disk names a loop device over a temporary file, rather than the disk of that file.
+	// Image is set if Disk names a loop device over a temporary file, rather than the disk of that file.
 	Image bool
 	// Mount is the mount point; "": not known.
 	Mount string
-	// Share is what is mounted there from another machine, as in nas:/export; "": the
-	// place is on this machine, or that is not known.
+	// Share is the source of a mount from another machine, as in nas:/export. It is "" for local or unknown
+	// storage.
 	Share string
 }
 
-// Of is where a directory lies, or will lie where it does not exist yet.
+// Of returns the Place of a directory. If the directory does not exist, its nearest existing parent counts.
 func Of(path string) Place { return system.of(path) }
 
-// recentAge is just under the interval of the health checks, so that each round looks once.
+// recentAge is just under the interval of the health checks, so that each check does one lookup.
 const recentAge = 4 * time.Second
 
-// recentPlace is an answer of Of, and its time.
+// recentPlace is a cached result of Of.
 type recentPlace struct {
 	Place
 	at time.Time
 }
 
-// Recent returns the FS and Disk of Of, for periodic checks. The directories of one device share an answer for up to
+// Recent returns the FS and Disk of Of, for periodic checks. The directories of one device share a result for up to
 // four seconds, because finding it reads the whole mount table. Safe for concurrent use.
 func Recent(path string) (fs, disk string) {
-	dev := number(path)
+	dev := deviceNumber(path)
 	v, _ := system.recent.Load(dev)
 	p, ok := v.(recentPlace)
 	if !ok || time.Since(p.at).Abs() >= recentAge {
@@ -63,24 +66,23 @@ func Recent(path string) (fs, disk string) {
 	return p.FS, p.Disk
 }
 
-// Missing is the mount point of fstab(5) that a path is at or below while nothing is
-// mounted there; "": none. What is written there would be on the disk of the directory
-// above.
+// Missing returns the mount point in fstab(5) that contains path but has nothing mounted, or "" if there is
+// none. Data written there would end up on the parent directory's disk.
 func Missing(path string) string { return system.missing(path) }
 
-// Mounted reports whether something is mounted at a directory, as far as is known.
+// Mounted reports whether dir is a mount point. It returns true if the mount table cannot be read.
 func Mounted(dir string) bool {
 	mounts := system.mounts()
 	return len(mounts) == 0 || slices.ContainsFunc(mounts, func(m mount) bool { return m.at == resolve(dir) })
 }
 
-// host is a system's files about its devices, below root.
+// host is the source of information about devices. Tests replace its root directory and its functions.
 type host struct {
 	root     string
 	recent   *sync.Map // recentPlace by device number
 	zpool    func(pool string) (nodes []string)
 	branches func(mergerfs string) (dirs []string)
-	// A Mac has no such files; these are nil on other systems.
+	// These replace /proc and /sys on macOS, and are nil elsewhere.
 	mac   *macDisks
 	table func() []mountinfo.Mount
 }
@@ -92,7 +94,8 @@ func thisHost() host {
 		pools := &zpools{known: map[string]zpoolAnswer{}}
 		return host{root: "/", recent: new(sync.Map), zpool: pools.devices, branches: mergerfsBranches}
 	}
-	return host{root: "/", recent: new(sync.Map), mac: &macDisks{info: diskutilInfo}, table: func() []mountinfo.Mount { return mountinfo.Table("self") }}
+	table := func() []mountinfo.Mount { return mountinfo.Table("self") }
+	return host{root: "/", recent: new(sync.Map), mac: &macDisks{info: diskutilInfo}, table: table}
 }
 
 // mount is a line of /proc/self/mountinfo.
@@ -102,8 +105,8 @@ type mount struct {
 	image                 bool   // read-only below /Volumes on a Mac, as the disk images of installers are
 }
 
-// share is the source of a mount of a network file system that another machine serves.
-// Network block devices are not told from disks.
+// share returns the source of a network file system that another machine serves, or "". Network block devices
+// are not distinguished from local disks.
 func (m *mount) share() string {
 	switch m.kind {
 	case "nfs", "nfs4", "cifs", "smb3", "ceph", "lustre", "fuse.glusterfs", "fuse.sshfs", "smbfs", "afpfs", "webdav":
@@ -119,7 +122,7 @@ func (m *mount) share() string {
 	return m.source
 }
 
-// mounts are those of this process, none where they cannot be read.
+// mounts returns the mount table of this process, or nil if it cannot be read.
 func (h host) mounts() (list []mount) {
 	if h.table != nil {
 		for _, m := range h.table() {
@@ -142,7 +145,7 @@ func (h host) mounts() (list []mount) {
 	return list
 }
 
-// unescape undoes how mountinfo and fstab write spaces and the like: \040.
+// unescape decodes the octal escapes of mountinfo and fstab, such as \040 for a space.
 func unescape(s string) string {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
@@ -173,7 +176,7 @@ func resolve(path string) string {
 	}
 }
 
-// below reports whether a path is a directory or in it.
+// below reports whether path is dir or lies inside it.
 func below(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
@@ -183,12 +186,12 @@ func (h host) of(path string) Place {
 	mounts := h.mounts()
 	on := mountOf(mounts, path)
 	if on == nil {
-		n := number(path)
+		n := deviceNumber(path)
 		return Place{FS: n, Disk: n, Unknown: true}
 	}
 	if h.mac != nil {
 		// A path has several spellings there, in another case or through the data volume, and one device number.
-		n := number(path)
+		n := deviceNumber(path)
 		if i := slices.IndexFunc(mounts, func(m mount) bool { return m.dev == n }); i >= 0 {
 			on = &mounts[i]
 		}
@@ -202,14 +205,14 @@ func (h host) of(path string) Place {
 	return p
 }
 
-// Server is the machine in a Place.Share; "" for none.
+// Server returns the host name in a Place.Share, or "".
 func Server(share string) string {
 	server, _, _ := strings.Cut(strings.TrimPrefix(share[strings.LastIndex(share, "@")+1:], "//"), "/")
 	return strings.TrimSuffix(server, ":")
 }
 
-// number is the device number of the nearest directory that exists.
-func number(path string) string {
+// deviceNumber returns st_dev of path, or of its nearest existing parent.
+func deviceNumber(path string) string {
 	for ; ; path = filepath.Dir(path) {
 		if fi, err := os.Stat(path); err == nil {
 			if st, ok := fi.Sys().(*syscall.Stat_t); ok {
@@ -222,7 +225,7 @@ func number(path string) string {
 	}
 }
 
-// blockNumber is the MAJOR:MINOR of a block device, as Linux puts them into a number.
+// blockNumber returns "MAJOR:MINOR" for a Linux block device node, and "" for any other file.
 func blockNumber(name string) string {
 	fi, err := os.Stat(name)
 	if err != nil || fi.Mode().Type() != os.ModeDevice {
@@ -251,7 +254,7 @@ func (h host) missing(path string) string {
 			continue
 		}
 		at := resolve(unescape(f[1]))
-		if below(path, at) && !below(h.of(path).Mount, at) { // nor anything between the two
+		if below(path, at) && !below(h.of(path).Mount, at) { // a mount between at and path would be enough, too
 			return at
 		}
 	}
@@ -267,6 +270,7 @@ func Shared(path string) bool {
 			kind = m.kind
 		}
 	}
-	return kind == "fuse" || strings.HasPrefix(kind, "fuse.") ||
-		slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "ceph", "lustre", "vboxsf", "smbfs", "afpfs", "webdav", "macfuse"}, kind)
+	return kind == "fuse" || strings.HasPrefix(kind, "fuse.") || slices.Contains([]string{
+		"nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "ceph", "lustre", "vboxsf", "smbfs", "afpfs", "webdav", "macfuse",
+	}, kind)
 }

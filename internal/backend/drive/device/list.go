@@ -11,15 +11,15 @@ import (
 // FileSystem is a line of the table of mounts.
 type FileSystem struct {
 	Mount, Source, Type string
-	// Network says that a server provides it, which may be this machine or the host of a virtual one.
+	// Network is set if a server provides it, which may be this machine or the host of a virtual one.
 	Network bool
 }
 
-// List returns the file systems that can hold a drive, and the root, by mount point. It asks none of
-// them, so it does not wait for a NAS that is gone.
+// List returns the root and the file systems that can hold a drive, sorted by mount point. It reads only the
+// mount table, so an unreachable NAS does not block it.
 func List() []FileSystem { return system.list() }
 
-// FileSystemAt returns what is mounted at a mount point; zero: nothing.
+// FileSystemAt returns the file system that is mounted at dir, or the zero value.
 func FileSystemAt(dir string) (fs FileSystem) {
 	for _, m := range system.mounts() {
 		if m.at == dir {
@@ -38,17 +38,21 @@ func Overlap(a, b string) bool {
 }
 
 func (m *mount) fileSystem() FileSystem {
-	network := m.share() != "" || slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "smbfs", "afpfs", "fuse.sshfs", "9p", "virtiofs", "vboxsf"}, m.kind)
+	network := m.share() != "" ||
+		slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "smbfs", "afpfs", "fuse.sshfs", "9p", "virtiofs", "vboxsf"}, m.kind)
 	return FileSystem{Mount: m.at, Source: m.source, Type: m.kind, Network: network}
 }
 
-// holdsFiles reports whether a mount is one on which people keep their files.
+// holdsFiles reports whether a mount is suitable for user data, unlike system, virtual and read-only ones.
 func (m *mount) holdsFiles() bool {
 	if m.at == "/" || below(m.at, "/run/media") {
 		return true
 	}
-	for _, dir := range []string{"/boot", "/efi", "/dev", "/etc", "/proc", "/run", "/snap", "/sys", "/usr", "/var/lib/containers", "/var/lib/docker", "/var/lib/kubelet", "/var/snap",
-		"/System", "/Library", "/private", "/Volumes/Recovery", "/Volumes/.timemachine", "/Volumes/com.apple.TimeMachine.localsnapshots", // macOS
+	for _, dir := range []string{
+		"/boot", "/efi", "/dev", "/etc", "/proc", "/run", "/snap", "/sys", "/usr",
+		"/var/lib/containers", "/var/lib/docker", "/var/lib/kubelet", "/var/snap",
+		"/System", "/Library", "/private", // macOS
+		"/Volumes/Recovery", "/Volumes/.timemachine", "/Volumes/com.apple.TimeMachine.localsnapshots",
 	} {
 		if below(m.at, dir) {
 			return false
@@ -85,7 +89,7 @@ func (h host) removable(disk string) bool {
 		if err != nil {
 			return false
 		}
-		flag, _ := os.ReadFile(filepath.Join(dir, "removable")) // none: it is not
+		flag, _ := os.ReadFile(filepath.Join(dir, "removable")) // a missing file means a fixed disk
 		return strings.TrimSpace(string(flag)) == "1" || strings.Contains(dir, "/usb")
 	})
 }

@@ -17,18 +17,18 @@ type macDisks struct {
 	info func(device string) (plist string, err error)
 
 	mu    sync.Mutex
-	known map[mount]macAnswer // guarded by mu
+	known map[mount]macCacheEntry // guarded by mu
 }
 
-// macAnswer is what diskutil said of a volume.
-type macAnswer struct {
+// macCacheEntry is the cached result of diskutil for one volume.
+type macCacheEntry struct {
 	disk string // "": unknown
 	at   time.Time
 }
 
-// How long answers are kept: diskutil is slow, and a disk that is plugged in may get the number of another.
+// Results are cached because diskutil is slow, but only briefly, because macOS reuses disk numbers.
 const (
-	macAnswerAge  = time.Minute
+	macCacheAge   = time.Minute
 	macFailureAge = 5 * time.Second
 )
 
@@ -50,7 +50,7 @@ func diskutilInfo(device string) (string, error) {
 	return string(out), err
 }
 
-// place is where a mount lies. A volume whose disk is unknown, such as that of a disk image, counts as part of the
+// place returns a mount's Place. A volume whose disk is unknown, such as that of a disk image, counts as part of the
 // system's disk, so that it is not taken for a disk of its own (D16).
 func (d *macDisks) place(on *mount, mounts []mount) Place {
 	p := Place{FS: on.dev, Disk: on.dev, Mount: on.at, Share: on.share()}
@@ -80,20 +80,21 @@ func (d *macDisks) of(m *mount) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	a, ok := d.known[*m]
-	if age := time.Since(a.at); ok && (age < macFailureAge || a.disk != "" && age < macAnswerAge) {
+	if age := time.Since(a.at); ok && (age < macFailureAge || a.disk != "" && age < macCacheAge) {
 		return a.disk
 	}
-	if plist, err := d.info(m.source); err == nil { // else the last answer holds
+	if plist, err := d.info(m.source); err == nil { // after an error, keep the previous result
 		a.disk = macDiskIn(plist, m.kind, whole[1])
 	}
 	if d.known == nil {
-		d.known = map[mount]macAnswer{}
+		d.known = map[mount]macCacheEntry{}
 	}
-	d.known[*m] = macAnswer{a.disk, time.Now()}
+	d.known[*m] = macCacheEntry{a.disk, time.Now()}
 	return a.disk
 }
 
-// macDiskIn reads the disks from diskutil's description of a volume of a kind, whose device is a slice of whole.
+// macDiskIn extracts the disks from the output of 'diskutil info -plist'. kind is the file system type, and
+// whole the device of which the volume is a slice, such as disk3 for disk3s5.
 func macDiskIn(plist, kind, whole string) string {
 	switch {
 	case macImage.MatchString(plist):

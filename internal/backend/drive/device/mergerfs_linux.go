@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// mergerfsBranches returns the directories that the mergerfs at a mount point joins; none: it does not say. The table of
-// mounts has them only abbreviated.
+// mergerfsBranches returns the branch directories of a mergerfs mount, or nil if they cannot be read. It uses
+// the control file, because the mount table abbreviates them.
 func mergerfsBranches(at string) (dirs []string) {
 	buf := make([]byte, 64<<10) // the most that Linux allows an attribute
 	n, err := syscall.Getxattr(filepath.Join(at, ".mergerfs"), "user.mergerfs.branches", buf)

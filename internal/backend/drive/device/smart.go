@@ -12,22 +12,22 @@ import (
 	"time"
 )
 
-// Condition is what SMART says of a disk. The values are sent between nodes, and shown by the API.
+// Condition summarizes a disk's SMART data. The values are sent between nodes, and shown by the API.
 type Condition string
 
 // The conditions.
 const (
 	Good      Condition = "good"
-	Degraded  Condition = "degraded"  // it has lost sectors or is worn out, but does not call itself failing
+	Degraded  Condition = "degraded"  // it has lost sectors or is worn out, but passes its own assessment
 	Failing   Condition = "failing"   // it has failed its own assessment
-	Unchecked Condition = "unchecked" // not yet since this process started, as while it sleeps
+	Unchecked Condition = "unchecked" // no result since this process started, for example because it is in standby
 	Unwatched Condition = "unwatched" // smartctl is missing, or cannot read it
 )
 
 // Bad reports whether the disk should be replaced.
 func (c Condition) Bad() bool { return c == Degraded || c == Failing }
 
-// Health is the last that was learned of a disk.
+// Health is the latest known state of a disk.
 type Health struct {
 	Device    string    `json:"device"` // such as /dev/sda
 	Model     string    `json:"model,omitempty"`
@@ -37,7 +37,7 @@ type Health struct {
 	Checked   time.Time `json:"checked,omitzero"` // when the disk last answered
 }
 
-// smartReport is what is used of the output of smartctl --json.
+// smartReport holds the fields of smartctl's JSON output that this package uses.
 type smartReport struct {
 	Smartctl struct {
 		ExitStatus int `json:"exit_status"`
@@ -83,7 +83,7 @@ const (
 	manyReallocated = 100
 	// exitSelfTestFailed is the bit of smartctl's exit status for a failed self-test that no later one has cleared.
 	exitSelfTestFailed = 1 << 7
-	// nvmeTemperature is the bit of an NVMe disk's critical warning that passes by itself.
+	// nvmeTemperature is the bit of an NVMe disk's critical warning for temperature, which is transient.
 	nvmeTemperature = 1 << 1
 )
 
@@ -114,7 +114,7 @@ func parseSMART(out []byte) (*smartReport, error) {
 	return r, nil
 }
 
-// message is the first of smartctl's messages that has a text in it; "": none.
+// message returns the first of smartctl's messages that contains text, or "".
 func (r *smartReport) message(text string) string {
 	for _, m := range r.Smartctl.Messages {
 		if strings.Contains(m.Text, text) {
@@ -124,8 +124,8 @@ func (r *smartReport) message(text string) string {
 	return ""
 }
 
-// showsStandby reports whether the disk could be asked without being woken. Many USB enclosures do not pass the
-// question on, and smartctl before 7.3 does not put it to SCSI disks.
+// showsStandby reports whether smartctl can detect standby without waking the disk. Many USB enclosures do not
+// forward CHECK POWER MODE, and smartctl before 7.3 ignores -n for SCSI disks.
 func (r *smartReport) showsStandby() bool {
 	return r.Device.Protocol == "ATA" && r.message("ignoring -n") == ""
 }

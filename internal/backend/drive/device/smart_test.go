@@ -131,7 +131,7 @@ type spinner struct {
 
 func newSpinner(t *testing.T, answer string) *spinner {
 	s := &spinner{t: t, answer: answer}
-	s.monitor = &monitor{root: t.TempDir(), timeout: smartTimeout, ask: func(_ context.Context, node string) (*smartReport, error) {
+	s.monitor = &monitor{root: t.TempDir(), timeout: smartTimeout, query: func(_ context.Context, node string) (*smartReport, error) {
 		if s.asked++; node != "/dev/sda" {
 			t.Errorf("%s was asked", node)
 		}
@@ -206,7 +206,7 @@ func TestHungSmartctl(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, release := newSpinner(t, goodATA), make(chan struct{})
 		s.after(0, true)
-		s.ask = func(context.Context, string) (*smartReport, error) {
+		s.query = func(context.Context, string) (*smartReport, error) {
 			s.asked++
 			<-release
 			return nil, errNoAnswer

@@ -81,12 +81,12 @@ func hook(t *testing.T, url, format string) *notice.Webhook {
 	return w
 }
 
-// telling runs a teller until the test or its returned function ends it.
-func telling(t *testing.T, b *notice.Book, c *hand, r ...notice.Receiver) (teller *notice.Teller, end func()) {
+// runNotifier runs a notifier until the test or its returned function ends it.
+func runNotifier(t *testing.T, b *notice.Log, c *hand, r ...notice.Receiver) (notifier *notice.Notifier, end func()) {
 	ctx, cancel := context.WithCancel(t.Context())
-	teller = notice.NewTeller(notice.TellerOptions{Book: b, Receivers: r, Server: "nas", After: time.Minute, Repeat: 24 * time.Hour, Clock: c, Log: quiet})
+	notifier = notice.NewNotifier(notice.NotifierOptions{Notices: b, Receivers: r, Server: "nas", After: time.Minute, Repeat: 24 * time.Hour, Clock: c, Log: quiet})
 	done := make(chan error, 1)
-	go func() { done <- teller.Run(ctx) }()
+	go func() { done <- notifier.Run(ctx) }()
 	end = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
@@ -97,16 +97,16 @@ func telling(t *testing.T, b *notice.Book, c *hand, r ...notice.Receiver) (telle
 		c.mu.Unlock()
 	})
 	t.Cleanup(end)
-	return teller, end
+	return notifier, end
 }
 
 func TestTelling(t *testing.T) {
 	s, fsys, c := newService(t), osfstest.NewMem(osfstest.MemOptions{}), newHand(1)
-	b := openBook(t, fsys, c)
+	b := openLog(t, fsys, c)
 	b.Add(problem.Fact{Kind: "old", Level: problem.Critical, Subject: "old", Text: "Before anybody was there."}, nil)
 	c.now = c.now.Add(time.Second)
 	phone := notice.Receiver{Name: "phone", Level: problem.Warning, Sender: hook(t, s.URL, notice.JSON)}
-	_, end := telling(t, b, c, phone)
+	_, end := runNotifier(t, b, c, phone)
 	expect := func(what, want string) {
 		t.Helper()
 		if got := s.take(t); got != want {
@@ -115,13 +115,13 @@ func TestTelling(t *testing.T) {
 	}
 	both := []problem.Fact{away("a", "x"), away("b", "x")}
 
-	b.Hold(both[:1])
+	b.SetActive(both[:1])
 	c.advance(30 * time.Second)
-	b.Hold(nil)
+	b.SetActive(nil)
 	c.advance(time.Hour)
 	expect("half a minute", "")
 
-	b.Hold(both)
+	b.SetActive(both)
 	b.Add(problem.Fact{Kind: "good", Level: problem.Info, Subject: "good", Text: "Good to know."}, nil)
 	b.Add(problem.Fact{Kind: "happened", Level: problem.Warning, Subject: "happened", Text: "Something."}, nil)
 	c.advance(10 * time.Second)
@@ -130,29 +130,29 @@ func TestTelling(t *testing.T) {
 	expect("a day", "began a, began b")
 	c.advance(2 * time.Hour)
 	expect("the next day", "still a, still b")
-	b.Hold(both[:1])
+	b.SetActive(both[:1])
 	c.advance(2 * time.Minute)
 	expect("one is back", "over b")
 
 	// The service is away, and so is this server for a while.
 	s.set(true)
-	b.Hold(nil)
+	b.SetActive(nil)
 	if err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
 	c.advance(2 * time.Hour)
 	end()
-	b = openBook(t, fsys, c)
+	b = openLog(t, fsys, c)
 	s.set(false)
-	_, end = telling(t, b, c, phone)
+	_, end = runNotifier(t, b, c, phone)
 	c.rest()
 	expect("after a restart", "over a")
 
 	// What comes and goes is told ever more rarely.
 	for range 60 {
-		b.Hold(both[:1])
+		b.SetActive(both[:1])
 		c.advance(2 * time.Minute)
-		b.Hold(nil)
+		b.SetActive(nil)
 		c.advance(2 * time.Minute)
 	}
 	if n := strings.Count(s.take(t), "a"); n < 2 || n > 12 {
@@ -164,9 +164,9 @@ func TestTelling(t *testing.T) {
 // A receiver that fails is a problem of its own, and holds up no other.
 func TestFailing(t *testing.T) {
 	good, bad, c := newService(t), newService(t), newHand(2)
-	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
+	b := openLog(t, osfstest.NewMem(osfstest.MemOptions{}), c)
 	secret := "/hooks/very-secret"
-	teller, _ := telling(t, b, c, notice.Receiver{Name: "good", Level: problem.Info, Sender: hook(t, good.URL, notice.JSON)},
+	notifier, _ := runNotifier(t, b, c, notice.Receiver{Name: "good", Level: problem.Info, Sender: hook(t, good.URL, notice.JSON)},
 		notice.Receiver{Name: "bad", Level: problem.Info, Sender: hook(t, bad.URL+secret, notice.JSON)})
 	bad.set(true)
 	b.Add(problem.Fact{Kind: "k", Level: problem.Info, Subject: "s", Text: "Something."}, nil)
@@ -174,16 +174,16 @@ func TestFailing(t *testing.T) {
 	if got := good.take(t); got != "happened s" {
 		t.Errorf("told %q", got)
 	}
-	err := teller.Failing()["bad"]
-	if err == nil || !strings.Contains(err.Error(), "507 Insufficient Storage: no room for you") || len(teller.Failing()) != 1 {
-		t.Errorf("failing: %v", teller.Failing())
+	err := notifier.Failing()["bad"]
+	if err == nil || !strings.Contains(err.Error(), "507 Insufficient Storage: no room for you") || len(notifier.Failing()) != 1 {
+		t.Errorf("failing: %v", notifier.Failing())
 	}
 	bad.Close()
-	out, err := teller.Test(t.Context())
+	out, err := notifier.Test(t.Context())
 	if err != nil || len(out) != 2 || out[0].Err != nil || out[1].Err == nil || strings.Contains(out[1].Err.Error(), "secret") {
 		t.Errorf("%v, %v", out, err)
 	}
-	none, _ := telling(t, b, newHand(0))
+	none, _ := runNotifier(t, b, newHand(0))
 	if _, err := none.Test(t.Context()); err == nil || !strings.Contains(err.Error(), "strake setup --alert-url") {
 		t.Errorf("a test without receivers: %v", err)
 	}
@@ -216,10 +216,10 @@ func TestFormats(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		teller := notice.NewTeller(notice.TellerOptions{
-			Book: openBook(t, osfstest.NewMem(osfstest.MemOptions{}), newHand(0)), Receivers: []notice.Receiver{{Name: "w", Sender: w}}, Server: "näs", Clock: newHand(0), Log: quiet,
+		notifier := notice.NewNotifier(notice.NotifierOptions{
+			Notices: openLog(t, osfstest.NewMem(osfstest.MemOptions{}), newHand(0)), Receivers: []notice.Receiver{{Name: "w", Sender: w}}, Server: "näs", Clock: newHand(0), Log: quiet,
 		})
-		if out, err := teller.Test(t.Context()); err != nil || out[0].Err != nil {
+		if out, err := notifier.Test(t.Context()); err != nil || out[0].Err != nil {
 			t.Fatal(out, err)
 		}
 		if body := s.got[len(s.got)-1]; !want(body, s.header) || s.header.Get("Authorization") != "Bearer tk_1" {
@@ -231,8 +231,8 @@ func TestFormats(t *testing.T) {
 // What users named is text in every format.
 func TestNamesStayText(t *testing.T) {
 	s, c := newService(t), newHand(2)
-	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
-	telling(t, b, c, notice.Receiver{Name: "slack", Level: problem.Info, Sender: hook(t, s.URL, notice.Slack)},
+	b := openLog(t, osfstest.NewMem(osfstest.MemOptions{}), c)
+	runNotifier(t, b, c, notice.Receiver{Name: "slack", Level: problem.Info, Sender: hook(t, s.URL, notice.Slack)},
 		notice.Receiver{Name: "ntfy", Level: problem.Info, Sender: hook(t, s.URL, notice.Ntfy)})
 	b.Add(problem.Fact{Kind: "k", Level: problem.Warning, Subject: "s", Text: "Drive <!channel>\r\nX-Evil: 1 is away " + strings.Repeat("ä", 300) + "."}, nil)
 	c.advance(time.Minute)

@@ -16,7 +16,7 @@ import (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-func openBook(t *testing.T, fsys osfs.FS, c *hand) *notice.Book {
+func openLog(t *testing.T, fsys osfs.FS, c *hand) *notice.Log {
 	t.Helper()
 	return notice.Open(notice.Options{FS: fsys, Path: "notices", Clock: c, Log: quiet, Keep: 20})
 }
@@ -42,25 +42,25 @@ func texts(list []notice.Notice) string {
 // goes, also over a restart.
 func TestOneThingIsOneNotice(t *testing.T) {
 	fsys, c := osfstest.NewMem(osfstest.MemOptions{}), newHand(0)
-	b := openBook(t, fsys, c)
+	b := openLog(t, fsys, c)
 	for i := range 500 {
-		b.Hold([]problem.Fact{away("a", fmt.Sprint("error ", i))})
+		b.SetActive([]problem.Fact{away("a", fmt.Sprint("error ", i))})
 		c.advance(5 * time.Second)
 	}
 	for range 50 {
-		b.Hold(nil)
+		b.SetActive(nil)
 		c.advance(5 * time.Second)
-		b.Hold([]problem.Fact{away("a", "again")})
+		b.SetActive([]problem.Fact{away("a", "again")})
 		c.advance(5 * time.Second)
 	}
 	if err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
-	b = openBook(t, fsys, c) // killed
+	b = openLog(t, fsys, c) // killed
 	if !b.Killed() {
 		t.Error("nobody noticed that the book was not closed")
 	}
-	b.Hold([]problem.Fact{away("a", "still"), away("b", "one"), away("b", "two")})
+	b.SetActive([]problem.Fact{away("a", "still"), away("b", "one"), away("b", "two")})
 	list := b.List(notice.Filter{})
 	if got := texts(list); got != "2 b, 1 a" {
 		t.Errorf("notices: %s", got)
@@ -68,9 +68,9 @@ func TestOneThingIsOneNotice(t *testing.T) {
 	if !strings.Contains(list[1].Text, "still") || !strings.Contains(list[0].Text, "1 more") {
 		t.Errorf("%+v", list)
 	}
-	b.Hold(nil)
+	b.SetActive(nil)
 	c.advance(24 * time.Hour)
-	b.Hold([]problem.Fact{away("b", "on another day")})
+	b.SetActive([]problem.Fact{away("b", "on another day")})
 	if got := texts(b.List(notice.Filter{})); got != "3 b, 2 b over, 1 a over" {
 		t.Errorf("notices: %s", got)
 	}
@@ -83,7 +83,7 @@ func TestOneThingIsOneNotice(t *testing.T) {
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if openBook(t, fsys, c).Killed() {
+	if openLog(t, fsys, c).Killed() {
 		t.Error("a book that was closed is taken for one that was not")
 	}
 }
@@ -91,8 +91,8 @@ func TestOneThingIsOneNotice(t *testing.T) {
 // The book is bounded, and forgets what is over before what is so now.
 func TestBounds(t *testing.T) {
 	c := newHand(0)
-	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
-	b.Hold([]problem.Fact{away("first", strings.Repeat("é", 5000))})
+	b := openLog(t, osfstest.NewMem(osfstest.MemOptions{}), c)
+	b.SetActive([]problem.Fact{away("first", strings.Repeat("é", 5000))})
 	for i := range 100 {
 		b.Add(problem.Fact{Kind: "copy_repaired", Level: problem.Info, Subject: fmt.Sprint(i), Text: "x"}, nil)
 	}
@@ -108,7 +108,7 @@ func TestBounds(t *testing.T) {
 // What happens often in a short while is one notice with a number.
 func TestManyTimes(t *testing.T) {
 	c := newHand(0)
-	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
+	b := openLog(t, osfstest.NewMem(osfstest.MemOptions{}), c)
 	for range 7 {
 		b.Add(problem.Fact{Kind: "copy_repaired", Subject: "a", Text: "one copy"}, func(n int) string { return fmt.Sprint(n, " copies") })
 	}
@@ -125,7 +125,7 @@ func TestBadFile(t *testing.T) {
 	if err := osfs.ReplaceFile(fsys, "notices", []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b := openBook(t, fsys, c)
+	b := openLog(t, fsys, c)
 	if n := len(b.List(notice.Filter{})); n != 0 {
 		t.Errorf("%d notices", n)
 	}
@@ -138,8 +138,8 @@ func TestBadFile(t *testing.T) {
 		}
 		return osfstest.Outcome{}
 	})
-	b = openBook(t, full, c)
-	b.Hold([]problem.Fact{away("a", "x")})
+	b = openLog(t, full, c)
+	b.SetActive([]problem.Fact{away("a", "x")})
 	if err := b.Save(); err == nil || len(b.List(notice.Filter{Open: true})) != 1 {
 		t.Errorf("on a full disk: %v, %v", err, b.List(notice.Filter{}))
 	}
@@ -148,14 +148,14 @@ func TestBadFile(t *testing.T) {
 // What is so again began when it came back, for those who ask what is new.
 func TestWhatCameBackIsNew(t *testing.T) {
 	c := newHand(0)
-	b := openBook(t, osfstest.NewMem(osfstest.MemOptions{}), c)
-	b.Hold([]problem.Fact{away("a", "x")})
+	b := openLog(t, osfstest.NewMem(osfstest.MemOptions{}), c)
+	b.SetActive([]problem.Fact{away("a", "x")})
 	c.advance(time.Minute)
-	b.Hold([]problem.Fact{away("b", "x")})
+	b.SetActive([]problem.Fact{away("b", "x")})
 	c.advance(5 * time.Minute)
 	asked := c.Now()
 	c.advance(time.Second)
-	b.Hold([]problem.Fact{away("a", "again"), away("b", "x")})
+	b.SetActive([]problem.Fact{away("a", "again"), away("b", "x")})
 	list := b.List(notice.Filter{Since: asked})
 	if got := texts(list); got != "1 a" || !list[0].Began().After(asked) {
 		t.Errorf("since then: %s", got)
@@ -169,15 +169,15 @@ func TestWhatCameBackIsNew(t *testing.T) {
 // what nobody knows yet is not over.
 func TestAgainAndAgain(t *testing.T) {
 	fsys, c := osfstest.NewMem(osfstest.MemOptions{}), newHand(0)
-	b := openBook(t, fsys, c)
-	b.Hold([]problem.Fact{away("a", "x")})
+	b := openLog(t, fsys, c)
+	b.SetActive([]problem.Fact{away("a", "x")})
 	if err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 * 24 * 60 {
-		b = openBook(t, fsys, c)
+		b = openLog(t, fsys, c)
 		b.Add(problem.Fact{Kind: "server_killed", Level: problem.Warning, Text: "Killed."}, func(n int) string { return fmt.Sprint("Killed ", n, " times.") })
-		b.Hold(nil, "drive_away")
+		b.SetActive(nil, "drive_away")
 		if err := b.Save(); err != nil {
 			t.Fatal(err)
 		}
