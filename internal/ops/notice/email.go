@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/mail"
 	"net/smtp"
+	"net/textproto"
 	"net/url"
 	"os"
 	"strings"
@@ -73,6 +74,18 @@ func (e *Email) Send(ctx context.Context, m *Message) error {
 	return nil
 }
 
+// Fits implements Sender. The longest message is far below the size limits of mail servers.
+func (*Email) Fits(*Message) bool { return true }
+
+// replyClass returns the first digit of the SMTP reply in err: 4 for a temporary failure, 5 for a permanent one, and 0
+// if err is not a reply.
+func replyClass(err error) int {
+	if reply, ok := errors.AsType[*textproto.Error](err); ok {
+		return reply.Code / 100
+	}
+	return 0
+}
+
 func (e *Email) send(ctx context.Context, m *Message) (err error) {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", net.JoinHostPort(e.host, e.port))
 	if err != nil {
@@ -100,6 +113,7 @@ func (e *Email) send(ctx context.Context, m *Message) (err error) {
 		return err
 	}
 	var refused []error // the others get it all the same (RFC 5321, 3.3)
+	var deferred []string
 	for _, to := range e.o.To {
 		a, err := mail.ParseAddress(to)
 		if err == nil {
@@ -107,6 +121,9 @@ func (e *Email) send(ctx context.Context, m *Message) (err error) {
 		}
 		if err != nil {
 			refused = append(refused, fmt.Errorf("%s: %w", to, err))
+		}
+		if replyClass(err) == 4 { // greylisting, for example
+			deferred = append(deferred, to)
 		}
 	}
 	if len(refused) == len(e.o.To) {
@@ -119,14 +136,20 @@ func (e *Email) send(ctx context.Context, m *Message) (err error) {
 	if _, err := w.Write(e.text(m, from)); err != nil {
 		return err
 	}
-	if err := w.Close(); err != nil {
-		return err
+	if err := w.Close(); err != nil { // content filters and size limits reply here
+		return &replyError{error: err, refused: replyClass(err) == 5, ambiguous: replyClass(err) == 4}
 	}
 	_ = c.Quit() // the message has been accepted
-	if len(refused) > 0 {
-		return &PartialError{errors.Join(refused...)}
+	if len(refused) == 0 {
+		return nil
 	}
-	return nil
+	partial := &PartialError{Refused: errors.Join(refused...)}
+	if len(deferred) > 0 {
+		rest := *e
+		rest.o.To = deferred
+		partial.retry = &rest
+	}
+	return partial
 }
 
 // handshake sends EHLO, starts TLS if it is required, and authenticates.

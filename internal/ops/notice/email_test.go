@@ -22,6 +22,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +37,8 @@ type mailServer struct {
 	tls  *tls.Config
 	now  bool        // TLS from the first byte
 	got  chan string // said, a line each; the message after DATA
+
+	greylisted atomic.Int32 // attempts for grey@
 }
 
 func newMailServer(t *testing.T, auth string, conf *tls.Config, now bool) *mailServer {
@@ -104,12 +107,20 @@ func (s *mailServer) serve(c net.Conn) {
 			if err != nil {
 				return
 			}
+			if bytes.Contains(b, []byte("poison")) {
+				say("554 spam")
+				continue
+			}
 			said.Write(b)
 			say("250 taken")
 		case "QUIT":
 			say("221 bye")
 			return
 		default:
+			if strings.Contains(line, "grey@") && s.greylisted.Add(1) <= 2 {
+				say("450 try later")
+				continue
+			}
 			if strings.Contains(line, "nobody@") {
 				say("550 there is no such person")
 				continue

@@ -31,41 +31,53 @@ type Item struct {
 	Ended time.Time `json:"ended,omitzero"`
 }
 
-// newMessage makes a message of at least one notice.
-func newMessage(server string, now time.Time, items []item) *Message {
+// newMessage returns a message that lists items, which must not be empty, and gives the number of omitted notices.
+// Its title and level are those of the most urgent item.
+func newMessage(server string, now time.Time, items []item, omitted int) *Message {
 	m := &Message{Server: server, Level: problem.Info, time: now, Title: server + ": " + headline(&items[0])}
 	var b strings.Builder
 	for i := range items {
 		x := &items[i]
-		if x.event != Over && !m.Level.AtLeast(x.Level) {
-			m.Level, m.Title = x.Level, server+": "+headline(x) // the worst one first
+		if !m.Level.AtLeast(x.urgency()) {
+			m.Level, m.Title = x.Level, server+": "+headline(x)
 		}
-		if i < maxItems {
-			m.Items = append(m.Items, Item{x.event, x.ID, x.Began(), x.Fact, x.Lasts, x.Ended})
-			x.write(&b, now)
-		}
+		m.Items = append(m.Items, Item{x.event, x.ID, x.Began(), x.Fact, x.Lasts, x.Ended})
+		x.write(&b, now)
 	}
-	if n := len(items) - 1; n > 0 {
+	if n := len(items) - 1 + omitted; n > 0 {
 		m.Title += fmt.Sprintf(" (and %d more)", n)
 	}
-	if n := len(items) - maxItems; n > 0 {
-		fmt.Fprintf(&b, "And %d more: 'strake notice list' on %s shows all.\n", n, server)
+	if omitted > 0 {
+		fmt.Fprintf(&b, "And %d more: %s\n", omitted, listHint(server))
 	}
 	m.Message = strings.TrimSpace(b.String())
 	m.Priority = map[problem.Level]int{problem.Info: 2, problem.Warning: 5, problem.Critical: 8}[m.Level]
 	return m
 }
 
+func listHint(server string) string { return "'strake notice list' on " + server + " shows all." }
+
+// urgency returns the level of the notice, or Info if the problem is over.
+func (x *item) urgency() problem.Level {
+	if x.event == Over {
+		return problem.Info
+	}
+	return x.Level
+}
+
 // maxHeadline bounds the notice's part of a title, in bytes.
 const maxHeadline = 120
 
-// headline returns the first sentence of a notice, on one line.
+// firstSentence returns the start of text on one line, without a full stop.
+func firstSentence(text string) string {
+	text, _, _ = strings.Cut(text, "\n")
+	text, _, _ = strings.Cut(text, ". ")
+	return truncate(strings.TrimSuffix(strings.ToValidUTF8(text, "?"), "."), maxHeadline)
+}
+
+// headline returns the notice's part of a title.
 func headline(x *item) string {
-	text, _, _ := strings.Cut(x.Text, "\n")
-	if first, _, more := strings.Cut(text, ". "); more {
-		text = first
-	}
-	text = truncate(strings.TrimSuffix(strings.ToValidUTF8(text, "?"), "."), maxHeadline)
+	text := firstSentence(x.Text)
 	switch x.event {
 	case Over:
 		return "over: " + text

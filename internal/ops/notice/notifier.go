@@ -2,7 +2,6 @@ package notice
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
 	"sync"
@@ -37,11 +36,15 @@ const (
 // Sender delivers a message to one destination. Its errors must not contain secrets.
 type Sender interface {
 	Send(ctx context.Context, m *Message) error
+	// Fits reports whether m is within the known size limit of the destination.
+	Fits(m *Message) bool
 }
 
-// PartialError is the error of a Sender whose message some have, and others refused. It is not sent
-// again.
-type PartialError struct{ Refused error }
+// PartialError reports that some recipients accepted a message and others did not.
+type PartialError struct {
+	Refused error
+	retry   Sender // reaches only the recipients that were refused temporarily; nil if there are none
+}
 
 // Error implements error.
 func (p *PartialError) Error() string { return "not delivered to all recipients: " + p.Refused.Error() }
@@ -69,9 +72,9 @@ type NotifierOptions struct {
 
 // Limits of delivery.
 const (
-	sendInterval = 2 * time.Second
-	sendTimeout  = time.Minute // of one attempt
-	maxItems     = 20          // notices in a message; the others are counted
+	sendInterval = 2 * time.Second // between messages, since chat services limit their rate
+	sendTimeout  = time.Minute     // of one attempt
+	maxItems     = 20              // notices of a backlog that are listed; the others are counted
 	// maxFlapDelay limits how long a flapping problem must be over before its end is sent. The delay doubles with
 	// each recurrence.
 	maxFlapDelay = 6 * time.Hour
@@ -103,48 +106,10 @@ func NewNotifier(o NotifierOptions) *Notifier {
 func (n *Notifier) Run(ctx context.Context) error {
 	var all sync.WaitGroup
 	for i := range n.o.Receivers {
-		all.Go(func() { n.serve(ctx, &n.o.Receivers[i]) })
+		d := &deliverer{n: n, r: &n.o.Receivers[i]}
+		all.Go(func() { d.run(ctx) })
 	}
 	all.Wait()
-	return nil
-}
-
-// serve tells one receiver.
-func (n *Notifier) serve(ctx context.Context, r *Receiver) {
-	for failed := 0; ; {
-		wait := sendInterval
-		items := n.o.Notices.due(r, n.o.After, n.o.Repeat)
-		if len(items) > 0 {
-			err := n.send(ctx, r, items)
-			if ctx.Err() != nil {
-				return
-			}
-			if n.setStatus(r, err); err == nil {
-				failed = 0
-			} else {
-				wait = retryPolicy.Wait(failed)
-				failed++
-			}
-		}
-		if clock.Sleep(ctx, n.o.Clock, wait) != nil {
-			return
-		}
-	}
-}
-
-func (n *Notifier) send(ctx context.Context, r *Receiver, items []item) error {
-	ctx, end := context.WithTimeout(ctx, sendTimeout)
-	defer end()
-	err := r.Send(ctx, newMessage(n.o.Server, n.o.Clock.Now(), items))
-	if part := new(PartialError); errors.As(err, &part) {
-		n.o.Log.Warn("a notice did not reach all recipients", "receiver", r.Name, "err", part.Refused)
-		err = nil
-	}
-	if err != nil {
-		return err
-	}
-	n.o.Notices.markDelivered(r, items)
-	_ = n.o.Notices.Save() // which logs it, and tries again
 	return nil
 }
 
@@ -205,5 +170,5 @@ func SendTest(ctx context.Context, to Sender, server string, now time.Time) erro
 	n := Notice{Time: now, Fact: problem.Fact{
 		Kind: "test", Level: problem.Info, Text: "This is a test: notices of this server arrive here.", Todo: "Nothing.",
 	}}
-	return to.Send(ctx, newMessage(server, now, []item{{Test, n}}))
+	return to.Send(ctx, newMessage(server, now, []item{{Test, n}}, 0))
 }

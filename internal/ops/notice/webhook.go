@@ -12,7 +12,10 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
+	"time"
+	"unicode/utf16"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -106,11 +109,36 @@ func (w *Webhook) Send(ctx context.Context, m *Message) error {
 		return fsapi.Errorf(fsapi.IO, "%s: %w", req.URL.Host, err)
 	}
 	defer resp.Body.Close()
-	said, _ := io.ReadAll(io.LimitReader(resp.Body, 300))
-	if resp.StatusCode/100 != 2 {
-		return fsapi.Errorf(fsapi.IO, "%s answers %s%s", req.URL.Host, resp.Status, responseDetail(resp, string(said)))
+	if resp.StatusCode/100 == 2 {
+		return nil
 	}
-	return nil
+	detail, _ := io.ReadAll(io.LimitReader(resp.Body, 300))
+	reply := &replyError{
+		error:      fsapi.Errorf(fsapi.IO, "%s answers %s%s", req.URL.Host, resp.Status, responseDetail(resp, string(detail))),
+		retryAfter: retryAfter(resp.Header),
+	}
+	switch resp.StatusCode {
+	case http.StatusUnauthorized, http.StatusNotFound, http.StatusGone, http.StatusRequestTimeout, http.StatusTooManyRequests:
+	// These do not depend on the content. 403 may, because a web application firewall uses it.
+	case http.StatusInternalServerError:
+		reply.ambiguous = true
+	default:
+		reply.refused = resp.StatusCode/100 == 4
+	}
+	return reply
+}
+
+// retryAfter returns the pause that a response asks for (RFC 9110, 10.2.3), but at most an hour. It also accepts
+// fractions of a second.
+func retryAfter(h http.Header) time.Duration {
+	value := h.Get("Retry-After")
+	wait, _ := time.ParseDuration(value + "s") // 0 unless it is a number
+	if at, err := http.ParseTime(value); err == nil {
+		if now, err := http.ParseTime(h.Get("Date")); err == nil {
+			wait = at.Sub(now)
+		}
+	}
+	return min(wait, time.Hour)
 }
 
 // responseDetail returns the explanation in an error response, as a suffix for an error message.
@@ -132,11 +160,13 @@ func (w *Webhook) body(m *Message) ([]byte, http.Header, error) {
 		h.Set("Content-Type", "text/plain; charset=utf-8")
 		h.Set("Title", mime.BEncoding.Encode("utf-8", m.Title))
 		h.Set("Priority", map[problem.Level]string{problem.Info: "2", problem.Warning: "4", problem.Critical: "5"}[m.Level])
-		h.Set("Tags", map[problem.Level]string{problem.Info: "information_source", problem.Warning: "warning", problem.Critical: "rotating_light"}[m.Level])
-		return []byte(truncate(m.Message, maxNtfy)), h, nil
+		h.Set("Tags", map[problem.Level]string{
+			problem.Info: "information_source", problem.Warning: "warning", problem.Critical: "rotating_light",
+		}[m.Level])
+		return []byte(m.Message), h, nil
 	case Slack:
 		h.Set("Content-Type", "application/json")
-		b, err := json.Marshal(map[string]string{"text": slackText.Replace(m.Title + "\n" + m.Message)})
+		b, err := json.Marshal(map[string]string{"text": slackText(m)})
 		return b, h, err
 	}
 	h.Set("Content-Type", "application/json")
@@ -144,9 +174,34 @@ func (w *Webhook) body(m *Message) ([]byte, http.Header, error) {
 	return b, h, err
 }
 
-// maxNtfy is the longest message that ntfy shows as text; a longer one becomes a file, which not
-// every server takes.
-const maxNtfy = 4095
+const (
+	// maxNtfy is the longest body that ntfy shows as text, in bytes. A longer one becomes an attachment, which not
+	// every server accepts.
+	maxNtfy = 4095
+	// maxSlack is Discord's limit in characters, the lowest among the services that accept Slack's format. It is
+	// applied to UTF-16 code units, which is safe however a service counts an emoji.
+	maxSlack = 2000
+)
 
-// slackText keeps text from being taken for links and mentions.
-var slackText = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
+// Fits implements Sender.
+func (w *Webhook) Fits(m *Message) bool {
+	switch w.Format {
+	case Ntfy:
+		return len(m.Message) <= maxNtfy
+	case Slack:
+		return len(utf16.Encode([]rune(slackText(m)))) <= maxSlack
+	}
+	return true
+}
+
+var (
+	slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
+	// groupMention matches the plain words that notify a whole channel in Discord, Mattermost or Rocket.Chat.
+	groupMention = regexp.MustCompile(`(?i)@(everyone|here|channel|all)\b`)
+)
+
+// slackText returns the text of m, escaped so that a file name cannot become link markup or notify a channel.
+func slackText(m *Message) string {
+	const zeroWidthSpace = "\u200b"
+	return groupMention.ReplaceAllString(slackEscaper.Replace(m.Title+"\n"+m.Message), "@"+zeroWidthSpace+"$1")
+}
