@@ -47,7 +47,8 @@ func (s *diskSearch) addMount(m *mount) {
 		s.disks, known = append(s.disks, m.dev), true
 	case m.fileSystem().Network:
 	case m.kind == "zfs":
-		name, known = "zfs "+m.pool(), addAll(s.zpool(m.pool()), s.addNode)
+		name = poolPrefix + m.pool()
+		known = addAll(s.zpool(m.pool()), s.addNode)
 	case m.kind == "btrfs":
 		known = s.addBtrfs(m)
 	case m.kind == "fuse.mergerfs":

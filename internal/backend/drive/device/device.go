@@ -91,7 +91,6 @@ var system = thisHost()
 
 func thisHost() host {
 	if runtime.GOOS != "darwin" {
-		pools := &zpools{known: map[string]zpoolAnswer{}}
 		return host{root: "/", recent: new(sync.Map), zpool: pools.devices, branches: mergerfsBranches}
 	}
 	table := func() []mountinfo.Mount { return mountinfo.Table("self") }
@@ -200,7 +199,7 @@ func (h host) of(path string) Place {
 	s := h.search(mounts, on)
 	p := Place{FS: on.dev, Disk: strings.Join(s.disks, "+"), Unknown: s.unknown, Image: s.image, Mount: on.at, Share: on.share()}
 	if on.kind == "zfs" {
-		p.FS = "zfs " + on.pool()
+		p.FS = poolPrefix + on.pool()
 	}
 	return p
 }

@@ -22,9 +22,12 @@ const (
 )
 
 // HealthOf returns the last known health of the disks in a Place.Disk without blocking, and starts the checks
-// that are due. Call it every few seconds, so that it notices when a disk is awake. Names that are not local
-// disks are skipped. It is safe for concurrent use.
-func HealthOf(disks string) []Health { return smart.health(disks, time.Now()) }
+// that are due. Call it every few seconds, so that it notices when a disk is awake. A ZFS pool whose disks are
+// unknown is reported as Unwatched; other names that are not local disks are skipped. It is safe for
+// concurrent use.
+func HealthOf(disks string) []Health {
+	return append(smart.health(disks, time.Now()), pools.unwatched(disks)...)
+}
 
 // smart is shared by the process, so that a disk is checked once however many drives and stores are on it.
 var smart = &monitor{root: "/", query: smartctl, timeout: smartTimeout}

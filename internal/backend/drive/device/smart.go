@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -33,19 +34,22 @@ type Health struct {
 	Model     string    `json:"model,omitempty"`
 	Serial    string    `json:"serial,omitempty"`
 	Condition Condition `json:"condition"`
-	Detail    string    `json:"detail,omitempty"` // why it is not Good
+	Detail    string    `json:"detail,omitempty"` // why it is not Good, or which check was left out
 	Checked   time.Time `json:"checked,omitzero"` // when the disk last answered
 }
 
 // smartReport holds the fields of smartctl's JSON output that this package uses.
 type smartReport struct {
 	Smartctl struct {
-		ExitStatus int `json:"exit_status"`
+		Version    []int    `json:"version"`
+		Output     []string `json:"output"` // only with --json=o
+		ExitStatus int      `json:"exit_status"`
 		Messages   []struct {
 			Text string `json:"string"`
 		} `json:"messages"`
 	} `json:"smartctl"`
 	Device struct {
+		Type     string `json:"type"`
 		Protocol string `json:"protocol"`
 	} `json:"device"`
 	Model     string `json:"model_name"`
@@ -53,7 +57,14 @@ type smartReport struct {
 	Serial    string `json:"serial_number"`
 	Status    *struct {
 		Passed bool `json:"passed"`
+		SCSI   struct {
+			ASC  int    `json:"asc"`
+			Text string `json:"ie_string"`
+		} `json:"scsi"`
 	} `json:"smart_status"`
+	Support struct {
+		Enabled *bool `json:"enabled"`
+	} `json:"smart_support"`
 	ATA struct {
 		Table []struct {
 			Name       string `json:"name"`
@@ -72,34 +83,70 @@ type smartReport struct {
 		PercentageUsed  int     `json:"percentage_used"`
 		MediaErrors     float64 `json:"media_errors"` // it has 128 bits
 	} `json:"nvme_smart_health_information_log"`
-	SCSIDefects uint64 `json:"scsi_grown_defect_list"`
-	SCSIErrors  map[string]struct {
+	NVMeTests struct {
+		Table []struct {
+			Code   smartCode `json:"self_test_code"`
+			Result smartCode `json:"self_test_result"`
+		} `json:"table"`
+	} `json:"nvme_self_test_log"`
+	SCSIPending struct {
+		Count uint64 `json:"count"`
+	} `json:"scsi_pending_defects"`
+	SCSIPercentageUsed int    `json:"scsi_percentage_used_endurance_indicator"`
+	SCSIDefects        uint64 `json:"scsi_grown_defect_list"`
+	SCSIErrors         map[string]struct {
 		Uncorrected uint64 `json:"total_uncorrected_errors"`
 	} `json:"scsi_error_counter_log"`
+
+	scsiTests []selfTest
 }
 
 const (
 	// manyReallocated is how many replaced sectors make a disk Degraded. Disks run for years with a few.
 	manyReallocated = 100
-	// exitSelfTestFailed is the bit of smartctl's exit status for a failed self-test that no later one has cleared.
-	exitSelfTestFailed = 1 << 7
+	// scsiWarning is the additional sense code of a warning, such as for temperature, as opposed to a predicted failure.
+	scsiWarning = 0x0b
 	// nvmeTemperature is the bit of an NVMe disk's critical warning for temperature, which is transient.
 	nvmeTemperature = 1 << 1
 )
 
-// smartctl asks a disk, unless it says that it sleeps. It changes no setting, and starts no test.
+// smartctl reads the health of a disk, unless the disk reports standby. It changes no setting and starts no test. It
+// identifies the disk first, because the logs that can be read depend on the device and on smartctl's version.
 func smartctl(ctx context.Context, node string) (*smartReport, error) {
-	program, err := exec.LookPath("smartctl")
-	if err != nil { // the PATH of ordinary users lacks it
-		if program, err = exec.LookPath("/usr/sbin/smartctl"); err != nil {
-			return nil, errors.New("smartctl is not installed: install smartmontools")
+	id, err := runSmartctl(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	args := []string{"-H", "-A"}
+	if !id.selfTestLogUnsafe() {
+		args = append(args, "-l", "selftest")
+	}
+	if id.Device.Type == "nvme" {
+		// smartctl 7.4 requests the self-test log of the node's namespace, which many disks reject. This selects all.
+		args = append(args, "-d", "nvme,0xffffffff")
+	}
+	if id.Device.Protocol == "SCSI" {
+		args = append(args, "-l", "error")
+		if id.olderThan(7, 3) {
+			args = append(args, "--json=o") // adds the text output, for parseSCSITests
 		}
 	}
-	cmd := exec.CommandContext(ctx, program, "--json", "-n", "standby", "-i", "-H", "-A", "-l", "error", "-l", "selftest", node)
+	return runSmartctl(ctx, node, args...)
+}
+
+func runSmartctl(ctx context.Context, node string, args ...string) (*smartReport, error) {
+	program := findProgram("smartctl")
+	if program == "" {
+		return nil, errors.New("smartctl is not installed: install smartmontools")
+	}
+	cmd := exec.CommandContext(ctx, program, slices.Concat([]string{"--json", "-n", "standby", "-i"}, args, []string{node})...)
 	cmd.WaitDelay = time.Second
-	out, _ := cmd.Output() // the exit status is a set of findings, which the output has, too
-	if ctx.Err() != nil {
+	out, err := cmd.Output() // the exit status is a bit mask of findings, which the output repeats
+	switch {
+	case ctx.Err() != nil:
 		return nil, errNoAnswer
+	case err != nil && len(out) == 0:
+		return nil, fmt.Errorf("smartctl failed: %w", err)
 	}
 	return parseSMART(out)
 }
@@ -111,7 +158,22 @@ func parseSMART(out []byte) (*smartReport, error) {
 	if err := json.Unmarshal(out, r); err != nil {
 		return nil, fmt.Errorf("smartctl gave no JSON, which needs smartmontools 7.0 or newer: %w", err)
 	}
+	r.scsiTests = parseSCSITests(out, r.Smartctl.Output)
 	return r, nil
+}
+
+// olderThan reports whether the report is known to come from a smartctl before the given version.
+func (r *smartReport) olderThan(version ...int) bool {
+	return len(r.Smartctl.Version) > 0 && slices.Compare(r.Smartctl.Version, version) < 0
+}
+
+// predictsFailure reports whether the disk fails its own assessment. smartctl also reports "not passed" for warnings
+// that may be transient, such as heat.
+func (r *smartReport) predictsFailure() bool {
+	if r.Status == nil || r.Status.Passed {
+		return false
+	}
+	return r.NVMe.CriticalWarning != nvmeTemperature && r.Status.SCSI.ASC != scsiWarning
 }
 
 // message returns the first of smartctl's messages that contains text, or "".
@@ -134,16 +196,18 @@ func (r *smartReport) showsStandby() bool {
 func (r *smartReport) judge() (Condition, string) {
 	found := r.findings()
 	switch {
-	case r.Status != nil && !r.Status.Passed && r.NVMe.CriticalWarning != nvmeTemperature:
+	case r.predictsFailure():
 		return Failing, strings.Join(append([]string{"it fails its own health check"}, found...), ", ")
 	case len(found) > 0:
 		return Degraded, strings.Join(found, ", ")
 	case r.Status != nil:
-		return Good, ""
+		return Good, r.selfTestCaveat()
 	case r.message("Device is in ") != "":
 		return Unchecked, "it sleeps"
 	case r.message("Permission denied") != "" || r.message("not permitted") != "":
 		return Unwatched, "the server lacks the right to ask it"
+	case r.Support.Enabled != nil && !*r.Support.Enabled:
+		return Unwatched, "SMART is disabled: enable it with 'smartctl -s on DEVICE'"
 	case r.message("Unable to detect device type") != "":
 		return Unwatched, "smartctl does not know this kind of disk"
 	}
@@ -163,22 +227,30 @@ func (r *smartReport) findings() (found []string) {
 		if count, err := strconv.ParseUint(first, 10, 64); err == nil { // the value may pack several counters
 			n = count
 		}
-		note(a.Name == "Current_Pending_Sector" && n > 0, "unreadable sectors: %d", n)
+		note((a.Name == "Current_Pending_Sector" || a.Name == "Pending_Sector_Count") && n > 0, "unreadable sectors: %d", n)
 		note(a.Name == "Offline_Uncorrectable" && n > 0, "uncorrectable sectors: %d", n)
 		note(a.Name == "Reallocated_Sector_Ct" && n >= manyReallocated, "reallocated sectors: %d", n)
 		note(a.WhenFailed == "now" && a.Flags.Prefailure, "%s is below its threshold", a.Name)
 	}
-	for bit, text := range []string{"its spare blocks run out", "its temperature is out of range", "its reliability is degraded", "it has become read-only", "its power-loss protection has failed"} {
+	for bit, text := range []string{
+		"its spare blocks run out", "its temperature is out of range", "its reliability is degraded",
+		"it has become read-only", "its power-loss protection has failed",
+	} {
 		note(r.NVMe.CriticalWarning&(1<<bit) != 0, "%s", text)
 	}
 	note(r.NVMe.MediaErrors > 0, "media errors: %.0f", r.NVMe.MediaErrors)
-	note(r.NVMe.PercentageUsed >= 100, "%d%% of its rated writes are used", r.NVMe.PercentageUsed)
+	wear := max(r.NVMe.PercentageUsed, r.SCSIPercentageUsed)
+	note(wear >= 100, "%d%% of its rated writes are used", wear)
+	if r.Status != nil && r.Status.SCSI.ASC == scsiWarning {
+		found = append(found, cmp.Or(r.Status.SCSI.Text, "a warning"))
+	}
+	note(r.SCSIPending.Count > 0, "unreadable sectors: %d", r.SCSIPending.Count)
 	note(r.SCSIDefects >= manyReallocated, "reallocated sectors: %d", r.SCSIDefects)
 	var uncorrected uint64
 	for _, e := range r.SCSIErrors {
 		uncorrected += e.Uncorrected
 	}
 	note(uncorrected > 0, "uncorrected errors: %d", uncorrected)
-	note(r.Smartctl.ExitStatus&exitSelfTestFailed != 0, "a self-test has failed")
+	note(r.selfTestFailed(), "a self-test has failed")
 	return found
 }

@@ -46,6 +46,10 @@ func TestJudge(t *testing.T) {
 		{said("Device is in STANDBY mode, exit(2)"), Unchecked, "sleeps"},
 		{said("Smartctl open device: /dev/sda failed: Operation not permitted"), Unwatched, "lacks the right"},
 		{said("/dev/sda: Unknown USB bridge [0x1234:0x5678 (0x100)]"), Unwatched, "USB bridge"},
+		{`{"smart_status": {"passed": false, "scsi": {"asc": 11, "ie_string": "Warning - too hot"}}}`, Degraded, "too hot"},
+		{`{"smart_status": {"passed": true}, "scsi_pending_defects": {"count": 2}}`, Degraded, "unreadable sectors: 2"},
+		{`{"smart_status": {"passed": true}, "scsi_percentage_used_endurance_indicator": 101}`, Degraded, "101%"},
+		{`{"smart_support": {"available": true, "enabled": false}}`, Unwatched, "smartctl -s on"},
 		{`{"smart_support": {"available": false}}`, Unwatched, "no SMART data"},
 	} {
 		r, err := parseSMART([]byte(c.out))
