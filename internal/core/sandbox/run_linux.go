@@ -41,7 +41,12 @@ func (c *Command) Run(ctx context.Context, read func(io.Reader) error) error {
 	args := append([]string{mainFlag, strconv.FormatInt(c.Memory, 10), strconv.Itoa(int(c.Time.Seconds()) + 1), c.Path}, c.Args...)
 	var stderr firstBytes
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
-	cmd.Dir, cmd.Env, cmd.Stderr, cmd.ExtraFiles = cmp.Or(c.Dir, "/"), []string{"MALLOC_ARENA_MAX=1"}, &stderr, []*os.File{c.Input, childOut}
+	cmd.Dir = cmp.Or(c.Dir, "/")
+	// By default, these libraries reserve memory for each core. OpenBLAS, which some builds of ffmpeg link, does so
+	// while it is loaded, and hangs if the memory limit refuses that. Its OpenMP build reads only OMP_NUM_THREADS.
+	cmd.Env = []string{"MALLOC_ARENA_MAX=1", "OPENBLAS_NUM_THREADS=1", "OMP_NUM_THREADS=1"}
+	cmd.Stderr = &stderr
+	cmd.ExtraFiles = []*os.File{c.Input, childOut}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	runtime.LockOSThread() // Pdeathsig is sent when the thread ends
 	defer runtime.UnlockOSThread()

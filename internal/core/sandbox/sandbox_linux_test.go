@@ -64,8 +64,9 @@ func TestConfinement(t *testing.T) {
 	defer l.Close()
 	port := l.Addr().(*net.TCPAddr).Port
 	for script, allowed := range map[string]bool{
-		"read a <" + InputPath + " && [ $a = input ]": true,
-		"printf -v a %1000000s":                       true,
+		"read a <" + InputPath + " && [ $a = input ]":    true,
+		"[ $OPENBLAS_NUM_THREADS$OMP_NUM_THREADS = 11 ]": true,
+		"printf -v a %1000000s":                          true,
 
 		"printf -v a %64000000s && [ ${#a} = 64000000 ]": false,
 		"ulimit -d unlimited":                            false,
