@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/sandbox"
 )
@@ -33,7 +34,32 @@ func (m *Maker) renderHEIF(ctx context.Context, s *source, head []byte, size Siz
 		return nil, fmt.Errorf("%w: %w", sandbox.ErrUnavailable, err)
 	}
 	// libheif has turned the picture, and some versions pass on the Exif that asks for the same turn.
-	return m.convert(ctx, s, j, size, upright)
+	image, err := m.convert(ctx, s, j, size, upright)
+	if advice := libheifAdvice(err); advice != "" {
+		err = fmt.Errorf("%s: %w", advice, err)
+		if _, logged := m.advised.LoadOrStore(advice, true); !logged {
+			m.o.Log.Warn("some photos get no thumbnails", "err", err)
+		}
+	}
+	return image, err
+}
+
+// libheifAdvice returns what to install if err points to an old or incomplete libheif, and otherwise "".
+func libheifAdvice(err error) string {
+	mentions := func(texts ...string) bool {
+		return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+	}
+	switch {
+	case !errors.Is(err, errProgram):
+	// iOS 18 attaches gain maps, depth maps and metadata to a tone map item as well as to the picture.
+	case mentions("Too many auxiliary image references", "Metadata not correctly assigned", "Non-existing depth image",
+		"Non-existing aux image"):
+		return "photos from iOS 18 and later need libheif 1.18 or newer on the server"
+	// Distributions package the decoders separately.
+	case mentions("Unsupported codec", "No decoding plugin", "has not been built in"):
+		return "libheif lacks a decoder: install libheif-plugin-libde265 or libheif-freeworld for HEIC, or libheif-plugin-dav1d for AVIF"
+	}
+	return ""
 }
 
 // hasAlpha looks for the names by which HEIC and AVIF mark a plane of transparency.

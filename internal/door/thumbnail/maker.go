@@ -76,6 +76,7 @@ type Maker struct {
 	memory  *semaphore.Weighted
 	child   *semaphore.Weighted // one program runs at a time
 	warn    sync.Once           // that programs cannot be confined
+	advised sync.Map            // the results of libheifAdvice that have been logged
 }
 
 // New makes a Maker.

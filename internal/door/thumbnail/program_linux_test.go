@@ -105,6 +105,24 @@ func TestHEIF(t *testing.T) {
 	}
 }
 
+func TestLibheifAdvice(t *testing.T) {
+	s := newStudio(t)
+	t.Setenv("PATH", s.dir)
+	for stderr, want := range map[string]string{
+		"Invalid input: Unspecified: Too many auxiliary image references":      "libheif 1.18",
+		"Invalid input: Unspecified: Metadata not correctly assigned to image": "libheif 1.18",
+		"Unsupported feature: Unsupported codec":                               "libheif-plugin-libde265",
+		"Invalid input: Unexpected end of file":                                "no thumbnail: heif-convert",
+	} {
+		if err := os.WriteFile(filepath.Join(s.dir, "heif-convert"), []byte("#!/bin/sh\necho "+stderr+" >&2\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := file(1, fixture(t, "halves-6.heic")).get(t, s.maker(), Small); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %s", stderr, err, want)
+		}
+	}
+}
+
 func TestPicturesForFFmpeg(t *testing.T) {
 	s := newStudio(t, "ffmpeg")
 	s.want("CMYK", fixture(t, "halves-6-cmyk.tif"), "32×64 top right")
