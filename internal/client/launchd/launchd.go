@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -20,8 +21,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// StopTimeout is how long a job may take after SIGTERM, before launchd kills it.
-const StopTimeout = 5 * time.Minute
+const (
+	// exitTimeout is the time between SIGTERM and SIGKILL when launchd stops a job. launchd is reported to reduce
+	// longer values to this one.
+	exitTimeout = time.Minute
+	// stopTimeout is how long Remove waits for a job to exit.
+	stopTimeout = 5 * time.Minute
+)
 
 // Job is a program that starts with its domain, and again when it fails.
 type Job struct {
@@ -52,7 +58,7 @@ func (j *Job) Plist() string {
 	}
 	entry("RunAtLoad", "<true/>")
 	entry("KeepAlive", "<dict><key>SuccessfulExit</key><false/></dict>")
-	entry("ExitTimeOut", fmt.Sprintf("<integer>%d</integer>", StopTimeout/time.Second))
+	entry("ExitTimeOut", fmt.Sprintf("<integer>%d</integer>", exitTimeout/time.Second))
 	entry("ProcessType", plistString("Interactive")) // launchd throttles the processor and disk use of other types
 	entry("Umask", fmt.Sprintf("<integer>%d</integer>", 0o077))
 	b.WriteString("</dict>\n</plist>\n")
@@ -131,17 +137,46 @@ func (d Domain) Remove(ctx context.Context, label string) error {
 	return nil
 }
 
-// stop unloads a job. bootout may return, with or without an error, while the job is still ending.
+// stop ends a job and unloads it. bootout alone would kill a job that is still saving data after exitTimeout, so stop
+// first sends SIGTERM itself. launchd does not restart a job that exits with status 0.
 func (d Domain) stop(ctx context.Context, label string) error {
-	ctx, cancel := context.WithTimeout(ctx, StopTimeout+time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
-	refusal := d.run(ctx, "bootout", d.Target+"/"+label)
-	for d.Loaded(ctx, label) || ctx.Err() != nil {
-		if err := clock.Sleep(ctx, clock.Real, 200*time.Millisecond); err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), errors.Join(err, refusal), "wait for the end of "+label)
+	service := d.Target + "/" + label
+	if pid := d.pid(ctx, service); pid != "" && d.run(ctx, "kill", "SIGTERM", service) == nil {
+		if err := waitWhile(ctx, func() bool { return d.pid(ctx, service) == pid }); err != nil {
+			return fsapi.Errorf(fsapi.Busy, "%s (process %s) is still stopping, and may be saving data: "+
+				"see its log, and repeat this command when it has exited", label, pid)
 		}
 	}
+	// bootout may return, with or without an error, while the job is still being unloaded.
+	refusal := d.run(ctx, "bootout", service)
+	if err := waitWhile(ctx, func() bool { return d.Loaded(ctx, label) }); err != nil {
+		return fsapi.Wrap(fsapi.KindOf(err), errors.Join(err, refusal), "wait for the end of "+label)
+	}
 	return nil
+}
+
+// waitWhile polls busy until it returns false. It fails if ctx has ended, because launchctl could not run then.
+func waitWhile(ctx context.Context, busy func() bool) error {
+	for busy() {
+		if err := clock.Sleep(ctx, clock.Real, 200*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+var pidLine = regexp.MustCompile(`(?m)^\s*pid = (\d+)$`)
+
+// pid returns the process ID of a job. It returns "" if the job is not running, or if Apple has changed the output of
+// 'launchctl print', whose format is not guaranteed.
+func (d Domain) pid(ctx context.Context, service string) string {
+	out, _ := exec.CommandContext(ctx, d.Launchctl, "print", service).Output() // fails if there is no such job
+	if m := pidLine.FindSubmatch(out); m != nil {
+		return string(m[1])
+	}
+	return ""
 }
 
 func (d Domain) run(ctx context.Context, args ...string) error {

@@ -24,7 +24,7 @@ func TestPlist(t *testing.T) {
 		t.Fatal(err)
 	}
 	const keys = "Label ProgramArguments UserName StandardOutPath StandardErrorPath RunAtLoad KeepAlive ExitTimeOut ProcessType Umask"
-	if strings.Join(list.Keys, " ") != keys || !slices.Equal(list.Args, j.Args) || !slices.Equal(list.Numbers, []int{300, 63}) ||
+	if strings.Join(list.Keys, " ") != keys || !slices.Equal(list.Args, j.Args) || !slices.Equal(list.Numbers, []int{60, 63}) ||
 		!slices.Equal(list.Strings, []string{"x.y", "ann", "/log", "/log", "Interactive"}) {
 		t.Errorf("%+v from\n%s", list, j.Plist())
 	}
@@ -34,9 +34,13 @@ func TestPlist(t *testing.T) {
 const fakeLaunchctl = `#!/bin/sh
 cd "$(dirname "$0")"
 case $1 in
-print) if [ -e ending ]; then rm ending loaded; else [ -e loaded ]; fi ;;
-bootout) touch ending; exit 36 ;;
-bootstrap) if [ -e loaded ] || grep -q refused "$3"; then echo "Bootstrap failed: 5"; exit 5; fi; cp "$3" loaded ;;
+kill) touch saving ;;
+print)
+	[ ! -e running ] || printf '\tpid = 42\n'
+	[ ! -e saving ] || rm saving running
+	if [ -e ending ]; then rm ending loaded; else [ -e loaded ]; fi ;;
+bootout) [ ! -e running ] || touch killed; touch ending; exit 36 ;;
+bootstrap) if [ -e loaded ] || grep -q refused "$3"; then echo "Bootstrap failed: 5"; exit 5; fi; cp "$3" loaded; touch running ;;
 esac
 `
 
@@ -57,6 +61,9 @@ func TestInstallAndRemove(t *testing.T) {
 	}
 	if err := d.Remove(ctx, "x"); err != nil || d.Loaded(ctx, "x") {
 		t.Errorf("remove: %v", err)
+	}
+	if _, err := os.Stat(filepath.Join(home, "killed")); err == nil {
+		t.Error("a running job was booted out, which kills it after a minute")
 	}
 	if err := d.Install(ctx, &Job{Label: "x", Args: []string{"/refused"}}); err == nil || !strings.Contains(err.Error(), "Bootstrap failed") {
 		t.Errorf("a refused job: %v", err)
