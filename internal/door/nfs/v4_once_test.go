@@ -216,3 +216,91 @@ func TestCreateWithDenyInGrace(t *testing.T) {
 	ok(t, c.Connect(t.Context()))
 	c.ends(nfs4.OK, c.send(q))
 }
+
+// failingRequests is a volume that fails Rename and CachedResult with the queued errors, one per call.
+type failingRequests struct {
+	vfs.FS
+	errs chan error
+}
+
+func (fs *failingRequests) Rename(
+	ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags,
+) error {
+	if len(fs.errs) > 0 {
+		return <-fs.errs
+	}
+	return fs.FS.Rename(ctx, c, dir, from, toDir, to, flags)
+}
+
+func (fs *failingRequests) CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error) {
+	if len(fs.errs) > 0 {
+		return fsapi.Attr{}, <-fs.errs
+	}
+	return fs.FS.CachedResult(ctx, r)
+}
+
+// A client may see NFS4ERR_DELAY only if no attempt at its request can have changed anything.
+func TestV4DelayOrDisconnect(t *testing.T) {
+	const disconnect = ^nfs4.Status(0)
+	type attempt struct {
+		restart bool  // restart the server first
+		fail    error // the volume's response
+		want    nfs4.Status
+	}
+	for name, test := range map[string]struct {
+		mkdirFirst bool
+		attempts   []attempt
+	}{
+		"would block":          {false, []attempt{{fail: fsapi.WouldBlock, want: nfs4.ErrDelay}}},
+		"busy":                 {false, []attempt{{fail: fsapi.Busy, want: nfs4.ErrDelay}}},
+		"conflict":             {false, []attempt{{fail: fsapi.Conflict, want: nfs4.ErrDelay}}},
+		"grace":                {false, []attempt{{fail: vfs.ErrGrace, want: nfs4.ErrGrace}}},
+		"busy after a change":  {true, []attempt{{fail: fsapi.Busy, want: disconnect}, {want: nfs4.OK}}},
+		"grace after a change": {true, []attempt{{fail: vfs.ErrGrace, want: disconnect}, {want: nfs4.OK}}},
+		"error after a change": {true, []attempt{{fail: fsapi.NoSpace, want: nfs4.ErrNoSpc}}},
+		"busy after a timeout": {false, []attempt{
+			{fail: fsapi.TimedOut, want: disconnect}, {fail: fsapi.Busy, want: disconnect}, {want: nfs4.OK},
+		}},
+		"grace after a timeout": {false, []attempt{
+			{fail: fsapi.TimedOut, want: disconnect}, {fail: vfs.ErrGrace, want: nfs4.ErrGrace},
+		}},
+		"replay of an executed request": {false, []attempt{
+			{want: nfs4.OK}, {restart: true, fail: fsapi.Busy, want: disconnect}, {want: nfs4.OK},
+		}},
+		"replay of a new request": {false, []attempt{
+			{restart: true, fail: fsapi.TimedOut, want: disconnect}, {want: nfs4.ErrDeadSession},
+		}},
+		"replay of a partly executed request": {true, []attempt{
+			{fail: fsapi.Busy, want: disconnect}, {restart: true, want: nfs4.OK},
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, errs := newSite(t), make(chan error, 1)
+			s.wrap = func(fs vfs.FS) vfs.FS { return &failingRequests{fs, errs} }
+			s.restart()
+			c := s.client()
+			c.file(c.root, "f", "")
+			var ops []nfs4.Args
+			if test.mkdirFirst {
+				ops = append(ops, put(c.root), mkdir("d"))
+			}
+			q := c.prepare(append(ops, put(c.root), saveFH, &nfs4.RenameArgs{From: "f", To: "g"})...)
+			for i, a := range test.attempts {
+				if a.restart {
+					s.restart()
+				}
+				if a.fail != nil {
+					errs <- a.fail
+				}
+				ok(t, c.Connect(t.Context()))
+				if a.want != disconnect {
+					c.ends(a.want, c.send(q))
+					_, err := vfs.Walk(t.Context(), s.st.Local, fsapi.Root, "/g", false)
+					same(t, "renamed", err == nil, a.want == nfs4.OK)
+				} else if r, err := q.Send(t.Context()); !errors.Is(err, nfs4c.ErrHungUp) {
+					t.Fatalf("attempt %d: got %+v, %v; want a closed connection", i, r, err)
+				}
+			}
+		})
+	}
+}
