@@ -33,7 +33,8 @@ func fixedAttrs(minor uint32, lease time.Duration) nfs4.FSAttrs {
 	return nfs4.FSAttrs{
 		SupportedAttrs: known, SuppattrExcl: exclusive().And(known), LeaseTime: uint32(lease / time.Second),
 		ACLSupport: nfs4.ACESupportAllow | nfs4.ACESupportDeny, TimeDelta: nfs4.Time{Nsec: 1},
-		MaxLink: fsapi.MaxLinks, MaxName: fsapi.MaxName, MaxFileSize: fsapi.MaxFileSize, MaxRead: fsal.MaxTransfer, MaxWrite: fsal.MaxTransfer,
+		MaxLink: fsapi.MaxLinks, MaxName: fsapi.MaxName, MaxFileSize: fsapi.MaxFileSize,
+		MaxRead: fsal.MaxTransfer, MaxWrite: fsal.MaxTransfer,
 		LinkSupport: true, SymlinkSupport: true, CanSetTime: true, XattrSupport: true, CasePreserving: true, ChownRestricted: true,
 		Homogeneous: true, NoTrunc: true,
 	}
@@ -41,7 +42,8 @@ func fixedAttrs(minor uint32, lease time.Duration) nfs4.FSAttrs {
 
 // readable are the supported ones among the attributes that a client asks for.
 func readable(c *compound, want nfs4.Bitmap) (nfs4.Bitmap, error) {
-	if want = want.And(c.s.fixed[c.m.Minor].SupportedAttrs); want.And(writeOnly()).Any() {
+	want = want.And(c.s.fixed[c.m.Minor].SupportedAttrs)
+	if want.And(writeOnly()).Any() {
 		return want, nfs4.ErrInval
 	}
 	return want, nil
@@ -81,7 +83,8 @@ func fillAttrs(c *compound, out *nfs4.Attrs, o *object, want nfs4.Bitmap) error 
 			return fsal.Stale(err)
 		}
 	}
-	space := nfs4.BitmapOf(nfs4.AttrFilesAvail, nfs4.AttrFilesFree, nfs4.AttrFilesTotal, nfs4.AttrSpaceAvail, nfs4.AttrSpaceFree, nfs4.AttrSpaceTotal)
+	space := nfs4.BitmapOf(nfs4.AttrFilesAvail, nfs4.AttrFilesFree, nfs4.AttrFilesTotal,
+		nfs4.AttrSpaceAvail, nfs4.AttrSpaceFree, nfs4.AttrSpaceTotal)
 	if !want.And(space).Any() {
 		return nil
 	}
@@ -173,14 +176,16 @@ func access(c *compound, a *nfs4.AccessArgs) error {
 	if c.current.none() {
 		return nfs4.ErrNoFileHandle
 	}
-	known, may := uint32(2*fsal.AccessExecute-1), fsal.AccessRead|fsal.AccessLookup
+	known := uint32(2*fsal.AccessExecute - 1)  // all bits up to ACCESS4_EXECUTE
+	may := fsal.AccessRead | fsal.AccessLookup // for pseudo directories and volume links
 	if t := c.current.Target; t != nil {
 		may = c.call.Allowed(t)
 	}
 	allowed := uint32(may)
 	if c.m.Minor >= 2 {
 		known |= nfs4.AccessXARead | nfs4.AccessXAWrite | nfs4.AccessXAList
-		if allowed |= nfs4.AccessXAList; may&fsal.AccessRead != 0 {
+		allowed |= nfs4.AccessXAList
+		if may&fsal.AccessRead != 0 {
 			allowed |= nfs4.AccessXARead
 		}
 		if may&fsal.AccessModify != 0 {

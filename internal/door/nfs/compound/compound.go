@@ -20,19 +20,19 @@ type compound struct {
 	call   fsal.Call // the context of what it asks of volumes
 	m      nfs4.Compound
 
-	start, body int // in r.Results: of the header of the reply, and of the first result
-	results     int
-	status      nfs4.Status // of the last of them
-	room        int         // the most bytes of the whole reply
-	tooBig      nfs4.Status // for a result beyond that
+	start     int         // offset of the COMPOUND reply header in r.Results
+	body      int         // offset of the first operation's result in r.Results
+	results   int         // results appended so far
+	status    nfs4.Status // status of the last result
+	room      int         // size limit of the whole reply, in bytes
+	tooBig    nfs4.Status // status for a result that exceeds the limit
+	fromCache bool        // r.Results is a complete reply from the slot's reply cache
 
-	sequence *nfs4.SequenceArgs // nil: it has no session
-	sum      uint32             // state.Sequence.Sum
-	turn     state.Turn         // its Client is nil without a session of this door
-	requests int                // changes that were made as a fsapi.RequestID, or tried
-	carried  bool               // one of them has succeeded, or may have
-	// unproven: it is of a dead session, and is not yet known to have been carried out.
-	unproven bool
+	sequence *nfs4.SequenceArgs // nil if the compound does not start with SEQUENCE
+	sum      uint32             // distinguishes a retransmission from a false retry
+	turn     state.Turn         // its Client is nil unless the session is live on this server
+	requests int                // request IDs used so far
+	exec     execState          // see once.go
 
 	current, saved object
 	changes        int // counts the operations that may have changed attributes
@@ -75,18 +75,24 @@ const summed = 2 << 10
 
 // sequenced serves a compound that begins with SEQUENCE.
 func (c *compound) sequenced(a *nfs4.SequenceArgs) {
-	c.sequence, c.sum = a, crc32.Update(c.call.Who.Uid, crc32.IEEETable, c.m.Body[:min(len(c.m.Body), summed)])
+	c.sequence = a
+	c.sum = crc32.Update(c.call.Who.Uid, crc32.IEEETable, c.m.Body[:min(len(c.m.Body), summed)])
 	var err error
-	c.turn, err = c.s.state.Begin(c.server, state.Sequence{SequenceArgs: a, Back: c.r.Back, Size: c.r.Size, Ops: c.m.Count, Sum: c.sum})
-	switch noteStray(c, a.Session, err); {
+	c.turn, err = c.s.state.Begin(c.server, state.Sequence{
+		SequenceArgs: a, Back: c.r.Back, Size: c.r.Size, Ops: c.m.Count, Sum: c.sum,
+	})
+	noteStray(c, a.Session, err)
+	switch {
 	case errors.Is(err, nfs4.ErrDeadSession) && c.replayable():
 		c.replay()
 	case err != nil:
 		c.fail(nfs4.OpSequence, err)
 	case c.turn.Retry && len(c.turn.Reply) > 0:
-		c.r.Results, c.results = append(c.r.Results[:c.start], c.turn.Reply...), -1
+		c.r.Results = append(c.r.Results[:c.start], c.turn.Reply...)
+		c.fromCache = true
 	case c.turn.Retry:
-		if c.succeed(nfs4.OpSequence, &c.turn.Result); len(c.m.Ops) > 1 {
+		c.succeed(nfs4.OpSequence, &c.turn.Result)
+		if len(c.m.Ops) > 1 {
 			c.fail(c.m.Ops[1].Op(), nfs4.ErrRetryUncachedRep)
 		}
 	default:
@@ -96,17 +102,24 @@ func (c *compound) sequenced(a *nfs4.SequenceArgs) {
 
 // take serves a compound that has got its slot.
 func (c *compound) take() {
-	c.call.Context, c.call.Who.Client = c.turn.Client.Context(), c.turn.Client.ID()
+	if c.turn.Again {
+		c.exec = execRetried
+	}
+	c.call.Context = c.turn.Client.Context()
+	c.call.Who.Client = c.turn.Client.ID()
 	c.room, c.tooBig = int(c.turn.Limits.MaxResponse), nfs4.ErrRepTooBig
 	if cached := int(c.turn.Limits.MaxCached); c.sequence.CacheThis && cached < c.room {
 		c.room, c.tooBig = cached, nfs4.ErrRepTooBigToCache
 	}
-	if c.succeed(nfs4.OpSequence, &c.turn.Result); c.left() < 0 {
+	c.succeed(nfs4.OpSequence, &c.turn.Result)
+	if c.left() < 0 {
 		c.restart(c.tooBig)
 		c.turn.Abort()
 		return
 	}
-	if c.run(c.m.Ops[1:]); c.hangUp() {
+	c.run(c.m.Ops[1:])
+	if c.mustRetransmit() {
+		_ = c.r.Link.Close()
 		c.turn.Abort()
 		return
 	}
@@ -125,7 +138,8 @@ func (c *compound) run(ops []nfs4.Args) {
 		}
 		if err != nil {
 			c.r.Results = c.r.Results[:at]
-			if c.fail(op, err); op == nfs4.OpPutFH {
+			c.fail(op, err)
+			if op == nfs4.OpPutFH {
 				c.releaseAnyway(a.(*nfs4.PutFHArgs).Handle, ops[i+1:])
 			}
 			return
@@ -169,7 +183,7 @@ func (c *compound) restart(s nfs4.Status) {
 
 // finish completes the header of the reply, unless that came from a slot.
 func (c *compound) finish() {
-	if c.results >= 0 {
+	if !c.fromCache {
 		_ = nfs4.AppendReplyHeader(c.r.Results[:c.start], c.status, c.m.Tag, c.results)
 	}
 }
@@ -179,7 +193,7 @@ func (c *compound) do(args nfs4.Args) error {
 	switch op := args.Op(); {
 	case !op.In(c.m.Minor):
 		return nfs4.ErrOpIllegal
-	case c.sequence != nil && c.turn.Client == nil && !replays(op):
+	case c.inDeadSession() && !replays(op):
 		return nfs4.ErrDeadSession
 	}
 	return c.dispatch(args)

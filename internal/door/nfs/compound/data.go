@@ -31,7 +31,9 @@ func read(c *compound, a *nfs4.ReadArgs) error {
 	}
 	defer f.Put()
 	// The data goes where it is sent from, behind a header that is written after it.
-	at, count := len(c.r.Results), min(int(min(a.Count, fsal.MaxTransfer)), max(c.left()-nfs4.ReadHeader, 0)&^3)
+	at := len(c.r.Results)
+	space := max(c.left()-nfs4.ReadHeader, 0) &^ 3 // XDR pads to 4 bytes
+	count := min(int(min(a.Count, fsal.MaxTransfer)), space)
 	if count == 0 && a.Count > 0 {
 		return c.tooBig
 	}
@@ -87,7 +89,8 @@ func seek(c *compound, a *nfs4.SeekArgs) error {
 		return nfs4.ErrUnionNotSupp
 	}
 	at, err := f.Seek(&c.call, offset(a.Offset), a.What == nfs4.ContentHole)
-	if f.Note(err); err == nil {
+	f.Note(err)
+	if err == nil {
 		c.reply(&nfs4.SeekRes{EOF: a.What == nfs4.ContentHole && at >= c.current.Was.Size, Offset: uint64(at)})
 	}
 	return err
@@ -185,7 +188,8 @@ func share(c *compound, a *nfs4.CloneArgs, whole bool) (done int64, verf uint64,
 	verf, err = c.call.Modify(to, true, func() error {
 		for done < count {
 			n, err := from.CopyRange(&c.call, offset(a.FromOffset)+done, to.File, offset(a.ToOffset)+done, count-done)
-			if from.Note(err); err != nil || n == 0 { // 0: the source was truncated meanwhile
+			from.Note(err)
+			if err != nil || n == 0 { // 0: the source was truncated meanwhile
 				return err
 			}
 			done += n

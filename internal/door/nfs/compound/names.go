@@ -31,7 +31,8 @@ func changeIn(c *compound, dir *object, name string) (string, error) {
 // mknod makes a file in the current directory, with the attributes of a wish but for its size. It is not durable yet.
 func mknod(c *compound, name string, n vfs.NewNode, w *wish) (*fsal.Target, error) {
 	dir := c.current.Target
-	if n.Umask, n.Atime, n.Mtime = w.umask, w.Atime, w.Mtime; w.Mode != nil && n.Type != fsapi.TypeSymlink {
+	n.Umask, n.Atime, n.Mtime = w.umask, w.Atime, w.Mtime
+	if w.Mode != nil && n.Type != fsapi.TypeSymlink {
 		n.Mode = *w.Mode
 	}
 	a, err := onceWithAttr(c, dir, func(dir *fsal.Target) (fsapi.Attr, error) {
@@ -55,7 +56,8 @@ func mknod(c *compound, name string, n vfs.NewNode, w *wish) (*fsal.Target, erro
 func create(c *compound, a *nfs4.CreateArgs) error {
 	n := vfs.NewNode{Mode: 0o600, Target: a.Target, Rdev: fsal.JoinDev(a.Device.Major, a.Device.Minor)}
 	var known bool
-	switch n.Type, known = fsal.FileTypeOf(nfs3.Type(a.Type)); {
+	n.Type, known = fsal.FileTypeOf(nfs3.Type(a.Type))
+	switch {
 	case c.current.none():
 		return nfs4.ErrNoFileHandle
 	case !known || n.Type == fsapi.TypeRegular:

@@ -96,7 +96,7 @@ func (c *compound) change(t *fsal.Target) error {
 		return err
 	}
 	// A reader may still use a file that a rename has replaced (N3). A writer must have it open.
-	if err := t.Named(); err != nil && !c.holds(t) && !c.unproven {
+	if err := t.Named(); err != nil && !c.holds(t) && c.exec != execUnconfirmed {
 		return err
 	}
 	c.changes++

@@ -11,50 +11,108 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nfs4"
 )
 
-// onceWithAttr calls change with a copy of t that names the compound's next fsapi.RequestID. For a dead session it only
-// asks whether that was executed.
-func onceWithAttr(c *compound, t *fsal.Target, change func(t *fsal.Target) (fsapi.Attr, error)) (attr fsapi.Attr, err error) {
+// This file extends exactly-once semantics (RFC 8881, 2.10.6) across timeouts, restarts and failovers.
+//
+// The reply cache of a session's slots is in memory. Each non-idempotent change therefore also carries a
+// fsapi.RequestID, which the volume stores atomically with the change. If the volume sees that ID again, it
+// returns the stored result instead of repeating the change.
+//
+// The ID is derived from the session, slot and sequence ID, so it protects only a retransmission of the same
+// request. After NFS4ERR_DELAY, NFS4ERR_GRACE or NFS4ERR_DEADSESSION, the client instead reissues its
+// operations as a new request, which the volume cannot recognize. Hence the invariant:
+//
+//	The client is told to reissue a request only if no attempt at it has made a non-idempotent change.
+//
+// If that is not certain, the server closes the connection without a reply, which forces a retransmission.
+//
+// There are two limits. After a restart, the guarantee needs a persistent session and a replayable compound.
+// And it lasts only as long as the volume retains the ID: see vfs.FS.CachedResult.
+
+// execState records whether a request has made a non-idempotent change. An attempt starts in one of the first
+// three states. The only transition is to execChanged, in execOnceWithAttr.
+//
+//	state            next change  NFS4ERR_DELAY  NFS4ERR_GRACE  any other outcome
+//	execUnchanged    executed     sent           sent           sent
+//	execRetried      executed     disconnect     sent           sent
+//	execUnconfirmed  looked up    disconnect     DEADSESSION    DEADSESSION
+//	execChanged      executed     disconnect     disconnect     sent
+type execState uint8
+
+const (
+	// execUnchanged is the first attempt on a live session, before any change.
+	execUnchanged execState = iota
+	// execRetried is a retransmission on a live session. An earlier attempt was aborted, possibly after a change.
+	execRetried
+	// execUnconfirmed is a request on a dead session, which the previous server may or may not have executed.
+	execUnconfirmed
+	// execChanged means that a change has succeeded, was found in the volume, or has an unknown outcome.
+	execChanged
+)
+
+// nextRequestID returns the ID for the compound's next non-idempotent change. A retransmission yields the same
+// IDs in the same order. Volumes store them, so the encoding must not change.
+func (c *compound) nextRequestID() fsapi.RequestID {
 	a := c.sequence
-	r := fsapi.RequestID{
+	id := fsapi.RequestID{
 		Slot: string(append(a.Session[:], byte(a.Slot), byte(c.requests))),
 		ID:   string(binary.BigEndian.AppendUint64(nil, uint64(a.Sequence)<<32|uint64(c.sum))),
 	}
 	c.requests++
-	if c.unproven {
-		attr, err = t.FS.CachedResult(&c.call, r)
-	} else {
-		attr, err = change(t.WithRequest(r))
+	return id
+}
+
+// onceWithAttr calls change with a copy of t whose credentials carry the next request ID. In state
+// execUnconfirmed it only looks up the stored result, and fails if there is none.
+func onceWithAttr(c *compound, t *fsal.Target, change func(t *fsal.Target) (fsapi.Attr, error)) (fsapi.Attr, error) {
+	id := c.nextRequestID()
+	if c.exec == execUnconfirmed {
+		attr, err := t.FS.CachedResult(&c.call, id)
+		if err == nil {
+			c.exec = execChanged
+		}
+		return attr, err
 	}
-	c.unproven, c.carried = c.unproven && err != nil, c.carried || err == nil || leavesOpen(c, err)
+	attr, err := change(t.WithRequest(id))
+	if err == nil || leavesOpen(c, err) {
+		c.exec = execChanged
+	}
 	return attr, err
 }
 
-// once is onceWithAttr for a change without a result.
+// once calls execOnceWithAttr for a change that returns no attributes.
 func (c *compound) once(t *fsal.Target, change func(t *fsal.Target) error) error {
 	_, err := onceWithAttr(c, t, func(t *fsal.Target) (fsapi.Attr, error) { return fsapi.Attr{}, change(t) })
 	return err
 }
 
-// leavesOpen reports whether a change may have been made in spite of its error.
+// leavesOpen reports whether a change that failed with err may still have taken effect, as after a timeout.
 func leavesOpen(c *compound, err error) bool {
-	kind := fsapi.KindOf(err)
-	return c.delays(err) && kind != fsapi.WouldBlock && kind != fsapi.Busy && kind != fsapi.Conflict
-}
-
-// settle makes durable what was done by once (N1).
-func (c *compound) settle(t *fsal.Target) error { return c.s.o.Layer.Settle(&c.call, t.Volume) }
-
-// hangUp closes the connection if the reply would have the client make a new request for a change that may have been made, by
-// this attempt or an earlier one. The client then repeats the request as it is.
-func (c *compound) hangUp() bool {
-	earlier := c.turn.Again || c.turn.Client == nil
-	// NFS4ERR_GRACE comes after a change when OPEN has made its file, and cannot have its share reservation yet.
-	if again := c.status == nfs4.ErrDelay && (c.carried || earlier) || c.status == nfs4.ErrGrace && c.carried; !again {
+	switch fsapi.KindOf(err) {
+	case fsapi.WouldBlock, fsapi.Busy, fsapi.Conflict: // transient, but the volume has definitely refused
 		return false
 	}
-	_ = c.r.Link.Close()
-	return true
+	return c.delays(err)
 }
+
+// settle makes the changes of execOnce durable. It must succeed before the reply is sent (N1).
+func (c *compound) settle(t *fsal.Target) error { return c.s.o.Layer.Settle(&c.call, t.Volume) }
+
+// mustRetransmit reports whether sending the compound's status would break the invariant above. If so, the
+// caller must close the connection, and must not advance the slot's sequence ID.
+func (c *compound) mustRetransmit() bool {
+	switch c.status {
+	case nfs4.ErrDelay:
+		return c.exec != execUnchanged
+	case nfs4.ErrGrace:
+		// OPEN can create its file and then be refused its share reservation. A retransmission gets the
+		// stored result of the create first, so it is also in execChanged by then.
+		return c.exec == execChanged
+	}
+	return false
+}
+
+// inDeadSession reports whether the running compound is a replay, and so has no slot and no client state.
+func (c *compound) inDeadSession() bool { return c.sequence != nil && c.turn.Client == nil }
 
 // happensOnce reports whether an operation begins with a fsapi.RequestID.
 func happensOnce(args nfs4.Args) bool {
@@ -88,18 +146,29 @@ func onlyLooks(op nfs4.Op) bool {
 
 // replayable reports whether the first effect of the compound is a change that happens once.
 func (c *compound) replayable() bool {
+	if c.sequence.Slot > math.MaxUint8 || c.m.Count > state.MaxOps {
+		return false // no server has accepted it, and it would overflow the bytes in nextRequestID
+	}
 	ops := c.m.Ops[1:]
 	first := slices.IndexFunc(ops, func(a nfs4.Args) bool { return !onlyLooks(a.Op()) })
-	return first >= 0 && happensOnce(ops[first]) && c.sequence.Slot <= math.MaxUint8 && c.m.Count <= state.MaxOps
+	return first >= 0 && happensOnce(ops[first])
 }
 
 // replay answers a request of a dead session as its door would have, if that has carried it out.
 func (c *compound) replay() {
 	a := c.sequence
-	c.unproven, c.tooBig, c.call.Who.Client = true, nfs4.ErrRepTooBig, state.ClientOf(a.Session)
+	c.exec = execUnconfirmed
+	c.tooBig = nfs4.ErrRepTooBig
+	c.call.Who.Client = state.ClientOf(a.Session)
 	// Only this request is answered, so nothing is said that would have the client use other slots.
-	c.succeed(nfs4.OpSequence, &nfs4.SequenceRes{Session: a.Session, Sequence: a.Sequence, Slot: a.Slot, HighestSlot: a.HighestSlot, TargetSlot: a.HighestSlot})
-	if c.run(c.m.Ops[1:]); !c.hangUp() && c.unproven {
+	c.succeed(nfs4.OpSequence, &nfs4.SequenceRes{
+		Session: a.Session, Sequence: a.Sequence, Slot: a.Slot, HighestSlot: a.HighestSlot, TargetSlot: a.HighestSlot,
+	})
+	c.run(c.m.Ops[1:])
+	switch {
+	case c.mustRetransmit():
+		_ = c.r.Link.Close()
+	case c.exec == execUnconfirmed:
 		c.restart(nfs4.ErrDeadSession)
 	}
 }

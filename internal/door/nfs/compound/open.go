@@ -34,7 +34,7 @@ func (o *opening) run() error {
 	if err != nil {
 		return err
 	}
-	if o.turn.Client == nil {
+	if o.inDeadSession() {
 		// A replay. The client finds out that its state is lost, and reclaims this open with the others.
 		o.res.State = nfs4.StateID{Seq: 1, Other: [12]byte(o.sequence.Session[:])}
 	} else {
@@ -46,16 +46,18 @@ func (o *opening) run() error {
 	if err != nil {
 		return err
 	}
-	if o.turn.Client != nil {
+	if !o.inDeadSession() {
 		if err := o.delegate(t); err != nil {
 			return err
 		}
 	}
-	if o.res.Flags = nfs4.OpenLockTypePOSIX | nfs4.OpenMayNotifyLock; a.Create && a.Mode >= nfs4.Exclusive {
+	o.res.Flags = nfs4.OpenLockTypePOSIX | nfs4.OpenMayNotifyLock
+	if a.Create && a.Mode >= nfs4.Exclusive {
 		o.res.Set = o.res.Set.Or(nfs4.BitmapOf(nfs4.AttrTimeAccess, nfs4.AttrTimeModify)) // the client is to set them
 	}
 	o.reply(&o.res)
-	o.current, o.current.state = o.file, o.res.State
+	o.current = o.file
+	o.current.state = o.res.State
 	return nil
 }
 
@@ -77,14 +79,16 @@ func (o *opening) check() (err error) {
 	switch {
 	case o.current.none():
 		return nfs4.ErrNoFileHandle
-	case a.Access == 0 || a.Access > nfs4.ShareBoth || a.Deny > nfs4.ShareBoth || a.Create && a.Claim != nfs4.ClaimNull,
-		a.Want&^(nfs4.WantMask|nfs4.WantSignal|nfs4.WantPush) != 0 || a.Want&nfs4.WantMask > nfs4.WantCancel:
+	case a.Access == 0, a.Access > nfs4.ShareBoth, a.Deny > nfs4.ShareBoth,
+		a.Create && a.Claim != nfs4.ClaimNull,
+		a.Want&^(nfs4.WantMask|nfs4.WantSignal|nfs4.WantPush) != 0,
+		a.Want&nfs4.WantMask > nfs4.WantCancel:
 		return nfs4.ErrInval
 	case a.Claim == nfs4.ClaimDelegatePrev || a.Claim == nfs4.ClaimDelegPrevFH: // delegations do not outlast a client
 		return nfs4.ErrNotSupp
-	case o.turn.Client == nil && !o.unproven:
+	case o.inDeadSession() && o.exec != execUnconfirmed: // an OPEN is replayed only as the first change
 		return nfs4.ErrDeadSession
-	case o.turn.Client != nil:
+	case !o.inDeadSession():
 		err = o.turn.Client.MayAcquire(a.Claim == nfs4.ClaimPrevious)
 	}
 	if err != nil || !a.Create {
@@ -118,7 +122,14 @@ func (o *opening) find() error {
 	}
 	var refused error
 	if o.a.Create {
-		if refused = o.create(); refused == nil || o.created || o.unproven || o.a.Mode == nfs4.Guarded || o.delays(refused) {
+		refused = o.create()
+		switch {
+		case refused == nil:
+			return nil
+		case o.created, // the file is new, but its ACL or owner could not be set
+			o.exec == execUnconfirmed, // the previous server did not create it
+			o.a.Mode == nfs4.Guarded,
+			o.delays(refused):
 			return refused
 		}
 	}
@@ -149,7 +160,8 @@ func (o *opening) create() error {
 	}
 	seen := o.changes
 	t, err := mknod(o.compound, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, &o.wish)
-	if o.created = t != nil; err == nil {
+	o.created = t != nil
+	if err == nil {
 		o.file, o.res.Dir, o.res.Set = object{Target: t, seen: seen}, o.changed(&o.current), o.wish.mask
 	}
 	return err
@@ -186,14 +198,13 @@ func (o *opening) open(t *fsal.Target) (err error) {
 		}
 	}
 	var resize func(*fsal.File) error
-	// A repeat of a creation must not cut what others have written since.
-	if size := o.wish.Size; size != nil && (o.created && *size > t.Was.Size || !o.created && *size == 0 && a.Mode == nfs4.Unchecked) {
+	if o.setsSize(t) {
 		if a.Access&nfs4.ShareWrite == 0 && !o.created {
 			return nfs4.ErrInval
 		}
 		o.res.Set = o.res.Set.Or(nfs4.BitmapOf(nfs4.AttrSize))
 		resize = func(f *fsal.File) error {
-			_, err := o.call.Modify(f, true, func() error { return f.Truncate(&o.call, *size) })
+			_, err := o.call.Modify(f, true, func() error { return f.Truncate(&o.call, *o.wish.Size) })
 			return err
 		}
 	}
@@ -205,6 +216,18 @@ func (o *opening) open(t *fsal.Target) (err error) {
 	}
 	o.res.State, err = client.Open(&o.call, t, a, resize)
 	return err
+}
+
+// setsSize reports whether the size attribute of a create applies to t.
+func (o *opening) setsSize(t *fsal.Target) bool {
+	size := o.wish.Size
+	switch {
+	case size == nil:
+		return false
+	case o.created: // only grow: a retransmission must not cut off data that was written since
+		return *size > t.Was.Size
+	}
+	return *size == 0 && o.a.Mode == nfs4.Unchecked // O_TRUNC
 }
 
 // wanted is the delegation that would suit the open. A file that is made is seldom opened again soon, and its delegation
@@ -230,7 +253,8 @@ func (o *opening) delegate(t *fsal.Target) error {
 	if kind := o.wanted(); kind != nfs4.DelegateNone {
 		d, err := o.turn.Client.Delegate(&o.call, t, kind, false)
 		if err == nil {
-			if o.changes++; o.unmoved() { // the client will trust the attributes that it gets next
+			o.changes++ // the client will cache the next attributes, so they must be read after the grant
+			if o.unmoved() {
 				o.res.Delegation = d
 				return nil
 			}

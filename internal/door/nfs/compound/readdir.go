@@ -36,7 +36,8 @@ func readdir(c *compound, a *nfs4.ReaddirArgs) error {
 	if err != nil {
 		return err
 	}
-	l := listing{compound: c, want: want, end: len(c.r.Results) + min(int(min(a.MaxCount, fsal.MaxTransfer)), c.left()) - nfs4.EndSize}
+	space := min(int(min(a.MaxCount, fsal.MaxTransfer)), c.left())
+	l := listing{compound: c, want: want, end: len(c.r.Results) + space - nfs4.EndSize}
 	c.r.Results = xdr.AppendUint64(c.r.Results, 0) // cookies stay valid, and need no verifier
 	err = l.list(a.Cookie)
 	if err = cmp.Or(fsal.Stale(err), l.err); err != nil {
@@ -60,7 +61,8 @@ func (l *listing) list(after uint64) error {
 		l.pseudo(names, 0, after)
 		return err
 	}
-	if after < addedCookies || dir.Ino != fsapi.RootIno && dir.Ino != fsapi.FirstVirtualIno {
+	mayHaveSynthetic := dir.Ino == fsapi.RootIno || dir.Ino == fsapi.FirstVirtualIno
+	if after < addedCookies || !mayHaveSynthetic {
 		inEntry := nfs4.BitmapOf(nfs4.AttrRdattrError, nfs4.AttrType, nfs4.AttrFileID, nfs4.AttrMountedOnFileID)
 		if err := l.call.List(dir, after, l.want.Without(inEntry).Any(), l.real); err != nil || l.full || l.err != nil {
 			return err
@@ -130,7 +132,8 @@ func (l *listing) add(cookie uint64, name string, o *object, err error) bool {
 		a = nfs4.Attrs{Mask: nfs4.BitmapOf(nfs4.AttrRdattrError), RdattrError: statusOf(err)}
 	}
 	at := len(l.r.Results)
-	if l.r.Results = nfs4.AppendEntry(l.r.Results, cookie, name, &a); len(l.r.Results) > l.end {
+	l.r.Results = nfs4.AppendEntry(l.r.Results, cookie, name, &a)
+	if len(l.r.Results) > l.end {
 		l.r.Results, l.full = l.r.Results[:at], true
 		return false
 	}

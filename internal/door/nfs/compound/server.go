@@ -55,7 +55,10 @@ func New(o Options) *Server {
 	if o.Cluster {
 		patience += movingTime
 	}
-	s.state = state.New(state.Options{Volumes: originals{o.Layer.Volumes(), o.Original}, Host: o.Host, Lease: patience, Grace: o.Grace, Clock: o.Clock, Log: o.Log})
+	s.state = state.New(state.Options{
+		Volumes: originals{o.Layer.Volumes(), o.Original},
+		Host:    o.Host, Lease: patience, Grace: o.Grace, Clock: o.Clock, Log: o.Log,
+	})
 	for minor := range s.fixed {
 		s.fixed[minor] = fixedAttrs(uint32(minor), o.Lease)
 	}

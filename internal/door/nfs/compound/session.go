@@ -27,7 +27,9 @@ func exchangeID(c *compound, a *nfs4.ExchangeIDArgs) error {
 		return err
 	}
 	// Nodes share locks and filehandles, but not sessions: one scope, and an owner each (RFC 8881, 2.10.4).
-	res.Flags, res.Scope, res.MajorID = res.Flags|nfs4.ExchangeUseNonPNFS, c.s.scope, fmt.Sprintf("%s-%d", c.s.scope, c.s.o.Host)
+	res.Flags |= nfs4.ExchangeUseNonPNFS
+	res.Scope = c.s.scope
+	res.MajorID = fmt.Sprintf("%s-%d", c.s.scope, c.s.o.Host)
 	c.reply(&res)
 	return nil
 }
@@ -52,7 +54,8 @@ func bindConn(c *compound, a *nfs4.BindConnToSessionArgs) error {
 		return nfs4.ErrNotOnlyOp
 	}
 	dir, err := c.s.state.Bind(caller(c), a)
-	if noteStray(c, a.Session, err); err == nil {
+	noteStray(c, a.Session, err)
+	if err == nil {
 		c.reply(&nfs4.BindConnToSessionArgs{Session: a.Session, Direction: dir})
 	}
 	return err

@@ -94,7 +94,8 @@ func setattr(c *compound, a *nfs4.SetattrArgs) error {
 	case w.Size != nil && t.Was.Type != fsapi.TypeRegular:
 		return mustBeRegular(t.Was.Type)
 	case t.Was.Type == fsapi.TypeSymlink:
-		if w.Mode = nil; w.access != nil { // a symbolic link has no permissions
+		w.Mode = nil
+		if w.access != nil { // a symbolic link has no permissions
 			return nfs4.ErrAttrNotSupp
 		}
 	}
@@ -127,7 +128,7 @@ func applyWish(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
 	default:
 		err = run(t)
 	}
-	if err != nil || w.access == nil || c.unproven {
+	if err != nil || w.access == nil || c.exec == execUnconfirmed {
 		return err
 	}
 	return setACL(c, t, w)
@@ -136,7 +137,7 @@ func applyWish(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
 // resize truncates through the file of a stateid, so with the rights of its OPEN, and takes that from the wish. Beside what
 // only the owner may set, it leaves the size in the wish: a SETATTR that is refused must not have cut the file.
 func resize(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
-	if c.turn.Client == nil {
+	if c.inDeadSession() {
 		return nfs4.ErrDeadSession
 	}
 	f, err := c.turn.Client.File(&c.call, t, id, nfs4.ShareWrite)
@@ -151,7 +152,10 @@ func resize(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
 		return err
 	}
 	// Clients ask for the time that the truncation has set. By itself that would need rights that the open file does not.
-	w.Size, w.TouchMtime = nil, w.TouchMtime && w.TouchAtime
+	w.Size = nil
+	if !w.TouchAtime {
+		w.TouchMtime = false
+	}
 	return nil
 }
 

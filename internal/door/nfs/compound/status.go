@@ -46,7 +46,8 @@ func (c *compound) statusOf(op nfs4.Op, err error) nfs4.Status {
 	case c.delays(err):
 		s = nfs4.ErrDelay
 	}
-	if s == nfs4.ErrIO || s == nfs4.ErrDelay && !errors.Is(err, s) && !errors.Is(err, vfs.ErrRecalling) && c.call.Err() == nil {
+	expectedDelay := errors.Is(err, nfs4.ErrDelay) || errors.Is(err, vfs.ErrRecalling) || c.call.Err() != nil
+	if s == nfs4.ErrIO || s == nfs4.ErrDelay && !expectedDelay {
 		c.s.o.Log.Warn("nfs: a call failed", "client", c.r.Client, "operation", uint32(op), "err", err)
 	}
 	return s

@@ -57,12 +57,22 @@ func admitted(c *compound) (list export.Rules) {
 // refuse logs why the client may not have a path, and returns that.
 func refuse(c *compound, dir string) error {
 	all := c.s.o.Layer.Exports()
-	if !slices.ContainsFunc(all, func(x *export.Rule) bool { return x.Path == dir }) {
+	if exportAt(all, dir) == nil {
 		dir = all[0].Path
 	}
 	_, err := all.For(&c.call, dir, c.r.Client)
 	c.s.o.Log.Info("nfs: a mount was refused", "client", c.r.Client, "path", dir, "err", err)
 	return nfs4.ErrAccess
+}
+
+// exportAt returns the first export whose path is dir, or nil.
+func exportAt(exports export.Rules, dir string) *export.Rule {
+	for _, x := range exports {
+		if x.Path == dir {
+			return x
+		}
+	}
+	return nil
 }
 
 // below are the names in a pseudo directory, sorted.
@@ -80,13 +90,13 @@ func below(exports export.Rules, dir string) (list []string) {
 // walk is the export or the pseudo directory at a clean path.
 func walk(c *compound, dir string) (object, error) {
 	exports := admitted(c)
-	if i := slices.IndexFunc(exports, func(x *export.Rule) bool { return x.Path == dir }); i >= 0 {
-		return mount(c, exports[i], dir)
+	if x := exportAt(exports, dir); x != nil {
+		return mount(c, x, dir)
 	}
 	if len(below(exports, dir)) > 0 {
 		return object{pseudo: dir}, nil
 	}
-	if all := c.s.o.Layer.Exports(); dir == "/" || len(below(all, dir)) > 0 || slices.ContainsFunc(all, func(x *export.Rule) bool { return x.Path == dir }) {
+	if all := c.s.o.Layer.Exports(); dir == "/" || len(below(all, dir)) > 0 || exportAt(all, dir) != nil {
 		return object{}, refuse(c, dir)
 	}
 	return object{}, nfs4.ErrNoEnt
@@ -226,7 +236,8 @@ func putFH(c *compound, filehandle []byte) error {
 	if err != nil {
 		return err
 	}
-	if c.current = c.at(t); c.turn.Client != nil {
+	c.current = c.at(t)
+	if c.turn.Client != nil {
 		c.turn.Client.Use(&c.call, t.Rule.Path, t.Volume)
 	}
 	return nil
@@ -235,7 +246,8 @@ func putFH(c *compound, filehandle []byte) error {
 func putPseudo(c *compound, filehandle []byte) error {
 	for _, x := range admitted(c) {
 		for dir := x.Path; dir != "/"; {
-			if dir = path.Dir(dir); bytes.Equal(pseudoHandle(dir), filehandle) {
+			dir = path.Dir(dir)
+			if bytes.Equal(pseudoHandle(dir), filehandle) {
 				c.current = object{pseudo: dir}
 				return nil
 			}

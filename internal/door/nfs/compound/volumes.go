@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/door/export"
 	"github.com/strakefs/strake/internal/door/nfs/fsal"
 	"github.com/strakefs/strake/internal/transport/wire/nfs4"
 	"github.com/strakefs/strake/internal/vfs"
@@ -39,7 +38,7 @@ func byOwnExport(c *compound, root *fsal.Target, name string) (bool, error) {
 	if err != nil {
 		return false, nfs4.ErrNoEnt
 	}
-	return volume == root.Volume || slices.ContainsFunc(c.s.o.Layer.Exports(), func(x *export.Rule) bool { return x.Path == "/"+name }), nil
+	return volume == root.Volume || exportAt(c.s.o.Layer.Exports(), "/"+name) != nil, nil
 }
 
 // volumeLink is what a name stands for that the root does not have.
@@ -129,7 +128,7 @@ func unlessLink(c *compound, dir *fsal.Target, name string, err error) error {
 
 // volumeObject is volumesDir or a link to a volume, by its filehandle.
 func volumeObject(c *compound, filehandle []byte) (object, error) {
-	if !slices.ContainsFunc(admitted(c), func(x *export.Rule) bool { return x.Path == "/" }) {
+	if exportAt(admitted(c), "/") == nil {
 		return object{}, nfs4.ErrStale
 	}
 	if bytes.Equal(filehandle, pseudoHandle(volumesDir)) {

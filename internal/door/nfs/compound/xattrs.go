@@ -84,10 +84,12 @@ func listXattrs(c *compound, a *nfs4.ListXattrsArgs) error {
 	// Programs copy what is listed, and a retention cannot be taken back.
 	all = slices.DeleteFunc(all, func(name string) bool { return !strings.HasPrefix(name, userSpace) || name == vfs.RetentionXattr })
 	const bare = 8 + 4 + 4 // the cookie, the number of names, EOF
-	res, room := nfs4.ListXattrsRes{Cookie: min(a.Cookie, uint64(len(all))), EOF: true}, int64(a.MaxCount)-bare
+	res := nfs4.ListXattrsRes{Cookie: min(a.Cookie, uint64(len(all))), EOF: true}
+	room := int64(a.MaxCount) - bare
 	for _, name := range all[res.Cookie:] {
 		name = name[len(userSpace):]
-		if room -= int64(4 + (len(name)+3)&^3); room < 0 {
+		room -= int64(4 + (len(name)+3)&^3)
+		if room < 0 {
 			res.EOF = false
 			break
 		}
