@@ -11,7 +11,8 @@ import (
 func attrOf(volume fsapi.VolumeID, a *fsapi.Attr) nfs3.Attr {
 	major, minor := fsal.SplitDev(a.Rdev)
 	return nfs3.Attr{
-		Type: fsal.TypeOf(a.Type), Mode: a.Mode, Nlink: a.Nlink, Uid: a.Uid, Gid: a.Gid, Size: uint64(a.Size), Used: uint64(a.Used), Major: major, Minor: minor,
+		Type: fsal.TypeOf(a.Type), Mode: a.Mode, Nlink: a.Nlink, Uid: a.Uid, Gid: a.Gid, Size: uint64(a.Size), Used: uint64(a.Used),
+		Major: major, Minor: minor,
 		FSID: uint64(volume), FileID: a.Serial(), Atime: nfs3.TimeOf(a.Atime), Mtime: nfs3.TimeOf(a.Mtime), Ctime: nfs3.TimeOf(a.Ctime),
 	}
 }

@@ -22,7 +22,8 @@ func verfTimes(v nfs3.Verf) nfs3.SetAttr {
 
 func (c *call) getattr() {
 	t, err := c.findIf(nfs3.ReadHandle(&c.r.Args), c.fsal.Readable)
-	if c.status(err); err == nil {
+	c.status(err)
+	if err == nil {
 		n := attrOf(t.Volume, &t.Was)
 		c.r.Results = n.Append(c.r.Results)
 	}
@@ -63,7 +64,8 @@ func (c *call) access() {
 		args.Want, err = 0, nil
 	}
 	c.status(err)
-	if c.post(t, t.Attr(c)); err == nil {
+	c.post(t, t.Attr(c))
+	if err == nil {
 		c.r.Results = xdr.AppendUint32(c.r.Results, args.Want&uint32(c.fsal.Allowed(t)))
 	}
 }
@@ -75,7 +77,8 @@ func (c *call) readlink() {
 		target, err = t.FS.Readlink(c, t.Ino)
 	}
 	c.status(fsal.Stale(err))
-	if c.post(t, t.Attr(c)); err == nil {
+	c.post(t, t.Attr(c))
+	if err == nil {
 		c.r.Results = xdr.AppendOpaque(c.r.Results, target)
 	}
 }
@@ -87,10 +90,14 @@ func (c *call) fsstat() {
 		s, err = t.FS.Statfs(c, t.Ino)
 	}
 	c.status(fsal.Stale(err))
-	if c.post(t, t.Attr(c)); err != nil {
+	c.post(t, t.Attr(c))
+	if err != nil {
 		return
 	}
-	for _, v := range [...]uint64{uint64(s.Total), uint64(s.Free), uint64(s.Avail), uint64(s.Inodes + s.InodesFree), uint64(s.InodesFree), uint64(s.InodesFree)} {
+	for _, v := range [...]uint64{
+		uint64(s.Total), uint64(s.Free), uint64(s.Avail),
+		uint64(s.Inodes + s.InodesFree), uint64(s.InodesFree), uint64(s.InodesFree),
+	} {
 		c.r.Results = xdr.AppendUint64(c.r.Results, v)
 	}
 	c.r.Results = xdr.AppendUint32(c.r.Results, 0) // invarsec: it may change at any time
@@ -99,7 +106,8 @@ func (c *call) fsstat() {
 func (c *call) fsinfo() {
 	t, err := c.findAttrs(nfs3.ReadHandle(&c.r.Args))
 	c.status(err)
-	if c.post(t, t.Attr(c)); err != nil {
+	c.post(t, t.Attr(c))
+	if err != nil {
 		return
 	}
 	const block = 4096
@@ -115,7 +123,8 @@ func (c *call) fsinfo() {
 func (c *call) pathconf() {
 	t, err := c.findAttrs(nfs3.ReadHandle(&c.r.Args))
 	c.status(err)
-	if c.post(t, t.Attr(c)); err != nil {
+	c.post(t, t.Attr(c))
+	if err != nil {
 		return
 	}
 	c.r.Results = xdr.AppendUint32(xdr.AppendUint32(c.r.Results, fsapi.MaxLinks), fsapi.MaxName)

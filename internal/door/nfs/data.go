@@ -57,7 +57,8 @@ func (c *call) write() {
 	defer f.Put()
 	verf, err := c.fsal.Write(f, args.Data, args.Offset, args.Stable != nfs3.Unstable)
 	c.status(err)
-	if c.wcc(t, 1); err != nil {
+	c.wcc(t, 1)
+	if err != nil {
 		return
 	}
 	c.r.Results = xdr.AppendUint32(xdr.AppendUint32(c.r.Results, uint32(len(args.Data))), uint32(args.Stable))
@@ -71,7 +72,8 @@ func (c *call) commit() {
 		err = c.fsal.Commit(t)
 	}
 	c.status(fsal.Stale(err))
-	if c.wcc(t, 0); err == nil {
+	c.wcc(t, 0)
+	if err == nil {
 		c.r.Results = xdr.AppendUint64(c.r.Results, c.d.layer.Verifier())
 	}
 }

@@ -50,7 +50,10 @@ type Door struct {
 
 // New makes a door: fsapi.Invalid for exports that cannot be. Close ends it.
 func New(o Options) (*Door, error) {
-	layer, err := fsal.New(fsal.Options{Volumes: o.Volumes, Exports: o.Exports, Groups: o.Groups, Users: o.Users, Key: o.Key, Guests: o.Guests, Remote: o.Remote, Log: o.Log})
+	layer, err := fsal.New(fsal.Options{
+		Volumes: o.Volumes, Exports: o.Exports, Groups: o.Groups, Users: o.Users, Key: o.Key,
+		Guests: o.Guests, Remote: o.Remote, Log: o.Log,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +92,9 @@ func (d *Door) Programs() []oncrpc.Program {
 // Find is the file of a handle, for other programs that clients give it to, with the
 // credentials of its superuser. fsapi.Stale for one that stands for nothing, fsapi.Access
 // where the client may not use it.
-func (d *Door) Find(ctx context.Context, r *oncrpc.Request, filehandle []byte) (fs vfs.FS, volume fsapi.VolumeID, ino fsapi.Ino, err error) {
+func (d *Door) Find(
+	ctx context.Context, r *oncrpc.Request, filehandle []byte,
+) (fs vfs.FS, volume fsapi.VolumeID, ino fsapi.Ino, err error) {
 	h, x, err := d.layer.Resolve(ctx, r.Client, filehandle)
 	if err != nil {
 		return nil, 0, 0, err

@@ -37,7 +37,8 @@ func (c *call) lookup() {
 	if err == nil {
 		a, err = export.Lookup(c, t.FS, t.Who, t.Root, t.Ino, args.Name)
 	}
-	if c.status(err); err == nil {
+	c.status(err)
+	if err == nil {
 		c.r.Results = xdr.AppendOpaque(c.r.Results, c.seal(t, a.Ino))
 		c.post(t, &a)
 	}
@@ -46,7 +47,8 @@ func (c *call) lookup() {
 
 // made appends the results of a call that made something, or took what was there.
 func (c *call) made(t *fsal.Target, a *fsapi.Attr, changes uint64, err error) {
-	if c.status(err); err != nil {
+	c.status(err)
+	if err != nil {
 		c.wcc(t, 0)
 		return
 	}
@@ -212,7 +214,8 @@ func (c *call) rename() {
 		err = from.FS.Rename(c, from.WithRequest(c.request()).Who, from.Ino, args.From.Name, to.Ino, args.To.Name, 0)
 		err = c.settle(from, err)
 	}
-	if c.status(err); err != nil {
+	c.status(err)
+	if err != nil {
 		n = 0
 	}
 	c.wcc(from, n)

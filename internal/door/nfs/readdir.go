@@ -48,14 +48,17 @@ func (c *call) entries(t *fsal.Target, args *nfs3.ReaddirArgs, plus bool) error 
 	c.status(nil)
 	c.post(t, t.Attr(c))
 	c.r.Results = xdr.AppendFixed(c.r.Results, args.Verf[:])
-	end, some, names := true, false, 0
+	end, some := true, false
+	names := 0 // bytes that count against dircount
 	add := func(e fsapi.Dirent) bool {
 		size := nameSize + (len(e.Name)+3)&^3
 		names += size
 		if plus {
 			size += plusSize
 		}
-		if len(c.r.Results)-start+size+listEnd > most || plus && some && names > int(args.Names) {
+		overMaxCount := len(c.r.Results)-start+size+listEnd > most
+		overDirCount := plus && some && names > int(args.Names)
+		if overMaxCount || overDirCount {
 			end = false
 			return false
 		}

@@ -62,12 +62,14 @@ func (rs *replies) once(key callKey, r *oncrpc.Request, run func() rpcmsg.Accept
 			r.Results = append(r.Results, was.b...)
 			return was.stat
 		}
-		if rs.mu.Lock(); rs.of[key] == was {
+		rs.mu.Lock()
+		if rs.of[key] == was {
 			break
 		}
 	}
 	now := &reply{done: make(chan struct{}), at: time.Now(), stat: rpcmsg.SystemErr}
-	if rs.of[key] = now; was == nil {
+	rs.of[key] = now
+	if was == nil {
 		rs.order = append(rs.order, key)
 	}
 	rs.forget()

@@ -22,7 +22,8 @@ const (
 
 // formats are the file types in the high bits of a mode.
 var formats = [...]uint32{
-	fsapi.TypeRegular: ninep.ModeRegular, fsapi.TypeDirectory: ninep.ModeDir, fsapi.TypeSymlink: ninep.ModeSymlink, fsapi.TypeCharDev: ninep.ModeChar,
+	fsapi.TypeRegular: ninep.ModeRegular, fsapi.TypeDirectory: ninep.ModeDir, fsapi.TypeSymlink: ninep.ModeSymlink,
+	fsapi.TypeCharDev:  ninep.ModeChar,
 	fsapi.TypeBlockDev: ninep.ModeBlock, fsapi.TypeFIFO: ninep.ModeFIFO, fsapi.TypeSocket: ninep.ModeSocket,
 }
 
@@ -150,10 +151,18 @@ func (r *request) unprivileges(p place, set *vfs.SetAttr) bool {
 	}
 	a, err := p.FS.Getattr(r, p.ino)
 	const privileges = fsapi.ModeSetuid | fsapi.ModeSetgid
-	if err != nil || a.Type != fsapi.TypeRegular || *set.Mode&privileges&^a.Mode != 0 || *set.Mode&^privileges != a.Mode&^privileges {
+	if err != nil || a.Type != fsapi.TypeRegular {
 		return false
 	}
-	return p.open != nil && p.open.writes || p.as(r, noGroup, func(c *fsapi.Cred) error { return p.FS.Access(r, c, p.ino, 2) }, p.ino) == nil
+	added, removed := *set.Mode&^a.Mode, a.Mode&^*set.Mode
+	if added != 0 || removed&^privileges != 0 {
+		return false
+	}
+	if p.open != nil && p.open.writes {
+		return true
+	}
+	const write = 2
+	return p.as(r, noGroup, func(c *fsapi.Cred) error { return p.FS.Access(r, c, p.ino, write) }, p.ino) == nil
 }
 
 func (r *request) statfs(in *ninep.Tstatfs) (ninep.Message, error) {
@@ -164,7 +173,8 @@ func (r *request) statfs(in *ninep.Tstatfs) (ninep.Message, error) {
 	defer r.leave(p)
 	s, err := p.FS.Statfs(r, p.ino)
 	return &ninep.Rstatfs{
-		FSType: fsType, BlockSize: block, Blocks: uint64(s.Total) / block, BlocksFree: uint64(s.Free) / block, BlocksAvail: uint64(s.Avail) / block,
+		FSType: fsType, BlockSize: block,
+		Blocks: uint64(s.Total) / block, BlocksFree: uint64(s.Free) / block, BlocksAvail: uint64(s.Avail) / block,
 		Files: uint64(s.Inodes + s.InodesFree), FilesFree: uint64(s.InodesFree), FSID: uint64(p.Volume), NameLen: fsapi.MaxName,
 	}, err
 }

@@ -59,8 +59,12 @@ func (r *request) readdir(in *ninep.Treaddir) (ninep.Message, error) {
 		if p.ino == p.Root && e.Name == ".." { // nothing is above it
 			e.Ino = p.ino
 		}
-		d := ninep.Dirent{Qid: ninep.Qid{Type: qidType(e.Type), Path: e.Ino.Serial()}, Offset: e.Cookie, Type: uint8(formats[e.Type] >> 12), Name: e.Name}
-		if full = len(b)+d.Size() > len(r.p.Buf); !full {
+		d := ninep.Dirent{
+			Qid:    ninep.Qid{Type: qidType(e.Type), Path: e.Ino.Serial()},
+			Offset: e.Cookie, Type: uint8(formats[e.Type] >> 12), Name: e.Name,
+		}
+		full = len(b)+d.Size() > len(r.p.Buf)
+		if !full {
 			b = d.Append(b)
 		}
 		return !full
@@ -88,7 +92,8 @@ func (c *conn) write(h ninep.Header, rest int) error {
 	if err != nil {
 		return err
 	}
-	if rest -= len(b); uint64(count) != uint64(rest) {
+	rest -= len(b)
+	if uint64(count) != uint64(rest) {
 		return fsapi.Errorf(fsapi.Invalid, "a write of %d bytes has %d", count, rest)
 	}
 	r, err := c.begin(h.Tag, &m)
@@ -103,7 +108,8 @@ func (c *conn) write(h ninep.Header, rest int) error {
 		r.free()
 		return err
 	}
-	if rest -= len(m.Data); rest == 0 {
+	rest -= len(m.Data)
+	if rest == 0 {
 		c.start(r)
 		return nil
 	}
@@ -116,7 +122,8 @@ func (c *conn) writeParts(r *request, m *ninep.Twrite, rest int) error {
 	done := uint32(0)
 	for {
 		_, err := r.write(m)
-		if done += uint32(len(m.Data)); err != nil || rest == 0 {
+		done += uint32(len(m.Data))
+		if err != nil || rest == 0 {
 			r.finish(&ninep.Rwrite{Count: done}, err)
 			_, derr := c.in.Discard(rest)
 			return derr

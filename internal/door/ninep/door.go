@@ -54,7 +54,13 @@ type Door struct {
 // New makes a door that listens nowhere yet: fsapi.Invalid for exports that cannot be. Shutdown
 // ends it.
 func New(o Options) (*Door, error) {
-	d := &Door{o: o, checker: export.NewChecker(o.Volumes, o.Groups), pool: window.NewPool(o.Memory), crew: stream.NewCrew(), net: stream.New(stream.Options[*conn]{Name: "9P", Most: cmp.Or(o.Connections, 512), Log: o.Log})}
+	d := &Door{
+		o:       o,
+		checker: export.NewChecker(o.Volumes, o.Groups),
+		pool:    window.NewPool(o.Memory),
+		crew:    stream.NewCrew(),
+		net:     stream.New(stream.Options[*conn]{Name: "9P", Most: cmp.Or(o.Connections, 512), Log: o.Log}),
+	}
 	exports, err := export.Check(o.Exports)
 	if err != nil {
 		return nil, err

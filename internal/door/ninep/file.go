@@ -72,7 +72,8 @@ func flagsOf(f ninep.OpenFlags) (out vfs.OpenFlags) {
 		theirs ninep.OpenFlags
 		ours   vfs.OpenFlags
 	}{
-		{ninep.OpenAppend, vfs.OpenAppend}, {ninep.OpenTrunc, vfs.OpenTrunc}, {ninep.OpenExcl, vfs.OpenExcl}, {ninep.OpenSync, vfs.OpenSync},
+		{ninep.OpenAppend, vfs.OpenAppend}, {ninep.OpenTrunc, vfs.OpenTrunc}, {ninep.OpenExcl, vfs.OpenExcl},
+		{ninep.OpenSync, vfs.OpenSync},
 		{ninep.OpenDsync, vfs.OpenDsync}, {ninep.OpenDirect, vfs.OpenDirect}, {ninep.OpenNoTime, vfs.OpenNoAtime},
 	} {
 		if f&x.theirs != 0 {

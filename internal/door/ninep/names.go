@@ -76,7 +76,8 @@ func (r *request) walk(in *ninep.Twalk) (ninep.Message, error) {
 	}
 	var old *fid
 	if in.NewFid == in.Fid {
-		if old = p.f; p.open != nil {
+		old = p.f
+		if p.open != nil {
 			return nil, errOpen
 		}
 	}

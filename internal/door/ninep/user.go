@@ -33,7 +33,8 @@ func (r *request) attach(in *ninep.Tattach) (ninep.Message, error) {
 	x, path, err := d.find(r, r.c.Client, in.Aname)
 	if err == nil {
 		var who fsapi.Cred // root
-		if !mounts && (x.Squash != export.SquashNone || !r.c.hasMounted(path)) {
+		mountedByRoot := x.Squash == export.SquashNone && r.c.hasMounted(path)
+		if !mounts && !mountedByRoot {
 			who = fsapi.Cred{Uid: at.uid, Gid: noGroup}
 			if path != x.Path {
 				who.Groups = d.o.Groups.Of(r, at.uid, nil)

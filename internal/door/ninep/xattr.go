@@ -46,9 +46,11 @@ func (v *value) write(ctx context.Context, b []byte, off uint64) (int, error) {
 		return 0, errNotOpen
 	}
 	if off != uint64(v.have) || len(b) > len(v.b)-v.have {
-		return 0, fsapi.Errorf(fsapi.Invalid, "%d bytes at %d, after %d of %d bytes of an extended attribute", len(b), off, v.have, len(v.b))
+		return 0, fsapi.Errorf(fsapi.Invalid, "%d bytes at %d, after %d of %d bytes of an extended attribute",
+			len(b), off, v.have, len(v.b))
 	}
-	if copy(v.b[v.have:], b); v.have+len(b) == len(v.b) && len(b) > 0 {
+	copy(v.b[v.have:], b)
+	if v.have+len(b) == len(v.b) && len(b) > 0 {
 		if err := v.set(ctx, v.b); err != nil {
 			return 0, err
 		}

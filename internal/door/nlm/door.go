@@ -97,7 +97,9 @@ func New(o Options) (*Door, error) {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	if o.Locate == nil {
-		o.Locate = func(ctx context.Context, from oncrpc.Caller, network string, host netip.Addr, program, version uint32) (netip.AddrPort, error) {
+		o.Locate = func(
+			ctx context.Context, from oncrpc.Caller, network string, host netip.Addr, program, version uint32,
+		) (netip.AddrPort, error) {
 			return from.Locate(ctx, network, host, program, version)
 		}
 	}

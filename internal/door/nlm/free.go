@@ -27,7 +27,10 @@ func (d *Door) Free(client string) (n int, ok bool) {
 			continue
 		}
 		h.mu.Lock()
-		n, ok = n+h.locks, ok || h.locks > 0 || h.waits > 0 || h.shares > 0
+		n += h.locks
+		if h.locks > 0 || h.waits > 0 || h.shares > 0 {
+			ok = true
+		}
 		h.free()
 		h.d.grace.absolve(h.hostKey)
 		h.mu.Unlock()

@@ -34,7 +34,10 @@ type grace struct {
 }
 
 // begin starts the grace period for what hosts had. There must be something.
-func (g *grace) begin(owed map[hostKey]*debt, volumes map[hostKey][]fsapi.VolumeID, reserve func(fsapi.VolumeID, map[fsapi.Ino]bool) func()) {
+func (g *grace) begin(
+	owed map[hostKey]*debt, volumes map[hostKey][]fsapi.VolumeID,
+	reserve func(fsapi.VolumeID, map[fsapi.Ino]bool) func(),
+) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.ended, g.owed, g.files = make(chan struct{}), owed, map[fsapi.VolumeID]map[fsapi.Ino]bool{}
@@ -123,7 +126,8 @@ func (g *grace) forgive(h hostKey, k fileKey, svid uint32, s vfs.Span) {
 		return
 	}
 	key := lockKey{k, svid}
-	if o.locks[key] = o.locks[key].Without(s); len(o.locks[key]) == 0 {
+	o.locks[key] = o.locks[key].Without(s)
+	if len(o.locks[key]) == 0 {
 		delete(o.locks, key)
 	}
 	if len(o.locks) == 0 {

@@ -133,7 +133,8 @@ func (h *host) open(ctx context.Context, fs vfs.FS, key fileKey) (*file, error) 
 }
 
 func (f *file) done() {
-	if f.users--; f.users == 0 && len(f.held) == 0 {
+	f.users--
+	if f.users == 0 && len(f.held) == 0 {
 		delete(f.h.files, f.key)
 		_ = f.Close() // nothing was written through it
 	}
@@ -142,7 +143,8 @@ func (f *file) done() {
 // set notes what an owner has. REQUIRES h.mu.
 func (f *file) set(svid uint32, to vfs.Spans) {
 	f.h.locks += len(to) - len(f.held[svid])
-	if f.held[svid] = to; len(to) == 0 {
+	f.held[svid] = to
+	if len(to) == 0 {
 		delete(f.held, svid)
 	}
 }
@@ -159,7 +161,8 @@ func (f *file) settle(svid uint32, r vfs.Span) {
 	for _, s := range f.held[svid].Within(r) {
 		give(next, s.Start-1)
 		if err := f.SetLock(context.Background(), s.Lock(o), false); err != nil {
-			f.h.d.o.Log.Warn("nlm: a client lost a lock, as it gave back another that took its place", "client", f.h.addr, "volume", f.key.volume, "inode", f.key.ino, "err", err)
+			f.h.d.o.Log.Warn("nlm: a client lost a lock, as it gave back another that took its place",
+				"client", f.h.addr, "volume", f.key.volume, "inode", f.key.ino, "err", err)
 			f.set(svid, f.held[svid].Without(s))
 			give(s.Start, s.End)
 		}
@@ -264,7 +267,8 @@ func (c *call) once(name string, run func(h *host) nlm.Stat) nlm.Stat {
 		h.seen.stats = map[callKey]nlm.Stat{}
 	}
 	h.seen.stats[key] = s
-	if h.seen.order = append(h.seen.order, key); len(h.seen.order) > maxSeen {
+	h.seen.order = append(h.seen.order, key)
+	if len(h.seen.order) > maxSeen {
 		delete(h.seen.stats, h.seen.order[0])
 		h.seen.order = h.seen.order[1:]
 	}

@@ -189,7 +189,8 @@ func (c *call) test() []byte {
 	}
 	r := nlm.TestRes{Res: nlm.Res{Cookie: a.Cookie}}
 	t, s := c.find(&a.Lock, a.Exclusive)
-	if r.Stat = s; s == nlm.Granted {
+	r.Stat = s
+	if s == nlm.Granted {
 		r.Stat, r.Holder = c.look(t, &a)
 	}
 	r.Stat = r.Stat.In(c.r.Version)

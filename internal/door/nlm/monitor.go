@@ -62,7 +62,8 @@ func (d *Door) notify(h *host) {
 			return
 		}
 		if d.grace.left(h.hostKey) == nil {
-			d.o.Log.Info("nlm: a client did not hear that the server was restarted: its locks are gone", "client", h.addr, "name", h.name, "err", err)
+			d.o.Log.Info("nlm: a client did not hear that the server was restarted: its locks are gone",
+				"client", h.addr, "name", h.name, "err", err)
 			return
 		}
 	}
@@ -109,7 +110,8 @@ func (m *monitor) watch(ctx context.Context, h *host) error {
 	mon := nlm.Mon{Monitored: nlm.Monitored{Name: h.addr.String(), Callback: callback()}, Priv: h.mark()}
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
-	res, err := oncrpc.Caller{Reserved: true}.Call(ctx, "udp", at.String(), rpcmsg.Call{Program: nlm.MonitorProgram, Version: nlm.MonitorVersion, Procedure: nlm.ProcMon}, mon.Append(nil))
+	header := rpcmsg.Call{Program: nlm.MonitorProgram, Version: nlm.MonitorVersion, Procedure: nlm.ProcMon}
+	res, err := oncrpc.Caller{Reserved: true}.Call(ctx, "udp", at.String(), header, mon.Append(nil))
 	if err != nil {
 		return err
 	}
@@ -132,7 +134,8 @@ func (m *monitor) unwatch(h *host) {
 	mon := nlm.Monitored{Name: h.addr.String(), Callback: callback()}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_, err := oncrpc.Caller{Reserved: true}.Call(ctx, "udp", at.String(), rpcmsg.Call{Program: nlm.MonitorProgram, Version: nlm.MonitorVersion, Procedure: nlm.ProcUnmon}, mon.Append(nil))
+	header := rpcmsg.Call{Program: nlm.MonitorProgram, Version: nlm.MonitorVersion, Procedure: nlm.ProcUnmon}
+	_, err := oncrpc.Caller{Reserved: true}.Call(ctx, "udp", at.String(), header, mon.Append(nil))
 	if err != nil {
 		h.d.o.Log.Info("nlm: a client is watched for no reason", "client", h.addr, "err", err)
 	}

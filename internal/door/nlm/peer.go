@@ -105,7 +105,8 @@ func (p *places) put(k placeKey, at netip.AddrPort) {
 	if p.at == nil || len(p.at) >= maxHosts {
 		p.at = map[placeKey]netip.AddrPort{}
 	}
-	if p.at[k] = at; !at.IsValid() {
+	p.at[k] = at
+	if !at.IsValid() {
 		delete(p.at, k)
 	}
 }

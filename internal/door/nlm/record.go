@@ -74,7 +74,8 @@ func (h *host) put(ctx context.Context, r record) error {
 
 // note makes durable that a host has locks in a volume, before it gets one. REQUIRES h.mu.
 func (h *host) note(ctx context.Context, volume fsapi.VolumeID) error {
-	if h.d.o.Records == nil || h.record.Form != 0 && !h.record.Exact && slices.Contains(h.record.Volumes, volume) {
+	upToDate := h.record.Form != 0 && !h.record.Exact && slices.Contains(h.record.Volumes, volume)
+	if h.d.o.Records == nil || upToDate {
 		return nil
 	}
 	if h.record.Form == 0 {
@@ -148,8 +149,13 @@ func (d *Door) recall() error {
 	var bad error
 	err := d.o.Records.Settings(d.ctx, hostRecords, func(name string, value []byte) bool {
 		var r record
-		if err := json.Unmarshal(value, &r); err != nil || r.Form != recordForm {
-			bad = fsapi.Errorf(fsapi.NotSupported, "the record %s of a host with locks has the form %d, which is not known to this release; use a newer one: %w", name, r.Form, err)
+		if err := json.Unmarshal(value, &r); err != nil {
+			bad = fsapi.Errorf(fsapi.NotSupported, "cannot decode NLM host record %s, which may need a newer release: %w", name, err)
+			return false
+		}
+		if r.Form != recordForm {
+			bad = fsapi.Errorf(fsapi.NotSupported, "NLM host record %s has format version %d; this release supports %d: use a newer one",
+				name, r.Form, recordForm)
 			return false
 		}
 		h := d.host(hostKey{r.Addr, r.Name})
@@ -157,7 +163,9 @@ func (d *Door) recall() error {
 			return false
 		}
 		defer h.mu.Unlock()
-		h.had, h.record, h.peer = true, r, peer{addr: r.Addr, network: "udp", local: r.Local}
+		h.had = true
+		h.record = r
+		h.peer = peer{addr: r.Addr, network: "udp", local: r.Local}
 		o := &debt{all: !r.Exact, locks: map[lockKey]vfs.Spans{}}
 		for _, l := range r.Locks {
 			var ss vfs.Spans

@@ -51,7 +51,8 @@ func (ss *shares) dropLocked(h *host, key fileKey, match func(s *share) bool) {
 	was := len(ss.of[key])
 	left := slices.DeleteFunc(ss.of[key], func(s share) bool { return s.h == h && match(&s) })
 	h.shares -= was - len(left)
-	if ss.of[key] = left; len(left) == 0 {
+	ss.of[key] = left
+	if len(left) == 0 {
 		delete(ss.of, key)
 	}
 }

@@ -160,12 +160,12 @@ func (g *grants) ask(w *wait) (nlm.Stat, error) {
 	args := w.args
 	args.Cookie = binary.BigEndian.AppendUint64(nil, cookie)
 	if !w.message {
-		d, err := d.call(w.ctx, w.to, nlm.ProcGranted, args.Append(nil, w.to.version))
+		res, err := d.call(w.ctx, w.to, nlm.ProcGranted, args.Append(nil, w.to.version))
 		if err != nil {
 			return 0, err
 		}
-		r := nlm.ReadRes(&d)
-		return r.Stat, d.End()
+		r := nlm.ReadRes(&res)
+		return r.Stat, res.End()
 	}
 	ctx, cancel := context.WithTimeout(w.ctx, callTime)
 	defer cancel()

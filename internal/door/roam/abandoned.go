@@ -21,7 +21,9 @@ func moved(c *net.TCPConn) bool {
 	if !ok1 || !ok2 {
 		return false
 	}
-	probe, err := net.DialUDP("udp", &net.UDPAddr{IP: local.IP, Zone: local.Zone}, &net.UDPAddr{IP: client.IP, Port: client.Port, Zone: client.Zone}) // sends nothing
+	from := &net.UDPAddr{IP: local.IP, Zone: local.Zone}
+	to := &net.UDPAddr{IP: client.IP, Port: client.Port, Zone: client.Zone}
+	probe, err := net.DialUDP("udp", from, to)
 	if err == nil {
 		_ = probe.Close()
 	}

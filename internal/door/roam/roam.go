@@ -123,7 +123,8 @@ func (g *Guest) Leave() {
 	t := g.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if delete(t.guests[g.subject], g); len(t.guests[g.subject]) == 0 {
+	delete(t.guests[g.subject], g)
+	if len(t.guests[g.subject]) == 0 {
 		delete(t.guests, g.subject)
 	}
 }

@@ -31,7 +31,10 @@ func mappings(list []Service) (out []rpcbind.Mapping) {
 			addrs = append(addrs, netip.AddrPortFrom(netip.IPv4Unspecified(), s.Addr.Port()))
 		}
 		for _, a := range addrs {
-			out = append(out, rpcbind.Mapping{Program: s.Program, Version: s.Version, Netid: rpcbind.Netid(s.Network, a.Addr()), Addr: rpcbind.Uaddr(a), Owner: owner})
+			out = append(out, rpcbind.Mapping{
+				Program: s.Program, Version: s.Version,
+				Netid: rpcbind.Netid(s.Network, a.Addr()), Addr: rpcbind.Uaddr(a), Owner: owner,
+			})
 		}
 	}
 	return out

@@ -77,12 +77,15 @@ func (m mapper) serve(_ context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 // client learns from the program which ones there are.
 func (m mapper) find(want rpcbind.Mapping, exact bool) (at netip.AddrPort, ok bool) {
 	for _, s := range m {
-		if s.Program != want.Program || s.Netid != want.Netid || s.Version != want.Version && (exact || ok) {
+		if s.Program != want.Program || s.Netid != want.Netid {
 			continue
 		}
-		at, _ = rpcbind.ParseUaddr(s.Addr) // it was written by mappings
-		if ok = true; s.Version == want.Version {
-			return at, true
+		addr, _ := rpcbind.ParseUaddr(s.Addr) // mappings produces only valid addresses
+		if s.Version == want.Version {
+			return addr, true
+		}
+		if !exact && !ok {
+			at, ok = addr, true
 		}
 	}
 	return at, ok

@@ -122,7 +122,8 @@ func (r *Registry) check(ctx context.Context) error {
 		}
 		if j >= 0 {
 			if by, there := r.answers(ctx, known[j]); there {
-				if delete(r.ours, i); !taken[m.Program].IsValid() || m.Netid == "udp" {
+				delete(r.ours, i)
+				if !taken[m.Program].IsValid() || m.Netid == "udp" {
 					taken[m.Program] = by
 				}
 				continue

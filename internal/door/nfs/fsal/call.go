@@ -26,7 +26,8 @@ type Call struct {
 
 // Begin makes the Call of a request; false for credentials that are malformed, or of another flavor than AUTH_SYS and AUTH_NONE.
 func (l *Layer) Begin(ctx context.Context, r *oncrpc.Request) (Call, bool) {
-	c := Call{Context: ctx, RPC: r, layer: l, Who: fsapi.Cred{Uid: export.Nobody, Gid: export.Nobody, Door: fsapi.ParseDoor(Door), NoWait: true}}
+	nobody := fsapi.Cred{Uid: export.Nobody, Gid: export.Nobody, Door: fsapi.ParseDoor(Door), NoWait: true}
+	c := Call{Context: ctx, RPC: r, layer: l, Who: nobody}
 	if r.Flavor != rpcmsg.AuthSys {
 		return c, r.Flavor == rpcmsg.AuthNone
 	}

@@ -87,7 +87,8 @@ func (c *Call) Modify(f *File, stable bool, change func() error) (verf uint64, e
 	verf = l.verf.Load() // of before the write: if it is lost, the next one differs
 	err = change()
 	f.dirty.Store(true) // a COMMIT from before the write did not cover it
-	if f.Note(err); err == nil && stable {
+	f.Note(err)
+	if err == nil && stable {
 		err = l.files.stable(c, f)
 		if err == nil && l.verf.Load() != verf { // a file reports a loss once, and another call may have got it
 			err = ErrResend
@@ -101,7 +102,9 @@ func (c *Call) Commit(t *Target) error {
 	if err := t.regular(); err != nil {
 		return err
 	}
-	return c.layer.files.commit(c, t.Inode(), func() (vfs.File, error) { return t.FS.Open(c, t.server(), t.Ino, vfs.OpenRead|vfs.OpenScan) })
+	return c.layer.files.commit(c, t.Inode(), func() (vfs.File, error) {
+		return t.FS.Open(c, t.server(), t.Ino, vfs.OpenRead|vfs.OpenScan)
+	})
 }
 
 // Resize sets the size of a regular file, with the liberties of Open.

@@ -151,7 +151,8 @@ func (fs *files) take(in vfs.FS, n Inode, flags vfs.OpenFlags, who *fsapi.Cred, 
 func (fs *files) put(f *File) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f.users--; f.users == 0 {
+	f.users--
+	if f.users == 0 {
 		f.used = time.Now()
 	}
 }
@@ -283,7 +284,8 @@ func (fs *files) closeIdle(ctx context.Context, n Inode) {
 func (fs *files) drop(f *File) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f.users--; f.users > 0 || f.dirty.Load() {
+	f.users--
+	if f.users > 0 || f.dirty.Load() {
 		f.used = time.Now()
 		return false
 	}

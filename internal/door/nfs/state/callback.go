@@ -28,7 +28,8 @@ type backChannel struct {
 func (b *backChannel) authorize(a *nfs4.BackchannelCtlArgs) {
 	b.call = rpcmsg.Call{Program: a.Program, Version: nfs4.CallbackVersion, Procedure: nfs4.ProcCompound}
 	i := slices.IndexFunc(a.Auth, func(a nfs4.CallbackAuth) bool { return a.Flavor == rpcmsg.AuthNone || a.Flavor == rpcmsg.AuthSys })
-	if b.usable = i >= 0; b.usable && a.Auth[i].Flavor == rpcmsg.AuthSys {
+	b.usable = i >= 0
+	if b.usable && a.Auth[i].Flavor == rpcmsg.AuthSys {
 		b.call.Flavor, b.call.Cred = rpcmsg.AuthSys, a.Auth[i].Sys.Append(nil)
 	}
 }
@@ -61,7 +62,8 @@ func (s *Session) flagsLocked() (flags uint32) {
 	case b.broken:
 		flags |= nfs4.SeqBackchannelFault
 	case b.wanted && b.usable && b.conn() == nil:
-		if flags |= nfs4.SeqCBPathDownSession; s.client.callableLocked() == nil {
+		flags |= nfs4.SeqCBPathDownSession
+		if s.client.callableLocked() == nil {
 			flags |= nfs4.SeqCBPathDown
 		}
 	}

@@ -62,8 +62,10 @@ type use struct {
 func newClient(ctx context.Context, t *Table, id nfs4.ClientID, key fsapi.ClientID, boot uint64, from Caller) *Client {
 	now := t.o.Clock.Now()
 	c := &Client{
-		t: t, id: id, key: key, boot: boot, principal: from.Uid, name: vfs.AddressOf(from.Addr), gone: make(chan struct{}), since: now, renewed: now,
-		used: map[use]bool{}, volumes: map[fsapi.VolumeID]*enrollment{}, files: map[fsal.Inode]*file{}, states: map[serial]state{},
+		t: t, id: id, key: key, boot: boot, principal: from.Uid, name: vfs.AddressOf(from.Addr),
+		gone: make(chan struct{}), since: now, renewed: now,
+		used: map[use]bool{}, volumes: map[fsapi.VolumeID]*enrollment{}, files: map[fsal.Inode]*file{},
+		states:  map[serial]state{},
 		revoked: map[*delegation]time.Time{}, recalls: map[*delegation]time.Time{}, waiters: map[waiter]wait{},
 	}
 	c.ctx, c.cancel = context.WithCancel(ctx)
@@ -96,7 +98,8 @@ func (c *Client) close() (sessions []*Session) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cancel()
-	sessions, c.sessions, c.ended = c.sessions, nil, true
+	sessions, c.sessions = c.sessions, nil
+	c.ended = true
 	return sessions
 }
 
@@ -111,7 +114,8 @@ func (c *Client) release(how ending) {
 		if e.holder == nil {
 			continue
 		}
-		if how == abandon && e.guards > 0 || e.holder.Withdraw(ctx) != nil {
+		mayReclaim := how == abandon && e.guards > 0
+		if mayReclaim || e.holder.Withdraw(ctx) != nil {
 			e.holder.Abandon()
 		}
 	}

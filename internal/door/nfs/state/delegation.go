@@ -33,7 +33,8 @@ func (c *Client) Delegate(call *fsal.Call, t *fsal.Target, kind nfs4.DelegationT
 	// While Linux has a file open for writing, it takes any change for its own, and keeps its cache until the next lock or the
 	// last close. Under a delegation a lock drops nothing, so it would read old data there.
 	first := len(f.opens) == 1 && f.opens[0].id.Seq == 1
-	may := reclaim || first && c.delegations < maxDelegations && len(c.revoked) == 0 && c.callableLocked() != nil
+	eligible := first && c.delegations < maxDelegations && len(c.revoked) == 0 && c.callableLocked() != nil
+	may := reclaim || eligible
 	f.wanted = false
 	c.mu.Unlock()
 	if !may || f.delegation != nil || c.room() != nil {
@@ -129,7 +130,8 @@ func (c *Client) revoke(d *delegation) {
 	c.revoked[d] = c.t.o.Clock.Now()
 	delete(c.recalls, d)
 	c.mu.Unlock()
-	c.t.o.Log.Warn("nfs: a client did not return a delegation in time, and has lost it", "client", c.name, "volume", f.inode.Volume, "inode", f.inode.Ino)
+	c.t.o.Log.Warn("nfs: a client did not return a delegation in time, and has lost it",
+		"client", c.name, "volume", f.inode.Volume, "inode", f.inode.Ino)
 	if err := f.setClaim(c.ctx, vfs.Claim{Deny: f.claim.Deny}, false); err != nil {
 		c.t.end(c, withdraw)
 	}

@@ -24,7 +24,8 @@ type enrollment struct {
 
 func (c *Client) describe(volume fsapi.VolumeID) vfs.Enrollment {
 	return vfs.Enrollment{
-		Client: c.key, Host: c.t.o.Host, BootVerifier: c.boot, FormerHosts: c.former, Name: c.name, Grace: c.t.o.Grace, Recovering: !c.hasReclaimed(),
+		Client: c.key, Host: c.t.o.Host, BootVerifier: c.boot, FormerHosts: c.former, Name: c.name,
+		Grace: c.t.o.Grace, Recovering: !c.hasReclaimed(),
 		OnConflict:  func(ino fsapi.Ino) { c.want(fsal.Inode{Volume: volume, Ino: ino}) },
 		Evict:       func() { <-c.t.end(c, abandon) },
 		CancelCalls: func() { c.t.end(c, abandon) },
@@ -78,7 +79,8 @@ func (c *Client) enroll(ctx context.Context, volume fsapi.VolumeID, e *enrollmen
 func (c *Client) unguard(e *enrollment) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e.guards--; e.guards == 0 {
+	e.guards--
+	if e.guards == 0 {
 		e.idle = c.t.o.Clock.Now()
 	}
 }
@@ -104,10 +106,12 @@ func (c *Client) retire(e *enrollment) {
 	e.change.Lock()
 	defer e.change.Unlock()
 	c.mu.Lock()
-	needed := e.guards > 0 || !e.enrolled
-	e.enrolled = e.enrolled && needed
+	unused := e.enrolled && e.guards == 0
+	if unused {
+		e.enrolled = false
+	}
 	c.mu.Unlock()
-	if needed {
+	if !unused {
 		return
 	}
 	if err := e.holder.Withdraw(c.t.ctx); err != nil { // the record may be gone: nothing must rest on it again

@@ -80,16 +80,28 @@ func (c *Client) expiredLocked() bool {
 // renewLocked starts the lease anew. Those who still want something will say so again. REQUIRES c.mu.
 func (c *Client) renewLocked() { c.renewed, c.wanted = c.t.o.Clock.Now(), false }
 
+// courtesyOverLocked reports whether a client whose lease has expired must now lose its state. REQUIRES Table.mu
+// and c.mu.
+func (c *Client) courtesyOverLocked(now time.Time) bool {
+	silent := now.Sub(c.renewed)
+	switch {
+	case c.wanted || len(c.recalls) > 0: // it blocks another client
+		return true
+	case c.created.Sequence == 0: // it was never confirmed
+		return true
+	case !c.guardedLocked() && silent > plainLeases*c.t.o.Lease:
+		return true
+	}
+	return silent > courtesy
+}
+
 // due reports whether the client is to end. If not, it starts the revocations and withdrawals that are due. REQUIRES Table.mu.
 func (c *Client) due(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	lease := c.t.o.Lease
-	if c.expiredLocked() {
-		silent := now.Sub(c.renewed)
-		if c.wanted || len(c.recalls) > 0 || silent > courtesy || c.created.Sequence == 0 || silent > plainLeases*lease && !c.guardedLocked() {
-			return true
-		}
+	if c.expiredLocked() && c.courtesyOverLocked(now) {
+		return true
 	}
 	for d, since := range c.recalls {
 		if now.Sub(since) > lease && !d.revoking {
@@ -116,7 +128,8 @@ func (c *Client) want(n fsal.Inode) {
 	defer c.mu.Unlock()
 	c.wanted = true
 	if f := c.files[n]; f != nil {
-		if f.wanted = true; f.delegation != nil {
+		f.wanted = true
+		if f.delegation != nil {
 			c.recallLocked(f.delegation)
 		}
 	}

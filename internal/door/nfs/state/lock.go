@@ -43,7 +43,10 @@ func (*DeniedError) Error() string { return "the range is locked by another" }
 func (*DeniedError) Unwrap() error { return nfs4.ErrDenied }
 
 func denied(by *vfs.Lock) error {
-	d := nfs4.LockDenied{Offset: uint64(by.Start), Length: nfs4.ToEnd, Type: nfs4.ReadLock, Owner: nfs4.Owner{Name: strconv.FormatUint(by.Owner.Owner, 16)}}
+	d := nfs4.LockDenied{
+		Offset: uint64(by.Start), Length: nfs4.ToEnd, Type: nfs4.ReadLock,
+		Owner: nfs4.Owner{Name: strconv.FormatUint(by.Owner.Owner, 16)},
+	}
 	if by.End < math.MaxInt64 {
 		d.Length = uint64(by.End-by.Start) + 1
 	}
@@ -61,7 +64,11 @@ func spanOf(t nfs4.LockType, offset, length uint64) (vfs.Span, error) {
 	case offset > math.MaxInt64:
 		return vfs.Span{}, nfs4.ErrBadRange
 	}
-	return vfs.Span{Start: int64(offset), End: int64(offset + min(length-1, math.MaxInt64-offset)), Write: t == nfs4.WriteLock || t == nfs4.WriteLockWait}, nil
+	return vfs.Span{
+		Start: int64(offset),
+		End:   int64(offset + min(length-1, math.MaxInt64-offset)),
+		Write: t == nfs4.WriteLock || t == nfs4.WriteLockWait,
+	}, nil
 }
 
 // Lock takes a byte-range lock without waiting: a *DeniedError. A client that will wait is called when it should try again.
@@ -100,7 +107,9 @@ func (c *Client) Lock(call *fsal.Call, t *fsal.Target, a *nfs4.LockArgs) (id nfs
 		c.unguard(l.in)
 	}
 	if errors.Is(err, nfs4.ErrDenied) && a.Type >= nfs4.ReadLockWait {
-		c.await(waiter{f.inode, l.owner}, io, span, nfs4.Callback{Op: nfs4.CBNotifyLock, Handle: call.Filehandle(t), Owner: nfs4.Owner{Client: c.id, Name: l.name}})
+		c.await(waiter{f.inode, l.owner}, io, span, nfs4.Callback{
+			Op: nfs4.CBNotifyLock, Handle: call.Filehandle(t), Owner: nfs4.Owner{Client: c.id, Name: l.name},
+		})
 	}
 	return id, err
 }
@@ -147,7 +156,8 @@ func (f *file) take(ctx context.Context, l *lockOwner, io *fsal.File, span vfs.S
 	const tries = 3
 	for range tries {
 		err := io.SetLock(ctx, lock, false)
-		if io.Note(err); err == nil && !slices.Contains(l.via, io) {
+		io.Note(err)
+		if err == nil && !slices.Contains(l.via, io) {
 			l.via = append(l.via, io.Hold())
 		}
 		if !errors.Is(err, fsapi.WouldBlock) || errors.Is(err, vfs.ErrGrace) || errors.Is(err, vfs.ErrRecalling) {
@@ -167,7 +177,8 @@ func (f *file) take(ctx context.Context, l *lockOwner, io *fsal.File, span vfs.S
 func (c *Client) test(ctx context.Context, n fsal.Inode, io *fsal.File, lock vfs.Lock) error {
 	for {
 		by, err := io.GetLock(ctx, lock)
-		if io.Note(err); err != nil || by.Type == vfs.LockNone {
+		io.Note(err)
+		if err != nil || by.Type == vfs.LockNone {
 			return err
 		}
 		if !c.t.expireUsers(ctx, n) {

@@ -121,7 +121,8 @@ func (t *Table) negotiateLocked(a *nfs4.CreateSessionArgs) (res nfs4.CreateSessi
 	if a.Flags&^(nfs4.SessionPersist|nfs4.SessionBackChannel|nfs4.SessionRDMA) != 0 {
 		return res, nfs4.ErrInval
 	}
-	if min(a.Fore.MaxRequest, a.Fore.MaxResponse, a.Back.MaxRequest, a.Back.MaxResponse) < minMessage || a.Fore.MaxOps == 0 || a.Fore.Slots == 0 {
+	smallest := min(a.Fore.MaxRequest, a.Fore.MaxResponse, a.Back.MaxRequest, a.Back.MaxResponse)
+	if smallest < minMessage || a.Fore.MaxOps == 0 || a.Fore.Slots == 0 {
 		return res, nfs4.ErrTooSmall
 	}
 	slots := uint32(maxSlots)
@@ -132,7 +133,8 @@ func (t *Table) negotiateLocked(a *nfs4.CreateSessionArgs) (res nfs4.CreateSessi
 		MaxRequest: min(a.Fore.MaxRequest, MaxMessage), MaxResponse: min(a.Fore.MaxResponse, MaxMessage),
 		MaxCached: min(a.Fore.MaxCached, maxCached), MaxOps: min(a.Fore.MaxOps, MaxOps), Slots: min(a.Fore.Slots, slots),
 	}}
-	if res.Back.Slots = min(res.Back.Slots, 1); res.Back.Slots == 0 || res.Back.MaxOps < 2 {
+	res.Back.Slots = min(res.Back.Slots, 1)
+	if res.Back.Slots == 0 || res.Back.MaxOps < 2 {
 		res.Flags &^= nfs4.SessionBackChannel
 	}
 	return res, nil
@@ -198,7 +200,8 @@ func (t *Table) Strayed(id nfs4.SessionID) {
 	defer t.mu.Unlock()
 	was, known := t.strays[ClientOf(id)]
 	const maxFormer = 4
-	if host := vfs.HostID(binary.BigEndian.Uint32(id[8:]) >> 8); host != t.o.Host && !slices.Contains(was.hosts, host) && len(was.hosts) < maxFormer {
+	host := vfs.HostID(binary.BigEndian.Uint32(id[8:]) >> 8)
+	if host != t.o.Host && !slices.Contains(was.hosts, host) && len(was.hosts) < maxFormer {
 		was.hosts = append(was.hosts, host)
 	}
 	if known || len(t.strays) < maxClients {
@@ -322,7 +325,10 @@ func (s *Session) begin(q *Sequence) (turn Turn, wait <-chan struct{}, err error
 	c.renewLocked()
 	s.conns = with(s.conns, q.Back)
 	turn.Client, turn.Limits, turn.session, turn.sum = c, s.fore, s, q.Sum
-	turn.Result = nfs4.SequenceRes{Session: s.id, Sequence: q.Sequence, Slot: q.Slot, HighestSlot: s.fore.Slots - 1, TargetSlot: s.fore.Slots - 1, Flags: s.flagsLocked()}
+	turn.Result = nfs4.SequenceRes{
+		Session: s.id, Sequence: q.Sequence, Slot: q.Slot,
+		HighestSlot: s.fore.Slots - 1, TargetSlot: s.fore.Slots - 1, Flags: s.flagsLocked(),
+	}
 	return turn, nil, nil
 }
 
@@ -334,7 +340,11 @@ func closed(c <-chan struct{}) bool {
 // Done ends a turn, and keeps its reply for a retry.
 func (t *Turn) Done(reply []byte) {
 	t.end(func(sl *slot) {
-		sl.used, sl.aborted, sl.sequence, sl.sum, sl.reply = true, false, t.Result.Sequence, t.sum, sl.reply[:0]
+		sl.used = true
+		sl.aborted = false
+		sl.sequence = t.Result.Sequence
+		sl.sum = t.sum
+		sl.reply = sl.reply[:0]
 		if len(reply) <= int(t.Limits.MaxCached) {
 			sl.reply = append(sl.reply, reply...)
 		}
@@ -350,7 +360,8 @@ func (t *Turn) end(note func(*slot)) {
 	defer c.mu.Unlock()
 	sl := &t.session.slots[t.Result.Slot]
 	note(sl)
-	if sl.busy = false; sl.free != nil {
+	sl.busy = false
+	if sl.free != nil {
 		close(sl.free)
 		sl.free = nil
 	}

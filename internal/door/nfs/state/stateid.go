@@ -78,7 +78,8 @@ func (f *file) leave() {
 	defer f.change.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if f.users--; f.users == 0 && len(f.opens) == 0 && f.delegation == nil && f.in == nil {
+	f.users--
+	if f.users == 0 && len(f.opens) == 0 && f.delegation == nil && f.in == nil {
 		delete(c.files, f.inode)
 	}
 }

@@ -86,7 +86,8 @@ func New(o Options) *Table {
 	o.Grace = max(o.Grace, 2*o.Lease)
 	t := &Table{
 		o: o, wake: make(chan struct{}, 1), stop: make(chan struct{}),
-		clients: map[nfs4.ClientID]*Client{}, owners: map[fsapi.ClientID]*owner{}, sessions: map[nfs4.SessionID]*Session{}, strays: map[fsapi.ClientID]stray{},
+		clients: map[nfs4.ClientID]*Client{}, owners: map[fsapi.ClientID]*owner{},
+		sessions: map[nfs4.SessionID]*Session{}, strays: map[fsapi.ClientID]stray{},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.running.Go(t.tend)

@@ -48,7 +48,8 @@ func (c *Client) await(w waiter, io *fsal.File, span vfs.Span, notice nfs4.Callb
 		c.mu.Lock()
 		delete(c.waiters, w)
 		c.mu.Unlock()
-		if io.Put(); free {
+		io.Put()
+		if free {
 			c.call(notice)
 		}
 	})
