@@ -22,7 +22,7 @@ func (c *conn) arrive(dev *attached, t target) error {
 	}
 	// The birth time tells the devices of different volumes apart, whatever their names and numbers are at other nodes.
 	g := c.d.o.Guests.Join(fmt.Sprint("nbd ", dev.attr.Ino, " ", dev.attr.Btime.UnixNano()), c.Conn.Conn, share)
-	dev.file = &guestFile{dev.file, g}
+	dev.file = &orderedFile{dev.file, g}
 	ctx, cancel := context.WithTimeout(c.ctx, handshakeTime)
 	defer cancel()
 	in, err := g.Arrive(ctx, dev.fs)
@@ -32,33 +32,33 @@ func (c *conn) arrive(dev *attached, t target) error {
 	return err
 }
 
-// guestFile is a device whose changes other nodes can wait for.
-type guestFile struct {
+// orderedFile is a device whose changes other nodes can wait for.
+type orderedFile struct {
 	vfs.File
-	guest *roam.Guest
+	conn *roam.Conn
 }
 
 // WriteAt implements vfs.File.
-func (f *guestFile) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
-	if err := f.guest.Begin(); err != nil {
+func (f *orderedFile) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if err := f.conn.Begin(); err != nil {
 		return 0, err
 	}
-	defer f.guest.End()
+	defer f.conn.End()
 	return f.File.WriteAt(ctx, p, off)
 }
 
 // Allocate implements vfs.File.
-func (f *guestFile) Allocate(ctx context.Context, mode vfs.AllocMode, off, n int64) error {
-	if err := f.guest.Begin(); err != nil {
+func (f *orderedFile) Allocate(ctx context.Context, mode vfs.AllocMode, off, n int64) error {
+	if err := f.conn.Begin(); err != nil {
 		return err
 	}
-	defer f.guest.End()
+	defer f.conn.End()
 	return f.File.Allocate(ctx, mode, off, n)
 }
 
 // Close implements vfs.File.
-func (f *guestFile) Close() error {
-	defer f.guest.Leave()
+func (f *orderedFile) Close() error {
+	defer f.conn.Leave()
 	return f.File.Close()
 }
 

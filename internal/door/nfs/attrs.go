@@ -11,8 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// verfTimes keeps the verifier of an exclusive creation in the times of the file, until the
-// client sets them: so it is there after a restart.
+// verfTimes encodes the verifier of an exclusive create as the file's times, where it survives a restart. The
+// client sets the real times afterwards.
 func verfTimes(v nfs3.Verf) nfs3.SetAttr {
 	return nfs3.SetAttr{
 		Atime: nfs3.SetTime{To: &nfs3.Time{Sec: binary.BigEndian.Uint32(v[:4])}},
@@ -21,50 +21,52 @@ func verfTimes(v nfs3.Verf) nfs3.SetAttr {
 }
 
 func (c *call) getattr() {
-	t, err := c.findIf(nfs3.ReadHandle(&c.r.Args), c.fsal.Readable)
-	c.status(err)
+	t, err := c.findIf(nfs3.ReadHandle(&c.r.Args), c.fsal.CheckReadable)
+	c.appendStatus(err)
 	if err == nil {
-		n := attrOf(t.Volume, &t.Was)
+		n := attrOf(t.Volume, &t.Attrs)
 		c.r.Results = n.Append(c.r.Results)
 	}
 }
 
 func (c *call) setattr() {
 	args := nfs3.ReadSetattr(&c.r.Args)
-	t, err := c.change(args.Handle)
+	t, err := c.findForChange(args.Handle)
 	if err == nil {
-		err = c.set(t, &args)
+		err = c.applySetattr(t, &args)
 	}
-	c.status(fsal.Stale(err))
-	c.wcc(t, changes(err))
+	c.appendStatus(fsal.Stale(err))
+	c.appendWcc(t, changeCount(err))
 }
 
-func (c *call) set(t *fsal.Target, args *nfs3.SetattrArgs) error {
-	if args.Guard != nil && *args.Guard != nfs3.TimeOf(t.Was.Ctime) {
-		if _, err := t.FS.CachedResult(c, c.request()); err == nil { // this very call has changed it
-			return c.fsal.Keep(t)
+// applySetattr checks the ctime guard, sets the attributes and makes them durable.
+func (c *call) applySetattr(t *fsal.Target, args *nfs3.SetattrArgs) error {
+	if args.Guard != nil && *args.Guard != nfs3.TimeOf(t.Attrs.Ctime) {
+		if _, err := t.FS.CachedResult(c, c.requestID()); err == nil { // a retransmission: the first attempt changed the ctime
+			return c.fsal.SyncAttrs(t)
 		}
 		return fsapi.Errorf(fsapi.Precondition, "inode %d was changed", t.Ino)
 	}
-	set := setOf(&args.Set)
-	// Without a guard a repeat cannot fail, so it is not worth a write-back of the file.
+	set := setAttrOf(&args.Set)
+	// Storing a request ID with a new size or time forces a write-back of the file. That is worthwhile only
+	// with a guard, because an unguarded call can safely be executed again.
 	if args.Guard != nil || set == (vfs.SetAttr{Mode: set.Mode, Uid: set.Uid, Gid: set.Gid}) {
-		t = t.WithRequest(c.request())
+		t = t.WithRequest(c.requestID())
 	}
 	if err := c.fsal.Setattr(t, set); err != nil {
 		return err
 	}
-	return c.fsal.Keep(t)
+	return c.fsal.SyncAttrs(t)
 }
 
 func (c *call) access() {
 	args := nfs3.ReadAccess(&c.r.Args)
 	t, err := c.findReadable(args.Handle)
-	if t != nil && errors.Is(err, fsapi.Access) { // a directory above the mounted one is closed to the user
+	if t != nil && errors.Is(err, fsapi.Access) { // the user may not search a directory above the mount: grant no rights
 		args.Want, err = 0, nil
 	}
-	c.status(err)
-	c.post(t, t.Attr(c))
+	c.appendStatus(err)
+	c.appendPostOp(t, t.CurrentAttrs(c))
 	if err == nil {
 		c.r.Results = xdr.AppendUint32(c.r.Results, args.Want&uint32(c.fsal.Allowed(t)))
 	}
@@ -76,8 +78,8 @@ func (c *call) readlink() {
 	if err == nil {
 		target, err = t.FS.Readlink(c, t.Ino)
 	}
-	c.status(fsal.Stale(err))
-	c.post(t, t.Attr(c))
+	c.appendStatus(fsal.Stale(err))
+	c.appendPostOp(t, t.CurrentAttrs(c))
 	if err == nil {
 		c.r.Results = xdr.AppendOpaque(c.r.Results, target)
 	}
@@ -89,8 +91,8 @@ func (c *call) fsstat() {
 	if err == nil {
 		s, err = t.FS.Statfs(c, t.Ino)
 	}
-	c.status(fsal.Stale(err))
-	c.post(t, t.Attr(c))
+	c.appendStatus(fsal.Stale(err))
+	c.appendPostOp(t, t.CurrentAttrs(c))
 	if err != nil {
 		return
 	}
@@ -105,30 +107,31 @@ func (c *call) fsstat() {
 
 func (c *call) fsinfo() {
 	t, err := c.findAttrs(nfs3.ReadHandle(&c.r.Args))
-	c.status(err)
-	c.post(t, t.Attr(c))
+	c.appendStatus(err)
+	c.appendPostOp(t, t.CurrentAttrs(c))
 	if err != nil {
 		return
 	}
 	const block = 4096
+	// rtmax, rtpref, rtmult, wtmax, wtpref, wtmult, dtpref
 	for _, v := range [...]uint32{MaxTransfer, MaxTransfer, block, MaxTransfer, MaxTransfer, block, 64 << 10} {
 		c.r.Results = xdr.AppendUint32(c.r.Results, v)
 	}
 	c.r.Results = xdr.AppendUint64(c.r.Results, uint64(fsapi.MaxFileSize))
-	for _, v := range [...]uint32{0, 1, nfs3.AllProperties} { // times are exact to a nanosecond
+	for _, v := range [...]uint32{0, 1, nfs3.AllProperties} { // time_delta of 1 ns, properties
 		c.r.Results = xdr.AppendUint32(c.r.Results, v)
 	}
 }
 
 func (c *call) pathconf() {
 	t, err := c.findAttrs(nfs3.ReadHandle(&c.r.Args))
-	c.status(err)
-	c.post(t, t.Attr(c))
+	c.appendStatus(err)
+	c.appendPostOp(t, t.CurrentAttrs(c))
 	if err != nil {
 		return
 	}
 	c.r.Results = xdr.AppendUint32(xdr.AppendUint32(c.r.Results, fsapi.MaxLinks), fsapi.MaxName)
-	// Long names are refused, chown(2) is for the superuser, and letters keep their case.
+	// no_trunc, chown_restricted, case_insensitive, case_preserving
 	for _, v := range [...]bool{true, true, false, true} {
 		c.r.Results = xdr.AppendBool(c.r.Results, v)
 	}

@@ -54,7 +54,10 @@ func BenchmarkProcedures(b *testing.B) {
 			b.ReportAllocs()
 			buf := make([]byte, 2*MaxTransfer)
 			for i := 0; b.Loop(); i++ {
-				call := rpcmsg.Call{XID: uint32(i), Program: nfs3.Program, Version: nfs3.Version, Procedure: c.proc, Flavor: rpcmsg.AuthSys, Cred: d.who.Append(nil)}
+				call := rpcmsg.Call{
+					XID: uint32(i), Program: nfs3.Program, Version: nfs3.Version, Procedure: c.proc, Flavor: rpcmsg.AuthSys,
+					Cred: d.who.Append(nil),
+				}
 				msg := append(call.Append(buf[:rpcmsg.MarkSize]), c.args(i)...)
 				rpcmsg.PutMark(msg, len(msg)-rpcmsg.MarkSize)
 				_, err := conn.Write(msg)

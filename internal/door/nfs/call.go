@@ -14,43 +14,44 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// call is one of NFS.
+// call is the state of one NFSv3 call. A procedure decodes r.Args and appends its status and results to
+// r.Results. Most procedures append attributes even if they fail.
 type call struct {
-	context.Context // &fsal
+	context.Context // points to the fsal field
 	fsal            fsal.Call
 	d               *Door
 	r               *oncrpc.Request
 
-	key callKey // of a call that must not happen twice
-	// unsettled: the reply only asks the client to call again, and must not be kept.
-	unsettled bool
+	key callKey // set for non-idempotent procedures
+	// retryLater means that the status is NFS3ERR_JUKEBOX, which must not be served from the reply cache.
+	retryLater bool
 }
 
-// procedure is what a call does. The results of one that fails begin with the status, too.
+// procedure is an entry of the dispatch table.
 type procedure struct {
 	run func(c *call)
-	// once: what it does must not happen twice.
-	once bool
+	// nonIdempotent procedures go through the duplicate request cache.
+	nonIdempotent bool
 }
 
-// procedures are those of NFS.
+// procedures returns the dispatch table, indexed by procedure number.
 func procedures() [nfs3.ProcCommit + 1]procedure {
 	return [...]procedure{
 		nfs3.ProcGetattr:     {run: (*call).getattr},
-		nfs3.ProcSetattr:     {run: (*call).setattr, once: true},
+		nfs3.ProcSetattr:     {run: (*call).setattr, nonIdempotent: true},
 		nfs3.ProcLookup:      {run: (*call).lookup},
 		nfs3.ProcAccess:      {run: (*call).access},
 		nfs3.ProcReadlink:    {run: (*call).readlink},
 		nfs3.ProcRead:        {run: (*call).read},
 		nfs3.ProcWrite:       {run: (*call).write},
-		nfs3.ProcCreate:      {run: (*call).create, once: true},
-		nfs3.ProcMkdir:       {run: (*call).mkdir, once: true},
-		nfs3.ProcSymlink:     {run: (*call).symlink, once: true},
-		nfs3.ProcMknod:       {run: (*call).mknod, once: true},
-		nfs3.ProcRemove:      {run: (*call).remove, once: true},
-		nfs3.ProcRmdir:       {run: (*call).rmdir, once: true},
-		nfs3.ProcRename:      {run: (*call).rename, once: true},
-		nfs3.ProcLink:        {run: (*call).link, once: true},
+		nfs3.ProcCreate:      {run: (*call).create, nonIdempotent: true},
+		nfs3.ProcMkdir:       {run: (*call).mkdir, nonIdempotent: true},
+		nfs3.ProcSymlink:     {run: (*call).symlink, nonIdempotent: true},
+		nfs3.ProcMknod:       {run: (*call).mknod, nonIdempotent: true},
+		nfs3.ProcRemove:      {run: (*call).remove, nonIdempotent: true},
+		nfs3.ProcRmdir:       {run: (*call).rmdir, nonIdempotent: true},
+		nfs3.ProcRename:      {run: (*call).rename, nonIdempotent: true},
+		nfs3.ProcLink:        {run: (*call).link, nonIdempotent: true},
 		nfs3.ProcReaddir:     {run: (*call).readdir},
 		nfs3.ProcReaddirplus: {run: (*call).readdirplus},
 		nfs3.ProcFsstat:      {run: (*call).fsstat},
@@ -62,12 +63,12 @@ func procedures() [nfs3.ProcCommit + 1]procedure {
 
 var table = procedures()
 
-// weigh says how many bytes the results of a call may take.
+// weigh implements oncrpc.Program.Weigh: it estimates the size of the results in bytes.
 func weigh(r *oncrpc.Request) int {
 	if r.Version == nfs4.Version {
 		return compound.Weigh(r)
 	}
-	args := r.Args // a copy, which is read instead
+	args := r.Args // decode a copy, to leave the arguments for the procedure
 	switch r.Procedure {
 	case nfs3.ProcRead:
 		return readHeader + int(min(nfs3.ReadRead(&args).Count, MaxTransfer))
@@ -77,7 +78,7 @@ func weigh(r *oncrpc.Request) int {
 	return 1 << 10
 }
 
-// serve answers the calls of NFS.
+// serve dispatches a call of the NFS program.
 func (d *Door) serve(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 	if r.Version == nfs4.Version {
 		return d.v4.Serve(ctx, r)
@@ -100,27 +101,27 @@ func (d *Door) serve(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 		}
 		return rpcmsg.Success
 	}
-	if p.once {
+	if p.nonIdempotent {
 		c.key = keyOf(r)
-		return d.replies.once(c.key, r, run, func() bool { return !c.unsettled })
+		return d.replies.execOnce(c.key, r, run, func() bool { return !c.retryLater })
 	}
 	return run()
 }
 
-// find is the file of a handle, which is stale once the file has no name any more. Its export
-// may be read-only.
+// find resolves a filehandle and checks that the user may use its mount. An unlinked file is stale.
 func (c *call) find(filehandle []byte) (*fsal.Target, error) {
 	return c.usable(c.findAttrs(filehandle))
 }
 
-// findAttrs is find for the calls by which a client mounts, which tell only attributes.
+// findAttrs is like find without the check of the user. It serves the calls that a client makes while
+// mounting, which reveal only attributes.
 func (c *call) findAttrs(filehandle []byte) (*fsal.Target, error) {
-	return c.findIf(filehandle, (*fsal.Target).Named)
+	return c.findIf(filehandle, (*fsal.Target).CheckLinked)
 }
 
-// findReadable is find for the calls that a reader makes.
+// findReadable is like find, but also accepts a file that a rename has recently replaced (N3).
 func (c *call) findReadable(filehandle []byte) (*fsal.Target, error) {
-	return c.usable(c.findIf(filehandle, c.fsal.Readable))
+	return c.usable(c.findIf(filehandle, c.fsal.CheckReadable))
 }
 
 func (c *call) usable(t *fsal.Target, err error) (*fsal.Target, error) {
@@ -131,7 +132,7 @@ func (c *call) usable(t *fsal.Target, err error) (*fsal.Target, error) {
 }
 
 func (c *call) findIf(filehandle []byte, check func(*fsal.Target) error) (*fsal.Target, error) {
-	if c.r.Args.End() != nil { // the reply will say so
+	if c.r.Args.End() != nil { // serve replies with GARBAGE_ARGS
 		return nil, fsal.ErrBadHandle
 	}
 	t, err := c.fsal.Find(filehandle)
@@ -144,17 +145,17 @@ func (c *call) findIf(filehandle []byte, check func(*fsal.Target) error) (*fsal.
 	return t, nil
 }
 
-// change is find for a file that is to be changed.
-func (c *call) change(filehandle []byte) (*fsal.Target, error) {
-	t, err := c.writable(filehandle)
+// findForChange is like findWritable, and also admits the connection as a writer (fsal.Call.Admit).
+func (c *call) findForChange(filehandle []byte) (*fsal.Target, error) {
+	t, err := c.findWritable(filehandle)
 	if err == nil {
 		err = c.fsal.Admit(t.Volume)
 	}
 	return t, err
 }
 
-// writable is find in an export that is not read-only.
-func (c *call) writable(filehandle []byte) (*fsal.Target, error) {
+// findWritable is like find, but fails in a read-only export.
+func (c *call) findWritable(filehandle []byte) (*fsal.Target, error) {
 	t, err := c.find(filehandle)
 	if err == nil {
 		err = t.Writable()
@@ -162,32 +163,31 @@ func (c *call) writable(filehandle []byte) (*fsal.Target, error) {
 	return t, err
 }
 
-// seal is the handle of another file beside the target.
-func (c *call) seal(t *fsal.Target, ino fsapi.Ino) []byte {
+// filehandle returns the filehandle of ino in the same mount as t.
+func (c *call) filehandle(t *fsal.Target, ino fsapi.Ino) []byte {
 	h := t.Handle
 	h.Ino = ino
-	return c.d.layer.Seal(h)
+	return c.d.layer.EncodeHandle(h)
 }
 
-// status begins the results. What is wrong with the file that a handle stands for is wrong
-// with the handle.
-func (c *call) status(err error) {
+// appendStatus appends the nfsstat3 for err, and logs I/O errors and delays.
+func (c *call) appendStatus(err error) {
 	s := fsal.StatusOf(err)
 	switch {
 	case errors.Is(err, fsal.ErrBadHandle):
 		s = nfs3.BadHandle
-	case c.fsal.Unsettled(err):
+	case c.fsal.OutcomeUnknown(err):
 		s = nfs3.Jukebox
 	}
-	c.unsettled = s == nfs3.Jukebox
+	c.retryLater = s == nfs3.Jukebox
 	if s == nfs3.IO || s == nfs3.Jukebox && fsapi.KindOf(err) != fsapi.Interrupted {
 		c.d.o.Log.Warn("nfs: a call failed", "client", c.r.Client, "procedure", c.r.Procedure, "err", err)
 	}
 	c.r.Results = xdr.AppendUint32(c.r.Results, uint32(s))
 }
 
-// post appends attributes after an operation; a may be nil.
-func (c *call) post(t *fsal.Target, a *fsapi.Attr) {
+// appendPostOp appends a post_op_attr. a is nil if the attributes are unavailable.
+func (c *call) appendPostOp(t *fsal.Target, a *fsapi.Attr) {
 	if a == nil {
 		c.r.Results = nfs3.AppendPost(c.r.Results, nil)
 		return
@@ -196,31 +196,31 @@ func (c *call) post(t *fsal.Target, a *fsapi.Attr) {
 	c.r.Results = nfs3.AppendPost(c.r.Results, &n)
 }
 
-// wcc appends what the target was like before and after a call that changed it so many times.
-// Clients take the first for what they know, so that it must not be there if somebody else
-// changed the target in between.
-func (c *call) wcc(t *fsal.Target, changes uint64) {
-	after := t.Attr(c)
+// appendWcc appends the weak cache consistency data of t, which this call has changed 0 or 1 times. A client
+// keeps its cache if the pre-operation attributes match its own, so they are omitted if any other change came
+// in between.
+func (c *call) appendWcc(t *fsal.Target, changes uint64) {
+	after := t.CurrentAttrs(c)
 	if after == nil {
 		c.r.Results = nfs3.AppendWcc(c.r.Results, nil, nil)
 		return
 	}
 	n := attrOf(t.Volume, after)
 	var b *nfs3.Before
-	if changes == 0 && after.Change == t.Was.Change || changes == 1 && fsal.ChangedOnce(t.Was.Change, after) {
-		b = &nfs3.Before{Size: uint64(t.Was.Size), Mtime: nfs3.TimeOf(t.Was.Mtime), Ctime: nfs3.TimeOf(t.Was.Ctime)}
+	if changes == 0 && after.Change == t.Attrs.Change || changes == 1 && fsal.ChangedOnce(t.Attrs.Change, after) {
+		b = &nfs3.Before{Size: uint64(t.Attrs.Size), Mtime: nfs3.TimeOf(t.Attrs.Mtime), Ctime: nfs3.TimeOf(t.Attrs.Ctime)}
 	}
 	c.r.Results = nfs3.AppendWcc(c.r.Results, b, &n)
 }
 
-// settle makes durable what a call did to a volume's names and attributes (N1), where it
-// succeeded.
-func (c *call) settle(t *fsal.Target, err error) error {
+// syncMetadata returns err if it is set. Otherwise it makes the call's metadata changes durable (N1).
+func (c *call) syncMetadata(t *fsal.Target, err error) error {
 	if err != nil {
 		return err
 	}
-	return c.d.layer.Settle(c, t.Volume)
+	return c.d.layer.SyncMetadata(c, t.Volume)
 }
 
-// request identifies the one change of the call that must not happen twice (N4). The call's hash needs no slot.
-func (c *call) request() fsapi.RequestID { return fsapi.RequestID{ID: string(c.key[:])} }
+// requestID identifies the call's non-idempotent change (N4). The hash is unique across clients, so it needs
+// no slot.
+func (c *call) requestID() fsapi.RequestID { return fsapi.RequestID{ID: string(c.key[:])} }

@@ -27,8 +27,10 @@ type client struct {
 var statusKinds = map[nfs3.Status]fsapi.Kind{
 	nfs3.Perm: fsapi.NotPermitted, nfs3.NoEnt: fsapi.NotExist, nfs3.IO: fsapi.IO, nfs3.NXIO: fsapi.NoDevice, nfs3.Acces: fsapi.Access,
 	nfs3.Exist: fsapi.Exist, nfs3.XDev: fsapi.CrossDevice, nfs3.NotDir: fsapi.NotDir, nfs3.IsDir: fsapi.IsDir, nfs3.Inval: fsapi.Invalid,
-	nfs3.FBig: fsapi.FileTooBig, nfs3.NoSpc: fsapi.NoSpace, nfs3.ROFS: fsapi.ReadOnly, nfs3.MLink: fsapi.TooManyLinks, nfs3.NameTooLong: fsapi.NameTooLong,
-	nfs3.NotEmpty: fsapi.NotEmpty, nfs3.DQuot: fsapi.Quota, nfs3.Stale: fsapi.Stale, nfs3.BadHandle: fsapi.Stale, nfs3.BadType: fsapi.Invalid, nfs3.NotSupp: fsapi.NotSupported,
+	nfs3.FBig: fsapi.FileTooBig, nfs3.NoSpc: fsapi.NoSpace, nfs3.ROFS: fsapi.ReadOnly, nfs3.MLink: fsapi.TooManyLinks,
+	nfs3.NameTooLong: fsapi.NameTooLong,
+	nfs3.NotEmpty:    fsapi.NotEmpty, nfs3.DQuot: fsapi.Quota, nfs3.Stale: fsapi.Stale, nfs3.BadHandle: fsapi.Stale,
+	nfs3.BadType: fsapi.Invalid, nfs3.NotSupp: fsapi.NotSupported,
 }
 
 func errorOf(s nfs3.Status) error {
@@ -49,8 +51,10 @@ func (c *client) handle(ino fsapi.Ino) []byte {
 // attr is attributes as vfs has them. Change is made of ctime, as clients of NFS do it.
 func (c *client) attr(a *nfs3.Attr, fh []byte) fsapi.Attr {
 	out := fsapi.Attr{
-		Ino: fsapi.Ino(a.FileID), Mode: a.Mode, Uid: a.Uid, Gid: a.Gid, Nlink: a.Nlink, Rdev: fsal.JoinDev(a.Major, a.Minor), Size: int64(a.Size), Used: int64(a.Used),
-		Atime: a.Atime.Time(), Mtime: a.Mtime.Time(), Ctime: a.Ctime.Time(), Btime: a.Ctime.Time(), Change: uint64(a.Ctime.Time().UnixNano()),
+		Ino: fsapi.Ino(a.FileID), Mode: a.Mode, Uid: a.Uid, Gid: a.Gid, Nlink: a.Nlink, Rdev: fsal.JoinDev(a.Major, a.Minor),
+		Size: int64(a.Size), Used: int64(a.Used),
+		Atime: a.Atime.Time(), Mtime: a.Mtime.Time(), Ctime: a.Ctime.Time(), Btime: a.Ctime.Time(),
+		Change: uint64(a.Ctime.Time().UnixNano()),
 	}
 	out.Type, _ = fsal.FileTypeOf(a.Type)
 	if fh != nil {
@@ -89,7 +93,9 @@ func timeOf(t interface {
 }
 
 func (c *client) Setattr(ctx context.Context, who *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	set := nfs3.SetAttr{Mode: s.Mode, Uid: s.Uid, Gid: s.Gid, Atime: nfs3.SetTime{Now: s.TouchAtime}, Mtime: nfs3.SetTime{Now: s.TouchMtime}}
+	set := nfs3.SetAttr{
+		Mode: s.Mode, Uid: s.Uid, Gid: s.Gid, Atime: nfs3.SetTime{Now: s.TouchAtime}, Mtime: nfs3.SetTime{Now: s.TouchMtime},
+	}
 	if s.Size != nil {
 		if c.as(who).access(c.handle(ino), nfs3.AccessModify) == 0 {
 			return fsapi.Attr{}, fsapi.Errorf(fsapi.Access, "a kernel asks before truncate(2)")
@@ -164,7 +170,9 @@ func (c *client) Mknod(_ context.Context, who *fsapi.Cred, dir fsapi.Ino, name s
 	return c.attr(m.attr, m.fh), nil
 }
 
-func (c *client) Create(ctx context.Context, who *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
+func (c *client) Create(
+	ctx context.Context, who *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags,
+) (fsapi.Attr, vfs.File, error) {
 	n.Type = fsapi.TypeRegular
 	a, err := c.Mknod(ctx, who, dir, name, n)
 	if err == nil { // the mode does not bind who made it
@@ -202,7 +210,9 @@ func (c *client) Rmdir(_ context.Context, who *fsapi.Cred, dir fsapi.Ino, name s
 	return errorOf(status)
 }
 
-func (c *client) Rename(_ context.Context, who *fsapi.Cred, from fsapi.Ino, name string, to fsapi.Ino, as string, flags vfs.RenameFlags) error {
+func (c *client) Rename(
+	_ context.Context, who *fsapi.Cred, from fsapi.Ino, name string, to fsapi.Ino, as string, flags vfs.RenameFlags,
+) error {
 	if flags != 0 {
 		return c.p.lacks("flags of rename")
 	}

@@ -89,7 +89,8 @@ func stored(t *testing.T) vfs.FS {
 	t.Cleanup(func() { ok(t, engine.Close()) })
 	m, err := meta.Open(t.Context(), engine, meta.Options{})
 	ok(t, err)
-	b, err := blob.New(blob.Options{Index: m, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: blob.NewDriveSet(blobtest.NewDrive(1))})
+	b, err := blob.New(blob.Options{Index: m, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM},
+		Drives: blob.NewDriveSet(blobtest.NewDrive(1))})
 	ok(t, err)
 	t.Cleanup(func() { ok(t, b.Close()) })
 	v, err := m.CreateVolume(t.Context(), meta.Volume{Name: "v", Encrypted: true, Policy: policy.Default()})
@@ -101,7 +102,8 @@ func stored(t *testing.T) vfs.FS {
 }
 
 func TestRootOfNetworkIsUnprivileged(t *testing.T) {
-	rules, err := export.Check([]export.Export{{Path: "/far", Clients: []string{"*"}, Squash: export.SquashNone}, {Path: "/", Squash: export.SquashNone}})
+	rules, err := export.Check([]export.Export{{Path: "/far", Clients: []string{"*"}, Squash: export.SquashNone},
+		{Path: "/", Squash: export.SquashNone}})
 	ok(t, err)
 	if far, here := rules[0].As(fsapi.Cred{}), rules[1].As(fsapi.Cred{}); !far.Unprivileged || here.Unprivileged {
 		t.Errorf("root of another machine is %+v, of this one %+v", far, here)

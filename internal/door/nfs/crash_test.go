@@ -126,8 +126,8 @@ func TestLostWrites(t *testing.T) {
 	}
 }
 
-// TestHandlesLast uses handles after what happens to files and servers.
-func TestHandlesLast(t *testing.T) {
+// TestHandlesPersist uses handles after what happens to files and servers.
+func TestHandlesPersist(t *testing.T) {
 	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	dir := d.dir(d.root, "d")
 	f, gone := d.file(dir, "f", "content"), d.file(dir, "gone", "")

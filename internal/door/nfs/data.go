@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// readHeader is the length of the results of a READ before the data.
+// readHeader is the size of a READ reply before the data: status, post_op_attr, count, eof and data length.
 const readHeader = 4 + 4 + nfs3.AttrSize + 4 + 4 + 4
 
 func (c *call) read() {
@@ -20,22 +20,22 @@ func (c *call) read() {
 		f, err = c.fsal.Open(t, vfs.OpenRead)
 	}
 	if err != nil {
-		c.status(fsal.Stale(err))
-		c.post(t, t.Attr(c))
+		c.appendStatus(fsal.Stale(err))
+		c.appendPostOp(t, t.CurrentAttrs(c))
 		return
 	}
-	defer f.Put()
-	// The data goes where it is sent from, behind a header that is written after it.
+	defer f.Unref()
+	// To avoid a copy, read directly into the reply buffer, and fill in the header afterwards.
 	at, count := len(c.r.Results), int(min(args.Count, MaxTransfer))
 	b := slices.Grow(c.r.Results, readHeader+count+3)[:at+readHeader+count]
 	n, a, err := c.fsal.Read(t, f, b[at+readHeader:], args.Offset)
 	if err != nil {
-		c.status(err)
-		c.post(t, nil)
+		c.appendStatus(err)
+		c.appendPostOp(t, nil)
 		return
 	}
-	c.status(nil)
-	c.post(t, &a)
+	c.appendStatus(nil)
+	c.appendPostOp(t, &a)
 	r := xdr.AppendUint32(c.r.Results, uint32(n))
 	r = xdr.AppendBool(r, args.Offset+uint64(n) >= uint64(a.Size))
 	_ = xdr.AppendUint32(r, uint32(n))
@@ -44,20 +44,20 @@ func (c *call) read() {
 
 func (c *call) write() {
 	args := nfs3.ReadWrite(&c.r.Args)
-	t, err := c.change(args.Handle)
+	t, err := c.findForChange(args.Handle)
 	var f *fsal.File
 	if err == nil {
 		f, err = c.fsal.Open(t, vfs.OpenWrite)
 	}
 	if err != nil {
-		c.status(fsal.Stale(err))
-		c.wcc(t, 0)
+		c.appendStatus(fsal.Stale(err))
+		c.appendWcc(t, 0)
 		return
 	}
-	defer f.Put()
+	defer f.Unref()
 	verf, err := c.fsal.Write(f, args.Data, args.Offset, args.Stable != nfs3.Unstable)
-	c.status(err)
-	c.wcc(t, 1)
+	c.appendStatus(err)
+	c.appendWcc(t, 1)
 	if err != nil {
 		return
 	}
@@ -66,13 +66,13 @@ func (c *call) write() {
 }
 
 func (c *call) commit() {
-	args := nfs3.ReadRead(&c.r.Args) // they are the same
-	t, err := c.writable(args.Handle)
+	args := nfs3.ReadRead(&c.r.Args) // COMMIT has the same arguments as READ
+	t, err := c.findWritable(args.Handle)
 	if err == nil {
 		err = c.fsal.Commit(t)
 	}
-	c.status(fsal.Stale(err))
-	c.wcc(t, 0)
+	c.appendStatus(fsal.Stale(err))
+	c.appendWcc(t, 0)
 	if err == nil {
 		c.r.Results = xdr.AppendUint64(c.r.Results, c.d.layer.Verifier())
 	}

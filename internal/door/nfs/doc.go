@@ -1,34 +1,32 @@
-// Package nfs serves volumes by NFS: version 3 and its MOUNT protocol (RFC 1813) itself, and version 4 by package compound.
+// Package nfs serves volumes over NFS. It implements NFSv3 and its MOUNT protocol (RFC 1813), with a
+// duplicate request cache, and passes NFSv4 calls to package compound.
 //
-// It owns: the procedures of version 3, and the replies that are kept for its calls that come twice. What both versions need
-// of the volumes is in package fsal. It must not know connections (package oncrpc) or locks (package nlm).
+// Package fsal has the file access that both versions share. Connections belong to package oncrpc, and NFSv3
+// locks to package nlm.
 //
-// The promises below hold for both versions.
+// # Guarantees
 //
-// # What a reply promises
+// These hold for both versions.
 //
-//   - N1: what a call did to names, attributes or sizes is durable when its reply is sent, as
-//     the volume's acknowledgement class says. So is what a WRITE wrote with DATA_SYNC or
-//     FILE_SYNC, and what a COMMIT covers.
-//   - N2: the write verifier is another one after a start, and after writes that were not
-//     durable yet were lost: clients send them again.
-//   - N3: a handle stands for its file until that is deleted, also after a restart or a
-//     rename. Nobody can make one that the server did not give out. A file that a rename has
-//     replaced can be read, but not changed, while it lingers (local.Options.Linger) and then until
-//     its readers pause for a few seconds.
-//   - N4: a call that makes, renames or deletes something happens once, though the client
-//     calls again when it hears no reply. The volume stores the call with its change (fsapi.RequestID), so this
-//     holds after a power cut too, and at another node or leader. So it does for a SETATTR with a guard, or of
-//     mode and owner alone. Other repeats, and those of calls that failed, get the first reply from the same door only.
-//   - N5: a call that a client has repeated at another node is not carried out after the
-//     client's later ones (package roam).
+//   - N1: changes to names, attributes and sizes are durable before the reply is sent, to the degree that the
+//     volume's acknowledgement class specifies. So is data written with DATA_SYNC or FILE_SYNC, or covered by
+//     a COMMIT.
+//   - N2: the write verifier changes at every start and whenever unstable writes are lost, so that clients
+//     resend them.
+//   - N3: a filehandle is valid until its file is deleted, across restarts and renames, and cannot be forged.
+//     A file that a rename has replaced stays readable, but not writable, for local.Options.Linger and then
+//     until its readers pause for a few seconds.
+//   - N4: a call that creates, renames or removes a name executes once, even if it is retransmitted. The
+//     volume stores a fsapi.RequestID with the change, so this also holds after a power cut and on another
+//     node or leader. The same applies to a SETATTR that has a guard, or sets only mode and owner. For other
+//     SETATTRs and for failed calls, only the server that sent the first reply can repeat it.
+//   - N5: once a client has retransmitted a call to another node, the original cannot execute after the
+//     client's later calls (package roam).
 //
-// # Who may do what
+// # Permissions
 //
-// NFS has no passwords: the client says who its user is (AUTH_SYS), and an export says which
-// clients are believed. The permissions of files hold, with the liberties that a server
-// without an open call must take: the owner of a file may always read and write it, and who
-// may execute it may read it. The client has checked the mode at open(2). Whoever reads or
-// writes a file may go on after its mode has changed, until he pauses for a few seconds, as if
-// he had it open.
+// With AUTH_SYS the client asserts the user's identity, and the exports say which clients are trusted. File
+// permissions apply, with the exceptions that a stateless server needs because the client has checked the
+// mode at open(2): the owner may always read and write a file, and execute permission allows reading. A user
+// who is reading or writing a file may continue after its mode changes, until a pause of a few seconds.
 package nfs

@@ -15,40 +15,41 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// MaxTransfer is the most bytes of a READ or WRITE.
+// MaxTransfer is the maximum size of a READ or WRITE, in bytes.
 const MaxTransfer = fsal.MaxTransfer
 
-// Options of New. Volumes, Key and Log must be set.
+// Options configures a Door. Volumes, Key and Log are required.
 type Options struct {
 	Volumes export.Volumes
-	// Exports there are; none: everything, for the superuser of this machine.
+	// Exports lists the exports. If it is empty, everything is exported to this machine's superuser only.
 	Exports []export.Export
-	// Groups is for exports that look groups up; nil: the server knows nobody's.
+	// Groups resolves group memberships for exports that manage GIDs. If nil, no memberships are known.
 	Groups *export.Groups
-	// Users are the uids whose calls are answered, whatever the exports allow; nil: all.
+	// Users, if not nil, restricts access to these uids, in addition to the exports.
 	Users []uint32
-	// Key makes handles that nobody can forge. It must stay the same for as long as clients
-	// keep theirs; at least 16 bytes.
+	// Key authenticates filehandles. It must have at least 16 bytes, and must not change while clients are
+	// mounted.
 	Key []byte
-	// Guests is where connections that change volumes are registered; nil: no other node serves them.
+	// Guests tracks the connections that write, for failover (N5). It is nil if no other node serves the
+	// volumes.
 	Guests *roam.Table
-	// Remote says that the volumes are sessions with the leader of a cluster.
+	// Remote means that the volumes are accessed through sessions with a cluster's leader.
 	Remote bool
-	// V4, where set, has the door serve versions 4.1 and 4.2, too. Its Layer, Key and Log are the door's.
+	// V4, if set, enables NFSv4.1 and NFSv4.2. New fills in its Layer, Key and Log.
 	V4  *compound.Options
 	Log *slog.Logger
 }
 
-// Door answers calls. Safe for concurrent use.
+// Door is the NFS server. It is safe for concurrent use.
 type Door struct {
 	o       Options
 	layer   *fsal.Layer
-	replies *replies
-	mounts  mounts
-	v4      *compound.Server // nil: there is only version 3
+	replies *replyCache
+	mounts  mountList
+	v4      *compound.Server // nil if NFSv4 is disabled
 }
 
-// New makes a door: fsapi.Invalid for exports that cannot be. Close ends it.
+// New returns a Door, which the caller must close. It returns fsapi.Invalid for invalid exports.
 func New(o Options) (*Door, error) {
 	layer, err := fsal.New(fsal.Options{
 		Volumes: o.Volumes, Exports: o.Exports, Groups: o.Groups, Users: o.Users, Key: o.Key,
@@ -57,7 +58,7 @@ func New(o Options) (*Door, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Door{o: o, layer: layer, replies: newReplies()}
+	d := &Door{o: o, layer: layer, replies: newReplyCache()}
 	if o.V4 != nil {
 		v4 := *o.V4
 		v4.Layer, v4.Key, v4.Log = layer, o.Key, o.Log
@@ -66,10 +67,10 @@ func New(o Options) (*Door, error) {
 	return d, nil
 }
 
-// SetExports replaces the exports, from the next call on: fsapi.Invalid.
+// SetExports replaces the exports for all subsequent calls. It returns fsapi.Invalid for invalid exports.
 func (d *Door) SetExports(list []export.Export) error { return d.layer.SetExports(list) }
 
-// Close makes what clients wrote durable, and closes all files. No call may be under way.
+// Close syncs and closes all open files. No call may be in flight.
 func (d *Door) Close() error {
 	if d.v4 != nil {
 		d.v4.Close()
@@ -77,7 +78,7 @@ func (d *Door) Close() error {
 	return d.layer.Close()
 }
 
-// Programs are NFS and MOUNT.
+// Programs returns the RPC programs NFS and MOUNT.
 func (d *Door) Programs() []oncrpc.Program {
 	highest := uint32(nfs3.Version)
 	if d.v4 != nil {
@@ -89,9 +90,8 @@ func (d *Door) Programs() []oncrpc.Program {
 	}
 }
 
-// Find is the file of a handle, for other programs that clients give it to, with the
-// credentials of its superuser. fsapi.Stale for one that stands for nothing, fsapi.Access
-// where the client may not use it.
+// Find resolves a filehandle for another RPC program, such as NLM. It checks the client's address, but not
+// the user. It returns fsapi.Stale if the export is gone, and fsapi.Access if it does not admit the client.
 func (d *Door) Find(
 	ctx context.Context, r *oncrpc.Request, filehandle []byte,
 ) (fs vfs.FS, volume fsapi.VolumeID, ino fsapi.Ino, err error) {

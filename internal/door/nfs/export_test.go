@@ -42,7 +42,7 @@ func TestForgedHandles(t *testing.T) {
 	defer other.Close()
 	h, _, err := s.layer.Resolve(t.Context(), netip.AddrPort{}, f)
 	ok(t, err)
-	bad["of another server"] = other.layer.Seal(h)
+	bad["of another server"] = other.layer.EncodeHandle(h)
 	for what, fh := range bad {
 		status, _ := p.getattr(fh)
 		p.want("a handle "+what, status, nfs3.BadHandle)
@@ -230,7 +230,7 @@ func TestClients(t *testing.T) {
 	p.want("a handle of what is not exported any more", status, nfs3.Stale)
 }
 
-func TestExportsThatCannotBe(t *testing.T) {
+func TestInvalidExports(t *testing.T) {
 	for what, list := range map[string][]export.Export{
 		"squash":       {{Path: "/", Squash: "some"}},
 		"empty client": {{Path: "/", Clients: []string{""}}},
@@ -246,7 +246,9 @@ func TestExportsThatCannotBe(t *testing.T) {
 
 // TestShowmount is what showmount(8) asks for.
 func TestShowmount(t *testing.T) {
-	p := serve(t, inMemory(), open, with("/other", func(e *export.Export) { e.Clients = []string{"127.0.0.0/8", "10.0.0.1"} })).mount(t, "/")
+	p := serve(t, inMemory(), open, with("/other", func(e *export.Export) {
+		e.Clients = []string{"127.0.0.0/8", "10.0.0.1"}
+	})).mount(t, "/")
 	p.mnt("/other")
 	mounts := func() []nfs3.Mount {
 		d, err := p.rpc(nfs3.MountProgram, nfs3.ProcDump, nil)

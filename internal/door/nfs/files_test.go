@@ -44,8 +44,8 @@ func (f losingFile) Sync(ctx context.Context, dataOnly bool) error {
 	return f.File.Sync(ctx, dataOnly)
 }
 
-// TestStableWriteLostToAnother: a stable WRITE is repeated also where another call was told of its loss.
-func TestStableWriteLostToAnother(t *testing.T) {
+// TestStableWriteLossReportedToAnotherCall: a stable WRITE is repeated also where another call was told of its loss.
+func TestStableWriteLossReportedToAnotherCall(t *testing.T) {
 	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	fs, err := d.server.o.Volumes.Numbered(mainVolume)
 	ok(t, err)

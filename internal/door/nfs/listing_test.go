@@ -46,7 +46,7 @@ func continuesWith(s *site, path string, cookie uint64, want []string) {
 
 // TestListingContinuesAtLostName: the entry at the cookie goes, and so does the server that has listed it (D23).
 func TestListingContinuesAtLostName(t *testing.T) {
-	eachLoss(t, func(s *site, lose func()) {
+	eachServerFailure(t, func(s *site, lose func()) {
 		c, fs, ctx, root := s.client(), s.st.Local, t.Context(), fsapi.Root
 		cookies := map[string]uint64{}
 		for what, change := range map[string]func(d fsapi.Ino) error{

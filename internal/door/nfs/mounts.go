@@ -13,16 +13,17 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// maxMounts bounds how many mounts are remembered. They are for people to look at.
+// maxMounts limits the mount list, which is informational only.
 const maxMounts = 1000
 
-// mounts are those that clients said they have, the oldest first. Safe for concurrent use.
-type mounts struct {
+// mountList holds the mounts that clients have announced with MNT, oldest first. It is safe for concurrent
+// use.
+type mountList struct {
 	mu   sync.Mutex
 	list []nfs3.Mount // guarded by mu
 }
 
-func (ms *mounts) add(m nfs3.Mount) {
+func (ms *mountList) add(m nfs3.Mount) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	if slices.Contains(ms.list, m) {
@@ -34,21 +35,21 @@ func (ms *mounts) add(m nfs3.Mount) {
 	ms.list = append(ms.list, m)
 }
 
-// remove forgets the mounts of a host; dir "" is all of them.
-func (ms *mounts) remove(host, dir string) {
+// remove deletes a host's mount of dir, or all its mounts if dir is empty.
+func (ms *mountList) remove(host, dir string) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	ms.list = slices.DeleteFunc(ms.list, func(m nfs3.Mount) bool { return m.Host == host && (dir == "" || m.Dir == dir) })
 }
 
-func (ms *mounts) all() []nfs3.Mount {
+func (ms *mountList) all() []nfs3.Mount {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	return slices.Clone(ms.list)
 }
 
-// Mounts are the mounts that clients of version 3 said they have, also those that went without a word, and the exports
-// that clients of version 4 use.
+// Mounts returns the NFSv3 mount list, which includes clients that disappeared without UMNT, followed by the
+// exports that NFSv4 clients use.
 func (d *Door) Mounts() []nfs3.Mount {
 	list := d.mounts.all()
 	if d.v4 == nil {
@@ -62,13 +63,13 @@ func (d *Door) Mounts() []nfs3.Mount {
 	return list
 }
 
-// serveMount answers the calls of MOUNT.
+// serveMount dispatches a call of the MOUNT program.
 func (d *Door) serveMount(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 	host := r.Client.Addr().String()
 	switch r.Procedure {
 	case nfs3.ProcMnt:
 		path := r.Args.String(nfs3.MaxPath)
-		if r.Args.End() != nil || r.Version != nfs3.MountVersion { // others have no room for a handle
+		if r.Args.End() != nil || r.Version != nfs3.MountVersion { // the filehandles of older versions are too short
 			return rpcmsg.GarbageArgs
 		}
 		c, ok := d.layer.Begin(ctx, r)
@@ -93,7 +94,7 @@ func (d *Door) serveMount(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptS
 		rules := d.layer.Exports()
 		list := make([]nfs3.Export, len(rules))
 		for i, x := range rules {
-			list[len(list)-1-i] = shown(x)
+			list[len(list)-1-i] = exportEntry(x)
 		}
 		r.Results = nfs3.AppendExports(r.Results, list)
 	default:
@@ -105,7 +106,7 @@ func (d *Door) serveMount(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptS
 	return rpcmsg.Success
 }
 
-// mount is the handle of what a client may mount.
+// mount returns the filehandle of path, if an export allows the client to mount it.
 func (d *Door) mount(c *fsal.Call, path string) ([]byte, error) {
 	path = export.Clean(path)
 	x, err := d.layer.Exports().For(c, path, c.RPC.Client)
@@ -116,11 +117,11 @@ func (d *Door) mount(c *fsal.Call, path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return d.layer.Seal(h), nil
+	return d.layer.EncodeHandle(h), nil
 }
 
-// shown is the export as showmount(8) has it.
-func shown(x *export.Rule) nfs3.Export {
+// exportEntry returns the entry for x in the EXPORT reply, which showmount(8) prints.
+func exportEntry(x *export.Rule) nfs3.Export {
 	if len(x.Clients) == 0 {
 		return nfs3.Export{Dir: x.Path, Groups: []string{"localhost"}}
 	}

@@ -12,18 +12,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// in is the directory of a name, as find or change has it. It gives the name the spelling that the volume has for it.
-func (c *call) in(find func(filehandle []byte) (*fsal.Target, error), n *nfs3.Name) (*fsal.Target, error) {
+// findDir resolves the directory of n with find, and rewrites n.Name to the Unicode form that the volume
+// stores.
+func (c *call) findDir(find func(filehandle []byte) (*fsal.Target, error), n *nfs3.Name) (*fsal.Target, error) {
 	t, err := find(n.Dir)
 	if err == nil {
-		n.Name, err = c.fsal.Spelling(t, n.Name)
+		n.Name, err = c.fsal.StoredName(t, n.Name)
 	}
 	return t, err
 }
 
-// removable is the directory of a name that is to be removed or replaced.
-func (c *call) removable(n *nfs3.Name) (*fsal.Target, error) {
-	t, err := c.in(c.change, n)
+// findDirForRemove resolves the directory of n, and checks that the entry may be removed or replaced.
+func (c *call) findDirForRemove(n *nfs3.Name) (*fsal.Target, error) {
+	t, err := c.findDir(c.findForChange, n)
 	if err == nil {
 		err = c.fsal.MayRemove(t, n.Name)
 	}
@@ -32,61 +33,62 @@ func (c *call) removable(n *nfs3.Name) (*fsal.Target, error) {
 
 func (c *call) lookup() {
 	args := nfs3.ReadName(&c.r.Args)
-	t, err := c.in(c.find, &args)
+	t, err := c.findDir(c.find, &args)
 	var a fsapi.Attr
 	if err == nil {
-		a, err = export.Lookup(c, t.FS, t.Who, t.Root, t.Ino, args.Name)
+		a, err = export.Lookup(c, t.FS, t.Cred, t.Root, t.Ino, args.Name)
 	}
-	c.status(err)
+	c.appendStatus(err)
 	if err == nil {
-		c.r.Results = xdr.AppendOpaque(c.r.Results, c.seal(t, a.Ino))
-		c.post(t, &a)
+		c.r.Results = xdr.AppendOpaque(c.r.Results, c.filehandle(t, a.Ino))
+		c.appendPostOp(t, &a)
 	}
-	c.post(t, t.Attr(c))
+	c.appendPostOp(t, t.CurrentAttrs(c))
 }
 
-// made appends the results of a call that made something, or took what was there.
-func (c *call) made(t *fsal.Target, a *fsapi.Attr, changes uint64, err error) {
-	c.status(err)
+// appendCreateResult appends the result of CREATE, MKDIR, SYMLINK or MKNOD in directory t.
+func (c *call) appendCreateResult(t *fsal.Target, a *fsapi.Attr, changes uint64, err error) {
+	c.appendStatus(err)
 	if err != nil {
-		c.wcc(t, 0)
+		c.appendWcc(t, 0)
 		return
 	}
-	c.r.Results = xdr.AppendOpaque(xdr.AppendBool(c.r.Results, true), c.seal(t, a.Ino))
-	c.post(t, a)
-	c.wcc(t, changes)
+	c.r.Results = xdr.AppendOpaque(xdr.AppendBool(c.r.Results, true), c.filehandle(t, a.Ino))
+	c.appendPostOp(t, a)
+	c.appendWcc(t, changes)
 }
 
-// mk makes an inode with the attributes that the client names.
-func (c *call) mk(t *fsal.Target, name string, n vfs.NewNode, s *nfs3.SetAttr) (fsapi.Attr, error) {
-	set := setOf(s)
+// createInode creates an inode with the requested times and, for the superuser, the requested owner.
+func (c *call) createInode(t *fsal.Target, name string, n vfs.NewNode, s *nfs3.SetAttr) (fsapi.Attr, error) {
+	set := setAttrOf(s)
 	n.Atime, n.Mtime = set.Atime, set.Mtime
-	a, err := t.FS.Mknod(c, t.WithRequest(c.request()).Who, t.Ino, name, n)
-	if err != nil || a.Nlink == 0 || t.Who.Uid != 0 || set.Uid == nil && set.Gid == nil {
+	a, err := t.FS.Mknod(c, t.WithRequest(c.requestID()).Cred, t.Ino, name, n)
+	// Nlink is 0 if this is a retransmission and the file has been removed since.
+	if err != nil || a.Nlink == 0 || t.Cred.Uid != 0 || set.Uid == nil && set.Gid == nil {
 		return a, err
 	}
-	// The superuser may give it to another, which takes setuid and setgid from its mode.
-	return t.FS.Setattr(c, t.Who, a.Ino, vfs.SetAttr{Uid: set.Uid, Gid: set.Gid, Mode: &a.Mode})
+	// Pass the mode again, because changing the owner clears setuid and setgid.
+	return t.FS.Setattr(c, t.Cred, a.Ino, vfs.SetAttr{Uid: set.Uid, Gid: set.Gid, Mode: &a.Mode})
 }
 
-// make makes a file of any type but a regular one.
-func (c *call) make(args nfs3.Name, s *nfs3.SetAttr, n vfs.NewNode) {
-	t, err := c.in(c.change, &args)
+// createNonRegular implements MKDIR, SYMLINK and MKNOD.
+func (c *call) createNonRegular(args nfs3.Name, s *nfs3.SetAttr, n vfs.NewNode) {
+	t, err := c.findDir(c.findForChange, &args)
 	var a fsapi.Attr
 	if err == nil {
-		a, err = c.mk(t, args.Name, n, s)
+		a, err = c.createInode(t, args.Name, n, s)
 	}
-	c.made(t, &a, 1, c.settle(t, err))
+	c.appendCreateResult(t, &a, 1, c.syncMetadata(t, err))
 }
 
 func (c *call) mkdir() {
 	args := nfs3.ReadMkdir(&c.r.Args)
-	c.make(args.Name, &args.Set, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: modeOf(&args.Set, 0o755)})
+	c.createNonRegular(args.Name, &args.Set, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: modeOf(&args.Set, 0o755)})
 }
 
 func (c *call) symlink() {
 	args := nfs3.ReadSymlink(&c.r.Args)
-	c.make(args.Name, &args.Set, vfs.NewNode{Type: fsapi.TypeSymlink, Mode: 0o777, Target: args.Target})
+	c.createNonRegular(args.Name, &args.Set, vfs.NewNode{Type: fsapi.TypeSymlink, Mode: 0o777, Target: args.Target})
 }
 
 func (c *call) mknod() {
@@ -95,51 +97,52 @@ func (c *call) mknod() {
 	n.Type, _ = fsal.FileTypeOf(args.Type)
 	switch args.Type {
 	case nfs3.CharDevice, nfs3.BlockDevice, nfs3.FIFO, nfs3.Socket:
-		c.make(args.Name, &args.Set, n)
+		c.createNonRegular(args.Name, &args.Set, n)
 	default:
 		t, _ := c.find(args.Dir)
 		c.r.Results = xdr.AppendUint32(c.r.Results, uint32(nfs3.BadType))
-		c.wcc(t, 0)
+		c.appendWcc(t, 0)
 	}
 }
 
 func (c *call) create() {
 	args := nfs3.ReadCreate(&c.r.Args)
-	t, err := c.in(c.change, &args.Name)
+	t, err := c.findDir(c.findForChange, &args.Name)
 	var a fsapi.Attr
 	var changes uint64
 	if err == nil {
-		a, changes, err = c.regular(t, &args)
+		a, changes, err = c.createRegular(t, &args)
 	}
-	c.made(t, &a, changes, err)
+	c.appendCreateResult(t, &a, changes, err)
 }
 
-// regular makes a regular file, or takes the one that is there, as the mode says. It tells how
-// often the directory was changed.
-func (c *call) regular(t *fsal.Target, args *nfs3.CreateArgs) (a fsapi.Attr, changes uint64, err error) {
+// createRegular creates a regular file, or uses an existing one if the create mode allows that. changes is 1
+// if it changed the directory, and 0 otherwise.
+func (c *call) createRegular(t *fsal.Target, args *nfs3.CreateArgs) (a fsapi.Attr, changes uint64, err error) {
 	if args.Mode == nfs3.Exclusive {
 		args.Set = verfTimes(args.Verf)
 	}
-	a, err = c.mk(t, args.Name.Name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: modeOf(&args.Set, 0o600)}, &args.Set)
+	a, err = c.createInode(t, args.Name.Name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: modeOf(&args.Set, 0o600)}, &args.Set)
 	if err == nil {
 		changes = 1
-		if size := args.Set.Size; size != nil && (*size == 0 || a.Nlink == 0) { // a repeat must not cut what was written since
+		// A new file is already empty, and a retransmission must not cut off data that was written since.
+		if size := args.Set.Size; size != nil && (*size == 0 || a.Nlink == 0) {
 			args.Set.Size = nil
 		}
 	} else if errors.Is(err, fsapi.Exist) && args.Mode != nfs3.Guarded {
-		a, err = c.existing(t, args, err)
+		a, err = c.findExisting(t, args, err)
 	}
 	if err == nil && a.Type == fsapi.TypeRegular && args.Set.Size != nil && uint64(a.Size) != *args.Set.Size {
 		if err = c.resize(t, &a, int64(min(*args.Set.Size, 1<<63-1))); err == nil {
 			a, err = t.FS.Getattr(c, a.Ino)
 		}
 	}
-	return a, changes, c.settle(t, err)
+	return a, changes, c.syncMetadata(t, err)
 }
 
 // resize sets the size of a file in a directory, and makes that durable.
 func (c *call) resize(dir *fsal.Target, a *fsapi.Attr, size int64) error {
-	t, err := c.fsal.Step(dir, a)
+	t, err := c.fsal.TargetFor(dir, a)
 	if err == nil {
 		err = t.Writable()
 	}
@@ -152,13 +155,13 @@ func (c *call) resize(dir *fsal.Target, a *fsapi.Attr, size int64) error {
 	return c.fsal.Commit(t)
 }
 
-// existing is the file that a CREATE finds; exist where it may not take it.
-func (c *call) existing(t *fsal.Target, args *nfs3.CreateArgs, exist error) (fsapi.Attr, error) {
-	a, err := t.FS.Lookup(c, t.Who, t.Ino, args.Name.Name)
+// findExisting returns the file that made a CREATE fail with the error exist, if the create mode may use it.
+func (c *call) findExisting(t *fsal.Target, args *nfs3.CreateArgs, exist error) (fsapi.Attr, error) {
+	a, err := t.FS.Lookup(c, t.Cred, t.Ino, args.Name.Name)
 	switch {
 	case err != nil:
 		return a, err
-	case args.Mode == nfs3.Exclusive: // the client calls again, if it was made with the same verifier
+	case args.Mode == nfs3.Exclusive: // a matching verifier identifies a retry
 		if a.Type != fsapi.TypeRegular || nfs3.TimeOf(a.Atime) != *args.Set.Atime.To || nfs3.TimeOf(a.Mtime) != *args.Set.Mtime.To {
 			return a, exist
 		}
@@ -169,30 +172,30 @@ func (c *call) existing(t *fsal.Target, args *nfs3.CreateArgs, exist error) (fsa
 }
 
 func (c *call) remove() {
-	c.take(func(t *fsal.Target, name string) error {
-		return t.FS.Unlink(c, t.WithRequest(c.request()).Who, t.Ino, name)
+	c.removeEntry(func(t *fsal.Target, name string) error {
+		return t.FS.Unlink(c, t.WithRequest(c.requestID()).Cred, t.Ino, name)
 	})
 }
 
 func (c *call) rmdir() {
-	c.take(func(t *fsal.Target, name string) error {
-		return t.FS.Rmdir(c, t.WithRequest(c.request()).Who, t.Ino, name)
+	c.removeEntry(func(t *fsal.Target, name string) error {
+		return t.FS.Rmdir(c, t.WithRequest(c.requestID()).Cred, t.Ino, name)
 	})
 }
 
-// take takes away a name.
-func (c *call) take(run func(t *fsal.Target, name string) error) {
+// removeEntry implements REMOVE and RMDIR.
+func (c *call) removeEntry(run func(t *fsal.Target, name string) error) {
 	args := nfs3.ReadName(&c.r.Args)
-	t, err := c.removable(&args)
+	t, err := c.findDirForRemove(&args)
 	if err == nil {
-		err = c.settle(t, run(t, args.Name))
+		err = c.syncMetadata(t, run(t, args.Name))
 	}
-	c.status(err)
-	c.wcc(t, changes(err))
+	c.appendStatus(err)
+	c.appendWcc(t, changeCount(err))
 }
 
-// changes is how often a call changed what it was for.
-func changes(err error) uint64 {
+// changeCount returns the number of changes to pass to appendWcc for a call that returned err.
+func changeCount(err error) uint64 {
 	if err != nil {
 		return 0
 	}
@@ -201,29 +204,29 @@ func changes(err error) uint64 {
 
 func (c *call) rename() {
 	args := nfs3.ReadRename(&c.r.Args)
-	from, err := c.removable(&args.From)
-	to, terr := c.removable(&args.To)
+	from, err := c.findDirForRemove(&args.From)
+	to, terr := c.findDirForRemove(&args.To)
 	var n uint64
 	if err = cmp.Or(err, terr); err == nil {
 		err = from.SameFS(to)
 	}
 	if err == nil {
-		if !c.same(from, args.From.Name, to, args.To.Name) {
+		if !c.sameFile(from, args.From.Name, to, args.To.Name) {
 			n = 1
 		}
-		err = from.FS.Rename(c, from.WithRequest(c.request()).Who, from.Ino, args.From.Name, to.Ino, args.To.Name, 0)
-		err = c.settle(from, err)
+		err = from.FS.Rename(c, from.WithRequest(c.requestID()).Cred, from.Ino, args.From.Name, to.Ino, args.To.Name, 0)
+		err = c.syncMetadata(from, err)
 	}
-	c.status(err)
+	c.appendStatus(err)
 	if err != nil {
 		n = 0
 	}
-	c.wcc(from, n)
-	c.wcc(to, n)
+	c.appendWcc(from, n)
+	c.appendWcc(to, n)
 }
 
-// same reports whether two names are of one file: then rename(2) does nothing.
-func (c *call) same(from *fsal.Target, name string, to *fsal.Target, as string) bool {
+// sameFile reports whether two names link to the same inode, in which case a rename changes nothing.
+func (c *call) sameFile(from *fsal.Target, name string, to *fsal.Target, as string) bool {
 	a, err := to.FS.Lookup(c, fsapi.Root, to.Ino, as)
 	if err != nil {
 		return false
@@ -234,16 +237,16 @@ func (c *call) same(from *fsal.Target, name string, to *fsal.Target, as string) 
 
 func (c *call) link() {
 	args := nfs3.ReadLink(&c.r.Args)
-	file, err := c.change(args.Handle)
-	dir, derr := c.in(c.change, &args.To)
+	file, err := c.findForChange(args.Handle)
+	dir, derr := c.findDir(c.findForChange, &args.To)
 	if err = cmp.Or(err, derr); err == nil {
 		err = file.SameFS(dir)
 	}
 	if err == nil {
-		_, err = dir.FS.Link(c, dir.WithRequest(c.request()).Who, file.Ino, dir.Ino, args.To.Name)
-		err = c.settle(dir, err)
+		_, err = dir.FS.Link(c, dir.WithRequest(c.requestID()).Cred, file.Ino, dir.Ino, args.To.Name)
+		err = c.syncMetadata(dir, err)
 	}
-	c.status(err)
-	c.post(file, file.Attr(c))
-	c.wcc(dir, changes(err))
+	c.appendStatus(err)
+	c.appendPostOp(file, file.CurrentAttrs(c))
+	c.appendWcc(dir, changeCount(err))
 }

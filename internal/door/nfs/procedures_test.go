@@ -24,7 +24,8 @@ func TestAttributes(t *testing.T) {
 	}
 
 	when := nfs3.Time{Sec: 1 << 31, Nsec: 7}
-	status, w := p.setattr(f, nfs3.SetAttr{Mode: at(uint32(0o600)), Uid: at(uint32(5)), Size: at(uint64(3)), Mtime: nfs3.SetTime{To: &when}}, &a.Ctime)
+	status, w := p.setattr(f, nfs3.SetAttr{Mode: at(uint32(0o600)), Uid: at(uint32(5)), Size: at(uint64(3)),
+		Mtime: nfs3.SetTime{To: &when}}, &a.Ctime)
 	p.want("setattr", status, nfs3.OK)
 	if n := w.after; n.Mode != 0o600 || n.Uid != 5 || n.Size != 3 || n.Mtime != when {
 		t.Errorf("%+v", n)
@@ -166,7 +167,9 @@ func TestPermissionsWithoutOpen(t *testing.T) {
 
 func TestCreate(t *testing.T) {
 	p := serve(t, inMemory(), open).mount(t, "/")
-	mode := nfs3.SetAttr{Mode: at(uint32(0o640)), Uid: at(uint32(3)), Gid: at(uint32(4)), Size: at(uint64(7)), Mtime: nfs3.SetTime{To: &nfs3.Time{Sec: 9}}}
+	mode := nfs3.SetAttr{
+		Mode: at(uint32(0o640)), Uid: at(uint32(3)), Gid: at(uint32(4)), Size: at(uint64(7)), Mtime: nfs3.SetTime{To: &nfs3.Time{Sec: 9}},
+	}
 	m := p.create(p.root, "f", nfs3.Guarded, mode)
 	p.want("create", m.Status, nfs3.OK)
 	if a := m.attr; a.Mode != 0o640 || a.Uid != 3 || a.Gid != 4 || a.Size != 7 {
@@ -201,7 +204,7 @@ func TestExclusiveCreate(t *testing.T) {
 	p.want("create over a directory", p.exclusive(p.root, "d", verf).Status, nfs3.Exist)
 }
 
-func TestMakeOthers(t *testing.T) {
+func TestCreateNonRegular(t *testing.T) {
 	p := serve(t, inMemory(), open).mount(t, "/")
 	p.want("mkdir", p.mkdir(p.root, "d", nfs3.SetAttr{}).Status, nfs3.OK)
 	p.want("mkdir again", p.mkdir(p.root, "d", nfs3.SetAttr{}).Status, nfs3.Exist)
@@ -217,7 +220,8 @@ func TestMakeOthers(t *testing.T) {
 	for _, typ := range []nfs3.Type{nfs3.CharDevice, nfs3.BlockDevice, nfs3.FIFO, nfs3.Socket} {
 		m := p.mknod(p.root, fmt.Sprint("n", typ), typ, 259, 70000)
 		p.want("mknod", m.Status, nfs3.OK)
-		if device := typ == nfs3.CharDevice || typ == nfs3.BlockDevice; m.attr.Type != typ || device && (m.attr.Major != 259 || m.attr.Minor != 70000) {
+		if device := typ == nfs3.CharDevice || typ == nfs3.BlockDevice; m.attr.Type != typ || device &&
+			(m.attr.Major != 259 || m.attr.Minor != 70000) {
 			t.Errorf("type %d: %+v", typ, m.attr)
 		}
 	}
@@ -391,7 +395,8 @@ func TestRefused(t *testing.T) {
 		{"a procedure of MOUNT that is not there", nfs3.MountProgram, 6, nil, rpcmsg.ProcUnavail},
 		{"no arguments", nfs3.Program, nfs3.ProcGetattr, nil, rpcmsg.GarbageArgs},
 		{"more arguments", nfs3.Program, nfs3.ProcGetattr, append(root, 0, 0, 0, 0), rpcmsg.GarbageArgs},
-		{"more arguments of what changes something", nfs3.Program, nfs3.ProcMkdir, append((&nfs3.MkdirArgs{Name: nfs3.Name{Dir: p.root, Name: "garbage"}}).Append(nil), 0, 0, 0, 0), rpcmsg.GarbageArgs},
+		{"more arguments of what changes something", nfs3.Program, nfs3.ProcMkdir,
+			append((&nfs3.MkdirArgs{Name: nfs3.Name{Dir: p.root, Name: "garbage"}}).Append(nil), 0, 0, 0, 0), rpcmsg.GarbageArgs},
 		{"a handle that is too long", nfs3.Program, nfs3.ProcGetattr, xdr.AppendOpaque(nil, make([]byte, 65)), rpcmsg.GarbageArgs},
 		{"a path that is too long", nfs3.MountProgram, nfs3.ProcMnt, xdr.AppendOpaque(nil, make([]byte, 5000)), rpcmsg.GarbageArgs},
 	} {
@@ -414,7 +419,8 @@ func TestGarbage(t *testing.T) {
 		nil, {1}, xdr.AppendOpaque(nil, p.root), name.Append(nil), bytes.Repeat([]byte{0xff}, 200), make([]byte, 200),
 		(&nfs3.CreateArgs{Name: name}).Append(nil), (&nfs3.MkdirArgs{Name: name}).Append(nil), (&nfs3.SymlinkArgs{Name: name}).Append(nil),
 		(&nfs3.RenameArgs{From: name, To: name}).Append(nil), (&nfs3.WriteArgs{Handle: p.root, Data: []byte("x")}).Append(nil),
-		(&nfs3.ReadArgs{Handle: p.root, Offset: 1<<64 - 1, Count: 1<<32 - 1}).Append(nil), (&nfs3.ReaddirArgs{Dir: p.root, Cookie: 1<<64 - 1, Most: 1<<32 - 1}).Append(nil, true),
+		(&nfs3.ReadArgs{Handle: p.root, Offset: 1<<64 - 1, Count: 1<<32 - 1}).Append(nil),
+		(&nfs3.ReaddirArgs{Dir: p.root, Cookie: 1<<64 - 1, Most: 1<<32 - 1}).Append(nil, true),
 		(&nfs3.SetattrArgs{Handle: p.root, Set: nfs3.SetAttr{Size: at(uint64(1<<64 - 1))}}).Append(nil),
 	}
 	for _, program := range []uint32{nfs3.Program, nfs3.MountProgram} {

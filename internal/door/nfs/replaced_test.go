@@ -61,7 +61,7 @@ func TestReplacedFile(t *testing.T) {
 			st.Local.ReclaimNow() // ends the lingering
 			read("without a pause", busy, nfs3.OK)
 			read("too late", idle, nfs3.Stale)
-			f.Put()
+			f.Unref()
 			s.layer.CloseIdle()
 			read("after a pause", busy, nfs3.Stale)
 		})

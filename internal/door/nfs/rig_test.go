@@ -60,7 +60,8 @@ func serve(t testing.TB, v export.Volumes, exports ...export.Export) *server {
 // serveGroups is serve for a server that knows the groups of users.
 func serveGroups(t testing.TB, v export.Volumes, groups *export.Groups, exports ...export.Export) *server {
 	t.Helper()
-	d, err := New(Options{Volumes: v, Exports: exports, Groups: groups, Key: []byte("the key of the test's server"), Log: slog.New(slog.DiscardHandler)})
+	d, err := New(Options{Volumes: v, Exports: exports, Groups: groups, Key: []byte("the key of the test's server"),
+		Log: slog.New(slog.DiscardHandler)})
 	ok(t, err)
 	s := &server{Door: d, rpc: oncrpc.NewServer(oncrpc.Options{
 		Name: "NFS", Programs: d.Programs(), MaxRecord: MaxTransfer + 64<<10, MaxConnections: 64, Log: slog.New(slog.DiscardHandler),

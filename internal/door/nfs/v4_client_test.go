@@ -40,7 +40,8 @@ func (m *mounted4) put(ino fsapi.Ino) nfs4.Args {
 
 // on makes a compound that begins at a file. Its status becomes the error that a kernel makes of it.
 func (m *mounted4) on(who *fsapi.Cred, ino fsapi.Ino, ops ...nfs4.Args) (nfs4.Reply, error) {
-	r, err := m.c.Do(context.Background(), rpcmsg.Sys{Uid: who.Uid, Gid: who.Gid, Gids: who.Groups}, append([]nfs4.Args{m.put(ino)}, ops...)...)
+	r, err := m.c.Do(context.Background(), rpcmsg.Sys{Uid: who.Uid, Gid: who.Gid, Gids: who.Groups},
+		append([]nfs4.Args{m.put(ino)}, ops...)...)
 	if r.Status == nfs4.OK {
 		return r, err
 	}
@@ -74,7 +75,8 @@ func (m *mounted4) attr(f *nfs4.Fattr) fsapi.Attr {
 	when := func(t nfs4.Time) time.Time { return time.Unix(t.Sec, int64(t.Nsec)) }
 	id := func(owner string) uint32 { n, _ := strconv.ParseUint(owner, 10, 32); return uint32(n) }
 	out := fsapi.Attr{
-		Ino: fsapi.Ino(a.FileID), Mode: a.Mode, Uid: id(a.Owner), Gid: id(a.OwnerGroup), Nlink: a.NumLinks, Rdev: fsal.JoinDev(a.RawDev.Major, a.RawDev.Minor),
+		Ino: fsapi.Ino(a.FileID), Mode: a.Mode, Uid: id(a.Owner), Gid: id(a.OwnerGroup), Nlink: a.NumLinks,
+		Rdev: fsal.JoinDev(a.RawDev.Major, a.RawDev.Minor),
 		Size: int64(a.Size), Used: int64(a.SpaceUsed), Change: a.Change,
 		Atime: when(a.TimeAccess), Mtime: when(a.TimeModify), Ctime: when(a.TimeMetadata), Btime: when(a.TimeCreate),
 	}
@@ -125,7 +127,8 @@ func wish4(a nfs4.Attrs, s vfs.SetAttr) nfs4.Fattr {
 		return set
 	}
 	a.Owner, a.OwnerGroup = owner(nfs4.AttrOwner, s.Uid), owner(nfs4.AttrOwnerGroup, s.Gid)
-	a.TimeAccessSet, a.TimeModifySet = when(nfs4.AttrTimeAccessSet, s.Atime, s.TouchAtime), when(nfs4.AttrTimeModifySet, s.Mtime, s.TouchMtime)
+	a.TimeAccessSet, a.TimeModifySet = when(nfs4.AttrTimeAccessSet, s.Atime, s.TouchAtime), when(nfs4.AttrTimeModifySet, s.Mtime,
+		s.TouchMtime)
 	return a.Fattr()
 }
 
@@ -163,7 +166,8 @@ func (m *mounted4) Readlink(_ context.Context, ino fsapi.Ino) (string, error) {
 }
 
 func newAttrs4(n vfs.NewNode) nfs4.Fattr {
-	return wish4(nfs4.Attrs{Mask: nfs4.BitmapOf(nfs4.AttrModeUmask), Mode: n.Mode, Umask: n.Umask}, vfs.SetAttr{Atime: n.Atime, Mtime: n.Mtime})
+	return wish4(nfs4.Attrs{Mask: nfs4.BitmapOf(nfs4.AttrModeUmask), Mode: n.Mode, Umask: n.Umask},
+		vfs.SetAttr{Atime: n.Atime, Mtime: n.Mtime})
 }
 
 func (m *mounted4) Mknod(ctx context.Context, who *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
@@ -193,7 +197,9 @@ func (m *mounted4) open(who *fsapi.Cred, at fsapi.Ino, a *nfs4.OpenArgs, flags v
 	return attr, &file4{m: m, who: who, ino: attr.Ino, flags: flags, id: nfs4c.Last[nfs4.OpenRes](r).State}, nil
 }
 
-func (m *mounted4) Create(_ context.Context, who *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
+func (m *mounted4) Create(
+	_ context.Context, who *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags,
+) (fsapi.Attr, vfs.File, error) {
 	a := &nfs4.OpenArgs{Create: true, Name: name, Attrs: newAttrs4(n)}
 	if flags&vfs.OpenExcl != 0 {
 		a.Mode = nfs4.Guarded
@@ -203,7 +209,8 @@ func (m *mounted4) Create(_ context.Context, who *fsapi.Cred, dir fsapi.Ino, nam
 
 func (m *mounted4) Open(ctx context.Context, who *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	// The server cannot tell reading from executing, so kernels ask.
-	if err := m.Access(ctx, who, ino, map[vfs.OpenFlags]uint32{vfs.OpenRead: 4, vfs.OpenExec: 1}[flags&(vfs.OpenRead|vfs.OpenExec)]); err != nil {
+	if err := m.Access(ctx, who, ino, map[vfs.OpenFlags]uint32{vfs.OpenRead: 4,
+		vfs.OpenExec: 1}[flags&(vfs.OpenRead|vfs.OpenExec)]); err != nil {
 		return nil, err
 	}
 	_, f, err := m.open(who, ino, &nfs4.OpenArgs{Claim: nfs4.ClaimFH}, flags)
@@ -236,7 +243,9 @@ func (m *mounted4) Rmdir(_ context.Context, who *fsapi.Cred, dir fsapi.Ino, name
 	return m.remove(who, dir, name, true)
 }
 
-func (m *mounted4) Rename(_ context.Context, who *fsapi.Cred, from fsapi.Ino, name string, to fsapi.Ino, as string, flags vfs.RenameFlags) error {
+func (m *mounted4) Rename(
+	_ context.Context, who *fsapi.Cred, from fsapi.Ino, name string, to fsapi.Ino, as string, flags vfs.RenameFlags,
+) error {
 	if flags != 0 {
 		return m.lacks("flags of rename")
 	}
@@ -244,7 +253,8 @@ func (m *mounted4) Rename(_ context.Context, who *fsapi.Cred, from fsapi.Ino, na
 }
 
 func (m *mounted4) Statfs(_ context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
-	a := m.c.attrs(m.c.handle(m.put(ino)), nfs4.AttrSpaceTotal, nfs4.AttrSpaceFree, nfs4.AttrSpaceAvail, nfs4.AttrFilesTotal, nfs4.AttrFilesFree)
+	a := m.c.attrs(m.c.handle(m.put(ino)), nfs4.AttrSpaceTotal, nfs4.AttrSpaceFree, nfs4.AttrSpaceAvail, nfs4.AttrFilesTotal,
+		nfs4.AttrFilesFree)
 	return fsapi.StatFS{
 		Total: int64(a.SpaceTotal), Free: int64(a.SpaceFree), Avail: int64(a.SpaceAvail), Used: int64(a.SpaceTotal - a.SpaceFree),
 		Inodes: int64(a.FilesTotal - a.FilesFree), InodesFree: int64(a.FilesFree),

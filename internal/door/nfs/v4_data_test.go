@@ -74,7 +74,8 @@ func TestV4CloneAndCopy(t *testing.T) {
 	from, cloned, copied := c.file(c.root, "from", data), c.file(c.root, "cloned", ""), c.file(c.root, "copied", "")
 	before := s.st.Blob.Stats().BytesAdded
 	c.do(put(from), saveFH, put(cloned), &nfs4.CloneArgs{From: c.use(from), To: c.use(cloned)})
-	res := nfs4c.Last[nfs4.CopyRes](c.do(put(from), saveFH, put(copied), &nfs4.CopyArgs{CloneArgs: nfs4.CloneArgs{FromOffset: 7, Count: MaxTransfer}}))
+	res := nfs4c.Last[nfs4.CopyRes](c.do(put(from), saveFH, put(copied),
+		&nfs4.CopyArgs{CloneArgs: nfs4.CloneArgs{FromOffset: 7, Count: MaxTransfer}}))
 	same(t, "bytes copied", res.Count, MaxTransfer-7)
 	same(t, "bytes stored anew", s.st.Blob.Stats().BytesAdded-before, 0)
 
@@ -86,7 +87,7 @@ func TestV4CloneAndCopy(t *testing.T) {
 	c.as(1000).want(nfs4.ErrAccess, put(from), saveFH, put(cloned), &nfs4.CloneArgs{})
 	c.do(put(c.root), &nfs4.RemoveArgs{Name: "from"})
 	s.powerCut()
-	c.comeBack()
+	c.recoverSession()
 	same(t, "the copies", [2]bool{c.content(cloned) == data, c.content(copied) == data[7:]}, [2]bool{true, true})
 }
 
@@ -97,7 +98,7 @@ func TestV4CloneOfUnstableWrites(t *testing.T) {
 	from, to := c.file(c.root, "from", "old"), c.file(c.root, "to", "")
 	c.do(put(from), &nfs4.WriteArgs{Data: []byte("newer")}, saveFH, put(to), &nfs4.CloneArgs{})
 	s.powerCut()
-	c.comeBack()
+	c.recoverSession()
 	same(t, "the clone", c.content(to), "newer")
 }
 
@@ -108,7 +109,8 @@ func TestV4Quota(t *testing.T) {
 	data, dir := noise(2*room), c.dir(c.root, "d")
 	from, to := c.file(c.root, "from", data), c.file(dir, "to", "")
 	ok(t, s.st.Local.SetQuota(t.Context(), fsapi.Root, s.stat("/d").Ino, local.Quota{Bytes: room}))
-	for _, op := range []nfs4.Args{&nfs4.CloneArgs{}, &nfs4.CopyArgs{}, &nfs4.AllocateArgs{Length: 2 * room}, writing(nfs4.StateID{}, 0, data)} {
+	for _, op := range []nfs4.Args{&nfs4.CloneArgs{}, &nfs4.CopyArgs{}, &nfs4.AllocateArgs{Length: 2 * room},
+		writing(nfs4.StateID{}, 0, data)} {
 		c.want(nfs4.ErrDQuot, put(from), saveFH, put(to), op)
 	}
 	same(t, "the size", c.attrs(to).Size, 0)
@@ -125,7 +127,8 @@ func TestV4Retention(t *testing.T) {
 	for _, id := range []nfs4.StateID{{}, opened} {
 		for _, op := range []nfs4.Args{
 			&nfs4.CloneArgs{To: id}, &nfs4.CopyArgs{CloneArgs: nfs4.CloneArgs{To: id}}, &nfs4.AllocateArgs{State: id, Length: 100},
-			&nfs4.DeallocateArgs{AllocateArgs: nfs4.AllocateArgs{State: id, Length: 1}}, writing(id, 0, "x"), &nfs4.SetattrArgs{State: id, Attrs: withSize(0)},
+			&nfs4.DeallocateArgs{AllocateArgs: nfs4.AllocateArgs{State: id, Length: 1}}, writing(id, 0, "x"),
+			&nfs4.SetattrArgs{State: id, Attrs: withSize(0)},
 		} {
 			c.want(nfs4.ErrPerm, put(other), saveFH, put(f), op)
 		}

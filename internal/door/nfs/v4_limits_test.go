@@ -23,7 +23,8 @@ import (
 func TestV4LimitsOfASession(t *testing.T) {
 	s := newSite(t)
 	c := s.client()
-	same(t, "the limits", c.Session().Fore, nfs4.Channel{MaxRequest: 1040 << 10, MaxResponse: 1040 << 10, MaxCached: 8 << 10, MaxOps: 128, Slots: 64})
+	same(t, "the limits", c.Session().Fore, nfs4.Channel{MaxRequest: 1040 << 10, MaxResponse: 1040 << 10, MaxCached: 8 << 10,
+		MaxOps: 128, Slots: 64})
 	f, before := c.file(c.root, "f", noise(MaxTransfer)), s.image()
 	roots := slices.Repeat([]nfs4.Args{putRoot}, 127)
 	c.do(roots...)
@@ -65,7 +66,8 @@ func TestV4LimitOfClients(t *testing.T) {
 			return 0, err
 		}
 		limits := c.Session().Fore
-		r, err = c.Raw(t.Context(), c.who, &nfs4.CreateSessionArgs{Client: nfs4c.Last[nfs4.ExchangeIDRes](r).Client, Sequence: 1, Fore: limits, Back: limits})
+		r, err = c.Raw(t.Context(), c.who, &nfs4.CreateSessionArgs{Client: nfs4c.Last[nfs4.ExchangeIDRes](r).Client, Sequence: 1,
+			Fore: limits, Back: limits})
 		ok(t, err)
 		return nfs4c.Last[nfs4.CreateSessionRes](r).Fore.Slots, nil
 	}
@@ -156,7 +158,7 @@ func TestV4LimitOfNotifications(t *testing.T) {
 	}
 }
 
-func TestV4WhatIsNotOffered(t *testing.T) {
+func TestV4UnsupportedFeatures(t *testing.T) {
 	s := newSite(t)
 	c := s.client()
 	const layoutGet, setClientID = nfs4.Bare(50), nfs4.Bare(35)
@@ -186,11 +188,16 @@ func FuzzCompound(f *testing.F) {
 	s, c, changes := prepare(f)
 	fh, now := c.find("/f"), nfs4.Current()
 	seeds := [][]nfs4.Args{
-		{put(fh), opening(nfs4.ShareBoth, nfs4.ShareWrite), locking(now, 0), &nfs4.ReadArgs{State: now, Count: 9}, &nfs4.LockUArgs{Type: nfs4.ReadLock, State: now, Length: 1}, &nfs4.FreeStateIDArgs{State: now}},
-		{put(fh), &nfs4.OpenArgs{Access: nfs4.ShareBoth, Claim: nfs4.ClaimFH}, &nfs4.OpenDowngradeArgs{State: now, Access: nfs4.ShareRead}, &nfs4.CloseArgs{State: now}},
-		{put(fh), &nfs4.SeekArgs{}, &nfs4.CommitArgs{}, &nfs4.LockTArgs{Type: nfs4.ReadLock, Length: 1}, &nfs4.ListXattrsArgs{MaxCount: 99}, &nfs4.GetXattrArgs{Name: "old"}},
-		{putRoot, &nfs4.ReaddirArgs{MaxCount: 999, Want: usual()}, &nfs4.AccessArgs{Want: 1}, &nfs4.NVerifyArgs{Attrs: withMode(0)}, &nfs4.LookupArgs{Name: "other"}, lookupP, &nfs4.SecinfoNoNameArgs{}},
-		{&nfs4.ExchangeIDArgs{Owner: "client 1", Verifier: 1}, &nfs4.TestStateIDArgs{States: []nfs4.StateID{now}}, &nfs4.BackchannelCtlArgs{}, &nfs4.CreateSessionArgs{}},
+		{put(fh), opening(nfs4.ShareBoth, nfs4.ShareWrite), locking(now, 0), &nfs4.ReadArgs{State: now, Count: 9},
+			&nfs4.LockUArgs{Type: nfs4.ReadLock, State: now, Length: 1}, &nfs4.FreeStateIDArgs{State: now}},
+		{put(fh), &nfs4.OpenArgs{Access: nfs4.ShareBoth, Claim: nfs4.ClaimFH},
+			&nfs4.OpenDowngradeArgs{State: now, Access: nfs4.ShareRead}, &nfs4.CloseArgs{State: now}},
+		{put(fh), &nfs4.SeekArgs{}, &nfs4.CommitArgs{}, &nfs4.LockTArgs{Type: nfs4.ReadLock, Length: 1},
+			&nfs4.ListXattrsArgs{MaxCount: 99}, &nfs4.GetXattrArgs{Name: "old"}},
+		{putRoot, &nfs4.ReaddirArgs{MaxCount: 999, Want: usual()}, &nfs4.AccessArgs{Want: 1},
+			&nfs4.NVerifyArgs{Attrs: withMode(0)}, &nfs4.LookupArgs{Name: "other"}, lookupP, &nfs4.SecinfoNoNameArgs{}},
+		{&nfs4.ExchangeIDArgs{Owner: "client 1", Verifier: 1}, &nfs4.TestStateIDArgs{States: []nfs4.StateID{now}},
+			&nfs4.BackchannelCtlArgs{}, &nfs4.CreateSessionArgs{}},
 	}
 	for _, ch := range changes {
 		seeds = append(seeds, ch.ops)
@@ -212,7 +219,7 @@ func FuzzCompound(f *testing.F) {
 		call := (&nfs4.Compound{Minor: 2, Ops: []nfs4.Args{&c.prepare().Sequence}}).Append(nil)
 		_ = xdr.AppendUint32(call[:header-4], 1+uint32(count))
 		call = append(call, b...)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		r, err := c.Call(ctx, rpcmsg.Sys{}, call)
 		if !errors.Is(err, r.Status) {

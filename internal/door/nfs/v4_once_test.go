@@ -36,9 +36,9 @@ func TestV4RetryOnLiveSlot(t *testing.T) {
 	c.want(nfs4.ErrNoEnt, walkTo("/two")...)
 }
 
-// Each change is durable when it is answered, and its answer can be had again at the next door.
-func TestV4ReplayAtNextDoor(t *testing.T) {
-	eachLoss(t, func(s *site, lose func()) {
+// Each change is durable before its reply, and the next server can repeat that reply.
+func TestV4ReplayAfterRestart(t *testing.T) {
+	eachServerFailure(t, func(s *site, lose func()) {
 		c := s.client()
 		for _, ch := range c.furnish(c.root) {
 			q := c.prepare(ch.ops...)
@@ -53,14 +53,14 @@ func TestV4ReplayAtNextDoor(t *testing.T) {
 				same(s, ch.what+" again", again.Results, []nfs4.OpResult{{Op: nfs4.OpSequence, Status: nfs4.ErrDeadSession}})
 			}
 			same(s, "the volume after "+ch.what, s.image(), after)
-			c.comeBack()
+			c.recoverSession()
 			c.reclaimComplete()
 		}
 	})
 }
 
-func TestV4RequestThatWasNotCarriedOut(t *testing.T) {
-	eachLoss(t, func(s *site, lose func()) {
+func TestV4ReplayOfUnexecutedRequest(t *testing.T) {
+	eachServerFailure(t, func(s *site, lose func()) {
 		o := s.options()
 		o.Fore = nfs4.Channel{MaxRequest: 4096, MaxResponse: 4096, MaxOps: 16, Slots: 1} // so that the slot has an earlier change
 		c := s.mount(o)
@@ -119,16 +119,18 @@ func TestV4VolatileSessionIsNotReplayed(t *testing.T) {
 	c.ends(nfs4.ErrBadSession, c.send(q))
 }
 
-// unsure is a volume whose next rename gets no answer.
-type unsure struct {
+// renameTimeout is a volume whose next rename times out, before or after it is executed.
+type renameTimeout struct {
 	vfs.FS
-	carried bool
-	spent   atomic.Bool
+	executed bool
+	spent    atomic.Bool
 }
 
-func (fs *unsure) Rename(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) (err error) {
+func (fs *renameTimeout) Rename(
+	ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags,
+) (err error) {
 	first := !fs.spent.Swap(true)
-	if !first || fs.carried {
+	if !first || fs.executed {
 		err = fs.FS.Rename(ctx, c, dir, from, toDir, to, flags)
 	}
 	if first {
@@ -137,16 +139,16 @@ func (fs *unsure) Rename(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, from
 	return err
 }
 
-func TestV4HangsUpWhenUnsure(t *testing.T) {
-	for _, carried := range []bool{false, true} {
+func TestV4DisconnectsOnUnknownOutcome(t *testing.T) {
+	for _, executed := range []bool{false, true} {
 		s := newSite(t)
-		s.wrap = func(fs vfs.FS) vfs.FS { return &unsure{FS: fs, carried: carried} }
+		s.wrap = func(fs vfs.FS) vfs.FS { return &renameTimeout{FS: fs, executed: executed} }
 		s.restart()
 		c := s.client()
 		f := c.file(c.root, "f", "")
 		q := c.prepare(put(c.root), saveFH, &nfs4.RenameArgs{From: "f", To: "g"})
 		if _, err := q.Send(t.Context()); !errors.Is(err, nfs4c.ErrHungUp) {
-			t.Fatalf("carried out %v: %v", carried, err)
+			t.Fatalf("executed %v: %v", executed, err)
 		}
 		ok(t, c.Connect(t.Context()))
 		c.ends(nfs4.OK, c.send(q))
@@ -189,7 +191,7 @@ func TestV4WriteVerifier(t *testing.T) {
 	committed := s.image()
 	verifier := write("lost")
 	s.powerCut()
-	c.comeBack()
+	c.recoverSession()
 	same(t, "the volume", s.image(), committed)
 	if commit() == verifier {
 		t.Error("the verifier is the same after a power cut")
@@ -211,7 +213,7 @@ func TestCreateWithDenyInGrace(t *testing.T) {
 	if r, err := q.Send(t.Context()); !errors.Is(err, nfs4c.ErrHungUp) {
 		t.Fatalf("during the grace period: %+v, %v", r, err)
 	}
-	absent.comeBack()
+	absent.recoverSession()
 	absent.reclaimComplete()
 	ok(t, c.Connect(t.Context()))
 	c.ends(nfs4.OK, c.send(q))

@@ -30,26 +30,26 @@ import (
 
 // These pass only when a test says so.
 const (
-	lease    = 10 * time.Minute
-	grace    = 2 * lease
-	patience = time.Minute // of a test, in real time
+	lease       = 10 * time.Minute
+	grace       = 2 * lease
+	testTimeout = time.Minute // of a test, in real time
 )
 
-// jumping is the machine's clock, plus what a test has let pass. Waits of up to a second are those of loops that look again,
+// skewClock is the machine's clock, plus what a test has let pass. Waits of up to a second are those of loops that look again,
 // and are cut short. Longer ones end only by pass.
-type jumping struct {
+type skewClock struct {
 	mu     sync.Mutex
 	ahead  time.Duration                // guarded by mu
 	timers map[chan time.Time]time.Time // guarded by mu
 }
 
-func (c *jumping) Now() time.Time {
+func (c *skewClock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return time.Now().Add(c.ahead)
 }
 
-func (c *jumping) After(d time.Duration) <-chan time.Time {
+func (c *skewClock) After(d time.Duration) <-chan time.Time {
 	if d <= time.Second {
 		return time.After(min(d, 5*time.Millisecond))
 	}
@@ -60,7 +60,7 @@ func (c *jumping) After(d time.Duration) <-chan time.Time {
 	return fired
 }
 
-func (c *jumping) pass(d time.Duration) {
+func (c *skewClock) pass(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ahead += d
@@ -76,7 +76,7 @@ func (c *jumping) pass(d time.Duration) {
 // site is a store on a simulated disk, with a door for versions 3 and 4. Its second volume is a model.
 type site struct {
 	testing.TB
-	*jumping
+	*skewClock
 	disk    *osfstest.Mem
 	st      *stack.Stack
 	other   vfs.FS
@@ -90,10 +90,10 @@ type site struct {
 func newSite(t testing.TB) *site {
 	t.Helper()
 	s := &site{
-		TB: t, jumping: &jumping{timers: map[chan time.Time]time.Time{}}, disk: osfstest.NewMem(osfstest.MemOptions{}),
+		TB: t, skewClock: &skewClock{timers: map[chan time.Time]time.Time{}}, disk: osfstest.NewMem(osfstest.MemOptions{}),
 		other: model.New(model.Options{Volume: otherVolume}), exports: []export.Export{open},
 	}
-	s.st = stack.Start(t, stack.Options{FS: s.disk, Clock: s.jumping})
+	s.st = stack.Start(t, stack.Options{FS: s.disk, Clock: s.skewClock})
 	s.up(0)
 	return s
 }
@@ -107,7 +107,7 @@ func (s *site) up(host vfs.HostID) {
 	}
 	d, err := New(Options{
 		Volumes: v, Exports: s.exports, Key: []byte("the key of the test's server"), Log: log,
-		V4: &compound.Options{Host: host, Lease: lease, Grace: grace, Delegations: true, Clock: s.jumping,
+		V4: &compound.Options{Host: host, Lease: lease, Grace: grace, Delegations: true, Clock: s.skewClock,
 			Names: func() []string { return slices.Clone(s.names) }},
 	})
 	ok(s, err)
@@ -144,12 +144,12 @@ func (s *site) powerCut() {
 	s.disk = s.crashed()
 	ok(s, s.door.close())
 	ok(s, s.st.Close())
-	s.st = stack.Start(s, stack.Options{FS: s.disk, Clock: s.jumping})
+	s.st = stack.Start(s, stack.Options{FS: s.disk, Clock: s.skewClock})
 	s.up(0)
 }
 
-// eachLoss runs a test for each way in which clients lose their door.
-func eachLoss(t *testing.T, test func(s *site, lose func())) {
+// eachServerFailure runs a test for each way in which clients lose their door.
+func eachServerFailure(t *testing.T, test func(s *site, lose func())) {
 	t.Helper()
 	for name, lose := range map[string]func(*site){
 		"restart": (*site).restart, "power cut": (*site).powerCut,
@@ -233,7 +233,7 @@ func (c *client4) prepare(ops ...nfs4.Args) *nfs4c.Request {
 // send is the reply to a request, whatever its status.
 func (c *client4) send(q *nfs4c.Request) nfs4.Reply {
 	c.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	r, err := q.Send(ctx)
 	if !errors.Is(err, r.Status) {
@@ -259,8 +259,8 @@ func (c *client4) want(status nfs4.Status, ops ...nfs4.Args) nfs4.Reply {
 
 func (c *client4) do(ops ...nfs4.Args) nfs4.Reply { c.Helper(); return c.want(nfs4.OK, ops...) }
 
-// comeBack makes a session at the present door, after the old one was refused there.
-func (c *client4) comeBack() {
+// recoverSession makes a session at the present door, after the old one was refused there.
+func (c *client4) recoverSession() {
 	c.Helper()
 	ok(c, c.Connect(context.Background()))
 	c.want(nfs4.ErrDeadSession)
@@ -276,7 +276,7 @@ func (c *client4) callback(op nfs4.CallbackOp, fh []byte) (m nfs4.Callback) {
 	c.Helper()
 	select {
 	case m = <-c.called:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 	}
 	if m.Op != op || !slices.Equal(m.Handle, fh) {
 		c.Fatalf("callback %+v, want %d of %x", m, op, fh)
@@ -389,7 +389,8 @@ func (c *client4) content(fh []byte) string {
 // usual are the attributes of stat(2).
 func usual() nfs4.Bitmap {
 	return nfs4.BitmapOf(nfs4.AttrType, nfs4.AttrChange, nfs4.AttrSize, nfs4.AttrFSID, nfs4.AttrFilehandle, nfs4.AttrFileID, nfs4.AttrMode,
-		nfs4.AttrNumLinks, nfs4.AttrOwner, nfs4.AttrOwnerGroup, nfs4.AttrRawDev, nfs4.AttrSpaceUsed, nfs4.AttrTimeAccess, nfs4.AttrTimeCreate,
+		nfs4.AttrNumLinks, nfs4.AttrOwner, nfs4.AttrOwnerGroup, nfs4.AttrRawDev, nfs4.AttrSpaceUsed, nfs4.AttrTimeAccess,
+		nfs4.AttrTimeCreate,
 		nfs4.AttrTimeMetadata, nfs4.AttrTimeModify)
 }
 

@@ -104,9 +104,10 @@ func TestV4ShareReservations(t *testing.T) {
 }
 
 func TestV4Reclaim(t *testing.T) {
-	eachLoss(t, func(s *site, lose func()) {
+	eachServerFailure(t, func(s *site, lose func()) {
 		c := s.client()
-		locked, denied, delegated, free := c.file(c.root, "locked", ""), c.file(c.root, "denied", ""), c.file(c.root, "delegated", ""), c.file(c.root, "free", "")
+		locked, denied, delegated, free := c.file(c.root, "locked", ""), c.file(c.root, "denied", ""), c.file(c.root, "delegated",
+			""), c.file(c.root, "free", "")
 		old := c.lock(locked, locking(c.use(locked), 0))
 		c.open(denied, opening(nfs4.ShareRead, nfs4.ShareWrite))
 		c.delegation(delegated, nfs4.DelegateWrite)
@@ -118,7 +119,7 @@ func TestV4Reclaim(t *testing.T) {
 		d.want(nfs4.ErrGrace, put(free), opening(nfs4.ShareRead, nfs4.ShareWrite))
 		same(s, "another door", fsapi.KindOf(s.lockLocally("/locked")), fsapi.WouldBlock)
 
-		c.comeBack()
+		c.recoverSession()
 		c.want(nfs4.ErrBadStateID, put(locked), writing(old, 0, "x"))
 		c.want(nfs4.ErrGrace, put(free), opening(nfs4.ShareRead, 0))
 		c.lock(locked, c.relock(locked))
@@ -137,7 +138,7 @@ func TestV4Reclaim(t *testing.T) {
 
 // What another may have had, a client must not reclaim: also not after a further loss (RFC 8881, 8.4.3).
 func TestV4ReclaimTooLate(t *testing.T) {
-	eachLoss(t, func(s *site, lose func()) {
+	eachServerFailure(t, func(s *site, lose func()) {
 		c := s.client()
 		f := c.file(c.root, "f", "")
 		c.lock(f, locking(c.use(f), 0))
@@ -145,7 +146,7 @@ func TestV4ReclaimTooLate(t *testing.T) {
 		s.pass(grace + time.Minute)
 		s.until("the grace period ends", func() bool { return s.lockLocally("/f") == nil })
 		for range 2 {
-			c.comeBack()
+			c.recoverSession()
 			c.want(nfs4.ErrNoGrace, put(f), c.relock(f))
 			c.want(nfs4.ErrNoGrace, put(f), reclaiming(nfs4.ShareRead, nfs4.ShareWrite, nfs4.DelegateNone))
 			c.want(nfs4.ErrNoGrace, put(f), reclaiming(nfs4.ShareRead, 0, nfs4.DelegateRead))
@@ -155,43 +156,43 @@ func TestV4ReclaimTooLate(t *testing.T) {
 }
 
 func TestV4LossWhileReclaiming(t *testing.T) {
-	eachLoss(t, func(s *site, lose func()) {
+	eachServerFailure(t, func(s *site, lose func()) {
 		c := s.client()
 		f, g := c.file(c.root, "f", ""), c.file(c.root, "g", "")
 		c.lock(f, locking(c.use(f), 0))
 		c.lock(g, locking(c.use(g), 0))
 		lose()
-		c.comeBack()
+		c.recoverSession()
 		c.lock(f, c.relock(f))
 		lose()
 		same(s, "another door", fsapi.KindOf(s.lockLocally("/g")), fsapi.WouldBlock)
-		c.comeBack()
+		c.recoverSession()
 		c.lock(f, c.relock(f))
 		c.lock(g, c.relock(g))
 	})
 }
 
 func TestV4ChangedFileIsNotDelegatedAgain(t *testing.T) {
-	eachLoss(t, func(s *site, lose func()) {
+	eachServerFailure(t, func(s *site, lose func()) {
 		c := s.client()
 		f := c.file(c.root, "f", "old")
 		c.delegation(f, nfs4.DelegateRead)
 		lose()
 		if s.client().try(put(f), writing(nfs4.StateID{}, 0, "new")).Status == nfs4.OK {
-			c.comeBack()
+			c.recoverSession()
 			c.want(nfs4.ErrReclaimConflict, put(f), reclaiming(nfs4.ShareRead, 0, nfs4.DelegateRead))
 		}
 	})
 }
 
 // The address has moved, and the old door still runs.
-func TestV4ClientMovesOn(t *testing.T) {
+func TestV4ClientFailsOver(t *testing.T) {
 	s := newSite(t)
 	c := s.client()
 	f := c.file(c.root, "f", "")
 	c.lock(f, locking(c.use(f), 0))
 	s.up(1)
-	c.comeBack()
+	c.recoverSession()
 	held := c.lock(f, c.relock(f))
 	c.reclaimComplete()
 	same(t, "another door", fsapi.KindOf(s.lockLocally("/f")), fsapi.WouldBlock)
@@ -215,7 +216,7 @@ func TestV4NoGraceWithoutLocks(t *testing.T) {
 	})
 	s.powerCut()
 	ok(t, s.lockLocally("/f"))
-	c.comeBack()
+	c.recoverSession()
 	c.do(put(f), writing(c.open(f, reclaiming(nfs4.ShareBoth, 0, nfs4.DelegateNone)).State, 0, "x"))
 }
 
@@ -235,7 +236,7 @@ func TestV4RestartedClientLosesLocks(t *testing.T) {
 	}
 }
 
-func TestV4SilentClient(t *testing.T) {
+func TestV4LeaseExpiry(t *testing.T) {
 	for name, c := range map[string]struct {
 		hold func(c *client4, f []byte)
 		want func(s *site, f []byte)
@@ -281,7 +282,7 @@ func TestV4SilentClient(t *testing.T) {
 			c.want(s, f)
 			silent.want(nfs4.ErrDeadSession)
 			s.powerCut()
-			silent.comeBack()
+			silent.recoverSession()
 			silent.want(nfs4.ErrNoGrace, put(f), silent.relock(f))
 		})
 	}
@@ -349,7 +350,8 @@ func TestV4WhenNothingIsDelegated(t *testing.T) {
 	c, d, deaf := s.client(), s.client(), s.mount(o)
 	f, reading := c.file(c.root, "f", ""), &nfs4.OpenArgs{Access: nfs4.ShareRead, Claim: nfs4.ClaimFH}
 	same(t, "without a back channel", deaf.open(f, reading).Delegation.Type, nfs4.DelegateNone)
-	same(t, "for writing beside a reader", c.open(f, &nfs4.OpenArgs{Access: nfs4.ShareBoth, Claim: nfs4.ClaimFH}).Delegation.Type, nfs4.DelegateNone)
+	same(t, "for writing beside a reader", c.open(f, &nfs4.OpenArgs{Access: nfs4.ShareBoth, Claim: nfs4.ClaimFH}).Delegation.Type,
+		nfs4.DelegateNone)
 	same(t, "for reading beside a writer", d.open(f, reading).Delegation.Type, nfs4.DelegateNone)
 	g := c.file(c.root, "g", "")
 	c.delegation(g, nfs4.DelegateRead)
@@ -381,7 +383,8 @@ func TestV4Revocation(t *testing.T) {
 
 	same(t, "the flags", c.flags(), nfs4.SeqRecallableStateRevoked)
 	c.want(nfs4.ErrDelegRevoked, put(f), writing(held, 0, "late"))
-	same(t, "what the client has", nfs4c.Last[nfs4.TestStateIDRes](c.do(&nfs4.TestStateIDArgs{States: []nfs4.StateID{held, lock}})).Status, []nfs4.Status{nfs4.ErrDelegRevoked, nfs4.OK})
+	same(t, "what the client has", nfs4c.Last[nfs4.TestStateIDRes](c.do(&nfs4.TestStateIDArgs{States: []nfs4.StateID{held,
+		lock}})).Status, []nfs4.Status{nfs4.ErrDelegRevoked, nfs4.OK})
 	c.do(&nfs4.FreeStateIDArgs{State: held})
 	same(t, "the flags", c.flags(), 0)
 	same(t, "the content", d.content(f), "text")

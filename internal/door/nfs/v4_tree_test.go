@@ -43,11 +43,13 @@ func TestV4PseudoDirectories(t *testing.T) {
 	same(t, "above an export of another volume", c.handle(put(c.find("/other/deep")), lookupP), c.find("/other"))
 	c.want(nfs4.ErrNoEnt, put(root), lookupP)
 	for path, status := range map[string]nfs4.Status{
-		"/srv/hidden": nfs4.ErrNoEnt, "/srv/missing": nfs4.ErrNoEnt, "/unknown": nfs4.ErrNoEnt, "/srv/theirs": nfs4.ErrAccess, "/srv/a/..": nfs4.ErrBadName,
+		"/srv/hidden": nfs4.ErrNoEnt, "/srv/missing": nfs4.ErrNoEnt, "/unknown": nfs4.ErrNoEnt, "/srv/theirs": nfs4.ErrAccess,
+		"/srv/a/..": nfs4.ErrBadName,
 	} {
 		c.want(status, walkTo(path)...)
 	}
-	for _, op := range []nfs4.Args{mkdir("d"), creating("f"), &nfs4.RemoveArgs{Name: "a"}, &nfs4.SetattrArgs{Attrs: withMode(0o777)}, &nfs4.SetXattrArgs{Name: "k"}} {
+	for _, op := range []nfs4.Args{mkdir("d"), creating("f"), &nfs4.RemoveArgs{Name: "a"},
+		&nfs4.SetattrArgs{Attrs: withMode(0o777)}, &nfs4.SetXattrArgs{Name: "k"}} {
 		c.want(nfs4.ErrROFS, put(srv), op)
 	}
 	if x, y, z := c.attrs(srv).FSID, c.attrs(a).FSID, c.attrs(c.find("/srv/b")).FSID; x == y || y == z {
@@ -73,7 +75,8 @@ func TestV4Showmount(t *testing.T) {
 	s := newSite(t)
 	c := s.client()
 	c.attrs(c.root)
-	d, err := oncrpc.Call(t.Context(), "tcp", s.door.addr, rpcmsg.Call{Program: nfs3.MountProgram, Version: nfs3.MountVersion, Procedure: nfs3.ProcDump}, nil)
+	d, err := oncrpc.Call(t.Context(), "tcp", s.door.addr,
+		rpcmsg.Call{Program: nfs3.MountProgram, Version: nfs3.MountVersion, Procedure: nfs3.ProcDump}, nil)
 	ok(t, err)
 	same(t, "mounts", nfs3.ReadMounts(&d), []nfs3.Mount{{Host: "127.0.0.1", Dir: "/"}})
 }
@@ -218,7 +221,8 @@ func (c *client4) furnish(dir []byte) []change {
 		{"clone", false, on(g, saveFH, put(f), &nfs4.CloneArgs{})},
 		{"copy", false, on(g, saveFH, put(f), &nfs4.CopyArgs{CloneArgs: nfs4.CloneArgs{ToOffset: 200}})},
 		{"open that truncates", false, on(dir, truncating)},
-		{"utimes", false, on(f, &nfs4.SetattrArgs{Attrs: fattr(nfs4.Attrs{TimeModifySet: nfs4.SetTime{Given: true}}, nfs4.AttrTimeModifySet)})},
+		{"utimes", false, on(f, &nfs4.SetattrArgs{Attrs: fattr(nfs4.Attrs{TimeModifySet: nfs4.SetTime{Given: true}},
+			nfs4.AttrTimeModifySet)})},
 		{"setfacl", false, on(f, &nfs4.SetattrArgs{Attrs: fattr(nfs4.Attrs{ACL: acl}, nfs4.AttrACL)})},
 		{"chmod", true, on(f, &nfs4.SetattrArgs{Attrs: withMode(0o604)})},
 		{"chown", true, on(f, &nfs4.SetattrArgs{Attrs: fattr(nfs4.Attrs{Owner: "7"}, nfs4.AttrOwner)})},

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// block is how programs on clients see the file system: in statfs(2).
-	block = 4096
-	// ioBlock is st_blksize of files. A client without a cache asks for each of a program's reads
-	// and writes, which are as large as this says.
+	// statfsBlock is the block size in Rstatfs, in bytes.
+	statfsBlock = 4096
+	// ioBlock is st_blksize, in bytes. Programs size their reads and writes by it, and an uncached client
+	// sends a request for each.
 	ioBlock = 128 << 10
-	// fsType is what statfs(2) says of mounts of v9fs.
+	// fsType is V9FS_MAGIC, the f_type of statfs(2).
 	fsType = 0x01021997
 )
 
-// formats are the file types in the high bits of a mode.
-var formats = [...]uint32{
+// modeTypes maps file types to the S_IFMT bits of a mode.
+var modeTypes = [...]uint32{
 	fsapi.TypeRegular: ninep.ModeRegular, fsapi.TypeDirectory: ninep.ModeDir, fsapi.TypeSymlink: ninep.ModeSymlink,
 	fsapi.TypeCharDev:  ninep.ModeChar,
 	fsapi.TypeBlockDev: ninep.ModeBlock, fsapi.TypeFIFO: ninep.ModeFIFO, fsapi.TypeSocket: ninep.ModeSocket,
@@ -37,12 +37,12 @@ func qidType(t fsapi.FileType) ninep.QidType {
 	return ninep.QidFile
 }
 
-// qidOf stands for an inode. Its path becomes st_ino. Version 0 tells Linux to keep no content,
-// whatever it was mounted with: other doors may change the file, and Linux 7.2 reads zeros where
-// it had kept the beginning of a new file and forgot it. Tgetattr has the version for others.
+// qidOf returns the qid of an inode, whose path becomes st_ino. The version is always 0, which stops Linux
+// from caching content whatever its mount options: other protocols may change the file, and Linux 7.2 reads
+// zeros after evicting the cached start of a new file. Other clients can use the data version in Rgetattr.
 func qidOf(a *fsapi.Attr) ninep.Qid { return ninep.Qid{Type: qidType(a.Type), Path: a.Serial()} }
 
-// generation tells inodes apart that have one serial number: those of several snapshots.
+// generation distinguishes the copies of an inode in different snapshots, which share a qid path.
 func generation(i fsapi.Ino) uint64 {
 	if i < fsapi.FirstSnapshotIno {
 		return 0
@@ -50,7 +50,7 @@ func generation(i fsapi.Ino) uint64 {
 	return uint64(uint32(i >> fsapi.SnapshotShift))
 }
 
-// joinDev is a device number, as Linux encodes dev_t in 32 bits.
+// joinDev encodes a device number in Linux's 32-bit dev_t format.
 func joinDev(major, minor uint32) uint32 { return minor&0xff | major<<8 | minor&^0xff<<12 }
 
 func timeOf(t time.Time) ninep.Time {
@@ -58,26 +58,26 @@ func timeOf(t time.Time) ninep.Time {
 }
 
 func (r *request) getattr(in *ninep.Tgetattr) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.ref(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	a, err := p.FS.Getattr(r, p.ino)
 	if err != nil {
 		return nil, err
 	}
 	return &ninep.Rgetattr{
 		Mask: ninep.AttrBasic | ninep.AttrBtime | ninep.AttrGen | ninep.AttrDataVersion,
-		Qid:  qidOf(&a), Mode: formats[a.Type] | a.Mode, Uid: a.Uid, Gid: a.Gid, Nlink: uint64(a.Nlink), Rdev: uint64(a.Rdev),
+		Qid:  qidOf(&a), Mode: modeTypes[a.Type] | a.Mode, Uid: a.Uid, Gid: a.Gid, Nlink: uint64(a.Nlink), Rdev: uint64(a.Rdev),
 		Size: uint64(a.Size), BlockSize: ioBlock, Blocks: uint64(a.Used+511) / 512,
 		Atime: timeOf(a.Atime), Mtime: timeOf(a.Mtime), Ctime: timeOf(a.Ctime), Btime: timeOf(a.Btime),
 		Gen: generation(a.Ino), DataVersion: a.Change,
 	}, nil
 }
 
-// setOf is the change that a client asks for.
-func setOf(in *ninep.Tsetattr) (s vfs.SetAttr, err error) {
+// setAttrOf converts the valid fields of a Tsetattr.
+func setAttrOf(in *ninep.Tsetattr) (s vfs.SetAttr, err error) {
 	if in.Mask&ninep.SetMode != 0 {
 		mode := in.Mode & fsapi.ModeMask
 		s.Mode = &mode
@@ -111,16 +111,16 @@ func setOf(in *ninep.Tsetattr) (s vfs.SetAttr, err error) {
 }
 
 func (r *request) setattr(in *ninep.Tsetattr) (ninep.Message, error) {
-	set, err := setOf(in)
+	set, err := setAttrOf(in)
 	if err != nil {
 		return nil, err
 	}
-	p, err := r.change(in.Fid)
+	p, err := r.refWritable(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
-	if set.Size != nil && p.open != nil && p.open.writes { // ftruncate(2): the mode does not matter any more
+	defer r.unref(p)
+	if set.Size != nil && p.open != nil && p.open.writes { // ftruncate(2) works whatever the file's current mode
 		if err := p.open.file.Truncate(r, *set.Size); err != nil {
 			return nil, err
 		}
@@ -133,19 +133,19 @@ func (r *request) setattr(in *ninep.Tsetattr) (ninep.Message, error) {
 	if set.Gid != nil {
 		gid = *set.Gid
 	}
-	err = p.as(r, gid, func(c *fsapi.Cred) error {
+	err = p.asUser(r, gid, func(c *fsapi.Cred) error {
 		_, err := p.FS.Setattr(r, c, p.ino, set)
 		return err
 	}, p.ino)
-	if errors.Is(err, fsapi.NotPermitted) && r.unprivileges(p, &set) {
+	if errors.Is(err, fsapi.NotPermitted) && r.onlyClearsSetID(p, &set) {
 		_, err = p.FS.Setattr(r, &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}, p.ino, set)
 	}
 	return &ninep.Rsetattr{}, err
 }
 
-// unprivileges reports whether a change only takes setuid and setgid from a file, by somebody
-// who may write it. A client's kernel does this for him before he writes.
-func (r *request) unprivileges(p place, set *vfs.SetAttr) bool {
+// onlyClearsSetID reports whether set only clears setuid or setgid on a file that the user may write. The
+// client's kernel sends such a change before a write, even if the user is not the owner.
+func (r *request) onlyClearsSetID(p fidRef, set *vfs.SetAttr) bool {
 	if set.Mode == nil || *set != (vfs.SetAttr{Mode: set.Mode}) {
 		return false
 	}
@@ -162,19 +162,19 @@ func (r *request) unprivileges(p place, set *vfs.SetAttr) bool {
 		return true
 	}
 	const write = 2
-	return p.as(r, noGroup, func(c *fsapi.Cred) error { return p.FS.Access(r, c, p.ino, write) }, p.ino) == nil
+	return p.asUser(r, noGroup, func(c *fsapi.Cred) error { return p.FS.Access(r, c, p.ino, write) }, p.ino) == nil
 }
 
 func (r *request) statfs(in *ninep.Tstatfs) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.ref(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	s, err := p.FS.Statfs(r, p.ino)
 	return &ninep.Rstatfs{
-		FSType: fsType, BlockSize: block,
-		Blocks: uint64(s.Total) / block, BlocksFree: uint64(s.Free) / block, BlocksAvail: uint64(s.Avail) / block,
+		FSType: fsType, BlockSize: statfsBlock,
+		Blocks: uint64(s.Total) / statfsBlock, BlocksFree: uint64(s.Free) / statfsBlock, BlocksAvail: uint64(s.Avail) / statfsBlock,
 		Files: uint64(s.Inodes + s.InodesFree), FilesFree: uint64(s.InodesFree), FSID: uint64(p.Volume), NameLen: fsapi.MaxName,
 	}, err
 }

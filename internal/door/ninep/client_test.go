@@ -46,7 +46,10 @@ type rig struct {
 
 func newRig(t testing.TB, o Options) *rig {
 	t.Helper()
-	r := &rig{TB: t, volumes: volumes{model.New(model.Options{}), model.New(model.Options{})}, log: &bytes.Buffer{}, unix: filepath.Join(t.TempDir(), "s")}
+	r := &rig{
+		TB: t, volumes: volumes{model.New(model.Options{}), model.New(model.Options{})}, log: &bytes.Buffer{},
+		unix: filepath.Join(t.TempDir(), "s"),
+	}
 	if given, ok := o.Volumes.(volumes); ok {
 		r.volumes = given
 	}

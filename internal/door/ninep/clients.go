@@ -2,16 +2,16 @@ package ninep
 
 import "slices"
 
-// maxMounts is how many paths of a connection are remembered. They are for people to look at.
+// maxMounts limits the attached paths that are listed per connection. The list is informational only.
 const maxMounts = 100
 
 // Client is a connection to the door.
 type Client struct {
-	Addr   string   // HOST:PORT; empty: it came by a socket in the file system
-	Mounts []string // what it has attached to, sorted
+	Addr   string   // HOST:PORT; empty for a Unix socket
+	Mounts []string // the attached paths, sorted
 }
 
-// Clients are the connections there are now, sorted.
+// Clients returns the current connections, sorted by their paths and address.
 func (d *Door) Clients() []Client {
 	var out []Client
 	for _, c := range d.net.All() {
@@ -25,8 +25,9 @@ func (d *Door) Clients() []Client {
 	return out
 }
 
-// mounted remembers what a client has attached to, once for all of its users. byRoot says that it has mounted the path.
-func (c *conn) mounted(path string, byRoot bool) {
+// recordAttach adds path to the connection's list. byRoot marks the attach that mount(2) makes, as opposed to
+// the later ones for each user.
+func (c *conn) recordAttach(path string, byRoot bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if byRoot {

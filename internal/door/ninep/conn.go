@@ -15,84 +15,87 @@ import (
 )
 
 const (
-	// patience is how long a client may take to begin, to send the rest of a message, or to take
-	// a reply, and how long a machine may be away. It is long because clients do not come back to
-	// a session, and not longer because they have locks.
-	patience = 5 * time.Minute
-	// MaxMessage and minMessage bound what Tversion can agree on, in bytes.
+	// clientTimeout limits the wait for the first message, for the rest of a message and for sending a reply,
+	// and is also the TCP keep-alive timeout. It is long because clients cannot resume a session, but finite
+	// because a dead client may hold locks.
+	clientTimeout = 5 * time.Minute
+	// MaxMessage and minMessage bound the msize that Tversion negotiates, in bytes.
 	MaxMessage = 8 << 20
 	minMessage = 4 << 10
-	// maxNames is the most bytes of a message that has no data: two names as long as the
-	// protocol can have them.
-	maxNames = 132 << 10
+	// maxControlMessage limits the body of any request but Twrite, in bytes. It fits two names of maximum
+	// length.
+	maxControlMessage = 132 << 10
 	// maxFlushes bounds how many Tflush may wait for one request.
 	maxFlushes = 16
 )
 
-// conn is a connection from its first byte to its last.
+// conn is one client connection. A single goroutine reads requests and hands them to workers, which reply in
+// any order. Every request gets its reply, even a flushed one, and an Rflush never precedes the reply to its
+// oldtag.
 type conn struct {
 	*stream.Conn
-	d      *Door
-	window *window.Window
-	fids   fids
-	run    sync.WaitGroup // requests
+	d       *Door
+	window  *window.Window
+	fids    fidTable
+	running sync.WaitGroup // requests in flight
 
-	// Of the goroutine that reads requests.
+	// These belong to the reading goroutine.
 	in    *bufio.Reader
 	body  []byte
-	msize uint32 // bytes of a message; 0: there is no session yet. It changes only while there are no requests
+	msize uint32 // 0 until Tversion succeeds; changes only while no requests are in flight
 
 	out   sync.Mutex // held while a message is sent
 	reply []byte     // guarded by out
 
 	mu        sync.Mutex
-	under     map[uint16]*request // those under way, by tag; guarded by mu
-	waiting   int                 // of these that wait for a lock; guarded by mu
-	mounts    []string            // what was attached to, sorted; guarded by mu
-	rootMount string              // the path that its root has attached to last; guarded by mu
+	inFlight  map[uint16]*request // by tag; guarded by mu
+	waiting   int                 // requests that are waiting for a lock; guarded by mu
+	mounts    []string            // the attached paths, sorted; guarded by mu
+	rootMount string              // the path of the last attach by root; guarded by mu
 }
 
 func newConn(d *Door, sc *stream.Conn) *conn {
-	c := &conn{Conn: sc, d: d, window: d.pool.Window(), in: bufio.NewReaderSize(sc, 32<<10), under: map[uint16]*request{}}
+	c := &conn{Conn: sc, d: d, window: d.pool.Window(), in: bufio.NewReaderSize(sc, 32<<10), inFlight: map[uint16]*request{}}
 	c.fids.init(&d.fids)
 	return c
 }
 
-// Serve answers requests until the client leaves, and those under way before it returns.
+// Serve handles requests until the connection ends. It then cancels lock requests, lets all others finish,
+// and clunks all fids.
 func (c *conn) Serve() error {
 	defer context.AfterFunc(c.d.net.Context(), func() { c.interrupt(func(*request) bool { return true }) })()
 	if t, ok := c.Conn.Conn.(*net.TCPConn); ok {
-		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: patience / 5, Interval: patience / 10, Count: 8})
+		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: clientTimeout / 5, Interval: clientTimeout / 10, Count: 8})
 	}
-	c.Within(patience)
+	c.Within(clientTimeout)
 	var err error
 	for err == nil {
-		err = c.next()
+		err = c.readRequest()
 	}
 	c.reset(func(r *request) bool { return r.in.Type() == ninep.TypeTlock })
 	return err
 }
 
-// reset ends the session. Requests are interrupted where which says so.
-func (c *conn) reset(which func(*request) bool) {
-	c.interrupt(which)
-	c.run.Wait()
+// reset ends the session: it cancels the requests that match, waits for all requests, and clunks all fids.
+func (c *conn) reset(match func(*request) bool) {
+	c.interrupt(match)
+	c.running.Wait()
 	c.fids.clear()
 }
 
-// interrupt ends the waiting of requests.
-func (c *conn) interrupt(which func(*request) bool) {
+// interrupt cancels the requests in flight that match.
+func (c *conn) interrupt(match func(*request) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, r := range c.under {
-		if which(r) {
+	for _, r := range c.inFlight {
+		if match(r) {
 			r.cancel()
 		}
 	}
 }
 
-// next reads a request and starts it. The error says that the connection cannot go on.
-func (c *conn) next() error {
+// readRequest reads one request and starts it. Any error is fatal for the connection.
+func (c *conn) readRequest() error {
 	var b [ninep.HeaderSize]byte
 	if _, err := io.ReadFull(c.in, b[:]); err != nil {
 		return err
@@ -101,25 +104,25 @@ func (c *conn) next() error {
 	if err != nil {
 		return err
 	}
-	if most := max(c.msize, minMessage); h.Size > most {
-		return fsapi.Errorf(fsapi.TooBig, "a message of %d bytes, where %d are the most", h.Size, most)
+	if limit := max(c.msize, minMessage); h.Size > limit {
+		return fsapi.Errorf(fsapi.TooBig, "message of %d bytes exceeds the limit of %d", h.Size, limit)
 	}
 	if c.msize == 0 && h.Type != ninep.TypeTversion {
-		return fsapi.Errorf(fsapi.Invalid, "a message of type %d before the version", h.Type)
+		return fsapi.Errorf(fsapi.Invalid, "message of type %d before Tversion", h.Type)
 	}
 	rest := int(h.Size) - ninep.HeaderSize
 	if c.in.Buffered() < rest {
-		c.Within(patience)
+		c.Within(clientTimeout)
 		defer c.Within(0)
 	}
 	if h.Type == ninep.TypeTwrite {
-		return c.write(h, rest)
+		return c.readTwrite(h, rest)
 	}
-	if rest > maxNames {
+	if rest > maxControlMessage {
 		if _, err := c.in.Discard(rest); err != nil {
 			return err
 		}
-		return c.refuse(h.Tag, ninep.ENAMETOOLONG)
+		return c.sendError(h.Tag, ninep.ENAMETOOLONG)
 	}
 	if cap(c.body) < rest {
 		c.body = make([]byte, max(rest, 4<<10))
@@ -128,11 +131,11 @@ func (c *conn) next() error {
 		return err
 	}
 	m := ninep.New(h.Type)
-	if m == nil || h.Type&1 == 1 {
-		return c.refuse(h.Tag, ninep.EOPNOTSUPP)
+	if m == nil || h.Type&1 == 1 { // odd types are R-messages
+		return c.sendError(h.Tag, ninep.EOPNOTSUPP)
 	}
 	if ninep.Parse(c.body[:rest], m) != nil {
-		return c.refuse(h.Tag, ninep.EINVAL)
+		return c.sendError(h.Tag, ninep.EINVAL)
 	}
 	switch m := m.(type) {
 	case *ninep.Tversion:
@@ -140,33 +143,33 @@ func (c *conn) next() error {
 	case *ninep.Tflush:
 		return c.flush(h.Tag, m.OldTag)
 	}
-	r, err := c.begin(h.Tag, m)
+	r, err := c.newRequest(h.Tag, m)
 	if err != nil {
 		return err
 	}
-	if n := r.weight(); n > 0 {
-		r.p = c.window.Take(n)
+	if n := r.replyBufferSize(); n > 0 {
+		r.buffer = c.window.Take(n)
 	}
 	c.start(r)
 	return nil
 }
 
-// start lets a request run.
+// start runs r on a worker.
 func (c *conn) start(r *request) {
-	c.run.Add(1)
-	c.d.crew.Do(func() {
-		defer c.run.Done()
+	c.running.Add(1)
+	c.d.workers.Do(func() {
+		defer c.running.Done()
 		r.serve()
 	})
 }
 
-// version begins a session.
+// version implements Tversion, which aborts any current session and starts a new one.
 func (c *conn) version(tag uint16, m *ninep.Tversion) error {
 	c.reset(func(*request) bool { return true })
 	c.Within(0)
 	if m.Msize < minMessage {
 		c.msize = 0
-		return c.refuse(tag, ninep.EINVAL)
+		return c.sendError(tag, ninep.EINVAL)
 	}
 	out := ninep.Rversion{Msize: min(m.Msize, MaxMessage), Version: ninep.Version}
 	c.msize = out.Msize
@@ -176,28 +179,29 @@ func (c *conn) version(tag uint16, m *ninep.Tversion) error {
 	return c.send(tag, &out)
 }
 
-// begin makes a request, when there is room for another.
-func (c *conn) begin(tag uint16, m ninep.Message) (*request, error) {
+// newRequest waits for space in the window, and registers a request under its tag.
+func (c *conn) newRequest(tag uint16, m ninep.Message) (*request, error) {
 	c.window.Enter()
 	r := &request{c: c, tag: tag, in: m}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.under[tag] != nil {
+	if c.inFlight[tag] != nil {
 		c.window.Leave()
-		return nil, fsapi.Errorf(fsapi.Invalid, "two requests have the tag %d", tag)
+		return nil, fsapi.Errorf(fsapi.Invalid, "tag %d is already in use", tag)
 	}
-	c.under[tag] = r
+	c.inFlight[tag] = r
 	return r, nil
 }
 
-// flush interrupts a request, and answers after that one.
+// flush implements Tflush. If the old request is still in flight, flush cancels it and leaves Rflush to
+// sendReply.
 func (c *conn) flush(tag, old uint16) error {
 	c.mu.Lock()
-	r := c.under[old]
+	r := c.inFlight[old]
 	if r != nil {
 		defer c.mu.Unlock()
 		if len(r.flushes) == maxFlushes {
-			return fsapi.Errorf(fsapi.Invalid, "the tag %d is flushed again and again", old)
+			return fsapi.Errorf(fsapi.Invalid, "too many Tflush requests for tag %d", old)
 		}
 		r.flushes = append(r.flushes, tag)
 		r.cancel()
@@ -207,14 +211,13 @@ func (c *conn) flush(tag, old uint16) error {
 	return c.send(tag, &ninep.Rflush{})
 }
 
-// end answers a request with m, or with data, which is a whole message. Then it answers those
-// that wanted the request to end. The client may use the tag again once it has the reply: so
-// nothing knows it then.
-func (c *conn) end(r *request, m ninep.Message, data []byte) {
+// sendReply sends the encoded message data, or m if data is nil, followed by an Rflush for each Tflush of r.
+// It frees the tag first, because the client may reuse it as soon as the reply arrives.
+func (c *conn) sendReply(r *request, m ninep.Message, data []byte) {
 	c.out.Lock()
 	defer c.out.Unlock()
 	c.mu.Lock()
-	delete(c.under, r.tag)
+	delete(c.inFlight, r.tag)
 	flushes := r.flushes
 	c.mu.Unlock()
 	if data == nil {
@@ -231,7 +234,7 @@ func (c *conn) end(r *request, m ninep.Message, data []byte) {
 	_ = c.transmit(c.reply)
 }
 
-// send sends a message that ends no request.
+// send replies to a message that was not registered as a request.
 func (c *conn) send(tag uint16, m ninep.Message) error {
 	c.out.Lock()
 	defer c.out.Unlock()
@@ -239,11 +242,13 @@ func (c *conn) send(tag uint16, m ninep.Message) error {
 	return c.transmit(c.reply)
 }
 
-func (c *conn) refuse(tag uint16, e ninep.Errno) error { return c.send(tag, &ninep.Rlerror{Errno: e}) }
+func (c *conn) sendError(tag uint16, e ninep.Errno) error {
+	return c.send(tag, &ninep.Rlerror{Errno: e})
+}
 
-// transmit sends bytes. After an error the connection is of no use. REQUIRES c.out.
+// transmit writes b, and closes the connection if that fails. REQUIRES c.out.
 func (c *conn) transmit(b []byte) error {
-	_ = c.SetWriteDeadline(time.Now().Add(patience))
+	_ = c.SetWriteDeadline(time.Now().Add(clientTimeout))
 	_, err := c.Write(b)
 	if err != nil {
 		_ = c.Close()

@@ -9,81 +9,82 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// answer makes the first n bytes of data in the request's piece its reply.
-func (r *request) answer(t ninep.Type, n int) {
-	r.data = r.p.Buf[:ninep.DataHeaderSize+n]
+// setDataReply turns the request's buffer, which holds n bytes of payload after the header, into its reply.
+func (r *request) setDataReply(t ninep.Type, n int) {
+	r.data = r.buffer.Buf[:ninep.DataHeaderSize+n]
 	ninep.PutData(r.data, t, r.tag)
 }
 
 func (r *request) read(in *ninep.Tread) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.ref(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
-	if len(r.p.Buf) < ninep.DataHeaderSize || in.Offset > math.MaxInt64 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "a read of %d bytes at %d", in.Count, in.Offset)
+	defer r.unref(p)
+	if len(r.buffer.Buf) < ninep.DataHeaderSize || in.Offset > math.MaxInt64 {
+		return nil, fsapi.Errorf(fsapi.Invalid, "invalid read of %d bytes at offset %d", in.Count, in.Offset)
 	}
-	buf := r.p.Buf[ninep.DataHeaderSize:]
+	buf := r.buffer.Buf[ninep.DataHeaderSize:]
 	n := 0
 	switch {
 	case p.open == nil:
 		return nil, errNotOpen
 	case p.open.file != nil:
 		n, err = p.open.file.ReadAt(r, buf, int64(in.Offset))
-	case p.open.value != nil:
-		n, err = p.open.value.read(buf, in.Offset)
+	case p.open.xattr != nil:
+		n, err = p.open.xattr.read(buf, in.Offset)
 	default:
-		return nil, fsapi.Errorf(fsapi.IsDir, "it is a directory")
+		return nil, fsapi.Errorf(fsapi.IsDir, "Tread on a directory")
 	}
 	if err != nil {
 		return nil, err
 	}
-	r.answer(ninep.TypeRread, n)
+	r.setDataReply(ninep.TypeRread, n)
 	return nil, nil
 }
 
 func (r *request) readdir(in *ninep.Treaddir) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.ref(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	if p.open == nil || p.open.dir == nil {
 		return nil, errNotOpen
 	}
 	p.open.mu.Lock()
 	defer p.open.mu.Unlock()
-	b, full := r.p.Buf[:ninep.DataHeaderSize], false
+	b, full := r.buffer.Buf[:ninep.DataHeaderSize], false
 	err = vfs.ResumeDir(r, p.open.dir, in.Offset, false, func(e fsapi.Dirent) bool {
-		if p.ino == p.Root && e.Name == ".." { // nothing is above it
+		if p.ino == p.Root && e.Name == ".." { // do not reveal the parent of the attached directory
 			e.Ino = p.ino
 		}
 		d := ninep.Dirent{
 			Qid:    ninep.Qid{Type: qidType(e.Type), Path: e.Ino.Serial()},
-			Offset: e.Cookie, Type: uint8(formats[e.Type] >> 12), Name: e.Name,
+			Offset: e.Cookie, Type: uint8(modeTypes[e.Type] >> 12), Name: e.Name,
 		}
-		full = len(b)+d.Size() > len(r.p.Buf)
+		full = len(b)+d.Size() > len(r.buffer.Buf)
 		if !full {
 			b = d.Append(b)
 		}
 		return !full
 	})
 	if err == nil && full && len(b) == ninep.DataHeaderSize {
-		err = fsapi.Errorf(fsapi.Invalid, "%d bytes have no room for an entry", in.Count)
+		err = fsapi.Errorf(fsapi.Invalid, "a count of %d bytes is too small for a directory entry", in.Count)
 	}
 	if err != nil {
 		return nil, err
 	}
-	r.answer(ninep.TypeRreaddir, len(b)-ninep.DataHeaderSize)
+	r.setDataReply(ninep.TypeRreaddir, len(b)-ninep.DataHeaderSize)
 	return nil, nil
 }
 
-// write reads a Twrite and starts it. Its data has a place of its own from the first.
-func (c *conn) write(h ninep.Header, rest int) error {
+// readTwrite reads a Twrite and starts it. To avoid a copy, the data goes directly into a buffer from the
+// window.
+func (c *conn) readTwrite(h ninep.Header, rest int) error {
 	var b [ninep.WriteHeaderSize]byte
 	if rest < len(b) {
-		return fsapi.Errorf(fsapi.Invalid, "a write of %d bytes altogether", h.Size)
+		return fsapi.Errorf(fsapi.Invalid, "a Twrite of %d bytes is shorter than its header", h.Size)
 	}
 	if _, err := io.ReadFull(c.in, b[:]); err != nil {
 		return err
@@ -94,15 +95,15 @@ func (c *conn) write(h ninep.Header, rest int) error {
 	}
 	rest -= len(b)
 	if uint64(count) != uint64(rest) {
-		return fsapi.Errorf(fsapi.Invalid, "a write of %d bytes has %d", count, rest)
+		return fsapi.Errorf(fsapi.Invalid, "a Twrite with count %d carries %d bytes", count, rest)
 	}
-	r, err := c.begin(h.Tag, &m)
+	r, err := c.newRequest(h.Tag, &m)
 	if err != nil {
 		return err
 	}
 	if rest > 0 {
-		r.p = c.window.Take(rest)
-		m.Data = r.p.Buf
+		r.buffer = c.window.Take(rest)
+		m.Data = r.buffer.Buf
 	}
 	if _, err := io.ReadFull(c.in, m.Data); err != nil {
 		r.free()
@@ -116,8 +117,8 @@ func (c *conn) write(h ninep.Header, rest int) error {
 	return c.writeParts(r, &m, rest)
 }
 
-// writeParts carries out a write for which there is no room as a whole: each part before the next
-// is read. Others have the memory, and this connection waits for them.
+// writeParts executes a Twrite that is larger than the available buffer. It alternates between reading and
+// writing parts on the reading goroutine, so the connection's later requests wait.
 func (c *conn) writeParts(r *request, m *ninep.Twrite, rest int) error {
 	done := uint32(0)
 	for {
@@ -129,7 +130,7 @@ func (c *conn) writeParts(r *request, m *ninep.Twrite, rest int) error {
 			return derr
 		}
 		m.Offset += uint64(len(m.Data))
-		m.Data = r.p.Buf[:min(len(r.p.Buf), rest)]
+		m.Data = r.buffer.Buf[:min(len(r.buffer.Buf), rest)]
 		if _, err := io.ReadFull(c.in, m.Data); err != nil {
 			r.free()
 			return err
@@ -139,20 +140,20 @@ func (c *conn) writeParts(r *request, m *ninep.Twrite, rest int) error {
 }
 
 func (r *request) write(in *ninep.Twrite) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.ref(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	if in.Offset > math.MaxInt64 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "a write at %d", in.Offset)
+		return nil, fsapi.Errorf(fsapi.Invalid, "invalid write offset %d", in.Offset)
 	}
 	n := 0
 	switch {
 	case p.open != nil && p.open.file != nil:
 		n, err = p.open.file.WriteAt(r, in.Data, int64(in.Offset))
-	case p.open != nil && p.open.value != nil:
-		n, err = p.open.value.write(r, in.Data, in.Offset)
+	case p.open != nil && p.open.xattr != nil:
+		n, err = p.open.xattr.write(r, in.Data, in.Offset)
 	default:
 		err = errNotOpen
 	}

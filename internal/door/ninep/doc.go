@@ -1,33 +1,31 @@
-// Package ninep serves volumes by 9P2000.L, the protocol of Linux's v9fs, to kernels and virtual
-// machines.
+// Package ninep serves volumes over 9P2000.L, the protocol of Linux's v9fs, to kernels and virtual machines.
 //
-// It owns: connections and their fids, how requests become calls of vfs, which request is ended
-// by which, and who a client's user is. It must not know where data lies, nor how the bytes of a
-// message are laid out, which is the matter of wire/ninep.
+// It manages connections, fids, request cancellation and user identities, and translates requests into vfs
+// calls. Package wire/ninep encodes the messages.
 //
 // # Users
 //
-// A client says who its user is, as with NFS. On a socket in the file system everybody who may
-// open it is believed; on the network the exports say who is believed, and in what.
+// As with NFS, the client asserts the user's identity. On a Unix socket, every client that can open the
+// socket is trusted. On the network, the exports say which clients are trusted, and how far.
 //
-// 9P does not say in which groups a user is. The client's kernel knows, and has checked the mode
-// of a file before it asks: so the server takes the user for a member of the group of what he
-// uses, where he may do it as that. NFS clients are believed as much. Above the mounted directory, and in an
-// export that looks groups up, he has only the groups that the server knows.
+// 9P does not transmit a user's groups. The client's kernel knows them and checks the mode before it sends a
+// request, so the server treats the user as a member of a file's group if that grants access. This trusts the
+// client no more than NFS does. Above the mounted directory, and in exports that manage GIDs, only the
+// memberships that the server knows count.
 //
 // # Durability
 //
-// A write is answered when vfs has it; Tfsync makes it durable. What was done to names is in
-// order after a crash, and durable after a Tfsync of anything.
+// Twrite returns once vfs has accepted the data, and Tfsync makes it durable. Namespace changes survive a
+// crash in order, and a Tfsync of any fid makes them durable.
 //
 // # Connections
 //
-// A session ends with its connection, for clients do not come back to one: locks are released,
-// and files removed while they were open are gone.
+// 9P clients cannot resume a session, so it ends with its connection. Its locks are released, and files that
+// were unlinked while open are deleted.
 //
 // # Goroutines
 //
-// Each listener has one, each connection one that reads requests, and each request one, of which
-// a connection has at most as many as its window lets in. Those that wait for a lock do not
-// count there: what would release it may come after them. Shutdown waits for all.
+// Each listener, each connection and each request in flight has a goroutine. A connection's window limits its
+// requests. Requests that wait for a lock do not count against the window, because the unlock may be queued
+// behind them. Shutdown waits for all goroutines.
 package ninep

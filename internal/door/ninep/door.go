@@ -20,45 +20,45 @@ import (
 // doorName is the name of this door in credentials.
 const doorName = "9p"
 
-// Options of New. Volumes and Log must be set.
+// Options configures a Door. Volumes and Log are required.
 type Options struct {
 	Volumes export.Volumes
-	// Exports are for clients on the network; none: everything, for the superuser of this
-	// machine.
+	// Exports applies to network clients. If it is empty, everything is exported to this machine's superuser
+	// only.
 	Exports []export.Export
-	// Groups finds the groups of users, which 9P does not send; nil: the server knows nobody's.
+	// Groups resolves group memberships, which 9P does not transmit. If nil, no memberships are known.
 	Groups *export.Groups
-	// Token, where it is not empty, must be in what clients on the network attach to.
+	// Token, if not empty, is a secret that network clients must send as aname=TOKEN@/DIRECTORY.
 	Token string
-	// User is the number of a user who is given by name; nil: there are no names.
+	// User resolves the uname of a Tattach. If nil, only numeric users are known.
 	User func(name string) (uid uint32, ok bool)
-	// Connections there may be of a listener; 0: 512. None ends for a new one: its client could
-	// not come back.
+	// Connections limits the connections per listener; the default is 512. An existing connection is never
+	// evicted, because its client could not resume the session.
 	Connections int
-	Memory      int // bytes for data on its way; 0: 64 MiB
+	Memory      int // bytes for read and write buffers; the default is 64 MiB
 	Log         *slog.Logger
 }
 
-// Door serves clients. Safe for concurrent use.
+// Door is the 9P server. It is safe for concurrent use.
 type Door struct {
 	o       Options
 	exports atomic.Pointer[export.Rules] // for clients on the network
-	local   export.Rules                 // for those of this machine
+	local   export.Rules                 // for clients on a Unix socket
 	checker *export.Checker
 	pool    *window.Pool
-	fids    atomic.Int64 // of all connections
-	crew    *stream.Crew
+	fids    atomic.Int64 // number of fids across all connections
+	workers *stream.Crew
 	net     *stream.Server[*conn]
 }
 
-// New makes a door that listens nowhere yet: fsapi.Invalid for exports that cannot be. Shutdown
-// ends it.
+// New returns a Door without listeners, which the caller must shut down. It returns fsapi.Invalid for invalid
+// exports.
 func New(o Options) (*Door, error) {
 	d := &Door{
 		o:       o,
 		checker: export.NewChecker(o.Volumes, o.Groups),
 		pool:    window.NewPool(o.Memory),
-		crew:    stream.NewCrew(),
+		workers: stream.NewCrew(),
 		net:     stream.New(stream.Options[*conn]{Name: "9P", Most: cmp.Or(o.Connections, 512), Log: o.Log}),
 	}
 	exports, err := export.Check(o.Exports)
@@ -72,8 +72,8 @@ func New(o Options) (*Door, error) {
 	return d, nil
 }
 
-// SetExports replaces the exports: fsapi.Invalid. A client is checked only when it attaches, so those on the
-// network are disconnected unless exports were merely added.
+// SetExports replaces the exports, or returns fsapi.Invalid. Clients are admitted only at Tattach, so it
+// disconnects all network clients unless exports were only added.
 func (d *Door) SetExports(list []export.Export) error {
 	rules, kept, err := d.exports.Load().Change(list)
 	if err != nil {
@@ -82,25 +82,25 @@ func (d *Door) SetExports(list []export.Export) error {
 	d.exports.Store(&rules)
 	for _, c := range d.net.All() {
 		if !kept && c.Client.IsValid() {
-			_ = c.Close() // its reader ends the rest
+			_ = c.Close() // the reading goroutine cleans up
 		}
 	}
 	return nil
 }
 
-// Serve answers on l until Shutdown. The door owns l from then on.
+// Serve accepts connections on l until Shutdown. It takes ownership of l.
 func (d *Door) Serve(l net.Listener) {
 	d.net.Serve(l, func(sc *stream.Conn) *conn { return newConn(d, sc) })
 }
 
-// Shutdown takes no more requests, lets those under way end within ctx, and closes all
-// connections. What was written and not flushed is vfs's to store.
+// Shutdown stops accepting requests, waits for those in flight until ctx is done, and closes all connections.
+// Storing unsynced writes is left to vfs.
 func (d *Door) Shutdown(ctx context.Context) error {
-	defer d.crew.End()
+	defer d.workers.End()
 	return d.net.Shutdown(ctx)
 }
 
-// rules are the exports in force for a client.
+// rules returns the exports that apply to a client. A Unix socket client has the zero address.
 func (d *Door) rules(client netip.AddrPort) export.Rules {
 	if client.IsValid() {
 		return *d.exports.Load()
@@ -108,8 +108,9 @@ func (d *Door) rules(client netip.AddrPort) export.Rules {
 	return d.local
 }
 
-// find is the export by which a client may use what it attaches to, and the path of that.
-func (d *Door) find(ctx context.Context, client netip.AddrPort, aname string) (x *export.Rule, path string, err error) {
+// findExport checks the token in aname, and returns the path in aname and the export that grants it to the
+// client.
+func (d *Door) findExport(ctx context.Context, client netip.AddrPort, aname string) (x *export.Rule, path string, err error) {
 	if client.IsValid() && d.o.Token != "" {
 		token, rest, _ := strings.Cut(aname, "@")
 		have, want := sha256.Sum256([]byte(token)), sha256.Sum256([]byte(d.o.Token))

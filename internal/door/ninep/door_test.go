@@ -90,7 +90,7 @@ func TestMalformed(t *testing.T) {
 	p := r.dial("unix", r.unix)
 	p.say(ninep.Append(nil, ninep.NoTag, &ninep.Tversion{Msize: 1 << 20, Version: ninep.Version}))
 	p.hear(ninep.TypeRversion, ninep.NoTag)
-	long := append(ninep.Append(nil, 5, &ninep.Tmkdir{}), make([]byte, maxNames)...)
+	long := append(ninep.Append(nil, 5, &ninep.Tmkdir{}), make([]byte, maxControlMessage)...)
 	long[0], long[1], long[2] = byte(len(long)), byte(len(long)>>8), byte(len(long)>>16)
 	for _, c := range []struct {
 		b    []byte
@@ -112,7 +112,7 @@ func TestMalformed(t *testing.T) {
 }
 
 // Two requests with one tag could not be told apart.
-func TestTagTwice(t *testing.T) {
+func TestDuplicateTag(t *testing.T) {
 	r := newRig(t, Options{})
 	p := r.session(8192)
 	f := p.create(p.attach("", 0), "f", 0o644)
@@ -168,7 +168,7 @@ func TestFlush(t *testing.T) {
 }
 
 // What waits for locks keeps nothing else from running, however much it is.
-func TestManyWait(t *testing.T) {
+func TestManyBlockedLocks(t *testing.T) {
 	r := newRig(t, Options{})
 	p := r.session(8192)
 	root := p.attach("", 0)
@@ -337,7 +337,10 @@ func TestGroups(t *testing.T) {
 			t.Errorf("open %s with %d: %v", c.name, c.flags, err)
 		}
 	}
-	acl := vfs.ACL{{Tag: vfs.ACLUserObj, Perm: 6}, {Tag: vfs.ACLGroupObj}, {Tag: vfs.ACLGroup, Perm: 4, ID: 60}, {Tag: vfs.ACLMask, Perm: 7}, {Tag: vfs.ACLOther}}
+	acl := vfs.ACL{
+		{Tag: vfs.ACLUserObj, Perm: 6}, {Tag: vfs.ACLGroupObj}, {Tag: vfs.ACLGroup, Perm: 4, ID: 60}, {Tag: vfs.ACLMask, Perm: 7},
+		{Tag: vfs.ACLOther},
+	}
 	a, err := r.main.Lookup(t.Context(), fsapi.Root, fsapi.RootIno, "nobody")
 	r.ok(err)
 	r.ok(r.main.Setxattr(t.Context(), fsapi.Root, a.Ino, "system.posix_acl_access", acl.Bytes(), 0))
@@ -394,9 +397,12 @@ func TestExports(t *testing.T) {
 		{&ninep.Tlcreate{Fid: root, Name: "x"}, &ninep.Rlcreate{}}, {&ninep.Tmkdir{Fid: root, Name: "x"}, &ninep.Rmkdir{}},
 		{&ninep.Tsymlink{Fid: root, Name: "x", Target: "y"}, &ninep.Rsymlink{}}, {&ninep.Tmknod{Fid: root, Name: "x"}, &ninep.Rmknod{}},
 		{&ninep.Tlink{Dir: root, Fid: f, Name: "x"}, &ninep.Rlink{}}, {&ninep.Tunlinkat{Fid: root, Name: "pub"}, &ninep.Runlinkat{}},
-		{&ninep.Trenameat{OldDir: root, OldName: "pub", NewDir: root, NewName: "x"}, &ninep.Rrenameat{}}, {&ninep.Trename{Fid: f, Dir: root, Name: "x"}, &ninep.Rrename{}},
-		{&ninep.Tsetattr{Fid: f, Mask: ninep.SetMode}, &ninep.Rsetattr{}}, {&ninep.Txattrcreate{Fid: f, Name: "user.x"}, &ninep.Rxattrcreate{}},
-		{&ninep.Tlopen{Fid: f, Flags: ninep.OpenWriteOnly}, &ninep.Rlopen{}}, {&ninep.Tlopen{Fid: f, Flags: ninep.OpenTrunc}, &ninep.Rlopen{}},
+		{&ninep.Trenameat{OldDir: root, OldName: "pub", NewDir: root, NewName: "x"}, &ninep.Rrenameat{}},
+		{&ninep.Trename{Fid: f, Dir: root, Name: "x"}, &ninep.Rrename{}},
+		{&ninep.Tsetattr{Fid: f, Mask: ninep.SetMode}, &ninep.Rsetattr{}},
+		{&ninep.Txattrcreate{Fid: f, Name: "user.x"}, &ninep.Rxattrcreate{}},
+		{&ninep.Tlopen{Fid: f, Flags: ninep.OpenWriteOnly}, &ninep.Rlopen{}},
+		{&ninep.Tlopen{Fid: f, Flags: ninep.OpenTrunc}, &ninep.Rlopen{}},
 		{&ninep.Tremove{Fid: p.walk(root, "pub", "f")}, &ninep.Rremove{}},
 	} {
 		p.refused(ninep.EROFS, m.in, m.out)

@@ -5,7 +5,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/ninep"
 )
 
-// errnos is what each kind of error is to clients. Kinds that are not here are EIO.
+// errnos maps error kinds to Linux error numbers. Other kinds become EIO.
 var errnos = map[fsapi.Kind]ninep.Errno{
 	fsapi.NotExist:     ninep.ENOENT,
 	fsapi.Exist:        ninep.EEXIST,
@@ -41,9 +41,9 @@ var errnos = map[fsapi.Kind]ninep.Errno{
 	fsapi.Precondition: ninep.EAGAIN,
 }
 
-// errno is the protocol's number of an error, which is not nil.
+// errno returns the Rlerror code for a non-nil error.
 func errno(err error) ninep.Errno {
-	if e, ok := err.(ninep.Errno); ok { //nolint:errorlint // what has only a number is not wrapped
+	if e, ok := err.(ninep.Errno); ok { //nolint:errorlint // an Errno is returned unwrapped
 		return e
 	}
 	if e, ok := errnos[fsapi.KindOf(err)]; ok {

@@ -8,34 +8,34 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of what the fids of clients may be. A Linux client has one for each name it remembers,
-// and gives them back when its memory gets tight.
+// Limits on fids. They are high because Linux keeps a fid for each cached dentry, and clunks them only under
+// memory pressure.
 const (
-	maxFids = 1 << 20 // of a connection
-	allFids = 3 << 20 // of all connections
-	maxOpen = 1 << 16 // open files of a connection, and KiB of extended attributes
+	maxFids      = 1 << 20 // per connection
+	maxTotalFids = 3 << 20 // across all connections
+	maxOpen      = 1 << 16 // per connection: open fids plus KiB of buffered extended attributes
 )
 
-// fid is a file that a client names by a number, and from Tlopen on an open one. It lives for as
-// long as it has its number or a request uses it.
+// fid is a client's handle for an inode. The fid table holds one reference and each request that uses the fid
+// holds another, so a Tclunk never closes a file under a running request.
 type fid struct {
-	at   *attached
-	uses atomic.Int32
+	at   *attachment
+	refs atomic.Int32
 
 	mu   sync.Mutex
-	ino  fsapi.Ino // guarded by mu
-	open *opened   // nil: it is not open; guarded by mu
+	ino  fsapi.Ino  // guarded by mu
+	open *openState // nil until the fid is opened; guarded by mu
 }
 
-// where is the inode, and what it is open as; nil: it is not open.
-func (f *fid) where() (fsapi.Ino, *opened) {
+// state returns the fid's inode and its open state, which may be nil.
+func (f *fid) state() (fsapi.Ino, *openState) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.ino, f.open
 }
 
-// become opens the fid, as ino. o is closed where it is open already.
-func (f *fid) become(ino fsapi.Ino, o *opened) error {
+// setOpen makes the fid an open handle for ino. If it is already open, setOpen closes o and fails.
+func (f *fid) setOpen(ino fsapi.Ino, o *openState) error {
 	f.mu.Lock()
 	if f.open == nil {
 		f.ino, f.open = ino, o
@@ -43,60 +43,60 @@ func (f *fid) become(ino fsapi.Ino, o *opened) error {
 		return nil
 	}
 	f.mu.Unlock()
-	return errors.Join(errOpen, o.close())
+	return errors.Join(errAlreadyOpen, o.close())
 }
 
-var errOpen = fsapi.Errorf(fsapi.Invalid, "the fid is open already")
+var errAlreadyOpen = fsapi.Errorf(fsapi.Invalid, "the fid is open already")
 
-// fids are those of a connection. Safe for concurrent use.
-type fids struct {
-	all  *atomic.Int64 // of all connections
-	open atomic.Int64  // open files
+// fidTable maps a connection's fid numbers to fids. It is safe for concurrent use.
+type fidTable struct {
+	total *atomic.Int64 // number of fids across all connections
+	open  atomic.Int64  // total weight of the open fids; see maxOpen
 
 	mu sync.Mutex
 	m  map[uint32]*fid // guarded by mu
 }
 
-func (fs *fids) init(all *atomic.Int64) { fs.all, fs.m = all, map[uint32]*fid{} }
+func (fs *fidTable) init(all *atomic.Int64) { fs.total, fs.m = all, map[uint32]*fid{} }
 
-// get finds a fid for a request, which ends with put.
-func (fs *fids) get(n uint32) (*fid, error) {
+// get returns a new reference to fid n. The caller must call put.
+func (fs *fidTable) get(n uint32) (*fid, error) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	f := fs.m[n]
 	if f == nil {
 		return nil, fsapi.Errorf(fsapi.BadHandle, "there is no fid %d", n)
 	}
-	f.uses.Add(1)
+	f.refs.Add(1)
 	return f, nil
 }
 
-// put ends the use of a fid. The last one closes it.
-func (fs *fids) put(f *fid) error {
-	if f.uses.Add(-1) > 0 {
+// put drops a reference. Dropping the last one closes the fid, and returns the error of that.
+func (fs *fidTable) put(f *fid) error {
+	if f.refs.Add(-1) > 0 {
 		return nil
 	}
-	fs.all.Add(-1)
-	if _, o := f.where(); o != nil {
+	fs.total.Add(-1)
+	if _, o := f.state(); o != nil {
 		return o.close()
 	}
 	return nil
 }
 
-// add gives a new fid its number, in place of old; nil: the number must be free.
-func (fs *fids) add(n uint32, f, old *fid) error {
-	f.uses.Store(1)
+// add registers f as fid n, replacing old. If old is nil, n must be unused.
+func (fs *fidTable) add(n uint32, f, old *fid) error {
+	f.refs.Store(1)
 	fs.mu.Lock()
 	was := fs.m[n]
 	var err error
 	switch {
 	case was != old:
 		err = fsapi.Errorf(fsapi.Invalid, "the fid %d is in use", n)
-	case old == nil && (len(fs.m) >= maxFids || fs.all.Load() >= allFids):
-		err = errFids
+	case old == nil && (len(fs.m) >= maxFids || fs.total.Load() >= maxTotalFids):
+		err = errTooManyFids
 	default:
 		fs.m[n] = f
-		fs.all.Add(1)
+		fs.total.Add(1)
 	}
 	fs.mu.Unlock()
 	if err == nil && old != nil {
@@ -105,8 +105,8 @@ func (fs *fids) add(n uint32, f, old *fid) error {
 	return err
 }
 
-// drop takes the number from a fid.
-func (fs *fids) drop(n uint32) error {
+// clunk frees the number n and drops the table's reference.
+func (fs *fidTable) clunk(n uint32) error {
 	fs.mu.Lock()
 	f := fs.m[n]
 	delete(fs.m, n)
@@ -117,13 +117,13 @@ func (fs *fids) drop(n uint32) error {
 	return fs.put(f)
 }
 
-// clear drops all. No request may be under way.
-func (fs *fids) clear() {
+// clear clunks all fids. No request may be in flight.
+func (fs *fidTable) clear() {
 	fs.mu.Lock()
 	m := fs.m
 	fs.m = map[uint32]*fid{}
 	fs.mu.Unlock()
 	for _, f := range m {
-		_ = fs.put(f) // there is nobody left to tell
+		_ = fs.put(f) // the session is over, so the error cannot be reported
 	}
 }

@@ -11,54 +11,53 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// opened is what a fid is open as: a file, a directory or the value of an extended attribute.
-type opened struct {
-	of     *fids
+// openState is the state of an open fid. Exactly one of file, dir and xattr is set.
+type openState struct {
+	table  *fidTable
 	file   vfs.File
 	reads  bool // file is open for reading
 	writes bool // file is open for writing
 	dir    vfs.Dir
-	value  *value
-	locks  locks // of file
+	xattr  *xattrBuffer
+	locks  fidLocks // locks taken through file
 
 	mu sync.Mutex // held while dir is read
 }
 
-// begin counts an open file.
-func (r *request) begin(o *opened) (*opened, error) {
-	o.of = &r.c.fids
-	if o.of.open.Add(o.weight()) > maxOpen {
-		return nil, errors.Join(errFids, o.close())
+// chargeOpen counts o against the connection's maxOpen. If that is exceeded, it closes o and fails.
+func (r *request) chargeOpen(o *openState) (*openState, error) {
+	o.table = &r.c.fids
+	if o.table.open.Add(o.weight()) > maxOpen {
+		return nil, errors.Join(errTooManyFids, o.close())
 	}
 	return o, nil
 }
 
-// weight is what it counts in maxOpen: a value takes memory.
-func (o *opened) weight() int64 {
-	if o.value == nil {
+// weight returns how much o counts against maxOpen. An extended attribute also counts for its buffer.
+func (o *openState) weight() int64 {
+	if o.xattr == nil {
 		return 1
 	}
-	return 1 + int64(o.value.size>>10)
+	return 1 + int64(o.xattr.size>>10)
 }
 
-// errFids is for a client that has more than it may. Kernels know it as "too many open files in
-// system", which is so.
-var errFids error = ninep.ENFILE
+// errTooManyFids reports that a limit on fids was reached.
+var errTooManyFids error = ninep.ENFILE
 
-// close ends it as close(2) does. The error is one of storage that nobody has heard of yet.
-func (o *opened) close() error {
-	o.of.open.Add(-o.weight())
+// close releases the locks and closes the handle. Like close(2), it returns any write error not yet reported.
+func (o *openState) close() error {
+	o.table.open.Add(-o.weight())
 	switch {
 	case o.file != nil:
-		err := o.locks.drop(o.file)
+		err := o.locks.releaseAll(o.file)
 		return errors.Join(err, o.file.Close())
 	case o.dir != nil:
 		return o.dir.Close()
 	}
-	return o.value.close()
+	return o.xattr.close()
 }
 
-// flagsOf are the flags of vfs.
+// flagsOf converts the flags of a Tlopen or Tlcreate.
 func flagsOf(f ninep.OpenFlags) (out vfs.OpenFlags) {
 	switch f & ninep.OpenAccessMask {
 	case ninep.OpenReadOnly:
@@ -84,13 +83,13 @@ func flagsOf(f ninep.OpenFlags) (out vfs.OpenFlags) {
 }
 
 func (r *request) open(in *ninep.Tlopen) (ninep.Message, error) {
-	p, err := r.enter(in.Fid)
+	p, err := r.refAuthorized(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	if p.open != nil {
-		return nil, errOpen
+		return nil, errAlreadyOpen
 	}
 	a, err := p.FS.Getattr(r, p.ino)
 	if err != nil {
@@ -102,8 +101,8 @@ func (r *request) open(in *ninep.Tlopen) (ninep.Message, error) {
 			return nil, err
 		}
 	}
-	o := &opened{reads: flags&vfs.OpenRead != 0, writes: flags&vfs.OpenWrite != 0}
-	err = p.as(r, noGroup, func(c *fsapi.Cred) (err error) {
+	o := &openState{reads: flags&vfs.OpenRead != 0, writes: flags&vfs.OpenWrite != 0}
+	err = p.asUser(r, noGroup, func(c *fsapi.Cred) (err error) {
 		switch {
 		case a.Type != fsapi.TypeDirectory && in.Flags&ninep.OpenDirectory != 0:
 			return fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", p.ino)
@@ -120,13 +119,14 @@ func (r *request) open(in *ninep.Tlopen) (ninep.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	if o, err = r.begin(o); err != nil {
+	if o, err = r.chargeOpen(o); err != nil {
 		return nil, err
 	}
-	return &ninep.Rlopen{Qid: qidOf(&a)}, p.f.become(p.ino, o)
+	return &ninep.Rlopen{Qid: qidOf(&a)}, p.f.setOpen(p.ino, o)
 }
 
-// openFile opens a file. To execute one, a client reads it, and does not say what for.
+// openFile opens a file. Execute permission also allows reading, because a client opens a program for reading
+// in order to run it.
 func openFile(ctx context.Context, fs vfs.FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	f, err := fs.Open(ctx, c, ino, flags)
 	if flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 || !errors.Is(err, fsapi.Access) {
@@ -140,56 +140,57 @@ func openFile(ctx context.Context, fs vfs.FS, c *fsapi.Cred, ino fsapi.Ino, flag
 }
 
 func (r *request) create(in *ninep.Tlcreate) (ninep.Message, error) {
-	p, err := r.change(in.Fid)
+	p, err := r.refWritable(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	if p.open != nil {
-		return nil, errOpen
+		return nil, errAlreadyOpen
 	}
 	flags := flagsOf(in.Flags)
 	if err := p.mayOpenExisting(r, in.Name, flags); err != nil {
 		return nil, err
 	}
-	o := &opened{reads: flags&vfs.OpenRead != 0, writes: flags&vfs.OpenWrite != 0}
+	o := &openState{reads: flags&vfs.OpenRead != 0, writes: flags&vfs.OpenWrite != 0}
 	var a fsapi.Attr
-	err = p.as(r, in.Gid, func(c *fsapi.Cred) (err error) {
+	err = p.asUser(r, in.Gid, func(c *fsapi.Cred) (err error) {
 		a, o.file, err = p.FS.Create(r, c, p.ino, in.Name, vfs.NewNode{Mode: in.Mode & fsapi.ModeMask}, flags)
 		return err
 	}, p.ino)
 	if err != nil {
 		return nil, err
 	}
-	if o, err = r.begin(o); err != nil {
+	if o, err = r.chargeOpen(o); err != nil {
 		return nil, err
 	}
-	return &ninep.Rlcreate{Qid: qidOf(&a)}, p.f.become(a.Ino, o)
+	return &ninep.Rlcreate{Qid: qidOf(&a)}, p.f.setOpen(a.Ino, o)
 }
 
-// mayOpenExisting refuses a Tlcreate that would open a file which has other terms than its directory, by another of its names.
-func (p *place) mayOpenExisting(ctx context.Context, name string, flags vfs.OpenFlags) error {
+// mayOpenExisting checks a non-exclusive Tlcreate that would open an existing file. If that file has a hard
+// link in a nested export with different options, the create must not bypass those options.
+func (p *fidRef) mayOpenExisting(ctx context.Context, name string, flags vfs.OpenFlags) error {
 	if flags&vfs.OpenExcl != 0 || len(p.d.rules(p.Client)) < 2 {
 		return nil
 	}
 	a, err := p.FS.Lookup(ctx, fsapi.Root, p.ino, name)
 	if err != nil || a.Nlink < 2 {
-		return nil //nolint:nilerr // the creation has the same error, or none
+		return nil //nolint:nilerr // Create reports the error, if it matters
 	}
 	file := *p
 	file.ino = a.Ino
-	if err := file.enter(ctx); err != nil {
+	if err := file.authorize(ctx); err != nil {
 		return err
 	}
 	return cmp.Or(file.terms.Writable(), file.terms.Same(p.terms))
 }
 
 func (r *request) fsync(in *ninep.Tfsync) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.ref(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	switch {
 	case p.open != nil && p.open.file != nil:
 		err = p.open.file.Sync(r, in.Data != 0)
@@ -201,4 +202,4 @@ func (r *request) fsync(in *ninep.Tfsync) (ninep.Message, error) {
 	return &ninep.Rfsync{}, err
 }
 
-var errNotOpen = fsapi.Errorf(fsapi.BadHandle, "the fid is not open for this")
+var errNotOpen = fsapi.Errorf(fsapi.BadHandle, "the fid is not open for this operation")

@@ -14,41 +14,41 @@ import (
 )
 
 const (
-	// lockWait is how long a request waits for a lock before the client is told to ask again.
-	// Linux takes notice of signals only then.
+	// lockWait is how long a blocking Tlock waits before the client is told to retry. Linux handles signals
+	// only between attempts.
 	lockWait = 5 * time.Second
-	// maxWaiting is how many requests of a connection wait for locks. Others are told to ask
-	// again at once.
+	// maxWaiting limits the waiting Tlock requests per connection. Further ones are told to retry at once.
 	maxWaiting = 1024
-	// maxLockers is how many processes may have locks by one fid.
+	// maxLockers limits the processes that hold locks through one fid.
 	maxLockers = 1024
 )
 
-// locks are those that were taken by an open file. Safe for concurrent use.
-type locks struct {
+// fidLocks tracks the owners that have locked through an open fid, so that clunking the fid releases their
+// locks. An owner is added before it gets a lock. fidLocks is safe for concurrent use.
+type fidLocks struct {
 	mu     sync.Mutex
-	owners map[vfs.LockOwner]struct{} // who may have some; guarded by mu
-	// both is the file once more, open for reading and writing; nil: nobody needed it. Guarded
-	// by mu.
-	both vfs.File
+	owners map[vfs.LockOwner]struct{} // owners that may hold locks; guarded by mu
+	// readWrite is a second handle that fileForLock opens on demand, or nil. Guarded by mu.
+	readWrite vfs.File
 }
 
-// drop releases all. The error is one of storage that nobody has heard of yet.
-func (ls *locks) drop(f vfs.File) error {
+// releaseAll releases the locks of all owners. It returns any write error of f that has not been reported
+// yet.
+func (ls *fidLocks) releaseAll(f vfs.File) error {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	err := f.Flush(context.Background(), vfs.LockOwner{})
 	for o := range ls.owners {
 		_ = f.Flush(context.Background(), o)
 	}
-	if ls.both != nil {
-		_ = ls.both.Close()
+	if ls.readWrite != nil {
+		_ = ls.readWrite.Close()
 	}
 	return err
 }
 
-// keep remembers that somebody may have a lock.
-func (ls *locks) keep(o vfs.LockOwner) bool {
+// addOwner records that o may hold a lock. It returns false if that would exceed maxLockers.
+func (ls *fidLocks) addOwner(o vfs.LockOwner) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if _, ok := ls.owners[o]; ok {
@@ -64,64 +64,65 @@ func (ls *locks) keep(o vfs.LockOwner) bool {
 	return true
 }
 
-func (ls *locks) forget(o vfs.LockOwner) {
+func (ls *fidLocks) removeOwner(o vfs.LockOwner) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	delete(ls.owners, o)
 }
 
-// lockable is the file by which a lock can be taken. Linux makes a lock of a range of what
-// flock(2) asks for, which needs no file that is open for writing.
-func (p *place) lockable(ctx context.Context, t vfs.LockType) (vfs.File, error) {
+// fileForLock returns a handle whose open mode permits a lock of type t. Linux sends flock(2) as a byte-range
+// lock, but flock(2) works in any open mode, so the fid's own handle may not suffice.
+func (p *fidRef) fileForLock(ctx context.Context, t vfs.LockType) (vfs.File, error) {
 	if t == vfs.LockNone || p.open.reads && t == vfs.LockRead || p.open.writes && t == vfs.LockWrite {
 		return p.open.file, nil
 	}
 	ls := &p.open.locks
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.both == nil {
+	if ls.readWrite == nil {
 		var err error
-		if ls.both, err = p.FS.Open(ctx, fsapi.Root, p.ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoAtime); err != nil {
+		if ls.readWrite, err = p.FS.Open(ctx, fsapi.Root, p.ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoAtime); err != nil {
 			return nil, err
 		}
 	}
-	return ls.both, nil
+	return ls.readWrite, nil
 }
 
-// owner is a process of a client. Two clients may have one name.
+// owner returns the lock owner for a client's process. It includes the connection, because client_id is not
+// unique.
 func (c *conn) owner(client string, process uint32) vfs.LockOwner {
 	return vfs.LockOwner{Door: ownerPrefix + client, Owner: c.ID<<32 | uint64(process)}
 }
 
 const ownerPrefix = doorName + ":"
 
-// kinds are the types of locks, by those of vfs.
-var kinds = [...]ninep.LockType{vfs.LockNone: ninep.LockNone, vfs.LockRead: ninep.LockRead, vfs.LockWrite: ninep.LockWrite}
+// lockTypes maps vfs lock types to those of 9P.
+var lockTypes = [...]ninep.LockType{vfs.LockNone: ninep.LockNone, vfs.LockRead: ninep.LockRead, vfs.LockWrite: ninep.LockWrite}
 
-// lockOf is a lock that a client speaks of.
+// lockOf converts the arguments of a Tlock or Tgetlock. A length of 0 extends to the end of the file.
 func (c *conn) lockOf(kind ninep.LockType, start, length uint64, process uint32, client string) (vfs.Lock, error) {
 	l := vfs.Lock{Owner: c.owner(client, process), Start: int64(start), End: math.MaxInt64, Pid: process}
 	if start > math.MaxInt64 || length > math.MaxInt64 || length > 0 && start+length-1 > math.MaxInt64 {
-		return l, fsapi.Errorf(fsapi.Invalid, "a lock of %d bytes at %d", length, start)
+		return l, fsapi.Errorf(fsapi.Invalid, "invalid lock of %d bytes at offset %d", length, start)
 	}
 	if length > 0 {
 		l.End = int64(start + length - 1)
 	}
-	for t, k := range kinds {
+	for t, k := range lockTypes {
 		if k == kind {
 			l.Type = vfs.LockType(t)
 			return l, nil
 		}
 	}
-	return l, fsapi.Errorf(fsapi.Invalid, "%d is not a type of lock", kind)
+	return l, fsapi.Errorf(fsapi.Invalid, "unknown lock type %d", kind)
 }
 
 func (r *request) lock(in *ninep.Tlock) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.ref(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	if p.open == nil || p.open.file == nil {
 		return nil, errNotOpen
 	}
@@ -129,29 +130,29 @@ func (r *request) lock(in *ninep.Tlock) (ninep.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	f, err := p.lockable(r, l.Type)
+	f, err := p.fileForLock(r, l.Type)
 	if err != nil {
 		return nil, err
 	}
-	if l.Type != vfs.LockNone && !p.open.locks.keep(l.Owner) {
+	if l.Type != vfs.LockNone && !p.open.locks.addOwner(l.Owner) {
 		return &ninep.Rlock{Status: ninep.LockError}, nil
 	}
 	err = f.SetLock(r, l, false)
 	if errors.Is(err, fsapi.WouldBlock) && in.Flags&ninep.LockBlock != 0 {
-		err = r.await(f, l)
+		err = r.awaitLock(f, l)
 	}
 	if errors.Is(err, fsapi.WouldBlock) {
 		return &ninep.Rlock{Status: ninep.LockBlocked}, nil
 	}
 	if err == nil && l.Type == vfs.LockNone && l.Start == 0 && l.End == math.MaxInt64 {
-		p.open.locks.forget(l.Owner)
+		p.open.locks.removeOwner(l.Owner)
 	}
 	return &ninep.Rlock{Status: ninep.LockSuccess}, err
 }
 
-// await waits for a lock: fsapi.WouldBlock where the client is to ask again. Meanwhile the
-// request does not keep others from running.
-func (r *request) await(f vfs.File, l vfs.Lock) error {
+// awaitLock waits up to lockWait for a lock, and returns fsapi.WouldBlock if the client should retry. The
+// request leaves the window first, so that it cannot hold up the unlock that it waits for.
+func (r *request) awaitLock(f vfs.File, l vfs.Lock) error {
 	c := r.c
 	c.mu.Lock()
 	full := c.waiting >= maxWaiting || c.Stopped()
@@ -167,7 +168,7 @@ func (r *request) await(f vfs.File, l vfs.Lock) error {
 		c.waiting--
 		c.mu.Unlock()
 	}()
-	r.apart = true
+	r.leftWindow = true
 	c.window.Leave()
 	ctx, cancel := context.WithTimeout(r, lockWait)
 	defer cancel()
@@ -179,11 +180,11 @@ func (r *request) await(f vfs.File, l vfs.Lock) error {
 }
 
 func (r *request) getlock(in *ninep.Tgetlock) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.ref(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	if p.open == nil || p.open.file == nil {
 		return nil, errNotOpen
 	}
@@ -197,7 +198,7 @@ func (r *request) getlock(in *ninep.Tgetlock) (ninep.Message, error) {
 	if l, err = p.open.file.GetLock(r, l); err != nil {
 		return nil, err
 	}
-	out := &ninep.Rgetlock{Kind: kinds[l.Type], Start: in.Start, Length: in.Length, ProcID: in.ProcID, ClientID: in.ClientID}
+	out := &ninep.Rgetlock{Kind: lockTypes[l.Type], Start: in.Start, Length: in.Length, ProcID: in.ProcID, ClientID: in.ClientID}
 	if l.Type != vfs.LockNone {
 		client, ok := strings.CutPrefix(l.Owner.Door, ownerPrefix)
 		if !ok {

@@ -10,63 +10,64 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// place is a fid that a request uses.
-type place struct {
-	*attached
+// fidRef is a request's reference to a fid, with a snapshot of the fid's state.
+type fidRef struct {
+	*attachment
 	f     *fid
 	ino   fsapi.Ino
-	open  *opened      // nil: it is not open
-	terms export.Terms // set by enter
+	open  *openState   // nil if the fid is not open
+	terms export.Terms // the export options that apply to ino; set by authorize
 }
 
-// use is the place of a fid, until leave.
-func (r *request) use(n uint32) (place, error) {
+// ref returns a reference to fid n, without any access check. The caller must call unref.
+func (r *request) ref(n uint32) (fidRef, error) {
 	f, err := r.c.fids.get(n)
 	if err != nil {
-		return place{}, err
+		return fidRef{}, err
 	}
-	p := place{attached: f.at, f: f}
-	p.ino, p.open = f.where()
+	p := fidRef{attachment: f.at, f: f}
+	p.ino, p.open = f.state()
 	return p, nil
 }
 
-// enter is use and place.enter.
-func (r *request) enter(n uint32) (place, error) {
-	p, err := r.use(n)
+// refAuthorized is like ref, and also calls authorize.
+func (r *request) refAuthorized(n uint32) (fidRef, error) {
+	p, err := r.ref(n)
 	if err != nil {
 		return p, err
 	}
-	if err = p.enter(r); err != nil {
-		r.leave(p)
+	if err = p.authorize(r); err != nil {
+		r.unref(p)
 	}
 	return p, err
 }
 
-// change is enter for a place where something is to be changed.
-func (r *request) change(n uint32) (place, error) {
-	p, err := r.enter(n)
+// refWritable is like refAuthorized, but fails in a read-only export.
+func (r *request) refWritable(n uint32) (fidRef, error) {
+	p, err := r.refAuthorized(n)
 	if err != nil {
 		return p, err
 	}
 	if err = p.terms.Writable(); err != nil {
-		r.leave(p)
+		r.unref(p)
 	}
 	return p, err
 }
 
-func (r *request) leave(p place) { _ = r.c.fids.put(p.f) } // whose client dropped it meanwhile
+// unref drops a reference. That can fail only if the client has clunked the fid meanwhile.
+func (r *request) unref(p fidRef) { _ = r.c.fids.put(p.f) }
 
 func (r *request) walk(in *ninep.Twalk) (ninep.Message, error) {
-	p, err := r.use(in.Fid)
+	p, err := r.ref(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	out := &ninep.Rwalk{Qids: make([]ninep.Qid, 0, len(in.Names))}
 	for _, name := range in.Names {
 		a, err := p.lookup(r, name)
 		if err != nil && len(out.Qids) > 0 {
-			return out, nil // how far it went says what is wrong
+			return out, nil // a partial walk returns fewer qids, and does not create newfid
 		}
 		if err != nil {
 			return nil, err
@@ -78,38 +79,38 @@ func (r *request) walk(in *ninep.Twalk) (ninep.Message, error) {
 	if in.NewFid == in.Fid {
 		old = p.f
 		if p.open != nil {
-			return nil, errOpen
+			return nil, errAlreadyOpen
 		}
 	}
-	return out, r.c.fids.add(in.NewFid, &fid{at: p.attached, ino: p.ino}, old)
+	return out, r.c.fids.add(in.NewFid, &fid{at: p.attachment, ino: p.ino}, old)
 }
 
 // lookup finds a name in a directory.
-func (p *place) lookup(ctx context.Context, name string) (a fsapi.Attr, err error) {
-	if err := p.enter(ctx); err != nil {
+func (p *fidRef) lookup(ctx context.Context, name string) (a fsapi.Attr, err error) {
+	if err := p.authorize(ctx); err != nil {
 		return a, err
 	}
-	err = p.as(ctx, noGroup, func(c *fsapi.Cred) (err error) {
+	err = p.asUser(ctx, noGroup, func(c *fsapi.Cred) (err error) {
 		a, err = export.Lookup(ctx, p.FS, c, p.Root, p.ino, name)
 		return err
 	}, p.ino)
 	return a, err
 }
 
-// mayRemove is export.Checker.MayRemove.
-func (at *attached) mayRemove(ctx context.Context, dir fsapi.Ino, name string) error {
+// mayRemove returns fsapi.NotPermitted if the entry is on the path of another export.
+func (at *attachment) mayRemove(ctx context.Context, dir fsapi.Ino, name string) error {
 	return at.d.checker.MayRemove(ctx, at.d.rules(at.Client), &at.Mount, dir, name)
 }
 
-// make makes something in a directory.
-func (r *request) make(dir uint32, name string, gid uint32, n vfs.NewNode) (q ninep.Qid, err error) {
-	p, err := r.change(dir)
+// createNode implements Tmkdir, Tsymlink and Tmknod.
+func (r *request) createNode(dir uint32, name string, gid uint32, n vfs.NewNode) (q ninep.Qid, err error) {
+	p, err := r.refWritable(dir)
 	if err != nil {
 		return q, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	n.Mode &= fsapi.ModeMask
-	err = p.as(r, gid, func(c *fsapi.Cred) error {
+	err = p.asUser(r, gid, func(c *fsapi.Cred) error {
 		a, err := p.FS.Mknod(r, c, p.ino, name, n)
 		q = qidOf(&a)
 		return err
@@ -118,18 +119,18 @@ func (r *request) make(dir uint32, name string, gid uint32, n vfs.NewNode) (q ni
 }
 
 func (r *request) symlink(in *ninep.Tsymlink) (ninep.Message, error) {
-	q, err := r.make(in.Fid, in.Name, in.Gid, vfs.NewNode{Type: fsapi.TypeSymlink, Mode: 0o777, Target: in.Target})
+	q, err := r.createNode(in.Fid, in.Name, in.Gid, vfs.NewNode{Type: fsapi.TypeSymlink, Mode: 0o777, Target: in.Target})
 	return &ninep.Rsymlink{Qid: q}, err
 }
 
 func (r *request) mkdir(in *ninep.Tmkdir) (ninep.Message, error) {
-	q, err := r.make(in.Fid, in.Name, in.Gid, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: in.Mode})
+	q, err := r.createNode(in.Fid, in.Name, in.Gid, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: in.Mode})
 	return &ninep.Rmkdir{Qid: q}, err
 }
 
 func (r *request) mknod(in *ninep.Tmknod) (ninep.Message, error) {
 	n := vfs.NewNode{Mode: in.Mode, Rdev: joinDev(in.Major, in.Minor)}
-	for t, mode := range formats {
+	for t, mode := range modeTypes {
 		if mode == in.Mode&ninep.ModeType {
 			n.Type = fsapi.FileType(t)
 		}
@@ -138,34 +139,35 @@ func (r *request) mknod(in *ninep.Tmknod) (ninep.Message, error) {
 		n.Type = fsapi.TypeRegular
 	}
 	if n.Type == fsapi.TypeDirectory || n.Type == fsapi.TypeSymlink {
-		return nil, fsapi.Errorf(fsapi.Invalid, "mode %#o is not for mknod", in.Mode)
+		return nil, fsapi.Errorf(fsapi.Invalid, "invalid mode %#o for Tmknod", in.Mode)
 	}
-	q, err := r.make(in.Fid, in.Name, in.Gid, n)
+	q, err := r.createNode(in.Fid, in.Name, in.Gid, n)
 	return &ninep.Rmknod{Qid: q}, err
 }
 
 func (r *request) readlink(in *ninep.Treadlink) (ninep.Message, error) {
-	p, err := r.enter(in.Fid)
+	p, err := r.refAuthorized(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	target, err := p.FS.Readlink(r, p.ino)
 	return &ninep.Rreadlink{Target: target}, err
 }
 
-// both calls do with two places of one volume that have the same terms.
-func (r *request) both(first, second uint32, do func(a, b place) error) error {
-	a, err := r.change(first)
+// withFidPair calls do with two writable fids, for a link or rename. They must be in the same volume and have
+// the same export options.
+func (r *request) withFidPair(first, second uint32, do func(a, b fidRef) error) error {
+	a, err := r.refWritable(first)
 	if err != nil {
 		return err
 	}
-	defer r.leave(a)
-	b, err := r.change(second)
+	defer r.unref(a)
+	b, err := r.refWritable(second)
 	if err != nil {
 		return err
 	}
-	defer r.leave(b)
+	defer r.unref(b)
 	if a.Volume != b.Volume {
 		return fsapi.Errorf(fsapi.CrossDevice, "volumes %d and %d", a.Volume, b.Volume)
 	}
@@ -176,8 +178,8 @@ func (r *request) both(first, second uint32, do func(a, b place) error) error {
 }
 
 func (r *request) link(in *ninep.Tlink) (ninep.Message, error) {
-	return &ninep.Rlink{}, r.both(in.Dir, in.Fid, func(dir, file place) error {
-		return dir.as(r, noGroup, func(c *fsapi.Cred) error {
+	return &ninep.Rlink{}, r.withFidPair(in.Dir, in.Fid, func(dir, file fidRef) error {
+		return dir.asUser(r, noGroup, func(c *fsapi.Cred) error {
 			_, err := dir.FS.Link(r, c, file.ino, dir.ino, in.Name)
 			return err
 		}, dir.ino)
@@ -185,22 +187,22 @@ func (r *request) link(in *ninep.Tlink) (ninep.Message, error) {
 }
 
 func (r *request) renameat(in *ninep.Trenameat) (ninep.Message, error) {
-	return &ninep.Rrenameat{}, r.both(in.OldDir, in.NewDir, func(from, to place) error {
+	return &ninep.Rrenameat{}, r.withFidPair(in.OldDir, in.NewDir, func(from, to fidRef) error {
 		return r.move(from, from.ino, in.OldName, to, in.NewName)
 	})
 }
 
-func (r *request) move(from place, dir fsapi.Ino, name string, to place, newName string) error {
+func (r *request) move(from fidRef, dir fsapi.Ino, name string, to fidRef, newName string) error {
 	if err := cmp.Or(from.mayRemove(r, dir, name), to.mayRemove(r, to.ino, newName)); err != nil {
 		return err
 	}
-	return from.as(r, noGroup, func(c *fsapi.Cred) error {
+	return from.asUser(r, noGroup, func(c *fsapi.Cred) error {
 		return from.FS.Rename(r, c, dir, name, to.ino, newName, 0)
 	}, dir, to.ino)
 }
 
 func (r *request) rename(in *ninep.Trename) (ninep.Message, error) {
-	return &ninep.Rrename{}, r.both(in.Fid, in.Dir, func(file, to place) error {
+	return &ninep.Rrename{}, r.withFidPair(in.Fid, in.Dir, func(file, to fidRef) error {
 		dir, name, err := r.parent(file)
 		if err != nil {
 			return err
@@ -209,39 +211,39 @@ func (r *request) rename(in *ninep.Trename) (ninep.Message, error) {
 	})
 }
 
-// parent is the directory and name of a place. A fid does not remember by which name it was
-// found: so a file must have only one.
-func (r *request) parent(p place) (dir fsapi.Ino, name string, err error) {
+// parent returns the directory and name of a fid's inode, for Trename and Tremove. A fid does not record the
+// name that it was walked by, so parent fails for a file with several hard links.
+func (r *request) parent(p fidRef) (dir fsapi.Ino, name string, err error) {
 	a, err := p.FS.Getattr(r, p.ino)
 	switch {
 	case err != nil:
 		return 0, "", err
 	case p.ino == p.Root:
-		return 0, "", fsapi.Errorf(fsapi.Busy, "it is what the client has attached to")
+		return 0, "", fsapi.Errorf(fsapi.Busy, "cannot rename or remove the attached directory")
 	case a.Type != fsapi.TypeDirectory && a.Nlink > 1:
-		return 0, "", fsapi.Errorf(fsapi.NotSupported, "the file has %d names: name the one that is meant", a.Nlink)
+		return 0, "", fsapi.Errorf(fsapi.NotSupported, "the file has %d hard links: use Trenameat or Tunlinkat", a.Nlink)
 	}
 	return p.FS.Parent(r, p.ino)
 }
 
 func (r *request) unlinkat(in *ninep.Tunlinkat) (ninep.Message, error) {
 	if in.Flags&^ninep.RemoveDir != 0 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "flags %#x", in.Flags)
+		return nil, fsapi.Errorf(fsapi.Invalid, "invalid Tunlinkat flags %#x", in.Flags)
 	}
-	p, err := r.change(in.Fid)
+	p, err := r.refWritable(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
-	return &ninep.Runlinkat{}, r.take(p, p.ino, in.Name, in.Flags&ninep.RemoveDir != 0)
+	defer r.unref(p)
+	return &ninep.Runlinkat{}, r.removeEntry(p, p.ino, in.Name, in.Flags&ninep.RemoveDir != 0)
 }
 
-// take takes away a name.
-func (r *request) take(p place, dir fsapi.Ino, name string, isDir bool) error {
+// removeEntry removes a file or an empty directory from dir.
+func (r *request) removeEntry(p fidRef, dir fsapi.Ino, name string, isDir bool) error {
 	if err := p.mayRemove(r, dir, name); err != nil {
 		return err
 	}
-	return p.as(r, noGroup, func(c *fsapi.Cred) error {
+	return p.asUser(r, noGroup, func(c *fsapi.Cred) error {
 		if isDir {
 			return p.FS.Rmdir(r, c, dir, name)
 		}
@@ -249,13 +251,14 @@ func (r *request) take(p place, dir fsapi.Ino, name string, isDir bool) error {
 	}, dir)
 }
 
+// remove implements Tremove, which clunks the fid even if the removal fails.
 func (r *request) remove(in *ninep.Tremove) (ninep.Message, error) {
-	defer func() { _ = r.c.fids.drop(in.Fid) }()
-	p, err := r.change(in.Fid)
+	defer func() { _ = r.c.fids.clunk(in.Fid) }()
+	p, err := r.refWritable(in.Fid)
 	if err != nil {
 		return nil, err
 	}
-	defer r.leave(p)
+	defer r.unref(p)
 	dir, name, err := r.parent(p)
 	if err != nil {
 		return nil, err
@@ -264,5 +267,5 @@ func (r *request) remove(in *ninep.Tremove) (ninep.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &ninep.Rremove{}, r.take(p, dir, name, a.Type == fsapi.TypeDirectory)
+	return &ninep.Rremove{}, r.removeEntry(p, dir, name, a.Type == fsapi.TypeDirectory)
 }

@@ -36,7 +36,10 @@ type name struct {
 
 func newRemote(t *testing.T) *remote {
 	p := newRig(t, Options{}).session(64 << 10)
-	return &remote{FS: p.main, p: p, roots: map[uint32]uint32{}, names: map[fsapi.Ino][]name{}, byName: map[name]fsapi.Ino{}, have: map[fsapi.Ino]uint32{}}
+	return &remote{
+		FS: p.main, p: p, roots: map[uint32]uint32{}, names: map[fsapi.Ino][]name{}, byName: map[name]fsapi.Ino{},
+		have: map[fsapi.Ino]uint32{},
+	}
 }
 
 // kind is the error as vfs has it.
@@ -161,10 +164,11 @@ func (r *remote) attrOf(ctx context.Context, n uint32) (a fsapi.Attr, err error)
 	}
 	at := func(t ninep.Time) time.Time { return time.Unix(int64(t.Sec), int64(t.Nsec)) }
 	a = fsapi.Attr{
-		Ino: fsapi.Ino(g.Qid.Path), Mode: g.Mode & fsapi.ModeMask, Uid: g.Uid, Gid: g.Gid, Nlink: uint32(g.Nlink), Rdev: uint32(g.Rdev), Size: int64(g.Size),
+		Ino: fsapi.Ino(g.Qid.Path), Mode: g.Mode & fsapi.ModeMask, Uid: g.Uid, Gid: g.Gid, Nlink: uint32(g.Nlink),
+		Rdev: uint32(g.Rdev), Size: int64(g.Size),
 		Used: int64(g.Blocks * 512), Atime: at(g.Atime), Mtime: at(g.Mtime), Ctime: at(g.Ctime), Btime: at(g.Btime), Change: g.DataVersion,
 	}
-	a.Type = fsapi.FileType(slices.Index(formats[:], g.Mode&ninep.ModeType))
+	a.Type = fsapi.FileType(slices.Index(modeTypes[:], g.Mode&ninep.ModeType))
 	return a, nil
 }
 
@@ -252,11 +256,12 @@ func (r *remote) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, of str
 		case fsapi.TypeSymlink:
 			return r.call(ctx, &ninep.Tsymlink{Fid: n, Name: of, Target: nn.Target, Gid: c.Gid}, &ninep.Rsymlink{})
 		}
-		if int(nn.Type) >= len(formats) || nn.Type == 0 {
+		if int(nn.Type) >= len(modeTypes) || nn.Type == 0 {
 			return fsapi.Errorf(fsapi.Invalid, "no type of file")
 		}
 		major, minor := splitDev(nn.Rdev)
-		return r.call(ctx, &ninep.Tmknod{Fid: n, Name: of, Mode: mode | formats[nn.Type], Major: major, Minor: minor, Gid: c.Gid}, &ninep.Rmknod{})
+		return r.call(ctx, &ninep.Tmknod{Fid: n, Name: of, Mode: mode | modeTypes[nn.Type], Major: major, Minor: minor,
+			Gid: c.Gid}, &ninep.Rmknod{})
 	})
 	if err != nil {
 		return fsapi.Attr{}, err
@@ -272,7 +277,8 @@ func openFlags(f vfs.OpenFlags) (out ninep.OpenFlags) {
 		out = ninep.OpenReadWrite
 	}
 	for ours, theirs := range map[vfs.OpenFlags]ninep.OpenFlags{
-		vfs.OpenAppend: ninep.OpenAppend, vfs.OpenTrunc: ninep.OpenTrunc, vfs.OpenExcl: ninep.OpenExcl, vfs.OpenSync: ninep.OpenSync, vfs.OpenNoAtime: ninep.OpenNoTime,
+		vfs.OpenAppend: ninep.OpenAppend, vfs.OpenTrunc: ninep.OpenTrunc, vfs.OpenExcl: ninep.OpenExcl,
+		vfs.OpenSync: ninep.OpenSync, vfs.OpenNoAtime: ninep.OpenNoTime,
 	} {
 		if f&ours != 0 {
 			out |= theirs
@@ -281,7 +287,9 @@ func openFlags(f vfs.OpenFlags) (out ninep.OpenFlags) {
 	return out
 }
 
-func (r *remote) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, of string, nn vfs.NewNode, flags vfs.OpenFlags) (a fsapi.Attr, f vfs.File, err error) {
+func (r *remote) Create(
+	ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, of string, nn vfs.NewNode, flags vfs.OpenFlags,
+) (a fsapi.Attr, f vfs.File, err error) {
 	n, err := r.fid(ctx, c, dir)
 	if err != nil {
 		return a, nil, err
@@ -327,7 +335,9 @@ func (r *remote) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, of str
 	return r.take(ctx, c, dir, of, ninep.RemoveDir)
 }
 
-func (r *remote) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
+func (r *remote) Rename(
+	ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags,
+) error {
 	if flags != 0 { // 9P has none
 		return fsapi.Errorf(fsapi.Invalid, "flags %#x", flags)
 	}
@@ -401,7 +411,8 @@ func (r *remote) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([
 
 func (r *remote) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, of string, value []byte, flags vfs.XattrFlags) error {
 	return r.with(ctx, c, ino, func(n uint32) error {
-		if err := r.call(ctx, &ninep.Txattrcreate{Fid: n, Name: of, Size: uint64(len(value)), Flags: uint32(flags)}, &ninep.Rxattrcreate{}); err != nil {
+		if err := r.call(ctx, &ninep.Txattrcreate{Fid: n, Name: of, Size: uint64(len(value)), Flags: uint32(flags)},
+			&ninep.Rxattrcreate{}); err != nil {
 			return err
 		}
 		_, err := (&remoteFile{r: r, n: n}).WriteAt(ctx, value, 0)
@@ -490,9 +501,12 @@ func (f *remoteFile) Sync(ctx context.Context, dataOnly bool) error {
 }
 
 func (f *remoteFile) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
-	m := &ninep.Tlock{Fid: f.n, Kind: ninep.LockType(l.Type) + 5, Start: uint64(l.Start), Length: lengthOf(l), ProcID: uint32(l.Owner.Owner), ClientID: l.Owner.Door}
-	if int(l.Type) < len(kinds) {
-		m.Kind = kinds[l.Type]
+	m := &ninep.Tlock{
+		Fid: f.n, Kind: ninep.LockType(l.Type) + 5, Start: uint64(l.Start), Length: lengthOf(l), ProcID: uint32(l.Owner.Owner),
+		ClientID: l.Owner.Door,
+	}
+	if int(l.Type) < len(lockTypes) {
+		m.Kind = lockTypes[l.Type]
 	}
 	if wait {
 		m.Flags = ninep.LockBlock
@@ -521,9 +535,12 @@ func lengthOf(l vfs.Lock) uint64 {
 }
 
 func (f *remoteFile) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
-	m := &ninep.Tgetlock{Fid: f.n, Kind: ninep.LockType(l.Type) + 5, Start: uint64(l.Start), Length: lengthOf(l), ProcID: uint32(l.Owner.Owner), ClientID: l.Owner.Door}
-	if int(l.Type) < len(kinds) {
-		m.Kind = kinds[l.Type]
+	m := &ninep.Tgetlock{
+		Fid: f.n, Kind: ninep.LockType(l.Type) + 5, Start: uint64(l.Start), Length: lengthOf(l), ProcID: uint32(l.Owner.Owner),
+		ClientID: l.Owner.Door,
+	}
+	if int(l.Type) < len(lockTypes) {
+		m.Kind = lockTypes[l.Type]
 	}
 	var g ninep.Rgetlock
 	if err := f.r.call(ctx, m, &g); err != nil || g.Kind == ninep.LockNone {
@@ -531,7 +548,7 @@ func (f *remoteFile) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) 
 		return l, err
 	}
 	out := vfs.Lock{
-		Owner: vfs.LockOwner{Door: g.ClientID, Owner: uint64(g.ProcID)}, Type: vfs.LockType(slices.Index(kinds[:], g.Kind)),
+		Owner: vfs.LockOwner{Door: g.ClientID, Owner: uint64(g.ProcID)}, Type: vfs.LockType(slices.Index(lockTypes[:], g.Kind)),
 		Start: int64(g.Start), End: math.MaxInt64, Pid: l.Pid,
 	}
 	if g.Length > 0 {
@@ -568,7 +585,10 @@ func (d *remoteDir) Read(ctx context.Context, cookie uint64, attrs bool, fn func
 			return err
 		}
 		for _, e := range list {
-			out := fsapi.Dirent{Name: e.Name, Ino: fsapi.Ino(e.Qid.Path), Type: fsapi.FileType(slices.Index(formats[:], uint32(e.Type)<<12)), Cookie: e.Offset}
+			out := fsapi.Dirent{
+				Name: e.Name, Ino: fsapi.Ino(e.Qid.Path), Type: fsapi.FileType(slices.Index(modeTypes[:], uint32(e.Type)<<12)),
+				Cookie: e.Offset,
+			}
 			d.r.knows(d.ino, e.Name, out.Ino)
 			if attrs {
 				if out.Attr, err = d.r.Lookup(ctx, fsapi.Root, d.ino, e.Name); err != nil {

@@ -11,20 +11,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// request is one under way. It is the context of what it calls, which a Tflush ends.
+// request is a T-message in flight. It is also the context of its vfs calls, which Tflush cancels.
 type request struct {
-	c    *conn
-	tag  uint16
-	in   ninep.Message
-	p    *window.Piece // of those that move data; nil: none
-	data []byte        // the whole reply, where it is in p
+	c      *conn
+	tag    uint16
+	in     ninep.Message
+	buffer *window.Piece // data buffer of a Tread, Treaddir or Twrite; otherwise nil
+	data   []byte        // the encoded reply, if it was built in buffer
 
-	flushes []uint16 // tags of those that wait for its end; guarded by c.mu
-	apart   bool     // it has left the window
+	flushes    []uint16 // tags of the Tflush messages that wait for it; guarded by c.mu
+	leftWindow bool     // it no longer counts against the window; see awaitLock
 
-	mu    sync.Mutex
-	ended bool          // guarded by mu
-	done  chan struct{} // made when somebody asks; guarded by mu
+	mu        sync.Mutex
+	cancelled bool          // guarded by mu
+	done      chan struct{} // created on first use; guarded by mu
 }
 
 var _ context.Context = (*request)(nil)
@@ -46,7 +46,7 @@ func (r *request) Done() <-chan struct{} {
 	defer r.mu.Unlock()
 	if r.done == nil {
 		r.done = make(chan struct{})
-		if r.ended {
+		if r.cancelled {
 			close(r.done)
 		}
 	}
@@ -57,7 +57,7 @@ func (r *request) Done() <-chan struct{} {
 func (r *request) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ended {
+	if r.cancelled {
 		return context.Canceled
 	}
 	return nil
@@ -66,17 +66,17 @@ func (r *request) Err() error {
 func (r *request) cancel() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ended {
+	if r.cancelled {
 		return
 	}
-	r.ended = true
+	r.cancelled = true
 	if r.done != nil {
 		close(r.done)
 	}
 }
 
-// weight is the most bytes of a reply with data; 0: it has none.
-func (r *request) weight() int {
+// replyBufferSize returns the maximum size of the reply to a Tread or Treaddir, and 0 for other requests.
+func (r *request) replyBufferSize() int {
 	count := uint32(0)
 	switch in := r.in.(type) {
 	case *ninep.Tread:
@@ -89,13 +89,13 @@ func (r *request) weight() int {
 	return int(min(uint64(r.c.msize), uint64(count)+ninep.DataHeaderSize))
 }
 
-// serve carries the request out and answers it.
+// serve executes the request and sends its reply.
 func (r *request) serve() {
 	out, err := r.run()
 	r.finish(out, err)
 }
 
-// finish answers the request.
+// finish sends the reply, or an Rlerror if err is set, and frees the request.
 func (r *request) finish(out ninep.Message, err error) {
 	if err != nil {
 		e := errno(err)
@@ -104,21 +104,21 @@ func (r *request) finish(out ninep.Message, err error) {
 			r.c.d.o.Log.Warn("9p: a request failed", "client", r.c.Name(), "request", r.in.Type(), "err", err)
 		}
 	}
-	r.c.end(r, out, r.data)
+	r.c.sendReply(r, out, r.data)
 	r.free()
 }
 
-// free gives back what the request has of the window.
+// free returns the request's buffer and its slot to the window.
 func (r *request) free() {
-	if r.p != nil {
-		r.c.window.Give(r.p)
+	if r.buffer != nil {
+		r.c.window.Give(r.buffer)
 	}
-	if !r.apart {
+	if !r.leftWindow {
 		r.c.window.Leave()
 	}
 }
 
-// run calls what the request asks for.
+// run dispatches the request to its handler.
 func (r *request) run() (ninep.Message, error) {
 	switch in := r.in.(type) {
 	case *ninep.Tauth:
@@ -128,7 +128,7 @@ func (r *request) run() (ninep.Message, error) {
 	case *ninep.Twalk:
 		return r.walk(in)
 	case *ninep.Tclunk:
-		return &ninep.Rclunk{}, r.c.fids.drop(in.Fid)
+		return &ninep.Rclunk{}, r.c.fids.clunk(in.Fid)
 	case *ninep.Tgetattr:
 		return r.getattr(in)
 	case *ninep.Tsetattr:
@@ -174,5 +174,5 @@ func (r *request) run() (ninep.Message, error) {
 	case *ninep.Tgetlock:
 		return r.getlock(in)
 	}
-	return nil, fsapi.Errorf(fsapi.NotSupported, "there is no request of type %d", r.in.Type())
+	return nil, fsapi.Errorf(fsapi.NotSupported, "unsupported request type %d", r.in.Type())
 }

@@ -12,24 +12,24 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// call is one of the lock manager.
+// call is the state of one NLM call.
 type call struct {
 	context.Context
 	d   *Door
 	r   *oncrpc.Request
-	sum uint64 // of the arguments
-	// stranger: no export is for the client.
-	stranger bool
+	sum uint64 // hash of the arguments, for the duplicate request cache
+	// unauthorized means that the export does not admit the client.
+	unauthorized bool
 }
 
-// procedure is what a call does. run returns the results, or nothing where the arguments are
-// not what they should be.
+// procedure is an entry of the dispatch table. run returns the encoded results, which are ignored if the
+// arguments were malformed.
 type procedure struct {
 	run func(c *call) []byte
-	res uint32 // procedure of the client that gets the results; 0: they are the reply
+	res uint32 // for a _MSG procedure, the _RES procedure that delivers the results; otherwise 0
 }
 
-// procedures are those of the lock manager. What only clients are called with is ignored.
+// procedures returns the dispatch table. Messages that only clients should receive are ignored.
 func procedures() [nlm.ProcFreeAll + 1]procedure {
 	return [...]procedure{
 		nlm.ProcTest:       {run: (*call).test},
@@ -46,8 +46,8 @@ func procedures() [nlm.ProcFreeAll + 1]procedure {
 		nlm.ProcLockRes:    {run: (*call).ignore},
 		nlm.ProcCancelRes:  {run: (*call).ignore},
 		nlm.ProcUnlockRes:  {run: (*call).ignore},
-		nlm.ProcGrantedRes: {run: (*call).answered},
-		nlm.ProcNotify:     {run: (*call).restarted},
+		nlm.ProcGrantedRes: {run: (*call).grantedRes},
+		nlm.ProcNotify:     {run: (*call).monitorCallback},
 		nlm.ProcShare:      {run: (*call).share},
 		nlm.ProcUnshare:    {run: (*call).unshare},
 		nlm.ProcNMLock:     {run: (*call).lock},
@@ -57,7 +57,7 @@ func procedures() [nlm.ProcFreeAll + 1]procedure {
 
 var table = procedures()
 
-// serve answers the calls of the lock manager.
+// serve dispatches a call of the NLM program, version 1, 3 or 4.
 func (d *Door) serve(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 	if r.Version == 2 || r.Procedure >= uint32(len(table)) || table[r.Procedure].run == nil ||
 		r.Procedure >= nlm.ProcShare && r.Version < nlm.Version3 {
@@ -73,39 +73,40 @@ func (d *Door) serve(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 		r.Results = append(r.Results, results...)
 		return rpcmsg.Success
 	}
-	if !c.stranger { // who may have given the address of another
-		d.send(peerOf(r), p.res, results)
+	if !c.unauthorized { // its source address may be spoofed
+		d.sendAsyncReply(peerOf(r), p.res, results)
 	}
 	return rpcmsg.Success
 }
 
-// send calls a client with results, once. A client that does not get them asks again.
-func (d *Door) send(to peer, procedure uint32, results []byte) {
+// sendAsyncReply delivers results in a _RES call, in the background. It tries once, and drops the reply if
+// too many are pending: the client will retransmit.
+func (d *Door) sendAsyncReply(to peer, procedure uint32, results []byte) {
 	select {
-	case d.calls <- struct{}{}:
+	case d.asyncReplies <- struct{}{}:
 	default:
 		return
 	}
-	if !d.run(func() {
-		defer func() { <-d.calls }()
+	if !d.spawn(func() {
+		defer func() { <-d.asyncReplies }()
 		if _, err := d.call(d.ctx, to, procedure, results); err != nil && d.ctx.Err() == nil {
-			d.o.Log.Info("nlm: a client does not take its results", "client", to.addr, "err", err)
+			d.o.Log.Info("nlm: cannot deliver a reply to the client", "client", to.addr, "err", err)
 		}
 	}) {
-		<-d.calls
+		<-d.asyncReplies
 	}
 }
 
-// malformed reports whether the arguments were not what they should be.
+// malformed reports whether decoding the arguments has failed.
 func (c *call) malformed() bool { return c.r.Args.End() != nil }
 
-// res is results without more than a state.
+// res encodes an nlm_res.
 func (c *call) res(cookie []byte, s nlm.Stat) []byte {
 	r := nlm.Res{Cookie: cookie, Stat: s.In(c.r.Version)}
 	return r.Append(nil)
 }
 
-// statOf is the answer to clients for an error.
+// statOf maps an error to an NLM status.
 func statOf(err error) nlm.Stat {
 	if err == nil {
 		return nlm.Granted
@@ -113,7 +114,7 @@ func statOf(err error) nlm.Stat {
 	if errors.Is(err, vfs.ErrShareDenied) {
 		return nlm.Denied
 	}
-	if errors.Is(err, vfs.ErrGrace) { // that of a client of NFSv4
+	if errors.Is(err, vfs.ErrGrace) { // an NFSv4 client's grace period
 		return nlm.GracePeriod
 	}
 	switch fsapi.KindOf(err) {
@@ -125,7 +126,7 @@ func statOf(err error) nlm.Stat {
 		return nlm.StaleHandle
 	case fsapi.ReadOnly:
 		return nlm.ReadOnly
-	case fsapi.Closed: // the volume moves, or the server ends: only this answer has a client ask again
+	case fsapi.Closed: // the volume is moving or the server is stopping: only this status makes the client retry
 		return nlm.GracePeriod
 	case fsapi.Interrupted, fsapi.TimedOut:
 		return nlm.NoLocks
@@ -138,23 +139,23 @@ func (c *call) ignore() []byte {
 	return nil
 }
 
-// granted answers who takes the server for a client.
+// granted rejects NLM_GRANTED, because the server never waits for a lock as a client.
 func (c *call) granted() []byte {
 	a := nlm.ReadTest(&c.r.Args, c.r.Version)
 	return c.res(a.Cookie, nlm.Denied)
 }
 
-// answered takes the answer to a GRANTED_MSG.
-func (c *call) answered() []byte {
+// grantedRes handles NLM_GRANTED_RES, the response to NLM_GRANTED_MSG.
+func (c *call) grantedRes() []byte {
 	if r := nlm.ReadRes(&c.r.Args); !c.malformed() {
-		c.d.grants.answer(c.r.Client.Addr(), r)
+		c.d.grants.deliver(c.r.Client.Addr(), r)
 	}
 	return nil
 }
 
 func (c *call) freeAll() []byte {
 	if n := nlm.ReadNotify(&c.r.Args); !c.malformed() {
-		c.d.restarted(c.r.Client.Addr(), n.Name, 0)
+		c.d.hostRestarted(c.r.Client.Addr(), n.Name, 0)
 	}
 	return nil
 }

@@ -1,38 +1,35 @@
-// Package nlm takes and gives back locks for the clients of NFS, by the Network Lock Manager
-// protocol, and learns by the Network Status Monitor protocol when one was restarted.
+// Package nlm provides file locking for NFSv3 clients. It implements the Network Lock Manager protocol (NLM),
+// and the Network Status Monitor protocol (NSM) by which hosts announce restarts. XNFS specifies both.
 //
-// It owns: which host has or waits for which locks, and who had them before the server was
-// restarted. It must not know what a filehandle says, which Options.Find does, nor where
-// records are kept.
+// The package tracks the locks that each host holds or waits for, and recovers them after a server restart.
+// Options.Find resolves filehandles, and Options.Records provides stable storage.
 //
 // # Locks
 //
-// The locks are in the table that all doors share (vfs.File.SetLock). The owner there is the
-// client's host and the number that it has for the owner of the lock. The door keeps a list of
-// what each host has, for it must be given back when the host was restarted, and a file stays
-// open for as long as a host has something there.
+// Locks live in the volume's lock table, which all protocols share (vfs.File.SetLock). Their owner is the
+// client host together with the svid, the client's number for the process. The door mirrors each host's locks
+// so that it can release them when the host restarts, and keeps a file open while the host has locks on it.
 //
-// # Waiting
+// # Blocking locks
 //
-// A call for a lock that another has is answered at once. When the lock is there, the client is
-// called until it answers. It calls again meanwhile, too, and whichever call comes through
-// settles the matter. A lock that the client does not want any more becomes what it was before.
+// A blocking request that conflicts gets NLM_BLOCKED at once. When the lock is acquired, the door sends
+// NLM_GRANTED until the client responds. The client also retries its request, and whichever call arrives
+// first completes the wait. If the client rejects the grant, its owner's locks revert to their previous
+// state.
 //
-// # Restarts
+// # Server restarts
 //
-// A record of each host that has locks is made durable before it gets the first one. When the
-// server starts and there are such records, the locks are reserved (local.LockTable.Reserve), the
-// hosts are told, and they reclaim what they had. A server that stopped in peace left in the
-// records which locks those were: the others are free, and the reservation ends with the last
-// of them. After a crash it covers all files of the volumes concerned, for the whole grace
-// period.
+// A host's record is durable before the host gets its first monitored lock. If records exist at startup, a
+// grace period begins: the door reserves the locks (local.LockTable.Reserve) and sends SM_NOTIFY, and the
+// hosts reclaim. After a clean shutdown the records list the locks, so only those files are reserved, and the
+// period ends with the last reclaim. After a crash it covers all files of the affected volumes, and runs its
+// full length.
 //
-// # Goroutines
+// # Concurrency
 //
-// There is one that forgets hosts without locks, one for each host that is told of a restart,
-// one for each lock that is waited for, and one for each result that is sent by a call. Close
-// waits for all.
+// One goroutine expires idle hosts. Each restart notification, blocked lock and asynchronous reply has
+// another. Close waits for all of them.
 //
-// host.mu is held while a host gets or gives back locks; below it are grace.mu, shares.mu and
-// Door.mu, each on its own.
+// host.mu is held while a host's locks change. It is taken before grace.mu, shareTable.mu and Door.mu, which
+// are never nested.
 package nlm

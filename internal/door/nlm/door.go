@@ -19,80 +19,82 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// door is the name in the owners of locks. What begins with "nfs:" counts as the NFS door's.
+// door is the vfs.LockOwner.Door of NLM locks. The prefix "nfs:" attributes them to the NFS door.
 const door = "nfs:nlm"
 
-// Records are small values that survive restarts. Safe for concurrent use.
+// Records is stable storage for small values. Implementations must be safe for concurrent use.
 type Records interface {
 	// PutSetting and DeleteSetting return when the change is durable.
 	PutSetting(ctx context.Context, name string, value []byte) error
 	DeleteSetting(ctx context.Context, name string) error
-	// Settings calls fn for all whose names begin with prefix, until it returns false.
+	// Settings calls fn for each record whose name starts with prefix, until fn returns false.
 	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
 }
 
-// Options of New. Find, Reserve and Name must be set.
+// Options configures a Door. Find, Reserve and Name are required.
 type Options struct {
-	// Find is the file of a filehandle, for the client that sent it: fsapi.Stale,
-	// fsapi.BadHandle, fsapi.Access.
+	// Find resolves a filehandle for the client that sent r. It may return fsapi.Stale, fsapi.BadHandle or
+	// fsapi.Access.
 	Find func(ctx context.Context, r *oncrpc.Request, filehandle []byte) (vfs.FS, fsapi.VolumeID, fsapi.Ino, error)
-	// Reserve is local.LockTable.Reserve of a volume; release may be nil where that is gone.
+	// Reserve calls local.LockTable.Reserve for a volume. It may return nil if the volume no longer exists.
 	Reserve func(volume fsapi.VolumeID, inodes map[fsapi.Ino]bool) (release func())
-	// Records tell which hosts have locks; nil: nobody can reclaim any after a restart.
+	// Records stores which hosts have locks. If nil, locks cannot be reclaimed after a restart.
 	Records Records
-	// Grace is how long clients have for that, at most.
+	// Grace is the maximum length of the grace period.
 	Grace time.Duration
-	// Name is that of this machine, for clients.
+	// Name is the host name that the server presents to clients.
 	Name string
-	// Elsewhere is the machine that has an address, by which clients know the server, and a way to
-	// call them from there; dial is nil where that is this machine, or nobody knows. Nil: always.
+	// Elsewhere, if set, lets callbacks come from the node that a client has mounted. If the address local
+	// belongs to another node, it returns that node's name and a dialer that connects from there. Otherwise
+	// dial is nil.
 	Elsewhere func(local netip.Addr) (dial func(ctx context.Context, address string) (net.Conn, error), name string)
-	// Locate finds a program on a client; nil: oncrpc.Caller.Locate.
+	// Locate finds the port of an RPC program on a client. The default is oncrpc.Caller.Locate.
 	Locate func(ctx context.Context, from oncrpc.Caller, network string, host netip.Addr, program, version uint32) (netip.AddrPort, error)
 
-	Clock clock.Clock  // clock.Real
-	Log   *slog.Logger // discards
+	Clock clock.Clock  // default: clock.Real
+	Log   *slog.Logger // default: discard
 }
 
-// Bounds of what clients can make the server keep.
+// Limits on the state that clients can create.
 const (
-	maxHosts = 1 << 14
-	maxLocks = 1 << 16 // ranges that a host has locked
-	maxWaits = 1 << 12 // locks that a host waits for
-	maxCalls = 256     // results that are being sent by calls
+	maxHosts        = 1 << 14
+	maxLocks        = 1 << 16 // locked ranges per host
+	maxWaits        = 1 << 12 // blocked locks per host
+	maxAsyncReplies = 256     // _RES calls in flight
 )
 
-// Hosts without locks are forgotten. Their records go soon, for a crash would reserve locks that
-// nobody had, but not at once: each costs a write to the disk.
+// The record of a host without locks is deleted soon, because after a crash it would cause a needless grace
+// period. It is not deleted at once, because every change costs a disk write. The host stays in memory for
+// longer.
 const (
-	tendEvery  = 5 * time.Second
-	recordTime = 10 * time.Second
-	idleTime   = 10 * time.Minute
+	expireInterval = 5 * time.Second
+	recordIdleTime = 10 * time.Second
+	hostIdleTime   = 10 * time.Minute
 )
 
-// Door answers calls. Safe for concurrent use.
+// Door is the NLM and NSM server. It is safe for concurrent use.
 type Door struct {
-	o       Options
-	seed    maphash.Seed
-	ctx     context.Context // of what runs besides calls
-	cancel  context.CancelFunc
-	tasks   sync.WaitGroup
-	calls   chan struct{} // has a value for each result that is being sent
-	state   uint32        // of this server's status monitor
-	grace   grace
-	shares  shares
-	grants  grants
-	monitor monitor
-	places  places
+	o            Options
+	seed         maphash.Seed
+	ctx          context.Context // for background work; cancelled by Close
+	cancel       context.CancelFunc
+	tasks        sync.WaitGroup
+	asyncReplies chan struct{} // semaphore for sendAsyncReply
+	state        uint32        // this server's NSM state number
+	grace        grace
+	shares       shareTable
+	grants       grantTable
+	monitor      monitor
+	ports        portCache
 
-	mu     sync.Mutex
-	closed bool              // guarded by mu
-	hosts  map[hostKey]*host // guarded by mu
-	last   uint32            // number of the newest host; guarded by mu
+	mu         sync.Mutex
+	closed     bool              // guarded by mu
+	hosts      map[hostKey]*host // guarded by mu
+	lastHostID uint32            // guarded by mu
 }
 
-// New makes a door. Where hosts had locks when the server ended, it reserves them and tells the
-// hosts. Close ends it.
+// New returns a Door, which the caller must close. If hosts held locks when the server last stopped, New
+// reserves those locks for the grace period.
 func New(o Options) (*Door, error) {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
@@ -103,32 +105,32 @@ func New(o Options) (*Door, error) {
 			return from.Locate(ctx, network, host, program, version)
 		}
 	}
-	d := &Door{o: o, seed: maphash.MakeSeed(), calls: make(chan struct{}, maxCalls), hosts: map[hostKey]*host{}}
+	d := &Door{o: o, seed: maphash.MakeSeed(), asyncReplies: make(chan struct{}, maxAsyncReplies), hosts: map[hostKey]*host{}}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	if o.Records != nil {
-		if err := d.recall(); err != nil {
+		if err := d.loadRecords(); err != nil {
 			d.cancel()
 			d.grace.end()
 			return nil, err
 		}
 	}
-	d.tasks.Go(d.tend)
+	d.tasks.Go(d.expireLoop)
 	return d, nil
 }
 
-// Start tells clients that the server was restarted, where they had locks. It is to be called
-// once, when they can reach the programs.
+// Start notifies the previous lock holders of the restart, and starts the grace period's timer. Call it once,
+// when clients can reach the RPC programs.
 func (d *Door) Start() {
-	for _, h := range d.all() {
-		if h.had {
-			d.run(func() { d.notify(h) })
+	for _, h := range d.allHosts() {
+		if h.recovered {
+			d.spawn(func() { d.notify(h) })
 		}
 	}
-	d.run(d.awaitGrace)
+	d.spawn(d.awaitGrace)
 }
 
-// run starts a goroutine; false where the door is closed.
-func (d *Door) run(fn func()) bool {
+// spawn runs fn in a goroutine that Close waits for. It returns false without doing so if the door is closed.
+func (d *Door) spawn(fn func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.closed {
@@ -137,7 +139,7 @@ func (d *Door) run(fn func()) bool {
 	return !d.closed
 }
 
-// Close notes who has which locks, and gives them back. No call may be under way.
+// Close records each host's locks for reclaiming, and then releases them. No call may be in flight.
 func (d *Door) Close() error {
 	d.mu.Lock()
 	d.closed = true
@@ -145,20 +147,20 @@ func (d *Door) Close() error {
 	d.cancel()
 	d.tasks.Wait()
 	var errs []error
-	for _, h := range d.all() {
+	for _, h := range d.allHosts() {
 		h.mu.Lock()
-		errs = append(errs, h.part())
-		h.free()
+		errs = append(errs, h.saveLocks())
+		h.releaseAll()
 		h.mu.Unlock()
 	}
 	d.grace.end()
 	return errors.Join(errs...)
 }
 
-// Programs are the lock manager and the status monitor.
+// Programs returns the RPC programs NLM and NSM.
 func (d *Door) Programs() []oncrpc.Program { return programs(d.serve, d.serveMonitor) }
 
-// Relaying are the same programs on a node that passes their calls to the one Door of its cluster.
+// Relaying returns NLM and NSM programs that forward all calls to the cluster's single Door.
 func Relaying(to *oncrpc.Relay) []oncrpc.Program { return programs(to.Serve, to.Serve) }
 
 func programs(locks, monitor func(context.Context, *oncrpc.Request) rpcmsg.AcceptStat) []oncrpc.Program {
@@ -168,15 +170,16 @@ func programs(locks, monitor func(context.Context, *oncrpc.Request) rpcmsg.Accep
 	}
 }
 
-// tend forgets hosts that have had no locks for a while.
-func (d *Door) tend() {
-	for clock.Sleep(d.ctx, d.o.Clock, tendEvery) == nil {
-		if d.grace.on() {
+// expireLoop removes idle hosts. It pauses during the grace period, when hosts have yet to reclaim their
+// locks.
+func (d *Door) expireLoop() {
+	for clock.Sleep(d.ctx, d.o.Clock, expireInterval) == nil {
+		if d.grace.active() {
 			continue
 		}
-		for _, h := range d.all() {
-			if err := h.forget(); err != nil && d.ctx.Err() == nil {
-				d.o.Log.Warn("nlm: the record of a host without locks stays", "host", h.name, "err", err)
+		for _, h := range d.allHosts() {
+			if err := h.expireIfIdle(); err != nil && d.ctx.Err() == nil {
+				d.o.Log.Warn("nlm: cannot delete the record of an idle host", "host", h.name, "err", err)
 			}
 		}
 	}

@@ -8,40 +8,43 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// errGrace refuses a new lock while old ones are reclaimed, and an old one at any other time.
-var errGrace = errors.New("not during the grace period, or only then")
+// errGrace rejects a new lock during the grace period, or a reclaim outside it.
+var errGrace = errors.New("new lock during the grace period, or reclaim outside it")
 
-// lockKey is an owner's part of a file.
+// lockKey identifies the locks of one svid on one file.
 type lockKey struct {
 	fileKey
 	svid uint32
 }
 
-// debt is what a host had when the server ended.
-type debt struct {
-	all   bool // which locks there were is not known
-	locks map[lockKey]vfs.Spans
+// pendingReclaims lists the locks that a host held before the server restarted and has not yet reclaimed.
+type pendingReclaims struct {
+	unknown bool // the record did not list the locks, as after a crash
+	locks   map[lockKey]vfs.Spans
 }
 
-// grace is the time in which hosts reclaim their locks. Safe for concurrent use.
+// grace is the grace period after a server restart. While it lasts, the reserved files accept only reclaims.
+// It ends when no reclaims are pending, or when it times out. It is safe for concurrent use.
 type grace struct {
-	mu sync.RWMutex // shared by who reclaims
+	// mu guards the fields below. A reclaim holds it for reading, so that the period cannot end halfway
+	// through.
+	mu sync.RWMutex
 
-	ended    chan struct{}                         // nil: there is none; guarded by mu
-	files    map[fsapi.VolumeID]map[fsapi.Ino]bool // that are reserved; nil for a volume: all; guarded by mu
-	owed     map[hostKey]*debt                     // guarded by mu
-	releases []func()                              // of the volumes; guarded by mu
+	ended    chan struct{}                         // closed at the end; nil if no period was started
+	files    map[fsapi.VolumeID]map[fsapi.Ino]bool // the reserved files; a nil inner map means the whole volume
+	pending  map[hostKey]*pendingReclaims
+	releases []func() // each ends the reservation in one volume
 }
 
-// begin starts the grace period for what hosts had. There must be something.
+// begin starts the grace period and reserves the files. pending must not be empty.
 func (g *grace) begin(
-	owed map[hostKey]*debt, volumes map[hostKey][]fsapi.VolumeID,
+	pending map[hostKey]*pendingReclaims, volumes map[hostKey][]fsapi.VolumeID,
 	reserve func(fsapi.VolumeID, map[fsapi.Ino]bool) func(),
 ) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.ended, g.owed, g.files = make(chan struct{}), owed, map[fsapi.VolumeID]map[fsapi.Ino]bool{}
-	for _, o := range owed {
+	g.ended, g.pending, g.files = make(chan struct{}), pending, map[fsapi.VolumeID]map[fsapi.Ino]bool{}
+	for _, o := range pending {
 		for k := range o.locks {
 			if g.files[k.volume] == nil {
 				g.files[k.volume] = map[fsapi.Ino]bool{}
@@ -49,9 +52,9 @@ func (g *grace) begin(
 			g.files[k.volume][k.ino] = true
 		}
 	}
-	for host, o := range owed {
+	for host, o := range pending {
 		for _, v := range volumes[host] {
-			if o.all {
+			if o.unknown {
 				g.files[v] = nil
 			}
 		}
@@ -77,19 +80,19 @@ func (g *grace) endLocked() {
 	if g.files != nil {
 		close(g.ended)
 	}
-	g.files, g.owed, g.releases = nil, nil, nil
+	g.files, g.pending, g.releases = nil, nil, nil
 }
 
-// on reports whether the period lasts.
-func (g *grace) on() bool {
+// active reports whether the grace period is in progress.
+func (g *grace) active() bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	return g.files != nil
 }
 
 func (g *grace) coversLocked(k fileKey) bool {
-	inodes, there := g.files[k.volume]
-	return there && (inodes == nil || inodes[k.ino])
+	inodes, ok := g.files[k.volume]
+	return ok && (inodes == nil || inodes[k.ino])
 }
 
 // covers reports whether the locks of a file can only be reclaimed.
@@ -99,30 +102,30 @@ func (g *grace) covers(k fileKey) bool {
 	return g.coversLocked(k)
 }
 
-// reclaim lets a host take a lock that it had: errGrace where the time for it is over.
-func (g *grace) reclaim(h hostKey, k fileKey, svid uint32, s vfs.Span, take func() error) error {
+// reclaim calls acquire and, if it succeeds, marks the range as reclaimed. It returns errGrace if the file is
+// not reserved.
+func (g *grace) reclaim(h hostKey, k fileKey, svid uint32, s vfs.Span, acquire func() error) error {
 	g.mu.RLock()
 	err := errGrace
 	if g.coversLocked(k) {
-		err = take()
+		err = acquire()
 	}
 	g.mu.RUnlock()
 	if err == nil {
-		g.forgive(h, k, svid, s)
+		g.resolveRange(h, k, svid, s)
 	}
 	return err
 }
 
-// forgive says that a host has reclaimed a range, or does not want it any more. The period
-// ends with the last one.
-func (g *grace) forgive(h hostKey, k fileKey, svid uint32, s vfs.Span) {
-	if !g.on() {
+// resolveRange removes a range that the host has reclaimed or unlocked from its pending reclaims.
+func (g *grace) resolveRange(h hostKey, k fileKey, svid uint32, s vfs.Span) {
+	if !g.active() {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	o := g.owed[h]
-	if o == nil || o.all {
+	o := g.pending[h]
+	if o == nil || o.unknown {
 		return
 	}
 	key := lockKey{k, svid}
@@ -131,37 +134,37 @@ func (g *grace) forgive(h hostKey, k fileKey, svid uint32, s vfs.Span) {
 		delete(o.locks, key)
 	}
 	if len(o.locks) == 0 {
-		delete(g.owed, h)
+		delete(g.pending, h)
 	}
-	g.paid()
+	g.endIfDoneLocked()
 }
 
-// absolve says that a host has none of its old locks any more.
-func (g *grace) absolve(h hostKey) {
-	if !g.on() {
+// resolveHost drops all pending reclaims of a host that has restarted or whose locks were freed.
+func (g *grace) resolveHost(h hostKey) {
+	if !g.active() {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.owed, h)
-	g.paid()
+	delete(g.pending, h)
+	g.endIfDoneLocked()
 }
 
-// paid ends the period where nobody has anything to reclaim. REQUIRES g.mu.
-func (g *grace) paid() {
-	if g.files != nil && len(g.owed) == 0 {
+// endIfDoneLocked ends the period if no reclaims are pending. REQUIRES g.mu.
+func (g *grace) endIfDoneLocked() {
+	if g.files != nil && len(g.pending) == 0 {
 		g.endLocked()
 	}
 }
 
-// left is what a host has not reclaimed; nil: nothing.
-func (g *grace) left(h hostKey) *debt {
+// pendingFor returns a host's pending reclaims, or nil.
+func (g *grace) pendingFor(h hostKey) *pendingReclaims {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	return g.owed[h]
+	return g.pending[h]
 }
 
-// awaitGrace ends the grace period when it is over.
+// awaitGrace ends the grace period after Options.Grace, unless it ends earlier.
 func (d *Door) awaitGrace() {
 	d.grace.mu.RLock()
 	ended := d.grace.ended
@@ -169,9 +172,9 @@ func (d *Door) awaitGrace() {
 	if ended == nil {
 		return
 	}
-	d.o.Log.Info("nlm: clients held locks when the server stopped: starting the grace period", "at most", d.o.Grace)
+	d.o.Log.Info("nlm: clients held locks when the server stopped: starting the grace period", "timeout", d.o.Grace)
 	select {
-	case <-d.ctx.Done(): // what is still owed is noted before it ends
+	case <-d.ctx.Done(): // Close records the pending reclaims, and then ends the period
 		return
 	case <-ended:
 	case <-d.o.Clock.After(d.o.Grace):

@@ -14,40 +14,42 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// hostKey tells hosts apart. Several can have one address, behind a router.
+// hostKey identifies a client host. It includes the caller name, because hosts behind NAT share an address.
 type hostKey struct {
 	addr netip.Addr
 	name string
 }
 
-// fileKey is a file of any volume.
+// fileKey identifies an inode across volumes.
 type fileKey struct {
 	volume fsapi.VolumeID
 	ino    fsapi.Ino
 }
 
-// host is a client, for as long as it has locks and a while longer.
+// host is the lock state of one client machine. It exists from the first call until the host has had no locks
+// and made no calls for hostIdleTime.
 type host struct {
 	hostKey
-	d   *Door
-	id  uint32
-	had bool // it had locks when the server ended
+	d         *Door
+	id        uint32
+	recovered bool // the host was loaded from a record at startup
 
-	mu     sync.Mutex
-	gone   bool              // it was forgotten: there may be another with this key; guarded by mu
-	files  map[fileKey]*file // where it has or waits for locks; guarded by mu
-	locks  int               // ranges; guarded by mu
-	waits  int               // guarded by mu
-	shares int               // guarded by mu
-	used   time.Time         // guarded by mu
-	state  uint32            // of its status monitor; 0: not known; guarded by mu
-	peer   peer              // how it called last; guarded by mu
-	record record            // as it is stored; guarded by mu
-	seen   seen              // guarded by mu
+	mu       sync.Mutex        // guards the fields below
+	removed  bool              // the host has expired, and a new one may have its key
+	files    map[fileKey]*file // files on which it holds or waits for locks
+	locks    int               // number of locked ranges
+	waits    int               // number of blocked locks
+	shares   int               // number of share reservations
+	lastUsed time.Time         // time of its last call
+	state    uint32            // its NSM state number; 0 if unknown
+	peer     peer              // where to send callbacks, from its last call
+	record   record            // copy of the stored record
+	replies  replyCache
 }
 
-// host is the one with a key, locked; nil where there are too many.
-func (d *Door) host(key hostKey) *host {
+// lockHost returns the host with h.mu held, creating it if necessary. It returns nil if that would exceed
+// maxHosts.
+func (d *Door) lockHost(key hostKey) *host {
 	key.name = strings.ToLower(key.name)
 	for {
 		d.mu.Lock()
@@ -55,68 +57,69 @@ func (d *Door) host(key hostKey) *host {
 		if h == nil {
 			if len(d.hosts) >= maxHosts {
 				d.mu.Unlock()
-				d.o.Log.Warn("nlm: there are as many clients with locks as there may be", "most", maxHosts)
+				d.o.Log.Warn("nlm: refused a client because too many hosts use locks", "limit", maxHosts)
 				return nil
 			}
-			d.last++
-			h = &host{hostKey: key, d: d, id: d.last, files: map[fileKey]*file{}}
+			d.lastHostID++
+			h = &host{hostKey: key, d: d, id: d.lastHostID, files: map[fileKey]*file{}}
 			d.hosts[key] = h
 		}
 		d.mu.Unlock()
 		h.mu.Lock()
-		if !h.gone {
-			h.used = d.o.Clock.Now()
+		if !h.removed {
+			h.lastUsed = d.o.Clock.Now()
 			return h
 		}
 		h.mu.Unlock()
 	}
 }
 
-func (d *Door) all() (out []*host) {
+func (d *Door) allHosts() (out []*host) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Collect(maps.Values(d.hosts))
 }
 
-// forget removes the record of a host that has no locks any more, and after a while the host.
-func (h *host) forget() error {
+// expireIfIdle deletes the record of a host without locks after recordIdleTime, and the host after
+// hostIdleTime.
+func (h *host) expireIfIdle() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	idle := h.d.o.Clock.Now().Sub(h.used)
-	if h.gone || len(h.files) > 0 || h.shares > 0 || idle < recordTime {
+	idle := h.d.o.Clock.Now().Sub(h.lastUsed)
+	if h.removed || len(h.files) > 0 || h.shares > 0 || idle < recordIdleTime {
 		return nil
 	}
-	if err := h.erase(); err != nil || idle < idleTime {
+	if err := h.deleteRecord(); err != nil || idle < hostIdleTime {
 		return err
 	}
-	h.gone = true
+	h.removed = true
 	h.d.mu.Lock()
 	defer h.d.mu.Unlock()
 	delete(h.d.hosts, h.hostKey)
 	return nil
 }
 
-// owner is an owner of locks as vfs has it. Clients number those of a host, and the number is
-// all that tells them apart: what else they say of an owner may change between calls.
+// owner returns the lock owner for an svid. The request's owner handle (oh) is ignored, because it may differ
+// between calls of the same owner.
 func (h *host) owner(svid uint32) vfs.LockOwner {
 	return vfs.LockOwner{Door: door, Owner: uint64(h.id)<<32 | uint64(svid)}
 }
 
-// file is one in which a host has or waits for locks.
+// file is a file on which a host holds or waits for locks. It stays open while it has locks or references.
 type file struct {
 	vfs.File
 	key   fileKey
 	h     *host
-	held  map[uint32]vfs.Spans // by the number of the owner; guarded by host.mu
-	waits []*wait              // guarded by host.mu
-	users int                  // calls and goroutines that use it; guarded by host.mu
+	held  map[uint32]vfs.Spans // by svid; guarded by host.mu
+	waits []*blockedLock       // guarded by host.mu
+	refs  int                  // calls and goroutines that use it; guarded by host.mu
 }
 
-// open is a file for the host; done gives it back. REQUIRES h.mu, for both.
+// open returns a reference to the host's open file. The caller must call unref. Both REQUIRE h.mu.
 func (h *host) open(ctx context.Context, fs vfs.FS, key fileKey) (*file, error) {
 	f := h.files[key]
 	if f == nil {
-		// Whether the client's user may do this was asked when he opened the file.
+		// Open as root: the user's permissions were checked when the client opened the file.
 		opened, err := fs.Open(ctx, fsapi.Root, key.ino, vfs.OpenRead|vfs.OpenWrite)
 		switch fsapi.KindOf(err) {
 		case fsapi.ReadOnly, fsapi.Immutable, fsapi.Access, fsapi.NotPermitted:
@@ -128,20 +131,20 @@ func (h *host) open(ctx context.Context, fs vfs.FS, key fileKey) (*file, error) 
 		f = &file{File: opened, key: key, h: h, held: map[uint32]vfs.Spans{}}
 		h.files[key] = f
 	}
-	f.users++
+	f.refs++
 	return f, nil
 }
 
-func (f *file) done() {
-	f.users--
-	if f.users == 0 && len(f.held) == 0 {
+func (f *file) unref() {
+	f.refs--
+	if f.refs == 0 && len(f.held) == 0 {
 		delete(f.h.files, f.key)
 		_ = f.Close() // nothing was written through it
 	}
 }
 
-// set notes what an owner has. REQUIRES h.mu.
-func (f *file) set(svid uint32, to vfs.Spans) {
+// setHeld records the ranges that svid holds, without changing the volume's lock table. REQUIRES h.mu.
+func (f *file) setHeld(svid uint32, to vfs.Spans) {
 	f.h.locks += len(to) - len(f.held[svid])
 	f.held[svid] = to
 	if len(to) == 0 {
@@ -149,60 +152,62 @@ func (f *file) set(svid uint32, to vfs.Spans) {
 	}
 }
 
-// settle makes an owner have in a range what is noted. REQUIRES h.mu.
-func (f *file) settle(svid uint32, r vfs.Span) {
+// applyHeld makes the volume's lock table match f.held for svid within r. It relocks the recorded ranges and
+// unlocks the gaps between them. REQUIRES h.mu.
+func (f *file) applyHeld(svid uint32, r vfs.Span) {
 	o := f.h.owner(svid)
-	give := func(start, end int64) {
+	unlock := func(start, end int64) {
 		if start <= end {
-			_ = f.SetLock(context.Background(), vfs.Lock{Owner: o, Start: start, End: end}, false) // a volume that is closed has no locks
+			// Ignore the error: a closed volume has no locks.
+			_ = f.SetLock(context.Background(), vfs.Lock{Owner: o, Start: start, End: end}, false)
 		}
 	}
 	next := r.Start
 	for _, s := range f.held[svid].Within(r) {
-		give(next, s.Start-1)
+		unlock(next, s.Start-1)
 		if err := f.SetLock(context.Background(), s.Lock(o), false); err != nil {
-			f.h.d.o.Log.Warn("nlm: a client lost a lock, as it gave back another that took its place",
+			f.h.d.o.Log.Warn("nlm: a client lost a lock that could not be restored after a cancelled request",
 				"client", f.h.addr, "volume", f.key.volume, "inode", f.key.ino, "err", err)
-			f.set(svid, f.held[svid].Without(s))
-			give(s.Start, s.End)
+			f.setHeld(svid, f.held[svid].Without(s))
+			unlock(s.Start, s.End)
 		}
 		if s.End == r.End {
 			return
 		}
 		next = s.End + 1
 	}
-	give(next, r.End)
+	unlock(next, r.End)
 }
 
-// free gives back everything that a host has and waits for. REQUIRES h.mu.
-func (h *host) free() {
+// releaseAll drops the host's locks, blocked locks, share reservations and cached replies. REQUIRES h.mu.
+func (h *host) releaseAll() {
 	for _, f := range h.files {
-		f.users++
+		f.refs++
 		for _, w := range f.waits {
 			w.end()
 		}
 		for svid := range f.held {
-			f.set(svid, nil)
-			f.settle(svid, vfs.Span{End: 1<<63 - 1})
+			f.setHeld(svid, nil)
+			f.applyHeld(svid, vfs.Span{End: 1<<63 - 1})
 		}
-		f.done()
+		f.unref()
 	}
-	h.d.shares.free(h)
-	h.seen = seen{}
+	h.d.shares.dropHost(h)
+	h.replies = replyCache{}
 }
 
-// same reports whether two names are of one host: one may have its domain, and the other not.
-func same(a, b string) bool {
+// sameHostName reports whether two host names match, ignoring case and a domain that only one of them has.
+func sameHostName(a, b string) bool {
 	a, b = strings.ToLower(a), strings.ToLower(b)
 	return a == b || strings.HasPrefix(a, b+".") || strings.HasPrefix(b, a+".")
 }
 
-// restarted gives back the locks of a host that was restarted. The state is that of the host's
-// status monitor. One that was heard of before says nothing new: the host has taken other locks
-// since; 0: none is known.
-func (d *Door) restarted(addr netip.Addr, name string, state uint32) {
-	for _, h := range d.all() {
-		if h.addr != addr || !same(h.name, name) {
+// hostRestarted releases the locks of a host that has announced a restart. state is its new NSM state number,
+// or 0 if unknown. If the server already knows that number, the notification is late and is ignored: the
+// host's current locks were taken after the restart.
+func (d *Door) hostRestarted(addr netip.Addr, name string, state uint32) {
+	for _, h := range d.allHosts() {
+		if h.addr != addr || !sameHostName(h.name, name) {
 			continue
 		}
 		h.mu.Lock()
@@ -213,19 +218,19 @@ func (d *Door) restarted(addr netip.Addr, name string, state uint32) {
 	}
 }
 
-// restart gives back what the host had before its restart. REQUIRES h.mu.
+// restart releases the state that the host had before it restarted. REQUIRES h.mu.
 func (h *host) restart(state uint32) {
 	if len(h.files) > 0 || h.shares > 0 {
-		h.d.o.Log.Info("nlm: a client was restarted: its locks are free", "client", h.addr, "name", h.name)
+		h.d.o.Log.Info("nlm: released the locks of a client that has restarted", "client", h.addr, "name", h.name)
 	}
-	h.free()
+	h.releaseAll()
 	h.state = state
-	h.d.grace.absolve(h.hostKey)
+	h.d.grace.resolveHost(h.hostKey)
 }
 
-// in learns from a call in which state the host is: it may have been restarted without a word.
-// REQUIRES h.mu.
-func (h *host) in(state uint32) {
+// observeState records the NSM state number of a lock request. A changed number reveals a restart whose
+// SM_NOTIFY has not arrived. REQUIRES h.mu.
+func (h *host) observeState(state uint32) {
 	if state != 0 && h.state != 0 && state != h.state {
 		h.restart(state)
 	}
@@ -234,43 +239,43 @@ func (h *host) in(state uint32) {
 	}
 }
 
-// maxSeen is how many calls of a host are remembered.
-const maxSeen = 256
+// maxCachedReplies is the size of each host's replyCache.
+const maxCachedReplies = 256
 
-// callKey tells calls apart.
+// callKey identifies a call and its retransmissions.
 type callKey struct {
 	xid, procedure uint32
 	sum            uint64
 }
 
-// seen is how calls ended that must not happen twice: a client that gets no answer sends a call
-// again, and the second may arrive when it has done something else with the lock.
-type seen struct {
+// replyCache is a host's duplicate request cache. Without it, a delayed retransmission could undo a later
+// lock or unlock.
+type replyCache struct {
 	stats map[callKey]nlm.Stat
 	order []callKey // the oldest first
 }
 
-// once carries out a call of a host, or says how it ended.
-func (c *call) once(name string, run func(h *host) nlm.Stat) nlm.Stat {
-	h := c.d.host(hostKey{c.r.Client.Addr(), name})
+// execOnce calls run with the calling host locked. For a retransmission it returns the cached status instead.
+func (c *call) execOnce(name string, run func(h *host) nlm.Stat) nlm.Stat {
+	h := c.d.lockHost(hostKey{c.r.Client.Addr(), name})
 	if h == nil {
 		return nlm.NoLocks
 	}
 	defer h.mu.Unlock()
 	h.peer = peerOf(c.r)
 	key := callKey{c.r.XID, c.r.Procedure, c.sum}
-	if s, ok := h.seen.stats[key]; ok {
+	if s, ok := h.replies.stats[key]; ok {
 		return s
 	}
 	s := run(h)
-	if h.seen.stats == nil {
-		h.seen.stats = map[callKey]nlm.Stat{}
+	if h.replies.stats == nil {
+		h.replies.stats = map[callKey]nlm.Stat{}
 	}
-	h.seen.stats[key] = s
-	h.seen.order = append(h.seen.order, key)
-	if len(h.seen.order) > maxSeen {
-		delete(h.seen.stats, h.seen.order[0])
-		h.seen.order = h.seen.order[1:]
+	h.replies.stats[key] = s
+	h.replies.order = append(h.replies.order, key)
+	if len(h.replies.order) > maxCachedReplies {
+		delete(h.replies.stats, h.replies.order[0])
+		h.replies.order = h.replies.order[1:]
 	}
 	return s
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// target is what a call is about.
+// target is the file and byte range of a request.
 type target struct {
 	fs  vfs.FS
 	key fileKey
 	vfs.Span
 }
 
-// find is the target of a call; a state other than Granted says why there is none.
+// find resolves the filehandle and range of l. Any status other than Granted is an error.
 func (c *call) find(l *nlm.Lock, write bool) (t target, s nlm.Stat) {
 	var ok bool
 	if t.Span, ok = spanOf(l.Offset, l.Length, write); !ok {
@@ -24,7 +24,7 @@ func (c *call) find(l *nlm.Lock, write bool) (t target, s nlm.Stat) {
 	}
 	var err error
 	t.fs, t.key.volume, t.key.ino, err = c.d.o.Find(c, c.r, l.Handle)
-	c.stranger = fsapi.KindOf(err) == fsapi.Access
+	c.unauthorized = fsapi.KindOf(err) == fsapi.Access
 	return t, statOf(err)
 }
 
@@ -35,22 +35,23 @@ func (c *call) lock() []byte {
 	}
 	t, s := c.find(&a.Lock, a.Exclusive)
 	if s == nlm.Granted {
-		s = c.once(a.Caller, func(h *host) nlm.Stat { return c.take(h, t, &a) })
+		s = c.execOnce(a.Caller, func(h *host) nlm.Stat { return c.acquire(h, t, &a) })
 	}
 	return c.res(a.Cookie, s)
 }
 
-// take gets a lock for a host, or begins to wait for it. REQUIRES h.mu.
-func (c *call) take(h *host, t target, a *nlm.LockArgs) nlm.Stat {
+// acquire takes or reclaims a lock, or queues a blocking request. Except for NLM_NM_LOCK, the host's record
+// is made durable first, so that the lock can be reclaimed after a crash. REQUIRES h.mu.
+func (c *call) acquire(h *host, t target, a *nlm.LockArgs) nlm.Stat {
 	monitored := c.r.Procedure != nlm.ProcNMLock
 	if monitored {
-		h.in(a.State)
+		h.observeState(a.State)
 	}
 	if h.locks >= maxLocks {
 		return nlm.NoLocks
 	}
 	if monitored {
-		if err := h.note(c, t.key.volume); err != nil {
+		if err := h.ensureRecord(c, t.key.volume); err != nil {
 			c.d.o.Log.Warn("nlm: refused a lock because its owner could not be recorded", "client", h.addr, "err", err)
 			return nlm.NoLocks
 		}
@@ -59,8 +60,8 @@ func (c *call) take(h *host, t target, a *nlm.LockArgs) nlm.Stat {
 	if err != nil {
 		return statOf(err)
 	}
-	defer f.done()
-	w := f.waiting(a.Svid, t.Span)
+	defer f.unref()
+	w := f.findBlocked(a.Svid, t.Span)
 	if a.Reclaim {
 		err = c.d.grace.reclaim(h.hostKey, t.key, a.Svid, t.Span, func() error {
 			l := t.Lock(h.owner(a.Svid))
@@ -76,8 +77,8 @@ func (c *call) take(h *host, t target, a *nlm.LockArgs) nlm.Stat {
 	case errors.Is(err, errGrace), errors.Is(err, vfs.ErrGrace):
 		return nlm.GracePeriod
 	case err == nil:
-		f.set(a.Svid, f.held[a.Svid].With(t.Span))
-		if w != nil { // this call came before the one that says so
+		f.setHeld(a.Svid, f.held[a.Svid].With(t.Span))
+		if w != nil { // the client's retry has overtaken the NLM_GRANTED callback
 			w.end()
 		}
 		return nlm.Granted
@@ -86,10 +87,11 @@ func (c *call) take(h *host, t target, a *nlm.LockArgs) nlm.Stat {
 	case w != nil:
 		return nlm.Blocked
 	}
-	return f.wait(c, t.Span, a)
+	return f.block(c, t.Span, a)
 }
 
-// statOf is the answer for an error of the file. One with locks is not opened anew, so it is no use to ask again. REQUIRES h.mu.
+// statOf maps an error of f to a status. A file with locks is never reopened, so if its volume was closed,
+// the client must not be told to retry. REQUIRES h.mu.
 func (f *file) statOf(err error) nlm.Stat {
 	if len(f.held) > 0 && fsapi.KindOf(err) == fsapi.Closed {
 		return nlm.NoLocks
@@ -97,29 +99,29 @@ func (f *file) statOf(err error) nlm.Stat {
 	return statOf(err)
 }
 
-// ended is a context in which a wait ends before it begins.
-var ended = func() context.Context {
+// cancelledCtx makes a blocking SetLock check for a deadlock and return without waiting.
+var cancelledCtx = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }()
 
-// wait begins to wait for a lock, unless its holder waits for the caller. REQUIRES h.mu.
-func (f *file) wait(c *call, s vfs.Span, a *nlm.LockArgs) nlm.Stat {
+// block queues a blocking request, unless it would deadlock or the lock has become free. REQUIRES h.mu.
+func (f *file) block(c *call, s vfs.Span, a *nlm.LockArgs) nlm.Stat {
 	h := f.h
 	if h.waits >= maxWaits {
 		return nlm.NoLocks
 	}
-	if err := f.SetLock(ended, s.Lock(h.owner(a.Svid)), true); fsapi.KindOf(err) != fsapi.Interrupted {
+	if err := f.SetLock(cancelledCtx, s.Lock(h.owner(a.Svid)), true); fsapi.KindOf(err) != fsapi.Interrupted {
 		if err == nil {
-			f.set(a.Svid, f.held[a.Svid].With(s))
+			f.setHeld(a.Svid, f.held[a.Svid].With(s))
 		}
 		return statOf(err)
 	}
-	w := newWait(f, s, a, peerOf(c.r), c.r.Procedure == nlm.ProcLockMsg)
-	if !h.d.run(w.run) {
+	w := newBlockedLock(f, s, a, peerOf(c.r), c.r.Procedure == nlm.ProcLockMsg)
+	if !h.d.spawn(w.run) {
 		w.end()
-		f.users--
+		f.refs--
 		return nlm.NoLocks
 	}
 	return nlm.Blocked
@@ -132,12 +134,12 @@ func (c *call) unlock() []byte {
 	}
 	t, s := c.find(&a.Lock, false)
 	if s == nlm.Granted {
-		s = c.once(a.Caller, func(h *host) nlm.Stat {
-			c.d.grace.forgive(h.hostKey, t.key, a.Svid, t.Span)
+		s = c.execOnce(a.Caller, func(h *host) nlm.Stat {
+			c.d.grace.resolveRange(h.hostKey, t.key, a.Svid, t.Span)
 			if f := h.files[t.key]; f != nil {
-				f.users++
+				f.refs++
 				f.release(a.Svid, t.Span)
-				f.done()
+				f.unref()
 			}
 			return nlm.Granted
 		})
@@ -145,16 +147,16 @@ func (c *call) unlock() []byte {
 	return c.res(a.Cookie, s)
 }
 
-// release gives back a range. Who gives back what it waited for has got it, or wants it no
-// more. REQUIRES h.mu.
+// release unlocks a range. It also ends the owner's waits that the unlock makes obsolete: a granted one that
+// overlaps the range, and any for exactly that range. REQUIRES h.mu.
 func (f *file) release(svid uint32, r vfs.Span) {
 	for _, w := range f.waits {
 		if w.args.Svid == svid && (w.granted && w.Overlaps(r) || w.Start == r.Start && w.End == r.End) {
 			w.end()
 		}
 	}
-	f.set(svid, f.held[svid].Without(r))
-	f.settle(svid, r)
+	f.setHeld(svid, f.held[svid].Without(r))
+	f.applyHeld(svid, r)
 }
 
 func (c *call) cancel() []byte {
@@ -164,18 +166,18 @@ func (c *call) cancel() []byte {
 	}
 	t, s := c.find(&a.Lock, a.Exclusive)
 	if s == nlm.Granted {
-		s = c.once(a.Caller, func(h *host) nlm.Stat {
+		s = c.execOnce(a.Caller, func(h *host) nlm.Stat {
 			f := h.files[t.key]
 			if f == nil {
-				return nlm.Denied // nobody waits
+				return nlm.Denied // there is no request to cancel
 			}
-			w := f.waiting(a.Svid, t.Span)
+			w := f.findBlocked(a.Svid, t.Span)
 			if w == nil {
 				return nlm.Denied
 			}
-			f.users++
-			w.refuse()
-			f.done()
+			f.refs++
+			w.rollBack()
+			f.unref()
 			return nlm.Granted
 		})
 	}
@@ -191,15 +193,15 @@ func (c *call) test() []byte {
 	t, s := c.find(&a.Lock, a.Exclusive)
 	r.Stat = s
 	if s == nlm.Granted {
-		r.Stat, r.Holder = c.look(t, &a)
+		r.Stat, r.Holder = c.findConflict(t, &a)
 	}
 	r.Stat = r.Stat.In(c.r.Version)
 	return r.Append(nil, c.r.Version)
 }
 
-// look finds the lock that refuses one.
-func (c *call) look(t target, a *nlm.TestArgs) (nlm.Stat, nlm.Holder) {
-	h := c.d.host(hostKey{c.r.Client.Addr(), a.Caller})
+// findConflict implements NLM_TEST: it returns Denied and the holder of a conflicting lock, if there is one.
+func (c *call) findConflict(t target, a *nlm.TestArgs) (nlm.Stat, nlm.Holder) {
+	h := c.d.lockHost(hostKey{c.r.Client.Addr(), a.Caller})
 	if h == nil {
 		return nlm.NoLocks, nlm.Holder{}
 	}
@@ -208,7 +210,7 @@ func (c *call) look(t target, a *nlm.TestArgs) (nlm.Stat, nlm.Holder) {
 	if err != nil {
 		return statOf(err), nlm.Holder{}
 	}
-	defer f.done()
+	defer f.unref()
 	l, err := f.GetLock(c, t.Lock(h.owner(a.Svid)))
 	switch {
 	case err != nil:
@@ -219,9 +221,11 @@ func (c *call) look(t target, a *nlm.TestArgs) (nlm.Stat, nlm.Holder) {
 		return nlm.Granted, nlm.Holder{}
 	}
 	held := vfs.Span{Start: l.Start, End: l.End, Write: l.Type == vfs.LockWrite}
-	who := nlm.Holder{Exclusive: held.Write, Svid: l.Pid, Owner: []byte(l.Owner.Door), Offset: uint64(held.Start), Length: lengthOf(held)}
-	if l.Owner.Door == door {
-		who.Svid = uint32(l.Owner.Owner)
+	holder := nlm.Holder{
+		Exclusive: held.Write, Svid: l.Pid, Owner: []byte(l.Owner.Door), Offset: uint64(held.Start), Length: lengthOf(held),
 	}
-	return nlm.Denied, who
+	if l.Owner.Door == door {
+		holder.Svid = uint32(l.Owner.Owner)
+	}
+	return nlm.Denied, holder
 }

@@ -14,13 +14,14 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// serveMonitor answers the calls of the status monitor. It monitors hosts for this door alone.
+// serveMonitor dispatches a call of the NSM program. It acts on SM_NOTIFY, and refuses to monitor hosts for
+// other programs.
 func (d *Door) serveMonitor(_ context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 	refused := nlm.MonRes{Failed: true, State: d.state}
 	switch r.Procedure {
 	case nlm.ProcRestarted:
 		if n := nlm.ReadNotify(&r.Args); r.Args.End() == nil {
-			d.restarted(r.Client.Addr(), n.Name, n.State)
+			d.hostRestarted(r.Client.Addr(), n.Name, n.State)
 		}
 	case nlm.ProcStat:
 		r.Args.String(nlm.MaxName)
@@ -43,13 +44,12 @@ func (d *Door) serveMonitor(_ context.Context, r *oncrpc.Request) rpcmsg.AcceptS
 	return rpcmsg.Success
 }
 
-// notify tells a host that the server was restarted, until it answers or the time to reclaim
-// locks is over.
+// notify sends SM_NOTIFY to a host until it responds or has nothing left to reclaim.
 func (d *Door) notify(h *host) {
 	h.mu.Lock()
 	to := h.peer
 	h.mu.Unlock()
-	_, name := d.from(&to)
+	_, name := d.callerFor(&to)
 	n := nlm.Notify{Name: name, State: d.state}
 	c := rpcmsg.Call{Program: nlm.MonitorProgram, Version: nlm.MonitorVersion, Procedure: nlm.ProcRestarted}
 	for pause := time.Second; ; pause = min(2*pause, 15*time.Second) {
@@ -57,26 +57,26 @@ func (d *Door) notify(h *host) {
 		if err == nil || d.ctx.Err() != nil {
 			return
 		}
-		d.o.Log.Debug("nlm: a client does not hear that the server was restarted", "client", h.addr, "err", err)
+		d.o.Log.Debug("nlm: cannot notify a client of the restart; retrying", "client", h.addr, "err", err)
 		if clock.Sleep(d.ctx, d.o.Clock, pause) != nil {
 			return
 		}
-		if d.grace.left(h.hostKey) == nil {
-			d.o.Log.Info("nlm: a client did not hear that the server was restarted: its locks are gone",
+		if d.grace.pendingFor(h.hostKey) == nil {
+			d.o.Log.Info("nlm: could not notify a client of the restart within the grace period: it has lost its locks",
 				"client", h.addr, "name", h.name, "err", err)
 			return
 		}
 	}
 }
 
-// monitor is the machine's own status monitor, where it has one: it hears of clients' restarts
-// in place of this door's, and tells the door.
+// monitor is a client of the machine's own status monitor (rpc.statd). If one is running, it receives the
+// clients' SM_NOTIFY calls instead of this door, and passes them on through a callback.
 type monitor struct {
 	at atomic.Pointer[netip.AddrPort]
 }
 
-// UseMonitor makes the machine's status monitor watch clients from now on, those that have
-// locks included; not valid: the door does it itself.
+// UseMonitor delegates the monitoring of current and future lock holders to the status monitor at the given
+// address. With the zero address, the door relies on its own NSM program.
 func (d *Door) UseMonitor(at netip.AddrPort) {
 	if !at.IsValid() {
 		d.monitor.at.Store(nil)
@@ -85,9 +85,9 @@ func (d *Door) UseMonitor(at netip.AddrPort) {
 	if was := d.monitor.at.Swap(&at); was != nil && *was == at {
 		return
 	}
-	for _, h := range d.all() {
+	for _, h := range d.allHosts() {
 		h.mu.Lock()
-		if h.record.Form != 0 {
+		if h.record.Version != 0 {
 			if err := d.monitor.watch(d.ctx, h); err != nil {
 				d.o.Log.Warn("nlm: restarts of clients will not be reported", "client", h.addr, "err", err)
 			}
@@ -96,19 +96,19 @@ func (d *Door) UseMonitor(at netip.AddrPort) {
 	}
 }
 
-// callback is what a monitor calls.
+// callback returns the procedure that the status monitor calls when a host restarts.
 func callback() nlm.Callback {
 	return nlm.Callback{Host: "localhost", Program: nlm.Program, Version: nlm.Version3, Procedure: nlm.ProcNotify}
 }
 
-// watch lets the machine's monitor watch a host, if there is one. REQUIRES h.mu.
+// watch sends SM_MON for a host, if the machine has a status monitor. REQUIRES h.mu.
 func (m *monitor) watch(ctx context.Context, h *host) error {
 	at := m.at.Load()
 	if at == nil {
 		return nil
 	}
-	mon := nlm.Mon{Monitored: nlm.Monitored{Name: h.addr.String(), Callback: callback()}, Priv: h.mark()}
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	mon := nlm.Mon{Monitored: nlm.Monitored{Name: h.addr.String(), Callback: callback()}, Priv: h.hash()}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	header := rpcmsg.Call{Program: nlm.MonitorProgram, Version: nlm.MonitorVersion, Procedure: nlm.ProcMon}
 	res, err := oncrpc.Caller{Reserved: true}.Call(ctx, "udp", at.String(), header, mon.Append(nil))
@@ -125,7 +125,7 @@ func (m *monitor) watch(ctx context.Context, h *host) error {
 	return nil
 }
 
-// unwatch ends it. REQUIRES h.mu.
+// unwatch sends SM_UNMON for a host. A failure is only logged. REQUIRES h.mu.
 func (m *monitor) unwatch(h *host) {
 	at := m.at.Load()
 	if at == nil {
@@ -137,19 +137,20 @@ func (m *monitor) unwatch(h *host) {
 	header := rpcmsg.Call{Program: nlm.MonitorProgram, Version: nlm.MonitorVersion, Procedure: nlm.ProcUnmon}
 	_, err := oncrpc.Caller{Reserved: true}.Call(ctx, "udp", at.String(), header, mon.Append(nil))
 	if err != nil {
-		h.d.o.Log.Info("nlm: a client is watched for no reason", "client", h.addr, "err", err)
+		h.d.o.Log.Info("nlm: cannot unregister a client from the status monitor", "client", h.addr, "err", err)
 	}
 }
 
-// restarted takes the word of this machine's status monitor that a host was restarted.
-func (c *call) restarted() []byte {
+// monitorCallback handles the status monitor's report that a host has restarted. It accepts the call only
+// from a privileged port on this machine.
+func (c *call) monitorCallback() []byte {
 	s := nlm.ReadStatus(&c.r.Args)
 	if from := c.r.Client; c.malformed() || !from.Addr().IsLoopback() || from.Port() >= 1024 {
 		return nil
 	}
-	for _, h := range c.d.all() {
-		if h.mark() == s.Priv {
-			c.d.restarted(h.addr, h.name, s.State)
+	for _, h := range c.d.allHosts() {
+		if h.hash() == s.Priv {
+			c.d.hostRestarted(h.addr, h.name, s.State)
 		}
 	}
 	return nil

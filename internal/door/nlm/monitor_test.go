@@ -14,19 +14,20 @@ import (
 )
 
 // Where the machine has a status monitor, that watches the clients, and its word counts.
-func TestMachinesMonitor(t *testing.T) {
+func TestSystemStatusMonitor(t *testing.T) {
 	watched := make(chan nlm.Mon, 9)
-	statd := oncrpc.NewServer(oncrpc.Options{Name: "statd", MaxRecord: 1 << 16, MaxConnections: 9, Log: slog.New(slog.DiscardHandler), Programs: []oncrpc.Program{{
-		Number: nlm.MonitorProgram, Lowest: 1, Highest: 1, Serve: func(_ context.Context, q *oncrpc.Request) rpcmsg.AcceptStat {
-			if q.Procedure != nlm.ProcMon {
-				return rpcmsg.ProcUnavail
-			}
-			m := nlm.ReadMon(&q.Args)
-			q.Results = nlm.MonRes{State: 3, Failed: m.Name != "127.0.0.1"}.Append(q.Results)
-			watched <- m
-			return rpcmsg.Success
-		},
-	}}})
+	statd := oncrpc.NewServer(oncrpc.Options{Name: "statd", MaxRecord: 1 << 16, MaxConnections: 9,
+		Log: slog.New(slog.DiscardHandler), Programs: []oncrpc.Program{{
+			Number: nlm.MonitorProgram, Lowest: 1, Highest: 1, Serve: func(_ context.Context, q *oncrpc.Request) rpcmsg.AcceptStat {
+				if q.Procedure != nlm.ProcMon {
+					return rpcmsg.ProcUnavail
+				}
+				m := nlm.ReadMon(&q.Args)
+				q.Results = nlm.MonRes{State: 3, Failed: m.Name != "127.0.0.1"}.Append(q.Results)
+				watched <- m
+				return rpcmsg.Success
+			},
+		}}})
 	defer func() { must(t, statd.Shutdown(context.Background())) }()
 	_, at := listen(t, statd)
 	r := newRig(t)

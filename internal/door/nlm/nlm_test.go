@@ -40,7 +40,8 @@ func TestLocks(t *testing.T) {
 	must(t, r.local(f, vfs.LockWrite))
 	r.want("a lock that a program on the server has", r.lock(nlm.LockArgs{Lock: of(f, 1)}), nlm.Denied)
 
-	for name, l := range map[string]nlm.Lock{"a forged handle": {Handle: []byte("x")}, "a file that is gone": {Handle: []byte{0, 0, 0, 0, 0, 0, 99, 99}}} {
+	for name, l := range map[string]nlm.Lock{"a forged handle": {Handle: []byte("x")},
+		"a file that is gone": {Handle: []byte{0, 0, 0, 0, 0, 0, 99, 99}}} {
 		r.want(name, r.lock(nlm.LockArgs{Lock: l}), nlm.StaleHandle)
 	}
 	far := of(f, 1)
@@ -65,7 +66,9 @@ func TestTest(t *testing.T) {
 		t.Errorf("a free file: %+v", got)
 	}
 	r.want("a lock", r.lock(nlm.LockArgs{Exclusive: true, Lock: of(f, 1)}), nlm.Granted)
-	want := nlm.TestRes{Res: nlm.Res{Cookie: []byte("c"), Stat: nlm.Denied}, Holder: nlm.Holder{Exclusive: true, Svid: 1, Owner: []byte(door), Length: 10}}
+	want := nlm.TestRes{
+		Res: nlm.Res{Cookie: []byte("c"), Stat: nlm.Denied}, Holder: nlm.Holder{Exclusive: true, Svid: 1, Owner: []byte(door), Length: 10},
+	}
 	for _, version := range []uint32{nlm.Version1, nlm.Version3, nlm.Version4} {
 		if diff := cmp.Diff(want, ask(version)); diff != "" {
 			t.Errorf("version %d (-want +got):\n%s", version, diff)
@@ -87,10 +90,12 @@ func TestMessages(t *testing.T) {
 		args      []byte
 		want      nlm.Stat
 	}{
-		{nlm.ProcLockMsg, nlm.ProcLockRes, (&nlm.LockArgs{Cookie: []byte("1"), Exclusive: true, Lock: of(f, 1)}).Append(nil, 4), nlm.Granted},
+		{nlm.ProcLockMsg, nlm.ProcLockRes, (&nlm.LockArgs{Cookie: []byte("1"), Exclusive: true, Lock: of(f, 1)}).Append(nil, 4),
+			nlm.Granted},
 		{nlm.ProcTestMsg, nlm.ProcTestRes, (&nlm.TestArgs{Cookie: []byte("2"), Lock: of(f, 2)}).Append(nil, 4), nlm.Denied},
 		{nlm.ProcLockMsg, nlm.ProcLockRes, (&nlm.LockArgs{Cookie: []byte("3"), Block: true, Lock: of(f, 2)}).Append(nil, 4), nlm.Blocked},
-		{nlm.ProcCancelMsg, nlm.ProcCancelRes, (&nlm.CancelArgs{Cookie: []byte("4"), Block: true, Lock: of(f, 2)}).Append(nil, 4), nlm.Granted},
+		{nlm.ProcCancelMsg, nlm.ProcCancelRes, (&nlm.CancelArgs{Cookie: []byte("4"), Block: true, Lock: of(f, 2)}).Append(nil, 4),
+			nlm.Granted},
 		{nlm.ProcLockMsg, nlm.ProcLockRes, (&nlm.LockArgs{Cookie: []byte("5"), Block: true, Lock: of(f, 2)}).Append(nil, 4), nlm.Blocked},
 	} {
 		r.call("udp", c.proc, c.args)
@@ -133,7 +138,8 @@ func TestBlocked(t *testing.T) {
 			}
 			must(t, r.local(f, vfs.LockNone))
 			for range c.calls {
-				if got := <-r.heard; got.proc != nlm.ProcGranted || got.test.Svid != 1 || !got.test.Exclusive || got.test.Length != 10 || string(got.test.Handle) != string(f) {
+				if got := <-r.heard; got.proc != nlm.ProcGranted || got.test.Svid != 1 || !got.test.Exclusive ||
+					got.test.Length != 10 || string(got.test.Handle) != string(f) {
 					t.Errorf("the client is called with %+v", got)
 				}
 			}
@@ -204,7 +210,7 @@ func TestDeadlock(t *testing.T) {
 }
 
 // A call that arrives twice does nothing the second time, whatever came in between.
-func TestTwice(t *testing.T) {
+func TestRetransmission(t *testing.T) {
 	r := newRig(t)
 	f := r.file("f")
 	c, err := net.Dial("udp", r.server("udp"))
@@ -397,7 +403,7 @@ func TestNoGrace(t *testing.T) {
 			r.want("giving back", r.unlock(of(f, 1)), nlm.Granted)
 			must(t, r.fs.Syncfs(t.Context()))
 			if crash {
-				hand.SetOffset(recordTime)
+				hand.SetOffset(recordIdleTime)
 				for range 2 { // the second is taken when all was done for the first
 					hand.tick <- time.Time{}
 				}
@@ -418,7 +424,7 @@ type hand struct {
 }
 
 func (h *hand) After(d time.Duration) <-chan time.Time {
-	if d == tendEvery {
+	if d == expireInterval {
 		return h.tick
 	}
 	return time.After(d)

@@ -12,15 +12,16 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// callTime bounds a call of a client, with the question where its program is.
-const callTime = 10 * time.Second
+// callTimeout limits a call to a client, including the port lookup.
+const callTimeout = 10 * time.Second
 
-// peer is the lock manager of a client, as that called the server's.
+// peer describes how to call back a client's lock manager: with the transport and version that it used
+// itself.
 type peer struct {
 	addr    netip.Addr
 	network string // tcp or udp
 	version uint32
-	local   netip.Addr // by which the client knows the server; not valid: the system chooses
+	local   netip.Addr // the server address that the client called; if zero, the kernel chooses
 }
 
 func peerOf(r *oncrpc.Request) peer {
@@ -28,7 +29,7 @@ func peerOf(r *oncrpc.Request) peer {
 	if r.Conn != 0 {
 		p.network = "tcp"
 	}
-	if p.local.IsUnspecified() { // of a socket for datagrams to all addresses
+	if p.local.IsUnspecified() { // a wildcard UDP socket
 		p.local = netip.Addr{}
 	}
 	return p
@@ -39,20 +40,20 @@ func (d *Door) call(ctx context.Context, to peer, procedure uint32, args []byte)
 	return d.callProgram(ctx, to, rpcmsg.Call{Program: nlm.Program, Version: to.version, Procedure: procedure}, args)
 }
 
-// callProgram calls a program of a client. Clients compare the address with that of the server
-// whose locks they wait for, and there are some that believe reserved ports only.
+// callProgram calls an RPC program on a client. It tries the cached port first, and then asks the client's
+// port mapper.
 func (d *Door) callProgram(ctx context.Context, to peer, c rpcmsg.Call, args []byte) (xdr.Decoder, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	from, name := d.from(&to)
+	from, name := d.callerFor(&to)
 	who := rpcmsg.Sys{Machine: name}
 	c.Flavor, c.Cred = rpcmsg.AuthSys, who.Append(nil)
-	key := placeKey{to.addr, to.network, c.Program, c.Version}
-	if at, known := d.places.get(key); known {
+	key := portKey{to.addr, to.network, c.Program, c.Version}
+	if at, known := d.ports.get(key); known {
 		if res, err := from.Call(ctx, to.network, at.String(), c, args); err == nil {
 			return res, nil
 		}
-		d.places.put(key, netip.AddrPort{}) // it may be elsewhere since a restart
+		d.ports.put(key, netip.AddrPort{}) // the port may have changed in a restart
 	}
 	at, err := d.o.Locate(ctx, from, to.network, to.addr, c.Program, c.Version)
 	if err != nil {
@@ -60,14 +61,15 @@ func (d *Door) callProgram(ctx context.Context, to peer, c rpcmsg.Call, args []b
 	}
 	res, err := from.Call(ctx, to.network, at.String(), c, args)
 	if err == nil {
-		d.places.put(key, at)
+		d.ports.put(key, at)
 	}
 	return res, err
 }
 
-// from is who calls a client, and his name: the machine by whose address the client knows the server. One
-// that is not this is reached by TCP.
-func (d *Door) from(to *peer) (oncrpc.Caller, string) {
+// callerFor returns the caller and the host name to use for a callback. Clients check that it comes from the
+// server address that they have mounted, and some require a privileged port. If the address belongs to
+// another node, the call goes through that node, and callerFor switches to.network to TCP.
+func (d *Door) callerFor(to *peer) (oncrpc.Caller, string) {
 	if d.o.Elsewhere != nil {
 		if dial, name := d.o.Elsewhere(to.local); dial != nil {
 			to.network = "tcp"
@@ -77,33 +79,33 @@ func (d *Door) from(to *peer) (oncrpc.Caller, string) {
 	return oncrpc.Caller{Local: to.local, Reserved: true}, d.o.Name
 }
 
-// placeKey is a program of a client.
-type placeKey struct {
+// portKey identifies an RPC program on a client.
+type portKey struct {
 	addr    netip.Addr
 	network string
 	program uint32
 	version uint32
 }
 
-// places are where programs of clients answered last. Safe for concurrent use.
-type places struct {
+// portCache remembers where the clients' programs last responded. It is safe for concurrent use.
+type portCache struct {
 	mu sync.Mutex
-	at map[placeKey]netip.AddrPort // at most maxHosts; guarded by mu
+	at map[portKey]netip.AddrPort // at most maxHosts; guarded by mu
 }
 
-func (p *places) get(k placeKey) (netip.AddrPort, bool) {
+func (p *portCache) get(k portKey) (netip.AddrPort, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at, ok := p.at[k]
 	return at, ok
 }
 
-// put remembers a place; not valid: it forgets it.
-func (p *places) put(k placeKey, at netip.AddrPort) {
+// put caches an address, or deletes the entry if at is zero. A full cache is emptied first.
+func (p *portCache) put(k portKey, at netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.at == nil || len(p.at) >= maxHosts {
-		p.at = map[placeKey]netip.AddrPort{}
+		p.at = map[portKey]netip.AddrPort{}
 	}
 	p.at[k] = at
 	if !at.IsValid() {

@@ -15,26 +15,28 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The names of records. A host's ends with a hash of its address and name.
+// The names and limits of stored records. A host's record name ends with a hash of its address and name.
 const (
-	stateRecord = "nlm/state" // of this server's status monitor, in decimal
-	hostRecords = "nlm/host/"
-	maxRecord   = 60 << 10 // bytes; one that would be larger does not list locks
-	recordForm  = 1
+	stateRecord   = "nlm/state" // this server's NSM state number, in decimal
+	hostRecords   = "nlm/host/"
+	maxRecord     = 60 << 10 // in bytes; a larger record is stored without its locks
+	recordVersion = 1
 )
 
-// record is what is known of a host after a restart, as JSON.
+// record is the JSON form of a monitored host. While the server runs, it lists only the volumes in which the
+// host may have locks. A clean shutdown adds the exact locks, and that list is removed again before the host
+// gets another monitored lock, so a crash never leaves an incomplete list.
 type record struct {
-	Form    int              `json:"form"` // recordForm; 0: there is no record
+	Version int              `json:"form"` // recordVersion; 0 means that no record is stored
 	Name    string           `json:"name"`
 	Addr    netip.Addr       `json:"addr"`
-	Local   netip.Addr       `json:"local"`           // by which it knows the server
-	Volumes []fsapi.VolumeID `json:"volumes"`         // where it has locks
-	Exact   bool             `json:"exact,omitempty"` // Locks are all there are
+	Local   netip.Addr       `json:"local"`           // the server address that the host uses
+	Volumes []fsapi.VolumeID `json:"volumes"`         // volumes in which it may have locks
+	Exact   bool             `json:"exact,omitempty"` // Locks is complete
 	Locks   []lockRecord     `json:"locks,omitempty"`
 }
 
-// lockRecord is what an owner had of a file.
+// lockRecord lists the ranges that one svid held on one file.
 type lockRecord struct {
 	Volume fsapi.VolumeID `json:"v"`
 	Ino    fsapi.Ino      `json:"i"`
@@ -42,21 +44,21 @@ type lockRecord struct {
 	Ranges [][2]int64     `json:"r"` // first and last byte
 }
 
-// mark is a number for a host that stays the same after a restart.
-func (k hostKey) mark() (m [nlm.PrivSize]byte) {
+// hash returns an identifier for the host that is stable across restarts.
+func (k hostKey) hash() (m [nlm.PrivSize]byte) {
 	sum := sha256.Sum256([]byte(k.addr.String() + "/" + k.name))
 	copy(m[:], sum[:])
 	return m
 }
 
 func (k hostKey) recordName() string {
-	m := k.mark()
+	m := k.hash()
 	return hostRecords + hex.EncodeToString(m[:])
 }
 
-// put stores the record of a host. REQUIRES h.mu.
-func (h *host) put(ctx context.Context, r record) error {
-	r.Form, r.Name, r.Addr, r.Local = recordForm, h.name, h.addr, h.peer.local
+// putRecord stores the record of a host. REQUIRES h.mu.
+func (h *host) putRecord(ctx context.Context, r record) error {
+	r.Version, r.Name, r.Addr, r.Local = recordVersion, h.name, h.addr, h.peer.local
 	b, err := json.Marshal(r)
 	if err == nil && len(b) > maxRecord {
 		r.Exact, r.Locks = false, nil
@@ -72,13 +74,14 @@ func (h *host) put(ctx context.Context, r record) error {
 	return nil
 }
 
-// note makes durable that a host has locks in a volume, before it gets one. REQUIRES h.mu.
-func (h *host) note(ctx context.Context, volume fsapi.VolumeID) error {
-	upToDate := h.record.Form != 0 && !h.record.Exact && slices.Contains(h.record.Volumes, volume)
+// ensureRecord durably records that the host may have locks in volume, and starts monitoring the host. It
+// must succeed before a lock is granted. REQUIRES h.mu.
+func (h *host) ensureRecord(ctx context.Context, volume fsapi.VolumeID) error {
+	upToDate := h.record.Version != 0 && !h.record.Exact && slices.Contains(h.record.Volumes, volume)
 	if h.d.o.Records == nil || upToDate {
 		return nil
 	}
-	if h.record.Form == 0 {
+	if h.record.Version == 0 {
 		if err := h.d.monitor.watch(ctx, h); err != nil {
 			return err
 		}
@@ -87,12 +90,12 @@ func (h *host) note(ctx context.Context, volume fsapi.VolumeID) error {
 	if !slices.Contains(volumes, volume) {
 		volumes = append(volumes, volume)
 	}
-	return h.put(ctx, record{Volumes: volumes})
+	return h.putRecord(ctx, record{Volumes: volumes})
 }
 
-// erase removes the record of a host without locks. REQUIRES h.mu.
-func (h *host) erase() error {
-	if h.record.Form == 0 {
+// deleteRecord stops monitoring a host without locks, and deletes its record. REQUIRES h.mu.
+func (h *host) deleteRecord() error {
+	if h.record.Version == 0 {
 		return nil
 	}
 	h.d.monitor.unwatch(h)
@@ -103,31 +106,32 @@ func (h *host) erase() error {
 	return nil
 }
 
-// part notes which locks a host has as the server ends, for it to reclaim. REQUIRES h.mu.
-func (h *host) part() error {
-	if h.record.Form == 0 {
+// saveLocks records at shutdown the locks that the host holds or has yet to reclaim. Share reservations
+// cannot be listed, so a host that has any gets a full grace period. REQUIRES h.mu.
+func (h *host) saveLocks() error {
+	if h.record.Version == 0 {
 		return nil
 	}
-	had := map[lockKey]vfs.Spans{}
-	if o := h.d.grace.left(h.hostKey); o != nil {
-		if o.all { // as is noted
+	locks := map[lockKey]vfs.Spans{}
+	if o := h.d.grace.pendingFor(h.hostKey); o != nil {
+		if o.unknown { // the stored record already covers whole volumes
 			return nil
 		}
-		maps.Copy(had, o.locks)
+		maps.Copy(locks, o.locks)
 	}
 	for key, f := range h.files {
 		for svid, ss := range f.held {
 			k := lockKey{key, svid}
 			for _, s := range ss {
-				had[k] = had[k].With(s)
+				locks[k] = locks[k].With(s)
 			}
 		}
 	}
-	if len(had) == 0 && h.shares == 0 {
-		return h.erase()
+	if len(locks) == 0 && h.shares == 0 {
+		return h.deleteRecord()
 	}
 	r := record{Volumes: h.record.Volumes, Exact: h.shares == 0}
-	for k, ss := range had {
+	for k, ss := range locks {
 		l := lockRecord{Volume: k.volume, Ino: k.ino, Svid: k.svid}
 		for _, s := range ss {
 			l.Ranges = append(l.Ranges, [2]int64{s.Start, s.End})
@@ -137,15 +141,15 @@ func (h *host) part() error {
 	if !r.Exact {
 		r.Locks = nil
 	}
-	return h.put(context.Background(), r)
+	return h.putRecord(context.Background(), r)
 }
 
-// recall reads who had locks when the server ended, and reserves them.
-func (d *Door) recall() error {
-	if err := d.advance(); err != nil {
+// loadRecords restores the recorded hosts at startup, and begins the grace period if any of them had locks.
+func (d *Door) loadRecords() error {
+	if err := d.advanceState(); err != nil {
 		return err
 	}
-	owed, volumes := map[hostKey]*debt{}, map[hostKey][]fsapi.VolumeID{}
+	pending, volumes := map[hostKey]*pendingReclaims{}, map[hostKey][]fsapi.VolumeID{}
 	var bad error
 	err := d.o.Records.Settings(d.ctx, hostRecords, func(name string, value []byte) bool {
 		var r record
@@ -153,20 +157,20 @@ func (d *Door) recall() error {
 			bad = fsapi.Errorf(fsapi.NotSupported, "cannot decode NLM host record %s, which may need a newer release: %w", name, err)
 			return false
 		}
-		if r.Form != recordForm {
+		if r.Version != recordVersion {
 			bad = fsapi.Errorf(fsapi.NotSupported, "NLM host record %s has format version %d; this release supports %d: use a newer one",
-				name, r.Form, recordForm)
+				name, r.Version, recordVersion)
 			return false
 		}
-		h := d.host(hostKey{r.Addr, r.Name})
+		h := d.lockHost(hostKey{r.Addr, r.Name})
 		if h == nil {
 			return false
 		}
 		defer h.mu.Unlock()
-		h.had = true
+		h.recovered = true
 		h.record = r
 		h.peer = peer{addr: r.Addr, network: "udp", local: r.Local}
-		o := &debt{all: !r.Exact, locks: map[lockKey]vfs.Spans{}}
+		o := &pendingReclaims{unknown: !r.Exact, locks: map[lockKey]vfs.Spans{}}
 		for _, l := range r.Locks {
 			var ss vfs.Spans
 			for _, x := range l.Ranges {
@@ -174,27 +178,27 @@ func (d *Door) recall() error {
 			}
 			o.locks[lockKey{fileKey{l.Volume, l.Ino}, l.Svid}] = ss
 		}
-		if o.all || len(o.locks) > 0 {
-			owed[h.hostKey], volumes[h.hostKey] = o, r.Volumes
+		if o.unknown || len(o.locks) > 0 {
+			pending[h.hostKey], volumes[h.hostKey] = o, r.Volumes
 		}
 		return true
 	})
 	if err == nil {
 		err = bad
 	}
-	if err == nil && len(owed) > 0 {
-		d.grace.begin(owed, volumes, d.o.Reserve)
+	if err == nil && len(pending) > 0 {
+		d.grace.begin(pending, volumes, d.o.Reserve)
 	}
 	return err
 }
 
-// advance gives the server's status monitor its next state, which is odd. Clients that know it
-// by a lower one see that it was restarted. It is at least the time in seconds, so that it
-// grows where records were lost, and where the machine had another monitor.
-func (d *Door) advance() error {
+// advanceState increases and stores the server's NSM state number, by which clients detect a restart. The
+// number is odd, which means "up". It is at least the Unix time, so that it also grows if the record was lost
+// or the machine ran a different status monitor before.
+func (d *Door) advanceState() error {
 	last := uint64(0)
 	err := d.o.Records.Settings(d.ctx, stateRecord, func(_ string, value []byte) bool {
-		last, _ = strconv.ParseUint(string(value), 10, 32) // without one, the time decides
+		last, _ = strconv.ParseUint(string(value), 10, 32) // an invalid value falls back to the time
 		return true
 	})
 	if err != nil {

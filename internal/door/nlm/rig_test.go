@@ -75,14 +75,16 @@ func newRigWith(t *testing.T, c clock.Clock) *rig {
 	must(t, err)
 	r.meta, err = meta.Open(t.Context(), engine, meta.Options{})
 	must(t, err)
-	r.blob, err = blob.New(blob.Options{Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: blob.NewDriveSet(blobtest.NewDrive(1))})
+	r.blob, err = blob.New(blob.Options{Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM},
+		Drives: blob.NewDriveSet(blobtest.NewDrive(1))})
 	must(t, err)
 	r.vol, err = r.meta.CreateVolume(t.Context(), meta.Volume{Name: "v", Encrypted: true, Policy: policy.Default()})
 	must(t, err)
-	r.client = oncrpc.NewServer(oncrpc.Options{Name: "client", MaxRecord: 1 << 16, MaxConnections: 99, Log: slog.New(slog.DiscardHandler), Programs: []oncrpc.Program{
-		{Number: nlm.Program, Lowest: 1, Highest: 4, Serve: r.lockd},
-		{Number: nlm.MonitorProgram, Lowest: 1, Highest: 1, Serve: r.statd},
-	}})
+	r.client = oncrpc.NewServer(oncrpc.Options{Name: "client", MaxRecord: 1 << 16, MaxConnections: 99,
+		Log: slog.New(slog.DiscardHandler), Programs: []oncrpc.Program{
+			{Number: nlm.Program, Lowest: 1, Highest: 4, Serve: r.lockd},
+			{Number: nlm.MonitorProgram, Lowest: 1, Highest: 1, Serve: r.statd},
+		}})
 	r.at["tcp"], r.at["udp"] = listen(t, r.client)
 	r.start()
 	t.Cleanup(func() {
@@ -124,7 +126,8 @@ func (r *rig) start() {
 		},
 	})
 	must(r, err)
-	r.srv = oncrpc.NewServer(oncrpc.Options{Name: "NLM", Programs: r.door.Programs(), MaxRecord: 1 << 16, MaxConnections: 99, Log: slog.New(slog.DiscardHandler)})
+	r.srv = oncrpc.NewServer(oncrpc.Options{Name: "NLM", Programs: r.door.Programs(), MaxRecord: 1 << 16, MaxConnections: 99,
+		Log: slog.New(slog.DiscardHandler)})
 	tcp, udp := listen(r.T, r.srv)
 	r.mu.Lock()
 	r.addr = map[string]string{"tcp": tcp.String(), "udp": udp.String()}

@@ -6,7 +6,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// spanOf is the range that a client names; false where files have no such one.
+// spanOf converts an NLM byte range. A length that is 0 or too large extends to the end of the file. spanOf
+// returns false if offset exceeds math.MaxInt64.
 func spanOf(offset, length uint64, write bool) (vfs.Span, bool) {
 	if offset > math.MaxInt64 {
 		return vfs.Span{}, false
@@ -18,7 +19,7 @@ func spanOf(offset, length uint64, write bool) (vfs.Span, bool) {
 	return s, true
 }
 
-// lengthOf is the length of a span as clients have it.
+// lengthOf returns the NLM length of s, which is 0 for a range up to the end of the file.
 func lengthOf(s vfs.Span) uint64 {
 	if s.End == math.MaxInt64 {
 		return 0

@@ -11,11 +11,13 @@ import (
 // its end, or the address that it connected to has moved to another machine.
 func abandoned(c net.Conn) bool {
 	t, ok := c.(*net.TCPConn)
-	return ok && (hungUp(t) || moved(t))
+	return ok && (hungUp(t) || addressMoved(t))
 }
 
-// moved also asks for a route, because ip_nonlocal_bind lets a socket bind to any address.
-func moved(c *net.TCPConn) bool {
+// addressMoved reports whether the connection's local address, such as a virtual IP, has left this machine.
+// It connects a UDP socket, which sends nothing but needs a route. Binding alone would prove nothing, because
+// ip_nonlocal_bind allows any address.
+func addressMoved(c *net.TCPConn) bool {
 	local, ok1 := c.LocalAddr().(*net.TCPAddr)
 	client, ok2 := c.RemoteAddr().(*net.TCPAddr)
 	if !ok1 || !ok2 {
@@ -30,7 +32,7 @@ func moved(c *net.TCPConn) bool {
 	return errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.ENETUNREACH) && !onInterface(local.IP)
 }
 
-// onInterface reports whether this machine has an address; true if that cannot be told.
+// onInterface reports whether a local interface has ip. It returns true if the addresses cannot be listed.
 func onInterface(ip net.IP) bool {
 	all, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(all, func(a net.Addr) bool {

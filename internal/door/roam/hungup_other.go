@@ -4,5 +4,5 @@ package roam
 
 import "net"
 
-// hungUp cannot tell here without reading from the connection.
+// hungUp always returns false: on this platform, only reading from the connection would reveal its state.
 func hungUp(*net.TCPConn) bool { return false }

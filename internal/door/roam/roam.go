@@ -12,73 +12,79 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Table has the connections of one server's doors that change volumes. The zero value is empty. Safe for concurrent use.
+// Table tracks the connections through which clients modify volumes on this node. The zero value is ready to
+// use. It is safe for concurrent use.
 type Table struct {
-	mu     sync.Mutex
-	guests map[string]map[*Guest]bool // by subject; guarded by mu
+	mu    sync.Mutex
+	conns map[string]map[*Conn]bool // by ordering key; guarded by mu
 }
 
-// Guest is a connection in a Table. Safe for concurrent use.
-type Guest struct {
-	table    *Table
-	subject  string
-	conn     net.Conn
-	share    func(context.Context) error // nil: it does not share
-	cut      atomic.Bool
-	changing sync.RWMutex // held shared by each change under way
+// Conn is a connection that is registered in a Table. It is safe for concurrent use.
+type Conn struct {
+	table        *Table
+	key          string
+	conn         net.Conn
+	writeThrough func(context.Context) error // see Join; may be nil
+	fenced       atomic.Bool
+	changing     sync.RWMutex // read-locked by each change in flight
 }
 
-// ErrCut refuses a change of a connection that was closed. Nobody gets it as an answer.
-var ErrCut = fsapi.Errorf(fsapi.Interrupted, "the client has left this connection")
+// ErrFenced rejects a change on a fenced connection. The client never sees it, because the connection is
+// closed.
+var ErrFenced = fsapi.Errorf(fsapi.Interrupted, "the client has left this connection")
 
-// Join adds a connection until Guest.Leave. A share that is not nil means vfs.Arrival.MultiConn. It is called when such a
-// connection of the subject arrives at another node, and must make all writes of conn durable, past and future. If it fails,
-// conn is closed.
-func (t *Table) Join(subject string, conn net.Conn, share func(context.Context) error) *Guest {
-	g := &Guest{table: t, subject: subject, conn: conn, share: share}
+// Join registers conn under an ordering key, until Conn.Leave.
+//
+// A non-nil writeThrough marks the connection as vfs.Arrival.MultiConn. It is called when another such
+// connection with the same key arrives at another node, and must make all past and future writes of conn
+// durable. If it fails, conn is fenced.
+func (t *Table) Join(key string, conn net.Conn, writeThrough func(context.Context) error) *Conn {
+	c := &Conn{table: t, key: key, conn: conn, writeThrough: writeThrough}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.guests == nil {
-		t.guests = map[string]map[*Guest]bool{}
+	if t.conns == nil {
+		t.conns = map[string]map[*Conn]bool{}
 	}
-	if t.guests[subject] == nil {
-		t.guests[subject] = map[*Guest]bool{}
+	if t.conns[key] == nil {
+		t.conns[key] = map[*Conn]bool{}
 	}
-	t.guests[subject][g] = true
-	return g
+	t.conns[key][c] = true
+	return c
 }
 
-// Yield makes way for a connection that arrives at another node. shared is vfs.Admission.MultiConnElsewhere. It fails only when ctx ends.
+// Yield prepares for a connection that has arrived at another node. It fences the abandoned connections with
+// the same ordering key, and waits for the changes in flight on all of them. shared is the value for
+// vfs.Admission.MultiConnElsewhere. Yield fails only if ctx is done.
 func (t *Table) Yield(ctx context.Context, a vfs.Arrival) (shared bool, err error) {
 	t.mu.Lock()
-	guests := slices.Collect(maps.Keys(t.guests[a.OrderingKey]))
+	conns := slices.Collect(maps.Keys(t.conns[a.OrderingKey]))
 	t.mu.Unlock()
-	for _, g := range guests {
-		if abandoned(g.conn) {
-			g.Cut()
+	for _, c := range conns {
+		if abandoned(c.conn) {
+			c.Fence()
 		}
 	}
-	for _, g := range guests {
-		if err := g.drain(ctx); err != nil {
+	for _, c := range conns {
+		if err := c.drain(ctx); err != nil {
 			return false, err
 		}
-		if !a.MultiConn || g.share == nil || g.cut.Load() {
+		if !a.MultiConn || c.writeThrough == nil || c.fenced.Load() {
 			continue
 		}
 		shared = true
-		if err := g.share(ctx); err != nil && ctx.Err() == nil { // it may have taken the report of a loss (D6)
-			g.Cut()
+		if err := c.writeThrough(ctx); err != nil && ctx.Err() == nil { // the failed sync may have consumed the report of a loss (D6)
+			c.Fence()
 		}
 	}
 	return shared, ctx.Err()
 }
 
-// drain returns when the changes have ended that are under way now.
-func (g *Guest) drain(ctx context.Context) error {
+// drain waits for the changes that are now in flight.
+func (c *Conn) drain(ctx context.Context) error {
 	done := make(chan struct{})
-	go func() { // it ends with them
-		g.changing.Lock()
-		defer g.changing.Unlock()
+	go func() { // exits when they finish, even if ctx is done first
+		c.changing.Lock()
+		defer c.changing.Unlock()
 		close(done)
 	}()
 	select {
@@ -89,42 +95,45 @@ func (g *Guest) drain(ctx context.Context) error {
 	}
 }
 
-// Arrive must succeed before the connection's first change of a volume. No change of it may wait for that call.
-func (g *Guest) Arrive(ctx context.Context, fs vfs.FS) (vfs.Admission, error) {
-	in, err := vfs.Arrive(ctx, fs, vfs.Arrival{OrderingKey: g.subject, MultiConn: g.share != nil})
-	if err == nil && in.Session != 0 && abandoned(g.conn) { // the request may be older than the client's arrival elsewhere
-		g.Cut()
-		err = ErrCut
+// Arrive announces the connection to the volume's leader, and returns once the other nodes have yielded. It
+// must succeed before the connection's first change to the volume. No change between Begin and End may wait
+// for it.
+func (c *Conn) Arrive(ctx context.Context, fs vfs.FS) (vfs.Admission, error) {
+	admission, err := vfs.Arrive(ctx, fs, vfs.Arrival{OrderingKey: c.key, MultiConn: c.writeThrough != nil})
+	if err == nil && admission.Session != 0 && abandoned(c.conn) { // the client may already have moved on to another node
+		c.Fence()
+		err = ErrFenced
 	}
-	return in, err
+	return admission, err
 }
 
-// Begin begins a change: ErrCut. Unless it fails, End must follow before the goroutine begins another.
-func (g *Guest) Begin() error {
-	g.changing.RLock()
-	if g.cut.Load() {
-		g.changing.RUnlock()
-		return ErrCut
+// Begin marks a change as in flight, or returns ErrFenced. After a success, the goroutine must call End
+// before it calls Begin again.
+func (c *Conn) Begin() error {
+	c.changing.RLock()
+	if c.fenced.Load() {
+		c.changing.RUnlock()
+		return ErrFenced
 	}
 	return nil
 }
 
-// End ends a change.
-func (g *Guest) End() { g.changing.RUnlock() }
+// End marks a change as finished.
+func (c *Conn) End() { c.changing.RUnlock() }
 
-// Cut closes the connection, and refuses its further changes.
-func (g *Guest) Cut() {
-	g.cut.Store(true)
-	_ = g.conn.Close()
+// Fence closes the connection and rejects all its further changes.
+func (c *Conn) Fence() {
+	c.fenced.Store(true)
+	_ = c.conn.Close()
 }
 
-// Leave removes the connection from the table. No change may be under way.
-func (g *Guest) Leave() {
-	t := g.table
+// Leave unregisters the connection. No change may be in flight.
+func (c *Conn) Leave() {
+	t := c.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.guests[g.subject], g)
-	if len(t.guests[g.subject]) == 0 {
-		delete(t.guests, g.subject)
+	delete(t.conns[c.key], c)
+	if len(t.conns[c.key]) == 0 {
+		delete(t.conns, c.key)
 	}
 }

@@ -50,7 +50,7 @@ func TestYield(t *testing.T) {
 	_ = client.Close()
 	_, _ = io.Copy(io.Discard, server) // until its end has arrived
 	yield("disk", false)
-	if err := g.Begin(); !errors.Is(err, ErrCut) {
+	if err := g.Begin(); !errors.Is(err, ErrFenced) {
 		t.Errorf("a change after the client has left: %v", err)
 	}
 }

@@ -1,8 +1,5 @@
-// Package rpcbind lets clients find the server's programs of ONC RPC: by the machine's own
-// rpcbind, with which it registers them, or by being the port mapper where there is none.
-//
-// It owns: which programs are where, and that the machine's rpcbind knows it. It must not know
-// what the programs do.
+// Package rpcbind lets clients find the server's ONC RPC programs (RFC 1833). Registry registers them with
+// the machine's rpcbind daemon. On a machine without one, Mapper serves the protocol itself.
 package rpcbind
 
 import (
@@ -11,19 +8,19 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcbind"
 )
 
-// Service is a version of a program, and where it is.
+// Service is one version of an RPC program and its address.
 type Service struct {
 	Program uint32
 	Version uint32
 	Network string // tcp or udp
-	// Addr is where it listens. The unspecified address of IPv6 is that of IPv4, too.
+	// Addr is the listening address. The unspecified IPv6 address also covers IPv4.
 	Addr netip.AddrPort
 }
 
-// owner is as whom the server registers.
+// owner is the r_owner of the server's registrations.
 const owner = "strake"
 
-// mappings are services as rpcbind has them.
+// mappings converts services to rpcbind entries, one for each address family.
 func mappings(list []Service) (out []rpcbind.Mapping) {
 	for _, s := range list {
 		addrs := []netip.AddrPort{s.Addr}

@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// Mapper is a port mapper that knows some services, and takes no others.
+// Mapper returns a port mapper (versions 2 to 4) for a fixed list of services. It rejects SET and UNSET.
 func Mapper(list []Service) oncrpc.Program {
 	m := mapper(mappings(list))
 	return oncrpc.Program{Number: rpcbind.Program, Lowest: rpcbind.Version2, Highest: rpcbind.Version4, Serve: m.serve}
@@ -20,21 +20,21 @@ func Mapper(list []Service) oncrpc.Program {
 
 type mapper []rpcbind.Mapping
 
-// serve answers calls. What makes the mapper call others in the client's place is missing: it
-// would let everybody call in the name of this machine.
+// serve dispatches a call. CALLIT and its variants are deliberately missing: they would let any host make
+// calls from this machine's address.
 func (m mapper) serve(_ context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
-	old := r.Version == rpcbind.Version2
+	v2 := r.Version == rpcbind.Version2
 	read := rpcbind.ReadMapping
-	if old {
+	if v2 {
 		read = rpcbind.ReadOld
 	}
-	// Lists are longer than the question, and datagrams may say that they come from another.
-	lists := r.Conn != 0 || r.Client.Addr().IsLoopback()
+	// Send lists only over TCP or loopback. With a spoofed UDP source, they would amplify an attack.
+	mayList := r.Conn != 0 || r.Client.Addr().IsLoopback()
 	switch {
 	case r.Procedure == rpcbind.ProcSet || r.Procedure == rpcbind.ProcUnset:
 		read(&r.Args)
 		r.Results = xdr.AppendBool(r.Results, false)
-	case r.Procedure == rpcbind.ProcGet && old:
+	case r.Procedure == rpcbind.ProcGet && v2:
 		port := uint32(0)
 		if at, ok := m.find(read(&r.Args), false); ok {
 			port = uint32(at.Port())
@@ -42,20 +42,20 @@ func (m mapper) serve(_ context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 		r.Results = xdr.AppendUint32(r.Results, port)
 	case r.Procedure == rpcbind.ProcGet, r.Procedure == rpcbind.ProcGetVersion && r.Version == rpcbind.Version4:
 		want := read(&r.Args)
-		if want.Netid == "" { // that of the call
+		if want.Netid == "" { // default to the transport of the call
 			want.Netid = netid(r)
 		}
 		at, ok := m.find(want, r.Procedure == rpcbind.ProcGetVersion)
 		text := ""
 		if ok {
-			text = rpcbind.Uaddr(reached(at, r))
+			text = rpcbind.Uaddr(reachableAddr(at, r))
 		}
 		r.Results = xdr.AppendOpaque(r.Results, text)
-	case r.Procedure == rpcbind.ProcDump && lists:
+	case r.Procedure == rpcbind.ProcDump && mayList:
 		r.Results = rpcbind.AppendList(r.Results, r.Version, m)
-	case r.Procedure == rpcbind.ProcTime && !old:
+	case r.Procedure == rpcbind.ProcTime && !v2:
 		r.Results = xdr.AppendUint32(r.Results, uint32(time.Now().Unix()))
-	case r.Procedure == rpcbind.ProcGetList && r.Version == rpcbind.Version4 && lists:
+	case r.Procedure == rpcbind.ProcGetList && r.Version == rpcbind.Version4 && mayList:
 		want := read(&r.Args)
 		var found []rpcbind.Entry
 		for _, s := range m {
@@ -73,8 +73,8 @@ func (m mapper) serve(_ context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 	return rpcmsg.Success
 }
 
-// find is where a program is. Unless the version must be the one, it may have another: the
-// client learns from the program which ones there are.
+// find returns the address of a program. Unless exact is set, it falls back to the first other version; the
+// program's PROG_MISMATCH reply then tells the client which versions exist.
 func (m mapper) find(want rpcbind.Mapping, exact bool) (at netip.AddrPort, ok bool) {
 	for _, s := range m {
 		if s.Program != want.Program || s.Netid != want.Netid {
@@ -99,14 +99,14 @@ func netid(r *oncrpc.Request) string {
 	return rpcbind.Netid(network, r.Client.Addr())
 }
 
-// reached is an address as the client of a call reaches it.
-func reached(at netip.AddrPort, r *oncrpc.Request) netip.AddrPort {
+// reachableAddr replaces a wildcard address with the local address by which the caller reaches this machine.
+func reachableAddr(at netip.AddrPort, r *oncrpc.Request) netip.AddrPort {
 	if !at.Addr().IsUnspecified() {
 		return at
 	}
 	local := r.Local.Addr()
-	if local.IsUnspecified() { // a socket for datagrams: the address is that of the way back
-		c, err := net.Dial("udp", r.Client.String()) // which sends nothing
+	if local.IsUnspecified() { // a wildcard UDP socket: use the source address of the route to the client
+		c, err := net.Dial("udp", r.Client.String()) // sends nothing
 		if err != nil {
 			return at
 		}

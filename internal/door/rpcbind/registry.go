@@ -18,83 +18,86 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 )
 
-// Times of calls of the machine's rpcbind.
 const (
-	callTime   = 3 * time.Second
-	checkEvery = 30 * time.Second // that it still knows the services: it may have been restarted
+	callTimeout   = 3 * time.Second
+	checkInterval = 30 * time.Second // rpcbind may lose its registrations when it restarts
 )
 
-// RegistryOptions are those of Register. Services and Log must be set.
+// RegistryOptions configures a Registry. Services and Log are required.
 type RegistryOptions struct {
 	Services []Service
-	// At is the rpcbind; not valid: that of this machine.
+	// At is the address of rpcbind. The default is 127.0.0.1:111.
 	At netip.AddrPort
-	// Taken is told which server has a program in place of this one, and that none has (not
-	// valid), whenever that changes; nil: the log is.
+	// Taken has optional callbacks by program number. A callback gets the address of another server that has
+	// registered the program, or the zero address once that server is gone. Without one, the conflict is
+	// logged.
 	Taken map[uint32]func(by netip.AddrPort)
 	Log   *slog.Logger
 }
 
-// Registry keeps services registered with an rpcbind until Close.
+// Registry keeps services registered with rpcbind until Close. It replaces the stale entries of dead servers,
+// but never the entry of a server that may be running.
 type Registry struct {
 	o      RegistryOptions
 	want   []rpcbind.Mapping
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
-	taken map[uint32]netip.AddrPort // programs that others have; of the goroutine after Register
-	ours  map[int]bool              // by index in want
+	taken map[uint32]netip.AddrPort // programs that other servers have registered; owned by the background goroutine
+	ours  map[int]bool              // indexes in want that are registered to this server
 }
 
-// Register registers services. fsapi.NoDevice where there is no rpcbind.
+// Register registers the services and rechecks them periodically. It returns fsapi.NoDevice if rpcbind is
+// unreachable.
 func Register(ctx context.Context, o RegistryOptions) (*Registry, error) {
 	if !o.At.IsValid() {
 		o.At = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), rpcbind.Port)
 	}
 	r := &Registry{o: o, want: mappings(o.Services), taken: map[uint32]netip.AddrPort{}, ours: map[int]bool{}}
-	if err := r.check(ctx); err != nil {
-		r.withdraw()
+	if err := r.reconcile(ctx); err != nil {
+		r.unregister()
 		return nil, err
 	}
 	ctx, r.cancel = context.WithCancel(context.Background())
 	r.done.Go(func() {
-		for clock.Sleep(ctx, clock.Real, checkEvery) == nil {
-			if err := r.check(ctx); err != nil && ctx.Err() == nil {
-				o.Log.Debug("rpcbind does not answer", "err", err)
+		for clock.Sleep(ctx, clock.Real, checkInterval) == nil {
+			if err := r.reconcile(ctx); err != nil && ctx.Err() == nil {
+				o.Log.Debug("cannot refresh the registrations with rpcbind", "err", err)
 			}
 		}
 	})
 	return r, nil
 }
 
-// Close takes the services out.
+// Close stops the checks and unregisters the services.
 func (r *Registry) Close() {
 	r.cancel()
 	r.done.Wait()
-	r.withdraw()
+	r.unregister()
 }
 
-func (r *Registry) withdraw() {
+func (r *Registry) unregister() {
 	for i := range r.ours {
 		if _, err := r.call(context.Background(), rpcbind.ProcUnset, r.want[i]); err != nil {
-			r.o.Log.Warn("rpcbind still sends clients to this server", "err", err)
+			r.o.Log.Warn("cannot unregister from rpcbind: it still directs clients to this server", "err", err)
 			return
 		}
 	}
 }
 
-// call changes a mapping, and reports whether rpcbind did so. It believes reserved ports only.
+// call sends SET or UNSET, and reports whether rpcbind accepted it. rpcbind trusts only privileged source
+// ports.
 func (r *Registry) call(ctx context.Context, procedure uint32, m rpcbind.Mapping) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	c := rpcmsg.Call{Program: rpcbind.Program, Version: rpcbind.Version4, Procedure: procedure}
 	res, err := oncrpc.Caller{Reserved: true}.Call(ctx, "udp", r.o.At.String(), c, m.Append(nil))
 	return res.Bool(), err
 }
 
-// known are all mappings of the rpcbind.
-func (r *Registry) known(ctx context.Context) ([]rpcbind.Mapping, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+// dump returns all of rpcbind's entries.
+func (r *Registry) dump(ctx context.Context) ([]rpcbind.Mapping, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	c := rpcmsg.Call{Program: rpcbind.Program, Version: rpcbind.Version4, Procedure: rpcbind.ProcDump}
 	res, err := oncrpc.Call(ctx, "tcp", r.o.At.String(), c, nil)
@@ -105,9 +108,9 @@ func (r *Registry) known(ctx context.Context) ([]rpcbind.Mapping, error) {
 	return list, res.End()
 }
 
-// check registers what rpcbind does not know.
-func (r *Registry) check(ctx context.Context) error {
-	known, err := r.known(ctx)
+// reconcile registers each service that is missing from rpcbind or has a stale entry.
+func (r *Registry) reconcile(ctx context.Context) error {
+	known, err := r.dump(ctx)
 	if err != nil {
 		return err
 	}
@@ -121,32 +124,33 @@ func (r *Registry) check(ctx context.Context) error {
 			continue
 		}
 		if j >= 0 {
-			if by, there := r.answers(ctx, known[j]); there {
+			if by, alive := r.probe(ctx, known[j]); alive {
 				delete(r.ours, i)
 				if !taken[m.Program].IsValid() || m.Netid == "udp" {
 					taken[m.Program] = by
 				}
 				continue
 			}
-			if _, err := r.call(ctx, rpcbind.ProcUnset, known[j]); err != nil { // of a server that ended without a word
+			if _, err := r.call(ctx, rpcbind.ProcUnset, known[j]); err != nil { // left behind by a server that crashed
 				return err
 			}
 		}
-		did, err := r.call(ctx, rpcbind.ProcSet, m)
+		accepted, err := r.call(ctx, rpcbind.ProcSet, m)
 		if err != nil {
 			return err
 		}
-		if !did {
-			return fsapi.Errorf(fsapi.NotPermitted, "rpcbind refuses program %d: it takes those of the superuser", m.Program)
+		if !accepted {
+			return fsapi.Errorf(fsapi.NotPermitted, "rpcbind refuses program %d: only root may register programs", m.Program)
 		}
 		r.ours[i] = true
 	}
-	r.tell(taken)
+	r.reportConflicts(taken)
 	return nil
 }
 
-// answers reports whether there may be a server at a mapping of this machine, and where.
-func (r *Registry) answers(ctx context.Context, m rpcbind.Mapping) (at netip.AddrPort, there bool) {
+// probe sends a NULL call to a local entry, and returns its address. The server counts as alive unless the
+// connection is refused.
+func (r *Registry) probe(ctx context.Context, m rpcbind.Mapping) (at netip.AddrPort, alive bool) {
 	at, err := rpcbind.ParseUaddr(m.Addr)
 	if err != nil {
 		return at, true
@@ -160,14 +164,14 @@ func (r *Registry) answers(ctx context.Context, m rpcbind.Mapping) (at netip.Add
 	if network != "tcp" && network != "udp" {
 		return at, true
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	_, err = oncrpc.Call(ctx, network, at.String(), rpcmsg.Call{Program: m.Program, Version: m.Version}, nil)
 	return at, !errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// tell says who has programs in place of this server, where that changed.
-func (r *Registry) tell(taken map[uint32]netip.AddrPort) {
+// reportConflicts reports each program that another server has taken or given up since the last check.
+func (r *Registry) reportConflicts(taken map[uint32]netip.AddrPort) {
 	for _, m := range r.want {
 		by, was := taken[m.Program], r.taken[m.Program]
 		if by.IsValid() == was.IsValid() {
@@ -177,7 +181,7 @@ func (r *Registry) tell(taken map[uint32]netip.AddrPort) {
 		if fn := r.o.Taken[m.Program]; fn != nil {
 			fn(by)
 		} else if by.IsValid() {
-			r.o.Log.Warn("another server of this machine has a program, and clients are sent to that", "program", m.Program, "at", by)
+			r.o.Log.Warn("rpcbind directs clients to another server that has registered this RPC program", "program", m.Program, "at", by)
 		}
 	}
 }

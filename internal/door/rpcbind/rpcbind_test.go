@@ -28,7 +28,8 @@ func must(t testing.TB, err error) {
 // serve runs a program at one port of loopback, by TCP and UDP.
 func serve(t *testing.T, p oncrpc.Program) netip.AddrPort {
 	t.Helper()
-	s := oncrpc.NewServer(oncrpc.Options{Name: "test", Programs: []oncrpc.Program{p}, MaxRecord: 1 << 16, MaxConnections: 9, Log: slog.New(slog.DiscardHandler)})
+	s := oncrpc.NewServer(oncrpc.Options{Name: "test", Programs: []oncrpc.Program{p}, MaxRecord: 1 << 16, MaxConnections: 9,
+		Log: slog.New(slog.DiscardHandler)})
 	t.Cleanup(func() { must(t, s.Shutdown(context.Background())) })
 	for {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -46,7 +47,8 @@ func serve(t *testing.T, p oncrpc.Program) netip.AddrPort {
 
 func call(t *testing.T, network string, at netip.AddrPort, version, procedure uint32, args []byte) (xdr.Decoder, error) {
 	t.Helper()
-	return oncrpc.Call(t.Context(), network, at.String(), rpcmsg.Call{Program: rpcbind.Program, Version: version, Procedure: procedure}, args)
+	return oncrpc.Call(t.Context(), network, at.String(),
+		rpcmsg.Call{Program: rpcbind.Program, Version: version, Procedure: procedure}, args)
 }
 
 func TestMapper(t *testing.T) {
@@ -87,7 +89,8 @@ func TestMapper(t *testing.T) {
 		t.Errorf("%+v, %v", list, err)
 	}
 	d, err = call(t, "tcp", at, 4, rpcbind.ProcGetList, (&rpcbind.Mapping{Program: 100021, Version: 4}).Append(nil))
-	if diff := cmp.Diff([]rpcbind.Entry{{Addr: "::.8.2", Netid: "udp6"}, {Addr: "0.0.0.0.8.2", Netid: "udp"}}, rpcbind.ReadEntries(&d)); err != nil || diff != "" {
+	if diff := cmp.Diff([]rpcbind.Entry{{Addr: "::.8.2", Netid: "udp6"}, {Addr: "0.0.0.0.8.2", Netid: "udp"}},
+		rpcbind.ReadEntries(&d)); err != nil || diff != "" {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}
 	if d, err = call(t, "udp", at, 4, rpcbind.ProcSet, (&rpcbind.Mapping{Program: 9}).Append(nil)); err != nil || d.Bool() {
@@ -152,12 +155,14 @@ func TestRegistry(t *testing.T) {
 	must(t, gone.Close())
 	m.list = []rpcbind.Mapping{
 		{Program: 100024, Version: 1, Netid: "udp", Addr: rpcbind.Uaddr(other)},
-		{Program: 100003, Version: 3, Netid: "tcp", Addr: rpcbind.Uaddr(netip.MustParseAddrPort(gone.Addr().String()))}, // of a server that was killed
+		// Of a server that was killed.
+		{Program: 100003, Version: 3, Netid: "tcp", Addr: rpcbind.Uaddr(netip.MustParseAddrPort(gone.Addr().String()))},
 	}
 	var took netip.AddrPort
 	here := netip.MustParseAddrPort("127.0.0.1:2049")
 	o := RegistryOptions{
-		At: at, Log: slog.New(slog.DiscardHandler), Services: []Service{{100003, 3, "tcp", here}, {100021, 4, "udp", here}, {100024, 1, "udp", here}},
+		At: at, Log: slog.New(slog.DiscardHandler), Services: []Service{{100003, 3, "tcp", here}, {100021, 4, "udp", here},
+			{100024, 1, "udp", here}},
 		Taken: map[uint32]func(netip.AddrPort){100024: func(by netip.AddrPort) { took = by }},
 	}
 	r, err := Register(t.Context(), o)

@@ -165,7 +165,8 @@ func checkNoMore(t *testing.T, b []byte, dir bool, cases []situation) {
 	who := []string{"OWNER@", "GROUP@", "EVERYONE@", "1", "2"}
 	var aces []nfs4.ACE
 	for ; len(b) >= 3 && len(aces) < 32; b = b[3:] {
-		aces = append(aces, nfs4.ACE{Type: nfs4.ACEType(b[0] & 1), Who: who[int(b[0]>>1)%len(who)], Flags: nfs4.ACEFlags(b[1]), Mask: nfs4.ACEMask(b[2])})
+		aces = append(aces, nfs4.ACE{Type: nfs4.ACEType(b[0] & 1), Who: who[int(b[0]>>1)%len(who)], Flags: nfs4.ACEFlags(b[1]),
+			Mask: nfs4.ACEMask(b[2])})
 	}
 	access, inherit, err := ToPOSIX(aces, dir)
 	if errors.Is(err, ErrUnmappable) {
@@ -194,7 +195,7 @@ func checkNoMore(t *testing.T, b []byte, dir bool, cases []situation) {
 	}
 }
 
-func TestNobodyGetsMore(t *testing.T) {
+func TestTranslationNeverGrantsMore(t *testing.T) {
 	r, cases := rand.New(rand.NewPCG(3, 4)), situations()
 	for i := range 4000 {
 		var b []byte
@@ -234,7 +235,9 @@ func parseText(text string) []nfs4.ACE {
 }
 
 func posixText(a vfs.ACL) string {
-	tags := map[vfs.ACLTag]string{vfs.ACLUserObj: "u", vfs.ACLUser: "u", vfs.ACLGroupObj: "g", vfs.ACLGroup: "g", vfs.ACLMask: "m", vfs.ACLOther: "o"}
+	tags := map[vfs.ACLTag]string{
+		vfs.ACLUserObj: "u", vfs.ACLUser: "u", vfs.ACLGroupObj: "g", vfs.ACLGroup: "g", vfs.ACLMask: "m", vfs.ACLOther: "o",
+	}
 	var words []string
 	for _, e := range a {
 		word := tags[e.Tag]
@@ -246,7 +249,7 @@ func posixText(a vfs.ACL) string {
 	return strings.Join(words, " ")
 }
 
-func TestWhatClientsSend(t *testing.T) {
+func TestTypicalClientACLs(t *testing.T) {
 	const file, dir = " A::OWNER@:rwatTcCy A::GROUP@:rtcy A::EVERYONE@:tcy", " A::OWNER@:rwaDxtTcCy A::GROUP@:rxtcy A::EVERYONE@:rxtcy"
 	if got := FromPOSIX(0o640, false, nil, nil); !slices.Equal(got, parseText(file)) {
 		t.Errorf("mode 640 is %v", got)
@@ -263,7 +266,8 @@ func TestWhatClientsSend(t *testing.T) {
 	}{
 		{name: "empty", access: "u=0 g=0 o=0"},
 		{name: "user", aces: "A::1000:RX" + file, access: "u=6 u1000=5 g=4 m=5 o=0"},
-		{name: "inherited group", aces: "A:fdg:100:RWX" + dir, dir: true, access: "u=7 g=5 g100=7 m=7 o=5", inherit: "u=7 g=0 g100=7 m=7 o=0"},
+		{name: "inherited group", aces: "A:fdg:100:RWX" + dir, dir: true, access: "u=7 g=5 g100=7 m=7 o=5",
+			inherit: "u=7 g=0 g100=7 m=7 o=0"},
 		{name: "inherited, on a file", aces: "A:fdg:100:RW A:fdi:7:R" + file, access: "u=6 g=4 g100=6 m=6 o=0"},
 		{name: "deny that may be the owner's", aces: "D::7:W" + file, access: "u=4 u7=0 g=4 m=4 o=0"},
 		{name: "deny after the owner", aces: "A::OWNER@:RW D::7:W A::EVERYONE@:RW", access: "u=6 u7=4 g=6 m=6 o=6"},

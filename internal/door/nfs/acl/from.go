@@ -49,12 +49,12 @@ func FromPOSIX(mode uint32, dir bool, access, inherit vfs.ACL) []nfs4.ACE {
 // builder collects ACEs.
 type builder struct {
 	dir   bool
-	flags nfs4.ACEFlags // of every further ACE
+	flags nfs4.ACEFlags // added to each ACE from now on
 	aces  []nfs4.ACE
 }
 
-// list adds the ACEs for a. POSIX stops at the first class that a caller is in,
-// and NFSv4 goes on, so each class is denied what only later classes have.
+// list appends the ACEs for a. POSIX evaluates only the first class that matches the caller, whereas NFSv4
+// continues down the list. Each class is therefore explicitly denied the rights that only later classes have.
 func (b *builder) list(a vfs.ACL) {
 	a = withoutShadowed(a)
 	mask, masked := all, false
@@ -86,7 +86,7 @@ func (b *builder) list(a vfs.ACL) {
 			b.allow(e, e.Perm&mask)
 		}
 	}
-	// After every group's allow, since any one group of a caller may grant.
+	// Group denials follow all group grants, because any one of a caller's groups may grant a right.
 	for _, e := range a {
 		if isGroup(e) {
 			b.deny(e, others&^(e.Perm&mask))
@@ -94,8 +94,8 @@ func (b *builder) list(a vfs.ACL) {
 	}
 	b.allow(vfs.ACLEntry{Tag: vfs.ACLOther}, others)
 
-	// The mask is the mode's group bits, which a copy of the ACL must keep. What
-	// it has beyond all entries travels in two ACEs that cancel: see isSpareMask.
+	// The mask appears as the mode's group bits, so copying the ACL must preserve it. Mask bits that no entry
+	// uses are encoded as two ACEs that cancel each other: see isSpareMask.
 	if spare := mask &^ (users | groups); masked && spare != 0 {
 		group := vfs.ACLEntry{Tag: vfs.ACLGroupObj}
 		b.add(nfs4.ACEDeny, group, b.rights(spare))
@@ -103,7 +103,7 @@ func (b *builder) list(a vfs.ACL) {
 	}
 }
 
-// withoutShadowed drops a user's further entries, which POSIX never reaches.
+// withoutShadowed drops all but the first entry for each user. POSIX never evaluates the others.
 func withoutShadowed(a vfs.ACL) vfs.ACL {
 	seen := map[uint32]bool{}
 	return slices.DeleteFunc(slices.Clone(a), func(e vfs.ACLEntry) bool {

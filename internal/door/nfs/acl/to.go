@@ -17,29 +17,26 @@ import (
 var (
 	// ErrUnmappable is an ACL that POSIX cannot express: NFS4ERR_ATTRNOTSUPP.
 	ErrUnmappable = errors.New("ACL has no POSIX equivalent")
-	// ErrBadOwner is an ACE whose user or group is no number: NFS4ERR_BADOWNER.
+	// ErrBadOwner reports an ACE with a non-numeric user or group: NFS4ERR_BADOWNER.
 	ErrBadOwner = errors.New("ACL names a user or group that is not a number")
 )
 
 const (
-	// maxNamed bounds the users and groups of one POSIX ACL, since the work of
-	// translating is its square.
+	// maxNamed limits the named users and groups of one POSIX ACL, because translation takes quadratic time.
 	maxNamed = 1024
 
-	// noID is the ID of the entries that name nobody, as vfs.ParseACL has it.
+	// noID is the ID that vfs.ParseACL gives to entries without a named user or group.
 	noID = math.MaxUint32
 
-	// mapped are the rights that an ACL decides in POSIX.
+	// mapped is the set of rights that a POSIX ACL controls.
 	mapped = nfs4.ACEReadData | writeRights | nfs4.ACEDeleteChild | nfs4.ACEExecute
 
 	knownFlags = inheritBoth | nfs4.ACENoPropagate | nfs4.ACEInheritOnly | nfs4.ACEIdentifierGroup | nfs4.ACEInherited
 )
 
-// ToPOSIX returns the POSIX ACLs that let nobody read, write or execute more
-// than aces do, whoever owns the file and whatever groups a caller is in.
-// access is valid, and minimal if a mode says it all. inherit is a directory's
-// default ACL, nil if no ACE is inherited. The error wraps ErrUnmappable or
-// ErrBadOwner.
+// ToPOSIX converts aces to POSIX ACLs that never grant more read, write or execute permission, whatever the
+// file's owner and the caller's groups. access is valid, and minimal if a mode can express it. inherit is a
+// directory's default ACL, or nil if no ACE is inheritable. The error wraps ErrUnmappable or ErrBadOwner.
 func ToPOSIX(aces []nfs4.ACE, dir bool) (access, inherit vfs.ACL, err error) {
 	var own, inherited []rule
 	for _, ace := range aces {
@@ -72,13 +69,13 @@ func ToPOSIX(aces []nfs4.ACE, dir bool) (access, inherit vfs.ACL, err error) {
 	return access, inherit, nil
 }
 
-// principal is whom an ACE is for. The tag ACLOther stands for EVERYONE@.
+// principal is the subject of an ACE. The tag ACLOther represents EVERYONE@.
 type principal struct {
 	tag vfs.ACLTag
 	id  uint32
 }
 
-// rule is a checked ACE.
+// rule is a validated ACE.
 type rule struct {
 	who   principal
 	allow bool
@@ -95,7 +92,8 @@ func parse(ace nfs4.ACE, dir bool) (rule, error) {
 	case inherits == 0 && ace.Flags&nfs4.ACEInheritOnly != 0:
 		return rule{}, fmt.Errorf("%w: an inherit-only entry is inherited by nothing", ErrUnmappable)
 	case dir && allow && inherits != 0 && ace.Flags&(inheritBoth|nfs4.ACENoPropagate) != inheritBoth:
-		// A default ACL reaches further. For a deny that only takes rights away.
+		// A default ACL applies to files and directories at every depth, so it would grant more than this
+		// ACE. Widening a deny ACE is safe.
 		return rule{}, fmt.Errorf("%w: files and directories at every depth inherit alike", ErrUnmappable)
 	}
 	who, err := parseWho(ace)
@@ -123,7 +121,7 @@ func parseWho(ace nfs4.ACE) (principal, error) {
 	return principal{vfs.ACLUser, uint32(id)}, nil
 }
 
-// translate makes one POSIX ACL.
+// translate builds one POSIX ACL, with an entry for each principal that rules mention.
 func translate(rules []rule, dir bool) (vfs.ACL, error) {
 	// Only a principal's first rule for a right can decide it.
 	decided := map[principal]nfs4.ACEMask{{vfs.ACLUserObj, noID}: 0, {vfs.ACLGroupObj, noID}: 0, {vfs.ACLOther, noID}: 0}
@@ -163,15 +161,15 @@ func comparePrincipals(a, b principal) int {
 	return cmp.Or(cmp.Compare(a.tag, b.tag), cmp.Compare(a.id, b.id))
 }
 
-// isSpareMask reports whether two neighbours are what FromPOSIX writes for the
-// part of a mask that no entry uses: GROUP@ is allowed what it was just denied.
+// isSpareMask reports whether two adjacent rules are FromPOSIX's encoding of unused mask bits: a deny for
+// GROUP@, followed by an allow of the same rights.
 func isSpareMask(first, second rule) bool {
 	return first.who.tag == vfs.ACLGroupObj && second.who == first.who &&
 		!first.allow && second.allow && first.mask == second.mask
 }
 
-// granted is what rules give to every caller to whom p's POSIX entry applies.
-// An allow counts if it surely applies to such a caller, a deny if it may.
+// granted returns the permissions that rules give to every caller who matches p's POSIX entry. An allow rule
+// counts only if it certainly applies to such a caller; a deny rule counts if it might.
 func (p principal) granted(rules []rule, dir bool) uint16 {
 	var allowed, denied nfs4.ACEMask
 	for _, r := range rules {
@@ -202,7 +200,7 @@ func (p principal) mayBe(other principal) bool {
 	return p.tag != vfs.ACLOther && (other.tag == vfs.ACLGroupObj || other.tag == vfs.ACLGroup)
 }
 
-// permissions are those that m covers in full.
+// permissions returns the POSIX permissions whose rights are all in m.
 func permissions(m nfs4.ACEMask) uint16 {
 	var perm uint16
 	if m&nfs4.ACEReadData != 0 {

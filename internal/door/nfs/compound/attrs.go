@@ -15,23 +15,26 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-func writeOnly() nfs4.Bitmap {
+func writeOnlyAttrs() nfs4.Bitmap {
 	return nfs4.BitmapOf(nfs4.AttrTimeAccessSet, nfs4.AttrTimeModifySet, nfs4.AttrModeUmask)
 }
 
-func settable() nfs4.Bitmap {
-	return writeOnly().Or(nfs4.BitmapOf(nfs4.AttrSize, nfs4.AttrACL, nfs4.AttrMode, nfs4.AttrOwner, nfs4.AttrOwnerGroup))
+func settableAttrs() nfs4.Bitmap {
+	return writeOnlyAttrs().Or(nfs4.BitmapOf(nfs4.AttrSize, nfs4.AttrACL, nfs4.AttrMode, nfs4.AttrOwner, nfs4.AttrOwnerGroup))
 }
 
-// exclusive are the attributes that an exclusive OPEN may set. The times keep its verifier.
-func exclusive() nfs4.Bitmap {
-	return settable().Without(nfs4.BitmapOf(nfs4.AttrTimeAccessSet, nfs4.AttrTimeModifySet))
+// exclusiveCreateAttrs returns the attributes that an exclusive create may set (suppattr_exclcreat). The
+// access and modification times are excluded because they store the create verifier.
+func exclusiveCreateAttrs() nfs4.Bitmap {
+	return settableAttrs().Without(nfs4.BitmapOf(nfs4.AttrTimeAccessSet, nfs4.AttrTimeModifySet))
 }
 
+// fixedAttrs returns the per-file-system attributes, which depend only on the minor version and the lease
+// time.
 func fixedAttrs(minor uint32, lease time.Duration) nfs4.FSAttrs {
 	known := nfs4.Known(minor)
 	return nfs4.FSAttrs{
-		SupportedAttrs: known, SuppattrExcl: exclusive().And(known), LeaseTime: uint32(lease / time.Second),
+		SupportedAttrs: known, SuppattrExcl: exclusiveCreateAttrs().And(known), LeaseTime: uint32(lease / time.Second),
 		ACLSupport: nfs4.ACESupportAllow | nfs4.ACESupportDeny, TimeDelta: nfs4.Time{Nsec: 1},
 		MaxLink: fsapi.MaxLinks, MaxName: fsapi.MaxName, MaxFileSize: fsapi.MaxFileSize,
 		MaxRead: fsal.MaxTransfer, MaxWrite: fsal.MaxTransfer,
@@ -40,10 +43,10 @@ func fixedAttrs(minor uint32, lease time.Duration) nfs4.FSAttrs {
 	}
 }
 
-// readable are the supported ones among the attributes that a client asks for.
-func readable(c *compound, want nfs4.Bitmap) (nfs4.Bitmap, error) {
-	want = want.And(c.s.fixed[c.m.Minor].SupportedAttrs)
-	if want.And(writeOnly()).Any() {
+// readableAttrs returns the supported attributes in want, or NFS4ERR_INVAL if any of them is write-only.
+func readableAttrs(c *compound, want nfs4.Bitmap) (nfs4.Bitmap, error) {
+	want = want.And(c.s.fixed[c.args.Minor].SupportedAttrs)
+	if want.And(writeOnlyAttrs()).Any() {
 		return want, nfs4.ErrInval
 	}
 	return want, nil
@@ -56,24 +59,26 @@ func timeOf(t time.Time) nfs4.Time {
 	return nfs4.Time{Sec: t.Unix(), Nsec: uint32(t.Nanosecond())}
 }
 
-// mountPoint is the fileid of the directory on which an export seems to be mounted. No file has it.
-func mountPoint(sum uint64) uint64 { return 1<<62 | sum>>8 }
+// mountPointFileID derives from a hash the fileid of a pseudo directory, or of the imaginary directory on
+// which an export is mounted. The result lies in a range that no real file uses.
+func mountPointFileID(sum uint64) uint64 { return 1<<62 | sum>>8 }
 
-// fillAttrs sets the attributes of an object that are wanted, and some more.
+// fillAttrs fills out with the attributes of o. It may also set fields that are not in want, but makes the
+// extra calls for the ACL and the space attributes only on request.
 func fillAttrs(c *compound, out *nfs4.Attrs, o *object, want nfs4.Bitmap) error {
-	out.Mask, out.FSAttrs = want, c.s.fixed[c.m.Minor]
+	out.Mask, out.FSAttrs = want, c.s.fixed[c.args.Minor]
 	if want.Has(nfs4.AttrFilehandle) {
 		out.Filehandle = c.filehandle(o)
 	}
 	if o.Target == nil {
 		return fillPseudo(c, out, o)
 	}
-	a := &o.Was
+	a := &o.Attrs
 	out.Type, out.Mode, out.NumLinks = nfs4.Type(fsal.TypeOf(a.Type)), a.Mode, a.Nlink
 	out.Change, out.Size, out.SpaceUsed = a.Change+changeOffset(c, o.Target), uint64(a.Size), uint64(a.Used)
 	out.FSID, out.FileID, out.MountedOnFileID = fsidOf(o.Target), a.Serial(), a.Serial()
 	if o.Ino == o.Root && want.Has(nfs4.AttrMountedOnFileID) && !isRoot(c, o.Target) {
-		out.MountedOnFileID = mountPoint(uint64(o.Export)<<32 ^ uint64(o.Volume)<<8)
+		out.MountedOnFileID = mountPointFileID(uint64(o.Export)<<32 ^ uint64(o.Volume)<<8)
 	}
 	out.Owner, out.OwnerGroup = strconv.FormatUint(uint64(a.Uid), 10), strconv.FormatUint(uint64(a.Gid), 10)
 	out.RawDev.Major, out.RawDev.Minor = fsal.SplitDev(a.Rdev)
@@ -94,11 +99,12 @@ func fillAttrs(c *compound, out *nfs4.Attrs, o *object, want nfs4.Bitmap) error 
 	return fsal.Stale(err)
 }
 
+// fsidOf returns the fsid attribute. Each combination of volume and export is a separate file system.
 func fsidOf(t *fsal.Target) [2]uint64 { return [2]uint64{uint64(t.Volume), 1<<32 | uint64(t.Export)} }
 
-// fillPseudo is fillAttrs for a pseudo directory, or a link to a volume.
+// fillPseudo fills out with the attributes of a pseudo directory or a volume link.
 func fillPseudo(c *compound, out *nfs4.Attrs, o *object) error {
-	out.Owner, out.OwnerGroup, out.FileID = "0", "0", mountPoint(pathSum(o.pseudo))
+	out.Owner, out.OwnerGroup, out.FileID = "0", "0", mountPointFileID(pathHash(o.pseudo))
 	out.MountedOnFileID = out.FileID
 	if o.link != nil {
 		out.Type, out.Mode, out.NumLinks, out.Size, out.FSID = nfs4.Symlink, 0o777, 1, uint64(len(o.linkTarget())), fsidOf(o.link)
@@ -108,7 +114,7 @@ func fillPseudo(c *compound, out *nfs4.Attrs, o *object) error {
 	out.Type, out.Mode, out.NumLinks = nfs4.Directory, 0o555, 2
 	out.ACL = acl.FromPOSIX(out.Mode, true, nil, nil)
 	names, err := pseudoNames(c, o.pseudo)
-	out.Change = pathSum(strings.Join(names, "/"))
+	out.Change = pathHash(strings.Join(names, "/"))
 	return err
 }
 
@@ -121,7 +127,7 @@ const (
 func fillACL(c *compound, out *nfs4.Attrs, t *fsal.Target) error {
 	var lists [2]vfs.ACL
 	for i, name := range [...]string{accessACL, defaultACL} {
-		value, err := t.FS.Getxattr(&c.call, t.Who, t.Ino, name)
+		value, err := t.FS.Getxattr(&c.call, t.Cred, t.Ino, name)
 		if err == nil {
 			lists[i], err = vfs.ParseACL(value)
 		}
@@ -129,16 +135,16 @@ func fillACL(c *compound, out *nfs4.Attrs, t *fsal.Target) error {
 			return err
 		}
 	}
-	out.ACL = acl.FromPOSIX(t.Was.Mode, t.Was.Type == fsapi.TypeDirectory, lists[0], lists[1])
+	out.ACL = acl.FromPOSIX(t.Attrs.Mode, t.Attrs.Type == fsapi.TypeDirectory, lists[0], lists[1])
 	return nil
 }
 
-// currentAttrs is fillAttrs for the current filehandle.
+// currentAttrs fills out with up-to-date attributes of the current filehandle.
 func currentAttrs(c *compound, out *nfs4.Attrs, want nfs4.Bitmap) error {
-	if c.current.none() {
+	if c.current.unset() {
 		return nfs4.ErrNoFileHandle
 	}
-	want, err := readable(c, want)
+	want, err := readableAttrs(c, want)
 	if err = cmp.Or(err, c.refresh(&c.current)); err != nil {
 		return err
 	}
@@ -154,7 +160,7 @@ func getattr(c *compound, a *nfs4.GetattrArgs) error {
 	return err
 }
 
-// verify is VERIFY if the attributes are to be the same, and NVERIFY if not.
+// verify implements VERIFY if same is true, and NVERIFY otherwise.
 func verify(c *compound, theirs *nfs4.Fattr, same bool) error {
 	var ours nfs4.Attrs
 	switch err := currentAttrs(c, &ours, theirs.Mask); {
@@ -173,7 +179,7 @@ func verify(c *compound, theirs *nfs4.Fattr, same bool) error {
 }
 
 func access(c *compound, a *nfs4.AccessArgs) error {
-	if c.current.none() {
+	if c.current.unset() {
 		return nfs4.ErrNoFileHandle
 	}
 	known := uint32(2*fsal.AccessExecute - 1)  // all bits up to ACCESS4_EXECUTE
@@ -182,7 +188,7 @@ func access(c *compound, a *nfs4.AccessArgs) error {
 		may = c.call.Allowed(t)
 	}
 	allowed := uint32(may)
-	if c.m.Minor >= 2 {
+	if c.args.Minor >= 2 {
 		known |= nfs4.AccessXARead | nfs4.AccessXAWrite | nfs4.AccessXAList
 		allowed |= nfs4.AccessXAList
 		if may&fsal.AccessRead != 0 {

@@ -12,56 +12,64 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 )
 
-// compound is one call. It is for one goroutine.
+// compound is the execution state of one COMPOUND call. Each operation appends its result directly to
+// r.Results, and finish then rewrites the reply header with the final status and count. It is not safe for
+// concurrent use.
 type compound struct {
-	s      *Server
-	server context.Context // of the RPC server
-	r      *oncrpc.Request
-	call   fsal.Call // the context of what it asks of volumes
-	m      nfs4.Compound
+	s         *Server
+	serverCtx context.Context // the RPC server's context, which outlives the client's
+	r         *oncrpc.Request
+	call      fsal.Call // the context for all calls to volumes
+	args      nfs4.Compound
 
-	start     int         // offset of the COMPOUND reply header in r.Results
-	body      int         // offset of the first operation's result in r.Results
-	results   int         // results appended so far
-	status    nfs4.Status // status of the last result
-	room      int         // size limit of the whole reply, in bytes
-	tooBig    nfs4.Status // status for a result that exceeds the limit
-	fromCache bool        // r.Results is a complete reply from the slot's reply cache
+	headerOffset  int         // offset of the COMPOUND reply header in r.Results
+	resultsOffset int         // offset of the first operation's result in r.Results
+	numResults    int         // results appended so far
+	status        nfs4.Status // status of the last result
+	maxReply      int         // size limit of the whole reply, in bytes
+	tooBig        nfs4.Status // status for a result that exceeds the limit
+	fromCache     bool        // r.Results is a complete reply from the slot's reply cache
 
-	sequence *nfs4.SequenceArgs // nil if the compound does not start with SEQUENCE
-	sum      uint32             // distinguishes a retransmission from a false retry
-	turn     state.Turn         // its Client is nil unless the session is live on this server
-	requests int                // request IDs used so far
-	exec     execState          // see once.go
+	sequence      *nfs4.SequenceArgs // nil if the compound does not start with SEQUENCE
+	checksum      uint32             // distinguishes a retransmission from a false retry
+	slot          state.SlotUse      // its Client is nil unless the session is live on this server
+	numRequestIDs int                // request IDs used so far
+	exec          execState          // see once.go
 
-	current, saved object
-	changes        int // counts the operations that may have changed attributes
+	current, saved object // the current and the saved filehandle
+	attrEpoch      int    // incremented by each operation that may change attributes; see refresh
 }
 
-// object is what the current or the saved filehandle stands for. The zero value is none.
+// object is the value of the current or saved filehandle. It is one of:
+//
+//   - unset: the zero value;
+//   - a file or directory of a volume: Target is set;
+//   - a pseudo directory: only pseudo is set;
+//   - a volume link (see volumes.go): pseudo and link are set.
 type object struct {
-	*fsal.Target              // nil: it is no file of a volume
-	pseudo       string       // the path of a directory that only leads to exports; empty: it is none
-	link         *fsal.Target // where set, pseudo is the target of a link to a volume, which is in this directory
-	fromRoot     bool         // PUTROOTFH has made it current
-	state        nfs4.StateID
-	seen         int // compound.changes when Target.Was was read
+	*fsal.Target
+	pseudo    string       // path of the pseudo directory, or the link's target
+	link      *fsal.Target // the directory that contains the link
+	fromRoot  bool         // set by PUTROOTFH
+	state     nfs4.StateID // the current or saved stateid
+	attrEpoch int          // value of compound.attrEpoch when Target.Attrs was read
 }
 
-// serve carries out the operations.
+// serve executes a non-empty compound. It must either start with SEQUENCE, or consist of a single operation
+// that needs no session.
 func (c *compound) serve() {
-	first := c.m.Ops[0]
+	first := c.args.Ops[0]
 	switch a, sequenced := first.(*nfs4.SequenceArgs); {
 	case sequenced:
-		c.sequenced(a)
-	case !first.Op().In(c.m.Minor):
+		c.serveSequence(a)
+	case !first.Op().In(c.args.Minor):
 		c.fail(first.Op(), nfs4.ErrOpIllegal)
 	case !needsNoSession(first.Op()):
 		c.fail(first.Op(), nfs4.ErrOpNotInSession)
-	case c.m.Count > 1:
+	case c.args.Count > 1:
 		c.fail(first.Op(), nfs4.ErrNotOnlyOp)
 	default:
-		c.run(c.m.Ops)
+		c.run(c.args.Ops)
 	}
 }
 
@@ -70,104 +78,106 @@ func needsNoSession(op nfs4.Op) bool {
 		op == nfs4.OpDestroyClientID
 }
 
-// summed is how many bytes of a request tell it from another one in the same slot.
-const summed = 2 << 10
+// checksumBytes is the length of the request prefix that is checksummed to detect false retries.
+const checksumBytes = 2 << 10
 
-// sequenced serves a compound that begins with SEQUENCE.
-func (c *compound) sequenced(a *nfs4.SequenceArgs) {
+// serveSequence serves a compound that starts with SEQUENCE. Depending on the session and slot, it executes
+// the request, answers it from the reply cache, or replays it for a dead session.
+func (c *compound) serveSequence(a *nfs4.SequenceArgs) {
 	c.sequence = a
-	c.sum = crc32.Update(c.call.Who.Uid, crc32.IEEETable, c.m.Body[:min(len(c.m.Body), summed)])
+	c.checksum = crc32.Update(c.call.Cred.Uid, crc32.IEEETable, c.args.Body[:min(len(c.args.Body), checksumBytes)])
 	var err error
-	c.turn, err = c.s.state.Begin(c.server, state.Sequence{
-		SequenceArgs: a, Back: c.r.Back, Size: c.r.Size, Ops: c.m.Count, Sum: c.sum,
+	c.slot, err = c.s.state.Begin(c.serverCtx, state.Sequence{
+		SequenceArgs: a, Back: c.r.Back, Size: c.r.Size, Ops: c.args.Count, Checksum: c.checksum,
 	})
-	noteStray(c, a.Session, err)
+	recordUnknownSession(c, a.Session, err)
 	switch {
 	case errors.Is(err, nfs4.ErrDeadSession) && c.replayable():
 		c.replay()
 	case err != nil:
 		c.fail(nfs4.OpSequence, err)
-	case c.turn.Retry && len(c.turn.Reply) > 0:
-		c.r.Results = append(c.r.Results[:c.start], c.turn.Reply...)
+	case c.slot.Cached && len(c.slot.Reply) > 0:
+		c.r.Results = append(c.r.Results[:c.headerOffset], c.slot.Reply...)
 		c.fromCache = true
-	case c.turn.Retry:
-		c.succeed(nfs4.OpSequence, &c.turn.Result)
-		if len(c.m.Ops) > 1 {
-			c.fail(c.m.Ops[1].Op(), nfs4.ErrRetryUncachedRep)
+	case c.slot.Cached: // the reply was too large to cache
+		c.succeed(nfs4.OpSequence, &c.slot.Result)
+		if len(c.args.Ops) > 1 {
+			c.fail(c.args.Ops[1].Op(), nfs4.ErrRetryUncachedRep)
 		}
 	default:
-		c.take()
+		c.serveInSlot()
 	}
 }
 
-// take serves a compound that has got its slot.
-func (c *compound) take() {
-	if c.turn.Again {
+// serveInSlot executes a request that holds its slot, and releases the slot.
+func (c *compound) serveInSlot() {
+	if c.slot.AfterAbort {
 		c.exec = execRetried
 	}
-	c.call.Context = c.turn.Client.Context()
-	c.call.Who.Client = c.turn.Client.ID()
-	c.room, c.tooBig = int(c.turn.Limits.MaxResponse), nfs4.ErrRepTooBig
-	if cached := int(c.turn.Limits.MaxCached); c.sequence.CacheThis && cached < c.room {
-		c.room, c.tooBig = cached, nfs4.ErrRepTooBigToCache
+	c.call.Context = c.slot.Client.Context()
+	c.call.Cred.Client = c.slot.Client.ID()
+	c.maxReply, c.tooBig = int(c.slot.Limits.MaxResponse), nfs4.ErrRepTooBig
+	if cached := int(c.slot.Limits.MaxCached); c.sequence.CacheThis && cached < c.maxReply {
+		c.maxReply, c.tooBig = cached, nfs4.ErrRepTooBigToCache
 	}
-	c.succeed(nfs4.OpSequence, &c.turn.Result)
-	if c.left() < 0 {
-		c.restart(c.tooBig)
-		c.turn.Abort()
+	c.succeed(nfs4.OpSequence, &c.slot.Result)
+	if c.replySpace() < 0 {
+		c.failSequence(c.tooBig)
+		c.slot.Abort()
 		return
 	}
-	c.run(c.m.Ops[1:])
+	c.run(c.args.Ops[1:])
 	if c.mustRetransmit() {
 		_ = c.r.Link.Close()
-		c.turn.Abort()
+		c.slot.Abort()
 		return
 	}
 	c.finish()
-	c.turn.Done(c.r.Results[c.start:])
+	c.slot.Done(c.r.Results[c.headerOffset:])
 }
 
-// run carries out operations until one fails.
+// run executes ops in order, and stops at the first failure.
 func (c *compound) run(ops []nfs4.Args) {
 	for i, a := range ops {
 		op, at := a.Op(), len(c.r.Results)
 		c.r.Results = nfs4.AppendStatus(c.r.Results, op, nfs4.OK)
-		err := c.do(a)
-		if err == nil && c.left() < 0 {
+		err := c.execute(a)
+		if err == nil && c.replySpace() < 0 {
 			err = c.tooBig
 		}
 		if err != nil {
 			c.r.Results = c.r.Results[:at]
 			c.fail(op, err)
 			if op == nfs4.OpPutFH {
-				c.releaseAnyway(a.(*nfs4.PutFHArgs).Handle, ops[i+1:])
+				c.releaseAfterFailedPutFH(a.(*nfs4.PutFHArgs).Handle, ops[i+1:])
 			}
 			return
 		}
-		c.results++
+		c.numResults++
 	}
 }
 
-// left is how many more bytes the reply may have.
-func (c *compound) left() int { return c.room - (len(c.r.Results) - rpcmsg.MarkSize) }
+// replySpace returns how many more bytes fit in the reply. It is negative if the reply is too large.
+func (c *compound) replySpace() int { return c.maxReply - (len(c.r.Results) - rpcmsg.MarkSize) }
 
-// reply appends the result of the operation that is under way.
+// reply appends the result body of the current operation.
 func (c *compound) reply(res nfs4.Result) { c.r.Results = nfs4.AppendResult(c.r.Results, res) }
 
 func (c *compound) succeed(op nfs4.Op, res nfs4.Result) {
 	c.r.Results = nfs4.AppendStatus(c.r.Results, op, nfs4.OK)
 	c.reply(res)
-	c.results++
+	c.numResults++
 }
 
-// fail appends the last result.
+// fail appends an error result, which ends the compound. NFS4ERR_DENIED and a failed SETATTR also have a
+// body.
 func (c *compound) fail(op nfs4.Op, err error) {
-	if !op.In(c.m.Minor) {
+	if !op.In(c.args.Minor) {
 		op = nfs4.OpIllegal
 	}
 	c.status = c.statusOf(op, err)
 	c.r.Results = nfs4.AppendStatus(c.r.Results, op, c.status)
-	c.results++
+	c.numResults++
 	if denied, ok := errors.AsType[*state.DeniedError](err); ok {
 		c.reply(&denied.By)
 	} else if op == nfs4.OpSetattr {
@@ -175,25 +185,25 @@ func (c *compound) fail(op nfs4.Op, err error) {
 	}
 }
 
-// restart replaces all results by a failure of SEQUENCE.
-func (c *compound) restart(s nfs4.Status) {
-	c.r.Results, c.results = c.r.Results[:c.body], 0
+// failSequence discards all results and replaces them with a failed SEQUENCE.
+func (c *compound) failSequence(s nfs4.Status) {
+	c.r.Results, c.numResults = c.r.Results[:c.resultsOffset], 0
 	c.fail(nfs4.OpSequence, s)
 }
 
-// finish completes the header of the reply, unless that came from a slot.
+// finish rewrites the reply header in place with the final status and the number of results.
 func (c *compound) finish() {
 	if !c.fromCache {
-		_ = nfs4.AppendReplyHeader(c.r.Results[:c.start], c.status, c.m.Tag, c.results)
+		_ = nfs4.AppendReplyHeader(c.r.Results[:c.headerOffset], c.status, c.args.Tag, c.numResults)
 	}
 }
 
-// do carries out one operation, and appends its result if it succeeds.
-func (c *compound) do(args nfs4.Args) error {
+// execute runs one operation, and appends its result body if it succeeds.
+func (c *compound) execute(args nfs4.Args) error {
 	switch op := args.Op(); {
-	case !op.In(c.m.Minor):
+	case !op.In(c.args.Minor):
 		return nfs4.ErrOpIllegal
-	case c.inDeadSession() && !replays(op):
+	case c.inDeadSession() && !allowedInReplay(op):
 		return nfs4.ErrDeadSession
 	}
 	return c.dispatch(args)
@@ -214,7 +224,7 @@ func (c *compound) dispatch(args nfs4.Args) error {
 	case *nfs4.DestroyClientIDArgs:
 		return c.s.state.DestroyClientID(a.Client)
 	case *nfs4.BackchannelCtlArgs:
-		c.turn.BackchannelCtl(a)
+		c.slot.BackchannelCtl(a)
 		return nil
 	case *nfs4.ReclaimCompleteArgs:
 		return reclaimComplete(c, a)
@@ -259,7 +269,7 @@ func (c *compound) dispatch(args nfs4.Args) error {
 		return rename(c, a)
 
 	case *nfs4.OpenArgs:
-		return (&opening{compound: c, a: a}).run()
+		return (&openOp{compound: c, a: a}).run()
 	case *nfs4.OpenDowngradeArgs:
 		return openDowngrade(c, a)
 	case *nfs4.CloseArgs:
@@ -275,7 +285,7 @@ func (c *compound) dispatch(args nfs4.Args) error {
 	case *nfs4.TestStateIDArgs:
 		return testStateIDs(c, a)
 	case *nfs4.FreeStateIDArgs:
-		return c.turn.Client.Free(&c.call, c.current.stateID(a.State))
+		return c.slot.Client.Free(&c.call, c.current.stateID(a.State))
 
 	case *nfs4.ReadArgs:
 		return read(c, a)
@@ -294,5 +304,5 @@ func (c *compound) dispatch(args nfs4.Args) error {
 	case *nfs4.CopyArgs:
 		return copyFile(c, a)
 	}
-	return bare(c, args.Op())
+	return dispatchNoArgs(c, args.Op())
 }

@@ -12,16 +12,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// openFor is the file through which a stateid reads or writes an object. File.Put gives it back.
-func openFor(c *compound, o *object, id nfs4.StateID, way nfs4.Share) (*fsal.File, error) {
+// openFor validates a stateid for reading or writing o, and returns the open file to use. The caller must
+// call Unref on it.
+func openFor(c *compound, o *object, id nfs4.StateID, access nfs4.Share) (*fsal.File, error) {
 	t, err := o.regular()
-	if err == nil && way == nfs4.ShareWrite {
-		err = c.change(t)
+	if err == nil && access == nfs4.ShareWrite {
+		err = c.beginChange(t)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return c.turn.Client.File(&c.call, t, o.stateID(id), way)
+	return c.slot.Client.File(&c.call, t, o.stateID(id), access)
 }
 
 func read(c *compound, a *nfs4.ReadArgs) error {
@@ -29,10 +30,11 @@ func read(c *compound, a *nfs4.ReadArgs) error {
 	if err != nil {
 		return err
 	}
-	defer f.Put()
-	// The data goes where it is sent from, behind a header that is written after it.
+	defer f.Unref()
+	// To avoid a copy, read directly into the reply buffer, and fill in the eof flag and the length
+	// afterwards.
 	at := len(c.r.Results)
-	space := max(c.left()-nfs4.ReadHeader, 0) &^ 3 // XDR pads to 4 bytes
+	space := max(c.replySpace()-nfs4.ReadHeader, 0) &^ 3 // XDR pads to 4 bytes
 	count := min(int(min(a.Count, fsal.MaxTransfer)), space)
 	if count == 0 && a.Count > 0 {
 		return c.tooBig
@@ -53,7 +55,7 @@ func write(c *compound, a *nfs4.WriteArgs) error {
 	if err != nil {
 		return err
 	}
-	defer f.Put()
+	defer f.Unref()
 	verf, err := c.call.Write(f, a.Data, a.Offset, a.Stable != nfs4.Unstable)
 	if err == nil {
 		c.reply(&nfs4.WriteRes{Count: uint32(len(a.Data)), Committed: a.Stable, Verifier: verf})
@@ -84,27 +86,29 @@ func seek(c *compound, a *nfs4.SeekArgs) error {
 	if err != nil {
 		return err
 	}
-	defer f.Put()
+	defer f.Unref()
 	if a.What > nfs4.ContentHole {
 		return nfs4.ErrUnionNotSupp
 	}
-	at, err := f.Seek(&c.call, offset(a.Offset), a.What == nfs4.ContentHole)
-	f.Note(err)
+	at, err := f.Seek(&c.call, clampOffset(a.Offset), a.What == nfs4.ContentHole)
+	f.RecordError(err)
 	if err == nil {
-		c.reply(&nfs4.SeekRes{EOF: a.What == nfs4.ContentHole && at >= c.current.Was.Size, Offset: uint64(at)})
+		c.reply(&nfs4.SeekRes{EOF: a.What == nfs4.ContentHole && at >= c.current.Attrs.Size, Offset: uint64(at)})
 	}
 	return err
 }
 
-// offset makes a number that is too large for a file the largest there is, which every call refuses in its own way.
-func offset(n uint64) int64 { return int64(min(n, math.MaxInt64)) }
+// clampOffset converts an offset or length to int64. Larger values become math.MaxInt64, which each vfs call
+// rejects with its own error.
+func clampOffset(n uint64) int64 { return int64(min(n, math.MaxInt64)) }
 
-// clientPage is the size of a page in the cache of most clients, in bytes.
+// clientPage is the page size of most clients, in bytes.
 const clientPage = 4096
 
-// allocate reserves whole pages, as far as they lie in the file: a client sends a whole page when a program has written to a part.
+// allocate implements ALLOCATE. It rounds the range out to whole pages, without growing the file any further,
+// because a client writes back a whole page even if the application changed only part of it.
 func allocate(c *compound, a *nfs4.AllocateArgs) error {
-	off, n := offset(a.Offset), offset(a.Length)
+	off, n := clampOffset(a.Offset), clampOffset(a.Length)
 	if n == 0 {
 		return nfs4.ErrInval
 	}
@@ -112,9 +116,9 @@ func allocate(c *compound, a *nfs4.AllocateArgs) error {
 		return nfs4.ErrFBig
 	}
 	start, end := off&^(clientPage-1), off+n
-	return reshape(c, a.State, func(f *fsal.File) error {
+	return changeExtents(c, a.State, func(f *fsal.File) error {
 		err := f.Allocate(&c.call, 0, start, end-start)
-		if rest := min(-end&(clientPage-1), c.current.Was.Size-end); err == nil && rest > 0 {
+		if rest := min(-end&(clientPage-1), c.current.Attrs.Size-end); err == nil && rest > 0 {
 			err = f.Allocate(&c.call, vfs.AllocKeepSize, end, rest) // the file may have been truncated meanwhile
 		}
 		return err
@@ -122,73 +126,74 @@ func allocate(c *compound, a *nfs4.AllocateArgs) error {
 }
 
 func deallocate(c *compound, a *nfs4.DeallocateArgs) error {
-	return reshape(c, a.State, func(f *fsal.File) error {
-		return f.Allocate(&c.call, vfs.AllocPunch|vfs.AllocKeepSize, offset(a.Offset), offset(a.Length))
+	return changeExtents(c, a.State, func(f *fsal.File) error {
+		return f.Allocate(&c.call, vfs.AllocPunch|vfs.AllocKeepSize, clampOffset(a.Offset), clampOffset(a.Length))
 	})
 }
 
-// reshape changes the extents of the current file, durably.
-func reshape(c *compound, id nfs4.StateID, change func(*fsal.File) error) error {
+// changeExtents calls change on the current file and makes the result durable.
+func changeExtents(c *compound, id nfs4.StateID, change func(*fsal.File) error) error {
 	f, err := openFor(c, &c.current, id, nfs4.ShareWrite)
 	if err != nil {
 		return err
 	}
-	defer f.Put()
+	defer f.Unref()
 	_, err = c.call.Modify(f, true, func() error { return change(f) })
 	return err
 }
 
 func clone(c *compound, a *nfs4.CloneArgs) error {
-	_, _, err := share(c, a, true)
+	_, _, err := cloneRange(c, a, true)
 	return err
 }
 
-// copyFile is synchronous whatever the client asks for: sharing chunks takes little time.
+// copyFile implements intra-server COPY. It is always synchronous, because sharing chunks is fast.
 func copyFile(c *compound, a *nfs4.CopyArgs) error {
 	if len(a.Servers) > 0 {
 		return nfs4.ErrNotSupp
 	}
-	n, verf, err := share(c, &a.CloneArgs, false)
+	n, verf, err := cloneRange(c, &a.CloneArgs, false)
 	if err == nil {
 		c.reply(&nfs4.CopyRes{Count: uint64(n), Committed: nfs4.FileSync, Verifier: verf, Consecutive: true, Synchronous: true})
 	}
 	return err
 }
 
-// maxCopy is the most bytes of one COPY; the client asks again for the rest.
+// maxCopy limits one COPY, in bytes. The client sends further requests for the rest.
 const maxCopy = 4 << 30
 
-// share lets a range of the current file refer to the chunks of the saved one, durably. Unless whole, it may do less than it is
-// asked for.
-func share(c *compound, a *nfs4.CloneArgs, whole bool) (done int64, verf uint64, err error) {
+// cloneRange makes a range of the current file share the chunks of the saved file, and syncs it. A count of 0
+// means up to the end of the source. With exact (CLONE), a range beyond that end is an error. Otherwise
+// (COPY), the range is cut to the source's size and to maxCopy.
+func cloneRange(c *compound, a *nfs4.CloneArgs, exact bool) (done int64, verf uint64, err error) {
 	from, err := openFor(c, &c.saved, a.From, nfs4.ShareRead)
 	if err != nil {
 		return 0, 0, err
 	}
-	defer from.Put()
+	defer from.Unref()
 	to, err := openFor(c, &c.current, a.To, nfs4.ShareWrite)
 	if err != nil {
 		return 0, 0, err
 	}
-	defer to.Put()
+	defer to.Unref()
 	if err := cmp.Or(c.saved.SameFS(c.current.Target), c.refresh(&c.saved)); err != nil {
 		return 0, 0, err
 	}
-	rest, count := c.saved.Was.Size-offset(a.FromOffset), offset(a.Count)
-	if rest < 0 || whole && count > rest {
+	rest, count := c.saved.Attrs.Size-clampOffset(a.FromOffset), clampOffset(a.Count)
+	if rest < 0 || exact && count > rest {
 		return 0, 0, nfs4.ErrInval
 	}
 	if count == 0 || count > rest {
 		count = rest
 	}
-	if !whole {
+	if !exact {
 		count = min(count, maxCopy)
 	}
-	c.changes++
+	c.attrEpoch++
 	verf, err = c.call.Modify(to, true, func() error {
 		for done < count {
-			n, err := from.CopyRange(&c.call, offset(a.FromOffset)+done, to.File, offset(a.ToOffset)+done, count-done)
-			from.Note(err)
+			n, err := from.CopyRange(&c.call, clampOffset(a.FromOffset)+done, to.File, clampOffset(a.ToOffset)+done, count-done)
+			from.RecordError(err)
 			if err != nil || n == 0 { // 0: the source was truncated meanwhile
 				return err
 			}

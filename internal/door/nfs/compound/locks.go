@@ -5,8 +5,8 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nfs4"
 )
 
-// made replies with a stateid, which becomes the current one.
-func (c *compound) made(id nfs4.StateID, err error) error {
+// replyStateID appends id as the result and makes it the current stateid, unless err is set.
+func (c *compound) replyStateID(id nfs4.StateID, err error) error {
 	if err == nil {
 		c.current.state = id
 		c.reply(&id)
@@ -20,7 +20,7 @@ func openDowngrade(c *compound, a *nfs4.OpenDowngradeArgs) error {
 		return err
 	}
 	a.State = c.current.stateID(a.State)
-	return c.made(c.turn.Client.Downgrade(&c.call, t, a))
+	return c.replyStateID(c.slot.Client.Downgrade(&c.call, t, a))
 }
 
 func closeFile(c *compound, a *nfs4.CloseArgs) error {
@@ -28,7 +28,7 @@ func closeFile(c *compound, a *nfs4.CloseArgs) error {
 	if err != nil {
 		return err
 	}
-	return c.made(nfs4.Invalid(), c.turn.Client.Close(&c.call, t.Inode(), c.current.stateID(a.State)))
+	return c.replyStateID(nfs4.Invalid(), c.slot.Client.Close(&c.call, t.Inode(), c.current.stateID(a.State)))
 }
 
 func delegReturn(c *compound, a *nfs4.DelegReturnArgs) error {
@@ -36,23 +36,24 @@ func delegReturn(c *compound, a *nfs4.DelegReturnArgs) error {
 	if err != nil {
 		return err
 	}
-	return c.turn.Client.ReturnDelegation(&c.call, t.Inode(), c.current.stateID(a.State))
+	return c.slot.Client.ReturnDelegation(&c.call, t.Inode(), c.current.stateID(a.State))
 }
 
-// releaseAnyway gives back state after a PUTFH has failed, as the file has left the export or the export the client. The client
-// takes that error for the end of its state, and never asks again.
-func (c *compound) releaseAnyway(filehandle []byte, next []nfs4.Args) {
-	if c.turn.Client == nil || c.status != nfs4.ErrStale && c.status != nfs4.ErrAccess {
+// releaseAfterFailedPutFH executes the CLOSE and DELEGRETURN operations that follow a PUTFH which failed
+// because the file or the client is no longer in the export. The client drops its state after such an error
+// and never retries, so the server would otherwise leak that state.
+func (c *compound) releaseAfterFailedPutFH(filehandle []byte, next []nfs4.Args) {
+	if c.slot.Client == nil || c.status != nfs4.ErrStale && c.status != nfs4.ErrAccess {
 		return
 	}
 	h, _, _ := c.s.o.Layer.Resolve(&c.call, c.r.Client, filehandle)
 	n := fsal.Inode{Volume: h.Volume, Ino: h.Ino}
-	for _, args := range next { // errors say that the stateid is of another file, or of none
+	for _, args := range next { // an error only means that the stateid does not belong to this file
 		switch a := args.(type) {
 		case *nfs4.CloseArgs:
-			_ = c.turn.Client.Close(&c.call, n, a.State)
+			_ = c.slot.Client.Close(&c.call, n, a.State)
 		case *nfs4.DelegReturnArgs:
-			_ = c.turn.Client.ReturnDelegation(&c.call, n, a.State)
+			_ = c.slot.Client.ReturnDelegation(&c.call, n, a.State)
 		}
 	}
 }
@@ -63,8 +64,8 @@ func lock(c *compound, a *nfs4.LockArgs) error {
 		return err
 	}
 	a.State = c.current.stateID(a.State)
-	c.changes++ // attributes that follow must be of under the lock (D18)
-	return c.made(c.turn.Client.Lock(&c.call, t, a))
+	c.attrEpoch++ // a following GETATTR must read the attributes under the lock (D18)
+	return c.replyStateID(c.slot.Client.Lock(&c.call, t, a))
 }
 
 func lockTest(c *compound, a *nfs4.LockTArgs) error {
@@ -72,7 +73,7 @@ func lockTest(c *compound, a *nfs4.LockTArgs) error {
 	if err != nil {
 		return err
 	}
-	return c.turn.Client.TestLock(&c.call, t, a)
+	return c.slot.Client.TestLock(&c.call, t, a)
 }
 
 func unlock(c *compound, a *nfs4.LockUArgs) error {
@@ -81,13 +82,13 @@ func unlock(c *compound, a *nfs4.LockUArgs) error {
 		return err
 	}
 	a.State = c.current.stateID(a.State)
-	return c.made(c.turn.Client.Unlock(&c.call, t.Inode(), a))
+	return c.replyStateID(c.slot.Client.Unlock(&c.call, t.Inode(), a))
 }
 
 func testStateIDs(c *compound, a *nfs4.TestStateIDArgs) error {
 	var res nfs4.TestStateIDRes
 	for _, id := range a.States {
-		res.Status = append(res.Status, c.turn.Client.Test(id))
+		res.Status = append(res.Status, c.slot.Client.Test(id))
 	}
 	c.reply(&res)
 	return nil

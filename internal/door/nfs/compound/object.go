@@ -9,9 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nfs4"
 )
 
-func (o *object) none() bool { return o.Target == nil && o.pseudo == "" }
+func (o *object) unset() bool { return o.Target == nil && o.pseudo == "" }
 
-// stateID replaces the special stateid that stands for the last one of the compound.
+// stateID resolves the special "current stateid" to the stateid that an earlier operation of the compound
+// returned. It returns any other id unchanged.
 func (o *object) stateID(id nfs4.StateID) nfs4.StateID {
 	switch {
 	case id != nfs4.Current():
@@ -22,10 +23,10 @@ func (o *object) stateID(id nfs4.StateID) nfs4.StateID {
 	return o.state
 }
 
-// file is the object as a file of a volume. ifPseudo is the error for a directory that is none.
+// file returns the object's inode, or the error ifPseudo for a pseudo directory or volume link.
 func (o *object) file(ifPseudo error) (*fsal.Target, error) {
 	switch {
-	case o.none():
+	case o.unset():
 		return nil, nfs4.ErrNoFileHandle
 	case o.Target == nil:
 		return nil, ifPseudo
@@ -33,7 +34,7 @@ func (o *object) file(ifPseudo error) (*fsal.Target, error) {
 	return o.Target, nil
 }
 
-// regular is the object as a regular file.
+// regular returns the object's inode, or the error for its type if it is not a regular file.
 func (o *object) regular() (*fsal.Target, error) {
 	if o.link != nil {
 		return nil, nfs4.ErrSymlink
@@ -42,7 +43,7 @@ func (o *object) regular() (*fsal.Target, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t, mustBeRegular(t.Was.Type)
+	return t, mustBeRegular(t.Attrs.Type)
 }
 
 func mustBeRegular(t fsapi.FileType) error {
@@ -57,66 +58,70 @@ func mustBeRegular(t fsapi.FileType) error {
 	return nfs4.ErrWrongType
 }
 
-// mustBeDir refuses an object that is no directory.
+// mustBeDir returns an error unless the object is a real or pseudo directory.
 func (o *object) mustBeDir() error {
 	switch {
-	case o.none():
+	case o.unset():
 		return nfs4.ErrNoFileHandle
 	case o.link != nil:
 		return nfs4.ErrSymlink
-	case o.Target == nil || o.Was.Type == fsapi.TypeDirectory:
+	case o.Target == nil || o.Attrs.Type == fsapi.TypeDirectory:
 		return nil
-	case o.Was.Type == fsapi.TypeSymlink:
+	case o.Attrs.Type == fsapi.TypeSymlink:
 		return nfs4.ErrSymlink
 	}
 	return nfs4.ErrNotDir
 }
 
-// at is the object of a target whose attributes have just been read.
-func (c *compound) at(t *fsal.Target) object { return object{Target: t, seen: c.changes} }
+// newObject wraps a target whose attributes have just been read.
+func (c *compound) newObject(t *fsal.Target) object { return object{Target: t, attrEpoch: c.attrEpoch} }
 
-// refresh reads the attributes of an object again, if an operation may have changed them.
+// refresh rereads the attributes of o if an operation of this compound may have changed them.
 func (c *compound) refresh(o *object) error {
-	if o.Target == nil || o.seen == c.changes {
+	if o.Target == nil || o.attrEpoch == c.attrEpoch {
 		return nil
 	}
 	a, err := o.FS.Getattr(&c.call, o.Ino)
 	if err == nil {
-		o.Target, o.seen = o.Beside(&a), c.changes
+		o.Target, o.attrEpoch = o.WithInode(&a), c.attrEpoch
 	}
 	return fsal.Stale(err)
 }
 
-// change lets the operation change a file, before it has had any effect.
-func (c *compound) change(t *fsal.Target) error {
-	if c.left() < smallResult/4 {
+// beginChange must precede every modification of t. It checks that the result will fit in the reply and that
+// t is writable, invalidates the attributes read so far, and admits the connection as a writer
+// (fsal.Call.Admit).
+func (c *compound) beginChange(t *fsal.Target) error {
+	if c.replySpace() < smallResult/4 {
 		return c.tooBig
 	}
 	if err := t.Writable(); err != nil {
 		return err
 	}
-	// A reader may still use a file that a rename has replaced (N3). A writer must have it open.
-	if err := t.Named(); err != nil && !c.holds(t) && c.exec != execUnconfirmed {
+	// A file that a rename has replaced stays readable for a while (N3), but only a client that has it open
+	// may change it. An unconfirmed replay only looks up a result, and the file may have been removed since.
+	if err := t.CheckLinked(); err != nil && !c.holds(t) && c.exec != execUnconfirmed {
 		return err
 	}
-	c.changes++
+	c.attrEpoch++
 	return c.call.Admit(t.Volume)
 }
 
 func (c *compound) holds(t *fsal.Target) bool {
-	return c.turn.Client != nil && c.turn.Client.Holds(t.Inode())
+	return c.slot.Client != nil && c.slot.Client.Holds(t.Inode())
 }
 
-// changed is what an operation that changed an object once tells the client. The object's attributes must be of before that.
-func (c *compound) changed(o *object) nfs4.ChangeInfo {
-	before, offset := o.Was.Change, changeOffset(c, o.Target)
+// changeInfo returns the change_info4 of an operation that has changed o once. o must still have its
+// attributes from before the change. The result is marked atomic only if no other change came in between.
+func (c *compound) changeInfo(o *object) nfs4.ChangeInfo {
+	before, offset := o.Attrs.Change, changeOffset(c, o.Target)
 	if c.refresh(o) != nil {
 		return nfs4.ChangeInfo{Before: before + offset, After: before + offset + 1}
 	}
-	return nfs4.ChangeInfo{Atomic: fsal.ChangedOnce(before, &o.Was), Before: before + offset, After: o.Was.Change + offset}
+	return nfs4.ChangeInfo{Atomic: fsal.ChangedOnce(before, &o.Attrs), Before: before + offset, After: o.Attrs.Change + offset}
 }
 
-// checkName refuses what is no name in a directory. As on a local disk, a name need not be UTF-8.
+// checkName validates a directory entry's name. As on a local disk, it need not be UTF-8.
 func checkName(name string) error {
 	switch {
 	case name == "":
@@ -129,10 +134,10 @@ func checkName(name string) error {
 	return nil
 }
 
-// nameIn checks a directory and a name in it, and returns the spelling that the volume has for that.
-func (c *compound) nameIn(dir *object, name string) (string, error) {
+// resolveName validates dir and name, and returns the name in the Unicode form that the volume stores.
+func (c *compound) resolveName(dir *object, name string) (string, error) {
 	if err := cmp.Or(dir.mustBeDir(), checkName(name)); err != nil || dir.Target == nil {
 		return name, err
 	}
-	return c.call.Spelling(dir.Target, name)
+	return c.call.StoredName(dir.Target, name)
 }

@@ -54,16 +54,16 @@ const (
 func (c *compound) nextRequestID() fsapi.RequestID {
 	a := c.sequence
 	id := fsapi.RequestID{
-		Slot: string(append(a.Session[:], byte(a.Slot), byte(c.requests))),
-		ID:   string(binary.BigEndian.AppendUint64(nil, uint64(a.Sequence)<<32|uint64(c.sum))),
+		Slot: string(append(a.Session[:], byte(a.Slot), byte(c.numRequestIDs))),
+		ID:   string(binary.BigEndian.AppendUint64(nil, uint64(a.Sequence)<<32|uint64(c.checksum))),
 	}
-	c.requests++
+	c.numRequestIDs++
 	return id
 }
 
-// onceWithAttr calls change with a copy of t whose credentials carry the next request ID. In state
+// execOnceWithAttr calls change with a copy of t whose credentials carry the next request ID. In state
 // execUnconfirmed it only looks up the stored result, and fails if there is none.
-func onceWithAttr(c *compound, t *fsal.Target, change func(t *fsal.Target) (fsapi.Attr, error)) (fsapi.Attr, error) {
+func execOnceWithAttr(c *compound, t *fsal.Target, change func(t *fsal.Target) (fsapi.Attr, error)) (fsapi.Attr, error) {
 	id := c.nextRequestID()
 	if c.exec == execUnconfirmed {
 		attr, err := t.FS.CachedResult(&c.call, id)
@@ -73,29 +73,31 @@ func onceWithAttr(c *compound, t *fsal.Target, change func(t *fsal.Target) (fsap
 		return attr, err
 	}
 	attr, err := change(t.WithRequest(id))
-	if err == nil || leavesOpen(c, err) {
+	if err == nil || mayHaveExecuted(c, err) {
 		c.exec = execChanged
 	}
 	return attr, err
 }
 
-// once calls execOnceWithAttr for a change that returns no attributes.
-func (c *compound) once(t *fsal.Target, change func(t *fsal.Target) error) error {
-	_, err := onceWithAttr(c, t, func(t *fsal.Target) (fsapi.Attr, error) { return fsapi.Attr{}, change(t) })
+// execOnce calls execOnceWithAttr for a change that returns no attributes.
+func (c *compound) execOnce(t *fsal.Target, change func(t *fsal.Target) error) error {
+	_, err := execOnceWithAttr(c, t, func(t *fsal.Target) (fsapi.Attr, error) { return fsapi.Attr{}, change(t) })
 	return err
 }
 
-// leavesOpen reports whether a change that failed with err may still have taken effect, as after a timeout.
-func leavesOpen(c *compound, err error) bool {
+// mayHaveExecuted reports whether a change that failed with err may still have taken effect, as after a timeout.
+func mayHaveExecuted(c *compound, err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.WouldBlock, fsapi.Busy, fsapi.Conflict: // transient, but the volume has definitely refused
 		return false
 	}
-	return c.delays(err)
+	return c.isTransient(err)
 }
 
-// settle makes the changes of execOnce durable. It must succeed before the reply is sent (N1).
-func (c *compound) settle(t *fsal.Target) error { return c.s.o.Layer.Settle(&c.call, t.Volume) }
+// syncMetadata makes the changes of execOnce durable. It must succeed before the reply is sent (N1).
+func (c *compound) syncMetadata(t *fsal.Target) error {
+	return c.s.o.Layer.SyncMetadata(&c.call, t.Volume)
+}
 
 // mustRetransmit reports whether sending the compound's status would break the invariant above. If so, the
 // caller must close the connection, and must not advance the slot's sequence ID.
@@ -112,31 +114,32 @@ func (c *compound) mustRetransmit() bool {
 }
 
 // inDeadSession reports whether the running compound is a replay, and so has no slot and no client state.
-func (c *compound) inDeadSession() bool { return c.sequence != nil && c.turn.Client == nil }
+func (c *compound) inDeadSession() bool { return c.sequence != nil && c.slot.Client == nil }
 
-// happensOnce reports whether an operation begins with a fsapi.RequestID.
-func happensOnce(args nfs4.Args) bool {
+// usesRequestID reports whether the operation makes its first change through execOnce.
+func usesRequestID(args nfs4.Args) bool {
 	switch a := args.(type) {
 	case *nfs4.CreateArgs, *nfs4.LinkArgs, *nfs4.RemoveArgs, *nfs4.RenameArgs, *nfs4.SetXattrArgs, *nfs4.RemoveXattrArgs:
 		return true
 	case *nfs4.OpenArgs:
 		return a.Create
 	case *nfs4.SetattrArgs:
-		return setsOnce(a.Attrs.Mask)
+		return setattrUsesRequestID(a.Attrs.Mask)
 	}
 	return false
 }
 
-// replays reports whether an operation can do without the state of a client.
-func replays(op nfs4.Op) bool {
+// allowedInReplay reports whether op can run without the client's state.
+func allowedInReplay(op nfs4.Op) bool {
 	switch op {
 	case nfs4.OpCreate, nfs4.OpLink, nfs4.OpRemove, nfs4.OpRename, nfs4.OpSetXattr, nfs4.OpRemoveXattr, nfs4.OpOpen, nfs4.OpSetattr:
 		return true
 	}
-	return onlyLooks(op)
+	return isLookupOp(op)
 }
 
-func onlyLooks(op nfs4.Op) bool {
+// isLookupOp reports whether op only selects a filehandle or reads attributes.
+func isLookupOp(op nfs4.Op) bool {
 	switch op {
 	case nfs4.OpPutFH, nfs4.OpPutRootFH, nfs4.OpSaveFH, nfs4.OpRestoreFH, nfs4.OpGetFH, nfs4.OpLookup, nfs4.OpGetattr, nfs4.OpAccess:
 		return true
@@ -144,31 +147,34 @@ func onlyLooks(op nfs4.Op) bool {
 	return false
 }
 
-// replayable reports whether the first effect of the compound is a change that happens once.
+// replayable reports whether the volume can tell if this compound was executed: its first operation other
+// than a lookup must use a request ID.
 func (c *compound) replayable() bool {
-	if c.sequence.Slot > math.MaxUint8 || c.m.Count > state.MaxOps {
+	if c.sequence.Slot > math.MaxUint8 || c.args.Count > state.MaxOps {
 		return false // no server has accepted it, and it would overflow the bytes in nextRequestID
 	}
-	ops := c.m.Ops[1:]
-	first := slices.IndexFunc(ops, func(a nfs4.Args) bool { return !onlyLooks(a.Op()) })
-	return first >= 0 && happensOnce(ops[first])
+	ops := c.args.Ops[1:]
+	first := slices.IndexFunc(ops, func(a nfs4.Args) bool { return !isLookupOp(a.Op()) })
+	return first >= 0 && usesRequestID(ops[first])
 }
 
-// replay answers a request of a dead session as its door would have, if that has carried it out.
+// replay serves a request on a persistent session that this server does not know. If the volume has stored
+// the request's first change, the remaining operations run and the client gets the reply that it missed.
+// Otherwise it gets NFS4ERR_DEADSESSION, creates a new session and reissues the request.
 func (c *compound) replay() {
 	a := c.sequence
 	c.exec = execUnconfirmed
 	c.tooBig = nfs4.ErrRepTooBig
-	c.call.Who.Client = state.ClientOf(a.Session)
-	// Only this request is answered, so nothing is said that would have the client use other slots.
+	c.call.Cred.Client = state.ClientOf(a.Session)
+	// Echo the client's highest slot, so that it does not start using more slots of the dead session.
 	c.succeed(nfs4.OpSequence, &nfs4.SequenceRes{
 		Session: a.Session, Sequence: a.Sequence, Slot: a.Slot, HighestSlot: a.HighestSlot, TargetSlot: a.HighestSlot,
 	})
-	c.run(c.m.Ops[1:])
+	c.run(c.args.Ops[1:])
 	switch {
 	case c.mustRetransmit():
 		_ = c.r.Link.Close()
 	case c.exec == execUnconfirmed:
-		c.restart(nfs4.ErrDeadSession)
+		c.failSequence(nfs4.ErrDeadSession)
 	}
 }

@@ -11,23 +11,24 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// opening is an OPEN under way.
-type opening struct {
+// openOp is the state of one OPEN operation (RFC 8881, 18.16).
+type openOp struct {
 	*compound
 	a *nfs4.OpenArgs
 
-	wish    wish
+	attrs   attrRequest // the attributes for a create
 	file    object
-	created bool // by this request
+	created bool // this request, or an earlier attempt at the same exclusive create, created the file
 	res     nfs4.OpenRes
 }
 
-func (o *opening) run() error {
+// run finds or creates the file, records the open, makes a new file durable, and then tries to delegate it.
+func (o *openOp) run() error {
 	a := o.a
 	if err := o.check(); err != nil {
 		return err
 	}
-	if err := o.find(); err != nil {
+	if err := o.findOrCreate(); err != nil {
 		return err
 	}
 	t, err := o.openable()
@@ -35,13 +36,14 @@ func (o *opening) run() error {
 		return err
 	}
 	if o.inDeadSession() {
-		// A replay. The client finds out that its state is lost, and reclaims this open with the others.
+		// Return a placeholder stateid. The client will find that its state is lost, and reclaim this open
+		// along with the others.
 		o.res.State = nfs4.StateID{Seq: 1, Other: [12]byte(o.sequence.Session[:])}
 	} else {
 		err = o.open(t)
 	}
 	if err == nil && o.created {
-		err = o.settle(t)
+		err = o.syncMetadata(t)
 	}
 	if err != nil {
 		return err
@@ -53,7 +55,8 @@ func (o *opening) run() error {
 	}
 	o.res.Flags = nfs4.OpenLockTypePOSIX | nfs4.OpenMayNotifyLock
 	if a.Create && a.Mode >= nfs4.Exclusive {
-		o.res.Set = o.res.Set.Or(nfs4.BitmapOf(nfs4.AttrTimeAccess, nfs4.AttrTimeModify)) // the client is to set them
+		// The times hold the verifier, so the client must reset them.
+		o.res.Set = o.res.Set.Or(nfs4.BitmapOf(nfs4.AttrTimeAccess, nfs4.AttrTimeModify))
 	}
 	o.reply(&o.res)
 	o.current = o.file
@@ -61,137 +64,144 @@ func (o *opening) run() error {
 	return nil
 }
 
-// openable is the file that was found, if it can be opened. Either error has Linux look the name up.
-func (o *opening) openable() (*fsal.Target, error) {
+// openable returns the file if it can be opened. The two special errors below make Linux look the name up
+// again.
+func (o *openOp) openable() (*fsal.Target, error) {
 	t, err := o.file.regular()
 	switch {
-	case errors.Is(err, nfs4.ErrWrongType) && o.a.Named(): // a FIFO or device, for which that error would be EIO
+	case errors.Is(err, nfs4.ErrWrongType) && o.a.Named(): // Linux would report EIO for a FIFO or device
 		return nil, nfs4.ErrSymlink
-	case err == nil && o.a.Claim == nfs4.ClaimFH: // a file that a rename has replaced is only for those who have it open
-		err = t.Named()
+	case err == nil && o.a.Claim == nfs4.ClaimFH: // a file that a rename has replaced cannot be opened again
+		err = t.CheckLinked()
 	}
 	return t, err
 }
 
-// check refuses arguments that cannot be, and reads the attributes.
-func (o *opening) check() (err error) {
+// check validates the arguments and the client's right to acquire state, and parses the attributes of a
+// create.
+func (o *openOp) check() (err error) {
 	a := o.a
 	switch {
-	case o.current.none():
+	case o.current.unset():
 		return nfs4.ErrNoFileHandle
 	case a.Access == 0, a.Access > nfs4.ShareBoth, a.Deny > nfs4.ShareBoth,
 		a.Create && a.Claim != nfs4.ClaimNull,
 		a.Want&^(nfs4.WantMask|nfs4.WantSignal|nfs4.WantPush) != 0,
 		a.Want&nfs4.WantMask > nfs4.WantCancel:
 		return nfs4.ErrInval
-	case a.Claim == nfs4.ClaimDelegatePrev || a.Claim == nfs4.ClaimDelegPrevFH: // delegations do not outlast a client
+	case a.Claim == nfs4.ClaimDelegatePrev || a.Claim == nfs4.ClaimDelegPrevFH: // delegations do not survive a client restart
 		return nfs4.ErrNotSupp
 	case o.inDeadSession() && o.exec != execUnconfirmed: // an OPEN is replayed only as the first change
 		return nfs4.ErrDeadSession
 	case !o.inDeadSession():
-		err = o.turn.Client.MayAcquire(a.Claim == nfs4.ClaimPrevious)
+		err = o.slot.Client.MayAcquire(a.Claim == nfs4.ClaimPrevious)
 	}
 	if err != nil || !a.Create {
 		return err
 	}
-	if o.wish, err = readWish(o.compound, &a.Attrs, false); err != nil || a.Mode < nfs4.Exclusive {
+	if o.attrs, err = parseAttrRequest(o.compound, &a.Attrs, false); err != nil || a.Mode < nfs4.Exclusive {
 		return err
 	}
-	if o.wish.mask.Without(exclusive()).Any() {
+	if o.attrs.mask.Without(exclusiveCreateAttrs()).Any() {
 		return nfs4.ErrInval
 	}
-	o.wish.Atime, o.wish.Mtime = verifierTimes(a.Verifier)
+	o.attrs.Atime, o.attrs.Mtime = verifierTimes(a.Verifier)
 	return nil
 }
 
-// verifierTimes keep the verifier of an exclusive creation, until the client sets the times.
+// verifierTimes encodes the verifier of an exclusive create as the file's times. It is stored there until the
+// client sets the real times.
 func verifierTimes(v uint64) (atime, mtime *time.Time) {
 	return new(time.Unix(int64(v>>32), 0)), new(time.Unix(int64(uint32(v)), 0))
 }
 
-// find finds or makes the file.
-func (o *opening) find() error {
+// findOrCreate sets o.file. A create is tried first; if it fails, the modes other than GUARDED4 fall back to
+// an existing file.
+func (o *openOp) findOrCreate() error {
 	if !o.a.Named() {
 		o.file = o.current
 		return nil
 	}
 	dir := &o.current
-	name, err := o.nameIn(dir, o.a.Name)
+	name, err := o.resolveName(dir, o.a.Name)
 	if err = cmp.Or(err, o.refresh(dir)); err != nil {
 		return err
 	}
-	var refused error
+	var createErr error
 	if o.a.Create {
-		refused = o.create()
+		createErr = o.create()
 		switch {
-		case refused == nil:
+		case createErr == nil:
 			return nil
 		case o.created, // the file is new, but its ACL or owner could not be set
 			o.exec == execUnconfirmed, // the previous server did not create it
 			o.a.Mode == nfs4.Guarded,
-			o.delays(refused):
-			return refused
+			o.isTransient(createErr):
+			return createErr
 		}
 	}
 	if dir.Target != nil {
-		change := dir.Was.Change + changeOffset(o.compound, dir.Target)
+		change := dir.Attrs.Change + changeOffset(o.compound, dir.Target)
 		o.res.Dir = nfs4.ChangeInfo{Atomic: true, Before: change, After: change}
 	}
 	if o.file, err = child(o.compound, dir, name); err != nil {
-		if errors.Is(refused, fsapi.Exist) && statusOf(err) == nfs4.ErrNoEnt { // it was deleted in between
+		if errors.Is(createErr, fsapi.Exist) && statusOf(err) == nfs4.ErrNoEnt { // removed between the create and the lookup
 			return nfs4.ErrDelay
 		}
-		return cmp.Or(refused, err)
+		return cmp.Or(createErr, err)
 	}
-	if refused != nil && o.a.Mode >= nfs4.Exclusive {
+	if createErr != nil && o.a.Mode >= nfs4.Exclusive {
 		t := o.file.Target
-		if t == nil || t.Was.Type != fsapi.TypeRegular || !t.Was.Atime.Equal(*o.wish.Atime) || !t.Was.Mtime.Equal(*o.wish.Mtime) {
+		if t == nil || t.Attrs.Type != fsapi.TypeRegular || !t.Attrs.Atime.Equal(*o.attrs.Atime) || !t.Attrs.Mtime.Equal(*o.attrs.Mtime) {
 			return nfs4.ErrExist
 		}
-		o.created = t.Was.Uid == t.Who.Uid // the client asks again. Others must not get the creator's rights by copying the times
+		// The verifier matches, so this is a retry. Compare the owner too: another user must not gain the
+		// creator's rights by copying the times.
+		o.created = t.Attrs.Uid == t.Cred.Uid
 	}
 	return nil
 }
 
-func (o *opening) create() error {
-	name, err := changeIn(o.compound, &o.current, o.a.Name)
+func (o *openOp) create() error {
+	name, err := beginDirChange(o.compound, &o.current, o.a.Name)
 	if err != nil {
 		return err
 	}
-	seen := o.changes
-	t, err := mknod(o.compound, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, &o.wish)
+	epoch := o.attrEpoch
+	t, err := mknod(o.compound, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, &o.attrs)
 	o.created = t != nil
 	if err == nil {
-		o.file, o.res.Dir, o.res.Set = object{Target: t, seen: seen}, o.changed(&o.current), o.wish.mask
+		o.file, o.res.Dir, o.res.Set = object{Target: t, attrEpoch: epoch}, o.changeInfo(&o.current), o.attrs.mask
 	}
 	return err
 }
 
-// permit checks the user's rights. Whoever has made a file may use it. A client that opens again what it has had open may
-// use the liberties of version 3.
-func (o *opening) permit(t *fsal.Target) error {
+// checkPermission checks the user's access to t. The creator of a file may open it whatever its mode. So may
+// its owner in a reclaim or under a delegation, because the mode may have changed since the original open(2).
+func (o *openOp) checkPermission(t *fsal.Target) error {
 	const read, write, execute = 4, 2, 1
-	again := o.a.Claim == nfs4.ClaimPrevious || o.a.Delegated()
-	if o.created || again && t.Was.Uid == t.Who.Uid {
+	reopen := o.a.Claim == nfs4.ClaimPrevious || o.a.Delegated()
+	if o.created || reopen && t.Attrs.Uid == t.Cred.Uid {
 		return nil
 	}
 	if o.a.Access&nfs4.ShareWrite != 0 {
-		if err := t.FS.Access(&o.call, t.Who, t.Ino, write); err != nil {
+		if err := t.FS.Access(&o.call, t.Cred, t.Ino, write); err != nil {
 			return err
 		}
 	}
 	if o.a.Access&nfs4.ShareRead == 0 {
 		return nil
 	}
-	err := t.FS.Access(&o.call, t.Who, t.Ino, read)
+	err := t.FS.Access(&o.call, t.Cred, t.Ino, read)
 	if errors.Is(err, fsapi.Access) { // the client must read a program to run it
-		return t.FS.Access(&o.call, t.Who, t.Ino, execute)
+		return t.FS.Access(&o.call, t.Cred, t.Ino, execute)
 	}
 	return err
 }
 
-func (o *opening) open(t *fsal.Target) (err error) {
-	a, client := o.a, o.turn.Client
+// open records the open in the client's state, and applies the size attribute of a create.
+func (o *openOp) open(t *fsal.Target) (err error) {
+	a, client := o.a, o.slot.Client
 	if a.Delegated() {
 		if err := client.CheckDelegation(t.Inode(), a.Delegation); err != nil {
 			return err
@@ -204,14 +214,14 @@ func (o *opening) open(t *fsal.Target) (err error) {
 		}
 		o.res.Set = o.res.Set.Or(nfs4.BitmapOf(nfs4.AttrSize))
 		resize = func(f *fsal.File) error {
-			_, err := o.call.Modify(f, true, func() error { return f.Truncate(&o.call, *o.wish.Size) })
+			_, err := o.call.Modify(f, true, func() error { return f.Truncate(&o.call, *o.attrs.Size) })
 			return err
 		}
 	}
 	if a.Access&nfs4.ShareWrite != 0 {
-		err = o.change(t)
+		err = o.beginChange(t)
 	}
-	if err = cmp.Or(err, fsal.Stale(o.permit(t))); err != nil {
+	if err = cmp.Or(err, fsal.Stale(o.checkPermission(t))); err != nil {
 		return err
 	}
 	o.res.State, err = client.Open(&o.call, t, a, resize)
@@ -219,20 +229,20 @@ func (o *opening) open(t *fsal.Target) (err error) {
 }
 
 // setsSize reports whether the size attribute of a create applies to t.
-func (o *opening) setsSize(t *fsal.Target) bool {
-	size := o.wish.Size
+func (o *openOp) setsSize(t *fsal.Target) bool {
+	size := o.attrs.Size
 	switch {
 	case size == nil:
 		return false
 	case o.created: // only grow: a retransmission must not cut off data that was written since
-		return *size > t.Was.Size
+		return *size > t.Attrs.Size
 	}
 	return *size == 0 && o.a.Mode == nfs4.Unchecked // O_TRUNC
 }
 
-// wanted is the delegation that would suit the open. A file that is made is seldom opened again soon, and its delegation
-// would only cost a call to return it.
-func (o *opening) wanted() nfs4.DelegationType {
+// delegationType chooses the delegation to offer. A new file gets one only on request: it is seldom reopened
+// soon, so the delegation would just cost a DELEGRETURN.
+func (o *openOp) delegationType() nfs4.DelegationType {
 	a, want := o.a, o.a.Want&nfs4.WantMask
 	switch {
 	case !o.s.o.Delegations || a.Delegated() || want >= nfs4.WantNone || o.created && want == nfs4.WantNoPreference:
@@ -244,21 +254,21 @@ func (o *opening) wanted() nfs4.DelegationType {
 	return nfs4.DelegateNone
 }
 
-// delegate adds a delegation to the result, or why there is none. Only a reclaim fails, and that closes the file again.
-func (o *opening) delegate(t *fsal.Target) error {
+// delegate adds a delegation to the result, or the reason for granting none. It fails only for a reclaim.
+func (o *openOp) delegate(t *fsal.Target) error {
 	if o.a.Claim == nfs4.ClaimPrevious {
 		return o.reclaimDelegation(t)
 	}
 	why := nfs4.WhyResource
-	if kind := o.wanted(); kind != nfs4.DelegateNone {
-		d, err := o.turn.Client.Delegate(&o.call, t, kind, false)
+	if kind := o.delegationType(); kind != nfs4.DelegateNone {
+		d, err := o.slot.Client.Delegate(&o.call, t, kind, false)
 		if err == nil {
-			o.changes++ // the client will cache the next attributes, so they must be read after the grant
-			if o.unmoved() {
+			o.attrEpoch++ // the client will cache the next attributes, so they must be read after the grant
+			if o.stillLinked() {
 				o.res.Delegation = d
 				return nil
 			}
-			_ = o.turn.Client.ReturnDelegation(&o.call, t.Inode(), d.State) // otherwise it is revoked when it is wanted
+			_ = o.slot.Client.ReturnDelegation(&o.call, t.Inode(), d.State) // on failure, a conflict revokes it later
 			err = fsapi.WouldBlock
 		}
 		if errors.Is(err, fsapi.WouldBlock) {
@@ -277,13 +287,13 @@ func (o *opening) delegate(t *fsal.Target) error {
 	return nil
 }
 
-// unmoved reports whether the file still has the name by which it was found. The holder of a delegation never asks again, and
-// a rename from before the grant has recalled nothing.
-func (o *opening) unmoved() bool {
+// stillLinked reports whether the file still has the name by which it was opened. A rename between the lookup
+// and the grant recalls nothing, and a client with a delegation never revalidates the name.
+func (o *openOp) stillLinked() bool {
 	if !o.a.Named() {
-		return o.refresh(&o.file) == nil && o.file.Named() == nil
+		return o.refresh(&o.file) == nil && o.file.CheckLinked() == nil
 	}
-	name, err := o.nameIn(&o.current, o.a.Name)
+	name, err := o.resolveName(&o.current, o.a.Name)
 	if err != nil {
 		return false
 	}
@@ -295,21 +305,21 @@ func (o *opening) unmoved() bool {
 	return true
 }
 
-// reclaimDelegation gives a delegation back, or refuses the whole reclaim. The client may have locks and cached data that rest
-// on it, and must not take those for valid.
-func (o *opening) reclaimDelegation(t *fsal.Target) (err error) {
+// reclaimDelegation restores the delegation of a CLAIM_PREVIOUS open. If it cannot, the whole reclaim fails:
+// the client may have locks and cached data that depend on the delegation, and must not treat them as valid.
+func (o *openOp) reclaimDelegation(t *fsal.Target) (err error) {
 	if had := o.a.Had; had == nfs4.DelegateRead || had == nfs4.DelegateWrite {
 		if had == nfs4.DelegateWrite && t.Writable() != nil {
 			err = nfs4.ErrReclaimConflict
 		} else {
-			o.res.Delegation, err = o.turn.Client.Delegate(&o.call, t, had, true)
+			o.res.Delegation, err = o.slot.Client.Delegate(&o.call, t, had, true)
 		}
 	}
 	if err == nil {
 		return nil
 	}
-	if o.res.State.Seq == 1 {
-		_ = o.turn.Client.Close(&o.call, t.Inode(), o.res.State) // otherwise it ends with the client
+	if o.res.State.Seq == 1 { // this OPEN created the stateid
+		_ = o.slot.Client.Close(&o.call, t.Inode(), o.res.State) // on failure, it is released with the client
 	}
 	if errors.Is(err, fsapi.WouldBlock) && !errors.Is(err, vfs.ErrNoGrace) {
 		return nfs4.ErrReclaimConflict

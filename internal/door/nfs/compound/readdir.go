@@ -12,14 +12,15 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// listing is a READDIR under way.
-type listing struct {
+// readdirOp is the state of one READDIR operation. It encodes entries directly into the reply until that is
+// full: first the directory's stored entries, then the synthetic ones of the pseudo file system.
+type readdirOp struct {
 	*compound
-	want nfs4.Bitmap
-	end  int   // of the room in r.Results for entries
-	some bool  // an entry has fitted
-	full bool  // one has not
-	err  error // has ended it
+	want     nfs4.Bitmap
+	end      int   // offset in r.Results that entries must not pass
+	nonEmpty bool  // at least one entry was added
+	full     bool  // an entry did not fit
+	err      error // the error that stopped the listing
 }
 
 func readdir(c *compound, a *nfs4.ReaddirArgs) error {
@@ -32,43 +33,43 @@ func readdir(c *compound, a *nfs4.ReaddirArgs) error {
 	case a.Cookie != 0 && a.Cookie <= fsal.AfterDots:
 		return nfs4.ErrBadCookie
 	}
-	want, err := readable(c, a.Want)
+	want, err := readableAttrs(c, a.Want)
 	if err != nil {
 		return err
 	}
-	space := min(int(min(a.MaxCount, fsal.MaxTransfer)), c.left())
-	l := listing{compound: c, want: want, end: len(c.r.Results) + space - nfs4.EndSize}
-	c.r.Results = xdr.AppendUint64(c.r.Results, 0) // cookies stay valid, and need no verifier
+	space := min(int(min(a.MaxCount, fsal.MaxTransfer)), c.replySpace())
+	l := readdirOp{compound: c, want: want, end: len(c.r.Results) + space - nfs4.EndSize}
+	c.r.Results = xdr.AppendUint64(c.r.Results, 0) // the cookie verifier is unused, because cookies never expire
 	err = l.list(a.Cookie)
 	if err = cmp.Or(fsal.Stale(err), l.err); err != nil {
 		return err
 	}
-	if !l.some && (l.full || len(c.r.Results) > l.end) {
+	if !l.nonEmpty && (l.full || len(c.r.Results) > l.end) {
 		return nfs4.ErrTooSmall
 	}
 	c.r.Results = nfs4.AppendEnd(c.r.Results, !l.full)
 	return nil
 }
 
-// addedCookies is added to the cookies of addedNames. They follow a directory's own names, whose cookies are lower.
-const addedCookies = 1 << 62
+// syntheticCookieBase is added to the cookies of syntheticNames, so that they sort after all stored entries.
+const syntheticCookieBase = 1 << 62
 
-// list adds the entries after a cookie.
-func (l *listing) list(after uint64) error {
+// list adds the entries that follow the cookie after.
+func (l *readdirOp) list(after uint64) error {
 	dir := l.current.Target
 	if dir == nil {
 		names, err := pseudoNames(l.compound, l.current.pseudo)
-		l.pseudo(names, 0, after)
+		l.addSynthetic(names, 0, after)
 		return err
 	}
 	mayHaveSynthetic := dir.Ino == fsapi.RootIno || dir.Ino == fsapi.FirstVirtualIno
-	if after < addedCookies || !mayHaveSynthetic {
+	if after < syntheticCookieBase || !mayHaveSynthetic {
 		inEntry := nfs4.BitmapOf(nfs4.AttrRdattrError, nfs4.AttrType, nfs4.AttrFileID, nfs4.AttrMountedOnFileID)
-		if err := l.call.List(dir, after, l.want.Without(inEntry).Any(), l.real); err != nil || l.full || l.err != nil {
+		if err := l.call.List(dir, after, l.want.Without(inEntry).Any(), l.addStored); err != nil || l.full || l.err != nil {
 			return err
 		}
 	}
-	l.pseudo(addedNames(l.compound, dir), addedCookies, after)
+	l.addSynthetic(syntheticNames(l.compound, dir), syntheticCookieBase, after)
 	return nil
 }
 
@@ -79,8 +80,9 @@ func pseudoCookie(name string) uint64 {
 	return fsal.AfterDots + 1 + h.Sum64()>>2 // clients use it as a signed offset
 }
 
-// pseudo adds the names that no volume stores, if their cookies come after one. base is added to those.
-func (l *listing) pseudo(names []string, base, after uint64) {
+// addSynthetic adds entries that no volume stores, in cookie order. An entry's cookie is base plus
+// pseudoCookie. Entries with cookies up to after are skipped.
+func (l *readdirOp) addSynthetic(names []string, base, after uint64) {
 	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(pseudoCookie(a), pseudoCookie(b)) })
 	for _, name := range names {
 		cookie := base + pseudoCookie(name)
@@ -88,10 +90,12 @@ func (l *listing) pseudo(names []string, base, after uint64) {
 			continue
 		}
 		o, err := child(l.compound, &l.current, name)
-		if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir) || errors.Is(err, nfs4.ErrNoEnt) { // the exported directory is missing
+		// Skip an export whose directory does not exist.
+		if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir) || errors.Is(err, nfs4.ErrNoEnt) {
 			continue
 		}
-		if l.current.Target != nil && (err != nil || o.pseudo == "") { // the directory has the name itself, or may not be searched
+		// In a real directory, skip the name if a stored entry hides it or the user lacks search permission.
+		if l.current.Target != nil && (err != nil || o.pseudo == "") {
 			continue
 		}
 		if !l.add(cookie, name, &o, err) {
@@ -100,24 +104,26 @@ func (l *listing) pseudo(names []string, base, after uint64) {
 	}
 }
 
-func (l *listing) real(e fsapi.Dirent) bool {
+// addStored adds an entry of the volume, and reports whether to continue. NFSv4 does not list "." and "..".
+func (l *readdirOp) addStored(e fsapi.Dirent) bool {
 	if e.Cookie <= fsal.AfterDots {
 		return true
 	}
-	if e.Attr.Ino == 0 { // only what an entry says is wanted
+	if e.Attr.Ino == 0 { // the directory was listed without attributes
 		e.Attr = fsapi.Attr{Ino: e.Ino, Type: e.Type}
 	}
-	o := l.at(l.current.Beside(&e.Attr))
-	if x := junction(l.compound, l.current.Target, e.Name); x != nil { // clients take the filehandle for that of a LOOKUP
-		if top, err := mount(l.compound, x, x.Path); err == nil {
+	o := l.newObject(l.current.WithInode(&e.Attr))
+	if x := junction(l.compound, l.current.Target, e.Name); x != nil { // return the same filehandle as LOOKUP would
+		if top, err := exportRoot(l.compound, x, x.Path); err == nil {
 			o = top
 		}
 	}
 	return l.add(e.Cookie, e.Name, &o, nil)
 }
 
-// add appends an entry, and reports whether the listing goes on.
-func (l *listing) add(cookie uint64, name string, o *object, err error) bool {
+// add appends an entry, and reports whether to continue. If the client asked for rdattr_error, an error is
+// reported in the entry; otherwise it fails the listing.
+func (l *readdirOp) add(cookie uint64, name string, o *object, err error) bool {
 	var a nfs4.Attrs
 	if err == nil {
 		err = fillAttrs(l.compound, &a, o, l.want)
@@ -137,6 +143,6 @@ func (l *listing) add(cookie uint64, name string, o *object, err error) bool {
 		l.r.Results, l.full = l.r.Results[:at], true
 		return false
 	}
-	l.some = true
+	l.nonEmpty = true
 	return true
 }

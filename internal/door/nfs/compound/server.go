@@ -18,24 +18,26 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Options of New. Layer, Key, Lease, Clock and Log must be set.
+// Options configures a Server. Layer, Key, Lease, Clock and Log are required.
 type Options struct {
 	Layer *fsal.Layer
-	// Key is the same at all doors of a store. Clients learn a hash of it, by which they know where they may reclaim.
+	// Key is shared by all NFS servers of a store. Its hash is the server scope, which tells clients where
+	// they may reclaim their state.
 	Key  []byte
 	Host vfs.HostID
-	// Original is the number that a volume was created with, which its filehandles keep; nil: volumes do not move.
+	// Original maps a volume's current ID to the ID that it was created with, which filehandles use. It may
+	// be nil if volumes never move.
 	Original func(fsapi.VolumeID) fsapi.VolumeID
-	// Names returns those of all volumes, sorted, in a new slice; nil: there is only the default one.
+	// Names returns the sorted names of all volumes in a new slice. If nil, there is only the default volume.
 	Names        func() []string
 	Lease, Grace time.Duration
 	Delegations  bool
-	Cluster      bool // clients may go on at another door while this one lives
+	Cluster      bool // clients may fail over to another node while this one is running
 	Clock        clock.Clock
 	Log          *slog.Logger
 }
 
-// Server answers calls. Safe for concurrent use.
+// Server serves COMPOUND calls. It is safe for concurrent use.
 type Server struct {
 	o     Options
 	state *state.Table
@@ -43,21 +45,22 @@ type Server struct {
 	fixed [3]nfs4.FSAttrs // by minor version
 }
 
-// movingTime is how much longer than its lease a client of a cluster may be silent. On its way to another door it can renew
-// nothing: a change that it repeats there waits for up to 10 seconds, until the node that it came through has lost its session.
-const movingTime = 15 * time.Second
+// failoverAllowance extends the lease in a cluster beyond the advertised time. A client cannot renew while it
+// fails over: a change that it retransmits to the new node waits up to 10 seconds for the old node to lose
+// its session with the leader.
+const failoverAllowance = 15 * time.Second
 
-// New makes a Server. Close ends it.
+// New returns a Server, which the caller must close.
 func New(o Options) *Server {
 	sum := sha256.Sum256(append([]byte("server scope "), o.Key...))
 	s := &Server{o: o, scope: "strake-" + hex.EncodeToString(sum[:8])}
-	patience := o.Lease
+	lease := o.Lease
 	if o.Cluster {
-		patience += movingTime
+		lease += failoverAllowance
 	}
 	s.state = state.New(state.Options{
-		Volumes: originals{o.Layer.Volumes(), o.Original},
-		Host:    o.Host, Lease: patience, Grace: o.Grace, Clock: o.Clock, Log: o.Log,
+		Volumes: originalVolumes{o.Layer.Volumes(), o.Original},
+		Host:    o.Host, Lease: lease, Grace: o.Grace, Clock: o.Clock, Log: o.Log,
 	})
 	for minor := range s.fixed {
 		s.fixed[minor] = fixedAttrs(uint32(minor), o.Lease)
@@ -65,14 +68,14 @@ func New(o Options) *Server {
 	return s
 }
 
-// originals finds volumes by the numbers that they were created with.
-type originals struct {
+// originalVolumes resolves a volume's name to the ID that it was created with.
+type originalVolumes struct {
 	export.Volumes
 	original func(fsapi.VolumeID) fsapi.VolumeID
 }
 
 // Number implements export.Volumes.
-func (v originals) Number(name string) (fsapi.VolumeID, error) {
+func (v originalVolumes) Number(name string) (fsapi.VolumeID, error) {
 	id, err := v.Volumes.Number(name)
 	if err == nil && v.original != nil {
 		id = v.original(id)
@@ -80,18 +83,18 @@ func (v originals) Number(name string) (fsapi.VolumeID, error) {
 	return id, err
 }
 
-func (s *Server) volumes() export.Volumes { return originals{s.o.Layer.Volumes(), s.o.Original} }
+func (s *Server) volumes() export.Volumes { return originalVolumes{s.o.Layer.Volumes(), s.o.Original} }
 
-// Close ends all clients, which may reclaim at the next door. No call may be under way.
+// Close releases all clients, which may reclaim their state from the next server. No call may be in flight.
 func (s *Server) Close() { s.state.Close() }
 
-// Mounts are the exports that clients use.
+// Mounts returns the exports that clients with a valid lease have used.
 func (s *Server) Mounts() []state.Mount { return s.state.Mounts() }
 
-// smallResult is a bound of the result of an operation that has no data, names or ACL in it, in bytes.
+// smallResult is an upper bound, in bytes, for a result without data, names or an ACL.
 const smallResult = 512
 
-// Weigh is oncrpc.Program.Weigh.
+// Weigh implements oncrpc.Program.Weigh: it estimates the size of the reply in bytes.
 func Weigh(r *oncrpc.Request) int {
 	m, _ := nfs4.ReadCompound(r.Args, state.MaxOps)
 	size := 2 * smallResult
@@ -108,31 +111,31 @@ func Weigh(r *oncrpc.Request) int {
 	return min(size, state.MaxMessage)
 }
 
-// Serve is oncrpc.Program.Serve, for calls on connections.
+// Serve implements oncrpc.Program.Serve. It rejects calls over UDP.
 func (s *Server) Serve(ctx context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 	if r.Procedure != nfs4.ProcCompound || r.Back == nil {
 		return rpcmsg.ProcUnavail
 	}
-	c := &compound{s: s, server: ctx, r: r, start: len(r.Results), room: state.MaxMessage}
+	c := &compound{s: s, serverCtx: ctx, r: r, headerOffset: len(r.Results), maxReply: state.MaxMessage}
 	var ok bool
 	if c.call, ok = s.o.Layer.Begin(ctx, r); !ok {
 		return r.Refuse(rpcmsg.AuthBadCred)
 	}
 	defer c.call.End()
 	var err error
-	if c.m, err = nfs4.ReadCompound(r.Args, state.MaxOps); err != nil && len(c.m.Ops) == 0 {
+	if c.args, err = nfs4.ReadCompound(r.Args, state.MaxOps); err != nil && len(c.args.Ops) == 0 {
 		return rpcmsg.GarbageArgs
 	}
-	r.Results = nfs4.AppendReplyHeader(r.Results, nfs4.OK, c.m.Tag, 0)
-	c.body = len(r.Results)
+	r.Results = nfs4.AppendReplyHeader(r.Results, nfs4.OK, c.args.Tag, 0)
+	c.resultsOffset = len(r.Results)
 	switch {
-	case c.m.Minor == 0 && len(admitted(c)) == 0: // mount.nfs tries 4.0 last, and shows that error
-		c.status = statusOf(refuse(c, "/"))
-	case c.m.Minor < 1 || c.m.Minor > 2:
+	case c.args.Minor == 0 && len(clientExports(c)) == 0: // mount.nfs tries 4.0 last, and shows the user that error
+		c.status = statusOf(denyMount(c, "/"))
+	case c.args.Minor < 1 || c.args.Minor > 2:
 		c.status = nfs4.ErrMinorVersMismatch
-	case err != nil: // none of the operations is carried out
-		c.fail(c.m.Ops[len(c.m.Ops)-1].Op(), nfs4.ErrBadXDR)
-	case len(c.m.Ops) > 0:
+	case err != nil: // execute no part of a malformed compound
+		c.fail(c.args.Ops[len(c.args.Ops)-1].Op(), nfs4.ErrBadXDR)
+	case len(c.args.Ops) > 0:
 		c.serve()
 	}
 	c.finish()

@@ -9,7 +9,7 @@ import (
 )
 
 func caller(c *compound) state.Caller {
-	return state.Caller{Addr: c.r.Client, Uid: c.call.Who.Uid, Back: c.r.Back}
+	return state.Caller{Addr: c.r.Client, Uid: c.call.Cred.Uid, Back: c.r.Back}
 }
 
 func exchangeID(c *compound, a *nfs4.ExchangeIDArgs) error {
@@ -19,14 +19,15 @@ func exchangeID(c *compound, a *nfs4.ExchangeIDArgs) error {
 	case a.Protection == nfs4.ProtectSSV:
 		return nfs4.ErrEncrAlgUnsupp
 	}
-	if len(admitted(c)) == 0 { // strangers must not fill the table
-		return refuse(c, "/")
+	if len(clientExports(c)) == 0 { // hosts without an export must not fill the client table
+		return denyMount(c, "/")
 	}
-	res, err := c.s.state.ExchangeID(c.server, caller(c), a)
+	res, err := c.s.state.ExchangeID(c.serverCtx, caller(c), a)
 	if err != nil {
 		return err
 	}
-	// Nodes share locks and filehandles, but not sessions: one scope, and an owner each (RFC 8881, 2.10.4).
+	// Nodes share locks and filehandles but not sessions, so they report the same server scope and different
+	// server owners (RFC 8881, 2.10.4).
 	res.Flags |= nfs4.ExchangeUseNonPNFS
 	res.Scope = c.s.scope
 	res.MajorID = fmt.Sprintf("%s-%d", c.s.scope, c.s.o.Host)
@@ -35,7 +36,7 @@ func exchangeID(c *compound, a *nfs4.ExchangeIDArgs) error {
 }
 
 func createSession(c *compound, a *nfs4.CreateSessionArgs) error {
-	res, err := c.s.state.CreateSession(caller(c), c.m.Minor, a)
+	res, err := c.s.state.CreateSession(caller(c), c.args.Minor, a)
 	if err == nil {
 		c.reply(&res)
 	}
@@ -43,7 +44,8 @@ func createSession(c *compound, a *nfs4.CreateSessionArgs) error {
 }
 
 func destroySession(c *compound, a *nfs4.DestroySessionArgs) error {
-	if c.sequence != nil && c.sequence.Session == a.Session && c.results+1 < int(c.m.Count) {
+	// A compound may destroy its own session only in its last operation.
+	if c.sequence != nil && c.sequence.Session == a.Session && c.numResults+1 < int(c.args.Count) {
 		return nfs4.ErrNotOnlyOp
 	}
 	return c.s.state.DestroySession(caller(c), a.Session)
@@ -54,26 +56,27 @@ func bindConn(c *compound, a *nfs4.BindConnToSessionArgs) error {
 		return nfs4.ErrNotOnlyOp
 	}
 	dir, err := c.s.state.Bind(caller(c), a)
-	noteStray(c, a.Session, err)
+	recordUnknownSession(c, a.Session, err)
 	if err == nil {
 		c.reply(&nfs4.BindConnToSessionArgs{Session: a.Session, Direction: dir})
 	}
 	return err
 }
 
-// noteStray takes the result of looking for a session.
-func noteStray(c *compound, id nfs4.SessionID, err error) {
-	if (errors.Is(err, nfs4.ErrDeadSession) || errors.Is(err, nfs4.ErrBadSession)) && len(admitted(c)) > 0 {
-		c.s.state.Strayed(id)
+// recordUnknownSession records id if err says that the session is unknown and an export admits the client.
+// The ID reveals which node the client used before.
+func recordUnknownSession(c *compound, id nfs4.SessionID, err error) {
+	if (errors.Is(err, nfs4.ErrDeadSession) || errors.Is(err, nfs4.ErrBadSession)) && len(clientExports(c)) > 0 {
+		c.s.state.RecordUnknownSession(id)
 	}
 }
 
 func reclaimComplete(c *compound, a *nfs4.ReclaimCompleteArgs) error {
 	switch {
 	case !a.OneFS:
-		return c.turn.Client.ReclaimComplete(&c.call)
-	case c.current.none():
+		return c.slot.Client.ReclaimComplete(&c.call)
+	case c.current.unset():
 		return nfs4.ErrNoFileHandle
 	}
-	return nil // it is for file systems that have migrated
+	return nil // rca_one_fs matters only after a file system migration
 }

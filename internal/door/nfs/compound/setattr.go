@@ -14,21 +14,21 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// wish is the attributes that a client asks for, checked.
-type wish struct {
+// attrRequest holds the validated attributes of a SETATTR, CREATE or OPEN.
+type attrRequest struct {
 	vfs.SetAttr
 	mask  nfs4.Bitmap
 	umask uint32
-	// access is nil if no ACL is asked for. inherit is the default ACL that goes with it, if any.
+	// access is the POSIX access ACL, or nil if the client sent no ACL. inherit is the default ACL, if any.
 	access, inherit vfs.ACL
 }
 
-// readWish reads the attributes for a file or directory.
-func readWish(c *compound, f *nfs4.Fattr, dir bool) (w wish, err error) {
+// parseAttrRequest decodes and validates attributes to set. dir says whether they are for a directory.
+func parseAttrRequest(c *compound, f *nfs4.Fattr, dir bool) (w attrRequest, err error) {
 	switch {
-	case f.Mask.Without(c.s.fixed[c.m.Minor].SupportedAttrs).Any():
+	case f.Mask.Without(c.s.fixed[c.args.Minor].SupportedAttrs).Any():
 		return w, nfs4.ErrAttrNotSupp
-	case f.Mask.Without(settable()).Any() || f.Mask.Has(nfs4.AttrMode) && f.Mask.Has(nfs4.AttrModeUmask):
+	case f.Mask.Without(settableAttrs()).Any() || f.Mask.Has(nfs4.AttrMode) && f.Mask.Has(nfs4.AttrModeUmask):
 		return w, nfs4.ErrInval
 	}
 	a, err := f.Attrs()
@@ -43,8 +43,8 @@ func readWish(c *compound, f *nfs4.Fattr, dir bool) (w wish, err error) {
 		w.Size = new(int64(min(a.Size, math.MaxInt64)))
 	}
 	var errs [5]error
-	w.Uid, errs[0] = idOf(f.Mask.Has(nfs4.AttrOwner), a.Owner)
-	w.Gid, errs[1] = idOf(f.Mask.Has(nfs4.AttrOwnerGroup), a.OwnerGroup)
+	w.Uid, errs[0] = parseOwner(f.Mask.Has(nfs4.AttrOwner), a.Owner)
+	w.Gid, errs[1] = parseOwner(f.Mask.Has(nfs4.AttrOwnerGroup), a.OwnerGroup)
 	w.Atime, w.TouchAtime, errs[2] = setTimeOf(f.Mask.Has(nfs4.AttrTimeAccessSet), a.TimeAccessSet)
 	w.Mtime, w.TouchMtime, errs[3] = setTimeOf(f.Mask.Has(nfs4.AttrTimeModifySet), a.TimeModifySet)
 	if f.Mask.Has(nfs4.AttrACL) {
@@ -53,8 +53,8 @@ func readWish(c *compound, f *nfs4.Fattr, dir bool) (w wish, err error) {
 	return w, cmp.Or(errs[:]...)
 }
 
-// idOf reads a numeric owner (RFC 8881, 5.9). The server knows no names.
-func idOf(given bool, owner string) (id *uint32, err error) {
+// parseOwner parses a numeric owner or group (RFC 8881, 5.9). The server does not map names to IDs.
+func parseOwner(given bool, owner string) (id *uint32, err error) {
 	if !given {
 		return id, nil
 	}
@@ -75,8 +75,9 @@ func setTimeOf(given bool, t nfs4.SetTime) (to *time.Time, now bool, err error) 
 	return new(time.Unix(t.Sec, int64(t.Nsec))), false, nil
 }
 
-// setsOnce reports whether a SETATTR is a fsapi.RequestID: it may take from its user the right to repeat it.
-func setsOnce(m nfs4.Bitmap) bool {
+// setattrUsesRequestID reports whether a SETATTR of these attributes must execute exactly once. Changing the
+// mode or the owner can remove the permission that a second execution would need.
+func setattrUsesRequestID(m nfs4.Bitmap) bool {
 	return m.And(nfs4.BitmapOf(nfs4.AttrMode, nfs4.AttrOwner, nfs4.AttrOwnerGroup)).Any() && !m.Has(nfs4.AttrSize)
 }
 
@@ -85,35 +86,37 @@ func setattr(c *compound, a *nfs4.SetattrArgs) error {
 	if err != nil {
 		return err
 	}
-	w, err := readWish(c, &a.Attrs, t.Was.Type == fsapi.TypeDirectory)
+	w, err := parseAttrRequest(c, &a.Attrs, t.Attrs.Type == fsapi.TypeDirectory)
 	switch {
 	case err != nil:
 		return err
 	case w.mask.Has(nfs4.AttrModeUmask):
 		return nfs4.ErrInval
-	case w.Size != nil && t.Was.Type != fsapi.TypeRegular:
-		return mustBeRegular(t.Was.Type)
-	case t.Was.Type == fsapi.TypeSymlink:
+	case w.Size != nil && t.Attrs.Type != fsapi.TypeRegular:
+		return mustBeRegular(t.Attrs.Type)
+	case t.Attrs.Type == fsapi.TypeSymlink:
 		w.Mode = nil
 		if w.access != nil { // a symbolic link has no permissions
 			return nfs4.ErrAttrNotSupp
 		}
 	}
-	if err := c.change(t); err != nil {
+	if err := c.beginChange(t); err != nil {
 		return err
 	}
-	if err := applyWish(c, t, &w, c.current.stateID(a.State)); err != nil {
+	if err := applyAttrRequest(c, t, &w, c.current.stateID(a.State)); err != nil {
 		return fsal.Stale(err)
 	}
 	c.reply(&w.mask)
-	return c.call.Keep(t)
+	return c.call.SyncAttrs(t)
 }
 
-// applyWish carries out a SETATTR.
-func applyWish(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
+// applyAttrRequest sets the size, then the other attributes, then the ACL.
+func applyAttrRequest(c *compound, t *fsal.Target, w *attrRequest, id nfs4.StateID) error {
 	if w.Size != nil {
+		// Setting the mode needs the same permission as setting the ACL. Adding the unchanged mode makes an
+		// unauthorized request fail before it truncates the file.
 		if w.access != nil && w.Mode == nil {
-			w.Mode = new(t.Was.Mode) // needs the same right as the ACL, and is refused together with the size
+			w.Mode = new(t.Attrs.Mode)
 		}
 		if err := resize(c, t, w, id); err != nil {
 			return err
@@ -123,8 +126,8 @@ func applyWish(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
 	var err error
 	switch {
 	case w.SetAttr == vfs.SetAttr{}:
-	case setsOnce(w.mask):
-		err = c.once(t, run)
+	case setattrUsesRequestID(w.mask):
+		err = c.execOnce(t, run)
 	default:
 		err = run(t)
 	}
@@ -134,24 +137,26 @@ func applyWish(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
 	return setACL(c, t, w)
 }
 
-// resize truncates through the file of a stateid, so with the rights of its OPEN, and takes that from the wish. Beside what
-// only the owner may set, it leaves the size in the wish: a SETATTR that is refused must not have cut the file.
-func resize(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
+// resize truncates the file through the stateid, and so with the permissions of its OPEN, and removes the
+// size from w. If w also has attributes that only the owner may set, resize just validates the stateid and
+// leaves the size to the combined Setattr: a refused SETATTR must not have truncated the file.
+func resize(c *compound, t *fsal.Target, w *attrRequest, id nfs4.StateID) error {
 	if c.inDeadSession() {
 		return nfs4.ErrDeadSession
 	}
-	f, err := c.turn.Client.File(&c.call, t, id, nfs4.ShareWrite)
+	f, err := c.slot.Client.File(&c.call, t, id, nfs4.ShareWrite)
 	if err != nil {
 		return err
 	}
-	defer f.Put()
+	defer f.Unref()
 	if w.Mode != nil || w.Uid != nil || w.Gid != nil || w.Atime != nil || w.Mtime != nil {
 		return nil
 	}
 	if _, err = c.call.Modify(f, true, func() error { return f.Truncate(&c.call, *w.Size) }); err != nil {
 		return err
 	}
-	// Clients ask for the time that the truncation has set. By itself that would need rights that the open file does not.
+	// Clients send "set mtime to now" with a truncation, which has just done that. Doing it separately would
+	// need permissions that the open file does not.
 	w.Size = nil
 	if !w.TouchAtime {
 		w.TouchMtime = false
@@ -159,14 +164,15 @@ func resize(c *compound, t *fsal.Target, w *wish, id nfs4.StateID) error {
 	return nil
 }
 
-func setACL(c *compound, t *fsal.Target, w *wish) error {
-	err := t.FS.Setxattr(&c.call, t.Who, t.Ino, accessACL, w.access.Bytes(), 0)
+// setACL stores the access ACL. For a directory it also replaces or removes the default ACL.
+func setACL(c *compound, t *fsal.Target, w *attrRequest) error {
+	err := t.FS.Setxattr(&c.call, t.Cred, t.Ino, accessACL, w.access.Bytes(), 0)
 	switch {
-	case err != nil || t.Was.Type != fsapi.TypeDirectory:
+	case err != nil || t.Attrs.Type != fsapi.TypeDirectory:
 	case w.inherit != nil:
-		err = t.FS.Setxattr(&c.call, t.Who, t.Ino, defaultACL, w.inherit.Bytes(), 0)
+		err = t.FS.Setxattr(&c.call, t.Cred, t.Ino, defaultACL, w.inherit.Bytes(), 0)
 	default:
-		if err = t.FS.Removexattr(&c.call, t.Who, t.Ino, defaultACL); errors.Is(err, fsapi.NoAttr) {
+		if err = t.FS.Removexattr(&c.call, t.Cred, t.Ino, defaultACL); errors.Is(err, fsapi.NoAttr) {
 			return nil
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// statusOf is the answer to clients for an error. Most kinds have the number that they have in version 3.
+// statusOf maps an error to an NFSv4 status. Most statuses have the same number as in NFSv3.
 func statusOf(err error) nfs4.Status {
 	if s, ok := errors.AsType[nfs4.Status](err); ok {
 		return s
@@ -31,19 +31,20 @@ func statusOf(err error) nfs4.Status {
 	return nfs4.Status(fsal.StatusOf(err))
 }
 
-// delays reports whether an error only has the client ask again. So does any failure of a call whose client has just ended.
-func (c *compound) delays(err error) bool {
+// isTransient reports whether err becomes NFS4ERR_DELAY. That includes an I/O error of a call that was
+// cancelled because its client was just removed.
+func (c *compound) isTransient(err error) bool {
 	s := statusOf(err)
-	return c.call.Unsettled(err) || s == nfs4.ErrDelay || s == nfs4.ErrIO && c.call.Err() != nil
+	return c.call.OutcomeUnknown(err) || s == nfs4.ErrDelay || s == nfs4.ErrIO && c.call.Err() != nil
 }
 
-// statusOf is the function of that name for an operation. It logs what is no fault of the client.
+// statusOf maps the error of op to its status. It logs I/O errors and unexpected delays.
 func (c *compound) statusOf(op nfs4.Op, err error) nfs4.Status {
 	s := statusOf(err)
 	switch {
 	case s == nfs4.ErrShareDenied && op != nfs4.OpOpen:
 		return nfs4.ErrLocked
-	case c.delays(err):
+	case c.isTransient(err):
 		s = nfs4.ErrDelay
 	}
 	expectedDelay := errors.Is(err, nfs4.ErrDelay) || errors.Is(err, vfs.ErrRecalling) || c.call.Err() != nil

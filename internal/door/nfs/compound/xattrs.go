@@ -12,14 +12,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// userSpace is the only name space that the protocol has. It leaves the prefix out.
-const userSpace = "user."
+// userPrefix is the only namespace of extended attributes that RFC 8276 exposes. Names on the wire omit it.
+const userPrefix = "user."
 
 func xattrName(name string) (string, error) {
-	if len(userSpace)+len(name) > fsapi.MaxXattrName {
+	if len(userPrefix)+len(name) > fsapi.MaxXattrName {
 		return "", nfs4.ErrNameTooLong
 	}
-	return userSpace + name, nil
+	return userPrefix + name, nil
 }
 
 func getXattr(c *compound, a *nfs4.GetXattrArgs) error {
@@ -28,7 +28,7 @@ func getXattr(c *compound, a *nfs4.GetXattrArgs) error {
 	if err = cmp.Or(err, nameErr); err != nil {
 		return err
 	}
-	value, err := t.FS.Getxattr(&c.call, t.Who, t.Ino, name)
+	value, err := t.FS.Getxattr(&c.call, t.Cred, t.Ino, name)
 	if err == nil {
 		c.reply(&nfs4.GetXattrRes{Value: value})
 	}
@@ -44,12 +44,12 @@ func setXattr(c *compound, a *nfs4.SetXattrArgs) error {
 	}
 	flags := [...]vfs.XattrFlags{nfs4.XattrCreate: vfs.XattrCreate, nfs4.XattrReplace: vfs.XattrReplace}[a.Option]
 	return updateXattr(c, a.Name, func(t *fsal.Target, name string) error {
-		return t.FS.Setxattr(&c.call, t.Who, t.Ino, name, a.Value, flags)
+		return t.FS.Setxattr(&c.call, t.Cred, t.Ino, name, a.Value, flags)
 	})
 }
 
 func removeXattr(c *compound, a *nfs4.RemoveXattrArgs) error {
-	return updateXattr(c, a.Name, func(t *fsal.Target, name string) error { return t.FS.Removexattr(&c.call, t.Who, t.Ino, name) })
+	return updateXattr(c, a.Name, func(t *fsal.Target, name string) error { return t.FS.Removexattr(&c.call, t.Cred, t.Ino, name) })
 }
 
 func updateXattr(c *compound, name string, change func(t *fsal.Target, name string) error) error {
@@ -59,44 +59,44 @@ func updateXattr(c *compound, name string, change func(t *fsal.Target, name stri
 	}
 	t, err := c.current.file(nfs4.ErrROFS)
 	if err == nil {
-		err = cmp.Or(export.MayChangeXattr(t.Who, name), c.change(t))
+		err = cmp.Or(export.MayChangeXattr(t.Cred, name), c.beginChange(t))
 	}
 	if err == nil {
-		err = c.once(t, func(t *fsal.Target) error { return change(t, name) })
+		err = c.execOnce(t, func(t *fsal.Target) error { return change(t, name) })
 	}
 	if err != nil {
 		return fsal.Stale(err)
 	}
-	c.reply(new(c.changed(&c.current)))
-	return c.settle(t)
+	c.reply(new(c.changeInfo(&c.current)))
+	return c.syncMetadata(t)
 }
 
-// listXattrs counts names by its cookie.
+// listXattrs implements LISTXATTRS. The cookie is the index of the next name.
 func listXattrs(c *compound, a *nfs4.ListXattrsArgs) error {
 	var all []string
 	t, err := c.current.file(nil)
 	if t != nil {
-		all, err = t.FS.Listxattr(&c.call, t.Who, t.Ino)
+		all, err = t.FS.Listxattr(&c.call, t.Cred, t.Ino)
 	}
 	if err != nil {
 		return fsal.Stale(err)
 	}
-	// Programs copy what is listed, and a retention cannot be taken back.
-	all = slices.DeleteFunc(all, func(name string) bool { return !strings.HasPrefix(name, userSpace) || name == vfs.RetentionXattr })
-	const bare = 8 + 4 + 4 // the cookie, the number of names, EOF
+	// Hide the retention attribute: copy tools copy every listed attribute, and a retention cannot be undone.
+	all = slices.DeleteFunc(all, func(name string) bool { return !strings.HasPrefix(name, userPrefix) || name == vfs.RetentionXattr })
+	const fixedSize = 8 + 4 + 4 // the cookie, the number of names, EOF
 	res := nfs4.ListXattrsRes{Cookie: min(a.Cookie, uint64(len(all))), EOF: true}
-	room := int64(a.MaxCount) - bare
+	space := int64(a.MaxCount) - fixedSize
 	for _, name := range all[res.Cookie:] {
-		name = name[len(userSpace):]
-		room -= int64(4 + (len(name)+3)&^3)
-		if room < 0 {
+		name = name[len(userPrefix):]
+		space -= int64(4 + (len(name)+3)&^3)
+		if space < 0 {
 			res.EOF = false
 			break
 		}
 		res.Names = append(res.Names, name)
 		res.Cookie++
 	}
-	if room < 0 && len(res.Names) == 0 {
+	if space < 0 && len(res.Names) == 0 {
 		return nfs4.ErrTooSmall
 	}
 	c.reply(&res)

@@ -6,16 +6,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// types are those of NFS, by those of fsapi.
+// types maps file types to their NFS numbers.
 var types = map[fsapi.FileType]nfs3.Type{
 	fsapi.TypeRegular: nfs3.Regular, fsapi.TypeDirectory: nfs3.Directory, fsapi.TypeSymlink: nfs3.Symlink, fsapi.TypeFIFO: nfs3.FIFO,
 	fsapi.TypeSocket: nfs3.Socket, fsapi.TypeCharDev: nfs3.CharDevice, fsapi.TypeBlockDev: nfs3.BlockDevice,
 }
 
-// TypeOf is the number of a type in all versions.
+// TypeOf returns the NFS number of a file type, which is the same in all versions.
 func TypeOf(t fsapi.FileType) nfs3.Type { return types[t] }
 
-// FileTypeOf is the reverse of TypeOf; false for a number that is no type.
+// FileTypeOf is the inverse of TypeOf. It returns false for an unknown type.
 func FileTypeOf(t nfs3.Type) (fsapi.FileType, bool) {
 	for ours, theirs := range types {
 		if theirs == t {
@@ -25,12 +25,12 @@ func FileTypeOf(t nfs3.Type) (fsapi.FileType, bool) {
 	return 0, false
 }
 
-// ChangedOnce reports whether a file whose counter was before has had one change since, where the caller knows of one.
+// ChangedOnce reports whether the caller's own change is the only one since the change counter was before.
 func ChangedOnce(before uint64, after *fsapi.Attr) bool {
 	return after.Change == before+1 || after.Type == fsapi.TypeRegular && vfs.WroteOnce(before, after.Change)
 }
 
-// SplitDev takes a device number apart, as Linux encodes dev_t in 32 bits.
+// SplitDev decodes a device number in Linux's 32-bit dev_t format.
 func SplitDev(rdev uint32) (major, minor uint32) {
 	return rdev >> 8 & 0xfff, rdev&0xff | rdev>>12&0xfff00
 }

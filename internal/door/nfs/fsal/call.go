@@ -11,35 +11,37 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Call is the context of one RPC. It is for one goroutine. End must follow its last use.
+// Call is the context of one RPC. It is not safe for concurrent use. The caller must call End after its last
+// use.
 type Call struct {
 	context.Context
 	RPC *oncrpc.Request
-	// Who is the user as the client names it, before any export has squashed it.
-	Who fsapi.Cred
+	// Cred is the identity that the client sent, before squashing.
+	Cred fsapi.Cred
 
 	layer    *Layer
-	guest    *guest // nil: the call was not admitted to change anything
+	writer   *writerConn // set from Admit until End
 	admitted fsapi.VolumeID
 	fence    fsapi.SessionID // vfs.SessionFence, from Admit until End
 }
 
-// Begin makes the Call of a request; false for credentials that are malformed, or of another flavor than AUTH_SYS and AUTH_NONE.
+// Begin returns the Call for a request. It returns false unless the credentials are valid AUTH_SYS or
+// AUTH_NONE.
 func (l *Layer) Begin(ctx context.Context, r *oncrpc.Request) (Call, bool) {
 	nobody := fsapi.Cred{Uid: export.Nobody, Gid: export.Nobody, Door: fsapi.ParseDoor(Door), NoWait: true}
-	c := Call{Context: ctx, RPC: r, layer: l, Who: nobody}
+	c := Call{Context: ctx, RPC: r, layer: l, Cred: nobody}
 	if r.Flavor != rpcmsg.AuthSys {
 		return c, r.Flavor == rpcmsg.AuthNone
 	}
 	s, err := rpcmsg.ParseSys(r.Cred)
-	c.Who.Uid, c.Who.Gid, c.Who.Groups = s.Uid, s.Gid, s.Gids
+	c.Cred.Uid, c.Cred.Gid, c.Cred.Groups = s.Uid, s.Gid, s.Gids
 	return c, err == nil
 }
 
 // Value implements context.Context.
 func (c *Call) Value(key any) any {
 	if key == (vfs.CallerKey{}) {
-		return vfs.Caller{Door: Door, Address: vfs.AddressOf(c.RPC.Client), Uid: c.Who.Uid, HasUid: true}
+		return vfs.Caller{Door: Door, Address: vfs.AddressOf(c.RPC.Client), Uid: c.Cred.Uid, HasUid: true}
 	}
 	if key == (vfs.SessionFenceKey{}) {
 		return c.fence
@@ -47,36 +49,38 @@ func (c *Call) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// Target is a file that a call names.
+// Target is a resolved filehandle: an inode, with the export options and credentials that apply to it in one
+// call.
 type Target struct {
 	Handle
-	Rule  *export.Rule
-	Terms export.Terms
+	Rule  *export.Rule // the export that the client has mounted
+	Terms export.Terms // that export, and any nested exports that contain the inode
 	FS    vfs.FS
-	Who   *fsapi.Cred // as the terms let the user be
-	Was   fsapi.Attr  // when it was found
+	Cred  *fsapi.Cred // the user after squashing
+	Attrs fsapi.Attr  // as read when the target was resolved
 }
 
-// Inode is the target's file.
+// Inode returns the target's volume and inode number.
 func (t *Target) Inode() Inode { return Inode{t.Volume, t.Ino} }
 
-// Beside is another file with the same terms, which has these attributes now. See also Call.Step.
-func (t *Target) Beside(a *fsapi.Attr) *Target {
+// WithInode returns a copy of t for the inode with attributes a. It keeps the export options, so use
+// Call.TargetFor if the inode may be in a different nested export.
+func (t *Target) WithInode(a *fsapi.Attr) *Target {
 	o := *t
-	o.Ino, o.Was = a.Ino, *a
+	o.Ino, o.Attrs = a.Ino, *a
 	return &o
 }
 
-// WithRequest returns the target for the one change that executes r: see vfs.FS.CachedResult.
+// WithRequest returns a copy of t whose credentials carry r. Use it for one change: see vfs.FS.CachedResult.
 func (t *Target) WithRequest(r fsapi.RequestID) *Target {
 	o := *t
-	o.Who = new(*t.Who)
-	o.Who.Call.Request = r
+	o.Cred = new(*t.Cred)
+	o.Cred.Call.Request = r
 	return &o
 }
 
-// Attr is the attributes of the target now; nil where there are none any more. t may be nil.
-func (t *Target) Attr(ctx context.Context) *fsapi.Attr {
+// CurrentAttrs rereads the attributes. It returns nil if that fails or t is nil.
+func (t *Target) CurrentAttrs(ctx context.Context) *fsapi.Attr {
 	if t == nil {
 		return nil
 	}
@@ -87,10 +91,10 @@ func (t *Target) Attr(ctx context.Context) *fsapi.Attr {
 	return &a
 }
 
-// Writable is fsapi.ReadOnly if the target lies in a read-only export.
+// Writable returns fsapi.ReadOnly if the target is in a read-only export.
 func (t *Target) Writable() error { return t.Terms.Writable() }
 
-// SameFS is fsapi.CrossDevice unless a link or rename may join two targets.
+// SameFS returns fsapi.CrossDevice unless a link or rename between the two targets is allowed.
 func (t *Target) SameFS(other *Target) error {
 	if t.Volume != other.Volume {
 		return fsapi.Errorf(fsapi.CrossDevice, "volumes %d and %d", t.Volume, other.Volume)
@@ -98,19 +102,19 @@ func (t *Target) SameFS(other *Target) error {
 	return t.Terms.Same(other.Terms)
 }
 
-// Find is the file of a filehandle, with or without a name. Its export may be read-only. Errors are those of Resolve.
+// Find resolves a filehandle, even of an unlinked file. It returns the same errors as Layer.Resolve.
 func (c *Call) Find(filehandle []byte) (*Target, error) {
 	h, x, err := c.layer.Resolve(c, c.RPC.Client, filehandle)
 	if err != nil {
 		return nil, err
 	}
-	return c.Reach(h, x)
+	return c.FindInExport(h, x)
 }
 
-// Reach is Find for a handle of an export that admits the client.
-func (c *Call) Reach(h Handle, x *export.Rule) (*Target, error) {
-	if users := c.layer.o.Users; users != nil && !slices.Contains(users, c.Who.Uid) {
-		return nil, fsapi.Errorf(fsapi.Access, "this mount is not for uid %d", c.Who.Uid)
+// FindInExport resolves a decoded handle. The caller must have checked that x admits the client.
+func (c *Call) FindInExport(h Handle, x *export.Rule) (*Target, error) {
+	if users := c.layer.o.Users; users != nil && !slices.Contains(users, c.Cred.Uid) {
+		return nil, fsapi.Errorf(fsapi.Access, "this mount is not for uid %d", c.Cred.Uid)
 	}
 	fs, err := x.Open(c, c.layer.o.Volumes, h.Volume, h.Root)
 	if err != nil {
@@ -120,17 +124,18 @@ func (c *Call) Reach(h Handle, x *export.Rule) (*Target, error) {
 	if err != nil {
 		return nil, Stale(err)
 	}
-	return c.Step(&Target{Handle: h, Rule: x, FS: fs}, &a)
+	return c.TargetFor(&Target{Handle: h, Rule: x, FS: fs}, &a)
 }
 
-// Step is Target.Beside for a file that may lie in another nested export.
-func (c *Call) Step(from *Target, a *fsapi.Attr) (*Target, error) {
-	t, k := from.Beside(a), c.layer.checker
+// TargetFor returns the target for the inode with attributes a, in the same mount as from. It works out the
+// export options and credentials again, because the inode may be in a nested export.
+func (c *Call) TargetFor(from *Target, a *fsapi.Attr) (*Target, error) {
+	t, k := from.WithInode(a), c.layer.checker
 	var err error
 	if t.Terms, err = k.Terms(c, c.layer.Exports(), c.mountOf(t), t.Ino); err != nil {
 		return nil, Stale(err)
 	}
-	t.Who = new(k.As(c, t.Terms, c.Who))
+	t.Cred = new(k.As(c, t.Terms, c.Cred))
 	return t, nil
 }
 
@@ -138,44 +143,45 @@ func (c *Call) mountOf(t *Target) *export.Mount {
 	return &export.Mount{Rule: t.Rule, FS: t.FS, Volume: t.Volume, Root: t.Root, Client: c.RPC.Client}
 }
 
-// Mount is the handle of the directory at a clean path, which x covers. Errors are those of export.Checker.Mount.
+// Mount returns the handle of the directory at a clean path within x. For errors, see export.Checker.Mount.
 func (c *Call) Mount(x *export.Rule, path string) (Handle, error) {
-	m, _, err := c.layer.checker.Mount(c, c.layer.Exports(), x, c.RPC.Client, c.Who, path)
+	m, _, err := c.layer.checker.Mount(c, c.layer.Exports(), x, c.RPC.Client, c.Cred, path)
 	return Handle{Volume: m.Volume, Export: x.ID, Root: m.Root, Ino: m.Root}, err
 }
 
-// MayUse is export.Checker.MayUse. Only attributes may be read without it, since a client's root needs those to mount.
+// MayUse checks that the user may search the directories from the export down to the mounted one. Only
+// reading attributes may skip this check, because the client's root user needs them to mount.
 func (c *Call) MayUse(t *Target) error {
-	return Stale(c.layer.checker.MayUse(c, c.mountOf(t), t.Terms, t.Who))
+	return Stale(c.layer.checker.MayUse(c, c.mountOf(t), t.Terms, t.Cred))
 }
 
-// MayRemove is export.Checker.MayRemove.
+// MayRemove returns fsapi.NotPermitted if the entry is on the path of another export.
 func (c *Call) MayRemove(dir *Target, name string) error {
 	return c.layer.checker.MayRemove(c, c.layer.Exports(), c.mountOf(dir), dir.Ino, name)
 }
 
-// Filehandle is that of a target.
-func (c *Call) Filehandle(t *Target) []byte { return c.layer.Seal(t.Handle) }
+// Filehandle returns the encoded filehandle of t.
+func (c *Call) Filehandle(t *Target) []byte { return c.layer.EncodeHandle(t.Handle) }
 
-// Named is fsapi.Stale if the target has no name any more.
-func (t *Target) Named() error {
-	if t.Was.Nlink == 0 {
+// CheckLinked returns fsapi.Stale if the target has been unlinked.
+func (t *Target) CheckLinked() error {
+	if t.Attrs.Nlink == 0 {
 		return fsapi.Errorf(fsapi.Stale, "inode %d was deleted", t.Ino)
 	}
 	return nil
 }
 
-// Readable is Named for the calls that a reader makes. It also accepts a file that a rename has
-// just replaced, and one that has been read without a pause since then (N3). Clients see that
-// it has no links, and look its name up again for the next open(2).
-func (c *Call) Readable(t *Target) error {
-	if t.Was.Nlink > 0 || c.layer.files.readsReplaced(t.Inode()) {
+// CheckReadable is like CheckLinked, but also accepts a file that a rename has just replaced, or that has
+// been read continuously since then (N3). Clients see its link count of 0, and look the name up again at the
+// next open(2).
+func (c *Call) CheckReadable(t *Target) error {
+	if t.Attrs.Nlink > 0 || c.layer.files.readsReplaced(t.Inode()) {
 		return nil
 	}
-	if t.Was.Type != fsapi.TypeRegular {
-		return t.Named()
+	if t.Attrs.Type != fsapi.TypeRegular {
+		return t.CheckLinked()
 	}
-	f, err := t.FS.Open(c, t.server(), t.Ino, vfs.OpenRead|vfs.OpenReplaced|vfs.OpenScan)
+	f, err := t.FS.Open(c, t.serverCred(), t.Ino, vfs.OpenRead|vfs.OpenReplaced|vfs.OpenScan)
 	if err != nil {
 		return Stale(err)
 	}
@@ -183,12 +189,13 @@ func (c *Call) Readable(t *Target) error {
 	return nil
 }
 
-// server is the credentials for what the server does by itself on behalf of the target's client.
-func (t *Target) server() *fsapi.Cred {
-	return &fsapi.Cred{KernelChecked: true, NoAtime: true, Door: fsapi.ParseDoor(Door), Client: t.Who.Client, NoWait: true}
+// serverCred returns credentials that skip permission checks, for the server's own calls on behalf of the
+// client.
+func (t *Target) serverCred() *fsapi.Cred {
+	return &fsapi.Cred{KernelChecked: true, NoAtime: true, Door: fsapi.ParseDoor(Door), Client: t.Cred.Client, NoWait: true}
 }
 
-// Stale is the error of a file that a handle names: if it is not there, the handle is stale.
+// Stale converts fsapi.NotExist to fsapi.Stale, for errors about the inode that a filehandle refers to.
 func Stale(err error) error {
 	if err != nil && fsapi.KindOf(err) == fsapi.NotExist {
 		return fsapi.Wrap(fsapi.Stale, err, "")
@@ -196,12 +203,12 @@ func Stale(err error) error {
 	return err
 }
 
-// Spelling is the name that the volume has for one that a client sent for a directory.
-func (c *Call) Spelling(dir *Target, name string) (string, error) {
+// StoredName returns name in the Unicode normalization form under which the volume stores it in dir.
+func (c *Call) StoredName(dir *Target, name string) (string, error) {
 	if !vfs.HasUnicodeVariants(name) {
 		return name, nil
 	}
-	whole, err := c.layer.o.Volumes.Numbered(dir.Volume) // the export may not reach the root, which has the option
+	whole, err := c.layer.o.Volumes.Numbered(dir.Volume) // the option is on the volume's root, which may be outside the export
 	if err != nil {
 		return name, err
 	}
@@ -221,10 +228,10 @@ const (
 	AccessExecute
 )
 
-// Allowed is what the user may do with a file.
+// Allowed returns the user's ACCESS rights to t.
 func (c *Call) Allowed(t *Target) (may Access) {
-	dir := t.Was.Type == fsapi.TypeDirectory
-	can := func(want uint32) bool { return t.FS.Access(c, t.Who, t.Ino, want) == nil }
+	dir := t.Attrs.Type == fsapi.TypeDirectory
+	can := func(want uint32) bool { return t.FS.Access(c, t.Cred, t.Ino, want) == nil }
 	if can(4) {
 		may |= AccessRead
 	}
@@ -244,12 +251,12 @@ func (c *Call) Allowed(t *Target) (may Access) {
 	return may
 }
 
-// AfterDots is the cookie of "..", which every directory of a vfs.FS has second.
+// AfterDots is the cookie of "..", the second entry of every directory.
 const AfterDots = vfs.AfterDots
 
-// List is vfs.ResumeDir of a target.
+// List calls fn for the entries of directory t after cookie, until fn returns false. See vfs.ResumeDir.
 func (c *Call) List(t *Target, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error {
-	dir, err := t.FS.OpenDir(c, t.Who, t.Ino)
+	dir, err := t.FS.OpenDir(c, t.Cred, t.Ino)
 	if err != nil {
 		return err
 	}

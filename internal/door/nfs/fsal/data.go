@@ -8,56 +8,60 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Open is a regular file for OpenRead, OpenWrite or both, with the liberties that a server must take which has not seen
-// the client's open(2): see package nfs. File.Put gives it back.
+// Open returns a cached or newly opened regular file. flags is OpenRead, OpenWrite or both. Because the
+// server has not seen the client's open(2), the owner is always allowed, and execute permission allows
+// reading. The caller must call Unref on the file.
 func (c *Call) Open(t *Target, flags vfs.OpenFlags) (*File, error) {
 	if err := t.regular(); err != nil {
 		return nil, err
 	}
-	return c.layer.files.take(t.FS, t.Inode(), flags, t.Who, func() (vfs.File, error) {
-		f, err := t.FS.Open(c, t.Who, t.Ino, flags)
+	return c.layer.files.get(t.FS, t.Inode(), flags, t.Cred, func() (vfs.File, error) {
+		f, err := t.FS.Open(c, t.Cred, t.Ino, flags)
 		switch {
 		case err == nil || fsapi.KindOf(err) != fsapi.Access:
 			return f, err
-		case t.Was.Uid == t.Who.Uid:
-			return c.openAnyway(t, flags)
+		case t.Attrs.Uid == t.Cred.Uid:
+			return c.openIgnoringMode(t, flags)
 		case flags&vfs.OpenWrite != 0:
 			return nil, err
 		}
-		return t.FS.Open(c, t.Who, t.Ino, vfs.OpenExec)
+		return t.FS.Open(c, t.Cred, t.Ino, vfs.OpenExec)
 	})
 }
 
-// OpenChecked is Open for a user who may use the file whatever its mode says now, as one who has just created it.
+// OpenChecked is like Open, but ignores the file's mode. The caller must have authorized the user, for
+// example as the file's creator.
 func (c *Call) OpenChecked(t *Target, flags vfs.OpenFlags) (*File, error) {
-	return c.layer.files.take(t.FS, t.Inode(), flags, t.Who, func() (vfs.File, error) {
-		f, err := t.FS.Open(c, t.Who, t.Ino, flags) // first: writes of a Checked file clear fewer privileges
+	return c.layer.files.get(t.FS, t.Inode(), flags, t.Cred, func() (vfs.File, error) {
+		// Try the user's own credentials first: writes through a KernelChecked file clear fewer privilege
+		// bits.
+		f, err := t.FS.Open(c, t.Cred, t.Ino, flags)
 		if errors.Is(err, fsapi.Access) {
-			return c.openAnyway(t, flags)
+			return c.openIgnoringMode(t, flags)
 		}
 		return f, err
 	})
 }
 
-func (c *Call) openAnyway(t *Target, flags vfs.OpenFlags) (vfs.File, error) {
-	who := *t.Who
+func (c *Call) openIgnoringMode(t *Target, flags vfs.OpenFlags) (vfs.File, error) {
+	who := *t.Cred
 	who.KernelChecked = true
 	return t.FS.Open(c, &who, t.Ino, flags)
 }
 
-// CloseIdle closes the files of a target that are only kept open for further calls.
+// CloseIdle closes the cached files of t that are not in use.
 func (c *Call) CloseIdle(t *Target) { c.layer.files.closeIdle(c, t.Inode()) }
 
 func (t *Target) regular() error {
-	if t.Was.Type != fsapi.TypeRegular {
+	if t.Attrs.Type != fsapi.TypeRegular {
 		return fsapi.Errorf(fsapi.Invalid, "inode %d is not a regular file", t.Ino)
 	}
 	return nil
 }
 
-// Read fills p from an offset. a is the attributes after that.
+// Read reads into p at off, and returns the attributes after the read.
 func (c *Call) Read(t *Target, f *File, p []byte, off uint64) (n int, a fsapi.Attr, err error) {
-	if t.Was.Nlink == 0 {
+	if t.Attrs.Nlink == 0 {
 		f.replaced.Store(true)
 	}
 	if off <= math.MaxInt64 {
@@ -66,7 +70,7 @@ func (c *Call) Read(t *Target, f *File, p []byte, off uint64) (n int, a fsapi.At
 	if err == nil {
 		a, err = f.Attr(c)
 	}
-	f.Note(err)
+	f.RecordError(err)
 	return n, a, Stale(err)
 }
 
@@ -81,48 +85,50 @@ func (c *Call) Write(f *File, p []byte, off uint64, stable bool) (verf uint64, e
 	})
 }
 
-// Modify is Write for any change of a file's content.
+// Modify calls change, which modifies the content of f, and syncs f if stable is set. It returns the write
+// verifier for the reply, or ErrResend if a stable change may have been lost.
 func (c *Call) Modify(f *File, stable bool, change func() error) (verf uint64, err error) {
 	l := c.layer
-	verf = l.verf.Load() // of before the write: if it is lost, the next one differs
+	verf = l.verf.Load() // load it first, so that it differs from COMMIT's if this write is lost
 	err = change()
-	f.dirty.Store(true) // a COMMIT from before the write did not cover it
-	f.Note(err)
+	f.dirty.Store(true) // set it afterwards: a concurrent COMMIT may not have covered the write
+	f.RecordError(err)
 	if err == nil && stable {
-		err = l.files.stable(c, f)
-		if err == nil && l.verf.Load() != verf { // a file reports a loss once, and another call may have got it
+		err = l.files.syncStable(c, f)
+		if err == nil && l.verf.Load() != verf { // a file reports a loss only once, possibly to a concurrent call
 			err = ErrResend
 		}
 	}
 	return verf, err
 }
 
-// Commit makes a regular file durable with its attributes. Everybody may ask for it.
+// Commit makes a regular file's data and attributes durable. It needs no permission.
 func (c *Call) Commit(t *Target) error {
 	if err := t.regular(); err != nil {
 		return err
 	}
 	return c.layer.files.commit(c, t.Inode(), func() (vfs.File, error) {
-		return t.FS.Open(c, t.server(), t.Ino, vfs.OpenRead|vfs.OpenScan)
+		return t.FS.Open(c, t.serverCred(), t.Ino, vfs.OpenRead|vfs.OpenScan)
 	})
 }
 
-// Resize sets the size of a regular file, with the liberties of Open.
+// Resize sets the size of a regular file, with the permission rules of Open.
 func (c *Call) Resize(t *Target, size int64) error {
 	f, err := c.Open(t, vfs.OpenWrite)
 	if err != nil {
 		return err
 	}
-	defer f.Put()
+	defer f.Unref()
 	err = f.Truncate(c, size)
-	f.Note(err)
+	f.RecordError(err)
 	return err
 }
 
-// Setattr changes attributes, with the liberties of Open. Keep makes that durable.
+// Setattr changes attributes. As in Open, the owner may set the size whatever the mode. SyncAttrs makes the
+// change durable.
 func (c *Call) Setattr(t *Target, set vfs.SetAttr) error {
-	if set.Size != nil && t.Was.Uid == t.Who.Uid && t.FS.Access(c, t.Who, t.Ino, 2) != nil {
-		if _, err := t.FS.CachedResult(c, t.Who.Call.Request); err == nil { // a handle knows nothing of requests
+	if set.Size != nil && t.Attrs.Uid == t.Cred.Uid && t.FS.Access(c, t.Cred, t.Ino, 2) != nil {
+		if _, err := t.FS.CachedResult(c, t.Cred.Call.Request); err == nil { // Truncate ignores request IDs, so detect a duplicate here
 			return nil
 		}
 		if err := c.Resize(t, *set.Size); err != nil {
@@ -130,17 +136,17 @@ func (c *Call) Setattr(t *Target, set vfs.SetAttr) error {
 		}
 		set.Size = nil
 	}
-	if set == (vfs.SetAttr{}) && t.Who.Call.Request.ID == "" {
+	if set == (vfs.SetAttr{}) && t.Cred.Call.Request.ID == "" {
 		return nil
 	}
-	_, err := t.FS.Setattr(c, t.Who, t.Ino, set)
+	_, err := t.FS.Setattr(c, t.Cred, t.Ino, set)
 	return err
 }
 
-// Keep makes the attributes of any file durable (N1).
-func (c *Call) Keep(t *Target) error {
-	if t.Was.Type == fsapi.TypeRegular { // its times are stored with its data
+// SyncAttrs makes the attributes of an inode of any type durable (N1).
+func (c *Call) SyncAttrs(t *Target) error {
+	if t.Attrs.Type == fsapi.TypeRegular { // its times are stored with its data
 		return c.Commit(t)
 	}
-	return c.layer.Settle(c, t.Volume)
+	return c.layer.SyncMetadata(c, t.Volume)
 }

@@ -1,9 +1,10 @@
-// Package fsal is what all versions of NFS need of the volumes. The name is nfs-ganesha's, for "file system abstraction layer".
+// Package fsal is the file system abstraction layer that NFSv3 and NFSv4 share. The name comes from
+// nfs-ganesha.
 //
-// It owns: the exports in force, filehandles, the files that are held open between calls, the write verifier, and when a
-// change is durable. It keeps the promises N1 to N3 and N5 of package nfs. It must not know the messages of any version.
+// It manages the current exports, filehandles, a cache of open files, the write verifier and durability. It
+// upholds guarantees N1 to N3 and N5 of package nfs, and is independent of either version's messages.
 //
 // # Goroutines
 //
-// One per Layer closes files that nobody used for a while; Close waits for it.
+// Each Layer has one goroutine that closes idle files. Close waits for it.
 package fsal

@@ -19,64 +19,65 @@ import (
 // Door is the name of the NFS door in credentials and locks.
 const Door = "nfs"
 
-// MaxTransfer is the most bytes of a READ or WRITE.
+// MaxTransfer is the maximum size of a READ or WRITE, in bytes.
 const MaxTransfer = 1 << 20
 
-// Options of New. Volumes, Key and Log must be set.
+// Options configures a Layer. Volumes, Key and Log are required.
 type Options struct {
 	Volumes export.Volumes
-	// Exports there are; none: everything, for the superuser of this machine.
+	// Exports lists the exports. If it is empty, everything is exported to this machine's superuser only.
 	Exports []export.Export
-	// Groups is for exports that look groups up; nil: the server knows nobody's.
+	// Groups resolves group memberships for exports that manage GIDs. If nil, no memberships are known.
 	Groups *export.Groups
-	// Users are the uids whose calls are answered, whatever the exports allow; nil: all.
+	// Users, if not nil, restricts access to these uids, in addition to the exports.
 	Users []uint32
-	// Key makes handles that nobody can forge. It must stay the same for as long as clients
-	// keep theirs; at least 16 bytes.
+	// Key authenticates filehandles. It must have at least 16 bytes, and must not change while clients are
+	// mounted.
 	Key []byte
-	// Guests is where connections that change volumes are registered; nil: no other node serves them.
+	// Guests tracks the connections that write, for failover (N5). It is nil if no other node serves the
+	// volumes.
 	Guests *roam.Table
-	// Remote says that the volumes are sessions with the leader of a cluster.
+	// Remote means that the volumes are accessed through sessions with a cluster's leader.
 	Remote bool
 	Log    *slog.Logger
 }
 
-// Layer is the volumes as one door exports them. Safe for concurrent use.
+// Layer gives one NFS server access to the exported volumes. It is safe for concurrent use.
 type Layer struct {
 	o       Options
 	exports atomic.Pointer[export.Rules]
 	checker *export.Checker
-	handles *sealer
-	files   *files
-	guests  guests
-	verf    atomic.Uint64 // of writes: changes when some were lost
+	handles *handleCodec
+	files   *fileCache
+	writers writerConns
+	verf    atomic.Uint64 // the write verifier: random at start, incremented when writes are lost
 
 	mu    sync.Mutex
-	roots map[fsapi.VolumeID]*root // for making names durable; guarded by mu
+	roots map[fsapi.VolumeID]*root // kept open for SyncMetadata; guarded by mu
 }
 
-// New makes a Layer: fsapi.Invalid for exports that cannot be. Close ends it.
+// New returns a Layer, which the caller must close. It returns fsapi.Invalid for invalid exports.
 func New(o Options) (*Layer, error) {
 	exports, err := export.Check(o.Exports)
 	if err != nil {
 		return nil, err
 	}
-	l := &Layer{o: o, checker: export.NewChecker(o.Volumes, o.Groups), handles: newSealer(o.Key), roots: map[fsapi.VolumeID]*root{}}
+	l := &Layer{o: o, checker: export.NewChecker(o.Volumes, o.Groups), handles: newHandleCodec(o.Key), roots: map[fsapi.VolumeID]*root{}}
 	l.exports.Store(&exports)
 	var b [8]byte
 	rand.Read(b[:])
 	l.verf.Store(binary.BigEndian.Uint64(b[:]))
-	l.files = newFiles(l.lost)
+	l.files = newFileCache(l.onLostWrites)
 	return l, nil
 }
 
-// Volumes are Options.Volumes.
+// Volumes returns Options.Volumes.
 func (l *Layer) Volumes() export.Volumes { return l.o.Volumes }
 
-// Exports are those in force.
+// Exports returns the current exports.
 func (l *Layer) Exports() export.Rules { return *l.exports.Load() }
 
-// SetExports replaces the exports, from the next call on: fsapi.Invalid.
+// SetExports replaces the exports for all subsequent calls. It returns fsapi.Invalid for invalid exports.
 func (l *Layer) SetExports(list []export.Export) error {
 	rules, _, err := l.exports.Load().Change(list)
 	if err == nil {
@@ -85,7 +86,7 @@ func (l *Layer) SetExports(list []export.Export) error {
 	return err
 }
 
-// Close makes what clients wrote durable, and closes all files. No call may be under way.
+// Close syncs and closes all open files. No call may be in flight.
 func (l *Layer) Close() error {
 	err := l.files.close()
 	l.mu.Lock()
@@ -96,30 +97,31 @@ func (l *Layer) Close() error {
 	return err
 }
 
-// CloseIdle closes the files that no call uses, without waiting for their time.
+// CloseIdle closes all unused files immediately.
 func (l *Layer) CloseIdle() { l.files.sweep(0) }
 
-// Ended is oncrpc.Program.Ended.
-func (l *Layer) Ended(conn uint64) { l.guests.ended(conn) }
+// Ended implements oncrpc.Program.Ended: it unregisters a closed connection.
+func (l *Layer) Ended(conn uint64) { l.writers.remove(conn) }
 
-// Verifier is the write verifier (N2).
+// Verifier returns the current write verifier (N2).
 func (l *Layer) Verifier() uint64 { return l.verf.Load() }
 
-// lost tells clients to write again what was not durable yet.
-func (l *Layer) lost(err error) {
+// onLostWrites changes the write verifier, which makes all clients resend their uncommitted writes.
+func (l *Layer) onLostWrites(err error) {
 	l.verf.Add(1)
-	l.o.Log.Warn("nfs: writes were lost; clients are told to send them again", "err", err)
+	l.o.Log.Warn("nfs: uncommitted writes were lost; changed the write verifier so that clients resend them", "err", err)
 }
 
-// Seal makes a filehandle.
-func (l *Layer) Seal(h Handle) []byte { return l.handles.seal(h) }
+// EncodeHandle returns the authenticated filehandle for h.
+func (l *Layer) EncodeHandle(h Handle) []byte { return l.handles.encode(h) }
 
-// ErrBadHandle is for a filehandle that the server did not make.
+// ErrBadHandle reports a filehandle that this server did not issue.
 var ErrBadHandle = fsapi.Errorf(fsapi.BadHandle, "not a handle of this server")
 
-// Resolve reads a filehandle, and finds the export by which the client has it: ErrBadHandle, fsapi.Access, fsapi.Stale.
+// Resolve decodes a filehandle and returns its export. It returns ErrBadHandle for an invalid filehandle,
+// fsapi.Access if the export does not admit the client, and fsapi.Stale if the export is gone.
 func (l *Layer) Resolve(ctx context.Context, client netip.AddrPort, filehandle []byte) (Handle, *export.Rule, error) {
-	h, ok := l.handles.open(filehandle)
+	h, ok := l.handles.decode(filehandle)
 	if !ok {
 		return h, nil, ErrBadHandle
 	}
@@ -132,22 +134,22 @@ func (l *Layer) Resolve(ctx context.Context, client netip.AddrPort, filehandle [
 		}
 		return h, x, nil
 	}
-	return h, nil, fsapi.Errorf(fsapi.Stale, "it is no longer exported")
+	return h, nil, fsapi.Errorf(fsapi.Stale, "the filehandle's export no longer exists")
 }
 
 // root is the open root directory of a volume.
 type root struct {
 	vfs.Dir
-	in vfs.FS // a volume has another one after it has moved
+	fs vfs.FS // the FS that opened it; a volume gets a new one when it moves
 }
 
-// Settle makes durable what was done to names and attributes of a volume (N1).
-func (l *Layer) Settle(ctx context.Context, volume fsapi.VolumeID) error {
+// SyncMetadata makes all earlier changes to a volume's names and attributes durable (N1).
+func (l *Layer) SyncMetadata(ctx context.Context, volume fsapi.VolumeID) error {
 	r, err := l.rootOf(ctx, volume)
 	if err != nil {
 		return err
 	}
-	if err = r.Sync(ctx); errors.Is(err, fsapi.Closed) { // its session was closed: the next call opens it again
+	if err = r.Sync(ctx); errors.Is(err, fsapi.Closed) { // the session has ended: the next call reopens the root
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.roots[volume] == r {
@@ -166,20 +168,20 @@ func (l *Layer) rootOf(ctx context.Context, volume fsapi.VolumeID) (*root, error
 	l.mu.Lock()
 	r := l.roots[volume]
 	l.mu.Unlock()
-	if r != nil && r.in == fs {
+	if r != nil && r.fs == fs {
 		return r, nil
 	}
-	dir, err := fs.OpenDir(ctx, fsapi.Root, fsapi.RootIno) // it may wait for another group: other volumes must not
+	dir, err := fs.OpenDir(ctx, fsapi.Root, fsapi.RootIno) // without l.mu: one slow metadata group must not block other volumes
 	if err != nil {
 		return nil, err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if r = l.roots[volume]; r != nil && r.in == fs { // another call was faster
+	if r = l.roots[volume]; r != nil && r.fs == fs { // opened by a concurrent call
 		_ = dir.Close()
 		return r, nil
 	}
 	r = &root{dir, fs}
-	l.roots[volume] = r // the one before ends with its FS
+	l.roots[volume] = r // any previous root is closed with its FS
 	return r, nil
 }

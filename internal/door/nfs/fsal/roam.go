@@ -11,88 +11,92 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// guest is a connection that changes volumes (N5).
-type guest struct {
-	*roam.Guest
+// writerConn is a connection that has modified a volume. It is registered with package roam, so that its
+// requests cannot execute after the client has failed over to another node (N5).
+type writerConn struct {
+	*roam.Conn
 
-	mu       sync.Mutex                         // held while it arrives
-	sessions map[fsapi.VolumeID]fsapi.SessionID // that it has arrived in; guarded by mu
+	mu       sync.Mutex                         // held during Arrive
+	sessions map[fsapi.VolumeID]fsapi.SessionID // the session with the leader in which it may write; guarded by mu
 }
 
-// guests are by oncrpc.Request.Conn. Safe for concurrent use.
-type guests struct{ byConn sync.Map }
+// writerConns maps oncrpc.Request.Conn to *writerConn. It is safe for concurrent use.
+type writerConns struct{ byConn sync.Map }
 
-// of returns the guest of a call's connection, and adds it to t at its first change.
-func (gs *guests) of(t *roam.Table, r *oncrpc.Request) *guest {
-	known, ok := gs.byConn.Load(r.Conn)
+// get returns the writerConn of a call's connection, and registers it in t on first use.
+func (ws *writerConns) get(t *roam.Table, r *oncrpc.Request) *writerConn {
+	known, ok := ws.byConn.Load(r.Conn)
 	if !ok {
-		g := &guest{Guest: t.Join(Door+" "+r.Client.Addr().String(), r.Link, nil), sessions: map[fsapi.VolumeID]fsapi.SessionID{}}
-		if known, ok = gs.byConn.LoadOrStore(r.Conn, g); ok { // another call was faster
-			g.Leave()
+		w := &writerConn{Conn: t.Join(Door+" "+r.Client.Addr().String(), r.Link, nil), sessions: map[fsapi.VolumeID]fsapi.SessionID{}}
+		if known, ok = ws.byConn.LoadOrStore(r.Conn, w); ok { // registered by a concurrent call
+			w.Leave()
 		}
 	}
-	return known.(*guest)
+	return known.(*writerConn)
 }
 
-// ended is oncrpc.Program.Ended.
-func (gs *guests) ended(conn uint64) {
-	if g, ok := gs.byConn.LoadAndDelete(conn); ok {
-		g.(*guest).Leave()
+// remove unregisters a closed connection.
+func (ws *writerConns) remove(conn uint64) {
+	if w, ok := ws.byConn.LoadAndDelete(conn); ok {
+		w.(*writerConn).Leave()
 	}
 }
 
-// arrive returns the session that a connection's changes of a volume are confined to.
-func (l *Layer) arrive(ctx context.Context, g *guest, volume fsapi.VolumeID) (fsapi.SessionID, error) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if session, ok := g.sessions[volume]; ok {
+// arrive announces the connection to the leader on its first change to a volume. It returns the session to
+// which the connection's changes are fenced.
+func (l *Layer) arrive(ctx context.Context, w *writerConn, volume fsapi.VolumeID) (fsapi.SessionID, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if session, ok := w.sessions[volume]; ok {
 		return session, nil
 	}
 	r, err := l.rootOf(ctx, volume) // an open directory keeps the session from ending when it is idle
 	if err != nil {
 		return 0, err
 	}
-	in, err := g.Arrive(ctx, r.in)
+	in, err := w.Arrive(ctx, r.fs)
 	if err == nil {
-		g.sessions[volume] = in.Session
+		w.sessions[volume] = in.Session
 	}
 	return in.Session, err
 }
 
-// Admit lets a call change a volume, until End.
+// Admit must succeed before the call modifies a volume. Until End, the call counts as a change in flight,
+// which a failover of its client waits for, and is fenced to the connection's session with the leader.
 func (c *Call) Admit(volume fsapi.VolumeID) error {
 	l := c.layer
-	if l.o.Guests == nil || c.RPC.Link == nil || c.guest != nil && c.admitted == volume {
+	if l.o.Guests == nil || c.RPC.Link == nil || c.writer != nil && c.admitted == volume {
 		return nil
 	}
-	c.End() // no change of a connection may wait for its arrival
-	g := l.guests.of(l.o.Guests, c.RPC)
-	session, err := l.arrive(c, g, volume)
+	c.End() // no change may be in flight while it waits for Arrive
+	w := l.writers.get(l.o.Guests, c.RPC)
+	session, err := l.arrive(c, w, volume)
 	if err == nil {
-		err = g.Begin()
+		err = w.Begin()
 	}
 	if err == nil {
-		c.guest, c.admitted, c.fence = g, volume, session
+		c.writer, c.admitted, c.fence = w, volume, session
 	}
 	return err
 }
 
-// End ends the changes of a call.
+// End marks the call's changes as finished. It does nothing unless Admit has succeeded.
 func (c *Call) End() {
-	if c.guest != nil {
-		c.guest.End()
-		c.guest, c.fence = nil, 0
+	if c.writer != nil {
+		c.writer.End()
+		c.writer, c.fence = nil, 0
 	}
 }
 
-// Unsettled reports whether an error leaves it open if the call had an effect, and the client must repeat the call. It
-// closes the connection where the client has to arrive anew for that.
-func (c *Call) Unsettled(err error) bool {
+// OutcomeUnknown reports whether err means that the session with the leader has ended, so that the call may
+// or may not have taken effect and the client must retry. If the connection is fenced to that session,
+// OutcomeUnknown also closes it, because only a new connection can write again.
+func (c *Call) OutcomeUnknown(err error) bool {
 	if errors.Is(err, vfs.ErrSessionEnded) {
-		if c.guest != nil {
-			c.guest.Cut()
+		if c.writer != nil {
+			c.writer.Fence()
 		}
 		return true
 	}
-	return c.layer.o.Remote && errors.Is(err, fsapi.Lost) // the call was under way when the session ended
+	return c.layer.o.Remote && errors.Is(err, fsapi.Lost) // the call was in flight when the session ended
 }

@@ -5,7 +5,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nfs3"
 )
 
-// statuses is what each kind of error is to clients.
+// statuses maps error kinds to NFSv3 statuses.
 var statuses = [fsapi.KindCount]nfs3.Status{
 	fsapi.Other:        nfs3.IO,
 	fsapi.NotExist:     nfs3.NoEnt,
@@ -48,7 +48,7 @@ var statuses = [fsapi.KindCount]nfs3.Status{
 	fsapi.Archived:     nfs3.IO,
 }
 
-// StatusOf is the answer to clients for err. Version 4 has the same numbers, but for nfs3.NotSync.
+// StatusOf returns the NFSv3 status for err. NFSv4 uses the same numbers, except that it lacks nfs3.NotSync.
 func StatusOf(err error) nfs3.Status {
 	if err == nil {
 		return nfs3.OK

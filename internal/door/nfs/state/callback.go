@@ -10,22 +10,23 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 )
 
-// backChannel is how the client of a session is called.
+// backChannel carries a session's callbacks to the client. It has a single slot, so callbacks are serialized.
 type backChannel struct {
 	minor uint32
 
-	calling  sync.Mutex // the one slot
-	sequence uint32     // of its last call; guarded by calling
+	calling  sync.Mutex // held while the slot is in use
+	sequence uint32     // sequence ID of the last callback that the client saw; guarded by calling
 
 	// Client.mu guards these.
-	call   rpcmsg.Call // without XID
-	usable bool        // the client accepts credentials that the door can give
-	wanted bool        // the client has bound a connection at some time
-	broken bool        // the two sides disagree about the slot
-	conns  []*oncrpc.Back
+	call      rpcmsg.Call // header template, without XID
+	usable    bool        // the client accepts AUTH_NONE or AUTH_SYS
+	everBound bool        // the client has bound a connection at least once
+	broken    bool        // client and server disagree about the sequence ID
+	conns     []*oncrpc.Back
 }
 
-func (b *backChannel) authorize(a *nfs4.BackchannelCtlArgs) {
+// configure sets the callback program, and picks the first security flavor that the server supports.
+func (b *backChannel) configure(a *nfs4.BackchannelCtlArgs) {
 	b.call = rpcmsg.Call{Program: a.Program, Version: nfs4.CallbackVersion, Procedure: nfs4.ProcCompound}
 	i := slices.IndexFunc(a.Auth, func(a nfs4.CallbackAuth) bool { return a.Flavor == rpcmsg.AuthNone || a.Flavor == rpcmsg.AuthSys })
 	b.usable = i >= 0
@@ -34,9 +35,9 @@ func (b *backChannel) authorize(a *nfs4.BackchannelCtlArgs) {
 	}
 }
 
-func (b *backChannel) bind(conn *oncrpc.Back) { b.conns, b.wanted = with(b.conns, conn), true }
+func (b *backChannel) bind(conn *oncrpc.Back) { b.conns, b.everBound = addConn(b.conns, conn), true }
 
-// conn is the newest connection that is open; nil: the client cannot be called.
+// conn returns the newest open connection, or nil if callbacks are impossible.
 func (b *backChannel) conn() *oncrpc.Back {
 	for _, conn := range slices.Backward(b.conns) {
 		if b.usable && !b.broken && !conn.Closed() {
@@ -47,31 +48,31 @@ func (b *backChannel) conn() *oncrpc.Back {
 }
 
 // BackchannelCtl changes the program and the credentials of the session's callbacks.
-func (t *Turn) BackchannelCtl(a *nfs4.BackchannelCtlArgs) {
+func (t *SlotUse) BackchannelCtl(a *nfs4.BackchannelCtlArgs) {
 	t.Client.mu.Lock()
 	defer t.Client.mu.Unlock()
-	t.session.back.authorize(a)
+	t.session.back.configure(a)
 }
 
-// flagsLocked is what SEQUENCE tells the client to repair. REQUIRES Client.mu.
-func (s *Session) flagsLocked() (flags uint32) {
+// statusFlagsLocked returns the sr_status_flags of a SEQUENCE reply. REQUIRES Client.mu.
+func (s *Session) statusFlagsLocked() (flags uint32) {
 	if len(s.client.revoked) > 0 {
 		flags |= nfs4.SeqRecallableStateRevoked
 	}
 	switch b := &s.back; {
 	case b.broken:
 		flags |= nfs4.SeqBackchannelFault
-	case b.wanted && b.usable && b.conn() == nil:
+	case b.everBound && b.usable && b.conn() == nil:
 		flags |= nfs4.SeqCBPathDownSession
-		if s.client.callableLocked() == nil {
+		if s.client.callbackSessionLocked() == nil {
 			flags |= nfs4.SeqCBPathDown
 		}
 	}
 	return flags
 }
 
-// callableLocked is a session by which the client can be called, or nil. REQUIRES c.mu.
-func (c *Client) callableLocked() *Session {
+// callbackSessionLocked returns the newest session with a working backchannel, or nil. REQUIRES c.mu.
+func (c *Client) callbackSessionLocked() *Session {
 	for _, s := range slices.Backward(c.sessions) {
 		if s.back.conn() != nil {
 			return s
@@ -80,10 +81,10 @@ func (c *Client) callableLocked() *Session {
 	return nil
 }
 
-// call makes one attempt at a callback, and reports whether the client has accepted it.
-func (c *Client) call(m nfs4.Callback) bool {
+// sendCallback sends m once, and reports whether the client accepted it.
+func (c *Client) sendCallback(m nfs4.Callback) bool {
 	c.mu.Lock()
-	s := c.callableLocked()
+	s := c.callbackSessionLocked()
 	c.mu.Unlock()
 	if s == nil {
 		return false
@@ -101,7 +102,7 @@ func (c *Client) call(m nfs4.Callback) bool {
 	defer cancel()
 	m.Minor, m.Session, m.Sequence = b.minor, s.id, b.sequence+1
 	reply, err := conn.Call(ctx, call, m.Append(nil))
-	if err != nil { // the next call has the same number: the client says so if it has seen that
+	if err != nil { // the next callback reuses the sequence ID; the client's status shows if it has seen this one
 		return false
 	}
 	sequence, all, err := nfs4.ReadCallbackReply(reply)

@@ -11,50 +11,50 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Client is one instance of a client: it ends when either side restarts. Its exported methods are for the compounds of its
-// sessions. Safe for concurrent use.
+// Client is the state of one client ID. It lasts until the lease is revoked or either side restarts. Its
+// exported methods are for compounds that hold a slot of one of its sessions. It is safe for concurrent use.
 type Client struct {
 	t         *Table
 	id        nfs4.ClientID
-	key       fsapi.ClientID
-	boot      uint64 // its verifier
+	key       fsapi.ClientID // identifies the client owner, across restarts
+	verifier  uint64         // co_verifier, which changes when the client restarts
 	principal uint32
-	name      string
+	name      string // the client's address, for display
 	since     time.Time
 
-	ctx    context.Context // ends with it
-	cancel context.CancelFunc
-	active sync.WaitGroup // compounds and goroutines; none is added once it has ended
-	gone   chan struct{}  // closed when it has ended and has nothing left
+	ctx      context.Context // cancelled when the client is removed
+	cancel   context.CancelFunc
+	active   sync.WaitGroup // running compounds and goroutines; none is added after removal
+	released chan struct{}  // closed once the client is removed and all its state is released
 
-	created nfs4.CreateSessionRes // the last one; guarded by Table.mu
+	lastCreateSession nfs4.CreateSessionRes // reply cache for CREATE_SESSION; guarded by Table.mu
 
-	// These are set before it has a session.
-	after    <-chan struct{} // is closed when its earlier self is gone; nil: it had none
-	former   []vfs.HostID    // vfs.Enrollment.FormerHosts
-	returned bool            // it came with a session that this door does not know
+	// These are set at confirmation, before the first session can be used.
+	predecessor <-chan struct{} // the released channel of the previous incarnation, or nil
+	formerHosts []vfs.HostID    // vfs.Enrollment.FormerHosts
+	returned    bool            // the client has presented a session that this server does not know
 
-	mu          sync.Mutex // guards what follows
-	ended       bool
+	mu          sync.Mutex // guards the fields below
+	removed     bool
 	renewed     time.Time
-	wanted      bool // since then
-	compounds   int  // under way
-	reclaimed   bool // it has sent RECLAIM_COMPLETE
+	contended   bool // another client has conflicted with its state since the last renewal
+	compounds   int  // number in flight
+	reclaimed   bool // the client has sent RECLAIM_COMPLETE
 	sessions    []*Session
-	used        map[use]bool
+	used        map[exportUse]bool
 	volumes     map[fsapi.VolumeID]*enrollment
 	files       map[fsal.Inode]*file
 	states      map[serial]state
-	last        serial
-	ranges      int // that it has locked
-	delegations int // revoked ones included
-	revoked     map[*delegation]time.Time
-	recalls     map[*delegation]time.Time
-	waiters     map[waiter]wait
+	lastSerial  serial
+	ranges      int                       // number of locked byte ranges
+	delegations int                       // including revoked ones
+	revoked     map[*delegation]time.Time // time of revocation
+	recalls     map[*delegation]time.Time // time of recall
+	waiters     map[waiter]blockedLock
 }
 
-// use is an export, and a volume in it.
-type use struct {
+// exportUse identifies an export and a volume that a client has accessed through it.
+type exportUse struct {
 	path   string
 	volume fsapi.VolumeID
 }
@@ -62,20 +62,21 @@ type use struct {
 func newClient(ctx context.Context, t *Table, id nfs4.ClientID, key fsapi.ClientID, boot uint64, from Caller) *Client {
 	now := t.o.Clock.Now()
 	c := &Client{
-		t: t, id: id, key: key, boot: boot, principal: from.Uid, name: vfs.AddressOf(from.Addr),
-		gone: make(chan struct{}), since: now, renewed: now,
-		used: map[use]bool{}, volumes: map[fsapi.VolumeID]*enrollment{}, files: map[fsal.Inode]*file{},
+		t: t, id: id, key: key, verifier: boot, principal: from.Uid, name: vfs.AddressOf(from.Addr),
+		released: make(chan struct{}), since: now, renewed: now,
+		used: map[exportUse]bool{}, volumes: map[fsapi.VolumeID]*enrollment{}, files: map[fsal.Inode]*file{},
 		states:  map[serial]state{},
-		revoked: map[*delegation]time.Time{}, recalls: map[*delegation]time.Time{}, waiters: map[waiter]wait{},
+		revoked: map[*delegation]time.Time{}, recalls: map[*delegation]time.Time{}, waiters: map[waiter]blockedLock{},
 	}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	return c
 }
 
-// ID is the client as volumes know it.
+// ID returns the identity by which volumes know the client. It is the same after a restart of either side.
 func (c *Client) ID() fsapi.ClientID { return c.key }
 
-// Context ends with the client. Its calls must use it: its locks are released only when they have ended.
+// Context returns a context that is cancelled when the client is removed. All calls on its behalf must use
+// it, because its locks are released only after those calls have returned.
 func (c *Client) Context() context.Context { return c.ctx }
 
 // busy reports whether the client has sessions or state.
@@ -85,38 +86,41 @@ func (c *Client) busy() bool {
 	return len(c.sessions) > 0 || len(c.states) > 0
 }
 
-// goLocked runs fn beside the client's compounds; false if the client has ended. REQUIRES c.mu.
+// goLocked starts fn in a goroutine that release waits for. It returns false without doing so if the client
+// has been removed. REQUIRES c.mu.
 func (c *Client) goLocked(fn func()) bool {
-	if !c.ended {
+	if !c.removed {
 		c.active.Go(fn)
 	}
-	return !c.ended
+	return !c.removed
 }
 
-// close refuses further calls, interrupts those under way, and returns the sessions that there were.
+// close rejects further calls, cancels those in flight, and returns the client's sessions.
 func (c *Client) close() (sessions []*Session) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cancel()
 	sessions, c.sessions = c.sessions, nil
-	c.ended = true
+	c.removed = true
 	return sessions
 }
 
-// release gives back all that a closed client has.
-func (c *Client) release(how ending) {
+// release waits for the calls of a closed client, and then releases all its state.
+func (c *Client) release(how removalMode) {
 	c.active.Wait()
-	if c.after != nil {
-		<-c.after
+	if c.predecessor != nil {
+		<-c.predecessor
 	}
 	ctx := c.t.ctx
-	for _, e := range c.volumes { // first: what others get, the client must not reclaim (RFC 8881, 8.4.3)
-		if e.holder == nil {
+	// Deal with the recovery records before unlocking: the client must never be able to reclaim a lock that
+	// another client has held in the meantime (RFC 8881, 8.4.3).
+	for _, e := range c.volumes {
+		if e.record == nil {
 			continue
 		}
-		mayReclaim := how == abandon && e.guards > 0
-		if mayReclaim || e.holder.Withdraw(ctx) != nil {
-			e.holder.Abandon()
+		mayReclaim := how == allowReclaim && e.refs > 0
+		if mayReclaim || e.record.Withdraw(ctx) != nil {
+			e.record.Abandon()
 		}
 	}
 	for _, f := range c.files {

@@ -10,34 +10,38 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// delegation lets a client open, cache and lock a file by itself.
+// delegation lets a client open, cache and lock a file without contacting the server. The volume enforces it
+// as part of the file's vfs.Claim. A conflict starts a recall, which ends with DELEGRETURN or with
+// revocation.
 type delegation struct {
 	stateID
 	kind   nfs4.DelegationType
-	handle []byte // by which the client knows the file
+	handle []byte // the filehandle for CB_RECALL
 
 	// Client.mu guards these.
 	revoking bool
 	revoked  bool // the stateid stays until the client frees it, or for revokedLeases
 }
 
-// Delegate gives the client a delegation of a file that it has open, unless it has one. kind is DelegateRead or DelegateWrite.
-// fsapi.WouldBlock: others use the file. nfs4.ErrNoSpc: the client has too many, cannot be called, or had the file open before.
+// Delegate grants a read or write delegation of a file that the client has open. It returns fsapi.WouldBlock
+// if other clients use the file. It returns nfs4.ErrNoSpc if the client is not eligible: for example, if it
+// has too many delegations or no backchannel, or already had the file open or delegated.
 func (c *Client) Delegate(call *fsal.Call, t *fsal.Target, kind nfs4.DelegationType, reclaim bool) (nfs4.Delegation, error) {
-	f := c.enter(t.Inode())
-	defer f.leave()
-	if d := f.delegation; d != nil && reclaim { // by another of its open-owners
+	f := c.lockFile(t.Inode())
+	defer f.unlock()
+	if d := f.delegation; d != nil && reclaim { // already reclaimed through another open-owner
 		return nfs4.Delegation{Type: d.kind, State: d.id}, nil
 	}
 	c.mu.Lock()
-	// While Linux has a file open for writing, it takes any change for its own, and keeps its cache until the next lock or the
-	// last close. Under a delegation a lock drops nothing, so it would read old data there.
+	// Delegate only on the first open. While Linux has a file open for writing, it attributes every change to
+	// itself, and keeps its cache until the next lock or the last close. Under a delegation a lock no longer
+	// invalidates the cache, so it would read stale data.
 	first := len(f.opens) == 1 && f.opens[0].id.Seq == 1
-	eligible := first && c.delegations < maxDelegations && len(c.revoked) == 0 && c.callableLocked() != nil
+	eligible := first && c.delegations < maxDelegations && len(c.revoked) == 0 && c.callbackSessionLocked() != nil
 	may := reclaim || eligible
-	f.wanted = false
+	f.contended = false
 	c.mu.Unlock()
-	if !may || f.delegation != nil || c.room() != nil {
+	if !may || f.delegation != nil || c.checkStateLimit() != nil {
 		return nfs4.Delegation{}, nfs4.ErrNoSpc
 	}
 	claim := vfs.Claim{Deny: f.claim.Deny, Delegation: vfs.LockRead}
@@ -54,22 +58,22 @@ func (c *Client) Delegate(call *fsal.Call, t *fsal.Target, kind nfs4.DelegationT
 	f.delegation = d
 	c.delegations++
 	id := d.advance()
-	if f.wanted {
+	if f.contended { // a conflict was reported after setClaim, before there was a delegation to recall
 		c.recallLocked(d)
 	}
 	return nfs4.Delegation{Type: kind, State: id}, nil
 }
 
-// CheckDelegation refuses a stateid that is not of the client's delegation of a file.
+// CheckDelegation returns an error unless id is the client's delegation stateid for n.
 func (c *Client) CheckDelegation(n fsal.Inode, id nfs4.StateID) error {
 	_, err := find[*delegation](c, id, n)
 	return err
 }
 
-// ReturnDelegation ends a delegation.
+// ReturnDelegation implements DELEGRETURN.
 func (c *Client) ReturnDelegation(ctx context.Context, n fsal.Inode, id nfs4.StateID) error {
-	f := c.enter(n)
-	defer f.leave()
+	f := c.lockFile(n)
+	defer f.unlock()
 	d, err := find[*delegation](c, id, n)
 	if err == nil {
 		err = f.setClaim(ctx, vfs.Claim{Deny: f.claim.Deny}, false)
@@ -86,7 +90,7 @@ func (c *Client) ReturnDelegation(ctx context.Context, n fsal.Inode, id nfs4.Sta
 	return nil
 }
 
-// recallLocked asks for a delegation back, unless that was done. REQUIRES c.mu.
+// recallLocked starts sending CB_RECALL, unless d is already being recalled. REQUIRES c.mu.
 func (c *Client) recallLocked(d *delegation) {
 	if _, asked := c.recalls[d]; asked {
 		return
@@ -94,8 +98,9 @@ func (c *Client) recallLocked(d *delegation) {
 	c.recalls[d] = c.t.o.Clock.Now()
 	m := nfs4.Callback{Op: nfs4.CBRecall, State: d.id, Handle: d.handle}
 	c.goLocked(func() {
-		// The client refuses a recall that has overtaken the reply with the delegation, so every failure is tried again.
-		for pause := firstPoll; c.recalling(d) && !c.call(m); pause = min(2*pause, time.Second) {
+		// Retry after every failure: the client rejects a recall that overtakes the OPEN reply with the
+		// delegation.
+		for pause := firstPoll; c.recalling(d) && !c.sendCallback(m); pause = min(2*pause, time.Second) {
 			if clock.Sleep(c.ctx, c.t.o.Clock, pause) != nil {
 				return
 			}
@@ -110,7 +115,7 @@ func (c *Client) recalling(d *delegation) bool {
 	return asked
 }
 
-// forgetLocked ends the stateid of a revoked delegation. REQUIRES Client.mu.
+// forgetLocked frees the stateid of a revoked delegation. REQUIRES Client.mu.
 func (d *delegation) forgetLocked() {
 	c := d.file.client
 	delete(c.states, serialOf(d.id))
@@ -118,21 +123,21 @@ func (d *delegation) forgetLocked() {
 	c.delegations--
 }
 
-// revoke takes a delegation from a client that renews its lease, but does not return it.
+// revoke takes a recalled delegation from a client that keeps renewing its lease but does not return it.
 func (c *Client) revoke(d *delegation) {
-	f := c.enter(d.file.inode)
-	defer f.leave()
+	f := c.lockFile(d.file.inode)
+	defer f.unlock()
 	if f.delegation != d {
 		return
 	}
 	c.mu.Lock()
-	d.revoked, f.delegation = true, nil // first: nothing may rest on it once others have the file
+	d.revoked, f.delegation = true, nil // invalidate the stateid before other clients can get the file
 	c.revoked[d] = c.t.o.Clock.Now()
 	delete(c.recalls, d)
 	c.mu.Unlock()
-	c.t.o.Log.Warn("nfs: a client did not return a delegation in time, and has lost it",
+	c.t.o.Log.Warn("nfs: revoked a delegation that the client did not return in time",
 		"client", c.name, "volume", f.inode.Volume, "inode", f.inode.Ino)
 	if err := f.setClaim(c.ctx, vfs.Claim{Deny: f.claim.Deny}, false); err != nil {
-		c.t.end(c, withdraw)
+		c.t.remove(c, forbidReclaim)
 	}
 }

@@ -1,32 +1,35 @@
-// Package state is what one door knows of its clients of NFS version 4 (RFC 8881, chapters 2 and 8 to 10).
+// Package state keeps one server's NFSv4 client state (RFC 8881, sections 2 and 8 to 10): client IDs and
+// leases, sessions with their slots and backchannels, and the stateids of opens, locks and delegations.
 //
-// It owns: client IDs and their leases, sessions with their slots and back channels, and the stateids of opens, locks and
-// delegations. All of that is in memory. It must not know exports, attributes, or how a compound is carried out. Errors
-// are an nfs4.Status, or those of package vfs.
+// All of it is in memory. The package knows nothing of exports, attributes or the execution of a compound.
+// Its errors are nfs4.Status values or come from package vfs.
 //
-// # Who decides
+// # Conflicts
 //
-// The volume's lock service does, for all doors and nodes. An open is an open vfs.File, and a byte-range lock is a lock of
-// that. Share reservations and delegations are a vfs.Claim. Only conflicts among the owners of one client are decided here.
+// The volume's lock service resolves conflicts across all protocols and nodes. An open is backed by a
+// vfs.File, a byte-range lock by a lock on that file, and share reservations and delegations by a vfs.Claim.
+// This package resolves only conflicts between the owners of one client.
 //
-// A client is enrolled in a volume (vfs.Enroller) before it gets a lock or claim there. If this door is lost, the volume
-// keeps those for it during a grace period. Plain opens exclude nobody, so they can be reclaimed at any time.
+// Before a client gets a lock or claim in a volume, it is enrolled there (vfs.Enroller), which stores a
+// recovery record. If this server fails, the record gives the client a grace period in which to reclaim.
+// Opens without deny bits exclude no other client, so they can be reclaimed at any time.
 //
 // # Leases
 //
-// A client whose lease has run out keeps its locks until somebody wants one of them, or for a day. Then it loses all of its
-// state, and its record is deleted first. A delegation that is not returned within a lease of its recall is revoked.
+// This is a courteous server: a client whose lease has expired keeps its locks until another client needs one
+// of them, for at most a day. It then loses all its state, starting with its recovery record. A delegation
+// that is not returned within one lease period of its recall is revoked.
 //
-// # Locks
+// # Lock order
 //
-//	file.change          held while the volume is asked
+//	file.change          held across calls to the volume
 //	  enrollment.change  likewise
 //	    Table.mu
-//	      Client.mu      the volume takes it, with its own locks held, to say that something is wanted
-//	backChannel.calling  above Client.mu
+//	      Client.mu      also taken by onConflict, which the volume calls with its own locks held
+//	backChannel.calling  taken before Client.mu
 //
 // # Goroutines
 //
-// One ends leases. There is one for each client that ends, for each recall, revocation and withdrawal, and for each lock that a
-// client waits for. Close waits for all.
+// One goroutine expires leases. Each client removal, recall, revocation, withdrawal and blocked lock has
+// another. Table.Close waits for all of them.
 package state

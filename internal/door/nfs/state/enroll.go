@@ -11,39 +11,41 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// enrollment is a client in one volume.
+// enrollment tracks a client's recovery record in one volume. The record must exist whenever the client has a
+// lock, share reservation or delegation there, so each lock-owner and claim holds a reference. After one
+// lease period without references, the record is withdrawn.
 type enrollment struct {
 	change sync.Mutex
-	holder vfs.NFSClient // nil: it is not enrolled; guarded by change, and unchanged while there are guards
+	record vfs.NFSClient // nil if not enrolled; guarded by change, and constant while a reference is held
 
 	// Client.mu guards these.
-	enrolled bool
-	guards   int       // lock owners and claims that rest on it
-	idle     time.Time // since when there is none
+	enrolled  bool
+	refs      int       // lock-owners and claims that need the record
+	idleSince time.Time // when refs dropped to 0
 }
 
-func (c *Client) describe(volume fsapi.VolumeID) vfs.Enrollment {
+func (c *Client) enrollmentFor(volume fsapi.VolumeID) vfs.Enrollment {
 	return vfs.Enrollment{
-		Client: c.key, Host: c.t.o.Host, BootVerifier: c.boot, FormerHosts: c.former, Name: c.name,
+		Client: c.key, Host: c.t.o.Host, BootVerifier: c.verifier, FormerHosts: c.formerHosts, Name: c.name,
 		Grace: c.t.o.Grace, Recovering: !c.hasReclaimed(),
-		OnConflict:  func(ino fsapi.Ino) { c.want(fsal.Inode{Volume: volume, Ino: ino}) },
-		Evict:       func() { <-c.t.end(c, abandon) },
-		CancelCalls: func() { c.t.end(c, abandon) },
+		OnConflict:  func(ino fsapi.Ino) { c.onConflict(fsal.Inode{Volume: volume, Ino: ino}) },
+		Evict:       func() { <-c.t.remove(c, allowReclaim) },
+		CancelCalls: func() { c.t.remove(c, allowReclaim) },
 	}
 }
 
-// guard keeps the client enrolled in a volume until unguard.
-func (c *Client) guard(ctx context.Context, volume fsapi.VolumeID) (*enrollment, error) {
+// refEnrollment enrolls the client in a volume if necessary, and keeps it enrolled until unrefEnrollment.
+func (c *Client) refEnrollment(ctx context.Context, volume fsapi.VolumeID) (*enrollment, error) {
 	c.mu.Lock()
 	e := c.volumes[volume]
 	if e == nil {
 		e = &enrollment{}
 		c.volumes[volume] = e
 	}
-	e.guards++
+	e.refs++
 	c.mu.Unlock()
 	if err := c.enroll(ctx, volume, e); err != nil {
-		c.unguard(e)
+		c.unrefEnrollment(e)
 		return nil, err
 	}
 	return e, nil
@@ -52,61 +54,63 @@ func (c *Client) guard(ctx context.Context, volume fsapi.VolumeID) (*enrollment,
 func (c *Client) enroll(ctx context.Context, volume fsapi.VolumeID, e *enrollment) error {
 	e.change.Lock()
 	defer e.change.Unlock()
-	if e.holder != nil {
+	if e.record != nil {
 		return nil
 	}
 	fs, err := c.t.o.Volumes.Numbered(volume)
 	if err != nil {
 		return fsal.Stale(err)
 	}
-	who := c.describe(volume)
-	if !who.Recovering {
-		who.FormerHosts = nil // it may have mounted there again
+	info := c.enrollmentFor(volume)
+	if !info.Recovering {
+		info.FormerHosts = nil // the client may have mounted from those nodes again, and must not be evicted there
 	}
-	if e.holder, err = vfs.Enroll(ctx, fs, who); err != nil {
-		e.holder = nil
+	if e.record, err = vfs.Enroll(ctx, fs, info); err != nil {
+		e.record = nil
 		return err
 	}
 	c.mu.Lock()
 	e.enrolled = true
 	c.mu.Unlock()
-	if !who.Recovering && e.holder.Reclaiming() {
-		return vfs.ReclaimComplete(ctx, fs, who)
+	if !info.Recovering && e.record.Reclaiming() {
+		return vfs.ReclaimComplete(ctx, fs, info)
 	}
 	return nil
 }
 
-func (c *Client) unguard(e *enrollment) {
+func (c *Client) unrefEnrollment(e *enrollment) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e.guards--
-	if e.guards == 0 {
-		e.idle = c.t.o.Clock.Now()
+	e.refs--
+	if e.refs == 0 {
+		e.idleSince = c.t.o.Clock.Now()
 	}
 }
 
-func (c *Client) guarded() bool {
+func (c *Client) hasLocks() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.guardedLocked()
+	return c.hasLocksLocked()
 }
 
-// guardedLocked reports whether the client has locks or claims. REQUIRES c.mu.
-func (c *Client) guardedLocked() bool {
+// hasLocksLocked reports whether the client has lock-owners, share reservations or delegations. REQUIRES
+// c.mu.
+func (c *Client) hasLocksLocked() bool {
 	for _, e := range c.volumes {
-		if e.guards > 0 {
+		if e.refs > 0 {
 			return true
 		}
 	}
 	return false
 }
 
-// retire deletes a record on which nothing rests, so that a restart needs no grace period for it.
-func (c *Client) retire(e *enrollment) {
+// withdrawIfUnused deletes a recovery record without references, so that it causes no grace period after a
+// restart.
+func (c *Client) withdrawIfUnused(e *enrollment) {
 	e.change.Lock()
 	defer e.change.Unlock()
 	c.mu.Lock()
-	unused := e.enrolled && e.guards == 0
+	unused := e.enrolled && e.refs == 0
 	if unused {
 		e.enrolled = false
 	}
@@ -114,10 +118,10 @@ func (c *Client) retire(e *enrollment) {
 	if !unused {
 		return
 	}
-	if err := e.holder.Withdraw(c.t.ctx); err != nil { // the record may be gone: nothing must rest on it again
-		e.holder.Abandon()
+	if err := e.record.Withdraw(c.t.ctx); err != nil { // the record may be gone anyway, so it cannot be reused
+		e.record.Abandon()
 	}
-	e.holder = nil
+	e.record = nil
 }
 
 func (c *Client) hasReclaimed() bool {
@@ -126,7 +130,8 @@ func (c *Client) hasReclaimed() bool {
 	return c.reclaimed
 }
 
-// MayAcquire refuses new state before RECLAIM_COMPLETE, and a reclaim after it.
+// MayAcquire returns NFS4ERR_GRACE for new state before RECLAIM_COMPLETE, and NFS4ERR_NO_GRACE for a reclaim
+// after it.
 func (c *Client) MayAcquire(reclaim bool) error {
 	switch done := c.hasReclaimed(); {
 	case reclaim && done:
@@ -137,8 +142,8 @@ func (c *Client) MayAcquire(reclaim bool) error {
 	return nil
 }
 
-// ReclaimComplete ends the client's grace periods in the metadata group of the default volume, and in those of the volumes
-// that it has used. Use does it for the others.
+// ReclaimComplete implements RECLAIM_COMPLETE. It ends the client's grace period in the metadata groups of
+// the default volume and of the volumes used so far. RecordUse does so for other volumes on first access.
 func (c *Client) ReclaimComplete(ctx context.Context) error {
 	if c.hasReclaimed() {
 		return nfs4.ErrCompleteAlready
@@ -167,21 +172,22 @@ func (c *Client) ReclaimComplete(ctx context.Context) error {
 func (c *Client) completeIn(ctx context.Context, volume fsapi.VolumeID) error {
 	fs, err := c.t.o.Volumes.Numbered(volume)
 	if err != nil {
-		return nil // it was deleted, with its locks
+		return nil // the volume was deleted, along with its locks
 	}
-	return vfs.ReclaimComplete(ctx, fs, c.describe(volume))
+	return vfs.ReclaimComplete(ctx, fs, c.enrollmentFor(volume))
 }
 
-// Use notes that the client uses a volume through an export.
-func (c *Client) Use(ctx context.Context, path string, volume fsapi.VolumeID) {
+// RecordUse records that the client has accessed a volume through the export at path. If the client has just
+// finished recovering without touching that volume, RecordUse ends its grace period there.
+func (c *Client) RecordUse(ctx context.Context, path string, volume fsapi.VolumeID) {
 	c.mu.Lock()
-	first := !c.used[use{path, volume}]
+	first := !c.used[exportUse{path, volume}]
 	if first {
-		c.used[use{path, volume}] = true
+		c.used[exportUse{path, volume}] = true
 	}
 	late := first && c.reclaimed && c.returned && c.t.o.Clock.Now().Sub(c.since) < c.t.o.Grace
 	c.mu.Unlock()
 	if late {
-		_ = c.completeIn(ctx, volume) // otherwise the grace period ends by itself
+		_ = c.completeIn(ctx, volume) // on failure, the grace period times out
 	}
 }

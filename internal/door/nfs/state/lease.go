@@ -11,8 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/door/nfs/fsal"
 )
 
-// tend ends what is due, until the table is closed.
-func (t *Table) tend() {
+// expireLoop periodically removes expired clients and starts overdue revocations, until the table is closed.
+func (t *Table) expireLoop() {
 	for {
 		select {
 		case <-t.stop:
@@ -22,9 +22,9 @@ func (t *Table) tend() {
 		}
 		t.mu.Lock()
 		now := t.o.Clock.Now()
-		maps.DeleteFunc(t.strays, func(_ fsapi.ClientID, s stray) bool { return now.Sub(s.at) > t.o.Grace })
+		maps.DeleteFunc(t.returning, func(_ fsapi.ClientID, s returningClient) bool { return now.Sub(s.at) > t.o.Grace })
 		for _, c := range t.clients {
-			if c.due(now) {
+			if c.checkTimeouts(now) {
 				t.expireLocked(c)
 			}
 		}
@@ -32,33 +32,33 @@ func (t *Table) tend() {
 	}
 }
 
-// expireLocked ends a silent client. REQUIRES t.mu.
+// expireLocked removes a client whose lease has expired. It cannot reclaim its state. REQUIRES t.mu.
 func (t *Table) expireLocked(c *Client) {
-	if c.guarded() {
+	if c.hasLocks() {
 		t.o.Log.Warn("nfs: an unresponsive client has lost its locks and delegations", "client", c.name)
 	}
-	t.endLocked(c, withdraw)
+	t.removeLocked(c, forbidReclaim)
 }
 
-// expireUsers ends the clients whose leases have run out and that have state of a file, and waits until they have released
-// it. It reports whether there were any.
-func (t *Table) expireUsers(ctx context.Context, n fsal.Inode) bool {
+// expireHolders removes the clients that have state on n and an expired lease, and waits until their state is
+// released. It reports whether there were any.
+func (t *Table) expireHolders(ctx context.Context, n fsal.Inode) bool {
 	var ended []*Client
 	t.mu.Lock()
 	for _, c := range t.clients {
-		if c.has(n) && c.expired() {
+		if c.hasState(n) && c.expired() {
 			t.expireLocked(c)
 		}
 	}
 	for _, o := range t.owners {
-		if c := o.ending; c != nil && c.has(n) && c.expired() { // also those that tend has found first
+		if c := o.releasing; c != nil && c.hasState(n) && c.expired() { // includes clients that expireLoop removed first
 			ended = append(ended, c)
 		}
 	}
 	t.mu.Unlock()
 	for _, c := range ended {
 		select {
-		case <-c.gone:
+		case <-c.released:
 		case <-ctx.Done():
 			return false
 		}
@@ -72,31 +72,33 @@ func (c *Client) expired() bool {
 	return c.expiredLocked()
 }
 
-// expiredLocked reports whether the lease has run out. It does not while a compound is under way. REQUIRES c.mu.
+// expiredLocked reports whether the lease has expired. A compound in flight keeps it valid. REQUIRES c.mu.
 func (c *Client) expiredLocked() bool {
 	return c.compounds == 0 && c.t.o.Clock.Now().Sub(c.renewed) > c.t.o.Lease
 }
 
-// renewLocked starts the lease anew. Those who still want something will say so again. REQUIRES c.mu.
-func (c *Client) renewLocked() { c.renewed, c.wanted = c.t.o.Clock.Now(), false }
+// renewLocked renews the lease and clears the conflict flag. A conflict that persists is reported again.
+// REQUIRES c.mu.
+func (c *Client) renewLocked() { c.renewed, c.contended = c.t.o.Clock.Now(), false }
 
 // courtesyOverLocked reports whether a client whose lease has expired must now lose its state. REQUIRES Table.mu
 // and c.mu.
 func (c *Client) courtesyOverLocked(now time.Time) bool {
 	silent := now.Sub(c.renewed)
 	switch {
-	case c.wanted || len(c.recalls) > 0: // it blocks another client
+	case c.contended || len(c.recalls) > 0: // it blocks another client
 		return true
-	case c.created.Sequence == 0: // it was never confirmed
+	case c.lastCreateSession.Sequence == 0: // it was never confirmed
 		return true
-	case !c.guardedLocked() && silent > plainLeases*c.t.o.Lease:
+	case !c.hasLocksLocked() && silent > idleLeases*c.t.o.Lease:
 		return true
 	}
-	return silent > courtesy
+	return silent > courtesyTime
 }
 
-// due reports whether the client is to end. If not, it starts the revocations and withdrawals that are due. REQUIRES Table.mu.
-func (c *Client) due(now time.Time) bool {
+// checkTimeouts reports whether the client must be removed. If not, it starts any overdue revocations and
+// withdrawals. REQUIRES Table.mu.
+func (c *Client) checkTimeouts(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	lease := c.t.o.Lease
@@ -114,21 +116,22 @@ func (c *Client) due(now time.Time) bool {
 		}
 	}
 	for _, e := range c.volumes {
-		if e.enrolled && e.guards == 0 && now.Sub(e.idle) > lease {
-			e.idle = now
-			c.goLocked(func() { c.retire(e) })
+		if e.enrolled && e.refs == 0 && now.Sub(e.idleSince) > lease {
+			e.idleSince = now
+			c.goLocked(func() { c.withdrawIfUnused(e) })
 		}
 	}
 	return false
 }
 
-// want is vfs.Enrollment.OnConflict.
-func (c *Client) want(n fsal.Inode) {
+// onConflict implements vfs.Enrollment.OnConflict. It recalls the client's delegation of n, and triggers the
+// client's removal if its lease has expired.
+func (c *Client) onConflict(n fsal.Inode) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.wanted = true
+	c.contended = true
 	if f := c.files[n]; f != nil {
-		f.wanted = true
+		f.contended = true
 		if f.delegation != nil {
 			c.recallLocked(f.delegation)
 		}

@@ -14,30 +14,33 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// lockDoor is vfs.LockOwner.Door.
+// lockDoor is the vfs.LockOwner.Door of NFSv4 locks.
 const lockDoor = "nfs4"
 
-// lockOwner is the byte-range locks that one owner has of a file.
+// lockOwner is the state behind a lock stateid: the byte-range locks of one lock-owner on one file. The
+// volume enforces the locks; held mirrors them, so that they can be counted and released.
 type lockOwner struct {
 	stateID
-	owner ownerKey
-	name  string // of the owner, for CB_NOTIFY_LOCK; empty if it is longer than maxNotified
-	open  *open
-	in    *enrollment // that it guards
+	owner      ownerKey
+	name       string // for CB_NOTIFY_LOCK; empty if longer than maxNotifyOwnerLen
+	open       *open
+	enrollment *enrollment // referenced until the lock-owner is dropped
 
-	held vfs.Spans    // guarded by file.change
-	via  []*fsal.File // through which it has locked; a session reclaims locks only of open files; guarded by file.change
+	held vfs.Spans // guarded by file.change
+	// handles are the open files through which locks were taken. They stay open because a node that
+	// reconnects to the leader reclaims only the locks of open files. Guarded by file.change.
+	handles []*fsal.File
 }
 
 func (k ownerKey) lockOwner() vfs.LockOwner {
 	return vfs.LockOwner{Door: lockDoor, Owner: binary.BigEndian.Uint64(k[:])}
 }
 
-// DeniedError refuses a lock because of another one. It wraps nfs4.ErrDenied.
+// DeniedError describes the conflicting lock of a failed LOCK or LOCKT. It wraps nfs4.ErrDenied.
 type DeniedError struct{ By nfs4.LockDenied }
 
 // Error implements error.
-func (*DeniedError) Error() string { return "the range is locked by another" }
+func (*DeniedError) Error() string { return "the range is locked by another owner" }
 
 // Unwrap returns nfs4.ErrDenied.
 func (*DeniedError) Unwrap() error { return nfs4.ErrDenied }
@@ -56,7 +59,7 @@ func denied(by *vfs.Lock) error {
 	return &DeniedError{d}
 }
 
-// spanOf is the range that a client names. What lies beyond the largest offset is the end of any file.
+// spanOf converts an NFSv4 byte range. A range that extends beyond math.MaxInt64 is cut off there.
 func spanOf(t nfs4.LockType, offset, length uint64) (vfs.Span, error) {
 	switch {
 	case length == 0 || length != nfs4.ToEnd && length > math.MaxUint64-offset:
@@ -71,14 +74,15 @@ func spanOf(t nfs4.LockType, offset, length uint64) (vfs.Span, error) {
 	}, nil
 }
 
-// Lock takes a byte-range lock without waiting: a *DeniedError. A client that will wait is called when it should try again.
+// Lock implements LOCK. It never blocks, and returns a *DeniedError on a conflict. For a blocking lock type,
+// the client gets a CB_NOTIFY_LOCK when it should retry.
 func (c *Client) Lock(call *fsal.Call, t *fsal.Target, a *nfs4.LockArgs) (id nfs4.StateID, err error) {
 	span, err := spanOf(a.Type, a.Offset, a.Length)
 	if err != nil {
 		return id, err
 	}
-	f := c.enter(t.Inode())
-	defer f.leave()
+	f := c.lockFile(t.Inode())
+	defer f.unlock()
 	l, err := f.lockOwnerOf(a)
 	switch {
 	case err != nil:
@@ -89,32 +93,33 @@ func (c *Client) Lock(call *fsal.Call, t *fsal.Target, a *nfs4.LockArgs) (id nfs
 	if err := c.MayAcquire(a.Reclaim); err != nil {
 		return id, err
 	}
-	io, err := l.open.current(call, t)
+	io, err := l.open.validFile(call, t)
 	if err != nil {
 		return id, err
 	}
-	defer io.Put()
-	fresh := l.in == nil
+	defer io.Unref()
+	fresh := l.enrollment == nil
 	if fresh {
-		if l.in, err = c.guard(call, t.Volume); err != nil {
+		if l.enrollment, err = c.refEnrollment(call, t.Volume); err != nil {
 			return id, err
 		}
 	}
-	if err = f.take(call, l, io, span, a.Reclaim); err == nil {
-		return f.locked(l, l.held.With(span)), nil
+	if err = f.acquire(call, l, io, span, a.Reclaim); err == nil {
+		return f.recordLocks(l, l.held.With(span)), nil
 	}
 	if fresh {
-		c.unguard(l.in)
+		c.unrefEnrollment(l.enrollment)
 	}
 	if errors.Is(err, nfs4.ErrDenied) && a.Type >= nfs4.ReadLockWait {
-		c.await(waiter{f.inode, l.owner}, io, span, nfs4.Callback{
+		c.notifyWhenFree(waiter{f.inode, l.owner}, io, span, nfs4.Callback{
 			Op: nfs4.CBNotifyLock, Handle: call.Filehandle(t), Owner: nfs4.Owner{Client: c.id, Name: l.name},
 		})
 	}
 	return id, err
 }
 
-// lockOwnerOf is the owner that a LOCK names. A new one is not yet among the file's. REQUIRES f.change.
+// lockOwnerOf returns the lock-owner of a LOCK. A new one is not added to f until recordLocks. REQUIRES
+// f.change.
 func (f *file) lockOwnerOf(a *nfs4.LockArgs) (*lockOwner, error) {
 	c := f.client
 	if !a.NewOwner {
@@ -127,7 +132,9 @@ func (f *file) lockOwnerOf(a *nfs4.LockArgs) (*lockOwner, error) {
 	key := c.keyOf(a.Owner)
 	if i := slices.IndexFunc(f.locks, func(l *lockOwner) bool { return l.owner == key }); i >= 0 {
 		l := f.locks[i]
-		if len(l.held) == 0 { // Linux may reuse the name before it is freed: closing the earlier open must not end the new locks
+		// Linux may reuse a lock-owner before freeing it. Move it to the new open, so that closing the
+		// earlier open does not release the new locks.
+		if len(l.held) == 0 {
 			c.mu.Lock()
 			l.open = o
 			c.mu.Unlock()
@@ -135,67 +142,71 @@ func (f *file) lockOwnerOf(a *nfs4.LockArgs) (*lockOwner, error) {
 		return l, nil
 	}
 	l := &lockOwner{owner: key, open: o}
-	if len(a.Owner.Name) <= maxNotified {
+	if len(a.Owner.Name) <= maxNotifyOwnerLen {
 		l.name = a.Owner.Name
 	}
-	return l, c.room()
+	return l, c.checkStateLimit()
 }
 
-// take asks the volume for a lock. REQUIRES f.change.
-func (f *file) take(ctx context.Context, l *lockOwner, io *fsal.File, span vfs.Span, reclaim bool) error {
+// acquire takes a lock in the volume. After a conflict it looks up the conflicting lock for the reply, and
+// retries if that lock has disappeared. REQUIRES f.change.
+func (f *file) acquire(ctx context.Context, l *lockOwner, io *fsal.File, span vfs.Span, reclaim bool) error {
 	c := f.client
-	if reclaim && !l.in.holder.Reclaiming() {
+	if reclaim && !l.enrollment.record.Reclaiming() {
 		return nfs4.ErrNoGrace
 	}
 	if !c.mayLock(len(l.held.With(span)) - len(l.held)) {
 		return nfs4.ErrNoSpc
 	}
 	lock := span.Lock(l.owner.lockOwner())
-	// Under a delegation the client has had the lock all along, so no grace period of others can be about it.
+	// A lock under a delegation counts as a reclaim: the client has held it locally all along, so no other
+	// client can be about to reclaim it.
 	lock.Reclaim = reclaim || f.claim.Delegation >= lock.Type
 	const tries = 3
 	for range tries {
 		err := io.SetLock(ctx, lock, false)
-		io.Note(err)
-		if err == nil && !slices.Contains(l.via, io) {
-			l.via = append(l.via, io.Hold())
+		io.RecordError(err)
+		if err == nil && !slices.Contains(l.handles, io) {
+			l.handles = append(l.handles, io.Ref())
 		}
 		if !errors.Is(err, fsapi.WouldBlock) || errors.Is(err, vfs.ErrGrace) || errors.Is(err, vfs.ErrRecalling) {
 			return err
 		}
-		if reclaim { // by its own earlier instance, which is about to release it
+		if reclaim { // the holder is the client's previous incarnation, which is about to release the lock
 			break
 		}
-		if err := c.test(ctx, f.inode, io, lock); err != nil {
+		if err := c.checkConflict(ctx, f.inode, io, lock); err != nil {
 			return err
 		}
 	}
 	return nfs4.ErrDelay
 }
 
-// test is a *DeniedError if a lock stands in the way, other than one of a client here whose lease has run out.
-func (c *Client) test(ctx context.Context, n fsal.Inode, io *fsal.File, lock vfs.Lock) error {
+// checkConflict returns a *DeniedError if another lock conflicts with lock. It first removes any clients of
+// this server that have state on the file and an expired lease.
+func (c *Client) checkConflict(ctx context.Context, n fsal.Inode, io *fsal.File, lock vfs.Lock) error {
 	for {
 		by, err := io.GetLock(ctx, lock)
-		io.Note(err)
+		io.RecordError(err)
 		if err != nil || by.Type == vfs.LockNone {
 			return err
 		}
-		if !c.t.expireUsers(ctx, n) {
+		if !c.t.expireHolders(ctx, n) {
 			return denied(&by)
 		}
 	}
 }
 
-// mayLock reports whether the client may have so many more ranges.
+// mayLock reports whether the client stays within maxRanges if it locks more additional ranges.
 func (c *Client) mayLock(more int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return more <= 0 || c.ranges+more <= maxRanges
 }
 
-// locked notes what an owner holds now. REQUIRES f.change.
-func (f *file) locked(l *lockOwner, held vfs.Spans) nfs4.StateID {
+// recordLocks sets the ranges that l holds, registers l if it is new, and returns its next stateid. REQUIRES
+// f.change.
+func (f *file) recordLocks(l *lockOwner, held vfs.Spans) nfs4.StateID {
 	c := f.client
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -208,7 +219,7 @@ func (f *file) locked(l *lockOwner, held vfs.Spans) nfs4.StateID {
 	return l.advance()
 }
 
-// TestLock finds out whether an owner would get a lock: a *DeniedError.
+// TestLock implements LOCKT. It returns a *DeniedError on a conflict.
 func (c *Client) TestLock(call *fsal.Call, t *fsal.Target, a *nfs4.LockTArgs) error {
 	span, err := spanOf(a.Type, a.Offset, a.Length)
 	if err != nil {
@@ -220,28 +231,28 @@ func (c *Client) TestLock(call *fsal.Call, t *fsal.Target, a *nfs4.LockTArgs) er
 			return fsal.Stale(err)
 		}
 	}
-	defer io.Put()
-	return c.test(call, t.Inode(), io, span.Lock(c.keyOf(a.Owner).lockOwner()))
+	defer io.Unref()
+	return c.checkConflict(call, t.Inode(), io, span.Lock(c.keyOf(a.Owner).lockOwner()))
 }
 
-// anyFile is one by which the client has a target open, or nil. File.Put gives it back.
+// anyFile returns a file through which the client has t open, or nil. The caller must call Unref on it.
 func (c *Client) anyFile(t *fsal.Target) *fsal.File {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if f := c.files[t.Inode()]; f != nil && len(f.opens) > 0 && f.opens[0].io.Serves(t) {
-		return f.opens[0].io.Hold()
+	if f := c.files[t.Inode()]; f != nil && len(f.opens) > 0 && f.opens[0].io.ValidFor(t) {
+		return f.opens[0].io.Ref()
 	}
 	return nil
 }
 
-// Unlock releases a range.
+// Unlock implements LOCKU. It returns nfs4.ErrNoSpc if splitting a range would exceed the client's limit.
 func (c *Client) Unlock(ctx context.Context, n fsal.Inode, a *nfs4.LockUArgs) (id nfs4.StateID, err error) {
 	span, err := spanOf(a.Type, a.Offset, a.Length)
 	if err != nil {
 		return id, err
 	}
-	f := c.enter(n)
-	defer f.leave()
+	f := c.lockFile(n)
+	defer f.unlock()
 	l, err := find[*lockOwner](c, a.State, n)
 	if err != nil {
 		return id, err
@@ -254,7 +265,7 @@ func (c *Client) Unlock(ctx context.Context, n fsal.Inode, a *nfs4.LockUArgs) (i
 		return id, err
 	}
 	c.t.unlocked.Notify()
-	return f.locked(l, left), nil
+	return f.recordLocks(l, left), nil
 }
 
 func (l *lockOwner) unlock(ctx context.Context, span vfs.Span) error {
@@ -263,7 +274,7 @@ func (l *lockOwner) unlock(ctx context.Context, span vfs.Span) error {
 	}
 	lock := span.Lock(l.owner.lockOwner())
 	lock.Type = vfs.LockNone
-	return l.via[len(l.via)-1].SetLock(ctx, lock, false)
+	return l.handles[len(l.handles)-1].SetLock(ctx, lock, false)
 }
 
 func (l *lockOwner) unlockAll(ctx context.Context) error {
@@ -271,12 +282,12 @@ func (l *lockOwner) unlockAll(ctx context.Context) error {
 }
 
 func (l *lockOwner) release(ctx context.Context) {
-	for _, io := range l.via {
+	for _, io := range l.handles {
 		io.Release(ctx)
 	}
 }
 
-// drop ends a lock owner with its locks. REQUIRES l.file.change.
+// drop releases all locks of l and frees its stateid. REQUIRES l.file.change.
 func (l *lockOwner) drop(ctx context.Context) error {
 	c := l.file.client
 	if err := l.unlockAll(ctx); err != nil {
@@ -290,7 +301,7 @@ func (l *lockOwner) drop(ctx context.Context) error {
 	l.file.locks = slices.DeleteFunc(l.file.locks, func(x *lockOwner) bool { return x == l })
 	delete(c.states, serialOf(l.id))
 	c.mu.Unlock()
-	c.unguard(l.in)
+	c.unrefEnrollment(l.enrollment)
 	l.release(ctx)
 	return nil
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// open is a file as one open-owner has it open.
+// open is the state behind an open stateid: the union of one open-owner's OPENs of one file. The volume sees
+// only the union of the deny bits of all the client's owners, so conflicts between them are checked here.
 type open struct {
 	stateID
 	owner        ownerKey
 	access, deny nfs4.Share
-	io           *fsal.File // open for access
+	io           *fsal.File // opened in the mode that access specifies
 }
 
 func flagsOf(s nfs4.Share) (flags vfs.OpenFlags) {
@@ -29,8 +30,8 @@ func flagsOf(s nfs4.Share) (flags vfs.OpenFlags) {
 	return flags
 }
 
-// others is how the file is open and reserved by all owners but one, which may be nil.
-func (f *file) others(but *open) (access, deny nfs4.Share) {
+// sharesExcept returns the combined access and deny bits of all opens other than but, which may be nil.
+func (f *file) sharesExcept(but *open) (access, deny nfs4.Share) {
 	for _, o := range f.opens {
 		if o != but {
 			access, deny = access|o.access, deny|o.deny
@@ -39,54 +40,56 @@ func (f *file) others(but *open) (access, deny nfs4.Share) {
 	return access, deny
 }
 
-// reserve makes deny the share reservation of an open, which is nil if it is new. REQUIRES f.change.
+// reserve updates the claim in the volume as if the deny bits of o were deny. REQUIRES f.change.
 func (f *file) reserve(ctx context.Context, o *open, deny nfs4.Share, reclaim bool) error {
-	_, theirs := f.others(o)
+	_, theirs := f.sharesExcept(o)
 	return f.setClaim(ctx, vfs.Claim{Deny: flagsOf(deny | theirs), Delegation: f.claim.Delegation}, reclaim)
 }
 
-// Open opens a regular file for an owner, or adds to how the owner has it open. The caller has checked the user's rights.
-// first, unless nil, is called once nothing forbids the open; if it fails, nothing has changed.
-func (c *Client) Open(call *fsal.Call, t *fsal.Target, a *nfs4.OpenArgs, first func(*fsal.File) error) (nfs4.StateID, error) {
-	if a.Claim == nfs4.ClaimPrevious && len(c.former) > 0 {
-		// Enrolling evicts it from a former door that still lives. Otherwise the open would wait for its own delegation there,
-		// until that door expires it with all its locks.
-		e, err := c.guard(call, t.Volume)
+// Open opens a regular file for an open-owner, or upgrades its existing open. The caller must have checked
+// the user's permissions. If prepare is not nil, it is called once the share reservation is in place; if it
+// fails, the open is rolled back.
+func (c *Client) Open(call *fsal.Call, t *fsal.Target, a *nfs4.OpenArgs, prepare func(*fsal.File) error) (nfs4.StateID, error) {
+	if a.Claim == nfs4.ClaimPrevious && len(c.formerHosts) > 0 {
+		// Enroll first, which evicts the client from a previous node that is still running. Otherwise the
+		// reclaim would wait for the client's own delegation there, until that node expires the client with
+		// all its locks.
+		e, err := c.refEnrollment(call, t.Volume)
 		if err == nil {
-			defer c.unguard(e)
+			defer c.unrefEnrollment(e)
 		} else if !errors.Is(err, fsapi.NotSupported) {
 			return nfs4.StateID{}, err
 		}
 	}
-	id, err := c.open(call, t, a, first)
-	if errors.Is(err, vfs.ErrShareDenied) { // perhaps only by who is gone, or by files that the door keeps open between calls
-		c.t.expireUsers(call, t.Inode())
+	id, err := c.open(call, t, a, prepare)
+	if errors.Is(err, vfs.ErrShareDenied) { // the cause may be just an expired client, or an idle file in the open-file cache
+		c.t.expireHolders(call, t.Inode())
 		call.CloseIdle(t)
-		id, err = c.open(call, t, a, first)
+		id, err = c.open(call, t, a, prepare)
 	}
 	return id, err
 }
 
-func (c *Client) open(call *fsal.Call, t *fsal.Target, a *nfs4.OpenArgs, first func(*fsal.File) error) (id nfs4.StateID, err error) {
-	f := c.enter(t.Inode())
-	defer f.leave()
+func (c *Client) open(call *fsal.Call, t *fsal.Target, a *nfs4.OpenArgs, prepare func(*fsal.File) error) (id nfs4.StateID, err error) {
+	f := c.lockFile(t.Inode())
+	defer f.unlock()
 	key := c.keyOf(a.Owner)
 	o := &open{owner: key}
 	i := slices.IndexFunc(f.opens, func(o *open) bool { return o.owner == key })
 	if i >= 0 {
 		o = f.opens[i]
-	} else if err := c.room(); err != nil {
+	} else if err := c.checkStateLimit(); err != nil {
 		return id, err
 	}
-	if access, deny := f.others(o); a.Access&deny != 0 || a.Deny&access != 0 {
+	if access, deny := f.sharesExcept(o); a.Access&deny != 0 || a.Deny&access != 0 {
 		return id, nfs4.ErrShareDenied
 	}
 	io, err := call.OpenChecked(t, flagsOf(o.access|a.Access))
 	if err != nil {
 		return id, fsal.Stale(err)
 	}
-	if err = f.reserve(call, o, o.deny|a.Deny, a.Claim == nfs4.ClaimPrevious); err == nil && first != nil {
-		if err = first(io); err != nil {
+	if err = f.reserve(call, o, o.deny|a.Deny, a.Claim == nfs4.ClaimPrevious); err == nil && prepare != nil {
+		if err = prepare(io); err != nil {
 			_ = f.reserve(call, o, o.deny, false) // if that fails, the next change of the file's state corrects it
 		}
 	}
@@ -97,14 +100,15 @@ func (c *Client) open(call *fsal.Call, t *fsal.Target, a *nfs4.OpenArgs, first f
 	if i < 0 {
 		c.mu.Lock()
 		c.addLocked(f, o)
-		o.io, f.opens = io.Hold(), append(f.opens, o)
+		o.io, f.opens = io.Ref(), append(f.opens, o)
 		c.mu.Unlock()
 	}
-	return o.reopened(call, io, o.access|a.Access, o.deny|a.Deny), nil
+	return o.update(call, io, o.access|a.Access, o.deny|a.Deny), nil
 }
 
-// reopened changes an open, which takes io. REQUIRES o.file.change.
-func (o *open) reopened(ctx context.Context, io *fsal.File, access, deny nfs4.Share) nfs4.StateID {
+// update sets the file and the share bits of o, and returns its next stateid. It takes over the caller's
+// reference to io. REQUIRES o.file.change.
+func (o *open) update(ctx context.Context, io *fsal.File, access, deny nfs4.Share) nfs4.StateID {
 	c := o.file.client
 	c.mu.Lock()
 	old := o.io
@@ -112,17 +116,17 @@ func (o *open) reopened(ctx context.Context, io *fsal.File, access, deny nfs4.Sh
 	id := o.advance()
 	c.mu.Unlock()
 	if old == io {
-		old.Put()
+		old.Unref()
 	} else {
 		old.Release(ctx)
 	}
 	return id
 }
 
-// Downgrade takes from how an owner has a file open.
+// Downgrade implements OPEN_DOWNGRADE.
 func (c *Client) Downgrade(call *fsal.Call, t *fsal.Target, a *nfs4.OpenDowngradeArgs) (id nfs4.StateID, err error) {
-	f := c.enter(t.Inode())
-	defer f.leave()
+	f := c.lockFile(t.Inode())
+	defer f.unlock()
 	o, err := find[*open](c, a.State, f.inode)
 	if err != nil {
 		return id, err
@@ -138,13 +142,13 @@ func (c *Client) Downgrade(call *fsal.Call, t *fsal.Target, a *nfs4.OpenDowngrad
 		io.Release(call)
 		return id, err
 	}
-	return o.reopened(call, io, a.Access, a.Deny), nil
+	return o.update(call, io, a.Access, a.Deny), nil
 }
 
-// Close ends an open, with the locks that were taken through it.
+// Close implements CLOSE. It also releases the locks that were taken through the open.
 func (c *Client) Close(ctx context.Context, n fsal.Inode, id nfs4.StateID) error {
-	f := c.enter(n)
-	defer f.leave()
+	f := c.lockFile(n)
+	defer f.unlock()
 	o, err := find[*open](c, id, n)
 	if err != nil {
 		return err
@@ -168,21 +172,22 @@ func (c *Client) Close(ctx context.Context, n fsal.Inode, id nfs4.StateID) error
 	return nil
 }
 
-// File is the open file with which a stateid reads or writes a target. way is ShareRead or ShareWrite. File.Put gives it back.
-func (c *Client) File(call *fsal.Call, t *fsal.Target, id nfs4.StateID, way nfs4.Share) (*fsal.File, error) {
-	o, io, err := c.through(t, id, way)
+// File validates a stateid for I/O on t and returns the open file to use. access is ShareRead or ShareWrite.
+// The caller must call Unref on the file.
+func (c *Client) File(call *fsal.Call, t *fsal.Target, id nfs4.StateID, access nfs4.Share) (*fsal.File, error) {
+	o, io, err := c.checkIOStateID(t, id, access)
 	switch {
 	case err != nil || io != nil:
 		return io, err
 	case o != nil:
-		f := c.enter(t.Inode())
-		defer f.leave()
+		f := c.lockFile(t.Inode())
+		defer f.unlock()
 		if !slices.Contains(f.opens, o) {
 			return nil, nfs4.ErrBadStateID
 		}
-		io, err = o.current(call, t)
+		io, err = o.validFile(call, t)
 	default:
-		io, err = call.Open(t, flagsOf(way))
+		io, err = call.Open(t, flagsOf(access))
 	}
 	if errors.Is(err, vfs.ErrShareDenied) {
 		return nil, nfs4.ErrLocked
@@ -190,14 +195,17 @@ func (c *Client) File(call *fsal.Call, t *fsal.Target, id nfs4.StateID, way nfs4
 	return io, fsal.Stale(err)
 }
 
-// through checks the stateid of a read or write. It returns the file to use, or else the open whose file must be opened
-// again, or neither if the call rests on no open.
-func (c *Client) through(t *fsal.Target, id nfs4.StateID, way nfs4.Share) (*open, *fsal.File, error) {
+// checkIOStateID validates the stateid of a read or write. On success it returns one of:
+//
+//   - a referenced file that is ready for use;
+//   - an open whose file must be reopened first;
+//   - neither, if no open covers the I/O, so that the user's permissions must be checked as in NFSv3.
+func (c *Client) checkIOStateID(t *fsal.Target, id nfs4.StateID, access nfs4.Share) (*open, *fsal.File, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if id == (nfs4.StateID{}) || id == nfs4.Bypass() {
 		if f := c.files[t.Inode()]; f != nil {
-			if _, deny := f.others(nil); deny&way != 0 {
+			if _, deny := f.sharesExcept(nil); deny&access != 0 {
 				return nil, nil, nfs4.ErrLocked
 			}
 		}
@@ -215,31 +223,32 @@ func (c *Client) through(t *fsal.Target, id nfs4.StateID, way nfs4.Share) (*open
 	case *lockOwner:
 		o = s.open
 	case *delegation:
-		if way == nfs4.ShareWrite && s.kind != nfs4.DelegateWrite {
+		if access == nfs4.ShareWrite && s.kind != nfs4.DelegateWrite {
 			return nil, nil, nfs4.ErrOpenMode
 		}
-		// Its user may have opened the file before its mode changed.
-		i := slices.IndexFunc(s.file.opens, func(o *open) bool { return o.access&way != 0 && o.io.OpenedBy(t.Who) })
+		// Prefer an open of the same user, who may have opened the file before its mode changed.
+		i := slices.IndexFunc(s.file.opens, func(o *open) bool { return o.access&access != 0 && o.io.OpenedBy(t.Cred) })
 		if i < 0 {
 			return nil, nil, nil
 		}
 		o = s.file.opens[i]
 	}
 	switch {
-	case o.access&way == 0 && way == nfs4.ShareWrite:
+	case o.access&access == 0 && access == nfs4.ShareWrite:
 		return nil, nil, nfs4.ErrOpenMode
-	case o.access&way == 0: // a client that only writes reads to fill its pages (RFC 8881, 9.1.2)
+	case o.access&access == 0: // a write-only open may read to fill partial pages (RFC 8881, 9.1.2)
 		return nil, nil, nil
-	case !o.io.Serves(t):
+	case !o.io.ValidFor(t):
 		return o, nil, nil
 	}
-	return nil, o.io.Hold(), nil
+	return nil, o.io.Ref(), nil
 }
 
-// current is the file of an open, opened again if need be. File.Put gives it back. REQUIRES o.file.change.
-func (o *open) current(call *fsal.Call, t *fsal.Target) (*fsal.File, error) {
+// validFile returns the file of o, reopening it if necessary. The caller must call Unref on it. REQUIRES
+// o.file.change.
+func (o *open) validFile(call *fsal.Call, t *fsal.Target) (*fsal.File, error) {
 	c := o.file.client
-	if old := o.io; !old.Serves(t) {
+	if old := o.io; !old.ValidFor(t) {
 		io, err := call.OpenChecked(t, flagsOf(o.access))
 		if err != nil {
 			return nil, fsal.Stale(err)
@@ -247,7 +256,7 @@ func (o *open) current(call *fsal.Call, t *fsal.Target) (*fsal.File, error) {
 		c.mu.Lock()
 		o.io = io
 		c.mu.Unlock()
-		old.Put()
+		old.Unref()
 	}
-	return o.io.Hold(), nil
+	return o.io.Ref(), nil
 }

@@ -16,20 +16,20 @@ import (
 
 // Limits of a session. docs/guides/nfs.md lists them.
 const (
-	// MaxOps is the most operations of a compound.
+	// MaxOps is the maximum number of operations in a compound.
 	MaxOps = 128
-	// MaxMessage is the most bytes of a request or reply.
+	// MaxMessage is the maximum size of a request or reply, in bytes.
 	MaxMessage = fsal.MaxTransfer + 16<<10
 
-	maxCached  = 8 << 10 // bytes of a reply that a slot keeps
+	maxCached  = 8 << 10 // largest reply that a slot caches, in bytes
 	maxSlots   = 64
-	slotBudget = 1 << 14 // of all sessions; further ones get fewSlots
+	slotBudget = 1 << 14 // total for all sessions; beyond it, new sessions get fewSlots
 	fewSlots   = 4
 	minMessage = 96 // bytes of a SEQUENCE with its headers
-	maxConns   = 64 // that a session remembers
+	maxConns   = 64 // connections tracked per channel
 )
 
-// A session ID tells the next door whose it was:
+// A session ID encodes enough for another server to identify its client and its node (offset, length, field):
 //
 //	 0 8  fsapi.ClientID
 //	 8 3  vfs.HostID
@@ -47,12 +47,12 @@ func newSessionID(client fsapi.ClientID, host vfs.HostID, kind byte) (id nfs4.Se
 	return id
 }
 
-// ClientOf is the client that a session was made for.
+// ClientOf extracts the client's identity from a session ID, which may come from another server.
 func ClientOf(id nfs4.SessionID) fsapi.ClientID {
 	return fsapi.ClientID(binary.BigEndian.Uint64(id[:]))
 }
 
-// Session orders the requests of a client.
+// Session is an NFSv4.1 session: a slot table with its reply cache, and a backchannel.
 type Session struct {
 	id     nfs4.SessionID
 	client *Client
@@ -63,18 +63,19 @@ type Session struct {
 	conns []*oncrpc.Back // of the fore channel; guarded by Client.mu
 }
 
-// slot has the last of the requests that a client makes one after the other.
+// slot is an entry of the reply cache (RFC 8881, 2.10.6.1). It runs one request at a time. A request with the
+// ID sequence is a retransmission and is never executed again; sequence+1 is new; any other ID is misordered.
 type slot struct {
-	used     bool
-	aborted  bool // the next request has come, and was not answered
-	sequence uint32
-	sum      uint32        // of the request
-	reply    []byte        // empty: it was too large to keep
-	busy     bool          // the next request is under way
-	free     chan struct{} // closed when that ends; nil: nobody waits
+	used     bool          // a request has completed in this slot
+	aborted  bool          // an attempt at sequence+1 ended with Abort
+	sequence uint32        // ID of the last completed request
+	checksum uint32        // checksum of that request
+	reply    []byte        // its reply; empty if that was too large to cache
+	busy     bool          // sequence+1 is executing
+	free     chan struct{} // closed when busy is cleared; nil if there are no waiters
 }
 
-// CreateSession makes a session, and confirms its client.
+// CreateSession implements CREATE_SESSION. A client's first session confirms its client ID.
 func (t *Table) CreateSession(from Caller, minor uint32, a *nfs4.CreateSessionArgs) (res nfs4.CreateSessionRes, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -84,11 +85,11 @@ func (t *Table) CreateSession(from Caller, minor uint32, a *nfs4.CreateSessionAr
 	}
 	confirmed := t.owners[c.key].confirmed == c
 	switch {
-	case confirmed && a.Sequence == c.created.Sequence:
-		return c.created, nil
+	case confirmed && a.Sequence == c.lastCreateSession.Sequence:
+		return c.lastCreateSession, nil
 	case !confirmed && from.Uid != c.principal:
 		return res, nfs4.ErrClidInUse
-	case a.Sequence != c.created.Sequence+1:
+	case a.Sequence != c.lastCreateSession.Sequence+1:
 		return res, nfs4.ErrSeqMisordered
 	}
 	if res, err = t.negotiateLocked(a); err != nil {
@@ -103,20 +104,20 @@ func (t *Table) CreateSession(from Caller, minor uint32, a *nfs4.CreateSessionAr
 	}
 	s := &Session{id: res.Session, client: c, fore: res.Fore, slots: make([]slot, res.Fore.Slots), conns: []*oncrpc.Back{from.Back}}
 	s.back.minor = minor
-	s.back.authorize(&a.Callback)
+	s.back.configure(&a.Callback)
 	if res.Flags&nfs4.SessionBackChannel != 0 {
 		s.back.bind(from.Back)
 	}
-	if !c.add(s) {
+	if !c.addSession(s) {
 		return res, nfs4.ErrNoSpc
 	}
 	t.confirmLocked(c)
-	t.sessions[s.id], c.created = s, res
+	t.sessions[s.id], c.lastCreateSession = s, res
 	t.slots += len(s.slots)
 	return res, nil
 }
 
-// negotiateLocked lowers what a client asks for to the limits. REQUIRES t.mu.
+// negotiateLocked reduces the requested channel attributes to the server's limits. REQUIRES t.mu.
 func (t *Table) negotiateLocked(a *nfs4.CreateSessionArgs) (res nfs4.CreateSessionRes, err error) {
 	if a.Flags&^(nfs4.SessionPersist|nfs4.SessionBackChannel|nfs4.SessionRDMA) != 0 {
 		return res, nfs4.ErrInval
@@ -140,7 +141,7 @@ func (t *Table) negotiateLocked(a *nfs4.CreateSessionArgs) (res nfs4.CreateSessi
 	return res, nil
 }
 
-func (c *Client) add(s *Session) bool {
+func (c *Client) addSession(s *Session) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.sessions) == maxSessions {
@@ -157,7 +158,7 @@ func (t *Table) forgetLocked(s *Session) {
 	t.slots -= len(s.slots)
 }
 
-// DestroySession ends a session. Its client keeps its state.
+// DestroySession implements DESTROY_SESSION. The client keeps its opens, locks and delegations.
 func (t *Table) DestroySession(from Caller, id nfs4.SessionID) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -176,7 +177,8 @@ func (t *Table) DestroySession(from Caller, id nfs4.SessionID) error {
 	return nil
 }
 
-// session finds a session.
+// session looks up a session. An unknown ID yields NFS4ERR_DEADSESSION if the session was persistent, and
+// NFS4ERR_BADSESSION otherwise.
 func (t *Table) session(id nfs4.SessionID) (*Session, error) {
 	t.mu.RLock()
 	s := t.sessions[id]
@@ -190,26 +192,27 @@ func (t *Table) session(id nfs4.SessionID) (*Session, error) {
 	return nil, nfs4.ErrBadSession
 }
 
-// Strayed notes a session that was not found. One that another door made, or an earlier one, shows where its client had its
-// state. The room for these is limited, so the caller must be of an export.
-func (t *Table) Strayed(id nfs4.SessionID) {
+// RecordUnknownSession remembers that a client has presented a session of another node, or from before a
+// restart. The ID shows where the client had its state. The number of records is limited, so the caller must
+// first check that an export admits the client.
+func (t *Table) RecordUnknownSession(id nfs4.SessionID) {
 	if id[11] != volatile && id[11] != persistent {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	was, known := t.strays[ClientOf(id)]
+	was, known := t.returning[ClientOf(id)]
 	const maxFormer = 4
 	host := vfs.HostID(binary.BigEndian.Uint32(id[8:]) >> 8)
 	if host != t.o.Host && !slices.Contains(was.hosts, host) && len(was.hosts) < maxFormer {
 		was.hosts = append(was.hosts, host)
 	}
-	if known || len(t.strays) < maxClients {
-		t.strays[ClientOf(id)] = stray{was.hosts, t.o.Clock.Now()}
+	if known || len(t.returning) < maxClients {
+		t.returning[ClientOf(id)] = returningClient{was.hosts, t.o.Clock.Now()}
 	}
 }
 
-// Bind adds a connection to a session, and returns the directions that it serves.
+// Bind implements BIND_CONN_TO_SESSION, and returns the channels that the connection was bound to.
 func (t *Table) Bind(from Caller, a *nfs4.BindConnToSessionArgs) (nfs4.Direction, error) {
 	s, err := t.session(a.Session)
 	if err != nil {
@@ -225,7 +228,7 @@ func (t *Table) Bind(from Caller, a *nfs4.BindConnToSessionArgs) (nfs4.Direction
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
 	if dir&nfs4.Fore != 0 {
-		s.conns = with(s.conns, from.Back)
+		s.conns = addConn(s.conns, from.Back)
 	}
 	if dir&nfs4.Back != 0 {
 		s.back.bind(from.Back)
@@ -233,8 +236,9 @@ func (t *Table) Bind(from Caller, a *nfs4.BindConnToSessionArgs) (nfs4.Direction
 	return dir, nil
 }
 
-// with adds a connection to those that are still open, in the place of the oldest if there are many.
-func with(conns []*oncrpc.Back, b *oncrpc.Back) []*oncrpc.Back {
+// addConn adds b to conns. It drops closed connections, and the oldest one if there would be more than
+// maxConns.
+func addConn(conns []*oncrpc.Back, b *oncrpc.Back) []*oncrpc.Back {
 	if slices.Contains(conns, b) {
 		return conns
 	}
@@ -242,38 +246,40 @@ func with(conns []*oncrpc.Back, b *oncrpc.Back) []*oncrpc.Back {
 	return append(conns[max(0, len(conns)+1-maxConns):], b)
 }
 
-// Sequence is a compound that begins with SEQUENCE.
+// Sequence describes a compound that starts with SEQUENCE.
 type Sequence struct {
 	*nfs4.SequenceArgs
-	Back *oncrpc.Back
-	Size int    // of the whole call, in bytes
-	Ops  uint32 // how many there are
-	Sum  uint32 // of the user and the other operations: it tells a retry from another request
+	Back     *oncrpc.Back
+	Size     int    // of the whole call, in bytes
+	Ops      uint32 // number of operations
+	Checksum uint32 // covers the user and the other operations, to detect false retries
 }
 
-// Turn is a compound that has a slot. One of Done and Abort must end it.
-type Turn struct {
+// SlotUse is a compound's hold on a session slot. Unless Cached is set, the caller must release it with
+// either Done or Abort.
+type SlotUse struct {
 	Client *Client
 	Limits nfs4.Channel
 	Result nfs4.SequenceRes
-	// Retry says that the compound has been carried out. The turn has ended then, and Reply is what Done was given; empty if that
-	// was too large.
-	Retry bool
-	Reply []byte
-	// Again says that an earlier attempt at the compound has ended with Abort.
-	Again bool
+	// Cached means that the request has already completed, and the slot is not held. Reply is then its cached
+	// reply, or empty if that was too large to cache.
+	Cached bool
+	Reply  []byte
+	// AfterAbort means that an earlier attempt at this request ended with Abort.
+	AfterAbort bool
 
-	session *Session
-	sum     uint32
+	session  *Session
+	checksum uint32
 }
 
-// Begin gives a compound its slot, and renews the lease. A retry waits for the first request to end. After
-// nfs4.ErrDeadSession, the caller must find out whether an earlier door has carried the request out.
-func (t *Table) Begin(ctx context.Context, q Sequence) (Turn, error) {
+// Begin implements SEQUENCE: it acquires the slot and renews the lease. A retransmission waits until the
+// original request has finished. After nfs4.ErrDeadSession, the caller must find out whether a previous
+// server executed the request.
+func (t *Table) Begin(ctx context.Context, q Sequence) (SlotUse, error) {
 	for {
 		s, err := t.session(q.Session)
 		if err != nil {
-			return Turn{}, err
+			return SlotUse{}, err
 		}
 		turn, wait, err := s.begin(&q)
 		if wait == nil {
@@ -282,13 +288,13 @@ func (t *Table) Begin(ctx context.Context, q Sequence) (Turn, error) {
 		select {
 		case <-wait:
 		case <-ctx.Done():
-			return Turn{}, nfs4.ErrDelay
+			return SlotUse{}, nfs4.ErrDelay
 		}
 	}
 }
 
-// begin is one attempt of Begin. wait is closed when the next may succeed.
-func (s *Session) begin(q *Sequence) (turn Turn, wait <-chan struct{}, err error) {
+// begin tries to acquire the slot. If wait is not nil, the caller must try again once it is closed.
+func (s *Session) begin(q *Sequence) (turn SlotUse, wait <-chan struct{}, err error) {
 	switch {
 	case q.Slot >= s.fore.Slots:
 		return turn, nil, nfs4.ErrBadSlot
@@ -302,32 +308,32 @@ func (s *Session) begin(q *Sequence) (turn Turn, wait <-chan struct{}, err error
 	defer c.mu.Unlock()
 	sl := &s.slots[q.Slot]
 	switch {
-	case c.ended: // the table has forgotten the session by the next attempt
+	case c.removed: // the next attempt will not find the session
 		return turn, c.ctx.Done(), nil
-	case !closed(c.after):
-		return turn, c.after, nil
+	case !closed(c.predecessor): // the previous incarnation still has state
+		return turn, c.predecessor, nil
 	case sl.busy:
 		if sl.free == nil {
 			sl.free = make(chan struct{})
 		}
 		return turn, sl.free, nil
-	case sl.used && q.Sequence == sl.sequence && q.Sum != sl.sum:
+	case sl.used && q.Sequence == sl.sequence && q.Checksum != sl.checksum:
 		return turn, nil, nfs4.ErrSeqFalseRetry
 	case sl.used && q.Sequence == sl.sequence:
-		turn.Retry, turn.Reply = true, slices.Clone(sl.reply)
+		turn.Cached, turn.Reply = true, slices.Clone(sl.reply)
 	case q.Sequence != sl.sequence+1:
 		return turn, nil, nfs4.ErrSeqMisordered
 	default:
-		sl.busy, turn.Again = true, sl.aborted
+		sl.busy, turn.AfterAbort = true, sl.aborted
 		c.compounds++
 		c.active.Add(1)
 	}
 	c.renewLocked()
-	s.conns = with(s.conns, q.Back)
-	turn.Client, turn.Limits, turn.session, turn.sum = c, s.fore, s, q.Sum
+	s.conns = addConn(s.conns, q.Back)
+	turn.Client, turn.Limits, turn.session, turn.checksum = c, s.fore, s, q.Checksum
 	turn.Result = nfs4.SequenceRes{
 		Session: s.id, Sequence: q.Sequence, Slot: q.Slot,
-		HighestSlot: s.fore.Slots - 1, TargetSlot: s.fore.Slots - 1, Flags: s.flagsLocked(),
+		HighestSlot: s.fore.Slots - 1, TargetSlot: s.fore.Slots - 1, Flags: s.statusFlagsLocked(),
 	}
 	return turn, nil, nil
 }
@@ -337,13 +343,13 @@ func closed(c <-chan struct{}) bool {
 	return c == nil || chans.IsClosed(c)
 }
 
-// Done ends a turn, and keeps its reply for a retry.
-func (t *Turn) Done(reply []byte) {
-	t.end(func(sl *slot) {
+// Done advances the slot's sequence ID, caches a copy of reply if it fits, and releases the slot.
+func (t *SlotUse) Done(reply []byte) {
+	t.release(func(sl *slot) {
 		sl.used = true
 		sl.aborted = false
 		sl.sequence = t.Result.Sequence
-		sl.sum = t.sum
+		sl.checksum = t.checksum
 		sl.reply = sl.reply[:0]
 		if len(reply) <= int(t.Limits.MaxCached) {
 			sl.reply = append(sl.reply, reply...)
@@ -351,10 +357,10 @@ func (t *Turn) Done(reply []byte) {
 	})
 }
 
-// Abort ends a turn without using up its sequence number.
-func (t *Turn) Abort() { t.end(func(sl *slot) { sl.aborted = true }) }
+// Abort releases the slot without advancing its sequence ID, so that a retransmission is executed again.
+func (t *SlotUse) Abort() { t.release(func(sl *slot) { sl.aborted = true }) }
 
-func (t *Turn) end(note func(*slot)) {
+func (t *SlotUse) release(note func(*slot)) {
 	c := t.Client
 	c.mu.Lock()
 	defer c.mu.Unlock()

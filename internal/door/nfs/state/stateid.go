@@ -13,14 +13,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// serial tells the stateids of a client apart. A stateid has it after the client's ID.
+// serial numbers a client's stateids. The "other" field of a stateid is the client ID followed by the serial.
 type serial uint32
 
-// state is what a stateid stands for: an *open, a *lockOwner or a *delegation.
+// state is the object behind a stateid: an *open, a *lockOwner or a *delegation.
 type state interface{ header() *stateID }
 
-// stateID is what all states have. Like all of a file's state, it is changed with file.change and Client.mu held, and read
-// with either.
+// stateID is embedded in every state. As with all of a file's state, writing it needs both file.change and
+// Client.mu, and reading it needs either.
 type stateID struct {
 	id   nfs4.StateID
 	file *file
@@ -28,39 +28,41 @@ type stateID struct {
 
 func (s *stateID) header() *stateID { return s }
 
-// advance counts a change of the state. 0 stands for the newest, and is left out.
+// advance increments the seqid and returns the new stateid. It skips 0, which clients send to mean "most
+// recent".
 func (s *stateID) advance() nfs4.StateID {
 	s.id.Seq = max(s.id.Seq+1, 1)
 	return s.id
 }
 
-// ownerKey stands for the name of an owner, which may be long.
+// ownerKey is a fixed-size hash of an open-owner or lock-owner.
 type ownerKey [16]byte
 
-// keyOf differs between the instances of a client, so that one that ends releases no lock of the next.
+// keyOf hashes o with the client ID, so that removing one incarnation of a client releases no lock of the
+// next.
 func (c *Client) keyOf(o nfs4.Owner) ownerKey {
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, uint64(c.id)), o.Name...))
 	return ownerKey(sum[:])
 }
 
-// file is the state that a client has of one file.
+// file is one client's state for one inode.
 type file struct {
-	client *Client
-	inode  fsal.Inode
-	change sync.Mutex
-	users  int  // who hold change or wait for it; guarded by Client.mu
-	wanted bool // by somebody else, since a delegation was last asked for; guarded by Client.mu
+	client    *Client
+	inode     fsal.Inode
+	change    sync.Mutex // serializes changes to this state
+	users     int        // goroutines that hold or wait for change; guarded by Client.mu
+	contended bool       // a conflict was reported since Delegate last started; guarded by Client.mu
 
 	opens      []*open
 	locks      []*lockOwner
 	delegation *delegation
 
-	claim vfs.Claim   // that the volume has; guarded by change
-	in    *enrollment // guarded by the claim, unless that is zero; guarded by change
+	claim      vfs.Claim   // the claim as the volume has it; guarded by change
+	enrollment *enrollment // referenced while claim is not zero; guarded by change
 }
 
-// enter lets the caller change the client's state of a file, until leave.
-func (c *Client) enter(n fsal.Inode) *file {
+// lockFile returns the client's state for n with file.change held, creating it if necessary.
+func (c *Client) lockFile(n fsal.Inode) *file {
 	c.mu.Lock()
 	f := c.files[n]
 	if f == nil {
@@ -73,19 +75,20 @@ func (c *Client) enter(n fsal.Inode) *file {
 	return f
 }
 
-func (f *file) leave() {
+// unlock releases file.change, and deletes the entry if it is empty and unused.
+func (f *file) unlock() {
 	c := f.client
 	defer f.change.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f.users--
-	if f.users == 0 && len(f.opens) == 0 && f.delegation == nil && f.in == nil {
+	if f.users == 0 && len(f.opens) == 0 && f.delegation == nil && f.enrollment == nil {
 		delete(c.files, f.inode)
 	}
 }
 
-// has reports whether the client has state of a file.
-func (c *Client) has(n fsal.Inode) bool {
+// hasState reports whether the client has any state for n.
+func (c *Client) hasState(n fsal.Inode) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.files[n] != nil
@@ -99,8 +102,9 @@ func (c *Client) Holds(n fsal.Inode) bool {
 	return f != nil && (len(f.opens) > 0 || f.delegation != nil)
 }
 
-// room refuses a new stateid beyond the limit. Calls under way may pass it by one each.
-func (c *Client) room() error {
+// checkStateLimit fails if the client has maxStateIDs stateids. Concurrent calls may exceed the limit by one
+// each.
+func (c *Client) checkStateLimit() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.states) >= maxStateIDs {
@@ -109,20 +113,21 @@ func (c *Client) room() error {
 	return nil
 }
 
-// addLocked gives a state its stateid, which has yet to advance. REQUIRES c.mu.
+// addLocked assigns s an unused stateid with seqid 0. The caller must advance it. REQUIRES c.mu.
 func (c *Client) addLocked(f *file, s state) {
-	for c.last++; c.states[c.last] != nil; {
-		c.last++
+	for c.lastSerial++; c.states[c.lastSerial] != nil; {
+		c.lastSerial++
 	}
 	h := s.header()
 	binary.BigEndian.PutUint64(h.id.Other[:], uint64(c.id))
-	binary.BigEndian.PutUint32(h.id.Other[8:], uint32(c.last))
-	h.file, c.states[c.last] = f, s
+	binary.BigEndian.PutUint32(h.id.Other[8:], uint32(c.lastSerial))
+	h.file, c.states[c.lastSerial] = f, s
 }
 
 func serialOf(id nfs4.StateID) serial { return serial(binary.BigEndian.Uint32(id.Other[8:])) }
 
-// findLocked checks a stateid (RFC 8881, 8.2.4). A revoked delegation comes with its error. REQUIRES c.mu.
+// findLocked validates a stateid (RFC 8881, 8.2.4). For a revoked delegation it returns both the state and an
+// error. REQUIRES c.mu.
 func (c *Client) findLocked(id nfs4.StateID) (state, error) {
 	s := c.states[serialOf(id)]
 	if s == nil || s.header().id.Other != id.Other {
@@ -140,7 +145,7 @@ func (c *Client) findLocked(id nfs4.StateID) (state, error) {
 	return nil, nfs4.ErrBadStateID
 }
 
-// find is the state of a stateid, which must be of a type and of a file.
+// find validates a stateid, which must have type T and belong to inode n.
 func find[T state](c *Client, id nfs4.StateID, n fsal.Inode) (T, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,7 +157,7 @@ func find[T state](c *Client, id nfs4.StateID, n fsal.Inode) (T, error) {
 	return found, err
 }
 
-// Test is the answer of TEST_STATEID for one stateid.
+// Test implements TEST_STATEID for one stateid.
 func (c *Client) Test(id nfs4.StateID) nfs4.Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -161,7 +166,7 @@ func (c *Client) Test(id nfs4.StateID) nfs4.Status {
 	return status
 }
 
-// Free ends a revoked delegation, or a lock owner that has no locks.
+// Free implements FREE_STATEID, for a revoked delegation or a lock-owner without locks.
 func (c *Client) Free(ctx context.Context, id nfs4.StateID) error {
 	c.mu.Lock()
 	s, err := c.findLocked(id)
@@ -173,37 +178,38 @@ func (c *Client) Free(ctx context.Context, id nfs4.StateID) error {
 	if s == nil {
 		return err
 	}
-	f := c.enter(s.header().file.inode)
-	defer f.leave()
+	f := c.lockFile(s.header().file.inode)
+	defer f.unlock()
 	l, _ := s.(*lockOwner)
 	if l == nil || len(l.held) > 0 {
 		return nfs4.ErrLocksHeld
 	}
-	if !slices.Contains(f.locks, l) { // another call was faster
+	if !slices.Contains(f.locks, l) { // freed by a concurrent call
 		return nfs4.ErrBadStateID
 	}
 	return l.drop(ctx)
 }
 
-// setClaim tells the volume what the client holds of a file. REQUIRES f.change.
+// setClaim replaces the client's share reservation and delegation of the file in the volume. It keeps the
+// client enrolled while the claim is not zero. REQUIRES f.change.
 func (f *file) setClaim(ctx context.Context, claim vfs.Claim, reclaim bool) (err error) {
 	c := f.client
 	if claim == f.claim {
 		return nil
 	}
-	if f.in == nil {
-		if f.in, err = c.guard(ctx, f.inode.Volume); err != nil {
+	if f.enrollment == nil {
+		if f.enrollment, err = c.refEnrollment(ctx, f.inode.Volume); err != nil {
 			return err
 		}
 	}
-	if reclaim && !f.in.holder.Reclaiming() {
+	if reclaim && !f.enrollment.record.Reclaiming() {
 		err = nfs4.ErrNoGrace
-	} else if err = f.in.holder.Claim(ctx, f.inode.Ino, claim, reclaim); err == nil {
+	} else if err = f.enrollment.record.Claim(ctx, f.inode.Ino, claim, reclaim); err == nil {
 		f.claim = claim
 	}
 	if f.claim == (vfs.Claim{}) {
-		c.unguard(f.in)
-		f.in = nil
+		c.unrefEnrollment(f.enrollment)
+		f.enrollment = nil
 	}
 	return err
 }

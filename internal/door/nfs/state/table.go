@@ -24,83 +24,87 @@ import (
 // Limits of a door and of each client. docs/guides/nfs.md lists them.
 const (
 	maxClients     = 4096
-	maxSessions    = 16      // of a client
-	maxStateIDs    = 1 << 16 // of a client
-	maxRanges      = 1 << 14 // locked by a client
-	maxDelegations = 4096    // of a client
-	maxWaiters     = 256     // locks for which a client is called back
+	maxSessions    = 16      // per client
+	maxStateIDs    = 1 << 16 // per client
+	maxRanges      = 1 << 14 // locked byte ranges per client
+	maxDelegations = 4096    // per client
+	maxWaiters     = 256     // pending CB_NOTIFY_LOCK callbacks per client
 
-	courtesy    = 24 * time.Hour // for which a silent client keeps locks that nobody wants
-	plainLeases = 3              // after which a silent client without locks is forgotten
-	// revokedLeases is for how long a client is told to free a revoked delegation. One that has never heard of it, or has
-	// dropped it, would check all of its others after each reply, for ever.
+	courtesyTime = 24 * time.Hour // how long an unresponsive client keeps uncontended locks
+	idleLeases   = 3              // lease periods until an unresponsive client without locks is removed
+	// revokedLeases is the number of lease periods for which SEQUENCE reports a revoked delegation. Without a
+	// limit, a client that does not know the delegation would test all its other stateids after every reply,
+	// forever.
 	revokedLeases = 10
-	closeTime     = 5 * time.Second
+	closeTimeout  = 5 * time.Second
 )
 
-// Volumes finds volumes, as export.Volumes does.
+// Volumes is the part of export.Volumes that this package needs.
 type Volumes interface {
 	Numbered(id fsapi.VolumeID) (vfs.FS, error)
 	Number(name string) (fsapi.VolumeID, error)
 }
 
-// Options of New. All but Host must be set.
+// Options configures a Table. All fields except Host are required.
 type Options struct {
 	Volumes Volumes
 	Host    vfs.HostID // below 1<<24
 	Lease   time.Duration
-	Grace   time.Duration // twice the lease is taken if that is more
+	Grace   time.Duration // raised to at least twice the lease
 	Clock   clock.Clock
 	Log     *slog.Logger
 }
 
-// Table has the clients of a door. Safe for concurrent use.
+// Table holds a server's clients and sessions. Each client owner has at most one confirmed client, whose
+// requests wait until the state of its previous incarnation has been released. Table is safe for concurrent
+// use.
 type Table struct {
 	o       Options
-	ctx     context.Context // of releasing what clients had; it outlasts them
+	ctx     context.Context // for releasing the state of removed clients, whose own contexts are cancelled
 	cancel  context.CancelFunc
 	running sync.WaitGroup
-	wake    chan struct{} // of one: a lease may have to end
+	wake    chan struct{} // wakes expireLoop
 	stop    chan struct{}
 
-	mu       sync.RWMutex
-	clients  map[nfs4.ClientID]*Client   // guarded by mu
-	owners   map[fsapi.ClientID]*owner   // guarded by mu
-	sessions map[nfs4.SessionID]*Session // guarded by mu
-	strays   map[fsapi.ClientID]stray    // guarded by mu
-	slots    int                         // of all sessions; guarded by mu
-	unlocked chans.Broadcast             // notified when a client unlocks something
+	mu        sync.RWMutex
+	clients   map[nfs4.ClientID]*Client          // guarded by mu
+	owners    map[fsapi.ClientID]*clientOwner    // guarded by mu
+	sessions  map[nfs4.SessionID]*Session        // guarded by mu
+	returning map[fsapi.ClientID]returningClient // guarded by mu
+	slots     int                                // of all sessions; guarded by mu
+	unlocked  chans.Broadcast                    // notified whenever a client releases a lock
 }
 
-// owner is the records of one client owner, as the cases of RFC 8881, 18.35.4 have them.
-type owner struct{ confirmed, unconfirmed, ending *Client }
+// clientOwner holds the confirmed and unconfirmed records of one client owner (RFC 8881, 18.35.4), and the
+// removed client whose state is still being released.
+type clientOwner struct{ confirmed, unconfirmed, releasing *Client }
 
-// stray is a client that came with sessions of other doors, or of this one's past.
-type stray struct {
+// returningClient records that a client has presented sessions of other nodes, or from before a restart.
+type returningClient struct {
 	hosts []vfs.HostID
 	at    time.Time
 }
 
-// New makes an empty Table. Close ends it.
+// New returns an empty Table, which the caller must close.
 func New(o Options) *Table {
 	o.Grace = max(o.Grace, 2*o.Lease)
 	t := &Table{
 		o: o, wake: make(chan struct{}, 1), stop: make(chan struct{}),
-		clients: map[nfs4.ClientID]*Client{}, owners: map[fsapi.ClientID]*owner{},
-		sessions: map[nfs4.SessionID]*Session{}, strays: map[fsapi.ClientID]stray{},
+		clients: map[nfs4.ClientID]*Client{}, owners: map[fsapi.ClientID]*clientOwner{},
+		sessions: map[nfs4.SessionID]*Session{}, returning: map[fsapi.ClientID]returningClient{},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
-	t.running.Go(t.tend)
+	t.running.Go(t.expireLoop)
 	return t
 }
 
-// Close ends all clients. Those with locks or claims may reclaim them at the next door. No compound may be under way.
+// Close removes all clients. They may reclaim their state from the next server. No compound may be in flight.
 func (t *Table) Close() {
 	close(t.stop)
 	for _, c := range t.all() {
-		t.end(c, abandon)
+		t.remove(c, allowReclaim)
 	}
-	defer time.AfterFunc(closeTime, t.cancel).Stop() // the leader may be unreachable
+	defer time.AfterFunc(closeTimeout, t.cancel).Stop() // the leader may be unreachable
 	t.running.Wait()
 	t.cancel()
 }
@@ -114,7 +118,7 @@ func (t *Table) all() []*Client {
 // Mount is an export that a client has used.
 type Mount struct{ Client, Path string }
 
-// Mounts are those of the clients whose leases last, sorted.
+// Mounts returns the sorted mounts of the clients whose leases are valid.
 func (t *Table) Mounts() (list []Mount) {
 	for _, c := range t.all() {
 		c.mu.Lock()
@@ -129,32 +133,34 @@ func (t *Table) Mounts() (list []Mount) {
 	return slices.Compact(list)
 }
 
-// Caller is who sends a request that needs no session.
+// Caller identifies the sender of an operation that needs no session.
 type Caller struct {
 	Addr netip.AddrPort
 	Uid  uint32 // the principal
 	Back *oncrpc.Back
 }
 
-// identify is the number of a client owner. It includes the address: containers and cloned machines often have the same
-// host name, and would take each other for restarts of one client.
-func identify(name string, from netip.AddrPort) fsapi.ClientID {
+// ownerID hashes a client owner to a non-zero ID. It includes the address, because containers and cloned
+// machines often share a host name, and each would look like a restart of the other.
+func ownerID(name string, from netip.AddrPort) fsapi.ClientID {
 	sum := sha256.Sum256([]byte(vfs.AddressOf(from) + " " + name))
 	return fsapi.ClientID(binary.BigEndian.Uint64(sum[:]) | 1)
 }
 
-// ExchangeID finds or makes the record of a client. The result lacks what names the server. A new client's calls end with ctx.
+// ExchangeID implements EXCHANGE_ID. The caller fills in the server owner and scope. The context of a new
+// client is derived from ctx.
 func (t *Table) ExchangeID(ctx context.Context, from Caller, a *nfs4.ExchangeIDArgs) (nfs4.ExchangeIDRes, error) {
-	key := identify(a.Owner, from.Addr)
+	key := ownerID(a.Owner, from.Addr)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var known *Client
 	if o := t.owners[key]; o != nil {
 		known = o.confirmed
 	}
-	// A client that is back from another door must be able to reclaim what it had there. What it left here, it has forgotten.
-	if known != nil && len(t.strays[key].hosts) > 0 && !known.guarded() {
-		t.endLocked(known, withdraw)
+	// A client that returns from another node needs a new client ID to reclaim the state that it had there.
+	// It has forgotten any state that it left here.
+	if known != nil && len(t.returning[key].hosts) > 0 && !known.hasLocks() {
+		t.removeLocked(known, forbidReclaim)
 		known = nil
 	}
 	update := a.Flags&nfs4.ExchangeUpdate != 0
@@ -162,43 +168,45 @@ func (t *Table) ExchangeID(ctx context.Context, from Caller, a *nfs4.ExchangeIDA
 	case known == nil && update:
 		return nfs4.ExchangeIDRes{}, nfs4.ErrNoEnt
 	case known == nil:
-	case known.boot == a.Verifier && known.principal == from.Uid:
-		return nfs4.ExchangeIDRes{Client: known.id, Sequence: known.created.Sequence + 1, Flags: nfs4.ExchangeConfirmed}, nil
-	case update && known.boot != a.Verifier:
+	case known.verifier == a.Verifier && known.principal == from.Uid:
+		return nfs4.ExchangeIDRes{Client: known.id, Sequence: known.lastCreateSession.Sequence + 1, Flags: nfs4.ExchangeConfirmed}, nil
+	case update && known.verifier != a.Verifier:
 		return nfs4.ExchangeIDRes{}, nfs4.ErrNotSame
 	case update:
 		return nfs4.ExchangeIDRes{}, nfs4.ErrPerm
 	case known.principal != from.Uid && known.busy() && !known.expired():
 		return nfs4.ExchangeIDRes{}, nfs4.ErrClidInUse
 	case known.principal != from.Uid:
-		t.endLocked(known, withdraw)
+		t.removeLocked(known, forbidReclaim)
 	}
 	if o := t.owners[key]; o != nil && o.unconfirmed != nil {
-		t.endLocked(o.unconfirmed, withdraw)
+		t.removeLocked(o.unconfirmed, forbidReclaim)
 	}
-	if len(t.clients) >= maxClients && !t.makeRoomLocked() {
+	if len(t.clients) >= maxClients && !t.evictOneLocked() {
 		return nfs4.ExchangeIDRes{}, nfs4.ErrDelay
 	}
 	c := newClient(ctx, t, t.newIDLocked(), key, a.Verifier, from)
 	if t.owners[key] == nil {
-		t.owners[key] = &owner{}
+		t.owners[key] = &clientOwner{}
 	}
 	t.clients[c.id], t.owners[key].unconfirmed = c, c
 	return nfs4.ExchangeIDRes{Client: c.id, Sequence: 1}, nil
 }
 
-// newIDLocked is a client ID that nobody can guess: it is all that one needs to use the files that the client has open.
-// REQUIRES t.mu.
+// newIDLocked returns an unused client ID. It is random, because knowing it is enough to use the client's
+// open files. REQUIRES t.mu.
 func (t *Table) newIDLocked() nfs4.ClientID {
 	for {
-		if id := nfs4.ClientID(rand.Uint64()>>2 | 1<<62); t.clients[id] == nil { // no stateid that begins with it is special
+		// The top bits 01 keep its stateids distinct from the special ones.
+		if id := nfs4.ClientID(rand.Uint64()>>2 | 1<<62); t.clients[id] == nil {
 			return id
 		}
 	}
 }
 
-// makeRoomLocked ends a client that is unconfirmed, or else one whose lease has run out. REQUIRES t.mu.
-func (t *Table) makeRoomLocked() bool {
+// evictOneLocked removes an unconfirmed client, or else an expired one, and reports whether it found any.
+// REQUIRES t.mu.
+func (t *Table) evictOneLocked() bool {
 	var victim *Client
 	for _, c := range t.clients {
 		if t.owners[c.key].unconfirmed == c {
@@ -210,31 +218,31 @@ func (t *Table) makeRoomLocked() bool {
 		}
 	}
 	if victim != nil {
-		t.endLocked(victim, withdraw)
+		t.removeLocked(victim, forbidReclaim)
 	}
 	return victim != nil
 }
 
-// confirmLocked makes a client the confirmed one of its owner, in the place of its earlier self. REQUIRES t.mu.
+// confirmLocked makes c its owner's confirmed client, and removes the previous incarnation. REQUIRES t.mu.
 func (t *Table) confirmLocked(c *Client) {
 	o := t.owners[c.key]
 	if o.confirmed == c {
 		return
 	}
 	if o.confirmed != nil {
-		t.endLocked(o.confirmed, withdraw)
+		t.removeLocked(o.confirmed, forbidReclaim)
 	}
-	if o.ending != nil {
-		c.after = o.ending.gone
+	if o.releasing != nil {
+		c.predecessor = o.releasing.released
 	}
 	o.confirmed, o.unconfirmed = c, nil
-	var s stray
-	s, c.returned = t.strays[c.key]
-	c.former = s.hosts
-	delete(t.strays, c.key)
+	var s returningClient
+	s, c.returned = t.returning[c.key]
+	c.formerHosts = s.hosts
+	delete(t.returning, c.key)
 }
 
-// DestroyClientID ends a client that has no sessions and no state.
+// DestroyClientID implements DESTROY_CLIENTID. The client must have no sessions and no state.
 func (t *Table) DestroyClientID(id nfs4.ClientID) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -244,29 +252,31 @@ func (t *Table) DestroyClientID(id nfs4.ClientID) error {
 	case c.busy():
 		return nfs4.ErrClientIDBusy
 	default:
-		t.endLocked(c, withdraw)
+		t.removeLocked(c, forbidReclaim)
 		return nil
 	}
 }
 
-// ending says what becomes of the locks and claims of a client that ends.
-type ending bool
+// removalMode says whether a removed client may reclaim its locks, share reservations and delegations.
+type removalMode bool
 
 const (
-	withdraw ending = false // they are lost
-	abandon  ending = true  // it may reclaim them
+	forbidReclaim removalMode = false // delete its recovery records
+	allowReclaim  removalMode = true  // keep them, and start a grace period
 )
 
-// end ends a client, once. The channel is closed when all that it had is released.
-func (t *Table) end(c *Client, how ending) <-chan struct{} {
+// remove removes c, unless that has already happened. The returned channel is closed once its state is
+// released.
+func (t *Table) remove(c *Client, how removalMode) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.endLocked(c, how)
-	return c.gone
+	t.removeLocked(c, how)
+	return c.released
 }
 
-// endLocked is end. REQUIRES t.mu.
-func (t *Table) endLocked(c *Client, how ending) {
+// removeLocked removes c and its sessions from the table, and releases its state in the background. REQUIRES
+// t.mu.
+func (t *Table) removeLocked(c *Client, how removalMode) {
 	if t.clients[c.id] != c {
 		return
 	}
@@ -277,26 +287,26 @@ func (t *Table) endLocked(c *Client, how ending) {
 	o := t.owners[c.key]
 	if o.confirmed != c {
 		o.unconfirmed = nil
-		t.tidyLocked(c.key)
-		close(c.gone) // it has nothing
+		t.pruneOwnerLocked(c.key)
+		close(c.released) // an unconfirmed client has no state
 		return
 	}
-	o.confirmed, o.ending = nil, c
+	o.confirmed, o.releasing = nil, c
 	t.running.Go(func() {
 		c.release(how)
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if o.ending == c {
-			o.ending = nil
-			t.tidyLocked(c.key)
+		if o.releasing == c {
+			o.releasing = nil
+			t.pruneOwnerLocked(c.key)
 		}
-		close(c.gone)
+		close(c.released)
 	})
 }
 
-// tidyLocked forgets an owner without records. REQUIRES t.mu.
-func (t *Table) tidyLocked(key fsapi.ClientID) {
-	if *t.owners[key] == (owner{}) {
+// pruneOwnerLocked deletes a client owner that has no records left. REQUIRES t.mu.
+func (t *Table) pruneOwnerLocked(key fsapi.ClientID) {
+	if *t.owners[key] == (clientOwner{}) {
 		delete(t.owners, key)
 	}
 }

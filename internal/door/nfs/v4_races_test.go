@@ -72,11 +72,15 @@ func steer(t *testing.T, exports ...export.Export) *steering {
 	log := slog.New(slog.DiscardHandler)
 	fs := &steered{FS: stack.Start(t, stack.Options{VFSOptions: func(o *local.Options) { o.Linger = time.Hour }}).Local}
 	d, err := New(Options{
-		Volumes: volumes{mainVolume: fs, otherVolume: fs}, Exports: append(exports, open), Key: []byte("the key of the test's server"), Log: log,
+		Volumes: volumes{mainVolume: fs, otherVolume: fs}, Exports: append(exports, open),
+		Key: []byte("the key of the test's server"), Log: log,
 		V4: &compound.Options{Lease: time.Hour, Delegations: true, Clock: clock.Real},
 	})
 	ok(t, err)
-	s := &server{Door: d, rpc: oncrpc.NewServer(oncrpc.Options{Name: "NFS", Programs: d.Programs(), MaxRecord: MaxTransfer, MaxConnections: 8, Log: log})}
+	s := &server{
+		Door: d, rpc: oncrpc.NewServer(oncrpc.Options{Name: "NFS", Programs: d.Programs(), MaxRecord: MaxTransfer,
+			MaxConnections: 8, Log: log}),
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	ok(t, err)
 	s.rpc.Serve(l)
@@ -149,8 +153,8 @@ func TestNoDelayAfterAChange(t *testing.T) {
 	r.want(nfs4.ErrDelay, r.root, &nfs4.OpenArgs{Access: nfs4.ShareWrite, Create: true, Name: "new", Owner: nfs4.Owner{Name: "another"}})
 }
 
-// TestOpenOfWhatHasMoved: a client is not left with a file under a name that it has lost.
-func TestOpenOfWhatHasMoved(t *testing.T) {
+// TestOpenOfRenamedFile: a client is not left with a file under a name that it has lost.
+func TestOpenOfRenamedFile(t *testing.T) {
 	r := steer(t)
 	delegated := func(name string) bool {
 		reply := r.want(nil, r.root, &nfs4.OpenArgs{Access: nfs4.ShareRead, Name: name})
@@ -185,8 +189,8 @@ func TestNoMoreThanTheExportGives(t *testing.T) {
 	}
 }
 
-// TestBackFromAnotherDoor: a client that this door still remembers may reclaim what it has had elsewhere since.
-func TestBackFromAnotherDoor(t *testing.T) {
+// TestClientReturnsFromAnotherNode: a client that this door still remembers may reclaim what it has had elsewhere since.
+func TestClientReturnsFromAnotherNode(t *testing.T) {
 	r := steer(t)
 	r.make("f", fsapi.TypeRegular)
 	file := r.putFH(r.root, &nfs4.LookupArgs{Name: "f"})

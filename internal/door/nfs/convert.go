@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// attrOf is how clients see attributes.
+// attrOf converts attributes to a fattr3.
 func attrOf(volume fsapi.VolumeID, a *fsapi.Attr) nfs3.Attr {
 	major, minor := fsal.SplitDev(a.Rdev)
 	return nfs3.Attr{
@@ -17,8 +17,8 @@ func attrOf(volume fsapi.VolumeID, a *fsapi.Attr) nfs3.Attr {
 	}
 }
 
-// setOf is the change that a client asks for.
-func setOf(s *nfs3.SetAttr) vfs.SetAttr {
+// setAttrOf converts a sattr3.
+func setAttrOf(s *nfs3.SetAttr) vfs.SetAttr {
 	out := vfs.SetAttr{Uid: s.Uid, Gid: s.Gid, TouchAtime: s.Atime.Now, TouchMtime: s.Mtime.Now}
 	if s.Mode != nil {
 		mode := *s.Mode & 0o7777
@@ -39,7 +39,7 @@ func setOf(s *nfs3.SetAttr) vfs.SetAttr {
 	return out
 }
 
-// modeOf is the mode of something new.
+// modeOf returns the mode that the client requested for a new inode, or otherwise if it sent none.
 func modeOf(s *nfs3.SetAttr, otherwise uint32) uint32 {
 	if s.Mode != nil {
 		return *s.Mode & 0o7777

@@ -20,7 +20,9 @@ func (p *peer) send(xid, proc uint32, args []byte) nfs3.Status {
 	conn, err := net.Dial("tcp", p.addr)
 	ok(p, err)
 	defer conn.Close()
-	c := rpcmsg.Call{XID: xid, Program: nfs3.Program, Version: nfs3.Version, Procedure: proc, Flavor: rpcmsg.AuthSys, Cred: p.who.Append(nil)}
+	c := rpcmsg.Call{
+		XID: xid, Program: nfs3.Program, Version: nfs3.Version, Procedure: proc, Flavor: rpcmsg.AuthSys, Cred: p.who.Append(nil),
+	}
 	b := append(c.Append(make([]byte, rpcmsg.MarkSize)), args...)
 	rpcmsg.PutMark(b, len(b)-rpcmsg.MarkSize)
 	_, err = conn.Write(b)
@@ -37,9 +39,9 @@ func (p *peer) send(xid, proc uint32, args []byte) nfs3.Status {
 	return nfs3.Status(d.Uint32())
 }
 
-// TestCallsThatComeAgain: a client that heard no reply calls again, by a new connection, maybe
+// TestRetransmittedCalls: a client that heard no reply calls again, by a new connection, maybe
 // after a power cut. What it asks for happens once, and it hears that it did.
-func TestCallsThatComeAgain(t *testing.T) {
+func TestRetransmittedCalls(t *testing.T) {
 	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
 	p := d.peer
 	f := p.file(p.root, "f", "")
@@ -59,7 +61,8 @@ func TestCallsThatComeAgain(t *testing.T) {
 		{"remove", nfs3.ProcRemove, name("i").Append(nil), nfs3.NoEnt},
 		{"symlink", nfs3.ProcSymlink, (&nfs3.SymlinkArgs{Name: name("l"), Target: "t"}).Append(nil), nfs3.Exist},
 		{"mknod", nfs3.ProcMknod, (&nfs3.MknodArgs{Name: name("p"), Type: nfs3.FIFO}).Append(nil), nfs3.Exist},
-		{"setattr", nfs3.ProcSetattr, (&nfs3.SetattrArgs{Handle: f, Set: nfs3.SetAttr{Mode: at(uint32(0))}, Guard: &a.Ctime}).Append(nil), nfs3.NotSync},
+		{"setattr", nfs3.ProcSetattr, (&nfs3.SetattrArgs{Handle: f, Set: nfs3.SetAttr{Mode: at(uint32(0))},
+			Guard: &a.Ctime}).Append(nil), nfs3.NotSync},
 		{"truncate", nfs3.ProcSetattr, nil, nfs3.NotSync},
 	} {
 		if c.what == "truncate" {
@@ -84,7 +87,8 @@ func TestCallsThatComeAgain(t *testing.T) {
 // TestRepeatedCreateKeepsData: a CREATE that asks for an empty file, and comes again at another door, leaves what was written since.
 func TestRepeatedCreateKeepsData(t *testing.T) {
 	d := newDisk(t, osfstest.NewMem(osfstest.MemOptions{}))
-	args := (&nfs3.CreateArgs{Name: nfs3.Name{Dir: d.root, Name: "f"}, Mode: nfs3.Unchecked, Set: nfs3.SetAttr{Size: at(uint64(0))}}).Append(nil)
+	args := (&nfs3.CreateArgs{Name: nfs3.Name{Dir: d.root, Name: "f"}, Mode: nfs3.Unchecked,
+		Set: nfs3.SetAttr{Size: at(uint64(0))}}).Append(nil)
 	d.want("create", d.send(1, nfs3.ProcCreate, args), nfs3.OK)
 	_, f, _ := d.lookup(d.root, "f")
 	d.want("write", d.write(f, 0, []byte("text"), nfs3.FileSync).Status, nfs3.OK)
@@ -95,8 +99,8 @@ func TestRepeatedCreateKeepsData(t *testing.T) {
 	}
 }
 
-// TestRepliesAreForgotten: their number has a bound.
-func TestRepliesAreForgotten(t *testing.T) {
+// TestReplyCacheEviction: their number has a bound.
+func TestReplyCacheEviction(t *testing.T) {
 	s := serve(t, inMemory(), open)
 	p := s.mount(t, "/")
 	for i := range 50 {
@@ -105,13 +109,13 @@ func TestRepliesAreForgotten(t *testing.T) {
 	rs := s.replies
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	if len(rs.of) != 50 || len(rs.order) != 50 {
-		t.Fatalf("%d replies are kept, in an order of %d", len(rs.of), len(rs.order))
+	if len(rs.entries) != 50 || len(rs.order) != 50 {
+		t.Fatalf("%d replies are kept, in an order of %d", len(rs.entries), len(rs.order))
 	}
-	for _, r := range rs.of {
+	for _, r := range rs.entries {
 		r.at = r.at.Add(-2 * replyAge)
 	}
-	if rs.forget(); len(rs.of) != 0 || len(rs.order) != 0 {
-		t.Errorf("%d old replies are kept", len(rs.of))
+	if rs.evictLocked(); len(rs.entries) != 0 || len(rs.order) != 0 {
+		t.Errorf("%d old replies are kept", len(rs.entries))
 	}
 }

@@ -16,25 +16,28 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 )
 
-// A client of version 4 has no MOUNT: it walks from one root to what it mounts (RFC 8881, chapter 7). It finds there what a
-// client of version 3 may mount:
+// This file implements the server's namespace (RFC 8881, section 7). NFSv4 has no MOUNT protocol: a client
+// looks up its mount path from the root filehandle. It can reach the same directories as an NFSv3 client can
+// mount:
 //
-//   - An export is at its path, also inside another one. It is a file system of its own.
-//   - A path that leads to exports, and lies in none, is a pseudo directory that lists the ways on.
-//   - The root of an export of / has a symbolic link for each other volume: see volumes.go.
+//   - Each export appears at its path as a separate file system, even inside another export.
+//   - A directory that leads to exports but is not exported is a read-only pseudo directory, which lists only
+//     the next components of their paths.
+//   - If / is exported, the root has a symbolic link for each other volume: see volumes.go.
 //
-// Only the exports that admit the client count.
+// A client sees only the exports that admit it.
 
-// pseudoVersion begins the filehandle of a pseudo directory; the rest is pathSum. Those of package fsal begin with 1.
+// pseudoVersion is the first byte of a pseudo filehandle, and is followed by pathHash. The filehandles of
+// package fsal start with 1.
 const pseudoVersion = 2
 
-func pathSum(dir string) uint64 {
+func pathHash(dir string) uint64 {
 	sum := sha256.Sum256([]byte(dir))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
 func pseudoHandle(dir string) []byte {
-	return binary.BigEndian.AppendUint64([]byte{pseudoVersion}, pathSum(dir))
+	return binary.BigEndian.AppendUint64([]byte{pseudoVersion}, pathHash(dir))
 }
 
 func (c *compound) filehandle(o *object) []byte {
@@ -44,8 +47,8 @@ func (c *compound) filehandle(o *object) []byte {
 	return c.call.Filehandle(o.Target)
 }
 
-// admitted are those that admit the client, the longest path first.
-func admitted(c *compound) (list export.Rules) {
+// clientExports returns the exports that admit the client, longest path first.
+func clientExports(c *compound) (list export.Rules) {
 	for _, x := range c.s.o.Layer.Exports() {
 		if x.Admits(&c.call, c.r.Client) {
 			list = append(list, x)
@@ -54,8 +57,8 @@ func admitted(c *compound) (list export.Rules) {
 	return list
 }
 
-// refuse logs why the client may not have a path, and returns that.
-func refuse(c *compound, dir string) error {
+// denyMount logs why the client may not mount dir, and returns NFS4ERR_ACCESS.
+func denyMount(c *compound, dir string) error {
 	all := c.s.o.Layer.Exports()
 	if exportAt(all, dir) == nil {
 		dir = all[0].Path
@@ -75,8 +78,8 @@ func exportAt(exports export.Rules, dir string) *export.Rule {
 	return nil
 }
 
-// below are the names in a pseudo directory, sorted.
-func below(exports export.Rules, dir string) (list []string) {
+// namesBelow returns the sorted names in dir that are exports or lead to exports.
+func namesBelow(exports export.Rules, dir string) (list []string) {
 	for _, x := range exports {
 		if rest, ok := strings.CutPrefix(x.Path, strings.TrimSuffix(dir, "/")+"/"); ok && rest != "" {
 			name, _, _ := strings.Cut(rest, "/")
@@ -87,23 +90,24 @@ func below(exports export.Rules, dir string) (list []string) {
 	return slices.Compact(list)
 }
 
-// walk is the export or the pseudo directory at a clean path.
-func walk(c *compound, dir string) (object, error) {
-	exports := admitted(c)
+// resolvePath returns the export or pseudo directory at a clean path. A path that exists only for other
+// clients yields NFS4ERR_ACCESS.
+func resolvePath(c *compound, dir string) (object, error) {
+	exports := clientExports(c)
 	if x := exportAt(exports, dir); x != nil {
-		return mount(c, x, dir)
+		return exportRoot(c, x, dir)
 	}
-	if len(below(exports, dir)) > 0 {
+	if len(namesBelow(exports, dir)) > 0 {
 		return object{pseudo: dir}, nil
 	}
-	if all := c.s.o.Layer.Exports(); dir == "/" || len(below(all, dir)) > 0 || exportAt(all, dir) != nil {
-		return object{}, refuse(c, dir)
+	if all := c.s.o.Layer.Exports(); dir == "/" || len(namesBelow(all, dir)) > 0 || exportAt(all, dir) != nil {
+		return object{}, denyMount(c, dir)
 	}
 	return object{}, nfs4.ErrNoEnt
 }
 
-// mount is the top of an export, or of a volume in the export of /.
-func mount(c *compound, x *export.Rule, dir string) (object, error) {
+// exportRoot returns the top directory of export x, or of a volume within the export of /.
+func exportRoot(c *compound, x *export.Rule, dir string) (object, error) {
 	h, err := c.call.Mount(x, dir)
 	if err != nil {
 		return object{}, err
@@ -111,17 +115,17 @@ func mount(c *compound, x *export.Rule, dir string) (object, error) {
 	if original := c.s.o.Original; original != nil {
 		h.Volume = original(h.Volume)
 	}
-	t, err := c.call.Reach(h, x)
-	return c.at(t), err
+	t, err := c.call.FindInExport(h, x)
+	return c.newObject(t), err
 }
 
-// step is a file that a lookup in a directory has found.
-func step(c *compound, dir *fsal.Target, a *fsapi.Attr) (object, error) {
-	t, err := c.call.Step(dir, a)
-	return c.at(t), err
+// objectFor returns the object for the result of a lookup in dir.
+func objectFor(c *compound, dir *fsal.Target, a *fsapi.Attr) (object, error) {
+	t, err := c.call.TargetFor(dir, a)
+	return c.newObject(t), err
 }
 
-// junction is the export that has a name in a directory of another one, or nil.
+// junction returns the nested export whose root is the entry name of dir, or nil.
 func junction(c *compound, dir *fsal.Target, name string) *export.Rule {
 	for _, x := range c.s.o.Layer.Exports() {
 		if x == dir.Rule || path.Base(x.Path) != name || !x.Admits(&c.call, c.r.Client) {
@@ -135,12 +139,12 @@ func junction(c *compound, dir *fsal.Target, name string) *export.Rule {
 	return nil
 }
 
-// isRoot reports whether a directory is where the walks of clients begin.
+// isRoot reports whether t is the root of the server's namespace.
 func isRoot(c *compound, t *fsal.Target) bool {
 	return t.Ino == fsapi.RootIno && inRootVolume(c, t)
 }
 
-// inRootVolume reports whether a file is in the default volume, and of the export of /.
+// inRootVolume reports whether t is in the default volume and was reached through the export of /.
 func inRootVolume(c *compound, t *fsal.Target) bool {
 	if t.Rule.Path != "/" {
 		return false
@@ -149,31 +153,31 @@ func inRootVolume(c *compound, t *fsal.Target) bool {
 	return err == nil && first == t.Volume
 }
 
-// child is what a checked name stands for in a directory.
+// child looks up a validated name in dir, crossing into nested exports and pseudo directories.
 func child(c *compound, dir *object, name string) (object, error) {
 	switch {
 	case dir.pseudo == volumesDir:
 		return enterVolume(c, name)
 	case dir.Target == nil:
-		return walk(c, path.Join(dir.pseudo, name))
-	case name == path.Base(volumesDir) && holdsVolumes(c, dir.Target):
+		return resolvePath(c, path.Join(dir.pseudo, name))
+	case name == path.Base(volumesDir) && isVolumesParent(c, dir.Target):
 		return object{pseudo: volumesDir}, nil
 	}
-	a, err := dir.FS.Lookup(&c.call, dir.Who, dir.Ino, name)
+	a, err := dir.FS.Lookup(&c.call, dir.Cred, dir.Ino, name)
 	if errors.Is(err, fsapi.NotExist) && isRoot(c, dir.Target) {
 		return volumeLink(c, dir.Target, name)
 	}
 	if x := junction(c, dir.Target, name); x != nil {
-		return mount(c, x, x.Path)
+		return exportRoot(c, x, x.Path)
 	}
 	if err != nil {
 		return object{}, err
 	}
-	return step(c, dir.Target, &a)
+	return objectFor(c, dir.Target, &a)
 }
 
 func lookup(c *compound, name string) error {
-	name, err := c.nameIn(&c.current, name)
+	name, err := c.resolveName(&c.current, name)
 	if err != nil {
 		return err
 	}
@@ -191,7 +195,7 @@ func (c *compound) setCurrent(o object, err error) error {
 	return err
 }
 
-// parent is the directory above the current one.
+// parent returns the parent of the current filehandle, for LOOKUPP.
 func parent(c *compound) (object, error) {
 	o := &c.current
 	if err := o.mustBeDir(); err != nil {
@@ -202,15 +206,16 @@ func parent(c *compound) (object, error) {
 	case o.pseudo == "/" || o.Target != nil && isRoot(c, o.Target):
 		return object{}, nfs4.ErrNoEnt
 	case o.Target != nil && o.Ino != o.Root:
-		a, err := export.Lookup(&c.call, o.FS, o.Who, o.Root, o.Ino, "..")
+		a, err := export.Lookup(&c.call, o.FS, o.Cred, o.Root, o.Ino, "..")
 		if err != nil {
 			return object{}, err
 		}
-		return step(c, o.Target, &a)
+		return objectFor(c, o.Target, &a)
 	case o.Target != nil:
 		at = o.Rule.Path
 	}
-	up, err := walk(c, "/")
+	// The parent of an export's root or of a pseudo directory is found by walking down from the root.
+	up, err := resolvePath(c, "/")
 	for name := range strings.FieldsFuncSeq(path.Dir(at), func(r rune) bool { return r == '/' }) {
 		if err == nil {
 			up, err = child(c, &up, name)
@@ -227,24 +232,25 @@ func putFH(c *compound, filehandle []byte) error {
 		return putPseudo(c, filehandle)
 	}
 	t, err := c.call.Find(filehandle)
-	if err == nil && t.Was.Nlink == 0 && !c.holds(t) {
-		err = c.call.Readable(t)
+	if err == nil && t.Attrs.Nlink == 0 && !c.holds(t) {
+		err = c.call.CheckReadable(t)
 	}
-	if err == nil { // a client may use the filehandle of a mount of version 3
+	if err == nil { // the filehandle may come from an NFSv3 mount of a subdirectory
 		err = c.call.MayUse(t)
 	}
 	if err != nil {
 		return err
 	}
-	c.current = c.at(t)
-	if c.turn.Client != nil {
-		c.turn.Client.Use(&c.call, t.Rule.Path, t.Volume)
+	c.current = c.newObject(t)
+	if c.slot.Client != nil {
+		c.slot.Client.RecordUse(&c.call, t.Rule.Path, t.Volume)
 	}
 	return nil
 }
 
+// putPseudo resolves a pseudo filehandle by comparing it with those of all paths that the client can see.
 func putPseudo(c *compound, filehandle []byte) error {
-	for _, x := range admitted(c) {
+	for _, x := range clientExports(c) {
 		for dir := x.Path; dir != "/"; {
 			dir = path.Dir(dir)
 			if bytes.Equal(pseudoHandle(dir), filehandle) {
@@ -256,7 +262,7 @@ func putPseudo(c *compound, filehandle []byte) error {
 	return c.setCurrent(volumeObject(c, filehandle))
 }
 
-// secinfo answers SECINFO after its lookup. That uses up the current filehandle.
+// secinfo completes a SECINFO whose lookup returned err. Success consumes the current filehandle.
 func secinfo(c *compound, err error) error {
 	if err == nil {
 		c.current = object{}
@@ -269,24 +275,24 @@ func secinfoNoName(c *compound, a *nfs4.SecinfoNoNameArgs) error {
 	switch {
 	case a.Parent:
 		return secinfo(c, c.setCurrent(parent(c)))
-	case c.current.none():
+	case c.current.unset():
 		return nfs4.ErrNoFileHandle
 	}
 	return secinfo(c, nil)
 }
 
-// bare carries out an operation without arguments, or refuses one that is not supported.
-func bare(c *compound, op nfs4.Op) error {
+// dispatchNoArgs executes the operations that have no arguments, and returns NFS4ERR_NOTSUPP for any other.
+func dispatchNoArgs(c *compound, op nfs4.Op) error {
 	switch {
 	case op == nfs4.OpPutRootFH || op == nfs4.OpPutPubFH:
-		root, err := walk(c, "/")
+		root, err := resolvePath(c, "/")
 		root.fromRoot = true
 		return c.setCurrent(root, err)
 	case op == nfs4.OpLookupP:
 		return c.setCurrent(parent(c))
 	case op == nfs4.OpReadlink:
 		return readlink(c)
-	case op == nfs4.OpRestoreFH && c.saved.none(), (op == nfs4.OpGetFH || op == nfs4.OpSaveFH) && c.current.none():
+	case op == nfs4.OpRestoreFH && c.saved.unset(), (op == nfs4.OpGetFH || op == nfs4.OpSaveFH) && c.current.unset():
 		return nfs4.ErrNoFileHandle
 	case op == nfs4.OpRestoreFH:
 		c.current = c.saved
@@ -309,7 +315,7 @@ func readlink(c *compound) error {
 	if err != nil {
 		return err
 	}
-	if t.Was.Type != fsapi.TypeSymlink {
+	if t.Attrs.Type != fsapi.TypeSymlink {
 		return nfs4.ErrWrongType
 	}
 	target, err := t.FS.Readlink(&c.call, t.Ino)

@@ -148,8 +148,9 @@ func TestMountsThatPassPrivateDirectories(t *testing.T) {
 
 // A nested export keeps its options wherever the server moves it, and clients cannot move it.
 func TestNestedExportIsRenamed(t *testing.T) {
-	eachLoss(t, func(s *site, lose func()) {
-		s.batch(putFile("a/ro/f"), putFile("a/ro/in/f"), putFile("a/ro/up/f"), putFile("a/beside"), putFile("a/guest/f"), chown("a/guest/f", 0, 0, 0o600),
+	eachServerFailure(t, func(s *site, lose func()) {
+		s.batch(putFile("a/ro/f"), putFile("a/ro/in/f"), putFile("a/ro/up/f"), putFile("a/beside"), putFile("a/guest/f"),
+			chown("a/guest/f", 0, 0, 0o600),
 			vfs.Op{Kind: vfs.OpLink, Path: "a/beside", To: "a/ro/link"}, putFile("free/f"))
 		s.export(open, with("/a/ro", readOnly), with("/a/ro/up", nil), with("/a/guest", squashed))
 		p, c := s.door.mount(s, "/"), s.client()
@@ -167,7 +168,8 @@ func TestNestedExportIsRenamed(t *testing.T) {
 			c.want(nfs4.ErrPerm, put(from), &nfs4.RemoveArgs{Name: name})
 		}
 
-		s.batch(vfs.Op{Kind: vfs.OpRename, Path: "a", To: "b"}, putFile("a/ro/f"), vfs.Op{Kind: vfs.OpRename, Path: "b/ro", To: "b/renamed"})
+		s.batch(vfs.Op{Kind: vfs.OpRename, Path: "a", To: "b"}, putFile("a/ro/f"),
+			vfs.Op{Kind: vfs.OpRename, Path: "b/ro", To: "b/renamed"})
 		_, err := s.st.Local.CreateSnapshot(context.Background(), fsapi.Root, vfs.Snapshot{Name: "s"})
 		ok(s, err)
 		ok(s, s.st.Local.Syncfs(context.Background()))
@@ -179,7 +181,8 @@ func TestNestedExportIsRenamed(t *testing.T) {
 			c.want(nfs4.ErrROFS, append(walkTo(path.Dir(at)), &nfs4.OpenArgs{Access: nfs4.ShareWrite, Name: path.Base(at)})...)
 		}
 		p.want("write in a mount of it", s.door.mount(s, "/b/renamed/in").writes("f"), nfs3.ROFS)
-		p.want("truncate by another name", p.create(p.must("b"), "beside", nfs3.Unchecked, nfs3.SetAttr{Size: at(uint64(0))}).Status, nfs3.ROFS)
+		p.want("truncate by another name", p.create(p.must("b"), "beside", nfs3.Unchecked,
+			nfs3.SetAttr{Size: at(uint64(0))}).Status, nfs3.ROFS)
 		status, _, _ := p.link(p.must("b/renamed/f"), p.root, "out")
 		p.want("link out of it", status, nfs3.ROFS)
 		c.want(nfs4.ErrXDev, put(p.must("b/renamed/f")), saveFH, put(p.root), &nfs4.LinkArgs{Name: "out"})
@@ -228,7 +231,8 @@ func TestExportedVolumeIsRenamed(t *testing.T) {
 
 func TestManageGIDs(t *testing.T) {
 	v := inMemory()
-	_, err := v[mainVolume].Batch(t.Context(), fsapi.Root, []vfs.Op{putFile("team"), chown("team", 0, 5020, 0o640), putFile("root"), chown("root", 0, 0, 0o640)})
+	_, err := v[mainVolume].Batch(t.Context(), fsapi.Root,
+		[]vfs.Op{putFile("team"), chown("team", 0, 5020, 0o640), putFile("root"), chown("root", 0, 0, 0o640)})
 	ok(t, err)
 	groups := &export.Groups{
 		Own:   func(uid uint32) []uint32 { return map[uint32][]uint32{1000: {0, 5020}, 1001: {1001}}[uid] },

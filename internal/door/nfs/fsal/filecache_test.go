@@ -22,11 +22,11 @@ func (f unsynced) Sync(context.Context, bool) error { return f.err }
 func TestStableWriteLost(t *testing.T) {
 	for _, kind := range []fsapi.Kind{fsapi.Lost, fsapi.Closed} {
 		told := 0
-		fs, f := &files{lost: func(error) { told++ }}, &File{File: unsynced{err: kind}}
+		fs, f := &fileCache{onLostWrites: func(error) { told++ }}, &File{File: unsynced{err: kind}}
 		if err := fs.sync(t.Context(), f); err != nil || told != 1 {
 			t.Errorf("%v: COMMIT says %v, and the verifier changed %d times", kind, err, told)
 		}
-		if err := fs.stable(t.Context(), f); !errors.Is(err, ErrResend) {
+		if err := fs.syncStable(t.Context(), f); !errors.Is(err, ErrResend) {
 			t.Errorf("%v: WRITE says %v", kind, err)
 		}
 	}
