@@ -27,7 +27,8 @@ func (c *call) read() {
 	defer f.Unref()
 	// To avoid a copy, read directly into the reply buffer, and fill in the header afterwards.
 	at, count := len(c.r.Results), int(min(args.Count, MaxTransfer))
-	b := slices.Grow(c.r.Results, readHeader+count+3)[:at+readHeader+count]
+	c.r.Results = slices.Grow(c.r.Results, readHeader+count+3) // header and data must share one array
+	b := c.r.Results[:at+readHeader+count]
 	n, a, err := c.fsal.Read(t, f, b[at+readHeader:], args.Offset)
 	if err != nil {
 		c.appendStatus(err)

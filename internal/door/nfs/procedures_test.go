@@ -220,8 +220,8 @@ func TestCreateNonRegular(t *testing.T) {
 	for _, typ := range []nfs3.Type{nfs3.CharDevice, nfs3.BlockDevice, nfs3.FIFO, nfs3.Socket} {
 		m := p.mknod(p.root, fmt.Sprint("n", typ), typ, 259, 70000)
 		p.want("mknod", m.Status, nfs3.OK)
-		if device := typ == nfs3.CharDevice || typ == nfs3.BlockDevice; m.attr.Type != typ || device &&
-			(m.attr.Major != 259 || m.attr.Minor != 70000) {
+		if device := typ == nfs3.CharDevice || typ == nfs3.BlockDevice; m.attr.Type != typ ||
+			device && (m.attr.Major != 259 || m.attr.Minor != 70000) {
 			t.Errorf("type %d: %+v", typ, m.attr)
 		}
 	}
@@ -435,5 +435,17 @@ func TestGarbage(t *testing.T) {
 	}
 	if status, _ := p.getattr(p.root); status != nfs3.OK {
 		t.Error("the server does not answer any more")
+	}
+}
+
+// Reply buffers have sizes that are powers of two. A READ that just fills one must keep its header.
+func TestReadFillsReplyBuffer(t *testing.T) {
+	p := serve(t, inMemory(), open).mount(t, "/")
+	data := bytes.Repeat([]byte("0123456789"), 500)
+	f := p.file(p.root, "f", string(data))
+	for n := uint32(4096 - 2*readHeader); n <= 4096; n++ {
+		if status, got, eof := p.read(f, 0, n); status != nfs3.OK || eof || !bytes.Equal(got, data[:n]) {
+			t.Errorf("READ of %d bytes: status %d, %d bytes, eof %v", n, status, len(got), eof)
+		}
 	}
 }
