@@ -275,6 +275,7 @@ func TestShares(t *testing.T) {
 		must(t, d.End())
 		return res.Stat
 	}
+	r.want("unsharing before any share", share(nlm.ProcUnshare, "a", 0, 0), nlm.Granted)
 	r.want("reading, and nobody may write", share(nlm.ProcShare, "a", nlm.ShareWrite, nlm.ShareRead), nlm.Granted)
 	r.want("reading", share(nlm.ProcShare, "b", 0, nlm.ShareRead), nlm.Granted)
 	r.want("writing", share(nlm.ProcShare, "c", 0, nlm.ShareWrite), nlm.Denied)

@@ -50,9 +50,10 @@ func (ss *shareTable) dropLocked(h *host, key fileKey, match func(s *share) bool
 	was := len(ss.byFile[key])
 	left := slices.DeleteFunc(ss.byFile[key], func(s share) bool { return s.h == h && match(&s) })
 	h.shares -= was - len(left)
-	ss.byFile[key] = left
 	if len(left) == 0 {
 		delete(ss.byFile, key)
+	} else {
+		ss.byFile[key] = left
 	}
 }
 
