@@ -25,8 +25,12 @@ import (
 //
 // If that is not certain, the server closes the connection without a reply, which forces a retransmission.
 //
-// There are two limits. After a restart, the guarantee needs a persistent session and a replayable compound.
-// And it lasts only as long as the volume retains the ID: see vfs.FS.CachedResult.
+// The guarantee has these limits:
+//
+//   - It lasts only as long as the volume retains the ID: see vfs.FS.CachedResult.
+//   - After a restart, it needs a persistent session and a replayable compound. A replay that fails permanently
+//     before it finds the stored result, for example on a stale filehandle, counts as not executed.
+//   - Setting an ACL, or the owner of a new file, is a separate step without an ID, which a retransmission repeats.
 
 // execState records whether a request has made a non-idempotent change. An attempt starts in one of the first
 // three states. The only transition is to execChanged, in execOnceWithAttr.
