@@ -38,7 +38,7 @@ func openNBD(_ context.Context, s *server, cfg *config.Config) (door, error) {
 	if !c.Socket && c.Listen == "off" {
 		return nil, nil //nolint:nilnil // nobody wants it
 	}
-	d := &nbdDoor{Door: nbd.New(nbd.Options{Volumes: s.store.Volumes, Exclusive: c.Exclusive, Scale: cfg.Scale(), Guests: &s.stack.guests, Log: s.log}), s: s}
+	d := &nbdDoor{Door: nbd.New(nbd.Options{Volumes: s.store.Volumes, Exclusive: c.Exclusive, Scale: cfg.Scale(), Writers: &s.stack.guests, Log: s.log}), s: s}
 	d.port.Store(&nbdPort{})
 	if c.Socket {
 		d.socket = nbdSocket(&s.store.Node)

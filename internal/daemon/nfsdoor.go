@@ -33,7 +33,7 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	if l == nil || err != nil {
 		return nil, err
 	}
-	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Groups: groupsOf(s.store.Users), Key: filehandleKey(s.store.Keys.StoreKey()), Guests: &s.stack.guests, Log: s.log}
+	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Groups: groupsOf(s.store.Users), Key: filehandleKey(s.store.Keys.StoreKey()), Writers: &s.stack.guests, Log: s.log}
 	if o.V4 = nfs4Options(cfg, 0, s.store.Volumes.Numbers.Original, s.volumeNames); o.V4 != nil {
 		_, o.V4.Cluster = s.stack.nodes.Table.Leader()
 	}

@@ -48,7 +48,7 @@ func (c *conn) attach(export string) (*attached, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.d.o.Guests != nil && dev.export.Flags&nbd.ReadOnly == 0 {
+	if c.d.o.Writers != nil && dev.export.Flags&nbd.ReadOnly == 0 {
 		err = c.arrive(dev, t) // first: it frees the claim of a connection that its client has left
 	}
 	if err == nil {

@@ -21,7 +21,7 @@ func (c *conn) arrive(dev *attached, t target) error {
 		}
 	}
 	// The birth time tells the devices of different volumes apart, whatever their names and numbers are at other nodes.
-	g := c.d.o.Guests.Join(fmt.Sprint("nbd ", dev.attr.Ino, " ", dev.attr.Btime.UnixNano()), c.Conn.Conn, share)
+	g := c.d.o.Writers.Join(fmt.Sprint("nbd ", dev.attr.Ino, " ", dev.attr.Btime.UnixNano()), c.Conn.Conn, share)
 	dev.file = &orderedFile{dev.file, g}
 	ctx, cancel := context.WithTimeout(c.ctx, handshakeTime)
 	defer cancel()

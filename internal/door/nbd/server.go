@@ -40,10 +40,10 @@ type Options struct {
 	// Exclusive gives a device to one connection at a time, unless the name of the
 	// export asks for something else.
 	Exclusive bool
-	// Guests is where connections that may write are registered; nil: no other node serves the volumes.
-	Guests *roam.Table
-	Scale  memory.Scale // of the memory for data in flight; 0: 1
-	Log    *slog.Logger
+	// Writers is where connections that may write are registered; nil: no other node serves the volumes.
+	Writers *roam.Table
+	Scale   memory.Scale // of the memory for data in flight; 0: 1
+	Log     *slog.Logger
 }
 
 // poolBytes is the usual memory for data in flight, of all clients together.

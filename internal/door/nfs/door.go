@@ -30,9 +30,9 @@ type Options struct {
 	// Key authenticates filehandles. It must have at least 16 bytes, and must not change while clients are
 	// mounted.
 	Key []byte
-	// Guests tracks the connections that write, for failover (N5). It is nil if no other node serves the
+	// Writers tracks the connections that write, for failover (N5). It is nil if no other node serves the
 	// volumes.
-	Guests *roam.Table
+	Writers *roam.Table
 	// Remote means that the volumes are accessed through sessions with a cluster's leader.
 	Remote bool
 	// V4, if set, enables NFSv4.1 and NFSv4.2. New fills in its Layer, Key and Log.
@@ -53,7 +53,7 @@ type Door struct {
 func New(o Options) (*Door, error) {
 	layer, err := fsal.New(fsal.Options{
 		Volumes: o.Volumes, Exports: o.Exports, Groups: o.Groups, Users: o.Users, Key: o.Key,
-		Guests: o.Guests, Remote: o.Remote, Log: o.Log,
+		Writers: o.Writers, Remote: o.Remote, Log: o.Log,
 	})
 	if err != nil {
 		return nil, err

@@ -83,11 +83,11 @@ func (r *rig) doorNode() *doorNode {
 		}
 	})
 	log := slog.New(slog.DiscardHandler)
-	files, err := nfs.New(nfs.Options{Volumes: n, Key: []byte("the same on every node"), Guests: &n.guests, Remote: true, Log: log})
+	files, err := nfs.New(nfs.Options{Volumes: n, Key: []byte("the same on every node"), Writers: &n.guests, Remote: true, Log: log})
 	r.ok(err)
 	calls := oncrpc.NewServer(oncrpc.Options{Programs: files.Programs(), MaxRecord: 1 << 20, MaxConnections: 8, Log: log})
 	calls.Serve(n.nfs)
-	disks := nbd.New(nbd.Options{Volumes: n, Guests: &n.guests, Log: log})
+	disks := nbd.New(nbd.Options{Volumes: n, Writers: &n.guests, Log: log})
 	disks.Serve(n.nbd, nil)
 	r.Cleanup(func() {
 		n.cut.Store(false)

@@ -34,9 +34,9 @@ type Options struct {
 	// Key authenticates filehandles. It must have at least 16 bytes, and must not change while clients are
 	// mounted.
 	Key []byte
-	// Guests tracks the connections that write, for failover (N5). It is nil if no other node serves the
+	// Writers tracks the connections that write, for failover (N5). It is nil if no other node serves the
 	// volumes.
-	Guests *roam.Table
+	Writers *roam.Table
 	// Remote means that the volumes are accessed through sessions with a cluster's leader.
 	Remote bool
 	Log    *slog.Logger

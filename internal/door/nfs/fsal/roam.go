@@ -65,11 +65,11 @@ func (l *Layer) arrive(ctx context.Context, w *writerConn, volume fsapi.VolumeID
 // which a failover of its client waits for, and is fenced to the connection's session with the leader.
 func (c *Call) Admit(volume fsapi.VolumeID) error {
 	l := c.layer
-	if l.o.Guests == nil || c.RPC.Link == nil || c.writer != nil && c.admitted == volume {
+	if l.o.Writers == nil || c.RPC.Link == nil || c.writer != nil && c.admitted == volume {
 		return nil
 	}
 	c.End() // no change may be in flight while it waits for Arrive
-	w := l.writers.get(l.o.Guests, c.RPC)
+	w := l.writers.get(l.o.Writers, c.RPC)
 	session, err := l.arrive(c, w, volume)
 	if err == nil {
 		err = w.Begin()
