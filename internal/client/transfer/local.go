@@ -197,8 +197,10 @@ func (l *Local) create(name string, s *Step) error {
 		return bare(os.Symlink(filepath.FromSlash(s.Entry.Target), name))
 	case fsapi.TypeRegular:
 		return createFile(name, func(f *os.File) error {
-			_, err := f.Write(s.Data)
-			return bare(err)
+			if _, err := f.Write(s.Data); err != nil {
+				return bare(err)
+			}
+			return syncSmallFile(f)
 		})
 	}
 	return mknod(name, s.Entry)

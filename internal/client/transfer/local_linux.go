@@ -264,6 +264,9 @@ func SetMtime(name string, t time.Time) error {
 	return nil
 }
 
+// syncSmallFile does nothing, because Sync covers all files with one syncfs(2).
+func syncSmallFile(*os.File) error { return nil }
+
 // Sync implements Tree.
 func (l *Local) Sync(context.Context) error {
 	d, err := os.Open(l.root)

@@ -165,7 +165,3 @@ func setAttr(name string, s *Step) error {
 
 // SetMtime sets the mtime of a local file, following a symlink.
 func SetMtime(name string, t time.Time) error { return os.Chtimes(name, time.Time{}, t) }
-
-// Sync does nothing, because these systems have no syncfs(2). Write syncs each large file, but small files and
-// directory entries are durable only once the kernel has written them back.
-func (l *Local) Sync(context.Context) error { return nil }
