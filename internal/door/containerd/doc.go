@@ -1,28 +1,26 @@
-// Package containerd is a content store for containerd: it serves the blobs of images from a
-// directory of a volume, by containerd's content service over gRPC (a proxy plugin of type
-// content).
+// Package containerd implements containerd's Content service over gRPC, as a proxy plugin of type "content". It
+// stores content-addressed blobs, such as image layers, in a directory of a volume.
 //
-// It owns: what the calls of that service mean, and the layout of the directory. It must not
-// know where data lies, nor what an image is.
+// It owns: the calls of that service and the layout of the directory. It must not know how a volume stores data,
+// or how images are structured.
 //
 // # Layout
 //
-//	blobs/sha256/HEX   a blob, an ordinary file; also sha384 and sha512
-//	ingest/HEX         an upload; HEX is the SHA-256 of its ref
+//	blobs/sha256/HEX   a committed blob; likewise for sha384 and sha512
+//	ingest/HEX         an ingest; HEX is the SHA-256 of its ref
 //
-// That of blobs is the layout of containerd's own store and of an OCI image, so that blobs may
-// also be copied in and out as files. What else there is to say of a blob or an upload is JSON
-// in an extended attribute of its file.
+// An ingest is a resumable upload, identified by a ref that the client chooses. The blobs directory has the
+// layout of containerd's local store and of an OCI image, so blobs can also be copied in and out as plain files.
+// Labels and other metadata are JSON in an extended attribute of each file.
 //
 // # Durability
 //
-// A commit gives the upload its labels and its mode, and then the name of its blob. It is
-// answered when that and all data of the blob are durable. An upload that was broken off, by
-// whatever, goes on from what is there of it: that is hashed anew, so that a commit always
-// speaks of the bytes that are stored.
+// A commit verifies the size and digest, syncs the data, sets the labels, renames the file into blobs and syncs
+// the directory before it replies. The hash state is never stored: a resumed ingest is hashed again from its
+// file, so the digest covers the bytes that actually survived an interruption.
 //
 // # Locks
 //
-// A ref has one writer at a time. store.mu guards the set of those in use, and nothing waits
-// while it is held. store.labels is held by each change of labels.
+// A ref has at most one writer. store.mu guards the set of locked refs and is never held during I/O.
+// store.labelsMu serializes updates of labels.
 package containerd

@@ -15,46 +15,49 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Volumes finds a volume's FS; "" is the default volume. fsapi.NotExist.
+// Volumes looks up a volume by name, where "" is the default volume. It returns fsapi.NotExist if there is
+// none.
 type Volumes interface {
 	Volume(name string) (fs vfs.FS, resolved string, err error)
 }
 
-// Options of New. All but Volume must be set.
+// Options configures New. All fields except Volume are required.
 type Options struct {
 	Volumes Volumes
-	Volume  string // in which blobs are kept; "" is the default one
-	Path    string // of the directory in it, which is made when it is needed
+	Volume  string // holds the content store; "" is the default volume
+	Path    string // directory in that volume, created on demand
 	Clock   clock.Clock
 	Log     *slog.Logger
 }
 
-// Door serves the content store on sockets, from Serve until Shutdown. Whoever may connect may
-// do everything with all blobs.
+// Door is the gRPC server of the content store. It does no authentication: any client that can connect has full
+// access to all blobs.
 type Door struct {
 	log  *slog.Logger
 	rpc  *grpc.Server
 	wait sync.WaitGroup
 }
 
-// The bounds of what clients can make the door hold in memory.
+// Limits on the memory that one connection can use.
 const (
-	maxMessage = 16 << 20 // bytes that containerd's clients may send at a time
-	maxStreams = 64       // calls of a connection at a time; more wait
+	maxMessage = 16 << 20 // bytes per gRPC message, as in containerd's clients
+	maxStreams = 64       // concurrent calls per connection; further calls wait
 )
 
-// New makes a door that listens nowhere yet.
+// New returns a door. Call Serve to accept connections.
 func New(o Options) *Door {
-	top := "/" + strings.Trim(o.Path, "/")
-	if top == "/" {
-		top = ""
+	root := "/" + strings.Trim(o.Path, "/")
+	if root == "/" {
+		root = ""
 	}
-	d := &Door{log: o.Log, rpc: grpc.NewServer(grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage), grpc.MaxConcurrentStreams(maxStreams))}
-	content.RegisterContentServer(d.rpc, &service{s: &store{volumes: o.Volumes, volume: o.Volume, top: top, clock: o.Clock, busy: map[string]bool{}}})
+	d := &Door{log: o.Log}
+	d.rpc = grpc.NewServer(grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage), grpc.MaxConcurrentStreams(maxStreams))
+	s := &store{volumes: o.Volumes, volume: o.Volume, root: root, clock: o.Clock, busy: map[string]bool{}}
+	content.RegisterContentServer(d.rpc, &service{s: s})
 	return d
 }
 
-// Serve answers on l until Shutdown, which closes it.
+// Serve serves l in the background until Shutdown, which closes it.
 func (d *Door) Serve(l net.Listener) {
 	d.wait.Go(func() {
 		if err := d.rpc.Serve(l); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
@@ -63,8 +66,8 @@ func (d *Door) Serve(l net.Listener) {
 	})
 }
 
-// Shutdown takes no more calls, lets those under way end until ctx does, and returns when none
-// is left. Uploads that are cut off can go on later.
+// Shutdown stops accepting calls and waits for running ones, which it cancels when ctx is done. Interrupted
+// ingests can be resumed later.
 func (d *Door) Shutdown(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() {

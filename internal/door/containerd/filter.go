@@ -9,20 +9,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// filter is what a listing asks for, in the language of containerd: any of several lists of
-// conditions, of which each must hold. An empty filter lets everything through.
-type filter [][]condition
+// filter is a parsed list of expressions in containerd's filter syntax. An object matches if it satisfies all
+// selectors of at least one expression. An empty filter matches everything.
+type filter [][]selector
 
-// condition is FIELD, FIELD==VALUE, FIELD!=VALUE or FIELD~=REGEXP. FIELD is names with dots
-// between them.
-type condition struct {
+// selector is FIELD, FIELD==VALUE, FIELD!=VALUE or FIELD~=REGEXP, where FIELD is a dot-separated path.
+type selector struct {
 	field    []string
-	operator string // "": the field is there
+	operator string // "" tests that the field is present
 	value    string
-	re       *regexp.Regexp // of ~=
+	re       *regexp.Regexp // compiled value, for ~=
 }
 
-// match asks for the fields of a thing.
+// match reports whether an object matches. field looks up the object's fields.
 func (f filter) match(field func(path []string) (value string, ok bool)) bool {
 	for _, all := range f {
 		if matchAll(all, field) {
@@ -32,7 +31,7 @@ func (f filter) match(field func(path []string) (value string, ok bool)) bool {
 	return len(f) == 0
 }
 
-func matchAll(all []condition, field func([]string) (string, bool)) bool {
+func matchAll(all []selector, field func([]string) (string, bool)) bool {
 	for _, c := range all {
 		value, ok := field(c.field)
 		switch c.operator {
@@ -50,16 +49,16 @@ func matchAll(all []condition, field func([]string) (string, bool)) bool {
 	return true
 }
 
-// parseFilter reads filters: fsapi.Invalid.
+// parseFilter parses expressions of comma-separated selectors. It returns fsapi.Invalid for a syntax error.
 func parseFilter(texts []string) (f filter, err error) {
 	for _, text := range texts {
-		r := reader{text: text}
-		var all []condition
-		for r.space(); r.rest() != ""; r.space() {
-			if len(all) > 0 && !r.skip(",") {
-				return nil, r.wrong("want a comma")
+		r := filterParser{text: text}
+		var all []selector
+		for r.skipSpace(); r.rest() != ""; r.skipSpace() {
+			if len(all) > 0 && !r.accept(",") {
+				return nil, r.syntaxError("want a comma")
 			}
-			c, err := r.condition()
+			c, err := r.selector()
 			if err != nil {
 				return nil, err
 			}
@@ -70,66 +69,68 @@ func parseFilter(texts []string) (f filter, err error) {
 	return f, nil
 }
 
-// reader reads one filter.
-type reader struct {
+// filterParser is a cursor over one filter expression.
+type filterParser struct {
 	text string
-	at   int
+	pos  int
 }
 
-func (r *reader) rest() string { return r.text[r.at:] }
+func (r *filterParser) rest() string { return r.text[r.pos:] }
 
-func (r *reader) wrong(want string) error {
-	return fsapi.Errorf(fsapi.Invalid, "filter %q, at byte %d: %s", r.text, r.at, want)
+func (r *filterParser) syntaxError(want string) error {
+	return fsapi.Errorf(fsapi.Invalid, "filter %q, at byte %d: %s", r.text, r.pos, want)
 }
 
-func (r *reader) space() {
-	r.at = len(r.text) - len(strings.TrimLeftFunc(r.rest(), unicode.IsSpace))
+func (r *filterParser) skipSpace() {
+	r.pos = len(r.text) - len(strings.TrimLeftFunc(r.rest(), unicode.IsSpace))
 }
 
-// skip passes over a word, and the space before it, if it is there.
-func (r *reader) skip(word string) bool {
-	r.space()
-	ok := strings.HasPrefix(r.rest(), word)
+// accept skips white space, and then consumes token if it comes next.
+func (r *filterParser) accept(token string) bool {
+	r.skipSpace()
+	ok := strings.HasPrefix(r.rest(), token)
 	if ok {
-		r.at += len(word)
+		r.pos += len(token)
 	}
 	return ok
 }
 
-func (r *reader) condition() (c condition, err error) {
+func (r *filterParser) selector() (c selector, err error) {
 	for {
 		name, err := r.name()
 		if err != nil {
 			return c, err
 		}
 		c.field = append(c.field, name)
-		if !r.skip(".") {
+		if !r.accept(".") {
 			break
 		}
 	}
 	for _, o := range []string{"==", "!=", "~="} {
-		if r.skip(o) {
+		if r.accept(o) {
 			c.operator = o
 			break
 		}
 	}
 	if c.operator == "" {
-		if r.space(); r.rest() != "" && r.rest()[0] != ',' {
-			return c, r.wrong("want ==, != or ~=, or a comma")
+		if r.skipSpace(); r.rest() != "" && r.rest()[0] != ',' {
+			return c, r.syntaxError("want ==, != or ~=, or a comma")
 		}
 		return c, nil
 	}
-	if c.value, err = r.value(c.operator == "~="); err == nil && c.operator == "~=" {
-		if c.re, err = regexp.Compile(c.value); err != nil {
-			err = r.wrong(err.Error())
-		}
+	isRegexp := c.operator == "~="
+	if c.value, err = r.value(isRegexp); err != nil || !isRegexp {
+		return c, err
 	}
-	return c, err
+	if c.re, err = regexp.Compile(c.value); err != nil {
+		return c, r.syntaxError(err.Error())
+	}
+	return c, nil
 }
 
-// name is a part of a field: letters, digits and underscores, or anything in quotes.
-func (r *reader) name() (string, error) {
-	if r.space(); strings.HasPrefix(r.rest(), `"`) {
+// name parses one component of a field path: ASCII letters, digits and underscores, or a quoted string.
+func (r *filterParser) name() (string, error) {
+	if r.skipSpace(); strings.HasPrefix(r.rest(), `"`) {
 		return r.quoted()
 	}
 	n := strings.IndexFunc(r.rest(), func(c rune) bool {
@@ -139,36 +140,36 @@ func (r *reader) name() (string, error) {
 		n = len(r.rest())
 	}
 	if n == 0 {
-		return "", r.wrong("want the name of a field")
+		return "", r.syntaxError("want the name of a field")
 	}
 	name := r.rest()[:n]
-	r.at += n
+	r.pos += n
 	return name, nil
 }
 
-// value ends at a comma or space, unless it is in quotes. A regular expression may also stand
-// between slashes or bars.
-func (r *reader) value(regular bool) (string, error) {
-	r.space()
+// value parses a quoted value, or a bare one up to the next comma or space. A regular expression may also be
+// quoted with slashes or vertical bars.
+func (r *filterParser) value(isRegexp bool) (string, error) {
+	r.skipSpace()
 	switch {
 	case r.rest() == "" || strings.Contains(",=!~", r.rest()[:1]):
-		return "", r.wrong("want a value")
-	case r.rest()[0] == '"', regular && strings.Contains("/|", r.rest()[:1]):
+		return "", r.syntaxError("want a value")
+	case r.rest()[0] == '"', isRegexp && strings.Contains("/|", r.rest()[:1]):
 		return r.quoted()
 	case strings.Contains("/|", r.rest()[:1]):
-		return "", r.wrong("want a value that begins with a slash or bar in double quotes")
+		return "", r.syntaxError("want a value that begins with a slash or bar in double quotes")
 	}
 	n := strings.IndexFunc(r.rest(), func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
 	if n < 0 {
 		n = len(r.rest())
 	}
 	value := r.rest()[:n]
-	r.at += n
+	r.pos += n
 	return value, nil
 }
 
-// quoted reads what is in quotes of any kind, with the escapes of Go.
-func (r *reader) quoted() (string, error) {
+// quoted parses a string that is delimited by the next byte and may contain Go escape sequences.
+func (r *filterParser) quoted() (string, error) {
 	quote, in := r.rest()[0], r.rest()[1:]
 	var out []byte
 	for in != "" && in[0] != quote && in[0] != '\n' {
@@ -178,7 +179,7 @@ func (r *reader) quoted() (string, error) {
 		}
 		c, wide, tail, err := strconv.UnquoteChar(in, 0)
 		if err != nil {
-			return "", r.wrong("no such escape")
+			return "", r.syntaxError("invalid escape sequence")
 		}
 		if wide {
 			out = append(out, string(c)...)
@@ -188,8 +189,8 @@ func (r *reader) quoted() (string, error) {
 		in = tail
 	}
 	if in == "" || in[0] != quote {
-		return "", r.wrong("the quotes do not end")
+		return "", r.syntaxError("unterminated quoted string")
 	}
-	r.at = len(r.text) - len(in) + 1
+	r.pos = len(r.text) - len(in) + 1
 	return string(out), nil
 }

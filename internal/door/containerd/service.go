@@ -15,14 +15,15 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// service answers the calls of containerd's content service.
+// service implements content.ContentServer on a store.
 type service struct {
 	content.UnimplementedContentServer
 	s *store
 }
 
-// codeOf are the codes that clients of content stores act upon. Other kinds are codes.Unknown.
-var codeOf = map[fsapi.Kind]codes.Code{
+// kindCodes maps error kinds to the gRPC codes that containerd's clients act on. For example, they skip a blob
+// after AlreadyExists and retry a locked ref after Unavailable. Any other kind becomes Unknown.
+var kindCodes = map[fsapi.Kind]codes.Code{
 	fsapi.NotExist:     codes.NotFound,
 	fsapi.Exist:        codes.AlreadyExists,
 	fsapi.Busy:         codes.Unavailable,
@@ -39,68 +40,74 @@ var codeOf = map[fsapi.Kind]codes.Code{
 	fsapi.TimedOut:     codes.DeadlineExceeded,
 }
 
-// fail is an error as gRPC has it. One of gRPC itself stays.
-func fail(err error) error {
+// toGRPC converts err to a gRPC status error, unless it is nil or already has a status.
+func toGRPC(err error) error {
 	if err == nil {
 		return nil
 	}
 	if s, ok := grpcstatus.FromError(err); ok {
 		return s.Err()
 	}
-	code, ok := codeOf[fsapi.KindOf(err)]
+	code, ok := kindCodes[fsapi.KindOf(err)]
 	if !ok {
 		code = codes.Unknown
 	}
 	return grpcstatus.Error(code, err.Error())
 }
 
-func (i info) message() *content.Info {
-	return &content.Info{Digest: i.digest.String(), Size: i.size, CreatedAt: timestamppb.New(i.Created), UpdatedAt: timestamppb.New(i.Updated), Labels: i.Labels}
+func (i blobInfo) toProto() *content.Info {
+	return &content.Info{
+		Digest: i.digest.String(), Size: i.size, CreatedAt: timestamppb.New(i.Created), UpdatedAt: timestamppb.New(i.Updated),
+		Labels: i.Labels,
+	}
 }
 
-func (s status) message() *content.Status {
-	return &content.Status{Ref: s.Ref, Offset: s.offset, Total: s.Total, Expected: s.Expected, StartedAt: timestamppb.New(s.Started), UpdatedAt: timestamppb.New(s.updated)}
+func (s ingestStatus) toProto() *content.Status {
+	return &content.Status{
+		Ref: s.Ref, Offset: s.offset, Total: s.Total, Expected: s.Expected, StartedAt: timestamppb.New(s.Started),
+		UpdatedAt: timestamppb.New(s.updated),
+	}
 }
 
 // Info implements content.ContentServer.
-func (v *service) Info(ctx context.Context, q *content.InfoRequest) (*content.InfoResponse, error) {
-	d, err := parseDigest(q.Digest)
+func (v *service) Info(ctx context.Context, req *content.InfoRequest) (*content.InfoResponse, error) {
+	d, err := parseDigest(req.Digest)
 	if err != nil {
-		return nil, fail(err)
+		return nil, toGRPC(err)
 	}
 	i, err := v.s.info(ctx, d)
 	if err != nil {
-		return nil, fail(err)
+		return nil, toGRPC(err)
 	}
-	return &content.InfoResponse{Info: i.message()}, nil
+	return &content.InfoResponse{Info: i.toProto()}, nil
 }
 
 // Update implements content.ContentServer.
-func (v *service) Update(ctx context.Context, q *content.UpdateRequest) (*content.UpdateResponse, error) {
-	d, err := parseDigest(q.GetInfo().GetDigest())
+func (v *service) Update(ctx context.Context, req *content.UpdateRequest) (*content.UpdateResponse, error) {
+	d, err := parseDigest(req.GetInfo().GetDigest())
 	if err != nil {
-		return nil, fail(err)
+		return nil, toGRPC(err)
 	}
-	i, err := v.s.update(ctx, d, q.Info.Labels, q.UpdateMask.GetPaths())
+	i, err := v.s.update(ctx, d, req.Info.Labels, req.UpdateMask.GetPaths())
 	if err != nil {
-		return nil, fail(err)
+		return nil, toGRPC(err)
 	}
-	return &content.UpdateResponse{Info: i.message()}, nil
+	return &content.UpdateResponse{Info: i.toProto()}, nil
 }
 
-// listSize is how many blobs a message lists.
-const listSize = 100
+// listBatchSize is the maximum number of blobs in one ListContentResponse.
+const listBatchSize = 100
 
 // List implements content.ContentServer.
-func (v *service) List(q *content.ListContentRequest, out content.Content_ListServer) error {
-	f, err := parseFilter(q.Filters)
+func (v *service) List(req *content.ListContentRequest, out content.Content_ListServer) error {
+	f, err := parseFilter(req.Filters)
 	if err != nil {
-		return fail(err)
+		return toGRPC(err)
 	}
 	var page []*content.Info
-	err = v.s.list(out.Context(), f, func(i info) error {
-		page = append(page, i.message())
-		if len(page) < listSize {
+	err = v.s.list(out.Context(), f, func(i blobInfo) error {
+		page = append(page, i.toProto())
+		if len(page) < listBatchSize {
 			return nil
 		}
 		full := page
@@ -110,180 +117,182 @@ func (v *service) List(q *content.ListContentRequest, out content.Content_ListSe
 	if err == nil && len(page) > 0 {
 		err = out.Send(&content.ListContentResponse{Info: page})
 	}
-	return fail(err)
+	return toGRPC(err)
 }
 
 // Delete implements content.ContentServer.
-func (v *service) Delete(ctx context.Context, q *content.DeleteContentRequest) (*emptypb.Empty, error) {
-	d, err := parseDigest(q.Digest)
+func (v *service) Delete(ctx context.Context, req *content.DeleteContentRequest) (*emptypb.Empty, error) {
+	d, err := parseDigest(req.Digest)
 	if err == nil {
 		err = v.s.remove(ctx, d)
 	}
-	return &emptypb.Empty{}, fail(err)
+	return &emptypb.Empty{}, toGRPC(err)
 }
 
-// Read implements content.ContentServer. A size of 0, or one that is too large, means all that
-// follows.
-func (v *service) Read(q *content.ReadContentRequest, out content.Content_ReadServer) error {
+// Read implements content.ContentServer. A size of 0, or one that extends past the end, reads to the end of the
+// blob. The offsets in the responses are relative to the requested offset.
+func (v *service) Read(req *content.ReadContentRequest, out content.Content_ReadServer) error {
 	ctx := out.Context()
-	d, err := parseDigest(q.Digest)
+	d, err := parseDigest(req.Digest)
 	if err != nil {
-		return fail(err)
+		return toGRPC(err)
 	}
 	fs, a, err := v.s.find(ctx, d)
 	if err != nil {
-		return fail(err)
+		return toGRPC(err)
 	}
-	at := max(q.Offset, 0)
+	at := max(req.Offset, 0)
 	if at > a.Size {
-		return fail(fsapi.Errorf(fsapi.Range, "blob %s has %d bytes: there is none at %d", d, a.Size, at))
+		return toGRPC(fsapi.Errorf(fsapi.Range, "offset %d is beyond the end of blob %s, which has %d bytes", at, d, a.Size))
 	}
 	f, err := fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenNoAtime)
 	if err != nil {
-		return fail(err)
+		return toGRPC(err)
 	}
 	defer func() { _ = f.Close() }()
 	left := a.Size - at
-	if q.Size > 0 {
-		left = min(left, q.Size)
+	if req.Size > 0 {
+		left = min(left, req.Size)
 	}
 	buf := make([]byte, min(left, readSize))
 	for sent := int64(0); left > 0; {
 		n, err := f.ReadAt(ctx, buf[:min(left, readSize)], at)
 		if err == nil && n == 0 {
-			err = fsapi.Errorf(fsapi.Corrupt, "blob %s was cut off while it was read", d)
+			err = fsapi.Errorf(fsapi.Corrupt, "blob %s was truncated during the read", d)
 		}
 		if err == nil {
 			err = out.Send(&content.ReadContentResponse{Offset: sent, Data: buf[:n]})
 		}
 		if err != nil {
-			return fail(err)
+			return toGRPC(err)
 		}
-		at, sent, left = at+int64(n), sent+int64(n), left-int64(n)
+		at += int64(n)
+		sent += int64(n)
+		left -= int64(n)
 	}
 	return nil
 }
 
 // Status implements content.ContentServer.
-func (v *service) Status(ctx context.Context, q *content.StatusRequest) (*content.StatusResponse, error) {
-	st, err := v.s.status(ctx, q.Ref)
+func (v *service) Status(ctx context.Context, req *content.StatusRequest) (*content.StatusResponse, error) {
+	st, err := v.s.status(ctx, req.Ref)
 	if err != nil {
-		return nil, fail(err)
+		return nil, toGRPC(err)
 	}
-	return &content.StatusResponse{Status: st.message()}, nil
+	return &content.StatusResponse{Status: st.toProto()}, nil
 }
 
 // ListStatuses implements content.ContentServer.
-func (v *service) ListStatuses(ctx context.Context, q *content.ListStatusesRequest) (*content.ListStatusesResponse, error) {
-	f, err := parseFilter(q.Filters)
+func (v *service) ListStatuses(ctx context.Context, req *content.ListStatusesRequest) (*content.ListStatusesResponse, error) {
+	f, err := parseFilter(req.Filters)
 	if err != nil {
-		return nil, fail(err)
+		return nil, toGRPC(err)
 	}
-	list, err := v.s.uploads(ctx, f)
+	list, err := v.s.listStatuses(ctx, f)
 	if err != nil {
-		return nil, fail(err)
+		return nil, toGRPC(err)
 	}
 	out := &content.ListStatusesResponse{}
 	for _, st := range list {
-		out.Statuses = append(out.Statuses, st.message())
+		out.Statuses = append(out.Statuses, st.toProto())
 	}
 	return out, nil
 }
 
 // Abort implements content.ContentServer.
-func (v *service) Abort(ctx context.Context, q *content.AbortRequest) (*emptypb.Empty, error) {
-	return &emptypb.Empty{}, fail(v.s.abort(ctx, q.Ref))
+func (v *service) Abort(ctx context.Context, req *content.AbortRequest) (*emptypb.Empty, error) {
+	return &emptypb.Empty{}, toGRPC(v.s.abort(ctx, req.Ref))
 }
 
-// Write implements content.ContentServer: one client writes one upload. Each request is
-// answered. The upload stays when the client leaves without a commit.
+// Write implements content.ContentServer. The stream locks the ref of its first request, and sends one response
+// per request. If it ends without a commit, the ingest is kept so that it can be resumed.
 func (v *service) Write(c content.Content_WriteServer) error {
-	q, err := c.Recv()
+	req, err := c.Recv()
 	if err != nil {
-		return fail(err)
+		return toGRPC(err)
 	}
-	if q.Ref == "" {
-		return fail(fsapi.Errorf(fsapi.Invalid, "the first message of a write must have a ref"))
+	if req.Ref == "" {
+		return toGRPC(fsapi.Errorf(fsapi.Invalid, "the first message of a write must have a ref"))
 	}
 	ctx := c.Context()
-	w, err := v.s.write(ctx, q.Ref, q.Total, q.Expected)
+	w, err := v.s.openWriter(ctx, req.Ref, req.Total, req.Expected)
 	if err != nil {
-		return fail(err)
+		return toGRPC(err)
 	}
 	defer w.close(context.WithoutCancel(ctx))
 	for {
-		a, err := w.answer(ctx, q)
+		a, err := w.handle(ctx, req)
 		if err != nil {
-			return fail(err)
+			return toGRPC(err)
 		}
 		if err := c.Send(a); err != nil {
-			return fail(err)
+			return toGRPC(err)
 		}
-		if q.Action == content.WriteAction_COMMIT {
+		if req.Action == content.WriteAction_COMMIT {
 			return nil
 		}
-		if q, err = c.Recv(); errors.Is(err, io.EOF) {
+		if req, err = c.Recv(); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
-			return fail(err)
+			return toGRPC(err)
 		}
 	}
 }
 
-// answer does what one request of a write asks for.
-func (w *writer) answer(ctx context.Context, q *content.WriteContentRequest) (*content.WriteContentResponse, error) {
-	if err := w.expect(ctx, q); err != nil {
+// handle performs one STAT, WRITE or COMMIT request. A COMMIT may carry the last data.
+func (w *writer) handle(ctx context.Context, req *content.WriteContentRequest) (*content.WriteContentResponse, error) {
+	if err := w.setExpected(ctx, req); err != nil {
 		return nil, err
 	}
-	if q.Action == content.WriteAction_WRITE || q.Action == content.WriteAction_COMMIT {
-		if err := w.take(ctx, q); err != nil {
+	if req.Action == content.WriteAction_WRITE || req.Action == content.WriteAction_COMMIT {
+		if err := w.writeData(ctx, req); err != nil {
 			return nil, err
 		}
 	}
-	if q.Action == content.WriteAction_COMMIT {
-		if err := w.commit(ctx, w.Total, w.Expected, q.Labels); err != nil {
+	if req.Action == content.WriteAction_COMMIT {
+		if err := w.commit(ctx, w.Total, w.Expected, req.Labels); err != nil {
 			return nil, err
 		}
 	}
 	return &content.WriteContentResponse{
-		Action: q.Action, Offset: w.offset, Total: w.Total, Digest: w.digest().String(),
+		Action: req.Action, Offset: w.offset, Total: w.Total, Digest: w.digest().String(),
 		StartedAt: timestamppb.New(w.Started), UpdatedAt: timestamppb.New(w.updated),
 	}, nil
 }
 
-// expect notes the size and digest that a request names. Where that blob is there, the upload
-// is thrown away: fsapi.Exist.
-func (w *writer) expect(ctx context.Context, q *content.WriteContentRequest) error {
-	if q.Total > 0 {
-		w.Total = q.Total
+// setExpected records the total size and digest that a request announces. If a blob with that digest exists, it
+// discards the ingest and returns fsapi.Exist.
+func (w *writer) setExpected(ctx context.Context, req *content.WriteContentRequest) error {
+	if req.Total > 0 {
+		w.Total = req.Total
 	}
-	if q.Expected == "" {
+	if req.Expected == "" {
 		return nil
 	}
-	d, err := parseDigest(q.Expected)
+	d, err := parseDigest(req.Expected)
 	if err != nil {
 		return err
 	}
-	w.Expected = q.Expected
+	w.Expected = req.Expected
 	if _, _, err := w.s.find(ctx, d); err != nil {
-		return nil //nolint:nilerr // it is not there, or the upload will meet the error
+		return nil //nolint:nilerr // the blob is missing, or the write will hit the same error
 	}
-	return w.needless(ctx, d)
+	return w.discardDuplicate(ctx, d)
 }
 
-// take writes the data of a request, at the end: fsapi.Range for another offset. The offset 0
-// begins anew.
-func (w *writer) take(ctx context.Context, q *content.WriteContentRequest) error {
+// writeData appends the data of a request. Offset 0 truncates the ingest first, as the content API specifies.
+// Any other offset must equal the current size, or the result is fsapi.Range.
+func (w *writer) writeData(ctx context.Context, req *content.WriteContentRequest) error {
 	switch {
-	case q.Offset != 0 && q.Offset != w.offset:
-		return fsapi.Errorf(fsapi.Range, "the upload has %d bytes, and continues there, not at %d", w.offset, q.Offset)
-	case q.Offset == 0 && w.offset > 0:
+	case req.Offset != 0 && req.Offset != w.offset:
+		return fsapi.Errorf(fsapi.Range, "the upload has %d bytes, and continues there, not at %d", w.offset, req.Offset)
+	case req.Offset == 0 && w.offset > 0:
 		if err := w.truncate(ctx); err != nil {
 			return err
 		}
 	}
-	if len(q.Data) == 0 {
+	if len(req.Data) == 0 {
 		return nil
 	}
-	return w.append(ctx, q.Data)
+	return w.append(ctx, req.Data)
 }

@@ -17,42 +17,41 @@ import (
 
 var cred = &fsapi.Cred{Door: fsapi.ParseDoor("containerd")}
 
-// The extended attributes with the JSON of a record and of an upload.
+// Names of the extended attributes that hold a blobRecord and an ingestRecord, as JSON.
 const (
-	recordAttr = "user.containerd"
-	uploadAttr = "user.containerd.ingest"
+	blobAttr   = "user.containerd"
+	ingestAttr = "user.containerd.ingest"
 )
 
-// store is the directory with everything in it. Safe for concurrent use.
+// store is a content store in one directory of a volume. It is safe for concurrent use.
 type store struct {
 	volumes Volumes
-	volume  string // "" is the default one
-	top     string // path of the directory, as /a/b; "" is the root
+	volume  string // "" is the default volume
+	root    string // absolute path without a trailing slash; "" is the volume's root
 	clock   clock.Clock
 
 	mu   sync.Mutex
 	busy map[string]bool // refs that have a writer; guarded by mu
 
-	labels sync.Mutex // held while labels are changed, so that no change undoes another
+	labelsMu sync.Mutex // serializes the read-modify-write of labels
 }
 
-// record is what is known of a blob besides its content. One that was copied in as a file has
-// none.
-type record struct {
+// blobRecord is the stored metadata of a blob. A blob that was copied in as a file has none.
+type blobRecord struct {
 	Created time.Time         `json:"created"`
 	Updated time.Time         `json:"updated"`
 	Labels  map[string]string `json:"labels,omitempty"`
 }
 
-// info is a blob as clients see it.
-type info struct {
+// blobInfo corresponds to content.Info.
+type blobInfo struct {
 	digest digest
 	size   int64
-	record
+	blobRecord
 }
 
-// field is a field of a filter.
-func (i info) field(path []string) (string, bool) {
+// field looks up a field for filter.match.
+func (i blobInfo) field(path []string) (string, bool) {
 	switch path[0] {
 	case "digest":
 		return i.digest.String(), true
@@ -63,66 +62,66 @@ func (i info) field(path []string) (string, bool) {
 	return "", false
 }
 
-// blobs is the directory of the blobs with an algorithm.
-func (s *store) blobs(algorithm string) string { return s.top + "/blobs/" + algorithm }
+// blobDir returns the directory of the blobs whose digests use algorithm.
+func (s *store) blobDir(algorithm string) string { return s.root + "/blobs/" + algorithm }
 
-func (s *store) ingests() string { return s.top + "/ingest" }
+func (s *store) ingestRoot() string { return s.root + "/ingest" }
 
-func (s *store) path(d digest) string { return s.blobs(d.algorithm) + "/" + d.hex }
+func (s *store) blobPath(d digest) string { return s.blobDir(d.algorithm) + "/" + d.hex }
 
 func (s *store) fs() (vfs.FS, error) {
 	fs, _, err := s.volumes.Volume(s.volume)
 	return fs, err
 }
 
-// find is the file of a blob: fsapi.NotExist.
+// find looks up the file of a blob. It returns fsapi.NotExist unless that is a regular file.
 func (s *store) find(ctx context.Context, d digest) (vfs.FS, fsapi.Attr, error) {
 	fs, err := s.fs()
 	if err != nil {
 		return nil, fsapi.Attr{}, err
 	}
-	a, err := vfs.Walk(ctx, fs, cred, s.path(d), true)
+	a, err := vfs.Walk(ctx, fs, cred, s.blobPath(d), true)
 	if errors.Is(err, fsapi.NotExist) || err == nil && a.Type != fsapi.TypeRegular {
 		err = fsapi.Errorf(fsapi.NotExist, "there is no blob %s", d)
 	}
 	return fs, a, err
 }
 
-func (s *store) info(ctx context.Context, d digest) (info, error) {
+func (s *store) info(ctx context.Context, d digest) (blobInfo, error) {
 	fs, a, err := s.find(ctx, d)
 	if err != nil {
-		return info{}, err
+		return blobInfo{}, err
 	}
-	v, err := fs.Getxattr(ctx, cred, a.Ino, recordAttr)
+	v, err := fs.Getxattr(ctx, cred, a.Ino, blobAttr)
 	if err != nil && !errors.Is(err, fsapi.NoAttr) {
-		return info{}, err
+		return blobInfo{}, err
 	}
-	return describe(d, a, v), nil
+	return newBlobInfo(d, a, v), nil
 }
 
-// describe puts together what is known of a blob. value is of recordAttr, nil where there is
-// none.
-func describe(d digest, a fsapi.Attr, value []byte) info {
-	i := info{digest: d, size: a.Size}
-	if json.Unmarshal(value, &i.record) != nil || i.Created.IsZero() {
-		i.record = record{Created: a.Mtime, Updated: a.Mtime}
+// newBlobInfo combines a file's attributes with the value of its blobAttr. If the value is missing or invalid,
+// the blob has no labels and both of its times are the file's mtime.
+func newBlobInfo(d digest, a fsapi.Attr, value []byte) blobInfo {
+	i := blobInfo{digest: d, size: a.Size}
+	if json.Unmarshal(value, &i.blobRecord) != nil || i.Created.IsZero() {
+		i.blobRecord = blobRecord{Created: a.Mtime, Updated: a.Mtime}
 	}
 	return i
 }
 
-// list gives the blobs that match to fn, until that fails.
-func (s *store) list(ctx context.Context, f filter, fn func(info) error) error {
+// list calls fn for each blob that matches f, and stops at the first error.
+func (s *store) list(ctx context.Context, f filter, fn func(blobInfo) error) error {
 	fs, err := s.fs()
 	if err != nil {
 		return err
 	}
 	for _, algorithm := range slices.Sorted(maps.Keys(algorithms)) {
-		err := each(ctx, fs, s.blobs(algorithm), recordAttr, func(e fsapi.Dirent, v []byte) error {
+		err := eachEntry(ctx, fs, s.blobDir(algorithm), blobAttr, func(e fsapi.Dirent, v []byte) error {
 			d, err := parseDigest(algorithm + ":" + e.Name)
 			if err != nil || e.Type != fsapi.TypeRegular {
-				return nil //nolint:nilerr // somebody else's file
+				return nil //nolint:nilerr // not a blob
 			}
-			if i := describe(d, e.Attr, v); f.match(i.field) {
+			if i := newBlobInfo(d, e.Attr, v); f.match(i.field) {
 				return fn(i)
 			}
 			return nil
@@ -134,12 +133,12 @@ func (s *store) list(ctx context.Context, f filter, fn func(info) error) error {
 	return nil
 }
 
-// pageSize is how many names are read before fn of each is called.
+// pageSize is the number of directory entries read at a time.
 const pageSize = 500
 
-// each calls fn for what is in a directory, which need not be there. The directory may change
-// meanwhile, also by fn.
-func each(ctx context.Context, fs vfs.FS, path, xattr string, fn func(fsapi.Dirent, []byte) error) error {
+// eachEntry calls fn with each entry of a directory and the value of its xattr. A missing directory counts as
+// empty. fn runs between reads, so it may block or modify the directory.
+func eachEntry(ctx context.Context, fs vfs.FS, path, xattr string, fn func(fsapi.Dirent, []byte) error) error {
 	at, err := vfs.Walk(ctx, fs, cred, path, true)
 	if errors.Is(err, fsapi.NotExist) {
 		return nil
@@ -174,13 +173,13 @@ func each(ctx context.Context, fs vfs.FS, path, xattr string, fn func(fsapi.Dire
 	}
 }
 
-// remove deletes a blob: fsapi.NotExist.
+// remove deletes a blob, or returns fsapi.NotExist.
 func (s *store) remove(ctx context.Context, d digest) error {
 	fs, _, err := s.find(ctx, d)
 	if err != nil {
 		return err
 	}
-	return unlink(ctx, fs, s.path(d))
+	return unlink(ctx, fs, s.blobPath(d))
 }
 
 func unlink(ctx context.Context, fs vfs.FS, path string) error {
@@ -191,12 +190,12 @@ func unlink(ctx context.Context, fs vfs.FS, path string) error {
 	return fs.Unlink(ctx, cred, dir.Ino, name)
 }
 
-// update changes labels: those that paths name as "labels.NAME", of which an empty value takes
-// one away, or all of them ("labels", or no path at all). The rest of a blob never changes:
+// update changes a blob's labels according to the field mask paths. "labels.NAME" sets one label, or deletes it
+// if its value is empty. "labels" or an empty mask replaces all labels. Other fields are immutable and yield
 // fsapi.Invalid.
-func (s *store) update(ctx context.Context, d digest, labels map[string]string, paths []string) (info, error) {
-	s.labels.Lock()
-	defer s.labels.Unlock()
+func (s *store) update(ctx context.Context, d digest, labels map[string]string, paths []string) (blobInfo, error) {
+	s.labelsMu.Lock()
+	defer s.labelsMu.Unlock()
 	i, err := s.info(ctx, d)
 	if err != nil {
 		return i, err
@@ -223,7 +222,7 @@ func (s *store) update(ctx context.Context, d digest, labels map[string]string, 
 		changed = labels
 	}
 	i.Labels, i.Updated = changed, s.clock.Now()
-	value, err := encode(i.record)
+	value, err := encodeAttr(i.blobRecord)
 	if err != nil {
 		return i, err
 	}
@@ -231,11 +230,11 @@ func (s *store) update(ctx context.Context, d digest, labels map[string]string, 
 	if err != nil {
 		return i, err
 	}
-	return i, fs.Setxattr(ctx, cred, a.Ino, recordAttr, value, 0)
+	return i, fs.Setxattr(ctx, cred, a.Ino, blobAttr, value, 0)
 }
 
-// encode is the value of an extended attribute: fsapi.Invalid where it is too large.
-func encode(v any) ([]byte, error) {
+// encodeAttr encodes v as JSON. It returns fsapi.Invalid if the result does not fit in an extended attribute.
+func encodeAttr(v any) ([]byte, error) {
 	b, err := json.Marshal(v)
 	if err == nil && len(b) > fsapi.MaxXattr {
 		err = fsapi.Errorf(fsapi.Invalid, "labels of %d bytes: a blob may have about %d", len(b), fsapi.MaxXattr)
