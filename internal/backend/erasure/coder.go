@@ -12,21 +12,20 @@ import (
 	"github.com/strakefs/strake/internal/core/host"
 )
 
-// Config of a Coder. Zero fields take defaults.
+// Config configures a Coder. Zero fields take their defaults.
 type Config struct {
-	// Memory bounds the buffers of one call in bytes: it is spread over the
-	// shards, and what each gets is the size of its reads and writes. At least
-	// one block a shard is used whatever it says. Default 16 MiB.
+	// Memory limits the buffers of one strip, in bytes. It is divided among the shards, and each share sets the
+	// size of that shard's reads and writes. A share is at least one block. The default is DefaultMemory.
 	Memory int64
-	// Workers is how many goroutines compute in one call. Default host.Cores.
+	// Workers is the number of goroutines that encode or decode a strip. The default is host.Cores.
 	Workers int
 }
 
 // DefaultMemory is Config.Memory's default in bytes.
 const DefaultMemory = 16 << 20
 
-// Coder encodes, reads and rebuilds. Safe for concurrent use; make one and keep
-// it: it caches codes and buffers.
+// Coder encodes, reads, rebuilds and verifies shards. It caches coding matrices and buffers, so it should be
+// long-lived. It is safe for concurrent use.
 type Coder struct {
 	cfg     Config
 	buffers sync.Pool // *[]byte
@@ -35,7 +34,7 @@ type Coder struct {
 	codes map[[2]int]reedsolomon.Encoder // by k, m; guarded by mu
 }
 
-// New is a Coder.
+// New returns a Coder with the given limits.
 func New(cfg Config) *Coder {
 	if cfg.Memory <= 0 {
 		cfg.Memory = DefaultMemory
@@ -46,7 +45,7 @@ func New(cfg Config) *Coder {
 	return &Coder{cfg: cfg, codes: map[[2]int]reedsolomon.Encoder{}}
 }
 
-// code is the code of a layout, which it checks.
+// code validates l and returns the Reed-Solomon encoder for its K and M.
 func (c *Coder) code(l Layout) (reedsolomon.Encoder, error) {
 	if err := l.Check(); err != nil {
 		return nil, err
@@ -57,8 +56,8 @@ func (c *Coder) code(l Layout) (reedsolomon.Encoder, error) {
 	if rs := c.codes[key]; rs != nil {
 		return rs, nil
 	}
-	// Rows are spread over goroutines here, which also computes checksums in
-	// parallel.
+	// Disable the library's parallelism: runWorkers spreads whole rows over goroutines, which also parallelizes
+	// their checksums.
 	rs, err := reedsolomon.New(l.K, l.M, reedsolomon.WithMaxGoroutines(1))
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "make the code %d+%d: %w", l.K, l.M, err)
@@ -67,13 +66,13 @@ func (c *Coder) code(l Layout) (reedsolomon.Encoder, error) {
 	return rs, nil
 }
 
-// stripRows is how many rows are in memory at once.
+// stripRows returns the number of rows that fit in Config.Memory, from 1 to l.Rows().
 func (c *Coder) stripRows(l Layout) int {
 	n := c.cfg.Memory / int64(l.Shards()) / int64(l.BlockSize+sumSize)
 	return int(min(max(n, 1), int64(l.Rows())))
 }
 
-// buffer is at least n bytes of undefined content, to be given to release.
+// buffer returns a pooled buffer of n bytes with undefined content. Return it with release.
 func (c *Coder) buffer(n int) *[]byte {
 	if p, ok := c.buffers.Get().(*[]byte); ok && cap(*p) >= n {
 		*p = (*p)[:n]
@@ -85,8 +84,8 @@ func (c *Coder) buffer(n int) *[]byte {
 
 func (c *Coder) release(p *[]byte) { c.buffers.Put(p) }
 
-// compute calls fn for 0 to n-1 on the workers and returns an error of one.
-func (c *Coder) compute(n int, fn func(i int) error) error {
+// runWorkers calls fn for 0 to n-1 on up to Config.Workers goroutines. It stops early after an error.
+func (c *Coder) runWorkers(n int, fn func(i int) error) error {
 	if n == 1 || c.cfg.Workers == 1 {
 		for i := range n {
 			if err := fn(i); err != nil {
@@ -96,7 +95,7 @@ func (c *Coder) compute(n int, fn func(i int) error) error {
 		return nil
 	}
 	var next atomic.Int64
-	return each(min(c.cfg.Workers, n), func(int) error {
+	return parallel(min(c.cfg.Workers, n), func(int) error {
 		for {
 			i := int(next.Add(1)) - 1
 			if i >= n {
@@ -110,9 +109,9 @@ func (c *Coder) compute(n int, fn func(i int) error) error {
 	})
 }
 
-// each calls fn for 0 to n-1 at once, waits for all, and returns the error of
-// the first index that has one.
-func each(n int, fn func(i int) error) error {
+// parallel calls fn for 0 to n-1, each in its own goroutine. It waits for all calls, and returns the error with
+// the lowest index.
+func parallel(n int, fn func(i int) error) error {
 	errs := make([]error, n)
 	var wg sync.WaitGroup
 	for i := range n {
@@ -127,15 +126,15 @@ func each(n int, fn func(i int) error) error {
 	return nil
 }
 
-// ended is the context's end as an error of a kind.
-func ended(ctx context.Context) error {
+// contextError returns ctx.Err() with an fsapi kind.
+func contextError(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "work on shards")
 	}
 	return nil
 }
 
-// name is a shard as errors call it.
-func name(id fsapi.SegmentID, l Layout, index int) string {
+// shardName describes a shard for error messages.
+func shardName(id fsapi.SegmentID, l Layout, index int) string {
 	return fmt.Sprintf("shard %d (%d+%d) of segment %s", index, l.K, l.M, id)
 }

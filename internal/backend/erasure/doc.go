@@ -1,27 +1,27 @@
-// Package erasure turns the bytes of a segment into k data and m parity shards
-// (Reed-Solomon over GF(2^8)) and back. Any k of the k+m shards are enough.
-// FORMAT.md specifies the bytes.
+// Package erasure encodes a segment into k data and m parity shards with a systematic Reed-Solomon code over
+// GF(2^8). Any k of the k+m shards suffice to decode it. FORMAT.md specifies the stored bytes.
 //
-// It owns: the layout's arithmetic, the stored form of a shard, encoding,
-// reading (with reconstruction where a block is missing or rotten), rebuilding
-// and verifying shards. It must not know drives, frames, chunks or keys: bytes
-// come and go through io.ReaderAt, ReadFunc and io.Writer.
+// It owns: the layout and stored form of shards, encoding, normal and degraded reads, rebuilding and verifying.
+// It must not know drives, frames, chunks or keys: all I/O goes through io.ReaderAt, ReadFunc and io.Writer.
 //
-// Data shards are contiguous ranges of the segment, so that a range of it is
-// read from one drive, seldom two, without decoding. Every block has a checksum
-// that binds it to its segment, shard and place; every shard ends in the
-// checksums of all blocks of all shards, so that a reconstructed block is
-// verified before anybody sees it (D8), whatever is missing. The idea is that of
-// Hendricks, Ganger, Reiter: "Verifying distributed erasure-coded data", PODC
-// 2007 (cross-checksums).
+// # Terms
 //
-// Memory is bounded by Config.Memory for each call that runs, whatever the
-// segment's size.
+// Each shard is stored as one blob and is divided into blocks. Block r of every shard forms row r, the unit of
+// coding that RAID calls a stripe. A strip is a run of consecutive rows in memory. Config.Memory limits its size,
+// so large segments are streamed.
 //
-// # Goroutines
+// Data shards are contiguous ranges of the segment and are not interleaved. A healthy read therefore touches
+// one drive, rarely two, and needs no decoding.
 //
-// A call reads shards concurrently, computes on Config.Workers goroutines, and
-// writes shards concurrently, each from one goroutine at a time. It waits for all
-// of them before it returns, also after an error. The locks are Coder.mu,
-// gather.mu and strip.mu; none is held while another is taken, nor across I/O.
+// # Integrity
+//
+// The checksum of a block also covers its segment, shard and position. A block that fails it is treated as an
+// erasure. Every shard ends with a table of the checksums of all blocks of all shards, so a reconstructed block
+// is verified before it is returned, whichever shards are missing (D8). These are the cross-checksums of
+// Hendricks, Ganger and Reiter, "Verifying distributed erasure-coded data", PODC 2007.
+//
+// # Concurrency
+//
+// A call reads and writes different shards concurrently, and waits for all of its goroutines before it returns,
+// even after an error. Coder.mu, decoder.mu and strip.mu are never nested or held during I/O.
 package erasure

@@ -44,7 +44,7 @@ func onLayouts(t *testing.T, fn func(t *testing.T, l Layout, seg []byte, s *shar
 }
 
 // The bytes are those of an implementation written from FORMAT.md.
-func TestTheFormatIsTheReferences(t *testing.T) {
+func TestFormatMatchesReference(t *testing.T) {
 	onLayouts(t, func(t *testing.T, l Layout, seg []byte, s *shards) {
 		for i, want := range refEncode(testID, l.K, l.M, l.BlockSize, seg) {
 			if !bytes.Equal(s.blobs[i], want) {
@@ -83,7 +83,7 @@ func TestGoldenVectors(t *testing.T) {
 
 // Whatever is lost, up to M shards, the segment is read and every lost shard
 // rebuilt to the byte; with one more lost, both say so.
-func TestEveryLoss(t *testing.T) {
+func TestEveryErasurePattern(t *testing.T) {
 	onLayouts(t, func(t *testing.T, l Layout, seg []byte, s *shards) {
 		rnd := rand.New(rand.NewPCG(1, 2))
 		subsets(l.Shards(), l.M+1, func(lost []int) {
@@ -177,7 +177,7 @@ func TestAHealthyRangeCostsOneRead(t *testing.T) {
 func TestABadBlockCostsItsRow(t *testing.T) {
 	l := Layout{K: 4, M: 2, SegmentSize: 1 << 20, BlockSize: 4096}
 	seg := content(1, l.SegmentSize)
-	s := encode(t, New(Config{}), l, seg).flip(1, l.slot(7)+99)
+	s := encode(t, New(Config{}), l, seg).flip(1, l.blockOffset(7)+99)
 	p := make([]byte, l.ShardPayload())
 	_, faults, err := s.open(t, New(Config{}), []int{5, 1, 4, 3, 2, 0}).ReadAt(t.Context(), p, l.ShardPayload())
 	if err != nil || !bytes.Equal(p, seg[l.ShardPayload():][:len(p)]) {
@@ -200,7 +200,7 @@ func TestRowsAreReconstructedFromDifferentShards(t *testing.T) {
 	s := encode(t, small(), l, seg)
 	bad := s
 	for i := range 4 {
-		bad = bad.flip(i, l.slot(i)+1)
+		bad = bad.flip(i, l.blockOffset(i)+1)
 	}
 	all := []int{0, 1, 2, 3}
 	got := make([]byte, len(seg))
@@ -215,7 +215,7 @@ func TestRowsAreReconstructedFromDifferentShards(t *testing.T) {
 	}
 	// The same where sectors cannot be read, which fails the range around them.
 	s.fail = func(shard int, off int64, n int) error {
-		if x := l.slot(shard) + 1; off <= x && x < off+int64(n) {
+		if x := l.blockOffset(shard) + 1; off <= x && x < off+int64(n) {
 			return fsapi.Errorf(fsapi.IO, "bad sector")
 		}
 		return nil
@@ -229,7 +229,7 @@ func TestRowsAreReconstructedFromDifferentShards(t *testing.T) {
 }
 
 // Shards of another segment, another layout or another place are not mixed in.
-func TestMixesAreRefused(t *testing.T) {
+func TestMixedEncodingsAreRefused(t *testing.T) {
 	l := Layout{K: 3, M: 2, SegmentSize: 10_000, BlockSize: 512}
 	seg := content(1, l.SegmentSize)
 	s := encode(t, small(), l, seg)
@@ -268,10 +268,10 @@ func TestReconstructedBlocksAreVerified(t *testing.T) {
 	h := Header{testID, l, 2}
 	for r := range l.Rows() {
 		for i := range 3 {
-			at := l.slot(r) + int64(l.BlockLen(i, r))
+			at := l.blockOffset(r) + int64(l.BlockLen(i, r))
 			if i == 2 {
 				s.blobs[2][at-1] ^= 1
-				n := sum(h.seed(), uint32(r), s.blobs[2][l.slot(r):at])
+				n := checksum(h.seed(), uint32(r), s.blobs[2][l.blockOffset(r):at])
 				copy(s.blobs[2][at:], []byte{byte(n), byte(n >> 8), byte(n >> 16), byte(n >> 24)})
 			}
 			if l.BlockLen(i, r) > 0 {

@@ -7,30 +7,28 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// HeaderSize is the bytes of a shard's header, and of the trailer that repeats it.
+// HeaderSize is the size in bytes of a shard's header, and of the trailer that repeats it.
 const HeaderSize = 64
 
-// Version is the version of the shard format. Readers refuse versions they do
-// not know; FORMAT.md has the ladder.
+// Version is the version of the shard format. Readers refuse unknown versions: see FORMAT.md.
 const Version = 1
 
 const (
-	headMagic = "strakeEC"
-	tailMagic = "strakeED"
-	sumSize   = 4 // bytes of a checksum
-	headSum   = HeaderSize - sumSize
+	headMagic       = "strakeEC"
+	tailMagic       = "strakeED"
+	sumSize         = 4 // bytes of a checksum
+	headerSumOffset = HeaderSize - sumSize
 )
 
-// codeVandermonde is the number of the code: systematic Reed-Solomon from a
-// Vandermonde matrix over GF(2^8) with polynomial 0x11d. The numbers are stored:
-// append only.
+// codeVandermonde identifies systematic Reed-Solomon from a Vandermonde matrix over GF(2^8) with the polynomial
+// 0x11d. Code identifiers are stored, and must never be renumbered.
 const codeVandermonde = 1
 
 // castagnoli is the table of CRC-32C (RFC 3720, appendix B.4).
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Header says what a blob is: shard Index of Segment, cut as Layout says. It
-// determines the header's bytes, so whoever knows it need not read them.
+// Header identifies a shard. These fields determine the stored header completely, so a reader that knows them
+// can verify blocks without reading it.
 type Header struct {
 	Segment fsapi.SegmentID
 	Layout  Layout
@@ -40,8 +38,7 @@ type Header struct {
 // Put writes the header to b[:HeaderSize].
 func (h Header) Put(b []byte) { h.put(b, headMagic) }
 
-// PutTrailer writes the blob's last HeaderSize bytes, which repeat the header
-// under a magic of their own, to b.
+// PutTrailer writes the trailer to b[:HeaderSize]. It repeats the header with a different magic.
 func (h Header) PutTrailer(b []byte) { h.put(b, tailMagic) }
 
 func (h Header) put(b []byte, magic string) {
@@ -53,15 +50,14 @@ func (h Header) put(b []byte, magic string) {
 	copy(b[16:], h.Segment[:])
 	binary.LittleEndian.PutUint64(b[32:], uint64(h.Layout.SegmentSize))
 	binary.LittleEndian.PutUint32(b[40:], uint32(h.Layout.BlockSize))
-	binary.LittleEndian.PutUint32(b[headSum:], crc32.Checksum(b[:headSum], castagnoli))
+	binary.LittleEndian.PutUint32(b[headerSumOffset:], crc32.Checksum(b[:headerSumOffset], castagnoli))
 }
 
-// ParseHeader reads the header at the start of a blob from b. The error is
-// fsapi.Corrupt, or fsapi.NotSupported where a newer program wrote it.
+// ParseHeader decodes the first HeaderSize bytes of a blob. It returns fsapi.Corrupt if they are invalid, and
+// fsapi.NotSupported if they are in a newer format.
 func ParseHeader(b []byte) (Header, error) { return parse(b, headMagic, "header") }
 
-// ParseTrailer reads a blob's last HeaderSize bytes: they say what the blob is
-// where its header cannot be read. Errors as ParseHeader's.
+// ParseTrailer decodes the last HeaderSize bytes of a blob, with the same errors as ParseHeader.
 func ParseTrailer(b []byte) (Header, error) { return parse(b, tailMagic, "trailer") }
 
 func parse(b []byte, magic, what string) (h Header, err error) {
@@ -70,10 +66,11 @@ func parse(b []byte, magic, what string) (h Header, err error) {
 		return h, fsapi.Errorf(fsapi.Corrupt, "shard %s: %d bytes of %d", what, len(b), HeaderSize)
 	case string(b[:8]) != magic:
 		return h, fsapi.Errorf(fsapi.Corrupt, "shard %s: wrong magic", what)
-	case crc32.Checksum(b[:headSum], castagnoli) != binary.LittleEndian.Uint32(b[headSum:]):
+	case crc32.Checksum(b[:headerSumOffset], castagnoli) != binary.LittleEndian.Uint32(b[headerSumOffset:]):
 		return h, fsapi.Errorf(fsapi.Corrupt, "shard %s: wrong checksum", what)
 	case binary.LittleEndian.Uint16(b[8:]) != Version:
-		return h, fsapi.Errorf(fsapi.NotSupported, "shard %s: version %d, this program reads version %d", what, binary.LittleEndian.Uint16(b[8:]), Version)
+		return h, fsapi.Errorf(fsapi.NotSupported, "shard %s: version %d, this program reads version %d",
+			what, binary.LittleEndian.Uint16(b[8:]), Version)
 	case b[10] != codeVandermonde:
 		return h, fsapi.Errorf(fsapi.NotSupported, "shard %s: code %d, this program knows code %d", what, b[10], codeVandermonde)
 	case b[14]|b[15] != 0 || [16]byte(b[44:60]) != [16]byte{}:
@@ -83,7 +80,7 @@ func parse(b []byte, magic, what string) (h Header, err error) {
 	h.Index = int(b[13])
 	h.Layout = Layout{K: int(b[11]), M: int(b[12]), BlockSize: int(binary.LittleEndian.Uint32(b[40:]))}
 	if size := binary.LittleEndian.Uint64(b[32:]); size <= MaxSegment {
-		h.Layout.SegmentSize = int64(size) // else Check refuses the zero
+		h.Layout.SegmentSize = int64(size) // an excessive size stays 0, which Check rejects
 	}
 	if err := h.Check(); err != nil {
 		return Header{}, fsapi.Errorf(fsapi.Corrupt, "shard %s: %w", what, err)
@@ -91,7 +88,7 @@ func parse(b []byte, magic, what string) (h Header, err error) {
 	return h, nil
 }
 
-// Check refuses a layout or index out of bounds: fsapi.Invalid.
+// Check returns fsapi.Invalid if the layout or index is out of range.
 func (h Header) Check() error {
 	if err := h.Layout.Check(); err != nil {
 		return err
@@ -102,15 +99,15 @@ func (h Header) Check() error {
 	return nil
 }
 
-// seed is where the shard's checksums start from: that of the header, so that no
-// block or row passes for one of another segment, shard or layout.
+// seed returns the header's CRC, which is the initial value of all other checksums in the shard. A block or
+// table row from another segment, shard or layout therefore fails verification.
 func (h Header) seed() uint32 {
 	var b [HeaderSize]byte
 	h.Put(b[:])
-	return binary.LittleEndian.Uint32(b[headSum:])
+	return binary.LittleEndian.Uint32(b[headerSumOffset:])
 }
 
-// seeds are those of all shards of a segment.
+// seeds returns the checksum seed of each shard of a segment.
 func seeds(id fsapi.SegmentID, l Layout) []uint32 {
 	s := make([]uint32, l.Shards())
 	for i := range s {
@@ -119,12 +116,11 @@ func seeds(id fsapi.SegmentID, l Layout) []uint32 {
 	return s
 }
 
-// rowMark tells the numbers of table rows from those of blocks.
+// rowMark is set in the number of a table row, so that its checksum differs from that of a block.
 const rowMark = 1 << 31
 
-// sum is the checksum of a block or table row: CRC-32C of the header up to its
-// own checksum, the number, and the bytes.
-func sum(seed, number uint32, b []byte) uint32 {
+// checksum returns the CRC-32C of a block or table row. It covers the header (through seed), number and b.
+func checksum(seed, number uint32, b []byte) uint32 {
 	var n [4]byte
 	binary.LittleEndian.PutUint32(n[:], number)
 	return crc32.Update(crc32.Update(seed, castagnoli, n[:]), castagnoli, b)

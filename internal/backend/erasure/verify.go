@@ -7,23 +7,22 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// BlobFunc fills p with a blob's bytes from off, or fails, as ReadFunc does.
+// BlobFunc reads from a single blob, under the same rules as ReadFunc.
 type BlobFunc func(ctx context.Context, off int64, p []byte) error
 
-// Identify says what a blob of size bytes is, by its header, or by its trailer
-// where that cannot be read: what is needed to find out, from drives alone, which
-// segments there are. The error is the header's.
+// Identify reads the header of a blob of size bytes, and falls back to its trailer. This allows segments to be
+// discovered from the drives alone. If both fail, it returns the header's error.
 func Identify(ctx context.Context, size int64, read BlobFunc) (Header, error) {
-	h, err := ending(ctx, 0, read, ParseHeader)
+	h, err := readHeader(ctx, 0, read, ParseHeader)
 	if err != nil && size >= 2*HeaderSize {
-		if t, terr := ending(ctx, size-HeaderSize, read, ParseTrailer); terr == nil {
+		if t, terr := readHeader(ctx, size-HeaderSize, read, ParseTrailer); terr == nil {
 			return t, nil
 		}
 	}
 	return h, err
 }
 
-func ending(ctx context.Context, off int64, read BlobFunc, parse func([]byte) (Header, error)) (Header, error) {
+func readHeader(ctx context.Context, off int64, read BlobFunc, parse func([]byte) (Header, error)) (Header, error) {
 	b := make([]byte, HeaderSize)
 	if err := read(ctx, off, b); err != nil {
 		return Header{}, err
@@ -31,48 +30,48 @@ func ending(ctx context.Context, off int64, read BlobFunc, parse func([]byte) (H
 	return parse(b)
 }
 
-// Verify reads a whole blob of size bytes, which should be want, alone, and says
-// everything that is wrong with it, each bad block by its number; no fault is a
-// healthy shard. Memory is that of one shard's share. It goes on after bad bytes
-// and after reads that fail, so a sector that cannot be read costs its own block
-// only.
+// Verify checks that a blob of size bytes is an intact copy of the shard want, without reading other shards. It
+// returns one fault per bad region, and none for a healthy shard. It continues after corruption and read
+// errors, so a bad sector is attributed to its block alone. It uses one shard's share of Config.Memory.
 //
-// Errors: fsapi.Invalid for a want out of bounds; the read's where neither header
-// nor trailer can be read: the blob or its drive is gone; that of ctx.
+// It fails with fsapi.Invalid if want is invalid, with the read error if the blob is missing or neither its
+// header nor its trailer is readable, and when ctx is done.
 func (c *Coder) Verify(ctx context.Context, want Header, size int64, read BlobFunc) ([]Fault, error) {
 	if err := want.Check(); err != nil {
 		return nil, err
 	}
-	v := &verifier{want: want, size: size, read: read, sums: make([]uint32, want.Layout.Blocks(want.Index)), good: make([]bool, want.Layout.Blocks(want.Index))}
-	if err := v.ends(ctx); err != nil {
+	l, seed := want.Layout, want.seed()
+	count := l.Blocks(want.Index)
+	v := &verifier{want: want, size: size, read: read, sums: make([]uint32, count), good: make([]bool, count)}
+	if err := v.checkFraming(ctx); err != nil {
 		return nil, err
 	}
-	step := c.stripRows(want.Layout)
-	l, seed := want.Layout, want.seed()
-	v.walk(ctx, part{PartBlock, l.slot(0), l.BlockSize + sumSize, len(v.sums), step}, func(i int, b []byte) any {
+	blocks := region{part: PartBlock, off: l.blockOffset(0), width: l.BlockSize + sumSize, count: count, perRead: c.stripRows(l)}
+	v.walk(ctx, blocks, func(i int, b []byte) any {
 		n := l.BlockLen(want.Index, i)
-		v.sums[i] = sum(seed, uint32(i), b[:n])
+		v.sums[i] = checksum(seed, uint32(i), b[:n])
 		if v.sums[i] != binary.LittleEndian.Uint32(b[n:]) {
 			return "wrong checksum"
 		}
 		v.good[i] = true
 		return nil
 	})
-	rows := max(c.stripRows(l)*l.BlockSize/l.tableRow(), 1)
-	v.walk(ctx, part{PartTable, l.tableOffset(want.Index), l.tableRow(), l.Rows(), rows}, func(i int, b []byte) any {
+	rows := max(c.stripRows(l)*l.BlockSize/l.tableRowSize(), 1)
+	tableRows := region{part: PartTable, off: l.tableOffset(want.Index), width: l.tableRowSize(), count: l.Rows(), perRead: rows}
+	v.walk(ctx, tableRows, func(i int, b []byte) any {
 		t := newTable(l, 1)
 		switch {
 		case t.parse(b, seed, i) != nil:
 			return "wrong checksum"
 		case i < len(v.sums) && v.good[i] && *t.at(0, want.Index) != v.sums[i]:
-			return "not that of the block"
+			return "does not match the block's checksum"
 		}
 		return nil
 	})
-	return v.faults, ended(ctx)
+	return v.faults, contextError(ctx)
 }
 
-// verifier collects what is wrong with one blob.
+// verifier collects the faults of one blob.
 type verifier struct {
 	want   Header
 	size   int64
@@ -82,14 +81,14 @@ type verifier struct {
 	faults []Fault
 }
 
-func (v *verifier) fault(part Part, number int, kind fsapi.Kind, why any) {
-	v.faults = append(v.faults, fault(v.want, part, number, kind, why))
+func (v *verifier) addFault(part Part, number int, kind fsapi.Kind, why any) {
+	v.faults = append(v.faults, newFault(v.want, part, number, kind, why))
 }
 
-// ends checks size, header and trailer.
-func (v *verifier) ends(ctx context.Context) error {
+// checkFraming checks the size, header and trailer. It returns an error if the blob cannot be read at all.
+func (v *verifier) checkFraming(ctx context.Context) error {
 	if n := v.want.Layout.BlobSize(v.want.Index); v.size != n {
-		v.fault(PartBlob, 0, fsapi.Corrupt, fsapi.Errorf(fsapi.Corrupt, "it has %d bytes, want %d", v.size, n))
+		v.addFault(PartBlob, 0, fsapi.Corrupt, fsapi.Errorf(fsapi.Corrupt, "it has %d bytes, want %d", v.size, n))
 	}
 	unread := 0
 	for _, e := range []struct {
@@ -97,69 +96,68 @@ func (v *verifier) ends(ctx context.Context) error {
 		off   int64
 		parse func([]byte) (Header, error)
 	}{{PartHeader, 0, ParseHeader}, {PartTrailer, v.want.Layout.BlobSize(v.want.Index) - HeaderSize, ParseTrailer}} {
-		h, err := ending(ctx, e.off, v.bounded, e.parse)
+		h, err := readHeader(ctx, e.off, v.readBounded, e.parse)
 		if err == nil && h != v.want {
-			err = fsapi.Errorf(fsapi.Corrupt, "it is that of %s", name(h.Segment, h.Layout, h.Index))
+			err = fsapi.Errorf(fsapi.Corrupt, "it belongs to %s", shardName(h.Segment, h.Layout, h.Index))
 		}
 		if err == nil {
 			continue
 		}
-		v.fault(e.part, 0, fsapi.KindOf(err), err)
+		v.addFault(e.part, 0, fsapi.KindOf(err), err)
 		if k := fsapi.KindOf(err); k != fsapi.Corrupt && k != fsapi.NotSupported {
 			unread++
 		}
 		if unread == 2 || fsapi.KindOf(err) == fsapi.NotExist {
-			return fsapi.Wrap(fsapi.KindOf(err), err, "read "+name(v.want.Segment, v.want.Layout, v.want.Index))
+			return fsapi.Wrap(fsapi.KindOf(err), err, "read "+shardName(v.want.Segment, v.want.Layout, v.want.Index))
 		}
 	}
-	return ended(ctx)
+	return contextError(ctx)
 }
 
-// bounded reads, but not past the blob's end.
-func (v *verifier) bounded(ctx context.Context, off int64, p []byte) error {
+// readBounded reads a range, or returns fsapi.Corrupt if the blob is too short to contain it.
+func (v *verifier) readBounded(ctx context.Context, off int64, p []byte) error {
 	if off+int64(len(p)) > v.size {
 		return fsapi.Errorf(fsapi.Corrupt, "cut short: the blob ends at %d", v.size)
 	}
 	return v.read(ctx, off, p)
 }
 
-// part is a run of equal items in a blob, the last of which may be shorter, and
-// how many to read at once.
-type part struct {
-	part       Part
-	off        int64
-	width      int // bytes of an item
-	count, run int
+// region is an array of count blocks or table rows in a blob, read perRead at a time. The last may be short.
+type region struct {
+	part           Part
+	off            int64
+	width          int // bytes of an item
+	count, perRead int
 }
 
-// walk calls check for each item and notes what it says is wrong.
-func (v *verifier) walk(ctx context.Context, p part, check func(i int, b []byte) any) {
+// walk calls check for each item of a region, and records each non-nil result as a fault.
+func (v *verifier) walk(ctx context.Context, p region, check func(i int, b []byte) any) {
 	end := v.want.Layout.tableOffset(v.want.Index) // of blocks
 	if p.part == PartTable {
 		end = v.want.Layout.BlobSize(v.want.Index) - HeaderSize
 	}
-	b := make([]byte, min(p.run, p.count)*p.width)
+	b := make([]byte, min(p.perRead, p.count)*p.width)
 	items := func(first, n int) error {
 		off := p.off + int64(first)*int64(p.width)
 		b := b[:min(int64(n)*int64(p.width), end-off)]
-		if err := v.bounded(ctx, off, b); err != nil {
+		if err := v.readBounded(ctx, off, b); err != nil {
 			return err
 		}
 		for i := range n {
 			if why := check(first+i, b[i*p.width:min((i+1)*p.width, len(b))]); why != nil {
-				v.fault(p.part, first+i, fsapi.Corrupt, why)
+				v.addFault(p.part, first+i, fsapi.Corrupt, why)
 			}
 		}
 		return nil
 	}
-	for first := 0; first < p.count && ctx.Err() == nil; first += p.run {
-		n := min(p.run, p.count-first)
+	for first := 0; first < p.count && ctx.Err() == nil; first += p.perRead {
+		n := min(p.perRead, p.count-first)
 		if items(first, n) == nil {
 			continue
 		}
-		for i := first; i < first+n && ctx.Err() == nil; i++ { // which of them is it?
+		for i := first; i < first+n && ctx.Err() == nil; i++ { // reread one by one to locate the error
 			if err := items(i, 1); err != nil {
-				v.fault(p.part, i, fsapi.KindOf(err), err)
+				v.addFault(p.part, i, fsapi.KindOf(err), err)
 			}
 		}
 	}

@@ -18,7 +18,7 @@ func where(l Layout, index int, off int64) (Part, int) {
 	case off < l.tableOffset(index):
 		return PartBlock, int((off - HeaderSize) / int64(l.BlockSize+sumSize))
 	case off < l.BlobSize(index)-HeaderSize:
-		return PartTable, int((off - l.tableOffset(index)) / int64(l.tableRow()))
+		return PartTable, int((off - l.tableOffset(index)) / int64(l.tableRowSize()))
 	}
 	return PartTrailer, 0
 }
@@ -33,7 +33,7 @@ func (s *shards) verify(t testing.TB, c *Coder, i int) []Fault {
 }
 
 // Every byte of a blob counts, and a wrong one is named by its part.
-func TestEveryFlippedByteIsNamed(t *testing.T) {
+func TestEveryFlippedByteIsLocated(t *testing.T) {
 	for _, l := range []Layout{{K: 2, M: 1, SegmentSize: 2500, BlockSize: 512}, {K: 4, M: 2, SegmentSize: 600, BlockSize: 512}} {
 		s := encode(t, small(), l, content(1, l.SegmentSize))
 		for i := range l.Shards() {
@@ -66,7 +66,7 @@ func TestTruncatedBlobs(t *testing.T) {
 			}
 		}
 		for b := range l.Blocks(1) {
-			if end := l.slot(b) + int64(l.BlockLen(1, b)+sumSize); bad[b] != (end > int64(n)) {
+			if end := l.blockOffset(b) + int64(l.BlockLen(1, b)+sumSize); bad[b] != (end > int64(n)) {
 				t.Fatalf("cut to %d: block %d, which ends at %d, bad: %v", n, b, end, bad[b])
 			}
 		}
@@ -86,7 +86,7 @@ func TestTruncatedBlobs(t *testing.T) {
 
 // A shard whose table tells of other blocks than it has is not healthy, though
 // every checksum is right.
-func TestATableOfOtherBlocksIsNamed(t *testing.T) {
+func TestMismatchedTableIsReported(t *testing.T) {
 	l := Layout{K: 2, M: 1, SegmentSize: 2500, BlockSize: 512}
 	s, other := encode(t, small(), l, content(1, l.SegmentSize)), encode(t, small(), l, content(2, l.SegmentSize))
 	at := l.tableOffset(1)
@@ -99,11 +99,11 @@ func TestATableOfOtherBlocksIsNamed(t *testing.T) {
 
 // A sector that cannot be read costs its own block; a blob that cannot be read is
 // an error.
-func TestVerifyReadsRoundBadSectors(t *testing.T) {
+func TestVerifyIsolatesBadSectors(t *testing.T) {
 	l := Layout{K: 2, M: 1, SegmentSize: 50_000, BlockSize: 512}
 	s := encode(t, New(Config{}), l, content(1, l.SegmentSize))
 	s.fail = func(_ int, off int64, n int) error {
-		if x := l.slot(5); off <= x && x < off+int64(n) {
+		if x := l.blockOffset(5); off <= x && x < off+int64(n) {
 			return fsapi.Errorf(fsapi.IO, "bad sector")
 		}
 		return nil
@@ -125,7 +125,7 @@ func TestVerifyReadsRoundBadSectors(t *testing.T) {
 	}
 }
 
-func TestABlobSaysWhatItIs(t *testing.T) {
+func TestIdentify(t *testing.T) {
 	l := Layout{K: 2, M: 1, SegmentSize: 5000, BlockSize: 512}
 	s := encode(t, small(), l, content(1, l.SegmentSize))
 	for i := range 3 {

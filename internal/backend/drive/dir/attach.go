@@ -15,29 +15,34 @@ import (
 
 var _ drive.CrashTracker = (*Drive)(nil)
 
-// markEvery is how often the mark of a drive that is written to is renewed: what
-// was made durable longer ago than that is no longer at risk.
-const markEvery = time.Hour
+// markInterval is how often writes renew the dirty mark. Each renewal advances the time from which a crash
+// makes blobs suspect, which limits how much must be verified afterwards.
+const markInterval = time.Hour
 
-// attachment is the drive's mark and what it said when the drive was opened.
+// attachment tracks the drive's dirty mark, which works like the dirty bit of a file system. It is set durably
+// before the first write, and cleared by a clean Close. If Open finds it set, the blobs written since the time
+// in the mark must be verified. That time is preserved until AcknowledgeUnclean, even across further crashes.
 type attachment struct {
 	mu sync.Mutex
 	// All below is guarded by mu.
-	risk    time.Time // as found: since when what was written is at risk; zero: nothing is
-	settled bool      // somebody looks after it
-	dirty   bool      // the mark says so
-	renewed time.Time // when it was last written by this Drive; zero: never
+	uncleanSince time.Time // from the mark that Open found; zero if that was clean
+	acknowledged bool      // AcknowledgeUnclean has been called
+	dirty        bool      // the stored mark is dirty
+	renewed      time.Time // when this Drive last wrote the mark; zero if never
 }
 
-// loadMark reads how the drive was left. A drive without a mark is of an earlier
-// release, or was never written to; a mark that cannot be read says nothing good.
+// unacknowledged reports whether the mark records a crash that must not be forgotten yet. REQUIRES a.mu.
+func (a *attachment) unacknowledged() bool { return !a.uncleanSince.IsZero() && !a.acknowledged }
+
+// loadMark reads the mark at Open. A missing mark counts as clean: the drive is unwritten or from an earlier
+// release. A damaged mark makes all blobs suspect.
 func (d *Drive) loadMark() error {
 	b, err := osfs.ReadFile(d.fs, path.Join(d.opts.Path, privateDir, markFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil && !fsapi.IsDamage(err) {
-		return d.fail(err, "read the mark of", "")
+		return d.wrapError(err, "read the mark of", "")
 	}
 	m, err := identity.ParseAttachment(b)
 	a := &d.attached
@@ -45,24 +50,23 @@ func (d *Drive) loadMark() error {
 	defer a.mu.Unlock()
 	switch {
 	case err != nil:
-		a.dirty, a.risk = true, time.Unix(0, 0)
+		a.dirty, a.uncleanSince = true, time.Unix(0, 0)
 	case !m.Clean:
-		a.dirty, a.risk = true, m.Since
+		a.dirty, a.uncleanSince = true, m.Since
 	}
 	return nil
 }
 
-// touch is called before each write: it marks the drive, durably, as one that is
-// not detached cleanly from now on. While what was found at risk is not settled
-// the mark stays at that.
-func (d *Drive) touch() error {
+// markDirty sets or renews the dirty mark before a write. A renewal stores the time of the previous one, so the
+// mark keeps covering the most recent writes.
+func (d *Drive) markDirty() error {
 	now := d.opts.Clock.Now()
 	a := &d.attached
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	unsettled := !a.risk.IsZero() && !a.settled
 	age := now.Sub(a.renewed)
-	if a.dirty && (unsettled || age >= 0 && age < markEvery) {
+	fresh := age >= 0 && age < markInterval // age is negative if the clock was set back
+	if a.dirty && (fresh || a.unacknowledged()) {
 		return nil
 	}
 	since := now
@@ -82,14 +86,13 @@ func (d *Drive) markLocked(m identity.Attachment, now time.Time) error {
 	return nil
 }
 
-// detach marks the drive as clean where it is: every commit was durable before it
-// returned, and none is under way. A mark that cannot be written stays dirty, which
-// costs a verification.
-func (d *Drive) detach() {
+// markClean clears the dirty mark at Close, when no commit is running and all earlier ones are durable. If that
+// fails, the only cost is a needless verification.
+func (d *Drive) markClean() {
 	a := &d.attached
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.dirty || !a.risk.IsZero() && !a.settled {
+	if !a.dirty || a.unacknowledged() {
 		return
 	}
 	now := d.opts.Clock.Now()
@@ -100,12 +103,12 @@ func (d *Drive) detach() {
 func (d *Drive) UncleanSince() (since time.Time, ok bool) {
 	d.attached.mu.Lock()
 	defer d.attached.mu.Unlock()
-	return d.attached.risk, !d.attached.risk.IsZero()
+	return d.attached.uncleanSince, !d.attached.uncleanSince.IsZero()
 }
 
 // AcknowledgeUnclean implements drive.CrashTracker.
 func (d *Drive) AcknowledgeUnclean() {
 	d.attached.mu.Lock()
 	defer d.attached.mu.Unlock()
-	d.attached.settled = true
+	d.attached.acknowledged = true
 }

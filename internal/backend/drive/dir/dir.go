@@ -1,22 +1,33 @@
-// Package dir is a drive in a directory of a local disk or of a NAS mount.
+// Package dir implements drive.Drive on a directory of a local disk or a NAS mount.
 //
-// It owns: the layout of the directory, the drive's identity file, how blobs
-// are written, and the open descriptors. It must not know what is in the blobs.
+// It owns: the layout of the directory, the drive's identity file, how blobs are written, and the open file
+// descriptors. It must not know the content of blobs.
 //
-// Layout: a blob is the file of its name below the root. Names of blobs have no
-// part that starts with a dot; .strake holds what is not a blob: drive (the
-// identity), owner (the store it belongs to), attachment (whether it was detached
-// cleanly), lock (held while open), tmp (blobs being written, emptied at Open).
-// drive and owner have second copies: see package ditto.
+// # Layout
 //
-// A directory on a NAS without locks can be taken over by another store, or another
-// copy of this one, while it is open: every deletion and replacement asks owner
-// first, commits every few seconds.
+// A blob's name is its path below the root. No component of a name starts with a dot, which leaves .strake free:
 //
-// Locks: attachment.mu is held while the mark is written, by those who are about
-// to write; no other is taken under it. Drive.mu guards descriptors and commits in
-// progress and is never held during I/O; writer.mu comes before it. Goroutines: a
-// writer has at most one, writing a buffer out; Commit, Abort and Close wait for it.
+//	.strake/drive        the drive's identity, with a second copy (see package ditto)
+//	.strake/owner        the store that owns the drive, with a second copy
+//	.strake/attachment   the dirty mark, which reveals an unclean shutdown
+//	.strake/lock         locked while the drive is open for writing
+//	.strake/tmp/         uncommitted blobs; emptied by Open
+//
+// # Durability
+//
+// A blob is written to a temporary file, synced, and linked to its name. It stays hidden from readers until its
+// directory has been synced too.
+//
+// # Fencing
+//
+// On a NAS without locks, another store or a copy of this one can take over an open drive. Every deletion and
+// replacement therefore rereads the owner record first, and commits do so every few seconds.
+//
+// # Concurrency
+//
+// The lock order is writer.mu, Drive.measureMu, Drive.mu. Drive.mu is never held during I/O. attachment.mu is held
+// while the mark is written, and no other lock is acquired under it. A writer has at most one background write,
+// for which Commit, Abort and Close wait.
 package dir
 
 import (
@@ -49,14 +60,13 @@ const (
 	tempDir    = "tmp"
 )
 
-// WriteMode is how blobs reach the disk.
+// WriteMode selects how blobs are written.
 type WriteMode int
 
-// The modes.
+// The write modes.
 const (
-	// WriteDirect bypasses the page cache with O_DIRECT, or is WriteBuffered
-	// where the file system refuses that. Its speed and its cost in CPU do not
-	// depend on how much free memory the host has at hand.
+	// WriteDirect bypasses the page cache with O_DIRECT, so that throughput and CPU cost do not depend on the
+	// host's free memory. It falls back to WriteBuffered if the file system refuses O_DIRECT.
 	WriteDirect WriteMode = iota
 	// WriteBuffered goes through the page cache, starting write-out early so
 	// that the final fdatasync is short.
@@ -68,49 +78,45 @@ const (
 	DefaultReserve   = 256 << 20 // bytes
 	DefaultOpenFiles = 256
 	DefaultBuffer    = 2 << 20   // bytes
-	LeastBuffer      = 256 << 10 // bytes, where memory is short
+	LeastBuffer      = 256 << 10 // bytes; for hosts with little memory
 )
 
-// Options say which directory, and how.
+// Options configures Open. Only Path is required.
 type Options struct {
 	FS   osfs.FS // nil: osfs.OS
 	Path string
-	// Expect is the id the directory must have; zero: any.
+	// Expect is the ID that the drive must have. Zero accepts any.
 	Expect fsapi.DriveID
-	// Role is what it must be for; "": a drive.
+	// Role is the role that the identity record must have. Empty means an ordinary drive.
 	Role identity.Role
-	// Owner is the store that it must belong to, and belongs to from now on if it
-	// belongs to none; nil: any. TakeOver: whichever it belongs to.
+	// Owner is the store that must own the drive, and that claims it if it has no owner. Nil skips the check.
+	// With TakeOver, the store claims the drive even from another owner.
 	Owner    *identity.Owner
 	TakeOver bool
-	// Claiming is asked before Owner is written there; nil: nobody is.
+	// Claiming, if not nil, is called before the owner record is written.
 	Claiming identity.ClaimHook
-	// ReadOnly opens a place that another process writes to: it must belong to
-	// Owner already, nothing in it is changed, and what would fails with
-	// fsapi.ReadOnly.
+	// ReadOnly opens a drive that another process writes to. Owner must already own it. Nothing is modified,
+	// and calls that would do so return fsapi.ReadOnly.
 	ReadOnly bool
-	// Name, Tier, Domain and Disk go into Info.
+	// Name, Tier, Domain, Disk and Spindown are reported by Info.
 	Name, Tier, Domain, Disk string
-	// Spindown goes there, too.
-	Spindown bool
-	// Reserve is bytes of the file system that blobs must leave free; zero:
-	// DefaultReserve; negative: none. Replace may use them.
+	Spindown                 bool
+	// Reserve is the number of bytes that new blobs must leave free on the file system. Zero means
+	// DefaultReserve, and a negative value none. Replace may use the reserve.
 	Reserve int64
-	// Quota is bytes of blobs; 0: no bound but the file system's. Replace may exceed it.
+	// Quota limits the total size of blobs in bytes. Zero means no limit. Replace may exceed it.
 	Quota int64
 	Write WriteMode
-	// OpenFiles bounds the descriptors kept open for reading, besides those in
-	// use at the moment; zero: DefaultOpenFiles.
+	// OpenFiles limits the cache of read descriptors, not counting those in use. Zero means DefaultOpenFiles.
 	OpenFiles int
-	// Buffer is bytes of each of the two buffers of a writer that copies, rounded up to
-	// osfs.DirectAlign; zero: DefaultBuffer. Up to 8 free ones are kept.
+	// Buffer is the size in bytes of each of a writer's two copy buffers, rounded up to osfs.DirectAlign. Zero
+	// means DefaultBuffer. Up to 8 idle buffers are pooled.
 	Buffer int
-	// Clock says since when what was written is at risk; nil: the machine's, as
-	// times of blobs are the file system's.
+	// Clock dates the dirty mark. Nil means the real clock, which matches the file system's times of blobs.
 	Clock clock.Clock
 }
 
-func (o *Options) fill() {
+func (o *Options) setDefaults() {
 	if o.FS == nil {
 		o.FS = osfs.OS{}
 	}
@@ -126,35 +132,35 @@ func roundUp(n int) int { return (n + osfs.DirectAlign - 1) / osfs.DirectAlign *
 
 // Drive is a directory that is open as a drive. Safe for concurrent use.
 type Drive struct {
-	opts    Options
-	fs      osfs.FS
-	info    drive.Info
-	lock    io.Closer // nil where the file system has no locks
-	direct  bool
-	links   atomic.Bool // hard links work, as far as is known
-	temps   atomic.Uint64
-	buffers chan []byte // free buffers of opts.Buffer bytes
-	handles handles
-	claimed *identity.Ownership // nil: whoever's it is
+	opts      Options
+	fs        osfs.FS
+	info      drive.Info
+	lock      io.Closer // nil where the file system has no locks
+	direct    bool
+	links     atomic.Bool // false once the file system has refused a hard link
+	temps     atomic.Uint64
+	buffers   chan []byte // free buffers of opts.Buffer bytes
+	handles   handles
+	ownership *identity.Ownership // nil if ownership is not checked
 
-	checking sync.Mutex // held by CheckRecords
-	damage   ditto.Log
+	recordsMu sync.Mutex // held by CheckRecords
+	damage    ditto.Log
 
 	priority commitPriority
 	attached attachment
-	used     *drive.Usage // bytes of blobs, and of those being written; counted where there is a quota
+	used     *drive.Usage // bytes of committed and uncommitted blobs; measured only with a quota
 
-	measuring sync.Mutex // held by a writer that needs more room; before mu
+	measureMu sync.Mutex // serializes the refills of space budgets
 
 	mu sync.Mutex
 	// All below is guarded by mu.
-	closed  bool
-	calls   int                // running
-	idle    chan struct{}      // closed when closed and no calls run
-	commits map[string]*commit // running, by blob
-	lost    map[string]bool    // hidden until the next Open: neither made durable nor removed
-	synced  map[string]bool    // directories whose names are durable
-	writers map[*writer]struct{}
+	closed   bool
+	calls    int                // number of running calls
+	idle     chan struct{}      // closed when the last call ends after Close
+	commits  map[string]*commit // running commits, by blob name
+	unsynced map[string]bool    // names that could be neither synced nor removed; hidden until the next Open
+	synced   map[string]bool    // directories whose names are durable
+	writers  map[*writer]struct{}
 }
 
 var (
@@ -164,12 +170,12 @@ var (
 	_ drive.RecordChecker = (*Drive)(nil)
 )
 
-// Open opens the drive in a directory that Init made one. fsapi.NotExist: there
-// is none; fsapi.Stale: it is another one than expected; fsapi.Busy: a process
-// has it open; fsapi.Corrupt: its identity is damaged.
+// Open opens a drive that Init has created. It returns fsapi.NotExist if the directory holds no drive,
+// fsapi.Stale if it holds another than o.Expect, fsapi.Busy if another process has it open, and fsapi.Corrupt
+// if its identity is damaged.
 func Open(o Options) (*Drive, error) {
-	o.fill()
-	if err := o.opening().RestoreIdentity(recordsOf(o.FS, o.Path), o.Expect); err != nil {
+	o.setDefaults()
+	if err := o.openRequest().RestoreIdentity(recordsOf(o.FS, o.Path), o.Expect); err != nil {
 		return nil, err
 	}
 	id, err := ReadIdentity(o.FS, o.Path)
@@ -184,11 +190,13 @@ func Open(o Options) (*Drive, error) {
 	}
 	d := &Drive{
 		opts: o, fs: o.FS,
-		info: drive.Info{ID: id.ID, Name: o.Name, Kind: "dir", Where: o.Path, Tier: o.Tier, Domain: o.Domain, Disk: o.Disk, Spindown: o.Spindown},
+		info: drive.Info{
+			ID: id.ID, Name: o.Name, Kind: "dir", Where: o.Path, Tier: o.Tier, Domain: o.Domain, Disk: o.Disk, Spindown: o.Spindown,
+		},
 
 		buffers: make(chan []byte, 8), idle: make(chan struct{}),
 		handles: newHandles(o.OpenFiles),
-		commits: map[string]*commit{}, lost: map[string]bool{}, synced: map[string]bool{}, writers: map[*writer]struct{}{},
+		commits: map[string]*commit{}, unsynced: map[string]bool{}, synced: map[string]bool{}, writers: map[*writer]struct{}{},
 	}
 	d.links.Store(true)
 	d.used = drive.NewUsage(o.Clock, d.listCounted)
@@ -204,13 +212,14 @@ func Open(o Options) (*Drive, error) {
 	if err := d.takeLock(); err != nil {
 		return nil, err
 	}
-	if err = d.claim(); err == nil { // the temporary files of a refused drive are another server's
+	if err = d.claim(); err == nil { // claim first: the temporary files may belong to another server
 		err = errors.Join(d.clearTemps(), d.loadMark())
 	}
 	if err != nil {
 		return nil, errors.Join(err, d.unlock())
 	}
-	d.claimed = identity.NewOwnership(d.opts.Owner, o.Path, o.Clock.Now, func(context.Context) (identity.Owner, error) { return d.owner() })
+	d.ownership = identity.NewOwnership(d.opts.Owner, o.Path, o.Clock.Now,
+		func(context.Context) (identity.Owner, error) { return d.readOwner() })
 	d.direct = o.Write == WriteDirect && d.probeDirect()
 	if err := d.countUsed(); err != nil {
 		return nil, errors.Join(err, d.unlock())
@@ -227,13 +236,13 @@ func (d *Drive) takeLock() error {
 		return fsapi.Errorf(fsapi.Busy, "drive %s in %s is in use by another process", d.info.ID, d.opts.Path)
 	case osfs.Lockless(err):
 	default:
-		return d.fail(err, "lock", "")
+		return d.wrapError(err, "lock", "")
 	}
 	return nil
 }
 
-// Locked reports whether the drive in a directory is open for writing, as far as its file system
-// has locks. It takes the lock for a moment.
+// Locked reports whether a process has the drive open for writing, by briefly taking its lock. It returns false
+// on a file system without locks.
 func Locked(fsys osfs.FS, root string) bool {
 	lock, err := fsys.Lock(path.Join(root, privateDir, lockFile))
 	if err == nil {
@@ -249,29 +258,29 @@ func (d *Drive) unlock() error {
 	return d.lock.Close()
 }
 
-// clearTemps removes what a crash left of blobs never committed.
+// clearTemps removes the uncommitted blobs that a crash has left.
 func (d *Drive) clearTemps() error {
 	tmp := path.Join(d.opts.Path, privateDir, tempDir)
 	if err := d.fs.MkdirAll(tmp, 0o700); err != nil {
-		return d.fail(err, "open", "")
+		return d.wrapError(err, "open", "")
 	}
 	names, err := d.fs.ReadDir(tmp)
 	if err != nil {
-		return d.fail(err, "open", "")
+		return d.wrapError(err, "open", "")
 	}
 	for _, name := range names {
 		if osfs.Leftover(name) {
 			continue
 		}
 		if err := osfs.RemoveSeen(d.fs, path.Join(tmp, name)); err != nil {
-			return d.fail(err, "remove what a crash left of", name)
+			return d.wrapError(err, "remove the temporary file", name)
 		}
 	}
 	return nil
 }
 
-// probeDirect writes a little with O_DIRECT: some file systems refuse the open,
-// some the write.
+// probeDirect reports whether O_DIRECT works. It tries a write, because some file systems accept the open and
+// refuse only that.
 func (d *Drive) probeDirect() bool {
 	name := d.tempName()
 	f, err := d.fs.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL|osfs.DirectIO, 0o600)
@@ -292,14 +301,14 @@ func (d *Drive) tempName() string {
 	return path.Join(d.opts.Path, privateDir, tempDir, string(digits[:]))
 }
 
-// enter begins a call unless the drive is closed or ctx has ended; leave ends
-// it.
+// enter registers a call, so that Close waits for the matching leave. It fails if ctx is done, or if the drive
+// is closed or known to have been taken over.
 func (d *Drive) enter(ctx context.Context, verb, name string) error {
 	if err := ctx.Err(); err != nil {
-		return d.fail(err, verb, name)
+		return d.wrapError(err, verb, name)
 	}
-	if err := d.claimed.TakeoverError(); err != nil {
-		return d.fail(err, verb, name)
+	if err := d.ownership.TakeoverError(); err != nil {
+		return d.wrapError(err, verb, name)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -319,7 +328,7 @@ func (d *Drive) leave() {
 	}
 }
 
-// enterBlob is enter for a call that names a blob.
+// enterBlob validates a blob's name and calls enter.
 func (d *Drive) enterBlob(ctx context.Context, verb, name string) error {
 	if err := drive.CheckName(name); err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "drive "+d.info.Label()+": "+verb)
@@ -327,7 +336,7 @@ func (d *Drive) enterBlob(ctx context.Context, verb, name string) error {
 	return d.enter(ctx, verb, name)
 }
 
-// enterWrite is enterBlob for a call that changes something.
+// enterWrite checks that the drive is writable and calls enterBlob.
 func (d *Drive) enterWrite(ctx context.Context, verb, name string) error {
 	if err := d.writable(verb, name); err != nil {
 		return err
@@ -335,23 +344,23 @@ func (d *Drive) enterWrite(ctx context.Context, verb, name string) error {
 	return d.enterBlob(ctx, verb, name)
 }
 
-// claimAge is how old what is known of the owner may be where a blob is added; of
-// what removes or replaces one, nothing may be old. What another store does not
-// know it leaves alone for longer.
-const claimAge = 5 * time.Second
+// commitOwnerAge is the maximum age of the ownership check on which a commit relies. A late commit only adds a
+// blob that the new owner does not know, and that it leaves alone for longer than this. Deletions and
+// replacements destroy data, and always check afresh.
+const commitOwnerAge = 5 * time.Second
 
-// ours refuses a change of a directory that was taken over (D7).
-func (d *Drive) ours(ctx context.Context, age time.Duration, verb, name string) error {
-	err := d.claimed.Verify(ctx, age)
+// verifyOwner fails if the drive has been taken over (D7). It may reuse a check that is younger than age.
+func (d *Drive) verifyOwner(ctx context.Context, age time.Duration, verb, name string) error {
+	err := d.ownership.Verify(ctx, age)
 	if err == nil {
 		return nil
 	}
-	return d.fail(err, verb, name)
+	return d.wrapError(err, verb, name)
 }
 
 // CheckOwner implements drive.OwnerChecker.
 func (d *Drive) CheckOwner(ctx context.Context) error {
-	return d.ours(ctx, 0, "read the drive's owner", "")
+	return d.verifyOwner(ctx, 0, "read the drive's owner", "")
 }
 
 func (d *Drive) writable(verb, name string) error {
@@ -364,14 +373,15 @@ func (d *Drive) writable(verb, name string) error {
 // Info implements drive.Drive.
 func (d *Drive) Info() drive.Info { return d.info }
 
-// Direct says whether blobs are written with O_DIRECT.
+// Direct reports whether blobs are written with O_DIRECT.
 func (d *Drive) Direct() bool { return d.direct }
 
-// fail gives an error of the file system its kind and names drive and blob.
-func (d *Drive) fail(err error, verb, name string) error {
+// wrapError classifies a file system error and adds the names of the drive and blob. It returns fsapi.NotExist
+// only after it has confirmed that the drive is still mounted.
+func (d *Drive) wrapError(err error, verb, name string) error {
 	kind := kindOf(err)
 	if kind == fsapi.NotExist {
-		if err := d.here(verb, name); err != nil {
+		if err := d.requireMounted(verb, name); err != nil {
 			return err
 		}
 	}
@@ -381,38 +391,37 @@ func (d *Drive) fail(err error, verb, name string) error {
 	return fsapi.Errorf(kind, "drive %s: %s: %w", d.info.Label(), drive.DescribeCall(verb, name), err)
 }
 
-// here says whether the directory still holds this drive. A disk that was taken
-// away leaves an empty mount point, where no blob is, and all of them are well.
-// What keeps the identity from being read has its own kind.
-func (d *Drive) here(verb, name string) error {
-	if err := d.mounted(); err != nil {
+// requireMounted calls checkMounted, and adds the drive and operation to its error.
+func (d *Drive) requireMounted(verb, name string) error {
+	if err := d.checkMounted(); err != nil {
 		return fsapi.Errorf(fsapi.KindOf(err), "drive %s: %s: %w", d.info.Label(), drive.DescribeCall(verb, name), err)
 	}
 	return nil
 }
 
-// mounted is here for callers that name the drive themselves.
-func (d *Drive) mounted() error {
+// checkMounted returns fsapi.NoDevice unless the directory still holds this drive. An unmounted disk leaves an
+// empty mount point, which must not be mistaken for the loss of all blobs. Other read errors keep their kind.
+func (d *Drive) checkMounted() error {
 	id, err := ReadIdentity(d.fs, d.opts.Path)
 	switch {
 	case err == nil && id.ID != d.info.ID:
 		return fsapi.Errorf(fsapi.NoDevice, "%s holds drive %s now: another disk is mounted there", d.opts.Path, id.ID)
 	case errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.Corrupt):
-		return fsapi.Errorf(fsapi.NoDevice, "%v", err) // not wrapped: no blob is missing
+		return fsapi.Errorf(fsapi.NoDevice, "%v", err) // %v drops the kind, which callers would take for a lost blob
 	}
 	return err
 }
 
-// owner reads whose the drive is. A new disk at the same path belongs to the same
-// store: without the look at the identity its blobs would be deleted as this drive's.
-func (d *Drive) owner() (identity.Owner, error) {
-	if err := d.mounted(); err != nil {
+// readOwner reads the owner record after checking the drive's identity. A replacement disk at the same path has
+// the same owner, so without that check its blobs could be deleted as if they were this drive's.
+func (d *Drive) readOwner() (identity.Owner, error) {
+	if err := d.checkMounted(); err != nil {
 		return identity.Owner{}, err
 	}
 	return parseOwner(recordsOf(d.fs, d.opts.Path).Owner.LoadFirst(), d.opts.Path)
 }
 
-// kindOf is the kind of an error of osfs.
+// kindOf classifies an error from osfs. The default is fsapi.IO.
 func kindOf(err error) fsapi.Kind {
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
@@ -433,32 +442,32 @@ func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
 		return drive.Capacity{}, err
 	}
 	defer d.leave()
-	return d.capacity(d.bounds(ctx))
+	return d.capacity(d.limits(ctx))
 }
 
-// bounds are what writes keep to: some more than others.
-type bounds struct {
-	keep  func(total int64) int64 // bytes that are to stay free on a file system of that size
-	quota int64                   // bytes of blobs; 0: any
+// spaceLimits holds the reserve and quota for one call. Its context may relax the configured values.
+type spaceLimits struct {
+	reserve func(total int64) int64 // bytes to leave free on a file system of the given size
+	quota   int64                   // bytes; 0 means no limit
 }
 
-func (d *Drive) bounds(ctx context.Context) bounds {
-	b := bounds{keep: func(total int64) int64 { return drive.EffectiveReserve(ctx, d.opts.Reserve, total) }}
+func (d *Drive) limits(ctx context.Context) spaceLimits {
+	b := spaceLimits{reserve: func(total int64) int64 { return drive.EffectiveReserve(ctx, d.opts.Reserve, total) }}
 	if d.opts.Quota > 0 {
 		b.quota = drive.EffectiveQuota(ctx, d.opts.Quota)
 	}
 	return b
 }
 
-func (d *Drive) capacity(b bounds) (drive.Capacity, error) {
-	if err := d.here("measure", ""); err != nil {
+func (d *Drive) capacity(b spaceLimits) (drive.Capacity, error) {
+	if err := d.requireMounted("measure", ""); err != nil {
 		return drive.Capacity{}, err
 	}
 	c, err := d.fs.StatFS(d.opts.Path)
 	if err != nil {
 		return drive.Capacity{}, fsapi.Errorf(fsapi.IO, "drive %s: measure: %w", d.info.Label(), err)
 	}
-	free := max(c.Avail-b.keep(c.Total), 0)
+	free := max(c.Avail-b.reserve(c.Total), 0)
 	out := drive.Capacity{Total: c.Total, Used: c.Total - c.Free, Avail: free, Free: free}
 	if b.quota > 0 {
 		used, err := d.used.Measure(context.Background())
@@ -491,13 +500,13 @@ func (d *Drive) Close() error {
 	for _, w := range writers {
 		w.Abort()
 	}
-	if !d.opts.ReadOnly && d.claimed.Verify(context.Background(), 0) == nil && d.mounted() == nil {
-		d.detach()
+	if !d.opts.ReadOnly && d.ownership.Verify(context.Background(), 0) == nil && d.checkMounted() == nil {
+		d.markClean()
 	}
 	d.handles.closeAll()
 	err := d.unlock()
 	if err != nil {
-		return d.fail(err, "close", "")
+		return d.wrapError(err, "close", "")
 	}
 	return nil
 }

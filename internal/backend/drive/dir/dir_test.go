@@ -88,7 +88,7 @@ func noLinks(c osfstest.Call) osfstest.Outcome {
 // An empty mount point has no blobs, and a blob that is not there is not the same
 // as a disk that is not: nothing is taken for lost, listed as empty or written
 // beside the disk.
-func TestDriveThatIsNotThere(t *testing.T) {
+func TestUnmountedDrive(t *testing.T) {
 	ctx := t.Context()
 	root := t.TempDir()
 	at := filepath.Join(root, "disk")

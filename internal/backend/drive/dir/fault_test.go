@@ -190,7 +190,7 @@ func TestIdentity(t *testing.T) {
 	wantKind(t, dir.Init(m, "/full", dir.Identity{ID: 7}), fsapi.NotEmpty)
 }
 
-func TestLeftoversGo(t *testing.T) {
+func TestOpenRemovesTempFiles(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	o := dir.Options{FS: m, Path: "/drive"}
 	must(t, made(t, o).Close())

@@ -8,17 +8,16 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// handles keeps files open for reading, the most recently used ones. Safe for
-// concurrent use.
+// handles is an LRU cache of files that are open for reading. It is safe for concurrent use.
 type handles struct {
 	mu     sync.Mutex
 	byName lru.Cache[string, *handle] // guarded by mu
-	// forgotten counts calls of forget: a file opened before one of them may
-	// be another than the name has now.
-	forgotten uint64
+	// generation counts invalidations. A file whose open overlapped one is not cached, because its name may
+	// have been deleted or replaced meanwhile. Guarded by mu.
+	generation uint64
 }
 
-// handle is an open file.
+// handle is a reference-counted open file.
 type handle struct {
 	file osfs.File
 	refs atomic.Int32 // one per reader, and one while it is cached
@@ -28,8 +27,8 @@ func newHandles(limit int) handles {
 	return handles{byName: lru.Cache[string, *handle]{Limit: int64(limit), OnRemove: (*handle).release}}
 }
 
-// acquire gives the open file of a name, which open opens if need be. The
-// caller gives it back with release.
+// acquire returns the cached handle for name, or calls open without holding the lock. The caller must release
+// it.
 func (h *handles) acquire(name string, open func() (osfs.File, error)) (*handle, error) {
 	h.mu.Lock()
 	if x, ok := h.byName.Get(name); ok {
@@ -37,7 +36,7 @@ func (h *handles) acquire(name string, open func() (osfs.File, error)) (*handle,
 		h.mu.Unlock()
 		return x, nil
 	}
-	forgotten := h.forgotten
+	generation := h.generation
 	h.mu.Unlock()
 	f, err := open()
 	if err != nil {
@@ -47,7 +46,7 @@ func (h *handles) acquire(name string, open func() (osfs.File, error)) (*handle,
 	x.refs.Store(1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.forgotten == forgotten {
+	if h.generation == generation {
 		x.refs.Add(1)
 		h.byName.Put(name, x, 1)
 	}
@@ -61,11 +60,11 @@ func (x *handle) release() {
 	}
 }
 
-// forget makes sure that later readers open the name again.
-func (h *handles) forget(name string) {
+// invalidate makes later readers reopen name. Current readers keep their handle.
+func (h *handles) invalidate(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.forgotten++
+	h.generation++
 	h.byName.Remove(name)
 }
 
@@ -73,6 +72,6 @@ func (h *handles) forget(name string) {
 func (h *handles) closeAll() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.forgotten++
+	h.generation++
 	h.byName.Shrink(0)
 }

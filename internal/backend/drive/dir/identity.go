@@ -12,20 +12,19 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Identity is what tells a drive from any other directory. It is the text of
-// .strake/drive.
+// Identity is the record in .strake/drive that marks a directory as a particular drive.
 type Identity = identity.Identity
 
-// Private is the directory of a drive that is not for blobs. Others may keep files of their own in it:
-// package remote has one called term.
+// Private returns the subdirectory of a drive that holds no blobs. Other packages may store files there, as
+// package remote does with "term".
 func Private(root string) string { return path.Join(root, privateDir) }
 
 func recordsOf(fsys osfs.FS, root string) identity.Records {
 	return identity.RecordsIn(ditto.Disk{FS: fsys}, Private(root))
 }
 
-// ReadIdentity reads who the drive in a directory is. fsapi.NotExist: there is
-// none; it may be a mount point with nothing mounted.
+// ReadIdentity reads the identity of the drive at root. It returns fsapi.NotExist if there is none, which may
+// mean that the disk is not mounted.
 func ReadIdentity(fsys osfs.FS, root string) (Identity, error) {
 	switch s := recordsOf(fsys, root).Identity.LoadFirst(); {
 	case s.Err == nil:
@@ -39,8 +38,7 @@ func ReadIdentity(fsys osfs.FS, root string) (Identity, error) {
 	}
 }
 
-// ReadOwner reads which store the drive in a directory belongs to.
-// fsapi.NotExist: to none.
+// ReadOwner reads the owner record of the drive at root. It returns fsapi.NotExist if the drive has no owner.
 func ReadOwner(fsys osfs.FS, root string) (identity.Owner, error) {
 	return parseOwner(recordsOf(fsys, root).Owner.Load(), root)
 }
@@ -64,8 +62,8 @@ func (d *Drive) CheckRecords(ctx context.Context, repair bool) ([]ditto.Finding,
 		return nil, err
 	}
 	defer d.leave()
-	d.checking.Lock()
-	defer d.checking.Unlock()
+	d.recordsMu.Lock()
+	defer d.recordsMu.Unlock()
 	found, err := recordsOf(d.fs, d.opts.Path).Check(d.info.ID, d.opts.Owner, repair)
 	if err != nil {
 		return nil, err
@@ -73,8 +71,8 @@ func (d *Drive) CheckRecords(ctx context.Context, repair bool) ([]ditto.Finding,
 	return d.damage.Report(found), nil
 }
 
-// Release lets the drive in a directory belong to no store. fsapi.NotExist or Stale:
-// the drive is not there, or another one is, which stays as it is.
+// Release removes the owner record of the drive id at root. It changes nothing, and returns fsapi.NotExist or
+// fsapi.Stale, if root holds no drive or a different one.
 func Release(fsys osfs.FS, root string, id fsapi.DriveID) error {
 	found, err := ReadIdentity(fsys, root)
 	if err != nil {
@@ -89,7 +87,8 @@ func Release(fsys osfs.FS, root string, id fsapi.DriveID) error {
 	return nil
 }
 
-// claim makes the directory belong to the store that opens it, and then repairs its records. The lock is held.
+// claim checks that Options.Owner may use the drive. Unless the drive is read-only, it then repairs damaged
+// copies of the records and updates the owner record. The caller of a writable drive holds the lock file.
 func (d *Drive) claim() error {
 	o := &d.opts
 	if o.Owner == nil {
@@ -98,17 +97,18 @@ func (d *Drive) claim() error {
 	records := recordsOf(d.fs, o.Path)
 	owner := records.Owner.Load()
 	found, err := parseOwner(owner, o.Path)
-	mark, aerr := o.opening().Admit(context.Background(), found, err)
+	mustWrite, aerr := o.openRequest().Admit(context.Background(), found, err)
 	if aerr != nil || o.ReadOnly {
 		return aerr
 	}
-	d.damage.Note(append(records.Identity.Load().Check(true), owner.Check(!mark)...))
-	if !mark {
+	d.damage.Note(append(records.Identity.Load().Check(true), owner.Check(!mustWrite)...))
+	if !mustWrite {
 		return nil
 	}
 	werr := records.Owner.Write(identity.AppendOwner(nil, *o.Owner))
-	if kindOf(werr) == fsapi.NoSpace && err == nil && found.Store == o.Owner.Store && !o.TakeOver {
-		// What is there can be read, and removed, as it was claimed last.
+	alreadyOwned := err == nil && found.Store == o.Owner.Store && !o.TakeOver
+	if alreadyOwned && kindOf(werr) == fsapi.NoSpace {
+		// A full drive must still open, so that blobs can be read and deleted. Keep the stored incarnation.
 		mine := *o.Owner
 		mine.Incarnation = found.Incarnation
 		o.Owner = &mine
@@ -117,12 +117,14 @@ func (d *Drive) claim() error {
 	return fsapi.Wrap(kindOf(werr), werr, "claim drive in "+o.Path)
 }
 
-func (o *Options) opening() identity.OpenRequest {
-	return identity.OpenRequest{Owner: o.Owner, Role: o.Role, Where: o.Path, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, BeforeClaim: o.Claiming}
+func (o *Options) openRequest() identity.OpenRequest {
+	return identity.OpenRequest{
+		Owner: o.Owner, Role: o.Role, Where: o.Path, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, BeforeClaim: o.Claiming,
+	}
 }
 
-// Init makes a directory, which need not exist and must be empty, a drive. The
-// identity is written last and durably: without it there is no drive.
+// Init creates a drive in a missing or empty directory. It writes the identity last, so a crash leaves either a
+// complete drive or none. It returns fsapi.Exist for an existing drive, and fsapi.NotEmpty for other content.
 func Init(fsys osfs.FS, root string, id Identity) error {
 	if id.ID == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "make drive in %s: id zero is not a drive", root)
@@ -138,8 +140,9 @@ func Init(fsys osfs.FS, root string, id Identity) error {
 			if old, err := ReadIdentity(fsys, root); !errors.Is(err, fsapi.NotExist) {
 				return fsapi.Errorf(fsapi.Exist, "%s is already drive %s", root, old.ID)
 			}
-			if groups, _ := fsys.ReadDir(path.Join(Private(root), "groups")); len(groups) > 0 { // mostly there is no such directory
-				return fsapi.Errorf(fsapi.NotEmpty, "make drive in %s: it holds drives of metadata groups in %s; give an empty directory", root, privateDir)
+			if groups, _ := fsys.ReadDir(path.Join(Private(root), "groups")); len(groups) > 0 { // usually does not exist
+				return fsapi.Errorf(fsapi.NotEmpty, "make drive in %s: it holds drives of metadata groups in %s; give an empty directory",
+					root, privateDir)
 			}
 		default:
 			return fsapi.Errorf(fsapi.NotEmpty, "make drive in %s: it holds %q; give an empty directory", root, name)

@@ -9,15 +9,17 @@ import (
 	"sync"
 )
 
-// A drive shares its quota with the drives inside its Private directory, which further metadata groups use.
+// Additional metadata groups keep their own drives inside a drive's Private directory. The outer drive and the
+// nested ones share one quota.
 
-// quotaUsers has the drives with a quota that this process has opened, by path. A closed one stays, as its blobs do.
+// quotaUsers holds, by path, every drive with a quota that this process has opened. Closed drives are kept,
+// because their blobs still take space.
 var quotaUsers struct {
 	sync.Mutex
 	byPath map[string]*Drive // replaced, never changed in place
 }
 
-// outermost returns the path of the drive that a drive is inside of, or its own.
+// outermost returns the path of the enclosing drive, or at itself if the drive is not nested.
 func outermost(at string) string {
 	root, _, _ := strings.Cut(at, "/"+privateDir+"/")
 	return root

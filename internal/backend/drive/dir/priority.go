@@ -6,17 +6,18 @@ import (
 )
 
 const (
-	// maxSmallBlob is the size in bytes up to which a blob's commit goes before the writes of other blobs.
+	// maxSmallBlob is the size in bytes up to which a blob's commit has priority over other writes.
 	maxSmallBlob = 8 << 20
-	// slowCommit is how long such a commit runs before they make room for it. On a fast disk they never do.
+	// slowCommit is how long such a commit runs before other writes are throttled. Fast disks never reach it.
 	slowCommit = 200 * time.Millisecond
-	// shortWrite is the most bytes of one write meanwhile, a multiple of osfs.DirectAlign.
+	// shortWrite is the maximum size of a throttled write, a multiple of osfs.DirectAlign.
 	shortWrite = 512 << 10
 )
 
-// commitPriority keeps a slow disk's queue short for the commit of a small blob. That is a chain of about ten requests,
-// each of which would wait behind a block of every copy. Writes are then short and go one at a time, so the disk stays
-// busy. The zero value is ready. Safe for concurrent use.
+// commitPriority limits the latency of small commits on a slow disk. A commit is a chain of about ten dependent
+// requests, each of which would queue behind a large write from every bulk copy. While a small commit is slow,
+// bulk writes are split up and issued one at a time, which keeps the queue short and the disk busy. The zero
+// value is ready to use. It is safe for concurrent use.
 type commitPriority struct{ current atomic.Pointer[urgentCommit] }
 
 type urgentCommit struct {
@@ -24,14 +25,15 @@ type urgentCommit struct {
 	done    chan struct{}
 }
 
-// beginCommit announces the commit of size bytes, until end is called.
+// beginCommit registers a commit of size bytes. The caller must call end when the commit has finished.
 func (p *commitPriority) beginCommit(size int64) (end func()) {
 	if size > maxSmallBlob {
 		return func() {}
 	}
 	done := make(chan struct{})
 	timer := time.AfterFunc(slowCommit, func() {
-		if c := (&urgentCommit{make(chan struct{}, 1), make(chan struct{})}); p.current.CompareAndSwap(nil, c) {
+		c := &urgentCommit{writing: make(chan struct{}, 1), done: make(chan struct{})}
+		if p.current.CompareAndSwap(nil, c) {
 			<-done
 			p.current.Store(nil)
 			close(c.done)
@@ -43,8 +45,8 @@ func (p *commitPriority) beginCommit(size int64) (end func()) {
 	}
 }
 
-// piece returns how many of n bytes to write in one request.
-func (p *commitPriority) piece(n int) int {
+// writeSize returns how many of n bytes to write in one request.
+func (p *commitPriority) writeSize(n int) int {
 	if p.current.Load() != nil {
 		return min(n, shortWrite)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
-func TestWritesMakeRoomForASlowCommit(t *testing.T) {
+func TestWritesYieldToSlowCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), func(osfstest.Call) osfstest.Outcome { return osfstest.Outcome{} })
 		d := made(t, dir.Options{FS: disk, Path: "/drive"})

@@ -11,32 +11,32 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// commit is the commit of a blob in progress.
+// commit is an exclusive claim on a blob's name while the blob is being published.
 type commit struct {
-	done   chan struct{} // closed at the end
-	hidden bool          // the name may be there, not durable yet; written by its commit, under Drive.mu
+	done   chan struct{} // closed by endCommit
+	hidden bool          // the name may exist but is not durable; set by the committer under Drive.mu
 }
 
-// publish gives a synced temporary file its blob's name, durably, and shows it
-// then. Two of one name wait for each other.
+// publish links a synced temporary file to its name and syncs the directory. The blob becomes visible only
+// after that. It returns fsapi.Exist if the name is taken. Commits of the same name are serialized.
 func (d *Drive) publish(ctx context.Context, temp, name string) error {
 	c, err := d.beginCommit(ctx, name)
 	if err != nil {
-		return d.fail(err, "commit", name)
+		return d.wrapError(err, "commit", name)
 	}
 	defer d.endCommit(name, c)
 	dir := path.Dir(name)
-	if err = d.syncedDir(dir); err != nil {
-		return d.fail(notBlobs(err), "commit", name)
+	if err = d.ensureDurableDir(dir); err != nil {
+		return d.wrapError(missingDirAsIO(err), "commit", name)
 	}
-	err = d.place(temp, name, c)
+	err = d.link(temp, name, c)
 	if errors.Is(err, fs.ErrExist) {
-		// It may have been placed by a process that was killed before it
-		// synced the directory.
+		// A killed process may have linked the name without syncing the directory. Sync it now, so that
+		// fsapi.Exist implies a durable blob.
 		if err = d.fs.SyncDir(d.file(dir)); err == nil {
 			err = fsapi.Errorf(fsapi.Exist, "there is a blob of that name")
 		}
-		return d.fail(err, "commit", name)
+		return d.wrapError(err, "commit", name)
 	}
 	if err == nil {
 		err = d.fs.SyncDir(d.file(dir))
@@ -45,13 +45,13 @@ func (d *Drive) publish(ctx context.Context, temp, name string) error {
 		d.retract(name)
 	}
 	if err != nil {
-		return d.fail(notBlobs(err), "commit", name)
+		return d.wrapError(missingDirAsIO(err), "commit", name)
 	}
 	return nil
 }
 
-// retract takes back a name that may be there and could not be made durable.
-// Where even that fails the blob stays hidden until the drive is opened again.
+// retract removes a name that could not be made durable. If that fails too, it hides the name until the next
+// Open.
 func (d *Drive) retract(name string) {
 	err := d.fs.Remove(d.file(name))
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
@@ -59,14 +59,14 @@ func (d *Drive) retract(name string) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.lost[name] = true
+	d.unsynced[name] = true
 }
 
-// beginCommit keeps others from committing a name.
+// beginCommit waits for any other commit of name, and excludes further ones until endCommit.
 func (d *Drive) beginCommit(ctx context.Context, name string) (*commit, error) {
 	for {
 		d.mu.Lock()
-		if d.lost[name] {
+		if d.unsynced[name] {
 			d.mu.Unlock()
 			return nil, fsapi.Errorf(fsapi.IO, "an earlier commit failed halfway; open the drive again")
 		}
@@ -93,9 +93,9 @@ func (d *Drive) endCommit(name string, c *commit) {
 	close(c.done)
 }
 
-// place gives the file its name, hidden, unless that is taken: link(2) is
-// atomic in this; where there are no hard links beginCommit has to do.
-func (d *Drive) place(temp, name string, c *commit) error {
+// link hides name from readers and links temp to it, or returns fs.ErrExist. link(2) never overwrites. Without
+// hard links it falls back to rename, and only beginCommit and the Stat prevent an overwrite.
+func (d *Drive) link(temp, name string, c *commit) error {
 	if _, err := d.fs.Stat(d.file(name)); err == nil {
 		return fs.ErrExist
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -114,17 +114,17 @@ func (d *Drive) place(temp, name string, c *commit) error {
 	return osfs.Rename(d.fs, temp, d.file(name))
 }
 
-// prepareDir makes the directory of a blob before the blob's bytes are synced. A journaling file system then commits
-// both together, and the sync in syncedDir writes nothing. Errors are left to publish.
+// prepareDir creates a blob's directory before its data is synced. A journaling file system then commits both
+// together, which makes the sync in ensureDurableDir free. publish reports any error.
 func (d *Drive) prepareDir(ctx context.Context, name string) {
-	if dir := path.Dir(name); dir != "." && !d.isSynced(dir) && d.ours(ctx, claimAge, "commit", name) == nil {
+	if dir := path.Dir(name); dir != "." && !d.isSynced(dir) && d.verifyOwner(ctx, commitOwnerAge, "commit", name) == nil {
 		_ = osfs.MkdirAll(d.fs, d.file(dir), 0o700)
 	}
 }
 
-// syncedDir makes the directory of some blobs, with durable names all the way
-// up. Directories are never removed, so that each is done once.
-func (d *Drive) syncedDir(dir string) error {
+// ensureDurableDir creates dir and syncs the parent of each of its components. Directories are never removed,
+// so the result is cached.
+func (d *Drive) ensureDurableDir(dir string) error {
 	if dir == "." || d.isSynced(dir) {
 		return nil
 	}
@@ -132,7 +132,8 @@ func (d *Drive) syncedDir(dir string) error {
 		return err
 	}
 	for i := 0; i <= len(dir); i++ {
-		if i < len(dir) && dir[i] != '/' || d.isSynced(dir[:i]) {
+		endOfComponent := i == len(dir) || dir[i] == '/'
+		if !endOfComponent || d.isSynced(dir[:i]) {
 			continue
 		}
 		if err := d.fs.SyncDir(path.Dir(d.file(dir[:i]))); err != nil {
@@ -158,17 +159,18 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	}
 	defer d.leave()
 	if len(data) > drive.MaxReplace {
-		return fsapi.Errorf(fsapi.TooBig, "drive %s: replace %s: %d bytes, want at most %d", d.info.Label(), name, len(data), drive.MaxReplace)
+		return fsapi.Errorf(fsapi.TooBig, "drive %s: replace %s: %d bytes, want at most %d",
+			d.info.Label(), name, len(data), drive.MaxReplace)
 	}
-	if err := d.ours(ctx, 0, "replace", name); err != nil {
+	if err := d.verifyOwner(ctx, 0, "replace", name); err != nil {
 		return err
 	}
-	err := d.touch()
+	err := d.markDirty()
 	if err == nil {
 		err = d.replace(ctx, name, data)
 	}
 	if err != nil {
-		return d.fail(notBlobs(err), "replace", name)
+		return d.wrapError(missingDirAsIO(err), "replace", name)
 	}
 	return nil
 }
@@ -179,21 +181,23 @@ func (d *Drive) replace(ctx context.Context, name string, data []byte) error {
 		size -= old.Size()
 	}
 	err := osfs.WriteSynced(d.fs, temp, data, 0o600)
-	if err == nil { // another image may have taken the directory's place; one that does so later lacks temp
-		err = d.claimed.Verify(ctx, 0)
+	if err == nil {
+		// Check again now that temp exists. If another disk image is mounted here after this, it lacks temp and the
+		// rename fails.
+		err = d.ownership.Verify(ctx, 0)
 	}
 	if err == nil {
-		err = d.syncedDir(path.Dir(name))
+		err = d.ensureDurableDir(path.Dir(name))
 	}
 	if err == nil {
-		d.handles.forget(name) // SMB does not replace a file that is open
+		d.handles.invalidate(name) // SMB cannot replace an open file
 		err = osfs.Rename(d.fs, temp, d.file(name))
 	}
 	if err != nil {
-		_ = d.fs.Remove(temp) // or Open will
+		_ = d.fs.Remove(temp) // if this fails, the next Open removes it
 		return err
 	}
-	d.handles.forget(name) // somebody may have opened the old one meanwhile
-	d.count(name, size)
+	d.handles.invalidate(name) // a reader may have cached the old file meanwhile
+	d.addUsage(name, size)
 	return d.fs.SyncDir(path.Dir(d.file(name)))
 }

@@ -27,17 +27,18 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 		return 0, fsapi.Errorf(fsapi.Invalid, "drive %s: read %s: offset %d", d.info.Label(), name, off)
 	}
 	n, err := d.readAt(ctx, name, off, p)
-	if errors.Is(err, syscall.ESTALE) { // a file server that was started anew, or restored, knows the file by its name only
-		d.handles.forget(name)
+	if errors.Is(err, syscall.ESTALE) { // a restarted or restored file server has invalidated the handle
+		d.handles.invalidate(name)
 		n, err = d.readAt(ctx, name, off, p)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		return n, d.fail(err, "read", name)
+		return n, d.wrapError(err, "read", name)
 	}
 	return n, err
 }
 
 func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+	// Other processes replace claims, so a cached descriptor could be out of date.
 	if strings.HasPrefix(name, drive.ClaimPrefix) {
 		f, err := d.openBlob(name)
 		if err != nil {
@@ -56,7 +57,8 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 	}
 	for done := 0; ; {
 		n, err := h.file.ReadAt(p[done:min(done+readPieceBytes, len(p))], off+int64(done))
-		if done += n; err != nil || done == len(p) {
+		done += n
+		if err != nil || done == len(p) {
 			return done, err
 		}
 		progress.Add(ctx, n)
@@ -86,12 +88,12 @@ func (d *Drive) openBlob(name string) (osfs.File, error) {
 	return f, nil
 }
 
-// hidden says whether a blob's name is there but not known to be durable.
+// hidden reports whether name must be treated as missing because it is not known to be durable.
 func (d *Drive) hidden(name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.commits[name]
-	return c != nil && c.hidden || d.lost[name]
+	return c != nil && c.hidden || d.unsynced[name]
 }
 
 // Stat implements drive.Drive.
@@ -105,7 +107,7 @@ func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
 		err = fs.ErrNotExist
 	}
 	if err != nil {
-		return drive.Blob{}, d.fail(err, "stat", name)
+		return drive.Blob{}, d.wrapError(err, "stat", name)
 	}
 	return blobOf(name, info), nil
 }
@@ -117,19 +119,18 @@ func (d *Drive) statBlob(name string) (fs.FileInfo, error) {
 	return d.fs.Stat(d.file(name))
 }
 
-// blobOf describes a blob; its file never changes after it was written.
+// blobOf describes a blob. Its file is immutable, so the mtime is the creation time.
 func blobOf(name string, info fs.FileInfo) drive.Blob {
 	return drive.Blob{Name: name, Size: info.Size(), Created: info.ModTime()}
 }
 
-// List implements drive.Drive. It holds the names of one directory of each
-// level at a time.
+// List implements drive.Drive. It keeps only one directory per level of the tree in memory.
 func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
 	if err := d.enter(ctx, "list", prefix); err != nil {
 		return err
 	}
 	defer d.leave()
-	if err := d.here("list", prefix); err != nil {
+	if err := d.requireMounted("list", prefix); err != nil {
 		return err
 	}
 	l := lister{d: d, ctx: ctx, prefix: prefix, after: after, fn: fn}
@@ -140,7 +141,7 @@ func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Bl
 	return err
 }
 
-// lister is one List.
+// lister holds the state of one List call.
 type lister struct {
 	d             *Drive
 	ctx           context.Context
@@ -148,16 +149,16 @@ type lister struct {
 	fn            func(drive.Blob) error
 }
 
-// walk lists the directory whose blobs' names start with base. It examines an entry only when its turn has come: the
-// directories of a large drive have thousands, and the caller's deadline is for one blob.
+// walk lists the directory base, which is empty or ends in a slash. It stats each entry just before it reports
+// it: a directory may have thousands of entries, and the caller's timeout applies to the wait for each blob.
 func (l *lister) walk(base string) error {
 	names, err := l.names(base)
 	if err != nil {
-		return l.d.fail(err, "list", base)
+		return l.d.wrapError(err, "list", base)
 	}
 	for _, name := range names {
 		if err := l.ctx.Err(); err != nil {
-			return l.d.fail(err, "list", base)
+			return l.d.wrapError(err, "list", base)
 		}
 		name = strings.TrimSuffix(name, "/")
 		info, err := l.d.statBlob(name)
@@ -165,7 +166,7 @@ func (l *lister) walk(base string) error {
 		case errors.Is(err, fs.ErrNotExist):
 			continue // deleted meanwhile
 		case err != nil:
-			return l.d.fail(err, "list", base)
+			return l.d.wrapError(err, "list", base)
 		case info.IsDir() && l.wanted(name+"/"):
 			err = l.walk(name + "/")
 		case !info.IsDir() && l.wanted(name):
@@ -178,8 +179,9 @@ func (l *lister) walk(base string) error {
 	return nil
 }
 
-// names returns what may be wanted of a directory, in order. A subdirectory sorts as if a slash followed its name, which
-// matters only if that name starts another: "a.b" comes before "a/".
+// names returns the entries of a directory that may match, in listing order. A subdirectory sorts as if its
+// name ended in a slash, so "a.b" precedes "a/". That matters, and costs a stat, only if a name is a prefix of
+// the next.
 func (l *lister) names(base string) ([]string, error) {
 	all, err := l.d.fs.ReadDir(path.Join(l.d.opts.Path, base))
 	if errors.Is(err, fs.ErrNotExist) && base != "" {
@@ -189,9 +191,12 @@ func (l *lister) names(base string) ([]string, error) {
 		return nil, err
 	}
 	var names []string
-	for _, name := range all {
-		litter := osfs.Litter(name)
-		if name = base + name; !litter && drive.CheckName(name) == nil && (l.wanted(name) || l.wanted(name+"/")) {
+	for _, entry := range all {
+		name := base + entry
+		if osfs.Litter(entry) || drive.CheckName(name) != nil {
+			continue
+		}
+		if l.wanted(name) || l.wanted(name+"/") {
 			names = append(names, name)
 		}
 	}
@@ -212,7 +217,8 @@ func (l *lister) names(base string) ([]string, error) {
 	return names, nil
 }
 
-// wanted says whether a file, or something in a directory, may be listed.
+// wanted reports whether a blob matches prefix and after. For a name that ends in a slash, it reports whether
+// the directory can contain such a blob.
 func (l *lister) wanted(name string) bool {
 	if strings.HasSuffix(name, "/") {
 		return (strings.HasPrefix(name, l.prefix) || strings.HasPrefix(l.prefix, name)) &&
@@ -227,7 +233,7 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 		return err
 	}
 	defer d.leave()
-	if err := d.ours(ctx, 0, "delete", name); err != nil {
+	if err := d.verifyOwner(ctx, 0, "delete", name); err != nil {
 		return err
 	}
 	err := d.remove(name)
@@ -235,12 +241,12 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 		err = d.fs.SyncDir(path.Dir(d.file(name)))
 	}
 	if err != nil {
-		return d.fail(err, "delete", name)
+		return d.wrapError(err, "delete", name)
 	}
 	return nil
 }
 
-// remove removes a blob, not durably yet.
+// remove unlinks a blob. The caller must sync its directory.
 func (d *Drive) remove(name string) error {
 	info, err := d.statBlob(name)
 	switch {
@@ -249,9 +255,9 @@ func (d *Drive) remove(name string) error {
 	case info.IsDir():
 		return fs.ErrNotExist
 	}
-	d.handles.forget(name) // NFS keeps a file that is open under another name
+	d.handles.invalidate(name) // close it first, or NFS would silly-rename it
 	err = osfs.RemoveSeen(d.fs, d.file(name))
-	d.handles.forget(name)
+	d.handles.invalidate(name)
 	if err == nil {
 		d.used.Add(name, -info.Size())
 	}
@@ -267,7 +273,7 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 		return err
 	}
 	defer d.leave()
-	if err := d.ours(ctx, 0, "delete", "many"); err != nil {
+	if err := d.verifyOwner(ctx, 0, "delete", "many"); err != nil {
 		return err
 	}
 	dirs := map[string]struct{}{}
@@ -276,11 +282,11 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 			return fsapi.Wrap(fsapi.Invalid, err, "drive "+d.info.Label()+": delete")
 		}
 		if err := ctx.Err(); err != nil {
-			return d.fail(err, "delete", name)
+			return d.wrapError(err, "delete", name)
 		}
 		err := d.remove(name)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
-			return d.fail(err, "delete", name)
+			return d.wrapError(err, "delete", name)
 		}
 		if err == nil {
 			dirs[path.Dir(d.file(name))] = struct{}{}
@@ -288,7 +294,7 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 	}
 	for dir := range dirs {
 		if err := d.fs.SyncDir(dir); err != nil {
-			return d.fail(err, "delete", "many")
+			return d.wrapError(err, "delete", "many")
 		}
 	}
 	return nil

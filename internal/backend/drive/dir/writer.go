@@ -12,37 +12,37 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// directMin is the size in bytes from which O_DIRECT is worth its truncation at
-// the end.
+// directMin is the blob size in bytes from which O_DIRECT is worth the cost of truncating its padding.
 const directMin = 128 << 10
 
 // splitMin is the size in bytes from which a separate write of the last, partial page is cheaper than copying all pages.
 const splitMin = 64 << 10
 
-// writer writes a blob into a temporary file. WriteNoCopy writes whole pages from the caller's memory. Other bytes are
-// gathered in a buffer, which is written while the next one is being filled.
+// writer streams a blob into a temporary file, which Commit publishes. WriteNoCopy writes aligned pages
+// directly from the caller's memory. Other data is double-buffered. The first write error is sticky and fails
+// the commit.
 type writer struct {
 	d      *Drive
 	name   string // of the blob
 	temp   string
 	direct bool
 
-	mu     sync.Mutex // uncontended, but for Close of the drive
-	file   osfs.File  // nil: done
-	closed bool       // it is: all is written
+	mu     sync.Mutex // contended only by Drive.Close
+	file   osfs.File  // nil after Commit or Abort
+	closed bool       // finish has closed file
 	buf    []byte     // nil until bytes must be copied
 	n      int        // bytes in buf
-	off    int64      // bytes handed over to be written
-	// reserved is bytes preallocated, which may exceed what is written.
+	off    int64      // file offset of buf: all earlier bytes are written or in flight
+	// reserved is the number of preallocated bytes, which may exceed the final size.
 	reserved int64
-	room     *room        // of a blob whose size is not known; nil: it was reserved
-	counted  int64        // of the bytes in Drive.used
-	flight   chan flushed // what comes back from the buffer being written; nil: none
-	err      error        // first failure
+	budget   *spaceBudget     // nil if the size was known and preallocated
+	counted  int64            // this writer's contribution to Drive.used
+	pending  chan flushResult // receives the result of the background write; nil if none is running
+	err      error            // first failure
 }
 
-// flushed is a buffer that has been written.
-type flushed struct {
+// flushResult is the outcome of a background write, with the buffer to recycle.
+type flushResult struct {
 	buf []byte
 	err error
 }
@@ -57,36 +57,36 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	if err != nil {
 		return nil, err
 	}
-	if err := d.touch(); err != nil {
-		return nil, d.fail(notBlobs(err), "create", name)
+	if err := d.markDirty(); err != nil {
+		return nil, d.wrapError(missingDirAsIO(err), "create", name)
 	}
 	w := &writer{d: d, name: name, temp: d.tempName(), direct: d.direct && (size == 0 || size >= directMin)}
 	if err := w.open(size); err != nil {
-		return nil, d.fail(notBlobs(err), "create", name)
+		return nil, d.wrapError(missingDirAsIO(err), "create", name)
 	}
-	w.count(size)
+	w.setUsage(size)
 	d.mu.Lock()
 	d.writers[w] = struct{}{}
 	if size == 0 {
-		w.room = &room{bounds: d.bounds(ctx)}
-		d.grant(w.room, avail, 0)
+		w.budget = &spaceBudget{limits: d.limits(ctx)}
+		d.grant(w.budget, avail, 0)
 	}
 	d.mu.Unlock()
 	return w, nil
 }
 
-// notBlobs keeps a missing directory of the drive's own from being taken for a
-// missing blob.
-func notBlobs(err error) error {
+// missingDirAsIO turns a not-exist error on the write path into fsapi.IO. It means that one of the drive's own
+// directories is missing, and callers must not take it for a missing blob.
+func missingDirAsIO(err error) error {
 	if kindOf(err) == fsapi.NotExist {
 		return fsapi.Wrap(fsapi.IO, err, "the drive's own directory is missing")
 	}
 	return err
 }
 
-// checkSpace says how much room there is, unless it is too little.
+// checkSpace returns the available bytes, or fsapi.NoSpace if there are none or fewer than size.
 func (d *Drive) checkSpace(ctx context.Context, name string, size int64) (avail int64, err error) {
-	c, err := d.capacity(d.bounds(ctx))
+	c, err := d.capacity(d.limits(ctx))
 	if err != nil {
 		return 0, err
 	}
@@ -101,7 +101,7 @@ func (d *Drive) checkSpace(ctx context.Context, name string, size int64) (avail 
 	return c.Avail, nil
 }
 
-// open makes the temporary file and reserves its space.
+// open creates the temporary file and preallocates size bytes.
 func (w *writer) open(size int64) error {
 	flag := os.O_WRONLY | os.O_CREATE | os.O_EXCL
 	if w.direct {
@@ -122,8 +122,8 @@ func (w *writer) open(size int64) error {
 	return nil
 }
 
-// buffer takes a free buffer, or makes one no longer than the blob needs.
-func (d *Drive) buffer(size int64) []byte {
+// getBuffer returns an aligned buffer: a small one if size is known to be small, and otherwise a pooled one.
+func (d *Drive) getBuffer(size int64) []byte {
 	if size > 0 && size < int64(d.opts.Buffer) {
 		return osfs.DirectBuffer(int(size))
 	}
@@ -135,8 +135,8 @@ func (d *Drive) buffer(size int64) []byte {
 	}
 }
 
-// free gives a buffer back.
-func (d *Drive) free(b []byte) {
+// putBuffer returns a full-size buffer to the pool.
+func (d *Drive) putBuffer(b []byte) {
 	if len(b) != d.opts.Buffer {
 		return
 	}
@@ -151,9 +151,9 @@ func (w *writer) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.file == nil {
-		return 0, w.done("write")
+		return 0, w.errFinished("write")
 	}
-	if err := w.gather(p); err != nil {
+	if err := w.writeBuffered(p); err != nil {
 		return 0, err
 	}
 	return len(p), nil
@@ -167,29 +167,30 @@ func (w *writer) WriteNoCopy(p []byte, done func()) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.file == nil {
-		return w.done("write")
+		return w.errFinished("write")
 	}
 	n := len(p) - len(p)%osfs.DirectAlign
 	aligned := w.n == 0 && uintptr(unsafe.Pointer(unsafe.SliceData(p)))%osfs.DirectAlign == 0
 	if aligned && n > 0 && (n == len(p) || n >= splitMin) && w.mayWrite(n) {
 		for at := 0; at < n && w.err == nil; {
-			k := w.d.priority.piece(n - at)
+			k := w.d.priority.writeSize(n - at)
 			w.err = w.writeOut(p[at:at+k], w.off+int64(at))
 			at += k
 		}
 		w.off += int64(n)
-		if p = p[n:]; len(p) > 0 {
+		p = p[n:]
+		if len(p) > 0 {
 			w.buf = osfs.DirectBuffer(len(p)) // probably the end of the blob
 		}
 	}
-	return w.gather(p)
+	return w.writeBuffered(p)
 }
 
-// gather copies p into buffers and flushes the full ones. It returns the writer's first failure.
-func (w *writer) gather(p []byte) error {
+// writeBuffered copies p into buffers and flushes the full ones. It returns the writer's first failure.
+func (w *writer) writeBuffered(p []byte) error {
 	for len(p) > 0 && w.err == nil {
 		if w.buf == nil {
-			w.buf = w.d.buffer(w.reserved)
+			w.buf = w.d.getBuffer(w.reserved)
 		}
 		k := copy(w.buf[w.n:], p)
 		w.n += k
@@ -199,49 +200,51 @@ func (w *writer) gather(p []byte) error {
 		}
 	}
 	if w.err != nil {
-		return w.d.fail(notBlobs(w.err), "write", w.name)
+		return w.d.wrapError(missingDirAsIO(w.err), "write", w.name)
 	}
 	return nil
 }
 
-func (w *writer) done(verb string) error {
+func (w *writer) errFinished(verb string) error {
 	return fsapi.Errorf(fsapi.Closed, "drive %s: %s %s: the writer is done", w.d.info.Label(), verb, w.name)
 }
 
 // mayWrite waits for the previous write and takes space for n more bytes. If it returns false, w.err says why.
 func (w *writer) mayWrite(n int) bool {
-	if w.land(); w.err == nil {
-		w.err = w.fits(n)
+	w.awaitFlush()
+	if w.err == nil {
+		w.err = w.charge(n)
 	}
 	return w.err == nil
 }
 
-// flush hands the buffer over to be written.
+// flush starts writing the buffer in the background, once the previous write has finished.
 func (w *writer) flush() {
 	if !w.mayWrite(w.n) {
 		w.n = 0
 		return
 	}
 	full, n, off := w.buf, w.n, w.off
-	w.buf, w.n, w.off = nil, 0, off+int64(n)
-	flight := make(chan flushed, 1)
-	w.flight = flight
-	go func() { flight <- flushed{full, w.writeOut(full[:n], off)} }()
+	w.buf, w.n = nil, 0
+	w.off += int64(n)
+	pending := make(chan flushResult, 1)
+	w.pending = pending
+	go func() { pending <- flushResult{full, w.writeOut(full[:n], off)} }()
 }
 
-// land waits for the buffer that is being written.
-func (w *writer) land() {
-	if w.flight == nil {
+// awaitFlush waits for the background write, if any, and records its error in w.err.
+func (w *writer) awaitFlush() {
+	if w.pending == nil {
 		return
 	}
-	back := <-w.flight
-	w.flight = nil
-	w.d.free(back.buf)
-	w.err = errors.Join(w.err, back.err)
+	result := <-w.pending
+	w.pending = nil
+	w.d.putBuffer(result.buf)
+	w.err = errors.Join(w.err, result.err)
 }
 
-// writeOut writes at off, padded with zeros where O_DIRECT wants that; p has
-// room for them.
+// writeOut writes p at off. With O_DIRECT it pads p with zeros to the alignment, for which p must have
+// capacity.
 func (w *writer) writeOut(p []byte, off int64) error {
 	if w.direct {
 		n := len(p)
@@ -261,40 +264,40 @@ func (w *writer) Commit(ctx context.Context) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.file == nil {
-		return w.done("commit")
+		return w.errFinished("commit")
 	}
 	if err := w.d.enter(ctx, "commit", w.name); err != nil {
-		w.drop()
+		w.cleanUp()
 		return err
 	}
 	defer w.d.leave()
 	defer w.d.priority.beginCommit(w.off + int64(w.n))()
 	w.d.prepareDir(ctx, w.name)
 	if err := w.finish(); err != nil {
-		w.drop()
-		return w.d.fail(notBlobs(err), "write", w.name)
+		w.cleanUp()
+		return w.d.wrapError(missingDirAsIO(err), "write", w.name)
 	}
-	err := w.d.ours(ctx, claimAge, "commit", w.name)
+	err := w.d.verifyOwner(ctx, commitOwnerAge, "commit", w.name)
 	if err == nil {
 		err = w.d.publish(ctx, w.temp, w.name)
 	}
 	if err == nil {
-		w.count(w.off + int64(w.n))
-		w.counted = 0 // they stay
+		w.setUsage(w.off + int64(w.n))
+		w.counted = 0 // the bytes now belong to the blob, so cleanUp must not subtract them
 	}
-	w.drop()
+	w.cleanUp()
 	return err
 }
 
 // finish makes the temporary file's bytes durable and closes it.
 func (w *writer) finish() error {
-	w.land()
+	w.awaitFlush()
 	if w.err != nil {
 		return w.err
 	}
 	size := w.off + int64(w.n)
 	if w.n > 0 {
-		if err := w.fits(w.n); err != nil {
+		if err := w.charge(w.n); err != nil {
 			return err
 		}
 		if err := w.writeOut(w.buf[:w.n], w.off); err != nil {
@@ -311,7 +314,7 @@ func (w *writer) finish() error {
 		return err
 	}
 	w.closed = true
-	return w.file.Close() // which is where some file servers say that there was no room
+	return w.file.Close() // some file servers report ENOSPC only here
 }
 
 // Abort implements drive.Writer.
@@ -319,24 +322,24 @@ func (w *writer) Abort() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.file != nil {
-		w.drop()
+		w.cleanUp()
 	}
 }
 
-// count has so many bytes of the blob count as used.
-func (w *writer) count(size int64) {
+// setUsage sets this writer's contribution to the quota usage to size bytes.
+func (w *writer) setUsage(size int64) {
 	w.d.used.Add(w.name, size-w.counted)
 	w.counted = size
 }
 
-// drop ends the writer: the temporary file goes, under that name. Open removes
-// one that cannot be removed now.
-func (w *writer) drop() {
-	w.land()
-	w.count(0)
-	w.d.free(w.buf)
+// cleanUp releases the writer's resources and unlinks its temporary name, which does not affect a published
+// blob. If the unlink fails, the next Open removes the file.
+func (w *writer) cleanUp() {
+	w.awaitFlush()
+	w.setUsage(0)
+	w.d.putBuffer(w.buf)
 	if !w.closed {
-		w.file.Close() // not wanted
+		w.file.Close() // the data is being discarded
 	}
 	w.file, w.buf = nil, nil
 	_ = w.d.fs.Remove(w.temp)
