@@ -31,7 +31,7 @@ func discard(n int) []io.Writer {
 	return out
 }
 
-// Of segment bytes a second, from memory, with all checksums.
+// BenchmarkEncode measures segment bytes per second, in memory and with checksums.
 func BenchmarkEncode(b *testing.B) {
 	benchmark(b, func(b *testing.B, c *Coder, seg []byte, s *shards) {
 		for b.Loop() {
@@ -42,7 +42,7 @@ func BenchmarkEncode(b *testing.B) {
 	})
 }
 
-// Of segment bytes a second: one data shard is rebuilt from K others.
+// BenchmarkRebuild measures segment bytes per second while one data shard is rebuilt from K others.
 func BenchmarkRebuild(b *testing.B) {
 	benchmark(b, func(b *testing.B, c *Coder, seg []byte, s *shards) {
 		var have []int
@@ -60,7 +60,7 @@ func BenchmarkRebuild(b *testing.B) {
 	})
 }
 
-// A frame's worth, healthy and from a shard that is gone.
+// BenchmarkRead measures healthy and degraded reads of one frame.
 func BenchmarkRead(b *testing.B) {
 	l := For(10, 4, 64<<20)
 	c, seg := New(Config{}), content(1, l.SegmentSize)

@@ -43,7 +43,7 @@ func onLayouts(t *testing.T, fn func(t *testing.T, l Layout, seg []byte, s *shar
 	}
 }
 
-// The bytes are those of an implementation written from FORMAT.md.
+// The encoder's output matches an independent implementation of FORMAT.md.
 func TestFormatMatchesReference(t *testing.T) {
 	onLayouts(t, func(t *testing.T, l Layout, seg []byte, s *shards) {
 		for i, want := range refEncode(testID, l.K, l.M, l.BlockSize, seg) {
@@ -57,7 +57,7 @@ func TestFormatMatchesReference(t *testing.T) {
 	})
 }
 
-// The bytes are those of earlier releases.
+// The encoder's output matches that of earlier releases.
 func TestGoldenVectors(t *testing.T) {
 	for _, l := range []Layout{{K: 2, M: 2, SegmentSize: 1500, BlockSize: 512}, {K: 4, M: 2, SegmentSize: 700, BlockSize: 512}} {
 		dir := filepath.Join("testdata", fmt.Sprintf("v1-%d+%d-%d-%d", l.K, l.M, l.SegmentSize, l.BlockSize))
@@ -81,8 +81,7 @@ func TestGoldenVectors(t *testing.T) {
 	}
 }
 
-// Whatever is lost, up to M shards, the segment is read and every lost shard
-// rebuilt to the byte; with one more lost, both say so.
+// Reads and rebuilds are exact for every pattern of up to M erasures, and fail with more.
 func TestEveryErasurePattern(t *testing.T) {
 	onLayouts(t, func(t *testing.T, l Layout, seg []byte, s *shards) {
 		rnd := rand.New(rand.NewPCG(1, 2))
@@ -173,7 +172,7 @@ func TestAHealthyRangeCostsOneRead(t *testing.T) {
 	}
 }
 
-// Of a bad block, only its row is read elsewhere, from the first K worth asking.
+// A bad block causes reads of its row only, from the K preferred shards.
 func TestABadBlockCostsItsRow(t *testing.T) {
 	l := Layout{K: 4, M: 2, SegmentSize: 1 << 20, BlockSize: 4096}
 	seg := content(1, l.SegmentSize)
@@ -228,7 +227,7 @@ func TestRowsAreReconstructedFromDifferentShards(t *testing.T) {
 	}
 }
 
-// Shards of another segment, another layout or another place are not mixed in.
+// Decoding rejects shards of another segment, layout or index.
 func TestMixedEncodingsAreRefused(t *testing.T) {
 	l := Layout{K: 3, M: 2, SegmentSize: 10_000, BlockSize: 512}
 	seg := content(1, l.SegmentSize)
@@ -258,7 +257,7 @@ func TestMixedEncodingsAreRefused(t *testing.T) {
 	}
 }
 
-// A block that comes out wrong although all its sources verify is not given out.
+// A wrongly reconstructed block is not returned, even if all its inputs have valid checksums.
 func TestReconstructedBlocksAreVerified(t *testing.T) {
 	l := Layout{K: 2, M: 1, SegmentSize: 2000, BlockSize: 512}
 	seg := content(1, l.SegmentSize)
@@ -290,7 +289,7 @@ func TestReconstructedBlocksAreVerified(t *testing.T) {
 	}
 }
 
-// A drive that fails, or has no such blob, is not asked again at every step.
+// A rebuild does not retry a failed or missing shard for every strip.
 func TestRebuildAvoidsDeadDrives(t *testing.T) {
 	l := Layout{K: 2, M: 3, SegmentSize: 200_000, BlockSize: 512}
 	s := encode(t, small(), l, content(1, l.SegmentSize))
@@ -384,8 +383,8 @@ func TestReadsPastTheEnd(t *testing.T) {
 	}
 }
 
-// At is the segment as an io.ReaderAt for as long as ctx lasts, to lay it out
-// anew with Encode. Faults are given to fault, unless that is nil, perhaps concurrently.
+// At adapts r to io.ReaderAt, for re-encoding. It passes faults to fault if that is not nil, possibly
+// concurrently.
 func (r *Reader) At(ctx context.Context, fault func(Fault)) io.ReaderAt {
 	return readerAt{r: r, ctx: ctx, fault: fault}
 }

@@ -43,7 +43,7 @@ func TestLayoutAddsUp(t *testing.T) {
 	})
 }
 
-// What rounding and checksums cost.
+// Padding and checksums add little to the stored size.
 func TestOverheadIsSmall(t *testing.T) {
 	for _, c := range []struct {
 		k, m  int

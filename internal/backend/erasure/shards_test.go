@@ -23,7 +23,7 @@ func content(seed uint64, size int64) []byte {
 	return b
 }
 
-// shards is a segment's blobs, with what may happen to them. It counts reads.
+// shards holds a segment's blobs in memory. It injects faults and counts reads.
 type shards struct {
 	id    fsapi.SegmentID
 	l     Layout
@@ -105,7 +105,7 @@ func (s *shards) without(lost ...int) *shards {
 	return c
 }
 
-// flip is a copy in which a byte of a blob is another.
+// flip returns a copy with one corrupted byte.
 func (s *shards) flip(shard int, off int64) *shards {
 	c := s.without()
 	c.blobs[shard] = bytes.Clone(c.blobs[shard])

@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// where is the part and number of what lies at a byte of a blob.
+// where returns the region of a blob that contains off.
 func where(l Layout, index int, off int64) (Part, int) {
 	switch {
 	case off < HeaderSize:
@@ -32,7 +32,7 @@ func (s *shards) verify(t testing.TB, c *Coder, i int) []Fault {
 	return faults
 }
 
-// Every byte of a blob counts, and a wrong one is named by its part.
+// Verify detects the corruption of any byte, and reports its region.
 func TestEveryFlippedByteIsLocated(t *testing.T) {
 	for _, l := range []Layout{{K: 2, M: 1, SegmentSize: 2500, BlockSize: 512}, {K: 4, M: 2, SegmentSize: 600, BlockSize: 512}} {
 		s := encode(t, small(), l, content(1, l.SegmentSize))
@@ -84,8 +84,7 @@ func TestTruncatedBlobs(t *testing.T) {
 	}
 }
 
-// A shard whose table tells of other blocks than it has is not healthy, though
-// every checksum is right.
+// A shard whose table disagrees with its blocks is faulty, even if each checksum is valid by itself.
 func TestMismatchedTableIsReported(t *testing.T) {
 	l := Layout{K: 2, M: 1, SegmentSize: 2500, BlockSize: 512}
 	s, other := encode(t, small(), l, content(1, l.SegmentSize)), encode(t, small(), l, content(2, l.SegmentSize))
@@ -197,8 +196,7 @@ func FuzzParseHeader(f *testing.F) {
 	})
 }
 
-// Whatever happens to a blob, Verify tells of it, and with the others it is
-// rebuilt as it was.
+// Verify reports any corruption of a blob, and Rebuild restores the original.
 func FuzzVerify(f *testing.F) {
 	l := Layout{K: 2, M: 2, SegmentSize: 1500, BlockSize: 512}
 	s := &shards{id: testID, l: l, bytes: map[int]int64{}}

@@ -80,7 +80,7 @@ func killed(t *testing.T) string {
 	return dir
 }
 
-// durable finds a file of at least so many bytes whose content is certain, and what it is.
+// durable returns a fully synced file of the given minimum size, and its journal entry.
 func durable(t *testing.T, dir string, least int64) (string, *fileProgress, *model) {
 	t.Helper()
 	f, err := os.Open(filepath.Join(dir, Folder, "record"))
@@ -201,7 +201,7 @@ func TestStale(t *testing.T) {
 	}
 }
 
-// What stands where zeros should be is of an earlier write, or of one that nobody knows.
+// Data in a hole is diagnosed as coming from an earlier write, or from one that the journal lacks.
 func TestDataInHole(t *testing.T) {
 	for _, c := range []struct {
 		write uint32

@@ -124,7 +124,7 @@ func (c *testCluster) node(name string, serves bool) *testNode {
 	return n
 }
 
-// lead makes the node the leader for those who visit it.
+// lead makes the node act as the leader for forwarded clients.
 func (n *testNode) lead() {
 	gates := n.Lead(nil)
 	n.c.door(gates, "term")

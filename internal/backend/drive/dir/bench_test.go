@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// cpuTime is what this process has used of CPU, user and system.
+// cpuTime returns the user and system time of this process.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

@@ -15,8 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
-// ledger is what a crash may leave: for each blob the contents it may have; a
-// nil among them means that it may be missing.
+// ledger lists the contents that each blob may have after a crash. A nil content means that it may be missing.
 type ledger map[string][][]byte
 
 // check opens the drive in a crash clone and compares it with the ledger.

@@ -32,7 +32,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// made makes a drive in a directory of fsys and opens it.
+// made initializes a drive and opens it.
 func made(t *testing.T, o dir.Options) *dir.Drive {
 	t.Helper()
 	if o.FS == nil {
@@ -85,9 +85,8 @@ func noLinks(c osfstest.Call) osfstest.Outcome {
 	return osfstest.Outcome{}
 }
 
-// An empty mount point has no blobs, and a blob that is not there is not the same
-// as a disk that is not: nothing is taken for lost, listed as empty or written
-// beside the disk.
+// An unmounted disk leaves an empty mount point. The drive must not report its blobs as missing, list itself as
+// empty, or write into the mount point.
 func TestUnmountedDrive(t *testing.T) {
 	ctx := t.Context()
 	root := t.TempDir()
@@ -147,9 +146,7 @@ func TestUnmountedDrive(t *testing.T) {
 	}
 }
 
-// TestAnotherDiskAtThePath: a drive whose disk was taken away leaves the new one alone
-// that is mounted there, though it belongs to the same store: its blobs have the same
-// names.
+// A drive must not modify a replacement disk at its path, even though that has the same owner and blob names.
 func TestAnotherDiskAtThePath(t *testing.T) {
 	ctx := t.Context()
 	at := filepath.Join(t.TempDir(), "disk")
@@ -187,8 +184,7 @@ func TestAnotherDiskAtThePath(t *testing.T) {
 	must(t, next.Close())
 }
 
-// TestQuota: a drive takes no more than its quota, counts what is on it when it is
-// opened, and has room again for what was deleted.
+// The quota is enforced, includes the blobs found at Open, and is freed by deletions.
 func TestQuota(t *testing.T) {
 	ctx := t.Context()
 	o := dir.Options{Path: t.TempDir(), Reserve: -1, Quota: 10 << 10}
@@ -236,8 +232,7 @@ func TestQuota(t *testing.T) {
 	must(t, d.Close())
 }
 
-// TestOwner: of two stores that open one drive in turns the second is refused,
-// until it takes the drive over or the first has released it.
+// A second store cannot open a drive unless it takes the drive over or the first store has released it.
 func TestOwner(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	mine, other := &identity.Owner{Store: identity.StoreID{1}, Host: "a"}, &identity.Owner{Store: identity.StoreID{2}, Host: "b"}
@@ -265,8 +260,8 @@ func TestOwner(t *testing.T) {
 	}
 }
 
-// TestTakenOver: so it is on a NAS without locks. What the other store says of the
-// drive is left alone, and nothing is deleted while it cannot be read whose it is.
+// After a takeover on a NAS without locks, the old owner leaves the new owner's records alone. It also deletes
+// nothing while the owner record is unreadable.
 func TestTakenOver(t *testing.T) {
 	m, ctx := osfstest.NewMem(osfstest.MemOptions{}), t.Context()
 	one, other := identity.Owner{Store: identity.StoreID{1}, Host: "a"}, identity.Owner{Store: identity.StoreID{2}, Host: "b"}
@@ -304,8 +299,7 @@ type unlockable struct{ osfs.FS }
 
 func (unlockable) Lock(string) (io.Closer, error) { return nil, errors.ErrUnsupported }
 
-// TestCopies has two copies of one store open a drive, which nothing but its owner
-// tells apart.
+// Two copies of one store open a drive. Only the owner record distinguishes them.
 func TestCopies(t *testing.T) {
 	m := unlockable{osfstest.NewMem(osfstest.MemOptions{})}
 	now := clocktest.NewManual(time.Now())
@@ -321,7 +315,7 @@ func TestCopies(t *testing.T) {
 	}, func() { now.Advance(10 * time.Minute) })
 }
 
-// full is a file system that has no room for another owner.
+// full is a file system without space for a new owner record.
 type full struct {
 	osfs.FS
 	off bool
@@ -334,8 +328,7 @@ func (f *full) OpenFile(name string, flag int, perm os.FileMode) (osfs.File, err
 	return f.FS.OpenFile(name, flag, perm)
 }
 
-// TestFullIsOpened: what is on a full disk can be read and removed, by the store that
-// had it last.
+// The last owner of a full disk can still open it, and read and delete blobs.
 func TestFullIsOpened(t *testing.T) {
 	f := &full{FS: osfstest.NewMem(osfstest.MemOptions{}), off: true}
 	as := func(i byte, store byte) *identity.Owner {
@@ -371,8 +364,8 @@ func readFile(t *testing.T, fsys osfs.FS, name string) string {
 	return string(b)
 }
 
-// TestAttachment: a drive that was written to and not closed says since when what
-// is on it is at risk, until somebody looks after that and it is closed.
+// After an unclean shutdown, a drive reports since when its blobs are suspect, until that is acknowledged and
+// the drive is closed.
 func TestAttachment(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	now := time.Unix(1_700_000_000, 0)

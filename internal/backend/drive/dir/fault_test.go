@@ -123,8 +123,7 @@ func TestFull(t *testing.T) {
 	wantKind(t, drivetest.Put(t.Context(), d, "no such name!", nil, 0, mib), fsapi.Invalid)
 }
 
-// The reserve of a full drive is for what makes it emptier: blobs do not use it up that
-// did not say how long they would be, however many are written at once.
+// Concurrent blobs of unknown size must not consume the reserve.
 func TestReserveIsKept(t *testing.T) {
 	const mib, reserve = 1 << 20, 16 << 20
 	for _, c := range []struct {

@@ -16,8 +16,8 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
-// lost has every call that changes names take place and answer with the error that
-// its repetition has, as over a network that loses replies.
+// lost simulates lost replies: each namespace operation takes effect, but returns the error of its
+// retransmission.
 func lost(c osfstest.Call) osfstest.Outcome {
 	switch c.Op {
 	case osfstest.OpLink, osfstest.OpMkdirAll:
@@ -69,7 +69,7 @@ func TestLostReplies(t *testing.T) {
 	}
 }
 
-// TestStaleHandle reads on where a file server has forgotten an open file.
+// Reads continue after the file server has invalidated an open handle.
 func TestStaleHandle(t *testing.T) {
 	f := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 	d := made(t, dir.Options{FS: f, Path: "/drive"})
@@ -86,9 +86,7 @@ func TestStaleHandle(t *testing.T) {
 	}
 }
 
-// TestLeftovers opens and lists a drive in which an NFS client keeps files that were
-// removed while they were open, and which it does not let go, and which somebody has looked
-// into.
+// Open and List tolerate the silly-renamed files of an NFS client and the files that file browsers leave.
 func TestLeftovers(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	f := osfstest.NewFault(m, nil)

@@ -75,8 +75,7 @@ func TestNotSupportedByNFS(t *testing.T) {
 	must(t, d.Close())
 }
 
-// TestFullAtClose is a file server that says only when a file is closed that there was no
-// room: the blob is not there.
+// A commit fails, and leaves no blob, if the file server reports ENOSPC only at close.
 func TestFullAtClose(t *testing.T) {
 	f := osfstest.NewFault(osfstest.NewMem(osfstest.MemOptions{}), nil)
 	d := made(t, dir.Options{FS: f, Path: "/drive"})

@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// newController is one whose server answers with what answers has for a method and path.
+// newController returns a controller whose mock server replies with answers, by method and path.
 func newController(t *testing.T, answers map[string]any) *controller {
 	mux := http.NewServeMux()
 	for pattern, v := range answers {

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// What was begun long ago goes; what is new, or not the driver's, stays.
+// The sweep removes abandoned operations, and keeps recent ones and snapshots that are not the driver's.
 func TestSweep(t *testing.T) {
 	now := time.Now()
 	old := now.Add(-abandonedAfter - time.Hour)

@@ -94,8 +94,8 @@ func (e *engine) docker(args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// With a real Docker: what a killed container wrote another reads, quotas hold, and a plugin and
-// a server that were killed go on.
+// With a real Docker daemon, data outlives a killed container, quotas are enforced, and the plugin and the
+// server recover from being killed.
 func TestDocker(t *testing.T) {
 	harness.Slow(t)
 	for _, p := range []string{"dockerd", "docker", "runc"} {

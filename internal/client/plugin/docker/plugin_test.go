@@ -15,7 +15,7 @@ import (
 
 type object = map[string]any
 
-// What people type wrong is refused with what would be right, and leaves nothing.
+// An invalid option is rejected with a description of the valid values, and creates nothing.
 func TestOptions(t *testing.T) {
 	r := newRig(t)
 	for _, c := range []struct {
@@ -162,7 +162,7 @@ func TestRemote(t *testing.T) {
 	r.must("Remove", object{"Name": "data"})
 }
 
-// A symlink that a container has made leads nowhere else on the machine.
+// A symlink that a container has created cannot redirect a mount to another directory of the host.
 func TestSymlinkOut(t *testing.T) {
 	r := newRig(t)
 	r.must("Create", object{"Name": "all", "Opts": object{"path": "/"}})

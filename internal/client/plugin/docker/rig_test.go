@@ -106,7 +106,7 @@ func (r *rig) run(args ...string) string {
 	return string(out)
 }
 
-// ask makes a call as Docker does. It gives the answer, and the error that people see.
+// ask makes a plugin call as Docker does, and returns the response and its Err field.
 func (r *rig) ask(call string, q map[string]any) (answer map[string]any, failed string) {
 	r.t.Helper()
 	b, err := json.Marshal(q)
@@ -125,7 +125,7 @@ func (r *rig) ask(call string, q map[string]any) (answer map[string]any, failed 
 	return answer, failed
 }
 
-// must is ask for what must succeed.
+// must calls ask, and fails the test on an error.
 func (r *rig) must(call string, q map[string]any) map[string]any {
 	r.t.Helper()
 	a, failed := r.ask(call, q)
