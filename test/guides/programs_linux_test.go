@@ -120,6 +120,14 @@ func TestS3(t *testing.T) {
 	}
 }
 
+func TestREST(t *testing.T) {
+	nas := machines(t, "nas")[0]
+	p := borrow(t, "reference/rest.md")
+	nas.serve("strake serve")
+	nas.run("rm /var/lib/strake/token; echo purr >photo.jpg") // a recovered server has no token file
+	nas.run(p.sh("Make a request"), `{"entries":[{"name":"photo.jpg"`)
+}
+
 func TestMoveIn(t *testing.T) {
 	nas := machines(t, "nas")[0]
 	provide(nas, "minio", "mc")
