@@ -104,7 +104,10 @@ func parseBucket(d *Door, found *access.Bucket) (*bucket, error) {
 
 // keysOf returns the keys of b as a user sees them.
 func (d *Door) keysOf(b *bucket, user *fsapi.Cred) *keyspace.Bucket {
-	return &keyspace.Bucket{FS: b.fs, Root: &b.root, Path: b.path, Versioned: b.settings.Versioning != "", UserCred: user, ServerCred: d.serverCred, Access: b.authorizer, Index: &d.versionIndex}
+	return &keyspace.Bucket{
+		FS: b.fs, Root: &b.root, Path: b.path, Versioned: b.settings.Versioning != "", UserCred: user, ServerCred: d.serverCred,
+		Access: b.authorizer, Index: &d.versionIndex, UploadIndex: &d.uploadIndex,
+	}
 }
 
 // keys returns the keys of the request's bucket. Do not keep the result: authorization can change the credentials.

@@ -19,9 +19,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// storedParts lists the parts of u whose numbers are greater than after.
-func (q *request) storedParts(u *upload, after int) ([]keyspace.Part, error) {
-	list, err := q.keys().Parts(q.ctx, u.dir, after)
+// storedParts lists the first limit parts of u whose numbers are greater than after.
+func (q *request) storedParts(u *upload, after, limit int) ([]keyspace.Part, error) {
+	list, err := q.keys().Parts(q.ctx, u.dir, after, limit)
 	for i := range list {
 		decryptChecksums(&list[i].Record, u.Record.sseKey)
 	}
@@ -157,7 +157,7 @@ func (q *request) selectParts(u *upload, wanted []completedPart) ([]keyspace.Par
 	if len(wanted) == 0 {
 		return nil, apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: it names no part")
 	}
-	stored, err := q.storedParts(u, 0)
+	stored, err := q.storedParts(u, 0, objectmeta.MaxParts)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -235,5 +236,84 @@ func TestListingShowsFolderAfterLostDeletion(t *testing.T) {
 	r.drop("d/k", out.VersionId)
 	if _, text := r.asAdmin("GET", "/box", ""); !strings.Contains(text, "<Key>d/k<") {
 		t.Errorf("the listing lacks d/k: %s", text)
+	}
+}
+
+// stateCounter counts the uploads whose state the door reads one by one.
+type stateCounter struct {
+	vfs.FS
+	states atomic.Int64
+}
+
+func (c *stateCounter) Getxattr(ctx context.Context, cred *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
+	if name == "user.s3.upload" {
+		c.states.Add(1)
+	}
+	return c.FS.Getxattr(ctx, cred, ino, name)
+}
+
+// The second door shares nothing but the volume with the first, like a new leader or a node of an earlier release.
+func TestListingReadsOnlyItsUploads(t *testing.T) {
+	r := newUnversionedRig(t)
+	r.openBox()
+	names := r.countNames()
+	counter := &stateCounter{FS: r.fs.FS}
+	r.fs.FS = counter
+	other := r.otherNode()
+	const old = 40
+	for i := range old {
+		other.begin(fmt.Sprint("/box/old/", i))
+	}
+	entry := regexp.MustCompile("<(?:CommonPrefixes><Prefix|UploadId)>(.*?)<")
+	list := func(query string, maxNames int64, want ...string) string {
+		t.Helper()
+		names.Store(0)
+		counter.states.Store(0)
+		_, text := r.do("GET", "/box?uploads&"+query, "")
+		var got []string
+		for _, m := range entry.FindAllStringSubmatch(text, -1) {
+			got = append(got, m[1])
+		}
+		if !slices.Equal(got, want) || names.Load() > maxNames || counter.states.Load() > 6 {
+			t.Errorf("%s: got %v from %d names and %d states, want %v", query, got, names.Load(), counter.states.Load(), want)
+		}
+		return text
+	}
+	list("prefix=new", old)
+	a := r.begin("/box/new/a")
+	list("prefix=new", 0, a)
+	r.do("DELETE", "/box/new/a?uploadId="+a, "")
+	list("prefix=new", 0)
+
+	b := other.begin("/box/new/b")
+	list("prefix=new", old+1, b)
+	list("prefix=new", 0, b)
+
+	var c string
+	r.fs.hook = func(vfs.Op) { // the number of uploads stays the same
+		other.do("DELETE", "/box/new/b?uploadId="+b, "")
+		c = other.begin("/box/new/c")
+	}
+	d := r.begin("/box/new/d")
+	r.fs.hook = nil
+	list("prefix=new", old+2, c, d)
+
+	first, last := r.begin("/box/a"), r.begin("/box/z")
+	page := list("delimiter=/&max-uploads=1", 0, first, "new/", "old/")
+	list("delimiter=/&key-marker="+between(page, "<NextKeyMarker>", "<"), 0, last)
+}
+
+func TestListingReadsOnePageOfParts(t *testing.T) {
+	r := newUnversionedRig(t)
+	r.openBox()
+	names := r.countNames()
+	upload := "/box/k?uploadId=" + r.begin("/box/k")
+	for i := range 10 {
+		r.do("PUT", fmt.Sprint(upload, "&partNumber=", i+1), "x")
+	}
+	names.Store(0)
+	_, text := r.do("GET", upload+"&max-parts=2&part-number-marker=1", "")
+	if strings.Count(text, "<Part>") != 2 || !strings.Contains(text, "<IsTruncated>true") || names.Load() != 3 {
+		t.Errorf("after %d names: %s", names.Load(), text)
 	}
 }

@@ -20,8 +20,9 @@ import (
 
 const lifecycleInterval = time.Hour
 
-// RunLifecycles is ApplyLifecycles every hour, until ctx ends. Days end at midnight UTC, so it applies a rule that only
-// counts days once a day, and again when the bucket's rules have changed or a pass was incomplete.
+// RunLifecycles applies the lifecycle rules of all buckets every hour, until ctx ends. It logs failures, and the
+// next pass retries them. Days end at midnight UTC, so it applies a rule that only counts days once a day, and
+// again when the bucket's rules have changed or a pass was incomplete.
 func (d *Door) RunLifecycles(ctx context.Context) {
 	var done map[string]dailyPass
 	for {
@@ -31,9 +32,6 @@ func (d *Door) RunLifecycles(ctx context.Context) {
 		}
 	}
 }
-
-// ApplyLifecycles applies the lifecycle rules of all buckets once. It logs failures; the next pass retries them.
-func (d *Door) ApplyLifecycles(ctx context.Context) { applyLifecycles(ctx, d, nil) }
 
 // dailyPass identifies a complete pass over a bucket.
 type dailyPass struct {
@@ -263,23 +261,43 @@ func (p *lifecyclePass) abortOldUploads(again bool) error {
 	if again || !slices.ContainsFunc(p.rules, func(r lifecycleRule) bool { return !r.Disabled && r.AbortDays != 0 }) {
 		return nil
 	}
-	list, err := p.request.activeUploads()
+	list, err := p.request.activeUploads("")
 	if err != nil {
 		return err
 	}
-	for _, u := range list {
-		for i := range p.rules {
-			r := &p.rules[i]
-			if p.isDue(u.dir.Created, r.AbortDays) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record.Record) {
-				done, terr := p.request.lockUpload(u.dir.ID)
-				if terr != nil {
-					return terr
-				}
-				err = errors.Join(err, p.request.dropUpload(u))
-				done()
-				break
-			}
+	for _, s := range list {
+		if err := p.request.ctx.Err(); err != nil {
+			return err
 		}
+		err = errors.Join(err, p.abortIfDue(s))
 	}
 	return err
+}
+
+// abortIfDue aborts an upload if a rule says so. It reads the upload only if that is old enough.
+func (p *lifecyclePass) abortIfDue(s keyspace.UploadSummary) error {
+	oldEnough := func(r lifecycleRule) bool {
+		return strings.HasPrefix(s.Key, r.Prefix) && p.isDue(s.Created, r.AbortDays)
+	}
+	if !slices.ContainsFunc(p.rules, oldEnough) {
+		return nil
+	}
+	done, err := p.request.lockUpload(s.ID)
+	if err != nil {
+		return err
+	}
+	defer done()
+	u, err := loadUpload(p.request, s.ID)
+	if errors.Is(err, keyspace.ErrNoSuchUpload) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for i := range p.rules {
+		if r := &p.rules[i]; p.isDue(u.dir.Created, r.AbortDays) && r.appliesTo(u.Key, &fsapi.Attr{}, &u.Record.Record) {
+			return p.request.dropUpload(u)
+		}
+	}
+	return nil
 }

@@ -52,7 +52,7 @@ func TestLifecycle(t *testing.T) {
 		{8*day + time.Minute, []string{"data"}, 4, 0},
 	} {
 		r.clock.SetOffset(step.after)
-		r.door.ApplyLifecycles(t.Context())
+		applyLifecycles(t.Context(), r.door, nil)
 		r.clock.SetOffset(0) // for signatures
 		keys, _ := r.pages("", "", 100)
 		all, err := r.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: box()})

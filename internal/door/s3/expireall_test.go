@@ -47,7 +47,7 @@ func (r *rig) write(key, versions string) {
 
 func (r *rig) expireAfter(days time.Duration) {
 	r.clock.SetOffset(days * 24 * time.Hour)
-	r.door.ApplyLifecycles(r.t.Context())
+	applyLifecycles(r.t.Context(), r.door, nil)
 	r.clock.SetOffset(0) // for signatures
 }
 

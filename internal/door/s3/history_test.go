@@ -225,7 +225,7 @@ func TestOldTimeExpiresNoVersion(t *testing.T) {
 	r.put("doc", "one")
 	r.put("doc", "two")
 	r.mounted(vfs.Op{Kind: vfs.OpSetattr, Path: "/box/doc", Set: vfs.SetAttr{Mtime: new(time.Unix(1e9, 0))}})
-	r.door.ApplyLifecycles(t.Context())
+	applyLifecycles(t.Context(), r.door, nil)
 	if got := bodies(r.history("doc")); len(got) != 2 {
 		t.Errorf("the versions are %q", got)
 	}
@@ -244,7 +244,7 @@ func TestLifecycleDates(t *testing.T) {
 	r.put("doc", strings.Repeat("x", minTransitionSize))
 	store := func(rule string) { // as an earlier release did
 		r.mounted(vfs.Op{Kind: vfs.OpXattr, Path: "/box", To: vfs.BucketXattr, Data: []byte(`{"life":[` + rule + `]}`)})
-		r.door.ApplyLifecycles(t.Context())
+		applyLifecycles(t.Context(), r.door, nil)
 	}
 	for _, text := range []string{"1970-08-23T22:55:01Z", "1970-08-23T00:00:00Z", "2020-01-01T12:00:00Z", "2020-01-01T00:00:00.5Z"} {
 		date, err := time.Parse(time.RFC3339, text)

@@ -301,14 +301,14 @@ func TestImportChecksAndResumes(t *testing.T) {
 	}
 	m.toFilter.Store(nil)
 	m.to.clock.SetOffset(72 * time.Hour)
-	m.to.door.ApplyLifecycles(t.Context()) // which waits
+	applyLifecycles(t.Context(), m.to.door, nil) // which waits
 	m.to.clock.SetOffset(0)
 	if run := m.run(s3migrate.Options{}, 0); run.Versions.Load() != 1 {
 		t.Fatalf("%d versions were copied again", run.Versions.Load())
 	}
 	m.equal()
 	m.to.clock.SetOffset(72 * time.Hour)
-	m.to.door.ApplyLifecycles(t.Context())
+	applyLifecycles(t.Context(), m.to.door, nil)
 	m.to.clock.SetOffset(0)
 	_, err = m.to.GetObject(t.Context(), &s3.GetObjectInput{Bucket: aws.String("box"), Key: aws.String("key0")})
 	refused(t, err, "NoSuchKey")

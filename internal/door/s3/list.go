@@ -67,6 +67,16 @@ func (l *listPage) encodeKey(key string) string {
 	return key
 }
 
+// commonPrefixOf returns the common prefix under which the listing groups key, or "" if it lists the key itself.
+func (l *listPage) commonPrefixOf(key string) string {
+	rest, ok := strings.CutPrefix(key, l.prefix)
+	i := strings.Index(rest, l.delimiter)
+	if !ok || l.delimiter == "" || i < 0 {
+		return ""
+	}
+	return key[:len(l.prefix)+i+len(l.delimiter)]
+}
+
 // fill reads keys until the page is full, grouping them into common prefixes, and closes w. add appends one key and
 // returns how many entries it used.
 func (l *listPage) fill(w *keyspace.Iterator, add func(e *keyspace.Entry) (int, error)) error {
@@ -74,10 +84,8 @@ func (l *listPage) fill(w *keyspace.Iterator, add func(e *keyspace.Entry) (int, 
 	if l.max == 0 {
 		return nil
 	}
-	if l.delimiter != "" && strings.HasPrefix(l.after, l.prefix) {
-		if rest := l.after[len(l.prefix):]; strings.Index(rest, l.delimiter) == len(rest)-len(l.delimiter) && strings.Contains(rest, l.delimiter) {
-			w.Skip(l.after) // a common prefix of the previous page
-		}
+	if l.after != "" && l.commonPrefixOf(l.after) == l.after {
+		w.Skip(l.after) // a common prefix of the previous page
 	}
 	w.Delimiter = l.delimiter
 	e := new(keyspace.Entry) // reused for every key
@@ -92,8 +100,8 @@ func (l *listPage) fill(w *keyspace.Iterator, add func(e *keyspace.Entry) (int, 
 			l.truncated = true
 			return nil
 		}
-		if i := strings.Index(e.Key[len(l.prefix):], l.delimiter); l.delimiter != "" && i >= 0 {
-			l.last = e.Key[:len(l.prefix)+i+len(l.delimiter)]
+		if prefix := l.commonPrefixOf(e.Key); prefix != "" {
+			l.last = prefix
 			l.prefixes = append(l.prefixes, commonPrefix{l.encodeKey(l.last)})
 			l.count++
 			w.Skip(l.last)

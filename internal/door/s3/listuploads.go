@@ -6,11 +6,11 @@ import (
 	"errors"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
@@ -26,7 +26,7 @@ func (q *request) listParts() error {
 		return err
 	}
 	limit = min(limit, maxKeys)
-	list, err := q.storedParts(u, after)
+	list, err := q.storedParts(u, after, limit+1) // one more shows whether the page is the last
 	if err != nil {
 		return err
 	}
@@ -62,35 +62,24 @@ func (q *request) listParts() error {
 	return q.replyXML(http.StatusOK, out)
 }
 
-// activeUploads returns the bucket's incomplete uploads, sorted by key and then by age.
-func (q *request) activeUploads() (list []*upload, err error) {
-	dirs, err := q.keys().Uploads(q.ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, dir := range dirs {
+// activeUploads lists the incomplete uploads whose keys begin with prefix, sorted by key and then by age.
+func (q *request) activeUploads(prefix string) ([]keyspace.UploadSummary, error) {
+	return q.keys().Uploads(q.ctx, prefix, func(dir *keyspace.Upload) (string, error) {
 		u, err := parseUpload(dir)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, u)
-	}
-	slices.SortFunc(list, func(a, b *upload) int {
-		return cmp.Or(strings.Compare(a.Key, b.Key), a.dir.Created.Compare(b.dir.Created))
+		return u.Key, err
 	})
-	return list, nil
 }
 
 // uploadsAfter returns the uploads that follow a page marker. If the marked upload has ended, all uploads of its key
 // are repeated. Without an id, all of them are skipped.
-func uploadsAfter(all []*upload, key, id string) []*upload {
+func uploadsAfter(all []keyspace.UploadSummary, key, id string) []keyspace.UploadSummary {
 	if key == "" {
 		return all
 	}
-	if i := slices.IndexFunc(all, func(u *upload) bool { return u.Key == key && u.dir.ID == id }); i >= 0 {
+	if i := slices.IndexFunc(all, func(u keyspace.UploadSummary) bool { return u.Key == key && u.ID == id }); i >= 0 {
 		return all[i+1:]
 	}
-	i := slices.IndexFunc(all, func(u *upload) bool { return u.Key > key || u.Key == key && id != "" })
+	i := slices.IndexFunc(all, func(u keyspace.UploadSummary) bool { return u.Key > key || u.Key == key && id != "" })
 	if i < 0 {
 		return nil
 	}
@@ -124,15 +113,13 @@ func isOwnUpload(q *request, u *upload) bool {
 		q.bucket.authorizer.May(q.user, &iam.Request{Action: "s3:ListMultipartUploadParts", Resource: p.Resource(), Context: q.conditionKeys()}, false) == nil
 }
 
+// listUploads implements ListMultipartUploads. It reads the uploads of the page, and one for each common prefix.
 func (q *request) listUploads() error {
-	all, err := q.activeUploads()
+	l, err := q.newListPage("max-uploads")
 	if err != nil {
 		return err
 	}
-	if q.onlyOwnUploads {
-		all = slices.DeleteFunc(all, func(u *upload) bool { return !isOwnUpload(q, u) })
-	}
-	l, err := q.newListPage("max-uploads")
+	all, err := q.activeUploads(l.prefix)
 	if err != nil {
 		return err
 	}
@@ -161,16 +148,26 @@ func (q *request) listUploads() error {
 	}{Bucket: q.bucket.name, UploadIDMarker: q.query.Get("upload-id-marker"), EncodingType: q.query.Get("encoding-type"), MaxUploads: l.max}
 	marker := q.query.Get("key-marker")
 	out.KeyMarker, out.Prefix, out.Delimiter = l.encodeKey(marker), l.encodeKey(l.prefix), l.encodeKey(l.delimiter)
-	for _, u := range uploadsAfter(all, marker, out.UploadIDMarker) {
-		if !strings.HasPrefix(u.Key, l.prefix) {
+	lastPrefix := marker // the previous page may have ended with a common prefix
+	for _, s := range uploadsAfter(all, marker, out.UploadIDMarker) {
+		prefix := l.commonPrefixOf(s.Key)
+		if prefix != "" && prefix == lastPrefix {
 			continue
 		}
-		if i := strings.Index(u.Key[len(l.prefix):], l.delimiter); l.delimiter != "" && i >= 0 {
-			p := l.encodeKey(u.Key[:len(l.prefix)+i+len(l.delimiter)])
-			if n := len(out.CommonPrefixes); n == 0 || out.CommonPrefixes[n-1].Prefix != p {
-				out.CommonPrefixes = append(out.CommonPrefixes, commonPrefix{p})
-			}
-			out.NextKeyMarker, out.NextUploadIDMarker = l.encodeKey(u.Key), u.dir.ID
+		u, err := loadUpload(q, s.ID)
+		if errors.Is(err, keyspace.ErrNoSuchUpload) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if q.onlyOwnUploads && !isOwnUpload(q, u) {
+			continue
+		}
+		if prefix != "" {
+			lastPrefix = prefix
+			out.CommonPrefixes = append(out.CommonPrefixes, commonPrefix{l.encodeKey(prefix)})
+			out.NextKeyMarker, out.NextUploadIDMarker = l.encodeKey(prefix), ""
 			continue
 		}
 		if len(out.Upload) == l.max {

@@ -304,7 +304,7 @@ func TestExpiredWhileReplaced(t *testing.T) {
 		r.clock.SetOffset(by)
 	})
 	r.clock.SetOffset(100 * time.Hour)
-	r.door.ApplyLifecycles(t.Context())
+	applyLifecycles(t.Context(), r.door, nil)
 	r.clock.SetOffset(0)
 	if !called() || r.get("f") != "new" || r.get("g") != "new" {
 		t.Error("what was written last has gone")

@@ -88,6 +88,7 @@ type Door struct {
 	xmlBuffers     sync.Pool // *[]byte: the XML of listings
 	dirPagePool    keyspace.Pool
 	versionIndex   objectmeta.Index
+	uploadIndex    keyspace.UploadIndex
 	deletedFolders keyspace.DeletedFolders
 
 	keepAliveInterval time.Duration

@@ -72,7 +72,7 @@ func TestTransitions(t *testing.T) {
 		{8 * day, map[string]string{"large": "GLACIER_IR STANDARD GLACIER_IR", "small": "STANDARD"}}, // none is moved twice
 	} {
 		r.clock.SetOffset(step.after)
-		r.door.ApplyLifecycles(t.Context())
+		applyLifecycles(t.Context(), r.door, nil)
 		r.clock.SetOffset(0)
 		if diff := cmp.Diff(step.want, r.classes()); diff != "" {
 			t.Errorf("after %v, classes (-want +got):\n%s", step.after, diff)
@@ -83,14 +83,14 @@ func TestTransitions(t *testing.T) {
 	r.stuck.Store(true)
 	r.put("new", large)
 	r.clock.SetOffset(4 * day)
-	r.door.ApplyLifecycles(t.Context())
+	applyLifecycles(t.Context(), r.door, nil)
 	r.clock.SetOffset(0)
 	if c := r.classes()["new"]; c != "STANDARD" {
 		t.Errorf("what did not move has the class %s", c)
 	}
 	r.stuck.Store(false)
 	r.clock.SetOffset(5 * day)
-	r.door.ApplyLifecycles(t.Context())
+	applyLifecycles(t.Context(), r.door, nil)
 	r.clock.SetOffset(0)
 	if c := r.classes()["new"]; c != "STANDARD_IA" {
 		t.Errorf("what could move then has the class %q", c)

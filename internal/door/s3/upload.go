@@ -103,11 +103,7 @@ func errUnknownChecksum() error {
 
 // openUpload finds the requested upload and verifies the SSE-C key, if the request has one.
 func (q *request) openUpload() (*upload, error) {
-	dir, err := q.keys().FindUpload(q.ctx, q.query.Get("uploadId"))
-	if err != nil {
-		return nil, err
-	}
-	u, err := parseUpload(dir)
+	u, err := loadUpload(q, q.query.Get("uploadId"))
 	if err == nil && u.Key != q.key {
 		err = keyspace.ErrNoSuchUpload
 	}
@@ -115,6 +111,15 @@ func (q *request) openUpload() (*upload, error) {
 		err = u.applyCustomerKey(q.r)
 	}
 	return u, err
+}
+
+// loadUpload reads the upload with an id, or returns keyspace.ErrNoSuchUpload.
+func loadUpload(q *request, id string) (*upload, error) {
+	dir, err := q.keys().FindUpload(q.ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return parseUpload(dir)
 }
 
 // parseUpload decodes the state that createUpload stored.

@@ -51,6 +51,8 @@ type Bucket struct {
 	// Lookahead, if set, is ended by the first lookup of a key, so that retries see fresh results.
 	Lookahead *vfs.Lookahead
 	Index     *objectmeta.Index // may be nil
+	// UploadIndex is required for creating, listing and removing uploads.
+	UploadIndex *UploadIndex
 
 	soughtID string // of FindVersion: see objectmeta.History.IdentifyBeside
 }

@@ -76,8 +76,10 @@ func (b *Bucket) CreateUpload(ctx context.Context, p *Location, state []byte) (i
 			vfs.Op{Kind: vfs.OpMkdir, Path: pointer, Mode: private, Parents: true},
 			vfs.Op{Kind: vfs.OpXattr, Path: pointer, To: uploadInXattr, Data: []byte(strings.Join(parent, "/"))})
 	}
-	_, err = b.FS.Batch(ctx, b.ServerCred, ops)
-	return id, err
+	return id, b.trackUploadChange(ctx, id, true, func() error {
+		_, err := b.FS.Batch(ctx, b.ServerCred, ops)
+		return err
+	})
 }
 
 // FindUpload returns the upload with an id, or ErrNoSuchUpload.
@@ -118,26 +120,6 @@ func asNoSuchUpload(err error) error {
 	return err
 }
 
-// Uploads returns all uploads in progress, sorted by id.
-func (b *Bucket) Uploads(ctx context.Context) (list []*Upload, err error) {
-	dir, err := b.lookupPath(ctx, vfs.UploadsName)
-	if errors.Is(err, fsapi.NotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	entries, err := b.readDir(ctx, dir.Ino)
-	for _, e := range entries {
-		if u, err := b.readUpload(ctx, e.Name, e.Attr); err == nil {
-			list = append(list, u)
-		} else if !errors.Is(err, ErrNoSuchUpload) {
-			return nil, err
-		}
-	}
-	return list, err
-}
-
 // Part is an uploaded part.
 type Part struct {
 	Number int
@@ -150,8 +132,9 @@ func (p *Part) Size() int64 { return p.Record.SizeOf(&p.Attr) }
 
 func partName(n int) string { return fmt.Sprintf("%05d", n) }
 
-// Parts lists the parts of u whose numbers are greater than after. It omits those that another door has modified.
-func (b *Bucket) Parts(ctx context.Context, u *Upload, after int) (list []Part, err error) {
+// Parts lists the first limit parts of u whose numbers are greater than after. limit must be positive. It omits
+// the parts that another door has modified.
+func (b *Bucket) Parts(ctx context.Context, u *Upload, after, limit int) (list []Part, err error) {
 	h, err := b.FS.OpenDir(ctx, b.ServerCred, u.dir)
 	if err != nil {
 		return nil, err
@@ -162,7 +145,7 @@ func (b *Bucket) Parts(ctx context.Context, u *Upload, after int) (list []Part, 
 		if rec := objectmeta.Parse(v); err == nil && rec.Describes(&e.Attr) {
 			list = append(list, Part{n, e.Attr, rec})
 		}
-		return true
+		return len(list) < limit
 	})
 	return list, err
 }
@@ -195,13 +178,12 @@ func (b *Bucket) PutPart(ctx context.Context, u *Upload, n int, fill func(vfs.Fi
 
 // RemoveUpload removes an upload with its parts.
 func (b *Bucket) RemoveUpload(ctx context.Context, u *Upload) error {
-	uploads := append(slices.Clip(u.parent), vfs.UploadsName)
 	b.removeParts(ctx, u)
 	for {
 		if err := b.removeBelow(ctx, u.dir, true); err != nil && !errors.Is(err, fsapi.Stale) {
 			return err
 		}
-		err := b.removeEmptyDir(ctx, uploads, u.ID)
+		err := b.removeUploadDir(ctx, u.parent, u.ID)
 		if errors.Is(err, fsapi.NotEmpty) { // a part arrived concurrently
 			continue
 		}
@@ -209,8 +191,17 @@ func (b *Bucket) RemoveUpload(ctx context.Context, u *Upload) error {
 			return err
 		}
 		_ = b.removeEmptyDir(ctx, u.parent, vfs.UploadsName) // it stays while it holds other uploads
-		return b.removeEmptyDir(ctx, []string{vfs.UploadsName}, u.ID)
+		return b.removeUploadDir(ctx, nil, u.ID)
 	}
+}
+
+// removeUploadDir removes the empty directory of an upload, or its pointer, from the vfs.UploadsName in parent.
+func (b *Bucket) removeUploadDir(ctx context.Context, parent []string, id string) error {
+	remove := func() error { return b.removeEmptyDir(ctx, append(slices.Clip(parent), vfs.UploadsName), id) }
+	if len(parent) > 0 {
+		return remove()
+	}
+	return b.trackUploadChange(ctx, id, false, remove)
 }
 
 // partsPerBatch is how many parts one transaction removes.
