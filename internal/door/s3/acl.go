@@ -115,6 +115,8 @@ type (
 		Type string `xml:"type,attr"`
 		ID   string
 		URI  string
+		// These are accepted and ignored. resolveGrantee refuses a grant by e-mail address.
+		DisplayName, EmailAddress string
 	}
 )
 
@@ -144,7 +146,7 @@ func (q *request) readACL(owner string) ([]objectmeta.Grant, error) {
 	}
 	var in struct {
 		XMLName xml.Name `xml:"AccessControlPolicy"`
-		Owner   struct{ ID string }
+		Owner   ownerXML
 		List    *struct {
 			Grant []struct {
 				Grantee    granteeIn

@@ -80,12 +80,12 @@ func (q *request) newBody() (*requestBody, error) {
 
 // selectChecksum finds the checksum algorithm that the headers or the trailer announce.
 func (b *requestBody) selectChecksum(r *http.Request) error {
-	if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") { // these headers describe the completed object
-		return nil
-	}
 	trailer := strings.ToLower(b.header.Get("X-Amz-Trailer"))
 	if err := checkChecksumHeaders(b.header, trailer); err != nil {
 		return err
+	}
+	if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") { // these headers describe the completed object
+		return nil
 	}
 	for _, a := range checksum.All() {
 		if b.header.Get(a.Header()) == "" && trailer != a.Header() {
@@ -139,6 +139,30 @@ func checkChecksumHeader(header string) error {
 	return apiErrorf("InvalidRequest", "The checksum %s is not supported. Use one of %s", header, checksum.All())
 }
 
+// isEmptyChecksum reports whether a header, with its name in canonical form, gives the checksum of no bytes.
+func isEmptyChecksum(name, value string) bool {
+	suffix, ok := strings.CutPrefix(name, "X-Amz-Checksum-")
+	a := checksum.Parse(suffix)
+	return ok && a != "" && value == checksum.Text(a.New().Sum(nil))
+}
+
+// checkTrailer rejects a checksum that is announced and missing, or that has come unannounced and was not computed.
+func (b *requestBody) checkTrailer() error {
+	if b.chunks == nil {
+		return nil
+	}
+	computed := b.algorithm.Header()
+	for name := range b.chunks.Trailer {
+		if strings.HasPrefix(name, "X-Amz-Checksum-") && !strings.EqualFold(name, computed) {
+			return apiErrorf("MalformedTrailerError", "The trailer %s cannot be verified: announce it in x-amz-trailer", name)
+		}
+	}
+	if strings.EqualFold(b.header.Get("X-Amz-Trailer"), computed) && b.chunks.Trailer.Get(computed)+b.header.Get(computed) == "" {
+		return apiErrorf("MalformedTrailerError", "x-amz-trailer announces %s: send it after the body", computed)
+	}
+	return nil
+}
+
 // Read implements io.Reader.
 func (b *requestBody) Read(p []byte) (int, error) {
 	n, err := b.in.Read(p)
@@ -186,8 +210,8 @@ func (b *requestBody) verify() error {
 	if text := b.header.Get("Content-Md5"); text != "" && text != base64.StdEncoding.EncodeToString(b.finishMD5()) {
 		return apiErrorf("BadDigest", "The Content-MD5 you specified did not match what we received.")
 	}
-	if b.sum == nil {
-		return nil
+	if err := b.checkTrailer(); err != nil || b.sum == nil {
+		return err
 	}
 	sent := b.header.Get(b.algorithm.Header())
 	if sent == "" && b.chunks != nil {

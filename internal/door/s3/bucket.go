@@ -266,8 +266,12 @@ func (q *request) createBucket() error {
 	if err != nil {
 		return err
 	}
-	if strings.EqualFold(q.r.Header.Get("X-Amz-Bucket-Object-Lock-Enabled"), "true") {
+	switch lock := q.r.Header.Get("X-Amz-Bucket-Object-Lock-Enabled"); strings.ToLower(lock) {
+	case "", "false":
+	case "true":
 		s.Versioning, s.Lock = "Enabled", &lockRule{}
+	default:
+		return apiErrorf("InvalidArgument", "x-amz-bucket-object-lock-enabled is %q: give true or false", lock)
 	}
 	grants, err := q.parseACLHeaders(q.user.Account(), q.user.Account())
 	if err == nil && grants != nil && q.user.LimitedKey() { // the owner may, but the key's own policy must allow it, too

@@ -71,11 +71,16 @@ func (q *request) completeUpload() error {
 	if err := combineRecords(&rec, u, chosen); err != nil {
 		return err
 	}
-	if want := q.r.Header.Get(u.Algorithm.Header()); rec.Sum != nil && want != "" && !rec.Sum.Matches(want) {
-		return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", u.Algorithm)
+	if err := u.verifyChecksums(q.r.Header, chosen); err != nil {
+		return err
 	}
 	if want := q.r.Header.Get("X-Amz-Mp-Object-Size"); want != "" && want != itoa(objectmeta.TotalSize(rec.Parts)) {
 		return apiErrorf("InvalidRequest", "The provided 'x-amz-mp-object-size' header value does not match what was computed.")
+	}
+	for name, value := range u.Conditions {
+		if q.r.Header.Get(name) == "" {
+			q.r.Header.Set(name, value)
+		}
 	}
 	t, err := q.resolveForWrite()
 	if err != nil {
@@ -155,7 +160,7 @@ func (q *request) replyCompleted(rec *record) error {
 // selectParts returns the stored parts that the client lists, after checking their order, ETags, checksums and sizes.
 func (q *request) selectParts(u *upload, wanted []completedPart) ([]keyspace.Part, error) {
 	if len(wanted) == 0 {
-		return nil, apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: it names no part")
+		return nil, errMalformedXML("it names no part")
 	}
 	stored, err := q.storedParts(u, 0, objectmeta.MaxParts)
 	if err != nil {
@@ -174,6 +179,9 @@ func (q *request) selectParts(u *upload, wanted []completedPart) ([]keyspace.Par
 		if !ok || strings.Trim(w.ETag, `"`) != p.Record.ETag || !w.matchesChecksums(&p.Record) {
 			return nil, apiErrorf("InvalidPart", "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag: part %d", w.PartNumber)
 		}
+		if err := w.checkVerifiable(u, &p.Record); err != nil {
+			return nil, err
+		}
 		if i < len(wanted)-1 && p.Size() < minPartBytes {
 			return nil, apiErrorf("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.Size(), minPartBytes)
 		}
@@ -191,6 +199,59 @@ func (p *completedPart) matchesChecksums(rec *objectmeta.Record) bool {
 		}
 	}
 	return true
+}
+
+// checkVerifiable rejects a listed checksum that the stored part rec has no counterpart for.
+func (p *completedPart) checkVerifiable(u *upload, rec *objectmeta.Record) error {
+	for _, s := range p.Sums {
+		name, ok := strings.CutPrefix(s.XMLName.Local, "Checksum")
+		if !ok || strings.TrimSpace(s.Text) == "" || rec.Checksum(checksum.Parse(name)) != nil {
+			continue
+		}
+		if u.lacksKey() {
+			return errKeyRequired("upload has checksums, and")
+		}
+		return apiErrorf("InvalidRequest", "Part %d was uploaded without a %s checksum: send that with the part", p.PartNumber, name)
+	}
+	return nil
+}
+
+// verifyChecksums compares the object's checksums in the headers of a completion with those of the parts. It
+// rejects a checksum that cannot be derived from them.
+func (u *upload) verifyChecksums(h http.Header, chosen []keyspace.Part) error {
+	kind := h.Get("X-Amz-Checksum-Type")
+	if kind != "" && u.Algorithm != "" && !u.AnyChecksum && u.FullObject != (kind == "FULL_OBJECT") {
+		return apiErrorf("BadDigest", "The checksum type %s is not the one that the upload was created with.", kind)
+	}
+	for _, algorithm := range checksum.All() {
+		want := h.Get(algorithm.Header())
+		if want == "" {
+			continue
+		}
+		parts := make([]objectmeta.Part, len(chosen))
+		for i := range chosen {
+			parts[i] = objectmeta.Part{Size: chosen[i].Size(), Sum: chosen[i].Record.Checksum(algorithm)}
+			if parts[i].Sum == nil {
+				return apiErrorf("InvalidRequest", "The %s checksum cannot be verified: name that algorithm in CreateMultipartUpload", algorithm)
+			}
+		}
+		types := []bool{u.FullObject}
+		if algorithm != u.Algorithm { // the upload has no type for it, and a match of either proves the content
+			types = []bool{false, algorithm.Linear()}
+		}
+		matched := false
+		for _, fullObject := range types {
+			sum, err := (&upload{Algorithm: algorithm, FullObject: fullObject}).combineChecksums(parts)
+			if err != nil {
+				return err
+			}
+			matched = matched || sum.Matches(want)
+		}
+		if !matched {
+			return apiErrorf("BadDigest", "The %s you specified did not match the calculated checksum.", algorithm)
+		}
+	}
+	return nil
 }
 
 // combineRecords sets the ETag, checksum and part list of rec from the parts.

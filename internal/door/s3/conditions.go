@@ -57,6 +57,9 @@ func (p *preconditions) check(o *objectReader) error {
 	return nil
 }
 
+// writeConditions lists the headers that checkWritePreconditions evaluates.
+const writeConditions = "If-Match If-None-Match If-Unmodified-Since"
+
 // checkWritePreconditions evaluates the preconditions of a write. o is nil if the key does not exist.
 func checkWritePreconditions(h http.Header, o *keyspace.Object) error {
 	match, none := h.Get("If-Match"), h.Get("If-None-Match")
@@ -99,6 +102,9 @@ func checkDeletePreconditions(h http.Header, o *keyspace.Object) error {
 	}
 	if v := h.Get("If-Match"); v != "" && !etagMatches(v, o.ETag()) {
 		return errPrecondition("If-Match")
+	}
+	if v := h.Get("If-None-Match"); v != "" && etagMatches(v, o.ETag()) {
+		return errPrecondition("If-None-Match")
 	}
 	if v := h.Get("X-Amz-If-Match-Size"); v != "" && v != itoa(o.Size()) {
 		return errPrecondition("x-amz-if-match-size")

@@ -39,8 +39,8 @@ func (q *request) withCopySource(use func(*copySource) error) error {
 	if from.bucket, err = q.openBucket(q.ctx, bucket); err != nil {
 		return err
 	}
-	if want := q.r.Header.Get("X-Amz-Source-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.bucketOwner(from.bucket)).ID {
-		return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", bucket, want)
+	if err := checkExpectedOwner(q, from.bucket, "X-Amz-Source-Expected-Bucket-Owner"); err != nil {
+		return err
 	}
 	attempts := 0
 	q.early.allowed = true

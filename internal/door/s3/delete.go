@@ -160,7 +160,7 @@ func (q *request) deleteObjects() error {
 		return err
 	}
 	if len(in.Object) == 0 || len(in.Object) > maxDeletes {
-		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give 1 to %d objects", maxDeletes)
+		return errMalformedXML("give 1 to %d objects", maxDeletes)
 	}
 	type (
 		deletedXML struct {

@@ -72,6 +72,16 @@ func TestNoWrongSuccess(t *testing.T) {
 		PUT /box/a X-Minio-Source-Mtime 2020-01-01T00:00:00Z
 		PUT /box/a X-Minio-Unheard-Of 1
 		PUT /box/b X-Amz-Copy-Source /box/a X-Amz-Copy-Source-Range bytes=0-1
+		PUT /box/a X-Amz-Object-Lock-Unheard-Of ON
+		PUT /box/a X-Amz-Server-Side-Encryption-Unheard-Of 1
+		PUT /box/a X-Amz-If-Match-Size 1
+		PUT /box/a?X-Amz-Object-Lock-Event-Hold=ON
+		PUT /box/a?retention X-Amz-Object-Lock-Mode COMPLIANCE
+		PUT /box/b X-Amz-Copy-Source /box/a X-Amz-Checksum-Crc32 AAAAAQ==
+		DELETE /box/a?tagging If-Match other
+		DELETE /box/a?annotation=1
+		POST /box?delete If-Match other
+		POST /?Action=AssumeRole&PolicyArns.member.1.arn=readonly
 		POST /box/a?select
 		POST /box/a?restore`) {
 		f := strings.Fields(line)
@@ -86,6 +96,7 @@ func TestNoWrongSuccess(t *testing.T) {
 		GET /box?list-type=2&prefix=&delimiter=&start-after=&encoding-type=&fetch-owner=&_=17
 		GET /box/a?x-id=GetObject&response-content-type=&v=3&1699999999&cors=1&location=x
 		PUT /box/b?x-id=PutObject&trace=7&versionId= X-Amz-Foo bar X-Amz-Request-Payer requester X-Minio-Extract false
+		PUT /box/b X-Amz-Object-Lock-Event-Hold OFF
 		DELETE /box/b?versionId=null
 		DELETE /empty X-Minio-Force-Delete true`) {
 		f := strings.Fields(line)

@@ -13,13 +13,13 @@ import (
 	"mime/multipart"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
-	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
@@ -97,7 +97,7 @@ func (q *request) postForm() error {
 	if q.key = strings.ReplaceAll(f.fields["key"], "${filename}", f.file.FileName()); q.key == "" {
 		return apiErrorf("InvalidArgument", "Bucket POST must contain a field named 'key'. If it is specified, please check the order of the fields.")
 	}
-	if err := q.extensions.checkForm(f.fields); err != nil {
+	if err := q.extensions.checkForm(f.fields, q.r.Header); err != nil {
 		return err
 	}
 	if err := q.authenticateForm(f); err != nil {
@@ -253,13 +253,20 @@ func (r *sizeLimitReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// isHeaderField reports whether a form field, named in canonical form, stands for the same header of PutObject.
+func isHeaderField(name string) bool {
+	if name == "X-Amz-Content-Sha256" { // it selects the framing of a signed body, which a form does not have
+		return false
+	}
+	return strings.HasPrefix(name, "X-Amz-") || strings.HasPrefix(name, "If-") ||
+		name == "Content-Type" || name == "Content-Md5" || slices.Contains(storedHeaders(), name)
+}
+
 // storeForm stores the file like a PUT whose headers are the form's fields.
 func (q *request) storeForm(f *uploadForm, minSize, maxSize int64) error {
 	h := http.Header{}
 	for name, v := range f.fields {
-		if strings.HasPrefix(name, "x-amz-meta-") || strings.HasPrefix(name, "x-amz-checksum-") || strings.HasPrefix(name, "x-amz-server-side-encryption") ||
-			name == "content-type" || name == "cache-control" || name == "content-disposition" ||
-			name == "content-encoding" || name == "expires" || name == "x-amz-storage-class" || name == "x-amz-website-redirect-location" {
+		if isHeaderField(http.CanonicalHeaderKey(name)) {
 			h.Set(name, v)
 		}
 	}
@@ -273,14 +280,17 @@ func (q *request) storeForm(f *uploadForm, minSize, maxSize int64) error {
 		r.Body = io.NopCloser(&sizeLimitReader{f.file, maxSize})
 	}
 	q.r = &r
+	if err := checkExpectedOwner(q, q.bucket, "X-Amz-Expected-Bucket-Owner"); err != nil {
+		return err
+	}
 	rec, err := q.recordFromHeaders()
 	if err != nil {
 		return err
 	}
 	if text := f.fields["tagging"]; text != "" {
 		var in taggingXML
-		if httpdoor.ParseXML(q.ctx, []byte(text), maxXMLNodes, func() error { return xml.Unmarshal([]byte(text), &in) }) != nil {
-			return apiErrorf("MalformedXML", "The field tagging is not understood")
+		if err := decodeXML(q.ctx, []byte(text), &in); err != nil {
+			return err
 		}
 		rec.Tags = in.TagSet.Tag
 		if err := errors.Join(checkTags(rec.Tags, maxTags), q.authorizeWith("s3:PutObjectTagging", q.key, requestTags(rec.Tags), false)); err != nil {

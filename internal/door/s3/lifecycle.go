@@ -45,6 +45,8 @@ type (
 		XMLName xml.Name           `xml:"LifecycleConfiguration"`
 		NS      string             `xml:"xmlns,attr,omitempty"`
 		Rules   []lifecycleRuleXML `xml:"Rule"`
+		// ExpiryUpdatedAt is a timestamp of MinIO's site replication. It is accepted and ignored.
+		ExpiryUpdatedAt string `xml:",omitempty"`
 	}
 	lifecycleRuleXML struct {
 		ID                    string `xml:",omitempty"`
@@ -57,7 +59,6 @@ type (
 		Abort                 *abortXML           `xml:"AbortIncompleteMultipartUpload,omitempty"`
 		Transitions           []transitionXML     `xml:"Transition,omitempty"`
 		NoncurrentTransitions []transitionXML     `xml:"NoncurrentVersionTransition,omitempty"`
-		Others                unknownXML          `xml:",any"`
 	}
 	lifecycleFilterXML struct {
 		Prefix          *string             `xml:",omitempty"`
@@ -65,25 +66,21 @@ type (
 		SizeGreaterThan *int64              `xml:"ObjectSizeGreaterThan,omitempty"`
 		SizeLessThan    *int64              `xml:"ObjectSizeLessThan,omitempty"`
 		And             *lifecycleFilterXML `xml:",omitempty"`
-		Others          unknownXML          `xml:",any"`
 	}
 	expirationXML struct {
-		Days   *int       `xml:",omitempty"`
-		Date   string     `xml:",omitempty"`
-		Marker *bool      `xml:"ExpiredObjectDeleteMarker,omitempty"`
-		All    bool       `xml:"ExpiredObjectAllVersions,omitempty"`
-		Others unknownXML `xml:",any"`
+		Days   *int   `xml:",omitempty"`
+		Date   string `xml:",omitempty"`
+		Marker *bool  `xml:"ExpiredObjectDeleteMarker,omitempty"`
+		All    bool   `xml:"ExpiredObjectAllVersions,omitempty"`
 	}
 	delMarkerXML struct {
-		Days   *int       `xml:",omitempty"`
-		Others unknownXML `xml:",any"`
+		Days *int `xml:",omitempty"`
 	}
 	noncurrentXML struct {
 		Days       int  `xml:"NoncurrentDays,omitempty"`
 		KeepNewest *int `xml:"NewerNoncurrentVersions,omitempty"`
 		// Max is MinIO's former name for KeepNewest. It is never sent: a client that edits the rules would drop it.
-		Max    int        `xml:"MaxNoncurrentVersions,omitempty"`
-		Others unknownXML `xml:",any"`
+		Max int `xml:"MaxNoncurrentVersions,omitempty"`
 	}
 	abortXML struct {
 		Days int `xml:"DaysAfterInitiation"`
@@ -101,7 +98,7 @@ func (x *lifecycleRuleXML) parse() (r lifecycleRule, err error) {
 	case len(x.ID) > 255:
 		return r, apiErrorf("InvalidArgument", "ID length should not exceed allowed limit of 255")
 	}
-	if err := cmp.Or(x.Others.rejectIfSet("a lifecycle rule"), r.readFilter(x)); err != nil {
+	if err := r.readFilter(x); err != nil {
 		return r, err
 	}
 	if err := cmp.Or(r.readExpiration(x.Expiration), r.readDelMarker(x.DelMarker), r.readNoncurrent(x.Noncurrent)); err != nil {

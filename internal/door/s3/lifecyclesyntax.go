@@ -1,9 +1,6 @@
 package s3
 
-import (
-	"encoding/xml"
-	"strings"
-)
+import ()
 
 // ruleSyntax records which of several equivalent XML spellings a lifecycle rule used, so that GET returns what was PUT: Terraform
 // compares the two. The bits are stored. If an earlier release drops them, the rule is returned in its shortest spelling.
@@ -73,7 +70,7 @@ func (r *lifecycleRule) addConditions(f *lifecycleFilterXML) error {
 		r.SizeLessThan = *f.SizeLessThan
 	}
 	r.Prefix, r.SizeGreaterThan, r.Tags = max(r.Prefix, prefix), max(r.SizeGreaterThan, larger), append(r.Tags, f.Tag...)
-	return f.Others.rejectIfSet("a lifecycle filter")
+	return nil
 }
 
 // writeFilter is the inverse of readFilter.
@@ -116,7 +113,7 @@ func (r *lifecycleRule) readExpiration(e *expirationXML) (err error) {
 	case n == 0: // Terraform sends that for an empty block
 		r.Syntax |= syntaxEmptyExpiration
 	}
-	return e.Others.rejectIfSet("an Expiration")
+	return nil
 }
 
 // readDelMarker parses when deleted keys lose all their versions. d may be nil or empty.
@@ -132,7 +129,7 @@ func (r *lifecycleRule) readDelMarker(d *delMarkerXML) error {
 	default:
 		r.DeletedAfterDays = *d.Days
 	}
-	return d.Others.rejectIfSet("a DelMarkerExpiration")
+	return nil
 }
 
 // readNoncurrent parses when noncurrent versions expire. n may be nil.
@@ -145,7 +142,7 @@ func (r *lifecycleRule) readNoncurrent(n *noncurrentXML) error {
 	if min(n.Days, keep, n.Max) < 0 || n.Days == 0 && r.NoncurrentKeep == 0 {
 		return apiErrorf("MalformedXML", "NoncurrentVersionExpiration needs NoncurrentDays, NewerNoncurrentVersions or both, as positive integers")
 	}
-	return n.Others.rejectIfSet("a NoncurrentVersionExpiration")
+	return nil
 }
 
 // writeExpiration is the inverse of readExpiration. It returns nil if the rule has no expiration.
@@ -158,20 +155,4 @@ func (r *lifecycleRule) writeExpiration() *expirationXML {
 		e.Date = xmlTime(r.ExpireDate)
 	}
 	return e
-}
-
-// unknownXML collects unsupported elements of a configuration, such as MinIO's extensions.
-type unknownXML []struct {
-	XMLName xml.Name
-	Inner   string `xml:",innerxml"`
-}
-
-// rejectIfSet returns NotImplemented if any element enables something, because ignoring it would report a false success.
-func (u unknownXML) rejectIfSet(in string) error {
-	for _, e := range u {
-		if text := strings.TrimSpace(e.Inner); text != "" && text != "false" {
-			return apiErrorf("NotImplemented", "Strake does not have %s in %s: leave it out", e.XMLName.Local, in)
-		}
-	}
-	return nil
 }

@@ -204,7 +204,7 @@ func (q *request) putRetention() error {
 	return q.changeRetention(policy.Override{Governance: bypass}, func(old policy.Retained) (r policy.Retained, err error) {
 		if in.Mode != "" || in.Until != "" {
 			if in.Mode != "GOVERNANCE" && in.Mode != "COMPLIANCE" || in.Until == "" {
-				return r, apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give Mode, GOVERNANCE or COMPLIANCE, and RetainUntilDate")
+				return r, errMalformedXML("give Mode, GOVERNANCE or COMPLIANCE, and RetainUntilDate")
 			}
 			r, err = q.parseRetention(in.Mode, in.Until)
 		}
@@ -281,7 +281,7 @@ func (q *request) putLegalHold() error {
 		return err
 	}
 	if in.Status != "ON" && in.Status != "OFF" {
-		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: Status is ON or OFF")
+		return errMalformedXML("Status is ON or OFF")
 	}
 	return q.changeRetention(policy.Override{Hold: true}, func(r policy.Retained) (policy.Retained, error) {
 		r.Hold = in.Status == "ON"

@@ -140,7 +140,7 @@ func matchOperation(q *request) *operation {
 	for i := range q.ops {
 		op := &q.ops[i]
 		if op.method == q.r.Method && op.service == (q.bucketName == "") && op.object == (q.key != "" && !op.service) &&
-			(op.subresource == "" || q.query.Has(op.subresource)) && (op.header == "" || q.r.Header.Get(op.header) != "") {
+			(op.subresource == "" || q.query.Has(op.subresource)) && (op.header == "" || q.r.Header[op.header] != nil) {
 			return op
 		}
 	}

@@ -105,6 +105,7 @@ func (q *request) serve() error {
 	if err := q.authenticate(); err != nil {
 		return err
 	}
+	q.copyQueryToHeaders()
 	op, err := q.selectOperation()
 	if err != nil {
 		return err
@@ -124,8 +125,8 @@ func (q *request) serve() error {
 			return err
 		}
 		q.setCORSHeaders()
-		if want := q.r.Header.Get("X-Amz-Expected-Bucket-Owner"); want != "" && want != ownerOf(q.bucketOwner(q.bucket)).ID {
-			return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", q.bucket.name, want)
+		if err := checkExpectedOwner(q, q.bucket, "X-Amz-Expected-Bucket-Owner"); err != nil {
+			return err
 		}
 	}
 	noteOperation(q, op)
@@ -206,20 +207,29 @@ func (q *request) authenticate() error {
 	}
 	q.sig = sig
 	q.setUser(user)
-	if sig.Presigned {
-		q.copyQueryToHeaders()
-	}
 	return nil
 }
 
-// copyQueryToHeaders turns the x-amz-* parameters of a presigned URL into headers. It skips checksums, because SDKs
-// presign the checksum of an empty body.
+// copyQueryToHeaders turns x-amz-* parameters into headers, because SDKs move headers there when they presign a
+// URL. Call it after authentication. A parameter replaces a header of its name, which signature version 2 would
+// leave unsigned.
 func (q *request) copyQueryToHeaders() {
 	for name, values := range q.query {
-		if strings.HasPrefix(name, "x-amz-") && !strings.Contains(name, "checksum") && q.r.Header.Get(name) == "" {
+		name = http.CanonicalHeaderKey(name)
+		// SDKs presign before the body is known, and describe an empty one unless the caller has given a checksum.
+		placeholder := name == "X-Amz-Content-Sha256" || name == "X-Amz-Sdk-Checksum-Algorithm" || isEmptyChecksum(name, values[0])
+		if strings.HasPrefix(name, "X-Amz-") && !placeholder {
 			q.r.Header.Set(name, values[0])
 		}
 	}
+}
+
+// checkExpectedOwner returns AccessDenied if header names another account than the owner of b.
+func checkExpectedOwner(q *request, b *bucket, header string) error {
+	if want := q.r.Header.Get(header); want != "" && want != ownerOf(q.bucketOwner(b)).ID {
+		return apiErrorf("AccessDenied", "The bucket %s is not owned by %s", b.name, want)
+	}
+	return nil
 }
 
 func (q *request) setUser(user *iam.Identity) {
@@ -349,10 +359,7 @@ func (q *request) readXML(v any) error {
 	if err != nil {
 		return err
 	}
-	if err := httpdoor.ParseXML(q.ctx, b, maxXMLNodes, func() error { return xml.Unmarshal(b, v) }); err != nil {
-		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: %v", err)
-	}
-	return nil
+	return decodeXML(q.ctx, b, v)
 }
 
 // readBody reads and verifies a request body of at most limit bytes.

@@ -3,6 +3,7 @@ package s3
 import (
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
@@ -20,8 +21,13 @@ func (d *Door) servableByAnyNode(r *http.Request) bool {
 		return true
 	}
 	const bypass = "x-amz-bypass-governance-retention"
-	if q.bucketName == "" || r.Header.Get(bypass) != "" || query.Has(bypass) {
+	if q.bucketName == "" || r.Header.Get(bypass) != "" {
 		return false
+	}
+	for name := range query {
+		if strings.EqualFold(name, bypass) {
+			return false
+		}
 	}
 	if q.key == "" && query.Has("events") || httpdoor.ProbeOf(r, d.opts.Domains, d.opts.WebsiteDomains) != httpdoor.NoProbe {
 		return false

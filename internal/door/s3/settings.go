@@ -25,11 +25,10 @@ func (q *request) getLocation() error {
 }
 
 type versioningXML struct {
-	XMLName   xml.Name   `xml:"VersioningConfiguration"`
-	NS        string     `xml:"xmlns,attr,omitempty"`
-	Status    string     `xml:",omitempty"`
-	MFADelete string     `xml:"MfaDelete,omitempty"`
-	Others    unknownXML `xml:",any"`
+	XMLName   xml.Name `xml:"VersioningConfiguration"`
+	NS        string   `xml:"xmlns,attr,omitempty"`
+	Status    string   `xml:",omitempty"`
+	MFADelete string   `xml:"MfaDelete,omitempty"`
 }
 
 func (q *request) getVersioning() error {
@@ -39,9 +38,6 @@ func (q *request) getVersioning() error {
 func (q *request) putVersioning() error {
 	var in versioningXML
 	if err := q.readXML(&in); err != nil {
-		return err
-	}
-	if err := in.Others.rejectIfSet("the versioning of a bucket"); err != nil {
 		return err
 	}
 	switch {

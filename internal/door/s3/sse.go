@@ -195,7 +195,7 @@ func (q *request) putEncryption() error {
 		return err
 	}
 	if len(in.Rules) != 1 {
-		return apiErrorf("MalformedXML", "The XML you provided was not well-formed or did not validate against our published schema: give one Rule")
+		return errMalformedXML("give one Rule")
 	}
 	algorithm, rule := "", encryptionRule{BucketKey: in.Rules[0].BucketKey}
 	if d := in.Rules[0].Default; d != nil {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/audit"
@@ -56,6 +57,11 @@ func (q *request) serveSTS() error {
 			return q.replySTSError(apiErrorf("ValidationError", "The query and the form have different values for %s", name))
 		}
 		f[name] = values
+	}
+	for name, values := range f { // credentials without these limits would allow more than the client intends
+		if values[0] != "" && (strings.HasPrefix(name, "PolicyArns.") || name == "SerialNumber" || name == "TokenCode") {
+			return q.replySTSError(apiErrorf("NotImplemented", "Strake does not implement %s: limit the session with Policy", name))
+		}
 	}
 	lifetime := defaultSessionLifetime
 	if v := f.Get("DurationSeconds"); v != "" {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -33,6 +34,10 @@ type upload struct {
 	AnyChecksum   bool               `json:"free,omitempty"`  // the client chose no algorithm, so parts may use any
 	RetentionText string             `json:"retain,omitempty"`
 
+	// Conditions holds the writeConditions of CreateMultipartUpload, where MinIO's clients send them. They are
+	// evaluated at once, and again on completion unless an earlier release serves that.
+	Conditions map[string]string `json:"if,omitempty"`
+
 	Encrypted encryptedUpload `json:"encrypted,omitzero"`
 }
 
@@ -53,6 +58,17 @@ func (q *request) createUpload() error {
 		return err
 	}
 	u.RetentionText = retention.String()
+	if isConditional(q.r.Header) {
+		if _, err := q.resolveForWrite(); err != nil {
+			return err
+		}
+		u.Conditions = map[string]string{}
+		for name := range strings.FieldsSeq(writeConditions) {
+			if value := q.r.Header.Get(name); value != "" {
+				u.Conditions[name] = value
+			}
+		}
+	}
 	text, err := json.Marshal(u.forStorage())
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode an upload")
@@ -110,7 +126,31 @@ func (q *request) openUpload() (*upload, error) {
 	if err == nil {
 		err = u.applyCustomerKey(q.r)
 	}
+	if err == nil && (q.r.Method == http.MethodPut || q.r.Method == http.MethodPost) {
+		err = u.checkRepeatedHeaders(q)
+	}
 	return u, err
+}
+
+// checkRepeatedHeaders rejects a part or a completion that asks for a lock or for encryption that the object will
+// not get. Both are fixed when the upload is created, but some clients repeat the headers in every request.
+func (u *upload) checkRepeatedHeaders(q *request) error {
+	h := q.r.Header
+	if algorithm := h.Get(sseHeader); algorithm != "" && !q.opts.IsEncrypted(q.bucket.volume) {
+		return checkEncryptionAvailable(q, algorithm, "")
+	}
+	r, err := u.retention()
+	if err != nil {
+		return err
+	}
+	mode := h.Get("X-Amz-Object-Lock-Mode")
+	until, _ := time.Parse(time.RFC3339, h.Get("X-Amz-Object-Lock-Retain-Until-Date"))
+	otherMode := mode != "" && !strings.EqualFold(mode, string(r.Mode))
+	newHold := h.Get("X-Amz-Object-Lock-Legal-Hold") == "ON" && !r.Hold
+	if otherMode || newHold || until.Truncate(time.Second).After(r.Until) {
+		return apiErrorf("InvalidRequest", "The upload was created without this lock: send the Object Lock headers with CreateMultipartUpload")
+	}
+	return nil
 }
 
 // loadUpload reads the upload with an id, or returns keyspace.ErrNoSuchUpload.
