@@ -22,6 +22,7 @@ type keyCopy struct {
 	fresh  bool // both were looked up for this key, not taken from the listings
 
 	unreadable []string        // ids
+	eventHeld  []string        // ids of the versions with an event hold
 	added      map[string]bool // ids, by earlier attempts too
 }
 
@@ -53,6 +54,9 @@ func (k *keyCopy) do(ctx context.Context) error {
 	}
 	for _, id := range k.unreadable {
 		k.failKey(k.key, fmt.Errorf("version %s: %w", id, errUnreadable))
+	}
+	for _, id := range k.eventHeld {
+		k.fail(k.key, fmt.Errorf("version %s: %w", id, errEventHold))
 	}
 	if err != nil {
 		k.failKey(k.key, err)
@@ -94,7 +98,7 @@ func (k *keyCopy) attempt(ctx context.Context) error {
 
 // readable describes the versions of the source, and leaves out those that need a customer's key.
 func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
-	k.unreadable = nil
+	k.unreadable, k.eventHeld = nil, nil
 	for _, v := range k.source {
 		if !v.Marker {
 			err = k.from.describe(ctx, k.key, &v)
@@ -105,6 +109,9 @@ func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
 			continue
 		case err != nil:
 			return nil, fmt.Errorf("version %s: %w", v.ID, err)
+		}
+		if v.eventHold {
+			k.eventHeld = append(k.eventHeld, v.ID)
 		}
 		if v.header.Get("X-Amz-Missing-Meta") != "" {
 			k.find(Differs, k.key, "version %s has metadata that the source cannot send as headers", v.ID)

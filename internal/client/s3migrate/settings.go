@@ -22,6 +22,8 @@ var errSettingConflict = errors.New("it was set otherwise in Strake, and stays s
 
 var errMixed = errors.New("it would also apply to the files that Strake had in this bucket, and is not set: move those out, or set it yourself")
 
+var defaultEventHold = regexp.MustCompile(`(?s)<DefaultEventHold>.*?</DefaultEventHold>`)
+
 // opensOrDeletes reports whether a setting gives others the objects of a bucket, or ends them.
 func opensOrDeletes(name string) bool { return name == "policy" || name == "lifecycle" }
 
@@ -144,6 +146,12 @@ func (b *bucketCopy) copySetting(ctx context.Context, name string) error {
 	case name == "policy" && b.from.minio:
 		for _, change := range minio.BucketPolicyChanges(doc, b.to.name) {
 			b.noteOnce("its policy changes its meaning: " + change)
+		}
+	case name == "object-lock" && defaultEventHold.Match(doc):
+		b.findOnce(NotCopied, "its default event hold is not carried, as Strake has no event holds: have clients set a legal hold")
+		doc = defaultEventHold.ReplaceAll(doc, nil)
+		if valueOf(doc, "Days")+valueOf(doc, "Years") == "" {
+			doc = []byte(lockWithoutRule)
 		}
 	case name == "notification" && doc != nil:
 		doc = regexp.MustCompile(`arn:minio:sqs:[^:<]*:([^:<]*):webhook`).ReplaceAll(doc, []byte("arn:strake:webhook:::$1"))

@@ -24,6 +24,8 @@ type version struct {
 	s3import.Version
 	latest bool
 	header http.Header // of its HEAD; nil: a marker, or not asked yet
+	// eventHold means that the source has an event hold on the version, which Lock shows as a legal hold.
+	eventHold bool
 }
 
 // history is a key at the source with its versions, the oldest first.
@@ -247,6 +249,7 @@ func (s *sourceBucket) head(ctx context.Context, key string, query url.Values) (
 
 var (
 	errChanged    = errors.New("it changes at the source while it is copied")
+	errEventHold  = errors.New("its event hold becomes a legal hold in Strake: set a retention date before you release that")
 	errUnreadable = errors.New("it cannot be read without its customer key (SSE-C): copy it with mc cp --enc-c")
 )
 
@@ -320,10 +323,14 @@ func (s *sourceBucket) tags(ctx context.Context, key, id string) (string, error)
 	return values.Encode(), err
 }
 
-// lock asks for what the headers do not have: they silently lack what the key may not read.
+// lock returns the lock of a version, and sets v.eventHold. It asks for the parts that the headers lack, because a
+// server silently omits the headers that the access key may not read.
 func (s *sourceBucket) lock(ctx context.Context, key string, v *version) (l s3import.Lock, err error) {
-	doc := struct{ Mode, RetainUntilDate, Status string }{
-		v.header.Get("X-Amz-Object-Lock-Mode"), v.header.Get("X-Amz-Object-Lock-Retain-Until-Date"), v.header.Get("X-Amz-Object-Lock-Legal-Hold"),
+	doc := struct{ Mode, RetainUntilDate, EventHold, Status string }{
+		Mode:            v.header.Get("X-Amz-Object-Lock-Mode"),
+		RetainUntilDate: v.header.Get("X-Amz-Object-Lock-Retain-Until-Date"),
+		EventHold:       v.header.Get("X-Amz-Object-Lock-Event-Hold"),
+		Status:          v.header.Get("X-Amz-Object-Lock-Legal-Hold"),
 	}
 	if doc.Mode == "" {
 		err = s.document(ctx, key, v.ID, "retention", &doc)
@@ -331,7 +338,12 @@ func (s *sourceBucket) lock(ctx context.Context, key string, v *version) (l s3im
 	if doc.Status == "" && err == nil {
 		err = s.document(ctx, key, v.ID, "legal-hold", &doc)
 	}
-	l.Mode, l.Hold = strings.ToUpper(doc.Mode), strings.EqualFold(doc.Status, "ON")
+	v.eventHold = strings.EqualFold(doc.EventHold, "ON")
+	l.Hold = v.eventHold || strings.EqualFold(doc.Status, "ON")
+	if v.eventHold && doc.RetainUntilDate == "" { // the date depends on the release of the hold
+		return l, err
+	}
+	l.Mode = strings.ToUpper(doc.Mode)
 	if l.Mode != "" && err == nil {
 		l.Until, err = time.Parse(time.RFC3339, doc.RetainUntilDate)
 	}

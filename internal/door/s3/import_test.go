@@ -332,3 +332,32 @@ func TestImportRefusals(t *testing.T) {
 		t.Fatal("the other object is missing")
 	}
 }
+
+func TestImportReportsEventHolds(t *testing.T) {
+	m := newMigration(t)
+	m.from.versioning("Enabled")
+	id := *m.from.put("held", "x").VersionId
+	source := func(w http.ResponseWriter, r *http.Request) bool {
+		switch query := r.URL.Query(); {
+		case query.Has("object-lock"):
+			io.WriteString(w, `<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>
+				<Mode>COMPLIANCE</Mode><Years>7</Years><DefaultEventHold><Years>7</Years></DefaultEventHold>
+				</DefaultRetention></Rule></ObjectLockConfiguration>`)
+		case query.Has("retention"):
+			io.WriteString(w, "<Retention><Mode>COMPLIANCE</Mode><EventHold>ON</EventHold></Retention>")
+		case query.Has("legal-hold"):
+			io.WriteString(w, "<LegalHold><Status>OFF</Status></LegalHold>")
+		default:
+			return false
+		}
+		return true
+	}
+	m.fromFilter.Store(&source)
+	m.run(s3migrate.Options{}, 2, "its event hold becomes a legal hold", "its default event hold is not carried")
+	if status, text := m.to.asAdmin("DELETE", "/box/held?versionId="+id, ""); status != http.StatusForbidden {
+		t.Errorf("deleting the held version: %d %s", status, text)
+	}
+	if _, text := m.to.asAdmin("GET", "/box?object-lock", ""); !strings.Contains(text, "<Years>7<") {
+		t.Errorf("the default retention is lost: %s", text)
+	}
+}
