@@ -27,7 +27,9 @@ func cannedACL(name, owner, bucketOwner string) ([]objectmeta.Grant, bool) {
 	case "public-read":
 		return []objectmeta.Grant{{Grantee: objectmeta.AllUsers, Permission: "READ"}, ownerGrant}, true
 	case "public-read-write":
-		return []objectmeta.Grant{{Grantee: objectmeta.AllUsers, Permission: "READ"}, {Grantee: objectmeta.AllUsers, Permission: "WRITE"}, ownerGrant}, true
+		return []objectmeta.Grant{
+			{Grantee: objectmeta.AllUsers, Permission: "READ"}, {Grantee: objectmeta.AllUsers, Permission: "WRITE"}, ownerGrant,
+		}, true
 	case "authenticated-read":
 		return []objectmeta.Grant{{Grantee: objectmeta.AuthenticatedUsers, Permission: "READ"}, ownerGrant}, true
 	case "bucket-owner-read":
@@ -88,7 +90,8 @@ func (q *request) resolveGrantee(g *objectmeta.Grant, kind string) error {
 	case "emailAddress", "AmazonCustomerByEmail":
 		return apiErrorf("UnresolvableGrantByEmailAddress", "The email address you provided does not match any account on record.")
 	}
-	return apiErrorf("MalformedACLError", "The XML you provided was not well-formed or did not validate against our published schema: a grantee of type %q", kind)
+	return apiErrorf("MalformedACLError",
+		"The XML you provided was not well-formed or did not validate against our published schema: a grantee of type %q", kind)
 }
 
 // The XML form of an ACL.
@@ -126,7 +129,8 @@ func (q *request) replyACL(owner string, list []objectmeta.Grant) error {
 	}
 	out := aclXML{NS: namespace, Owner: ownerOf(owner)}
 	for _, g := range list {
-		x := grantXML{Permission: g.Permission, Grantee: granteeXML{XSI: "http://www.w3.org/2001/XMLSchema-instance", Type: "CanonicalUser", ID: g.Grantee, DisplayName: g.Name}}
+		const xsi = "http://www.w3.org/2001/XMLSchema-instance"
+		x := grantXML{Permission: g.Permission, Grantee: granteeXML{XSI: xsi, Type: "CanonicalUser", ID: g.Grantee, DisplayName: g.Name}}
 		if g.Grantee == objectmeta.AllUsers || g.Grantee == objectmeta.AuthenticatedUsers {
 			x.Grantee.Type, x.Grantee.ID, x.Grantee.URI = "Group", "", g.Grantee
 		}

@@ -32,7 +32,10 @@ var errNeedsLookup = fsapi.Errorf(fsapi.Precondition, "the request needs a looku
 // returns the size of its body in bytes.
 func mayRunBlind(q *request, op *operation) (size int64, ok bool) {
 	h := q.r.Header
-	if !q.opts.RemoteVolumes && !q.opts.Replicated || !op.object || op.subresource != "" || op.header != "" || op.action != "" || h.Get("Origin") != "" || h.Get("X-Amz-Expected-Bucket-Owner") != "" {
+	inCluster := q.opts.RemoteVolumes || q.opts.Replicated
+	plainObjectRequest := op.object && op.subresource == "" && op.header == "" && op.action == ""
+	needsCurrentBucket := h.Get("Origin") != "" || h.Get("X-Amz-Expected-Bucket-Owner") != ""
+	if !inCluster || !plainObjectRequest || needsCurrentBucket {
 		return 0, false
 	}
 	if op.method == http.MethodDelete {
@@ -90,7 +93,8 @@ func (a *blindAttempt) target(q *request) (*keyspace.Target, error) {
 
 // finish syncs a batch that returned err, and decides whether the request may run again.
 func (a *blindAttempt) finish(q *request, dirSync *vfs.DirSync, err error) error {
-	if a.final = err == nil || vfs.MayHaveCommitted(err); err != nil {
+	a.final = err == nil || vfs.MayHaveCommitted(err)
+	if err != nil {
 		return err
 	}
 	return dirSync.Wait(q.ctx, q.bucket.fs)
@@ -102,7 +106,8 @@ func (a *blindAttempt) put(q *request, t *keyspace.Target, in *requestBody, rec 
 		return errNeedsLookup
 	}
 	data, err := in.readAll(q.md5)
-	if a.final = err != nil; a.final {
+	if err != nil {
+		a.final = true
 		return err
 	}
 	q.received = data

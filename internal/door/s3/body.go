@@ -48,27 +48,12 @@ func (q *request) newBody() (*requestBody, error) {
 	if q.r.ContentLength == 0 && q.r.Method == http.MethodPut && q.r.Header.Get("Content-Length") == "" && len(q.r.TransferEncoding) == 0 {
 		return nil, apiErrorf("MissingContentLength", "You must provide the Content-Length HTTP header.")
 	}
-	b := &requestBody{in: q.r.Body, header: q.r.Header, size: q.r.ContentLength, md5: md5.New(), conn: http.NewResponseController(q.w)} //nolint:gosec // as above
+	b := &requestBody{in: q.r.Body, header: q.r.Header, size: q.r.ContentLength, conn: http.NewResponseController(q.w)}
+	b.md5 = md5.New() //nolint:gosec // as above
 	if q.received != nil {
 		b.in, b.size = bytes.NewReader(q.received), int64(len(q.received)) // its signature and trailer have been verified
-	} else if sig := q.sig; sig != nil || q.r.Header.Get("X-Amz-Content-Sha256") != "" {
-		if sig == nil { // an anonymous request may still be chunked
-			if sig = (&sigv4.Signature{Payload: q.r.Header.Get("X-Amz-Content-Sha256")}); sig.Payload == sigv4.SignedChunks || sig.Payload == sigv4.SignedChunksWithTrailer {
-				return nil, apiErrorf("AccessDenied", "The chunks of the body are signed, and the request is not")
-			}
-		}
-		if b.chunks = sig.Body(q.r.Body); b.chunks != nil {
-			n, err := strconv.ParseInt(q.r.Header.Get("X-Amz-Decoded-Content-Length"), 10, 64)
-			if err != nil || n < 0 {
-				return nil, apiErrorf("MissingContentLength", "You must provide the x-amz-decoded-content-length HTTP header.")
-			}
-			b.in, b.size = b.chunks, n
-		} else if sig.Payload != sigv4.UnsignedPayload {
-			if len(sig.Payload) != 2*sha256.Size {
-				return nil, apiErrorf("InvalidArgument", "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER, STREAMING-UNSIGNED-PAYLOAD-TRAILER or a valid sha256 value.")
-			}
-			b.sha, b.signedSHA = sha256.New(), strings.ToLower(sig.Payload)
-		}
+	} else if err := b.applySignature(q.sig); err != nil {
+		return nil, err
 	}
 	if text := q.r.Header.Get("Content-Md5"); len(q.r.Header.Values("Content-Md5")) > 0 {
 		if sum, err := base64.StdEncoding.DecodeString(text); err != nil || len(sum) != md5.Size {
@@ -76,6 +61,36 @@ func (q *request) newBody() (*requestBody, error) {
 		}
 	}
 	return b, b.selectChecksum(q.r)
+}
+
+// applySignature prepares to remove the aws-chunked framing or to verify the signed hash, whichever
+// x-amz-content-sha256 selects. sig is nil for an anonymous request, which may still have that header.
+func (b *requestBody) applySignature(sig *sigv4.Signature) error {
+	if sig == nil {
+		sig = &sigv4.Signature{Payload: b.header.Get("X-Amz-Content-Sha256")}
+		switch sig.Payload {
+		case "":
+			return nil
+		case sigv4.SignedChunks, sigv4.SignedChunksWithTrailer:
+			return apiErrorf("AccessDenied", "The chunks of the body are signed, and the request is not")
+		}
+	}
+	b.chunks = sig.Body(b.in)
+	switch {
+	case b.chunks != nil:
+		n, err := strconv.ParseInt(b.header.Get("X-Amz-Decoded-Content-Length"), 10, 64)
+		if err != nil || n < 0 {
+			return apiErrorf("MissingContentLength", "You must provide the x-amz-decoded-content-length HTTP header.")
+		}
+		b.in, b.size = b.chunks, n
+	case sig.Payload == sigv4.UnsignedPayload:
+	case len(sig.Payload) == 2*sha256.Size:
+		b.sha, b.signedSHA = sha256.New(), strings.ToLower(sig.Payload)
+	default:
+		return apiErrorf("InvalidArgument", "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD, "+
+			"STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER, STREAMING-UNSIGNED-PAYLOAD-TRAILER or a valid sha256 value.")
+	}
+	return nil
 }
 
 // selectChecksum finds the checksum algorithm that the headers or the trailer announce.

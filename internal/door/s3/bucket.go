@@ -217,7 +217,8 @@ func checkBucketName(name string) error {
 		ok = ok && !strings.Contains(name, pair)
 	}
 	if !ok || looksLikeIPv4(name) {
-		return apiErrorf("InvalidBucketName", "The specified bucket is not valid: give 3 to 63 small letters, digits, dots and hyphens, beginning and ending with a letter or digit.")
+		return apiErrorf("InvalidBucketName", "The specified bucket is not valid: give 3 to 63 small letters, digits, dots and hyphens, "+
+			"beginning and ending with a letter or digit.")
 	}
 	return nil
 }
@@ -416,7 +417,8 @@ func (q *request) listBuckets() error {
 		if err != nil {
 			return err
 		}
-		if !b.authorizer.OwnedBy(user) && user.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditionKeys()}, nil, false) != nil &&
+		if !b.authorizer.OwnedBy(user) &&
+			user.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditionKeys()}, nil, false) != nil &&
 			len(b.authorizer.Way(q.user, "", q.conditionKeys())) == 0 {
 			continue
 		}

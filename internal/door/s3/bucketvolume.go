@@ -38,7 +38,9 @@ func createBucketVolume(q *request, s bucketSettings) (made bool, err error) {
 	if err := q.opts.Access.Revoke(q.ctx, func() error { return nil }); err != nil { // it returns when all nodes know the volume
 		return true, err
 	}
-	q.bucketEvents.publish(bucketCreated, &bucket{name: q.bucketName, settings: s, authorizer: &access.Bucket{Name: q.bucketName, Rules: s.Rules}})
+	q.bucketEvents.publish(bucketCreated, &bucket{
+		name: q.bucketName, settings: s, authorizer: &access.Bucket{Name: q.bucketName, Rules: s.Rules},
+	})
 	q.w.Header().Set("Location", "/"+q.bucketName)
 	return true, q.replyEmpty(http.StatusOK)
 }
@@ -119,8 +121,8 @@ func requireNoFiles(q *request) error {
 	return err
 }
 
-// bucketEvents tells listeners of the buckets that are volumes, whose creation and removal no feed has. Safe for
-// concurrent use.
+// bucketEvents notifies listeners when a bucket that is a volume is created or removed, because no change feed
+// reports that. Safe for concurrent use.
 type bucketEvents struct {
 	mu        sync.Mutex
 	listeners map[chan objectEvent]string // with the bucket that each wants, or ""; guarded by mu

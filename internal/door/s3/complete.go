@@ -173,17 +173,21 @@ func (q *request) selectParts(u *upload, wanted []completedPart) ([]keyspace.Par
 	var chosen []keyspace.Part
 	for i, w := range wanted {
 		if i > 0 && w.PartNumber <= wanted[i-1].PartNumber {
-			return nil, apiErrorf("InvalidPartOrder", "The list of parts was not in ascending order. The parts list must be specified in order by part number.")
+			return nil, apiErrorf("InvalidPartOrder",
+				"The list of parts was not in ascending order. The parts list must be specified in order by part number.")
 		}
 		p, ok := byNumber[w.PartNumber]
 		if !ok || strings.Trim(w.ETag, `"`) != p.Record.ETag || !w.matchesChecksums(&p.Record) {
-			return nil, apiErrorf("InvalidPart", "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag: part %d", w.PartNumber)
+			return nil, apiErrorf("InvalidPart", "One or more of the specified parts could not be found. "+
+				"The part may not have been uploaded, or the specified entity tag may not match the part's entity tag: part %d", w.PartNumber)
 		}
 		if err := w.checkVerifiable(u, &p.Record); err != nil {
 			return nil, err
 		}
 		if i < len(wanted)-1 && p.Size() < minPartBytes {
-			return nil, apiErrorf("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d", w.PartNumber, p.Size(), minPartBytes)
+			return nil, apiErrorf("EntityTooSmall",
+				"Your proposed upload is smaller than the minimum allowed size: part %d has %d bytes, and all but the last have at least %d",
+				w.PartNumber, p.Size(), minPartBytes)
 		}
 		chosen = append(chosen, p)
 	}

@@ -180,9 +180,11 @@ func (q *request) copiedRecord(s *copySource) (record, error) {
 	}
 	if directive != "REPLACE" {
 		redirect := rec.Headers[redirectHeader]
-		same := tagging != "REPLACE" && redirect == "" && rec.Class == old.Class && q.r.Header.Get(sseHeader) == "" && rec.sseKey == nil && s.object.sseKey == nil
+		encrypts := q.r.Header.Get(sseHeader) != "" || rec.sseKey != nil || s.object.sseKey != nil
+		same := tagging != "REPLACE" && redirect == "" && rec.Class == old.Class && !encrypts
 		if s.from.bucket.name == q.bucket.name && s.object.Key == q.key && same && !s.from.query.Has("versionId") {
-			return rec, apiErrorf("InvalidRequest", "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage class, website redirect location or encryption attributes.")
+			return rec, apiErrorf("InvalidRequest", "This copy request is illegal because it is trying to copy an object to "+
+				"itself without changing the object's metadata, storage class, website redirect location or encryption attributes.")
 		}
 		rec.ContentType, rec.Headers, rec.UserMeta = mediaType(s.object.Object), withRedirect(old.Headers, redirect), old.UserMeta
 	}
@@ -207,7 +209,9 @@ func (q *request) copySourceRange(s *copySource) (byteRange, error) {
 	first, err := strconv.ParseInt(from, 10, 64)
 	last, err2 := strconv.ParseInt(to, 10, 64)
 	if !ok || errors.Join(err, err2) != nil || first > last || first < 0 {
-		return byteRange{}, apiErrorf("InvalidArgument", "The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the zero-based offsets of the first and last bytes to copy")
+		return byteRange{}, apiErrorf("InvalidArgument",
+			"The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the zero-based "+
+				"offsets of the first and last bytes to copy")
 	}
 	if last >= s.object.Size() {
 		return byteRange{}, apiErrorf("InvalidRange", "Range specified is not valid for source object of size: %d", s.object.Size())

@@ -106,7 +106,8 @@ func (q *request) putDeleteMarker(t *keyspace.Target, h http.Header) (deleteResu
 	} else if q.bucket.settings.versioningEnabled() {
 		v.Record.Version = objectmeta.NewVersionName(q.opts.Clock.Now(), t.NewestVersionName, false)
 	}
-	return deleteResult{isDeleteMarker: true, versionID: objectmeta.VersionID(v.Record.Version)}, q.keys().PutDeleteMarker(q.ctx, t, v, isConditional(h))
+	result := deleteResult{isDeleteMarker: true, versionID: objectmeta.VersionID(v.Record.Version)}
+	return result, q.keys().PutDeleteMarker(q.ctx, t, v, isConditional(h))
 }
 
 // deleteVersion permanently deletes a version. If that was the newest, the next one takes its place.

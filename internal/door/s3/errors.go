@@ -42,12 +42,15 @@ func statusOf(code string) int {
 	case "AccessDenied", "AccessForbidden", "InvalidAccessKeyId", "SignatureDoesNotMatch", "RequestTimeTooSkewed", "AccountProblem":
 		return http.StatusForbidden
 	case "NoSuchBucket", "NoSuchKey", "NoSuchUpload", "NoSuchVersion", "NoSuchBucketPolicy", "NoSuchCORSConfiguration", "NoSuchTagSet",
-		"NoSuchLifecycleConfiguration", "ObjectLockConfigurationNotFoundError", "NoSuchObjectLockConfiguration", "ServerSideEncryptionConfigurationNotFoundError",
-		"NoSuchPublicAccessBlockConfiguration", "OwnershipControlsNotFoundError", "NoSuchWebsiteConfiguration", "ReplicationConfigurationNotFoundError":
+		"NoSuchLifecycleConfiguration", "ObjectLockConfigurationNotFoundError", "NoSuchObjectLockConfiguration",
+		"ServerSideEncryptionConfigurationNotFoundError",
+		"NoSuchPublicAccessBlockConfiguration", "OwnershipControlsNotFoundError", "NoSuchWebsiteConfiguration",
+		"ReplicationConfigurationNotFoundError":
 		return http.StatusNotFound
 	case "MethodNotAllowed":
 		return http.StatusMethodNotAllowed
-	case "BucketAlreadyExists", "BucketAlreadyOwnedByYou", "BucketNotEmpty", "OperationAborted", "InvalidBucketState", "ConditionalRequestConflict":
+	case "BucketAlreadyExists", "BucketAlreadyOwnedByYou", "BucketNotEmpty", "OperationAborted", "InvalidBucketState",
+		"ConditionalRequestConflict":
 		return http.StatusConflict
 	case "MissingContentLength":
 		return http.StatusLengthRequired
@@ -85,7 +88,9 @@ func toAPIError(err error) *apiError {
 		return &apiError{Code: "MetadataTooLarge", Message: "Your metadata headers exceed the maximum allowed metadata size"}
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return &apiError{Code: "RequestTimeout", Message: "Your socket connection to the server was not read from or written to within the timeout period."}
+		return &apiError{
+			Code: "RequestTimeout", Message: "Your socket connection to the server was not read from or written to within the timeout period.",
+		}
 	}
 	if errors.Is(err, context.Canceled) { // a client sees this only during shutdown
 		return &apiError{Code: "SlowDown", Message: "The server is being stopped: try again"}
@@ -161,7 +166,9 @@ func (q *request) replyError(err error) {
 		q.w.WriteHeader(status)
 		return
 	}
-	_ = q.replyXML(status, errorBody{Code: e.Code, Message: e.Message, Key: q.key, Bucket: q.bucketName, Resource: q.r.URL.Path, RequestID: q.id, HostID: hostID})
+	_ = q.replyXML(status, errorBody{
+		Code: e.Code, Message: e.Message, Key: q.key, Bucket: q.bucketName, Resource: q.r.URL.Path, RequestID: q.id, HostID: hostID,
+	})
 }
 
 // hostID is the constant value of the extended request id (x-amz-id-2).

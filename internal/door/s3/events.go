@@ -115,7 +115,8 @@ func (t *eventTranslator) eventsOf(ctx context.Context, change *pathChange) (lis
 // ifTransient drops permanent errors. They mean that the file is not an object or is gone, which another event reports.
 func ifTransient(err error) error {
 	// The last kinds are those of another metadata group during a failover or a move.
-	if fsapi.FailureOf(err) == fsapi.FailureUnavailable || fsapi.IsMediaError(err) || slices.Contains([]fsapi.Kind{fsapi.Closed, fsapi.Fenced}, fsapi.KindOf(err)) {
+	if fsapi.FailureOf(err) == fsapi.FailureUnavailable || fsapi.IsMediaError(err) ||
+		slices.Contains([]fsapi.Kind{fsapi.Closed, fsapi.Fenced}, fsapi.KindOf(err)) {
 		return err
 	}
 	return nil
@@ -313,7 +314,9 @@ func classifyChange(ctx context.Context, keys *keyspace.Bucket, c *fsapi.Change,
 			return "", nil, err
 		}
 		value, err := keys.FS.Getxattr(ctx, keys.ServerCred, c.Ino, vfs.ObjectXattr)
-		o := &keyspace.Object{Version: objectmeta.Version{Attr: attr, Record: objectmeta.Parse(value), ID: objectmeta.VersionID(names[n-1]), Noncurrent: true}}
+		o := &keyspace.Object{
+			Version: objectmeta.Version{Attr: attr, Record: objectmeta.Parse(value), ID: objectmeta.VersionID(names[n-1]), Noncurrent: true},
+		}
 		if err != nil || !o.Record.IsDeleteMarker {
 			return "", nil, err
 		}
@@ -334,7 +337,9 @@ func classifyChange(ctx context.Context, keys *keyspace.Bucket, c *fsapi.Change,
 	case c.Kind != fsapi.ChangeRemove:
 		return objectCreated, o, err
 	case isMissing(err):
-		return objectRemoved, &keyspace.Object{Location: keyspace.Location{Key: key}, Version: objectmeta.Version{ID: objectmeta.NullVersion}}, nil
+		return objectRemoved, &keyspace.Object{
+			Location: keyspace.Location{Key: key}, Version: objectmeta.Version{ID: objectmeta.NullVersion},
+		}, nil
 	}
 	return "", nil, err // replaced since; another event reports that
 }

@@ -40,7 +40,8 @@ type dailyPass struct {
 	settings bucketSettings
 }
 
-// applyLifecycles skips the daily rules of the passes in done, and returns those that are complete now. Both are by bucket.
+// applyLifecycles makes one pass over all buckets. done has each bucket's last complete pass; if that was today
+// and had the same settings, the rules that count days are skipped. It returns done for the next call.
 func applyLifecycles(ctx context.Context, d *Door, done map[string]dailyPass) map[string]dailyPass {
 	complete := map[string]dailyPass{}
 	q := &request{Door: d, ctx: ctx, r: &http.Request{Header: http.Header{}, URL: &url.URL{}}, user: iam.Nobody(), cred: d.serverCred}
@@ -57,20 +58,22 @@ func applyLifecycles(ctx context.Context, d *Door, done map[string]dailyPass) ma
 			continue
 		}
 		if q.bucket.settings.Import.Copying {
-			d.opts.Log.Warn("s3: the lifecycle of a bucket waits until strake migrate has finished: run that again if it was interrupted", "bucket", name)
+			d.opts.Log.Warn("s3: the lifecycle of a bucket waits until strake migrate has finished: run that again if it was interrupted",
+				"bucket", name)
 			continue
 		}
 		q.bucketName = name
 		for i := range q.bucket.settings.Lifecycle {
 			if r := &q.bucket.settings.Lifecycle[i]; !r.Disabled && r.hasInvalidDate() {
-				d.opts.Log.Warn("s3: the date of a lifecycle rule is ignored, because it is not a midnight UTC after 1970: put the lifecycle configuration again with such a date", "bucket", name, "rule", r.ID)
+				d.opts.Log.Warn("s3: the date of a lifecycle rule is ignored, because it is not a midnight UTC after 1970: "+
+					"put the lifecycle configuration again with such a date", "bucket", name, "rule", r.ID)
 			}
 		}
 		ages := d.opts.Ages.Or(d.opts.Clock)()
 		e := &lifecyclePass{request: q, rules: q.bucket.settings.Lifecycle, ages: ages, now: ages.Earliest()}
 		pass := dailyPass{e.now.UTC().Truncate(24 * time.Hour), q.bucket.root.Ino, q.bucket.settings}
-		again := reflect.DeepEqual(pass, done[name])
-		if xerr := errors.Join(e.applyToKeys(again), e.abortOldUploads(again)); xerr != nil && ctx.Err() == nil {
+		dailyDone := reflect.DeepEqual(pass, done[name])
+		if xerr := errors.Join(e.applyToKeys(dailyDone), e.abortOldUploads(dailyDone)); xerr != nil && ctx.Err() == nil {
 			d.opts.Log.Warn("s3: the lifecycle of a bucket was applied only in part", "bucket", name, "err", xerr)
 		} else if !e.postponed {
 			complete[name] = pass
@@ -93,11 +96,12 @@ type lifecyclePass struct {
 	postponed bool      // an action was due, and may succeed later
 }
 
-// applyToKeys walks the prefixes of the rules that can act on a key. again leaves out those that only count days.
-func (p *lifecyclePass) applyToKeys(again bool) (err error) {
+// applyToKeys walks the prefixes of the rules that can act on a key. If dailyDone is set, it skips
+// the rules that only count days.
+func (p *lifecyclePass) applyToKeys(dailyDone bool) (err error) {
 	var prefixes []string
 	for i := range p.rules {
-		if r := &p.rules[i]; r.actsAtAnyHour(p.now) || !again && r.countsDays() {
+		if r := &p.rules[i]; r.actsAtAnyHour(p.now) || !dailyDone && r.countsDays() {
 			prefixes = append(prefixes, r.Prefix)
 		}
 	}
@@ -161,10 +165,12 @@ func (p *lifecyclePass) applyToKey(k *keyspace.Entry, hasVersions bool) error {
 // actsOnHistory reports whether the rule may act on a noncurrent version or delete marker of a key.
 func (r *lifecycleRule) actsOnHistory(k *keyspace.Entry) bool {
 	onMarker := k.OnlyNoncurrent && (r.ExpireDeleteMarkers || r.currentDays() != 0)
-	return !r.Disabled && strings.HasPrefix(k.Key, r.Prefix) && (onMarker || cmp.Or(r.NoncurrentDays, r.NoncurrentKeep, len(r.NoncurrentTransitions)) != 0)
+	onVersions := cmp.Or(r.NoncurrentDays, r.NoncurrentKeep, len(r.NoncurrentTransitions)) != 0
+	return !r.Disabled && strings.HasPrefix(k.Key, r.Prefix) && (onMarker || onVersions)
 }
 
-// isDue reports whether an action is due that follows days after since. It never is if days is 0.
+// isDue reports whether days have passed after since, rounded up to midnight. It is false if days is 0. Time that
+// only the wall clock shows does not count, so that a clock jump deletes nothing (promise D29).
 func (p *lifecyclePass) isDue(since time.Time, days int) bool {
 	unseen := max(0, p.ages.Wall.Sub(since)-p.ages.Since(since))
 	return days != 0 && !p.ages.Wall.Before(dueDate(since.Add(unseen), days))
@@ -174,7 +180,10 @@ func (p *lifecyclePass) isDue(since time.Time, days int) bool {
 func (p *lifecyclePass) applyToCurrent(k *keyspace.Object, hasVersions bool) error {
 	for i := range p.rules {
 		r := &p.rules[i]
-		expired := p.isDue(k.Attr.Mtime, r.ExpireDays) || !hasVersions && p.isDue(writtenAt(k), r.ExpireAllDays) || validDate(r.ExpireDate) && !p.now.Before(r.ExpireDate)
+		byAge := p.isDue(k.Attr.Mtime, r.ExpireDays)
+		withAllVersions := !hasVersions && p.isDue(writtenAt(k), r.ExpireAllDays)
+		byDate := validDate(r.ExpireDate) && !p.now.Before(r.ExpireDate)
+		expired := byAge || withAllVersions || byDate
 		if !expired || !r.appliesTo(k.Key, &k.Attr, &k.Record) {
 			continue
 		}
@@ -256,9 +265,9 @@ func (p *lifecyclePass) isExpired(o *keyspace.Object, newer int, since time.Time
 	return false
 }
 
-// abortOldUploads does nothing if again is set: see applyToKeys.
-func (p *lifecyclePass) abortOldUploads(again bool) error {
-	if again || !slices.ContainsFunc(p.rules, func(r lifecycleRule) bool { return !r.Disabled && r.AbortDays != 0 }) {
+// abortOldUploads applies AbortIncompleteMultipartUpload, unless an earlier pass has done so today.
+func (p *lifecyclePass) abortOldUploads(dailyDone bool) error {
+	if dailyDone || !slices.ContainsFunc(p.rules, func(r lifecycleRule) bool { return !r.Disabled && r.AbortDays != 0 }) {
 		return nil
 	}
 	list, err := p.request.activeUploads("")

@@ -95,9 +95,10 @@ func (q *request) postForm() error {
 		return err
 	}
 	if q.key = strings.ReplaceAll(f.fields["key"], "${filename}", f.file.FileName()); q.key == "" {
-		return apiErrorf("InvalidArgument", "Bucket POST must contain a field named 'key'. If it is specified, please check the order of the fields.")
+		return apiErrorf("InvalidArgument",
+			"Bucket POST must contain a field named 'key'. If it is specified, please check the order of the fields.")
 	}
-	if err := q.extensions.checkForm(f.fields, q.r.Header); err != nil {
+	if err := q.filter.checkForm(f.fields, q.r.Header); err != nil {
 		return err
 	}
 	if err := q.authenticateForm(f); err != nil {
@@ -142,7 +143,8 @@ func (q *request) authenticateForm(f *uploadForm) error {
 			got = f.fields["x-amz-signature"]
 		}
 		if !hmac.Equal([]byte(want), []byte(got)) {
-			return apiErrorf("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
+			return apiErrorf("SignatureDoesNotMatch",
+				"The request signature we calculated does not match the signature you provided. Check your key and signing method.")
 		}
 		return nil
 	})
@@ -165,8 +167,10 @@ func (q *request) checkFormPolicy(f *uploadForm) (minSize, maxSize int64, err er
 		Expiration string
 		Conditions []json.RawMessage
 	}
-	if err != nil || json.Unmarshal(text, &names) != nil || json.Unmarshal(names["expiration"], &p.Expiration) != nil || json.Unmarshal(names["conditions"], &p.Conditions) != nil {
-		return 0, 0, apiErrorf("InvalidPolicyDocument", "The content of the form does not meet the conditions specified in the policy document: it is not understood.")
+	if err != nil || json.Unmarshal(text, &names) != nil || json.Unmarshal(names["expiration"], &p.Expiration) != nil ||
+		json.Unmarshal(names["conditions"], &p.Conditions) != nil {
+		return 0, 0, apiErrorf("InvalidPolicyDocument",
+			"The content of the form does not meet the conditions specified in the policy document: it is not understood.")
 	}
 	end, err := time.Parse(time.RFC3339, p.Expiration)
 	if err != nil {
@@ -293,7 +297,8 @@ func (q *request) storeForm(f *uploadForm, minSize, maxSize int64) error {
 			return err
 		}
 		rec.Tags = in.TagSet.Tag
-		if err := errors.Join(checkTags(rec.Tags, maxTags), q.authorizeWith("s3:PutObjectTagging", q.key, requestTags(rec.Tags), false)); err != nil {
+		err := errors.Join(checkTags(rec.Tags, maxTags), q.authorizeWith("s3:PutObjectTagging", q.key, requestTags(rec.Tags), false))
+		if err != nil {
 			return err
 		}
 	}

@@ -329,7 +329,8 @@ func encodeTags(list []objectmeta.Tag) string {
 
 // importedFrom reports whether a version is still what an import from a source stored.
 func importedFrom(o *keyspace.Object, source string) bool {
-	return o.Record.OriginHash != "" && o.Record.Describes(&o.Attr) && o.Record.OriginHash == originOf(source, o.Key, o.ID, o.Attr.Mtime, &o.Record)
+	return o.Record.OriginHash != "" && o.Record.Describes(&o.Attr) &&
+		o.Record.OriginHash == originOf(source, o.Key, o.ID, o.Attr.Mtime, &o.Record)
 }
 
 // retagged reports whether the tags of an imported version were changed by a client.

@@ -92,7 +92,10 @@ func appendImported(q *request, page *s3import.Page, key string) (int, error) {
 }
 
 func importedVersion(q *request, o *keyspace.Object) (s3import.Version, error) {
-	v := s3import.Version{ID: o.ID, Modified: o.Attr.Mtime.UTC(), Marker: o.Record.IsDeleteMarker, Folder: o.Record.IsFolder, Imported: importedFrom(o, q.query.Get("source"))}
+	v := s3import.Version{
+		ID: o.ID, Modified: o.Attr.Mtime.UTC(), Marker: o.Record.IsDeleteMarker, Folder: o.Record.IsFolder,
+		Imported: importedFrom(o, q.query.Get("source")),
+	}
 	if v.Marker {
 		return v, nil
 	}

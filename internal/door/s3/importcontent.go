@@ -44,7 +44,8 @@ func newImportedContent(r *http.Request, want *s3import.Change) (*importedConten
 		return nil, errUnknownChecksum()
 	}
 	if len(want.Parts) > 0 {
-		if c.upload.Algorithm, c.upload.FullObject = kind, !want.Composite; kind == "" {
+		c.upload.Algorithm, c.upload.FullObject = kind, !want.Composite
+		if kind == "" {
 			c.upload.Algorithm, c.upload.FullObject = defaultChecksum, true
 		}
 		if c.upload.FullObject && !c.upload.Algorithm.Linear() {
@@ -91,11 +92,16 @@ func (c *importedContent) hashParts(p []byte) {
 		n := min(int64(len(p)), size-c.partBytesRead)
 		c.md5.Write(p[:n])
 		c.sum.Write(p[:n])
-		if p, c.partBytesRead = p[n:], c.partBytesRead+n; c.partBytesRead < size {
+		p = p[n:]
+		c.partBytesRead += n
+		if c.partBytesRead < size {
 			return
 		}
-		rec := objectmeta.Record{ETag: hex.EncodeToString(c.md5.Sum(nil)), Sum: &objectmeta.Checksum{Algorithm: c.upload.Algorithm, Value: checksum.Text(c.sum.Sum(nil))}}
-		c.parts, c.partBytesRead = append(c.parts, keyspace.Part{Number: len(c.parts) + 1, Attr: fsapi.Attr{Size: size}, Record: rec}), 0
+		rec := objectmeta.Record{
+			ETag: hex.EncodeToString(c.md5.Sum(nil)), Sum: &objectmeta.Checksum{Algorithm: c.upload.Algorithm, Value: checksum.Text(c.sum.Sum(nil))},
+		}
+		c.parts = append(c.parts, keyspace.Part{Number: len(c.parts) + 1, Attr: fsapi.Attr{Size: size}, Record: rec})
+		c.partBytesRead = 0
 		c.md5.Reset()
 		c.sum.Reset()
 	}

@@ -11,8 +11,8 @@ import (
 
 // A copy, or the completion of an upload, takes time in proportion to the object, and clients give up on a silent
 // connection after 30 or 60 seconds. Like AWS, the door then sends status 200 early, and white space until the result
-// is known. No other response may have an error in its body. Nor may that of CopyObject: minio-go long took any XML
-// there for a success, and mc mv then deletes the source.
+// is known. A later failure is reported in the body, which clients expect only of these operations. CopyObject breaks
+// the connection instead: minio-go long took any XML there for a success, and mc mv then deletes the source.
 
 const keepAliveInterval = 10 * time.Second
 

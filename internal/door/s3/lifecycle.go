@@ -109,7 +109,8 @@ func (x *lifecycleRuleXML) parse() (r lifecycleRule, err error) {
 			return bad("DaysAfterInitiation must be a positive integer")
 		}
 	}
-	if x.Expiration == nil && r.DeletedAfterDays == 0 && x.Noncurrent == nil && x.Abort == nil && len(x.Transitions)+len(x.NoncurrentTransitions) == 0 {
+	deletes := x.Expiration != nil || r.DeletedAfterDays != 0 || x.Noncurrent != nil || x.Abort != nil
+	if !deletes && len(x.Transitions)+len(x.NoncurrentTransitions) == 0 {
 		return bad("At least one action needs to be specified in a rule")
 	}
 	if r.Transitions, err = readTransitions(x.Transitions, false); err != nil {
@@ -133,12 +134,14 @@ func (r *lifecycleRule) expiresAllVersions() bool {
 func (r *lifecycleRule) checkOrder() error {
 	for _, t := range r.Transitions {
 		if days := r.currentDays(); days != 0 && t.Date.IsZero() && t.Days >= days {
-			return apiErrorf("InvalidArgument", "'Days' in the Expiration action for rule '%s' must be greater than 'Days' in the Transition action", r.ID)
+			return apiErrorf("InvalidArgument",
+				"'Days' in the Expiration action for rule '%s' must be greater than 'Days' in the Transition action", r.ID)
 		}
 	}
 	for _, t := range r.NoncurrentTransitions {
 		if r.NoncurrentDays != 0 && t.Days >= r.NoncurrentDays {
-			return apiErrorf("InvalidArgument", "'NoncurrentDays' in the NoncurrentVersionExpiration action for rule '%s' must be greater than 'NoncurrentDays' in the NoncurrentVersionTransition action", r.ID)
+			return apiErrorf("InvalidArgument", "'NoncurrentDays' in the NoncurrentVersionExpiration action for rule '%s' must "+
+				"be greater than 'NoncurrentDays' in the NoncurrentVersionTransition action", r.ID)
 		}
 	}
 	return nil
@@ -160,7 +163,8 @@ func parseISODate(text string) (time.Time, error) {
 func parseLifecycleDate(text string) (time.Time, error) {
 	t, err := parseISODate(text)
 	if err == nil && !validDate(t) {
-		err = apiErrorf("InvalidArgument", "'Date' must be at midnight GMT, and after 1970: %s is not. Give a date such as 2030-01-01T00:00:00Z", text)
+		err = apiErrorf("InvalidArgument",
+			"'Date' must be at midnight GMT, and after 1970: %s is not. Give a date such as 2030-01-01T00:00:00Z", text)
 	}
 	return t, err
 }
@@ -240,7 +244,8 @@ func (q *request) putLifecycle() error {
 			return apiErrorf("InvalidArgument", "Rule ID must be unique. Found same ID for more than one rule: %s", id)
 		}
 		if rules[i].expiresAllVersions() && q.bucket.settings.Lock != nil {
-			return apiErrorf("InvalidArgument", "ExpiredObjectAllVersions and DelMarkerExpiration do not apply to a bucket with Object Lock: use NoncurrentVersionExpiration in rule '%s'", rules[i].ID)
+			return apiErrorf("InvalidArgument", "ExpiredObjectAllVersions and DelMarkerExpiration do not apply to a bucket "+
+				"with Object Lock: use NoncurrentVersionExpiration in rule '%s'", rules[i].ID)
 		}
 		ids[rules[i].ID] = true
 	}
@@ -269,7 +274,10 @@ func dueDate(since time.Time, days int) time.Time {
 
 // appliesTo reports whether the rule is enabled and its filter matches an object.
 func (r *lifecycleRule) appliesTo(key string, a *fsapi.Attr, rec *objectmeta.Record) bool {
-	if size := rec.SizeOf(a); r.Disabled || !strings.HasPrefix(key, r.Prefix) || r.SizeGreaterThan != 0 && size <= r.SizeGreaterThan || r.SizeLessThan != 0 && size >= r.SizeLessThan {
+	size := rec.SizeOf(a)
+	tooSmall := r.SizeGreaterThan != 0 && size <= r.SizeGreaterThan
+	tooLarge := r.SizeLessThan != 0 && size >= r.SizeLessThan
+	if r.Disabled || !strings.HasPrefix(key, r.Prefix) || tooSmall || tooLarge {
 		return false
 	}
 	if r.Syntax.has(syntaxZeroMinSize) && a.Size == 0 && a.Type != 0 && !rec.IsDeleteMarker { // uploads and delete markers have no size

@@ -1,6 +1,6 @@
 package s3
 
-import ()
+import "cmp"
 
 // ruleSyntax records which of several equivalent XML spellings a lifecycle rule used, so that GET returns what was PUT: Terraform
 // compares the two. The bits are stored. If an earlier release drops them, the rule is returned in its shortest spelling.
@@ -60,16 +60,20 @@ func (r *lifecycleRule) readFilter(x *lifecycleRuleXML) error {
 }
 
 func (r *lifecycleRule) addConditions(f *lifecycleFilterXML) error {
-	prefix, larger := readOptional(f.Prefix, &r.Syntax, syntaxEmptyPrefix), readOptional(f.SizeGreaterThan, &r.Syntax, syntaxZeroMinSize)
+	prefix := readOptional(f.Prefix, &r.Syntax, syntaxEmptyPrefix)
+	larger := readOptional(f.SizeGreaterThan, &r.Syntax, syntaxZeroMinSize)
 	switch {
-	case prefix != "" && r.Prefix != "" && prefix != r.Prefix, larger != 0 && r.SizeGreaterThan != 0, f.SizeLessThan != nil && r.SizeLessThan != 0:
+	case prefix != "" && r.Prefix != "" && prefix != r.Prefix, larger != 0 && r.SizeGreaterThan != 0,
+		f.SizeLessThan != nil && r.SizeLessThan != 0:
 		return apiErrorf("MalformedXML", "A lifecycle rule has one Prefix, and one size of each kind")
 	case larger < 0, f.SizeLessThan != nil && *f.SizeLessThan < 1:
 		return apiErrorf("InvalidArgument", "ObjectSizeGreaterThan must be at least 0, and ObjectSizeLessThan at least 1")
 	case f.SizeLessThan != nil:
 		r.SizeLessThan = *f.SizeLessThan
 	}
-	r.Prefix, r.SizeGreaterThan, r.Tags = max(r.Prefix, prefix), max(r.SizeGreaterThan, larger), append(r.Tags, f.Tag...)
+	r.Prefix = cmp.Or(r.Prefix, prefix)
+	r.SizeGreaterThan = cmp.Or(r.SizeGreaterThan, larger)
+	r.Tags = append(r.Tags, f.Tag...)
 	return nil
 }
 
@@ -95,7 +99,8 @@ func (r *lifecycleRule) readExpiration(e *expirationXML) (err error) {
 	if e == nil {
 		return nil
 	}
-	r.ExpireDays, r.ExpireDeleteMarkers = readOptional(e.Days, &r.Syntax, syntaxZeroDays), readOptional(e.Marker, &r.Syntax, syntaxNoMarker)
+	r.ExpireDays = readOptional(e.Days, &r.Syntax, syntaxZeroDays)
+	r.ExpireDeleteMarkers = readOptional(e.Marker, &r.Syntax, syntaxNoMarker)
 	if e.Date != "" {
 		if r.ExpireDate, err = parseLifecycleDate(e.Date); err != nil {
 			return err
@@ -140,7 +145,8 @@ func (r *lifecycleRule) readNoncurrent(n *noncurrentXML) error {
 	keep := readOptional(n.KeepNewest, &r.Syntax, syntaxZeroKeep)
 	r.NoncurrentDays, r.NoncurrentKeep = n.Days, max(keep, n.Max)
 	if min(n.Days, keep, n.Max) < 0 || n.Days == 0 && r.NoncurrentKeep == 0 {
-		return apiErrorf("MalformedXML", "NoncurrentVersionExpiration needs NoncurrentDays, NewerNoncurrentVersions or both, as positive integers")
+		return apiErrorf("MalformedXML",
+			"NoncurrentVersionExpiration needs NoncurrentDays, NewerNoncurrentVersions or both, as positive integers")
 	}
 	return nil
 }
@@ -150,7 +156,10 @@ func (r *lifecycleRule) writeExpiration() *expirationXML {
 	if r.currentDays() == 0 && r.ExpireDate.IsZero() && !r.ExpireDeleteMarkers && !r.Syntax.has(syntaxEmptyExpiration) {
 		return nil
 	}
-	e := &expirationXML{Days: writeOptional(r.currentDays(), r.Syntax, syntaxZeroDays), All: r.ExpireAllDays != 0, Marker: writeOptional(r.ExpireDeleteMarkers, r.Syntax, syntaxNoMarker)}
+	e := &expirationXML{
+		Days: writeOptional(r.currentDays(), r.Syntax, syntaxZeroDays), All: r.ExpireAllDays != 0,
+		Marker: writeOptional(r.ExpireDeleteMarkers, r.Syntax, syntaxNoMarker),
+	}
 	if !r.ExpireDate.IsZero() {
 		e.Date = xmlTime(r.ExpireDate)
 	}

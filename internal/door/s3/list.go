@@ -237,7 +237,8 @@ func (q *request) listV2() error {
 		Contents              rawXML `xml:"Contents"`
 		CommonPrefixes        []commonPrefix
 	}
-	out.Name, out.Prefix, out.StartAfter, out.Delimiter = q.bucket.name, l.encodeKey(l.prefix), l.encodeKey(q.query.Get("start-after")), l.encodeKey(l.delimiter)
+	out.Name, out.Prefix, out.Delimiter = q.bucket.name, l.encodeKey(l.prefix), l.encodeKey(l.delimiter)
+	out.StartAfter = l.encodeKey(q.query.Get("start-after"))
 	out.KeyCount, out.MaxKeys = l.count, l.max
 	if q.query.Has("continuation-token") {
 		out.ContinuationToken = &token

@@ -40,7 +40,8 @@ func (l *listenerLimiter) acquire(account string) (release func(), err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.total >= maxListeners || l.byAccount[account] >= maxUserListeners {
-		return nil, apiErrorf("SlowDown", "At most %d clients may listen for events, and %d of one user: end some, or use a webhook", maxListeners, maxUserListeners)
+		return nil, apiErrorf("SlowDown", "At most %d clients may listen for events, and %d of one user: end some, or use a webhook",
+			maxListeners, maxUserListeners)
 	}
 	if l.byAccount == nil {
 		l.byAccount = map[string]int{}
@@ -107,7 +108,8 @@ func serveEvents(q *request) error {
 		case list := <-batches:
 			err = l.sendEvents(list)
 		case e, open := <-ofBuckets:
-			if err = errBehind; open {
+			err = errBehind
+			if open {
 				err = l.sendEvents([]objectEvent{e})
 			}
 		case <-tick.C:
@@ -121,7 +123,10 @@ func serveEvents(q *request) error {
 }
 
 func newListener(q *request) (*listener, error) {
-	l := &listener{q: q, rule: eventRule{Events: q.query["events"], Prefix: q.query.Get("prefix"), Suffix: q.query.Get("suffix")}, ping: defaultPing, keepAlive: " "}
+	l := &listener{
+		q: q, rule: eventRule{Events: q.query["events"], Prefix: q.query.Get("prefix"), Suffix: q.query.Get("suffix")},
+		ping: defaultPing, keepAlive: " ",
+	}
 	if text := q.query.Get("ping"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
@@ -131,7 +136,8 @@ func newListener(q *request) (*listener, error) {
 	}
 	subscribes := func(name string) bool { return (&eventRule{Events: l.rule.Events}).matches(name, "") }
 	if !slices.ContainsFunc([]string{objectCreated, objectRemoved, markerCreated, bucketCreated, bucketRemoved}, subscribes) {
-		return nil, apiErrorf("NotImplemented", "Strake supports none of the events %q: listen for s3:ObjectCreated:* or s3:ObjectRemoved:*. 'strake audit' shows reads.", l.rule.Events)
+		return nil, apiErrorf("NotImplemented",
+			"Strake supports none of the events %q: listen for s3:ObjectCreated:* or s3:ObjectRemoved:*. 'strake audit' shows reads.", l.rule.Events)
 	}
 	return l, nil
 }
@@ -177,7 +183,10 @@ func (l *listener) checkFeedCoverage() (err error) {
 // followFeed reads a feed until it fails or ctx ends.
 func (l *listener) followFeed(ctx context.Context, feed GroupFeed, from uint64, batches chan<- []objectEvent) error {
 	name := l.q.bucketName
-	t := &eventTranslator{door: l.q.Door, feed: feed, limit: maxListenerDeferred, expandTrees: true, wantsBucket: func(b *bucket) bool { return name == "" || b.name == name }}
+	t := &eventTranslator{
+		door: l.q.Door, feed: feed, limit: maxListenerDeferred, expandTrees: true,
+		wantsBucket: func(b *bucket) bool { return name == "" || b.name == name },
+	}
 	return feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
 		if b := l.q.bucket; b != nil { // looking a change up may cost calls to another group
 			changes = slices.DeleteFunc(slices.Clone(changes), func(c fsapi.Change) bool { return l.q.opts.Feed.VolumeName(c.Volume) != b.volume })
@@ -277,7 +286,8 @@ func (l *listener) send(text []byte) error {
 // disconnect returns the error that aborts the stream, and logs it if the client fell behind.
 func (l *listener) disconnect(err error) error {
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, os.ErrDeadlineExceeded) {
-		l.q.opts.Log.Warn("s3: a client that listens for events fell behind, and is cut off", "user", l.q.user.Name, "bucket", l.q.bucketName, "err", err)
+		l.q.opts.Log.Warn("s3: a client that listens for events fell behind, and is cut off",
+			"user", l.q.user.Name, "bucket", l.q.bucketName, "err", err)
 	}
 	return apiErrorf("SlowDown", "%v", err)
 }

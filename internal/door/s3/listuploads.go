@@ -51,7 +51,8 @@ func (q *request) listParts() error {
 		IsTruncated          bool
 		Part                 []part
 	}{
-		Bucket: q.bucket.name, Key: u.Key, UploadID: u.dir.ID, Initiator: ownerOf(u.Owner), Owner: ownerOf(q.objectOwner(&u.Record.Record)), StorageClass: u.Record.StorageClass(),
+		Bucket: q.bucket.name, Key: u.Key, UploadID: u.dir.ID, Initiator: ownerOf(u.Owner),
+		Owner: ownerOf(q.objectOwner(&u.Record.Record)), StorageClass: u.Record.StorageClass(),
 		PartNumberMarker: after, MaxParts: limit, IsTruncated: len(list) > limit,
 	}
 	for _, p := range list[:min(limit, len(list))] {
@@ -89,7 +90,7 @@ func uploadsAfter(all []keyspace.UploadSummary, key, id string) []keyspace.Uploa
 const listUploadsAction = "s3:ListBucketMultipartUploads"
 
 // limitToOwnUploads reports whether a denied listing of uploads can instead show the user's own. Policies cannot say
-// that, as the action applies to the whole bucket. It holds for those who have a private or shared folder in the bucket,
+// that, as the action applies to the whole bucket. It applies to users with a private or shared folder in the bucket,
 // unless a policy denies the action or their key's own policy lacks it. It sets q.onlyOwnUploads.
 func limitToOwnUploads(q *request, op *operation, refusal error) bool {
 	if op.action != listUploadsAction || q.bucket == nil || !errors.Is(refusal, fsapi.Access) {
@@ -100,7 +101,8 @@ func limitToOwnUploads(q *request, op *operation, refusal error) bool {
 		return false
 	}
 	home, hasHome := user.Home()
-	hasFolder := hasHome && home.Bucket == q.bucketName || slices.ContainsFunc(user.Shared(), func(sh iam.Share) bool { return sh.Bucket == q.bucketName })
+	hasFolder := hasHome && home.Bucket == q.bucketName ||
+		slices.ContainsFunc(user.Shared(), func(sh iam.Share) bool { return sh.Bucket == q.bucketName })
 	q.onlyOwnUploads = hasFolder && q.authorizeWith(op.action, "", nil, true) == nil
 	return q.onlyOwnUploads
 }
@@ -110,7 +112,9 @@ func limitToOwnUploads(q *request, op *operation, refusal error) bool {
 func isOwnUpload(q *request, u *upload) bool {
 	p := access.Place{Bucket: q.bucketName, Key: u.Key}
 	return (u.Owner == q.user.Account() || access.InHome(q.user, p)) &&
-		q.bucket.authorizer.May(q.user, &iam.Request{Action: "s3:ListMultipartUploadParts", Resource: p.Resource(), Context: q.conditionKeys()}, false) == nil
+		q.bucket.authorizer.May(q.user, &iam.Request{
+			Action: "s3:ListMultipartUploadParts", Resource: p.Resource(), Context: q.conditionKeys(),
+		}, false) == nil
 }
 
 // listUploads implements ListMultipartUploads. It reads the uploads of the page, and one for each common prefix.
@@ -174,7 +178,9 @@ func (q *request) listUploads() error {
 			out.IsTruncated = true
 			break
 		}
-		out.Upload = append(out.Upload, uploadXML{l.encodeKey(u.Key), u.dir.ID, ownerOf(u.Owner), ownerOf(u.Owner), u.Record.StorageClass(), xmlTime(u.dir.Created)})
+		out.Upload = append(out.Upload, uploadXML{
+			l.encodeKey(u.Key), u.dir.ID, ownerOf(u.Owner), ownerOf(u.Owner), u.Record.StorageClass(), xmlTime(u.dir.Created),
+		})
 		out.NextKeyMarker, out.NextUploadIDMarker = l.encodeKey(u.Key), u.dir.ID
 	}
 	if !out.IsTruncated {

@@ -245,7 +245,8 @@ func (q *request) changeRetention(override policy.Override, change func(old poli
 
 // mayBypass reports whether the request asks to bypass governance retention and is authorized to.
 func (q *request) mayBypass(key string) bool {
-	return strings.EqualFold(q.r.Header.Get("X-Amz-Bypass-Governance-Retention"), "true") && q.authorize("s3:BypassGovernanceRetention", key) == nil
+	return strings.EqualFold(q.r.Header.Get("X-Amz-Bypass-Governance-Retention"), "true") &&
+		q.authorize("s3:BypassGovernanceRetention", key) == nil
 }
 
 // releaseGovernance clears the governance retention of a version before its deletion, if mayBypass allows it.

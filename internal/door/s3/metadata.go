@@ -40,7 +40,8 @@ func isAllowedOn(q *request, user *iam.Identity, b *bucket, action string, o *ke
 // mayReadMetadata reports whether a user could read an object, and so its metadata.
 func mayReadMetadata(q *request, user *iam.Identity, b *bucket, o *keyspace.Object) bool {
 	const read = 4
-	return isAllowedOn(q, user, b, access.GetObject, o) && b.fs.Access(q.ctx, b.authorizer.Cred(user, user.As(doorName)), o.Attr.Ino, read) == nil
+	return isAllowedOn(q, user, b, access.GetObject, o) &&
+		b.fs.Access(q.ctx, b.authorizer.Cred(user, user.As(doorName)), o.Attr.Ino, read) == nil
 }
 
 // safeElementChars matches names whose characters are all safe in an XML element name. The first needs no stricter

@@ -52,7 +52,8 @@ var minioARN = regexp.MustCompile(`^arn:minio:sqs:[^:]{0,63}:([^:]+):webhook$`)
 
 func knownEvents() []string {
 	return []string{
-		"s3:ObjectCreated:*", "s3:ObjectCreated:Put", "s3:ObjectCreated:Post", "s3:ObjectCreated:Copy", "s3:ObjectCreated:CompleteMultipartUpload",
+		"s3:ObjectCreated:*", "s3:ObjectCreated:Put", "s3:ObjectCreated:Post", "s3:ObjectCreated:Copy",
+		"s3:ObjectCreated:CompleteMultipartUpload",
 		"s3:ObjectRemoved:*", "s3:ObjectRemoved:Delete", "s3:ObjectRemoved:DeleteMarkerCreated",
 	}
 }
@@ -64,7 +65,8 @@ func (q *request) parseEventRule(x *hookRuleXML) (r eventRule, err error) {
 		name, ok, r.ARN = m[1], true, arn
 	}
 	if !ok || q.opts.Webhooks[name].URL == "" {
-		return r, apiErrorf("InvalidArgument", "Unable to validate the destination %q: give %sNAME or arn:minio:sqs::NAME:webhook of a [[webhook]] in the server's configuration", arn, hookARN)
+		return r, apiErrorf("InvalidArgument", "Unable to validate the destination %q: "+
+			"give %sNAME or arn:minio:sqs::NAME:webhook of a [[webhook]] in the server's configuration", arn, hookARN)
 	}
 	r.ID, r.Webhook, r.Events = x.ID, name, x.Event
 	if x.Topic != "" {
@@ -133,7 +135,8 @@ func (q *request) putNotification() error {
 		return err
 	}
 	if in.Bridge != nil {
-		return apiErrorf("NotImplemented", "Strake does not have EventBridge: send events to %sNAME of a [[webhook]] in the server's configuration", hookARN)
+		return apiErrorf("NotImplemented",
+			"Strake does not have EventBridge: send events to %sNAME of a [[webhook]] in the server's configuration", hookARN)
 	}
 	var rules []eventRule
 	for _, x := range slices.Concat(in.Topics, in.Queues, in.Functions) {

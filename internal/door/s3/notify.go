@@ -50,7 +50,10 @@ const (
 // that a feed drops in the meantime are lost, which it logs.
 func (d *Door) RunWebhook(ctx context.Context, name string) {
 	httpdoor.FollowGroups(ctx, d.opts.Groups, nil, d.opts.groupNumbers, func(ctx context.Context, group uint32) {
-		n := &notifier{door: d, name: name, hook: d.opts.Webhooks[name], client: &http.Client{Timeout: hookTimeout}, group: group, feed: d.opts.feedOf(group, true)}
+		n := &notifier{
+			door: d, name: name, hook: d.opts.Webhooks[name], client: &http.Client{Timeout: hookTimeout}, group: group,
+			feed: d.opts.feedOf(group, true),
+		}
 		n.run(ctx)
 	})
 }
@@ -140,7 +143,9 @@ func (n *notifier) followFeed(ctx context.Context) (err error) {
 		}
 		n.nextSeq = max(n.nextSeq, 1) // a new group may have got events before it was noticed
 	}
-	t := &eventTranslator{door: n.door, feed: n.feed, limit: maxWebhookDeferred, wantsBucket: func(b *bucket) bool { return len(b.settings.Webhooks) > 0 }}
+	t := &eventTranslator{
+		door: n.door, feed: n.feed, limit: maxWebhookDeferred, wantsBucket: func(b *bucket) bool { return len(b.settings.Webhooks) > 0 },
+	}
 	return n.feed.Follow(ctx, n.nextSeq, func(seq uint64, changes []fsapi.Change) error {
 		list, err := t.translate(ctx, seq, changes)
 		if err != nil {

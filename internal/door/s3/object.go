@@ -31,7 +31,7 @@ func (q *request) findAuthorized(action string, newTags []objectmeta.Tag) (*keys
 		}
 		return nil, err
 	}
-	if o.Noncurrent && q.user.HasShares() { // a share does not reach back
+	if o.Noncurrent && q.user.HasShares() { // a share does not cover the versions from before it was granted
 		then := *q
 		if then.user, err = q.bucket.authorizer.AsOf(q.user, &o.Attr); err == nil {
 			err = then.authorizeWith(action, q.key, tags, granted)
@@ -66,7 +66,8 @@ func versionAction(action string) string {
 	switch action {
 	case "s3:GetObject", "s3:DeleteObject":
 		return action + "Version"
-	case "s3:GetObjectAcl", "s3:PutObjectAcl", "s3:GetObjectTagging", "s3:PutObjectTagging", "s3:DeleteObjectTagging", "s3:GetObjectAttributes":
+	case "s3:GetObjectAcl", "s3:PutObjectAcl", "s3:GetObjectTagging", "s3:PutObjectTagging", "s3:DeleteObjectTagging",
+		"s3:GetObjectAttributes":
 		return strings.Replace(action, "Object", "ObjectVersion", 1)
 	}
 	return action

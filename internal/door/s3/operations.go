@@ -73,7 +73,10 @@ func operations() []operation {
 		{method: get, subresource: "website", action: "s3:GetBucketWebsite", run: (*request).getWebsite},
 		{method: put, subresource: "website", action: "s3:PutBucketWebsite", run: (*request).putWebsite},
 		{method: del, subresource: "website", action: "s3:DeleteBucketWebsite", run: (*request).deleteWebsite},
-		{method: get, subresource: "replication", action: "s3:GetReplicationConfiguration", run: notConfigured("ReplicationConfigurationNotFoundError", "The replication configuration was not found")},
+		{
+			method: get, subresource: "replication", action: "s3:GetReplicationConfiguration",
+			run: notConfigured("ReplicationConfigurationNotFoundError", "The replication configuration was not found"),
+		},
 		{method: get, subresource: "ownershipControls", action: "s3:GetBucketOwnershipControls", run: (*request).getOwnership},
 		{method: put, subresource: "ownershipControls", action: "s3:PutBucketOwnershipControls", run: (*request).putOwnership},
 		{method: del, subresource: "ownershipControls", action: "s3:PutBucketOwnershipControls", run: (*request).deleteOwnership},
@@ -102,7 +105,10 @@ func operations() []operation {
 		{method: put, object: true, subresource: "legal-hold", action: "s3:PutObjectLegalHold", run: (*request).putLegalHold},
 		{method: get, object: true, subresource: "attributes", run: (*request).getAttributes},
 		{method: get, object: true, subresource: "uploadId", action: "s3:ListMultipartUploadParts", run: (*request).listParts},
-		{method: put, object: true, subresource: "uploadId", header: "X-Amz-Copy-Source", action: "s3:PutObject", anyNode: true, run: (*request).copyPart},
+		{
+			method: put, object: true, subresource: "uploadId", header: "X-Amz-Copy-Source", action: "s3:PutObject", anyNode: true,
+			run: (*request).copyPart,
+		},
 		{method: put, object: true, subresource: "uploadId", action: "s3:PutObject", anyNode: true, run: (*request).putPart},
 		{method: post, object: true, subresource: "uploads", action: "s3:PutObject", tagged: true, anyNode: true, run: (*request).createUpload},
 		{method: post, object: true, subresource: "uploadId", action: "s3:PutObject", run: (*request).completeUpload},
@@ -123,7 +129,7 @@ func notConfigured(code, message string) func(*request) error {
 // selectOperation returns the request's operation. It rejects unsupported headers and parameters.
 func (q *request) selectOperation() (*operation, error) {
 	op := matchOperation(q)
-	if err := q.extensions.check(op, q.r.Header, q.query); err != nil {
+	if err := q.filter.check(op, q.r.Header, q.query); err != nil {
 		return nil, err
 	}
 	if op.run == nil {

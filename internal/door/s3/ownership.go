@@ -25,7 +25,8 @@ type ownershipRuleXML struct{ ObjectOwnership access.Ownership }
 const ownershipChoices = "give BucketOwnerEnforced, BucketOwnerPreferred or ObjectWriter"
 
 func errACLsDisabled() error {
-	return apiErrorf("AccessControlListNotSupported", "The bucket does not allow ACLs: its object ownership is BucketOwnerEnforced. Use a policy")
+	return apiErrorf("AccessControlListNotSupported",
+		"The bucket does not allow ACLs: its object ownership is BucketOwnerEnforced. Use a policy")
 }
 
 func (q *request) getOwnership() error {
@@ -64,7 +65,8 @@ func (q *request) deleteOwnership() error {
 // changeOwnership sets the object ownership, unless that would disable a bucket ACL with grants to other users.
 func (s *bucketSettings) changeOwnership(o access.Ownership, owner string) error {
 	if o == access.OwnerEnforced && grantsOthers(s.ACL(), owner, owner) {
-		return apiErrorf("InvalidBucketAclWithObjectOwnership", "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting: make its ACL private first")
+		return apiErrorf("InvalidBucketAclWithObjectOwnership",
+			"Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting: make its ACL private first")
 	}
 	s.SetOwnership(o)
 	return nil

@@ -137,7 +137,8 @@ func (q *request) commit(t *keyspace.Target, rec *record, v keyspace.NewVersion)
 	return writeKey(q, t, func(t *keyspace.Target, dirSync *vfs.DirSync) (fsapi.Attr, error) {
 		a, err := q.commitOnce(t, rec, v, dirSync)
 		if err == nil && t.CurrentIsFolder() { // a file has replaced the folder object
-			dirSync.Done, err = false, q.bucket.fs.Removexattr(q.ctx, q.cred, t.Current.Attr.Ino, vfs.ObjectXattr)
+			dirSync.Done = false
+			err = q.bucket.fs.Removexattr(q.ctx, q.cred, t.Current.Attr.Ino, vfs.ObjectXattr)
 		}
 		return a, err
 	})
@@ -178,7 +179,8 @@ func (q *request) resolveForWrite() (*keyspace.Target, error) {
 // commitOnce is one attempt of commit. It fails if the target changed after its lookup.
 func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVersion, dirSync *vfs.DirSync) (a fsapi.Attr, err error) {
 	if q.importer != nil {
-		v.Mtime, err = &q.importer.Version.Modified, q.importer.completeRecord(q, t, rec)
+		v.Mtime = &q.importer.Version.Modified
+		err = q.importer.completeRecord(q, t, rec)
 	} else if q.bucket.settings.versioningEnabled() {
 		rec.Version = objectmeta.NewVersionName(q.opts.Clock.Now(), t.NewestVersionName, false)
 		if q.early.version != "" {
@@ -191,7 +193,7 @@ func (q *request) commitOnce(t *keyspace.Target, rec *record, v keyspace.NewVers
 	if err != nil {
 		return a, err
 	}
-	v.Retention, v.PurgeReplaced = q.retention, rec.hides(t.Current)
+	v.Retention, v.PurgeReplaced = q.retention, rec.reencrypts(t.Current)
 	return q.keys().Put(q.ctx, t, &v, isConditional(q.r.Header), dirSync)
 }
 

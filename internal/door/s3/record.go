@@ -23,7 +23,9 @@ type record struct {
 
 // storedHeaders lists the request headers that are stored and returned with the object.
 func storedHeaders() []string {
-	return []string{"Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires", "X-Amz-Website-Redirect-Location"}
+	return []string{
+		"Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires", "X-Amz-Website-Redirect-Location",
+	}
 }
 
 // Limits on user metadata, in bytes. AWS and MinIO allow 2 KiB, but Ceph allows 16 KB, and Garage and SeaweedFS more. It must
@@ -46,11 +48,13 @@ func userMetadataOf(h http.Header) (meta map[string]string, err error) {
 		}
 	}
 	if size > maxUserMetadataBytes {
-		return nil, apiErrorf("MetadataTooLarge", "Your metadata headers have %d bytes, and exceed the maximum allowed metadata size of %d bytes", size, maxUserMetadataBytes)
+		return nil, apiErrorf("MetadataTooLarge",
+			"Your metadata headers have %d bytes, and exceed the maximum allowed metadata size of %d bytes", size, maxUserMetadataBytes)
 	}
 	if size > maxUserMetadataJSON/12 { // checked now, because a multipart upload would only fail at its end
 		if text, err := json.Marshal(meta); err != nil || len(text) > maxUserMetadataJSON {
-			return nil, apiErrorf("MetadataTooLarge", "Your metadata headers take %d bytes as JSON, and the limit is %d: <, > and & take six bytes each", len(text), maxUserMetadataJSON)
+			return nil, apiErrorf("MetadataTooLarge",
+				"Your metadata headers take %d bytes as JSON, and the limit is %d: <, > and & take six bytes each", len(text), maxUserMetadataJSON)
 		}
 	}
 	return meta, nil

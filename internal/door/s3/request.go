@@ -131,7 +131,9 @@ func (q *request) serve() error {
 	}
 	noteOperation(q, op)
 	if op.action != "" {
-		if err := q.authorizeWith(op.action, q.key, op.tagKeys(q.r.Header), false); err != nil && !q.limitToSharedFolders(op, err) && !limitToOwnUploads(q, op, err) && !allowedAsUpload(q, op) {
+		err := q.authorizeWith(op.action, q.key, op.tagKeys(q.r.Header), false)
+		// A denied listing may still show the user's own entries, and a part may be allowed by its upload's headers.
+		if err != nil && !q.limitToSharedFolders(op, err) && !limitToOwnUploads(q, op, err) && !allowedAsUpload(q, op) {
 			return err
 		}
 	}
@@ -155,7 +157,9 @@ func (q *request) beginLookahead(key string) {
 		return
 	}
 	if p, err := keyspace.Locate(key); err == nil {
-		q.lookahead.Begin(vfs.PathAhead{Cred: q.cred, Names: slices.Concat([]string{q.bucketName}, p.Dirs, []string{p.Base}), Xattrs: []string{vfs.ObjectXattr}})
+		q.lookahead.Begin(vfs.PathAhead{
+			Cred: q.cred, Names: slices.Concat([]string{q.bucketName}, p.Dirs, []string{p.Base}), Xattrs: []string{vfs.ObjectXattr},
+		})
 	}
 }
 

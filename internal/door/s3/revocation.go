@@ -94,7 +94,8 @@ func (q *request) watchRevocation() {
 	}
 	principal := &access.Principal{Credential: access.UserCredential(q.opts.Users, q.user)}
 	h, checker := &revocationGuard{principal: principal}, q.opts.Access
-	q.ctx, h.unregister = checker.HoldWhile(q.ctx, principal, func(ctx context.Context, g *access.Grant) error { return h.reauthorize(ctx, checker, g.User) })
+	q.ctx, h.unregister = checker.HoldWhile(q.ctx, principal,
+		func(ctx context.Context, g *access.Grant) error { return h.reauthorize(ctx, checker, g.User) })
 	q.guard, h.abortIfRevoked = h, httpdoor.AbortOnRevoke(q.ctx, q.w)
 }
 

@@ -72,7 +72,7 @@ type Options struct {
 type Door struct {
 	opts       Options
 	ops        []operation
-	extensions *extensionFilter
+	filter     *requestFilter
 	serverCred *fsapi.Cred // for the door's internal files and attributes
 	// locks serializes multi-step changes: bucket settings, the completion of uploads, imports and object locks. In a
 	// cluster only the leader makes these, so a local mutex suffices. deleteVersion also uses it, on any node.
@@ -98,7 +98,7 @@ type Door struct {
 func New(o Options) *Door {
 	d := &Door{opts: o, ops: operations(), serverCred: &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}, md5: md5lanes.New(host.Cores())}
 	d.keepAliveInterval = keepAliveInterval
-	d.extensions = newExtensionFilter(d.ops)
+	d.filter = newRequestFilter(d.ops)
 	d.xmlBuffers.New = func() any { return new([]byte) }
 	return d
 }
@@ -110,7 +110,8 @@ type Server = httpdoor.Server
 // serves TLS.
 func (d *Door) Serve(l net.Listener, secure *tls.Config) *Server {
 	return httpdoor.Serve(l, httpdoor.Options{
-		Protocol: "S3", Door: doorName, Handler: d.opts.Audit.Handler(doorName, d), TLS: secure, Log: httpdoor.ErrorLog(d.opts.Log, slog.LevelDebug),
+		Protocol: "S3", Door: doorName, Handler: d.opts.Audit.Handler(doorName, d), TLS: secure,
+		Log:       httpdoor.ErrorLog(d.opts.Log, slog.LevelDebug),
 		MaxHeader: 64 << 10, Anywhere: d.servableByAnyNode,
 	})
 }

@@ -32,7 +32,9 @@ type versioningXML struct {
 }
 
 func (q *request) getVersioning() error {
-	return q.replyXML(http.StatusOK, versioningXML{NS: namespace, Status: q.bucket.settings.Versioning, MFADelete: q.bucket.settings.MFADelete})
+	return q.replyXML(http.StatusOK, versioningXML{
+		NS: namespace, Status: q.bucket.settings.Versioning, MFADelete: q.bucket.settings.MFADelete,
+	})
 }
 
 func (q *request) putVersioning() error {
@@ -46,9 +48,12 @@ func (q *request) putVersioning() error {
 	case in.Status != "Enabled" && in.Status != "Suspended":
 		return apiErrorf("IllegalVersioningConfigurationException", "The Versioning element must be specified: Enabled or Suspended")
 	case in.Status == "Suspended" && q.bucket.settings.Lock != nil:
-		return apiErrorf("InvalidBucketState", "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.")
+		return apiErrorf("InvalidBucketState",
+			"An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.")
 	}
-	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) { s.Versioning, s.MFADelete = in.Status, cmp.Or(in.MFADelete, s.MFADelete) })
+	return q.updateSettingsAndReply(http.StatusOK, func(s *bucketSettings) {
+		s.Versioning, s.MFADelete = in.Status, cmp.Or(in.MFADelete, s.MFADelete)
+	})
 }
 
 func (q *request) getPolicy() error {
@@ -94,7 +99,8 @@ func (q *request) putPolicy() error {
 
 func (q *request) deletePolicy() error {
 	err := q.opts.Access.Revoke(q.ctx, func() error {
-		if err := q.bucket.fs.Removexattr(q.ctx, q.serverCred, q.bucket.root.Ino, access.PolicyXattr); err != nil && !errors.Is(err, fsapi.NoAttr) {
+		err := q.bucket.fs.Removexattr(q.ctx, q.serverCred, q.bucket.root.Ino, access.PolicyXattr)
+		if err != nil && !errors.Is(err, fsapi.NoAttr) {
 			return err
 		}
 		return q.syncBucket()

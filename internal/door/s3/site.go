@@ -159,9 +159,11 @@ func (sr *siteRequest) findPublic(key string) (*keyspace.Object, error) {
 	q.key, q.cred = key, sr.anonymous
 	o, err := q.keys().Find(q.ctx, key)
 	if err == nil {
-		return o, q.authorizeWith("s3:GetObject", key, existingTags(o.Record.Tags), q.bucket.authorizer.ObjectGrants(q.user, "s3:GetObject", o.Record.Grants))
+		return o, q.authorizeWith("s3:GetObject", key, existingTags(o.Record.Tags),
+			q.bucket.authorizer.ObjectGrants(q.user, "s3:GetObject", o.Record.Grants))
 	}
-	if isMissing(err) && q.authorize("s3:GetObject", key) != nil && q.authorizeWith("s3:ListBucket", "", map[string][]string{"s3:prefix": {key}}, false) != nil {
+	if isMissing(err) && q.authorize("s3:GetObject", key) != nil &&
+		q.authorizeWith("s3:ListBucket", "", map[string][]string{"s3:prefix": {key}}, false) != nil {
 		err = apiErrorf("AccessDenied", "Access Denied")
 	}
 	return nil, err
@@ -184,7 +186,8 @@ func (sr *siteRequest) serveErrorPage(e *apiError) error {
 	h.Set("X-Amz-Error-Code", e.Code)
 	httpdoor.SetType(h, "text/html; charset=utf-8")
 	sr.w.WriteHeader(status)
-	return sr.q.writeString(fmt.Sprintf("<!DOCTYPE html>\n<title>%[1]d %[2]s</title>\n<h1>%[1]d %[2]s</h1>\n<ul>\n<li>Code: %[3]s</li>\n<li>RequestId: %[4]s</li>\n</ul>\n",
+	return sr.q.writeString(fmt.Sprintf("<!DOCTYPE html>\n<title>%[1]d %[2]s</title>\n<h1>%[1]d %[2]s</h1>\n<ul>\n"+
+		"<li>Code: %[3]s</li>\n<li>RequestId: %[4]s</li>\n</ul>\n",
 		status, http.StatusText(status), html.EscapeString(e.Code), sr.q.id))
 }
 

@@ -55,7 +55,8 @@ func readCustomerKey(r *http.Request, algorithm, key, digest string) (customerKe
 	raw, err := base64.StdEncoding.DecodeString(h.Get(key))
 	switch {
 	case !httpdoor.Private(r):
-		return nil, apiErrorf("InvalidRequest", "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection. Use HTTPS, and consider this key exposed")
+		return nil, apiErrorf("InvalidRequest", "Requests specifying Server Side Encryption with Customer provided keys "+
+			"must be made over a secure connection. Use HTTPS, and consider this key exposed")
 	case h.Get(algorithm) == "":
 		return nil, apiErrorf("InvalidArgument", "A request with a customer-provided key needs the header %s: AES256", algorithm)
 	case h.Get(algorithm) != sseS3:
@@ -122,11 +123,14 @@ func checkEncryptionAvailable(q *request, algorithm, id string) error {
 	case algorithm != sseS3 && algorithm != sseKMS:
 		return apiErrorf("InvalidArgument", "The encryption method %q is not supported: ask for AES256 or aws:kms", algorithm)
 	case !q.opts.IsEncrypted(q.bucket.volume):
-		return apiErrorf("InvalidRequest", "The volume of this bucket is not encrypted: it was made with cipher none. Use a bucket on an encrypted volume, or a key of your own (SSE-C)")
+		return apiErrorf("InvalidRequest", "The volume of this bucket is not encrypted: it was made with cipher none. "+
+			"Use a bucket on an encrypted volume, or a key of your own (SSE-C)")
 	case algorithm == sseKMS && id == "" && len(ids) == 0:
-		return apiErrorf("KMS.NotFoundException", "This server has no KMS key ids. Ask for AES256, or have the administrator name the volume's key in the setting s3.kms_key_ids")
+		return apiErrorf("KMS.NotFoundException",
+			"This server has no KMS key ids. Ask for AES256, or have the administrator name the volume's key in the setting s3.kms_key_ids")
 	case id != "" && !slices.Contains(ids, id) && !slices.Contains(ids, strings.TrimPrefix(id, "arn:aws:kms:")):
-		return apiErrorf("KMS.NotFoundException", "The KMS key id %q is not known. Ask for AES256, or have the administrator add it to the setting s3.kms_key_ids, as a name of the volume's key", id)
+		return apiErrorf("KMS.NotFoundException", "The KMS key id %q is not known. Ask for AES256, "+
+			"or have the administrator add it to the setting s3.kms_key_ids, as a name of the volume's key", id)
 	}
 	return nil
 }

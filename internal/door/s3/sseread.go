@@ -16,7 +16,8 @@ func errKeyRequired(what string) error {
 }
 
 func errKeyNotApplicable(what string) error {
-	return apiErrorf("InvalidRequest", "The encryption parameters are not applicable to this %s: it is not encrypted with a customer-provided key", what)
+	return apiErrorf("InvalidRequest",
+		"The encryption parameters are not applicable to this %s: it is not encrypted with a customer-provided key", what)
 }
 
 func errWrongKey(what string) error {

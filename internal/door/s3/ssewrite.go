@@ -102,9 +102,10 @@ func (s *copySource) rekeys(q *request, rec *record) bool {
 	return rec.sseKey != nil && !s.sameKey(rec) && s.from.bucket.name == q.bucket.name && s.from.key == q.key
 }
 
-// hides reports whether the new object puts the content of old, which may be nil, under a new SSE-C key, so that the
-// trash would give it away. Clients also encrypt by uploading again, which the ETag shows.
-func (r *record) hides(old *keyspace.Object) bool {
+// reencrypts reports whether the new object is the content of old, which may be nil, under a new SSE-C key. The old
+// file must then bypass the trash, where it could be read without that key. Clients encrypt an object by copying
+// it onto itself, or by uploading it again, in which case the MD5 of the plaintext equals the old ETag.
+func (r *record) reencrypts(old *keyspace.Object) bool {
 	return old != nil && r.IsSSEC() && (r.rekeyed || r.plainMD5 == old.ETag())
 }
 

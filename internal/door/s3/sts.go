@@ -29,7 +29,8 @@ func (q *request) isSTS() bool {
 	if q.bucketName != "" {
 		return false
 	}
-	return q.isPostOf("application/x-www-form-urlencoded") || q.query.Has("Action") && (q.r.Method == http.MethodPost || q.r.Method == http.MethodGet)
+	return q.isPostOf("application/x-www-form-urlencoded") ||
+		q.query.Has("Action") && (q.r.Method == http.MethodPost || q.r.Method == http.MethodGet)
 }
 
 // serveSTS issues temporary credentials: AssumeRole, AssumeRoleWithWebIdentity and GetSessionToken.

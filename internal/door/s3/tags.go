@@ -59,7 +59,8 @@ func tagsOfHeader(text string, imported bool) ([]objectmeta.Tag, error) {
 		k, err := url.QueryUnescape(key)
 		v, err2 := url.QueryUnescape(value)
 		if err != nil || err2 != nil {
-			return nil, apiErrorf("InvalidArgument", "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag name duplicates.")
+			return nil, apiErrorf("InvalidArgument",
+				"The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag name duplicates.")
 		}
 		list = append(list, objectmeta.Tag{Key: k, Value: v})
 	}

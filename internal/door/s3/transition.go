@@ -75,7 +75,8 @@ func (x *transitionXML) parse(noncurrent bool) (t transition, err error) {
 	}
 	switch {
 	case tierOf(x.Class) == "":
-		return t, apiErrorf("MalformedXML", "%q is not a StorageClass that objects can be moved to: give STANDARD_IA for the warm tier or GLACIER_IR for the cold one", x.Class)
+		return t, apiErrorf("MalformedXML",
+			"%q is not a StorageClass that objects can be moved to: give STANDARD_IA for the warm tier or GLACIER_IR for the cold one", x.Class)
 	case noncurrent && (days == nil || x.Days != nil || x.Date != ""):
 		return t, apiErrorf("MalformedXML", "NoncurrentVersionTransition needs NoncurrentDays")
 	case !noncurrent && ((days == nil) == (x.Date == "") || x.NoncurrentDays != nil || x.KeepNewest != 0):
@@ -215,7 +216,8 @@ func (p *lifecyclePass) dueClass(o *keyspace.Object, since time.Time, newer int)
 }
 
 func (p *lifecyclePass) isLargeEnough(r *lifecycleRule, class string, size int64) bool {
-	return size >= minTransitionSize || r.SizeGreaterThan != 0 || r.SizeLessThan != 0 || p.request.bucket.settings.TransitionSmall && tierOf(class) == "cold"
+	return size >= minTransitionSize || r.SizeGreaterThan != 0 || r.SizeLessThan != 0 ||
+		p.request.bucket.settings.TransitionSmall && tierOf(class) == "cold"
 }
 
 // transitionTo moves an object to the tier of class and records that. The next pass retries data that cannot move yet.

@@ -107,14 +107,17 @@ func (u *upload) parseChecksumHeaders(h http.Header) error {
 		return errUnknownChecksum()
 	}
 	u.FullObject = kind == "FULL_OBJECT" || kind == "" && u.Algorithm == checksum.CRC64NVME
-	if u.FullObject && !u.Algorithm.Linear() || kind == "COMPOSITE" && u.Algorithm == checksum.CRC64NVME || kind != "" && kind != "COMPOSITE" && kind != "FULL_OBJECT" {
+	unknownType := kind != "" && kind != "COMPOSITE" && kind != "FULL_OBJECT"
+	cannotCombine := u.FullObject && !u.Algorithm.Linear()
+	if unknownType || cannotCombine || kind == "COMPOSITE" && u.Algorithm == checksum.CRC64NVME {
 		return apiErrorf("InvalidRequest", "The %s checksum type cannot be used with the %s checksum algorithm.", kind, strings.ToLower(name))
 	}
 	return nil
 }
 
 func errUnknownChecksum() error {
-	return apiErrorf("InvalidRequest", "Checksum algorithm provided is unsupported. Please try again with any of the valid types: %s", checksum.All())
+	return apiErrorf("InvalidRequest", "Checksum algorithm provided is unsupported. Please try again with any of the valid types: %s",
+		checksum.All())
 }
 
 // openUpload finds the requested upload and verifies the SSE-C key, if the request has one.
@@ -193,7 +196,8 @@ func (q *request) putPart() error {
 		return err
 	}
 	if u.Algorithm != "" && !u.AnyChecksum && in.algorithm != "" && in.algorithm != u.Algorithm {
-		return apiErrorf("InvalidRequest", "Checksum Type mismatch occurred, expected checksum Type: %s, actual checksum Type: %s", strings.ToLower(string(u.Algorithm)), strings.ToLower(string(in.algorithm)))
+		return apiErrorf("InvalidRequest", "Checksum Type mismatch occurred, expected checksum Type: %s, actual checksum Type: %s",
+			strings.ToLower(string(u.Algorithm)), strings.ToLower(string(in.algorithm)))
 	}
 	rec, err := u.newPart(in.algorithm != "")
 	if err != nil {

@@ -116,7 +116,8 @@ func (w *website) check() error {
 	case w.Error != nil && (w.Error.Key == "" || len(w.Error.Key) > keyspace.MaxKeyBytes):
 		return apiErrorf("InvalidArgument", "The ErrorDocument Key is not well formed: give the key of an object")
 	case len(w.rules()) > maxRoutingRules:
-		return apiErrorf("InvalidRequest", "%d routing rules provided, the number of routing rules in a website configuration is limited to %d.", len(w.rules()), maxRoutingRules)
+		return apiErrorf("InvalidRequest",
+			"%d routing rules provided, the number of routing rules in a website configuration is limited to %d.", len(w.rules()), maxRoutingRules)
 	}
 	for _, r := range w.rules() {
 		if err := r.check(); err != nil {
@@ -145,9 +146,11 @@ func (r routingRule) check() error {
 // checkOrigin checks the start of a redirect's URL. Either part may be empty. As at AWS, a path may follow the host.
 func checkOrigin(protocol, host string) error {
 	if protocol != "" && protocol != "http" && protocol != "https" {
-		return apiErrorf("InvalidRequest", "Invalid protocol, protocol can be http or https. If not defined the protocol will be selected automatically.")
+		return apiErrorf("InvalidRequest",
+			"Invalid protocol, protocol can be http or https. If not defined the protocol will be selected automatically.")
 	}
-	if u, err := url.Parse("//" + host); host != "" && (err != nil || u.Hostname() == "" || strings.Contains(host, "://") || len(host) > maxRedirect) {
+	u, err := url.Parse("//" + host)
+	if host != "" && (err != nil || u.Hostname() == "" || strings.Contains(host, "://") || len(host) > maxRedirect) {
 		return apiErrorf("InvalidRequest", "The HostName %q is not valid: give a name such as www.example.org, without a protocol", host)
 	}
 	return nil
@@ -157,7 +160,8 @@ func checkOrigin(protocol, host string) error {
 func checkRedirect(to string) error {
 	known := strings.HasPrefix(to, "/") || strings.HasPrefix(to, "http://") || strings.HasPrefix(to, "https://")
 	if to != "" && (!known || len(to) > maxRedirect || strings.ContainsFunc(to, unicode.IsControl)) {
-		return apiErrorf("InvalidRedirectLocation", "The website redirect location must have a prefix of 'http://' or 'https://' or '/', and at most %d bytes.", maxRedirect)
+		return apiErrorf("InvalidRedirectLocation",
+			"The website redirect location must have a prefix of 'http://' or 'https://' or '/', and at most %d bytes.", maxRedirect)
 	}
 	return nil
 }

@@ -22,7 +22,9 @@ func (b *Bucket) Assume(key string, digest []byte) *Target {
 func (b *Bucket) blindContentOps(t *Target, v *NewVersion, ifAbsent bool) []vfs.Op {
 	ops := append(make([]vfs.Op, 0, 4), *t.assume)
 	if b.Versioned {
-		ops = append(ops, vfs.Op{Kind: vfs.OpPutVersion, To: t.path, Target: objectmeta.VersionID(v.Record.Version), Parents: true, IfAbsent: ifAbsent})
+		ops = append(ops, vfs.Op{
+			Kind: vfs.OpPutVersion, To: t.path, Target: objectmeta.VersionID(v.Record.Version), Parents: true, IfAbsent: ifAbsent,
+		})
 	}
 	return append(ops, vfs.Op{Kind: vfs.OpPut, Path: t.path, Target: vfs.PutReplaces, Data: v.Data, Parents: true, IfAbsent: ifAbsent})
 }

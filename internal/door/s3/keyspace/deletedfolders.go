@@ -29,7 +29,7 @@ func versionOf(dir *fsapi.Attr) dirVersion {
 	return dirVersion{dir.Ino, dir.Change, dir.Btime.UnixNano(), dir.Ctime.UnixNano()}
 }
 
-// add takes the version that a directory had both before and after it was read.
+// add remembers a directory. It must have had the version v both before and after it was read.
 func (d *DeletedFolders) add(v dirVersion) {
 	if d == nil {
 		return

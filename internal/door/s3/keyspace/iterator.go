@@ -175,7 +175,9 @@ func (it *Iterator) pastPrefix(key string) bool {
 }
 
 func (it *Iterator) includes(key string) bool {
-	return strings.HasPrefix(key, it.o.Prefix) && (key > it.o.After || it.o.Inclusive && key == it.o.After) && (it.skipPrefix == "" || !strings.HasPrefix(key, it.skipPrefix))
+	afterStart := key > it.o.After || it.o.Inclusive && key == it.o.After
+	skipped := it.skipPrefix != "" && strings.HasPrefix(key, it.skipPrefix)
+	return strings.HasPrefix(key, it.o.Prefix) && afterStart && !skipped
 }
 
 // wants reports whether an entry is, or leads to, a key that is included.
@@ -186,7 +188,9 @@ func (it *Iterator) wants(e *Entry) bool {
 	if it.skipPrefix != "" && strings.HasPrefix(e.Key, it.skipPrefix) {
 		return false
 	}
-	return (strings.HasPrefix(e.Key, it.o.Prefix) || strings.HasPrefix(it.o.Prefix, e.Key)) && (e.Key > it.o.After || strings.HasPrefix(it.o.After, e.Key))
+	overlapsPrefix := strings.HasPrefix(e.Key, it.o.Prefix) || strings.HasPrefix(it.o.Prefix, e.Key)
+	reachesStart := e.Key > it.o.After || strings.HasPrefix(it.o.After, e.Key)
+	return overlapsPrefix && reachesStart
 }
 
 // openLevel positions a directory's readers at the first name that can be in range.
@@ -257,9 +261,10 @@ func (it *Iterator) checkDirMode(l *dirLevel) error {
 	if it.b.UserCred.Uid == 0 {
 		return nil
 	}
-	want := uint32(5)
+	const read, search = 4, 1 // as in access(2)
+	want := uint32(read | search)
 	if rest, ok := strings.CutPrefix(it.o.Prefix, l.keyPrefix); ok && strings.Contains(rest, "/") {
-		want = 1
+		want = search
 	}
 	return it.b.FS.Access(it.ctx, it.b.UserCred, l.ino, want)
 }
@@ -447,7 +452,7 @@ const (
 	maxPageNames   = 1024
 )
 
-// pageSize is how many names of a directory to read next, after a page of last names.
+// pageSize returns how many names of a directory to read next, after a page of last names.
 func (it *Iterator) pageSize(l *dirLevel, last int) int {
 	below, inside := strings.CutPrefix(l.keyPrefix, it.o.Prefix)
 	switch {

@@ -21,7 +21,8 @@ const (
 )
 
 // ErrNoSuchUpload means that an upload does not exist, or has ended.
-var ErrNoSuchUpload = errorf("NoSuchUpload", "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.")
+var ErrNoSuchUpload = errorf("NoSuchUpload",
+	"The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.")
 
 // Upload is a multipart upload in progress: a directory in vfs.UploadsName with one file per part.
 //
@@ -154,7 +155,8 @@ func (b *Bucket) Parts(ctx context.Context, u *Upload, after, limit int) (list [
 // returns ErrNoSuchUpload if the upload ends meanwhile.
 func (b *Bucket) PutPart(ctx context.Context, u *Upload, n int, fill func(vfs.File) (*objectmeta.Record, error)) error {
 	temp, dir := vfs.S3TempPrefix+rand.Text(), b.uploadsPath(u.parent)+"/"+u.ID+"/"
-	sender := &fsapi.Cred{Uid: b.UserCred.Uid, Gid: b.UserCred.Gid, KernelChecked: true, Door: b.ServerCred.Door} // the part counts to the sender's quotas
+	// The part counts to the sender's quotas.
+	sender := &fsapi.Cred{Uid: b.UserCred.Uid, Gid: b.UserCred.Gid, KernelChecked: true, Door: b.ServerCred.Door}
 	_, f, err := b.FS.Create(ctx, sender, u.dir, temp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
 	if err != nil {
 		return asNoSuchUpload(err)
@@ -165,10 +167,12 @@ func (b *Bucket) PutPart(ctx context.Context, u *Upload, n int, fill func(vfs.Fi
 		text, err = rec.JSON()
 	}
 	if err == nil {
-		_, err = b.FS.Batch(ctx, b.ServerCred, []vfs.Op{{Kind: vfs.OpRename, Path: dir + temp, To: dir + partName(n)}, recordOp(dir+partName(n), text)})
+		_, err = b.FS.Batch(ctx, b.ServerCred, []vfs.Op{
+			{Kind: vfs.OpRename, Path: dir + temp, To: dir + partName(n)}, recordOp(dir+partName(n), text),
+		})
 	}
 	if err != nil {
-		_ = b.FS.Unlink(context.WithoutCancel(ctx), b.ServerCred, u.dir, temp) // or it goes with the upload
+		_ = b.FS.Unlink(context.WithoutCancel(ctx), b.ServerCred, u.dir, temp) // if this fails, RemoveUpload removes it
 	}
 	if LostRace(err) {
 		return ErrNoSuchUpload
@@ -207,7 +211,8 @@ func (b *Bucket) removeUploadDir(ctx context.Context, parent []string, id string
 // partsPerBatch is how many parts one transaction removes.
 const partsPerBatch = 256
 
-// removeParts spares a commit for each part. What it cannot remove, as after a race with a new part, is left to removeBelow.
+// removeParts removes the parts in batches, which saves a commit for each. If a batch fails, as after a race with
+// a new part, removeBelow removes its parts.
 func (b *Bucket) removeParts(ctx context.Context, u *Upload) {
 	entries, _ := b.readDir(ctx, u.dir)
 	for page := range slices.Chunk(entries, partsPerBatch) {

@@ -29,10 +29,13 @@ type NewVersion struct {
 
 // withPrecondition makes op conditional on the version o, or on there being none.
 func withPrecondition(op vfs.Op, o *Object, ifUnmodified bool) vfs.Op {
-	if op.IfAbsent = o == nil; o != nil {
-		if op.IfIno = o.Attr.Ino; ifUnmodified && !o.Record.IsFolder {
-			op.IfChange = o.Attr.Change
-		}
+	if o == nil {
+		op.IfAbsent = true
+		return op
+	}
+	op.IfIno = o.Attr.Ino
+	if ifUnmodified && !o.Record.IsFolder { // a directory's counter also changes with its entries
+		op.IfChange = o.Attr.Change
 	}
 	return op
 }
@@ -123,14 +126,17 @@ func (t *Target) nameOps(file string) []vfs.Op {
 }
 
 // PutFolder stores a folder object, which has no versions, and returns its attributes. It is durable after dirSync.Wait.
-func (b *Bucket) PutFolder(ctx context.Context, t *Target, rec *objectmeta.Record, ifUnmodified bool, dirSync *vfs.DirSync) (fsapi.Attr, error) {
+func (b *Bucket) PutFolder(
+	ctx context.Context, t *Target, rec *objectmeta.Record, ifUnmodified bool, dirSync *vfs.DirSync,
+) (fsapi.Attr, error) {
 	rec.IsFolder, rec.Version = true, ""
 	text, err := rec.JSON()
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	dir := b.dirPath(&t.Location)
-	ops := slices.Concat(t.mkdirOps, []vfs.Op{{Kind: vfs.OpMkdir, Path: dir, Parents: true}}, b.vacantFolderOps(t, ifUnmodified), []vfs.Op{recordOp(dir, text)})
+	ops := slices.Concat(t.mkdirOps, []vfs.Op{{Kind: vfs.OpMkdir, Path: dir, Parents: true}}, b.vacantFolderOps(t, ifUnmodified),
+		[]vfs.Op{recordOp(dir, text)})
 	attrs, err := dirSync.Batch(ctx, b.FS, b.UserCred, ops)
 	if err != nil {
 		return fsapi.Attr{}, err
@@ -154,7 +160,10 @@ func (b *Bucket) PutDeleteMarker(ctx context.Context, t *Target, v *NewVersion, 
 	if err != nil {
 		return err
 	}
-	op := vfs.Op{Kind: vfs.OpPutDeleteMarker, To: b.filePath(&t.Location), Target: objectmeta.VersionID(v.Record.Version), Data: record, Set: vfs.SetAttr{Mtime: v.Mtime}}
+	op := vfs.Op{
+		Kind: vfs.OpPutDeleteMarker, To: b.filePath(&t.Location), Target: objectmeta.VersionID(v.Record.Version), Data: record,
+		Set: vfs.SetAttr{Mtime: v.Mtime},
+	}
 	ops := slices.Concat(t.mkdirOps, []vfs.Op{withPrecondition(op, t.Current, ifUnmodified)}, t.nameOps(b.historyPath(&t.Location)))
 	_, err = b.FS.Batch(ctx, b.UserCred, ops)
 	return err
@@ -205,7 +214,9 @@ func (b *Bucket) SaveRecord(ctx context.Context, c *fsapi.Cred, o *Object) error
 	if err != nil {
 		return err
 	}
-	_, err = b.FS.Batch(ctx, c, []vfs.Op{{Kind: vfs.OpXattr, Path: o.Path, To: vfs.ObjectXattr, Data: value, IfIno: o.Attr.Ino, IfChange: o.Attr.Change}})
+	_, err = b.FS.Batch(ctx, c, []vfs.Op{
+		{Kind: vfs.OpXattr, Path: o.Path, To: vfs.ObjectXattr, Data: value, IfIno: o.Attr.Ino, IfChange: o.Attr.Change},
+	})
 	return err
 }
 
@@ -220,7 +231,8 @@ func (b *Bucket) pruneEmptyDirs(ctx context.Context, dirs []string) {
 		xattrs, err := b.FS.Listxattr(ctx, b.ServerCred, dir.Ino)
 		c := b.UserCred
 		if slices.Contains(dirs, vfs.VersionsName) { // history has the owner, mode and ACL of its folder
-			c, xattrs = b.ServerCred, slices.DeleteFunc(slices.Clone(xattrs), func(name string) bool { return strings.HasPrefix(name, "system.posix_acl_") })
+			c = b.ServerCred
+			xattrs = slices.DeleteFunc(slices.Clone(xattrs), func(name string) bool { return strings.HasPrefix(name, "system.posix_acl_") })
 		}
 		if err != nil || len(xattrs) > 0 && !isHash(dirs[len(dirs)-1]) {
 			return

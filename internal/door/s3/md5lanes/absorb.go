@@ -26,19 +26,19 @@ type digest interface {
 	encoding.BinaryUnmarshaler
 }
 
-// lane is bytes that are to be written to a hash.
+// lane pairs a hash with its next input.
 type lane struct {
 	d     digest
 	p     []byte
 	saved [stateSize]byte
 }
 
-// absorb writes the bytes of up to width lanes to their hashes. Those with a whole turn of
-// bytes go together, if there are several: for one, the scalar code is faster.
+// absorb writes the bytes of up to width lanes to their hashes. Lanes with exactly roundBytes bytes
+// use the vector code, if there are several: for one, the scalar code is faster.
 func absorb(lanes []lane) {
 	together := make([]*lane, 0, width)
 	for i := range lanes {
-		if l := &lanes[i]; len(lanes) > 1 && len(l.p) == turn && l.save() {
+		if l := &lanes[i]; len(lanes) > 1 && len(l.p) == roundBytes && l.save() {
 			together = append(together, l)
 		} else {
 			l.d.Write(l.p)
@@ -69,15 +69,15 @@ func absorbTogether(lanes []*lane) {
 			state[w][i] = binary.BigEndian.Uint32(l.saved[wordsAt+4*w:])
 		}
 	}
-	blocks(&state, &data, turn)
+	blocks(&state, &data, roundBytes)
 	for i, l := range lanes {
 		s := l.saved[:]
 		for w := range state {
 			binary.BigEndian.PutUint32(s[wordsAt+4*w:], state[w][i])
 		}
-		binary.BigEndian.PutUint64(s[countAt:], binary.BigEndian.Uint64(s[countAt:])+turn)
+		binary.BigEndian.PutUint64(s[countAt:], binary.BigEndian.Uint64(s[countAt:])+roundBytes)
 		if err := l.d.UnmarshalBinary(s); err != nil {
-			panic(err) // it has the form that d gave it
+			panic(err) // the hash itself produced this encoding
 		}
 	}
 }

@@ -5,7 +5,7 @@
 // with github.com/minio/md5-simd, which copies the bytes and fills its lanes only from writes that
 // happen to coincide. Here bytes wait in the caller's buffers until other streams have some too.
 //
-// It owns: the vector code, and when which streams are hashed. Its goroutines end when there is
+// It owns: the vector code, and the scheduling of streams. Its goroutines end when there is
 // nothing to hash. It must not know HTTP or files, and holds no buffers of its own.
 package md5lanes
 
@@ -17,41 +17,41 @@ import (
 )
 
 const (
-	// turn is the most bytes of each stream that are hashed before the lanes are dealt anew.
-	turn = 64 << 10
-	// company is how many streams with bytes are worth starting for, when processors are scarce.
-	company = 3
+	// roundBytes is how many bytes of each stream a worker hashes before it picks streams again.
+	roundBytes = 64 << 10
+	// minBatch is how many ready streams a worker waits for, when there are more streams than workers.
+	minBatch = 3
 )
 
 // Hasher hashes streams. Safe for concurrent use.
 type Hasher struct {
-	most  int // workers
-	lanes int // streams that a worker takes at most
+	maxWorkers int
+	lanes      int // the most streams that a worker hashes at once
 
 	mu      sync.Mutex
-	ready   []*Stream // have bytes that no worker has taken, in the order of their turns
+	ready   []*Stream // queue of the streams with bytes that no worker has taken
 	open    int       // streams that are not closed
 	workers int
 }
 
-// New makes a hasher for a process that has so many processors.
+// New returns a Hasher that is sized for the given number of processors.
 func New(processors int) *Hasher {
 	if !vectors() {
-		return &Hasher{most: max(processors, 1), lanes: 1}
+		return &Hasher{maxWorkers: max(processors, 1), lanes: 1}
 	}
-	return &Hasher{most: max(processors/2, 1), lanes: width}
+	return &Hasher{maxWorkers: max(processors/2, 1), lanes: width}
 }
 
-// Stream is the MD5 of one sequence of bytes. It is for one goroutine.
+// Stream is the MD5 of one sequence of bytes. Not safe for concurrent use.
 type Stream struct {
 	h *Hasher
-	d digest // of the worker that took the stream, while there are pieces
+	d digest // owned by the stream's worker while there are pieces
 
 	// Guarded by h.mu.
 	pieces  []piece
 	waiting bool // its goroutine is in Wait
 	closed  bool
-	hashed  sync.Cond // a piece was
+	hashed  sync.Cond // signalled when a piece has been hashed
 }
 
 type piece struct {
@@ -59,7 +59,7 @@ type piece struct {
 	done func()
 }
 
-// Open starts a stream. Close it.
+// Open starts a stream. The caller must close it.
 func (h *Hasher) Open() *Stream {
 	s := &Stream{h: h, d: md5.New().(digest)} //nolint:gosec // see the import
 	s.hashed.L = &h.mu
@@ -116,12 +116,12 @@ func (s *Stream) Close() []byte {
 // dueLocked reports whether the ready streams should be hashed now. With a worker for each
 // stream there is nothing to wait for.
 func (h *Hasher) dueLocked() bool {
-	return len(h.ready) > 0 && (h.open <= h.most || len(h.ready) >= min(company, h.open, h.lanes) ||
+	return len(h.ready) > 0 && (h.open <= h.maxWorkers || len(h.ready) >= min(minBatch, h.open, h.lanes) ||
 		slices.ContainsFunc(h.ready, func(s *Stream) bool { return s.waiting }))
 }
 
 func (h *Hasher) startLocked() {
-	if h.workers < h.most && h.dueLocked() {
+	if h.workers < h.maxWorkers && h.dueLocked() {
 		h.workers++
 		go h.work()
 	}
@@ -137,7 +137,7 @@ func (h *Hasher) work() {
 		h.startLocked()
 		for i, s := range taken {
 			p := s.pieces[0].rest
-			lanes[i].d, lanes[i].p = s.d, p[:min(len(p), turn)]
+			lanes[i].d, lanes[i].p = s.d, p[:min(len(p), roundBytes)]
 		}
 		h.mu.Unlock()
 		absorb(lanes[:len(taken)])
@@ -145,7 +145,7 @@ func (h *Hasher) work() {
 		for i, s := range taken {
 			s.advanceLocked(len(lanes[i].p))
 		}
-		if len(h.ready) < min(company, h.open, h.lanes) { // the other uploads may only lack a processor
+		if len(h.ready) < min(minBatch, h.open, h.lanes) { // the other uploads may only lack a processor
 			h.mu.Unlock()
 			runtime.Gosched()
 			h.mu.Lock()

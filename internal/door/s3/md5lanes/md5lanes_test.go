@@ -19,11 +19,11 @@ func TestEveryLaneIsMD5(t *testing.T) {
 	if !vectors() {
 		t.Skip("no vector code for this processor")
 	}
-	data := random(2 * turn)
+	data := random(2 * roundBytes)
 	for n := 2; n <= width; n++ {
 		var lanes []*lane
 		for i := range n {
-			l := &lane{d: md5.New().(digest), p: data[65*i:][:turn]}
+			l := &lane{d: md5.New().(digest), p: data[65*i:][:roundBytes]}
 			l.d.Write(data[i : 65*i])
 			if !l.save() {
 				t.Fatal("the state of crypto/md5 has another form")
@@ -32,7 +32,7 @@ func TestEveryLaneIsMD5(t *testing.T) {
 		}
 		absorbTogether(lanes)
 		for i, l := range lanes {
-			if [md5.Size]byte(l.d.Sum(nil)) != md5.Sum(data[i:65*i+turn]) {
+			if [md5.Size]byte(l.d.Sum(nil)) != md5.Sum(data[i:65*i+roundBytes]) {
 				t.Errorf("wrong sum in lane %d of %d", i, n)
 			}
 		}
@@ -45,7 +45,7 @@ func TestStreams(t *testing.T) {
 	for _, processors := range []int{1, 8} {
 		h := New(processors)
 		stalled := h.Open()
-		stalled.Add(data[:3*turn], func() {})
+		stalled.Add(data[:3*roundBytes], func() {})
 		var held atomic.Int64
 		var wg sync.WaitGroup
 		for seed := range uint64(20) {
@@ -53,7 +53,7 @@ func TestStreams(t *testing.T) {
 				r := rand.New(rand.NewPCG(seed, 1))
 				s, from, n := h.Open(), r.IntN(1000), 0
 				for range r.IntN(12) {
-					size := []int{0, 64, r.IntN(turn), turn, 2 * turn, 4 * turn, 4 * turn}[r.IntN(7)]
+					size := []int{0, 64, r.IntN(roundBytes), roundBytes, 2 * roundBytes, 4 * roundBytes, 4 * roundBytes}[r.IntN(7)]
 					p := bytes.Clone(data[from+n:][:size])
 					held.Add(1)
 					s.Add(p, func() { clear(p); held.Add(-1) })
@@ -66,7 +66,7 @@ func TestStreams(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if [md5.Size]byte(stalled.Close()) != md5.Sum(data[:3*turn]) || held.Load() != 0 {
+		if [md5.Size]byte(stalled.Close()) != md5.Sum(data[:3*roundBytes]) || held.Load() != 0 {
 			t.Errorf("wrong sum of the stalled stream, or %d pieces were not given back", held.Load())
 		}
 	}
@@ -82,12 +82,12 @@ func FuzzAbsorb(f *testing.F) {
 		if len(pattern) == 0 {
 			return
 		}
-		data := bytes.Repeat(pattern, 2*turn/len(pattern)+1)
+		data := bytes.Repeat(pattern, 2*roundBytes/len(pattern)+1)
 		lanes := make([]lane, min(len(shape), New(1).lanes))
 		var want [width][md5.Size]byte
 		for i := range lanes {
 			c := int(shape[i])
-			before, n := c/4*md5.BlockSize+c&1, turn-c&2*c
+			before, n := c/4*md5.BlockSize+c&1, roundBytes-c&2*c
 			lanes[i] = lane{d: md5.New().(digest), p: data[i+before:][:n]}
 			lanes[i].d.Write(data[i:][:before])
 			want[i] = md5.Sum(data[i:][:before+n])
@@ -102,11 +102,11 @@ func FuzzAbsorb(f *testing.F) {
 }
 
 func BenchmarkEight(b *testing.B) {
-	data, lanes := random(width*turn), make([]lane, New(2).lanes)
+	data, lanes := random(width*roundBytes), make([]lane, New(2).lanes)
 	for i := range lanes {
-		lanes[i] = lane{d: md5.New().(digest), p: data[i*turn:][:turn]}
+		lanes[i] = lane{d: md5.New().(digest), p: data[i*roundBytes:][:roundBytes]}
 	}
-	b.SetBytes(int64(len(lanes) * turn))
+	b.SetBytes(int64(len(lanes) * roundBytes))
 	for b.Loop() {
 		absorb(lanes)
 	}

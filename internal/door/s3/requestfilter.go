@@ -10,18 +10,18 @@ import (
 // The door never reports success for a request whose meaning it has not honoured. This file enforces that for
 // headers, query parameters and form fields, and decodeXML does for bodies. TestSDKFields compares both with the SDK.
 
-// extension is an unsupported header or query parameter that changes the meaning of a request. Ignoring it would report
+// refusalRule names an unsupported header or query parameter that changes the meaning of a request. Ignoring it would report
 // success for something that the client did not ask for.
-type extension struct {
+type refusalRule struct {
 	name    string                // of a parameter, or of a header in canonical form, where a final "-" makes it a prefix
 	affects func(*operation) bool // selects the affected operations; nil: all
 	advice  string                // for the error message; may be empty
 }
 
-// extensionFilter rejects requests that use an extension. It is immutable.
-type extensionFilter struct {
-	headers    []extension
-	parameters map[string]extension
+// requestFilter rejects requests that match a refusalRule. It is immutable.
+type requestFilter struct {
+	headers    []refusalRule
+	parameters map[string]refusalRule
 	ordinary   map[string]bool // parameters that may be empty and select no operation
 }
 
@@ -30,7 +30,7 @@ func (op *operation) reads() bool { return op.method == http.MethodGet || op.met
 // readsObject reports whether op reads an object. Web pages add arbitrary parameters to such requests.
 func (op *operation) readsObject() bool { return op.object && op.reads() }
 
-// createsOrDeletes reports whether it makes, replaces or deletes a bucket or an object.
+// createsOrDeletes reports whether op creates, replaces or deletes a bucket or an object.
 func (op *operation) createsOrDeletes() bool {
 	return !op.reads() && (op.subresource == "" || op.subresource == "uploads")
 }
@@ -50,10 +50,10 @@ func (op *operation) deletesObject() bool {
 // protectiveHeaders returns the rules for the families of headers that protect data. Each family lists its known
 // members with the operations that accept them, and ends with its prefix, so that a member that AWS adds later
 // is refused. Reads accept them all: they endanger no data, and some clients add a header to every request.
-func protectiveHeaders() (list []extension) {
+func protectiveHeaders() (list []refusalRule) {
 	accept := func(names string, by func(*operation) bool, advice string) {
 		for name := range strings.FieldsSeq(names) {
-			list = append(list, extension{name, func(op *operation) bool { return !op.reads() && !by(op) }, advice})
+			list = append(list, refusalRule{name, func(op *operation) bool { return !op.reads() && !by(op) }, advice})
 		}
 	}
 	all := func(*operation) bool { return true }
@@ -95,11 +95,11 @@ func protectiveHeaders() (list []extension) {
 }
 
 // refusedHeaders returns the rejected headers in matching order. Others are ignored, as at AWS: proxies and SDKs add many.
-func refusedHeaders() []extension {
+func refusedHeaders() []refusalRule {
 	const whole = "Send the whole object, or its parts as a multipart upload."
 	const migrate = "'strake migrate s3://' copies objects with their versions, dates and ETags."
 	uploads := func(op *operation) bool { return op.storesObject() && op.header == "" }
-	return []extension{
+	return []refusalRule{
 		{name: "Content-Range", affects: uploads, advice: whole}, // curl -C sends it (RFC 9110, 14.5)
 		{name: "X-Amz-Write-Offset-Bytes", advice: whole},
 		{name: "X-Amz-Copy-Source-Range", affects: (*operation).createsOrDeletes, advice: "Copy a range as a part of a multipart upload."},
@@ -116,10 +116,10 @@ func refusedHeaders() []extension {
 
 // refusedParameters returns the parameters of unsupported operations. A supported subresource is also rejected on
 // requests for which it selects no operation.
-func refusedParameters() []extension {
+func refusedParameters() []refusalRule {
 	const replica = "'strake replica create' replicates a volume to another server."
 	notInBrowsers := func(op *operation) bool { return !op.readsObject() }
-	list := []extension{
+	list := []refusalRule{
 		{name: "versionId", affects: func(op *operation) bool {
 			return op.createsOrDeletes() && (!op.object || op.method != http.MethodDelete)
 		}, advice: "The server chooses the ids of new versions."},
@@ -133,29 +133,30 @@ func refusedParameters() []extension {
 		{name: "lambdaArn"},
 	}
 	for name := range strings.FieldsSeq("replication replication-check replication-metrics replication-reset replication-reset-status") {
-		list = append(list, extension{name: name, affects: notInBrowsers, advice: replica})
+		list = append(list, refusalRule{name: name, affects: notInBrowsers, advice: replica})
 	}
 	for name := range strings.FieldsSeq(`Action abac analytics annotation append intelligent-tiering inventory metadataAnnotationTable
 		metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable metrics minio-inventory qos qos-metrics session`) {
-		list = append(list, extension{name: name, affects: notInBrowsers})
+		list = append(list, refusalRule{name: name, affects: notInBrowsers})
 	}
 	return list
 }
 
 // ordinaryParameters lists the parameters that clients send even with an empty value.
-const ordinaryParameters = `allow-unordered bucket-region continuation-token delimiter encoding-type fetch-owner key-marker marker max-buckets
-	max-keys max-parts max-uploads metadata part-number-marker partNumber ping prefix start-after suffix upload-id-marker version-id-marker versionId`
+const ordinaryParameters = `allow-unordered bucket-region continuation-token delimiter encoding-type fetch-owner
+	key-marker marker max-buckets max-keys max-parts max-uploads metadata part-number-marker partNumber ping prefix
+	start-after suffix upload-id-marker version-id-marker versionId`
 
-func newExtensionFilter(ops []operation) *extensionFilter {
-	v := &extensionFilter{parameters: map[string]extension{}, ordinary: map[string]bool{}}
+func newRequestFilter(ops []operation) *requestFilter {
+	v := &requestFilter{parameters: map[string]refusalRule{}, ordinary: map[string]bool{}}
 	v.headers = append(refusedHeaders(), protectiveHeaders()...)
 	for i := range ops {
 		switch sub := ops[i].subresource; {
 		case sub == "":
 		case ops[i].object:
-			v.parameters[sub] = extension{name: sub}
+			v.parameters[sub] = refusalRule{name: sub}
 		case v.parameters[sub].name == "": // at an object, ?cors or ?location=x only defeats a cache
-			v.parameters[sub] = extension{name: sub, affects: func(op *operation) bool { return !op.readsObject() }}
+			v.parameters[sub] = refusalRule{name: sub, affects: func(op *operation) bool { return !op.readsObject() }}
 		}
 	}
 	for _, e := range refusedParameters() {
@@ -167,14 +168,14 @@ func newExtensionFilter(ops []operation) *extensionFilter {
 	return v
 }
 
-func (e *extension) applies(op *operation) bool { return e.affects == nil || e.affects(op) }
+func (e *refusalRule) applies(op *operation) bool { return e.affects == nil || e.affects(op) }
 
-func (e *extension) notImplemented(what string) error {
+func (e *refusalRule) notImplemented(what string) error {
 	return apiErrorf("NotImplemented", "%s", strings.TrimSpace("Strake does not implement "+what+". "+e.advice))
 }
 
 // check refuses a request that asks for more than op does.
-func (f *extensionFilter) check(op *operation, h http.Header, query url.Values) error {
+func (f *requestFilter) check(op *operation, h http.Header, query url.Values) error {
 	for name, values := range h {
 		if err := f.checkHeader(op, name, strings.Join(values, ",")); err != nil {
 			return err
@@ -190,7 +191,7 @@ func (f *extensionFilter) check(op *operation, h http.Header, query url.Values) 
 }
 
 // headerRule returns the first rule for a header in canonical form, or nil.
-func (f *extensionFilter) headerRule(name string) *extension {
+func (f *requestFilter) headerRule(name string) *refusalRule {
 	for i := range f.headers {
 		e := &f.headers[i]
 		if name == e.name || strings.HasSuffix(e.name, "-") && strings.HasPrefix(name, e.name) {
@@ -201,7 +202,7 @@ func (f *extensionFilter) headerRule(name string) *extension {
 }
 
 // checkHeader refuses a header, named in canonical form, unless op accepts it or its value asks for nothing.
-func (f *extensionFilter) checkHeader(op *operation, name, value string) error {
+func (f *requestFilter) checkHeader(op *operation, name, value string) error {
 	e := f.headerRule(name)
 	if e == nil || name == op.header || !e.applies(op) {
 		return nil
@@ -213,7 +214,7 @@ func (f *extensionFilter) checkHeader(op *operation, name, value string) error {
 }
 
 // checkParameter treats an unknown parameter without a value as a subresource. One with a value is ignored, as at AWS.
-func (f *extensionFilter) checkParameter(op *operation, name, value string, fromBrowser bool) error {
+func (f *requestFilter) checkParameter(op *operation, name, value string, fromBrowser bool) error {
 	if name == op.subresource || name == "" || value == "" && f.ordinary[name] {
 		return nil
 	}
@@ -236,7 +237,7 @@ func isHeader(parameter string) bool {
 
 // checkForm refuses the fields of a form that would be refused as headers of an upload. It also refuses a
 // protective header in h that no field repeats: the form's signature covers only the fields, so only those apply.
-func (f *extensionFilter) checkForm(fields map[string]string, h http.Header) error {
+func (f *requestFilter) checkForm(fields map[string]string, h http.Header) error {
 	for name, values := range h {
 		if f.headerRule(name) != nil && values[0] != fields[strings.ToLower(name)] {
 			return apiErrorf("NotImplemented", "Strake does not apply the header %s to a form: send it as a field", name)
@@ -255,7 +256,8 @@ func (f *extensionFilter) checkForm(fields map[string]string, h http.Header) err
 func forceDeleteBucket(q *request) error {
 	err := q.deleteBucket()
 	if err != nil && toAPIError(err).Code == "BucketNotEmpty" && !strings.EqualFold(q.r.Header.Get("X-Minio-Force-Delete"), "false") {
-		return apiErrorf("NotImplemented", "Strake does not delete a bucket with its content: %v. Delete its objects and their versions first.", err)
+		return apiErrorf("NotImplemented",
+			"Strake does not delete a bucket with its content: %v. Delete its objects and their versions first.", err)
 	}
 	return err
 }
