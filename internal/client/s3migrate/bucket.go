@@ -106,7 +106,8 @@ func (b *bucketCopy) prepare(ctx context.Context) error {
 		return err
 	}
 	status := valueOf(versioning, "Status")
-	b.from.versioned, b.from.locked = status == "Enabled" || status == "Suspended", valueOf(lock, "ObjectLockEnabled") == "Enabled"
+	b.from.versioned = status == "Enabled" || status == "Suspended"
+	b.from.locked = valueOf(lock, "ObjectLockEnabled") == "Enabled"
 	if err := b.from.recognize(ctx); err != nil {
 		return err
 	}
@@ -207,12 +208,14 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 			continue
 		}
 		k := &keyCopy{bucketCopy: b, key: s.key}
-		if s.key == "" || t.Name != nil && bytes.Compare(t.Name, []byte(s.key)) <= 0 {
+		targetIsNext := s.key == "" || t.Name != nil && bytes.Compare(t.Name, []byte(s.key)) <= 0
+		if targetIsNext {
 			k.key, k.target = string(t.Name), t.Versions
 			b.mixed = b.mixed || slices.ContainsFunc(k.target, isForeign)
 			err = b.run.retry(ctx, nextTarget)
 		}
-		if passed = k.key; k.key == s.key {
+		passed = k.key
+		if k.key == s.key {
 			k.source = s.versions
 			b.shadows.see(s.key)
 			err = errors.Join(err, nextSource())

@@ -25,8 +25,10 @@ func (k *keyCopy) copyObject(ctx context.Context, v *version, after string) (err
 	}
 	digest, _, inParts := strings.Cut(v.ETag, "-")
 	raw, notHex := hex.DecodeString(digest)
-	c.OpaqueETag = notHex != nil || len(raw) != 16 || inParts && c.Parts == nil || v.header.Get("X-Amz-Server-Side-Encryption") != ""
-	if inParts && c.Parts == nil {
+	isMD5 := notHex == nil && len(raw) == 16 && v.header.Get("X-Amz-Server-Side-Encryption") == ""
+	partsUnknown := inParts && c.Parts == nil
+	c.OpaqueETag = !isMD5 || partsUnknown // Strake cannot recompute it
+	if partsUnknown {
 		k.note(k.key, "version %s is stored in one part: the source does not tell the sizes of its parts", v.ID)
 	} else {
 		setChecksum(&c, v.header)
@@ -98,7 +100,8 @@ func (r *trailedReader) Read(p []byte) (int, error) {
 		return n, err
 	}
 	sum := r.crc.Sum(nil)
-	if r.sum.Store(&sum); r.trailer == nil {
+	r.sum.Store(&sum)
+	if r.trailer == nil {
 		r.trailer = sum
 	}
 	r.in = bytes.NewReader(r.trailer)
@@ -136,7 +139,8 @@ func (k *keyCopy) headers(v *version) http.Header {
 	case !k.encrypted:
 		k.noteOnce("objects that the source encrypts are stored unencrypted: the volume was made with cipher none")
 	default:
-		if h.Set("X-Amz-Server-Side-Encryption", "AES256"); sse != "AES256" {
+		h.Set("X-Amz-Server-Side-Encryption", "AES256")
+		if sse != "AES256" {
 			k.noteOnce("objects with " + sse + " are encrypted with the volume's key, and show AES256")
 		}
 	}

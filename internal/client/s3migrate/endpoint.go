@@ -182,7 +182,8 @@ func (e *endpoint) broken(err error) error {
 
 func (e *endpoint) request(ctx context.Context, c call, by route) (*http.Request, error) {
 	u := url.URL{Scheme: e.base.Scheme, Host: by.host}
-	if u.Path = "/" + c.bucket; c.key != "" {
+	u.Path = "/" + c.bucket
+	if c.key != "" {
 		u.Path += "/" + c.key
 	}
 	u.RawPath, u.RawQuery = sigv4.Escape(u.Path, true), strings.ReplaceAll(c.query.Encode(), "+", "%20")

@@ -122,7 +122,8 @@ func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
 			}
 		}
 		k.checkSlashes(ctx, &v)
-		v.Folder = len(k.source) == 1 && strings.HasSuffix(k.key, "/") && v.ID == nullVersion && v.Size == 0 && !v.Marker && v.Lock == s3import.Lock{}
+		unversioned := len(k.source) == 1 && v.ID == nullVersion
+		v.Folder = unversioned && strings.HasSuffix(k.key, "/") && v.Size == 0 && !v.Marker && v.Lock == s3import.Lock{}
 		list = append(list, v)
 	}
 	return list, nil
@@ -176,7 +177,8 @@ func (k *keyCopy) add(ctx context.Context, v *version, after string) (err error)
 	if err != nil {
 		return err
 	}
-	if k.added[v.ID] = true; v.Marker {
+	k.added[v.ID] = true
+	if v.Marker {
 		k.run.Markers.Add(1)
 	} else {
 		k.run.Versions.Add(1)

@@ -11,7 +11,8 @@ import (
 // without the rules that have nothing else; nil if none is left. The rest deletes the same versions as before.
 func withoutTiers(doc []byte) (rest []byte, tiers []string) {
 	const amazon = "STANDARD_IA ONEZONE_IA INTELLIGENT_TIERING GLACIER_IR GLACIER DEEP_ARCHIVE"
-	rest = regexp.MustCompile(`(?s)<(NoncurrentVersion)?Transition>.*?</(NoncurrentVersion)?Transition>`).ReplaceAllFunc(doc, func(element []byte) []byte {
+	transition := regexp.MustCompile(`(?s)<(NoncurrentVersion)?Transition>.*?</(NoncurrentVersion)?Transition>`)
+	rest = transition.ReplaceAllFunc(doc, func(element []byte) []byte {
 		class := valueOf(element, "StorageClass")
 		if slices.Contains(strings.Fields(amazon), class) {
 			return element

@@ -40,7 +40,8 @@ func (s *sourceBucket) quota(ctx context.Context) (int64, error) {
 // that, its access control list without an owner. The Server header is whatever the last proxy makes it.
 func (s *sourceBucket) recognize(ctx context.Context) error {
 	_, err := s.quota(ctx)
-	if s.minio = !errors.Is(err, errNoAdminAPI); transient(err) {
+	s.minio = !errors.Is(err, errNoAdminAPI)
+	if transient(err) {
 		return err
 	} else if s.minio {
 		return nil
@@ -106,7 +107,8 @@ func (s *sourceBucket) listHidden(folder string, pageSize int) (listers []*sourc
 func (b *bucketCopy) eachHiddenKey(ctx context.Context, fn func(*keyCopy)) error {
 	for i := 0; b.from.minio && i < len(b.shadows.folders); i++ {
 		for _, l := range b.from.listHidden(b.shadows.folders[i], b.run.o.PageSize) {
-			if err := b.eachLateKey(ctx, l, fn); err != nil && refusalOf(err).status != http.StatusBadRequest { // a prefix that no key can have
+			err := b.eachLateKey(ctx, l, fn)
+			if err != nil && refusalOf(err).status != http.StatusBadRequest { // a prefix that no key can have
 				return err
 			}
 		}

@@ -48,23 +48,27 @@ func newPlan(source []version, target []s3import.Version, overwrite bool) (plan,
 	for i := range source {
 		place[source[i].ID] = i
 	}
-	foreign, onlyMarkers := false, true
+	foreign := false    // a differing version was written in Strake
+	onlyMarkers := true // all such versions are delete markers
 	for _, t := range target {
 		i, known := place[t.ID]
 		equal := known && same(&source[i].Version, &t)
 		switch {
-		case equal && i == len(p.kept):
-			p.kept, p.after = append(p.kept, pair{source[i], t}), t.ID
+		case equal && i == len(p.kept): // it extends the common history
+			p.kept = append(p.kept, pair{source[i], t})
+			p.after = t.ID
 			continue
 		case t.Folder || known && (equal || t.ID != nullVersion):
 			p.displaced = append(p.displaced, t)
 		case known: // the new null version replaces it in one step
 			p.after = t.ID
 		default:
-			p.stale, p.after = append(p.stale, t), t.ID
+			p.stale = append(p.stale, t)
+			p.after = t.ID
 		}
 		if !t.Imported {
-			foreign, onlyMarkers = true, onlyMarkers && t.Marker
+			foreign = true
+			onlyMarkers = onlyMarkers && t.Marker
 		}
 	}
 	p.add = source[len(p.kept):]

@@ -165,7 +165,8 @@ func (b *bucketCopy) copySetting(ctx context.Context, name string) error {
 
 // reportOwnSetting names a setting that only Strake has, if the run verifies. Those with a default are left out.
 func (b *bucketCopy) reportOwnSetting(ctx context.Context, name string) error {
-	if !b.run.o.Verify || !b.exists || !slices.Contains([]string{"tagging", "cors", "website", "policy", "notification", "lifecycle", "object-lock", "versioning"}, name) {
+	withoutDefault := []string{"tagging", "cors", "website", "policy", "notification", "lifecycle", "object-lock", "versioning"}
+	if !b.run.o.Verify || !b.exists || !slices.Contains(withoutDefault, name) {
 		return nil
 	}
 	has, err := readSetting(ctx, b.to.to, b.to.name, name)
@@ -211,7 +212,9 @@ func (b *bucketCopy) withdraw(ctx context.Context, name string) error {
 		}
 		doc = versioningDocument("Suspended")
 	}
-	if _, left, _ := strings.Cut(b.state.Settings[name], " "); left != mark(has) && left != "" && !b.run.o.Overwrite {
+	_, recorded, _ := strings.Cut(b.state.Settings[name], " ")
+	changedInStrake := recorded != "" && recorded != mark(has)
+	if changedInStrake && !b.run.o.Overwrite {
 		return fmt.Errorf("%s: %w", name, errSettingConflict)
 	}
 	return b.carry(ctx, name, doc)
@@ -256,14 +259,15 @@ func (b *bucketCopy) carry(ctx context.Context, name string, doc []byte) (err er
 	}
 	note := b.state.Settings[name]
 	source, target, _ := strings.Cut(note, " ")
+	sourceUnchanged := source == mark(doc)
 	ours := target == mark(has) || note == putting || note == "" && has == nil
 	switch {
-	case source == mark(doc) && ours, bytes.Equal(doc, has), note == "" && name == "versioning" && lacks(doc, has) == nil:
+	case sourceUnchanged && ours, bytes.Equal(doc, has), note == "" && name == "versioning" && lacks(doc, has) == nil:
 		return lacks(doc, has)
 	case b.mixed && has == nil && !b.brought(name) && opensOrDeletes(name):
 		return errMixed
 	case b.run.o.Overwrite || ours:
-	case source == mark(doc):
+	case sourceUnchanged:
 		b.noteOnce("setting " + name + " was changed in Strake, and stays so")
 		return nil
 	default:
@@ -308,7 +312,8 @@ func lacks(source, target []byte) error {
 	has := leavesOf(target)
 	var missing []string
 	for _, l := range leavesOf(source) {
-		if l.name != "" && !slices.ContainsFunc(has, func(h leaf) bool { return strings.EqualFold(h.value, l.value) && h.name == l.name }) {
+		matches := func(h leaf) bool { return strings.EqualFold(h.value, l.value) && h.name == l.name }
+		if l.name != "" && !slices.ContainsFunc(has, matches) {
 			missing = append(missing, l.name+" "+l.value)
 		}
 	}

@@ -211,7 +211,8 @@ func (l *sourceLister) advance(p *listPage) error {
 	marker, err := p.decode(p.NextKeyMarker)
 	if l.bucket.versioned {
 		l.query.Set("key-marker", marker)
-		if l.query.Del("version-id-marker"); p.NextVersionIDMarker != "" {
+		l.query.Del("version-id-marker")
+		if p.NextVersionIDMarker != "" {
 			l.query.Set("version-id-marker", p.NextVersionIDMarker)
 		}
 	} else {
@@ -298,8 +299,8 @@ func (s *sourceBucket) whyNot(ctx context.Context, key, id string, err error) er
 // document reads a subresource of a version. It leaves into as it is if there is none.
 func (s *sourceBucket) document(ctx context.Context, key, id, sub string, into any) error {
 	text, _, err := s.get(ctx, key, s.of(id, sub))
-	if r := refusalOf(err); r.status == http.StatusNotImplemented ||
-		slices.Contains([]string{"NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError", "NoSuchObjectLegalHold", "NoSuchTagSet"}, r.Code) {
+	absent := []string{"NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError", "NoSuchObjectLegalHold", "NoSuchTagSet"}
+	if r := refusalOf(err); r.status == http.StatusNotImplemented || slices.Contains(absent, r.Code) {
 		return nil
 	}
 	if err == nil {
@@ -365,7 +366,8 @@ func (s *sourceBucket) parts(ctx context.Context, key string, v *version) ([]int
 			if transient(err) {
 				return nil, err
 			}
-			if size, _ = strconv.ParseInt(h.Get("Content-Length"), 10, 64); size <= 0 || size > left || h.Get("X-Amz-Mp-Parts-Count") == "" {
+			size, _ = strconv.ParseInt(h.Get("Content-Length"), 10, 64)
+			if size <= 0 || size > left || h.Get("X-Amz-Mp-Parts-Count") == "" {
 				return nil, nil
 			}
 		}
@@ -381,5 +383,6 @@ func (s *sourceBucket) gone(ctx context.Context, key, id string) (bool, error) {
 	if transient(err) {
 		return false, err
 	}
-	return err == nil && (h == nil || h.Get("Content-Length") == "0" && etagOf(h) == ""), nil // the latter is a directory
+	isDirectory := h.Get("Content-Length") == "0" && etagOf(h) == ""
+	return err == nil && (h == nil || isDirectory), nil
 }
