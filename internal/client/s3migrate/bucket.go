@@ -21,42 +21,42 @@ type bucketCopy struct {
 	from *sourceBucket
 	to   *targetBucket
 
-	exists    bool // in Strake; false only in a dry run
-	encrypted bool
-	state     s3import.State
-	mixed     bool // Strake has objects in it that are not from the source; known after copyKeys
-	shadows   shadows
-	filled    []string // directories of the source that have content
+	exists        bool // Strake has the bucket; after open, false only in a dry run
+	encrypted     bool
+	state         s3import.State
+	hasForeign    bool // the target has objects that were not imported; known after copyKeys
+	shadows       shadowTracker
+	directoryKeys []string // keys that the source has turned into directories; see paths.go
 
 	incomplete     atomic.Bool // a key has failed
-	stale          atomic.Bool // a version stays that the source does not have
+	stale          atomic.Bool // the target keeps a version that the source does not have
 	slashesChecked atomic.Bool
-	noted          sync.Map // texts of findOnce
+	noted          sync.Map // texts that reportOnce has reported
 }
 
-func (b *bucketCopy) find(kind Kind, key, format string, args ...any) {
+func (b *bucketCopy) report(kind Kind, key, format string, args ...any) {
 	b.run.report(Finding{Bucket: b.from.name, Key: key, Kind: kind, Text: fmt.Sprintf(format, args...)})
 }
 
-func (b *bucketCopy) findOnce(kind Kind, text string) {
-	if _, said := b.noted.LoadOrStore(text, true); !said {
-		b.find(kind, "", "%s", text)
+func (b *bucketCopy) reportOnce(kind Kind, text string) {
+	if _, seen := b.noted.LoadOrStore(text, true); !seen {
+		b.report(kind, "", "%s", text)
 	}
 }
 
-func (b *bucketCopy) note(key, format string, args ...any) { b.find(Remark, key, format, args...) }
+func (b *bucketCopy) note(key, format string, args ...any) { b.report(Remark, key, format, args...) }
 
-func (b *bucketCopy) noteOnce(text string) { b.findOnce(Remark, text) }
+func (b *bucketCopy) noteOnce(text string) { b.reportOnce(Remark, text) }
 
-func (b *bucketCopy) fail(key string, err error) { b.find(NotCopied, key, "%v", err) }
+func (b *bucketCopy) fail(key string, err error) { b.report(NotCopied, key, "%v", err) }
 
 func (b *bucketCopy) failKey(key string, err error) {
 	b.incomplete.Store(true)
 	b.fail(key, err)
 }
 
-// would reports whether this is a dry run, and then says what would be done.
-func (b *bucketCopy) would(action, key, id string) bool {
+// skipForDryRun reports whether this is a dry run, and if so announces the action.
+func (b *bucketCopy) skipForDryRun(action, key, id string) bool {
 	if !b.run.o.DryRun {
 		return false
 	}
@@ -67,12 +67,12 @@ func (b *bucketCopy) would(action, key, id string) bool {
 	if id != "" && id != nullVersion {
 		what += " " + id
 	}
-	b.run.say(action, what)
+	b.run.announce(action, what)
 	return true
 }
 
-// do copies the bucket. Settings that act on objects come last: the import itself never applies default
-// retention, and State.Copying stops a lifecycle that is there already.
+// do copies the bucket. Settings that act on objects are copied last. If the target already has them, they do no
+// harm: an import never applies default retention, and State.Copying suspends the lifecycle rules.
 func (b *bucketCopy) do(ctx context.Context) error {
 	if err := b.run.retry(ctx, func() error { return b.prepare(ctx) }); err != nil {
 		return err
@@ -95,27 +95,28 @@ func (b *bucketCopy) saveState(ctx context.Context) error {
 	return b.to.putState(ctx, b.state)
 }
 
-// prepare makes the bucket, with what its versions need: versioning and object lock.
+// prepare creates the target bucket, and enables the settings that its versions need: versioning and Object
+// Lock.
 func (b *bucketCopy) prepare(ctx context.Context) error {
-	versioning, err := readSetting(ctx, b.from.from, b.from.name, "versioning")
+	versioning, err := readSetting(ctx, b.from.server, b.from.name, "versioning")
 	if err != nil {
 		return err
 	}
-	lock, err := readSetting(ctx, b.from.from, b.from.name, "object-lock")
+	lock, err := readSetting(ctx, b.from.server, b.from.name, "object-lock")
 	if err != nil {
 		return err
 	}
 	status := valueOf(versioning, "Status")
 	b.from.versioned = status == "Enabled" || status == "Suspended"
 	b.from.locked = valueOf(lock, "ObjectLockEnabled") == "Enabled"
-	if err := b.from.recognize(ctx); err != nil {
+	if err := b.from.detectMinIO(ctx); err != nil {
 		return err
 	}
-	b.from.askTags = !b.from.minio || b.run.o.Verify // other servers do not count tags in a HEAD
+	b.from.fetchTags = !b.from.minio || b.run.o.Verify // other servers do not count tags in a HEAD
 	if err := b.open(ctx); err != nil {
 		return err
 	}
-	if err := b.claim(ctx); err != nil || !b.from.versioned {
+	if err := b.bindToSource(ctx); err != nil || !b.from.versioned {
 		return err
 	}
 	for _, l := range leavesOf(versioning) {
@@ -123,7 +124,7 @@ func (b *bucketCopy) prepare(ctx context.Context) error {
 			b.noteOnce("versioning applies to all keys in Strake, without " + l.name + " " + l.value)
 		}
 	}
-	err = b.carry(ctx, "versioning", versioningDocument(status))
+	err = b.mergeSetting(ctx, "versioning", versioningDocument(status))
 	if errors.Is(err, errSettingConflict) { // versions can be imported in either state
 		b.noteOnce(err.Error())
 	} else if err != nil {
@@ -136,16 +137,16 @@ func versioningDocument(status string) []byte {
 	return []byte("<VersioningConfiguration><Status>" + status + "</Status></VersioningConfiguration>")
 }
 
-// open reads the state of the bucket in Strake, which it makes if there is none.
+// open loads the import state of the target bucket, and creates the bucket if it is missing.
 func (b *bucketCopy) open(ctx context.Context) error {
 	p, err := b.to.page(ctx, "key", "-")
-	if refusalOf(err).Code == noSuchBucket {
-		if b.would("create", "", "") {
+	if responseOf(err).Code == noSuchBucket {
+		if b.skipForDryRun("create", "", "") {
 			return nil
 		}
-		if _, _, err = b.to.to.fetch(ctx, call{method: http.MethodPut, bucket: b.to.name}); err == nil {
+		if _, _, err = b.to.server.fetch(ctx, call{method: http.MethodPut, bucket: b.to.name}); err == nil {
 			p, err = b.to.page(ctx, "key", "-")
-			p.State.Settings = map[string]string{madeNote: "yes"}
+			p.State.Settings = map[string]string{createdRecord: "yes"}
 		}
 	}
 	b.exists, b.encrypted, b.state = true, p.Encrypted, p.State
@@ -159,22 +160,24 @@ func (b *bucketCopy) enableLock(ctx context.Context) error {
 	if !b.from.locked || b.run.o.DryRun {
 		return nil
 	}
-	if has, err := readSetting(ctx, b.to.to, b.to.name, "object-lock"); err != nil || has != nil {
+	if has, err := readSetting(ctx, b.to.server, b.to.name, "object-lock"); err != nil || has != nil {
 		return err
 	}
-	return b.carry(ctx, "object-lock", []byte(lockWithoutRule))
+	return b.mergeSetting(ctx, "object-lock", []byte(lockWithoutRule))
 }
 
-// copyKeys goes through both listings, and has the workers bring each key up to date.
+// copyKeys brings every key up to date: first the listed keys, then those that MinIO or SeaweedFS omit from
+// listings.
 func (b *bucketCopy) copyKeys(ctx context.Context) error {
 	if err := b.copyEach(ctx, b.eachKey); err != nil {
 		return err
 	}
 	return b.copyEach(ctx, func(ctx context.Context, fn func(*keyCopy)) error {
-		return errors.Join(b.eachHiddenKey(ctx, fn), b.eachFilledDirectory(ctx, fn))
+		return errors.Join(b.eachHiddenKey(ctx, fn), b.eachDirectoryKey(ctx, fn))
 	})
 }
 
+// copyEach copies the keys that each yields, Options.Workers at a time.
 func (b *bucketCopy) copyEach(ctx context.Context, each func(context.Context, func(*keyCopy)) error) error {
 	workers, ctx := errgroup.WithContext(ctx)
 	workers.SetLimit(b.run.o.Workers)
@@ -188,11 +191,14 @@ func (b *bucketCopy) copyEach(ctx context.Context, each func(context.Context, fu
 	return err
 }
 
+// isForeign reports whether v has content that did not come from this source.
 func isForeign(v s3import.Version) bool { return !v.Imported && !v.Marker }
 
 func isImported(v s3import.Version) bool { return v.Imported }
 
-// eachKey calls fn for the keys of the source, and for those in Strake that have imported versions.
+// eachKey merges the two sorted listings. It calls fn for each key of the source, and for each key of the target
+// that has imported versions. If the source bucket is empty it fails instead, since the target may hold the only
+// copy.
 func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 	var s history
 	var t s3import.Key
@@ -200,10 +206,10 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 	nextSource := func() (err error) { s, err = b.nextKey(ctx, sources, s.key); return err }
 	nextTarget := func() (err error) { t, err = targets.next(ctx); return err }
 	err := errors.Join(nextSource(), b.run.retry(ctx, nextTarget))
-	empty := s.key == ""
-	passed := ""
+	sourceEmpty := s.key == ""
+	lastKey := ""
 	for err == nil && ctx.Err() == nil && (s.key != "" || t.Name != nil) {
-		if s.key != "" && s.key < passed { // SeaweedFS lists "a/x" before "a-"
+		if s.key != "" && s.key < lastKey { // SeaweedFS lists "a/x" before "a-"
 			err = errors.Join(b.lateKey(ctx, s, fn), nextSource())
 			continue
 		}
@@ -211,10 +217,10 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 		targetIsNext := s.key == "" || t.Name != nil && bytes.Compare(t.Name, []byte(s.key)) <= 0
 		if targetIsNext {
 			k.key, k.target = string(t.Name), t.Versions
-			b.mixed = b.mixed || slices.ContainsFunc(k.target, isForeign)
+			b.hasForeign = b.hasForeign || slices.ContainsFunc(k.target, isForeign)
 			err = b.run.retry(ctx, nextTarget)
 		}
-		passed = k.key
+		lastKey = k.key
 		if k.key == s.key {
 			k.source = s.versions
 			b.shadows.see(s.key)
@@ -223,10 +229,11 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 		switch {
 		case k.source == nil && !slices.ContainsFunc(k.target, isImported):
 			if b.run.o.Verify {
-				b.find(OnlyInStrake, k.key, "only Strake has this key, and no migration from this address brought it")
+				b.report(OnlyInStrake, k.key, "only Strake has this key, and no migration from this address brought it")
 			}
-		case empty && !b.run.o.Overwrite && !b.from.deleted:
-			b.fail("", errors.New("the bucket is empty at the source, so the copy in Strake may be the only one: it is kept; --overwrite deletes it"))
+		case sourceEmpty && !b.run.o.Overwrite && !b.from.deleted:
+			b.fail("", errors.New("the bucket is empty at the source, so the copy in Strake may be the only one: it is kept; "+
+				"--overwrite deletes it"))
 			return err
 		default:
 			fn(k)
@@ -235,17 +242,19 @@ func (b *bucketCopy) eachKey(ctx context.Context, fn func(*keyCopy)) error {
 	return errors.Join(err, ctx.Err())
 }
 
-// nextKey returns the key that the source lists after before; one without a name at the end.
+// nextKey returns the source's key that follows before, or an empty key at the end. It skips the aliases that
+// searchDirectories detects.
 func (b *bucketCopy) nextKey(ctx context.Context, l *sourceLister, before string) (h history, err error) {
-	for standIn := true; standIn && err == nil; before = h.key {
+	for isAlias := true; isAlias && err == nil; before = h.key {
 		if err = b.run.retry(ctx, func() (err error) { h, err = l.next(ctx); return err }); err == nil {
-			err = b.run.retry(ctx, func() (err error) { standIn, err = b.searchDirectories(ctx, h, before); return err })
+			err = b.run.retry(ctx, func() (err error) { isAlias, err = b.searchDirectories(ctx, h, before); return err })
 		}
 	}
 	return h, err
 }
 
-// lateKey calls fn for a key that the source lists out of order, unless eachKey has had it from Strake's listing.
+// lateKey calls fn for a key that was not listed in order. It skips a key with imported versions, which eachKey
+// finds in the target's listing.
 func (b *bucketCopy) lateKey(ctx context.Context, h history, fn func(*keyCopy)) (err error) {
 	var target []s3import.Version
 	if b.exists {

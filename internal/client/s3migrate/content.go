@@ -34,13 +34,14 @@ func (k *keyCopy) copyObject(ctx context.Context, v *version, after string) (err
 		setChecksum(&c, v.header)
 	}
 	first, err := k.stream(ctx, v, c, nil)
-	if refusalOf(err).Code != "BadDigest" {
+	if responseOf(err).Code != "BadDigest" {
 		return err
 	}
-	// Some servers make up entity tags. If a second read gives the same bytes, they are what clients get.
+	// Some servers return ETags that are not an MD5. Accept the content if a second read yields the same bytes.
 	c.OpaqueETag, c.SumKind, c.Sum = true, "", ""
 	if _, err = k.stream(ctx, v, c, first); err == nil {
-		k.note(k.key, "version %s does not match its own ETag or checksum at the source; two reads gave the same bytes, and those were copied", v.ID)
+		k.note(k.key, "version %s does not match its own ETag or checksum at the source; two reads gave the same bytes, "+
+			"and those were copied", v.ID)
 	}
 	return err
 }
@@ -59,7 +60,9 @@ func setChecksum(c *s3import.Change, h http.Header) {
 // stream sends a version once, and returns the CRC of what was read. If trailer is not nil, Strake
 // accepts only content with that CRC.
 func (k *keyCopy) stream(ctx context.Context, v *version, c s3import.Change, trailer []byte) ([]byte, error) {
-	resp, err := k.from.from.send(ctx, call{method: http.MethodGet, bucket: k.from.name, key: k.key, query: k.from.of(v.ID, "")})
+	resp, err := k.from.server.send(ctx, call{
+		method: http.MethodGet, bucket: k.from.name, key: k.key, query: k.from.versionQuery(v.ID, ""),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +70,7 @@ func (k *keyCopy) stream(ctx context.Context, v *version, c s3import.Change, tra
 	if etagOf(resp.Header) != v.ETag || resp.ContentLength >= 0 && resp.ContentLength != v.Size {
 		return nil, errChanged
 	}
-	body := &trailedReader{in: resp.Body, crc: checksum.CRC64NVME.New(), trailer: trailer, total: &k.run.Bytes}
+	body := &crcTrailerReader{in: resp.Body, crc: checksum.CRC64NVME.New(), trailer: trailer, total: &k.run.Bytes}
 	if err = k.to.change(ctx, k.key, c, k.headers(v), body); err != nil {
 		k.run.Bytes.Add(-body.read.Load())
 	}
@@ -77,8 +80,9 @@ func (k *keyCopy) stream(ctx context.Context, v *version, c s3import.Change, tra
 	return nil, err
 }
 
-// trailedReader appends the CRC to content. The transport may still read it when an error has been answered.
-type trailedReader struct {
+// crcTrailerReader yields the content and then its CRC. The counters are atomic because the HTTP transport may
+// still be reading after the server has responded with an error.
+type crcTrailerReader struct {
 	in      io.Reader
 	crc     hash.Hash
 	trailer []byte // nil: the CRC of the content
@@ -88,7 +92,7 @@ type trailedReader struct {
 }
 
 // Read implements io.Reader.
-func (r *trailedReader) Read(p []byte) (int, error) {
+func (r *crcTrailerReader) Read(p []byte) (int, error) {
 	n, err := r.in.Read(p)
 	if r.sum.Load() != nil {
 		return n, err
@@ -108,12 +112,13 @@ func (r *trailedReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// metadata are the headers of an object that are copied as they are.
+// metadata returns the headers of an object that are copied unchanged.
 func metadata(from http.Header) http.Header {
 	h := http.Header{}
 	for name, values := range from {
 		if strings.HasPrefix(name, "X-Amz-Meta-") || slices.Contains([]string{
-			"Content-Type", "Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires", "X-Amz-Website-Redirect-Location",
+			"Content-Type", "Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires",
+			"X-Amz-Website-Redirect-Location",
 		}, name) {
 			h[name] = values
 		}
@@ -121,7 +126,7 @@ func metadata(from http.Header) http.Header {
 	return h
 }
 
-// headers are those of the PutObject for a version.
+// headers returns the PutObject headers for a version, and notes the properties that Strake stores differently.
 func (k *keyCopy) headers(v *version) http.Header {
 	h := metadata(v.header)
 	if v.Tags != "" {

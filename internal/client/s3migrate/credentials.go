@@ -10,7 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// FromVariables returns the server at an address, with the keys in the variables of AWS or of a MinIO server.
+// FromVariables returns a Server for address, with credentials from the AWS_* variables or else from
+// MINIO_ROOT_*.
 func FromVariables(address string, get func(name string) string) (Server, error) {
 	for _, names := range [][3]string{
 		{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"},

@@ -32,7 +32,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/sigv4"
 )
 
-// Server is an S3 server, and the keys for it. Buckets are named in the path.
+// Server holds the address and credentials of an S3 server. Requests use path-style addressing.
 type Server struct {
 	URL                  string // scheme, host and port
 	AccessKey, SecretKey string
@@ -41,9 +41,9 @@ type Server struct {
 }
 
 const (
-	// answerTimeout is how long a server may stay silent before its answer or within it.
-	answerTimeout = 10 * time.Minute
-	// maxDocument bounds an answer that is read into memory, in bytes.
+	// responseTimeout is how long a server may stay silent before or during a response.
+	responseTimeout = 10 * time.Minute
+	// maxDocument bounds a response that is read into memory, in bytes.
 	maxDocument = 256 << 20
 )
 
@@ -52,15 +52,17 @@ type endpoint struct {
 	role   string // for messages: "the source" or "Strake"
 	base   url.URL
 	keys   aws.Credentials
-	routes sync.Map // route by bucket; "": of the others
+	routes sync.Map // bucket name to route; "" has the default
 	signer *v4.Signer
 	http   *http.Transport // no http.Client: route decides which redirects are followed
 }
 
 func newEndpoint(role string, s Server, roots *x509.CertPool, connections int) (*endpoint, error) {
 	u, err := url.Parse(units.Endpoint(s.URL))
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
-		return nil, fsapi.Errorf(fsapi.Invalid, "write the address of %s as https://HOST:PORT or http://HOST:PORT, without keys or a path", role)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || strings.Trim(u.Path, "/") != "" ||
+		u.RawQuery != "" {
+		return nil, fsapi.Errorf(fsapi.Invalid,
+			"write the address of %s as https://HOST:PORT or http://HOST:PORT, without keys or a path", role)
 	}
 	e := &endpoint{
 		role: role, base: url.URL{Scheme: u.Scheme, Host: strings.ToLower(u.Host)},
@@ -70,7 +72,7 @@ func newEndpoint(role string, s Server, roots *x509.CertPool, connections int) (
 			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: 30 * time.Second}).DialContext,
 			TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}, TLSHandshakeTimeout: time.Minute,
 			DisableCompression:  true, // objects with Content-Encoding: gzip are copied as they are
-			MaxIdleConnsPerHost: connections, IdleConnTimeout: 20 * time.Second, ResponseHeaderTimeout: answerTimeout,
+			MaxIdleConnsPerHost: connections, IdleConnTimeout: 20 * time.Second, ResponseHeaderTimeout: responseTimeout,
 			ReadBufferSize: 64 << 10, WriteBufferSize: 64 << 10,
 		},
 	}
@@ -78,22 +80,22 @@ func newEndpoint(role string, s Server, roots *x509.CertPool, connections int) (
 	return e, nil
 }
 
-// call is a request.
+// call describes an S3 request.
 type call struct {
 	method      string
 	bucket, key string
 	query       url.Values
 	header      http.Header
-	document    []byte    // a body that is signed
-	stream      io.Reader // or one that is not, of size bytes
+	document    []byte    // a signed body
+	stream      io.Reader // or an unsigned body of size bytes
 	size        int64
 }
 
-// refusal is an answer that is no success.
-type refusal struct {
+// responseError is a response whose status is not 2xx. The exported fields are decoded from its body.
+type responseError struct {
 	role     string
 	status   int
-	inJSON   bool // as MinIO's admin API answers
+	inJSON   bool // the body was JSON, as from MinIO's admin API
 	Code     string
 	Message  string
 	Region   string // of the bucket; "": not named
@@ -101,7 +103,7 @@ type refusal struct {
 }
 
 // Error implements error.
-func (r *refusal) Error() string {
+func (r *responseError) Error() string {
 	if r.Code == "" {
 		return fmt.Sprintf("%s answers %d %s", r.role, r.status, http.StatusText(r.status))
 	}
@@ -110,17 +112,17 @@ func (r *refusal) Error() string {
 
 const noSuchBucket = "NoSuchBucket"
 
-// refusalOf returns the refusal in err, or an empty one.
-func refusalOf(err error) *refusal {
-	if r, ok := errors.AsType[*refusal](err); ok {
+// responseOf returns the responseError in err's chain, or a zero one. It never returns nil.
+func responseOf(err error) *responseError {
+	if r, ok := errors.AsType[*responseError](err); ok {
 		return r
 	}
-	return &refusal{}
+	return &responseError{}
 }
 
 // transient reports whether trying again may help.
 func transient(err error) bool {
-	switch status := refusalOf(err).status; status {
+	switch status := responseOf(err).status; status {
 	case 0:
 		_, certificate := errors.AsType[*tls.CertificateVerificationError](err)
 		return errors.Is(err, errConnection) && !certificate
@@ -133,12 +135,13 @@ func transient(err error) bool {
 
 var errConnection = errors.New("the connection failed")
 
-// send returns a successful answer, whose body the caller closes, or a *refusal.
+// send makes a request, and follows redirects to other regions unless the body is a stream. The caller must
+// close the response's body. A status other than 2xx is returned as a *responseError.
 func (e *endpoint) send(ctx context.Context, c call) (*http.Response, error) {
 	by := e.routeOf(c.bucket)
 	for hops := 0; ; hops++ {
 		resp, err := e.sendBy(ctx, c, by)
-		next := by.after(refusalOf(err))
+		next := by.after(responseOf(err))
 		if next == by || hops == maxHops || c.stream != nil {
 			return resp, e.explainRedirect(err)
 		}
@@ -157,14 +160,14 @@ func (e *endpoint) sendBy(ctx context.Context, c call, by route) (*http.Response
 	resp, err := e.http.RoundTrip(req)
 	if err != nil {
 		cancel()
-		return nil, e.broken(err)
+		return nil, e.connectionError(err)
 	}
 	resp.Body = &watchedBody{ReadCloser: resp.Body, from: e, cancel: cancel}
 	if resp.StatusCode/100 == 2 {
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	r := &refusal{role: e.role, status: resp.StatusCode}
+	r := &responseError{role: e.role, status: resp.StatusCode}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // without a document the status counts
 	if xml.Unmarshal(text, r) != nil {
 		r.inJSON = json.Unmarshal(text, r) == nil && r.Code != ""
@@ -173,7 +176,7 @@ func (e *endpoint) sendBy(ctx context.Context, c call, by route) (*http.Response
 	return nil, r
 }
 
-func (e *endpoint) broken(err error) error {
+func (e *endpoint) connectionError(err error) error {
 	if errors.Is(err, errConnection) { // a stream from the other side has failed
 		return err
 	}
@@ -207,7 +210,7 @@ func (e *endpoint) request(ctx context.Context, c call, by route) (*http.Request
 	return req, e.signer.SignHTTP(ctx, e.keys, req, payload, "s3", by.region, time.Now())
 }
 
-// fetch sends a request, and reads the whole answer.
+// fetch makes a request and reads the whole response.
 func (e *endpoint) fetch(ctx context.Context, c call) ([]byte, http.Header, error) {
 	resp, err := e.send(ctx, c)
 	if err != nil {
@@ -218,7 +221,7 @@ func (e *endpoint) fetch(ctx context.Context, c call) ([]byte, http.Header, erro
 	return text, resp.Header, err
 }
 
-// listBuckets returns the dates of the buckets by their names.
+// listBuckets returns the creation date of each bucket.
 func (e *endpoint) listBuckets(ctx context.Context) (map[string]time.Time, error) {
 	created, query := map[string]time.Time{}, url.Values{}
 	for {
@@ -235,7 +238,8 @@ func (e *endpoint) listBuckets(ctx context.Context) (map[string]time.Time, error
 			return nil, err
 		}
 		if xml.Unmarshal(text, &doc) != nil {
-			return nil, fsapi.Errorf(fsapi.Invalid, "%s does not answer as an S3 server does: give the address of its API, not of its console", e.base.Host)
+			return nil, fsapi.Errorf(fsapi.Invalid,
+				"%s does not answer as an S3 server does: give the address of its API, not of its console", e.base.Host)
 		}
 		before := len(created)
 		for _, b := range doc.Buckets {
@@ -248,8 +252,9 @@ func (e *endpoint) listBuckets(ctx context.Context) (map[string]time.Time, error
 	}
 }
 
-// isSameAs reports whether the server is a Strake under another address. If it answers like that one, it is asked for a
-// bucket that nobody has, with the other's keys: only the same server accepts them, and the request is of no use to any other.
+// isSameAs reports whether e is the server strake, possibly at another address. If both return the same host ID,
+// it requests a random bucket from e, signed with strake's credentials. Only the same server accepts that
+// signature, and another server gains nothing by replaying the request.
 func (e *endpoint) isSameAs(ctx context.Context, strake *endpoint) bool {
 	if e.base == strake.base {
 		return true
@@ -262,10 +267,10 @@ func (e *endpoint) isSameAs(ctx context.Context, strake *endpoint) bool {
 	twin := &endpoint{base: e.base, keys: strake.keys, signer: e.signer, http: e.http}
 	twin.routes.Store("", e.routeOf(""))
 	_, _, err := twin.fetch(ctx, call{method: http.MethodGet, bucket: strings.ToLower(rand.Text())})
-	return refusalOf(err).Code == noSuchBucket
+	return responseOf(err).Code == noSuchBucket
 }
 
-// watchedBody ends a request whose answer stalls, and marks errors as those of the connection.
+// watchedBody cancels a request whose response stalls, and wraps read errors in errConnection.
 type watchedBody struct {
 	io.ReadCloser
 	from   *endpoint
@@ -274,11 +279,11 @@ type watchedBody struct {
 
 // Read implements io.Reader.
 func (b *watchedBody) Read(p []byte) (int, error) {
-	timer := time.AfterFunc(answerTimeout, b.cancel)
+	timer := time.AfterFunc(responseTimeout, b.cancel)
 	defer timer.Stop()
 	n, err := b.ReadCloser.Read(p)
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = b.from.broken(err)
+		err = b.from.connectionError(err)
 	}
 	return n, err
 }

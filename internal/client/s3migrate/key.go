@@ -13,29 +13,31 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 )
 
-// keyCopy brings one key up to date.
+// keyCopy brings one key up to date. Its first attempt uses the versions from the bucket listings, which may be
+// old. Before it removes a version or reports a conflict, it looks the key up again on both sides.
 type keyCopy struct {
 	*bucketCopy
 	key    string
 	source []version // oldest first
 	target []s3import.Version
-	fresh  bool // both were looked up for this key, not taken from the listings
+	fresh  bool // source and target come from a lookup of this key, not from the listings
 
-	unreadable []string        // ids
+	unreadable []string        // IDs of the versions that need an SSE-C key
 	eventHeld  []string        // ids of the versions with an event hold
-	added      map[string]bool // ids, by earlier attempts too
+	added      map[string]bool // IDs of the versions that any attempt has added
 }
 
-// errLookAgain asks for an attempt with fresh versions.
-var errLookAgain = errors.New("the listings are not enough")
+// errNeedLookup requests another attempt, after a fresh lookup of the key.
+var errNeedLookup = errors.New("the listings are not enough")
 
-// keyAttempts is how often a key is begun anew after a failure that may pass.
-const keyAttempts = 4
+// keyRetries bounds how often a key is started again after a retryable error.
+const keyRetries = 4
 
-// do reports what becomes of the key. Its error ends the bucket: a server cannot be reached, or refuses its access key.
+// do copies the key, and reports failures as findings. It returns an error only if the whole bucket must stop:
+// ctx has ended, or a server is unreachable or rejects the credentials.
 func (k *keyCopy) do(ctx context.Context) error {
 	err := k.attempt(ctx)
-	for try := 0; try < keyAttempts && worthAgain(err) && ctx.Err() == nil; try++ {
+	for try := 0; try < keyRetries && retryable(err) && ctx.Err() == nil; try++ {
 		if transient(err) {
 			k.run.pause(ctx, try)
 		}
@@ -49,7 +51,7 @@ func (k *keyCopy) do(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if refusalOf(err).Code == "InvalidAccessKeyId" { // it has expired, as while the machine slept: all other keys would fail, too
+	if responseOf(err).Code == "InvalidAccessKeyId" { // expired, perhaps while the machine slept: every object would fail
 		return err
 	}
 	for _, id := range k.unreadable {
@@ -64,9 +66,9 @@ func (k *keyCopy) do(ctx context.Context) error {
 	return nil
 }
 
-func worthAgain(err error) bool {
-	status := refusalOf(err).status
-	return transient(err) || errors.Is(err, errLookAgain) || errors.Is(err, errChanged) || refusalOf(err).Code == "IncompleteBody" ||
+func retryable(err error) bool {
+	status := responseOf(err).status
+	return transient(err) || errors.Is(err, errNeedLookup) || errors.Is(err, errChanged) || responseOf(err).Code == "IncompleteBody" ||
 		slices.Contains([]int{http.StatusPreconditionFailed, http.StatusNotFound, http.StatusConflict}, status)
 }
 
@@ -79,13 +81,13 @@ func (k *keyCopy) lookUp(ctx context.Context) (err error) {
 }
 
 func (k *keyCopy) attempt(ctx context.Context) error {
-	source, err := k.readable(ctx)
+	source, err := k.readableVersions(ctx)
 	if err != nil {
 		return err
 	}
 	p, err := newPlan(source, k.target, k.run.o.Overwrite)
-	if !k.fresh && (err != nil || p.removes()) { // the listings are of different times, and their orders may differ
-		return errLookAgain
+	if !k.fresh && (err != nil || p.removes()) { // the listings differ in age, and perhaps in order
+		return errNeedLookup
 	}
 	if err != nil {
 		return err
@@ -96,8 +98,9 @@ func (k *keyCopy) attempt(ctx context.Context) error {
 	return k.verify(ctx, &p)
 }
 
-// readable describes the versions of the source, and leaves out those that need a customer's key.
-func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
+// readableVersions returns the source's versions with their headers, tags and locks, except those that use
+// SSE-C.
+func (k *keyCopy) readableVersions(ctx context.Context) (list []version, err error) {
 	k.unreadable, k.eventHeld = nil, nil
 	for _, v := range k.source {
 		if !v.Marker {
@@ -114,11 +117,12 @@ func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
 			k.eventHeld = append(k.eventHeld, v.ID)
 		}
 		if v.header.Get("X-Amz-Missing-Meta") != "" {
-			k.find(Differs, k.key, "version %s has metadata that the source cannot send as headers", v.ID)
+			k.report(Differs, k.key, "version %s has metadata that the source cannot send as headers", v.ID)
 		}
 		for name, values := range metadata(v.header) {
 			if !k.run.o.Verify && !utf8.ValidString(strings.Join(values, ",")) { // verify compares the two
-				k.find(Differs, k.key, "version %s has %s %q, which is not UTF-8: Strake replaces the invalid bytes", v.ID, name, values[0])
+				k.report(Differs, k.key, "version %s has %s %q, which is not UTF-8: Strake replaces the invalid bytes",
+					v.ID, name, values[0])
 			}
 		}
 		k.checkSlashes(ctx, &v)
@@ -131,7 +135,8 @@ func (k *keyCopy) readable(ctx context.Context) (list []version, err error) {
 
 func (k *keyCopy) apply(ctx context.Context, p *plan) error {
 	if i := slices.IndexFunc(p.displaced, isLocked); i >= 0 { // before any of them is removed
-		return fmt.Errorf("version %s is locked in Strake, and would have to be copied again to get the source's history", p.displaced[i].ID)
+		return fmt.Errorf("version %s is locked in Strake, and would have to be copied again to get the source's history",
+			p.displaced[i].ID)
 	}
 	for _, v := range p.displaced {
 		if err := k.remove(ctx, v); err != nil {
@@ -155,7 +160,7 @@ func (k *keyCopy) apply(ctx context.Context, p *plan) error {
 		if v.Imported {
 			k.keepStale(DeletedAtSource, v, "although the source does not have it, as clients have written the key since")
 		} else if k.run.o.Verify {
-			k.find(OnlyInStrake, k.key, "version %s was written in Strake", v.ID)
+			k.report(OnlyInStrake, k.key, "version %s was written in Strake", v.ID)
 		}
 	}
 	return errors.Join(errs...)
@@ -167,7 +172,7 @@ func isLocked(v s3import.Version) bool {
 
 func (k *keyCopy) add(ctx context.Context, v *version, after string) (err error) {
 	switch {
-	case k.would("copy", k.key, v.ID):
+	case k.skipForDryRun("copy", k.key, v.ID):
 		k.run.Bytes.Add(v.Size)
 	case v.Marker:
 		err = k.to.change(ctx, k.key, s3import.Change{Action: s3import.Add, Version: v.Version, After: after}, nil, nil)
@@ -186,19 +191,21 @@ func (k *keyCopy) add(ctx context.Context, v *version, after string) (err error)
 	return nil
 }
 
-// update carries tags and locks that have changed at the source.
-func (k *keyCopy) update(ctx context.Context, p *pair) error {
+// update copies changed tags and locks to a version that both sides have. It never weakens a lock, and keeps
+// tags that were set in Strake unless Options.Overwrite is set.
+func (k *keyCopy) update(ctx context.Context, p *versionPair) error {
 	want := p.target
-	want.Lock = stronger(p.source.Lock, p.target.Lock, time.Now())
+	want.Lock = strongerLock(p.source.Lock, p.target.Lock, time.Now())
 	if l := p.source.Lock; l.Mode == compliance && want.Lock.Mode != compliance && l.Until.After(time.Now()) {
-		k.failKey(k.key, fmt.Errorf("version %s is in compliance mode at the source, and keeps its longer governance retention in Strake: end that, and run again", want.ID))
+		k.failKey(k.key, fmt.Errorf("version %s is in compliance mode at the source, "+
+			"and keeps its longer governance retention in Strake: end that, and run again", want.ID))
 	} else if !sameLock(want.Lock, l) && isLocked(want) {
 		k.note(k.key, "version %s keeps its lock in Strake, which is stronger than at the source", want.ID)
 	}
 	if k.run.o.Overwrite || want.Imported && !want.Retagged {
 		want.Tags = p.source.Tags
 	} else if want.Tags != p.source.Tags {
-		k.find(Differs, k.key, "version %s keeps the tags that it has in Strake; --overwrite replaces them", want.ID)
+		k.report(Differs, k.key, "version %s keeps the tags that it has in Strake; --overwrite replaces them", want.ID)
 	}
 	if want.Tags == p.target.Tags && sameLock(want.Lock, p.target.Lock) {
 		if !k.added[want.ID] {
@@ -206,7 +213,7 @@ func (k *keyCopy) update(ctx context.Context, p *pair) error {
 		}
 		return nil
 	}
-	if !k.would("update", k.key, want.ID) {
+	if !k.skipForDryRun("update", k.key, want.ID) {
 		if err := k.to.change(ctx, k.key, s3import.Change{Action: s3import.Update, Version: want}, nil, nil); err != nil {
 			return fmt.Errorf("the tags or the lock of version %s: %w", want.ID, err)
 		}
@@ -215,6 +222,8 @@ func (k *keyCopy) update(ctx context.Context, p *pair) error {
 	return nil
 }
 
+// removeStale removes a version that the source does not list, unless it is locked. For an imported version, the
+// source must confirm the deletion.
 func (k *keyCopy) removeStale(ctx context.Context, v s3import.Version) error {
 	if v.Imported {
 		gone, err := k.from.gone(ctx, k.key, v.ID)
@@ -235,11 +244,11 @@ func (k *keyCopy) removeStale(ctx context.Context, v s3import.Version) error {
 
 func (k *keyCopy) keepStale(kind Kind, v s3import.Version, why string) {
 	k.stale.Store(true)
-	k.find(kind, k.key, "version %s stays in Strake %s", v.ID, why)
+	k.report(kind, k.key, "version %s stays in Strake %s", v.ID, why)
 }
 
 func (k *keyCopy) remove(ctx context.Context, v s3import.Version) error {
-	if !k.would("delete", k.key, v.ID) {
+	if !k.skipForDryRun("delete", k.key, v.ID) {
 		v.Lock = s3import.Lock{}
 		if err := k.to.change(ctx, k.key, s3import.Change{Action: s3import.Remove, Version: v}, nil, nil); err != nil {
 			return fmt.Errorf("delete version %s: %w", v.ID, err)

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// withoutTiers returns a lifecycle without its transitions to tiers that have a name of the source's own, and
-// without the rules that have nothing else; nil if none is left. The rest deletes the same versions as before.
+// withoutTiers removes the transitions to custom tiers from a lifecycle configuration, and then the rules that
+// have no action left. rest expires the same versions as doc, and is nil if no rule remains. tiers names the
+// removed tiers.
 func withoutTiers(doc []byte) (rest []byte, tiers []string) {
 	const amazon = "STANDARD_IA ONEZONE_IA INTELLIGENT_TIERING GLACIER_IR GLACIER DEEP_ARCHIVE"
 	transition := regexp.MustCompile(`(?s)<(NoncurrentVersion)?Transition>.*?</(NoncurrentVersion)?Transition>`)
@@ -36,7 +37,8 @@ func withoutTiers(doc []byte) (rest []byte, tiers []string) {
 	return rest, slices.Compact(slices.Sorted(slices.Values(tiers)))
 }
 
-// portableLifecycle returns a lifecycle as Strake takes it and gives it back, and reports what that leaves out.
+// portableLifecycle converts a lifecycle configuration to the form that Strake accepts and returns, and notes
+// the transitions that it drops.
 func (b *bucketCopy) portableLifecycle(doc []byte) []byte {
 	doc, tiers := withoutTiers(doc)
 	if tiers != nil {

@@ -15,17 +15,20 @@ import (
 
 var errNoAdminAPI = errors.New("the source does not answer as MinIO's admin API does")
 
-// quota returns the quota of a MinIO bucket in bytes; 0: none. errNoAdminAPI.
+// quota returns the quota of a MinIO bucket in bytes, or 0 if it has none. For other servers it returns
+// errNoAdminAPI.
 func (s *sourceBucket) quota(ctx context.Context) (int64, error) {
-	if amazonHost.MatchString(s.from.base.Host) { // where the path would name a stranger's bucket
+	if amazonHost.MatchString(s.server.base.Host) { // where the path would name a stranger's bucket
 		return 0, errNoAdminAPI
 	}
-	text, _, err := s.from.fetch(ctx, call{method: http.MethodGet, bucket: "minio", key: "admin/v3/get-bucket-quota", query: url.Values{"bucket": {s.name}}})
+	text, _, err := s.server.fetch(ctx, call{
+		method: http.MethodGet, bucket: "minio", key: "admin/v3/get-bucket-quota", query: url.Values{"bucket": {s.name}},
+	})
 	var doc struct {
 		Quota *int64
 		Size  int64
 	}
-	switch r := refusalOf(err); {
+	switch r := responseOf(err); {
 	case err == nil && json.Unmarshal(text, &doc) == nil && doc.Quota != nil:
 		return cmp.Or(doc.Size, *doc.Quota), nil
 	case r.inJSON && r.Code == "XMinioAdminNoSuchQuotaConfiguration":
@@ -36,9 +39,9 @@ func (s *sourceBucket) quota(ctx context.Context) (int64, error) {
 	return 0, errNoAdminAPI
 }
 
-// recognize finds out whether the server behaves as MinIO does: it has its admin API or, where a proxy blocks
-// that, its access control list without an owner. The Server header is whatever the last proxy makes it.
-func (s *sourceBucket) recognize(ctx context.Context) error {
+// detectMinIO sets s.minio. It recognizes MinIO by its admin API or, if a proxy blocks that, by its bucket ACL,
+// which has no owner. The Server header is useless for this, because proxies replace it.
+func (s *sourceBucket) detectMinIO(ctx context.Context) error {
 	_, err := s.quota(ctx)
 	s.minio = !errors.Is(err, errNoAdminAPI)
 	if transient(err) {
@@ -46,7 +49,7 @@ func (s *sourceBucket) recognize(ctx context.Context) error {
 	} else if s.minio {
 		return nil
 	}
-	text, err := readSetting(ctx, s.from, s.name, "acl")
+	text, err := readSetting(ctx, s.server, s.name, "acl")
 	if transient(err) {
 		return err
 	}
@@ -62,17 +65,18 @@ const hidesKeys = "MinIO hides a key a/b from its listings while there is a key 
 
 // MayHideKeys reports whether the run has met a source that can serve keys which it does not list.
 func (r *Run) MayHideKeys() bool {
-	_, said := r.noted.Load(hidesKeys)
-	return said
+	_, seen := r.noted.Load(hidesKeys)
+	return seen
 }
 
-// shadows finds the folder objects "a/" beside an object "a", in keys that come in order.
-type shadows struct {
-	prefixes []string // the keys so far that begin the last one
+// shadowTracker watches a sorted stream of keys for folder objects "a/" beside an object "a". MinIO omits the
+// keys below such a folder from its listings.
+type shadowTracker struct {
+	prefixes []string // the keys seen so far that are prefixes of the latest one
 	folders  []string
 }
 
-func (s *shadows) see(key string) {
+func (s *shadowTracker) see(key string) {
 	s.prefixes = slices.DeleteFunc(s.prefixes, func(p string) bool { return !strings.HasPrefix(key, p) })
 	if name, folder := strings.CutSuffix(key, "/"); folder && slices.Contains(s.prefixes, name) {
 		s.folders = append(s.folders, key)
@@ -80,8 +84,11 @@ func (s *shadows) see(key string) {
 	s.prefixes = append(s.prefixes, key)
 }
 
-// listHidden returns listers for the keys below a folder of shadows. MinIO stops at the file that describes
-// the object "a", unless a prefix or a marker leaves that file out. Without the folder object it lists nothing.
+// listHidden returns listers for the keys below a shadowed folder "a/".
+//
+// MinIO stores the object "a" as the file a/xl.meta, and stops listing a directory when it meets that file. So
+// the keys that sort before "xl.meta" are listed by prefixes that cannot match it, and the rest from a marker
+// just after it. This works only if the folder object exists.
 func (s *sourceBucket) listHidden(folder string, pageSize int) (listers []*sourceLister) {
 	const file = "xl.meta"
 	addAll := func(prefix string, end byte) {
@@ -108,7 +115,7 @@ func (b *bucketCopy) eachHiddenKey(ctx context.Context, fn func(*keyCopy)) error
 	for i := 0; b.from.minio && i < len(b.shadows.folders); i++ {
 		for _, l := range b.from.listHidden(b.shadows.folders[i], b.run.o.PageSize) {
 			err := b.eachLateKey(ctx, l, fn)
-			if err != nil && refusalOf(err).status != http.StatusBadRequest { // a prefix that no key can have
+			if err != nil && responseOf(err).status != http.StatusBadRequest { // a prefix that no key can have
 				return err
 			}
 		}

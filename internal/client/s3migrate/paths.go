@@ -13,14 +13,15 @@ import (
 // Some servers treat keys as paths. SeaweedFS turns an object "a" into a directory when "a/b" is written: it then
 // lists it as "a/" or not at all, and only a GET of "a" has its content.
 
-// peek returns the headers of a GET; nil if the source has no such version. An empty id names the newest.
+// peek sends a GET and returns only its headers, or nil if there is no such version. An empty id means the
+// latest.
 func (s *sourceBucket) peek(ctx context.Context, key, id string) (http.Header, error) {
 	c := call{method: http.MethodGet, bucket: s.name, key: key}
 	if id != "" {
-		c.query = s.of(id, "")
+		c.query = s.versionQuery(id, "")
 	}
-	resp, err := s.from.send(ctx, c)
-	if refusalOf(err).status == http.StatusNotFound {
+	resp, err := s.server.send(ctx, c)
+	if responseOf(err).status == http.StatusNotFound {
 		return nil, nil
 	} else if err != nil {
 		return nil, err
@@ -30,8 +31,9 @@ func (s *sourceBucket) peek(ctx context.Context, key, id string) (http.Header, e
 
 func etagOf(h http.Header) string { return strings.Trim(h.Get("Etag"), `"`) }
 
-// inDirectory returns the null version of a key that may have become a directory; nil if it has no content.
-func (s *sourceBucket) inDirectory(ctx context.Context, key string) (*version, error) {
+// directoryContent returns the null version of a key that may have become a directory, or nil if it has no
+// content.
+func (s *sourceBucket) directoryContent(ctx context.Context, key string) (*version, error) {
 	if s.deleted || s.minio || s.flat.Load() || strings.HasSuffix(key, "/") {
 		return nil, nil
 	}
@@ -39,7 +41,7 @@ func (s *sourceBucket) inDirectory(ctx context.Context, key string) (*version, e
 	if transient(err) {
 		return nil, err
 	}
-	size, _ := strconv.ParseInt(h.Get("Content-Length"), 10, 64) // 0 without an answer
+	size, _ := strconv.ParseInt(h.Get("Content-Length"), 10, 64) // 0 if h is nil
 	if size <= 0 || !slices.Contains([]string{"", nullVersion}, h.Get("X-Amz-Version-Id")) {
 		return nil, nil
 	}
@@ -47,9 +49,10 @@ func (s *sourceBucket) inDirectory(ctx context.Context, key string) (*version, e
 	return &version{Version: s3import.Version{ID: nullVersion, Modified: modified, Size: size, ETag: etagOf(h)}, header: h}, err
 }
 
-// searchDirectories looks for content in the directories of a key that the key before it was not in. It reports
-// whether the key itself is only the name under which such content is listed.
-func (b *bucketCopy) searchDirectories(ctx context.Context, h history, before string) (standIn bool, err error) {
+// searchDirectories checks whether the parent directories of h.key have content, and adds those that do to
+// b.directoryKeys. It skips the parents of the previous key, before, which were already checked. isAlias reports
+// that h.key is not an object, but only the name "a/" under which the source lists the content of "a".
+func (b *bucketCopy) searchDirectories(ctx context.Context, h history, before string) (isAlias bool, err error) {
 	for i := 1; i < len(h.key) && !b.from.minio && !b.from.flat.Load(); i++ {
 		if h.key[i] != '/' || strings.HasPrefix(before, h.key[:i+1]) {
 			continue
@@ -63,27 +66,28 @@ func (b *bucketCopy) searchDirectories(ctx context.Context, h history, before st
 			b.from.directories = header != nil && etagOf(header) == ""
 			b.from.flat.Store(header == nil)
 		}
-		v, err := b.from.inDirectory(ctx, dir)
+		v, err := b.from.directoryContent(ctx, dir)
 		if err != nil {
 			return false, err
 		} else if v == nil {
 			continue
 		}
-		b.filled = append(b.filled, dir)
+		b.directoryKeys = append(b.directoryKeys, dir)
 		if i == len(h.key)-1 && len(h.versions) == 1 && h.versions[0].ETag == v.ETag {
-			if _, err = b.from.head(ctx, dir, b.from.of(nullVersion, "")); transient(err) {
+			if _, err = b.from.head(ctx, dir, b.from.versionQuery(nullVersion, "")); transient(err) {
 				return false, err
 			}
-			standIn = refusalOf(err).status == http.StatusNotFound
-			b.from.directories = b.from.directories || standIn
+			isAlias = responseOf(err).status == http.StatusNotFound
+			b.from.directories = b.from.directories || isAlias
 		}
 	}
-	return standIn, nil
+	return isAlias, nil
 }
 
-// eachFilledDirectory calls fn for the directories with content that Strake does not have yet.
-func (b *bucketCopy) eachFilledDirectory(ctx context.Context, fn func(*keyCopy)) error {
-	for _, key := range slices.Compact(slices.Sorted(slices.Values(b.filled))) {
+// eachDirectoryKey calls fn for the unlisted keys that searchDirectories found, unless they are already
+// imported.
+func (b *bucketCopy) eachDirectoryKey(ctx context.Context, fn func(*keyCopy)) error {
+	for _, key := range slices.Compact(slices.Sorted(slices.Values(b.directoryKeys))) {
 		k := &keyCopy{bucketCopy: b, key: key}
 		if err := b.run.retry(ctx, func() error { return k.lookUp(ctx) }); err != nil {
 			return err
@@ -102,7 +106,8 @@ func (k *keyCopy) checkSlashes(ctx context.Context, v *version) {
 	if v.Marker || v.Size == 0 || k.slashesChecked.Swap(true) {
 		return
 	}
-	if h, err := k.from.head(ctx, "/"+k.key, k.from.of(v.ID, "")); err == nil && etagOf(h) == v.ETag {
-		k.run.noteOnce("the source serves a key with a leading slash, such as /a, but lists it as a, and so it is copied as a: clients of Strake must leave out that slash")
+	if h, err := k.from.head(ctx, "/"+k.key, k.from.versionQuery(v.ID, "")); err == nil && etagOf(h) == v.ETag {
+		k.run.noteOnce("the source serves a key with a leading slash, such as /a, but lists it as a, and so it is copied as a: " +
+			"clients of Strake must leave out that slash")
 	}
 }

@@ -13,14 +13,14 @@ type Quotas interface {
 	SetQuota(ctx context.Context, bucket string, bytes int64) error
 }
 
-// broughtQuota is the quota that the last run left; 0: none.
-func (b *bucketCopy) broughtQuota() int64 {
-	bytes, _ := strconv.ParseInt(b.state.Settings["quota"], 10, 64) // 0 without a note
+// importedQuota returns the quota that the last run recorded, or 0.
+func (b *bucketCopy) importedQuota() int64 {
+	bytes, _ := strconv.ParseInt(b.state.Settings["quota"], 10, 64) // 0 if there is no record
 	return bytes
 }
 
-// copyQuota carries MinIO's quota. onlyMore leaves it alone unless that makes room.
-func (b *bucketCopy) copyQuota(ctx context.Context, onlyMore bool) error {
+// copyQuota copies MinIO's bucket quota. With onlyRaise, it does nothing unless the quota was raised or removed.
+func (b *bucketCopy) copyQuota(ctx context.Context, onlyRaise bool) error {
 	if b.run.o.Quotas == nil || !b.from.minio {
 		return nil
 	}
@@ -29,39 +29,39 @@ func (b *bucketCopy) copyQuota(ctx context.Context, onlyMore bool) error {
 	case errors.Is(err, errNoAdminAPI):
 		b.run.noteOnce("quotas are not read: MinIO's admin API is not reachable at this address")
 		return nil
-	case err != nil, onlyMore && want != 0 && want <= b.broughtQuota():
+	case err != nil, onlyRaise && want != 0 && want <= b.importedQuota():
 		return err
 	}
-	return b.carryQuota(ctx, want)
+	return b.mergeQuota(ctx, want)
 }
 
-// carryQuota is carry for the quota.
-func (b *bucketCopy) carryQuota(ctx context.Context, want int64) (err error) {
-	var has int64
+// mergeQuota is the three-way merge of mergeSetting, for the quota.
+func (b *bucketCopy) mergeQuota(ctx context.Context, want int64) (err error) {
+	var current int64
 	if b.exists {
-		if has, err = b.run.o.Quotas.Quota(ctx, b.to.name); err != nil {
+		if current, err = b.run.o.Quotas.Quota(ctx, b.to.name); err != nil {
 			return err
 		}
 	}
-	switch brought := b.broughtQuota(); {
-	case has == want && want == brought:
+	switch imported := b.importedQuota(); {
+	case current == want && want == imported:
 		return nil
-	case has == want:
-	case want == 0 && brought == 0:
-		b.findOnce(OnlyInStrake, "it has a quota in Strake and none at the source: strake quota set changes it")
+	case current == want:
+	case want == 0 && imported == 0:
+		b.reportOnce(OnlyInStrake, "it has a quota in Strake and none at the source: strake quota set changes it")
 		return nil
-	case has == brought || b.run.o.Overwrite:
-		if b.would("set quota of", "", "") {
+	case current == imported || b.run.o.Overwrite:
+		if b.skipForDryRun("set quota of", "", "") {
 			return nil
 		}
 		if err := b.run.o.Quotas.SetQuota(ctx, b.to.name, want); err != nil {
 			return err
 		}
-	case want == brought:
+	case want == imported:
 		b.noteOnce("setting quota was changed in Strake, and stays so")
 		return nil
 	default:
-		return fmt.Errorf("%d bytes at the source (0: none) and %d in Strake: %w", want, has, errSettingConflict)
+		return fmt.Errorf("%d bytes at the source (0: none) and %d in Strake: %w", want, current, errSettingConflict)
 	}
-	return b.noteSetting(ctx, "quota", strconv.FormatInt(want, 10))
+	return b.recordSetting(ctx, "quota", strconv.FormatInt(want, 10))
 }

@@ -31,8 +31,8 @@ func (e *endpoint) routeOf(bucket string) route {
 	return r.(route)
 }
 
-// after returns the route that a refusal asks for, or r itself.
-func (r route) after(refused *refusal) route {
+// after returns the route that an error response redirects to, or r itself.
+func (r route) after(refused *responseError) route {
 	host := amazonHost.FindStringSubmatch(r.host)
 	if host == nil {
 		return route{r.host, cmp.Or(refused.Region, r.region)}
@@ -43,10 +43,10 @@ func (r route) after(refused *refusal) route {
 	return r
 }
 
-func (r *refusal) redirects() bool { return r.status/100 == 3 }
+func (r *responseError) redirects() bool { return r.status/100 == 3 }
 
-// readRedirect adds what only the headers say. The answer to a HEAD has nothing else.
-func (r *refusal) readRedirect(h http.Header) {
+// readRedirect takes the region and endpoint from the headers, since the response to a HEAD has no body.
+func (r *responseError) readRedirect(h http.Header) {
 	if r.redirects() || r.status == http.StatusBadRequest {
 		r.Region = cmp.Or(r.Region, h.Get("X-Amz-Bucket-Region"))
 	}
@@ -57,7 +57,7 @@ func (r *refusal) readRedirect(h http.Header) {
 
 // explainRedirect adds the next step to a redirect that is not followed.
 func (e *endpoint) explainRedirect(err error) error {
-	r := refusalOf(err)
+	r := responseOf(err)
 	if !r.redirects() {
 		return err
 	}
@@ -65,6 +65,7 @@ func (e *endpoint) explainRedirect(err error) error {
 	if r.Region != "" {
 		where += " in the region " + r.Region
 	}
-	return fmt.Errorf("%w; it points to %s, where no signed request is sent unasked: if you trust that address, give it in place of %s, and name the bucket as s3://BUCKET",
+	return fmt.Errorf("%w; it points to %s, where no signed request is sent unasked: if you trust that address, "+
+		"give it in place of %s, and name the bucket as s3://BUCKET",
 		err, where, e.base.Host)
 }

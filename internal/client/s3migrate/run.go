@@ -16,20 +16,20 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Options of Open.
+// Options configures a Run.
 type Options struct {
 	Source  Server
-	Buckets []string       // none: all
+	Buckets []string       // empty: all buckets
 	Roots   *x509.CertPool // for both servers; nil: the system's
 
-	Workers  int           // keys that are worked on at one time; at least 1
+	Workers  int           // keys copied concurrently; at least 1
 	PageSize int           // versions in a page of the source's listing; 0: 1,000
 	Pause    time.Duration // before the first retry, doubled for each of the next seven; 0: 250 ms
 
 	DryRun    bool
 	Verify    bool // read every version from both sides and compare; every difference that remains is reported
 	Overwrite bool // replace what clients have written to Strake, at keys that the source has
-	Delete    bool // remove what earlier runs brought into buckets that the source has deleted
+	Delete    bool // remove the imported objects of buckets that the source has deleted
 
 	Quotas Quotas // nil: quotas are not read
 	// Report gets each finding, and Say each action of a dry run. They are not called concurrently. Both may be nil.
@@ -37,7 +37,7 @@ type Options struct {
 	Say    func(action, what string)
 }
 
-// Finding is a difference between the source and Strake that remains.
+// Finding is an error, a remaining difference between the source and Strake, or a note for the user.
 type Finding struct {
 	Bucket string `json:"bucket,omitempty"`
 	Key    string `json:"key,omitempty"`
@@ -53,22 +53,23 @@ type Kind string
 const (
 	NotCopied       Kind = "not_copied"
 	Differs         Kind = "differs"
-	DeletedAtSource Kind = "deleted_at_source" // an earlier run brought it
-	OnlyInStrake    Kind = "only_in_strake"    // no run brought it
+	DeletedAtSource Kind = "deleted_at_source" // an earlier run imported it
+	OnlyInStrake    Kind = "only_in_strake"    // no run imported it
 	Remark          Kind = "note"
 )
 
-// Counts are what a run has done, or would do. They can be read while it runs.
+// Counts holds the progress of a run; a dry run counts the changes that it would make. It may be read during the
+// run.
 type Counts struct {
 	Buckets   atomic.Int64 // finished
-	Versions  atomic.Int64 // copied, without markers
+	Versions  atomic.Int64 // copied, excluding delete markers
 	Markers   atomic.Int64
 	Bytes     atomic.Int64
 	Unchanged atomic.Int64 // versions and markers
-	Updated   atomic.Int64 // in their tags or lock
+	Updated   atomic.Int64 // versions whose tags or lock changed
 	Deleted   atomic.Int64
 	Verified  atomic.Int64
-	Failed    atomic.Int64 // findings
+	Failed    atomic.Int64 // findings with Failed set
 }
 
 // Run is one migration.
@@ -77,13 +78,13 @@ type Run struct {
 	o       Options
 	from    *endpoint
 	buckets []*sourceBucket
-	missing map[string]error // the source's answer for each of Options.Buckets that it does not have
+	missing map[string]error // the source's error for each of Options.Buckets that it lacks
 
-	mu    sync.Mutex // for Report and Say
+	mu    sync.Mutex // serializes Report and Say
 	noted sync.Map
 }
 
-// Open checks the keys of the source, and finds its buckets. It changes nothing. The caller closes the run.
+// Open checks the source's credentials and lists its buckets. It changes nothing. The caller must close the run.
 func Open(ctx context.Context, o Options) (*Run, error) {
 	if o.Workers < 1 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "at least one worker is needed")
@@ -104,10 +105,10 @@ func Open(ctx context.Context, o Options) (*Run, error) {
 // Close ends the connections to the source.
 func (r *Run) Close() { r.from.http.CloseIdleConnections() }
 
-// Source names the source in what Strake remembers of it.
+// Source returns the source's host and port. Strake stores them with each imported version and bucket.
 func (r *Run) Source() string { return r.from.base.Host }
 
-// Total is the number of buckets that are copied.
+// Total returns the number of buckets to copy.
 func (r *Run) Total() int { return len(r.buckets) }
 
 func (r *Run) findBuckets(ctx context.Context) error {
@@ -116,7 +117,7 @@ func (r *Run) findBuckets(ctx context.Context) error {
 		r.pause(ctx, try)
 		created, err = r.from.listBuckets(ctx)
 	}
-	if err != nil && (len(r.o.Buckets) == 0 || refusalOf(err).Code != "AccessDenied") { // a key may be good for some buckets only
+	if err != nil && (len(r.o.Buckets) == 0 || responseOf(err).Code != "AccessDenied") { // a key may be good for some buckets only
 		return err
 	}
 	names := slices.Compact(slices.Sorted(slices.Values(r.o.Buckets)))
@@ -124,9 +125,9 @@ func (r *Run) findBuckets(ctx context.Context) error {
 		names = slices.Sorted(maps.Keys(created))
 	}
 	for _, name := range names {
-		b := &sourceBucket{from: r.from, name: name, created: created[name]}
+		b := &sourceBucket{server: r.from, name: name, created: created[name]}
 		if _, listed := created[name]; !listed {
-			if err := b.probe(ctx); refusalOf(err).Code == noSuchBucket {
+			if err := b.probe(ctx); responseOf(err).Code == noSuchBucket {
 				r.missing[name] = err
 				continue
 			} else if err != nil {
@@ -138,8 +139,8 @@ func (r *Run) findBuckets(ctx context.Context) error {
 	return nil
 }
 
-// Do copies the buckets to the S3 door of a Strake, with the keys of an administrator. What cannot be copied
-// is reported and counted in Failed. An error says that the run has ended early.
+// Do copies the buckets to target, which is Strake's S3 endpoint with an administrator's credentials. Anything
+// that cannot be copied is reported and counted in Failed. Do returns an error only if the run ended early.
 func (r *Run) Do(ctx context.Context, target Server) error {
 	if err := r.Check(ctx, target); err != nil {
 		return err
@@ -154,7 +155,7 @@ func (r *Run) Do(ctx context.Context, target Server) error {
 	}
 	for _, from := range r.buckets {
 		b := r.newCopy(from, to)
-		if err := b.conclude(ctx, b.do(ctx)); err != nil {
+		if err := b.handleError(ctx, b.do(ctx)); err != nil {
 			return err
 		}
 		r.Buckets.Add(1)
@@ -167,11 +168,11 @@ func (r *Run) connect(target Server) (*endpoint, error) {
 }
 
 func (r *Run) newCopy(from *sourceBucket, to *endpoint) *bucketCopy {
-	return &bucketCopy{run: r, from: from, to: &targetBucket{to: to, name: from.name, source: r.Source(), overwrite: r.o.Overwrite}}
+	return &bucketCopy{run: r, from: from, to: &targetBucket{server: to, name: from.name, source: r.Source(), overwrite: r.o.Overwrite}}
 }
 
-// conclude reports the error of a bucket, or returns it if it ends the run.
-func (b *bucketCopy) conclude(ctx context.Context, err error) error {
+// handleError returns err if it must end the whole run, and otherwise reports it as a failure of this bucket.
+func (b *bucketCopy) handleError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -196,12 +197,12 @@ func (r *Run) report(f Finding) {
 }
 
 func (r *Run) noteOnce(text string) {
-	if _, said := r.noted.LoadOrStore(text, true); !said {
+	if _, seen := r.noted.LoadOrStore(text, true); !seen {
 		r.report(Finding{Kind: Remark, Text: text})
 	}
 }
 
-func (r *Run) say(action, what string) {
+func (r *Run) announce(action, what string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.o.Say != nil {
@@ -209,10 +210,10 @@ func (r *Run) say(action, what string) {
 	}
 }
 
-// retries outlast a restart or a failover: the pauses add up to about a minute.
+// retries is enough to outlast a restart or a failover: the default pauses add up to about a minute.
 const retries = 8
 
-// retry calls fn until it succeeds, or fails for a reason that does not pass.
+// retry calls fn, and repeats it with exponential backoff after a transient error.
 func (r *Run) retry(ctx context.Context, fn func() error) error {
 	err := fn()
 	for try := 0; try < retries && transient(err) && ctx.Err() == nil; try++ {

@@ -20,17 +20,19 @@ import (
 
 var errSettingConflict = errors.New("it was set otherwise in Strake, and stays so; --overwrite replaces it")
 
-var errMixed = errors.New("it would also apply to the files that Strake had in this bucket, and is not set: move those out, or set it yourself")
+var errForeignObjects = errors.New("it would also apply to the files that Strake had in this bucket, and is not set: move those out, " +
+	"or set it yourself")
 
 var defaultEventHold = regexp.MustCompile(`(?s)<DefaultEventHold>.*?</DefaultEventHold>`)
 
-// opensOrDeletes reports whether a setting gives others the objects of a bucket, or ends them.
-func opensOrDeletes(name string) bool { return name == "policy" || name == "lifecycle" }
+// exposesOrDeletes reports whether a setting can grant access to a bucket's objects, or delete them.
+func exposesOrDeletes(name string) bool { return name == "policy" || name == "lifecycle" }
 
-// leaf is an element of a document that has text.
+// leaf is an XML element that contains text.
 type leaf struct{ name, value string }
 
-// leavesOf returns what an XML document says, whatever its nesting and the spelling of its dates.
+// leavesOf flattens an XML document, so that those of different servers can be compared. It normalizes dates,
+// and omits the default values "false" and "0".
 func leavesOf(doc []byte) (list []leaf) {
 	d := xml.NewDecoder(bytes.NewReader(doc))
 	name := ""
@@ -66,41 +68,46 @@ func valueOf(doc []byte, name string) string {
 // readSetting returns the document of a bucket's subresource; nil if the bucket or the server has none.
 func readSetting(ctx context.Context, e *endpoint, bucket, name string) ([]byte, error) {
 	doc, _, err := e.fetch(ctx, call{method: http.MethodGet, bucket: bucket, query: url.Values{name: {""}}})
-	switch r := refusalOf(err); {
-	case r.status == http.StatusNotFound && r.Code != noSuchBucket, r.status == http.StatusNotImplemented, r.status == http.StatusMethodNotAllowed:
+	switch r := responseOf(err); {
+	case r.status == http.StatusNotFound && r.Code != noSuchBucket, r.status == http.StatusNotImplemented,
+		r.status == http.StatusMethodNotAllowed:
 		return nil, nil
 	case err != nil:
 		return nil, err
 	case name == "policy" && bytes.HasPrefix(bytes.TrimSpace(doc), []byte("{")):
 		return doc, nil
-	case len(leavesOf(doc)) == 0, bytes.Contains(doc, []byte("<ListBucketResult")): // it ignores what it does not know
+	case len(leavesOf(doc)) == 0, bytes.Contains(doc, []byte("<ListBucketResult")): // some servers ignore an unknown subresource
 		return nil, nil
 	}
 	return doc, nil
 }
 
-// carriedSettings are the subresources of a bucket that are copied after its objects, in their order.
-func carriedSettings() []string {
-	return []string{"tagging", "cors", "website", "encryption", "ownershipControls", "policy", "publicAccessBlock", "notification", "object-lock", "lifecycle"}
+// copiedSettings returns the bucket subresources that are copied after the objects, in that order.
+func copiedSettings() []string {
+	return []string{
+		"tagging", "cors", "website", "encryption", "ownershipControls", "policy", "publicAccessBlock", "notification", "object-lock",
+		"lifecycle",
+	}
 }
 
-// copyUrgentSettings carries the changes that cannot wait for the objects: an outdated policy would open the
-// new ones, and an outdated quota refuse them. copySettings meets their errors again, and reports them.
+// copyUrgentSettings updates two imported settings before any object is copied: an outdated policy could expose
+// the new objects, and an outdated quota could reject them. It ignores errors, which copySettings meets again
+// and reports.
 func (b *bucketCopy) copyUrgentSettings(ctx context.Context) {
 	if b.run.o.DryRun {
 		return
 	}
-	if b.brought("policy") {
+	if b.imported("policy") {
 		_ = b.run.retry(ctx, func() error { return b.copySetting(ctx, "policy") })
 	}
-	if b.broughtQuota() != 0 {
+	if b.importedQuota() != 0 {
 		_ = b.run.retry(ctx, func() error { return b.copyQuota(ctx, true) })
 	}
 }
 
-// copySettings carries the settings of the bucket, and reports those that Strake does not take.
+// copySettings copies the settings of the bucket, and reports those that Strake does not accept.
 func (b *bucketCopy) copySettings(ctx context.Context) error {
-	for _, name := range append(carriedSettings(), "versioning", "replication", "logging", "acl", "quota") {
+	for _, name := range append(copiedSettings(), "versioning", "replication", "logging", "acl", "quota") {
 		err := b.run.retry(ctx, func() error { return b.copySetting(ctx, name) })
 		if errors.Is(err, errConnection) || ctx.Err() != nil {
 			return errors.Join(err, ctx.Err())
@@ -124,7 +131,7 @@ func (b *bucketCopy) copySetting(ctx context.Context, name string) error {
 	case name == "versioning" && b.from.versioned: // prepare has set it
 		return nil
 	}
-	doc, err := readSetting(ctx, b.from.from, b.from.name, name)
+	doc, err := readSetting(ctx, b.from.server, b.from.name, name)
 	if name == "lifecycle" {
 		doc = b.portableLifecycle(doc)
 	}
@@ -148,7 +155,7 @@ func (b *bucketCopy) copySetting(ctx context.Context, name string) error {
 			b.noteOnce("its policy changes its meaning: " + change)
 		}
 	case name == "object-lock" && defaultEventHold.Match(doc):
-		b.findOnce(NotCopied, "its default event hold is not carried, as Strake has no event holds: have clients set a legal hold")
+		b.reportOnce(NotCopied, "its default event hold is not carried, as Strake has no event holds: have clients set a legal hold")
 		doc = defaultEventHold.ReplaceAll(doc, nil)
 		if valueOf(doc, "Days")+valueOf(doc, "Years") == "" {
 			doc = []byte(lockWithoutRule)
@@ -156,8 +163,8 @@ func (b *bucketCopy) copySetting(ctx context.Context, name string) error {
 	case name == "notification" && doc != nil:
 		doc = regexp.MustCompile(`arn:minio:sqs:[^:<]*:([^:<]*):webhook`).ReplaceAll(doc, []byte("arn:strake:webhook:::$1"))
 	}
-	err = b.carry(ctx, name, doc)
-	if opensOrDeletes(name) && refusalOf(err).status != 0 && !transient(err) {
+	err = b.mergeSetting(ctx, name, doc)
+	if exposesOrDeletes(name) && responseOf(err).status != 0 && !transient(err) {
 		return b.withdrawOutdated(ctx, name, doc, err)
 	}
 	return err
@@ -169,22 +176,24 @@ func (b *bucketCopy) reportOwnSetting(ctx context.Context, name string) error {
 	if !b.run.o.Verify || !b.exists || !slices.Contains(withoutDefault, name) {
 		return nil
 	}
-	has, err := readSetting(ctx, b.to.to, b.to.name, name)
-	if has != nil {
-		b.findOnce(OnlyInStrake, "only Strake has the setting "+name)
+	current, err := readSetting(ctx, b.to.server, b.to.name, name)
+	if current != nil {
+		b.reportOnce(OnlyInStrake, "only Strake has the setting "+name)
 	}
 	return err
 }
 
-// brought reports whether an earlier run has put a setting, and none has deleted it since.
-func (b *bucketCopy) brought(name string) bool {
-	note := b.state.Settings[name]
-	return note != "" && !strings.HasPrefix(note, mark(nil))
+// imported reports whether an earlier run has put a setting, and no run has deleted it since.
+func (b *bucketCopy) imported(name string) bool {
+	record := b.state.Settings[name]
+	return record != "" && !strings.HasPrefix(record, fingerprint(nil))
 }
 
-// withdrawOutdated ends the effect of a setting that the source has replaced by doc, which why keeps from being set.
+// withdrawOutdated handles a setting whose new document doc cannot be applied because of the error why. It
+// withdraws an older imported document, which might allow or delete more than the source now does. The result
+// always wraps why.
 func (b *bucketCopy) withdrawOutdated(ctx context.Context, name string, doc []byte, why error) error {
-	if !b.brought(name) || strings.HasPrefix(b.state.Settings[name], mark(doc)) {
+	if !b.imported(name) || strings.HasPrefix(b.state.Settings[name], fingerprint(doc)) {
 		return why
 	}
 	if err := b.withdraw(ctx, name); err != nil {
@@ -195,32 +204,32 @@ func (b *bucketCopy) withdrawOutdated(ctx context.Context, name string, doc []by
 
 // withdraw ends the effect of a setting that an earlier run has put, as far as S3 allows. A policy keeps what it denies.
 func (b *bucketCopy) withdraw(ctx context.Context, name string) error {
-	has, err := readSetting(ctx, b.to.to, b.to.name, name)
-	if err != nil || has == nil {
+	current, err := readSetting(ctx, b.to.server, b.to.name, name)
+	if err != nil || current == nil {
 		return err
 	}
 	var doc []byte
 	switch name {
 	case "policy":
-		doc = denials(has)
+		doc = denials(current)
 	case "object-lock":
-		b.findOnce(OnlyInStrake, "object lock and versioning cannot be turned off, and stay on in Strake")
+		b.reportOnce(OnlyInStrake, "object lock and versioning cannot be turned off, and stay on in Strake")
 		doc = []byte(lockWithoutRule)
 	case "versioning":
-		if lock, err := readSetting(ctx, b.to.to, b.to.name, "object-lock"); err != nil || lock != nil {
+		if lock, err := readSetting(ctx, b.to.server, b.to.name, "object-lock"); err != nil || lock != nil {
 			return err
 		}
 		doc = versioningDocument("Suspended")
 	}
 	_, recorded, _ := strings.Cut(b.state.Settings[name], " ")
-	changedInStrake := recorded != "" && recorded != mark(has)
+	changedInStrake := recorded != "" && recorded != fingerprint(current)
 	if changedInStrake && !b.run.o.Overwrite {
 		return fmt.Errorf("%s: %w", name, errSettingConflict)
 	}
-	return b.carry(ctx, name, doc)
+	return b.mergeSetting(ctx, name, doc)
 }
 
-// denials returns a bucket policy without the statements that allow; nil if none is left.
+// denials returns a bucket policy with only its Deny statements, or nil if it has none.
 func denials(policy []byte) []byte {
 	var doc struct {
 		Version   string `json:",omitempty"`
@@ -243,45 +252,51 @@ func denials(policy []byte) []byte {
 	return text
 }
 
-func mark(doc []byte) string { return fmt.Sprintf("%.8x", sha256.Sum256(doc)) }
+func fingerprint(doc []byte) string { return fmt.Sprintf("%.8x", sha256.Sum256(doc)) }
 
-// putting is the note on a setting while it is put: after a crash, what Strake has may be either document.
-const putting = "putting"
+// putInProgress is the record of a setting while it is written. After a crash, the target may have either
+// document.
+const putInProgress = "putting"
 
-// carry puts a setting, or deletes it if doc is nil. The bucket's state notes what the source and Strake
-// had afterwards, which tells a later run on which side it was changed.
-func (b *bucketCopy) carry(ctx context.Context, name string, doc []byte) (err error) {
-	var has []byte
+// mergeSetting gives the target the source's setting doc, or deletes the setting if doc is nil.
+//
+// It is a three-way merge. After each put, the bucket's state records the fingerprints of both sides' documents
+// as "SOURCE TARGET", which tells a later run which side has changed. A change in Strake alone is kept, and
+// changes on both sides are errSettingConflict. With Options.Overwrite the source wins in both cases.
+func (b *bucketCopy) mergeSetting(ctx context.Context, name string, doc []byte) (err error) {
+	var current []byte
 	if b.exists {
-		if has, err = readSetting(ctx, b.to.to, b.to.name, name); err != nil {
+		if current, err = readSetting(ctx, b.to.server, b.to.name, name); err != nil {
 			return err
 		}
 	}
-	note := b.state.Settings[name]
-	source, target, _ := strings.Cut(note, " ")
-	sourceUnchanged := source == mark(doc)
-	ours := target == mark(has) || note == putting || note == "" && has == nil
+	record := b.state.Settings[name]
+	source, target, _ := strings.Cut(record, " ")
+	sourceUnchanged := source == fingerprint(doc)
+	targetUnchanged := target == fingerprint(current) || record == putInProgress || record == "" && current == nil
 	switch {
-	case sourceUnchanged && ours, bytes.Equal(doc, has), note == "" && name == "versioning" && lacks(doc, has) == nil:
-		return lacks(doc, has)
-	case b.mixed && has == nil && !b.brought(name) && opensOrDeletes(name):
-		return errMixed
-	case b.run.o.Overwrite || ours:
+	case sourceUnchanged && targetUnchanged, bytes.Equal(doc, current),
+		record == "" && name == "versioning" && checkPreserved(doc, current) == nil:
+		return checkPreserved(doc, current)
+	case b.hasForeign && current == nil && !b.imported(name) && exposesOrDeletes(name):
+		return errForeignObjects
+	case b.run.o.Overwrite || targetUnchanged:
 	case sourceUnchanged:
 		b.noteOnce("setting " + name + " was changed in Strake, and stays so")
 		return nil
 	default:
 		return fmt.Errorf("%s: %w", name, errSettingConflict)
 	}
-	if b.would("set "+name+" of", "", "") {
+	if b.skipForDryRun("set "+name+" of", "", "") {
 		return nil
 	}
 	return b.put(ctx, name, doc)
 }
 
+// put writes or deletes a setting, reads it back, and records both fingerprints.
 func (b *bucketCopy) put(ctx context.Context, name string, doc []byte) error {
 	before := b.state.Settings[name]
-	if err := b.noteSetting(ctx, name, putting); err != nil {
+	if err := b.recordSetting(ctx, name, putInProgress); err != nil {
 		return err
 	}
 	c := call{method: http.MethodPut, bucket: b.to.name, query: url.Values{name: {""}}, document: doc}
@@ -290,30 +305,31 @@ func (b *bucketCopy) put(ctx context.Context, name string, doc []byte) error {
 	} else if doc == nil {
 		c.method = http.MethodDelete
 	}
-	if _, _, err := b.to.to.fetch(ctx, c); transient(err) {
+	if _, _, err := b.to.server.fetch(ctx, c); transient(err) {
 		return err
 	} else if err != nil {
-		return errors.Join(err, b.noteSetting(ctx, name, before))
+		return errors.Join(err, b.recordSetting(ctx, name, before))
 	}
-	has, err := readSetting(ctx, b.to.to, b.to.name, name)
+	current, err := readSetting(ctx, b.to.server, b.to.name, name)
 	if err != nil {
 		return err
 	}
-	return errors.Join(b.noteSetting(ctx, name, mark(doc)+" "+mark(has)), lacks(doc, has))
+	return errors.Join(b.recordSetting(ctx, name, fingerprint(doc)+" "+fingerprint(current)), checkPreserved(doc, current))
 }
 
-func (b *bucketCopy) noteSetting(ctx context.Context, name, note string) error {
-	b.state.Settings[name] = note
+func (b *bucketCopy) recordSetting(ctx context.Context, name, record string) error {
+	b.state.Settings[name] = record
 	return b.saveState(ctx)
 }
 
-// lacks returns an error that names what a document of the source says and Strake's does not.
-func lacks(source, target []byte) error {
-	has := leavesOf(target)
+// checkPreserved returns an error that names the values of the source's document that the target's lacks, if
+// any.
+func checkPreserved(source, target []byte) error {
+	current := leavesOf(target)
 	var missing []string
 	for _, l := range leavesOf(source) {
 		matches := func(h leaf) bool { return strings.EqualFold(h.value, l.value) && h.name == l.name }
-		if l.name != "" && !slices.ContainsFunc(has, matches) {
+		if l.name != "" && !slices.ContainsFunc(current, matches) {
 			missing = append(missing, l.name+" "+l.value)
 		}
 	}

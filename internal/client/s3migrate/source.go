@@ -23,7 +23,7 @@ const nullVersion = "null"
 type version struct {
 	s3import.Version
 	latest bool
-	header http.Header // of its HEAD; nil: a marker, or not asked yet
+	header http.Header // from HEAD; nil for a delete marker, or until describe is called
 	// eventHold means that the source has an event hold on the version, which Lock shows as a legal hold.
 	eventHold bool
 }
@@ -36,34 +36,35 @@ type history struct {
 
 // sourceBucket reads a bucket of the source. Safe for concurrent use.
 type sourceBucket struct {
-	from      *endpoint
+	server    *endpoint
 	name      string
 	created   time.Time
-	deleted   bool // the source has said so
-	minio     bool // see recognize
-	askTags   bool // also for versions whose HEAD counts none
-	versioned bool // now or earlier
+	deleted   bool // the source has confirmed that the bucket is gone
+	minio     bool // see detectMinIO
+	fetchTags bool // request tags even if HEAD returns no tag count
+	versioned bool // versioning is enabled or suspended
 	locked    bool
 
-	// Whether a GET finds the directories of keys. Until one was asked for, neither is true.
+	// Whether a GET of a key's parent directory succeeds (directories) or not (flat). Both are false until one
+	// was tried.
 	directories bool // only searchDirectories uses it
 	flat        atomic.Bool
 }
 
 func (s *sourceBucket) get(ctx context.Context, key string, query url.Values) ([]byte, http.Header, error) {
-	return s.from.fetch(ctx, call{method: http.MethodGet, bucket: s.name, key: key, query: query})
+	return s.server.fetch(ctx, call{method: http.MethodGet, bucket: s.name, key: key, query: query})
 }
 
-// probe returns the error of a listing. A HEAD would not say why.
+// probe checks that the bucket can be listed. HeadBucket would not do, because its errors have no code.
 func (s *sourceBucket) probe(ctx context.Context) error {
 	_, _, err := s.get(ctx, "", url.Values{"max-keys": {"1"}})
 	return err
 }
 
-// of is the query that names a version, and a subresource if sub is not empty.
-func (s *sourceBucket) of(id, sub string) url.Values {
+// versionQuery returns the query that selects a version, and the subresource sub unless that is empty.
+func (s *sourceBucket) versionQuery(id, sub string) url.Values {
 	query := url.Values{}
-	if s.versioned || id != nullVersion { // the latter: of a deleted bucket of this name
+	if s.versioned || id != nullVersion { // an ID may stem from an earlier, versioned bucket of this name
 		query.Set("versionId", id)
 	}
 	if sub != "" {
@@ -72,7 +73,7 @@ func (s *sourceBucket) of(id, sub string) url.Values {
 	return query
 }
 
-// listPage is an answer of ListObjectVersions or ListObjectsV2.
+// listPage is a response to ListObjectVersions or ListObjectsV2.
 type listPage struct {
 	XMLName               xml.Name
 	IsTruncated           bool
@@ -97,12 +98,13 @@ func (p *listPage) decode(key string) (string, error) {
 	return key, nil
 }
 
-// sourceLister goes through the keys of a bucket.
+// sourceLister iterates over the keys of a source bucket. A key's versions may span pages, so it returns a key
+// only once the listing has moved past it.
 type sourceLister struct {
 	bucket  *sourceBucket
 	query   url.Values // of the next page; nil: there is none
 	pending []history  // each with its newest version first
-	open    string     // the key that was read last, which may go on in the next page
+	open    string     // the last key read, whose versions may continue on the next page
 }
 
 func (s *sourceBucket) list(prefix string, pageSize int) *sourceLister {
@@ -118,7 +120,7 @@ func (s *sourceBucket) list(prefix string, pageSize int) *sourceLister {
 	return &sourceLister{bucket: s, query: query}
 }
 
-// next returns the next key; one without a name at the end. It can be called again after an error.
+// next returns the next key, or an empty key at the end. It can be retried after an error.
 func (l *sourceLister) next(ctx context.Context) (history, error) {
 	for l.query != nil && (len(l.pending) < 2 || l.pending[0].key == l.open) {
 		if err := l.readPage(ctx); err != nil {
@@ -134,8 +136,8 @@ func (l *sourceLister) next(ctx context.Context) (history, error) {
 	return h, nil
 }
 
-// oldestFirst turns the order of a listing round. Some servers list markers apart from versions;
-// only then do dates decide, as they may be equal or out of order.
+// oldestFirst reverses the versions of a key, which S3 lists newest first. Dates may be equal or out of order,
+// so it uses them only if the server seems to have listed the delete markers separately from the versions.
 func oldestFirst(list []version) {
 	changes := 0
 	for i := 1; i < len(list); i++ {
@@ -236,7 +238,7 @@ func (s *sourceBucket) lookUp(ctx context.Context, key string) ([]version, error
 	if err != nil || slices.ContainsFunc(h.versions, func(v version) bool { return v.ID == nullVersion }) {
 		return h.versions, err
 	}
-	v, err := s.inDirectory(ctx, key)
+	v, err := s.directoryContent(ctx, key)
 	if v != nil {
 		h.versions = slices.Insert(h.versions, 0, *v)
 	}
@@ -244,7 +246,9 @@ func (s *sourceBucket) lookUp(ctx context.Context, key string) ([]version, error
 }
 
 func (s *sourceBucket) head(ctx context.Context, key string, query url.Values) (http.Header, error) {
-	_, h, err := s.from.fetch(ctx, call{method: http.MethodHead, bucket: s.name, key: key, query: query, header: http.Header{"X-Amz-Checksum-Mode": {"ENABLED"}}})
+	_, h, err := s.server.fetch(ctx, call{
+		method: http.MethodHead, bucket: s.name, key: key, query: query, header: http.Header{"X-Amz-Checksum-Mode": {"ENABLED"}},
+	})
 	return h, err
 }
 
@@ -257,8 +261,8 @@ var (
 // describe adds what listings leave out: headers, tags and the lock.
 func (s *sourceBucket) describe(ctx context.Context, key string, v *version) (err error) {
 	if v.header == nil {
-		if v.header, err = s.head(ctx, key, s.of(v.ID, "")); err != nil {
-			return s.whyNot(ctx, key, v.ID, err)
+		if v.header, err = s.head(ctx, key, s.versionQuery(v.ID, "")); err != nil {
+			return s.explainHeadError(ctx, key, v.ID, err)
 		}
 	}
 	if etagOf(v.header) != v.ETag {
@@ -267,7 +271,7 @@ func (s *sourceBucket) describe(ctx context.Context, key string, v *version) (er
 	if v.Size, err = strconv.ParseInt(v.header.Get("Content-Length"), 10, 64); err != nil {
 		return fmt.Errorf("the source does not tell the size: %w", err)
 	}
-	if s.askTags || v.header.Get("X-Amz-Tagging-Count") != "" {
+	if s.fetchTags || v.header.Get("X-Amz-Tagging-Count") != "" {
 		if v.Tags, err = s.tags(ctx, key, v.ID); err != nil {
 			return err
 		}
@@ -278,17 +282,18 @@ func (s *sourceBucket) describe(ctx context.Context, key string, v *version) (er
 	return err
 }
 
-// whyNot explains a HEAD that failed, as that has no message.
-func (s *sourceBucket) whyNot(ctx context.Context, key, id string, err error) error {
-	switch refusalOf(err).status {
+// explainHeadError finds out why a HEAD failed. Its response has no body, so the request may be repeated as a
+// GET.
+func (s *sourceBucket) explainHeadError(ctx context.Context, key, id string, err error) error {
+	switch responseOf(err).status {
 	case http.StatusNotFound:
 		return errChanged
 	case http.StatusBadRequest, http.StatusForbidden:
-		resp, gerr := s.from.send(ctx, call{method: http.MethodGet, bucket: s.name, key: key, query: s.of(id, "")})
+		resp, gerr := s.server.send(ctx, call{method: http.MethodGet, bucket: s.name, key: key, query: s.versionQuery(id, "")})
 		if gerr == nil {
 			return errors.Join(err, resp.Body.Close())
 		}
-		if r := refusalOf(gerr); r.status == http.StatusBadRequest && strings.Contains(strings.ToLower(r.Message), "encrypt") {
+		if r := responseOf(gerr); r.status == http.StatusBadRequest && strings.Contains(strings.ToLower(r.Message), "encrypt") {
 			return errUnreadable
 		}
 		return gerr
@@ -296,11 +301,11 @@ func (s *sourceBucket) whyNot(ctx context.Context, key, id string, err error) er
 	return err
 }
 
-// document reads a subresource of a version. It leaves into as it is if there is none.
+// document decodes a subresource of a version. It leaves into unchanged if there is none.
 func (s *sourceBucket) document(ctx context.Context, key, id, sub string, into any) error {
-	text, _, err := s.get(ctx, key, s.of(id, sub))
+	text, _, err := s.get(ctx, key, s.versionQuery(id, sub))
 	absent := []string{"NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError", "NoSuchObjectLegalHold", "NoSuchTagSet"}
-	if r := refusalOf(err); r.status == http.StatusNotImplemented || slices.Contains(absent, r.Code) {
+	if r := responseOf(err); r.status == http.StatusNotImplemented || slices.Contains(absent, r.Code) {
 		return nil
 	}
 	if err == nil {
@@ -351,7 +356,8 @@ func (s *sourceBucket) lock(ctx context.Context, key string, v *version) (l s3im
 	return l, err
 }
 
-// parts returns the sizes of the parts of a version; nil if it came in one piece, or the server does not tell them.
+// parts returns the part sizes of a multipart version. It returns nil for a single-part upload, or if the server
+// does not report them.
 func (s *sourceBucket) parts(ctx context.Context, key string, v *version) ([]int64, error) {
 	_, suffix, _ := strings.Cut(v.ETag, "-")
 	count, _ := strconv.Atoi(suffix) // 0: in one piece
@@ -360,7 +366,7 @@ func (s *sourceBucket) parts(ctx context.Context, key string, v *version) ([]int
 	for n := 1; n <= min(count, s3import.MaxParts); n++ {
 		size := left
 		if n < count {
-			query := s.of(v.ID, "")
+			query := s.versionQuery(v.ID, "")
 			query.Set("partNumber", strconv.Itoa(n))
 			h, err := s.head(ctx, key, query)
 			if transient(err) {

@@ -13,26 +13,28 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 )
 
-// targetBucket is a bucket of Strake. Safe for concurrent use.
+// targetBucket is a client of Strake's import API for one bucket. Safe for concurrent use.
 type targetBucket struct {
-	to        *endpoint
+	server    *endpoint
 	name      string
-	source    string // what marks the versions that came from the source
+	source    string // Run.Source, with which imported versions are labelled
 	overwrite bool
 }
 
-// page lists keys, each with its versions, the oldest first. A bucket that does not exist is a *refusal.
+// page returns the bucket's import state and a page of keys, each with its versions oldest first. parameter is
+// "key" to look up one key, or "after" to list the keys that follow it. A missing bucket yields a
+// *responseError.
 func (t *targetBucket) page(ctx context.Context, parameter, key string) (p s3import.Page, err error) {
 	query := url.Values{s3import.Query: {""}, "source": {t.source}}
 	if key != "" {
 		query.Set(parameter, key)
 	}
-	text, _, err := t.to.fetch(ctx, call{method: http.MethodGet, bucket: t.name, query: query})
+	text, _, err := t.server.fetch(ctx, call{method: http.MethodGet, bucket: t.name, query: query})
 	if err != nil {
 		return p, err
 	}
 	if json.Unmarshal(text, &p) != nil {
-		return p, fsapi.Errorf(fsapi.NotSupported, "the server at %s cannot import objects: upgrade all its nodes", t.to.base.Host)
+		return p, fsapi.Errorf(fsapi.NotSupported, "the server at %s cannot import objects: upgrade all its nodes", t.server.base.Host)
 	}
 	for _, k := range p.Keys {
 		slices.Reverse(k.Versions)
@@ -49,7 +51,7 @@ func (t *targetBucket) lookUp(ctx context.Context, key string) ([]s3import.Versi
 	return p.Keys[0].Versions, err
 }
 
-// targetLister goes through the keys of a bucket.
+// targetLister iterates over the keys of a target bucket.
 type targetLister struct {
 	bucket  *targetBucket
 	pending []s3import.Key
@@ -57,7 +59,7 @@ type targetLister struct {
 	end     bool
 }
 
-// next returns the next key; one without a name at the end. It can be called again after an error.
+// next returns the next key, or a zero Key at the end. It can be retried after an error.
 func (l *targetLister) next(ctx context.Context) (s3import.Key, error) {
 	if len(l.pending) == 0 && !l.end {
 		p, err := l.bucket.page(ctx, "after", l.after)
@@ -77,7 +79,9 @@ func (l *targetLister) next(ctx context.Context) (s3import.Key, error) {
 func (t *targetBucket) putState(ctx context.Context, s s3import.State) error {
 	text, err := json.Marshal(s)
 	if err == nil {
-		_, _, err = t.to.fetch(ctx, call{method: http.MethodPost, bucket: t.name, query: url.Values{s3import.Query: {""}}, document: text})
+		_, _, err = t.server.fetch(ctx, call{
+			method: http.MethodPost, bucket: t.name, query: url.Values{s3import.Query: {""}}, document: text,
+		})
 	}
 	return err
 }
@@ -97,6 +101,6 @@ func (t *targetBucket) change(ctx context.Context, key string, c s3import.Change
 		req.header, req.stream, req.size = h, io.MultiReader(req.stream, content), req.size+c.Version.Size+s3import.TrailerSize
 	}
 	req.header.Set(s3import.Header, description)
-	_, _, err = t.to.fetch(ctx, req)
+	_, _, err = t.server.fetch(ctx, req)
 	return err
 }

@@ -31,7 +31,7 @@ func (k *keyCopy) verify(ctx context.Context, p *plan) error {
 		byID[t.ID] = t
 	}
 	for _, v := range p.add {
-		if t, ok := byID[v.ID]; !ok || !same(&v.Version, &t) || t.Tags != v.Tags || !sameLock(t.Lock, v.Lock) {
+		if t, ok := byID[v.ID]; !ok || !sameVersion(&v.Version, &t) || t.Tags != v.Tags || !sameLock(t.Lock, v.Lock) {
 			k.differ("version %s is missing in Strake, or has another date, ETag, tag or lock than at the source", v.ID)
 		} else if err := k.verifyContent(ctx, &v); err != nil {
 			return err
@@ -42,19 +42,19 @@ func (k *keyCopy) verify(ctx context.Context, p *plan) error {
 
 func (k *keyCopy) differ(format string, args ...any) {
 	k.incomplete.Store(true)
-	k.find(Differs, k.key, format, args...)
+	k.report(Differs, k.key, format, args...)
 }
 
 func (k *keyCopy) verifyContent(ctx context.Context, v *version) error {
 	if v.Marker {
 		return nil
 	}
-	c := call{method: http.MethodGet, bucket: k.from.name, key: k.key, query: k.from.of(v.ID, "")}
-	want, wantHeader, err := digestOf(ctx, k.from.from, c)
+	c := call{method: http.MethodGet, bucket: k.from.name, key: k.key, query: k.from.versionQuery(v.ID, "")}
+	want, wantHeader, err := digestOf(ctx, k.from.server, c)
 	if err != nil {
 		return err
 	}
-	got, header, err := digestOf(ctx, k.to.to, c)
+	got, header, err := digestOf(ctx, k.to.server, c)
 	if err != nil {
 		return err
 	}
