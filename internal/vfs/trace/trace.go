@@ -1,9 +1,9 @@
-// Package trace is a decorator of vfs.FS that counts and times every call, writes
-// them to an access log while somebody reads it, and tells those who watch what
-// happens now (package live).
+// Package trace wraps a vfs.FS to count and time every call. It exports the totals as metrics, formats an
+// access log while the log has a subscriber, and reports each call to the observers of a live.Hub.
 //
-// It owns: the figures and lines about calls. It must not know what a call
-// does; it passes the vfs conformance suite unchanged.
+// Because every call passes through it, the wrapper also delays replies that must wait for something: for other
+// mounts to invalidate their caches, or for a confirmation (see FS.beforeReply). It must not know how a call is
+// carried out, and it passes the vfs conformance suite unchanged.
 package trace
 
 import (
@@ -25,7 +25,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/live"
 )
 
-// op numbers the calls, for tables without locks.
+// op identifies a kind of call. It indexes fixed arrays, so that counting needs no lock.
 type op uint8
 
 const (
@@ -70,24 +70,24 @@ var opNames = [opCount]string{
 	"truncate", "flush", "fsync", "fallocate", "lseek", "copy_file_range", "getlk", "setlk", "readdir", "fsyncdir",
 }
 
-// Operations are the names of all calls that are told of.
+// Operations returns the names of all traced operations.
 func Operations() []string { return slices.Clone(opNames[:]) }
 
-// bounds of the latency histogram, in seconds.
+// bounds are the upper bounds of the latency histogram's buckets, in seconds.
 var bounds = [...]float64{20e-6, 50e-6, 100e-6, 250e-6, 500e-6, 1e-3, 2.5e-3, 5e-3, 10e-3, 25e-3, 50e-3, 100e-3, 250e-3, 1, 5}
 
-// figures of one call. All atomic.
-type figures struct {
+// opMetrics holds the counters of one operation.
+type opMetrics struct {
 	errs    atomic.Uint64
 	sum     atomic.Int64 // nanoseconds
 	bytes   atomic.Uint64
 	buckets [len(bounds) + 1]atomic.Uint64
 }
 
-// Log is where traced calls of all volumes are counted and logged. Safe for
-// concurrent use. It is a prometheus.Collector.
+// Log counts and logs the traced calls of all volumes. It implements prometheus.Collector, and is safe for
+// concurrent use.
 type Log struct {
-	ops     [opCount]figures
+	ops     [opCount]opMetrics
 	hub     live.Hub
 	readers atomic.Int32
 	mu      sync.Mutex
@@ -97,11 +97,11 @@ type Log struct {
 // NewLog makes an empty log.
 func NewLog() *Log { return &Log{subs: map[chan string]struct{}{}} }
 
-// Hub has those who are told of each call.
+// Hub returns the hub that is notified of each call.
 func (l *Log) Hub() *live.Hub { return &l.hub }
 
-// Subscribe gets a line for every call from now on; lines that a slow reader
-// does not take are dropped. stop ends it.
+// Subscribe returns a channel that receives an access log line for every call until stop is called. Lines are
+// dropped while the channel is full. The channel is never closed.
 func (l *Log) Subscribe() (lines <-chan string, stop func()) {
 	ch := make(chan string, 4096)
 	l.mu.Lock()
@@ -116,8 +116,8 @@ func (l *Log) Subscribe() (lines <-chan string, stop func()) {
 	})
 }
 
-// done counts a call that began at start, and returns what it took.
-func (l *Log) done(o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail string, n int, err error) time.Duration {
+// record counts and logs a call that began at start, and returns its duration.
+func (l *Log) record(o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail string, n int, err error) time.Duration {
 	took := time.Since(start)
 	f := &l.ops[o]
 	f.sum.Add(int64(took))
@@ -137,8 +137,8 @@ func (l *Log) done(o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail s
 	return took
 }
 
-// virtual reports whether an inode is one of .strake itself: who reads the log there
-// would read of nothing but that.
+// virtual reports whether an inode belongs to the virtual .strake directory. Such calls are not logged: the
+// access log is a file there, and its reader would see nothing but its own reads.
 func virtual(ino fsapi.Ino) bool { return ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno }
 
 func (l *Log) write(o op, start time.Time, took time.Duration, c *fsapi.Cred, ino fsapi.Ino, detail string, n int, err error) {
@@ -150,7 +150,8 @@ func (l *Log) write(o op, start time.Time, took time.Duration, c *fsapi.Cred, in
 	if c != nil {
 		who = fmt.Sprintf("%s:%d:%d", c.Door.Name, c.Uid, c.Gid)
 	}
-	line := fmt.Sprintf("%s [%s] %s(%d,%q,%d): %s <%.6f>\n", start.Format("2006-01-02T15:04:05.000000"), who, opNames[o], ino, detail, n, result, took.Seconds())
+	line := fmt.Sprintf("%s [%s] %s(%d,%q,%d): %s <%.6f>\n",
+		start.Format("2006-01-02T15:04:05.000000"), who, opNames[o], ino, detail, n, result, took.Seconds())
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for ch := range l.subs {
@@ -167,14 +168,14 @@ var (
 	bytesDesc    = prometheus.NewDesc("strake_vfs_op_bytes_total", "Bytes that reads and writes moved.", []string{"op"}, nil)
 )
 
-// Describe is of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (l *Log) Describe(ch chan<- *prometheus.Desc) {
 	ch <- durationDesc
 	ch <- errorsDesc
 	ch <- bytesDesc
 }
 
-// Collect is of prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (l *Log) Collect(ch chan<- prometheus.Metric) {
 	for o := range opCount {
 		f := &l.ops[o]
@@ -193,45 +194,47 @@ func (l *Log) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// FS is a traced FS.
+// FS is a vfs.FS that traces its calls. It is safe for concurrent use.
 type FS struct {
 	vfs.FS
-	log     *Log
-	confirm func(ctx context.Context) error // nil: answers need none
-	settle  func(ctx context.Context)       // nil: nobody must hear of changes
-	caches  *vfs.Caches
-	arriver vfs.Arriver // nil: that is left to the traced FS
-	calls   *atomic.Int64
+	log                *Log
+	confirm            func(ctx context.Context) error // see WithConfirm; may be nil
+	awaitInvalidations func(ctx context.Context)       // see WithInvalidationWait; may be nil
+	caches             *vfs.Caches
+	arriver            vfs.Arriver // if nil, the wrapped FS handles Arrive
+	calls              *atomic.Int64
 }
 
-// Wrap traces fs into log.
+// Wrap returns an FS that forwards to fs and records each call in log.
 func Wrap(fs vfs.FS, log *Log) *FS {
 	return &FS{FS: fs, log: log, caches: &vfs.Caches{}, calls: new(atomic.Int64)}
 }
 
-// Calls counts the finished calls of this FS, and of the ones derived from it.
+// Calls returns the number of finished calls of this FS and of those derived from it. Renames and calls on open
+// files are not included.
 func (t *FS) Calls() int64 { return t.calls.Load() }
 
-// Caches are those of the mounts of this FS, and of the ones derived from it. A call that changes something returns after
-// they show the change, unless its door has a cache itself: such a door calls vfs.Caches.Await, as only it knows what
-// the kernel has locked meanwhile.
+// Caches returns the registry of the kernel caches of all local mounts of this FS and of those derived from it.
+// A mutation returns only after these caches reflect it. The exception is a door that has a cache itself: it
+// calls vfs.Caches.Await on its own, because only it knows which inodes the kernel has locked during the call.
 func (t *FS) Caches() *vfs.Caches { return t.caches }
 
-// Confirming is the same FS where no call answers before confirm has returned. An error of confirm
-// is that of the call, which may have been carried out. Writes are left out: they say nothing, and
-// what they wrote is not durable before a Sync.
+// Confirming returns a copy of t that calls confirm before each reply. If confirm fails, the call returns that
+// error although it may have been carried out. Writes are exempt: their reply reveals no state, and their data
+// is not durable before a Sync.
 func (t *FS) Confirming(confirm func(ctx context.Context) error) *FS {
-	return &FS{t.FS, t.log, confirm, t.settle, t.caches, t.arriver, t.calls}
+	return &FS{t.FS, t.log, confirm, t.awaitInvalidations, t.caches, t.arriver, t.calls}
 }
 
-// Settling is the same FS where calls that change something answer after settle has returned.
-func (t *FS) Settling(settle func(ctx context.Context)) *FS {
-	return &FS{t.FS, t.log, t.confirm, settle, t.caches, t.arriver, t.calls}
+// Settling returns a copy of t that calls await after each mutation, before the reply. await should block until
+// remote clients have invalidated their caches.
+func (t *FS) Settling(await func(ctx context.Context)) *FS {
+	return &FS{t.FS, t.log, t.confirm, await, t.caches, t.arriver, t.calls}
 }
 
-// ArrivingAt is the same FS where a answers Arrive.
+// ArrivingAt returns a copy of t that forwards Arrive to a.
 func (t *FS) ArrivingAt(a vfs.Arriver) *FS {
-	return &FS{t.FS, t.log, t.confirm, t.settle, t.caches, a, t.calls}
+	return &FS{t.FS, t.log, t.confirm, t.awaitInvalidations, t.caches, a, t.calls}
 }
 
 // Arrive implements vfs.Arriver.
@@ -252,36 +255,39 @@ func (t *FS) ReclaimComplete(ctx context.Context, e vfs.Enrollment) error {
 	return vfs.ReclaimComplete(ctx, t.FS, e)
 }
 
-// Publish returns when all mounts show what a door has changed below this FS, as a call of this FS would.
+// Publish waits until all mounts reflect the changes that a door made directly on the wrapped FS. Calls through
+// t do this by themselves.
 func (t *FS) Publish(ctx context.Context, door string) {
 	t.caches.Await(ctx, door)
-	if t.settle != nil {
-		t.settle(ctx)
+	if t.awaitInvalidations != nil {
+		t.awaitInvalidations(ctx)
 	}
 }
 
-// changes reports whether a call changes what others may know.
-func (o op) changes() bool {
+// mutates reports whether the operation may change state that other clients have cached.
+func (o op) mutates() bool {
 	switch o {
-	case opSetattr, opMknod, opCreate, opLink, opUnlink, opRmdir, opRename, opOpen, opSetxattr, opRemovexattr, opBatch, opWrite, opTruncate, opFallocate, opCopyRange:
+	case opSetattr, opMknod, opCreate, opLink, opUnlink, opRmdir, opRename, opOpen,
+		opSetxattr, opRemovexattr, opBatch, opWrite, opTruncate, opFallocate, opCopyRange:
 		return true
 	}
 	return false
 }
 
-// publishes reports whether a call waits for the caches of mounts. Writes would be slowed down too much: the call that
-// ends them waits.
+// publishes reports whether the operation waits for the kernel caches of local mounts. Waiting would slow
+// writes down too much, so the flush or fsync that follows them waits instead.
 func (o op) publishes() bool {
-	return o == opFlush || o == opFsync || o != opWrite && o != opOpen && o.changes()
+	return o == opFlush || o == opFsync || o != opWrite && o != opOpen && o.mutates()
 }
 
-// confirmed is the error of a call that a door made.
-func (t *FS) confirmed(ctx context.Context, o op, door string, err error) error {
+// beforeReply runs after a call that ended with err. It waits for local mounts, for remote clients and for the
+// confirmation, as far as the operation needs them, and returns the error to report to the caller.
+func (t *FS) beforeReply(ctx context.Context, o op, door string, err error) error {
 	if o.publishes() && !t.caches.Has(door) {
 		t.caches.Await(ctx, door)
 	}
-	if t.settle != nil && o.changes() {
-		t.settle(ctx)
+	if t.awaitInvalidations != nil && o.mutates() {
+		t.awaitInvalidations(ctx)
 	}
 	if t.confirm == nil || o == opWrite {
 		return err
@@ -300,39 +306,42 @@ var (
 	_ vfs.Dir         = (*dir)(nil)
 )
 
-// done counts a call that began at start, and tells those who watch. It returns the call's error.
+// done finishes a call that began at start: it runs beforeReply, records the call and notifies the observers.
+// It returns the error to report to the caller.
 func (t *FS) done(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail string, n int, err error) error {
-	err = t.confirmed(ctx, o, callerOf(c).Door, err)
+	err = t.beforeReply(ctx, o, callerOf(c).Door, err)
 	t.calls.Add(1)
-	took := t.log.done(o, start, c, ino, detail, n, err)
+	took := t.log.record(o, start, c, ino, detail, n, err)
 	if t.log.hub.Wanted() {
 		call := live.Call{Caller: callerOf(c)}
-		if o.names() {
+		if o.takesName() {
 			call.Name = detail
 		}
-		t.tell(ctx, o, start, took, ino, n, err, &call)
+		t.notify(ctx, o, start, took, ino, n, err, &call)
 	}
 	return err
 }
 
-// Made counts inodes that were made below this FS, all at once. Nobody else can know them yet.
+// Made traces inodes that were created in bulk, directly on the wrapped FS. No other client can have cached
+// them yet, so it waits for no invalidation.
 func (t *FS) Made(ctx context.Context, start time.Time, list []vfs.NewEntry) {
 	for i := range list {
 		e, o := &list[i], opMknod
 		if e.Node.Type == fsapi.TypeRegular {
 			o = opCreate
 		}
-		if took := t.log.done(o, start, e.Cred, e.Dir, e.Name, 0, nil); t.log.hub.Wanted() {
-			t.tell(ctx, o, start, took, e.Dir, 0, nil, &live.Call{Caller: callerOf(e.Cred), Name: e.Name})
+		if took := t.log.record(o, start, e.Cred, e.Dir, e.Name, 0, nil); t.log.hub.Wanted() {
+			t.notify(ctx, o, start, took, e.Dir, 0, nil, &live.Call{Caller: callerOf(e.Cred), Name: e.Name})
 		}
 	}
 }
 
-func (t *FS) renamed(ctx context.Context, start time.Time, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, err error) error {
-	err = t.confirmed(ctx, opRename, callerOf(c).Door, err)
-	took := t.log.done(opRename, start, c, fromDir, from, 0, err)
+// renameDone finishes a rename as done finishes other calls, and reports both names to the observers.
+func (t *FS) renameDone(ctx context.Context, start time.Time, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, err error) error {
+	err = t.beforeReply(ctx, opRename, callerOf(c).Door, err)
+	took := t.log.record(opRename, start, c, fromDir, from, 0, err)
 	if t.log.hub.Wanted() {
-		t.tell(ctx, opRename, start, took, fromDir, 0, err, &live.Call{Caller: callerOf(c), Name: from, ToDir: toDir, To: to})
+		t.notify(ctx, opRename, start, took, fromDir, 0, err, &live.Call{Caller: callerOf(c), Name: from, ToDir: toDir, To: to})
 	}
 	return err
 }
@@ -344,8 +353,8 @@ func callerOf(c *fsapi.Cred) vfs.Caller {
 	return vfs.Caller{Door: c.Door.Name, Uid: c.Uid, HasUid: true}
 }
 
-// names reports whether the detail of a call is a name in the directory it is about.
-func (o op) names() bool {
+// takesName reports whether the operation's detail string is the name of a directory entry.
+func (o op) takesName() bool {
 	switch o {
 	case opLookup, opMknod, opCreate, opLink, opUnlink, opRmdir, opRename:
 		return true
@@ -353,9 +362,9 @@ func (o op) names() bool {
 	return false
 }
 
-// tell tells those who watch of a call. What the context says of the caller counts for more
-// than what c has, which may be of who opened the file.
-func (t *FS) tell(ctx context.Context, o op, start time.Time, took time.Duration, ino fsapi.Ino, n int, err error, c *live.Call) {
+// notify completes c and passes it to the observers. The caller in ctx takes precedence over c.Caller, which
+// may be the user who opened the file.
+func (t *FS) notify(ctx context.Context, o op, start time.Time, took time.Duration, ino fsapi.Ino, n int, err error, c *live.Call) {
 	if virtual(ino) {
 		return
 	}
@@ -377,15 +386,15 @@ func (t *FS) tell(ctx context.Context, o op, start time.Time, took time.Duration
 	t.log.hub.Tell(ctx, c)
 }
 
-// unopened closes what was opened, if anything was, as the call has an error all the same.
-func unopened(f io.Closer, err error) error {
+// closeAfterError closes f, if it is not nil, and returns err. An open can succeed and then fail its confirmation.
+func closeAfterError(f io.Closer, err error) error {
 	if f == nil {
 		return err
 	}
 	return errors.Join(err, f.Close())
 }
 
-// Lookup and the methods below are those of vfs.FS.
+// Lookup implements vfs.FS.
 func (t *FS) Lookup(ctx context.Context, c *fsapi.Cred, d fsapi.Ino, name string) (a fsapi.Attr, err error) {
 	start := time.Now()
 	a, err = t.FS.Lookup(ctx, c, d, name)
@@ -393,7 +402,7 @@ func (t *FS) Lookup(ctx context.Context, c *fsapi.Cred, d fsapi.Ino, name string
 	return a, err
 }
 
-// Getattr is of vfs.FS.
+// Getattr implements vfs.FS.
 func (t *FS) Getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err error) {
 	start := time.Now()
 	a, err = t.FS.Getattr(ctx, ino)
@@ -401,7 +410,7 @@ func (t *FS) Getattr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, err erro
 	return a, err
 }
 
-// Setattr is of vfs.FS.
+// Setattr implements vfs.FS.
 func (t *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (a fsapi.Attr, err error) {
 	start := time.Now()
 	a, err = t.FS.Setattr(ctx, c, ino, s)
@@ -409,7 +418,7 @@ func (t *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.Se
 	return a, err
 }
 
-// Access is of vfs.FS.
+// Access implements vfs.FS.
 func (t *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
 	start := time.Now()
 	err := t.FS.Access(ctx, c, ino, want)
@@ -417,7 +426,7 @@ func (t *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint
 	return err
 }
 
-// Readlink is of vfs.FS.
+// Readlink implements vfs.FS.
 func (t *FS) Readlink(ctx context.Context, ino fsapi.Ino) (s string, err error) {
 	start := time.Now()
 	s, err = t.FS.Readlink(ctx, ino)
@@ -425,7 +434,7 @@ func (t *FS) Readlink(ctx context.Context, ino fsapi.Ino) (s string, err error) 
 	return s, err
 }
 
-// Mknod is of vfs.FS.
+// Mknod implements vfs.FS.
 func (t *FS) Mknod(ctx context.Context, c *fsapi.Cred, d fsapi.Ino, name string, n vfs.NewNode) (a fsapi.Attr, err error) {
 	start := time.Now()
 	a, err = t.FS.Mknod(ctx, c, d, name, n)
@@ -433,17 +442,17 @@ func (t *FS) Mknod(ctx context.Context, c *fsapi.Cred, d fsapi.Ino, name string,
 	return a, err
 }
 
-// Create is of vfs.FS.
+// Create implements vfs.FS.
 func (t *FS) Create(ctx context.Context, c *fsapi.Cred, d fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
 	start := time.Now()
 	a, f, err := t.FS.Create(ctx, c, d, name, n, flags)
 	if err = t.done(ctx, opCreate, start, c, d, name, 0, err); err != nil {
-		return a, nil, unopened(f, err)
+		return a, nil, closeAfterError(f, err)
 	}
 	return a, newFile(f, t, c), nil
 }
 
-// Link is of vfs.FS.
+// Link implements vfs.FS.
 func (t *FS) Link(ctx context.Context, c *fsapi.Cred, ino, d fsapi.Ino, name string) (a fsapi.Attr, err error) {
 	start := time.Now()
 	a, err = t.FS.Link(ctx, c, ino, d, name)
@@ -451,7 +460,7 @@ func (t *FS) Link(ctx context.Context, c *fsapi.Cred, ino, d fsapi.Ino, name str
 	return a, err
 }
 
-// Unlink is of vfs.FS.
+// Unlink implements vfs.FS.
 func (t *FS) Unlink(ctx context.Context, c *fsapi.Cred, d fsapi.Ino, name string) error {
 	start := time.Now()
 	err := t.FS.Unlink(ctx, c, d, name)
@@ -459,7 +468,7 @@ func (t *FS) Unlink(ctx context.Context, c *fsapi.Cred, d fsapi.Ino, name string
 	return err
 }
 
-// Rmdir is of vfs.FS.
+// Rmdir implements vfs.FS.
 func (t *FS) Rmdir(ctx context.Context, c *fsapi.Cred, d fsapi.Ino, name string) error {
 	start := time.Now()
 	err := t.FS.Rmdir(ctx, c, d, name)
@@ -467,35 +476,35 @@ func (t *FS) Rmdir(ctx context.Context, c *fsapi.Cred, d fsapi.Ino, name string)
 	return err
 }
 
-// Rename is of vfs.FS.
+// Rename implements vfs.FS.
 func (t *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
 	start := time.Now()
 	err := t.FS.Rename(ctx, c, fromDir, from, toDir, to, flags)
-	err = t.renamed(ctx, start, c, fromDir, from, toDir, to, err)
+	err = t.renameDone(ctx, start, c, fromDir, from, toDir, to, err)
 	return err
 }
 
-// Open is of vfs.FS.
+// Open implements vfs.FS.
 func (t *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	start := time.Now()
 	f, err := t.FS.Open(ctx, c, ino, flags)
 	if err = t.done(ctx, opOpen, start, c, ino, "", 0, err); err != nil {
-		return nil, unopened(f, err)
+		return nil, closeAfterError(f, err)
 	}
 	return newFile(f, t, c), nil
 }
 
-// OpenDir is of vfs.FS.
+// OpenDir implements vfs.FS.
 func (t *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
 	start := time.Now()
 	d, err := t.FS.OpenDir(ctx, c, ino)
 	if err = t.done(ctx, opOpendir, start, c, ino, "", 0, err); err != nil {
-		return nil, unopened(d, err)
+		return nil, closeAfterError(d, err)
 	}
 	return &dir{d, ino, t}, nil
 }
 
-// Getxattr is of vfs.FS.
+// Getxattr implements vfs.FS.
 func (t *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) (v []byte, err error) {
 	start := time.Now()
 	v, err = t.FS.Getxattr(ctx, c, ino, name)
@@ -503,7 +512,7 @@ func (t *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name st
 	return v, err
 }
 
-// Setxattr is of vfs.FS.
+// Setxattr implements vfs.FS.
 func (t *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
 	start := time.Now()
 	err := t.FS.Setxattr(ctx, c, ino, name, value, flags)
@@ -511,7 +520,7 @@ func (t *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name st
 	return err
 }
 
-// Listxattr is of vfs.FS.
+// Listxattr implements vfs.FS.
 func (t *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (l []string, err error) {
 	start := time.Now()
 	l, err = t.FS.Listxattr(ctx, c, ino)
@@ -519,7 +528,7 @@ func (t *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (l []s
 	return l, err
 }
 
-// Removexattr is of vfs.FS.
+// Removexattr implements vfs.FS.
 func (t *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
 	start := time.Now()
 	err := t.FS.Removexattr(ctx, c, ino, name)
@@ -527,7 +536,7 @@ func (t *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name
 	return err
 }
 
-// Statfs is of vfs.FS.
+// Statfs implements vfs.FS.
 func (t *FS) Statfs(ctx context.Context, ino fsapi.Ino) (s fsapi.StatFS, err error) {
 	start := time.Now()
 	s, err = t.FS.Statfs(ctx, ino)
@@ -548,7 +557,8 @@ func (t *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir 
 	return a, synced, t.batchDone(ctx, start, c, ops, err)
 }
 
-// BatchAll implements vfs.GroupCommitter. It refuses the batches if the FS below is none.
+// BatchAll implements vfs.GroupCommitter. Every call fails with fsapi.NotSupported if the wrapped FS does not
+// implement that interface.
 func (t *FS) BatchAll(ctx context.Context, calls []*vfs.BatchCall) {
 	start := time.Now()
 	fs, ok := t.FS.(vfs.GroupCommitter)
@@ -564,13 +574,13 @@ func (t *FS) BatchAll(ctx context.Context, calls []*vfs.BatchCall) {
 }
 
 func (t *FS) batchDone(ctx context.Context, start time.Time, c *fsapi.Cred, ops []vfs.Op, err error) error {
-	err = t.confirmed(ctx, opBatch, callerOf(c).Door, err)
+	err = t.beforeReply(ctx, opBatch, callerOf(c).Door, err)
 	t.calls.Add(1)
-	took := t.log.done(opBatch, start, c, 0, "", len(ops), err)
+	took := t.log.record(opBatch, start, c, 0, "", len(ops), err)
 	if t.log.hub.Wanted() && len(ops) > 0 {
 		call := batchCall(ops)
 		call.Caller = callerOf(c)
-		t.tell(ctx, opBatch, start, took, fsapi.RootIno, 0, err, &call)
+		t.notify(ctx, opBatch, start, took, fsapi.RootIno, 0, err, &call)
 	}
 	return err
 }
@@ -587,21 +597,21 @@ func (t *FS) OpenAndRead(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, p []
 	start := time.Now()
 	f, n, err = vfs.OpenAndRead(ctx, t.FS, c, ino, p, off)
 	if err = t.done(ctx, opOpen, start, c, ino, "", 0, err); err != nil {
-		return nil, 0, unopened(f, err)
+		return nil, 0, closeAfterError(f, err)
 	}
 	if n > 0 {
-		t.moved(ctx, opRead, start, c, ino, off, int64(n), nil)
+		t.recordIO(ctx, opRead, start, c, ino, off, int64(n), nil)
 	}
 	return newFile(f, t, c), n, nil
 }
 
-// CachedResult implements vfs.FS. It acknowledges a change, and so waits as one does.
+// CachedResult implements vfs.FS. Its reply acknowledges a mutation, so it waits as a mutation does.
 func (t *FS) CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error) {
 	a, err := t.FS.CachedResult(ctx, r)
-	return a, t.confirmed(ctx, opMknod, "", err)
+	return a, t.beforeReply(ctx, opMknod, "", err)
 }
 
-// batchCall names what a batch is about: what it moves into place, or else its first path.
+// batchCall summarizes a batch for the observers: by its first rename or link, or else by its first path.
 func batchCall(ops []vfs.Op) live.Call {
 	if vfs.IsBlind(ops) && len(ops) > 1 {
 		ops = ops[1:]
@@ -614,7 +624,7 @@ func batchCall(ops []vfs.Op) live.Call {
 	return live.Call{Name: strings.Trim(cmp.Or(ops[0].Path, ops[0].To), "/")}
 }
 
-// Syncfs is of vfs.FS.
+// Syncfs implements vfs.FS.
 func (t *FS) Syncfs(ctx context.Context) error {
 	start := time.Now()
 	err := t.FS.Syncfs(ctx)
@@ -626,29 +636,29 @@ func (t *FS) Syncfs(ctx context.Context) error {
 type file struct {
 	vfs.File
 	fs   *FS
-	door string // that opened it, and for whom
+	door string // the door and the user that opened the file
 	uid  uint32
 }
 
-// Wrote traces a write to a file of the FS below that was made in another way. It returns the call's error.
+// Wrote traces a write that bypassed this FS. It returns err unchanged.
 func (t *FS) Wrote(ctx context.Context, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64, err error) error {
-	t.moved(ctx, opWrite, start, c, ino, off, n, err)
+	t.recordIO(ctx, opWrite, start, c, ino, off, n, err)
 	return err
 }
 
-// Located traces a read of a file of the FS below that another machine makes from the drives.
+// Located traces a read that another machine makes directly from the drives.
 func (t *FS) Located(ctx context.Context, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64) {
-	t.moved(ctx, opRead, start, c, ino, off, n, nil)
+	t.recordIO(ctx, opRead, start, c, ino, off, n, nil)
 }
 
-func (t *FS) moved(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64, err error) {
-	took := t.log.done(o, start, c, ino, "", int(n), err)
+func (t *FS) recordIO(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64, err error) {
+	took := t.log.record(o, start, c, ino, "", int(n), err)
 	if t.log.hub.Wanted() {
-		t.tell(ctx, o, start, took, ino, int(n), err, &live.Call{Off: off, Caller: callerOf(c)})
+		t.notify(ctx, o, start, took, ino, int(n), err, &live.Call{Off: off, Caller: callerOf(c)})
 	}
 }
 
-// Opened traces a file of the FS below that was opened in another way.
+// Opened adds tracing to a file that was opened directly on the wrapped FS.
 func (t *FS) Opened(f vfs.File, c *fsapi.Cred) vfs.File { return newFile(f, t, c) }
 
 func newFile(f vfs.File, t *FS, c *fsapi.Cred) *file {
@@ -656,13 +666,13 @@ func newFile(f vfs.File, t *FS, c *fsapi.Cred) *file {
 	return &file{f, t, who.Door, who.Uid}
 }
 
-// done is FS.done for a call that has no credentials of its own.
+// done finishes a call as FS.done does. Calls on a file carry no credentials, so it reports those of the open.
 func (f *file) done(ctx context.Context, o op, start time.Time, off int64, n int, err error) error {
-	err = f.fs.confirmed(ctx, o, f.door, err)
-	took := f.fs.log.done(o, start, nil, f.Ino(), "", n, err)
+	err = f.fs.beforeReply(ctx, o, f.door, err)
+	took := f.fs.log.record(o, start, nil, f.Ino(), "", n, err)
 	if f.fs.log.hub.Wanted() {
 		c := live.Call{Off: off, Caller: vfs.Caller{Door: f.door, Uid: f.uid, HasUid: true}}
-		f.fs.tell(ctx, o, start, took, f.Ino(), n, err, &c)
+		f.fs.notify(ctx, o, start, took, f.Ino(), n, err, &c)
 	}
 	return err
 }
@@ -724,7 +734,7 @@ func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
 	return at, err
 }
 
-// CopyRange hands the FS below its own kind of file.
+// CopyRange unwraps dst, because the wrapped FS accepts only its own type of file.
 func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
 	start := time.Now()
 	if d, ok := dst.(*file); ok {
@@ -779,7 +789,7 @@ func (d *dir) Sync(ctx context.Context) error {
 	return err
 }
 
-// HardLinks implements vfs.LinkLister: fsapi.NotSupported if the traced FS is none.
+// HardLinks implements vfs.LinkLister. It returns fsapi.NotSupported if the wrapped FS does not.
 func (t *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, error) {
 	if l, ok := t.FS.(vfs.LinkLister); ok {
 		return l.HardLinks(ctx, ino)
