@@ -7,9 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// ask makes a call of the volume.
-func ask[T any](ctx context.Context, fs *FS, call func(v Volume) (T, error)) (out T, err error) {
-	v, done, err := fs.use(ctx)
+// withVolume opens the volume if necessary, and keeps it from being closed as idle while call runs.
+func withVolume[T any](ctx context.Context, fs *FS, call func(v Volume) (T, error)) (out T, err error) {
+	v, done, err := fs.acquire(ctx)
 	if err != nil {
 		return out, err
 	}
@@ -17,44 +17,46 @@ func ask[T any](ctx context.Context, fs *FS, call func(v Volume) (T, error)) (ou
 	return call(v)
 }
 
-// do is ask for a call that answers nothing.
+// do is withVolume for a call that returns only an error.
 func do(ctx context.Context, fs *FS, call func(v Volume) error) error {
-	_, err := ask(ctx, fs, func(v Volume) (struct{}, error) { return struct{}{}, call(v) })
+	_, err := withVolume(ctx, fs, func(v Volume) (struct{}, error) { return struct{}{}, call(v) })
 	return err
 }
 
-// Lookup and the methods below are those of vfs.FS.
+// Lookup implements vfs.FS.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	return ask(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Lookup(ctx, c, dir, name) })
+	return withVolume(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Lookup(ctx, c, dir, name) })
 }
 
-// Getattr is of vfs.FS.
+// Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
-	return ask(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Getattr(ctx, ino) })
+	return withVolume(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Getattr(ctx, ino) })
 }
 
-// Setattr is of vfs.FS.
+// Setattr implements vfs.FS.
 func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	return ask(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Setattr(ctx, c, ino, s) })
+	return withVolume(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Setattr(ctx, c, ino, s) })
 }
 
-// Access is of vfs.FS.
+// Access implements vfs.FS.
 func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
 	return do(ctx, fs, func(v Volume) error { return v.Access(ctx, c, ino, want) })
 }
 
-// Readlink is of vfs.FS.
+// Readlink implements vfs.FS.
 func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
-	return ask(ctx, fs, func(v Volume) (string, error) { return v.Readlink(ctx, ino) })
+	return withVolume(ctx, fs, func(v Volume) (string, error) { return v.Readlink(ctx, ino) })
 }
 
-// Mknod is of vfs.FS.
+// Mknod implements vfs.FS.
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
-	return ask(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Mknod(ctx, c, dir, name, n) })
+	return withVolume(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Mknod(ctx, c, dir, name, n) })
 }
 
-// Create is of vfs.FS.
-func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (a fsapi.Attr, f vfs.File, err error) {
+// Create implements vfs.FS.
+func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode,
+	flags vfs.OpenFlags,
+) (a fsapi.Attr, f vfs.File, err error) {
 	err = do(ctx, fs, func(v Volume) (err error) {
 		a, f, err = v.Create(ctx, c, dir, name, n, flags)
 		return err
@@ -62,67 +64,67 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	return a, f, err
 }
 
-// Link is of vfs.FS.
+// Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	return ask(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Link(ctx, c, ino, dir, name) })
+	return withVolume(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.Link(ctx, c, ino, dir, name) })
 }
 
-// Unlink is of vfs.FS.
+// Unlink implements vfs.FS.
 func (fs *FS) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
 	return do(ctx, fs, func(v Volume) error { return v.Unlink(ctx, c, dir, name) })
 }
 
-// Rmdir is of vfs.FS.
+// Rmdir implements vfs.FS.
 func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
 	return do(ctx, fs, func(v Volume) error { return v.Rmdir(ctx, c, dir, name) })
 }
 
-// Rename is of vfs.FS.
+// Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
 	return do(ctx, fs, func(v Volume) error { return v.Rename(ctx, c, fromDir, from, toDir, to, flags) })
 }
 
-// Open is of vfs.FS.
+// Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	return ask(ctx, fs, func(v Volume) (vfs.File, error) { return v.Open(ctx, c, ino, flags) })
+	return withVolume(ctx, fs, func(v Volume) (vfs.File, error) { return v.Open(ctx, c, ino, flags) })
 }
 
-// OpenDir is of vfs.FS.
+// OpenDir implements vfs.FS.
 func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	return ask(ctx, fs, func(v Volume) (vfs.Dir, error) { return v.OpenDir(ctx, c, ino) })
+	return withVolume(ctx, fs, func(v Volume) (vfs.Dir, error) { return v.OpenDir(ctx, c, ino) })
 }
 
-// Getxattr is of vfs.FS.
+// Getxattr implements vfs.FS.
 func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
-	return ask(ctx, fs, func(v Volume) ([]byte, error) { return v.Getxattr(ctx, c, ino, name) })
+	return withVolume(ctx, fs, func(v Volume) ([]byte, error) { return v.Getxattr(ctx, c, ino, name) })
 }
 
-// Setxattr is of vfs.FS.
+// Setxattr implements vfs.FS.
 func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
 	return do(ctx, fs, func(v Volume) error { return v.Setxattr(ctx, c, ino, name, value, flags) })
 }
 
-// Listxattr is of vfs.FS.
+// Listxattr implements vfs.FS.
 func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]string, error) {
-	return ask(ctx, fs, func(v Volume) ([]string, error) { return v.Listxattr(ctx, c, ino) })
+	return withVolume(ctx, fs, func(v Volume) ([]string, error) { return v.Listxattr(ctx, c, ino) })
 }
 
-// Removexattr is of vfs.FS.
+// Removexattr implements vfs.FS.
 func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
 	return do(ctx, fs, func(v Volume) error { return v.Removexattr(ctx, c, ino, name) })
 }
 
-// Statfs is of vfs.FS.
+// Statfs implements vfs.FS.
 func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
-	return ask(ctx, fs, func(v Volume) (fsapi.StatFS, error) { return v.Statfs(ctx, ino) })
+	return withVolume(ctx, fs, func(v Volume) (fsapi.StatFS, error) { return v.Statfs(ctx, ino) })
 }
 
-// Batch is of vfs.FS.
+// Batch implements vfs.FS.
 func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
-	return ask(ctx, fs, func(v Volume) ([]fsapi.Attr, error) { return v.Batch(ctx, c, ops) })
+	return withVolume(ctx, fs, func(v Volume) ([]fsapi.Attr, error) { return v.Batch(ctx, c, ops) })
 }
 
-// Syncfs is of vfs.FS. A volume that is not open has nothing that is not durable.
+// Syncfs implements vfs.FS. It does not open a closed volume, which has no unsaved changes.
 func (fs *FS) Syncfs(ctx context.Context) error {
 	fs.mu.Lock()
 	closed := fs.open == nil
@@ -135,12 +137,12 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 
 // Arrive implements vfs.Arriver.
 func (fs *FS) Arrive(ctx context.Context, a vfs.Arrival) (vfs.Admission, error) {
-	return ask(ctx, fs, func(v Volume) (vfs.Admission, error) { return vfs.Arrive(ctx, v, a) })
+	return withVolume(ctx, fs, func(v Volume) (vfs.Admission, error) { return vfs.Arrive(ctx, v, a) })
 }
 
-// Enroll implements vfs.Enroller. The volume is not idle while it has a holder.
+// Enroll implements vfs.Enroller. The volume is not idle while an NFS client is enrolled.
 func (fs *FS) Enroll(ctx context.Context, e vfs.Enrollment) (vfs.NFSClient, error) {
-	return ask(ctx, fs, func(v Volume) (vfs.NFSClient, error) { return vfs.Enroll(ctx, v, e) })
+	return withVolume(ctx, fs, func(v Volume) (vfs.NFSClient, error) { return vfs.Enroll(ctx, v, e) })
 }
 
 // ReclaimComplete implements vfs.Enroller.
@@ -148,9 +150,9 @@ func (fs *FS) ReclaimComplete(ctx context.Context, e vfs.Enrollment) error {
 	return do(ctx, fs, func(v Volume) error { return vfs.ReclaimComplete(ctx, v, e) })
 }
 
-// HardLinks implements vfs.LinkLister: fsapi.NotSupported if the volume is none.
+// HardLinks implements vfs.LinkLister. It returns fsapi.NotSupported if the volume does not.
 func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, error) {
-	return ask(ctx, fs, func(v Volume) ([]vfs.HardLink, error) {
+	return withVolume(ctx, fs, func(v Volume) ([]vfs.HardLink, error) {
 		if l, ok := v.(vfs.LinkLister); ok {
 			return l.HardLinks(ctx, ino)
 		}
@@ -158,7 +160,7 @@ func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, err
 	})
 }
 
-// Parent is of vfs.FS.
+// Parent implements vfs.FS.
 func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name string, err error) {
 	err = do(ctx, fs, func(v Volume) (err error) {
 		dir, name, err = v.Parent(ctx, ino)
@@ -169,7 +171,7 @@ func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (dir fsapi.Ino, name st
 
 // CachedResult implements vfs.FS.
 func (fs *FS) CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error) {
-	return ask(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.CachedResult(ctx, r) })
+	return withVolume(ctx, fs, func(v Volume) (fsapi.Attr, error) { return v.CachedResult(ctx, r) })
 }
 
 var _ vfs.Combiner = (*FS)(nil)

@@ -1,11 +1,12 @@
-// Package ondemand is a volume that is opened when somebody uses it, and closed when nobody does any more: a vfs.FS
-// that costs nothing in between.
+// Package ondemand provides a vfs.FS that opens its volume at the first call and can close it again when it is
+// idle, so that an unused volume costs nothing.
 //
-// It owns: when the volume is open. It must not know what that means, or where the volume is.
-//
-// Files and directories are those of the volume itself, which says by Idle that none is open.
+// The package decides only when the volume is open. It must not know how or where the volume is opened. File
+// and directory handles are those of the underlying volume and are not tracked here: Volume.Idle reports
+// whether any is open.
 //
 // # Goroutines
 //
-// There is one while the volume is being opened. Whoever calls waits for it, as long as Options.Timeout.
+// One goroutine runs during each attempt to open the volume. Concurrent calls share that attempt, and retry
+// until Options.Timeout has passed.
 package ondemand

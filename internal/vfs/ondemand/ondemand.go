@@ -16,26 +16,26 @@ type Volume interface {
 	vfs.FS
 	// Idle reports whether nothing is open or locked, and everything is saved.
 	Idle() bool
-	// Close saves everything, and ends the use. Nothing may be called after it.
+	// Close saves all changes and releases the volume. No method may be called afterwards.
 	Close(ctx context.Context) error
 }
 
 // Options of New. Open and Timeout must be set.
 type Options struct {
-	// Open tries once to open the volume. An error of kind Unauthorized, Access, NotSupported or NotExist means that
-	// another attempt will not do better.
+	// Open makes one attempt to open the volume. Errors of the kinds Unauthorized, Access, NotSupported,
+	// NotExist and Closed are permanent; all others are retried.
 	Open func(ctx context.Context) (Volume, error)
-	// Timeout is for how long a call waits until the volume can be opened.
+	// Timeout is how long a call keeps retrying Open before it fails with fsapi.TimedOut.
 	Timeout time.Duration
-	// Patient, where set, reports whether a call is exempt from Timeout.
+	// Patient reports whether a call is exempt from Timeout. It may be nil.
 	Patient func(context.Context) bool
-	Clock   clock.Clock // clock.Real
+	Clock   clock.Clock // defaults to clock.Real
 }
 
-// Between attempts to open a volume, and for how long one may go on.
+// The pause between attempts to open the volume, and the time limit of each.
 const (
-	pause   = 250 * time.Millisecond
-	attempt = 10 * time.Second
+	retryDelay     = 250 * time.Millisecond
+	attemptTimeout = 10 * time.Second
 )
 
 // FS is a volume that is open while it is used. Safe for concurrent use.
@@ -43,39 +43,39 @@ type FS struct {
 	o     Options
 	watch watchers
 
-	mu      sync.Mutex
-	open    Volume    // nil: it is not open; guarded by mu
-	unwatch func()    // of open; guarded by mu
-	calls   int       // under way in open; guarded by mu
-	used    time.Time // when the last of them ended; guarded by mu
-	trying  *trial    // nil: nobody opens it now; guarded by mu
-	over    error     // why it cannot be used any more; nil: it can; guarded by mu
+	mu        sync.Mutex
+	open      Volume       // nil while the volume is closed; guarded by mu
+	unwatch   func()       // stops watching the open volume; guarded by mu
+	calls     int          // number of calls in flight; guarded by mu
+	used      time.Time    // when the last call ended; guarded by mu
+	opening   *openAttempt // the attempt in progress, or nil; guarded by mu
+	closedErr error        // set by Close, and returned by all later calls; guarded by mu
 }
 
-// trial is an attempt to open the volume.
-type trial struct {
-	ended chan struct{}
-	late  bool  // the volume was suspended since: it may be another by now; guarded by FS.mu
-	err   error // valid once ended is closed
+// openAttempt is one call of Options.Open, shared by all calls that wait for it.
+type openAttempt struct {
+	ended     chan struct{}
+	suspended bool  // Suspend was called meanwhile, so the result may be an outdated volume; guarded by FS.mu
+	err       error // valid once ended is closed
 }
 
-// errLate ends an attempt that was late. Whoever waits has it made again.
-var errLate = fsapi.Errorf(fsapi.Busy, "the volume was closed while it was being opened")
+// errSuspended fails an attempt that raced with Suspend. It is not permanent, so the waiting calls retry.
+var errSuspended = fsapi.Errorf(fsapi.Busy, "the volume was closed while it was being opened")
 
 var _ vfs.FS = (*FS)(nil)
 
-// New makes the FS. It opens nothing.
+// New returns an FS whose volume is still closed.
 func New(o Options) *FS {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	return &FS{o: o}
 }
 
-// use is the volume, open until done is called.
-func (fs *FS) use(ctx context.Context) (v Volume, done func(), err error) {
+// acquire returns the volume, and opens it first if necessary. The call counts as in flight until done is called.
+func (fs *FS) acquire(ctx context.Context) (v Volume, done func(), err error) {
 	for since := fs.o.Clock.Now(); ; {
-		v, t, err := fs.look()
+		v, t, err := fs.acquireOrStartOpen()
 		if v != nil || err != nil {
-			return v, fs.done, err
+			return v, fs.release, err
 		}
 		select {
 		case <-t.ended:
@@ -85,64 +85,69 @@ func (fs *FS) use(ctx context.Context) (v Volume, done func(), err error) {
 		switch {
 		case t.err == nil:
 			continue
-		case final(t.err):
+		case isPermanent(t.err):
 			return nil, nil, t.err
 		case fs.o.Clock.Now().Sub(since) >= fs.o.Timeout && (fs.o.Patient == nil || !fs.o.Patient(ctx)):
 			return nil, nil, fsapi.Errorf(fsapi.TimedOut, "%w", t.err)
 		}
-		_ = clock.Sleep(ctx, fs.o.Clock, pause)
+		_ = clock.Sleep(ctx, fs.o.Clock, retryDelay)
 	}
 }
 
-// look is the volume where it is open, for a call that has begun; else the attempt to open it.
-func (fs *FS) look() (Volume, *trial, error) {
+// acquireOrStartOpen does not block. If the volume is open, it returns the volume and counts a call in flight.
+// Otherwise it returns the attempt to wait for, and starts one if none is in progress.
+func (fs *FS) acquireOrStartOpen() (Volume, *openAttempt, error) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	switch {
-	case fs.over != nil:
-		return nil, nil, fs.over
+	case fs.closedErr != nil:
+		return nil, nil, fs.closedErr
 	case fs.open != nil:
 		fs.calls++
 		return fs.open, nil, nil
-	case fs.trying == nil:
-		fs.trying = &trial{ended: make(chan struct{})}
-		go fs.try(fs.trying)
+	case fs.opening == nil:
+		fs.opening = &openAttempt{ended: make(chan struct{})}
+		go fs.runAttempt(fs.opening)
 	}
-	return nil, fs.trying, nil
+	return nil, fs.opening, nil
 }
 
-func (fs *FS) try(t *trial) {
-	ctx, cancel := context.WithTimeout(context.Background(), attempt)
+// runAttempt opens the volume and installs it, unless Close or Suspend was called in the meantime.
+func (fs *FS) runAttempt(t *openAttempt) {
+	ctx, cancel := context.WithTimeout(context.Background(), attemptTimeout)
 	defer cancel()
 	v, err := fs.o.Open(ctx)
 	fs.mu.Lock()
-	refused := fs.over
-	if refused == nil && t.late {
-		refused = errLate
+	refused := fs.closedErr
+	if refused == nil && t.suspended {
+		refused = errSuspended
 	}
-	if fs.trying = nil; err == nil && refused == nil {
-		fs.open, fs.unwatch, fs.used = v, v.Watch(func(c fsapi.Change) { fs.watch.Notify(c) }), fs.o.Clock.Now()
+	fs.opening = nil
+	if err == nil && refused == nil {
+		fs.open = v
+		fs.unwatch = v.Watch(func(c fsapi.Change) { fs.watch.Notify(c) })
+		fs.used = fs.o.Clock.Now()
 	}
 	fs.mu.Unlock()
 	if err == nil && refused != nil {
 		err = refused
-		_ = v.Close(ctx) // nobody has used it
+		_ = v.Close(ctx) // no call has used it, so it has nothing to save
 	}
 	if err == nil {
-		fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown}) // while it was closed
+		fs.watch.Notify(fsapi.Change{Kind: fsapi.ChangeUnknown}) // the watchers missed all changes while it was closed
 	}
 	t.err = err
 	close(t.ended)
 }
 
-func (fs *FS) done() {
+func (fs *FS) release() {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	fs.calls--
 	fs.used = fs.o.Clock.Now()
 }
 
-func final(err error) bool {
+func isPermanent(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.Unauthorized, fsapi.Access, fsapi.NotSupported, fsapi.NotExist, fsapi.Closed:
 		return true
@@ -150,7 +155,8 @@ func final(err error) bool {
 	return false
 }
 
-// Rest closes the volume where nobody has used it for a time. open reports whether it still is.
+// Rest closes the volume if it is idle, has no watcher, and has had no call for the duration unused. It reports
+// whether the volume is still open.
 func (fs *FS) Rest(ctx context.Context, unused time.Duration) (open bool, err error) {
 	fs.mu.Lock()
 	v := fs.open
@@ -169,23 +175,23 @@ func (fs *FS) Rest(ctx context.Context, unused time.Duration) (open bool, err er
 	return false, v.Close(ctx)
 }
 
-// Close saves everything, and refuses all calls with why from then on. Where that is not done before ctx ends, the
-// error says what is lost.
+// Close saves all changes and closes the volume for good: later calls fail with why, which must not be nil. If
+// ctx ends before everything is saved, the error describes the loss.
 func (fs *FS) Close(ctx context.Context, why error) error {
 	fs.mu.Lock()
-	fs.over = why
+	fs.closedErr = why
 	fs.mu.Unlock()
 	return fs.Suspend(ctx)
 }
 
-// Suspend saves everything, and closes the volume though files may be open: these cannot be used any more. The next call
-// opens it again.
+// Suspend saves all changes and closes the volume even if files are open; their handles become unusable. The
+// next call opens the volume again.
 func (fs *FS) Suspend(ctx context.Context) error {
 	fs.mu.Lock()
 	v, unwatch := fs.open, fs.unwatch
 	fs.open, fs.unwatch = nil, nil
-	if fs.trying != nil {
-		fs.trying.late = true
+	if fs.opening != nil {
+		fs.opening.suspended = true
 	}
 	fs.mu.Unlock()
 	if v == nil {
@@ -195,14 +201,14 @@ func (fs *FS) Suspend(ctx context.Context) error {
 	return v.Close(ctx)
 }
 
-// IsOpen reports whether the volume is open now, or about to be.
+// IsOpen reports whether the volume is open or being opened.
 func (fs *FS) IsOpen() bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	return fs.open != nil || fs.trying != nil
+	return fs.open != nil || fs.opening != nil
 }
 
-// watchers are vfs.Watchers that say whether there are any.
+// watchers adds a count of the subscribers to vfs.Watchers.
 type watchers struct {
 	vfs.Watchers
 	mu    sync.Mutex
@@ -221,12 +227,12 @@ func (w *watchers) add(n int) {
 	w.count += n
 }
 
-// Watch implements vfs.FS. The volume is open as long as somebody watches, from the first call on.
+// Watch implements vfs.FS. It starts to open the volume, which is not closed as idle while it has a watcher.
 func (fs *FS) Watch(fn func(fsapi.Change)) (stop func()) {
 	fs.watch.add(1)
 	end := fs.watch.Add(fn)
-	if v, _, _ := fs.look(); v != nil { // else it is opened meanwhile
-		fs.done()
+	if v, _, _ := fs.acquireOrStartOpen(); v != nil { // otherwise the volume opens in the background
+		fs.release()
 	}
 	return sync.OnceFunc(func() {
 		end()
