@@ -13,20 +13,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Layer is where a call was made.
+// Layer is the level of the system at which a call was made.
 type Layer uint8
 
 // The layers.
 const (
-	File   Layer = iota // of a volume, by a client
-	Drive               // of a drive, by Strake
-	Bucket              // a request to the provider of a bucket, by Strake
+	File   Layer = iota // a client's call of a volume
+	Drive               // Strake's call of a drive
+	Bucket              // Strake's request to the provider of a bucket
 )
 
-// String is the layer's name.
+// String returns the layer's name.
 func (l Layer) String() string { return [...]string{"file", "drive", "bucket"}[l] }
 
-// Call is one that has ended. Who is told of it must not change it, nor keep it.
+// Call describes a completed call. Observers must neither modify nor retain it.
 type Call struct {
 	Layer Layer
 	Op    string // read, lookup, …
@@ -37,8 +37,8 @@ type Call struct {
 	// Read and Written are bytes that the call moved.
 	Read, Written int64
 
-	// Of files: the volume and the inode, or the name in that directory. ToDir and To are
-	// where a rename leads.
+	// These fields are set in the File layer. If Name is set, Ino is the directory that contains the name.
+	// ToDir and To are the target of a rename.
 	FS     vfs.FS
 	Ino    fsapi.Ino
 	Name   string
@@ -46,13 +46,13 @@ type Call struct {
 	To     string
 	Caller vfs.Caller
 
-	// Of drives and buckets: which, and the blob or key.
+	// These fields are set in the other layers: the name of the drive, and the blob or object key.
 	Place string
 	Key   string
 }
 
-// Failed reports whether the call failed in a way that people look for: that there is no such
-// name, or that another holds a lock, is an answer.
+// Failed reports whether the call ended with an error that deserves attention. Routine results, such as a
+// missing name or a lock conflict, do not count.
 func (c *Call) Failed() bool {
 	if c.Err == nil || errors.Is(c.Err, io.EOF) {
 		return false
@@ -64,21 +64,21 @@ func (c *Call) Failed() bool {
 	return true
 }
 
-// Observer is told of calls, by those who made them: it must be fast.
+// Observer receives completed calls. Called runs concurrently on the goroutines that made them, so it must be fast.
 type Observer interface {
 	Called(ctx context.Context, c *Call)
 }
 
-// Hub tells observers of calls. The zero Hub has none. Safe for concurrent use.
+// Hub distributes calls to observers. The zero value is ready to use. It is safe for concurrent use.
 type Hub struct {
-	all atomic.Pointer[[]Observer] // nil: none
-	mu  sync.Mutex                 // held while all changes
+	all atomic.Pointer[[]Observer] // copied on write; nil if there is no observer
+	mu  sync.Mutex                 // serializes updates of all
 }
 
-// Wanted reports whether anybody would hear of a call. Those who make calls ask it first.
+// Wanted reports whether the hub has an observer. Producers check it before they build a Call.
 func (h *Hub) Wanted() bool { return h.all.Load() != nil }
 
-// Tell tells all observers.
+// Tell passes c to every observer.
 func (h *Hub) Tell(ctx context.Context, c *Call) {
 	if all := h.all.Load(); all != nil {
 		for _, o := range *all {
@@ -87,10 +87,10 @@ func (h *Hub) Tell(ctx context.Context, c *Call) {
 	}
 }
 
-// Add has an observer, whose type must be comparable, hear of calls from now on.
+// Add registers an observer, whose type must be comparable. Adding it again has no effect.
 func (h *Hub) Add(o Observer) { h.change(o, true) }
 
-// Remove ends that. A call that is told of right now may still reach it.
+// Remove unregisters an observer. A concurrent Notify may still call it.
 func (h *Hub) Remove(o Observer) { h.change(o, false) }
 
 func (h *Hub) change(o Observer, add bool) {
@@ -117,8 +117,7 @@ func (h *Hub) change(o Observer, add bool) {
 // maxDepth bounds the directories of a path that is looked up.
 const maxDepth = 256
 
-// Path is where an inode is in its volume, beginning with a slash; "" where it has no name
-// any more.
+// Path returns the absolute path of an inode in its volume, or "" if it cannot be found, as after an unlink.
 func Path(ctx context.Context, fs vfs.FS, ino fsapi.Ino) string {
 	var names []string
 	for range maxDepth {
@@ -142,7 +141,7 @@ func Path(ctx context.Context, fs vfs.FS, ino fsapi.Ino) string {
 	return b.String()
 }
 
-// Child is the path of a name in a directory; "" where that has none.
+// Child joins the result of Path with a name. It returns "" if dir is "".
 func Child(dir, name string) string {
 	switch {
 	case dir == "" || name == "":

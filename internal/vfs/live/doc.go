@@ -1,8 +1,8 @@
-// Package live is what happens now: calls of files, drives and buckets, as they end.
+// Package live lets users observe the calls of volumes, drives and buckets as they complete.
 //
-// It owns: who hears of them (Hub), what they come to within the last seconds (Recorder),
-// and which of them somebody wants to see (Filter, Feed). It must not know who makes calls,
-// nor how they are shown. While nobody looks, a call costs one load of a pointer.
+// Producers report each call to a Hub, which passes it to its observers. A Recorder aggregates the calls of the
+// last seconds, and a Feed streams those that match a Filter. The package must not know the producers, or how
+// calls are displayed. Without observers, a call costs one atomic load.
 //
-// Locks: each type's mu, alone; Hub holds none while it tells.
+// Locks: Recorder.mu is taken before Hub.mu. A Hub holds no lock while it calls observers.
 package live

@@ -12,13 +12,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Filter says which calls somebody wants to see: those that match all that is set. What only
-// calls of files have leaves out the others.
+// Filter selects the calls that match all of its non-zero fields. Setting a field that applies only to the File
+// layer excludes the other layers.
 type Filter struct {
 	Layers []Layer  // empty: all
 	Ops    []string // empty: all
-	// Path is a file or a directory with all in it, or, where it has *, ? or [, a pattern of
-	// path.Match for the whole path or, without a slash, for the last name.
+	// Path selects a file, or a directory and everything below it. If it contains *, ? or [, it is a pattern
+	// for path.Match, which applies to the whole path, or to the last name if the pattern has no slash.
 	Path   string
 	Volume string
 	User   string // uid, or name
@@ -26,10 +26,10 @@ type Filter struct {
 	Door   string
 	Drive  string
 	Slower time.Duration
-	Failed bool // only those
+	Failed bool // only calls for which Call.Failed is true
 }
 
-// Check refuses what matches nothing whatever happens.
+// Check returns fsapi.Invalid for a malformed pattern or a negative duration.
 func (f *Filter) Check() error {
 	if _, err := path.Match(f.Path, ""); err != nil {
 		return fsapi.Errorf(fsapi.Invalid, "path %q: a [ without its ]; write \\[ for the character", f.Path)
@@ -40,20 +40,20 @@ func (f *Filter) Check() error {
 	return nil
 }
 
-// ofFiles reports whether only calls of files can match.
-func (f *Filter) ofFiles() bool {
+// filesOnly reports whether only calls of the File layer can match.
+func (f *Filter) filesOnly() bool {
 	return f.Path != "" || f.Volume != "" || f.User != "" || f.Client != "" || f.Door != ""
 }
 
-// quick is what can be said before a call is described.
-func (f *Filter) quick(c *Call) bool {
+// matchesCall checks the cheap conditions, which need no lookup of a path or user.
+func (f *Filter) matchesCall(c *Call) bool {
 	door, _, _ := strings.Cut(c.Caller.Door, ":")
 	switch {
 	case len(f.Layers) > 0 && !slices.Contains(f.Layers, c.Layer),
 		len(f.Ops) > 0 && !slices.Contains(f.Ops, c.Op),
 		c.Took < f.Slower,
 		f.Failed && !c.Failed(),
-		c.Layer != File && f.ofFiles(),
+		c.Layer != File && f.filesOnly(),
 		c.Layer == File && f.Drive != "",
 		f.Drive != "" && f.Drive != c.Place,
 		f.Door != "" && f.Door != door && f.Door != c.Caller.Door:
@@ -62,58 +62,60 @@ func (f *Filter) quick(c *Call) bool {
 	return true
 }
 
-// matches is what quick left open.
-func (f *Filter) matches(e *Event) bool {
+// matchesEvent checks the conditions that matchesCall cannot.
+func (f *Filter) matchesEvent(e *Event) bool {
 	switch {
 	case f.Volume != "" && f.Volume != e.Volume,
 		f.User != "" && f.User != e.User && (!e.Caller.HasUid || f.User != strconv.FormatUint(uint64(e.Caller.Uid), 10)),
 		f.Client != "" && f.Client != e.Caller.Address && f.Client != e.Program:
 		return false
 	}
-	return f.Path == "" || under(f.Path, e.Path) || e.To != "" && under(f.Path, e.To)
+	return f.Path == "" || matchesPath(f.Path, e.Path) || e.To != "" && matchesPath(f.Path, e.To)
 }
 
-// under reports whether a path is what a pattern says, or below it.
-func under(pattern, name string) bool {
+// matchesPath reports whether the path name matches a pattern as described at Filter.Path.
+func matchesPath(pattern, name string) bool {
 	if strings.ContainsAny(pattern, `*?[\`) {
 		if !strings.Contains(pattern, "/") {
 			name = path.Base(name)
 		}
-		ok, _ := path.Match(pattern, name) // Check has seen the pattern
+		ok, _ := path.Match(pattern, name) // Check has validated the pattern
 		return ok
 	}
 	pattern = "/" + strings.Trim(pattern, "/")
 	return name == pattern || pattern == "/" && name != "" || strings.HasPrefix(name, pattern+"/")
 }
 
-// Event is a call as people see it. It shares nothing with the Call.
+// Event is a copy of a Call with its paths and names resolved for display. Call.FS and Call.Err are cleared, so
+// a reader may retain it.
 type Event struct {
 	Call
 	Volume   string
-	Path, To string // in the volume, beginning with a slash; empty: none, or it was deleted
+	Path, To string // absolute paths in the volume; empty if there is none, or the file was deleted
 	Program  string
-	User     string // who signed in, where the door knows a name
-	Error    string // its kind, in words
-	Bad      bool   // as Call.Failed
-	Missed   int64  // events lost just before this one, as nobody took them in time
+	User     string // the name of the authenticated user, if the door knows it
+	Error    string // the text of the error's kind
+	Bad      bool   // the result of Call.Failed
+	Missed   int64  // number of events dropped just before this one because the reader was too slow
 }
 
-// Describe says of a call what only others know: Volume, Program and User.
+// Describe fills in the fields of e that this package cannot resolve: Volume, Program and User.
 type Describe func(ctx context.Context, c *Call, e *Event)
 
 // maxWaiting is how many events a Feed keeps for a reader that is slow.
 const maxWaiting = 4096
 
-// Feed is the calls that match a filter, for one reader. Safe for concurrent use.
+// Feed streams the calls that match a filter to one reader. It never makes a call wait for the reader: when its
+// queue is full, it drops events and counts them. It is safe for concurrent use.
 type Feed struct {
 	hub      *Hub
 	filter   Filter
 	describe Describe
 	events   chan Event
-	missed   atomic.Int64 // since the last event that was kept
+	missed   atomic.Int64 // events dropped since the last one that was queued
 }
 
-// NewFeed begins one, which the caller closes.
+// NewFeed registers a new feed with hub. The caller must close it.
 func NewFeed(hub *Hub, f Filter, d Describe) *Feed {
 	feed := &Feed{hub: hub, filter: f, describe: d, events: make(chan Event, maxWaiting)}
 	hub.Add(feed)
@@ -123,34 +125,34 @@ func NewFeed(hub *Hub, f Filter, d Describe) *Feed {
 // Close ends the feed.
 func (f *Feed) Close() { f.hub.Remove(f) }
 
-// Events are what happened, as it ended. The channel is never closed.
+// Events returns the channel of matching calls. It is never closed.
 func (f *Feed) Events() <-chan Event { return f.events }
 
-// Missed is how many events were lost since the last that is in Events, and counts anew.
+// Missed returns the number of events dropped since the last one that was queued, and resets that count.
 func (f *Feed) Missed() int64 { return f.missed.Swap(0) }
 
 // Called implements Observer.
 func (f *Feed) Called(ctx context.Context, c *Call) {
-	if !f.filter.quick(c) {
+	if !f.filter.matchesCall(c) {
 		return
 	}
-	if len(f.events) == cap(f.events) && !f.filter.ofFiles() { // there is no use in describing it
+	if len(f.events) == cap(f.events) && !f.filter.filesOnly() { // the call matches and will be dropped: skip the lookups
 		f.missed.Add(1)
 		return
 	}
 	e := Event{Call: *c}
 	if c.Layer == File {
-		look := context.WithoutCancel(ctx)
-		e.Path = Child(Path(look, c.FS, c.Ino), c.Name)
+		lookupCtx := context.WithoutCancel(ctx)
+		e.Path = Child(Path(lookupCtx, c.FS, c.Ino), c.Name)
 		if c.To != "" {
-			e.To = Child(Path(look, c.FS, c.ToDir), c.To)
+			e.To = Child(Path(lookupCtx, c.FS, c.ToDir), c.To)
 		}
 	}
 	if c.Err != nil {
 		e.Error, e.Bad = fsapi.KindOf(c.Err).Error(), c.Failed()
 	}
 	f.describe(ctx, c, &e)
-	if !f.filter.matches(&e) {
+	if !f.filter.matchesEvent(&e) {
 		return
 	}
 	e.FS, e.Err = nil, nil

@@ -17,7 +17,7 @@ func TestUnder(t *testing.T) {
 		{"/a", "/a", true}, {"/a", "/a/b", true}, {"/a", "/ab", false}, {"a/", "/a/b", true}, {"/", "/x", true}, {"/", "", false},
 		{"*.db", "/a/x.db", true}, {"*.db", "/a.db/x", false}, {"/a/*.db", "/a/x.db", true}, {"/a/*.db", "/a/b/x.db", false},
 	} {
-		if got := under(c.pattern, c.name); got != c.want {
+		if got := matchesPath(c.pattern, c.name); got != c.want {
 			t.Errorf("%q under %q: %v", c.name, c.pattern, got)
 		}
 	}
@@ -70,18 +70,18 @@ func TestFilter(t *testing.T) {
 		{Filter{Layers: []Layer{Drive, Bucket}}, false, false, true},
 		{Filter{Ops: []string{"write"}}, false, false, false},
 	} {
-		if a, b, d := c.f.quick(&file), c.f.quick(&failed), c.f.quick(&drive); a != c.file || b != c.failed || d != c.drive {
+		if a, b, d := c.f.matchesCall(&file), c.f.matchesCall(&failed), c.f.matchesCall(&drive); a != c.file || b != c.failed || d != c.drive {
 			t.Errorf("%+v: %v %v %v", c.f, a, b, d)
 		}
 	}
 	e := Event{Call: file, Volume: "main", Path: "/a", Program: "dd"}
 	for _, f := range []Filter{{User: "7"}, {Client: "dd"}, {Volume: "main"}, {Path: "a"}} {
-		if !f.matches(&e) {
+		if !f.matchesEvent(&e) {
 			t.Errorf("%+v does not match", f)
 		}
 	}
 	for _, f := range []Filter{{User: "8"}, {Client: "cp"}, {Volume: "x"}, {Path: "b"}} {
-		if f.matches(&e) {
+		if f.matchesEvent(&e) {
 			t.Errorf("%+v matches", f)
 		}
 	}

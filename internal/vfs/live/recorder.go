@@ -12,24 +12,25 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Bounds of what a Recorder holds.
+// Limits of a Recorder.
 const (
-	// MaxWindow is how far back it remembers.
+	// MaxWindow is the longest period that Last can return.
 	MaxWindow = 30 * time.Second
-	// Patience is how long after the last question it goes on listening.
+	// Patience is how long a Recorder keeps recording after the last call of Listen.
 	Patience = time.Minute
 
-	maxClients = 256 // of a second
-	maxFiles   = 512 // of a second
-	maxDoors   = 32  // of a second
+	maxClients = 256 // per second
+	maxFiles   = 512 // per second
+	maxDoors   = 32  // per second
 )
 
 const cells = int64(MaxWindow/time.Second) + 1
 
-// buckets of latencies: the n-th counts calls that took less than 2^n microseconds.
+// buckets is the size of a latency histogram. Bucket n counts the calls that took less than 2^n microseconds
+// and fit no earlier bucket.
 const buckets = 28
 
-// Sum is what some calls come to.
+// Sum holds the totals of a set of calls.
 type Sum struct {
 	Calls, Errors int64
 	Read, Written int64         // bytes
@@ -44,7 +45,7 @@ func (s *Sum) add(o *Sum) {
 	s.Took += o.Took
 }
 
-// Mean is what a call took.
+// Mean returns the average duration of a call, or 0 if there was none.
 func (s *Sum) Mean() time.Duration {
 	if s.Calls == 0 {
 		return 0
@@ -52,7 +53,7 @@ func (s *Sum) Mean() time.Duration {
 	return s.Took / time.Duration(s.Calls)
 }
 
-// Spread is a Sum that also knows how the calls differ.
+// Spread is a Sum with a latency histogram.
 type Spread struct {
 	Sum
 	took [buckets]int64
@@ -70,7 +71,7 @@ func (s *Spread) merge(o *Spread) {
 	}
 }
 
-// Quantile is what the share q of the calls took at most, up to a factor of two.
+// Quantile returns the q-quantile of the latency, for 0 ≤ q < 1, rounded up to a power of two of microseconds.
 func (s *Spread) Quantile(q float64) time.Duration {
 	want := int64(q * float64(s.Calls))
 	for i, n := range s.took {
@@ -81,12 +82,12 @@ func (s *Spread) Quantile(q float64) time.Duration {
 	return 0
 }
 
-// Client is who makes calls.
+// Client identifies the origin of calls.
 type Client struct {
 	Door    string
 	Address string
 	Uid     uint32
-	Known   bool // Uid is the user's
+	Known   bool // whether Uid is valid
 	Program string
 }
 
@@ -96,7 +97,7 @@ type Inode struct {
 	Ino fsapi.Ino
 }
 
-// Window is what happened within some seconds.
+// Window aggregates the calls of a period: in total, and by operation, door, client and file.
 type Window struct {
 	From, To time.Time
 	All      Spread
@@ -104,7 +105,7 @@ type Window struct {
 	Doors    map[string]*Spread
 	Clients  map[Client]*Sum
 	Files    map[Inode]*Sum
-	// Others are calls of clients for whom there was no room in Clients.
+	// Others sums the calls of the clients that did not fit into Clients.
 	Others Sum
 }
 
@@ -112,14 +113,15 @@ func newWindow() *Window {
 	return &Window{Ops: map[string]*Spread{}, Doors: map[string]*Spread{}, Clients: map[Client]*Sum{}, Files: map[Inode]*Sum{}}
 }
 
-// cell is what happened in one second.
+// cell holds the calls that ended in one second.
 type cell struct {
 	second int64 // since 1970
 	*Window
 }
 
-// Recorder adds up calls of files, for as long as somebody asks now and then. It takes a few
-// megabytes at most, whatever clients do. Safe for concurrent use.
+// Recorder aggregates the calls of the File layer in a ring of one-second cells. It records only while Listen
+// is called regularly, and otherwise removes itself from the hub. All its maps are bounded, so it takes a few
+// megabytes at most. It is safe for concurrent use.
 type Recorder struct {
 	// SkipRelayed leaves out the calls with vfs.Caller.Relayed. Set it before Listen.
 	SkipRelayed bool
@@ -128,13 +130,14 @@ type Recorder struct {
 	clock clock.Clock
 	names func(pid uint32) string
 
-	mu    sync.Mutex
-	asked time.Time   // when somebody asked last; zero: it does not listen. Guarded by mu
-	since time.Time   // when it began to listen; guarded by mu
-	cells [cells]cell // by second; guarded by mu
+	mu         sync.Mutex
+	lastListen time.Time   // time of the last Listen; zero while not recording; guarded by mu
+	since      time.Time   // when the recording began; guarded by mu
+	cells      [cells]cell // by second; guarded by mu
 }
 
-// NewRecorder makes one that does not listen yet. names tells the program of a thread.
+// NewRecorder returns a Recorder that starts to record at the first Listen. names returns the name of the
+// program to which a thread belongs.
 func NewRecorder(hub *Hub, c clock.Clock, names func(pid uint32) string) *Recorder {
 	return &Recorder{hub: hub, clock: c, names: names}
 }
@@ -159,33 +162,33 @@ func (r *Recorder) Called(_ context.Context, c *Call) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.asked.IsZero() {
+	if r.lastListen.IsZero() {
 		return
 	}
-	if end.Sub(r.asked) > Patience {
-		r.asked, r.cells = time.Time{}, [cells]cell{}
+	if end.Sub(r.lastListen) > Patience {
+		r.lastListen, r.cells = time.Time{}, [cells]cell{}
 		r.hub.Remove(r)
 		return
 	}
-	w := r.atLocked(end.Unix())
+	w := r.windowLocked(end.Unix())
 	w.All.add(&one, bucket)
-	spread(w.Ops, c.Op, 1<<10).add(&one, bucket)
+	histogramFor(w.Ops, c.Op, 1<<10).add(&one, bucket)
 	if who.Door != "" {
 		door, _, _ := strings.Cut(who.Door, ":") // fuse:DIR
-		spread(w.Doors, door, maxDoors).add(&one, bucket)
+		histogramFor(w.Doors, door, maxDoors).add(&one, bucket)
 	}
-	if s := sum(w.Clients, who, maxClients, false); s != nil {
+	if s := sumFor(w.Clients, who, maxClients, false); s != nil {
 		s.add(&one)
 	} else {
 		w.Others.add(&one)
 	}
 	if c.Ino != 0 && c.Name == "" {
-		sum(w.Files, Inode{c.FS, c.Ino}, maxFiles, true).add(&one)
+		sumFor(w.Files, Inode{c.FS, c.Ino}, maxFiles, true).add(&one)
 	}
 }
 
-// atLocked is what happened in a second. REQUIRES r.mu.
-func (r *Recorder) atLocked(second int64) *Window {
+// windowLocked returns the window of a Unix second, and recycles the cell if it holds an older one. REQUIRES r.mu.
+func (r *Recorder) windowLocked(second int64) *Window {
 	c := &r.cells[second%cells]
 	if c.Window == nil || c.second < second {
 		*c = cell{second, newWindow()}
@@ -193,10 +196,10 @@ func (r *Recorder) atLocked(second int64) *Window {
 	return c.Window
 }
 
-// spread is the entry of a key. Beyond most keys all others share one.
-func spread(m map[string]*Spread, key string, most int) *Spread {
+// histogramFor returns m[key], and creates it if necessary. Once m has limit keys, new keys share the entry "other".
+func histogramFor(m map[string]*Spread, key string, limit int) *Spread {
 	s := m[key]
-	if s == nil && len(m) >= most {
+	if s == nil && len(m) >= limit {
 		key = "other"
 		s = m[key]
 	}
@@ -207,20 +210,19 @@ func spread(m map[string]*Spread, key string, most int) *Spread {
 	return s
 }
 
-// sum is the entry of a key. Where there are most already, it takes the place of the least of
-// a few others if it may replace one, and is nil if not. What is hot stays: it would have to
-// be the least of them all each time.
-func sum[K comparable](m map[K]*Sum, key K, most int, replace bool) *Sum {
+// sumFor returns m[key], and creates it if necessary. If m already has limit keys, it returns nil, or with
+// replace evicts the entry with the fewest calls among eight sampled ones. Busy entries therefore survive.
+func sumFor[K comparable](m map[K]*Sum, key K, limit int, replace bool) *Sum {
 	if s := m[key]; s != nil {
 		return s
 	}
-	if len(m) >= most {
+	if len(m) >= limit {
 		if !replace {
 			return nil
 		}
 		var least K
 		n, seen := int64(-1), 0
-		for k, s := range m { // begins anywhere
+		for k, s := range m { // map iteration starts at a random entry
 			if n < 0 || s.Calls < n {
 				least, n = k, s.Calls
 			}
@@ -235,22 +237,21 @@ func sum[K comparable](m map[K]*Sum, key K, most int, replace bool) *Sum {
 	return s
 }
 
-// Listen says that somebody asks. It returns since when calls are counted, which is now where
-// nobody asked for a while.
+// Listen starts the recording, or extends it by IdleTimeout. It returns the time at which the recording began.
 func (r *Recorder) Listen() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.clock.Now()
-	if r.asked.IsZero() || now.Sub(r.asked) > Patience {
+	if r.lastListen.IsZero() || now.Sub(r.lastListen) > Patience {
 		r.since, r.cells = now, [cells]cell{}
 		r.hub.Add(r)
 	}
-	r.asked = now
+	r.lastListen = now
 	return r.since
 }
 
-// Last is what happened within the last seconds, up to the end of the last whole one; d is
-// rounded up to seconds, of which there is one at least. It belongs to the caller.
+// Last aggregates the period d that ends with the last complete second. d is rounded up to whole seconds, from
+// one second to MaxWindow. The caller owns the result.
 func (r *Recorder) Last(d time.Duration) *Window {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -261,7 +262,7 @@ func (r *Recorder) Last(d time.Duration) *Window {
 	if all.From.Before(r.since) {
 		all.From = r.since
 	}
-	if all.To.Sub(all.From) < time.Second { // it has just begun: what there is
+	if all.To.Sub(all.From) < time.Second { // the recording has just begun, so include the current second
 		all.To, end = r.clock.Now(), end+1
 	}
 	for _, c := range r.cells {
@@ -271,10 +272,10 @@ func (r *Recorder) Last(d time.Duration) *Window {
 		all.All.merge(&c.All)
 		all.Others.add(&c.Others)
 		for k, s := range c.Ops {
-			spread(all.Ops, k, 1<<10).merge(s)
+			histogramFor(all.Ops, k, 1<<10).merge(s)
 		}
 		for k, s := range c.Doors {
-			spread(all.Doors, k, maxDoors+1).merge(s)
+			histogramFor(all.Doors, k, maxDoors+1).merge(s)
 		}
 		merge(all.Clients, c.Clients)
 		merge(all.Files, c.Files)
