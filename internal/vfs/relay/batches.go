@@ -8,19 +8,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// batches passes a message.OpBatches on, and keeps large content here until the leader has had it stored. If it cannot,
-// it refuses the call: the door then writes files, whose bytes do not delay the control connection.
+// batches forwards a message.OpBatches. Content that is too large for the journal is staged for the duration of
+// the call. If it cannot be staged, the call is refused, and the door falls back to ordinary writes, whose data
+// does not delay the control connection.
 func (r *relay) batches(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q message.Batches
 	if err := message.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
 	switch {
-	case q.StagedID != 0: // it would name bytes that another mount wrote
+	case q.StagedID != 0: // a client must not refer to data that another mount has staged
 		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "only a node stages data")
 	case len(c.Data) <= message.MaxJournaledBatchBytes:
 		return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
-	case r.o.Staging == nil || r.sends.Load():
+	case r.o.Staging == nil || r.noStaging.Load():
 		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "this connection stages no data")
 	}
 	id, ok := r.o.Staging.put(new(writer), c.Data)

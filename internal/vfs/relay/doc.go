@@ -1,16 +1,17 @@
-// Package relay carries the sessions on a node to the leader, answers reads from the drives, and keeps what is written
-// until it is stored.
+// Package relay proxies the sessions on a node to the leader, so that metadata goes to the leader while file
+// data moves directly between the node and the drives.
 //
-// It owns: a connection on both of its ends, and what is in the staging buffer. It must not know how drives are reached, or what keys
-// there are: Options.Open does.
+// The package owns both ends of a proxied connection, and the staging buffer. It must not know how drives are
+// reached or how data is decrypted: Options.Open provides that.
 //
-// Calls, answers and notices go on as they came, with two exceptions:
+// Calls, replies and notices are forwarded unchanged, with two exceptions:
 //
-//   - Reads. The leader says where the bytes are if they are on drives of nodes (message.OpLocate), and where those are that a
-//     sequential reader wants next. If they cannot be read there after all, the leader sends them. An open may bring
-//     the first read with it (vfs.OpenAndRead).
-//   - Large writes. The leader is told of them without their bytes (message.OpStageWrite), which stay in the StagingBuffer until it
-//     has them stored from there, or fetches them. The client has them as well, and sends them if the staging buffer has lost them.
+//   - Reads. If the data is on the drives of nodes, the leader replies with its layout (message.OpLocate),
+//     including the read-ahead of a sequential reader. If the relay cannot read the data there, it falls back
+//     to a read from the leader. An open may include the first read (vfs.OpenAndRead).
+//   - Large writes. The relay keeps the data in the StagingBuffer and sends the leader only a reference to it
+//     (message.OpStageWrite). The leader later has this node store the data, or fetches it. The client retains
+//     its own copy, and sends it again if the staging buffer has lost it.
 //
-// Serve has the goroutines of an rpc.Server and an rpc.Client, and returns when both have ended.
+// Serve runs the goroutines of an rpc.Server and an rpc.Client, and returns when both have ended.
 package relay

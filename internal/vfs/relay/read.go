@@ -10,16 +10,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// read asks the leader where the bytes are, and reads them there.
+// read gets the layout of the range from the leader, and reads the data from the drives. A reply without a
+// header carries the data itself. If the drives fail, read forwards the original call.
 func (r *relay) read(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q message.Range
 	if err := message.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
-	ask := message.Locate{Handle: q.Handle, LocateRequest: r.readers.note(q.Handle, q.Off, q.N, r.o.Ahead)}
-	a, err := r.leader.Forward(ctx, message.OpLocate, message.Marshal(&ask), nil, c.ForwardBuffer)
+	locate := message.Locate{Handle: q.Handle, LocateRequest: r.readers.note(q.Handle, q.Off, q.N, r.o.Ahead)}
+	a, err := r.leader.Forward(ctx, message.OpLocate, message.Marshal(&locate), nil, c.ForwardBuffer)
 	if err != nil && fsapi.KindOf(err) == fsapi.NotSupported {
-		r.older.Store(true)
+		r.noLocate.Store(true)
 		return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
 	}
 	if err != nil || len(a.Head) == 0 {
@@ -39,8 +40,8 @@ func (r *relay) read(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	return rpc.Reply{Data: p}, nil
 }
 
-// open passes an open on, and adds the bytes of the first read where the leader says where they are. Without them the
-// client reads as usual.
+// open forwards an open. If the reply has the layout of the first read, open reads that data and attaches it.
+// If that fails, the client makes an ordinary read.
 func (r *relay) open(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q message.Open
 	if err := message.Unmarshal(c.Head, &q); err != nil {
@@ -61,48 +62,51 @@ func (r *relay) open(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	return a, nil
 }
 
-// fill fills p with the bytes of a read, and begins to load those that follow.
+// fill reads the range at q.Off from the drives into p, and starts to prefetch at.ReadAhead.
 func (r *relay) fill(ctx context.Context, at *vfs.Layout, q *message.Range, p []byte) error {
 	drives, err := r.o.Open(ctx, at)
 	if err != nil {
 		return err
 	}
-	if len(at.ReadAhead) > 0 { // what is wanted now comes first
+	if len(at.ReadAhead) > 0 { // queue the requested extents before the read-ahead
 		drives.Prefetch(at.Volume, at.Extents)
 	}
 	if n := drives.Prefetch(at.Volume, at.ReadAhead); n < len(at.ReadAhead) {
-		r.readers.loaded(q.Handle, at.ReadAhead[n].Off)
+		r.readers.rewind(q.Handle, at.ReadAhead[n].Off)
 	}
 	return vfs.ReadExtents(drives, at.Volume, at.Extents, p, q.Off, func(e *fsapi.Extent, off int64, p []byte) error {
 		return drives.ReadExtent(ctx, at.Volume, e, off-e.Off, p)
 	})
 }
 
-// readers watch handles for reading from one end to the other. Safe for concurrent use.
+// readers detects sequential reading on each handle, and sizes its read-ahead. It is safe for concurrent use.
 type readers struct {
 	mu  sync.Mutex
 	all map[uint64]run // by handle; guarded by mu
 }
 
-// run is the last reads of a handle, as far as each went on where another ended.
+// run describes the current sequence of roughly consecutive reads of a handle.
 type run struct {
-	next int64 // the end of the furthest
-	read int64 // their bytes
-	upto int64 // the end of what was loaded ahead
+	next int64 // the highest end offset of the reads
+	read int64 // total bytes read
+	upto int64 // end offset of the read-ahead so far
 }
 
 const (
-	// disorder is by how many times its size a read may miss the end of a run, and still belong to it: clients have several under way.
-	disorder = 16
-	// leastAhead is the window of a reader who has read as much.
-	leastAhead = 1 << 20
-	// aheadPart is the part of a run, one of so many, that is loaded beyond it. That bounds what crosses the network in vain
-	// when the reader stops, as one of a range does.
-	aheadPart = 4
+	// maxReorder is how far a read may be from the end of a run and still belong to it, in multiples of its
+	// size. Clients have several reads in flight, which arrive out of order.
+	maxReorder = 16
+	// minAhead is the smallest read-ahead window, in bytes, once a run is that long. The window of a shorter
+	// run equals its length.
+	minAhead = 1 << 20
+	// aheadDivisor limits the window of a long run to a fraction of its length. That bounds the traffic that is
+	// wasted when the reader stops, as at the end of an HTTP range.
+	aheadDivisor = 4
 )
 
-// note counts a read, and says what to load ahead of it: up to most bytes, when half of what was loaded before has been read.
-func (rs *readers) note(handle uint64, off, n, most int64) vfs.LocateRequest {
+// note records a read of n bytes and returns the request for its layout. When half of the read-ahead window has
+// been consumed, the request also refills the window, which is at most limit bytes.
+func (rs *readers) note(handle uint64, off, n, limit int64) vfs.LocateRequest {
 	q, end := vfs.LocateRequest{Off: off, N: n}, off+n
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -110,10 +114,10 @@ func (rs *readers) note(handle uint64, off, n, most int64) vfs.LocateRequest {
 		rs.all = map[uint64]run{}
 	}
 	r := rs.all[handle]
-	if off < r.next-disorder*n || off > r.next+disorder*n {
+	if off < r.next-maxReorder*n || off > r.next+maxReorder*n {
 		r = run{}
 	}
-	window := min(max(r.read/aheadPart, min(r.read, leastAhead)), most)
+	window := min(max(r.read/aheadDivisor, min(r.read, minAhead)), limit)
 	r.next, r.read = max(r.next, end), r.read+n
 	if from := max(r.upto, r.next); window > 0 && from-r.next <= window/2 {
 		q.AheadFrom, q.AheadTo, r.upto = from, r.next+window, r.next+window
@@ -122,8 +126,8 @@ func (rs *readers) note(handle uint64, off, n, most int64) vfs.LocateRequest {
 	return q
 }
 
-// loaded notes that there was no room to load more than up to an offset: the next read asks for the rest.
-func (rs *readers) loaded(handle uint64, upto int64) {
+// rewind records that the prefetch ran out of memory at an offset, so that a later read requests the rest again.
+func (rs *readers) rewind(handle uint64, upto int64) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if r, ok := rs.all[handle]; ok {

@@ -13,33 +13,34 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// Options of Serve. Pool, Dial and Silence must be set.
+// Options configure Serve. Pool, Dial and IdleTimeout must be set.
 type Options struct {
 	Pool *rpc.Pool
 	// Dial connects to the leader.
 	Dial func(ctx context.Context) (net.Conn, error)
-	// Open gives what reads the extents of an answer from the drives; nil: the leader sends all bytes. So it does after an error,
-	// also of reading.
+	// Open returns a Reader for the drives in a layout. If Open is nil or fails, or if the Reader fails, the
+	// data is read from the leader instead.
 	Open func(ctx context.Context, at *vfs.Layout) (Reader, error)
 	// Ahead bounds the bytes that are loaded ahead of a sequential reader.
 	Ahead int64
-	// Staging keeps large writes until the leader has them stored; nil: all goes to the leader. Node is this
-	// machine's number. From HoldLeast bytes on a write counts as large.
+	// Staging holds large writes until they are stored. If it is nil, all data is sent to the leader. Node is
+	// this node's number, and MinStagedWrite is the size in bytes from which a write counts as large.
 	Staging   *StagingBuffer
 	Node      uint32
 	HoldLeast int
-	// Silence is after how long without a word the leader counts as gone: another may have taken its place.
+	// Silence is how long the leader may send nothing before the control connection is closed, since another
+	// node may have become the leader.
 	Silence time.Duration
 }
 
-// Reader reads from drives: blob.Store. Safe for concurrent use.
+// Reader reads extents from drives. blob.Store implements it. It must be safe for concurrent use.
 type Reader interface {
 	Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int
 	ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error
 }
 
-// Serve carries the connection of a mount, which it owns, until either end is gone. An error says why there is no
-// connection to the leader.
+// Serve proxies a mount's connection to the leader until either side disconnects, and closes the connection. It
+// returns an error if the leader cannot be reached.
 func Serve(ctx context.Context, mount net.Conn, o Options) error {
 	leader, err := o.Dial(ctx)
 	if err != nil {
@@ -47,20 +48,22 @@ func Serve(ctx context.Context, mount net.Conn, o Options) error {
 		return err
 	}
 	r := &relay{o: o}
-	begun := make(chan struct{}) // the mount has its welcome, which comes first
-	srv, _, err := rpc.Accept(mount, rpc.Versions{Min: message.MinVersion, Max: message.Version}, o.Pool, func(s *rpc.Server, hello []byte) (rpc.Handler, []byte, error) {
-		c, welcome, err := rpc.Connect(ctx, leader, rpc.Versions{Min: message.MinVersion, Max: message.Version}, hello, func(op uint16, head []byte) {
+	begun := make(chan struct{}) // closed after the handshake: no notice may overtake the welcome
+	versions := rpc.Versions{Min: message.MinVersion, Max: message.Version}
+	srv, _, err := rpc.Accept(mount, versions, o.Pool, func(s *rpc.Server, hello []byte) (rpc.Handler, []byte, error) {
+		c, welcome, err := rpc.Connect(ctx, leader, versions, hello, func(op uint16, head []byte) {
 			<-begun
 			_ = s.Notify(op, head) // an error ends the connection
 		})
 		var q message.Hello
 		r.mount = s
-		if r.leader = c; err == nil && message.Unmarshal(hello, &q) == nil && !q.Bulk {
+		r.leader = c
+		if err == nil && message.Unmarshal(hello, &q) == nil && !q.Bulk {
 			c.SetIdleTimeout(o.Silence)
 		}
 		if w := (message.Welcome{}); message.Unmarshal(welcome, &w) == nil && w.Forwarded {
-			r.older.Store(true)
-			r.sends.Store(true)
+			r.noLocate.Store(true)
+			r.noStaging.Store(true)
 		}
 		return r, welcome, err
 	})
@@ -78,18 +81,19 @@ func Serve(ctx context.Context, mount net.Conn, o Options) error {
 	return err
 }
 
-// relay answers the mount.
+// relay handles the calls of one connection of a mount.
 type relay struct {
-	o       Options
-	mount   *rpc.Server
-	leader  *rpc.Client
-	older   atomic.Bool // the leader does not say where bytes are
-	sends   atomic.Bool // the leader wants all that is written
-	readers readers
-	writers writers
+	o         Options
+	mount     *rpc.Server
+	leader    *rpc.Client
+	noLocate  atomic.Bool // the leader does not serve layouts on this connection
+	noStaging atomic.Bool // the leader does not accept staged writes on this connection
+	readers   readers
+	writers   writers
 }
 
-// maxHandles bounds the handles that are remembered: their files may be closed.
+// maxHandles bounds the maps of readers and writers. The relay does not track the closing of handles, so it
+// empties a map that is full.
 const maxHandles = 4096
 
 var _ rpc.Handler = (*relay)(nil)
@@ -97,8 +101,8 @@ var _ rpc.Handler = (*relay)(nil)
 // Notice implements rpc.Handler.
 func (r *relay) Notice(op uint16, head []byte) { _ = r.leader.Notify(op, head) }
 
-// Call implements rpc.Handler. Where the leader is lost, the mount loses its connection: it is to ask again, and an error would be an
-// answer.
+// Call implements rpc.Handler. If the connection to the leader breaks, Call closes the mount's connection too.
+// The mount then retransmits the call, whereas it would take an error reply as the final result.
 func (r *relay) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	a, err := r.call(ctx, c)
 	if errors.Is(err, rpc.ErrBroken) {
@@ -108,19 +112,19 @@ func (r *relay) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 }
 
 func (r *relay) call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
-	if c.Op == message.OpRead && r.o.Open != nil && !r.older.Load() {
+	if c.Op == message.OpRead && r.o.Open != nil && !r.noLocate.Load() {
 		return r.read(ctx, c)
 	}
-	if c.Op == message.OpOpen && r.o.Open != nil && !r.older.Load() {
+	if c.Op == message.OpOpen && r.o.Open != nil && !r.noLocate.Load() {
 		return r.open(ctx, c)
 	}
-	if c.Op == message.OpWrite && r.o.Staging != nil && !r.sends.Load() {
+	if c.Op == message.OpWrite && r.o.Staging != nil && !r.noStaging.Load() {
 		return r.write(ctx, c)
 	}
 	if c.Op == message.OpBatches {
 		return r.batches(ctx, c)
 	}
-	if c.Op == message.OpStageWrite { // it would name bytes that another mount wrote
+	if c.Op == message.OpStageWrite { // a client must not refer to data that another mount has staged
 		return rpc.Reply{Head: message.Marshal(&message.Written{NotStaged: true})}, nil
 	}
 	return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)

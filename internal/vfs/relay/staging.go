@@ -9,36 +9,38 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// StagingBuffer has what sessions on this machine wrote, until the leader has had it stored. What is lost with it their clients have still.
-// Safe for concurrent use.
+// StagingBuffer holds the data that sessions on this node have written, in memory, until the leader has had it
+// stored. It never has the only copy: clients retain their writes, so any item may be dropped. It is safe for
+// concurrent use.
 type StagingBuffer struct {
 	mu    sync.Mutex
-	most  int64           // guarded by mu
-	term  uint64          // of the leader that may ask for it; guarded by mu
+	limit int64           // in bytes; guarded by mu
+	term  uint64          // the current leader's term, or 0 if unknown; guarded by mu
 	bytes int64           // guarded by mu
 	all   map[uint64]item // guarded by mu
 }
 
-// item is what one call wrote.
+// item is the data of one staged call.
 type item struct {
-	data []byte // nobody changes it
+	data []byte // immutable
 	by   *writer
-	term uint64 // of the leader that knew of it
+	term uint64 // the leader's term when the item was staged
 	at   time.Time
 }
 
-// stagedTime is after how long an item is dropped: the leader's word that it is needed no more may have been lost.
-const stagedTime = 10 * time.Minute
+// maxItemAge is the age at which an item is dropped, in case the leader's message that releases it was lost.
+const maxItemAge = 10 * time.Minute
 
-// NewStagingBuffer makes a staging buffer for some bytes.
-func NewStagingBuffer(most int64) *StagingBuffer {
-	return &StagingBuffer{most: most, all: map[uint64]item{}}
+// NewStagingBuffer returns an empty buffer with a capacity of limit bytes.
+func NewStagingBuffer(limit int64) *StagingBuffer {
+	return &StagingBuffer{limit: limit, all: map[uint64]item{}}
 }
 
-// put takes a copy of data; ok is false where there is no room.
+// put stages a copy of data under a random, non-zero ID. ok is false if the buffer is full. The copy is made
+// outside the lock, so concurrent calls may exceed the limit by their size.
 func (s *StagingBuffer) put(by *writer, data []byte) (id uint64, ok bool) {
 	s.mu.Lock()
-	full := s.bytes+int64(len(data)) > s.most
+	full := s.bytes+int64(len(data)) > s.limit
 	s.mu.Unlock()
 	if full {
 		return 0, false
@@ -54,8 +56,8 @@ func (s *StagingBuffer) put(by *writer, data []byte) (id uint64, ok bool) {
 	return id, true
 }
 
-// Get is n bytes from off of what there is by an id. They must not be changed. fsapi.NotExist; fsapi.Invalid for a range that
-// it does not have.
+// Get returns n bytes of an item, starting at off. The caller must not modify them. It returns fsapi.NotExist
+// if the item is gone, and fsapi.Invalid if the range exceeds it.
 func (s *StagingBuffer) Get(id uint64, off, n int64) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,7 +71,8 @@ func (s *StagingBuffer) Get(id uint64, off, n int64) ([]byte, error) {
 	return i.data[off : off+n], nil
 }
 
-// Fetch is Get for bytes that go to the leader after all. Their writer's small writes go there at once from now on.
+// Fetch is like Get, for data that the leader transfers to itself. Staging saved nothing in that case, so the
+// handle's next small writes go directly to the leader.
 func (s *StagingBuffer) Fetch(id uint64, off, n int64) ([]byte, error) {
 	s.mu.Lock()
 	by := s.all[id].by
@@ -80,7 +83,7 @@ func (s *StagingBuffer) Fetch(id uint64, off, n int64) ([]byte, error) {
 	return s.Get(id, off, n)
 }
 
-// Done drops what the leader needs no more.
+// Done drops the items that the leader no longer needs.
 func (s *StagingBuffer) Done(ids ...uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,12 +100,13 @@ func (s *StagingBuffer) dropLocked(id uint64) {
 	}
 }
 
-// Lead says which leader there is, and is to be called now and then. What an older one knew of, clients write again.
+// Lead records the current leader's term, and must be called periodically. It drops expired items and those of
+// earlier terms, which clients send again to the new leader.
 func (s *StagingBuffer) Lead(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.term = max(s.term, term)
-	old := time.Now().Add(-stagedTime)
+	old := time.Now().Add(-maxItemAge)
 	for id, i := range s.all {
 		if i.term != 0 && i.term < s.term || i.at.Before(old) {
 			s.dropLocked(id)
@@ -110,9 +114,9 @@ func (s *StagingBuffer) Lead(term uint64) {
 	}
 }
 
-// Resize changes how many bytes it takes. What it has stays.
-func (s *StagingBuffer) Resize(most int64) {
+// Resize changes the capacity, in bytes. It drops no item.
+func (s *StagingBuffer) Resize(limit int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.most = most
+	s.limit = limit
 }

@@ -10,31 +10,32 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// HoldLeast is Options.HoldLeast for a node.
+// HoldLeast is the value of Options.MinStagedWrite that nodes use.
 const HoldLeast = 64 << 10
 
-// holdAfter is how many bytes small writes send before one of them stays here. Those that follow it stay, too, unless
-// the file is synced so often that they belong in the journal.
-const holdAfter = 512 << 10
+// stageAfter is how many bytes of small writes a handle sends to the leader before one is staged. The following
+// ones are then staged too, unless the file is synced so often that they belong in the journal.
+const stageAfter = 512 << 10
 
-// writer is a handle that is written. Safe for concurrent use.
+// writer holds the state that decides which writes of a handle are staged. It is safe for concurrent use.
 type writer struct {
-	staged  atomic.Int64 // its items in the staging buffer
-	sent    atomic.Int64 // bytes that went to the leader since the last large write
-	fetched atomic.Bool  // the leader has fetched an item since then
-	sends   atomic.Bool  // the leader wants all of its bytes
+	staged    atomic.Int64 // number of its items in the staging buffer
+	sent      atomic.Int64 // bytes that went to the leader since the last large write
+	fetched   atomic.Bool  // the leader has fetched an item since then
+	noStaging atomic.Bool  // the leader accepts no staged writes for this handle
 }
 
-// stays reports whether a write of n bytes is to stay here. A small one joins those that are here: it is stored with them,
-// and the leader would have to store them first if it overlapped them.
-func (w *writer) stays(n, least int) bool {
+// shouldStage reports whether to stage a write of n bytes. Writes of at least minSize bytes are staged. A
+// smaller one joins the handle's staged writes, if there are any, so that all are stored together; otherwise an
+// overlap would force the leader to store them first.
+func (w *writer) shouldStage(n, minSize int) bool {
 	switch {
-	case w.sends.Load():
+	case w.noStaging.Load():
 		return false
-	case n >= least:
+	case n >= minSize:
 	case w.staged.Load() > 0 && !w.fetched.Load():
 		return true
-	case w.sent.Add(int64(n)) < holdAfter:
+	case w.sent.Add(int64(n)) < stageAfter:
 		return false
 	}
 	w.sent.Store(0)
@@ -42,7 +43,7 @@ func (w *writer) stays(n, least int) bool {
 	return true
 }
 
-// writers are those of a connection. Safe for concurrent use.
+// writers holds the writer of each handle of a connection. It is safe for concurrent use.
 type writers struct {
 	mu  sync.Mutex
 	all map[uint64]*writer // by handle; guarded by mu
@@ -62,17 +63,18 @@ func (ws *writers) of(handle uint64) *writer {
 	return w
 }
 
-// write keeps the bytes here, or passes them on.
+// write stages a write if that is safe and worthwhile, and otherwise forwards it with its data.
 func (r *relay) write(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q message.Write
 	if err := message.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Reply{}, err
 	}
-	kept := q.Data.Seq != 0 && !q.IsRetransmit && q.Data.AckedAt.IsZero() // by the client, and not made before
-	if w := r.writers.of(q.Handle); kept && len(c.Data) > 0 && !q.Append && w.stays(len(c.Data), r.o.HoldLeast) {
+	// Only the first transmission of a write that the client retains for replay may be staged.
+	replayable := q.Data.Seq != 0 && !q.IsRetransmit && q.Data.AckedAt.IsZero()
+	if w := r.writers.of(q.Handle); replayable && len(c.Data) > 0 && !q.Append && w.shouldStage(len(c.Data), r.o.HoldLeast) {
 		if id, ok := r.o.Staging.put(w, c.Data); ok {
-			a, held, err := r.hold(ctx, c, &q, w, id)
-			if held {
+			a, staged, err := r.announceStaged(ctx, c, &q, w, id)
+			if staged {
 				return a, nil
 			}
 			r.o.Staging.Done(id)
@@ -84,22 +86,25 @@ func (r *relay) write(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	return r.leader.Forward(ctx, c.Op, c.Head, c.Data, c.ForwardBuffer)
 }
 
-// hold tells the leader of a write. After an error it may know of it: then the client has the bytes.
-func (r *relay) hold(ctx context.Context, c *rpc.Call, q *message.Write, w *writer, id uint64) (a rpc.Reply, held bool, err error) {
-	a, err = r.leader.Forward(ctx, message.OpStageWrite, message.Marshal(&message.StageWrite{N: int64(len(c.Data)), Node: r.o.Node, ID: id, Write: *q}), nil, c.ForwardBuffer)
+// announceStaged sends the leader a reference to a staged write, and reports whether the leader accepted it.
+// After an error the leader may have the reference. The item can be dropped even so, as the client has the
+// data.
+func (r *relay) announceStaged(ctx context.Context, c *rpc.Call, q *message.Write, w *writer, id uint64) (a rpc.Reply, staged bool, err error) {
+	head := message.Marshal(&message.StageWrite{N: int64(len(c.Data)), Node: r.o.Node, ID: id, Write: *q})
+	a, err = r.leader.Forward(ctx, message.OpStageWrite, head, nil, c.ForwardBuffer)
 	if fsapi.KindOf(err) == fsapi.NotSupported {
-		r.sends.Store(true)
+		r.noStaging.Store(true)
 		return a, false, nil
 	}
 	if err != nil {
 		return a, false, err
 	}
-	var answer message.Written
-	if err := message.Unmarshal(a.Head, &answer); err != nil {
+	var reply message.Written
+	if err := message.Unmarshal(a.Head, &reply); err != nil {
 		return a, false, err
 	}
-	if answer.NeverStaged {
-		w.sends.Store(true)
+	if reply.NeverStaged {
+		w.noStaging.Store(true)
 	}
-	return a, !answer.NotStaged, nil
+	return a, !reply.NotStaged, nil
 }

@@ -1,6 +1,7 @@
-// Package relaytest has machines of clients that keep what is written on them, and fail.
+// Package relaytest simulates a node that stages writes and injects faults.
 //
-// It owns: what a leader needs to use a relay.StagingBuffer in the same process. It must not know what is tested.
+// It provides the hooks that a leader needs to use a relay.StagingBuffer in the same process. It must not
+// depend on any particular test.
 package relaytest
 
 import (
@@ -15,16 +16,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs/relay"
 )
 
-// Node is a machine with a staging buffer, of which it loses something each fifth time that it is read, at random. Safe for concurrent use.
+// Node is a simulated node whose staging buffer loses the requested item in one of five reads, at random. It is
+// safe for concurrent use.
 type Node struct {
 	*relay.StagingBuffer
-	Stored  atomic.Int64 // times that it was to store what it has; each fifth fails when all is done
-	Reading func()       // called before each read; nil: nothing is. It does not change while there are any
+	Stored  atomic.Int64 // counts offloaded flushes; every fifth fails after it has stored the data
+	Reading func()       // if not nil, called before each read; must not be changed during reads
 }
 
 var _ session.StagingBuffers = (*Node)(nil)
 
-// NewNode is a machine that keeps nothing yet.
+// NewNode returns a node with an empty staging buffer.
 func NewNode() *Node { return &Node{StagingBuffer: relay.NewStagingBuffer(64 << 20)} }
 
 // MayStage implements session.StagingBuffers.
@@ -46,7 +48,7 @@ func (n *Node) Read(_ context.Context, _ uint32, id uint64, p []byte, off int64)
 // Done implements session.StagingBuffers.
 func (n *Node) Done(_ uint32, id uint64) { n.StagingBuffer.Done(id) }
 
-// Store is local.Options.StoreStaged, with the drives of s.
+// Store returns an implementation of local.Options.StoreStaged that writes to the drives of s.
 func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, pieces []vfs.StagedRange) (*fsapi.StoredData, error) {
 	return func(ctx context.Context, vol fsapi.VolumeID, c blob.Class, held []vfs.StagedRange) (*fsapi.StoredData, error) {
 		pieces, size := make([]blob.Piece, len(held)), int64(0)
@@ -80,7 +82,7 @@ func (n *Node) Store(s *blob.Store) func(ctx context.Context, vol fsapi.VolumeID
 	}
 }
 
-// Locate is local.Options.Locate for a machine that reads by s, too.
+// Locate returns an implementation of local.Options.Locate for a node that also reads through s.
 func Locate(s *blob.Store) func(ctx context.Context, l *vfs.Layout) bool {
 	return func(ctx context.Context, l *vfs.Layout) bool {
 		for i := range l.Extents {
