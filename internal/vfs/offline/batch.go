@@ -17,11 +17,13 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-// batch has the changes that were unsaved at one moment. It is a directory with an index, and for each written file a
-// sparse file that has the written bytes at their offsets. It exists once the index does.
+// batch holds the changes that were unsaved at one disconnection. On disk it is a directory with an index and,
+// for each written file, a sparse file with the written bytes at their offsets. The index is written last and
+// removed first, so a directory with an index is always complete.
 type batch struct {
 	dir string
-	// inSession says that the session has these changes too, for as long as its Discards equals discards.
+	// inSession is set for a batch that this process created. The session holds the same changes in memory for
+	// as long as its Unsaved.Discards equals discards.
 	inSession bool
 	discards  uint64
 
@@ -32,26 +34,28 @@ type batch struct {
 	index index // changed under both mu and spool.mu
 
 	// spool.mu guards these.
-	deadline time.Time // of spool.await; zero: no call has waited since the last outage
-	stuck    bool      // the server has failed to take it, and no attempt is due
-	storeErr error     // why it is only in memory
+	deadline time.Time // when spool.await stops waiting; zero if no call has waited since the last outage
+	stuck    bool      // the last delivery failed, so calls do not wait for the batch
+	storeErr error     // why the batch could not be written to the local disk
 	storedAt time.Time // of the last attempt to store it
 }
 
-// beginsLocked reports whether calls have waited for less than awaitTimeout since the last outage. REQUIRES spool.mu.
-func (b *batch) beginsLocked() bool {
+// inGracePeriodLocked reports whether all calls should still wait for the delivery of the batch. The period
+// starts at the first call after an outage, and lasts awaitTimeout. REQUIRES spool.mu.
+func (b *batch) inGracePeriodLocked() bool {
 	if b.deadline.IsZero() {
 		b.deadline = time.Now().Add(awaitTimeout)
 	}
 	return time.Now().Before(b.deadline)
 }
 
-// hasLocked reports whether changes of an inode are left to deliver; of any, if ino is 0. REQUIRES spool.mu.
+// hasLocked reports whether the batch has undelivered changes of ino, or of any inode if ino is 0. REQUIRES
+// spool.mu.
 func (b *batch) hasLocked(ino fsapi.Ino) bool {
 	return slices.ContainsFunc(b.index.Entries, func(e *entry) bool { return !e.sent && (ino == 0 || e.Ino == ino) })
 }
 
-// index is stored.
+// index lists the entries of a batch. It is stored with gob, so its field names must not change.
 type index struct {
 	Version int
 	At      time.Time
@@ -61,10 +65,10 @@ type index struct {
 const (
 	indexName    = "index"
 	indexVersion = 1
-	stampLayout  = "20060102-150405.000000000" // of times in names
+	stampLayout  = "20060102-150405.000000000" // for timestamps in file names
 )
 
-// entry has the unsaved changes of one inode. It is stored.
+// entry describes the unsaved changes of one inode. Its exported fields are stored with gob.
 type entry struct {
 	Ino   fsapi.Ino
 	Btime time.Time
@@ -73,29 +77,29 @@ type entry struct {
 	Lineage vfs.Lineage
 	Newest  time.Time // stored instead of Lineage before release 0.19.0: the last ctime that the mount had caused
 
-	Made    *vfs.NewNode // the three are as in remote.UnsavedInode
+	Made    *vfs.NewNode // Made, OldName and Mode are as in remote.UnsavedInode
 	OldName *vfs.HardLink
 	Mode    uint32
 	HasMode bool
 
-	Ranges    []span // that were written: sorted, and apart
-	Truncated bool   // to Floor at the least; it then had the size Size at the end
-	Floor     int64
-	Size      int64     // of the local file
+	Ranges    []span    // the written byte ranges, sorted and disjoint
+	Truncated bool      // whether the file was truncated
+	Floor     int64     // the smallest size to which it was truncated
+	Size      int64     // the final size if Truncated, and otherwise the end of the last range
 	Mtime     time.Time // zero: unchanged
 
-	Base []byte // the content that the writes belong on; empty: unknown
+	Base []byte // the file's shadow, on which a conflict copy is built; empty if unknown
 
 	Begun bool // a delivery may have changed the file in place; guarded by batch.mu
 
-	writes writes // until the batch is stored
+	writes writes // nil once the batch is on disk
 	sent   bool   // guarded by spool.mu
 }
 
-// writes are those of one file, in order.
+// writes lists the writes and truncations of one file, in order.
 type writes []remote.Write
 
-// ReadAt fills p with what the writes leave of a file of zeros.
+// ReadAt implements io.ReaderAt for the result of applying the writes to an endless file of zeros.
 func (all writes) ReadAt(p []byte, off int64) (int, error) {
 	clear(p)
 	end := off + int64(len(p))
@@ -109,17 +113,17 @@ func (all writes) ReadAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// span is the bytes [Off, End).
+// span is the byte range [Off, End).
 type span struct{ Off, End int64 }
 
-// newBatch returns nil if there is nothing to keep.
-func newBatch(dir Dir, unsaved []remote.UnsavedInode, places *places) *batch {
+// newBatch builds a batch in memory from the session's unsaved changes. It returns nil if none needs spooling.
+func newBatch(dir Dir, unsaved []remote.UnsavedInode, locations *locations) *batch {
 	now := time.Now()
 	b := &batch{dir: filepath.Join(dir.join(spoolName), now.UTC().Format(stampLayout)), inSession: true}
 	b.index = index{Version: indexVersion, At: now}
 	for _, u := range unsaved {
 		e := &entry{Ino: u.Ino, Lineage: u.Lineage, Made: u.Made, OldName: u.OldName, writes: u.Writes}
-		if !places.describe(e) {
+		if !locations.describe(e) {
 			continue
 		}
 		if u.Mode != nil {
@@ -162,10 +166,11 @@ func (e *entry) summarize() {
 	}
 }
 
-// appliesTo reports whether the inode of a is as the entry's changes found or left it, so that they may be made in place.
+// appliesTo reports whether the entry may be replayed in place on the server's inode a. That is so if a is the
+// version that the changes were made against, or one that they produced.
 func (e *entry) appliesTo(a *fsapi.Attr) bool {
 	switch {
-	case !e.Newest.IsZero(): // nothing better is known of it
+	case !e.Newest.IsZero(): // an entry of an old release has only timestamps to compare
 		return !a.Ctime.After(e.Newest) || a.Type == fsapi.TypeRegular && a.Size == 0 && !a.Mtime.After(e.Newest)
 	case len(e.Lineage.Written) == 0: // no content is at stake
 		return a.Change <= e.Lineage.Change
@@ -173,7 +178,8 @@ func (e *entry) appliesTo(a *fsapi.Attr) bool {
 	return e.Lineage.Includes(a)
 }
 
-// needsServer reports whether the local file has bytes that the entry lacks.
+// needsServer reports whether the entry alone cannot reconstruct the file, because some of the old content was
+// neither overwritten nor saved in Base.
 func (e *entry) needsServer() bool {
 	kept := e.Lineage.Base.Size
 	if e.Truncated {
@@ -196,7 +202,7 @@ func (e *entry) name() string {
 	return e.Path[len(e.Path)-1]
 }
 
-// path is for people.
+// path returns the entry's path for messages.
 func (e *entry) path() string {
 	if len(e.Path) == 0 {
 		return e.name()
@@ -213,7 +219,7 @@ func (b *batch) storeLocked() (err error) {
 	}
 	defer func() {
 		if err != nil {
-			_ = os.RemoveAll(b.dir) // a part is of no use, and other programs need the space
+			_ = os.RemoveAll(b.dir) // a partial batch is useless, and other programs need the space
 		}
 	}()
 	if err := osfs.MkdirSynced(osfs.OS{}, b.dir, 0o700); err != nil {
@@ -221,7 +227,7 @@ func (b *batch) storeLocked() (err error) {
 	}
 	for _, e := range b.index.Entries {
 		if len(e.Ranges) > 0 {
-			// Base makes it the whole file, should the user have to take it from here.
+			// Writing Base first makes the data file complete, in case the user has to recover it by hand.
 			if err := storeWrites(b.dataPath(e), append(writes{{Data: e.Base}}, e.writes...)); err != nil {
 				return err
 			}
@@ -266,7 +272,7 @@ func (b *batch) removeLocked() error {
 		return err
 	}
 	b.removed = true
-	_ = (osfs.OS{}).SyncDir(b.dir) // else it may be delivered again, which changes nothing that exists
-	_ = os.RemoveAll(b.dir)        // else the next mount does
+	_ = (osfs.OS{}).SyncDir(b.dir) // on failure the batch may be replayed again, which is harmless
+	_ = os.RemoveAll(b.dir)        // on failure the next mount removes it
 	return nil
 }

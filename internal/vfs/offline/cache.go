@@ -15,8 +15,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-// cache has the marked folders, and the listings of the directories that lead to them. Each listing and each version
-// of a file is a local file, which is complete once it has its name. Anything in it may be deleted. Safe for concurrent use.
+// cache holds the folders that are marked for offline use, and the listings of their ancestors. Each listing
+// and each version of a file is one local file, which gets its name only when it is complete. The server has
+// everything in the cache, so any part may be deleted. It is safe for concurrent use.
 type cache struct {
 	dir    Dir
 	cred   *fsapi.Cred
@@ -32,17 +33,17 @@ type cache struct {
 	dirty     map[fsapi.Ino]bool // changed since the last pass began
 	allDirty  bool
 	inPass    bool
-	requested chan struct{} // closed after the next pass; nil: nobody waits
+	requested chan struct{} // closed after the next pass; nil if no caller waits for one
 
-	passes       uint64                  // that have begun
-	moved        map[vfs.HardLink]uint64 // names that listings may have wrong, each with passes as of the news
+	passes       uint64                  // number of refresh passes begun
+	moved        map[vfs.HardLink]uint64 // names that are stale in their listings, with the value of passes when noted
 	movedUnsaved bool
 
 	folders []api.OfflineFolder // as of the last pass
 	limit   int64
 }
 
-// top is what the mount point shows. It is stored.
+// top holds the data with which the mount point answers stat and statfs while offline. It is stored with gob.
 type top struct {
 	Root      node
 	StatFS    fsapi.StatFS
@@ -63,15 +64,22 @@ func contentName(a *fsapi.Attr) string {
 
 func (c *cache) path(name string) string { return filepath.Join(c.dir.join(cacheName), name) }
 
-// load reads what earlier mounts have cached. It passes over what is damaged, which is fetched again.
+// load reads the cache that earlier mounts left. It skips damaged files, which the next pass fetches again.
 func (c *cache) load(dir Dir, cred *fsapi.Cred) {
-	c.dir, c.cred, c.wakeup, c.allDirty = dir, cred, make(chan struct{}, 1), true
-	c.listings, c.nodes, c.contents, c.dirty = map[fsapi.Ino]*listing{}, map[fsapi.Ino]*node{}, map[string]int64{}, map[fsapi.Ino]bool{}
+	c.dir, c.cred = dir, cred
+	c.wakeup = make(chan struct{}, 1)
+	c.listings = map[fsapi.Ino]*listing{}
+	c.nodes = map[fsapi.Ino]*node{}
+	c.contents = map[string]int64{}
+	c.dirty = map[fsapi.Ino]bool{}
+	c.allDirty = true
 	if loadRecord(c.path(topName), &c.top) != nil {
-		c.top = top{Root: node{Attr: fsapi.Attr{Ino: fsapi.RootIno, Type: fsapi.TypeDirectory, Mode: 0o700, Uid: cred.Uid, Gid: cred.Gid, Nlink: 2, Mtime: time.Now()}}}
+		c.top = top{Root: node{Attr: fsapi.Attr{
+			Ino: fsapi.RootIno, Type: fsapi.TypeDirectory, Mode: 0o700, Uid: cred.Uid, Gid: cred.Gid, Nlink: 2, Mtime: time.Now(),
+		}}}
 	}
 	c.loadMoved()
-	entries, _ := os.ReadDir(c.path("")) // else the cache is empty
+	entries, _ := os.ReadDir(c.path("")) // on failure the cache starts empty
 	for _, e := range entries {
 		l := &listing{}
 		if strings.HasPrefix(e.Name(), listingPrefix) && loadRecord(c.path(e.Name()), l) == nil && e.Name() == listingName(l.Ino) {
@@ -109,7 +117,8 @@ func (c *cache) listing(ino fsapi.Ino) *listing {
 	return c.listings[ino]
 }
 
-// lookup is vfs.FS.Lookup. It returns remote.ErrAway if the directory is not cached, or the name is outdated.
+// lookup serves vfs.FS.Lookup from the cache. It returns remote.ErrAway if the directory is not cached or the
+// name is known to be stale.
 func (c *cache) lookup(dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	c.mu.Lock()
 	l := c.listings[dir]
@@ -148,20 +157,20 @@ func (c *cache) openContent(a *fsapi.Attr) *os.File {
 	return f
 }
 
-// dropContent follows this mount's own change of a file. Somebody who saves and leaves at once must get an error, and
-// not the old content.
+// dropContent removes a file's cached content after this mount has changed it. A user who saves the file and
+// disconnects at once must get an error on reading it, and not the old content.
 func (c *cache) dropContent(ino fsapi.Ino) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if n := c.nodes[ino]; n != nil {
 		c.removeContentLocked(contentName(&n.Attr))
 	}
-	c.outdateLocked(ino)
+	c.markDirtyLocked(ino)
 }
 
 func (c *cache) removeContentLocked(name string) {
 	if size, ok := c.contents[name]; ok {
-		_ = os.Remove(c.path(name)) // else the next mount finds that no listing has it
+		_ = os.Remove(c.path(name)) // on failure the next mount sweeps it, as no listing refers to it
 		delete(c.contents, name)
 		c.bytes -= size
 	}
@@ -184,18 +193,18 @@ func (c *cache) apply(m *fsapi.Change) {
 		chans.Wake(c.wakeup)
 	}
 	for _, ino := range [...]fsapi.Ino{m.Ino, m.Dir, m.FromDir} {
-		c.outdateLocked(ino)
+		c.markDirtyLocked(ino)
 	}
 }
 
-// outdate has the next pass ask the server about an inode.
-func (c *cache) outdate(ino fsapi.Ino) {
+// markDirty makes the next pass fetch an inode from the server again.
+func (c *cache) markDirty(ino fsapi.Ino) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.outdateLocked(ino)
+	c.markDirtyLocked(ino)
 }
 
-func (c *cache) outdateLocked(ino fsapi.Ino) {
+func (c *cache) markDirtyLocked(ino fsapi.Ino) {
 	if ino != 0 && (c.inPass || ino == fsapi.RootIno || c.nodes[ino] != nil) { // a pass may be about to add it
 		c.dirty[ino] = true
 		chans.Wake(c.wakeup)

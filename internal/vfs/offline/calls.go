@@ -10,17 +10,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-func away(err error) bool { return err != nil && errors.Is(err, remote.ErrAway) }
+func unreachable(err error) bool { return err != nil && errors.Is(err, remote.ErrAway) }
 
-// The mount point answers from memory if the server takes longer than promptTimeout, and from then on for slowPeriod:
-// 'ls -l ~' asks several times, and a lost connection takes seconds to notice.
+// Calls on the mount point fall back to the cache if the server takes longer than promptTimeout, and then skip
+// the server for slowPeriod. Otherwise 'ls -l ~' would hang: it makes several such calls, and detecting a lost
+// connection takes seconds.
 const (
 	promptTimeout = 500 * time.Millisecond
 	slowPeriod    = 2 * time.Second
 )
 
-// promptly makes a call about the mount point. It returns remote.ErrAway instead of waiting.
-func promptly[T any](ctx context.Context, fs *FS, call func(context.Context) (T, error)) (v T, err error) {
+// callWithTimeout makes a call on the mount point, and returns remote.ErrAway if the server is slow.
+func callWithTimeout[T any](ctx context.Context, fs *FS, call func(context.Context) (T, error)) (v T, err error) {
 	if time.Now().UnixNano() < fs.slowUntil.Load() {
 		return v, remote.ErrAway
 	}
@@ -33,10 +34,10 @@ func promptly[T any](ctx context.Context, fs *FS, call func(context.Context) (T,
 	return v, err
 }
 
-// ask makes a call about an inode.
-func ask[T any](ctx context.Context, fs *FS, ino fsapi.Ino, call func(context.Context) (T, error)) (T, error) {
+// callInode makes a call on an inode: with a short timeout for the root, and after spool.await for any other.
+func callInode[T any](ctx context.Context, fs *FS, ino fsapi.Ino, call func(context.Context) (T, error)) (T, error) {
 	if ino == fsapi.RootIno {
-		return promptly(ctx, fs, call)
+		return callWithTimeout(ctx, fs, call)
 	}
 	fs.spool.await(ctx)
 	return call(ctx)
@@ -44,10 +45,10 @@ func ask[T any](ctx context.Context, fs *FS, ino fsapi.Ino, call func(context.Co
 
 // Statfs implements vfs.FS, as do the methods below.
 func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
-	s, err := promptly(ctx, fs, func(ctx context.Context) (fsapi.StatFS, error) { return fs.session.Statfs(ctx, ino) })
+	s, err := callWithTimeout(ctx, fs, func(ctx context.Context) (fsapi.StatFS, error) { return fs.session.Statfs(ctx, ino) })
 	fs.cache.mu.Lock()
 	defer fs.cache.mu.Unlock()
-	if away(err) {
+	if unreachable(err) {
 		return fs.cache.top.StatFS, nil
 	}
 	if err == nil && ino == fsapi.RootIno {
@@ -58,7 +59,7 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
 
 // Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
-	a, err := ask(ctx, fs, ino, func(ctx context.Context) (fsapi.Attr, error) { return fs.session.Getattr(ctx, ino) })
+	a, err := callInode(ctx, fs, ino, func(ctx context.Context) (fsapi.Attr, error) { return fs.session.Getattr(ctx, ino) })
 	if n := fs.cached(err, ino); n != nil {
 		return n.Attr, nil
 	}
@@ -66,9 +67,9 @@ func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	return a, err
 }
 
-// cached returns the node that stands in for the answer to a call which has ended with err, or nil.
+// cached returns the cached node of ino if err means that the server is unreachable, and otherwise nil.
 func (fs *FS) cached(err error, ino fsapi.Ino) *node {
-	if !away(err) {
+	if !unreachable(err) {
 		return nil
 	}
 	return fs.cache.node(ino)
@@ -78,7 +79,7 @@ func (fs *FS) cached(err error, ino fsapi.Ino) *node {
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	fs.spool.await(ctx)
 	a, err := fs.session.Lookup(ctx, c, dir, name)
-	if away(err) {
+	if unreachable(err) {
 		return fs.cache.lookup(dir, name)
 	}
 	fs.cache.observeLookup(dir, name, &a, err)
@@ -94,7 +95,7 @@ func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 	return target, err
 }
 
-// The cache has one extended attribute, which the kernel needs to check permissions.
+// The access ACL is the only extended attribute in the cache. The kernel needs it to check permissions.
 const (
 	accessACL  = "system.posix_acl_access"
 	defaultACL = "system.posix_acl_default"
@@ -106,14 +107,14 @@ func errNoXattrs() error {
 
 // Getxattr implements vfs.FS.
 func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
-	if name != accessACL && name != defaultACL && !isSecurityLabel(name) { // a program's own question is worth a wait
+	if name != accessACL && name != defaultACL && !isSecurityLabel(name) { // a program asked explicitly, so wait for the server
 		v, err := fs.session.Getxattr(ctx, c, ino, name)
 		if fs.cached(err, ino) != nil {
 			return nil, errNoXattrs()
 		}
 		return v, err
 	}
-	v, err := ask(ctx, fs, ino, func(ctx context.Context) ([]byte, error) { return fs.session.Getxattr(ctx, c, ino, name) })
+	v, err := callInode(ctx, fs, ino, func(ctx context.Context) ([]byte, error) { return fs.session.Getxattr(ctx, c, ino, name) })
 	switch n := fs.cached(err, ino); {
 	case n == nil:
 		return v, err
@@ -130,7 +131,7 @@ func isSecurityLabel(name string) bool {
 
 // Listxattr implements vfs.FS.
 func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]string, error) {
-	names, err := ask(ctx, fs, ino, func(ctx context.Context) ([]string, error) { return fs.session.Listxattr(ctx, c, ino) })
+	names, err := callInode(ctx, fs, ino, func(ctx context.Context) ([]string, error) { return fs.session.Listxattr(ctx, c, ino) })
 	if fs.cached(err, ino) != nil {
 		return nil, errNoXattrs()
 	}
@@ -143,9 +144,9 @@ func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 	if ino != fsapi.RootIno {
 		return open(ctx)
 	}
-	d, err := promptly(ctx, fs, open)
-	if away(err) { // df(1) opens the mount point, and does not read it
-		return &lateDir{open: open}, nil
+	d, err := callWithTimeout(ctx, fs, open)
+	if unreachable(err) { // df(1) opens the mount point, and does not read it
+		return &lazyDir{open: open}, nil
 	}
 	return d, err
 }
@@ -153,7 +154,7 @@ func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 func (fs *FS) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
 	fs.spool.await(ctx)
 	d, err := fs.session.OpenDir(ctx, c, ino)
-	if away(err) {
+	if unreachable(err) {
 		if l := fs.cache.listing(ino); l != nil {
 			return l, nil
 		}
@@ -168,37 +169,40 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	}
 	f := &file{fs: fs, cred: c, flags: flags}
 	if flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
-		f.place = fs.places.find(ctx, ino)
+		f.location = fs.locations.find(ctx, ino)
 	}
 	opened, err := fs.session.Open(ctx, c, ino, flags)
-	if n := fs.cached(err, ino); n != nil && f.place == nil {
-		if f.attr = n.Attr; f.cachedContent() != nil {
+	if n := fs.cached(err, ino); n != nil && f.location == nil {
+		f.attr = n.Attr
+		if f.cachedContent() != nil {
 			return f, nil
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	if f.setOpened(opened); flags&vfs.OpenTrunc != 0 {
+	f.setOpened(opened)
+	if flags&vfs.OpenTrunc != 0 {
 		_ = f.changed(nil)
 	}
-	if fs.cache.observe(&f.attr); f.place != nil {
+	fs.cache.observe(&f.attr)
+	if f.location != nil {
 		fs.shadows.open(ctx, fs.session, c, &f.attr)
 	}
 	return f, nil
 }
 
-// prepare precedes a change of an inode, and returns its place.
-func (fs *FS) prepare(ctx context.Context, ino fsapi.Ino) *place {
+// prepare must be called before an inode is changed. It waits for the spool, and returns the inode's location.
+func (fs *FS) prepare(ctx context.Context, ino fsapi.Ino) *location {
 	fs.spool.await(ctx)
-	return fs.places.find(ctx, ino)
+	return fs.locations.find(ctx, ino)
 }
 
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
 	parent := fs.prepare(ctx, dir)
-	if fs.spool.pending.Load() { // it may open a file that exists
-		if old, missing := fs.session.Lookup(ctx, c, dir, name); missing == nil {
+	if fs.spool.pending.Load() { // Create may open an existing file that has spooled writes
+		if old, lookupErr := fs.session.Lookup(ctx, c, dir, name); lookupErr == nil {
 			if err := fs.spool.awaitFile(ctx, old.Ino); err != nil {
 				return fsapi.Attr{}, nil, err
 			}
@@ -208,11 +212,11 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	if err != nil {
 		return a, nil, err
 	}
-	f := &file{fs: fs, cred: c, flags: flags, place: fs.places.named(&a, parent, name)}
+	f := &file{fs: fs, cred: c, flags: flags, location: fs.locations.named(&a, parent, name)}
 	f.setOpened(opened)
 	_ = f.changed(nil)
 	fs.shadows.open(ctx, fs.session, c, &a)
-	fs.cache.outdate(dir)
+	fs.cache.markDirty(dir)
 	return a, f, nil
 }
 
@@ -221,8 +225,8 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 	parent := fs.prepare(ctx, dir)
 	a, err := fs.session.Mknod(ctx, c, dir, name, n)
 	if err == nil {
-		fs.places.named(&a, parent, name)
-		fs.cache.outdate(dir)
+		fs.locations.named(&a, parent, name)
+		fs.cache.markDirty(dir)
 	}
 	return a, err
 }
@@ -232,8 +236,8 @@ func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name 
 	parent := fs.prepare(ctx, dir)
 	a, err := fs.session.Link(ctx, c, ino, dir, name)
 	if err == nil {
-		fs.places.named(&a, parent, name) // a program that saves by link(2) removes the other name next
-		fs.cache.outdate(dir)
+		fs.locations.named(&a, parent, name) // a program that saves by link(2) removes the other name next
+		fs.cache.markDirty(dir)
 	}
 	return a, err
 }
@@ -243,80 +247,82 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 	if err := fs.spool.awaitFile(ctx, ino); err != nil {
 		return fsapi.Attr{}, err
 	}
-	p := fs.places.find(ctx, ino)
+	p := fs.locations.find(ctx, ino)
 	a, err := fs.session.Setattr(ctx, c, ino, s)
 	if err != nil {
 		return a, err
 	}
-	if fs.places.touched(p, &a); s.Size != nil {
+	fs.locations.touched(p, &a)
+	if s.Size != nil {
 		fs.shadows.write(ino, nil, *s.Size, true)
 		fs.cache.dropContent(ino)
 	}
-	fs.cache.outdate(ino)
+	fs.cache.markDirty(ino)
 	return a, nil
 }
 
 // Unlink implements vfs.FS.
 func (fs *FS) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	return fs.removing(ctx, c, dir, name, func() error { return fs.session.Unlink(ctx, c, dir, name) })
+	return fs.removeName(ctx, c, dir, name, func() error { return fs.session.Unlink(ctx, c, dir, name) })
 }
 
 // Rmdir implements vfs.FS.
 func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	return fs.removing(ctx, c, dir, name, func() error { return fs.session.Rmdir(ctx, c, dir, name) })
+	return fs.removeName(ctx, c, dir, name, func() error { return fs.session.Rmdir(ctx, c, dir, name) })
 }
 
-// removing makes a call that takes a name from the inode which has it, if there is one.
-func (fs *FS) removing(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, call func() error) error {
+// removeName runs call, which removes or replaces a name, and records that the name's inode has lost a link.
+func (fs *FS) removeName(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, call func() error) error {
 	fs.spool.await(ctx)
-	old, missing := fs.session.Lookup(ctx, c, dir, name) // from memory, as the kernel has just asked
+	old, lookupErr := fs.session.Lookup(ctx, c, dir, name) // served from the session's cache: the kernel has just looked it up
 	if err := call(); err != nil {
 		return err
 	}
-	if missing == nil {
-		fs.places.unlinked(&old)
+	if lookupErr == nil {
+		fs.locations.unlinked(&old)
 		fs.cache.dropContent(old.Ino)
 	}
-	fs.cache.outdate(dir)
+	fs.cache.markDirty(dir)
 	return nil
 }
 
 // Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
 	parent := fs.prepare(ctx, toDir)
-	moved, missing := fs.session.Lookup(ctx, c, fromDir, from)
-	if missing == nil && moved.Type == fsapi.TypeRegular { // a file that lacks writes must not replace a good one (D2)
+	moved, lookupErr := fs.session.Lookup(ctx, c, fromDir, from)
+	if lookupErr == nil && moved.Type == fsapi.TypeRegular { // a file that lacks writes must not replace a good one (D2)
 		if err := fs.spool.flush(ctx, moved.Ino); err != nil {
 			return err
 		}
 	}
 	rename := func() error { return fs.session.Rename(ctx, c, fromDir, from, toDir, to, flags) }
 	if flags&vfs.RenameExchange == 0 {
-		if err := fs.removing(ctx, c, toDir, to, rename); err != nil {
+		if err := fs.removeName(ctx, c, toDir, to, rename); err != nil {
 			return err
 		}
 	} else {
-		source := fs.places.find(ctx, fromDir)
-		other, missing := fs.session.Lookup(ctx, c, toDir, to)
+		source := fs.locations.find(ctx, fromDir)
+		other, lookupErr := fs.session.Lookup(ctx, c, toDir, to)
 		if err := rename(); err != nil {
 			return err
 		}
-		if fs.cache.outdate(toDir); missing == nil {
+		fs.cache.markDirty(toDir)
+		if lookupErr == nil {
 			fs.renamed(ctx, &other, source, from)
 		}
 	}
-	if missing == nil {
+	if lookupErr == nil {
 		fs.renamed(ctx, &moved, parent, to)
 	}
-	fs.cache.outdate(fromDir)
+	fs.cache.markDirty(fromDir)
 	return nil
 }
 
 // renamed notes the new name of the inode that had the attributes a.
-func (fs *FS) renamed(ctx context.Context, a *fsapi.Attr, parent *place, name string) {
-	if p := fs.places.named(a, parent, name); fs.session.Unsaved.Has(a.Ino) {
+func (fs *FS) renamed(ctx context.Context, a *fsapi.Attr, parent *location, name string) {
+	if p := fs.locations.named(a, parent, name); fs.session.Unsaved.Has(a.Ino) {
 		if now, err := fs.session.Getattr(ctx, a.Ino); err == nil {
-			fs.places.touched(p, &now)
+			fs.locations.touched(p, &now)
 		}
 	}
 }

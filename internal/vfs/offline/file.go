@@ -11,18 +11,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// file is an open file. It reads from the cache while the server is away, and one that was opened then is opened at the
-// server when that is back.
+// file is an open file. While the server is unreachable, it reads from the cache. A file that was opened
+// offline is opened on the server at its first use after the reconnection.
 type file struct {
-	fs    *FS
-	cred  *fsapi.Cred
-	flags vfs.OpenFlags
-	attr  fsapi.Attr // at the open
-	place *place     // nil: it cannot change the file
+	fs       *FS
+	cred     *fsapi.Cred
+	flags    vfs.OpenFlags
+	attr     fsapi.Attr // at the open
+	location *location  // nil for a read-only handle
 
 	mu      sync.Mutex
-	opened  vfs.File // at the server; nil: not yet; guarded by mu
-	content *os.File // in the cache, as of attr; nil: not open; guarded by mu
+	opened  vfs.File // the session's handle; nil until opened on the server; guarded by mu
+	content *os.File // the cached content of the version attr; nil until needed; guarded by mu
 	closed  bool     // guarded by mu
 }
 
@@ -30,8 +30,9 @@ func (f *file) setOpened(opened vfs.File) {
 	f.opened, f.attr = opened, opened.(interface{ OpenAttr() fsapi.Attr }).OpenAttr()
 }
 
-// atServer returns the session's handle.
-func (f *file) atServer(ctx context.Context) (vfs.File, error) {
+// serverHandle waits until the file's spooled writes are delivered, and returns the session's handle. It opens
+// one if necessary.
+func (f *file) serverHandle(ctx context.Context) (vfs.File, error) {
 	if err := f.fs.spool.awaitFile(ctx, f.attr.Ino); err != nil {
 		return nil, err
 	}
@@ -49,7 +50,7 @@ func (f *file) atServer(ctx context.Context) (vfs.File, error) {
 	first := f.opened
 	f.mu.Unlock()
 	if opened != nil {
-		_ = opened.Close() // it has done nothing
+		_ = opened.Close() // this call lost the race with another open, or with Close
 	}
 	if first == nil {
 		return nil, fsapi.Errorf(fsapi.BadHandle, "the handle of inode %d is closed", f.attr.Ino)
@@ -63,7 +64,7 @@ func (f *file) openedOrNil() vfs.File {
 	return f.opened
 }
 
-// cachedContent returns the content that the file had at the open, or nil if the cache has none or another.
+// cachedContent returns the version of the file that was opened, or nil if the cache does not have that version.
 func (f *file) cachedContent() *os.File {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -73,17 +74,18 @@ func (f *file) cachedContent() *os.File {
 	return f.content
 }
 
-// fromCache reports whether a call that has ended with err is to be served by cachedContent. A file that was deleted
-// while this machine was away stays readable, as after any unlink.
+// fromCache reports whether a call that failed with err should be served from cachedContent. A file that was
+// opened offline and has been deleted on the server stays readable, as after any unlink.
 func (f *file) fromCache(err error) bool {
 	gone := errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist)
-	current := away(err) && f.fs.cache.hasContent(&f.attr) // else it may have read a newer version since the last absence
-	return f.place == nil && (current || gone && f.openedOrNil() == nil) && f.cachedContent() != nil
+	// If the cache has dropped this version, the handle may have read a newer one since the last outage.
+	current := unreachable(err) && f.fs.cache.hasContent(&f.attr)
+	return f.location == nil && (current || gone && f.openedOrNil() == nil) && f.cachedContent() != nil
 }
 
 // withServer calls fn with the session's handle.
 func withServer[T any](ctx context.Context, f *file, fn func(vfs.File) (T, error)) (v T, err error) {
-	opened, err := f.atServer(ctx)
+	opened, err := f.serverHandle(ctx)
 	if err != nil {
 		return v, err
 	}
@@ -92,17 +94,17 @@ func withServer[T any](ctx context.Context, f *file, fn func(vfs.File) (T, error
 
 // do is withServer without a result.
 func (f *file) do(ctx context.Context, fn func(vfs.File) error) error {
-	opened, err := f.atServer(ctx)
+	opened, err := f.serverHandle(ctx)
 	if err != nil {
 		return err
 	}
 	return fn(opened)
 }
 
-// changed follows a change of the content, and returns its error.
+// changed records a change of the content, unless err is set. It returns err.
 func (f *file) changed(err error) error {
-	if err == nil && f.place != nil {
-		f.fs.places.changed(f.place, &f.attr)
+	if err == nil && f.location != nil {
+		f.fs.locations.changed(f.location, &f.attr)
 		f.fs.cache.dropContent(f.attr.Ino)
 	}
 	return err
@@ -148,13 +150,13 @@ func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
 
 func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 	n, err := withServer(ctx, f, func(o vfs.File) (int, error) {
-		if f.place != nil { // the spool may be written between the reply and the return
-			f.fs.places.changed(f.place, &f.attr)
+		if f.location != nil { // the spool may be written between the reply and the return
+			f.fs.locations.changed(f.location, &f.attr)
 		}
 		return o.WriteAt(ctx, p, off)
 	})
 	if n > 0 {
-		f.fs.shadows.write(f.attr.Ino, p[:n], off, false) // of an append, off is where the kernel has the end
+		f.fs.shadows.write(f.attr.Ino, p[:n], off, false) // for an append, off is the end of the file as the kernel knows it
 		_ = f.changed(nil)
 	}
 	return n, err
@@ -178,7 +180,7 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 	if !ok {
 		return 0, fsapi.Errorf(fsapi.CrossDevice, "the files to copy between are of two volumes")
 	}
-	target, err := to.atServer(ctx)
+	target, err := to.serverHandle(ctx)
 	if err != nil {
 		return 0, err
 	}

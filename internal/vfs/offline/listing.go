@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-// node is a cached directory entry. It is stored, and immutable.
+// node is a cached directory entry. It is immutable, and stored with gob.
 type node struct {
 	Name   string
 	Attr   fsapi.Attr
@@ -18,10 +18,10 @@ type node struct {
 	Target string // of a symbolic link
 }
 
-// listing is a cached directory, and a vfs.Dir of it. It is stored, and immutable.
+// listing is a cached directory, and implements vfs.Dir. It is immutable, and stored with gob.
 type listing struct {
 	Ino, Parent fsapi.Ino
-	Entries     []*node // by name
+	Entries     []*node // sorted by name
 }
 
 // find returns nil if there is no such entry. l may be nil.
@@ -42,7 +42,7 @@ func (l *listing) Read(_ context.Context, cookie uint64, _ bool, fn func(fsapi.D
 		e := fsapi.Dirent{Name: ".", Ino: l.Ino, Type: fsapi.TypeDirectory, Cookie: cookie + 1}
 		if cookie >= vfs.AfterDots {
 			n := l.Entries[cookie-vfs.AfterDots]
-			e.Name, e.Ino, e.Type = n.Name, n.Attr.Ino, n.Attr.Type // no attributes: the server may be back
+			e.Name, e.Ino, e.Type = n.Name, n.Attr.Ino, n.Attr.Type // omit the attributes, which are stale if the server is back
 		} else if cookie == 1 {
 			e.Name, e.Ino = "..", l.Parent
 		}

@@ -15,10 +15,13 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// lossMarker lets a loss of acknowledged changes outlive the mount, so that the next one does not say that everything is
-// saved. It is one file that is made in advance and only renamed, which works on a full disk. Its name is cleanName while
-// the server or the spool has every change, and dirtyName otherwise. If the mount ends in that state, the file becomes a
-// loss report, which status names until the user deletes it. Safe for concurrent use.
+// lossMarker records on disk that acknowledged changes are at risk, so that after a crash the next mount does
+// not report that everything is saved.
+//
+// The marker is one file that is created in advance and then only renamed, which works on a full disk. Its name
+// is cleanName while the server or the spool has every change, and dirtyName otherwise. If the mount ends
+// dirty, the file becomes a loss report, which the status lists until the user deletes it. It is safe for
+// concurrent use.
 type lossMarker struct {
 	dir    Dir
 	atRisk func() bool   // reports whether the end of the process would lose changes, or some are lost
@@ -54,7 +57,7 @@ func (d Dir) lossReports() (paths []string) {
 	return paths
 }
 
-// open makes a loss report of the marker of an earlier mount that has ended dirty.
+// open turns the dirty marker of an earlier mount, if there is one, into a loss report, and creates a clean marker.
 func (m *lossMarker) open() error {
 	if err := os.Rename(m.dir.join(dirtyName), m.dir.newLossReport()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -71,12 +74,13 @@ func (m *lossMarker) write(name, text string) {
 	}
 }
 
-// set follows a change, and precedes its acknowledgement. It does not wait for the disk.
+// set makes the marker dirty. Call it after a change, before acknowledging that change. It does not sync.
 func (m *lossMarker) set() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.dirty {
-		if m.dirty = true; os.Rename(m.dir.join(cleanName), m.dir.join(dirtyName)) != nil {
+		m.dirty = true
+		if os.Rename(m.dir.join(cleanName), m.dir.join(dirtyName)) != nil {
 			m.write(dirtyName, markerText)
 		}
 		chans.Wake(m.wakeup)
@@ -95,7 +99,7 @@ func (m *lossMarker) update() bool {
 
 func (m *lossMarker) clearLocked() {
 	m.dirty = false
-	_ = os.Rename(m.dir.join(dirtyName), m.dir.join(cleanName)) // else the next mount warns without cause
+	_ = os.Rename(m.dir.join(dirtyName), m.dir.join(cleanName)) // on failure the next mount warns needlessly
 }
 
 // run updates the marker while it is set, until ctx ends.
@@ -120,5 +124,5 @@ func (m *lossMarker) close(lost error) {
 	} else {
 		m.write(dirtyName, markerText+lost.Error()+"\n")
 	}
-	_ = osfs.OS{}.SyncDir(string(m.dir)) // else the file system does so soon
+	_ = osfs.OS{}.SyncDir(string(m.dir)) // on failure the file system still writes it back soon
 }

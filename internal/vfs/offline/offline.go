@@ -21,25 +21,26 @@ const lockName = "lock"
 
 // FS is a remote.FS with a disk tier. Safe for concurrent use.
 type FS struct {
-	vfs.FS // session, without its optional interfaces, whose calls would pass the tier by
+	vfs.FS // session, without its optional interfaces, whose calls would bypass the disk tier
 
-	session *remote.FS
-	log     *slog.Logger
-	lock    io.Closer
-	places  places
-	shadows shadows
-	spool   spool
-	cache   cache
-	marker  lossMarker
+	session   *remote.FS
+	log       *slog.Logger
+	lock      io.Closer
+	locations locations
+	shadows   shadows
+	spool     spool
+	cache     cache
+	marker    lossMarker
 
-	slowUntil atomic.Int64  // Unix nanoseconds: see promptly
-	spooledAt atomic.Uint64 // the last of remote.Presence.Connections whose unsaved changes the spool has got
+	slowUntil atomic.Int64  // Unix nanoseconds: see callWithTimeout
+	spooledAt atomic.Uint64 // the value of remote.Presence.Connections when unsaved changes were last spooled
 	unwatch   func()
 	stop      context.CancelFunc
 	running   sync.WaitGroup
 }
 
-// Open opens a session as remote.Open does. o.Soft and o.LocalUser must be set. fsapi.Busy if another FS uses dir.
+// Open opens a session as remote.Open does, with its disk tier in dir. o.Soft and o.LocalUser must be set. It
+// returns fsapi.Busy if another FS uses dir.
 func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	fs := &FS{log: cmp.Or(o.Log, slog.New(slog.DiscardHandler))}
 	for _, name := range []string{spoolName, cacheName} {
@@ -55,13 +56,14 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	o.OnDisconnect = func() {
 		<-opened
 		fs.spool.outages.Add(1)
-		fs.keepUnsaved()
+		fs.spoolUnsaved()
 		fs.spooledAt.Store(fs.session.Presence.Connections())
 	}
 	revoked := o.OnRevoked
 	o.OnRevoked = func() {
 		<-opened
-		if fs.Refresh(); revoked != nil { // the server refuses the pass, which then deletes the copies
+		fs.Refresh() // the server refuses the pass, which then deletes the cached copies
+		if revoked != nil {
 			revoked()
 		}
 	}
@@ -70,7 +72,7 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	if err = errors.Join(fs.marker.open(), fs.spool.load()); err == nil {
 		fs.session, err = remote.Open(ctx, o)
 	}
-	if errors.Is(err, fsapi.Unauthorized) { // or the next start without a network would show them
+	if errors.Is(err, fsapi.Unauthorized) { // access is revoked: a later offline start must not show the cached files
 		err = errors.Join(err, os.RemoveAll(dir.join(cacheName)))
 	}
 	if err != nil {
@@ -79,11 +81,11 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	defer close(opened)
 	fs.FS = fs.session
 	user := &fsapi.Cred{Uid: o.LocalUser.Uid, Gid: o.LocalUser.Gid}
-	fs.places.init(fs.session, fs.marker.set)
+	fs.locations.init(fs.session, fs.marker.set)
 	fs.cache.load(dir, user)
-	fs.spool.courier = courier{session: fs.session, places: &fs.places, cred: user, host: o.Host, dir: dir}
+	fs.spool.replayer = replayer{session: fs.session, locations: &fs.locations, cred: user, host: o.Host, dir: dir}
 	fs.unwatch = fs.session.Watch(func(c fsapi.Change) {
-		fs.places.apply(&c)
+		fs.locations.apply(&c)
 		fs.cache.apply(&c)
 	})
 	background, stop := context.WithCancel(context.Background())
@@ -94,17 +96,19 @@ func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
 	return fs, nil
 }
 
-// atRisk reports whether acknowledged changes are only in memory, or lost. It looks in the order in which they move.
+// atRisk reports whether acknowledged changes are only in memory, or lost. It checks the session before the
+// spool, in the direction in which changes move, so that it cannot miss one in transit.
 func (fs *FS) atRisk() bool {
 	unsaved := &fs.session.Unsaved
-	return unsaved.Any() && fs.spooledAt.Load() != fs.session.Presence.Connections() || unsaved.Lost() != nil || len(fs.spool.onlyInMemory()) > 0
+	notSpooled := unsaved.Any() && fs.spooledAt.Load() != fs.session.Presence.Connections()
+	return notSpooled || unsaved.Lost() != nil || len(fs.spool.onlyInMemory()) > 0
 }
 
-// keepUnsaved starts to write what the session has not saved to the spool.
-func (fs *FS) keepUnsaved() {
-	if b := newBatch(fs.spool.dir, fs.session.Unsaved.List(), &fs.places); b != nil {
+// spoolUnsaved adds the session's unsaved changes to the spool, which writes them to disk in the background.
+func (fs *FS) spoolUnsaved() {
+	if b := newBatch(fs.spool.dir, fs.session.Unsaved.List(), &fs.locations); b != nil {
 		for _, e := range b.index.Entries {
-			if e.Made == nil && (!e.Truncated || e.Floor > 0) { // else the writes are all there is
+			if e.Made == nil && (!e.Truncated || e.Floor > 0) { // otherwise the writes make up the whole file
 				e.Base = fs.shadows.get(e.Ino)
 			}
 		}
@@ -120,17 +124,17 @@ func (fs *FS) Close(ctx context.Context) error {
 	fs.running.Wait()
 	fs.unwatch()
 	if fs.session.Presence.Connected() {
-		fs.spool.settle(ctx)
+		fs.spool.drain(ctx)
 	}
 	var err error
 	if fs.session.Unsaved.Commit(ctx) == nil {
 		err = fs.session.Close(ctx)
 	} else {
-		fs.keepUnsaved()
+		fs.spoolUnsaved()
 		err = fs.session.Unsaved.Lost()
 		now, cancel := context.WithCancel(ctx)
 		cancel()
-		_ = fs.session.Close(now) // the spool has what it reports as lost
+		_ = fs.session.Close(now) // the changes that Close reports as lost are in the spool
 	}
 	fs.cache.saveMoved()
 	err = errors.Join(err, fs.spool.close())
@@ -138,10 +142,11 @@ func (fs *FS) Close(ctx context.Context) error {
 	return errors.Join(err, fs.lock.Close())
 }
 
-// CanClose returns fsapi.Lost while Close would lose changes that the local disk does not take.
+// CanClose returns fsapi.Lost if Close would lose spooled changes because they cannot be written to the local disk.
 func (fs *FS) CanClose() error { return fs.spool.storeAgain(0) }
 
-// Commit is remote.Unsaved.Commit. It also delivers the spool, and fails if that does, and after a loss.
+// Commit makes all changes durable on the server, those in the spool included. It fails if any cannot be
+// delivered, or if the session has lost changes.
 func (fs *FS) Commit(ctx context.Context) error {
 	if err := fs.session.Unsaved.Commit(ctx); err != nil {
 		return err
@@ -149,16 +154,16 @@ func (fs *FS) Commit(ctx context.Context) error {
 	return cmp.Or(fs.session.Unsaved.Lost(), fs.spool.flush(ctx, 0))
 }
 
-// Volume is remote.FS.Volume.
+// Volume calls remote.FS.Volume.
 func (fs *FS) Volume() string { return fs.session.Volume() }
 
-// Session is the connection to the server. Changes that are made through it are not spooled.
+// Session returns the underlying session. Changes that are made directly through it are not spooled.
 func (fs *FS) Session() *remote.FS { return fs.session }
 
-// Contended is remote.FS.Contended.
+// Contended calls remote.FS.Contended.
 func (fs *FS) Contended(ino fsapi.Ino) bool { return fs.session.Contended(ino) }
 
-// Status does not wait for the server.
+// Status returns the state of the spool and the cache. It does not wait for the server.
 func (fs *FS) Status() api.OfflineStatus {
 	fs.marker.update()
 	s := fs.spool.status()
@@ -172,6 +177,6 @@ func (fs *FS) Status() api.OfflineStatus {
 	return s
 }
 
-// Refresh reads the Settings again. The channel is closed when the cache has been compared with the server, as far as
-// that is reachable; never if the FS is closed first.
+// Refresh requests a full pass, which reads the Settings again and compares the cache with the server, if that
+// is reachable. The channel is closed after the pass, and never if the FS is closed first.
 func (fs *FS) Refresh() <-chan struct{} { return fs.cache.requestPass() }

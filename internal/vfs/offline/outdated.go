@@ -10,13 +10,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The server may go away between the news of a change and the pass that follows it. So whatever is known to be outdated
-// is withdrawn at once: a content is deleted, and a name that has left its inode is noted in cache.moved.
+// The connection may be lost between the notice of a change and the refresh pass that follows it. The cache
+// must not serve data that it knows to be stale, so such data is withdrawn at once: content is deleted, and a
+// name that no longer refers to its cached inode is recorded in cache.moved.
 
 // movedName is the file that has the keys of cache.moved.
 const movedName = "moved"
 
-// observe follows a reply with the attributes a.
+// observe drops a file's cached content if the attributes a, from a reply of the server, show another version.
 func (c *cache) observe(a *fsapi.Attr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -25,7 +26,7 @@ func (c *cache) observe(a *fsapi.Attr) {
 	}
 }
 
-// observeLookup follows the server's reply to a lookup.
+// observeLookup withdraws a cached name, or its content, if the server's reply to a lookup contradicts it.
 func (c *cache) observeLookup(dir fsapi.Ino, name string, a *fsapi.Attr, err error) {
 	if err == nil {
 		c.observe(a)
@@ -42,11 +43,12 @@ func (c *cache) observeLookup(dir fsapi.Ino, name string, a *fsapi.Attr, err err
 func (c *cache) noteMovedLocked(dir fsapi.Ino, name string) {
 	if c.inPass && c.nodes[dir] != nil || c.listings[dir].find(name) != nil { // a pass may be about to add it
 		c.moved[vfs.HardLink{Dir: dir, Name: name}], c.movedUnsaved = c.passes, true
-		c.outdateLocked(dir)
+		c.markDirtyLocked(dir)
 	}
 }
 
-// forgetMoved ends a pass. It drops the notes from before it, except in directories whose stored listing is still old.
+// forgetMoved runs at the end of a pass. It removes the entries of cache.moved whose directory is no longer
+// cached, or was listed again by a pass that began after the entry was made.
 func (p *pass) forgetMoved() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -58,7 +60,7 @@ func (p *pass) forgetMoved() {
 	}
 }
 
-// saveMoved stores the notes for the next mount. If the disk does not take them, it deletes the listings that they correct.
+// saveMoved stores cache.moved for the next mount. If that fails, it deletes the listings with stale names instead.
 func (c *cache) saveMoved() {
 	c.mu.Lock()
 	names, unsaved := slices.Collect(maps.Keys(c.moved)), c.movedUnsaved

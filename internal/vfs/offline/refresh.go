@@ -20,7 +20,7 @@ import (
 
 // Pace and bounds of the refresh.
 const (
-	// gatherDelay is the least pause before a pass, in which changes gather.
+	// gatherDelay is the minimum delay before a pass, so that one pass covers a burst of changes.
 	gatherDelay = 500 * time.Millisecond
 	// fullPassInterval bounds the age of the cache if a notice was missed, or a pass has failed.
 	fullPassInterval = 10 * time.Minute
@@ -50,7 +50,7 @@ func (c *cache) run(ctx context.Context, fs vfs.FS) {
 	for {
 		start := time.Now()
 		c.refresh(ctx, fs)
-		// Changes without end must not keep the link busy.
+		// Pause for as long as the pass took, so that continuous changes do not saturate the network.
 		rested := time.Now().Add(min(time.Since(start), time.Minute))
 		select {
 		case <-c.wakeup:
@@ -67,8 +67,9 @@ func (c *cache) run(ctx context.Context, fs vfs.FS) {
 	}
 }
 
-// pass is one walk of what the cache should have. It asks the server only about what is dirty or missing, and keeps
-// what it has if the server does not answer.
+// pass is one mark-and-sweep refresh of the cache. It walks the offline folders, fetches the entries that are
+// dirty or missing, and then deletes all files that it did not mark as kept. If the server does not respond,
+// the cached data is kept.
 type pass struct {
 	*cache
 	ctx      context.Context
@@ -77,14 +78,14 @@ type pass struct {
 	stale    map[fsapi.Ino]bool
 	allStale bool
 
-	kept       map[string]bool    // names of the cache's files
+	kept       map[string]bool    // names of the cache's files that the sweep must keep
 	listed     map[fsapi.Ino]bool // directories whose stored listing is current
 	keptBytes  int64
 	keptNodes  int
-	states     []api.OfflineFolder // of settings.Folders
-	seen       []bool              // likewise
-	incomplete bool                // the server did not answer everything
-	needsRoom  bool                // a download waits for the sweep
+	states     []api.OfflineFolder // indexed like settings.Folders
+	seen       []bool              // whether the walk reached each of these folders
+	incomplete bool                // some requests to the server failed
+	needsSpace bool                // a download did not fit, and is retried after the sweep
 }
 
 func (c *cache) refresh(ctx context.Context, fs vfs.FS) {
@@ -92,7 +93,9 @@ func (c *cache) refresh(ctx context.Context, fs vfs.FS) {
 	p := &pass{cache: c, ctx: ctx, fs: fs, stale: c.dirty, allStale: c.allDirty, kept: map[string]bool{}}
 	requested := c.requested
 	c.passes++
-	c.dirty, c.allDirty, c.inPass, c.requested = map[fsapi.Ino]bool{}, false, true, nil
+	c.dirty, c.allDirty = map[fsapi.Ino]bool{}, false
+	c.inPass = true
+	c.requested = nil
 	select {
 	case <-c.wakeup:
 	default:
@@ -101,7 +104,7 @@ func (c *cache) refresh(ctx context.Context, fs vfs.FS) {
 	c.saveMoved()
 	var err error
 	if p.settings, err = c.dir.Settings(); err == nil {
-		if p.run(); p.needsRoom {
+		if p.run(); p.needsSpace {
 			p = &pass{cache: c, ctx: ctx, fs: fs, settings: p.settings, kept: map[string]bool{}, incomplete: p.incomplete}
 			p.run()
 		}
@@ -110,7 +113,9 @@ func (c *cache) refresh(ctx context.Context, fs vfs.FS) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.inPass, c.allDirty, c.folders, c.limit = false, c.allDirty || p.incomplete, p.states, p.settings.Limit
+	c.inPass = false
+	c.allDirty = c.allDirty || p.incomplete
+	c.folders, c.limit = p.states, p.settings.Limit
 	if requested != nil {
 		close(requested)
 	}
@@ -141,17 +146,19 @@ func (p *pass) run() {
 	p.saveMoved()
 	space, err := p.fs.Statfs(p.ctx, fsapi.RootIno)
 	p.mu.Lock()
-	if p.top.Root = *root; err == nil && !p.incomplete {
+	p.top.Root = *root
+	if err == nil && !p.incomplete {
 		p.top.StatFS, p.top.Refreshed = space, time.Now()
 	}
 	now := p.top
 	p.mu.Unlock()
 	if p.allStale && !p.incomplete {
-		_ = saveRecord(p.path(topName), &now) // else a mount that starts while away shows older figures
+		_ = saveRecord(p.path(topName), &now) // on failure a mount that starts offline shows older values
 	}
 }
 
-// marked returns the state of the outermost marked folder that has a path: outer, if the path's directory is in one.
+// marked returns the state of the outermost offline folder that contains the path at, or nil if none does.
+// outer is the result for the parent directory.
 func (p *pass) marked(at string, outer *api.OfflineFolder) *api.OfflineFolder {
 	i := slices.Index(p.settings.Folders, at)
 	if i < 0 {
@@ -173,7 +180,7 @@ func miss(f *api.OfflineFolder, why error) {
 	}
 }
 
-// withdrawn reports whether the server says that this user can no longer read something, so that it must leave the cache.
+// withdrawn reports whether err means that the user can no longer read an inode, which must then leave the cache.
 func withdrawn(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.Access, fsapi.NotPermitted, fsapi.Unauthorized, fsapi.NotExist, fsapi.Stale:
@@ -182,33 +189,41 @@ func withdrawn(err error) bool {
 	return false
 }
 
-// visit caches a directory. folder is nil if that only leads to a marked one.
+// visit caches a directory and descends into it. folder is nil if the directory is only an ancestor of an
+// offline folder.
 func (p *pass) visit(ino, parent fsapi.Ino, at string, folder *api.OfflineFolder) {
 	old := p.listing(ino)
 	l, err := p.list(ino, parent, old)
 	if err != nil && (old == nil || withdrawn(err)) || p.kept[listingName(ino)] || p.ctx.Err() != nil {
-		p.incomplete = p.incomplete || away(err)
+		p.incomplete = p.incomplete || unreachable(err)
 		miss(folder, fmt.Errorf("%s: %w", at, cmp.Or(err, errors.New("it is being moved"))))
 		return
 	}
-	if p.listed[ino] = err == nil && (p.allStale || p.stale[ino]); err != nil {
-		l, p.incomplete = &listing{Ino: ino, Parent: parent, Entries: slices.Clone(old.Entries)}, true
+	p.listed[ino] = err == nil && (p.allStale || p.stale[ino])
+	if err != nil { // keep the old listing
+		l = &listing{Ino: ino, Parent: parent, Entries: slices.Clone(old.Entries)}
+		p.incomplete = true
 	}
-	p.kept[listingName(ino)], p.keptNodes = true, p.keptNodes+len(l.Entries)
+	p.kept[listingName(ino)] = true
+	p.keptNodes += len(l.Entries)
 	for _, n := range l.Entries {
 		child := path.Join(at, n.Name)
 		switch in := p.marked(child, folder); {
 		case n.Attr.Type == fsapi.TypeRegular && in != nil:
 			p.keepFile(n, old.find(n.Name), child, in)
 		case n.Attr.Type == fsapi.TypeDirectory && (in != nil || p.leadsToMarked(child)):
-			defer p.visit(n.Attr.Ino, ino, child, in) // after this listing is saved, so that an interrupted pass is of use
+			defer p.visit(n.Attr.Ino, ino, child, in) // save this listing first, so that an interrupted pass makes progress
 		}
 	}
 	if old != nil && old.Parent == parent && slices.Equal(old.Entries, l.Entries) {
 		return
 	}
 	if err := saveRecord(p.path(listingName(ino)), l); err != nil {
-		if old != nil && slices.ContainsFunc(old.Entries, func(was *node) bool { n := l.find(was.Name); return n == nil || n.Attr.Ino != was.Attr.Ino }) {
+		replaced := func(was *node) bool {
+			n := l.find(was.Name)
+			return n == nil || n.Attr.Ino != was.Attr.Ino
+		}
+		if old != nil && slices.ContainsFunc(old.Entries, replaced) {
 			_ = os.Remove(p.path(listingName(ino))) // or the next mount would serve another file under that name
 		}
 		miss(folder, err)
@@ -246,7 +261,8 @@ func (p *pass) list(ino, parent fsapi.Ino, old *listing) (*listing, error) {
 	}
 	slices.SortFunc(l.Entries, func(a, b *node) int { return strings.Compare(a.Name, b.Name) })
 	for i, n := range l.Entries {
-		if was := old.find(n.Name); was != nil && was.Attr.Ino == n.Attr.Ino && was.Attr.Change == n.Attr.Change && was.Attr.Ctime.Equal(n.Attr.Ctime) && vfs.SameContent(&was.Attr, &n.Attr) {
+		if was := old.find(n.Name); was != nil && was.Attr.Ino == n.Attr.Ino && was.Attr.Change == n.Attr.Change &&
+			was.Attr.Ctime.Equal(n.Attr.Ctime) && vfs.SameContent(&was.Attr, &n.Attr) {
 			l.Entries[i] = was
 			continue
 		}
@@ -255,7 +271,7 @@ func (p *pass) list(ino, parent fsapi.Ino, old *listing) (*listing, error) {
 		} else if n.Attr.Uid != p.cred.Uid { // an ACL does not matter to the owner
 			n.ACL, err = p.fs.Getxattr(p.ctx, p.cred, n.Attr.Ino, accessACL)
 		}
-		if away(err) {
+		if unreachable(err) {
 			return nil, err
 		}
 	}
@@ -269,9 +285,9 @@ const mayRead = 4
 func (p *pass) keepFile(n, was *node, at string, folder *api.OfflineFolder) {
 	var err error
 	switch {
-	case p.kept[contentName(&n.Attr)]: // by another name
+	case p.kept[contentName(&n.Attr)]: // already kept through another hard link
 	case p.keptBytes+n.Attr.Size > p.settings.Limit:
-		miss(folder, errNoRoom)
+		miss(folder, errCacheFull)
 		return
 	case !p.hasContent(&n.Attr):
 		err = p.download(&n.Attr)
@@ -281,7 +297,7 @@ func (p *pass) keepFile(n, was *node, at string, folder *api.OfflineFolder) {
 		}
 	}
 	if err != nil {
-		p.incomplete = p.incomplete || away(err)
+		p.incomplete = p.incomplete || unreachable(err)
 		miss(folder, fmt.Errorf("%s: %w", at, err))
 		return
 	}
@@ -293,8 +309,8 @@ func (p *pass) keepFile(n, was *node, at string, folder *api.OfflineFolder) {
 }
 
 var (
-	errNoRoom   = errors.New("the limit is reached, which 'strake offline limit SIZE' raises")
-	errChanging = errors.New("it is being changed")
+	errCacheFull = errors.New("the limit is reached, which 'strake offline limit SIZE' raises")
+	errChanging  = errors.New("it is being changed")
 )
 
 // download adds the version a of a file to the cache.
@@ -303,8 +319,8 @@ func (p *pass) download(a *fsapi.Attr) error {
 	full, changing := p.bytes+a.Size > p.settings.Limit, p.dirty[a.Ino]
 	p.mu.Unlock()
 	if full {
-		p.needsRoom = true
-		return errNoRoom
+		p.needsSpace = true
+		return errCacheFull
 	}
 	if changing {
 		return errChanging
@@ -318,7 +334,7 @@ func (p *pass) download(a *fsapi.Attr) error {
 	}
 	defer func() { _ = from.Close() }()
 	if now, err := from.Attr(p.ctx); err != nil || !vfs.SameContent(&now, a) {
-		p.outdate(a.Ino)
+		p.markDirty(a.Ino)
 		return cmp.Or(err, errChanging)
 	}
 	to, err := os.OpenFile(p.path("tmp"), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -345,16 +361,16 @@ func (p *pass) download(a *fsapi.Attr) error {
 		return errChanging
 	}
 	name := contentName(a)
-	p.removeContentLocked(name) // a damaged one
+	p.removeContentLocked(name) // an existing file of this name is damaged
 	if err := os.Rename(to.Name(), p.path(name)); err != nil {
 		return err
 	}
-	p.contents[name], p.nodes[a.Ino] = a.Size, &node{Attr: *a} // for dropContent, until the listing is there
+	p.contents[name], p.nodes[a.Ino] = a.Size, &node{Attr: *a} // dropContent needs a node before the listing is saved
 	p.bytes += a.Size
 	return nil
 }
 
-// sweep deletes what the pass has not kept.
+// sweep deletes the contents and listings that the pass did not mark as kept.
 func (p *pass) sweep() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -369,7 +385,7 @@ func (p *pass) sweep() {
 			p.setListingLocked(l)
 			continue
 		}
-		_ = os.Remove(p.path(listingName(ino))) // else the next mount does
+		_ = os.Remove(p.path(listingName(ino))) // on failure the next mount removes it
 		delete(p.listings, ino)
 	}
 }

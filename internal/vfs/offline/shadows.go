@@ -10,20 +10,22 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// shadows has the small files that this mount is changing, as its programs see them. The conflict copy of one is then
-// this computer's version, and not its writes on top of another's. Safe for concurrent use.
+// shadows keeps in-memory copies of the small files that this mount is writing, as its programs see them. With
+// a shadow, a conflict copy is exactly this computer's version of the file. Without one, it is this computer's
+// writes on top of another client's version. It is safe for concurrent use.
 type shadows struct {
 	mu    sync.Mutex
 	files lru.Cache[fsapi.Ino, []byte] // guarded by mu
 }
 
-// Bounds in bytes. The session reads a file of maxShadow from its cache, or in one call.
+// Limits in bytes. The session reads a file of up to maxShadow bytes from its cache, or in a single call.
 const (
 	maxShadow    = 64<<10 - 1
 	shadowsLimit = 16 << 20
 )
 
-// open follows an open for writing that has found the attributes a. A file that the user cannot read gets no shadow.
+// open loads the shadow of a file that was opened for writing with the attributes a. A file that the user
+// cannot read gets no shadow.
 func (s *shadows) open(ctx context.Context, fs vfs.FS, c *fsapi.Cred, a *fsapi.Attr) {
 	s.drop(a.Ino)
 	if a.Size > maxShadow {
@@ -51,7 +53,8 @@ func (s *shadows) putLocked(ino fsapi.Ino, content []byte) {
 	s.files.Put(ino, content, int64(cap(content))+overhead)
 }
 
-// write follows a write of p. With truncate, the file then ends after it.
+// write applies a write to the file's shadow. With truncate, the shadow then ends at off+len(p). A shadow that
+// would exceed maxShadow is dropped.
 func (s *shadows) write(ino fsapi.Ino, p []byte, off int64, truncate bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,7 +71,7 @@ func (s *shadows) write(ino fsapi.Ino, p []byte, off int64, truncate bool) {
 	s.putLocked(ino, content)
 }
 
-// drop follows any other change of the content.
+// drop discards a shadow. Call it for any change of the content that write cannot mirror.
 func (s *shadows) drop(ino fsapi.Ino) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -21,15 +21,17 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// spool keeps batches until the server has their changes. Safe for concurrent use.
+// spool keeps batches of unsaved changes on the local disk, and delivers them oldest first. It removes a batch
+// only after each entry is durable on the server, is part of a newer stored batch, or was refused and set
+// aside. It is safe for concurrent use.
 type spool struct {
-	dir     Dir
-	log     *slog.Logger
-	courier courier
-	wakeup  chan struct{} // capacity 1
-	storing sync.WaitGroup
-	pending atomic.Bool   // batches is not empty
-	outages atomic.Uint64 // counts lost connections
+	dir      Dir
+	log      *slog.Logger
+	replayer replayer
+	wakeup   chan struct{} // capacity 1
+	storing  sync.WaitGroup
+	pending  atomic.Bool   // batches is not empty
+	outages  atomic.Uint64 // counts lost connections
 
 	mu        sync.Mutex
 	batches   []*batch // oldest first; guarded by mu
@@ -39,11 +41,11 @@ type spool struct {
 }
 
 const (
-	// retryInterval is the pause after the server has failed to take a batch, as for lack of space.
+	// retryInterval is the pause after a failed delivery, for example to a server that is full.
 	retryInterval = time.Minute
-	// storeInterval is the pause after the local disk has failed to take a batch.
+	// storeInterval is the pause after a batch could not be written to the local disk.
 	storeInterval = 3 * time.Second
-	// awaitTimeout is how long after its return the mount's calls about other files wait for the delivery of a batch.
+	// awaitTimeout is how long, after a reconnection, calls on unrelated files wait for the delivery of a batch.
 	awaitTimeout = 5 * time.Second
 	awaitPoll    = 10 * time.Millisecond
 )
@@ -84,8 +86,9 @@ func (s *spool) setError(err error) {
 	s.err = err
 }
 
-// add stores a batch in the background, so that it does not delay the reconnection after a failover. The batch replaces
-// the earlier ones of its session, which are either in it or saved.
+// add stores a batch in the background, so that it does not delay the reconnection after a failover. Once
+// stored, the batch replaces the earlier ones of its session: their changes are either part of it or already on
+// the server.
 func (s *spool) add(b *batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,8 +121,8 @@ func (s *spool) store(b *batch) error {
 	return err
 }
 
-// storeAgain tries the batches that the local disk has failed to take at least pause ago. It returns fsapi.Lost if any is
-// still only in memory.
+// storeAgain retries the batches whose write to the local disk failed at least pause ago. It returns fsapi.Lost
+// if any is still only in memory.
 func (s *spool) storeAgain(pause time.Duration) (err error) {
 	for _, b := range s.all() {
 		s.mu.Lock()
@@ -146,7 +149,8 @@ func (s *spool) remove(b *batch) {
 	s.pending.Store(len(s.batches) > 0)
 }
 
-// close stores what is not yet stored, if need be in the space of the cache. It returns fsapi.Lost if that fails.
+// close writes all remaining batches to disk, and deletes the cache if it needs the space. It returns
+// fsapi.Lost if that fails.
 func (s *spool) close() error {
 	s.storing.Wait()
 	if s.storeAgain(0) == nil {
@@ -176,7 +180,7 @@ func (s *spool) onlyInMemory() (paths []string) {
 	return paths
 }
 
-// run settles the batches whenever the server is there, until ctx ends.
+// run drains the spool whenever the server is connected, until ctx ends.
 func (s *spool) run(ctx context.Context) {
 	for _, dir := range s.leftovers {
 		_ = os.RemoveAll(dir) // it only takes space
@@ -185,7 +189,7 @@ func (s *spool) run(ctx context.Context) {
 		var again <-chan time.Time
 		switch {
 		case !s.pending.Load():
-		case s.courier.session.Presence.Connected() && !s.settle(ctx) && s.courier.session.Presence.Connected():
+		case s.replayer.session.Presence.Connected() && !s.drain(ctx) && s.replayer.session.Presence.Connected():
 			again = time.After(retryInterval)
 		default:
 			_ = s.storeAgain(storeInterval) // status reports it
@@ -202,16 +206,17 @@ func (s *spool) run(ctx context.Context) {
 
 // orphaned reports whether only the spool has the changes of a batch.
 func (s *spool) orphaned(b *batch) bool {
-	return !b.inSession || b.discards != s.courier.session.Unsaved.Discards()
+	return !b.inSession || b.discards != s.replayer.session.Unsaved.Discards()
 }
 
-// settle removes the batches that the session has saved, and delivers the others. It reports whether it has succeeded.
-func (s *spool) settle(ctx context.Context) bool {
+// drain commits the batches that the session still holds, replays the orphaned ones, and removes each that
+// succeeded. It reports whether all did.
+func (s *spool) drain(ctx context.Context) bool {
 	var failed error
 	for _, b := range s.all() {
 		var err error
 		if !s.orphaned(b) {
-			err = s.courier.session.Unsaved.Commit(ctx)
+			err = s.replayer.session.Unsaved.Commit(ctx)
 		}
 		if s.orphaned(b) {
 			err = s.attempt(ctx, b)
@@ -221,13 +226,14 @@ func (s *spool) settle(ctx context.Context) bool {
 		}
 		failed = errors.Join(failed, err)
 	}
-	if ctx.Err() == nil && !away(failed) {
+	if ctx.Err() == nil && !unreachable(failed) {
 		s.setError(failed)
 	}
 	return failed == nil
 }
 
-// attempt is deliver, for which calls wait. After an outage they also wait for the next attempt.
+// attempt calls deliver, and updates the state on which waiting calls depend. If an outage interrupts the
+// delivery, calls also wait for the next attempt. After any other failure they stop waiting.
 func (s *spool) attempt(ctx context.Context, b *batch) error {
 	outages := s.outages.Load()
 	s.mu.Lock()
@@ -236,21 +242,21 @@ func (s *spool) attempt(ctx context.Context, b *batch) error {
 	err := s.deliver(ctx, b)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if away(err) || outages != s.outages.Load() {
+	if unreachable(err) || outages != s.outages.Load() {
 		b.deadline = time.Time{}
 	} else if err != nil {
 		b.stuck, b.deadline = true, time.Now()
 		select {
-		case <-s.wakeup: // of the calls that have waited for this attempt
+		case <-s.wakeup: // discard the wakeup from calls that waited for this attempt
 		default:
 		}
 	}
 	return err
 }
 
-// deliver sends a batch. After an error the batch has the entries that are left.
+// deliver replays a batch. After an error the batch contains only the undelivered entries.
 func (s *spool) deliver(ctx context.Context, b *batch) error {
-	_ = s.store(b) // else, as on a full disk, it is sent from memory
+	_ = s.store(b) // on failure, as on a full disk, the batch is sent from memory
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var left []*entry
@@ -259,7 +265,7 @@ func (s *spool) deliver(ctx context.Context, b *batch) error {
 		if b.removed {
 			return nil
 		}
-		conflict, err := s.courier.deliver(ctx, b, e)
+		conflict, err := s.replayer.deliver(ctx, b, e)
 		if isRefusal(err) && b.stored {
 			s.log.Error("the server refuses an unsent change", "path", e.path(), "err", err)
 			err = s.setAside(b, e)
@@ -269,7 +275,8 @@ func (s *spool) deliver(ctx context.Context, b *batch) error {
 			continue
 		}
 		s.mu.Lock()
-		if e.sent = true; conflict != "" {
+		e.sent = true
+		if conflict != "" {
 			s.log.Warn("a file was changed on the server while this computer was away: both versions are kept", "copy", conflict)
 			s.conflicts = append(s.conflicts, conflict)
 		}
@@ -284,7 +291,8 @@ func (s *spool) deliver(ctx context.Context, b *batch) error {
 	return failed
 }
 
-// setAside keeps the bytes of an entry that cannot be sent where the user can get at them.
+// setAside links the data of an undeliverable entry into the directory refusedName, where the user can recover
+// it. An entry without written data leaves nothing there.
 func (s *spool) setAside(b *batch, e *entry) error {
 	if len(e.Ranges) == 0 {
 		return nil
@@ -299,20 +307,22 @@ func (s *spool) setAside(b *batch, e *entry) error {
 	return osfs.OS{}.SyncDir(dir)
 }
 
-// await holds a call back while batches are delivered, so that programs find what they wrote, but for awaitTimeout at most.
+// await delays a call while batches are being delivered, so that programs see their earlier writes. It waits
+// for at most awaitTimeout per batch.
 func (s *spool) await(ctx context.Context) {
-	_ = s.awaitWhile(ctx, (*batch).beginsLocked) // the call finds that ctx has ended
+	_ = s.awaitWhile(ctx, (*batch).inGracePeriodLocked) // if ctx has ended, the call itself reports that
 }
 
-// awaitFile is await for a call that uses the content of a file. It also waits until the file is delivered, or an attempt
-// has failed: the delivery would overwrite a change. It fails if ctx ends meanwhile.
+// awaitFile is like await, for a call that uses a file's content. It also waits until that file is delivered or
+// an attempt has failed, because the replay would overwrite a newer write. It fails if ctx ends first.
 func (s *spool) awaitFile(ctx context.Context, ino fsapi.Ino) error {
-	return s.awaitWhile(ctx, func(b *batch) bool { return b.beginsLocked() || b.hasLocked(ino) })
+	return s.awaitWhile(ctx, func(b *batch) bool { return b.inGracePeriodLocked() || b.hasLocked(ino) })
 }
 
-// awaitWhile waits while the server is there, and holds is true of a batch that is being delivered. It calls that under s.mu.
+// awaitWhile waits as long as the server is reachable and holds returns true for an orphaned batch that is not
+// stuck. It calls holds with s.mu held.
 func (s *spool) awaitWhile(ctx context.Context, holds func(*batch) bool) error {
-	for s.pending.Load() && s.courier.session.Presence.Await(ctx) == nil { // only the next connection tells who has them
+	for s.pending.Load() && s.replayer.session.Presence.Await(ctx) == nil { // only a reconnection shows which batches are orphaned
 		s.mu.Lock()
 		held := slices.ContainsFunc(s.batches, func(b *batch) bool { return s.orphaned(b) && !b.stuck && holds(b) })
 		if held {
@@ -329,7 +339,8 @@ func (s *spool) awaitWhile(ctx context.Context, holds func(*batch) bool) error {
 	return nil
 }
 
-// flush has the changes of an inode delivered now, or all if ino is 0. It fails if any is still only in the spool.
+// flush triggers and awaits the delivery of the changes of ino, or of all inodes if ino is 0. It returns
+// fsapi.TimedOut if any is still only in the spool.
 func (s *spool) flush(ctx context.Context, ino fsapi.Ino) error {
 	has := func(b *batch) bool { return s.orphaned(b) && b.hasLocked(ino) }
 	s.mu.Lock()
@@ -351,7 +362,7 @@ func (s *spool) flush(ctx context.Context, ino fsapi.Ino) error {
 // status fills in the spool's part of a Status.
 func (s *spool) status() (st api.OfflineStatus) {
 	st.Lost = s.dir.lossReports()
-	dirs, _ := os.ReadDir(s.dir.join(refusedName)) // it is seldom there
+	dirs, _ := os.ReadDir(s.dir.join(refusedName)) // the directory usually does not exist
 	for _, d := range dirs {
 		dir := filepath.Join(s.dir.join(refusedName), d.Name())
 		files, _ := os.ReadDir(dir)
@@ -375,7 +386,8 @@ func (s *spool) status() (st api.OfflineStatus) {
 	for _, n := range sizes {
 		st.UnsentFiles, st.UnsentBytes = st.UnsentFiles+1, st.UnsentBytes+n
 	}
-	if st.Conflicts = slices.Clone(s.conflicts); s.err != nil && len(sizes) > 0 {
+	st.Conflicts = slices.Clone(s.conflicts)
+	if s.err != nil && len(sizes) > 0 {
 		st.UnsentError = s.err.Error()
 	}
 	return st

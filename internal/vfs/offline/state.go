@@ -26,10 +26,10 @@ const (
 	refusedName  = "refused"
 )
 
-// Settings say what is kept for offline use.
+// Settings select the folders that are cached for offline use.
 type Settings struct {
 	Folders []string `json:"folders"` // clean paths from the root of the volume, with a leading slash
-	Limit   int64    `json:"limit"`   // of their files' bytes in the cache
+	Limit   int64    `json:"limit"`   // maximum total size of the cached files, in bytes
 }
 
 // DefaultLimit is Settings.Limit until it is changed.
@@ -60,19 +60,19 @@ func (d Dir) SaveSettings(s Settings) error {
 	return fsapi.Wrap(fsapi.IO, err, "save the offline folders")
 }
 
-// Status is FS.Status for a Dir that is not mounted. It lists no folders.
+// Status returns the state of the spool of a Dir that is not mounted. Unlike FS.Status, it lists no folders.
 func (d Dir) Status() (api.OfflineStatus, error) {
 	s := spool{dir: d}
 	err := s.load()
 	st := s.status()
-	if _, missing := os.Stat(d.join(dirtyName)); missing == nil {
+	if _, statErr := os.Stat(d.join(dirtyName)); statErr == nil {
 		st.Lost = append(st.Lost, d.join(dirtyName))
 	}
 	return st, err
 }
 
-// Remove deletes a Dir that is not mounted, but for the files that the server lacks. It returns the directory that has
-// those under their names, or "" if there are none.
+// Remove deletes a Dir that is not mounted, except for the data that never reached the server. It returns the
+// directory in which those files remain under their own names, or "" if there are none.
 func (d Dir) Remove() (left string, err error) {
 	for _, name := range []string{cacheName, settingsName, lockName, cleanName, dirtyName} {
 		err = errors.Join(err, os.RemoveAll(d.join(name)))
@@ -91,7 +91,7 @@ func (d Dir) Remove() (left string, err error) {
 	_ = os.Remove(d.join(refusedName))
 	_ = os.Remove(string(d))
 	for _, dir := range []string{string(d), d.join(refusedName)} {
-		if _, missing := os.Stat(dir); missing == nil {
+		if _, statErr := os.Stat(dir); statErr == nil {
 			left = dir
 		}
 	}

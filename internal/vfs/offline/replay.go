@@ -18,18 +18,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-// courier applies the entries of a batch to the server, which may have any part of them already. It changes a file in
-// place only if that is the version which they were made against, and removes nothing.
-// To deliver an entry again does no harm.
-type courier struct {
-	session *remote.FS
-	places  *places
-	cred    *fsapi.Cred
-	host    string
-	dir     Dir
+// replayer applies the entries of a batch to the server, which may already have any part of them. It changes a
+// file in place only if that is the version against which the changes were made, and otherwise writes a
+// conflict copy. It never removes a user's file. Replaying an entry twice is harmless.
+type replayer struct {
+	session   *remote.FS
+	locations *locations
+	cred      *fsapi.Cred
+	host      string
+	dir       Dir
 }
 
-// isRefusal reports whether another attempt would fail in the same way.
+// isRefusal reports whether err is permanent: a retry would fail in the same way.
 func isRefusal(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.Access, fsapi.NotPermitted, fsapi.Immutable, fsapi.NotDir, fsapi.NameTooLong, fsapi.FileTooBig, fsapi.Invalid:
@@ -42,7 +42,7 @@ func gone(err error) bool { return errors.Is(err, fsapi.NotExist) || errors.Is(e
 
 // delivery is the state of one entry's delivery.
 type delivery struct {
-	*courier
+	*replayer
 	*entry
 	ctx  context.Context
 	b    *batch
@@ -50,8 +50,8 @@ type delivery struct {
 }
 
 // deliver returns when the entry's changes are durable at the server. conflict is the path of a conflict copy, or "".
-func (c *courier) deliver(ctx context.Context, b *batch, e *entry) (conflict string, err error) {
-	d := &delivery{courier: c, entry: e, ctx: ctx, b: b}
+func (c *replayer) deliver(ctx context.Context, b *batch, e *entry) (conflict string, err error) {
+	d := &delivery{replayer: c, entry: e, ctx: ctx, b: b}
 	if len(e.Ranges) > 0 && !b.stored {
 		d.data = e.writes
 	} else if len(e.Ranges) > 0 {
@@ -69,20 +69,26 @@ func (c *courier) deliver(ctx context.Context, b *batch, e *entry) (conflict str
 	switch {
 	case err == nil && discards != c.session.Unsaved.Discards():
 		err = fsapi.Errorf(fsapi.Lost, "the session has ended meanwhile")
-	case isRefusal(err): // unless the server refuses the whole session, which may change
-		if _, whole := c.session.Statfs(ctx, fsapi.RootIno); whole != nil {
-			err = fsapi.Errorf(fsapi.IO, "%s", whole.Error())
+	case isRefusal(err): // a refusal of the whole session may be lifted, so it does not count as permanent
+		if _, sessionErr := c.session.Statfs(ctx, fsapi.RootIno); sessionErr != nil {
+			err = fsapi.Errorf(fsapi.IO, "%s", sessionErr.Error())
 		}
 	}
 	return conflict, err
 }
 
+// run compares the entry with the server's inode, and takes one of four courses:
+//
+//   - If the inode is gone, or its number belongs to another file, run recreates it.
+//   - If the file already has the written data, at most its attributes need setting.
+//   - If no other client has changed the file, run updates it in place.
+//   - Otherwise, or if the server refuses the update, run puts the written data, if any, into a conflict copy.
 func (d *delivery) run() (conflict string, err error) {
 	a, err := d.session.Getattr(d.ctx, d.Ino)
 	switch {
 	case err != nil && !gone(err) && !isRefusal(err):
 		return "", err
-	case err != nil || a.Nlink == 0 || d.Made == nil && !a.Btime.Equal(d.Btime) || d.Made != nil && !d.isMade(&a):
+	case err != nil || a.Nlink == 0 || d.Made == nil && !a.Btime.Equal(d.Btime) || d.Made != nil && !d.isOwnCreation(&a):
 		return d.recreate()
 	}
 	changed := !d.appliesTo(&a)
@@ -90,16 +96,17 @@ func (d *delivery) run() (conflict string, err error) {
 		return "", err
 	}
 	if a.Type != fsapi.TypeRegular {
-		if changed && a.Type != fsapi.TypeDirectory { // whose counter moves with its entries
+		if changed && a.Type != fsapi.TypeDirectory { // a directory's change counter also advances with its entries
 			return "", nil
 		}
 		return "", d.setAttributes(&a)
 	}
-	same, err := d.isIn(&a)
-	// A change of attributes after a partial flush hides that from Lineage.Includes.
+	same, err := d.isAppliedTo(&a)
+	// The apparent conflict may be a part of this entry's own writes, left by an interrupted replay or a
+	// partial flush. Lineage.Includes does not recognize such a flush if the attributes were changed after it.
 	if err == nil && !same && changed && (d.Begun || d.Lineage.Base.Change < a.Change && a.Change <= d.Lineage.Change) {
 		var resumes bool
-		resumes, err = d.breaksOffIn(&a)
+		resumes, err = d.isPartlyAppliedTo(&a)
 		changed = !resumes
 	}
 	switch {
@@ -126,9 +133,9 @@ func (d *delivery) run() (conflict string, err error) {
 	return d.create(dir, name, &a, true)
 }
 
-// isMade reports whether a is the inode that the entry's deferred creation has made. The server may have corrected its
-// time of creation.
-func (d *delivery) isMade(a *fsapi.Attr) bool {
+// isOwnCreation reports whether a is the inode that the entry's deferred create produced. The server may have
+// corrected its birth time, so a match of type and name also counts.
+func (d *delivery) isOwnCreation(a *fsapi.Attr) bool {
 	if a.Btime.Equal(d.Btime) {
 		return true
 	}
@@ -136,7 +143,7 @@ func (d *delivery) isMade(a *fsapi.Attr) bool {
 	return err == nil && a.Type == d.Made.Type && name == d.name()
 }
 
-// finishRename makes the rename that the server lacks, unless the old name is gone or the new one is taken.
+// finishRename replays the entry's deferred rename, unless the old name is gone or the new one is taken.
 func (d *delivery) finishRename() error {
 	if d.OldName == nil {
 		return nil
@@ -168,7 +175,7 @@ func (d *delivery) recreate() (conflict string, err error) {
 	}
 	n := *d.Made
 	if n.Type == fsapi.TypeDirectory {
-		n.Mode |= 0o700 // its entries follow
+		n.Mode |= 0o700 // the replay must be able to create its children
 	}
 	a, err := d.session.Mknod(d.ctx, d.cred, dir, d.name(), n)
 	if errors.Is(err, fsapi.Exist) {
@@ -179,7 +186,8 @@ func (d *delivery) recreate() (conflict string, err error) {
 	return "", d.setAttributes(&a)
 }
 
-// makeParents returns the directory of the entry's path. Those that it makes are private, as their permissions are not known.
+// makeParents returns the directory of the entry's path, and creates missing ancestors. These get mode 0700,
+// because their original permissions are unknown.
 func (d *delivery) makeParents() (fsapi.Ino, error) {
 	if len(d.Path) == 0 {
 		return 0, fsapi.Errorf(fsapi.NotDir, "its directory is not known")
@@ -217,16 +225,17 @@ func (d *delivery) eachPart(fn func(p []byte, off int64) error) error {
 	return nil
 }
 
-// isIn reports whether the file of a has the written bytes, and the size that they left, durably.
-func (d *delivery) isIn(a *fsapi.Attr) (bool, error) {
+// isAppliedTo reports whether the server's file a durably contains all written bytes, and has the resulting size.
+func (d *delivery) isAppliedTo(a *fsapi.Attr) (bool, error) {
 	if a.Type != fsapi.TypeRegular || a.Size < d.Size || d.Truncated && a.Size != d.Size {
 		return false, nil
 	}
 	return d.agreesWith(a)
 }
 
-// breaksOffIn reports whether the file of a is as an interrupted update leaves it: it ends with the first of the written bytes.
-func (d *delivery) breaksOffIn(a *fsapi.Attr) (bool, error) {
+// isPartlyAppliedTo reports whether the server's file a looks like the result of an interrupted update: it ends
+// inside a written range, and matches all written bytes up to there.
+func (d *delivery) isPartlyAppliedTo(a *fsapi.Attr) (bool, error) {
 	if a.Size == 0 {
 		return d.Truncated && d.Floor == 0, nil
 	}
@@ -236,7 +245,8 @@ func (d *delivery) breaksOffIn(a *fsapi.Attr) (bool, error) {
 	return d.agreesWith(a)
 }
 
-// agreesWith reports whether the file of a durably has those of the written bytes that are below its size.
+// agreesWith reports whether the server's file a matches all written bytes that lie below its size. If so, it
+// also syncs the file.
 func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
 	f, err := d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenRead)
 	if err != nil {
@@ -263,11 +273,12 @@ func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
 	return err == nil, err
 }
 
-// update applies the entry to the file of a.
+// update applies the entry in place to the server's file a.
 func (d *delivery) update(a *fsapi.Attr) error {
-	d.places.disown(a.Ino) // or another outage would spool a part of these writes as a version of its own
-	if d.Begun = true; d.b.stored && d.bytes() > copyBuffer {
-		_ = d.b.saveIndexLocked() // else a crash during this long update ends in a conflict copy
+	d.locations.disown(a.Ino) // otherwise a new outage would spool a part of these writes as a separate version
+	d.Begun = true
+	if d.b.stored && d.bytes() > copyBuffer {
+		_ = d.b.saveIndexLocked() // on failure, a crash during this long update results in a conflict copy
 	}
 	if a.Mode&0o200 == 0 && a.Uid == d.cred.Uid { // a program may write to a read-only file that it has just created
 		if _, err := d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: new(a.Mode | 0o200)}); err != nil {
@@ -295,7 +306,7 @@ func (d *delivery) write(f vfs.File) error {
 		_, err := f.WriteAt(d.ctx, p, off)
 		return err
 	})
-	if err == nil && d.Truncated { // last, for breaksOffIn
+	if err == nil && d.Truncated { // set the size last, so that isPartlyAppliedTo recognizes an interruption
 		err = f.Truncate(d.ctx, d.Size)
 	}
 	return err
@@ -308,13 +319,14 @@ func (d *delivery) modeOr(mode uint32) uint32 {
 	return mode
 }
 
-// setAttributes sets the entry's mode and time on the inode of a, as far as the user may.
+// setAttributes sets the entry's mode and mtime on the inode a. It ignores a refusal by the server.
 func (d *delivery) setAttributes(a *fsapi.Attr) error {
 	var s vfs.SetAttr
 	if mode := d.modeOr(a.Mode); mode != a.Mode {
-		if s.Mode = &mode; a.Type == fsapi.TypeDirectory {
-			mode |= 0o700 // its entries follow
+		if a.Type == fsapi.TypeDirectory {
+			mode |= 0o700 // the replay must be able to create its children
 		}
+		s.Mode = &mode
 	}
 	if !d.Mtime.IsZero() {
 		s.Mtime = &d.Mtime
@@ -328,8 +340,9 @@ func (d *delivery) setAttributes(a *fsapi.Attr) error {
 	return nil
 }
 
-// create makes a file with the entry's bytes, on top of a copy of base unless that is nil. It gets the name, or that of a
-// conflict copy if it conflicts or the name is taken.
+// create writes the entry's bytes into a new file, on top of a copy of base unless that is nil. The file is
+// built under a temporary name and renamed once it is durable. If conflicts is set or name is taken, the file
+// gets the name of a conflict copy, whose path create returns.
 func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, conflicts bool) (conflict string, err error) {
 	attempt := 0
 	if conflicts {
@@ -344,11 +357,11 @@ func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, conflict
 		} else if err != nil {
 			return "", err
 		}
-		if same, _ := d.isIn(&a); same && (attempt > 0 || a.Size == d.Size) { // of an earlier attempt
+		if same, _ := d.isAppliedTo(&a); same && (attempt > 0 || a.Size == d.Size) { // an earlier replay created it
 			return "", nil
 		}
 	}
-	n := vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600} // nobody has allowed others to read a conflict copy
+	n := vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600} // the user has not allowed others to read a conflict copy
 	if attempt == 0 {
 		n = *d.Made
 	}
@@ -373,28 +386,31 @@ func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, conflict
 		err = d.session.Rename(d.ctx, d.cred, dir, temp, dir, to, vfs.RenameNoReplace)
 	}
 	if err != nil {
-		_ = d.session.Unlink(d.ctx, d.cred, dir, temp) // else the next attempt does
+		_ = d.session.Unlink(d.ctx, d.cred, dir, temp) // on failure the next attempt removes it
 		return "", err
 	}
 	if attempt == 0 {
 		return "", nil
 	}
-	at, _ := vfs.PathOf(d.ctx, d.session, dir) // it is only for people
+	at, _ := vfs.PathOf(d.ctx, d.session, dir) // the path is only for messages
 	return path.Join(at, to), nil
 }
 
 // reportIncomplete leaves a loss report about a conflict copy that lacks a part of this computer's version.
 func (d *delivery) reportIncomplete(name string) error {
-	text := fmt.Sprintf("The server no longer has the version of %q that this computer changed. %q has the changes, but the rest of it is older or zeros.\n", d.path(), name)
+	text := fmt.Sprintf("The server no longer has the version of %q that this computer changed. "+
+		"%q has the changes, but the rest of it is older or zeros.\n",
+		d.path(), name)
 	report := d.dir.join(fmt.Sprintf("%s%s-%d.txt", lossPrefix, filepath.Base(d.b.dir), uint64(d.Ino)))
 	err := os.WriteFile(report, []byte(text), 0o600)
-	if _, missing := os.Stat(report); missing == nil { // on a full disk it is empty, which must not hold the delivery up
+	if _, statErr := os.Stat(report); statErr == nil { // on a full disk it is empty, which must not hold the delivery up
 		return nil
 	}
 	return fsapi.Wrap(fsapi.IO, err, "note that it is incomplete")
 }
 
-// copyBase copies what the entry does not replace: its own Base, or else that of a file, which may be nil.
+// copyBase writes the content on which the entry's writes are applied: the entry's own Base if it has one, and
+// otherwise that of the server's file base, which may be nil.
 func (d *delivery) copyBase(base *fsapi.Attr, to vfs.File) error {
 	if len(d.Base) > 0 {
 		_, err := to.WriteAt(d.ctx, d.Base, 0)
@@ -421,7 +437,8 @@ func (d *delivery) copyBase(base *fsapi.Attr, to vfs.File) error {
 	return err
 }
 
-// conflictName returns name for attempt 0, and then "essay (conflict HOST 2006-01-02 1504).txt" and more of its kind.
+// conflictName returns name for attempt 0, and a name like "essay (conflict HOST 2006-01-02 1504).txt" for
+// attempt 1. Later attempts add their number.
 func (d *delivery) conflictName(name string, attempt int) string {
 	if attempt == 0 {
 		return name
