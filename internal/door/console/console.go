@@ -23,20 +23,21 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// Prefix is where the pages' files and sessions are. The page itself is at "/".
+// Prefix is the URL path of the static files and of the session endpoint. The page itself is at "/".
 const Prefix = "/console/"
 
 //go:embed pages
 var embedded embed.FS
 
-// Options of New. All functions may be called at the same time.
+// Options configure New. All functions must be safe for concurrent use.
 type Options struct {
-	// SignIn says who has these credentials: fsapi.Unauthorized, fsapi.Busy after too many
-	// wrong ones. from is the client's address without its port.
+	// SignIn authenticates credentials. It returns fsapi.Unauthorized if they are wrong, and fsapi.Busy after
+	// too many failures. from is the client's address without its port.
 	SignIn func(ctx context.Context, from string, c Credentials) (Who, error)
-	// Still says what somebody who signed in may do now: fsapi.Unauthorized if nothing.
+	// Still is called on every request, and returns the current rights of a signed-in user. The error
+	// fsapi.Unauthorized ends the session.
 	Still func(ctx context.Context, who Who) (Who, error)
-	// Idle is how long a session lasts that nobody uses, Life how long any lasts.
+	// Idle is the inactivity timeout of a session, and Life its maximum lifetime.
 	Idle, Life time.Duration
 	// Cookie is the name of the cookie. Browsers send cookies to all ports of a host, so
 	// each server needs its own.
@@ -44,12 +45,12 @@ type Options struct {
 	Clock  clock.Clock
 }
 
-// Console serves the pages and knows who signed in. Safe for concurrent use.
+// Console serves the pages and holds the sessions. It is safe for concurrent use.
 type Console struct {
-	o        Options
-	sessions sessions
-	files    map[string]file // by path below Prefix
-	foreign  *http.CrossOriginProtection
+	o           Options
+	sessions    sessions
+	files       map[string]file // by path below Prefix
+	crossOrigin *http.CrossOriginProtection
 }
 
 // file is an embedded file.
@@ -62,12 +63,12 @@ type file struct {
 // New makes a console.
 func New(o Options) *Console {
 	return &Console{
-		o: o, files: readFiles(), foreign: http.NewCrossOriginProtection(),
-		sessions: sessions{still: o.Still, idle: o.Idle, life: o.Life, clock: o.Clock, by: map[[sha256.Size]byte]*session{}},
+		o: o, files: readFiles(), crossOrigin: http.NewCrossOriginProtection(),
+		sessions: sessions{revalidate: o.Still, idle: o.Idle, life: o.Life, clock: o.Clock, byHash: map[[sha256.Size]byte]*session{}},
 	}
 }
 
-// readFiles reads what is embedded: that cannot fail.
+// readFiles loads the embedded files. Reading them cannot fail.
 func readFiles() map[string]file {
 	files := map[string]file{}
 	_ = fs.WalkDir(embedded, "pages", func(name string, d fs.DirEntry, _ error) error {
@@ -82,34 +83,37 @@ func readFiles() map[string]file {
 	return files
 }
 
-// Who is whose browser sent a request: fsapi.Unauthorized for nobody's. ok is false where it
-// has no session's cookie. The audit log hears of them.
+// Who authenticates a request by its session cookie, and adds the user to the audit event. ok is false if the
+// request has no such cookie. The error is fsapi.Unauthorized if the session is invalid, or if the request
+// fails the origin or CSRF check.
 func (c *Console) Who(r *http.Request) (who Who, ok bool, err error) {
 	cookie, err := c.cookie(r)
 	if err != nil {
 		return Who{}, false, nil
 	}
-	one, err := c.sessions.find(r.Context(), cookie.Value)
+	sess, err := c.sessions.find(r.Context(), cookie.Value)
 	if err != nil {
 		return Who{}, true, err
 	}
-	audit.Note(r.Context(), func(e *audit.Event) { e.User, e.Key = one.who.Account, one.who.Key })
-	if err := c.own(r); err != nil {
+	audit.Note(r.Context(), func(e *audit.Event) { e.User, e.Key = sess.who.Account, sess.who.Key })
+	if err := c.checkOrigin(r); err != nil {
 		return Who{}, true, err
 	}
-	return one.who, true, one.mayChange(r)
+	return sess.who, true, sess.checkCSRF(r)
 }
 
-// own refuses what a page of another site sent. Without HTTPS browsers only say which site that
-// is, so that a proxy must leave Host as it was.
-func (c *Console) own(r *http.Request) error {
-	if c.foreign.Check(r) == nil {
+// checkOrigin refuses a cross-origin request. Without HTTPS, browsers send no Sec-Fetch-Site, and the check
+// compares Origin with Host. A proxy must therefore preserve Host.
+func (c *Console) checkOrigin(r *http.Request) error {
+	if c.crossOrigin.Check(r) == nil {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Unauthorized, "this request is from a page of %s, and was sent to %s: if a proxy is between, let it pass the header Host on", r.Header.Get("Origin"), r.Host)
+	return fsapi.Errorf(fsapi.Unauthorized,
+		"this request is from a page of %s, and was sent to %s: if a proxy is between, let it pass the header Host on",
+		r.Header.Get("Origin"), r.Host)
 }
 
-// ServeHTTP serves "/" and what is below Prefix.
+// ServeHTTP serves "/" and the paths below Prefix.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -129,14 +133,16 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// page is the one page. Scripts run only if they have its nonce, or were loaded by one that
-// has: a file of a user, which this server has at other paths, is none of them.
+// page serves the console's single HTML page. Its Content-Security-Policy runs only scripts that carry the
+// nonce, and those that they load. That excludes users' files, which the same origin serves at other paths.
 func (c *Console) page(w http.ResponseWriter) {
 	nonce, h := rand.Text(), w.Header()
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Frame-Options", "DENY")
-	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'nonce-"+nonce+"' 'strict-dynamic'; style-src 'self'; img-src 'self' data: blob:; media-src 'self'; frame-src 'self'; connect-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
+	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'nonce-"+nonce+"' 'strict-dynamic'; "+
+		"style-src 'self'; img-src 'self' data: blob:; media-src 'self'; frame-src 'self'; connect-src 'self'; "+
+		"manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
 	_, _ = w.Write([]byte(strings.ReplaceAll(string(c.files["index.html"].body), "NONCE", nonce))) // the client may have gone
 }
 
@@ -155,7 +161,7 @@ func (c *Console) file(w http.ResponseWriter, r *http.Request, name string) {
 	})).ServeHTTP(w, r)
 }
 
-// session signs in (POST) and out (DELETE), and tells the pages who they are (GET).
+// session serves the session endpoint: POST signs in, DELETE signs out, and GET describes the current session.
 func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	switch r.Method {
@@ -165,20 +171,20 @@ func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 			fail(w, http.StatusUnauthorized, fsapi.Errorf(fsapi.Unauthorized, "you are not signed in"))
 			return
 		}
-		one, err := c.sessions.find(r.Context(), cookie.Value)
+		sess, err := c.sessions.find(r.Context(), cookie.Value)
 		if err != nil {
 			fail(w, httpdoor.Status(fsapi.KindOf(err)), err)
 			return
 		}
-		c.tell(w, &one)
+		c.writeSession(w, &sess)
 	case http.MethodPost:
 		if err := c.signIn(w, r); err != nil {
 			fail(w, httpdoor.Status(fsapi.KindOf(err)), err)
 		}
-	case http.MethodDelete: // browsers send the cookie with requests of this site only
-		for _, one := range r.Cookies() {
-			if strings.TrimPrefix(one.Name, secured) == c.o.Cookie {
-				c.sessions.end(one.Value)
+	case http.MethodDelete: // needs no CSRF token, because the cookie is SameSite=Strict
+		for _, cookie := range r.Cookies() {
+			if strings.TrimPrefix(cookie.Name, securePrefix) == c.o.Cookie {
+				c.sessions.end(cookie.Value)
 			}
 		}
 		c.setCookie(w, r, "", -1)
@@ -193,7 +199,7 @@ func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 const maxCredentials = 16 << 10
 
 func (c *Console) signIn(w http.ResponseWriter, r *http.Request) error {
-	if err := c.own(r); err != nil {
+	if err := c.checkOrigin(r); err != nil {
 		return err
 	}
 	var given Credentials
@@ -207,51 +213,52 @@ func (c *Console) signIn(w http.ResponseWriter, r *http.Request) error {
 		return fsapi.Errorf(fsapi.Invalid, "give a token, or a user or access key with its secret")
 	}
 	if given.Token == "" && !httpdoor.Private(r) {
-		return fsapi.Errorf(fsapi.NotPermitted, "others could read the secret on the way: open this page with https (tls.mode in the server's configuration), or through ssh")
+		return fsapi.Errorf(fsapi.NotPermitted,
+			"others could read the secret on the way: open this page with https (tls.mode in the server's configuration), or through ssh")
 	}
 	who, err := c.o.SignIn(r.Context(), audit.ClientAddress(r), given)
 	if err != nil {
 		return err
 	}
 	audit.Note(r.Context(), func(e *audit.Event) { e.User, e.Key, e.Action, e.Changes = who.Account, who.Key, "sign in", true })
-	secret, one := c.sessions.begin(who)
+	secret, sess := c.sessions.begin(who)
 	c.setCookie(w, r, secret, int(c.o.Life.Seconds()))
-	c.tell(w, &one)
+	c.writeSession(w, &sess)
 	return nil
 }
 
-// secured is before the name of a cookie that only goes over TLS. Browsers keep such from being
-// replaced without TLS (RFC 6265bis, 5.7), so that who signs in both ways needs two names.
-const secured = "__Host-"
+// securePrefix starts the name of a cookie that is sent only over TLS. Browsers do not let plain HTTP replace a
+// Secure cookie (RFC 6265bis, 5.7), so a user who signs in both ways needs two cookie names.
+const securePrefix = "__Host-"
 
-// cookie is that of a request's session.
+// cookie returns the request's session cookie, and prefers the secure one.
 func (c *Console) cookie(r *http.Request) (*http.Cookie, error) {
-	if one, err := r.Cookie(secured + c.o.Cookie); err == nil {
-		return one, nil
+	if cookie, err := r.Cookie(securePrefix + c.o.Cookie); err == nil {
+		return cookie, nil
 	}
 	return r.Cookie(c.o.Cookie)
 }
 
-// setCookie sets the cookie; age is in seconds, and negative to take it away. TLS may end at a
-// proxy before this server: the browser says in Origin how it got the page.
+// setCookie sets the session cookie. age is in seconds, and a negative value deletes the cookie. A proxy may
+// terminate TLS, so an Origin with https also makes the cookie secure.
 func (c *Console) setCookie(w http.ResponseWriter, r *http.Request, value string, age int) {
-	one := http.Cookie{Name: c.o.Cookie, Value: value, Path: "/", MaxAge: age, HttpOnly: true, SameSite: http.SameSiteStrictMode}
+	cookie := http.Cookie{Name: c.o.Cookie, Value: value, Path: "/", MaxAge: age, HttpOnly: true, SameSite: http.SameSiteStrictMode}
 	if httpdoor.Client(r).TLS || strings.HasPrefix(r.Header.Get("Origin"), "https://") {
-		one.Name, one.Secure = secured+one.Name, true
+		cookie.Name, cookie.Secure = securePrefix+cookie.Name, true
 	}
-	http.SetCookie(w, &one)
+	http.SetCookie(w, &cookie)
 }
 
-// told is what pages learn of their session.
-type told struct {
+// sessionInfo is the reply of the session endpoint.
+type sessionInfo struct {
 	User string    `json:"user"`
 	Role string    `json:"role"`
 	CSRF string    `json:"csrf"`
-	Ends time.Time `json:"ends"` // if nobody uses it any more
+	Ends time.Time `json:"ends"` // when the session expires unless it is used again
 }
 
-func (c *Console) tell(w http.ResponseWriter, one *session) {
-	answer(w, http.StatusOK, told{one.who.Name, one.who.Role, one.csrf, c.sessions.ends(one)})
+func (c *Console) writeSession(w http.ResponseWriter, sess *session) {
+	writeJSON(w, http.StatusOK, sessionInfo{sess.who.Name, sess.who.Role, sess.csrf, c.sessions.expiry(sess)})
 }
 
 func fail(w http.ResponseWriter, status int, err error) {
@@ -263,10 +270,10 @@ func fail(w http.ResponseWriter, status int, err error) {
 	if status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="strake"`) // RFC 9110, 15.5.2
 	}
-	answer(w, status, api.Error{Kind: kind.Error(), Code: int(kind), Message: err.Error(), Field: fsapi.FieldOf(err)})
+	writeJSON(w, status, api.Error{Kind: kind.Error(), Code: int(kind), Message: err.Error(), Field: fsapi.FieldOf(err)})
 }
 
-func answer(w http.ResponseWriter, status int, v any) {
+func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(v) // the client may have gone

@@ -1,6 +1,6 @@
-// Package console is the web console: pages for people, on the HTTP server.
+// Package console serves the web console and manages its browser sessions.
 //
-// It owns: the pages, which are embedded as they are written, and the sessions of those who
-// signed in. It must not know what the pages ask for: they use the same requests as everybody,
-// and the REST door asks this package whose a request is. It starts no goroutine.
+// The pages are embedded as they are written, without a build step. The package must not know which requests
+// they make: they use the same REST API as other clients, and the REST door calls Console.Who to authenticate
+// their session cookie. Sessions are held only in memory. The package starts no goroutine.
 package console

@@ -1,15 +1,15 @@
 package console
 
-// Inherit takes over the sessions of a console that c replaces, so that a change of its settings signs nobody
-// out. They end as the options of c say. Call it before c serves.
+// Inherit copies the live sessions of the console that c replaces, so that a change of settings signs no user
+// out. The timeouts of c apply to them. Call it before c serves requests.
 func (c *Console) Inherit(before *Console) {
 	before.sessions.mu.Lock()
 	defer before.sessions.mu.Unlock()
 	now := before.o.Clock.Now()
-	for key, one := range before.sessions.by {
-		if now.Before(before.sessions.ends(one)) {
-			same := *one
-			c.sessions.by[key] = &same
+	for key, sess := range before.sessions.byHash {
+		if now.Before(before.sessions.expiry(sess)) {
+			same := *sess
+			c.sessions.byHash[key] = &same
 		}
 	}
 }

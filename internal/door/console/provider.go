@@ -13,19 +13,19 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// ProviderPrefix is where the pages sign in by OpenID Connect.
+// ProviderPrefix is the URL path of the endpoints for OpenID Connect.
 const ProviderPrefix = Prefix + "oidc/"
 
-// loginLife is how many seconds a person has at the provider.
+// loginLife is how many seconds a user has to sign in at the provider.
 const loginLife = 15 * 60
 
 // Login is one attempt to sign in at a provider.
 type Login struct {
 	Secret   string // random; the browser keeps it in a cookie
-	Redirect string // where the provider is to send the browser
+	Redirect string // the redirect URI of the callback
 }
 
-// Answer is what the provider sent the browser back with.
+// Answer holds the parameters of the provider's authorization response.
 type Answer struct {
 	State       string `json:"state"`
 	Code        string `json:"code"`
@@ -33,20 +33,20 @@ type Answer struct {
 	Description string `json:"error_description"`
 }
 
-// Provider is an OpenID Connect provider. Its methods may be called at the same time.
+// Provider is an OpenID Connect provider. It must be safe for concurrent use.
 type Provider interface {
-	// Name is for people; "" while no provider is configured.
+	// Name returns the display name, or "" if no provider is configured.
 	Name() string
 	// Begin returns the URL of the provider's sign-in page.
 	Begin(ctx context.Context, l Login) (string, error)
-	// Finish says who signed in. from is the client's address without its port.
+	// Finish verifies the response and returns the user. from is the client's address without its port.
 	Finish(ctx context.Context, from string, l Login, a Answer) (Who, error)
 }
 
 // providerDoor serves ProviderPrefix.
 //
-// The provider sends the browser back by a request from another site, which has no SameSite=Strict cookie.
-// So the callback only hands the answer to the page, and the page finishes with a request of its own.
+// The provider's redirect is a cross-site request, so it carries no SameSite=Strict cookie. The callback
+// therefore only passes the response on to the page, which finishes the sign-in with a same-site request.
 type providerDoor struct {
 	c *Console
 	p Provider
@@ -64,7 +64,7 @@ func (d *providerDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var err error
 	switch r.Method + " " + strings.TrimPrefix(r.URL.Path, ProviderPrefix) {
 	case "GET provider":
-		answer(w, http.StatusOK, map[string]string{"name": d.p.Name()})
+		writeJSON(w, http.StatusOK, map[string]string{"name": d.p.Name()})
 	case "POST begin":
 		err = d.begin(w, r)
 	case "GET callback":
@@ -80,10 +80,10 @@ func (d *providerDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// login is the attempt of a request, without its secret, and the cookie for that. The browser says in
-// Origin how it got the page, also through a proxy.
+// login returns the Login for a request and the cookie that carries its secret, both still without that secret.
+// The redirect URI is derived from Origin, which is also correct behind a proxy.
 func (d *providerDoor) login(r *http.Request) (Login, *http.Cookie, error) {
-	if err := d.c.own(r); err != nil {
+	if err := d.c.checkOrigin(r); err != nil {
 		return Login{}, nil, err
 	}
 	at, err := url.Parse(r.Header.Get("Origin"))
@@ -92,7 +92,7 @@ func (d *providerDoor) login(r *http.Request) (Login, *http.Cookie, error) {
 	}
 	cookie := &http.Cookie{Name: d.c.o.Cookie + "-login", Path: "/", MaxAge: loginLife, HttpOnly: true, SameSite: http.SameSiteStrictMode}
 	if at.Scheme == "https" {
-		cookie.Name, cookie.Secure = secured+cookie.Name, true
+		cookie.Name, cookie.Secure = securePrefix+cookie.Name, true
 	}
 	return Login{Redirect: at.Scheme + "://" + at.Host + ProviderPrefix + "callback"}, cookie, nil
 }
@@ -109,7 +109,7 @@ func (d *providerDoor) begin(w http.ResponseWriter, r *http.Request) error {
 	}
 	cookie.Value = l.Secret
 	http.SetCookie(w, cookie)
-	answer(w, http.StatusOK, map[string]string{"url": to})
+	writeJSON(w, http.StatusOK, map[string]string{"url": to})
 	return nil
 }
 
@@ -132,8 +132,8 @@ func (d *providerDoor) finish(w http.ResponseWriter, r *http.Request) error {
 	audit.Note(r.Context(), func(e *audit.Event) { e.User, e.Key, e.Action = who.Account, who.Key, "sign in" })
 	cookie.MaxAge = -1
 	http.SetCookie(w, cookie)
-	secret, one := d.c.sessions.begin(who)
+	secret, sess := d.c.sessions.begin(who)
 	d.c.setCookie(w, r, secret, int(d.c.o.Life.Seconds()))
-	d.c.tell(w, &one)
+	d.c.writeSession(w, &sess)
 	return nil
 }

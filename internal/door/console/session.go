@@ -14,26 +14,27 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// CSRFHeader is the header with which the pages show that a request which changes something is
-// theirs. Other sites can send requests with the cookie, but cannot know this.
+// CSRFHeader carries the session's CSRF token, which every mutating request needs. Another site may be able to
+// make the browser send the cookie, but cannot learn the token.
 const CSRFHeader = "Strake-Csrf"
 
-// mostSessions bounds how many there are. A new one ends that which was not used for longest.
-const mostSessions = 10_000
+// maxSessions bounds the number of sessions. Beyond it, a new one evicts the least recently used.
+const maxSessions = 10_000
 
-// Who is somebody who signed in.
+// Who identifies a signed-in user.
 type Who struct {
-	Name string // for people
-	Role string // read, write or admin; files: what policies allow, and no administration
-	// Account and Key are what the audit log calls them and their access key.
+	Name string // display name
+	Role string // read, write or admin; or files, which allows only file access under the access policies
+	// Account and Key name the user and the access key in the audit log.
 	Account, Key string
-	// Credential is the kind of secret that they signed in with.
+	// Credential is the kind of secret that was used to sign in.
 	Credential string
-	// Grant is what that secret allows. In the result of Console.Who it also ends with the session.
+	// Grant returns the rights of that secret. In the result of Console.Who it also fails once the session has
+	// ended.
 	Grant access.Credential
 }
 
-// Credentials are what somebody signs in with: a token, or a name and a secret.
+// Credentials are the body of a sign-in: a token, or a name and a password.
 type Credentials struct {
 	Token    string `json:"token,omitempty"`
 	User     string `json:"user,omitempty"`
@@ -41,14 +42,15 @@ type Credentials struct {
 	Code     string `json:"code,omitempty"` // of a second factor
 }
 
-// sessions are those who signed in. Safe for concurrent use.
+// sessions is the table of browser sessions. It stores only the hashes of their cookies. It is safe for
+// concurrent use.
 type sessions struct {
-	still      func(context.Context, Who) (Who, error)
+	revalidate func(context.Context, Who) (Who, error)
 	idle, life time.Duration
 	clock      clock.Clock
 
-	mu sync.Mutex
-	by map[[sha256.Size]byte]*session // by the hash of the cookie; guarded by mu
+	mu     sync.Mutex
+	byHash map[[sha256.Size]byte]*session // by the hash of the cookie; guarded by mu
 }
 
 // session is one browser that signed in.
@@ -59,40 +61,40 @@ type session struct {
 	used  time.Time
 }
 
-// ends is when a session is over if nobody uses it any more.
-func (s *sessions) ends(one *session) time.Time {
-	end, most := one.used.Add(s.idle), one.since.Add(s.life)
-	if most.Before(end) {
-		return most
+// expiry returns when a session expires unless it is used again.
+func (s *sessions) expiry(sess *session) time.Time {
+	end, latest := sess.used.Add(s.idle), sess.since.Add(s.life)
+	if latest.Before(end) {
+		return latest
 	}
 	return end
 }
 
 // begin makes a session and returns its cookie's value.
-func (s *sessions) begin(who Who) (secret string, one session) {
+func (s *sessions) begin(who Who) (secret string, sess session) {
 	secret = rand.Text()
 	now := s.clock.Now()
 	made := &session{who: who, csrf: rand.Text(), since: now, used: now}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.tidy(now)
-	s.by[sha256.Sum256([]byte(secret))] = made
+	s.evictLocked(now)
+	s.byHash[sha256.Sum256([]byte(secret))] = made
 	return secret, *made
 }
 
-// tidy makes room for another session. REQUIRES mu.
-func (s *sessions) tidy(now time.Time) {
+// evictLocked removes the expired sessions and, if the table is still full, the least recently used. REQUIRES mu.
+func (s *sessions) evictLocked(now time.Time) {
 	var oldest [sha256.Size]byte
 	var used time.Time
-	for key, one := range s.by {
-		if !now.Before(s.ends(one)) {
-			delete(s.by, key)
-		} else if used.IsZero() || one.used.Before(used) {
-			oldest, used = key, one.used
+	for key, sess := range s.byHash {
+		if !now.Before(s.expiry(sess)) {
+			delete(s.byHash, key)
+		} else if used.IsZero() || sess.used.Before(used) {
+			oldest, used = key, sess.used
 		}
 	}
-	if len(s.by) >= mostSessions {
-		delete(s.by, oldest)
+	if len(s.byHash) >= maxSessions {
+		delete(s.byHash, oldest)
 	}
 }
 
@@ -100,27 +102,27 @@ func (s *sessions) tidy(now time.Time) {
 func (s *sessions) end(secret string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.by, sha256.Sum256([]byte(secret)))
+	delete(s.byHash, sha256.Sum256([]byte(secret)))
 }
 
-// find is the session of a cookie: fsapi.Unauthorized where there is none, it is over, or what
-// was signed in with holds no more.
+// find returns the session of a cookie, and resets its idle timer. It returns fsapi.Unauthorized if the session
+// is unknown or expired, or if the credential with which it was opened is no longer valid.
 func (s *sessions) find(ctx context.Context, secret string) (session, error) {
 	key, now := sha256.Sum256([]byte(secret)), s.clock.Now()
 	s.mu.Lock()
-	one := s.by[key]
-	if one != nil && !now.Before(s.ends(one)) {
-		delete(s.by, key)
-		one = nil
+	sess := s.byHash[key]
+	if sess != nil && !now.Before(s.expiry(sess)) {
+		delete(s.byHash, key)
+		sess = nil
 	}
-	if one == nil {
+	if sess == nil {
 		s.mu.Unlock()
 		return session{}, fsapi.Errorf(fsapi.Unauthorized, "you are not signed in, or your session has expired: sign in")
 	}
-	one.used = now
-	found := *one
+	sess.used = now
+	found := *sess
 	s.mu.Unlock()
-	who, err := s.still(ctx, found.who)
+	who, err := s.revalidate(ctx, found.who)
 	if err != nil {
 		if fsapi.KindOf(err) == fsapi.Unauthorized {
 			s.end(secret)
@@ -129,7 +131,7 @@ func (s *sessions) find(ctx context.Context, secret string) (session, error) {
 	}
 	found.who = who
 	found.who.Grant = func() (*access.Grant, error) {
-		if !s.open(key) {
+		if !s.keepAlive(key) {
 			return nil, fsapi.Errorf(fsapi.Unauthorized, "you have signed out, or the session has expired: sign in")
 		}
 		return who.Grant()
@@ -137,17 +139,17 @@ func (s *sessions) find(ctx context.Context, secret string) (session, error) {
 	return found, nil
 }
 
-// open reports whether a session was neither ended nor has outlived its life. A request in progress
-// counts as use, so the idle time does not cut a long transfer.
-func (s *sessions) open(key [sha256.Size]byte) bool {
+// keepAlive reports whether a session still exists and is within its maximum lifetime, and resets its idle
+// timer. Requests in progress call it, so that the idle timeout does not end a long transfer.
+func (s *sessions) keepAlive(key [sha256.Size]byte) bool {
 	now := s.clock.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	one := s.by[key]
-	if one == nil || !now.Before(one.since.Add(s.life)) {
+	sess := s.byHash[key]
+	if sess == nil || !now.Before(sess.since.Add(s.life)) {
 		return false
 	}
-	one.used = now
+	sess.used = now
 	return true
 }
 
@@ -156,10 +158,11 @@ func safe(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
 }
 
-// mayChange refuses a request that changes something and does not come from the pages.
-func (s *session) mayChange(r *http.Request) error {
+// checkCSRF refuses a mutating request that lacks the session's CSRF token.
+func (s *session) checkCSRF(r *http.Request) error {
 	if safe(r.Method) || subtle.ConstantTimeCompare([]byte(r.Header.Get(CSRFHeader)), []byte(s.csrf)) == 1 {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Unauthorized, "the request has a browser's cookie but not the header %s of the console's pages: programs send a token instead (Authorization: Bearer TOKEN)", CSRFHeader)
+	return fsapi.Errorf(fsapi.Unauthorized, "the request has a browser's cookie but not the header %s of the console's pages: "+
+		"programs send a token instead (Authorization: Bearer TOKEN)", CSRFHeader)
 }
