@@ -12,10 +12,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// ioSize is st_blksize: what stdio buffers by, not the size of requests.
+// ioSize is st_blksize. It sets the size of stdio's buffers, and not that of FUSE requests.
 const ioSize = 4096
 
-// formats is the file type in st_mode.
+// formats maps file types to the S_IFMT bits of st_mode.
 var formats = [8]uint32{
 	fsapi.TypeRegular:   syscall.S_IFREG,
 	fsapi.TypeDirectory: syscall.S_IFDIR,
@@ -26,10 +26,10 @@ var formats = [8]uint32{
 	fsapi.TypeSocket:    syscall.S_IFSOCK,
 }
 
-// format is the type's bits of st_mode.
+// format returns the S_IFMT bits of a file type.
 func format(t fsapi.FileType) uint32 { return formats[t&7] }
 
-// typeOf is the file type of st_mode; 0 where there is none.
+// typeOf returns the file type in an st_mode, or 0 if it has no valid one.
 func typeOf(mode uint32) fsapi.FileType {
 	for t, f := range formats {
 		if f != 0 && f == mode&syscall.S_IFMT {
@@ -39,7 +39,7 @@ func typeOf(mode uint32) fsapi.FileType {
 	return 0
 }
 
-// fillAttr says a in the kernel's words.
+// fillAttr converts a to the kernel's struct fuse_attr.
 func fillAttr(out *fuse.Attr, a *fsapi.Attr) {
 	out.Ino = a.Serial()
 	out.Size = uint64(a.Size)
@@ -54,7 +54,7 @@ func fillAttr(out *fuse.Attr, a *fsapi.Attr) {
 	out.Blksize = ioSize
 }
 
-// fillStatx says a as statx(2) does, with the time of creation.
+// fillStatx converts a to the result of statx(2), which includes the birth time.
 func fillStatx(out *fuse.Statx, a *fsapi.Attr) {
 	out.Mask = unix.STATX_BASIC_STATS | unix.STATX_BTIME
 	out.Blksize = ioSize
@@ -66,7 +66,7 @@ func fillStatx(out *fuse.Statx, a *fsapi.Attr) {
 	out.Blocks = uint64(a.Used+511) / 512
 	out.Atime, out.Btime = sxTime(a.Atime), sxTime(a.Btime)
 	out.Ctime, out.Mtime = sxTime(a.Ctime), sxTime(a.Mtime)
-	// The kernel's new_encode_dev, which its 32-bit device numbers follow.
+	// Rdev is encoded as by the kernel's new_encode_dev.
 	out.RdevMajor = a.Rdev >> 8 & 0xfff
 	out.RdevMinor = a.Rdev&0xff | a.Rdev>>12&0xfff00
 }
@@ -75,54 +75,53 @@ func sxTime(t time.Time) fuse.SxTime {
 	return fuse.SxTime{Sec: uint64(t.Unix()), Nsec: uint32(t.Nanosecond())}
 }
 
-// cached reports whether the kernel may cache what it is told of an inode: not
-// of virtual ones, which are new at every look, but of those of snapshots, which
-// never change.
-func cached(i fsapi.Ino) bool { return i < fsapi.FirstVirtualIno || i >= fsapi.FirstSnapshotIno }
+// cacheable reports whether the kernel may cache an inode. Virtual inodes are generated on each access, so they
+// are excluded. The inodes of snapshots never change, and may be cached.
+func cacheable(i fsapi.Ino) bool { return i < fsapi.FirstVirtualIno || i >= fsapi.FirstSnapshotIno }
 
-// fillEntry answers a lookup. What raced with another door's change is not to
-// be cached (K1).
+// fillEntry fills in the reply to a lookup in dir. An entry that races with another door's change gets no
+// timeout, so that the kernel does not cache it (K1).
 func (r *raw) fillEntry(out *fuse.EntryOut, a *fsapi.Attr, dir fsapi.Ino) {
 	out.NodeId = uint64(a.Ino)
 	fillAttr(&out.Attr, a)
 	r.noteMode(a)
 	if r.o.Shared {
-		r.seen.tell(a)
+		r.versions.noteAttr(a)
 	}
-	if !cached(a.Ino) {
+	if !cacheable(a.Ino) {
 		return
 	}
-	r.inval.past.tell(a.Ino)
+	r.inval.history.noteInode(a.Ino)
 	// The kernel shares cached names among all users, but the trash shows a name only to its owner.
-	if k := inodeKey(a.Ino); cached(dir) && r.inval.past.mayCache(k, k) {
-		out.SetEntryTimeout(r.undisputed(r.o.EntryTimeout, dir))
+	if k := inodeKey(a.Ino); cacheable(dir) && r.inval.history.mayCache(k, k) {
+		out.SetEntryTimeout(r.cacheTimeout(r.o.EntryTimeout, dir))
 	}
-	out.SetAttrTimeout(r.undisputed(r.o.AttrTimeout, a.Ino))
+	out.SetAttrTimeout(r.cacheTimeout(r.o.AttrTimeout, a.Ino))
 }
 
-// undisputed is for how long the kernel may believe what it is told of an inode: not at all while others change it, and nobody
-// waits until this mount has heard of that.
-func (r *raw) undisputed(t time.Duration, i fsapi.Ino) time.Duration {
-	if r.disputed(i) {
+// cacheTimeout returns t, or 0 if the inode is contended. The writers of a contended inode do not wait for this
+// mount to invalidate its cache, so the kernel must not cache it.
+func (r *raw) cacheTimeout(t time.Duration, i fsapi.Ino) time.Duration {
+	if r.contended(i) {
 		return 0
 	}
 	return t
 }
 
-// disputed reports whether others change an inode now.
-func (r *raw) disputed(i fsapi.Ino) bool {
+// contended reports whether other clients are currently changing an inode.
+func (r *raw) contended(i fsapi.Ino) bool {
 	fs, ok := r.fs.(interface{ Contended(ino fsapi.Ino) bool })
 	return ok && fs.Contended(i)
 }
 
-// fillAttrOut answers a question for attributes.
+// fillAttrOut fills in the reply to GETATTR or SETATTR.
 func (r *raw) fillAttrOut(out *fuse.AttrOut, a *fsapi.Attr) {
 	fillAttr(&out.Attr, a)
 	r.noteMode(a)
 	if r.o.Shared {
-		r.seen.tell(a)
+		r.versions.noteAttr(a)
 	}
-	if cached(a.Ino) {
-		out.SetTimeout(r.undisputed(r.o.AttrTimeout, a.Ino))
+	if cacheable(a.Ino) {
+		out.SetTimeout(r.cacheTimeout(r.o.AttrTimeout, a.Ino))
 	}
 }

@@ -19,7 +19,7 @@ func door(b *testing.B) (r *raw, node, fh uint64) {
 	if err := o.setDefaults(); err != nil {
 		b.Fatal(err)
 	}
-	r = &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, gaveUp: make(chan struct{})}
+	r = &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, aborted: make(chan struct{})}
 	r.inval = newInvalidator(nil, o.Door)
 	in := &fuse.CreateIn{Flags: 2}
 	in.NodeId = 1

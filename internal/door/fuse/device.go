@@ -16,18 +16,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// mountDevice mounts o.Dir and returns the descriptor of /dev/fuse. Who is not root has fusermount(1) do it.
+// mountDevice mounts o.Dir and returns the descriptor of /dev/fuse. Users other than root go through fusermount(1).
 func mountDevice(o *Options) (fd int, err error) {
 	if os.Geteuid() != 0 {
-		fd, err = lentDevice(o)
+		fd, err = mountWithHelper(o)
 	} else {
-		fd, err = ownDevice(o)
+		fd, err = mountDirectly(o)
 	}
 	return fd, fsapi.Wrap(fsapi.IO, err, "mounting on "+o.Dir)
 }
 
-// ownDevice mounts by mount(2). The options are those of fuse_fs_parameters in fs/fuse/inode.c.
-func ownDevice(o *Options) (int, error) {
+// mountDirectly mounts by mount(2). The options are those of fuse_fs_parameters in fs/fuse/inode.c.
+func mountDirectly(o *Options) (int, error) {
 	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, fmt.Errorf("opening /dev/fuse: %w", err)
@@ -44,15 +44,15 @@ func ownDevice(o *Options) (int, error) {
 	return fd, nil
 }
 
-// lentDevice mounts by fusermount(1), which sends the descriptor over a socket.
-func lentDevice(o *Options) (int, error) {
+// mountWithHelper mounts by fusermount(1), which sends the descriptor over a socket.
+func mountWithHelper(o *Options) (int, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return -1, err
 	}
 	ours, theirs := os.NewFile(uintptr(pair[0]), "fusermount"), os.NewFile(uintptr(pair[1]), "fusermount")
 	defer ours.Close()
-	cmd, err := fusermountCommand("-o", strings.Join(mountWords(o), ","), "--", o.Dir)
+	cmd, err := fusermountCommand("-o", strings.Join(fusermountOptions(o), ","), "--", o.Dir)
 	if err == nil {
 		cmd.Env = append(os.Environ(), "_FUSE_COMMFD=3")
 		cmd.ExtraFiles = []*os.File{theirs}
@@ -103,18 +103,18 @@ func fusermountCommand(args ...string) (*exec.Cmd, error) {
 }
 
 func runFusermount(cmd *exec.Cmd) error {
-	var said bytes.Buffer
-	cmd.Stderr = &said
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%s: %w: %s", cmd.Path, err, bytes.TrimSpace(said.Bytes()))
+		return fmt.Errorf("%s: %w: %s", cmd.Path, err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return nil
 }
 
-// stack is where this goroutine is, for the log.
+// stack returns the stack trace of the calling goroutine.
 func stack() string { return string(debug.Stack()) }
 
-// mountFlags are o for mount(2).
+// mountFlags converts o to the flags of mount(2).
 func mountFlags(o *Options) uintptr {
 	var bits uintptr
 	for _, f := range []struct {

@@ -10,10 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// OpenDir implements fuse.RawFileSystem. The kernel keeps the listing until the
-// directory changes. There is no doing without the request altogether (answered
-// with ENOSYS): the kernel would then cache virtual directories too, and a
-// directory removed while it is open would have no handle to live by.
+// OpenDir implements fuse.RawFileSystem. The kernel caches the listing until the directory changes. Replying
+// ENOSYS would make the kernel stop sending OPENDIR, but it would then cache virtual directories too, and no
+// handle would keep a directory alive that is removed while open.
 func (r *raw) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	h := &in.InHeader
 	cred := r.creds.of(h)
@@ -22,7 +21,7 @@ func (r *raw) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 		quiet.NoAtime = true
 		cred = &quiet
 	}
-	d, err := r.fs.OpenDir(r.patient(&in.InHeader), cred, ino(h))
+	d, err := r.fs.OpenDir(r.uninterruptible(&in.InHeader), cred, ino(h))
 	if err != nil {
 		return r.status("opendir", h, err)
 	}
@@ -30,11 +29,11 @@ func (r *raw) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 		_ = d.Close()
 		return r.status("opendir", h, err)
 	}
-	if !cached(ino(h)) {
+	if !cacheable(ino(h)) {
 		return fuse.OK
 	}
 	out.OpenFlags = fuse.FOPEN_CACHE_DIR
-	if !r.o.Shared && r.inval.settled(ino(h)) {
+	if !r.o.Shared && r.inval.awaitInode(ino(h)) {
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 	}
 	return fuse.OK
@@ -45,10 +44,10 @@ func (r *raw) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList
 	return r.readDir(in, false, func(e *fsapi.Dirent) bool { return out.AddDirEntry(dirEntry(e)) })
 }
 
-// ReadDirPlus implements fuse.RawFileSystem. "." and ".." are not looked up by
-// it (NodeId 0), nor is what vfs gives no attributes for.
+// ReadDirPlus implements fuse.RawFileSystem. ".", ".." and entries without attributes keep NodeId 0, so that
+// the kernel does not treat them as lookups.
 func (r *raw) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
-	r.inval.past.noteListing(ino(&in.InHeader))
+	r.inval.history.noteListing(ino(&in.InHeader))
 	return r.readDir(in, true, func(e *fsapi.Dirent) bool {
 		o := out.AddDirLookupEntry(dirEntry(e))
 		if o == nil {
@@ -61,7 +60,7 @@ func (r *raw) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntry
 	})
 }
 
-// readDir hands the entries after in.Offset to add until it has no room.
+// readDir passes the entries after in.Offset to add, until add returns false because the reply is full.
 func (r *raw) readDir(in *fuse.ReadIn, attrs bool, add func(*fsapi.Dirent) bool) fuse.Status {
 	d := r.dirs.get(in.Fh)
 	if d == nil {
@@ -71,11 +70,11 @@ func (r *raw) readDir(in *fuse.ReadIn, attrs bool, add func(*fsapi.Dirent) bool)
 	defer r.inval.end()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return r.status("readdir", &in.InHeader, vfs.ResumeDir(r.patient(&in.InHeader), d.dir, in.Offset, attrs,
+	return r.status("readdir", &in.InHeader, vfs.ResumeDir(r.uninterruptible(&in.InHeader), d.dir, in.Offset, attrs,
 		func(e fsapi.Dirent) bool { return add(&e) }))
 }
 
-// dirEntry has the d_ino that is the st_ino of the same name.
+// dirEntry converts a directory entry. Its d_ino equals the st_ino that stat returns for the name.
 func dirEntry(e *fsapi.Dirent) fuse.DirEntry {
 	n := e.Ino.Serial()
 	if e.Attr.Ino == e.Ino {
@@ -90,7 +89,7 @@ func (r *raw) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if d == nil {
 		return fuse.EBADF
 	}
-	err := d.dir.Sync(r.once(cancel, &in.InHeader))
+	err := d.dir.Sync(r.interruptible(cancel, &in.InHeader))
 	if retry(err, in.Pid) {
 		ctx := killable(r, cancel, &in.InHeader)
 		defer ctx.end()

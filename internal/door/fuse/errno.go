@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// errnos is what each kind of error is to the kernel (errno(3)).
+// errnos maps each kind of error to its errno(3).
 var errnos = [fsapi.KindCount]syscall.Errno{
 	fsapi.Other:        syscall.EIO,
 	fsapi.NotExist:     syscall.ENOENT,
@@ -54,14 +54,13 @@ var errnos = [fsapi.KindCount]syscall.Errno{
 	fsapi.Archived:     syscall.EIO,
 }
 
-// errno is the answer to the kernel for err; OK for nil. A kind newer than the
-// table is EIO.
+// errno returns the FUSE status for err: OK for nil, and EIO for a kind beyond the table.
 func errno(err error) fuse.Status {
 	if err == nil {
 		return fuse.OK
 	}
 	k := fsapi.KindOf(err)
-	if k == fsapi.TimedOut && errors.Is(err, syscall.EHOSTDOWN) { // of a soft mount
+	if k == fsapi.TimedOut && errors.Is(err, syscall.EHOSTDOWN) { // a soft mount cannot reach its server
 		return fuse.Status(syscall.EHOSTDOWN)
 	}
 	if int(k) >= len(errnos) {

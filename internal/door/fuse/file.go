@@ -15,8 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// openFlags are those that vfs opens with. O_APPEND is not among them: see
-// fileHandle.appender.
+// openFlags converts the flags of open(2). It ignores O_APPEND, which raw.appender handles for each write.
 func (r *raw) openFlags(f uint32) vfs.OpenFlags {
 	var o vfs.OpenFlags
 	switch f & syscall.O_ACCMODE {
@@ -24,7 +23,7 @@ func (r *raw) openFlags(f uint32) vfs.OpenFlags {
 		o = vfs.OpenRead
 	case syscall.O_WRONLY:
 		o = vfs.OpenWrite
-		if r.o.Writeback { // the kernel completes pages that it writes in part
+		if r.o.Writeback { // the kernel reads a page before it overwrites a part of it
 			o |= vfs.OpenRead
 		}
 	default:
@@ -64,7 +63,7 @@ func (r *raw) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 	}
 	truncates := flags&vfs.OpenTrunc != 0
 	stale := truncates && r.mayHaveSetID(h)
-	f, err := r.fs.Open(r.patient(&in.InHeader), c, ino(h), flags)
+	f, err := r.fs.Open(r.uninterruptible(&in.InHeader), c, ino(h), flags)
 	if err != nil {
 		return r.status("open", h, err)
 	}
@@ -73,14 +72,14 @@ func (r *raw) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 		r.noteOpened(handle)
 	}
 	if truncates {
-		err = r.written(h, handle, in.Mode&fuse.OPEN_KILL_SUIDGID != 0)
+		err = r.afterWrite(h, handle, in.Mode&fuse.OPEN_KILL_SUIDGID != 0)
 	}
 	if stale {
 		r.dropAttr(handle.ino)
 	}
 	if err == nil {
 		r.sizeOnOpen(handle)
-		err = r.opened(handle, out)
+		err = r.registerHandle(handle, out)
 	}
 	if err != nil {
 		_ = f.Close()
@@ -99,32 +98,31 @@ func (r *raw) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	if err := r.mayWrite(flags); err != nil {
 		return r.status("create", h, err)
 	}
-	r.inval.past.noteName(ino(h), name)
-	a, f, err := r.fs.Create(r.patient(&in.InHeader), c, ino(h), name, vfs.NewNode{
+	r.inval.history.noteName(ino(h), name)
+	a, f, err := r.fs.Create(r.uninterruptible(&in.InHeader), c, ino(h), name, vfs.NewNode{
 		Type: fsapi.TypeRegular, Mode: in.Mode & fsapi.ModeMask, Umask: in.Umask,
 	}, flags)
 	if err != nil {
 		return r.status("create", h, err)
 	}
-	if err := r.opened(&fileHandle{file: f, ino: a.Ino, cred: c, flags: flags, appends: appends(in.Flags)}, &out.OpenOut); err != nil {
+	if err := r.registerHandle(&fileHandle{file: f, ino: a.Ino, cred: c, flags: flags, appends: appends(in.Flags)}, &out.OpenOut); err != nil {
 		_ = f.Close()
 		return r.status("create", h, err)
 	}
-	r.inval.absent.drop(ino(h), name)
+	r.inval.negative.drop(ino(h), name)
 	r.fillEntry(&out.EntryOut, &a, ino(h))
 	r.publish(h, 0)
 	return fuse.OK
 }
 
-// Tmpfile implements fuse.RawFileSystem: open(2) with O_TMPFILE is not
-// supported, which programs provide for.
+// Tmpfile implements fuse.RawFileSystem. O_TMPFILE is not supported, and programs fall back to a named file.
 func (r *raw) Tmpfile(<-chan struct{}, *fuse.CreateIn, *fuse.CreateOut) fuse.Status {
 	return fuse.ENOSYS
 }
 
-// opened gives a handle its number and says how the kernel may cache it.
-func (r *raw) opened(f *fileHandle, out *fuse.OpenOut) (err error) {
-	through := r.through(f, out)
+// registerHandle assigns f its handle number, and chooses the caching mode in the reply to OPEN or CREATE.
+func (r *raw) registerHandle(f *fileHandle, out *fuse.OpenOut) (err error) {
+	passthrough := r.tryPassthrough(f, out)
 	if out.Fh, err = r.files.put(f); err != nil {
 		if f.use != nil {
 			f.use.Close()
@@ -132,36 +130,37 @@ func (r *raw) opened(f *fileHandle, out *fuse.OpenOut) (err error) {
 		return err
 	}
 	switch {
-	case through:
-	case !cached(f.ino):
+	case passthrough:
+	case !cacheable(f.ino):
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO
 	case f.flags&vfs.OpenDirect != 0 && r.directMmap:
-		r.inval.settled(f.ino) // the size
+		r.inval.awaitInode(f.ino) // so that the kernel has the current size
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES | fuse.FOPEN_KEEP_CACHE
 	case r.o.Shared && f.appends:
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO
-	case r.disputed(f.ino) && r.directMmap:
-		// The kernel reads its pages no further than the size that it knows, and passes over an answer about that which met
-		// news of the file.
+	case r.contended(f.ino) && r.directMmap:
+		// Buffered reads stop at the size that the kernel has cached, and the kernel discards a reply to
+		// GETATTR that races with an invalidation. Reads of a contended file could thus end early, so they
+		// bypass the page cache.
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO
-	case r.keep(f):
+	case r.mayKeepPages(f):
 		out.OpenFlags = fuse.FOPEN_KEEP_CACHE
 	}
 	return nil
 }
 
-// keep reports whether the kernel may use pages it has of the file (K2, K3).
-func (r *raw) keep(f *fileHandle) bool {
+// mayKeepPages reports whether the kernel may keep its cached pages of a file that is being opened (K2, K3).
+func (r *raw) mayKeepPages(f *fileHandle) bool {
 	if r.o.Shared {
-		return r.keepShared(f)
+		return r.mayKeepSharedPages(f)
 	}
-	if !r.inval.settled(f.ino) {
+	if !r.inval.awaitInode(f.ino) {
 		return false
 	}
 	if !r.inval.lost.Load() {
 		return true
 	}
-	a, err := f.file.Attr(r.patient(nil))
+	a, err := f.file.Attr(r.uninterruptible(nil))
 	return err == nil && r.inval.trusted(a.Ctime)
 }
 
@@ -171,8 +170,8 @@ func (r *raw) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.Re
 	if f == nil {
 		return nil, fuse.EBADF
 	}
-	n, err := f.file.ReadAt(r.once(cancel, &in.InHeader), buf, int64(in.Offset))
-	if retry(err, in.Pid) && cached(f.ino) { // a virtual file may wait for others, as a pipe does
+	n, err := f.file.ReadAt(r.interruptible(cancel, &in.InHeader), buf, int64(in.Offset))
+	if retry(err, in.Pid) && cacheable(f.ino) { // a virtual file may block like a pipe, so a signal does interrupt its read
 		ctx := killable(r, cancel, &in.InHeader)
 		defer ctx.end()
 		n, err = f.file.ReadAt(ctx, buf, int64(in.Offset))
@@ -181,13 +180,12 @@ func (r *raw) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.Re
 		return nil, r.status("read", &in.InHeader, err)
 	}
 	if f.use != nil {
-		f.use.Asked(n)
+		f.use.CountRead(n)
 	}
 	return readResult(buf[:n]), fuse.OK
 }
 
-// result is bytes in the request's own buffer. It is pooled, as Done says that
-// nobody needs it any more.
+// result is a fuse.ReadResult whose data lies in the request's own buffer. Done returns it to a pool.
 type result struct{ b []byte }
 
 var results = sync.Pool{New: func() any { return new(result) }}
@@ -230,7 +228,7 @@ func (r *raw) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint
 	ctx := killable(r, cancel, &in.InHeader)
 	defer ctx.end()
 	n, err := file.WriteAt(ctx, data, int64(in.Offset))
-	err = cmp.Or(err, r.written(&in.InHeader, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0))
+	err = cmp.Or(err, r.afterWrite(&in.InHeader, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0))
 	if n < len(data) { // the kernel's pages have bytes that the file does not
 		r.inval.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f.ino, Off: int64(in.Offset), Len: int64(len(data))})
 	}
@@ -243,14 +241,14 @@ func (r *raw) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint
 	return uint32(n), fuse.OK
 }
 
-// Writev implements fuse.RawFileSystem. Nobody calls it: data comes in one piece.
+// Writev implements fuse.RawFileSystem. It is never called, because fuseconn delivers a write in one piece.
 func (*raw) Writev(<-chan struct{}, *fuse.WriteIn, [][]byte) (uint32, fuse.Status) {
 	return 0, fuse.ENOSYS
 }
 
-// appender is the handle that O_APPEND writes with: vfs finds the end of the
-// file then and there, which another door may have moved. The flag is of each
-// write, not of the handle: fcntl(2) changes it.
+// appender returns the vfs handle for writes with O_APPEND, and opens it on first use. vfs determines the end
+// of the file at each such write, because another door may have moved it. A second handle is needed since
+// fcntl(2) can change O_APPEND between writes.
 func (r *raw) appender(f *fileHandle) (vfs.File, error) {
 	f.opening.Lock()
 	defer f.opening.Unlock()
@@ -258,12 +256,12 @@ func (r *raw) appender(f *fileHandle) (vfs.File, error) {
 		return *a, nil
 	}
 	flags := f.flags&^(vfs.OpenTrunc|vfs.OpenExcl) | vfs.OpenAppend
-	a, err := r.fs.Open(r.patient(nil), f.cred, f.ino, flags)
+	a, err := r.fs.Open(r.uninterruptible(nil), f.cred, f.ino, flags)
 	if err != nil {
 		return nil, err
 	}
-	if !btimeAtOpen(a).Equal(btimeAtOpen(f.file)) { // a server that has gone back may have given the number to another file
-		if _, err := f.file.Attr(r.patient(nil)); err != nil {
+	if !btimeAtOpen(a).Equal(btimeAtOpen(f.file)) { // a server that was rolled back may have reused the inode number
+		if _, err := f.file.Attr(r.uninterruptible(nil)); err != nil {
 			_ = a.Close() // nothing was written
 			return nil, err
 		}
@@ -274,21 +272,21 @@ func (r *raw) appender(f *fileHandle) (vfs.File, error) {
 
 // btimeAtOpen returns the creation time of a remote file without a call, and zero for other files.
 func btimeAtOpen(f vfs.File) time.Time {
-	if o, ok := f.(attributed); ok {
+	if o, ok := f.(openAttrFile); ok {
 		return o.OpenAttr().Btime
 	}
 	return time.Time{}
 }
 
-// checkAppend drops the pages the kernel wrote at what it took for the end of
-// the file, where the end was elsewhere.
+// checkAppend invalidates a file's pages if an append did not end where the kernel assumed. The kernel has then
+// cached the data at the wrong offset.
 func (r *raw) checkAppend(file vfs.File, ino fsapi.Ino, end int64) {
-	if a, err := file.Attr(r.patient(nil)); err != nil || a.Size != end {
+	if a, err := file.Attr(r.uninterruptible(nil)); err != nil || a.Size != end {
 		r.inval.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: ino, Len: -1})
 	}
 }
 
-// handles calls fn with each vfs.File of f until one fails.
+// handles calls fn for each vfs.File of f, and returns the first error.
 func (f *fileHandle) handles(fn func(vfs.File) error) error {
 	err := fn(f.file)
 	a := f.appender.Load()
@@ -309,7 +307,7 @@ func (r *raw) Flush(_ <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	}
 	owner := r.owner(in.LockOwner)
 	r.flushed(f, in.LockOwner)
-	err := f.handles(func(v vfs.File) error { return v.Flush(r.patient(&in.InHeader), owner) })
+	err := f.handles(func(v vfs.File) error { return v.Flush(r.uninterruptible(&in.InHeader), owner) })
 	if f.flags&vfs.OpenWrite != 0 {
 		r.publish(&in.InHeader, 0)
 	}
@@ -326,8 +324,8 @@ func (r *raw) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 		return fuse.EBADF
 	}
 	dataOnly := in.FsyncFlags&fsyncDataOnly != 0
-	return r.published("fsync", &in.InHeader, 0, f.handles(func(v vfs.File) error {
-		err := v.Sync(r.once(cancel, &in.InHeader), dataOnly)
+	return r.publishStatus("fsync", &in.InHeader, 0, f.handles(func(v vfs.File) error {
+		err := v.Sync(r.interruptible(cancel, &in.InHeader), dataOnly)
 		if retry(err, in.Pid) {
 			ctx := killable(r, cancel, &in.InHeader)
 			defer ctx.end()
@@ -363,7 +361,7 @@ func (r *raw) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.Statu
 	ctx := killable(r, cancel, &in.InHeader)
 	defer ctx.end()
 	err := f.file.Allocate(ctx, vfs.AllocMode(in.Mode), int64(in.Offset), int64(in.Length))
-	return r.published("fallocate", &in.InHeader, 0, cmp.Or(err, r.written(&in.InHeader, f, in.Uid != 0)))
+	return r.publishStatus("fallocate", &in.InHeader, 0, cmp.Or(err, r.afterWrite(&in.InHeader, f, in.Uid != 0)))
 }
 
 // Lseek implements fuse.RawFileSystem: SEEK_DATA and SEEK_HOLE.
@@ -376,16 +374,16 @@ func (r *raw) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut
 		return fuse.EINVAL
 	}
 	hole := in.Whence == unix.SEEK_HOLE
-	off, err := f.file.Seek(r.once(cancel, &in.InHeader), int64(in.Offset), hole)
+	off, err := f.file.Seek(r.interruptible(cancel, &in.InHeader), int64(in.Offset), hole)
 	if retry(err, in.Pid) {
-		off, err = f.file.Seek(r.patient(&in.InHeader), int64(in.Offset), hole)
+		off, err = f.file.Seek(r.uninterruptible(&in.InHeader), int64(in.Offset), hole)
 	}
 	out.Offset = uint64(off)
 	return r.status("lseek", &in.InHeader, err)
 }
 
-// maxCopy bounds what one request copies, so that its length fits the answer
-// and a signal is not kept waiting for long.
+// maxCopy bounds the bytes that one request copies, so that the count fits into the reply's 32 bits and a
+// signal is not delayed for long.
 const maxCopy = 1 << 30
 
 // CopyFileRange implements fuse.RawFileSystem.
@@ -400,7 +398,7 @@ func (r *raw) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRangeIn) (u
 	ctx := killable(r, cancel, &in.InHeader)
 	defer ctx.end()
 	n, err := from.file.CopyRange(ctx, int64(in.OffIn), to.file, int64(in.OffOut), int64(min(in.Len, maxCopy)))
-	err = cmp.Or(err, r.written(&in.InHeader, to, in.Uid != 0))
+	err = cmp.Or(err, r.afterWrite(&in.InHeader, to, in.Uid != 0))
 	if err != nil && n == 0 {
 		return 0, r.status("copy_file_range", &in.InHeader, err)
 	}

@@ -16,45 +16,43 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// realName is the start of an extended attribute of directories that is asked for and
-// never stored: followed by a name in any case, its value is the name that the
-// directory has. Samba's module vfs_glusterfs_fuse asks so; without an answer, smbd
-// reads the whole directory for each name that it makes.
+// realName is the prefix of a virtual extended attribute of directories. Followed by a name in any case, it
+// yields that name as the directory spells it. Samba's module vfs_glusterfs_fuse uses it. Without it, smbd
+// reads the whole directory for each file that it creates.
 const realName = "glusterfs.get_real_filename:"
 
-// maxFolded bounds the names that foldedNames keeps: about 150 bytes each. Of a directory
-// with more, it keeps which names are certainly not there, in maxFolded*foldedBits bits:
-// new names are what is asked for mostly.
+// maxFolded bounds the names that foldedNames caches, at about 150 bytes each. A larger directory gets a Bloom
+// filter of maxFolded*foldedBits bits instead, which suffices because most queries are for names that do not
+// exist yet.
 const (
 	maxFolded  = 1 << 18
 	foldedBits = 512
 )
 
-// foldedNames finds names whatever their case. It keeps the names of the directories
-// that were asked about last, and learns from vfs.FS.Watch what becomes of them. Safe
-// for concurrent use.
+// foldedNames serves case-insensitive lookups. It caches the names of the most recently queried directories,
+// and keeps them current through vfs.FS.Watch. It is safe for concurrent use.
 type foldedNames struct {
 	fs  vfs.FS
-	max int // names kept
+	max int // limit of count
 
 	mu    sync.Mutex
-	watch func() // ends the watch; nil: nobody asked yet
+	watch func() // stops the watch; nil before the first query
 	dirs  map[fsapi.Ino]*foldedDir
-	count int // names in dirs
+	count int // total cost of the loaded directories
 	clock uint64
 }
 
-// foldedDir is the names of a directory by what they are in upper case. Names that
-// differ in case alone stand together, with a slash between: no name has one.
+// foldedDir maps the upper-case form of a directory's names to their spellings. Names that differ only in case
+// are joined with a slash, which no name contains.
 type foldedDir struct {
-	names map[string]string
-	many  *nameFilter // in place of names, where there are too many; nil: there are not
-	wrong int         // names that many did not lack, and that were not there
-	used  uint64      // when it was asked about last
-	// While the directory is being read, changes wait here, and ready is open.
-	missed []nameChange
-	ready  chan struct{}
-	failed bool // it could not be read, or cannot be kept
+	names          map[string]string
+	filter         *nameFilter // replaces names in a directory with too many; otherwise nil
+	falsePositives int         // number of times that filter matched a name that did not exist
+	used           uint64      // foldedNames.clock at the last query
+	// While the directory is being loaded, ready is open and changes queue in pending.
+	pending []nameChange
+	ready   chan struct{}
+	failed  bool // loading failed, or the result must not be cached
 }
 
 type nameChange struct {
@@ -62,8 +60,8 @@ type nameChange struct {
 	gone bool
 }
 
-// fold is what names that are one for Windows have in common. Windows does not take a
-// letter outside ASCII for one within, as Unicode does with the dotless i.
+// fold returns the key that is shared by all names that Windows treats as equal. Unlike Unicode, Windows never
+// maps a non-ASCII letter, such as the dotless i, to an ASCII one.
 func fold(name string) string {
 	return strings.Map(func(r rune) rune {
 		if up := unicode.ToUpper(r); r < 0x80 || up >= 0x80 {
@@ -73,11 +71,12 @@ func fold(name string) string {
 	}, name)
 }
 
+// apply adds or removes a name, and returns the resulting change of len(d.names).
 func (d *foldedDir) apply(c nameChange) (more int) {
 	key := fold(c.name)
-	if d.many != nil {
+	if d.filter != nil {
 		if !c.gone {
-			d.many.add(key)
+			d.filter.add(key)
 		}
 		return 0
 	}
@@ -111,8 +110,8 @@ func newNameFilter(bits int) *nameFilter {
 	return &nameFilter{seed: maphash.MakeSeed(), bits: make([]uint64, bits/64)}
 }
 
-// places are the bits of a name.
-func (n *nameFilter) places(key string) (at [4]uint64) {
+// positions returns the indexes of a key's bits.
+func (n *nameFilter) positions(key string) (at [4]uint64) {
 	h := maphash.String(n.seed, key)
 	for i := range at {
 		at[i] = (h + uint64(i)*(h>>32|1)) % uint64(64*len(n.bits))
@@ -121,14 +120,14 @@ func (n *nameFilter) places(key string) (at [4]uint64) {
 }
 
 func (n *nameFilter) add(key string) {
-	for _, at := range n.places(key) {
+	for _, at := range n.positions(key) {
 		n.bits[at/64] |= 1 << (at % 64)
 	}
 }
 
 // lacks reports whether a name was certainly not added.
 func (n *nameFilter) lacks(key string) bool {
-	for _, at := range n.places(key) {
+	for _, at := range n.positions(key) {
 		if n.bits[at/64]&(1<<(at%64)) == 0 {
 			return true
 		}
@@ -136,8 +135,8 @@ func (n *nameFilter) lacks(key string) bool {
 	return false
 }
 
-// find is the name that dir has for one in any case. Who may not list dir may not ask.
-// fsapi.NoAttr where there is none.
+// find returns the spelling that dir has for name, or fsapi.NoAttr if it has none. It opens dir even if that is
+// cached, to check that the caller may list it.
 func (f *foldedNames) find(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (string, error) {
 	h, err := f.fs.OpenDir(ctx, c, dir)
 	if err != nil {
@@ -147,7 +146,7 @@ func (f *foldedNames) find(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 	for {
 		d, mine := f.dir(dir)
 		if mine {
-			return f.read(ctx, h, dir, d, name)
+			return f.load(ctx, h, dir, d, name)
 		}
 		select {
 		case <-d.ready:
@@ -156,14 +155,14 @@ func (f *foldedNames) find(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 		}
 		f.mu.Lock()
 		found, failed := d.names[fold(name)], d.failed
-		search := d.many != nil && !d.many.lacks(fold(name))
+		search := d.filter != nil && !d.filter.lacks(fold(name))
 		f.mu.Unlock()
 		switch {
 		case failed:
 		case search:
 			found, err := f.search(ctx, h, name, func(nameChange) {})
 			if errors.Is(err, fsapi.NoAttr) {
-				f.missed(dir, d)
+				f.noteFalsePositive(dir, d)
 			}
 			return found, err
 		default:
@@ -172,7 +171,7 @@ func (f *foldedNames) find(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 	}
 }
 
-// pick chooses among names that differ in case alone.
+// pick chooses among slash-separated spellings, and prefers an exact match.
 func pick(found, name string) (string, error) {
 	if found == "" {
 		return "", fsapi.Errorf(fsapi.NoAttr, "the directory has no %q, whatever the case", name)
@@ -184,7 +183,7 @@ func pick(found, name string) (string, error) {
 	return list[0], nil
 }
 
-// dir is what is known of a directory. mine says that the caller has to read it.
+// dir returns the cache entry of a directory. If mine is set, the entry is new and the caller must load it.
 func (f *foldedNames) dir(ino fsapi.Ino) (d *foldedDir, mine bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -204,27 +203,27 @@ func (f *foldedNames) dir(ino fsapi.Ino) (d *foldedDir, mine bool) {
 	return d, !ok
 }
 
-// maxWrong is how often a filter may be wrong until it is made anew: names that have gone
-// are still in it.
-const maxWrong = 16
+// maxFalsePositives is the number of false matches after which a filter is rebuilt. Removed names stay in a
+// Bloom filter, so it degrades over time.
+const maxFalsePositives = 16
 
-func (f *foldedNames) missed(ino fsapi.Ino, d *foldedDir) {
+func (f *foldedNames) noteFalsePositive(ino fsapi.Ino, d *foldedDir) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if d.wrong++; d.wrong == maxWrong && f.dirs[ino] == d {
+	if d.falsePositives++; d.falsePositives == maxFalsePositives && f.dirs[ino] == d {
 		f.forget(ino)
 	}
 }
 
-// search reads a directory for a name, and tells also of all others.
-func (f *foldedNames) search(ctx context.Context, h vfs.Dir, name string, also func(nameChange)) (string, error) {
+// search scans a whole directory for a name, and calls visit for every entry.
+func (f *foldedNames) search(ctx context.Context, h vfs.Dir, name string, visit func(nameChange)) (string, error) {
 	match, want := foldedDir{names: map[string]string{}}, fold(name)
 	err := h.Read(ctx, 0, false, func(e fsapi.Dirent) bool {
 		if e.Name != "." && e.Name != ".." {
 			if fold(e.Name) == want {
 				match.apply(nameChange{name: e.Name})
 			}
-			also(nameChange{name: e.Name})
+			visit(nameChange{name: e.Name})
 		}
 		return true
 	})
@@ -234,19 +233,19 @@ func (f *foldedNames) search(ctx context.Context, h vfs.Dir, name string, also f
 	return pick(match.names[want], name)
 }
 
-// read reads a directory for all who wait for it, and answers for the caller.
-func (f *foldedNames) read(ctx context.Context, h vfs.Dir, ino fsapi.Ino, d *foldedDir, name string) (string, error) {
+// load reads a directory into d, wakes the queries that wait for it, and returns the result for name.
+func (f *foldedNames) load(ctx context.Context, h vfs.Dir, ino fsapi.Ino, d *foldedDir, name string) (string, error) {
 	all := &foldedDir{names: map[string]string{}}
 	found, err := f.search(ctx, h, name, func(c nameChange) {
 		f.add(all, c)
 	})
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, c := range d.missed {
+	for _, c := range d.pending {
 		f.add(all, c)
 	}
-	d.missed, d.names, d.many = nil, all.names, all.many
-	// Virtual directories change without a word.
+	d.pending, d.names, d.filter = nil, all.names, all.filter
+	// Watch reports no changes of virtual directories, so they cannot be cached.
 	virtual := ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno
 	switch {
 	case f.dirs[ino] != d: // forgotten meanwhile
@@ -262,23 +261,23 @@ func (f *foldedNames) read(ctx context.Context, h vfs.Dir, ino fsapi.Ino, d *fol
 	return found, err
 }
 
-// add applies a change, and says how much more the directory takes of max.
+// add applies a change, and converts the directory to a filter if it outgrows f.max. It returns the change in cost.
 func (f *foldedNames) add(d *foldedDir, c nameChange) (more int) {
 	if more = d.apply(c); len(d.names) <= f.max {
 		return more
 	}
 	was := len(d.names) - more
-	d.many = newNameFilter(f.max * foldedBits)
+	d.filter = newNameFilter(f.max * foldedBits)
 	for key := range d.names {
-		d.many.add(key)
+		d.filter.add(key)
 	}
 	d.names = nil
 	return f.cost(d) - was
 }
 
-// cost is what a directory takes of max.
+// cost returns how much a directory counts towards f.max.
 func (f *foldedNames) cost(d *foldedDir) int {
-	if d.many != nil {
+	if d.filter != nil {
 		return f.max / 3
 	}
 	return len(d.names)
@@ -298,8 +297,7 @@ func (f *foldedNames) forget(ino fsapi.Ino) {
 
 func (d *foldedDir) reading() bool { return !chans.IsClosed(d.ready) }
 
-// evict drops those that were not asked about for the longest time, but not keep.
-// REQUIRES f.mu.
+// evict drops the least recently used directories, except keep, until the cache fits its limit. REQUIRES f.mu.
 func (f *foldedNames) evict(keep fsapi.Ino) {
 	for f.count > f.max {
 		oldest := fsapi.Ino(0)
@@ -315,7 +313,7 @@ func (f *foldedNames) evict(keep fsapi.Ino) {
 	}
 }
 
-// changed takes in a change, of whichever door.
+// changed is the callback of Watch. It applies the changes of every door, this mount's included.
 func (f *foldedNames) changed(c fsapi.Change) {
 	switch c.Kind {
 	case fsapi.ChangeCreate, fsapi.ChangeRemove, fsapi.ChangeRename, fsapi.ChangeUnknown:
@@ -331,7 +329,7 @@ func (f *foldedNames) changed(c fsapi.Change) {
 		f.note(c.Dir, nameChange{name: c.Name, gone: true})
 		f.forget(c.Ino)
 	case fsapi.ChangeRename:
-		if f.exchanges(&c) {
+		if f.mayBeExchange(&c) {
 			f.forget(c.FromDir)
 			f.forget(c.Dir)
 			return
@@ -344,9 +342,9 @@ func (f *foldedNames) changed(c fsapi.Change) {
 	}
 }
 
-// exchanges reports whether a rename may be half of an exchange of two names, which is
-// told as two renames: after both, each name is there. REQUIRES f.mu.
-func (f *foldedNames) exchanges(c *fsapi.Change) bool {
+// mayBeExchange reports whether a rename may be half of a RENAME_EXCHANGE. Watch reports that as two renames,
+// and applying them in turn would remove a name although both still exist. REQUIRES f.mu.
+func (f *foldedNames) mayBeExchange(c *fsapi.Change) bool {
 	d := f.dirs[c.Dir]
 	if d == nil {
 		return false
@@ -354,14 +352,13 @@ func (f *foldedNames) exchanges(c *fsapi.Change) bool {
 	return d.reading() || slices.Contains(strings.Split(d.names[fold(c.Name)], "/"), c.Name)
 }
 
-// note applies a change of a directory's names, or keeps it for who reads that now.
-// REQUIRES f.mu.
+// note applies a change to a cached directory, or queues it while the directory is being loaded. REQUIRES f.mu.
 func (f *foldedNames) note(dir fsapi.Ino, c nameChange) {
 	d := f.dirs[dir]
 	switch {
 	case d == nil:
 	case d.reading():
-		d.missed = append(d.missed, c)
+		d.pending = append(d.pending, c)
 	default:
 		f.count += f.add(d, c)
 		f.evict(dir)

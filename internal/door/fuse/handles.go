@@ -18,14 +18,14 @@ type fileHandle struct {
 	cred *fsapi.Cred
 	// flags are those file was opened with.
 	flags vfs.OpenFlags
-	// appends says that it was opened only to append to it.
+	// appends is set if the file was opened with O_WRONLY|O_APPEND.
 	appends bool
-	use     *plain.Use // nil: it never has an unencrypted copy
+	use     *plain.Use // nil unless the file is eligible for passthrough
 
 	setID atomic.Bool // the kernel may have cached a mode of the file with set-ID bits
 
 	locked      atomic.Bool // a lock was set through it
-	owners      []uint64    // of byte-range locks taken through it, unless they have flushed it since; guarded by raw.locks
+	owners      []uint64    // lock owners that took byte-range locks through it and have not flushed it; guarded by raw.locks
 	writeLocked bool        // it counts in raw.writeLocked; guarded by raw.locks
 
 	opening sync.Mutex // held while appender is being opened, which may take long
@@ -51,9 +51,8 @@ const (
 
 type block[T any] [blockSize]atomic.Pointer[T]
 
-// table gives handles numbers from 1. get takes no lock and does not wait for
-// put or drop; a number comes back into use only after drop. Safe for
-// concurrent use.
+// table assigns numbers to handles, starting at 1. get is lock-free. A number is reused only after drop. The
+// type is safe for concurrent use.
 type table[T any] struct {
 	blocks [maxBlocks]atomic.Pointer[block[T]]
 
@@ -84,7 +83,7 @@ func (t *table[T]) put(h *T) (uint64, error) {
 	return i + 1, nil
 }
 
-// get is the handle of a number, or nil.
+// get returns the handle with the number fh, or nil.
 func (t *table[T]) get(fh uint64) *T {
 	if s := t.slot(fh - 1); s != nil {
 		return s.Load()
@@ -92,7 +91,7 @@ func (t *table[T]) get(fh uint64) *T {
 	return nil
 }
 
-// drop takes a handle out, or is nil where there is none.
+// drop removes a handle and returns it, or returns nil if the number is unused.
 func (t *table[T]) drop(fh uint64) *T {
 	s := t.slot(fh - 1)
 	if s == nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Lookup implements fuse.RawFileSystem. That a name does not exist is an answer
-// that the kernel caches too.
+// Lookup implements fuse.RawFileSystem. For a missing name it replies with NodeId 0, which the kernel caches as
+// a negative entry.
 func (r *raw) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	r.inval.begin()
 	defer r.inval.end()
@@ -23,21 +23,22 @@ func (r *raw) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out 
 		return r.lookupHandle(cancel, h, out)
 	}
 	c := r.creds.of(h)
-	r.inval.past.noteName(ino(h), name)
-	a, err := r.fs.Lookup(r.once(cancel, h), c, ino(h), name)
+	r.inval.history.noteName(ino(h), name)
+	a, err := r.fs.Lookup(r.interruptible(cancel, h), c, ino(h), name)
 	if retry(err, h.Pid) {
-		a, err = r.fs.Lookup(r.patient(h), c, ino(h), name)
+		a, err = r.fs.Lookup(r.uninterruptible(h), c, ino(h), name)
 	}
 	if err != nil {
-		if fsapi.KindOf(err) == fsapi.NotExist && cached(ino(h)) {
-			if out.NodeId = 0; r.disputed(ino(h)) { // not cached, so there is nothing to invalidate later
+		if fsapi.KindOf(err) == fsapi.NotExist && cacheable(ino(h)) {
+			out.NodeId = 0
+			if r.contended(ino(h)) { // not cached, so there is nothing to invalidate later
 				return fuse.OK
 			}
 			if r.o.Shared { // first, so that a change either finds the name or keeps it from being cached
-				r.inval.absent.add(ino(h), name, r.o.NegativeTimeout)
+				r.inval.negative.add(ino(h), name, r.o.NegativeTimeout)
 			}
-			if past := r.inval.past; past.mayCache(past.nameKey(ino(h), name), listKey(ino(h))) {
-				out.SetEntryTimeout(r.undisputed(r.o.NegativeTimeout, ino(h)))
+			if hist := r.inval.history; hist.mayCache(hist.nameKey(ino(h), name), listKey(ino(h))) {
+				out.SetEntryTimeout(r.cacheTimeout(r.o.NegativeTimeout, ino(h)))
 			}
 			return fuse.OK
 		}
@@ -47,9 +48,9 @@ func (r *raw) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out 
 	return fuse.OK
 }
 
-// lookupHandle finds an inode that the kernel has forgotten and a program has a
-// handle of (open_by_handle_at(2), an NFS server): FUSE_EXPORT_SUPPORT. What has no
-// name any more is gone for it, also while it lies in the trash.
+// lookupHandle serves the lookup of "." that FUSE_EXPORT_SUPPORT defines. The kernel sends it for an inode that
+// it has forgotten, when a program presents its file handle (open_by_handle_at(2), or an NFS server). An
+// unlinked inode is ESTALE, even while it is in the trash.
 func (r *raw) lookupHandle(cancel <-chan struct{}, h *fuse.InHeader, out *fuse.EntryOut) fuse.Status {
 	a, err := r.attr(cancel, h, 0)
 	if kind := fsapi.KindOf(err); err != nil && kind != fsapi.NotExist && kind != fsapi.Stale {
@@ -76,8 +77,7 @@ func (r *raw) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.Attr
 	return fuse.OK
 }
 
-// Statx implements fuse.RawFileSystem: the kernel asks where a program wants
-// the time of creation.
+// Statx implements fuse.RawFileSystem. The kernel sends STATX when a program requests the birth time.
 func (r *raw) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.StatxOut) fuse.Status {
 	fh := uint64(0)
 	if in.GetattrFlags&fuse.FUSE_GETATTR_FH != 0 {
@@ -89,30 +89,30 @@ func (r *raw) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.StatxOut
 	}
 	fillStatx(&out.Statx, &a)
 	r.noteMode(&a)
-	if cached(a.Ino) {
-		out.SetTimeout(r.undisputed(r.o.AttrTimeout, a.Ino))
+	if cacheable(a.Ino) {
+		out.SetTimeout(r.cacheTimeout(r.o.AttrTimeout, a.Ino))
 	}
 	return fuse.OK
 }
 
-// attr asks the open file where the kernel names one, else the inode.
+// attr returns the attributes of the request's inode, through the open file fh if there is one.
 func (r *raw) attr(cancel <-chan struct{}, h *fuse.InHeader, fh uint64) (fsapi.Attr, error) {
 	if f := r.files.get(fh); f != nil && f.ino == ino(h) {
-		a, err := f.file.Attr(r.once(cancel, h))
+		a, err := f.file.Attr(r.interruptible(cancel, h))
 		if retry(err, h.Pid) {
-			a, err = f.file.Attr(r.patient(h))
+			a, err = f.file.Attr(r.uninterruptible(h))
 		}
 		return a, err
 	}
-	a, err := r.fs.Getattr(r.once(cancel, h), ino(h))
+	a, err := r.fs.Getattr(r.interruptible(cancel, h), ino(h))
 	if retry(err, h.Pid) {
-		a, err = r.fs.Getattr(r.patient(h), ino(h))
+		a, err = r.fs.Getattr(r.uninterruptible(h), ino(h))
 	}
 	if errors.Is(err, fsapi.Stale) {
 		// fstat(2) names no handle, and a file that a remote client serves from its cache is known only to its handle.
 		r.files.each(func(_ uint64, f *fileHandle) {
 			if err != nil && f.ino == ino(h) {
-				if open, ferr := f.file.Attr(r.patient(h)); ferr == nil {
+				if open, ferr := f.file.Attr(r.uninterruptible(h)); ferr == nil {
 					a, err = open, nil
 				}
 			}
@@ -124,8 +124,8 @@ func (r *raw) attr(cancel <-chan struct{}, h *fuse.InHeader, fh uint64) (fsapi.A
 // SetAttr implements fuse.RawFileSystem. The kernel leaves clearing setuid and
 // setgid to vfs (FUSE_HANDLE_KILLPRIV_V2), which does so by the caller's ids.
 func (r *raw) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
-	if own := r.ownResize(&in.InHeader); own != nil {
-		return r.resized(&in.InHeader, own, out)
+	if own := r.selfTruncateOf(&in.InHeader); own != nil {
+		return r.replySelfTruncate(&in.InHeader, own, out)
 	}
 	s, err := setAttr(in)
 	if err != nil {
@@ -149,12 +149,11 @@ func (r *raw) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 	return fuse.OK
 }
 
-// flushTimes is what the kernel sends for an inode whose times it kept while
-// holding writes back (fuse_flush_times). It does so too where the inode has
-// lost its last name meanwhile, and takes an error as one of syncfs(2).
+// flushTimes is the mask of the SETATTR with which the kernel writes back cached timestamps (fuse_flush_times).
+// It sends that even for an inode that has been deleted, and an error would make syncfs(2) fail.
 const flushTimes = fuse.FATTR_MTIME | fuse.FATTR_CTIME
 
-// setAttr is the change of attributes that a request asks for.
+// setAttr converts a SETATTR request.
 func setAttr(in *fuse.SetAttrIn) (vfs.SetAttr, error) {
 	var s vfs.SetAttr
 	if m, ok := in.GetMode(); ok {
@@ -192,27 +191,26 @@ func stamp(sec uint64, nsec uint32) *time.Time {
 	return &t
 }
 
-// Access implements fuse.RawFileSystem. With default_permissions the kernel
-// does not ask.
+// Access implements fuse.RawFileSystem. The kernel does not send ACCESS to a mount with default_permissions.
 func (r *raw) Access(_ <-chan struct{}, in *fuse.AccessIn) fuse.Status {
 	return r.status("access", &in.InHeader,
-		r.fs.Access(r.patient(&in.InHeader), r.creds.of(&in.InHeader), ino(&in.InHeader), in.Mask&7))
+		r.fs.Access(r.uninterruptible(&in.InHeader), r.creds.of(&in.InHeader), ino(&in.InHeader), in.Mask&7))
 }
 
 // Readlink implements fuse.RawFileSystem.
 func (r *raw) Readlink(cancel <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status) {
-	target, err := r.fs.Readlink(r.once(cancel, h), ino(h))
+	target, err := r.fs.Readlink(r.interruptible(cancel, h), ino(h))
 	if retry(err, h.Pid) {
-		target, err = r.fs.Readlink(r.patient(h), ino(h))
+		target, err = r.fs.Readlink(r.uninterruptible(h), ino(h))
 	}
 	return []byte(target), r.status("readlink", h, err)
 }
 
 // StatFs implements fuse.RawFileSystem.
 func (r *raw) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
-	s, err := r.fs.Statfs(r.once(cancel, h), ino(h))
+	s, err := r.fs.Statfs(r.interruptible(cancel, h), ino(h))
 	if retry(err, h.Pid) {
-		s, err = r.fs.Statfs(r.patient(h), ino(h))
+		s, err = r.fs.Statfs(r.uninterruptible(h), ino(h))
 	}
 	if err != nil {
 		return r.status("statfs", h, err)
@@ -227,7 +225,7 @@ func (r *raw) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse.StatfsO
 
 func blocks(n int64) uint64 { return uint64(max(n, 0)) / ioSize }
 
-// Ioctl implements fuse.RawFileSystem: there are none.
+// Ioctl implements fuse.RawFileSystem. No ioctl is supported.
 func (r *raw) Ioctl(<-chan struct{}, *fuse.IoctlIn, []byte, *fuse.IoctlOut, []byte) fuse.Status {
 	return fuse.Status(syscall.ENOTTY)
 }

@@ -22,7 +22,7 @@ func (r *raw) GetLk(_ <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Stat
 	}
 	l, err := r.lock(in)
 	if err == nil {
-		l, err = f.file.GetLock(r.patient(&in.InHeader), l)
+		l, err = f.file.GetLock(r.uninterruptible(&in.InHeader), l)
 	}
 	if err != nil {
 		return r.status("getlk", &in.InHeader, err)
@@ -36,13 +36,12 @@ func (r *raw) GetLk(_ <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Stat
 
 // SetLk implements fuse.RawFileSystem.
 func (r *raw) SetLk(_ <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	return r.setLock(r.patient(&in.InHeader), in, false)
+	return r.setLock(r.uninterruptible(&in.InHeader), in, false)
 }
 
-// SetLkw implements fuse.RawFileSystem. A signal ends the waiting, as
-// fcntl(2) and flock(2) say.
+// SetLkw implements fuse.RawFileSystem. A signal interrupts the wait, as fcntl(2) and flock(2) specify.
 func (r *raw) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	return r.setLock(r.once(cancel, &in.InHeader), in, true)
+	return r.setLock(r.interruptible(cancel, &in.InHeader), in, true)
 }
 
 func (r *raw) setLock(ctx context.Context, in *fuse.LkIn, wait bool) fuse.Status {
@@ -58,8 +57,9 @@ func (r *raw) setLock(ctx context.Context, in *fuse.LkIn, wait bool) fuse.Status
 		r.writeBack(f.ino)
 	}
 	err = f.file.SetLock(ctx, l, wait)
-	// A server may cancel the wait when a connection breaks. Without a signal, the kernel turns EINTR into errno 512.
-	for wait && retry(err, in.Pid) && ctx.Err() == nil && r.patient(nil).Err() == nil {
+	// A server may cancel the wait when a connection breaks. That must be retried: if no signal is pending, the
+	// kernel would pass EINTR on to the program as errno 512 (ERESTARTSYS).
+	for wait && retry(err, in.Pid) && ctx.Err() == nil && r.uninterruptible(nil).Err() == nil {
 		err = f.file.SetLock(ctx, l, wait)
 	}
 	if err != nil {
@@ -72,15 +72,15 @@ func (r *raw) setLock(ctx context.Context, in *fuse.LkIn, wait bool) fuse.Status
 	return r.status("setlk", &in.InHeader, err)
 }
 
-// refresh makes the kernel show everything that other doors did before a lock was granted (K5). The file system has told
-// of those changes by then. It costs nothing while nobody else changes the volume.
+// refresh makes the kernel reflect all changes that other doors made before a lock was granted (K5). Watch has
+// reported them by then. It costs nothing if no other door has changed the volume.
 func (r *raw) refresh(f *fileHandle) error {
-	if !r.inval.heard.Load() || !cached(f.ino) {
+	if !r.inval.sawChange.Load() || !cacheable(f.ino) {
 		return nil
 	}
-	r.inval.catchUp(r.patient(nil), f.ino)
-	for f.use != nil && !f.use.Settle(stuckAfter) {
-		if err := r.patient(nil).Err(); err != nil {
+	r.inval.catchUp(r.uninterruptible(nil), f.ino)
+	for f.use != nil && !f.use.AwaitCurrent(stuckAfter) {
+		if err := r.uninterruptible(nil).Err(); err != nil {
 			return err
 		}
 	}
@@ -88,8 +88,8 @@ func (r *raw) refresh(f *fileHandle) error {
 	return r.syncSize(f)
 }
 
-// writeBack has the kernel send the dirty pages of a file before a write lock of it ends or is downgraded. Invalidating
-// them is the only way to ask for that. close(2) does it by itself.
+// writeBack makes the kernel write a file's dirty pages before a write lock on it is released or downgraded.
+// Invalidating the pages is the only way to request that. On close(2) the kernel writes them by itself.
 func (r *raw) writeBack(ino fsapi.Ino) {
 	if !r.writeback {
 		return
@@ -147,7 +147,7 @@ func (r *raw) releaseLocks(f *fileHandle) {
 	r.markWriteLocked(f, false)
 	r.locks.Unlock()
 	for _, o := range owners {
-		_ = f.file.Flush(r.patient(nil), r.owner(o)) // nobody is left to report an error to
+		_ = f.file.Flush(r.uninterruptible(nil), r.owner(o)) // RELEASE cannot report an error
 	}
 }
 
@@ -158,7 +158,7 @@ var lockTypes = [...]uint32{
 	vfs.LockWrite: syscall.F_WRLCK,
 }
 
-// lock is the lock a request speaks of.
+// lock converts the lock in a request.
 func (r *raw) lock(in *fuse.LkIn) (vfs.Lock, error) {
 	l := vfs.Lock{
 		Owner: r.owner(in.Owner), Flock: in.LkFlags&fuse.LK_FLOCK != 0,

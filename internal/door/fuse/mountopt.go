@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// switches are the mount options that can be on or, as noNAME, off (mount(8)).
+// switches returns the boolean mount options, each of which the prefix "no" turns off (mount(8)).
 func switches() map[string]func(o *Options, on bool) {
 	return map[string]func(o *Options, on bool){
 		"suid":        func(o *Options, on bool) { o.Suid = on },
@@ -22,18 +22,18 @@ func switches() map[string]func(o *Options, on bool) {
 	}
 }
 
-// ignored reports whether an option says what is so anyway, or is meant for mount(8)
-// and systemd, which leave it in the line.
+// ignored reports whether an option only restates a default, or is meant for mount(8) or systemd, which pass it on.
 func ignored(word string) bool {
 	switch word {
-	case "", "defaults", "default_permissions", "relatime", "nostrictatime", "lazytime", "nolazytime", "auto", "noauto", "user", "nouser", "users", "owner", "group",
+	case "", "defaults", "default_permissions", "relatime", "nostrictatime", "lazytime", "nolazytime",
+		"auto", "noauto", "user", "nouser", "users", "owner", "group",
 		"nofail", "_netdev", "acl", "user_xattr", "nomand", "iversion", "noiversion":
 		return true
 	}
 	return strings.HasPrefix(word, "x-") || strings.HasPrefix(word, "X-") || strings.HasPrefix(word, "comment=")
 }
 
-// refusal says why a mount cannot have an option, and what to do instead.
+// refusal explains why an option is not supported, and what to do instead.
 func refusal(word string) string {
 	switch name, _, _ := strings.Cut(word, "="); name {
 	case "strictatime", "norelatime":
@@ -47,11 +47,12 @@ func refusal(word string) string {
 	case "uid", "gid":
 		return "files have their own owners. Leave it out, and use chown, or mount as a user with --user"
 	}
-	return "it is not one of ro, rw, sync, async, fsname=NAME, plain_cache=SIZE, or of these, each also with no before it: suid, dev, exec, atime, diratime, dirleases, allow_other"
+	return "it is not one of ro, rw, sync, async, fsname=NAME, plain_cache=SIZE, " +
+		"or of these, each also with no before it: suid, dev, exec, atime, diratime, dirleases, allow_other"
 }
 
-// Set takes in mount options as mount(8) and fstab(5) write them, separated by
-// commas; a later one wins. fsapi.Invalid names one that a mount cannot have.
+// Set applies a comma-separated list of options in the syntax of mount(8) and fstab(5). A later option
+// overrides an earlier one. It returns fsapi.Invalid for an unsupported option.
 func (o *Options) Set(list string) error {
 	for word := range strings.SplitSeq(list, ",") {
 		word = strings.TrimSpace(word)
@@ -88,8 +89,8 @@ func (o *Options) Set(list string) error {
 	return nil
 }
 
-// allowed refuses what only root may ask for.
-func (o *Options) allowed() error {
+// validate checks that the process has the privileges for the options, and that they fit together.
+func (o *Options) validate() error {
 	if os.Geteuid() != 0 && (o.Suid || o.Dev) {
 		return fsapi.Errorf(fsapi.NotPermitted, "the mount options suid and dev need a server that runs as root: leave them out, or start it as root")
 	}
@@ -105,8 +106,8 @@ func (o *Options) allowed() error {
 	return nil
 }
 
-// mountWords are o for fusermount(1), which sets nosuid and nodev itself.
-func mountWords(o *Options) []string {
+// fusermountOptions converts o to the options of fusermount(1), which adds nosuid and nodev itself.
+func fusermountOptions(o *Options) []string {
 	words := []string{"default_permissions", "subtype=strake", "fsname=" + escape(o.Name), fmt.Sprintf("max_read=%d", o.MaxWrite)}
 	for _, f := range []struct {
 		on   bool
@@ -119,7 +120,7 @@ func mountWords(o *Options) []string {
 	return words
 }
 
-// escape has a comma and a backslash stand for themselves among the words.
+// escape quotes the commas and backslashes in the value of a fusermount option.
 func escape(word string) string {
 	return strings.NewReplacer(`\`, `\\`, ",", `\,`).Replace(word)
 }

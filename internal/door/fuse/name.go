@@ -15,12 +15,12 @@ import (
 func (r *raw) make(op string, h *fuse.InHeader, name string, n vfs.NewNode, out *fuse.EntryOut) fuse.Status {
 	r.inval.begin()
 	defer r.inval.end()
-	r.inval.past.noteName(ino(h), name)
-	a, err := r.fs.Mknod(r.patient(h), r.creds.of(h), ino(h), name, n)
+	r.inval.history.noteName(ino(h), name)
+	a, err := r.fs.Mknod(r.uninterruptible(h), r.creds.of(h), ino(h), name, n)
 	if err != nil {
 		return r.status(op, h, err)
 	}
-	r.inval.absent.drop(ino(h), name)
+	r.inval.negative.drop(ino(h), name)
 	r.fillEntry(out, &a, ino(h))
 	r.publish(h, 0)
 	return fuse.OK
@@ -59,8 +59,8 @@ func (r *raw) Symlink(_ <-chan struct{}, h *fuse.InHeader, target, name string, 
 func (r *raw) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	r.inval.begin()
 	defer r.inval.end()
-	r.inval.past.noteName(ino(&in.InHeader), name)
-	a, err := r.fs.Link(r.patient(&in.InHeader), r.creds.of(&in.InHeader), fsapi.Ino(in.Oldnodeid), ino(&in.InHeader), name)
+	r.inval.history.noteName(ino(&in.InHeader), name)
+	a, err := r.fs.Link(r.uninterruptible(&in.InHeader), r.creds.of(&in.InHeader), fsapi.Ino(in.Oldnodeid), ino(&in.InHeader), name)
 	if err != nil {
 		return r.status("link", &in.InHeader, err)
 	}
@@ -71,12 +71,12 @@ func (r *raw) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 
 // Unlink implements fuse.RawFileSystem.
 func (r *raw) Unlink(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	return r.published("unlink", h, 0, r.fs.Unlink(r.patient(h), r.creds.of(h), ino(h), name))
+	return r.publishStatus("unlink", h, 0, r.fs.Unlink(r.uninterruptible(h), r.creds.of(h), ino(h), name))
 }
 
 // Rmdir implements fuse.RawFileSystem.
 func (r *raw) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	return r.published("rmdir", h, 0, r.fs.Rmdir(r.patient(h), r.creds.of(h), ino(h), name))
+	return r.publishStatus("rmdir", h, 0, r.fs.Rmdir(r.uninterruptible(h), r.creds.of(h), ino(h), name))
 }
 
 // Rename implements fuse.RawFileSystem: RENAME, and RENAME2 with the flags of
@@ -89,14 +89,14 @@ func (r *raw) Rename(cancel <-chan struct{}, in *fuse.RenameIn, from, to string)
 	h, toDir := &in.InHeader, fsapi.Ino(in.Newdir)
 	ctx := killable(r, cancel, h)
 	defer ctx.end()
-	r.inval.past.noteName(toDir, to)
+	r.inval.history.noteName(toDir, to)
 	err := r.fs.Rename(ctx, r.creds.of(h), ino(h), from, toDir, to, flags)
 	if err == nil {
-		r.inval.absent.drop(toDir, to)
+		r.inval.negative.drop(toDir, to)
 		r.inval.renames.add(entry{ino(h), from}, entry{toDir, to})
 		if flags&vfs.RenameExchange != 0 {
 			r.inval.renames.add(entry{toDir, to}, entry{ino(h), from})
 		}
 	}
-	return r.published("rename", h, toDir, err)
+	return r.publishStatus("rename", h, toDir, err)
 }

@@ -15,42 +15,40 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// kernel is what the invalidator tells (fs/fuse/inode.c, fuse_reverse_inval_*).
+// kernel sends cache invalidations to the kernel (fuse_reverse_inval_* in fs/fuse).
 type kernel interface {
 	// InodeNotify drops cached attributes, and with off ≥ 0 the pages of the
 	// range; length ≤ 0 is to the end.
 	InodeNotify(node uint64, off, length int64) fuse.Status
 	// StoreNotify puts bytes into the pages of a file, and raises its size to their end.
 	StoreNotify(node uint64, off int64, data []byte) fuse.Status
-	// EntryNotify drops a name, be it known to exist or not to exist.
+	// EntryNotify invalidates a positive or negative entry.
 	EntryNotify(parent uint64, name string) fuse.Status
-	// DeleteNotify says that a directory was removed, also where it is in use.
+	// DeleteNotify reports that a directory was removed. It also works if the directory is in use.
 	DeleteNotify(parent, child uint64, name string) fuse.Status
-	// EpochNotify makes every name be looked up again before it is used. A kernel before Linux 6.16 cannot; there the
-	// timeouts bound how long it errs.
+	// EpochNotify invalidates all entries. Before Linux 6.16 it fails, and stale entries last until their timeout.
 	EpochNotify() fuse.Status
 }
 
 const (
 	// maxPending bounds the invalidations not yet sent (K3), about 100 bytes each.
 	maxPending = 1 << 17
-	// repeatAfter is when an invalidation that met a reply under way is sent
-	// again: long after the kernel has taken the reply in.
+	// repeatAfter is the delay before an invalidation that raced with a reply is sent again. The kernel needs
+	// far less to process the reply.
 	repeatAfter = 50 * time.Millisecond
 	// openWait bounds how long OPEN waits for invalidations (K2).
 	openWait = 100 * time.Millisecond
-	// stuckAfter is how long one invalidation may take before changes and locks stop waiting for the rest (K4, K5). It
-	// waits for reads of its pages, and so perhaps for a drive that hangs.
+	// stuckAfter is how long one invalidation may block before changes and locks stop waiting for the queue
+	// (K4, K5). An invalidation waits for reads of its pages, and thus perhaps for a hung drive.
 	stuckAfter = 2 * time.Second
 )
 
-// span is what to drop of an inode: its attributes, and the pages of
-// [off, end) where end > 0. Offsets are bytes.
+// span is the part of an inode to invalidate: always its attributes and, if end > 0, the byte range [off, end).
 type span struct{ off, end int64 }
 
 const toEnd = 1<<63 - 1
 
-// join is the smallest span that covers both.
+// join returns the smallest span that covers both.
 func (s span) join(t span) span {
 	switch {
 	case s.end == 0:
@@ -67,38 +65,38 @@ type entry struct {
 	name string
 }
 
-// drops is a set of things to invalidate. names maps to the directory that was
-// removed, or to 0.
-type drops struct {
+// invalidations is a batch of inodes and entries to invalidate. The value in names is the inode of the
+// directory that was removed under that name, or 0.
+type invalidations struct {
 	inodes  map[fsapi.Ino]span
 	names   map[entry]fsapi.Ino
-	rebound map[entry]bool // those of names that now lead to another file: see renameLog
-	doors   []string       // that changed something which the kernel may know
-	all     bool           // some were lost (K3)
+	rebound map[entry]bool // the names that now refer to another file: see renameLog
+	doors   []string       // the doors that changed an inode that the kernel may have cached
+	all     bool           // changes were lost, so everything must be invalidated (K3)
 }
 
-func newDrops() drops {
-	return drops{inodes: map[fsapi.Ino]span{}, names: map[entry]fsapi.Ino{}, rebound: map[entry]bool{}}
+func newInvalidations() invalidations {
+	return invalidations{inodes: map[fsapi.Ino]span{}, names: map[entry]fsapi.Ino{}, rebound: map[entry]bool{}}
 }
 
-func (d *drops) size() int { return len(d.inodes) + len(d.names) }
+func (d *invalidations) size() int { return len(d.inodes) + len(d.names) }
 
 // due reports whether there is something to send.
-func (d *drops) due() bool { return d.size() > 0 || d.all }
+func (d *invalidations) due() bool { return d.size() > 0 || d.all }
 
-func (d *drops) inode(i fsapi.Ino, s span) {
+func (d *invalidations) inode(i fsapi.Ino, s span) {
 	if i != 0 {
 		d.inodes[i] = d.inodes[i].join(s)
 	}
 }
 
-func (d *drops) name(dir fsapi.Ino, name string, removedDir fsapi.Ino) {
+func (d *invalidations) name(dir fsapi.Ino, name string, removedDir fsapi.Ino) {
 	d.names[entry{dir, name}] = removedDir
-	d.inode(dir, span{0, toEnd}) // attributes, and the listing, whose pages it caches
+	d.inode(dir, span{0, toEnd}) // the directory's attributes, and the pages of its listing
 }
 
-// add takes in what c changed.
-func (d *drops) add(c *fsapi.Change) {
+// add adds the invalidations that a change requires.
+func (d *invalidations) add(c *fsapi.Change) {
 	if (c.Kind == fsapi.ChangeCreate || c.Kind == fsapi.ChangeRename) && c.Type != fsapi.TypeDirectory {
 		d.rebound[entry{c.Dir, c.Name}] = true
 	}
@@ -128,42 +126,43 @@ func (d *drops) add(c *fsapi.Change) {
 	}
 }
 
-// invalidator collects what other doors changed and tells the kernel, from a
-// goroutine of its own. Safe for concurrent use.
+// invalidator queues the changes of other doors, and invalidates the kernel's caches from its own goroutine.
+// Changes accumulate in pending while the previous batch is being sent. Batches are numbered, so that a caller
+// can wait for all changes up to now without waiting for later ones. It is safe for concurrent use.
 type invalidator struct {
-	k       kernel
-	door    string // ours: the kernel knows already
-	max     int    // bound of drops waiting
-	after   func(time.Duration) <-chan time.Time
-	now     func() time.Time
-	open    func() []fsapi.Ino // the files that are open
-	past    *history
-	absent  absent
-	renames renameLog
+	k        kernel
+	door     string // this mount's door, whose changes the kernel already knows
+	max      int    // limit of pending.size()
+	after    func(time.Duration) <-chan time.Time
+	now      func() time.Time
+	open     func() []fsapi.Ino // the files that are open
+	history  *history
+	negative negativeEntries
+	renames  renameLog
 
-	// replying counts the replies under way that the kernel will cache.
+	// replying counts the replies in progress that the kernel will cache.
 	replying atomic.Int64
-	// waiting is whether anything is outstanding, and lost whether anything
-	// ever was: what OPEN looks at first.
+	// waiting is set while any invalidation is outstanding, and lost once any was dropped (K3). They let OPEN
+	// avoid mu in the common case.
 	waiting, lost atomic.Bool
-	heard         atomic.Bool // another door has ever changed something
-	wrote         atomic.Bool // written has grown since raw.syncWritable looked
+	sawChange     atomic.Bool // set at the first change by another door
+	wrote         atomic.Bool // written has grown since the last raw.syncWritable
 
 	mu        sync.Mutex
-	pending   drops           // not yet taken up
-	sending   drops           // taken up by the goroutine
-	repeat    drops           // to be sent again once
-	lostSince time.Time       // when the first was ever lost; zero for never
+	pending   invalidations   // the next batch
+	sending   invalidations   // the batch that the goroutine is sending
+	repeat    invalidations   // to be sent a second time after repeatAfter
+	lostSince time.Time       // when invalidations were first dropped; zero if never
 	sent      chans.Broadcast // notified when sending is done
-	delivered uint64          // batches that were sent
-	busy      bool            // the next batch is being sent
-	since     time.Time       // when the kernel was called; zero: no call is under way
+	delivered uint64          // number of batches sent
+	busy      bool            // batch number delivered+1 is being sent
+	since     time.Time       // when the current call of the kernel began; zero if there is none
 	locking   fsapi.Ino       // the directory whose lock that call needs; 0: none
-	waiters   int             // changes of other doors that wait for a batch
+	waiters   int             // number of calls of other doors that wait for a batch
 	holds     []*hold         // requests that wait for other mounts
-	// written has the files whose size the kernel may have wrong, with the end of what other doors changed.
+	// written holds the files whose cached size may be stale, each with the end offset of the other doors' changes.
 	written map[fsapi.Ino]int64
-	forgot  bool // written lacks some
+	forgot  bool // written is incomplete
 
 	wake chan struct{} // capacity 1
 	stop chan struct{}
@@ -173,28 +172,27 @@ type invalidator struct {
 func newInvalidator(k kernel, door string) *invalidator {
 	return &invalidator{
 		k: k, door: door, max: maxPending, after: time.After, now: time.Now,
-		open: func() []fsapi.Ino { return nil }, past: newHistory(), written: map[fsapi.Ino]int64{},
-		pending: newDrops(), sending: newDrops(), repeat: newDrops(),
+		open: func() []fsapi.Ino { return nil }, history: newHistory(), written: map[fsapi.Ino]int64{},
+		pending: newInvalidations(), sending: newInvalidations(), repeat: newInvalidations(),
 		wake: make(chan struct{}, 1),
 		stop: make(chan struct{}), done: make(chan struct{}),
 	}
 }
 
-// begin and end enclose making a reply that the kernel will cache.
+// begin and end bracket the preparation of a reply that the kernel will cache.
 func (v *invalidator) begin() { v.replying.Add(1) }
 func (v *invalidator) end()   { v.replying.Add(-1) }
 
-// changed takes in a change; it neither blocks nor calls out, as vfs.FS.Watch
-// demands.
+// changed queues the invalidations for a change. As vfs.FS.Watch requires, it neither blocks nor calls the FS.
 func (v *invalidator) changed(c fsapi.Change) {
 	if c.Door == v.door {
 		return
 	}
-	raced := v.past.change(&c) || v.replying.Load() > 0
-	known := c.Kind == fsapi.ChangeUnknown || v.past.knows(c.Ino) || v.past.knows(c.Dir) || v.past.knows(c.FromDir)
+	raced := v.history.change(&c) || v.replying.Load() > 0
+	known := c.Kind == fsapi.ChangeUnknown || v.history.knows(c.Ino) || v.history.knows(c.Dir) || v.history.knows(c.FromDir)
 	v.mu.Lock()
 	v.waiting.Store(true)
-	v.heard.Store(true)
+	v.sawChange.Store(true)
 	if known && !slices.Contains(v.pending.doors, c.Door) {
 		v.pending.doors = append(v.pending.doors, c.Door)
 	}
@@ -202,7 +200,7 @@ func (v *invalidator) changed(c fsapi.Change) {
 	case c.Kind != fsapi.ChangeUnknown && v.pending.size() < v.max:
 		v.pending.add(&c)
 		for _, dir := range [...]fsapi.Ino{c.Ino, c.Dir, c.FromDir} {
-			for _, name := range v.absent.take(dir) {
+			for _, name := range v.negative.take(dir) {
 				if _, ok := v.pending.names[entry{dir, name}]; !ok {
 					v.pending.name(dir, name, 0)
 				}
@@ -225,7 +223,7 @@ func (v *invalidator) changed(c fsapi.Change) {
 // kick wakes the goroutine.
 func (v *invalidator) kick() { chans.Wake(v.wake) }
 
-// run sends what comes until stop is closed.
+// run sends batches until stop is closed.
 func (v *invalidator) run() {
 	defer close(v.done)
 	var again <-chan time.Time
@@ -244,7 +242,7 @@ func (v *invalidator) run() {
 	}
 }
 
-// takeRepeats moves what is to be sent again among what is to be sent.
+// takeRepeats moves the invalidations in repeat to pending.
 func (v *invalidator) takeRepeats() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -254,14 +252,15 @@ func (v *invalidator) takeRepeats() {
 	for e, c := range v.repeat.names {
 		v.pending.name(e.dir, e.name, c)
 	}
-	v.repeat = newDrops()
+	v.repeat = newInvalidations()
 	v.waiting.Store(v.pending.due())
 }
 
-// deliver sends everything pending and reports whether some is to be repeated.
+// deliver sends the pending batch, and reports whether any invalidation must be repeated later.
 func (v *invalidator) deliver() (repeat bool) {
 	v.mu.Lock()
-	v.sending, v.pending, v.busy = v.pending, newDrops(), true
+	v.sending, v.pending = v.pending, newInvalidations()
+	v.busy = true
 	v.mu.Unlock()
 
 	if v.sending.all {
@@ -283,23 +282,25 @@ func (v *invalidator) deliver() (repeat bool) {
 
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.sending, v.busy = newDrops(), false
+	v.sending, v.busy = newInvalidations(), false
 	v.delivered++
 	v.waiting.Store(v.pending.due())
 	v.sent.Notify()
 	return v.repeat.size() > 0
 }
 
-// calling notes that the kernel is called, which needs the lock of a directory unless that is 0.
-func (v *invalidator) calling(dir fsapi.Ino) {
+// beginKernelCall records the start of an invalidation that needs the kernel's lock on dir, or no such lock if
+// dir is 0.
+func (v *invalidator) beginKernelCall(dir fsapi.Ino) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.since, v.locking = v.now(), dir
 	v.breakCycleLocked()
 }
 
-// sendInode tells of one inode. That the kernel does not know it is no error. If it does, it discards replies under
-// way by itself, and a repeat would only make it discard a later one that a lock holder needs.
+// sendInode invalidates one inode. It is no error if the kernel does not have the inode. If it does, the repeat
+// is cancelled: the kernel then discards replies in flight by itself, and a repeat could make it discard a
+// later reply that a lock holder needs.
 func (v *invalidator) sendInode(i fsapi.Ino, s span) {
 	off, length := s.off, s.end-s.off
 	switch s.end {
@@ -308,7 +309,7 @@ func (v *invalidator) sendInode(i fsapi.Ino, s span) {
 	case toEnd:
 		length = 0
 	}
-	v.calling(0)
+	v.beginKernelCall(0)
 	found := v.k.InodeNotify(uint64(i), off, length).Ok()
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -321,9 +322,10 @@ func (v *invalidator) sendInode(i fsapi.Ino, s span) {
 	}
 }
 
-// sendName tells of one name. Once the kernel has dropped it, no lookup of it is left that is older than the change.
+// sendName invalidates one entry. If the kernel had the entry, no lookup from before the change can still be in
+// flight, so the repeat is cancelled.
 func (v *invalidator) sendName(e entry, removedDir fsapi.Ino) {
-	v.calling(e.dir)
+	v.beginKernelCall(e.dir)
 	found := removedDir != 0 && v.k.DeleteNotify(uint64(e.dir), uint64(removedDir), e.name).Ok() ||
 		v.k.EntryNotify(uint64(e.dir), e.name).Ok()
 	v.mu.Lock()
@@ -334,9 +336,8 @@ func (v *invalidator) sendName(e entry, removedDir fsapi.Ino) {
 	}
 }
 
-// settled waits a moment until nothing of ino is outstanding, and reports
-// whether that is so (K2).
-func (v *invalidator) settled(ino fsapi.Ino) bool {
+// awaitInode waits up to openWait until no invalidation of ino is outstanding, and reports whether none is (K2).
+func (v *invalidator) awaitInode(ino fsapi.Ino) bool {
 	if !v.waiting.Load() {
 		return true
 	}
@@ -362,16 +363,16 @@ func (v *invalidator) settled(ino fsapi.Ino) bool {
 	}
 }
 
-// trusted reports whether nothing that happened to an inode can have been lost,
-// given when it last changed (K3).
+// trusted reports whether an inode's last change, at ctime, was clearly before the first dropped invalidation,
+// so that its cached pages are still valid (K3).
 func (v *invalidator) trusted(ctime time.Time) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.lostSince.IsZero() || ctime.Before(v.lostSince.Add(-time.Second))
 }
 
-// batchLocked is the number of the last outstanding batch that has something; 0: none has. REQUIRES v.mu.
-func (v *invalidator) batchLocked(has func(*drops) bool) uint64 {
+// batchLocked returns the number of the last outstanding batch for which has returns true, or 0. REQUIRES v.mu.
+func (v *invalidator) batchLocked(has func(*invalidations) bool) uint64 {
 	switch waits := has(&v.pending); {
 	case waits && v.busy:
 		return v.delivered + 2
@@ -385,7 +386,7 @@ func (v *invalidator) batchLocked(has func(*drops) bool) uint64 {
 // kernel has lasted for stuck, unless that is 0. REQUIRES v.mu, which is released meanwhile.
 func (v *invalidator) awaitLocked(ctx context.Context, batch uint64, stuck time.Duration) bool {
 	for v.delivered < batch {
-		var look <-chan time.Time
+		var timeout <-chan time.Time
 		if left := stuck; stuck > 0 {
 			if !v.since.IsZero() {
 				left -= v.now().Sub(v.since)
@@ -393,13 +394,13 @@ func (v *invalidator) awaitLocked(ctx context.Context, batch uint64, stuck time.
 			if left <= 0 {
 				return false
 			}
-			look = v.after(left)
+			timeout = v.after(left)
 		}
 		sent, ended := v.sent.Next(), false
 		v.mu.Unlock()
 		select {
 		case <-sent:
-		case <-look:
+		case <-timeout:
 		case <-v.done:
 			ended = true
 		case <-ctx.Done():
@@ -413,26 +414,26 @@ func (v *invalidator) awaitLocked(ctx context.Context, batch uint64, stuck time.
 	return v.delivered >= batch
 }
 
-// settle waits until everything that was outstanding is sent.
+// settle waits until all invalidations that were queued before the call have been sent.
 func (v *invalidator) settle(ctx context.Context) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.awaitLocked(ctx, v.batchLocked((*drops).due), 0) {
+	if v.awaitLocked(ctx, v.batchLocked((*invalidations).due), 0) {
 		return nil
 	}
 	return ctx.Err()
 }
 
-// catchUp is settle for a caller that has just locked a file (K5). The lock may guard other files, too. If one of those
-// holds up the rest, the locked file is invalidated from here.
+// catchUp waits for all queued invalidations after a lock on ino was granted (K5), since the lock may guard
+// other files too. If the queue is stuck, catchUp invalidates at least the locked file itself.
 func (v *invalidator) catchUp(ctx context.Context, ino fsapi.Ino) {
 	v.mu.Lock()
-	if s, ok := v.repeat.inodes[ino]; ok { // the file is open, so the kernel has taken the reply in
+	if s, ok := v.repeat.inodes[ino]; ok { // repeat it now: the file is open, so the racing reply has been processed
 		v.pending.inode(ino, s)
 		v.waiting.Store(true)
 		v.kick()
 	}
-	done := v.awaitLocked(ctx, v.batchLocked((*drops).due), stuckAfter)
+	done := v.awaitLocked(ctx, v.batchLocked((*invalidations).due), stuckAfter)
 	if !done {
 		v.wroteLocked(ino, toEnd)
 	}

@@ -137,17 +137,17 @@ func TestInvalidationsJoin(t *testing.T) {
 // TestOpenWaitsForInvalidation is K2.
 func TestOpenWaitsForInvalidation(t *testing.T) {
 	withInvalidator(t, func(v *invalidator, l *listener) {
-		if !v.settled(7) {
+		if !v.awaitInode(7) {
 			t.Error("nothing is outstanding")
 		}
 		l.busy = make(chan struct{})
 		v.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: 7, Len: 1})
 		synctest.Wait()
-		if !v.settled(8) {
+		if !v.awaitInode(8) {
 			t.Error("an inode without changes waits")
 		}
 		got := make(chan bool)
-		go func() { got <- v.settled(7) }()
+		go func() { got <- v.awaitInode(7) }()
 		synctest.Wait()
 		select {
 		case <-got:
@@ -163,7 +163,7 @@ func TestOpenWaitsForInvalidation(t *testing.T) {
 		l.busy = make(chan struct{})
 		v.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: 7, Len: 1})
 		begin := time.Now()
-		if v.settled(7) || time.Since(begin) != openWait {
+		if v.awaitInode(7) || time.Since(begin) != openWait {
 			t.Errorf("the wait of an open is not bounded: %v", time.Since(begin))
 		}
 		close(l.busy)
@@ -185,7 +185,7 @@ func TestTooManyInvalidations(t *testing.T) {
 		for i := range 100 {
 			v.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: fsapi.Ino(i), Len: 1})
 		}
-		if v.settled(99) {
+		if v.awaitInode(99) {
 			t.Error("a change that may have been lost counts as sent")
 		}
 		close(l.busy)
@@ -293,10 +293,10 @@ func TestLockAfterMissedChanges(t *testing.T) {
 // TestFirstChangeDropsAbsentNames: no server waits for a shared mount at the second change of a directory.
 func TestFirstChangeDropsAbsentNames(t *testing.T) {
 	withInvalidator(t, func(v *invalidator, l *listener) {
-		v.absent.add(2, "second", time.Second)
-		v.absent.add(2, "own", time.Second)
-		v.absent.drop(2, "own")
-		v.absent.add(3, "elsewhere", time.Second)
+		v.negative.add(2, "second", time.Second)
+		v.negative.add(2, "own", time.Second)
+		v.negative.drop(2, "own")
+		v.negative.add(3, "elsewhere", time.Second)
 		v.changed(fsapi.Change{Kind: fsapi.ChangeCreate, Dir: 2, Name: "first"})
 		synctest.Wait()
 		if d := cmp.Diff([]string{"entry 2 first", "entry 2 second", "inode 2 0 0"}, l.take()); d != "" {

@@ -12,9 +12,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A change returns after the other mounts of this machine have told their kernels (K4). Two mounts can then wait for each
-// other: the kernel locks a directory until a change in it is answered, and needs that lock to drop one of its names. So a
-// request stops waiting when it keeps its own mount from dropping a name while others wait for that mount.
+// A change returns only after the other mounts of this process have invalidated their kernel caches (K4). Two
+// mounts could deadlock on this: the kernel keeps a directory locked until a change in it is answered, and
+// needs the same lock to invalidate one of its entries. A request therefore stops waiting if it blocks its own
+// mount's invalidator while other doors are waiting for that invalidator.
 
 // cacheHost is a file system that lets doors wait for each other's caches.
 type cacheHost interface{ Caches() *vfs.Caches }
@@ -35,22 +36,22 @@ func (r *raw) joinCaches() (leave func()) {
 	return r.caches.Add(vfs.Cache{Door: r.o.Door, Await: r.inval.awaitDoor})
 }
 
-// publish waits until the other mounts show what this one changed. The kernel has the request's inode locked meanwhile,
-// and also, unless it is 0.
-func (r *raw) publish(h *fuse.InHeader, also fsapi.Ino) {
+// publish waits until the other mounts reflect this mount's changes. During the wait the kernel holds the lock
+// of the request's inode, and that of alsoLocked unless it is 0.
+func (r *raw) publish(h *fuse.InHeader, alsoLocked fsapi.Ino) {
 	if r.caches == nil || r.caches.Len() < 2 {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	defer r.inval.hold(&hold{[2]fsapi.Ino{ino(h), also}, cancel})()
+	defer r.inval.hold(&hold{[2]fsapi.Ino{ino(h), alsoLocked}, cancel})()
 	r.caches.Await(ctx, r.o.Door)
 }
 
-// published is status for a request that changes something.
-func (r *raw) published(op string, h *fuse.InHeader, also fsapi.Ino, err error) fuse.Status {
+// publishStatus returns the status of a mutation, and first calls publish if the mutation succeeded.
+func (r *raw) publishStatus(op string, h *fuse.InHeader, alsoLocked fsapi.Ino, err error) fuse.Status {
 	if err == nil {
-		r.publish(h, also)
+		r.publish(h, alsoLocked)
 	}
 	return r.status(op, h, err)
 }
@@ -89,7 +90,7 @@ func (v *invalidator) awaitDoor(ctx context.Context, door string) {
 	defer v.mu.Unlock()
 	v.waiters++
 	defer func() { v.waiters-- }()
-	if batch := v.batchLocked(func(d *drops) bool { return slices.Contains(d.doors, door) }); batch != 0 {
+	if batch := v.batchLocked(func(d *invalidations) bool { return slices.Contains(d.doors, door) }); batch != 0 {
 		v.breakCycleLocked()
 		v.awaitLocked(ctx, batch, stuckAfter)
 	}

@@ -20,16 +20,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// requestCtx is the context of one request: it is done when the channel is
-// closed. Being one pointer, it becomes a context.Context without allocation.
+// requestCtx is the context of one request, and is done when its channel is closed. It has the size of a
+// pointer, so converting it to a context.Context does not allocate.
 //
-// The kernel sends INTERRUPT for any signal, which no disk file system lets its
-// callers see: a Go program is signalled all the time by its own scheduler, git
-// by its progress timer. So only calls that wait for other processes (locks)
-// take the request's own channel. Calls that merely read take it too but are
-// tried again unless the caller dies (see retry); calls that change something
-// take the server's, which closes when the mount is given up. Those that may wait
-// for storage take a killableCtx.
+// The kernel sends INTERRUPT for any signal, but programs do not expect EINTR from a disk file system, and
+// signals are common: Go's scheduler and git's progress timer send them all the time. Handlers therefore choose
+// as follows:
+//
+//   - A wait for a lock uses raw.interruptible, and returns EINTR.
+//   - A call that only reads starts with raw.interruptible, and is repeated unless the caller is dying (see
+//     retry).
+//   - A mutation uses raw.uninterruptible.
+//   - A call that may wait for storage uses a killableCtx.
 type requestCtx struct{ done <-chan struct{} }
 
 var _ context.Context = requestCtx{}
@@ -55,21 +57,21 @@ func (requestCtx) Value(any) any { return nil }
 // caller ends the call: a database would take EINTR from fsync for a failed disk. The kernel sends one INTERRUPT for a
 // request, which a harmless signal may have used up, so the caller is polled from then on.
 type killableCtx struct {
-	context.Context // the patient one
+	context.Context // from raw.uninterruptible
 	interrupted     <-chan struct{}
 	pid             uint32
 
 	mu    sync.Mutex
-	done  chan struct{} // nil until somebody waits; guarded by mu
+	done  chan struct{} // nil until Done is called; guarded by mu
 	timer *time.Timer   // guarded by mu
 	ended bool          // guarded by mu
 }
 
 const killPoll = 200 * time.Millisecond
 
-// killable returns the context of a request, whose end the caller must call.
+// killable returns a killableCtx for a request. The caller must call its end method.
 func killable(r *raw, interrupted <-chan struct{}, h *fuse.InHeader) *killableCtx {
-	return &killableCtx{Context: r.patient(h), interrupted: interrupted, pid: h.Pid}
+	return &killableCtx{Context: r.uninterruptible(h), interrupted: interrupted, pid: h.Pid}
 }
 
 // Done implements context.Context.
@@ -110,9 +112,9 @@ func (c *killableCtx) end() {
 	}
 }
 
-// retry reports whether a call that failed with err because of an INTERRUPT
-// should be made again, patiently: it should unless process pid is dying, for
-// then nobody waits for the answer and the kernel waits only to reap it.
+// retry reports whether a call was interrupted and should be repeated without regard to signals. It should not
+// if the thread pid is dying: the result is then of no use, and the kernel needs a reply before it can reap the
+// thread.
 func retry(err error, pid uint32) bool {
 	return err != nil && fsapi.KindOf(err) == fsapi.Interrupted && !Dying(pid)
 }
@@ -123,7 +125,8 @@ func Dying(pid uint32) bool {
 	if pid == 0 {
 		return false
 	}
-	// The kernel turns the others into SIGKILL only if no signal was pending before.
+	// Checking SIGKILL is not enough: the kernel converts other fatal signals to it only if no signal was
+	// pending before.
 	const fatal uint64 = 1<<(syscall.SIGKILL-1) | 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGTERM-1) | 1<<(syscall.SIGHUP-1) | 1<<(syscall.SIGQUIT-1)
 	s, ok := statusOf(pid)
 	if !ok || strings.HasPrefix(s["State"], "Z") || strings.HasPrefix(s["State"], "X") {
@@ -133,11 +136,13 @@ func Dying(pid uint32) bool {
 		set, _ := strconv.ParseUint(s[key], 16, 64) // 0 if the line is missing
 		return set
 	}
-	return (signals("SigPnd")|signals("ShdPnd"))&^(signals("SigBlk")|signals("SigIgn")|signals("SigCgt"))&fatal != 0
+	pending := signals("SigPnd") | signals("ShdPnd")
+	handled := signals("SigBlk") | signals("SigIgn") | signals("SigCgt")
+	return pending&^handled&fatal != 0
 }
 
-// Descends reports whether a thread is of a process, or of one that it started, which may have its locks (flock(2)). It is
-// also true of a thread that is gone.
+// Descends reports whether the thread pid belongs to process or to one of its descendants, which may have
+// inherited its flock(2) locks. It also returns true if the thread no longer exists.
 func Descends(pid, process uint32) bool {
 	for pid > 1 {
 		s, ok := statusOf(pid)
@@ -153,7 +158,7 @@ func Descends(pid, process uint32) bool {
 	return false
 }
 
-// statusOf is what the kernel says of a thread (proc(5)); false: it is gone.
+// statusOf parses /proc/PID/status. It returns false if the thread no longer exists.
 func statusOf(pid uint32) (map[string]string, bool) {
 	b, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(pid), 10) + "/status")
 	if err != nil {
@@ -170,15 +175,14 @@ func statusOf(pid uint32) (map[string]string, bool) {
 // maxCreds bounds the credentials remembered: pairs of uid and gid.
 const maxCreds = 4096
 
-// creds remembers the credentials of callers, so that a request needs no new
-// ones. Safe for concurrent use.
+// creds caches the credentials of callers, so that a request need not allocate them. It is safe for concurrent use.
 type creds struct {
 	door fsapi.Door
 	m    sync.Map // uint64 of uid and gid to *fsapi.Cred
 	n    atomic.Int64
 }
 
-// of is who asks by h. The kernel has checked permissions already.
+// of returns the credentials of a request's caller, marked as already checked by the kernel.
 func (c *creds) of(h *fuse.InHeader) *fsapi.Cred {
 	key := uint64(h.Uid)<<32 | uint64(h.Gid)
 	if v, ok := c.m.Load(key); ok {
@@ -193,7 +197,7 @@ func (c *creds) of(h *fuse.InHeader) *fsapi.Cred {
 	return cred
 }
 
-// String names the caller for the log.
+// caller describes a request's caller for the log.
 func caller(h *fuse.InHeader) string {
 	return fmt.Sprintf("uid=%d gid=%d pid=%d", h.Uid, h.Gid, h.Pid)
 }

@@ -29,8 +29,8 @@ func TestRequestContext(t *testing.T) {
 	if !errors.Is(ctx.Err(), context.Canceled) || !errors.Is(child.Err(), context.Canceled) {
 		t.Errorf("after the interrupt: %v, %v", ctx.Err(), child.Err())
 	}
-	r := &raw{gaveUp: cancel, o: Options{Watched: func() bool { return false }}}
-	n := testing.AllocsPerRun(100, func() { ctx = r.once(cancel, &fuse.InHeader{}) })
+	r := &raw{aborted: cancel, o: Options{Watched: func() bool { return false }}}
+	n := testing.AllocsPerRun(100, func() { ctx = r.interruptible(cancel, &fuse.InHeader{}) })
 	if n != 0 {
 		t.Errorf("a request's context takes %v allocations", n)
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/fuseconn"
 )
 
-// connOptions says how to talk with the kernel.
+// connOptions returns the options of the connection to the kernel.
 func (o *Options) connOptions() fuseconn.Options {
 	return fuseconn.Options{
 		Capabilities: o.capabilities(),
@@ -34,20 +34,21 @@ func (o *Options) connOptions() fuseconn.Options {
 	}
 }
 
-// capabilities are wanted of the kernel (FUSE_INIT in linux/fuse.h).
+// capabilities returns the flags to request in FUSE_INIT (linux/fuse.h).
 func (o *Options) capabilities() uint64 {
 	c := uint64(fuse.CAP_ASYNC_READ | fuse.CAP_BIG_WRITES | fuse.CAP_MAX_PAGES | fuse.CAP_FILE_OPS | fuse.CAP_PARALLEL_DIROPS |
 		fuse.CAP_POSIX_LOCKS | fuse.CAP_FLOCK_LOCKS | fuse.CAP_POSIX_ACL | fuse.CAP_CACHE_SYMLINKS |
 		fuse.CAP_DONT_MASK | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_READDIRPLUS | fuse.CAP_READDIRPLUS_AUTO |
 		fuse.CAP_HANDLE_KILLPRIV_V2 | fuse.CAP_SETXATTR_EXT | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_EXPORT_SUPPORT)
 	if o.Shared || o.ReadOnly {
-		// The kernel may learn of a new size before Watch tells of the data: it is to drop its pages itself then, or
-		// it shows zeros there. A read-only server applies the writer's changes before it tells of them, too.
+		// The kernel may learn a new size before Watch reports the new data. It must then drop its pages by
+		// itself, or it would show zeros there. A read-only server also applies the writer's changes before it
+		// reports them.
 		c |= fuse.CAP_AUTO_INVAL_DATA
 	} else {
 		c |= fuse.CAP_EXPLICIT_INVAL_DATA
 	}
-	if o.Writeback && !o.ReadOnly { // else there are no writes to hold back
+	if o.Writeback && !o.ReadOnly { // a read-only mount has no writes to buffer
 		c |= fuse.CAP_WRITEBACK_CACHE
 	}
 	if o.AsyncDirect {
@@ -61,53 +62,53 @@ func (o *Options) capabilities() uint64 {
 
 // Server is a mounted volume. Safe for concurrent use.
 type Server struct {
-	r      *raw
-	kernel *fuseconn.Conn
-	conn   string // the connection's name in fusectl; "" where not known
-	at     string // Dir without symlinks, as the kernel's table of mounts has it
-	hides  bool   // Dir was not empty
-	unlook func() // ends the watch
-	served chan struct{}
+	r       *raw
+	kernel  *fuseconn.Conn
+	conn    string // the connection's name in fusectl; "" where not known
+	at      string // Dir without symlinks, as the kernel's table of mounts has it
+	hides   bool   // Dir was not empty
+	unwatch func() // ends the watch
+	served  chan struct{}
 
-	unmount sync.Mutex // one at a time
-	gone    bool       // guarded by unmount
-	giveUp  sync.Once
+	unmount   sync.Mutex // serializes Unmount
+	gone      bool       // guarded by unmount
+	abortOnce sync.Once
 }
 
-// Mount mounts o.FS on o.Dir and serves it until Unmount, or until somebody
-// else unmounts it. What a dead server left mounted there is unmounted first.
-// fsapi.Busy where another Strake is mounted there already.
+// Mount mounts o.FS on o.Dir, and serves it until Unmount is called or the directory is unmounted externally.
+// It first removes a mount that a dead server has left there. It returns fsapi.Busy if a live Strake mount is
+// there.
 func Mount(o Options) (*Server, error) {
 	if err := o.setDefaults(); err != nil {
 		return nil, err
 	}
-	if err := o.allowed(); err != nil {
+	if err := o.validate(); err != nil {
 		return nil, err
 	}
 	if err := Prepare(o.Dir); err != nil {
 		return nil, err
 	}
-	r := &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, gaveUp: make(chan struct{})}
+	r := &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, aborted: make(chan struct{})}
 	s := &Server{r: r, served: make(chan struct{})}
 	r.folded = &foldedNames{fs: o.FS, max: maxFolded}
-	s.at, s.hides = look(o.Dir)
+	s.at, s.hides = inspectMountPoint(o.Dir)
 	if err := s.mount(); err != nil {
 		return nil, err
 	}
 	unwatch, leave := o.FS.Watch(r.inval.changed), r.joinCaches()
-	s.unlook = func() { leave(); unwatch() }
+	s.unwatch = func() { leave(); unwatch() }
 	go r.inval.run()
 	go func() {
 		defer close(s.served)
 		s.kernel.Serve()
 	}()
-	if err := s.warm(); err != nil {
+	if err := s.finishSetup(); err != nil {
 		return nil, errors.Join(err, s.Unmount(context.Background()))
 	}
 	return s, nil
 }
 
-// mount makes the mount and shakes hands with the kernel.
+// mount creates the mount and performs the FUSE_INIT handshake.
 func (s *Server) mount() error {
 	o := &s.r.o
 	fd, err := mountDevice(o)
@@ -119,8 +120,10 @@ func (s *Server) mount() error {
 		return fsapi.Wrap(fsapi.IO, errors.Join(err, detachStale(o.Dir)), "mounting on "+o.Dir)
 	}
 	s.r.inval = newInvalidator(s.kernel, o.Door)
-	s.r.inval.k, s.r.inval.open = filteredKernel{s.kernel, s.r.inval.past}, s.r.openInodes
-	s.r.writeback, s.r.writeLocked = s.kernel.Capabilities()&fuse.CAP_WRITEBACK_CACHE != 0, map[fsapi.Ino]int{}
+	s.r.inval.k = filteredKernel{s.kernel, s.r.inval.history}
+	s.r.inval.open = s.r.openInodes
+	s.r.writeLocked = map[fsapi.Ino]int{}
+	s.r.writeback = s.kernel.Capabilities()&fuse.CAP_WRITEBACK_CACHE != 0
 	s.r.directMmap = s.kernel.Capabilities()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
 	if err := s.openPlain(); err != nil {
 		return errors.Join(err, detachStale(o.Dir), s.kernel.Close())
@@ -128,8 +131,8 @@ func (s *Server) mount() error {
 	return nil
 }
 
-// warm does, once requests are served, what needs the mount.
-func (s *Server) warm() error {
+// finishSetup probes the mount, learns its device number and sets its read-ahead. Requests must already be served.
+func (s *Server) finishSetup() error {
 	if err := fuseconn.Probe(s.r.o.Dir); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "first request to "+s.r.o.Dir)
 	}
@@ -145,25 +148,23 @@ func (s *Server) warm() error {
 	return nil
 }
 
-// setReadAhead raises what the kernel reads ahead on this mount
-// (Documentation/ABI/testing/sysfs-class-bdi).
+// setReadAhead sets the kernel's read-ahead for a device to n bytes (Documentation/ABI/testing/sysfs-class-bdi).
 func setReadAhead(dev uint64, n int64) error {
 	f := fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", unix.Major(dev), unix.Minor(dev))
 	return os.WriteFile(f, fmt.Appendf(nil, "%d", n>>10), 0)
 }
 
-// Dir is where the volume is mounted, as an absolute path.
+// Dir returns the absolute path of the mount point.
 func (s *Server) Dir() string { return s.r.o.Dir }
 
-// Hides reports whether Dir held files before, which nobody reaches while the volume
-// is mounted over them.
+// Hides reports whether the mount point contained files, which the mount now hides.
 func (s *Server) Hides() bool { return s.hides }
 
 // Wait returns when the mount has ended.
 func (s *Server) Wait() { <-s.served }
 
-// Attached reports whether the volume can be reached at Dir: nobody has unmounted it
-// there, also not lazily while it is in use, and no other mount hides it.
+// Attached reports whether the volume is reachable at Dir: it has not been unmounted, not even lazily, and no
+// other mount covers it.
 func (s *Server) Attached() bool {
 	if chans.IsClosed(s.served) {
 		return false
@@ -172,31 +173,32 @@ func (s *Server) Attached() bool {
 	return ok && (s.conn == "" || m.Dev == "0:"+s.conn)
 }
 
-// Done is closed when the mount has ended.
+// Done returns a channel that is closed when the mount has ended.
 func (s *Server) Done() <-chan struct{} { return s.served }
 
-// Settle returns when the kernel knows of everything other doors did before the
-// call.
+// Settle waits until the kernel's caches reflect all changes that other doors made before the call.
 func (s *Server) Settle(ctx context.Context) error { return s.r.inval.settle(ctx) }
 
-// idle is how long Free waits for users that are just leaving.
-const idle = 2 * time.Second
+// freeWait is how long Free waits for programs that are about to close their files.
+const freeWait = 2 * time.Second
 
-// Free unmounts, unless files are open there: fsapi.Busy. Then the mount stays as it is. Unmount ends what is
-// left to end.
+// Free unmounts the directory. If files are open there, it returns fsapi.Busy and leaves the mount as it is.
+// After Free has succeeded, Unmount must still be called to release the Server.
 func (s *Server) Free() error {
-	for end := time.Now().Add(idle); s.Attached(); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(freeWait); s.Attached(); time.Sleep(50 * time.Millisecond) {
 		err := unmountOnce(s.r.o.Dir)
 		if err != nil && time.Now().After(end) {
-			return fsapi.Errorf(fsapi.Busy, "programs use what is mounted at %s ('fuser -vm %[1]s' names them): end them first. --force cuts them off", s.r.o.Dir)
+			return fsapi.Errorf(fsapi.Busy,
+				"programs use what is mounted at %s ('fuser -vm %[1]s' names them): end them first. --force cuts them off", s.r.o.Dir)
 		}
 	}
 	return nil
 }
 
-// Expire unmounts if nobody uses the mount, and reports whether it did. Nobody must have used it since the last
-// call either, so that a program is not caught between two files. Only root may ask the kernel for that
-// (MNT_EXPIRE in umount(2)); for others the requests count, which every change causes.
+// Expire unmounts the directory if it is unused, and reports whether it did. The mount must also have been
+// unused since the previous call, so that a program is not caught between two files. For root the kernel checks
+// that (MNT_EXPIRE in umount(2)). For other users Expire checks that no request has arrived; every change
+// causes one.
 func (s *Server) Expire() bool {
 	if os.Geteuid() == 0 {
 		if err := unix.Unmount(s.r.o.Dir, unix.MNT_EXPIRE|unix.UMOUNT_NOFOLLOW); !errors.Is(err, unix.EINVAL) {
@@ -206,13 +208,12 @@ func (s *Server) Expire() bool {
 	return !s.kernel.Used() && unmountOnce(s.r.o.Dir) == nil
 }
 
-// cutOff is how long the kernel may take to end a connection that was aborted.
-const cutOff = 10 * time.Second
+// abortTimeout is how long the kernel may take to end a connection that was aborted.
+const abortTimeout = 10 * time.Second
 
-// Unmount ends the mount and returns when no request is being served any more.
-// While files are open there it tries until ctx ends, then detaches the mount
-// and cuts its users off: they see ENOTCONN. It may be called again. fsapi.Busy
-// where even that did not end the connection.
+// Unmount ends the mount, and returns when all requests have finished. While files are open it retries until
+// ctx ends. It then detaches the mount and aborts the connection, so that programs get ENOTCONN. It returns
+// fsapi.Busy if even that does not end the connection, and may be called again.
 func (s *Server) Unmount(ctx context.Context) error {
 	s.unmount.Lock()
 	defer s.unmount.Unlock()
@@ -224,7 +225,7 @@ func (s *Server) Unmount(ctx context.Context) error {
 			return err
 		}
 	}
-	s.unlook()
+	s.unwatch()
 	s.r.folded.close()
 	if s.r.plain != nil {
 		s.r.plain.Close()
@@ -235,8 +236,7 @@ func (s *Server) Unmount(ctx context.Context) error {
 	return s.kernel.Close()
 }
 
-// detach unmounts once nobody uses the mount, and reports whether that came to
-// pass before ctx ended.
+// detach retries a normal unmount until the mount has ended, and returns false if ctx ends first.
 func (s *Server) detach(ctx context.Context) bool {
 	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
 		var retry <-chan time.Time
@@ -244,7 +244,7 @@ func (s *Server) detach(ctx context.Context) bool {
 			if err := unmountOnce(s.r.o.Dir); err != nil {
 				retry = time.After(wait)
 			}
-		} // else users or another mount namespace may still hold it: wait only
+		} // a detached mount may still be held by programs or another mount namespace: just wait
 		select {
 		case <-s.served:
 			return true
@@ -255,12 +255,12 @@ func (s *Server) detach(ctx context.Context) bool {
 	}
 }
 
-// abort ends the connection whoever uses it (Documentation/filesystems/fuse.rst,
-// "Aborting a filesystem connection"), and every patient call.
+// abort ends the connection although it is in use (Documentation/filesystems/fuse.rst, "Aborting a filesystem
+// connection"), and cancels all uninterruptible calls.
 func (s *Server) abort() error {
 	dir := s.r.o.Dir
 	s.r.log.Warn("files are still open: cutting their users off", "dir", dir)
-	s.giveUp.Do(func() { close(s.r.gaveUp) })
+	s.abortOnce.Do(func() { close(s.r.aborted) })
 	var err error
 	if s.Attached() {
 		err = unix.Unmount(dir, unix.MNT_DETACH|unix.MNT_FORCE)
@@ -276,13 +276,13 @@ func (s *Server) abort() error {
 	select {
 	case <-s.served:
 		return nil
-	case <-time.After(cutOff):
-		return fsapi.Wrap(fsapi.Busy, errors.Join(errors.New("the connection did not end: a process or another mount namespace holds it"), err), "unmounting "+dir)
+	case <-time.After(abortTimeout):
+		held := errors.New("the connection did not end: a process or another mount namespace holds it")
+		return fsapi.Wrap(fsapi.Busy, errors.Join(held, err), "unmounting "+dir)
 	}
 }
 
-// abortConnection ends a connection by fusectl, which is mounted for it where nobody
-// has done so.
+// abortConnection aborts a connection through fusectl, which it mounts temporarily if necessary.
 func abortConnection(name string) error {
 	file := func(at string) string { return filepath.Join(at, name, "abort") }
 	err := os.WriteFile(file("/sys/fs/fuse/connections"), []byte("1"), 0)
@@ -305,7 +305,7 @@ func abortConnection(name string) error {
 	return err
 }
 
-// unmountOnce unmounts dir if nobody uses it.
+// unmountOnce makes one attempt to unmount dir, which fails if the mount is in use.
 func unmountOnce(dir string) error {
 	if os.Geteuid() != 0 {
 		return fusermount("-u", dir)
@@ -317,7 +317,8 @@ func unmountOnce(dir string) error {
 	return err
 }
 
-// Prepare makes dir ready to be mounted on, as Mount does, with its errors.
+// Prepare does the first steps of Mount: it removes dead mounts from dir, and creates dir if it is missing. It
+// returns fsapi.Busy if a live Strake mount is there.
 func Prepare(dir string) error {
 	if dead(dir) {
 		if err := detachStale(dir); err != nil {
@@ -340,8 +341,8 @@ func Prepare(dir string) error {
 	return nil
 }
 
-// dead reports whether a FUSE mount whose server is gone is on dir. The kernel
-// answers stat from its cache all the same, but not statfs.
+// dead reports whether dir is a FUSE mount whose server is gone. It uses statfs, because the kernel may still
+// serve stat from its cache.
 func dead(dir string) bool {
 	var st unix.Statfs_t
 	err := unix.Statfs(dir, &st)
@@ -365,8 +366,8 @@ func mounted(dir string) bool {
 	return ok && m.Type == "fuse.strake"
 }
 
-// look finds where a mount point really is, and whether it has files.
-func look(dir string) (at string, files bool) {
+// inspectMountPoint resolves the symlinks in dir, and reports whether the directory contains files.
+func inspectMountPoint(dir string) (at string, files bool) {
 	at, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		at = dir

@@ -23,7 +23,8 @@ func hasSetID(a *fsapi.Attr) bool {
 	return a.Mode&(fsapi.ModeSetuid|fsapi.ModeSetgid) != 0 && a.Type == fsapi.TypeRegular
 }
 
-// noteMode is called with all attributes that the kernel gets.
+// noteMode flags the open handles of a file with set-ID bits. Call it for all attributes that are sent to the
+// kernel.
 func (r *raw) noteMode(a *fsapi.Attr) {
 	if !hasSetID(a) {
 		return
@@ -41,29 +42,29 @@ func (r *raw) mayHaveSetID(h *fuse.InHeader) bool {
 	if r.o.Shared {
 		return true
 	}
-	a, err := r.fs.Getattr(r.patient(h), ino(h))
+	a, err := r.fs.Getattr(r.uninterruptible(h), ino(h))
 	return err != nil || hasSetID(&a)
 }
 
 // noteOpened notes the mode of a file that was opened for writing.
 func (r *raw) noteOpened(f *fileHandle) {
-	if at, ok := f.file.(attributed); ok {
+	if at, ok := f.file.(openAttrFile); ok {
 		a := at.OpenAttr()
 		f.setID.Store(hasSetID(&a))
 		return
 	}
-	a, err := f.file.Attr(r.patient(nil))
+	a, err := f.file.Attr(r.uninterruptible(nil))
 	f.setID.Store(err != nil || hasSetID(&a))
 }
 
-// written ends a request that changed the content of a file, or may have. unprivileged says that the
-// caller lacks CAP_FSETID.
-func (r *raw) written(h *fuse.InHeader, f *fileHandle, unprivileged bool) error {
+// afterWrite must end every request that may have changed a file's content. It clears the remaining set-ID bits
+// if the caller is unprivileged, that is, lacks CAP_FSETID, and invalidates a cached mode that may have them.
+func (r *raw) afterWrite(h *fuse.InHeader, f *fileHandle, unprivileged bool) error {
 	stale := f.setID.Load() && f.setID.Swap(false)
 	var err error
 	if unprivileged && (stale || f.cred.Uid == 0) {
 		var a fsapi.Attr
-		if a, err = r.fs.Getattr(r.patient(h), f.ino); err == nil && hasSetID(&a) {
+		if a, err = r.fs.Getattr(r.uninterruptible(h), f.ino); err == nil && hasSetID(&a) {
 			stale, err = true, r.dropSetID(h, f.cred, &a)
 		}
 	}
@@ -87,7 +88,7 @@ func (r *raw) dropSetID(h *fuse.InHeader, c *fsapi.Cred, a *fsapi.Attr) error {
 	if mode == a.Mode {
 		return nil
 	}
-	now, err := r.fs.Setattr(r.patient(h), c, a.Ino, vfs.SetAttr{Mode: &mode})
+	now, err := r.fs.Setattr(r.uninterruptible(h), c, a.Ino, vfs.SetAttr{Mode: &mode})
 	switch {
 	case err == nil:
 		*a = now

@@ -10,32 +10,34 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Where others may change files without this mount hearing of it at once (Options.Shared), who opens a file sees
-// what was in it when somebody else closed it: close-to-open, as of NFS (nfs(5)). The kernel keeps the pages of a file only if the file
-// is as it was when the kernel got them.
+// On a shared mount (Options.Shared), the changes of other clients may be reported late. The mount then
+// provides close-to-open consistency, as NFS does (nfs(5)): an open sees all data that another client wrote
+// before closing the file. The kernel may keep a file's pages only if its change counter is the same as at the
+// previous open.
 
-// attributed is a file that knows what it was when it was opened.
-type attributed interface{ OpenAttr() fsapi.Attr }
+// openAttrFile is a file that remembers its attributes at the time of the open.
+type openAttrFile interface{ OpenAttr() fsapi.Attr }
 
-// maxSeen bounds the files that are remembered; beyond it their pages are read again.
+// maxSeen bounds the files in cachedVersions. Forgetting a file only makes the kernel read its pages again.
 const maxSeen = 1 << 16
 
-// seen remembers what the kernel knows of files. Safe for concurrent use.
-type seen struct {
+// cachedVersions records which version of each file the kernel has cached. It is safe for concurrent use.
+type cachedVersions struct {
 	mu sync.Mutex
-	// These are by Attr.Change: when it was told of attributes last, and when it got pages last. Guarded by mu.
-	told, read map[fsapi.Ino]uint64
+	// These hold the Attr.Change of the attributes last sent to the kernel, and that of the last open. Guarded
+	// by mu.
+	attrs, pages map[fsapi.Ino]uint64
 }
 
-// tell notes attributes that the kernel gets.
-func (s *seen) tell(a *fsapi.Attr) {
+// noteAttr records attributes that are sent to the kernel.
+func (s *cachedVersions) noteAttr(a *fsapi.Attr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	note(&s.told, a)
+	swapVersion(&s.attrs, a)
 }
 
-// note notes how a file is, and reports whether it was so before.
-func note(m *map[fsapi.Ino]uint64, a *fsapi.Attr) bool {
+// swapVersion stores the change counter of a in m, and reports whether m already had that value.
+func swapVersion(m *map[fsapi.Ino]uint64, a *fsapi.Attr) bool {
 	if *m == nil || len(*m) >= maxSeen {
 		*m = map[fsapi.Ino]uint64{}
 	}
@@ -44,32 +46,33 @@ func note(m *map[fsapi.Ino]uint64, a *fsapi.Attr) bool {
 	return known && was == a.Change
 }
 
-// opened notes how a file is that is opened, and reports whether the attributes and the pages that the kernel may have are still
-// right.
-func (s *seen) opened(f vfs.File) (attrs, pages bool) {
-	at, ok := f.(attributed)
+// opened records the version of a file that is being opened, and reports whether the kernel's cached attributes
+// and pages are still valid.
+func (s *cachedVersions) opened(f vfs.File) (attrs, pages bool) {
+	at, ok := f.(openAttrFile)
 	if !ok {
 		return false, false
 	}
 	a := at.OpenAttr()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return note(&s.told, &a), note(&s.read, &a)
+	return swapVersion(&s.attrs, &a), swapVersion(&s.pages, &a)
 }
 
-// keepShared is keep for a mount whose files others change. The kernel asks for the attributes of a file that
-// changed, as it would read no further than its old size. It holds no lock that this takes
-// (fuse_reverse_inval_inode in fs/fuse/inode.c, without pages).
-func (r *raw) keepShared(f *fileHandle) bool {
-	attrs, pages := r.seen.opened(f.file)
+// mayKeepSharedPages implements mayKeepPages for a shared mount. It also invalidates the attributes of a
+// changed file, because the kernel would stop reading at the old size. This cannot deadlock: invalidating only
+// attributes takes no lock that OPEN holds (fuse_reverse_inval_inode in fs/fuse/inode.c).
+func (r *raw) mayKeepSharedPages(f *fileHandle) bool {
+	attrs, pages := r.versions.opened(f.file)
 	if !attrs {
 		r.inval.k.InodeNotify(uint64(f.ino), -1, 0)
 	}
-	return pages && r.inval.settled(f.ino)
+	return pages && r.inval.awaitInode(f.ino)
 }
 
-// appends reports whether a file is only appended to, by the flags of open(2). Then the kernel is to send each write(2) as it
-// is: of what goes through its pages, it makes one for each part, and lines of other machines can come between these.
+// appends reports whether the flags of open(2) allow only appending. A shared mount opens such a file for
+// direct I/O, so that each write(2) arrives as one request. The page cache would split it, and the appends of
+// other machines could land between the parts.
 func appends(flags uint32) bool {
 	return flags&syscall.O_APPEND != 0 && flags&syscall.O_ACCMODE == syscall.O_WRONLY
 }

@@ -35,15 +35,15 @@ func (v *invalidator) wroteLocked(i fsapi.Ino, end int64) {
 	v.wrote.Store(true)
 }
 
-// rewrite undoes takeWritten.
-func (v *invalidator) rewrite(i fsapi.Ino, end int64) {
+// restoreWritten undoes takeWritten.
+func (v *invalidator) restoreWritten(i fsapi.Ino, end int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.written[i] = max(v.written[i], end)
 }
 
-// takeWritten returns up to which offset other doors changed a file since the last call; 0: they did not. unsure says
-// that changes may have been forgotten.
+// takeWritten returns and resets the end offset of the other doors' changes of a file, which is 0 if there were
+// none. unsure reports that changes may have been forgotten.
 func (v *invalidator) takeWritten(i fsapi.Ino) (end int64, unsure bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -62,11 +62,13 @@ func (r *raw) syncSize(f *fileHandle) error {
 	case r.writeback && (end > 0 || unsure):
 		err := r.resize(f)
 		if err != nil {
-			r.inval.rewrite(f.ino, toEnd)
-			return fsapi.Errorf(fsapi.IO, "another door changed inode %d, and the kernel's size of it cannot be corrected (%v): set writeback = false in [fuse]", f.ino, err)
+			r.inval.restoreWritten(f.ino, toEnd)
+			return fsapi.Errorf(fsapi.IO,
+				"another door changed inode %d, and the kernel's size of it cannot be corrected (%v): set writeback = false in [fuse]",
+				f.ino, err)
 		}
 	case end > 0 && errors.Is(r.extend(f, end), fsapi.BadHandle):
-		r.inval.rewrite(f.ino, end) // the handle was closed meanwhile, and the file may have others
+		r.inval.restoreWritten(f.ino, end) // the handle was closed meanwhile, and the file may have others
 	}
 	return nil
 }
@@ -92,13 +94,14 @@ func (v *invalidator) isWritten(i fsapi.Ino) bool {
 	return v.written[i] > 0
 }
 
-// sizeOnOpen is syncSize for a file that is being opened, where the kernel would keep its own size for good. With O_TRUNC
-// the kernel sets the size itself, and has the inode locked.
+// sizeOnOpen calls syncSize for a file that is being opened on a writeback mount, where the kernel would
+// otherwise keep its stale size forever. It skips O_TRUNC, for which the kernel sets the size itself and has
+// the inode locked.
 func (r *raw) sizeOnOpen(f *fileHandle) {
-	if !r.writeback || !r.inval.heard.Load() || f.flags&vfs.OpenTrunc != 0 || !cached(f.ino) {
+	if !r.writeback || !r.inval.sawChange.Load() || f.flags&vfs.OpenTrunc != 0 || !cacheable(f.ino) {
 		return
 	}
-	r.inval.settled(f.ino)
+	r.inval.awaitInode(f.ino)
 	if err := r.syncSize(f); err != nil {
 		r.log.Warn("a file is opened with an outdated size", "err", err)
 	}
@@ -107,7 +110,7 @@ func (r *raw) sizeOnOpen(f *fileHandle) {
 // extend raises the kernel's size of a file to end, or to the file's size if that is less, by storing the last byte in
 // the page cache. An error need not fail the lock: the kernel still asks for the size by itself.
 func (r *raw) extend(f *fileHandle, end int64) (err error) {
-	ctx, file := r.patient(nil), f.file
+	ctx, file := r.uninterruptible(nil), f.file
 	if f.flags&vfs.OpenRead == 0 {
 		if file, err = r.fs.Open(ctx, f.cred, f.ino, vfs.OpenRead|vfs.OpenNoAtime|vfs.OpenScan); err != nil {
 			return err
@@ -130,9 +133,9 @@ func (r *raw) extend(f *fileHandle, end int64) (err error) {
 	return nil
 }
 
-// resizing is a truncate(2) that the server makes on its own mount. With Options.Writeback, only the answer to a truncation
-// replaces the kernel's size. The request changes nothing in the volume.
-type resizing struct {
+// selfTruncate is a truncate(2) that the server makes on its own mount. With Options.Writeback, only the reply
+// to a truncation replaces the kernel's size. The resulting SETATTR changes nothing in the volume.
+type selfTruncate struct {
 	fd   int   // of the file, with O_PATH
 	size int64 // the kernel's, before its dirty pages were written back
 }
@@ -149,22 +152,22 @@ func (r *raw) resize(f *fileHandle) error {
 	if err != nil {
 		return err
 	}
-	r.inval.k.InodeNotify(uint64(f.ino), 0, 0) // the volume's size includes what was written here from now on
-	a, err := f.file.Attr(r.patient(nil))
+	r.inval.k.InodeNotify(uint64(f.ino), 0, 0) // write dirty pages back, so that the volume's size includes them
+	a, err := f.file.Attr(r.uninterruptible(nil))
 	if err != nil || a.Size == int64(st.Size) {
 		return err
 	}
-	runtime.LockOSThread() // the thread's id tells the request from those of programs
+	runtime.LockOSThread() // the thread ID distinguishes this request from those of programs
 	defer runtime.UnlockOSThread()
 	tid := uint32(unix.Gettid())
-	r.resizing.Store(tid, &resizing{fd, int64(st.Size)})
-	defer r.resizing.Delete(tid)
+	r.selfTruncates.Store(tid, &selfTruncate{fd, int64(st.Size)})
+	defer r.selfTruncates.Delete(tid)
 	return unix.Truncate("/proc/self/fd/"+strconv.Itoa(fd), a.Size)
 }
 
 // openOwn opens a file through the mount itself, with O_PATH. It returns -1 and no error if the file has no name.
 func (r *raw) openOwn(f *fileHandle) (fd int, err error) {
-	ctx := r.patient(nil)
+	ctx := r.uninterruptible(nil)
 	for range 3 { // the file may be renamed meanwhile
 		var path string
 		a, aerr := f.file.Attr(ctx)
@@ -188,25 +191,26 @@ func (r *raw) openOwn(f *fileHandle) (fd int, err error) {
 	return -1, err
 }
 
-// cachedStat is what the kernel believes of a file. It makes no request.
+// cachedStat returns the kernel's cached attributes of a file, without causing a request.
 func cachedStat(fd int) (st unix.Statx_t, err error) {
 	err = unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE|unix.STATX_INO, &st)
 	return st, err
 }
 
-// ownResize is the resizing that a request belongs to; nil: it is a program's.
-func (r *raw) ownResize(h *fuse.InHeader) *resizing {
+// selfTruncateOf returns the selfTruncate that caused a request, or nil if the request comes from a program.
+func (r *raw) selfTruncateOf(h *fuse.InHeader) *selfTruncate {
 	if !r.writeback {
 		return nil
 	}
-	v, _ := r.resizing.Load(h.Pid)
-	own, _ := v.(*resizing)
+	v, _ := r.selfTruncates.Load(h.Pid)
+	own, _ := v.(*selfTruncate)
 	return own
 }
 
-// resized answers the request of a resizing. The kernel keeps writers out meanwhile.
-func (r *raw) resized(h *fuse.InHeader, own *resizing, out *fuse.AttrOut) fuse.Status {
-	a, err := r.fs.Getattr(r.patient(nil), ino(h))
+// replySelfTruncate answers the SETATTR of a selfTruncate with the file's real size. The kernel blocks writers
+// until the reply.
+func (r *raw) replySelfTruncate(h *fuse.InHeader, own *selfTruncate, out *fuse.AttrOut) fuse.Status {
+	a, err := r.fs.Getattr(r.uninterruptible(nil), ino(h))
 	if err != nil {
 		return r.status("setattr", h, err)
 	}

@@ -15,9 +15,9 @@ import (
 // GetXAttr implements fuse.RawFileSystem.
 func (r *raw) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
 	c := r.creds.of(h)
-	v, err := r.getxattr(r.once(cancel, h), c, ino(h), name)
+	v, err := r.getxattr(r.interruptible(cancel, h), c, ino(h), name)
 	if retry(err, h.Pid) {
-		v, err = r.getxattr(r.patient(h), c, ino(h), name)
+		v, err = r.getxattr(r.uninterruptible(h), c, ino(h), name)
 	}
 	if err != nil {
 		return 0, r.status("getxattr", h, err)
@@ -31,7 +31,7 @@ func (r *raw) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, de
 func (r *raw) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
 	if asked, ok := strings.CutPrefix(name, realName); ok {
 		found, err := r.folded.find(ctx, c, ino, asked)
-		return append([]byte(found), 0), err // as a string of C
+		return append([]byte(found), 0), err // Samba expects a NUL-terminated string
 	}
 	return r.fs.Getxattr(ctx, c, ino, name)
 }
@@ -39,9 +39,9 @@ func (r *raw) getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 // ListXAttr implements fuse.RawFileSystem: names, each ended by a NUL.
 func (r *raw) ListXAttr(cancel <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
 	c := r.creds.of(h)
-	names, err := r.fs.Listxattr(r.once(cancel, h), c, ino(h))
+	names, err := r.fs.Listxattr(r.interruptible(cancel, h), c, ino(h))
 	if retry(err, h.Pid) {
-		names, err = r.fs.Listxattr(r.patient(h), c, ino(h))
+		names, err = r.fs.Listxattr(r.uninterruptible(h), c, ino(h))
 	}
 	if err != nil {
 		return 0, r.status("listxattr", h, err)
@@ -49,8 +49,8 @@ func (r *raw) ListXAttr(cancel <-chan struct{}, h *fuse.InHeader, dest []byte) (
 	size := 0
 	for i, n := range names {
 		if size+len(n)+1 > fsapi.MaxXattrList {
-			// An older version set more names than the kernel takes in a list: those
-			// that it does take are better than none, and the others have theirs yet.
+			// An older release allowed more names than the kernel accepts in a list. A truncated list is better
+			// than an error, and the other attributes can still be read by name.
 			names = names[:i]
 			break
 		}
@@ -71,26 +71,26 @@ func (r *raw) ListXAttr(cancel <-chan struct{}, h *fuse.InHeader, dest []byte) (
 func (r *raw) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, value []byte) fuse.Status {
 	h := &in.InHeader
 	c := r.creds.of(h)
-	err := r.fs.Setxattr(r.patient(&in.InHeader), c, ino(h), name, value, vfs.XattrFlags(in.Flags))
+	err := r.fs.Setxattr(r.uninterruptible(&in.InHeader), c, ino(h), name, value, vfs.XattrFlags(in.Flags))
 	if err == nil && in.SetXAttrFlags&fuse.SETXATTR_ACL_KILL_SGID != 0 {
 		err = r.killSetgid(h, c)
 	}
-	return r.published("setxattr", h, 0, err)
+	return r.publishStatus("setxattr", h, 0, err)
 }
 
-// killSetgid clears setgid: who sets an ACL without being in the file's group
-// must not keep it (posix_acl_update_mode in fs/posix_acl.c).
+// killSetgid clears the set-group-ID bit, as is required when a user outside the file's group sets an ACL
+// (posix_acl_update_mode in fs/posix_acl.c).
 func (r *raw) killSetgid(h *fuse.InHeader, c *fsapi.Cred) error {
-	a, err := r.fs.Getattr(r.patient(h), ino(h))
+	a, err := r.fs.Getattr(r.uninterruptible(h), ino(h))
 	if err != nil || a.Mode&fsapi.ModeSetgid == 0 {
 		return err
 	}
 	mode := a.Mode &^ fsapi.ModeSetgid
-	_, err = r.fs.Setattr(r.patient(h), c, ino(h), vfs.SetAttr{Mode: &mode})
+	_, err = r.fs.Setattr(r.uninterruptible(h), c, ino(h), vfs.SetAttr{Mode: &mode})
 	return err
 }
 
 // RemoveXAttr implements fuse.RawFileSystem.
 func (r *raw) RemoveXAttr(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	return r.published("removexattr", h, 0, r.fs.Removexattr(r.patient(h), r.creds.of(h), ino(h), name))
+	return r.publishStatus("removexattr", h, 0, r.fs.Removexattr(r.uninterruptible(h), r.creds.of(h), ino(h), name))
 }

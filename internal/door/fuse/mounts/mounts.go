@@ -43,18 +43,19 @@ type Options struct {
 	// FollowTimeout, if not 0, makes mounts read-only and bounds the kernel's caches: another
 	// server writes the store.
 	FollowTimeout time.Duration
-	// Failover refuses all mounts, which would end when another node becomes the leader.
+	// Failover means that the leader can change. All mounts are then refused, because they would end with that
+	// change.
 	Failover bool
 	// SkipConfigured leaves the mount of the configuration to the caller.
 	SkipConfigured bool
 }
 
-// Request says how to mount.
+// Request describes a mount to make.
 type Request struct {
 	Volume     string // "" is the default one
 	Dir        string // created if missing
 	AllowOther bool
-	Options    string // as of mount(8)
+	Options    string // in the syntax of mount(8)
 }
 
 // Mount is one mount of this process.
@@ -62,7 +63,7 @@ type Mount struct {
 	Dir    string // absolute
 	Volume string
 	server localmount.Server
-	as     Request
+	req    Request
 }
 
 // Table holds the mounts. Safe for concurrent use.
@@ -70,10 +71,9 @@ type Table struct {
 	o    Options
 	mu   sync.Mutex
 	open map[string]Mount // by directory; guarded by mu
-	// left were detached from their directory while files were open there, and still serve
-	// those; guarded by mu.
-	left        []Mount
-	made        int // how many there were; guarded by mu
+	// detached holds the mounts that were unmounted lazily and may still serve open files; guarded by mu.
+	detached    []Mount
+	made        int // number of mounts ever made; guarded by mu
 	interrupted []Request
 }
 
@@ -92,12 +92,12 @@ func (m *Table) Open(interrupted []Request) error {
 			return err
 		}
 	}
-	for _, as := range interrupted {
-		if as == configured {
+	for _, req := range interrupted {
+		if req == configured {
 			continue
 		}
-		if _, err := m.Mount(as); err != nil {
-			m.o.Log.Error("a mount did not come back after the restart: run 'strake mount' again", "dir", as.Dir, "err", err)
+		if _, err := m.Mount(req); err != nil {
+			m.o.Log.Error("a mount did not come back after the restart: run 'strake mount' again", "dir", req.Dir, "err", err)
 		}
 	}
 	return nil
@@ -117,17 +117,18 @@ func (m *Table) Announce(p *banner.Printer) {
 	}
 }
 
-// Mount mounts a volume. Where one was mounted at the directory and was unmounted by
-// umount(8) or fusermount(1), this one takes its place.
-func (m *Table) Mount(as Request) (Mount, error) {
+// Mount mounts a volume. It replaces the table's entry for the directory if that mount was unmounted
+// externally, by umount(8) or fusermount(1). It returns fsapi.Busy if the mount is still attached.
+func (m *Table) Mount(req Request) (Mount, error) {
 	if m.o.Failover {
-		return Mount{}, fsapi.Errorf(fsapi.NotSupported, "the leader of this cluster can change, and a mount must follow it: 'strake mount DIR' of this version makes one that does")
+		return Mount{}, fsapi.Errorf(fsapi.NotSupported,
+			"the leader of this cluster can change, and a mount must follow it: 'strake mount DIR' of this version makes one that does")
 	}
-	dir, err := filepath.Abs(as.Dir)
+	dir, err := filepath.Abs(req.Dir)
 	if err != nil {
-		return Mount{}, fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+as.Dir)
+		return Mount{}, fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+req.Dir)
 	}
-	fs, name, err := m.o.Volume(as.Volume)
+	fs, name, err := m.o.Volume(req.Volume)
 	if err != nil {
 		return Mount{}, err
 	}
@@ -135,13 +136,13 @@ func (m *Table) Mount(as Request) (Mount, error) {
 	defer m.mu.Unlock()
 	if o, ok := m.open[dir]; ok {
 		if o.server.Attached() {
-			if slices.Contains(strings.Split(as.Options, ","), "remount") {
+			if slices.Contains(strings.Split(req.Options, ","), "remount") {
 				return Mount{}, fsapi.Errorf(fsapi.NotSupported, "a mount that is there is changed without the helper: mount -i -o remount,ro %s (or rw)", dir)
 			}
 			return Mount{}, fsapi.Errorf(fsapi.Busy, "%s is mounted already", dir)
 		}
 		delete(m.open, dir)
-		m.left = append(m.left, o)
+		m.detached = append(m.detached, o)
 	}
 	m.sweepLocked()
 	if rel, err := filepath.Rel(m.o.DataDir, dir); err == nil && !strings.HasPrefix(rel, "..") {
@@ -149,15 +150,15 @@ func (m *Table) Mount(as Request) (Mount, error) {
 	}
 	c := &m.o.Config.Fuse
 	o := fuse.Options{
-		FS: fs, Dir: dir, Door: m.doorLocked(dir), AllowOther: as.AllowOther, Writeback: c.Writeback, AsyncDirect: c.AsyncDirect,
+		FS: fs, Dir: dir, Door: m.doorLocked(dir), AllowOther: req.AllowOther, Writeback: c.Writeback, AsyncDirect: c.AsyncDirect,
 		EntryTimeout: cmp.Or(c.EntryTimeout, -1), AttrTimeout: cmp.Or(c.AttrTimeout, -1), ReadAhead: int64(c.ReadAhead), Log: m.o.Log,
 		Watched: m.o.Watched, PlainDir: m.o.DataDir, Scale: m.o.Config.Scale(),
 	}
 	if name != m.o.Config.Volume.Name {
-		// Programs tell file systems apart by their source: Samba's file ids, for one.
+		// Programs distinguish file systems by their source, as Samba does for its file IDs.
 		o.Name = "strake/" + name
 	}
-	if err := o.Set(as.Options); err != nil {
+	if err := o.Set(req.Options); err != nil {
 		return Mount{}, err
 	}
 	if m.o.FollowTimeout != 0 {
@@ -169,14 +170,14 @@ func (m *Table) Mount(as Request) (Mount, error) {
 		return Mount{}, err
 	}
 	m.made++
-	m.open[dir] = Mount{dir, name, srv, as}
+	m.open[dir] = Mount{dir, name, srv, req}
 	return m.open[dir], nil
 }
 
-// doorLocked names the door of a new mount: after its directory, and as no other that
-// still works. REQUIRES m.mu.
+// doorLocked returns the door name for a new mount at dir. It adds a number if a detached mount of that
+// directory is still in use, because door names must be unique. REQUIRES m.mu.
 func (m *Table) doorLocked(dir string) string {
-	for _, o := range m.left {
+	for _, o := range m.detached {
 		if o.Dir == dir {
 			return fmt.Sprintf("fuse:%s#%d", dir, m.made)
 		}
@@ -184,9 +185,9 @@ func (m *Table) doorLocked(dir string) string {
 	return "fuse:" + dir
 }
 
-// sweepLocked forgets those of m.left that nobody uses any more. REQUIRES m.mu.
+// sweepLocked releases the detached mounts that have ended. REQUIRES m.mu.
 func (m *Table) sweepLocked() {
-	m.left = slices.DeleteFunc(m.left, func(o Mount) bool {
+	m.detached = slices.DeleteFunc(m.detached, func(o Mount) bool {
 		if chans.IsClosed(o.server.Done()) {
 			return o.server.Unmount(context.Background()) == nil
 		}
@@ -213,15 +214,15 @@ func (m *Table) umount(ctx context.Context, dir string, force bool) error {
 	return nil
 }
 
-// Request is how the mount was asked for, with an absolute directory.
+// Request returns the request that made the mount, with an absolute directory.
 func (o *Mount) Request() Request {
-	as := o.as
-	as.Dir = o.Dir
-	return as
+	req := o.req
+	req.Dir = o.Dir
+	return req
 }
 
-// Expire takes the mount at dir down if it is idle, as fuse.Server.Expire does, and reports whether it did.
-// fsapi.NotExist: it is not mounted any more.
+// Expire unmounts dir if it is idle, as fuse.Server.Expire does, and reports whether it did. It returns
+// fsapi.NotExist if dir is no longer mounted.
 func (m *Table) Expire(dir string) (bool, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -232,7 +233,7 @@ func (m *Table) Expire(dir string) (bool, error) {
 	}
 	if ok {
 		delete(m.open, dir)
-		m.left = append(m.left, o) // containers may still have it
+		m.detached = append(m.detached, o) // containers may still have it
 	}
 	if !attached {
 		return false, fsapi.Errorf(fsapi.NotExist, "this server has no mount at %s", dir)
@@ -247,7 +248,7 @@ func (m *Table) Serving() []string {
 	defer m.mu.Unlock()
 	m.sweepLocked()
 	dirs := slices.Sorted(maps.Keys(m.open))
-	for _, o := range m.left {
+	for _, o := range m.detached {
 		dirs = append(dirs, o.Dir)
 	}
 	return dirs
@@ -258,16 +259,16 @@ func (m *Table) Shutdown(ctx context.Context) error {
 	var errs []error
 	for _, o := range m.List() {
 		if m.o.Restarting() && o.server.Attached() {
-			m.interrupted = append(m.interrupted, o.as)
+			m.interrupted = append(m.interrupted, o.req)
 		}
 		errs = append(errs, m.umount(ctx, o.Dir, true))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, o := range m.left {
+	for _, o := range m.detached {
 		errs = append(errs, o.server.Unmount(ctx))
 	}
-	m.left = nil
+	m.detached = nil
 	return errors.Join(errs...)
 }
 
@@ -278,12 +279,12 @@ func (m *Table) List() []Mount {
 	return slices.SortedFunc(maps.Values(m.open), func(a, b Mount) int { return strings.Compare(a.Dir, b.Dir) })
 }
 
-// Check reports a mount that was taken down behind our back. It asks the
-// kernel's table, not the mount itself, which might wait.
+// Check returns an error if a mount was unmounted externally. It reads the kernel's mount table, because
+// accessing the mount itself could block.
 func (m *Table) Check() error {
 	table := mountinfo.Table("self")
 	if len(table) == 0 {
-		return nil // nothing to ask
+		return nil // the mount table is not available
 	}
 	for _, o := range m.List() {
 		// The table has the directory without symlinks, such as /tmp on macOS.

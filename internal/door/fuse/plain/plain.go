@@ -1,10 +1,11 @@
-// Package plain keeps unencrypted copies of files that are read often, which the kernel reads by itself (FUSE passthrough,
-// Documentation/filesystems/fuse/fuse-passthrough.rst).
+// Package plain keeps unencrypted local copies of frequently read files, which the kernel reads without a
+// request to the server (FUSE passthrough, Documentation/filesystems/fuse/fuse-passthrough.rst).
 //
-// It owns: which files of a mount have a copy, the room of all copies, and that each says what its file says. It must not
-// know the protocol of FUSE. It is for mounts through which nobody writes, as the kernel would write to the copy.
+// The package decides which files of a mount get a copy, bounds the space of the copies, and keeps each in step
+// with its file: after a change, an unused copy is dropped and one in use is updated in place. It must not know
+// the FUSE protocol. The mount must be read-only, because the kernel would send writes to the copy too.
 //
-// Copies have no names, so that none is left when the server ends, however it ends.
+// Copies are unlinked files, so none remains after the server exits or crashes.
 package plain
 
 import (
@@ -22,18 +23,18 @@ import (
 )
 
 const (
-	// smallest is the size of a file that gets a copy: the kernel's pages are enough for smaller ones.
-	smallest = 1 << 20
-	// often is how many times all of a file was asked for, before it gets a copy.
-	often = 2
-	// maxKnown bounds the files whose readers are remembered.
+	// minSize is the size in bytes of the smallest file that gets a copy. The page cache suffices for smaller ones.
+	minSize = 1 << 20
+	// minReads is how many times its size must have been read from the server before a file gets a copy.
+	minReads = 2
+	// maxKnown is the number of tracked files at which the closed ones without a copy are forgotten.
 	maxKnown = 1 << 16
 )
 
-// Kernel takes files that it may read by itself.
+// Kernel registers backing files for passthrough.
 type Kernel interface {
-	// RegisterBacking returns the number by which a reply to OPEN names the file. The kernel has the file open until Unback, and
-	// longer where programs have.
+	// RegisterBacking returns the ID by which a reply to OPEN refers to f. The kernel keeps f open until
+	// UnregisterBacking, and after that for as long as programs use it.
 	RegisterBacking(f *os.File) (id int32, err error)
 	UnregisterBacking(id int32)
 	// BackingInUse reports whether programs have the file open or mapped, through the kernel.
@@ -43,68 +44,68 @@ type Kernel interface {
 // Options of New. All are needed.
 type Options struct {
 	FS     vfs.FS
-	Dir    string                // on whose file system the copies are
-	Free   func() (int64, error) // bytes that are free there
-	Max    int64                 // bytes of all copies
+	Dir    string                // the directory in which copies are created
+	Free   func() (int64, error) // returns the free bytes in Dir
+	Max    int64                 // limit of the total size of the copies, in bytes
 	Kernel Kernel
 	Log    *slog.Logger
 }
 
 // Cache has the copies of one mount. Safe for concurrent use.
 type Cache struct {
-	o      Options
-	ctx    context.Context // ends with Close
-	cancel context.CancelFunc
-	unlook func()
-	done   chan struct{}
-	wake   chan struct{} // capacity 1
+	o       Options
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	unwatch func()
+	done    chan struct{}
+	wake    chan struct{} // capacity 1
 
-	mu    sync.Mutex
-	files map[fsapi.Ino]*file // guarded by mu
-	hot   []*file             // that may be worth a copy; guarded by mu
-	stale map[*file]bool      // whose copy does not say what the file says; guarded by mu
-	right chans.Broadcast     // notified when a copy was made right
-	room  int64               // bytes of all copies; guarded by mu
-	uses  uint64              // counts them; guarded by mu
+	mu        sync.Mutex
+	files     map[fsapi.Ino]*file // guarded by mu
+	hot       []*file             // queue of candidates for a copy; guarded by mu
+	stale     map[*file]bool      // files whose copy needs an update; guarded by mu
+	refreshed chans.Broadcast     // notified when a stale copy has become current
+	usedBytes int64               // bytes of all copies; guarded by mu
+	uses      uint64              // number of opens, the clock of the LRU order; guarded by mu
 }
 
-// file is one that was opened.
+// file is the state of a file that the kernel has opened at least once.
 type file struct {
-	ino   fsapi.Ino
-	asked atomic.Int64 // bytes that the kernel had to ask for since the file changed
+	ino       fsapi.Ino
+	bytesRead atomic.Int64 // bytes served by READ requests since the file last changed
 
 	// These are guarded by Cache.mu.
-	cached, through int     // how many have it open without and with the copy
-	copy            *copied // nil: there is none
-	last            uint64  // the newest use
-	hot             bool    // it is in Cache.hot
-	changes         int
+	cached, passthrough int          // number of open handles that use the page cache, and that use the copy
+	copy                *backingFile // nil: there is none
+	last                uint64       // Cache.uses at the latest open
+	hot                 bool         // it is in Cache.hot
+	changes             int
 }
 
-// copied is a copy. Its fields but f and id are guarded by Cache.mu.
-type copied struct {
+// backingFile is the local copy of a file. All fields except f and id are guarded by Cache.mu.
+type backingFile struct {
 	f        *os.File
 	id       int32
 	size     int64
-	from, to int64 // what is old of it; to 0: nothing
-	removed  bool  // the file lost a name meanwhile
+	from, to int64 // the stale byte range; to is 0 if there is none
+	removed  bool  // the file was unlinked, so the copy is dropped when its last reader closes it
 }
 
 // New watches a volume and makes copies until Close.
 func New(o Options) (*Cache, error) {
-	if err := try(&o); err != nil {
+	if err := probe(&o); err != nil {
 		return nil, err
 	}
 	c := &Cache{o: o, done: make(chan struct{}), wake: make(chan struct{}, 1), files: map[fsapi.Ino]*file{}, stale: map[*file]bool{}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.unlook = o.FS.Watch(c.changed)
+	c.unwatch = o.FS.Watch(c.changed)
 	go c.run()
 	return c, nil
 }
 
-// try makes a copy of nothing: better now than when the first file is hot.
-func try(o *Options) error {
-	f, err := nameless(o.Dir)
+// probe registers an empty backing file, so that a bad setup fails the mount and not the first copy.
+func probe(o *Options) error {
+	f, err := createUnlinked(o.Dir)
 	if err != nil {
 		return err
 	}
@@ -117,7 +118,7 @@ func try(o *Options) error {
 
 // Close drops all copies. Programs that have one open go on reading it.
 func (c *Cache) Close() {
-	c.unlook()
+	c.unwatch()
 	c.cancel()
 	<-c.done
 	c.mu.Lock()
@@ -127,16 +128,17 @@ func (c *Cache) Close() {
 	}
 }
 
-// Use is a file while a program has it open.
+// Use represents one open handle of a file.
 type Use struct {
 	c *Cache
 	f *file
-	// Back is the number of the copy that the kernel must read; 0: it must not.
-	Back int32
+	// BackingID identifies the copy that the kernel must read. It is 0 if the handle uses the page cache.
+	BackingID int32
 }
 
-// Open notes that the kernel opens a file. It reads either by itself or through its cache, and not one program this way and
-// another that way (fs/fuse/iomode.c).
+// Open records that the kernel opens a file, and chooses the handle's mode. The kernel does not allow cached
+// and passthrough handles of one inode at the same time (fs/fuse/iomode.c), so a new copy is used only after
+// all cached handles are closed.
 func (c *Cache) Open(ino fsapi.Ino) *Use {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -147,7 +149,7 @@ func (c *Cache) Open(ino fsapi.Ino) *Use {
 		f.cached++
 		return &Use{c: c, f: f}
 	}
-	f.through++
+	f.passthrough++
 	return &Use{c, f, f.copy.id}
 }
 
@@ -168,44 +170,45 @@ func (c *Cache) knownLocked(ino fsapi.Ino) *file {
 	return f
 }
 
-// Settle waits until the copy says what the file says, at most for limit. It reports whether that is so.
-func (u *Use) Settle(limit time.Duration) bool {
-	var over <-chan time.Time
+// AwaitCurrent waits up to limit until the copy reflects all reported changes, and reports whether it does.
+func (u *Use) AwaitCurrent(limit time.Duration) bool {
+	var timeout <-chan time.Time
 	for {
 		u.c.mu.Lock()
-		old, right := u.c.stale[u.f], u.c.right.Next()
+		old, refreshed := u.c.stale[u.f], u.c.refreshed.Next()
 		u.c.mu.Unlock()
 		if !old {
 			return true
 		}
-		if over == nil {
-			over = time.After(limit)
+		if timeout == nil {
+			timeout = time.After(limit)
 		}
 		select {
-		case <-right:
-		case <-over:
+		case <-refreshed:
+		case <-timeout:
 			return false
 		}
 	}
 }
 
-// Asked notes that the kernel asked for n bytes, as neither its cache nor a copy had them.
-func (u *Use) Asked(n int) { u.f.asked.Add(int64(n)) }
+// CountRead records a READ request of n bytes, which neither the page cache nor a copy could serve.
+func (u *Use) CountRead(n int) { u.f.bytesRead.Add(int64(n)) }
 
-// Close ends the use. The kernel has closed the file before (fuse_file_put in fs/fuse/file.c).
+// Close releases the handle, and queues the file for copying if enough of it was read. By now the kernel has
+// closed the handle's backing file (fuse_file_put in fs/fuse/file.c).
 func (u *Use) Close() {
 	c := u.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if u.Back != 0 {
-		u.f.through--
-		if p := u.f.copy; p != nil && p.removed && !c.readLocked(u.f) {
+	if u.BackingID != 0 {
+		u.f.passthrough--
+		if p := u.f.copy; p != nil && p.removed && !c.inUseLocked(u.f) {
 			c.dropLocked(u.f)
 		}
 		return
 	}
 	u.f.cached--
-	if u.f.copy == nil && !u.f.hot && u.f.asked.Load() >= often*smallest {
+	if u.f.copy == nil && !u.f.hot && u.f.bytesRead.Load() >= minReads*minSize {
 		u.f.hot = true
 		c.hot = append(c.hot, u.f)
 		c.wakeUp()
@@ -214,7 +217,7 @@ func (u *Use) Close() {
 
 func (c *Cache) wakeUp() { chans.Wake(c.wake) }
 
-// changed takes in a change of the volume.
+// changed is the callback of vfs.FS.Watch.
 func (c *Cache) changed(ch fsapi.Change) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -234,38 +237,41 @@ func (c *Cache) changed(ch fsapi.Change) {
 	}
 }
 
-// removedLocked drops the copy of a file that lost a name, which may have been the last: once nobody reads it any more.
+// removedLocked handles the removal of a name, which may have been the file's last. The copy is dropped as soon
+// as it has no readers.
 func (c *Cache) removedLocked(f *file) {
-	f.changes++ // a copy that is being made goes, too
+	f.changes++ // also aborts a copy in progress
 	switch {
 	case f.copy == nil:
-	case c.readLocked(f):
+	case c.inUseLocked(f):
 		f.copy.removed = true
 	default:
 		c.dropLocked(f)
 	}
 }
 
-// changedLocked drops the copy of a file that changed. One that programs read is made right instead.
+// changedLocked drops the copy of a changed file, or schedules an update if programs are using it.
 func (c *Cache) changedLocked(f *file, off, n int64) {
 	f.changes++
-	f.asked.Store(0)
+	f.bytesRead.Store(0)
 	switch {
 	case f.copy == nil:
-	case !c.readLocked(f):
+	case !c.inUseLocked(f):
 		c.dropLocked(f)
 	default:
-		f.copy.outdate(off, n)
+		f.copy.markStale(off, n)
 		c.stale[f] = true
 		c.wakeUp()
 	}
 }
 
-// readLocked reports whether programs read the copy. Who has mapped it may have closed the file.
-func (c *Cache) readLocked(f *file) bool { return f.through > 0 || c.o.Kernel.BackingInUse(f.copy.f) }
+// inUseLocked reports whether programs use the copy. It also asks the kernel, because a mapping outlives its handle.
+func (c *Cache) inUseLocked(f *file) bool {
+	return f.passthrough > 0 || c.o.Kernel.BackingInUse(f.copy.f)
+}
 
-// outdate notes that n bytes from off are old; n < 0: all from there.
-func (p *copied) outdate(off, n int64) {
+// markStale extends the stale range to cover n bytes at off, or everything from off if n is negative.
+func (p *backingFile) markStale(off, n int64) {
 	end := off + n
 	if n < 0 {
 		end = toEnd
@@ -285,13 +291,13 @@ func (c *Cache) dropLocked(f *file) {
 	}
 	c.o.Kernel.UnregisterBacking(f.copy.id)
 	_ = f.copy.f.Close()
-	c.room -= f.copy.size
+	c.usedBytes -= f.copy.size
 	f.copy = nil
 	delete(c.stale, f)
 }
 
-// nameless makes a file without a name (open(2), O_TMPFILE), on whatever file system.
-func nameless(dir string) (*os.File, error) {
+// createUnlinked creates a file without a name. Unlike O_TMPFILE, this works on every file system.
+func createUnlinked(dir string) (*os.File, error) {
 	f, err := os.CreateTemp(dir, "plain-*")
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "making an unencrypted copy of a file")

@@ -55,12 +55,12 @@ func (k *kernel) mapped(f *os.File) {
 
 func (k *kernel) read(t *testing.T, u *Use) []byte {
 	t.Helper()
-	u.Settle(10 * time.Second)
+	u.AwaitCurrent(10 * time.Second)
 	k.mu.Lock()
-	f := k.files[u.Back]
+	f := k.files[u.BackingID]
 	k.mu.Unlock()
 	if f == nil {
-		t.Fatalf("the kernel knows no file %d", u.Back)
+		t.Fatalf("the kernel knows no file %d", u.BackingID)
 	}
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<40))
 	if err != nil {
@@ -108,8 +108,8 @@ func newRig(t *testing.T, most int64) *rig {
 	}
 	t.Cleanup(func() {
 		r.Close()
-		if len(r.k.files) > 0 || r.room != 0 {
-			t.Errorf("the kernel has %d files, and there are %d bytes, after the end", len(r.k.files), r.room)
+		if len(r.k.files) > 0 || r.usedBytes != 0 {
+			t.Errorf("the kernel has %d files, and there are %d bytes, after the end", len(r.k.files), r.usedBytes)
 		}
 	})
 	return r
@@ -136,13 +136,13 @@ func (r *rig) write(name string, off int64, b []byte, flags vfs.OpenFlags) fsapi
 func (r *rig) hot(ino fsapi.Ino, size int) *Use {
 	r.Helper()
 	u := r.Open(ino)
-	if u.Back != 0 {
+	if u.BackingID != 0 {
 		r.Fatal("the file has a copy before anybody read it")
 	}
-	u.Asked(often * size)
+	u.CountRead(minReads * size)
 	u.Close()
 	harness.Until(r, "a copy is made", func() bool {
-		if u = r.Open(ino); u.Back != 0 {
+		if u = r.Open(ino); u.BackingID != 0 {
 			return true
 		}
 		u.Close()
@@ -184,13 +184,13 @@ func TestChanged(t *testing.T) {
 	r.shows(u, []byte("short"))
 
 	again := r.Open(ino)
-	if again.Back != u.Back {
-		t.Errorf("the kernel is to read copy %d and copy %d of one file", u.Back, again.Back)
+	if again.BackingID != u.BackingID {
+		t.Errorf("the kernel is to read copy %d and copy %d of one file", u.BackingID, again.BackingID)
 	}
 	again.Close()
 	u.Close()
 	r.write("a", 0, []byte("alone"), 0)
-	if u := r.Open(ino); u.Back != 0 {
+	if u := r.Open(ino); u.BackingID != 0 {
 		t.Error("a file that changed has a copy")
 	}
 }
@@ -206,10 +206,10 @@ func TestRoom(t *testing.T) {
 	r.hot(inos[0], size).Close()
 	read := r.hot(inos[1], size)
 	r.hot(inos[2], size).Close()
-	if u := r.Open(inos[0]); u.Back != 0 {
+	if u := r.Open(inos[0]); u.BackingID != 0 {
 		t.Error("there is more than there is room for")
 	}
-	if u := r.Open(inos[1]); u.Back != read.Back {
+	if u := r.Open(inos[1]); u.BackingID != read.BackingID {
 		t.Error("a copy that is being read has gone")
 	}
 }
@@ -226,7 +226,7 @@ func TestRemoved(t *testing.T) {
 		t.Error("a copy has gone that is being read")
 	}
 	u.Close()
-	if u.f.copy != nil || r.room != 0 {
+	if u.f.copy != nil || r.usedBytes != 0 {
 		t.Error("the copy is still there")
 	}
 }
@@ -237,15 +237,15 @@ func TestNoRoom(t *testing.T) {
 	r := newRig(t, 2*size)
 	ino := r.write("a", 0, noise(size), 0)
 	r.hot(ino, size).Close()
-	r.free = spare + size
-	if !r.makeRoom(size) || r.makeRoom(2*size+1) || r.makeRoom(3*size) {
+	r.free = diskReserve + size
+	if !r.evictFor(size) || r.evictFor(2*size+1) || r.evictFor(3*size) {
 		t.Error("there is more room than there may be, or less")
 	}
-	if r.Open(ino).Back == 0 {
+	if r.Open(ino).BackingID == 0 {
 		t.Error("a copy has gone for nothing")
 	}
-	r.free = spare + size - 1
-	if r.makeRoom(size) {
+	r.free = diskReserve + size - 1
+	if r.evictFor(size) {
 		t.Error("a copy may fill the disk")
 	}
 }
@@ -259,17 +259,17 @@ func TestMapped(t *testing.T) {
 	copied := u.f.copy.f
 	r.k.mapped(copied)
 	u.Close()
-	if r.makeRoom(size) {
+	if r.evictFor(size) {
 		t.Error("there is room for another while one is mapped")
 	}
 	r.write("a", 0, []byte("changed"), 0)
-	u.Settle(10 * time.Second)
+	u.AwaitCurrent(10 * time.Second)
 	b := make([]byte, 7)
 	if _, err := copied.ReadAt(b, 0); err != nil || string(b) != "changed" {
 		t.Errorf("mapped, it begins with %q, %v", b, err)
 	}
 	r.k.mapped(nil)
-	if !r.makeRoom(size) {
+	if !r.evictFor(size) {
 		t.Error("there is no room for another when it is not mapped any more")
 	}
 }
@@ -281,7 +281,7 @@ func TestMixed(t *testing.T) {
 	ino := r.write("a", 0, noise(size), 0)
 	reader := r.Open(ino)
 	u := r.Open(ino)
-	u.Asked(often * size)
+	u.CountRead(minReads * size)
 	u.Close()
 	copied := func() bool {
 		r.mu.Lock()
@@ -290,12 +290,12 @@ func TestMixed(t *testing.T) {
 	}
 	harness.Until(t, "a copy is made", copied)
 	u = r.Open(ino)
-	if u.Back != 0 {
+	if u.BackingID != 0 {
 		t.Error("the kernel is to read a file both ways")
 	}
 	u.Close()
 	reader.Close()
-	if u := r.Open(ino); u.Back == 0 {
+	if u := r.Open(ino); u.BackingID == 0 {
 		t.Error("the copy is not used")
 	}
 }
@@ -308,7 +308,7 @@ func TestForgotten(t *testing.T) {
 	ino := r.write("a", 0, noise(size), 0)
 	u := r.Open(ino)
 	u.Close()
-	u.Asked(often * size)
+	u.CountRead(minReads * size)
 	var once sync.Once
 	r.fs.reading = func() {
 		once.Do(func() {
@@ -321,7 +321,7 @@ func TestForgotten(t *testing.T) {
 	if err := r.fill(u.f); !errors.Is(err, errChanged) {
 		t.Errorf("copying it: %v", err)
 	}
-	if r.Open(ino).Back != 0 {
+	if r.Open(ino).BackingID != 0 {
 		t.Error("the kernel is to read what the file was")
 	}
 }
@@ -357,7 +357,7 @@ func TestWaitsOnce(t *testing.T) {
 	}
 	read := func(ino fsapi.Ino) {
 		u := r.Open(ino)
-		u.Asked(often * size)
+		u.CountRead(minReads * size)
 		u.Close()
 	}
 	read(a)
@@ -380,9 +380,9 @@ func TestFailure(t *testing.T) {
 	r := newRig(t, 1<<30)
 	r.o.Dir = "/dev/null"
 	u := r.Open(r.write("a", 0, noise(size), 0))
-	u.Asked(often * size)
+	u.CountRead(minReads * size)
 	u.Close()
-	harness.Until(t, "the failure resets the count of reads", func() bool { return u.f.asked.Load() <= 0 })
+	harness.Until(t, "the failure resets the count of reads", func() bool { return u.f.bytesRead.Load() <= 0 })
 }
 
 // TestGrowingCopy: one that is being read grows with its file, and another goes for it.
@@ -393,10 +393,10 @@ func TestGrowingCopy(t *testing.T) {
 	r.hot(idle, size).Close()
 	u := r.hot(grows, size)
 	r.write("a", size, noise(1<<20), 0)
-	if !u.Settle(20 * time.Second) {
+	if !u.AwaitCurrent(20 * time.Second) {
 		t.Fatal("the copy stays old")
 	}
-	if u := r.Open(idle); u.Back != 0 {
+	if u := r.Open(idle); u.BackingID != 0 {
 		t.Error("there is more than there is room for")
 	}
 }

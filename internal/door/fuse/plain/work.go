@@ -11,18 +11,19 @@ import (
 )
 
 const (
-	// piece is how many bytes are copied between two looks at what is more urgent.
-	piece = 1 << 20
-	// pause is between two tries to make a copy right.
-	pause = time.Second
-	// spare is how many bytes a new copy leaves free on the disk. The server needs them more.
-	spare = 1 << 30
+	// copyStep is how many bytes are copied between checks for stale copies, which take priority.
+	copyStep = 1 << 20
+	// retryDelay is the pause after a failed update of a copy.
+	retryDelay = time.Second
+	// diskReserve is how many bytes a new copy must leave free on the disk for the server's own use.
+	diskReserve = 1 << 30
 )
 
-// errChanged says that a file changed while it was being copied.
+// errChanged means that a file changed while it was being copied.
 var errChanged = errors.New("the file changed")
 
-// run makes copies right that are read, and then new ones.
+// run is the cache's only goroutine. It creates new copies, but always updates stale ones first, because
+// programs are reading those.
 func (c *Cache) run() {
 	defer close(c.done)
 	for {
@@ -33,14 +34,14 @@ func (c *Cache) run() {
 		}
 		for f := c.next(); f != nil; f = c.next() {
 			if err := c.fill(f); err != nil && !errors.Is(err, errChanged) && c.ctx.Err() == nil {
-				f.asked.Store(0) // so that it is not tried again each time somebody closes the file
+				f.bytesRead.Store(0) // do not retry at every close of the file
 				c.o.Log.Warn("a file that is read often got no unencrypted copy", "inode", f.ino, "err", err)
 			}
 		}
 	}
 }
 
-// next is a file that may be worth a copy, once all others are right.
+// next updates all stale copies, and then returns the next candidate for a new one, or nil.
 func (c *Cache) next() *file {
 	c.refresh()
 	c.mu.Lock()
@@ -54,7 +55,7 @@ func (c *Cache) next() *file {
 	return f
 }
 
-// open opens a file as the server, who may read all.
+// open opens a file with root's permissions, and also returns its size.
 func (c *Cache) open(f *file) (vfs.File, int64, error) {
 	from, err := c.o.FS.Open(c.ctx, &fsapi.Cred{Door: fsapi.ParseDoor("plain")}, f.ino, vfs.OpenRead|vfs.OpenNoAtime|vfs.OpenDirect|vfs.OpenScan)
 	if err != nil {
@@ -67,7 +68,7 @@ func (c *Cache) open(f *file) (vfs.File, int64, error) {
 	return from, a.Size, nil
 }
 
-// fill gives a file a copy, if it is worth one.
+// fill creates the copy of a file if the file is large enough, was read often enough, and fits.
 func (c *Cache) fill(f *file) error {
 	c.mu.Lock()
 	wanted, changes := f.copy == nil && c.files[f.ino] == f, f.changes
@@ -80,16 +81,16 @@ func (c *Cache) fill(f *file) error {
 		return err
 	}
 	defer func() { _ = from.Close() }()
-	if size < smallest || f.asked.Load() < often*size || !c.makeRoom(size) {
+	if size < minSize || f.bytesRead.Load() < minReads*size || !c.evictFor(size) {
 		return nil
 	}
-	p := &copied{size: size}
-	if p.f, err = nameless(c.o.Dir); err != nil {
+	p := &backingFile{size: size}
+	if p.f, err = createUnlinked(c.o.Dir); err != nil {
 		return err
 	}
-	err = c.read(from, p, 0, size, func() error {
+	err = c.copyRange(from, p, 0, size, func() error {
 		c.refresh()
-		return c.same(f, changes)
+		return c.checkUnchanged(f, changes)
 	})
 	if err == nil {
 		p.id, err = c.o.Kernel.RegisterBacking(p.f)
@@ -100,44 +101,44 @@ func (c *Cache) fill(f *file) error {
 	return c.publish(f, p, changes)
 }
 
-// same fails where a file changed.
-func (c *Cache) same(f *file, changes int) error {
+// checkUnchanged returns errChanged if f.changes no longer equals changes.
+func (c *Cache) checkUnchanged(f *file, changes int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.sameLocked(f, changes)
+	return c.checkUnchangedLocked(f, changes)
 }
 
-// sameLocked also fails where a file was forgotten: it hears of no changes then.
-func (c *Cache) sameLocked(f *file, changes int) error {
+// checkUnchangedLocked also fails if f is no longer tracked, because its changes are then not counted.
+func (c *Cache) checkUnchangedLocked(f *file, changes int) error {
 	if c.files[f.ino] != f || f.changes != changes {
 		return errChanged
 	}
 	return nil
 }
 
-// publish has the next who opens the file read the copy.
-func (c *Cache) publish(f *file, p *copied, changes int) error {
+// publish makes a finished copy available to later opens, unless the file has changed in the meantime.
+func (c *Cache) publish(f *file, p *backingFile, changes int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.sameLocked(f, changes); err != nil {
+	if err := c.checkUnchangedLocked(f, changes); err != nil {
 		c.o.Kernel.UnregisterBacking(p.id)
 		return errors.Join(err, p.f.Close())
 	}
 	f.copy = p
-	c.room += p.size
+	c.usedBytes += p.size
 	return nil
 }
 
-// makeRoom drops copies that nobody reads, the one first that was opened longest ago, until there is room for one more. It drops
-// none if that is not enough.
-func (c *Cache) makeRoom(size int64) bool {
+// evictFor drops unused copies, least recently opened first, until size more bytes fit. If that cannot free
+// enough, it drops none and returns false.
+func (c *Cache) evictFor(size int64) bool {
 	free, err := c.o.Free()
 	if err != nil {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	lacks := max(c.room+size-c.o.Max, size+spare-free)
+	lacks := max(c.usedBytes+size-c.o.Max, size+diskReserve-free)
 	if lacks <= 0 {
 		return true
 	}
@@ -155,10 +156,10 @@ func (c *Cache) makeRoom(size int64) bool {
 	return true
 }
 
-// idleLocked are the files with copies that nobody reads, the one first that was opened longest ago.
+// idleLocked returns the files whose copies are unused, least recently opened first.
 func (c *Cache) idleLocked() (idle []*file) {
 	for _, f := range c.files {
-		if f.copy != nil && !c.readLocked(f) {
+		if f.copy != nil && !c.inUseLocked(f) {
 			idle = append(idle, f)
 		}
 	}
@@ -166,14 +167,15 @@ func (c *Cache) idleLocked() (idle []*file) {
 	return idle
 }
 
-// read copies [off, end) of a file. between is called before each piece.
-func (c *Cache) read(from vfs.File, p *copied, off, end int64, between func() error) error {
-	buf := make([]byte, piece)
+// copyRange copies the bytes [off, end) of a file into p. It calls between before each step, and stops if that
+// fails.
+func (c *Cache) copyRange(from vfs.File, p *backingFile, off, end int64, between func() error) error {
+	buf := make([]byte, copyStep)
 	for off < end {
 		if err := between(); err != nil {
 			return err
 		}
-		n, err := from.ReadAt(c.ctx, buf[:min(piece, end-off)], off)
+		n, err := from.ReadAt(c.ctx, buf[:min(copyStep, end-off)], off)
 		if err != nil {
 			return err
 		}
@@ -188,23 +190,24 @@ func (c *Cache) read(from vfs.File, p *copied, off, end int64, between func() er
 	return nil
 }
 
-// refresh makes right what programs read of files that changed.
+// refresh updates the stale copies, and retries until none is left or the cache is closed.
 func (c *Cache) refresh() {
 	for f, p, off, end := c.takeStale(); f != nil; f, p, off, end = c.takeStale() {
 		err := c.update(f, p, off, end)
-		if c.updated(f, p, off, end, err) || c.ctx.Err() != nil {
+		if c.finishUpdate(f, p, off, end, err) || c.ctx.Err() != nil {
 			continue
 		}
 		c.o.Log.Error("programs read an old state of a file: it changed, and cannot be read again yet", "inode", f.ino, "err", err)
 		select {
-		case <-time.After(pause):
+		case <-time.After(retryDelay):
 		case <-c.ctx.Done():
 		}
 	}
 }
 
-// takeStale is what is old of a copy; nil: nothing is, or the cache is to close.
-func (c *Cache) takeStale() (f *file, p *copied, off, end int64) {
+// takeStale returns a stale copy and its stale range, and resets the range. The file stays in c.stale until
+// finishUpdate. f is nil if no copy is stale or the cache is closing.
+func (c *Cache) takeStale() (f *file, p *backingFile, off, end int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil {
@@ -219,25 +222,25 @@ func (c *Cache) takeStale() (f *file, p *copied, off, end int64) {
 	return nil, nil, 0, 0
 }
 
-// updated takes in what became of [off, end), and reports whether there is no more to be done about it.
-func (c *Cache) updated(f *file, p *copied, off, end int64, err error) bool {
+// finishUpdate records the result of updating [off, end). It returns false if the update must be retried.
+func (c *Cache) finishUpdate(f *file, p *backingFile, off, end int64, err error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case f.copy != p: // nobody reads it any more
+	case f.copy != p: // the copy was dropped
 		return true
 	case err != nil:
-		p.outdate(off, end-off)
+		p.markStale(off, end-off)
 		return false
 	case p.to == 0:
 		delete(c.stale, f)
-		c.right.Notify()
+		c.refreshed.Notify()
 	}
 	return true
 }
 
-// update copies [off, end) again. What changes meanwhile is told of again.
-func (c *Cache) update(f *file, p *copied, off, end int64) error {
+// update copies [off, end) again, and adjusts the copy's size. A concurrent change marks its own range stale again.
+func (c *Cache) update(f *file, p *backingFile, off, end int64) error {
 	from, size, err := c.open(f)
 	if err != nil {
 		return err
@@ -250,27 +253,27 @@ func (c *Cache) update(f *file, p *copied, off, end int64) error {
 	switch had := st.Size(); {
 	case size < had:
 		err = p.f.Truncate(size)
-	case size > had: // only copying makes it longer: who follows the file would read zeros
+	case size > had: // grow it by copying, not by Truncate: a reader at the end, such as tail -f, would see zeros
 		off, end = min(off, had), size
-		c.makeRoom(size - had) // others go, if there are any: who reads this one must see all of it
+		c.evictFor(size - had) // best effort: the readers of this copy need all of it, even beyond the limit
 	}
 	if err != nil {
 		return err
 	}
 	c.resize(f, p, size)
-	err = c.read(from, p, off, min(end, size), func() error { return c.ctx.Err() })
+	err = c.copyRange(from, p, off, min(end, size), func() error { return c.ctx.Err() })
 	if errors.Is(err, errChanged) { // it has become shorter
 		return nil
 	}
 	return err
 }
 
-// resize notes how much room a copy takes.
-func (c *Cache) resize(f *file, p *copied, size int64) {
+// resize accounts for the new size of a copy.
+func (c *Cache) resize(f *file, p *backingFile, size int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f.copy == p {
-		c.room += size - p.size
+		c.usedBytes += size - p.size
 		p.size = size
 	}
 }

@@ -70,7 +70,7 @@ func mountPlain(t *testing.T) (s *Server, fs *copying, at string) {
 
 // passes reports whether a file is open that the kernel reads by itself.
 func (s *Server) passes() (yes bool) {
-	s.r.files.each(func(_ uint64, h *fileHandle) { yes = yes || h.use != nil && h.use.Back != 0 })
+	s.r.files.each(func(_ uint64, h *fileHandle) { yes = yes || h.use != nil && h.use.BackingID != 0 })
 	return yes
 }
 

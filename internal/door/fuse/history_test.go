@@ -18,13 +18,13 @@ func TestOnlyKnownNamesAreInvalidated(t *testing.T) {
 		"unknown":   {func(*history) {}, []string{"inode 2 0 0"}},
 		"looked up": {func(h *history) { h.noteName(2, "n") }, []string{"entry 2 n", "inode 2 0 0"}},
 		"listed":    {func(h *history) { h.noteListing(2) }, []string{"entry 2 n", "inode 2 0 0"}},
-		"hard link": {func(h *history) { h.tell(7) }, []string{"inode 2 0 0", "inode 7 -1 0"}},
+		"hard link": {func(h *history) { h.noteInode(7) }, []string{"inode 2 0 0", "inode 7 -1 0"}},
 	} {
 		l := &listener{}
 		v := newInvalidator(l, "fuse")
-		v.k = filteredKernel{l, v.past}
-		v.past.tell(2)
-		c.before(v.past)
+		v.k = filteredKernel{l, v.history}
+		v.history.noteInode(2)
+		c.before(v.history)
 		v.changed(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: 7, Dir: 2, Name: "n"})
 		v.deliver()
 		if got := l.take(); !slices.Equal(got, c.want) {

@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// openPlain begins to keep unencrypted copies for the kernel, if the mount asks for them.
+// openPlain starts the cache of unencrypted copies if the mount has the option plain_cache.
 func (s *Server) openPlain() (err error) {
 	o := &s.r.o
 	switch {
@@ -30,26 +30,27 @@ func (s *Server) openPlain() (err error) {
 	return err
 }
 
-// through reports whether the kernel is to read the file by itself, and says so in the answer.
-func (r *raw) through(f *fileHandle, out *fuse.OpenOut) bool {
-	if r.plain == nil || !cached(f.ino) {
+// tryPassthrough enables passthrough in the reply to OPEN if the file has a usable copy, and reports whether it did.
+func (r *raw) tryPassthrough(f *fileHandle, out *fuse.OpenOut) bool {
+	if r.plain == nil || !cacheable(f.ino) {
 		return false
 	}
 	f.use = r.plain.Open(f.ino)
-	if f.use.Back == 0 {
+	if f.use.BackingID == 0 {
 		return false
 	}
-	r.inval.settled(f.ino) // the size
-	out.OpenFlags, out.BackingID = fuse.FOPEN_PASSTHROUGH, f.use.Back
-	// The kernel maps the copy then, and has the server read: the copy may be old yet, and the disk wants direct reads aligned.
-	if !f.use.Settle(openWait) || f.flags&vfs.OpenDirect != 0 {
+	r.inval.awaitInode(f.ino) // so that the kernel has the current size
+	out.OpenFlags, out.BackingID = fuse.FOPEN_PASSTHROUGH, f.use.BackingID
+	// With FOPEN_DIRECT_IO the kernel uses the copy only for mmap, and sends reads to the server. That is
+	// needed while the copy is stale, and for O_DIRECT, where the local disk would demand aligned reads.
+	if !f.use.AwaitCurrent(openWait) || f.flags&vfs.OpenDirect != 0 {
 		out.OpenFlags |= fuse.FOPEN_DIRECT_IO
 	}
 	return true
 }
 
-// mayWrite refuses writers where the kernel reads by itself: it would write by itself, too. mount(8) can make a mount
-// writable.
+// mayWrite refuses writers on a mount with passthrough, because the kernel would write to the copy. The mount's
+// read-only flag is not enough, since a remount can clear it.
 func (r *raw) mayWrite(flags vfs.OpenFlags) error {
 	if r.plain != nil && flags&vfs.OpenWrite != 0 {
 		return fsapi.Errorf(fsapi.ReadOnly, "a mount with plain_cache is read only")

@@ -12,14 +12,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The kernel takes a reply in some time after it was made. An invalidation that arrives in between finds nothing, and the
-// outdated reply is cached after it (K1). Two rules cover this window. A name that other doors change just now is not
-// cached at all. And an invalidation that finds nothing is repeated if such a reply was made just before.
+// The kernel processes a reply some time after the server has built it. An invalidation that arrives in between
+// finds nothing to drop, and the stale reply is then cached (K1). Two rules close this window. First, a name
+// that another door has just changed is not cached at all. Second, an invalidation that finds nothing is
+// repeated if a reply about its target was built shortly before.
 
-// contested is for how long a name is not cached after another door changed it or its directory.
-const contested = 250 * time.Millisecond
+// noCachePeriod is how long a name is not cached after another door has changed it or its directory.
+const noCachePeriod = 250 * time.Millisecond
 
-// key stands for an inode, or for a name in a directory. Two may have the same key, which only costs time.
+// key is the hash of an inode, or of a name in a directory. A collision costs only a needless lookup or
+// invalidation.
 type key uint64
 
 // Sizes of the tables of history.
@@ -28,22 +30,23 @@ const (
 	knownBits = 20
 )
 
-// history remembers, by key and in fixed memory, what the kernel was told and what other doors changed. Safe for
-// concurrent use.
+// history records, in hash tables of fixed size, which inodes and names the kernel may have cached, and which
+// of them other doors have changed recently. It is safe for concurrent use.
 type history struct {
 	seed  maphash.Seed
 	start time.Time
 
-	// These hold the end of a period, as nanoseconds since start.
+	// These hold deadlines in nanoseconds since start. Until changed, a key must not be cached. Until cached, a
+	// reply about the key may still be in flight.
 	changed, cached [1 << stampBits]atomic.Int64
 
-	inodes keySet // that the kernel was ever told of
-	names  keySet // that it ever asked for, by nameKey; and the directories whose entries it got from a listing, by listKey
+	inodes keySet // all inodes ever sent to the kernel
+	names  keySet // the nameKey of all names that it has requested, and the listKey of all directories read by READDIRPLUS
 }
 
 func newHistory() *history {
 	h := &history{seed: maphash.MakeSeed(), start: time.Now()}
-	h.tell(fsapi.RootIno)
+	h.noteInode(fsapi.RootIno)
 	return h
 }
 
@@ -80,8 +83,8 @@ func (s *keySet) mayHave(k key) bool {
 	return word.Load()&bit != 0
 }
 
-// tell notes that the kernel gets to know an inode.
-func (h *history) tell(i fsapi.Ino) { h.inodes.add(inodeKey(i)) }
+// noteInode records that a reply gives an inode to the kernel.
+func (h *history) noteInode(i fsapi.Ino) { h.inodes.add(inodeKey(i)) }
 
 // knows reports whether the kernel may know an inode.
 func (h *history) knows(i fsapi.Ino) bool { return i != 0 && h.inodes.mayHave(inodeKey(i)) }
@@ -93,16 +96,17 @@ func (h *history) noteName(dir fsapi.Ino, name string) { h.names.add(h.nameKey(d
 // noteListing is noteName for all names of a directory.
 func (h *history) noteListing(dir fsapi.Ino) { h.names.add(listKey(dir)) }
 
-// filteredKernel answers for the kernel where that cannot know the inode or name. Otherwise each file that one of n mounts
-// creates in a shared directory would cost 4n system calls, half of them waiting for the directory's lock.
+// filteredKernel skips the invalidation of inodes and names that the kernel cannot have cached. Otherwise each
+// file that one of n mounts creates in a shared directory would cost 4n system calls, half of which wait for
+// the directory's lock.
 type filteredKernel struct {
 	kernel
-	past *history
+	history *history
 }
 
 // InodeNotify implements kernel.
 func (k filteredKernel) InodeNotify(node uint64, off, length int64) fuse.Status {
-	if i := fsapi.Ino(node); cached(i) && !k.past.knows(i) {
+	if i := fsapi.Ino(node); cacheable(i) && !k.history.knows(i) {
 		return fuse.ENOENT
 	}
 	return k.kernel.InodeNotify(node, off, length)
@@ -110,27 +114,28 @@ func (k filteredKernel) InodeNotify(node uint64, off, length int64) fuse.Status 
 
 // EntryNotify implements kernel.
 func (k filteredKernel) EntryNotify(parent uint64, name string) fuse.Status {
-	if dir := fsapi.Ino(parent); !k.past.names.mayHave(listKey(dir)) && !k.past.names.mayHave(k.past.nameKey(dir, name)) {
+	if dir := fsapi.Ino(parent); !k.history.names.mayHave(listKey(dir)) && !k.history.names.mayHave(k.history.nameKey(dir, name)) {
 		return fuse.ENOENT
 	}
 	return k.kernel.EntryNotify(parent, name)
 }
 
-// mayCache notes a reply about what, and reports whether it may be cached: not while guard is contested. The note comes
-// first, so that either this call or change sees the other.
-func (h *history) mayCache(what, guard key) bool {
+// mayCache records a reply about target, and reports whether it may be cached, which is not so while guard is
+// in its noCachePeriod. Both mayCache and change store before they load, so in a race at least one sees the
+// other.
+func (h *history) mayCache(target, guard key) bool {
 	now := h.now()
-	h.cached[what.stamp()].Store(now + int64(repeatAfter))
+	h.cached[target.stamp()].Store(now + int64(repeatAfter))
 	return h.changed[guard.stamp()].Load() <= now
 }
 
-// change notes another door's change, and reports whether the kernel may yet take in a reply that it outdates.
+// change records another door's change, and reports whether a reply that it makes stale may still be in flight.
 func (h *history) change(c *fsapi.Change) (raced bool) {
 	now := h.now()
 	replied := func(k key) bool { return h.cached[k.stamp()].Load() > now }
 	if c.Dir != 0 {
 		for _, k := range [...]key{inodeKey(c.Ino), listKey(c.Dir)} {
-			h.changed[k.stamp()].Store(now + int64(contested))
+			h.changed[k.stamp()].Store(now + int64(noCachePeriod))
 		}
 		raced = replied(h.nameKey(c.Dir, c.Name))
 	}
