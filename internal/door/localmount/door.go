@@ -19,8 +19,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// privateDoor is an NFS door for one mount. NFS believes what a client says of its user, so the door has no port: its
-// socket is in a directory that only this user and the kernel can enter.
+// privateDoor is an NFS server for one mount. NFS trusts the uid that a client sends, so the server has no TCP
+// port. It listens on a Unix socket in a directory that only this user and the kernel can enter.
 type privateDoor struct {
 	socket string
 	door   *nfs.Door
@@ -48,12 +48,13 @@ func openDoor(o *Options, log *slog.Logger) (*privateDoor, error) {
 		return nil, errors.Join(err, door.Close(), os.Remove(dir))
 	}
 	d.server = oncrpc.NewServer(oncrpc.Options{Name: "NFS", Programs: door.Programs(), MaxRecord: nfs.MaxTransfer + 64<<10, MaxConnections: 16, Log: log})
-	d.server.Serve(wideListener{l})
+	d.server.Serve(largeBufferListener{l})
 	return d, nil
 }
 
-// users are the local users who may use the mount; nil: all. The kernel itself calls as root. It leaves permissions to
-// the door, so an FS that acts for its Owner would give everybody the Owner's rights.
+// users returns the local uids that may use the mount, or nil for all. Root is included because the kernel
+// itself calls as root. The kernel leaves permission checks to the server, so an FS that always acts as Owner
+// must be restricted to that user, even with AllowOther.
 func (o *Options) users() []uint32 {
 	switch {
 	case o.Owner != nil:
@@ -64,7 +65,8 @@ func (o *Options) users() []uint32 {
 	return []uint32{0, uint32(os.Geteuid())}
 }
 
-// close makes durable what was written. It gives up waiting for an FS that does not answer: closing that ends the calls.
+// close stops the server and syncs the written data. If the FS does not respond within commandTimeout, close
+// returns anyway; closing the FS then ends the blocked calls.
 func (d *privateDoor) close() error {
 	defer removeSocket(d.socket)
 	closed := make(chan error, 1)
@@ -77,24 +79,25 @@ func (d *privateDoor) close() error {
 	case err := <-closed:
 		return err
 	case <-time.After(commandTimeout):
-		return nil // the owner of the FS waits for what is unsaved, and reports its loss
+		return nil // the caller closes the FS next, which waits for unsaved data and reports its loss
 	}
 }
 
-// removeSocket removes a socket and its directory, where they are left.
+// removeSocket removes a socket and its directory, if they still exist.
 func removeSocket(socket string) {
 	_ = os.Remove(socket)
 	_ = os.Remove(filepath.Dir(socket))
 }
 
-// wideListener gives its connections buffers for a whole call: those of macOS have 8 KiB.
-type wideListener struct{ net.Listener }
+// largeBufferListener enlarges the socket buffers of its connections to fit a whole call. The default on macOS
+// is 8 KiB.
+type largeBufferListener struct{ net.Listener }
 
 // Accept implements net.Listener.
-func (l wideListener) Accept() (net.Conn, error) {
+func (l largeBufferListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if u, ok := c.(*net.UnixConn); ok {
-		_, _ = u.SetReadBuffer(nfs.MaxTransfer), u.SetWriteBuffer(nfs.MaxTransfer) // small ones are only slower
+		_, _ = u.SetReadBuffer(nfs.MaxTransfer), u.SetWriteBuffer(nfs.MaxTransfer) // a failure only costs speed
 	}
 	return c, err
 }

@@ -1,8 +1,8 @@
 // Package localmount mounts a vfs.FS at a directory of this machine: by FUSE on Linux, and on macOS, which has no FUSE,
 // through an NFS door of its own on a private socket.
 //
-// It owns: that choice, and the life of such an NFS mount. It must not know where the FS comes from. The NFS mount
-// builds on every system, so that tests on Linux cover all of it but the kernel.
+// The package owns that choice and the lifecycle of the NFS mount. It must not know where the FS comes from.
+// The NFS mount builds on every system, so that tests on Linux cover everything except the macOS kernel.
 package localmount
 
 import (
@@ -14,11 +14,12 @@ import (
 // Options of Mount. An NFS mount ignores those that tune FUSE.
 type Options struct {
 	fuse.Options
-	// Owner is the local user for whom FS acts whoever calls, as a user's session does; nil: FS checks each caller.
+	// Owner is set if FS acts as one local user regardless of the caller, as a user's session does. If it is
+	// nil, FS checks the permissions of each caller.
 	Owner *uint32
 }
 
-// Server is a mounted FS. The methods are as those of fuse.Server. Safe for concurrent use.
+// Server is a mounted FS. Its methods behave like those of fuse.Server. It is safe for concurrent use.
 type Server interface {
 	// Hides reports whether the directory held files before.
 	Hides() bool
@@ -26,21 +27,20 @@ type Server interface {
 	Attached() bool
 	// Done is closed when the mount has ended.
 	Done() <-chan struct{}
-	// Settle returns when the kernel has been told of what other doors did before the call, where it can be told.
+	// Settle waits until the kernel's caches reflect the earlier changes of other doors. It does nothing for NFS.
 	Settle(ctx context.Context) error
-	// Free unmounts, unless files are open there: fsapi.Busy.
+	// Free unmounts the directory, or returns fsapi.Busy if files are open there.
 	Free() error
-	// Expire unmounts if nobody uses the mount, and reports whether it did.
+	// Expire unmounts the directory if it is unused, and reports whether it did.
 	Expire() bool
 	// Unmount ends the mount and releases everything, also after Free or Expire. Programs that still use it when ctx
 	// ends are cut off.
 	Unmount(ctx context.Context) error
 }
 
-// Mount mounts o.FS on o.Dir and serves it until Unmount. What a dead process left mounted there is unmounted first.
-// fsapi.Busy where a live one has mounted it.
+// Mount prepares o.Dir as Prepare does, mounts o.FS on it, and serves it until Unmount.
 func Mount(o Options) (Server, error) { return mount(&o) }
 
-// Prepare does what Mount does first: it unmounts what a dead process left on a directory, and makes one that is
-// missing. fsapi.Busy where a live one has mounted it.
+// Prepare removes a mount that a dead process has left on dir, and creates dir if it is missing. It returns
+// fsapi.Busy if a live process has mounted a volume there.
 func Prepare(dir string) error { return prepare(dir) }

@@ -21,7 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// kernel is what mounts.
+// kernel abstracts the mount commands and the mount table of macOS, so that tests can replace them.
 type kernel interface {
 	// run runs mountProgram or umountProgram, and returns when it or ctx has ended.
 	run(ctx context.Context, program string, args ...string) error
@@ -35,9 +35,9 @@ const (
 
 const (
 	commandTimeout = 30 * time.Second       // of each program; umount writes the kernel's dirty pages first
-	tablePoll      = time.Second            // between looks for an unmount by somebody else
+	tablePoll      = time.Second            // between checks for an external unmount
 	umountRetry    = 200 * time.Millisecond // while the mount is in use
-	freeWait       = 2 * time.Second        // for programs that are just leaving
+	freeWait       = 2 * time.Second        // for programs that are about to close their files
 )
 
 // nfsMount is a mount of a privateDoor.
@@ -51,17 +51,22 @@ type nfsMount struct {
 	done chan struct{}
 	end  func() // closes done, once
 
-	unmount sync.Mutex // one at a time
+	unmount sync.Mutex // serializes Unmount
 	gone    bool       // guarded by unmount
 }
 
-// mountArgs are the arguments of mount_nfs(8). It takes a socket in angle brackets for a host, with the transport
-// ticotsord. That is in Apple's source, not in the manual page.
+// mountArgs returns the arguments of mount_nfs(8). With the transport ticotsord, it accepts the path of a Unix
+// socket in angle brackets as the host. Apple's source shows this, but the manual page does not. Other options:
 //
-// hard never turns a slow server into lost writes. The door has no lock manager, so locks are local. The kernel
-// cannot be told of changes by others, and trusts attributes for a second. Transfers would be of 32 KiB.
+//   - hard keeps a slow server from causing lost writes.
+//   - locallocks is needed because the door has no lock manager.
+//   - actimeo=1 limits stale attributes to a second, since NFSv3 cannot invalidate the client's cache.
+//   - rsize and wsize replace the default of 32 KiB.
 func mountArgs(o *Options, socket, dir string) []string {
-	words := []string{"vers=3", "proto=ticotsord", "mountport=" + socket, "noresvport", "hard", "intr", "locallocks", "nfc", "rsize=1048576", "wsize=1048576", "noquota", "actimeo=1", "retrycnt=0"}
+	words := []string{
+		"vers=3", "proto=ticotsord", "mountport=" + socket, "noresvport", "hard", "intr", "locallocks", "nfc",
+		"rsize=1048576", "wsize=1048576", "noquota", "actimeo=1", "retrycnt=0",
+	}
 	for _, f := range []struct {
 		on   bool
 		word string
@@ -88,7 +93,7 @@ func mountNFS(o *Options, k kernel) (Server, error) {
 	}
 	if err := m.run(mountProgram, mountArgs(o, m.door.socket, m.dir)...); err != nil {
 		err = fsapi.Errorf(fsapi.IO, "mount on %s, which must be a directory of this user: %w", o.Dir, err)
-		return nil, errors.Join(err, m.cutOff(), m.door.close()) // it may be mounted although the program was too slow
+		return nil, errors.Join(err, m.forceUnmount(), m.door.close()) // it may be mounted although the program was too slow
 	}
 	go m.watch()
 	return m, nil
@@ -100,7 +105,8 @@ func (m *nfsMount) run(program string, args ...string) error {
 	return m.kernel.run(ctx, program, args...)
 }
 
-// prepare makes a directory ready to be mounted on. It does not touch one whose mount is dead: that would wait for ever.
+// prepare creates and resolves the mount point. It removes a dead mount before it accesses the directory,
+// because that access would block forever.
 func (m *nfsMount) prepare(dir string) error {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -109,7 +115,7 @@ func (m *nfsMount) prepare(dir string) error {
 	if parent, err := filepath.EvalSymlinks(filepath.Dir(dir)); err == nil {
 		dir = filepath.Join(parent, filepath.Base(dir))
 	}
-	if err := m.clear(dir); err != nil {
+	if err := m.clearDeadMount(dir); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -118,7 +124,7 @@ func (m *nfsMount) prepare(dir string) error {
 	if m.dir, err = filepath.EvalSymlinks(dir); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "mount point "+dir)
 	}
-	if err := m.clear(m.dir); err != nil {
+	if err := m.clearDeadMount(m.dir); err != nil {
 		return err
 	}
 	names, err := osfs.Contents(osfs.OS{}, m.dir)
@@ -126,8 +132,8 @@ func (m *nfsMount) prepare(dir string) error {
 	return fsapi.Wrap(fsapi.IO, err, "mount point "+dir)
 }
 
-// clear unmounts what a dead process left on a directory.
-func (m *nfsMount) clear(dir string) error {
+// clearDeadMount unmounts a Strake mount on dir whose socket has no server. It returns fsapi.Busy for a live one.
+func (m *nfsMount) clearDeadMount(dir string) error {
 	table, err := m.kernel.table()
 	if err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "list the mounts")
@@ -168,10 +174,11 @@ func (m *nfsMount) Hides() bool { return m.hides }
 // Done implements Server.
 func (m *nfsMount) Done() <-chan struct{} { return m.done }
 
-// Settle implements Server. An NFS client cannot be told of changes.
+// Settle implements Server. NFSv3 has no invalidations to wait for.
 func (m *nfsMount) Settle(context.Context) error { return nil }
 
-// Attached implements Server. In doubt it is: the door must stay open for as long as the kernel may call.
+// Attached implements Server. It returns true if the mount table cannot be read, because the door must stay
+// open for as long as the kernel may call it.
 func (m *nfsMount) Attached() bool {
 	if chans.IsClosed(m.done) {
 		return false
@@ -189,8 +196,8 @@ func (m *nfsMount) Expire() bool {
 	return true
 }
 
-// detach unmounts once nobody uses the mount, and reports whether that was before ctx ended. It tries at least once,
-// as each attempt makes the kernel write what it holds.
+// detach retries a normal unmount until it succeeds, and returns false if ctx ends first. It tries at least
+// once, because each attempt makes the kernel write its dirty pages.
 func (m *nfsMount) detach(ctx context.Context) bool {
 	for !m.Expire() {
 		if clock.Sleep(ctx, clock.Real, umountRetry) != nil {
@@ -210,8 +217,8 @@ func (m *nfsMount) Free() error {
 	return nil
 }
 
-// cutOff unmounts whoever uses the mount.
-func (m *nfsMount) cutOff() error {
+// forceUnmount unmounts the directory even if it is in use.
+func (m *nfsMount) forceUnmount() error {
 	if !m.Attached() {
 		return nil
 	}
@@ -227,7 +234,7 @@ func (m *nfsMount) Unmount(ctx context.Context) error {
 	}
 	if !m.detach(ctx) {
 		m.log.Warn("files are still open: cutting their users off", "dir", m.dir)
-		if err := m.cutOff(); err != nil {
+		if err := m.forceUnmount(); err != nil {
 			return err
 		}
 	}
