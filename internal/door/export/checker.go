@@ -15,38 +15,40 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Checker decides what depends on the directories above a file: who may use a mount below an exported directory, and which
-// nested exports apply. Safe for concurrent use.
+// Checker makes the access decisions that depend on a file's ancestors: which users may use a mount below an
+// exported directory, and which nested exports apply. It is safe for concurrent use.
 type Checker struct {
 	volumes Volumes
 	groups  *Groups
 
 	mu       sync.Mutex
-	searches lru.Cache[search, struct{}] // that were allowed; guarded by mu
-	marks    map[fsapi.VolumeID]*marks   // guarded by mu
+	searches lru.Cache[searchKey, struct{}] // successful checks of search permission; guarded by mu
+	marks    map[fsapi.VolumeID]*marks      // guarded by mu
 }
 
 // maxSearches bounds Checker.searches.
 const maxSearches = 4096
 
-// NewChecker makes a Checker. groups may be nil: the server knows nobody's groups.
+// NewChecker returns a Checker. If groups is nil, the groups that clients send are always used.
 func NewChecker(volumes Volumes, groups *Groups) *Checker {
-	return &Checker{volumes: volumes, groups: groups, searches: lru.Cache[search, struct{}]{Limit: maxSearches}, marks: map[fsapi.VolumeID]*marks{}}
+	return &Checker{volumes: volumes, groups: groups, searches: lru.Cache[searchKey, struct{}]{Limit: maxSearches}, marks: map[fsapi.VolumeID]*marks{}}
 }
 
 // Mount is a directory that a client has mounted.
 type Mount struct {
 	Rule   *Rule
-	FS     vfs.FS // of Rule.Open
+	FS     vfs.FS // the result of Rule.Open
 	Volume fsapi.VolumeID
 	Root   fsapi.Ino
 	Client netip.AddrPort
 }
 
-// Mount finds the directory at a clean path, which x of rs covers, for a client's user who mounts it. Below the exported directory
-// that needs search permission (fsapi.Access), and follows no links, since clients make those (fsapi.NotDir).
+// Mount resolves a client's request to mount a clean path. x is the rule in rs that covers the path. Below the
+// exported directory, the user needs search permission (fsapi.Access), and symlinks are not followed, because
+// clients can create them (fsapi.NotDir).
 //
-// From then on the export is the directory that is at its path now, also for clients that mounted an earlier one.
+// Mount also binds the export to the directory that is at its path now, even for clients that mounted an
+// earlier one.
 func (k *Checker) Mount(ctx context.Context, rs Rules, x *Rule, client netip.AddrPort, who fsapi.Cred, path string) (m Mount, a fsapi.Attr, err error) {
 	fs, volume, from, err := volumeOf(ctx, k.volumes, path)
 	if err != nil {
@@ -57,15 +59,18 @@ func (k *Checker) Mount(ctx context.Context, rs Rules, x *Rule, client netip.Add
 		return m, a, err
 	}
 	if slices.ContainsFunc(rs, x.narrows) {
-		if _, err = k.marked(ctx, fs, volume, []mark{{x.ID, a.Ino}}); err != nil {
+		if _, err = k.ensureMarks(ctx, fs, volume, []mark{{x.ID, a.Ino}}); err != nil {
 			return m, a, err
 		}
 	}
 	user := k.As(ctx, Terms{x}, who)
 	for name := range strings.FieldsFuncSeq(path[from+len(exported):], func(r rune) bool { return r == '/' }) {
 		c := &user
-		// A squashed root mounts for the other users of its machine, whom MayUse checks. It gets as far as one of them might.
-		if who.Uid == 0 && x.Squash == SquashRoot && (a.Uid != 0 || a.Mode&0o011 != 0) || isClaim(path[from:]) {
+		// A squashed root mounts on behalf of the other users of its machine, whom MayUse checks later. It may
+		// therefore pass any directory that some user other than root might be able to search.
+		othersMaySearch := a.Uid != 0 || a.Mode&0o011 != 0
+		squashedRoot := who.Uid == 0 && x.Squash == SquashRoot
+		if (squashedRoot && othersMaySearch) || isClaim(path[from:]) {
 			c = fsapi.Root
 		}
 		if name, err = vfs.NormalizedName(ctx, fs, a.Ino, name); err != nil {
@@ -78,13 +83,14 @@ func (k *Checker) Mount(ctx context.Context, rs Rules, x *Rule, client netip.Add
 	if a.Type != fsapi.TypeDirectory {
 		return m, a, fsapi.Errorf(fsapi.NotDir, "%s is not a directory", path)
 	}
-	if !x.whole(a.Ino) {
-		fs, err = x.lookAgain(ctx, k.volumes, fs, volume, a.Ino)
+	if !x.needsNoView(a.Ino) {
+		fs, err = x.resolveView(ctx, k.volumes, fs, volume, a.Ino)
 	}
 	return Mount{x, fs, volume, a.Ino, client}, a, err
 }
 
-// As is the user whom a client names, under some terms.
+// As maps the credentials that a client sent to the effective ones. It looks up the groups if t demands that,
+// and applies the squashing of each export.
 func (k *Checker) As(ctx context.Context, t Terms, who fsapi.Cred) fsapi.Cred {
 	if t.ManageGIDs() {
 		who.Groups = k.groups.Of(ctx, who.Uid, who.Groups)
@@ -95,10 +101,12 @@ func (k *Checker) As(ctx context.Context, t Terms, who fsapi.Cred) fsapi.Cred {
 	return who
 }
 
-// MayUse is fsapi.Access unless who, a result of As, may search each directory from the exported one down to the mounted one.
+// MayUse returns fsapi.Access unless who, a result of As, may search every ancestor of the mounted directory up
+// to the exported one.
 //
-// Without squashing, Mount has decided: a root who may enter every directory lends one to its users by mounting it, as with a
-// bind mount. A server of NFSv4 cannot tell such a mount from a chdir(2).
+// Without squashing, the check in Mount suffices. Root may then enter every directory, and makes one available
+// to its users by mounting it, as with a bind mount. An NFSv4 server cannot distinguish such a mount from a
+// chdir(2).
 func (k *Checker) MayUse(ctx context.Context, m *Mount, t Terms, who *fsapi.Cred) error {
 	if who.Uid == 0 || !t.Squashes() {
 		return nil
@@ -112,7 +120,7 @@ func (k *Checker) MayUse(ctx context.Context, m *Mount, t Terms, who *fsapi.Cred
 			return err
 		}
 		if err := k.maySearch(ctx, fs, m.Volume, dir, who); err != nil {
-			if path, _ := vfs.PathOf(ctx, fs, m.Root); isClaim(path) { // a path that is not known is no claim
+			if path, _ := vfs.PathOf(ctx, fs, m.Root); isClaim(path) { // if PathOf fails, access stays denied
 				return nil
 			}
 			return err
@@ -121,14 +129,16 @@ func (k *Checker) MayUse(ctx context.Context, m *Mount, t Terms, who *fsapi.Cred
 	return nil
 }
 
-// isClaim reports whether a path in a volume is that of a Kubernetes claim. The CSI driver closes /csi so that nobody browses
-// the claims, and mounts each for pods of any user, also by an export that squashes root.
+// isClaim reports whether path is the data directory of a Kubernetes PersistentVolumeClaim, which is exempt
+// from the search checks. The CSI driver makes /csi unsearchable so that users cannot browse the claims, but
+// mounts each claim for pods of any user, even through an export that squashes root.
 func isClaim(path string) bool {
 	match, _ := slashpath.Match("/csi/volumes/*/data", path) // the pattern is valid
 	return match
 }
 
-// top is the whole volume of a mount, and its exported directory. That is the mounted one if the export's path leads nowhere.
+// top returns the unconfined volume of a mount and its exported directory. If the export's path no longer
+// resolves, it returns the mounted directory instead.
 func (k *Checker) top(ctx context.Context, m *Mount) (vfs.FS, fsapi.Ino, error) {
 	if c, ok := m.FS.(*confined); ok {
 		return c.whole, c.top, nil
@@ -143,7 +153,7 @@ func (k *Checker) top(ctx context.Context, m *Mount) (vfs.FS, fsapi.Ino, error) 
 	return m.FS, top, err
 }
 
-// parent is the directory of an inode; 0 for the root, and for an inode without a name.
+// parent returns the directory of an inode, or 0 for the root and for an unlinked inode.
 func parent(ctx context.Context, fs vfs.FS, ino fsapi.Ino) (fsapi.Ino, error) {
 	dir, _, err := fs.Parent(ctx, ino)
 	if errors.Is(err, fsapi.NotExist) {
@@ -155,15 +165,17 @@ func parent(ctx context.Context, fs vfs.FS, ino fsapi.Ino) (fsapi.Ino, error) {
 	return dir, vfs.Interrupted(ctx)
 }
 
-// search is a user's search of one state of a directory.
-type search struct {
+// searchKey identifies a check of search permission. It includes the directory's change counter, so that a
+// chmod invalidates the cached result.
+type searchKey struct {
 	volume fsapi.VolumeID
 	dir    fsapi.Ino
 	change uint64
 	ids    string // the uid and all gids
 }
 
-// maySearch is vfs.FS.Access with a cache. A node has the attributes of a directory at hand, but asks the leader for each access.
+// maySearch checks search permission on dir, and caches a success. A node caches the attributes of a directory,
+// but would send each call of Access to the leader.
 func (k *Checker) maySearch(ctx context.Context, fs vfs.FS, volume fsapi.VolumeID, dir fsapi.Ino, who *fsapi.Cred) error {
 	const mayExecute = 1
 	if dir >= fsapi.FirstVirtualIno && dir < fsapi.FirstSnapshotIno { // open to all
@@ -177,7 +189,7 @@ func (k *Checker) maySearch(ctx context.Context, fs vfs.FS, volume fsapi.VolumeI
 	for _, id := range slices.Concat([]uint32{who.Uid, who.Gid}, who.Groups) {
 		ids = binary.BigEndian.AppendUint32(ids, id)
 	}
-	key := search{volume, dir, a.Change, string(ids)}
+	key := searchKey{volume, dir, a.Change, string(ids)}
 	k.mu.Lock()
 	_, allowed := k.searches.Get(key)
 	k.mu.Unlock()

@@ -11,12 +11,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Open is a volume as the clients of the export may use it: all of it, or a view of the exported
-// directory. root is what the client has mounted. The result is the same value for as long as the
-// volume's FS and the exported directory are.
+// Open returns the FS for a client that has mounted the directory root: the whole volume, or a view that is
+// confined to the exported directory. It returns the same value for as long as the volume's FS and that
+// directory stay the same.
 func (x *Rule) Open(ctx context.Context, in Volumes, volume fsapi.VolumeID, root fsapi.Ino) (vfs.FS, error) {
 	fs, err := in.Numbered(volume)
-	if err != nil || x.whole(root) {
+	if err != nil || x.needsNoView(root) {
 		return fs, err
 	}
 	x.mu.RLock()
@@ -25,29 +25,31 @@ func (x *Rule) Open(ctx context.Context, in Volumes, volume fsapi.VolumeID, root
 	if known != nil && known.whole == fs {
 		return known.served(), nil
 	}
-	return x.lookAgain(ctx, in, fs, volume, root) // after a restart, or a move of the volume
+	return x.resolveView(ctx, in, fs, volume, root) // after a restart, or a move of the volume
 }
 
-// whole reports whether a client that has mounted root needs no view. Nothing can be moved out of a
-// snapshot, and Lookup stops at root.
-func (x *Rule) whole(root fsapi.Ino) bool {
+// needsNoView reports whether a client that has mounted root can use the volume directly. That is so for a
+// mount of a whole volume, and within a snapshot: nothing can be moved out of it, and Lookup stops ".." at
+// root.
+func (x *Rule) needsNoView(root fsapi.Ino) bool {
 	return x.Path == "/" || root == fsapi.RootIno || root >= fsapi.FirstVirtualIno
 }
 
-// lookAgain is Open by what is at the export's path now.
-func (x *Rule) lookAgain(ctx context.Context, in Volumes, fs vfs.FS, volume fsapi.VolumeID, root fsapi.Ino) (vfs.FS, error) {
+// resolveView resolves the export's path again, and returns the view of the directory that is there now.
+func (x *Rule) resolveView(ctx context.Context, in Volumes, fs vfs.FS, volume fsapi.VolumeID, root fsapi.Ino) (vfs.FS, error) {
 	id, top, err := Walk(ctx, in, x.Path)
-	if err != nil && !leadsNowhere(err) {
+	if err != nil && !isPathError(err) {
 		return nil, err
 	}
-	if now, _ := in.Numbered(id); err != nil || now != fs { // it was renamed: the client keeps what it mounted
+	if now, _ := in.Numbered(id); err != nil || now != fs { // the export was renamed: confine the client to the directory it mounted
 		return x.confine(viewKey{volume, root}, fs, root), nil
 	}
 	return x.confine(viewKey{volume: volume}, fs, top.Ino), nil
 }
 
-// MayChangeXattr refuses a user of Rule.As the attributes that say who may use a bucket, as for a token: a right given there
-// would reach beyond the export, and outlive it. So it does with the marks of exports. fsapi.NotPermitted.
+// MayChangeXattr returns fsapi.NotPermitted if who, a result of Rule.As, is unprivileged and the attribute is
+// an export's mark or controls access to an S3 bucket. Tokens have the same restriction for buckets: a right
+// granted there would reach beyond the export, and outlive it.
 func MayChangeXattr(who *fsapi.Cred, name string) error {
 	if who.Unprivileged && strings.HasPrefix(name, markPrefix) {
 		return fsapi.Errorf(fsapi.NotPermitted, "only an administrator changes the attribute %s", name)
@@ -58,19 +60,21 @@ func MayChangeXattr(who *fsapi.Cred, name string) error {
 	return nil
 }
 
-// viewKey finds the view of an export. root is 0 unless the export's path leads nowhere.
+// viewKey identifies a view of an export. root is 0, or the mounted directory if the export's path no longer
+// resolves.
 type viewKey struct {
 	volume fsapi.VolumeID
 	root   fsapi.Ino
 }
 
-// confine is the view of the directory top, which it remembers.
+// confine returns the view of the directory top, and caches it under key.
 func (x *Rule) confine(key viewKey, fs vfs.FS, top fsapi.Ino) vfs.FS {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	c := x.views[key]
 	if c == nil || c.whole != fs || c.top != top {
-		// The grant only confines. Who the client's users are, and that its root is unprivileged, says Rule.As.
+		// The grant serves only to confine the view. Rule.As determines the user, and makes a client's root
+		// unprivileged.
 		who := &access.Principal{Credential: access.Fixed(access.Grant{Role: access.RoleAdmin, Dir: top})}
 		c = &confined{View: access.Alone(who, fs, ""), whole: fs, top: top}
 		x.views[key] = c
@@ -78,8 +82,9 @@ func (x *Rule) confine(key viewKey, fs vfs.FS, top fsapi.Ino) vfs.FS {
 	return c.served()
 }
 
-// confined is an exported directory. Its clients name files by handles that outlive names, which a
-// view alone does not allow for.
+// confined is the view of an exported directory. access.View authorizes by path, but these clients refer to
+// files by handles, which outlive names. confined adds the cases of hard links, unlinked open files and
+// retransmitted calls.
 type confined struct {
 	*access.View
 	whole vfs.FS
@@ -103,15 +108,15 @@ func (c *confined) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, erro
 		links, _ := l.HardLinks(ctx, ino) // without them, the client looks the name up again
 		for _, link := range links {
 			if a, err := c.Lookup(ctx, fsapi.Root, link.Dir, link.Name); err == nil && a.Ino == ino {
-				return a, nil // the view judges it by this name from now on
+				return a, nil // the lookup makes the view authorize the file by this name from now on
 			}
 		}
 	}
 	return fsapi.Attr{}, fsapi.Errorf(fsapi.Stale, "inode %d is not in the exported directory", ino)
 }
 
-// deleted reports whether the view has refused an inode because it has no name. A client that has its
-// handle got that while it had one, and may have it open.
+// deleted reports whether the view refused an inode only because it is unlinked. Such access is allowed: the
+// client got the handle while the file had a name, and may still have the file open.
 func (c *confined) deleted(ctx context.Context, ino fsapi.Ino, refusal error) bool {
 	if !errors.Is(refusal, fsapi.Stale) {
 		return false
@@ -135,5 +140,5 @@ func (c *confined) Setattr(ctx context.Context, who *fsapi.Cred, ino fsapi.Ino, 
 	if c.deleted(ctx, ino, err) {
 		return c.whole.Setattr(ctx, who, ino, s)
 	}
-	return c.unlessRepeat(ctx, who, a, err)
+	return c.orCachedResult(ctx, who, a, err)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Squash says which users of clients become the anonymous one.
+// Squash selects the users of a client that are mapped to the anonymous user.
 type Squash string
 
 // The kinds of squashing (exports(5)).
@@ -29,28 +29,27 @@ const (
 // Nobody is the usual uid and gid of the anonymous user.
 const Nobody = 65534
 
-// Export lets clients mount a directory and all below it.
+// Export allows clients to mount a directory and any directory below it.
 type Export struct {
-	// Path is what clients mount: a directory of the default volume, or /VOLUME and a
-	// directory in that volume.
+	// Path is a directory of the default volume, or /VOLUME followed by a directory of that volume.
 	Path string
-	// Clients are addresses, networks as in 10.0.0.0/8, names of hosts, or * for all;
-	// empty: programs on this machine.
+	// Clients lists addresses, networks such as 10.0.0.0/8, host names, or * for all. An empty list admits only
+	// this machine.
 	Clients  []string
 	ReadOnly bool
 	Squash   Squash // empty: SquashRoot
 	Uid, Gid uint32 // of the anonymous user
-	// AnyPort takes calls from ports above 1023, from which every user of a client can
-	// call and say that he is another.
+	// AnyPort also accepts calls from source ports above 1023. Any user of a client can bind those, and can
+	// thus impersonate another.
 	AnyPort bool
 	// ManageGIDs replaces the supplementary groups that a client sends by those of Groups.Of.
 	ManageGIDs bool
 }
 
-// Rule is an Export that has been checked. Safe for concurrent use.
+// Rule is a validated Export. It is safe for concurrent use.
 type Rule struct {
 	Export
-	ID    uint32 // of its Path, the same after a restart
+	ID    uint32 // a hash of Path, and thus stable across restarts
 	nets  []netip.Prefix
 	hosts []*hostName
 
@@ -58,7 +57,7 @@ type Rule struct {
 	views map[viewKey]*confined // guarded by mu
 }
 
-// newRule checks an Export: fsapi.Invalid.
+// newRule validates an Export, and returns fsapi.Invalid if it is malformed.
 func newRule(e Export) (*Rule, error) {
 	x := &Rule{Export: e, views: map[viewKey]*confined{}}
 	x.Path = Clean(e.Path)
@@ -83,19 +82,19 @@ func newRule(e Export) (*Rule, error) {
 			continue
 		}
 		if c == "" || strings.ContainsAny(c, "/*@? ") {
-			return nil, fsapi.Errorf(fsapi.Invalid, "export %s: client %q: give an address, a network as in 192.168.1.0/24, the name of a host, or *", x.Path, c)
+			return nil, fsapi.Errorf(fsapi.Invalid,
+				"export %s: client %q: give an address, a network as in 192.168.1.0/24, the name of a host, or *", x.Path, c)
 		}
 		x.hosts = append(x.hosts, &hostName{name: c})
 	}
 	return x, nil
 }
 
-// Rules are exports that have been checked: the longest path first, which is the one that fits
-// best.
+// Rules lists validated exports, longest path first, so that the first match is the most specific.
 type Rules []*Rule
 
-// Check checks exports: fsapi.Invalid. None: everything, for the superuser of this machine, who
-// could read it anyway.
+// Check validates exports, and returns fsapi.Invalid if one is malformed or listed twice. An empty list exports
+// everything to the superuser of this machine, who could read it anyway.
 func Check(list []Export) (out Rules, err error) {
 	if len(list) == 0 {
 		list = []Export{{Path: "/", Squash: SquashNone}}
@@ -114,8 +113,8 @@ func Check(list []Export) (out Rules, err error) {
 	return out, nil
 }
 
-// Change is Check for exports that replace rs. An export that stays as it is keeps its Rule; kept says
-// that all do.
+// Change validates the exports that replace rs, as Check does. An unchanged export keeps its Rule. kept reports
+// whether every rule of rs was kept.
 func (rs Rules) Change(list []Export) (out Rules, kept bool, err error) {
 	if out, err = Check(list); err != nil {
 		return nil, false, err
@@ -130,32 +129,34 @@ func (rs Rules) Change(list []Export) (out Rules, kept bool, err error) {
 	return out, same == len(rs), nil
 }
 
-// For is the export by which a client may use a clean path, if it may: fsapi.Access.
+// For returns the most specific export that covers a clean path. It returns fsapi.Access if there is none, or
+// if that export does not admit the client.
 func (rs Rules) For(ctx context.Context, path string, client netip.AddrPort) (*Rule, error) {
 	i := slices.IndexFunc(rs, func(x *Rule) bool { return x.covers(path) })
 	if i < 0 {
 		return nil, fsapi.Errorf(fsapi.Access, "%s is not exported", path)
 	}
 	x := rs[i]
-	if !x.trusts(client) {
+	if !x.acceptsPort(client) {
 		return nil, fsapi.Errorf(fsapi.Access, "export %s takes no calls from ports above 1023, such as %d: any_port = true allows them", x.Path, client.Port())
 	}
 	if !x.Admits(ctx, client) {
-		return nil, fsapi.Errorf(fsapi.Access, "export %s is not for %v: its clients are %s", x.Path, client.Addr(), x.whom())
+		return nil, fsapi.Errorf(fsapi.Access, "export %s is not for %v: its clients are %s", x.Path, client.Addr(), x.describeClients())
 	}
 	return x, nil
 }
 
-// whom are the clients as the configuration names them.
-func (x *Rule) whom() string {
+// describeClients lists the export's clients for a message.
+func (x *Rule) describeClients() string {
 	if len(x.Clients) == 0 {
 		return "programs on this machine"
 	}
 	return strings.Join(x.Clients, ", ")
 }
 
-// trusts reports whether only the superuser of a client can have called from its port.
-func (x *Rule) trusts(client netip.AddrPort) bool {
+// acceptsPort reports whether the client's source port is allowed. By default it must be one that only root can
+// bind.
+func (x *Rule) acceptsPort(client netip.AddrPort) bool {
 	return x.AnyPort || !client.IsValid() || client.Port() < 1024
 }
 
@@ -164,52 +165,55 @@ func (x *Rule) covers(path string) bool {
 	return x.Path == "/" || path == x.Path || strings.HasPrefix(path, x.Path+"/")
 }
 
-// Admits reports whether a client may use the export. One without an address is on this
-// machine, and could open its socket.
+// Admits reports whether a client may use the export. A client without an address is always admitted: it came
+// through the Unix socket, which has its own permissions.
 func (x *Rule) Admits(ctx context.Context, from netip.AddrPort) bool {
 	if !from.IsValid() {
 		return true
 	}
-	if !x.trusts(from) {
+	if !x.acceptsPort(from) {
 		return false
 	}
 	if len(x.Clients) == 0 {
 		return from.Addr().IsLoopback()
 	}
 	return slices.ContainsFunc(x.nets, func(p netip.Prefix) bool { return p.Contains(from.Addr().WithZone("")) }) ||
-		slices.ContainsFunc(x.hosts, func(h *hostName) bool { return h.is(ctx, from.Addr()) })
+		slices.ContainsFunc(x.hosts, func(h *hostName) bool { return h.hasAddr(ctx, from.Addr()) })
 }
 
-// As is who somebody may be whom a client names: the one, or the anonymous user. Only the superuser
-// of this machine administers the server.
+// As applies the export's squashing to the credentials that a client sent. It also marks them as unprivileged
+// unless the export is only for this machine's superuser, who alone may administer the server.
 func (x *Rule) As(c fsapi.Cred) fsapi.Cred {
-	c.Unprivileged, c.FSetID = c.Unprivileged || len(x.Clients) > 0 || x.AnyPort, true
+	c.Unprivileged = c.Unprivileged || len(x.Clients) > 0 || x.AnyPort
+	c.FSetID = true
 	switch {
 	case x.Squash == SquashAll || x.Squash == SquashRoot && c.Uid == 0:
 		c.Uid, c.Gid, c.Groups = x.Uid, x.Gid, nil
 	case x.Squash == SquashRoot:
 		groups := make([]uint32, len(c.Groups))
 		for i, g := range c.Groups {
-			if groups[i] = g; g == 0 {
+			groups[i] = g
+			if g == 0 {
 				groups[i] = x.Gid
 			}
 		}
-		if c.Groups = groups; c.Gid == 0 {
+		c.Groups = groups
+		if c.Gid == 0 {
 			c.Gid = x.Gid
 		}
 	}
 	return c
 }
 
-// hostName is a client that is known by its name. Safe for concurrent use.
+// hostName is a client that is configured by name, with its cached addresses. It is safe for concurrent use.
 type hostName struct {
 	name string
 
-	asks sync.Mutex // held while the name is looked up
-	last atomic.Pointer[hostAddrs]
+	resolveMu sync.Mutex // held while the name is looked up
+	last      atomic.Pointer[hostAddrs]
 }
 
-// hostAddrs are those that a host had at some time.
+// hostAddrs is the result of one DNS lookup.
 type hostAddrs struct {
 	at    time.Time
 	addrs []netip.Addr
@@ -218,25 +222,25 @@ type hostAddrs struct {
 // hostAge is how long the addresses of a host are remembered.
 const hostAge = time.Minute
 
-// is reports whether a is an address of the host. One call at a time looks up what has become
-// old; the others use that meanwhile.
-func (h *hostName) is(ctx context.Context, a netip.Addr) bool {
+// hasAddr reports whether a is an address of the host. One caller at a time refreshes an expired result, and
+// the others use the old one meanwhile.
+func (h *hostName) hasAddr(ctx context.Context, a netip.Addr) bool {
 	last := h.last.Load()
 	if last == nil {
-		h.asks.Lock()
+		h.resolveMu.Lock()
 		if last = h.last.Load(); last == nil {
-			last = h.ask(ctx, nil)
+			last = h.resolveLocked(ctx, nil)
 		}
-		h.asks.Unlock()
-	} else if time.Since(last.at) > hostAge && h.asks.TryLock() {
-		last = h.ask(ctx, last.addrs)
-		h.asks.Unlock()
+		h.resolveMu.Unlock()
+	} else if time.Since(last.at) > hostAge && h.resolveMu.TryLock() {
+		last = h.resolveLocked(ctx, last.addrs)
+		h.resolveMu.Unlock()
 	}
 	return slices.ContainsFunc(last.addrs, func(x netip.Addr) bool { return x.Unmap() == a })
 }
 
-// ask looks the name up. Without an answer the last one holds. REQUIRES h.asks.
-func (h *hostName) ask(ctx context.Context, addrs []netip.Addr) *hostAddrs {
+// resolveLocked looks up the name and caches the result. If the lookup fails, it keeps addrs. REQUIRES h.resolveMu.
+func (h *hostName) resolveLocked(ctx context.Context, addrs []netip.Addr) *hostAddrs {
 	if found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", h.name); err == nil {
 		addrs = found
 	}

@@ -12,16 +12,16 @@ import (
 
 // Volumes finds volumes.
 type Volumes interface {
-	// Numbered finds a volume by its number, which no other ever has: fsapi.NotExist.
+	// Numbered returns the volume with an ID, or fsapi.NotExist. IDs are never reused.
 	Numbered(id fsapi.VolumeID) (vfs.FS, error)
-	// Number is that of a volume; "" is the default one. fsapi.NotExist.
+	// Number returns the ID of the named volume, or fsapi.NotExist. "" names the default volume.
 	Number(name string) (fsapi.VolumeID, error)
 }
 
-// Clean is a path as exports have it: with a slash before each name, and nowhere else.
+// Clean returns the canonical form of an export path: absolute, and without a trailing slash, "." or "..".
 func Clean(path string) string { return slashpath.Clean("/" + path) }
 
-// Walk is the directory at a clean path, whether or not that is exported. It follows links.
+// Walk resolves a clean path to a volume and a directory, whether or not it is exported. It follows symlinks.
 func Walk(ctx context.Context, in Volumes, path string) (fsapi.VolumeID, fsapi.Attr, error) {
 	fs, volume, from, err := volumeOf(ctx, in, path)
 	if err != nil {
@@ -31,14 +31,14 @@ func Walk(ctx context.Context, in Volumes, path string) (fsapi.VolumeID, fsapi.A
 	return volume, a, err
 }
 
-// locate is resolve for the export's path. dir is 0 if that leads to no directory of fs.
+// locate resolves the export's path as resolve does. dir is 0 if the path does not lead to a directory of fs.
 func (x *Rule) locate(ctx context.Context, in Volumes, fs vfs.FS) (dir fsapi.Ino, passed []fsapi.Ino, err error) {
 	var a fsapi.Attr
 	its, _, from, err := volumeOf(ctx, in, x.Path)
 	if err == nil && its == fs {
 		a, passed, err = resolve(ctx, fs, x.Path[from:])
 	}
-	if leadsNowhere(err) {
+	if isPathError(err) {
 		return 0, nil, nil
 	}
 	return a.Ino, passed, err
@@ -53,8 +53,8 @@ func resolve(ctx context.Context, fs vfs.FS, path string) (a fsapi.Attr, passed 
 	return a, r.passed, err
 }
 
-// resolver is a volume for one vfs.Walk. It follows a link with the permissions of its owner: a user who puts one at the path of
-// an export must not export somebody else's private folder.
+// resolver wraps a volume for one vfs.Walk. After a symlink it continues with the permissions of the link's
+// owner, so that a user who plants a link at an export's path cannot export another user's private folder.
 type resolver struct {
 	vfs.FS
 	who    *fsapi.Cred
@@ -76,8 +76,8 @@ func (r *resolver) Lookup(ctx context.Context, _ *fsapi.Cred, dir fsapi.Ino, nam
 	return a, err
 }
 
-// volumeOf is the volume of a clean path. The path within it begins at from. Names in the root
-// of the default volume hide other volumes.
+// volumeOf returns the volume of a clean path; path[from:] is the path within it. A name in the root of the
+// default volume hides a volume of the same name.
 func volumeOf(ctx context.Context, in Volumes, path string) (fs vfs.FS, volume fsapi.VolumeID, from int, err error) {
 	if volume, err = in.Number(""); err != nil {
 		return nil, 0, 0, err
@@ -100,13 +100,13 @@ func volumeOf(ctx context.Context, in Volumes, path string) (fs vfs.FS, volume f
 	return fs, other, 1 + len(top), err
 }
 
-// Lookup finds a name in a directory for a client that has root and what is below it. Above
-// root there is nothing: ".." stays.
+// Lookup looks up a name for a client that has mounted root. It never ascends outside the mount: ".." resolves
+// to dir itself unless dir is below root.
 func Lookup(ctx context.Context, fs vfs.FS, c *fsapi.Cred, root, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	if name != ".." {
 		return fs.Lookup(ctx, c, dir, name)
 	}
-	for at := dir; at != root; { // the directory may have been moved out of what the client has
+	for at := dir; at != root; { // dir may have been moved out of the mount
 		up, _, err := fs.Parent(ctx, at)
 		if err != nil || up == 0 {
 			return fs.Getattr(ctx, dir)

@@ -29,7 +29,7 @@ const (
 type Groups struct {
 	// Own returns the gids of Strake's users with a uid; none if there is no such user. It must be cheap.
 	Own func(uid uint32) []uint32
-	// Host is HostGroups, or its stand-in.
+	// Host looks up a user on this machine. It is HostGroups, except in tests.
 	Host  func(ctx context.Context, uid uint32) ([]uint32, error)
 	Clock clock.Clock
 
@@ -38,7 +38,7 @@ type Groups struct {
 	cache   lru.Cache[uint32, hostGroups] // guarded by mu
 }
 
-// hostGroups are those that a user had at some time.
+// hostGroups is the cached result of one call of Groups.Host.
 type hostGroups struct {
 	at   time.Time
 	gids []uint32
@@ -59,7 +59,7 @@ func (g *Groups) Of(ctx context.Context, uid uint32, sent []uint32) []uint32 {
 	return sent
 }
 
-// onHost is Host with a cache. If a lookup fails, the last result holds for another groupsAge.
+// onHost calls Host through the cache. If a lookup fails, the last result stays valid for another groupsAge.
 func (g *Groups) onHost(ctx context.Context, uid uint32) []uint32 {
 	if last, fresh := g.cached(uid); fresh {
 		return last

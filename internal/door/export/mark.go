@@ -10,23 +10,25 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// mark records that a directory has been at the path of an export, which then applies to it wherever it is moved. It is stored as
-// an empty extended attribute of the volume's root, so that it holds on all nodes, and a copy of the directory does not inherit it.
+// mark records that a directory has been at the path of an export. The export's restrictions then follow the
+// directory wherever it is moved, so that a rename cannot lift them. A mark is stored as an empty extended
+// attribute of the volume's root, so that all nodes see it and a copy of the directory does not inherit it.
 type mark struct {
 	export uint32 // Rule.ID
 	dir    fsapi.Ino
 }
 
-// The name of a mark has the export in hexadecimal, the directory's number, and its birth time in Unix nanoseconds. That tells
-// it from a directory of another volume, to whose root the attribute may have been copied.
+// The attribute's name contains the export's ID in hexadecimal, the directory's inode number, and its birth
+// time in Unix nanoseconds. The birth time prevents a false match if the attribute is copied to the root of
+// another volume.
 const (
 	markPrefix = "trusted.strake.export."
 	markFormat = markPrefix + "%08x.%d.%d"
 )
 
-// marks are those of a volume, while its root has not changed. They are not changed once they are shared.
+// marks caches the marks of a volume, and is valid until the root changes. It is immutable once it is shared.
 type marks struct {
-	change          uint64 // of the root
+	change          uint64 // the root's change counter
 	stored, unsaved []mark
 	failure         error // why some are unsaved
 }
@@ -39,7 +41,7 @@ func (k *Checker) Mark(ctx context.Context, rs Rules) error {
 		if !slices.ContainsFunc(rs, x.narrows) {
 			continue
 		}
-		if err := k.markExport(ctx, x); err != nil && !leadsNowhere(err) && !errors.Is(err, fsapi.ReadOnly) {
+		if err := k.markExport(ctx, x); err != nil && !isPathError(err) && !errors.Is(err, fsapi.ReadOnly) {
 			errs = append(errs, fmt.Errorf("export %s: %w", x.Path, err))
 		}
 	}
@@ -55,16 +57,16 @@ func (k *Checker) markExport(ctx context.Context, x *Rule) error {
 	if err != nil {
 		return err
 	}
-	ms, err := k.marked(ctx, fs, volume, []mark{{x.ID, a.Ino}})
+	ms, err := k.ensureMarks(ctx, fs, volume, []mark{{x.ID, a.Ino}})
 	if err != nil {
 		return err
 	}
 	return ms.failure
 }
 
-// marked returns the marks of a volume, after adding the found ones that have a stored directory. Those that cannot be
-// stored hold in this process, and are tried again when the root changes.
-func (k *Checker) marked(ctx context.Context, fs vfs.FS, volume fsapi.VolumeID, found []mark) (*marks, error) {
+// ensureMarks adds the marks in found, except those of missing or virtual directories, and returns all marks of
+// the volume. A mark that cannot be stored still applies in this process, and is retried when the root changes.
+func (k *Checker) ensureMarks(ctx context.Context, fs vfs.FS, volume fsapi.VolumeID, found []mark) (*marks, error) {
 	root, err := fs.Getattr(ctx, fsapi.RootIno)
 	if err != nil {
 		return nil, err

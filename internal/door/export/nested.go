@@ -9,11 +9,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Terms are the exports whose options hold for a file: the one that the client has mounted, then the narrower ones inside that
-// which contain the file.
+// Terms lists the exports whose options apply to a file: first the one that the client has mounted, and then
+// the nested exports that contain the file and are narrower, that is, more restrictive. A client thus cannot
+// escape the restrictions of an export by mounting its parent.
 type Terms []*Rule
 
-// Writable is fsapi.ReadOnly if one of the exports is.
+// Writable returns fsapi.ReadOnly if any of the exports is read-only.
 func (t Terms) Writable() error {
 	for _, x := range t {
 		if x.ReadOnly {
@@ -33,7 +34,8 @@ func (t Terms) ManageGIDs() bool {
 	return slices.ContainsFunc(t, func(x *Rule) bool { return x.ManageGIDs })
 }
 
-// Same is fsapi.CrossDevice unless two files have the same terms. A link or rename acts on both as one user.
+// Same returns fsapi.CrossDevice unless two files have the same terms. A link or rename needs that, because it
+// acts on both with one set of credentials.
 func (t Terms) Same(other Terms) error {
 	if !slices.EqualFunc(t, other, func(x, y *Rule) bool { return x.ID == y.ID }) {
 		return fsapi.Errorf(fsapi.CrossDevice, "exports %s and %s", t[len(t)-1].Path, other[len(other)-1].Path)
@@ -57,26 +59,26 @@ func (x *Rule) narrows(outer *Rule) bool {
 	})
 }
 
-// Terms finds the terms of a file of a mount. rs are the exports in force, of which only those count that admit the client.
-// A file with several names has the terms of all that lie in the mount's export.
+// Terms returns the terms of a file in a mount. rs lists the current exports, of which only those that admit
+// the client count. A file with several hard links gets the terms of all its names within the mounted export.
 //
-// This costs nothing unless the client has an export that is narrower than the mounted one.
+// Terms does not access the volume unless the client has an export that is narrower than the mounted one.
 func (k *Checker) Terms(ctx context.Context, rs Rules, m *Mount, ino fsapi.Ino) (Terms, error) {
 	terms := Terms{m.Rule}
 	if !slices.ContainsFunc(rs, func(x *Rule) bool { return x.narrows(m.Rule) && x.Admits(ctx, m.Client) }) {
 		return terms, nil
 	}
-	n, err := k.nesting(ctx, rs, m)
-	if err != nil || len(n.now)+len(n.ever) == 0 {
+	n, err := k.findNested(ctx, rs, m)
+	if err != nil || len(n.current)+len(n.marked) == 0 {
 		return terms, err
 	}
-	starts, err := namesOf(ctx, n.fs, ino)
+	starts, err := walkStarts(ctx, n.fs, ino)
 	if err != nil {
 		return nil, err
 	}
 	var inner Rules
 	for _, start := range starts {
-		around, err := n.around(ctx, start)
+		around, err := n.enclosing(ctx, start)
 		if err != nil {
 			return nil, err
 		}
@@ -90,8 +92,9 @@ func (k *Checker) Terms(ctx context.Context, rs Rules, m *Mount, ino fsapi.Ino) 
 	return terms, nil
 }
 
-// namesOf is the inode itself, or the directories of all its names if it has several.
-func namesOf(ctx context.Context, fs vfs.FS, ino fsapi.Ino) ([]fsapi.Ino, error) {
+// walkStarts returns the inodes from which to walk upwards: ino itself and, if it has several hard links, the
+// directory of each.
+func walkStarts(ctx context.Context, fs vfs.FS, ino fsapi.Ino) ([]fsapi.Ino, error) {
 	a, err := fs.Getattr(ctx, ino)
 	lister, ok := fs.(vfs.LinkLister)
 	if err != nil || !ok || a.Type == fsapi.TypeDirectory || a.Nlink < 2 || ino >= fsapi.FirstVirtualIno {
@@ -106,15 +109,16 @@ func namesOf(ctx context.Context, fs vfs.FS, ino fsapi.Ino) ([]fsapi.Ino, error)
 	return slices.Compact(dirs), err
 }
 
-// nesting is where a client's other exports lie in the volume of a mount.
-type nesting struct {
+// nestedExports locates a client's other exports in the volume of a mount.
+type nestedExports struct {
 	fs  vfs.FS
-	top fsapi.Ino // of the mount's export; 0: the whole volume lies inside it
-	// now are the exports by the directories at their paths, and ever by all that were marked.
-	now, ever map[fsapi.Ino]Rules
+	top fsapi.Ino // the directory of the mounted export; 0 if the whole volume lies inside it
+	// current indexes the exports by the directories that are at their paths now, and marked by those that have
+	// a mark.
+	current, marked map[fsapi.Ino]Rules
 }
 
-func (k *Checker) nesting(ctx context.Context, rs Rules, m *Mount) (*nesting, error) {
+func (k *Checker) findNested(ctx context.Context, rs Rules, m *Mount) (*nestedExports, error) {
 	fs, top, err := k.top(ctx, m)
 	if err != nil {
 		return nil, err
@@ -126,7 +130,7 @@ func (k *Checker) nesting(ctx context.Context, rs Rules, m *Mount) (*nesting, er
 			top = 0
 		}
 	}
-	n := &nesting{fs: fs, top: top, now: map[fsapi.Ino]Rules{}, ever: map[fsapi.Ino]Rules{}}
+	n := &nestedExports{fs: fs, top: top, current: map[fsapi.Ino]Rules{}, marked: map[fsapi.Ino]Rules{}}
 	var narrower Rules
 	var found []mark
 	for _, x := range rs {
@@ -138,40 +142,41 @@ func (k *Checker) nesting(ctx context.Context, rs Rules, m *Mount) (*nesting, er
 			return nil, err
 		}
 		if dir != 0 {
-			n.now[dir] = append(n.now[dir], x)
+			n.current[dir] = append(n.current[dir], x)
 		}
 		if x.narrows(m.Rule) {
 			narrower, found = append(narrower, x), append(found, mark{x.ID, dir})
 		}
 	}
-	marked, err := k.marked(ctx, fs, m.Volume, found)
+	marked, err := k.ensureMarks(ctx, fs, m.Volume, found)
 	if err != nil {
 		return nil, err
 	}
 	for _, mk := range slices.Concat(marked.stored, marked.unsaved) {
 		if i := slices.IndexFunc(narrower, func(x *Rule) bool { return x.ID == mk.export }); i >= 0 {
-			n.ever[mk.dir] = append(n.ever[mk.dir], narrower[i])
+			n.marked[mk.dir] = append(n.marked[mk.dir], narrower[i])
 		}
 	}
 	return n, nil
 }
 
-// around are the exports between an inode and the mounted export, up to the nearest that is at its path: the longest path wins.
-// One that was renamed does not hide those above it, or it would open up the export that it was moved into.
-func (n *nesting) around(ctx context.Context, ino fsapi.Ino) (list Rules, err error) {
+// enclosing walks from an inode up to the mounted export, and returns the nested exports on the way. It stops
+// collecting after the first that is still at its path, because the longest path wins. A renamed export does
+// not stop it: that would lift the restrictions of the export into which it was moved.
+func (n *nestedExports) enclosing(ctx context.Context, ino fsapi.Ino) (list Rules, err error) {
 	nearest := false
 	for ino != 0 {
-		dir := live(ino)
+		dir := liveIno(ino)
 		if ino == n.top || dir == n.top {
 			return list, nil
 		}
 		if !nearest {
-			here := n.now[ino]
+			here := n.current[ino]
 			if here == nil {
-				here = n.now[dir]
+				here = n.current[dir]
 			}
 			if nearest = here != nil; !nearest {
-				here = n.ever[dir]
+				here = n.marked[dir]
 			}
 			list = append(list, here...)
 		}
@@ -185,16 +190,16 @@ func (n *nesting) around(ctx context.Context, ino fsapi.Ino) (list Rules, err er
 	return list, nil
 }
 
-// live is the number that an inode of a snapshot has in the volume itself.
-func live(ino fsapi.Ino) fsapi.Ino {
+// liveIno maps an inode of a snapshot to its number in the live volume, and returns other inodes unchanged.
+func liveIno(ino fsapi.Ino) fsapi.Ino {
 	if ino >= fsapi.FirstSnapshotIno {
 		return ino & (1<<fsapi.SnapshotShift - 1)
 	}
 	return ino
 }
 
-// MayRemove is fsapi.NotPermitted for a name that is on the path of another export. A client that could rename, remove or
-// replace it would choose what the clients of that export get.
+// MayRemove returns fsapi.NotPermitted for a name on the path of another export. A client that could rename,
+// remove or replace it would control which directory that export serves.
 func (k *Checker) MayRemove(ctx context.Context, rs Rules, m *Mount, dir fsapi.Ino, name string) error {
 	if len(rs) < 2 {
 		return nil
@@ -204,7 +209,7 @@ func (k *Checker) MayRemove(ctx context.Context, rs Rules, m *Mount, dir fsapi.I
 		return err
 	}
 	a, err := fs.Lookup(ctx, fsapi.Root, dir, name)
-	if leadsNowhere(err) || err == nil && a.Type != fsapi.TypeDirectory && a.Type != fsapi.TypeSymlink {
+	if isPathError(err) || err == nil && a.Type != fsapi.TypeDirectory && a.Type != fsapi.TypeSymlink {
 		return nil
 	}
 	if err != nil {
@@ -222,8 +227,8 @@ func (k *Checker) MayRemove(ctx context.Context, rs Rules, m *Mount, dir fsapi.I
 	return nil
 }
 
-// leadsNowhere reports whether an error is that of a bad path, and not of the volume.
-func leadsNowhere(err error) bool {
+// isPathError reports whether err means that a path does not resolve, as opposed to a failure of the volume.
+func isPathError(err error) bool {
 	return slices.ContainsFunc([]fsapi.Kind{fsapi.NotExist, fsapi.NotDir, fsapi.Loop, fsapi.Access, fsapi.Invalid, fsapi.NameTooLong},
 		func(k fsapi.Kind) bool { return errors.Is(err, k) })
 }
