@@ -1,6 +1,7 @@
-// Package share lets people who have a link, and no account, read a file or directory or add files to one.
+// Package share serves share links, with which visitors without an account can read a file or directory, or
+// upload files to a directory.
 //
-// It owns: what a link shows, how a visitor gives its password, how an upload gets its name, and that
-// nothing outside of the link is reached. It must not know who makes links, nor how they and their
-// passwords are kept. It starts no goroutine.
+// The package owns the pages of a link, the password prompt and the naming of uploads, and ensures that no
+// request reaches anything outside the shared tree. It must not know how links are created, or how they and
+// their passwords are stored. It starts no goroutine.
 package share

@@ -23,14 +23,15 @@ var pageText string
 
 var pageTemplate = template.Must(template.New("").Parse(pageText))
 
-// page is what page.html shows: the form for a password, a listing, a form for uploads, or both of these.
+// page is the data of the template page.html. It shows either the password form, or a listing, an upload form
+// or both.
 type page struct {
 	Title string
 	Nonce string
 	Until string
 
 	Locked bool
-	Error  string // of the last password
+	Error  string // why the last password was refused
 
 	Listed  bool
 	Up      bool
@@ -38,13 +39,13 @@ type page struct {
 	Grid    bool // most files are pictures or videos
 	More    bool
 
-	Room *room // nil: no uploads
+	Room *allowance // nil: no uploads
 }
 
-// room is what a link still accepts.
-type room struct {
+// allowance is the remaining upload capacity of a link.
+type allowance struct {
 	Bytes, Files int64
-	Size         string // Bytes, for people
+	Size         string // Bytes, formatted for display
 }
 
 type entry struct {
@@ -60,22 +61,23 @@ func (p *page) write(w http.ResponseWriter, status int) error {
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Frame-Options", "DENY")
-	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; img-src 'self' data:; script-src 'nonce-"+p.Nonce+"'; connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'")
+	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; img-src 'self' data:; "+
+		"script-src 'nonce-"+p.Nonce+"'; connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'")
 	w.WriteHeader(status)
 	return pageTemplate.Execute(w, p)
 }
 
-// mostShown bounds the names on a page: the rest is in the zip file.
-const mostShown = 10_000
+// maxListed bounds the entries on a page. The zip download still contains all of them.
+const maxListed = 10_000
 
 // directory answers with the page of a directory.
-func (p *place) directory(w http.ResponseWriter, r *http.Request) error {
+func (p *resource) directory(w http.ResponseWriter, r *http.Request) error {
 	out := page{Title: "Send files", Until: p.link.Expires.UTC().Format("2 January 2006, 15:04 MST")}
 	if u := p.link.Uploads; u != nil {
-		out.Room = &room{Bytes: max(u.MaxBytes-u.Bytes, 0), Files: max(u.MaxFiles-u.Files, 0)}
+		out.Room = &allowance{Bytes: max(u.MaxBytes-u.Bytes, 0), Files: max(u.MaxFiles-u.Files, 0)}
 		out.Room.Size = units.Size(out.Room.Bytes).Short()
 	}
-	if !p.link.blind() {
+	if !p.link.uploadOnly() {
 		out.Title, out.Listed, out.Up = inert.Line(p.name()), true, p.below != ""
 		if err := p.list(r, &out); err != nil {
 			refuseRead(w, err)
@@ -86,7 +88,7 @@ func (p *place) directory(w http.ResponseWriter, r *http.Request) error {
 }
 
 // list fills in the entries of a page, directories first, in natural order.
-func (p *place) list(r *http.Request, out *page) error {
+func (p *resource) list(r *http.Request, out *page) error {
 	d, err := p.fs.OpenDir(r.Context(), cred, p.attr.Ino)
 	if err != nil {
 		return err
@@ -94,10 +96,10 @@ func (p *place) list(r *http.Request, out *page) error {
 	defer d.Close()
 	var dirs, files []entry
 	err = d.Read(r.Context(), 0, true, func(e fsapi.Dirent) bool {
-		if e.Name == "." || e.Name == ".." || !shown(&e.Attr) || httpdoor.Temporary(e.Name) {
+		if e.Name == "." || e.Name == ".." || !shareable(&e.Attr) || httpdoor.Temporary(e.Name) {
 			return true
 		}
-		if out.More = len(dirs)+len(files) == mostShown; out.More {
+		if out.More = len(dirs)+len(files) == maxListed; out.More {
 			return false
 		}
 		if one := entryOf(&e); one.Dir {
@@ -117,7 +119,12 @@ func (p *place) list(r *http.Request, out *page) error {
 }
 
 func entryOf(e *fsapi.Dirent) entry {
-	out := entry{Name: inert.Line(strings.ToValidUTF8(e.Name, "\uFFFD")), Link: "./" + url.PathEscape(e.Name), Changed: e.Attr.Mtime.UTC().Format("2006-01-02"), Dir: e.Attr.Type == fsapi.TypeDirectory}
+	out := entry{
+		Name:    inert.Line(strings.ToValidUTF8(e.Name, "\uFFFD")),
+		Link:    "./" + url.PathEscape(e.Name),
+		Changed: e.Attr.Mtime.UTC().Format("2006-01-02"),
+		Dir:     e.Attr.Type == fsapi.TypeDirectory,
+	}
 	out.key = namekey.AppendNatural(nil, e.Name)
 	if out.Dir {
 		out.Name, out.Link = out.Name+"/", out.Link+"/"

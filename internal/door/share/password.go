@@ -21,7 +21,7 @@ type Password struct {
 	// Check fails with fsapi.Unauthorized for a wrong password, and with fsapi.Busy after too many. from
 	// is the visitor's address without its port.
 	Check func(ctx context.Context, from, password string) error
-	// Key signs the cookies of those who gave the password. Visitors cannot know it.
+	// Key signs the cookies that prove that a visitor gave the password. It must be secret.
 	Key []byte
 }
 
@@ -31,8 +31,8 @@ const (
 	maxForm    = 8 << 10 // bytes
 )
 
-// unlock reports whether a request to a link with a password may go on. If not, it has answered.
-// Programs send the password by Basic authentication, with any name; browsers post a form and get a cookie.
+// unlock checks the password of a link. If it returns false, it has written the response. Programs send the
+// password by Basic authentication, with any user name. Browsers post a form and get a cookie.
 func (d *Door) unlock(w http.ResponseWriter, r *http.Request, secret string, p *Password) bool {
 	w.Header().Set("Cache-Control", "private, no-cache")
 	if r.Method == http.MethodPost {
@@ -41,7 +41,7 @@ func (d *Door) unlock(w http.ResponseWriter, r *http.Request, secret string, p *
 	}
 	for _, c := range r.CookiesNamed(cookieName) {
 		text, _, _ := strings.Cut(c.Value, ".")
-		end, _ := strconv.ParseInt(text, 10, 64) // 0 has passed
+		end, _ := strconv.ParseInt(text, 10, 64) // a malformed time yields 0, which has expired
 		if d.o.Clock.Now().Unix() < end && hmac.Equal([]byte(c.Value), []byte(p.cookie(secret, end))) {
 			return true
 		}
@@ -56,7 +56,8 @@ func (d *Door) unlock(w http.ResponseWriter, r *http.Request, secret string, p *
 	return false
 }
 
-// cookie is a value that opens the link until a Unix time. Nothing is stored, so it outlasts a failover.
+// cookie returns a signed value that unlocks the link until the Unix time end. It needs no state on the server,
+// so it survives a failover.
 func (p *Password) cookie(secret string, end int64) string {
 	text, mac := strconv.FormatInt(end, 10), hmac.New(sha256.New, p.Key)
 	mac.Write([]byte(secret + "." + text))
@@ -78,8 +79,8 @@ func (d *Door) takeForm(w http.ResponseWriter, r *http.Request, secret string, p
 	http.Redirect(w, r, r.URL.RequestURI(), http.StatusSeeOther)
 }
 
-// askPassword answers a request without the right password. err is nil if it had none. The answer
-// tells nothing of what the link leads to.
+// askPassword responds to a request without the right password. err is nil if the request had none. The
+// response reveals nothing about the link's target.
 func askPassword(w http.ResponseWriter, r *http.Request, err error) {
 	status, text := http.StatusUnauthorized, ""
 	switch {
@@ -92,7 +93,8 @@ func askPassword(w http.ResponseWriter, r *http.Request, err error) {
 	default:
 		status, text = http.StatusServiceUnavailable, "The password cannot be checked now. Try again later."
 	}
-	scheme, browser := "Basic", r.Header.Get("Sec-Fetch-Mode") != "" || strings.Contains(r.Header.Get("Accept"), "text/html")
+	browser := r.Header.Get("Sec-Fetch-Mode") != "" || strings.Contains(r.Header.Get("Accept"), "text/html")
+	scheme := "Basic"
 	if browser {
 		scheme = "Form" // Basic would open the browser's own dialog, which asks for a name
 	}

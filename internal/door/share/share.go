@@ -23,30 +23,32 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Prefix is where links lead: to Prefix, a secret, and within a directory the path below it.
+// Prefix starts the URL path of every link. It is followed by the link's secret and, for a directory, a path
+// within it.
 const Prefix = "/share/"
 
-// Link is a file or directory that visitors may use until a time.
+// Link gives visitors access to a file or directory until it expires.
 type Link struct {
-	ID      string // for people, no secret
+	ID      string // identifies the link in logs; not secret
 	Volume  string
-	Path    string // where it was when the link was made
+	Path    string // the target's path when the link was created
 	Ino     fsapi.Ino
 	Expires time.Time
-	// Credential grants the link's inode, as its Dir, while the link and its maker's rights last. It may
-	// allow more than the link: the door only reads, and adds files where Uploads says so.
+	// Credential returns a grant whose Dir is the link's inode, for as long as the link and its creator's
+	// rights are valid. The grant may allow more than the link does: the door itself only reads, and adds files
+	// if Uploads is set.
 	Credential access.Credential
 	Password   *Password         // nil: none
 	Uploads    *api.ShareUploads // nil: none are accepted
-	// Admit begins an upload, if Uploads is set: fsapi.TooBig, with a message for the visitor, if the link
-	// accepts no more files.
+	// Admit starts an upload, and is called only if Uploads is set. If the link accepts no more files, it
+	// returns fsapi.TooBig with a message for the visitor.
 	Admit func() (Ticket, error)
 }
 
-// blind reports whether visitors see nothing of what the link leads to.
-func (l *Link) blind() bool { return l.Uploads != nil && l.Uploads.UploadOnly }
+// uploadOnly reports whether the link hides the directory's name and contents from visitors.
+func (l *Link) uploadOnly() bool { return l.Uploads != nil && l.Uploads.UploadOnly }
 
-// methods are those that the link answers.
+// methods returns the HTTP methods that the link allows.
 func (l *Link) methods() []string {
 	list := []string{http.MethodGet, http.MethodHead}
 	if l.Password != nil {
@@ -60,7 +62,7 @@ func (l *Link) methods() []string {
 
 // Options of New.
 type Options struct {
-	// Find is the link of a secret: fsapi.NotExist where there is none, or it is over.
+	// Find returns the link with a secret, or fsapi.NotExist if it is unknown or has expired.
 	Find       func(ctx context.Context, secret string) (Link, error)
 	Access     *access.Checker
 	Thumbnails *thumbnail.Maker
@@ -76,28 +78,29 @@ func New(o Options) *Door { return &Door{o} }
 
 var cred = &fsapi.Cred{Door: fsapi.ParseDoor("share")}
 
-// place is what a request asks for.
-type place struct {
+// resource is the file or directory that a request refers to.
+type resource struct {
 	fs    *access.View
 	link  Link
-	below string // path within the link; "": what it is of
+	below string // path relative to the link's target; "" for the target itself
 	attr  fsapi.Attr
 }
 
-// ServeHTTP serves what is below Prefix.
+// ServeHTTP serves the paths below Prefix.
 func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
-	h.Set("Referrer-Policy", "no-referrer") // the address is the secret
+	h.Set("Referrer-Policy", "no-referrer") // the URL is the secret
 	h.Set("X-Robots-Tag", "noindex")
 	h.Set("Cache-Control", "no-cache")
 	secret, below, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, Prefix), "/")
 	link, err := d.o.Find(r.Context(), secret)
-	audit.Note(r.Context(), func(e *audit.Event) { // not the address, which is the secret
+	audit.Note(r.Context(), func(e *audit.Event) { // the URL must not be logged
 		e.Action, e.Resource = "read by link", link.Volume+":"+path.Join(link.Path, below)
 		if r.Method == http.MethodPut {
 			e.Action = "upload by link"
 		}
-		if e.User = "link/" + link.ID; err != nil {
+		e.User = "link/" + link.ID
+		if err != nil {
 			e.User, e.Resource = "", ""
 		}
 	})
@@ -112,8 +115,10 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		http.Error(w, text, http.StatusMethodNotAllowed)
 	case link.Password == nil || d.unlock(w, r, secret, link.Password):
+		// A program that saves by rename may have replaced the shared file since Find. Retry while the link
+		// resolves to a new inode.
 		for err = d.serve(w, r, link, below); gone(err); err = d.serve(w, r, link, below) {
-			was := link.Ino // the file may have been saved since it was found
+			was := link.Ino
 			if link, _ = d.o.Find(r.Context(), secret); link.Ino == 0 || link.Ino == was {
 				break
 			}
@@ -124,7 +129,7 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serve answers a visitor who may use a link, unless it returns an error.
+// serve handles a request that has passed the password check. If it returns an error, it has written no response.
 func (d *Door) serve(w http.ResponseWriter, r *http.Request, link Link, below string) error {
 	who := &access.Principal{Credential: link.Credential, Conditions: httpdoor.Conditions(r)}
 	ctx, done := d.o.Access.Hold(r.Context(), who)
@@ -135,7 +140,7 @@ func (d *Door) serve(w http.ResponseWriter, r *http.Request, link Link, below st
 	if r.Method == http.MethodPut {
 		below, name = path.Split(below)
 	}
-	var p *place
+	var p *resource
 	var failed error // after the response was begun
 	err := vfs.ReadCurrent(ctx, func() (_ fsapi.Attr, err error) {
 		if p, err = d.find(ctx, who, link, below); err != nil {
@@ -161,7 +166,7 @@ func (d *Door) serve(w http.ResponseWriter, r *http.Request, link Link, below st
 	})
 	if failed != nil {
 		d.o.Log.Warn("share: response cut short", "link", link.ID, "err", failed)
-		panic(http.ErrAbortHandler) // nobody is to take a part for the whole
+		panic(http.ErrAbortHandler) // the client must not take a truncated body for a complete one
 	}
 	return err
 }
@@ -173,7 +178,7 @@ func (d *Door) refuse(w http.ResponseWriter, err error) {
 	refuseRead(w, err)
 }
 
-// gone reports whether an error means that the link does not lead there, or no longer.
+// gone reports whether err means that the target does not exist or is not accessible through the link.
 func gone(err error) bool {
 	return slices.Contains([]fsapi.Kind{fsapi.NotExist, fsapi.NotDir, fsapi.Stale, fsapi.Access, fsapi.Unauthorized}, fsapi.KindOf(err))
 }
@@ -186,8 +191,9 @@ func refuseRead(w http.ResponseWriter, err error) {
 	http.Error(w, "This cannot be read now. Try again later.", httpdoor.StatusOf(w.Header(), err))
 }
 
-// find goes name by name, and not through symlinks, which may lead out of what is shared.
-func (d *Door) find(ctx context.Context, who *access.Principal, link Link, below string) (*place, error) {
+// find resolves a path within a link, one name at a time. It follows no symlinks, which could lead out of the
+// shared tree.
+func (d *Door) find(ctx context.Context, who *access.Principal, link Link, below string) (*resource, error) {
 	g, err := who.Credential()
 	if err != nil {
 		return nil, err
@@ -196,8 +202,8 @@ func (d *Door) find(ctx context.Context, who *access.Principal, link Link, below
 	if err != nil {
 		return nil, err
 	}
-	p := &place{fs: fs, link: link, below: strings.Trim(below, "/")}
-	if link.blind() && p.below != "" {
+	p := &resource{fs: fs, link: link, below: strings.Trim(below, "/")}
+	if link.uploadOnly() && p.below != "" {
 		return nil, fsapi.Errorf(fsapi.NotExist, "the link is for uploads only")
 	}
 	if p.attr, err = fs.Getattr(ctx, g.Dir); err != nil {
@@ -213,53 +219,52 @@ func (d *Door) find(ctx context.Context, who *access.Principal, link Link, below
 			}
 		}
 	}
-	if !shown(&p.attr) {
+	if !shareable(&p.attr) {
 		return nil, fsapi.Errorf(fsapi.NotExist, "%s is neither a file nor a directory", p.below)
 	}
 	return p, nil
 }
 
-func shown(a *fsapi.Attr) bool {
+func shareable(a *fsapi.Attr) bool {
 	return a.Type == fsapi.TypeRegular || a.Type == fsapi.TypeDirectory
 }
 
-func (p *place) name() string {
+func (p *resource) name() string {
 	if name := path.Base(path.Join(p.link.Path, p.below)); name != "/" {
 		return name
 	}
 	return p.link.Volume
 }
 
-// folder answers for a directory. An error is one after the beginning of the answer.
-func (p *place) folder(w http.ResponseWriter, r *http.Request) error {
+// folder serves a directory as a page or a zip file. It returns only errors that occur after the response has begun.
+func (p *resource) folder(w http.ResponseWriter, r *http.Request) error {
 	switch {
-	case r.URL.Query().Has("zip") && !p.link.blind():
+	case r.URL.Query().Has("zip") && !p.link.uploadOnly():
 		w.Header().Set("Content-Type", "application/zip")
 		w.Header().Set("Content-Disposition", Attachment(p.name()+".zip"))
 		if r.Method == http.MethodHead {
 			return nil
 		}
 		return httpdoor.Zip(r.Context(), w, p.fs, cred, p.attr.Ino, p.name())
-	case !strings.HasSuffix(r.URL.Path, "/"): // else the links of the page lead elsewhere
+	case !strings.HasSuffix(r.URL.Path, "/"): // the page's relative links need the trailing slash
 		http.Redirect(w, r, (&url.URL{Path: r.URL.Path + "/"}).String(), http.StatusSeeOther)
 		return nil
 	}
 	return p.directory(w, r)
 }
 
-// Attachment is the header Content-Disposition of a file that is to be saved under a name
-// (RFC 6266).
+// Attachment returns the Content-Disposition that makes a browser save a file under name (RFC 6266).
 func Attachment(name string) string {
 	return mime.FormatMediaType("attachment", map[string]string{"filename": strings.ToValidUTF8(name, "_")})
 }
 
-// file answers with one version of a file. Its results are those of httpdoor.Content.Serve.
-func (p *place) file(w http.ResponseWriter, r *http.Request) (sent bool, err error) {
+// file serves one consistent version of a file. Its results are those of httpdoor.Content.Serve.
+func (p *resource) file(w http.ResponseWriter, r *http.Request) (sent bool, err error) {
 	f, a, err := httpdoor.OpenContent(r.Context(), p.fs, cred, p.attr.Ino, vfs.OpenRead)
 	if err != nil {
 		return false, err
 	}
-	defer func() { _ = f.Close() }() // reading said what went wrong
+	defer func() { _ = f.Close() }() // nothing was written
 	c := httpdoor.NewContent(r.Context(), f, a.Size)
 	kind := cmp.Or(httpdoor.MediaType(p.name()), "application/octet-stream")
 	httpdoor.SetType(w.Header(), kind)
@@ -268,7 +273,7 @@ func (p *place) file(w http.ResponseWriter, r *http.Request) (sent bool, err err
 	}
 	w.Header().Set("ETag", httpdoor.ETag(&a))
 	sent, err = c.Serve(w, r, p.name(), a.Mtime)
-	if err != nil && !sent && !errors.Is(err, vfs.ErrChanged) { // the cause names drives, which are not a visitor's business
+	if err != nil && !sent && !errors.Is(err, vfs.ErrChanged) { // hide the cause from the visitor, as it names drives
 		http.Error(w, "The server cannot read this file: its data is lost or unreachable. Tell whoever gave you the link.", httpdoor.StatusOf(w.Header(), err))
 		return true, nil
 	}

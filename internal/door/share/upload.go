@@ -20,27 +20,28 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Ticket is one file's part of what a link accepts. Only one goroutine uses it.
+// Ticket reserves a part of a link's upload limits for one file. It need not be safe for concurrent use.
 type Ticket interface {
-	// Take reserves further bytes: fsapi.TooBig, with a message for the visitor, beyond the link's limit.
+	// Take reserves more bytes. Beyond the link's limit it returns fsapi.TooBig with a message for the visitor.
 	Take(bytes int64) error
-	// Store counts the file and its bytes against the link, and then calls name. If that fails, they
-	// no longer count.
+	// Store charges the file and its bytes to the link, and then calls name, which gives the file its final
+	// name. If name fails, Store undoes the charge.
 	Store(ctx context.Context, name func() error) error
-	// Close frees what was reserved and not stored.
+	// Close releases the reservation, unless Store has charged it.
 	Close()
 }
 
 const (
-	// maxUploadName leaves room, in bytes, for the number that tells files of one name apart.
+	// maxUploadName is the longest name in bytes. It leaves space for the suffix that makes a duplicate name unique.
 	maxUploadName = fsapi.MaxName - 15
-	// numbered is how many names get a counter. Further ones get a random part, so that the search ends.
-	numbered = 50
+	// maxNumbered is the highest numeric suffix. Further duplicates get a random one, which bounds the search.
+	maxNumbered = 50
 	// stallTimeout ends an upload that sends nothing, as it holds a part of the link's limits.
 	stallTimeout = 2 * time.Minute
 )
 
-// checkName refuses names that would hide a file, or that programs and Strake give a meaning to.
+// checkName returns a message for the visitor if name is not acceptable, and otherwise "". It refuses names
+// that would hide the file, or that have a special meaning to programs or to Strake.
 func checkName(name string) string {
 	switch {
 	case name == "":
@@ -56,7 +57,7 @@ func checkName(name string) string {
 }
 
 // upload answers the PUT of a new file into the directory p.
-func (d *Door) upload(w http.ResponseWriter, r *http.Request, p *place, name string) {
+func (d *Door) upload(w http.ResponseWriter, r *http.Request, p *resource, name string) {
 	wrong := checkName(name)
 	if r.Header.Get("Content-Range") != "" || r.Header.Get("Content-Encoding") != "" {
 		wrong = "Send the whole file as it is, without Content-Range or Content-Encoding."
@@ -65,13 +66,13 @@ func (d *Door) upload(w http.ResponseWriter, r *http.Request, p *place, name str
 		http.Error(w, wrong, http.StatusBadRequest)
 		return
 	}
-	u := upload{place: p, ctx: r.Context(), wanted: name}
+	u := upload{resource: p, ctx: r.Context(), wanted: name}
 	if err := u.store(w, r, d.o.Access.FileMode()); err != nil {
 		d.refuseUpload(w, err)
 		return
 	}
 	text := name + " was received"
-	if u.name != name && !p.link.blind() { // else it would tell which names are taken
+	if u.name != name && !p.link.uploadOnly() { // an upload-only link must not reveal which names exist
 		text += " as " + u.name
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -80,7 +81,7 @@ func (d *Door) upload(w http.ResponseWriter, r *http.Request, p *place, name str
 	_, _ = fmt.Fprintln(w, text) // the visitor may have gone
 }
 
-// refuseUpload says what went wrong without paths, quotas and drives, which are not a visitor's business.
+// refuseUpload responds with an error that reveals no paths, quotas or drives to the visitor.
 func (d *Door) refuseUpload(w http.ResponseWriter, err error) {
 	kind, text := fsapi.KindOf(err), "This cannot be stored now. Try again later."
 	var limit *limitError
@@ -102,7 +103,7 @@ func (d *Door) refuseUpload(w http.ResponseWriter, err error) {
 	http.Error(w, text, httpdoor.StatusOf(w.Header(), fsapi.Wrap(kind, err, "upload")))
 }
 
-// limitError is a refusal by a Ticket, which the visitor may read.
+// limitError wraps a refusal by the link's limits, whose text may be shown to the visitor.
 type limitError struct{ error }
 
 func limited(err error) error {
@@ -112,12 +113,13 @@ func limited(err error) error {
 	return err
 }
 
-// upload is one file on its way into a directory.
+// upload is the state of one upload. It never replaces a file, and gets its name only when it is complete and
+// durable.
 type upload struct {
-	*place
+	*resource
 	ctx    context.Context
 	wanted string
-	name   string // free when last looked at
+	name   string // the candidate name, which was unused when last checked
 	tried  int
 }
 
@@ -147,7 +149,7 @@ func (u *upload) store(w http.ResponseWriter, r *http.Request, mode uint32) erro
 		err = f.Sync(u.ctx, false)
 	}
 	if err == nil {
-		err = ticket.Store(u.ctx, func() error { return u.claim(temp) })
+		err = ticket.Store(u.ctx, func() error { return u.commit(temp) })
 	}
 	if err == nil {
 		return errors.Join(f.Close(), u.fs.SyncDir(u.ctx, cred, dir))
@@ -155,14 +157,14 @@ func (u *upload) store(w http.ResponseWriter, r *http.Request, mode uint32) erro
 	return errors.Join(err, f.Close(), u.fs.Discard(u.ctx, cred, dir, temp))
 }
 
-// findName goes on to the next name that nothing has: "a.txt", "a (2).txt" and so on.
+// findName advances u.name to the next unused name: "a.txt", "a (2).txt" and so on.
 func (u *upload) findName() error {
 	ext := path.Ext(u.wanted)
 	for stem := strings.TrimSuffix(u.wanted, ext); ; {
 		switch u.tried++; {
 		case u.tried == 1:
 			u.name = u.wanted
-		case u.tried <= numbered:
+		case u.tried <= maxNumbered:
 			u.name = stem + " (" + strconv.Itoa(u.tried) + ")" + ext
 		default:
 			u.name = stem + " (" + strings.ToLower(rand.Text()[:8]) + ")" + ext
@@ -175,8 +177,8 @@ func (u *upload) findName() error {
 	}
 }
 
-// claim renames the temporary file, and replaces nothing.
-func (u *upload) claim(temp string) error {
+// commit renames the temporary file to u.name, or to the next unused name if that has been taken meanwhile.
+func (u *upload) commit(temp string) error {
 	for {
 		err := u.fs.Rename(u.ctx, cred, u.attr.Ino, temp, u.attr.Ino, u.name, vfs.RenameNoReplace)
 		if !errors.Is(err, fsapi.Exist) {
@@ -188,12 +190,12 @@ func (u *upload) claim(temp string) error {
 	}
 }
 
-// meter reads a body, and takes its bytes from a ticket.
+// meter reads a request body, and reserves the bytes that exceed the reservation so far.
 type meter struct {
 	body    io.Reader
 	conn    *http.ResponseController
 	ticket  Ticket
-	ahead   int64 // bytes taken and not read yet
+	ahead   int64 // bytes reserved but not yet read
 	refused error
 }
 
@@ -204,8 +206,11 @@ func (m *meter) Read(p []byte) (int, error) {
 	if errors.Is(err, io.EOF) {
 		_ = m.conn.SetReadDeadline(time.Time{}) // storing may take longer
 	}
-	if m.ahead -= int64(n); m.ahead < 0 {
-		if m.refused, m.ahead = limited(m.ticket.Take(-m.ahead)), 0; m.refused != nil {
+	m.ahead -= int64(n)
+	if m.ahead < 0 {
+		m.refused = limited(m.ticket.Take(-m.ahead))
+		m.ahead = 0
+		if m.refused != nil {
 			return 0, m.refused
 		}
 	}
