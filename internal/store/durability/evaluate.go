@@ -65,6 +65,7 @@ func Evaluate(s System) (Result, error) {
 		}
 	}
 	s.countOnce(r.Terms)
+	r.Terms = s.mergeAges(r.Terms)
 	slices.SortStableFunc(r.Terms, func(a, b Term) int { return cmp.Compare(b.Rate, a.Rate) })
 	for _, t := range r.Terms {
 		rate += t.Rate
@@ -85,6 +86,25 @@ func (s *System) countOnce(terms []Term) {
 			}
 		}
 	}
+}
+
+// mergeAges joins the terms of adjacent ages that describe the same events. countOnce leaves such an event with
+// the youngest data, so a fire would otherwise seem to lose only that. terms must be ordered by age.
+func (s *System) mergeAges(terms []Term) (merged []Term) {
+	for _, t := range terms {
+		i := slices.IndexFunc(merged, func(younger Term) bool {
+			return younger.Age[1] == t.Age[0] && s.hasCauses(&t, &younger) && s.hasCauses(&younger, &t)
+		})
+		if i < 0 {
+			merged = append(merged, t)
+			continue
+		}
+		t.Age[0] = merged[i].Age[0]
+		t.Rate += merged[i].Rate
+		t.Segments += merged[i].Segments
+		merged[i] = t
+	}
+	return merged
 }
 
 // hasCauses reports whether each cause of o is the same event as one of t.
@@ -116,8 +136,9 @@ type age struct {
 	copies   []int
 }
 
-// ages are those of the data, from the youngest. What is pending is as much as
-// comes in within the time.
+// ages divides the data into ranges of age with the same copies, the youngest first. A bounded range holds the
+// data that is written during its length, up to the stored amount in total. The last range holds all stored
+// data, even in a store that was filled a moment ago: that data spends the rest of the year there.
 func (s *System) ages() (ages []age) {
 	edges := []float64{0}
 	for _, c := range s.Copies {
@@ -127,11 +148,11 @@ func (s *System) ages() (ages []age) {
 	edges = append(slices.Compact(edges), math.Inf(1))
 	rest := s.segments()
 	for i, from := range edges[:len(edges)-1] {
-		a := age{from: from, to: edges[i+1], segments: rest}
+		a := age{from: from, to: edges[i+1], segments: s.segments()}
 		if !math.IsInf(a.to, 1) {
 			a.segments = min(rest, s.Ingest.Value*secondsAYear*(a.to-from)/float64(s.Segment))
+			rest -= a.segments
 		}
-		rest -= a.segments
 		for j, c := range s.Copies {
 			if c.Pending.Value <= from && (c.Until.Value == 0 || from < c.Until.Value) {
 				a.copies = append(a.copies, j)

@@ -350,3 +350,25 @@ func (r *Result) Dominant() (Term, bool) {
 	}
 	return r.Terms[0], true
 }
+
+// Each failure is listed with all the data that it loses, however much is being written.
+func TestTermsNameAllDataAtRisk(t *testing.T) {
+	minute := given(Years(time.Minute))
+	for _, ingest := range []float64{1e3, 1e7, 1e9} { // the last writes more in a minute than is stored
+		s := System{Bytes: 1e9, Segment: 64 << 20, Ingest: given(ingest), SiteLoss: given(1e-3), Copies: []Copy{
+			{Name: "hot", Site: "house", Until: minute, Drives: drives(1, 1, 2, 0.02, 0.01)},
+			{Name: "cold", Site: "house", Pending: minute, Drives: drives(1, 0, 1, 0.02, 0.01)},
+		}}
+		r := evaluate(t, s)
+		rates := map[string]float64{}
+		for _, term := range r.Terms {
+			rates[term.Explain([]string{"hot", "cold"})] = term.Rate
+		}
+		if !near(rates["all data: cold: loss of the site"], hazard(1e-3), 1e-9) || rates["data of the last 1 minute: hot: loss of the site"] != 0 {
+			t.Errorf("%v B/s: a fire must take all data: %v", ingest, rates)
+		}
+		if !near(rates["data older than 1 minute: cold: drive failures"], hazard(0.02), 1e-9) || r.Loss < 0.02 {
+			t.Errorf("%v B/s: the only permanent drive is left out of %v: %v", ingest, r.Loss, rates)
+		}
+	}
+}
