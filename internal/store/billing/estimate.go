@@ -22,7 +22,8 @@ func Estimate(b *api.BucketUse, own []config.Price) *api.BucketCost {
 	return &api.BucketCost{Total: c.Total(), Storage: c.Storage, Downloads: c.Downloads, Requests: c.Requests, Currency: l.Currency, Prices: source}
 }
 
-// DownloadCost returns, for people, what it would add to a bucket's cost to download bytes more; "": that is not known.
+// DownloadCost describes the additional cost of downloading bytes from a bucket. It returns "" if no prices are
+// known.
 func DownloadCost(b api.BucketUse, bytes int64, own []config.Price) string {
 	before := Estimate(&b, own)
 	if before == nil {
@@ -32,8 +33,8 @@ func DownloadCost(b api.BucketUse, bytes int64, own []config.Price) string {
 	return price.Format(Estimate(&b, own).Total-before.Total, before.Currency) + " at " + before.Prices
 }
 
-// UnusedPrices says, for people, which of the owner's prices name neither a provider nor anything in list; "": none. The
-// configuration cannot refuse them, since drives come and go.
+// UnusedPrices returns a warning about configured prices that match no provider, and no bucket or drive in list,
+// or "" if all match. Validation cannot reject them, since drives are added and removed at run time.
 func UnusedPrices(list []api.BucketUse, own []config.Price) string {
 	var unused []string
 	for _, p := range own {
@@ -45,10 +46,12 @@ func UnusedPrices(list []api.BucketUse, own []config.Price) string {
 	if len(unused) == 0 {
 		return ""
 	}
-	return "[[price]] for " + strings.Join(unused, ", ") + " is not used: give the name of a bucket drive, a bucket as shown here, or a provider, and restart the server"
+	return "[[price]] for " + strings.Join(unused, ", ") +
+		" is not used: give the name of a bucket drive, a bucket as shown here, or a provider, and restart the server"
 }
 
-// pricesOf returns the prices of a bucket, and whose they are; "": there are none.
+// pricesOf returns a bucket's list prices, overridden by the first configured entry that names one of its
+// drives, the bucket or its provider. source describes their origin, and is "" if no prices are known.
 func pricesOf(b *api.BucketUse, own []config.Price) (l price.List, source string) {
 	l, known := price.ByURL(b.Bucket)
 	names := append(slices.Clone(b.Drives), b.Bucket, l.ID)

@@ -45,8 +45,9 @@ func (all months) add(month, bucket string, use monthUse) {
 
 // Ledger adds the counts of a Meter to the monthly totals in the metadata. Safe for concurrent use.
 type Ledger struct {
-	// Shared is the engine, if the metadata is in a bucket or in TiKV. Set it before Run. A stop waits for every batch to
-	// get there, so counts are saved with other batches that are on their way, and only if it answers.
+	// Shared is the engine if the metadata is in a bucket or in TiKV. Set it before Run. A shutdown waits until
+	// every batch is uploaded. So that counts do not delay it, they are saved along with other pending batches,
+	// and only if the engine responds.
 	Shared interface {
 		DurableSeq() kv.Seq
 		CheckFence(context.Context) error
@@ -58,7 +59,7 @@ type Ledger struct {
 	clock   clock.Clock
 
 	mu      sync.Mutex
-	taken   map[string]api.BucketCounts // of the meter's totals: those in unsaved or in the metadata; guarded by mu
+	taken   map[string]api.BucketCounts // the meter's totals at the last collectLocked; guarded by mu
 	unsaved months                      // guarded by mu
 }
 
@@ -77,7 +78,8 @@ func (l *Ledger) collectLocked() {
 		}
 		l.unsaved.add(monthOf(now), bucket, monthUse{now.Unix(), api.BucketCounts{
 			Puts: c.Puts - was.Puts, Gets: c.Gets - was.Gets, Heads: c.Heads - was.Heads, Lists: c.Lists - was.Lists, Deletes: c.Deletes - was.Deletes,
-			Uploaded: c.Uploaded - was.Uploaded, Downloaded: c.Downloaded - was.Downloaded, BackgroundDownloaded: c.BackgroundDownloaded - was.BackgroundDownloaded,
+			Uploaded: c.Uploaded - was.Uploaded, Downloaded: c.Downloaded - was.Downloaded,
+			BackgroundDownloaded: c.BackgroundDownloaded - was.BackgroundDownloaded,
 		}})
 	}
 	l.taken = totals
@@ -118,7 +120,9 @@ func (l *Ledger) Month(ctx context.Context, inUse ...string) (list []api.BucketU
 	}
 	for _, bucket := range slices.Sorted(maps.Keys(all[month])) {
 		use := all[month][bucket]
-		list = append(list, api.BucketUse{Bucket: bucket, Drives: []string{}, Month: month, Since: time.Unix(use.Since, 0), BucketCounts: use.BucketCounts})
+		list = append(list, api.BucketUse{
+			Bucket: bucket, Drives: []string{}, Month: month, Since: time.Unix(use.Since, 0), BucketCounts: use.BucketCounts,
+		})
 	}
 	return list, err
 }
@@ -156,17 +160,19 @@ func (l *Ledger) save(ctx context.Context) error {
 	return err
 }
 
-// A save is itself copied to buckets, and an idle store polls them. Neither may cause the next save, so counts are saved
-// right after another change of the metadata, and on their own only after more traffic than those two can make in days.
+// Saving the counts causes bucket requests, and so does an idle store's polling. Neither must trigger the next
+// save. So counts are saved right after another change of the metadata, and on their own only after manyBytes of
+// traffic, which those two sources take days to reach.
 const (
 	pollInterval = time.Second
-	saveInterval = 30 * time.Second // at least, between saves
-	fewRequests  = 8                // that are not saved sooner than after lateInterval
+	saveInterval = 30 * time.Second // minimum time between saves
+	fewRequests  = 8                // fewer requests than this wait for lateInterval
 	lateInterval = time.Hour
 	manyBytes    = 16 << 20
 )
 
-// CatchUp saves the counts now if Run would save them after the next change of the metadata. A save that fails is made up for.
+// CatchUp saves the counts now if Run would save them after the next change of the metadata. After a failure
+// they remain for the next save.
 func (l *Ledger) CatchUp(ctx context.Context) {
 	if l.due(true, saveInterval) {
 		_ = l.save(ctx)
@@ -189,7 +195,8 @@ func (l *Ledger) due(changed bool, age time.Duration) bool {
 	return false
 }
 
-// Run saves the counts until ctx ends, and once more then. A save that fails is made up for by the next. It returns nil.
+// Run saves the counts periodically, and once more when ctx ends. After a failure they remain for the next save.
+// It always returns nil.
 func (l *Ledger) Run(ctx context.Context) error {
 	var saved time.Time
 	if l.Shared != nil {
@@ -198,9 +205,9 @@ func (l *Ledger) Run(ctx context.Context) error {
 	for seq := l.lastSeq(); clock.Sleep(ctx, clock.Aligned(l.clock), pollInterval) == nil; seq = l.lastSeq() {
 		changed := l.lastSeq() != seq && (l.Shared == nil || l.Shared.DurableSeq() < l.lastSeq())
 		if now := l.clock.Now(); l.due(changed, now.Sub(saved).Abs()) {
-			_, saved = l.save(ctx), now // those who watch the metadata report why
+			_, saved = l.save(ctx), now // failures of the metadata are reported elsewhere
 		}
 	}
-	_ = l.save(ctx) // a leader that has lost its term cannot
+	_ = l.save(ctx) // fails if this node is no longer the leader
 	return nil
 }

@@ -1,4 +1,4 @@
-// Package billing counts what a store asks of its buckets in each month, and estimates the cost (D26).
+// Package billing counts a store's bucket requests and traffic by month, and estimates their cost (D26).
 //
 // It owns: the counters of a process, their monthly totals in the metadata, and how the configuration overrides list
 // prices. It must not know what the requests are for. It starts no goroutine.
@@ -49,15 +49,17 @@ func (m *Meter) totals() map[string]api.BucketCounts {
 		r, bucket := counts.Requests(), m.BucketOf(where)
 		sum := all[bucket]
 		sum.Add(api.BucketCounts{
-			Puts: r.Puts, Gets: r.Gets, Heads: r.Heads, Lists: r.Lists, Deletes: r.Deletes, Uploaded: r.Sent, Downloaded: r.Read, BackgroundDownloaded: r.ReadInBackground,
+			Puts: r.Puts, Gets: r.Gets, Heads: r.Heads, Lists: r.Lists, Deletes: r.Deletes,
+			Uploaded: r.Sent, Downloaded: r.Read, BackgroundDownloaded: r.ReadInBackground,
 		})
 		all[bucket] = sum
 	}
 	return all
 }
 
-// BucketOf returns the URL of the bucket that a place is in: without the prefix, and with only the parameters that
-// decide who bills it and how. A directory has no prefix, except for the parts of a store and of its metadata groups.
+// BucketOf reduces a URL to the bucket that is billed for it. It drops the prefix, and all parameters that do
+// not affect the price. A file:// directory counts as a bucket of its own, except for the subdirectories of a
+// store and of its metadata groups.
 func (m *Meter) BucketOf(where string) string {
 	u, err := url.Parse(where)
 	if err != nil {

@@ -21,14 +21,14 @@ import (
 	"github.com/strakefs/strake/internal/store/billing"
 )
 
-// Parts of a bucket that holds everything, below the URL.
+// The prefixes, called parts, below the URL of a bucket that holds a whole store.
 const (
 	BucketKeys = "keys"  // the keyring
 	BucketMeta = "meta"  // the metadata engine's
 	BucketData = "drive" // the first drive
 )
 
-// Below is the URL of a part of a bucket.
+// Below returns the URL of a part of the bucket at raw.
 func Below(raw, part string) (string, error) {
 	if err := objecturl.All().Check(raw); err != nil {
 		return "", fsapi.Errorf(fsapi.KindOf(err), "engine.url: %w", err)
@@ -44,7 +44,7 @@ func Below(raw, part string) (string, error) {
 // PartOpener opens a part of the bucket at a URL.
 type PartOpener func(ctx context.Context, raw, part string) (object.Store, error)
 
-// partsByURL returns the PartOpener for the URLs that people give.
+// partsByURL returns the default PartOpener, which counts its requests in meter.
 func partsByURL(meter *billing.Meter) PartOpener {
 	return func(ctx context.Context, raw, part string) (object.Store, error) {
 		where, err := Below(raw, part)
@@ -55,8 +55,9 @@ func partsByURL(meter *billing.Meter) PartOpener {
 	}
 }
 
-// OpenSharedDir opens the data directory of a store that is in a bucket or a TiKV cluster:
-// its lock, and the keyring that is there. Where there is none it is made by openKeys.
+// OpenSharedDir locks the data directory of a store that is in a bucket or TiKV cluster, and caches the store's
+// keyring in it. It refuses a partly loaded or partly lost store. For a new store, openKeys creates the keyring
+// afterwards.
 func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 	if err := n.refuseOwnStore(); err != nil {
 		return err
@@ -73,13 +74,13 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 	n.OnClose(store.Close)
 	keys := n.KeyringIn(ctx, store)
 	n.Shared, n.KeyFS = keys, keys
-	data, err := n.firstAnswer(ctx, mode, keys.Load)
+	data, err := n.loadWithRetry(ctx, mode, keys.Load)
 	if err == nil || errors.Is(err, fsapi.NotExist) {
 		var merr error
-		if n.left, merr = RefusePart(ctx, store, n.Config.Engine.URL, err == nil); merr != nil {
+		if n.finishedLoad, merr = RefusePart(ctx, store, n.Config.Engine.URL, err == nil); merr != nil {
 			return merr
 		}
-		if merr = refuseRemains(ctx, n, err == nil); merr != nil {
+		if merr = refuseDamagedBucket(ctx, n, err == nil); merr != nil {
 			return merr
 		}
 	}
@@ -98,7 +99,7 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 	case err != nil:
 		return err
 	}
-	if err := n.wantPassword(data); err != nil {
+	if err := n.requirePassword(data); err != nil {
 		return err
 	}
 	if cached, err := osfs.ReadFile(n.FS, n.Dir.Keyring()); err == nil && bytes.Equal(cached, data) {
@@ -107,8 +108,8 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, n.Dir.Keyring(), data, 0o600), "write "+n.Dir.Keyring())
 }
 
-// refuseRemains keeps a bucket that has lost its keyring, or all of its metadata, from being taken for a new one (D27).
-func refuseRemains(ctx context.Context, n *Node, hasKeyring bool) error {
+// refuseDamagedBucket keeps a bucket that has lost its keyring, or all of its metadata, from being taken for a new one (D27).
+func refuseDamagedBucket(ctx context.Context, n *Node, hasKeyring bool) error {
 	if n.Config.Engine.TiKV() {
 		return nil
 	}
@@ -129,31 +130,32 @@ func refuseRemains(ctx context.Context, n *Node, hasKeyring bool) error {
 		"or restore a metadata backup under a new prefix with 'strake meta restore'. For a new store, give an empty prefix", n.Config.Engine.URL, lost)
 }
 
-// A server that had the bucket before waits for it at a start.
+// A server that has used the bucket before waits for it at startup.
 const (
-	// answerTime is how long.
-	answerTime = 10 * time.Minute
-	// answerPause is between two attempts, of which each is made of several.
-	answerPause = 2 * time.Second
+	// bucketWait bounds the wait.
+	bucketWait = 10 * time.Minute
+	// bucketRetryInterval separates the attempts, each of which has retries of its own.
+	bucketRetryInterval = 2 * time.Second
 )
 
-// firstAnswer reads the keyring of the bucket that holds the whole store. A server that
-// had it before, as its cache shows, waits for a bucket that does not answer; one that
-// is new says so soon, for its URL may be wrong.
-func (n *Node) firstAnswer(ctx context.Context, mode Mode, load func() ([]byte, error)) ([]byte, error) {
+// loadWithRetry calls load to read the keyring from the bucket. If a cached keyring shows that this server has
+// used the bucket before, it retries while the bucket is unavailable. A new server fails at once, since its URL
+// may be wrong.
+func (n *Node) loadWithRetry(ctx context.Context, mode Mode, load func() ([]byte, error)) ([]byte, error) {
 	_, missing := n.FS.Stat(n.Dir.Keyring())
 	if mode == OpenExisting || missing != nil && os.IsNotExist(missing) {
 		return load()
 	}
-	for begin, said := n.Clock.Now(), false; ; said = true {
+	for begin, logged := n.Clock.Now(), false; ; logged = true {
 		data, err := load()
-		if fsapi.FailureOf(err) != fsapi.FailureUnavailable || fsapi.KindOf(err) == fsapi.NoDevice || n.Clock.Now().Sub(begin) >= answerTime {
+		if fsapi.FailureOf(err) != fsapi.FailureUnavailable || fsapi.KindOf(err) == fsapi.NoDevice || n.Clock.Now().Sub(begin) >= bucketWait {
 			return data, err
 		}
-		if !said {
-			n.Log.Warn("the bucket that holds the store does not answer: the start waits for it", "store", n.Config.Engine.URL, "at most", answerTime, "err", err)
+		if !logged {
+			n.Log.Warn("the bucket that holds the store does not answer: the start waits for it",
+				"store", n.Config.Engine.URL, "at most", bucketWait, "err", err)
 		}
-		if clock.Sleep(ctx, n.Clock, answerPause) != nil {
+		if clock.Sleep(ctx, n.Clock, bucketRetryInterval) != nil {
 			return nil, err
 		}
 	}
@@ -162,9 +164,12 @@ func (n *Node) firstAnswer(ctx context.Context, mode Mode, load func() ([]byte, 
 // refuseOwnStore keeps a directory that holds a store from becoming a cache.
 func (n *Node) refuseOwnStore() error {
 	if _, err := n.FS.Stat(n.Dir.Meta()); err == nil && n.Config.Engine.TiKV() {
-		return fsapi.Errorf(fsapi.Exist, "%s has metadata of its own, in %s: bring it to TiKV with strake meta dump and strake meta load, and move it away; or give another directory with --data", n.Dir.Path, n.Dir.Meta())
+		return fsapi.Errorf(fsapi.Exist,
+			"%s has metadata of its own, in %s: bring it to TiKV with strake meta dump and strake meta load, and move it away; "+
+				"or give another directory with --data", n.Dir.Path, n.Dir.Meta())
 	} else if err == nil {
-		return fsapi.Errorf(fsapi.Exist, "%s holds a store of its own: give another directory with --data, which is only a cache of the bucket", n.Dir.Path)
+		return fsapi.Errorf(fsapi.Exist,
+			"%s holds a store of its own: give another directory with --data, which is only a cache of the bucket", n.Dir.Path)
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+n.Dir.Path)
 	}
@@ -179,7 +184,7 @@ func (n *Node) refuseCache() error {
 	return nil
 }
 
-// dropCache forgets a keyring of another bucket than this one, which has none.
+// dropCache removes the cached keyring. The bucket has none, so the cached one belongs to another bucket.
 func (n *Node) dropCache() error {
 	err := n.FS.Remove(n.Dir.Keyring())
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -188,9 +193,9 @@ func (n *Node) dropCache() error {
 	return nil
 }
 
-// wantPassword says what is missing on a machine that has nothing yet to open the
-// bucket's keyring with.
-func (n *Node) wantPassword(data []byte) error {
+// requirePassword returns fsapi.Unauthorized, with advice, if this machine has no password or key at all to try on
+// the wrapped keyring in data.
+func (n *Node) requirePassword(data []byte) error {
 	given, err := n.GivenPassword()
 	if err != nil || given != nil || n.Asked != nil || n.Config.Keys.File != "" || len(n.Config.KMS) > 0 {
 		return err
@@ -206,20 +211,21 @@ func (n *Node) wantPassword(data []byte) error {
 	for _, w := range wraps {
 		names = append(names, w.Name)
 	}
-	return fsapi.Errorf(fsapi.Unauthorized, "%s holds a store that opens with: %s. Give the password with --password-file or in the environment variable %s. %s",
+	return fsapi.Errorf(fsapi.Unauthorized,
+		"%s holds a store that opens with: %s. Give the password with --password-file or in the environment variable %s. %s",
 		n.Config.Engine.URL, strings.Join(names, ", "), n.Config.Data.PasswordEnv, kitAdvice(n))
 }
 
-// TakeOver keeps a machine that had the bucket before from changing the keyring, as the
-// engine keeps it from changing the metadata, and ends the mark of a load.
+// TakeOver fences the bucket's previous writer off from the keyring, as the engine does for the metadata. It
+// also removes the marker that a completed load may have left.
 func (n *Node) TakeOver(ctx context.Context) error {
 	if err := n.Shared.fence(n.Log); err != nil {
 		return err
 	}
-	if n.left == nil {
+	if n.finishedLoad == nil {
 		return nil
 	}
-	return n.left.End(ctx)
+	return n.finishedLoad.End(ctx)
 }
 
 // BucketOptions opens the part of the bucket that holds the metadata, for an engine.

@@ -15,8 +15,8 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Layout of the object that holds the keyring in a bucket: magic, 16 random bytes
-// that make every writing of it another version, the keyring's file.
+// The keyring's object consists of the magic, 16 random bytes and the keyring file. The random bytes give every
+// write a new object version, which fencing relies on.
 const (
 	KeyringObject = "keyring"
 	keyringMagic  = "STRKKEYS"
@@ -24,9 +24,9 @@ const (
 	MaxKeyring    = 64 << 20 // bytes
 )
 
-// BucketKeyring is a file system on which the keyring's file is in the bucket
-// before it gets its name here: no key is used that another machine could not
-// find. The object has a twin. Safe for concurrent use.
+// BucketKeyring is an osfs.FS that uploads the keyring file to the bucket before it renames it into place
+// locally. So no key is ever used that another machine could not find. The object is stored twice (package
+// twin). Safe for concurrent use.
 type BucketKeyring struct {
 	osfs.FS
 	ctx         context.Context
@@ -36,12 +36,12 @@ type BucketKeyring struct {
 
 	mu      sync.Mutex    // held during I/O
 	known   []byte        // the object as this process read or wrote it last, or nil; guarded by mu
-	tried   []byte        // what it wrote last, whatever came of it; guarded by mu
+	tried   []byte        // the last write attempted, whose outcome may be unknown; guarded by mu
 	repairs []twin.Damage // made by the start, until a scrub reports them; guarded by mu
 }
 
-// KeyringIn is the keyring of a part of a bucket. ctx gives its requests their values;
-// its end does not end them.
+// KeyringIn returns the BucketKeyring in store. Its requests carry the values of ctx, but ignore its
+// cancellation.
 func (n *Node) KeyringIn(ctx context.Context, store object.Store) *BucketKeyring {
 	return &BucketKeyring{FS: n.FS, ctx: context.WithoutCancel(ctx), store: store, path: n.Dir.Keyring(), conditional: !n.Config.Engine.Lease}
 }
@@ -69,7 +69,8 @@ func (k *BucketKeyring) Load() ([]byte, error) {
 	defer k.mu.Unlock()
 	p, err := k.read(k.ctx)
 	if errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fsapi.Access) {
-		return nil, fsapi.Codef(fsapi.KindOf(err), fsapi.CodeBucketKeys, "%w. If the bucket's keys were changed, put the new ones into the environment, or run 'strake recover KIT --access-key ID'", err)
+		return nil, fsapi.Codef(fsapi.KindOf(err), fsapi.CodeBucketKeys, "%w. If the bucket's keys were changed, "+
+			"put the new ones into the environment, or run 'strake recover KIT --access-key ID'", err)
 	}
 	if err != nil {
 		return nil, err
@@ -136,7 +137,7 @@ func sameWrite(stored, body []byte) bool {
 	return body != nil && (bytes.Equal(stored[:middle], body[:middle]) || bytes.Equal(stored[middle:], body[middle:]))
 }
 
-// fence rewrites the keyring, so that a machine that had it before can no longer. That also repairs it.
+// fence rewrites the keyring, so that the previous writer's next Save fails. That also repairs a damaged copy.
 func (k *BucketKeyring) fence(log *slog.Logger) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()

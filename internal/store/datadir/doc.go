@@ -1,10 +1,8 @@
-// Package datadir is what a process has before it opens a store, whether it goes on to serve
-// it, to check it or to make it anew.
+// Package datadir manages the local state that a process needs before it can serve, check or rebuild a store.
 //
-// It owns: the layout of a data directory and its lock, the keyring with all that opens
-// it, and the parts of a bucket that holds a whole store. It must not know metadata,
-// drives' contents, volumes or doors: they belong to whoever runs the store, and that may
-// change while this process lives.
+// It owns the layout and lock of a data directory, the keyring with its passwords and keys, and the layout of a
+// bucket that holds a whole store. It must not know metadata, the content of drives, volumes or doors. Those
+// belong to the leader, which may change while this process runs.
 //
 // # Data directory
 //
@@ -14,11 +12,11 @@
 //	keyring        data keys, wrapped by a password, a key file, services
 //	NAME.copy      the second copy of a file that a start needs (vital.go)
 //	meta/          the metadata engine
-//	bucket/        instead of it, what is cached of the bucket that has everything
+//	bucket/        instead of meta/: the cache of a bucket that holds the whole store
 //	drives/main/   the first drive
-//	cluster/       instead of a store: the membership of a node that only lends its drives
-//	raft/          instead of meta/: metadata that is kept with other nodes
-//	groups/N/      the same again, of this node's part in another group of the cluster
+//	cluster/       the node's cluster membership
+//	raft/          instead of meta/: a voter's replicated metadata
+//	groups/N/      the same layout for this node's member of metadata group N
 //	run/           the administration socket, mode 0700
 //	token          the first bearer token, mode 0600
 //	credentials    the first access key, mode 0600

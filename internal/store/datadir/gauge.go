@@ -8,8 +8,8 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// gaugeAge is how long a measurement holds: less than the fastest writer needs to fill
-// the osfs.Capacity.Floor of the smallest disk.
+// gaugeAge is how long a measurement is cached. It is shorter than the fastest writer needs to use up the
+// osfs.Capacity.Floor of the smallest disk.
 const gaugeAge = 5 * time.Millisecond
 
 // Gauge measures the disk of a data directory, cheaply enough for every write. Safe for
@@ -30,7 +30,7 @@ func NewGauge(fs osfs.FS, dir string) *Gauge {
 	return g
 }
 
-// Capacity is the disk's, a few milliseconds old at most; zero if it cannot be measured.
+// Capacity returns the disk's capacity as of a few milliseconds ago, or zero if it cannot be measured.
 func (g *Gauge) Capacity() osfs.Capacity {
 	now, at := int64(time.Since(g.since)), g.at.Load()
 	if now-at < int64(gaugeAge) || !g.at.CompareAndSwap(at, now) {
@@ -44,11 +44,12 @@ func (g *Gauge) Capacity() osfs.Capacity {
 	return c
 }
 
-// Full is fsapi.NoSpace while less than the disk's floor is free, else nil.
+// Full returns fsapi.NoSpace if less than osfs.Capacity.Floor is free.
 func (g *Gauge) Full() error {
 	c := g.Capacity()
 	if c.Total == 0 || c.Avail >= c.Floor() {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NoSpace, "the disk of the metadata (%s) has %d bytes free, and %d must stay free: delete files and empty the trash, or free space on that disk", g.dir, c.Avail, c.Floor())
+	return fsapi.Errorf(fsapi.NoSpace, "the disk of the metadata (%s) has %d bytes free, and %d must stay free: "+
+		"delete files and empty the trash, or free space on that disk", g.dir, c.Avail, c.Floor())
 }

@@ -24,8 +24,8 @@ type SharedKeys struct {
 	Master   *keyring.Master `json:"master,omitempty"`
 	Password StoredPassword  `json:"password,omitzero"`
 	Secret   []byte          `json:"secret,omitempty"` // see ClusterSecret
-	// Reseal is a group that the node leads, and whose keyring is to be sealed with Master; 0: none. No group does so
-	// unasked, since the key that its node got last may be outdated.
+	// Reseal, if not 0, asks the node to seal the keyring of this group, which it leads, with Master. A group
+	// never reseals on its own initiative, since the node's master key may be outdated.
 	Reseal uint32 `json:"reseal,omitempty"`
 	Flush  bool   `json:"flush,omitempty"` // the call fails unless that keyring has reached the drives
 }
@@ -35,12 +35,12 @@ type KeyAgent struct {
 	Cache keyring.KeyCache // for the node's password
 
 	keys    atomic.Pointer[SharedKeys]
-	leaders sync.Map   // of groups to the argument of Lead
+	leaders sync.Map   // group number to the reseal function that Lead has registered
 	files   sync.Mutex // held while password files are changed
 }
 
-// held returns the keys that the node got last. a may be nil.
-func (a *KeyAgent) held() SharedKeys {
+// current returns the keys that the node received last. a may be nil.
+func (a *KeyAgent) current() SharedKeys {
 	if a == nil || a.keys.Load() == nil {
 		return SharedKeys{}
 	}
@@ -51,23 +51,24 @@ func (a *KeyAgent) held() SharedKeys {
 // group it is nil until the leader of group 0 has sent it, after each start of the node.
 func ClusterSecret(n *Node) []byte {
 	if n.Config.Group != 0 {
-		return n.KeyAgent.held().Secret
+		return n.KeyAgent.current().Secret
 	}
 	m := hmac.New(sha256.New, n.Keys.StoreKey())
 	m.Write([]byte("strake cluster secret v1"))
 	return m.Sum(nil)
 }
 
-// Lead has reseal carry out SharedKeys.Reseal for a group. It returns when ctx and all those calls have ended.
+// Lead registers reseal as the handler of SharedKeys.Reseal for a group that this node leads. Calls of reseal do
+// not overlap. Lead returns when ctx has ended and no call is running.
 func (a *KeyAgent) Lead(ctx context.Context, group uint32, reseal func(context.Context, SharedKeys) error) {
-	turn := make(chan struct{}, 1)
+	running := make(chan struct{}, 1)
 	a.leaders.Store(group, func(call context.Context, k SharedKeys) error {
 		call, cancel := context.WithCancel(call)
 		defer cancel()
 		defer context.AfterFunc(ctx, cancel)()
 		select {
-		case turn <- struct{}{}:
-			defer func() { <-turn }()
+		case running <- struct{}{}:
+			defer func() { <-running }()
 			return reseal(call, k)
 		case <-call.Done():
 			return ErrNoLeader
@@ -75,13 +76,14 @@ func (a *KeyAgent) Lead(ctx context.Context, group uint32, reseal func(context.C
 	})
 	<-ctx.Done()
 	a.leaders.Delete(group)
-	turn <- struct{}{}
+	running <- struct{}{}
 }
 
 // ErrNoLeader says that a group's keyring cannot be resealed now.
 var ErrNoLeader = fsapi.Errorf(fsapi.NoDevice, "it has no leader")
 
-// Receive takes the keys on the node of n.
+// Receive handles keys that the leader of group 0 has sent to this node. It returns ErrNoLeader if they ask to
+// reseal a group that the node does not lead.
 func (a *KeyAgent) Receive(ctx context.Context, n *Node, k SharedKeys) error {
 	if k.Reseal == 0 {
 		a.keys.Store(&k)
@@ -99,7 +101,7 @@ func (a *KeyAgent) Receive(ctx context.Context, n *Node, k SharedKeys) error {
 func (a *KeyAgent) StorePassword(ctx context.Context, n *Node) (err error) {
 	a.files.Lock()
 	defer a.files.Unlock()
-	k, first := a.held(), n.Dir.First()
+	k, first := a.current(), n.Dir.First()
 	if k.Master == nil {
 		return nil
 	}
@@ -132,7 +134,7 @@ func eraseGroupPassword(ctx context.Context, n *Node, at Layout, m *keyring.Mast
 		if !strings.HasPrefix(name, "keyring.before-") && !strings.HasPrefix(name, "keyring.found-") {
 			continue
 		}
-		if keys, closed := keyring.OpenWith(ctx, n.FS, filepath.Join(at.Path, name), savedPasswords(n, at)...); closed == nil {
+		if keys, openErr := keyring.OpenWith(ctx, n.FS, filepath.Join(at.Path, name), savedPasswords(n, at)...); openErr == nil {
 			_, failed := keys.Reseal(m)
 			err = errors.Join(err, failed, keys.Close())
 		}
@@ -178,7 +180,7 @@ func PasswordDir(n *Node) Layout {
 
 func (l Layout) hasPassword() bool { return l.Protected() || exists(l.FS(), l.diskPassword()) }
 
-// hasKeys reports whether the directory has a keyring, or may.
+// hasKeys reports whether the directory has a keyring. After an error it assumes so.
 func (l Layout) hasKeys() bool {
 	made, err := l.Exists(l.FS())
 	return made || err != nil
@@ -215,7 +217,7 @@ func nodePasswords(n *Node) []keyring.KEK {
 	if n.Config.Group == 0 {
 		return nil
 	}
-	if p := n.KeyAgent.held().Password; len(p.Disk)+len(p.Memory) > 0 {
+	if p := n.KeyAgent.current().Password; len(p.Disk)+len(p.Memory) > 0 {
 		return []keyring.KEK{n.KeyCache.Password(slices.Concat(p.Disk, p.Memory))}
 	}
 	return savedPasswords(n, n.Dir.First())
@@ -223,7 +225,7 @@ func nodePasswords(n *Node) []keyring.KEK {
 
 // withMaster adds group 0's master key to the keys of a further group: from memory, or from group 0's keyring.
 func withMaster(n *Node, keks []keyring.KEK) []keyring.KEK {
-	if m := n.KeyAgent.held().Master; m != nil {
+	if m := n.KeyAgent.current().Master; m != nil {
 		return append([]keyring.KEK{m.KEK()}, keks...)
 	}
 	stored := keyring.MasterFunc(func(ctx context.Context) *keyring.Master {
@@ -234,12 +236,12 @@ func withMaster(n *Node, keks []keyring.KEK) []keyring.KEK {
 		own, _ = wrappingKEKs(n, own, func(w keyring.Wrapper) keyring.Wrapper { return w }) // making keks has not failed
 		keys, err := keyring.OpenWith(ctx, n.FS, first.Keyring(), own...)
 		if err != nil {
-			return nil // the group's own wrappings say what is wrong
+			return nil // trying the group's own keys yields the error to report
 		}
 		defer func() { _ = keys.Close() }() // it only wipes
 		return keys.Master()
 	})
-	if n.Asked != nil { // a person is to be asked for today's password
+	if n.Asked != nil { // prompt for the current password, which is group 0's
 		return append([]keyring.KEK{stored}, keks...)
 	}
 	return append(keks, stored)
@@ -248,7 +250,7 @@ func withMaster(n *Node, keks []keyring.KEK) []keyring.KEK {
 // newGroupKeyring creates the keyring of a further group, as soon as the node has the master key.
 func newGroupKeyring(ctx context.Context, n *Node) (*keyring.Keyring, error) {
 	for {
-		if m := n.KeyAgent.held().Master; m != nil {
+		if m := n.KeyAgent.current().Master; m != nil {
 			return m.Create(n.KeyFS, n.Dir.Keyring())
 		}
 		if err := clock.Sleep(ctx, n.Clock, unlockInterval); err != nil {
@@ -260,7 +262,7 @@ func newGroupKeyring(ctx context.Context, n *Node) (*keyring.Keyring, error) {
 // CheckKeyring fails unless the node could open a wrapped keyring after a restart, without another node. For a further
 // group it returns fsapi.NoDevice if the node is still to get its password.
 func CheckKeyring(ctx context.Context, n *Node, data []byte) error {
-	waits := n.Config.Group != 0 && n.KeyAgent.held().Master == nil && !n.Dir.hasPassword()
+	waits := n.Config.Group != 0 && n.KeyAgent.current().Master == nil && !n.Dir.hasPassword()
 	keks, err := wrappingKEKs(n, passwords(n), func(w keyring.Wrapper) keyring.Wrapper { return w })
 	if err != nil {
 		return err

@@ -101,7 +101,7 @@ func SalvageKeys(ctx context.Context, n *Node, data []byte) error {
 
 // openCopy opens a copy of the open keyring. ask allows a prompt for its password.
 func openCopy(ctx context.Context, n *Node, data []byte, ask bool) (*keyring.Keyring, error) {
-	if keys, err := n.Keys.OpenCopy(ctx, data, n.KeyAgent.held().Master.KEK()); err == nil { // without Argon2id
+	if keys, err := n.Keys.OpenCopy(ctx, data, n.KeyAgent.current().Master.KEK()); err == nil { // without Argon2id
 		return keys, nil
 	}
 	keks, err := n.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })

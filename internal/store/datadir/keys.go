@@ -16,7 +16,8 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// Open opens what a process has, from the lock to the keyring.
+// Open locks the data directory, opens or creates the keyring, and repairs the vital files. CloseLayers releases
+// what it has opened.
 func (n *Node) Open(ctx context.Context, mode Mode) error {
 	// A voter does not wait: it would be a leader that serves nobody, while another may have the password.
 	if err := prepareProtected(ctx, n, mode != OpenExisting && !n.Held); err != nil {
@@ -35,8 +36,8 @@ func (n *Node) Open(ctx context.Context, mode Mode) error {
 	return nil
 }
 
-// openKeys opens the keyring, or makes it, wrapped with keys that are safe on
-// disk before anything is encrypted.
+// openKeys opens the keyring, or creates it. The keys that wrap a new keyring are durable before any data is
+// encrypted.
 func (n *Node) openKeys(ctx context.Context) error {
 	made, err := n.Dir.Exists(n.FS)
 	if err != nil {
@@ -79,8 +80,9 @@ func AllowsFormat(n *Node, f keyring.Format) bool {
 	return limit == 0 || int(f) <= limit
 }
 
-// FreshKEK is the key of a name to wrap with. Of a password, text is it; empty:
-// the configured or generated one. A key file is made where it is not there.
+// FreshKEK returns a key-encryption key (KEK) to wrap the keyring with. name is "password", "file" or the name
+// of a key service. text is the password; if it is empty, the configured one is used, or else one is generated.
+// A missing key file is created.
 func (n *Node) FreshKEK(name, text string) (keyring.KEK, error) {
 	switch {
 	case name == keyring.KindFile.String():
@@ -116,7 +118,7 @@ func (n *Node) FreshKEK(name, text string) (keyring.KEK, error) {
 	return keyring.Password(given, keyring.DefaultParams), err
 }
 
-// kmsKEK is the key of a configured service.
+// kmsKEK returns the KEK of the configured key service with that name.
 func (n *Node) kmsKEK(name string) (keyring.KEK, error) {
 	i := slices.IndexFunc(n.Config.KMS, func(k config.KMS) bool { return k.Name == name })
 	if i < 0 {
@@ -137,9 +139,8 @@ func (n *Node) kms(c *config.KMS) (keyring.Wrapper, error) {
 	})
 }
 
-// Unlock opens the keyring that is there with what the configuration gives: what
-// is on this machine first, then services, which are asked again for keys.wait
-// while they do not answer.
+// Unlock opens the existing keyring. It tries the local key file and password first, and then the key services,
+// which it retries for keys.wait while they are unreachable.
 func (n *Node) Unlock(ctx context.Context) (*keyring.Keyring, error) {
 	return unlock(n, func(keks []keyring.KEK) (*keyring.Keyring, error) {
 		return keyring.OpenWith(ctx, n.KeyFS, n.Dir.Keyring(), keks...)
@@ -175,7 +176,7 @@ func kitAdvice(n *Node) string {
 	return "If the password is lost, your recovery kit sets a new one: strake recover KIT --data " + shell.Quote(n.Dir.First().Path)
 }
 
-// KEKs are the keys that the configuration gives. decorate wraps services.
+// KEKs returns the key-encryption keys to try on the keyring, in order. It applies decorate to each key service.
 func (n *Node) KEKs(decorate func(keyring.Wrapper) keyring.Wrapper) ([]keyring.KEK, error) {
 	keks, err := wrappingKEKs(n, passwords(n), decorate)
 	if err == nil && n.Config.Group != 0 {
@@ -184,7 +185,7 @@ func (n *Node) KEKs(decorate func(keyring.Wrapper) keyring.Wrapper) ([]keyring.K
 	return keks, err
 }
 
-// passwords are those to try if the configuration gives none.
+// passwords returns the passwords to try if the configuration gives none: saved ones, or else a prompt.
 func passwords(n *Node) []keyring.KEK {
 	shared := nodePasswords(n)
 	if _, err := n.FS.Stat(n.Dir.Password()); errors.Is(err, os.ErrNotExist) && len(shared) > 0 {
@@ -195,7 +196,8 @@ func passwords(n *Node) []keyring.KEK {
 	return append([]keyring.KEK{keyring.PasswordFile(n.FS, n.Dir.Password(), n.KeyCache)}, shared...)
 }
 
-// wrappingKEKs are the key file, the configured password or else saved, and the services.
+// wrappingKEKs returns the key file, the password and the key services, in that order. saved stands in for the
+// password unless one is configured.
 func wrappingKEKs(n *Node, saved []keyring.KEK, decorate func(keyring.Wrapper) keyring.Wrapper) ([]keyring.KEK, error) {
 	var keks []keyring.KEK
 	if n.Config.Keys.File != "" {
@@ -219,8 +221,7 @@ func wrappingKEKs(n *Node, saved []keyring.KEK, decorate func(keyring.Wrapper) k
 	return keks, nil
 }
 
-// GivenPassword is the password from the configured file or the environment,
-// nil where neither is set.
+// GivenPassword returns the password from the configured file or environment variable, or nil if neither is set.
 func (n *Node) GivenPassword() ([]byte, error) {
 	env := n.Config.Data.PasswordEnv
 	if n.Config.Data.PasswordFile == "" && (env == "" || os.Getenv(env) == "") {
@@ -229,8 +230,8 @@ func (n *Node) GivenPassword() ([]byte, error) {
 	return keyring.PasswordFrom(keyring.Sources{FS: n.Dir.FS(), File: n.Config.Data.PasswordFile, Env: env})
 }
 
-// AskPassword asks a person for the password of the store, without echo; nil where
-// in is no terminal. in and out are usually os.Stdin and os.Stderr.
+// AskPassword returns a function that prompts for the store's password without echo, or nil if in is not a
+// terminal. in and out are usually os.Stdin and os.Stderr.
 func AskPassword(in *os.File, out io.Writer) func() ([]byte, error) {
 	ask := keyring.Terminal(in, out)
 	if ask == nil {
@@ -241,7 +242,8 @@ func AskPassword(in *os.File, out io.Writer) func() ([]byte, error) {
 	}
 }
 
-// RenewKeys reads the keyring in the bucket again, where a key is before it is used.
+// RenewKeys reloads the keyring from the bucket if that has a newer generation. The writer uploads each key
+// before using it, so a follower finds every key that it needs there.
 func (n *Node) RenewKeys() error {
 	data, err := n.Shared.Load()
 	var generation uint64

@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// Layout names what is in a data directory.
+// Layout gives the paths within a data directory. The package comment has an overview.
 type Layout struct{ Path string }
 
 func (l Layout) lock() string { return filepath.Join(l.Path, "lock") }
@@ -37,7 +37,7 @@ func (l Layout) MainDrive() string { return filepath.Join(l.Path, "drives", "mai
 
 func (l Layout) run() string { return filepath.Join(l.Path, "run") }
 
-// Socket is where the process answers those who administer it.
+// Socket is the administration socket.
 func (l Layout) Socket() string { return client.Socket(l.Path) }
 
 // Token is the file with the first bearer token.
@@ -46,13 +46,13 @@ func (l Layout) Token() string { return filepath.Join(l.Path, "token") }
 // Credentials is the file with the first user's access key, as S3 clients read it.
 func (l Layout) Credentials() string { return filepath.Join(l.Path, "credentials") }
 
-// Audit is the file with what people did.
+// Audit is the audit log.
 func (l Layout) Audit() string { return filepath.Join(l.Path, "audit.log") }
 
-// History is the file with the figures of the past days.
+// History is the file with the metrics of the past days.
 func (l Layout) History() string { return filepath.Join(l.Path, "history") }
 
-// Notices is the file with the notices, and who was told of them.
+// Notices is the file with the notices and their delivery state.
 func (l Layout) Notices() string { return filepath.Join(l.Path, "notices") }
 
 // Drill is the file with the result of the last drill.
@@ -67,10 +67,10 @@ func (l Layout) Reserve() string { return filepath.Join(l.Path, "reserve") }
 // TLS is the directory of the server's own certificate authority.
 func (l Layout) TLS() string { return filepath.Join(l.Path, "tls") }
 
-// Cluster is the directory of a node that lends its drives to a cluster: its membership.
+// Cluster is the directory with the node's cluster membership.
 func (l Layout) Cluster() string { return filepath.Join(l.Path, "cluster") }
 
-// Voter is the file that says that this node keeps the metadata of its cluster with others.
+// Voter is the file whose presence makes this node a voter.
 func (l Layout) Voter() string { return filepath.Join(l.Cluster(), "voter") }
 
 // Machine is the file that says which network interface had a voter's address.
@@ -85,22 +85,22 @@ func (l Layout) DrivePaths() string { return filepath.Join(l.Cluster(), "places"
 // DriveIDs is the file that maps the names of a node's drives to their IDs.
 func (l Layout) DriveIDs() string { return filepath.Join(l.Cluster(), "drives") }
 
-// Raft is the directory of that metadata.
+// Raft is the directory of a voter's replicated metadata.
 func (l Layout) Raft() string { return filepath.Join(l.Path, "raft") }
 
 // ClusterMap is the file in which a node keeps the last cluster map.
 func (l Layout) ClusterMap() string { return filepath.Join(l.Cluster(), "map") }
 
-// Groups is the directory above those of Group.
+// Groups is the parent of the directories that Group returns.
 func (l Layout) Groups() string { return filepath.Join(l.Path, "groups") }
 
-// Group is the data directory of this node's part in another group of the cluster, from 1 up: a store of
-// its own, with its own metadata, for some of the volumes.
+// Group returns the data directory of this node's member of a metadata group, numbered from 1. Each group is a
+// store of its own, with the metadata of some of the volumes.
 func (l Layout) Group(number uint32) Layout {
 	return Layout{filepath.Join(l.Groups(), strconv.FormatUint(uint64(number), 10))}
 }
 
-// First is the data directory of this node's part in the first group, whichever l is of.
+// First returns the node's top data directory, which is that of group 0. l may belong to any group.
 func (l Layout) First() Layout {
 	if above := filepath.Dir(l.Path); filepath.Base(above) == "groups" {
 		return Layout{filepath.Dir(above)}
@@ -108,10 +108,10 @@ func (l Layout) First() Layout {
 	return l
 }
 
-// ACME is the directory of certificates that others have signed, with their keys.
+// ACME is the directory of the certificates obtained by ACME, and their keys.
 func (l Layout) ACME() string { return filepath.Join(l.TLS(), "acme") }
 
-// Exists reports whether a store was made here.
+// Exists reports whether the directory holds a store, that is, either copy of a keyring.
 func (l Layout) Exists(fs osfs.FS) (bool, error) {
 	_, err := fs.Stat(l.Keyring())
 	if errors.Is(err, os.ErrNotExist) {
@@ -123,15 +123,16 @@ func (l Layout) Exists(fs osfs.FS) (bool, error) {
 	return err == nil, err
 }
 
-// Take makes the directory where it is missing and locks it. Until Close it keeps disk
-// space in reserve, so that the store can start and delete on a full disk.
+// Take creates the directory if necessary and locks it. It returns fsapi.Busy if another process has the lock.
+// Until Close it keeps disk space in reserve, so that the store can start and delete on a full disk.
 func (l Layout) Take(fs osfs.FS) (io.Closer, error) {
 	if err := fs.MkdirAll(l.Path, 0o700); err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "make data directory "+l.Path)
 	}
 	lock, err := fs.Lock(l.lock())
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, fsapi.Errorf(fsapi.Busy, "data directory %s is in use by another strake process: %s shows its state. Stop it first to start another", l.Path, shell.Inline("strake status --data %s", l.Path))
+		return nil, fsapi.Errorf(fsapi.Busy, "data directory %s is in use by another strake process: %s shows its state. "+
+			"Stop it first to start another", l.Path, shell.Inline("strake status --data %s", l.Path))
 	}
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "lock data directory "+l.Path)

@@ -14,16 +14,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// LoadObject lies beside the keyring while metadata is brought into a bucket. It is
-// written before anything else and removed last, so that what was brought in part is
-// neither served nor taken for a store. Its phases:
+// LoadObject names a marker that exists beside the keyring while metadata is being loaded into a bucket. It is
+// written first and removed last, so that a partial load is never served as a store. A load has two phases:
 //
-//	loading   the metadata is not whole, and nothing is lost with it
-//	whole     all of it is there. The keyring follows, with which it is a store
+//	loading   the metadata is incomplete, and can be discarded
+//	whole     the metadata is complete; writing the keyring then makes it a store
 //
-// Who brings metadata where a load was interrupted makes the marker his own, under a
-// condition: the other, if he is still there, fails at the next phase. The engine
-// keeps him from writing.
+// A new load takes over the marker of an interrupted one with a conditional write. If the earlier load is still
+// running, the engine fences its writes, and it fails at its next change of phase.
 const LoadObject = "loading"
 
 // maxLoadMarker bounds a marker in bytes.
@@ -31,37 +29,37 @@ const maxLoadMarker = 4 << 10
 
 // LoadMarker is the content of LoadObject, as JSON.
 type LoadMarker struct {
-	Form  int       `json:"form"`  // 1
-	ID    string    `json:"id"`    // random: whose it is
-	Host  string    `json:"host"`  // that began
-	Since time.Time `json:"since"` // when
-	Whole bool      `json:"whole"` // the phase
+	Form  int       `json:"form"`  // format version
+	ID    string    `json:"id"`    // random; identifies the load
+	Host  string    `json:"host"`  // where the load began
+	Since time.Time `json:"since"` // when it began
+	Whole bool      `json:"whole"` // the metadata is complete
 }
 
-// loadMarkerForm is the form of a stored LoadMarker.
-const loadMarkerForm = 1
+// loadMarkerVersion is the current format version of LoadMarker.
+const loadMarkerVersion = 1
 
-// String is for people.
+// String describes the load for error messages.
 func (m *LoadMarker) String() string {
 	return fmt.Sprintf("one that began at %s on %s", m.Since.UTC().Format(time.RFC3339), m.Host)
 }
 
-// LoadMark is the marker in a bucket, and what this process knows of it. One
-// goroutine at a time.
+// LoadMark is a handle through which this process reads and updates a bucket's LoadMarker. Not safe for
+// concurrent use.
 type LoadMark struct {
 	store       object.Store
 	conditional bool
 	mine        LoadMarker
-	version     object.Version // of what is there, as read or written last; "": nothing
+	version     object.Version // of the marker as last read or written; "" if there is none
 }
 
-// NewLoadMark is the marker of a part of a bucket, which was not read yet. conditional:
-// the bucket knows conditions.
+// NewLoadMark returns a handle for the marker in store, without reading it. conditional is true if the bucket
+// supports conditional writes.
 func NewLoadMark(store object.Store, conditional bool) *LoadMark {
 	return &LoadMark{store: store, conditional: conditional}
 }
 
-// Read is the marker that is there; fsapi.NotExist.
+// Read returns the stored marker, or fsapi.NotExist.
 func (l *LoadMark) Read(ctx context.Context) (m LoadMarker, err error) {
 	b, o, err := object.ReadAll(ctx, l.store, LoadObject, 512, maxLoadMarker)
 	if err != nil {
@@ -71,24 +69,25 @@ func (l *LoadMark) Read(ctx context.Context) (m LoadMarker, err error) {
 	if err := json.Unmarshal(b, &m); err != nil {
 		return m, fsapi.Wrap(fsapi.Corrupt, err, fmt.Sprintf("%s: %s", l.store.Info().URL, LoadObject))
 	}
-	if m.Form != loadMarkerForm {
-		return m, fsapi.Errorf(fsapi.NotSupported, "%s: %s has form %d, this program reads form %d", l.store.Info().URL, LoadObject, m.Form, loadMarkerForm)
+	if m.Form != loadMarkerVersion {
+		return m, fsapi.Errorf(fsapi.NotSupported, "%s: %s has format version %d; this release supports %d",
+			l.store.Info().URL, LoadObject, m.Form, loadMarkerVersion)
 	}
 	return m, nil
 }
 
-// Begin makes the marker this process's own, in the place of what was read, and says
-// whether nothing was there. fsapi.Busy: another began just now.
+// Begin writes a marker for this process, replacing the one that Read returned. fresh is true if there was none.
+// It returns fsapi.Busy if another load has begun since the Read.
 func (l *LoadMark) Begin(ctx context.Context, host string, now time.Time) (fresh bool, err error) {
 	fresh = l.version == ""
 	var id [16]byte
 	rand.Read(id[:])
-	l.mine = LoadMarker{Form: loadMarkerForm, ID: fmt.Sprintf("%x", id), Host: host, Since: now.UTC()}
+	l.mine = LoadMarker{Form: loadMarkerVersion, ID: fmt.Sprintf("%x", id), Host: host, Since: now.UTC()}
 	return fresh, l.write(ctx)
 }
 
-// Whole says that everything is there but the keyring. fsapi.Busy: another load has
-// begun since.
+// Whole records that everything except the keyring has been loaded. It returns fsapi.Busy if another load has
+// taken over.
 func (l *LoadMark) Whole(ctx context.Context) error {
 	l.mine.Whole = true
 	return l.write(ctx)
@@ -111,7 +110,7 @@ func (l *LoadMark) write(ctx context.Context) error {
 		return fsapi.Errorf(fsapi.Busy, "%s: another load into it has begun", l.store.Info().URL)
 	}
 	if l.conditional && errors.Is(err, fsapi.NotSupported) {
-		return cmp.Or(object.RequireFencing(ctx, l.store), err) // which says what to do
+		return cmp.Or(object.RequireFencing(ctx, l.store), err) // RequireFencing's error has advice
 	}
 	if err == nil {
 		l.version = v
@@ -119,8 +118,7 @@ func (l *LoadMark) write(ctx context.Context) error {
 	return err
 }
 
-// End removes the marker, if it is this process's. fsapi.Busy: another load has
-// begun since.
+// End removes this process's marker. It returns fsapi.Busy if another load has taken over.
 func (l *LoadMark) End(ctx context.Context) error {
 	m, err := l.Read(ctx)
 	switch {
@@ -134,9 +132,9 @@ func (l *LoadMark) End(ctx context.Context) error {
 	return l.store.Delete(ctx, LoadObject)
 }
 
-// RefusePart refuses a bucket that metadata was brought to in part. keyring says
-// whether it has one: then what a marker says is whole is a store, and the marker,
-// which is left, is returned.
+// RefusePart returns fsapi.Conflict if the bucket at the URL at holds a partial load. keyring is true if the
+// bucket has a keyring. If a load completed but left its marker behind, the result is a handle with which the
+// caller can remove it.
 func RefusePart(ctx context.Context, store object.Store, at string, keyring bool) (left *LoadMark, err error) {
 	l := &LoadMark{store: store}
 	m, err := l.Read(ctx)
@@ -149,7 +147,10 @@ func RefusePart(ctx context.Context, store object.Store, at string, keyring bool
 		l.mine = m
 		return l, nil
 	}
-	return nil, fsapi.Errorf(fsapi.Conflict, "%s holds a part of a store: its metadata is being brought there, or that was interrupted (%v). Run the same strake meta load, strake meta restore or strake fsck --rebuild again, which removes the part and starts again; or give another prefix", at, &m)
+	return nil, fsapi.Errorf(fsapi.Conflict,
+		"%s holds a part of a store: its metadata is being brought there, or that was interrupted (%v). "+
+			"Run the same strake meta load, strake meta restore or strake fsck --rebuild again, which removes the part and starts again; "+
+			"or give another prefix", at, &m)
 }
 
 // AnyObject reports whether there is an object in a store.

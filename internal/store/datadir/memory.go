@@ -9,16 +9,20 @@ import (
 // EngineMemory is the memory of a metadata engine, in bytes.
 type EngineMemory struct {
 	Cache    int64
-	MemTable int64 // each
-	Tail     int64 // recent changes. Who follows them and falls further behind must start anew
+	MemTable int64 // size of one memtable
+	Tail     int64 // buffer of recent changes; a follower that falls further behind must start over
 }
 
 // EngineMemoryOf returns what the engine of a process with configuration c may use.
 func EngineMemoryOf(c *config.Config) EngineMemory {
-	return EngineMemory{Cache: c.MemorySizes().Metadata, MemTable: c.Buffer(pebble.DefaultMemTableBytes, 2<<20), Tail: c.Buffer(kv.DefaultTailBytes, 8<<20)}
+	return EngineMemory{
+		Cache:    c.MemorySizes().Metadata,
+		MemTable: c.Buffer(pebble.DefaultMemTableBytes, 2<<20),
+		Tail:     c.Buffer(kv.DefaultTailBytes, 8<<20),
+	}
 }
 
-// PebbleOptions are those of an embedded engine in dir.
+// PebbleOptions returns the options for an embedded engine in dir.
 func (n *Node) PebbleOptions(dir string) pebble.Options {
 	m := EngineMemoryOf(&n.Config)
 	return pebble.Options{FS: n.FS, Dir: dir, CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: m.Tail, Log: n.Log}

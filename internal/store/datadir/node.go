@@ -21,8 +21,8 @@ import (
 	"github.com/strakefs/strake/internal/store/billing"
 )
 
-// Node is what a process has before it opens a store: the configuration, the data
-// directory and its lock, the keyring. It knows neither metadata nor drives.
+// Node holds the state that a process needs before it opens a store: the configuration, the data directory with
+// its lock, and the keyring. It knows neither metadata nor drives.
 type Node struct {
 	Config config.Config
 	Dir    Layout
@@ -31,23 +31,23 @@ type Node struct {
 	Clock  clock.Clock
 	Meter  *billing.Meter // counts the requests to all buckets
 
-	Part     PartOpener        // of the bucket that holds everything
-	Cluster  ClusterOpener     // that holds the metadata
+	Part     PartOpener        // for a store in a bucket
+	Cluster  ClusterOpener     // for metadata in TiKV
 	KeyFS    osfs.FS           // for the keyring's file
-	Held     bool              // the data directory is locked by who made this
-	Asked    keyring.KEK       // the password that a person is asked for; nil: nobody
+	Held     bool              // the creator of this Node has already locked the data directory
+	Asked    keyring.KEK       // prompts for the password; nil if that is not possible
 	KeyCache *keyring.KeyCache // for the password; nil: each open runs Argon2id
 	KeyAgent *KeyAgent         // of the process; nil in some tools
 	Keys     *keyring.Keyring  // nil: not open yet
 	Shared   *BucketKeyring    // nil: the store is on this machine
 
-	damage  *ditto.Log     // of the vital files
-	tikv    *tikvClient    // nil: not connected
-	left    *LoadMark      // of a load into the bucket that has come to its end; nil: there is none
-	closers []func() error // in the order of opening
+	damage       *ditto.Log     // of the vital files
+	tikv         *tikvClient    // nil: not connected
+	finishedLoad *LoadMark      // the marker that a completed load left behind, or nil
+	closers      []func() error // in the order of opening
 }
 
-// New is a process as a configuration wants it. It does no I/O: Open does.
+// New returns the Node for a configuration. It does no I/O: call Open next.
 func New(cfg config.Config, log *slog.Logger) Node {
 	meter := billing.NewMeter(cfg.Engine.URL)
 	dir := Layout{cfg.Data.Dir}
@@ -57,8 +57,7 @@ func New(cfg config.Config, log *slog.Logger) Node {
 	}
 }
 
-// Bare is the same process with nothing open. The keyring and what there is to close
-// stay with n.
+// Bare returns a copy of n with nothing open. n keeps its keyring, and remains responsible for closing.
 func (n *Node) Bare() Node {
 	b := *n
 	b.Keys, b.tikv, b.closers = nil, nil, nil
@@ -74,10 +73,10 @@ const (
 	OpenFollowing             // for serve that only follows another server
 )
 
-// OnClose adds a step of closing, done in reverse order.
+// OnClose registers fn to be called by CloseLayers.
 func (n *Node) OnClose(fn func() error) { n.closers = append(n.closers, fn) }
 
-// CloseLayers closes what was opened, in the reverse order.
+// CloseLayers calls the functions given to OnClose, in reverse order, and joins their errors.
 func (n *Node) CloseLayers() error {
 	var errs []error
 	for i := len(n.closers) - 1; i >= 0; i-- {
@@ -87,12 +86,16 @@ func (n *Node) CloseLayers() error {
 	return errors.Join(errs...)
 }
 
+// openDir checks that the data directory suits the mode and the configured engine, and locks it.
 func (n *Node) openDir(ctx context.Context, mode Mode) error {
 	if n.Held {
 		return nil
 	}
 	if _, err := n.FS.Stat(n.Dir.Voter()); err == nil {
-		return fsapi.Errorf(fsapi.NotSupported, "%s belongs to a voter of a cluster, and only its running server can do this: start it, and give the command to the leader. To recover a store whose nodes are lost, give another directory with --data", n.Dir.Path)
+		return fsapi.Errorf(fsapi.NotSupported,
+			"%s belongs to a voter of a cluster, and only its running server can do this: "+
+				"start it, and give the command to the leader. "+
+				"To recover a store whose nodes are lost, give another directory with --data", n.Dir.Path)
 	}
 	if err := n.refuseRecovering(mode); err != nil {
 		return err
@@ -142,8 +145,8 @@ func (n *Node) refuseForeign() error {
 	return nil
 }
 
-// RefuseLost keeps an empty store from taking the place of one whose metadata is
-// gone, on the drives as well.
+// RefuseLost returns fsapi.NotExist if the keyring has volumes but the metadata is missing. A start would create
+// an empty store, which would then replace the metadata copies on the drives too.
 func (n *Node) RefuseLost() error {
 	if len(n.Keys.Volumes()) == 0 {
 		return nil
@@ -155,7 +158,9 @@ func (n *Node) RefuseLost() error {
 	if len(names) > 0 {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NotExist, "the metadata in %s is gone, though the keyring knows volumes: rebuild it with strake fsck --rebuild, load a dump with strake meta load, or move back what was moved away (meta.new, meta.before-…)", n.Dir.Meta())
+	return fsapi.Errorf(fsapi.NotExist,
+		"the metadata in %s is gone, though the keyring knows volumes: rebuild it with strake fsck --rebuild, "+
+			"load a dump with strake meta load, or move back what was moved away (meta.new, meta.before-…)", n.Dir.Meta())
 }
 
 // Pebble opens the embedded engine.
@@ -167,15 +172,13 @@ func (n *Node) Pebble(context.Context) (kv.Engine, error) {
 // again, and starts over.
 var ErrRestart = errors.New("this machine has another role in the cluster now")
 
-// Owner is this store, as the places that belong to it know it: by an id that is
-// derived from the store key (HKDF-SHA-256 without salt, info "strake store id
-// v1"), and so is the same after a rebuild and in a copy of the data directory, which
-// incarnations tell apart on drives: see claims.
+// Owner returns the owner record with which the store marks its drives and backup places. The store ID is the
+// same after a rebuild and in a copy of the data directory. Drives distinguish those by their incarnation.
 func (n *Node) Owner() *identity.Owner {
 	return &identity.Owner{Store: StoreID(n.Keys.StoreKey()), Host: Hostname(), Since: n.Clock.Now()}
 }
 
-// StoreID is the id of the store that has a key.
+// StoreID derives a store's ID from its key, with HKDF-SHA-256 and no salt.
 func StoreID(storeKey []byte) identity.StoreID {
 	id, err := hkdf.Key(sha256.New, storeKey, nil, "strake store id v1", len(identity.StoreID{}))
 	if err != nil {

@@ -23,12 +23,12 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// A protected data directory has its password file in the machine's memory. So a restart of the server finds it, and a
-// machine that was switched off has lost it: the directory is then locked until somebody gives the password.
+// A protected data directory keeps its password file in a tmpfs. The password survives a restart of the server,
+// but not a reboot. After a reboot the directory is locked until 'strake key unlock' supplies the password.
 
 const (
 	memoryMount    = "/dev/shm"
-	unlockInterval = 200 * time.Millisecond // between looks of a server that waits for its password
+	unlockInterval = 200 * time.Millisecond // how often a locked server polls for its password
 )
 
 // ErrLocked is in the error of opening a locked data directory, if nothing else could open its keyring.
@@ -66,7 +66,7 @@ func (l Layout) UnlockAdvice() string {
 	return "give its password with " + shell.Inline("strake key unlock --data %s", l.First().Path)
 }
 
-// owner is the user of the server: the owner of the marker, else of this process.
+// owner returns the server's uid: that of the marker file's owner, or else of this process.
 func (l Layout) owner() int {
 	var st syscall.Stat_t
 	if syscall.Stat(l.marker(), &st) != nil && syscall.Stat(l.marker()+ditto.Suffix, &st) != nil {
@@ -75,11 +75,13 @@ func (l Layout) owner() int {
 	return int(st.Uid)
 }
 
-// makeMemoryDir makes the directory of memoryPassword. All users may write to its parent, so it may be somebody else's.
+// makeMemoryDir creates the directory of memoryPassword. Its parent is world-writable, so an existing directory
+// is accepted only if it is private to the server's user.
 func (l Layout) makeMemoryDir() error {
-	at, _ := filepath.EvalSymlinks(memoryMount) // none is no mount
+	at, _ := filepath.EvalSymlinks(memoryMount) // after an error, at matches no mount
 	if m, _ := mountinfo.At(mountinfo.Table("self"), at); m.Type != "tmpfs" {
-		return fsapi.Errorf(fsapi.NotSupported, "this machine cannot keep the password in memory, as %s is not a tmpfs: encrypt the disk, or use a key file on other storage (docs/guides/keys.md)", memoryMount)
+		return fsapi.Errorf(fsapi.NotSupported, "this machine cannot keep the password in memory, as %s is not a tmpfs: "+
+			"encrypt the disk, or use a key file on other storage (docs/guides/keys.md)", memoryMount)
 	}
 	dir := filepath.Dir(l.memoryPassword())
 	err := os.Mkdir(dir, 0o700)
@@ -153,8 +155,9 @@ func (l Layout) Unprotect(fs osfs.FS) error {
 	return fsapi.Wrap(fsapi.IO, err, "end the protection of "+l.Path)
 }
 
-// EraseDiskPassword overwrites and removes the password files in a protected data directory, and in those that were
-// put aside in it. Keyrings there that they open get the password in memory first. The keyring in use must have that already.
+// EraseDiskPassword overwrites and removes the password files in a protected data directory, including those in
+// subdirectories that were set aside. Old keyrings that such a password opens are first rewrapped with the
+// password in memory. The keyring in use must be wrapped with that already.
 func (l Layout) EraseDiskPassword(ctx context.Context, fs osfs.FS) error {
 	fresh, err := keyring.PasswordFrom(keyring.Sources{FS: fs, File: l.memoryPassword()})
 	if err != nil {
@@ -173,7 +176,8 @@ func (l Layout) EraseDiskPassword(ctx context.Context, fs osfs.FS) error {
 	return eraseIn(ctx, fs, l, fresh, false)
 }
 
-// eraseIn is EraseDiskPassword in one directory.
+// eraseIn does the work of EraseDiskPassword in one directory. fresh is the new password, and aside is true
+// within a directory that was set aside.
 func eraseIn(ctx context.Context, fs osfs.FS, l Layout, fresh []byte, aside bool) error {
 	names, err := fs.ReadDir(l.Path)
 	if errors.Is(err, syscall.ENOTDIR) {
@@ -189,7 +193,7 @@ func eraseIn(ctx context.Context, fs osfs.FS, l Layout, fresh []byte, aside bool
 		case strings.HasPrefix(name, "before"), aside && (name == "groups" || filepath.Base(l.Path) == "groups"):
 			err = errors.Join(err, eraseIn(ctx, fs, Layout{path}, fresh, true))
 		case unusable == nil && (strings.HasPrefix(name, "keyring.") && (aside || !strings.HasSuffix(name, ".tmp")) || aside && name == "keyring"):
-			if keys, closed := keyring.OpenWith(ctx, fs, path, keyring.Password(old, keyring.Params{})); closed == nil {
+			if keys, openErr := keyring.OpenWith(ctx, fs, path, keyring.Password(old, keyring.Params{})); openErr == nil {
 				err = errors.Join(err, keys.Wrap(ctx, keyring.Password(fresh, keyring.DefaultParams)), keys.Close())
 			}
 		}
@@ -202,8 +206,9 @@ func eraseIn(ctx context.Context, fs osfs.FS, l Layout, fresh []byte, aside bool
 
 func erasePasswordFiles(l Layout) error {
 	defer lockFor(l.diskPassword())()
-	names, err := osfs.OS{}.ReadDir(l.Path)                                                                                             // Layout.FS hides the second copy
-	for _, name := range []string{"password.tmp", "password.next", ditto.TempName("password"), "password" + ditto.Suffix, "password"} { // the first three after a crash
+	names, err := osfs.OS{}.ReadDir(l.Path) // Layout.FS hides the second copy
+	// The first three names exist only after a crash.
+	for _, name := range []string{"password.tmp", "password.next", ditto.TempName("password"), "password" + ditto.Suffix, "password"} {
 		if err == nil && slices.Contains(names, name) {
 			err = overwriteAndRemove(osfs.OS{}, filepath.Join(l.Path, name))
 		}
@@ -252,8 +257,8 @@ func Protect(n *Node, fresh []byte) error {
 	return n.Keys.ChangePasswordFile(n.KeyFS, n.Dir.Password(), old, fresh, keyring.DefaultParams)
 }
 
-// prepareProtected comes before a keyring is opened. With wait, and no other way to open it, it returns when the
-// data directory is unlocked or ctx ends.
+// prepareProtected handles a locked data directory before its keyring is opened. If nothing else can open the
+// keyring, it returns ErrLocked or, with wait, blocks until the directory is unlocked or ctx ends.
 func prepareProtected(ctx context.Context, n *Node, wait bool) error {
 	dir := PasswordDir(n)
 	if !dir.Protected() {

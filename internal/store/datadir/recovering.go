@@ -17,7 +17,7 @@ func (l Layout) BeginRecovery(fs osfs.FS) error {
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(fs, l.Recovering(), nil, 0o600), "write "+l.Recovering())
 }
 
-// EndRecovery lets them in again.
+// EndRecovery durably removes the marker of BeginRecovery.
 func (l Layout) EndRecovery(fs osfs.FS) error {
 	err := fs.Remove(l.Recovering())
 	if err == nil || errors.Is(err, os.ErrNotExist) {

@@ -23,11 +23,11 @@ const (
 	startUnits   = 3 // the part that only a start releases
 	startNeeds   = 4 // free space that a start should have: the logs become tables
 	runNeeds     = 2 // free space that a running server should have: a new log, a table
-	// A disk with more free units does not fill between two looks, and holds startUnits only.
+	// A disk with more free units than this cannot fill up between two checks, so it reserves only startUnits.
 	plentyUnits = 128
 )
 
-// reserveTick is the time between two looks at the disk.
+// reserveTick is the interval at which free space is checked.
 const reserveTick = 500 * time.Millisecond
 
 // reserve is the reserve of a data directory whose lock is held.
@@ -120,7 +120,7 @@ func (r *reserve) adjust() {
 			return
 		}
 		if r.allocate(r.held, unit) != nil {
-			_ = r.fs.Remove(r.file(r.held)) // it may hold a part
+			_ = r.fs.Remove(r.file(r.held)) // it may be partly allocated
 			return
 		}
 		r.held++

@@ -12,15 +12,15 @@ import (
 // SharedEngine is an engine whose state any machine can take over.
 type SharedEngine interface {
 	kv.Engine
-	// CheckFence asks whether another has: fsapi.Fenced.
+	// CheckFence returns fsapi.Fenced if another machine has taken over.
 	CheckFence(ctx context.Context) error
-	// Checkpoint does what makes the next start quick.
+	// Checkpoint saves the engine's state so that the next start is quick.
 	Checkpoint(ctx context.Context) error
-	// Outage is why what is written does not arrive there now; nil: it does.
+	// Outage returns the reason why writes cannot reach the shared storage now, or nil.
 	Outage() error
 }
 
-// SharedPart opens a part of where the store is: BucketKeys, or another of a bucket.
+// SharedPart opens a part, such as BucketKeys, of the bucket or TiKV cluster that holds the store.
 func (n *Node) SharedPart(ctx context.Context, part string) (object.Store, error) {
 	if !n.Config.Engine.TiKV() {
 		return n.Part(ctx, n.Config.Engine.URL, part)
@@ -32,7 +32,7 @@ func (n *Node) SharedPart(ctx context.Context, part string) (object.Store, error
 	return c.Objects(part)
 }
 
-// SharedMeta reports whether there is metadata, whole or not, where the store is to be.
+// SharedMeta reports whether the configured bucket or TiKV cluster has any metadata, even incomplete.
 func (n *Node) SharedMeta(ctx context.Context) (found bool, err error) {
 	if n.Config.Engine.TiKV() {
 		c, err := n.connect(ctx)
@@ -44,7 +44,7 @@ func (n *Node) SharedMeta(ctx context.Context) (found bool, err error) {
 	return hasObjects(ctx, n, BucketMeta)
 }
 
-// hasObjects reports whether a part of the bucket has any.
+// hasObjects reports whether a part of the bucket contains an object.
 func hasObjects(ctx context.Context, n *Node, part string) (found bool, err error) {
 	store, err := n.SharedPart(ctx, part)
 	if err != nil {
@@ -57,8 +57,7 @@ func hasObjects(ctx context.Context, n *Node, part string) (found bool, err erro
 	return found, err
 }
 
-// OpenSharedEngine opens the metadata for writing, taking it over from whoever has it. It
-// is to be closed.
+// OpenSharedEngine opens the metadata for writing, and fences the previous writer. The caller closes the engine.
 func (n *Node) OpenSharedEngine(ctx context.Context) (SharedEngine, error) {
 	if n.Config.Engine.TiKV() {
 		c, err := n.connect(ctx)
@@ -90,7 +89,7 @@ func AcceptingLoss(ctx context.Context, prepare func(*bucket.Engine) error) cont
 	return context.WithValue(ctx, acceptLossKey{}, prepare)
 }
 
-// asShared keeps the nil of an engine that did not open from becoming an engine.
+// asShared converts an engine to the interface without wrapping a nil pointer after an error.
 func asShared[E SharedEngine](e E, err error) (SharedEngine, error) {
 	if err != nil {
 		return nil, err

@@ -13,7 +13,7 @@ import (
 // ClusterOpener connects to the TiKV cluster of a configuration.
 type ClusterOpener func(ctx context.Context, e config.Engine, log *slog.Logger) (*tikvClient, error)
 
-// connect is the connection to the cluster, which is closed with the layers.
+// connect returns the TiKV client, and connects on first use. CloseLayers closes it.
 func (n *Node) connect(ctx context.Context) (*tikvClient, error) {
 	if n.tikv == nil {
 		n.Log.Warn("the TiKV engine is experimental, and has never run against a real TiKV cluster: use it only with data that you can afford to lose")
@@ -30,14 +30,16 @@ func (n *Node) connect(ctx context.Context) (*tikvClient, error) {
 	return n.tikv, nil
 }
 
-// refuseUnknownKeys keeps the data directory's keyring from being replaced where the
-// cluster has no store. Unlike the cache of a bucket the directory may have drives, which
-// nothing else opens.
+// refuseUnknownKeys is called when the TiKV cluster has no store, and fails if the data directory has a keyring.
+// Unlike a bucket's cache, the directory may have drives that only this keyring decrypts, so it must not be
+// replaced.
 func (n *Node) refuseUnknownKeys() error {
 	if _, err := n.FS.Stat(n.Dir.Keyring()); errors.Is(err, os.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+n.Dir.Path)
 	}
-	return fsapi.Errorf(fsapi.Exist, "%s has the keyring of a store, and there is none at %s. Is the URL right? To move the store there, use strake meta load; to begin a new one, give another directory with --data", n.Dir.Path, n.Config.Engine.URL)
+	return fsapi.Errorf(fsapi.Exist,
+		"%s has the keyring of a store, and there is none at %s. Is the URL right? To move the store there, use strake meta load; "+
+			"to begin a new one, give another directory with --data", n.Dir.Path, n.Config.Engine.URL)
 }

@@ -13,7 +13,7 @@ import (
 
 type tikvClient = tikv.Client
 
-// OpenCluster is the ClusterOpener for the URLs that people give.
+// OpenCluster is the default ClusterOpener.
 func OpenCluster(ctx context.Context, e config.Engine, log *slog.Logger) (*tikv.Client, error) {
 	at, err := tikv.ParseURL(e.URL)
 	if err != nil {

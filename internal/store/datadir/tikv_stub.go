@@ -21,7 +21,7 @@ func (*tikvClient) Objects(string) (object.Store, error)   { return nil, errNoTi
 func (*tikvClient) HasStore(context.Context) (bool, error) { return false, errNoTiKV }
 func (*tikvClient) Close() error                           { return nil }
 
-// OpenCluster is the ClusterOpener for the URLs that people give: fsapi.NotSupported here.
+// OpenCluster returns fsapi.NotSupported in this build.
 func OpenCluster(context.Context, config.Engine, *slog.Logger) (*tikvClient, error) {
 	return nil, errNoTiKV
 }

@@ -19,7 +19,7 @@ type Usage struct {
 	Replaced     int64 // metadata that a restore has moved aside
 }
 
-// Usage measures the directory. What cannot be read counts as nothing.
+// Usage measures the directory. It skips files that it cannot read.
 func (l Layout) Usage(fs osfs.FS) Usage {
 	prefix := func(path string) func(string) bool {
 		return func(name string) bool { return strings.HasPrefix(name, filepath.Base(path)) }
@@ -36,8 +36,8 @@ func (l Layout) Usage(fs osfs.FS) Usage {
 	}
 }
 
-// allocated is the disk space of the files at and below those names in dir that match
-// (nil: all).
+// allocated returns the disk space of the entries of dir that satisfy match, including their subtrees. A nil
+// match selects all.
 func allocated(fs osfs.FS, dir string, match func(name string) bool) (sum int64) {
 	names, _ := fs.ReadDir(dir)
 	for _, name := range names {

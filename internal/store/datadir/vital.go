@@ -97,8 +97,8 @@ func (v vitalFS) file(path string) (ditto.File, bool) {
 	return ditto.File{}, false
 }
 
-// lockFor serializes the changes and repairs of the files in path's directory. A node's agent, its leader and the processes of
-// its groups share no memory for that. Without flock it does nothing.
+// lockFor serializes the changes and repairs of the files in path's directory. It uses flock, since the node's
+// agent, its leader and its groups share no mutex. If the directory cannot be locked, it does nothing.
 func lockFor(path string) (unlock func()) {
 	dir, err := os.Open(filepath.Dir(path))
 	if err != nil {
@@ -172,7 +172,7 @@ func (v vitalFS) Rename(from, to string) error {
 	return v.OS.Rename(from, to)
 }
 
-// replace makes the file from the next version of f.
+// replace renames the file at from over the first copy of f, and then writes the second copy.
 func (v vitalFS) replace(f ditto.File, from string) error {
 	defer lockFor(f.Name)()
 	plain, err := osfs.ReadFile(v.OS, from)
@@ -232,7 +232,8 @@ func checkKeyring(n *Node, f ditto.File, open []byte, repair bool) []ditto.Findi
 	if open != nil && fsapi.IsDamage(s.Err) {
 		return []ditto.Finding{{Name: f.Name, Cause: "it and its copy are missing or damaged", Repaired: repair && f.Write(open) == nil}}
 	}
-	if first := f.LoadFirst(); repair && first.Source != s.Source { // somebody may have put it there for a key that was pruned since (D22)
+	// An operator may have put an older first copy there for a key that was pruned since, so keep it (D22).
+	if first := f.LoadFirst(); repair && first.Source != s.Source {
 		repair = SetKeyringAside(n, first.Data) == nil
 	}
 	return s.Check(repair)

@@ -6,9 +6,12 @@
 // be recovered, the schedule, and the file with the last result. It must not know how
 // drives are opened, nor doors or cluster membership: Options.Layout describes them.
 //
-// A drill writes nothing to the store. It reads through package readonly. Restored
-// metadata goes to Options.Scratch, which is removed afterwards. When the result stands,
-// Options.Repair lets the server repair what a recovery needs.
+// A drill writes nothing to the store. It reads through package readonly. Restored metadata goes to
+// Options.Scratch, which is removed afterwards. Once the result is final, Options.Repair lets the server repair
+// the objects that a recovery needs.
+//
+// A drill distinguishes losses from faults. A loss is a file that would not come back, which may be expected, as
+// with a single copy. A fault is a contradiction of the server's records, such as an unreadable copy.
 //
 // One drill runs at a time. It starts goroutines for its reads and waits for them.
 //

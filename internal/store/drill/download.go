@@ -32,11 +32,12 @@ func (r *run) overLimit(bytes int64) bool {
 
 // copyTooLarge reports whether the copy of the metadata is only in buckets, and exceeds the limit.
 func (r *run) copyTooLarge(copies []*Place) bool {
-	return claimed(copies) > 0 && claimed(slices.DeleteFunc(slices.Clone(copies), (*Place).bucket)) == 0 && r.overLimit(r.plan.MetadataBytes)
+	return expectedSeq(copies) > 0 && expectedSeq(slices.DeleteFunc(slices.Clone(copies), (*Place).bucket)) == 0 && r.overLimit(r.plan.MetadataBytes)
 }
 
 // noteLimit records that the drill left something unread, and how to read it.
 func (r *run) noteLimit(what string) {
 	r.out.Limited = true
-	r.note("%s: that would download more than drill.download (%s). '%s' has no such limit", what, units.Size(r.o.Download).Short(), Command(r.req.DrillLoss))
+	r.note("%s: that would download more than drill.download (%s). '%s' has no such limit",
+		what, units.Size(r.o.Download).Short(), Command(r.req.DrillLoss))
 }

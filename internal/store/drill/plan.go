@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Kind says what a Place holds.
+// Kind is the type of a Place.
 type Kind string
 
 // The kinds of places.
@@ -24,30 +24,30 @@ const (
 	KindKey      Kind = "key"      // a password or key
 )
 
-// Place is something that can be lost, and what it fails with.
+// Place is a storage location that can be lost, with its failure domains.
 type Place struct {
 	Kind  Kind
-	Name  string // of a drive or backup place; of a data directory, its node's in a cluster
+	Name  string // of the drive or backup place; for a data directory in a cluster, of its node
 	Where string // path or URL
-	// Node is the machine whose loss takes the place; "": none does.
+	// Node is the machine with which the place is lost, or "" if there is none.
 	Node string
 	// Remote says why Node is empty, as in "a bucket".
 	Remote string
-	// Caveat is why the place might be lost when a drill takes it to be left.
+	// Caveat explains why the place might be lost in reality although the drill treats it as surviving.
 	Caveat string
-	// Disk and Domain are shared by places that fail together; "": with none.
+	// Disk and Domain are equal for places that fail together. An empty value matches nothing.
 	Disk, Domain string
 	// InData says that the place is inside the data directory of Node.
 	InData bool
 	// Drive reads a drive or backup place; nil: it is unreachable now.
 	Drive drive.Drive
-	// Seq is the batch up to which the server believes the metadata copy there to reach;
-	// 0: it counts on none.
+	// Seq is the newest batch in this place's copy of the metadata, according to the server. It is 0 if the
+	// server relies on no copy there.
 	Seq kv.Seq
 	// Find looks for the drive as a recovery would; nil: this machine cannot.
 	Find func(context.Context) error
 
-	unfound bool // Find has met damage
+	undiscoverable bool // Find has met damage
 }
 
 // Layout is all places of a store at one moment.
@@ -70,11 +70,12 @@ type plan struct {
 	*Layout
 	loss    api.DrillLoss
 	nodes   map[string]bool   // that were named
-	disks   map[string]string // the named drive on each
-	domains map[string]string // the same
+	disks   map[string]string // the failed disks, each with the drive by which it was named
+	domains map[string]string // likewise for failure domains
 }
 
-// newPlan resolves the names of a failure: fsapi.NotExist, fsapi.Invalid.
+// newPlan resolves the names in loss. It returns fsapi.NotExist for an unknown name, and fsapi.Invalid for an
+// empty or contradictory request.
 func newPlan(l *Layout, loss api.DrillLoss) (*plan, error) {
 	if len(loss.Failed) == 0 {
 		return nil, fsapi.Errorf(fsapi.Invalid, "name what to treat as lost: %s. For example: strake drill --without machine", l.choices())
@@ -122,9 +123,9 @@ func (l *Layout) choices() string {
 			names = append(names, name)
 		}
 	}
-	const most = 20
-	if len(names) > most {
-		names = append(names[:most], "… ('strake drive list' shows all)")
+	const limit = 20
+	if len(names) > limit {
+		names = append(names[:limit], "… ('strake drive list' shows all)")
 	}
 	return strings.Join(names, ", ")
 }
@@ -156,7 +157,7 @@ func (p *plan) judge(at *Place) (lost bool, why string) {
 		return true, "in the same failure domain as " + p.domains[at.Domain]
 	}
 	switch {
-	case at.unfound:
+	case at.undiscoverable:
 		return true, "a recovery would not find it"
 	case at.stores() && at.Drive == nil:
 		return true, whyUnreachable
@@ -178,8 +179,8 @@ func (p *plan) dataLost(node string) bool {
 	return slices.ContainsFunc(p.Places, func(at Place) bool { return at.Kind == KindData && at.Node == node && p.lost(&at) })
 }
 
-// left are the drives and backup places that survive.
-func (p *plan) left() (list []*Place) {
+// surviving returns the drives and backup places that survive.
+func (p *plan) surviving() (list []*Place) {
 	for i := range p.Places {
 		if at := &p.Places[i]; at.stores() && !p.lost(at) {
 			list = append(list, at)
@@ -188,7 +189,7 @@ func (p *plan) left() (list []*Place) {
 	return list
 }
 
-// shared is the place of the metadata where that is not a data directory, or nil.
+// shared returns the bucket or TiKV cluster that holds the metadata, or nil.
 func (p *plan) shared() *Place {
 	if i := slices.IndexFunc(p.Places, func(at Place) bool { return at.Kind == KindMetadata }); i >= 0 {
 		return &p.Places[i]
@@ -200,8 +201,8 @@ func (p *plan) shared() *Place {
 type origin int
 
 const (
-	fromServer origin = iota // the server goes on
-	fromVoters               // a majority of voters goes on
+	fromServer origin = iota // the server keeps running
+	fromVoters               // a majority of voters keeps running
 	fromShared               // another machine takes the bucket or TiKV over
 	fromCopies               // it is restored from drives and backup places
 )
@@ -227,7 +228,7 @@ func (p *plan) origin() origin {
 	return fromCopies
 }
 
-// within reports whether a failure that status knows takes all that the plan does.
+// within reports whether f, a failure that status evaluates, includes every place that the plan loses.
 func (p *plan) within(f *api.SurvivalFailure) bool {
 	for i := range p.Places {
 		at := &p.Places[i]
@@ -242,7 +243,8 @@ func (p *plan) within(f *api.SurvivalFailure) bool {
 	return true
 }
 
-// verdict returns what status says of the failure that takes the same places as the plan; nil: it judges none like it.
+// verdict returns the verdict of status on the failure that loses the same places as the plan, or nil if status
+// evaluates no such failure.
 func (p *plan) verdict(s *api.Survival) *api.Verdict {
 	kind := api.LossDisk
 	if len(p.nodes) > 0 {
@@ -250,16 +252,17 @@ func (p *plan) verdict(s *api.Survival) *api.Verdict {
 	}
 	for i := range s.Failures {
 		f := &s.Failures[i]
-		spared := slices.ContainsFunc(p.left(), func(at *Place) bool { return at.Kind == KindDrive && slices.Contains(f.Drives, at.Name) })
+		spared := slices.ContainsFunc(p.surviving(), func(at *Place) bool { return at.Kind == KindDrive && slices.Contains(f.Drives, at.Name) })
 		if f.Kind == kind && p.within(f) && !spared {
-			return particular(f.Verdict, s.Verdicts)
+			return narrowVerdict(f.Verdict, s.Verdicts)
 		}
 	}
 	return nil
 }
 
-// particular words a verdict for its own failure alone if it is better than the worst of its kind, which status shows.
-func particular(v *api.Verdict, worst []api.Verdict) *api.Verdict {
+// narrowVerdict rewords "a drive fails" as "only this drive fails" if v is better than the worst verdict of its
+// kind. Status shows the worst, and the two would otherwise seem to disagree.
+func narrowVerdict(v *api.Verdict, worst []api.Verdict) *api.Verdict {
 	if v == nil || !slices.ContainsFunc(worst, func(w api.Verdict) bool { return w.Failure == v.Failure && w.Outcome != v.Outcome }) {
 		return v
 	}
@@ -284,9 +287,9 @@ func (p *plan) describe() api.DrillPlan {
 	return out
 }
 
-// failures are the single failures that scheduled drills take in turn: those after
-// which metadata can be had without waking a disk, one for each set of places. Where
-// there is none it is the machine, so that the result says how things stand.
+// failures returns the single failures that scheduled drills rotate through: one for each node and disk after
+// whose loss the metadata can be read without waking a disk. If there is none it returns the machine, so that a
+// drill still runs and reports the risk.
 func (l *Layout) failures() (names []string) {
 	seen := map[string]bool{}
 	for i := range l.Places {
@@ -302,7 +305,7 @@ func (l *Layout) failures() (names []string) {
 			seen[disk] = true
 		}
 		p, err := newPlan(l, api.DrillLoss{Failed: []string{name}})
-		if err == nil && (p.origin() != fromCopies || slices.ContainsFunc(p.left(), func(at *Place) bool { return at.Seq > 0 && !at.sleeps() })) {
+		if err == nil && (p.origin() != fromCopies || slices.ContainsFunc(p.surviving(), func(at *Place) bool { return at.Seq > 0 && !at.sleeps() })) {
 			names = append(names, name)
 		}
 	}

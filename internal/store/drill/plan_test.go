@@ -67,7 +67,7 @@ func TestPlan(t *testing.T) {
 			t.Fatal(err)
 		}
 		var left []string
-		for _, at := range p.left() {
+		for _, at := range p.surviving() {
 			left = append(left, at.Name)
 		}
 		if got := strings.Join(left, " "); got != c.left || p.origin() != c.origin {

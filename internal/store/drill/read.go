@@ -19,15 +19,15 @@ import (
 // Bounds of reading.
 const (
 	queuedReads = 64
-	// requestBytes is the least that a read counts for in a sample: requests cost, too.
+	// requestBytes is the minimum that a read is charged to the sample's budget, since each request has a cost.
 	requestBytes = 64 << 10
-	// maxSegments bounds the segments whose reach is remembered.
+	// maxSegments bounds the cache in reader.reaches.
 	maxSegments = 1 << 16
 	// maxSuspects bounds the segments that later drills read again.
 	maxSuspects = 1000
 )
 
-// reach says whether the records leave a copy of a chunk.
+// reach classifies a chunk by whether the metadata records a readable copy on the surviving drives.
 type reach int
 
 const (
@@ -44,33 +44,35 @@ type read struct {
 	err     error
 }
 
-// reader checks the records of every extent, and reads some or all. Not for concurrent use.
+// reader checks that every extent has a surviving copy on record, and reads a sample of the extents, or all. The
+// server keeps running meanwhile, so an apparent loss is checked against its current metadata. Not for
+// concurrent use.
 type reader struct {
-	w           *walker
-	left, awake readonly.Drives
-	local       readonly.Drives // those of awake that are no buckets
-	blobs       *blob.Store     // finds chunks by the surviving metadata
-	current     *blob.Store     // finds them by the server's
-	reaches     map[fsapi.SegmentID]reach
-	queue       []read
-	queuedBytes int64 // of the chunks in queue
-	unreadBytes int64 // were chosen, but not read because of Options.Download
-	uncopied    *read // the first extent whose records leave no copy
+	w                *walker
+	surviving, awake readonly.Drives
+	local            readonly.Drives // awake without the buckets
+	blobs            *blob.Store     // finds chunks by the surviving metadata
+	current          *blob.Store     // finds them by the server's
+	reaches          map[fsapi.SegmentID]reach
+	queue            []read
+	queuedBytes      int64 // of the chunks in queue
+	unreadBytes      int64 // were chosen, but not read because of Options.Download
+	uncopied         *read // the first extent whose records leave no copy
 
-	share      float64 // of the extents that are read
+	share      float64 // fraction of the extents to read
 	budget     int64   // bytes that the sample may still take
 	unreadable int64   // files
 	outage     error   // why some bytes are unchecked
 }
 
 func newReader(w *walker) (r *reader, err error) {
-	r = &reader{w: w, left: readonly.Drives{}, awake: readonly.Drives{}, local: readonly.Drives{}, reaches: map[fsapi.SegmentID]reach{}}
-	for _, at := range w.plan.left() {
+	r = &reader{w: w, surviving: readonly.Drives{}, awake: readonly.Drives{}, local: readonly.Drives{}, reaches: map[fsapi.SegmentID]reach{}}
+	for _, at := range w.plan.surviving() {
 		if at.Kind != KindDrive {
 			continue
 		}
 		d := w.metered(at)
-		r.left[d.Info().ID] = d
+		r.surviving[d.Info().ID] = d
 		if !w.out.Scheduled || !at.sleeps() {
 			r.awake[d.Info().ID] = d
 			if !at.bucket() {
@@ -78,13 +80,14 @@ func newReader(w *walker) (r *reader, err error) {
 			}
 		}
 	}
-	// Snapshots and the trash are not in the usage: the budget keeps them from adding much.
-	r.share, r.budget = float64(w.req.SampleBytes)/float64(max(1, w.stored.Bytes+w.stored.Inodes*requestBytes)), 2*w.req.SampleBytes
+	// The usage excludes snapshots and the trash. The budget keeps them from enlarging the sample much.
+	r.share = float64(w.req.SampleBytes) / float64(max(1, w.stored.Bytes+w.stored.Inodes*requestBytes))
+	r.budget = 2 * w.req.SampleBytes
 	keys := blob.Keys(w.o.Keys)
-	if w.left != w.o.Meta {
+	if w.surviving != w.o.Meta {
 		keys = w.keys
 	}
-	if r.blobs, err = r.open(w.left, keys); err != nil {
+	if r.blobs, err = r.open(w.surviving, keys); err != nil {
 		return nil, err
 	}
 	r.current, err = r.open(w.o.Meta, w.o.Keys)
@@ -99,13 +102,13 @@ func (r *reader) open(index blob.Index, keys blob.Keys) (*blob.Store, error) {
 	return s, err
 }
 
-// reachOf is what the records of a store leave of a segment.
+// reachOf classifies a segment by its record in s.
 func (r *reader) reachOf(ctx context.Context, s *meta.Store, id fsapi.SegmentID) (reach, error) {
 	if id.IsJournal() {
 		return reachAwake, nil
 	}
-	// The server's own records change: a verdict of loss is never taken from memory.
-	if known, ok := r.reaches[id]; ok && s == r.w.left && (known != reachNone || s != r.w.o.Meta) {
+	// The live metadata changes, so a cached reachNone is not trusted for it.
+	if known, ok := r.reaches[id]; ok && s == r.w.surviving && (known != reachNone || s != r.w.o.Meta) {
 		return known, nil
 	}
 	found := reachNone
@@ -116,10 +119,10 @@ func (r *reader) reachOf(ctx context.Context, s *meta.Store, id fsapi.SegmentID)
 		return found, err
 	case r.awake.Holds(&seg):
 		found = reachAwake
-	case r.left.Holds(&seg):
+	case r.surviving.Holds(&seg):
 		found = reachAsleep
 	}
-	if s == r.w.left {
+	if s == r.w.surviving {
 		if len(r.reaches) >= maxSegments {
 			clear(r.reaches)
 		}
@@ -128,7 +131,7 @@ func (r *reader) reachOf(ctx context.Context, s *meta.Store, id fsapi.SegmentID)
 	return found, nil
 }
 
-// locate finds a chunk as a read does: where the extent says, else where its record says.
+// locate finds a chunk's segment as a normal read does: by the extent's location, or else by the chunk's record.
 func (r *reader) locate(ctx context.Context, s *meta.Store, f *file, x *fsapi.Extent) (fsapi.SegmentID, reach, error) {
 	id := x.Loc.Segment
 	if x.Kind == fsapi.ExtentInline {
@@ -150,14 +153,14 @@ func (r *reader) locate(ctx context.Context, s *meta.Store, f *file, x *fsapi.Ex
 	return c.Loc.Segment, found, err
 }
 
-// check looks at the records of one extent, and queues it where it is to be read.
+// check verifies the records of one extent, and queues a read if the extent is in the sample.
 func (r *reader) check(ctx context.Context, f *file, x *fsapi.Extent) error {
 	w := r.w
 	if f.lost || x.Kind != fsapi.ExtentData && x.Kind != fsapi.ExtentInline {
 		return nil
 	}
 	w.out.Bytes += x.Len
-	id, found, err := r.locate(ctx, w.left, f, x)
+	id, found, err := r.locate(ctx, w.surviving, f, x)
 	switch {
 	case err != nil:
 		return err
@@ -185,7 +188,7 @@ func (r *reader) needsBucket(ctx context.Context, id fsapi.SegmentID, x *fsapi.E
 	if x.Kind == fsapi.ExtentInline || id.IsJournal() || len(r.local) == len(r.awake) {
 		return false
 	}
-	seg, err := r.w.left.Segment(ctx, id)
+	seg, err := r.w.surviving.Segment(ctx, id)
 	return err != nil || !r.local.Holds(&seg)
 }
 
@@ -193,11 +196,11 @@ func (r *reader) needsBucket(ctx context.Context, id fsapi.SegmentID, x *fsapi.E
 func (r *reader) noCopy(ctx context.Context, f *file, x *fsapi.Extent) error {
 	w := r.w
 	switch {
-	case w.left == w.o.Meta:
+	case w.surviving == w.o.Meta:
 		if replaced, err := r.replaced(ctx, f, x); err != nil || replaced {
 			return err
 		}
-	case w.left != w.present:
+	case w.surviving != w.present:
 		_, found, err := r.locate(ctx, w.present, f, x)
 		if err != nil {
 			return err
@@ -212,8 +215,8 @@ func (r *reader) noCopy(ctx context.Context, f *file, x *fsapi.Extent) error {
 	return w.lose(f, api.DrillNoCopy, "")
 }
 
-// contradicts reports whether status calls the failure survivable while a file has no copy
-// that would be left. The records are looked at afterwards, as the copy may have come.
+// contradicts reports whether status calls the failure survivable although a file has no surviving copy. It
+// rereads the file's records after asking status, since the copy may have been written meanwhile.
 func (r *reader) contradicts(ctx context.Context) bool {
 	q := r.uncopied
 	if q == nil || !r.w.promised(ctx) {
@@ -245,7 +248,7 @@ func (r *reader) chosen(id fsapi.SegmentID, x *fsapi.Extent) bool {
 	return true
 }
 
-// drain reads what is queued.
+// drain reads the queued extents in parallel, and records the outcomes.
 func (r *reader) drain(ctx context.Context) error {
 	w, queue := r.w, r.queue
 	r.queue, r.queuedBytes = nil, 0
@@ -263,7 +266,7 @@ func (r *reader) drain(ctx context.Context) error {
 	}
 	reads.Wait()
 	for i := 0; i < len(queue) && ctx.Err() == nil; i++ {
-		if err := r.judge(ctx, &queue[i]); err != nil {
+		if err := r.recordRead(ctx, &queue[i]); err != nil {
 			return err
 		}
 	}
@@ -273,9 +276,9 @@ func (r *reader) drain(ctx context.Context) error {
 	return w.report()
 }
 
-// judge takes the outcome of a read. The server goes on meanwhile, and may have deleted
-// or moved a chunk since the drill began: that is no loss.
-func (r *reader) judge(ctx context.Context, q *read) error {
+// recordRead records the outcome of a read. A failed read is not a loss if the server has deleted the chunk since the
+// drill began. If the server has moved the chunk, the read is repeated at the new location.
+func (r *reader) recordRead(ctx context.Context, q *read) error {
 	w, f, x := r.w, q.file, q.extent
 	if f.lost {
 		return nil
@@ -284,7 +287,7 @@ func (r *reader) judge(ctx context.Context, q *read) error {
 		if replaced, err := r.replaced(ctx, f, x); err != nil || replaced {
 			return err
 		}
-		if w.left == w.o.Meta || placement(ctx, w.present, f, x) != placement(ctx, w.o.Meta, f, x) {
+		if w.surviving == w.o.Meta || placement(ctx, w.present, f, x) != placement(ctx, w.o.Meta, f, x) {
 			delete(r.reaches, q.segment)
 			switch _, found, err := r.locate(ctx, w.o.Meta, f, x); {
 			case err != nil:
@@ -328,8 +331,8 @@ func (r *reader) replaced(ctx context.Context, f *file, x *fsapi.Extent) (bool, 
 	return !slices.ContainsFunc(now, func(n fsapi.Extent) bool { return n.Chunk == x.Chunk }), err
 }
 
-// placement is where a store has a chunk and the copies of its segment, to be compared;
-// "": that cannot be read.
+// placement returns a fingerprint of a chunk's segment and that segment's drives according to s, or "" if the
+// chunk's record cannot be read.
 func placement(ctx context.Context, s *meta.Store, f *file, x *fsapi.Extent) string {
 	c, err := s.Chunk(ctx, f.volume.ID, x.Chunk)
 	if err != nil {
@@ -344,7 +347,7 @@ func placement(ctx context.Context, s *meta.Store, f *file, x *fsapi.Extent) str
 	return text
 }
 
-// finish reads the rest, and sums up.
+// finish reads the remaining extents, and adds the faults and notes to the result.
 func (r *reader) finish(ctx context.Context) error {
 	w := r.w
 	if err := r.drain(ctx); err != nil {

@@ -23,11 +23,11 @@ import (
 	"github.com/strakefs/strake/internal/store/readonly"
 )
 
-// ErrNeedsKey is in the error of a drill that was given no password, where all that the
-// server opens the keyring with would be lost.
+// ErrNeedsKey is wrapped by the error of a drill that was given no password or key, if the failure would also
+// destroy all of the server's own.
 var ErrNeedsKey = errors.New("give the recovery kit with --kit, or your own copy with --password-file or --key-file")
 
-// Key is something with which the server opens the keyring, and where it gets that from.
+// Key is a password or key with which the server opens the keyring, and the place where it is stored.
 type Key struct {
 	KEK  keyring.KEK
 	Name string // for people, as in "the password in /etc/strake/password"
@@ -36,22 +36,23 @@ type Key struct {
 
 // run is one drill. Not for concurrent use.
 type run struct {
-	o    *Options
-	req  api.Drill
-	plan *plan
-	out  api.DrillResult
-	emit func(api.DrillEvent) error
-	said time.Time // when progress was last reported
+	o            *Options
+	req          api.Drill
+	plan         *plan
+	out          api.DrillResult
+	emit         func(api.DrillEvent) error
+	lastProgress time.Time // when progress was last reported
 
 	keys *keyring.Keyring // nil: none would be left
-	// present has the files that should come back, and left is the metadata that they
-	// would be read with (nil: none). They are one store where nothing would be missing.
-	present, left *meta.Store
-	reached       kv.Seq                   // the newest batch of the server that left has
-	suspects      map[fsapi.SegmentID]bool // that are read whatever the sample is
-	failed        map[fsapi.SegmentID]bool // that did not read in this drill
-	damaged       bool                     // something that a recovery needs is damaged, in at least one copy
-	closers       []func() error
+	// present lists the files that should be recovered. surviving is the metadata that a recovery would have, or
+	// nil if there is none. They are the same pointer if no change would be lost, and both equal Options.Meta if
+	// the drill reads the live metadata.
+	present, surviving *meta.Store
+	reached            kv.Seq                   // the newest batch in surviving
+	suspects           map[fsapi.SegmentID]bool // unreadable in earlier drills, and so always in the sample
+	failed             map[fsapi.SegmentID]bool // unreadable in this drill
+	damaged            bool                     // something that a recovery needs is damaged, in at least one copy
+	closers            []func() error
 
 	downloaded atomic.Int64          // bytes read from buckets
 	outage     atomic.Pointer[error] // of a place that was inaccessible while its metadata was read
@@ -61,7 +62,7 @@ func (r *run) note(format string, args ...any) {
 	r.out.Notes = append(r.out.Notes, fmt.Sprintf(format, args...))
 }
 
-// fault notes something that the server counts on, and that is not so.
+// fault records a finding that contradicts the server's records.
 func (r *run) fault(format string, args ...any) {
 	r.out.Fault = strings.TrimPrefix(r.out.Fault+"; "+fmt.Sprintf(format, args...), "; ")
 }
@@ -70,10 +71,10 @@ func (r *run) fault(format string, args ...any) {
 const progressEvery = 200 * time.Millisecond
 
 func (r *run) progress(e api.DrillEvent) error {
-	if time.Since(r.said) < progressEvery {
+	if time.Since(r.lastProgress) < progressEvery {
 		return nil
 	}
-	r.said = time.Now()
+	r.lastProgress = time.Now()
 	return r.emit(e)
 }
 
@@ -102,12 +103,12 @@ func (r *run) do(ctx context.Context) (err error) {
 	if err := r.recover(ctx); err != nil {
 		return err
 	}
-	if outage := r.outage.Load(); outage != nil && (r.out.Fault != known || r.left == nil) { // the copy may be intact (D28)
+	if outage := r.outage.Load(); outage != nil && (r.out.Fault != known || r.surviving == nil) { // the copy may be intact (D28)
 		r.out.Fault = known
 		return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "no file was checked, because a copy of the metadata cannot be read now: %w", *outage)
 	}
 	r.damaged = r.damaged || r.out.Fault != ""
-	if promised && r.left == nil && r.out.Fault == "" && r.promised(ctx) {
+	if promised && r.surviving == nil && r.out.Fault == "" && r.promised(ctx) {
 		r.fault("status says that this failure is survived, but no metadata would be left")
 	}
 	if err := r.walk(ctx); err != nil {
@@ -123,14 +124,15 @@ func (r *run) do(ctx context.Context) (err error) {
 	return nil
 }
 
-// findDrives takes the drives as lost that the server has open, but that neither a start nor a recovery would find.
+// findDrives marks a drive as lost if the server has it open, but neither a restart nor a recovery would find
+// it.
 func (r *run) findDrives(ctx context.Context) {
-	for _, at := range r.plan.left() {
+	for _, at := range r.plan.surviving() {
 		if at.Find == nil || r.out.Scheduled && at.sleeps() {
 			continue
 		}
 		if err := at.Find(ctx); err != nil && fsapi.IsDamage(err) {
-			at.unfound = true
+			at.undiscoverable = true
 			r.fault("a recovery would not find drive %s at %s: %v", at.Name, at.Where, err)
 		} else if err != nil {
 			r.note("whether a recovery would find drive %s was not checked: %v", at.Name, err)
@@ -147,7 +149,8 @@ func (r *run) promised(ctx context.Context) bool {
 // recover opens the keyring and the metadata that would be left.
 func (r *run) recover(ctx context.Context) error {
 	from, copies := r.plan.origin(), r.copies()
-	// Before the copies are read: whatever they lack of this was at risk when the drill began.
+	// Take the snapshot before reading the copies. Any change in it that they lack was at risk when the drill
+	// began.
 	start, err := readonly.Freeze(r.o.Engine)
 	if err != nil {
 		return err
@@ -160,7 +163,8 @@ func (r *run) recover(ctx context.Context) error {
 	switch {
 	case from == fromCopies:
 		if r.plan.Voters != nil {
-			r.note("no majority of voters would be left: the cluster stops until you run 'strake cluster recover' on one of them, or rebuild it from the drives as this drill does")
+			r.note("no majority of voters would be left: the cluster stops until you run 'strake cluster recover' on one of them, " +
+				"or rebuild it from the drives as this drill does")
 		}
 		e, err = r.restore(ctx, copies, true)
 	case from == fromShared && r.o.Follow != nil && r.overLimit(r.plan.MetadataBytes):
@@ -169,7 +173,7 @@ func (r *run) recover(ctx context.Context) error {
 		r.downloaded.Add(r.plan.MetadataBytes)
 		e, err = r.follow(ctx)
 	default:
-		r.goOn(from)
+		r.useLiveMetadata(from)
 		if err := start.Close(); err != nil {
 			return err
 		}
@@ -180,7 +184,7 @@ func (r *run) recover(ctx context.Context) error {
 		return err
 	}
 	if errors.Is(err, errDownloadLimit) {
-		r.present, r.left, r.out.Metadata = r.o.Meta, r.o.Meta, "it would be left in a bucket, but was not read: the server's own stands in for it"
+		r.present, r.surviving, r.out.Metadata = r.o.Meta, r.o.Meta, "it would be left in a bucket, but was not read: the server's own stands in for it"
 		r.noteLimit(fmt.Sprintf("the metadata (%s) was not restored", units.Size(r.plan.MetadataBytes).Short()))
 		return start.Close()
 	}
@@ -195,7 +199,7 @@ func (r *run) recover(ctx context.Context) error {
 		return err
 	}
 	r.closers = append(r.closers, left.Close)
-	if r.left, err = meta.OpenReadOnly(ctx, left, meta.Options{}); err != nil {
+	if r.surviving, err = meta.OpenReadOnly(ctx, left, meta.Options{}); err != nil {
 		return err
 	}
 	if r.out.AsOf == nil {
@@ -203,15 +207,15 @@ func (r *run) recover(ctx context.Context) error {
 		r.out.AsOf = &at
 	}
 	if !r.out.AsOf.Before(start.Time()) && r.reached >= start.Seq() {
-		r.present = r.left
+		r.present = r.surviving
 		return start.Close()
 	}
 	return nil
 }
 
-// goOn takes the server's own metadata, which the failure leaves.
-func (r *run) goOn(from origin) {
-	r.present, r.left = r.o.Meta, r.o.Meta
+// useLiveMetadata makes the drill use the server's live metadata, for a failure that this survives.
+func (r *run) useLiveMetadata(from origin) {
+	r.present, r.surviving = r.o.Meta, r.o.Meta
 	switch from {
 	case fromVoters:
 		left, need := r.plan.Voters(r.plan.dataLost)
@@ -225,10 +229,10 @@ func (r *run) goOn(from origin) {
 	}
 }
 
-// copies are the places whose metadata copies are read. A scheduled drill wakes a disk
-// for them only where no other place has one.
+// copies returns the places whose metadata copies the drill reads. A scheduled drill wakes a disk only if it
+// needs a copy and all surviving places spin down.
 func (r *run) copies() []*Place {
-	all := r.plan.left()
+	all := r.plan.surviving()
 	if r.plan.shared() != nil { // drives get no copies then
 		all = slices.DeleteFunc(all, func(at *Place) bool { return at.Kind != KindBackup })
 	}
@@ -239,8 +243,8 @@ func (r *run) copies() []*Place {
 	return all
 }
 
-// claimed is the newest batch that the server believes one of the places to have.
-func claimed(places []*Place) (seq kv.Seq) {
+// expectedSeq returns the newest batch that any of the places has, according to the server.
+func expectedSeq(places []*Place) (seq kv.Seq) {
 	for _, at := range places {
 		seq = max(seq, at.Seq)
 	}
@@ -284,20 +288,20 @@ func (d outageRecorder) List(ctx context.Context, prefix, after string, fn func(
 	return d.record(d.Drive.List(ctx, prefix, after, fn))
 }
 
-// names names places for people.
+// names lists the first few places for a message.
 func names(places []*Place) string {
-	const most = 4
+	const limit = 4
 	var list []string
-	for _, at := range places[:min(most, len(places))] {
+	for _, at := range places[:min(limit, len(places))] {
 		list = append(list, at.Name)
 	}
-	if len(places) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(list, ", "), len(places)-most)
+	if len(places) > limit {
+		return fmt.Sprintf("%s and %d more", strings.Join(list, ", "), len(places)-limit)
 	}
 	return strings.Join(list, ", ")
 }
 
-// findKeyring reads the keyring that a recovery would find, and says where; nil: none.
+// findKeyring returns the wrapped keyring that a recovery would find, or nil, and describes its location.
 func (r *run) findKeyring(ctx context.Context, from origin, copies []*Place) (data []byte, where string, err error) {
 	if shared := r.plan.shared(); shared != nil && from != fromCopies {
 		data, err = r.o.SharedKeyring(ctx)
@@ -310,7 +314,7 @@ func (r *run) findKeyring(ctx context.Context, from origin, copies []*Place) (da
 	if data = keyring.Newest(found); data != nil {
 		return data, "on " + names(copies), nil
 	}
-	if claimed(copies) > 0 {
+	if expectedSeq(copies) > 0 {
 		r.fault("no copy of the keyring on %s can be read: %v", names(copies), cmp.Or(err, error(fsapi.Corrupt)))
 	}
 	if from == fromCopies {
@@ -349,22 +353,21 @@ func (r *run) unlock(ctx context.Context, from origin, copies []*Place) error {
 	if !wrong {
 		return fsapi.Errorf(fsapi.IO, "%s", text)
 	}
-	if r.out.Scheduled { // the server believes these to be its keys
+	if r.out.Scheduled { // the server's own keys should have opened it
 		r.fault("%s", text)
 		return nil
 	}
 	return fsapi.Errorf(fsapi.Unauthorized, "%s", text)
 }
 
-// cause is the end of an error of the keyring, which says what is wrong with one key.
+// cause strips the generic prefixes from a keyring error, which leaves the reason why one key failed.
 func cause(err error) string {
 	parts := regexp.MustCompile(`keyring: |nothing given opens it: `).Split(err.Error(), -1)
 	return parts[len(parts)-1]
 }
 
-// candidates are the keys to try on a keyring: what a person gave, else those of the
-// server that would be left. A scheduled drill has nobody to ask, and takes all of the
-// server's.
+// candidates returns the keys to try on the wrapped keyring in data: the one in the request, or else the
+// server's surviving keys. A scheduled drill cannot prompt, so it also tries the keys that would be lost.
 func (r *run) candidates(from origin, data []byte) ([]Key, error) {
 	switch {
 	case r.req.Password != "":
@@ -405,7 +408,7 @@ func (r *run) candidates(from origin, data []byte) ([]Key, error) {
 	return nil, fsapi.Errorf(fsapi.Unauthorized, "the server has no password or key that opens the keyring: %w", ErrNeedsKey)
 }
 
-// spareBytes is what a drill leaves free for the server's own metadata.
+// spareBytes is the disk space that a drill leaves free for the server's own metadata.
 const spareBytes = 2 << 30
 
 // scratch empties the scratch directory, now and at the end of the drill.
@@ -415,7 +418,8 @@ func (r *run) scratch() (*readonly.Scratch, error) {
 	return s, s.Reset()
 }
 
-// follow opens the metadata in the bucket as a new machine would; nil: it does not open.
+// follow opens the metadata in the bucket as a new machine would. The engine is nil if the metadata is damaged
+// or cannot be decrypted.
 func (r *run) follow(ctx context.Context) (kv.Engine, error) {
 	where := r.plan.shared().Where
 	if r.keys == nil {
@@ -440,9 +444,8 @@ func (r *run) follow(ctx context.Context) (kv.Engine, error) {
 	return e, nil
 }
 
-// restore reads the copies of the metadata. With keep it returns an engine that holds
-// them, or nil where none can be used; without, it only verifies them. errDownloadLimit: they were not
-// read to the end.
+// restore reads and verifies the copies of the metadata. With keep it also loads them into an engine, which is
+// nil if no copy is usable. It returns errDownloadLimit if it had to stop early.
 func (r *run) restore(ctx context.Context, copies []*Place, keep bool) (_ kv.Engine, err error) {
 	if keep {
 		r.out.Metadata = "no usable copy would be left"
@@ -457,7 +460,7 @@ func (r *run) restore(ctx context.Context, copies []*Place, keep bool) (_ kv.Eng
 	job := readonly.Restore{
 		From: r.readers(copies), StoreKey: r.keys.StoreKey(),
 		Complete: func(res *checkpoint.Restored) bool {
-			return len(res.Problems) == 0 && res.Gap == nil && res.Seq >= claimed(copies)
+			return len(res.Problems) == 0 && res.Gap == nil && res.Seq >= expectedSeq(copies)
 		},
 		Progress: func(bytes int64) error {
 			if r.downloaded.Load() > before && r.overLimit(0) {
@@ -480,7 +483,7 @@ func (r *run) restore(ctx context.Context, copies []*Place, keep bool) (_ kv.Eng
 	for _, p := range res.Problems[:min(len(res.Problems), 10)] {
 		r.note("metadata copies: %s", p)
 	}
-	switch want := claimed(copies); {
+	switch want := expectedSeq(copies); {
 	case damage != nil && want > 0:
 		r.fault("the copy of the metadata on %s cannot be read: %v", names(copies), damage)
 	case damage != nil:

@@ -9,8 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// Sum is the result of one failure for two stores: that of the first with the figures,
-// files and findings of another, which has a name for people. Neither is changed.
+// Sum merges the results of the same drill in two metadata groups, without modifying either. It prefixes the
+// findings of other with name.
 func Sum(first, other *api.DrillResult, name string) api.DrillResult {
 	sum := *first
 	sum.Ended, sum.OK = other.Ended, sum.OK && other.OK
@@ -37,7 +37,7 @@ func Sum(first, other *api.DrillResult, name string) api.DrillResult {
 	return sum
 }
 
-// Command is the command line that drills a failure.
+// Command returns the command line that drills a failure.
 func Command(loss api.DrillLoss) string {
 	words := []string{"strake drill"}
 	add := func(flag string, names []string) {

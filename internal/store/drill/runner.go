@@ -23,8 +23,8 @@ import (
 	"github.com/strakefs/strake/internal/store/readonly"
 )
 
-// Options of New. All but those of the schedule and of shared metadata must be set. The
-// functions are called by one goroutine at a time.
+// Options configures New. The fields for the schedule and for shared metadata are optional. Unless noted, the
+// other fields are required, and the functions are called by one goroutine at a time.
 type Options struct {
 	// Engine, Meta and Keys are the running server's. They are only read.
 	Engine kv.Engine
@@ -34,10 +34,10 @@ type Options struct {
 	Layout func() *Layout
 	// OwnKeys are the passwords and keys that the server is configured with.
 	OwnKeys func() ([]Key, error)
-	// Survival is what status says that the store survives.
+	// Survival returns the assessment that status shows, which the drill cross-checks.
 	Survival func(ctx context.Context) (*api.Survival, error)
-	// Repair has the server check and repair its small objects and metadata copies, and returns sentences on what it
-	// found. With deep, the drill has met damage in them. It may be nil.
+	// Repair makes the server check and repair its small objects and metadata copies, and returns its findings
+	// as sentences. deep is set if the drill has found damage in them. Repair may be nil.
 	Repair func(ctx context.Context, deep, scheduled bool) []string
 	// OnBadPart receives, concurrently, the replicas and shards that did not read. They may have moved since. It may be nil.
 	OnBadPart func(blob.BadPart)
@@ -52,16 +52,16 @@ type Options struct {
 	Scratch string // directory of the runner's own, removed after each drill
 	File    string // holds the last result
 
-	Sample   int64         // bytes that a drill reads, unless its request says
+	Sample   int64         // bytes that a drill reads by default
 	Download int64         // bytes that a scheduled drill may read from buckets
 	Every    time.Duration // between scheduled drills; 0: there are none
-	Without  []string      // their failure; empty: each in turn
+	Without  []string      // the failure that scheduled drills assume; if empty, they rotate
 
 	Clock clock.Clock
 	Log   *slog.Logger
 }
 
-// state is what Options.File holds.
+// state is the content of Options.File. The package comment describes its fields.
 type state struct {
 	Last      *api.DrillResult `json:"last,omitempty"`
 	Fault     *api.DrillResult `json:"fault,omitempty"`
@@ -73,10 +73,10 @@ type state struct {
 // Runner runs drills, on request and on a schedule, and remembers the last. Safe for
 // concurrent use.
 type Runner struct {
-	o      Options
-	turn   chan struct{}   // holds a token while a drill runs
-	closed context.Context // ends when Schedule does
-	close  context.CancelFunc
+	o       Options
+	running chan struct{}   // holds a token while a drill runs
+	closed  context.Context // ends when Schedule does
+	close   context.CancelFunc
 
 	mu    sync.Mutex
 	state state // guarded by mu; its results are not changed
@@ -84,7 +84,7 @@ type Runner struct {
 
 // New makes a runner, and reads the last result.
 func New(o Options) *Runner {
-	r := &Runner{o: o, turn: make(chan struct{}, 1)}
+	r := &Runner{o: o, running: make(chan struct{}, 1)}
 	r.closed, r.close = context.WithCancel(context.Background())
 	if err := r.load(); err != nil && !errors.Is(err, os.ErrNotExist) {
 		r.state = state{}
@@ -101,7 +101,7 @@ func (r *Runner) load() error {
 	return json.Unmarshal(data, &r.state)
 }
 
-// change changes the state and stores it. REQUIRES the turn.
+// change applies fn to the state and saves it. The caller holds r.running.
 func (r *Runner) change(fn func(*state)) {
 	r.mu.Lock()
 	fn(&r.state)
@@ -121,15 +121,15 @@ func (r *Runner) current() state {
 	return r.state
 }
 
-// Last is the result of the last drill; nil: there was none. It must not be changed.
+// Last returns the result of the last drill, or nil. The caller must not modify it.
 func (r *Runner) Last() *api.DrillResult { return r.current().Last }
 
-// Fault is the last result with a fault, until a drill of the same failure finds none;
-// nil: there is none. It must not be changed.
+// Fault returns the last result with a fault, or nil once a drill of the same failure has passed. The caller
+// must not modify it.
 func (r *Runner) Fault() *api.DrillResult { return r.current().Fault }
 
-// Drill runs a drill, after the one that is running, and stores its result. emit gets the
-// plan, progress and each lost file; its error ends the drill. Losses are no error.
+// Drill waits for any running drill, runs another, and stores its result. emit receives the plan, the progress
+// and each lost file; an error from it aborts the drill. Lost files are part of the result, not an error.
 //
 // Errors: fsapi.NotExist and Invalid for the names in req; Unauthorized for a wrong
 // password, or with ErrNeedsKey; NoSpace; Interrupted where ctx or Schedule ends.
@@ -140,14 +140,14 @@ func (r *Runner) Drill(ctx context.Context, req api.Drill, emit func(api.DrillEv
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.closed, cancel)()
-	if len(r.turn) > 0 {
+	if len(r.running) > 0 {
 		if err := emit(api.DrillEvent{Phase: "wait for another drill"}); err != nil {
 			return nil, err
 		}
 	}
 	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
+	case r.running <- struct{}{}:
+		defer func() { <-r.running }()
 	case <-ctx.Done():
 		return nil, interrupted(ctx)
 	}
@@ -158,7 +158,7 @@ func interrupted(ctx context.Context) error {
 	return fsapi.Errorf(fsapi.Interrupted, "the drill was interrupted: %w", context.Cause(ctx))
 }
 
-// drill runs one drill. REQUIRES the turn.
+// drill runs one drill and records its result. The caller holds r.running.
 func (r *Runner) drill(ctx context.Context, l *Layout, req api.Drill, scheduled bool, emit func(api.DrillEvent) error) (*api.DrillResult, error) {
 	req.SampleBytes = cmp.Or(req.SampleBytes, r.o.Sample)
 	d := &run{o: &r.o, req: req, emit: emit, suspects: map[fsapi.SegmentID]bool{}, failed: map[fsapi.SegmentID]bool{}}
@@ -178,7 +178,7 @@ func (r *Runner) drill(ctx context.Context, l *Layout, req api.Drill, scheduled 
 	switch {
 	case ctx.Err() != nil:
 		return nil, interrupted(ctx)
-	case err != nil && !scheduled: // the person has the error, and the last result stays true
+	case err != nil && !scheduled: // the user sees the error, and the previous result stays valid
 		return nil, err
 	case err != nil:
 		d.out.OK, d.out.Error = false, err.Error()
@@ -205,7 +205,7 @@ func (r *Runner) drill(ctx context.Context, l *Layout, req api.Drill, scheduled 
 	return &out, nil
 }
 
-// clears reports whether a drill without a fault has looked where another one found one.
+// clears reports whether the faultless drill now has covered everything in which the drill then found a fault.
 func clears(now, then *api.DrillResult) bool {
 	same := func(a, b []string) bool {
 		return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
@@ -216,11 +216,11 @@ func clears(now, then *api.DrillResult) bool {
 
 // Times of the schedule, each at most Options.Every.
 const (
-	// settleTime keeps a drill away from a start, when drives and nodes are still coming.
-	settleTime = time.Hour
+	// startupDelay delays the first drill after a start, while drives and nodes are still coming online.
+	startupDelay = time.Hour
 	// retryTime is the time to the next drill after a fault or an error.
-	retryTime = 24 * time.Hour
-	lookEvery = time.Minute
+	retryTime    = 24 * time.Hour
+	pollInterval = time.Minute
 )
 
 // Schedule runs the scheduled drills until ctx ends. Then it ends the drill that is
@@ -228,29 +228,29 @@ const (
 func (r *Runner) Schedule(ctx context.Context) error {
 	defer func() {
 		r.close()
-		r.turn <- struct{}{}
+		r.running <- struct{}{}
 	}()
-	every := cmp.Or(r.o.Every, lookEvery)
-	first := r.o.Clock.Now().Add(min(every, settleTime))
+	every := cmp.Or(r.o.Every, pollInterval)
+	first := r.o.Clock.Now().Add(min(every, startupDelay))
 	for swept := false; ; swept = true {
 		select {
-		case r.turn <- struct{}{}:
-			if !swept { // what a crash left
+		case r.running <- struct{}{}:
+			if !swept { // remove the scratch files of a crashed drill
 				if err := r.o.FS.RemoveAll(r.o.Scratch); err != nil {
 					r.o.Log.Warn("the files of an interrupted drill cannot be removed", "dir", r.o.Scratch, "err", err)
 				}
 			}
 			r.tick(ctx, first)
-			<-r.turn
+			<-r.running
 		default:
 		}
-		if clock.Sleep(ctx, r.o.Clock, min(every, lookEvery)) != nil {
+		if clock.Sleep(ctx, r.o.Clock, min(every, pollInterval)) != nil {
 			return nil
 		}
 	}
 }
 
-// tick runs a drill if one is due, but not before first. REQUIRES the turn.
+// tick runs a drill if one is due, but not before first. The caller holds r.running.
 func (r *Runner) tick(ctx context.Context, first time.Time) {
 	if fault := r.Fault(); fault != nil {
 		if _, err := newPlan(r.o.Layout(), fault.DrillLoss); err != nil { // its drive or node was removed: no drill could clear it
@@ -277,6 +277,7 @@ func (r *Runner) tick(ctx context.Context, first time.Time) {
 	}
 	out, err := r.drill(ctx, l, api.Drill{DrillLoss: loss}, true, func(api.DrillEvent) error { return nil })
 	if err == nil {
-		r.o.Log.Info("a scheduled drill has ended", "without", loss.Failed, "files", out.Files, "lost", out.LostFiles, "fault", out.Fault, "err", out.Error)
+		r.o.Log.Info("a scheduled drill has ended", "without", loss.Failed,
+			"files", out.Files, "lost", out.LostFiles, "fault", out.Fault, "err", out.Error)
 	}
 }

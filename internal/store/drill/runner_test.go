@@ -94,8 +94,8 @@ func TestUnfoundDriveIsLost(t *testing.T) {
 		at := Place{Kind: KindDrive, Name: "nas", Drive: struct{ drive.Drive }{}, Find: func(context.Context) error { return kind }}
 		r := &run{plan: &plan{Layout: &Layout{Places: []Place{at}}}}
 		r.findDrives(t.Context())
-		if lost := kind != fsapi.TimedOut; (len(r.plan.left()) == 0) != lost || (r.out.Fault != "") != lost {
-			t.Errorf("%v: %d drives are left, with the fault %q", kind, len(r.plan.left()), r.out.Fault)
+		if lost := kind != fsapi.TimedOut; (len(r.plan.surviving()) == 0) != lost || (r.out.Fault != "") != lost {
+			t.Errorf("%v: %d drives are left, with the fault %q", kind, len(r.plan.surviving()), r.out.Fault)
 		}
 	}
 }

@@ -15,15 +15,15 @@ import (
 // maxLosses bounds the lost files in a stored result.
 const maxLosses = 100
 
-// tree is one state of a volume.
+// tree is a live volume or one of its snapshots.
 type tree struct {
 	volume   *meta.Volume
 	snapshot fsapi.SnapshotID // 0: the present
-	// newer is the state that was walked before a snapshot: what it has alike is passed over.
+	// newer is the next newer tree, which has been walked already. Files that are unchanged in it are skipped.
 	newer fsapi.SnapshotID
 }
 
-// in is the tree as the metadata in s has it.
+// in returns the tree according to the metadata in s.
 func (t tree) in(s *meta.Store) readonly.Tree {
 	return readonly.Tree{Meta: s, Volume: t.volume.ID, Snapshot: t.snapshot}
 }
@@ -88,7 +88,7 @@ func (r *run) walk(ctx context.Context) error {
 		}
 	}
 	w := &walker{run: r, stored: sum}
-	if r.left != nil {
+	if r.surviving != nil {
 		if w.reader, err = newReader(w); err != nil {
 			return err
 		}
@@ -104,7 +104,8 @@ func (r *run) walk(ctx context.Context) error {
 	return w.reader.finish(ctx)
 }
 
-// report tells how far the walk is: in bytes where all are read, as a large file takes long.
+// report emits progress. If all content is read it counts bytes instead of files, since one large file takes
+// long.
 func (w *walker) report() error {
 	if w.req.ReadAll {
 		return w.progress(api.DrillEvent{Phase: "read files", Done: w.out.Bytes, Total: max(w.stored.Bytes, w.out.Bytes), Unit: api.UnitBytes})
@@ -112,8 +113,8 @@ func (w *walker) report() error {
 	return w.progress(api.DrillEvent{Phase: "check files", Done: w.out.Files, Total: max(w.stored.Inodes, w.out.Files)})
 }
 
-// view reads the files that should come back. What the running server has deleted
-// meanwhile is not an error.
+// view runs fn in a read transaction on w.present. It ignores the error for a record that the running server has
+// deleted meanwhile.
 func (w *walker) view(ctx context.Context, t tree, fn func(*meta.Tx) error) error {
 	err := w.present.ViewAt(ctx, t.volume.ID, t.snapshot, fn)
 	if w.present == w.o.Meta && gone(err) {
@@ -124,7 +125,7 @@ func (w *walker) view(ctx context.Context, t tree, fn func(*meta.Tx) error) erro
 
 func (w *walker) volume(ctx context.Context, v *meta.Volume) error {
 	t := tree{volume: v}
-	if err := w.names(ctx, t); err != nil {
+	if err := w.walkTree(ctx, t); err != nil {
 		return err
 	}
 	if err := w.trash(ctx, t); err != nil {
@@ -139,8 +140,8 @@ func (w *walker) volume(ctx context.Context, v *meta.Volume) error {
 			continue
 		}
 		root := "/.strake/snapshots/" + s.Name
-		if w.left != nil && w.left != w.present {
-			_, err := w.left.SnapshotByID(ctx, v.ID, s.ID)
+		if w.surviving != nil && w.surviving != w.present {
+			_, err := w.surviving.SnapshotByID(ctx, v.ID, s.ID)
 			if gone(err) {
 				if err := w.lose(&file{DrillFile: api.DrillFile{Path: root}, tree: t}, api.DrillNewer, "the whole snapshot"); err != nil {
 					return err
@@ -164,8 +165,9 @@ func (w *walker) volume(ctx context.Context, v *meta.Volume) error {
 	return nil
 }
 
-// names checks all names of a tree, depth first. Moves can make a tree of any depth, so a level costs only its name.
-func (w *walker) names(ctx context.Context, t tree) error {
+// walkTree checks all entries of a tree, depth first. Renames can create a tree of any depth, so it does not
+// recurse, and keeps only names for the levels beyond readAheadDepth.
+func (w *walker) walkTree(ctx context.Context, t tree) error {
 	for d := (&openDir{ino: fsapi.RootIno}); d != nil; {
 		if len(d.next) == 0 && !d.ends {
 			err := w.view(ctx, t, func(tx *meta.Tx) (err error) {
@@ -234,12 +236,12 @@ func (w *walker) file(ctx context.Context, f *file) error {
 		f.Size = f.attr.Size
 	}
 	switch {
-	case w.left == nil && directory:
+	case w.surviving == nil && directory:
 		return nil
-	case w.left == nil:
+	case w.surviving == nil:
 		w.out.Bytes += f.attr.Used
 		return w.lose(f, api.DrillNoMetadata, "")
-	case w.left != w.present:
+	case w.surviving != w.present:
 		why, err := w.outdated(ctx, f)
 		if err != nil {
 			return err
@@ -251,8 +253,8 @@ func (w *walker) file(ctx context.Context, f *file) error {
 	if f.attr.Type != fsapi.TypeRegular || f.attr.Used == 0 {
 		return nil
 	}
-	for x, err := range f.in(w.left).Extents(ctx, f.attr.Ino, 0) {
-		if f.lost || gone(err) && w.left == w.o.Meta {
+	for x, err := range f.in(w.surviving).Extents(ctx, f.attr.Ino, 0) {
+		if f.lost || gone(err) && w.surviving == w.o.Meta {
 			return nil
 		}
 		if err != nil {
@@ -265,7 +267,7 @@ func (w *walker) file(ctx context.Context, f *file) error {
 	return nil
 }
 
-// extents are the next extents of a file from an offset.
+// extents returns one page of a file's extents, starting at off.
 func extents(ctx context.Context, s *meta.Store, f *file, off int64) ([]fsapi.Extent, error) {
 	return f.in(s).ExtentPage(ctx, f.attr.Ino, off)
 }
@@ -289,13 +291,13 @@ func (w *walker) seen(ctx context.Context, f *file) (same bool, err error) {
 	return same, err
 }
 
-// outdated says how the surviving metadata is behind for a name; "": it has the name,
-// and the same content.
+// outdated describes how a file differs in the surviving metadata. It returns "" if the file has the same name
+// and content there.
 func (w *walker) outdated(ctx context.Context, f *file) (why string, err error) {
 	const changed = "an earlier version would come back"
 	var old fsapi.Attr
-	var named fsapi.Ino // that has the name there; 0: none
-	err = w.left.ViewAt(ctx, f.volume.ID, f.snapshot, func(tx *meta.Tx) error {
+	var named fsapi.Ino // the inode under this name in the surviving metadata, or 0
+	err = w.surviving.ViewAt(ctx, f.volume.ID, f.snapshot, func(tx *meta.Tx) error {
 		if !f.Trashed {
 			in, err := tx.Lookup(f.dir, f.name)
 			if err == nil {
@@ -324,7 +326,7 @@ func (w *walker) outdated(ctx context.Context, f *file) (why string, err error) 
 		return changed, nil
 	}
 	for off := int64(0); ; {
-		was, werr := extents(ctx, w.left, f, off)
+		was, werr := extents(ctx, w.surviving, f, off)
 		is, ierr := extents(ctx, w.present, f, off)
 		switch {
 		case werr != nil || ierr != nil:
@@ -342,7 +344,7 @@ func sameContent(a, b fsapi.Extent) bool {
 	return a.Off == b.Off && a.Len == b.Len && a.Chunk == b.Chunk && a.ChunkOff == b.ChunkOff
 }
 
-// lose reports a file, once.
+// lose records a file as lost and emits it, unless that was done already.
 func (w *walker) lose(f *file, reason, detail string) error {
 	if f.lost {
 		return nil

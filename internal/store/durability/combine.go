@@ -9,7 +9,7 @@ import (
 // Event is a failure that data of several systems may have in common.
 type Event struct {
 	Cause Cause
-	Disks []string // or buckets, that it happens among; nil for SiteLoss
+	Disks []string // the disks or buckets among which it happens; nil for SiteLoss
 	Count int      // with DriveFailures: how many of them fail together
 }
 

@@ -1,11 +1,11 @@
-// Package durability estimates how likely a set of copies is to lose data within
-// a year, from figures of drives, buckets and repair. docs/internals/promises.md
-// has the formulae, their assumptions and their limits.
+// Package durability estimates the probability that a set of copies loses data within a year, from failure and
+// repair rates. docs/internals/promises.md has the formulae, their assumptions and their limits.
 //
-// It owns: the Markov chains and their solution, the model of a copy on drives
-// or in a bucket, and how copies combine. It must not know where the figures
-// come from, nor who prints the result. It is pure: no I/O, no clock, no
-// randomness; every function may be called concurrently.
+// Each copy is first reduced to its failure modes (mode.go). Evaluate then computes how often all copies lack
+// the same segment at once, and Combine adds up several policies without counting a shared cause twice.
+//
+// The package owns the Markov chains and the model. It must not know how the parameters are measured or the
+// result is shown. It uses no I/O, clock or randomness, and all functions may be called concurrently.
 //
 // Times are in years of 365.25 days, rates per year, sizes in bytes, unless a
 // name says otherwise.

@@ -6,39 +6,38 @@ import (
 	"slices"
 )
 
-// Result is what the model says of a System.
+// Result is the estimate for a System.
 type Result struct {
 	Loss     float64 // probability that anything is lost within a year
 	Nines    float64 // -log10 of Loss; +Inf where it is 0
 	Segments float64 // segments lost a year, on average
 	Bytes    float64 // the same in bytes
 	Copies   []CopyResult
-	Terms    []Term  // what Loss is made of, the greatest first
-	Inputs   []Input // everything it rests on
+	Terms    []Term  // the contributions to Loss, the greatest first
+	Inputs   []Input // all parameters of the estimate
 }
 
-// CopyResult is what is true of one copy alone.
+// CopyResult is the estimate for one copy, as if there were no others.
 type CopyResult struct {
 	Name  string
 	Loss  float64 // probability that it loses anything within a year
-	Mean  float64 // years until it does, on average; +Inf
+	Mean  float64 // mean time to data loss, in years; may be +Inf
 	Modes []Mode
 }
 
-// Term is one way to lose data: all copies that there are of it lose the same.
+// Term is one way to lose data: a cause for each copy, such that all copies lose the same segments.
 type Term struct {
 	Rate     float64 // events a year
 	Segments float64 // lost a year, on average
-	// Age is how old the data is that is concerned, in years: from the first up
-	// to the second, +Inf for all that is older.
+	// Age is the range of ages of the affected data, in years. Its upper bound may be +Inf.
 	Age    [2]float64
-	Copies []int   // the copies that there are of it then, as numbers in System.Copies
-	Causes []Cause // of each of them; SiteLoss is one event for all that have it
+	Copies []int   // the copies that the oldest of this data has, as indexes into System.Copies
+	Causes []Cause // one for each of Copies; all SiteLoss entries are the same event
 
 	hit float64 // probability that the causes take any data of this age
 }
 
-// Input is one figure that the result rests on.
+// Input is one parameter of the estimate.
 type Input struct {
 	Copy   string // "" for the whole system
 	Name   string
@@ -46,7 +45,7 @@ type Input struct {
 	Figure Figure
 }
 
-// Evaluate computes the Result. The error is fsapi.Invalid.
+// Evaluate estimates the durability of s. It returns fsapi.Invalid if s fails Check.
 func Evaluate(s System) (Result, error) {
 	var r Result
 	if err := s.Check(); err != nil {
@@ -55,7 +54,7 @@ func Evaluate(s System) (Result, error) {
 	modes := make([][]Mode, len(s.Copies))
 	for i := range s.Copies {
 		modes[i] = s.Copies[i].modes(&s)
-		r.Copies = append(r.Copies, alone(s.Copies[i].Name, modes[i]))
+		r.Copies = append(r.Copies, evaluateCopy(s.Copies[i].Name, modes[i]))
 	}
 	rate := 0.0
 	for _, a := range s.ages() {
@@ -77,7 +76,8 @@ func Evaluate(s System) (Result, error) {
 	return r, nil
 }
 
-// countOnce takes out of each term the events that lose younger data, too: one fire takes new and old data together.
+// countOnce removes from each term's rate the events that also lose younger data, so that the rates can be
+// added. A fire, for example, destroys new and old data in one event.
 func (s *System) countOnce(terms []Term) {
 	for i := range terms {
 		for j := range terms {
@@ -121,7 +121,7 @@ func (s *System) hasCauses(t, o *Term) bool {
 	return true
 }
 
-func alone(name string, modes []Mode) CopyResult {
+func evaluateCopy(name string, modes []Mode) CopyResult {
 	rate := 0.0
 	for _, m := range modes {
 		rate += m.Rate
@@ -129,8 +129,8 @@ func alone(name string, modes []Mode) CopyResult {
 	return CopyResult{Name: name, Loss: -math.Expm1(-rate), Mean: 1 / rate, Modes: modes}
 }
 
-// age is data of a certain age: which copies there are of it depends on that.
-type age struct {
+// ageRange is the data within a range of ages, in years, throughout which it has the same copies.
+type ageRange struct {
 	from, to float64
 	segments float64
 	copies   []int
@@ -139,7 +139,7 @@ type age struct {
 // ages divides the data into ranges of age with the same copies, the youngest first. A bounded range holds the
 // data that is written during its length, up to the stored amount in total. The last range holds all stored
 // data, even in a store that was filled a moment ago: that data spends the rest of the year there.
-func (s *System) ages() (ages []age) {
+func (s *System) ages() (ages []ageRange) {
 	edges := []float64{0}
 	for _, c := range s.Copies {
 		edges = append(edges, c.Pending.Value, c.Until.Value)
@@ -148,7 +148,7 @@ func (s *System) ages() (ages []age) {
 	edges = append(slices.Compact(edges), math.Inf(1))
 	rest := s.segments()
 	for i, from := range edges[:len(edges)-1] {
-		a := age{from: from, to: edges[i+1], segments: s.segments()}
+		a := ageRange{from: from, to: edges[i+1], segments: s.segments()}
 		if !math.IsInf(a.to, 1) {
 			a.segments = min(rest, s.Ingest.Value*secondsAYear*(a.to-from)/float64(s.Segment))
 			rest -= a.segments
@@ -165,9 +165,9 @@ func (s *System) ages() (ages []age) {
 	return ages
 }
 
-// terms are the ways in which these copies lose data of the age, on top of what
-// is lost already: one for each choice of a mode for each copy.
-func (a *age) terms(copies []int, chosen []Mode, modes [][]Mode) (terms []Term) {
+// terms returns a term for each combination of one failure mode per copy. chosen has the modes that are fixed
+// already, and copies the copies that still need one.
+func (a *ageRange) terms(copies []int, chosen []Mode, modes [][]Mode) (terms []Term) {
 	if len(copies) == 0 {
 		return []Term{a.term(chosen)}
 	}
@@ -177,22 +177,22 @@ func (a *age) terms(copies []int, chosen []Mode, modes [][]Mode) (terms []Term) 
 	return terms
 }
 
-// term is the loss of the same segments in all these modes.
-func (a *age) term(modes []Mode) Term {
+// term computes how often the given modes overlap in time and hit the same segments.
+func (a *ageRange) term(modes []Mode) Term {
 	t := Term{Age: [2]float64{a.from, a.to}, Copies: a.copies}
 	common := a.segments
 	for _, m := range modes {
 		t.Causes = append(t.Causes, m.Cause)
 		common *= m.Fraction
 	}
-	mean, _ := together(modes).Solve() // +Inf cannot be: every mode happens
+	mean, _ := overlapChain(modes).Solve() // finite, since every mode has a positive rate
 	t.hit = min(common, 1)
 	t.Rate = t.hit / mean
 	t.Segments = common / mean
 	return t
 }
 
-// sites are those of copies.
+// sites returns the distinct sites of the given copies.
 func (s *System) sites(copies []int) (sites []string) {
 	for _, i := range copies {
 		if site := s.Copies[i].Site; site != "" && !slices.Contains(sites, site) {
@@ -202,9 +202,9 @@ func (s *System) sites(copies []int) (sites []string) {
 	return sites
 }
 
-// siteTerms are the ways in which a site's loss takes all copies there, and those
-// elsewhere lose the same data for reasons of their own.
-func (a *age) siteTerms(s *System, site string, modes [][]Mode) []Term {
+// siteTerms returns the terms in which a site is lost with all its copies, while the copies elsewhere lose the
+// same data independently.
+func (a *ageRange) siteTerms(s *System, site string, modes [][]Mode) []Term {
 	gone := Mode{Cause: SiteLoss, Rate: hazard(s.SiteLoss.Or(AssumedDomain).Value), Fraction: 1}
 	if gone.Rate == 0 {
 		return nil
@@ -232,10 +232,9 @@ func (a *age) siteTerms(s *System, site string, modes [][]Mode) []Term {
 	return terms
 }
 
-// together is the chain of copies that lose and restore their segments
-// independently: state bit i says that copy i has lost them. It ends where all
-// have.
-func together(modes []Mode) *Chain {
+// overlapChain builds the chain for copies that fail and are restored independently. Bit i of a state is set while
+// copy i lacks the segments. The chain ends when all bits are set.
+func overlapChain(modes []Mode) *Chain {
 	all := 1<<len(modes) - 1
 	c := NewChain(all, 1)
 	for state := range all {
@@ -253,7 +252,7 @@ func together(modes []Mode) *Chain {
 	return c
 }
 
-// inputs lists every figure, as it was used.
+// inputs lists every parameter, with defaults filled in.
 func (s *System) inputs() []Input {
 	in := []Input{
 		{"", "data", "bytes", Figure{float64(s.Bytes), s.From}},
@@ -273,7 +272,7 @@ func (s *System) inputs() []Input {
 			add("may go after", "years", c.Until)
 		}
 		if c.Bucket != nil {
-			b := c.Bucket.filled()
+			b := c.Bucket.withDefaults()
 			add("loss of an object", "probability a year", b.ObjectLoss)
 			add("loss of the bucket", "probability a year", b.AccountLoss)
 			add("a loss is noticed after", "years", b.Detect)
@@ -283,7 +282,7 @@ func (s *System) inputs() []Input {
 			add("repair", "bytes/s", b.Repair)
 			continue
 		}
-		d := c.Drives.filled(s)
+		d := c.Drives.withDefaults(s)
 		add("bytes on a drive", "bytes", Figure{float64(d.DriveBytes), s.From})
 		add("drive failures", "probability a year", d.AFR)
 		if d.Domains > 0 {

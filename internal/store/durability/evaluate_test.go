@@ -63,7 +63,7 @@ func TestRatesAreThoseOfTheChain(t *testing.T) {
 	d := drives(10, 4, 20, 0.05, 0.02)
 	d.Latent, d.Scrub, d.Domains = given(0.1), given(0.1), 10
 	s := one(Copy{Name: "hot", Drives: d})
-	f := d.filled(&s)
+	f := d.withDefaults(&s)
 	if r := evaluate(t, s); !near(r.Loss, f.Chain(&s).Within(1), 0.1) {
 		t.Errorf("%v, the chain says %v", r.Loss, f.Chain(&s).Within(1))
 	}

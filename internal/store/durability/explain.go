@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// Share is the part of the events in which anything is lost that are t's.
+// Share returns the fraction of all loss events that t accounts for.
 func (r *Result) Share(t Term) float64 { return t.Rate / hazard(r.Loss) }
 
-// Explain says a term in words: which data, and what happens to each of its
-// copies. names are those of System.Copies.
+// Explain describes the affected data, and what happens to each of its copies. names has the names of
+// System.Copies.
 func (t Term) Explain(names []string) string {
 	var parts []string
 	for i, c := range t.Copies {
@@ -24,35 +24,35 @@ func (t Term) Explain(names []string) string {
 	return t.data() + ": " + strings.Join(parts, "; ")
 }
 
-// data is which data a term concerns.
+// data describes the term's range of ages.
 func (t Term) data() string {
 	switch {
 	case t.Age[0] == 0 && math.IsInf(t.Age[1], 1):
 		return "all data"
 	case math.IsInf(t.Age[1], 1):
-		return "data older than " + span(t.Age[0])
+		return "data older than " + formatYears(t.Age[0])
 	case t.Age[0] == 0:
-		return "data of the last " + span(t.Age[1])
+		return "data of the last " + formatYears(t.Age[1])
 	}
-	return "data of an age from " + span(t.Age[0]) + " to " + span(t.Age[1])
+	return "data of an age from " + formatYears(t.Age[0]) + " to " + formatYears(t.Age[1])
 }
 
-// Text is the figure in a unit that people read: a time of 2e-6 years is a minute.
+// Text formats the value in a convenient unit, such as minutes for 2e-6 years.
 func (in Input) Text() string {
 	v := in.Figure.Value
 	switch in.Unit {
 	case "years":
-		return span(v)
+		return formatYears(v)
 	case "bytes":
-		return amount(v)
+		return formatBytes(v)
 	case "bytes/s":
-		return amount(v) + "/s"
+		return formatBytes(v) + "/s"
 	}
 	return fmt.Sprintf("%.3g %s", v, in.Unit)
 }
 
-// span is years in a unit that suits.
-func span(years float64) string {
+// formatYears formats a number of years in the largest unit that fits.
+func formatYears(years float64) string {
 	for _, u := range []struct {
 		years float64
 		name  string
@@ -72,9 +72,8 @@ func plural(n float64, unit string) string {
 	return text + "s"
 }
 
-// amount is bytes with the prefix that suits, of powers of ten as in the rest of the
-// model.
-func amount(bytes float64) string {
+// formatBytes formats bytes with a decimal prefix, as the rest of the model uses.
+func formatBytes(bytes float64) string {
 	unit := "B"
 	for _, u := range []string{"kB", "MB", "GB", "TB", "PB", "EB"} {
 		if bytes < 999.5 {
@@ -89,7 +88,10 @@ func amount(bytes float64) string {
 func explainEvents(events []Event) string {
 	var parts []string
 	for _, e := range events {
-		text := [...]string{"a dead disk", "a bad block", "the loss of a failure domain", "an object that a provider loses", "the loss of a bucket", "a fire or burglary"}[e.Cause]
+		text := [...]string{
+			"a dead disk", "a bad block", "the loss of a failure domain",
+			"an object that a provider loses", "the loss of a bucket", "a fire or burglary",
+		}[e.Cause]
 		if e.Count > 1 {
 			text = fmt.Sprintf("%d dead disks at once", e.Count)
 		}
@@ -102,10 +104,10 @@ func explainEvents(events []Event) string {
 	return strings.Join(parts, ", together with ")
 }
 
-// longestOdds is where figures stop to mean anything: bugs and mistakes, which the model leaves out, are likelier.
+// longestOdds caps the odds that are shown. Beyond it, bugs and human error dominate, and the model has neither.
 const longestOdds = 1e6
 
-// Odds is a probability for people, to two digits, as in "1 in 1,200".
+// Odds formats a probability with two significant digits, as in "1 in 1,200".
 func Odds(p float64) string {
 	unit := math.Pow(10, math.Floor(math.Log10(1/p))-1)
 	switch n := math.Round(1/p/unit) * unit; {

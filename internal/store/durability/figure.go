@@ -2,10 +2,10 @@ package durability
 
 import "time"
 
-// Source says where a figure comes from.
+// Source is the provenance of a parameter.
 type Source uint8
 
-// The sources, from the weakest.
+// The sources, the least reliable first.
 const (
 	Assumed  Source = iota // a default of this program
 	Given                  // by the administrator
@@ -13,7 +13,7 @@ const (
 	Measured               // by this system
 )
 
-// String is the source as a word.
+// String returns the source's name.
 func (s Source) String() string {
 	if int(s) < 4 {
 		return [...]string{"assumed", "given", "stated", "measured"}[s]
@@ -21,30 +21,29 @@ func (s Source) String() string {
 	return "unknown"
 }
 
-// Figure is a number and where it comes from. The unit is that of the field.
+// Figure is a parameter of the model with its provenance. The field that holds it gives the unit.
 type Figure struct {
 	Value  float64
 	Source Source
 }
 
-// Year is the year of the model.
+// Year is 365.25 days, the model's unit of time.
 const Year = 8766 * time.Hour
 
-// Years is a duration in years.
+// Years converts a duration to years.
 func Years(d time.Duration) float64 { return float64(d) / float64(Year) }
 
-// What is assumed where nothing better is known. docs/internals/promises.md says
-// why.
+// Defaults for parameters that are not set. docs/internals/promises.md justifies them.
 const (
-	AssumedAFR    = 0.015 // of a drive, a year
+	AssumedAFR    = 0.015 // annual failure rate of a drive
 	AssumedLatent = 0.05  // bad blocks in a terabyte (10^12 bytes), a year
-	AssumedDomain = 0.001 // loss of a whole failure domain, site or bucket for good, a year
+	AssumedDomain = 0.001 // annual probability of permanently losing a failure domain, site or bucket
 	AssumedRepair = 50e6  // bytes a second
 	AssumedScrub  = 30    // days
 	AssumedDetect = 1     // days until repair starts
 )
 
-// Or is f, or def as Assumed where f is zero and Assumed: not set.
+// Or returns f, or the assumed value def if f is the zero Figure, which means unset.
 func (f Figure) Or(def float64) Figure {
 	if f == (Figure{}) {
 		return Figure{Value: def}

@@ -167,7 +167,7 @@ func TestDrivesAgreeWithSimulation(t *testing.T) {
 			AFR:    Figure{-math.Expm1(-1 / c.life), Given},
 			Detect: Figure{c.detect, Given}, Latent: Figure{0, Given}, DomainLoss: Figure{0, Given}, Scrub: Figure{1, Given},
 			Repair: Figure{float64(segment) / float64(c.k) / c.shard / secondsAYear, Given},
-		}.filled(&s)
+		}.withDefaults(&s)
 		rate := 0.0
 		for _, m := range d.modes(&s) {
 			rate += m.Rate

@@ -6,15 +6,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// System is what is asked about: data, and the copies there are of it.
+// System is the input of the model: an amount of data and its copies.
 type System struct {
-	Bytes   int64  // of segments: what one copy without redundancy takes; > 0
+	Bytes   int64  // total size of the segments, without redundancy; > 0
 	From    Source // of Bytes, Segment, and Drives.DriveBytes
 	Segment int64  // bytes of a segment; > 0
 	Ingest  Figure // bytes a second that are written; only counts with Copy.Pending
 	Copies  []Copy // at least one, at most MaxCopies; the first has no Pending
-	// SiteLoss is the probability that a site is lost within a year, for good, with
-	// every copy there.
+	// SiteLoss is the annual probability that a site is destroyed, with every copy there.
 	SiteLoss Figure
 }
 
@@ -23,46 +22,44 @@ const MaxCopies = 6
 
 // Copy is one full representation of the data, on drives or in a bucket.
 type Copy struct {
-	Name string // as a person knows it, e.g. "hot"
-	// Pending is how old data is, in years, when this copy of it is written: 0
-	// where that is before the acknowledgement.
+	Name string // for display, such as "hot"
+	// Pending is the age of data, in years, at which this copy is written. It is 0 for a copy that is written
+	// before the acknowledgement.
 	Pending Figure
-	// Until is how old data is, in years, when this copy of it may have gone, as
-	// one that is evictable does once a colder one is there; 0: it stays. Above
-	// Pending.
+	// Until is the age of data, in years, from which this copy may have been evicted. It is greater than
+	// Pending, or 0 for a permanent copy.
 	Until Figure
-	// Site is where the copy is: copies with one Site are lost together when it is.
-	// "" is a place of its own that is never lost as a whole.
+	// Site is the copy's location. Copies at the same site are lost together with it. An empty Site is never
+	// lost.
 	Site string
-	// Disks names its disks or buckets, by which Combine knows what copies of different systems share.
+	// Disks names the copy's disks or buckets, so that Combine can recognize failures that systems share.
 	Disks []string
 
 	Drives *Drives // one of the two is set
 	Bucket *Bucket
 }
 
-// Drives are what a copy on drives rests on. Zero figures are assumed. A set
-// Figure with Value 0 and a Source other than Assumed is a true zero.
+// Drives has the parameters of a copy on drives. A zero Figure gets a default. To set a parameter to 0, give it
+// a Source other than Assumed.
 type Drives struct {
 	K, M  int // data and parity shards; replicas are 1 and N-1
 	Count int // drives that hold shards; ≥ K+M
-	// Clustered: the drives form fixed groups of K+M. Otherwise every segment's
-	// drives are chosen anew.
+	// Clustered means that the drives form fixed groups of K+M. Otherwise placement is declustered: each segment
+	// has its own choice of drives.
 	Clustered bool
-	// DriveBytes is what a drive holds and what is rebuilt when it fails. Zero:
-	// this copy's share.
+	// DriveBytes is the data on one drive, which is rebuilt when it fails. 0 means an even share of this copy.
 	DriveBytes int64
 	Domains    int // failure domains the drives are spread over; 0: each drive is its own, and no domain fails
 
 	AFR        Figure // probability that a drive fails within a year, 0 ≤ AFR < 1
-	DomainLoss Figure // the same of a domain with all its drives, for good
+	DomainLoss Figure // the same for the permanent loss of a domain with all its drives
 	Latent     Figure // bad blocks that appear in 10^12 bytes a year
 	Scrub      Figure // years between two verifications of a block
 	Repair     Figure // bytes a second that repair restores, all drives together; > 0
 	Detect     Figure // years from a failure until repair starts
 }
 
-// Bucket is what a copy in an object store rests on.
+// Bucket has the parameters of a copy in an object store.
 type Bucket struct {
 	ObjectLoss  Figure // probability that an object is lost within a year, as the provider states: 1e-11 is "eleven nines"
 	AccountLoss Figure // the same of the whole bucket: closed, deleted, locked out
@@ -75,8 +72,8 @@ type Bucket struct {
 
 func (d Drives) width() int { return d.K + d.M }
 
-// filled is d with what is not set assumed.
-func (d Drives) filled(s *System) Drives {
+// withDefaults returns d with defaults for the unset parameters.
+func (d Drives) withDefaults(s *System) Drives {
 	d.AFR, d.DomainLoss = d.AFR.Or(AssumedAFR), d.DomainLoss.Or(AssumedDomain)
 	d.Latent, d.Repair = d.Latent.Or(AssumedLatent), d.Repair.Or(AssumedRepair)
 	d.Scrub, d.Detect = d.Scrub.Or(AssumedScrub/365.25), d.Detect.Or(AssumedDetect/365.25)
@@ -86,15 +83,14 @@ func (d Drives) filled(s *System) Drives {
 	return d
 }
 
-// filled is b with what is not set assumed, but for ObjectLoss, for which
-// nothing can be.
-func (b Bucket) filled() Bucket {
+// withDefaults returns b with defaults for the unset parameters. ObjectLoss has no default.
+func (b Bucket) withDefaults() Bucket {
 	b.AccountLoss, b.Repair = b.AccountLoss.Or(AssumedDomain), b.Repair.Or(AssumedRepair)
 	b.Detect = b.Detect.Or(AssumedScrub / 365.25)
 	return b
 }
 
-// Check refuses what cannot be: fsapi.Invalid.
+// Check returns fsapi.Invalid if a parameter is out of range, or if data of some age has no copy.
 func (s *System) Check() error {
 	switch {
 	case s.Bytes <= 0 || s.Segment <= 0:
@@ -102,8 +98,9 @@ func (s *System) Check() error {
 	case len(s.Copies) == 0 || len(s.Copies) > MaxCopies:
 		return fsapi.Errorf(fsapi.Invalid, "durability: %d copies: want 1 to %d", len(s.Copies), MaxCopies)
 	case s.Copies[0].Pending.Value != 0:
-		return fsapi.Errorf(fsapi.Invalid, "durability: copy %s: the first copy is written before the acknowledgement, it is never pending", s.Copies[0].Name)
-	case bad(s.Ingest, s.SiteLoss) || s.SiteLoss.Value >= 1:
+		return fsapi.Errorf(fsapi.Invalid,
+			"durability: copy %s: the first copy is written before the acknowledgement, it is never pending", s.Copies[0].Name)
+	case anyInvalid(s.Ingest, s.SiteLoss) || s.SiteLoss.Value >= 1:
 		return fsapi.Errorf(fsapi.Invalid, "durability: ingest of %v bytes a second, loss of a site with probability %v", s.Ingest.Value, s.SiteLoss.Value)
 	}
 	stays := false
@@ -118,7 +115,7 @@ func (s *System) Check() error {
 	}
 	for _, a := range s.ages() {
 		if len(a.copies) == 0 {
-			return fsapi.Errorf(fsapi.Invalid, "durability: there is no copy of data of an age from %s to %s", span(a.from), span(a.to))
+			return fsapi.Errorf(fsapi.Invalid, "durability: there is no copy of data of an age from %s to %s", formatYears(a.from), formatYears(a.to))
 		}
 	}
 	return nil
@@ -131,17 +128,17 @@ func (c *Copy) check() error {
 	if (c.Drives == nil) == (c.Bucket == nil) {
 		return invalid("want it either on drives or in a bucket")
 	}
-	if bad(c.Pending, c.Until) || c.Until.Value > 0 && c.Until.Value <= c.Pending.Value {
+	if anyInvalid(c.Pending, c.Until) || c.Until.Value > 0 && c.Until.Value <= c.Pending.Value {
 		return invalid("there from an age of %v years to one of %v", c.Pending.Value, c.Until.Value)
 	}
 	if b := c.Bucket; b != nil {
 		if b.ObjectLoss == (Figure{}) {
 			return invalid("give the probability that the provider loses an object within a year")
 		}
-		if bad(b.ObjectLoss, b.AccountLoss, b.Detect, b.Scrub, b.Repair) || b.ObjectLoss.Value >= 1 || b.AccountLoss.Value >= 1 {
+		if anyInvalid(b.ObjectLoss, b.AccountLoss, b.Detect, b.Scrub, b.Repair) || b.ObjectLoss.Value >= 1 || b.AccountLoss.Value >= 1 {
 			return invalid("a probability is not in [0, 1), or a time or rate is negative")
 		}
-		return positive(c, b.Repair)
+		return checkRepairRate(c, b.Repair)
 	}
 	d := c.Drives
 	switch {
@@ -151,21 +148,21 @@ func (c *Copy) check() error {
 		return invalid("%d drives are too few for %d+%d: want at least %d", d.Count, d.K, d.M, d.width())
 	case d.Domains < 0 || d.Domains > d.Count || d.DriveBytes < 0:
 		return invalid("%d failure domains of %d drives with %d bytes each", d.Domains, d.Count, d.DriveBytes)
-	case bad(d.AFR, d.DomainLoss, d.Latent, d.Scrub, d.Repair, d.Detect) || d.AFR.Value >= 1 || d.DomainLoss.Value >= 1:
+	case anyInvalid(d.AFR, d.DomainLoss, d.Latent, d.Scrub, d.Repair, d.Detect) || d.AFR.Value >= 1 || d.DomainLoss.Value >= 1:
 		return invalid("a probability is not in [0, 1), or a time or rate is negative")
 	}
-	return positive(c, d.Repair)
+	return checkRepairRate(c, d.Repair)
 }
 
-func positive(c *Copy, repair Figure) error {
+func checkRepairRate(c *Copy, repair Figure) error {
 	if repair.Value == 0 && repair.Source != Assumed {
 		return fsapi.Errorf(fsapi.Invalid, "durability: copy %s: repair of 0 bytes a second never ends", c.Name)
 	}
 	return nil
 }
 
-// bad reports a figure that is negative, infinite or no number.
-func bad(figures ...Figure) bool {
+// anyInvalid reports whether any value is negative, infinite or NaN.
+func anyInvalid(figures ...Figure) bool {
 	for _, f := range figures {
 		if !(f.Value >= 0) || math.IsInf(f.Value, 0) {
 			return true
@@ -174,5 +171,5 @@ func bad(figures ...Figure) bool {
 	return false
 }
 
-// segments is how many there are.
+// segments returns the number of segments, rounded up.
 func (s *System) segments() float64 { return math.Ceil(float64(s.Bytes) / float64(s.Segment)) }

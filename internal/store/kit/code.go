@@ -36,7 +36,7 @@ func lineCheck(number int, data []byte) string {
 	return encoding().EncodeToString(binary.BigEndian.AppendUint32(nil, sum))[:groupSymbols]
 }
 
-// codeLines spells a payload.
+// codeLines encodes a payload, whose length is a multiple of lineBytes, as numbered lines.
 func codeLines(payload []byte) (lines []string) {
 	for number := 1; len(payload) > 0; number++ {
 		data := payload[:lineBytes]
@@ -49,7 +49,7 @@ func codeLines(payload []byte) (lines []string) {
 	return lines
 }
 
-// symbolsOf returns the letters and digits of a text as the alphabet has them.
+// symbolsOf normalizes the letters and digits of a text to the alphabet's spelling, and drops other characters.
 func symbolsOf(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= '０' && r <= 'ｚ' { // full width, from an East Asian keyboard
@@ -67,7 +67,7 @@ func symbolsOf(text string) string {
 	}, text)
 }
 
-// decodeLine returns the bytes of a line; nil: these symbols are not a line of that number.
+// decodeLine returns the bytes of a line, or nil if its length or checksum is wrong for that line number.
 func decodeLine(number int, symbols string) []byte {
 	if len(symbols) != lineSymbols {
 		return nil
@@ -79,11 +79,11 @@ func decodeLine(number int, symbols string) []byte {
 	return data
 }
 
-// scan is the lines of a code that a text has.
+// scan holds the code lines found in a text, by line number.
 type scan struct {
 	good  map[int][]byte
-	bad   map[int]int // how many symbols a line has that looks like one of the code, and does not check
-	mixed bool        // two lines of one number check, and differ
+	bad   map[int]int // symbol counts of lines that look like code but fail their checksum
+	mixed bool        // two valid lines have the same number and differ
 }
 
 // scanText finds the lines wherever they are. A mail program may have quoted, joined or broken them.
@@ -139,9 +139,9 @@ func scanSymbols(text string) *scan {
 	return s
 }
 
-// add notes a line of n symbols. data is nil if it does not check.
+// add records a line of n symbols. data is nil if its checksum failed.
 func (s *scan) add(number int, data []byte, n int) {
-	const slack = 2 * groupSymbols // beyond which a line that does not check is prose
+	const slack = 2 * groupSymbols // an invalid line whose length is further off is taken for prose
 	switch was := s.good[number]; {
 	case data == nil && n >= lineSymbols-slack && n <= lineSymbols+slack:
 		s.bad[number] = n
@@ -153,8 +153,8 @@ func (s *scan) add(number int, data []byte, n int) {
 
 // faults says what is wrong with each of the first n lines.
 func (s *scan) faults(n int) (list []string) {
-	const most = 10
-	for number := 1; number <= n && len(list) < most; number++ {
+	const limit = 10
+	for number := 1; number <= n && len(list) < limit; number++ {
 		switch symbols, typed := s.bad[number]; {
 		case s.good[number] != nil:
 		case !typed:
@@ -176,7 +176,7 @@ func Parse(text []byte) (*Kit, error) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "this is no recovery kit: it is larger than %d bytes. Copy its numbered lines into a text file", MaxSize)
 	}
 	best := &scan{}
-	for _, reading := range readings(text) {
+	for _, reading := range decodings(text) {
 		for _, find := range []func(string) *scan{scanText, scanSymbols} {
 			s := find(reading)
 			if k, err := s.kit(); err == nil || s.mixed {
@@ -193,7 +193,8 @@ func Parse(text []byte) (*Kit, error) {
 // kit decodes the lines, or says what is wrong with them.
 func (s *scan) kit() (*Kit, error) {
 	if len(s.good) == 0 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "this is no recovery kit: give a file of plain text with its numbered lines, which look like '01: ABCD 1234 …'. From a PDF or a picture, copy or type them into one")
+		return nil, fsapi.Errorf(fsapi.Invalid, "this is no recovery kit: give a file of plain text with its numbered lines, "+
+			"which look like '01: ABCD 1234 …'. From a PDF or a picture, copy or type them into one")
 	}
 	if s.mixed {
 		return nil, errMixed()
@@ -204,12 +205,14 @@ func (s *scan) kit() (*Kit, error) {
 	}
 	if first := s.good[1]; first != nil {
 		if first[0] != version {
-			return nil, fsapi.Errorf(fsapi.NotSupported, "the recovery kit has format %d, and this release reads format %d: install a newer one", first[0], version)
+			return nil, fsapi.Errorf(fsapi.NotSupported,
+				"the recovery kit has format %d, and this release reads format %d: install a newer one", first[0], version)
 		}
 		n = linesFor(int(binary.BigEndian.Uint16(first[1:])))
 	}
 	if faults := s.faults(max(n, 1)); len(faults) > 0 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "the code of the recovery kit is not complete: %s. Compare it with the original", strings.Join(faults, "; "))
+		return nil, fsapi.Errorf(fsapi.Invalid, "the code of the recovery kit is not complete: %s. Compare it with the original",
+			strings.Join(faults, "; "))
 	}
 	var payload []byte
 	for number := 1; number <= n; number++ {

@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// About is what a page tells people besides the code.
+// About is the information that a page shows besides the code. Parse does not read it.
 type About struct {
 	Host    string
 	Created time.Time
@@ -17,10 +17,10 @@ type About struct {
 	Notes   []string // sentences
 }
 
-// width is that of the page in characters: mail programs break longer lines.
+// width is the page width in characters. Mail programs break longer lines.
 const width = 72
 
-// Page returns the text to print or save; fsapi.TooBig.
+// Page returns the text to print or save. It returns fsapi.TooBig if the drives do not fit into the code.
 func (k *Kit) Page(a About) (string, error) {
 	payload, err := k.payload()
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The payload is what the lines of the code spell: the version (1 byte), the length of the fields (2), the
-// fields, CRC-32C of all that (4), and zeros to the end of the line.
+// The lines of the code encode the payload: the version (1 byte), the length of the fields (2), the fields, the
+// CRC-32C of all that (4), and zeros to the end of the line.
 const (
 	version = 1
 	headLen = 3
@@ -22,7 +22,7 @@ const (
 	tagFlags
 	tagEngine // its URL; begins a place
 	tagDrive  // its name; begins a place
-	tagWhere  // this and the next two are of the last place
+	tagWhere  // this and the next two apply to the most recent place
 	tagAccessKey
 	tagSecretKey
 )
@@ -38,7 +38,7 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.
 // linesFor is the number of lines of a payload whose fields have n bytes.
 func linesFor(n int) int { return (headLen + n + sumLen + lineBytes - 1) / lineBytes }
 
-// payload encodes the kit; fsapi.TooBig.
+// payload encodes the kit. It returns fsapi.TooBig if that takes more than maxLines.
 func (k *Kit) payload() ([]byte, error) {
 	b := []byte{version, 0, 0}
 	field := func(tag byte, value string) {
@@ -82,7 +82,7 @@ func (k *Kit) payload() ([]byte, error) {
 	return append(b, make([]byte, lines*lineBytes-len(b))...), nil
 }
 
-// decodePayload reads as many bytes as the head of b calls for, which b must have.
+// decodePayload is the inverse of Kit.payload. b must be at least as long as its header states.
 func decodePayload(b []byte) (*Kit, error) {
 	end := headLen + int(binary.BigEndian.Uint16(b[1:]))
 	if binary.BigEndian.Uint32(b[end:]) != checksum(b[:end]) {
@@ -104,7 +104,8 @@ func decodePayload(b []byte) (*Kit, error) {
 	return k, nil
 }
 
-// set applies a field. place is the last one that was begun, and so is the result.
+// set applies one field to the kit or to place, the current Place. It returns the current Place for the next
+// field.
 func (k *Kit) set(place *Place, tag byte, value []byte) *Place {
 	switch tag {
 	case tagStore:

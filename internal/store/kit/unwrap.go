@@ -14,9 +14,9 @@ import (
 	"github.com/strakefs/strake/internal/core/textfile"
 )
 
-// readings returns the texts that a file may stand for, the plain one first. The checksums of the code tell
-// which is right, so formats need not be detected, and their decoders may be lenient.
-func readings(file []byte) (list []string) {
+// decodings returns the possible decodings of a file, plain text first. The code's checksums show which is right,
+// so formats need not be detected, and their decoders may be lenient.
+func decodings(file []byte) (list []string) {
 	plain := string(textfile.Decode(file))
 	for _, text := range []string{plain, fromHexEscapes(plain), fromBase64(plain), fromDocument(file)} {
 		if text != "" && !slices.Contains(list, text) {

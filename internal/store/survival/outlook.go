@@ -21,8 +21,8 @@ func (s *Store) WouldSurvive(copies []fsapi.CopySpec, f Failure) bool {
 	return left && len(copies) > 0 && !s.exposed(copies, &f)
 }
 
-// Sentences says what planned copies survive, and what they do not. Either may be empty. bucket says that a bucket may
-// be lost, too.
+// Sentences describes the failures that a planned layout survives, and those that it does not. Either result may
+// be empty. bucket is true if the layout also survives the loss of a bucket.
 func Sentences(s api.Survives, bucket bool) (survived, notSurvived string) {
 	of := map[bool][]string{}
 	of[s.Disk] = append(of[s.Disk], "a dead disk")
@@ -32,7 +32,7 @@ func Sentences(s api.Survives, bucket bool) (survived, notSurvived string) {
 		of[false] = append(of[false], "the loss of the bucket")
 	}
 	if len(of[true]) > 0 {
-		survived = "Survives " + and(of[true]) + "."
+		survived = "Survives " + joinAnd(of[true]) + "."
 	}
 	if len(of[false]) > 0 {
 		notSurvived = "Does not survive " + strings.Join(of[false], ", nor ") + "."
@@ -40,8 +40,8 @@ func Sentences(s api.Survives, bucket bool) (survived, notSurvived string) {
 	return survived, notSurvived
 }
 
-// and joins a list as a sentence does.
-func and(list []string) string {
+// joinAnd joins a list as a sentence does.
+func joinAnd(list []string) string {
 	if n := len(list); n > 1 {
 		return strings.Join(list[:n-1], ", ") + " and " + list[n-1]
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
-// policyWeaknesses are the policies whose data a failure of some kind can take, whether or not
-// any was written yet. Policies with the same copies are one weakness.
+// policyWeaknesses reports the policies under which one failure of the given kind can lose data, even if none
+// has been written yet. Policies with the same copies are reported together.
 func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 	var order []string
 	same := map[string][]*Policy{}
@@ -27,7 +27,7 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 	for _, name := range order {
 		p := same[name][0]
 		fatal := func(f *Failure) bool { return s.exposed(p.Copies, f) }
-		which := s.name(kind, fatal)
+		which := s.describeFailures(kind, fatal)
 		if which == "" {
 			continue
 		}
@@ -59,7 +59,7 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 	return out
 }
 
-// secondCopy says how a policy gets another replica in the place of its only lasting copy.
+// secondCopy returns advice on how to turn a policy's only permanent copy into two replicas.
 func (s *Store) secondCopy(p *Policy, only fsapi.CopySpec, kind string) string {
 	copies := slices.Clone(p.Copies)
 	copies[slices.Index(copies, only)] = fsapi.CopySpec{Tier: only.Tier, Replicas: 2}
@@ -68,7 +68,7 @@ func (s *Store) secondCopy(p *Policy, only fsapi.CopySpec, kind string) string {
 		command = shell.Inline("strake drive mirror --volume %s", p.Volume)
 	}
 	switch {
-	case s.name(kind, func(f *Failure) bool { return s.exposed(copies, f) }) == "":
+	case s.describeFailures(kind, func(f *Failure) bool { return s.exposed(copies, f) }) == "":
 		return "Run " + command + "."
 	case kind == api.LossNode:
 		return fmt.Sprintf("Give another node a drive of tier %s, then run %s.", only.Tier, command)
@@ -76,8 +76,8 @@ func (s *Store) secondCopy(p *Policy, only fsapi.CopySpec, kind string) string {
 	return fmt.Sprintf("Add a drive on another disk with 'strake drive add NAME PATH --tier %s', then run %s.", only.Tier, command)
 }
 
-// sharedDisk names drives that share a disk and must both hold a part of one copy, because its
-// tier has too few disks; "": there are none.
+// sharedDisk names drives that share a disk and must hold parts of the same copy, because their tier has too few
+// disks. It returns "" if there are none.
 func (s *Store) sharedDisk(copies []fsapi.CopySpec) string {
 	for _, c := range copies {
 		on := map[string][]string{}
@@ -103,7 +103,7 @@ func (s *Store) writable(tier string) (list []*Drive) {
 	return list
 }
 
-// exposed reports whether a failure can take data that is written with these copies.
+// exposed reports whether f loses data that is written with these copies, under the worst placement.
 func (s *Store) exposed(copies []fsapi.CopySpec, f *Failure) bool {
 	writable := make([]tolerance.Drive, 0, len(s.Drives))
 	for i := range s.Drives {

@@ -1,9 +1,9 @@
 // Package survival decides which single failures a store would survive (D16). Status, the
 // cluster check, the console and the metrics all show its answer, so that they cannot differ.
 //
-// It owns: the judgement, and the words for it. A failure is survived when the stored data and a
-// current copy of the metadata are both left. A weakness is a lasting reason why one is not, or
-// will not be once data is written. It must not know how any of its input is measured.
+// A failure is survived if both the stored data and a current copy of the metadata remain. A weakness is a
+// lasting reason why some failure is not survived, or will not be once data is written. The package owns these
+// decisions and their wording. It must not know how its input, a Store, is measured.
 package survival
 
 import (
@@ -17,14 +17,14 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// Place is what a drive or a copy of the metadata fails with. An empty field is none: a bucket
-// is on no node.
+// Place lists the failure domains of a drive or a copy of the metadata. A field is empty if it does not apply: a
+// bucket, for example, is on no node.
 type Place struct {
 	Domain           string // its disk, or the wider failure domain that the disk is in
 	Node, Rack, Site string
-	// Spans are further domains with disks of its file system.
+	// Spans lists the other domains in which its file system has disks.
 	Spans []string
-	// Unknown says that its disks cannot be determined: they may be any of Host, the machine or NAS that has them.
+	// Unknown is set if its disks cannot be determined. They may then be any disks of Host, its machine or NAS.
 	Unknown bool
 	Host    string
 }
@@ -38,7 +38,7 @@ type Drive struct {
 	Bucket     bool // in an object store
 }
 
-// Policy is what a directory or a file asks for.
+// Policy is the storage policy of a directory or file.
 type Policy struct {
 	Volume, Path string
 	Copies       []fsapi.CopySpec
@@ -51,47 +51,46 @@ type MetadataCopy struct {
 	Current bool // it has every durable change
 }
 
-// Failure is one thing that may fail.
+// Failure is the hypothetical loss of one disk, machine, node, rack or site.
 type Failure struct {
-	Kind string // api.LossDisk and its like
+	Kind string // one of the api.Loss constants
 	// Key is the Place.Domain of a disk, and the name of anything else.
 	Key        string
 	Unreadable api.Amount // stored data that could not be read without it
 	NoQuorum   bool       // too few voters would be left
 	Obstacle   *Obstacle  // nil: none
 
-	hosts []string // it also takes their places with unknown disks: see atWorst
+	hosts []string // places on these hosts whose disks are unknown fail too: see atWorst
 }
 
-// Obstacle is why the nodes that a failure leaves might not serve all files, although enough voters are among them.
+// Obstacle is a reason why the surviving nodes might not serve all files, although they have a quorum.
 type Obstacle struct {
 	Stops      bool // none of them could become the leader
 	Text, Todo string
 }
 
-// Store is a store as it is at one moment.
+// Store is the input of Judge: the state of a store at one moment.
 type Store struct {
-	Counted bool       // the amounts are known, for the drives that are there now
-	Lost    api.Amount // cannot be read already
-	// Unverified is only on drives that do not count yet, and may be missing there.
+	Counted bool       // the amounts have been computed for the current set of drives
+	Lost    api.Amount // data that is unreadable even without a failure
+	// Unverified is data that is only on drives whose content has not been verified yet, and so may be missing.
 	Unverified  api.Amount
-	Writing     api.Amount // new, and its further copies are being written
+	Writing     api.Amount // new data whose further copies are still being written
 	Drives      []Drive
 	Unreachable int // drives that are not among Drives
 	Policies    []Policy
 	Failures    []Failure
 	DataDir     Place
 	Nodes       int // 0: there is no cluster
-	// VotersAdvice says how a cluster with fewer than three voters gets them; "": by naming them.
+	// VotersAdvice explains how the cluster can get three voters. If it is empty, the advice is to name them.
 	VotersAdvice string
 	// Manual says that 'strake cluster auto' would give volumes a second copy.
 	Manual bool
-	// Voters says that Raft keeps the metadata. Failure.NoQuorum then decides, and Metadata is
-	// not looked at.
+	// Voters is set if Raft replicates the metadata. Failure.NoQuorum then decides, and Metadata is ignored.
 	Voters   bool
 	Metadata []MetadataCopy
-	// Unsynced says that the record of some counted copy is not durable yet. It is lost with
-	// DataDir, and the copy would not be found.
+	// Unsynced is set if the record of a counted copy is not durable yet. That record would be lost with
+	// DataDir, and a recovery would not find the copy.
 	Unsynced bool
 	// NoKit says that no up-to-date recovery kit is known to be saved.
 	NoKit bool
@@ -111,7 +110,8 @@ func (d *FailedDrill) reason() string {
 	return fmt.Sprintf("a drill found less than should be stored: after a repair, '%s' checks again", d.Command)
 }
 
-// failedInDrill reports whether a failure takes all that the failed drill did. What was tried outranks the records.
+// failedInDrill reports whether f includes everything that the failed drill treated as lost. A drill has
+// actually read the data, so its result overrides the records.
 func (s *Store) failedInDrill(f *Failure) bool {
 	d := s.FailedDrill
 	return d != nil && (!d.DataDir || f.takes(s.DataDir)) &&
@@ -131,15 +131,15 @@ func (f *Failure) takes(p Place) bool {
 	return p.Node == f.Key
 }
 
-// Judge says what each failure would cost, and what to change.
+// Judge returns the consequences of each of s.Failures, and the store's weaknesses with their remedies.
 func Judge(s *Store) api.Survival {
 	out := api.Survival{Known: s.Counted, Failures: []api.SurvivalFailure{}, Weaknesses: []api.Weakness{}}
 	for i := range s.Failures {
-		cost := s.cost(&s.Failures[i])
+		cost := s.assess(&s.Failures[i])
 		cost.Verdict = s.verdict(&s.Failures[i], &cost)
 		out.Failures = append(out.Failures, cost)
 	}
-	// Nodes come first: what is lost with a disk is lost with its node, and is said once.
+	// Nodes come first. Data that is lost with a disk is also lost with its node, and is reported only once.
 	for _, kind := range []string{api.LossNode, api.LossDisk} {
 		for _, w := range slices.Concat(s.metadataWeakness(kind), s.policyWeaknesses(kind)) {
 			if !slices.ContainsFunc(out.Weaknesses, func(o api.Weakness) bool { return o.Kind == w.Kind && o.Subject == w.Subject }) {
@@ -147,17 +147,18 @@ func Judge(s *Store) api.Survival {
 			}
 		}
 		if !slices.ContainsFunc(out.Weaknesses, func(w api.Weakness) bool { return w.Kind != api.WeakMetadata && !w.Bucket }) {
-			said := slices.ContainsFunc(out.Weaknesses, func(w api.Weakness) bool { return w.Kind != api.WeakMetadata })
-			out.Weaknesses = append(out.Weaknesses, s.dataWeakness(kind, said)...)
+			reported := slices.ContainsFunc(out.Weaknesses, func(w api.Weakness) bool { return w.Kind != api.WeakMetadata })
+			out.Weaknesses = append(out.Weaknesses, s.dataWeakness(kind, reported)...)
 		}
 	}
-	out.Weaknesses = append(append(out.Weaknesses, s.takeoverWeakness()...), s.unknownDisksWeakness()...) // stays non-nil: clients expect a list
-	conclude(&out)
+	out.Weaknesses = append(out.Weaknesses, s.takeoverWeakness()...) // stays non-nil: clients expect a list
+	out.Weaknesses = append(out.Weaknesses, s.unknownDisksWeakness()...)
+	summarize(&out)
 	return out
 }
 
-// conclude sets the summary from the rest.
-func conclude(v *api.Survival) {
+// summarize derives the summary fields of v from its Failures and Weaknesses.
+func summarize(v *api.Survival) {
 	all := func(kind string) bool {
 		some := false
 		for i := range v.Failures {
@@ -174,9 +175,12 @@ func conclude(v *api.Survival) {
 	v.AnyNode = all(api.LossNode) && !slices.ContainsFunc(v.Weaknesses, func(w api.Weakness) bool { return w.Failure == api.LossNode })
 }
 
-// cost judges one failure, for the data that is stored now.
-func (s *Store) cost(f *Failure) api.SurvivalFailure {
-	out := api.SurvivalFailure{Kind: f.Kind, Name: f.Key, Drives: s.drivesOf(f), LosesDataDir: f.takes(s.DataDir), Unreadable: f.Unreadable, CausesOutage: f.NoQuorum || f.Obstacle != nil && f.Obstacle.Stops}
+// assess evaluates one failure for the data that is stored now. Unlike verdict, it disregards future writes.
+func (s *Store) assess(f *Failure) api.SurvivalFailure {
+	out := api.SurvivalFailure{
+		Kind: f.Kind, Name: f.Key, Drives: s.drivesOf(f), LosesDataDir: f.takes(s.DataDir), Unreadable: f.Unreadable,
+		CausesOutage: f.NoQuorum || f.Obstacle != nil && f.Obstacle.Stops,
+	}
 	switch f.Kind {
 	case api.LossDisk:
 		out.Name = cmp.Or(strings.Join(out.Drives, "+"), "metadata")
@@ -190,7 +194,8 @@ func (s *Store) cost(f *Failure) api.SurvivalFailure {
 	}
 	left, current := s.metadataWithout(f)
 	if !s.Voters {
-		out.CausesOutage = out.CausesOutage || out.LosesDataDir || slices.ContainsFunc(s.Metadata, func(c MetadataCopy) bool { return c.Primary && f.takes(c.Place) })
+		out.CausesOutage = out.CausesOutage || out.LosesDataDir ||
+			slices.ContainsFunc(s.Metadata, func(c MetadataCopy) bool { return c.Primary && f.takes(c.Place) })
 	}
 	switch {
 	case !s.Counted:
@@ -209,7 +214,7 @@ func (s *Store) cost(f *Failure) api.SurvivalFailure {
 		out.Why = f.Obstacle.Text
 	case s.failedInDrill(f):
 		out.Why = s.FailedDrill.reason()
-	case s.doubtful(f):
+	case s.dependsOnUnknownDisks(f):
 		out.Why = "the disks of some drives cannot be determined, and they may fail with it"
 	case !current || s.Unsynced && (out.LosesDataDir || s.Voters && s.onNode(f, s.DataDir.Node)):
 		out.Why = "the copies of the metadata that would be left lack the newest changes"
@@ -256,16 +261,17 @@ func (s *Store) isBucket(f *Failure) bool {
 		!slices.ContainsFunc(s.Drives, func(d Drive) bool { return !d.Bucket && f.takes(d.Place) })
 }
 
-// onlyBuckets reports whether all failures of a kind for which something holds are those of buckets.
+// onlyBuckets reports whether every failure of the given kind that satisfies holds is the loss of a bucket.
 func (s *Store) onlyBuckets(kind string, holds func(*Failure) bool) bool {
-	return s.name(kind, func(f *Failure) bool { return holds(f) && !s.isBucket(f) }) == ""
+	return s.describeFailures(kind, func(f *Failure) bool { return holds(f) && !s.isBucket(f) }) == ""
 }
 
-// mostNamed bounds the failures that one sentence names.
-const mostNamed = 4
+// maxNamed bounds the failures that one sentence names.
+const maxNamed = 4
 
-// name lists the failures of a kind for which something holds; "": there are none.
-func (s *Store) name(kind string, holds func(*Failure) bool) string {
+// describeFailures describes the failures of the given kind that satisfy holds, as in "drive a or drive b". It returns "" if
+// there are none.
+func (s *Store) describeFailures(kind string, holds func(*Failure) bool) string {
 	var names []string
 	for i := range s.Failures {
 		f := &s.Failures[i]
@@ -280,22 +286,22 @@ func (s *Store) name(kind string, holds func(*Failure) bool) string {
 		case len(drives) == 1:
 			names = append(names, "drive "+drives[0])
 		default:
-			names = append(names, "the disk or domain of drives "+and(drives))
+			names = append(names, "the disk or domain of drives "+joinAnd(drives))
 		}
 	}
-	if n := len(names) - mostNamed; n > 0 {
-		names = append(names[:mostNamed], fmt.Sprintf("%d more", n))
+	if n := len(names) - maxNamed; n > 0 {
+		names = append(names[:maxNamed], fmt.Sprintf("%d more", n))
 	}
 	return strings.Join(names, " or ")
 }
 
-// metadataWeakness is that the metadata, or in a cluster the service, depends on one thing.
+// metadataWeakness reports a single point of failure for the metadata or, in a cluster, for the service.
 func (s *Store) metadataWeakness(kind string) []api.Weakness {
 	fatal := func(f *Failure) bool {
 		left, _ := s.metadataWithout(f)
 		return !left || f.NoQuorum
 	}
-	w, which := api.Weakness{Kind: api.WeakMetadata, Failure: kind, Bucket: s.onlyBuckets(kind, fatal)}, s.name(kind, fatal)
+	w, which := api.Weakness{Kind: api.WeakMetadata, Failure: kind, Bucket: s.onlyBuckets(kind, fatal)}, s.describeFailures(kind, fatal)
 	switch {
 	case which == "":
 		return nil
@@ -319,7 +325,7 @@ func (s *Store) metadataWeakness(kind string) []api.Weakness {
 	return []api.Weakness{w}
 }
 
-// takeoverWeakness is that the others could not fully take over from the leader.
+// takeoverWeakness reports each node after whose failure the others could not fully take over.
 func (s *Store) takeoverWeakness() (out []api.Weakness) {
 	for i := range s.Failures {
 		if f := &s.Failures[i]; f.Kind == api.LossNode && f.Obstacle != nil {
@@ -330,12 +336,12 @@ func (s *Store) takeoverWeakness() (out []api.Weakness) {
 	return out
 }
 
-// dataWeakness is stored data that depends on one thing although the policies do not: it was
-// written under an earlier policy, or has lost copies. New data on its way is no weakness.
-// skipBuckets says that the loss of a bucket is reported already.
+// dataWeakness reports stored data that has a single point of failure although the current policies have none.
+// Such data was written under an earlier policy, or has lost copies. New data that is still being copied does
+// not count. skipBuckets is set if the loss of a bucket has been reported already.
 func (s *Store) dataWeakness(kind string, skipBuckets bool) []api.Weakness {
 	var worst api.Amount
-	which := s.name(kind, func(f *Failure) bool {
+	which := s.describeFailures(kind, func(f *Failure) bool {
 		if skipBuckets && s.isBucket(f) {
 			return false
 		}
@@ -349,13 +355,14 @@ func (s *Store) dataWeakness(kind string, skipBuckets bool) []api.Weakness {
 	}
 	return []api.Weakness{{
 		Kind: api.WeakData, Failure: kind, Text: fmt.Sprintf("if %s fails, up to %s are lost", which, size(worst)),
-		Remedy: "'strake drive only NAME' lists the files, and 'strake pending' the copies that are being made. 'strake job start relayout VOLUME' gives older data, the trash and snapshots the copies of today's policies.",
+		Remedy: "'strake drive only NAME' lists the files, and 'strake pending' the copies that are being made. " +
+			"'strake job start relayout VOLUME' gives older data, the trash and snapshots the copies of today's policies.",
 	}}
 }
 
-// Merge adds the judgement of a further metadata group, which keeps its volumes on the same
-// nodes and disks. group is nil if it did not answer: nothing is survivable then. text and advice
-// rewrite the group's words for the whole cluster.
+// Merge adds the result of another metadata group, which keeps its volumes on the same nodes and disks. group is
+// nil if it did not reply, and then no failure counts as survived. text and advice rewrite the group's messages
+// for the whole cluster.
 func Merge(into, group *api.Survival, number uint32, text, advice func(group uint32, words string) string) {
 	prefix := fmt.Sprintf("group %d: ", number)
 	into.Known = into.Known && group != nil && group.Known
@@ -394,7 +401,7 @@ func Merge(into, group *api.Survival, number uint32, text, advice func(group uin
 		}
 	}
 	disk, node := into.AnyDisk, into.AnyNode
-	conclude(into)
+	summarize(into)
 	into.AnyDisk = into.AnyDisk && disk && group != nil && group.AnyDisk // it may have drives of its own
 	into.AnyNode = into.AnyNode && node && group != nil && group.AnyNode
 }

@@ -27,8 +27,8 @@ func (s *Store) atWorst(f Failure) *Failure {
 	return &f
 }
 
-// doubtful reports whether a failure is survived only if the unknown disks are separate ones.
-func (s *Store) doubtful(f *Failure) bool {
+// dependsOnUnknownDisks reports whether a failure is survived only if the unknown disks are separate ones.
+func (s *Store) dependsOnUnknownDisks(f *Failure) bool {
 	if !slices.ContainsFunc(s.Drives, func(d Drive) bool { return d.Unknown }) {
 		return false
 	}
@@ -38,11 +38,12 @@ func (s *Store) doubtful(f *Failure) bool {
 	return left && !leftAtWorst || slices.ContainsFunc(s.Policies, func(p Policy) bool { return s.exposed(p.Copies, worst) && !s.exposed(p.Copies, f) })
 }
 
-// unknownDisksWeakness is that surviving a disk depends on drives whose disks cannot be determined.
+// unknownDisksWeakness reports drives whose disks cannot be determined, if surviving a disk failure depends on
+// them.
 func (s *Store) unknownDisksWeakness() []api.Weakness {
 	var names []string
 	for i := range s.Failures {
-		if !s.doubtful(&s.Failures[i]) {
+		if !s.dependsOnUnknownDisks(&s.Failures[i]) {
 			continue
 		}
 		worst := s.atWorst(s.Failures[i])
@@ -57,7 +58,9 @@ func (s *Store) unknownDisksWeakness() []api.Weakness {
 	}
 	return []api.Weakness{{
 		Kind: api.WeakUnknownDisks, Failure: api.LossDisk,
-		Text:   fmt.Sprintf("the disks below drive %s cannot be determined, so copies that count as separate may be on one disk", strings.Join(names, " and drive ")),
-		Remedy: fmt.Sprintf("Name the disk of each, as with %s. Give drives that share a disk the same domain.", shell.Inline("strake drive set %s --domain disk-of-%s", names[0], names[0])),
+		Text: fmt.Sprintf("the disks below drive %s cannot be determined, so copies that count as separate may be on one disk",
+			strings.Join(names, " and drive ")),
+		Remedy: fmt.Sprintf("Name the disk of each, as with %s. Give drives that share a disk the same domain.",
+			shell.Inline("strake drive set %s --domain disk-of-%s", names[0], names[0])),
 	}}
 }

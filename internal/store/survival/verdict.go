@@ -14,11 +14,11 @@ const (
 	needsPassword = "the files come back only with the password"
 )
 
-// verdict judges one failure for the stored data, the metadata and every policy, so that a store without files gets the
-// answer that it will have with them. cost is that of the failure.
+// verdict evaluates one failure for the stored data, the metadata and every policy, so that an empty store gets
+// the same verdict as it will with files. cost is the result of assess for f.
 func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 	v := &api.Verdict{Failure: f.Kind, If: s.condition(f.Kind)}
-	say := func(outcome api.Outcome, answer, why string) *api.Verdict {
+	set := func(outcome api.Outcome, answer, why string) *api.Verdict {
 		v.Outcome, v.Answer, v.Why = outcome, answer, why
 		return v
 	}
@@ -26,11 +26,11 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 	exposed := slices.DeleteFunc(slices.Clone(s.Policies), func(p Policy) bool { return !s.exposed(p.Copies, f) })
 	switch {
 	case !s.Counted:
-		return say(api.OutcomeUnknown, notKnown, cost.Why)
+		return set(api.OutcomeUnknown, notKnown, cost.Why)
 	case !left && s.Voters, f.Obstacle != nil && len(exposed) == 0:
-		return say(api.OutcomeLoss, "files may be out of reach", s.with(f)+cost.Why)
+		return set(api.OutcomeLoss, "files may be out of reach", s.reasonPrefix(f)+cost.Why)
 	case !left:
-		return say(api.OutcomeLoss, s.allLost(f), s.with(f)+cmp.Or(s.remedy(f), "no copy of the metadata would be left"))
+		return set(api.OutcomeLoss, s.allLost(f), s.reasonPrefix(f)+cmp.Or(s.remedy(f), "no copy of the metadata would be left"))
 	case len(exposed) > 0:
 		why := fmt.Sprintf("%s in volume %s would have no copy left", exposed[0].Path, exposed[0].Volume)
 		answer := "new files are lost"
@@ -39,32 +39,33 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		} else if s.sparesEvictable(exposed[0].Copies, f) {
 			answer = "older files are lost, once they are only there"
 		}
-		return say(api.OutcomeLoss, answer, s.with(f)+cmp.Or(s.remedy(f), why))
+		return set(api.OutcomeLoss, answer, s.reasonPrefix(f)+cmp.Or(s.remedy(f), why))
 	case s.Lost.Segments > 0:
-		return say(api.OutcomeLoss, size(s.Lost)+" cannot be read even now", "none of their copies is both reachable and intact")
+		return set(api.OutcomeLoss, size(s.Lost)+" cannot be read even now", "none of their copies is both reachable and intact")
 	case f.Unreadable.Segments > s.Writing.Segments:
-		return say(api.OutcomeLoss, size(f.Unreadable)+" are lost", s.with(f)+"they lack copies that their policy asks for: 'strake pending' shows those that are being made")
+		return set(api.OutcomeLoss, size(f.Unreadable)+" are lost",
+			s.reasonPrefix(f)+"they lack copies that their policy asks for: 'strake pending' shows those that are being made")
 	case s.failedInDrill(f) && s.FailedDrill.LosesFiles:
-		return say(api.OutcomeLoss, "files are lost", s.with(f)+s.FailedDrill.reason())
+		return set(api.OutcomeLoss, "files are lost", s.reasonPrefix(f)+s.FailedDrill.reason())
 	case s.failedInDrill(f):
-		return say(api.OutcomeUnknown, notKnown, s.with(f)+s.FailedDrill.reason())
-	case s.Unverified.Segments > 0, s.doubtful(f):
-		return say(api.OutcomeUnknown, notKnown, cost.Why)
+		return set(api.OutcomeUnknown, notKnown, s.reasonPrefix(f)+s.FailedDrill.reason())
+	case s.Unverified.Segments > 0, s.dependsOnUnknownDisks(f):
+		return set(api.OutcomeUnknown, notKnown, cost.Why)
 	case f.Unreadable.Segments > 0:
-		say(api.OutcomePending, "only the newest files are lost", size(f.Unreadable)+" are still being copied")
+		set(api.OutcomePending, "only the newest files are lost", size(f.Unreadable)+" are still being copied")
 	case !cost.Survives:
-		say(api.OutcomePending, "only the last moments are lost", "the newest changes are still being copied")
+		set(api.OutcomePending, "only the last moments are lost", "the newest changes are still being copied")
 	case cost.LosesDataDir && !s.Voters && f.Kind != api.LossDisk:
-		say(api.OutcomeSafe, "nothing is lost", "the recovery kit brings the files back")
+		set(api.OutcomeSafe, "nothing is lost", "the recovery kit brings the files back")
 	default:
-		say(api.OutcomeSafe, "nothing is lost", "")
+		set(api.OutcomeSafe, "nothing is lost", "")
 	}
 	if withKit := *v; s.NoKit && cost.LosesDataDir && !s.Voters {
-		with := s.with(f)
+		with := s.reasonPrefix(f)
 		if with != "" {
 			with += "the store must be recovered, and "
 		}
-		say(api.OutcomeNeedsKit, needsPassword, with+"no up-to-date recovery kit is saved: run 'strake kit'")
+		set(api.OutcomeNeedsKit, needsPassword, with+"no up-to-date recovery kit is saved: run 'strake kit'")
 		addPendingLoss(v, &withKit)
 	}
 	return v
@@ -78,8 +79,8 @@ func (s *Store) sparesEvictable(copies []fsapi.CopySpec, f *Failure) bool {
 	})
 }
 
-// addPendingLoss keeps a verdict that only asks for the password from hiding that another, which it outranks, loses what is
-// still being copied (D16).
+// addPendingLoss extends a verdict v that only asks for the password, if the milder verdict other loses data
+// that is still being copied. v would otherwise hide that loss (D16).
 func addPendingLoss(v, other *api.Verdict) {
 	pending := other.Outcome == api.OutcomePending
 	if v.Answer != needsPassword || !pending && (other.Outcome != api.OutcomeNeedsKit || other.Answer == needsPassword) {
@@ -90,7 +91,7 @@ func addPendingLoss(v, other *api.Verdict) {
 	}
 }
 
-// condition is api.Verdict.If.
+// condition returns the text of api.Verdict.If for a kind of failure.
 func (s *Store) condition(kind string) string {
 	switch {
 	case kind == api.LossDisk:
@@ -103,12 +104,13 @@ func (s *Store) condition(kind string) string {
 	return "a " + kind + " is lost"
 }
 
-// with begins a reason with the name of a failure that is one of several of its kind.
-func (s *Store) with(f *Failure) string {
+// reasonPrefix returns a prefix for a reason, such as "without drive a, ". It is empty if f is the only failure of its
+// kind.
+func (s *Store) reasonPrefix(f *Failure) string {
 	if s.Nodes == 0 && f.Kind != api.LossDisk {
 		return ""
 	}
-	return "without " + s.name(f.Kind, func(o *Failure) bool { return o == f }) + ", "
+	return "without " + s.describeFailures(f.Kind, func(o *Failure) bool { return o == f }) + ", "
 }
 
 func (s *Store) allLost(f *Failure) string {
@@ -132,9 +134,9 @@ func (s *Store) remedy(f *Failure) string {
 	}
 	switch {
 	case len(spared) > 0 && !slices.ContainsFunc(s.Policies, func(p Policy) bool { return s.exposed(p.Copies, f) }):
-		return "no copy of the metadata is confirmed on drive " + and(spared) + " now"
+		return "no copy of the metadata is confirmed on drive " + joinAnd(spared) + " now"
 	case len(spared) > 0:
-		return "not everything has a lasting copy on drive " + and(spared) + ": choose other copies with 'strake setup'"
+		return "not everything has a lasting copy on drive " + joinAnd(spared) + ": choose other copies with 'strake setup'"
 	case s.Unreachable > 0:
 		return "no drive that can be reached now would be left"
 	case f.Kind == api.LossSite:
@@ -148,7 +150,7 @@ func severity(o api.Outcome) int {
 	return slices.Index([]api.Outcome{api.OutcomeSafe, api.OutcomePending, api.OutcomeNeedsKit, api.OutcomeUnknown, api.OutcomeLoss}, o)
 }
 
-// worstVerdicts is api.Survival.Verdicts.
+// worstVerdicts returns the worst verdict for each kind of failure, for api.Survival.Verdicts.
 func worstVerdicts(failures []api.SurvivalFailure) (list []api.Verdict) {
 	for _, kind := range []string{api.LossDisk, api.LossMachine, api.LossNode, api.LossSite} {
 		of := slices.DeleteFunc(slices.Clone(failures), func(f api.SurvivalFailure) bool { return f.Kind != kind || f.Verdict == nil })
@@ -165,7 +167,8 @@ func worstVerdicts(failures []api.SurvivalFailure) (list []api.Verdict) {
 	return list
 }
 
-// scenarios is api.Survival.Scenarios.
+// scenarios computes api.Survival.Scenarios. Unlike worstVerdicts, it lists a fatal loss of a bucket apart from
+// disk failures, and mentions outages.
 func scenarios(failures []api.SurvivalFailure) []api.Verdict {
 	var buckets, others []api.SurvivalFailure
 	stops := false
