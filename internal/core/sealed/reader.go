@@ -79,8 +79,8 @@ func (r *Reader) next() error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return cut(err)
 	}
-	r.final = err != nil
-	packed, err := r.aead.Open(r.block[:0], Nonce(r.index, r.final), r.block, r.head)
+	final := err != nil
+	packed, err := r.aead.Open(r.block[:0], Nonce(r.index, final), r.block, r.head)
 	if err != nil {
 		return fsapi.Errorf(fsapi.Corrupt, "block %d of the file does not verify: it is damaged, cut short, or of another store", r.index)
 	}
@@ -91,6 +91,7 @@ func (r *Reader) next() error {
 		return fsapi.Errorf(fsapi.Corrupt, "block %d of the file does not decompress: %v", r.index, err)
 	}
 	r.rest = r.plain
+	r.final = final // only after verification, so that io.EOF cannot follow a damaged block
 	r.index++
 	return nil
 }

@@ -101,3 +101,19 @@ func FuzzOpen(f *testing.F) {
 		}
 	})
 }
+
+// A buffered reader may read again after an error. A damaged file must not then look complete.
+func TestDamageIsNeverFollowedByEOF(t *testing.T) {
+	b := file(t, []byte("content"), 7)
+	b[len(b)-1] ^= 1
+	r, err := sealed.Open(bytes.NewReader(b))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Unlock(key(1))
+	for i := range 2 {
+		if _, err := r.Read(make([]byte, 16)); fsapi.KindOf(err) != fsapi.Corrupt {
+			t.Errorf("read %d: %v", i, err)
+		}
+	}
+}
