@@ -1,5 +1,5 @@
-// Package age tells how old something is, for everything that deletes by age: a wrong date must not make anything look
-// older than it is (D29).
+// Package age computes ages for all code that deletes by age. Its invariant is that a wrong system date never
+// makes anything look older than it is (D29).
 //
 // Things are stamped with the machine's date. A Clock compares that date with monotonic time, and remembers the ranges
 // of dates that it did not see pass: those that a step skipped, and those during which no server ran. These gaps do not
@@ -19,10 +19,10 @@ import (
 // MaxSkew is how far two dates may differ before one of them counts as wrong.
 const MaxSkew = time.Hour
 
-// longDowntime is the downtime from which on a wrong date is as likely an explanation.
+// longDowntime is the apparent downtime beyond which a wrong date is an equally likely explanation.
 const longDowntime = 7 * 24 * time.Hour
 
-// Reading is what a Clock knows at one moment. It is immutable.
+// Reading is an immutable snapshot of a Clock.
 type Reading struct {
 	Wall    time.Time // the machine's date
 	Trusted time.Time // the date without the gaps that are on probation, and without steps back
@@ -59,8 +59,9 @@ func (r Reading) Earliest() time.Time {
 // Latest returns the later of Wall and Trusted.
 func (r Reading) Latest() time.Time { return later(r.Wall, r.Trusted) }
 
-// Since returns the time that has at least passed since the store made a stamp. It is negative for a stamp in the future,
-// unless that was made while the date was ahead: it then ages from the correction on.
+// Since returns a lower bound on the time since the store made a timestamp. It is negative for a timestamp in
+// the future, unless that was made while the date was ahead: such a timestamp ages from the moment of the
+// correction.
 func (r Reading) Since(stamp time.Time) time.Duration {
 	if stamp.Sub(r.Latest()) > MaxSkew && !stamp.After(r.ahead.Peak) {
 		stamp = r.ahead.Ended

@@ -63,7 +63,9 @@ func (s *state) valid() bool {
 	return !s.Wall.IsZero() && !s.Trusted.IsZero() && !end.After(s.Wall)
 }
 
-// advance moves to the date wall, after elapsed of monotonic time. atStart: an unknown time has passed besides.
+// advance moves the state to the date wall, after elapsed of monotonic time. A forward step becomes a gap, and a
+// step back from a date that was ahead becomes an excursion. atStart is set after a restart, when an unknown
+// downtime has passed too.
 func (s *state) advance(wall time.Time, elapsed time.Duration, atStart bool) {
 	expected, resolution := s.Wall.Add(elapsed), Resolution
 	if atStart {

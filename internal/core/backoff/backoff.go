@@ -1,8 +1,7 @@
-// Package backoff repeats what failed, after waits that grow and that chance
-// spreads, so that many who failed together do not come back together.
+// Package backoff retries failed calls with exponential backoff and jitter, so that callers that failed together
+// do not retry together.
 //
-// It owns: Policy. It must not know what is repeated, nor which errors are worth
-// it. It starts no goroutine.
+// It owns: Policy. It must not know what is retried, nor which errors are retryable. It starts no goroutine.
 package backoff
 
 import (
@@ -17,7 +16,7 @@ import (
 // between zero and the lesser of Base·2^(n-1) and Max: "full jitter" (Brooker,
 // "Exponential Backoff and Jitter", AWS Architecture Blog, 2015).
 type Policy struct {
-	Attempts int           // in all; 0 and 1: one
+	Attempts int           // including the first; 0 means 1
 	Base     time.Duration // bound of the first wait
 	Max      time.Duration // bound of every wait; 0: none
 	Total    time.Duration // no attempt begins later than this after the first; 0: no bound
@@ -28,9 +27,8 @@ type Policy struct {
 	Random func() float64
 }
 
-// Do calls call, with 0, 1, … as the number of the attempt, until it succeeds,
-// its error is not worth another attempt, a bound is reached or ctx has ended.
-// It returns the last error of call.
+// Do runs call, with attempts numbered from 0, until it succeeds, again rejects its error, a limit is reached or
+// ctx ends. It returns the last error of call.
 func (p Policy) Do(ctx context.Context, again func(error) bool, call func(attempt int) error) error {
 	c := p.Clock
 	if c == nil {
@@ -52,7 +50,7 @@ func (p Policy) Do(ctx context.Context, again func(error) bool, call func(attemp
 	}
 }
 
-// Wait is a random time to wait after the given attempt, counted from 0, failed.
+// Wait returns a random delay to follow the given failed attempt, counted from 0.
 func (p Policy) Wait(attempt int) time.Duration {
 	random := p.Random
 	if random == nil {
@@ -61,7 +59,7 @@ func (p Policy) Wait(attempt int) time.Duration {
 	return time.Duration(random() * float64(p.bound(attempt)))
 }
 
-// bound is the longest wait after an attempt.
+// bound returns the longest delay after an attempt.
 func (p Policy) bound(attempt int) time.Duration {
 	d := p.Base
 	for range attempt {

@@ -17,8 +17,8 @@ type Printer struct {
 	Err error // after it nothing more is printed
 }
 
-// Private reports whether only a person sees the lines, so that they may have secrets: Out is a terminal, and not
-// that of a container's first process or its child, which the container's log records.
+// Private reports whether it is safe to print secrets. That requires Out to be a terminal. The terminal of a
+// container's first process or its child does not count, since the container's log records it.
 func (p *Printer) Private() bool {
 	f, ok := p.Out.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd())) && os.Getpid() != 1 && os.Getppid() != 1
@@ -31,8 +31,8 @@ func (p *Printer) Line(format string, args ...any) {
 	}
 }
 
-// Box prints lines between two rules, for what a person must not miss. Each is indented, so that no script takes
-// it for a line that begins with a name.
+// Box prints important lines between two rules. It indents them, so that scripts that match the start of a line
+// skip them.
 func (p *Printer) Box(lines ...string) {
 	rule := "  " + strings.Repeat("=", 78)
 	p.Line("\n%s", rule)

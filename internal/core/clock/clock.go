@@ -1,8 +1,7 @@
-// Package clock is the seam for time: code that waits or stamps takes a Clock
-// so that tests decide what time it is. It also makes hybrid logical clock
-// stamps.
+// Package clock abstracts time. Code that waits or makes timestamps takes a Clock, so that tests can control it.
+// The package also has a hybrid logical clock.
 //
-// It owns: Clock, Real, Sleep, Aligned, HLC. It must not know who asks.
+// It owns: Clock, Real, Sleep, Aligned, HLC. It must not know its callers.
 package clock
 
 import (
@@ -11,10 +10,10 @@ import (
 	"time"
 )
 
-// Clock tells the time and waits. Safe for concurrent use.
+// Clock provides the current time and timers. Safe for concurrent use.
 type Clock interface {
 	Now() time.Time
-	// After is as time.After.
+	// After is like time.After.
 	After(d time.Duration) <-chan time.Time
 }
 
@@ -71,7 +70,7 @@ type HLC struct {
 // NewHLC makes a clock over c that starts above last.
 func NewHLC(c Clock, last Stamp) *HLC { return &HLC{clock: c, last: last} }
 
-// Next is a stamp above every stamp made or observed before.
+// Next returns a stamp greater than all that were returned or observed before.
 func (h *HLC) Next() Stamp {
 	now := Stamp(h.clock.Now().UnixMilli()) << 16
 	h.mu.Lock()

@@ -224,7 +224,7 @@ func TestReferenceIsComplete(t *testing.T) {
 			if s.list || isTable(f.Type) {
 				continue
 			}
-			text := "[" + s.key + "]\n" + f.Tag.Get("toml") + " = " + strings.Trim(s.fallback(i), "`")
+			text := "[" + s.key + "]\n" + f.Tag.Get("toml") + " = " + strings.Trim(s.defaultText(i), "`")
 			if _, err := Parse([]byte(text), env(nil)); err != nil {
 				t.Errorf("%s: the default as printed is refused: %v", key, err)
 			}

@@ -10,7 +10,7 @@ import (
 type Containerd struct {
 	Socket bool   `toml:"socket" doc:"Serve the socket run/containerd.sock in the data directory. Anyone who can open it may read, add and delete all blobs."`
 	Volume string `toml:"volume" doc:"Volume that keeps the blobs. Empty: the default one."`
-	Path   string `toml:"path" doc:"Directory in it. The server makes it when the first blob comes."`
+	Path   string `toml:"path" doc:"Directory in that volume. The server creates it for the first blob."`
 }
 
 func defaultContainerd() Containerd { return Containerd{Path: "/containerd"} }

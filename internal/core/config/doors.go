@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// Doors are the sections of the doors that can listen on the network.
+// Doors returns the section names of the protocol frontends that can listen on the network.
 func Doors() []string { return []string{"rest", "s3", "webdav", "nfs", "nbd", "ninep"} }
 
-// ListenOf is where the door of a section listens: HOST:PORT, auto, or "" if it is off or no door.
+// ListenOf returns a door's listen address: HOST:PORT or "auto". It returns "" if the door is off or unknown.
 func (c *Config) ListenOf(door string) string {
 	if !slices.Contains(Doors(), door) {
 		return ""
@@ -20,8 +20,8 @@ func (c *Config) ListenOf(door string) string {
 	return at
 }
 
-// doorKeys are the keys that a door reads when it opens. It follows exports, the certificates of [tls] and
-// s3.cors_origins while it runs.
+// doorKeys returns the keys that a door reads only when it opens. They exclude exports, the certificates of
+// [tls] and s3.cors_origins, whose changes a running door picks up.
 func (c *Config) doorKeys(door string) []string {
 	tables := []string{door}
 	switch door {
@@ -49,8 +49,8 @@ func Reopens(door string, was, now *Config) bool {
 	return was.ListenOf(door) != now.ListenOf(door) || slices.ContainsFunc(slices.Concat(was.doorKeys(door), now.doorKeys(door)), differs)
 }
 
-// Shares reports whether a shared setting decides how a door opens, or the table tls. Such a setting was
-// made for another machine, perhaps, and must not keep this server from starting.
+// Shares reports whether a shared setting affects how a door opens, directly or through [tls]. Such a setting
+// may have been meant for another machine, so it must not prevent this server from starting.
 func (c *Config) Shares(door string) bool {
 	keys := c.doorKeys(door)
 	for key, origin := range c.Origins {

@@ -7,7 +7,7 @@ type Drill struct {
 	Every    time.Duration `toml:"every" doc:"Time between drills. The first one runs an hour after the start at the latest. 0: never."`
 	Without  []string      `toml:"without" doc:"What scheduled drills treat as lost, all at once: drives, nodes or 'machine'. Empty: the machine, each node and each disk in turn."`
 	Sample   Size          `toml:"sample" doc:"About how much file content a drill reads. The records of all files are always checked."`
-	Download Size          `toml:"download" doc:"The most that a scheduled drill downloads from buckets. Its result says what it has left out for that. A drill that you start has no limit."`
+	Download Size          `toml:"download" doc:"Maximum that a scheduled drill downloads from buckets. Its result lists the checks that it skipped to stay within this. A drill that you start has no limit."`
 }
 
 func defaultDrill() Drill {

@@ -60,8 +60,7 @@ const (
 	ClientCerts          // and so do clients
 )
 
-// SecurityOf is what the configuration demands at the door of a section, such as "s3", and the
-// key that says so.
+// SecurityOf returns the TLS level that a door, such as "s3", requires, and the key that sets it.
 func (c *Config) SecurityOf(section string) (level Security, key string) {
 	cert, ok := map[string]string{"rest": c.Rest.TLSCert, "s3": c.S3.TLSCert, "webdav": c.WebDAV.TLSCert, "nbd": c.NBD.TLSCert}[section]
 	switch {

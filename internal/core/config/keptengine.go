@@ -15,8 +15,8 @@ import (
 // KeptEngineFile is the name of the file in a data directory that holds a KeptEngine as JSON.
 const KeptEngineFile = "engine.json"
 
-// KeptEngine says where a store is that 'strake recover' has found in a bucket or in TiKV, so that a server
-// starts without being told.
+// KeptEngine records the bucket or TiKV cluster in which 'strake recover' has found the store, so that the
+// server then starts without flags.
 type KeptEngine struct {
 	Kind  string            `json:"kind"`
 	URL   string            `json:"url"`
@@ -24,8 +24,8 @@ type KeptEngine struct {
 	Env   map[string]string `json:"env,omitempty"` // the keys of the bucket, by environment variable
 }
 
-// Apply sets the engine of c. It puts Env into the environment of the process, unless one of these variables is
-// set: keys that are given may be newer.
+// Apply sets the engine of c. It also copies Env into the process's environment, unless one of those variables
+// is set already: keys from the operator may be newer.
 func (e *KeptEngine) Apply(c *Config) error {
 	c.Engine.Kind, c.Engine.URL, c.Engine.Lease = e.Kind, e.URL, c.Engine.Lease || e.Lease
 	for name := range e.Env {

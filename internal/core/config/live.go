@@ -18,7 +18,7 @@ type Live struct {
 	changing sync.Mutex // held during Set
 
 	mu        sync.Mutex
-	invalid   error       // why not all shared settings hold; guarded by mu
+	invalid   error       // why some shared settings were rejected; guarded by mu
 	followers []*follower // guarded by mu
 }
 
@@ -29,14 +29,13 @@ func NewLive(own Config) *Live {
 	return l
 }
 
-// Own is what the file and the flags say. The caller must not change it.
+// Own returns the configuration from the file and flags alone. The caller must not modify it.
 func (l *Live) Own() *Config { return &l.own }
 
-// Now is the configuration that holds. The caller must not change it, and Set does not.
+// Now returns an immutable snapshot of the effective configuration.
 func (l *Live) Now() *Config { return l.now.Load() }
 
-// Set replaces the shared settings, and returns when every follower has acted on them. Trouble says what
-// failed.
+// Set replaces the shared settings, and returns when every follower has acted on them. Trouble reports failures.
 func (l *Live) Set(ctx context.Context, s Shared) {
 	l.changing.Lock()
 	defer l.changing.Unlock()
@@ -51,7 +50,7 @@ func (l *Live) Set(ctx context.Context, s Shared) {
 	}
 }
 
-// Trouble says which settings are not in effect, a line each; nil: all are.
+// Trouble returns the joined errors of the settings that are not in effect, or nil.
 func (l *Live) Trouble() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,7 +101,7 @@ func (f *follower) run(ctx context.Context) {
 	f.failed = err
 }
 
-// cancelRetry REQUIRES f.mu.
+// cancelRetry stops the retry timer. The caller holds f.mu.
 func (f *follower) cancelRetry() {
 	if f.retry != nil {
 		f.retry.Stop()

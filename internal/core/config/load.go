@@ -23,8 +23,8 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// Load reads a file over the defaults and validates the result; the path ""
-// is no file. getenv is os.Getenv, or what stands for the environment.
+// Load reads a file over the defaults and validates the result. An empty path yields the defaults. getenv is
+// usually os.Getenv.
 func Load(path string, getenv func(string) string) (Config, error) {
 	if path == "" {
 		return Default(), nil
@@ -86,7 +86,7 @@ func parse(text []byte, getenv func(string) string, check func(*Config) []error)
 		s.errs = check(&c)
 	}
 	l := linesOf(text, doc)
-	c.Warnings, _ = errors.AsType[Problems](l.problems(s.doubts))
+	c.Warnings, _ = errors.AsType[Problems](l.problems(s.warnings))
 	return c, l.problems(s.errs)
 }
 
@@ -104,7 +104,7 @@ func decode(text []byte) (doc map[string]any, err error) {
 		row, col := de.Position()
 		p := Problem{Line: row, Column: col, Message: err.Error()}
 		line := bytes.Split(text, []byte("\n"))[max(0, row-1)]
-		for at := max(col-1, 0); at < len(line); at++ { // the parser takes the first byte of a character for all of it
+		for at := max(col-1, 0); at < len(line); at++ { // the parser's message names only the first byte of a character
 			if misread := fmt.Sprintf("%#U", line[at]); line[at] >= utf8.RuneSelf && strings.Contains(p.Message, misread) {
 				p.Message = strings.Replace(p.Message, misread, textfile.NameNonASCII(line, at), 1)
 				break
@@ -129,19 +129,19 @@ func decode(text []byte) (doc map[string]any, err error) {
 
 // setter puts a decoded document into a struct.
 type setter struct {
-	getenv func(string) string // nil: nothing is expanded
-	errs   []error             // what was refused
-	doubts []error             // what was accepted, but is probably a slip
-	given  map[string]Origin   // the keys that were set; a list of tables is one
+	getenv   func(string) string // nil: nothing is expanded
+	errs     []error             // rejected values
+	warnings []error             // accepted values that are probably mistakes
+	given    map[string]Origin   // the keys that were set; a list of tables is one
 }
 
-// table sets the fields of v from a table whose name, with a dot, is prefix. at is
-// the same with the place in a list, as in "drive[0].".
+// table sets the fields of v from a TOML table. prefix is the table's name with a dot, as in "drive.". at also
+// has its index in a list, as in "drive[0].".
 func (s *setter) table(prefix, at string, v reflect.Value, doc map[string]any) {
 	keys := slices.Sorted(maps.Keys(doc)) // the errors are the same every time
 	for _, k := range keys {
 		f, ok := fieldOf(v, k)
-		err := unknown(prefix, k, v.Type())
+		err := unknownKeyError(prefix, k, v.Type())
 		if ok {
 			err = s.value(prefix+k, at+k, f, doc[k])
 		}
@@ -189,8 +189,8 @@ func (s *setter) value(key, at string, v reflect.Value, raw any) error {
 		}
 		raw = text
 	}
-	if d := doubt(key, v.Type(), raw); d != "" {
-		s.doubts = append(s.doubts, &keyError{at, errors.New(key + ": " + d)})
+	if d := warningFor(key, v.Type(), raw); d != "" {
+		s.warnings = append(s.warnings, &keyError{at, errors.New(key + ": " + d)})
 	}
 	if isText {
 		return setText(key, v, text)
@@ -328,7 +328,7 @@ func setText(key string, v reflect.Value, text string) error {
 		var n uint64
 		n, err = strconv.ParseUint(text, 10, 32)
 		*p = uint32(n)
-	default: // not to be passed over: a default that is not set is 0, which is root as a user
+	default: // must fail: a skipped default would leave 0, which as a uid is root
 		err = fsapi.Errorf(fsapi.NotSupported, "values of type %v", v.Type())
 	}
 	if e, ok := errors.AsType[*units.Error](err); ok {
@@ -340,7 +340,7 @@ func setText(key string, v reflect.Value, text string) error {
 	return nil
 }
 
-// parseSize reads a size, and of a key that is one of bytes per second, a rate.
+// parseSize parses a size, or a rate if the key is in bytes per second.
 func parseSize(key, text string) (Size, error) {
 	if !isRate(key) {
 		return units.ParseSize(text)
@@ -349,7 +349,7 @@ func parseSize(key, text string) (Size, error) {
 	return Size(r), err
 }
 
-// hint is how to mend a value, in brackets, where that is known.
+// hint returns the error's hint in parentheses, or "".
 func hint(e *units.Error) string {
 	if e.Hint != "" {
 		return " (" + e.Hint + ")"

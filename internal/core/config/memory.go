@@ -6,13 +6,14 @@ import (
 	"github.com/strakefs/strake/internal/core/memory"
 )
 
-// The fields of caches and buffers in a Config hold what was given, or the usual size. What a process may use of them
-// is in MemorySizes. So a derived size is never taken for a given one, and never shared with other nodes.
+// The cache and buffer fields of a Config always hold the configured or the default size. MemorySizes derives
+// the effective sizes from them. A derived size is therefore never mistaken for a configured one, or shared with
+// other nodes.
 
-// working is what the process needs besides the caches and buffers that can be configured.
-const working Size = 128 << 20
+// baseMemory is the memory that the process needs besides the configurable caches and buffers.
+const baseMemory Size = 128 << 20
 
-// MemorySizes are the values that hold for the keys whose default follows memory.limit. Sizes are in bytes.
+// MemorySizes has the effective values of the keys whose default follows memory.limit. Sizes are in bytes.
 type MemorySizes struct {
 	Chunks, Metadata int64 // of [cache]
 	Inodes           int
@@ -23,7 +24,7 @@ type MemorySizes struct {
 	NFS, NineP       int // their memory
 }
 
-// MemorySizes returns what c.Group may use now: see Share.
+// MemorySizes returns the current sizes for c.Group: see Share.
 func (c *Config) MemorySizes() MemorySizes {
 	d := c.derived()
 	return MemorySizes{
@@ -33,17 +34,17 @@ func (c *Config) MemorySizes() MemorySizes {
 	}
 }
 
-// Buffer returns the bytes that c.Group may use for a buffer without a key: usual at the default memory.limit
-// of a large machine and above, less in proportion below it and beside further groups, but at least least.
+// Buffer returns the bytes that c.Group may use for a buffer that has no key of its own. The result is usual at
+// a limit of memory.Usual or more. It shrinks with a lower limit and with further groups, but not below least.
 func (c *Config) Buffer(usual, least Size) int64 {
 	return max(c.sizeOf(Size(c.NodeBuffer(usual, least))), int64(min(usual, least)))
 }
 
-// NodeBuffer is Buffer for what a node has only once, or what costs requests if it is smaller: further
-// groups do not shrink it.
+// NodeBuffer is like Buffer, but does not shrink with further groups. Use it for a buffer that a node has only
+// once, or that causes more requests if it is smaller.
 func (c *Config) NodeBuffer(usual, least Size) int64 { return int64(c.Scale().Buffer(usual, least)) }
 
-// derived returns c with the sizes of the node in place of those that were not given.
+// derived returns a copy of c in which the sizes that are not configured are scaled to the node's memory limit.
 func (c *Config) derived() Config {
 	d, s := *c, c.Scale()
 	for _, k := range []struct {
@@ -101,7 +102,8 @@ func (c *Config) givenMemory() (given, usual Size) {
 	return given, usual
 }
 
-// Scale applies to the sizes that are not given. They divide what the given ones leave of the limit.
+// Scale returns the factor for the sizes that are not configured. They share the part of the limit that the
+// configured sizes leave.
 func (c *Config) Scale() memory.Scale {
 	if c.Memory.Limit == 0 {
 		return 1
@@ -120,7 +122,7 @@ func (c *Config) Scale() memory.Scale {
 func (c *Config) FitMachine(m memory.Machine) {
 	limit, byCgroup := m.Default()
 	given, _ := c.givenMemory()
-	if limit = max(limit, given+working); c.OriginOf("memory.limit") != FromDefault || limit >= c.Memory.Limit {
+	if limit = max(limit, given+baseMemory); c.OriginOf("memory.limit") != FromDefault || limit >= c.Memory.Limit {
 		return
 	}
 	origin := FromMachine
@@ -136,8 +138,11 @@ func (c *Config) checkMemory() error {
 	given, _ := c.givenMemory()
 	switch limit := c.Memory.Limit; {
 	case limit == 0:
-	case limit < given+working && given+working > memory.Least:
-		return refuse("memory.limit", "is %v, but cache.chunks, cache.metadata, write.dirty and read.prefetch, as far as they are set, need %v with %v to work in: raise it, or remove those keys so that they follow the limit", limit, given+working, working)
+	case limit < given+baseMemory && given+baseMemory > memory.Least:
+		return refuse("memory.limit",
+			"is %v, but cache.chunks, cache.metadata, write.dirty and read.prefetch, as far as they are set, "+
+				"need %v with %v to work in: raise it, or remove those keys so that they follow the limit",
+			limit, given+baseMemory, baseMemory)
 	case limit < memory.Least:
 		return refuse("memory.limit", "is %v: want at least %v, or 0 for no limit", limit, memory.Least)
 	}

@@ -7,9 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// unknown refuses a key of a table and names the nearest one there is: in the
-// same table first, then anywhere.
-func unknown(prefix, key string, table reflect.Type) error {
+// unknownKeyError returns the error for an unknown key. It suggests the most similar key, preferably from the same
+// table.
+func unknownKeyError(prefix, key string, table reflect.Type) error {
 	full := prefix + key
 	if near := nearest(key, names("", table)); near != "" {
 		return fsapi.Errorf(fsapi.Invalid, "unknown key %s: did you mean %s?", full, prefix+near)
@@ -30,7 +30,7 @@ func unknown(prefix, key string, table reflect.Type) error {
 	return fsapi.Errorf(fsapi.Invalid, "unknown key %s: the keys are %s", full, strings.Join(names(prefix, table), ", "))
 }
 
-// names are the keys of a table.
+// names returns the keys of a table, each with prefix.
 func names(prefix string, table reflect.Type) []string {
 	var list []string
 	for i := range table.NumField() {
@@ -41,8 +41,7 @@ func names(prefix string, table reflect.Type) []string {
 	return list
 }
 
-// nearest is the candidate with the least edit distance to key, or "" where
-// none is near.
+// nearest returns the candidate with the least edit distance to key, or "" if none is close.
 func nearest(key string, candidates []string) string {
 	best, at := "", 1+max(min(2, len(key)/2), len(key)/3) // nearer than this
 	for _, c := range candidates {
@@ -53,7 +52,7 @@ func nearest(key string, candidates []string) string {
 	return best
 }
 
-// distance is the number of bytes to insert, delete or exchange (Levenshtein).
+// distance returns the Levenshtein distance in bytes.
 func distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

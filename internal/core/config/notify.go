@@ -24,7 +24,7 @@ type Notify struct {
 type NotifyEmail struct {
 	To           []string `toml:"to" doc:"Addresses, as in [\"ann@example.org\"]."`
 	From         string   `toml:"from" doc:"Address of the sender."`
-	Server       string   `toml:"server" doc:"smtps://HOST (TLS, port 465) or smtp://HOST (STARTTLS, port 587). A port may follow. Only to a server on this machine is smtp:// without encryption."`
+	Server       string   `toml:"server" doc:"smtps://HOST (TLS, port 465) or smtp://HOST (STARTTLS, port 587). A port may follow. Encryption is required unless the mail server is on this machine."`
 	User         string   `toml:"user" doc:"SMTP user name. Empty: no authentication."`
 	Password     string   `toml:"password" secret:"true" doc:"The password itself, as 'strake setup' stores it among the shared settings. In a file, use password_file."`
 	PasswordFile string   `toml:"password_file" doc:"Absolute path of a file with the password. Strake reads it for each message."`

@@ -9,11 +9,11 @@ import (
 // Price is one [[price]]. A negative amount is not set.
 type Price struct {
 	For      string  `toml:"for" doc:"The name of a bucket drive, a bucket as 'strake status' shows it, or a provider: b2, aws, r2, wasabi, hetzner, gcs or azure."`
-	Storage  float64 `toml:"storage" doc:"For a TB and month. -1: the provider's list price, or else nothing." default:"-1"`
-	Download float64 `toml:"download" doc:"For a downloaded TB. -1: as for storage." default:"-1"`
-	Writes   float64 `toml:"writes" doc:"For a million PUT and LIST requests. -1: as for storage." default:"-1"`
-	Reads    float64 `toml:"reads" doc:"For a million GET and HEAD requests. -1: as for storage." default:"-1"`
-	Currency string  `toml:"currency" doc:"Three capital letters, as in EUR. Empty: the provider's, or else USD. With another one than the provider's, no list price is used."`
+	Storage  float64 `toml:"storage" doc:"Price per TB and month. -1: the provider's list price, or 0 if that is unknown." default:"-1"`
+	Download float64 `toml:"download" doc:"Price per downloaded TB. -1: as for storage." default:"-1"`
+	Writes   float64 `toml:"writes" doc:"Price per million PUT and LIST requests. -1: as for storage." default:"-1"`
+	Reads    float64 `toml:"reads" doc:"Price per million GET and HEAD requests. -1: as for storage." default:"-1"`
+	Currency string  `toml:"currency" doc:"Three capital letters, as in EUR. Empty: the provider's currency, or else USD. List prices are used only in the provider's currency."`
 	AsOf     string  `toml:"as_of" doc:"When you looked these prices up, as in '2027-01'. Status shows it."`
 }
 

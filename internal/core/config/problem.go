@@ -15,13 +15,13 @@ import (
 // Problem is one thing that is wrong in a configuration file.
 type Problem struct {
 	File    string `json:"file,omitempty"`
-	Line    int    `json:"line,omitempty"`   // from 1; 0: not of one line
-	Column  int    `json:"column,omitempty"` // from 1, in bytes, of a syntax error
+	Line    int    `json:"line,omitempty"`   // from 1; 0 if unknown
+	Column  int    `json:"column,omitempty"` // of a syntax error, in characters from 1
 	Key     string `json:"key,omitempty"`    // as in cache.chunks
 	Message string `json:"message"`
 }
 
-// String is the problem on one line, its place first.
+// String formats the problem on one line, starting with its position.
 func (p Problem) String() string {
 	var at string
 	if p.File != "" {
@@ -36,7 +36,7 @@ func (p Problem) String() string {
 	return at + p.Message
 }
 
-// Problems is all that is wrong in a file, as an error of kind fsapi.Invalid.
+// Problems lists all mistakes in a file. It is an error of kind fsapi.Invalid.
 type Problems []Problem
 
 // Error has a line for each problem.
@@ -48,7 +48,7 @@ func (ps Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// Unwrap is the kind.
+// Unwrap returns fsapi.Invalid.
 func (ps Problems) Unwrap() error { return fsapi.Invalid }
 
 // keyError is an error about one key.
@@ -71,11 +71,11 @@ func KeyOf(err error) string {
 	return ""
 }
 
-// lines are the lines of a document's keys and tables. Those in the i-th table of a
-// list have the path "drive[i].path".
+// lines maps a document's keys and tables to their line numbers. A key in the i-th table of a list is written as
+// in "drive[i].path".
 type lines struct {
 	at    map[string]int
-	names map[string]string // "drive[0]" by `drive "a"` and "drive 1", as messages have it
+	names map[string]string // from the names in messages, `drive "a"` and "drive 1", to "drive[0]"
 }
 
 // linesOf finds the lines of a document that was decoded already.
@@ -116,7 +116,7 @@ func linesOf(text []byte, doc map[string]any) lines {
 	return l
 }
 
-// name notes how messages call the i-th table of a list.
+// name records the names that messages use for the i-th table of a list.
 func (l *lines) name(doc map[string]any, table string, i int, element string) {
 	l.names[table+" "+strconv.Itoa(i+1)] = element
 	list, _ := doc[table].([]any)
@@ -129,7 +129,7 @@ func (l *lines) name(doc map[string]any, table string, i int, element string) {
 	}
 }
 
-// of is the line of a key, or of the table that it belongs in; 0: it is in none.
+// of returns the line of a key, or else of its enclosing table, or 0.
 func (l *lines) of(key string) int {
 	if element, field, ok := strings.Cut(key, ": "); ok {
 		key = l.names[element] + "." + field
@@ -143,7 +143,7 @@ func (l *lines) of(key string) int {
 	return 0
 }
 
-// problems are the errors with their places.
+// problems converts errs to Problems with line numbers. It returns nil if there are none.
 func (l *lines) problems(errs []error) error {
 	var ps Problems
 	for _, err := range errs {
@@ -156,6 +156,6 @@ func (l *lines) problems(errs []error) error {
 	if len(ps) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(ps, func(a, b Problem) int { return a.Line - b.Line }) // as one reads the file
+	slices.SortStableFunc(ps, func(a, b Problem) int { return a.Line - b.Line }) // in the order of the file
 	return ps
 }

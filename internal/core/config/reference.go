@@ -18,14 +18,14 @@ type section struct {
 	val      reflect.Value // the defaults; invalid for a list
 }
 
-// sections are the tables in the order of Config, each followed by those in it.
+// sections returns the tables in the order of Config, each followed by its nested tables.
 func sections() []section { return sectionsIn("", reflect.ValueOf(Default())) }
 
 func sectionsIn(prefix string, v reflect.Value) (list []section) {
 	for i := range v.NumField() {
 		f := v.Type().Field(i)
 		if f.Tag.Get("toml") == "" || prefix != "" && !isTable(f.Type) {
-			continue // no key, or one of the table before
+			continue // not a key, or a plain key of the enclosing table
 		}
 		s := section{key: prefix + f.Tag.Get("toml"), doc: f.Tag.Get("doc"), typ: f.Type, val: v.Field(i)}
 		if f.Type.Kind() == reflect.Slice {
@@ -44,7 +44,7 @@ func isTable(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct || t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct
 }
 
-// Reference is docs/reference/config.md: every key with its default and meaning.
+// Reference generates docs/reference/config.md: every key with its default and meaning.
 func Reference() string {
 	var b strings.Builder
 	b.WriteString(`<!-- made by "make docs" from internal/core/config: do not edit -->
@@ -83,7 +83,7 @@ Only in the file:
 	return b.String()
 }
 
-// page is a page of the manual that a text names.
+// page matches the path of a page of the manual.
 var page = regexp.MustCompile(`docs/([a-z]+/([a-z0-9-]+\.md))`)
 
 // linked makes links of the pages that a text names.
@@ -100,12 +100,12 @@ func (s section) write(b *strings.Builder) {
 		if isTable(f.Type) {
 			continue // it follows
 		}
-		fmt.Fprintf(b, "| `%s` | %s | %s |\n", f.Tag.Get("toml"), s.fallback(i), linked(f.Tag.Get("doc")))
+		fmt.Fprintf(b, "| `%s` | %s | %s |\n", f.Tag.Get("toml"), s.defaultText(i), linked(f.Tag.Get("doc")))
 	}
 }
 
-// fallback is the default of a section's i-th field as it would be written.
-func (s section) fallback(i int) string {
+// defaultText formats the default of a section's i-th field as TOML in a Markdown code span.
+func (s section) defaultText(i int) string {
 	if s.list {
 		if d := s.typ.Field(i).Tag.Get("default"); d != "" {
 			return "`\"" + d + "\"`"

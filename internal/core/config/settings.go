@@ -9,20 +9,20 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// Setting is a key of the configuration as it holds.
+// Setting is a configuration key with its effective value.
 type Setting struct {
-	Key     string // as in data.dir; of a list with the number of its table, from 1: drive.2.path
-	Value   string // as it would be written, without quotes; of a secret whether there is one
-	Default bool   // it is what holds without a file
+	Key     string // as in data.dir, or drive.2.path for the second table of a list
+	Value   string // without quotes; "(set)" in place of a secret
+	Default bool   // the value equals the default
 	Doc     string
 	Origin  Origin
 }
 
-// Settings are all keys of a configuration, in the order of the reference. Fields with the tag
-// secret are not told. Sizes are those of the node, as derived from memory.limit.
+// Settings lists all keys of a configuration, in the order of the reference. It redacts fields with the secret
+// tag. Sizes are those of the node, as derived from memory.limit.
 func Settings(c Config) []Setting {
 	derived := c.derived()
-	list := table("", reflect.ValueOf(derived), reflect.ValueOf(Default()))
+	list := listSettings("", reflect.ValueOf(derived), reflect.ValueOf(Default()))
 	for i := range list {
 		key := list[i].Key
 		for !c.field(key).IsValid() { // it is in a list
@@ -36,9 +36,9 @@ func Settings(c Config) []Setting {
 	return list
 }
 
-// table are the keys of a struct, whose own key is before them. usual is invalid for one of a
-// list, of which only what is set is told.
-func table(before string, v, usual reflect.Value) (list []Setting) {
+// listSettings lists the keys of the struct v, each with the prefix before. usual has the defaults. For an element of a
+// list it is the zero Value, and only non-zero fields are listed.
+func listSettings(before string, v, usual reflect.Value) (list []Setting) {
 	for i := range v.NumField() {
 		f, now := v.Type().Field(i), v.Field(i)
 		key := before + f.Tag.Get("toml")
@@ -49,13 +49,13 @@ func table(before string, v, usual reflect.Value) (list []Setting) {
 		switch {
 		case f.Tag.Get("toml") == "" || !usual.IsValid() && now.IsZero():
 		case now.Kind() == reflect.Struct:
-			list = append(list, table(key+".", now, was)...)
+			list = append(list, listSettings(key+".", now, was)...)
 		case now.Kind() == reflect.Slice && now.Type().Elem().Kind() == reflect.Struct:
 			for n := range now.Len() {
-				list = append(list, table(fmt.Sprintf("%s.%d.", key, n+1), now.Index(n), reflect.Value{})...)
+				list = append(list, listSettings(fmt.Sprintf("%s.%d.", key, n+1), now.Index(n), reflect.Value{})...)
 			}
 		default:
-			s := Setting{Key: key, Value: written(now), Doc: f.Tag.Get("doc")}
+			s := Setting{Key: key, Value: formatValue(now), Doc: f.Tag.Get("doc")}
 			s.Default = was.IsValid() && reflect.DeepEqual(now.Interface(), was.Interface())
 			if f.Tag.Get("secret") != "" && s.Value != "" {
 				s.Value = "(set)"
@@ -66,7 +66,7 @@ func table(before string, v, usual reflect.Value) (list []Setting) {
 	return list
 }
 
-func written(v reflect.Value) string {
+func formatValue(v reflect.Value) string {
 	switch v := v.Interface().(type) {
 	case time.Duration:
 		return units.FormatTime(v)

@@ -9,11 +9,11 @@ import (
 // that a group without a leader or drives cannot take the memory of another.
 const (
 	groupMemory Size = 48 << 20 // of a busy further group with the smallest caches and buffers
-	leastBuffer Size = 8 << 20  // to which a cache or buffer shrinks
+	minBuffer   Size = 8 << 20  // to which a cache or buffer shrinks
 )
 
 // MemoryFor is the lowest memory.limit for a node with further groups.
-func MemoryFor(groups int) Size { return 2*working + Size(groups)*groupMemory }
+func MemoryFor(groups int) Size { return 2*baseMemory + Size(groups)*groupMemory }
 
 // Share counts the further groups among which a node divides its caches and buffers. A nil Share has none. Safe for
 // concurrent use.
@@ -83,9 +83,9 @@ func (c *Config) shareOf(n int64) int64 {
 	return (n - first) / groups
 }
 
-// sizeOf is shareOf for a cache or buffer, which does not shrink below leastBuffer.
+// sizeOf is shareOf for a cache or buffer, which does not shrink below minBuffer.
 func (c *Config) sizeOf(size Size) int64 {
-	return max(c.shareOf(int64(size)), int64(min(size, leastBuffer)))
+	return max(c.shareOf(int64(size)), int64(min(size, minBuffer)))
 }
 
 // MemoryLimit is the share that c.Group has of memory.limit now; 0: no limit.

@@ -59,7 +59,8 @@ func SharedKeys() (keys []string) {
 	return keys
 }
 
-// sectionOf is the outermost table of a key, also of one in a message, such as "export 1: path".
+// sectionOf returns the outermost table of a key. It also accepts the form in messages, such as "export 1:
+// path".
 func sectionOf(key string) string {
 	if i := strings.IndexAny(key, ".[ "); i >= 0 {
 		return key[:i]
@@ -67,7 +68,7 @@ func sectionOf(key string) string {
 	return key
 }
 
-// field is the field of a key that is in no list; it is invalid if there is none.
+// field returns the field of a key outside lists, or the zero Value if there is none.
 func (c *Config) field(key string) reflect.Value {
 	v := reflect.ValueOf(c).Elem()
 	for part := range strings.SplitSeq(key, ".") {
@@ -79,13 +80,13 @@ func (c *Config) field(key string) reflect.Value {
 	return v
 }
 
-// Text is the value of one of SharedKeys, as Shared has it.
+// Text returns the value of one of SharedKeys, in the syntax of Shared.
 func (c *Config) Text(key string) string {
 	v := c.field(key)
 	if v.Kind() == reflect.Slice {
 		return inline(v)
 	}
-	return written(v)
+	return formatValue(v)
 }
 
 // inline writes a value as TOML, on one line.
@@ -172,17 +173,19 @@ func refuseUnshared(key string) error {
 	c := Default()
 	for _, list := range SharedKeys() {
 		if isTable(c.field(list).Type()) && strings.HasPrefix(key, list+".") {
-			return fsapi.Errorf(fsapi.Invalid, "%s is part of the list %s, which is set as a whole: write each entry as [[%[2]s]] into a file, and give that with --file", key, list)
+			return fsapi.Errorf(fsapi.Invalid, "%s is part of the list %s, which is set as a whole: "+
+				"write each entry as [[%[2]s]] into a file, and give that with --file", key, list)
 		}
 	}
 	switch v := c.field(key); {
 	case v.Kind() == reflect.Struct && slices.Contains(strings.Fields(sharedSections), sectionOf(key)):
 		return fsapi.Errorf(fsapi.Invalid, "%s is a table: name one of its keys, which are %s", key, strings.Join(names(key+".", v.Type()), ", "))
 	case v.IsValid():
-		return fsapi.Errorf(fsapi.Invalid, "%s is a setting of one machine: put it into the configuration file there, and restart its server. The shared settings are those of %s", key, strings.ReplaceAll(sharedSections, " ", ", "))
+		return fsapi.Errorf(fsapi.Invalid, "%s is a setting of one machine: put it into the configuration file there, "+
+			"and restart its server. The shared settings are those of %s", key, strings.ReplaceAll(sharedSections, " ", ", "))
 	}
 	if i := strings.LastIndexByte(key, '.'); i > 0 && c.field(key[:i]).Kind() == reflect.Struct {
-		return unknown(key[:i+1], key[i+1:], c.field(key[:i]).Type())
+		return unknownKeyError(key[:i+1], key[i+1:], c.field(key[:i]).Type())
 	}
 	if near := nearest(key, SharedKeys()); near != "" {
 		return fsapi.Errorf(fsapi.Invalid, "unknown key %s: did you mean %s?", key, near)
@@ -232,9 +235,9 @@ func (c *Config) OriginOf(key string) Origin {
 	return FromDefault
 }
 
-// Overrides returns the key of c, a node's own configuration, that keeps a shared key from holding there; ""
-// if there is none. Some keys mean nothing without another: a node with another mode of TLS, issuer or mail
-// server takes no shared value of that table.
+// Overrides returns the key in c, a node's own configuration, that overrides the shared value of key, or "".
+// That is usually key itself. But a node with its own TLS mode, issuer or mail server ignores all shared values
+// of that table, since they would not fit.
 func (c *Config) Overrides(s Shared, key string) string {
 	if c.OriginOf(key) != FromDefault {
 		return key
@@ -295,17 +298,18 @@ func IsSecret(key string) bool {
 	v := c.field(key)
 	secret := func(f reflect.StructField) bool { return f.Tag.Get("secret") != "" }
 	switch i := strings.LastIndexByte(key, '.'); {
-	case !v.IsValid(): // a key of a newer release may
+	case !v.IsValid(): // an unknown key, from a newer release, may be a secret
 		return true
 	case isTable(v.Type()):
 		return slices.ContainsFunc(reflect.VisibleFields(v.Type().Elem()), secret)
 	case i > 0:
-		return slices.ContainsFunc(reflect.VisibleFields(c.field(key[:i]).Type()), func(f reflect.StructField) bool { return secret(f) && f.Tag.Get("toml") == key[i+1:] })
+		return slices.ContainsFunc(reflect.VisibleFields(c.field(key[:i]).Type()),
+			func(f reflect.StructField) bool { return secret(f) && f.Tag.Get("toml") == key[i+1:] })
 	}
 	return false
 }
 
-// Files are the files that the values of SharedKeys name, by the key in messages.
+// Files returns the paths that the values of SharedKeys refer to, by key as it appears in messages.
 func (c *Config) Files() map[string]string {
 	files := map[string]string{
 		"rest.tls_cert": c.Rest.TLSCert, "rest.tls_key": c.Rest.TLSKey, "s3.tls_cert": c.S3.TLSCert, "s3.tls_key": c.S3.TLSKey,

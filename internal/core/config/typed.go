@@ -29,8 +29,8 @@ func canonical(key, text string) string {
 	return text
 }
 
-// doubt explains why the valid value of a key is probably a slip; "" if it is not.
-func doubt(key string, t reflect.Type, raw any) string {
+// warningFor explains why a valid value is probably a mistake, or returns "".
+func warningFor(key string, t reflect.Type, raw any) string {
 	switch {
 	case key == "drive.rate_schedule":
 		return units.TimetableDoubt(fmt.Sprint(raw))

@@ -6,7 +6,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// UmaskBits is the value of users.umask: fsapi.Invalid unless it is octal and leaves the owner's bits alone.
+// UmaskBits parses users.umask. It returns fsapi.Invalid unless the text is octal and leaves the owner's bits
+// alone.
 func UmaskBits(text string) (uint32, error) {
 	bits, err := strconv.ParseUint(text, 8, 32)
 	if err != nil || bits > 0o077 {

@@ -22,7 +22,7 @@ import (
 // and names the keys.
 func (c *Config) Validate() error { return (&lines{}).problems(c.problems()) }
 
-// problems are the errors of Validate.
+// problems runs all checks. Most of them report only their first error.
 func (c *Config) problems() []error {
 	errs := exportProblems(c.Exports)
 	for _, err := range []error{
@@ -55,11 +55,11 @@ func (c *Config) problems() []error {
 		checkUmask(c.Users.Umask),
 		oneOf("log.level", c.Log.Level, "debug", "info", "warn", "error"),
 		oneOf("log.format", c.Log.Format, "text", "json"),
-		c.sizes(),
-		c.times(),
-		c.numbers(),
+		c.checkSizes(),
+		c.checkDurations(),
+		c.checkNumbers(),
 		c.Tiering.validate(),
-		c.relations(),
+		c.checkRelations(),
 	} {
 		if err != nil {
 			errs = append(errs, err)
@@ -72,8 +72,8 @@ func (c *Config) problems() []error {
 // size.
 const MinCache Size = 128 << 20
 
-// marks are the watermarks of a tier: its own, or those of all.
-func (t *Tiering) marks(tier string) (high, low float64) {
+// watermarks returns the eviction watermarks of a tier, which default to the global ones.
+func (t *Tiering) watermarks(tier string) (high, low float64) {
 	own := map[string][2]float64{"hot": {t.HotHigh, t.HotLow}, "warm": {t.WarmHigh, t.WarmLow}, "cold": {t.ColdHigh, t.ColdLow}}[tier]
 	high, low = t.High, t.Low
 	if own[0] != 0 {
@@ -87,13 +87,15 @@ func (t *Tiering) marks(tier string) (high, low float64) {
 
 func (t *Tiering) validate() error {
 	for _, tier := range append([]string{""}, fsapi.Tiers()...) {
-		high, low := t.marks(tier)
+		high, low := t.watermarks(tier)
 		if !(low > 0 && low < high && high <= 1) { // refuses NaN, too
-			return refuse("tiering", "has a low of %v and a high of %v%s: want 0 < low < high ≤ 1", low, high, strings.TrimSuffix(" for tier "+tier, " for tier "))
+			return refuse("tiering", "has a low of %v and a high of %v%s: want 0 < low < high ≤ 1",
+				low, high, strings.TrimSuffix(" for tier "+tier, " for tier "))
 		}
 	}
 	if !(t.RecencyWeight >= 0 && t.FrequencyWeight >= 0 && t.RecencyWeight+t.FrequencyWeight > 0 && t.RecencyWeight+t.FrequencyWeight < 1e15) {
-		return refuse("tiering.recency_weight", "is %v beside a frequency_weight of %v: want numbers that are not negative, not both 0", t.RecencyWeight, t.FrequencyWeight)
+		return refuse("tiering.recency_weight", "is %v beside a frequency_weight of %v: "+
+			"want numbers that are not negative, not both 0", t.RecencyWeight, t.FrequencyWeight)
 	}
 	if t.PromoteWindow < 2*t.PromoteApart {
 		return refuse("tiering.promote_window", "is %v: it must be at least twice promote_apart, %v", t.PromoteWindow, t.PromoteApart)
@@ -101,6 +103,7 @@ func (t *Tiering) validate() error {
 	return nil
 }
 
+// refuse returns an fsapi.Invalid error about a key. The message begins with the key.
 func refuse(key, format string, args ...any) error {
 	return &keyError{key, fsapi.Errorf(fsapi.Invalid, key+" "+format, args...)}
 }
@@ -164,8 +167,8 @@ func (e *Engine) validate() error {
 	return nil
 }
 
-// validateKeys checks the names of what wraps the keyring. What a service needs
-// is checked when its client is made.
+// validateKeys checks the names of the keys that wrap the keyring. A key service's own options are checked when
+// its client is created.
 func (c *Config) validateKeys() error {
 	seen := map[string]bool{"password": true, "file": true}
 	for i, k := range c.KMS {
@@ -214,7 +217,7 @@ func validateWebhooks(list []Webhook) error {
 	return nil
 }
 
-// Names are the names in Wrap.
+// Names splits Wrap into its names.
 func (k *Keys) Names() []string {
 	return strings.FieldsFunc(k.Wrap, func(r rune) bool { return r == ',' || r == ' ' })
 }
@@ -318,7 +321,7 @@ func (n *NineP) validateToken() error {
 	return nil
 }
 
-// exportProblems are what can be said against exports without their directories.
+// exportProblems validates exports, without checking that their directories exist.
 func exportProblems(list []Export) (errs []error) {
 	seen := map[string]bool{}
 	for i, e := range list {
@@ -337,14 +340,15 @@ func exportProblems(list []Export) (errs []error) {
 		}
 		for _, c := range e.Clients {
 			if !isClient(c) {
-				errs = append(errs, refuse(key+": clients", "has %q: want an address, a network such as 192.168.1.0/24, the name of a host, or * for everybody", c))
+				errs = append(errs, refuse(key+": clients",
+					"has %q: want an address, a network such as 192.168.1.0/24, the name of a host, or * for everybody", c))
 			}
 		}
 	}
 	return errs
 }
 
-// isClient reports whether clients can be named so in an export.
+// isClient reports whether c is a valid entry in an export's clients.
 func isClient(c string) bool {
 	if _, err := netip.ParseAddr(c); err == nil || c == "*" {
 		return true
@@ -352,13 +356,13 @@ func isClient(c string) bool {
 	if _, err := netip.ParsePrefix(c); err == nil {
 		return true
 	}
-	// What has no letter is a mistyped address: no host has such a name.
+	// A name without a letter is a mistyped address, not a host name.
 	return strings.ContainsFunc(c, unicode.IsLetter) && !strings.ContainsFunc(c, func(r rune) bool {
 		return r != '-' && r != '.' && r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r)
 	})
 }
 
-// checkCertificate checks the files of a door.
+// checkCertificate checks a door's tls_cert and tls_key.
 func checkCertificate(section, cert, key string) error {
 	switch {
 	case (cert == "") != (key == ""):
@@ -371,7 +375,7 @@ func checkCertificate(section, cert, key string) error {
 	return nil
 }
 
-// checkListen checks where a door listens: an address, or one of some words.
+// checkListen checks that at is HOST:PORT or one of words.
 func checkListen(section, at string, words ...string) error {
 	if slices.Contains(words, at) {
 		return nil
@@ -411,11 +415,11 @@ func (t *TLS) validate() error {
 	case t.Mode == "acme" && !strings.HasPrefix(t.Directory, "https://"):
 		return refuse("tls.directory", "is %q: want a URL that begins with https://", t.Directory)
 	}
-	return t.names()
+	return t.checkNames()
 }
 
-// names checks what certificates are to be for.
-func (t *TLS) names() error {
+// checkNames checks the names for the certificate, and the address for HTTP-01 challenges.
+func (t *TLS) checkNames() error {
 	for _, name := range append(slices.Clone(t.Names), t.Domains...) {
 		ip := net.ParseIP(name) != nil
 		if ip && t.Mode == "acme" || !ip && (name == "" || len(name) > 253 || strings.ContainsFunc(name, func(r rune) bool {
@@ -472,8 +476,8 @@ func (b *Backup) validate() error {
 	return nil
 }
 
-// sizes checks each size by itself.
-func (c *Config) sizes() error {
+// checkSizes checks the range of each size.
+func (c *Config) checkSizes() error {
 	for _, s := range []struct {
 		key      string
 		v        Size
@@ -510,8 +514,8 @@ func (c *Config) sizes() error {
 	return nil
 }
 
-// times checks each time by itself.
-func (c *Config) times() error {
+// checkDurations checks the range of each duration.
+func (c *Config) checkDurations() error {
 	for _, d := range []struct {
 		key      string
 		v        time.Duration
@@ -550,7 +554,7 @@ func (c *Config) times() error {
 	return nil
 }
 
-func (c *Config) numbers() error {
+func (c *Config) checkNumbers() error {
 	for _, n := range []struct {
 		key      string
 		v        int
@@ -580,8 +584,8 @@ func (c *Config) numbers() error {
 	return nil
 }
 
-// relations checks what one key asks of another.
-func (c *Config) relations() error {
+// checkRelations checks the remaining constraints, mostly between keys.
+func (c *Config) checkRelations() error {
 	if c.DiskCache.Page&(c.DiskCache.Page-1) != 0 {
 		return refuse("disk_cache.page", "is %v: want a power of two", c.DiskCache.Page)
 	}

@@ -1,7 +1,7 @@
 // Package ditto keeps a small file twice in one place, as NAME and NAME.copy, like the ditto blocks of ZFS (D27).
 //
-// NAME is written first and removed last, so a program that knows only NAME sees every change. NAME also decides, unless
-// it is damaged or the copy is provably newer.
+// NAME is written first and removed last, so a program that knows only NAME sees every change. A read prefers
+// NAME, unless it is damaged or the copy is provably newer.
 //
 // It owns: the choice between the two, their repair, and the checksum of JSON files. It must not know what the files mean.
 // Callers serialize the writes and repairs of one file; reads need no lock.
@@ -210,7 +210,8 @@ func (l *Log) Note(found []Finding) {
 	}
 }
 
-// Report empties the log. It returns the findings of a current check, and as repaired the remembered ones that it has not met.
+// Report empties the log. It returns current, followed by the logged findings that current lacks, which it marks
+// as repaired.
 func (l *Log) Report(current []Finding) []Finding {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,16 +11,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// JSON shows neither a changed bit nor its age, and some files are maps that can take no further field. So a seal follows the
-// value. It is white space, which every JSON parser skips: a newline, a serial number from 1, and the CRC-32C of all bytes before
-// it. Each number is 32 binary digits, the highest first, with a space for 0 and a tab for 1.
+// Plain JSON has no checksum or version, and some files are maps that cannot take another field. So a seal
+// follows the value. It consists of white space, which every JSON parser skips: a newline, a serial number from
+// 1, and the CRC-32C of all bytes before it. Each number is 32 binary digits, the highest first, with a space
+// for 0 and a tab for 1.
 const (
 	numberLen = 32
 	sealLen   = 1 + 2*numberLen
 )
 
-// JSON describes a file with one JSON value, which Write seals. A first copy without a seal was written by an earlier release
-// or by a person, and decides.
+// JSON describes a file with one JSON value, which Write seals. A first copy without a seal was written by an
+// earlier release or by hand, and takes precedence over the second.
 func JSON(s Store, name string) File {
 	return File{Store: s, Name: name, sealed: true, Valid: ValidJSON, Newer: func(second, first []byte) bool {
 		serial := serialOf(first)

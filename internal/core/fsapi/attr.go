@@ -98,8 +98,8 @@ type Cred struct {
 	Client ClientID
 	// NoWait has a call wait about a second at most for the recall of a delegation. Then it fails with vfs.ErrRecalling.
 	NoWait bool
-	// Account tells users apart who act as the same uid, so that each has a trash of their own under a quota. It is
-	// above all uids, or 0 if the caller is no user. It grants nothing.
+	// Account distinguishes users who act as the same uid, so that each has a separate trash under a quota. It
+	// is greater than any uid, or 0 if the caller is not a Strake user. It grants no permissions.
 	Account uint64
 }
 
@@ -141,14 +141,14 @@ type Extent struct {
 // End is the first byte after the extent.
 func (e *Extent) End() int64 { return e.Off + e.Len }
 
-// Usage is what a volume or directory subtree holds.
+// Usage is the space and the inodes that a volume or subtree uses.
 type Usage struct {
 	Bytes  int64 // sum of Attr.Used
 	Inodes int64
 }
 
-// StatFS is what statvfs(3) says of a volume, in bytes and inodes. Used + Free
-// == Total; Avail is what a user may still write.
+// StatFS is a volume's capacity as in statvfs(3), in bytes and inodes. Used + Free == Total. Avail is the space
+// that a user may still write.
 type StatFS struct {
 	Total, Used, Free, Avail int64
 	Inodes, InodesFree       int64

@@ -2,14 +2,13 @@ package fsapi
 
 import "time"
 
-// ContentVersion tells the contents of one regular file apart. It has 31 bits. A write or a
-// truncation moves it; a change of times, permissions, names or extended attributes does not.
-// Snapshots, clones, replicas and restores carry it with the content.
+// ContentVersion is a 31-bit version of a regular file's content. A write or truncation changes it; a change of
+// times, permissions, names or extended attributes does not. Snapshots, clones, replicas and restores preserve
+// it.
 //
-// It is a counter that follows the clock: a write sets it to the low bits of its time in
-// nanoseconds, or adds one where the clock has not got further. So a crash that takes a write
-// back does not make its number the next one again. Two consecutive writes always differ
-// in it; any other two are equal in it with a chance of about one in 2^31.
+// A write sets it to the low bits of the current time in nanoseconds, or increments it if the clock has not
+// advanced. Unlike a plain counter, it thus does not reuse the version of a write that a crash has undone.
+// Consecutive writes always get different versions; any other two collide with a probability of about 2^-31.
 type ContentVersion uint32
 
 // ContentSkew is the stored form of a ContentVersion: twice its distance from the modification time, plus one if a
@@ -26,8 +25,8 @@ const (
 // ContentVersion returns the version of a regular file's content.
 func (a *Attr) ContentVersion() ContentVersion { return ContentVersion(a.ContentStamp() & versionMask) }
 
-// ContentStamp is a number whose low bits are the ContentVersion. Until somebody sets the
-// modification time, it is that time in nanoseconds since 1970, or a little more.
+// ContentStamp returns a number whose low bits are the ContentVersion. Unless the modification time was set
+// explicitly, it is that time in Unix nanoseconds, or slightly more.
 func (a *Attr) ContentStamp() int64 { return a.Mtime.UnixNano() + int64(a.Skew>>1) }
 
 // HasContent reports whether the file still has the content that it had at a ContentStamp.
@@ -42,8 +41,8 @@ func (a *Attr) SetContentVersion(v ContentVersion) {
 
 // MarkModified sets Mtime and advances the ContentVersion after a change of the content.
 func (a *Attr) MarkModified(now time.Time) {
-	// A file that is made with its content has no version before. Its stamp is then its time, which
-	// is what earlier releases compare a stamp with.
+	// A file that is created with its content has no previous version. Its stamp then equals its modification
+	// time, with which earlier releases compare stamps.
 	was, first := a.ContentVersion(), a.Skew == 0 && a.Btime.Equal(now)
 	a.Mtime = now
 	if a.Type != TypeRegular {
@@ -55,7 +54,7 @@ func (a *Attr) MarkModified(now time.Time) {
 	}
 }
 
-// SetTimes sets the access and modification times as utimes(2) does: the content stays what it is.
+// SetTimes sets the access and modification times as utimes(2) does, and preserves the ContentVersion.
 func (a *Attr) SetTimes(atime, mtime time.Time) {
 	v := a.ContentVersion()
 	a.Atime, a.Mtime = atime, mtime

@@ -238,7 +238,7 @@ func JoinCopies(a, b []CopySpec) []CopySpec {
 	return out
 }
 
-// CoverCopies is have where that covers want, and otherwise JoinCopies of both.
+// CoverCopies returns have if it covers want, and otherwise JoinCopies of both.
 func CoverCopies(have, want []CopySpec) []CopySpec {
 	if Covers(have, want) {
 		return have

@@ -15,7 +15,7 @@ import (
 // numbers cross the wire: append only, never renumber.
 type Kind uint8
 
-// The kinds. Each comment names the errno(3) a POSIX door answers.
+// The kinds. Each comment names the errno(3) that a POSIX frontend returns.
 const (
 	Other        Kind = 0  // EIO: nothing better is known
 	NotExist     Kind = 1  // ENOENT
@@ -93,8 +93,8 @@ type Error struct {
 	msgHasCause bool // Msg includes Err's text
 }
 
-// Error is "message: cause", or the kind's text where there is no message. A prefix that the cause has too is given once,
-// also where it ends a path, as in "/data/keyring: keyring: damaged".
+// Error returns "message: cause", with the kind's text in place of an empty message. It drops a prefix that the
+// cause repeats, so that "/data/keyring: keyring: damaged" becomes "/data/keyring: damaged".
 func (e *Error) Error() string {
 	msg := e.Msg
 	if msg == "" {
@@ -109,7 +109,7 @@ func (e *Error) Error() string {
 	return msg
 }
 
-// Unwrap is the cause.
+// Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
 // Is reports whether target is e's kind, e's code, or an Error with e's code.

@@ -1,20 +1,21 @@
-// Package host answers the questions about the machine that each operating system answers in its own way: its
-// cores, its uptime, its boot, and where programs keep their sockets.
+// Package host provides facts about the machine that each operating system reports differently: its cores,
+// memory, uptime, boot ID and directory for sockets.
 //
-// It must not know what the answers are for. The other system-specific code of a server is in core/osfs (files),
-// core/mountinfo (mounts) and door/localmount (how a volume is mounted).
+// It must not know how they are used. A server's other system-specific code is in core/osfs (files),
+// core/mountinfo (mounts) and door/localmount (mounting a volume).
 package host
 
 import "time"
 
-// Uptime returns the time since boot, by a clock that nobody sets. Unlike Go's monotonic clock, it advances while the
-// machine sleeps.
+// Uptime returns the monotonic time since boot. Unlike Go's monotonic clock, it advances while the machine
+// sleeps.
 func Uptime() time.Duration { return uptime() }
 
-// BootID differs at each boot of each machine; "": unknown.
+// BootID returns an ID that is unique to this boot of this machine, or "" if it is unknown.
 func BootID() string { return bootID() }
 
-// Memory returns the bytes of the machine's memory; 0: unknown, or /proc tells it.
+// Memory returns the machine's memory in bytes, or 0 if it is unknown. On Linux it is always 0: package memory
+// reads /proc instead.
 func Memory() int64 { return memory() }
 
 // RunDir is the directory for the sockets of root's processes.

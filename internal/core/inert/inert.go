@@ -1,5 +1,5 @@
-// Package inert makes text that users chose safe to show to a person: it stays on one line, does
-// nothing to a terminal, and does not change the order in which its neighbours are read.
+// Package inert escapes untrusted text for display. The result stays on one line, and has no terminal control
+// sequences or bidirectional overrides.
 //
 // It owns: which characters are escaped, and how. It must not be applied to data for programs,
 // such as JSON fields and the content of files.
@@ -22,7 +22,7 @@ func Active(r rune) bool {
 
 func safe(s string) bool { return utf8.ValidString(s) && !strings.ContainsFunc(s, Active) }
 
-// escape writes active characters and invalid bytes as C does, but for those in keep.
+// escape replaces active characters, except those in keep, and invalid bytes with C escapes.
 func escape(s, keep string) string {
 	if safe(s) {
 		return s
@@ -56,7 +56,7 @@ func Text(s string) string { return escape(s, "\n\t") }
 
 var quotes = strings.NewReplacer(`'`, `\'`, `\`, `\\`)
 
-// Name is a name as it is or, if it has active characters, as shells read it: $'two\nlines'.
+// Name returns s unchanged or, if it has active characters, in the shell's ANSI-C quoting: $'two\nlines'.
 func Name(s string) string {
 	if safe(s) {
 		return s
@@ -67,7 +67,7 @@ func Name(s string) string {
 // Lines is an argument whose line feeds are the program's own. Args leaves it alone.
 type Lines string
 
-// Args returns arguments for package fmt in which strings print as Line has them.
+// Args wraps the unsafe strings among arguments for package fmt, so that they print escaped as by Line.
 func Args(args []any) []any {
 	copied := false
 	for i, a := range args {

@@ -19,7 +19,7 @@ type Machine struct {
 	Cgroup units.Size // the lowest limit of the process's control group and those above it
 }
 
-// ReadMachine finds the memory of this process's machine. It is the zero Machine where the system does not tell.
+// ReadMachine returns the memory available to this process, or the zero Machine if it cannot be determined.
 func ReadMachine() Machine {
 	if total := host.Memory(); total > 0 {
 		return Machine{Total: units.Size(total)}
@@ -27,9 +27,9 @@ func ReadMachine() Machine {
 	return readMachine(os.DirFS("/"), mountinfo.Table("self"))
 }
 
-// Default is the limit where none is configured: half of the machine, whose kernel and other programs need the
-// rest, or three quarters of the control group, which is also charged for sockets and the page cache. It is between
-// Least and Usual. byCgroup says that the control group has decided.
+// Default returns the limit to use if none is configured, between Least and Usual. It is at most half of the
+// machine's memory, since the kernel and other programs need the rest. It is also at most three quarters of the
+// cgroup's limit, which covers sockets and the page cache too. byCgroup is true if the cgroup determined it.
 func (m Machine) Default() (limit units.Size, byCgroup bool) {
 	limit = Usual
 	if m.Total > 0 {
@@ -41,10 +41,10 @@ func (m Machine) Default() (limit units.Size, byCgroup bool) {
 	return max(limit>>20<<20, Least), byCgroup
 }
 
-// Available is the most that the process can have; 0: unknown.
+// Available returns the most memory that the process can get, or 0 if that is unknown.
 func (m Machine) Available() units.Size { return lowest(m.Total, m.Cgroup) }
 
-// lowest is the lower of two limits, of which 0 is none.
+// lowest returns the lower of two limits, where 0 means unlimited.
 func lowest(a, b units.Size) units.Size {
 	if a == 0 || b == 0 {
 		return max(a, b)
@@ -81,8 +81,8 @@ func cgroupLimit(root fs.FS, mount mountinfo.Mount, group string) (limit units.S
 	}
 	for below = path.Clean(below); ; below = path.Dir(below) {
 		dir := path.Join(mount.At, below)
-		// Above memory.high the kernel throttles the group. The last is version 1's, and includes the groups that a
-		// container does not see.
+		// Above memory.high the kernel throttles the group. hierarchical_memory_limit, of cgroup v1, also covers
+		// ancestors that a container cannot see.
 		for _, name := range []string{"memory.max", "memory.high", "memory.limit_in_bytes"} {
 			limit = lowest(limit, number(root, path.Join(dir, name), ""))
 		}
@@ -99,7 +99,8 @@ func text(root fs.FS, name string) string {
 	return string(b)
 }
 
-// number is what follows label at the start of a line of a file; 0 if that is no number, such as "max".
+// number parses the positive number after label at the start of a line of a file. It returns 0 for anything
+// else, such as "max".
 func number(root fs.FS, name, label string) units.Size {
 	for line := range strings.Lines(text(root, name)) {
 		if rest, ok := strings.CutPrefix(line, label); ok {

@@ -17,8 +17,8 @@ const (
 // Scale is the size of caches and buffers as a multiple of their usual size.
 type Scale float64
 
-// ScaleOf is the scale at a limit: nearly 0 at Least, and 1 at Usual and without a limit, which is 0. It is never 0,
-// which options may take for not set.
+// ScaleOf returns the scale for a limit. It grows linearly from nearly 0 at Least through 1 at Usual, and is 1
+// for the limit 0, which means none. It is never 0, which options would take for unset.
 func ScaleOf(limit units.Size) Scale {
 	if limit == 0 {
 		return 1
@@ -26,8 +26,8 @@ func ScaleOf(limit units.Size) Scale {
 	return max(0.001, Scale(limit-Least)/Scale(Usual-Least))
 }
 
-// Cache is the size of a cache, which grows beyond its usual size with the limit. It is at least least, and
-// otherwise usual or a whole number of MiB.
+// Cache scales the usual size of a cache up or down. A scaled size is rounded down to whole MiB, but does not
+// shrink below least.
 func (s Scale) Cache(usual, least units.Size) units.Size {
 	if s == 1 {
 		return usual

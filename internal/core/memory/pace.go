@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// leastGarbage is how many bytes may be allocated between two collections however little they have to scan.
-const leastGarbage = 32 << 20
+// minGarbage is the minimum allocation, in bytes, between two collections.
+const minGarbage = 32 << 20
 
 // PaceGC keeps garbage in proportion to what a collection costs, until ctx ends. By default Go lets it grow to the size of the live
 // heap. But most of a server's heap is buffers without pointers, which the collector does not scan: they would double the
@@ -35,7 +35,7 @@ func pace(ctx context.Context) {
 		cycle, collected := context.WithCancel(ctx)
 		runtime.AddCleanup(new(*byte), func(done context.CancelFunc) { done() }, collected) // a pointer, since smaller objects share their block
 		metrics.Read(s)
-		live, garbage := value(0), max(leastGarbage, 2*value(1))
+		live, garbage := value(0), max(minGarbage, 2*value(1))
 		overhead := value(2) - value(3) - value(4) - value(5)
 		debug.SetGCPercent(int(min(100, 1+100*garbage/max(live, 1))))
 		runtimeLimit.set(&runtimeLimit.paced, f.next(live+overhead, garbage, time.Since(last)))
@@ -48,28 +48,28 @@ func pace(ctx context.Context) {
 // pages when it needs a large buffer. It follows the live data at once, but makes room for garbage only when collections
 // keep following each other closely.
 type footprint struct {
-	limit   int64 // bytes
-	hurried int   // consecutive collections that came early for lack of room
+	limit       int64 // bytes
+	earlyCycles int   // consecutive collections that came early for lack of room
 }
 
 const (
-	leastFootprint = 128 << 20
+	minFootprint = 128 << 20
 	// Beyond maxFootprint there is no such limit: it would save a small share, and slow a writer that fills its buffers.
-	maxFootprint = 160 << 20
-	maxHurried   = 6
+	maxFootprint   = 160 << 20
+	maxEarlyCycles = 6
 	// busyAllocation is in bytes a second. A collection is early if it comes sooner than it would at this rate with enough room.
 	busyAllocation = 128 << 20
 )
 
-// next returns the limit, or 0 for none, after a collection that has left used bytes, elapsed after the previous one. garbage is how many more
-// bytes a busy process should get.
+// next returns the limit, or 0 for none, to apply after a collection. used is the bytes still in use, garbage
+// the headroom that a busy process should get, and elapsed the time since the previous collection.
 func (f *footprint) next(used, garbage int64, elapsed time.Duration) int64 {
 	tight := used + used/32 + garbage/8 // the runtime stays 3 % below its limit
 	ample := tight + garbage/2          // used includes the garbage that arose during the collection
-	if f.hurried++; ample <= f.limit || elapsed.Seconds()*busyAllocation > float64(garbage) {
-		f.hurried = 0
+	if f.earlyCycles++; ample <= f.limit || elapsed.Seconds()*busyAllocation > float64(garbage) {
+		f.earlyCycles = 0
 	}
-	if f.limit = max(f.limit, tight, leastFootprint); f.hurried >= maxHurried {
+	if f.limit = max(f.limit, tight, minFootprint); f.earlyCycles >= maxEarlyCycles {
 		f.limit = max(f.limit, ample)
 	}
 	if f.limit > maxFootprint {

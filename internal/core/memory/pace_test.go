@@ -29,7 +29,7 @@ func TestBuffersDoNotDoubleTheHeap(t *testing.T) {
 	}
 
 	buffer := make([]byte, 256<<20)
-	goalBecomes(func(goal, live uint64) bool { return goal < live+2*leastGarbage })
+	goalBecomes(func(goal, live uint64) bool { return goal < live+2*minGarbage })
 	runtime.KeepAlive(buffer)
 
 	pointers := make([]*byte, 8<<20) // which are costly to scan
@@ -42,20 +42,20 @@ func TestFootprintGrowsByNeed(t *testing.T) {
 	var f footprint
 	after := func(collections int, apart time.Duration) (room int64) {
 		for range collections {
-			room = f.next(used, leastGarbage, apart) - used
+			room = f.next(used, minGarbage, apart) - used
 		}
 		return room
 	}
-	if room := after(20, time.Second); room <= 0 || room > leastGarbage/4 {
+	if room := after(20, time.Second); room <= 0 || room > minGarbage/4 {
 		t.Errorf("rare collections get %d bytes of room", room)
 	}
-	if room := after(maxHurried-1, time.Millisecond); room > leastGarbage/4 {
+	if room := after(maxEarlyCycles-1, time.Millisecond); room > minGarbage/4 {
 		t.Errorf("a burst gets %d bytes", room)
 	}
-	if room := after(1, time.Millisecond); room < leastGarbage*3/4 {
+	if room := after(1, time.Millisecond); room < minGarbage*3/4 {
 		t.Errorf("a busy process gets %d bytes", room)
 	}
-	if limit := f.next(maxFootprint, leastGarbage, time.Second); limit != 0 {
+	if limit := f.next(maxFootprint, minGarbage, time.Second); limit != 0 {
 		t.Errorf("a large process is limited to %d bytes", limit)
 	}
 }

@@ -1,5 +1,5 @@
-// Package mountinfo reads the kernel's table of mounts. It asks no file system that is mounted, so
-// it does not wait for a server that is gone. Of Strake's mounts it knows only how to recognize them.
+// Package mountinfo reads the kernel's mount table. It never calls into a mounted file system, so it cannot hang
+// on a dead server. About Strake's own mounts it knows only how to recognize them.
 package mountinfo
 
 import (
@@ -13,8 +13,8 @@ type Mount struct {
 	Parent string // ID of the mount that this one is on
 	Shared string // peer group (mount_namespaces(7)); "": none
 	Dev    string // MAJOR:MINOR; on macOS st_dev, in decimal
-	Root   string // what of the file system is mounted
-	At     string // where
+	Root   string // the directory of the file system that is mounted
+	At     string // mount point
 	Flags  []string
 	Type   string // of the file system
 	Source string
@@ -26,8 +26,8 @@ var escapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134
 // Unescape undoes how the kernel writes blanks and backslashes in names, as getmntent(3) does.
 func Unescape(s string) string { return escapes.Replace(s) }
 
-// Read is the table of mounts that a process sees; "self" is this one. Of several mounts at one place,
-// At finds the one that is seen.
+// Read returns the mount table of a process, where pid may be "self". Use At to find the visible one among
+// several mounts at a directory.
 func Read(pid string) ([]Mount, error) { return read(pid) }
 
 // On macOS a Strake process mounts a volume by NFS, from a socket named NFSSocket. Such a mount has the type NFSType.
@@ -63,7 +63,7 @@ func parse(text string) (list []Mount) {
 	return list
 }
 
-// peerGroup finds it among the optional fields of a line.
+// peerGroup returns the peer group among the optional fields of a line, or "".
 func peerGroup(fields []string) string {
 	for _, f := range fields {
 		if group, ok := strings.CutPrefix(f, "shared:"); ok {
@@ -73,13 +73,13 @@ func peerGroup(fields []string) string {
 	return ""
 }
 
-// Table is Read for callers to whom a table that cannot be read is empty.
+// Table is like Read, but returns an empty table after an error.
 func Table(pid string) []Mount {
 	list, _ := Read(pid)
 	return list
 }
 
-// At is what is seen at a directory.
+// At returns the topmost mount whose mount point is dir.
 func At(table []Mount, dir string) (m Mount, ok bool) {
 	for _, o := range table {
 		if o.At == dir && !slices.ContainsFunc(table, o.covered) { // a later one may be beneath an earlier one
@@ -112,7 +112,7 @@ func (m Mount) Same(o Mount) bool {
 	return m.Type == o.Type && m.Source == o.Source && m.Root == o.Root && m.super9p() == o.super9p()
 }
 
-// super9p is what a 9P mount asks the server for, which its source does not say.
+// super9p returns the aname option of a 9P mount. It selects the exported tree, and is not part of the source.
 func (m Mount) super9p() string {
 	i := slices.IndexFunc(m.Super, func(s string) bool { return m.Type == "9p" && strings.HasPrefix(s, "aname=") })
 	if i < 0 {

@@ -2,8 +2,8 @@ package osfs
 
 import "unsafe"
 
-// DirectBuffer makes a slice of n bytes, rounded up to DirectAlign, that lies
-// in memory as DirectIO wants it.
+// DirectBuffer allocates a buffer whose address is aligned for DirectIO. Its length is n rounded up to
+// DirectAlign.
 func DirectBuffer(n int) []byte {
 	n = (n + DirectAlign - 1) / DirectAlign * DirectAlign
 	b := make([]byte, n+DirectAlign)

@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// FileID tells a file of this machine from every copy of it. It survives a rename and a reboot. "": it cannot be
-// read, or the file system makes up its inode numbers. Copies keep their birth time on macOS, so those must differ.
+// FileID returns an ID that distinguishes a file from every copy of it, and survives a rename and a reboot.
+// Copies keep their birth time on macOS, so it relies on inode numbers. It returns "" after an error, and on
+// file systems whose inode numbers may not be stable.
 func FileID(name string) string {
 	var on unix.Statfs_t
 	var st unix.Stat_t

@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// FileID tells a file of this machine from every copy of it, also from one at the same path
-// with the same inode number: it includes the file's birth time, or its change time where the
-// file system keeps none. It survives a rename and a reboot. "": it cannot be read.
+// FileID returns an ID that distinguishes a file from every copy of it, even one with the same path and inode
+// number. It includes the birth time, and so survives a rename and a reboot. On a file system without birth
+// times it uses the change time. It returns "" after an error.
 func FileID(name string) string {
 	var st unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, name, 0, unix.STATX_INO|unix.STATX_BTIME|unix.STATX_CTIME, &st); err != nil {

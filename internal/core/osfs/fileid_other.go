@@ -2,5 +2,5 @@
 
 package osfs
 
-// FileID tells a file from every copy of it. This host cannot: it is "".
+// FileID returns "": on this system a file cannot be distinguished from its copies.
 func FileID(string) string { return "" }

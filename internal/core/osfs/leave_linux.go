@@ -8,12 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LeaveOpen lets this process end at once although it has files open on a disk that
-// hangs. The kernel closes them when the process ends, and FUSE makes it wait there for
-// the disk (fuse_flush), out of reach of any signal. A child that shares the table of
-// open files (clone(2), CLONE_FILES) is the last to have it, and waits instead. All
-// other files should be closed before; the child drops standard input and output when
-// this process has gone. To be called last.
+// LeaveOpen lets this process exit at once although it has files open on a hung disk. The kernel closes files at
+// exit, and on FUSE that waits uninterruptibly (fuse_flush). LeaveOpen therefore clones a child that shares the
+// descriptor table (CLONE_FILES), outlives this process, and does the waiting instead.
+//
+// Call it last, after closing all other files. The child closes the standard streams once this process has gone.
 func LeaveOpen() error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -25,7 +24,7 @@ func LeaveOpen() error {
 	if err := unix.PthreadSigmask(unix.SIG_SETMASK, &all, &old); err != nil {
 		return err
 	}
-	errno := stayBehind(uintptr(unix.Getpid()))
+	errno := cloneFileHolder(uintptr(unix.Getpid()))
 	if err := unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil); err != nil {
 		return err
 	}
@@ -35,24 +34,24 @@ func LeaveOpen() error {
 	return nil
 }
 
-// stayBehind makes the child, which ends when its parent has. The child makes system
-// calls only, as it has no Go runtime.
+// cloneFileHolder clones the child, which exits after its parent. The child has no Go runtime, so it makes only raw
+// system calls.
 //
 //go:nosplit
 //go:norace
-func stayBehind(parent uintptr) syscall.Errno {
+func cloneFileHolder(parent uintptr) syscall.Errno {
 	child, _, errno := syscall.RawSyscall6(unix.SYS_CLONE, uintptr(unix.SIGCHLD)|unix.CLONE_FILES, 0, 0, 0, 0, 0)
 	if errno != 0 || child != 0 {
 		return errno
 	}
 	for last := false; ; {
-		pause := unix.Timespec{Nsec: 50_000_000} // the kernel writes into it what is left
+		pause := unix.Timespec{Nsec: 50_000_000} // ppoll overwrites it with the remaining time
 		_, _, _ = syscall.RawSyscall6(unix.SYS_PPOLL, 0, 0, uintptr(unsafe.Pointer(&pause)), 0, 0, 0)
 		if last {
 			break
 		}
 		now, _, _ := syscall.RawSyscall6(unix.SYS_GETPPID, 0, 0, 0, 0, 0, 0)
-		last = now != parent // its threads may have the table for a moment yet
+		last = now != parent // pause once more: the parent's threads may still hold the table
 	}
 	for fd := range uintptr(3) {
 		_, _, _ = syscall.RawSyscall6(unix.SYS_CLOSE, fd, 0, 0, 0, 0, 0)

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// litter are names in small letters.
+// litter has the fixed names that Litter matches, in lower case.
 var litter = []string{
 	"lost+found", ".directory", // Linux
 	".ds_store", ".appledouble", ".appledb", ".appledesktop", ".fseventsd", ".spotlight-v100", ".temporaryitems", ".trashes", // macOS
@@ -20,8 +20,8 @@ func Contents(fs FS, dir string) ([]string, error) {
 	return slices.DeleteFunc(names, Litter), err
 }
 
-// Litter reports whether a name in a directory is what file systems, file servers and the
-// desktops of those who look into it put there by themselves.
+// Litter reports whether name is one that file systems, file servers or desktops create automatically, such as
+// lost+found or .DS_Store. A directory with only such entries counts as empty.
 func Litter(name string) bool {
 	name = strings.ToLower(name)
 	return slices.Contains(litter, name) || strings.HasPrefix(name, "._") || strings.HasPrefix(name, ".trash-") || Leftover(name)

@@ -6,8 +6,7 @@ import (
 	"path"
 )
 
-// MkdirSynced is MkdirAll with durable names: the directory, and those above it
-// that it made, are there after a power cut.
+// MkdirSynced is like MkdirAll, but also makes the directory and all new ancestors durable.
 func MkdirSynced(fsys FS, name string, perm fs.FileMode) error {
 	parents := []string{path.Dir(name)}
 	for dir := path.Dir(name); ; dir = path.Dir(dir) {

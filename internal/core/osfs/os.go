@@ -48,8 +48,8 @@ func (OS) MkdirAll(name string, perm fs.FileMode) error { return os.MkdirAll(nam
 // Stat is os.Stat.
 func (OS) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
 
-// ReadDir is the sorted names in a directory, without a stat of each. A file server may
-// tell a name twice where the directory changes meanwhile.
+// ReadDir returns the sorted names in a directory, without a stat of each. It drops duplicates, which a file
+// server may return while the directory changes.
 func (OS) ReadDir(name string) ([]string, error) {
 	d, err := os.Open(name)
 	if err != nil {
@@ -63,9 +63,8 @@ func (OS) ReadDir(name string) ([]string, error) {
 	return slices.Compact(names), nil
 }
 
-// SyncDir is fsync(2) on a directory. Some mounts of SMB and of virtual machines' shared
-// folders have none, and answer with one of these errors: the server decides when a name
-// is durable.
+// SyncDir calls fsync(2) on a directory. Some SMB mounts and shared folders of virtual machines do not support
+// that, which is not an error: their server decides when a name is durable.
 func (o OS) SyncDir(name string) error {
 	d, err := o.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
@@ -87,7 +86,7 @@ func (OS) Lock(name string) (io.Closer, error) {
 		return nil, err
 	}
 	if err := flockExclusive(f); err != nil {
-		return nil, errors.Join(pathError("lock", name, taken(err)), f.Close())
+		return nil, errors.Join(pathError("lock", name, lockError(err)), f.Close())
 	}
 	return f, nil
 }
@@ -127,8 +126,7 @@ func (f *osFile) Preallocate(off, n int64) error {
 	return err
 }
 
-// control runs call on the descriptor, again for as long as a signal
-// interrupts it.
+// control runs call on the descriptor, and retries after EINTR.
 func (f *osFile) control(op string, call func(fd int) error) error {
 	var callErr error
 	err := f.raw.Control(func(fd uintptr) {

@@ -24,7 +24,7 @@ func syncRange(int, int64, int64) error { return nil }
 // allocatePersist is F_ALLOCATEPERSIST of fcntl(2): the space stays allocated when the file is closed.
 const allocatePersist = 0x8
 
-// preallocate asks only for what is missing, as F_PREALLOCATE adds to what the file has.
+// preallocate requests only the missing bytes, since F_PREALLOCATE adds to the file's current allocation.
 func preallocate(fd int, off, n int64) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {

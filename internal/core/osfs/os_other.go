@@ -4,11 +4,10 @@ package osfs
 
 import "errors"
 
-// DirectIO is the flag of OpenFile that bypasses the page cache. This host
-// knows none.
+// DirectIO is the flag of OpenFile that bypasses the page cache. It is not available on this system.
 const DirectIO = 0
 
-// SyncData asks for the next stronger promise.
+// SyncData falls back to the stronger Sync.
 func (f *osFile) SyncData() error { return f.Sync() }
 
 func willNeed(int, int64, int64) error { return nil }

@@ -1,5 +1,5 @@
-// Package osfs is the seam below everything that touches a local disk. OS is
-// the machine's file system; package osfstest has simulated disks for tests.
+// Package osfs is the interface through which Strake accesses local disks. OS implements it with the machine's
+// file system; package osfstest has simulated disks for tests.
 //
 // It owns: FS, File, OS, and atomic replacement of files. It must not know what
 // is in the files.
@@ -10,8 +10,8 @@ import (
 	"io/fs"
 )
 
-// DirectAlign is what memory, offsets and lengths must be multiples of in calls
-// on a file opened with DirectIO, in bytes. It satisfies every disk in use.
+// DirectAlign is the alignment, in bytes, of buffers, offsets and lengths for a file opened with DirectIO. It
+// satisfies every disk in use.
 const DirectAlign = 4096
 
 // FS is a file system. Names are slash-separated paths as the host takes them.
@@ -35,12 +35,12 @@ type FS interface {
 	MkdirAll(name string, perm fs.FileMode) error
 	// Stat is os.Stat.
 	Stat(name string) (fs.FileInfo, error)
-	// ReadDir is the names in a directory, sorted.
+	// ReadDir returns the names in a directory, sorted.
 	ReadDir(name string) ([]string, error)
 	// SyncDir makes the names in a directory durable: fsync(2) on it.
 	SyncDir(name string) error
-	// Lock takes an exclusive lock that ends with the process or with Close.
-	// A lock held elsewhere is syscall.EWOULDBLOCK, at once.
+	// Lock takes an exclusive lock, which Close or the end of the process releases. It does not wait: if the
+	// lock is held, it returns syscall.EWOULDBLOCK.
 	Lock(name string) (io.Closer, error)
 	// StatFS is the capacity of the file system that holds name.
 	StatFS(name string) (Capacity, error)

@@ -7,10 +7,9 @@ import (
 	"path"
 )
 
-// ReplaceFile sets the contents of a file, which need not exist: after a power
-// cut it holds the old bytes or the new ones, and once ReplaceFile has returned
-// nil, the new ones. name.tmp is used on the way, so that two calls for one
-// name must not overlap; one left by a crash is overwritten.
+// ReplaceFile atomically creates or replaces a file. After a power cut the file has either the old or the new
+// content, and the new content if ReplaceFile had returned nil. It writes through name.tmp, overwriting any that
+// a crash has left, so calls for the same name must not overlap.
 func ReplaceFile(fsys FS, name string, data []byte, perm fs.FileMode) error {
 	tmp := name + ".tmp"
 	err := WriteSynced(fsys, tmp, data, perm)
@@ -26,8 +25,8 @@ func ReplaceFile(fsys FS, name string, data []byte, perm fs.FileMode) error {
 	return fsys.SyncDir(path.Dir(name))
 }
 
-// WriteSynced writes a file, made or emptied first, and makes its contents
-// durable; its name is not, before SyncDir. What it made stays after an error.
+// WriteSynced creates or truncates a file, writes data and syncs it. A new name is durable only after SyncDir.
+// After an error a partial file may remain.
 func WriteSynced(fsys FS, name string, data []byte, perm fs.FileMode) error {
 	f, err := fsys.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, perm)
 	if err != nil {

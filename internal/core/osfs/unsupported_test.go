@@ -10,7 +10,7 @@ import (
 // A lock that another machine has is one, as which SMB does not tell it.
 func TestTaken(t *testing.T) {
 	for err, want := range map[error]error{syscall.EACCES: syscall.EWOULDBLOCK, syscall.EWOULDBLOCK: syscall.EWOULDBLOCK, syscall.ENOLCK: syscall.ENOLCK} {
-		if got := taken(err); !errors.Is(got, want) {
+		if got := lockError(err); !errors.Is(got, want) {
 			t.Errorf("%v: %v, want %v", err, got, want)
 		}
 	}

@@ -6,22 +6,20 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Inherit is the value of a key that is to be taken away, so that it is inherited
-// again. No value does the same.
+// Inherit is the value that clears a key, so that it is inherited again. An empty value has the same effect.
 const Inherit = "inherit"
 
 // allKeys is the key that stands for all of them. Its only value is Inherit.
 const allKeys = "all"
 
-// Change is what is to become of a policy that may be there already: keys that are
-// named are set or taken away, and all others stay as they are. The zero Change
-// changes nothing.
+// Change is a partial update of a policy: it sets or clears the keys that it names, and leaves the others. The
+// zero Change changes nothing.
 type Change struct {
 	set     Policy
 	cleared []*key
 }
 
-// Replace is the change that makes a policy p, whatever it was.
+// Replace returns the change that turns any policy into p.
 func Replace(p Policy) Change {
 	c := Change{set: p}
 	for i := range keys {
@@ -30,9 +28,9 @@ func Replace(p Policy) Change {
 	return c
 }
 
-// ParseChange reads the text form of a change: that of a policy, where KEY= and
-// KEY=inherit take a key away, and all=inherit takes away every key that the text
-// does not set. So does a text without any key. Errors are those of Parse.
+// ParseChange parses a change, which is written like a policy. In addition, KEY= and KEY=inherit clear a key,
+// and all=inherit clears every key that the text does not set. An empty text clears all keys. Errors are as for
+// Parse.
 func ParseChange(text string) (Change, error) {
 	var c Change
 	var rest []string
@@ -74,7 +72,7 @@ func ParseChange(text string) (Change, error) {
 	return c, nil
 }
 
-// Apply is p after the change.
+// Apply returns p with the change applied.
 func (c Change) Apply(p Policy) Policy {
 	for _, k := range c.cleared {
 		k.clear(&p)
@@ -82,9 +80,9 @@ func (c Change) Apply(p Policy) Policy {
 	return c.set.Or(p)
 }
 
-// Asks are the keys that must be possible for the change to be. own is the policy after
-// it, and holds that with what it inherits. Where keys are taken away, the
-// acknowledgement that holds now may want other copies than there are.
+// Asks returns the keys that the store must be able to satisfy before it accepts the change. own is the policy
+// after the change, and holds is own with its inherited keys. If the change clears keys, the result includes the
+// effective Ack, since the remaining copies may no longer support it.
 func (c Change) Asks(own, holds Policy) Policy {
 	p := c.set
 	if len(c.cleared) > 0 && !own.IsZero() {

@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// copiesAllow says what the value of copies may be.
+// copiesAllow describes the syntax of the copies key, for error messages.
 const copiesAllow = "TIER:LAYOUT[:OPTION...][,TIER:LAYOUT...] with TIER hot, warm or cold, each once; " +
 	"LAYOUT 1 to 16 replicas as in hot:2, or K+M shards of at most 32 as in warm:4+2; " +
 	"OPTION evictable, evictable=TIME or min=N (of the replicas or shards, at least K); not all of them evictable"
@@ -17,10 +17,10 @@ const copiesAllow = "TIER:LAYOUT[:OPTION...][,TIER:LAYOUT...] with TIER hot, war
 // Copies is a list of wanted copies with its text form.
 type Copies []Copy
 
-// String is the value of a policy's key copies.
+// String formats the list as the value of the copies key.
 func (c Copies) String() string { return formatCopies(c) }
 
-// formatCopies is the text of copies: Parse gives them back.
+// formatCopies is the inverse of parseCopies.
 func formatCopies(copies []Copy) string {
 	parts := make([]string, len(copies))
 	for i, c := range copies {
@@ -101,7 +101,7 @@ func parseLayout(s string) (c Copy, ok bool) {
 	return c, err == nil && c.M >= 1 && c.K+c.M <= fsapi.MaxShards
 }
 
-// setOption reads one option, each of which stands once.
+// setOption applies one option to c. It fails if the option is invalid or repeated.
 func setOption(c *Copy, o string) (ok bool) {
 	name, value, has := strings.Cut(o, "=")
 	switch {

@@ -12,8 +12,8 @@ import (
 // Uncovered is tolerance.Uncovered.
 func Uncovered(from, to []Copy) []Copy { return tolerance.Uncovered(from, to) }
 
-// Dropped returns the copies whose loss makes a change of copies lower what survives (D25); none if it does not. An
-// only copy that moves to a colder tier, and tolerates as many failures there, is not dropped.
+// Dropped returns the copies in from whose removal reduces fault tolerance (D25). A sole copy that moves to a
+// colder tier, and tolerates as many failures there, does not count as dropped.
 func Dropped(from, to []Copy) []Copy {
 	gone := Uncovered(from, to)
 	if len(gone) == 1 && tolerance.FatalDrives(gone) == tolerance.FatalDrives(from) && tolerance.FatalDrives(to) >= tolerance.FatalDrives(from) &&
@@ -30,7 +30,8 @@ func Weakened(from, to Policy) (list []string) {
 	case from.Trash > 0 && to.Trash < 0:
 		list = append(list, "deleted files no longer go to the trash, and cannot be brought back")
 	case to.Trash < from.Trash && from.Trash > 0:
-		list = append(list, fmt.Sprintf("deleted files can be brought back for %s instead of %s", units.FormatTime(to.Trash), units.FormatTime(from.Trash)))
+		list = append(list, fmt.Sprintf("deleted files can be brought back for %s instead of %s",
+			units.FormatTime(to.Trash), units.FormatTime(from.Trash)))
 	}
 	switch was, now := from.Retention, to.Retention; {
 	case !was.On():

@@ -1,9 +1,7 @@
-// Package policy is what a volume, directory or file asked for: copies,
-// compression, encryption, chunking, acknowledgement, retention; parsed from
-// and printed as text.
+// Package policy defines the storage policy of a volume, directory or file: its copies, compression, chunking,
+// acknowledgement, trash and retention. It also defines snapshot schedules.
 //
-// It owns: Policy, its text form, inheritance. It must not know who stores or
-// obeys it.
+// It owns: Policy, its text form, and inheritance. It must not know how policies are stored or enforced.
 package policy
 
 import (
@@ -12,9 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Policy is a set of wishes. Zero fields are inherited from the parent
-// directory, and at the volume from Default. Text form: space-separated
-// key=value, e.g. "copies=hot:2 compression=zstd-3 chunking=fixed:65536
+// Policy is a storage policy. Zero fields are inherited from the parent directory, and at the volume's root from
+// Default. The text form is space-separated pairs, as in "copies=hot:2 compression=zstd-3 chunking=fixed:65536
 // ack=local trash=24h".
 type Policy struct {
 	// Copies a segment should have, in order: the first that can be placed is
@@ -27,7 +24,7 @@ type Policy struct {
 	Trash time.Duration
 	// Atime is when reading updates st_atime.
 	Atime Atime
-	// Retention is what keeps new files from being changed and deleted.
+	// Retention protects new files from change and deletion.
 	Retention Retention
 }
 
@@ -62,9 +59,7 @@ const (
 	NoAtime     Atime = "noatime"
 )
 
-// Default is what a volume starts from: one hot replica, compression auto,
-// content-defined chunks of 64 KiB, 256 KiB, 1 MiB, acknowledgement local,
-// trash for a day, relatime, no retention. Every field is set.
+// Default returns the policy from which a volume inherits. Every field is set.
 func Default() Policy {
 	return Policy{
 		Copies:      []Copy{{Tier: "hot", Replicas: 1}},
@@ -77,7 +72,7 @@ func Default() Policy {
 	}
 }
 
-// Or is p with its zero fields taken from parent.
+// Or returns p with its zero fields taken from parent.
 func (p Policy) Or(parent Policy) Policy {
 	if len(p.Copies) == 0 {
 		p.Copies = parent.Copies
@@ -103,7 +98,8 @@ func (p Policy) Or(parent Policy) Policy {
 	return p
 }
 
-// IsZero reports whether p asks for nothing.
+// IsZero reports whether p sets no key.
 func (p Policy) IsZero() bool {
-	return len(p.Copies) == 0 && p.Compression == "" && p.Chunking == (Chunking{}) && p.Ack == "" && p.Trash == 0 && p.Atime == "" && p.Retention == Retention{}
+	return len(p.Copies) == 0 && p.Compression == "" && p.Chunking == (Chunking{}) &&
+		p.Ack == "" && p.Trash == 0 && p.Atime == "" && p.Retention == Retention{}
 }

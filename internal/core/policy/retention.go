@@ -8,23 +8,21 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// RetentionMode says who may end retention before its time.
+// RetentionMode determines whether retention can be ended early, as in S3 Object Lock.
 type RetentionMode string
 
-// The modes. RetentionOff is of policies only: files are not retained.
+// The modes. RetentionOff occurs only in policies, never on a file.
 const (
 	RetentionOff RetentionMode = "off"
-	Governance   RetentionMode = "governance" // the superuser, who says so
-	Compliance   RetentionMode = "compliance" // nobody
+	Governance   RetentionMode = "governance" // the superuser can override it explicitly
+	Compliance   RetentionMode = "compliance" // it cannot be overridden
 )
 
-// DefaultGrace is how long a new file stays as it is before it is committed,
-// where a policy does not say.
+// DefaultGrace is the default of Retention.Grace.
 const DefaultGrace = 5 * time.Minute
 
-// Retention is what a policy asks for new files: once a file is committed it is
-// retained for Period. A file is committed when its last write permission is
-// taken away, or when it has been left alone for Grace. The zero Retention
+// Retention is a policy's write-once rule for new files. A file is committed when its last write permission is
+// removed, or when it has been unchanged for Grace. It is then immutable for Period. The zero Retention
 // inherits.
 type Retention struct {
 	Mode   RetentionMode
@@ -70,10 +68,11 @@ func parseRetention(v string) (Retention, bool) {
 	return r, true
 }
 
-// Retained is what holds a file: it cannot be changed, moved or deleted before
-// Until, nor while Hold, the legal hold, is on. The zero Retained holds
-// nothing. Text form: "mode=compliance until=2027-01-01T00:00:00Z hold=on", of
-// which mode and until go together and each part may be missing.
+// Retained is the retention state of one file. The file cannot be changed, moved or deleted before Until, or
+// while the legal hold Hold is on. The zero value protects nothing.
+//
+// The text form is "mode=compliance until=2027-01-01T00:00:00Z hold=on". All parts are optional, but mode and
+// until must appear together.
 type Retained struct {
 	Mode  RetentionMode // Governance or Compliance; "": Until does not count
 	Until time.Time
@@ -87,10 +86,10 @@ type Override struct {
 	Hold       bool // release a legal hold
 }
 
-// Active reports whether r holds a file at a time.
+// Active reports whether the retention period or a legal hold protects the file at now.
 func (r Retained) Active(now time.Time) bool { return r.Hold || r.Timed(now) }
 
-// Timed reports whether r holds a file at a time without regard to Hold.
+// Timed reports whether the retention period is still running at now. It ignores Hold.
 func (r Retained) Timed(now time.Time) bool { return r.Mode != "" && now.Before(r.Until) }
 
 // String is the text form.
@@ -105,11 +104,13 @@ func (r Retained) String() string {
 	return strings.Join(parts, " ")
 }
 
-// ParseRetained reads the text form: fsapi.Invalid.
+// ParseRetained parses the text form of a Retained. Its errors are fsapi.Invalid.
 func ParseRetained(text string) (Retained, error) {
 	var r Retained
 	bad := func() (Retained, error) {
-		return Retained{}, fsapi.Errorf(fsapi.Invalid, "%q is not a valid retention: want mode=governance or mode=compliance with until=TIME as in 2027-01-01T00:00:00Z and before 2242, hold=on or hold=off", text)
+		return Retained{}, fsapi.Errorf(fsapi.Invalid, "%q is not a valid retention: "+
+			"want mode=governance or mode=compliance with until=TIME as in 2027-01-01T00:00:00Z and before 2242, hold=on or hold=off",
+			text)
 	}
 	seen := map[string]bool{}
 	for _, pair := range strings.Fields(strings.ToLower(text)) {

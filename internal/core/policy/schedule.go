@@ -7,9 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Schedule says how many snapshots of each period are kept: grandfather, father,
-// son. One is taken at the beginning of each of the shortest period that is
-// kept. All times are UTC; weeks begin on Monday. The zero Schedule takes none.
+// Schedule is a grandfather-father-son rotation: the number of snapshots to keep for each period. A snapshot is
+// taken at the start of the shortest period with a non-zero count. All times are UTC, and weeks begin on Monday.
+// The zero Schedule takes no snapshots.
 type Schedule struct {
 	Hourly  int `json:"hourly,omitempty"`
 	Daily   int `json:"daily,omitempty"`
@@ -41,7 +41,7 @@ func midnight(t time.Time) time.Time {
 	return time.Date(t.Year(), t.Month(), t.Day(), 0, 0, 0, 0, time.UTC)
 }
 
-// Validate checks the numbers: fsapi.Invalid.
+// Validate returns fsapi.Invalid if a count is out of range.
 func (s Schedule) Validate() error {
 	for i := range periods {
 		if n := periods[i].keep(&s); n < 0 || n > maxKept {
@@ -51,12 +51,11 @@ func (s Schedule) Validate() error {
 	return nil
 }
 
-// IsZero reports whether s takes none.
+// IsZero reports whether s takes no snapshots.
 func (s Schedule) IsZero() bool { return s == Schedule{} }
 
-// Slot is the beginning of the period that a snapshot taken now is for. What
-// was missed while nobody ran is made up for by this one alone. The zero time
-// where s takes none.
+// Slot returns the start of the period that a snapshot taken now belongs to, or the zero time if s takes none.
+// Slots that were missed while the server was down are not filled in later.
 func (s Schedule) Slot(now time.Time) time.Time {
 	for i := range periods {
 		if periods[i].keep(&s) > 0 {
@@ -66,10 +65,9 @@ func (s Schedule) Slot(now time.Time) time.Time {
 	return time.Time{}
 }
 
-// Surplus is which of taken, the slots of snapshots there are, need not be kept
-// any more. Of each period the newest ones are kept that have a snapshot, each
-// by its first. Slots after now, of snapshots that were taken while the clock
-// was ahead, are kept and take the place of no others.
+// Surplus returns those of taken, the slots of the existing snapshots, that can be deleted. With Daily = 7, for
+// example, the first snapshot of each of the last seven days that have one is kept. Slots after now come from a
+// clock that was ahead. They are kept, and do not count towards the limits.
 func (s Schedule) Surplus(taken []time.Time, now time.Time) []time.Time {
 	taken = slices.DeleteFunc(slices.Clone(taken), func(t time.Time) bool { return t.After(now) })
 	slices.SortFunc(taken, time.Time.Compare)
@@ -93,14 +91,14 @@ func firstOfEach(taken []time.Time, start func(time.Time) time.Time) (firsts []t
 	return firsts
 }
 
-// slotForm is how the name of a scheduled snapshot says its slot.
-const slotForm = "auto-2006-01-02T15:04Z"
+// slotLayout is the time layout of a scheduled snapshot's name.
+const slotLayout = "auto-2006-01-02T15:04Z"
 
 // SlotName is the name of the snapshot of a slot.
-func SlotName(slot time.Time) string { return slot.UTC().Format(slotForm) }
+func SlotName(slot time.Time) string { return slot.UTC().Format(slotLayout) }
 
 // ParseSlotName reads what SlotName wrote.
 func ParseSlotName(name string) (time.Time, bool) {
-	t, err := time.Parse(slotForm, name)
+	t, err := time.Parse(slotLayout, name)
 	return t, err == nil && SlotName(t) == name
 }

@@ -24,7 +24,7 @@ const TrashOff time.Duration = -1
 // key is one key of the text form.
 type key struct {
 	name  string
-	allow string // what a value may be, for messages
+	allow string // describes the valid values, for messages
 	get   func(*Policy) string
 	set   func(*Policy, string) bool // false: not a value of this key
 	clear func(*Policy)
@@ -212,7 +212,7 @@ func (p Policy) Validate() error {
 	return nil
 }
 
-// Equal reports whether p and q ask for the same.
+// Equal reports whether p and q have the same text form.
 func (p Policy) Equal(q Policy) bool { return p.String() == q.String() }
 
 // MarshalText is the text form; encoding/json makes it a string. The error is
@@ -341,7 +341,7 @@ func formatTrash(d time.Duration) string {
 	return units.FormatTime(d)
 }
 
-// ParseSpan reads a time such as 90m, 24h or 7d: fsapi.Invalid.
+// ParseSpan parses a positive duration such as 90m, 24h or 7d. Its errors are fsapi.Invalid.
 func ParseSpan(v string) (time.Duration, error) {
 	d, err := units.ParseTime(v)
 	if err == nil && d == 0 {

@@ -40,12 +40,16 @@ type List struct {
 func All() []List {
 	return []List{
 		{ID: "b2", Name: "Backblaze B2", AsOf: "2026", Currency: "USD", Storage: 6.95, Download: 10, FreeRatio: 3, host: "*.backblazeb2.com"},
-		{ID: "aws", Name: "Amazon S3", AsOf: "2026", Currency: "USD", Storage: 23, Download: 90, Writes: 5, Reads: 0.4, scheme: "s3", host: "*.amazonaws.com"},
+		{ID: "aws", Name: "Amazon S3", AsOf: "2026", Currency: "USD", Storage: 23, Download: 90,
+			Writes: 5, Reads: 0.4, scheme: "s3", host: "*.amazonaws.com"},
 		{ID: "r2", Name: "Cloudflare R2", AsOf: "2026", Currency: "USD", Storage: 15, Writes: 4.5, Reads: 0.36, host: "*.r2.cloudflarestorage.com"},
 		{ID: "wasabi", Name: "Wasabi", AsOf: "2026-07", Currency: "USD", Storage: 7.99, MinTB: 1, MinDays: 90, host: "*.wasabisys.com"},
-		{ID: "hetzner", Name: "Hetzner Object Storage", AsOf: "2024", Currency: "EUR", Storage: 5, Download: 1, MinTB: 1, FreeTB: 1, host: "*.your-objectstorage.com"},
-		{ID: "gcs", Name: "Google Cloud Storage", AsOf: "2021", Currency: "USD", Storage: 20, Download: 120, Writes: 5, Reads: 0.4, scheme: "gs", host: "storage.googleapis.com"},
-		{ID: "azure", Name: "Azure Blob Storage", AsOf: "2021", Currency: "USD", Storage: 20, Download: 87, Writes: 5, Reads: 0.4, scheme: "az", host: "*.blob.core.windows.net"},
+		{ID: "hetzner", Name: "Hetzner Object Storage", AsOf: "2024", Currency: "EUR", Storage: 5,
+			Download: 1, MinTB: 1, FreeTB: 1, host: "*.your-objectstorage.com"},
+		{ID: "gcs", Name: "Google Cloud Storage", AsOf: "2021", Currency: "USD", Storage: 20, Download: 120,
+			Writes: 5, Reads: 0.4, scheme: "gs", host: "storage.googleapis.com"},
+		{ID: "azure", Name: "Azure Blob Storage", AsOf: "2021", Currency: "USD", Storage: 20, Download: 87,
+			Writes: 5, Reads: 0.4, scheme: "az", host: "*.blob.core.windows.net"},
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// Level is how much a notice matters.
+// Level is the severity of a notice.
 type Level string
 
 // The levels.
@@ -21,15 +21,15 @@ const (
 	Critical Level = "critical" // data cannot be read or written, or is about to be lost: act now
 )
 
-// Levels are all, from the least.
+// Levels returns all levels, the least severe first.
 func Levels() []Level { return []Level{Info, Warning, Critical} }
 
-// AtLeast reports whether l matters as much as other.
+// AtLeast reports whether l is at least as severe as other.
 func (l Level) AtLeast(other Level) bool {
 	return slices.Index(Levels(), l) >= slices.Index(Levels(), other)
 }
 
-// Fact is something that people need to know, in their words.
+// Fact is the content of a notice to the operator. Kind and Subject identify it.
 type Fact struct {
 	Kind    string `json:"kind"` // stable, such as drive_away
 	Level   Level  `json:"level"`
@@ -38,32 +38,31 @@ type Fact struct {
 	Todo    string `json:"todo,omitempty"`    // what to do, with the command
 }
 
-// SameAs reports whether two facts are about one thing.
+// SameAs reports whether two facts have the same kind and subject.
 func (f *Fact) SameAs(other *Fact) bool { return f.Kind == other.Kind && f.Subject == other.Subject }
 
-// FirstLine is what a text of several errors begins with.
+// FirstLine returns text up to its first newline, such as the first of joined errors.
 func FirstLine(text string) string {
 	line, _, _ := strings.Cut(text, "\n")
 	return line
 }
 
-// OneLine is the text of joined errors.
+// OneLine returns the text of joined errors on one line, separated by semicolons.
 func OneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
-// Problem is something that needs a person until it is over. Status and notices are made
-// of it.
+// Problem is a lasting condition that needs an operator. Status shows its Line, and a notice its Fact.
 type Problem struct {
 	Fact
 	Line string // as status lists it
 }
 
-// New makes a problem of the line that status has of it. subject may be empty.
+// New formats a problem's status line, and derives the notice's text from it. subject may be empty.
 func New(kind string, level Level, subject, format string, args ...any) Problem {
 	line := fmt.Sprintf(format, args...)
 	return Problem{Fact{Kind: kind, Level: level, Subject: subject, Text: Sentence(line)}, line}
 }
 
-// WithAdvice adds what to do, which status has not.
+// WithAdvice sets Todo, which is not part of the status line.
 func (p Problem) WithAdvice(format string, args ...any) Problem {
 	p.Todo = fmt.Sprintf(format, args...)
 	return p
@@ -75,7 +74,7 @@ func (p Problem) WithText(format string, args ...any) Problem {
 	return p
 }
 
-// Sentence is a text that begins with a capital letter and ends with a stop.
+// Sentence capitalizes text and ends it with a full stop.
 func Sentence(text string) string {
 	text = strings.TrimSpace(text)
 	r, n := utf8.DecodeRuneInString(text)

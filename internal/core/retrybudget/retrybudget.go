@@ -1,5 +1,5 @@
-// Package retrybudget limits what work that keeps failing downloads from buckets (D26). A backoff limits the number of
-// attempts, but not their cost, and a flush or a drive that returns overrides it.
+// Package retrybudget limits how much repeatedly failing work may download from buckets (D26). A backoff is not
+// enough: it limits the number of attempts but not their cost, and a flush or a returning drive overrides it.
 //
 // It owns: Budget, and how many days' worth may be spent at once. It must not know what is downloaded. It does no I/O.
 package retrybudget
@@ -23,8 +23,8 @@ var ErrSpent = errors.New("failed attempts have used up their budget for downloa
 
 // Budget has a token bucket for each cause of failures, such as a drive. The zero value is ready. Safe for concurrent use.
 type Budget[K comparable] struct {
-	// MaxWait, if set, is how long after its last attempt a cause may try again whatever it has spent, since its fault may
-	// have ended. Set it before the first call.
+	// MaxWait, if set, allows another attempt this long after the last one even if the budget is spent, since
+	// the fault may have ended. Set it before the first call.
 	MaxWait time.Duration
 
 	mu       sync.Mutex
@@ -60,7 +60,8 @@ func (b *Budget[K]) Check(cause K, now time.Time) error {
 	return b.checkLocked(cause, now)
 }
 
-// Begin is like Check, but also starts MaxWait anew, so that only one of several concurrent attempts gets through after it.
+// Begin is like Check, but also restarts MaxWait, so that only one of several concurrent attempts passes when it
+// expires.
 func (b *Budget[K]) Begin(cause K, now time.Time) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
-// Notify tells a supervisor that speaks the protocol of sd_notify(3) how the server
-// is. There mostly is none, and one that does not listen is not missed.
+// Notify sends a state, such as "READY=1", to the service manager. It does nothing if there is none, and ignores
+// errors.
 func Notify(state string) {
 	addr := os.Getenv("NOTIFY_SOCKET")
 	if addr == "" {
@@ -37,25 +37,25 @@ func Notify(state string) {
 // ExtendStop asks the supervisor for a minute more, beyond TimeoutStopSec, to save unsaved data.
 func ExtendStop() { Notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", time.Minute.Microseconds())) }
 
-// answerTimeout is how long the server may take to answer itself. One that is busy takes
-// seconds; one that does not answer at all does not do so later either.
-const answerTimeout = 2 * time.Minute
+// probeTimeout is how long a liveness probe may take before the server counts as hung. A busy server needs only
+// seconds.
+const probeTimeout = 2 * time.Minute
 
-// FeedWatchdog sends keep-alives in the background, if the supervisor wants them (WatchdogSec),
-// for as long as answer returns. Once ctx has ended it sends them until the process ends:
-// saving unsaved data may take any time.
-func FeedWatchdog(ctx context.Context, log *slog.Logger, answer func(context.Context)) {
+// FeedWatchdog sends keep-alives in the background, if the service manager has asked for them (WatchdogSec). It
+// calls probe repeatedly, and withholds them while a call hangs. Once ctx has ended it sends them
+// unconditionally, since saving unsaved data at shutdown may take any time.
+func FeedWatchdog(ctx context.Context, log *slog.Logger, probe func(context.Context)) {
 	if every := watchdogEvery(os.Getenv); every > 0 {
-		w := watchdog{every: every, answer: answer, notify: Notify, log: log}
+		w := watchdog{every: every, probe: probe, notify: Notify, log: log}
 		go w.run(ctx)
 	}
 }
 
-// watchdogEvery is how often the supervisor is to be told, half of the time after which it
-// gives the process up (sd_watchdog_enabled(3)); 0: it does not want to know.
+// watchdogEvery returns the keep-alive interval, which is half of the watchdog's timeout
+// (sd_watchdog_enabled(3)), or 0 if the watchdog is off.
 func watchdogEvery(getenv func(string) string) time.Duration {
 	if pid := getenv("WATCHDOG_PID"); pid != "" && pid != strconv.Itoa(os.Getpid()) {
-		return 0 // it is another process that is watched
+		return 0 // the watchdog is for another process
 	}
 	usec, err := strconv.ParseInt(getenv("WATCHDOG_USEC"), 10, 64)
 	if err != nil || usec <= 0 || usec > math.MaxInt64/int64(time.Microsecond) {
@@ -64,39 +64,39 @@ func watchdogEvery(getenv func(string) string) time.Duration {
 	return time.Duration(usec) * time.Microsecond / 2
 }
 
-// watchdog asks the server again and again whether it answers, and passes that on.
+// watchdog probes the server periodically, and sends keep-alives unless a probe exceeds probeTimeout.
 type watchdog struct {
 	every  time.Duration
-	answer func(ctx context.Context) // returns when the server has answered, whatever it says
+	probe  func(ctx context.Context) // returns when the server has responded, even with an error
 	notify func(state string)
 	log    *slog.Logger
 }
 
 func (w *watchdog) run(ctx context.Context) {
-	answered := make(chan struct{}, 1)
-	var asked time.Time // zero: it has answered
-	silent := false
+	probeDone := make(chan struct{}, 1)
+	var probeStart time.Time // zero while no probe is running
+	hung := false
 	for {
-		if asked.IsZero() && ctx.Err() == nil {
-			asked = clock.Real.Now()
+		if probeStart.IsZero() && ctx.Err() == nil {
+			probeStart = clock.Real.Now()
 			go func() {
-				w.answer(context.WithoutCancel(ctx))
-				answered <- struct{}{}
+				w.probe(context.WithoutCancel(ctx))
+				probeDone <- struct{}{}
 			}()
 		}
-		was := silent
-		silent = ctx.Err() == nil && clock.Real.Now().Sub(asked) > answerTimeout
-		if silent && !was {
-			w.log.Error("the server does not answer itself any more: the service manager will restart it, unless it does soon", "since", asked)
+		was := hung
+		hung = ctx.Err() == nil && clock.Real.Now().Sub(probeStart) > probeTimeout
+		if hung && !was {
+			w.log.Error("the server does not answer itself any more: the service manager will restart it, unless it does soon", "since", probeStart)
 		}
-		if !silent {
+		if !hung {
 			w.notify("WATCHDOG=1")
 		}
 		next := clock.Real.After(w.every)
 		for waiting := true; waiting; {
 			select {
-			case <-answered:
-				asked = time.Time{}
+			case <-probeDone:
+				probeStart = time.Time{}
 			case <-next:
 				waiting = false
 			}

@@ -17,7 +17,7 @@ func beats(ctx context.Context, t *testing.T, whole time.Duration, answer func(c
 	t.Helper()
 	start := time.Now()
 	done := make(chan struct{})
-	w := watchdog{every: 30 * time.Second, answer: answer, log: slog.New(slog.DiscardHandler)}
+	w := watchdog{every: 30 * time.Second, probe: answer, log: slog.New(slog.DiscardHandler)}
 	w.notify = func(state string) {
 		if state != "WATCHDOG=1" {
 			t.Errorf("told %q", state)

@@ -8,12 +8,12 @@ import (
 	"encoding/binary"
 )
 
-// info tells the keys of sealed files from those of other things.
+// info is the HKDF context that separates the keys of sealed files from other derived keys.
 const info = "strake sealed file v1"
 
-// Cipher is AES-256-GCM with a key for one thing that is sealed once: HKDF-SHA-256
-// (RFC 5869) of the store key with a random salt of its own and an info of its
-// kind. storeKey and salt stay the caller's. Concurrent.
+// Cipher returns AES-256-GCM with a key derived from storeKey by HKDF-SHA-256 (RFC 5869). Nonces are only block
+// indexes, so every sealed object needs its own random salt. info names the format. Cipher does not retain its
+// arguments, and the result is safe for concurrent use.
 func Cipher(storeKey, salt []byte, info string) cipher.AEAD {
 	key, err := hkdf.Key(sha256.New, storeKey, salt, info, 32)
 	if err != nil {
@@ -31,8 +31,8 @@ func Cipher(storeKey, salt []byte, info string) cipher.AEAD {
 	return a
 }
 
-// Nonce is that of a block, 12 bytes: its index from 0 as 11 bytes, big-endian, and
-// whether it is the last (STREAM, Hoang et al., 2015).
+// Nonce returns the 12-byte nonce of a block: its index as 11 big-endian bytes, and a flag for the last block
+// (STREAM, Hoang et al., 2015).
 func Nonce(index uint64, final bool) []byte {
 	n := make([]byte, 12)
 	binary.BigEndian.PutUint64(n[3:], index)

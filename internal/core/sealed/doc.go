@@ -1,11 +1,8 @@
-// Package sealed is a file that is written once from its start to its end,
-// compressed and encrypted with the key of a store, with the store's wrapped
-// keyring in front: so that the file and the password are enough to read it.
+// Package sealed reads and writes streams that are compressed, and encrypted with a store's key. Each starts
+// with the store's wrapped keyring, so the file and the password are enough to read it.
 //
-// It owns: the format, and how the store key becomes the cipher of one thing that
-// is sealed once, and of its blocks, for formats of other packages too (Cipher,
-// Nonce). It must not know what is in the file, nor how a keyring is opened. It
-// starts no goroutine.
+// It owns: the format, and the derivation of keys and nonces, which other formats use too (Cipher, Nonce). It
+// must not know the file's content, nor how a keyring is opened. It starts no goroutine.
 //
 // # Format
 //

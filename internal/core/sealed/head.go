@@ -8,10 +8,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Magic is what a sealed file starts with.
+// Magic is the first bytes of a sealed file.
 const Magic = "STRKSEAL"
 
-// Layout of the head, as the package comment has it; bytes.
+// Offsets and limits of the format, in bytes. See the package comment.
 const (
 	version    = 1
 	offKeyring = 12
@@ -25,7 +25,7 @@ const (
 
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
-// makeHead is the head with the keyring after it. salt has 16 bytes.
+// makeHead encodes the header, followed by the keyring. salt has 16 bytes.
 func makeHead(keyring, salt []byte) []byte {
 	b := make([]byte, headLen, headLen+len(keyring))
 	copy(b, Magic)
@@ -37,12 +37,11 @@ func makeHead(keyring, salt []byte) []byte {
 	return append(b, keyring...)
 }
 
-// readHead reads the head and the keyring. fsapi.Corrupt, or NotSupported where a
-// newer release wrote it.
+// readHead reads the header and the keyring. Errors are as for Open.
 func readHead(in io.Reader) ([]byte, error) {
 	b := make([]byte, headLen)
 	if _, err := io.ReadFull(in, b); err != nil {
-		return nil, cut(err)
+		return nil, readError(err)
 	}
 	le := binary.LittleEndian
 	n := le.Uint32(b[offKeyring:])
@@ -52,22 +51,23 @@ func readHead(in io.Reader) ([]byte, error) {
 	case le.Uint32(b[offCRC:]) != crc32.Checksum(b[:offCRC], castagnoli()):
 		return nil, fsapi.Errorf(fsapi.Corrupt, "the checksum of the file's head is wrong")
 	case le.Uint16(b[len(Magic):]) != version:
-		return nil, fsapi.Errorf(fsapi.NotSupported, "the file has version %d, this program knows version %d: use a newer release", le.Uint16(b[len(Magic):]), version)
+		return nil, fsapi.Errorf(fsapi.NotSupported, "the file has version %d, this program knows version %d: use a newer release",
+			le.Uint16(b[len(Magic):]), version)
 	case n > maxKeyring:
 		return nil, fsapi.Errorf(fsapi.Corrupt, "the file's keyring has %d bytes", n)
 	}
-	keyring, err := io.ReadAll(io.LimitReader(in, int64(n))) // grows with what is there
+	keyring, err := io.ReadAll(io.LimitReader(in, int64(n))) // allocates only as much as the file really has
 	if err == nil && len(keyring) < int(n) {
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil {
-		return nil, cut(err)
+		return nil, readError(err)
 	}
 	return append(b, keyring...), nil
 }
 
-// cut gives an error of reading its kind.
-func cut(err error) error {
+// readError classifies a read error. An early end of the file is fsapi.Corrupt.
+func readError(err error) error {
 	if err == io.EOF || err == io.ErrUnexpectedEOF { //nolint:errorlint // io returns them bare
 		return fsapi.Errorf(fsapi.Corrupt, "the file is cut short")
 	}

@@ -24,8 +24,8 @@ type Reader struct {
 	rest  []byte // of plain, not read yet
 }
 
-// Open reads a file's head. Unlock comes before Read. fsapi.Corrupt where it is
-// none, or damaged; fsapi.NotSupported where a newer release wrote it.
+// Open reads a file's header. Call Unlock before Read. It returns fsapi.Corrupt if the header is missing or
+// damaged, and fsapi.NotSupported for a newer format.
 func Open(in io.Reader) (*Reader, error) {
 	r := &Reader{in: bufio.NewReaderSize(in, 1<<16)}
 	var err error
@@ -33,14 +33,14 @@ func Open(in io.Reader) (*Reader, error) {
 	return r, err
 }
 
-// Keyring is the wrapped keyring in the file, not to be changed.
+// Keyring returns the file's wrapped keyring. The caller must not modify it.
 func (r *Reader) Keyring() []byte { return r.head[headLen:] }
 
-// Unlock gives the reader the store key, which stays the caller's.
+// Unlock derives the file's key from storeKey, which it does not retain. A wrong key makes Read fail.
 func (r *Reader) Unlock(storeKey []byte) { r.aead = Cipher(storeKey, r.head[offSalt:offCRC], info) }
 
-// Read implements io.Reader. Every byte was verified (D8); io.EOF comes only where
-// the file ends as it was written to. fsapi.Corrupt where it does not verify.
+// Read implements io.Reader. It returns only authenticated bytes (D8). A damaged or truncated file yields
+// fsapi.Corrupt.
 func (r *Reader) Read(p []byte) (int, error) {
 	for len(r.rest) == 0 {
 		if r.final {
@@ -55,14 +55,14 @@ func (r *Reader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next opens a block.
+// next reads, authenticates and decompresses one block.
 func (r *Reader) next() error {
 	if r.aead == nil {
 		return fsapi.Errorf(fsapi.Unauthorized, "the file was not unlocked")
 	}
 	var size [4]byte
 	if _, err := io.ReadFull(r.in, size[:]); err != nil {
-		return cut(err)
+		return readError(err)
 	}
 	n := int(binary.LittleEndian.Uint32(size[:]))
 	if n < r.aead.Overhead() || n > maxBlock {
@@ -73,11 +73,11 @@ func (r *Reader) next() error {
 	}
 	r.block = r.block[:n]
 	if _, err := io.ReadFull(r.in, r.block); err != nil {
-		return cut(err)
+		return readError(err)
 	}
 	_, err := r.in.Peek(1)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return cut(err)
+		return readError(err)
 	}
 	final := err != nil
 	packed, err := r.aead.Open(r.block[:0], Nonce(r.index, final), r.block, r.head)

@@ -9,7 +9,7 @@ import (
 	"github.com/klauspost/compress/s2"
 )
 
-// Writer seals what is written to it. One goroutine at a time.
+// Writer writes a sealed file. Not safe for concurrent use.
 type Writer struct {
 	out    io.Writer
 	aead   cipher.AEAD
@@ -20,8 +20,8 @@ type Writer struct {
 	sealed []byte // scratch
 }
 
-// NewWriter makes a writer and writes the head. storeKey has 32 bytes; it and
-// keyring stay the caller's.
+// NewWriter writes the header to out and returns a Writer. storeKey has 32 bytes. Neither it nor keyring is
+// retained.
 func NewWriter(out io.Writer, storeKey, keyring []byte) (*Writer, error) {
 	var salt [offCRC - offSalt]byte
 	rand.Read(salt[:])
@@ -45,8 +45,7 @@ func (w *Writer) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// Close writes the last block, without which the file does not verify. It does
-// not close what the file is written to.
+// Close writes the final block, without which the file does not verify. It does not close the underlying writer.
 func (w *Writer) Close() error { return w.flush(true) }
 
 func (w *Writer) flush(final bool) error {

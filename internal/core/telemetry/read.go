@@ -8,14 +8,14 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// Reading is what a collector says at one moment, by the names of its metrics. Labels follow a
-// name in braces, as in strake_vfs_op_seconds{read}: their values, in the order of their names.
+// Reading is a snapshot of a collector's metrics, by name. Label values follow the name in braces, sorted by
+// label name, as in strake_vfs_op_seconds{read}.
 type Reading struct {
 	Values     map[string]float64
 	Histograms map[string]Histogram
 }
 
-// Histogram is how many values there were, their sum, and how many were at most Bounds[i].
+// Histogram is a cumulative histogram: AtMost[i] observations were at most Bounds[i].
 type Histogram struct {
 	Count  uint64
 	Sum    float64
@@ -23,7 +23,7 @@ type Histogram struct {
 	AtMost []uint64
 }
 
-// Read asks a collector, which must be one that a Registry takes.
+// Read collects the current metrics of c. It panics if c cannot be registered.
 func Read(c prometheus.Collector) Reading {
 	r := prometheus.NewRegistry()
 	r.MustRegister(c)
@@ -64,7 +64,7 @@ func histogram(h *dto.Histogram) Histogram {
 	return out
 }
 
-// Since is what came to a histogram after an earlier reading of it.
+// Since returns the observations that were added after an earlier reading of the same histogram.
 func (h Histogram) Since(earlier Histogram) Histogram {
 	out := Histogram{Count: h.Count - earlier.Count, Sum: h.Sum - earlier.Sum, Bounds: h.Bounds, AtMost: slices.Clone(h.AtMost)}
 	for i := range min(len(out.AtMost), len(earlier.AtMost)) {
@@ -73,7 +73,7 @@ func (h Histogram) Since(earlier Histogram) Histogram {
 	return out
 }
 
-// Add puts the values of two histograms with the same bounds together.
+// Add returns the sum of two histograms with the same bounds.
 func (h Histogram) Add(other Histogram) Histogram {
 	if h.Bounds == nil {
 		return other
@@ -85,8 +85,8 @@ func (h Histogram) Add(other Histogram) Histogram {
 	return out
 }
 
-// Quantile is the value that a part q of all values, from 0 to 1, do not exceed, as closely as
-// the bounds allow; ok is false where there are none.
+// Quantile estimates the q-quantile, for q from 0 to 1, by linear interpolation within a bucket. ok is false for
+// an empty histogram.
 func (h Histogram) Quantile(q float64) (v float64, ok bool) {
 	want, below, low := q*float64(h.Count), uint64(0), 0.0
 	for i, n := range h.AtMost {

@@ -2,17 +2,17 @@ package telemetry
 
 import "time"
 
-// UnixSeconds is a time as metrics have it.
+// UnixSeconds converts a time to the value of a timestamp metric.
 func UnixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
 
-// Gauge makes a figure that goes up and down. labels are names, each with its value.
+// Gauge returns a sample of a gauge. labels alternates names and values.
 func Gauge[V int | int64 | float64](name, help string, v V, labels ...string) Sample {
 	s := Counter(name, help, v, labels...)
 	s.Gauge = true
 	return s
 }
 
-// Counter makes a figure that only grows, until the process ends.
+// Counter returns a sample of a counter. labels alternates names and values.
 func Counter[V int | int64 | uint64 | float64](name, help string, v V, labels ...string) Sample {
 	s := Sample{Name: name, Help: help, Value: float64(v)}
 	for i := 0; i+1 < len(labels); i += 2 {

@@ -1,8 +1,7 @@
 // Package telemetry makes the logger and the registry of metrics.
 //
-// It owns: how logs are written and how metrics are exposed. It must not know
-// what is measured: each layer's figures are read through a Collector that the
-// daemon registers.
+// It owns: how logs are written and how metrics are exposed. It must not know what is measured: the daemon
+// registers a Collector for each layer.
 package telemetry
 
 import (
@@ -18,10 +17,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// NewLogger writes records of level ("debug", "info", "warn", "error") and
-// above to w as "text" or "json". fsapi.Invalid for other words. Of a message that
-// comes again and again only some are written: the first few, then ever fewer, each
-// with "repeated", the number of those left out since the one before.
+// NewLogger returns a logger that writes records of level ("debug", "info", "warn", "error") and above to w, as
+// "text" or "json". Other values are fsapi.Invalid. Repeated messages are throttled, and the attribute
+// "repeated" counts those that were dropped.
 func NewLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(level)); err != nil {
@@ -30,9 +28,9 @@ func NewLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 	o := &slog.HandlerOptions{Level: l}
 	switch strings.ToLower(format) {
 	case "text":
-		return slog.New(newCalm(slog.NewTextHandler(w, o))), nil
+		return slog.New(newThrottle(slog.NewTextHandler(w, o))), nil
 	case "json":
-		return slog.New(newCalm(slog.NewJSONHandler(w, o))), nil
+		return slog.New(newThrottle(slog.NewJSONHandler(w, o))), nil
 	}
 	return nil, fsapi.Errorf(fsapi.Invalid, "log format %q is not text or json", format)
 }
@@ -55,7 +53,7 @@ func (r *Registry) Register(c ...prometheus.Collector) { r.r.MustRegister(c...) 
 // Handler serves the metrics in Prometheus' text format.
 func (r *Registry) Handler() http.Handler { return promhttp.HandlerFor(r.r, promhttp.HandlerOpts{}) }
 
-// Sample is one figure read when metrics are asked for.
+// Sample is the value of one metric at the time of a scrape.
 type Sample struct {
 	Name   string // without the strake_ prefix
 	Help   string
@@ -64,7 +62,7 @@ type Sample struct {
 	Labels map[string]string
 }
 
-// Samples is a Collector over a function that reads figures.
+// Samples returns a Collector that calls read at each scrape.
 func Samples(read func() []Sample) prometheus.Collector { return samples{read} }
 
 type samples struct{ read func() []Sample }

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// JSONError puts the line before an error in the JSON value that begins at byte from of text. That is the
-// line which encoding/json found the error in, or else the first of the value.
+// JSONError prefixes err with a line number. err comes from decoding the JSON value at offset from in text. If
+// it has no position, the value's first line is used.
 func JSONError(text []byte, from int, err error) error {
 	at := from
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {

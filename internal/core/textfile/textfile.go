@@ -1,8 +1,7 @@
 // Package textfile reads text as people, editors and systems save it: with or
 // without a byte-order mark, in UTF-8 or UTF-16, with any line ends.
 //
-// It owns: what of a file is its text and what its wrapping. It must not know what
-// the text means.
+// It owns: detecting the encoding, and trimming. It must not know what the text means.
 package textfile
 
 import (
@@ -22,28 +21,27 @@ var (
 	markBE   = []byte("\xfe\xff")
 )
 
-// Decode is the text of a file in UTF-8 without a byte-order mark. UTF-16 is told
-// by its mark or, without one, by the zeros beside its Latin characters. What is
-// neither comes back as it is, in b's memory.
+// Decode converts a file to UTF-8 without a byte-order mark. It recognizes UTF-16 by its mark, or by the zero
+// bytes of its Latin characters. Other input is returned unchanged. The result may alias b.
 func Decode(b []byte) []byte {
 	switch {
 	case bytes.HasPrefix(b, markUTF8):
 		return b[len(markUTF8):]
 	case bytes.HasPrefix(b, markLE):
-		return from16(b[2:], binary.LittleEndian, b)
+		return fromUTF16(b[2:], binary.LittleEndian, b)
 	case bytes.HasPrefix(b, markBE):
-		return from16(b[2:], binary.BigEndian, b)
-	case zeros(b, 1):
-		return from16(b, binary.LittleEndian, b)
-	case zeros(b, 0):
-		return from16(b, binary.BigEndian, b)
+		return fromUTF16(b[2:], binary.BigEndian, b)
+	case looksLikeUTF16(b, 1):
+		return fromUTF16(b, binary.LittleEndian, b)
+	case looksLikeUTF16(b, 0):
+		return fromUTF16(b, binary.BigEndian, b)
 	}
 	return b
 }
 
-// zeros reports whether zeros stand at every other byte only, from the given one
-// on, and at no fewer than half of those places.
-func zeros(b []byte, from int) bool {
+// looksLikeUTF16 reports whether b looks like UTF-16 whose high bytes are at offsets of the parity from: at least half of
+// those are zero, and no other byte is.
+func looksLikeUTF16(b []byte, from int) bool {
 	if len(b) == 0 || len(b)%2 != 0 {
 		return false
 	}
@@ -60,21 +58,21 @@ func zeros(b []byte, from int) bool {
 	return 4*n >= len(b)
 }
 
-// from16 decodes UTF-16; what is none of it stays what it was.
-func from16(b []byte, order binary.ByteOrder, was []byte) []byte {
+// fromUTF16 converts UTF-16 to UTF-8. It returns fallback if b is not valid UTF-16.
+func fromUTF16(b []byte, order binary.ByteOrder, fallback []byte) []byte {
 	if len(b)%2 != 0 {
-		return was
+		return fallback
 	}
 	text := make([]byte, 0, len(b))
 	for i := 0; i < len(b); i += 2 {
 		r := rune(order.Uint16(b[i:]))
 		if utf16.IsSurrogate(r) {
 			if i+4 > len(b) {
-				return was
+				return fallback
 			}
 			i += 2
 			if r = utf16.DecodeRune(r, rune(order.Uint16(b[i:]))); r == utf8.RuneError {
-				return was
+				return fallback
 			}
 		}
 		text = utf8.AppendRune(text, r)
@@ -82,15 +80,14 @@ func from16(b []byte, order binary.ByteOrder, was []byte) []byte {
 	return text
 }
 
-// blanks are what editors and copying leave around a value: white space, line ends,
-// a mark that was joined in with another file.
+// blanks are the characters that editors and pasting leave around a value: white space, and byte-order marks
+// from concatenated files.
 const blanks = " \t\r\n\v\f\u00a0\u200b\ufeff"
 
-// Value is the one value that a file holds, such as a token: its text without
-// blanks and line ends around it.
+// Value decodes and trims a file that holds a single value, such as a token.
 func Value(b []byte) string { return strings.Trim(string(Decode(b)), blanks) }
 
-// TrimEnd is a text without the blanks and line ends after it.
+// TrimEnd removes trailing blanks and line ends.
 func TrimEnd(b []byte) []byte { return bytes.TrimRight(b, blanks) }
 
 // NameNonASCII names the character that begins at a byte of text, as in "U+00A0 (no-break space)". It is for the

@@ -6,13 +6,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Place names what a drive fails with, by level: its failure domain at level 0, then its machine, rack and site.
+// Place names a drive's failure domains by level: its own domain at level 0, then its machine, rack and site.
 type Place [levels]string
 
 const levels = 4
 
-// Layout is Readable for each single failure of one segment, and for each further domain after it. Status asks that of
-// every segment, so a Layout interns names and reuses its slices. Not for concurrent use.
+// Layout computes whether one segment stays readable after each single failure, and which domains are then
+// critical. Status does that for every segment, so a Layout interns names and reuses its slices. Not for
+// concurrent use.
 type Layout struct {
 	need  []int // by copy, the parts needed to read it
 	parts []layoutPart
@@ -29,7 +30,7 @@ type layoutPart struct {
 	in   [levels]int // indexes into names
 }
 
-// NoLoss is the level at which Layout.Without takes nothing.
+// NoLoss is the level with which Layout.Without assumes no failure.
 const NoLoss = -1
 
 // Names returns the names at a level that hold parts. The slice is valid until the next Reset.

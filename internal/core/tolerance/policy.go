@@ -12,7 +12,7 @@ func Uncovered(from, to []fsapi.CopySpec) []fsapi.CopySpec {
 	return slices.DeleteFunc(slices.Clone(from), func(c fsapi.CopySpec) bool { return c.Evictable || fsapi.Covers(to, []fsapi.CopySpec{c}) })
 }
 
-// Lowers reports whether some failure that the copies from survive could take the copies to.
+// Lowers reports whether the new copies, to, could be lost in a failure that the old ones survive.
 func Lowers(from, to []fsapi.CopySpec) bool { return len(Uncovered(from, to)) > 0 }
 
 // FatalDrives returns how many drives must fail to lose all pinned copies. A count says nothing of which failures are

@@ -1,5 +1,5 @@
-// Package tolerance answers "would this survive?". Everything that deletes a copy, lets a drive go or reports what is
-// safe asks it. Only the drill does not, because it checks these answers.
+// Package tolerance decides whether data survives a failure. All code that deletes a copy, removes a drive or
+// reports safety uses it. The drill does not, because it is the independent check on these results.
 //
 // It owns two questions: whether stored copies are readable without some drives or failure domains, and how the worst
 // placement of a storage policy fares. Only recorded parts count, so a pending upload counts for nothing. Callers pass
@@ -14,15 +14,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Gone reports whether a drive's part of one segment does not count. The nil Gone counts every part.
+// Gone reports whether a drive's part (replica or shard) of one segment is to be treated as lost. A nil Gone
+// loses none.
 type Gone func(fsapi.DriveID) bool
 
-// Or returns a Gone that also takes the given drives, such as those whose parts are damaged.
+// Or returns a Gone that also loses the given drives, such as those whose parts are damaged.
 func (g Gone) Or(drives ...fsapi.DriveID) Gone {
 	return func(id fsapi.DriveID) bool { return slices.Contains(drives, id) || !g.spares(id) }
 }
 
-// Without returns the Gone that takes exactly the given drives.
+// Without returns a Gone that loses exactly the given drives.
 func Without(drives ...fsapi.DriveID) Gone { return Gone(nil).Or(drives...) }
 
 func (g Gone) spares(id fsapi.DriveID) bool { return id != 0 && (g == nil || !g(id)) }

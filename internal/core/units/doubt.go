@@ -33,7 +33,8 @@ func RateDoubt(text string) string {
 	case unit == "" && v < minBare:
 		return fmt.Sprintf("%q has no unit, so it means %d bytes per second: write %[2]dMB/s or %[2]dMbit/s, or %[2]dB/s if you mean that", text, int64(v))
 	case strings.HasSuffix(unit, "b"):
-		return fmt.Sprintf("%q is ambiguous, and means bytes here: write %sB/s for bytes, or %[2]sbit/s for bits", text, amount+strings.ToUpper(unit[:min(1, len(unit)-1)]))
+		return fmt.Sprintf("%q is ambiguous, and means bytes here: write %sB/s for bytes, or %[2]sbit/s for bits",
+			text, amount+strings.ToUpper(unit[:min(1, len(unit)-1)]))
 	}
 	return pointDoubt(text, Size(v).Short()+"/s")
 }
@@ -43,5 +44,6 @@ func pointDoubt(text, means string) string {
 	if !groupsThousands(strings.TrimSpace(text), ".") {
 		return ""
 	}
-	return fmt.Sprintf("%q is ambiguous, and means %s here: write %q for thousands, or use more or fewer than three decimals", text, means, strings.Replace(text, ".", "", 1))
+	return fmt.Sprintf("%q is ambiguous, and means %s here: write %q for thousands, or use more or fewer than three decimals",
+		text, means, strings.Replace(text, ".", "", 1))
 }

@@ -34,7 +34,7 @@ func ParseRate(text string) (Rate, error) {
 	} else {
 		return refuse(hint(text))
 	}
-	v, ok := whole(n, factor)
+	v, ok := scaleToInt(n, factor)
 	if !ok || bits && v == 0 && n.Sign() > 0 { // 0 would be no limit
 		return refuse("it must be between 1 B/s and 8 EiB/s")
 	}
@@ -64,5 +64,5 @@ func (r *Rate) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// String is the rate as it is read, exactly.
+// String formats the rate so that ParseRate reads it back exactly.
 func (r Rate) String() string { return Size(r).String() }

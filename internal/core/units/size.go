@@ -33,7 +33,7 @@ func ParseSize(text string) (Size, error) {
 	case shift == 0 && !n.IsInt():
 		return refuse("part of a byte is not possible; is a unit missing, as in 1.5G?")
 	}
-	v, ok := whole(n, 1<<shift)
+	v, ok := scaleToInt(n, 1<<shift)
 	if !ok {
 		return refuse("it must be less than 8 EiB")
 	}
@@ -95,5 +95,5 @@ func (s *Size) UnmarshalJSON(b []byte) error {
 	return s.UnmarshalText([]byte(text))
 }
 
-// FormatSize is bytes for people.
+// FormatSize formats n bytes as Size.Short does.
 func FormatSize(n int64) string { return Size(n).Short() }

@@ -65,7 +65,7 @@ func ParseTime(text string) (time.Duration, error) {
 		case !ok:
 			return refuse(hint(text))
 		}
-		v, ok := whole(n, int64(unit))
+		v, ok := scaleToInt(n, int64(unit))
 		if !ok || time.Duration(v) > math.MaxInt64-sum {
 			return refuse("it must be less than 292 years")
 		}

@@ -1,8 +1,8 @@
 // Package units reads sizes, rates, times, numbers, booleans and endpoints as people type them, and as Strake itself
 // prints them. Flags, the configuration and the REST API all use it.
 //
-// It owns: which units there are, what they mean, the messages about values that
-// are none. It must not know what a value is for, nor its bounds.
+// It owns: the units, their meaning, and the messages for invalid values. It must not know what a value is for,
+// nor its bounds.
 package units
 
 import (
@@ -16,11 +16,11 @@ import (
 // Error says why a text is not a value of the wanted kind. Its kind is fsapi.Invalid.
 type Error struct {
 	Text string // as it was given
-	Want string // what was wanted, with an example
-	Hint string // how to mend it; "" where Want says all
+	Want string // the expected kind of value, with an example
+	Hint string // how to correct the text; may be empty
 }
 
-// Error names the text, what was wanted and how to mend it.
+// Error implements error.
 func (e *Error) Error() string {
 	s := fmt.Sprintf("%q is not %s", e.Text, e.Want)
 	if e.Hint != "" {
@@ -29,7 +29,7 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap is the kind.
+// Unwrap returns fsapi.Invalid.
 func (e *Error) Unwrap() error { return fsapi.Invalid }
 
 // maxNumber is how long a number may be, in bytes.
@@ -53,7 +53,8 @@ func number(s string) (n *big.Rat, rest string, ok bool) {
 // groupsThousands reports whether s begins with a number such as 1,500, whose mark may separate thousands or decimals.
 func groupsThousands(s, mark string) bool {
 	before, after, _ := strings.Cut(s, mark)
-	return before != "" && len(before) <= 3 && before[0] != '0' && strings.Trim(before, digits) == "" && len(after)-len(strings.TrimLeft(after, digits)) == 3
+	return before != "" && len(before) <= 3 && before[0] != '0' && strings.Trim(before, digits) == "" &&
+		len(after)-len(strings.TrimLeft(after, digits)) == 3
 }
 
 // quantity splits a text into a number and its unit.
@@ -70,8 +71,7 @@ func IsUnit(word string) bool {
 	return word != "" && !strings.Contains(digits+".,/", word[:1]) && (notRate == nil || notSize == nil || notTime == nil)
 }
 
-// hint is what is wrong with many texts, whatever they stand for: signs and the
-// marks that some countries put into numbers.
+// hint returns advice on mistakes that all kinds of values share, a minus sign or thousands separators, or "".
 func hint(text string) string {
 	text = strings.TrimSpace(text)
 	unit := strings.TrimLeft(text, digits+".,'’_ \u00a0\u202f")
@@ -92,9 +92,8 @@ func hint(text string) string {
 	return fmt.Sprintf("write %q", strings.Join(groups, "")+unit)
 }
 
-// whole is n times unit, without what is left of the last whole one. ok is false
-// where that is more than an int64 holds.
-func whole(n *big.Rat, unit int64) (v int64, ok bool) {
+// scaleToInt returns n times unit, truncated to an integer. ok is false if that overflows an int64.
+func scaleToInt(n *big.Rat, unit int64) (v int64, ok bool) {
 	n = new(big.Rat).Mul(n, new(big.Rat).SetInt64(unit))
 	q := new(big.Int).Quo(n.Num(), n.Denom())
 	return q.Int64(), q.IsInt64()

@@ -7,13 +7,11 @@ import (
 	"strings"
 )
 
-// A network file system repeats a request whose reply was lost. The server may have
-// done it the first time, and answers the second with the error that follows from
-// that: a link is there already, a file to be renamed or removed is not (nfs(5);
-// RFC 1813, section 4.3). The functions below look at what is there before they
-// believe such an error.
+// A network file system retransmits a request whose reply was lost. If the server executed the first one, the
+// second fails: the link exists already, or the file to rename or remove is gone (nfs(5); RFC 1813). After such
+// an error, the functions in this file check whether the operation has in fact taken effect.
 
-// Link is fsys.Link, which succeeded if both names are the same file now.
+// Link calls fsys.Link, and ignores a spurious error if both names now refer to the same file.
 func Link(fsys FS, from, to string) error {
 	err := fsys.Link(from, to)
 	if err == nil || !errors.Is(err, fs.ErrExist) && !errors.Is(err, fs.ErrNotExist) {
@@ -27,8 +25,7 @@ func Link(fsys FS, from, to string) error {
 	return err
 }
 
-// Rename is fsys.Rename, which succeeded if the file has the new name now and the old
-// one is gone.
+// Rename calls fsys.Rename, and ignores a spurious error if the file now has the new name and not the old one.
 func Rename(fsys FS, from, to string) error {
 	before, serr := fsys.Stat(from)
 	err := fsys.Rename(from, to)
@@ -44,8 +41,7 @@ func Rename(fsys FS, from, to string) error {
 	return err
 }
 
-// RemoveSeen is fsys.Remove of a name that was there just now: that it is not there
-// is what was wanted.
+// RemoveSeen removes a name that the caller has just seen, and treats fs.ErrNotExist as success.
 func RemoveSeen(fsys FS, name string) error {
 	err := fsys.Remove(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -54,7 +50,7 @@ func RemoveSeen(fsys FS, name string) error {
 	return err
 }
 
-// MkdirAll is fsys.MkdirAll, which succeeded if the directory is there now.
+// MkdirAll calls fsys.MkdirAll, and ignores fs.ErrExist if the directory now exists.
 func MkdirAll(fsys FS, name string, perm fs.FileMode) error {
 	err := fsys.MkdirAll(name, perm)
 	if err == nil || !errors.Is(err, fs.ErrExist) {
@@ -74,6 +70,6 @@ func SameFile(a, b fs.FileInfo) bool {
 	return os.SameFile(a, b)
 }
 
-// Leftover reports whether a name in a directory is what an NFS client keeps of a file
-// that was removed while it was open. It goes by itself, and cannot be removed before.
+// Leftover reports whether name comes from an NFS client's "silly rename" of a file that was removed while open.
+// Such a file cannot be removed, and disappears when it is closed.
 func Leftover(name string) bool { return strings.HasPrefix(name, ".nfs") }
