@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// abortInterval is how long a revoked request may still write, as to say why it ends. The deadlines
-// are set again at this interval, because handlers move them.
+// abortInterval is how long a revoked request may still write, for example to report the reason. The deadlines
+// are reset at this interval, because handlers extend them.
 const abortInterval = 100 * time.Millisecond
 
 // revocation is the cause of a context that access.Checker cancelled.
@@ -17,10 +17,10 @@ type revocation interface {
 	Revoked()
 }
 
-// AbortOnRevoke breaks off a request when the hold of ctx (access.Checker.Hold) is revoked, even
-// while it waits for a slow client. The handler must defer finish after the hold's done, so that it
-// runs first. For a revoked request finish panics with http.ErrAbortHandler: the client must not take
-// a part of the response for the whole.
+// AbortOnRevoke aborts a request when its credential is revoked, even while it is blocked on a slow client. ctx
+// must come from access.Checker.Hold, and finish must run before Hold's done function. For a revoked request
+// finish panics with http.ErrAbortHandler, so that the client cannot mistake a truncated response for a
+// complete one.
 func AbortOnRevoke(ctx context.Context, w http.ResponseWriter) (finish func()) {
 	revoked := func() bool {
 		var r revocation

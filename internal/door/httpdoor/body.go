@@ -9,9 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Fill reads until buf is full or r ends: only io.EOF says that it ended as it should, also
-// after some bytes. A chunked body that breaks off is io.ErrUnexpectedEOF, which io.ReadFull
-// would mix up with that.
+// Fill reads until buf is full or r returns an error, which it passes on unchanged. io.EOF thus always means a
+// complete body, and io.ErrUnexpectedEOF a truncated one. io.ReadFull would report both in the same way.
 func Fill(r io.Reader, buf []byte) (n int, err error) {
 	for n < len(buf) && err == nil {
 		var m int
@@ -21,8 +20,8 @@ func Fill(r io.Reader, buf []byte) (n int, err error) {
 	return n, err
 }
 
-// Unfinished is what is wrong with a body where Fill did not return io.EOF; nil where there is
-// more of it than there should be.
+// Unfinished returns the error to report when Fill returned err instead of the expected io.EOF. A nil err means
+// that the body is longer than announced.
 func Unfinished(err error) error {
 	switch {
 	case err == nil:
@@ -37,7 +36,7 @@ func Unfinished(err error) error {
 // Called before the body is read, it spares a client that expects "100 Continue" from sending it. It reserves nothing,
 // and leaves all other errors to the writes. A negative n is an unknown length.
 func CheckQuota(ctx context.Context, f vfs.File, off, n int64) error {
-	if n <= receiveBuffer { // the first write tells as much
+	if n <= receiveBuffer { // the first write checks the quota for the whole body
 		return nil
 	}
 	if err := f.Allocate(ctx, vfs.AllocCheckQuota, off, n); errors.Is(err, fsapi.Quota) {
@@ -46,11 +45,11 @@ func CheckQuota(ctx context.Context, f vfs.File, off, n int64) error {
 	return nil
 }
 
-// receiveBuffer is the most bytes that Receive writes at once.
+// receiveBuffer is the size in bytes of the largest write that Receive makes.
 const receiveBuffer = 1 << 20
 
-// Receive writes a body into a file from an offset on, and says how many bytes came. It fails
-// unless all of the body did. length is what the request announces, for CheckQuota.
+// Receive copies body into f at off, and returns the number of bytes written. A truncated body is an error.
+// length is the announced size, used only for CheckQuota. Receive does not sync f.
 func Receive(ctx context.Context, f vfs.File, off int64, body io.Reader, length int64) (n int64, err error) {
 	if err := CheckQuota(ctx, f, off, length); err != nil {
 		return 0, err
@@ -74,7 +73,7 @@ func Receive(ctx context.Context, f vfs.File, off int64, body io.Reader, length 
 	}
 }
 
-// CopyXattrs copies the extended attributes that wanted names.
+// CopyXattrs copies from src to dst the extended attributes for which wanted returns true.
 func CopyXattrs(ctx context.Context, from vfs.FS, c *fsapi.Cred, src fsapi.Ino, to vfs.FS, dst fsapi.Ino, wanted func(name string) bool) error {
 	list, err := from.Listxattr(ctx, c, src)
 	if err != nil {

@@ -16,8 +16,8 @@ func TestTransfersShareMemory(t *testing.T) {
 	}
 	short, giveShort := Borrow(ctx, piece)
 	_, large := Reserve(ctx, piece)
-	_, small := Reserve(ctx, ownBuffer)
-	if len(short) != ownBuffer || large || !small {
+	_, small := Reserve(ctx, guaranteedBuffer)
+	if len(short) != guaranteedBuffer || large || !small {
 		t.Errorf("beyond the budget: %d bytes, a large body %v, a small one %v", len(short), large, small)
 	}
 	giveFirst()

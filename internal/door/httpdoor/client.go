@@ -12,7 +12,7 @@ type Peer struct {
 	TLS     bool   // the client used TLS
 }
 
-// peerKey is where a request's context has the Peer that a trusted proxy reported.
+// peerKey is the context key for the Peer that a trusted proxy reported.
 type peerKey struct{}
 
 // Client returns the client of a request. Doors use it in place of RemoteAddr and TLS.
@@ -27,7 +27,7 @@ func Client(r *http.Request) Peer {
 	return p
 }
 
-// Conditions returns what access policies may ask about any HTTP request, as in
+// Conditions returns the access policy condition keys that apply to every HTTP request, in the form of
 // iam.Request.Context. The caller owns the map.
 func Conditions(r *http.Request) map[string][]string {
 	p := Client(r)

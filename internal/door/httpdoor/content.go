@@ -12,11 +12,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// ETag is the entity tag of one state of one inode, with its quotes (RFC 9110, 8.8.3).
+// ETag returns a quoted strong entity tag (RFC 9110, 8.8.3) made of the inode number and change counter.
 func ETag(a *fsapi.Attr) string { return fmt.Sprintf(`"%x-%x"`, uint64(a.Ino), a.Change) }
 
-// SetType sets the headers with a media type, so that browsers show what users have written
-// and never run it.
+// SetType sets Content-Type, along with the headers that stop browsers from running scripts in user content.
 func SetType(h http.Header, kind string) {
 	h.Set("Content-Type", kind)
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -25,8 +24,8 @@ func SetType(h http.Header, kind string) {
 	}
 }
 
-// Active reports whether browsers may run scripts in a document with a Content-Type. Users choose
-// these through S3, so it reads them as browsers do: in any case, and also as a list.
+// Active reports whether browsers may run scripts in a document of the given Content-Type. S3 clients can set
+// any value, so it is parsed as browsers do: ignoring case, and as a comma-separated list.
 func Active(kind string) bool {
 	for one := range strings.SplitSeq(strings.ToLower(kind), ",") {
 		media, _, _ := strings.Cut(one, ";")
@@ -35,28 +34,28 @@ func Active(kind string) bool {
 		switch {
 		case sub == "html", sub == "xml", sub == "xsl", strings.HasSuffix(sub, "+xml"), top == "multipart":
 			return true
-		case sub == "", sub == "*", sub == "unknown": // browsers guess
+		case sub == "", sub == "*", sub == "unknown": // browsers sniff the content
 			return true
 		}
 	}
 	return false
 }
 
-// Content is a file as http.ServeContent wants it: a reader that can seek. It is for one
-// goroutine at a time.
+// Content adapts one version of a file to the io.ReadSeeker that http.ServeContent needs. It never ends early
+// without an error: a short read is vfs.ErrChanged. It is not safe for concurrent use.
 type Content struct {
-	ctx  context.Context
-	f    vfs.File
-	off  int64
-	size int64
-	err  error
-	buf  []byte // of the last piece
-	read []byte // what of it is to be given next, from off on
+	ctx    context.Context
+	f      vfs.File
+	off    int64
+	size   int64
+	err    error
+	buf    []byte // read buffer
+	unread []byte // the unconsumed part of buf, which starts at off
 }
 
-// Each read of a file has its price, in a cluster a question to the other nodes, and http.ServeContent
-// asks for 32 KiB at a time. So pieces grow while a client goes on reading.
-const largestPiece = 256 << 10
+// maxReadAhead is the size in bytes up to which the read buffer doubles while a client keeps reading.
+// http.ServeContent asks for only 32 KiB at a time, and in a cluster each read can cost a round trip.
+const maxReadAhead = 256 << 10
 
 // OpenContent opens one version of a file, with vfs.OpenStable besides flags, and returns its attributes.
 func OpenContent(ctx context.Context, fs vfs.FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, fsapi.Attr, error) {
@@ -72,72 +71,74 @@ func OpenContent(ctx context.Context, fs vfs.FS, c *fsapi.Cred, ino fsapi.Ino, f
 	return f, a, nil
 }
 
-// NewContent reads a file of OpenContent, which stays the caller's. size is what clients are told, in bytes.
+// NewContent returns a reader for a file from OpenContent. size is the length announced to the client, in
+// bytes. The caller must still close f.
 func NewContent(ctx context.Context, f vfs.File, size int64) *Content {
 	return &Content{ctx: ctx, f: f, size: size}
 }
 
-// Size is how many bytes there are.
+// Size returns the length of the content in bytes.
 func (c *Content) Size() int64 { return c.size }
 
-// Err is why reading failed; nil: it did not. http.ServeContent does not say so, and the client
-// must not take what it got for the whole.
+// Err returns the error of a failed read, or nil. http.ServeContent drops such errors, so its caller must check
+// Err and abort the truncated response.
 func (c *Content) Err() error { return c.err }
 
-// Serve is http.ServeContent, but holds the header back until the first bytes were read. err
-// is Err. If sent is false, nothing went out and the caller answers with the error. Otherwise
-// the caller must cut the connection; the client then has every byte before the failed read.
+// Serve is like http.ServeContent, but delays the header until the first read has succeeded. If it returns an
+// error and sent is false, the caller can still send an error response. If sent is true, the caller must abort
+// the connection; every byte before the failed read has been flushed.
 func (c *Content) Serve(w http.ResponseWriter, r *http.Request, name string, mtime time.Time) (sent bool, err error) {
-	held := &heldHeader{ResponseWriter: w, content: c, piece: piece}
+	delayed := &delayedHeader{ResponseWriter: w, content: c, readSize: localReadSize}
 	if x := exchangeOf(r.Context()); x != nil && x.remote {
-		held.piece = remotePiece
+		delayed.readSize = remoteReadSize
 	}
 	if v := r.Header.Get("If-Range"); v != "" && v[0] != '"' { // two versions can have one date (RFC 9110, 8.8.2.2)
 		r.Header.Del("Range")
 	}
-	http.ServeContent(held, r, name, mtime, c)
+	http.ServeContent(delayed, r, name, mtime, c)
 	switch {
 	case c.err == nil:
-		held.send()
-	case held.sent:
+		delayed.send()
+	case delayed.sent:
 		_ = http.NewResponseController(w).Flush() // the connection is cut either way
 	default:
-		for _, name := range []string{"Accept-Ranges", "Content-Disposition", "Content-Length", "Content-Range", "Content-Type", "ETag", "Last-Modified"} {
+		for _, name := range []string{
+			"Accept-Ranges", "Content-Disposition", "Content-Length", "Content-Range", "Content-Type", "ETag", "Last-Modified",
+		} {
 			w.Header().Del(name)
 		}
 	}
-	return held.sent, c.err
+	return delayed.sent, c.err
 }
 
-// heldHeader delays WriteHeader until the first Write.
-type heldHeader struct {
+// delayedHeader delays WriteHeader until the first Write.
+type delayedHeader struct {
 	http.ResponseWriter
-	content *Content
-	piece   int64 // bytes that are read at a time
-	status  int
-	sent    bool
+	content  *Content
+	readSize int64 // bytes that are read at a time
+	status   int
+	sent     bool
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (h *heldHeader) WriteHeader(status int) { h.status = status }
+func (h *delayedHeader) WriteHeader(status int) { h.status = status }
 
 // Write implements http.ResponseWriter.
-func (h *heldHeader) Write(p []byte) (int, error) {
+func (h *delayedHeader) Write(p []byte) (int, error) {
 	h.send()
 	return h.ResponseWriter.Write(p)
 }
 
-// piece is the bytes that are read at a time: fewer than any chunk has, since chunks that
-// are read whole do not go to the cache, and who downloads a file again, or while its
-// bucket is away, wants it from there.
-const piece = 32 << 10
+// localReadSize is the size of the copy buffer in bytes. It is smaller than a chunk, because chunks that are
+// read whole bypass the cache. The cache should serve repeated downloads, also while a bucket is unreachable.
+const localReadSize = 32 << 10
 
-// remotePiece is the same on a node that asks the leader for each piece.
-const remotePiece = 1 << 20
+// remoteReadSize replaces localReadSize on a node where each read is a call to the leader.
+const remoteReadSize = 1 << 20
 
 // ReadFrom implements io.ReaderFrom.
-func (h *heldHeader) ReadFrom(r io.Reader) (int64, error) {
-	size := h.piece
+func (h *delayedHeader) ReadFrom(r io.Reader) (int64, error) {
+	size := h.readSize
 	if l, ok := r.(*io.LimitedReader); ok {
 		size = max(min(size, l.N), 1)
 		if c := h.content; l.R == io.Reader(c) { // one range; several come through a pipe
@@ -147,7 +148,7 @@ func (h *heldHeader) ReadFrom(r io.Reader) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{h}, struct{ io.Reader }{r}, make([]byte, size))
 }
 
-func (h *heldHeader) send() {
+func (h *delayedHeader) send() {
 	if !h.sent && h.status != 0 {
 		h.ResponseWriter.WriteHeader(h.status)
 	}
@@ -159,19 +160,19 @@ func (c *Content) Read(p []byte) (int, error) {
 	if c.off >= c.size {
 		return 0, io.EOF
 	}
-	if len(c.read) == 0 {
-		if c.err = c.next(len(p)); c.err != nil {
+	if len(c.unread) == 0 {
+		if c.err = c.refill(len(p)); c.err != nil {
 			return 0, c.err
 		}
 	}
-	n := copy(p, c.read)
-	c.read, c.off = c.read[n:], c.off+int64(n)
+	n := copy(p, c.unread)
+	c.unread, c.off = c.unread[n:], c.off+int64(n)
 	return n, nil
 }
 
-// next reads the next piece, for who asks for so many bytes.
-func (c *Content) next(asked int) error {
-	size := max(asked, min(2*len(c.buf), largestPiece))
+// refill reads the next part of the file into the buffer: at least minSize bytes, unless the file ends first.
+func (c *Content) refill(minSize int) error {
+	size := max(minSize, min(2*len(c.buf), maxReadAhead))
 	if len(c.buf) < size {
 		c.buf = make([]byte, size)
 	}
@@ -183,7 +184,7 @@ func (c *Content) next(asked int) error {
 	if err != nil {
 		return err
 	}
-	c.read, c.ctx = p, vfs.WithoutRetries(c.ctx) // from now on an error would cut the response
+	c.unread, c.ctx = p, vfs.WithoutRetries(c.ctx) // from now on an error would cut the response
 	return nil
 }
 
@@ -199,7 +200,7 @@ func (c *Content) Seek(off int64, whence int) (int64, error) {
 		return 0, fsapi.Errorf(fsapi.Invalid, "seek to %d", off)
 	}
 	if off != c.off {
-		c.off, c.read = off, nil
+		c.off, c.unread = off, nil
 	}
 	return off, nil
 }

@@ -9,19 +9,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Copier copies trees. Within a volume the copies share the content of files.
+// Copier copies files and trees on the server. Within a volume, copies share their data with the source. Each
+// file is copied in one consistent version, but a tree is not a snapshot.
 type Copier struct {
 	Cred     *fsapi.Cred
 	From, To vfs.FS
-	Flat     bool // directories without what is in them
+	Flat     bool // copy directories without their entries
 	Move     bool // the source is deleted afterwards, so a file that was renamed meanwhile must not be left out
-	Sync     bool // files are durable when they are copied, not only after vfs.FS.Syncfs
+	Sync     bool // sync each file; otherwise the caller must call vfs.FS.Syncfs
 
 	// Admit, unless nil, may refuse the version of a file that is about to be copied.
 	Admit func(*fsapi.Attr) error
 }
 
-// Copy makes name in dir a copy of the entry e of the directory from. The results are those of vfs.ReadEntry.
+// Copy copies the entry e of the directory from to name in dir. The results are those of vfs.ReadEntry.
 func (c *Copier) Copy(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, dir fsapi.Ino, name string) (removed bool, err error) {
 	switch a := &e.Attr; a.Type {
 	case fsapi.TypeRegular:
@@ -49,22 +50,22 @@ func (c *Copier) finish(ctx context.Context, a *fsapi.Attr, made fsapi.Ino) erro
 	return err
 }
 
-// copied reports whether a copy gets an extended attribute. What Strake itself goes by
-// belongs to one file, and what S3 keeps to one bucket or object: its owner, its grants,
-// its policy.
-func copied(name string) bool {
-	return strings.HasPrefix(name, "user.") && !strings.HasPrefix(name, "user.strake.") && !strings.HasPrefix(name, "user.s3.") && name != vfs.RetentionXattr
+// shouldCopyXattr reports whether a copy inherits an extended attribute. Strake's own attributes are specific
+// to one file, and those of S3 (owner, grants, policy) to one bucket or object.
+func shouldCopyXattr(name string) bool {
+	reserved := strings.HasPrefix(name, "user.strake.") || strings.HasPrefix(name, "user.s3.") || name == vfs.RetentionXattr
+	return strings.HasPrefix(name, "user.") && !reserved
 }
 
 func (c *Copier) directory(ctx context.Context, a *fsapi.Attr, dir fsapi.Ino, name string) error {
 	made, err := c.To.Mknod(ctx, c.Cred, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700})
 	if err == nil && !c.Flat {
 		err = EachEntry(ctx, c.From, c.Cred, a.Ino, func(e *fsapi.Dirent) error {
-			if OfS3(e.Name) || vfs.IsUploadTemp(e.Name) { // versions belong to the object that they are of
+			if OfS3(e.Name) || vfs.IsUploadTemp(e.Name) { // old versions stay with the original object
 				return nil
 			}
 			if ctx.Err() != nil {
-				return ended(ctx)
+				return contextError(ctx)
 			}
 			removed, err := c.Copy(ctx, a.Ino, e, made.Ino, e.Name)
 			if removed && !c.Move {
@@ -74,7 +75,7 @@ func (c *Copier) directory(ctx context.Context, a *fsapi.Attr, dir fsapi.Ino, na
 		})
 	}
 	if err == nil {
-		err = CopyXattrs(ctx, c.From, c.Cred, a.Ino, c.To, made.Ino, copied)
+		err = CopyXattrs(ctx, c.From, c.Cred, a.Ino, c.To, made.Ino, shouldCopyXattr)
 	}
 	if err != nil {
 		return err
@@ -84,7 +85,7 @@ func (c *Copier) directory(ctx context.Context, a *fsapi.Attr, dir fsapi.Ino, na
 
 // file copies one version of a file.
 func (c *Copier) file(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, dir fsapi.Ino, name string) (removed bool, err error) {
-	var dst vfs.File // further attempts use it again: the caller may have no right to delete it
+	var dst vfs.File // reused by retries, because the caller may lack the permission to delete it
 	removed, err = vfs.ReadEntry(ctx, c.From, c.Cred, from, e, func(found *fsapi.Attr) error {
 		src, a, err := OpenContent(ctx, c.From, c.Cred, found.Ino, vfs.OpenRead)
 		if err != nil {
@@ -112,10 +113,10 @@ func (c *Copier) file(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, dir 
 	return false, errors.Join(err, dst.Close())
 }
 
-// fill makes an empty file a copy of src, whose attributes a is.
+// fill copies the content and metadata of src, whose attributes are a, to the empty file dst.
 func (c *Copier) fill(ctx context.Context, src vfs.File, a *fsapi.Attr, dst vfs.File) error {
 	// First, because users cannot read the attributes of a file that has been replaced.
-	err := CopyXattrs(ctx, c.From, c.Cred, a.Ino, c.To, dst.Ino(), copied)
+	err := CopyXattrs(ctx, c.From, c.Cred, a.Ino, c.To, dst.Ino(), shouldCopyXattr)
 	if err == nil {
 		err = vfs.CopyContent(ctx, src, 0, dst, 0, a.Size)
 	}
@@ -128,12 +129,12 @@ func (c *Copier) fill(ctx context.Context, src vfs.File, a *fsapi.Attr, dst vfs.
 	return c.finish(ctx, a, dst.Ino())
 }
 
-// OfS3 reports whether a name is one of those under which the S3 door keeps old versions and
-// keys that are no paths. File managers are not shown them, even with a token that reaches them.
+// OfS3 reports whether name is reserved for the S3 door, which uses such names for old versions and for keys
+// that are not valid paths. They are hidden from file managers, even if the credential allows access.
 func OfS3(name string) bool { return strings.HasPrefix(name, ".s3~") }
 
-// EachEntry calls fn for what is in a directory. Entries that go or come meanwhile may be
-// left out.
+// EachEntry calls fn for each entry of dir except "." and "..", and stops at the first error. fn may modify the
+// directory. Entries added or removed during the listing may be missed.
 func EachEntry(ctx context.Context, fs vfs.FS, cred *fsapi.Cred, dir fsapi.Ino, fn func(e *fsapi.Dirent) error) error {
 	const pageSize = 256
 	dh, err := fs.OpenDir(ctx, cred, dir)

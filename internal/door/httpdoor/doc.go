@@ -1,5 +1,5 @@
-// Package httpdoor is what the doors over HTTP have in common.
+// Package httpdoor holds the code that the HTTP-based doors share.
 //
-// It owns: how a server runs and ends, who the client of a request is, the bounds on XML and JSON
-// bodies, the status of an error, the media type of a name, and how a file is sent. It must not know any protocol above HTTP.
+// It runs and stops servers, identifies clients behind proxies, limits XML and JSON bodies, maps errors to
+// statuses and names to media types, and transfers file content. It implements no protocol above HTTP.
 package httpdoor

@@ -15,10 +15,10 @@ import (
 
 // A document is a request body that is read into memory and parsed, unlike the content of a file.
 const (
-	unit        = 16 << 10         // bytes in which memory is counted; the first of a request is free
-	unitTimeout = time.Minute      // for a client to send one unit
-	roomTimeout = 30 * time.Second // for a request to get memory
-	parsers     = 2                // documents larger than a unit that are parsed at a time
+	unit          = 16 << 10         // granularity of accounting in bytes; a request's first unit is free
+	unitTimeout   = time.Minute      // for a client to send one unit
+	memoryTimeout = 30 * time.Second // for a request to get memory
+	parsers       = 2                // documents larger than a unit that are parsed at a time
 
 	maxNesting    = 100      // levels of XML or JSON
 	maxTag        = 64 << 10 // bytes of an XML tag with its attributes
@@ -31,7 +31,7 @@ const (
 // concurrent use.
 type Budget struct {
 	units chan struct{}
-	// overdraft lets one request go beyond the budget, or half-received ones would wait for each other.
+	// overdraft lets one request exceed the budget. Otherwise partly received requests could deadlock.
 	overdraft chan struct{}
 	parsing   chan struct{}
 	transfers *window.Pool // see Borrow
@@ -60,8 +60,8 @@ func (x *exchange) take(ctx context.Context, n int) error {
 		case x.Bodies.overdraft <- struct{}{}:
 			x.overdrawn = true
 		case <-ctx.Done():
-			return ended(ctx)
-		case <-time.After(roomTimeout):
+			return contextError(ctx)
+		case <-time.After(memoryTimeout):
 			return fsapi.Errorf(fsapi.Busy, "the server is receiving too many large requests: try again, or send fewer at a time")
 		}
 	}
@@ -77,28 +77,28 @@ func (x *exchange) release() {
 	}
 }
 
-func ended(ctx context.Context) error {
+func contextError(ctx context.Context) error {
 	return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "the request has ended")
 }
 
-// ReadDocument reads body, which is or decodes that of r, within the server's Budget. Call it
-// after the client was authorized. It fails with fsapi.TooBig beyond most bytes, with fsapi.Busy
-// if no memory becomes free, or with the error of body.
-func ReadDocument(r *http.Request, body io.Reader, most int) ([]byte, error) {
+// ReadDocument reads body into memory, charged to the server's Budget. body is r.Body or a decoder over it.
+// Call it only after authorizing the client. It fails with fsapi.TooBig beyond limit bytes, with fsapi.Busy if
+// no memory becomes free in time, or with the read error.
+func ReadDocument(r *http.Request, body io.Reader, limit int) ([]byte, error) {
 	x := exchangeOf(r.Context())
 	deadline := func(time.Time) error { return nil }
 	if x != nil && r.ContentLength != 0 {
 		deadline = http.NewResponseController(x.w).SetReadDeadline
 	}
-	defer func() { _ = deadline(time.Time{}) }() // a connection that cannot has none
-	size := most + 1
-	if r.ContentLength >= 0 && r.ContentLength < int64(most) {
-		size = int(r.ContentLength) + 1 // so that the end is seen without growing
+	defer func() { _ = deadline(time.Time{}) }() // fails only if deadlines are unsupported
+	size := limit + 1
+	if r.ContentLength >= 0 && r.ContentLength < int64(limit) {
+		size = int(r.ContentLength) + 1 // the extra byte detects io.EOF without growing the buffer
 	}
 	b := make([]byte, 0, min(size, unit))
 	for {
 		if len(b) == cap(b) {
-			next := min(max(2*len(b), unit), most+1)
+			next := min(max(2*len(b), unit), limit+1)
 			if len(b) < size {
 				next = min(next, size)
 			}
@@ -108,13 +108,13 @@ func ReadDocument(r *http.Request, body io.Reader, most int) ([]byte, error) {
 			b = append(make([]byte, 0, next), b...)
 		}
 		_ = deadline(time.Now().Add(unitTimeout))
-		if len(b) > 0 && r.Context().Err() != nil { // this deadline may have replaced one that was to end the request
-			return nil, ended(r.Context())
+		if len(b) > 0 && r.Context().Err() != nil { // the new deadline may have overwritten that of AbortOnRevoke
+			return nil, contextError(r.Context())
 		}
 		n, err := Fill(body, b[len(b):min(cap(b), len(b)+unit)])
 		switch b = b[:len(b)+n]; {
-		case len(b) > most:
-			return nil, fsapi.Errorf(fsapi.TooBig, "the body has more than %d bytes", most)
+		case len(b) > limit:
+			return nil, fsapi.Errorf(fsapi.TooBig, "the body has more than %d bytes", limit)
 		case errors.Is(err, io.EOF):
 			return b, nil
 		case err != nil:
@@ -123,15 +123,15 @@ func ReadDocument(r *http.Request, body io.Reader, most int) ([]byte, error) {
 	}
 }
 
-// inTurn runs check and then parse. A parser needs several times the size of its document, so
-// large ones wait for a turn.
-func inTurn(ctx context.Context, size int, check, parse func() error) error {
+// parseLimited runs check and then parse. Parsing needs several times the document's size in memory, so only a
+// few large documents are parsed at a time.
+func parseLimited(ctx context.Context, size int, check, parse func() error) error {
 	if x := exchangeOf(ctx); size > unit && x != nil && x.Bodies != nil {
 		select {
 		case x.Bodies.parsing <- struct{}{}:
 			defer func() { <-x.Bodies.parsing }()
 		case <-ctx.Done():
-			return ended(ctx)
+			return contextError(ctx)
 		}
 	}
 	if err := check(); err != nil {
@@ -140,10 +140,11 @@ func inTurn(ctx context.Context, size int, check, parse func() error) error {
 	return parse()
 }
 
-// ParseXML calls parse, which decodes b, unless b is nested too deeply, has a huge tag, or has
-// more than maxNodes elements and attributes: fsapi.Invalid. Syntax errors are left to parse.
+// ParseXML checks b against the limits and then calls parse, which decodes it. It returns fsapi.Invalid if b is
+// nested too deeply, has a huge tag, or has more than maxNodes elements and attributes. Syntax errors are left
+// to parse.
 func ParseXML(ctx context.Context, b []byte, maxNodes int, parse func() error) error {
-	return inTurn(ctx, len(b), func() error { return checkXML(b, maxNodes) }, parse)
+	return parseLimited(ctx, len(b), func() error { return checkXML(b, maxNodes) }, parse)
 }
 
 func checkXML(b []byte, maxNodes int) error {
@@ -154,7 +155,7 @@ func checkXML(b []byte, maxNodes int) error {
 		}
 		t, err := d.RawToken()
 		if err != nil {
-			return nil //nolint:nilerr // the end, or where the parser stops too
+			return nil //nolint:nilerr // io.EOF, or a syntax error that parse will report
 		}
 		switch t := t.(type) {
 		case xml.StartElement:
@@ -192,9 +193,10 @@ func hugeTag(b []byte) bool {
 	return true
 }
 
-// ParseJSON is ParseXML for JSON, where the three bytes of "{}," can become a struct of hundreds.
+// ParseJSON is like ParseXML for JSON. It limits the number of values, because the three bytes "{}," can decode
+// to a struct of hundreds of bytes.
 func ParseJSON(ctx context.Context, b []byte, parse func() error) error {
-	return inTurn(ctx, len(b), func() error { return checkJSON(b) }, parse)
+	return parseLimited(ctx, len(b), func() error { return checkJSON(b) }, parse)
 }
 
 func checkJSON(b []byte) error {
@@ -218,7 +220,8 @@ func checkJSON(b []byte) error {
 		}
 	}
 	if containers > maxContainers || values > maxValues {
-		return fsapi.Errorf(fsapi.Invalid, "the JSON has more than %d objects and arrays, or more than %d values: split the request", maxContainers, maxValues)
+		return fsapi.Errorf(fsapi.Invalid,
+			"the JSON has more than %d objects and arrays, or more than %d values: split the request", maxContainers, maxValues)
 	}
 	return nil
 }

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// ErrorLog is Options.Log for a log that gets the lines of net/http at a level. A client that hangs up during the TLS
-// handshake is at slog.LevelDebug: health checks do so, and so does a client that asks all nodes and takes the first.
+// ErrorLog returns a logger for Options.Log that forwards the messages of net/http at the given level. A
+// disconnect during the TLS handshake is logged at slog.LevelDebug, because it is normal for health checks and
+// for clients that dial all nodes and keep the first connection.
 func ErrorLog(to *slog.Logger, level slog.Level) *log.Logger {
 	return log.New(errorLog{to, level}, "", 0)
 }
@@ -33,7 +34,7 @@ func (l errorLog) Write(p []byte) (int, error) {
 			level = slog.LevelDebug
 		}
 	}
-	// The address is not in the message, so that a log can tell that the message repeats itself.
+	// The address is an attribute, so that the log handler can recognize repeats of the message.
 	l.to.Log(context.Background(), level, "http: TLS handshake error", "from", from, "err", why)
 	return len(p), nil
 }

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// MediaType is the Content-Type of a file, judged by its name alone; "" if the name says nothing.
-// Common types come from a table of its own, so that all doors and all nodes agree, also in a container
-// without /etc/mime.types. The machine's table adds the others.
+// MediaType returns the Content-Type for a file name's extension, or "" if it is unknown. Common types come
+// from a built-in table, so that all doors and nodes agree, even in a container without /etc/mime.types. The
+// system's table supplies the others.
 func MediaType(name string) string {
 	ext := strings.ToLower(path.Ext(name))
 	if ext == "" {

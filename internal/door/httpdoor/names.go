@@ -6,20 +6,21 @@ import (
 	"strings"
 )
 
-// Names are the host names of a server, for Network.IsOwn.
+// Names is the set of host names under which a server may be addressed. KnownHost uses it, through
+// Network.IsOwn, to prevent DNS rebinding.
 type Names struct {
 	exact   []string
-	domains []string // in which a short name is still this machine's
+	domains []string // local domains, which may be appended to a short name
 }
 
-// NewNames takes the configured names, of which "*" stands for all, and adds what the files hosts
-// and resolv.conf in etc say about the machine called hostname. Missing files add nothing.
+// NewNames returns the configured names, where "*" matches any, plus hostname, its aliases in the file hosts,
+// and the search domains in resolv.conf. It reads both files from etc, and ignores missing ones.
 func NewNames(etc fs.FS, hostname string, configured []string) *Names {
 	hostname = strings.ToLower(hostname)
 	short, _, _ := strings.Cut(hostname, ".")
 	n := &Names{
 		exact:   append([]string{hostname, short, "localhost"}, configured...),
-		domains: []string{"local", "localdomain", "lan", "home.arpa", "internal"}, // nobody can register these
+		domains: []string{"local", "localdomain", "lan", "home.arpa", "internal"}, // not publicly registrable
 	}
 	for _, words := range wordsOf(etc, "hosts") {
 		if slices.Contains(words, hostname) || slices.Contains(words, short) {
@@ -48,8 +49,7 @@ func wordsOf(etc fs.FS, file string) (lines [][]string) {
 	return lines
 }
 
-// Has reports whether a name is one of n or of others, such as the nodes of the cluster, alone or
-// in a local domain.
+// Has reports whether name, with or without a local domain, is in n or in others, such as the cluster's nodes.
 func (n *Names) Has(name string, others []string) bool {
 	short, domain, _ := strings.Cut(name, ".")
 	local := slices.Contains(n.domains, domain)

@@ -11,30 +11,32 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Network is what the HTTP doors of one server share. It is not changed once it is in use.
+// Network holds the settings and the budget that a server's HTTP doors share. Do not modify it once in use.
 type Network struct {
-	// Proxies are the addresses whose X-Forwarded-For and X-Forwarded-Proto are believed.
+	// Proxies lists the addresses whose X-Forwarded-For and X-Forwarded-Proto headers are trusted.
 	Proxies []netip.Prefix
-	// IsOwn reports whether a host name, in lower case, is one of this server's. nil: none is.
+	// IsOwn reports whether a lower-case host name belongs to this server. If it is nil, no name does.
 	IsOwn func(name string) bool
-	// Bodies bounds the memory of request bodies. nil: only each single one is bounded.
+	// Bodies bounds the total memory of request bodies. If it is nil, only the per-request limits apply.
 	Bodies *Budget
 }
 
-// Listener is a listener that tells Serve its Network.
+// Listener is a net.Listener with additional configuration for Serve.
 type Listener struct {
 	net.Listener
 	Network *Network
-	// Passed, if set, brings the connections of PassOn from trusted servers. Serve owns it.
+	// Passed, if set, accepts the connections on which trusted nodes forward requests with LeaderProxy. Serve
+	// takes ownership of it.
 	Passed net.Listener
-	// Front, if set, makes the handler of a server that answers only the requests for which anywhere holds.
+	// Front is set on a node that is not the leader. It wraps the door's handler, which then serves only the
+	// requests for which anywhere returns true.
 	Front func(own http.Handler, anywhere func(*http.Request) bool) http.Handler
 }
 
 // Close implements net.Listener.
 func (l Listener) Close() error {
 	if l.Passed != nil {
-		_ = l.Passed.Close() // a gate, whose Close cannot fail
+		_ = l.Passed.Close() // an in-process listener, whose Close cannot fail
 	}
 	return l.Listener.Close()
 }
@@ -43,7 +45,7 @@ func (l Listener) Close() error {
 // apply to it, since 127.0.0.1 there is not 127.0.0.1 here.
 type Forwarded interface{ Proxies() []netip.Prefix }
 
-// proxiesKey is where a connection's context has its trusted proxies.
+// proxiesKey is the context key for a connection's trusted proxies.
 type proxiesKey struct{}
 
 func (n *Network) withProxies(ctx context.Context, c net.Conn) context.Context {
@@ -68,20 +70,21 @@ type exchange struct {
 
 type exchangeKey struct{}
 
-// exchangeOf is nil for a handler that runs without Serve.
+// exchangeOf returns the request's exchange, or nil for a handler that runs without Serve.
 func exchangeOf(ctx context.Context) *exchange {
 	x, _ := ctx.Value(exchangeKey{}).(*exchange)
 	return x
 }
 
-// handler gives next requests that name their real client, also in RemoteAddr and vfs.Caller.
+// handler attaches an exchange to each request. For a request from a trusted proxy, it also puts the original
+// client into Peer, RemoteAddr and vfs.Caller.
 func (n *Network) handler(door string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		x := &exchange{Network: n, w: w}
 		defer x.release()
 		ctx, remote := context.WithValue(r.Context(), exchangeKey{}, x), r.RemoteAddr
 		if proxies, ok := ctx.Value(proxiesKey{}).([]netip.Prefix); ok {
-			if from, secure, ok := behind(proxies, r); ok {
+			if from, secure, ok := clientBehindProxy(proxies, r); ok {
 				at := netip.AddrPortFrom(from, 0)
 				ctx = context.WithValue(ctx, peerKey{}, Peer{Address: from.String(), TLS: secure})
 				ctx, remote = vfs.WithCaller(ctx, vfs.Caller{Door: door, Address: vfs.AddressOf(at)}), at.String()
@@ -99,10 +102,10 @@ func Trusts(proxies []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(proxies, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// behind finds the client of a request that comes from a trusted proxy. Each proxy appends the
-// address it saw, so the list is read from its end: what precedes the first untrusted address was
-// written by the client.
-func behind(proxies []netip.Prefix, r *http.Request) (from netip.Addr, secure, ok bool) {
+// clientBehindProxy returns the original client of a request from a trusted proxy. Each proxy appends its peer
+// to X-Forwarded-For, so the list is read backwards up to the first untrusted address. Earlier entries could be
+// forged by the client.
+func clientBehindProxy(proxies []netip.Prefix, r *http.Request) (from netip.Addr, secure, ok bool) {
 	peer, err := netip.ParseAddrPort(r.RemoteAddr)
 	if err != nil || !Trusts(proxies, peer.Addr()) {
 		return from, false, false
@@ -129,8 +132,8 @@ func cutLast(list string) (rest, last string) {
 	return list[:max(i, 0)], strings.TrimSpace(list[i+1:])
 }
 
-// parseHop reads an address with or without a port. Anything else is 0.0.0.0, and not the proxy's
-// own address, which may have more rights.
+// parseHop parses an address with an optional port. Invalid text yields 0.0.0.0 rather than the proxy's own
+// address, which may be more privileged.
 func parseHop(text string) netip.Addr {
 	a, err := netip.ParseAddr(text)
 	if err != nil {
@@ -143,10 +146,9 @@ func parseHop(text string) netip.Addr {
 	return a.Unmap().WithZone("")
 }
 
-// KnownHost reports whether a request names this server in its Host header. Routes without
-// credentials ask before they tell anything: a web page can point a name of its own at this
-// server's address and then read the answers (DNS rebinding). It cannot do so with an address, or
-// with a name without a dot.
+// KnownHost reports whether the Host header names this server. Unauthenticated routes must check it, because a
+// web page can point its own domain at this server's address and read the responses (DNS rebinding). IP
+// addresses and names without a dot cannot be used that way, and are always accepted.
 func KnownHost(r *http.Request) bool {
 	name := r.Host
 	if host, _, err := net.SplitHostPort(name); err == nil {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Probe is a health check at the S3 door, at the paths that set-ups for MinIO ask.
+// Probe identifies one of the S3 door's MinIO-compatible health checks.
 type Probe string
 
 // The probes.
@@ -15,15 +15,15 @@ const (
 	ProbeLive        Probe = "live"         // the process answers
 	ProbeReady       Probe = "ready"        // this node can serve clients
 	ProbeRead        Probe = "cluster/read" // all data can be read
-	ProbeWrite       Probe = "cluster"      // and changes are taken
-	ProbeMaintenance Probe = "maintenance"  // that stays so if this node stops
+	ProbeWrite       Probe = "cluster"      // all data can be read, and writes are accepted
+	ProbeMaintenance Probe = "maintenance"  // the cluster would stay healthy without this node
 )
 
 // ProbePath begins the path of every probe.
 const ProbePath = "/minio/health/"
 
-// ProbeOf returns the probe that a request is. A signed request is none, and neither is one for a host below one of
-// domains: it is about an object.
+// ProbeOf returns the probe that r asks for, or NoProbe. Signed requests, and virtual-hosted requests to a
+// subdomain of domains, address S3 objects and are never probes.
 func ProbeOf(r *http.Request, domains ...[]string) Probe {
 	name, ok := strings.CutPrefix(r.URL.Path, ProbePath)
 	if !ok || r.Method != http.MethodGet && r.Method != http.MethodHead || r.Header.Get("Authorization") != "" {
@@ -59,7 +59,7 @@ func isBelow(host string, domains [][]string) bool {
 	return false
 }
 
-// Status is the HTTP status for a probe that has passed or failed. ProbeLive always passes.
+// Status returns the HTTP status for the probe's result. ProbeLive always passes.
 func (p Probe) Status(passed bool) int {
 	switch {
 	case passed || p == ProbeLive:
@@ -70,7 +70,7 @@ func (p Probe) Status(passed bool) int {
 	return http.StatusServiceUnavailable
 }
 
-// Answer answers a probe. It gives no cause, since anybody may ask.
+// Answer sends the probe's result. It gives no cause, because probes are unauthenticated.
 func (p Probe) Answer(w http.ResponseWriter, passed bool) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(p.Status(passed))

@@ -10,8 +10,8 @@ import (
 	"net/http"
 )
 
-// redirectListener is a listener for TLS that sends browsers without TLS to https:// on the same port. Bookmarks
-// and open pages then survive the change of tls.mode.
+// redirectListener sits below TLS, and redirects browsers that speak plain HTTP to https:// on the same port.
+// Bookmarks and open pages thus survive a change of tls.mode.
 type redirectListener struct{ net.Listener }
 
 // Accept implements net.Listener.
@@ -23,7 +23,7 @@ func (l redirectListener) Accept() (net.Conn, error) {
 	return &redirectConn{Conn: c}, nil
 }
 
-// redirectConn looks at the first bytes of a connection.
+// redirectConn detects plain HTTP in the first bytes of a connection.
 type redirectConn struct {
 	net.Conn
 	begun bool // only Read uses it
@@ -47,13 +47,15 @@ func (c *redirectConn) Read(p []byte) (int, error) {
 		if _, _, err := net.SplitHostPort(host); err != nil {
 			host += ":80"
 		}
-		// Not a permanent one, as TLS may be turned off again. The client may have gone.
-		_, _ = fmt.Fprintf(c.Conn, "HTTP/1.1 307 Temporary Redirect\r\nLocation: https://%s/\r\nCache-Control: no-store\r\nContent-Length: 0\r\nConnection: close\r\n\r\n", host)
+		// The redirect is temporary, as TLS may be turned off again. A write error means that the client has
+		// left.
+		_, _ = fmt.Fprintf(c.Conn, "HTTP/1.1 307 Temporary Redirect\r\nLocation: https://%s/\r\n"+
+			"Cache-Control: no-store\r\nContent-Length: 0\r\nConnection: close\r\n\r\n", host)
 	}
 	return 0, io.EOF
 }
 
-// Accepted returns the connection as the listener of a Server has yielded it, without TLS.
+// Accepted strips the TLS and redirect wrappers from c, and returns the connection that the listener accepted.
 func Accepted(c net.Conn) net.Conn {
 	if t, ok := c.(*tls.Conn); ok {
 		c = t.NetConn()

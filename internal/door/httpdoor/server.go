@@ -15,34 +15,34 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Options of Serve.
+// Options configures Serve.
 type Options struct {
 	Protocol string // for errors
-	Door     string // as vfs.Caller has it
+	Door     string // for vfs.Caller
 	Handler  http.Handler
-	TLS      *tls.Config // nil: none. The server owns it from then on
-	Log      *log.Logger // of net/http, for what no handler sees
+	TLS      *tls.Config // nil for plain HTTP; the server takes ownership
+	Log      *log.Logger // for errors within net/http
 	// MaxHeader bounds the header of a request, in bytes; 0: http.DefaultMaxHeaderBytes.
 	MaxHeader int
-	// AllOptions has the handler answer OPTIONS *, too.
+	// AllOptions passes "OPTIONS *" to Handler; otherwise net/http answers it.
 	AllOptions bool
-	// Anywhere reports whether a node that does not lead can answer a request; needed with Listener.Front.
+	// Anywhere reports whether a node other than the leader can serve a request. Listener.Front requires it.
 	Anywhere func(*http.Request) bool
-	// Browsers has a server with TLS redirect those who ask for / without it.
+	// Browsers makes a TLS server redirect plain HTTP requests for / to https.
 	Browsers bool
 }
 
-// Server answers requests on a listener and ends with Shutdown.
+// Server is a running HTTP server. Stop it with Shutdown.
 type Server struct {
 	protocol string
 	http     *http.Server
 	cancel   context.CancelFunc // ends the contexts of requests
 	done     chan error
-	passed   *Server      // of Listener.Passed; nil: there is none
+	passed   *Server      // serves Listener.Passed; may be nil
 	open     atomic.Int64 // connections
 }
 
-// Connections is the number of clients that are connected now, without those of Listener.Passed.
+// Connections returns the number of open connections, excluding those of Listener.Passed.
 func (s *Server) Connections() int { return int(s.open.Load()) }
 
 func (s *Server) count(_ net.Conn, state http.ConnState) {
@@ -55,8 +55,7 @@ func (s *Server) count(_ net.Conn, state http.ConnState) {
 	}
 }
 
-// Serve answers on l until Shutdown, at whose beginning the contexts of all requests end. It
-// owns l, which may be a Listener, one goroutine and the connections' ones.
+// Serve takes ownership of l, which may be a Listener, and serves it in the background until Shutdown.
 func Serve(l net.Listener, o Options) *Server {
 	o.Handler = limitWaits(o.Handler)
 	own, ok := l.(Listener)
@@ -107,20 +106,20 @@ func serveOne(l net.Listener, network *Network, o Options) *Server {
 	return s
 }
 
-// Retire stops listening and takes no more requests, but leaves those under way alone. Shutdown
-// must follow.
+// Retire closes the listener and refuses new requests, but lets those in flight continue. The caller must still
+// call Shutdown.
 func (s *Server) Retire() {
 	if s.passed != nil {
 		s.passed.Retire()
 	}
 	now, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = s.http.Shutdown(now) // it reports the requests that go on
-	s.done <- <-s.done       // the port is free when Serve has returned
+	_ = s.http.Shutdown(now) // the error only means that requests are still running
+	s.done <- <-s.done       // wait until the port is free, and put the result back for Shutdown
 }
 
-// Shutdown stops listening, lets running requests end within ctx and returns when nothing is
-// left. It is called once. fsapi.IO: the listener had failed before.
+// Shutdown closes the listener, cancels the contexts of all requests, and waits for them. When ctx is done it
+// closes the remaining connections. It returns fsapi.IO if the listener had failed earlier. Call it only once.
 func (s *Server) Shutdown(ctx context.Context) error {
 	if s.passed == nil {
 		return s.shutdown(ctx)
@@ -133,7 +132,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 func (s *Server) shutdown(ctx context.Context) error {
 	s.http.RegisterOnShutdown(s.cancel)
 	if err := s.http.Shutdown(ctx); err != nil {
-		_ = s.http.Close() // cuts what would not end; Serve's result follows
+		_ = s.http.Close() // closes the remaining connections
 	}
 	if err := <-s.done; !errors.Is(err, http.ErrServerClosed) {
 		return fsapi.Wrap(fsapi.IO, err, "serve "+s.protocol)

@@ -9,10 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// RetryAfter is the header Retry-After of a response during an outage, in seconds.
+// RetryAfter is the value of the Retry-After header during an outage, in seconds.
 const RetryAfter = "5"
 
-// StatusOf is the HTTP status of an error. For an outage that is 503, and it sets Retry-After in h.
+// StatusOf returns the HTTP status for err. For an outage it returns 503 and sets Retry-After in h.
 func StatusOf(h http.Header, err error) int {
 	if errors.Is(err, fsapi.CodeOutage) {
 		h.Set("Retry-After", RetryAfter)
@@ -21,7 +21,7 @@ func StatusOf(h http.Header, err error) int {
 	return Status(fsapi.KindOf(err))
 }
 
-// limitWaits has requests fail soon during an outage, unless they ask to wait.
+// limitWaits makes requests fail quickly during an outage, unless they carry api.WaitHeader.
 func limitWaits(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(api.WaitHeader) == "" {
@@ -31,12 +31,13 @@ func limitWaits(h http.Handler) http.Handler {
 	})
 }
 
-// Status is the HTTP status (RFC 9110) of an error kind.
+// Status returns the HTTP status (RFC 9110) for an error kind.
 func Status(k fsapi.Kind) int {
 	switch k {
 	case fsapi.NotExist, fsapi.NoAttr, fsapi.Stale:
 		return http.StatusNotFound
-	case fsapi.Exist, fsapi.NotEmpty, fsapi.NotDir, fsapi.IsDir, fsapi.Busy, fsapi.CrossDevice, fsapi.TooManyLinks, fsapi.Conflict, fsapi.WouldBlock, fsapi.Deadlock, fsapi.Loop, fsapi.Archived:
+	case fsapi.Exist, fsapi.NotEmpty, fsapi.NotDir, fsapi.IsDir, fsapi.Busy, fsapi.CrossDevice, fsapi.TooManyLinks,
+		fsapi.Conflict, fsapi.WouldBlock, fsapi.Deadlock, fsapi.Loop, fsapi.Archived:
 		return http.StatusConflict
 	case fsapi.Access, fsapi.NotPermitted, fsapi.ReadOnly, fsapi.Immutable:
 		return http.StatusForbidden
@@ -59,7 +60,7 @@ func Status(k fsapi.Kind) int {
 	case fsapi.Closed, fsapi.Fenced:
 		return http.StatusServiceUnavailable
 	case fsapi.Interrupted:
-		return 499 // the client went away
+		return 499 // nginx's "client closed request"
 	case fsapi.Other, fsapi.Corrupt, fsapi.IO, fsapi.Lost:
 	}
 	return http.StatusInternalServerError

@@ -15,10 +15,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Zip writes a directory with all files and directories in it, below the name top. Symlinks and
-// special files are left out, as a zip file says nothing of them that all programs know, and so
-// is what the server shows of itself. What is in it is not compressed: most that people keep is
-// already.
+// Zip streams the tree at dir as a zip archive whose root directory is named top. It omits symlinks and special
+// files, which zip cannot represent portably, as well as virtual files, temporary files, and entries that the
+// caller may not read. Entries are not compressed, because most user data already is.
 func Zip(ctx context.Context, w io.Writer, fs vfs.FS, cred *fsapi.Cred, dir fsapi.Ino, top string) error {
 	z := &zipper{ctx: ctx, out: zip.NewWriter(w), fs: fs, cred: cred, top: dir}
 	a, err := fs.Getattr(ctx, dir)
@@ -62,19 +61,18 @@ type zipper struct {
 	top  fsapi.Ino
 }
 
-// Own reports whether an inode is one with which the server shows something of itself, such as
-// .strake, and not one that users made.
+// Own reports whether ino is a virtual inode that the server synthesizes, such as .strake.
 func Own(ino fsapi.Ino) bool { return ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno }
 
 // Temporary reports whether a name is that of an upload or a copy that is still being written.
 func Temporary(name string) bool { return strings.HasPrefix(name, fsapi.TempPrefix) }
 
-// create adds an entry. Names have slashes between them and no backslashes (APPNOTE.TXT,
-// 4.4.17.1), which Windows would take for more of them. With a mode it is an entry of Unix,
-// where names that are not UTF-8 are kept as they are.
+// create adds an entry. Backslashes are replaced, because Windows would treat them as separators (APPNOTE.TXT,
+// 4.4.17.1). Setting a mode marks the entry as made on Unix, so that extractors preserve names that are not
+// UTF-8.
 func (z *zipper) create(a *fsapi.Attr, path string) (io.Writer, error) {
 	if z.ctx.Err() != nil {
-		return nil, ended(z.ctx)
+		return nil, contextError(z.ctx)
 	}
 	if len(path) > math.MaxUint16 {
 		return nil, fsapi.Errorf(fsapi.NameTooLong, "a path in a zip file has at most %d bytes: download a directory further down", math.MaxUint16)
@@ -94,8 +92,9 @@ func (z *zipper) create(a *fsapi.Attr, path string) (io.Writer, error) {
 // directory adds a tree. path ends in a slash.
 func (z *zipper) directory(a *fsapi.Attr, path string) error {
 	d, err := z.fs.OpenDir(z.ctx, z.cred, a.Ino)
-	denied := func(err error) bool { return a.Ino != z.top && fsapi.KindOf(err) == fsapi.Access } // left out, as such files are
-	if fsapi.KindOf(err) == fsapi.Stale || denied(err) {                                          // Stale: removed meanwhile
+	// Unreadable subdirectories are omitted, like unreadable files.
+	denied := func(err error) bool { return a.Ino != z.top && fsapi.KindOf(err) == fsapi.Access }
+	if fsapi.KindOf(err) == fsapi.Stale || denied(err) { // Stale: removed meanwhile
 		return nil
 	}
 	if err != nil {
@@ -128,7 +127,7 @@ func (z *zipper) entry(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
 	return nil
 }
 
-// file adds one version of a file, unless it has been removed or is not for this reader.
+// file adds one consistent version of a file, unless it has been removed or the caller may not read it.
 func (z *zipper) file(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
 	var failed error // after the entry was begun
 	removed, err := vfs.ReadEntry(z.ctx, z.fs, z.cred, dir, e, func(found *fsapi.Attr) error {
@@ -136,10 +135,10 @@ func (z *zipper) file(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
 		if err != nil {
 			return err
 		}
-		defer func() { _ = f.Close() }() // reading said what went wrong
+		defer func() { _ = f.Close() }() // the file was only read
 		content := NewContent(vfs.WithoutRetries(z.ctx), f, a.Size)
-		if a.Size > 0 { // while another version can still be taken
-			if err := content.next(piece); err != nil {
+		if a.Size > 0 { // read before writing the header, while a retry with a newer version is still possible
+			if err := content.refill(localReadSize); err != nil {
 				return err
 			}
 		}

@@ -13,24 +13,25 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// claimTime is how long a client waits for a device that another has.
-const claimTime = 2 * time.Second
+// lockTimeout is how long a client waits for a device that another client has locked.
+const lockTimeout = 2 * time.Second
 
-// attached is an open device.
-type attached struct {
-	fs      vfs.FS
-	file    vfs.File
-	attr    fsapi.Attr // when it was opened
-	export  nbd.Export
-	about   string
-	status  bool // the client may ask for the state of blocks
-	durable bool // all changes are, before they are answered
-	// shared is durable for a device that is attached at another node, too. A flush there could not tell what this node lost.
+// openDevice is a device file that one connection has opened.
+type openDevice struct {
+	fs          vfs.FS
+	file        vfs.File
+	attr        fsapi.Attr // when it was opened
+	export      nbd.Export
+	description string
+	status      bool // the client has negotiated base:allocation for this export
+	durable     bool // sync every change before replying
+	// shared has the effect of durable, and is set once the device is also attached through another node. A
+	// flush on that node could not detect that this node had lost buffered writes.
 	shared atomic.Bool
 }
 
-// look opens a device without claiming it.
-func (c *conn) look(export string) (*attached, error) {
+// openUnlocked opens an export without locking it, for the options that only query it.
+func (c *conn) openUnlocked(export string) (*openDevice, error) {
 	t, err := parseTarget(export, c.d.o.Exclusive)
 	if err != nil {
 		return nil, err
@@ -38,8 +39,8 @@ func (c *conn) look(export string) (*attached, error) {
 	return c.open(c.ctx, t)
 }
 
-// attach opens a device and claims it.
-func (c *conn) attach(export string) (*attached, error) {
+// attach opens and locks an export for the transmission phase.
+func (c *conn) attach(export string) (*openDevice, error) {
 	t, err := parseTarget(export, c.d.o.Exclusive)
 	if err != nil {
 		return nil, err
@@ -49,30 +50,30 @@ func (c *conn) attach(export string) (*attached, error) {
 		return nil, err
 	}
 	if c.d.o.Writers != nil && dev.export.Flags&nbd.ReadOnly == 0 {
-		err = c.arrive(dev, t) // first: it frees the claim of a connection that its client has left
+		err = c.registerWriter(dev, t) // before locking: this releases the lock of a connection that the client has abandoned
 	}
 	if err == nil {
-		err = c.claim(dev, t)
+		err = c.lockDevice(dev, t)
 	}
 	if err != nil {
 		return nil, errors.Join(err, dev.file.Close())
 	}
-	c.uses(strings.TrimPrefix(t.volume+"/"+t.name, "/"))
+	c.setDeviceName(strings.TrimPrefix(t.volume+"/"+t.name, "/"))
 	dev.status = c.hasContext && c.contextOf == export
 	return dev, nil
 }
 
-// claim takes the flock of a device, which other doors see. A client that lost its
-// connection may be back before the old one has ended, and is given claimTime.
-func (c *conn) claim(dev *attached, t target) error {
+// lockDevice takes an flock on the device file, which other doors also see. It waits for up to lockTimeout,
+// because a client may reconnect before its old connection has been closed.
+func (c *conn) lockDevice(dev *openDevice, t target) error {
 	f := dev.file
 	typ := vfs.LockRead
 	if t.exclusive && dev.export.Flags&nbd.ReadOnly == 0 {
 		typ = vfs.LockWrite
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, claimTime)
+	ctx, cancel := context.WithTimeout(c.ctx, lockTimeout)
 	defer cancel()
-	err := f.SetLock(ctx, everything(c.ID, typ), true)
+	err := f.SetLock(ctx, wholeFile(c.ID, typ), true)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fsapi.Errorf(fsapi.Busy, "device %s is in use by another client", t.name)
 	}
@@ -86,22 +87,26 @@ func (c *conn) claim(dev *attached, t target) error {
 	return err
 }
 
-// open opens a device, for reading only where it cannot be written.
-func (c *conn) open(ctx context.Context, t target) (*attached, error) {
+// open opens a device, or a snapshot of one. It falls back to read-only if the file cannot be written.
+func (c *conn) open(ctx context.Context, t target) (*openDevice, error) {
 	fs, volume, err := c.d.o.Volumes.Volume(t.volume)
 	if err != nil {
 		return nil, err
 	}
 	_, a, err := find(ctx, fs, t.name)
 	if errors.Is(err, fsapi.NotExist) {
-		if past, pastErr := findPast(ctx, fs, t.name); pastErr == nil {
-			a, err = past, nil
+		if snap, snapErr := findInSnapshot(ctx, fs, t.name); snapErr == nil {
+			a, err = snap, nil
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	dev := &attached{fs: fs, attr: a, durable: t.durable, about: fmt.Sprintf("%s/%s of volume %s", Dir, t.name, volume), export: nbd.Export{Size: uint64(a.Size), Flags: c.flags(t)}}
+	dev := &openDevice{
+		fs: fs, attr: a, durable: t.durable,
+		description: fmt.Sprintf("%s/%s of volume %s", Dir, t.name, volume),
+		export:      nbd.Export{Size: uint64(a.Size), Flags: c.flags(t)},
+	}
 	if !t.readOnly && a.Mode&0o222 != 0 {
 		dev.file, err = fs.Open(ctx, cred, a.Ino, vfs.OpenRead|vfs.OpenWrite|vfs.OpenNoAtime)
 		if !errors.Is(err, fsapi.ReadOnly) && !errors.Is(err, fsapi.Immutable) {
@@ -113,7 +118,7 @@ func (c *conn) open(ctx context.Context, t target) (*attached, error) {
 	return dev, err
 }
 
-// flags say what a device can do.
+// flags returns the transmission flags to advertise for t.
 func (c *conn) flags(t target) nbd.ExportFlags {
 	f := nbd.HasFlags | nbd.SendFlush | nbd.SendFUA | nbd.SendTrim | nbd.SendWriteZeroes | nbd.SendFastZero | nbd.SendCache
 	if c.structured {

@@ -4,15 +4,15 @@ import "slices"
 
 // Client is a connection to the door.
 type Client struct {
-	Addr   string // HOST:PORT; empty: it came by a socket in the file system
-	Device string // that it has attached; empty: none yet
+	Addr   string // HOST:PORT; empty for a Unix socket
+	Device string // the attached device; empty during the handshake
 }
 
-// Clients are the connections there are now, sorted.
+// Clients returns the open connections, sorted by device and address.
 func (d *Door) Clients() []Client {
 	var out []Client
 	for _, c := range d.net.All() {
-		cl := Client{Device: c.used()}
+		cl := Client{Device: c.deviceName()}
 		if c.Client.IsValid() {
 			cl.Addr = c.Client.String()
 		}
@@ -22,14 +22,14 @@ func (d *Door) Clients() []Client {
 	return out
 }
 
-// uses keeps the name of the device that a connection has attached.
-func (c *conn) uses(device string) {
+// setDeviceName records the attached device for Clients and for logs.
+func (c *conn) setDeviceName(device string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.device = device
 }
 
-func (c *conn) used() string {
+func (c *conn) deviceName() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.device

@@ -12,63 +12,61 @@ import (
 )
 
 const (
-	// trimUnit is what trims are rounded to: less gives no space back, and would cut
-	// stored chunks up.
+	// trimUnit is the alignment of trims in bytes. A smaller trim frees no space and fragments stored chunks.
 	trimUnit = 4096
-	// zeroMin is from where on zeros are a hole. Fewer are written like other data,
-	// which takes no transaction of its own, and no room once compressed.
+	// zeroMin is the smallest CmdWriteZeroes, in bytes, that punches a hole. Smaller ranges are written as
+	// data, which needs no separate transaction and compresses to almost nothing.
 	zeroMin = 64 << 10
-	// allocateMost is how much of a disk one call changes. vfs lets nobody else use the file
-	// meanwhile, and a kernel trims 4 GiB at once.
-	allocateMost = 32 << 20
-	// maxExtents is how many extents one answer tells of, and extentBytes what they take
-	// in memory while it is made.
+	// maxAllocate limits the bytes of one Allocate call. vfs blocks all other I/O on the file during the call,
+	// and a kernel trims 4 GiB at once.
+	maxAllocate = 32 << 20
+	// maxExtents limits the extents in a block status reply. extentBytes is the memory needed to build one.
 	maxExtents  = 1024
 	extentBytes = 2*8*maxExtents + 64
 )
 
-// command is how requests of one type are served.
+// command describes how to validate and run one request type.
 type command struct {
 	flags   nbd.CommandFlags // allowed, besides FlagFUA, which is allowed everywhere
 	writes  bool
-	payload bool // it moves Length bytes, and has a piece for them
-	piece   int  // bytes of the piece that it has otherwise; 0: none
+	payload bool // the command transfers Length bytes and needs a buffer for them
+	piece   int  // buffer size in bytes for a command without payload; 0 for none
 	run     func(r *request, p *window.Piece)
 }
 
-// commands are all but CmdDisc, which ends a connection. A write has no run: its pieces
-// begin while it is read.
+// commands lists every command except CmdDisc, which ends the connection. CmdWrite has no run function, because
+// request.write dispatches its payload while reading it.
 var commands = map[nbd.Command]command{
 	nbd.CmdRead:        {flags: nbd.FlagDF, payload: true, run: (*request).read},
 	nbd.CmdWrite:       {writes: true, payload: true},
-	nbd.CmdFlush:       {run: plain((*request).flush)},
-	nbd.CmdTrim:        {writes: true, run: plain((*request).trim)},
+	nbd.CmdFlush:       {run: statusOnly((*request).flush)},
+	nbd.CmdTrim:        {writes: true, run: statusOnly((*request).trim)},
 	nbd.CmdCache:       {payload: true, run: (*request).cache},
-	nbd.CmdWriteZeroes: {flags: nbd.FlagNoHole | nbd.FlagFastZero, writes: true, run: plain((*request).writeZeroes)},
+	nbd.CmdWriteZeroes: {flags: nbd.FlagNoHole | nbd.FlagFastZero, writes: true, run: statusOnly((*request).writeZeroes)},
 	nbd.CmdBlockStatus: {flags: nbd.FlagReqOne, piece: extentBytes, run: (*request).blockStatus},
 }
 
-// plain runs what answers with success or an error only, and has no piece.
-func plain(do func(r *request) error) func(*request, *window.Piece) {
+// statusOnly adapts a command that needs no buffer and whose reply carries no data.
+func statusOnly(do func(r *request) error) func(*request, *window.Piece) {
 	return func(r *request, _ *window.Piece) {
 		err := do(r)
 		if err == nil {
-			err = r.durable()
+			err = r.syncIfRequired()
 		}
-		r.answer(err)
+		r.reply(err)
 	}
 }
 
-// durable does what FlagFUA asks for.
-func (r *request) durable() error {
+// syncIfRequired syncs the device if the request has FlagFUA, or changed a device that is shared between nodes.
+func (r *request) syncIfRequired() error {
 	if r.Flags&nbd.FlagFUA == 0 && (r.Command == nbd.CmdFlush || !r.s.dev.shared.Load()) {
 		return nil
 	}
 	return r.flush()
 }
 
-// flush makes all writes durable. The protocol lets it overtake those that are unanswered, but they would then need a
-// commit of their own.
+// flush makes all acknowledged writes durable. It first waits for the writes that arrived just before it. The
+// protocol does not require that, but they would otherwise need a separate commit.
 func (r *request) flush() error {
 	if r.after != nil {
 		r.after.Wait()
@@ -76,7 +74,9 @@ func (r *request) flush() error {
 	return r.s.dev.file.Sync(r.s.c.ctx, true)
 }
 
-// write reads the data of a write piece by piece, and writes each while the next comes.
+// write reads the payload of a CmdWrite in pieces, and has a worker write each while the next arrives. r.parts
+// is incremented for the next piece before the current one starts, so it cannot reach zero early, and a
+// truncated payload is never acknowledged.
 func (r *request) write() error {
 	if r.s.flushed {
 		r.s.writes, r.s.flushed = new(sync.WaitGroup), false
@@ -98,17 +98,17 @@ func (r *request) write() error {
 			_, err := r.s.dev.file.WriteAt(r.s.c.ctx, p.Buf, off)
 			writes.Done()
 			r.s.window.Give(p)
-			r.written(err)
+			r.pieceDone(err)
 		})
 	}
 	if r.Length == 0 {
-		r.written(nil)
+		r.pieceDone(nil)
 	}
 	return nil
 }
 
-// written ends a piece. The last one answers.
-func (r *request) written(err error) {
+// pieceDone records the result of one piece of a write. The last piece to finish sends the reply.
+func (r *request) pieceDone(err error) {
 	if err != nil {
 		r.fail(err)
 	}
@@ -119,13 +119,13 @@ func (r *request) written(err error) {
 	err = r.err
 	r.mu.Unlock()
 	if err == nil {
-		err = r.durable()
+		err = r.syncIfRequired()
 	}
-	r.answer(err)
+	r.reply(err)
 	r.s.window.Leave()
 }
 
-// trim gives the space of whole units back.
+// trim punches a hole in the requested range, rounded inwards to trimUnit except at the end of the device.
 func (r *request) trim() error {
 	off := (r.off() + trimUnit - 1) / trimUnit * trimUnit
 	end := r.end()
@@ -138,10 +138,10 @@ func (r *request) trim() error {
 	return r.allocate(vfs.AllocPunch, off, end)
 }
 
-// allocate changes a range in parts, between which other requests have their turn.
+// allocate applies mode to a range in steps of maxAllocate, so that other requests can run in between.
 func (r *request) allocate(mode vfs.AllocMode, off, end int64) error {
 	for off < end {
-		n := min(end-off, allocateMost-off%allocateMost)
+		n := min(end-off, maxAllocate-off%maxAllocate)
 		if err := r.s.dev.file.Allocate(r.s.c.ctx, mode|vfs.AllocKeepSize, off, n); err != nil {
 			return err
 		}
@@ -161,16 +161,16 @@ func (r *request) writeZeroes() error {
 	return r.allocate(vfs.AllocPunch, r.off(), r.end())
 }
 
-// cache reads the range, so that it is in memory.
+// cache handles CmdCache by reading the range, which loads it into the read cache.
 func (r *request) cache(p *window.Piece) {
 	var err error
 	for at := r.off(); at < r.end() && err == nil; at += int64(len(p.Buf)) {
 		_, err = r.s.dev.file.ReadAt(r.s.c.ctx, p.Buf[:min(int64(len(p.Buf)), r.end()-at)], at)
 	}
-	r.answer(err)
+	r.reply(err)
 }
 
-// blockStatus tells holes from data.
+// blockStatus handles CmdBlockStatus: it reports which parts of the range are holes.
 func (r *request) blockStatus(p *window.Piece) {
 	var exts []nbd.Extent
 	err := fsapi.Errorf(fsapi.Invalid, "the client has not asked for %s of this device, or of no bytes", nbd.Allocation)
@@ -178,18 +178,18 @@ func (r *request) blockStatus(p *window.Piece) {
 		exts, err = r.extents()
 	}
 	if err != nil {
-		r.answer(err)
+		r.reply(err)
 		return
 	}
 	r.s.send(nbd.AppendBlockStatus(p.Buf[:0], r.Cookie, contextID, exts))
 }
 
 func (r *request) extents() (exts []nbd.Extent, err error) {
-	most := maxExtents
+	limit := maxExtents
 	if r.Flags&nbd.FlagReqOne != 0 {
-		most = 1
+		limit = 1
 	}
-	for at := r.off(); at < r.end() && len(exts) < most; {
+	for at := r.off(); at < r.end() && len(exts) < limit; {
 		next, flags, err := r.extent(at)
 		if err != nil {
 			return nil, err
@@ -201,13 +201,13 @@ func (r *request) extents() (exts []nbd.Extent, err error) {
 	return exts, nil
 }
 
-// extent is the end of the hole or data at a byte, and which it is.
+// extent returns the end and the base:allocation flags of the hole or data extent at the given offset.
 func (r *request) extent(at int64) (end int64, flags uint32, err error) {
 	f, ctx := r.s.dev.file, r.s.c.ctx
 	const hole = nbd.StateHole | nbd.StateZero
 	data, err := f.Seek(ctx, at, false)
 	switch {
-	case errors.Is(err, fsapi.NoDevice): // nothing follows
+	case errors.Is(err, fsapi.NoDevice): // ENXIO: no data follows
 		return r.end(), hole, nil
 	case err != nil:
 		return 0, 0, err

@@ -11,30 +11,30 @@ import (
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
-// conn is a connection from its first byte to its last.
+// conn is a client connection. It runs the handshake, and then a session for the transmission phase.
 type conn struct {
 	*stream.Conn
 	d      *Door
-	ctx    context.Context // of the calls of vfs
+	ctx    context.Context // for vfs calls
 	secure *tls.Config     // nil: none
 
-	// Of the negotiation; only the goroutine that serves the connection has them.
+	// The handshake sets these fields. They do not change during the transmission phase.
 	net        net.Conn      // the connection, or TLS over it
-	in         *bufio.Reader // of net
+	in         *bufio.Reader // reads from net
 	noZeroes   bool
-	tls        bool   // it has begun
-	structured bool   // replies
-	contextOf  string // the export of which the client has chosen base:allocation
+	tls        bool   // OptStartTLS has completed
+	structured bool   // structured replies were negotiated
+	contextOf  string // the export for which base:allocation was selected, if hasContext
 	hasContext bool
 
 	mu     sync.Mutex
-	device string // that it uses; guarded by mu
+	device string // name of the attached device; guarded by mu
 }
 
-// Serve talks to the client until it leaves. The error says why it was cut off.
+// Serve runs the connection until the client disconnects or an error ends it.
 func (c *conn) Serve() error {
-	c.Within(handshakeTime)
-	_ = c.SetWriteDeadline(time.Now().Add(handshakeTime))
+	c.Within(handshakeTimeout)
+	_ = c.SetWriteDeadline(time.Now().Add(handshakeTimeout))
 	dev, err := c.negotiate()
 	if err != nil || dev == nil {
 		return err
@@ -42,7 +42,7 @@ func (c *conn) Serve() error {
 	defer func() { _ = dev.file.Close() }()
 	c.Within(0)
 	_ = c.SetWriteDeadline(time.Time{})
-	c.d.o.Log.Info("nbd: device attached", "device", c.used(), "client", c.Name())
-	defer c.d.o.Log.Info("nbd: device detached", "device", c.used(), "client", c.Name())
+	c.d.o.Log.Info("nbd: device attached", "device", c.deviceName(), "client", c.Name())
+	defer c.d.o.Log.Info("nbd: device detached", "device", c.deviceName(), "client", c.Name())
 	return newSession(c, dev).serve()
 }

@@ -10,8 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Dir is the directory in the root of a volume that holds its devices. Each regular file
-// there is one.
+// Dir is the directory in a volume's root that holds its devices. Each regular file in it is a device.
 const Dir = ".nbd"
 
 var cred = &fsapi.Cred{Door: fsapi.ParseDoor("nbd")}
@@ -23,18 +22,18 @@ type Device struct {
 	Use  vfs.LockType // LockRead: attached, LockWrite: attached exclusively
 }
 
-// everything is an flock of the given type.
-func everything(owner uint64, t vfs.LockType) vfs.Lock {
+// wholeFile returns an flock of the given type.
+func wholeFile(owner uint64, t vfs.LockType) vfs.Lock {
 	return vfs.Lock{Owner: vfs.LockOwner{Door: "nbd", Owner: owner}, Flock: true, Type: t, End: 1<<63 - 1}
 }
 
-// find is a device of a volume: fsapi.NotExist.
+// find returns the attributes of Dir and of the named device, or fsapi.NotExist.
 func find(ctx context.Context, fs vfs.FS, name string) (dir, a fsapi.Attr, err error) {
 	return findBelow(ctx, fs, fsapi.RootIno, name)
 }
 
-// findPast is a device as a snapshot has it, by the name DEVICE@SNAPSHOT.
-func findPast(ctx context.Context, fs vfs.FS, name string) (fsapi.Attr, error) {
+// findInSnapshot resolves a name of the form DEVICE@SNAPSHOT.
+func findInSnapshot(ctx context.Context, fs vfs.FS, name string) (fsapi.Attr, error) {
 	i := strings.LastIndexByte(name, '@')
 	if i < 0 || checkName(name[i+1:]) != nil {
 		return fsapi.Attr{}, fsapi.NotExist
@@ -61,7 +60,7 @@ func findBelow(ctx context.Context, fs vfs.FS, root fsapi.Ino, name string) (dir
 	return dir, a, err
 }
 
-// List gives the devices of a volume by name.
+// List returns the devices of a volume, sorted by name. It does not set Use.
 func List(ctx context.Context, fs vfs.FS) ([]Device, error) {
 	dir, err := fs.Lookup(ctx, cred, fsapi.RootIno, Dir)
 	if errors.Is(err, fsapi.NotExist) || err == nil && dir.Type != fsapi.TypeDirectory {
@@ -86,7 +85,7 @@ func List(ctx context.Context, fs vfs.FS) ([]Device, error) {
 	return list, err
 }
 
-// Describe finds a device and says whether it is in use.
+// Describe returns the named device, including whether it is attached.
 func Describe(ctx context.Context, fs vfs.FS, name string) (Device, error) {
 	_, a, err := find(ctx, fs, name)
 	if err != nil {
@@ -97,11 +96,11 @@ func Describe(ctx context.Context, fs vfs.FS, name string) (Device, error) {
 		return Device{}, err
 	}
 	defer func() { _ = f.Close() }()
-	held, err := f.GetLock(ctx, everything(0, vfs.LockWrite))
+	held, err := f.GetLock(ctx, wholeFile(0, vfs.LockWrite))
 	return Device{Name: name, Attr: a, Use: held.Type}, err
 }
 
-// Create makes a device of zeros that takes no space yet: fsapi.Exist.
+// Create creates a sparse device of size bytes. It returns fsapi.Exist if the name is taken.
 func Create(ctx context.Context, fs vfs.FS, name string, size int64) error {
 	if err := checkName(name); err != nil {
 		return err
@@ -133,13 +132,13 @@ func Create(ctx context.Context, fs vfs.FS, name string, size int64) error {
 	return f.Sync(ctx, false)
 }
 
-// Resize changes a device's size. Clients see it when they attach the device again. One in
-// use is not made smaller (fsapi.Busy) unless forced.
+// Resize sets a device's size in bytes. Clients see the new size when they next attach. Shrinking an attached
+// device fails with fsapi.Busy unless force is set.
 func Resize(ctx context.Context, fs vfs.FS, name string, size int64, force bool) error {
 	if size <= 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a device of %d bytes: give a size such as 10GiB", size)
 	}
-	return alone(ctx, fs, name, func(a *fsapi.Attr) bool { return force || size >= a.Size }, func(_ fsapi.Attr, f vfs.File) error {
+	return withExclusiveLock(ctx, fs, name, func(a *fsapi.Attr) bool { return force || size >= a.Size }, func(_ fsapi.Attr, f vfs.File) error {
 		if err := f.Truncate(ctx, size); err != nil {
 			return err
 		}
@@ -147,16 +146,19 @@ func Resize(ctx context.Context, fs vfs.FS, name string, size int64, force bool)
 	})
 }
 
-// Remove deletes a device, to the trash where the volume has one. One in use stays
-// (fsapi.Busy) unless forced.
+// Remove deletes a device, which goes to the trash if the volume has one. Removing an attached device fails
+// with fsapi.Busy unless force is set.
 func Remove(ctx context.Context, fs vfs.FS, name string, force bool) error {
-	return alone(ctx, fs, name, func(*fsapi.Attr) bool { return force }, func(dir fsapi.Attr, _ vfs.File) error {
+	return withExclusiveLock(ctx, fs, name, func(*fsapi.Attr) bool { return force }, func(dir fsapi.Attr, _ vfs.File) error {
 		return fs.Unlink(ctx, cred, dir.Ino, name)
 	})
 }
 
-// alone calls do while nobody uses the device, or whoever does where that may be.
-func alone(ctx context.Context, fs vfs.FS, name string, may func(*fsapi.Attr) bool, do func(dir fsapi.Attr, f vfs.File) error) error {
+// withExclusiveLock calls do with the device locked. If the device is attached, it returns fsapi.Busy, unless
+// okInUse returns true: do then runs without the lock.
+func withExclusiveLock(ctx context.Context, fs vfs.FS, name string,
+	okInUse func(*fsapi.Attr) bool, do func(dir fsapi.Attr, f vfs.File) error,
+) error {
 	dir, a, err := find(ctx, fs, name)
 	if err != nil {
 		return err
@@ -166,10 +168,10 @@ func alone(ctx context.Context, fs vfs.FS, name string, may func(*fsapi.Attr) bo
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	err = f.SetLock(ctx, everything(0, vfs.LockWrite), false)
+	err = f.SetLock(ctx, wholeFile(0, vfs.LockWrite), false)
 	if errors.Is(err, fsapi.WouldBlock) {
 		err = nil
-		if !may(&a) {
+		if !okInUse(&a) {
 			err = fsapi.Errorf(fsapi.Busy, "device %s is in use: detach it first, or repeat this with --force", name)
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
 )
 
-// errnos is what each kind of error is to a client. Kinds that are not here are EIO.
-// ESHUTDOWN makes clients disconnect and try again: another server may have the store.
+// errnos maps error kinds to NBD error values. All other kinds are EIO. ESHUTDOWN makes the client disconnect
+// and retry, because another server may have taken over the store.
 var errnos = map[fsapi.Kind]nbd.Errno{
 	fsapi.Access:       nbd.EPERM,
 	fsapi.NotPermitted: nbd.EPERM,
@@ -23,7 +23,7 @@ var errnos = map[fsapi.Kind]nbd.Errno{
 	fsapi.Interrupted:  nbd.ESHUTDOWN,
 }
 
-// errno is the protocol's number of an error; 0 for nil.
+// errno returns the NBD error value for err, or 0 for nil.
 func errno(err error) nbd.Errno {
 	if err == nil {
 		return 0

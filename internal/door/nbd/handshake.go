@@ -14,27 +14,28 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
 )
 
-// contextID is the number of base:allocation in replies.
+// contextID is the metadata context ID that this server assigns to base:allocation.
 const contextID = 1
 
-// errAbort ends a negotiation as the client wants it.
+// errAbort reports that the client has sent OptAbort.
 var errAbort = errors.New("the client does not continue the handshake")
 
-// optionHandlers are what options do. One that returns a device ends the negotiation.
-var optionHandlers = map[nbd.Option]func(c *conn, data []byte) (*attached, error){
+// optionHandlers lists the supported options. A handler that returns a device ends the handshake, and one that
+// returns an error closes the connection. Refusing an option is not an error.
+var optionHandlers = map[nbd.Option]func(c *conn, data []byte) (*openDevice, error){
 	nbd.OptExportName:      (*conn).exportName,
 	nbd.OptAbort:           (*conn).abort,
 	nbd.OptList:            (*conn).list,
 	nbd.OptStartTLS:        (*conn).startTLS,
 	nbd.OptInfo:            (*conn).info,
-	nbd.OptGo:              (*conn).goOn,
+	nbd.OptGo:              (*conn).optGo,
 	nbd.OptStructuredReply: (*conn).structuredReply,
 	nbd.OptListMetaContext: (*conn).listMetaContext,
 	nbd.OptSetMetaContext:  (*conn).setMetaContext,
 }
 
-// negotiate is the handshake. It ends with a device, or nil where the client wants none.
-func (c *conn) negotiate() (*attached, error) {
+// negotiate runs the fixed newstyle handshake. It returns the attached device, or nil if the client aborts.
+func (c *conn) negotiate() (*openDevice, error) {
 	if _, err := c.net.Write(nbd.AppendGreeting(nil, nbd.FixedNewstyle|nbd.NoZeroes)); err != nil {
 		return nil, err
 	}
@@ -50,7 +51,7 @@ func (c *conn) negotiate() (*attached, error) {
 	for {
 		dev, err := c.option()
 		if errors.Is(err, errAbort) {
-			return nil, nil //nolint:nilnil // the client wants no device
+			return nil, nil //nolint:nilnil // the client aborted
 		}
 		if err != nil || dev != nil {
 			return dev, err
@@ -58,8 +59,8 @@ func (c *conn) negotiate() (*attached, error) {
 	}
 }
 
-// option reads and answers one.
-func (c *conn) option() (*attached, error) {
+// option reads one option and replies to it. If TLS is configured, it must be started first.
+func (c *conn) option() (*openDevice, error) {
 	var b [nbd.OptionHeaderSize]byte
 	if _, err := io.ReadFull(c.in, b[:]); err != nil {
 		return nil, err
@@ -103,32 +104,32 @@ func (c *conn) refuse(to nbd.Option, r nbd.OptionReply, text string) error {
 	return c.reply(to, r, []byte(text))
 }
 
-// plain answers an option that has no data: false where it has some.
-func (c *conn) plain(to nbd.Option, data []byte) (bool, error) {
+// requireEmpty reports whether an option's data is empty. If not, it refuses the option.
+func (c *conn) requireEmpty(to nbd.Option, data []byte) (bool, error) {
 	if len(data) > 0 {
 		return false, c.refuse(to, nbd.RepErrInvalid, "this option takes no data")
 	}
 	return true, nil
 }
 
-func (c *conn) abort([]byte) (*attached, error) {
+func (c *conn) abort([]byte) (*openDevice, error) {
 	_ = c.reply(nbd.OptAbort, nbd.RepAck, nil) // the client may have left already
 	return nil, errAbort
 }
 
-func (c *conn) structuredReply(data []byte) (*attached, error) {
-	if ok, err := c.plain(nbd.OptStructuredReply, data); !ok {
+func (c *conn) structuredReply(data []byte) (*openDevice, error) {
+	if ok, err := c.requireEmpty(nbd.OptStructuredReply, data); !ok {
 		return nil, err
 	}
 	c.structured = true
 	return nil, c.reply(nbd.OptStructuredReply, nbd.RepAck, nil)
 }
 
-// startTLS begins TLS. What was negotiated without it is forgotten, and what the client
-// sent before TLS is not taken for something said in it.
-func (c *conn) startTLS(data []byte) (*attached, error) {
+// startTLS upgrades the connection. It discards the options negotiated so far, and rejects buffered plaintext,
+// which must not be mistaken for data sent over TLS.
+func (c *conn) startTLS(data []byte) (*openDevice, error) {
 	const o = nbd.OptStartTLS
-	switch ok, err := c.plain(o, data); {
+	switch ok, err := c.requireEmpty(o, data); {
 	case !ok:
 		return nil, err
 	case c.secure == nil:
@@ -143,16 +144,16 @@ func (c *conn) startTLS(data []byte) (*attached, error) {
 	}
 	t := tls.Server(c.Conn, c.secure)
 	if err := t.HandshakeContext(c.ctx); err != nil {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "TLS did not begin: %w", plainError{err})
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "TLS did not begin: %w", opaqueError{err})
 	}
 	c.net, c.in, c.tls = t, bufio.NewReaderSize(t, 64<<10), true
 	c.structured, c.hasContext = false, false
 	return nil, nil //nolint:nilnil // there is no device yet
 }
 
-// plainError hides what an error wraps: a handshake that failed is worth a line in the log
-// though it is an error of the network.
-type plainError struct{ error }
+// opaqueError hides the wrapped error from errors.Is and errors.As. Network errors are normally not logged, but
+// a failed TLS handshake should be.
+type opaqueError struct{ error }
 
 // The list of devices reads listWidth volumes at a time, and leaves one out after listTimeout: a metadata group that is
 // down must not hide the disks of the others.
@@ -161,7 +162,7 @@ const (
 	listTimeout = 10 * time.Second
 )
 
-// devicesOf returns none for a volume that was deleted, or does not answer.
+// devicesOf lists a volume's devices. The list is empty if the volume was deleted or is unreachable.
 func (c *conn) devicesOf(volume string) ([]Device, error) {
 	fs, _, err := c.d.o.Volumes.Volume(volume)
 	if err != nil {
@@ -177,8 +178,8 @@ func (c *conn) devicesOf(volume string) ([]Device, error) {
 	return devices, err
 }
 
-func (c *conn) list(data []byte) (*attached, error) {
-	if ok, err := c.plain(nbd.OptList, data); !ok {
+func (c *conn) list(data []byte) (*openDevice, error) {
+	if ok, err := c.requireEmpty(nbd.OptList, data); !ok {
 		return nil, err
 	}
 	names := c.d.o.Volumes.Names()
@@ -208,7 +209,7 @@ func (c *conn) list(data []byte) (*attached, error) {
 	return nil, c.reply(nbd.OptList, nbd.RepAck, nil)
 }
 
-func (c *conn) exportName(data []byte) (*attached, error) {
+func (c *conn) exportName(data []byte) (*openDevice, error) {
 	name, err := nbd.ParseString(data)
 	if err != nil {
 		return nil, err
@@ -223,7 +224,7 @@ func (c *conn) exportName(data []byte) (*attached, error) {
 	return dev, nil
 }
 
-func (c *conn) info(data []byte) (*attached, error) {
+func (c *conn) info(data []byte) (*openDevice, error) {
 	dev, err := c.describe(nbd.OptInfo, data)
 	if dev != nil {
 		_ = dev.file.Close()
@@ -231,21 +232,21 @@ func (c *conn) info(data []byte) (*attached, error) {
 	return nil, err
 }
 
-func (c *conn) goOn(data []byte) (*attached, error) { return c.describe(nbd.OptGo, data) }
+func (c *conn) optGo(data []byte) (*openDevice, error) { return c.describe(nbd.OptGo, data) }
 
-// describe answers OptInfo and OptGo. The device is nil where the client was refused.
-func (c *conn) describe(o nbd.Option, data []byte) (*attached, error) {
+// describe handles OptInfo and OptGo. It returns a nil device if it has refused the option.
+func (c *conn) describe(o nbd.Option, data []byte) (*openDevice, error) {
 	g, err := nbd.ParseGo(data)
 	if err != nil {
 		return nil, c.refuse(o, nbd.RepErrInvalid, err.Error())
 	}
 	open := c.attach
 	if o == nbd.OptInfo {
-		open = c.look
+		open = c.openUnlocked
 	}
 	dev, err := open(g.Name)
 	if err != nil {
-		return nil, c.refuse(o, refusal(err), err.Error())
+		return nil, c.refuse(o, errorReply(err), err.Error())
 	}
 	var b []byte
 	add := func(data []byte) { b = nbd.AppendReply(b, o, nbd.RepInfo, data) }
@@ -257,7 +258,7 @@ func (c *conn) describe(o nbd.Option, data []byte) (*attached, error) {
 		case nbd.InfoName:
 			add(nbd.AppendInfoText(nil, nbd.InfoName, g.Name))
 		case nbd.InfoDescription:
-			add(nbd.AppendInfoText(nil, nbd.InfoDescription, dev.about))
+			add(nbd.AppendInfoText(nil, nbd.InfoDescription, dev.description))
 		case nbd.InfoExport:
 		}
 	}
@@ -267,8 +268,8 @@ func (c *conn) describe(o nbd.Option, data []byte) (*attached, error) {
 	return dev, nil
 }
 
-// refusal is how an option fails for an error.
-func refusal(err error) nbd.OptionReply {
+// errorReply returns the option reply type for err.
+func errorReply(err error) nbd.OptionReply {
 	switch fsapi.KindOf(err) {
 	case fsapi.NotExist:
 		return nbd.RepErrUnknown
@@ -280,16 +281,16 @@ func refusal(err error) nbd.OptionReply {
 	return nbd.RepErrPolicy
 }
 
-func (c *conn) listMetaContext(data []byte) (*attached, error) {
+func (c *conn) listMetaContext(data []byte) (*openDevice, error) {
 	return nil, c.metaContext(nbd.OptListMetaContext, data)
 }
 
-func (c *conn) setMetaContext(data []byte) (*attached, error) {
-	c.hasContext = false // even where this fails
+func (c *conn) setMetaContext(data []byte) (*openDevice, error) {
+	c.hasContext = false // even a failed request clears the previous selection
 	return nil, c.metaContext(nbd.OptSetMetaContext, data)
 }
 
-// metaContext offers or chooses base:allocation, the only one.
+// metaContext lists or selects base:allocation, the only supported metadata context.
 func (c *conn) metaContext(o nbd.Option, data []byte) error {
 	m, err := nbd.ParseMetaContexts(data)
 	if err == nil && !c.structured {
@@ -298,9 +299,9 @@ func (c *conn) metaContext(o nbd.Option, data []byte) error {
 	if err != nil {
 		return c.refuse(o, nbd.RepErrInvalid, err.Error())
 	}
-	dev, err := c.look(m.Name)
+	dev, err := c.openUnlocked(m.Name)
 	if err != nil {
-		return c.refuse(o, refusal(err), err.Error())
+		return c.refuse(o, errorReply(err), err.Error())
 	}
 	_ = dev.file.Close()
 	list := o == nbd.OptListMetaContext

@@ -6,16 +6,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// target is what the name of an export asks for: [VOLUME/]NAME[:OPTION...].
+// target is a parsed export name: [VOLUME/]NAME[:OPTION...].
 type target struct {
 	volume    string // "" is the default volume
 	name      string // of the file in Dir
 	exclusive bool
 	readOnly  bool
-	durable   bool // each write, before it is answered
+	durable   bool // sync every write before replying
 }
 
-// parseTarget reads the name of an export. exclusive is what holds without an option.
+// parseTarget parses an export name. exclusive is the default, which an option can override.
 func parseTarget(export string, exclusive bool) (target, error) {
 	t := target{name: export, exclusive: exclusive}
 	if volume, name, ok := strings.Cut(export, "/"); ok {
@@ -34,8 +34,7 @@ func parseTarget(export string, exclusive bool) (target, error) {
 	return t, checkName(t.name)
 }
 
-// option sets an option. Where it reports false, there is none, and the text is part of the
-// name.
+// option applies the named option. It returns false for an unknown one, which is then part of the device name.
 func (t *target) option(name string) bool {
 	switch name {
 	case "exclusive":
@@ -52,7 +51,7 @@ func (t *target) option(name string) bool {
 	return true
 }
 
-// checkName refuses names that are none of a file.
+// checkName returns fsapi.Invalid unless name is a valid file name.
 func checkName(name string) error {
 	if name == "" || name == "." || name == ".." || len(name) > fsapi.MaxName || strings.ContainsAny(name, "/\x00") {
 		return fsapi.Errorf(fsapi.Invalid, "%q is not a valid device name: give 1 to %d bytes without a slash", name, fsapi.MaxName)

@@ -8,26 +8,25 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
 )
 
-// holeUnit is the smallest range of zeros that is sent as a hole, and not as data: fewer
-// bytes cost more to take apart than to send.
+// holeUnit is the granularity, in bytes, at which zeros are sent as hole chunks. Smaller runs cost more to
+// split off than to send.
 const holeUnit = 32 << 10
 
 var zeros [zeroMin]byte
 
-// read answers a CmdRead.
+// read handles CmdRead. p is nil for a read of zero bytes.
 func (r *request) read(p *window.Piece) {
 	switch {
 	case p == nil:
-		r.answer(nil)
+		r.reply(nil)
 	case r.s.c.structured && r.Flags&nbd.FlagDF == 0:
 		r.readChunks(p)
 	default:
-		r.readWhole(p)
+		r.readUnfragmented(p)
 	}
 }
 
-// fill reads the next bytes from a file. What is past its end, as it was made smaller
-// meanwhile, is zeros.
+// fill reads into p from the given offset. If the file has shrunk, bytes beyond its end read as zeros.
 func (r *request) fill(p *window.Piece, at int64) ([]byte, error) {
 	b := p.Buf[:min(int64(len(p.Buf)), r.end()-at)]
 	n, err := r.s.dev.file.ReadAt(r.s.c.ctx, b, at)
@@ -35,12 +34,12 @@ func (r *request) fill(p *window.Piece, at int64) ([]byte, error) {
 	return b, err
 }
 
-// readChunks sends each piece as it is read, and zeros as holes.
+// readChunks sends a structured reply, one piece at a time, with runs of zeros as hole chunks.
 func (r *request) readChunks(p *window.Piece) {
 	for at := r.off(); at < r.end(); {
 		b, err := r.fill(p, at)
 		if err != nil {
-			r.answer(err)
+			r.reply(err)
 			return
 		}
 		r.s.send(r.chunks(b, at, at+int64(len(b)) == r.end())...)
@@ -48,7 +47,8 @@ func (r *request) readChunks(p *window.Piece) {
 	}
 }
 
-// chunks are messages with the bytes at an offset; the last one ends the reply where last.
+// chunks encodes b, which was read at the given offset, as data and hole chunks. If last is set, the final
+// chunk ends the reply.
 func (r *request) chunks(b []byte, at int64, last bool) (parts [][]byte) {
 	for len(b) > 0 {
 		n, zero := span(b, at)
@@ -66,7 +66,8 @@ func (r *request) chunks(b []byte, at int64, last bool) (parts [][]byte) {
 	return parts
 }
 
-// span is how many bytes, from an offset on, are all in units of zeros or all in others.
+// span returns the length of the leading run of b in which either all holeUnit blocks are zero or none is. at
+// is the device offset of b, to which the blocks are aligned.
 func span(b []byte, at int64) (n int, zero bool) {
 	for n < len(b) {
 		unit := min(len(b)-n, holeUnit-int((at+int64(n))%holeUnit))
@@ -79,9 +80,9 @@ func span(b []byte, at int64) (n int, zero bool) {
 	return n, zero
 }
 
-// readWhole sends everything in one message. After its header only the end of the
-// connection can tell of an error: so what takes more than one piece is read twice.
-func (r *request) readWhole(p *window.Piece) {
+// readUnfragmented sends the whole range in one message. Once the header is sent, an error can be reported only
+// by disconnecting. A range larger than p is therefore read twice: to detect errors, and to send it.
+func (r *request) readUnfragmented(p *window.Piece) {
 	first, err := r.fill(p, r.off())
 	if len(first) < int(r.Length) {
 		for at := r.off() + int64(len(first)); at < r.end() && err == nil; at += int64(len(p.Buf)) {
@@ -92,7 +93,7 @@ func (r *request) readWhole(p *window.Piece) {
 		}
 	}
 	if err != nil {
-		r.answer(err)
+		r.reply(err)
 		return
 	}
 	header := nbd.AppendSimple(nil, r.Cookie, 0)
@@ -109,8 +110,9 @@ func (r *request) readWhole(p *window.Piece) {
 	for at := r.off() + int64(len(first)); at < r.end(); {
 		b, err := r.fill(p, at)
 		if err != nil {
-			r.s.c.d.o.Log.Warn("nbd: a client was cut off in the middle of an answer", "device", r.s.c.used(), "err", fsapi.Wrap(fsapi.KindOf(err), err, "read"))
-			r.s.cut()
+			r.s.c.d.o.Log.Warn("nbd: a client was cut off in the middle of an answer",
+				"device", r.s.c.deviceName(), "err", fsapi.Wrap(fsapi.KindOf(err), err, "read"))
+			r.s.abort()
 			return
 		}
 		r.s.out.writeLocked(b)

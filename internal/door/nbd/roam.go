@@ -10,20 +10,21 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// arrive makes a connection that may write wait for the device's connections at other nodes. Its changes need no
-// vfs.SessionFence: the claim ends with the node's session, and the file with it.
-func (c *conn) arrive(dev *attached, t target) error {
+// registerWriter registers a writable connection with package roam, and waits for the device's connections on
+// other nodes. This keeps a delayed write of an abandoned connection from overwriting newer data. No
+// vfs.SessionFence is needed: when the node's session ends, it loses the flock and the handle fails.
+func (c *conn) registerWriter(dev *openDevice, t target) error {
 	var share func(context.Context) error
 	if file := dev.file; !t.exclusive {
 		share = func(ctx context.Context) error {
-			dev.shared.Store(true) // first: a write that does not see it has ended before the Sync
+			dev.shared.Store(true) // set first, so that the Sync covers every write that saw false
 			return file.Sync(ctx, true)
 		}
 	}
-	// The birth time tells the devices of different volumes apart, whatever their names and numbers are at other nodes.
+	// The birth time distinguishes devices in different volumes. Volume names and IDs can differ between nodes.
 	g := c.d.o.Writers.Join(fmt.Sprint("nbd ", dev.attr.Ino, " ", dev.attr.Btime.UnixNano()), c.Conn.Conn, share)
 	dev.file = &orderedFile{dev.file, g}
-	ctx, cancel := context.WithTimeout(c.ctx, handshakeTime)
+	ctx, cancel := context.WithTimeout(c.ctx, handshakeTimeout)
 	defer cancel()
 	in, err := g.Arrive(ctx, dev.fs)
 	if in.MultiConnElsewhere {
@@ -32,7 +33,7 @@ func (c *conn) arrive(dev *attached, t target) error {
 	return err
 }
 
-// orderedFile is a device whose changes other nodes can wait for.
+// orderedFile reports each change in flight to roam, so that other nodes can wait for it to finish.
 type orderedFile struct {
 	vfs.File
 	conn *roam.Conn
@@ -62,8 +63,8 @@ func (f *orderedFile) Close() error {
 	return f.File.Close()
 }
 
-// lostClaim reports whether a request failed because the node has lost the device for good.
-func (s *session) lostClaim(err error) bool {
+// lostLock reports whether err means that the node has permanently lost its handle and lock on the device.
+func (s *session) lostLock(err error) bool {
 	if !errors.Is(err, fsapi.Lost) {
 		return false
 	}

@@ -13,15 +13,16 @@ const maxBatchBytes = 64 << 10
 // sender writes the replies of one connection. Small replies that are ready together share a system call, which costs
 // more than the rest of a request that is served from memory. Safe for concurrent use.
 type sender struct {
-	to  io.Writer // a bare socket takes all parts of a message in one writev
-	cut func()    // closes the connection, after which every write fails
+	to    io.Writer // a bare socket takes all parts of a message in one writev
+	abort func()    // closes the connection, after which every write fails
 
 	mu    sync.Mutex // held while a message is written
 	batch []byte     // whole messages, which the caller that added the first one will write; guarded by mu
 }
 
-// send sends a message in several parts, which it does not retain. busy means that other requests are in flight: those
-// that can run now may then add their replies first. It never waits for one that is blocked.
+// send sends the concatenation of parts, which it does not retain. busy means that other requests are in
+// flight. send then yields once, so that runnable ones can add their replies to the batch. It never waits for a
+// blocked request.
 func (s *sender) send(busy bool, parts ...[]byte) {
 	size := 0
 	for _, p := range parts {
@@ -57,7 +58,7 @@ func (s *sender) writeLocked(parts ...[]byte) {
 	_, err := all.WriteTo(s.to)
 	s.batch = s.batch[:0]
 	if err != nil {
-		s.cut()
+		s.abort()
 	}
 }
 

@@ -16,37 +16,36 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// maxConnections there are of one listener.
+// maxConnections limits the connections per listener.
 const maxConnections = 128
 
-// handshakeTime is how long a client may take until it uses a device.
-const handshakeTime = time.Minute
+// handshakeTimeout limits the time from connecting to attaching a device.
+const handshakeTimeout = time.Minute
 
-// socketBytes is the send buffer of a Unix socket, which does not grow by itself as that of TCP does. A large reply
-// then leaves without waiting for the client several times.
+// socketBytes is the send buffer size for Unix sockets, which lack TCP's autotuning. It lets a large reply be
+// written without waiting for the client several times.
 const socketBytes = 1 << 20
 
 // Volumes finds volumes.
 type Volumes interface {
-	// Volume finds a volume's FS; "" is the default volume. fsapi.NotExist.
+	// Volume returns the named volume, or fsapi.NotExist. The name "" selects the default volume.
 	Volume(name string) (fs vfs.FS, resolved string, err error)
-	// Names are those of all volumes, the default one first.
+	// Names lists all volumes, starting with the default volume.
 	Names() []string
 }
 
-// Options of New. Volumes and Log must be set.
+// Options configures a Door. Volumes and Log are required.
 type Options struct {
 	Volumes Volumes
-	// Exclusive gives a device to one connection at a time, unless the name of the
-	// export asks for something else.
+	// Exclusive allows only one connection per device, unless an option in the export name overrides it.
 	Exclusive bool
-	// Writers is where connections that may write are registered; nil: no other node serves the volumes.
+	// Writers orders writable connections across nodes. It is nil if no other node serves the volumes.
 	Writers *roam.Table
-	Scale   memory.Scale // of the memory for data in flight; 0: 1
+	Scale   memory.Scale // scales poolBytes; 0 means 1
 	Log     *slog.Logger
 }
 
-// poolBytes is the usual memory for data in flight, of all clients together.
+// poolBytes is the default size of the buffer pool that all clients share.
 const poolBytes = 64 << 20
 
 // Door serves the devices of all volumes. Safe for concurrent use.
@@ -55,29 +54,34 @@ type Door struct {
 	pool    *window.Pool
 	workers *stream.Crew
 	net     *stream.Server[*conn]
-	ctx     context.Context // of the calls of vfs
+	ctx     context.Context // for vfs calls
 }
 
-// New makes a door that listens nowhere yet. Shutdown ends it.
+// New returns a Door without listeners. Call Shutdown to release it.
 func New(o Options) *Door {
-	d := &Door{o: o, workers: stream.NewCrew(), pool: window.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 8<<20))), net: stream.New(stream.Options[*conn]{Name: "NBD", Most: maxConnections, Log: o.Log})}
+	d := &Door{
+		o:       o,
+		workers: stream.NewCrew(),
+		pool:    window.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 8<<20))),
+		net:     stream.New(stream.Options[*conn]{Name: "NBD", Most: maxConnections, Log: o.Log}),
+	}
 	d.ctx = d.net.Context()
 	return d
 }
 
-// Serve answers on l until Shutdown: where secure is not nil, over TLS only. The door owns
-// l from then on.
+// Serve takes ownership of l and serves it until Shutdown. If secure is not nil, clients must use TLS.
 func (d *Door) Serve(l net.Listener, secure *tls.Config) {
 	d.net.Serve(l, func(sc *stream.Conn) *conn {
 		if u, ok := sc.Conn.(*net.UnixConn); ok {
-			_ = u.SetWriteBuffer(socketBytes) // a small one is only slower
+			_ = u.SetWriteBuffer(socketBytes) // a failure only costs speed
 		}
-		return &conn{Conn: sc, d: d, ctx: vfs.WithCaller(d.ctx, vfs.Caller{Door: "nbd", Address: vfs.AddressOf(sc.Client)}), net: sc.Conn, secure: secure, in: bufio.NewReaderSize(sc, 64<<10)}
+		ctx := vfs.WithCaller(d.ctx, vfs.Caller{Door: "nbd", Address: vfs.AddressOf(sc.Client)})
+		return &conn{Conn: sc, d: d, ctx: ctx, net: sc.Conn, secure: secure, in: bufio.NewReaderSize(sc, 64<<10)}
 	})
 }
 
-// Shutdown takes no more requests, lets those under way end within ctx, and closes all
-// connections. What was written and not flushed is vfs's to store.
+// Shutdown stops reading requests, waits for those in flight until ctx is done, and closes all connections. It
+// leaves unflushed writes for vfs to store.
 func (d *Door) Shutdown(ctx context.Context) error {
 	defer d.workers.End()
 	return d.net.Shutdown(ctx)

@@ -10,31 +10,32 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
 )
 
-// session is a connection that uses a device.
+// session is the transmission phase of a connection. One goroutine reads requests and workers run them, so
+// replies may be sent out of order. The window bounds the requests in flight and their memory.
 type session struct {
 	c      *conn
-	dev    *attached
+	dev    *openDevice
 	window *window.Window
 	run    sync.WaitGroup // requests
 	active atomic.Int32   // calls of do that have not ended
-	size   atomic.Uint64  // bytes of the device
+	size   atomic.Uint64  // device size in bytes
 	out    sender
 
-	// Of the goroutine that reads requests.
-	writes  *sync.WaitGroup // the pieces of the latest run of writes that vfs does not have yet
-	flushed bool            // a flush has ended that run
+	// Only the goroutine that reads requests uses these fields.
+	writes  *sync.WaitGroup // unfinished pieces of the latest series of writes
+	flushed bool            // a flush has ended that series, so the next write starts a new one
 }
 
-func newSession(c *conn, dev *attached) *session {
+func newSession(c *conn, dev *openDevice) *session {
 	s := &session{c: c, dev: dev, window: c.d.pool.Window(), writes: new(sync.WaitGroup)}
-	s.out.to, s.out.cut = c.net, s.cut
+	s.out.to, s.out.abort = c.net, s.abort
 	s.size.Store(dev.export.Size)
 	return s
 }
 
-// reaches reports whether n bytes at off are in the device. It may be larger than when the
-// client attached it: a kernel can be told so without attaching it again.
-func (s *session) reaches(off uint64, n uint32) bool {
+// inBounds reports whether n bytes at off lie within the device. It rereads the size before it refuses: the
+// device may have grown, and a kernel client can be resized without reattaching.
+func (s *session) inBounds(off uint64, n uint32) bool {
 	in := func(size uint64) bool { return off <= size && uint64(n) <= size-off }
 	if in(s.size.Load()) {
 		return true
@@ -47,16 +48,16 @@ func (s *session) reaches(off uint64, n uint32) bool {
 	return true
 }
 
-// serve answers requests until the client leaves, and those under way before it returns.
+// serve handles requests until the client disconnects, and then waits for those in flight.
 func (s *session) serve() error {
-	err := s.requests()
+	err := s.readRequests()
 	s.run.Wait()
 	_ = s.c.net.Close()
 	return err
 }
 
-// requests reads them one after the other and starts each.
-func (s *session) requests() error {
+// readRequests reads and starts requests until CmdDisc or an error.
+func (s *session) readRequests() error {
 	var b [nbd.RequestSize]byte
 	for {
 		if _, err := io.ReadFull(s.c.in, b[:]); err != nil {
@@ -79,7 +80,7 @@ func (s *session) requests() error {
 	}
 }
 
-// do runs f beside the reading of requests.
+// do runs f on a worker.
 func (s *session) do(f func()) {
 	s.run.Add(1)
 	s.active.Add(1)
@@ -93,15 +94,15 @@ func (s *session) do(f func()) {
 // send sends a message in several parts.
 func (s *session) send(parts ...[]byte) { s.out.send(s.active.Load() > 1, parts...) }
 
-// cut ends the connection in the middle of whatever it says.
-func (s *session) cut() { _ = s.c.Close() }
+// abort closes the connection at once, even in the middle of a reply.
+func (s *session) abort() { _ = s.c.Close() }
 
-// request is one under way.
+// request is a request in flight.
 type request struct {
 	nbd.Request
 	s     *session
-	parts atomic.Int32    // of a write that are under way
-	after *sync.WaitGroup // of a flush: the writes that arrived just before it
+	parts atomic.Int32    // for a write: the number of unfinished pieces
+	after *sync.WaitGroup // for a flush: the writes that arrived just before it
 
 	mu  sync.Mutex
 	err error // the first; guarded by mu
@@ -115,8 +116,8 @@ func (r *request) fail(err error) {
 	}
 }
 
-// answer ends a request that has no data to send.
-func (r *request) answer(err error) {
+// reply sends a reply without data: success if err is nil, and otherwise the error.
+func (r *request) reply(err error) {
 	switch e := errno(err); {
 	case e == 0 && r.s.c.structured && r.Command == nbd.CmdRead:
 		c := nbd.Chunk{Flags: nbd.ChunkDone, Type: nbd.ChunkNone, Cookie: r.Cookie}
@@ -127,28 +128,28 @@ func (r *request) answer(err error) {
 		r.s.send(nbd.AppendSimple(make([]byte, 0, nbd.SimpleSize), r.Cookie, e))
 	}
 	if err != nil && errno(err) == nbd.EIO {
-		r.s.c.d.o.Log.Warn("nbd: a request failed", "device", r.s.c.used(), "offset", r.Offset, "length", r.Length, "err", err)
+		r.s.c.d.o.Log.Warn("nbd: a request failed", "device", r.s.c.deviceName(), "offset", r.Offset, "length", r.Length, "err", err)
 	}
-	if r.s.lostClaim(err) { // a client that connects again can go on
+	if r.s.lostLock(err) { // only reconnecting gives the client a working handle
 		r.s.out.flush()
-		r.s.cut()
+		r.s.abort()
 	}
 }
 
-// off is the request's offset as vfs has it, after check.
+// off returns the offset as an int64. It cannot overflow once check has passed.
 func (r *request) off() int64 { return int64(r.Offset) }
 
-// end is the first byte after the request.
+// end returns the offset just past the requested range.
 func (r *request) end() int64 { return int64(r.Offset) + int64(r.Length) }
 
-// check says what is wrong with a request.
+// check validates the request's flags, range and size, and refuses changes to a read-only export.
 func (r *request) check(c *command) error {
 	switch {
 	case r.Flags&^(c.flags|nbd.FlagFUA) != 0:
 		return fsapi.Errorf(fsapi.Invalid, "command %d has flags %#x", r.Command, r.Flags)
 	case c.writes && r.s.dev.export.Flags&nbd.ReadOnly != 0:
 		return fsapi.Errorf(fsapi.ReadOnly, "the device is read-only")
-	case !r.s.reaches(r.Offset, r.Length):
+	case !r.s.inBounds(r.Offset, r.Length):
 		size := r.s.size.Load()
 		if r.Command == nbd.CmdWrite || r.Command == nbd.CmdWriteZeroes {
 			return fsapi.Errorf(fsapi.NoSpace, "%d bytes at %d go past the end, at %d", r.Length, r.Offset, size)
@@ -163,7 +164,7 @@ func (r *request) check(c *command) error {
 	return nil
 }
 
-// start lets a request run. The error says that the connection cannot go on.
+// start validates and dispatches the request. It returns an error only if the connection is unusable.
 func (r *request) start() error {
 	c, ok := commands[r.Command]
 	err := r.check(&c)
@@ -174,13 +175,13 @@ func (r *request) start() error {
 		r.Flags |= nbd.FlagFUA
 	}
 	switch {
-	case r.Command == nbd.CmdWrite && err != nil: // its data comes all the same
+	case r.Command == nbd.CmdWrite && err != nil: // skip the payload of a refused write
 		if _, err := io.CopyN(io.Discard, r.s.c.in, int64(r.Length)); err != nil {
 			return err
 		}
 		fallthrough
 	case err != nil:
-		r.answer(err)
+		r.reply(err)
 		r.s.window.Leave()
 		return nil
 	case r.Command == nbd.CmdWrite:

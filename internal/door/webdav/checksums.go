@@ -19,17 +19,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// sumsXattr has the checksums of a file: see the package comment.
+// sumsXattr is the extended attribute that stores a file's checksums. The package comment gives its format.
 const sumsXattr = deadPrefix + "checksums"
 
-// maxSummed is the largest file that a PROPFIND reads for its checksums, in bytes. Its client waits meanwhile.
-const maxSummed = 1 << 30
+// maxChecksumSize is the size in bytes of the largest file that a PROPFIND reads to compute its checksums. The
+// client waits during that read.
+const maxChecksumSize = 1 << 30
 
 // digest computes the two checksums that ownCloud keeps. rclone sends the SHA-1 and compares the MD5.
 type digest struct {
 	sha1, md5 hash.Hash
 	size      int64
-	claimed   string // by the client, as KIND:HEX
+	claimed   string // the client's OC-Checksum header, ALGORITHM:HEX
 }
 
 func newDigest(claimed string) *digest {
@@ -44,7 +45,7 @@ func (d *digest) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// verify compares with what the client claimed. Like ownCloud, it passes over kinds that it does not have.
+// verify compares the digest with the client's checksum. Like ownCloud, it ignores unknown algorithms.
 func (d *digest) verify() error {
 	kind, want, _ := strings.Cut(d.claimed, ":")
 	h := map[string]hash.Hash{"SHA1": d.sha1, "MD5": d.md5}[strings.ToUpper(kind)]
@@ -57,17 +58,17 @@ func (d *digest) verify() error {
 	return nil
 }
 
-// record is the value of sumsXattr without the stamp.
+// record returns the value of sumsXattr without the leading content stamp.
 func (d *digest) record() string {
 	return fmt.Sprintf("%d SHA1:%x MD5:%x", d.size, d.sha1.Sum(nil), d.md5.Sum(nil))
 }
 
-// stamped is the value of sumsXattr for a file that has the digested content.
+// stamped returns the complete value of sumsXattr. a must describe the content that was digested.
 func (d *digest) stamped(a *fsapi.Attr) []byte {
 	return fmt.Appendf(nil, "%d %s", a.ContentStamp(), d.record())
 }
 
-// sumsOf are the checksums in a value of sumsXattr; "" unless they are of the file's present content.
+// sumsOf extracts the checksums from a value of sumsXattr. It returns "" if the content has changed since.
 func sumsOf(value []byte, a *fsapi.Attr) string {
 	stamp, rest, _ := strings.Cut(string(value), " ")
 	size, sums, _ := strings.Cut(rest, " ")
@@ -77,27 +78,27 @@ func sumsOf(value []byte, a *fsapi.Attr) string {
 	return sums
 }
 
-func showSums(_ *request, x *writer, p *place) (bool, error) {
+func showSums(_ *request, x *writer, p *resource) (bool, error) {
 	x.raw("<checksum>")
 	x.text(p.sums)
 	x.raw("</checksum>")
 	return p.sums != "", nil
 }
 
-// findSums sets p.sums. Where another door wrote the file it must be read: without checksums, rclone takes
-// files of equal size for equal. A file that cannot be read has none, and is still listed.
-func findSums(q *request, x *writer, p *place) error {
+// findSums sets p.sums. A file written through another door has no stored checksums, so findSums reads it:
+// without checksums, rclone treats files of equal size as identical. An unreadable file is listed without them.
+func findSums(q *request, x *writer, p *resource) error {
 	value, err := p.fs.Getxattr(q.ctx, cred, p.attr.Ino, sumsXattr)
 	if errors.Is(err, fsapi.Stale) {
 		return err
 	}
-	if err != nil && !errors.Is(err, fsapi.NoAttr) { // also for who may not read the file
+	if err != nil && !errors.Is(err, fsapi.NoAttr) { // for example, the caller may not read the file
 		return q.ctx.Err()
 	}
 	if p.sums = sumsOf(value, &p.attr); p.sums == "" {
 		p.sums = sumsOf(q.d.sums.get(p), &p.attr)
 	}
-	if p.sums != "" || p.attr.Size > maxSummed {
+	if p.sums != "" || p.attr.Size > maxChecksumSize {
 		return nil
 	}
 	if out, ok := x.w.(*bufio.Writer); ok && p.attr.Size > smallPut { // so that the client sees progress
@@ -112,28 +113,29 @@ func findSums(q *request, x *writer, p *place) error {
 		return q.ctx.Err()
 	}
 	p.sums = sumsOf(value, &p.attr)
-	keepSums(q, p, value)
+	saveSums(q, p, value)
 	return nil
 }
 
-// readSums reads a file, and returns a value of sumsXattr. It brings p.attr up to date.
-func readSums(q *request, p *place) ([]byte, error) {
+// readSums reads the file and returns a value for sumsXattr. It sets p.attr to the version that it read.
+func readSums(q *request, p *resource) ([]byte, error) {
 	f, a, err := httpdoor.OpenContent(q.ctx, p.fs, cred, p.attr.Ino, vfs.OpenRead|vfs.OpenNoAtime|vfs.OpenScan)
 	if err != nil {
 		return nil, err
 	}
 	defer release(f)
 	d := newDigest("")
-	if _, err := io.Copy(d, httpdoor.NewContent(q.ctx, f, min(a.Size, maxSummed))); err != nil {
+	if _, err := io.Copy(d, httpdoor.NewContent(q.ctx, f, min(a.Size, maxChecksumSize))); err != nil {
 		return nil, err
 	}
 	p.attr = a
 	return d.stamped(&a), nil
 }
 
-// keepSums saves the next listing from reading the file. To set the attribute changes the file's entity tag,
-// which a client that has locked the file relies on. Then, or if the caller may not, memory must do.
-func keepSums(q *request, p *place, value []byte) {
+// saveSums stores checksums so that the next listing need not read the file. Setting the extended attribute
+// changes the entity tag, which a lock holder relies on. The checksums are therefore cached in memory if the
+// file is locked, and also if the attribute cannot be set.
+func saveSums(q *request, p *resource, value []byte) {
 	if p.sums == "" {
 		return
 	}
@@ -160,19 +162,19 @@ type fileID struct {
 // maxCachedSums bounds a sumCache to about 6 MiB.
 const maxCachedSums = 1 << 15
 
-func (c *sumCache) get(p *place) []byte {
+func (c *sumCache) get(p *resource) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.m[fileID{p.volume, p.attr.Ino}]
 }
 
-func (c *sumCache) put(p *place, value []byte) {
+func (c *sumCache) put(p *resource, value []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.m == nil {
 		c.m = map[fileID][]byte{}
 	}
-	for id := range c.m { // any will do: listings go round, so the oldest would be wanted next
+	for id := range c.m { // evict at random: listings are cyclic, so the oldest entry is needed next
 		if len(c.m) < maxCachedSums {
 			break
 		}

@@ -16,10 +16,10 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// doorName is this door's name in changes and locks.
+// doorName identifies this door in the change feed and the lock service.
 const doorName = "webdav"
 
-// Options of New.
+// Options configures a Door.
 type Options struct {
 	Users  *iam.Table
 	Tokens access.Tokens
@@ -27,10 +27,11 @@ type Options struct {
 	Clock  clock.Clock
 	Log    *slog.Logger
 	Audit  *audit.Log // nil: none
-	// Locked is Door.Locked of the leader, on a node that does not lead; nil: this door has the locks.
+	// Locked calls Door.Locked on the leader. It is nil on the leader and on a single server.
 	Locked func(ctx context.Context, volume string, paths []string) (href string, err error)
 
-	// Records keep the locks for the next server; nil: they end with this one. The other two are then not needed.
+	// Records persists locks across restarts and failovers. If it is nil, locks end with the process, and
+	// ByOrigin and OpenLocal are not needed.
 	Records iam.Records
 	// ByOrigin returns the credential that an access.Grant.Origin names.
 	ByOrigin func(origin string) (access.Credential, error)
@@ -38,7 +39,7 @@ type Options struct {
 	OpenLocal func(who *access.Principal, volume string) (*access.View, error)
 }
 
-// Door is the WebDAV door.
+// Door is the WebDAV server. It implements http.Handler and is safe for concurrent use.
 type Door struct {
 	o     Options
 	locks *lockTable
@@ -47,15 +48,15 @@ type Door struct {
 	loops sync.WaitGroup
 }
 
-// New makes the door.
+// New returns a Door that is not yet started or listening.
 func New(o Options) *Door {
 	d := &Door{o: o}
 	d.locks = newLockTable(&d.o)
 	return d
 }
 
-// Start restores the stored locks, and looks after all locks until Close. It must return before any door of the
-// server grants a lock. A door with Options.Locked needs neither call.
+// Start restores the persisted locks, and then maintains all locks until Close. It must return before any door
+// of the server grants a lock. With Options.Locked set, neither Start nor Close is needed.
 func (d *Door) Start(ctx context.Context) error {
 	if d.o.Records != nil {
 		if err := d.locks.restore(ctx); err != nil {
@@ -80,7 +81,7 @@ func (d *Door) Close() {
 // Locks returns the locks that are held now.
 func (d *Door) Locks() []api.Lock { return d.locks.list() }
 
-// FreeLocks releases the locks of a holder, named as in Locks, and counts them.
+// FreeLocks releases the locks of the client that Locks reports as name, and returns their number.
 func (d *Door) FreeLocks(ctx context.Context, name string) (int, error) {
 	return d.locks.remove(ctx, func(l *lock) bool { return l.Name == name })
 }
@@ -88,21 +89,22 @@ func (d *Door) FreeLocks(ctx context.Context, name string) (int, error) {
 // Server runs the door on a listener and ends with Shutdown.
 type Server = httpdoor.Server
 
-// Serve answers on l until Shutdown: over TLS where secure is not nil.
+// Serve serves WebDAV on l until Shutdown. It uses TLS if secure is not nil.
 func (d *Door) Serve(l net.Listener, secure *tls.Config) *Server {
 	return httpdoor.Serve(l, httpdoor.Options{
 		Protocol: "WebDAV", Door: doorName, Handler: d.o.Audit.Handler(doorName, d), TLS: secure, Log: httpdoor.ErrorLog(d.o.Log, slog.LevelWarn),
-		AllOptions: true, // clients look for DAV in the answer of OPTIONS *
-		Anywhere:   anywhere,
+		AllOptions: true, // clients look for the DAV header in the response to OPTIONS *
+		Anywhere:   anyNodeCanServe,
 	})
 }
 
-// anywhere reports whether any node of a cluster can answer a request: it carries a file, and names no lock.
-func anywhere(r *http.Request) bool {
+// anyNodeCanServe reports whether a node other than the leader may serve r. That is true for downloads and
+// uploads that submit no lock token.
+func anyNodeCanServe(r *http.Request) bool {
 	return (r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodPut) && len(r.Header["If"]) == 0
 }
 
-// Locked returns the address of a lock that holds for one of some paths in a volume; "" if there is none.
+// Locked returns the href of the root of a lock that covers any of the paths, or "" if none is locked.
 func (d *Door) Locked(volume string, paths []string) (href string) {
 	for _, path := range paths {
 		if locks := d.locks.covering(key{volume, path}); len(locks) > 0 {
@@ -112,13 +114,13 @@ func (d *Door) Locked(volume string, paths []string) (href string) {
 	return ""
 }
 
-// method is how one method of HTTP is answered.
+// method pairs an HTTP method with its handler.
 type method struct {
 	name  string
 	serve func(q *request) error
 }
 
-// methods are all there are, in the order in which Allow lists them.
+// methods returns the supported methods, in the order of the Allow header.
 func methods() []method {
 	return []method{
 		{http.MethodOptions, (*request).options},
@@ -136,17 +138,17 @@ func methods() []method {
 	}
 }
 
-// request is one request on its way.
+// request holds the state of one request. Only the handler's goroutine uses it.
 type request struct {
-	d    *Door
-	w    http.ResponseWriter
-	r    *http.Request
-	ctx  context.Context
-	who  *caller
-	cond ifHeader
+	d      *Door
+	w      http.ResponseWriter
+	r      *http.Request
+	ctx    context.Context
+	caller *caller
+	cond   ifHeader
 
 	views   map[string]*access.View // by volume
-	release func()                  // ends the hold; nil: there is none
+	release func()                  // undoes abortOnRevoke; nil before authentication
 }
 
 // ServeHTTP implements http.Handler.
@@ -164,22 +166,22 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (q *request) serve() error {
 	h := q.w.Header()
-	h.Set("Cache-Control", "no-cache") // else a cache may guess how long a file stays as it is (RFC 9111, 4.2.2)
+	h.Set("Cache-Control", "no-cache") // prevents heuristic freshness (RFC 9111, 4.2.2)
 	for _, m := range methods() {
 		if m.name != q.r.Method {
 			continue
 		}
-		if m.name == http.MethodOptions { // which says nothing of files, and comes before signing in
+		if m.name == http.MethodOptions { // reveals nothing about files, and clients send it before they authenticate
 			return m.serve(q)
 		}
 		var err error
-		if q.who, err = q.d.signIn(q.r); err != nil {
+		if q.caller, err = q.d.signIn(q.r); err != nil {
 			return err
 		}
-		if u := q.who.grant.User; u != nil && u.Name != "" {
+		if u := q.caller.grant.User; u != nil && u.Name != "" {
 			audit.Note(q.ctx, func(e *audit.Event) { e.User, e.Key = u.Name, u.Key })
 		}
-		q.hold()
+		q.abortOnRevoke()
 		if q.cond, err = parseIf(q.r.Header.Values("If")); err != nil {
 			return err
 		}
@@ -189,9 +191,9 @@ func (q *request) serve() error {
 	return refuse(http.StatusMethodNotAllowed, "there is no method %s here", q.r.Method)
 }
 
-// hold makes the request end with its credential.
-func (q *request) hold() {
-	ctx, done := q.d.o.Access.Hold(q.ctx, q.who.principal)
+// abortOnRevoke arranges for the request to be aborted if its credential is revoked.
+func (q *request) abortOnRevoke() {
+	ctx, done := q.d.o.Access.Hold(q.ctx, q.caller.principal)
 	finish := httpdoor.AbortOnRevoke(ctx, q.w)
 	q.ctx, q.r, q.release = ctx, q.r.WithContext(ctx), func() {
 		defer done()
@@ -210,10 +212,10 @@ func allowed() string {
 	return list
 }
 
-// options says what there is. Windows and Office go on only where MS-Author-Via says DAV.
+// options handles OPTIONS. Windows and Office continue only if MS-Author-Via is DAV.
 func (q *request) options() error {
 	h := q.w.Header()
-	h["Dav"] = []string{"1, 2, 3", "<http://apache.org/dav/propset/fs/1>"} // the property executable
+	h["Dav"] = []string{"1, 2, 3", "<http://apache.org/dav/propset/fs/1>"} // the URL advertises the "executable" property
 	h.Set("MS-Author-Via", "DAV")
 	h.Set("Allow", allowed())
 	h.Set("Accept-Ranges", "bytes")

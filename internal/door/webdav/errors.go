@@ -12,26 +12,26 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// refusal is an error with a status that no kind of error has, or with a condition of
-// RFC 4918, 16.
-type refusal struct {
+// statusError is an error with an explicit HTTP status, for statuses that no fsapi.Kind maps to and for the
+// precondition codes of RFC 4918, 16.
+type statusError struct {
 	status int
-	cond   string // name of the condition's element in DAV:, as lock-token-submitted; empty: none
-	href   string // that the element holds; empty: none
+	cond   string // optional precondition element in DAV:, such as lock-token-submitted
+	href   string // optional content of that element
 	err    error
 }
 
-func (f *refusal) Error() string { return f.err.Error() }
-func (f *refusal) Unwrap() error { return f.err }
+func (f *statusError) Error() string { return f.err.Error() }
+func (f *statusError) Unwrap() error { return f.err }
 
-// refuse makes an error with a status.
+// refuse returns an error that is reported with the given HTTP status.
 func refuse(status int, format string, args ...any) error {
-	return &refusal{status: status, err: fmt.Errorf(format, args...)}
+	return &statusError{status: status, err: fmt.Errorf(format, args...)}
 }
 
-// status is the HTTP status of an error.
+// status returns the HTTP status for err.
 func status(err error) int {
-	if f, ok := errors.AsType[*refusal](err); ok {
+	if f, ok := errors.AsType[*statusError](err); ok {
 		return f.status
 	}
 	kind := fsapi.KindOf(err)
@@ -41,34 +41,34 @@ func status(err error) int {
 	return httpdoor.StatusOf(http.Header{}, err)
 }
 
-// inodes is how the layers below name a file that they know by number only.
-var inodes = regexp.MustCompile(`\b(inode|directory) \d+\b`)
+// inodeNumbers matches the references to inodes in error messages from the lower layers.
+var inodeNumbers = regexp.MustCompile(`\b(inode|directory) \d+\b`)
 
-// says is an error's text for people, who do not know inodes by number.
-func says(err error) string { return inodes.ReplaceAllString(err.Error(), "it") }
+// errorText returns the message of err without inode numbers, which mean nothing to a WebDAV user.
+func errorText(err error) string { return inodeNumbers.ReplaceAllString(err.Error(), "it") }
 
-// cutError is an error after part of the answer has been sent.
-type cutError struct{ err error }
+// abortError marks an error that occurred after the response header was sent.
+type abortError struct{ err error }
 
-func (c *cutError) Error() string { return c.err.Error() }
-func (c *cutError) Unwrap() error { return c.err }
+func (c *abortError) Error() string { return c.err.Error() }
+func (c *abortError) Unwrap() error { return c.err }
 
-// fail answers an error. After the header has gone out the connection is cut, so that the
-// client cannot take a part for the whole.
+// fail sends the error response for err. If the header was already sent, it aborts the connection, so that the
+// client cannot mistake a truncated response for a complete one.
 func (q *request) fail(err error) {
-	if cut, ok := errors.AsType[*cutError](err); ok {
+	if cut, ok := errors.AsType[*abortError](err); ok {
 		if fsapi.KindOf(cut.err) != fsapi.Interrupted {
 			q.d.o.Log.Warn("webdav: answer cut short", "path", q.r.URL.Path, "err", cut.err)
 		}
 		panic(http.ErrAbortHandler)
 	}
 	code := status(err)
-	if q.who != nil && q.who.anonymous() && code == http.StatusForbidden {
+	if q.caller != nil && q.caller.anonymous() && code == http.StatusForbidden {
 		code = http.StatusUnauthorized
 	}
 	if code == http.StatusUnauthorized {
-		if !httpdoor.Private(q.r) { // nobody is asked for a password that others could read on the way
-			code, err = http.StatusForbidden, errPlain
+		if !httpdoor.Private(q.r) { // never prompt for a password that would be sent in the clear
+			code, err = http.StatusForbidden, errNeedsTLS
 		} else {
 			q.w.Header().Set("WWW-Authenticate", `Basic realm="Strake", charset="UTF-8"`)
 		}
@@ -80,7 +80,7 @@ func (q *request) fail(err error) {
 	if code == http.StatusServiceUnavailable {
 		h.Set("Retry-After", httpdoor.RetryAfter)
 	}
-	if f, ok := errors.AsType[*refusal](err); ok && f.cond != "" {
+	if f, ok := errors.AsType[*statusError](err); ok && f.cond != "" {
 		h.Set("Content-Type", xmlType)
 		q.w.WriteHeader(code)
 		x := &writer{w: q.w}
@@ -94,5 +94,5 @@ func (q *request) fail(err error) {
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	h.Set("X-Content-Type-Options", "nosniff")
 	q.w.WriteHeader(code)
-	_, _ = io.WriteString(q.w, says(err)+"\n") // who asked may be gone
+	_, _ = io.WriteString(q.w, errorText(err)+"\n") // the client may have disconnected
 }

@@ -10,17 +10,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// mediaType is what a file is, by its name: to look into each would make lists of files slow.
+// mediaType derives the Content-Type from a file name. Sniffing the content would make listings slow.
 func mediaType(name string) string {
 	return cmp.Or(httpdoor.MediaType(name), "application/octet-stream")
 }
 
-// get answers GET and HEAD; http.ServeContent does ranges and conditions.
+// get handles GET and HEAD. http.ServeContent evaluates ranges and preconditions. If the file is replaced
+// before the first byte is sent, get starts over with the new version.
 func (q *request) get() error {
-	var p *place
+	var p *resource
 	var failed error // after the header was sent
 	err := vfs.ReadCurrent(q.ctx, func() (_ fsapi.Attr, err error) {
-		if p, err = q.regular(); err != nil {
+		if p, err = q.regularTarget(); err != nil {
 			return fsapi.Attr{}, err
 		}
 		return p.attr, nil
@@ -31,11 +32,11 @@ func (q *request) get() error {
 		}
 		return err
 	})
-	return cmp.Or(err, cut(failed))
+	return cmp.Or(err, abortResponse(failed))
 }
 
-// sendFile answers with one version of a file. Its results are those of httpdoor.Content.Serve.
-func sendFile(q *request, p *place) (sent bool, err error) {
+// sendFile sends one consistent version of a file. Its results are those of httpdoor.Content.Serve.
+func sendFile(q *request, p *resource) (sent bool, err error) {
 	f, a, err := httpdoor.OpenContent(q.ctx, p.fs, cred, p.attr.Ino, vfs.OpenRead)
 	if err != nil {
 		return false, err
@@ -47,23 +48,23 @@ func sendFile(q *request, p *place) (sent bool, err error) {
 	h := q.w.Header()
 	httpdoor.SetType(h, mediaType(p.name))
 	h.Set("ETag", httpdoor.ETag(&a))
-	if q.r.Method == http.MethodHead { // which has no parts (RFC 9110, 14.2)
+	if q.r.Method == http.MethodHead { // ranges are defined only for GET (RFC 9110, 14.2)
 		q.r.Header.Del("Range")
 	}
 	return httpdoor.NewContent(q.ctx, f, a.Size).Serve(q.w, q.r, p.name, api.ClampTime(a.Mtime))
 }
 
-// cut is an error after part of an answer was sent.
-func cut(err error) error {
+// abortResponse wraps a non-nil err in an abortError.
+func abortResponse(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &cutError{err}
+	return &abortError{err}
 }
 
-// regular finds the regular file that the request is about.
-func (q *request) regular() (*place, error) {
-	p, err := q.existing(true)
+// regularTarget resolves the request URL, and fails unless it names a regular file.
+func (q *request) regularTarget() (*resource, error) {
+	p, err := q.existingTarget(true)
 	if err != nil {
 		return nil, err
 	}
@@ -71,13 +72,14 @@ func (q *request) regular() (*place, error) {
 		if err := p.fs.MayDescribe(q.ctx, p.path, true); err != nil && !p.isRoot() {
 			return nil, err
 		}
-		return nil, refuse(http.StatusMethodNotAllowed, "%s is a directory: open this address with a WebDAV client, such as a file manager", q.shownPath(p))
+		return nil, refuse(http.StatusMethodNotAllowed,
+			"%s is a directory: open this address with a WebDAV client, such as a file manager", q.displayPath(p))
 	}
 	if p.attr.Type != fsapi.TypeRegular {
-		return nil, fsapi.Errorf(fsapi.NotPermitted, "%s is not a regular file", q.shownPath(p))
+		return nil, fsapi.Errorf(fsapi.NotPermitted, "%s is not a regular file", q.displayPath(p))
 	}
 	return p, nil
 }
 
-// release closes a file that was only read: nothing can be lost.
+// release closes a file that was not written, so an error cannot mean lost data.
 func release(f vfs.File) { _ = f.Close() }

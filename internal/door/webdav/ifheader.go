@@ -10,22 +10,22 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// ifHeader is the If header (RFC 4918, 10.4): it holds if one of its lists does.
+// ifHeader is a parsed If header (RFC 4918, 10.4). It is true if any of its lists is true.
 type ifHeader []ifList
 
-// ifList is conditions that must hold together.
+// ifList is a list of conditions that must all be true.
 type ifList struct {
-	resource string // the URL they are about; empty: the request's
+	resource string // the list's resource tag; empty for the request URL
 	conds    []ifCond
 }
 
 type ifCond struct {
 	not   bool
-	token string // of a lock
-	etag  string // with its quotes, where token is empty
+	token string // lock token
+	etag  string // quoted entity tag; set if token is empty
 }
 
-// submitted reports whether a lock's token is in the header, whatever is said of it.
+// submitted reports whether the lock token appears anywhere in the header, even in a negated condition.
 func (h ifHeader) submitted(token string) bool {
 	for _, l := range h {
 		if slices.ContainsFunc(l.conds, func(c ifCond) bool { return c.token == token }) {
@@ -41,7 +41,8 @@ func parseIf(values []string) (ifHeader, error) {
 		return nil, nil
 	}
 	bad := func() (ifHeader, error) {
-		return nil, fsapi.Errorf(fsapi.Invalid, `the If header is not understood from %q on: it has the form (<TOKEN> ["ETAG"]) (Not <TOKEN>), each perhaps after <URL>`, rest)
+		return nil, fsapi.Errorf(fsapi.Invalid,
+			`the If header is not understood from %q on: it has the form (<TOKEN> ["ETAG"]) (Not <TOKEN>), each perhaps after <URL>`, rest)
 	}
 	var h ifHeader
 	resource, tagged := "", strings.HasPrefix(rest, "<")
@@ -53,7 +54,7 @@ func parseIf(values []string) (ifHeader, error) {
 			}
 			resource, rest = rest[1:end], strings.TrimLeft(rest[end+1:], " \t")
 		}
-		if !strings.HasPrefix(rest, "(") { // each URL has a list
+		if !strings.HasPrefix(rest, "(") { // a list must follow
 			return bad()
 		}
 		l := ifList{resource: resource}
@@ -97,12 +98,12 @@ func parseCond(s string) (c ifCond, rest string, ok bool) {
 	return c, rest, true
 }
 
-// holdsFor evaluates the conditions of a request that changes p, of HTTP and of the If
-// header: 412 where one does not hold.
-func (q *request) holdsFor(p *place) error {
+// checkPreconditions evaluates the HTTP preconditions against p, and then the If header. It fails with 412 if
+// either is false.
+func (q *request) checkPreconditions(p *resource) error {
 	given, err := conditionsOf(q.r.Header)
 	if err == nil {
-		err = given.check(q.shownPath(p), p)
+		err = given.check(q.displayPath(p), p)
 	}
 	if err != nil {
 		return err
@@ -110,13 +111,13 @@ func (q *request) holdsFor(p *place) error {
 	return q.checkIf()
 }
 
-// checkIf evaluates the If header: 412 where it does not hold.
+// checkIf fails with 412 if the If header is false.
 func (q *request) checkIf() error {
 	if len(q.cond) == 0 {
 		return nil
 	}
 	for i := range q.cond {
-		ok, err := q.holds(&q.cond[i])
+		ok, err := q.evalIfList(&q.cond[i])
 		if ok || err != nil {
 			return err
 		}
@@ -124,25 +125,25 @@ func (q *request) checkIf() error {
 	return refuse(http.StatusPreconditionFailed, "the If header does not hold: a lock has expired, or the file has changed")
 }
 
-func (q *request) holds(l *ifList) (bool, error) {
+func (q *request) evalIfList(l *ifList) (bool, error) {
 	u := q.r.URL
 	if l.resource != "" {
 		var err error
 		if u, err = url.Parse(l.resource); err != nil {
 			return false, fsapi.Errorf(fsapi.Invalid, "%q in the If header is not a URL", l.resource)
 		}
-		if !q.mine(u) {
+		if !q.sameHost(u) {
 			return false, nil
 		}
 	}
-	p, err := q.find(u, true)
+	p, err := q.resolve(u, true)
 	if err != nil {
 		return false, err
 	}
 	for _, c := range l.conds {
-		is := p.there() && c.etag == httpdoor.ETag(&p.attr)
+		is := p.exists() && c.etag == httpdoor.ETag(&p.attr)
 		if c.token != "" {
-			is = q.d.locks.holds(p.key(), c.token)
+			is = q.d.locks.covers(p.key(), c.token)
 		}
 		if is == c.not {
 			return false, nil
@@ -151,12 +152,12 @@ func (q *request) holds(l *ifList) (bool, error) {
 	return true, nil
 }
 
-// mine reports whether a URL is of this server, as the client calls it.
-func (q *request) mine(u *url.URL) bool {
+// sameHost reports whether u is relative, or names the host to which the request was sent.
+func (q *request) sameHost(u *url.URL) bool {
 	return u.Host == "" || strings.EqualFold(bareHost(u.Host), bareHost(q.r.Host))
 }
 
-// bareHost leaves out the ports that need not be said, as a proxy may change https to http.
+// bareHost strips both default ports, because a proxy may have changed https to http.
 func bareHost(h string) string {
 	return strings.TrimSuffix(strings.TrimSuffix(h, ":80"), ":443")
 }

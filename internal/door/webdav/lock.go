@@ -15,32 +15,32 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// scope says which locks matter for a request.
+// scope selects the locks that checkLocks examines. Each value includes the previous one.
 type scope int
 
 const (
-	itself  scope = iota // of the place
-	names                // and of its directory, which gets or loses a name
-	allOfIt              // and of everything in the place
+	scopeSelf   scope = iota // locks that cover the resource
+	scopeParent              // and its parent, which gains or loses a member
+	scopeTree                // and all its descendants
 )
 
-// unlocked says whether the caller may change a place: of each lock that holds for it, the
-// If header has the token. 423 where not.
-func (q *request) unlocked(p *place, s scope) error {
-	places := []key{p.key()}
-	if up, ok := p.key().above(); ok && (s == names || s == allOfIt) {
-		places = append(places, up)
+// checkLocks fails with 423 unless, for each locked path in the scope, the caller owns a lock that covers it
+// and has submitted the token in the If header.
+func (q *request) checkLocks(p *resource, s scope) error {
+	keys := []key{p.key()}
+	if up, ok := p.key().parent(); ok && (s == scopeParent || s == scopeTree) {
+		keys = append(keys, up)
 	}
-	if s == allOfIt {
-		places = append(places, q.d.locks.below(p.key())...)
+	if s == scopeTree {
+		keys = append(keys, q.d.locks.lockedDescendants(p.key())...)
 	}
 	if q.d.o.Locked != nil {
-		return q.unlockedAtLeader(places)
+		return q.checkLocksAtLeader(keys)
 	}
-	for _, k := range places {
+	for _, k := range keys {
 		locks := q.d.locks.covering(k)
-		mine := func(l lock) bool { return l.Who == q.who.name() && q.cond.submitted(l.token) }
-		if len(locks) > 0 && !slices.ContainsFunc(locks, mine) { // one of several shared ones is enough
+		mine := func(l lock) bool { return l.Who == q.caller.name() && q.cond.submitted(l.token) }
+		if len(locks) > 0 && !slices.ContainsFunc(locks, mine) { // one of several shared locks is enough
 			return tokenMissing(locks[0].href)
 		}
 	}
@@ -48,29 +48,30 @@ func (q *request) unlocked(p *place, s scope) error {
 }
 
 func tokenMissing(href string) error {
-	return &refusal{status: http.StatusLocked, cond: "lock-token-submitted", href: href, err: fsapi.WouldBlock}
+	return &statusError{status: http.StatusLocked, cond: "lock-token-submitted", href: href, err: fsapi.WouldBlock}
 }
 
-// unlockedAtLeader is unlocked for a request that names no lock.
-func (q *request) unlockedAtLeader(places []key) error {
-	paths := make([]string, len(places))
-	for i, k := range places {
+// checkLocksAtLeader implements checkLocks on a node that is not the leader. Requests served there submit no
+// tokens, so any lock is a conflict.
+func (q *request) checkLocksAtLeader(keys []key) error {
+	paths := make([]string, len(keys))
+	for i, k := range keys {
 		paths[i] = k.path
 	}
-	href, err := q.d.o.Locked(q.ctx, places[0].volume, paths)
+	href, err := q.d.o.Locked(q.ctx, keys[0].volume, paths)
 	if err == nil && href != "" {
 		err = tokenMissing(href)
 	}
 	return err
 }
 
-// lock answers LOCK: with a body it takes a lock, without one it refreshes one.
+// lock handles LOCK. A request with a body creates a lock, and one without refreshes a lock.
 func (q *request) lock() error {
 	timeout, err := lockTimeout(q.r.Header.Get("Timeout"))
 	if err != nil {
 		return err
 	}
-	p, err := q.here(true)
+	p, err := q.target(true)
 	if err != nil {
 		return err
 	}
@@ -84,7 +85,7 @@ func (q *request) lock() error {
 	if body == nil {
 		return q.refresh(p, timeout)
 	}
-	l, err := q.wanted(body)
+	l, err := q.parseLockInfo(body)
 	if err != nil {
 		return err
 	}
@@ -94,14 +95,14 @@ func (q *request) lock() error {
 	if err := q.mayLock(p); err != nil {
 		return err
 	}
-	made := !p.there()
+	made := !p.exists()
 	if made {
-		if err := q.reserve(p); err != nil {
+		if err := q.createEmpty(p); err != nil {
 			return err
 		}
 	}
-	l.key, l.href, l.holder, l.principal = p.key(), p.shown(), q.holder(), q.who.principal
-	granted, err := q.d.locks.take(q.ctx, l)
+	l.key, l.href, l.holder, l.principal = p.key(), p.responseHref(), q.holder(), q.caller.principal
+	granted, err := q.d.locks.acquire(q.ctx, l)
 	if err != nil {
 		return err
 	}
@@ -110,41 +111,42 @@ func (q *request) lock() error {
 	if made {
 		code = http.StatusCreated
 	}
-	return q.lockAnswer(code, &granted)
+	return q.sendLock(code, &granted)
 }
 
-// holder describes the caller for a lock.
+// holder returns the caller's identity as a lock records it.
 func (q *request) holder() holder {
-	h := holder{Who: q.who.name(), Name: "anonymous", Origin: q.who.grant.Origin, Conditions: q.who.principal.Conditions}
-	if u := q.who.grant.User; u != nil {
+	h := holder{Who: q.caller.name(), Name: "anonymous", Origin: q.caller.grant.Origin, Conditions: q.caller.principal.Conditions}
+	if u := q.caller.grant.User; u != nil {
 		h.Key = u.Key
 	}
 	audit.Note(q.ctx, func(e *audit.Event) { h.Name = cmp.Or(e.User, h.Name) })
 	return h
 }
 
-// mayLock says whether the caller may write what is to be locked, or make it.
-func (q *request) mayLock(p *place) error {
-	if err := q.holdsFor(p); err != nil {
+// mayLock checks the preconditions, and that the caller may write p, or create it if it does not exist.
+func (q *request) mayLock(p *resource) error {
+	if err := q.checkPreconditions(p); err != nil {
 		return err
 	}
-	if p.there() {
+	if p.exists() {
 		return p.fs.Access(q.ctx, cred, p.attr.Ino, 2)
 	}
-	if err := q.mayMake(p); err != nil {
+	if err := q.checkParent(p); err != nil {
 		return err
 	}
-	return q.unlocked(p, names)
+	return q.checkLocks(p, scopeParent)
 }
 
-// reserve makes the empty file that a lock is on where there was nothing (RFC 4918, 7.3).
-func (q *request) reserve(p *place) error {
+// createEmpty creates the empty file that locking an unmapped URL requires (RFC 4918, 7.3).
+func (q *request) createEmpty(p *resource) error {
 	if p.slash {
-		return refuse(http.StatusConflict, "%s ends in a slash, as directories do: make it first", q.shownPath(p))
+		return refuse(http.StatusConflict, "%s ends in a slash, as directories do: make it first", q.displayPath(p))
 	}
-	attr, f, err := p.fs.Create(q.ctx, cred, p.dir.Ino, p.name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: q.d.o.Access.FileMode()}, vfs.OpenWrite|vfs.OpenExcl)
+	file := vfs.NewNode{Type: fsapi.TypeRegular, Mode: q.d.o.Access.FileMode()}
+	attr, f, err := p.fs.Create(q.ctx, cred, p.dir.Ino, p.name, file, vfs.OpenWrite|vfs.OpenExcl)
 	if errors.Is(err, fsapi.Exist) {
-		return refuse(http.StatusConflict, "another client has just created %s: try again", q.shownPath(p))
+		return refuse(http.StatusConflict, "another client has just created %s: try again", q.displayPath(p))
 	}
 	if err != nil {
 		return err
@@ -156,8 +158,8 @@ func (q *request) reserve(p *place) error {
 	return p.fs.SyncDir(q.ctx, cred, p.dir.Ino)
 }
 
-// wanted is the lock that a body asks for.
-func (q *request) wanted(body *element) (*lock, error) {
+// parseLockInfo builds the requested lock from a lockinfo element and the Depth header.
+func (q *request) parseLockInfo(body *element) (*lock, error) {
 	kind, scope := body.child("locktype"), body.child("lockscope")
 	if body.name != (name{davNS, "lockinfo"}) || kind == nil || scope == nil || kind.child("write") == nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the body is not a lockinfo with the locktype write and a lockscope")
@@ -176,7 +178,7 @@ func (q *request) wanted(body *element) (*lock, error) {
 	return l, nil
 }
 
-// lockTimeout reads the Timeout header, of which the first value that is understood counts.
+// lockTimeout returns the first valid value in a Timeout header, capped at maxTimeout, or 0 without a header.
 func lockTimeout(header string) (time.Duration, error) {
 	if header == "" {
 		return 0, nil
@@ -195,33 +197,33 @@ func lockTimeout(header string) (time.Duration, error) {
 	return 0, fsapi.Errorf(fsapi.Invalid, "Timeout: %s is neither Second-N nor Infinite", header)
 }
 
-func (q *request) refresh(p *place, timeout time.Duration) error {
+func (q *request) refresh(p *resource, timeout time.Duration) error {
 	if len(q.cond) == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a LOCK without a body refreshes a lock, and the If header names it")
 	}
 	for _, list := range q.cond {
 		for _, c := range list.conds {
-			if l, err := q.d.locks.refresh(q.ctx, p.key(), c.token, q.who.name(), timeout); err != nil {
+			if l, err := q.d.locks.refresh(q.ctx, p.key(), c.token, q.caller.name(), timeout); err != nil {
 				return err
 			} else if l != nil {
-				return q.lockAnswer(http.StatusOK, l)
+				return q.sendLock(http.StatusOK, l)
 			}
 		}
 	}
-	return &refusal{status: http.StatusPreconditionFailed, cond: "lock-token-matches-request-uri", err: fsapi.Precondition}
+	return &statusError{status: http.StatusPreconditionFailed, cond: "lock-token-matches-request-uri", err: fsapi.Precondition}
 }
 
-func (q *request) lockAnswer(code int, l *lock) error {
+func (q *request) sendLock(code int, l *lock) error {
 	q.w.Header().Set("Content-Type", xmlType)
 	q.w.WriteHeader(code)
 	x := &writer{w: q.w}
 	x.raw(xmlHead + `<D:prop xmlns:D="DAV:"><D:lockdiscovery>`)
 	x.lock(l)
 	x.raw("</D:lockdiscovery></D:prop>")
-	return cut(x.err)
+	return abortResponse(x.err)
 }
 
-// lock writes a lock as activelock.
+// lock writes l as an activelock element.
 func (x *writer) lock(l *lock) {
 	scope, depth := "exclusive", "0"
 	if l.shared {
@@ -249,7 +251,7 @@ func (q *request) unlock() error {
 	if !ok || !closed {
 		return fsapi.Errorf(fsapi.Invalid, "UNLOCK names the lock in the header Lock-Token: <TOKEN>")
 	}
-	p, err := q.here(true)
+	p, err := q.target(true)
 	if err != nil {
 		return err
 	}
@@ -260,7 +262,8 @@ func (q *request) unlock() error {
 		if l.token != token {
 			continue
 		}
-		if l.Who != q.who.name() && (q.who.grant.User != nil || q.who.grant.Role < access.RoleWrite) { // a token is for administration, too
+		// A bearer token with write access is an administrative credential, and may release any lock.
+		if l.Who != q.caller.name() && (q.caller.grant.User != nil || q.caller.grant.Role < access.RoleWrite) {
 			return fsapi.Errorf(fsapi.NotPermitted, "the lock belongs to another user: an administrator can release it with a token")
 		}
 		if _, err := q.d.locks.remove(q.ctx, func(o *lock) bool { return o.token == token }); err != nil {
@@ -269,5 +272,5 @@ func (q *request) unlock() error {
 		q.w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	return &refusal{status: http.StatusConflict, cond: "lock-token-matches-request-uri", err: fsapi.NotExist}
+	return &statusError{status: http.StatusConflict, cond: "lock-token-matches-request-uri", err: fsapi.NotExist}
 }

@@ -10,7 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// fileLock is what the locks of one path hold in the volume's lock service, where every other door meets them.
+// fileLock represents all WebDAV locks on one path in the volume's lock service, so that they conflict with the
+// locks of other doors. WebDAV locks paths and the lock service locks inodes, so the fileLock has to move when
+// the file is replaced.
 type fileLock struct {
 	file   vfs.File
 	owner  uint64
@@ -25,8 +27,9 @@ func wholeFile(owner uint64, shared bool) vfs.Lock {
 	return l
 }
 
-// lockFile makes the lock service agree with the locks of a path: it locks the file that is there now, and unlocks
-// any other. isNew says that the lock is asked for now, and must wait for a grace period to end.
+// lockFile reconciles the lock service with the WebDAV locks on k: it locks the file now at that path, and
+// unlocks the previous one. isNew marks a new LOCK request, which is refused during a grace period. All other
+// calls count as reclaims.
 func (t *lockTable) lockFile(ctx context.Context, k key, isNew bool) error {
 	unlock, err := t.paths.LockContext(ctx, k.volume+"\x00"+k.path)
 	if err != nil {
@@ -42,7 +45,7 @@ func (t *lockTable) lockFile(ctx context.Context, k key, isNew bool) error {
 	t.mu.Unlock()
 	var next *fileLock
 	if l != nil {
-		if next, err = t.follow(ctx, l, old, isNew); err != nil || next == old {
+		if next, err = t.lockCurrentFile(ctx, l, old, isNew); err != nil || next == old {
 			return err
 		}
 	}
@@ -57,7 +60,7 @@ func (t *lockTable) lockFile(ctx context.Context, k key, isNew bool) error {
 	return nil
 }
 
-// view is the volume of a lock as its holder may use it.
+// view opens the lock's volume with the permissions of its holder.
 func (t *lockTable) view(l *lock) (*access.View, error) {
 	if t.o.OpenLocal != nil {
 		if fs, err := t.o.OpenLocal(l.principal, l.key.volume); err == nil {
@@ -67,15 +70,16 @@ func (t *lockTable) view(l *lock) (*access.View, error) {
 	return t.o.Access.Open(l.principal, l.key.volume)
 }
 
-// follow returns the fileLock that l needs, which may be old; nil: no regular file has its path.
-func (t *lockTable) follow(ctx context.Context, l *lock, old *fileLock, isNew bool) (*fileLock, error) {
+// lockCurrentFile locks the file now at l's path. It returns old if that is still the right lock, and nil if
+// there is no regular file at the path.
+func (t *lockTable) lockCurrentFile(ctx context.Context, l *lock, old *fileLock, isNew bool) (*fileLock, error) {
 	fs, err := t.view(l)
 	if err != nil {
 		return nil, err
 	}
 	a, err := vfs.Walk(ctx, fs, cred, l.key.path, false)
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir) || err == nil && a.Type != fsapi.TypeRegular {
-		return nil, nil //nolint:nilnil // as said above
+		return nil, nil //nolint:nilnil // there is nothing to lock
 	}
 	if err != nil {
 		return nil, err
@@ -95,13 +99,13 @@ func (t *lockTable) follow(ctx context.Context, l *lock, old *fileLock, isNew bo
 	want.Reclaim = !isNew
 	if err := next.file.SetLock(ctx, want, false); err != nil {
 		release(next.file)
-		return nil, elsewhere(err)
+		return nil, lockServiceError(err)
 	}
 	return next, nil
 }
 
-// elsewhere is the error of a file that a client of another door has locked, or may still reclaim.
-func elsewhere(err error) error {
+// lockServiceError maps a lock conflict to 423 and a grace period to 503. Other errors are unchanged.
+func lockServiceError(err error) error {
 	switch {
 	case errors.Is(err, vfs.ErrGrace):
 		return refuse(http.StatusServiceUnavailable, "NFS clients may still reclaim their locks after a restart: try again in a minute")
@@ -111,8 +115,8 @@ func elsewhere(err error) error {
 	return err
 }
 
-// free says whether a file has no lock of another door that keeps it from being written.
-func (t *lockTable) free(ctx context.Context, k key, f vfs.File) error {
+// checkForeignLocks fails with 423 if f is locked by any owner other than the WebDAV locks on k.
+func (t *lockTable) checkForeignLocks(ctx context.Context, k key, f vfs.File) error {
 	l := wholeFile(0, false)
 	t.mu.Lock()
 	if h := t.held[k]; h != nil {
@@ -121,13 +125,13 @@ func (t *lockTable) free(ctx context.Context, k key, f vfs.File) error {
 	t.mu.Unlock()
 	found, err := f.GetLock(ctx, l)
 	if err == nil && found.Type != vfs.LockNone {
-		err = elsewhere(fsapi.WouldBlock)
+		err = lockServiceError(fsapi.WouldBlock)
 	}
 	return err
 }
 
-// relock has the locks of a place follow when another file has taken it. The request has succeeded by then: if a
-// program was faster to lock that file, maintain tries again.
-func (q *request) relock(p *place) {
+// relock moves the locks on p's path to the file that has just replaced the old one. The request has already
+// succeeded, so errors are ignored: if another client locked the new file first, maintain retries.
+func (q *request) relock(p *resource) {
 	_ = q.d.locks.lockFile(context.WithoutCancel(q.ctx), p.key(), false)
 }

@@ -11,10 +11,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// recordPrefix, and then its token, is the name of a lock's record.
+// recordPrefix, followed by the lock token, names the setting that stores a lock.
 const recordPrefix = "webdav/lock/"
 
-// lockRecord is a lock as it is stored. WebDAV clients never reclaim a lock, so the next server does it for them.
+// lockRecord is the stored form of a lock. WebDAV clients never reclaim locks, so the server restores them
+// after a restart or failover.
 type lockRecord struct {
 	Volume  string        `json:"volume"`
 	Path    []byte        `json:"path"`
@@ -27,16 +28,17 @@ type lockRecord struct {
 	holder
 }
 
-// holder is who has a lock, and the credential that it ends with (D24).
+// holder identifies the owner of a lock and its credential. Revoking the credential ends the lock (D24).
 type holder struct {
 	Who        string              `json:"who"`              // caller.name
-	Name       string              `json:"name"`             // for people
+	Name       string              `json:"name"`             // display name
 	Key        string              `json:"key,omitempty"`    // id of the access key
-	Origin     string              `json:"origin,omitempty"` // access.Grant.Origin; empty: did not sign in
+	Origin     string              `json:"origin,omitempty"` // access.Grant.Origin; empty for an anonymous caller
 	Conditions map[string][]string `json:"conditions,omitempty"`
 }
 
-// store makes the record of a lock agree with the table, durably.
+// store durably writes l's record, or deletes it if l has been removed. Calls for one lock are serialized and
+// read its latest state, so a slow refresh cannot bring back a removed lock.
 func (t *lockTable) store(ctx context.Context, l *lock) error {
 	if t.o.Records == nil {
 		return nil
@@ -53,7 +55,7 @@ func (t *lockTable) store(ctx context.Context, l *lock) error {
 	switch {
 	case closed:
 		return fsapi.Errorf(fsapi.Closed, "the server is stopping")
-	case !stored: // it was refused
+	case !stored: // removed before it was ever stored
 		return nil
 	case removed:
 		return t.o.Records.DeleteSetting(ctx, recordPrefix+l.token)
@@ -74,14 +76,14 @@ func (t *lockTable) store(ctx context.Context, l *lock) error {
 // maxStoredOwner bounds the owner element in a record, in bytes. A longer one is left out.
 const maxStoredOwner = 4 << 10
 
-// restore takes the stored locks again. Those in local volumes are in the lock service when it returns, before
-// any client can ask for them. maintain takes the others.
+// restore reloads the stored locks, and drops those that are no longer valid. Locks in local volumes are back
+// in the lock service when it returns, before any client can compete for them. maintain acquires the others.
 func (t *lockTable) restore(ctx context.Context) error {
 	var list []*lock
 	err := t.o.Records.Settings(ctx, recordPrefix, func(name string, value []byte) bool {
 		var r lockRecord
 		if json.Unmarshal(value, &r) != nil {
-			r = lockRecord{} // which has expired
+			r = lockRecord{} // counts as expired, and is deleted below
 		}
 		l := &lock{
 			key: key{r.Volume, string(r.Path)}, token: strings.TrimPrefix(name, recordPrefix), href: r.Href, deep: r.Deep, shared: r.Shared,
@@ -96,7 +98,7 @@ func (t *lockTable) restore(ctx context.Context) error {
 		l.principal = &access.Principal{Credential: credential, Conditions: l.Conditions}
 		if err != nil || !t.o.Clock.Now().Before(l.expires) || t.add(l) != nil {
 			l.removed = true
-			_ = t.store(ctx, l) // or the next start drops it
+			_ = t.store(ctx, l) // after a failure, the next start deletes the record
 			continue
 		}
 		if _, err := t.o.OpenLocal(l.principal, l.key.volume); err == nil {
@@ -114,7 +116,7 @@ func (t *lockTable) credentialOf(h *holder) (access.Credential, error) {
 			return nil, err
 		}
 		return access.UserCredential(t.o.Users, who), nil
-	case h.Origin == "": // which ByOrigin takes for the administrator
+	case h.Origin == "": // anonymous; ByOrigin would map an empty origin to the administrator
 		return access.UserCredential(t.o.Users, iam.Nobody()), nil
 	}
 	return t.o.ByOrigin(h.Origin)

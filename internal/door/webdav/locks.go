@@ -20,27 +20,27 @@ import (
 	"github.com/strakefs/strake/internal/core/keymutex"
 )
 
-// Bounds of locks.
+// Limits and maintenance intervals of the lock table.
 const (
 	defaultTimeout = time.Hour
 	maxTimeout     = 24 * time.Hour
-	mostLocks      = 10_000
+	maxLocks       = 10_000
 	expireEvery    = time.Second
-	followEvery    = 5 * time.Second
+	maintainEvery  = 5 * time.Second
 )
 
 // key is a path in a volume, without symlinks.
 type key struct{ volume, path string }
 
-// above is the directory in which k is; ok is false at the root.
-func (k key) above() (up key, ok bool) {
+// parent returns the key of k's directory. ok is false for the root.
+func (k key) parent() (up key, ok bool) {
 	if k.path == "" {
 		return k, false
 	}
 	return key{k.volume, parentOf(k.path)}, true
 }
 
-// within reports whether k is in the tree of o, or its root.
+// within reports whether k is o or a descendant of o.
 func (k key) within(o key) bool {
 	return k.volume == o.volume && (k.path == o.path || strings.HasPrefix(k.path, o.path+"/"))
 }
@@ -49,26 +49,27 @@ func (k key) within(o key) bool {
 type lock struct {
 	key    key
 	token  string
-	deep   bool // holds for everything below, too
+	deep   bool // Depth: infinity
 	shared bool
-	owner  *element // what the client says of who holds it; nil: nothing
-	href   string   // of the place that was locked
+	owner  *element // the client's owner element, or nil
+	href   string   // the lock root
 	holder
 	principal *access.Principal // of the holder
 
 	timeout time.Duration
 	expires time.Time
-	stored  bool // it may have a record
+	stored  bool // a record may exist
 	removed bool
-	ended   func() // ends its hold of the credential
+	unwatch func() // stops watching the credential for revocation
 }
 
-// lockTable has what WebDAV adds to the volume's lock service: tokens, timeouts, and locks of directories and of
-// names without a file. Safe for concurrent use.
+// lockTable implements the parts of WebDAV locking that the volume's lock service lacks: tokens, timeouts, and
+// locks on collections and unmapped URLs. Two unexpired locks cover the same path only if both are shared. It
+// is safe for concurrent use.
 type lockTable struct {
 	o      *Options
 	paths  keymutex.Mutex // held while the fileLock of a path or the record of a token changes; taken before mu
-	owners atomic.Uint64  // the last one given to a fileLock
+	owners atomic.Uint64  // the last owner ID assigned to a fileLock
 
 	mu     sync.Mutex
 	byKey  map[key][]*lock   // guarded by mu
@@ -81,16 +82,17 @@ func newLockTable(o *Options) *lockTable {
 	return &lockTable{o: o, byKey: map[key][]*lock{}, held: map[key]*fileLock{}}
 }
 
-// expire removes the locks that have ended, until ctx does.
+// expire periodically removes expired locks until ctx is done.
 func (t *lockTable) expire(ctx context.Context) {
 	for clock.Sleep(ctx, clock.Aligned(t.o.Clock), expireEvery) == nil {
-		_, _ = t.remove(ctx, func(*lock) bool { return false }) // a record that stays has expired, too
+		_, _ = t.remove(ctx, func(*lock) bool { return false }) // restore discards an expired record that is left behind
 	}
 }
 
-// maintain has the locks follow their paths when other doors replace files, until ctx ends.
+// maintain periodically calls lockFile for each locked path until ctx is done, because other doors may replace
+// the files.
 func (t *lockTable) maintain(ctx context.Context) {
-	for pause := followEvery / 32; ; pause = min(2*pause, followEvery) { // other metadata groups may still be starting
+	for pause := maintainEvery / 32; ; pause = min(2*pause, maintainEvery) { // other metadata groups may still be starting
 		t.mu.Lock()
 		keys := slices.Collect(maps.Keys(t.byKey))
 		t.mu.Unlock()
@@ -116,8 +118,8 @@ func (t *lockTable) close() {
 	<-ctx.Done()
 }
 
-// remove takes away the locks for which gone says so, and those that have ended. It counts them. After an error a
-// restart may bring one back.
+// remove removes all expired locks and those for which gone returns true, and returns their number. An error
+// means that a record could not be deleted, so that a restart may restore the lock.
 func (t *lockTable) remove(ctx context.Context, gone func(*lock) bool) (n int, err error) {
 	ctx, now := context.WithoutCancel(ctx), t.o.Clock.Now()
 	var removed []*lock
@@ -137,21 +139,21 @@ func (t *lockTable) remove(ctx context.Context, gone func(*lock) bool) (n int, e
 	t.mu.Unlock()
 	for _, l := range removed {
 		err = cmp.Or(t.store(ctx, l), err) // first, or a failover could restore it over the next holder's lock
-		_ = t.lockFile(ctx, l.key, false)  // it fails only for the locks that are left, which maintain sees to
-		l.ended()
+		_ = t.lockFile(ctx, l.key, false)  // can fail only for remaining locks, which maintain retries
+		l.unwatch()
 	}
 	return len(removed), err
 }
 
-// release forgets the locks on what is no longer there.
+// release removes the locks in a tree that has been deleted or moved.
 func (t *lockTable) release(ctx context.Context, tree key) {
 	_, _ = t.remove(ctx, func(l *lock) bool { return l.key.within(tree) }) // the sync of the directory reports a failure
 }
 
-// coveringLocked are the locks that hold for a place. REQUIRES mu.
+// coveringLocked returns the unexpired locks on k and the depth-infinity locks on its ancestors. REQUIRES mu.
 func (t *lockTable) coveringLocked(k key) (list []*lock) {
 	now := t.o.Clock.Now()
-	for at, ok := k, true; ok; at, ok = at.above() {
+	for at, ok := k, true; ok; at, ok = at.parent() {
 		for _, l := range t.byKey[at] {
 			if (l.deep || at == k) && now.Before(l.expires) {
 				list = append(list, l)
@@ -161,7 +163,7 @@ func (t *lockTable) coveringLocked(k key) (list []*lock) {
 	return list
 }
 
-// covering are copies of the locks that hold for a place.
+// covering returns copies of the locks that cover k.
 func (t *lockTable) covering(k key) []lock {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,13 +174,13 @@ func (t *lockTable) covering(k key) []lock {
 	return list
 }
 
-// holds reports whether a lock with a token holds for a place.
-func (t *lockTable) holds(k key, token string) bool {
+// covers reports whether the lock with the given token covers k.
+func (t *lockTable) covers(k key, token string) bool {
 	return slices.ContainsFunc(t.covering(k), func(l lock) bool { return l.token == token })
 }
 
-// below are the places in a tree that have locks of their own, its root left out.
-func (t *lockTable) below(tree key) (list []key) {
+// lockedDescendants returns the lock roots strictly below tree.
+func (t *lockTable) lockedDescendants(tree key) (list []key) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for k := range t.byKey {
@@ -189,7 +191,7 @@ func (t *lockTable) below(tree key) (list []key) {
 	return list
 }
 
-// conflict is a lock that keeps l from being taken. REQUIRES mu.
+// conflict returns a lock that conflicts with l, or nil. REQUIRES mu.
 func (t *lockTable) conflict(l *lock) *lock {
 	refuses := func(o *lock) bool { return !o.shared || !l.shared }
 	for _, o := range t.coveringLocked(l.key) {
@@ -211,7 +213,7 @@ func (t *lockTable) conflict(l *lock) *lock {
 	return nil
 }
 
-// add enters a lock, which ends with its holder's right to write its path.
+// add inserts l, and arranges for its removal when the holder loses the permission to write its path.
 func (t *lockTable) add(l *lock) error {
 	held, done := t.o.Access.HoldWhile(context.Background(), l.principal, func(ctx context.Context, _ *access.Grant) error {
 		fs, err := t.view(l)
@@ -220,7 +222,7 @@ func (t *lockTable) add(l *lock) error {
 		}
 		return fs.May(ctx, l.key.path, strings.HasSuffix(l.href, "/"), access.PutObject)
 	})
-	l.ended = done
+	l.unwatch = done
 	if err := t.insert(l); err != nil {
 		done()
 		return err
@@ -240,17 +242,17 @@ func (t *lockTable) insert(l *lock) error {
 	case t.closed:
 		return fsapi.Errorf(fsapi.Closed, "the server is stopping")
 	case o != nil:
-		return &refusal{status: http.StatusLocked, cond: "no-conflicting-lock", href: o.href, err: fsapi.WouldBlock}
-	case t.count >= mostLocks:
-		return refuse(http.StatusServiceUnavailable, "there are %d locks already: try again later", mostLocks)
+		return &statusError{status: http.StatusLocked, cond: "no-conflicting-lock", href: o.href, err: fsapi.WouldBlock}
+	case t.count >= maxLocks:
+		return refuse(http.StatusServiceUnavailable, "there are %d locks already: try again later", maxLocks)
 	}
 	t.byKey[l.key] = append(t.byKey[l.key], l)
 	t.count++
 	return nil
 }
 
-// take grants a new lock, durably, unless one of any door conflicts with it. It returns a copy.
-func (t *lockTable) take(ctx context.Context, l *lock) (lock, error) {
+// acquire grants and persists a new lock, and returns a copy. It fails if a lock of any door conflicts.
+func (t *lockTable) acquire(ctx context.Context, l *lock) (lock, error) {
 	l.token, l.expires = "urn:uuid:"+uuid(), t.o.Clock.Now().Add(l.timeout)
 	granted := *l
 	if err := t.add(l); err != nil {
@@ -266,7 +268,8 @@ func (t *lockTable) take(ctx context.Context, l *lock) (lock, error) {
 	return granted, err
 }
 
-// refresh gives a lock more time, durably, and returns a copy; nil: none with the token holds for the place.
+// refresh restarts a lock's timeout, persists it and returns a copy. A timeout of 0 keeps the previous value.
+// It returns nil if the named holder has no lock with that token that covers k.
 func (t *lockTable) refresh(ctx context.Context, k key, token, who string, timeout time.Duration) (*lock, error) {
 	t.mu.Lock()
 	for _, l := range t.coveringLocked(k) {
@@ -279,7 +282,7 @@ func (t *lockTable) refresh(ctx context.Context, k key, token, who string, timeo
 		}
 	}
 	t.mu.Unlock()
-	return nil, nil //nolint:nilnil // as said above
+	return nil, nil //nolint:nilnil // no such lock
 }
 
 // list describes the locks for 'strake lock list'.

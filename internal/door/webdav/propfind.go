@@ -14,16 +14,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// asked is what a PROPFIND wants to know.
-type asked struct {
-	names   []name // besides those of all; or only these
-	all     bool   // the properties of allprop
-	justThe bool   // names of all properties, without their values
-	lives   []live
+// propQuery is the parsed body of a PROPFIND.
+type propQuery struct {
+	names     []name // the children of prop, or of include
+	all       bool   // allprop
+	namesOnly bool   // propname: list all properties without their values
+	live      []liveProp
 }
 
-func (q *request) asked() (*asked, error) {
-	a := &asked{lives: lives()}
+func (q *request) parsePropfind() (*propQuery, error) {
+	a := &propQuery{live: liveProps()}
 	body, err := q.body()
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (q *request) asked() (*asked, error) {
 			a.all = true
 			forms++
 		case "propname":
-			a.justThe = true
+			a.namesOnly = true
 			forms++
 		case "prop", "include":
 			for _, p := range e.elements() {
@@ -65,9 +65,10 @@ func (q *request) asked() (*asked, error) {
 	return a, nil
 }
 
-// propfind answers while it reads, so that a large directory takes no memory.
+// propfind handles PROPFIND. It streams the response, so memory does not grow with the size of the directory.
+// Permissions are checked first, because an error after the 207 header can only abort the connection.
 func (q *request) propfind() error {
-	p, err := q.existing(true)
+	p, err := q.existingTarget(true)
 	if err != nil {
 		return err
 	}
@@ -79,7 +80,7 @@ func (q *request) propfind() error {
 	case "0", "1":
 	case "", "infinity", "Infinity":
 		if p.isDir() {
-			return &refusal{status: http.StatusForbidden, cond: "propfind-finite-depth", err: fsapi.NotPermitted}
+			return &statusError{status: http.StatusForbidden, cond: "propfind-finite-depth", err: fsapi.NotPermitted}
 		}
 		depth = "0"
 	default:
@@ -88,12 +89,12 @@ func (q *request) propfind() error {
 	if err := q.checkIf(); err != nil {
 		return err
 	}
-	a, err := q.asked()
+	a, err := q.parsePropfind()
 	if err != nil {
 		return err
 	}
 	if depth == "1" && p.isDir() {
-		if err := readable(q.ctx, p.fs, p.attr.Ino); err != nil {
+		if err := checkListable(q.ctx, p.fs, p.attr.Ino); err != nil {
 			return err
 		}
 	}
@@ -109,11 +110,11 @@ func (q *request) propfind() error {
 		err = q.list(x, p, a)
 	}
 	x.raw("</D:multistatus>")
-	return cut(errors.Join(err, x.err, out.Flush()))
+	return abortResponse(errors.Join(err, x.err, out.Flush()))
 }
 
-// list describes what is in a directory.
-func (q *request) list(x *writer, dir *place, a *asked) error {
+// list writes a response element for each member of dir.
+func (q *request) list(x *writer, dir *resource, a *propQuery) error {
 	return httpdoor.EachEntry(q.ctx, dir.fs, cred, dir.attr.Ino, func(e *fsapi.Dirent) error {
 		if x.err != nil || httpdoor.OfS3(e.Name) {
 			return x.err
@@ -125,21 +126,21 @@ func (q *request) list(x *writer, dir *place, a *asked) error {
 			if !q.follow(m) {
 				return nil
 			}
-		default: // nothing that could be read here
+		default: // special files cannot be read over WebDAV
 			return nil
 		}
 		err := q.describe(x, m, a)
-		if errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Access) { // it went meanwhile
+		if errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Access) { // gone since it was listed
 			return nil
 		}
 		return err
 	})
 }
 
-// follow makes of a symlink in a list what it leads to. False: it leads to nothing that the
-// caller may see.
-func (q *request) follow(m *place) bool {
-	to := &place{fs: m.fs}
+// follow replaces the path and attributes of the symlink m with those of its target. It returns false unless
+// the target is a file or directory that the caller may see.
+func (q *request) follow(m *resource) bool {
+	to := &resource{fs: m.fs}
 	if err := q.walk(to, splitPath(m.path), true); err != nil {
 		return false
 	}
@@ -150,8 +151,9 @@ func (q *request) follow(m *place) bool {
 	return true
 }
 
-// describe writes the response of one place. It writes nothing where there is an error.
-func (q *request) describe(x *writer, p *place, a *asked) error {
+// describe writes the response element for p, and retries if the file is replaced meanwhile. It writes nothing
+// if the properties cannot be read.
+func (q *request) describe(x *writer, p *resource, a *propQuery) error {
 	first := true
 	return vfs.ReadCurrent(q.ctx, func() (fsapi.Attr, error) {
 		if first {
@@ -165,7 +167,7 @@ func (q *request) describe(x *writer, p *place, a *asked) error {
 	})
 }
 
-func describeOnce(q *request, x *writer, p *place, a *asked) error {
+func describeOnce(q *request, x *writer, p *resource, a *propQuery) error {
 	if p.attr.Type == fsapi.TypeRegular && slices.Contains(a.names, name{ownCloudNS, "checksums"}) {
 		if err := findSums(q, x, p); err != nil {
 			return err
@@ -177,7 +179,7 @@ func describeOnce(q *request, x *writer, p *place, a *asked) error {
 		return err
 	}
 	x.raw("<D:response>")
-	href := cmp.Or(p.shown(), "/")
+	href := cmp.Or(p.responseHref(), "/")
 	x.element("href", href)
 	if found.Len() > 0 || missing.Len() == 0 {
 		x.propstat(found.String(), http.StatusOK, "")
@@ -189,38 +191,38 @@ func describeOnce(q *request, x *writer, p *place, a *asked) error {
 	return x.err
 }
 
-// properties writes those that there are to f and the names of the others to m.
-func (q *request) properties(f, m *writer, p *place, a *asked) error {
-	for i := range a.lives {
-		l := &a.lives[i]
-		if a.justThe || a.all && l.all {
-			if _, err := q.value(f, p, l, a.justThe); err != nil {
+// properties writes the requested properties that p has to f, and the names of the missing ones to m.
+func (q *request) properties(f, m *writer, p *resource, a *propQuery) error {
+	for i := range a.live {
+		l := &a.live[i]
+		if a.namesOnly || a.all && l.all {
+			if _, err := q.writeLiveProp(f, p, l, a.namesOnly); err != nil {
 				return err
 			}
 		}
 	}
-	if a.all || a.justThe {
-		err := deads(q.ctx, p, func(e *element) {
-			if a.justThe {
+	if a.all || a.namesOnly {
+		err := eachDeadProp(q.ctx, p, func(e *element) {
+			if a.namesOnly {
 				e = &element{name: e.name}
 			}
 			f.tree(e, map[string]string{"D": davNS})
 		})
-		if err != nil && !errors.Is(err, fsapi.Access) { // who may not read a file sees that it is there
+		if err != nil && !errors.Is(err, fsapi.Access) { // an unreadable file is still listed
 			return err
 		}
 	}
 	for _, n := range a.names {
-		l := findLive(a.lives, n)
+		l := findLive(a.live, n)
 		if a.all && l != nil && l.all {
 			continue
 		}
 		ok, err := false, error(nil)
 		if l != nil {
-			ok, err = q.value(f, p, l, false)
+			ok, err = q.writeLiveProp(f, p, l, false)
 		} else {
 			var e *element
-			if e, err = dead(q.ctx, p, n); e != nil {
+			if e, err = getDeadProp(q.ctx, p, n); e != nil {
 				f.tree(e, map[string]string{"D": davNS})
 				ok = true
 			}
@@ -235,8 +237,8 @@ func (q *request) properties(f, m *writer, p *place, a *asked) error {
 	return nil
 }
 
-// value writes a live property, if the place has it.
-func (q *request) value(x *writer, p *place, l *live, justName bool) (bool, error) {
+// writeLiveProp writes the live property l, and reports whether p has it.
+func (q *request) writeLiveProp(x *writer, p *resource, l *liveProp, justName bool) (bool, error) {
 	var b bytes.Buffer
 	ok, err := l.write(q, &writer{w: &b}, p)
 	if !ok || err != nil {
@@ -254,7 +256,7 @@ func (q *request) value(x *writer, p *place, l *live, justName bool) (bool, erro
 	return true, nil
 }
 
-// propstat writes properties that have one status.
+// propstat writes a propstat element. props is encoded XML, and cond an optional precondition code.
 func (x *writer) propstat(props string, status int, cond string) {
 	x.raw("<D:propstat><D:prop>" + props + "</D:prop>")
 	x.status(status)

@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// status writes the status line of a part of an answer.
+// status writes a status element of a multistatus response.
 func (x *writer) status(code int) {
 	x.element("status", "HTTP/1.1 "+strconv.Itoa(code)+" "+http.StatusText(code))
 }
@@ -26,22 +26,23 @@ type patch struct {
 	err   error
 }
 
-// proppatch changes all properties or none.
+// proppatch handles PROPPATCH. If one instruction fails, it rolls back the earlier ones. The instructions are
+// not one transaction, so other clients can observe the steps.
 func (q *request) proppatch() error {
-	p, err := q.existing(true)
+	p, err := q.existingTarget(true)
 	if err != nil {
 		return err
 	}
 	if err := q.may(p, access.PutObject); err != nil {
 		return err
 	}
-	if err := q.holdsFor(p); err != nil {
+	if err := q.checkPreconditions(p); err != nil {
 		return err
 	}
-	if err := q.unlocked(p, itself); err != nil {
+	if err := q.checkLocks(p, scopeSelf); err != nil {
 		return err
 	}
-	patches, err := q.patches()
+	patches, err := q.parsePropertyUpdate()
 	if err != nil {
 		return err
 	}
@@ -50,12 +51,12 @@ func (q *request) proppatch() error {
 	q.w.WriteHeader(http.StatusMultiStatus)
 	x := &writer{w: q.w}
 	x.raw(xmlHead + `<D:multistatus xmlns:D="DAV:"><D:response>`)
-	x.element("href", p.shown())
+	x.element("href", p.responseHref())
 	for i := range patches {
 		code, cond := http.StatusOK, ""
 		if patches[i].err != nil {
 			code = status(patches[i].err)
-			if f, ok := errors.AsType[*refusal](patches[i].err); ok {
+			if f, ok := errors.AsType[*statusError](patches[i].err); ok {
 				cond = f.cond
 			}
 		} else if failed {
@@ -66,14 +67,14 @@ func (q *request) proppatch() error {
 		x.propstat(props.String(), code, cond)
 	}
 	if i := slices.IndexFunc(patches, func(p patch) bool { return p.err != nil }); i >= 0 {
-		x.element("responsedescription", says(patches[i].err))
+		x.element("responsedescription", errorText(patches[i].err))
 	}
 	x.raw("</D:response></D:multistatus>")
-	return cut(x.err)
+	return abortResponse(x.err)
 }
 
-// patches reads the body: what it sets and removes, in order.
-func (q *request) patches() (list []patch, err error) {
+// parsePropertyUpdate returns the set and remove instructions of the request body in document order.
+func (q *request) parsePropertyUpdate() (list []patch, err error) {
 	body, err := q.body()
 	if err != nil {
 		return nil, err
@@ -105,7 +106,7 @@ func (q *request) patches() (list []patch, err error) {
 	return list, nil
 }
 
-// language is the xml:lang that the innermost of elements has.
+// language returns the xml:lang in scope within the given elements, which are listed outermost first.
 func language(around ...*element) (lang string) {
 	for _, e := range around {
 		for _, a := range e.attrs {
@@ -117,12 +118,12 @@ func language(around ...*element) (lang string) {
 	return lang
 }
 
-// apply changes the properties. Where one cannot be changed, it takes back the others and
-// notes why.
-func (q *request) apply(p *place, patches []patch) (failed bool) {
+// apply applies the patches in order. At the first failure it records the error in that patch, and undoes the
+// earlier ones.
+func (q *request) apply(p *resource, patches []patch) (failed bool) {
 	var undo []func() error
 	for i := range patches {
-		back, err := q.change(p, &patches[i])
+		back, err := q.applyOne(p, &patches[i])
 		if err == nil {
 			undo = append(undo, back)
 			continue
@@ -138,10 +139,10 @@ func (q *request) apply(p *place, patches []patch) (failed bool) {
 	return false
 }
 
-// change changes one property and returns what takes it back.
-func (q *request) change(p *place, c *patch) (undo func() error, err error) {
+// applyOne applies one patch and returns a function that undoes it, even after the request is cancelled.
+func (q *request) applyOne(p *resource, c *patch) (undo func() error, err error) {
 	ctx := context.WithoutCancel(q.ctx)
-	l := findLive(lives(), c.name)
+	l := findLive(liveProps(), c.name)
 	if l != nil {
 		return q.changeLive(ctx, p, c, l)
 	}
@@ -150,12 +151,12 @@ func (q *request) change(p *place, c *patch) (undo func() error, err error) {
 	}
 	attr := xattrName(c.name)
 	old, err := p.fs.Getxattr(q.ctx, cred, p.attr.Ino, attr)
-	there := err == nil
+	existed := err == nil
 	if err != nil && !errors.Is(err, fsapi.NoAttr) {
 		return nil, err
 	}
 	undo = func() error {
-		if there {
+		if existed {
 			return p.fs.Setxattr(ctx, cred, p.attr.Ino, attr, old, 0)
 		}
 		if err := p.fs.Removexattr(ctx, cred, p.attr.Ino, attr); !errors.Is(err, fsapi.NoAttr) {
@@ -164,7 +165,7 @@ func (q *request) change(p *place, c *patch) (undo func() error, err error) {
 		return nil
 	}
 	if c.value == nil {
-		if there { // to remove what is not there is no error (RFC 4918, 14.23)
+		if existed { // removing an unset property is not an error (RFC 4918, 14.23)
 			err = p.fs.Removexattr(q.ctx, cred, p.attr.Ino, attr)
 		} else {
 			err = nil
@@ -176,16 +177,19 @@ func (q *request) change(p *place, c *patch) (undo func() error, err error) {
 		err = p.fs.Setxattr(q.ctx, cred, p.attr.Ino, attr, value, 0)
 	}
 	if k := fsapi.KindOf(err); k == fsapi.TooBig || k == fsapi.Range || k == fsapi.NoSpace {
-		err = refuse(http.StatusInsufficientStorage, "there is no room for the property %s: one has at most %d bytes, and the names of all together at most %d", c.name.local, fsapi.MaxXattr, fsapi.MaxXattrList)
+		err = refuse(http.StatusInsufficientStorage,
+			"there is no room for the property %s: one has at most %d bytes, and the names of all together at most %d",
+			c.name.local, fsapi.MaxXattr, fsapi.MaxXattrList)
 	}
 	return undo, err
 }
 
 func protected(c *patch) error {
-	return &refusal{status: http.StatusForbidden, cond: "cannot-modify-protected-property", err: fsapi.Errorf(fsapi.NotPermitted, "%s is set by Strake", c.name.local)}
+	err := fsapi.Errorf(fsapi.NotPermitted, "%s is set by Strake", c.name.local)
+	return &statusError{status: http.StatusForbidden, cond: "cannot-modify-protected-property", err: err}
 }
 
-func (q *request) changeLive(ctx context.Context, p *place, c *patch, l *live) (undo func() error, err error) {
+func (q *request) changeLive(ctx context.Context, p *resource, c *patch, l *liveProp) (undo func() error, err error) {
 	var set vfs.SetAttr
 	switch {
 	case c.value == nil:

@@ -16,23 +16,24 @@ import (
 // smallPut is the size up to which a PUT is one transaction, in bytes.
 const smallPut = 256 << 10
 
-// mostTries is how often a file is looked at again that somebody else has changed meanwhile.
-const mostTries = 100
+// maxAttempts bounds the retries of an operation that races with changes by other clients.
+const maxAttempts = 100
 
-// upload is one PUT.
+// upload holds the state of one PUT. The file is replaced atomically, and only after the whole body has arrived
+// and been verified. Success is reported only when the new file is durable.
 type upload struct {
 	*request
-	p     *place
-	old   fsapi.Attr // Ino 0: there is nothing yet
-	mode  uint32
-	mtime *time.Time // nil: now
-	given bool       // the request has conditions
-	body  io.Reader
-	sums  *digest // of the body; nil: the client sent no checksum
+	p           *resource
+	old         fsapi.Attr // the file to replace; Ino is 0 if there is none
+	mode        uint32
+	mtime       *time.Time // nil: now
+	conditional bool       // the request has preconditions or an If header
+	body        io.Reader
+	sums        *digest // of the body; nil: the client sent no checksum
 }
 
-// put replaces a file. A small body goes with its name in one transaction; a large one is
-// written beside the name and renamed over it when it is durable.
+// put handles PUT. A small body is buffered and stored in one transaction. A large one is written to a
+// temporary file in the same directory, synced, and renamed over the target.
 func (q *request) put() error {
 	u := &upload{request: q, body: q.r.Body}
 	if claimed := q.r.Header.Get("OC-Checksum"); claimed != "" {
@@ -60,8 +61,8 @@ func (q *request) put() error {
 	return nil
 }
 
-// prepare checks everything before any byte is taken. What can change meanwhile is checked
-// again when the file gets its name.
+// prepare validates the request before the body is read. Checks that depend on the target are repeated when a
+// temporary file is published, and when a commit finds the target changed.
 func (u *upload) prepare() (err error) {
 	h := u.r.Header
 	if h.Get("Content-Range") != "" {
@@ -70,7 +71,7 @@ func (u *upload) prepare() (err error) {
 	if e := h.Get("Content-Encoding"); e != "" && e != "identity" {
 		return refuse(http.StatusUnsupportedMediaType, "files are taken as they are, not encoded with %s", e)
 	}
-	if text := h.Get("X-OC-Mtime"); text != "" { // ownCloud's, which rclone sends
+	if text := h.Get("X-OC-Mtime"); text != "" { // an ownCloud extension that rclone uses
 		s, err := strconv.ParseFloat(text, 64)
 		if err != nil || s < -1e12 || s > 1e12 {
 			return fsapi.Errorf(fsapi.Invalid, "X-OC-Mtime: %q is not a number of seconds since 1970", text)
@@ -82,13 +83,13 @@ func (u *upload) prepare() (err error) {
 	if err != nil {
 		return err
 	}
-	u.given = given.any() || len(u.cond) > 0
-	return u.look()
+	u.conditional = given.any() || len(u.cond) > 0
+	return u.checkTarget()
 }
 
-// look finds what has the name now, and checks whether it may be written.
-func (u *upload) look() (err error) {
-	if u.p, err = u.here(true); err != nil {
+// checkTarget resolves the URL into u.p and u.old, and checks permissions, preconditions and locks.
+func (u *upload) checkTarget() (err error) {
+	if u.p, err = u.target(true); err != nil {
 		return err
 	}
 	p := u.p
@@ -96,84 +97,87 @@ func (u *upload) look() (err error) {
 		return err
 	}
 	if p.isDir() || p.slash {
-		return refuse(http.StatusMethodNotAllowed, "%s is a directory, or is to be one: MKCOL makes them", u.shownPath(p))
+		return refuse(http.StatusMethodNotAllowed, "%s is a directory, or is to be one: MKCOL makes them", u.displayPath(p))
 	}
-	if err := u.mayMake(p); err != nil {
+	if err := u.checkParent(p); err != nil {
 		return err
 	}
 	u.old, u.mode = p.attr, u.d.o.Access.FileMode()
-	if err := u.holdsFor(p); err != nil {
+	if err := u.checkPreconditions(p); err != nil {
 		return err
 	}
-	if !p.there() {
-		return u.unlocked(p, names)
+	if !p.exists() {
+		return u.checkLocks(p, scopeParent)
 	}
-	if err := u.unlocked(p, itself); err != nil {
+	if err := u.checkLocks(p, scopeSelf); err != nil {
 		return err
 	}
 	if p.attr.Type != fsapi.TypeRegular {
-		return fsapi.Errorf(fsapi.NotPermitted, "%s is not a regular file", u.shownPath(p))
+		return fsapi.Errorf(fsapi.NotPermitted, "%s is not a regular file", u.displayPath(p))
 	}
-	// Inherit decides about the other bits.
+	// View.Inherit handles the other mode bits.
 	u.mode = p.attr.Mode & 0o777
-	if who := u.who.grant.User; who != nil && who.Cred.Uid != 0 && who.Cred.Uid != p.attr.Uid { // only its owner sets a file's time (utimensat(2))
+	// Only the owner and root may set a file's times (utimensat(2)).
+	if who := u.caller.grant.User; who != nil && who.Cred.Uid != 0 && who.Cred.Uid != p.attr.Uid {
 		u.mtime = nil
 	}
-	return u.free()
+	return u.checkWritable()
 }
 
-// free says whether the file may be written, and no program at another door has locked it.
-func (u *upload) free() error {
+// checkWritable fails if the caller may not write the existing file, or another door's client has locked it.
+func (u *upload) checkWritable() error {
 	f, err := u.p.fs.OpenToLock(u.ctx, cred, u.p.attr.Ino)
 	if err != nil {
 		return err
 	}
 	defer release(f)
-	return u.d.locks.free(u.ctx, u.p.key(), f)
+	return u.d.locks.checkForeignLocks(u.ctx, u.p.key(), f)
 }
 
 func (u *upload) store() (fsapi.Attr, error) {
-	// With a leader of release 0.21 or earlier, small would change the file under its other names, too.
+	// With a leader of release 0.21 or earlier, storeBuffered would also change the file's other hard links.
 	if n := u.r.ContentLength; n >= 0 && n <= smallPut && u.old.Nlink <= 1 {
-		// Whether a quota needs room for both files must not depend on the load.
+		// A replacement is buffered even when memory is short. Streaming needs quota for both the old and the
+		// new file, and a quota error must not depend on the server's load.
 		if release, ok := httpdoor.Reserve(u.r.Context(), n); ok || u.old.Ino != 0 {
 			defer release()
-			return u.small(n)
+			return u.storeBuffered(n)
 		}
 	}
-	return u.large()
+	return u.storeStreamed()
 }
 
-func (u *upload) small(n int64) (fsapi.Attr, error) {
-	data := make([]byte, n+1) // so that the end is seen
+func (u *upload) storeBuffered(n int64) (fsapi.Attr, error) {
+	data := make([]byte, n+1) // the extra byte lets Fill reach io.EOF
 	if _, err := httpdoor.Fill(u.body, data); !errors.Is(err, io.EOF) {
 		return fsapi.Attr{}, httpdoor.Unfinished(err)
 	}
-	if err := u.whole(n); err != nil {
+	if err := u.verifyBody(n); err != nil {
 		return fsapi.Attr{}, err
 	}
-	for range mostTries {
+	for range maxAttempts {
 		a, err := u.commit(vfs.Op{Kind: vfs.OpPut, Path: u.p.path, Data: data[:n], Mode: u.mode, IfAbsent: u.old.Ino == 0})
 		if !errors.Is(err, fsapi.Precondition) {
 			return a, err
 		}
-		if err := u.look(); err != nil {
+		if err := u.checkTarget(); err != nil {
 			return a, err
 		}
 	}
 	return fsapi.Attr{}, u.contended()
 }
 
-// contended is the error of a file that others change all the time.
+// contended returns the error for a PUT that lost maxAttempts races.
 func (u *upload) contended() error {
-	return refuse(http.StatusConflict, "others change %s all the time: send the file again", u.shownPath(u.p))
+	return refuse(http.StatusConflict, "others change %s all the time: send the file again", u.displayPath(u.p))
 }
 
-// commit runs the last operation and makes it durable: fsapi.Precondition where the request
-// has conditions, and the file is no longer as it was when they held.
+// commit runs op, which replaces the target, in one transaction with setting the checksums and mtime, and syncs
+// the directory. For a conditional request it returns fsapi.Precondition if the file has changed since
+// checkTarget.
 func (u *upload) commit(op vfs.Op) (fsapi.Attr, error) {
 	ops := []vfs.Op{op}
-	if u.old.Ino != 0 && u.given {
+	if u.old.Ino != 0 && u.conditional {
 		ops = []vfs.Op{{Kind: vfs.OpSetattr, Path: u.p.path, IfIno: u.old.Ino, IfChange: u.old.Change}, op}
 	}
 	if u.sums != nil {
@@ -189,8 +193,8 @@ func (u *upload) commit(op vfs.Op) (fsapi.Attr, error) {
 	return attrs[len(attrs)-1], u.p.fs.SyncDir(u.ctx, cred, u.p.dir.Ino)
 }
 
-// large writes the body beside the name.
-func (u *upload) large() (fsapi.Attr, error) {
+// storeStreamed writes the body to a temporary file and publishes it. On failure it deletes that file.
+func (u *upload) storeStreamed() (fsapi.Attr, error) {
 	fs, dir := u.p.fs, u.p.dir.Ino
 	tmp := fs.RewriteName(u.p.name)
 	_, f, err := fs.Create(u.ctx, cred, dir, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: u.mode}, vfs.OpenWrite|vfs.OpenExcl)
@@ -199,14 +203,14 @@ func (u *upload) large() (fsapi.Attr, error) {
 	}
 	n, err := httpdoor.Receive(u.ctx, f, 0, u.body, u.r.ContentLength)
 	if err == nil {
-		err = u.whole(n)
+		err = u.verifyBody(n)
 	}
 	if err == nil {
 		err = f.Sync(u.ctx, false)
 	}
 	var a fsapi.Attr
 	if err == nil {
-		a, err = u.place(f.Ino(), tmp)
+		a, err = u.publish(f.Ino(), tmp)
 	}
 	if err != nil {
 		err = errors.Join(err, fs.Discard(u.ctx, cred, dir, tmp))
@@ -214,19 +218,19 @@ func (u *upload) large() (fsapi.Attr, error) {
 	return a, errors.Join(err, f.Close())
 }
 
-// place gives the new file its name. What is there then may be newer than what was looked
-// at before all of the body came, and is looked at again.
-func (u *upload) place(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
-	for range mostTries {
+// publish renames the temporary file to the target. The target may have changed or been locked while the body
+// arrived, so each attempt checks it again.
+func (u *upload) publish(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
+	for range maxAttempts {
 		dir, name := u.p.dir.Ino, u.p.name
-		if err := u.look(); err != nil {
+		if err := u.checkTarget(); err != nil {
 			return a, err
 		}
 		if u.p.dir.Ino != dir || u.p.name != name {
-			return a, refuse(http.StatusConflict, "the directory of %s was replaced meanwhile: send the file again", u.shownPath(u.p))
+			return a, refuse(http.StatusConflict, "the directory of %s was replaced meanwhile: send the file again", u.displayPath(u.p))
 		}
 		if u.old.Ino == 0 {
-			if a, err = u.claim(ino, tmp); !errors.Is(err, fsapi.Exist) {
+			if a, err = u.publishNew(ino, tmp); !errors.Is(err, fsapi.Exist) {
 				return a, err
 			}
 			continue
@@ -241,8 +245,8 @@ func (u *upload) place(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
 	return a, u.contended()
 }
 
-// claim gives the file its name if nobody else has it.
-func (u *upload) claim(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
+// publishNew renames the temporary file to an unused name. It returns fsapi.Exist if it lost the race.
+func (u *upload) publishNew(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
 	fs, dir := u.p.fs, u.p.dir.Ino
 	if u.sums != nil {
 		if a, err = fs.Getattr(u.ctx, ino); err != nil {
@@ -266,8 +270,9 @@ func (u *upload) claim(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error) {
 	return fs.Getattr(u.ctx, ino)
 }
 
-// whole compares a body of n bytes with its checksum, and with what Finder says of one that it sends in chunks.
-func (u *upload) whole(n int64) error {
+// verifyBody checks a body of n bytes against OC-Checksum, and against X-Expected-Entity-Length, which Finder
+// sends with chunked uploads.
+func (u *upload) verifyBody(n int64) error {
 	text := u.r.Header.Get("X-Expected-Entity-Length")
 	if want, err := strconv.ParseInt(text, 10, 64); text != "" && u.r.ContentLength < 0 && (err != nil || want != n) {
 		return fsapi.Errorf(fsapi.Invalid, "%d bytes came, and X-Expected-Entity-Length is %s: send the file again", n, text)

@@ -12,85 +12,87 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// mostFailures is how many failures an answer lists.
-const mostFailures = 1000
+// maxFailures limits the failures listed in a multistatus response.
+const maxFailures = 1000
 
-// failure is one thing in a tree that could not be changed.
+// failure records a member of a tree that could not be deleted.
 type failure struct {
 	href string
 	err  error
 }
 
-// remover deletes trees, and goes on where something refuses.
+// remover deletes a tree. It continues after errors, and collects them for the multistatus response.
 type remover struct {
 	q        *request
-	copied   bool // after a copy, which has left out the names of S3
+	copied   bool // the tree is the source of a MOVE: keep the names reserved for S3, which were not copied
 	failures []failure
 	failed   int
 }
 
-func (r *remover) fail(href string, err error) bool {
-	if err == nil || errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) { // somebody else was faster
+// record notes the result of one deletion, and reports whether the resource is gone.
+func (r *remover) record(href string, err error) bool {
+	if err == nil || errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) { // or another client deleted it
 		return true
 	}
-	if r.failed++; len(r.failures) < mostFailures {
+	if r.failed++; len(r.failures) < maxFailures {
 		r.failures = append(r.failures, failure{href, err})
 	}
 	return false
 }
 
-// remove deletes what p is with everything below it. It reports whether it is gone.
-func (r *remover) remove(p *place) bool {
+// remove deletes p and its descendants, and reports whether p is gone.
+func (r *remover) remove(p *resource) bool {
 	if r.copied && httpdoor.OfS3(p.name) {
-		return true // its directory stays, and the answer says so
+		return true // removing its directory will fail, and the response reports that
 	}
 	if !p.isDir() {
-		return r.fail(p.href, p.fs.Unlink(r.q.ctx, cred, p.dir.Ino, p.name))
+		return r.record(p.href, p.fs.Unlink(r.q.ctx, cred, p.dir.Ino, p.name))
 	}
 	empty := true
 	err := httpdoor.EachEntry(r.q.ctx, p.fs, cred, p.attr.Ino, func(e *fsapi.Dirent) error {
-		if !r.remove(p.removed(e)) {
+		if !r.remove(p.memberToRemove(e)) {
 			empty = false
 		}
 		return r.q.ctx.Err()
 	})
 	if !empty {
-		return false // the answer names what is left in it
+		return false // the remaining members have been recorded
 	}
 	if err != nil && !errors.Is(err, fsapi.Access) { // an empty directory need not be readable
-		return r.fail(p.shown(), err)
+		return r.record(p.responseHref(), err)
 	}
-	return r.fail(p.shown(), p.fs.Rmdir(r.q.ctx, cred, p.dir.Ino, p.name))
+	return r.record(p.responseHref(), p.fs.Rmdir(r.q.ctx, cred, p.dir.Ino, p.name))
 }
 
-// maxFailureHref bounds the paths that a removal builds, in bytes. It holds one for each level, so
-// that their memory would grow with the square of the depth.
+// maxFailureHref bounds the paths that a removal builds, in bytes. It holds one path per level, so without a
+// bound its memory would grow with the square of the depth.
 const maxFailureHref = 4 << 10
 
-// removed is member for a removal: a failure far down is reported for a directory above it.
-func (p *place) removed(e *fsapi.Dirent) *place {
+// memberToRemove is like member, but stops extending the path at maxFailureHref. A failure below that depth is
+// reported for an ancestor.
+func (p *resource) memberToRemove(e *fsapi.Dirent) *resource {
 	if len(p.href) < maxFailureHref {
 		return p.member(e)
 	}
-	return &place{fs: p.fs, volume: p.volume, path: p.path, href: p.href, dir: p.attr, name: e.Name, attr: e.Attr}
+	return &resource{fs: p.fs, volume: p.volume, path: p.path, href: p.href, dir: p.attr, name: e.Name, attr: e.Attr}
 }
 
-// member is the place of an entry of a directory.
-func (p *place) member(e *fsapi.Dirent) *place {
-	return &place{
+// member returns the resource for an entry of the directory p.
+func (p *resource) member(e *fsapi.Dirent) *resource {
+	return &resource{
 		fs: p.fs, volume: p.volume, path: p.path + "/" + e.Name, href: p.href + escape("/"+e.Name),
 		dir: p.attr, name: e.Name, attr: e.Attr,
 	}
 }
 
-// delete answers DELETE.
+// delete handles DELETE.
 func (q *request) delete() error {
-	p, err := q.existing(false)
+	p, err := q.existingTarget(false)
 	if err != nil {
 		return err
 	}
 	if p.isRoot() {
-		return refuse(http.StatusForbidden, "%s is a whole volume: strake volume remove deletes it", q.shownPath(p))
+		return refuse(http.StatusForbidden, "%s is a whole volume: strake volume remove deletes it", q.displayPath(p))
 	}
 	if err := q.may(p, access.DeleteObject); err != nil {
 		return err
@@ -99,15 +101,15 @@ func (q *request) delete() error {
 		return fsapi.Errorf(fsapi.Invalid, "the Depth of a DELETE is infinity")
 	}
 	if p.slash && !p.isDir() {
-		return fsapi.Errorf(fsapi.NotExist, "%s is a file, and not a directory", q.shownPath(p))
+		return fsapi.Errorf(fsapi.NotExist, "%s is a file, and not a directory", q.displayPath(p))
 	}
-	if err := q.holdsFor(p); err != nil {
+	if err := q.checkPreconditions(p); err != nil {
 		return err
 	}
-	if err := q.unlocked(p, allOfIt); err != nil {
+	if err := q.checkLocks(p, scopeTree); err != nil {
 		return err
 	}
-	if !p.isDir() { // a remover would report success for a file that somebody has just renamed
+	if !p.isDir() { // a remover would report success for a file that another client has just renamed
 		if err := p.fs.Unlink(q.ctx, cred, p.dir.Ino, p.name); err != nil {
 			return err
 		}
@@ -119,16 +121,16 @@ func (q *request) delete() error {
 	if err := p.fs.SyncDir(q.ctx, cred, p.dir.Ino); err != nil {
 		return err
 	}
-	return q.removed(p, r)
+	return q.reportRemoval(p, r)
 }
 
-// removed answers what came of a removal: 207 where only a part went.
-func (q *request) removed(p *place, r *remover) error {
+// reportRemoval reports a removal: 204 on success, the error if only p itself failed, and otherwise 207.
+func (q *request) reportRemoval(p *resource, r *remover) error {
 	if r.failed == 0 {
 		q.w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	if r.failed == 1 && r.failures[0].href == p.shown() {
+	if r.failed == 1 && r.failures[0].href == p.responseHref() {
 		return r.failures[0].err
 	}
 	q.w.Header().Set("Content-Type", xmlType)
@@ -139,37 +141,37 @@ func (q *request) removed(p *place, r *remover) error {
 		x.raw("<D:response>")
 		x.element("href", f.href)
 		x.status(status(f.err))
-		x.element("responsedescription", says(f.err))
+		x.element("responsedescription", errorText(f.err))
 		x.raw("</D:response>\n")
 	}
 	x.raw("</D:multistatus>")
-	return cut(x.err)
+	return abortResponse(x.err)
 }
 
-// mkcol answers MKCOL.
+// mkcol handles MKCOL.
 func (q *request) mkcol() error {
-	p, err := q.here(true)
+	p, err := q.target(true)
 	if err != nil {
 		return err
 	}
 	if start, err := io.ReadAll(io.LimitReader(q.r.Body, 64)); err != nil || len(bytes.TrimSpace(start)) > 0 {
 		return refuse(http.StatusUnsupportedMediaType, "a MKCOL has no body here")
 	}
-	if p.there() {
-		return refuse(http.StatusMethodNotAllowed, "%s is there already", q.shownPath(p))
+	if p.exists() {
+		return refuse(http.StatusMethodNotAllowed, "%s is there already", q.displayPath(p))
 	}
-	if err := q.mayMake(p); err != nil {
+	if err := q.checkParent(p); err != nil {
 		return err
 	}
-	if err := q.holdsFor(p); err != nil {
+	if err := q.checkPreconditions(p); err != nil {
 		return err
 	}
-	if err := q.unlocked(p, names); err != nil {
+	if err := q.checkLocks(p, scopeParent); err != nil {
 		return err
 	}
 	_, err = p.fs.Mknod(q.ctx, cred, p.dir.Ino, p.name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: q.d.o.Access.DirMode()})
 	if errors.Is(err, fsapi.Exist) {
-		return refuse(http.StatusMethodNotAllowed, "%s is there already", q.shownPath(p))
+		return refuse(http.StatusMethodNotAllowed, "%s is there already", q.displayPath(p))
 	}
 	if err != nil {
 		return err

@@ -12,19 +12,21 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// errPlain refuses secrets that others could read on the way.
-var errPlain = fsapi.Errorf(fsapi.NotPermitted, "this server takes passwords and tokens from other machines over TLS only: set tls.mode in the server's configuration (docs/guides/outside.md), and use https")
+// errNeedsTLS refuses authentication over an unencrypted network connection.
+var errNeedsTLS = fsapi.Errorf(fsapi.NotPermitted, "this server takes passwords and tokens from other machines over TLS only: "+
+	"set tls.mode in the server's configuration (docs/guides/outside.md), and use https")
 
-// cred names this door. The view puts a user's ids in; a token is root on files, as at the REST door.
+// cred is passed to every vfs call and identifies only the door. access.View fills in a user's uid and gids. A
+// bearer token acts as root on files, as it does in the REST door.
 var cred = &fsapi.Cred{Door: fsapi.ParseDoor(doorName)}
 
-// caller is who makes a request: a user, or who has a bearer token.
+// caller is the sender of a request: a user, the holder of a bearer token, or an anonymous client.
 type caller struct {
 	principal *access.Principal
 	grant     *access.Grant // at the start of the request
 }
 
-// name tells the owners of locks apart.
+// name returns the identity that decides lock ownership. It is stored in lock records.
 func (c *caller) name() string {
 	if u := c.grant.User; u != nil {
 		return "user " + u.Account()
@@ -34,7 +36,7 @@ func (c *caller) name() string {
 
 func (c *caller) anonymous() bool { return c.grant.User != nil && c.grant.User.Name == "" }
 
-// signIn says who makes a request.
+// signIn authenticates r. A request without an Authorization header is anonymous.
 func (d *Door) signIn(r *http.Request) (*caller, error) {
 	credential, err := d.authenticate(r)
 	if err != nil {
@@ -53,7 +55,7 @@ func (d *Door) authenticate(r *http.Request) (access.Credential, error) {
 		return access.UserCredential(d.o.Users, iam.Nobody()), nil
 	}
 	if !httpdoor.Private(r) {
-		return nil, errPlain
+		return nil, errNeedsTLS
 	}
 	switch strings.ToLower(scheme) { // RFC 9110, 11.1
 	case "basic":
@@ -71,7 +73,7 @@ func (d *Door) basic(r *http.Request) (access.Credential, error) {
 	}
 	who, err := d.o.Users.SignIn(r.Context(), name, secret, audit.ClientAddress(r))
 	if errors.Is(err, fsapi.Busy) {
-		return nil, &refusal{status: http.StatusTooManyRequests, err: err}
+		return nil, &statusError{status: http.StatusTooManyRequests, err: err}
 	}
 	if err != nil {
 		return nil, err

@@ -12,53 +12,55 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// transfer is a COPY or a MOVE.
+// transfer holds the state of one COPY or MOVE.
 type transfer struct {
 	*request
 	move     bool
-	flat     bool // a directory without what is in it
-	src, dst *place
+	flat     bool // Depth: 0, which copies a collection without its members
+	src, dst *resource
 }
 
 func (q *request) copy() error { return (&transfer{request: q}).run() }
 func (q *request) move() error { return (&transfer{request: q, move: true}).run() }
 
-// run checks everything, then makes the new tree beside the target, and then gives it the
-// name, so that whoever looks sees the old tree or the new one.
+// run validates and performs the transfer. A MOVE within a volume is a rename. Otherwise the source is copied
+// to a temporary name, synced and renamed, so readers see either the old destination or the complete new one. A
+// MOVE between volumes deletes its source only after that. As with mv(1), this also deletes changes that other
+// clients made to the source after it was copied.
 func (t *transfer) run() (err error) {
-	if t.src, err = t.existing(!t.move); err != nil {
+	if t.src, err = t.existingTarget(!t.move); err != nil {
 		return err
 	}
 	if t.dst, err = t.destination(); err != nil {
 		return err
 	}
-	if err := t.headers(); err != nil {
+	if err := t.checkHeaders(); err != nil {
 		return err
 	}
-	if err := t.apart(); err != nil {
+	if err := t.checkPaths(); err != nil {
 		return err
 	}
-	if err := t.allowed(); err != nil {
+	if err := t.checkPermissions(); err != nil {
 		return err
 	}
-	if err := t.holdsFor(t.src); err != nil {
+	if err := t.checkPreconditions(t.src); err != nil {
 		return err
 	}
-	if err := t.free(); err != nil {
+	if err := t.checkAllLocks(); err != nil {
 		return err
 	}
-	replaces := t.dst.there()
+	replaces := t.dst.exists()
 	if t.move && t.src.fs == t.dst.fs {
-		err = t.settle(t.src.dir.Ino, t.src.name, t.src.path)
+		err = t.publish(t.src.dir.Ino, t.src.name, t.src.path)
 	} else {
-		err = t.build()
+		err = t.copyAndPublish()
 	}
 	if err != nil {
 		return err
 	}
 	defer t.relock(t.dst) // after the source's lock has released the file
 	if t.move {
-		if done, err := t.leave(); !done {
+		if done, err := t.finishMove(); !done {
 			return err
 		}
 	}
@@ -70,26 +72,26 @@ func (t *transfer) run() (err error) {
 	return nil
 }
 
-// destination is the place that the header Destination names.
-func (t *transfer) destination() (*place, error) {
+// destination resolves the Destination header.
+func (t *transfer) destination() (*resource, error) {
 	text := t.r.Header.Get("Destination")
 	u, err := url.Parse(text)
 	if err != nil || text == "" {
 		return nil, fsapi.Errorf(fsapi.Invalid, "Destination: %q is not a URL", text)
 	}
-	if !t.mine(u) {
+	if !t.sameHost(u) {
 		return nil, refuse(http.StatusBadGateway, "%s is another server than %s: copy by way of your machine", u.Host, t.r.Host)
 	}
-	return t.find(u, false)
+	return t.resolve(u, false)
 }
 
-// headers reads Overwrite and Depth.
-func (t *transfer) headers() error {
+// checkHeaders applies the Overwrite and Depth headers.
+func (t *transfer) checkHeaders() error {
 	switch t.r.Header.Get("Overwrite") {
 	case "", "T", "t":
 	case "F", "f":
-		if t.dst.there() {
-			return refuse(http.StatusPreconditionFailed, "%s is there already", t.shownPath(t.dst))
+		if t.dst.exists() {
+			return refuse(http.StatusPreconditionFailed, "%s is there already", t.displayPath(t.dst))
 		}
 	default:
 		return fsapi.Errorf(fsapi.Invalid, "Overwrite is T or F")
@@ -104,8 +106,8 @@ func (t *transfer) headers() error {
 	return nil
 }
 
-// apart refuses trees of which one is in the other.
-func (t *transfer) apart() error {
+// checkPaths refuses volume roots, overlapping trees, and a destination without a parent.
+func (t *transfer) checkPaths() error {
 	src, dst := t.src, t.dst
 	switch {
 	case t.move && src.isRoot() || dst.isRoot():
@@ -113,15 +115,16 @@ func (t *transfer) apart() error {
 	case src.key() == dst.key():
 		return refuse(http.StatusForbidden, "source and destination are the same")
 	case dst.key().within(src.key()) && !t.flat:
-		return refuse(http.StatusForbidden, "%s is in %s", t.shownPath(dst), t.shownPath(src))
-	case dst.there() && src.key().within(dst.key()):
-		return refuse(http.StatusForbidden, "%s would be replaced, and %s is in it", t.shownPath(dst), t.shownPath(src))
+		return refuse(http.StatusForbidden, "%s is in %s", t.displayPath(dst), t.displayPath(src))
+	case dst.exists() && src.key().within(dst.key()):
+		return refuse(http.StatusForbidden, "%s would be replaced, and %s is in it", t.displayPath(dst), t.displayPath(src))
 	}
-	return t.mayMake(dst)
+	return t.checkParent(dst)
 }
 
-// allowed refuses early what would fail only after the copy was made. The views decide about the rest.
-func (t *transfer) allowed() error {
+// checkPermissions detects the denials that would otherwise occur only after the copy was made. The views
+// enforce all other permissions as the transfer proceeds.
+func (t *transfer) checkPermissions() error {
 	src, dst := t.src, t.dst
 	if t.move && src.fs == dst.fs {
 		return nil
@@ -136,43 +139,45 @@ func (t *transfer) allowed() error {
 			return err
 		}
 	}
-	if dst.there() && (dst.isDir() || src.isDir()) {
+	if dst.exists() && (dst.isDir() || src.isDir()) {
 		return dst.fs.MayDiscard(t.ctx, cred, dst.dir.Ino, dst.name)
 	}
 	return nil
 }
 
-// free says whether locks let the transfer happen.
-func (t *transfer) free() error {
+// checkAllLocks fails with 423 if a lock protects the destination, or the source of a MOVE.
+func (t *transfer) checkAllLocks() error {
 	if t.move {
-		if err := t.unlocked(t.src, allOfIt); err != nil {
+		if err := t.checkLocks(t.src, scopeTree); err != nil {
 			return err
 		}
 	}
-	if !t.dst.there() {
-		return t.unlocked(t.dst, names)
+	if !t.dst.exists() {
+		return t.checkLocks(t.dst, scopeParent)
 	}
-	if err := t.unlocked(t.dst, allOfIt); err != nil || t.dst.attr.Type != fsapi.TypeRegular || t.dst.attr.Ino == t.src.attr.Ino && t.dst.fs == t.src.fs {
+	sameFile := t.dst.fs == t.src.fs && t.dst.attr.Ino == t.src.attr.Ino
+	if err := t.checkLocks(t.dst, scopeTree); err != nil || t.dst.attr.Type != fsapi.TypeRegular || sameFile {
 		return err
 	}
-	// Many programs save by moving a new file over the old one. That needs no right to write the old one.
+	// Many programs save by moving a new file over the old one, so the locks of other doors apply as for PUT. A
+	// rename needs no write permission on the old file, so failing to open it is not an error.
 	f, err := t.dst.fs.OpenToLock(t.ctx, cred, t.dst.attr.Ino)
 	if err != nil {
-		return nil //nolint:nilerr // the rename decides
+		return nil //nolint:nilerr // the rename checks permissions
 	}
 	defer release(f)
-	return t.d.locks.free(t.ctx, t.dst.key(), f)
+	return t.d.locks.checkForeignLocks(t.ctx, t.dst.key(), f)
 }
 
-// build copies the source beside the target and gives the copy its name.
-func (t *transfer) build() error {
+// copyAndPublish copies the source to a temporary name, syncs it, and renames it to the destination.
+func (t *transfer) copyAndPublish() error {
 	dst := t.dst
 	tmp := dst.fs.TempName("copy", dst.name)
 	c := &httpdoor.Copier{Cred: cred, From: t.src.fs, To: dst.fs, Flat: t.flat, Move: t.move, Sync: !t.src.isDir()}
 	if !t.src.isDir() {
-		c.Admit = func(a *fsapi.Attr) error { // it may be newer than the one that the conditions held for
+		c.Admit = func(a *fsapi.Attr) error { // the file may have changed since the preconditions were checked
 			t.src.attr = *a
-			return t.holdsFor(t.src)
+			return t.checkPreconditions(t.src)
 		}
 	}
 	_, err := c.Copy(t.ctx, t.src.dir.Ino, t.src.entry(), dst.dir.Ino, tmp)
@@ -180,7 +185,7 @@ func (t *transfer) build() error {
 		err = dst.fs.Syncfs(t.ctx)
 	}
 	if err == nil {
-		err = t.settle(dst.dir.Ino, tmp, parentOf(dst.path)+"/"+tmp)
+		err = t.publish(dst.dir.Ino, tmp, parentOf(dst.path)+"/"+tmp)
 	}
 	if err != nil {
 		t.discard(tmp)
@@ -188,29 +193,31 @@ func (t *transfer) build() error {
 	return err
 }
 
-// discard deletes a tree beside the destination, whatever became of the request.
+// discard deletes a temporary tree in the destination's directory, even if the request was cancelled.
 func (t *transfer) discard(tmp string) {
 	if err := t.dst.fs.Discard(t.ctx, cred, t.dst.dir.Ino, tmp); err != nil {
-		t.d.o.Log.Warn("webdav: a tree that was replaced could not be deleted whole: delete the rest", "path", parentOf(t.dst.path)+"/"+tmp, "err", err)
+		t.d.o.Log.Warn("webdav: a tree that was replaced could not be deleted whole: delete the rest",
+			"path", parentOf(t.dst.path)+"/"+tmp, "err", err)
 	}
 }
 
-// settle gives a file or tree the name of the destination, in one transaction. What had it
-// goes to the trash, or wherever deleted files go.
-func (t *transfer) settle(dir fsapi.Ino, name, path string) error {
+// publish atomically renames a file or tree to the destination, and syncs both directories. If a directory is
+// involved, the old destination is renamed aside in the same transaction and then deleted. Like any deleted
+// file, it goes to the trash if the volume has one.
+func (t *transfer) publish(dir fsapi.Ino, name, path string) error {
 	dst := t.dst
 	var aside string
 	var err error
 	switch {
-	case !dst.there():
+	case !dst.exists():
 		err = dst.fs.Rename(t.ctx, cred, dir, name, dst.dir.Ino, dst.name, vfs.RenameNoReplace)
 		if errors.Is(err, fsapi.Exist) {
-			err = refuse(http.StatusConflict, "another client has just created %s: try again", t.shownPath(dst))
+			err = refuse(http.StatusConflict, "another client has just created %s: try again", t.displayPath(dst))
 		}
 	case !dst.isDir() && !t.src.isDir():
 		err = dst.fs.Rename(t.ctx, cred, dir, name, dst.dir.Ino, dst.name, 0)
 	default:
-		aside = dst.fs.TempName("replaced-"+dst.name, dst.name) // the trash shows it
+		aside = dst.fs.TempName("replaced-"+dst.name, dst.name) // users see this name in the trash
 		_, err = dst.fs.Batch(t.ctx, cred, []vfs.Op{
 			{Kind: vfs.OpRename, Path: dst.path, To: parentOf(dst.path) + "/" + aside, IfIno: dst.attr.Ino},
 			{Kind: vfs.OpRename, Path: path, To: dst.path},
@@ -230,14 +237,14 @@ func (t *transfer) settle(dir fsapi.Ino, name, path string) error {
 	return dst.fs.SyncDir(t.ctx, cred, dst.dir.Ino)
 }
 
-// leave ends a MOVE at its source: it has no locks any more, and is deleted where the
-// destination is a copy. false: the answer says what is left, or err does.
-func (t *transfer) leave() (bool, error) {
+// finishMove deletes the source of a MOVE if it still exists, and releases its locks. If it returns false, it
+// has either sent a 207 response or returns the error.
+func (t *transfer) finishMove() (bool, error) {
 	src := t.src
-	if src.fs != t.dst.fs || src.attr.Ino == t.dst.attr.Ino { // two names of one file: rename(2) leaves both
+	if src.fs != t.dst.fs || src.attr.Ino == t.dst.attr.Ino { // rename(2) between hard links of one file leaves both
 		r := &remover{q: t.request, copied: true}
 		if !r.remove(src) {
-			return false, t.removed(src, r)
+			return false, t.reportRemoval(src, r)
 		}
 		if err := src.fs.SyncDir(t.ctx, cred, src.dir.Ino); err != nil {
 			return false, err

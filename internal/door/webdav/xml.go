@@ -20,10 +20,10 @@ const (
 	xmlNS   = "http://www.w3.org/XML/1998/namespace"
 )
 
-// Bounds of what clients send as XML.
+// Limits on XML request bodies.
 const (
 	maxBody  = 1 << 20 // bytes
-	maxDepth = 100     // elements within each other
+	maxDepth = 100     // nesting levels
 	maxNodes = 20_000  // elements and attributes
 	maxBinds = 1000    // namespaces that are declared
 	maxProps = 1000    // properties of a request
@@ -42,16 +42,16 @@ type element struct {
 
 type attribute struct {
 	name
-	prefix, value string // the prefix xmlns, or no prefix and the name xmlns: it binds one
+	prefix, value string // a namespace declaration has the prefix xmlns, or no prefix and the name xmlns
 }
 
-// node is an element or, where that is nil, text.
+// node is a child element or, if element is nil, character data.
 type node struct {
 	*element
 	text string
 }
 
-// elements are those directly within another.
+// elements returns the child elements of e.
 func (e *element) elements() (list []*element) {
 	for _, n := range e.nodes {
 		if n.element != nil {
@@ -61,7 +61,7 @@ func (e *element) elements() (list []*element) {
 	return list
 }
 
-// child is the first element of DAV: of a name, or nil.
+// child returns the first child with the given name in the DAV: namespace, or nil.
 func (e *element) child(local string) *element {
 	for _, c := range e.elements() {
 		if c.name == (name{davNS, local}) {
@@ -71,7 +71,7 @@ func (e *element) child(local string) *element {
 	return nil
 }
 
-// text is the text directly within the element.
+// text returns the character data of e, without that of its descendants.
 func (e *element) text() string {
 	var b strings.Builder
 	for _, n := range e.nodes {
@@ -82,11 +82,11 @@ func (e *element) text() string {
 	return b.String()
 }
 
-// body reads the request's body as XML; nil where there is none.
+// body parses the request body as XML. It returns nil for an empty body.
 func (q *request) body() (*element, error) {
 	b, err := httpdoor.ReadDocument(q.r, q.r.Body, maxBody)
 	if errors.Is(err, fsapi.Busy) {
-		return nil, &refusal{status: http.StatusServiceUnavailable, err: err}
+		return nil, &statusError{status: http.StatusServiceUnavailable, err: err}
 	}
 	if errors.Is(err, fsapi.TooBig) {
 		return nil, err
@@ -95,7 +95,7 @@ func (q *request) body() (*element, error) {
 		return nil, httpdoor.Unfinished(err)
 	}
 	if len(bytes.TrimSpace(b)) == 0 {
-		return nil, nil //nolint:nilnil // no body is usual
+		return nil, nil //nolint:nilnil // an empty body is not an error
 	}
 	var e *element
 	err = httpdoor.ParseXML(q.ctx, b, maxNodes, func() (err error) {
@@ -108,12 +108,11 @@ func (q *request) body() (*element, error) {
 	return e, nil
 }
 
-// parser reads XML with its namespaces, which encoding/xml does not check: it lets unknown
-// prefixes pass.
+// parser builds an element tree. It resolves namespaces itself, as encoding/xml accepts undeclared prefixes.
 type parser struct {
 	d     *xml.Decoder
 	open  []*element
-	bound []map[string]string // by open element: namespaces by prefix
+	bound []map[string]string // for each open element, the namespaces that it declares, by prefix
 	binds int                 // namespaces that were declared
 	root  *element
 }
@@ -239,15 +238,15 @@ func (x *writer) text(s string) {
 	}
 }
 
-// element writes an element of DAV: with text in it.
+// element writes a text element in the DAV: namespace.
 func (x *writer) element(local, text string) {
 	x.raw("<D:" + local + ">")
 	x.text(text)
 	x.raw("</D:" + local + ">")
 }
 
-// tree writes an element as it was read, with the namespaces that it needs: known are those
-// that hold around it, by prefix.
+// tree writes e and its descendants with their original prefixes. known maps the prefixes already in scope to
+// their namespaces, and tree declares any others that it needs.
 func (x *writer) tree(e *element, known map[string]string) {
 	inner, own := known, false
 	x.raw("<" + qualified(e.prefix, e.local))

@@ -11,10 +11,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// deadPrefix begins the names of extended attributes that hold properties.
+// deadPrefix starts the names of the extended attributes that store dead properties. In RFC 4918, a dead
+// property is one that clients set and the server stores without interpreting it.
 const deadPrefix = "user.dav."
 
-// xattrName is the extended attribute that holds a property.
+// xattrName returns the name of the extended attribute that stores the dead property n.
 func xattrName(n name) string {
 	clark := "{" + n.space + "}" + n.local
 	if len(deadPrefix)+len(clark) > fsapi.MaxXattrName || strings.Contains(clark, "\x00") {
@@ -24,8 +25,8 @@ func xattrName(n name) string {
 	return deadPrefix + clark
 }
 
-// fromXattr reads a property. Another door may have written the attribute: what is not the
-// property's element is its text. nil: it is no property.
+// fromXattr decodes a dead property, or returns nil if the attribute is not one. The attribute may have been
+// set through another door, so a value that is not the property's XML element is treated as its text.
 func fromXattr(attr string, value []byte) *element {
 	clark, ok := strings.CutPrefix(attr, deadPrefix)
 	if !ok {
@@ -35,7 +36,7 @@ func fromXattr(attr string, value []byte) *element {
 		return e
 	}
 	end := strings.LastIndexByte(clark, '}')
-	if !strings.HasPrefix(clark, "{") || end < 0 || !plainName(clark[end+1:]) {
+	if !strings.HasPrefix(clark, "{") || end < 0 || !isXMLName(clark[end+1:]) {
 		return nil
 	}
 	e := &element{nodes: []node{{text: string(value)}}}
@@ -43,18 +44,18 @@ func fromXattr(attr string, value []byte) *element {
 	return e
 }
 
-// plainName reports whether a text can be the name of an element, whoever wrote it.
-func plainName(s string) bool {
+// isXMLName reports whether the untrusted string s is a valid element name without a prefix.
+func isXMLName(s string) bool {
 	e, err := parseXML([]byte("<" + s + "/>"))
 	return err == nil && e.local == s && len(e.attrs) == 0
 }
 
-// dead is a property that clients have set; nil: there is none.
-func dead(ctx context.Context, p *place, n name) (*element, error) {
+// getDeadProp returns the dead property n of p, or nil if it is not set.
+func getDeadProp(ctx context.Context, p *resource, n name) (*element, error) {
 	attr := xattrName(n)
 	v, err := p.fs.Getxattr(ctx, cred, p.attr.Ino, attr)
 	if errors.Is(err, fsapi.NoAttr) || errors.Is(err, fsapi.NotSupported) {
-		return nil, nil //nolint:nilnil // no property is usual
+		return nil, nil //nolint:nilnil // an unset property is not an error
 	}
 	if err != nil {
 		return nil, err
@@ -62,8 +63,8 @@ func dead(ctx context.Context, p *place, n name) (*element, error) {
 	return fromXattr(attr, v), nil
 }
 
-// deads calls fn for all properties that clients have set.
-func deads(ctx context.Context, p *place, fn func(e *element)) error {
+// eachDeadProp calls fn for each dead property of p.
+func eachDeadProp(ctx context.Context, p *resource, fn func(e *element)) error {
 	list, err := p.fs.Listxattr(ctx, cred, p.attr.Ino)
 	if err != nil {
 		return err
@@ -86,8 +87,8 @@ func deads(ctx context.Context, p *place, fn func(e *element)) error {
 	return nil
 }
 
-// toXattr is the value that holds a property: its element, with all namespaces that it uses
-// and the language that holds for it.
+// toXattr encodes a dead property as a self-contained XML element: it declares every namespace that it uses,
+// and carries lang, the inherited xml:lang, unless it has its own.
 func toXattr(e *element, lang string) ([]byte, error) {
 	has := false
 	for _, a := range e.attrs {

@@ -13,31 +13,32 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// maxSymlinks is how many symlinks a path may have, as path_resolution(7) has it.
+// maxSymlinks limits the symlinks followed in one path, as in path_resolution(7).
 const maxSymlinks = 40
 
-// place is what a URL names, without symlinks on the way.
-type place struct {
+// resource is a URL resolved to a path in a volume. The file need not exist. No directory in path is a symlink,
+// so a client cannot evade a lock or a permission check by using another URL for the same path.
+type resource struct {
 	fs     *access.View
-	volume string     // as it is resolved
+	volume string     // resolved volume name
 	path   string     // from the volume's root, as /a/b; "" is the root
-	href   string     // the URL's path, encoded, without a slash at its end
-	slash  bool       // the URL has one
-	dir    fsapi.Attr // in which it is or would be; Ino 0: there is none, or it is the root
+	href   string     // percent-encoded URL path, without a trailing slash
+	slash  bool       // the URL had a trailing slash
+	dir    fsapi.Attr // parent directory; Ino is 0 if it is missing, and for the root
 	name   string     // in dir
-	attr   fsapi.Attr // Ino 0: it is not there
-	sums   string     // of the content, as ownCloud shows them, if a PROPFIND asks; "": not known
+	attr   fsapi.Attr // Ino is 0 if the resource does not exist
+	sums   string     // checksums in ownCloud's format, set by findSums; "" if unknown
 }
 
-func (p *place) there() bool  { return p.attr.Ino != 0 }
-func (p *place) isDir() bool  { return p.attr.Type == fsapi.TypeDirectory }
-func (p *place) isRoot() bool { return p.path == "" }
+func (p *resource) exists() bool { return p.attr.Ino != 0 }
+func (p *resource) isDir() bool  { return p.attr.Type == fsapi.TypeDirectory }
+func (p *resource) isRoot() bool { return p.path == "" }
 
-// entry is the place as a listing of its directory has it.
-func (p *place) entry() *fsapi.Dirent { return &fsapi.Dirent{Name: p.name, Attr: p.attr} }
+// entry returns the resource as a directory entry.
+func (p *resource) entry() *fsapi.Dirent { return &fsapi.Dirent{Name: p.name, Attr: p.attr} }
 
-// key is the place as locks know it.
-func (p *place) key() key { return key{p.volume, p.path} }
+// key returns the resource's key in the lock table.
+func (p *resource) key() key { return key{p.volume, p.path} }
 
 func splitPath(path string) []string {
 	return strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
@@ -45,9 +46,8 @@ func splitPath(path string) []string {
 
 func parentOf(path string) string { return path[:max(strings.LastIndexByte(path, '/'), 0)] }
 
-// shown is the path of a place within this door, encoded, with a slash at the end of a
-// directory.
-func (p *place) shown() string {
+// responseHref returns the href to use in responses. That of a collection ends in a slash.
+func (p *resource) responseHref() string {
 	if p.isDir() {
 		return p.href + "/"
 	}
@@ -57,30 +57,31 @@ func (p *place) shown() string {
 // escape encodes the path of a URL.
 func escape(path string) string { return (&url.URL{Path: path}).EscapedPath() }
 
-// here finds what the request's URL names.
-func (q *request) here(follow bool) (*place, error) { return q.find(q.r.URL, follow) }
+// target resolves the request URL.
+func (q *request) target(follow bool) (*resource, error) { return q.resolve(q.r.URL, follow) }
 
-// there is here, but for what must be there.
-func (q *request) existing(follow bool) (*place, error) {
-	p, err := q.here(follow)
-	if err == nil && !p.there() {
+// existingTarget resolves the request URL, and returns fsapi.NotExist if it is unmapped.
+func (q *request) existingTarget(follow bool) (*resource, error) {
+	p, err := q.target(follow)
+	if err == nil && !p.exists() {
 		err = q.missing(p)
 	}
 	return p, err
 }
 
-// may asks whether the caller may do something to a place, before a body is taken or a tree is begun with.
-func (q *request) may(p *place, action string) error {
+// may checks that the caller may perform action on p. Handlers call it to fail early, before they read a body
+// or start on a tree.
+func (q *request) may(p *resource, action string) error {
 	return p.fs.May(q.ctx, p.path, p.isDir(), action)
 }
 
-// missing is the error of a place where nothing is.
-func (q *request) missing(p *place) error {
-	return fsapi.Errorf(fsapi.NotExist, "%s is not there", q.shownPath(p))
+// missing returns the error for an unmapped URL.
+func (q *request) missing(p *resource) error {
+	return fsapi.Errorf(fsapi.NotExist, "%s is not there", q.displayPath(p))
 }
 
-// shownPath is a place for people.
-func (q *request) shownPath(p *place) string {
+// displayPath returns the decoded URL path of p, for error messages.
+func (q *request) displayPath(p *resource) string {
 	text, err := url.PathUnescape(p.href)
 	if err != nil || text == "" {
 		return "/"
@@ -88,9 +89,8 @@ func (q *request) shownPath(p *place) string {
 	return text
 }
 
-// find finds what a URL names; follow says whether a symlink at its end counts as what it
-// points to.
-func (q *request) find(u *url.URL, follow bool) (*place, error) {
+// resolve maps a URL to a resource. follow selects whether a symlink in the last component is followed.
+func (q *request) resolve(u *url.URL, follow bool) (*resource, error) {
 	if sent := strings.ToLower(u.EscapedPath()); strings.Contains(sent, "%2f") || strings.Contains(sent, "%00") {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a name has no slash and no zero byte")
 	}
@@ -103,7 +103,7 @@ func (q *request) find(u *url.URL, follow bool) (*place, error) {
 			return nil, fsapi.Errorf(fsapi.Invalid, "%q has . or .. in it: send the path that is meant", u.Path)
 		}
 	}
-	p := &place{slash: strings.HasSuffix(u.Path, "/")}
+	p := &resource{slash: strings.HasSuffix(u.Path, "/")}
 	if len(names) > 0 {
 		p.href = escape("/" + strings.Join(names, "/"))
 	}
@@ -123,7 +123,7 @@ func (q *request) find(u *url.URL, follow bool) (*place, error) {
 	p.volume = p.fs.Volume()
 	err = q.walk(p, names, follow)
 	if errors.Is(err, fsapi.Access) && (q.r.Method == http.MethodGet || q.r.Method == http.MethodHead) {
-		// The ACL of an object lets people read it who see nothing on the way.
+		// An S3 object ACL can grant read access to a caller who may not traverse the parent directories.
 		path := "/" + strings.Join(names, "/")
 		if a, err := p.fs.Find(q.ctx, cred, path); err == nil {
 			p.path, p.name, p.attr = path, names[len(names)-1], a
@@ -133,9 +133,10 @@ func (q *request) find(u *url.URL, follow bool) (*place, error) {
 	return p, err
 }
 
-// view is a volume as the caller may use it. A request has one for each volume, however it is named.
+// view opens a volume with the caller's permissions. A request uses one view per volume, so comparing two views
+// tells whether their resources are in the same volume.
 func (q *request) view(volume string) (*access.View, error) {
-	v, err := q.d.o.Access.Open(q.who.principal, volume)
+	v, err := q.d.o.Access.Open(q.caller.principal, volume)
 	if err != nil {
 		return nil, err
 	}
@@ -149,32 +150,33 @@ func (q *request) view(volume string) (*access.View, error) {
 	return v, nil
 }
 
-// walk fills in what names lead to. A directory on the way may be replaced meanwhile, and be
-// emptied: then it is looked again, as something was there at every moment.
-func (q *request) walk(p *place, names []string, follow bool) error {
+// walk resolves names into p. A concurrent request may replace a directory on the path and empty the old one,
+// which would hide a path that existed at all times. A miss is therefore accepted only if two consecutive
+// attempts end in the same directory.
+func (q *request) walk(p *resource, names []string, follow bool) error {
 	before := fsapi.Ino(0)
 	for try := 1; ; try++ {
 		w := &walk{ctx: q.ctx, p: p, follow: follow}
 		err := w.run(names)
-		if try == mostTries || len(w.attrs) == 0 || err != nil && !errors.Is(err, fsapi.Stale) {
+		if try == maxAttempts || len(w.attrs) == 0 || err != nil && !errors.Is(err, fsapi.Stale) {
 			return err
 		}
 		last := w.attrs[len(w.names)].Ino
-		if err == nil && (p.there() || len(names) < 2 || last == before) {
+		if err == nil && (p.exists() || len(names) < 2 || last == before) {
 			return nil
 		}
 		before = last
 	}
 }
 
-// walk goes to a place, one name after the other.
+// walk is one attempt to resolve a path, component by component.
 type walk struct {
 	ctx    context.Context
-	p      *place
+	p      *resource
 	follow bool
 	links  int
-	names  []string     // from the root to where it is
-	attrs  []fsapi.Attr // of the root and these
+	names  []string     // components resolved so far
+	attrs  []fsapi.Attr // attributes of the root, and then of each of names
 }
 
 func (w *walk) run(todo []string) error {
@@ -187,7 +189,7 @@ func (w *walk) run(todo []string) error {
 	for len(todo) > 0 {
 		name := todo[0]
 		todo = todo[1:]
-		switch name { // only targets of symlinks have these
+		switch name { // these occur only in symlink targets
 		case "", ".":
 			continue
 		case "..":
@@ -202,13 +204,13 @@ func (w *walk) run(todo []string) error {
 		}
 		next, err := w.lookup(name)
 		if errors.Is(err, fsapi.NotExist) {
-			return w.nothing(name, todo)
+			return w.endUnmapped(name, todo)
 		}
 		if err != nil {
 			return err
 		}
 		if next.Type == fsapi.TypeSymlink && (w.follow || len(todo) > 0) {
-			if todo, err = w.link(&next, todo); err != nil {
+			if todo, err = w.expandSymlink(&next, todo); err != nil {
 				return err
 			}
 			continue
@@ -222,7 +224,7 @@ func (w *walk) run(todo []string) error {
 	return nil
 }
 
-// lookup finds a name where the walk is. This door has neither the virtual tree nor the names of S3.
+// lookup looks up name in the current directory. It refuses the virtual tree and the names reserved for S3.
 func (w *walk) lookup(name string) (fsapi.Attr, error) {
 	at := w.attrs[len(w.names)]
 	if at.Type != fsapi.TypeDirectory {
@@ -237,9 +239,9 @@ func (w *walk) lookup(name string) (fsapi.Attr, error) {
 	return w.p.fs.Lookup(w.ctx, cred, at.Ino, name)
 }
 
-// nothing ends the walk at a name that is not there. Where more should follow, or the last
-// one is a file, the place has no directory either.
-func (w *walk) nothing(name string, todo []string) error {
+// endUnmapped ends the walk at a name that does not exist. It sets the resource's parent only if name is the
+// last component and was looked up in a directory.
+func (w *walk) endUnmapped(name string, todo []string) error {
 	w.p.path = "/" + strings.Join(append(append(w.names, name), todo...), "/")
 	if at := w.attrs[len(w.names)]; len(todo) == 0 && at.Type == fsapi.TypeDirectory {
 		w.p.name, w.p.dir = name, at
@@ -247,8 +249,8 @@ func (w *walk) nothing(name string, todo []string) error {
 	return nil
 }
 
-// link puts the target of a symlink before the names that are left.
-func (w *walk) link(link *fsapi.Attr, todo []string) ([]string, error) {
+// expandSymlink prepends the symlink's target to the remaining components.
+func (w *walk) expandSymlink(link *fsapi.Attr, todo []string) ([]string, error) {
 	if w.links++; w.links > maxSymlinks {
 		return nil, fsapi.Errorf(fsapi.Loop, "more than %d symbolic links in a path", maxSymlinks)
 	}
@@ -262,16 +264,16 @@ func (w *walk) link(link *fsapi.Attr, todo []string) ([]string, error) {
 	return append(strings.Split(target, "/"), todo...), nil
 }
 
-// mayMake says whether something can be made at a place: its directory must be there.
-func (q *request) mayMake(p *place) error {
+// checkParent fails with 409 if p's parent collection does not exist.
+func (q *request) checkParent(p *resource) error {
 	if p.dir.Ino == 0 {
-		return refuse(http.StatusConflict, "the directory that %s is to be in is not there: make it first", q.shownPath(p))
+		return refuse(http.StatusConflict, "the directory that %s is to be in is not there: make it first", q.displayPath(p))
 	}
 	return nil
 }
 
-// readable fails as httpdoor.EachEntry would, without reading the directory.
-func readable(ctx context.Context, fs vfs.FS, dir fsapi.Ino) error {
+// checkListable returns the error that httpdoor.EachEntry would, without reading the whole directory.
+func checkListable(ctx context.Context, fs vfs.FS, dir fsapi.Ino) error {
 	dh, err := fs.OpenDir(ctx, cred, dir)
 	if err != nil {
 		return err

@@ -16,17 +16,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A node passes single requests to the leader, inside the cluster's own TLS. These headers carry what the leader
-// could not see for itself. All headers of the client travel under passedPrefix: so none can pose as one of
-// these, and the leader sees exactly those that were signed.
+// A node forwards individual requests to the leader over the cluster's TLS connections. These headers describe
+// the original client. The client's own headers are all sent with forwardedPrefix, so that it cannot forge
+// these two, and the leader sees exactly the headers that were signed.
 const (
-	clientHeader = "Strake-Client" // IP:PORT
-	secureHeader = "Strake-Secure" // true or false
-	passedPrefix = "Passed-"
+	clientHeader    = "Strake-Client" // IP:PORT
+	secureHeader    = "Strake-Secure" // true or false
+	forwardedPrefix = "Passed-"
 )
 
-// PassOn returns a handler that has another server answer, on connections to its Listener.Passed. If that
-// fails, the client's connection is cut.
+// PassOn returns a handler that forwards requests to the leader. dial must connect to the leader's
+// Listener.Passed. If forwarding fails, the client's connection is aborted.
 func PassOn(dial func(context.Context) (net.Conn, error), log *slog.Logger) http.Handler {
 	return WithSmallBodyRead(&httputil.ReverseProxy{
 		Rewrite: wrapRequest,
@@ -46,7 +46,7 @@ func PassOn(dial func(context.Context) (net.Conn, error), log *slog.Logger) http
 func wrapRequest(p *httputil.ProxyRequest) {
 	h := http.Header{clientHeader: {p.In.RemoteAddr}, secureHeader: {strconv.FormatBool(Client(p.In).TLS)}}
 	for name, values := range p.In.Header {
-		h[passedPrefix+name] = values
+		h[forwardedPrefix+name] = values
 	}
 	for _, name := range []string{"Connection", "Upgrade", "Expect"} { // which the transport acts on
 		if values := p.Out.Header[name]; values != nil {
@@ -57,7 +57,7 @@ func wrapRequest(p *httputil.ProxyRequest) {
 	p.Out.URL.Scheme, p.Out.URL.Host, p.Out.URL.RawQuery = "http", "leader", p.In.URL.RawQuery
 }
 
-// unwrapRequests gives next the requests of PassOn as their clients sent them.
+// unwrapRequests reverses wrapRequest, so that next sees each request as its client sent it.
 func unwrapRequests(door string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from, err := netip.ParseAddrPort(r.Header.Get(clientHeader))
@@ -69,7 +69,7 @@ func unwrapRequests(door string, next http.Handler) http.Handler {
 		own := r.WithContext(vfs.WithCaller(ctx, vfs.Caller{Door: door, Address: vfs.AddressOf(from)}))
 		own.RemoteAddr, own.Header = from.String(), http.Header{}
 		for name, values := range r.Header {
-			if name, ok := strings.CutPrefix(name, passedPrefix); ok {
+			if name, ok := strings.CutPrefix(name, forwardedPrefix); ok {
 				own.Header[name] = values
 			}
 		}
@@ -85,9 +85,8 @@ func markRemote(next http.Handler) http.Handler {
 	})
 }
 
-// WithSmallBodyRead reads a small request body before a proxy gets it. An HTTP/1 server closes the body when
-// the answer begins. If the proxy has not seen its end by then, it takes that for an error, and cuts off an
-// answer that streams.
+// WithSmallBodyRead buffers a small request body before it calls proxy. An HTTP/1 server closes the body when
+// the response starts. A proxy that has not read io.EOF by then sees an error, and aborts a streaming response.
 func WithSmallBodyRead(proxy http.Handler) http.Handler {
 	const small = 64 << 10 // bytes
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -13,84 +13,84 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Namespaces of others whose properties Strake knows.
+// Vendor namespaces that contain live properties.
 const (
 	windowsNS  = "urn:schemas-microsoft-com:"
 	ownCloudNS = "http://owncloud.org/ns"
 	apacheNS   = "http://apache.org/dav/props/"
 )
 
-// live is a property that Strake makes from what it knows of a file.
-type live struct {
+// liveProp is a live property (RFC 4918): the server derives its value from the state of the file.
+type liveProp struct {
 	name name
-	all  bool // an answer has it where the client names none
-	// write writes the value; false: this file has none.
-	write func(q *request, x *writer, p *place) (bool, error)
-	// set changes the file as a new value says; nil: clients cannot set it.
+	all  bool // included in allprop
+	// write writes the value, and reports whether p has the property.
+	write func(q *request, x *writer, p *resource) (bool, error)
+	// set translates a new value into a change of attributes. It is nil for a protected property.
 	set func(value string) (vfs.SetAttr, error)
 }
 
-// lives are all there are.
-func lives() []live {
-	return []live{
-		{name: name{davNS, "resourcetype"}, all: true, write: func(_ *request, x *writer, p *place) (bool, error) {
+// liveProps returns all supported live properties.
+func liveProps() []liveProp {
+	return []liveProp{
+		{name: name{davNS, "resourcetype"}, all: true, write: func(_ *request, x *writer, p *resource) (bool, error) {
 			if p.isDir() {
 				x.raw("<D:collection/>")
 			}
 			return true, nil
 		}},
-		{name: name{davNS, "displayname"}, all: true, write: func(_ *request, x *writer, p *place) (bool, error) {
+		{name: name{davNS, "displayname"}, all: true, write: func(_ *request, x *writer, p *resource) (bool, error) {
 			x.text(p.name)
 			return p.name != "", nil
 		}},
-		{name: name{davNS, "getcontentlength"}, all: true, write: func(_ *request, x *writer, p *place) (bool, error) {
-			return ofFile(x, p, strconv.FormatInt(p.attr.Size, 10))
+		{name: name{davNS, "getcontentlength"}, all: true, write: func(_ *request, x *writer, p *resource) (bool, error) {
+			return writeFileOnly(x, p, strconv.FormatInt(p.attr.Size, 10))
 		}},
-		{name: name{davNS, "getcontenttype"}, all: true, write: func(_ *request, x *writer, p *place) (bool, error) {
-			return ofFile(x, p, mediaType(p.name))
+		{name: name{davNS, "getcontenttype"}, all: true, write: func(_ *request, x *writer, p *resource) (bool, error) {
+			return writeFileOnly(x, p, mediaType(p.name))
 		}},
-		{name: name{davNS, "getetag"}, all: true, write: func(_ *request, x *writer, p *place) (bool, error) {
+		{name: name{davNS, "getetag"}, all: true, write: func(_ *request, x *writer, p *resource) (bool, error) {
 			x.text(httpdoor.ETag(&p.attr))
 			return true, nil
 		}},
-		{name: name{davNS, "creationdate"}, all: true, write: func(_ *request, x *writer, p *place) (bool, error) {
+		{name: name{davNS, "creationdate"}, all: true, write: func(_ *request, x *writer, p *resource) (bool, error) {
 			x.raw(api.ClampTime(p.attr.Btime).UTC().Format("2006-01-02T15:04:05Z"))
 			return true, nil
 		}},
 		{name: name{davNS, "getlastmodified"}, all: true, write: modified, set: setModified},
-		{name: name{davNS, "lastmodified"}, write: modified, set: setModified}, // by which rclone sets the time at ownCloud
+		{name: name{davNS, "lastmodified"}, write: modified, set: setModified}, // rclone sets the mtime through this on ownCloud servers
 		{name: name{ownCloudNS, "checksums"}, write: showSums, set: func(string) (vfs.SetAttr, error) {
-			return vfs.SetAttr{}, nil // rclone repeats them with a time; only the content decides them
+			return vfs.SetAttr{}, nil // ignored: rclone resends the checksums when it sets the mtime
 		}},
 		{name: name{windowsNS, "Win32LastModifiedTime"}, write: modified, set: setModified},
-		{name: name{windowsNS, "Win32LastAccessTime"}, write: func(_ *request, x *writer, p *place) (bool, error) {
+		{name: name{windowsNS, "Win32LastAccessTime"}, write: func(_ *request, x *writer, p *resource) (bool, error) {
 			x.raw(httpTime(p.attr.Atime))
 			return true, nil
 		}, set: func(value string) (vfs.SetAttr, error) {
 			t, err := parseTime(value)
 			return vfs.SetAttr{Atime: &t}, err
 		}},
-		{name: name{apacheNS, "executable"}, all: true, write: func(_ *request, x *writer, p *place) (bool, error) {
-			return ofFile(x, p, map[bool]string{true: "T", false: "F"}[p.attr.Mode&0o100 != 0])
-		}}, // set by proppatch, which knows the mode
-		{name: name{davNS, "supportedlock"}, all: true, write: func(_ *request, x *writer, _ *place) (bool, error) {
+		{name: name{apacheNS, "executable"}, all: true, write: func(_ *request, x *writer, p *resource) (bool, error) {
+			return writeFileOnly(x, p, map[bool]string{true: "T", false: "F"}[p.attr.Mode&0o100 != 0])
+		}}, // changeLive sets this one, because it needs the current mode
+		{name: name{davNS, "supportedlock"}, all: true, write: func(_ *request, x *writer, _ *resource) (bool, error) {
 			for _, scope := range []string{"exclusive", "shared"} {
 				x.raw("<D:lockentry><D:lockscope><D:" + scope + "/></D:lockscope><D:locktype><D:write/></D:locktype></D:lockentry>")
 			}
 			return true, nil
 		}},
-		{name: name{davNS, "lockdiscovery"}, all: true, write: func(q *request, x *writer, p *place) (bool, error) {
+		{name: name{davNS, "lockdiscovery"}, all: true, write: func(q *request, x *writer, p *resource) (bool, error) {
 			for _, l := range q.d.locks.covering(p.key()) {
 				x.lock(&l)
 			}
 			return true, nil
 		}},
-		{name: name{davNS, "quota-available-bytes"}, write: func(q *request, x *writer, p *place) (bool, error) {
+		{name: name{davNS, "quota-available-bytes"}, write: func(q *request, x *writer, p *resource) (bool, error) {
 			s, err := p.fs.Statfs(q.ctx, p.attr.Ino)
 			x.raw(strconv.FormatInt(s.Avail, 10))
 			return true, err
 		}},
-		{name: name{davNS, "quota-used-bytes"}, write: func(q *request, x *writer, p *place) (bool, error) {
+		{name: name{davNS, "quota-used-bytes"}, write: func(q *request, x *writer, p *resource) (bool, error) {
 			s, err := p.fs.Statfs(q.ctx, p.attr.Ino)
 			x.raw(strconv.FormatInt(s.Used, 10))
 			return true, err
@@ -98,7 +98,7 @@ func lives() []live {
 	}
 }
 
-func findLive(list []live, n name) *live {
+func findLive(list []liveProp, n name) *liveProp {
 	for i := range list {
 		if list[i].name == n {
 			return &list[i]
@@ -107,8 +107,8 @@ func findLive(list []live, n name) *live {
 	return nil
 }
 
-// ofFile writes a value that directories do not have.
-func ofFile(x *writer, p *place, value string) (bool, error) {
+// writeFileOnly writes the value of a property that collections do not have.
+func writeFileOnly(x *writer, p *resource, value string) (bool, error) {
 	if p.isDir() {
 		return false, nil
 	}
@@ -116,7 +116,7 @@ func ofFile(x *writer, p *place, value string) (bool, error) {
 	return true, nil
 }
 
-func modified(_ *request, x *writer, p *place) (bool, error) {
+func modified(_ *request, x *writer, p *resource) (bool, error) {
 	x.raw(httpTime(p.attr.Mtime))
 	return true, nil
 }
@@ -128,8 +128,7 @@ func setModified(value string) (vfs.SetAttr, error) {
 
 func httpTime(t time.Time) string { return api.ClampTime(t).UTC().Format(http.TimeFormat) }
 
-// parseTime reads a time as HTTP and as RFC 3339 have it, or as seconds since 1970, which
-// clients send, too.
+// parseTime accepts the formats that clients send: an HTTP date, RFC 3339, or Unix seconds.
 func parseTime(s string) (time.Time, error) {
 	s = strings.TrimSpace(s)
 	if t, err := http.ParseTime(s); err == nil {
@@ -145,8 +144,9 @@ func parseTime(s string) (time.Time, error) {
 	return time.Unix(n, 0), nil
 }
 
-// executable is the change of mode that a value of the property executable asks for.
-func executable(ctx context.Context, p *place, value string) (vfs.SetAttr, error) {
+// executable translates a value of Apache's "executable" property into a change of mode. "T" sets the execute
+// bit for each class that has the read bit.
+func executable(ctx context.Context, p *resource, value string) (vfs.SetAttr, error) {
 	now, err := p.fs.Getattr(ctx, p.attr.Ino)
 	mode := now.Mode
 	switch strings.TrimSpace(value) {
