@@ -118,6 +118,12 @@ func (t *transfer) checkPaths() error {
 		return refuse(http.StatusForbidden, "%s is in %s", t.displayPath(dst), t.displayPath(src))
 	case dst.exists() && src.key().within(dst.key()):
 		return refuse(http.StatusForbidden, "%s would be replaced, and %s is in it", t.displayPath(dst), t.displayPath(src))
+	case dst.exists() && src.attr.Type == fsapi.TypeSymlink:
+		// A client sees the link as a copy of its target, and does not expect this MOVE to destroy the content.
+		if to, err := t.existingTarget(true); err == nil && to.key().within(dst.key()) {
+			return refuse(http.StatusForbidden, "%s is a symbolic link, and replacing %s would delete its target: choose another destination",
+				t.displayPath(src), t.displayPath(dst))
+		}
 	}
 	return t.checkParent(dst)
 }

@@ -135,3 +135,25 @@ func TestRefusedReplacement(t *testing.T) {
 		t.Errorf("the volume was\n%sand is\n%s", before, after)
 	}
 }
+
+// Clients see a symlink as a second copy of its target. Moving one over the other must not leave only the link.
+func TestMoveKeepsTheTargetOfASymlink(t *testing.T) {
+	r := newRig(t)
+	r.want(201, "MKCOL", "/d", "")
+	r.want(201, "PUT", "/d/f", "only copy")
+	for name, target := range map[string]string{"file": "/d/f", "dir": "/d", "loop": "loop"} {
+		link := vfs.NewNode{Type: fsapi.TypeSymlink, Target: target}
+		if _, err := r.fs.Mknod(t.Context(), fsapi.Root, fsapi.RootIno, name, link); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.want(403, "MOVE", "/file", "", "Destination: BASE/d/f")
+	r.want(403, "MOVE", "/file", "", "Destination: BASE/d")
+	r.want(403, "MOVE", "/dir", "", "Destination: BASE/d")
+	r.want(201, "PUT", "/other", "x")
+	r.want(204, "MOVE", "/loop", "", "Destination: BASE/other")
+	r.want(204, "MOVE", "/file", "", "Destination: BASE/other")
+	if got := r.want(200, "GET", "/other", ""); got != "only copy" {
+		t.Errorf("the moved link leads to %q", got)
+	}
+}
