@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// maxAddresses bounds the addresses of interfaces that Addresses lists: machines with containers have many.
+// maxAddresses limits the interface addresses that Addresses lists. Container hosts have many.
 const maxAddresses = 8
 
-// Addresses returns where clients reach a door that listens at HOST:PORT, as HOST:PORT, the best first. It is never
-// empty, and never has 0.0.0.0 or [::]. names are those of the door's certificate: they come first, unless the door
-// is for this machine only. It proves nothing about firewalls or routers.
+// Addresses returns the HOST:PORT addresses to show to clients of a door that listens at listen, best first.
+// The result is never empty, and wildcards are replaced by interface addresses. names, the host names in the
+// door's certificate, come first unless the door listens on loopback. Reachability is not tested.
 func Addresses(listen string, names ...string) []string {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil || !Beyond(listen) {
@@ -38,10 +38,10 @@ func Addresses(listen string, names ...string) []string {
 	return list
 }
 
-// Address is the first of Addresses.
+// Address returns the first result of Addresses.
 func Address(listen string, names ...string) string { return Addresses(listen, names...)[0] }
 
-// URLs is Addresses as URLs of a scheme, without a path.
+// URLs returns the results of Addresses as URLs with the given scheme and no path.
 func URLs(scheme, listen string, names ...string) []string {
 	list := Addresses(listen, names...)
 	for i := range list {
@@ -73,7 +73,8 @@ func ownAddresses() (list []ownAddress) {
 	return list
 }
 
-// rank returns the addresses that other machines can use, in the order in which a laptop in the same house would.
+// rank returns up to maxAddresses addresses that other machines can use, best first for a client on the LAN. It
+// modifies all.
 func rank(all []ownAddress) (hosts []string) {
 	all = slices.DeleteFunc(all, func(a ownAddress) bool { return !a.ip.IsGlobalUnicast() })
 	slices.SortStableFunc(all, func(a, b ownAddress) int { return cmp.Or(a.distance()-b.distance(), a.ip.BitLen()-b.ip.BitLen()) })
@@ -93,7 +94,8 @@ func rank(all []ownAddress) (hosts []string) {
 // vpnDistance is the distance of a VPN's address.
 const vpnDistance = 1
 
-// distance grows with how unlikely other machines are to reach the address.
+// distance ranks an address: the LAN is 0, followed by VPNs, unplugged interfaces, and bridges for containers
+// and virtual machines.
 func (a ownAddress) distance() int {
 	forGuests := slices.ContainsFunc([]string{"docker", "br-", "virbr", "podman", "cni", "flannel", "lxcbr", "lxdbr", "vboxnet", "vmnet", "bridge1"},
 		func(prefix string) bool { return strings.HasPrefix(a.iface.Name, prefix) })
@@ -108,10 +110,10 @@ func (a ownAddress) distance() int {
 	return 0
 }
 
-// lookInterval is how often the interfaces are listed to notice a change. On a machine with many, that takes milliseconds.
-const lookInterval = 5 * time.Second
+// pollInterval is how often the interfaces are checked for changes. Listing many of them takes milliseconds.
+const pollInterval = 5 * time.Second
 
-// URLCache is URLs for a caller that asks often. The zero value is ready. Safe for concurrent use.
+// URLCache caches the latest result of URLs. The zero value is ready, and it is safe for concurrent use.
 type URLCache struct {
 	mu   sync.Mutex
 	door string    // guarded by mu
@@ -119,8 +121,8 @@ type URLCache struct {
 	urls []string  // guarded by mu
 }
 
-// Get returns the URLs, some seconds old at most, of a door that listens at SCHEME://HOST:PORT; nil for "". The caller
-// must not modify them.
+// Get returns the URLs for a door that listens at SCHEME://HOST:PORT, or nil if door is empty. They are at most
+// pollInterval old. The caller must not modify them.
 func (c *URLCache) Get(door string, now time.Time) []string {
 	scheme, listen, ok := strings.Cut(door, "://")
 	if !ok {
@@ -128,7 +130,7 @@ func (c *URLCache) Get(door string, now time.Time) []string {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if door != c.door || now.Sub(c.at).Abs() >= lookInterval {
+	if door != c.door || now.Sub(c.at).Abs() >= pollInterval {
 		c.door, c.at, c.urls = door, now, URLs(scheme, listen)
 	}
 	return c.urls

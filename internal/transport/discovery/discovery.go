@@ -3,11 +3,10 @@
 // service type _strake._tcp. Nodes of a cluster that look for each other use
 // _strake-node._tcp.
 //
-// It owns: what is announced and how it is understood, and the addresses at which
-// others reach this machine. It must not know what a server serves. What is found is said by whoever answers: it proves nothing.
+// The package also lists the addresses at which other machines can reach this one. Any host can answer a
+// multicast query, so callers must authenticate the servers that they find.
 //
-// Announce and Find start the goroutines of the library below them and return
-// when these have ended.
+// Announce and Find start goroutines in the dnssd library, and return when those have ended.
 package discovery
 
 import (
@@ -30,15 +29,15 @@ import (
 
 const service = "_strake._tcp"
 
-// Service is what is announced.
+// Service describes a server to announce.
 type Service struct {
-	Name    string // of this server, for people; the library makes it unique in the network
+	Name    string // instance name; dnssd makes it unique in the network
 	Address string // HOST:PORT that the REST door listens at
 	Version string
 	TLS     bool
 }
 
-// Server is what was found.
+// Server describes a discovered server.
 type Server struct {
 	Name    string `json:"name"`
 	Address string `json:"address"` // HOST:PORT
@@ -46,7 +45,7 @@ type Server struct {
 	TLS     bool   `json:"tls"`
 }
 
-// URL is where the server's REST door is.
+// URL returns the base URL of the server's REST API.
 func (s *Server) URL() string {
 	if s.TLS {
 		return "https://" + s.Address
@@ -54,7 +53,7 @@ func (s *Server) URL() string {
 	return "http://" + s.Address
 }
 
-// Beyond reports whether an address is reached from other machines.
+// Beyond reports whether address is a valid HOST:PORT whose host is neither a loopback address nor localhost.
 func Beyond(address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil || host == "localhost" {
@@ -64,10 +63,9 @@ func Beyond(address string) bool {
 	return ip == nil || !ip.IsLoopback()
 }
 
-// Announce announces a server until ctx ends: on every interface, or where it
-// listens at one address on the interface that has it. A server that listens
-// on loopback only is not announced: fsapi.Invalid. The library keeps to the interfaces
-// that it found at its start, so it starts again when the machine's addresses change.
+// Announce announces a server until ctx is done, on the interface that has its address, or on all interfaces
+// for a wildcard. It returns fsapi.Invalid for a loopback address. dnssd reads the interfaces only at startup,
+// so Announce restarts it when the machine's addresses change.
 func Announce(ctx context.Context, s Service) error {
 	c := dnssd.Config{Name: s.Name, Type: service, Text: map[string]string{"v": "1", "version": s.Version, "tls": strconv.FormatBool(s.TLS)}}
 	for ctx.Err() == nil {
@@ -75,7 +73,7 @@ func Announce(ctx context.Context, s Service) error {
 		round, changed := context.WithCancel(ctx)
 		go func() {
 			defer changed()
-			for clock.Sleep(round, clock.Real, lookInterval) == nil {
+			for clock.Sleep(round, clock.Real, pollInterval) == nil {
 				if !slices.Equal(before, rank(ownAddresses())) {
 					return
 				}
@@ -91,7 +89,7 @@ func Announce(ctx context.Context, s Service) error {
 	return nil
 }
 
-// announce announces c, with the port and the interfaces of an address.
+// announce runs a responder for c until ctx is done. It takes the port and the interfaces from address.
 func announce(ctx context.Context, address string, c dnssd.Config) error {
 	host, portText, err := net.SplitHostPort(address)
 	if err != nil || !Beyond(address) {
@@ -104,7 +102,8 @@ func announce(ctx context.Context, address string, c dnssd.Config) error {
 		return err
 	}
 	if runtime.GOOS == "darwin" {
-		// The port is shared with mDNSResponder, which renames the Mac if somebody else claims its host name.
+		// The port is shared with mDNSResponder, which renames the Mac if another responder claims its host
+		// name.
 		c.Host = "strake-" + strings.ReplaceAll(cmp.Or(c.Host, c.Name), ".", "-")
 	}
 	srv, err := dnssd.NewService(c)
@@ -124,7 +123,8 @@ func announce(ctx context.Context, address string, c dnssd.Config) error {
 	return fsapi.Wrap(fsapi.IO, err, "announce the server in the local network")
 }
 
-// interfacesOf names the interface that has an address; none for all.
+// interfacesOf returns the name of the interface with the IP address host. For a wildcard or a host name it
+// returns nil, which selects all interfaces.
 func interfacesOf(host string) ([]string, error) {
 	want := net.ParseIP(host)
 	if want == nil || want.IsUnspecified() {
@@ -148,8 +148,7 @@ func interfacesOf(host string) ([]string, error) {
 	return nil, fsapi.Errorf(fsapi.NotExist, "no interface has the address %s, which is to be announced", host)
 }
 
-// Find asks the local network for servers and returns those that answered
-// within a time, by name. No answer is no error.
+// Find returns the servers that respond within wait, sorted by name. Finding none is not an error.
 func Find(ctx context.Context, wait time.Duration) ([]Server, error) {
 	found := map[string]Server{}
 	err := browse(ctx, service, wait, func(e dnssd.BrowseEntry) {
@@ -165,8 +164,8 @@ func Find(ctx context.Context, wait time.Duration) ([]Server, error) {
 	return list, nil
 }
 
-// Watch is Find for a client that can verify its server: it calls found, in this goroutine, with a URL for every
-// address of every server as soon as that has answered.
+// Watch is like Find, but calls found with a URL for each address of each server as the responses arrive. It
+// calls found in this goroutine, possibly with duplicates. It suits a client that can authenticate its server.
 func Watch(ctx context.Context, wait time.Duration, found func(url string)) error {
 	return browse(ctx, service, wait, func(e dnssd.BrowseEntry) {
 		for _, ip := range e.IPs {
@@ -182,10 +181,11 @@ func Watch(ctx context.Context, wait time.Duration, found func(url string)) erro
 // firstQueryInterval is the time after which a query is first repeated. The interval then doubles (RFC 6762, 5.2).
 const firstQueryInterval = time.Second
 
-// browse calls add, in this goroutine, for each answer about a service type within a time, perhaps more than once.
+// browse calls add, in this goroutine, for each instance of service that responds within wait, possibly more
+// than once.
 //
-// A lookup sends one query, and reports each service once. A service that is starting may miss that query, or be seen
-// first by its probes, which have no text. So browse repeats the lookup.
+// A dnssd lookup sends one query and reports each instance once. An instance that is starting may miss the
+// query, or be seen first through its probes, which have no TXT record. browse therefore repeats the lookup.
 func browse(ctx context.Context, service string, wait time.Duration, add func(dnssd.BrowseEntry)) (err error) {
 	for interval := firstQueryInterval; wait > 0 && err == nil && ctx.Err() == nil; interval *= 2 {
 		err = lookUp(ctx, service, min(wait, interval), func(e dnssd.BrowseEntry) {
@@ -199,7 +199,7 @@ func browse(ctx context.Context, service string, wait time.Duration, add func(dn
 }
 
 func lookUp(ctx context.Context, service string, wait time.Duration, add func(dnssd.BrowseEntry)) error {
-	// The library's readers end only with a context that was cancelled: after a deadline they spin for ever.
+	// The readers of dnssd stop only on context.Canceled. After a deadline they would spin forever.
 	lookup, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
@@ -210,8 +210,7 @@ func lookUp(ctx context.Context, service string, wait time.Duration, add func(dn
 	return nil
 }
 
-// serverOf is what an answer says, with the address that is most likely to be
-// reached: IPv4, then IPv6 that is not of one link only.
+// serverOf converts a response to a Server. It prefers an IPv4 address, and then IPv6 that is not link-local.
 func serverOf(e *dnssd.BrowseEntry) (Server, bool) {
 	best := -1
 	rank := func(ip net.IP) int {

@@ -12,19 +12,22 @@ import (
 
 const nodeService = "_strake-node._tcp"
 
-// Node is a node of a cluster, as it is announced.
+// Node describes a cluster node to announce.
 type Node struct {
 	Name    string // a DNS label that is unique in the network
 	Address string // HOST:PORT at which it listens for other nodes
-	Cluster string // tells its cluster from others
+	Cluster string // identifies the node's cluster
 }
 
-// AnnounceNode is Announce for a node. It does not claim the machine's host name.
+// AnnounceNode announces a node until ctx is done. Unlike Announce, it does not claim the machine's host name
+// or follow changes of address.
 func AnnounceNode(ctx context.Context, n Node) error {
-	return announce(ctx, n.Address, dnssd.Config{Name: n.Name, Host: n.Name, Type: nodeService, Text: map[string]string{"v": "1", "cluster": n.Cluster}})
+	txt := map[string]string{"v": "1", "cluster": n.Cluster}
+	return announce(ctx, n.Address, dnssd.Config{Name: n.Name, Host: n.Name, Type: nodeService, Text: txt})
 }
 
-// FindNodes returns the addresses, HOST:PORT, that are announced for a cluster within a time. No answer is no error.
+// FindNodes returns the sorted HOST:PORT addresses of the cluster's nodes that respond within wait. Finding
+// none is not an error.
 func FindNodes(ctx context.Context, cluster string, wait time.Duration) (addresses []string, err error) {
 	err = browse(ctx, nodeService, wait, func(e dnssd.BrowseEntry) {
 		for _, ip := range e.IPs {

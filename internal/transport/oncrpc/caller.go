@@ -11,25 +11,25 @@ import (
 	"syscall"
 )
 
-// Caller is where calls come from. The zero Caller leaves it to the system.
+// Caller selects the source address of outgoing calls. The zero value leaves it to the operating system.
 type Caller struct {
-	// Local is the address of this machine to call from, for peers that know it by that one.
+	// Local is the source IP address, for peers that identify this machine by it.
 	Local netip.Addr
-	// Reserved takes a port that only the superuser has, where the process may: there are peers
-	// that believe no other.
+	// Reserved selects a privileged source port, if the process may bind one. Some peers trust no other.
 	Reserved bool
-	// Dial connects by TCP in the place of this machine; nil: nobody does.
+	// Dial, if set, opens all connections instead, so that calls can originate from another machine. It uses
+	// TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
-// The reserved ports to call from: those below are of servers.
+// The range of privileged source ports. Lower ports are left to servers.
 const (
 	lowestReserved  = 665
 	highestReserved = 1023
-	reservedTries   = 20 // with other ports; an ended connection keeps its own for a minute
+	reservedTries   = 20 // random ports to try; a closed connection holds its port in TIME_WAIT for a minute
 )
 
-// Connect connects to a peer.
+// Connect dials a peer. It falls back to an unprivileged port if it cannot bind a privileged one.
 func (from Caller) Connect(ctx context.Context, network, address string) (net.Conn, error) {
 	if from.Dial != nil {
 		return from.Dial(ctx, address)

@@ -14,36 +14,36 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 )
 
-// patience is how long a client may take to send the rest of a call, or to take a reply.
-const patience = time.Minute
+// ioTimeout is how long a client may take to finish sending a call, or to receive a reply.
+const ioTimeout = time.Minute
 
-// conn is a connection from its first byte to its last.
+// conn is the server side of a stream connection. One goroutine reads calls, and workers run them and reply.
 type conn struct {
 	*stream.Conn
-	s     *Server
-	in    *bufio.Reader
-	load  *load
-	used  atomic.Int64 // when it last had a call, in nanoseconds since 1970
-	calls sync.WaitGroup
-	back  Back
+	s        *Server
+	in       *bufio.Reader
+	limiter  *limiter
+	lastUsed atomic.Int64 // arrival of the latest record, in Unix nanoseconds
+	calls    sync.WaitGroup
+	back     Back
 
 	out sync.Mutex // held while a reply is sent
 }
 
-// Serve answers calls until the client leaves, and those under way before it returns.
+// Serve handles calls until the connection ends, and then waits for those in flight.
 func (c *conn) Serve() error {
 	c.in = bufio.NewReaderSize(c.Conn, 64<<10)
 	defer c.end()
 	for {
-		if err := c.next(); err != nil {
+		if err := c.dispatchNext(); err != nil {
 			return err
 		}
 	}
 }
 
-// end waits for the calls under way, and tells the programs.
+// end waits for the calls in flight, and then notifies the programs.
 func (c *conn) end() {
-	close(c.back.closed) // first: a call under way may wait for a reply
+	close(c.back.closed) // first, because a call in flight may be waiting on the backchannel
 	c.calls.Wait()
 	for _, p := range c.s.o.Programs {
 		if p.Ended != nil {
@@ -52,13 +52,13 @@ func (c *conn) end() {
 	}
 }
 
-// next reads a call and starts it.
-func (c *conn) next() error {
-	b, n, err := c.record()
+// dispatchNext reads one record. It starts a call on a worker, and passes a reply to the backchannel.
+func (c *conn) dispatchNext() error {
+	b, n, err := c.readRecord()
 	if err != nil {
 		return err
 	}
-	c.used.Store(time.Now().UnixNano())
+	c.lastUsed.Store(time.Now().UnixNano())
 	if xid, ok := rpcmsg.IsReply((*b)[:n]); ok {
 		defer c.s.pool.Recycle(b)
 		return c.back.deliver(xid, (*b)[:n])
@@ -76,9 +76,9 @@ func (c *conn) next() error {
 	if p != nil && p.Weigh != nil {
 		size = max(size, headerSize+p.Weigh(r))
 	}
-	leave := c.load.enter(cap(*b) + window.Capacity(size))
+	leave := c.limiter.enter(cap(*b) + window.Capacity(size))
 	c.calls.Add(1)
-	c.s.crew.Do(func() {
+	c.s.workers.Do(func() {
 		defer c.calls.Done()
 		defer leave()
 		out := c.s.pool.Buffer(size)
@@ -89,9 +89,9 @@ func (c *conn) next() error {
 	return nil
 }
 
-// record reads a record: the first n bytes of b. Room for it is counted only once it is
-// whole: a connection reads one at a time.
-func (c *conn) record() (b *[]byte, n int, err error) {
+// readRecord reassembles the fragments of a record into the first n bytes of b. The buffer is charged to the
+// pool only later, which is safe because a connection reads one record at a time.
+func (c *conn) readRecord() (b *[]byte, n int, err error) {
 	if c.in.Buffered() == 0 {
 		c.Within(0)
 	}
@@ -101,12 +101,12 @@ func (c *conn) record() (b *[]byte, n int, err error) {
 			return nil, 0, err
 		}
 		if n == 0 {
-			c.Within(patience)
+			c.Within(ioTimeout)
 		}
 		if more > c.s.o.MaxRecord-n {
 			return nil, 0, fsapi.Errorf(fsapi.TooBig, "a call of more than %d bytes", c.s.o.MaxRecord)
 		}
-		if more == 0 && !last { // it would go on for ever
+		if more == 0 && !last { // an endless series of these would never reach MaxRecord
 			return nil, 0, fsapi.Errorf(fsapi.Invalid, "an empty fragment of a call")
 		}
 		whole := c.s.pool.Buffer(n + more)
@@ -123,12 +123,12 @@ func (c *conn) record() (b *[]byte, n int, err error) {
 	return b, n, nil
 }
 
-// send sends a reply, which has room for its mark. After an error the connection is of no use.
+// send writes a message that starts with space for the record mark. It closes the connection after an error.
 func (c *conn) send(reply []byte) error {
 	rpcmsg.PutMark(reply, len(reply)-rpcmsg.MarkSize)
 	c.out.Lock()
 	defer c.out.Unlock()
-	_ = c.SetWriteDeadline(time.Now().Add(patience))
+	_ = c.SetWriteDeadline(time.Now().Add(ioTimeout))
 	_, err := c.Write(reply)
 	if err != nil {
 		_ = c.Close()

@@ -1,12 +1,9 @@
-// Package oncrpc runs programs of ONC RPC (RFC 5531) on connections and datagrams, and calls
-// those of others.
+// Package oncrpc implements an ONC RPC (RFC 5531) server and client, over streams and UDP.
 //
-// It owns: connections, records, how much may be under way, which program gets a call. It
-// must not know what programs do.
+// It handles connections, record marking, flow control and dispatch. Other packages implement the programs.
 //
-// Calls of one connection run side by side and are answered in the order in which they end.
-// A connection reads its next call only while there is room for it, so that a client that
-// sends more than is answered is slowed down, and no other one is.
+// The calls of a connection run concurrently, and replies are sent as they finish. A connection stops reading
+// while its calls exceed the limits, which slows down that client and no other.
 package oncrpc
 
 import (
@@ -18,55 +15,52 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// Program answers the calls of some versions of a program. Serve is called concurrently.
+// Program implements a range of versions of an RPC program. Its functions are called concurrently.
 type Program struct {
 	Number  uint32
-	Lowest  uint32 // version there is
+	Lowest  uint32 // lowest supported version
 	Highest uint32
-	// Serve carries out a call and appends its results. What it appended is dropped unless
-	// it returns Success. Procedure 0, which does nothing, does not come here. ctx ends when
-	// the server gives up waiting for calls under way.
+	// Serve executes a call and appends to r.Results, which are sent only if it returns Success. The server
+	// answers the NULL procedure itself. ctx is cancelled when Shutdown stops waiting.
 	Serve func(ctx context.Context, r *Request) rpcmsg.AcceptStat
-	// Weigh says how many bytes the results may take at most, where it can be more than a
-	// few; nil: never.
+	// Weigh returns an upper bound in bytes for the results of r. It may be nil if all results are small.
 	Weigh func(r *Request) int
-	// Ended, where set, is called with Request.Conn after the last call of each connection.
+	// Ended, if set, is called with Request.Conn after the last call of a connection has returned.
 	Ended func(conn uint64)
 }
 
-// Request is a call. All of it is the program's until Serve returns.
+// Request is a received call. Its buffers are reused after Serve returns, so a program must not retain them.
 type Request struct {
 	rpcmsg.Call
 	Args    xdr.Decoder
-	Results []byte // begins with the header of the reply: append to it
-	// Client is the address of the client; not valid where the connection has none, as on a
-	// socket in the file system.
+	Results []byte // already holds the reply header; append to it
+	// Client is the client's address. It is invalid on a Unix socket.
 	Client netip.AddrPort
-	// Local is the address at which the client reached the server; as Client.
+	// Local is the address that the client called. It is invalid on a Unix socket.
 	Local netip.AddrPort
-	// Conn tells connections apart, 0 for datagrams.
+	// Conn identifies the connection. It is 0 for datagrams.
 	Conn uint64
-	// Link is that connection, to look at and to close; nil for datagrams and relayed calls.
+	// Link is the connection, which a program may inspect or close. It is nil for datagrams and relayed calls.
 	Link net.Conn
-	// Back calls the client over that connection; nil as Link is.
+	// Back is the connection's backchannel. It is nil if Link is nil.
 	Back *Back
-	// Size is the length of the call on that connection in bytes, without its marks.
+	// Size is the length of the call in bytes, without record marks. It is 0 if Link is nil.
 	Size int
 
 	refused rpcmsg.AuthStat
 }
 
-// Refuse makes the reply say that the credentials were not accepted. Serve returns after it.
+// Refuse rejects the call with AUTH_ERROR. Serve should return its result.
 func (r *Request) Refuse(why rpcmsg.AuthStat) rpcmsg.AcceptStat {
 	r.refused = why
 	return rpcmsg.SystemErr
 }
 
-// headerSize is the length of what stands before the results: the mark and the reply's header.
+// headerSize is the length of the record mark and the reply header, which precede the results.
 const headerSize = rpcmsg.MarkSize + 24
 
-// run lets the program of a call answer it. The reply begins with room for a mark; it is in
-// out where that is large enough.
+// run executes a call of p, which is nil for an unknown program, and returns the reply. The reply starts with
+// space for the record mark, and uses out if it fits.
 func (s *Server) run(ctx context.Context, r *Request, p *Program, out []byte) []byte {
 	begin := func() []byte { return append(out[:0], 0, 0, 0, 0) }
 	switch {
@@ -74,7 +68,7 @@ func (s *Server) run(ctx context.Context, r *Request, p *Program, out []byte) []
 		return rpcmsg.AppendAccepted(begin(), r.XID, rpcmsg.ProgUnavail)
 	case r.Version < p.Lowest || r.Version > p.Highest:
 		return rpcmsg.AppendMismatch(begin(), r.XID, p.Lowest, p.Highest)
-	case r.Procedure == 0 && r.Flavor != rpcmsg.AuthNone && r.Flavor != rpcmsg.AuthSys: // how RPCSEC_GSS and TLS begin
+	case r.Procedure == 0 && r.Flavor != rpcmsg.AuthNone && r.Flavor != rpcmsg.AuthSys: // an RPCSEC_GSS or TLS probe
 		return rpcmsg.AppendRefused(begin(), r.XID, rpcmsg.AuthBadCred)
 	case r.Procedure == 0:
 		return rpcmsg.AppendAccepted(begin(), r.XID, rpcmsg.Success)

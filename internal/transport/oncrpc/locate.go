@@ -11,13 +11,14 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 )
 
-// Locate asks the port mapper of a host where a program is. network is tcp or udp, for the
-// question and the program. fsapi.NotExist where there is none.
+// Locate asks a host's port mapper for the address of a program. network, "tcp" or "udp", applies to both the
+// query and the program. It returns fsapi.NotExist if the program is not registered.
 func (from Caller) Locate(ctx context.Context, network string, host netip.Addr, program, version uint32) (netip.AddrPort, error) {
 	mapper := net.JoinHostPort(host.String(), strconv.Itoa(rpcbind.Port))
 	m := rpcbind.Mapping{Program: program, Version: version, Netid: rpcbind.Netid(network, host)}
 	if host.Is6() {
-		res, err := from.Call(ctx, network, mapper, rpcmsg.Call{Program: rpcbind.Program, Version: rpcbind.Version4, Procedure: rpcbind.ProcGet}, m.Append(nil))
+		getAddr := rpcmsg.Call{Program: rpcbind.Program, Version: rpcbind.Version4, Procedure: rpcbind.ProcGet}
+		res, err := from.Call(ctx, network, mapper, getAddr, m.Append(nil))
 		if err != nil {
 			return netip.AddrPort{}, err
 		}

@@ -166,11 +166,11 @@ func TestBounded(t *testing.T) {
 	m := call(hold)
 	b := m.Append(nil)
 	b = append(xdr.AppendUint32(nil, 1<<31|uint32(len(b))), b...)
-	for range 2 * maxUnderWay {
+	for range 2 * maxInFlight {
 		_, err := c.Write(b)
 		must(t, err)
 	}
-	for range maxUnderWay {
+	for range maxInFlight {
 		<-r.held
 	}
 	if _, err := Call(t.Context(), "tcp", r.addr, call(echo), xdr.AppendOpaque(nil, "x")); err != nil {
@@ -180,7 +180,7 @@ func TestBounded(t *testing.T) {
 		t.Errorf("%d more calls run than may", n)
 	}
 	close(r.release)
-	for range maxUnderWay {
+	for range maxInFlight {
 		<-r.held
 	}
 }
@@ -240,7 +240,7 @@ func (r *rig) idle() {
 	for busy := true; busy; {
 		busy = false
 		for _, c := range r.s.net.All() {
-			busy = busy || !c.load.idle()
+			busy = busy || !c.limiter.idle()
 		}
 		runtime.Gosched()
 	}

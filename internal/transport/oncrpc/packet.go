@@ -9,19 +9,19 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 )
 
-// Bounds of datagrams.
+// Limits for UDP.
 const (
 	maxDatagram  = 64 << 10
-	maxDatagrams = 64 // under way at a time; others are dropped, and come again
+	maxDatagrams = 64 // calls in flight; further ones are dropped, and their clients retransmit
 )
 
-// ServePacket answers the datagrams of c until Shutdown. The server owns c from then on.
-func (s *Server) ServePacket(c net.PacketConn) { s.net.Own(c, func() { s.datagrams(c) }) }
+// ServePacket takes ownership of c, and serves its datagrams in the background until Shutdown.
+func (s *Server) ServePacket(c net.PacketConn) { s.net.Own(c, func() { s.serveDatagrams(c) }) }
 
-func (s *Server) datagrams(c net.PacketConn) {
+func (s *Server) serveDatagrams(c net.PacketConn) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	room := make(chan struct{}, maxDatagrams)
+	slots := make(chan struct{}, maxDatagrams)
 	local := stream.AddrOf(c.LocalAddr())
 	for {
 		b := s.pool.Buffer(maxDatagram)
@@ -33,12 +33,12 @@ func (s *Server) datagrams(c net.PacketConn) {
 		if err == nil {
 			r.Call, r.Args, err = rpcmsg.ParseCall((*b)[:n])
 		}
-		if err != nil { // nobody to tell: the sender may be another than it says
+		if err != nil { // send no reply: the source address may be forged
 			s.pool.Recycle(b)
 			continue
 		}
 		select {
-		case room <- struct{}{}:
+		case slots <- struct{}{}:
 		default:
 			s.pool.Recycle(b)
 			continue
@@ -50,7 +50,7 @@ func (s *Server) datagrams(c net.PacketConn) {
 			}
 			s.pool.Recycle(out)
 			s.pool.Recycle(b)
-			<-room
+			<-slots
 		})
 	}
 }

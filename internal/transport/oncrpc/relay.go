@@ -10,8 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// A relayed call is the argument of a call of relayProgram, which is from the range for local use (RFC 5531, 8.3): the
-// client's address, the address that it called, and its call. The results are its accept_stat, and then its results.
+// A relayed call is wrapped in a call of relayProgram, whose number is in the range for local use (RFC 5531,
+// 8.3). The arguments are the client's address, the address that it called, and the original call. The results
+// are the original call's accept_stat and results.
 const (
 	relayProgram   = 0x20535452
 	relayVersion   = 1
@@ -19,35 +20,37 @@ const (
 	maxAddress     = 128 // bytes of HOST:PORT
 )
 
-// MaxRelayed is the most bytes of arguments that a Relay passes on. Options.MaxRecord of the other server must be twice that.
+// MaxRelayed limits the arguments of a relayed call, in bytes. The receiving server's Options.MaxRecord must be
+// at least twice as large.
 const MaxRelayed = 64 << 10
 
-// Bounds of a Relay.
+// Limits of a Relay.
 const (
-	relayIdle  = 16                     // connections that are kept for further calls
-	relayTime  = time.Minute            // of a call, with all attempts
-	relayPause = 100 * time.Millisecond // between attempts
+	relayIdle    = 16                     // idle connections kept for reuse
+	relayTimeout = time.Minute            // timeout of a call, including retries
+	relayPause   = 100 * time.Millisecond // between attempts
 )
 
-// Relay passes calls to another server, which runs Relayed. There they have their client's address and XID. A call may
-// get there twice, as from any client. Safe for concurrent use.
+// Relay forwards calls to a server that runs the Relayed program, and preserves the client's address and XID.
+// It retries, so a call may arrive twice, just as if the client had retransmitted it. It is safe for concurrent
+// use.
 type Relay struct {
 	dial func(context.Context) (net.Conn, error)
 	idle chan net.Conn
 }
 
-// NewRelay returns a Relay that connects by dial. Close ends it.
+// NewRelay returns a Relay that connects with dial. Call Close to release its connections.
 func NewRelay(dial func(context.Context) (net.Conn, error)) *Relay {
 	return &Relay{dial, make(chan net.Conn, relayIdle)}
 }
 
-// Serve is Program.Serve. If the other server stays unreachable, it closes the client's connection: clients then call
-// again, whereas programs would see an error that it answered.
+// Serve implements Program.Serve. If the other server stays unreachable, it closes the client's connection.
+// That makes the client retry, whereas an error reply would reach the application.
 func (x *Relay) Serve(ctx context.Context, r *Request) rpcmsg.AcceptStat {
 	if len(r.Args.Rest()) > MaxRelayed {
 		return rpcmsg.GarbageArgs
 	}
-	ctx, cancel := context.WithTimeout(ctx, relayTime)
+	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
 	args := xdr.AppendOpaque(xdr.AppendOpaque(nil, r.Client.String()), r.Local.String())
 	args = append(r.Append(args), r.Args.Rest()...)
@@ -79,7 +82,8 @@ func (x *Relay) call(ctx context.Context, args []byte) (results xdr.Decoder, err
 		}
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	results, err = exchange(ctx, conn, "the server of a relayed program", rpcmsg.Call{Program: relayProgram, Version: relayVersion, Procedure: relayProcedure}, args)
+	envelope := rpcmsg.Call{Program: relayProgram, Version: relayVersion, Procedure: relayProcedure}
+	results, err = roundTrip(ctx, conn, "the server of a relayed program", envelope, args)
 	if stop() && err == nil {
 		select {
 		case x.idle <- conn:
@@ -88,12 +92,12 @@ func (x *Relay) call(ctx context.Context, args []byte) (results xdr.Decoder, err
 		}
 	}
 	if _ = conn.Close(); err != nil {
-		x.Close() // the others lead to the same server
+		x.Close() // the idle connections are probably broken too
 	}
 	return results, err
 }
 
-// Close closes the connections that no call uses.
+// Close closes the idle connections. The Relay remains usable.
 func (x *Relay) Close() {
 	for {
 		select {
@@ -105,8 +109,8 @@ func (x *Relay) Close() {
 	}
 }
 
-// Relayed is the program that answers a Relay's calls of programs. It believes the addresses that they name: serve it
-// only to those who may speak for any client.
+// Relayed returns a program that unwraps a Relay's calls and dispatches them to programs. It trusts the client
+// addresses in them, so serve it only to peers that may act for any client.
 func Relayed(programs []Program) Program {
 	serve := func(ctx context.Context, outer *Request) rpcmsg.AcceptStat {
 		r, ok := readRelayed(&outer.Args)

@@ -10,51 +10,50 @@ import (
 	"github.com/strakefs/strake/internal/transport/window"
 )
 
-// Options of NewServer.
+// Options configures a Server.
 type Options struct {
 	Name     string // of the server, for the log
 	Programs []Program
-	// MaxRecord is the most bytes of a call.
+	// MaxRecord limits the size of a call in bytes.
 	MaxRecord int
-	// MaxConnections there are. The one that was idle for longest ends for a new one.
+	// MaxConnections limits the connections per listener. At the limit, the longest idle one is closed.
 	MaxConnections int
-	// Memory is how many bytes calls under way may take, but for one call of each connection;
-	// 0: 64 MiB.
+	// Memory limits the bytes of all calls in flight, not counting one call per connection. 0 means 64 MiB.
 	Memory int
 	Log    *slog.Logger
 }
 
-// Server answers calls. Safe for concurrent use.
+// Server dispatches calls to RPC programs. It is safe for concurrent use.
 type Server struct {
-	o    Options
-	pool *window.Pool
-	crew *stream.Crew
-	net  *stream.Server[*conn]
+	o       Options
+	pool    *window.Pool
+	workers *stream.Crew
+	net     *stream.Server[*conn]
 }
 
-// NewServer makes a server that listens nowhere yet. Shutdown ends it.
+// NewServer returns a Server without listeners. Call Shutdown to release it.
 func NewServer(o Options) *Server {
 	return &Server{
-		o: o, pool: window.NewPool(o.Memory), crew: stream.NewCrew(),
+		o: o, pool: window.NewPool(o.Memory), workers: stream.NewCrew(),
 		net: stream.New(stream.Options[*conn]{Name: o.Name, Most: o.MaxConnections, Spare: longestIdle, Log: o.Log}),
 	}
 }
 
-// Serve answers on the connections of l until Shutdown. The server owns l from then on.
+// Serve takes ownership of l, and serves it in the background until Shutdown.
 func (s *Server) Serve(l net.Listener) {
 	s.net.Serve(l, func(sc *stream.Conn) *conn {
-		c := &conn{Conn: sc, s: s, load: newLoad(s.pool)}
+		c := &conn{Conn: sc, s: s, limiter: newLimiter(s.pool)}
 		c.back.conn, c.back.closed = c, make(chan struct{})
-		c.used.Store(time.Now().UnixNano())
+		c.lastUsed.Store(time.Now().UnixNano())
 		return c
 	})
 }
 
-// longestIdle is the connection that was idle for longest; nil: all are busy.
+// longestIdle returns the connection that has been idle longest, or nil if all have calls in flight.
 func longestIdle(all []*conn) *stream.Conn {
 	var oldest *conn
 	for _, c := range all {
-		if c.load.idle() && (oldest == nil || c.used.Load() < oldest.used.Load()) {
+		if c.limiter.idle() && (oldest == nil || c.lastUsed.Load() < oldest.lastUsed.Load()) {
 			oldest = c
 		}
 	}
@@ -64,16 +63,16 @@ func longestIdle(all []*conn) *stream.Conn {
 	return oldest.Conn
 }
 
-// Connections is how many there are now.
+// Connections returns the number of open connections.
 func (s *Server) Connections() int { return len(s.net.All()) }
 
-// Shutdown takes no more calls, lets those under way end within ctx, and closes everything.
+// Shutdown stops reading calls, waits for those in flight until ctx is done, and closes all sockets.
 func (s *Server) Shutdown(ctx context.Context) error {
-	defer s.crew.End()
+	defer s.workers.End()
 	return s.net.Shutdown(ctx)
 }
 
-// program is the one with a number; nil: there is none.
+// program returns the program with the given number, or nil.
 func (s *Server) program(number uint32) *Program {
 	for i := range s.o.Programs {
 		if p := &s.o.Programs[i]; p.Number == number {

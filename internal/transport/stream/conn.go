@@ -12,16 +12,15 @@ import (
 // Conn is a connection that a Server has accepted. Safe for concurrent use.
 type Conn struct {
 	net.Conn
-	ID uint64 // no other connection of the server has it
-	// Client and Local are the addresses of both ends; not valid on a socket in the file
-	// system.
+	ID uint64 // unique within the Server
+	// Client and Local are the remote and local addresses. Both are invalid on a Unix socket.
 	Client, Local netip.AddrPort
 
 	mu      sync.Mutex
 	stopped bool // guarded by mu
 }
 
-// Name says who the client is, for people.
+// Name describes the client for logs and error messages.
 func (c *Conn) Name() string {
 	if c.Client.IsValid() {
 		return c.Client.String()
@@ -29,7 +28,8 @@ func (c *Conn) Name() string {
 	return "on this machine"
 }
 
-// Within bounds how long reading may take from now on; 0: for ever.
+// Within sets the read deadline to d from now, or clears it if d is 0. It does nothing once Shutdown has begun,
+// so that it cannot undo the deadline that stops the connection.
 func (c *Conn) Within(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -43,14 +43,14 @@ func (c *Conn) Within(d time.Duration) {
 	_ = c.SetReadDeadline(t)
 }
 
-// Stopped reports whether the server ends: what was read is still answered.
+// Stopped reports whether Shutdown has begun. Reads then fail, but replies can still be written.
 func (c *Conn) Stopped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.stopped
 }
 
-// stop makes the connection read no more.
+// stop makes all pending and future reads fail.
 func (c *Conn) stop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,7 +58,7 @@ func (c *Conn) stop() {
 	_ = c.SetReadDeadline(time.Unix(1, 0))
 }
 
-// AddrOf is an address of a peer, in its short form where it is of version 4.
+// AddrOf converts a TCP or UDP address, and unmaps IPv4-mapped ones. It returns the zero value for other types.
 func AddrOf(a net.Addr) netip.AddrPort {
 	var ap netip.AddrPort
 	switch a := a.(type) {
@@ -72,8 +72,9 @@ func AddrOf(a net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
 }
 
-// gone reports whether an error says no more than that a connection has ended.
-func gone(err error) bool {
+// isDisconnect reports whether err is an ordinary end of a connection, which is not worth logging.
+func isDisconnect(err error) bool {
 	var n net.Error
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, io.ErrClosedPipe) || errors.As(err, &n)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, net.ErrClosed) || errors.Is(err, io.ErrClosedPipe) || errors.As(err, &n)
 }

@@ -1,5 +1,4 @@
-// Package stream runs the connections of servers whose protocols are their own.
+// Package stream manages the listeners and connections of servers that do not use HTTP, such as NBD and NFS.
 //
-// It owns: listeners, the connections there are, and how they end. It must not know what is
-// said on them.
+// It accepts connections, limits their number and shuts them down gracefully. It never reads or writes them.
 package stream

@@ -14,21 +14,21 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Client is what a server has of a connection.
+// Client is a protocol's state for one connection.
 type Client interface {
 	comparable
-	// Serve talks to the client until it leaves, and returns when nothing of it is under
-	// way. The error says why it was cut off.
+	// Serve handles requests until the connection ends, and returns only when none is in flight. The Server
+	// then closes the connection, and logs any error other than an ordinary disconnect.
 	Serve() error
 }
 
-// Options of New. All but Spare must be set.
+// Options configures a Server. All fields except Evict are required.
 type Options[C Client] struct {
-	Name string // of the protocol, for people
-	// Most connections there may be of one listener.
+	Name string // protocol name for logs
+	// Most limits the connections per listener.
 	Most int
-	// Spare is one of a listener's connections that may end for a new one; nil: none may. It
-	// must not call the Server.
+	// Spare chooses a connection to close when a listener is at its limit. If it is nil or returns nil, the new
+	// connection is refused. It runs under the Server's lock and must not call the Server.
 	Spare func(all []C) *Conn
 	Log   *slog.Logger
 }
@@ -36,35 +36,35 @@ type Options[C Client] struct {
 // Server accepts connections until Shutdown. Safe for concurrent use.
 type Server[C Client] struct {
 	o       Options[C]
-	last    atomic.Uint64 // number of the newest connection
+	lastID  atomic.Uint64 // the latest Conn.ID
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup // listeners and connections
 
 	mu       sync.Mutex
 	stopping bool           // guarded by mu
-	open     []io.Closer    // what is listened on; guarded by mu
+	open     []io.Closer    // listeners and packet sockets; guarded by mu
 	conns    map[C]accepted // guarded by mu
 }
 
-// accepted is where a client came from.
+// accepted pairs a connection with its listener.
 type accepted struct {
 	c *Conn
 	l net.Listener
 }
 
-// New makes a server that listens nowhere yet.
+// New returns a Server without listeners.
 func New[C Client](o Options[C]) *Server[C] {
 	s := &Server[C]{o: o, conns: map[C]accepted{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
-// Context ends when Shutdown waits no longer for what is under way.
+// Context returns a context for requests. It is cancelled when Shutdown stops waiting for them.
 func (s *Server[C]) Context() context.Context { return s.ctx }
 
-// Own closes l at the beginning of Shutdown, which then waits for run: for what is listened on
-// without connections. After Shutdown nothing runs.
+// Own calls run in a goroutine to serve l, which can be a packet socket. Shutdown closes l and waits for run.
+// If Shutdown has already begun, Own only closes l.
 func (s *Server[C]) Own(l io.Closer, run func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,40 +76,41 @@ func (s *Server[C]) Own(l io.Closer, run func()) {
 	s.running.Go(run)
 }
 
-// Serve answers on l until Shutdown. begin makes the client of a connection; it must return at
-// once. The server owns l from then on.
+// Serve takes ownership of l and accepts connections in the background until Shutdown. begin creates the state
+// for each connection. It runs under the Server's lock and must not block.
 func (s *Server[C]) Serve(l net.Listener, begin func(*Conn) C) {
 	s.Own(l, func() { s.accept(l, begin) })
 }
 
 func (s *Server[C]) accept(l net.Listener, begin func(*Conn) C) {
-	full := false // and that was said
+	full := false // the limit has been logged
 	for {
 		raw, err := l.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // too many open files, say: it passes
-			s.o.Log.Warn("no connection can be taken", "door", s.o.Name, "err", err)
+		if err != nil { // assumed to be temporary, like EMFILE
+			s.o.Log.Warn("cannot accept a connection", "door", s.o.Name, "err", err)
 			if clock.Sleep(s.ctx, clock.Real, time.Second) != nil {
 				return
 			}
 			continue
 		}
-		c := &Conn{Conn: raw, ID: s.last.Add(1), Client: AddrOf(raw.RemoteAddr()), Local: AddrOf(raw.LocalAddr())}
+		c := &Conn{Conn: raw, ID: s.lastID.Add(1), Client: AddrOf(raw.RemoteAddr()), Local: AddrOf(raw.LocalAddr())}
 		started := s.start(l, c, begin)
 		if !started && !full {
-			s.o.Log.Warn("there are as many connections as there may be: new ones are cut off until others end", "door", s.o.Name, "listen", l.Addr(), "most", s.o.Most)
+			s.o.Log.Warn("connection limit reached: new connections are refused until others close",
+				"door", s.o.Name, "listen", l.Addr(), "most", s.o.Most)
 		}
 		full = !started
 	}
 }
 
-// start serves a connection, unless there are too many.
+// start serves c in a goroutine, or closes it. It returns false only if c was refused because of the limit.
 func (s *Server[C]) start(l net.Listener, c *Conn, begin func(*Conn) C) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stopping || !s.room(l) {
+	if s.stopping || !s.admit(l) {
 		_ = c.Close()
 		return s.stopping
 	}
@@ -121,15 +122,15 @@ func (s *Server[C]) start(l net.Listener, c *Conn, begin func(*Conn) C) bool {
 		s.mu.Lock()
 		delete(s.conns, client)
 		s.mu.Unlock()
-		if err != nil && !gone(err) {
+		if err != nil && !isDisconnect(err) {
 			s.o.Log.Warn("a client was cut off", "door", s.o.Name, "client", c.Name(), "err", err)
 		}
 	})
 	return true
 }
 
-// room reports whether a listener may have another connection. REQUIRES s.mu.
-func (s *Server[C]) room(l net.Listener) bool {
+// admit reports whether l may take another connection, and evicts one if necessary. REQUIRES s.mu.
+func (s *Server[C]) admit(l net.Listener) bool {
 	var all []C
 	for client, a := range s.conns {
 		if a.l == l {
@@ -142,20 +143,20 @@ func (s *Server[C]) room(l net.Listener) bool {
 	if s.o.Spare == nil {
 		return false
 	}
-	spare := s.o.Spare(all)
-	if spare == nil {
+	victim := s.o.Spare(all)
+	if victim == nil {
 		return false
 	}
 	for client, a := range s.conns {
-		if a.c == spare {
+		if a.c == victim {
 			delete(s.conns, client)
 		}
 	}
-	_ = spare.Close()
+	_ = victim.Close()
 	return true
 }
 
-// All are the connections there are now.
+// All returns the open connections in no particular order.
 func (s *Server[C]) All() []C {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,8 +167,8 @@ func (s *Server[C]) All() []C {
 	return all
 }
 
-// Shutdown accepts and reads no more, lets what is under way end within ctx, and closes all
-// connections: fsapi.TimedOut where some had to be cut off.
+// Shutdown stops accepting and reading, and waits for the requests in flight. If ctx is done first, it cancels
+// them, closes their connections, waits for them to return, and reports fsapi.TimedOut.
 func (s *Server[C]) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.stopping = true

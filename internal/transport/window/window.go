@@ -1,8 +1,8 @@
-// Package window bounds what clients can make a door hold in memory: how many requests they
-// have under way, and how much data.
+// Package window provides flow control: it limits each client's requests in flight and their buffer memory.
 //
-// It owns: the memory that the clients of a door share, and what each of them has of it for
-// certain, so that no client can stop another. It must not know any protocol.
+// The clients of a door share a Pool, and each has a Window on it. Even when the pool is exhausted, a client
+// may run one request with one small buffer. It thus waits only for its own requests, and a stalled client
+// cannot block another.
 package window
 
 import (
@@ -12,15 +12,14 @@ import (
 )
 
 const (
-	maxRequests  = 128       // of one client at a time
-	poolBytes    = 64 << 20  // of pieces that all clients of a door share
-	windowBytes  = 16 << 20  // of these that one client may have
-	ownPiece     = 128 << 10 // bytes: of the piece that a client has for certain
-	requestBytes = 8 << 10   // that a request takes besides its piece: its goroutine, mostly
+	maxRequests     = 128       // requests in flight per client
+	poolBytes       = 64 << 20  // default size of a Pool
+	windowBytes     = 16 << 20  // the share of the pool that one client's pieces may take
+	guaranteedPiece = 128 << 10 // size in bytes of the buffer that each client is guaranteed
+	requestBytes    = 8 << 10   // estimated overhead of a request, mainly its goroutine's stack
 )
 
-// MaxPiece is the most bytes of a piece: as much as a kernel asks for at once, so that its reads
-// have one piece.
+// MaxPiece is the maximum size of a Piece in bytes. It is large enough for one read of a kernel client.
 const MaxPiece = 4 << 20
 
 // Pool is the memory that the clients of a door share. Safe for concurrent use.
@@ -31,20 +30,20 @@ type Pool struct {
 	buffers [32]sync.Pool // of *[]byte, by the logarithm of their size
 }
 
-// NewPool makes a pool of so many bytes; 0: as many as windows want.
+// NewPool returns a pool of size bytes, or of 64 MiB if size is 0.
 func NewPool(size int) *Pool {
 	size = cmp.Or(size, poolBytes)
 	return &Pool{size: size, free: size}
 }
 
-// Used is how many bytes of the pool are taken.
+// Used returns the number of reserved bytes.
 func (p *Pool) Used() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.size - p.free
 }
 
-// Reserve takes n bytes of the pool, if there are so many. Release gives them back.
+// Reserve charges n bytes to the pool, or returns false if they are not available. It never waits.
 func (p *Pool) Reserve(n int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,44 +54,45 @@ func (p *Pool) Reserve(n int) bool {
 	return true
 }
 
-// Release gives back what Reserve took.
+// Release returns n reserved bytes to the pool.
 func (p *Pool) Release(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.free += n
 }
 
-// Piece is memory for data on its way. Buf may hold anything at first.
+// Piece is a buffer for all or part of a request's data. Buf is not zeroed.
 type Piece struct {
-	Buf    []byte
-	whole  *[]byte
-	shared bool // it counts in the pool
+	Buf     []byte
+	backing *[]byte
+	shared  bool // charged to the pool; otherwise the client's guaranteed buffer
 }
 
-// Window is what one client has under way. Safe for concurrent use.
+// Window tracks one client's requests and buffers. Only the goroutine that reads requests may call Enter and
+// Take. Any goroutine may call Leave and Put.
 type Window struct {
 	pool *Pool
 
-	mu       sync.Mutex
-	less     sync.Cond // something of this client has ended
-	requests int       // guarded by mu
-	bytes    int       // taken from the pool; guarded by mu
-	own      bool      // the client's own piece is taken; guarded by mu
+	mu              sync.Mutex
+	released        sync.Cond // signalled when a request ends or a piece is returned
+	requests        int       // guarded by mu
+	bytes           int       // taken from the pool; guarded by mu
+	guaranteedInUse bool      // the guaranteed buffer is in use; guarded by mu
 }
 
-// Window makes the window of a new client.
+// Window returns a Window for a new client.
 func (p *Pool) Window() *Window {
 	w := &Window{pool: p}
-	w.less.L = &w.mu
+	w.released.L = &w.mu
 	return w
 }
 
-// Enter waits until another request may begin. One may always run.
+// Enter blocks until another request may start. If none is in flight, it is admitted without charge.
 func (w *Window) Enter() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for w.requests > 0 && (w.requests >= maxRequests || !w.pool.Reserve(requestBytes)) {
-		w.less.Wait()
+		w.released.Wait()
 	}
 	w.requests++
 }
@@ -104,12 +104,12 @@ func (w *Window) Leave() {
 	if w.requests--; w.requests > 0 {
 		w.pool.Release(requestBytes)
 	}
-	w.less.Signal()
+	w.released.Signal()
 }
 
-// Take gives a piece of at most n bytes, n > 0: of fewer where there is no room, but of as many
-// as a client has for certain. It waits for pieces of this client only. The one who reads
-// requests calls it, and nobody who has a piece.
+// Take returns a buffer of min(n, MaxPiece) bytes, for n > 0. If memory is short, it returns the guaranteed
+// buffer of at most 128 KiB, or waits until this client returns a piece. The caller must therefore not hold
+// one.
 func (w *Window) Take(n int) *Piece {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -119,32 +119,32 @@ func (w *Window) Take(n int) *Piece {
 			w.bytes += size
 			return w.pool.piece(want, true)
 		}
-		if !w.own {
-			w.own = true
-			return w.pool.piece(min(n, ownPiece), false)
+		if !w.guaranteedInUse {
+			w.guaranteedInUse = true
+			return w.pool.piece(min(n, guaranteedPiece), false)
 		}
-		w.less.Wait()
+		w.released.Wait()
 	}
 }
 
-// Give gives a piece back.
+// Give returns a piece to the window. The caller must not use it afterwards.
 func (w *Window) Give(p *Piece) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if size := cap(*p.whole); p.shared {
+	if size := cap(*p.backing); p.shared {
 		w.bytes -= size
 		w.pool.Release(size)
 	} else {
-		w.own = false
+		w.guaranteedInUse = false
 	}
-	w.pool.Recycle(p.whole)
-	w.less.Signal()
+	w.pool.Recycle(p.backing)
+	w.released.Signal()
 }
 
-// Capacity is how many bytes a buffer of n bytes takes: a power of two.
+// Capacity returns the bytes allocated for a buffer of n bytes: the next power of two, and at least 512.
 func Capacity(n int) int { return max(512, 1<<bits.Len(uint(max(n, 1)-1))) }
 
-// Buffer has room for n bytes, and may hold anything. It is not counted.
+// Buffer returns a buffer of Capacity(n) bytes. It is neither zeroed nor charged to the pool.
 func (p *Pool) Buffer(n int) *[]byte {
 	size := Capacity(n)
 	if b, ok := p.buffers[bits.Len(uint(size))].Get().(*[]byte); ok {
@@ -154,10 +154,10 @@ func (p *Pool) Buffer(n int) *[]byte {
 	return &b
 }
 
-// Recycle takes back what Buffer gave.
+// Recycle makes a buffer from Buffer available for reuse.
 func (p *Pool) Recycle(b *[]byte) { p.buffers[bits.Len(uint(cap(*b)))].Put(b) }
 
 func (p *Pool) piece(n int, shared bool) *Piece {
-	whole := p.Buffer(n)
-	return &Piece{Buf: (*whole)[:n], whole: whole, shared: shared}
+	backing := p.Buffer(n)
+	return &Piece{Buf: (*backing)[:n], backing: backing, shared: shared}
 }

@@ -1,7 +1,5 @@
-// Package checksum has the checksums that S3 knows for objects.
-//
-// It owns: which there are, and how the checksum of a whole is made of those of its parts.
-// It starts no goroutine.
+// Package checksum implements the object checksum algorithms of S3. For CRCs, it can also compute the checksum
+// of an object from the checksums of its parts.
 package checksum
 
 import (
@@ -20,10 +18,10 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Algorithm is the name of a checksum, as S3 writes it.
+// Algorithm is the name of a checksum algorithm in the S3 API.
 type Algorithm string
 
-// The checksums.
+// Supported algorithms.
 const (
 	CRC32     Algorithm = "CRC32"
 	CRC32C    Algorithm = "CRC32C"
@@ -37,12 +35,12 @@ const (
 	XXHash128 Algorithm = "XXHASH128" // XXH3 of 128 bits
 )
 
-// All are all checksums.
+// All returns the supported algorithms.
 func All() []Algorithm {
 	return []Algorithm{CRC32, CRC32C, CRC64NVME, SHA1, SHA256, SHA512, MD5, XXHash64, XXHash3, XXHash128}
 }
 
-// Parse finds a checksum by its name in any case; "" where there is none.
+// Parse returns the algorithm with the given name, ignoring case, or "" if it is unknown.
 func Parse(name string) Algorithm {
 	for _, a := range All() {
 		if strings.EqualFold(string(a), name) {
@@ -52,10 +50,10 @@ func Parse(name string) Algorithm {
 	return ""
 }
 
-// Header is the header that has the checksum of a body, in Base64.
+// Header returns the name of the HTTP header that carries this checksum.
 func (a Algorithm) Header() string { return "x-amz-checksum-" + strings.ToLower(string(a)) }
 
-// New starts a checksum.
+// New returns a hash for the algorithm. An unknown algorithm yields SHA-256.
 func (a Algorithm) New() hash.Hash {
 	switch a {
 	case CRC32:
@@ -81,14 +79,14 @@ func (a Algorithm) New() hash.Hash {
 	return sha256.New()
 }
 
-// Linear reports whether Combine can make the checksum of a whole of those of its parts.
+// Linear reports whether the algorithm is a CRC, and so supports Combine.
 func (a Algorithm) Linear() bool { return a == CRC32 || a == CRC32C || a == CRC64NVME }
 
-// Text is a checksum as S3 writes it.
+// Text encodes a checksum in Base64, as S3 sends it.
 func Text(sum []byte) string { return base64.StdEncoding.EncodeToString(sum) }
 
-// Combine is the checksum of two parts, one after the other, from that of each; the second
-// has n bytes. The algorithm is Linear, and the checksums are as New gives them.
+// Combine returns the CRC of the concatenation of two parts, given their big-endian CRCs and the length n of
+// the second part in bytes. The algorithm must be Linear. It uses crc(A‖B) = crc(A)·x^(8n) + crc(B).
 func (a Algorithm) Combine(first, second []byte, n int64) []byte {
 	if a == CRC64NVME {
 		f := field{poly: crc64nvme.NVME, one: 1 << 63}
@@ -103,8 +101,8 @@ func (a Algorithm) Combine(first, second []byte, n int64) []byte {
 	return binary.BigEndian.AppendUint32(nil, uint32(sum))
 }
 
-// field is what a CRC computes in: polynomials modulo that of the CRC, with a bit for each
-// coefficient. The highest bit is that of x⁰, as in the checksums.
+// field implements arithmetic on polynomials over GF(2), modulo a CRC's generator. Values are bit-reflected
+// like the checksums: the highest bit is the coefficient of x⁰.
 type field struct {
 	poly uint64
 	one  uint64 // x⁰
@@ -121,7 +119,7 @@ func (f field) times(a, b uint64) (product uint64) {
 	return product
 }
 
-// zeros is what a checksum is multiplied with where n zero bytes follow: x to the power of 8n.
+// zeros returns x^(8n), the factor that shifts a CRC past n zero bytes. It uses repeated squaring.
 func (f field) zeros(n int64) uint64 {
 	power, product := f.one>>8, f.one
 	for ; n > 0; n >>= 1 {

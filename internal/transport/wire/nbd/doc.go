@@ -2,8 +2,7 @@
 // doc/proto.md of the NBD project specifies it: fixed newstyle negotiation, and
 // simple and structured replies.
 //
-// It owns: the numbers, the layout of each message, and what a message may hold.
-// It must not know connections or devices: it turns bytes into structs and back.
+// The package only encodes, decodes and validates messages. Package door/nbd implements the server.
 //
 // A name here is that of the specification without its prefix: NBD_OPT_GO is OptGo.
 // All numbers are big-endian.
@@ -14,7 +13,7 @@ import (
 	"fmt"
 )
 
-// ErrFormat is the cause of every error of this package: the bytes are no such message.
+// ErrFormat is wrapped by every error about a malformed message.
 var ErrFormat = errors.New("not the NBD protocol")
 
 func malformed(format string, args ...any) error {

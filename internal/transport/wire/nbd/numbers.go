@@ -10,14 +10,14 @@ const (
 	MagicStructured uint32 = 0x668e33ef
 )
 
-// Bounds of the protocol.
+// Size limits.
 const (
 	MaxString  = 4096     // bytes of a name or message
-	MaxPayload = 32 << 20 // bytes of data that every server should take in one request
-	MaxOption  = 64 << 10 // bytes of an option's data that are taken: no client needs more
+	MaxPayload = 32 << 20 // bytes of payload that every server should accept in one request
+	MaxOption  = 64 << 10 // bytes of option data that Strake accepts; no client needs more
 )
 
-// HandshakeFlags are what a server, in 16 bits, and a client, in 32, say first.
+// HandshakeFlags holds the server's 16 handshake flags or the 32 client flags.
 type HandshakeFlags uint32
 
 // The handshake flags.
@@ -26,7 +26,7 @@ const (
 	NoZeroes      HandshakeFlags = 1 << 1
 )
 
-// Option is what a client asks for before it uses a device.
+// Option is the type of a client's request in the handshake phase.
 type Option uint32
 
 // The options.
@@ -45,8 +45,7 @@ const (
 // OptionReply is the type of a reply to an option.
 type OptionReply uint32
 
-// The types of replies to options. Those from RepErrUnsup on are errors, whose data is a
-// text for people.
+// Option reply types. RepErrUnsup and above are errors, whose data is a human-readable message.
 const (
 	RepAck         OptionReply = 1
 	RepServer      OptionReply = 2
@@ -66,7 +65,7 @@ const (
 // IsError reports whether the option has failed.
 func (r OptionReply) IsError() bool { return r&(1<<31) != 0 }
 
-// InfoType is what a RepInfo tells.
+// InfoType is the type of the information in a RepInfo.
 type InfoType uint16
 
 // The types of information.
@@ -77,10 +76,10 @@ const (
 	InfoBlockSize   InfoType = 3
 )
 
-// ExportFlags say what a device can do.
+// ExportFlags holds the transmission flags, which advertise the features of an export.
 type ExportFlags uint16
 
-// The flags of a device, the specification's "transmission flags".
+// Transmission flags.
 const (
 	HasFlags        ExportFlags = 1 << 0 // always set
 	ReadOnly        ExportFlags = 1 << 1
@@ -110,19 +109,19 @@ const (
 	CmdBlockStatus Command = 7
 )
 
-// CommandFlags change what a request does.
+// CommandFlags holds the flags that modify a command.
 type CommandFlags uint16
 
 // The flags of requests.
 const (
-	FlagFUA      CommandFlags = 1 << 0 // durable before it is answered
-	FlagNoHole   CommandFlags = 1 << 1 // CmdWriteZeroes: keep the space
-	FlagDF       CommandFlags = 1 << 2 // CmdRead: all in one chunk
+	FlagFUA      CommandFlags = 1 << 0 // force unit access: make the change durable before replying
+	FlagNoHole   CommandFlags = 1 << 1 // CmdWriteZeroes: keep the range allocated
+	FlagDF       CommandFlags = 1 << 2 // CmdRead: don't fragment the reply
 	FlagReqOne   CommandFlags = 1 << 3 // CmdBlockStatus: one extent
 	FlagFastZero CommandFlags = 1 << 4 // CmdWriteZeroes: fail if it is no faster than writing
 )
 
-// Errno is why a request failed; 0: it did not.
+// Errno is the error value of a reply, or 0 for success.
 type Errno uint32
 
 // The errors.
@@ -137,7 +136,7 @@ const (
 	ESHUTDOWN Errno = 108
 )
 
-// ChunkType is what a chunk of a structured reply holds.
+// ChunkType is the type of a structured reply chunk.
 type ChunkType uint16
 
 // The types of chunks.
@@ -153,7 +152,7 @@ const (
 // ChunkDone is the flag of the last chunk of a reply.
 const ChunkDone uint16 = 1 << 0
 
-// Allocation is the name of the metadata context that tells holes from data.
+// Allocation is the name of the metadata context that distinguishes holes from data.
 const Allocation = "base:allocation"
 
 // Flags of an extent in the context Allocation.

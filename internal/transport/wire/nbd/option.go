@@ -9,7 +9,7 @@ import (
 
 var order = binary.BigEndian
 
-// GreetingSize is the length of Greeting's bytes.
+// GreetingSize is the length of the server's greeting in bytes.
 const GreetingSize = 18
 
 // AppendGreeting appends the first bytes that a server sends.
@@ -35,13 +35,13 @@ func AppendOption(b []byte, o Option, data []byte) []byte {
 	return append(b, data...)
 }
 
-// OptionHeader is what an option begins with. Size bytes of data follow.
+// OptionHeader is the fixed part of an option. Size bytes of data follow it.
 type OptionHeader struct {
 	Option Option
 	Size   uint32
 }
 
-// OptionHeaderSize is the length of an OptionHeader's bytes.
+// OptionHeaderSize is the encoded size of an OptionHeader in bytes.
 const OptionHeaderSize = 16
 
 // ParseOptionHeader reads OptionHeaderSize bytes.
@@ -92,7 +92,7 @@ func (g *Go) Append(b []byte) []byte {
 	return b
 }
 
-// ParseGo reads what Append wrote.
+// ParseGo decodes the data of OptInfo or OptGo.
 func ParseGo(b []byte) (Go, error) {
 	name, b, err := cutString(b)
 	if err != nil {
@@ -124,7 +124,7 @@ func (m *MetaContexts) Append(b []byte) []byte {
 	return b
 }
 
-// ParseMetaContexts reads what Append wrote.
+// ParseMetaContexts decodes the data of OptListMetaContext or OptSetMetaContext.
 func ParseMetaContexts(b []byte) (MetaContexts, error) {
 	name, b, err := cutString(b)
 	if err != nil {
@@ -158,13 +158,13 @@ func AppendServer(b []byte, name, description string) []byte {
 	return append(appendString(b, name), description...)
 }
 
-// ParseServer reads what AppendServer wrote.
+// ParseServer decodes the data of a RepServer.
 func ParseServer(b []byte) (name, description string, err error) {
 	name, b, err = cutString(b)
 	return name, string(b), err
 }
 
-// Export is a device as a client sees it.
+// Export holds an export's size in bytes and its transmission flags.
 type Export struct {
 	Size  uint64
 	Flags ExportFlags
@@ -175,8 +175,8 @@ func (e Export) AppendInfo(b []byte) []byte {
 	return e.Append(order.AppendUint16(b, uint16(InfoExport)), false)
 }
 
-// Append appends the answer to OptExportName, with its 124 zeros unless the client has
-// set NoZeroes.
+// Append appends the reply to OptExportName. zeroes adds the 124 reserved bytes, which are required unless the
+// client has set NoZeroes.
 func (e Export) Append(b []byte, zeroes bool) []byte {
 	b = order.AppendUint64(b, e.Size)
 	b = order.AppendUint16(b, uint16(e.Flags))
@@ -186,7 +186,7 @@ func (e Export) Append(b []byte, zeroes bool) []byte {
 	return b
 }
 
-// ParseExport reads the 10 bytes of Append without zeros.
+// ParseExport decodes the first 10 bytes of the reply to OptExportName.
 func ParseExport(b []byte) (Export, error) {
 	if len(b) != 10 {
 		return Export{}, malformed("an export of %d bytes", len(b))
@@ -194,11 +194,11 @@ func ParseExport(b []byte) (Export, error) {
 	return Export{order.Uint64(b), ExportFlags(order.Uint16(b[8:]))}, nil
 }
 
-// BlockSize is what a server wants of offsets and lengths, in bytes.
+// BlockSize holds a server's size constraints in bytes.
 type BlockSize struct {
 	Min       uint32
 	Preferred uint32
-	Max       uint32 // of the data of one request
+	Max       uint32 // maximum payload
 }
 
 // AppendInfo appends the data of a RepInfo of type InfoBlockSize.
@@ -218,7 +218,7 @@ func appendString(b []byte, s string) []byte {
 	return append(order.AppendUint32(b, uint32(len(s))), s...)
 }
 
-// cutString reads a string with its length before it, and gives what follows.
+// cutString decodes a length-prefixed string and returns the remaining bytes.
 func cutString(b []byte) (s string, rest []byte, err error) {
 	if len(b) < 4 || uint64(order.Uint32(b)) > uint64(len(b)-4) {
 		return "", nil, malformed("a string that is longer than its message")
@@ -248,5 +248,5 @@ func ParseClientFlags(b []byte) (HandshakeFlags, error) {
 	return f, nil
 }
 
-// AppendClientFlags appends what ParseClientFlags reads.
+// AppendClientFlags appends the client's response to the greeting.
 func AppendClientFlags(b []byte, f HandshakeFlags) []byte { return order.AppendUint32(b, uint32(f)) }

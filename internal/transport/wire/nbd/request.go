@@ -2,7 +2,7 @@ package nbd
 
 import "unicode/utf8"
 
-// Request is what a client asks of a device. The Length bytes of a CmdWrite follow it.
+// Request is a request header of the transmission phase. For CmdWrite, Length bytes of payload follow.
 type Request struct {
 	Flags   CommandFlags
 	Command Command
@@ -11,7 +11,7 @@ type Request struct {
 	Length  uint32
 }
 
-// RequestSize is the length of a Request's bytes.
+// RequestSize is the encoded size of a Request in bytes.
 const RequestSize = 28
 
 // Append appends the request.
@@ -61,7 +61,7 @@ type Chunk struct {
 	Length uint32
 }
 
-// ChunkSize is the length of a Chunk's bytes.
+// ChunkSize is the encoded size of a Chunk in bytes.
 const ChunkSize = 20
 
 // Append appends the header.
@@ -81,7 +81,7 @@ func ParseChunk(b []byte) (Chunk, error) {
 	return Chunk{Flags: order.Uint16(b[4:]), Type: ChunkType(order.Uint16(b[6:])), Cookie: order.Uint64(b[8:]), Length: order.Uint32(b[16:])}, nil
 }
 
-// AppendData appends a ChunkData up to its data, of n bytes that lie at off.
+// AppendData appends the header of a ChunkData for n bytes at off. The caller must send the data after it.
 func AppendData(b []byte, cookie uint64, flags uint16, off uint64, n uint32) []byte {
 	c := Chunk{Flags: flags, Type: ChunkData, Cookie: cookie, Length: 8 + n}
 	return order.AppendUint64(c.Append(b), off)
@@ -101,7 +101,7 @@ func AppendError(b []byte, cookie uint64, e Errno, text string) []byte {
 	return append(order.AppendUint16(b, uint16(len(text))), text...)
 }
 
-// ParseError reads what follows the header of a ChunkError.
+// ParseError decodes the payload of a ChunkError.
 func ParseError(b []byte) (e Errno, text string, err error) {
 	if len(b) < 6 || int(order.Uint16(b[4:])) > len(b)-6 {
 		return 0, "", malformed("an error that is longer than its chunk")
@@ -109,7 +109,7 @@ func ParseError(b []byte) (e Errno, text string, err error) {
 	return Errno(order.Uint32(b)), string(b[6 : 6+order.Uint16(b[4:])]), nil
 }
 
-// Extent is a range with one state.
+// Extent is a block status descriptor.
 type Extent struct {
 	Length uint32
 	Flags  uint32 // StateHole, StateZero
@@ -125,7 +125,7 @@ func AppendBlockStatus(b []byte, cookie uint64, context uint32, exts []Extent) [
 	return b
 }
 
-// ParseBlockStatus reads what follows the header of a ChunkBlockStatus.
+// ParseBlockStatus decodes the payload of a ChunkBlockStatus.
 func ParseBlockStatus(b []byte) (context uint32, exts []Extent, err error) {
 	if len(b) < 12 || len(b)%8 != 4 {
 		return 0, nil, malformed("a block status of %d bytes", len(b))
@@ -137,7 +137,7 @@ func ParseBlockStatus(b []byte) (context uint32, exts []Extent, err error) {
 	return context, exts, nil
 }
 
-// cutText makes a text fit, without half a character at its end.
+// cutText truncates s to at most MaxString bytes, at a UTF-8 character boundary.
 func cutText(s string) string {
 	if len(s) <= MaxString {
 		return s

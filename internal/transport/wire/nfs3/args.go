@@ -10,17 +10,17 @@ func readVerf(d *xdr.Decoder) (v Verf) {
 	return v
 }
 
-// Name is a name in a directory: diropargs3. Dir remains a part of the message.
+// Name is diropargs3: a directory handle and a file name. A decoded Dir aliases the message.
 type Name struct {
 	Dir  []byte
 	Name string
 }
 
-// ReadHandle reads a handle, which remains a part of the message.
+// ReadHandle decodes a file handle. The result aliases the message.
 func ReadHandle(d *xdr.Decoder) []byte { return d.Opaque(MaxHandle) }
 
-// ReadName reads the arguments of LOOKUP, REMOVE and RMDIR. Longer names than file systems have
-// are read, so that the answer can be that they are too long.
+// ReadName decodes the arguments of LOOKUP, REMOVE and RMDIR. It accepts names longer than MaxName, so that the
+// server can reply with NameTooLong.
 func ReadName(d *xdr.Decoder) Name { return Name{ReadHandle(d), d.String(MaxPath)} }
 
 // Append appends the arguments.
@@ -33,7 +33,7 @@ type SetattrArgs struct {
 	Guard  *Time // the ctime that the file must have; nil: any
 }
 
-// ReadSetattr reads them.
+// ReadSetattr decodes SetattrArgs from d.
 func ReadSetattr(d *xdr.Decoder) SetattrArgs {
 	a := SetattrArgs{Handle: ReadHandle(d), Set: readSetAttr(d)}
 	if d.Bool() {
@@ -59,7 +59,7 @@ type ReadArgs struct {
 	Count  uint32
 }
 
-// ReadRead reads them.
+// ReadRead decodes ReadArgs from d.
 func ReadRead(d *xdr.Decoder) ReadArgs { return ReadArgs{ReadHandle(d), d.Uint64(), d.Uint32()} }
 
 // Append appends the arguments.
@@ -67,7 +67,7 @@ func (a *ReadArgs) Append(b []byte) []byte {
 	return xdr.AppendUint32(xdr.AppendUint64(xdr.AppendOpaque(b, a.Handle), a.Offset), a.Count)
 }
 
-// WriteArgs are the arguments of WRITE. Data remains a part of the message.
+// WriteArgs are the arguments of WRITE. Data aliases the message.
 type WriteArgs struct {
 	Handle []byte
 	Offset uint64
@@ -75,7 +75,7 @@ type WriteArgs struct {
 	Data   []byte
 }
 
-// ReadWrite reads them.
+// ReadWrite decodes WriteArgs from d.
 func ReadWrite(d *xdr.Decoder) WriteArgs {
 	a := WriteArgs{Handle: ReadHandle(d), Offset: d.Uint64()}
 	count := d.Uint32()
@@ -100,11 +100,11 @@ func (a *WriteArgs) Append(b []byte) []byte {
 type CreateArgs struct {
 	Name
 	Mode CreateMode
-	Set  SetAttr // of Unchecked and Guarded
-	Verf Verf    // of Exclusive
+	Set  SetAttr // for Unchecked and Guarded
+	Verf Verf    // for Exclusive
 }
 
-// ReadCreate reads them.
+// ReadCreate decodes CreateArgs from d.
 func ReadCreate(d *xdr.Decoder) CreateArgs {
 	a := CreateArgs{Name: ReadName(d), Mode: CreateMode(d.Uint32())}
 	switch a.Mode {
@@ -133,7 +133,7 @@ type MkdirArgs struct {
 	Set SetAttr
 }
 
-// ReadMkdir reads them.
+// ReadMkdir decodes MkdirArgs from d.
 func ReadMkdir(d *xdr.Decoder) MkdirArgs { return MkdirArgs{ReadName(d), readSetAttr(d)} }
 
 // Append appends the arguments.
@@ -146,7 +146,7 @@ type SymlinkArgs struct {
 	Target string
 }
 
-// ReadSymlink reads them.
+// ReadSymlink decodes SymlinkArgs from d.
 func ReadSymlink(d *xdr.Decoder) SymlinkArgs {
 	return SymlinkArgs{ReadName(d), readSetAttr(d), d.String(MaxPath)}
 }
@@ -160,11 +160,11 @@ func (a *SymlinkArgs) Append(b []byte) []byte {
 type MknodArgs struct {
 	Name
 	Type         Type
-	Set          SetAttr // not of types that MKNOD does not make
-	Major, Minor uint32  // of devices
+	Set          SetAttr // only for devices, sockets and FIFOs
+	Major, Minor uint32  // for devices
 }
 
-// ReadMknod reads them.
+// ReadMknod decodes MknodArgs from d.
 func ReadMknod(d *xdr.Decoder) MknodArgs {
 	a := MknodArgs{Name: ReadName(d), Type: Type(d.Uint32())}
 	switch a.Type {
@@ -191,7 +191,7 @@ func (a *MknodArgs) Append(b []byte) []byte {
 // RenameArgs are the arguments of RENAME.
 type RenameArgs struct{ From, To Name }
 
-// ReadRename reads them.
+// ReadRename decodes RenameArgs from d.
 func ReadRename(d *xdr.Decoder) RenameArgs { return RenameArgs{ReadName(d), ReadName(d)} }
 
 // Append appends the arguments.
@@ -203,7 +203,7 @@ type LinkArgs struct {
 	To     Name
 }
 
-// ReadLink reads them.
+// ReadLink decodes LinkArgs from d.
 func ReadLink(d *xdr.Decoder) LinkArgs { return LinkArgs{ReadHandle(d), ReadName(d)} }
 
 // Append appends the arguments.
@@ -214,11 +214,11 @@ type ReaddirArgs struct {
 	Dir    []byte
 	Cookie uint64
 	Verf   Verf
-	Names  uint32 // most bytes of names and cookies; READDIRPLUS only
-	Most   uint32 // bytes of the results
+	Names  uint32 // dircount: maximum bytes of names and cookies; READDIRPLUS only
+	Most   uint32 // count or maxcount: maximum bytes of the results
 }
 
-// ReadReaddir reads them; plus: those of READDIRPLUS.
+// ReadReaddir decodes the arguments of READDIR, or of READDIRPLUS if plus is set.
 func ReadReaddir(d *xdr.Decoder, plus bool) ReaddirArgs {
 	a := ReaddirArgs{Dir: ReadHandle(d), Cookie: d.Uint64(), Verf: readVerf(d)}
 	if plus {
@@ -243,7 +243,7 @@ type AccessArgs struct {
 	Want   uint32
 }
 
-// ReadAccess reads them.
+// ReadAccess decodes AccessArgs from d.
 func ReadAccess(d *xdr.Decoder) AccessArgs { return AccessArgs{ReadHandle(d), d.Uint32()} }
 
 // Append appends the arguments.

@@ -6,11 +6,10 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// Time is a time in seconds and nanoseconds since 1970: nfstime3. What is before that or after
-// 2106 becomes the nearest that can be said.
+// Time is nfstime3: seconds and nanoseconds since the Unix epoch.
 type Time struct{ Sec, Nsec uint32 }
 
-// TimeOf is the time that stands for t.
+// TimeOf converts t, and clamps it to the representable range of 1970 to 2106.
 func TimeOf(t time.Time) Time {
 	switch s := t.Unix(); {
 	case s < 0:
@@ -22,7 +21,7 @@ func TimeOf(t time.Time) Time {
 	}
 }
 
-// Time is what t stands for.
+// Time converts t to a time.Time.
 func (t Time) Time() time.Time { return time.Unix(int64(t.Sec), int64(t.Nsec)) }
 
 func (t Time) append(b []byte) []byte {
@@ -71,7 +70,7 @@ func ReadAttr(d *xdr.Decoder) (a Attr) {
 	return a
 }
 
-// AppendPost appends attributes after an operation, post_op_attr; nil: there are none.
+// AppendPost appends a post_op_attr. A nil a omits the attributes.
 func AppendPost(b []byte, a *Attr) []byte {
 	if a == nil {
 		return xdr.AppendBool(b, false)
@@ -79,7 +78,7 @@ func AppendPost(b []byte, a *Attr) []byte {
 	return a.Append(xdr.AppendBool(b, true))
 }
 
-// ReadPost reads what AppendPost wrote.
+// ReadPost decodes a post_op_attr. It returns nil if the attributes are omitted.
 func ReadPost(d *xdr.Decoder) *Attr {
 	if !d.Bool() {
 		return nil
@@ -88,15 +87,14 @@ func ReadPost(d *xdr.Decoder) *Attr {
 	return &a
 }
 
-// Before is what clients compare with what they know, wcc_attr: the attributes of a file just
-// before an operation, with nothing in between.
+// Before is wcc_attr: a file's attributes immediately before an operation. Clients validate their caches
+// against it, so no other change may happen between reading it and the operation.
 type Before struct {
 	Size         uint64
 	Mtime, Ctime Time
 }
 
-// AppendWcc appends wcc_data: attributes before and after an operation, as far as they are
-// known.
+// AppendWcc appends wcc_data, the weak cache consistency data. before and after may be nil if unknown.
 func AppendWcc(b []byte, before *Before, after *Attr) []byte {
 	b = xdr.AppendBool(b, before != nil)
 	if before != nil {
@@ -105,7 +103,7 @@ func AppendWcc(b []byte, before *Before, after *Attr) []byte {
 	return AppendPost(b, after)
 }
 
-// ReadWcc reads what AppendWcc wrote.
+// ReadWcc decodes wcc_data. Omitted attributes are nil.
 func ReadWcc(d *xdr.Decoder) (before *Before, after *Attr) {
 	if d.Bool() {
 		before = &Before{Size: d.Uint64(), Mtime: readTime(d), Ctime: readTime(d)}
@@ -113,13 +111,13 @@ func ReadWcc(d *xdr.Decoder) (before *Before, after *Attr) {
 	return before, ReadPost(d)
 }
 
-// SetTime says what becomes of a time: set_atime and set_mtime.
+// SetTime is set_atime or set_mtime. The zero value leaves the time unchanged.
 type SetTime struct {
-	Now bool  // the server's time
-	To  *Time // nil: it stays, unless Now
+	Now bool  // use the server's time
+	To  *Time // use this time, unless Now is set
 }
 
-// SetAttr is a change of attributes, sattr3: nil stays.
+// SetAttr is sattr3. A nil field leaves its attribute unchanged.
 type SetAttr struct {
 	Mode, Uid, Gid *uint32
 	Size           *uint64

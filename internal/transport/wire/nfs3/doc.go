@@ -1,23 +1,24 @@
-// Package nfs3 is the messages of NFS version 3 and of its MOUNT protocol (RFC 1813).
+// Package nfs3 encodes and decodes the messages of NFS version 3 and the MOUNT protocol (RFC 1813).
 //
-// It owns: arguments and results, their bounds and numbers. It must not know files.
+// The Read functions record errors in the xdr.Decoder, which the caller must check. Decoded byte slices alias
+// the message.
 package nfs3
 
-// The programs, their versions, and the port that NFS has by custom.
+// RPC program numbers and versions, and the well-known NFS port.
 const (
 	Program      = 100003
 	Version      = 3
 	MountProgram = 100005
-	MountVersion = 3 // 1 is the same but for its handles, of 32 bytes
+	MountVersion = 3 // version 1 differs in its 32-byte handles
 	Port         = 2049
 )
 
-// Bounds of what stands in messages.
+// Sizes and limits in bytes.
 const (
 	MaxHandle = 64
 	MaxName   = 255  // longer ones are refused by the file system
 	MaxPath   = 4096 // of symbolic links and exports
-	VerfSize  = 8    // of verifiers of creations, cookies and writes
+	VerfSize  = 8    // create, cookie and write verifiers
 	AttrSize  = 84   // of an Attr
 )
 
@@ -46,10 +47,10 @@ const (
 	ProcCommit
 )
 
-// Status is how a procedure ended: nfsstat3, and mountstat3, which has the same numbers.
+// Status is nfsstat3, or mountstat3, which uses the same values.
 type Status uint32
 
-// The states.
+// Status codes.
 const (
 	OK          Status = 0
 	Perm        Status = 1
@@ -72,10 +73,10 @@ const (
 	DQuot       Status = 69
 	Stale       Status = 70
 	BadHandle   Status = 10001
-	NotSync     Status = 10002 // the guard of a SETATTR does not hold
+	NotSync     Status = 10002 // the ctime guard of a SETATTR does not match
 	BadCookie   Status = 10003
 	NotSupp     Status = 10004
-	TooSmall    Status = 10005 // the reply has no room for anything
+	TooSmall    Status = 10005 // the client's size limit is too small for any result
 	ServerFault Status = 10006
 	BadType     Status = 10007
 	Jukebox     Status = 10008 // try again later
@@ -95,27 +96,27 @@ const (
 	FIFO        Type = 7
 )
 
-// Stable says how durable what a WRITE wrote is when it returns: stable_how.
+// Stable is stable_how: the durability of a WRITE when the server replies.
 type Stable uint32
 
-// The degrees.
+// Durability levels.
 const (
-	Unstable Stable = 0 // until a COMMIT
+	Unstable Stable = 0 // not durable until a COMMIT
 	DataSync Stable = 1
 	FileSync Stable = 2
 )
 
-// CreateMode is what a CREATE does where the name exists: createmode3.
+// CreateMode is createmode3. It selects the behaviour of CREATE if the name exists.
 type CreateMode uint32
 
 // The modes.
 const (
-	Unchecked CreateMode = 0 // it takes what is there
-	Guarded   CreateMode = 1 // it fails
-	Exclusive CreateMode = 2 // it fails unless what is there was made with the same verifier
+	Unchecked CreateMode = 0 // use the existing file
+	Guarded   CreateMode = 1 // fail
+	Exclusive CreateMode = 2 // fail, unless the file was created with the same verifier
 )
 
-// What an ACCESS asks for and answers.
+// Permission bits of ACCESS.
 const (
 	AccessRead    uint32 = 0x01
 	AccessLookup  uint32 = 0x02
@@ -125,7 +126,7 @@ const (
 	AccessExecute uint32 = 0x20
 )
 
-// What an FSINFO says that the file system has.
+// Bits of the properties field in the results of FSINFO.
 const (
 	HasLink       uint32 = 0x01
 	HasSymlink    uint32 = 0x02

@@ -11,7 +11,7 @@ const (
 	ProcExport
 )
 
-// Mount is one of the mounts that a server knows of.
+// Mount is an entry of the server's mount list.
 type Mount struct {
 	Host string
 	Dir  string
@@ -25,7 +25,7 @@ func AppendMounts(b []byte, list []Mount) []byte {
 	return xdr.AppendBool(b, false)
 }
 
-// ReadMounts reads what AppendMounts wrote.
+// ReadMounts decodes the results of DUMP.
 func ReadMounts(d *xdr.Decoder) (list []Mount) {
 	for d.Bool() {
 		list = append(list, Mount{d.String(MaxName), d.String(MaxPath)})
@@ -33,10 +33,10 @@ func ReadMounts(d *xdr.Decoder) (list []Mount) {
 	return list
 }
 
-// Export is a directory that can be mounted, and by whom.
+// Export is an entry of the server's export list.
 type Export struct {
 	Dir    string
-	Groups []string // empty: everybody
+	Groups []string // the clients that may mount it; empty for all
 }
 
 // AppendExports appends the results of EXPORT.
@@ -51,7 +51,7 @@ func AppendExports(b []byte, list []Export) []byte {
 	return xdr.AppendBool(b, false)
 }
 
-// ReadExports reads what AppendExports wrote.
+// ReadExports decodes the results of EXPORT.
 func ReadExports(d *xdr.Decoder) (list []Export) {
 	for d.Bool() {
 		e := Export{Dir: d.String(MaxPath)}
@@ -63,8 +63,7 @@ func ReadExports(d *xdr.Decoder) (list []Export) {
 	return list
 }
 
-// AppendMounted appends the results of a MNT that succeeded: the handle, and the flavors of
-// authentication that the server takes.
+// AppendMounted appends the results of a successful MNT: the root handle and the accepted auth flavors.
 func AppendMounted(b, handle []byte, flavors ...uint32) []byte {
 	b = xdr.AppendOpaque(xdr.AppendUint32(b, uint32(OK)), handle)
 	b = xdr.AppendUint32(b, uint32(len(flavors)))

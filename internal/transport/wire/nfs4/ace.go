@@ -9,7 +9,7 @@ type ACE struct {
 	Who   string
 }
 
-// ACEType says what an ACE does.
+// ACEType is acetype4.
 type ACEType uint32
 
 // The types of ACE.
@@ -26,7 +26,7 @@ const (
 	ACESupportDeny  = 1 << ACEDeny
 )
 
-// ACEFlags say how an ACE is inherited, and whether it names a group.
+// ACEFlags is aceflag4. It controls inheritance, and marks an ACE that names a group.
 type ACEFlags uint32
 
 // The flags of an ACE.
@@ -41,7 +41,7 @@ const (
 	ACEInherited        ACEFlags = 0x80
 )
 
-// ACEMask is a set of rights.
+// ACEMask is acemask4, a set of permissions.
 type ACEMask uint32
 
 // The rights. On a directory the first three are to list it, to add a file and
@@ -65,8 +65,7 @@ const (
 	ACESynchronize        ACEMask = 0x100000
 )
 
-// The special values of ACE.Who. Unlike the others of a mode, ACEEveryone
-// includes the owner and the group.
+// Special values of ACE.Who. Unlike the POSIX "other" class, ACEEveryone includes the owner and the group.
 const (
 	ACEOwner    = "OWNER@"
 	ACEGroup    = "GROUP@"

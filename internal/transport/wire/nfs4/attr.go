@@ -10,7 +10,7 @@ import (
 // Attr is the number of an attribute.
 type Attr uint8
 
-// The attributes that Attrs has.
+// The attributes that this package supports.
 const (
 	AttrSupportedAttrs  Attr = 0
 	AttrType            Attr = 1
@@ -63,17 +63,18 @@ const (
 	AttrModeUmask       Attr = 81 // of version 4.2
 	AttrXattrSupport    Attr = 82 // of version 4.2
 
-	// attrBeyond stands for all attributes above it in a Bitmap that was read.
+	// attrBeyond is set in a decoded Bitmap in place of any higher attribute, so that it is seen as
+	// unsupported.
 	attrBeyond Attr = 95
 )
 
 // Bitmap is bitmap4, a set of attributes.
 type Bitmap [3]uint32
 
-// maxBitmap is the most words of a bitmap that is read.
+// maxBitmap limits the 32-bit words of a received bitmap.
 const maxBitmap = 32
 
-// BitmapOf is the set of some attributes.
+// BitmapOf returns the set of the given attributes.
 func BitmapOf(attrs ...Attr) (m Bitmap) {
 	for _, a := range attrs {
 		m[a/32] |= 1 << (a % 32)
@@ -84,13 +85,13 @@ func BitmapOf(attrs ...Attr) (m Bitmap) {
 // Has reports whether a is in the set.
 func (m Bitmap) Has(a Attr) bool { return m[a/32]&(1<<(a%32)) != 0 }
 
-// And is the intersection.
+// And returns the intersection of m and o.
 func (m Bitmap) And(o Bitmap) Bitmap { return Bitmap{m[0] & o[0], m[1] & o[1], m[2] & o[2]} }
 
-// Or is the union.
+// Or returns the union of m and o.
 func (m Bitmap) Or(o Bitmap) Bitmap { return Bitmap{m[0] | o[0], m[1] | o[1], m[2] | o[2]} }
 
-// Without is the difference.
+// Without returns the attributes of m that are not in o.
 func (m Bitmap) Without(o Bitmap) Bitmap { return Bitmap{m[0] &^ o[0], m[1] &^ o[1], m[2] &^ o[2]} }
 
 // Any reports whether the set has an element.
@@ -111,7 +112,7 @@ func (m *Bitmap) code(c *coder) {
 	}
 }
 
-// Known is the set of the attributes that Attrs has in a minor version.
+// Known returns the attributes that this package supports in a minor version.
 func Known(minor uint32) (m Bitmap) {
 	var all Attrs
 	for a := range attrBeyond {
@@ -149,7 +150,7 @@ func (t *Time) code(c *coder) {
 
 // SetTime is settime4.
 type SetTime struct {
-	Given bool // false: the time of the server
+	Given bool // false selects the server's time
 	Time
 }
 
@@ -167,7 +168,7 @@ func (d *Device) code(c *coder) {
 	u32(c, &d.Minor)
 }
 
-// MaxACEs is the most entries of an ACL that is read.
+// MaxACEs limits the entries of a received ACL.
 const MaxACEs = 8192
 
 func (e *ACE) code(c *coder) {
@@ -177,7 +178,7 @@ func (e *ACE) code(c *coder) {
 	c.text(&e.Who, MaxOpaque)
 }
 
-// Attrs are the values of attributes. Only those in Mask count.
+// Attrs holds decoded attribute values. Only the fields selected by Mask are meaningful.
 type Attrs struct {
 	Mask Bitmap
 
@@ -198,7 +199,7 @@ type Attrs struct {
 	FSAttrs
 }
 
-// FSAttrs are the attributes that all files of a file system have alike.
+// FSAttrs holds the per-file-system attributes.
 type FSAttrs struct {
 	SupportedAttrs, SuppattrExcl Bitmap
 	FHExpireType, ACLSupport     uint32
@@ -214,7 +215,7 @@ type FSAttrs struct {
 	CaseInsensitive, CasePreserving, ChownRestricted, Homogeneous, NoTrunc          bool
 }
 
-// codeOne codes one attribute; false if it is not known.
+// codeOne encodes or decodes attribute n. It returns false if n is not supported.
 func (a *Attrs) codeOne(c *coder, n Attr) bool {
 	switch n {
 	case AttrType:
@@ -333,7 +334,7 @@ func (a *FSAttrs) codeOne(c *coder, n Attr) bool {
 	return true
 }
 
-// values codes the attributes of Mask, in the order of their numbers.
+// values encodes or decodes the attributes in Mask, in ascending order.
 func (a *Attrs) values(c *coder) {
 	for i, w := range a.Mask {
 		for ; w != 0; w &= w - 1 {
@@ -355,14 +356,15 @@ func (a *Attrs) Append(b []byte) []byte {
 	return c.out
 }
 
-// Fattr is the attributes in their encoded form.
+// Fattr returns the attributes in encoded form.
 func (a *Attrs) Fattr() Fattr {
 	var c coder
 	a.values(&c)
 	return Fattr{a.Mask, c.out}
 }
 
-// Fattr is fattr4: attributes that are not decoded yet, as one that is not known hides all after it.
+// Fattr is fattr4, with the values still encoded. Decoding is a separate step, because values have no lengths:
+// an unknown attribute makes all later ones unreadable.
 type Fattr struct {
 	Mask   Bitmap
 	Values []byte
@@ -373,7 +375,7 @@ func (f *Fattr) code(c *coder) {
 	c.opaque(&f.Values, unbounded)
 }
 
-// Attrs decodes the values: xdr.ErrFormat, also for an attribute that is not Known.
+// Attrs decodes the values. It returns xdr.ErrFormat if they are malformed or an attribute is not Known.
 func (f *Fattr) Attrs() (Attrs, error) {
 	a, c := Attrs{Mask: f.Mask}, coder{reads: true, in: xdr.NewDecoder(f.Values)}
 	a.values(&c)

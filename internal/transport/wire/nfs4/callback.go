@@ -19,8 +19,8 @@ type Callback struct {
 	Sequence uint32
 	Op       CallbackOp
 	Handle   []byte
-	State    StateID // of CBRecall
-	Owner    Owner   // of CBNotifyLock
+	State    StateID // for CBRecall
+	Owner    Owner   // for CBNotifyLock
 }
 
 func (m *Callback) code(c *coder) {
@@ -32,7 +32,7 @@ func (m *Callback) code(c *coder) {
 	enum(c, &first, cbSequence, cbSequence)
 	c.fixed(m.Session[:])
 	u32(c, &m.Sequence)
-	for range 4 { // the slot, the highest one, no caching, no referring calls
+	for range 4 { // slot ID, highest slot ID, cachethis, and the number of referring call lists
 		enum(c, new(uint32), 0, 0)
 	}
 	switch u32(c, &m.Op); m.Op {
@@ -51,7 +51,7 @@ func (m *Callback) code(c *coder) {
 // Append appends the call.
 func (m *Callback) Append(b []byte) []byte { return AppendResult(b, m) }
 
-// ReadCallback reads a call as Append writes it: xdr.ErrFormat.
+// ReadCallback decodes a call that Callback.Append encoded. It returns xdr.ErrFormat for any other.
 func ReadCallback(d xdr.Decoder) (m Callback, err error) {
 	c := &coder{reads: true, in: d}
 	m.code(c)
@@ -61,11 +61,11 @@ func ReadCallback(d xdr.Decoder) (m Callback, err error) {
 // AppendReply appends the reply of a client whose CB_SEQUENCE succeeded.
 func (m *Callback) AppendReply(b []byte, s Status) []byte {
 	b = xdr.AppendFixed(AppendStatus(AppendReplyHeader(b, s, nil, 2), Op(cbSequence), OK), m.Session[:])
-	b = append(xdr.AppendUint32(b, m.Sequence), make([]byte, 12)...) // the slot, the highest one, and the target
+	b = append(xdr.AppendUint32(b, m.Sequence), make([]byte, 12)...) // slot ID, highest slot ID, target highest slot ID
 	return AppendStatus(b, Op(m.Op), s)
 }
 
-// ReadCallbackReply reads the status of CB_SEQUENCE, and that of the whole callback: xdr.ErrFormat.
+// ReadCallbackReply returns the statuses of CB_SEQUENCE and of the whole CB_COMPOUND, or xdr.ErrFormat.
 func ReadCallbackReply(d xdr.Decoder) (sequence, all Status, err error) {
 	all = Status(d.Uint32())
 	d.Opaque(MaxOpaque)

@@ -6,7 +6,8 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// coder writes or reads the fields of a message.
+// coder decodes fields from in if reads is set, and otherwise encodes them to out. Each message thus defines
+// its layout once, in its code method. Decoding errors are sticky, as in xdr.Decoder.
 type coder struct {
 	reads bool
 	in    xdr.Decoder
@@ -39,8 +40,8 @@ func enum[T ~uint32](c *coder, v *T, lowest, highest T) {
 	}
 }
 
-// list codes an array of at most so many elements.
-func list[T any](c *coder, v *[]T, most int, each func(*T, *coder)) {
+// list encodes or decodes a variable-length array. Decoding fails if it has more than limit elements.
+func list[T any](c *coder, v *[]T, limit int, each func(*T, *coder)) {
 	n := uint32(len(*v))
 	if u32(c, &n); !c.reads {
 		for i := range *v {
@@ -48,8 +49,8 @@ func list[T any](c *coder, v *[]T, most int, each func(*T, *coder)) {
 		}
 		return
 	}
-	if uint64(n) > uint64(most) {
-		c.fail("%d elements where there are %d at most", n, most)
+	if uint64(n) > uint64(limit) {
+		c.fail("%d elements where there are %d at most", n, limit)
 	}
 	for i := uint32(0); i < n && c.in.Err() == nil; i++ { // the message, not n, bounds the memory
 		*v = append(*v, *new(T))
@@ -79,26 +80,26 @@ func (c *coder) fixed(v []byte) {
 	}
 }
 
-func (c *coder) opaque(v *[]byte, most int) {
+func (c *coder) opaque(v *[]byte, limit int) {
 	if c.reads {
-		*v = c.in.Opaque(most)
+		*v = c.in.Opaque(limit)
 	} else {
 		c.out = xdr.AppendOpaque(c.out, *v)
 	}
 }
 
-func (c *coder) text(v *string, most int) {
+func (c *coder) text(v *string, limit int) {
 	if c.reads {
-		*v = c.in.String(most)
+		*v = c.in.String(limit)
 	} else {
 		c.out = xdr.AppendOpaque(c.out, *v)
 	}
 }
 
-// name codes a name of any length: a long one has its own error, which is the server's to give.
+// name codes a string without a length limit, so that the server can reply with NFS4ERR_NAMETOOLONG.
 func (c *coder) name(v *string) { c.text(v, unbounded) }
 
-// unused codes a number that has no meaning in these minor versions, or to Strake.
+// unused skips a 32-bit field that is obsolete since NFSv4.1 or that Strake ignores. It encodes a zero.
 func (c *coder) unused() {
 	var v uint32
 	u32(c, &v)

@@ -6,7 +6,7 @@ import "github.com/strakefs/strake/internal/transport/wire/xdr"
 type Compound struct {
 	Tag   []byte
 	Minor uint32
-	// Ops are the operations up to the first that is not known: nothing after that can be read.
+	// Ops ends at the first unknown operation, because nothing after it can be decoded.
 	Ops []Args
 	// Count is how many operations the sender announced. Append ignores it.
 	Count uint32
@@ -14,16 +14,17 @@ type Compound struct {
 	Body []byte
 }
 
-// ReadCompound reads a call, but no more than most of its operations, and none of a minor version other than 1 and 2. After
-// xdr.ErrFormat, the last of Ops is the malformed one; there are none if the header is.
-func ReadCompound(d xdr.Decoder, most int) (Compound, error) {
+// ReadCompound decodes a call with up to limit of its operations. For a minor version other than 1 or 2 it
+// decodes only the header. After xdr.ErrFormat, the last of Ops is the malformed operation, or Ops is empty if
+// the header is malformed.
+func ReadCompound(d xdr.Decoder, limit int) (Compound, error) {
 	m := Compound{Tag: d.Opaque(MaxOpaque), Minor: d.Uint32(), Count: d.Uint32()}
 	if d.Err() != nil || m.Minor < 1 || m.Minor > 2 {
 		return m, d.Err()
 	}
 	c := &coder{reads: true, in: d}
 	m.Ops = make([]Args, 0, min(m.Count, 8))
-	for i := range min(m.Count, uint32(most)) {
+	for i := range min(m.Count, uint32(limit)) {
 		op := Op(c.in.Uint32())
 		a := newArgs(op)
 		if a == nil || !op.In(m.Minor) {
@@ -54,8 +55,8 @@ func (m *Compound) Append(b []byte) []byte {
 	return c.out
 }
 
-// AppendReplyHeader appends what COMPOUND4res has before its n results. Its length depends on the tag alone, so a server
-// may write it again in place when it knows the rest.
+// AppendReplyHeader appends the part of COMPOUND4res that precedes its n results. Its length depends only on
+// the tag, so a server can overwrite it once the status and n are known.
 func AppendReplyHeader(b []byte, s Status, tag []byte, n int) []byte {
 	return xdr.AppendUint32(xdr.AppendOpaque(xdr.AppendUint32(b, uint32(s)), tag), uint32(n))
 }
@@ -65,7 +66,7 @@ func AppendStatus(b []byte, op Op, s Status) []byte {
 	return xdr.AppendUint32(xdr.AppendUint32(b, uint32(op)), uint32(s))
 }
 
-// AppendResult appends what follows the status.
+// AppendResult appends the body of an operation's result, which follows its status.
 func AppendResult(b []byte, r Result) []byte {
 	c := &coder{out: b}
 	r.code(c)
@@ -86,7 +87,7 @@ type OpResult struct {
 	Result Result // nil: nothing follows the status
 }
 
-// ReadReply reads a reply: xdr.ErrFormat.
+// ReadReply decodes a COMPOUND reply. It returns xdr.ErrFormat if the reply is malformed.
 func ReadReply(d xdr.Decoder) (r Reply, err error) {
 	c := &coder{reads: true, in: d}
 	u32(c, &r.Status)

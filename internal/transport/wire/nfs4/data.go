@@ -3,7 +3,7 @@ package nfs4
 // Stable is stable_how4.
 type Stable uint32
 
-// How durable a write is.
+// Durability levels of a WRITE.
 const (
 	Unstable Stable = iota
 	DataSync
@@ -100,7 +100,7 @@ type DeallocateArgs struct{ AllocateArgs }
 // Content is data_content4.
 type Content uint32
 
-// What SEEK looks for.
+// The content types that SEEK can search for.
 const (
 	ContentData Content = iota
 	ContentHole
@@ -151,16 +151,17 @@ func (m *CloneArgs) code(c *coder) {
 type CopyArgs struct {
 	CloneArgs
 	Consecutive, Synchronous bool
-	// Servers name another server that has the source; none: this one has. An address is read as its universal address.
+	// Servers locates the source of an inter-server copy, and is empty for a copy within this server. A
+	// netaddr4 is decoded as its universal address.
 	Servers []string
 }
 
 func (m *CopyArgs) code(c *coder) {
-	const name, netaddr, most = 1, 3, 16
+	const name, netaddr, maxServers = 1, 3, 16
 	m.CloneArgs.code(c)
 	c.flag(&m.Consecutive)
 	c.flag(&m.Synchronous)
-	list(c, &m.Servers, most, func(s *string, c *coder) {
+	list(c, &m.Servers, maxServers, func(s *string, c *coder) {
 		kind := uint32(name)
 		if enum(c, &kind, name, netaddr); kind == netaddr {
 			c.name(s) // the netid
@@ -171,7 +172,7 @@ func (m *CopyArgs) code(c *coder) {
 
 // CopyRes is COPY4resok.
 type CopyRes struct {
-	Callback    []StateID // of a copy that goes on
+	Callback    []StateID // set for an asynchronous copy
 	Count       uint64
 	Committed   Stable
 	Verifier    uint64

@@ -1,10 +1,10 @@
-// Package nfs4 is the messages of NFS versions 4.1 and 4.2 (RFC 8881, 7862, 8275, 8276), for servers and clients.
+// Package nfs4 encodes and decodes the messages of NFS 4.1 and 4.2 (RFC 8881, 7862, 8275 and 8276), for both
+// servers and clients.
 //
-// It owns: their numbers and their XDR. It must not know connections, files or state. Names follow the RFCs, without
-// their prefixes. Operations of pNFS and of version 4.0 have numbers here, but no arguments.
+// Names follow the RFCs, without their prefixes. The arguments of pNFS and NFSv4.0 operations are not decoded.
 //
-// Each message has one method that both writes and reads it, so that the two cannot disagree. Opaque data that was read
-// remains a part of the message.
+// Each message has one method, code, that both encodes and decodes it, so that the two cannot disagree. Decoded
+// byte slices alias the message.
 package nfs4
 
 // The programs.

@@ -102,8 +102,8 @@ func (m *ReadlinkRes) code(c *coder) { c.name(&m.Target) }
 // CreateArgs is CREATE4args.
 type CreateArgs struct {
 	Type   Type
-	Target string // of a Symlink
-	Device Device // of a BlockDevice or CharDevice
+	Target string // for a Symlink
+	Device Device // for a BlockDevice or CharDevice
 	Name   string
 	Attrs  Fattr
 }

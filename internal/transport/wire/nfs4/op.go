@@ -58,18 +58,18 @@ const (
 	OpIllegal           Op = 10044
 )
 
-// In reports whether a minor version, 1 or 2, has a number for the operation.
+// In reports whether op is defined in the given minor version, which must be 1 or 2.
 func (op Op) In(minor uint32) bool {
 	return op >= OpAccess && (op <= OpReclaimComplete || minor >= 2 && op <= OpRemoveXattr)
 }
 
-// Args are the arguments of an operation: a pointer to the type of its name, or Bare.
+// Args holds the arguments of an operation. It is a pointer to a type such as OpenArgs, or a Bare.
 type Args interface {
 	Op() Op
 	code(c *coder)
 }
 
-// Result is what follows the status of an operation.
+// Result is the body of an operation's result, which follows its status.
 type Result interface{ code(c *coder) }
 
 // Bare is an operation without arguments, or one whose arguments this package does not know.
@@ -80,7 +80,7 @@ func (b Bare) Op() Op { return Op(b) }
 
 func (Bare) code(*coder) {}
 
-// newArgs makes empty arguments; nil if they are not known.
+// newArgs returns zero arguments for op, or nil if op is not supported.
 func newArgs(op Op) Args {
 	switch op {
 	case OpGetFH, OpLookupP, OpPutPubFH, OpPutRootFH, OpReadlink, OpRestoreFH, OpSaveFH:
@@ -175,7 +175,7 @@ func newArgs(op Op) Args {
 	return nil
 }
 
-// newResult makes an empty result; nil if nothing follows the status.
+// newResult returns a zero result for op, or nil if a result with status s has no body.
 func newResult(op Op, s Status) Result {
 	switch {
 	case op == OpSetattr:

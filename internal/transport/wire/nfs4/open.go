@@ -13,18 +13,18 @@ func (m *StateID) code(c *coder) {
 	c.fixed(m.Other[:])
 }
 
-// Special reports whether the stateid is not of the server's making (RFC 8881, 8.2.3).
+// Special reports whether m has one of the reserved values that no server issues (RFC 8881, 8.2.3).
 func (m StateID) Special() bool { return m.Other == [12]byte{} || m.Other == Bypass().Other }
 
-// Bypass is the special stateid of a READ that asks to pass locks.
+// Bypass returns the special READ bypass stateid.
 func Bypass() StateID {
 	return StateID{math.MaxUint32, [12]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}}
 }
 
-// Current is the special stateid that stands for the last one that the compound has produced.
+// Current returns the special stateid that refers to the compound's current stateid.
 func Current() StateID { return StateID{Seq: 1} }
 
-// Invalid is the special stateid that is never valid.
+// Invalid returns the special stateid that is never valid.
 func Invalid() StateID { return StateID{Seq: math.MaxUint32} }
 
 // Owner is state_owner4, the owner of opens or of locks.
@@ -38,10 +38,10 @@ func (m *Owner) code(c *coder) {
 	c.text(&m.Name, MaxOpaque)
 }
 
-// Share is a set of ways to use a file: share_access without its wishes, or share_deny.
+// Share holds the access bits of share_access, or share_deny.
 type Share uint32
 
-// The ways.
+// Share reservation modes.
 const (
 	ShareRead  Share = 1
 	ShareWrite Share = 2
@@ -51,7 +51,7 @@ const (
 // Want is the part of share_access that asks for a delegation.
 type Want uint32
 
-// The wishes. One of those within WantMask may come with the two flags.
+// Delegation preferences. A value within WantMask may be combined with WantSignal and WantPush.
 const (
 	WantNoPreference Want = 0
 	WantRead         Want = 0x100
@@ -74,7 +74,7 @@ func codeAccess(c *coder, s *Share, w *Want) {
 // CreateMode is createmode4.
 type CreateMode uint32
 
-// What OPEN does if the file exists.
+// Create modes, which select the behaviour of OPEN if the file exists.
 const (
 	Unchecked CreateMode = iota
 	Guarded
@@ -85,7 +85,7 @@ const (
 // Claim is open_claim_type4.
 type Claim uint32
 
-// How OPEN names its file, and by which right.
+// Claim types, which select how OPEN identifies its file and whether it reclaims earlier state.
 const (
 	ClaimNull Claim = iota
 	ClaimPrevious
@@ -110,7 +110,7 @@ const (
 // WhyNone is why_no_delegation4.
 type WhyNone uint32
 
-// Some reasons.
+// The reasons that Strake gives for not granting a delegation.
 const (
 	WhyNotWanted  WhyNone = 0
 	WhyContention WhyNone = 1
@@ -127,13 +127,13 @@ type OpenArgs struct {
 
 	Create   bool
 	Mode     CreateMode
-	Verifier uint64 // of Exclusive and Exclusive41
-	Attrs    Fattr  // of all modes but Exclusive
+	Verifier uint64 // for Exclusive and Exclusive41
+	Attrs    Fattr  // for all modes but Exclusive
 
 	Claim      Claim
-	Name       string         // of ClaimNull, ClaimDelegateCur and ClaimDelegatePrev
-	Had        DelegationType // of ClaimPrevious
-	Delegation StateID        // of ClaimDelegateCur and ClaimDelegCurFH
+	Name       string         // for ClaimNull, ClaimDelegateCur and ClaimDelegatePrev
+	Had        DelegationType // for ClaimPrevious
+	Delegation StateID        // for ClaimDelegateCur and ClaimDelegCurFH
 }
 
 // Named reports whether the file is given by Name, and not by the current filehandle.
@@ -168,13 +168,14 @@ func (m *OpenArgs) code(c *coder) {
 	}
 }
 
-// Delegation is open_delegation4. It grants no rights without ACCESS, and a limit of space by size only.
+// Delegation is open_delegation4. Its permissions ACE is always empty, so the client must still call ACCESS,
+// and its space limit is always NFS_LIMIT_SIZE.
 type Delegation struct {
 	Type   DelegationType
 	State  StateID
 	Recall bool
 	Limit  uint64  // the size up to which a holder of DelegateWrite need not flush at close
-	Why    WhyNone // of DelegateNoneExt
+	Why    WhyNone // for DelegateNoneExt
 }
 
 func (m *Delegation) code(c *coder) {
@@ -250,7 +251,7 @@ type FreeStateIDArgs struct{ State StateID }
 
 func (m *FreeStateIDArgs) code(c *coder) { m.State.code(c) }
 
-// MaxTested is the most stateids of a TEST_STATEID that is read.
+// MaxTested limits the stateids in a received TEST_STATEID.
 const MaxTested = 256
 
 // TestStateIDArgs is TEST_STATEID4args.
@@ -268,7 +269,7 @@ func (m *TestStateIDRes) code(c *coder) {
 // LockType is nfs_lock_type4.
 type LockType uint32
 
-// The types of locks. A client that asks for one of the last two will wait for it.
+// Lock types. The last two indicate a blocking lock, for which the client will keep polling.
 const (
 	ReadLock LockType = iota + 1
 	WriteLock
@@ -284,7 +285,8 @@ type LockArgs struct {
 	Type           LockType
 	Reclaim        bool
 	Offset, Length uint64
-	// NewOwner says that State is of an open, and Owner is set. Otherwise State is of the owner's locks.
+	// NewOwner selects open_to_lock_owner4: State is an open stateid, and Owner is set. Otherwise State is the
+	// owner's existing lock stateid.
 	NewOwner bool
 	State    StateID
 	Owner    Owner

@@ -43,16 +43,16 @@ func (m *ExchangeIDArgs) code(c *coder) {
 		new(Bitmap).code(c)
 	}
 	if m.Protection == ProtectSSV {
-		const most = 32 // algorithms
-		list(c, new([]string), most, text)
-		list(c, new([]string), most, text)
+		const limit = 32 // algorithms
+		list(c, new([]string), limit, text)
+		list(c, new([]string), limit, text)
 		c.unused()
 		c.unused()
 	}
 	skipImplementation(c)
 }
 
-// skipImplementation codes nfs_impl_id4<1>, and writes none.
+// skipImplementation discards an nfs_impl_id4<1> when decoding, and encodes an empty one.
 func skipImplementation(c *coder) {
 	list(c, new([]Time), 1, func(date *Time, c *coder) {
 		c.name(new(string))
@@ -111,7 +111,7 @@ const (
 // CallbackAuth is callback_sec_parms4: credentials that the client accepts on callbacks.
 type CallbackAuth struct {
 	Flavor uint32
-	Sys    rpcmsg.Sys // of rpcmsg.AuthSys
+	Sys    rpcmsg.Sys // for rpcmsg.AuthSys
 }
 
 func (m *CallbackAuth) code(c *coder) {
@@ -133,7 +133,7 @@ func (m *CallbackAuth) code(c *coder) {
 	}
 }
 
-// maxCallbackAuths is the most credentials of a back channel that are read.
+// maxCallbackAuths limits the backchannel credentials in a received message.
 const maxCallbackAuths = 16
 
 // BackchannelCtlArgs is BACKCHANNEL_CTL4args.

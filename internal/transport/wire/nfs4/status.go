@@ -5,7 +5,7 @@ import "strconv"
 // Status is nfsstat4. All but OK are errors.
 type Status uint32
 
-// The states that Strake uses: NFS4_OK, NFS4ERR_PERM and so on.
+// The status codes that Strake uses: NFS4_OK, NFS4ERR_PERM and so on.
 const (
 	OK                       Status = 0
 	ErrPerm                  Status = 1

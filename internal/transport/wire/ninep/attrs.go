@@ -6,8 +6,7 @@ type Tgetattr struct {
 	Mask AttrMask
 }
 
-// Rgetattr has the attributes that Mask says. Times are in seconds and nanoseconds since 1970,
-// Blocks of 512 bytes, Rdev is as Linux encodes dev_t.
+// Rgetattr returns the attributes selected by Mask. Blocks counts 512-byte units, and Rdev is a Linux dev_t.
 type Rgetattr struct {
 	Mask        AttrMask
 	Qid         Qid
@@ -27,7 +26,7 @@ type Rgetattr struct {
 	DataVersion uint64
 }
 
-// Tsetattr changes the attributes that Mask says.
+// Tsetattr sets the attributes selected by Mask.
 type Tsetattr struct {
 	Fid   uint32
 	Mask  SetMask
@@ -45,7 +44,7 @@ type Rsetattr struct{}
 // Tstatfs asks for the size of the file system.
 type Tstatfs struct{ Fid uint32 }
 
-// Rstatfs is as statfs(2).
+// Rstatfs returns the fields of statfs(2).
 type Rstatfs struct {
 	FSType      uint32
 	BlockSize   uint32
@@ -58,19 +57,19 @@ type Rstatfs struct {
 	NameLen     uint32
 }
 
-// Txattrwalk makes NewFid the value of an extended attribute of Fid, to be read; without a name
-// the list of all names, each with a NUL.
+// Txattrwalk prepares NewFid for reading an extended attribute of Fid. If Name is empty, NewFid reads the
+// NUL-terminated names of all extended attributes.
 type Txattrwalk struct {
 	Fid    uint32
 	NewFid uint32
 	Name   string
 }
 
-// Rxattrwalk has the length of what is to be read.
+// Rxattrwalk returns the size of the value or list in bytes.
 type Rxattrwalk struct{ Size uint64 }
 
-// Txattrcreate makes Fid the value of an extended attribute of Size bytes, to be written. Flags
-// are those of setxattr(2).
+// Txattrcreate prepares Fid for writing an extended attribute of Size bytes, which is set when Fid is clunked.
+// Flags are those of setxattr(2).
 type Txattrcreate struct {
 	Fid   uint32
 	Name  string
@@ -81,34 +80,34 @@ type Txattrcreate struct {
 // Rxattrcreate answers a Txattrcreate.
 type Rxattrcreate struct{}
 
-// Type is the message's.
+// Type implements Message.
 func (*Tgetattr) Type() Type { return TypeTgetattr }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rgetattr) Type() Type { return TypeRgetattr }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tsetattr) Type() Type { return TypeTsetattr }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rsetattr) Type() Type { return TypeRsetattr }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tstatfs) Type() Type { return TypeTstatfs }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rstatfs) Type() Type { return TypeRstatfs }
 
-// Type is the message's.
+// Type implements Message.
 func (*Txattrwalk) Type() Type { return TypeTxattrwalk }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rxattrwalk) Type() Type { return TypeRxattrwalk }
 
-// Type is the message's.
+// Type implements Message.
 func (*Txattrcreate) Type() Type { return TypeTxattrcreate }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rxattrcreate) Type() Type { return TypeRxattrcreate }
 
 func (m *Tgetattr) fields(c *coder) {

@@ -2,10 +2,10 @@ package ninep
 
 import "math"
 
-// coder reads or writes the fields of a message, so that a message says once what they are.
-// After an error it reads zeros.
+// coder either encodes or decodes fields, so that each message defines its layout once, in its fields method.
+// Errors are sticky: after the first, all fields decode as zero.
 type coder struct {
-	b      []byte // what is left to read, or what was written
+	b      []byte // the remaining input, or the output so far
 	writes bool
 	err    error
 }
@@ -17,7 +17,7 @@ func (c *coder) fail(format string, args ...any) {
 	c.b = nil
 }
 
-// take reads n bytes; nil: they are not there.
+// take consumes n bytes. If the message is too short, it records an error and returns nil.
 func (c *coder) take(n uint32) []byte {
 	if uint64(len(c.b)) < uint64(n) {
 		c.fail("it ends in the middle")
@@ -50,7 +50,7 @@ func (c *coder) u16(v *uint16) {
 	}
 }
 
-// u32 is for numbers of 32 bits, whatever they mean.
+// u32 encodes or decodes 32-bit fields.
 func u32[T ~uint32](c *coder, vs ...*T) {
 	for _, v := range vs {
 		if c.writes {
@@ -64,7 +64,7 @@ func u32[T ~uint32](c *coder, vs ...*T) {
 	}
 }
 
-// u64 is u32 for 64 bits.
+// u64 encodes or decodes 64-bit fields.
 func u64[T ~uint64](c *coder, vs ...*T) {
 	for _, v := range vs {
 		if c.writes {
@@ -91,7 +91,7 @@ func (c *coder) str(v *string) {
 	*v = string(c.take(uint32(n)))
 }
 
-// data is bytes with their number. What is read remains a part of the message.
+// data encodes or decodes a count[4] followed by that many bytes. The decoded slice aliases the message.
 func (c *coder) data(v *[]byte) {
 	if c.writes {
 		c.b = append(order.AppendUint32(c.b, uint32(len(*v))), *v...)

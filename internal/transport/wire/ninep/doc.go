@@ -1,12 +1,11 @@
 // Package ninep is the wire format of 9P2000.L, the dialect of the Plan 9 file protocol that
 // Linux speaks to its file servers.
 //
-// It owns: the numbers, the layout of each message, and what a message may hold. It must not
-// know connections or files: it turns bytes into structs and back.
+// The package only encodes, decodes and validates messages. Package door/ninep implements the server.
 //
-// A message is its length, its type, a tag and its fields. A struct has the name of its
-// message in the protocol: a client sends a Twalk, and a server answers with an Rwalk of the
-// same tag, or an Rlerror. All numbers are little-endian.
+// A message consists of its size, type, tag and fields. Structs are named after the protocol's messages: a
+// client sends a Twalk, and the server replies with an Rwalk or Rlerror that has the same tag. A fid is a
+// handle for a file, whose number the client chooses. All integers are little-endian.
 package ninep
 
 import (
@@ -15,7 +14,7 @@ import (
 	"fmt"
 )
 
-// ErrFormat is the cause of every error of this package: the bytes are no such message.
+// ErrFormat is wrapped by every error about a malformed message.
 var ErrFormat = errors.New("not 9P2000.L")
 
 var order = binary.LittleEndian

@@ -6,7 +6,7 @@ type Tlopen struct {
 	Flags OpenFlags
 }
 
-// Rlopen is as Rlcreate.
+// Rlopen is the reply to Tlopen. Its fields are those of Rlcreate.
 type Rlopen struct {
 	Qid    Qid
 	IOUnit uint32
@@ -19,33 +19,30 @@ type Tread struct {
 	Count  uint32
 }
 
-// Rread has what was read: nothing at the end of the file. Data remains a part of the message.
+// Rread returns the data, which is empty at the end of the file. Data aliases the message.
 type Rread struct{ Data []byte }
 
-// Twrite writes to an open file, or to the value of an extended attribute. Data remains a part of
-// the message.
+// Twrite writes to an open file or an extended attribute. Data aliases the message.
 type Twrite struct {
 	Fid    uint32
 	Offset uint64
 	Data   []byte
 }
 
-// Rwrite says how many bytes were written.
+// Rwrite returns the number of bytes written.
 type Rwrite struct{ Count uint32 }
 
-// Treaddir reads an open directory after the entry whose Offset it has; 0: from the start.
+// Treaddir reads an open directory. Offset is 0 at first, and then the Offset of the last entry received.
 type Treaddir struct {
 	Fid    uint32
 	Offset uint64
 	Count  uint32
 }
 
-// Rreaddir has entries, as Dirent.Append writes them: none at the end. Data remains a part of the
-// message.
+// Rreaddir returns encoded Dirents, or none at the end of the directory. Data aliases the message.
 type Rreaddir struct{ Data []byte }
 
-// Tfsync makes an open file or directory durable. Data 1 leaves out what is not needed to read
-// it.
+// Tfsync makes an open file or directory durable. If Data is 1, it acts like fdatasync(2).
 type Tfsync struct {
 	Fid  uint32
 	Data uint32
@@ -54,13 +51,13 @@ type Tfsync struct {
 // Rfsync answers a Tfsync.
 type Rfsync struct{}
 
-// Tclunk ends Fid whatever comes of it.
+// Tclunk releases Fid, even if the reply is an error.
 type Tclunk struct{ Fid uint32 }
 
 // Rclunk answers a Tclunk.
 type Rclunk struct{}
 
-// Tlock takes or releases a lock for a process of a client. Length 0 is to the end of any file.
+// Tlock acquires or releases a POSIX byte-range lock. A Length of 0 extends to the end of the file.
 type Tlock struct {
 	Fid      uint32
 	Kind     LockType
@@ -71,10 +68,10 @@ type Tlock struct {
 	ClientID string
 }
 
-// Rlock says what became of a Tlock.
+// Rlock returns the outcome of a Tlock.
 type Rlock struct{ Status LockStatus }
 
-// Tgetlock asks which lock would refuse one.
+// Tgetlock tests for a conflicting lock, like F_GETLK.
 type Tgetlock struct {
 	Fid      uint32
 	Kind     LockType
@@ -84,7 +81,7 @@ type Tgetlock struct {
 	ClientID string
 }
 
-// Rgetlock has that lock; Kind LockNone: none would.
+// Rgetlock returns the conflicting lock. Kind is LockNone if there is none.
 type Rgetlock struct {
 	Kind     LockType
 	Start    uint64
@@ -93,52 +90,52 @@ type Rgetlock struct {
 	ClientID string
 }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tlopen) Type() Type { return TypeTlopen }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rlopen) Type() Type { return TypeRlopen }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tread) Type() Type { return TypeTread }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rread) Type() Type { return TypeRread }
 
-// Type is the message's.
+// Type implements Message.
 func (*Twrite) Type() Type { return TypeTwrite }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rwrite) Type() Type { return TypeRwrite }
 
-// Type is the message's.
+// Type implements Message.
 func (*Treaddir) Type() Type { return TypeTreaddir }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rreaddir) Type() Type { return TypeRreaddir }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tfsync) Type() Type { return TypeTfsync }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rfsync) Type() Type { return TypeRfsync }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tclunk) Type() Type { return TypeTclunk }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rclunk) Type() Type { return TypeRclunk }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tlock) Type() Type { return TypeTlock }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rlock) Type() Type { return TypeRlock }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tgetlock) Type() Type { return TypeTgetlock }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rgetlock) Type() Type { return TypeRgetlock }
 
 func (m *Tlopen) fields(c *coder) {

@@ -1,17 +1,16 @@
 package ninep
 
-// HeaderSize is the length of what each message begins with: its own length in 4 bytes, the
-// type in one, the tag in two.
+// HeaderSize is the length in bytes of the message header: size[4] type[1] tag[2].
 const HeaderSize = 7
 
-// Message is one of the structs named as the messages of the protocol, by its pointer.
+// Message is a pointer to one of the message structs, such as Twalk.
 type Message interface {
-	// Type is the message's.
+	// Type returns the message's type number.
 	Type() Type
 	fields(c *coder)
 }
 
-// Header is what a message begins with.
+// Header is the common prefix of all messages.
 type Header struct {
 	Size uint32 // of the message with its header
 	Type Type
@@ -46,8 +45,7 @@ func Append(b []byte, tag uint16, m Message) []byte {
 	return c.b
 }
 
-// Parse reads what follows the header of a message of m's type. Data that m has then remains a
-// part of b.
+// Parse decodes b, a message without its header, into m. Byte slices in m alias b.
 func Parse(b []byte, m Message) error {
 	c := coder{b: b}
 	m.fields(&c)
@@ -57,21 +55,20 @@ func Parse(b []byte, m Message) error {
 	return c.err
 }
 
-// DataHeaderSize is the length of what stands before the data of an Rread or Rreaddir.
+// DataHeaderSize is the offset of the data in an Rread or Rreaddir.
 const DataHeaderSize = HeaderSize + 4
 
-// PutData makes b an Rread or Rreaddir, of which the data is there already, after
-// DataHeaderSize bytes for what comes before it.
+// PutData fills in the header of an Rread or Rreaddir whose data is already in b[DataHeaderSize:].
 func PutData(b []byte, t Type, tag uint16) {
 	put(b, t, tag)
 	order.PutUint32(b[HeaderSize:], uint32(len(b)-DataHeaderSize))
 }
 
-// WriteHeaderSize is the length of what stands between the header and the data of a Twrite.
+// WriteHeaderSize is the length of the fields between the header and the data of a Twrite.
 const WriteHeaderSize = 16
 
-// ParseWrite reads the WriteHeaderSize bytes before the data of a Twrite, for those who read the
-// data to a place of its own. Count is the number of bytes that follow.
+// ParseWrite decodes the WriteHeaderSize bytes that precede the data of a Twrite, so that the caller can read
+// the following count bytes into its own buffer.
 func ParseWrite(b []byte) (m Twrite, count uint32, err error) {
 	c := coder{b: b}
 	u32(&c, &m.Fid)
@@ -80,7 +77,7 @@ func ParseWrite(b []byte) (m Twrite, count uint32, err error) {
 	return m, count, c.err
 }
 
-// New makes an empty message of a type; nil where 9P2000.L has none.
+// New returns a zero message of type t, or nil if 9P2000.L has no such type.
 func New(t Type) Message {
 	if int(t) >= len(makers) || makers[t] == nil {
 		return nil

@@ -1,16 +1,17 @@
 package ninep
 
-// Twalk begins at Fid and goes through Names; where it ends becomes NewFid, which may be Fid.
+// Twalk resolves Names starting at Fid, and binds the result to NewFid, which may equal Fid.
 type Twalk struct {
 	Fid    uint32
 	NewFid uint32
 	Names  []string
 }
 
-// Rwalk has a Qid for each name that was found. Fewer than were asked for: NewFid is nothing.
+// Rwalk returns a Qid for each name that was resolved. If there are fewer Qids than names, NewFid is
+// unaffected.
 type Rwalk struct{ Qids []Qid }
 
-// Tlcreate makes a regular file in the directory Fid and opens it as Fid.
+// Tlcreate creates a regular file in the directory Fid and opens it as Fid.
 type Tlcreate struct {
 	Fid   uint32
 	Name  string
@@ -19,14 +20,14 @@ type Tlcreate struct {
 	Gid   uint32
 }
 
-// Rlcreate has the new file. IOUnit is the most bytes of a read or write that are done as one; 0:
-// as fit into a message.
+// Rlcreate identifies the new file. IOUnit is the largest read or write, in bytes, that is done without
+// splitting it. If it is 0, only the message size limits I/O.
 type Rlcreate struct {
 	Qid    Qid
 	IOUnit uint32
 }
 
-// Tsymlink makes a symlink in the directory Fid.
+// Tsymlink creates a symlink in the directory Fid.
 type Tsymlink struct {
 	Fid    uint32
 	Name   string
@@ -34,10 +35,10 @@ type Tsymlink struct {
 	Gid    uint32
 }
 
-// Rsymlink has the new symlink.
+// Rsymlink identifies the new symlink.
 type Rsymlink struct{ Qid Qid }
 
-// Tmknod makes a file of any type in the directory Fid.
+// Tmknod creates a file of any type in the directory Fid.
 type Tmknod struct {
 	Fid   uint32
 	Name  string
@@ -47,10 +48,10 @@ type Tmknod struct {
 	Gid   uint32
 }
 
-// Rmknod has the new file.
+// Rmknod identifies the new file.
 type Rmknod struct{ Qid Qid }
 
-// Tmkdir makes a directory in the directory Fid.
+// Tmkdir creates a directory in the directory Fid.
 type Tmkdir struct {
 	Fid  uint32
 	Name string
@@ -58,7 +59,7 @@ type Tmkdir struct {
 	Gid  uint32
 }
 
-// Rmkdir has the new directory.
+// Rmkdir identifies the new directory.
 type Rmkdir struct{ Qid Qid }
 
 // Tlink gives the file Fid another name, in the directory Dir.
@@ -92,7 +93,7 @@ type Trenameat struct {
 // Rrenameat answers a Trenameat.
 type Rrenameat struct{}
 
-// Tunlinkat takes a name out of the directory Fid.
+// Tunlinkat removes Name from the directory Fid.
 type Tunlinkat struct {
 	Fid   uint32
 	Name  string
@@ -102,7 +103,7 @@ type Tunlinkat struct {
 // Runlinkat answers a Tunlinkat.
 type Runlinkat struct{}
 
-// Tremove removes the file Fid, and ends Fid whatever comes of it.
+// Tremove removes the file Fid. It releases Fid even if the removal fails.
 type Tremove struct{ Fid uint32 }
 
 // Rremove answers a Tremove.
@@ -114,70 +115,70 @@ type Treadlink struct{ Fid uint32 }
 // Rreadlink has the target.
 type Rreadlink struct{ Target string }
 
-// Type is the message's.
+// Type implements Message.
 func (*Twalk) Type() Type { return TypeTwalk }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rwalk) Type() Type { return TypeRwalk }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tlcreate) Type() Type { return TypeTlcreate }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rlcreate) Type() Type { return TypeRlcreate }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tsymlink) Type() Type { return TypeTsymlink }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rsymlink) Type() Type { return TypeRsymlink }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tmknod) Type() Type { return TypeTmknod }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rmknod) Type() Type { return TypeRmknod }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tmkdir) Type() Type { return TypeTmkdir }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rmkdir) Type() Type { return TypeRmkdir }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tlink) Type() Type { return TypeTlink }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rlink) Type() Type { return TypeRlink }
 
-// Type is the message's.
+// Type implements Message.
 func (*Trename) Type() Type { return TypeTrename }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rrename) Type() Type { return TypeRrename }
 
-// Type is the message's.
+// Type implements Message.
 func (*Trenameat) Type() Type { return TypeTrenameat }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rrenameat) Type() Type { return TypeRrenameat }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tunlinkat) Type() Type { return TypeTunlinkat }
 
-// Type is the message's.
+// Type implements Message.
 func (*Runlinkat) Type() Type { return TypeRunlinkat }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tremove) Type() Type { return TypeTremove }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rremove) Type() Type { return TypeRremove }
 
-// Type is the message's.
+// Type implements Message.
 func (*Treadlink) Type() Type { return TypeTreadlink }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rreadlink) Type() Type { return TypeRreadlink }
 
 func (m *Tlcreate) fields(c *coder) {

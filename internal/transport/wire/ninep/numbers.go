@@ -2,24 +2,23 @@ package ninep
 
 import "strconv"
 
-// Version is the name of the dialect, in Tversion and Rversion; Unknown is that of a server
-// which does not speak what the client asks for.
+// Version strings of Tversion and Rversion. A server replies with Unknown if it does not support the client's.
 const (
 	Version = "9P2000.L"
 	Unknown = "unknown"
 )
 
-// What stands for nothing.
+// Reserved values for an absent tag, fid and user ID.
 const (
 	NoTag uint16 = 1<<16 - 1 // of Tversion
 	NoFid uint32 = 1<<32 - 1 // Tattach.Afid without authentication
 	NoUid uint32 = 1<<32 - 1 // Tattach.NUname where Uname names the user
 )
 
-// MaxWalk is how many names a Twalk may have.
+// MaxWalk limits the names in a Twalk.
 const MaxWalk = 16
 
-// Type is the type of a message. That of a reply follows its request's.
+// Type is a message type number. A reply's number is that of its request plus one.
 type Type uint8
 
 // The types.
@@ -83,14 +82,13 @@ const (
 	TypeRremove      Type = 123
 )
 
-// Errno is an error as errno(3) of Linux numbers it on most processors, whatever the server
-// runs on.
+// Errno is an error number as defined by Linux on most architectures, regardless of the server's platform.
 type Errno uint32
 
 // Error implements error.
 func (e Errno) Error() string { return "errno " + strconv.Itoa(int(e)) }
 
-// The errors that file servers have.
+// The error numbers that a file server needs.
 const (
 	EPERM        Errno = 1
 	ENOENT       Errno = 2
@@ -126,10 +124,10 @@ const (
 	EDQUOT       Errno = 122
 )
 
-// QidType is what kind of file a Qid stands for.
+// QidType is the file type in a Qid.
 type QidType uint8
 
-// The kinds that 9P2000.L knows.
+// The file types of 9P2000.L.
 const (
 	QidFile    QidType = 0
 	QidSymlink QidType = 0x02
@@ -139,7 +137,7 @@ const (
 // OpenFlags are those of open(2), as Linux numbers them on most processors.
 type OpenFlags uint32
 
-// The open flags. The lowest two bits say what for.
+// Open flags. The lowest two bits are the access mode.
 const (
 	OpenReadOnly   OpenFlags = 0
 	OpenWriteOnly  OpenFlags = 1
@@ -168,21 +166,21 @@ const (
 	ModeSocket  uint32 = 0o140000
 )
 
-// AttrMask says which attributes a client wants, and which a server gave.
+// AttrMask selects the requested attributes in a Tgetattr, and the valid ones in an Rgetattr.
 type AttrMask uint64
 
 // The attributes.
 const (
-	AttrBasic       AttrMask = 0x07ff // all from the mode to the blocks
+	AttrBasic       AttrMask = 0x07ff // the fields of stat(2), from mode to blocks
 	AttrBtime       AttrMask = 0x0800
 	AttrGen         AttrMask = 0x1000
 	AttrDataVersion AttrMask = 0x2000
 )
 
-// SetMask says what a Tsetattr changes.
+// SetMask selects the attributes that a Tsetattr changes.
 type SetMask uint32
 
-// What a Tsetattr can change. A time without its own To is now.
+// Bits of a SetMask. SetAtime and SetMtime use the server's time, unless SetAtimeTo or SetMtimeTo is also set.
 const (
 	SetMode    SetMask = 1 << 0
 	SetUid     SetMask = 1 << 1
@@ -205,24 +203,24 @@ const (
 	LockNone  LockType = 2
 )
 
-// LockFlags say how to take a lock.
+// LockFlags holds the flags of a Tlock.
 type LockFlags uint32
 
 // The flags of locks.
 const (
-	LockBlock   LockFlags = 1 // wait for it
-	LockReclaim LockFlags = 2 // the client had it before the server was started
+	LockBlock   LockFlags = 1 // a blocking request
+	LockReclaim LockFlags = 2 // reclaim a lock after a server restart
 )
 
-// LockStatus is what became of a Tlock.
+// LockStatus is the outcome of a Tlock.
 type LockStatus uint8
 
 // The answers to a Tlock.
 const (
 	LockSuccess LockStatus = 0
-	LockBlocked LockStatus = 1 // somebody else has it
+	LockBlocked LockStatus = 1 // another owner holds a conflicting lock
 	LockError   LockStatus = 2
-	LockGrace   LockStatus = 3 // only old locks are given as yet
+	LockGrace   LockStatus = 3 // grace period: only reclaims are granted
 )
 
 // RemoveDir is the flag of a Tunlinkat that removes a directory.

@@ -1,6 +1,6 @@
 package ninep
 
-// Qid stands for a file: Path is its own number, and Version changes with the file.
+// Qid is the server's identifier for a file. Path is unique to the file, and Version changes with it.
 type Qid struct {
 	Type    QidType
 	Version uint32
@@ -21,7 +21,7 @@ func (t *Time) fields(c *coder) { u64(c, &t.Sec, &t.Nsec) }
 // Dirent is an entry of a directory in an Rreaddir.
 type Dirent struct {
 	Qid    Qid
-	Offset uint64 // of a Treaddir for what follows
+	Offset uint64 // the Treaddir.Offset that continues after this entry
 	Type   uint8  // d_type of readdir(3)
 	Name   string
 }
@@ -33,7 +33,7 @@ func (e *Dirent) fields(c *coder) {
 	c.str(&e.Name)
 }
 
-// Size is the length of the entry in a message.
+// Size returns the encoded size of the entry in bytes.
 func (e *Dirent) Size() int { return 13 + 8 + 1 + 2 + len(e.Name) }
 
 // Append appends the entry. It panics for a name of more than 65535 bytes.

@@ -3,20 +3,19 @@ package ninep
 // Rlerror is the reply to any request that failed.
 type Rlerror struct{ Errno Errno }
 
-// Tversion begins a session: everything that was before is forgotten. Msize is the most bytes
-// of a message.
+// Tversion starts a session and discards all earlier state. Msize is the maximum message size in bytes.
 type Tversion struct {
 	Msize   uint32
 	Version string
 }
 
-// Rversion has what both sides take.
+// Rversion returns the negotiated message size and version.
 type Rversion struct {
 	Msize   uint32
 	Version string
 }
 
-// Tauth asks for a file by which the client shows who it is.
+// Tauth requests an authentication file, Afid, through which the client proves its identity.
 type Tauth struct {
 	Afid   uint32
 	Uname  string
@@ -24,52 +23,52 @@ type Tauth struct {
 	NUname uint32
 }
 
-// Rauth has the file for a Tauth.
+// Rauth identifies the authentication file.
 type Rauth struct{ Qid Qid }
 
-// Tattach makes Fid the directory that Aname names, for a user.
+// Tattach binds Fid to the root of the tree Aname, on behalf of a user.
 type Tattach struct {
 	Fid    uint32
-	Afid   uint32 // NoFid, or what was shown with a Tauth
+	Afid   uint32 // the fid of a completed Tauth, or NoFid
 	Uname  string
 	Aname  string
-	NUname uint32 // the user's number; NoUid: Uname names him
+	NUname uint32 // numeric user ID, or NoUid to use Uname
 }
 
-// Rattach has the directory of a Tattach.
+// Rattach identifies the root of the attached tree.
 type Rattach struct{ Qid Qid }
 
-// Tflush ends a request. It is answered after that one.
+// Tflush cancels the request OldTag. Any reply to that request must precede the Rflush.
 type Tflush struct{ OldTag uint16 }
 
 // Rflush answers a Tflush.
 type Rflush struct{}
 
-// Type is the message's.
+// Type implements Message.
 func (*Rlerror) Type() Type { return TypeRlerror }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tversion) Type() Type { return TypeTversion }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rversion) Type() Type { return TypeRversion }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tauth) Type() Type { return TypeTauth }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rauth) Type() Type { return TypeRauth }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tattach) Type() Type { return TypeTattach }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rattach) Type() Type { return TypeRattach }
 
-// Type is the message's.
+// Type implements Message.
 func (*Tflush) Type() Type { return TypeTflush }
 
-// Type is the message's.
+// Type implements Message.
 func (*Rflush) Type() Type { return TypeRflush }
 
 func (m *Rlerror) fields(c *coder) { u32(c, &m.Errno) }

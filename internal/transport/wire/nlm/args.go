@@ -6,12 +6,12 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// Lock is a range of a file, and who locks it.
+// Lock is nlm_lock: a byte range of a file, and the lock's owner.
 type Lock struct {
 	Caller string // name of the host
 	Handle []byte // of the file
-	Owner  []byte // what the host calls the owner
-	Svid   uint32 // number of the owner, unique on its host
+	Owner  []byte // oh, the opaque owner handle
+	Svid   uint32 // the owner's process ID, unique on its host
 	Offset uint64
 	Length uint64 // 0: to the end of any file
 }
@@ -26,7 +26,7 @@ func readSize(d *xdr.Decoder, version uint32) uint64 {
 	return d.Uint64()
 }
 
-// appendSize appends one. What does not fit is the largest there is.
+// appendSize appends an offset or a length. Before version 4, it is clamped to 32 bits.
 func appendSize(b []byte, v uint64, version uint32) []byte {
 	if version < Version4 {
 		return xdr.AppendUint32(b, uint32(min(v, math.MaxUint32)))
@@ -46,14 +46,14 @@ func (l *Lock) append(b []byte, version uint32) []byte {
 // LockArgs are the arguments of LOCK and NM_LOCK.
 type LockArgs struct {
 	Cookie    []byte // comes back in the results
-	Block     bool   // wait for it
+	Block     bool   // a blocking request
 	Exclusive bool
 	Lock
-	Reclaim bool   // had it before the server's restart
-	State   uint32 // of the host's status monitor; 0: not known
+	Reclaim bool   // reclaim a lock after a server restart
+	State   uint32 // the client's NSM state number; 0 if unknown
 }
 
-// ReadLock reads them.
+// ReadLock decodes LockArgs from d.
 func ReadLock(d *xdr.Decoder, version uint32) LockArgs {
 	return LockArgs{readObject(d), d.Bool(), d.Bool(), readLock(d, version), d.Bool(), d.Uint32()}
 }
@@ -64,7 +64,7 @@ func (a *LockArgs) Append(b []byte, version uint32) []byte {
 	return xdr.AppendUint32(xdr.AppendBool(a.append(b, version), a.Reclaim), a.State)
 }
 
-// CancelArgs are the arguments of CANCEL: those of the LOCK that waits.
+// CancelArgs are the arguments of CANCEL. They must match those of the blocked LOCK.
 type CancelArgs struct {
 	Cookie    []byte
 	Block     bool
@@ -72,7 +72,7 @@ type CancelArgs struct {
 	Lock
 }
 
-// ReadCancel reads them.
+// ReadCancel decodes CancelArgs from d.
 func ReadCancel(d *xdr.Decoder, version uint32) CancelArgs {
 	return CancelArgs{readObject(d), d.Bool(), d.Bool(), readLock(d, version)}
 }
@@ -90,7 +90,7 @@ type TestArgs struct {
 	Lock
 }
 
-// ReadTest reads them.
+// ReadTest decodes TestArgs from d.
 func ReadTest(d *xdr.Decoder, version uint32) TestArgs {
 	return TestArgs{readObject(d), d.Bool(), readLock(d, version)}
 }
@@ -106,7 +106,7 @@ type UnlockArgs struct {
 	Lock
 }
 
-// ReadUnlock reads them.
+// ReadUnlock decodes UnlockArgs from d.
 func ReadUnlock(d *xdr.Decoder, version uint32) UnlockArgs {
 	return UnlockArgs{readObject(d), readLock(d, version)}
 }
@@ -116,7 +116,7 @@ func (a *UnlockArgs) Append(b []byte, version uint32) []byte {
 	return a.append(xdr.AppendOpaque(b, a.Cookie), version)
 }
 
-// Sharing is a set of reading and writing, as DOS has it.
+// Sharing is the access or deny mode of a DOS share reservation.
 type Sharing uint32
 
 // The kinds of sharing.
@@ -132,8 +132,8 @@ type ShareArgs struct {
 	Caller  string
 	Handle  []byte
 	Owner   []byte
-	Deny    Sharing // what others may not do
-	Access  Sharing // what the owner does
+	Deny    Sharing // access denied to other owners
+	Access  Sharing // access that this owner requests
 	Reclaim bool
 }
 
@@ -145,7 +145,7 @@ func readSharing(d *xdr.Decoder) Sharing {
 	return s
 }
 
-// ReadShare reads them.
+// ReadShare decodes ShareArgs from d.
 func ReadShare(d *xdr.Decoder) ShareArgs {
 	return ShareArgs{readObject(d), d.String(MaxName), readObject(d), readObject(d), readSharing(d), readSharing(d), d.Bool()}
 }

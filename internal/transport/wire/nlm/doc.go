@@ -1,12 +1,9 @@
-// Package nlm is the messages of the Network Lock Manager, versions 1, 3 and 4, and of the
-// Network Status Monitor, as "Protocols for Interworking: XNFS, Version 3W" of The Open Group
-// defines them.
+// Package nlm encodes and decodes the messages of the Network Lock Manager (NLM), versions 1, 3 and 4, and of
+// the Network Status Monitor (NSM). The Open Group's "Protocols for Interworking: XNFS, Version 3W" defines
+// both.
 //
-// It owns: arguments and results of procedures, and their numbers. It must not know
-// connections, locks or files.
-//
-// Strings and opaque data that were read remain a part of the message, unless they are of type
-// string.
+// The Read functions record errors in the xdr.Decoder, which the caller must check. Decoded byte slices alias
+// the message.
 package nlm
 
 // Program is the number of the Network Lock Manager.
@@ -16,11 +13,11 @@ const Program = 100021
 // specified.
 const (
 	Version1 uint32 = 1
-	Version3 uint32 = 3 // has SHARE and what follows it
+	Version3 uint32 = 3 // adds SHARE, UNSHARE, NM_LOCK and FREE_ALL
 	Version4 uint32 = 4
 )
 
-// The procedures. One that ends in Msg is answered by a call of the one that ends in Res.
+// NLM procedures. Those ending in Msg are asynchronous: the receiver responds by calling the matching Res.
 const (
 	ProcTest uint32 = iota + 1
 	ProcLock
@@ -37,8 +34,8 @@ const (
 	ProcCancelRes
 	ProcUnlockRes
 	ProcGrantedRes
-	// ProcNotify is not specified. Status monitors of Linux call no other procedure to tell a
-	// lock manager on their machine that a host has restarted (Status).
+	// ProcNotify is a Linux extension. It is the only procedure through which Linux's status monitor notifies
+	// the local lock manager that a host has restarted. Its argument is a Status.
 	ProcNotify
 )
 
@@ -56,16 +53,16 @@ const (
 	MaxName   = 1025 // bytes of the name of a host
 )
 
-// Stat is how a call ended.
+// Stat is nlm_stats or nlm4_stats, the status of a call.
 type Stat uint32
 
-// The states. Those from Deadlock on are of version 4.
+// Status codes. Deadlock and above require version 4.
 const (
 	Granted     Stat = 0
-	Denied      Stat = 1 // another has a lock
-	NoLocks     Stat = 2 // the server lacks something for it
-	Blocked     Stat = 3 // the server calls GRANTED when the lock is there
-	GracePeriod Stat = 4 // only locks from before the restart are taken
+	Denied      Stat = 1 // another owner holds a conflicting lock
+	NoLocks     Stat = 2 // the server is out of resources
+	Blocked     Stat = 3 // the server will call GRANTED when it grants the lock
+	GracePeriod Stat = 4 // only reclaims are accepted
 	Deadlock    Stat = 5
 	ReadOnly    Stat = 6
 	StaleHandle Stat = 7
@@ -73,7 +70,7 @@ const (
 	Failed      Stat = 9
 )
 
-// In is the state as a version has it.
+// In returns the closest status that exists in the given protocol version.
 func (s Stat) In(version uint32) Stat {
 	switch {
 	case version >= Version4 || s < Deadlock:

@@ -10,24 +10,24 @@ const (
 
 // The procedures of the status monitor.
 const (
-	ProcStat      uint32 = iota + 1 // could it monitor a host?
-	ProcMon                         // tell me when this host restarts
-	ProcUnmon                       // no more
-	ProcUnmonAll                    // none of mine any more
-	ProcSimuCrash                   // behave as after a restart
-	ProcRestarted                   // SM_NOTIFY: a host says that it has restarted
+	ProcStat      uint32 = iota + 1 // SM_STAT: test whether a host can be monitored
+	ProcMon                         // SM_MON: request a callback when a host restarts
+	ProcUnmon                       // SM_UNMON: stop monitoring a host
+	ProcUnmonAll                    // SM_UNMON_ALL: stop monitoring all hosts for a caller
+	ProcSimuCrash                   // SM_SIMU_CRASH: simulate a restart
+	ProcRestarted                   // SM_NOTIFY: a host announces its restart
 )
 
-// PrivSize is the length of what a program gets back with a Status.
+// PrivSize is the length of the private data that SM_MON stores and the callback returns.
 const PrivSize = 16
 
-// Notify is the arguments of FREE_ALL, and of the status monitor's SM_NOTIFY.
+// Notify holds the arguments of FREE_ALL, and of the status monitor's SM_NOTIFY.
 type Notify struct {
 	Name  string // of the host that has restarted
 	State uint32 // odd while it runs; grows with each restart
 }
 
-// ReadNotify reads them.
+// ReadNotify decodes Notify from d.
 func ReadNotify(d *xdr.Decoder) Notify { return Notify{d.String(MaxName), d.Uint32()} }
 
 // Append appends the arguments.
@@ -35,7 +35,7 @@ func (n *Notify) Append(b []byte) []byte {
 	return xdr.AppendUint32(xdr.AppendOpaque(b, n.Name), n.State)
 }
 
-// Callback is whom a status monitor tells: my_id.
+// Callback is my_id: the RPC procedure that a status monitor calls when a monitored host restarts.
 type Callback struct {
 	Host      string
 	Program   uint32
@@ -54,7 +54,7 @@ func (c *Callback) Append(b []byte) []byte {
 	return xdr.AppendUint32(xdr.AppendUint32(b, c.Version), c.Procedure)
 }
 
-// Monitored is a host, and who wants to know when it restarts: mon_id.
+// Monitored is mon_id: a monitored host and the callback for its restart.
 type Monitored struct {
 	Name string
 	Callback
@@ -66,13 +66,13 @@ func ReadMonitored(d *xdr.Decoder) Monitored { return Monitored{d.String(MaxName
 // Append appends the arguments.
 func (m *Monitored) Append(b []byte) []byte { return m.Callback.Append(xdr.AppendOpaque(b, m.Name)) }
 
-// Mon is the arguments of SM_MON.
+// Mon holds the arguments of SM_MON.
 type Mon struct {
 	Monitored
 	Priv [PrivSize]byte
 }
 
-// ReadMon reads them.
+// ReadMon decodes Mon from d.
 func ReadMon(d *xdr.Decoder) Mon {
 	m := Mon{Monitored: ReadMonitored(d)}
 	copy(m.Priv[:], d.Fixed(PrivSize))
@@ -82,13 +82,13 @@ func ReadMon(d *xdr.Decoder) Mon {
 // Append appends the arguments.
 func (m *Mon) Append(b []byte) []byte { return xdr.AppendFixed(m.Monitored.Append(b), m.Priv[:]) }
 
-// MonRes is the results of SM_STAT and SM_MON.
+// MonRes holds the results of SM_STAT and SM_MON.
 type MonRes struct {
 	Failed bool
 	State  uint32 // of this machine's monitor
 }
 
-// ReadMonRes reads them.
+// ReadMonRes decodes MonRes from d.
 func ReadMonRes(d *xdr.Decoder) MonRes { return MonRes{d.Bool(), d.Uint32()} }
 
 // Append appends the results.
@@ -96,18 +96,18 @@ func (r MonRes) Append(b []byte) []byte {
 	return xdr.AppendUint32(xdr.AppendBool(b, r.Failed), r.State)
 }
 
-// Status is what a monitor tells a Callback.
+// Status is the argument with which a status monitor calls a Callback.
 type Status struct {
 	Notify
 	Priv [PrivSize]byte
 }
 
-// ReadStatus reads it.
+// ReadStatus decodes Status from d.
 func ReadStatus(d *xdr.Decoder) Status {
 	s := Status{Notify: ReadNotify(d)}
 	copy(s.Priv[:], d.Fixed(PrivSize))
 	return s
 }
 
-// Append appends it.
+// Append appends the encoded Status.
 func (s *Status) Append(b []byte) []byte { return xdr.AppendFixed(s.Notify.Append(b), s.Priv[:]) }

@@ -2,7 +2,7 @@ package nlm
 
 import "github.com/strakefs/strake/internal/transport/wire/xdr"
 
-// Res is the results of LOCK, CANCEL, UNLOCK and GRANTED.
+// Res holds the results of LOCK, CANCEL, UNLOCK and GRANTED.
 type Res struct {
 	Cookie []byte
 	Stat   Stat
@@ -16,7 +16,7 @@ func readStat(d *xdr.Decoder) Stat {
 	return s
 }
 
-// ReadRes reads them.
+// ReadRes decodes Res from d.
 func ReadRes(d *xdr.Decoder) Res { return Res{readObject(d), readStat(d)} }
 
 // Append appends the results.
@@ -24,7 +24,7 @@ func (r *Res) Append(b []byte) []byte {
 	return xdr.AppendUint32(xdr.AppendOpaque(b, r.Cookie), uint32(r.Stat))
 }
 
-// Holder is a lock that another has.
+// Holder is nlm_holder: the conflicting lock that TEST reports.
 type Holder struct {
 	Exclusive bool
 	Svid      uint32
@@ -33,13 +33,13 @@ type Holder struct {
 	Length    uint64 // 0: to the end of any file
 }
 
-// TestRes is the results of TEST.
+// TestRes holds the results of TEST.
 type TestRes struct {
 	Res
 	Holder Holder // where Stat is Denied
 }
 
-// ReadTestRes reads them.
+// ReadTestRes decodes TestRes from d.
 func ReadTestRes(d *xdr.Decoder, version uint32) TestRes {
 	r := TestRes{Res: ReadRes(d)}
 	if r.Stat == Denied {
@@ -59,13 +59,13 @@ func (r *TestRes) Append(b []byte, version uint32) []byte {
 	return appendSize(appendSize(b, h.Offset, version), h.Length, version)
 }
 
-// ShareRes is the results of SHARE and UNSHARE.
+// ShareRes holds the results of SHARE and UNSHARE.
 type ShareRes struct {
 	Res
 	Sequence uint32
 }
 
-// ReadShareRes reads them.
+// ReadShareRes decodes ShareRes from d.
 func ReadShareRes(d *xdr.Decoder) ShareRes { return ShareRes{ReadRes(d), d.Uint32()} }
 
 // Append appends the results.

@@ -1,8 +1,5 @@
-// Package rpcbind is the messages of the programs that say where others are: the port mapper,
-// which is version 2, and rpcbind, versions 3 and 4 (RFC 1833).
-//
-// It owns: mappings, universal addresses and the numbers of procedures. It must not know
-// connections.
+// Package rpcbind encodes and decodes the messages of the port mapper (version 2) and of rpcbind (versions 3
+// and 4), which map RPC programs to network addresses (RFC 1833).
 package rpcbind
 
 import (
@@ -13,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// Program, and the port where it always is.
+// The RPC program number and well-known port of rpcbind.
 const (
 	Program = 100000
 	Port    = 111
@@ -26,10 +23,10 @@ const (
 	Version4 uint32 = 4
 )
 
-// The procedures. Those from ProcTime on are not of version 2.
+// Procedures. Version 2 ends at ProcCall.
 const (
 	ProcSet     uint32 = iota + 1
-	ProcUnset          // of all addresses that a program has there
+	ProcUnset          // removes a program's registrations
 	ProcGet            // GETPORT or GETADDR
 	ProcDump           // all mappings
 	ProcCall           // CALLIT: calls the program in the caller's place
@@ -42,16 +39,16 @@ const (
 	ProcStatistics
 )
 
-// The numbers that version 2 has for transports: those of IP.
+// Version 2 identifies transports by their IP protocol numbers.
 const (
 	protocolTCP = 6
 	protocolUDP = 17
 )
 
-// maxText is the most bytes of each string.
+// maxText limits each decoded string, in bytes.
 const maxText = 1024
 
-// Mapping is where a program is.
+// Mapping is rpcb: the address of one version of a program on one transport.
 type Mapping struct {
 	Program uint32
 	Version uint32
@@ -60,7 +57,7 @@ type Mapping struct {
 	Owner   string
 }
 
-// Netid is how rpcbind calls a network of package net for an address.
+// Netid returns the netid for a network name of package net and the address family of a.
 func Netid(network string, a netip.Addr) string {
 	network = strings.TrimRight(network, "46")
 	if a.Is6() && !a.Is4In6() {
@@ -69,13 +66,13 @@ func Netid(network string, a netip.Addr) string {
 	return network
 }
 
-// Uaddr is an address as a universal one (RFC 5665): 192.0.2.1.8.1 is port 2049.
+// Uaddr formats a as a universal address (RFC 5665). For example, 192.0.2.1:2049 becomes 192.0.2.1.8.1.
 func Uaddr(a netip.AddrPort) string {
 	p := a.Port()
 	return a.Addr().String() + "." + strconv.Itoa(int(p>>8)) + "." + strconv.Itoa(int(p&0xff))
 }
 
-// ParseUaddr reads a universal address: xdr.ErrFormat.
+// ParseUaddr parses a universal address. It returns xdr.ErrFormat if s is malformed.
 func ParseUaddr(s string) (netip.AddrPort, error) {
 	d := xdr.NewDecoder(nil)
 	low := strings.LastIndexByte(s, '.')
@@ -105,8 +102,8 @@ func (m *Mapping) Append(b []byte) []byte {
 	return xdr.AppendOpaque(xdr.AppendOpaque(b, m.Addr), m.Owner)
 }
 
-// ReadOld reads the arguments of version 2: a Mapping with the port in an address that is not
-// specified. A transport that is neither TCP nor UDP has no Netid.
+// ReadOld decodes a version 2 mapping. That has only a port, so the host in Addr is 0.0.0.0. Netid is empty for
+// a transport other than TCP and UDP.
 func ReadOld(d *xdr.Decoder) Mapping {
 	m := Mapping{Program: d.Uint32(), Version: d.Uint32()}
 	switch d.Uint32() {
@@ -123,7 +120,7 @@ func ReadOld(d *xdr.Decoder) Mapping {
 	return m
 }
 
-// AppendOld appends the arguments of version 2; false where it cannot say them.
+// AppendOld appends m as a version 2 mapping. It returns false if version 2 cannot represent m.
 func (m *Mapping) AppendOld(b []byte) ([]byte, bool) {
 	protocol := map[string]uint32{"tcp": protocolTCP, "udp": protocolUDP}[m.Netid]
 	port := uint32(0)
@@ -138,7 +135,7 @@ func (m *Mapping) AppendOld(b []byte) ([]byte, bool) {
 	return xdr.AppendUint32(xdr.AppendUint32(b, protocol), port), protocol != 0
 }
 
-// AppendList appends the results of DUMP. Version 2 leaves out what it cannot say.
+// AppendList appends the results of DUMP. For version 2 it omits the mappings that cannot be represented.
 func AppendList(b []byte, version uint32, list []Mapping) []byte {
 	for _, m := range list {
 		if version > Version2 {
@@ -150,7 +147,7 @@ func AppendList(b []byte, version uint32, list []Mapping) []byte {
 	return xdr.AppendBool(b, false)
 }
 
-// ReadList reads what AppendList wrote.
+// ReadList decodes the results of DUMP.
 func ReadList(d *xdr.Decoder, version uint32) (list []Mapping) {
 	for d.Bool() {
 		if version > Version2 {
@@ -162,7 +159,7 @@ func ReadList(d *xdr.Decoder, version uint32) (list []Mapping) {
 	return list
 }
 
-// Entry is one of the addresses that GETADDRLIST has of a program.
+// Entry is one address in the results of GETADDRLIST.
 type Entry struct {
 	Addr  string
 	Netid string
@@ -171,7 +168,7 @@ type Entry struct {
 // The semantics of transports (RFC 1833, rpcb_entry).
 const (
 	connectionless = 1
-	connected      = 3 // with an orderly end
+	connected      = 3 // connection-oriented with orderly release
 )
 
 // AppendEntries appends the results of GETADDRLIST.
@@ -190,7 +187,7 @@ func AppendEntries(b []byte, list []Entry) []byte {
 	return xdr.AppendBool(b, false)
 }
 
-// ReadEntries reads what AppendEntries wrote.
+// ReadEntries decodes the results of GETADDRLIST.
 func ReadEntries(d *xdr.Decoder) (list []Entry) {
 	for d.Bool() {
 		list = append(list, Entry{d.String(maxText), d.String(maxText)})

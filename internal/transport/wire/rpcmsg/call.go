@@ -2,7 +2,7 @@ package rpcmsg
 
 import "github.com/strakefs/strake/internal/transport/wire/xdr"
 
-// Call is what a call says before its arguments.
+// Call is the header of a call message, which precedes the procedure's arguments.
 type Call struct {
 	XID       uint32 // comes back in the reply
 	Program   uint32
@@ -12,7 +12,8 @@ type Call struct {
 	Cred      []byte
 }
 
-// ParseCall reads a call; args is what follows. ErrVersion where only the XID is known.
+// ParseCall decodes a call header, and returns a decoder for the arguments. Both alias b. After ErrVersion,
+// only c.XID is valid.
 func ParseCall(b []byte) (c Call, args xdr.Decoder, err error) {
 	d := xdr.NewDecoder(b)
 	c.XID = d.Uint32()
@@ -24,7 +25,7 @@ func ParseCall(b []byte) (c Call, args xdr.Decoder, err error) {
 	}
 	c.Program, c.Version, c.Procedure = d.Uint32(), d.Uint32(), d.Uint32()
 	c.Flavor, c.Cred = d.Uint32(), d.Opaque(MaxAuth)
-	d.Uint32() // the verifier, which is empty with these flavors
+	d.Uint32() // skip the verifier, which AUTH_NONE and AUTH_SYS do not use
 	d.Opaque(MaxAuth)
 	return c, d, d.Err()
 }
@@ -38,7 +39,7 @@ func (c *Call) Append(b []byte) []byte {
 	return xdr.AppendOpaque(xdr.AppendUint32(b, AuthNone), "")
 }
 
-// Sys is the credentials of AUTH_SYS: who the client says that its user is.
+// Sys holds AUTH_SYS credentials. The client asserts them, and the protocol does not verify them.
 type Sys struct {
 	Stamp   uint32
 	Machine string

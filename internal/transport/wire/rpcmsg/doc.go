@@ -1,12 +1,10 @@
-// Package rpcmsg is the messages of ONC RPC version 2 (RFC 5531): calls, replies, the
-// credentials of AUTH_SYS, and the marks by which a stream is cut into records.
-//
-// It owns: struct rpc_msg and what stands in it. It must not know programs or connections.
+// Package rpcmsg encodes and decodes the messages of ONC RPC version 2 (RFC 5531): call and reply headers,
+// AUTH_SYS credentials, and the record marks that frame messages on a stream.
 package rpcmsg
 
 import "errors"
 
-// ErrVersion is a call of another version of RPC than 2.
+// ErrVersion reports a call whose RPC version is not 2.
 var ErrVersion = errors.New("not version 2 of RPC")
 
 // The flavors of authentication.
@@ -15,26 +13,26 @@ const (
 	AuthSys  uint32 = 1
 )
 
-// MaxAuth is the most bytes of credentials.
+// MaxAuth is the maximum size of credentials or a verifier, in bytes.
 const MaxAuth = 400
 
-// AcceptStat says how a call that was accepted ended.
+// AcceptStat is accept_stat, the outcome of an accepted call.
 type AcceptStat uint32
 
-// The states of accepted calls.
+// Values of accept_stat.
 const (
 	Success      AcceptStat = 0
-	ProgUnavail  AcceptStat = 1 // there is no such program
-	ProgMismatch AcceptStat = 2 // nor this version of it
-	ProcUnavail  AcceptStat = 3 // nor this procedure
+	ProgUnavail  AcceptStat = 1 // unknown program
+	ProgMismatch AcceptStat = 2 // unsupported program version
+	ProcUnavail  AcceptStat = 3 // unknown procedure
 	GarbageArgs  AcceptStat = 4
 	SystemErr    AcceptStat = 5
 )
 
-// AuthStat says why credentials were refused.
+// AuthStat is auth_stat, the reason for rejecting credentials.
 type AuthStat uint32
 
-// The states of credentials.
+// Values of auth_stat and reject_stat.
 const (
 	AuthBadCred  AuthStat = 1 // malformed
 	AuthTooWeak  AuthStat = 5
@@ -42,7 +40,7 @@ const (
 	rpcMismatch           = 0 // reject_stat RPC_MISMATCH
 )
 
-// The types and states of messages.
+// Values of msg_type and reply_stat, and the RPC version.
 const (
 	typeCall  = 0
 	typeReply = 1

@@ -10,32 +10,31 @@ func appendReply(b []byte, xid, state uint32) []byte {
 	return xdr.AppendUint32(xdr.AppendUint32(xdr.AppendUint32(b, xid), typeReply), state)
 }
 
-// AppendAccepted appends a reply to a call that was accepted. The results follow Success, and
-// nothing the others.
+// AppendAccepted appends the header of an accepted reply. For Success, the caller then appends the results.
 func AppendAccepted(b []byte, xid uint32, s AcceptStat) []byte {
 	b = xdr.AppendOpaque(xdr.AppendUint32(appendReply(b, xid, accepted), AuthNone), "")
 	return xdr.AppendUint32(b, uint32(s))
 }
 
-// AppendMismatch appends a reply that says which versions of the program there are.
+// AppendMismatch appends a PROG_MISMATCH reply with the range of supported program versions.
 func AppendMismatch(b []byte, xid, low, high uint32) []byte {
 	return xdr.AppendUint32(xdr.AppendUint32(AppendAccepted(b, xid, ProgMismatch), low), high)
 }
 
-// AppendVersion appends the reply to an ErrVersion.
+// AppendVersion appends an RPC_MISMATCH reply, for a call that failed with ErrVersion.
 func AppendVersion(b []byte, xid uint32) []byte {
 	b = xdr.AppendUint32(appendReply(b, xid, denied), rpcMismatch)
 	return xdr.AppendUint32(xdr.AppendUint32(b, version), version)
 }
 
-// AppendRefused appends a reply that refuses the credentials.
+// AppendRefused appends an AUTH_ERROR reply.
 func AppendRefused(b []byte, xid uint32, why AuthStat) []byte {
 	return xdr.AppendUint32(xdr.AppendUint32(appendReply(b, xid, denied), authRejected), uint32(why))
 }
 
-// ReplyError is why a server did not do what it was called for.
+// ReplyError is a failure that a server reported in a reply header.
 type ReplyError struct {
-	Denied bool // the call; else it was accepted, and failed
+	Denied bool // Stat is a reject_stat; otherwise it is an accept_stat
 	Stat   uint32
 }
 
@@ -60,8 +59,8 @@ func IsReply(b []byte) (xid uint32, ok bool) {
 	return d.Uint32(), d.Uint32() == typeReply
 }
 
-// ParseReply reads a reply; results is what follows. The error is a *ReplyError where the
-// reply is well-formed and says that the call failed.
+// ParseReply decodes a reply header, and returns a decoder for the results. The error is a *ReplyError if a
+// well-formed reply reports a failure.
 func ParseReply(b []byte) (xid uint32, results xdr.Decoder, err error) {
 	d := xdr.NewDecoder(b)
 	xid = d.Uint32()

@@ -9,7 +9,7 @@
 // ordinary one. The body of a Change is one line of JSON. For Add, the content and its CRC-64/NVME
 // follow, and the request has the headers of a PutObject.
 //
-// It owns: these messages and their framing. It must not know how versions are stored or compared.
+// The package defines only these messages and their framing. The S3 door stores the versions.
 package s3import
 
 import (
@@ -30,7 +30,7 @@ const (
 	Header = "X-Strake-Import"
 	// TrailerSize is the length of the CRC behind the content, in bytes.
 	TrailerSize = 8
-	// MaxParts is the most parts of a version.
+	// MaxParts limits the parts of a multipart version.
 	MaxParts = 10_000
 	// maxChange bounds the JSON of a Change, in bytes.
 	maxChange = 256 << 10
@@ -58,7 +58,7 @@ type Version struct {
 	Retagged bool `json:"retagged,omitempty"` // in a Page: its tags are not those that were imported
 }
 
-// Action is what a Change does.
+// Action is the operation of a Change.
 type Action string
 
 // The actions.
@@ -73,11 +73,12 @@ type Change struct {
 	Action  Action  `json:"action"`
 	Source  string  `json:"source"` // names the server that the version is from
 	Version Version `json:"version"`
-	// Overwrite allows replacing and removing what was not imported from Source. It never ends a lock.
+	// Overwrite allows replacing and removing versions that were not imported from Source. It never overrides
+	// retention or a legal hold.
 	Overwrite bool `json:"overwrite,omitempty"`
 
-	// The rest is for Add.
-	After      string  `json:"after,omitempty"`       // id of the key's newest version; "": it must have none
+	// The remaining fields apply only to Add.
+	After      string  `json:"after,omitempty"`       // expected ID of the key's newest version; "" expects no version
 	Parts      []int64 `json:"parts,omitempty"`       // sizes in bytes, of an object that was uploaded in parts
 	OpaqueETag bool    `json:"opaque_etag,omitempty"` // the entity tag is not made of MD5 sums, and is not checked
 	SumKind    string  `json:"sum_kind,omitempty"`    // algorithm of the checksum, as CRC32C; "": it has none
@@ -91,19 +92,19 @@ type Key struct {
 	Versions []Version `json:"versions"`
 }
 
-// Page is a part of a bucket's keys, in the order of their bytes.
+// Page is one page of a bucket's keys, in byte order.
 type Page struct {
 	Keys      []Key `json:"keys"`
 	More      bool  `json:"more,omitempty"`
-	Encrypted bool  `json:"encrypted,omitempty"` // the bucket's volume is
+	Encrypted bool  `json:"encrypted,omitempty"` // the bucket's volume is encrypted
 	State     State `json:"state"`
 }
 
-// State is what a bucket remembers of its import.
+// State is the progress of an import, which is stored with the bucket.
 type State struct {
-	Created  time.Time         `json:"created,omitzero"`   // becomes the bucket's date, if that is later
-	Copying  bool              `json:"copying,omitempty"`  // the bucket's lifecycle waits
-	Settings map[string]string `json:"settings,omitempty"` // the client's notes on the settings that it has put
+	Created  time.Time         `json:"created,omitzero"`   // replaces a later creation date of the bucket
+	Copying  bool              `json:"copying,omitempty"`  // lifecycle rules are suspended
+	Settings map[string]string `json:"settings,omitempty"` // the client's record of the bucket settings that it has applied
 }
 
 // Encode returns the beginning of the body and the value of Header.
@@ -131,7 +132,7 @@ func ReadChange(body io.Reader, header string) (*Change, error) {
 	}
 	var c Change
 	d := json.NewDecoder(bytes.NewReader(line))
-	d.DisallowUnknownFields() // a later client must not believe that they were stored
+	d.DisallowUnknownFields() // a newer client must not assume that they were stored
 	if err := d.Decode(&c); err != nil {
 		return nil, err
 	}

@@ -14,41 +14,42 @@ import (
 	"strings"
 )
 
-// Bounds of a body in chunks.
+// Limits of an aws-chunked body.
 const (
 	maxChunk   = 1 << 30 // bytes
 	maxTrailer = 16 << 10
 )
 
-// Chunks reads a body that is sent in chunks (Content-Encoding: aws-chunked). Bytes come out
-// before the signature of their chunk was checked: who reads them must not use them for
-// good before io.EOF.
+// Chunks decodes a body with Content-Encoding: aws-chunked. Each chunk's signature covers the previous one, so
+// chunks cannot be dropped or reordered. Read returns data before its signature has been verified: the caller
+// must not commit any of it until Read returns io.EOF.
 type Chunks struct {
-	in     *bufio.Reader
-	s      *Signature // nil: chunks are not signed
-	prev   string     // signature before the one that comes next
-	want   string     // signature of the present chunk
-	hash   hash.Hash  // of the present chunk
-	left   int64      // of the present chunk
-	opened bool       // a chunk was begun
-	end    error
-	lines  []byte // of the trailer, as they are signed
-	wants  bool   // a trailer follows
+	in         *bufio.Reader
+	s          *Signature // nil: chunks are not signed
+	prev       string     // the previous signature in the chain
+	want       string     // the signature that the current chunk claims
+	hash       hash.Hash  // SHA-256 of the current chunk so far
+	left       int64      // unread bytes of the current chunk
+	opened     bool       // the first chunk header has been read
+	end        error
+	lines      []byte // the trailer in canonical form
+	hasTrailer bool
 
-	// Trailer has the headers after the body; complete at io.EOF.
+	// Trailer holds the trailing headers. It is complete once Read has returned io.EOF.
 	Trailer http.Header
 }
 
-// Body reads the body as Payload says it is sent; nil where it is sent as it is.
+// Body returns a decoder for body, or nil if s.Payload is not a chunked encoding. For signed chunks, call
+// Verify first.
 func (s *Signature) Body(body io.Reader) *Chunks {
 	c := new(Chunks)
 	switch s.Payload {
 	case SignedChunks:
 		c.s, c.prev = s, s.signature
 	case SignedChunksWithTrailer:
-		c.s, c.prev, c.wants = s, s.signature, true
+		c.s, c.prev, c.hasTrailer = s, s.signature, true
 	case UnsignedChunksWithTrailer:
-		c.wants = true
+		c.hasTrailer = true
 	default:
 		return nil
 	}
@@ -78,17 +79,17 @@ func (c *Chunks) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// next ends the present chunk and begins the one after it. io.EOF after the last.
+// next verifies the current chunk and reads the next chunk header. It returns io.EOF after the final chunk.
 func (c *Chunks) next() error {
 	if c.opened {
-		if err := c.blank(); err != nil {
+		if err := c.readChunkEnd(); err != nil {
 			return err
 		}
-		if err := c.check(); err != nil {
+		if err := c.verifyChunk(); err != nil {
 			return err
 		}
 	}
-	line, err := c.line(1 << 10)
+	line, err := c.readLine(1 << 10)
 	if err != nil {
 		return err
 	}
@@ -107,14 +108,14 @@ func (c *Chunks) next() error {
 	if c.left > 0 {
 		return nil
 	}
-	if err := c.check(); err != nil {
+	if err := c.verifyChunk(); err != nil {
 		return err
 	}
-	return c.trail()
+	return c.readTrailer()
 }
 
-// check compares the signature of the present chunk.
-func (c *Chunks) check() error {
+// verifyChunk verifies the signature of the current chunk, if chunks are signed.
+func (c *Chunks) verifyChunk() error {
 	if c.s == nil {
 		return nil
 	}
@@ -126,15 +127,15 @@ func (c *Chunks) check() error {
 	return nil
 }
 
-// trail reads the headers after the last chunk, up to an empty line or the end. Where they are
-// signed, the grammar of AWS and MinIO's clients have an empty line before the signature, and
-// other clients have none.
-func (c *Chunks) trail() error {
-	signature, apart := "", c.s == nil || !c.wants
+// readTrailer reads and verifies the trailing headers, up to an empty line or the end of the body, and returns
+// io.EOF on success. A signed trailer may have one empty line before its signature: AWS's grammar and MinIO's
+// clients have it, and other clients do not.
+func (c *Chunks) readTrailer() error {
+	signature, blankEnds := "", c.s == nil || !c.hasTrailer
 	for {
-		line, err := c.line(maxTrailer)
-		if err == nil && line == "" && signature == "" && !apart {
-			apart = true
+		line, err := c.readLine(maxTrailer)
+		if err == nil && line == "" && signature == "" && !blankEnds {
+			blankEnds = true
 			continue
 		}
 		if errors.Is(err, io.ErrUnexpectedEOF) && line == "" || err == nil && line == "" {
@@ -146,7 +147,7 @@ func (c *Chunks) trail() error {
 		name, value, ok := strings.Cut(line, ":")
 		name, value = strings.ToLower(strings.TrimSpace(name)), strings.TrimSpace(value)
 		switch {
-		case !ok || !c.wants:
+		case !ok || !c.hasTrailer:
 			return refuse("MalformedTrailerError", "The trailer after the body is not understood: %q", line)
 		case name == "x-amz-trailer-signature":
 			signature = value
@@ -158,7 +159,7 @@ func (c *Chunks) trail() error {
 			}
 		}
 	}
-	if c.s != nil && c.wants {
+	if c.s != nil && c.hasTrailer {
 		if got := c.s.sign("AWS4-HMAC-SHA256-TRAILER", c.prev, hashed(c.lines)); !hmac.Equal([]byte(got), []byte(signature)) {
 			return refuse("SignatureDoesNotMatch", "The signature of the trailer after the body does not match.")
 		}
@@ -166,22 +167,22 @@ func (c *Chunks) trail() error {
 	return io.EOF
 }
 
-// blank reads the end of a chunk's line.
-func (c *Chunks) blank() error {
-	line, err := c.line(2)
+// readChunkEnd consumes the CRLF that follows a chunk's data.
+func (c *Chunks) readChunkEnd() error {
+	line, err := c.readLine(2)
 	if err == nil && line != "" {
 		err = refuse("IncompleteBody", "A chunk of the body is longer than it says")
 	}
 	return err
 }
 
-// line reads up to a line feed. io.ErrUnexpectedEOF where there is none.
-func (c *Chunks) line(most int) (string, error) {
+// readLine reads a line of up to limit bytes. It returns io.ErrUnexpectedEOF if the line feed is missing.
+func (c *Chunks) readLine(limit int) (string, error) {
 	var b []byte
 	for {
 		part, err := c.in.ReadSlice('\n')
 		b = append(b, part...)
-		if len(b) > most+2 {
+		if len(b) > limit+2 {
 			return "", refuse("IncompleteBody", "A line between the chunks of the body is too long")
 		}
 		switch {

@@ -17,10 +17,10 @@ import (
 	"unicode"
 )
 
-// Algorithm is the one that there is.
+// Algorithm is the only supported version 4 signing algorithm.
 const Algorithm = "AWS4-HMAC-SHA256"
 
-// Values of the header X-Amz-Content-Sha256 that are no hash.
+// Special values that X-Amz-Content-Sha256 can have in place of a hash.
 const (
 	UnsignedPayload           = "UNSIGNED-PAYLOAD"
 	SignedChunks              = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"
@@ -33,11 +33,11 @@ const (
 	dayForm  = "20060102"
 	// MaxSkew is how far the clocks of a client and a server may be apart.
 	MaxSkew = 15 * time.Minute
-	// MaxExpires is the longest that a presigned URL holds.
+	// MaxExpires is the maximum lifetime of a version 4 presigned URL.
 	MaxExpires = 7 * 24 * time.Hour
 )
 
-// Error is why a signature is refused, with the code that S3 has for it.
+// Error is an authentication failure with its S3 error code.
 type Error struct {
 	Code    string
 	Message string
@@ -50,47 +50,47 @@ func refuse(code, format string, args ...any) error {
 	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// Signature is what a request says of how it was signed. Nothing of it is true before
-// Verify has said so.
+// Signature holds a request's authentication parameters. They are untrusted until Verify has succeeded.
 type Signature struct {
 	AccessKey string
 	Token     string        // of temporary credentials
-	Time      time.Time     // of the signature; of old URLs, when they end
+	Time      time.Time     // signing time; for version 2, the expiry time
 	Expires   time.Duration // of a presigned URL; 0: signed in headers
 	Presigned bool
-	// Payload is the hash of the body as hexadecimal digits, or one of the constants. It is
-	// empty where the service is not S3: then who reads the body sets it.
+	// Payload is the hexadecimal SHA-256 of the body, or a special value such as UnsignedPayload. STS requests
+	// may omit it, and the caller must then set it before Verify.
 	Payload string
-	// Bucket is set by who verifies, where it is in the host's name: the old URLs sign it.
+	// Bucket must be set before Verify for a virtual-hosted request, because version 2 signs the bucket name.
 	Bucket string
-	// Keys is set by who verifies many requests; nil: each derives its signing key.
+	// Keys is an optional cache of signing keys, which the caller sets before Verify.
 	Keys *Keys
 
-	old                  bool // signature version 2
+	v2                   bool // signature version 2
 	day, region, service string
-	headers              []string // that are signed, in lower case
+	headers              []string // names of the signed headers, in lower case
 	signature            string
 	key                  *signingKey // set by Verify
 	stamp                string      // Time in dateForm; set by Verify
 }
 
-// Parse reads the signature of a request; nil where it has none.
+// Parse extracts the signature of r without verifying it. It returns nil for an anonymous request.
 func Parse(r *http.Request) (*Signature, error) {
 	q := r.URL.Query()
 	auth := r.Header.Get("Authorization")
 	switch {
 	case q.Has("X-Amz-Algorithm") && auth != "":
-		return nil, refuse("InvalidArgument", "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter or the Authorization header should be specified")
+		return nil, refuse("InvalidArgument", "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, "+
+			"Signature query string parameter or the Authorization header should be specified")
 	case q.Has("X-Amz-Algorithm"):
 		return parseQuery(r, q)
 	case strings.HasPrefix(auth, Algorithm):
 		return parseHeader(r, auth)
 	case auth == "" && q.Has("Signature") && q.Has("AWSAccessKeyId"):
-		return parseOld(r, q)
+		return parseV2(r, q)
 	case auth != "":
 		return nil, refuse("InvalidRequest", "The authorization mechanism you have provided is not supported. Please use %s.", Algorithm)
 	}
-	return nil, nil //nolint:nilnil // nobody signed
+	return nil, nil //nolint:nilnil // an anonymous request
 }
 
 func parseHeader(r *http.Request, auth string) (*Signature, error) {
@@ -109,7 +109,7 @@ func parseHeader(r *http.Request, auth string) (*Signature, error) {
 	if credential == "" || headers == "" || s.signature == "" {
 		return nil, refuse("AuthorizationHeaderMalformed", "The authorization header is malformed; it needs Credential, SignedHeaders and Signature.")
 	}
-	if err := s.scope(credential, "AuthorizationHeaderMalformed"); err != nil {
+	if err := s.parseCredential(credential, "AuthorizationHeaderMalformed"); err != nil {
 		return nil, err
 	}
 	s.headers = strings.Split(strings.ToLower(headers), ";")
@@ -134,10 +134,11 @@ func parseQuery(r *http.Request, q url.Values) (*Signature, error) {
 	}
 	for _, name := range []string{"X-Amz-Credential", "X-Amz-Signature", "X-Amz-Date", "X-Amz-SignedHeaders", "X-Amz-Expires"} {
 		if q.Get(name) == "" {
-			return nil, refuse(bad, "Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential, X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters.")
+			return nil, refuse(bad, "Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential, "+
+				"X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters.")
 		}
 	}
-	if err := s.scope(q.Get("X-Amz-Credential"), bad); err != nil {
+	if err := s.parseCredential(q.Get("X-Amz-Credential"), bad); err != nil {
 		return nil, err
 	}
 	var err error
@@ -161,8 +162,8 @@ func parseQuery(r *http.Request, q url.Values) (*Signature, error) {
 	return s, nil
 }
 
-// scope reads KEY/DAY/REGION/SERVICE/aws4_request. A key's id may have slashes.
-func (s *Signature) scope(credential, code string) error {
+// parseCredential parses KEY/DAY/REGION/SERVICE/aws4_request. The access key ID may contain slashes.
+func (s *Signature) parseCredential(credential, code string) error {
 	parts := strings.Split(credential, "/")
 	n := len(parts)
 	if n < 5 || parts[n-1] != "aws4_request" {
@@ -179,23 +180,25 @@ func (s *Signature) scope(credential, code string) error {
 	return nil
 }
 
-// Verify checks the signature with the secret of its access key, and the time. The payload's
-// hash is part of what is signed; that the body has it is for the reader of the body to see.
+// Verify checks the signature against the access key's secret, and the request time against now. It does not
+// read the body: the signature covers s.Payload, and the caller must check that the body matches it.
 func (s *Signature) Verify(r *http.Request, secret string, now time.Time) error {
 	var known bool
-	s.key, known = s.Keys.derive(s.AccessKey, keySource{secret, s.day, s.region, s.service}) // also for an old URL, whose body may claim to have signed chunks
-	if s.old {
-		return s.verifyOld(r, secret, now)
+	// Version 2 needs the key too, because its body may claim to have signed chunks.
+	s.key, known = s.Keys.derive(s.AccessKey, keySource{secret, s.day, s.region, s.service})
+	if s.v2 {
+		return s.verifyV2(r, secret, now)
 	}
 	s.stamp = s.Time.UTC().Format(dateForm)
-	if err := s.inTime(now); err != nil {
+	if err := s.checkTime(now); err != nil {
 		return err
 	}
-	if err := s.coversAll(r); err != nil {
+	if err := s.checkSignedHeaders(r); err != nil {
 		return err
 	}
 	if !s.matches(r, byName) && !s.matches(r, byNameAlone) {
-		return refuse("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
+		return refuse("SignatureDoesNotMatch",
+			"The request signature we calculated does not match the signature you provided. Check your key and signing method.")
 	}
 	if !known {
 		s.Keys.keep(s.AccessKey, s.key)
@@ -203,13 +206,13 @@ func (s *Signature) Verify(r *http.Request, secret string, now time.Time) error 
 	return nil
 }
 
-// matches compares the signature with that of a request whose parameters are in an order.
+// matches reports whether the signature is valid when the query parameters are sorted by order.
 func (s *Signature) matches(r *http.Request, order func(a, b string) int) bool {
 	want := s.sign(Algorithm, hashed(s.appendCanonical(make([]byte, 0, 512), r, order)))
 	return hmac.Equal([]byte(want), []byte(s.signature))
 }
 
-func (s *Signature) inTime(now time.Time) error {
+func (s *Signature) checkTime(now time.Time) error {
 	if day, _, _ := strings.Cut(s.stamp, "T"); day != s.day {
 		return refuse("SignatureDoesNotMatch", "The day of the credential is not that of the request.")
 	}
@@ -228,19 +231,19 @@ func (s *Signature) inTime(now time.Time) error {
 	return nil
 }
 
-// coversAll refuses requests with headers that anybody could have added.
-func (s *Signature) coversAll(r *http.Request) error {
-	const own = "x-amz-"
+// checkSignedHeaders requires Host and the x-amz-* headers to be signed, so that no third party can add one.
+func (s *Signature) checkSignedHeaders(r *http.Request) error {
+	const prefix = "x-amz-"
 	if !slices.Contains(s.headers, "host") {
 		return refuse("AccessDenied", "There were headers present in the request which were not signed: host")
 	}
 	for name := range r.Header {
-		if len(name) < len(own) || !strings.EqualFold(name[:len(own)], own) {
+		if len(name) < len(prefix) || !strings.EqualFold(name[:len(prefix)], prefix) {
 			continue
 		}
 		low := strings.ToLower(name)
-		spare := s.Presigned && low == "x-amz-content-sha256"
-		if !slices.Contains(s.headers, low) && !spare {
+		exempt := s.Presigned && low == "x-amz-content-sha256"
+		if !slices.Contains(s.headers, low) && !exempt {
 			return refuse("AccessDenied", "There were headers present in the request which were not signed: %s", low)
 		}
 	}
@@ -280,15 +283,14 @@ func (s *Signature) canonicalQuery(raw string, order func(a, b string) int) stri
 	return strings.Join(pairs, "&")
 }
 
-// byName orders parameters, each NAME or NAME=VALUE, by name and then by value. As whole texts, v2=1 would
-// come before v=1.
+// byName orders NAME=VALUE pairs by name and then value. Comparing whole strings would put v2=1 before v=1.
 func byName(a, b string) int {
 	aName, aValue, _ := strings.Cut(a, "=")
 	bName, bValue, _ := strings.Cut(b, "=")
 	return cmp.Or(strings.Compare(aName, bName), strings.Compare(aValue, bValue))
 }
 
-// byNameAlone is the order of MinIO's clients, which leave the values of a repeated parameter as they send them.
+// byNameAlone is the order of MinIO's clients, which do not sort the values of a repeated parameter.
 func byNameAlone(a, b string) int {
 	aName, _, _ := strings.Cut(a, "=")
 	bName, _, _ := strings.Cut(b, "=")
@@ -328,33 +330,33 @@ func headerValue(r *http.Request, name string) string {
 	return strings.Join(clean, ",")
 }
 
-// sign makes a signature of what some hashes stand for.
+// sign builds the string to sign from the algorithm, time, credential scope and rest, and returns its
+// signature.
 func (s *Signature) sign(kind string, rest ...string) string {
-	return s.key.sign(appendAll(make([]byte, 0, 160), kind, "\n", s.stamp, "\n", s.day, "/", s.region, "/", s.service, "/aws4_request\n", strings.Join(rest, "\n")))
+	text := appendAll(make([]byte, 0, 160), kind, "\n", s.stamp, "\n", s.day, "/", s.region, "/", s.service, "/aws4_request\n")
+	return s.key.sign(appendAll(text, strings.Join(rest, "\n")))
 }
 
-// PolicySignature is the signature of the policy of a browser's form: of its text as
-// Base64. credential is the form's x-amz-credential.
+// PolicySignature returns the signature of a POST form's Base64 policy. credential is its x-amz-credential.
 func PolicySignature(secret, credential, policy string) (string, error) {
 	var s Signature
-	if err := s.scope(credential, "AuthorizationHeaderMalformed"); err != nil {
+	if err := s.parseCredential(credential, "AuthorizationHeaderMalformed"); err != nil {
 		return "", err
 	}
 	return hex.EncodeToString(mac(deriveKey(secret, s.day, s.region, s.service), policy)), nil
 }
 
-// OldPolicySignature is the signature that forms had before version 4, and that libraries
-// still make: HMAC-SHA-1 of the policy's text as Base64.
+// OldPolicySignature returns the version 2 signature, a Base64 HMAC-SHA1, of a POST policy or string to sign.
 func OldPolicySignature(secret, policy string) string {
 	h := hmac.New(sha1.New, []byte(secret))
 	h.Write([]byte(policy))
 	return base64.StdEncoding.EncodeToString(h.Sum(nil))
 }
 
-// KeyOf is the access key of a credential such as KEY/DAY/REGION/SERVICE/aws4_request.
+// KeyOf returns the access key ID in a credential of the form KEY/DAY/REGION/SERVICE/aws4_request.
 func KeyOf(credential string) (string, error) {
 	var s Signature
-	err := s.scope(credential, "AuthorizationHeaderMalformed")
+	err := s.parseCredential(credential, "AuthorizationHeaderMalformed")
 	return s.AccessKey, err
 }
 
@@ -374,8 +376,8 @@ func hashed(b []byte) string {
 	return hex.EncodeToString(h[:])
 }
 
-// Escape is the URI encoding of the canonical forms: everything but letters, digits and
-// -._~ as % and two digits; with slashes, / stays.
+// Escape implements the specification's UriEncode: it percent-encodes all bytes except letters, digits and
+// "-._~". If slashes is set, it also preserves "/".
 func Escape(s string, slashes bool) string {
 	const digits = "0123456789ABCDEF"
 	var b strings.Builder

@@ -1,8 +1,5 @@
-// Package xdr writes and reads External Data Representation (RFC 4506), of which ONC RPC
-// and its programs are made.
-//
-// It owns: numbers, opaque data and strings, with their padding. It must not know any
-// program's messages.
+// Package xdr encodes and decodes the primitive types of External Data Representation (RFC 4506), which ONC RPC
+// uses. Values are big-endian and padded to a multiple of four bytes.
 package xdr
 
 import (
@@ -11,12 +8,12 @@ import (
 	"fmt"
 )
 
-// ErrFormat is why bytes are not what they should be.
+// ErrFormat is wrapped by every decoding error.
 var ErrFormat = errors.New("malformed XDR")
 
 var order = binary.BigEndian
 
-// padding is how many zero bytes follow n bytes of data.
+// padding returns the number of zero bytes that follow n bytes of data.
 func padding(n int) int { return -n & 3 }
 
 // AppendBool appends a bool.
@@ -33,7 +30,7 @@ func AppendUint32(b []byte, v uint32) []byte { return order.AppendUint32(b, v) }
 // AppendUint64 appends an unsigned hyper.
 func AppendUint64(b []byte, v uint64) []byte { return order.AppendUint64(b, v) }
 
-// AppendFixed appends opaque data of a length that both sides know.
+// AppendFixed appends fixed-length opaque data and its padding.
 func AppendFixed[T string | []byte](b []byte, v T) []byte {
 	b = append(b, v...)
 	return append(b, 0, 0, 0)[:len(b)+padding(len(v))]
@@ -44,20 +41,20 @@ func AppendOpaque[T string | []byte](b []byte, v T) []byte {
 	return AppendFixed(order.AppendUint32(b, uint32(len(v))), v)
 }
 
-// Decoder reads a message. After an error every method returns zero values, so that it is
-// enough to ask for Err at the end. The zero Decoder is an empty message.
+// Decoder decodes a message. Errors are sticky: after the first, every method returns zero values, so one check
+// of Err at the end is enough. The zero Decoder holds an empty message.
 type Decoder struct {
 	b   []byte
 	err error
 }
 
-// NewDecoder reads b, of which what is opaque remains a part.
+// NewDecoder returns a Decoder for b. Decoded opaque data aliases b.
 func NewDecoder(b []byte) Decoder { return Decoder{b: b} }
 
-// Err is ErrFormat where the message was not what was asked for.
+// Err returns the first decoding error, or nil.
 func (d *Decoder) Err() error { return d.err }
 
-// End is Err, or ErrFormat where something is left.
+// End is like Err, but also fails if unread bytes remain.
 func (d *Decoder) End() error {
 	if d.err == nil && len(d.b) > 0 {
 		d.Fail("%d bytes too many", len(d.b))
@@ -65,10 +62,10 @@ func (d *Decoder) End() error {
 	return d.err
 }
 
-// Rest is what has not been read yet.
+// Rest returns the unread bytes without consuming them.
 func (d *Decoder) Rest() []byte { return d.b }
 
-// Fail makes the message malformed, for values that are none.
+// Fail records an error, unless there is one already, and discards the input. Use it to reject invalid values.
 func (d *Decoder) Fail(format string, args ...any) {
 	if d.err == nil {
 		d.err = fmt.Errorf("%w: %s", ErrFormat, fmt.Sprintf(format, args...))
@@ -111,8 +108,8 @@ func (d *Decoder) Bool() bool {
 	return v == 1
 }
 
-// Fixed reads opaque data of n bytes. It stays a part of the message. What the padding has is
-// not looked at: there are clients that leave something in it.
+// Fixed reads n bytes of opaque data. The result aliases the message. The padding is not checked, because some
+// clients do not zero it.
 func (d *Decoder) Fixed(n int) []byte {
 	b := d.take(n)
 	d.take(padding(n))
@@ -122,15 +119,15 @@ func (d *Decoder) Fixed(n int) []byte {
 	return b
 }
 
-// Opaque reads opaque data of at most so many bytes. It stays a part of the message.
-func (d *Decoder) Opaque(most int) []byte {
+// Opaque reads variable-length opaque data of at most limit bytes. The result aliases the message.
+func (d *Decoder) Opaque(limit int) []byte {
 	n := d.Uint32()
-	if uint64(n) > uint64(most) {
-		d.Fail("%d bytes where there are %d at most", n, most)
+	if uint64(n) > uint64(limit) {
+		d.Fail("%d bytes where there are %d at most", n, limit)
 		return nil
 	}
 	return d.Fixed(int(n))
 }
 
-// String reads a string of at most so many bytes.
-func (d *Decoder) String(most int) string { return string(d.Opaque(most)) }
+// String reads a string of at most limit bytes.
+func (d *Decoder) String(limit int) string { return string(d.Opaque(limit)) }

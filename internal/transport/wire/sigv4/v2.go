@@ -11,27 +11,26 @@ import (
 	"time"
 )
 
-// oldSigned are the query parameters that signature version 2 covers, besides those that begin
-// with x-amz-.
-func oldSigned() []string {
+// v2SignedParams returns the query parameters that Signature Version 2 covers, besides x-amz-*.
+func v2SignedParams() []string {
 	return []string{
 		"acl", "cors", "delete", "lifecycle", "location", "logging", "notification", "object-lock", "partNumber", "policy", "requestPayment",
-		"response-cache-control", "response-content-disposition", "response-content-encoding", "response-content-language", "response-content-type", "response-expires",
+		"response-cache-control", "response-content-disposition", "response-content-encoding", "response-content-language",
+		"response-content-type", "response-expires",
 		"tagging", "uploadId", "uploads", "versionId", "versioning", "versions", "website",
 	}
 }
 
-// parseOld reads a presigned URL of signature version 2: libraries make them still, if nobody
-// tells them otherwise (Amazon S3 API Reference, "Query string request authentication
-// alternative").
-func parseOld(r *http.Request, q url.Values) (*Signature, error) {
+// parseV2 parses a URL presigned with Signature Version 2, which some libraries still use by default (Amazon S3
+// API Reference, "Query string request authentication alternative").
+func parseV2(r *http.Request, q url.Values) (*Signature, error) {
 	end, err := strconv.ParseInt(q.Get("Expires"), 10, 64)
 	if err != nil {
 		return nil, refuse("AccessDenied", "Invalid date (should be seconds since epoch): %q", q.Get("Expires"))
 	}
 	s := &Signature{
 		AccessKey: q.Get("AWSAccessKeyId"), Token: q.Get("x-amz-security-token"), Time: time.Unix(end, 0), Presigned: true, Payload: UnsignedPayload,
-		old: true, signature: q.Get("Signature"),
+		v2: true, signature: q.Get("Signature"),
 	}
 	if p := r.Header.Get("X-Amz-Content-Sha256"); p != "" {
 		s.Payload = p
@@ -39,32 +38,33 @@ func parseOld(r *http.Request, q url.Values) (*Signature, error) {
 	return s, nil
 }
 
-// Version is how the request is signed, as conditions of policies name it.
+// Version returns the value of the policy condition key s3:signatureversion.
 func (s *Signature) Version() string {
-	if s.old {
+	if s.v2 {
 		return "AWS"
 	}
 	return Algorithm
 }
 
-// verifyOld is Verify for them.
-func (s *Signature) verifyOld(r *http.Request, secret string, now time.Time) error {
+// verifyV2 implements Verify for Signature Version 2.
+func (s *Signature) verifyV2(r *http.Request, secret string, now time.Time) error {
 	if now.After(s.Time) {
 		return refuse("AccessDenied", "Request has expired")
 	}
-	text, err := s.canonicalOld(r)
+	text, err := s.stringToSignV2(r)
 	if err != nil {
 		return err
 	}
 	if !hmac.Equal([]byte(OldPolicySignature(secret, text)), []byte(s.signature)) {
-		return refuse("SignatureDoesNotMatch", "The request signature we calculated does not match the signature you provided. Check your key and signing method.")
+		return refuse("SignatureDoesNotMatch",
+			"The request signature we calculated does not match the signature you provided. Check your key and signing method.")
 	}
 	return nil
 }
 
-// canonicalOld is the text that is signed. Parameters that it does not cover are refused: they
-// could make another request of the URL.
-func (s *Signature) canonicalOld(r *http.Request) (string, error) {
+// stringToSignV2 returns the string to sign. It refuses query parameters that the signature does not cover,
+// because adding one could turn the URL into a different operation.
+func (s *Signature) stringToSignV2(r *http.Request) (string, error) {
 	amz, query := map[string]string{}, []string{}
 	for name := range r.Header {
 		if low := strings.ToLower(name); strings.HasPrefix(low, "x-amz-") {
@@ -77,7 +77,7 @@ func (s *Signature) canonicalOld(r *http.Request) (string, error) {
 		case slices.Contains([]string{"AWSAccessKeyId", "Signature", "Expires", "content-type", "content-md5"}, name):
 		case strings.HasPrefix(name, "x-amz-"):
 			amz[name] = values[0]
-		case !slices.Contains(oldSigned(), name):
+		case !slices.Contains(v2SignedParams(), name):
 			return "", refuse("AccessDenied", "There were query parameters present in the request which were not signed: %s", name)
 		case values[0] == "":
 			query = append(query, name)

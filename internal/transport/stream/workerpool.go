@@ -5,12 +5,11 @@ import (
 	"sync/atomic"
 )
 
-// maxIdle is how many goroutines of a Crew wait for the next request.
+// maxIdle limits the idle goroutines that a WorkerPool keeps.
 const maxIdle = 64
 
-// Crew runs requests, each on a goroutine of its own. One that has run a request runs others:
-// its stack is as large as they need, and growing it takes a good part of the time of a short
-// one. Safe for concurrent use.
+// Crew runs functions concurrently on reusable goroutines. Reuse saves growing a new stack, which is a large
+// part of the cost of a short request. The pool does not limit concurrency. It is safe for concurrent use.
 type Crew struct {
 	work chan func()
 	idle atomic.Int32
@@ -18,10 +17,10 @@ type Crew struct {
 	once sync.Once
 }
 
-// NewCrew makes a crew. End ends it.
+// NewCrew returns an empty pool. Call Close to release its goroutines.
 func NewCrew() *Crew { return &Crew{work: make(chan func())} }
 
-// Do starts f. It must not come after End.
+// Do runs f on an idle goroutine, or on a new one. It never blocks, and must not be called after Close.
 func (c *Crew) Do(f func()) {
 	select {
 	case c.work <- f:
@@ -42,7 +41,7 @@ func (c *Crew) run(f func()) {
 	}
 }
 
-// End waits until everything that was started has ended.
+// End stops the idle goroutines and waits for all running functions.
 func (c *Crew) End() {
 	c.once.Do(func() { close(c.work) })
 	c.all.Wait()

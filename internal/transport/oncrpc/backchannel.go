@@ -12,7 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// Back makes calls to a client over a connection that the client has opened (RFC 8167). Safe for concurrent use.
+// Back is a connection's backchannel: it sends calls to the client that opened the connection (RFC 8167). It is
+// safe for concurrent use.
 type Back struct {
 	conn   *conn
 	closed chan struct{}
@@ -25,8 +26,9 @@ type Back struct {
 // Closed reports whether the connection has ended.
 func (b *Back) Closed() bool { return chans.IsClosed(b.closed) }
 
-// Call calls a procedure once, and chooses c.XID. Errors: a *rpcmsg.ReplyError, xdr.ErrFormat, fsapi.Closed if the
-// connection ends, fsapi.TimedOut if ctx does. The client may still get the call after that.
+// Call sends a call with a new XID, without retransmitting, and waits for the reply. It returns a
+// *rpcmsg.ReplyError, xdr.ErrFormat, fsapi.Closed if the connection ends, or fsapi.TimedOut if ctx is done. The
+// client may still receive a call that has timed out.
 func (b *Back) Call(ctx context.Context, c rpcmsg.Call, args []byte) (xdr.Decoder, error) {
 	reply := make(chan []byte, 1)
 	b.mu.Lock()
@@ -42,7 +44,7 @@ func (b *Back) Call(ctx context.Context, c rpcmsg.Call, args []byte) (xdr.Decode
 		defer b.mu.Unlock()
 		delete(b.waiting, c.XID)
 	}()
-	// The caller must not wait behind replies to a dead client. The write ends by its own deadline.
+	// Send in the background, as replies to a dead client may block the socket. The write has its own deadline.
 	call, failed := append(c.Append(make([]byte, rpcmsg.MarkSize)), args...), make(chan error, 1)
 	go func() {
 		if err := b.conn.send(call); err != nil {
@@ -62,7 +64,7 @@ func (b *Back) Call(ctx context.Context, c rpcmsg.Call, args []byte) (xdr.Decode
 	}
 }
 
-// deliver passes a copy of a reply to its caller, if that still waits.
+// deliver passes a copy of a reply to the waiting Call, if any. A reply before the first call is an error.
 func (b *Back) deliver(xid uint32, message []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
