@@ -97,7 +97,7 @@ func TestLinksNoServerAndNoOtherModule(t *testing.T) {
 	must(t, err)
 	got := strings.Fields(strings.ReplaceAll(string(out), "github.com/strakefs/strake/", ""))
 	slices.Sort(got)
-	want := []string{"client", "internal/client", "internal/core/api", "internal/core/clock", "internal/core/fsapi", "internal/core/inert", "internal/core/textfile"}
+	want := []string{"client", "internal/client", "internal/core/api", "internal/core/apiv1", "internal/core/clock", "internal/core/fsapi", "internal/core/inert", "internal/core/textfile"}
 	if !slices.Equal(got, want) {
 		t.Errorf("the package links %q, want %q", got, want)
 	}

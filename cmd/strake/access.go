@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -20,7 +21,7 @@ type accessCmd struct {
 }
 
 func (c *accessCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/access", api.PathReq{Volume: c.Volume, Path: c.Path}, func(w io.Writer, l api.Grants) {
+	return report(g, apiv1.ShowAccess, api.PathReq{Volume: c.Volume, Path: c.Path}, func(w io.Writer, l api.Grants) {
 		var t [][]any
 		for _, one := range l.Grants {
 			t = append(t, []any{string(one.Kind), grantee(&one), one.Access, one.Path, one.Why})
@@ -77,15 +78,15 @@ func confirmEnd(g *globals, list []api.Grant, advice string) error {
 }
 
 // revoke deletes the token, key or user of what, and lists what has ended with it. format has one %s, for the name.
-func (k keepFlag) revoke(g *globals, path string, what api.MadeWithReq, format string) error {
+func (k keepFlag) revoke(g *globals, route apiv1.JSON[api.Revoke, api.Revoked], what api.MadeWithReq, format string) error {
 	name := cmp.Or(what.User, what.Key, what.Token)
 	if !k.Keep && term.IsTerminal(int(os.Stdin.Fd())) {
-		made, _ := client.Call[api.Revoked](g.ctx, g.client(), "GET", api.MadeWithPath, what) // an earlier release has no such route
+		made, _ := client.Invoke(g.ctx, g.client(), apiv1.MadeWith, what) // an earlier release has no such route
 		if err := confirmEnd(g, made.Ended, "--keep would keep them."); err != nil {
 			return err
 		}
 	}
-	done, err := client.Call[api.Revoked](g.ctx, g.client(), "POST", path, api.Revoke{Name: name, Keep: k.Keep})
+	done, err := client.Invoke(g.ctx, g.client(), route, api.Revoke{Name: name, Keep: k.Keep})
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -33,7 +34,7 @@ func (c *accessKeyCreateCmd) Run(g *globals) error {
 			return err
 		}
 	}
-	return report(g, "POST", "/v1/admin/access-keys", req, printSecret)
+	return report(g, apiv1.CreateAccessKey, req, printSecret)
 }
 
 type accessKeyListCmd struct {
@@ -41,7 +42,7 @@ type accessKeyListCmd struct {
 }
 
 func (c *accessKeyListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/access-keys", api.AccessKeysReq{User: c.User}, func(w io.Writer, l api.AccessKeys) { printAccessKeys(w, l.Keys) })
+	return report(g, apiv1.ListAccessKeys, api.AccessKeysReq{User: c.User}, func(w io.Writer, l api.AccessKeys) { printAccessKeys(w, l.Keys) })
 }
 
 func printAccessKeys(w io.Writer, keys []api.AccessKey) {
@@ -74,7 +75,7 @@ type (
 )
 
 func (c *accessKeyRemoveCmd) Run(g *globals) error {
-	return c.revoke(g, "/v1/admin/access-keys/delete", api.MadeWithReq{Key: c.ID}, "deleted access key %s")
+	return c.revoke(g, apiv1.DeleteAccessKey, api.MadeWithReq{Key: c.ID}, "deleted access key %s")
 }
 
 func (c *accessKeyDisableCmd) Run(g *globals) error {
@@ -87,7 +88,7 @@ func (c *accessKeyEnableCmd) Run(g *globals) error {
 
 func (c *accessKeyID) set(g *globals, disabled bool, said string) error {
 	req := api.AccessKeySet{ID: c.ID, Disabled: disabled}
-	done, err := client.Call[api.Revoked](g.ctx, g.client(), "POST", "/v1/admin/access-keys/set", req)
+	done, err := client.Invoke(g.ctx, g.client(), apiv1.SetAccessKey, req)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/textfile"
 )
@@ -37,7 +38,7 @@ func (c *accessPolicySetCmd) Run(g *globals) error {
 		return err
 	}
 	req := api.AccessPolicyPut{Name: c.Name, Text: string(textfile.Decode(text))}
-	stored, err := client.Call[api.AccessPolicyStored](g.ctx, g.client(), "POST", "/v1/admin/access-policies", req)
+	stored, err := client.Invoke(g.ctx, g.client(), apiv1.PutAccessPolicy, req)
 	if err != nil {
 		return err
 	}
@@ -55,7 +56,7 @@ type accessPolicyShowCmd struct {
 }
 
 func (c *accessPolicyShowCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/access-policies/show", api.Named{Name: c.Name}, func(w io.Writer, p api.AccessPolicy) {
+	return report(g, apiv1.ShowAccessPolicy, api.Named{Name: c.Name}, func(w io.Writer, p api.AccessPolicy) {
 		var b bytes.Buffer
 		if json.Indent(&b, []byte(p.Text), "", "  ") == nil {
 			p.Text = b.String()
@@ -67,7 +68,7 @@ func (c *accessPolicyShowCmd) Run(g *globals) error {
 type accessPolicyListCmd struct{}
 
 func (c *accessPolicyListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/access-policies", nil, func(w io.Writer, l api.AccessPolicies) {
+	return report(g, apiv1.ListAccessPolicies, api.Empty{}, func(w io.Writer, l api.AccessPolicies) {
 		var t [][]any
 		for _, p := range l.Policies {
 			t = append(t, []any{p.Name, joined(p.Users), joined(p.Groups), map[bool]string{true: "built in"}[p.Builtin]})
@@ -81,5 +82,5 @@ type accessPolicyRemoveCmd struct {
 }
 
 func (c *accessPolicyRemoveCmd) Run(g *globals) error {
-	return change(g, "/v1/admin/access-policies/delete", api.Named{Name: c.Name}, c.Name, "deleted access policy %s")
+	return change(g, apiv1.DeleteAccessPolicy, api.Named{Name: c.Name}, c.Name, "deleted access policy %s")
 }

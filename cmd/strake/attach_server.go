@@ -28,10 +28,10 @@ import (
 	"github.com/strakefs/strake/internal/cluster/forward"
 	nodes "github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
-	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
@@ -75,7 +75,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 		Server: name, HasFailover: func() bool { return server == "" || len(at.now()) > 1 }, Volume: c.Volume, Dir: c.Dir, Options: c.Options, AllowOther: mayLetIn(os.Getuid()),
 		ServersChanged: at.outdate, Scale: c.limitMemory(),
 		Dial: func(ctx context.Context, readOnly bool) (net.Conn, error) {
-			conn, err := at.Upgrade(client.ForVolume(ctx, c.Volume), mount.SessionPath(readOnly), api.SessionProtocol)
+			conn, err := at.Upgrade(client.ForVolume(ctx, c.Volume), apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 			if fsapi.KindOf(err) == fsapi.Access && !readOnly {
 				err = fsapi.Errorf(fsapi.Access, "this token is read-only: mount with -o ro, or use a token with the role write")
 			}
@@ -87,7 +87,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 			return err
 		}
 		a.Dial = func(ctx context.Context, readOnly bool) (net.Conn, error) {
-			return at.Upgrade(client.ForVolume(ctx, c.Volume), daemon.UserSessionPath(readOnly), api.SessionProtocol)
+			return at.Upgrade(client.ForVolume(ctx, c.Volume), apiv1.UserSessionFor(readOnly).Path, api.SessionProtocol)
 		}
 	}
 	if server == "" {
@@ -170,14 +170,14 @@ func (h *leaderDialer) learn(ctx context.Context, timeout time.Duration) (answer
 		list []string
 		err  error
 	}
-	all, path := h.now(), "/v1/cluster"
+	all, route := h.now(), apiv1.ShowCluster
 	if h.user != "" {
-		path = daemon.UserServersPath
+		route = apiv1.UserMountServers
 	}
 	answers := make(chan answer, len(all))
 	for _, c := range all {
 		go func() {
-			v, err := client.Call[api.Cluster](ctx, c, "GET", path, nil)
+			v, err := client.Invoke(ctx, c, route, api.Empty{})
 			a := answer{err: err}
 			if v.Authority != "" {
 				h.authority.Store(&v.Authority)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -21,7 +22,7 @@ type clientListCmd struct {
 }
 
 func (c *clientListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/paired", api.PairedDevicesReq{User: c.User}, func(w io.Writer, l api.PairedDevices) {
+	return report(g, apiv1.ListPaired, api.PairedDevicesReq{User: c.User}, func(w io.Writer, l api.PairedDevices) {
 		if len(l.Devices) == 0 {
 			fmt.Fprintln(w, "no device is paired: 'strake pair' adds a computer, and 'strake app-password' a phone")
 			return
@@ -45,7 +46,7 @@ type clientRemoveCmd struct {
 }
 
 func (c *clientRemoveCmd) Run(g *globals) error {
-	return report(g, "POST", api.PairedRevokePath, api.PairedRevoke{Name: c.Device, User: c.User, Keep: c.Keep}, func(w io.Writer, d api.PairedDevice) {
+	return report(g, apiv1.RevokePaired, api.PairedRevoke{Name: c.Device, User: c.User, Keep: c.Keep}, func(w io.Writer, d api.PairedDevice) {
 		inert.Fprintf(w, "revoked %s of %s\n", d.Name, d.User)
 		printGrants(w, alsoEnded, d.Ended)
 		inert.Fprintf(w, "an administrator sees what it has changed with: strake audit --user %s\n", d.ID)
@@ -55,7 +56,7 @@ func (c *clientRemoveCmd) Run(g *globals) error {
 type clientMountsCmd struct{}
 
 func (c *clientMountsCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/devices", api.Empty{}, func(w io.Writer, l api.Clients) {
+	return report(g, apiv1.ListClients, api.Empty{}, func(w io.Writer, l api.Clients) {
 		if len(l.Clients) == 0 {
 			fmt.Fprintln(w, "no mounts are connected")
 			return

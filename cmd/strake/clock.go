@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 type clockCmd struct {
@@ -17,7 +18,7 @@ type clockAcceptCmd struct {
 }
 
 func (c *clockAcceptCmd) Run(g *globals) error {
-	return reportConfirmed(g, c.yesFlag, "/v1/admin/clock/accept", api.Empty{}, func(w io.Writer, _ api.Warned) {
+	return reportConfirmed(g, c.yesFlag, apiv1.AcceptClock, api.Empty{}, func(w io.Writer, _ api.Warned) {
 		fmt.Fprintln(w, "the store trusts the server's date")
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/textfile"
@@ -42,7 +43,7 @@ type clusterInitCmd struct {
 }
 
 func (c *clusterInitCmd) Run(g *globals) error {
-	v, err := client.Call[api.Cluster](g.ctx, g.client(), "POST", "/v1/cluster/init", api.ClusterInit{Manual: c.Manual})
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.InitCluster, api.ClusterInit{Manual: c.Manual})
 	if err != nil {
 		return err
 	}
@@ -63,7 +64,7 @@ type clusterInviteCmd struct {
 }
 
 func (c *clusterInviteCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterInvited](g.ctx, g.client(), "POST", "/v1/cluster/invite", api.ClusterInvite{
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.InviteNode, api.ClusterInvite{
 		Lifetime: c.For, Addresses: c.Address, Role: c.Role, Replace: c.Replace, OneCopy: c.OneCopy,
 	})
 	if err != nil {
@@ -96,7 +97,7 @@ func (c *clusterJoinCmd) invite(in io.Reader) (string, error) {
 type clusterStatusCmd struct{ inGroup }
 
 func (c *clusterStatusCmd) Run(g *globals) error {
-	v, err := client.Call[api.Cluster](g.ctx, g.client(), "GET", "/v1/cluster", nil)
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.ShowCluster, api.Empty{})
 	if err == nil {
 		err = g.out.value(v, func(w io.Writer) { printCluster(w, &v) })
 	}
@@ -111,7 +112,7 @@ type clusterFindCmd struct {
 }
 
 func (c *clusterFindCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterFound](g.ctx, g.client(), "POST", "/v1/cluster/find", api.ClusterFind{Addresses: c.Addresses})
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.FindNodes, api.ClusterFind{Addresses: c.Addresses})
 	if err != nil {
 		return err
 	}
@@ -190,7 +191,7 @@ type clusterAutoCmd struct {
 }
 
 func (c *clusterAutoCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterAutomatic](g.ctx, g.client(), "POST", "/v1/cluster/auto", api.ClusterAuto{Names: c.Names, DryRun: c.DryRun})
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.AutomateCluster, api.ClusterAuto{Names: c.Names, DryRun: c.DryRun})
 	if err != nil {
 		return err
 	}
@@ -206,7 +207,7 @@ type clusterOneCopyCmd struct {
 }
 
 func (c *clusterOneCopyCmd) Run(g *globals) error {
-	v, err := postConfirmed[api.ClusterChanged](g, c.yesFlag, "/v1/cluster/one-copy", api.ClusterOneCopy{Choice: c.Choice})
+	v, err := postConfirmed(g, c.yesFlag, apiv1.SetOneCopy, api.ClusterOneCopy{Choice: c.Choice})
 	if err != nil {
 		return err
 	}
@@ -219,7 +220,7 @@ type clusterVotersCmd struct {
 }
 
 func (c *clusterVotersCmd) Run(g *globals) error {
-	v, err := postConfirmed[api.ClusterChanged](g, c.yesFlag, "/v1/cluster/voters", api.ClusterVoters{Names: c.Names})
+	v, err := postConfirmed(g, c.yesFlag, apiv1.SetVoters, api.ClusterVoters{Names: c.Names})
 	if err != nil {
 		return err
 	}
@@ -235,7 +236,7 @@ func (c *clusterLearnersCmd) Run(g *globals) error {
 	if c.None == (len(c.Names) > 0) {
 		return fsapi.Errorf(fsapi.Invalid, "name all nodes that are to be learners, or give --none")
 	}
-	v, err := client.Call[api.ClusterChanged](g.ctx, g.client(), "POST", "/v1/cluster/learners", api.ClusterVoters{Names: c.Names})
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.SetLearners, api.ClusterVoters{Names: c.Names})
 	if err != nil {
 		return err
 	}
@@ -254,7 +255,7 @@ type clusterMoveCmd struct {
 }
 
 func (c *clusterMoveCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterChanged](g.ctx, g.client(), "POST", "/v1/cluster/move", api.Named{Name: c.Name})
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.MoveLeader, api.Named{Name: c.Name})
 	if err != nil {
 		return err
 	}
@@ -267,10 +268,10 @@ type clusterLeaveCmd struct {
 }
 
 func (c *clusterLeaveCmd) Run(g *globals) error {
-	v, err := postConfirmed[api.ClusterLeft](g, c.yesFlag, "/v1/cluster/leave", api.Empty{})
+	v, err := postConfirmed(g, c.yesFlag, apiv1.LeaveCluster, api.Empty{})
 	if err == nil && c.Wait && !v.HasLeft {
 		err = repeatUntilDone(g.ctx, onTerminal(os.Stderr), func() (left string, err error) {
-			if v, err = client.Call[api.ClusterLeft](g.ctx, g.client(), "POST", "/v1/cluster/leave", api.Empty{}); err != nil || v.HasLeft {
+			if v, err = client.Invoke(g.ctx, g.client(), apiv1.LeaveCluster, api.Empty{}); err != nil || v.HasLeft {
 				return "", err
 			}
 			return cmp.Or(v.Note, "the node has not left yet"), nil
@@ -289,7 +290,7 @@ type clusterRemoveCmd struct {
 }
 
 func (c *clusterRemoveCmd) Run(g *globals) error {
-	v, err := postConfirmed[api.ClusterLeft](g, c.yesFlag, "/v1/cluster/remove", api.ClusterRemove{Name: c.Name, AcceptLoss: c.Lose})
+	v, err := postConfirmed(g, c.yesFlag, apiv1.RemoveNode, api.ClusterRemove{Name: c.Name, AcceptLoss: c.Lose})
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -13,7 +14,7 @@ type clusterCheckCmd struct{}
 
 // Run exits as status --check does.
 func (c *clusterCheckCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterCheck](g.ctx, g.client(), "GET", "/v1/cluster/check", nil)
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.CheckCluster, api.Empty{})
 	if err != nil {
 		return exitError{exitLost, err}
 	}

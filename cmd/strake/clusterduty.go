@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
@@ -16,7 +17,7 @@ type clusterCordonCmd struct {
 }
 
 func (c *clusterCordonCmd) Run(g *globals) error {
-	v, err := setDuty(g, c.yesFlag, "cordon", c.Name)
+	v, err := postConfirmed(g, c.yesFlag, apiv1.CordonNode, api.Named{Name: c.Name})
 	if err != nil {
 		return err
 	}
@@ -28,7 +29,7 @@ type clusterUncordonCmd struct {
 }
 
 func (c *clusterUncordonCmd) Run(g *globals) error {
-	v, err := setDuty(g, yesFlag{}, "uncordon", c.Name)
+	v, err := postConfirmed(g, yesFlag{}, apiv1.UncordonNode, api.Named{Name: c.Name})
 	if err != nil {
 		return err
 	}
@@ -42,7 +43,7 @@ type clusterDrainCmd struct {
 }
 
 func (c *clusterDrainCmd) Run(g *globals) error {
-	v, err := setDuty(g, c.yesFlag, "drain", c.Name)
+	v, err := postConfirmed(g, c.yesFlag, apiv1.DrainNode, api.Named{Name: c.Name})
 	if err != nil {
 		return err
 	}
@@ -50,10 +51,6 @@ func (c *clusterDrainCmd) Run(g *globals) error {
 		return c.follow(g)
 	}
 	return g.out.done(v, "node %s is draining: %s", c.Name, v.Note)
-}
-
-func setDuty(g *globals, yes yesFlag, verb, name string) (api.ClusterChanged, error) {
-	return postConfirmed[api.ClusterChanged](g, yes, "/v1/cluster/"+verb, api.Named{Name: name})
 }
 
 // failoverTimeout is how long requests may fail while leadership moves.
@@ -90,7 +87,7 @@ func (c *clusterDrainCmd) follow(g *globals) error {
 
 // look finds the node, as the leader sees it.
 func (c *clusterDrainCmd) look(g *globals) (n api.ClusterNode, err error) {
-	v, err := client.Call[api.Cluster](g.ctx, g.client(), "GET", "/v1/cluster", nil)
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.ShowCluster, api.Empty{})
 	if err != nil {
 		return n, err
 	}

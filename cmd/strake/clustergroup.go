@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 type clusterGroupCmd struct {
@@ -18,7 +19,7 @@ type clusterGroupCmd struct {
 type clusterGroupCreateCmd struct{}
 
 func (c *clusterGroupCreateCmd) Run(g *globals) error {
-	v, err := client.Call[api.ClusterGroup](g.ctx, g.client(), "POST", "/v1/cluster/groups", api.Empty{})
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.AddMetadataGroup, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -28,7 +29,7 @@ func (c *clusterGroupCreateCmd) Run(g *globals) error {
 type clusterGroupListCmd struct{}
 
 func (c *clusterGroupListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/cluster/groups", nil, func(w io.Writer, v api.ClusterGroups) {
+	return report(g, apiv1.ListMetadataGroups, api.Empty{}, func(w io.Writer, v api.ClusterGroups) {
 		var t [][]any
 		for _, r := range v.Groups {
 			t = append(t, []any{r.GroupID, r.State, r.Leader, r.Volumes, r.DataDir, r.Load.CallsPerSecond, strings.Join(r.Voters, ",")})
@@ -47,7 +48,7 @@ type clusterGroupRemoveCmd struct {
 }
 
 func (c *clusterGroupRemoveCmd) Run(g *globals) error {
-	v, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/cluster/groups/remove", api.ClusterGroupRemove{GroupID: c.Number})
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.RemoveMetadataGroup, api.ClusterGroupRemove{GroupID: c.Number})
 	if err != nil {
 		return err
 	}

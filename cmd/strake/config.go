@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
@@ -64,7 +65,7 @@ func (c *configUnsetCmd) Run(g *globals) error {
 }
 
 func changeSettings(g *globals, f yesFlag, req api.SettingsChange) error {
-	return reportConfirmed(g, f, "/v1/admin/config", req, func(w io.Writer, v api.SettingsChanged) {
+	return reportConfirmed(g, f, apiv1.SetConfig, req, func(w io.Writer, v api.SettingsChanged) {
 		switch changed := strings.Join(v.Changed, ", "); {
 		case changed == "":
 			fmt.Fprintln(w, "nothing changed: the shared settings were so already")
@@ -93,7 +94,7 @@ type configShowCmd struct {
 }
 
 func (c *configShowCmd) Run(g *globals) error {
-	l, err := client.Call[api.Settings](g.ctx, g.client(), "GET", "/v1/admin/config", nil)
+	l, err := client.Invoke(g.ctx, g.client(), apiv1.ShowConfig, api.Empty{})
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -32,10 +33,10 @@ type warned[T any] interface {
 
 // postConfirmed posts a change that may lower protection (D25). The server says what would be lost: a person is asked
 // first, and a script gets a warning on standard error.
-func postConfirmed[T any, P warned[T]](g *globals, f yesFlag, path string, req any) (T, error) {
+func postConfirmed[Req, T any, P warned[T]](g *globals, f yesFlag, route apiv1.JSON[Req, T], req Req) (T, error) {
 	ask := !f.Yes && attended(g)
 	if ask {
-		v, err := client.Call[T](client.AskFirst(g.ctx), g.client(), "POST", path, req)
+		v, err := client.Invoke(client.AskFirst(g.ctx), g.client(), route, req)
 		if !client.NeedsConsent(err) {
 			printWarning(P(&v).Warnings().Warning)
 			return v, err
@@ -44,7 +45,7 @@ func postConfirmed[T any, P warned[T]](g *globals, f yesFlag, path string, req a
 			return v, errors.New("nothing was changed")
 		}
 	}
-	v, err := client.Call[T](g.ctx, g.client(), "POST", path, req)
+	v, err := client.Invoke(g.ctx, g.client(), route, req)
 	if !ask {
 		printWarning(P(&v).Warnings().Warning)
 	}
@@ -52,8 +53,8 @@ func postConfirmed[T any, P warned[T]](g *globals, f yesFlag, path string, req a
 }
 
 // reportConfirmed is report for postConfirmed.
-func reportConfirmed[T any, P warned[T]](g *globals, f yesFlag, path string, req any, text func(io.Writer, T)) error {
-	v, err := postConfirmed[T, P](g, f, path, req)
+func reportConfirmed[Req, T any, P warned[T]](g *globals, f yesFlag, route apiv1.JSON[Req, T], req Req, text func(io.Writer, T)) error {
+	v, err := postConfirmed[Req, T, P](g, f, route, req)
 	if err != nil {
 		return err
 	}

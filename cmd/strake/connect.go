@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
@@ -169,7 +170,7 @@ func privateFolder(ctx context.Context, s *connection.Server) string {
 	}
 	c := s.Client()
 	defer c.CloseIdle()
-	me, err := client.Call[api.Me](ctx, c, "GET", "/v1/me", struct{}{})
+	me, err := client.Invoke(ctx, c, apiv1.Me, api.Empty{})
 	if err != nil || me.HomeDir == "" { // it is only a hint
 		return ""
 	}
@@ -217,7 +218,7 @@ func mountSaved(g *globals, s *connection.Server, foreground bool) error {
 func ownDevices(ctx context.Context, s *connection.Server) (api.PairedDevices, error) {
 	c := s.Client()
 	defer c.CloseIdle()
-	return client.Call[api.PairedDevices](ctx, c, "GET", "/v1/paired", api.PairedDevicesReq{User: s.Device.User})
+	return client.Invoke(ctx, c, apiv1.ListPaired, api.PairedDevicesReq{User: s.Device.User})
 }
 
 // reconnect mounts the saved server unless it is mounted. --server gives a further address.

@@ -5,6 +5,7 @@ import (
 	"os"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -12,7 +13,7 @@ type consoleCmd struct{}
 
 // Run prints only the link to standard output, so that it can be given to a browser's command.
 func (c *consoleCmd) Run(g *globals) error {
-	return report(g, "POST", "/v1/admin/console/link", api.Empty{}, func(w io.Writer, v api.ConsoleLink) {
+	return report(g, apiv1.CreateConsoleLink, api.Empty{}, func(w io.Writer, v api.ConsoleLink) {
 		inert.Fprintf(w, "%s\n", v.URL)
 		for _, other := range v.OtherURLs {
 			inert.Fprintf(os.Stderr, "or: %s\n", other)

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/kernelmount"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -42,7 +43,7 @@ func (s *diskServers) find(ctx context.Context) ([]string, error) {
 }
 
 func (s *diskServers) ask(ctx context.Context) ([]string, error) {
-	l, err := client.Call[api.Doors](ctx, s.g.client(), "GET", "/v1/doors", nil)
+	l, err := client.Invoke(ctx, s.g.client(), apiv1.ListDoors, api.Empty{})
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +53,7 @@ func (s *diskServers) ask(ctx context.Context) ([]string, error) {
 	}
 	servers := strings.Split(s.g.Server, ",")
 	if s.g.Server != "" {
-		if c, err := client.Call[api.Cluster](ctx, s.g.client(), "GET", "/v1/cluster", nil); err == nil { // else there is none
+		if c, err := client.Invoke(ctx, s.g.client(), apiv1.ShowCluster, api.Empty{}); err == nil { // else there is none
 			for j := range c.Nodes {
 				if n := &c.Nodes[j]; n.Voter && n.HTTP != "" {
 					servers = append(servers, n.HTTP)

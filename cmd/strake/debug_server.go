@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/internal/store/recovery"
@@ -31,7 +31,7 @@ func (c *debugQuiesceCmd) Run(g *globals) error {
 	if err := syncMounts(g.ctx, server); err != nil {
 		return err
 	}
-	_, err := client.Call[api.Empty](g.ctx, server, "POST", "/v1/admin/debug/quiesce", map[string]time.Duration{"timeout_ns": c.Within})
+	_, err := client.Invoke(g.ctx, server, apiv1.Quiesce, apiv1.QuiesceRequest{Timeout: c.Within})
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -102,7 +103,7 @@ func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 func revokeSelf(ctx context.Context, s *connection.Server) error {
 	c := s.Client()
 	defer c.CloseIdle()
-	_, err := client.Call[api.PairedDevice](ctx, c, "POST", api.PairedRevokePath, api.PairedRevoke{Name: s.Device.ID})
+	_, err := client.Invoke(ctx, c, apiv1.RevokePaired, api.PairedRevoke{Name: s.Device.ID})
 	if err != nil { // only the answer may have been lost
 		if _, again := ownDevices(ctx, s); errors.Is(again, fsapi.Unauthorized) {
 			return nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/units"
@@ -82,7 +83,7 @@ func (c *drillCmd) request() (req api.Drill, err error) {
 }
 
 func lastDrill(g *globals) error {
-	r, err := client.Call[api.DrillResult](g.ctx, g.client(), "GET", "/v1/admin/drill", nil)
+	r, err := client.Invoke(g.ctx, g.client(), apiv1.LastDrill, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -122,7 +123,7 @@ type drillPrinter struct {
 func (p *drillPrinter) follow(req api.Drill) (end api.DrillEvent, err error) {
 	defer p.bar.clear()
 	p.files = p.files[:0]
-	err = client.Follow(p.g.ctx, p.g.client(), "POST", "/v1/admin/drill", req, func(e api.DrillEvent) error {
+	err = client.Stream(p.g.ctx, p.g.client(), apiv1.RunDrill, req, func(e api.DrillEvent) error {
 		switch {
 		case e.End:
 			end = e

@@ -16,6 +16,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
@@ -66,7 +67,7 @@ func (c *driveAddCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	d, err := client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives", api.DriveAdd{
+	d, err := client.Invoke(g.ctx, g.client(), apiv1.AddDrive, api.DriveAdd{
 		Name: c.Name, Path: path, Keys: keys, Tier: c.Tier, Domain: c.Domain, ReserveBytes: int64(c.Reserve), TakeOver: c.TakeOver,
 		DriveLimits: api.DriveLimits{
 			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
@@ -150,7 +151,7 @@ func (c *driveSetCmd) Run(g *globals) error {
 		}
 		req.Path = &path
 	}
-	d, err := postConfirmed[api.Drive](g, c.yesFlag, "/v1/admin/drives/set", req)
+	d, err := postConfirmed(g, c.yesFlag, apiv1.SetDrive, req)
 	if err == nil {
 		d, err = afterRestart(g.ctx, g.client(), d)
 	}
@@ -163,7 +164,7 @@ func (c *driveSetCmd) Run(g *globals) error {
 type driveListCmd struct{}
 
 func (c *driveListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/drives", nil, func(w io.Writer, l api.Drives) { printDrives(w, l.Drives, true) })
+	return report(g, apiv1.ListDrives, api.Empty{}, func(w io.Writer, l api.Drives) { printDrives(w, l.Drives, true) })
 }
 
 // printDrives prints a table of drives. Their segments are counted only by the server that runs the store.
@@ -213,7 +214,7 @@ type driveShowCmd struct {
 }
 
 func (c *driveShowCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/drives/show", api.Named{Name: c.Name}, func(w io.Writer, d api.Drive) {
+	return report(g, apiv1.ShowDrive, api.Named{Name: c.Name}, func(w io.Writer, d api.Drive) {
 		fmt.Fprintf(w, "name      %s\nid        %s\nkind      %s\nwhere     %s\ntier      %s\ndomain    %s\nstate     %s\nsegments  %d, %s\ncapacity  %s used of %s, %s available, %s reserved\n",
 			d.Name, d.ID, d.Kind, d.Location, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes), size(d.UsedBytes), size(d.TotalBytes), size(d.AvailBytes), size(d.ReserveBytes))
 		if d.StoredKeys {
@@ -275,7 +276,7 @@ type driveEvacuateCmd struct {
 }
 
 func (c *driveEvacuateCmd) Run(g *globals) error {
-	d, err := postConfirmed[api.Drive](g, c.yesFlag, "/v1/admin/drives/evacuate", api.Named{Name: c.Name})
+	d, err := postConfirmed(g, c.yesFlag, apiv1.EvacuateDrive, api.Named{Name: c.Name})
 	if err != nil {
 		return err
 	}
@@ -290,7 +291,7 @@ type driveRemoveCmd struct {
 }
 
 func (c *driveRemoveCmd) Run(g *globals) error {
-	d, err := postConfirmed[api.Drive](g, c.yesFlag, "/v1/admin/drives/remove", api.DriveRemove{Name: c.Name, AcceptLoss: c.Lose})
+	d, err := postConfirmed(g, c.yesFlag, apiv1.RemoveDrive, api.DriveRemove{Name: c.Name, AcceptLoss: c.Lose})
 	if err == nil && c.Wait && d.Error != "" {
 		err = repeatUntilDone(g.ctx, onTerminal(os.Stderr), func() (string, error) {
 			next, err := removeRetired(g, &d)
@@ -315,7 +316,7 @@ func (c *driveRemoveCmd) Run(g *globals) error {
 // removeRetired repeats the removal of a retired drive. It gives up no further data, and leaves the drive alone if it is
 // in use again.
 func removeRetired(g *globals, retired *api.Drive) (api.Drive, error) {
-	l, err := client.Call[api.Drives](g.ctx, g.client(), "GET", "/v1/admin/drives", nil)
+	l, err := client.Invoke(g.ctx, g.client(), apiv1.ListDrives, api.Empty{})
 	if err != nil {
 		return api.Drive{}, err
 	}
@@ -326,7 +327,7 @@ func removeRetired(g *globals, retired *api.Drive) (api.Drive, error) {
 	if d := &l.Drives[i]; d.State != "retired" && d.State != "offline" {
 		return api.Drive{}, fsapi.Errorf(fsapi.Busy, "drive %s is %s again, and was not removed", d.Name, d.State)
 	}
-	return client.Call[api.Drive](g.ctx, g.client(), "POST", "/v1/admin/drives/remove", api.DriveRemove{Name: l.Drives[i].Name})
+	return client.Invoke(g.ctx, g.client(), apiv1.RemoveDrive, api.DriveRemove{Name: l.Drives[i].Name})
 }
 
 // noteText is a note below an answer.
@@ -350,7 +351,7 @@ func (c *driveReplicasCmd) Run(g *globals) error {
 		if n := len(l.Replicas); n > 0 {
 			req.After = l.Replicas[n-1].Segment
 		}
-		page, err := client.Call[api.Replicas](g.ctx, g.client(), "GET", "/v1/admin/drives/replicas", req)
+		page, err := client.Invoke(g.ctx, g.client(), apiv1.DriveReplicas, req)
 		l.Replicas = append(l.Replicas, page.Replicas...)
 		return len(l.Replicas), page.More, err
 	})
@@ -379,7 +380,7 @@ func (c *driveOnlyCmd) Run(g *globals) error {
 	if c.Limit != api.LostFilesLimit { // a server of an earlier release does not know the parameter
 		req.Limit = c.Limit
 	}
-	return report(g, "GET", "/v1/admin/drives/only", req, func(w io.Writer, o api.LostFiles) {
+	return report(g, apiv1.OnlyOnDrive, req, func(w io.Writer, o api.LostFiles) {
 		fmt.Fprintf(w, "%d segments with %s of live data cannot be read without drive %s\n", o.Segments, size(o.Bytes), c.Name)
 		for _, f := range o.Files {
 			fmt.Fprintf(w, "%s: %s\n", printable(f.String()), size(f.Bytes))
@@ -404,11 +405,11 @@ func afterRestart(ctx context.Context, c *client.Client, d api.Drive) (api.Drive
 		if err := clock.Sleep(ctx, clock.Real, 200*time.Millisecond); err != nil {
 			return d, err
 		}
-		resp, err := c.Do(ctx, "GET", "/readyz", nil, nil, nil)
+		resp, err := client.Send(ctx, c, apiv1.Readyz, "", api.Empty{}, nil, nil)
 		var now api.Drive
 		if err == nil {
 			_ = resp.Body.Close() // only the status counts
-			now, err = client.Call[api.Drive](ctx, c, "GET", "/v1/admin/drives/show", api.Named{Name: name})
+			now, err = client.Invoke(ctx, c, apiv1.ShowDrive, api.Named{Name: name})
 		}
 		if err == nil {
 			d = now

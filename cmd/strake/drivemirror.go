@@ -6,11 +6,10 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/shell"
 )
-
-const mirrorPath = "/v1/admin/mirror"
 
 type driveMirrorCmd struct {
 	Name   string `arg:"" optional:"" help:"Name of the drive that was added (default: any beside the first copy)."`
@@ -20,13 +19,13 @@ type driveMirrorCmd struct {
 func (c *driveMirrorCmd) Run(g *globals) error {
 	req := api.MirrorReq{Volume: c.Volume}
 	if c.Name != "" {
-		d, err := client.Call[api.Drive](g.ctx, g.client(), "GET", "/v1/admin/drives/show", api.Named{Name: c.Name})
+		d, err := client.Invoke(g.ctx, g.client(), apiv1.ShowDrive, api.Named{Name: c.Name})
 		if err != nil {
 			return err
 		}
 		req.Tier = d.Tier
 	}
-	m, err := client.Call[api.Mirror](g.ctx, g.client(), "POST", mirrorPath, req)
+	m, err := client.Invoke(g.ctx, g.client(), apiv1.AddMirror, req)
 	if err != nil {
 		return err
 	}
@@ -45,7 +44,7 @@ func mirrorText(m *api.Mirror) inert.Lines {
 func (c *driveAddCmd) mirror(g *globals, d *api.Drive) error {
 	req := api.MirrorReq{Tier: d.Tier}
 	if c.Mirror == nil && attended(g) {
-		plan, err := client.Call[api.Mirror](g.ctx, g.client(), "GET", mirrorPath, req)
+		plan, err := client.Invoke(g.ctx, g.client(), apiv1.PlanMirror, req)
 		if err == nil && plan.Recommended { // an earlier release has no such route
 			inert.Fprintf(onTerminal(os.Stderr), "It can hold another copy of your files. %s\n", inert.Lines(plan.Text)+noteText(plan.Note))
 			c.Mirror = new(agrees(g, "Keep them that way? Otherwise "+shell.Inline("strake drive mirror %s", d.Name)+" does it later."))
@@ -54,7 +53,7 @@ func (c *driveAddCmd) mirror(g *globals, d *api.Drive) error {
 	if c.Mirror == nil || !*c.Mirror {
 		return nil
 	}
-	m, err := client.Call[api.Mirror](g.ctx, g.client(), "POST", mirrorPath, req)
+	m, err := client.Invoke(g.ctx, g.client(), apiv1.AddMirror, req)
 	if err != nil {
 		return fmt.Errorf("drive %s was added, but the copies are unchanged: %w", d.Name, err)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
@@ -30,7 +31,7 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	r, err := postConfirmed[api.DriveReplaced](g, c.yesFlag, "/v1/admin/drives/replace", api.DriveReplace{
+	r, err := postConfirmed(g, c.yesFlag, apiv1.ReplaceDrive, api.DriveReplace{
 		Name: c.Name, Path: path, DriveSettings: c.asked(), Keys: keys, SameDisk: c.SameDisk, TakeOver: c.TakeOver,
 	})
 	if err != nil {
@@ -63,7 +64,7 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 
 // stillMissing names the drives that are offline; "": there are none, or the server cannot tell.
 func stillMissing(g *globals) string {
-	l, _ := client.Call[api.Drives](g.ctx, g.client(), "GET", "/v1/admin/drives", nil) // the replacement is done all the same
+	l, _ := client.Invoke(g.ctx, g.client(), apiv1.ListDrives, api.Empty{}) // the replacement is done all the same
 	var names []string
 	for i := range l.Drives {
 		if d := &l.Drives[i]; d.State == "offline" {

@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 type durabilityCmd struct {
@@ -21,7 +22,7 @@ type durabilityCmd struct {
 }
 
 func (c *durabilityCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/durability", api.DurabilityReq{
+	return report(g, apiv1.Durability, api.DurabilityReq{
 		Copies: c.Copies, AFR: (*float64)(c.AFR), Latent: c.Latent, DomainLoss: (*float64)(c.DomainLoss), SiteLoss: (*float64)(c.SiteLoss),
 		BucketNines: c.BucketNines, BucketLoss: (*float64)(c.BucketLoss), Ingest: (*float64)(c.Ingest),
 	}, func(w io.Writer, d api.Durability) {

@@ -6,13 +6,14 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
 type infoCmd struct{ target }
 
 func (c *infoCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/info", c.req(), func(w io.Writer, i api.Info) {
+	return report(g, apiv1.PathInfo, c.req(), func(w io.Writer, i api.Info) {
 		inert.Fprintf(w, "path    %s\nvolume  %s\ninode   %d\ntype    %s\nsize    %s (%s used)\n", i.Path, i.Volume, i.Ino, i.Type, size(i.Size), size(i.Used))
 		if i.Type == "directory" {
 			fmt.Fprintf(w, "holds   %s, %s\n", number(i.Files, "file"), number(i.Dirs, "directory"))
@@ -29,7 +30,7 @@ type explainCmd struct {
 }
 
 func (c *explainCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/explain", c.req(), func(w io.Writer, x api.Explain) { printExplain(w, x, c.Chunks) })
+	return report(g, apiv1.Explain, c.req(), func(w io.Writer, x api.Explain) { printExplain(w, x, c.Chunks) })
 }
 
 func printExplain(w io.Writer, x api.Explain, chunks bool) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -221,7 +222,7 @@ func (c *duCmd) Run(g *globals) error {
 		c.Paths = []string{"/"}
 	}
 	return eachArg(g.ctx, c.Paths, func(p string) error {
-		d, err := client.Call[api.Du](g.ctx, g.client(), "GET", "/v1/admin/du", api.PathReq{Volume: c.Volume, Path: p})
+		d, err := client.Invoke(g.ctx, g.client(), apiv1.DiskUsage, api.DuReq{Volume: c.Volume, Path: p})
 		if err != nil {
 			return err
 		}

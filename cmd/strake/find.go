@@ -2,12 +2,12 @@ package main
 
 import (
 	"context"
-	"net/http"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -47,10 +47,10 @@ func (c *findCmd) Run(g *globals) error {
 }
 
 func (c *findCmd) page(ctx context.Context, r remote, after string) (api.Found, error) {
-	method := http.MethodGet
+	route := apiv1.Find
 	if len(after) >= longToken && utf8.ValidString(c.Name) { // JSON cannot carry other bytes
-		method = http.MethodPost
+		route = apiv1.FindByPost
 	}
 	req := api.Find{Volume: c.Volume, Name: c.Name, After: after, Internal: c.Internal}
-	return client.Call[api.Found](ctx, r.c, method, client.FilePath("/v1/find", c.Path), req)
+	return client.InvokeAt(ctx, r.c, route, c.Path, req)
 }

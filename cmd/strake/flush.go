@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
@@ -28,7 +29,7 @@ func (c *flushCmd) Run(g *globals) error {
 	if err := syncMounts(g.ctx, server); err != nil {
 		return err
 	}
-	if _, err := client.Call[api.Empty](g.ctx, server, "POST", "/v1/admin/flush", api.Empty{}); err != nil {
+	if _, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{}); err != nil {
 		return err
 	}
 	if !c.Copies {
@@ -37,7 +38,7 @@ func (c *flushCmd) Run(g *globals) error {
 	bar := newProgress(g)
 	defer bar.clear()
 	for first := int64(0); ; {
-		w, err := client.Call[api.Wal](g.ctx, server, "GET", "/v1/admin/wal", nil)
+		w, err := client.Invoke(g.ctx, server, apiv1.ShowJournal, api.Empty{})
 		if err != nil {
 			return err
 		}
@@ -45,7 +46,7 @@ func (c *flushCmd) Run(g *globals) error {
 		if left == 0 {
 			bar.clear()
 			// Even if no backlog was seen, the last copy may have been recorded after the first flush.
-			if _, err := client.Call[api.Empty](g.ctx, server, "POST", "/v1/admin/flush", api.Empty{}); err != nil {
+			if _, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{}); err != nil {
 				return err
 			}
 			return g.out.done(api.Empty{}, "all that was written is durable, with all its copies")
@@ -61,7 +62,7 @@ func (c *flushCmd) Run(g *globals) error {
 // syncMounts writes what the kernel itself still holds for the mounts that the server
 // has on this machine.
 func syncMounts(ctx context.Context, server *client.Client) error {
-	l, err := client.Call[api.Doors](ctx, server, "GET", "/v1/doors", nil)
+	l, err := client.Invoke(ctx, server, apiv1.ListDoors, api.Empty{})
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -29,7 +30,7 @@ func (c *folderWith) set(g *globals, access api.FolderAccess, create bool, text 
 		return fsapi.Errorf(fsapi.Invalid, "say with whom: a person's name after the folder, --group GROUP or --everybody")
 	}
 	req := api.FolderShareSet{Volume: c.Volume, Path: c.Path, User: c.User, Group: c.Group, Everybody: c.Everybody, Access: access, Create: create}
-	return report(g, "POST", "/v1/folders", req, func(w io.Writer, s api.FolderShare) {
+	return report(g, apiv1.ShareFolder, req, func(w io.Writer, s api.FolderShare) {
 		inert.Fprintf(w, text, s.Path, recipient(&s))
 		printGrants(w, alsoEnded, s.Ended)
 	})
@@ -74,7 +75,7 @@ func (c *folderUnshareCmd) Run(g *globals) error {
 type folderListCmd struct{}
 
 func (c *folderListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/folders", nil, func(w io.Writer, l api.FolderShares) {
+	return report(g, apiv1.ListSharedFolders, api.Empty{}, func(w io.Writer, l api.FolderShares) {
 		var t [][]any
 		for i := range l.Shares {
 			s, note := &l.Shares[i], ""

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -31,7 +32,7 @@ func (c *fsckCmd) Run(g *globals) error {
 		if c.AcceptLoss {
 			return fsapi.Errorf(fsapi.Invalid, "--accept-loss is for a store that does not start: a running server closes a gap without loss, with 'strake fsck --online --repair'")
 		}
-		return v.end(client.Follow(g.ctx, g.client(), "POST", "/v1/admin/fsck", c.request(), v.event))
+		return v.end(client.Stream(g.ctx, g.client(), apiv1.Fsck, c.request(), v.event))
 	}
 	return c.here(g, v)
 }

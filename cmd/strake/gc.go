@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -18,7 +19,7 @@ type gcCmd struct {
 }
 
 func (c *gcCmd) Run(g *globals) error {
-	return reportConfirmed(g, c.yesFlag, "/v1/admin/gc", api.GC{SkipDelay: c.Now, Unreadable: c.Unreadable, Surplus: c.Surplus, TakeOver: c.TakeOver}, func(w io.Writer, r api.GCReport) {
+	return reportConfirmed(g, c.yesFlag, apiv1.GC, api.GC{SkipDelay: c.Now, Unreadable: c.Unreadable, Surplus: c.Surplus, TakeOver: c.TakeOver}, func(w io.Writer, r api.GCReport) {
 		fmt.Fprintf(w, "freed %s\n", size(r.FreedBytes))
 		if c.Surplus {
 			fmt.Fprintln(w, "surplus copies are removed in the background: 'strake flush --copies' waits for that")

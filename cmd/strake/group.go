@@ -4,6 +4,7 @@ import (
 	"io"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -22,13 +23,13 @@ type groupCreateCmd struct {
 
 func (c *groupCreateCmd) Run(g *globals) error {
 	req := api.GroupCreate{Name: c.Name, GID: c.GID, Policies: c.Policy}
-	return change(g, "/v1/admin/groups", req, c.Name, "made group %s")
+	return change(g, apiv1.CreateUserGroup, req, c.Name, "made group %s")
 }
 
 type groupListCmd struct{}
 
 func (c *groupListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/groups", nil, func(w io.Writer, l api.Groups) {
+	return report(g, apiv1.ListUserGroups, api.Empty{}, func(w io.Writer, l api.Groups) {
 		var t [][]any
 		for _, one := range l.Groups {
 			gid := any("-")
@@ -54,7 +55,7 @@ func (c *groupSetCmd) Run(g *globals) error {
 		return fsapi.Errorf(fsapi.Invalid, "nothing to change: see 'strake help group set'")
 	}
 	req := api.GroupSet{Name: c.Name, GID: c.GID, NoGID: c.NoGID, Policies: c.Policy, RemovePolicies: c.NoPolicy}
-	return change(g, "/v1/admin/groups/set", req, c.Name, "changed group %s")
+	return change(g, apiv1.SetUserGroup, req, c.Name, "changed group %s")
 }
 
 type groupRemoveCmd struct {
@@ -62,5 +63,5 @@ type groupRemoveCmd struct {
 }
 
 func (c *groupRemoveCmd) Run(g *globals) error {
-	return change(g, "/v1/admin/groups/delete", api.Named{Name: c.Name}, c.Name, "deleted group %s")
+	return change(g, apiv1.DeleteUserGroup, api.Named{Name: c.Name}, c.Name, "deleted group %s")
 }

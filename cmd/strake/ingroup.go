@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -71,7 +72,7 @@ func (g *globals) noteGroupsOf(server *client.Client) {
 	if g.group != nil {
 		return
 	}
-	list, err := client.Call[api.Volumes](g.ctx, server, "GET", "/v1/admin/volumes", api.VolumesReq{Brief: true})
+	list, err := client.Invoke(g.ctx, server, apiv1.ListVolumes, api.VolumesReq{Brief: true})
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "strake: further metadata groups are not included, and the server does not say whether it has any: %v\n", err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
@@ -58,7 +59,7 @@ func (c *jobListCmd) Run(g *globals) error {
 }
 
 func jobs(g *globals) (api.Jobs, error) {
-	return client.Call[api.Jobs](g.ctx, g.client(), "GET", "/v1/admin/jobs", nil)
+	return client.Invoke(g.ctx, g.client(), apiv1.ListJobs, api.Empty{})
 }
 
 // jobDone is how far a job is.
@@ -91,7 +92,7 @@ type jobShowCmd struct {
 }
 
 func (c *jobShowCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/jobs/show", api.JobID{ID: c.ID}, printJob)
+	return report(g, apiv1.ShowJob, api.JobID{ID: c.ID}, printJob)
 }
 
 func printJob(w io.Writer, j api.Job) {
@@ -143,7 +144,7 @@ func (c *jobStartCmd) Run(g *globals) error {
 			return err
 		}
 	}
-	j, err := postConfirmed[api.Job](g, yesFlag{Yes: c.Yes}, "/v1/admin/jobs", api.JobStart{Kind: c.Kind, Args: c.Args})
+	j, err := postConfirmed(g, yesFlag{Yes: c.Yes}, apiv1.StartJob, api.JobStart{Kind: c.Kind, Args: c.Args})
 	if err != nil {
 		return err
 	}
@@ -186,7 +187,7 @@ func (c *jobStartCmd) await(g *globals, j api.Job) (_ api.Job, err error) {
 }
 
 func showJob(g *globals, id uint64) (api.Job, error) {
-	return client.Call[api.Job](g.ctx, g.client(), "GET", "/v1/admin/jobs/show", api.JobID{ID: id})
+	return client.Invoke(g.ctx, g.client(), apiv1.ShowJob, api.JobID{ID: id})
 }
 
 func jobFailure(j *api.Job) error {
@@ -200,22 +201,22 @@ type jobPauseCmd struct {
 	ID uint64 `arg:"" help:"Number of the job."`
 }
 
-func (c *jobPauseCmd) Run(g *globals) error { return moveJob(g, c.ID, "pause") }
+func (c *jobPauseCmd) Run(g *globals) error { return moveJob(g, c.ID, apiv1.PauseJob) }
 
 type jobResumeCmd struct {
 	ID uint64 `arg:"" help:"Number of the job."`
 }
 
-func (c *jobResumeCmd) Run(g *globals) error { return moveJob(g, c.ID, "resume") }
+func (c *jobResumeCmd) Run(g *globals) error { return moveJob(g, c.ID, apiv1.ResumeJob) }
 
 type jobCancelCmd struct {
 	ID uint64 `arg:"" help:"Number of the job."`
 }
 
-func (c *jobCancelCmd) Run(g *globals) error { return moveJob(g, c.ID, "cancel") }
+func (c *jobCancelCmd) Run(g *globals) error { return moveJob(g, c.ID, apiv1.CancelJob) }
 
-func moveJob(g *globals, id uint64, how string) error {
-	j, err := client.Call[api.Job](g.ctx, g.client(), "POST", "/v1/admin/jobs/"+how, api.JobID{ID: id})
+func moveJob(g *globals, id uint64, route apiv1.JSON[api.JobID, api.Job]) error {
+	j, err := client.Invoke(g.ctx, g.client(), route, api.JobID{ID: id})
 	if err != nil {
 		return err
 	}
@@ -228,7 +229,7 @@ type jobRateCmd struct {
 
 func (c *jobRateCmd) Run(g *globals) error {
 	rate := cmp.Or(int64(c.Rate), -1)
-	r, err := client.Call[api.JobRate](g.ctx, g.client(), "POST", "/v1/admin/jobs/rate", api.JobRate{Rate: rate})
+	r, err := client.Invoke(g.ctx, g.client(), apiv1.SetJobRate, api.JobRate{Rate: rate})
 	if err != nil {
 		return err
 	}

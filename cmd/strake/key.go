@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/textfile"
 )
@@ -46,13 +47,13 @@ func (c *keyPasswdCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	if _, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/keys/passwd", api.Passwd{Old: old, New: fresh}); err != nil {
+	if _, err := client.Invoke(g.ctx, g.client(), apiv1.SetKeyringPassword, api.Passwd{Old: old, New: fresh}); err != nil {
 		return err
 	}
 	if b, err := os.ReadFile(generated); err == nil && g.Server == "" && string(textfile.TrimEnd(textfile.Decode(b))) == string(textfile.TrimEnd([]byte(fresh))) {
 		return g.out.done(api.Empty{}, "the password was changed, in %s, too: keep a new copy of that file elsewhere", generated)
 	}
-	if keys, err := client.Call[api.Keys](g.ctx, g.client(), "GET", "/v1/admin/keys", nil); err == nil && keys.Password == api.PasswordInMemory {
+	if keys, err := client.Invoke(g.ctx, g.client(), apiv1.ListKeys, api.Empty{}); err == nil && keys.Password == api.PasswordInMemory {
 		return g.out.done(api.Empty{}, "the password was changed: give the new one after the next boot, and renew a copy that systemd keeps")
 	}
 	return g.out.done(api.Empty{}, "the password was changed: put the new one where the server gets it at its next start (--password-file, data.password_file or STRAKE_PASSWORD)")
@@ -74,7 +75,7 @@ func (c *keyProtectCmd) Run(g *globals) (err error) {
 			return err
 		}
 	}
-	if _, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/keys/protect", req); err != nil {
+	if _, err := client.Invoke(g.ctx, g.client(), apiv1.ProtectKeyring, req); err != nil {
 		return err
 	}
 	if c.Off {
@@ -127,7 +128,7 @@ func readPassword(file, prompt, flag string) (string, error) {
 type keyListCmd struct{}
 
 func (c *keyListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/keys", nil, printKeys)
+	return report(g, apiv1.ListKeys, api.Empty{}, printKeys)
 }
 
 func printKeys(w io.Writer, l api.Keys) {
@@ -185,7 +186,7 @@ func (c *keyWrapCmd) Run(g *globals) error {
 			return err
 		}
 	}
-	return change(g, "/v1/admin/keys/wrap", req, c.Name, "%s opens the keyring from now on")
+	return change(g, apiv1.WrapKeyring, req, c.Name, "%s opens the keyring from now on")
 }
 
 type keyUnwrapCmd struct {
@@ -193,7 +194,7 @@ type keyUnwrapCmd struct {
 }
 
 func (c *keyUnwrapCmd) Run(g *globals) error {
-	return change(g, "/v1/admin/keys/unwrap", api.Named{Name: c.Name}, c.Name, "%s no longer opens the keyring")
+	return change(g, apiv1.UnwrapKeyring, api.Named{Name: c.Name}, c.Name, "%s no longer opens the keyring")
 }
 
 type keyRotateCmd struct {
@@ -207,7 +208,7 @@ func (c *keyRotateCmd) Run(g *globals) error {
 	if c.Now && !c.Prune {
 		return fsapi.Errorf(fsapi.Invalid, "--now goes with --prune, which makes no new key")
 	}
-	r, err := postConfirmed[api.KeyRotated](g, yesFlag{Yes: c.Yes}, "/v1/admin/keys/rotate", api.KeyRotate{Volume: c.Volume, Prune: c.Prune, SkipDelay: c.Now})
+	r, err := postConfirmed(g, yesFlag{Yes: c.Yes}, apiv1.RotateKey, api.KeyRotate{Volume: c.Volume, Prune: c.Prune, SkipDelay: c.Now})
 	if err != nil {
 		return err
 	}
@@ -232,7 +233,7 @@ type tokenCreateCmd struct {
 }
 
 func (c *tokenCreateCmd) Run(g *globals) error {
-	t, err := client.Call[api.Token](g.ctx, g.client(), "POST", "/v1/admin/tokens", api.TokenCreate{Name: c.Name, Role: c.Role, Volumes: c.Volume, Path: c.Path})
+	t, err := client.Invoke(g.ctx, g.client(), apiv1.CreateToken, api.TokenCreate{Name: c.Name, Role: c.Role, Volumes: c.Volume, Path: c.Path})
 	if err != nil {
 		return err
 	}
@@ -242,7 +243,7 @@ func (c *tokenCreateCmd) Run(g *globals) error {
 type tokenListCmd struct{}
 
 func (c *tokenListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/tokens", nil, func(w io.Writer, l api.Tokens) {
+	return report(g, apiv1.ListTokens, api.Empty{}, func(w io.Writer, l api.Tokens) {
 		var t [][]any
 		for _, k := range l.Tokens {
 			volumes := "all"
@@ -267,5 +268,5 @@ type tokenRemoveCmd struct {
 }
 
 func (c *tokenRemoveCmd) Run(g *globals) error {
-	return c.revoke(g, "/v1/admin/tokens/delete", api.MadeWithReq{Token: c.Name}, "token %s is revoked")
+	return c.revoke(g, apiv1.DeleteToken, api.MadeWithReq{Token: c.Name}, "token %s is revoked")
 }

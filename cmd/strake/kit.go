@@ -16,6 +16,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -48,7 +49,7 @@ func offerKit(g *globals, file string) error {
 	if err := checkKitFile(file); err != nil {
 		return err
 	}
-	k, err := client.Call[api.Kit](g.ctx, g.client(), "POST", "/v1/admin/kits", api.Empty{})
+	k, err := client.Invoke(g.ctx, g.client(), apiv1.CreateKit, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -59,7 +60,7 @@ func offerKit(g *globals, file string) error {
 	}
 	file = cmp.Or(file, filepath.Base(k.FileName))
 	if err := writeNew(file, func(w io.Writer) error { _, err := io.WriteString(w, k.Text); return err }); err != nil {
-		_, undone := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/kits/revoke", api.KitID{ID: k.ID})
+		_, undone := client.Invoke(g.ctx, g.client(), apiv1.RevokeKit, api.KitID{ID: k.ID})
 		return errors.Join(fmt.Errorf("%w: name another file with --output", err), undone)
 	}
 	k.Text = ""
@@ -119,7 +120,7 @@ type kitSavedCmd struct {
 }
 
 func (c *kitSavedCmd) Run(g *globals) error {
-	return change(g, "/v1/admin/kits/saved", api.KitID{ID: c.ID}, c.ID, "recovery kit %s counts as saved")
+	return change(g, apiv1.MarkKitSaved, api.KitID{ID: c.ID}, c.ID, "recovery kit %s counts as saved")
 }
 
 type kitRemoveCmd struct {
@@ -128,7 +129,7 @@ type kitRemoveCmd struct {
 }
 
 func (c *kitRemoveCmd) Run(g *globals) error {
-	w, err := postConfirmed[api.Warned](g, c.yesFlag, "/v1/admin/kits/revoke", api.KitID{ID: c.ID})
+	w, err := postConfirmed(g, c.yesFlag, apiv1.RevokeKit, api.KitID{ID: c.ID})
 	if err != nil {
 		return err
 	}
@@ -141,7 +142,7 @@ func (c *kitRemoveCmd) Run(g *globals) error {
 type kitListCmd struct{}
 
 func (c *kitListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/kits", nil, func(w io.Writer, v api.Kits) {
+	return report(g, apiv1.ListKits, api.Empty{}, func(w io.Writer, v api.Kits) {
 		var t [][]any
 		for _, k := range v.Kits {
 			saved := "no"

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -80,7 +81,7 @@ func (c *linkCreateCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	s, err := client.Call[api.Share](g.ctx, g.client(), "POST", "/v1/admin/shares", api.ShareCreate{
+	s, err := client.Invoke(g.ctx, g.client(), apiv1.CreateLink, api.ShareCreate{
 		Volume: c.Volume, Path: c.Path, Expires: end, Password: password,
 		Upload: c.Upload, UploadOnly: c.UploadOnly, MaxBytes: int64(c.MaxSize), MaxFiles: c.MaxFiles,
 	})
@@ -97,7 +98,7 @@ func (c *linkCreateCmd) Run(g *globals) error {
 type linkListCmd struct{}
 
 func (c *linkListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/shares", nil, func(w io.Writer, l api.Shares) {
+	return report(g, apiv1.ListLinks, api.Empty{}, func(w io.Writer, l api.Shares) {
 		var t [][]any
 		for _, s := range l.Shares {
 			t = append(t, []any{s.ID, s.Volume, s.Path, when(s.Created), when(s.Expires), s.User, shareAllows(&s)})
@@ -129,7 +130,7 @@ type linkRemoveCmd struct {
 }
 
 func (c *linkRemoveCmd) Run(g *globals) error {
-	if _, err := client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/shares/delete", api.ShareID{ID: c.ID}); err != nil {
+	if _, err := client.Invoke(g.ctx, g.client(), apiv1.DeleteLink, api.ShareID{ID: c.ID}); err != nil {
 		return err
 	}
 	return g.out.done(api.ShareID{ID: c.ID}, "the link %s is revoked", c.ID)
@@ -143,7 +144,7 @@ type auditCmd struct {
 }
 
 func (c *auditCmd) Run(g *globals) error {
-	l, err := client.Call[api.AuditLog](g.ctx, g.client(), "GET", "/v1/admin/audit", api.AuditReq{User: c.User, Text: c.Text, Before: c.Before.Time, Limit: c.Limit})
+	l, err := client.Invoke(g.ctx, g.client(), apiv1.AuditLog, api.AuditReq{User: c.User, Text: c.Text, Before: c.Before.Time, Limit: c.Limit})
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 type lockCmd struct {
@@ -19,7 +20,7 @@ type lockListCmd struct {
 }
 
 func (c *lockListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/locks", api.Named{Name: c.Volume}, func(w io.Writer, l api.Locks) {
+	return report(g, apiv1.ListLocks, api.Named{Name: c.Volume}, func(w io.Writer, l api.Locks) {
 		var t [][]any
 		for _, k := range l.Locks {
 			t = append(t, []any{k.Volume, cmp.Or(k.Path, "(deleted)"), lockType(&k), lockedBytes(&k), lockedBy(&k)})
@@ -74,7 +75,7 @@ type lockReleaseCmd struct {
 }
 
 func (c *lockReleaseCmd) Run(g *globals) error {
-	f, err := client.Call[api.LocksFreed](g.ctx, g.client(), "POST", "/v1/admin/locks/free", api.Named{Name: c.Client})
+	f, err := client.Invoke(g.ctx, g.client(), apiv1.FreeLocks, api.Named{Name: c.Client})
 	if err != nil {
 		return err
 	}

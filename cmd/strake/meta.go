@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -64,7 +65,7 @@ func (c *metaBackupCmd) Run(g *globals) error {
 	}
 	req := api.MetaBackup{To: to[0]}
 	if server := c.running(g, cfg.Data.Dir); server != nil {
-		err = client.Follow(g.ctx, server, "POST", "/v1/admin/meta/backup", req, event)
+		err = client.Stream(g.ctx, server, apiv1.BackupMetadata, req, event)
 	} else {
 		err = metaBackupHere(g, cfg, req, event)
 	}
@@ -100,7 +101,7 @@ func (c *metaDumpCmd) Run(g *globals) error {
 	if server := c.running(g, cfg.Data.Dir); server != nil {
 		noteGroups = func() { g.noteGroupsOf(server) }
 		write = func(w io.Writer) error {
-			return server.Download(g.ctx, "/v1/admin/meta/dump", api.MetaDump{Encrypt: c.Encrypt}, w)
+			return client.Download(g.ctx, server, apiv1.DumpMetadata, api.MetaDump{Encrypt: c.Encrypt}, w)
 		}
 	}
 	bar := newProgress(g)

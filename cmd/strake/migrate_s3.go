@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/s3migrate"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -161,7 +162,7 @@ func rootsWith(file string) (*x509.CertPool, error) {
 }
 
 func s3Address(g *globals) (string, error) {
-	l, err := client.Call[api.Doors](g.ctx, g.client(), "GET", "/v1/doors", nil)
+	l, err := client.Invoke(g.ctx, g.client(), apiv1.ListDoors, api.Empty{})
 	if err != nil {
 		return "", err
 	}
@@ -179,10 +180,10 @@ type bucketQuotas struct{ g *globals }
 // find returns the quota of a bucket, which is a directory or else a volume.
 func (q bucketQuotas) find(ctx context.Context, bucket string) (api.PathReq, api.Quota, error) {
 	at := api.PathReq{Path: "/" + bucket}
-	is, err := client.Call[api.Quota](ctx, q.g.client(), "GET", "/v1/admin/quota", at)
+	is, err := client.Invoke(ctx, q.g.client(), apiv1.ShowQuota, at)
 	if errors.Is(err, fsapi.NotExist) {
 		at = api.PathReq{Volume: bucket, Path: "/"}
-		is, err = client.Call[api.Quota](ctx, q.g.client(), "GET", "/v1/admin/quota", at)
+		is, err = client.Invoke(ctx, q.g.client(), apiv1.ShowQuota, at)
 	}
 	return at, is, err
 }
@@ -197,7 +198,7 @@ func (q bucketQuotas) Quota(ctx context.Context, bucket string) (int64, error) {
 func (q bucketQuotas) SetQuota(ctx context.Context, bucket string, bytes int64) error {
 	at, is, err := q.find(ctx, bucket)
 	if err == nil {
-		_, err = client.Call[api.Quota](ctx, q.g.client(), "POST", "/v1/admin/quota", api.QuotaSet{Volume: at.Volume, Path: at.Path, Bytes: bytes, Inodes: is.Inodes})
+		_, err = client.Invoke(ctx, q.g.client(), apiv1.SetQuota, api.QuotaSet{Volume: at.Volume, Path: at.Path, Bytes: bytes, Inodes: is.Inodes})
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -31,12 +32,12 @@ const (
 func borrowKey(ctx context.Context, c *client.Client, clk clock.Clock, owner string) (key api.AccessKey, release func() error, err error) {
 	create := func(life time.Duration) (api.AccessKey, error) {
 		req := api.AccessKeyCreate{User: cmp.Or(owner, firstUser), Note: migrateKeyNote, Expires: clk.Now().Add(life)}
-		return client.Call[api.AccessKey](ctx, c, "POST", "/v1/admin/access-keys", req)
+		return client.Invoke(ctx, c, apiv1.CreateAccessKey, req)
 	}
 	renew := func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, migrateKeyRenewal)
 		defer cancel()
-		_, err := client.Call[api.Empty](ctx, c, "POST", "/v1/admin/access-keys/renew", api.AccessKeyRenew{ID: key.ID, Seconds: int32(migrateKeyLife / time.Second)})
+		_, err := client.Invoke(ctx, c, apiv1.RenewAccessKey, api.AccessKeyRenew{ID: key.ID, Seconds: int32(migrateKeyLife / time.Second)})
 		return err
 	}
 	if key, err = create(migrateKeyLife); errors.Is(err, fsapi.NotExist) {
@@ -68,13 +69,13 @@ func borrowKey(ctx context.Context, c *client.Client, clk clock.Clock, owner str
 func deleteKey(ctx context.Context, c *client.Client, id string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	_, err := client.Call[api.Empty](ctx, c, "POST", "/v1/admin/access-keys/delete", api.Named{Name: id})
+	_, err := client.Invoke(ctx, c, apiv1.DeleteAccessKey, api.Revoke{Name: id})
 	return err
 }
 
 // deleteExpiredKeys clears away the keys of killed runs. They no longer work, so a failure does not matter.
 func deleteExpiredKeys(ctx context.Context, c *client.Client, now time.Time) {
-	list, _ := client.Call[api.AccessKeys](ctx, c, "GET", "/v1/admin/access-keys", api.AccessKeysReq{})
+	list, _ := client.Invoke(ctx, c, apiv1.ListAccessKeys, api.AccessKeysReq{})
 	for _, k := range list.Keys {
 		if k.Note == migrateKeyNote && !k.Expires.IsZero() && k.Expires.Before(now) {
 			_ = deleteKey(ctx, c, k.ID)

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/client/kernelmount"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
 )
@@ -76,7 +77,7 @@ func (c *mountCmd) Run(g *globals) error {
 		return c.attach(g, "")
 	}
 	if c.Volume != "" {
-		v, err := client.Call[api.Volume](g.ctx, g.client(), "GET", "/v1/admin/volumes/show", api.Named{Name: c.Volume})
+		v, err := client.Invoke(g.ctx, g.client(), apiv1.ShowVolume, api.Named{Name: c.Volume})
 		if err == nil && v.Group != 0 { // the server here does not have it
 			return c.attach(g, "")
 		}
@@ -87,7 +88,7 @@ func (c *mountCmd) Run(g *globals) error {
 	if c.Foreground {
 		return fsapi.Errorf(fsapi.Invalid, "--foreground is for a mount from another machine: give --server")
 	}
-	m, err := client.Call[api.Mounted](g.ctx, g.client(), "POST", "/v1/admin/mount",
+	m, err := client.Invoke(g.ctx, g.client(), apiv1.Mount,
 		api.MountReq{Volume: c.Volume, Dir: c.Dir, AllowOther: mayLetIn(serverUser(g)), Options: c.Options})
 	if err != nil {
 		return err
@@ -175,7 +176,7 @@ func locate(g *globals, t *kernelmount.Target) error {
 		t.Locks = t.Via == kernelmount.NFS && kernelmount.Locks(g.ctx, host)
 		return nil
 	}
-	l, err := client.Call[api.Doors](g.ctx, g.client(), "GET", "/v1/doors", nil)
+	l, err := client.Invoke(g.ctx, g.client(), apiv1.ListDoors, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -240,7 +241,7 @@ func (c *umountCmd) Run(g *globals) error {
 	if t := kernelmount.This().Mounted(dir); t == kernelmount.NFS || t == kernelmount.NineP || !servesHere {
 		err = kernelmount.Unmount(g.ctx, dir)
 	} else {
-		_, err = client.Call[api.Empty](g.ctx, g.client(), "POST", "/v1/admin/umount", api.MountReq{Dir: dir, Force: c.Force})
+		_, err = client.Invoke(g.ctx, g.client(), apiv1.Unmount, api.MountReq{Dir: dir, Force: c.Force})
 		if fsapi.KindOf(err) == fsapi.NoDevice && t == "" {
 			err = fsapi.Errorf(fsapi.NotExist, "no Strake volume is mounted at %s", dir)
 		}

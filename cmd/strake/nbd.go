@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 type nbdCmd struct {
@@ -28,7 +29,7 @@ type nbdCreateCmd struct {
 }
 
 func (c *nbdCreateCmd) Run(g *globals) error {
-	d, err := client.Call[api.Device](g.ctx, g.client(), "POST", "/v1/admin/devices", api.DeviceChange{Volume: c.Volume, Name: c.Name, Size: int64(c.Size)})
+	d, err := client.Invoke(g.ctx, g.client(), apiv1.CreateDevice, api.DeviceChange{Volume: c.Volume, Name: c.Name, Size: int64(c.Size)})
 	if err != nil {
 		return err
 	}
@@ -40,7 +41,7 @@ type nbdListCmd struct {
 }
 
 func (c *nbdListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/devices", api.Named{Name: c.Volume}, func(w io.Writer, l api.Devices) {
+	return report(g, apiv1.ListDevices, api.Named{Name: c.Volume}, func(w io.Writer, l api.Devices) {
 		var t [][]any
 		for _, d := range l.Devices {
 			t = append(t, []any{d.Export, size(d.Size), size(d.UsedBytes), cmp.Or(d.OpenMode, "-")})
@@ -59,7 +60,7 @@ type nbdResizeCmd struct {
 }
 
 func (c *nbdResizeCmd) Run(g *globals) error {
-	d, err := client.Call[api.Device](g.ctx, g.client(), "POST", "/v1/admin/devices/resize", api.DeviceChange{Volume: c.Volume, Name: c.Name, Size: int64(c.Size), Force: c.Force})
+	d, err := client.Invoke(g.ctx, g.client(), apiv1.ResizeDevice, api.DeviceChange{Volume: c.Volume, Name: c.Name, Size: int64(c.Size), Force: c.Force})
 	if err != nil {
 		return err
 	}
@@ -72,7 +73,7 @@ type nbdRemoveCmd struct {
 }
 
 func (c *nbdRemoveCmd) Run(g *globals) error {
-	d, err := client.Call[api.Device](g.ctx, g.client(), "POST", "/v1/admin/devices/remove", api.DeviceChange{Volume: c.Volume, Name: c.Name, Force: c.Force})
+	d, err := client.Invoke(g.ctx, g.client(), apiv1.RemoveDevice, api.DeviceChange{Volume: c.Volume, Name: c.Name, Force: c.Force})
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -14,24 +15,22 @@ type networkCmd struct {
 	Close networkCloseCmd `cmd:"" help:"Let only this machine reach the console, REST, WebDAV and S3. HTTPS stays on."`
 }
 
-const networkPath = "/v1/admin/network"
-
 type networkShowCmd struct{}
 
 func (c *networkShowCmd) Run(g *globals) error {
-	return report(g, "GET", networkPath, nil, printNetwork)
+	return report(g, apiv1.ShowNetwork, api.Empty{}, printNetwork)
 }
 
 type networkOpenCmd struct{ yesFlag }
 
 func (c *networkOpenCmd) Run(g *globals) error {
-	return reportConfirmed(g, c.yesFlag, networkPath, api.NetworkChange{Open: true}, printNetwork)
+	return reportConfirmed(g, c.yesFlag, apiv1.SetNetwork, api.NetworkChange{Open: true}, printNetwork)
 }
 
 type networkCloseCmd struct{}
 
 func (c *networkCloseCmd) Run(g *globals) error {
-	return report(g, "POST", networkPath, api.NetworkChange{}, printNetwork)
+	return report(g, apiv1.SetNetwork, api.NetworkChange{}, printNetwork)
 }
 
 func printNetwork(w io.Writer, v api.Network) {
@@ -52,7 +51,7 @@ func printNetwork(w io.Writer, v api.Network) {
 		inert.Fprintf(w, "certificate SHA-256 %s\n", v.Certificate)
 	}
 	if v.Fingerprint != "" {
-		at := "/v1/ca.pem"
+		at := apiv1.CACertificate.Path
 		if len(v.Console) > 0 {
 			at = v.Console[0] + at
 		}

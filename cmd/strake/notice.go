@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -34,7 +35,7 @@ func (c *noticeListCmd) Run(g *globals) error {
 	if !c.Since.IsZero() {
 		since = c.Since.Format(time.RFC3339Nano)
 	}
-	return report(g, "GET", "/v1/admin/notices", api.NoticesReq{Since: since, Limit: c.Limit, OnlyActive: c.Open}, func(w io.Writer, l api.Notices) { printNotices(w, l.Notices, c.Open) })
+	return report(g, apiv1.ListNotices, api.NoticesReq{Since: since, Limit: c.Limit, OnlyActive: c.Open}, func(w io.Writer, l api.Notices) { printNotices(w, l.Notices, c.Open) })
 }
 
 func printNotices(w io.Writer, list []api.Notice, open bool) {
@@ -70,7 +71,7 @@ func (*noticeTestCmd) Help() string {
 }
 
 func (*noticeTestCmd) Run(g *globals) error {
-	t, err := client.Call[api.NoticeTest](g.ctx, g.client(), "POST", "/v1/admin/notices/test", nil)
+	t, err := client.Invoke(g.ctx, g.client(), apiv1.TestNotices, api.Empty{})
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -24,10 +25,10 @@ func deviceUser(g *globals, named, how string) string {
 	if named != "" {
 		return named
 	}
-	if me, err := client.Call[api.Me](g.ctx, g.client(), "GET", "/v1/me", nil); err != nil || me.User != "" {
+	if me, err := client.Invoke(g.ctx, g.client(), apiv1.Me, api.Empty{}); err != nil || me.User != "" {
 		return "" // the request for the device reports an error
 	}
-	all, _ := client.Call[api.Users](g.ctx, g.client(), "GET", "/v1/admin/users", nil) // as above
+	all, _ := client.Invoke(g.ctx, g.client(), apiv1.ListUsers, api.Empty{}) // as above
 	people := slices.DeleteFunc(all.Users, func(u api.User) bool { return u.HomeDir == "" || u.Disabled || u.Name == firstUser })
 	if len(people) == 0 {
 		return ""
@@ -42,7 +43,7 @@ func deviceUser(g *globals, named, how string) string {
 }
 
 func (c *pairCmd) Run(g *globals) error {
-	return report(g, "POST", "/v1/pairing/codes", api.PairingCreate{User: deviceUser(g, c.User, "")}, func(w io.Writer, p api.PairingCode) {
+	return report(g, apiv1.CreatePairingCode, api.PairingCreate{User: deviceUser(g, c.User, "")}, func(w io.Writer, p api.PairingCode) {
 		inert.Fprintf(w, "To connect a computer as %s, run this on it:\n\n    %s\n\n", p.User, p.Command)
 		fmt.Fprintf(w, "The code works once, until %s.\n", p.Expires.Local().Format("15:04"))
 		if strings.HasSuffix(p.Command, p.Code) {
@@ -67,7 +68,7 @@ Phone:     in an app that speaks WebDAV, add a server with these three values
 `
 
 func (c *appPasswordCmd) Run(g *globals) error {
-	return report(g, "POST", "/v1/paired/app-password", api.AppPasswordCreate{User: deviceUser(g, c.User, "--user "), Name: c.Device, AllRights: c.AllRights}, func(w io.Writer, p api.AppPassword) {
+	return report(g, apiv1.CreateAppPassword, api.AppPasswordCreate{User: deviceUser(g, c.User, "--user "), Name: c.Device, AllRights: c.AllRights}, func(w io.Writer, p api.AppPassword) {
 		if _, ok := w.(terminal); ok {
 			printQR(g.out.raw, p.QR)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 type pendingCmd struct {
@@ -25,7 +26,7 @@ func (c *pendingCmd) Run(g *globals) error {
 		if n := len(l.Pending); n > 0 {
 			req.After = l.Pending[n-1].Segment
 		}
-		page, err := client.Call[api.PendingList](g.ctx, g.client(), "GET", "/v1/admin/pending", req)
+		page, err := client.Invoke(g.ctx, g.client(), apiv1.PendingCopies, req)
 		l.GroupErrors = cmp.Or(l.GroupErrors, page.GroupErrors)
 		l.Backlog, l.Redundancy, l.Pending = page.Backlog, page.Redundancy, append(l.Pending, page.Pending...)
 		for _, d := range page.Drives {

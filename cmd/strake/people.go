@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -23,7 +24,7 @@ func (c *personFlags) createPerson(g *globals, name string) error {
 		return err
 	}
 	req := api.PersonAdd{Name: name, Password: password, QuotaBytes: int64(c.Quota), Admin: c.Admin, ReuseFolder: c.KeepFolder}
-	return report(g, "POST", "/v1/admin/people", req, func(w io.Writer, p api.Person) {
+	return report(g, apiv1.AddPerson, req, func(w io.Writer, p api.Person) {
 		fmt.Fprintf(w, "added %s, with the private folder %s\n", p.Name, p.HomeDir)
 	})
 }
@@ -48,7 +49,7 @@ type userPasswdCmd struct {
 }
 
 func (c *userPasswdCmd) Run(g *globals) error {
-	me, err := client.Call[api.Me](g.ctx, g.client(), "GET", "/v1/me", nil)
+	me, err := client.Invoke(g.ctx, g.client(), apiv1.Me, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -65,7 +66,7 @@ func (c *userPasswdCmd) Run(g *globals) error {
 	if req.Password, err = choosePassword(c.PasswordFile, "New password for "+name); err != nil {
 		return err
 	}
-	return change(g, "/v1/password", req, name, "changed the password of %s: browsers must sign in again, devices stay connected")
+	return change(g, apiv1.SetPassword, req, name, "changed the password of %s: browsers must sign in again, devices stay connected")
 }
 
 type userResetSecondFactorCmd struct {
@@ -73,5 +74,5 @@ type userResetSecondFactorCmd struct {
 }
 
 func (c *userResetSecondFactorCmd) Run(g *globals) error {
-	return change(g, "/v1/admin/users/reset-second-factor", api.Named{Name: c.Name}, c.Name, "removed the second factor of %s: the password alone signs in again")
+	return change(g, apiv1.ResetSecondFactor, api.Named{Name: c.Name}, c.Name, "removed the second factor of %s: the password alone signs in again")
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -35,7 +36,7 @@ func (c *policySetCmd) Run(g *globals) error {
 }
 
 func setPolicy(g *globals, yes yesFlag, t target, text string) error {
-	return reportConfirmed(g, yes, "/v1/admin/policy", api.PolicySet{Volume: t.Volume, Path: t.Path, Policy: text}, printPolicy)
+	return reportConfirmed(g, yes, apiv1.SetPolicy, api.PolicySet{Volume: t.Volume, Path: t.Path, Policy: text}, printPolicy)
 }
 
 func printPolicy(w io.Writer, p api.Policy) {
@@ -61,7 +62,7 @@ func printPolicy(w io.Writer, p api.Policy) {
 type policyShowCmd struct{ target }
 
 func (c *policyShowCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/policy", c.req(), printPolicy)
+	return report(g, apiv1.ShowPolicy, c.req(), printPolicy)
 }
 
 type policyUnsetCmd struct {

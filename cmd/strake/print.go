@@ -15,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/units"
 )
@@ -51,18 +52,18 @@ func (p *printer) done(v any, format string, args ...any) error {
 }
 
 // report calls the server and prints its answer: as JSON where that is asked for, else by text.
-func report[T any](g *globals, method, path string, req any, text func(io.Writer, T)) error {
-	v, err := client.Call[T](g.ctx, g.client(), method, path, req)
+func report[Req, T any](g *globals, route apiv1.JSON[Req, T], req Req, text func(io.Writer, T)) error {
+	v, err := client.Invoke(g.ctx, g.client(), route, req)
 	if err != nil {
 		return err
 	}
 	return g.out.value(v, func(w io.Writer) { text(w, v) })
 }
 
-// change posts a request that has no answer, and confirms it. format has one %s, for the name of
+// change posts a request whose response is not printed, and confirms it. format has one %s, for the name of
 // what was changed.
-func change(g *globals, path string, req any, name, format string) error {
-	if _, err := client.Call[api.Empty](g.ctx, g.client(), "POST", path, req); err != nil {
+func change[Req, Resp any](g *globals, route apiv1.JSON[Req, Resp], req Req, name, format string) error {
+	if _, err := client.Invoke(g.ctx, g.client(), route, req); err != nil {
 		return err
 	}
 	return g.out.done(api.Named{Name: name}, format, name)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -39,7 +40,7 @@ func (t quotaTarget) check() error {
 }
 
 func (t quotaTarget) directory(g *globals) (api.Quota, error) {
-	return client.Call[api.Quota](g.ctx, g.client(), "GET", "/v1/admin/quota", api.PathReq{Volume: t.Volume, Path: t.Path})
+	return client.Invoke(g.ctx, g.client(), apiv1.ShowQuota, api.PathReq{Volume: t.Volume, Path: t.Path})
 }
 
 type quotaSetCmd struct {
@@ -56,7 +57,7 @@ func (c *quotaSetCmd) Run(g *globals) error {
 		return fsapi.Errorf(fsapi.Invalid, "give a limit for %s: --bytes, --inodes or both", c.Path+c.User+c.Group)
 	}
 	if c.Path == "" {
-		return callOwnerQuota(g, "POST", api.OwnerQuotaSet{Volume: c.Volume, User: c.User, Group: c.Group, Bytes: (*int64)(c.Bytes), Inodes: c.Inodes})
+		return callOwnerQuota(g, apiv1.SetOwnerQuota, api.OwnerQuotaSet{Volume: c.Volume, User: c.User, Group: c.Group, Bytes: (*int64)(c.Bytes), Inodes: c.Inodes})
 	}
 	is, err := c.directory(g)
 	if err != nil {
@@ -69,7 +70,7 @@ func (c *quotaSetCmd) Run(g *globals) error {
 	if c.Inodes != nil {
 		set.Inodes = *c.Inodes
 	}
-	return report(g, "POST", "/v1/admin/quota", set, func(w io.Writer, q api.Quota) { printQuota(w, "path", q) })
+	return report(g, apiv1.SetQuota, set, func(w io.Writer, q api.Quota) { printQuota(w, "path", q) })
 }
 
 type quotaShowCmd struct{ quotaTarget }
@@ -79,7 +80,7 @@ func (c *quotaShowCmd) Run(g *globals) error {
 		return err
 	}
 	if c.Path == "" {
-		return callOwnerQuota(g, "GET", api.OwnerQuotaReq{Volume: c.Volume, User: c.User, Group: c.Group})
+		return callOwnerQuota(g, apiv1.ShowOwnerQuota, api.OwnerQuotaReq{Volume: c.Volume, User: c.User, Group: c.Group})
 	}
 	q, err := c.directory(g)
 	if err != nil {
@@ -91,8 +92,8 @@ func (c *quotaShowCmd) Run(g *globals) error {
 // stillCounting follows figures of use that are not complete.
 const stillCounting = "Usage is still being counted. Until that is done, these numbers are too low and quotas admit too much."
 
-func callOwnerQuota[Req api.OwnerQuotaReq | api.OwnerQuotaSet](g *globals, method string, req Req) error {
-	return report(g, method, "/v1/admin/quota/owner", req, func(w io.Writer, q api.OwnerQuota) {
+func callOwnerQuota[Req any](g *globals, route apiv1.JSON[Req, api.OwnerQuota], req Req) error {
+	return report(g, route, req, func(w io.Writer, q api.OwnerQuota) {
 		printQuota(w, q.Kind, asQuota(q))
 		if q.Counting {
 			fmt.Fprintln(w, stillCounting)
@@ -133,7 +134,7 @@ type quotaListCmd struct {
 }
 
 func (c *quotaListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/quotas", api.QuotasReq{Volume: c.Volume}, func(w io.Writer, all api.Quotas) {
+	return report(g, apiv1.ListQuotas, api.QuotasReq{Volume: c.Volume}, func(w io.Writer, all api.Quotas) {
 		var t [][]any
 		add := func(kind string, q api.Quota) {
 			bytes, inodes := quotaUse(q)

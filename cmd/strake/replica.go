@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/textfile"
@@ -58,7 +59,7 @@ func (c *replicaCreateCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	r, err := client.Call[api.VolumeReplica](g.ctx, g.client(), "POST", "/v1/admin/replicas", req)
+	r, err := client.Invoke(g.ctx, g.client(), apiv1.CreateReplica, req)
 	if err != nil {
 		return err
 	}
@@ -77,7 +78,7 @@ func (c *replicaFollowCmd) Run(g *globals) error {
 		return err
 	}
 	req.DemoteExisting, req.MoveRetained = true, c.MoveRetained
-	r, err := client.Call[api.VolumeReplica](g.ctx, g.client(), "POST", "/v1/admin/replicas", req)
+	r, err := client.Invoke(g.ctx, g.client(), apiv1.CreateReplica, req)
 	if err != nil {
 		return err
 	}
@@ -90,7 +91,7 @@ func (c *replicaFollowCmd) Run(g *globals) error {
 type replicaListCmd struct{}
 
 func (c *replicaListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/replicas", api.Empty{}, func(w io.Writer, l api.VolumeReplicas) {
+	return report(g, apiv1.ListReplicas, api.Empty{}, func(w io.Writer, l api.VolumeReplicas) {
 		if len(l.Replicas) > 0 || len(l.Standbys) == 0 {
 			var t [][]any
 			for i := range l.Replicas {
@@ -143,7 +144,7 @@ type replicaPromoteCmd struct {
 }
 
 func (c *replicaPromoteCmd) Run(g *globals) error {
-	p, err := client.Call[api.ReplicaPromoted](g.ctx, g.client(), "POST", "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: c.Volume, Switchover: c.Switch, Force: c.Anyway})
+	p, err := client.Invoke(g.ctx, g.client(), apiv1.PromoteReplica, api.ReplicaPromote{Volume: c.Volume, Switchover: c.Switch, Force: c.Anyway})
 	if err != nil {
 		return err
 	}
@@ -157,7 +158,7 @@ type replicaForgetCmd struct {
 }
 
 func (c *replicaForgetCmd) Run(g *globals) error {
-	e, err := postConfirmed[api.Warned](g, c.yesFlag, "/v1/admin/replicas/forget", api.ReplicaForget{Volume: c.Volume, ReplicaName: c.As})
+	e, err := postConfirmed(g, c.yesFlag, apiv1.ForgetReplica, api.ReplicaForget{Volume: c.Volume, ReplicaName: c.As})
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
@@ -19,7 +20,7 @@ type retentionCmd struct {
 type retentionShowCmd struct{ target }
 
 func (c *retentionShowCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/retention", c.req(), printRetention)
+	return report(g, apiv1.ShowRetention, c.req(), printRetention)
 }
 
 func printRetention(w io.Writer, r api.Retention) {
@@ -52,7 +53,7 @@ func (c *retentionSetCmd) Run(g *globals) error {
 }
 
 func setRetention(g *globals, yes yesFlag, req api.RetentionSet) error {
-	return reportConfirmed(g, yes, "/v1/admin/retention", req, printRetention)
+	return reportConfirmed(g, yes, apiv1.SetRetention, req, printRetention)
 }
 
 type retentionHoldCmd struct{ target }

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/client/samba"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -72,11 +73,11 @@ func (c *sambaEnableCmd) Run(g *globals) error {
 	}
 	server := client.Dial("", "", g.Data)
 	if c.Volume != "" {
-		if _, err := client.Call[api.Volume](g.ctx, server, "GET", "/v1/admin/volumes/show", api.Named{Name: c.Volume}); err != nil {
+		if _, err := client.Invoke(g.ctx, server, apiv1.ShowVolume, api.Named{Name: c.Volume}); err != nil {
 			return err
 		}
 	}
-	now, err := client.Call[api.SambaUsers](g.ctx, server, "POST", "/v1/admin/samba", api.SambaSet{Enabled: true})
+	now, err := client.Invoke(g.ctx, server, apiv1.SetSamba, api.SambaSet{Enabled: true})
 	if err != nil {
 		return err
 	}
@@ -136,13 +137,13 @@ func (c *sambaEnableCmd) follow(g *globals, s samba.Samba, server *client.Client
 	return s.Follow(g.ctx, samba.Options{
 		Ready: ready, GiveUp: g.end.serving(), Log: log, TimeMachine: c.TimeMachine != 0,
 		Users: func(ctx context.Context) ([]api.SambaUser, error) {
-			list, err := client.Call[api.SambaUsers](ctx, server, "GET", "/v1/admin/samba", nil)
+			list, err := client.Invoke(ctx, server, apiv1.ListSambaUsers, api.Empty{})
 			return list.Users, err
 		},
 		Mount: func(ctx context.Context, m samba.Mount) error {
-			volume, path := c.Volume, api.SambaSessionPath
+			volume, path := c.Volume, apiv1.SambaSession.Root()
 			if m.Backups {
-				volume, path = m.User.TimeMachineVolume(), api.TimeMachineSessionPath
+				volume, path = m.User.TimeMachineVolume(), apiv1.TimeMachineSession.Root()
 				if err := c.prepareBackups(ctx, server, volume); err != nil {
 					return err
 				}
@@ -163,11 +164,11 @@ func (c *sambaEnableCmd) follow(g *globals, s samba.Samba, server *client.Client
 // disk, and deletes its oldest backups to stay within it. So neither the trash nor the snapshots of the files may keep those.
 func (c *sambaEnableCmd) prepareBackups(ctx context.Context, server *client.Client, volume string) error {
 	limit := int64(c.TimeMachine)
-	_, err := client.Call[api.Volume](ctx, server, "POST", "/v1/admin/volumes/set", api.VolumeSet{Name: volume, QuotaBytes: &limit})
+	_, err := client.Invoke(ctx, server, apiv1.SetVolume, api.VolumeSet{Name: volume, QuotaBytes: &limit})
 	if !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
-	files, err := client.Call[api.Policy](ctx, server, "GET", "/v1/admin/policy", api.PathReq{Volume: c.Volume, Path: "/"})
+	files, err := client.Invoke(ctx, server, apiv1.ShowPolicy, api.PathReq{Volume: c.Volume, Path: "/"})
 	if err != nil {
 		return err
 	}
@@ -177,7 +178,7 @@ func (c *sambaEnableCmd) prepareBackups(ctx context.Context, server *client.Clie
 			create.Policy += " " + setting
 		}
 	}
-	_, err = client.Call[api.Volume](ctx, server, "POST", "/v1/admin/volumes", create)
+	_, err = client.Invoke(ctx, server, apiv1.CreateVolume, create)
 	return err
 }
 
@@ -192,7 +193,7 @@ func (c *sambaDisableCmd) Run(g *globals) error {
 	if err := s.Remove(g.ctx); err != nil {
 		return err
 	}
-	off, err := client.Call[api.SambaUsers](g.ctx, client.Dial("", "", g.Data), "POST", "/v1/admin/samba", api.SambaSet{})
+	off, err := client.Invoke(g.ctx, client.Dial("", "", g.Data), apiv1.SetSamba, api.SambaSet{})
 	if err != nil {
 		return fmt.Errorf("the share and its accounts are removed, but the server still has the hashes for SMB: run this again (%w)", err)
 	}

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/textfile"
 	"github.com/strakefs/strake/internal/transport/discovery"
@@ -114,7 +114,7 @@ func (g *globals) consent(at, name string) error {
 	if g.CA != "" {
 		probe.Trust(g.CA)
 	}
-	resp, err := probe.Do(g.ctx, http.MethodGet, "/healthz", nil, nil, nil)
+	resp, err := client.Send(g.ctx, probe, apiv1.Healthz, "", api.Empty{}, nil, nil)
 	if err != nil {
 		return err
 	}

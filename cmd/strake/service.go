@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/launchd"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -104,7 +105,7 @@ func (c *serviceInstallCmd) Run(g *globals) error {
 		}
 	}
 	job := c.job(s, ownProgram(), data)
-	if _, err := client.Call[api.Doors](g.ctx, client.Dial("", "", data), "GET", "/v1/doors", nil); err == nil && !s.domain.Loaded(g.ctx, serviceLabel) {
+	if _, err := client.Invoke(g.ctx, client.Dial("", "", data), apiv1.ListDoors, api.Empty{}); err == nil && !s.domain.Loaded(g.ctx, serviceLabel) {
 		return fsapi.Errorf(fsapi.Busy, "a server runs on %s already: stop it first, with Ctrl-C, or with 'strake service remove' as it was installed, with or without sudo", data)
 	}
 	if err := s.createLog(job.Log); err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -109,7 +110,7 @@ func (c *setupCmd) steps(s *setupSteps) (steps []func() error, err error) {
 		choice.Snapshots = new(false) // they are a step of their own, or unwanted
 	}
 	add(c.Copies != "", func() error { return s.copies(choice) })
-	add(snapshots, func() error { return s.step("snapshots", nil) })
+	add(snapshots, func() error { return setupStep(s, apiv1.SetupSnapshots, api.Empty{}) })
 	add(c.Network || c.Browser, s.network)
 	var password string
 	if c.Person == "" && c.PasswordFile != "" {
@@ -120,7 +121,7 @@ func (c *setupCmd) steps(s *setupSteps) (steps []func() error, err error) {
 		}
 	}
 	add(c.Person != "", func() error { return s.person(c.Person, password) })
-	add(c.Person != "" && !c.NoFamilyFolder, func() error { return s.step("family", nil) })
+	add(c.Person != "" && !c.NoFamilyFolder, func() error { return setupStep(s, apiv1.SetupFamily, api.Empty{}) })
 	alerts, err := c.alerts()
 	if err != nil {
 		return nil, err
@@ -190,21 +191,21 @@ type setupSteps struct {
 func (s *setupSteps) say(format string, args ...any) { inert.Fprintf(s.w, format+"\n", args...) }
 
 func (s *setupSteps) state() (api.Setup, error) {
-	return client.Call[api.Setup](s.g.ctx, s.g.client(), "GET", "/v1/admin/setup", nil)
+	return client.Invoke(s.g.ctx, s.g.client(), apiv1.ShowSetup, api.Empty{})
 }
 
 func (s *setupSteps) mark(m api.SetupMark) error {
-	_, err := client.Call[api.Setup](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup", m)
+	_, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.MarkSetup, m)
 	return err
 }
 
 func (s *setupSteps) disks() ([]api.Disk, error) {
-	l, err := client.Call[api.Disks](s.g.ctx, s.g.client(), "GET", "/v1/admin/setup/disks", nil)
+	l, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.ListDisks, api.Empty{})
 	return l.Disks, err
 }
 
 func (s *setupSteps) proposals(keepSystemDisk bool) (api.Proposals, error) {
-	return client.Call[api.Proposals](s.g.ctx, s.g.client(), "GET", "/v1/admin/setup/copies", api.ProposalsReq{KeepSystemDisk: keepSystemDisk})
+	return client.Invoke(s.g.ctx, s.g.client(), apiv1.ListProposals, api.ProposalsReq{KeepSystemDisk: keepSystemDisk})
 }
 
 func (s *setupSteps) folder(path string, nas bool) (err error) {
@@ -213,7 +214,7 @@ func (s *setupSteps) folder(path string, nas bool) (err error) {
 			return err
 		}
 	}
-	d, err := client.Call[api.Drive](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/disks", api.SetupFolder{Path: path, NAS: nas})
+	d, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.SetupFolder, api.SetupFolder{Path: path, NAS: nas})
 	if err == nil {
 		s.say("Drive %s is at %s, with %s free.%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note))
 	}
@@ -221,7 +222,7 @@ func (s *setupSteps) folder(path string, nas bool) (err error) {
 }
 
 func (s *setupSteps) bucket(req api.SetupBucket) error {
-	d, err := client.Call[api.Drive](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/bucket", req)
+	d, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.SetupBucket, req)
 	if err == nil {
 		s.say("The bucket works, and is drive %s. Its keys are stored encrypted.%s%s", d.Name, noteText(d.Note), noteText(d.Report.Text()))
 	}
@@ -229,7 +230,7 @@ func (s *setupSteps) bucket(req api.SetupBucket) error {
 }
 
 func (s *setupSteps) copies(req api.ProposalChoice) error {
-	a, err := postConfirmed[api.ProposalApplied](s.g, s.yes, "/v1/admin/setup/copies", req)
+	a, err := postConfirmed(s.g, s.yes, apiv1.ApplyProposal, req)
 	switch {
 	case err != nil:
 	case a.Proposal.ID == "":
@@ -240,9 +241,9 @@ func (s *setupSteps) copies(req api.ProposalChoice) error {
 	return err
 }
 
-// step takes a step whose route answers with api.SetupDone.
-func (s *setupSteps) step(name string, req any) error {
-	done, err := client.Call[api.SetupDone](s.g.ctx, s.g.client(), "POST", "/v1/admin/setup/"+name, req)
+// setupStep takes a step whose route answers with api.SetupDone.
+func setupStep[Req any](s *setupSteps, route apiv1.JSON[Req, api.SetupDone], req Req) error {
+	done, err := client.Invoke(s.g.ctx, s.g.client(), route, req)
 	if done.Note != "" {
 		s.say("%s", inert.Lines(done.Note))
 	}
@@ -250,7 +251,7 @@ func (s *setupSteps) step(name string, req any) error {
 }
 
 func (s *setupSteps) alerts(req api.SetupAlerts) error {
-	if err := s.step("alerts", req); err != nil {
+	if err := setupStep(s, apiv1.SetupAlerts, req); err != nil {
 		return err
 	}
 	return s.mark(api.SetupMark{Step: api.StepAlerts})
@@ -265,7 +266,7 @@ func (s *setupSteps) decline(kind string) error {
 }
 
 func (s *setupSteps) network() error {
-	n, err := postConfirmed[api.Network](s.g, s.yes, networkPath, api.NetworkChange{Open: true})
+	n, err := postConfirmed(s.g, s.yes, apiv1.SetNetwork, api.NetworkChange{Open: true})
 	if err != nil {
 		return err
 	}
@@ -274,7 +275,7 @@ func (s *setupSteps) network() error {
 }
 
 func (s *setupSteps) link() error {
-	l, err := client.Call[api.ConsoleLink](s.g.ctx, s.g.client(), "POST", "/v1/admin/console/link", api.Empty{})
+	l, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.CreateConsoleLink, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -286,7 +287,7 @@ func (s *setupSteps) link() error {
 }
 
 func (s *setupSteps) person(name, password string) error {
-	p, err := client.Call[api.Person](s.g.ctx, s.g.client(), "POST", "/v1/admin/people", api.PersonAdd{Name: name, Password: password})
+	p, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.AddPerson, api.PersonAdd{Name: name, Password: password})
 	switch {
 	case errors.Is(err, fsapi.Exist):
 		s.say("Nothing was changed for %s: %v", name, err)
@@ -309,7 +310,7 @@ func (s *setupSteps) kit(file string) error {
 
 // warnOfTheft says so if the password is on the server's disk.
 func (s *setupSteps) warnOfTheft() {
-	if keys, err := client.Call[api.Keys](s.g.ctx, s.g.client(), "GET", "/v1/admin/keys", nil); err == nil && keys.Password == api.PasswordOnDisk {
+	if keys, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.ListKeys, api.Empty{}); err == nil && keys.Password == api.PasswordOnDisk {
 		s.say("\n" + passwordOnDisk)
 	}
 }

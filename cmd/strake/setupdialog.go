@@ -13,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -64,7 +65,7 @@ func (d *setupDialog) run() error {
 
 // finish ends the guide with what status says of the store, and how the first person connects.
 func (d *setupDialog) finish() error {
-	s, err := client.Call[api.Status](d.g.ctx, d.g.client(), "GET", "/v1/status", nil)
+	s, err := client.Invoke(d.g.ctx, d.g.client(), apiv1.Status, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -308,7 +309,7 @@ func (d *setupDialog) askSnapshots() error {
 	}
 	d.say("\nSnapshots: they bring back what you have overwritten, or what ransomware has encrypted")
 	if d.confirm("Take one every hour?", !slices.Contains(st.Declined, api.RemindSnapshots)) {
-		d.accepted(d.step("snapshots", nil))
+		d.accepted(setupStep(d.setupSteps, apiv1.SetupSnapshots, api.Empty{}))
 	}
 	return nil
 }
@@ -345,7 +346,7 @@ func (d *setupDialog) askAlerts() error {
 
 func (d *setupDialog) askNetwork() error {
 	d.say("\nNetwork")
-	n, err := client.Call[api.Network](d.g.ctx, d.g.client(), "GET", "/v1/admin/network", nil)
+	n, err := client.Invoke(d.g.ctx, d.g.client(), apiv1.ShowNetwork, api.Empty{})
 	switch {
 	case err != nil:
 		return err
@@ -366,7 +367,7 @@ func (d *setupDialog) askPeople() error {
 		}
 		password, err := personPassword("", name)
 		if d.accepted(err) && d.accepted(d.person(name, password)) {
-			d.accepted(d.step("family", nil))
+			d.accepted(setupStep(d.setupSteps, apiv1.SetupFamily, api.Empty{}))
 		}
 	}
 }

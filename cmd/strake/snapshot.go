@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -92,7 +93,7 @@ type snapshotShowCmd struct {
 }
 
 func (c *snapshotShowCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/snapshots/show", api.SnapshotReq{Volume: c.Volume, Name: c.Name}, func(w io.Writer, s api.Snapshot) {
+	return report(g, apiv1.ShowSnapshot, api.SnapshotReq{Volume: c.Volume, Name: c.Name}, func(w io.Writer, s api.Snapshot) {
 		fmt.Fprintf(w, "name        %s\nnumber      %d\ncreated     %s\nholds       %s that the volume does not have any more\nkept until  %s\n",
 			s.Name, s.ID, when(s.Created), size(s.PinnedBytes), when(s.Until))
 	})
@@ -106,7 +107,7 @@ type snapshotDiffCmd struct {
 
 func (c *snapshotDiffCmd) Run(g *globals) error {
 	ended := false
-	err := client.Follow(g.ctx, g.client(), "GET", "/v1/admin/snapshots/diff", api.SnapshotDiff{Volume: c.Volume, From: c.From, To: c.To}, func(d api.Difference) error {
+	err := client.Stream(g.ctx, g.client(), apiv1.DiffSnapshots, api.SnapshotDiff{Volume: c.Volume, From: c.From, To: c.To}, func(d api.Difference) error {
 		ended = ended || d.End
 		switch {
 		case d.Error != "":
@@ -218,7 +219,7 @@ type snapshotScheduleCmd struct {
 type scheduleListCmd struct{}
 
 func (c *scheduleListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/snapshots/schedules", api.Empty{}, func(w io.Writer, l api.Schedules) {
+	return report(g, apiv1.ListSchedules, api.Empty{}, func(w io.Writer, l api.Schedules) {
 		var t [][]any
 		for _, s := range l.Schedules {
 			t = append(t, []any{s.Volume, s.Hourly, s.Daily, s.Weekly, s.Monthly, strings.Join(scheduleMarks(s), ", ")})
@@ -262,16 +263,15 @@ func (c *scheduleSetCmd) Run(g *globals) error {
 }
 
 func (c *scheduleSetCmd) inherit(g *globals) error {
-	const path = "/v1/admin/snapshots/schedules"
-	s, err := client.Call[api.Schedule](g.ctx, g.client(), "GET", path+"/inherit", api.Named{Name: c.Volume})
+	s, err := client.Invoke(g.ctx, g.client(), apiv1.InheritableSchedule, api.Named{Name: c.Volume})
 	if err != nil {
 		return err
 	}
 	same := api.ScheduleSet{Volume: c.Volume, Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly, Protected: &s.Protected, GivesWay: &s.GivesWay}
-	if s, err = postConfirmed[api.Schedule](g, c.yesFlag, path, same); err != nil {
+	if s, err = postConfirmed(g, c.yesFlag, apiv1.SetSchedule, same); err != nil {
 		return err
 	}
-	if _, err := client.Call[api.Empty](g.ctx, g.client(), "POST", path+"/inherit", api.Named{Name: c.Volume}); err != nil {
+	if _, err := client.Invoke(g.ctx, g.client(), apiv1.InheritSchedule, api.Named{Name: c.Volume}); err != nil {
 		return err
 	}
 	return g.out.done(s, "volume %s follows the snapshot schedule of the default volume", s.Volume)
@@ -288,7 +288,7 @@ func (c *scheduleUnsetCmd) Run(g *globals) error {
 }
 
 func setSchedule(g *globals, yes yesFlag, change api.ScheduleSet) error {
-	s, err := postConfirmed[api.Schedule](g, yes, "/v1/admin/snapshots/schedules", change)
+	s, err := postConfirmed(g, yes, apiv1.SetSchedule, change)
 	if err != nil {
 		return err
 	}

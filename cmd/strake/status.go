@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
@@ -33,7 +34,7 @@ func (c *statusCmd) Run(g *globals) error {
 	if saved != nil && !c.Check {
 		return c.onConnected(g, saved)
 	}
-	s, err := client.Call[api.Status](g.ctx, g.client(), "GET", "/v1/status", nil)
+	s, err := client.Invoke(g.ctx, g.client(), apiv1.Status, api.Empty{})
 	if saved != nil && errors.Is(err, fsapi.Access) { // a member checks their own computer
 		return c.onConnected(g, saved)
 	}
@@ -44,7 +45,7 @@ func (c *statusCmd) Run(g *globals) error {
 		return g.out.value(s, func(w io.Writer) { c.print(g, w, "", &s) })
 	}
 	if err == nil && s.StorageNode != nil && s.Health != api.HealthLost && s.Redundancy.State == "" { // a node of an earlier release speaks of itself only
-		s, err = client.Call[api.Status](g.ctx, g.client(), "GET", "/v1/cluster/status", nil)
+		s, err = client.Invoke(g.ctx, g.client(), apiv1.ClusterStatus, api.Empty{})
 	}
 	if err != nil {
 		return exitError{exitLost, err}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/price"
 )
@@ -120,7 +121,7 @@ func briefFiles(g *globals, s *api.Status) string {
 	if s.Health != api.HealthLost {
 		ctx, cancel := context.WithTimeout(g.ctx, spaceTimeout)
 		defer cancel()
-		if l, err := client.Call[api.Volumes](ctx, g.client(), "GET", "/v1/admin/volumes", api.VolumesReq{Free: true}); err == nil {
+		if l, err := client.Invoke(ctx, g.client(), apiv1.ListVolumes, api.VolumesReq{Free: true}); err == nil {
 			volumes = l.Volumes
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
@@ -87,7 +88,7 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 }
 
 // askServer returns an error unless the server answers this computer. status is nil if its user may not see it.
-func askServer(ctx context.Context, s *connection.Server) (status *api.Status, err error) {
+func askServer(ctx context.Context, s *connection.Server) (*api.Status, error) {
 	c := s.Client()
 	defer c.CloseIdle()
 	soon, cancel := context.WithTimeout(ctx, answerTimeout)
@@ -100,10 +101,14 @@ func askServer(ctx context.Context, s *connection.Server) (status *api.Status, e
 		defer cancel()
 	}
 	c.Patient()
-	if status, err = client.Call[*api.Status](ctx, c, "GET", "/v1/status", nil); errors.Is(err, fsapi.Access) {
+	status, err := client.Invoke(ctx, c, apiv1.Status, api.Empty{})
+	if errors.Is(err, fsapi.Access) {
 		return nil, nil //nolint:nilnil // a member
 	}
-	return status, err
+	if err != nil {
+		return nil, err
+	}
+	return &status, nil
 }
 
 // awaitSaved calls askMount again while the mount is busy, for at most savingTimeout.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -21,7 +22,7 @@ func (c *warmupCmd) Run(g *globals) error {
 	at := c.req()
 	var last api.WarmupEvent
 	p := newProgress(g)
-	err := client.Follow(g.ctx, g.client(), "POST", "/v1/admin/warmup", api.Warmup{Volume: at.Volume, Path: at.Path, Tier: c.Tier}, func(ev api.WarmupEvent) error {
+	err := client.Stream(g.ctx, g.client(), apiv1.Warmup, api.Warmup{Volume: at.Volume, Path: at.Path, Tier: c.Tier}, func(ev api.WarmupEvent) error {
 		last = ev
 		p.show(fmt.Sprintf("%d files, %d segments", ev.Files, ev.Segments), ev.PromotedBytes+ev.CachedBytes, 0, size)
 		if ev.Problem != "" {
@@ -61,7 +62,7 @@ func (c *evictCmd) Run(g *globals) error {
 	if c.Path == "" && c.Tier == "" {
 		return fsapi.Errorf(fsapi.Invalid, "give a path, or --tier for everything on that tier")
 	}
-	return report(g, "POST", "/v1/admin/evict", api.Evict{Volume: c.Volume, Path: c.Path, Tier: c.Tier}, func(w io.Writer, r api.EvictReport) {
+	return report(g, apiv1.Evict, api.Evict{Volume: c.Volume, Path: c.Path, Tier: c.Tier}, func(w io.Writer, r api.EvictReport) {
 		fmt.Fprintf(w, "evicted %s (%s)\n", number(r.Copies, "copy"), size(r.Bytes))
 		switch {
 		case r.Copies > 0 || len(r.SkipReasons) > 0:

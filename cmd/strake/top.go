@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/topscreen"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -40,7 +41,7 @@ func (c *topCmd) Run(g *globals) error {
 	}
 	look := func(every time.Duration) (api.Activity, error) {
 		seconds := int((every + time.Second - 1) / time.Second)
-		return client.Call[api.Activity](g.ctx, g.client(), "GET", "/v1/admin/activity", api.ActivityReq{Seconds: seconds})
+		return client.Invoke(g.ctx, g.client(), apiv1.Activity, api.ActivityReq{Seconds: seconds})
 	}
 	v := &topscreen.View{Order: c.Sort, Filter: c.Filter}
 	if !c.Once && !g.JSON && term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stdout.Fd())) {

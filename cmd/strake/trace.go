@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/topscreen"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -62,7 +63,7 @@ func (c *traceCmd) Run(g *globals) error {
 		// It begins with the trace, however long the server takes to answer.
 		t.began = func() { time.AfterFunc(c.For, cancel) }
 	}
-	err := client.Follow(ctx, g.client(), "GET", "/v1/admin/trace", req, t.event)
+	err := client.Stream(ctx, g.client(), apiv1.Trace, req, t.event)
 	switch {
 	case errors.Is(err, errEnough) || ctx.Err() != nil && t.start != (time.Time{}):
 		err = nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -33,7 +34,7 @@ func (c *trashListCmd) Run(g *globals) error {
 	req := api.TrashList{Volume: c.Volume, Limit: c.Limit}
 	req.Ino, req.Path = deleted(c.What)
 	req.Trees = c.What != "" || !c.All && !g.JSON
-	l, err := client.Call[api.Trash](g.ctx, g.client(), "GET", "/v1/admin/trash", req)
+	l, err := client.Invoke(g.ctx, g.client(), apiv1.ListTrash, req)
 	if err != nil {
 		return err
 	}
@@ -103,7 +104,7 @@ func (c *trashRestoreCmd) Run(g *globals) error {
 	if c.OlderThan > 0 {
 		req.Before = time.Now().Add(-c.OlderThan)
 	}
-	return report(g, "POST", "/v1/admin/trash/restore", req, func(w io.Writer, r api.TrashRestored) {
+	return report(g, apiv1.RestoreTrash, req, func(w io.Writer, r api.TrashRestored) {
 		inert.Fprintf(w, "restored %s", r.Path)
 		if r.Entries > 1 {
 			fmt.Fprintf(w, " (%d files and directories)", r.Entries)
@@ -136,7 +137,7 @@ func (c *trashEmptyCmd) Run(g *globals) error {
 		}
 		g.announce("emptying the trash of", c.Volume, c.Path)
 	}
-	n, err := client.Call[api.Count](g.ctx, g.client(), "POST", "/v1/admin/trash/empty", req)
+	n, err := client.Invoke(g.ctx, g.client(), apiv1.EmptyTrash, req)
 	if err != nil {
 		return err
 	}

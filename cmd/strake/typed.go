@@ -11,6 +11,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/core/units"
 )
@@ -38,8 +39,11 @@ func confirmDoubts(g *globals, k *kong.Context) error {
 	return nil
 }
 
-// nameLists are the collections under /v1/admin, by the command or flag that takes one of their names.
-var nameLists = map[string]string{"volume": "volumes", "drive": "drives", "group": "groups", "no-group": "groups", "token": "tokens"}
+// nameLists are the paths of the routes that list things, by the command or flag that takes one of their names.
+var nameLists = map[string]string{
+	"volume": apiv1.ListVolumes.Path, "drive": apiv1.ListDrives.Path, "token": apiv1.ListTokens.Path,
+	"group": apiv1.ListUserGroups.Path, "no-group": apiv1.ListUserGroups.Path,
+}
 
 // respellNames replaces a name by the stored one that looks the same, but is in another Unicode normal form. The server
 // compares these names exactly, because rights are granted by them.
@@ -68,7 +72,7 @@ func respellName(g *globals, list string, v reflect.Value) {
 		return
 	}
 	type lists struct{ Volumes, Drives, Groups, Tokens []struct{ Name string } }
-	all, _ := client.Call[lists](g.ctx, g.client(), "GET", "/v1/admin/"+list, nil) // without it, the name stays as typed
+	all, _ := client.Call[lists](g.ctx, g.client(), "GET", list, nil) // without it, the name stays as typed
 	stored := map[string]bool{}
 	for _, one := range slices.Concat(all.Volumes, all.Drives, all.Groups, all.Tokens) {
 		stored[one.Name] = true

@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -56,7 +57,7 @@ func (c *userCreateCmd) Run(g *globals) error {
 	if c.Person {
 		return c.createPerson(g, c.Name)
 	}
-	return report(g, "POST", "/v1/admin/users", api.UserCreate{
+	return report(g, apiv1.CreateUser, api.UserCreate{
 		Name: c.Name, UID: c.UID, GID: c.GID, Groups: c.Group, Policies: c.Policy, NoKey: c.NoKey,
 	}, func(w io.Writer, u api.UserCreated) {
 		fmt.Fprintf(w, "made user %s, who is uid %d and gid %d on files\n", u.User.Name, u.User.UID, u.User.GID)
@@ -77,7 +78,7 @@ func printSecret(w io.Writer, k api.AccessKey) {
 type userListCmd struct{}
 
 func (c *userListCmd) Run(g *globals) error {
-	return report(g, "GET", "/v1/admin/users", nil, func(w io.Writer, l api.Users) {
+	return report(g, apiv1.ListUsers, api.Empty{}, func(w io.Writer, l api.Users) {
 		var t [][]any
 		for _, u := range l.Users {
 			t = append(t, []any{u.Name, u.UID, u.GID, joined(u.Groups), joined(u.Policies), u.KeyCount, state(u.Disabled)})
@@ -113,11 +114,11 @@ type userShown struct {
 }
 
 func (c *userShowCmd) Run(g *globals) error {
-	u, err := client.Call[api.User](g.ctx, g.client(), "GET", "/v1/admin/users/show", api.Named{Name: c.Name})
+	u, err := client.Invoke(g.ctx, g.client(), apiv1.ShowUser, api.Named{Name: c.Name})
 	if err != nil {
 		return err
 	}
-	k, err := client.Call[api.AccessKeys](g.ctx, g.client(), "GET", "/v1/admin/access-keys", api.AccessKeysReq{User: c.Name})
+	k, err := client.Invoke(g.ctx, g.client(), apiv1.ListAccessKeys, api.AccessKeysReq{User: c.Name})
 	if err != nil {
 		return err
 	}
@@ -151,7 +152,7 @@ func (c *userSetCmd) Run(g *globals) error {
 	if req.UID == nil && req.GID == nil && req.Disabled == nil && len(c.Group)+len(c.NoGroup)+len(c.Policy)+len(c.NoPolicy) == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "nothing to change: see 'strake help user set'")
 	}
-	return report(g, "POST", "/v1/admin/users/set", req, func(w io.Writer, u api.User) {
+	return report(g, apiv1.SetUser, req, func(w io.Writer, u api.User) {
 		inert.Fprintf(w, "changed user %s\n", u.Name)
 		printGrants(w, "these no longer work:", u.Ended)
 	})
@@ -163,5 +164,5 @@ type userRemoveCmd struct {
 }
 
 func (c *userRemoveCmd) Run(g *globals) error {
-	return c.revoke(g, "/v1/admin/users/delete", api.MadeWithReq{User: c.Name}, "deleted user %s with all access keys")
+	return c.revoke(g, apiv1.DeleteUser, api.MadeWithReq{User: c.Name}, "deleted user %s with all access keys")
 }

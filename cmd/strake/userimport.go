@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -52,10 +53,10 @@ func (c *userImportCmd) run(g *globals) (int, error) {
 			return 0, err
 		}
 	}
-	out, err := client.Call[api.UsersImported](g.ctx, g.client(), "POST", "/v1/admin/users/import", req)
+	out, err := client.Invoke(g.ctx, g.client(), apiv1.ImportUsers, req)
 	if errors.Is(err, fsapi.Invalid) && strings.Contains(err.Error(), `"source"`) { // a server before 0.14.0 reports changes, and does not follow them
 		req.Source = ""
-		out, err = client.Call[api.UsersImported](g.ctx, g.client(), "POST", "/v1/admin/users/import", req)
+		out, err = client.Invoke(g.ctx, g.client(), apiv1.ImportUsers, req)
 	}
 	if err != nil {
 		return 0, err

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -29,11 +30,11 @@ func (c *versionsCmd) Run(g *globals) error {
 			return g.advice("strake versions %s --restore snapshot/%s --in-place --volume %s", path.Join("/", c.Path), e.UndoSnapshot, c.Volume)
 		})
 	case c.Restore != "":
-		return report(g, "POST", "/v1/versions/restore", req, func(w io.Writer, r api.FileVersionRestored) {
+		return report(g, apiv1.RestoreVersion, req, func(w io.Writer, r api.FileVersionRestored) {
 			inert.Fprintf(w, "restored as %s\n", r.Path)
 		})
 	}
-	return report(g, "GET", "/v1/versions", api.PathReq{Volume: c.Volume, Path: c.Path}, func(w io.Writer, l api.FileVersions) {
+	return report(g, apiv1.ListVersions, api.PathReq{Volume: c.Volume, Path: c.Path}, func(w io.Writer, l api.FileVersions) {
 		var t [][]any
 		if len(l.Folder) > 0 {
 			for _, v := range l.Folder {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -35,7 +36,7 @@ type volumeCreateCmd struct {
 }
 
 func (c *volumeCreateCmd) Run(g *globals) error {
-	return report(g, "POST", "/v1/admin/volumes", api.VolumeCreate{
+	return report(g, apiv1.CreateVolume, api.VolumeCreate{
 		Name: c.Name, Cipher: c.Cipher, Policy: c.Policy, QuotaBytes: int64(c.QuotaBytes), QuotaInodes: c.QuotaInodes, Group: c.Group,
 		Hash: c.Hash, Normalization: c.Normalization,
 	}, func(w io.Writer, v api.Volume) {
@@ -54,7 +55,7 @@ func warnHidden(w io.Writer, v *api.Volume) {
 type volumeListCmd struct{ inGroup }
 
 func (c *volumeListCmd) Run(g *globals) error {
-	l, err := client.Call[api.Volumes](g.ctx, g.client(), "GET", "/v1/admin/volumes", nil)
+	l, err := client.Invoke(g.ctx, g.client(), apiv1.ListVolumes, api.VolumesReq{})
 	if err != nil {
 		return err
 	}
@@ -76,7 +77,7 @@ func atRoot(g *globals, vs []api.Volume) {
 		if v.Error != "" {
 			continue // its group would not say it either
 		}
-		if p, err := client.Call[api.Policy](g.ctx, g.client(), "GET", "/v1/admin/policy", api.PathReq{Volume: v.Name, Path: "/"}); err == nil {
+		if p, err := client.Invoke(g.ctx, g.client(), apiv1.ShowPolicy, api.PathReq{Volume: v.Name, Path: "/"}); err == nil {
 			v.Policy = p.Effective // else that of the volume is the best there is
 		}
 		v.Policy = strings.Join(slices.DeleteFunc(strings.Fields(v.Policy), func(key string) bool {
@@ -118,11 +119,11 @@ type volumeShowCmd struct {
 }
 
 func (c *volumeShowCmd) Run(g *globals) error {
-	v, err := client.Call[api.Volume](g.ctx, g.client(), "GET", "/v1/admin/volumes/show", api.Named{Name: c.Name})
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.ShowVolume, api.Named{Name: c.Name})
 	if err != nil {
 		return err
 	}
-	root, err := client.Call[api.Policy](g.ctx, g.client(), "GET", "/v1/admin/policy", api.PathReq{Volume: c.Name, Path: "/"})
+	root, err := client.Invoke(g.ctx, g.client(), apiv1.ShowPolicy, api.PathReq{Volume: c.Name, Path: "/"})
 	return g.out.value(v, func(w io.Writer) {
 		fmt.Fprintf(w, "name        %s\nid          %d\ncreated     %s\ncipher      %s (key version %d)\nused        %s in %s\npolicy      %s\n",
 			v.Name, v.ID, when(v.Created), v.Cipher, v.KeyVersion, size(v.Bytes), number(v.Inodes, "inode"), v.Policy)
@@ -166,13 +167,13 @@ func (c *volumeSetCmd) Run(g *globals) error {
 	if c.Rename == nil && c.Policy == nil && c.QuotaBytes == nil && c.QuotaInodes == nil && c.Normalization == nil {
 		return fsapi.Errorf(fsapi.Invalid, "nothing to change: give --rename, --policy, --quota-bytes, --quota-inodes or --normalization")
 	}
-	v, err := postConfirmed[api.Volume](g, c.yesFlag, "/v1/admin/volumes/set", api.VolumeSet{
+	v, err := postConfirmed(g, c.yesFlag, apiv1.SetVolume, api.VolumeSet{
 		Name: c.Name, Rename: c.Rename, Policy: c.Policy, QuotaBytes: (*int64)(c.QuotaBytes), QuotaInodes: c.QuotaInodes, Normalization: c.Normalization,
 	})
 	if err != nil {
 		return err
 	}
-	root, err := client.Call[api.Policy](g.ctx, g.client(), "GET", "/v1/admin/policy", api.PathReq{Volume: v.Name, Path: "/"})
+	root, err := client.Invoke(g.ctx, g.client(), apiv1.ShowPolicy, api.PathReq{Volume: v.Name, Path: "/"})
 	return g.out.value(v, func(w io.Writer) {
 		fmt.Fprintf(w, "changed volume %s\n", v.Name)
 		warnHidden(w, &v)
@@ -189,11 +190,11 @@ type volumeRemoveCmd struct {
 
 func (c *volumeRemoveCmd) Run(g *globals) error {
 	if c.Confirm == "" && c.Name != "" {
-		v, err := client.Call[api.Volume](g.ctx, g.client(), "GET", "/v1/admin/volumes/show", api.Named{Name: c.Name})
+		v, err := client.Invoke(g.ctx, g.client(), apiv1.ShowVolume, api.Named{Name: c.Name})
 		if err != nil {
 			return err
 		}
 		return fsapi.Errorf(fsapi.Invalid, "this permanently deletes volume %s with its %s, bypassing the trash: repeat the name with --confirm to proceed", v.Name, size(v.Bytes))
 	}
-	return change(g, "/v1/admin/volumes/delete", api.VolumeDelete{Name: c.Name, Confirm: c.Confirm}, c.Name, "volume %s is being deleted")
+	return change(g, apiv1.DeleteVolume, api.VolumeDelete{Name: c.Name, Confirm: c.Confirm}, c.Name, "volume %s is being deleted")
 }

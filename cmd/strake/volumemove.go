@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -26,12 +27,12 @@ const moveLook = 300 * time.Millisecond
 
 func (c *volumeMoveCmd) Run(g *globals) error {
 	if c.Cancel {
-		return change(g, "/v1/admin/volumes/move/cancel", api.Named{Name: c.Name}, c.Name, "volume %s stays where it is")
+		return change(g, apiv1.CancelVolumeMove, api.Named{Name: c.Name}, c.Name, "volume %s stays where it is")
 	}
 	if c.Group == nil {
 		return fsapi.Errorf(fsapi.Invalid, "give the destination of volume %s with --group N: 'strake cluster group list' shows the groups", c.Name)
 	}
-	m, err := client.Call[api.Moving](g.ctx, g.client(), "POST", "/v1/admin/volumes/move", api.VolumeMove{Name: c.Name, Group: *c.Group, WithoutHistory: c.WithoutHistory})
+	m, err := client.Invoke(g.ctx, g.client(), apiv1.MoveVolume, api.VolumeMove{Name: c.Name, Group: *c.Group, WithoutHistory: c.WithoutHistory})
 	if err != nil {
 		return err
 	}
@@ -39,7 +40,7 @@ func (c *volumeMoveCmd) Run(g *globals) error {
 		return g.out.done(m, "volume %s is moving to group %d; 'strake volume list' shows its progress", c.Name, *c.Group)
 	}
 	for waits := ""; ; {
-		v, err := client.Call[api.Volume](g.ctx, g.client(), "GET", "/v1/admin/volumes/show", api.Named{Name: c.Name})
+		v, err := client.Invoke(g.ctx, g.client(), apiv1.ShowVolume, api.Named{Name: c.Name})
 		switch {
 		case err != nil:
 			return err

@@ -5,7 +5,7 @@ var folders = []string{"core", "transport", "backend", "vfs", "auth", "door", "c
 
 // everywhere may be imported by any package outside core. Not among them: osfs, through which a
 // package touches local disks, and config, since most packages take Options of their own.
-const everywhere = "core/age core/api core/backoff core/banner core/chans core/chunkid core/clock core/ditto core/host core/keymutex core/lru core/memory core/mountinfo core/namekey core/namesake core/policy core/price core/problem core/progress core/ratelimit core/retrybudget core/sdnotify core/sealed core/shell core/telemetry core/textfile core/tolerance core/units"
+const everywhere = "core/age core/api core/apiv1 core/backoff core/banner core/chans core/chunkid core/clock core/ditto core/host core/keymutex core/lru core/memory core/mountinfo core/namekey core/namesake core/policy core/price core/problem core/progress core/ratelimit core/retrybudget core/sdnotify core/sealed core/shell core/telemetry core/textfile core/tolerance core/units"
 
 // layer says what a package may import of the module. Patterns are those of
 // path.Match, below internal/ unless they begin with cmd, test or bench.
@@ -27,6 +27,7 @@ var layers = []layer{
 	// Nouns, configuration and small tools.
 	{pkg: "core/config", imports: "core/chunkid core/ditto core/osfs core/memory core/policy core/units core/textfile"},
 	{pkg: "core/api"},
+	{pkg: "core/apiv1", imports: "core/api"},
 	{pkg: "core/chunkid"},
 	{pkg: "core/sealed"},
 	{pkg: "core/ditto", imports: "core/osfs"},

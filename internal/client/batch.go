@@ -3,10 +3,10 @@ package client
 import (
 	"context"
 	"errors"
-	"net/http"
 	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 // Batch does all operations or none. Their paths and targets may hold any bytes. In all methods, the volume "" is the
@@ -19,7 +19,7 @@ func (c *Client) Batch(ctx context.Context, volume string, ops ...api.BatchOp) e
 		moveToRaw(&op.Target, &op.RawTarget)
 		req.Ops[i] = op
 	}
-	_, err := Call[api.BatchResult](ctx, c, http.MethodPost, "/v1/batch", req)
+	_, err := Invoke(ctx, c, apiv1.Batch, req)
 	if errors.Is(err, errAnswerLost) {
 		return nil
 	}

@@ -29,6 +29,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/textfile"
 )
@@ -149,7 +150,7 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, head
 	if c.err != nil {
 		return nil, c.err
 	}
-	if c.dataDir != "" && strings.HasPrefix(path, "/v1/") { // health checks do not wait
+	if c.dataDir != "" && strings.HasPrefix(path, apiv1.Prefix+"/") { // health checks do not wait
 		awaitRestart(ctx, c.dataDir)
 	}
 	u := c.base + path
@@ -370,7 +371,7 @@ func FilePath(prefix, path string) string {
 
 // Ping returns when the server has answered a health check, or the request has failed.
 func (c *Client) Ping(ctx context.Context) {
-	if resp, err := c.Do(ctx, http.MethodGet, "/healthz", nil, nil, nil); err == nil {
+	if resp, err := Send(ctx, c, apiv1.Healthz, "", api.Empty{}, nil, nil); err == nil {
 		_, _ = io.Copy(io.Discard, resp.Body) // so that the connection is used again
 		_ = resp.Body.Close()
 	}

@@ -8,13 +8,14 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // HasFailover reports whether the server belongs to a cluster in which another node can take its place, or
 // will as soon as there are three.
 func (c *Client) HasFailover(ctx context.Context) (bool, error) {
-	v, err := Call[api.Cluster](ctx, c, http.MethodGet, "/v1/cluster", nil)
+	v, err := Invoke(ctx, c, apiv1.ShowCluster, api.Empty{})
 	if errors.Is(err, fsapi.NotExist) { // it belongs to none
 		return false, nil
 	}

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -76,7 +77,7 @@ func (c *Client) followFeed(ctx context.Context, volume string, from uint64, fn 
 
 // feedVolume returns the volume, with the name to filter the feed by. To the feed, "" means all volumes, and an unknown name is no error.
 func (c *Client) feedVolume(ctx context.Context, volume string) (api.Volume, error) {
-	v, err := Call[api.Volume](ctx, c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: volume})
+	v, err := Invoke(ctx, c, apiv1.ShowVolume, api.Named{Name: volume})
 	if errors.Is(err, fsapi.Access) { // a token for one directory, whose feed the server filters
 		_, err = c.Meta(ctx, volume, "/") // the token may be for another volume
 		return api.Volume{Name: volume}, err
@@ -86,11 +87,11 @@ func (c *Client) feedVolume(ctx context.Context, volume string) (api.Volume, err
 
 // openFeed starts the feed of a volume that feedVolume has named, and returns the position at which it begins.
 func (c *Client) openFeed(ctx context.Context, volume string, from uint64) (*http.Response, uint64, error) {
-	q := volumeQuery(volume)
-	if q.Set("paths", "true"); from != 0 {
-		q.Set("from", strconv.FormatUint(from, 10))
+	q := apiv1.EventsQuery{Volume: volume, Paths: true}
+	if from != 0 {
+		q.From = strconv.FormatUint(from, 10)
 	}
-	resp, err := c.Do(ctx, http.MethodGet, "/v1/events", q, nil, nil)
+	resp, err := Send(ctx, c, apiv1.Events, "", q, nil, nil)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
 		return nil, 0, ErrEventsLost

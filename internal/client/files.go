@@ -8,25 +8,18 @@ import (
 	"io"
 	"iter"
 	"net/http"
-	"net/url"
 	"path"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // maxSymlinks is how many symlinks Stat follows, as on Linux.
 const maxSymlinks = 40
-
-func volumeQuery(volume string) url.Values {
-	if volume == "" {
-		return url.Values{}
-	}
-	return url.Values{"volume": {volume}}
-}
 
 // Stat is Meta, but follows a symlink at the end of the path. It returns fsapi.Loop if there are too many.
 func (c *Client) Stat(ctx context.Context, volume, p string) (api.Meta, error) {
@@ -68,16 +61,16 @@ type Page struct {
 
 // ListPage returns one page of a directory. It returns fsapi.Corrupt for a name that would lead out of the directory.
 func (c *Client) ListPage(ctx context.Context, volume, dir string, p Page) (page api.Listing, err error) {
-	q, header := volumeQuery(volume), http.Header{}
-	q.Set("after", p.After)
+	req, header := apiv1.ListQuery{Volume: volume, Xattrs: p.Packed}, http.Header{}
 	if p.Limit > 0 {
-		q.Set("limit", strconv.Itoa(p.Limit))
+		req.Limit = &p.Limit
 	}
 	if p.Packed {
-		q.Set("xattrs", "true")
 		header.Set("Accept", api.PackedListing)
 	}
-	body, answer, err := c.Fetch(ctx, FilePath("/v1/ls", dir), q, header)
+	q := query(req)
+	q.Set("after", p.After) // also if it is empty
+	body, answer, err := c.Fetch(ctx, FilePath(apiv1.ListDir.Root(), dir), q, header)
 	if err != nil {
 		return page, err
 	}
@@ -129,8 +122,8 @@ type Content struct {
 
 // Open downloads the current version of a file.
 func (c *Client) Open(ctx context.Context, volume, path string) (*Content, error) {
-	header := http.Header{"Accept-Encoding": {"identity"}}                                                // compression by a proxy would hide the length
-	resp, err := c.Do(ctx, http.MethodGet, FilePath("/v1/files", path), volumeQuery(volume), header, nil) //nolint:bodyclose // the caller closes Content
+	header := http.Header{"Accept-Encoding": {"identity"}}                                          // compression by a proxy would hide the length
+	resp, err := Send(ctx, c, apiv1.ReadFile, path, apiv1.VolumeQuery{Volume: volume}, header, nil) //nolint:bodyclose // the caller closes Content
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +138,7 @@ func (c *Client) Open(ctx context.Context, volume, path string) (*Content, error
 // another version now.
 func (c *Client) OpenRange(ctx context.Context, volume, path, etag string, off, n int64) (io.ReadCloser, error) {
 	header := http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", off, off+n-1)}, "If-Match": {etag}}
-	resp, err := c.Do(ctx, http.MethodGet, FilePath("/v1/files", path), volumeQuery(volume), header, nil)
+	resp, err := Send(ctx, c, apiv1.ReadFile, path, apiv1.VolumeQuery{Volume: volume}, header, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -174,9 +167,9 @@ type Upload struct {
 
 // Put creates or replaces a file atomically and durably, with its missing parents. It sends one request: see Repeat.
 func (c *Client) Put(ctx context.Context, volume, path string, body io.Reader, u Upload) (m api.Meta, err error) {
-	q, header := volumeQuery(volume), http.Header{}
+	q, header := apiv1.PutQuery{Volume: volume}, http.Header{}
 	if u.Mode != nil {
-		q.Set("mode", strconv.FormatUint(uint64(*u.Mode), 8))
+		q.Mode = strconv.FormatUint(uint64(*u.Mode), 8)
 	}
 	if u.Mtime != nil {
 		header.Set(api.MtimeHeader, api.TimeText(*u.Mtime))
@@ -190,7 +183,7 @@ func (c *Client) Put(ctx context.Context, volume, path string, body io.Reader, u
 	if u.Expect {
 		header.Set("Expect", "100-continue")
 	}
-	resp, err := c.Do(ctx, http.MethodPut, FilePath("/v1/files", path), q, header, body)
+	resp, err := Send(ctx, c, apiv1.PutFile, path, q, header, body)
 	if err != nil {
 		return m, err
 	}
@@ -208,11 +201,7 @@ func (c *Client) Put(ctx context.Context, volume, path string, body io.Reader, u
 // Remove removes a file or an empty directory or, if recursive is set, any tree. It goes to the trash if its policy has one.
 // A patient client repeats it, and may then remove what another client has put there meanwhile. Batch does not.
 func (c *Client) Remove(ctx context.Context, volume, path string, recursive bool) error {
-	q := volumeQuery(volume)
-	if recursive {
-		q.Set("recursive", "true")
-	}
-	resp, err := c.Do(ctx, http.MethodDelete, FilePath("/v1/files", path), q, nil, nil)
+	resp, err := Send(ctx, c, apiv1.DeleteFile, path, apiv1.DeleteQuery{Volume: volume, Recursive: recursive}, nil, nil)
 	if err != nil {
 		return err
 	}

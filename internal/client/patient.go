@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -129,7 +130,7 @@ func (c *Client) exchange(ctx context.Context, method, path string, req any, rea
 		case !harmless && !recorded:
 			return unknownOutcome(err)
 		case recorded:
-			o, oerr := Call[api.CommandOutcome](ctx, c, http.MethodPost, api.OutcomePath, api.CommandOutcomeReq{Command: id})
+			o, oerr := Invoke(ctx, c, apiv1.CommandOutcome, api.CommandOutcomeReq{Command: id})
 			if oerr == nil && o.Status != 0 {
 				return replay(&o, read)
 			}
@@ -163,14 +164,14 @@ func replay(o *api.CommandOutcome, read func(*http.Response) (bool, error)) erro
 // idempotent reports whether a request may be sent twice. A second invite merely expires unused.
 func idempotent(method, path string) bool {
 	switch path {
-	case "/v1/cluster/invite", "/v1/cluster/voters", "/v1/cluster/cordon", "/v1/cluster/drain", "/v1/cluster/uncordon", "/v1/cluster/find",
-		"/v1/cluster/learners", "/v1/cluster/auto", "/v1/cluster/one-copy", "/v1/admin/config", "/v1/admin/network", "/v1/admin/policy", "/v1/admin/quota",
-		"/v1/admin/flush", "/v1/admin/fsck", "/v1/admin/drill", "/v1/admin/warmup", "/v1/admin/evict", "/v1/admin/gc", api.OutcomePath,
-		"/v1/admin/clock/accept", "/v1/admin/debug/quiesce":
+	case apiv1.InviteNode.Path, apiv1.SetVoters.Path, apiv1.SetLearners.Path, apiv1.AutomateCluster.Path, apiv1.SetOneCopy.Path,
+		apiv1.CordonNode.Path, apiv1.DrainNode.Path, apiv1.UncordonNode.Path, apiv1.FindNodes.Path, apiv1.CommandOutcome.Path,
+		apiv1.SetConfig.Path, apiv1.SetNetwork.Path, apiv1.SetPolicy.Path, apiv1.SetQuota.Path, apiv1.AcceptClock.Path,
+		apiv1.Flush.Path, apiv1.Fsck.Path, apiv1.RunDrill.Path, apiv1.Warmup.Path, apiv1.Evict.Path, apiv1.GC.Path, apiv1.Quiesce.Path:
 		return true
 	}
-	if strings.HasPrefix(path+"/", "/v1/find/") { // a POST only for the length of its parameters
+	if strings.HasPrefix(path+"/", apiv1.FindByPost.Root()+"/") { // a POST only for the length of its parameters
 		return true
 	}
-	return (method == http.MethodGet || method == http.MethodHead) && strings.HasPrefix(path, "/v1/") // a health check wants the present state
+	return (method == http.MethodGet || method == http.MethodHead) && strings.HasPrefix(path, apiv1.Prefix+"/") // a health check wants the present state
 }

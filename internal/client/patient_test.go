@@ -38,9 +38,9 @@ func TestInterruptedCommand(t *testing.T) {
 			var sent atomic.Int32
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				switch {
-				case r.URL.Path == api.OutcomePath && c.outcome == nil:
+				case r.URL.Path == "/v1/commands/outcome" && c.outcome == nil:
 					http.NotFound(w, r)
-				case r.URL.Path == api.OutcomePath:
+				case r.URL.Path == "/v1/commands/outcome":
 					_ = json.NewEncoder(w).Encode(c.outcome)
 				case sent.Add(1) == 1:
 					panic(http.ErrAbortHandler)

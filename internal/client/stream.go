@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -20,9 +21,9 @@ const maxRemembered = 1 << 20
 // another leader, fn does not get the values that it has had.
 func Follow[Event any](ctx context.Context, c *Client, method, path string, req any, fn func(Event) error) error {
 	seed, attempt := maphash.MakeSeed(), 0
-	had := map[uint64]int{}                            // the attempt that brought each value first
-	restarts := c.patient && path != "/v1/admin/trace" // which goes on with the present
-	var failed error                                   // by fn, which is no reason to repeat
+	had := map[uint64]int{}                           // the attempt that brought each value first
+	restarts := c.patient && path != apiv1.Trace.Path // which goes on with the present
+	var failed error                                  // by fn, which is no reason to repeat
 	err := c.exchange(ctx, method, path, req, func(resp *http.Response) (progress bool, _ error) {
 		if attempt++; len(had) >= maxRemembered {
 			return false, fsapi.Errorf(fsapi.IO, "the leader changed during a long answer: run the command again")

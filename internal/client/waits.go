@@ -2,11 +2,11 @@ package client
 
 import (
 	"context"
-	"net/http"
 	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
@@ -34,7 +34,7 @@ func watchWait(ctx context.Context, c *Client) (stop func()) {
 			return
 		}
 		for ctx.Err() == nil {
-			st, err := Call[api.Status](ctx, c, http.MethodGet, "/v1/status", nil)
+			st, err := Invoke(ctx, c, apiv1.Status, api.Empty{})
 			if err == nil && st.Waiting != nil {
 				w.report(st.Waiting)
 				return

@@ -37,7 +37,7 @@ func TestEndpointsRefuseATokenOfOneDirectory(t *testing.T) {
 		if strings.HasPrefix(path, "/v1/remote") || path == "/v1/cluster" || path == "/v1/events" { // what a mount needs, and the filtered feed
 			continue
 		}
-		if path == api.OutcomePath { // it tells only of the command whose secret id it gets
+		if path == "/v1/commands/outcome" { // it tells only of the command whose secret id it gets
 			continue
 		}
 		for method := range methods {

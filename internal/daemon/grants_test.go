@@ -32,7 +32,7 @@ func (f *family) pair(who, user, name string) string {
 	f.t.Helper()
 	code, err := pairing.Parse(answer[api.PairingCode](f, who, "POST /v1/pairing/codes", fmt.Sprintf(`{"user": %q}`, user)).Code)
 	f.must(err)
-	p := answer[api.Pairing](f, who, "POST "+api.PairingRedeemPath, fmt.Sprintf(`{"secret": %q, "name": %q}`, code.Secret(), name))
+	p := answer[api.Pairing](f, who, "POST /v1/pairing/redeem", fmt.Sprintf(`{"secret": %q, "name": %q}`, code.Secret(), name))
 	return p.Device.ID + ":" + p.Secret
 }
 
@@ -91,16 +91,16 @@ func TestRevokedDeviceEndsWhatItMade(t *testing.T) {
 		works(!disabled)
 	}
 	made := []string{"computer second", "app phone", "share ben", "link /home/anna/d"}
-	f.grants(answer[api.Revoked](f, "", "GET "+api.MadeWithPath+"?key="+id, "").Ended, made...)
-	f.as(second, 403, "cannot keep", "POST "+api.PairedRevokePath, `{"name": "laptop", "keep": true}`)
-	ended := answer[api.PairedDevice](f, desktop, "POST "+api.PairedRevokePath, `{"name": "laptop"}`).Ended
+	f.grants(answer[api.Revoked](f, "", "GET /v1/admin/made-with?key="+id, "").Ended, made...)
+	f.as(second, 403, "cannot keep", "POST /v1/paired/revoke", `{"name": "laptop", "keep": true}`)
+	ended := answer[api.PairedDevice](f, desktop, "POST /v1/paired/revoke", `{"name": "laptop"}`).Ended
 	f.grants(ended, append(made, "link /home/anna/d/diary")...)
 	works(false)
 	f.lacks(f.as("", 200, "desktop", "GET /v1/admin/access-keys", ""), "second", "phone")
 
 	// A computer that is only replaced leaves what it made to the caller.
 	tablet, link := f.pair(desktop, "anna", "tablet"), f.link(desktop, "/home/anna/d")
-	f.grants(answer[api.PairedDevice](f, "anna", "POST "+api.PairedRevokePath, `{"name": "desktop", "keep": true}`).Ended)
+	f.grants(answer[api.PairedDevice](f, "anna", "POST /v1/paired/revoke", `{"name": "desktop", "keep": true}`).Ended)
 	f.as(tablet, 200, "", diary, "")
 	f.want(200, "dear", "", "GET", link+"/diary", "")
 }
@@ -121,7 +121,7 @@ func TestWhatAdministratorsMadeEnds(t *testing.T) {
 	f.as(bens, 401, "", "GET /v1/me", "")
 	f.as("", 200, "", "POST /v1/admin/users/set", `{"name": "carl", "policies": ["admin"]}`)
 	f.as(bens, 200, "", "GET /v1/me", "")
-	f.grants(answer[api.PairedDevice](f, "", "POST "+api.PairedRevokePath, `{"name": "laptop"}`).Ended, all...)
+	f.grants(answer[api.PairedDevice](f, "", "POST /v1/paired/revoke", `{"name": "laptop"}`).Ended, all...)
 	f.as("anna:a back door", 401, "", "GET /v1/me", "")
 
 	annas := f.pair("", "anna", "anna's")

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -180,13 +181,13 @@ func (s *server) endpoints() []rest.Endpoint {
 		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),
 		[]rest.Endpoint{
 			k.setup.ProtectionEndpoint(),
-			rest.JSON("GET", "/v1/status", rest.RoleRead, "How the server is.", s.status),
-			rest.JSON("GET", "/v1/doors", rest.RoleRead, "The doors that clients mount, and who has.", s.doorHealth().List).ChecksOwnVolumes(),
-			rest.Raw("GET", "/v1/ca.pem", rest.RoleNone, "The server's own certificate authority, for clients to trust; 404 where it has none.", authority),
-			rest.Stream("POST", "/v1/admin/fsck", rest.RoleAdmin, "Check every promise while the server runs.", recovery.FsckFailed, k.admin.All.Fsck(fsck.Fsck)),
-			rest.JSON("POST", admin.QuiescePath, rest.RoleAdmin, "Wait until background work is at rest.", k.quiesce).Undocumented(),
-			rest.JSON("POST", "/v1/admin/mount", rest.RoleAdmin, "Mount a volume on this machine.", s.mounts.HandleMount).NeverForward(),
-			rest.JSON("POST", "/v1/admin/umount", rest.RoleAdmin, "Take a mount down.", s.mounts.HandleUnmount).NeverForward(),
+			rest.JSON(apiv1.Status, rest.RoleRead, s.status),
+			rest.JSON(apiv1.ListDoors, rest.RoleRead, s.doorHealth().List).ChecksOwnVolumes(),
+			rest.Raw(apiv1.CACertificate, rest.RoleNone, authority),
+			rest.Stream(apiv1.Fsck, rest.RoleAdmin, recovery.FsckFailed, k.admin.All.Fsck(fsck.Fsck)),
+			rest.JSON(apiv1.Quiesce, rest.RoleAdmin, k.quiesce).Undocumented(),
+			rest.JSON(apiv1.Mount, rest.RoleAdmin, s.mounts.HandleMount).NeverForward(),
+			rest.JSON(apiv1.Unmount, rest.RoleAdmin, s.mounts.HandleUnmount).NeverForward(),
 		})))
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/ops/admin"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -21,7 +21,7 @@ import (
 // quiesce returns when the background work of s is at rest.
 func quiesce(t *testing.T, s *stack) {
 	t.Helper()
-	if _, err := s.quiesce(t.Context(), admin.QuiesceRequest{}); err != nil {
+	if _, err := s.quiesce(t.Context(), apiv1.QuiesceRequest{}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -79,7 +79,7 @@ func TestQuiesce(t *testing.T) {
 	j, err := runner.Start(ctx, upkeep.JobScrub, []string{"deep"}, false)
 	r.must(err)
 	for timeout := 100 * time.Millisecond; err == nil || !strings.Contains(err.Error(), "(scrub) is running"); timeout *= 2 {
-		if _, err = r.quiesce(ctx, admin.QuiesceRequest{Timeout: timeout}); !errors.Is(err, fsapi.TimedOut) || timeout > time.Minute {
+		if _, err = r.quiesce(ctx, apiv1.QuiesceRequest{Timeout: timeout}); !errors.Is(err, fsapi.TimedOut) || timeout > time.Minute {
 			t.Fatalf("with a running job: %v", err)
 		}
 	}

@@ -43,7 +43,7 @@ func TestSambaHashes(t *testing.T) {
 	if text, _ := b.send("POST", r.rest+"/console/session", string(body)); !strings.Contains(text, `"admin"`) {
 		t.Fatal(text)
 	}
-	for _, route := range []string{"/v1/admin/samba", api.SambaSessionPath + "/" + u.ID, api.TimeMachineSessionPath + "/" + u.ID} {
+	for _, route := range []string{"/v1/admin/samba", "/v1/remote/samba/" + u.ID, "/v1/remote/timemachine/" + u.ID} {
 		r.expect(403, "server's machine", "GET", r.rest+route, "", r.boss)
 		if text, _ := b.send("GET", r.rest+route, ""); !strings.Contains(text, "server's machine") {
 			t.Errorf("%s in the console: %s", route, text)

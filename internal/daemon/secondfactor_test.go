@@ -62,7 +62,7 @@ func TestSecondFactor(t *testing.T) {
 	}
 	f.as("carl", 401, "app password", "GET /v1/me", "")
 	f.as("carl", 401, "", "PROPFIND /home/carl", "")
-	f.as("carl", 401, "app password", "GET "+UserServersPath, "")
+	f.as("carl", 401, "app password", "GET /v1/remote/user/servers", "")
 	r.expect(401, `"field":"code"`, "POST", r.rest+"/console/session", consoleCredentials("carl", password, ""))
 	r.expect(401, "used already", "POST", r.rest+"/console/session", consoleCredentials("carl", password, code))
 

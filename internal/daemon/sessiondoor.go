@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/banner"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -109,7 +110,7 @@ func (d *sessionDoor) FreeLocks(client string) (int, bool) {
 
 // sessionEndpoints are where clients connect.
 func (s *server) sessionEndpoints() []rest.Endpoint {
-	list := rest.JSON("GET", "/v1/devices", rest.RoleRead, "Who is connected: mounts on this machine and others.", s.listClients)
+	list := rest.JSON(apiv1.ListClients, rest.RoleRead, s.listClients)
 	return slices.Concat(tokenMountEndpoints(s.store.Tokens, s.serveMount), []rest.Endpoint{list},
 		userMountEndpoints(s.store.Users, func() (api.Cluster, error) { return s.stack.nodes.Describe() }, s.serveMount))
 }
@@ -124,8 +125,8 @@ func tokenMountEndpoints(t *tokens.Table, take func(context.Context, net.Conn, *
 		}
 	}
 	return []rest.Endpoint{
-		rest.Upgrade("/v1/remote", rest.RoleWrite, "The connections of strake mount --server. A token that may write does so as any user.", api.SessionProtocol, serve(false)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(t)),
-		rest.Upgrade("/v1/remote/read", rest.RoleRead, "The same for a client that may only read.", api.SessionProtocol, serve(true)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(t)),
+		rest.Upgrade(apiv1.Session, rest.RoleWrite, api.SessionProtocol, serve(false)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(t)),
+		rest.Upgrade(apiv1.ReadOnlySession, rest.RoleRead, api.SessionProtocol, serve(true)).ChecksOwnVolumes().AllowConfined().WithAuth(mountToken(t)),
 	}
 }
 

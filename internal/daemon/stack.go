@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/settings"
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/roam"
@@ -187,7 +188,7 @@ func (s *stack) start(ctx context.Context) error {
 }
 
 // quiesce is admin.AllGroups.Quiesce, after which the notices are current, too. It needs start.
-func (s *stack) quiesce(ctx context.Context, req admin.QuiesceRequest) (api.Empty, error) {
+func (s *stack) quiesce(ctx context.Context, req apiv1.QuiesceRequest) (api.Empty, error) {
 	err := s.admin.All.Quiesce(ctx, req)
 	if err == nil && !s.routes.Empty() {
 		_, err = s.groups.ReconcileAll(ctx, true)

@@ -16,7 +16,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -99,7 +98,7 @@ func (r *tokenRig) mount(token, volume string) error {
 	r.t.Helper()
 	fs, err := away.Open(r.t.Context(), away.Options{
 		Dial: func(ctx context.Context) (net.Conn, error) {
-			return client.Dial(r.s.restURL(), token, "").Upgrade(ctx, mount.SessionPath(false), api.SessionProtocol)
+			return client.Dial(r.s.restURL(), token, "").Upgrade(ctx, "/v1/remote", api.SessionProtocol)
 		},
 		Volume: volume, Host: "test", Dir: "/test", Version: api.Version(), QuietDoor: "fuse", SinceBoot: host.Uptime, Log: slog.New(slog.DiscardHandler),
 	})
@@ -125,7 +124,7 @@ func TestTokenOfOneVolume(t *testing.T) {
 	r.must(json.Unmarshal([]byte(text), &doc))
 	asks := map[string]bool{ // what volumes it is for, or looks below
 		"GET /v1/admin/volumes": true, "GET /v1/admin/volumes/show": true, "GET /v1/doors": true, "GET /v1/cluster": true,
-		"GET /v1/events": true, "GET /v1/remote": true, "GET /v1/remote/read": true, "POST " + api.OutcomePath: true,
+		"GET /v1/events": true, "GET /v1/remote": true, "GET /v1/remote/read": true, "POST /v1/commands/outcome": true,
 		"GET /v1/remote/user": true, "GET /v1/remote/user/read": true, "GET /v1/remote/user/servers": true, // they take no token
 	}
 	seen := 0

@@ -10,22 +10,11 @@ import (
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/rest"
 )
-
-// UserSessionPath is SessionPath for a mount with a user's credentials. A server that does not know
-// users there answers 404.
-func UserSessionPath(readOnly bool) string {
-	if readOnly {
-		return "/v1/remote/user/read"
-	}
-	return "/v1/remote/user"
-}
-
-// UserServersPath is where such a mount learns the addresses of the cluster's nodes, as an api.Cluster.
-const UserServersPath = "/v1/remote/user/servers"
 
 // principalKey is where the context of a request has the token or user that mounts.
 type principalKey struct{}
@@ -40,16 +29,13 @@ func admitUser(users *iam.Table) func(*http.Request) (context.Context, error) {
 
 // userUpgrades are where users connect. serve takes a connection over.
 func userUpgrades(users *iam.Table, serve func(context.Context, net.Conn, *access.Principal, bool)) []rest.Endpoint {
-	upgrade := func(readOnly bool, summary string) rest.Endpoint {
-		return rest.Upgrade(UserSessionPath(readOnly), rest.RoleNone, summary, api.SessionProtocol, func(ctx context.Context, conn net.Conn) error {
+	upgrade := func(readOnly bool) rest.Endpoint {
+		return rest.Upgrade(apiv1.UserSessionFor(readOnly), rest.RoleNone, api.SessionProtocol, func(ctx context.Context, conn net.Conn) error {
 			serve(ctx, conn, ctx.Value(principalKey{}).(*access.Principal), readOnly)
 			return nil
 		}).WithAuth(admitUser(users))
 	}
-	return []rest.Endpoint{
-		upgrade(false, "The connections of strake mount --user. It takes Basic authentication with a user's name or access key and the secret, over TLS or on this machine."),
-		upgrade(true, "The same for a mount that only reads."),
-	}
+	return []rest.Endpoint{upgrade(false), upgrade(true)}
 }
 
 // userMountEndpoints are userUpgrades, and the list of nodes for their clients.
@@ -63,7 +49,7 @@ func userMountEndpoints(users *iam.Table, cluster func() (api.Cluster, error), s
 		return out, err
 	}
 	return append(userUpgrades(users, serve),
-		rest.JSON("GET", UserServersPath, rest.RoleNone, "For the same clients: the addresses of the cluster's nodes; 404 where there is no cluster.", servers).WithAuth(admitUser(users)))
+		rest.JSON(apiv1.UserMountServers, rest.RoleNone, servers).WithAuth(admitUser(users)))
 }
 
 // signInToMount is the user whose secret a request has. Wrong ones go through the password brake.

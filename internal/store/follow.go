@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -240,7 +241,8 @@ func (f *Follower) renewKeys() error {
 
 // readOnlyCalls are the routes other than GET that a read-only server accepts.
 var readOnlyCalls = []string{
-	"/v1/admin/mount", "/v1/admin/umount", "/v1/admin/flush", "/v1/admin/debug/quiesce", "/v1/session", "/v1/admin/console/link",
+	apiv1.Mount.Path, apiv1.Unmount.Path, apiv1.Flush.Path, apiv1.Quiesce.Path,
+	apiv1.CreateSession.Path, apiv1.CreateConsoleLink.Path,
 }
 
 // RefuseChanges replaces, on a read-only server, the endpoints that would change the store by ones that
@@ -252,7 +254,7 @@ func (n *Store) RefuseChanges(list []rest.Endpoint) []rest.Endpoint {
 	}
 	why, allowed := g.Refusal(), readOnlyCalls
 	if g.Hold() != nil {
-		allowed = slices.Concat(allowed, []string{"/v1/admin/drives/set"}) // for --path and --take-over
+		allowed = slices.Concat(allowed, []string{apiv1.SetDrive.Path}) // for --path and --take-over
 	}
 	for i, e := range list {
 		if e.Method != http.MethodGet && !slices.Contains(allowed, e.Path) {

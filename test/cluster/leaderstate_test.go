@@ -208,7 +208,7 @@ func TestCommandsOutlastLeaders(t *testing.T) {
 	command := func(id, path, body string) string { return post(path, "-H", api.CommandHeader+": "+id, "-d", body) }
 	outcome := func(id string) (o api.CommandOutcome) {
 		t.Helper()
-		if err := json.Unmarshal([]byte(post(api.OutcomePath, "-d", `{"command":"`+id+`"}`)), &o); err != nil {
+		if err := json.Unmarshal([]byte(post("/v1/commands/outcome", "-d", `{"command":"`+id+`"}`)), &o); err != nil {
 			t.Error(err)
 		}
 		return o

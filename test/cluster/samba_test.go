@@ -17,7 +17,7 @@ func TestSambaAtNode(t *testing.T) {
 	three.join(one)
 	one.run("cluster", "voters", "n1", "n2", "n3")
 	node := restclient.Dial("", "", two.data)
-	for _, path := range []string{api.SambaSessionPath, api.TimeMachineSessionPath} {
+	for _, path := range []string{"/v1/remote/samba", "/v1/remote/timemachine"} {
 		two.until("it opens a session at "+path, func() string {
 			list, err := restclient.Call[api.SambaUsers](t.Context(), node, "POST", "/v1/admin/samba", api.SambaSet{Enabled: true})
 			if err != nil {

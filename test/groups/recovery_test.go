@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/age"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/test/harness"
@@ -55,8 +56,8 @@ func TestDriveReplacedAndMachineLost(t *testing.T) {
 			limits.KeepBytes = 1
 		}
 		r.run("mkdir", fmt.Sprint("/", i), "--volume", "far")
-		_, err := backup.Receive(collected, &limits, age.Reading{}, func(_ backup.ArchiveRequest, w io.Writer) error { // as from another machine
-			return group.Download(t.Context(), "/v1/admin/meta/archive", backup.ArchiveRequest{}, w)
+		_, err := backup.Receive(collected, &limits, age.Reading{}, func(_ apiv1.ArchiveRequest, w io.Writer) error { // as from another machine
+			return group.Download(t.Context(), "/v1/admin/meta/archive", apiv1.ArchiveRequest{}, w)
 		})
 		if kept, _ := os.ReadDir(filepath.Join(collected, "meta", "c")); err != nil || len(kept) != want {
 			t.Fatalf("backup %d of group 1 leaves the checkpoints %v, want %d: %v", i, kept, want, err)

@@ -218,7 +218,7 @@ func issue(by caller, c *credential) (err error) {
 		if parseErr != nil {
 			return parseErr
 		}
-		err = by.w.rest(nil).post(api.PairingRedeemPath, api.PairingRedeem{Secret: code.Secret(), Name: c.name}, &made)
+		err = by.w.rest(nil).post("/v1/pairing/redeem", api.PairingRedeem{Secret: code.Secret(), Name: c.name}, &made)
 	default:
 		err = by.post("/v1/paired/app-password", api.AppPasswordCreate{User: c.user.name, Name: c.name, AllRights: c.kind == fullApp}, &made)
 	}
@@ -239,7 +239,7 @@ func setCredential(w *world, s step) error {
 		c.disabled = !c.disabled
 		return by.post("/v1/admin/access-keys/set", api.AccessKeySet{ID: c.id, Disabled: c.disabled}, nil)
 	}
-	route, req := api.PairedRevokePath, api.Named{Name: c.id}
+	route, req := "/v1/paired/revoke", api.Named{Name: c.id}
 	switch {
 	case by.credential == c && c.kind == appPassword: // the manual does not say whether it may give itself up
 		return errSkip

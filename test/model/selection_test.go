@@ -9,7 +9,7 @@ import (
 	"path"
 
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 // bySelection makes a step use the routes of the console's Files page. No seed draws it.
@@ -43,7 +43,7 @@ func (d selectionDoor) post(route string, request, result any) error {
 }
 
 func (d selectionDoor) change(route string, request any) error {
-	var result rest.SelectionResult
+	var result apiv1.SelectionResult
 	if err := d.post(route, request, &result); err != nil || len(result.Failed) == 0 {
 		return err
 	}
@@ -51,20 +51,20 @@ func (d selectionDoor) change(route string, request any) error {
 }
 
 func (d selectionDoor) transfer(route, from, to string) error {
-	return d.change(route, rest.TransferReq{Volume: d.w.volumeName, Paths: []string{from}, To: path.Dir(to), Name: path.Base(to), Conflict: "replace"})
+	return d.change(route, apiv1.TransferReq{Volume: d.w.volumeName, Paths: []string{from}, To: path.Dir(to), Name: path.Base(to), Conflict: "replace"})
 }
 
 func (d selectionDoor) copy(from, to string) error   { return d.transfer("/v1/copy", from, to) }
 func (d selectionDoor) rename(from, to string) error { return d.transfer("/v1/move", from, to) }
 
 func (d selectionDoor) remove(p string) error {
-	return d.change("/v1/delete", rest.Selection{Volume: d.w.volumeName, Paths: []string{p}})
+	return d.change("/v1/delete", apiv1.Selection{Volume: d.w.volumeName, Paths: []string{p}})
 }
 
 // archived stores a selection of one file at one node, and downloads it at the next.
 func (d selectionDoor) archived(p string) ([]byte, error) {
-	var stored rest.StoredSelection
-	if err := d.post("/v1/selections", rest.Selection{Volume: d.w.volumeName, Paths: []string{path.Base(p)}}, &stored); err != nil {
+	var stored apiv1.StoredSelection
+	if err := d.post("/v1/selections", apiv1.Selection{Volume: d.w.volumeName, Paths: []string{path.Base(p)}}, &stored); err != nil {
 		return nil, err
 	}
 	data, err := d.fetch(client.FilePath("/v1/archive", path.Dir(p))+"?volume="+d.w.volumeName+"&selection="+stored.ID, nil)

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/vfs/remote"
 	"github.com/strakefs/strake/test/harness"
@@ -104,7 +103,7 @@ func (s *server) mount(ctx context.Context, volume string) (*remote.FS, error) {
 	began := time.Now()
 	return remote.Open(ctx, remote.Options{
 		Dial: func(ctx context.Context) (net.Conn, error) {
-			return client.Dial("", "", s.dir).Upgrade(ctx, mount.SessionPath(false), api.SessionProtocol)
+			return client.Dial("", "", s.dir).Upgrade(ctx, "/v1/remote", api.SessionProtocol)
 		},
 		Volume: volume, Host: "tester", Dir: "/", SinceBoot: func() time.Duration { return time.Since(began) },
 	})

@@ -3,13 +3,13 @@ package connection
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/pairing"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -61,7 +61,7 @@ func (s *Server) prefer(at string) {
 // no longer has are the first to be forgotten when the list is full: a VPN may only be down. A server of an earlier
 // release tells none, which is no error.
 func (s *Server) Learn(ctx context.Context, c *client.Client) error {
-	got, err := client.Call[api.ServerAddresses](ctx, c, http.MethodGet, api.PairedAddressesPath, nil)
+	got, err := client.Invoke(ctx, c, apiv1.ServerAddresses, api.Empty{})
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotSupported) || errors.Is(err, fsapi.Access) {
 		return nil
 	} else if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/pairing"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 )
@@ -70,7 +71,7 @@ func Join(ctx context.Context, o JoinOptions) (*Saved, error) {
 	// Not to be interrupted: the server might make a key that nobody gets.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 6*joinTimeout)
 	defer cancel()
-	got, err := client.Call[api.Pairing](ctx, c, http.MethodPost, api.PairingRedeemPath, api.PairingRedeem{Secret: code.Secret(), Name: o.Name})
+	got, err := client.Invoke(ctx, c, apiv1.RedeemPairingCode, api.PairingRedeem{Secret: code.Secret(), Name: o.Name})
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +129,7 @@ func askIdentity(ctx context.Context, at string) (*api.ServerIdentity, error) {
 	}
 	anyone := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: e.host, InsecureSkipVerify: true} //nolint:gosec // the code verifies the answer
 	open := func(context.Context, string, string) (net.Conn, error) { return e.open(ctx, anyone) }
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at+api.PairingIdentityPath, nil)
+	req, err := http.NewRequestWithContext(ctx, apiv1.ServerIdentity.Method, at+apiv1.ServerIdentity.Path, nil)
 	if err != nil {
 		return nil, err
 	}

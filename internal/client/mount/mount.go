@@ -65,14 +65,6 @@ type (
 	OfflineSettings = offline.Settings
 )
 
-// SessionPath returns the REST route at which a mount opens its session.
-func SessionPath(readOnly bool) string {
-	if readOnly {
-		return "/v1/remote/read"
-	}
-	return "/v1/remote"
-}
-
 // kernelCacheTimeout is how long the kernel caches names and attributes. Most changes invalidate them sooner.
 // remote.Options.SelectiveNotices relies on its being short.
 const kernelCacheTimeout = time.Second

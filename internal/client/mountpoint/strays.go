@@ -10,8 +10,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"net/http"
-	"net/url"
 	"os"
 	"path"
 	"path/filepath"
@@ -24,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/namesake"
 )
@@ -56,7 +55,7 @@ func (s *Strays) Send(ctx context.Context) error {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		return fsapi.Errorf(fsapi.Busy, "they are being sent")
 	}
-	me, err := client.Call[api.Me](ctx, s.Client, http.MethodGet, "/v1/me", struct{}{})
+	me, err := client.Invoke(ctx, s.Client, apiv1.Me, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -201,11 +200,8 @@ func (r *sending) upload(ctx context.Context, local string, fi fs.FileInfo, to s
 }
 
 func (r *sending) setXattr(ctx context.Context, to, name string, value []byte) error {
-	q := url.Values{"name": {name}}
-	if r.Volume != "" {
-		q.Set("volume", r.Volume)
-	}
-	resp, err := r.Client.Do(ctx, http.MethodPut, client.FilePath("/v1/xattr", to), q, nil, bytes.NewReader(value))
+	q := apiv1.XattrQuery{Volume: r.Volume, Name: name}
+	resp, err := client.Send(ctx, r.Client, apiv1.SetXattr, to, q, nil, bytes.NewReader(value))
 	if err != nil {
 		return err
 	}

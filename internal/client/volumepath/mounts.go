@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"os"
 	"path"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
@@ -126,7 +126,7 @@ func (s stamp) matches(m *api.Meta) bool {
 // identify finds the directory of the server that a mount shows; zero if there is none. The table of mounts cannot say: a
 // source is free text, and a server has many addresses.
 func (r *Resolver) identify(ctx context.Context, m mountinfo.Mount) (Target, error) {
-	me, err := client.Call[api.Me](ctx, r.client(), http.MethodGet, "/v1/me", api.Empty{})
+	me, err := client.Invoke(ctx, r.client(), apiv1.Me, api.Empty{})
 	if err != nil && !isHidden(err) {
 		return Target{}, err
 	}

@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path"
 	"slices"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -224,16 +224,16 @@ func (r *Resolver) checkBare(ctx context.Context, typed string, deleted bool) er
 // see does not count.
 func (r *Resolver) hadName(ctx context.Context, dir Target, name string) bool {
 	p := path.Join(dir.Path, name)
-	trash, _ := client.Call[api.Trash](ctx, r.client(), http.MethodGet, "/v1/admin/trash", api.TrashList{Volume: dir.Volume, Path: dir.Path, Trees: true, Limit: 1000})
+	trash, _ := client.Invoke(ctx, r.client(), apiv1.ListTrash, api.TrashList{Volume: dir.Volume, Path: dir.Path, Trees: true, Limit: 1000})
 	if slices.ContainsFunc(trash.Entries, func(e api.TrashEntry) bool { return strings.HasPrefix(p+"/", path.Join("/", e.Path)+"/") }) {
 		return true
 	}
-	old, _ := client.Call[api.FileVersions](ctx, r.client(), http.MethodGet, "/v1/versions", api.PathReq{Volume: dir.Volume, Path: p})
+	old, _ := client.Invoke(ctx, r.client(), apiv1.ListVersions, api.PathReq{Volume: dir.Volume, Path: p})
 	if len(old.Versions)+len(old.Folder) > 0 {
 		return true
 	}
 	// A deleted directory has no versions.
-	all, _ := client.Call[api.Snapshots](ctx, r.client(), http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: dir.Volume})
+	all, _ := client.Invoke(ctx, r.client(), apiv1.ListSnapshots, api.VolumeReq{Volume: dir.Volume})
 	return slices.ContainsFunc(all.Snapshots, func(s api.Snapshot) bool {
 		_, err := r.client().Stat(ctx, dir.Volume, path.Join("/.strake/snapshots", s.Name, p))
 		return err == nil

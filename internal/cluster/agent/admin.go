@@ -10,12 +10,10 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/backend/kv/raft"
-	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/leader"
-	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
-	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -27,22 +25,23 @@ import (
 
 // endpoints are those that a node answers while it does not lead. All others are refused.
 func (l *Agent) endpoints() []rest.Endpoint {
-	const summary = "Only the leader can do this: it is refused."
-	own := []rest.Endpoint{
-		rest.JSON("GET", "/v1/status", rest.RoleRead, "How the node is, with the health of the whole store as the leader says.", l.storeStatus),
-		rest.JSON("GET", "/v1/cluster", rest.RoleRead, "The nodes of the cluster, as the leader sees them.", l.storeNodes),
-		rest.JSON("GET", peer.StoreStatusPath, rest.RoleRead, "How the node is, with the health of the whole store as the leader says.", l.storeStatus),
-		rest.JSON("POST", locate.FindPath, rest.RoleAdmin, locate.FindSummary, l.search.finder.Find),
-		rest.JSON("POST", "/v1/cluster/leave", rest.RoleAdmin, "Leave the cluster, when the drives are empty.", l.leave),
-		rest.JSON("GET", "/v1/admin/config", rest.RoleAdmin, "The effective configuration of this node.", l.Settings.Show),
-		rest.Raw[api.Empty]("GET", "/v1/admin/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
-		rest.Raw[api.Empty]("POST", "/v1/admin/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
-		rest.JSON("GET", "/v1/cluster/check", rest.RoleAdmin, "What the next failure would cost, as the leader says.", l.storeCheck),
-		rest.Raw[api.Empty]("POST", "/v1/cluster/{path...}", rest.RoleAdmin, summary, nil).Refused(l.errNotLeader()),
+	const status = "How the node is, with the health of the whole store as the leader says."
+	return []rest.Endpoint{
+		rest.JSON(apiv1.Status, rest.RoleRead, l.storeStatus).WithSummary(status),
+		rest.JSON(apiv1.ShowCluster, rest.RoleRead, l.storeNodes).WithSummary("The nodes of the cluster, as the leader sees them."),
+		rest.JSON(apiv1.ClusterStatus, rest.RoleRead, l.storeStatus).WithSummary(status),
+		rest.JSON(apiv1.FindNodes, rest.RoleAdmin, l.search.finder.Find),
+		rest.JSON(apiv1.LeaveCluster, rest.RoleAdmin, l.leave).WithSummary("Leave the cluster, when the drives are empty."),
+		rest.JSON(apiv1.ShowConfig, rest.RoleAdmin, l.Settings.Show).WithSummary("The effective configuration of this node."),
+		rest.JSON(apiv1.CheckCluster, rest.RoleAdmin, l.storeCheck).WithSummary("What the next failure would cost, as the leader says."),
+		rest.Raw(apiv1.AnyAdminQuery, rest.RoleAdmin, nil).Refused(l.errNotLeader()),
+		rest.Raw(apiv1.AnyAdminChange, rest.RoleAdmin, nil).Refused(l.errNotLeader()),
+		rest.Raw(apiv1.AnyClusterChange, rest.RoleAdmin, nil).Refused(l.errNotLeader()),
+		rest.Upgrade(apiv1.Session, rest.RoleWrite, api.SessionProtocol, l.serveMount(false)).
+			WithSummary("The connections of a mount on this machine, to the leader."),
+		rest.Upgrade(apiv1.ReadOnlySession, rest.RoleRead, api.SessionProtocol, l.serveMount(true)).
+			WithSummary("The same for a mount that only reads."),
 	}
-	return append(own,
-		rest.Upgrade(mount.SessionPath(false), rest.RoleWrite, "The connections of a mount on this machine, to the leader.", api.SessionProtocol, l.serveMount(false)),
-		rest.Upgrade(mount.SessionPath(true), rest.RoleRead, "The same for a mount that only reads.", api.SessionProtocol, l.serveMount(true)))
 }
 
 // errNotLeader refuses a request, and names the leader.

@@ -7,10 +7,10 @@ import (
 	"net"
 
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/vfs/relay"
 )
 
@@ -65,7 +65,7 @@ func (l *Agent) dialLeader(ctx context.Context, readOnly bool) (net.Conn, error)
 	if err != nil {
 		return nil, err
 	}
-	return client.UpgradeOn(ctx, conn, mount.SessionPath(readOnly), api.SessionProtocol)
+	return client.UpgradeOn(ctx, conn, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 }
 
 // serveMount returns the handler for connections of mounts on this machine.

@@ -10,11 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
-	"github.com/strakefs/strake/internal/cluster/locate"
-	"github.com/strakefs/strake/internal/cluster/peer"
-	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -23,7 +20,11 @@ import (
 
 // ownPaths are those that a node answers by itself. All else the leader answers, as far as the node has the
 // keys: the administrator of such a node can read all files anyway.
-var ownPaths = []string{"/v1/status", peer.StoreStatusPath, "GET /v1/cluster", "/v1/cluster/check", locate.FindPath, "/v1/cluster/leave", "GET /v1/admin/config", "/metrics", "/healthz", "/readyz", "/debug/", "/v1/remote", "/v1/remote/"}
+var ownPaths = []string{
+	apiv1.Status.Path, apiv1.ClusterStatus.Path, apiv1.ShowCluster.Pattern(), apiv1.CheckCluster.Path,
+	apiv1.FindNodes.Path, apiv1.LeaveCluster.Path, apiv1.ShowConfig.Pattern(),
+	apiv1.Metrics.Path, apiv1.Healthz.Path, apiv1.Readyz.Path, "/debug/", apiv1.Session.Path, apiv1.Session.Path + "/",
+}
 
 // openSocket serves the administration socket. While this node leads, the store's own door answers there.
 func (l *Agent) openSocket() error {
@@ -69,14 +70,15 @@ func (l *Agent) handler() http.Handler {
 			rest.WriteError(w, fsapi.Errorf(fsapi.NoDevice, "%w", err))
 		},
 	})
-	for _, path := range []string{"/", api.SambaSessionPath + "/", api.TimeMachineSessionPath + "/"} { // the leader judges Samba's users
+	// The leader authorizes Samba's users.
+	for _, path := range []string{"/", apiv1.SambaSession.Root() + "/", apiv1.TimeMachineSession.Root() + "/"} {
 		mux.Handle(path, leader)
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case l.replica != nil && !l.replica.witness || l.Trusted() || l.part.trusted():
 			mux.ServeHTTP(w, r)
-		case strings.HasPrefix(r.URL.Path, mount.SessionPath(false)):
+		case strings.HasPrefix(r.URL.Path, apiv1.Session.Path):
 			rest.WriteError(w, fsapi.Errorf(fsapi.NotSupported, "node %s does not have the keys: 'strake mount DIR --server URL' mounts the files here", l.member.Name()))
 		default:
 			own.ServeHTTP(w, r)

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -28,7 +28,7 @@ const localTimeout = 1500 * time.Millisecond
 // the node's identity. fsapi.NoDevice if no leader is found.
 func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) {
 	own, cancel := context.WithTimeout(ctx, localTimeout)
-	conn, err := client.Dial("", "", dataDir).Upgrade(own, mount.SessionPath(readOnly), api.SessionProtocol)
+	conn, err := client.Dial("", "", dataDir).Upgrade(own, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 	cancel()
 	if err == nil || ctx.Err() != nil {
 		return conn, err
@@ -61,7 +61,7 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 	if merr != nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "%w", errors.Join(err, merr))
 	}
-	return client.UpgradeOn(ctx, leader, mount.SessionPath(readOnly), api.SessionProtocol)
+	return client.UpgradeOn(ctx, leader, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 }
 
 // HasPart reports whether a node has joined the further metadata group whose data directory would be dir.

@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/http"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/session"
@@ -71,7 +71,7 @@ func (m *Mount) Forward(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, MountTimeout)
 		defer cancel()
 		// If this fails, the session expires, and loses its locks when others want them.
-		_, err = client.Call[api.LocksFreed](ctx, m.Group, http.MethodPost, "/v1/admin/locks/free", api.Named{Name: m.session.String()})
+		_, err = client.Invoke(ctx, m.Group, apiv1.FreeLocks, api.Named{Name: m.session.String()})
 	}
 	<-leases
 	return err

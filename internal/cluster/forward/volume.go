@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/http"
 	"sync/atomic"
 	"time"
 
@@ -12,9 +11,9 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
-	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
@@ -43,7 +42,7 @@ func NewVolumeDialer(ctx context.Context, dataDir, volume string) (*VolumeDialer
 	if volume == "" {
 		return r, nil
 	}
-	v, err := client.Call[api.Volume](ctx, r.first, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: volume})
+	v, err := client.Invoke(ctx, r.first, apiv1.ShowVolume, api.Named{Name: volume})
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +80,7 @@ func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error
 func (r *VolumeDialer) lookUp() (any, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), placeTimeout)
 	defer cancel()
-	at, err := client.Call[api.VolumePlace](ctx, r.first, http.MethodGet, volumes.PlacePath, api.VolumeNumber{ID: r.number})
+	at, err := client.Invoke(ctx, r.first, apiv1.LocateVolume, api.VolumeNumber{ID: r.number})
 	if err == nil {
 		r.place.Store(&at)
 	}

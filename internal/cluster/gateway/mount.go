@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/client"
-	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/session"
@@ -24,7 +24,7 @@ import (
 // The node then connects it to that group itself.
 func (n *Node) takesMount(section string, r *http.Request) bool {
 	name, _ := url.PathUnescape(r.Header.Get(api.VolumeHeader))
-	if section != "rest" || name == "" || r.Header.Get("Authorization") == "" || !strings.HasPrefix(r.URL.Path, mount.SessionPath(false)) {
+	if section != "rest" || name == "" || r.Header.Get("Authorization") == "" || !strings.HasPrefix(r.URL.Path, apiv1.Session.Path) {
 		return false
 	}
 	v, err := n.Volumes.named(name)

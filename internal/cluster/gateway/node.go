@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
@@ -186,7 +187,7 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 		if section == "s3" && n.answerProbe(w, r) {
 			return
 		}
-		if section == "rest" && r.URL.Path == "/readyz" { // the leader would answer for its own node
+		if section == "rest" && r.URL.Path == apiv1.Readyz.Path { // the leader would answer for its own node
 			own.ServeHTTP(w, r)
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -20,11 +21,11 @@ import (
 // Endpoints are the commands that list, add and remove groups.
 func (gs *Groups) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/cluster/groups", rest.RoleRead, "List the further metadata groups and their states.", gs.listGroups),
-		rest.JSON("POST", "/v1/cluster/groups", rest.RoleAdmin, "Create another metadata group: a log with its own leader.", gs.addGroup),
-		rest.JSON("POST", "/v1/cluster/groups/remove", rest.RoleAdmin, "Remove a group; refused while it has volumes.", gs.removeGroup),
-		rest.JSON("POST", trustPath, rest.RoleAdmin, "Between groups: make a storage node of a further group a full node, as it is in the first.", gs.trust),
-		rest.JSON("GET", loadPath, rest.RoleRead, "The work of this group's leader over the last minute.", gs.ownLoad),
+		rest.JSON(apiv1.ListMetadataGroups, rest.RoleRead, gs.listGroups),
+		rest.JSON(apiv1.AddMetadataGroup, rest.RoleAdmin, gs.addGroup),
+		rest.JSON(apiv1.RemoveMetadataGroup, rest.RoleAdmin, gs.removeGroup),
+		rest.JSON(apiv1.TrustNode, rest.RoleAdmin, gs.trust),
+		rest.JSON(apiv1.GroupLoad, rest.RoleRead, gs.ownLoad),
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
@@ -206,11 +207,11 @@ func (gs *Groups) Wake() { chans.Wake(gs.wake) }
 func (gs *Groups) voters() []member.Member { return gs.o.Nodes.Auto.Voters() }
 
 // call makes a request to a group: through this node's part in it.
-func call[Resp any](ctx context.Context, gs *Groups, r *Record, method, path string, req any) (out Resp, err error) {
+func call[Req, Resp any](ctx context.Context, gs *Groups, r *Record, route apiv1.JSON[Req, Resp], req Req) (out Resp, err error) {
 	if _, bound := ctx.Deadline(); !bound {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		ctx = limited
 	}
-	return client.Call[Resp](ctx, gs.o.Host.Client(r.Number), method, path, req)
+	return client.Invoke(ctx, gs.o.Host.Client(r.Number), route, req)
 }

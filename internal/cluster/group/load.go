@@ -19,7 +19,6 @@ import (
 )
 
 const (
-	loadPath     = "/v1/cluster/load"
 	loadInterval = 5 * time.Second
 	loadSamples  = 12 // that a load covers
 

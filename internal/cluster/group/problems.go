@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -106,7 +107,7 @@ func (gs *Groups) Check(ctx context.Context, losses []api.ClusterLoss) (out []pr
 	peer.Each(list, func(st State) {
 		limited, cancel := context.WithTimeout(ctx, CheckTimeout)
 		defer cancel()
-		c, err := call[api.ClusterCheck](limited, gs, &Record{Number: st.Number, Settled: true}, "GET", "/v1/cluster/check", nil)
+		c, err := call(limited, gs, &Record{Number: st.Number, Settled: true}, apiv1.CheckCluster, api.Empty{})
 		if err != nil {
 			st.Err = err
 		}

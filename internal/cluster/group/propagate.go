@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 )
@@ -101,7 +102,7 @@ func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error 
 		}
 		_ = publish()                                            // see drives.Sharing.BeginRemoval; a group that misses it refuses
 		limited, cancel := context.WithTimeout(ctx, time.Minute) // it looks at all its segments
-		_, err := call[api.Empty](limited, gs, &r, "POST", "/v1/cluster/remove", req)
+		_, err := call(limited, gs, &r, apiv1.RemoveNode, req)
 		cancel()
 		if m, _ := gs.o.Host.Map(); m == nil && errors.Is(err, fsapi.Invalid) && (states[i].Leader != req.Name || gs.o.Host.States()[r.Number].Term != 0) {
 			continue // an unconverted group has checked its data. It keeps a voter, and if it was restored here its lost leader's name

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -112,7 +113,7 @@ func (gs *Groups) rebalance(ctx context.Context, recs []Record) {
 	if to == "" {
 		return
 	}
-	_, err := call[api.ClusterChanged](ctx, gs, &Record{Number: s.group, Settled: true}, "POST", "/v1/cluster/move", api.Named{Name: to})
+	_, err := call(ctx, gs, &Record{Number: s.group, Settled: true}, apiv1.MoveLeader, api.Named{Name: to})
 	if err == nil {
 		gs.o.Log.Info("transferring a group's leadership to balance the nodes", "group", s.group, "from", s.leader, "to", to)
 	} else if !errors.Is(err, fsapi.Busy) && ctx.Err() == nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 )
@@ -115,7 +117,7 @@ func (gs *Groups) reconcile(ctx context.Context, r *Record, always bool, unpubli
 
 // pollNodes asks a group for its nodes and its leader.
 func (gs *Groups) pollNodes(ctx context.Context, r *Record, st *State) {
-	c, err := call[api.Cluster](ctx, gs, r, "GET", "/v1/cluster", nil)
+	c, err := call(ctx, gs, r, apiv1.ShowCluster, api.Empty{})
 	if err == nil && c.Outage != nil { // nothing is to be decided by the view of one node
 		c.Nodes, err = nil, fsapi.Errorf(fsapi.NoDevice, "%s", c.Outage.Text)
 	}
@@ -139,8 +141,8 @@ func (gs *Groups) poll(ctx context.Context, r *Record, st *State) {
 		st.Err = fsapi.Errorf(fsapi.NoDevice, "group %d is being created", r.Number)
 		return
 	}
-	st.Load, _ = call[api.GroupLoad](ctx, gs, r, "GET", loadPath, nil) // the group works without it
-	told, err := call[api.Notices](ctx, gs, r, "GET", "/v1/admin/notices", api.NoticesReq{OnlyActive: true})
+	st.Load, _ = call(ctx, gs, r, apiv1.GroupLoad, api.Empty{}) // the group works without it
+	told, err := call(ctx, gs, r, apiv1.ListNotices, api.NoticesReq{OnlyActive: true})
 	st.problems, st.Err = told.Notices, err
 	if now := gs.o.Clock.Now(); err == nil && now.Sub(st.counted) > countInterval {
 		if st.Volumes, st.Err = gs.countVolumes(ctx, r); st.Err == nil {
@@ -151,7 +153,7 @@ func (gs *Groups) poll(ctx context.Context, r *Record, st *State) {
 
 // countVolumes counts the volumes that users created in a group.
 func (gs *Groups) countVolumes(ctx context.Context, r *Record) (n int, err error) {
-	list, err := call[api.Volumes](ctx, gs, r, "GET", "/v1/admin/volumes", nil)
+	list, err := call(ctx, gs, r, apiv1.ListVolumes, api.VolumesReq{})
 	for i := range list.Volumes {
 		v := &list.Volumes[i]
 		if !v.Deleting && (v.Name != gs.o.Config.Volume.Name || v.Inodes > 1) { // every store has a default volume
@@ -212,9 +214,11 @@ func (gs *Groups) syncAdminStates(ctx context.Context, r *Record, st *State) err
 		if string(want) == v.AdminState {
 			continue
 		}
-		path := map[member.AdminState]string{member.InService: "uncordon", member.Cordoned: "cordon", member.Draining: "drain"}[want]
-		if _, err := call[api.ClusterChanged](ctx, gs, r, "POST", "/v1/cluster/"+path, api.Named{Name: v.Name}); err != nil {
-			errs = append(errs, fsapi.Wrap(fsapi.KindOf(err), err, path+" node "+v.Name))
+		route := map[member.AdminState]apiv1.JSON[api.Named, api.ClusterChanged]{
+			member.InService: apiv1.UncordonNode, member.Cordoned: apiv1.CordonNode, member.Draining: apiv1.DrainNode,
+		}[want]
+		if _, err := call(ctx, gs, r, route, api.Named{Name: v.Name}); err != nil {
+			errs = append(errs, fsapi.Wrap(fsapi.KindOf(err), err, path.Base(route.Path)+" node "+v.Name))
 			continue
 		}
 		v.AdminState = string(want)
@@ -229,7 +233,7 @@ func (gs *Groups) copyPolicy(ctx context.Context, r *Record) error {
 		return err
 	}
 	text := rec.Policy.String()
-	_, err = call[api.Volume](ctx, gs, r, "POST", "/v1/admin/volumes/set", api.VolumeSet{Name: rec.Name, Policy: &text})
+	_, err = call(ctx, gs, r, apiv1.SetVolume, api.VolumeSet{Name: rec.Name, Policy: &text})
 	return fsapi.Wrap(fsapi.KindOf(err), err, "give it the policy of the first group")
 }
 

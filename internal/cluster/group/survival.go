@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/store/survival"
 )
 
@@ -23,7 +23,7 @@ func (gs *Groups) AddSurvival(ctx context.Context, v *api.Survival) map[uint32]*
 	ctx, cancel := context.WithTimeout(ctx, survivalTimeout)
 	defer cancel()
 	answers := peer.Gather(list, func(st State) api.Status {
-		status, _ := call[api.Status](ctx, gs, &Record{Number: st.Number}, "GET", leader.StatusPath, nil)
+		status, _ := call(ctx, gs, &Record{Number: st.Number}, apiv1.LeaderStatus, api.Empty{})
 		return status // without an answer there is no Survival, and Merge says so
 	})
 	statuses := map[uint32]*api.Status{}

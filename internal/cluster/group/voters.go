@@ -101,8 +101,6 @@ func (st *State) voters() (names []string) {
 	return names
 }
 
-const trustPath = "/v1/cluster/groups/trust"
-
 // trust is for a leader of group 0 before 0.23.0, which has no cluster map.
 func (gs *Groups) trust(ctx context.Context, req api.Named) (out api.Empty, err error) {
 	if gs.o.Config.Group == 0 {

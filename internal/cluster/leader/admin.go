@@ -9,10 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
-	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/units"
@@ -102,25 +101,25 @@ func NewAdmin(ns *Nodes, o AdminOptions) *Admin {
 // Endpoints returns the REST routes of the configuration, and those below /v1/cluster except for groups.
 func (a *Admin) Endpoints() []rest.Endpoint {
 	return refuseInGroup(a.ns, []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/config", rest.RoleAdmin, "The effective configuration.", a.ns.settings.node.Show),
-		rest.JSON("POST", "/v1/admin/config", rest.RoleAdmin, "Change shared settings on all nodes; refused if a node cannot honour them.", a.ns.settings.change),
-		rest.JSON("GET", "/v1/cluster", rest.RoleRead, "The nodes of the cluster and their state; 404 where there is none.", a.show).ChecksOwnVolumes().AllowConfined(),
-		rest.JSON("GET", peer.StoreStatusPath, rest.RoleRead, "The status of the server. Any node of a cluster can be asked: the health is that of the whole store.", a.o.Status),
-		rest.JSON("GET", StatusPath, rest.RoleRead, "Between groups: the status of the leader, whichever node is asked.", a.o.Status),
-		rest.JSON("GET", "/v1/cluster/check", rest.RoleRead, "What the next failure would cost: of each node, and of each rack and site.", a.check),
-		rest.JSON("POST", "/v1/cluster/init", rest.RoleAdmin, "Make a cluster, with this server as its first node.", a.create),
-		rest.JSON("POST", "/v1/cluster/invite", rest.RoleAdmin, "Make an invite, with which one machine can join; it is shown once.", a.invite),
-		rest.JSON("POST", "/v1/cluster/auto", rest.RoleAdmin, "Have Strake choose the voters, and give volumes without an explicit policy two copies. Storage nodes get the keys.", a.automate),
-		rest.JSON("POST", "/v1/cluster/one-copy", rest.RoleAdmin, "Choose whether writes are acknowledged while only one node with drives is reachable.", a.setOneCopy),
-		rest.JSON("POST", "/v1/cluster/voters", rest.RoleAdmin, "Set the voters, which replicate the metadata: the store is available while a majority of them is reachable.", a.setVoters),
-		rest.JSON("POST", "/v1/cluster/learners", rest.RoleAdmin, "Set the learners, which keep a copy of the metadata to answer reads, and do not vote.", a.setLearners),
-		rest.JSON("POST", "/v1/cluster/move", rest.RoleAdmin, "Make another voter the leader.", a.transferLeadership),
-		rest.JSON("POST", locate.FindPath, rest.RoleAdmin, locate.FindSummary, a.find),
-		rest.JSON("POST", "/v1/cluster/cordon", rest.RoleAdmin, "Store nothing new on the drives of a node.", a.adminStateCommand(member.Cordoned)),
-		rest.JSON("POST", "/v1/cluster/drain", rest.RoleAdmin, "Move the leadership and all data away from a node, as before it is serviced.", a.adminStateCommand(member.Draining)),
-		rest.JSON("POST", "/v1/cluster/uncordon", rest.RoleAdmin, "Use a node again after cordon or drain.", a.adminStateCommand(member.InService)),
-		rest.JSON("POST", "/v1/cluster/remove", rest.RoleAdmin, "Remove a node; refused while its drives hold the only copy of anything.", a.remove),
-		rest.JSON("POST", "/v1/cluster/leave", rest.RoleAdmin, "Asked of a node that is not the leader: leave the cluster, when its drives are empty.", a.leave),
+		rest.JSON(apiv1.ShowConfig, rest.RoleAdmin, a.ns.settings.node.Show),
+		rest.JSON(apiv1.SetConfig, rest.RoleAdmin, a.ns.settings.change),
+		rest.JSON(apiv1.ShowCluster, rest.RoleRead, a.show).ChecksOwnVolumes().AllowConfined(),
+		rest.JSON(apiv1.ClusterStatus, rest.RoleRead, a.o.Status),
+		rest.JSON(apiv1.LeaderStatus, rest.RoleRead, a.o.Status),
+		rest.JSON(apiv1.CheckCluster, rest.RoleRead, a.check),
+		rest.JSON(apiv1.InitCluster, rest.RoleAdmin, a.create),
+		rest.JSON(apiv1.InviteNode, rest.RoleAdmin, a.invite),
+		rest.JSON(apiv1.AutomateCluster, rest.RoleAdmin, a.automate),
+		rest.JSON(apiv1.SetOneCopy, rest.RoleAdmin, a.setOneCopy),
+		rest.JSON(apiv1.SetVoters, rest.RoleAdmin, a.setVoters),
+		rest.JSON(apiv1.SetLearners, rest.RoleAdmin, a.setLearners),
+		rest.JSON(apiv1.MoveLeader, rest.RoleAdmin, a.transferLeadership),
+		rest.JSON(apiv1.FindNodes, rest.RoleAdmin, a.find),
+		rest.JSON(apiv1.CordonNode, rest.RoleAdmin, a.adminStateCommand(member.Cordoned)),
+		rest.JSON(apiv1.DrainNode, rest.RoleAdmin, a.adminStateCommand(member.Draining)),
+		rest.JSON(apiv1.UncordonNode, rest.RoleAdmin, a.adminStateCommand(member.InService)),
+		rest.JSON(apiv1.RemoveNode, rest.RoleAdmin, a.remove),
+		rest.JSON(apiv1.LeaveCluster, rest.RoleAdmin, a.leave),
 	})
 }
 
@@ -360,7 +359,3 @@ func (a *Admin) checkLoss(ctx context.Context, m member.Member, ids []fsapi.Driv
 func (a *Admin) onlyOnNode(ctx context.Context, drives []fsapi.DriveID) func(func(meta.SegmentUse) bool) error {
 	return func(fn func(meta.SegmentUse) bool) error { return a.upkeep.EachLostWithoutAll(ctx, drives, fn) }
 }
-
-// StatusPath is peer.StoreStatusPath, except that other nodes pass the request on. So the answer has the drives
-// and figures of the whole store.
-const StatusPath = "/v1/cluster/leader-status"

@@ -14,6 +14,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 )
@@ -138,7 +139,7 @@ func (c *Commands) Begin(ctx context.Context, id string) (finish func(status int
 		close(r.running)
 		return nil, fsapi.InField(api.CommandHeader, fsapi.Wrap(fsapi.KindOf(err), err, "record the command"))
 	case found != r:
-		return nil, fsapi.Errorf(fsapi.Conflict, "this %s was used before: POST %s tells the outcome", api.CommandHeader, api.OutcomePath)
+		return nil, fsapi.Errorf(fsapi.Conflict, "this %s was used before: POST %s tells the outcome", api.CommandHeader, apiv1.CommandOutcome.Path)
 	}
 	return func(status int, body []byte) {
 		defer close(r.running)
@@ -163,10 +164,9 @@ func answerCipher(id string) cipher.AEAD {
 	return aead
 }
 
-// Endpoint returns the route api.OutcomePath. The id is the caller's proof of having sent the command.
+// Endpoint serves apiv1.CommandOutcome. The id is the caller's proof of having sent the command.
 func (c *Commands) Endpoint() rest.Endpoint {
-	const summary = "What became of a POST with a Strake-Command header whose answer was lost in a failover. It is refused from now on."
-	return rest.JSON("POST", api.OutcomePath, rest.RoleRead, summary, c.outcome).ChecksOwnVolumes().AllowConfined()
+	return rest.JSON(apiv1.CommandOutcome, rest.RoleRead, c.outcome).ChecksOwnVolumes().AllowConfined()
 }
 
 func (c *Commands) outcome(ctx context.Context, req api.CommandOutcomeReq) (api.CommandOutcome, error) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 )
@@ -26,8 +28,10 @@ func FollowsMap(ns *Nodes) bool { return ns.o.Member != nil }
 // refuseInGroup refuses the commands that change the cluster map, in a group that follows it.
 func refuseInGroup(ns *Nodes, list []rest.Endpoint) []rest.Endpoint {
 	for i, e := range list {
-		switch command := strings.TrimPrefix(e.Path, "/v1/cluster/"); command {
-		case "invite", "one-copy", "voters", "learners", "cordon", "drain", "uncordon":
+		switch e.Path {
+		case apiv1.InviteNode.Path, apiv1.SetOneCopy.Path, apiv1.SetVoters.Path, apiv1.SetLearners.Path,
+			apiv1.CordonNode.Path, apiv1.DrainNode.Path, apiv1.UncordonNode.Path:
+			command := path.Base(e.Path)
 			if ns.o.Member != nil {
 				list[i] = e.Refused(fsapi.Errorf(fsapi.Invalid, "all groups share the nodes: run 'strake cluster %s' without --group", command))
 			}

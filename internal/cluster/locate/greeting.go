@@ -131,12 +131,6 @@ func call[Request, Reply any](ctx context.Context, c *rpc.Client, op uint16, q R
 	return member.CallJSON(ctx, c, op, q, reply)
 }
 
-// FindPath is the REST route of 'strake cluster find', and FindSummary its description.
-const (
-	FindPath    = "/v1/cluster/find"
-	FindSummary = "Tell the nodes at which addresses they run now, after these have changed. It needs no leader."
-)
-
 // Introduce tells the nodes at addresses that an administrator has named of each other and of this one, which hello
 // describes: fsapi.Invalid.
 func Introduce(ctx context.Context, id *member.Identity, hello Greeting, req api.ClusterFind) (out api.ClusterFound, err error) {

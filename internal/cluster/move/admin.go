@@ -3,27 +3,26 @@ package move
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
-	"github.com/strakefs/strake/internal/store/volumes"
 )
 
 // Endpoints are the calls that carry sessions to another group, and the administrator's commands. refuseMounted returns
 // an error while the server itself has mounted the volume.
 func (mv *Mover) Endpoints(refuseMounted func(volume string) error) []rest.Endpoint {
 	return append(sessionMover{&mv.o, refuseMounted}.endpoints(),
-		rest.JSON("GET", volumes.PlacePath, rest.RoleRead, "Which group keeps the volume with a number.", mv.o.Volumes.Place),
-		rest.JSON("GET", "/v1/admin/volumes/moves", rest.RoleRead, "List volumes that are moving to another group.", mv.list),
-		rest.JSON("POST", "/v1/admin/volumes/move", rest.RoleAdmin, "Move a volume to another group while it is used.", mv.begin),
-		rest.JSON("POST", "/v1/admin/volumes/move/cancel", rest.RoleAdmin, "Leave a volume in its group that is moving to another.", mv.cancel),
+		rest.JSON(apiv1.LocateVolume, rest.RoleRead, mv.o.Volumes.Place),
+		rest.JSON(apiv1.ListVolumeMoves, rest.RoleRead, mv.list),
+		rest.JSON(apiv1.MoveVolume, rest.RoleAdmin, mv.begin),
+		rest.JSON(apiv1.CancelVolumeMove, rest.RoleAdmin, mv.cancel),
 	)
 }
 
@@ -149,7 +148,7 @@ func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record
 		}
 	}
 	from, _ := mv.places(rec)
-	list, err := call[api.VolumeReplicas](ctx, from, http.MethodGet, "/v1/admin/replicas", nil)
+	list, err := call(ctx, from, apiv1.ListReplicas, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -187,16 +186,16 @@ func (mv *Mover) checkSource(ctx context.Context, rec *record) error {
 			return err
 		}
 	}
-	return from.do(ctx, replicationUsers, api.ReplicationUsers{Volume: from.volume, To: rec.To})
+	return do(ctx, from, apiv1.ReplicationUsers, api.ReplicationUsers{Volume: from.volume, To: rec.To})
 }
 
 // refuseHistory refuses a move that would lose snapshots or trash.
 func (p place) refuseHistory(ctx context.Context, name string, rec *record) error {
-	snaps, err := call[api.Snapshots](ctx, p, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: p.volume})
+	snaps, err := call(ctx, p, apiv1.ListSnapshots, api.VolumeReq{Volume: p.volume})
 	if err != nil {
 		return err
 	}
-	trash, err := call[api.Trash](ctx, p, http.MethodGet, "/v1/admin/trash", api.TrashList{Volume: p.volume, Limit: 1})
+	trash, err := call(ctx, p, apiv1.ListTrash, api.TrashList{Volume: p.volume, Limit: 1})
 	if err != nil {
 		return err
 	}

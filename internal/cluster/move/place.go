@@ -3,7 +3,6 @@ package move
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 
 	"github.com/strakefs/strake/internal/client"
@@ -11,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -24,24 +24,25 @@ type place struct {
 }
 
 // call makes a request to the leader of a place.
-func call[Resp any](ctx context.Context, p place, method, path string, req any) (Resp, error) {
+func call[Req, Resp any](ctx context.Context, p place, r apiv1.JSON[Req, Resp], req Req) (Resp, error) {
 	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
 	defer cancel()
-	return client.Call[Resp](ctx, p.c, method, path, req)
+	return client.Invoke(ctx, p.c, r, req)
 }
 
-func (p place) do(ctx context.Context, path string, req any) error {
-	_, err := call[api.Empty](ctx, p, http.MethodPost, path, req)
+// do is call for a request whose response is not needed.
+func do[Req, Resp any](ctx context.Context, p place, r apiv1.JSON[Req, Resp], req Req) error {
+	_, err := call(ctx, p, r, req)
 	return err
 }
 
 func (p place) own(ctx context.Context, brief bool) (api.ReplicationOwned, error) {
-	return call[api.ReplicationOwned](ctx, p, http.MethodPost, site.ReplicationOwn, api.ReplicationOwn{Volume: p.volume, Brief: brief})
+	return call(ctx, p, apiv1.ReplicationOwn, api.ReplicationOwn{Volume: p.volume, Brief: brief})
 }
 
 // replica returns the volume's state as a replica; nil if it is none, or does not exist.
 func (p place) replica(ctx context.Context) (*api.VolumeReplica, error) {
-	list, err := call[api.VolumeReplicas](ctx, p, http.MethodGet, "/v1/admin/replicas", nil)
+	list, err := call(ctx, p, apiv1.ListReplicas, api.Empty{})
 	if err != nil {
 		return nil, err
 	}
@@ -53,21 +54,21 @@ func (p place) replica(ctx context.Context) (*api.VolumeReplica, error) {
 
 // delete deletes the volume with everything in it.
 func (p place) delete(ctx context.Context) error {
-	return volumes.IgnoreNotExist(p.do(ctx, "/v1/admin/volumes/delete", api.VolumeDelete{Name: p.volume, Confirm: p.volume}))
+	return volumes.IgnoreNotExist(do(ctx, p, apiv1.DeleteVolume, api.VolumeDelete{Name: p.volume, Confirm: p.volume}))
 }
 
 // forget drops the snapshots that are kept for a replica.
 func (p place) forget(ctx context.Context, as string) error {
-	return volumes.IgnoreNotExist(p.do(ctx, site.ReplicationForget, api.ReplicaForget{Volume: p.volume, ReplicaName: as}))
+	return volumes.IgnoreNotExist(do(ctx, p, apiv1.ReplicationForget, api.ReplicaForget{Volume: p.volume, ReplicaName: as}))
 }
 
 // follow creates the volume as a replica of from, or makes it follow from again.
 func (p place) follow(ctx context.Context, from place, group uint32, as string, history bool) error {
 	req := api.ReplicaCreate{Volume: p.volume, Group: &group, Source: from.volume, ReplicaName: as, Fence: p.fence, WithHistory: history}
-	_, err := call[api.VolumeReplica](ctx, p, http.MethodPost, "/v1/admin/replicas", req)
+	_, err := call(ctx, p, apiv1.CreateReplica, req)
 	if errors.Is(err, fsapi.Exist) {
 		req.DemoteExisting = true
-		_, err = call[api.VolumeReplica](ctx, p, http.MethodPost, "/v1/admin/replicas", req)
+		_, err = call(ctx, p, apiv1.CreateReplica, req)
 		if errors.Is(err, fsapi.Invalid) { // a crash came before it had the source's keys
 			return errors.Join(err, p.delete(ctx))
 		}
@@ -81,7 +82,7 @@ const rulesPerRequest = 1000
 // copySettings gives the volume the policies, quotas and snapshot schedule of from. With check it only tests that they
 // are possible, and sets the policy for new data.
 func (p place) copySettings(ctx context.Context, from place, check bool) error {
-	v, err := call[api.Volume](ctx, from, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: from.volume})
+	v, err := call(ctx, from, apiv1.ShowVolume, api.Named{Name: from.volume})
 	if err != nil {
 		return err
 	}
@@ -105,11 +106,11 @@ func (p place) copySettings(ctx context.Context, from place, check bool) error {
 		return err
 	}
 	for part := range slices.Chunk(own.Rules, rulesPerRequest) { // first: the root must not fall back to fewer copies meanwhile
-		if err := p.do(ctx, site.ReplicationRules, api.ReplicationRules{Volume: p.volume, Rules: part, ValidateOnly: check, Fence: p.fence}); err != nil {
+		if err := do(ctx, p, apiv1.ReplicationRules, api.ReplicationRules{Volume: p.volume, Rules: part, ValidateOnly: check, Fence: p.fence}); err != nil {
 			return err
 		}
 	}
-	return p.do(ctx, site.ReplicationRules, whole)
+	return do(ctx, p, apiv1.ReplicationRules, whole)
 }
 
 // withRemovedRules adds an empty rule for each inode that has one here but none in rules: a failed attempt may have set a rule
@@ -143,7 +144,7 @@ func (p place) replacingOwners(ctx context.Context, owners []api.OwnerQuota) (*[
 
 // schedule returns the request that gives another volume the snapshot schedule of this one, even an empty one.
 func (p place) schedule(ctx context.Context) (*api.ScheduleSet, error) {
-	list, err := call[api.Schedules](ctx, p, http.MethodGet, "/v1/admin/snapshots/schedules", nil)
+	list, err := call(ctx, p, apiv1.ListSchedules, api.Empty{})
 	var s api.Schedule
 	if i := slices.IndexFunc(list.Schedules, func(s api.Schedule) bool { return s.Volume == p.volume }); i >= 0 {
 		s = list.Schedules[i]
@@ -170,7 +171,7 @@ func policyAtRoot(volume string, rules []api.ReplicationRule) (string, error) {
 func (p place) promote(ctx context.Context, from place, as string) error {
 	r, err := p.replica(ctx)
 	if err == nil && r != nil {
-		_, err = call[api.ReplicaPromoted](ctx, p, http.MethodPost, "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: p.volume, Switchover: true})
+		_, err = call(ctx, p, apiv1.PromoteReplica, api.ReplicaPromote{Volume: p.volume, Switchover: true})
 	}
 	if err != nil {
 		return err
@@ -185,7 +186,7 @@ func (p place) verify(ctx context.Context, from place, as string) error {
 	if err != nil {
 		return err
 	}
-	is, err := call[api.ReplicationEqual](ctx, from, http.MethodPost, site.ReplicationSame, api.ReplicationSame{Volume: from.volume, ReplicaName: as, SyncPoint: own.SyncPoint})
+	is, err := call(ctx, from, apiv1.ReplicationSame, api.ReplicationSame{Volume: from.volume, ReplicaName: as, SyncPoint: own.SyncPoint})
 	if err == nil && !is.Unchanged {
 		err = fsapi.Errorf(fsapi.Busy, "the volume has changed since it was copied: copying the difference")
 	}
@@ -194,11 +195,11 @@ func (p place) verify(ctx context.Context, from place, as string) error {
 
 // requireSnapshots returns an error unless the volume has every snapshot of from, and from may be deleted.
 func (p place) requireSnapshots(ctx context.Context, from place) error {
-	want, err := call[api.Snapshots](ctx, from, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: from.volume})
+	want, err := call(ctx, from, apiv1.ListSnapshots, api.VolumeReq{Volume: from.volume})
 	if err != nil {
 		return err
 	}
-	have, err := call[api.Snapshots](ctx, p, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: p.volume})
+	have, err := call(ctx, p, apiv1.ListSnapshots, api.VolumeReq{Volume: p.volume})
 	if err != nil {
 		return err
 	}

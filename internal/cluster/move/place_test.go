@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/harness"
 )
@@ -28,7 +29,7 @@ func servePlaces(t *testing.T) (from, to place) {
 	c := client.Dial("", "", data)
 	from, to = place{c: c, volume: "from"}, place{c: c, volume: "to"}
 	for _, p := range []place{from, to} {
-		if err := p.do(ctx, "/v1/admin/volumes", api.VolumeCreate{Name: p.volume}); err != nil {
+		if err := do(ctx, p, apiv1.CreateVolume, api.VolumeCreate{Name: p.volume}); err != nil {
 			t.Fatal(err)
 		}
 		resp, err := c.Do(ctx, http.MethodPost, "/v1/batch", map[string][]string{"volume": {p.volume}},
@@ -56,10 +57,10 @@ func TestCopySettings(t *testing.T) {
 		t.Helper()
 		bytes := int64(n) << 20
 		ok(errors.Join(
-			from.do(ctx, "/v1/admin/policy", api.PolicySet{Volume: from.volume, Path: "/d", Policy: policy}),
-			from.do(ctx, "/v1/admin/quota", api.QuotaSet{Volume: from.volume, Path: "/d", Bytes: bytes}),
-			from.do(ctx, "/v1/admin/volumes/set", api.VolumeSet{Name: from.volume, QuotaBytes: &bytes}),
-			from.do(ctx, "/v1/admin/snapshots/schedules", api.ScheduleSet{Volume: from.volume, Daily: &n}),
+			do(ctx, from, apiv1.SetPolicy, api.PolicySet{Volume: from.volume, Path: "/d", Policy: policy}),
+			do(ctx, from, apiv1.SetQuota, api.QuotaSet{Volume: from.volume, Path: "/d", Bytes: bytes}),
+			do(ctx, from, apiv1.SetVolume, api.VolumeSet{Name: from.volume, QuotaBytes: &bytes}),
+			do(ctx, from, apiv1.SetSchedule, api.ScheduleSet{Volume: from.volume, Daily: &n}),
 		))
 	}
 	type settings struct {
@@ -71,7 +72,7 @@ func TestCopySettings(t *testing.T) {
 		t.Helper()
 		own, err := p.own(ctx, false)
 		ok(err)
-		v, err := call[api.Volume](ctx, p, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: p.volume})
+		v, err := call(ctx, p, apiv1.ShowVolume, api.Named{Name: p.volume})
 		ok(err)
 		s, err := p.schedule(ctx)
 		ok(err)

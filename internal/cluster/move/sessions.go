@@ -3,12 +3,12 @@ package move
 import (
 	"context"
 	"errors"
-	"net/http"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/session"
@@ -17,14 +17,6 @@ import (
 
 // Sessions move with their volume, including open files and locks. Every 'strake mount' in a cluster has one. The doors
 // of the first group have one only while a further group has the volume.
-
-const (
-	replicationUsers    = "/v1/replication/users"
-	replicationSessions = "/v1/replication/sessions"
-	replicationNotes    = "/v1/replication/sessions/notes"
-	replicationExpect   = "/v1/replication/sessions/expect"
-	replicationDismiss  = "/v1/replication/sessions/dismiss"
-)
 
 const (
 	notesPerRequest = 4000
@@ -43,11 +35,11 @@ type sessionMover struct {
 func (u sessionMover) endpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("POST", replicationUsers, admin, "For moves between groups: refuse a volume whose users cannot go along.", u.check),
-		rest.JSON("POST", replicationSessions, admin, "For moves between groups: the sessions of a frozen volume.", u.export),
-		rest.JSON("POST", replicationNotes, admin, "For moves between groups: a page of what a session has done.", u.notes),
-		rest.JSON("POST", replicationExpect, admin, "For moves between groups: store a session, or a page of what it has done.", u.expect),
-		rest.JSON("POST", replicationDismiss, admin, "For moves between groups: end the sessions of an attempt that was given up.", u.dismiss),
+		rest.JSON(apiv1.ReplicationUsers, admin, u.check),
+		rest.JSON(apiv1.ReplicationSessions, admin, u.export),
+		rest.JSON(apiv1.ReplicationNotes, admin, u.notes),
+		rest.JSON(apiv1.ReplicationExpect, admin, u.expect),
+		rest.JSON(apiv1.ReplicationDismiss, admin, u.dismiss),
 	}
 }
 
@@ -150,7 +142,7 @@ func (u sessionMover) dismiss(ctx context.Context, req api.ReplicationUsers) (ou
 
 // copySessions copies the sessions of a frozen source to this volume, which is in the given group.
 func (p place) copySessions(ctx context.Context, from place, group uint32) error {
-	list, err := call[api.ReplicationSessions](ctx, from, http.MethodPost, replicationSessions, api.ReplicationUsers{Volume: from.volume, To: group})
+	list, err := call(ctx, from, apiv1.ReplicationSessions, api.ReplicationUsers{Volume: from.volume, To: group})
 	if err != nil {
 		return err
 	}
@@ -165,12 +157,12 @@ func (p place) copySessions(ctx context.Context, from place, group uint32) error
 
 func (p place) copySession(ctx context.Context, from place, id uint64, state []byte) error {
 	for after := []byte(nil); ; state = nil {
-		part, err := call[api.ReplicationSession](ctx, from, http.MethodPost, replicationNotes, api.ReplicationSession{Volume: from.volume, ID: id, After: after})
+		part, err := call(ctx, from, apiv1.ReplicationNotes, api.ReplicationSession{Volume: from.volume, ID: id, After: after})
 		if err != nil || len(part.Notes) == 0 && state == nil {
 			return err
 		}
 		part.Volume, part.State, part.Fence = p.volume, state, p.fence
-		if err := p.do(ctx, replicationExpect, part); err != nil || len(part.Notes) == 0 {
+		if err := do(ctx, p, apiv1.ReplicationExpect, part); err != nil || len(part.Notes) == 0 {
 			return err
 		}
 		after = part.Notes[len(part.Notes)-1].Key

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/strakefs/strake/internal/cluster/site"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/s3"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -81,7 +81,7 @@ func (m *move) thaw(ctx context.Context, rec *record) error {
 	if err := m.renew(ctx, rec); err != nil {
 		return err
 	}
-	return from.do(ctx, site.ReplicationFreeze, api.ReplicationFreeze{Volume: from.volume, ReplicaName: rec.as(), Unfreeze: true, Fence: rec.Fence})
+	return do(ctx, from, apiv1.ReplicationFreeze, api.ReplicationFreeze{Volume: from.volume, ReplicaName: rec.as(), Unfreeze: true, Fence: rec.Fence})
 }
 
 // copy makes sure that the replica follows. level reports that it is close enough for the switch.
@@ -106,7 +106,7 @@ func (m *move) copy(ctx context.Context) (level bool, err error) {
 	m.mover.mu.Unlock()
 	switch {
 	case r.State == api.ReplicaPromoting: // finish the promotion; the next step follows again
-		return false, to.do(ctx, "/v1/admin/replicas/promote", api.ReplicaPromote{Volume: rec.Target, Force: true})
+		return false, do(ctx, to, apiv1.PromoteReplica, api.ReplicaPromote{Volume: rec.Target, Force: true})
 	case rec.History && !r.WithHistory: // a leader of an earlier release left the trash out
 		return false, errors.Join(to.delete(ctx), from.forget(ctx, rec.as()))
 	case r.Error != "":
@@ -149,10 +149,10 @@ func (m *move) handOver(ctx context.Context, rec *record) error {
 	ctx, cancel := context.WithTimeout(ctx, switchTimeout)
 	defer cancel()
 	// Both places get the new token first.
-	if err := from.do(ctx, replicationUsers, api.ReplicationUsers{Volume: from.volume, To: rec.To, Fence: rec.Fence}); err != nil {
+	if err := do(ctx, from, apiv1.ReplicationUsers, api.ReplicationUsers{Volume: from.volume, To: rec.To, Fence: rec.Fence}); err != nil {
 		return err
 	}
-	if err := to.do(ctx, replicationDismiss, api.ReplicationUsers{Volume: to.volume, Fence: rec.Fence}); err != nil {
+	if err := do(ctx, to, apiv1.ReplicationDismiss, api.ReplicationUsers{Volume: to.volume, Fence: rec.Fence}); err != nil {
 		return err
 	}
 	if err := to.promote(ctx, from, rec.as()); err != nil {

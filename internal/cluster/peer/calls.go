@@ -43,9 +43,6 @@ const (
 	OpHealth   = 3 // HealthRequest, answered with Health
 )
 
-// StoreStatusPath is the REST route at which every node reports the status of the whole store.
-const StoreStatusPath = "/v1/cluster/status"
-
 // Heartbeat is what the leader sends to every node once a second.
 type Heartbeat struct {
 	Leader  []string          `json:"home"`              // addresses of the leader, and of the voters that may succeed it

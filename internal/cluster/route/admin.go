@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -51,15 +51,15 @@ func (t *Table) forget(ctx context.Context, rt *Route) error {
 }
 
 // ask makes one request to a group's leader.
-func ask[Resp any](ctx context.Context, g *groupClient, timeout time.Duration, method, path string, req any) (Resp, error) {
+func ask[Req, Resp any](ctx context.Context, g *groupClient, timeout time.Duration, r apiv1.JSON[Req, Resp], req Req) (Resp, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return client.Call[Resp](ctx, g.api, method, path, req)
+	return client.Invoke(ctx, g.api, r, req)
 }
 
 // ping returns an error unless the group's leader answers.
 func (g *groupClient) ping(ctx context.Context) error {
-	_, err := ask[api.Volume](ctx, g, queryTimeout, http.MethodGet, "/v1/admin/volumes/show", nil) // the default one
+	_, err := ask(ctx, g, queryTimeout, apiv1.ShowVolume, api.Named{}) // the default one
 	return volumes.IgnoreNotExist(err)
 }
 
@@ -91,7 +91,7 @@ func (t *Table) Create(ctx context.Context, number uint32, req api.VolumeCreate)
 	rt := t.put(rec)
 	there := req
 	there.Name, there.Group = rec.There, nil
-	v, err := client.Call[api.Volume](ctx, g.api, http.MethodPost, "/v1/admin/volumes", there)
+	v, err := client.Invoke(ctx, g.api, apiv1.CreateVolume, there)
 	if Refused(err) {
 		return errors.Join(err, t.forget(ctx, rt))
 	}
@@ -125,7 +125,7 @@ func (t *Table) Set(ctx context.Context, rt *Route, req api.VolumeSet) (api.Volu
 	if req.Policy != nil || req.QuotaBytes != nil || req.QuotaInodes != nil || req.Normalization != nil { // first: the group may refuse
 		there := req
 		there.Name, there.Rename = rec.There, nil
-		v, err := ask[api.Volume](ctx, g, ChangeTimeout, http.MethodPost, "/v1/admin/volumes/set", there)
+		v, err := ask(ctx, g, ChangeTimeout, apiv1.SetVolume, there)
 		if err != nil || req.Rename == nil {
 			return rec.localize(v), err
 		}
@@ -165,7 +165,7 @@ func (rec *Record) placeholder(err error) api.Volume {
 // Show describes a routed volume. If its group does not answer, the description says so and the error is nil.
 func (t *Table) Show(ctx context.Context, rt *Route) (api.Volume, error) {
 	rec := rt.Record()
-	v, err := ask[api.Volume](ctx, t.group(rec.Group), queryTimeout, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: rec.There})
+	v, err := ask(ctx, t.group(rec.Group), queryTimeout, apiv1.ShowVolume, api.Named{Name: rec.There})
 	if err != nil {
 		return rec.placeholder(err), nil //nolint:nilerr // the answer carries the error
 	}
@@ -208,7 +208,7 @@ func (g *groupClient) volumes(ctx context.Context, req api.VolumesReq) (map[stri
 	if err := g.ping(ctx); err != nil {
 		return nil, err
 	}
-	list, err := ask[api.Volumes](ctx, g, ChangeTimeout, http.MethodGet, "/v1/admin/volumes", req) // there may be thousands
+	list, err := ask(ctx, g, ChangeTimeout, apiv1.ListVolumes, req) // there may be thousands
 	if err != nil {
 		return nil, err
 	}
@@ -256,7 +256,7 @@ func (t *Table) finishDelete(ctx context.Context, rt *Route) error {
 	}
 	var err error
 	for tries := 0; tries < deleteTries; tries++ { // a closed session lingers for a moment
-		_, err = client.Call[api.Empty](ctx, t.group(rec.Group).api, http.MethodPost, "/v1/admin/volumes/delete", api.VolumeDelete{Name: rec.There, Confirm: rec.There})
+		_, err = client.Invoke(ctx, t.group(rec.Group).api, apiv1.DeleteVolume, api.VolumeDelete{Name: rec.There, Confirm: rec.There})
 		if !errors.Is(err, fsapi.Busy) {
 			break
 		}

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 )
@@ -51,10 +51,10 @@ func each[T any](t *Table, groups []uint32, ask func(number uint32, c *client.Cl
 }
 
 // CallEach is Each for one request. It waits up to ChangeTimeout.
-func CallEach[Resp any](ctx context.Context, t *Table, method, path string, req any) []Answer[Resp] {
+func CallEach[Req, Resp any](ctx context.Context, t *Table, r apiv1.JSON[Req, Resp], req Req) []Answer[Resp] {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
-	return Each(ctx, t, func(_ uint32, c *client.Client) (Resp, error) { return client.Call[Resp](ctx, c, method, path, req) })
+	return Each(ctx, t, func(_ uint32, c *client.Client) (Resp, error) { return client.Invoke(ctx, c, r, req) })
 }
 
 // listTimeout is how long a listing waits for a further group.
@@ -62,10 +62,10 @@ const listTimeout = 10 * time.Second
 
 // Gather is CallEach for a listing that is of use without some groups. It returns the answers that came, and in one
 // line why the others did not.
-func Gather[Resp any](ctx context.Context, t *Table, path string, req any) (answers []Answer[Resp], missing string) {
+func Gather[Req, Resp any](ctx context.Context, t *Table, r apiv1.JSON[Req, Resp], req Req) (answers []Answer[Resp], missing string) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	answers = CallEach[Resp](ctx, t, http.MethodGet, path, req)
+	answers = CallEach(ctx, t, r, req)
 	if err := Failures(answers); err != nil {
 		missing = problem.OneLine(err)
 	}

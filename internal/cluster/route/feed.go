@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -22,7 +22,6 @@ import (
 // further groups, for S3 events, /v1/events and links. A request waits in the group until there is a change.
 
 const (
-	changesPath = "/v1/cluster/changes"
 	changesWait = 25 * time.Second       // for a batch, before a group answers without one; below ChangeTimeout
 	maxChanges  = 5000                   // in an answer, unless one batch has more
 	quietPause  = 100 * time.Millisecond // after an answer without changes
@@ -42,7 +41,7 @@ func (fs *Feeds) Numbers(ctx context.Context) ([]uint32, error) { return fs.tabl
 
 // Endpoints are the calls that a group answers for the first one.
 func (fs *Feeds) Endpoints() []rest.Endpoint {
-	return []rest.Endpoint{rest.JSON("GET", changesPath, rest.RoleAdmin, "Between groups: the changes of files, for events and links.", fs.ownChanges)}
+	return []rest.Endpoint{rest.JSON(apiv1.GroupChanges, rest.RoleAdmin, fs.ownChanges)}
 }
 
 var errEnough = errors.New("the answer is full")
@@ -131,7 +130,7 @@ type groupFeed struct {
 }
 
 func (f groupFeed) read(ctx context.Context, from uint64, wait time.Duration) (api.GroupChanges, error) {
-	got, err := ask[api.GroupChanges](ctx, f.group, wait, http.MethodGet, changesPath, api.GroupChangesReq{From: from, Hooked: f.hooked})
+	got, err := ask(ctx, f.group, wait, apiv1.GroupChanges, api.GroupChangesReq{From: from, Hooked: f.hooked})
 	return got, InGroup(f.group.number, err)
 }
 

@@ -5,18 +5,18 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Flush flushes the volumes that other metadata groups keep.
 func (t *Table) Flush(ctx context.Context) error {
 	for _, number := range slices.Sorted(maps.Keys(t.counts())) {
-		if _, err := client.Call[api.Empty](ctx, t.group(number).api, http.MethodPost, "/v1/admin/flush", api.Empty{}); err != nil {
+		if _, err := client.Invoke(ctx, t.group(number).api, apiv1.Flush, api.Empty{}); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("flush the volumes of group %d ('strake cluster group list' shows its state)", number))
 		}
 	}
@@ -27,7 +27,7 @@ func (t *Table) Flush(ctx context.Context) error {
 // counts as pending.
 func (t *Table) AddBacklog(ctx context.Context, b api.Backlog) api.Backlog {
 	silent := t.counts()
-	_ = askAll(ctx, t, http.MethodGet, "/v1/admin/wal", nil, func(g *groupClient, w api.Wal) {
+	_ = askAll(ctx, t, apiv1.ShowJournal, api.Empty{}, func(g *groupClient, w api.Wal) {
 		delete(silent, g.number)
 		b = SumBacklogs(b, w.Backlog)
 	})

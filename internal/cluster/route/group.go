@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -149,7 +150,7 @@ func (g *groupClient) takeOver(ctx context.Context, host string) error {
 	if g.tookOver {
 		return nil
 	}
-	list, err := client.Call[api.Clients](ctx, g.api, http.MethodGet, "/v1/devices", nil)
+	list, err := client.Invoke(ctx, g.api, apiv1.ListClients, api.Empty{})
 	if err != nil {
 		return g.unreachable(err)
 	}
@@ -159,7 +160,7 @@ func (g *groupClient) takeOver(ctx context.Context, host string) error {
 			continue
 		}
 		done[c.Host] = true
-		_, err := client.Call[api.LocksFreed](ctx, g.api, http.MethodPost, "/v1/admin/locks/free", api.Named{Name: c.Host})
+		_, err := client.Invoke(ctx, g.api, apiv1.FreeLocks, api.Named{Name: c.Host})
 		if err != nil && !errors.Is(err, fsapi.NotExist) {
 			return err
 		}

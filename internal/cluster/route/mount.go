@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/forward"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/transport/rpc"
 	"github.com/strakefs/strake/internal/vfs/message"
@@ -97,7 +98,7 @@ func (t *Table) sessionOwner(ctx context.Context, hello *message.Hello) (rt *Rou
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	for _, rt := range may {
-		there, _ := client.Call[api.Clients](ctx, t.group(rt.Record().Group).api, "GET", "/v1/devices", nil)
+		there, _ := client.Invoke(ctx, t.group(rt.Record().Group).api, apiv1.ListClients, api.Empty{})
 		for i := range there.Clients {
 			if c := &there.Clients[i]; c.ID == hello.Session.String() && c.Volume == rt.Record().There {
 				return rt, false

@@ -3,18 +3,18 @@ package route
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Replicas implements site.Routes: the replicas and standbys of further groups, under their names here.
 func (t *Table) Replicas(ctx context.Context) (out api.VolumeReplicas) {
-	_ = askAll(ctx, t, http.MethodGet, "/v1/admin/replicas", api.Empty{}, func(g *groupClient, rt api.VolumeReplicas) {
+	_ = askAll(ctx, t, apiv1.ListReplicas, api.Empty{}, func(g *groupClient, rt api.VolumeReplicas) {
 		out.Replicas = append(out.Replicas, routed(t, g, rt.Replicas, func(r *api.VolumeReplica) *string { return &r.Volume })...)
 		out.Standbys = append(out.Standbys, routed(t, g, rt.Standbys, func(s *api.Standby) *string { return &s.Volume })...)
 	})
@@ -31,7 +31,7 @@ func (t *Table) CreateReplica(ctx context.Context, req api.ReplicaCreate) (out a
 	}
 	rec := rt.Record()
 	req.Volume, req.Source = rec.There, cmp.Or(req.Source, rec.Name)
-	out, err = client.Call[api.VolumeReplica](ctx, t.group(rec.Group).api, http.MethodPost, "/v1/admin/replicas", req)
+	out, err = client.Invoke(ctx, t.group(rec.Group).api, apiv1.CreateReplica, req)
 	if err != nil {
 		return out, true, fsapi.Errorf(fsapi.KindOf(err), "%s", strings.ReplaceAll(err.Error(), rec.There, rec.Name))
 	}

@@ -3,9 +3,9 @@ package route
 import (
 	"cmp"
 	"context"
-	"net/http"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
@@ -27,6 +27,6 @@ func (rt *Route) Retain(ctx context.Context, ino fsapi.Ino, r policy.Retained, o
 	if r.Hold || override.Hold {
 		req.Hold = &r.Hold
 	}
-	_, err = ask[api.Retention](ctx, rt.table.group(rec.Group), ChangeTimeout, http.MethodPost, "/v1/admin/retention", req)
+	_, err = ask(ctx, rt.table.group(rec.Group), ChangeTimeout, apiv1.SetRetention, req)
 	return err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/session"
@@ -128,7 +129,7 @@ func TestUnreadableGroupsAreNotNone(t *testing.T) {
 		}
 		errs := map[string]error{
 			"Create":   table.Create(ctx, 1, api.VolumeCreate{Name: "v"}),
-			"CallEach": Failures(CallEach[api.Keys](ctx, table, http.MethodGet, "/v1/admin/keys", nil)),
+			"CallEach": Failures(CallEach(ctx, table, apiv1.ListKeys, api.Empty{})),
 		}
 		_, _, errs["Groups"] = table.Groups(ctx)
 		_, errs["Choose"] = table.Choose(ctx, nil)

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -30,10 +31,10 @@ func (r *Replicas) Endpoints() []rest.Endpoint {
 func (r *Replicas) adminEndpoints() []rest.Endpoint {
 	const read, admin = rest.RoleRead, rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/replicas", read, "List volumes that follow those of other servers, and replicas elsewhere of volumes here.", r.list),
-		rest.JSON("POST", "/v1/admin/replicas", admin, "Make a replica of a volume of another server, or let a volume follow one.", r.create).NeverForward(),
-		rest.JSON("POST", "/v1/admin/replicas/promote", admin, "Make a replica a volume that can be changed.", r.promote),
-		rest.JSON("POST", "/v1/admin/replicas/forget", admin, "Give up what is kept here for a replica elsewhere.", r.confirmForget),
+		rest.JSON(apiv1.ListReplicas, read, r.list),
+		rest.JSON(apiv1.CreateReplica, admin, r.create).NeverForward(),
+		rest.JSON(apiv1.PromoteReplica, admin, r.promote),
+		rest.JSON(apiv1.ForgetReplica, admin, r.confirmForget),
 	}
 }
 

@@ -12,18 +12,12 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs/local"
-)
-
-// Paths of the calls that a move between groups needs in addition to those of every replica.
-const (
-	ReplicationOwn   = "/v1/replication/own"
-	ReplicationRules = "/v1/replication/rules"
-	ReplicationSame  = "/v1/replication/same"
 )
 
 // MovingAs is the prefix of the name that a source knows the target of a move by. The target's group follows.
@@ -47,9 +41,9 @@ func frozenWith(as string) error {
 func (r *Replicas) moveEndpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("POST", ReplicationOwn, admin, "For moves between groups: what a volume has that replicas do not get.", r.own),
-		rest.JSON("POST", ReplicationRules, admin, "For moves between groups: set policies and quotas by inode, and what holds for the whole volume.", r.setRules),
-		rest.JSON("POST", ReplicationSame, admin, "For moves between groups: whether a volume is as its replica has it.", r.same),
+		rest.JSON(apiv1.ReplicationOwn, admin, r.own),
+		rest.JSON(apiv1.ReplicationRules, admin, r.setRules),
+		rest.JSON(apiv1.ReplicationSame, admin, r.same),
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -19,14 +20,14 @@ import (
 func (r *Replicas) sourceEndpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("POST", replicationVolume, admin, "For replicas: what a volume is.", r.describe).VolumeScoped(),
-		rest.JSON("POST", replicationBegin, admin, "For replicas: take a snapshot to bring next, and give up those that are not needed any more.", r.begin).VolumeScoped(),
-		rest.JSON("POST", replicationSize, admin, "For replicas: about how much differs between two snapshots.", r.size).VolumeScoped(),
-		rest.Raw("POST", replicationEntries, admin, "For replicas: a page of the records that differ between two snapshots.", r.entries).VolumeScoped(),
-		rest.Raw("POST", replicationChunks, admin, "For replicas: the bytes of chunks.", r.chunks).VolumeScoped(),
-		rest.JSON("POST", replicationChanged, admin, "For replicas: wait for a change of a volume.", r.changed).VolumeScoped(),
-		rest.JSON("POST", ReplicationFreeze, admin, "For replicas: make a volume read-only, since the replica takes its place.", r.freeze).VolumeScoped(),
-		rest.JSON("POST", ReplicationForget, admin, "Give up what is kept for a replica.", r.forgetStandby).VolumeScoped(),
+		rest.JSON(apiv1.ReplicationVolume, admin, r.describe).VolumeScoped(),
+		rest.JSON(apiv1.ReplicationBegin, admin, r.begin).VolumeScoped(),
+		rest.JSON(apiv1.ReplicationSize, admin, r.size).VolumeScoped(),
+		rest.Raw(apiv1.ReplicationEntries, admin, r.entries).VolumeScoped(),
+		rest.Raw(apiv1.ReplicationChunks, admin, r.chunks).VolumeScoped(),
+		rest.JSON(apiv1.ReplicationChanged, admin, r.changed).VolumeScoped(),
+		rest.JSON(apiv1.ReplicationFreeze, admin, r.freeze).VolumeScoped(),
+		rest.JSON(apiv1.ReplicationForget, admin, r.forgetStandby).VolumeScoped(),
 	}
 }
 

@@ -16,21 +16,10 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
-)
-
-// Paths of the calls that a replica makes to its source.
-const (
-	replicationVolume  = "/v1/replication/volume"
-	replicationBegin   = "/v1/replication/begin"
-	replicationSize    = "/v1/replication/size"
-	replicationEntries = "/v1/replication/entries"
-	replicationChunks  = "/v1/replication/chunks"
-	replicationChanged = "/v1/replication/changed"
-	ReplicationFreeze  = "/v1/replication/freeze"
-	ReplicationForget  = "/v1/replication/forget"
 )
 
 // idleTimeout is how long a source may send nothing. Then the connection is closed, and the next one resumes.
@@ -45,21 +34,21 @@ type source struct {
 var _ replica.Source = (*source)(nil)
 
 // call makes one request, limited by idleTimeout.
-func call[Resp any](ctx context.Context, s *source, path string, req any) (Resp, error) {
+func call[Req, Resp any](ctx context.Context, s *source, r apiv1.JSON[Req, Resp], req Req) (Resp, error) {
 	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
-	return client.Call[Resp](ctx, s.c, http.MethodPost, path, req)
+	return client.Invoke(ctx, s.c, r, req)
 }
 
 // Describe implements replica.Source.
 func (s *source) Describe(ctx context.Context) (d replica.Description, err error) {
-	v, err := call[api.ReplicationVolume](ctx, s, replicationVolume, api.ReplicationDescribe{Volume: s.volume, AnyHash: true})
+	v, err := call(ctx, s, apiv1.ReplicationVolume, api.ReplicationDescribe{Volume: s.volume, AnyHash: true})
 	if errors.Is(err, fsapi.Invalid) { // sources before 0.20.0 refuse the field
-		v, err = call[api.ReplicationVolume](ctx, s, replicationVolume, api.ReplicationDescribe{Volume: s.volume})
+		v, err = call(ctx, s, apiv1.ReplicationVolume, api.ReplicationDescribe{Volume: s.volume})
 	}
 	if errors.Is(err, fsapi.NotExist) {
 		// Either the volume is missing, or the server does not know the endpoint.
-		if _, there := client.Call[api.Volume](ctx, s.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: s.volume}); there == nil {
+		if _, there := client.Invoke(ctx, s.c, apiv1.ShowVolume, api.Named{Name: s.volume}); there == nil {
 			err = fsapi.Errorf(fsapi.NotSupported, "the source is too old for replicas: install the same version of strake there")
 		}
 	}
@@ -82,7 +71,7 @@ func (s *source) Describe(ctx context.Context) (d replica.Description, err error
 // BeginPass implements replica.Source.
 func (s *source) BeginPass(ctx context.Context, r replica.Request) (replica.SyncPoint, error) {
 	r.Volume = s.volume
-	m, err := call[api.ReplicationMoment](ctx, s, replicationBegin, r)
+	m, err := call(ctx, s, apiv1.ReplicationBegin, r)
 	return replica.SyncPoint{
 		Name: m.Name, Taken: m.Taken, Base: m.Base, InoLimit: fsapi.Ino(m.NextIno), ChangeToken: m.ChangeToken, Bytes: m.Bytes, Copy: m.UserSnapshot, DeletedSnapshots: m.DeletedSnapshots,
 	}, err
@@ -90,13 +79,13 @@ func (s *source) BeginPass(ctx context.Context, r replica.Request) (replica.Sync
 
 // EstimateSize implements replica.Source.
 func (s *source) EstimateSize(ctx context.Context, round replica.Span) (replica.Amount, error) {
-	a, err := call[api.ReplicationSize](ctx, s, replicationSize, api.ReplicationSpan{Volume: s.volume, From: round.From, To: round.To, WithHistory: round.WithHistory})
+	a, err := call(ctx, s, apiv1.ReplicationSize, api.ReplicationSpan{Volume: s.volume, From: round.From, To: round.To, WithHistory: round.WithHistory})
 	return replica.Amount(a), err
 }
 
 // Entries implements replica.Source.
 func (s *source) Entries(ctx context.Context, round replica.Span, from meta.Cursor, most int) (list []meta.Entry, next meta.Cursor, err error) {
-	err = s.stream(ctx, replicationEntries, api.ReplicationEntries{Volume: s.volume, From: round.From, To: round.To, Cursor: from, MaxBytes: most, WithHistory: round.WithHistory}, func(r *bufio.Reader) error {
+	err = stream(ctx, s, apiv1.ReplicationEntries, api.ReplicationEntries{Volume: s.volume, From: round.From, To: round.To, Cursor: from, MaxBytes: most, WithHistory: round.WithHistory}, func(r *bufio.Reader) error {
 		if next, err = readPart(r); err != nil {
 			return err
 		}
@@ -119,7 +108,7 @@ func (s *source) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data [
 	for i := range ids {
 		all = append(all, ids[i][:]...)
 	}
-	return s.stream(ctx, replicationChunks, api.ReplicationChunks{Volume: s.volume, Chunks: all}, func(r *bufio.Reader) error {
+	return stream(ctx, s, apiv1.ReplicationChunks, api.ReplicationChunks{Volume: s.volume, Chunks: all}, func(r *bufio.Reader) error {
 		for range ids {
 			data, err := readPart(r)
 			if err != nil {
@@ -135,23 +124,23 @@ func (s *source) Chunks(ctx context.Context, ids []fsapi.ChunkID, fn func(data [
 
 // AwaitChange implements replica.Source.
 func (s *source) AwaitChange(ctx context.Context, as, seen string) (replica.PollResult, error) {
-	return call[api.ReplicationQuiet](ctx, s, replicationChanged, api.ReplicationChanged{Volume: s.volume, ReplicaName: as, ChangeToken: seen})
+	return call(ctx, s, apiv1.ReplicationChanged, api.ReplicationChanged{Volume: s.volume, ReplicaName: as, ChangeToken: seen})
 }
 
 // Freeze calls replica.Origin.Freeze at the source.
 func (s *source) Freeze(ctx context.Context, as string, undo bool) error {
-	_, err := call[api.Empty](ctx, s, ReplicationFreeze, api.ReplicationFreeze{Volume: s.volume, ReplicaName: as, Unfreeze: undo})
+	_, err := call(ctx, s, apiv1.ReplicationFreeze, api.ReplicationFreeze{Volume: s.volume, ReplicaName: as, Unfreeze: undo})
 	return err
 }
 
 // Forget calls replica.Origin.Forget at the source.
 func (s *source) Forget(ctx context.Context, as string) error {
-	_, err := call[api.Empty](ctx, s, ReplicationForget, api.ReplicaForget{Volume: s.volume, ReplicaName: as})
+	_, err := call(ctx, s, apiv1.ReplicationForget, api.ReplicaForget{Volume: s.volume, ReplicaName: as})
 	return err
 }
 
 // stream passes the body of an answer to fn. It fails when nothing arrives for idleTimeout.
-func (s *source) stream(ctx context.Context, path string, req any, fn func(r *bufio.Reader) error) error {
+func stream[Req any](ctx context.Context, s *source, route apiv1.Raw[Req], req Req, fn func(r *bufio.Reader) error) error {
 	b, err := json.Marshal(req)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "encode request")
@@ -160,7 +149,7 @@ func (s *source) stream(ctx context.Context, path string, req any, fn func(r *bu
 	defer cancel()
 	alive := time.AfterFunc(idleTimeout, cancel)
 	defer alive.Stop()
-	resp, err := s.c.Do(ctx, http.MethodPost, path, nil, http.Header{"Content-Type": {"application/json"}}, bytes.NewReader(b))
+	resp, err := s.c.Do(ctx, route.Method, route.Path, nil, http.Header{"Content-Type": {"application/json"}}, bytes.NewReader(b))
 	if err != nil {
 		return err
 	}

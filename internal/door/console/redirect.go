@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 // oldFiles is the released address of a member's files. Below it are the paths of WebDAV: /@NAME/ is the root of a volume
@@ -19,7 +21,7 @@ func redirectFiles(w http.ResponseWriter, r *http.Request) {
 	}
 	to := "/#files/" + url.PathEscape(volume) + "/" + path
 	if path != "" && !strings.HasSuffix(path, "/") {
-		to = "/v1/files/" + path + "?" + url.Values{"volume": {volume}}.Encode()
+		to = apiv1.ReadFile.Root() + "/" + path + "?" + url.Values{"volume": {volume}}.Encode()
 	}
 	w.Header().Set("Location", to) // http.Redirect would clean the empty volume away
 	w.WriteHeader(http.StatusFound)

@@ -10,19 +10,15 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-type archiveQuery struct {
-	Volume    string `json:"volume" doc:"The default one where none is given."`
-	Selection string `json:"selection" doc:"An id from POST /v1/selections: only those paths, which start at the directory."`
-}
-
 // serveArchive streams a directory, or a selection in it, as a zip file. An error aborts the connection, so that a
 // truncated archive never looks complete.
-func (d *Door) serveArchive(w http.ResponseWriter, r *http.Request, q archiveQuery) error {
+func (d *Door) serveArchive(w http.ResponseWriter, r *http.Request, q apiv1.ZipQuery) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
@@ -55,17 +51,12 @@ func (d *Door) serveArchive(w http.ResponseWriter, r *http.Request, q archiveQue
 	return nil
 }
 
-// StoredSelection is the response of POST /v1/selections.
-type StoredSelection struct {
-	ID string `json:"id"`
-}
-
-func (d *Door) storeSelection(_ context.Context, req Selection) (StoredSelection, error) {
+func (d *Door) storeSelection(_ context.Context, req apiv1.Selection) (apiv1.StoredSelection, error) {
 	paths, err := decodePaths(req.Paths...)
 	if err != nil {
-		return StoredSelection{}, err
+		return apiv1.StoredSelection{}, err
 	}
-	return StoredSelection{d.selections.add(strings.Join(paths, "\x00"))}, nil
+	return apiv1.StoredSelection{ID: d.selections.add(strings.Join(paths, "\x00"))}, nil
 }
 
 // maxSelections bounds the number of stored selections. Together they have at most maxBody bytes.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/textfile"
 	"github.com/strakefs/strake/internal/core/units"
@@ -41,12 +42,10 @@ const (
 	RoleAdmin = access.RoleAdmin
 )
 
-// An Endpoint is one operation of the API. Its request and response types drive both the handler and the OpenAPI
-// document, so the two cannot diverge.
+// An Endpoint binds a route of package apiv1 to a handler and to the role that it requires. The types of the route
+// drive both the handler and the OpenAPI document, so the two cannot diverge.
 type Endpoint struct {
-	Method        string
-	Path          string // an http.ServeMux pattern
-	Summary       string
+	apiv1.Route
 	Role          Role
 	Req           reflect.Type // struct; from the query for GET and DELETE, else a JSON body
 	Resp          reflect.Type
@@ -84,6 +83,12 @@ func (e Endpoint) Undocumented() Endpoint {
 	return e
 }
 
+// WithSummary returns a copy of e with another summary, for a server that answers the route differently.
+func (e Endpoint) WithSummary(text string) Endpoint {
+	e.Summary = text
+	return e
+}
+
 // auditResource records the names in a request in the audit log. It omits all other fields, because some are secrets.
 func auditResource(ctx context.Context, req any) {
 	audit.Note(ctx, func(e *audit.Event) {
@@ -98,8 +103,8 @@ func auditResource(ctx context.Context, req any) {
 }
 
 // JSON returns an endpoint that responds with one JSON value.
-func JSON[Req, Resp any](method, path string, role Role, summary string, fn func(ctx context.Context, req Req) (Resp, error)) Endpoint {
-	e := newEndpoint[Req, Resp](method, path, role, summary)
+func JSON[Req, Resp any](route apiv1.JSON[Req, Resp], role Role, fn func(ctx context.Context, req Req) (Resp, error)) Endpoint {
+	e := newEndpoint[Req, Resp](route.Route, role)
 	e.serve = func(w http.ResponseWriter, r *http.Request) error {
 		if role == RoleNone {
 			r.Body = http.MaxBytesReader(nil, r.Body, maxAnonymousBody)
@@ -122,8 +127,10 @@ func JSON[Req, Resp any](method, path string, role Role, summary string, fn func
 
 // Stream returns an endpoint that streams newline-delimited JSON. An error after the first line is converted by fail
 // and sent as the last line.
-func Stream[Req, Event any](method, path string, role Role, summary string, fail func(error) Event, fn func(ctx context.Context, req Req, emit func(Event) error) error) Endpoint {
-	e := newEndpoint[Req, Event](method, path, role, summary)
+func Stream[Req, Event any](route apiv1.Stream[Req, Event], role Role, fail func(error) Event,
+	fn func(ctx context.Context, req Req, emit func(Event) error) error,
+) Endpoint {
+	e := newEndpoint[Req, Event](route.Route, role)
 	e.Stream = true
 	e.serve = func(w http.ResponseWriter, r *http.Request) error {
 		var req Req
@@ -157,8 +164,8 @@ func Stream[Req, Event any](method, path string, role Role, summary string, fail
 
 // Raw returns an endpoint that responds with bytes. An error after the first byte aborts the connection, so that a
 // truncated response never looks complete.
-func Raw[Req any](method, path string, role Role, summary string, fn func(ctx context.Context, req Req, w io.Writer) error) Endpoint {
-	e := newEndpoint[Req, struct{}](method, path, role, summary)
+func Raw[Req any](route apiv1.Raw[Req], role Role, fn func(ctx context.Context, req Req, w io.Writer) error) Endpoint {
+	e := newEndpoint[Req, struct{}](route.Route, role)
 	e.Raw = true
 	e.serve = func(w http.ResponseWriter, r *http.Request) error {
 		var req Req
@@ -191,11 +198,8 @@ func (b *rawBody) Write(p []byte) (int, error) {
 	return b.w.Write(p)
 }
 
-func newEndpoint[Req, Resp any](method, path string, role Role, summary string) Endpoint {
-	return Endpoint{
-		Method: method, Path: path, Role: role, Summary: summary,
-		Req: reflect.TypeFor[Req](), Resp: reflect.TypeFor[Resp](),
-	}
+func newEndpoint[Req, Resp any](route apiv1.Route, role Role) Endpoint {
+	return Endpoint{Route: route, Role: role, Req: reflect.TypeFor[Req](), Resp: reflect.TypeFor[Resp]()}
 }
 
 // readRequest decodes a request, and checks that the caller may use its volume here.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
@@ -52,7 +53,7 @@ type feedItem struct {
 
 // serveEvents streams changes as server-sent events (WHATWG HTML, 9.2). An event's id is a feedPosition. Delivery is at
 // least once: a client that resumes may see the last transaction of each group again.
-func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery) error {
+func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q apiv1.EventsQuery) error {
 	if IsNonAdminUser(r.Context()) { // an event is not checked against the modes of directories
 		return fsapi.Errorf(fsapi.Access, "the feed of changes is for tokens and administrators")
 	}
@@ -119,7 +120,7 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q eventsQuery
 	return nil
 }
 
-func (d *Door) sendEvents(ctx context.Context, s *sseWriter, q *eventsQuery, it feedItem) error {
+func (d *Door) sendEvents(ctx context.Context, s *sseWriter, q *apiv1.EventsQuery, it feedItem) error {
 	if len(it.changes) == 0 { // a further group has sent all up to here
 		it.seq++
 	}

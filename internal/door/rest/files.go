@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
@@ -19,8 +20,10 @@ import (
 
 // httpEndpoint returns an endpoint whose handler reads and writes HTTP directly. Query is the struct of its query
 // parameters, and Resp the type of its JSON response, if any.
-func httpEndpoint[Query, Resp any](method, path string, role Role, summary string, x httpSpec, fn func(w http.ResponseWriter, r *http.Request, q Query) error) Endpoint {
-	e := newEndpoint[Query, Resp](method, path, role, summary)
+func httpEndpoint[Query, Resp any](route apiv1.HTTP[Query, Resp], role Role, x httpSpec,
+	fn func(w http.ResponseWriter, r *http.Request, q Query) error,
+) Endpoint {
+	e := newEndpoint[Query, Resp](route.Route, role)
 	e.http, e.http.custom = x, true
 	e.serve = func(w http.ResponseWriter, r *http.Request) error {
 		var q Query
@@ -34,48 +37,6 @@ func httpEndpoint[Query, Resp any](method, path string, role Role, summary strin
 	}
 	return e
 }
-
-// The query parameters of this package's endpoints.
-type (
-	noQuery struct{}
-
-	volumeQuery struct {
-		Volume string `json:"volume" doc:"The default one where none is given."`
-	}
-	putQuery struct {
-		Volume string `json:"volume" doc:"The default one where none is given."`
-		Mode   string `json:"mode" doc:"Octal. Default: that of the file it replaces, or 666 less users.umask."`
-	}
-	patchQuery struct {
-		Volume string `json:"volume" doc:"The default one where none is given."`
-		Offset *int64 `json:"offset" unit:"bytes" doc:"Where the body goes. Default: as Content-Range says, or 0."`
-		Sync   bool   `json:"sync" doc:"Durable before the answer, with all that was written to the file before."`
-	}
-	deleteQuery struct {
-		Volume    string `json:"volume" doc:"The default one where none is given."`
-		Recursive bool   `json:"recursive" doc:"Directories with all that is in them."`
-	}
-	rangesQuery struct {
-		Volume string `json:"volume" doc:"The default one where none is given."`
-		From   int64  `json:"from" unit:"bytes" doc:"Leaves out what is before."`
-	}
-	xattrQuery struct {
-		Volume string `json:"volume" doc:"The default one where none is given."`
-		Name   string `json:"name" doc:"Of the extended attribute, as in user.comment." need:"true"`
-	}
-	listQuery struct {
-		Volume string `json:"volume" doc:"The default one where none is given."`
-		After  string `json:"after" doc:"What the page before gave as next."`
-		Limit  *int   `json:"limit" doc:"Entries of the page, at most 10000. Default: 1000."`
-		Xattrs bool   `json:"xattrs" doc:"With extended attributes."`
-		Order  string `json:"order" doc:"name, the default, or natural: directories first, img2 before img10, without regard to case and accents. A directory of more than 200,000 names is always in the order name."`
-	}
-	eventsQuery struct {
-		Volume string `json:"volume" doc:"Leaves out the changes of others."`
-		From   string `json:"from" doc:"The id of an event: it and those after it. Last-Event-ID goes before."`
-		Paths  bool   `json:"paths" doc:"Adds path and from_path, as they are when the event is sent."`
-	}
-)
 
 // Headers and media types that requests have in common.
 const (
@@ -97,30 +58,30 @@ var (
 // endpoints returns the file, event and health endpoints.
 func (d *Door) endpoints() []Endpoint {
 	return []Endpoint{
-		httpEndpoint[volumeQuery, api.Empty]("GET", "/v1/files/{path...}", RoleRead, "Read a file, or parts of it. HEAD likewise.",
+		httpEndpoint(apiv1.ReadFile, RoleRead,
 			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.serveGet).VolumeScoped().AllowConfined(),
-		httpEndpoint[putQuery, api.Meta]("PUT", "/v1/files/{path...}", RoleWrite, "Write a file whole; it is replaced at once when all of the body has arrived and is durable. Missing directories are made. With Content-Range only that part of it, which must begin where the file has bytes or ends. Strake-Mtime is the time of its last change in RFC 3339, or as SECONDS.NANOSECONDS since 1970 (nine digits after the point).",
+		httpEndpoint(apiv1.PutFile, RoleWrite,
 			httpSpec{headers: append([]string{api.MtimeHeader}, writeHeaders...), body: "*/*", statuses: []int{http.StatusOK, http.StatusCreated}}, d.servePut).VolumeScoped().AllowConfined(),
-		httpEndpoint[patchQuery, api.Meta]("PATCH", "/v1/files/{path...}", RoleWrite, "Write the body into an existing file, which then may have gaps. With a condition, all of the body is written or nothing.",
+		httpEndpoint(apiv1.PatchFile, RoleWrite,
 			httpSpec{headers: writeHeaders, body: "*/*"}, d.servePatch).VolumeScoped().AllowConfined(),
-		httpEndpoint[deleteQuery, api.Empty]("DELETE", "/v1/files/{path...}", RoleWrite, "Remove a file, symlink or empty directory (to the trash where the policy keeps one).",
+		httpEndpoint(apiv1.DeleteFile, RoleWrite,
 			httpSpec{headers: conditionalHeaders, statuses: noContentStatuses}, d.serveDelete).VolumeScoped().AllowConfined(),
-		httpEndpoint[volumeQuery, api.Meta]("GET", "/v1/meta/{path...}", RoleRead, "What stat(2) says, with extended attributes, and of a file the tiers it can be read from.", httpSpec{}, d.serveMeta).VolumeScoped().AllowConfined(),
-		httpEndpoint[volumeQuery, api.Rights]("GET", "/v1/rights/{path...}", RoleRead, "What the caller may do with a file, or with the things in a directory.", httpSpec{}, d.serveRights).VolumeScoped().AllowConfined(),
-		httpEndpoint[rangesQuery, api.Ranges]("GET", "/v1/ranges/{path...}", RoleRead, "Where a file holds data, and where holes.", httpSpec{}, d.serveRanges).VolumeScoped().AllowConfined(),
-		httpEndpoint[xattrQuery, api.Empty]("PUT", "/v1/xattr/{path...}", RoleWrite, "Set an extended attribute to the body; ACLs are in the kernel's binary form. A symlink at the end is not followed.",
+		httpEndpoint(apiv1.StatFile, RoleRead, httpSpec{}, d.serveMeta).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.FileRights, RoleRead, httpSpec{}, d.serveRights).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.FileRanges, RoleRead, httpSpec{}, d.serveRanges).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.SetXattr, RoleWrite,
 			httpSpec{headers: conditionalHeaders, body: bytesType, statuses: noContentStatuses}, d.setXattr).VolumeScoped().AllowConfined(),
-		httpEndpoint[xattrQuery, api.Empty]("DELETE", "/v1/xattr/{path...}", RoleWrite, "Remove an extended attribute.",
+		httpEndpoint(apiv1.RemoveXattr, RoleWrite,
 			httpSpec{headers: conditionalHeaders, statuses: noContentStatuses}, d.removeXattr).VolumeScoped().AllowConfined(),
-		httpEndpoint[listQuery, api.Listing]("GET", "/v1/ls/{path...}", RoleRead, "A page of a directory in order of name. With Prefer: return=minimal, entries have only their name, type, size, mtime and target.", httpSpec{headers: []string{"Prefer"}}, d.serveList).VolumeScoped().AllowConfined(),
-		httpEndpoint[archiveQuery, api.Empty]("GET", "/v1/archive/{path...}", RoleRead, "A directory with all in it as a zip file, but for symlinks and special files.", httpSpec{response: "application/zip"}, d.serveArchive).VolumeScoped().AllowConfined(),
-		JSON("POST", "/v1/batch", RoleWrite, "Several operations in one transaction: all happen, in order, or none.", d.serveBatch).VolumeScoped().AllowConfined(),
-		httpEndpoint[eventsQuery, api.Event]("GET", "/v1/events", RoleRead, "The feed of changes as server-sent events, whose data this is in JSON. 404 says that what was asked for is no longer retained.",
+		httpEndpoint(apiv1.ListDir, RoleRead, httpSpec{headers: []string{"Prefer"}}, d.serveList).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.ZipDir, RoleRead, httpSpec{response: "application/zip"}, d.serveArchive).VolumeScoped().AllowConfined(),
+		JSON(apiv1.Batch, RoleWrite, d.serveBatch).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.Events, RoleRead,
 			httpSpec{headers: []string{"Last-Event-ID"}, response: "text/event-stream"}, d.serveEvents).NeverForward().ChecksOwnVolumes().AllowConfined(),
-		httpEndpoint[noQuery, api.Empty]("GET", "/v1/openapi.json", RoleNone, "This document.", httpSpec{response: jsonType}, d.serveOpenAPI),
-		httpEndpoint[noQuery, api.Empty]("GET", "/healthz", RoleNone, "200 while the process lives.", httpSpec{response: textType}, d.serveHealth),
-		httpEndpoint[noQuery, api.Empty]("GET", "/readyz", RoleNone, "200 while every door answers.", httpSpec{response: textType}, d.serveReady),
-		httpEndpoint[noQuery, api.Empty]("GET", "/metrics", RoleNone, "Metrics in Prometheus' text format.", httpSpec{response: textType}, func(w http.ResponseWriter, r *http.Request, _ noQuery) error {
+		httpEndpoint(apiv1.OpenAPI, RoleNone, httpSpec{response: jsonType}, d.serveOpenAPI),
+		httpEndpoint(apiv1.Healthz, RoleNone, httpSpec{response: textType}, d.serveHealth),
+		httpEndpoint(apiv1.Readyz, RoleNone, httpSpec{response: textType}, d.serveReady),
+		httpEndpoint(apiv1.Metrics, RoleNone, httpSpec{response: textType}, func(w http.ResponseWriter, r *http.Request, _ api.Empty) error {
 			if !httpdoor.KnownHost(r) {
 				return fsapi.Errorf(fsapi.Access, "%q is not a name of this server: use its address, or add the name to http.hosts in its configuration", r.Host)
 			}
@@ -154,7 +115,7 @@ func parseETag(s string) (ino fsapi.Ino, change uint64, ok bool) {
 }
 
 // serveGet serves GET and HEAD; http.ServeContent does ranges and conditions.
-func (d *Door) serveGet(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
+func (d *Door) serveGet(w http.ResponseWriter, r *http.Request, q apiv1.VolumeQuery) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
@@ -215,7 +176,7 @@ func (t *target) withOpenFile(ctx context.Context, flags vfs.OpenFlags, use func
 
 func baseName(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
 
-func (d *Door) serveDelete(w http.ResponseWriter, r *http.Request, q deleteQuery) error {
+func (d *Door) serveDelete(w http.ResponseWriter, r *http.Request, q apiv1.DeleteQuery) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
@@ -326,12 +287,12 @@ func firstPage(ctx context.Context, fs vfs.FS, dir fsapi.Ino, limit int) ([]fsap
 	return out, err
 }
 
-func (d *Door) serveHealth(w http.ResponseWriter, _ *http.Request, _ noQuery) error {
+func (d *Door) serveHealth(w http.ResponseWriter, _ *http.Request, _ api.Empty) error {
 	_, err := io.WriteString(w, "ok\n")
 	return err
 }
 
-func (d *Door) serveReady(w http.ResponseWriter, r *http.Request, _ noQuery) error {
+func (d *Door) serveReady(w http.ResponseWriter, r *http.Request, _ api.Empty) error {
 	if err := d.o.Ready(); err != nil {
 		if !httpdoor.KnownHost(r) { // the cause may name volumes
 			err = fsapi.Errorf(fsapi.Closed, "not ready")
@@ -362,7 +323,7 @@ func metaOf(name string, a *fsapi.Attr) api.Meta {
 }
 
 // serveMeta responds with a file's attributes. Like lstat(2), it does not follow a final symlink.
-func (d *Door) serveMeta(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
+func (d *Door) serveMeta(w http.ResponseWriter, r *http.Request, q apiv1.VolumeQuery) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
@@ -33,9 +34,8 @@ const (
 )
 
 func (d *Door) findEndpoints() []Endpoint {
-	const route = "/v1/find/{path...}"
-	get := httpEndpoint[api.Find, api.Found]("GET", route, RoleRead, "A page of the names below a directory that match. It may be empty and still have a next.", httpSpec{}, d.serveFind)
-	post := newEndpoint[api.Find, api.Found]("POST", route, RoleRead, "The same as GET, for deep trees, where after can be too long for a URL.")
+	get := httpEndpoint(apiv1.Find, RoleRead, httpSpec{}, d.serveFind)
+	post := newEndpoint[api.Find, api.Found](apiv1.FindByPost.Route, RoleRead)
 	post.serve = func(w http.ResponseWriter, r *http.Request) error {
 		var q api.Find
 		if err := readRequest(r, &q); err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -19,7 +20,7 @@ const (
 
 // serveList returns one page of a directory. The continuation token is a position, so concurrent changes do not make
 // the listing skip or repeat other entries.
-func (d *Door) serveList(w http.ResponseWriter, r *http.Request, q listQuery) error {
+func (d *Door) serveList(w http.ResponseWriter, r *http.Request, q apiv1.ListQuery) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 )
 
 // serveOpenAPI serves an OpenAPI 3.1 document made from the table of endpoints.
-func (d *Door) serveOpenAPI(w http.ResponseWriter, _ *http.Request, _ noQuery) error {
+func (d *Door) serveOpenAPI(w http.ResponseWriter, _ *http.Request, _ api.Empty) error {
 	return writeJSON(w, http.StatusOK, Document(d.table, d.o.Version))
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
@@ -25,7 +26,7 @@ func closeFile(f vfs.File) { _ = f.Close() }
 
 // servePatch writes the body into a file in place, so readers may see a partial write. A conditional request is atomic
 // if possible: see patchAtomically.
-func (d *Door) servePatch(w http.ResponseWriter, r *http.Request, q patchQuery) error {
+func (d *Door) servePatch(w http.ResponseWriter, r *http.Request, q apiv1.PatchQuery) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
@@ -124,7 +125,7 @@ func (u *upload) patchAtomically(w http.ResponseWriter) error {
 // rangesMax bounds the ranges in one response.
 const rangesMax = 4096
 
-func (d *Door) serveRanges(w http.ResponseWriter, r *http.Request, q rangesQuery) error {
+func (d *Door) serveRanges(w http.ResponseWriter, r *http.Request, q apiv1.RangesQuery) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err
@@ -163,7 +164,7 @@ func (t *target) sendRanges(ctx context.Context, w http.ResponseWriter, ino fsap
 // maxXattr is the largest value, in bytes: Linux's XATTR_SIZE_MAX.
 const maxXattr = 64 << 10
 
-func (d *Door) setXattr(w http.ResponseWriter, r *http.Request, q xattrQuery) error {
+func (d *Door) setXattr(w http.ResponseWriter, r *http.Request, q apiv1.XattrQuery) error {
 	if err := refuseEncoded(r); err != nil {
 		return err
 	}
@@ -176,14 +177,14 @@ func (d *Door) setXattr(w http.ResponseWriter, r *http.Request, q xattrQuery) er
 	})
 }
 
-func (d *Door) removeXattr(w http.ResponseWriter, r *http.Request, q xattrQuery) error {
+func (d *Door) removeXattr(w http.ResponseWriter, r *http.Request, q apiv1.XattrQuery) error {
 	return d.changeXattr(w, r, q, func(t target, ino fsapi.Ino) error {
 		return t.fs.Removexattr(r.Context(), cred, ino, q.Name)
 	})
 }
 
 // changeXattr resolves the path, checks the preconditions, calls change and makes it durable.
-func (d *Door) changeXattr(w http.ResponseWriter, r *http.Request, q xattrQuery, change func(t target, ino fsapi.Ino) error) error {
+func (d *Door) changeXattr(w http.ResponseWriter, r *http.Request, q apiv1.XattrQuery, change func(t target, ino fsapi.Ino) error) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err

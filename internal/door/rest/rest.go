@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/thumbnail"
@@ -113,8 +114,8 @@ func New(o Options) *Door {
 func (d *Door) Handler(onSocket bool) http.Handler {
 	mux := http.NewServeMux()
 	for _, e := range d.table {
-		mux.Handle(e.Method+" "+e.Path, d.endpointHandler(e, onSocket))
-		if root, ok := strings.CutSuffix(e.Path, "/{path...}"); ok {
+		mux.Handle(e.Pattern(), d.endpointHandler(e, onSocket))
+		if root := e.Root(); root != e.Path {
 			mux.Handle(e.Method+" "+root, d.endpointHandler(e, onSocket))
 		}
 	}
@@ -184,7 +185,7 @@ func registerProfiles(mux *http.ServeMux) {
 func (d *Door) endpointHandler(e Endpoint, onSocket bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		audit.Note(r.Context(), func(a *audit.Event) {
-			a.Action = e.Method + " " + strings.TrimSuffix(e.Path, "/{path...}")
+			a.Action = e.Method + " " + e.Root()
 			if a.Resource = r.PathValue("path"); onSocket {
 				a.User, a.Address = "local/socket", ""
 				a.Direct = r.Header.Get(api.WaitHeader) != "" && r.Host != "group" // servers do not set the header, and proxyRequest sets that host
@@ -296,8 +297,9 @@ func (d *Door) Serve(l net.Listener, onSocket bool, secure *tls.Config) *Server 
 // credentials. Only the leader knows the console's sessions, and stored selections.
 func servableByAnyNode(r *http.Request) bool {
 	clean := path.Clean(r.URL.Path) + "/"
+	roots := []string{apiv1.ReadFile.Root(), apiv1.ListDir.Root(), apiv1.ZipDir.Root(), apiv1.FileRanges.Root()}
 	return r.Header.Get("Authorization") != "" && !r.URL.Query().Has("selection") &&
-		slices.ContainsFunc([]string{"/v1/files/", "/v1/ls/", "/v1/archive/", "/v1/ranges/"}, func(p string) bool { return strings.HasPrefix(clean, p) })
+		slices.ContainsFunc(roots, func(root string) bool { return strings.HasPrefix(clean, root+"/") })
 }
 
 // publishKey is the context key of Options.Publish in a request whose response must wait for it.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -21,7 +22,7 @@ const (
 
 // serveRights reports what the caller may do with a path, so that the console can hide other actions. It is advisory:
 // each operation is still checked.
-func (d *Door) serveRights(w http.ResponseWriter, r *http.Request, q volumeQuery) error {
+func (d *Door) serveRights(w http.ResponseWriter, r *http.Request, q apiv1.VolumeQuery) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -15,33 +16,13 @@ import (
 // maxSelectionPaths bounds the paths that one request copies, moves or deletes.
 const maxSelectionPaths = 1000
 
-// Selection names files and directories. The paths are percent-encoded as in a URL, so they need not be UTF-8.
-type Selection struct {
-	Volume string   `json:"volume,omitempty"`
-	Paths  []string `json:"paths"`
-}
-
-// SelectionResult lists the paths of a request that failed. The changes to all others are durable.
-type SelectionResult struct {
-	Failed []SelectionFailure `json:"failed"`
-}
-
-// SelectionFailure is the error of one path.
-type SelectionFailure struct {
-	Index   int    `json:"index"` // in the request's paths, from 0
-	Kind    string `json:"kind"`  // as in api.Error
-	Message string `json:"message"`
-}
-
 // selectionEndpoints returns the endpoints that act on several files, as a file manager does.
 func (d *Door) selectionEndpoints() []Endpoint {
-	const each = " Paths are percent-encoded, and each succeeds or fails by itself."
-	const conflict = " If a name is taken, conflict decides: fail (the default), keep_both, or replace, which merges directories."
 	return []Endpoint{
-		JSON("POST", "/v1/copy", RoleWrite, "Copy files and directories into a directory."+each+conflict, d.transferHandler(false)).VolumeScoped().AllowConfined(),
-		JSON("POST", "/v1/move", RoleWrite, "Move files and directories into a directory."+each+conflict, d.transferHandler(true)).VolumeScoped().AllowConfined(),
-		JSON("POST", "/v1/delete", RoleWrite, "Remove files, and directories with their content."+each, d.deleteSelection).VolumeScoped().AllowConfined(),
-		JSON("POST", "/v1/selections", RoleRead, "Store percent-encoded paths for a GET /v1/archive that follows at once.", d.storeSelection).VolumeScoped().AllowConfined(),
+		JSON(apiv1.CopyFiles, RoleWrite, d.transferHandler(false)).VolumeScoped().AllowConfined(),
+		JSON(apiv1.MoveFiles, RoleWrite, d.transferHandler(true)).VolumeScoped().AllowConfined(),
+		JSON(apiv1.DeleteFiles, RoleWrite, d.deleteSelection).VolumeScoped().AllowConfined(),
+		JSON(apiv1.StoreSelection, RoleRead, d.storeSelection).VolumeScoped().AllowConfined(),
 	}
 }
 
@@ -65,8 +46,8 @@ func decodePaths(encoded ...string) ([]string, error) {
 }
 
 // changeEach calls change for each percent-encoded path, and then syncs the directories that change has added to dirty (D2).
-func changeEach(ctx context.Context, fs *access.View, encoded []string, dirty map[fsapi.Ino]bool, change func(path string, dir fsapi.Ino, name string) error) (SelectionResult, error) {
-	res := SelectionResult{Failed: []SelectionFailure{}}
+func changeEach(ctx context.Context, fs *access.View, encoded []string, dirty map[fsapi.Ino]bool, change func(path string, dir fsapi.Ino, name string) error) (apiv1.SelectionResult, error) {
+	res := apiv1.SelectionResult{Failed: []apiv1.SelectionFailure{}}
 	if len(encoded) > maxSelectionPaths {
 		return res, fsapi.Errorf(fsapi.Invalid, "%d paths are too many: send at most %d in a request", len(encoded), maxSelectionPaths)
 	}
@@ -86,7 +67,9 @@ func changeEach(ctx context.Context, fs *access.View, encoded []string, dirty ma
 			err = change(path, dir.Ino, name)
 		}
 		if err != nil {
-			res.Failed = append(res.Failed, SelectionFailure{i, fsapi.KindOf(err).Error(), withPaths(ctx, fs, err).Error()})
+			res.Failed = append(res.Failed, apiv1.SelectionFailure{
+				Index: i, Kind: fsapi.KindOf(err).Error(), Message: withPaths(ctx, fs, err).Error(),
+			})
 		}
 	}
 	for dir := range dirty {
@@ -101,10 +84,10 @@ func changeEach(ctx context.Context, fs *access.View, encoded []string, dirty ma
 	return res, nil
 }
 
-func (d *Door) deleteSelection(ctx context.Context, req Selection) (SelectionResult, error) {
+func (d *Door) deleteSelection(ctx context.Context, req apiv1.Selection) (apiv1.SelectionResult, error) {
 	fs, err := d.openView(ctx, req.Volume)
 	if err != nil {
-		return SelectionResult{}, err
+		return apiv1.SelectionResult{}, err
 	}
 	dirty := map[fsapi.Ino]bool{}
 	return changeEach(ctx, fs, req.Paths, dirty, func(path string, dir fsapi.Ino, name string) error {

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 func TestTransfer(t *testing.T) {
@@ -48,7 +50,7 @@ func TestArchiveOfSelection(t *testing.T) {
 	r := newRig(t)
 	r.want(201, "PUT", "/v1/files/d/e/in", "x")
 	r.want(201, "PUT", "/v1/files/d/out", "x")
-	var s StoredSelection
+	var s apiv1.StoredSelection
 	if err := json.Unmarshal([]byte(r.want(200, "POST", "/v1/selections", `{"paths":["gone","e/in"]}`)), &s); err != nil {
 		t.Fatal(err)
 	}

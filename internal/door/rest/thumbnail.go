@@ -7,26 +7,21 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/thumbnail"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-type thumbnailQuery struct {
-	Volume string `json:"volume" doc:"The default one where none is given."`
-	Size   string `json:"size" doc:"small: up to 320 pixels on the longer side, the default. screen: up to 2048."`
-}
-
 func (d *Door) thumbnailEndpoint() Endpoint {
-	return httpEndpoint[thumbnailQuery, api.Empty]("GET", "/v1/thumbnail/{path...}", RoleRead, "A smaller copy of a JPEG, PNG, GIF, WebP, BMP, TIFF, HEIC or AVIF picture, or a frame of a video. 422 says why the file has none.",
+	return httpEndpoint(apiv1.Thumbnail, RoleRead,
 		httpSpec{headers: []string{"If-None-Match"}, response: "image/jpeg", statuses: []int{http.StatusOK, http.StatusNotModified}}, d.serveThumbnail).VolumeScoped().AllowConfined()
 }
 
 // serveThumbnail sends a preview of a picture. It opens the original even on a cache hit, which checks the caller's
 // permission without reading content.
-func (d *Door) serveThumbnail(w http.ResponseWriter, r *http.Request, q thumbnailQuery) error {
+func (d *Door) serveThumbnail(w http.ResponseWriter, r *http.Request, q apiv1.ThumbnailQuery) error {
 	size := cmp.Or(thumbnail.Size(q.Size), thumbnail.Small)
 	if size != thumbnail.Small && size != thumbnail.Screen {
 		return fsapi.Errorf(fsapi.Invalid, "size=%s is not known: there are %s and %s", size, thumbnail.Small, thumbnail.Screen)

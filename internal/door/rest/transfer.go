@@ -10,21 +10,13 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// TransferReq copies or moves files and directories within a volume. Paths, To and Name are percent-encoded.
-type TransferReq struct {
-	Volume   string   `json:"volume,omitempty"`
-	Paths    []string `json:"paths"`
-	To       string   `json:"to"`                 // an existing directory
-	Name     string   `json:"name,omitempty"`     // the new name of a single path; "": it keeps its name
-	Conflict string   `json:"conflict,omitempty"` // what happens if a name is taken; "": fail
-}
-
-// The values of TransferReq.Conflict.
+// The values of apiv1.TransferReq.Conflict.
 const (
 	conflictFail     = "fail"
 	conflictKeepBoth = "keep_both"
@@ -39,8 +31,8 @@ type transfer struct {
 	dirty    map[fsapi.Ino]bool // the directories to sync
 }
 
-func (d *Door) transferHandler(move bool) func(context.Context, TransferReq) (SelectionResult, error) {
-	return func(ctx context.Context, req TransferReq) (res SelectionResult, err error) {
+func (d *Door) transferHandler(move bool) func(context.Context, apiv1.TransferReq) (apiv1.SelectionResult, error) {
+	return func(ctx context.Context, req apiv1.TransferReq) (res apiv1.SelectionResult, err error) {
 		dest, err := decodePaths(req.To, req.Name)
 		switch {
 		case err != nil:

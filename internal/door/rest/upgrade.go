@@ -10,15 +10,17 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
 // Upgrade returns an endpoint that switches the connection to another protocol (RFC 9110, 7.8). fn takes ownership of
 // the connection and must not block.
-func Upgrade(path string, role Role, summary, protocol string, fn func(ctx context.Context, conn net.Conn) error) Endpoint {
-	return httpEndpoint[noQuery, struct{}](http.MethodGet, path, role, summary, httpSpec{headers: []string{"Upgrade"}, statuses: []int{http.StatusSwitchingProtocols}},
-		func(w http.ResponseWriter, r *http.Request, _ noQuery) error {
+func Upgrade(route apiv1.Route, role Role, protocol string, fn func(ctx context.Context, conn net.Conn) error) Endpoint {
+	spec := httpSpec{headers: []string{"Upgrade"}, statuses: []int{http.StatusSwitchingProtocols}}
+	return httpEndpoint(apiv1.HTTP[api.Empty, struct{}]{Route: route}, role, spec,
+		func(w http.ResponseWriter, r *http.Request, _ api.Empty) error {
 			if !strings.EqualFold(r.Header.Get("Upgrade"), protocol) || r.ProtoMajor != 1 {
 				w.Header().Set("Upgrade", protocol)
 				return &statusError{http.StatusUpgradeRequired, fsapi.Errorf(fsapi.Invalid, "this is for strake mount --server: it wants HTTP/1.1 with Upgrade: %s", protocol)}

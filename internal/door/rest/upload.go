@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
@@ -17,7 +18,7 @@ import (
 
 // servePut creates or replaces a file atomically. A small body is committed in one transaction. A large one is written
 // to a temporary file, which is renamed into place once it is durable.
-func (d *Door) servePut(w http.ResponseWriter, r *http.Request, q putQuery) error {
+func (d *Door) servePut(w http.ResponseWriter, r *http.Request, q apiv1.PutQuery) error {
 	t, err := d.resolveTarget(r, q.Volume)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
@@ -24,11 +25,11 @@ type Snapshots interface {
 // versionEndpoints returns the endpoints that list, read and restore earlier versions of a file or folder.
 func (d *Door) versionEndpoints() []Endpoint {
 	return []Endpoint{
-		JSON("GET", "/v1/versions", RoleRead, "The earlier versions of a file, from snapshots and from S3's versioning, or the earlier states of a folder. The newest comes first.", d.listVersions).VolumeScoped().AllowConfined(),
-		httpEndpoint[api.FileVersionReq, api.Empty]("GET", "/v1/versions/content", RoleRead, "Read an earlier version of a file, or parts of it.",
+		JSON(apiv1.ListVersions, RoleRead, d.listVersions).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.ReadVersion, RoleRead,
 			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.getVersion).VolumeScoped().AllowConfined(),
-		JSON("POST", "/v1/versions/restore", RoleWrite, "Restore an earlier version as a copy beside the file, with its date in the name.", d.restoreVersion).VolumeScoped().AllowConfined(),
-		Stream("POST", "/v1/versions/restore-folder", RoleWrite, "Restore a folder in place, as far as the caller's rights go. A snapshot for the undo is taken first.",
+		JSON(apiv1.RestoreVersion, RoleWrite, d.restoreVersion).VolumeScoped().AllowConfined(),
+		Stream(apiv1.RestoreFolder, RoleWrite,
 			api.CopyFailed, d.restoreFolder).VolumeScoped().AllowConfined(),
 	}
 }

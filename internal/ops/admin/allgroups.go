@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/backup"
@@ -94,7 +94,7 @@ func (h *AllGroups) gc(ctx context.Context, req api.GC) (api.GCReport, error) {
 		return out, err
 	}
 	answers := route.Each(ctx, h.routes, func(number uint32, c *client.Client) (api.GCReport, error) {
-		return client.Call[api.GCReport](ctx, c, http.MethodPost, "/v1/admin/gc", req)
+		return client.Invoke(ctx, c, apiv1.GC, req)
 	})
 	for _, a := range answers {
 		r := &a.Value
@@ -114,7 +114,7 @@ func (h *AllGroups) listKeys(ctx context.Context, req api.Empty) (api.Keys, erro
 		return out, err
 	}
 	names := h.routes.Names()
-	answers := route.CallEach[api.Keys](ctx, h.routes, http.MethodGet, "/v1/admin/keys", nil)
+	answers := route.CallEach(ctx, h.routes, apiv1.ListKeys, api.Empty{})
 	for _, a := range answers {
 		for _, k := range a.Value.Keys {
 			if k.Volume = names[route.RemoteName{Group: a.Group, Name: k.Volume}]; k.Volume != "" {
@@ -163,7 +163,7 @@ func (h *AllGroups) Fsck(first FsckFunc) FsckFunc {
 			if number == 0 {
 				err = first(ctx, req, relay)
 			} else {
-				err = client.Follow(ctx, h.routes.Client(number), http.MethodPost, "/v1/admin/fsck", req, relay)
+				err = client.Stream(ctx, h.routes.Client(number), apiv1.Fsck, req, relay)
 			}
 			if err != nil && (number == 0 || ctx.Err() != nil) {
 				return err
@@ -182,8 +182,6 @@ func (h *AllGroups) Fsck(first FsckFunc) FsckFunc {
 		return emit(verdict)
 	}
 }
-
-const archivePath = "/v1/admin/meta/archive"
 
 // backup backs up each further group below the backup of the first, where backup.to has it too.
 func (h *AllGroups) backup(ctx context.Context, req api.MetaBackup, emit func(api.MetaBackupEvent) error) error {
@@ -208,12 +206,12 @@ func (h *AllGroups) backup(ctx context.Context, req api.MetaBackup, emit func(ap
 		to, err := h.place(req.To, number)
 		fetched := false
 		if err == nil && filepath.IsAbs(to) {
-			fetched, err = backup.Receive(to, &h.keys.node.Config.Backup, h.metadata.meta.Ages(), func(q backup.ArchiveRequest, w io.Writer) error {
-				return h.routes.Client(number).Download(ctx, archivePath, q, w)
+			fetched, err = backup.Receive(to, &h.keys.node.Config.Backup, h.metadata.meta.Ages(), func(q apiv1.ArchiveRequest, w io.Writer) error {
+				return client.Download(ctx, h.routes.Client(number), apiv1.ArchiveMetadata, q, w)
 			})
 		}
 		if err == nil && !fetched || errors.Is(err, fsapi.NotExist) { // a leader before 0.23.0 writes on its own machine
-			err = client.Follow(ctx, h.routes.Client(number), http.MethodPost, "/v1/admin/meta/backup", api.MetaBackup{To: to}, relay)
+			err = client.Stream(ctx, h.routes.Client(number), apiv1.BackupMetadata, api.MetaBackup{To: to}, relay)
 		}
 		if err == nil && !fetched && end.Backup == nil {
 			err = errors.New(cmp.Or(end.Error, "its leader stopped before the backup finished"))

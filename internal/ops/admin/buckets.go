@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
@@ -49,8 +49,6 @@ const (
 	// inheritInterval is how long a change of the default volume may go unnoticed if no command made it, as through an
 	// extended attribute. inheritRetry is the pause while a bucket may be behind.
 	inheritInterval, inheritRetry = 30 * time.Second, 5 * time.Second
-
-	schedulesPath = "/v1/admin/snapshots/schedules"
 )
 
 // Create implements s3.BucketVolumes. The volume gets its name last, so that no client sees it half made.
@@ -154,7 +152,7 @@ func (h *Buckets) delete(ctx context.Context, volume string) error {
 	if v.Error != "" || v.Inodes > 1 {
 		return fsapi.Errorf(fsapi.Busy, "volume %s is in the way, and may have files: see 'strake volume list'", volume)
 	}
-	_, err = client.Call[api.Empty](ctx, h.self, http.MethodPost, "/v1/admin/volumes/delete", api.VolumeDelete{Name: volume, Confirm: volume})
+	_, err = client.Invoke(ctx, h.self, apiv1.DeleteVolume, api.VolumeDelete{Name: volume, Confirm: volume})
 	return volumes.IgnoreNotExist(err)
 }
 
@@ -214,11 +212,11 @@ func (h *Buckets) expired(ctx context.Context, volume string, now age.Reading) (
 	if err != nil || v.Error != "" || v.Inodes > 1 {
 		return false, err
 	}
-	trash, err := client.Call[api.Trash](ctx, h.self, http.MethodGet, "/v1/admin/trash", api.TrashList{Volume: volume, Limit: 1})
+	trash, err := client.Invoke(ctx, h.self, apiv1.ListTrash, api.TrashList{Volume: volume, Limit: 1})
 	if err != nil || len(trash.Entries) > 0 {
 		return false, err
 	}
-	snaps, err := client.Call[api.Snapshots](ctx, h.self, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: volume})
+	snaps, err := client.Invoke(ctx, h.self, apiv1.ListSnapshots, api.VolumeReq{Volume: volume})
 	if err != nil || slices.ContainsFunc(snaps.Snapshots, func(s api.Snapshot) bool { return !s.Auto }) {
 		return false, err
 	}
@@ -229,7 +227,7 @@ func (h *Buckets) expired(ctx context.Context, volume string, now age.Reading) (
 		if err != nil {
 			return false, nil //nolint:nilerr // a user has named it so
 		}
-		all, err := client.Call[api.Schedules](ctx, h.self, http.MethodGet, schedulesPath, nil)
+		all, err := client.Invoke(ctx, h.self, apiv1.ListSchedules, api.Empty{})
 		i := slices.IndexFunc(all.Schedules, func(s api.Schedule) bool { return s.Volume == volume })
 		if err != nil || i < 0 && len(snaps.Snapshots) > 0 { // without a schedule, snapshots do not expire
 			return false, err

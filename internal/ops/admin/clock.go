@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -10,10 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/door/rest"
 )
-
-const acceptDatePath = "/v1/admin/clock/accept"
 
 func (h *AllGroups) acceptDate(ctx context.Context, req api.Empty) (api.Warned, error) {
 	if now := h.metadata.meta.Ages(); now.Wall.Sub(now.Trusted) > age.MaxSkew {
@@ -25,8 +23,8 @@ func (h *AllGroups) acceptDate(ctx context.Context, req api.Empty) (api.Warned, 
 	if err := meta.AcceptDate(ctx, h.metadata.meta); err != nil {
 		return api.Warned{}, err
 	}
-	answers := route.Each(ctx, h.routes, func(_ uint32, c *client.Client) (api.Empty, error) {
-		return client.Call[api.Empty](ctx, c, http.MethodPost, acceptDatePath, req)
+	answers := route.Each(ctx, h.routes, func(_ uint32, c *client.Client) (api.Warned, error) {
+		return client.Invoke(ctx, c, apiv1.AcceptClock, req)
 	})
 	return api.Warned{}, partly(route.Failures(answers))
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -16,13 +17,13 @@ import (
 func endangersSnapshots() []string {
 	return []string{
 		// They drop drives or replace a volume, or admit a machine whose socket counts as the server's.
-		"/v1/admin/drives/remove", "/v1/cluster/remove", "/v1/cluster/invite", "/v1/admin/replicas", "/v1/admin/volumes/move",
+		apiv1.RemoveDrive.Path, apiv1.RemoveNode.Path, apiv1.InviteNode.Path, apiv1.CreateReplica.Path, apiv1.MoveVolume.Path,
 		// They add a drive that the caller could empty later.
-		"/v1/admin/drives", "/v1/admin/drives/replace", "/v1/admin/setup/disks", "/v1/admin/setup/bucket",
+		apiv1.AddDrive.Path, apiv1.ReplaceDrive.Path, apiv1.SetupFolder.Path, apiv1.SetupBucket.Path,
 		// They lock the owner out of the keys.
-		"/v1/admin/keys/passwd", "/v1/admin/keys/protect", "/v1/admin/keys/wrap", "/v1/admin/keys/unwrap", "/v1/admin/kits/revoke",
+		apiv1.SetKeyringPassword.Path, apiv1.ProtectKeyring.Path, apiv1.WrapKeyring.Path, apiv1.UnwrapKeyring.Path, apiv1.RevokeKit.Path,
 		// They make a credential that does not record the device: a password, an imported key, or an OIDC issuer.
-		"/v1/admin/people", "/v1/admin/users/import", "/v1/admin/config",
+		apiv1.AddPerson.Path, apiv1.ImportUsers.Path, apiv1.SetConfig.Path,
 	}
 }
 

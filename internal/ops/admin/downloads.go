@@ -3,13 +3,13 @@ package admin
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -38,7 +38,7 @@ func (h *AllGroups) confirmDownloads(ctx context.Context, req api.JobStart) erro
 	}
 	limited, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	others := route.CallEach[api.Drives](limited, h.routes, http.MethodGet, "/v1/admin/drives", nil)
+	others := route.CallEach(limited, h.routes, apiv1.ListDrives, api.Empty{})
 	var lines []string
 	for _, d := range h.AddParts(limited, own.Drives, others) {
 		if !selected(d.Kind, d.Name) || d.Bytes == 0 {

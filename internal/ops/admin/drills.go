@@ -27,6 +27,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -317,16 +318,14 @@ type closingEngine struct {
 // Close implements kv.Engine.
 func (e closingEngine) Close() error { return errors.Join(e.Engine.Close(), e.after()) }
 
-const drillPath = "/v1/admin/drill"
-
 // Endpoints returns the routes of drills.
 func (d *Drills) Endpoints() []rest.Endpoint {
 	failed := func(err error) api.DrillEvent {
 		return api.DrillEvent{End: true, Error: err.Error(), NeedsKey: errors.Is(err, drill.ErrNeedsKey)}
 	}
 	return []rest.Endpoint{
-		rest.Stream("POST", drillPath, rest.RoleAdmin, "Recover without some drives, nodes or the machine, changing no file, and list what would be lost.", failed, d.run),
-		rest.JSON("GET", drillPath, rest.RoleAdmin, "The result of the last drill.", d.last),
+		rest.Stream(apiv1.RunDrill, rest.RoleAdmin, failed, d.run),
+		rest.JSON(apiv1.LastDrill, rest.RoleAdmin, d.last),
 	}
 }
 
@@ -380,7 +379,7 @@ func (d *Drills) runGroup(ctx context.Context, group uint32, req api.Drill, emit
 	rename := func(f *api.DrillFile) {
 		f.Volume = cmp.Or(names[route.RemoteName{Group: group, Name: f.Volume}], f.Volume)
 	}
-	err = client.Follow(ctx, d.o.GroupClient(group), "POST", drillPath, req, func(e api.DrillEvent) error {
+	err = client.Stream(ctx, d.o.GroupClient(group), apiv1.RunDrill, req, func(e api.DrillEvent) error {
 		switch {
 		case e.NeedsKey:
 			return drill.ErrNeedsKey

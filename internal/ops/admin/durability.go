@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -34,7 +35,7 @@ func (h *Risks) durability(ctx context.Context, req api.DurabilityReq) (out api.
 		return out, err
 	}
 	var further []api.DurabilityOf
-	answers, missing := route.Gather[api.Durability](ctx, h.routes, "/v1/admin/durability", api.DurabilityReq{Brief: req.Brief})
+	answers, missing := route.Gather(ctx, h.routes, apiv1.Durability, api.DurabilityReq{Brief: req.Brief})
 	for _, a := range answers {
 		AddRedundancy(&out.Redundancy, &a.Value.Redundancy)
 		further = append(further, a.Value.Policies...)

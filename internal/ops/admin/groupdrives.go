@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -68,7 +68,7 @@ func (h *AllGroups) partOf(name, where string, group uint32, list []api.Drive) i
 // partIn asks a group for its part of a drive; nil if it has none.
 func (h *AllGroups) partIn(ctx context.Context, group uint32, c *client.Client, name string) (*api.Drive, error) {
 	rec, known := h.drives.drives.Record(h.drives.drives.ByName(name))
-	list, err := client.Call[api.Drives](ctx, c, http.MethodGet, "/v1/admin/drives", nil)
+	list, err := client.Invoke(ctx, c, apiv1.ListDrives, api.Empty{})
 	if i := h.partOf(name, rec.Where, group, list.Drives); known && i >= 0 {
 		return &list.Drives[i], nil
 	}
@@ -85,14 +85,16 @@ func (h *AllGroups) parts(ctx context.Context, name string) parts {
 }
 
 // onParts makes the request that req returns for each part. The answers include the errors of ps.
-func onParts[Resp any](ctx context.Context, h *AllGroups, ps parts, method, verb string, req func(group uint32, name string) (any, error)) []route.Answer[Resp] {
+func onParts[Req, Resp any](ctx context.Context, h *AllGroups, ps parts, r apiv1.JSON[Req, Resp],
+	req func(group uint32, name string) (Req, error),
+) []route.Answer[Resp] {
 	var answers []route.Answer[Resp]
 	for _, p := range ps {
 		a := route.Answer[Resp]{Group: p.Group, Err: p.Err}
 		if p.Value != nil {
 			q, err := req(p.Group, p.Value.Name)
 			if err == nil {
-				a.Value, err = client.Call[Resp](ctx, h.routes.Client(p.Group), method, "/v1/admin/drives"+verb, q)
+				a.Value, err = client.Invoke(ctx, h.routes.Client(p.Group), r, q)
 			}
 			a.Err = route.InGroup(p.Group, err)
 		}
@@ -107,7 +109,7 @@ func onParts[Resp any](ctx context.Context, h *AllGroups, ps parts, method, verb
 func (h *AllGroups) lists(ctx context.Context) []route.Answer[api.Drives] {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	return route.CallEach[api.Drives](ctx, h.routes, http.MethodGet, "/v1/admin/drives", nil)
+	return route.CallEach(ctx, h.routes, apiv1.ListDrives, api.Empty{})
 }
 
 // AddParts adds to the drives of the first group what the further groups have on them, and appends the drives that only
@@ -223,7 +225,7 @@ func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, 
 		if there.Path, err = h.place(req.Path, group); err != nil {
 			return api.Drive{}, err
 		}
-		return client.Call[api.Drive](ctx, c, http.MethodPost, "/v1/admin/drives", there)
+		return client.Invoke(ctx, c, apiv1.AddDrive, there)
 	}) {
 		if a.Err != nil && !errors.Is(a.Err, fsapi.Exist) {
 			d.Note = problem.Lines(d.Note, "it was not added to "+problem.OneLine(a.Err))
@@ -248,7 +250,7 @@ func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, 
 		}
 		req, ps = own, h.parts(ctx, d.Name)
 	}
-	answers := onParts[api.Drive](ctx, h, ps, http.MethodPost, "/set", func(group uint32, name string) (any, error) {
+	answers := onParts(ctx, h, ps, apiv1.SetDrive, func(group uint32, name string) (api.DriveSet, error) {
 		there := req
 		if there.Name = name; req.Path == nil {
 			return there, nil
@@ -271,7 +273,7 @@ func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive
 	if h.publish(ctx) {
 		return h.whole(ctx, d), nil
 	}
-	answers := onParts[api.Drive](ctx, h, h.parts(ctx, req.Name), http.MethodPost, "/evacuate", func(_ uint32, name string) (any, error) {
+	answers := onParts(ctx, h, h.parts(ctx, req.Name), apiv1.EvacuateDrive, func(_ uint32, name string) (api.Named, error) {
 		return api.Named{Name: name}, nil
 	})
 	return h.whole(ctx, d), partly(route.Failures(answers))
@@ -294,7 +296,7 @@ func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api
 		out.Job.SiblingIDs, unstarted = h.replaceJobs(ctx, ps, out.Drive.Name)
 		ps = nil
 	}
-	answers := onParts[api.DriveReplaced](ctx, h, ps, http.MethodPost, "/replace", func(group uint32, name string) (_ any, err error) {
+	answers := onParts(ctx, h, ps, apiv1.ReplaceDrive, func(group uint32, name string) (_ api.DriveReplace, err error) {
 		there := req
 		there.Name = name
 		there.Path, err = h.place(req.Path, group)
@@ -319,7 +321,7 @@ func (h *AllGroups) replaceJobs(ctx context.Context, old parts, to string) (ids 
 		if p.Value == nil {
 			continue
 		}
-		list, _ := client.Call[api.Jobs](ctx, h.routes.Client(p.Group), http.MethodGet, "/v1/admin/jobs", nil)
+		list, _ := client.Invoke(ctx, h.routes.Client(p.Group), apiv1.ListJobs, api.Empty{})
 		if i := slices.IndexFunc(list.Jobs, func(j api.Job) bool { return j.Kind == upkeep.JobReplace && j.Args[1] == to }); i >= 0 {
 			ids = appendJob(ids, p.Group, list.Jobs[i].ID)
 		} else {
@@ -366,7 +368,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 		notes = "it was not removed from " + problem.OneLine(err)
 	}
 	ps = slices.DeleteFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Err != nil })
-	answers := onParts[api.Drive](ctx, h, ps, http.MethodPost, "/remove", func(_ uint32, name string) (any, error) {
+	answers := onParts(ctx, h, ps, apiv1.RemoveDrive, func(_ uint32, name string) (api.DriveRemove, error) {
 		return api.DriveRemove{Name: name, AcceptLoss: req.AcceptLoss}, nil
 	})
 	if err := route.Failures(answers); err != nil {
@@ -404,7 +406,7 @@ func (h *AllGroups) only(ctx context.Context, req api.DriveOnlyReq, ps parts) (a
 	if err != nil {
 		return out, err
 	}
-	return h.addLost(out, req.Limit, onParts[api.LostFiles](ctx, h, ps, http.MethodGet, "/only", func(_ uint32, name string) (any, error) {
+	return h.addLost(out, req.Limit, onParts(ctx, h, ps, apiv1.OnlyOnDrive, func(_ uint32, name string) (api.DriveOnlyReq, error) {
 		return api.DriveOnlyReq{Name: name, Limit: req.Limit}, nil
 	}))
 }
@@ -415,7 +417,7 @@ func (h *AllGroups) lostFiles(ctx context.Context, req api.LostReq) (api.LostFil
 		return out, err
 	}
 	return h.addLost(out, req.Limit, route.Each(ctx, h.routes, func(_ uint32, c *client.Client) (api.LostFiles, error) {
-		return client.Call[api.LostFiles](ctx, c, http.MethodGet, "/v1/admin/lost", req)
+		return client.Invoke(ctx, c, apiv1.LostFiles, req)
 	}))
 }
 

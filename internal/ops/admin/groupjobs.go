@@ -3,13 +3,13 @@ package admin
 import (
 	"context"
 	"math"
-	"net/http"
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -34,7 +34,7 @@ func (h *AllGroups) listJobs(ctx context.Context, req api.Empty) (api.Jobs, erro
 	if err != nil {
 		return out, err
 	}
-	answers, missing := route.Gather[api.Jobs](ctx, h.routes, "/v1/admin/jobs", nil)
+	answers, missing := route.Gather(ctx, h.routes, apiv1.ListJobs, api.Empty{})
 	if out.GroupErrors = missing; len(answers) == 0 {
 		return out, nil
 	}
@@ -48,8 +48,10 @@ func (h *AllGroups) listJobs(ctx context.Context, req api.Empty) (api.Jobs, erro
 	return out, nil
 }
 
+type jobHandler = func(context.Context, api.JobID) (api.Job, error)
+
 // oneJob returns a handler that passes a request on to the group of its job. own serves the jobs of this store.
-func (h *AllGroups) oneJob(method, verb string, own func(context.Context, api.JobID) (api.Job, error)) func(context.Context, api.JobID) (api.Job, error) {
+func (h *AllGroups) oneJob(r apiv1.JSON[api.JobID, api.Job], own jobHandler) jobHandler {
 	return func(ctx context.Context, req api.JobID) (api.Job, error) {
 		group := uint32(min(req.ID/jobsPerGroup, math.MaxUint32))
 		groups, err := h.routes.Numbers(ctx)
@@ -59,20 +61,19 @@ func (h *AllGroups) oneJob(method, verb string, own func(context.Context, api.Jo
 		if group == 0 || !slices.Contains(groups, group) {
 			return own(ctx, req)
 		}
-		return h.askJob(ctx, group, method, "/v1/admin/jobs/"+verb, api.JobID{ID: req.ID % jobsPerGroup})
+		return askJob(ctx, h, group, r, api.JobID{ID: req.ID % jobsPerGroup})
 	}
 }
 
-func (h *AllGroups) askJob(ctx context.Context, group uint32, method, path string, req any) (api.Job, error) {
+func askJob[Req any](ctx context.Context, h *AllGroups, group uint32, r apiv1.JSON[Req, api.Job], req Req) (api.Job, error) {
 	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
 	defer cancel()
-	j, err := client.Call[api.Job](ctx, h.routes.Client(group), method, path, req)
+	j, err := client.Invoke(ctx, h.routes.Client(group), r, req)
 	return adopt(j, group, h.volumeNames()), route.InGroup(group, err)
 }
 
 // startJob starts a job of a volume in that volume's group, and any other in all groups.
 func (h *AllGroups) startJob(ctx context.Context, req api.JobStart) (api.Job, error) {
-	const path = "/v1/admin/jobs"
 	if namesVolume(req.Kind, req.Args) {
 		rt := h.routes.Named(req.Args[0])
 		if rt == nil {
@@ -80,7 +81,7 @@ func (h *AllGroups) startJob(ctx context.Context, req api.JobStart) (api.Job, er
 		}
 		rec := rt.Record()
 		req.Args[0] = rec.There
-		return h.askJob(ctx, rec.Group, http.MethodPost, path, req)
+		return askJob(ctx, h, rec.Group, apiv1.StartJob, req)
 	}
 	if err := h.confirmDownloads(ctx, req); err != nil {
 		return api.Job{}, err
@@ -103,7 +104,7 @@ func (h *AllGroups) startJob(ctx context.Context, req api.JobStart) (api.Job, er
 			}
 			there.Args[i] = part.Name
 		}
-		return client.Call[api.Job](ctx, c, http.MethodPost, path, there)
+		return client.Invoke(ctx, c, apiv1.StartJob, there)
 	})
 	for _, a := range answers {
 		out.SiblingIDs = appendJob(out.SiblingIDs, a.Group, a.Value.ID)
@@ -127,5 +128,5 @@ func (h *AllGroups) jobRate(ctx context.Context, req api.JobRate) (api.JobRate, 
 	if err != nil || h.publish(ctx) {
 		return out, err
 	}
-	return out, partly(route.Failures(route.CallEach[api.JobRate](ctx, h.routes, http.MethodPost, "/v1/admin/jobs/rate", req)))
+	return out, partly(route.Failures(route.CallEach(ctx, h.routes, apiv1.SetJobRate, req)))
 }

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
 // AddRedundancy adds the figures o of a further group to r.
@@ -56,7 +56,7 @@ func (h *AllGroups) pending(own *Copies) func(context.Context, api.PendingReq) (
 		if err != nil {
 			return out, err
 		}
-		answers, missing := route.Gather[api.PendingList](ctx, h.routes, "/v1/admin/pending", req)
+		answers, missing := route.Gather(ctx, h.routes, apiv1.PendingCopies, req)
 		for _, a := range answers {
 			out.Backlog, out.More = route.SumBacklogs(out.Backlog, a.Value.Backlog), out.More || a.Value.More
 			AddRedundancy(&out.Redundancy, &a.Value.Redundancy)
@@ -88,7 +88,7 @@ func (h *AllGroups) driveReplicas(ctx context.Context, req api.ReplicasReq) (api
 	if err != nil {
 		return out, err
 	}
-	answers := onParts[api.Replicas](ctx, h, h.parts(ctx, req.Name), http.MethodGet, "/replicas", func(_ uint32, name string) (any, error) {
+	answers := onParts(ctx, h, h.parts(ctx, req.Name), apiv1.DriveReplicas, func(_ uint32, name string) (api.ReplicasReq, error) {
 		return api.ReplicasReq{Name: name, After: req.After, Limit: req.Limit}, nil
 	})
 	for _, a := range answers {

@@ -2,11 +2,11 @@ package admin
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -19,15 +19,6 @@ type History struct {
 	Routes *route.Table
 }
 
-const undoPath = "/v1/cluster/undo-snapshot"
-
-// undoRequest is History.TakeUndoSnapshot between groups.
-type undoRequest struct {
-	Volume string       `json:"volume"`
-	User   string       `json:"user"`
-	Source api.Snapshot `json:"source"`
-}
-
 func vfsSnapshot(s *api.Snapshot) vfs.Snapshot {
 	return vfs.Snapshot{ID: fsapi.SnapshotID(s.ID), Name: s.Name, Created: s.Created, Until: s.Until, Auto: s.Auto, Deleting: s.Deleting, Held: s.PinnedBytes}
 }
@@ -38,7 +29,7 @@ func (h *History) Snapshots(ctx context.Context, volume string) (list []vfs.Snap
 	if !routed {
 		return h.Local.Snapshots(ctx, volume)
 	}
-	got, err := client.Call[api.Snapshots](ctx, h.Routes.Client(r.Group), http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: r.RemoteName})
+	got, err := client.Invoke(ctx, h.Routes.Client(r.Group), apiv1.ListSnapshots, api.VolumeReq{Volume: r.RemoteName})
 	for i := range got.Snapshots {
 		list = append(list, vfsSnapshot(&got.Snapshots[i]))
 	}
@@ -54,15 +45,16 @@ func (h *History) TakeUndoSnapshot(ctx context.Context, volume, user string, sou
 	if err := r.FS.Syncfs(ctx); err != nil { // the snapshot must have what this server's doors have written
 		return vfs.Snapshot{}, err
 	}
-	s, err := client.Call[api.Snapshot](ctx, h.Routes.Client(r.Group), http.MethodPost, undoPath, undoRequest{r.RemoteName, user, apiSnapshot(source)})
+	s, err := client.Invoke(ctx, h.Routes.Client(r.Group), apiv1.TakeUndoSnapshot,
+		apiv1.UndoRequest{Volume: r.RemoteName, User: user, Source: apiSnapshot(source)})
 	return vfsSnapshot(&s), route.InGroup(r.Group, err)
 }
 
 // Endpoint answers TakeUndoSnapshot in a further group.
 func (h *History) Endpoint() rest.Endpoint {
-	take := func(ctx context.Context, req undoRequest) (api.Snapshot, error) {
+	take := func(ctx context.Context, req apiv1.UndoRequest) (api.Snapshot, error) {
 		s, err := h.Local.TakeUndoSnapshot(ctx, req.Volume, req.User, new(vfsSnapshot(&req.Source)))
 		return apiSnapshot(&s), err
 	}
-	return rest.JSON("POST", undoPath, rest.RoleAdmin, "Between groups: take the snapshot that undoes a user's restore.", take).Undocumented()
+	return rest.JSON(apiv1.TakeUndoSnapshot, rest.RoleAdmin, take).Undocumented()
 }

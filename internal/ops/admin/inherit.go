@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
@@ -184,7 +184,7 @@ func (h *inheritance) schedules(ctx context.Context) (map[route.RemoteName]api.S
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	for _, a := range route.CallEach[api.Schedules](ctx, h.admin.routes, http.MethodGet, schedulesPath, nil) {
+	for _, a := range route.CallEach(ctx, h.admin.routes, apiv1.ListSchedules, api.Empty{}) {
 		for _, s := range a.Value.Schedules {
 			all[route.RemoteName{Group: a.Group, Name: s.Volume}] = s
 		}
@@ -265,7 +265,7 @@ func (h *inheritance) firstRecord(ctx context.Context, v *api.Volume, has, want 
 	if has[scheduleKey] != "" || strings.HasPrefix(v.Name, route.NewBucketPrefix) {
 		return rec, nil
 	}
-	list, err := client.Call[api.Snapshots](ctx, h.self, http.MethodGet, "/v1/admin/snapshots", api.VolumeReq{Volume: v.Name})
+	list, err := client.Invoke(ctx, h.self, apiv1.ListSnapshots, api.VolumeReq{Volume: v.Name})
 	for _, s := range list.Snapshots {
 		if _, scheduled := policy.ParseSlotName(s.Name); scheduled && s.Auto {
 			delete(rec, scheduleKey) // its schedule was ended, and another would delete what that has left
@@ -280,7 +280,7 @@ func (h *inheritance) setSchedule(ctx context.Context, volume string, s api.Sche
 		ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
 		defer cancel()
 		req.Volume = r.RemoteName
-		_, err = client.Call[api.Schedule](ctx, h.admin.routes.Client(r.Group), http.MethodPost, schedulesPath, req)
+		_, err = client.Invoke(ctx, h.admin.routes.Client(r.Group), apiv1.SetSchedule, req)
 	} else {
 		_, err = h.admin.volumes.SetSchedule(ctx, req)
 	}
@@ -398,7 +398,7 @@ func (h *inheritance) withoutCopies(ctx context.Context, copies string) (string,
 		if v.Error != "" {
 			return inherits
 		}
-		root, err := client.Call[api.Policy](ctx, h.self, http.MethodGet, "/v1/admin/policy", api.PathReq{Volume: v.Name, Path: "/"})
+		root, err := client.Invoke(ctx, h.self, apiv1.ShowPolicy, api.PathReq{Volume: v.Name, Path: "/"})
 		return err == nil && (inherits && !strings.Contains(root.Explicit, "copies=") || rulesOf(root.Effective, api.Schedule{}).covers(rules{copiesKey: copies}))
 	})
 	if names == "" {

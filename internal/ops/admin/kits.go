@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -62,11 +63,11 @@ type kitRecord struct {
 func (h *Kits) endpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/kits", admin, "List the recovery kits, and say what one would bring back.", h.show),
-		rest.JSON("POST", "/v1/admin/kits", admin, "Make a recovery kit; it is shown once.", h.create),
-		rest.JSON("POST", "/v1/admin/kits/saved", admin, "Say that a recovery kit is saved, which ends the reminder.", h.saved),
-		rest.JSON("POST", "/v1/admin/kits/revoke", admin, "Take a recovery kit's right to open the keyring away.", h.revoke),
-		rest.JSON("POST", "/v1/admin/keys/kit", admin, "Add or remove the key of a recovery kit in a further metadata group.", h.setKey),
+		rest.JSON(apiv1.ListKits, admin, h.show),
+		rest.JSON(apiv1.CreateKit, admin, h.create),
+		rest.JSON(apiv1.MarkKitSaved, admin, h.saved),
+		rest.JSON(apiv1.RevokeKit, admin, h.revoke),
+		rest.JSON(apiv1.SetKitKey, admin, h.setKey),
 	}
 }
 

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"math"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/door/webdav"
@@ -137,15 +137,13 @@ func describeOwner(o vfs.LockOwner, lockers []Locker) (door, client string) {
 	return door, client
 }
 
-const keepLocksPath = "/v1/cluster/keep-locks"
-
 // HandOverLocks makes the further groups keep the locks of this leader's doors for the next leader. Call it before the
 // doors release them. A group that does not answer does the same when it ends their sessions.
 func (a *API) HandOverLocks() {
 	if routes := a.locks.routes; !routes.Empty() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		route.CallEach[api.Empty](ctx, routes, http.MethodPost, keepLocksPath, api.Named{Name: routes.Host()})
+		route.CallEach(ctx, routes, apiv1.KeepLocks, api.Named{Name: routes.Host()})
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/settings"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -30,8 +31,8 @@ type Network struct {
 // Endpoints returns the routes of 'strake network'.
 func (n *Network) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/network", rest.RoleAdmin, "Whether other machines reach the server with HTTPS, and what keeps that from changing.", n.show),
-		rest.JSON("POST", "/v1/admin/network", rest.RoleAdmin, "Open the console, REST, WebDAV and S3 to the network with HTTPS and announce the server, or close them.", n.change),
+		rest.JSON(apiv1.ShowNetwork, rest.RoleAdmin, n.show),
+		rest.JSON(apiv1.SetNetwork, rest.RoleAdmin, n.change),
 	}
 }
 

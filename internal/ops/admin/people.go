@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -35,11 +36,11 @@ type peopleAdmin struct {
 func (h *peopleAdmin) endpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("POST", "/v1/admin/people", admin, "Add a person: a user with a password and a private folder.", h.add),
-		rest.JSON("GET", "/v1/me", rest.RoleRead, "Who the caller is, with their private folder and the folders shared with them.", h.me).AllowUsers(),
-		rest.JSON("POST", "/v1/password", admin, "Change a password: a user their own, with the old one; an administrator anybody's. Access keys stay.", h.setPassword).AllowUsers(),
-		rest.JSON("GET", "/v1/folders", admin, "List shared folders: for a member those in their private folder.", h.listShares).AllowUsers(),
-		rest.JSON("POST", "/v1/folders", admin, "Share a folder with a user, a group or everybody, or take that back. A member shares within their private folder.", h.setShare).AllowUsers().NeverForward(),
+		rest.JSON(apiv1.AddPerson, admin, h.add),
+		rest.JSON(apiv1.Me, rest.RoleRead, h.me).AllowUsers(),
+		rest.JSON(apiv1.SetPassword, admin, h.setPassword).AllowUsers(),
+		rest.JSON(apiv1.ListSharedFolders, admin, h.listShares).AllowUsers(),
+		rest.JSON(apiv1.ShareFolder, admin, h.setShare).AllowUsers().NeverForward(),
 	}
 }
 

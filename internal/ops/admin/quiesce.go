@@ -3,24 +3,16 @@ package admin
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/drives"
 )
-
-// QuiescePath is the route of AllGroups.Quiesce. It exists for tests, and may change in any release.
-const QuiescePath = "/v1/admin/debug/quiesce"
-
-// QuiesceRequest is the body of a POST to QuiescePath.
-type QuiesceRequest struct {
-	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0: 2 minutes
-}
 
 // Quiesce returns when the background work of every metadata group is at rest, so that a test can assert exact values:
 //
@@ -34,9 +26,9 @@ type QuiesceRequest struct {
 //
 // It starts no GC or scrub before its time, and does not reach data that clients still buffer. A steady writer keeps it
 // from returning. On a timeout, the error names the unfinished work.
-func (h *AllGroups) Quiesce(ctx context.Context, req QuiesceRequest) error {
+func (h *AllGroups) Quiesce(ctx context.Context, req apiv1.QuiesceRequest) error {
 	answers := route.Each(ctx, h.routes, func(_ uint32, c *client.Client) (api.Empty, error) {
-		return client.Call[api.Empty](ctx, c, http.MethodPost, QuiescePath, req)
+		return client.Invoke(ctx, c, apiv1.Quiesce, req)
 	})
 	if err := route.Failures(answers); err != nil {
 		return err

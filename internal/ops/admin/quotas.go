@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -23,11 +23,6 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
-)
-
-const (
-	quotasRoute     = "/v1/admin/quotas"
-	ownerQuotaRoute = "/v1/admin/quota/owner"
 )
 
 // countWait is how long setting a quota waits for the owner's usage to be counted. On a large volume
@@ -48,9 +43,9 @@ type quotaAdmin struct {
 
 func (h *quotaAdmin) endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
-		rest.JSON("GET", quotasRoute, rest.RoleRead, "List the quotas of a volume: of directories, users and groups.", h.list).VolumeScoped().NeverForward(),
-		rest.JSON("GET", ownerQuotaRoute, rest.RoleRead, "The quota and use of a user or a group.", h.show).VolumeScoped().NeverForward(),
-		rest.JSON("POST", ownerQuotaRoute, rest.RoleAdmin, "Change the quota of a user or a group: what is not given stays, and 0 is no bound.", h.set).VolumeScoped().NeverForward(),
+		rest.JSON(apiv1.ListQuotas, rest.RoleRead, h.list).VolumeScoped().NeverForward(),
+		rest.JSON(apiv1.ShowOwnerQuota, rest.RoleRead, h.show).VolumeScoped().NeverForward(),
+		rest.JSON(apiv1.SetOwnerQuota, rest.RoleAdmin, h.set).VolumeScoped().NeverForward(),
 	}
 }
 
@@ -147,7 +142,7 @@ func (h *quotaAdmin) show(ctx context.Context, req api.OwnerQuotaReq) (out api.O
 	if c, there := h.otherGroup(req.Volume); c != nil {
 		req.Volume = there
 		req.User, req.Group = byNumber(o)
-		out, err = client.Call[api.OwnerQuota](ctx, c, http.MethodGet, ownerQuotaRoute, req)
+		out, err = client.Invoke(ctx, c, apiv1.ShowOwnerQuota, req)
 	} else {
 		out, err = h.showHere(ctx, req.Volume, o)
 	}
@@ -172,7 +167,7 @@ func (h *quotaAdmin) set(ctx context.Context, req api.OwnerQuotaSet) (out api.Ow
 	if c, there := h.otherGroup(req.Volume); c != nil {
 		req.Volume = there
 		req.User, req.Group = byNumber(o)
-		out, err = client.Call[api.OwnerQuota](ctx, c, http.MethodPost, ownerQuotaRoute, req)
+		out, err = client.Invoke(ctx, c, apiv1.SetOwnerQuota, req)
 	} else {
 		out, err = h.setHere(ctx, &req, o)
 	}
@@ -204,7 +199,7 @@ func (h *quotaAdmin) setHere(ctx context.Context, req *api.OwnerQuotaSet, o fsap
 
 func (h *quotaAdmin) list(ctx context.Context, req api.QuotasReq) (out api.Quotas, err error) {
 	if c, there := h.otherGroup(req.Volume); c != nil {
-		out, err = client.Call[api.Quotas](ctx, c, http.MethodGet, quotasRoute, api.QuotasReq{Volume: there})
+		out, err = client.Invoke(ctx, c, apiv1.ListQuotas, api.QuotasReq{Volume: there})
 	} else if v, getErr := h.volumes.Get(req.Volume); getErr != nil {
 		err = getErr
 	} else {

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 )
@@ -28,10 +29,10 @@ func SambaEndpoints(users *iam.Table, serve func(ctx context.Context, conn net.C
 		return nil
 	}
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/samba", rest.RoleAdmin, "For strake samba, on the local socket only: the users, with the NT hashes of their passwords.", h.list).WithAuth(socketOnly),
-		rest.JSON("POST", "/v1/admin/samba", rest.RoleAdmin, "The same, after beginning or ending to keep NT hashes.", h.set).WithAuth(socketOnly),
-		rest.Upgrade(api.SambaSessionPath+"/{path...}", rest.RoleAdmin, "For strake samba, on the local socket only: the connections of a mount with the rights of the user with this id.", api.SessionProtocol, mount).WithAuth(h.asUser).WithAuth(socketOnly),
-		rest.Upgrade(api.TimeMachineSessionPath+"/{path...}", rest.RoleAdmin, "The same, with the right to that user's volume for Time Machine only.", api.SessionProtocol, mount).WithAuth(h.forTimeMachine).WithAuth(socketOnly),
+		rest.JSON(apiv1.ListSambaUsers, rest.RoleAdmin, h.list).WithAuth(socketOnly),
+		rest.JSON(apiv1.SetSamba, rest.RoleAdmin, h.set).WithAuth(socketOnly),
+		rest.Upgrade(apiv1.SambaSession, rest.RoleAdmin, api.SessionProtocol, mount).WithAuth(h.asUser).WithAuth(socketOnly),
+		rest.Upgrade(apiv1.TimeMachineSession, rest.RoleAdmin, api.SessionProtocol, mount).WithAuth(h.forTimeMachine).WithAuth(socketOnly),
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 )
@@ -28,11 +29,11 @@ type factorAdmin struct {
 func (h factorAdmin) endpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("POST", "/v1/second-factor/begin", admin, "Draw the secret of a second factor for the caller. Nothing changes yet.", h.begin).AllowUsers(),
-		rest.JSON("POST", "/v1/second-factor", admin, "Turn the caller's second factor on. Their password then works only in the console, with a code.", h.enable).AllowUsers(),
-		rest.JSON("POST", "/v1/second-factor/recovery-codes", admin, "Replace the caller's recovery codes, in a session of the console that has passed the second factor.", h.replaceCodes).AllowUsers(),
-		rest.JSON("POST", "/v1/second-factor/remove", admin, "Turn the caller's second factor off, in such a session.", h.remove).AllowUsers(),
-		rest.JSON("POST", "/v1/admin/users/reset-second-factor", admin, "Remove a user's second factor. On the local socket only.", h.reset),
+		rest.JSON(apiv1.BeginSecondFactor, admin, h.begin).AllowUsers(),
+		rest.JSON(apiv1.EnableSecondFactor, admin, h.enable).AllowUsers(),
+		rest.JSON(apiv1.ReplaceRecoveryCodes, admin, h.replaceCodes).AllowUsers(),
+		rest.JSON(apiv1.RemoveSecondFactor, admin, h.remove).AllowUsers(),
+		rest.JSON(apiv1.ResetSecondFactor, admin, h.reset),
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -53,7 +54,7 @@ type signInLink struct {
 
 // Endpoint is the route of 'strake console'.
 func (l *SignInLinks) Endpoint() rest.Endpoint {
-	return rest.JSON("POST", "/v1/admin/console/link", rest.RoleAdmin, "Make a link that signs in to the console once, as the caller.",
+	return rest.JSON(apiv1.CreateConsoleLink, rest.RoleAdmin,
 		func(ctx context.Context, _ api.Empty) (api.ConsoleLink, error) {
 			name, account := localAdministrator, ""
 			if who := rest.UserOf(ctx); who != nil {

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -78,7 +78,7 @@ func (h *AllGroups) Surplus(ctx context.Context, groups map[uint32]*api.Status) 
 // endGraces confirms the end of the grace periods in all groups, and ends those of this one.
 func (h *AllGroups) endGraces(ctx context.Context) error {
 	groups := map[uint32]*api.Status{}
-	for _, a := range route.CallEach[api.Status](ctx, h.routes, http.MethodGet, "/v1/status", nil) {
+	for _, a := range route.CallEach(ctx, h.routes, apiv1.Status, api.Empty{}) {
 		groups[a.Group] = &a.Value
 	}
 	list, err := h.Surplus(ctx, groups)

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -83,14 +83,12 @@ func (h *Tiers) DemoteTo(ctx context.Context, volume string, ino fsapi.Ino, tier
 	return gone && dirty == 0, err
 }
 
-const demotePath = "/v1/admin/tiers/demote"
-
 // inGroup has the further group that keeps a volume carry out a demotion.
 func (h *Tiers) inGroup(ctx context.Context, rec route.Record, req api.Demotion) (gone bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
 	defer cancel()
 	req.Volume = rec.There
-	out, err := client.Call[api.Demoted](ctx, h.routes.Client(rec.Group), http.MethodPost, demotePath, req)
+	out, err := client.Invoke(ctx, h.routes.Client(rec.Group), apiv1.Demote, req)
 	if err != nil {
 		return false, fsapi.Errorf(fsapi.KindOf(err), "%s", strings.ReplaceAll(err.Error(), rec.There, rec.Name))
 	}

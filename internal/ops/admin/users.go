@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -27,28 +28,28 @@ type userAdmin struct {
 func (h *userAdmin) endpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/users", admin, "List users.", h.listUsers),
-		rest.JSON("GET", "/v1/admin/users/show", admin, "Show one user.", h.showUser),
-		rest.JSON("POST", "/v1/admin/users", admin, "Make a user, with an access key whose secret is shown once.", h.createUser),
-		rest.JSON("POST", "/v1/admin/users/import", admin, "Import the users, groups, access keys and policies of a MinIO.", h.importUsers),
-		rest.JSON("POST", "/v1/admin/users/set", admin, "Change a user.", h.setUser),
-		rest.JSON("POST", "/v1/admin/users/delete", admin, "Delete a user with all access keys.", h.deleteUser),
+		rest.JSON(apiv1.ListUsers, admin, h.listUsers),
+		rest.JSON(apiv1.ShowUser, admin, h.showUser),
+		rest.JSON(apiv1.CreateUser, admin, h.createUser),
+		rest.JSON(apiv1.ImportUsers, admin, h.importUsers),
+		rest.JSON(apiv1.SetUser, admin, h.setUser),
+		rest.JSON(apiv1.DeleteUser, admin, h.deleteUser),
 
-		rest.JSON("GET", "/v1/admin/groups", admin, "List groups.", h.listGroups),
-		rest.JSON("POST", "/v1/admin/groups", admin, "Make a group.", h.createGroup),
-		rest.JSON("POST", "/v1/admin/groups/set", admin, "Change a group.", h.setGroup),
-		rest.JSON("POST", "/v1/admin/groups/delete", admin, "Delete a group without members.", h.deleteGroup),
+		rest.JSON(apiv1.ListUserGroups, admin, h.listGroups),
+		rest.JSON(apiv1.CreateUserGroup, admin, h.createGroup),
+		rest.JSON(apiv1.SetUserGroup, admin, h.setGroup),
+		rest.JSON(apiv1.DeleteUserGroup, admin, h.deleteGroup),
 
-		rest.JSON("GET", "/v1/admin/access-keys", admin, "List the access keys of a user, or all.", h.listKeys),
-		rest.JSON("POST", "/v1/admin/access-keys", admin, "Make an access key; its secret is shown once.", h.createKey),
-		rest.JSON("POST", "/v1/admin/access-keys/set", admin, "Disable an access key, or have it work again.", h.setKey),
-		rest.JSON("POST", "/v1/admin/access-keys/renew", admin, "Extend the life of an access key that expires.", h.renewKey),
-		rest.JSON("POST", "/v1/admin/access-keys/delete", admin, "Delete an access key, and what was made with it.", h.deleteKey),
+		rest.JSON(apiv1.ListAccessKeys, admin, h.listKeys),
+		rest.JSON(apiv1.CreateAccessKey, admin, h.createKey),
+		rest.JSON(apiv1.SetAccessKey, admin, h.setKey),
+		rest.JSON(apiv1.RenewAccessKey, admin, h.renewKey),
+		rest.JSON(apiv1.DeleteAccessKey, admin, h.deleteKey),
 
-		rest.JSON("GET", "/v1/admin/access-policies", admin, "List access policies.", h.listPolicies),
-		rest.JSON("GET", "/v1/admin/access-policies/show", admin, "Show one access policy.", h.showPolicy),
-		rest.JSON("POST", "/v1/admin/access-policies", admin, "Add or replace an access policy, which holds at once.", h.putPolicy),
-		rest.JSON("POST", "/v1/admin/access-policies/delete", admin, "Delete an access policy that nobody has.", h.deletePolicy),
+		rest.JSON(apiv1.ListAccessPolicies, admin, h.listPolicies),
+		rest.JSON(apiv1.ShowAccessPolicy, admin, h.showPolicy),
+		rest.JSON(apiv1.PutAccessPolicy, admin, h.putPolicy),
+		rest.JSON(apiv1.DeleteAccessPolicy, admin, h.deletePolicy),
 	}
 }
 

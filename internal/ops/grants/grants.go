@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -40,8 +41,8 @@ func New(o Options) *Registry { return &Registry{o: o} }
 // Endpoints returns the routes.
 func (r *Registry) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/access", rest.RoleAdmin, "Who can reach a path or something below it, and why. A member asks about their private folder.", r.reach).AllowUsers().NeverForward(),
-		rest.JSON("GET", api.MadeWithPath, rest.RoleAdmin, "What was made by a user, or with an access key or a token, and would end with it.", r.madeWithOne),
+		rest.JSON(apiv1.ShowAccess, rest.RoleAdmin, r.reach).AllowUsers().NeverForward(),
+		rest.JSON(apiv1.MadeWith, rest.RoleAdmin, r.madeWithOne),
 	}
 }
 

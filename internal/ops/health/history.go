@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/telemetry"
@@ -214,7 +215,7 @@ func (r *Recorder) Endpoints() []rest.Endpoint {
 	if r.log == nil {
 		return nil
 	}
-	return []rest.Endpoint{rest.JSON("GET", "/v1/admin/history", rest.RoleRead, "The history of the main metrics, at equal intervals since a time.", r.past)}
+	return []rest.Endpoint{rest.JSON(apiv1.MetricsHistory, rest.RoleRead, r.past)}
 }
 
 // past answers GET /v1/admin/history.

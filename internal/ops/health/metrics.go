@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/space"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -77,10 +78,9 @@ func (n *Metrics) groupSamples(ctx context.Context) []telemetry.Sample {
 		n.blobSamples(), n.upkeepSamples(), n.metadataSamples())
 }
 
-const (
-	groupMetricsPath    = "/v1/cluster/groups/metrics"
-	groupMetricsTimeout = 2 * time.Second // a group that is down must not time a scrape out
-)
+const groupMetricsTimeout = 2 * time.Second // a group that is down must not time a scrape out
+
+var groupMetricsRoute = apiv1.JSON[api.Empty, groupMetrics]{Route: apiv1.GroupMetrics}
 
 type groupMetrics struct {
 	Samples []telemetry.Sample `json:"samples"`
@@ -88,7 +88,7 @@ type groupMetrics struct {
 
 // Endpoint gives the leader of group 0 the samples of a further group.
 func (n *Metrics) Endpoint() rest.Endpoint {
-	return rest.JSON("GET", groupMetricsPath, rest.RoleAdmin, "Between groups: the metrics of this group.", func(ctx context.Context, _ api.Empty) (groupMetrics, error) {
+	return rest.JSON(groupMetricsRoute, rest.RoleAdmin, func(ctx context.Context, _ api.Empty) (groupMetrics, error) {
 		return groupMetrics{n.groupSamples(ctx)}, nil
 	}).Undocumented()
 }
@@ -98,7 +98,7 @@ func (n *Metrics) Endpoint() rest.Endpoint {
 func (n *Metrics) appendFurther(ctx context.Context, list []telemetry.Sample) []telemetry.Sample {
 	ctx, cancel := context.WithTimeout(ctx, groupMetricsTimeout)
 	defer cancel()
-	answers, _ := route.Gather[groupMetrics](ctx, n.Routes, groupMetricsPath, nil) // group_up reports the others
+	answers, _ := route.Gather(ctx, n.Routes, groupMetricsRoute, api.Empty{}) // group_up reports the others
 	names, help := n.Routes.Names(), map[string]string{}
 	for _, s := range list {
 		help[s.Name] = s.Help

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -45,9 +46,9 @@ var openNotices = notice.Filter{Open: true}
 // Endpoints returns the routes of notices.
 func (n *Notices) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/notices", rest.RoleRead, "List notices, newest first.", n.List),
-		rest.JSON("POST", "/v1/admin/notices/test", rest.RoleAdmin, "Send a test message to every receiver of notices.", n.test),
-		rest.JSON("POST", "/v1/admin/setup/alerts", rest.RoleAdmin, "Send a test message to a webhook or by e-mail, and keep that receiver of notices if it takes it.", n.addReceiver),
+		rest.JSON(apiv1.ListNotices, rest.RoleRead, n.List),
+		rest.JSON(apiv1.TestNotices, rest.RoleAdmin, n.test),
+		rest.JSON(apiv1.SetupAlerts, rest.RoleAdmin, n.addReceiver),
 	}
 }
 

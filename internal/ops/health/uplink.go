@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"strings"
 	"sync"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -24,9 +24,9 @@ import (
 // Notices, the audit log and the history of metrics exist once, at the leader of group 0 (D31). The leader of a further
 // group sends its part there, through the socket of its node.
 
-const groupEventsPath = "/v1/cluster/groups/events"
+var groupEventsRoute = apiv1.JSON[groupEvents, api.Empty]{Route: apiv1.GroupEvents}
 
-// groupEvents is the request to groupEventsPath.
+// groupEvents is the request to groupEventsRoute.
 type groupEvents struct {
 	Group   uint32             `json:"group"`
 	Notices []problem.Fact     `json:"notices,omitempty"`
@@ -136,7 +136,7 @@ func (u *Uplink) flush(ctx context.Context) error {
 		if len(q.Notices)+len(q.Audit)+len(q.Figures) == 0 {
 			return nil
 		}
-		if _, err := client.Call[api.Empty](ctx, u.leader, http.MethodPost, groupEventsPath, q); err != nil {
+		if _, err := client.Invoke(ctx, u.leader, groupEventsRoute, q); err != nil {
 			return err
 		}
 		u.queue(func(all *groupEvents) {
@@ -147,7 +147,7 @@ func (u *Uplink) flush(ctx context.Context) error {
 
 // UplinkEndpoint is the other end of all Uplinks. log may be nil.
 func UplinkEndpoint(n *Notices, r *Recorder, log *audit.Log, groups *admin.AllGroups) rest.Endpoint {
-	return rest.JSON("POST", groupEventsPath, rest.RoleAdmin, "Between groups: record notices, audit events and metrics.", func(ctx context.Context, q groupEvents) (out api.Empty, _ error) {
+	return rest.JSON(groupEventsRoute, rest.RoleAdmin, func(ctx context.Context, q groupEvents) (out api.Empty, _ error) {
 		if !rest.OnSocket(ctx) {
 			return out, fsapi.Errorf(fsapi.Access, "only the nodes of the cluster report events")
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/auth/pairing"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
 )
@@ -62,7 +63,7 @@ func (a *API) offerAuthority(ctx context.Context, out *api.AppPassword) error {
 		return err
 	}
 	sum := sha256.Sum256(block.Bytes)
-	out.Authority, out.Fingerprint = urls[0]+"/v1/ca.pem", strings.ReplaceAll(fmt.Sprintf("% X", sum[:]), " ", ":")
+	out.Authority, out.Fingerprint = urls[0]+apiv1.CACertificate.Path, strings.ReplaceAll(fmt.Sprintf("% X", sum[:]), " ", ":")
 	out.AuthorityQR, err = qrCode(out.Authority)
 	return err
 }

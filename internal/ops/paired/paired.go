@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/auth/pairing"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -59,13 +60,13 @@ func New(o Options) *API { return &API{o: o, pending: pairing.NewPending(o.Clock
 func (a *API) Endpoints() []rest.Endpoint {
 	const admin, open = rest.RoleAdmin, rest.RoleNone
 	return []rest.Endpoint{
-		rest.JSON("POST", "/v1/pairing/codes", admin, "Make a code with which one computer joins within ten minutes. A member may, for themselves.", a.createCode).AllowUsers(),
-		rest.JSON("GET", api.PairingIdentityPath, open, "How to verify this server. A pairing code proves the answer.", a.identity),
-		rest.JSON("POST", api.PairingRedeemPath, open, "Exchange the secret of a pairing code for an access key, over TLS or on this machine.", a.redeem).WithAuth(a.admit),
-		rest.JSON("GET", "/v1/paired", admin, "List paired devices. A member sees their own.", a.list).AllowUsers(),
-		rest.JSON("GET", api.PairedAddressesPath, admin, "List the addresses of the server and its nodes, which connected computers keep. A member may.", a.addresses).AllowUsers(),
-		rest.JSON("POST", "/v1/paired/app-password", admin, "Make a password for one WebDAV client; it is shown once. A member may, for themselves.", a.createAppPassword).AllowUsers(),
-		rest.JSON("POST", api.PairedRevokePath, admin, "Revoke a device, which ends its connections and what was made with it. A member may revoke their own.", a.revoke).AllowUsers(),
+		rest.JSON(apiv1.CreatePairingCode, admin, a.createCode).AllowUsers(),
+		rest.JSON(apiv1.ServerIdentity, open, a.identity),
+		rest.JSON(apiv1.RedeemPairingCode, open, a.redeem).WithAuth(a.admit),
+		rest.JSON(apiv1.ListPaired, admin, a.list).AllowUsers(),
+		rest.JSON(apiv1.ServerAddresses, admin, a.addresses).AllowUsers(),
+		rest.JSON(apiv1.CreateAppPassword, admin, a.createAppPassword).AllowUsers(),
+		rest.JSON(apiv1.RevokePaired, admin, a.revoke).AllowUsers(),
 	}
 }
 

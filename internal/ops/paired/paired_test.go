@@ -247,7 +247,7 @@ func TestImpostorsGetNothing(t *testing.T) {
 		"no TLS, and it says so":         {nil, api.ServerIdentity{Store: genuine.Store}},
 	} {
 		fake := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.Method != http.MethodGet || r.RequestURI != api.PairingIdentityPath || r.ContentLength != 0 || r.Header.Get("Authorization") != "" {
+			if r.Method != http.MethodGet || r.RequestURI != "/v1/pairing/identity" || r.ContentLength != 0 || r.Header.Get("Authorization") != "" {
 				t.Errorf("%s: it got %s %s", what, r.Method, r.RequestURI)
 			}
 			_ = json.NewEncoder(w).Encode(c.claims)
@@ -338,7 +338,7 @@ func TestPlainHTTPStaysOnTheMachine(t *testing.T) {
 	code, err := pairing.Parse(s.code("anna", ""))
 	must(t, err)
 	w := httptest.NewRecorder()
-	s.door.Handler(false).ServeHTTP(w, httptest.NewRequest(http.MethodPost, api.PairingRedeemPath, strings.NewReader(`{"name":"x","secret":"`+code.Secret()+`"}`)))
+	s.door.Handler(false).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/pairing/redeem", strings.NewReader(`{"name":"x","secret":"`+code.Secret()+`"}`)))
 	if w.Code != http.StatusForbidden {
 		t.Errorf("a code without TLS: %d %s", w.Code, w.Body)
 	}
@@ -367,7 +367,7 @@ func TestMembersHaveTheirOwnDevices(t *testing.T) {
 		return err
 	}
 	revoke := func(as string, req api.PairedRevoke) error {
-		_, err := call[api.PairedDevice](s, as, "POST", api.PairedRevokePath, req)
+		_, err := call[api.PairedDevice](s, as, "POST", "/v1/paired/revoke", req)
 		return err
 	}
 	_, err := call[api.PairingCode](s, "anna", "POST", "/v1/pairing/codes", api.PairingCreate{User: "admin"})

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/price"
@@ -20,7 +21,7 @@ import (
 
 // ProtectionEndpoint returns the route that offers the guide's proposals for one path.
 func (g *Guide) ProtectionEndpoint() rest.Endpoint {
-	return rest.JSON("GET", "/v1/admin/protection", rest.RoleWrite, "The copies that a path can have on the present drives, with their cost and what they survive.", g.protection).VolumeScoped()
+	return rest.JSON(apiv1.ShowProtection, rest.RoleWrite, g.protection).VolumeScoped()
 }
 
 func (g *Guide) protection(ctx context.Context, req api.ProtectionReq) (api.Protection, error) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/namekey"
@@ -72,15 +73,15 @@ func New(o Options) *Guide { return &Guide{o: o, machine: newMachine(o.Node.FS, 
 func (g *Guide) Endpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/setup", admin, "How far the server is set up, and the bucket providers that it knows.", g.show),
-		rest.JSON("POST", "/v1/admin/setup", admin, "Mark a step of the set-up guide as done, or the guide as finished.", g.mark),
-		rest.JSON("GET", "/v1/admin/setup/disks", admin, "List the disks and network mounts of the server's machine.", g.listDisks),
-		rest.JSON("POST", "/v1/admin/setup/disks", admin, "Store files in a folder on a disk or NAS; repeatable.", g.addFolder),
-		rest.JSON("POST", "/v1/admin/setup/bucket", admin, "Test a bucket, and add it as a drive with stored keys; repeatable.", g.addBucket),
-		rest.JSON("GET", "/v1/admin/setup/copies", admin, "Propose copies for the present drives, with their space, cost and what they survive.", g.listProposals),
-		rest.JSON("POST", "/v1/admin/setup/copies", admin, "Give the default volume the copies of a proposal.", g.applyProposal),
-		rest.JSON("POST", "/v1/admin/setup/snapshots", admin, "Give the default volume the recommended snapshot schedule, or protect the one that it has.", g.protect),
-		rest.JSON("POST", "/v1/admin/setup/family", admin, "Make the folder /family, in which every user may write. This is done once.", g.makeFamilyFolder),
+		rest.JSON(apiv1.ShowSetup, admin, g.show),
+		rest.JSON(apiv1.MarkSetup, admin, g.mark),
+		rest.JSON(apiv1.ListDisks, admin, g.listDisks),
+		rest.JSON(apiv1.SetupFolder, admin, g.addFolder),
+		rest.JSON(apiv1.SetupBucket, admin, g.addBucket),
+		rest.JSON(apiv1.ListProposals, admin, g.listProposals),
+		rest.JSON(apiv1.ApplyProposal, admin, g.applyProposal),
+		rest.JSON(apiv1.SetupSnapshots, admin, g.protect),
+		rest.JSON(apiv1.SetupFamily, admin, g.makeFamilyFolder),
 	}
 }
 

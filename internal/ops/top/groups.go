@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"reflect"
 	"slices"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -26,7 +26,7 @@ func (w *Monitor) askGroups(ctx context.Context, seconds int) (add func(*api.Act
 	ask := sync.OnceValues(func() ([]route.Answer[api.Activity], string) {
 		ctx, cancel := context.WithTimeout(ctx, groupTimeout)
 		defer cancel()
-		return route.Gather[api.Activity](ctx, w.o.Routes, "/v1/admin/activity", api.ActivityReq{Seconds: seconds, SkipRelayed: true})
+		return route.Gather(ctx, w.o.Routes, apiv1.Activity, api.ActivityReq{Seconds: seconds, SkipRelayed: true})
 	})
 	go ask()
 	return func(a *api.Activity) {
@@ -129,7 +129,7 @@ func (w *Monitor) traceGroup(ctx context.Context, group uint32, req api.TraceReq
 	defer began()
 	names := map[string]string{}
 	for reported := false; ctx.Err() == nil; _ = clock.Sleep(ctx, w.o.Clock, time.Second) {
-		err := client.Follow(ctx, w.o.Routes.Client(group), http.MethodGet, "/v1/admin/trace", req, func(e api.TraceEvent) error {
+		err := client.Stream(ctx, w.o.Routes.Client(group), apiv1.Trace, req, func(e api.TraceEvent) error {
 			began()
 			if _, known := names[e.Volume]; !known {
 				names[e.Volume] = cmp.Or(w.o.Routes.Names()[route.RemoteName{Group: group, Name: e.Volume}], e.Volume)

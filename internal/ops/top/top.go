@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -26,8 +27,8 @@ import (
 // Endpoints returns the REST routes for activity and trace.
 func (w *Monitor) Endpoints() []rest.Endpoint {
 	return []rest.Endpoint{
-		rest.JSON("GET", "/v1/admin/activity", rest.RoleRead, "What clients, drives and buckets did within the last seconds.", w.activity),
-		rest.Stream("GET", "/v1/admin/trace", rest.RoleAdmin, "Calls of files, and requests to drives and buckets, as they happen.", traceFailed, w.trace),
+		rest.JSON(apiv1.Activity, rest.RoleRead, w.activity),
+		rest.Stream(apiv1.Trace, rest.RoleAdmin, traceFailed, w.trace),
 	}
 }
 

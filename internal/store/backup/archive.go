@@ -16,6 +16,7 @@ import (
 	dirdrive "github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -23,15 +24,9 @@ import (
 
 // The leaders of metadata groups run on different machines, but a backup belongs into one directory.
 
-// ArchiveRequest holds the arguments of Archive.
-type ArchiveRequest struct {
-	// Unless is a path that the receiver has just made. A machine that sees it can write there itself, and sends nothing.
-	Unless string `json:"unless,omitempty"`
-}
-
 // Archive takes a backup in the data directory, writes it to w in the tar format, and deletes it. fsapi.Busy: another
 // is under way.
-func (b *Manager) Archive(ctx context.Context, req ArchiveRequest, w io.Writer) (err error) {
+func (b *Manager) Archive(ctx context.Context, req apiv1.ArchiveRequest, w io.Writer) (err error) {
 	if _, err := os.Stat(req.Unless); err == nil {
 		return nil
 	}
@@ -53,7 +48,7 @@ func (b *Manager) Archive(ctx context.Context, req ArchiveRequest, w io.Writer) 
 
 // Receive adds the Archive that fetch writes to the backup in dir, durably. Earlier ones stay within the limits of c, and
 // an interruption leaves them usable. It changes nothing if fetch fails or sends nothing; got is false then.
-func Receive(dir string, c *config.Backup, now age.Reading, fetch func(ArchiveRequest, io.Writer) error) (got bool, err error) {
+func Receive(dir string, c *config.Backup, now age.Reading, fetch func(apiv1.ArchiveRequest, io.Writer) error) (got bool, err error) {
 	fs, parent := osfs.OS{}, filepath.Dir(dir)
 	if err := osfs.MkdirSynced(fs, parent, 0o700); err != nil {
 		return false, err
@@ -70,7 +65,7 @@ func Receive(dir string, c *config.Backup, now age.Reading, fetch func(ArchiveRe
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
 	r, w := io.Pipe()
 	defer func() { _ = r.Close() }() // it ends fetch
-	go func() { w.CloseWithError(fetch(ArchiveRequest{Unless: work}, w)) }()
+	go func() { w.CloseWithError(fetch(apiv1.ArchiveRequest{Unless: work}, w)) }()
 	names, err := unpack(r, work)
 	if err != nil || len(names) == 0 {
 		return false, err

@@ -103,9 +103,6 @@ func (vs *Table) NameOf(id fsapi.VolumeID) string {
 	return ""
 }
 
-// PlacePath is the REST route of Place.
-const PlacePath = "/v1/admin/volumes/place"
-
 // Place returns which group holds a volume, and its name there. It asks no other group.
 func (vs *Table) Place(_ context.Context, req api.VolumeNumber) (api.VolumePlace, error) {
 	switch r, routed, v := vs.locate(fsapi.VolumeID(req.ID)); {
