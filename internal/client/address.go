@@ -6,18 +6,20 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// defaultPort is that of the REST door, for addresses without scheme and port.
+// defaultPort is the REST port for an address that has neither a scheme nor a port.
 const defaultPort = "7420"
 
-// Base is the address of a server as people write it, without a slash at its end:
-// HOST, HOST:PORT, an IPv6 address with or without brackets, or a URL, which may end
-// in the /v1 that the server prints. Without a scheme it is http. fsapi.Invalid.
+// Base normalizes a server address to a URL without a trailing slash. It accepts HOST, HOST:PORT, an IPv6
+// address with or without brackets, or a URL, which may end in the /v1 that the server prints. The default
+// scheme is http. It returns fsapi.Invalid for anything else.
 func Base(address string) (string, error) {
 	refuse := func() (string, error) {
-		return "", fsapi.Errorf(fsapi.Invalid, "%q is not a server address: want one such as http://localhost:%s or https://nas.example.org", address, defaultPort)
+		return "", fsapi.Errorf(fsapi.Invalid, "%q is not a server address: want one such as http://localhost:%s or https://nas.example.org",
+			address, defaultPort)
 	}
 	s := strings.TrimSpace(address)
 	if !strings.Contains(s, "://") {
@@ -42,21 +44,22 @@ func Base(address string) (string, error) {
 	}
 	u.Scheme = strings.ToLower(u.Scheme)
 	u.Path = strings.TrimRight(u.Path, "/")
-	u.Path = strings.TrimRight(strings.TrimSuffix(u.Path, "/v1"), "/")
+	u.Path = strings.TrimRight(strings.TrimSuffix(u.Path, apiv1.Prefix), "/")
 	u.RawPath = ""
 	return u.String(), nil
 }
 
-// stay lets a server send a request to another address of its own only: the token goes
-// along.
-func stay(req *http.Request, via []*http.Request) error {
+// checkRedirect allows a redirect only within the same origin, or from HTTP to HTTPS on the same host, because
+// the redirected request carries the token.
+func checkRedirect(req *http.Request, via []*http.Request) error {
 	from, to := via[0].URL, req.URL
 	same := from.Scheme == to.Scheme && from.Host == to.Host
 	upgrade := from.Scheme == "http" && to.Scheme == "https" && from.Hostname() == to.Hostname()
 	switch {
 	case !same && !upgrade:
-		return fsapi.Errorf(fsapi.Unauthorized, "%s://%s redirects to %s://%s: name that one with --server if you trust it", from.Scheme, from.Host, to.Scheme, to.Host)
-	case req.Method != via[0].Method: // net/http has made it a GET, whose success would pass for that of the change
+		return fsapi.Errorf(fsapi.Unauthorized, "%s://%s redirects to %s://%s: name that one with --server if you trust it",
+			from.Scheme, from.Host, to.Scheme, to.Host)
+	case req.Method != via[0].Method: // net/http has made it a GET, whose success would be mistaken for that of the change
 		return fsapi.Errorf(fsapi.Invalid, "%s://%s redirects a change to %s://%s: use that address", from.Scheme, from.Host, to.Scheme, to.Host)
 	case len(via) > 10:
 		return fsapi.Errorf(fsapi.Loop, "%s://%s redirects in a loop", from.Scheme, from.Host)

@@ -9,8 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
-// Batch does all operations or none. Their paths and targets may hold any bytes. In all methods, the volume "" is the
-// default one.
+// Batch applies all operations atomically. Their paths and targets may hold any bytes. Here and in all other
+// methods, the volume "" is the default one.
 func (c *Client) Batch(ctx context.Context, volume string, ops ...api.BatchOp) error {
 	req := api.Batch{Volume: volume, Ops: make([]api.BatchOp, len(ops))}
 	for i, op := range ops {
@@ -26,7 +26,7 @@ func (c *Client) Batch(ctx context.Context, volume string, ops ...api.BatchOp) e
 	return err
 }
 
-// moveToRaw moves a name that JSON would change into its field for bytes.
+// moveToRaw moves a name that is not valid UTF-8, which JSON would corrupt, into its raw field.
 func moveToRaw(text *string, raw *[]byte) {
 	if !utf8.ValidString(*text) {
 		*text, *raw = "", []byte(*text)

@@ -12,11 +12,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// HasFailover reports whether the server belongs to a cluster in which another node can take its place, or
-// will as soon as there are three.
+// HasFailover reports whether the server belongs to a cluster in which another node can take over, either now or
+// automatically once there are three nodes.
 func (c *Client) HasFailover(ctx context.Context) (bool, error) {
 	v, err := Invoke(ctx, c, apiv1.ShowCluster, api.Empty{})
-	if errors.Is(err, fsapi.NotExist) { // it belongs to none
+	if errors.Is(err, fsapi.NotExist) { // the server is in no cluster
 		return false, nil
 	}
 	voters := 0
@@ -28,13 +28,13 @@ func (c *Client) HasFailover(ctx context.Context) (bool, error) {
 	return voters > 1 || v.Automatic, err
 }
 
-// several are the nodes of a cluster that can be its home: the one that is answers, and the others do not.
-type several []*Client
+// nodeList holds a client for each address of a cluster.
+type nodeList []*Client
 
-// dialSeveral makes a client of a list of addresses with commas between. Each request goes to the node that is the home
-// then.
-func dialSeveral(list, token string) *Client {
-	var s several
+// dialNodes returns a client for a comma-separated list of addresses. Each request goes to the node that accepts
+// a connection first.
+func dialNodes(list, token string) *Client {
+	var s nodeList
 	var names []string
 	for address := range strings.SplitSeq(list, ",") {
 		if address = strings.TrimSpace(address); address == "" {
@@ -44,18 +44,21 @@ func dialSeveral(list, token string) *Client {
 		if c.err != nil {
 			return c
 		}
-		s, names = append(s, c), append(names, c.where)
+		s, names = append(s, c), append(names, c.name)
 	}
 	if len(s) == 0 {
-		return Dial(" ", "", "") // which says what an address is
+		return Dial(" ", "", "") // fails with the message for an invalid address
 	}
-	// A connection that is kept may be one to a node that has died.
+	// Connections are not reused, because their node may have died.
 	t := &http.Transport{DialContext: s.dial, DialTLSContext: s.dial, DisableKeepAlives: true, ExpectContinueTimeout: continueTimeout}
-	return &Client{http: &http.Client{CheckRedirect: stay, Transport: t}, base: s[0].base, token: cleanToken(token), where: strings.Join(names, " or "), nodes: s}
+	return &Client{
+		http: &http.Client{CheckRedirect: checkRedirect, Transport: t},
+		base: s[0].base, token: cleanToken(token), name: strings.Join(names, " or "), nodes: s,
+	}
 }
 
 // dial connects to the first node that answers.
-func (s several) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+func (s nodeList) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return DialFirst(ctx, s, func(ctx context.Context, c *Client) (net.Conn, error) { return c.connectBase(ctx) })
 }
 
@@ -67,24 +70,24 @@ func DialFirst[T any](ctx context.Context, targets []T, dial func(context.Contex
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type answer struct {
+	type result struct {
 		conn net.Conn
 		err  error
 	}
-	answers := make(chan answer, len(targets))
+	results := make(chan result, len(targets))
 	for _, target := range targets {
 		go func() {
 			conn, err := dial(ctx, target)
-			answers <- answer{conn, err}
+			results <- result{conn, err}
 		}()
 	}
 	var errs []error
 	for left := len(targets); left > 0; left-- {
-		a := <-answers
+		a := <-results
 		if a.err == nil {
-			go func() { // those that come too late
+			go func() { // close the slower connections
 				for range left - 1 {
-					if late := <-answers; late.err == nil {
+					if late := <-results; late.err == nil {
 						_ = late.conn.Close()
 					}
 				}

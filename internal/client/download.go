@@ -13,17 +13,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// download is the body of a file. If its connection is cut, it asks for the rest of the same version (D23). That
-// outlasts a failover, and also finds the reason for the cut: a server that cannot read on can only close the
-// connection, but it answers a request that starts at the unreadable byte with the error.
-// Close may be called during a Read.
+// download is a response body that resumes: if its connection is lost, it requests the rest of the same version
+// of the file (D23). That survives a failover, and also reveals the cause of a read error. A server that cannot
+// read further can only close the connection, but it returns the error to a request that starts at the
+// unreadable byte. Close may be called during a Read.
 type download struct {
-	body   atomic.Pointer[io.ReadCloser]
-	cancel context.CancelFunc // of the requests for the rest
-	off    int64              // in the file, of the next byte
-	last   int64              // in the file, of the last byte
-	asked  int64              // off at the last request for the rest; -1: there was none
-	rest   func(first, last int64) (*http.Response, error)
+	body      atomic.Pointer[io.ReadCloser]
+	cancel    context.CancelFunc // cancels getRange
+	off       int64              // file offset of the next byte
+	last      int64              // file offset of the last byte
+	resumedAt int64              // off at the last resume, or -1; a second failure there is final
+	getRange  func(first, last int64) (*http.Response, error)
 }
 
 // resumable wraps the body of the answer to a GET, if that is one range of a file with an entity tag.
@@ -32,7 +32,7 @@ func (c *Client) resumable(ctx context.Context, path string, q url.Values, heade
 	if resp.Header.Get("Accept-Ranges") != "bytes" || etag == "" || resp.ContentLength <= 0 {
 		return resp.Body
 	}
-	d := &download{last: resp.ContentLength - 1, asked: -1}
+	d := &download{last: resp.ContentLength - 1, resumedAt: -1}
 	if resp.StatusCode != http.StatusOK {
 		if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d", &d.off, &d.last); err != nil {
 			return resp.Body
@@ -40,12 +40,12 @@ func (c *Client) resumable(ctx context.Context, path string, q url.Values, heade
 	}
 	d.body.Store(new(resp.Body))
 	ctx, d.cancel = context.WithCancel(ctx)
-	d.rest = func(first, last int64) (*http.Response, error) {
+	d.getRange = func(first, last int64) (*http.Response, error) {
 		h := http.Header{}
 		maps.Copy(h, header)
 		h.Set("Range", fmt.Sprintf("bytes=%d-%d", first, last))
 		h.Set("If-Match", etag)
-		return c.doPatiently(ctx, http.MethodGet, path, q, h, nil)
+		return c.doWithRetries(ctx, http.MethodGet, path, q, h, nil)
 	}
 	return d
 }
@@ -55,7 +55,7 @@ func (d *download) Read(p []byte) (int, error) {
 	for {
 		n, err := (*d.body.Load()).Read(p)
 		d.off += int64(n)
-		if err == nil || errors.Is(err, io.EOF) || d.off == d.asked || d.off > d.last {
+		if err == nil || errors.Is(err, io.EOF) || d.off == d.resumedAt || d.off > d.last {
 			return n, err
 		}
 		if err := d.resume(err); err != nil || n > 0 {
@@ -66,8 +66,8 @@ func (d *download) Read(p []byte) (int, error) {
 
 // resume replaces the body that ended with the error cut. It returns cut unless it succeeds or learns the reason.
 func (d *download) resume(cut error) error {
-	d.asked = d.off
-	resp, err := d.rest(d.off, d.last)
+	d.resumedAt = d.off
+	resp, err := d.getRange(d.off, d.last)
 	switch {
 	case errors.Is(err, fsapi.Precondition), errors.Is(err, fsapi.NotExist):
 		return fsapi.Errorf(fsapi.Conflict, "the download was cut, and the file has changed: try again, or read it from a snapshot")

@@ -43,10 +43,11 @@ func (c *Client) Events(ctx context.Context, volume string, from uint64) iter.Se
 	}
 }
 
-// followFeed returns nil only if fn has returned false.
+// followFeed passes events to fn, and reconnects as needed. It returns nil only if fn has returned false. If the
+// volume has moved to another metadata group, positions no longer apply, and it returns ErrEventsLost.
 func (c *Client) followFeed(ctx context.Context, volume string, from uint64, fn func(*api.Event) bool) error {
-	var group string // in whose log from is a position; "" until the first connection
-	a := firstAttempt()
+	var group string // the metadata group whose log from refers to; "" until the first connection
+	a := newRetrier()
 	follow := func() error {
 		v, err := c.feedVolume(ctx, volume)
 		if err != nil {
@@ -62,20 +63,21 @@ func (c *Client) followFeed(ctx context.Context, volume string, from uint64, fn 
 			return ErrEventsLost
 		}
 		from, group = first, now
-		defer func() { a = firstAttempt() }()
+		defer func() { a = newRetrier() }()
 		return c.readFeed(resp, func(e *api.Event) bool {
 			from = e.Seq
 			return fn(e)
 		})
 	}
 	for {
-		if err := follow(); err == nil || !Unavailable(err) || !a.again(ctx) {
+		if err := follow(); err == nil || !Unavailable(err) || !a.retry(ctx) {
 			return err
 		}
 	}
 }
 
-// feedVolume returns the volume, with the name to filter the feed by. To the feed, "" means all volumes, and an unknown name is no error.
+// feedVolume resolves the name of a volume. The feed cannot: it takes "" for all volumes, and accepts unknown
+// names.
 func (c *Client) feedVolume(ctx context.Context, volume string) (api.Volume, error) {
 	v, err := Invoke(ctx, c, apiv1.ShowVolume, api.Named{Name: volume})
 	if errors.Is(err, fsapi.Access) { // a token for one directory, whose feed the server filters
@@ -95,15 +97,16 @@ func (c *Client) openFeed(ctx context.Context, volume string, from uint64) (*htt
 	switch {
 	case errors.Is(err, fsapi.NotExist):
 		return nil, 0, ErrEventsLost
-	case errors.Is(err, fsapi.Invalid) && strings.Contains(err.Error(), `unknown query parameter "paths"`): // all that those releases say
-		return nil, 0, fsapi.Errorf(fsapi.NotSupported, "the server at %s sends no paths with its events: upgrade it to release 0.17.0 or later", c.where)
+	case errors.Is(err, fsapi.Invalid) && strings.Contains(err.Error(), `unknown query parameter "paths"`): // older servers send no code
+		return nil, 0, fsapi.Errorf(fsapi.NotSupported,
+			"the server at %s sends no paths with its events: upgrade it to release 0.17.0 or later", c.name)
 	case err != nil:
 		return nil, 0, err
 	}
 	first, err := strconv.ParseUint(resp.Header.Get(api.FirstEventHeader), 10, 64)
 	if err != nil {
 		_ = resp.Body.Close()
-		return nil, 0, c.otherServer(resp.Header, resp.Status)
+		return nil, 0, c.wrongServerError(resp.Header, resp.Status)
 	}
 	return resp, first, nil
 }
@@ -114,7 +117,7 @@ func (c *Client) readFeed(resp *http.Response, fn func(*api.Event) bool) error {
 	for in := bufio.NewReader(resp.Body); ; {
 		line, err := in.ReadBytes('\n')
 		if err != nil {
-			return c.cutError()
+			return c.disconnectError()
 		}
 		data, ok := bytes.CutPrefix(line, []byte("data: "))
 		if !ok {

@@ -70,13 +70,13 @@ func (c *Client) ListPage(ctx context.Context, volume, dir string, p Page) (page
 	}
 	q := query(req)
 	q.Set("after", p.After) // also if it is empty
-	body, answer, err := c.Fetch(ctx, FilePath(apiv1.ListDir.Root(), dir), q, header)
+	body, respHeader, err := c.Fetch(ctx, FilePath(apiv1.ListDir.Root(), dir), q, header)
 	if err != nil {
 		return page, err
 	}
-	if answer.Get("Content-Type") == api.PackedListing {
+	if respHeader.Get("Content-Type") == api.PackedListing {
 		page, err = api.UnpackListing(body)
-	} else { // also if a server before 0.14.0 was asked for the other
+	} else { // a server before 0.14.0 always sends JSON
 		err = json.Unmarshal(body, &page)
 	}
 	if err != nil {
@@ -122,8 +122,9 @@ type Content struct {
 
 // Open downloads the current version of a file.
 func (c *Client) Open(ctx context.Context, volume, path string) (*Content, error) {
-	header := http.Header{"Accept-Encoding": {"identity"}}                                          // compression by a proxy would hide the length
-	resp, err := Send(ctx, c, apiv1.ReadFile, path, apiv1.VolumeQuery{Volume: volume}, header, nil) //nolint:bodyclose // the caller closes Content
+	header := http.Header{"Accept-Encoding": {"identity"}} // compression by a proxy would hide the length
+	//nolint:bodyclose // the caller closes Content
+	resp, err := Send(ctx, c, apiv1.ReadFile, path, apiv1.VolumeQuery{Volume: volume}, header, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +145,8 @@ func (c *Client) OpenRange(ctx context.Context, volume, path, etag string, off, 
 	}
 	if whole := off == 0 && resp.ContentLength == n; !whole && !hasRange(resp, off, off+n-1) {
 		_ = resp.Body.Close()
-		return nil, fsapi.Errorf(fsapi.NotSupported, "%s sent other bytes than were requested: if that is a proxy, let it pass the header Range", c.where)
+		return nil, fsapi.Errorf(fsapi.NotSupported,
+			"%s sent other bytes than were requested: if that is a proxy, let it pass the header Range", c.name)
 	}
 	return resp.Body, nil
 }
@@ -189,7 +191,7 @@ func (c *Client) Put(ctx context.Context, volume, path string, body io.Reader, u
 	}
 	defer resp.Body.Close()
 	if !isREST(resp.Header) { // such as a redirect, which cannot be followed with a body that was read
-		return m, c.otherServer(resp.Header, resp.Status)
+		return m, c.wrongServerError(resp.Header, resp.Status)
 	}
 	if err := json.NewDecoder(resp.Body).Decode(&m); err != nil {
 		return m, unknownOutcome(c.readError(err))
@@ -198,8 +200,9 @@ func (c *Client) Put(ctx context.Context, volume, path string, body io.Reader, u
 	return m, nil
 }
 
-// Remove removes a file or an empty directory or, if recursive is set, any tree. It goes to the trash if its policy has one.
-// A patient client repeats it, and may then remove what another client has put there meanwhile. Batch does not.
+// Remove removes a file or an empty directory or, if recursive is set, any tree. It goes to the trash if its
+// policy has one. A patient client retries after a failover, and may then remove a file that another client has
+// created there meanwhile. Batch does not have that race.
 func (c *Client) Remove(ctx context.Context, volume, path string, recursive bool) error {
 	resp, err := Send(ctx, c, apiv1.DeleteFile, path, apiv1.DeleteQuery{Volume: volume, Recursive: recursive}, nil, nil)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
-// Meta describes a path: fsapi.NotExist.
+// Meta returns the attributes of a path, or fsapi.NotExist. It does not follow a final symlink.
 func (c *Client) Meta(ctx context.Context, volume, path string) (api.Meta, error) {
 	return InvokeAt(ctx, c, apiv1.StatFile, path, apiv1.VolumeQuery{Volume: volume})
 }
@@ -18,7 +18,7 @@ func (c *Client) SetPolicy(ctx context.Context, volume, path, text string) error
 	return err
 }
 
-// Quota is the quota of a directory, and its use.
+// Quota returns the quota and the usage of a directory.
 func (c *Client) Quota(ctx context.Context, volume, path string) (api.Quota, error) {
 	return Invoke(ctx, c, apiv1.ShowQuota, api.PathReq{Volume: volume, Path: path})
 }

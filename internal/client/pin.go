@@ -8,18 +8,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// StorePin remembers which store has accepted a mount. Only that store can then refuse it: a server with another, as on
-// a machine that was installed again, counts as one that does not answer. The zero value knows no store. Safe for
-// concurrent use.
+// StorePin remembers the id of the store that accepted a mount, so that only that store can later reject it. An
+// error from a different store, as on a reinstalled machine, counts as an unreachable server. The zero value is
+// ready to use. Safe for concurrent use.
 type StorePin struct {
-	id atomic.Pointer[string] // nil: none has accepted yet; "": it did not name itself
+	id atomic.Pointer[string] // nil: not connected yet; "": the server sent no id
 }
 
-// Pin has Upgrade note the store in p, and all calls heed it. Clients of the same mount share p.
+// Pin makes Upgrade record the store in p, and checks error responses against it. The clients of a mount share
+// p.
 func (c *Client) Pin(p *StorePin) { c.pin = p }
 
-// accepted notes the store that has accepted a connection. p may be nil.
-func (p *StorePin) accepted(h http.Header) {
+// record remembers the store that has accepted a connection. p may be nil.
+func (p *StorePin) record(h http.Header) {
 	if id := h.Get(api.StoreHeader); p != nil && (id != "" || p.id.Load() == nil) {
 		p.id.Store(&id)
 	}
@@ -28,14 +29,14 @@ func (p *StorePin) accepted(h http.Header) {
 // isSet reports whether a store has accepted a connection. p may be nil.
 func (p *StorePin) isSet() bool { return p != nil && p.id.Load() != nil }
 
-// stranger returns fsapi.NoDevice for an answer of another store. Servers of earlier releases do not name theirs, and
-// are believed.
-func (c *Client) stranger(h http.Header) error {
+// checkStore returns fsapi.NoDevice if a response comes from a store other than the pinned one. Older servers
+// send no id, and pass.
+func (c *Client) checkStore(h http.Header) error {
 	if !c.pin.isSet() {
 		return nil
 	}
 	if want, got := *c.pin.id.Load(), h.Get(api.StoreHeader); want == "" || got == "" || got == want {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NoDevice, "%s serves another store than the one that is mounted: it may have been installed again", c.where)
+	return fsapi.Errorf(fsapi.NoDevice, "%s serves another store than the one that is mounted: it may have been installed again", c.name)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
-// A server that changes its role in a cluster closes its socket for a moment, at a time that nobody chose. It says
-// so beforehand with an empty file, and requests wait while that exists. The file is only a hint: without it a
-// request may fail, and one that a crash has left is ignored after restartTimeout.
+// A server closes its socket briefly when its role in a cluster changes, which can happen at any time. It first
+// creates a marker file, and clients wait while that exists. The marker is only a hint: without it a request may
+// fail, and one that a crash left behind is ignored after restartTimeout.
 
 const (
 	restartTimeout = 30 * time.Second
@@ -24,11 +24,11 @@ func restartFile(dataDir string) string {
 
 // BeginRestart makes clients of the server on a data directory hold their requests back until EndRestart.
 func BeginRestart(dataDir string) {
-	EndRestart(dataDir) // the age of the file counts
+	EndRestart(dataDir) // a new file has a new modification time
 	_ = os.WriteFile(restartFile(dataDir), nil, 0o600)
 }
 
-// EndRestart lets the requests go that BeginRestart has held back.
+// EndRestart releases the requests that wait because of BeginRestart.
 func EndRestart(dataDir string) { _ = os.Remove(restartFile(dataDir)) }
 
 // awaitRestart returns when no restart is under way, or ctx has ended.

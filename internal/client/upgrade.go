@@ -14,8 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Upgrade opens a connection of its own to the server, which goes on in another protocol (RFC 9110, 7.8). The
-// caller owns it.
+// Upgrade opens a new connection and switches it to another protocol (RFC 9110, 7.8). The caller closes it.
 func (c *Client) Upgrade(ctx context.Context, path, protocol string) (net.Conn, error) {
 	if c.err != nil {
 		return nil, c.err
@@ -26,7 +25,7 @@ func (c *Client) Upgrade(ctx context.Context, path, protocol string) (net.Conn, 
 	}
 	conn, err := c.connect(ctx, u)
 	if err != nil {
-		return nil, c.unreachable(err)
+		return nil, c.transportError(err)
 	}
 	return c.upgrade(ctx, conn, path, protocol)
 }
@@ -39,9 +38,9 @@ func ForVolume(ctx context.Context, volume string) context.Context {
 	return context.WithValue(ctx, volumeKey{}, volume)
 }
 
-// UpgradeOn is Upgrade of a server that is at the other end of a connection, which it owns. No token is shown.
+// UpgradeOn is like Upgrade, but takes ownership of an existing connection, and sends no credential.
 func UpgradeOn(ctx context.Context, conn net.Conn, path, protocol string) (net.Conn, error) {
-	return (&Client{base: "http://server", where: "the leader"}).upgrade(ctx, conn, path, protocol)
+	return (&Client{base: "http://server", name: "the leader"}).upgrade(ctx, conn, path, protocol)
 }
 
 func (c *Client) upgrade(ctx context.Context, conn net.Conn, path, protocol string) (net.Conn, error) {
@@ -61,28 +60,28 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, path, protocol stri
 	in := bufio.NewReader(conn)
 	var resp *http.Response
 	if err = req.Write(conn); err == nil {
-		resp, err = http.ReadResponse(in, req) //nolint:bodyclose // it ends with the connection, which the caller has or is closed
+		resp, err = http.ReadResponse(in, req) //nolint:bodyclose // it ends with the connection
 	}
 	if err != nil {
 		_ = conn.Close()
-		return nil, c.unreachable(err)
+		return nil, c.transportError(err)
 	}
 	if resp.StatusCode == http.StatusSwitchingProtocols {
-		c.pin.accepted(resp.Header)
-		return &upgraded{conn, in, resp.Header.Get("Via") != ""}, nil
+		c.pin.record(resp.Header)
+		return &upgradedConn{conn, in, resp.Header.Get("Via") != ""}, nil
 	}
 	defer func() { _ = conn.Close() }()
 	if isREST(resp.Header) && (resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed) {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "the server at %s is too old for this: update it", c.where)
+		return nil, fsapi.Errorf(fsapi.NotSupported, "the server at %s is too old for this: update it", c.name)
 	}
 	if resp.StatusCode < 400 {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "%s answered %s: is there a proxy between this machine and the server?", c.where, resp.Status)
+		return nil, fsapi.Errorf(fsapi.NotSupported, "%s answered %s: is there a proxy between this machine and the server?", c.name, resp.Status)
 	}
 	return nil, c.responseError(resp)
 }
 
-// patience is how soon a server counts as dead that does not answer while nothing is sent: after 11 s.
-var patience = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
+// tcpKeepAlive detects a dead server on an idle connection after 11 s.
+var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
 // connectBase is connect for c.base.
 func (c *Client) connectBase(ctx context.Context) (net.Conn, error) {
@@ -93,13 +92,13 @@ func (c *Client) connectBase(ctx context.Context) (net.Conn, error) {
 	return c.connect(ctx, u)
 }
 
-// connect opens a connection to where requests go.
+// connect opens a connection to the server, outside the pool of c.http.
 func (c *Client) connect(ctx context.Context, u *url.URL) (net.Conn, error) {
 	t, _ := c.http.Transport.(*http.Transport)
-	if t != nil && t != overTCP && t.DialContext != nil { // the socket in the data directory, several nodes, or Through
+	if t != nil && t != tcpTransport && t.DialContext != nil { // the socket in the data directory, several nodes, or Through
 		return t.DialContext(ctx, "", "")
 	}
-	port := cmp.Or(u.Port(), ports[u.Scheme])
+	port := cmp.Or(u.Port(), schemePorts[u.Scheme])
 	conn, err := DialTCP(ctx, net.JoinHostPort(u.Hostname(), port))
 	if err != nil || u.Scheme != "https" {
 		return conn, err
@@ -117,18 +116,18 @@ func (c *Client) connect(ctx context.Context, u *url.URL) (net.Conn, error) {
 	return s, nil
 }
 
-// upgraded is a connection of which a reader has read ahead.
-type upgraded struct {
+// upgradedConn reads through the buffer of the HTTP response, which may already hold bytes of the new protocol.
+type upgradedConn struct {
 	net.Conn
 	in  *bufio.Reader
 	via bool
 }
 
-// Detour reports whether a connection that Upgrade opened goes by another machine than the one it is for.
+// Detour reports whether a connection from Upgrade is proxied through another node.
 func Detour(c net.Conn) bool {
-	u, ok := c.(*upgraded)
+	u, ok := c.(*upgradedConn)
 	return ok && u.via
 }
 
 // Read implements net.Conn.
-func (u *upgraded) Read(p []byte) (int, error) { return u.in.Read(p) }
+func (u *upgradedConn) Read(p []byte) (int, error) { return u.in.Read(p) }

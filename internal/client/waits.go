@@ -18,11 +18,12 @@ type waitReporter struct {
 	busy   atomic.Bool // a request polls, or report has been called
 }
 
-// ReportWaits has report called, at most once and in another goroutine, if a change takes long while the server waits for
-// storage. It needs a patient client that may see the status. Call it before c is used.
+// ReportWaits arranges for report to be called if a change takes long because the server waits for storage. It
+// is called at most once, in another goroutine. c must be patient, allowed to read the status, and not yet in
+// use.
 func ReportWaits(c *Client, report func(*api.Waiting)) { c.waits = &waitReporter{report: report} }
 
-// watchWait serves ReportWaits for one request, until stop is called.
+// watchWait polls the status for ReportWaits during one request, until stop is called.
 func watchWait(ctx context.Context, c *Client) (stop func()) {
 	w := c.waits
 	if w == nil {
@@ -39,7 +40,7 @@ func watchWait(ctx context.Context, c *Client) (stop func()) {
 				w.report(st.Waiting)
 				return
 			}
-			if err != nil && ctx.Err() == nil { // as for a member, whose refusals would fill the audit log
+			if err != nil && ctx.Err() == nil { // stop polling: denied requests would fill the audit log
 				return
 			}
 			_ = clock.Sleep(ctx, clock.Real, 2*waitPoll) // the loop checks ctx

@@ -36,7 +36,8 @@ func (d *Door) serveArchive(w http.ResponseWriter, r *http.Request, q apiv1.ZipQ
 	}
 	name := cmp.Or(baseName(strings.TrimRight(t.path, "/")), t.volume)
 	w.Header().Set("Content-Type", "application/zip")
-	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": strings.ToValidUTF8(name, "_") + ".zip"}))
+	w.Header().Set("Content-Disposition",
+		mime.FormatMediaType("attachment", map[string]string{"filename": strings.ToValidUTF8(name, "_") + ".zip"}))
 	if r.Method == http.MethodHead {
 		return nil
 	}

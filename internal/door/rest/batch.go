@@ -50,7 +50,8 @@ func (d *Door) serveBatch(ctx context.Context, req api.Batch) (api.BatchResult, 
 	}
 	var paths []string
 	for i := range ops {
-		if paths = append(paths, ops[i].Path); ops[i].To != "" {
+		paths = append(paths, ops[i].Path)
+		if ops[i].To != "" {
 			paths = append(paths, ops[i].To)
 		}
 	}

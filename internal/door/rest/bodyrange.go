@@ -27,7 +27,9 @@ func parseContentRange(r *http.Request) (*bodyRange, error) {
 	if text == "" {
 		return nil, nil
 	}
-	bad := fsapi.Errorf(fsapi.Invalid, "Content-Range: %s is not understood: want bytes FIRST-LAST/SIZE as in bytes 4-9/10, with a body of that length. PATCH with ?offset=BYTES writes anywhere", text)
+	bad := fsapi.Errorf(fsapi.Invalid,
+		"Content-Range: %s is not understood: want bytes FIRST-LAST/SIZE as in bytes 4-9/10, with a body of that length. "+
+			"PATCH with ?offset=BYTES writes anywhere", text)
 	m := contentRange.FindStringSubmatch(text)
 	if m == nil {
 		return nil, bad
@@ -66,9 +68,13 @@ func coversWholeFile(r *http.Request) bool {
 func (r *bodyRange) checkFileSize(path string, size int64) error {
 	switch {
 	case r.first > size:
-		return fsapi.Errorf(fsapi.Range, "%s has %d bytes, and a part that begins at %d would leave a gap: continue from %d. PATCH with ?offset=%d writes there anyway", path, size, r.first, size, r.first)
+		return fsapi.Errorf(fsapi.Range,
+			"%s has %d bytes, and a part that begins at %d would leave a gap: continue from %d. PATCH with ?offset=%d writes there anyway",
+			path, size, r.first, size, r.first)
 	case r.fileSize >= 0 && size > r.fileSize:
-		return fsapi.Errorf(fsapi.Conflict, "%s has %d bytes, more than the %d of the whole that Content-Range names: it is another file. Send the whole without Content-Range to replace it", path, size, r.fileSize)
+		return fsapi.Errorf(fsapi.Conflict,
+			"%s has %d bytes, more than the %d of the whole that Content-Range names: it is another file. "+
+				"Send the whole without Content-Range to replace it", path, size, r.fileSize)
 	}
 	return nil
 }
@@ -126,11 +132,13 @@ func (u *upload) cloneOld(f vfs.File) error {
 func refuseEncoded(r *http.Request) error {
 	for _, e := range strings.Split(strings.Join(r.Header.Values("Content-Encoding"), ","), ",") {
 		if e = strings.TrimSpace(e); e != "" && !strings.EqualFold(e, "identity") {
-			return &statusError{http.StatusUnsupportedMediaType, fsapi.Errorf(fsapi.NotSupported, "Content-Encoding: %s is not undone here: send the bytes as they are to be stored, and without that header", e)}
+			return &statusError{http.StatusUnsupportedMediaType, fsapi.Errorf(fsapi.NotSupported,
+				"Content-Encoding: %s is not undone here: send the bytes as they are to be stored, and without that header", e)}
 		}
 	}
 	if kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";"); strings.EqualFold(strings.TrimSpace(kind), "multipart/form-data") {
-		return &statusError{http.StatusUnsupportedMediaType, fsapi.Errorf(fsapi.NotSupported, "the body is a form with the file in it: send the file alone, as curl -T FILE does and curl -F does not")}
+		return &statusError{http.StatusUnsupportedMediaType, fsapi.Errorf(fsapi.NotSupported,
+			"the body is a form with the file in it: send the file alone, as curl -T FILE does and curl -F does not")}
 	}
 	return nil
 }

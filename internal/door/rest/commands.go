@@ -12,20 +12,21 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// BeginCommand records that the command with an api.CommandHeader begins. The door calls finish once, with the
-// answer; status is 0 if that does not tell the outcome, and body is empty if a success is too long to keep.
+// BeginCommand records the start of a request with an api.CommandHeader, so that the next leader can tell the
+// client its outcome after a failover. The door calls finish once, with the response. status is 0 if the outcome
+// is unknown, and body is empty if a successful response is too long to record.
 type BeginCommand func(ctx context.Context, id string) (finish func(status int, body []byte), err error)
 
-// maxAnswer bounds the answer of a command that is recorded, in bytes.
-const maxAnswer = 4 << 10
+// maxRecordedResponse bounds the recorded response of a command, in bytes.
+const maxRecordedResponse = 4 << 10
 
-// minCommandID is the least length of an id. Whoever guesses one can read its answer, such as a new token.
+// minCommandID is the minimum length of an id. A guessed id would reveal the response, such as a new token.
 const minCommandID = 26
 
 // commandGrace is how long a command may go on when the leader steps down, so that its outcome is known.
 const commandGrace = time.Second
 
-// serveCommand calls serve, and records the request if it asks for that.
+// serveCommand calls serve. If the request has an api.CommandHeader, it records its start and its response.
 func (d *Door) serveCommand(w http.ResponseWriter, r *http.Request, e *Endpoint, serve http.HandlerFunc) {
 	id := r.Header.Get(api.CommandHeader)
 	if id == "" || d.o.BeginCommand == nil || r.Method != http.MethodPost || e.Role == RoleNone {
@@ -33,7 +34,8 @@ func (d *Door) serveCommand(w http.ResponseWriter, r *http.Request, e *Endpoint,
 		return
 	}
 	if len(id) < minCommandID {
-		WriteError(w, fsapi.Errorf(fsapi.Invalid, "%s is too short to be secret: send at least %d random characters", api.CommandHeader, minCommandID))
+		WriteError(w, fsapi.Errorf(fsapi.Invalid, "%s is too short to be secret: send at least %d random characters",
+			api.CommandHeader, minCommandID))
 		return
 	}
 	finish, err := d.o.BeginCommand(r.Context(), id)
@@ -44,8 +46,9 @@ func (d *Door) serveCommand(w http.ResponseWriter, r *http.Request, e *Endpoint,
 		WriteError(w, err)
 		return
 	}
-	answer, known := &answerRecorder{ResponseWriter: w, status: http.StatusOK, stream: e.Stream}, 0
-	defer func() { finish(known, answer.body) }() // also if the connection is cut, by a panic
+	resp := &responseRecorder{ResponseWriter: w, status: http.StatusOK, stream: e.Stream}
+	knownStatus := 0
+	defer func() { finish(knownStatus, resp.body) }() // also if the connection is cut, by a panic
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(r.Context()))
 	defer cancel(nil)
 	defer context.AfterFunc(r.Context(), func() {
@@ -54,18 +57,21 @@ func (d *Door) serveCommand(w http.ResponseWriter, r *http.Request, e *Endpoint,
 		}
 		cancel(context.Cause(r.Context()))
 	})()
-	serve(answer, r.WithContext(ctx))
-	completed := answer.status == http.StatusOK && !e.Stream || answer.status < 500 && ctx.Err() == nil
+	serve(resp, r.WithContext(ctx))
+	// A stream sends 200 before it has finished, and a server error or a cancellation leaves the outcome open.
+	succeeded := resp.status == http.StatusOK && !e.Stream
+	completed := succeeded || resp.status < 500 && ctx.Err() == nil
 	switch {
-	case completed && len(answer.body) > 0 && len(answer.body) <= maxAnswer:
-		known = answer.status
-	case answer.status == http.StatusOK && !e.Stream && len(answer.body) > maxAnswer:
-		known, answer.body = answer.status, nil
+	case completed && len(resp.body) > 0 && len(resp.body) <= maxRecordedResponse:
+		knownStatus = resp.status
+	case succeeded && len(resp.body) > maxRecordedResponse:
+		knownStatus, resp.body = resp.status, nil
 	}
 }
 
-// answerRecorder keeps an answer, or the last line of a stream, up to one byte beyond maxAnswer.
-type answerRecorder struct {
+// responseRecorder keeps a copy of a response, or of the last line of a stream. It keeps one byte more than
+// maxRecordedResponse, so that an overflow can be detected.
+type responseRecorder struct {
 	http.ResponseWriter
 	status int
 	stream bool
@@ -73,27 +79,27 @@ type answerRecorder struct {
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (a *answerRecorder) WriteHeader(status int) {
+func (a *responseRecorder) WriteHeader(status int) {
 	a.status = status
 	a.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
-func (a *answerRecorder) Write(p []byte) (int, error) {
+func (a *responseRecorder) Write(p []byte) (int, error) {
 	if a.stream && bytes.HasSuffix(a.body, []byte("\n")) {
 		a.body = a.body[:0]
 	}
-	a.body = append(a.body, p[:min(len(p), maxAnswer+1-len(a.body))]...)
+	a.body = append(a.body, p[:min(len(p), maxRecordedResponse+1-len(a.body))]...)
 	return a.ResponseWriter.Write(p)
 }
 
 // Unwrap is for http.ResponseController.
-func (a *answerRecorder) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (a *responseRecorder) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
 // ErrLeaderChanged is the answer to a request that was under way when the leader stepped down.
 var ErrLeaderChanged = fsapi.Errorf(fsapi.Closed, "the leader changed before it answered")
 
-// cutByStepDown reports whether an error, whatever it says, is due to the end of this server's term as leader.
+// cutByStepDown reports whether an error is likely due to this server stepping down as leader.
 func (d *Door) cutByStepDown(ctx context.Context, err error) bool {
 	kind := fsapi.KindOf(err)
 	return d.o.SteppingDown != nil && d.o.SteppingDown() &&

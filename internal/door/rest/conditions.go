@@ -60,7 +60,8 @@ func parseETagList(h http.Header, name string) (*etagList, error) {
 			end = strings.IndexByte(rest[1:], '"')
 		}
 		if end < 0 {
-			return nil, fsapi.Errorf(fsapi.Invalid, `%s: %s is neither * nor a list of entity tags in quotes, as in "1f-3", "1f-4"`, name, strings.Join(values, ", "))
+			return nil, fsapi.Errorf(fsapi.Invalid, `%s: %s is neither * nor a list of entity tags in quotes, as in "1f-3", "1f-4"`,
+				name, strings.Join(values, ", "))
 		}
 		t.list = append(t.list, weak+rest[:end+2])
 		rest = strings.TrimLeft(rest[end+2:], " \t")
@@ -95,7 +96,8 @@ func (p *preconditions) check(path string, current *fsapi.Attr) error {
 	case p.match != nil && !p.match.matches(httpdoor.ETag(current), false):
 		return fsapi.Errorf(fsapi.Precondition, "%s is not in the state that If-Match names: it has the tag %s now", path, httpdoor.ETag(current))
 	case !p.unmodified.IsZero() && current != nil && current.Mtime.Truncate(time.Second).After(p.unmodified):
-		return fsapi.Errorf(fsapi.Precondition, "%s was modified at %s, after If-Unmodified-Since", path, current.Mtime.UTC().Format(http.TimeFormat))
+		return fsapi.Errorf(fsapi.Precondition, "%s was modified at %s, after If-Unmodified-Since",
+			path, current.Mtime.UTC().Format(http.TimeFormat))
 	case p.noneMatch != nil && current != nil && p.noneMatch.matches(httpdoor.ETag(current), true):
 		return fsapi.Errorf(fsapi.Precondition, "%s exists already, in a state that If-None-Match excludes", path)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// confirmation is what one request has lowered. It belongs to the request's goroutine.
+// confirmation collects the losses of protection that one request causes. It belongs to the request's goroutine.
 type confirmation struct {
 	ask     bool
 	warning string
@@ -40,7 +40,8 @@ func Confirm(ctx context.Context, losses ...string) error {
 	return nil
 }
 
-// Asks reports whether Confirm would refuse losses. A handler that passes its request on must pass that on, too.
+// Asks reports whether the client wants to confirm losses first. A handler that forwards its request must
+// forward that, too.
 func Asks(ctx context.Context) bool {
 	c, ok := ctx.Value(confirmationKey{}).(*confirmation)
 	return ok && c.ask

@@ -114,12 +114,12 @@ func JSON[Req, Resp any](route apiv1.JSON[Req, Resp], role Role, fn func(ctx con
 			return err
 		}
 		auditResource(r.Context(), req)
-		ctx, lowered := withConfirmation(r)
+		ctx, warnings := withConfirmation(r)
 		resp, err := fn(ctx, req)
 		if err = awaitPublish(r.Context(), err); err != nil {
 			return withVolume(req, err)
 		}
-		lowered.addTo(&resp)
+		warnings.addTo(&resp)
 		return writeJSON(w, http.StatusOK, resp)
 	}
 	return e
@@ -220,21 +220,7 @@ func decodeRequest(r *http.Request, req any) error {
 		return &statusError{http.StatusServiceUnavailable, err}
 	}
 	if err == nil {
-		err = httpdoor.ParseJSON(r.Context(), body, func() error {
-			plain, err := expandQuantities(body, reflect.TypeOf(req).Elem())
-			if err == nil {
-				err = refuseSlips(r, body, reflect.TypeOf(req).Elem())
-			}
-			if err != nil {
-				return err
-			}
-			d := json.NewDecoder(bytes.NewReader(plain))
-			d.DisallowUnknownFields()
-			if err = d.Decode(req); err == nil || errors.Is(err, io.EOF) || !bytes.Equal(plain, body) { // line numbers in a rewritten body would mislead
-				return err
-			}
-			return textfile.JSONError(body, 0, err)
-		})
+		err = httpdoor.ParseJSON(r.Context(), body, func() error { return decodeBody(r, body, req) })
 	}
 	if fsapi.FieldOf(err) != "" { // a form shows it at the field
 		return err
@@ -243,6 +229,25 @@ func decodeRequest(r *http.Request, req any) error {
 		return fsapi.Errorf(fsapi.Invalid, "request body is not what %s %s takes: %v", r.Method, r.URL.Path, err)
 	}
 	return mergeQuery(r, reflect.ValueOf(req).Elem())
+}
+
+// decodeBody decodes a JSON body, in which sizes and durations may have units. It returns io.EOF if body is empty.
+func decodeBody(r *http.Request, body []byte, req any) error {
+	t := reflect.TypeOf(req).Elem()
+	plain, err := expandQuantities(body, t)
+	if err != nil {
+		return err
+	}
+	if err := refuseLikelyTypos(r, body, t); err != nil {
+		return err
+	}
+	d := json.NewDecoder(bytes.NewReader(plain))
+	d.DisallowUnknownFields()
+	err = d.Decode(req)
+	if err == nil || errors.Is(err, io.EOF) || !bytes.Equal(plain, body) { // line numbers in a rewritten body would mislead
+		return err
+	}
+	return textfile.JSONError(body, 0, err)
 }
 
 // mergeQuery takes the volume from the query if the body req names none. It rejects any query parameter that
@@ -266,7 +271,8 @@ func mergeQuery(r *http.Request, req reflect.Value) error {
 			f.Set(fromQuery.Field(i))
 		}
 		if !reflect.DeepEqual(f.Interface(), fromQuery.Field(i).Interface()) {
-			return fsapi.Errorf(fsapi.Invalid, "the query and the body do not say the same of %q: %s %s takes it in the body", name, r.Method, r.URL.Path)
+			return fsapi.Errorf(fsapi.Invalid, "the query and the body do not say the same of %q: %s %s takes it in the body",
+				name, r.Method, r.URL.Path)
 		}
 	}
 	return nil
@@ -290,7 +296,9 @@ func readQuery(r *http.Request, req any) error {
 func parseQuery(r *http.Request) (url.Values, error) {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, fsapi.Errorf(fsapi.Invalid, "the query %q is not understood: %v. Write & between parameters, and in their values %%25 for %% and %%3B for a semicolon", r.URL.RawQuery, err)
+		return nil, fsapi.Errorf(fsapi.Invalid,
+			"the query %q is not understood: %v. Write & between parameters, and in their values %%25 for %% and %%3B for a semicolon",
+			r.URL.RawQuery, err)
 	}
 	return q, nil
 }
@@ -304,7 +312,8 @@ func decodeQuery(q url.Values, v reflect.Value) error {
 	for name, values := range q {
 		f, ok := fields[name]
 		if !ok {
-			return fsapi.Errorf(fsapi.Invalid, "unknown query parameter %q: there are %s", name, strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
+			return fsapi.Errorf(fsapi.Invalid, "unknown query parameter %q: there are %s",
+				name, strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
 		}
 		text := values[len(values)-1]
 		if text == "" && f.Type.Kind() != reflect.Bool {
@@ -332,7 +341,7 @@ func setField(f reflect.Value, s string) error {
 		return err
 	}
 	switch f.Kind() {
-	case reflect.Pointer: // given, whatever its value
+	case reflect.Pointer: // distinguishes a zero value from an absent one
 		v := reflect.New(f.Type().Elem())
 		if err := setField(v.Elem(), s); err != nil {
 			return err

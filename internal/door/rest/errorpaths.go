@@ -55,7 +55,8 @@ func withPaths(ctx context.Context, fs vfs.FS, err error) error {
 }
 
 // volumeCommand matches the name of a command that works in one volume, where an error message advises it.
-var volumeCommand = regexp.MustCompile(`(?:['(]|: )strake (?:(?:trash|snapshot|quota|retention) (?:list|restore|set|release)|replica forget|versions|ls)\b`)
+var volumeCommand = regexp.MustCompile(`(?:['(]|: )strake ` +
+	`(?:(?:trash|snapshot|quota|retention) (?:list|restore|set|release)|replica forget|versions|ls)\b`)
 
 // withVolumeFlag adds the request's volume to the commands that err advises. The lower layers do not know its name.
 func withVolumeFlag(volume string, err error) error {

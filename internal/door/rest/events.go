@@ -121,7 +121,7 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q apiv1.Event
 }
 
 func (d *Door) sendEvents(ctx context.Context, s *sseWriter, q *apiv1.EventsQuery, it feedItem) error {
-	if len(it.changes) == 0 { // a further group has sent all up to here
+	if len(it.changes) == 0 { // a progress report: the group has sent everything up to seq
 		it.seq++
 	}
 	s.at.seq[it.group] = it.seq
@@ -142,12 +142,13 @@ func (d *Door) sendEvents(ctx context.Context, s *sseWriter, q *apiv1.EventsQuer
 }
 
 // eventGroups returns the metadata groups that have the events of a volume, or for "" of all the caller's volumes.
-// changed is closed when they may be others.
+// changed is closed when the set may have changed.
 func (d *Door) eventGroups(ctx context.Context, only string) (groups []uint32, changed <-chan struct{}, err error) {
 	if d.o.Groups == nil {
 		return []uint32{0}, nil, nil
 	}
-	if changed = d.o.Groups.Changed(); only == "" && !VolumeLimited(ctx) {
+	changed = d.o.Groups.Changed()
+	if only == "" && !VolumeLimited(ctx) {
 		groups, err = d.o.Groups.Numbers(ctx)
 	} else {
 		groups = d.o.Groups.Holding(func(_ fsapi.VolumeID, name string) bool {
@@ -206,14 +207,19 @@ func (d *Door) firstPosition(ctx context.Context, groups []uint32, id string) (*
 	at := &feedPosition{groups, map[uint32]uint64{}}
 	for _, group := range groups {
 		from, named := given[group]
-		if at.seq[group] = from; named && group == 0 {
+		if named && group == 0 {
+			at.seq[group] = from
 			continue
 		}
 		last, err := d.feedOf(group).Last(ctx)
-		if from = max(from, 1); !named && len(given) < 2 { // else a group without a position is newer than the id
+		// If the id lists several groups but not this one, the group was created later, and is read from its start.
+		from = max(from, 1)
+		if !named && len(given) < 2 {
 			from = last + 1
 		}
-		if at.seq[group] = from; err == nil && from != last+1 { // its refusal would come after the headers
+		at.seq[group] = from
+		// Check now that the position is retained. Once the headers are sent, the error cannot be reported.
+		if err == nil && from != last+1 {
 			err = d.feedOf(group).Follow(ctx, from, func(uint64, []fsapi.Change) error { return errRetained })
 		}
 		if err != nil && !errors.Is(err, errRetained) {
@@ -223,12 +229,14 @@ func (d *Door) firstPosition(ctx context.Context, groups []uint32, id string) (*
 	return at, nil
 }
 
+// errRetained ends a probe of a feed at its first transaction.
 var errRetained = errors.New("the feed has the position")
 
 func (d *Door) eventOf(seq uint64, c *fsapi.Change) api.Event {
 	return api.Event{
 		Seq: seq, Kind: changeNames[c.Kind], Ino: c.Ino.Serial(), Dir: c.Dir.Serial(), Name: c.Name, RawName: api.RawIfNotUTF8(c.Name),
-		FromDir: c.FromDir.Serial(), From: c.From, RawFrom: api.RawIfNotUTF8(c.From), Door: vfs.DoorDisplayName(c.Door), Type: api.TypeName(c.Type), Volume: d.o.Feed.VolumeName(c.Volume),
+		FromDir: c.FromDir.Serial(), From: c.From, RawFrom: api.RawIfNotUTF8(c.From),
+		Door: vfs.DoorDisplayName(c.Door), Type: api.TypeName(c.Type), Volume: d.o.Feed.VolumeName(c.Volume),
 	}
 }
 

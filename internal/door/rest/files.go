@@ -24,7 +24,8 @@ func httpEndpoint[Query, Resp any](route apiv1.HTTP[Query, Resp], role Role, x h
 	fn func(w http.ResponseWriter, r *http.Request, q Query) error,
 ) Endpoint {
 	e := newEndpoint[Query, Resp](route.Route, role)
-	e.http, e.http.custom = x, true
+	e.http = x
+	e.http.custom = true
 	e.serve = func(w http.ResponseWriter, r *http.Request) error {
 		var q Query
 		if err := readQuery(r, &q); err != nil {
@@ -55,13 +56,18 @@ var (
 	writeHeaders       = append([]string{"Content-Range", "Content-MD5", "Content-Digest"}, conditionalHeaders...)
 )
 
+// readSpec describes the endpoints that send the content of a file.
+var readSpec = httpSpec{
+	headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified},
+}
+
 // endpoints returns the file, event and health endpoints.
 func (d *Door) endpoints() []Endpoint {
 	return []Endpoint{
-		httpEndpoint(apiv1.ReadFile, RoleRead,
-			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.serveGet).VolumeScoped().AllowConfined(),
-		httpEndpoint(apiv1.PutFile, RoleWrite,
-			httpSpec{headers: append([]string{api.MtimeHeader}, writeHeaders...), body: "*/*", statuses: []int{http.StatusOK, http.StatusCreated}}, d.servePut).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.ReadFile, RoleRead, readSpec, d.serveGet).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.PutFile, RoleWrite, httpSpec{
+			headers: append([]string{api.MtimeHeader}, writeHeaders...), body: "*/*", statuses: []int{http.StatusOK, http.StatusCreated},
+		}, d.servePut).VolumeScoped().AllowConfined(),
 		httpEndpoint(apiv1.PatchFile, RoleWrite,
 			httpSpec{headers: writeHeaders, body: "*/*"}, d.servePatch).VolumeScoped().AllowConfined(),
 		httpEndpoint(apiv1.DeleteFile, RoleWrite,
@@ -76,14 +82,15 @@ func (d *Door) endpoints() []Endpoint {
 		httpEndpoint(apiv1.ListDir, RoleRead, httpSpec{headers: []string{"Prefer"}}, d.serveList).VolumeScoped().AllowConfined(),
 		httpEndpoint(apiv1.ZipDir, RoleRead, httpSpec{response: "application/zip"}, d.serveArchive).VolumeScoped().AllowConfined(),
 		JSON(apiv1.Batch, RoleWrite, d.serveBatch).VolumeScoped().AllowConfined(),
-		httpEndpoint(apiv1.Events, RoleRead,
-			httpSpec{headers: []string{"Last-Event-ID"}, response: "text/event-stream"}, d.serveEvents).NeverForward().ChecksOwnVolumes().AllowConfined(),
+		httpEndpoint(apiv1.Events, RoleRead, httpSpec{headers: []string{"Last-Event-ID"}, response: "text/event-stream"}, d.serveEvents).
+			NeverForward().ChecksOwnVolumes().AllowConfined(),
 		httpEndpoint(apiv1.OpenAPI, RoleNone, httpSpec{response: jsonType}, d.serveOpenAPI),
 		httpEndpoint(apiv1.Healthz, RoleNone, httpSpec{response: textType}, d.serveHealth),
 		httpEndpoint(apiv1.Readyz, RoleNone, httpSpec{response: textType}, d.serveReady),
 		httpEndpoint(apiv1.Metrics, RoleNone, httpSpec{response: textType}, func(w http.ResponseWriter, r *http.Request, _ api.Empty) error {
 			if !httpdoor.KnownHost(r) {
-				return fsapi.Errorf(fsapi.Access, "%q is not a name of this server: use its address, or add the name to http.hosts in its configuration", r.Host)
+				return fsapi.Errorf(fsapi.Access,
+					"%q is not a name of this server: use its address, or add the name to http.hosts in its configuration", r.Host)
 			}
 			d.o.Metrics.ServeHTTP(w, r)
 			return nil

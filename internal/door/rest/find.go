@@ -57,7 +57,10 @@ func (d *Door) serveFind(w http.ResponseWriter, r *http.Request, q api.Find) err
 	if err != nil {
 		return err
 	}
-	s := search{target: t, levels: []dirCursor{{dir: top}}, showInternal: q.Internal, cred: &fsapi.Cred{Door: fsapi.ParseDoor(door), NoAtime: true}}
+	s := search{
+		target: t, levels: []dirCursor{{dir: top}}, showInternal: q.Internal,
+		cred: &fsapi.Cred{Door: fsapi.ParseDoor(door), NoAtime: true},
+	}
 	if s.pattern, err = parsePattern(q.Name); err != nil {
 		return fsapi.InField("name", err)
 	}
@@ -154,14 +157,16 @@ func (s *search) nextPage(ctx context.Context, limit int) (api.Found, error) {
 		if e == nil || err != nil {
 			return found, err
 		}
-		if found.Searched++; !s.isHidden(e.Name) && s.pattern.matches(e.Name) {
+		found.Searched++
+		if !s.isHidden(e.Name) && s.pattern.matches(e.Name) {
 			m, err := s.entryMeta(ctx, e)
 			if err != nil && !isSkippable(err) {
 				return found, err
 			}
 			m.Path = path.Join("/", s.path, s.position())
 			m.RawPath = api.RawIfNotUTF8(m.Path)
-			found.Entries, size = append(found.Entries, m), size+len(m.Path)
+			found.Entries = append(found.Entries, m)
+			size += len(m.Path)
 		}
 		if len(found.Entries) == limit || size > maxFindPageBytes || time.Now().After(end) {
 			found.Next = base64.RawURLEncoding.EncodeToString([]byte(s.position()))
@@ -169,7 +174,8 @@ func (s *search) nextPage(ctx context.Context, limit int) (api.Found, error) {
 		}
 		if e.Attr.Type == fsapi.TypeDirectory && !s.isHidden(e.Name) {
 			if at := &s.levels[len(s.levels)-1]; len(s.levels) > findBufferedLevels {
-				at.ended, at.batch = at.ended && len(at.batch) == 0, nil
+				at.ended = at.ended && len(at.batch) == 0 // dropped entries must be read again
+				at.batch = nil
 			}
 			s.levels = append(s.levels, dirCursor{dir: e.Attr.Ino})
 		}

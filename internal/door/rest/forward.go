@@ -21,6 +21,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// A request for a volume of another metadata group is authorized and decoded here, and then proxied to that
+// group's leader. Decoding returns a forwardError, so the local handler never runs. The volume has a different
+// name in that group, which is substituted in the request and replaced again in the response.
+
 // Upstream is the server of the metadata group that owns a volume. Requests over Transport have administrator rights
 // there, so they are authorized before they are forwarded.
 type Upstream struct {
@@ -34,8 +38,8 @@ func (e Endpoint) NeverForward() Endpoint {
 	return e
 }
 
-// AroundForward has around make the call that forwards a request for a volume to another metadata group. forward fails
-// if the group does. The client has its response when forward returns, so a later error is only logged.
+// AroundForward wraps the forwarding of a request to another metadata group: around must call forward, which
+// fails if that group does. The client has its response when forward returns, so a later error is only logged.
 func (e Endpoint) AroundForward(around func(ctx context.Context, volume string, forward func() error) error) Endpoint {
 	e.aroundForward = around
 	return e
@@ -59,8 +63,11 @@ func (d *Door) allowForwarding(r *http.Request, e *Endpoint) *http.Request {
 	if r.Header.Get(api.VolumeHeader) != "" {
 		r = r.WithContext(context.WithValue(r.Context(), detourKey{}, d.inOtherGroup))
 	}
-	// The upstream cannot check a grant that is confined to a user or directory, so this server accesses the volume remotely.
-	if g := callerOf(r.Context()).grant; d.o.UpstreamOf == nil || e.neverForward || g.Confined() && (g.User == nil || !e.forwardsUsers) {
+	// The upstream cannot check a grant that is confined to a user or directory. Unless the endpoint delegates the
+	// user's rights, this server therefore handles such a request, and accesses the volume remotely.
+	g := callerOf(r.Context()).grant
+	delegates := g.User != nil && e.forwardsUsers
+	if d.o.UpstreamOf == nil || e.neverForward || g.Confined() && !delegates {
 		return r
 	}
 	return r.WithContext(context.WithValue(r.Context(), upstreamKey{}, d.o.UpstreamOf))
@@ -97,8 +104,8 @@ func checkForward(ctx context.Context, req any) error {
 	return &forwardError{to, name, req}
 }
 
-// proxyRequest forwards an authorized request, with the caller's role in place of its credentials. It responds,
-// and returns an error if the response is one.
+// proxyRequest forwards an authorized request, with the caller's role in place of its credentials. It always
+// sends a response, and returns an error if that response reports a failure.
 func (d *Door) proxyRequest(w http.ResponseWriter, r *http.Request, e *Endpoint, fwd *forwardError) error {
 	out, err := fwd.upstreamRequest(r, e)
 	if err != nil {
@@ -176,18 +183,19 @@ func (fe *forwardError) localize(resp *http.Response, e *Endpoint) {
 	} else if e.Raw || e.http.custom {
 		return
 	}
-	resp.Body, resp.ContentLength = &localizedBody{Closer: resp.Body, in: bufio.NewReader(resp.Body), reply: reply, of: fe}, -1
+	resp.Body = &localizedBody{Closer: resp.Body, in: bufio.NewReader(resp.Body), reply: reply, forward: fe}
+	resp.ContentLength = -1
 	resp.Header.Del("Content-Length")
 }
 
 // localizedBody applies forwardError.rename to a body that has one JSON value of the type reply on each line.
 type localizedBody struct {
 	io.Closer
-	in    *bufio.Reader
-	reply reflect.Type
-	of    *forwardError
-	line  []byte // output not returned yet
-	err   error  // of in
+	in      *bufio.Reader
+	reply   reflect.Type
+	forward *forwardError
+	line    []byte // output not returned yet
+	err     error  // of in
 }
 
 // Read implements io.Reader.
@@ -197,7 +205,7 @@ func (b *localizedBody) Read(p []byte) (int, error) {
 			return 0, b.err
 		}
 		b.line, b.err = b.in.ReadBytes('\n')
-		if v := reflect.New(b.reply); json.Unmarshal(b.line, v.Interface()) == nil && b.of.rename(v) {
+		if v := reflect.New(b.reply); json.Unmarshal(b.line, v.Interface()) == nil && b.forward.rename(v) {
 			text, err := json.Marshal(v.Interface())
 			b.line, b.err = append(text, '\n'), cmp.Or(err, b.err)
 		}
@@ -271,7 +279,8 @@ type detourKey struct{}
 // It counts only on the socket.
 const rightsHeader = "Strake-Rights"
 
-// ForwardsUsers forwards the requests of members, too. The handler must heed DelegatedVolume.
+// ForwardsUsers also forwards the requests of users who are not administrators. The handler must evaluate access
+// policies with DelegatedVolume.
 func (e Endpoint) ForwardsUsers() Endpoint {
 	e.forwardsUsers = true
 	return e

@@ -53,7 +53,8 @@ func (e Endpoint) AllowConfined() Endpoint {
 // checkGrant returns fsapi.Access if a grant may not use the endpoint at all.
 func (e *Endpoint) checkGrant(g *Grant) error {
 	switch {
-	case g.User != nil && (g.Administers() || e.allowUsers || e.allowConfined && e.Role < RoleAdmin): // the handler or the view checks the access policies
+	case g.User != nil && (g.Administers() || e.allowUsers || e.allowConfined && e.Role < RoleAdmin):
+		// The handler or the view checks the access policies.
 	case g.User != nil:
 		return fsapi.Errorf(fsapi.Access, "you may not do this: it is for administrators")
 	case g.Role == RoleNone:
@@ -64,10 +65,13 @@ func (e *Endpoint) checkGrant(g *Grant) error {
 		return fsapi.Errorf(fsapi.Access, "this token may not do this: use one that was made with --role write")
 	}
 	if g.Dir != 0 && !e.allowConfined {
-		return fsapi.Errorf(fsapi.Access, "this token is for one directory, and %s %s is not limited to it: use a token that was made without --path", e.Method, e.Path)
+		return fsapi.Errorf(fsapi.Access,
+			"this token is for one directory, and %s %s is not limited to it: use a token that was made without --path", e.Method, e.Path)
 	}
 	if g.Within != nil && e.scope == scopeServer {
-		return fsapi.Errorf(fsapi.Access, "this token is for single volumes, and %s %s concerns the whole server: use a token that was made without --volume", e.Method, e.Path)
+		return fsapi.Errorf(fsapi.Access,
+			"this token is for single volumes, and %s %s concerns the whole server: use a token that was made without --volume",
+			e.Method, e.Path)
 	}
 	return nil
 }
@@ -122,7 +126,8 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, onSocket bool) (*caller, 
 	if first.User != nil {
 		principal.Conditions = httpdoor.Conditions(r)
 	}
-	return &caller{principal, g, first.User, e.scope, onSocket, r.Header.Get(remoteHeader) != "", ""}, e.checkGrant(g)
+	relayed := r.Header.Get(remoteHeader) != ""
+	return &caller{principal: principal, grant: g, user: first.User, scope: e.scope, socket: onSocket, relayed: relayed}, e.checkGrant(g)
 }
 
 func (d *Door) authenticate(r *http.Request, onSocket bool) (access.Credential, error) {

@@ -35,13 +35,14 @@ func parseQuantity(f reflect.StructField, text string) (n int64, ok bool, err er
 // consoleHeader comes with every request of the console's pages.
 const consoleHeader = "Strake-Csrf"
 
-// refuseSlips refuses the sizes and rates of a request that are valid but probably slips, if a person typed them in the console.
-func refuseSlips(r *http.Request, body []byte, t reflect.Type) error {
+// refuseLikelyTypos rejects sizes and rates that are valid but probably mistyped. It applies only to requests
+// from the console, where a person has typed them.
+func refuseLikelyTypos(r *http.Request, body []byte, t reflect.Type) error {
 	if r.Header.Get(consoleHeader) == "" || t.Kind() != reflect.Struct {
 		return nil
 	}
 	var doc map[string]string
-	_ = json.Unmarshal(body, &doc) // values that are no strings stay empty
+	_ = json.Unmarshal(body, &doc) // values that are not strings stay empty
 	for _, f := range reflect.VisibleFields(t) {
 		name, doubt := jsonName(f), ""
 		switch {

@@ -78,7 +78,8 @@ func (i *errorInterceptor) interceptedError(r *http.Request, t *target, now *fsa
 	case 0:
 		return nil
 	case http.StatusPreconditionFailed:
-		return fsapi.Errorf(fsapi.Precondition, "%s is not in the state that the request names: it has the tag %s now", t.path, httpdoor.ETag(now))
+		return fsapi.Errorf(fsapi.Precondition, "%s is not in the state that the request names: it has the tag %s now",
+			t.path, httpdoor.ETag(now))
 	case http.StatusRequestedRangeNotSatisfiable:
 		return fsapi.Errorf(fsapi.Range, "%s has %d bytes, and nothing of Range: %s", t.path, now.Size, r.Header.Get("Range"))
 	}

@@ -25,7 +25,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// door is this door's name in changes.
+// door is the name of this door in the change feed and the audit log.
 const door = "rest"
 
 // Volumes resolves a volume name; "" is the default volume. Volume returns fsapi.NotExist for an unknown name.
@@ -106,7 +106,8 @@ func New(o Options) *Door {
 		o.Access = access.New(o.Volumes, "")
 	}
 	d := &Door{o: o, finds: make(chan struct{}, maxFinds)}
-	d.table = slices.Concat(d.endpoints(), d.findEndpoints(), d.versionEndpoints(), d.selectionEndpoints(), []Endpoint{d.thumbnailEndpoint()}, o.Endpoints)
+	d.table = slices.Concat(d.endpoints(), d.findEndpoints(), d.versionEndpoints(), d.selectionEndpoints(),
+		[]Endpoint{d.thumbnailEndpoint()}, o.Endpoints)
 	return d
 }
 
@@ -129,7 +130,8 @@ func (d *Door) Handler(onSocket bool) http.Handler {
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if allow := allowedMethods(mux, r); len(allow) > 0 {
 			w.Header().Set("Allow", strings.Join(allow, ", "))
-			d.handleError(w, r, &statusError{http.StatusMethodNotAllowed, fsapi.Errorf(fsapi.NotSupported, "%s takes %s, not %s", r.URL.Path, strings.Join(allow, ", "), r.Method)})
+			d.handleError(w, r, &statusError{http.StatusMethodNotAllowed, fsapi.Errorf(fsapi.NotSupported, "%s takes %s, not %s",
+				r.URL.Path, strings.Join(allow, ", "), r.Method)})
 			return
 		}
 		d.handleError(w, r, fsapi.Errorf(fsapi.NotExist, "there is nothing at %s %s; see /v1/openapi.json", r.Method, r.URL.Path))
@@ -186,7 +188,8 @@ func (d *Door) endpointHandler(e Endpoint, onSocket bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		audit.Note(r.Context(), func(a *audit.Event) {
 			a.Action = e.Method + " " + e.Root()
-			if a.Resource = r.PathValue("path"); onSocket {
+			a.Resource = r.PathValue("path")
+			if onSocket {
 				a.User, a.Address = "local/socket", ""
 				a.Direct = r.Header.Get(api.WaitHeader) != "" && r.Host != "group" // servers do not set the header, and proxyRequest sets that host
 			}
@@ -213,7 +216,8 @@ func (d *Door) endpointHandler(e Endpoint, onSocket bool) http.Handler {
 			}
 			r = r.WithContext(ctx)
 		}
-		if r = d.allowForwarding(r, &e); d.o.Publish != nil && (e.Role == RoleAdmin || e.allowUsers) && e.Method != http.MethodGet {
+		r = d.allowForwarding(r, &e)
+		if d.o.Publish != nil && (e.Role == RoleAdmin || e.allowUsers) && e.Method != http.MethodGet {
 			r = r.WithContext(context.WithValue(r.Context(), publishKey{}, d.o.Publish))
 		}
 		if e.Stream {
@@ -240,12 +244,12 @@ func (d *Door) handleError(w http.ResponseWriter, r *http.Request, err error) {
 		WriteError(w, ErrLeaderChanged)
 		return
 	}
-	of := &volumeError{volume: r.URL.Query().Get("volume")}
-	if errors.As(err, &of) || r.Method != http.MethodPost {
-		if fs, verr := d.openView(r.Context(), of.volume); verr == nil {
+	inVolume := &volumeError{volume: r.URL.Query().Get("volume")}
+	if errors.As(err, &inVolume) || r.Method != http.MethodPost {
+		if fs, verr := d.openView(r.Context(), inVolume.volume); verr == nil {
 			err = withPaths(r.Context(), fs, err)
 		}
-		err = withVolumeFlag(of.volume, err)
+		err = withVolumeFlag(inVolume.volume, err)
 	}
 	kind := fsapi.KindOf(err)
 	status := httpdoor.StatusOf(w.Header(), err)
@@ -260,7 +264,9 @@ func (d *Door) handleError(w http.ResponseWriter, r *http.Request, err error) {
 
 func writeError(w http.ResponseWriter, status int, err error) {
 	kind := fsapi.KindOf(err)
-	_ = writeJSON(w, status, api.Error{Kind: kind.Error(), Code: int(kind), Message: err.Error(), Field: fsapi.FieldOf(err), Report: api.ReportOf(err)})
+	_ = writeJSON(w, status, api.Error{
+		Kind: kind.Error(), Code: int(kind), Message: err.Error(), Field: fsapi.FieldOf(err), Report: api.ReportOf(err),
+	})
 }
 
 // WriteError sends err as the API's JSON error response.

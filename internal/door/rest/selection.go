@@ -46,7 +46,9 @@ func decodePaths(encoded ...string) ([]string, error) {
 }
 
 // changeEach calls change for each percent-encoded path, and then syncs the directories that change has added to dirty (D2).
-func changeEach(ctx context.Context, fs *access.View, encoded []string, dirty map[fsapi.Ino]bool, change func(path string, dir fsapi.Ino, name string) error) (apiv1.SelectionResult, error) {
+func changeEach(ctx context.Context, fs *access.View, encoded []string, dirty map[fsapi.Ino]bool,
+	change func(path string, dir fsapi.Ino, name string) error,
+) (apiv1.SelectionResult, error) {
 	res := apiv1.SelectionResult{Failed: []apiv1.SelectionFailure{}}
 	if len(encoded) > maxSelectionPaths {
 		return res, fsapi.Errorf(fsapi.Invalid, "%d paths are too many: send at most %d in a request", len(encoded), maxSelectionPaths)

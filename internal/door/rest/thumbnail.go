@@ -16,7 +16,8 @@ import (
 
 func (d *Door) thumbnailEndpoint() Endpoint {
 	return httpEndpoint(apiv1.Thumbnail, RoleRead,
-		httpSpec{headers: []string{"If-None-Match"}, response: "image/jpeg", statuses: []int{http.StatusOK, http.StatusNotModified}}, d.serveThumbnail).VolumeScoped().AllowConfined()
+		httpSpec{headers: []string{"If-None-Match"}, response: "image/jpeg", statuses: []int{http.StatusOK, http.StatusNotModified}},
+		d.serveThumbnail).VolumeScoped().AllowConfined()
 }
 
 // serveThumbnail sends a preview of a picture. It opens the original even on a cache hit, which checks the caller's
@@ -43,7 +44,9 @@ func (d *Door) serveThumbnail(w http.ResponseWriter, r *http.Request, q apiv1.Th
 }
 
 // sendThumbnail sends the preview, or 304 if its tag is in known.
-func (d *Door) sendThumbnail(ctx context.Context, w http.ResponseWriter, path string, o *thumbnail.Original, size thumbnail.Size, known *etagList) error {
+func (d *Door) sendThumbnail(ctx context.Context, w http.ResponseWriter, path string, o *thumbnail.Original, size thumbnail.Size,
+	known *etagList,
+) error {
 	h, tag := w.Header(), `W/"`+d.o.Thumbnails.Tag(o, size)+`"` // weak: with more memory the same picture may get more detail
 	h.Set("Cache-Control", "private, no-cache")
 	if known != nil && known.matches(tag[2:], true) {

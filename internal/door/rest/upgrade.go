@@ -23,7 +23,8 @@ func Upgrade(route apiv1.Route, role Role, protocol string, fn func(ctx context.
 		func(w http.ResponseWriter, r *http.Request, _ api.Empty) error {
 			if !strings.EqualFold(r.Header.Get("Upgrade"), protocol) || r.ProtoMajor != 1 {
 				w.Header().Set("Upgrade", protocol)
-				return &statusError{http.StatusUpgradeRequired, fsapi.Errorf(fsapi.Invalid, "this is for strake mount --server: it wants HTTP/1.1 with Upgrade: %s", protocol)}
+				return &statusError{http.StatusUpgradeRequired, fsapi.Errorf(fsapi.Invalid,
+					"this is for strake mount --server: it wants HTTP/1.1 with Upgrade: %s", protocol)}
 			}
 			conn, buf, err := http.NewResponseController(w).Hijack()
 			if err != nil {
@@ -37,7 +38,8 @@ func Upgrade(route apiv1.Route, role Role, protocol string, fn func(ctx context.
 			if id := w.Header().Get(api.StoreHeader); id != "" {
 				extraHeaders += api.StoreHeader + ": " + id + "\r\n"
 			}
-			if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s\r\n", protocol, extraHeaders); err != nil {
+			const response = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s\r\n"
+			if _, err := fmt.Fprintf(conn, response, protocol, extraHeaders); err != nil {
 				_ = conn.Close()
 				return nil //nolint:nilerr // the client has disconnected
 			}

@@ -138,7 +138,8 @@ func (u *upload) parseMtime() error {
 	}
 	t, err := api.ParseTime(text)
 	if err != nil {
-		return fsapi.Errorf(fsapi.Invalid, "%s: %q is not a time of RFC 3339, as in 2027-01-31T15:04:05Z, nor SECONDS.NANOSECONDS since 1970", api.MtimeHeader, text)
+		return fsapi.Errorf(fsapi.Invalid, "%s: %q is not a time of RFC 3339, as in 2027-01-31T15:04:05Z, nor SECONDS.NANOSECONDS since 1970",
+			api.MtimeHeader, text)
 	}
 	u.mtime = &t
 	return nil
@@ -177,7 +178,8 @@ func (u *upload) needsRename() bool {
 
 func (u *upload) store() (fsapi.Attr, error) {
 	if n := u.r.ContentLength; n >= 0 && n <= smallPutBytes && u.part == nil && (!u.replaces || !u.needsRename()) {
-		// Whether a quota needs room for both files must not depend on the load.
+		// A small overwrite stays one transaction even without a memory reservation. A temporary file needs quota for
+		// both versions, and whether an upload fits must not depend on the load.
 		if release, ok := httpdoor.Reserve(u.r.Context(), n); ok || u.old.Ino != 0 {
 			defer release()
 			return u.storeSmall(n)
@@ -237,6 +239,7 @@ func (u *upload) recheckAfterRace() error {
 	return nil
 }
 
+// storeLarge writes the body to a temporary file and renames that into place. It discards the file on failure.
 func (u *upload) storeLarge() (fsapi.Attr, error) {
 	if u.isExclusiveCreate() { // other uploads end with a Batch, which refuses links
 		if err := u.refuseLinkedParents(); err != nil {
@@ -272,11 +275,14 @@ func (u *upload) refuseLinkedParents() error {
 	return nil
 }
 
+// writeAndRename fills the temporary file f, syncs it, gives it the attributes of the file that it replaces, and
+// only then renames it. It closes f.
 func (u *upload) writeAndRename(f vfs.File, tmpPath string) (a fsapi.Attr, err error) {
 	defer func() { err = errors.Join(err, f.Close()) }()
 	start := int64(0)
 	if u.part != nil {
-		if start = u.part.first; u.replaces {
+		start = u.part.first
+		if u.replaces {
 			if err := u.cloneCurrent(f); err != nil {
 				return fsapi.Attr{}, err
 			}

@@ -11,9 +11,10 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// AllowUsers opens the endpoint to every signed-in user; its role then applies only to tokens. The handler must limit
-// non-administrators to their own resources: see UserOf, TargetUser and PrincipalOf. Their requests are never forwarded
-// to another metadata group, and the reply to a change waits until all nodes have it.
+// AllowUsers opens the endpoint to every signed-in user; its role then applies only to tokens. The handler must
+// limit non-administrators to their own resources: see UserOf, TargetUser and PrincipalOf. Without
+// ForwardsUsers, their requests are not forwarded to another metadata group. The reply to a change waits until
+// all nodes have it.
 func (e Endpoint) AllowUsers() Endpoint {
 	e.allowUsers = true
 	return e
@@ -23,7 +24,7 @@ func (e Endpoint) AllowUsers() Endpoint {
 // an OIDC issuer has no record in the user table.
 func UserOf(ctx context.Context) *iam.Identity { return callerOf(ctx).user }
 
-// IssuerOf returns what a right records that the caller makes.
+// IssuerOf returns the issuer to record in a credential or share that the caller creates.
 func IssuerOf(ctx context.Context) iam.Issuer { return callerOf(ctx).grant.Issuer }
 
 // IsAdmin reports whether the caller is an administrator.

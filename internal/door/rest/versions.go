@@ -14,11 +14,11 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Snapshots are those of the volumes of all metadata groups.
+// Snapshots gives access to the snapshots of volumes in all metadata groups.
 type Snapshots interface {
-	// Snapshots lists them, the oldest first.
+	// Snapshots lists the snapshots of a volume, oldest first.
 	Snapshots(ctx context.Context, volume string) ([]vfs.Snapshot, error)
-	// TakeUndoSnapshot takes the one that undoes a user's restore from source, or returns fsapi.Busy at its limits.
+	// TakeUndoSnapshot takes the snapshot that undoes a user's restore from source, or returns fsapi.Busy at its limits.
 	TakeUndoSnapshot(ctx context.Context, volume, user string, source *vfs.Snapshot) (vfs.Snapshot, error)
 }
 
@@ -26,11 +26,9 @@ type Snapshots interface {
 func (d *Door) versionEndpoints() []Endpoint {
 	return []Endpoint{
 		JSON(apiv1.ListVersions, RoleRead, d.listVersions).VolumeScoped().AllowConfined(),
-		httpEndpoint(apiv1.ReadVersion, RoleRead,
-			httpSpec{headers: readHeaders, response: "*/*", statuses: []int{http.StatusOK, http.StatusPartialContent, http.StatusNotModified}}, d.getVersion).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.ReadVersion, RoleRead, readSpec, d.getVersion).VolumeScoped().AllowConfined(),
 		JSON(apiv1.RestoreVersion, RoleWrite, d.restoreVersion).VolumeScoped().AllowConfined(),
-		Stream(apiv1.RestoreFolder, RoleWrite,
-			api.CopyFailed, d.restoreFolder).VolumeScoped().AllowConfined(),
+		Stream(apiv1.RestoreFolder, RoleWrite, api.CopyFailed, d.restoreFolder).VolumeScoped().AllowConfined(),
 	}
 }
 
@@ -64,7 +62,9 @@ func (d *Door) listVersions(ctx context.Context, req api.PathReq) (api.FileVersi
 	}
 	for i := range list {
 		v := &list[i]
-		out.Versions = append(out.Versions, api.FileVersion{ID: v.ID, Snapshot: v.Snapshot, Path: v.Path, Size: v.Attr.Size, Mtime: api.ClampTime(v.Attr.Mtime)})
+		out.Versions = append(out.Versions, api.FileVersion{
+			ID: v.ID, Snapshot: v.Snapshot, Path: v.Path, Size: v.Attr.Size, Mtime: api.ClampTime(v.Attr.Mtime),
+		})
 	}
 	return out, err
 }

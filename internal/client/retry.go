@@ -19,20 +19,29 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// ErrNoAnswer is in the errors of requests whose connection ended before the answer. They may have been carried out.
+// A failover interrupts requests, and leaves open whether they took effect. A patient client (see Patient)
+// retries an idempotent request. It sends any other POST with a random id in api.CommandHeader, which the leader
+// records before it starts. After an interruption, the client asks the next leader about that id:
+//
+//   - If a response was recorded, the client uses it.
+//   - If the command never started, the id is refused from then on, and the client retries with a new one.
+//   - Otherwise the request fails with ErrUnknownOutcome.
+//
+// Such a command therefore runs at most once.
+
+// ErrNoAnswer is wrapped by the error of a request that lost its connection. The request may have taken effect.
 var ErrNoAnswer = errors.New("closed the connection without an answer")
 
-// ErrUnknownOutcome is in the errors of changes that were interrupted, and that a patient client could neither repeat
-// nor find the outcome of.
+// ErrUnknownOutcome is wrapped by the error of an interrupted change that cannot be retried safely.
 var ErrUnknownOutcome = errors.New("the command may or may not have been carried out")
 
 // errAnswerLost is the error of an interrupted change whose answer was too long to be recorded.
 var errAnswerLost = fsapi.Errorf(fsapi.IO, "the command was carried out, but its answer was lost when the leader changed")
 
-// isCut reports whether an error of net/http says that the connection has ended.
-func isCut(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
-		errors.Is(err, syscall.ECONNABORTED) || errors.Is(err, net.ErrClosed) ||
+// isDisconnect reports whether an error of net/http means that the connection was lost.
+func isDisconnect(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) ||
+		errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNABORTED) || errors.Is(err, net.ErrClosed) ||
 		strings.Contains(err.Error(), "server closed idle connection") // which net/http does not export
 }
 
@@ -41,56 +50,60 @@ func interrupted(err error) bool {
 	return errors.Is(err, ErrNoAnswer) || errors.Is(err, fsapi.Fenced) || errors.Is(err, fsapi.Closed)
 }
 
-// Patient has the client outlast a change of the leader. It repeats a request that does no harm twice. Of any other
-// it asks the next leader what became of it, and sends it again only if it was not begun.
+// Patient makes the client survive a change of the leader. It retries idempotent requests, and other commands
+// only if the next leader confirms that they never started.
 func (c *Client) Patient() { c.patient = true }
 
-// Few repetitions suffice, since a node lets each of them wait for the next leader.
+// A few retries suffice, because a node holds each of them until there is a leader.
 const (
-	repetitions = 4
-	repeatPause = 100 * time.Millisecond // doubled each time
+	maxRetries = 4
+	retryPause = 100 * time.Millisecond // doubled each time
 	// An attempt that has taken longAttempt may have waited for a leader in vain. It counts as three.
 	longAttempt = 25 * time.Second
 )
 
-// attempts paces the repetitions of one request.
-type attempts struct {
-	failed int
-	begun  time.Time // of the last one
+// retrier counts and paces the retries of one request.
+type retrier struct {
+	failed  int
+	started time.Time // of the latest attempt
 }
 
-func firstAttempt() *attempts { return &attempts{begun: time.Now()} }
+func newRetrier() *retrier { return &retrier{started: time.Now()} }
 
-// again waits before another attempt, and reports whether there is to be one.
-func (a *attempts) again(ctx context.Context) bool {
-	if a.failed++; time.Since(a.begun) > longAttempt {
+// retry records a failure, and reports whether to try again. If so, it first backs off.
+func (a *retrier) retry(ctx context.Context) bool {
+	a.failed++
+	if time.Since(a.started) > longAttempt {
 		a.failed += 2
 	}
-	ok := a.failed <= repetitions && clock.Sleep(ctx, clock.Real, repeatPause<<a.failed) == nil
-	a.begun = time.Now()
+	ok := a.failed <= maxRetries && clock.Sleep(ctx, clock.Real, retryPause<<a.failed) == nil
+	a.started = time.Now()
 	return ok
 }
 
-// Repeat calls fn, and on a patient client again if a change of the leader has interrupted it. It is for work that
-// does no harm twice, and that Do cannot repeat: a request with a body, or the reading of an answer.
+// Repeat calls fn and, on a patient client, retries it if a failover interrupts it. It is for idempotent work
+// that Do cannot retry: a request with a body, or the reading of a response.
 func (c *Client) Repeat(ctx context.Context, fn func() error) error {
-	for a := firstAttempt(); ; {
-		if err := fn(); !c.patient || !interrupted(err) || !a.again(ctx) {
+	for a := newRetrier(); ; {
+		if err := fn(); !c.patient || !interrupted(err) || !a.retry(ctx) {
 			return err
 		}
 	}
 }
 
-// doPatiently is do, with repetitions for a request without a body.
-func (c *Client) doPatiently(ctx context.Context, method, path string, q url.Values, header http.Header, body io.Reader) (*http.Response, error) {
-	for a := firstAttempt(); ; {
+// doWithRetries is do, but a patient client retries an idempotent request or a DELETE that has no body.
+func (c *Client) doWithRetries(ctx context.Context, method, path string, q url.Values, header http.Header,
+	body io.Reader,
+) (*http.Response, error) {
+	for a := newRetrier(); ; {
 		resp, err := c.do(ctx, method, path, q, header, body)
 		switch {
 		case a.failed > 0 && method == http.MethodDelete && errors.Is(err, fsapi.NotExist): // an earlier attempt has removed it
 			return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
 		case !c.patient || !interrupted(err):
 			return resp, err
-		case body == nil && (idempotent(method, path) || method == http.MethodDelete) && a.again(ctx):
+		case body == nil && (idempotent(method, path) || method == http.MethodDelete) && a.retry(ctx):
+			continue
 		case method == http.MethodGet || method == http.MethodHead:
 			return nil, err
 		default:
@@ -103,12 +116,12 @@ func unknownOutcome(err error) error {
 	return fsapi.Errorf(fsapi.KindOf(err), "%w: %w", err, ErrUnknownOutcome)
 }
 
-// exchange sends a request as Call does, and passes the answer to read. A patient client may do both again. read
-// reports whether it has got any further.
+// exchange sends a request and passes the response to read. A patient client may retry both. read reports
+// whether it made progress, which resets the count of retries.
 func (c *Client) exchange(ctx context.Context, method, path string, req any, read func(*http.Response) (progress bool, err error)) error {
-	harmless := idempotent(method, path)
-	recorded := c.patient && !harmless && method == http.MethodPost
-	for a := firstAttempt(); ; {
+	repeatable := idempotent(method, path)
+	recorded := c.patient && !repeatable && method == http.MethodPost
+	for a := newRetrier(); ; {
 		id, sent := "", time.Now()
 		if recorded {
 			id = rand.Text()
@@ -117,17 +130,19 @@ func (c *Client) exchange(ctx context.Context, method, path string, req any, rea
 		if err == nil {
 			var progress bool
 			if progress, err = read(resp); progress {
-				a = firstAttempt()
+				a = newRetrier()
 			}
-			_ = resp.Body.Close() // which was read only
+			_ = resp.Body.Close()
 		}
 		switch {
 		case recorded && err != nil && fsapi.FieldOf(err) == api.CommandHeader:
-			recorded = interrupted(err) && a.again(ctx)
+			// The server could not record the id, and did nothing. After a failover, retry with a new id. For any
+			// other cause, or when the retries are used up, send the command without one.
+			recorded = interrupted(err) && a.retry(ctx)
 			continue
 		case !c.patient || !interrupted(err):
 			return err
-		case !harmless && !recorded:
+		case !repeatable && !recorded:
 			return unknownOutcome(err)
 		case recorded:
 			o, oerr := Invoke(ctx, c, apiv1.CommandOutcome, api.CommandOutcomeReq{Command: id})
@@ -137,12 +152,12 @@ func (c *Client) exchange(ctx context.Context, method, path string, req any, rea
 			if oerr == nil && o.Begun {
 				return unknownOutcome(fsapi.Errorf(fsapi.Closed, "the leader stopped or changed in the middle of the command"))
 			}
-			if oerr != nil || time.Since(sent) > o.Covers {
+			if oerr != nil || time.Since(sent) > o.Covers { // the record may have expired
 				return unknownOutcome(err)
 			}
-			a.begun = time.Now() // there is a leader
+			a.started = time.Now() // the time was not spent in vain: there is a leader
 		}
-		if !a.again(ctx) {
+		if !a.retry(ctx) {
 			return err
 		}
 	}
@@ -173,5 +188,6 @@ func idempotent(method, path string) bool {
 	if strings.HasPrefix(path+"/", apiv1.FindByPost.Root()+"/") { // a POST only for the length of its parameters
 		return true
 	}
-	return (method == http.MethodGet || method == http.MethodHead) && strings.HasPrefix(path, apiv1.Prefix+"/") // a health check wants the present state
+	// Health checks, which lack the prefix, must report the present state.
+	return (method == http.MethodGet || method == http.MethodHead) && strings.HasPrefix(path, apiv1.Prefix+"/")
 }
