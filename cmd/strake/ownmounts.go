@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
@@ -42,7 +43,7 @@ func storeDirs(g *globals) (dirs []string) {
 	if data, err := filepath.Abs(g.Data); err == nil && has(client.Socket(data)) {
 		dirs = append(dirs, realPath(data))
 	}
-	list, _ := client.Call[api.Drives](g.ctx, g.client(), "GET", "/v1/admin/drives", nil)
+	list, _ := client.Invoke(g.ctx, g.client(), apiv1.ListDrives, api.Empty{})
 	for _, d := range list.Drives {
 		if filepath.IsAbs(d.Location) && has(filepath.Join(d.Location, driveMark)) {
 			dirs = append(dirs, realPath(d.Location))

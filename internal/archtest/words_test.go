@@ -14,7 +14,7 @@ import (
 const plainPackages = `
 	backend/blob backend/blob/* backend/blob/upkeep/job backend/checkpoint backend/kv backend/kv/* backend/meta
 	backend/drive backend/drive/identity backend/drive/remote backend/drive/watch
-	cluster/member cluster/replica core/api door/rest door/s3 door/session transport/fuseconn transport/rpc
+	client cluster/member cluster/replica core/api core/apiv1 door/rest door/s3 door/session transport/fuseconn transport/rpc
 	vfs vfs/local vfs/message vfs/objectmeta vfs/remote`
 
 // retiredWords maps words that mean nothing to a storage engineer to the usual terms. Words that also have a technical

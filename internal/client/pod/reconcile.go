@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"net"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -41,7 +41,7 @@ func (p *Pod) reconcileOnce(ctx context.Context) error {
 	if p.o.Replicas == 1 {
 		return p.publish(ctx)
 	}
-	c, err := client.Call[api.Cluster](ctx, p.o.Server, http.MethodGet, "/v1/cluster", nil)
+	c, err := client.Invoke(ctx, p.o.Server, apiv1.ShowCluster, api.Empty{})
 	if errors.Is(err, fsapi.NotExist) {
 		c, err = p.initCluster(ctx)
 	}
@@ -83,7 +83,7 @@ func (p *Pod) initCluster(ctx context.Context) (api.Cluster, error) {
 	if s[keyCluster] != "" || p.o.Name != p.names[0] {
 		return api.Cluster{}, p.errForeignStore()
 	}
-	return client.Call[api.Cluster](ctx, p.o.Server, http.MethodPost, "/v1/cluster/init", api.ClusterInit{})
+	return client.Invoke(ctx, p.o.Server, apiv1.InitCluster, api.ClusterInit{})
 }
 
 func (p *Pod) errForeignStore() error {
@@ -111,7 +111,7 @@ func (p *Pod) invite(ctx context.Context, c *api.Cluster) error {
 		case i >= 0 && c.Nodes[i].State == api.NodeOnline:
 			want[name] = ""
 		case i < 0 && (s[name] == "" || time.Since(p.invited[name]) > inviteRenewal):
-			v, err := client.Call[api.ClusterInvited](ctx, p.o.Server, http.MethodPost, "/v1/cluster/invite", api.ClusterInvite{Lifetime: 2 * inviteRenewal})
+			v, err := client.Invoke(ctx, p.o.Server, apiv1.InviteNode, api.ClusterInvite{Lifetime: 2 * inviteRenewal})
 			if err != nil {
 				return err
 			}
@@ -128,7 +128,7 @@ func (p *Pod) publish(ctx context.Context) error {
 		return err
 	}
 	var ca strings.Builder
-	if err := p.o.Server.Download(ctx, "/v1/ca.pem", nil, &ca); err != nil {
+	if err := client.Download(ctx, p.o.Server, apiv1.CACertificate, api.Empty{}, &ca); err != nil {
 		return err
 	}
 	var urls []string
@@ -136,7 +136,7 @@ func (p *Pod) publish(ctx context.Context) error {
 		urls = append(urls, "https://"+net.JoinHostPort(host, restPort))
 	}
 	want := map[string]string{keyCA: ca.String(), "url-" + strconv.Itoa(p.o.Replicas): strings.Join(urls, ",")}
-	l, err := client.Call[api.Tokens](ctx, p.o.Server, http.MethodGet, "/v1/admin/tokens", nil)
+	l, err := client.Invoke(ctx, p.o.Server, apiv1.ListTokens, api.Empty{})
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (p *Pod) publish(ctx context.Context) error {
 
 // issueToken publishes a new token. Earlier ones stay valid, since mounts may use them.
 func (p *Pod) issueToken(ctx context.Context, s, want map[string]string) error {
-	_, err := client.Call[api.Volume](ctx, p.o.Server, http.MethodPost, "/v1/admin/volumes", api.VolumeCreate{Name: p.o.Volume})
+	_, err := client.Invoke(ctx, p.o.Server, apiv1.CreateVolume, api.VolumeCreate{Name: p.o.Volume})
 	if err != nil && !errors.Is(err, fsapi.Exist) {
 		return err
 	}
@@ -158,7 +158,7 @@ func (p *Pod) issueToken(ctx context.Context, s, want map[string]string) error {
 	if err := p.o.Secrets.Patch(ctx, p.mountsSecret(), map[string]string{keyTokenName: name, keyToken: ""}); err != nil {
 		return err
 	}
-	t, err := client.Call[api.Token](ctx, p.o.Server, http.MethodPost, "/v1/admin/tokens", api.TokenCreate{Name: name, Role: "write", Volumes: []string{p.o.Volume}})
+	t, err := client.Invoke(ctx, p.o.Server, apiv1.CreateToken, api.TokenCreate{Name: name, Role: "write", Volumes: []string{p.o.Volume}})
 	if err != nil {
 		return err
 	}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"io"
 	"iter"
-	"net/http"
-	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -14,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -50,19 +49,13 @@ func (r *Remote) meta(ctx context.Context, p string) (api.Meta, error) {
 
 // ranges returns a page of the data ranges of a file, from an offset on.
 func (r *Remote) ranges(ctx context.Context, p string, from int64) (api.Ranges, error) {
-	page, err := client.Call[api.Ranges](ctx, r.c, http.MethodGet, client.FilePath("/v1/ranges", r.at(p)), struct {
-		Volume string `json:"volume"`
-		From   int64  `json:"from"`
-	}{r.volume, from})
+	page, err := client.InvokeAt(ctx, r.c, apiv1.FileRanges, r.at(p), apiv1.RangesQuery{Volume: r.volume, From: from})
 	return page, r.withPath(p, err)
 }
 
-// send makes a request and discards the body of the response.
-func (r *Remote) send(ctx context.Context, method, prefix, p string, q url.Values, body io.Reader) error {
-	if r.volume != "" {
-		q.Set("volume", r.volume)
-	}
-	resp, err := r.c.Do(ctx, method, client.FilePath(prefix, r.at(p)), q, nil, body)
+// send makes a request about the file p, and discards the response.
+func send[Req, Resp any](ctx context.Context, r *Remote, route apiv1.HTTP[Req, Resp], p string, q Req, body io.Reader) error {
+	resp, err := client.Send(ctx, r.c, route, r.at(p), q, nil, body)
 	if err != nil {
 		return r.withPath(p, err)
 	}
@@ -134,7 +127,7 @@ func (r *Remote) Resolved(ctx context.Context) *Remote {
 
 // Capabilities implements Tree.
 func (r *Remote) Capabilities(ctx context.Context) Capabilities {
-	me, err := client.Call[api.Me](ctx, r.c, http.MethodGet, "/v1/me", api.Empty{})
+	me, err := client.Invoke(ctx, r.c, apiv1.Me, api.Empty{})
 	can := posixCapabilities(err != nil || me.Admin || me.User == "", me.Gids)
 	can.Transactions = true
 	return can

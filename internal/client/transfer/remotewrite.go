@@ -5,13 +5,12 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net/url"
 	"slices"
-	"strconv"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -190,10 +189,10 @@ func (r *Remote) createOp(s *Step) api.BatchOp {
 }
 
 func (r *Remote) xattr(ctx context.Context, s *Step) (err error) {
-	q := url.Values{"name": {s.Name}}
+	q := apiv1.XattrQuery{Volume: r.volume, Name: s.Name}
 	if s.Op == OpSetXattr {
-		err = r.c.Repeat(ctx, func() error { return r.send(ctx, "PUT", "/v1/xattr", s.Path, q, bytes.NewReader(s.Data)) })
-	} else if err = r.send(ctx, "DELETE", "/v1/xattr", s.Path, q, nil); errors.Is(err, fsapi.NoAttr) {
+		err = r.c.Repeat(ctx, func() error { return send(ctx, r, apiv1.SetXattr, s.Path, q, bytes.NewReader(s.Data)) })
+	} else if err = send(ctx, r, apiv1.RemoveXattr, s.Path, q, nil); errors.Is(err, fsapi.NoAttr) {
 		return nil
 	}
 	return fsapi.Wrap(fsapi.KindOf(err), err, s.verb())
@@ -235,8 +234,8 @@ func (r *Remote) patch(ctx context.Context, p string, from Reader, off, n int64,
 		defer s.Close()
 		var sent atomic.Int64 // by the transport's goroutine
 		progress := &progressWriter{io.Discard, func(n int64) { sent.Add(n); tick(n) }}
-		q := url.Values{"offset": {strconv.FormatInt(off, 10)}, "sync": {"true"}}
-		err = r.send(ctx, "PATCH", "/v1/files", p, q, io.TeeReader(&exactReader{s, n}, progress))
+		q := apiv1.PatchQuery{Volume: r.volume, Offset: &off, Sync: true}
+		err = send(ctx, r, apiv1.PatchFile, p, q, io.TeeReader(&exactReader{s, n}, progress))
 		if err != nil {
 			tick(-sent.Load())
 		}

@@ -3,11 +3,8 @@ package api
 import "time"
 
 // CommandHeader carries a secret, random id of a POST. The leader of a cluster records under it that the command has
-// begun, and its answer, for OutcomePath. An error with this Field says that nothing was recorded and nothing done.
+// begun, and its answer, for CommandOutcome. An error with this Field says that nothing was recorded and nothing done.
 const CommandHeader = "Strake-Command"
-
-// OutcomePath is the route that tells what became of a command whose answer was lost.
-const OutcomePath = "/v1/commands/outcome"
 
 // CommandOutcomeReq asks for the outcome of a command.
 type CommandOutcomeReq struct {

@@ -49,9 +49,6 @@ type Revoked struct {
 	Ended []Grant `json:"ended,omitempty"` // the other rights that no longer work
 }
 
-// MadeWithPath is the route that answers a MadeWithReq with what a revocation would end.
-const MadeWithPath = "/v1/admin/made-with"
-
 // MadeWithReq names a user, an access key by its id, or a token.
 type MadeWithReq struct {
 	User  string `json:"user,omitempty"`

@@ -2,14 +2,6 @@ package api
 
 import "time"
 
-// The routes of pairing that a device calls.
-const (
-	PairingIdentityPath = "/v1/pairing/identity"
-	PairingRedeemPath   = "/v1/pairing/redeem"
-	PairedRevokePath    = "/v1/paired/revoke"
-	PairedAddressesPath = "/v1/paired/addresses"
-)
-
 // The kinds of paired devices.
 const (
 	DeviceComputer = "computer" // joined by strake connect

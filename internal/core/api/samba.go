@@ -28,12 +28,6 @@ type SambaUsers struct {
 	Users   []SambaUser `json:"users"`
 }
 
-// SambaSessionPath is where a mount for Samba opens its session, followed by a slash and SambaUser.ID.
-const SambaSessionPath = "/v1/remote/samba"
-
-// TimeMachineSessionPath is SambaSessionPath for a mount of the user's TimeMachineVolume.
-const TimeMachineSessionPath = "/v1/remote/timemachine"
-
 // TimeMachinePrefix begins the name of each TimeMachineVolume.
 const TimeMachinePrefix = "timemachine-"
 

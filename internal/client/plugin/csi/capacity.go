@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"math"
-	"net/http"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -21,13 +21,13 @@ func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest
 	if err != nil {
 		return nil, err
 	}
-	st, err := client.Call[api.Status](ctx, c.volumes.c, http.MethodGet, "/v1/status", nil)
+	st, err := client.Invoke(ctx, c.volumes.c, apiv1.Status, api.Empty{})
 	if err != nil {
 		return nil, err
 	}
 	effective := policy.Default()
 	left := int64(math.MaxInt64)
-	v, err := client.Call[api.Volume](ctx, c.volumes.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: p.Volume})
+	v, err := client.Invoke(ctx, c.volumes.c, apiv1.ShowVolume, api.Named{Name: p.Volume})
 	switch {
 	case err == nil:
 		if own, err := policy.Parse(v.Policy); err == nil {

@@ -3,7 +3,6 @@ package csi
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -42,7 +42,7 @@ func parseToken(text string) (listCursor, error) {
 // list calls add for each entry of dir in every Strake volume, starting at from, until add has returned true
 // maxEntries times (0 for no limit). It returns the next cursor, which is zero at the end.
 func (s *volumes) list(ctx context.Context, dir string, from listCursor, maxEntries int, add func(i id) (bool, error)) (listCursor, error) {
-	all, err := client.Call[api.Volumes](ctx, s.c, http.MethodGet, "/v1/admin/volumes", nil)
+	all, err := client.Invoke(ctx, s.c, apiv1.ListVolumes, api.VolumesReq{})
 	if err != nil {
 		return listCursor{}, err
 	}

@@ -5,10 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net/http"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -32,7 +32,7 @@ func ignoreExist(err error) error {
 // readJSON decodes a JSON file. It returns fsapi.Corrupt if the file is malformed.
 func (s server) readJSON(ctx context.Context, volume, path string, to any) error {
 	var b bytes.Buffer
-	if err := s.c.Download(ctx, client.FilePath("/v1/files", path), api.VolumeReq{Volume: volume}, &b); err != nil {
+	if err := s.c.Download(ctx, client.FilePath(apiv1.ReadFile.Root(), path), apiv1.VolumeQuery{Volume: volume}, &b); err != nil {
 		return err
 	}
 	if err := json.Unmarshal(b.Bytes(), to); err != nil {
@@ -68,7 +68,7 @@ func (s server) setQuota(ctx context.Context, volume, path string, size int64) e
 	if err != nil || q.Bytes == size {
 		return err
 	}
-	_, err = client.Call[api.Quota](ctx, s.c, http.MethodPost, "/v1/admin/quota", api.QuotaSet{Volume: volume, Path: path, Bytes: size, Inodes: q.Inodes})
+	_, err = client.Invoke(ctx, s.c, apiv1.SetQuota, api.QuotaSet{Volume: volume, Path: path, Bytes: size, Inodes: q.Inodes})
 	return err
 }
 
@@ -76,7 +76,7 @@ func (s server) setQuota(ctx context.Context, volume, path string, size int64) e
 func (s server) ensureTempSnapshot(ctx context.Context, volume, name string) (api.Snapshot, error) {
 	snap, err := s.c.CreateSnapshot(ctx, api.SnapshotCreate{Volume: volume, Name: name})
 	if errors.Is(err, fsapi.Exist) {
-		return client.Call[api.Snapshot](ctx, s.c, http.MethodGet, "/v1/admin/snapshots/show", api.SnapshotReq{Volume: volume, Name: name})
+		return client.Invoke(ctx, s.c, apiv1.ShowSnapshot, api.SnapshotReq{Volume: volume, Name: name})
 	}
 	return snap, err
 }

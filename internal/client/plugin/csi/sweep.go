@@ -3,12 +3,12 @@ package csi
 import (
 	"context"
 	"errors"
-	"net/http"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -36,7 +36,7 @@ func (c *controller) sweepLoop(ctx context.Context) {
 // sweep handles the incomplete operations that began before the given time. It removes partial volumes and
 // temporary snapshots, but completes CSI snapshots that have been cut.
 func (c *controller) sweep(ctx context.Context, before time.Time) error {
-	all, err := client.Call[api.Volumes](ctx, c.volumes.c, http.MethodGet, "/v1/admin/volumes", nil)
+	all, err := client.Invoke(ctx, c.volumes.c, apiv1.ListVolumes, api.VolumesReq{})
 	for i := range all.Volumes {
 		if v := &all.Volumes[i]; !v.Deleting {
 			err = errors.Join(err, c.sweepVolume(ctx, v.Name, before))

@@ -5,11 +5,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net/http"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
 )
@@ -127,7 +127,7 @@ func (s *volumes) ensureLayout(ctx context.Context, volume string) error {
 		return fsapi.Errorf(fsapi.Invalid, "the server has no volume %s, which the storage class names: make it with `%s`, "+
 			"or correct the class", volume, shell.Command("strake volume create %s", volume))
 	}
-	_, err = client.Call[api.Volume](ctx, s.c, http.MethodPost, "/v1/admin/volumes", api.VolumeCreate{Name: volume})
+	_, err = client.Invoke(ctx, s.c, apiv1.CreateVolume, api.VolumeCreate{Name: volume})
 	if err = ignoreExist(err); err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ func (s *volumes) delete(ctx context.Context, i id) error {
 				return err
 			}
 		}
-		_, err := client.Call[api.Device](ctx, s.c, http.MethodPost, "/v1/admin/devices/remove", api.DeviceChange{Volume: i.volume, Name: i.name})
+		_, err := client.Invoke(ctx, s.c, apiv1.RemoveDevice, api.DeviceChange{Volume: i.volume, Name: i.name})
 		if err := ignoreNotExist(err); err != nil {
 			return err
 		}
@@ -221,6 +221,6 @@ func (s *volumes) expand(ctx context.Context, v *volume, size int64) error {
 	if !v.Disk {
 		return s.setQuota(ctx, v.id.volume, v.id.filesPath(), size)
 	}
-	_, err := client.Call[api.Device](ctx, s.c, http.MethodPost, "/v1/admin/devices/resize", api.DeviceChange{Volume: v.id.volume, Name: v.id.name, Size: size})
+	_, err := client.Invoke(ctx, s.c, apiv1.ResizeDevice, api.DeviceChange{Volume: v.id.volume, Name: v.id.name, Size: size})
 	return err
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"path"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
 )
@@ -55,11 +55,11 @@ func (c *catalog) parseEntry(volume string, m *api.Meta) (p location, ok bool) {
 
 // volumes returns the names of the Strake volumes in search order, with the plugin's default volume first.
 func (c *catalog) volumes(ctx context.Context) (names []string, err error) {
-	list, err := client.Call[api.Volumes](ctx, c.c, http.MethodGet, "/v1/admin/volumes", nil)
+	list, err := client.Invoke(ctx, c.c, apiv1.ListVolumes, api.VolumesReq{})
 	if err != nil {
 		return nil, err
 	}
-	first, err := client.Call[api.Volume](ctx, c.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: c.defaultVolume})
+	first, err := client.Invoke(ctx, c.c, apiv1.ShowVolume, api.Named{Name: c.defaultVolume})
 	if errors.Is(err, fsapi.NotExist) { // change the kind, or callers would take the Docker volume for deleted
 		return nil, fsapi.Errorf(fsapi.Invalid, "the Strake volume %s, which --volume names, does not exist: create it with: %s",
 			c.defaultVolume, shell.Command("strake volume create %s", c.defaultVolume))
@@ -157,11 +157,11 @@ func (c *catalog) create(ctx context.Context, name string, w createOptions) (err
 			}
 		}
 	}()
-	_, err = client.Call[api.Volume](ctx, c.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{Name: volume})
+	_, err = client.Invoke(ctx, c.c, apiv1.ShowVolume, api.Named{Name: volume})
 	if errors.Is(err, fsapi.NotExist) && w.volume != "" {
-		if _, err = client.Call[api.Volume](ctx, c.c, http.MethodPost, "/v1/admin/volumes", api.VolumeCreate{Name: volume, Policy: w.policy}); err == nil {
+		if _, err = client.Invoke(ctx, c.c, apiv1.CreateVolume, api.VolumeCreate{Name: volume, Policy: w.policy}); err == nil {
 			undo = append(undo, func() error {
-				_, err := client.Call[api.Empty](ctx, c.c, http.MethodPost, "/v1/admin/volumes/delete", api.VolumeDelete{Name: volume, Confirm: volume})
+				_, err := client.Invoke(ctx, c.c, apiv1.DeleteVolume, api.VolumeDelete{Name: volume, Confirm: volume})
 				return err
 			})
 		}
@@ -253,7 +253,7 @@ func (c *catalog) apply(ctx context.Context, volume, dir string, w createOptions
 // setQuota sets the byte and inode limits that w specifies, and keeps any other.
 func (c *catalog) setQuota(ctx context.Context, volume, dir string, w createOptions) error {
 	if dir == "/" {
-		_, err := client.Call[api.Volume](ctx, c.c, http.MethodPost, "/v1/admin/volumes/set", api.VolumeSet{Name: volume, QuotaBytes: w.bytes, QuotaInodes: w.inodes})
+		_, err := client.Invoke(ctx, c.c, apiv1.SetVolume, api.VolumeSet{Name: volume, QuotaBytes: w.bytes, QuotaInodes: w.inodes})
 		return err
 	}
 	q, err := c.c.Quota(ctx, volume, dir)
@@ -267,14 +267,14 @@ func (c *catalog) setQuota(ctx context.Context, volume, dir string, w createOpti
 	if w.inodes != nil {
 		set.Inodes = *w.inodes
 	}
-	_, err = client.Call[api.Quota](ctx, c.c, http.MethodPost, "/v1/admin/quota", set)
+	_, err = client.Invoke(ctx, c.c, apiv1.SetQuota, set)
 	return err
 }
 
 // exportPath returns the NFS or 9P path of a location. The default Strake volume is exported as the root, where
 // its entries take precedence, and other volumes appear under their names.
 func (c *catalog) exportPath(ctx context.Context, p location) (string, error) {
-	main, err := client.Call[api.Volume](ctx, c.c, http.MethodGet, "/v1/admin/volumes/show", api.Named{})
+	main, err := client.Invoke(ctx, c.c, apiv1.ShowVolume, api.Named{})
 	if err != nil || main.Name == p.volume {
 		return p.path, err
 	}

@@ -3,7 +3,6 @@ package docker
 import (
 	"context"
 	"errors"
-	"net/http"
 	"net/url"
 	"os"
 	"os/exec"
@@ -15,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/client/fusemount"
 	"github.com/strakefs/strake/internal/client/kernelmount"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
@@ -115,7 +115,7 @@ func (d *Driver) sharedMount(ctx context.Context, name string) (dir string, err 
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return "", err
 	}
-	_, err = client.Call[api.Mounted](ctx, d.o.Client, http.MethodPost, "/v1/admin/mount", api.MountReq{
+	_, err = client.Invoke(ctx, d.o.Client, apiv1.Mount, api.MountReq{
 		Volume: name, Dir: filepath.Join(d.hostMounts, volumesDir, escaped), AllowOther: true, Options: "fsname=strake:" + escaped,
 	})
 	if err != nil {
@@ -171,7 +171,7 @@ func (d *Driver) releaseShared(ctx context.Context, source string) {
 	if slices.ContainsFunc(own, used) || slices.ContainsFunc(fusemount.Tenants(), usedIn) {
 		return
 	}
-	if _, err := client.Call[api.Empty](ctx, d.o.Client, http.MethodPost, "/v1/admin/umount", api.MountReq{Dir: filepath.Join(d.hostMounts, volumesDir, filepath.Base(dir))}); err != nil {
+	if _, err := client.Invoke(ctx, d.o.Client, apiv1.Unmount, api.MountReq{Dir: filepath.Join(d.hostMounts, volumesDir, filepath.Base(dir))}); err != nil {
 		if d.probe.Alive(dir) {
 			d.o.Log.Warn("a Strake volume that no container uses stays mounted", "dir", dir, "err", err)
 			return
