@@ -17,8 +17,8 @@ func NodeName(c *config.Cluster) string {
 	return cmp.Or(c.Name, host)
 }
 
-// NodeAddresses returns where other nodes reach this machine: as configured, or at all its interfaces. It is
-// never empty.
+// NodeAddresses returns the addresses at which other nodes can reach this one: the configured address, or those
+// of its interfaces. The result is never empty.
 func NodeAddresses(c *config.Cluster) []string {
 	host, port, err := net.SplitHostPort(c.Listen)
 	switch {

@@ -10,13 +10,13 @@ import (
 	"github.com/strakefs/strake/internal/transport/oncrpc"
 )
 
-// CallbackPort is the member.ForwardedClient.Door with which the leader calls an NFS client through a node: a client
-// accepts lock callbacks only from the address that it mounted.
+// CallbackPort is the member.ForwardedClient.Door with which the leader sends an NFS lock callback through
+// another node. A client accepts callbacks only from the address that it mounted.
 const CallbackPort = "call"
 
 // ReceiveCallback connects the leader to an NFS client of this node. It is a node's
 // member.ServerOptions.AcceptForwarded.
-func ReceiveCallback(_ member.Caller, v *member.ForwardedClient) (enter func(net.Conn), err error) {
+func ReceiveCallback(_ member.Caller, v *member.ForwardedClient) (accept func(net.Conn), err error) {
 	if v.Door != CallbackPort {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is not the leader")
 	}

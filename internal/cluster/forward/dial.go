@@ -27,15 +27,15 @@ const localTimeout = 1500 * time.Millisecond
 // directory, which reads from the node's own drives. If that does not answer, it dials the other voters with
 // the node's identity. fsapi.NoDevice if no leader is found.
 func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) {
-	own, cancel := context.WithTimeout(ctx, localTimeout)
-	conn, err := client.Dial("", "", dataDir).Upgrade(own, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
+	localCtx, cancel := context.WithTimeout(ctx, localTimeout)
+	conn, err := client.Dial("", "", dataDir).Upgrade(localCtx, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 	cancel()
 	if err == nil || ctx.Err() != nil {
 		return conn, err
 	}
 	dir := datadir.Layout{Path: dataDir}
 	fs := dir.FS()
-	b, merr := voter.OpenState(fs, dir.Voter())
+	state, merr := voter.OpenState(fs, dir.Voter())
 	if errors.Is(merr, fsapi.NotExist) { // it knows no other voters
 		return nil, err
 	}
@@ -43,16 +43,21 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 		return nil, errors.Join(err, merr)
 	}
 	m, merr := member.OpenMembership(fs, dir.Cluster(), clock.Real)
+	// The directory of a further group is named after its number, and may use the first group's node identity.
 	if group, err := strconv.ParseUint(filepath.Base(dataDir), 10, 32); err == nil && errors.Is(merr, fsapi.NotExist) {
 		if m, merr = member.OpenMembership(fs, dir.First().Cluster(), clock.Real); merr == nil {
-			m = m.InGroup(uint32(group), func(n member.NodeID) (member.Member, bool) { v := b.Member(n); return v, v.Trusted() }, nil)
+			lookUp := func(n member.NodeID) (member.Member, bool) {
+				v := state.Member(n)
+				return v, v.Trusted()
+			}
+			m = m.InGroup(uint32(group), lookUp, nil)
 		}
 	}
 	if merr != nil {
 		return nil, errors.Join(err, merr)
 	}
 	var others []string
-	for _, v := range b.Members() {
+	for _, v := range state.Members() {
 		if v.Voter && v.NodeID != m.NodeID {
 			others = append(others, v.Address)
 		}
@@ -64,18 +69,20 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 	return client.UpgradeOn(ctx, leader, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 }
 
-// HasPart reports whether a node has joined the further metadata group whose data directory would be dir.
+// HasPart reports whether this node has a member of the further metadata group whose data directory is dir.
 func HasPart(dir datadir.Layout) bool {
 	_, err := os.Stat(dir.Cluster())
-	made, _ := dir.Exists(osfs.OS{})
-	return made || err == nil
+	hasStore, _ := dir.Exists(osfs.OS{})
+	return hasStore || err == nil
 }
 
-// ErrNoPart says that a node cannot reach a further metadata group by itself. The first group's leader can.
+// ErrNoPart means that this node cannot reach a further metadata group directly. The caller should go through
+// the first group's leader.
 var ErrNoPart = errors.New("this node has no part in the group that serves sessions")
 
-// DialGroup is Dial for a node's part in a further metadata group. It returns ErrNoPart if there is none, if the group
-// does not trust the node with its keys, or if the part of a node that is no voter there does not run.
+// DialGroup calls Dial for the local member of a further metadata group. It returns ErrNoPart if there is no
+// such member, if the group does not trust this node with its keys, or if the member is not a voter and is not
+// running.
 func DialGroup(ctx context.Context, dir datadir.Layout, readOnly bool) (net.Conn, error) {
 	if !HasPart(dir) {
 		return nil, ErrNoPart
@@ -84,8 +91,8 @@ func DialGroup(ctx context.Context, dir datadir.Layout, readOnly bool) (net.Conn
 	if err == nil {
 		return c, nil
 	}
-	made, _ := dir.Exists(osfs.OS{})
-	if errors.Is(err, fsapi.NotSupported) || !made && !listens(ctx, dir) {
+	hasStore, _ := dir.Exists(osfs.OS{})
+	if errors.Is(err, fsapi.NotSupported) || !hasStore && !listens(ctx, dir) {
 		return nil, ErrNoPart
 	}
 	return nil, err

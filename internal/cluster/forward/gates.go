@@ -14,18 +14,18 @@ import (
 // Gate is a door's net.Listener. It yields the clients of its own listener and those handed to Pass. Safe for
 // concurrent use.
 type Gate struct {
-	own     net.Listener  // nil: the proxy listens for it
-	at      net.Addr      // of this machine's port
-	arrived chan net.Conn // unbuffered
-	failed  chan error    // of own.Accept
-	once    sync.Once
-	ended   chan struct{}
+	listener net.Listener  // nil if the proxy owns the port
+	addr     net.Addr      // the local address that Addr reports
+	conns    chan net.Conn // unbuffered
+	failed   chan error    // errors from listener.Accept
+	once     sync.Once
+	closed   chan struct{}
 }
 
-// NewGate returns a gate that accepts from l, and closes it.
+// NewGate returns a gate that accepts from l. Closing the gate closes l.
 func NewGate(l net.Listener) *Gate {
 	g := NewForwardedGate(l.Addr())
-	g.own = l
+	g.listener = l
 	go func() { // until Close
 		for {
 			c, err := l.Accept()
@@ -37,7 +37,7 @@ func NewGate(l net.Listener) *Gate {
 			}
 			select {
 			case g.failed <- err:
-			case <-g.ended:
+			case <-g.closed:
 				return
 			}
 		}
@@ -47,19 +47,19 @@ func NewGate(l net.Listener) *Gate {
 
 // NewForwardedGate returns a gate without a listener, which reports the address at.
 func NewForwardedGate(at net.Addr) *Gate {
-	return &Gate{at: at, arrived: make(chan net.Conn), failed: make(chan error), ended: make(chan struct{})}
+	return &Gate{addr: at, conns: make(chan net.Conn), failed: make(chan error), closed: make(chan struct{})}
 }
 
-// Pass hands a client to the door, and reports whether the door took it. It blocks until the door accepts or
-// closes. A nil Gate takes nobody.
+// Pass hands a connection to the door, and blocks until the door accepts it or closes. If it returns false, as
+// it always does for a nil Gate, the caller still owns c.
 func (g *Gate) Pass(c net.Conn) bool {
 	if g == nil {
 		return false
 	}
 	select {
-	case g.arrived <- c:
+	case g.conns <- c:
 		return true
-	case <-g.ended:
+	case <-g.closed:
 		return false
 	}
 }
@@ -67,24 +67,24 @@ func (g *Gate) Pass(c net.Conn) bool {
 // Accept implements net.Listener.
 func (g *Gate) Accept() (net.Conn, error) {
 	select {
-	case c := <-g.arrived:
+	case c := <-g.conns:
 		return c, nil
 	case err := <-g.failed:
 		return nil, err
-	case <-g.ended:
-		return nil, &net.OpError{Op: "accept", Net: g.at.Network(), Addr: g.at, Err: net.ErrClosed}
+	case <-g.closed:
+		return nil, &net.OpError{Op: "accept", Net: g.addr.Network(), Addr: g.addr, Err: net.ErrClosed}
 	}
 }
 
 // Addr implements net.Listener.
-func (g *Gate) Addr() net.Addr { return g.at }
+func (g *Gate) Addr() net.Addr { return g.addr }
 
 // Close implements net.Listener.
 func (g *Gate) Close() (err error) {
 	g.once.Do(func() {
-		close(g.ended)
-		if g.own != nil {
-			err = g.own.Close()
+		close(g.closed)
+		if g.listener != nil {
+			err = g.listener.Close()
 		}
 	})
 	return err
@@ -94,7 +94,7 @@ func (g *Gate) Close() (err error) {
 // Proxy. Safe for concurrent use.
 type Gates struct {
 	proxy  *Proxy // owns the ports; nil: the gates open their own
-	hosted bool   // they are those of a Host, and not of a term
+	hosted bool   // the gates belong to a Host, not to the server of one leader term
 
 	m sync.Map // *Gate by section
 
@@ -102,7 +102,7 @@ type Gates struct {
 	bodies *httpdoor.Budget // of all HTTP doors; set by once
 }
 
-// Add registers a gate in place of an earlier one, and returns it. nil removes that.
+// Add registers g for a section, replacing any earlier gate, and returns it. A nil g unregisters the section.
 func (gs *Gates) Add(section string, g *Gate) *Gate {
 	gs.m.Store(section, g)
 	return g
@@ -121,14 +121,15 @@ func (gs *Gates) Has(section string) bool {
 	if g == nil {
 		return false
 	}
-	return !chans.IsClosed(g.ended)
+	return !chans.IsClosed(g.closed)
 }
 
 // Listen opens the port of a door as its section of c says; nil if the door is off. hosts returns the
 // names of the cluster's nodes, which HTTP doors accept in the Host header.
 func (gs *Gates) Listen(section string, c *config.Config, hosts func() []string) (net.Listener, error) {
 	g, err := gs.open(section, c)
-	if gs.Add(section, g); g == nil || err != nil {
+	gs.Add(section, g)
+	if g == nil || err != nil {
 		return nil, err
 	}
 	if !isHTTP(section) {
@@ -163,12 +164,12 @@ func (gs *Gates) open(section string, c *config.Config) (*Gate, error) {
 // bodyBudget is the memory for the XML and JSON bodies of all doors together, in bytes.
 const bodyBudget = 32 << 20
 
-// transferBudget is the same for the content of uploads and downloads.
+// transferBudget is the memory for the upload and download buffers of all doors together, in bytes.
 const transferBudget = 128 << 20
 
-// newNetwork returns how an HTTP door sees the network.
+// newNetwork returns the trusted proxies, accepted host names and memory budget for an HTTP door.
 func newNetwork(c *config.Config, nodes func() []string, bodies *httpdoor.Budget) *httpdoor.Network {
-	hostname, _ := os.Hostname() // without one there are the other names
+	hostname, _ := os.Hostname() // on an error, the configured names still apply
 	names := httpdoor.NewNames(os.DirFS("/etc"), hostname, slices.Concat(c.HTTP.Hosts, c.TLS.Names, c.TLS.Domains))
 	return &httpdoor.Network{
 		Proxies: config.Networks(c.HTTP.TrustedProxies), Bodies: bodies,

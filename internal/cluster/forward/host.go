@@ -14,17 +14,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// NodeGate begins the names of the leader's gates that only trusted nodes may use. With the section of an HTTP
-// door after it, it names the gate for the requests that their doors pass on.
+// NodeGate is the name prefix of the leader's gates that only trusted nodes may use. NodeGate plus the section
+// of an HTTP door names the gate for requests that the same door on another node forwards.
 const NodeGate = "node/"
 
-// Host is the doors that a node runs itself, whether or not it leads.
+// Host represents the doors that a node runs itself, independently of leadership. They serve while the node
+// holds a lease from the leader.
 type Host interface {
 	// Serves reports whether the door of a section takes new clients now.
 	Serves(section string) bool
-	// Opened is Serves without regard to the lease.
+	// Opened reports whether the door is running, even if the node has no lease.
 	Opened(section string) bool
-	// Admit refuses a caller that is no member, and reports whether it is trusted with the keys.
+	// Admit rejects a caller that is not a cluster member, and reports whether it is trusted with the keys.
 	Admit(member.Caller) (trusted bool, err error)
 }
 
@@ -51,8 +52,9 @@ func (x *Proxy) Leads() bool {
 	return !chans.IsClosed(s.over) // with a hung disk, a deposed leader takes long to stop
 }
 
-// passHost hands a client to the node's own door. A leader's HTTP clients go to the doors of its term, which
-// need no session; other clients keep their connections, and so stay through a change of leader.
+// passHost hands a connection to this node's Host, and reports whether it was accepted. On the leader it
+// declines HTTP, which the leader's doors serve without the overhead of a session. Other protocols have
+// long-lived connections, which survive a change of leader only at the Host.
 func (x *Proxy) passHost(section string, c net.Conn) bool {
 	h := x.host.Load()
 	if h == nil || isHTTP(section) && x.Leads() || !h.Serves(section) {
@@ -62,7 +64,7 @@ func (x *Proxy) passHost(section string, c net.Conn) bool {
 }
 
 // Receive is the member.ServerOptions.AcceptForwarded of a node that does not lead. It checks its callers itself.
-func (x *Proxy) Receive(from member.Caller, v *member.ForwardedClient) (enter func(net.Conn), err error) {
+func (x *Proxy) Receive(from member.Caller, v *member.ForwardedClient) (accept func(net.Conn), err error) {
 	if from.IsLeader {
 		return ReceiveCallback(from, v)
 	}
@@ -81,11 +83,12 @@ func (x *Proxy) Receive(from member.Caller, v *member.ForwardedClient) (enter fu
 	return r.Receive(from, trusted, v)
 }
 
-// Spread names the nodes to which this one, which has no keys, forwards its clients; none: to the leader.
+// Spread sets the hosts over which a node without keys balances its clients. Without hosts, they go to the
+// leader.
 func (x *Proxy) Spread(hosts []member.DoorHost) { x.hosts.Store(&hosts) }
 
-// dialDoor connects a client to a node that serves its door, or else to the leader. HTTP connections take turns.
-// All other connections of one client go to the same node, which has its mounts and locks.
+// dialDoor connects to a host that serves the client's door, and falls back to the leader. HTTP connections are
+// balanced round-robin. For other protocols, each client sticks to the host that has its mounts and locks.
 func (x *Proxy) dialDoor(ctx context.Context, v member.ForwardedClient) (*proxiedConn, error) {
 	hosts := x.hostsOf(v.Door)
 	if len(hosts) == 0 {
@@ -93,13 +96,13 @@ func (x *Proxy) dialDoor(ctx context.Context, v member.ForwardedClient) (*proxie
 	}
 	var to member.DoorHost
 	if isHTTP(v.Door) {
-		to = hosts[x.turn.Add(1)%uint32(len(hosts))]
+		to = hosts[x.nextHost.Add(1)%uint32(len(hosts))]
 	} else {
 		client, _, _ := net.SplitHostPort(v.ClientAddress)
 		to = hostFor(client, hosts)
 	}
-	if g, err := x.dialHost(ctx, to.NodeID, v); err == nil {
-		return g, nil
+	if upstream, err := x.dialHost(ctx, to.NodeID, v); err == nil {
+		return upstream, nil
 	}
 	return x.dialLeader(ctx, v)
 }
@@ -109,7 +112,8 @@ func (x *Proxy) hostsOf(section string) []member.DoorHost {
 	return slices.DeleteFunc(slices.Clone(*x.hosts.Load()), func(h member.DoorHost) bool { return !slices.Contains(h.Doors, section) })
 }
 
-// hostFor chooses by rendezvous hashing: alike on every node, and a host that comes or goes moves only its own clients.
+// hostFor picks a host by rendezvous hashing. Every node makes the same choice, and adding or removing a host
+// moves only that host's clients.
 func hostFor(client string, hosts []member.DoorHost) member.DoorHost {
 	weight := func(h member.DoorHost) uint64 {
 		sum := sha256.Sum256(binary.BigEndian.AppendUint32([]byte(client), uint32(h.NodeID)))
@@ -118,7 +122,7 @@ func hostFor(client string, hosts []member.DoorHost) member.DoorHost {
 	return slices.MaxFunc(hosts, func(a, b member.DoorHost) int { return cmp.Compare(weight(a), weight(b)) })
 }
 
-// dialHost connects a client to a door of a node: fsapi.NoDevice unless the leader lists that door.
+// dialHost connects to a door on node n. It returns fsapi.NoDevice unless Spread has listed that door.
 func (x *Proxy) dialHost(ctx context.Context, n member.NodeID, v member.ForwardedClient) (*proxiedConn, error) {
 	hosts := x.hostsOf(v.Door)
 	i := slices.IndexFunc(hosts, func(h member.DoorHost) bool { return h.NodeID == n })

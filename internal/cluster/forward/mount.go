@@ -22,73 +22,75 @@ import (
 // MountTimeout limits connecting a mount to a group's leader.
 const MountTimeout = 10 * time.Second
 
-// Mount is the connection of a mount to a volume of a further metadata group. That group knows no users or tokens, so it
-// is told the client's rights, and the connection is cut when they change. After the greeting only bytes are copied. All
-// exported fields are required.
+// Mount proxies a mount's connection to a further metadata group. That group knows no users or tokens, so the
+// proxy adds the client's rights to the handshake, and closes the connection when they change. After the
+// handshake it only copies bytes. All exported fields are required.
 type Mount struct {
 	Conn     net.Conn
-	Greeting *rpc.Hello // that was read from Conn
+	Greeting *rpc.Hello // the handshake, already read from Conn
 	Hello    message.Hello
 	Client   session.Client
 	Access   *access.Checker
 	Clock    clock.Clock
 
-	ID    fsapi.VolumeID // the volume's number for clients
-	Name  func() string  // its name for them now
+	ID    fsapi.VolumeID // the volume ID that clients use
+	Name  func() string  // returns the name that clients currently use
 	Group *client.Client // reaches the group's leader
 	// Dial opens a session's connection to that leader.
 	Dial func(context.Context) (remote.RoutedConn, error)
-	// NameOf returns the name for clients of another volume of the group; "" if it is unknown.
+	// NameOf translates a volume's name in the group to the name that clients use, or returns "".
 	NameOf func(there string) string
 
-	grant   *access.Grant   // nil: the client came by the local socket
+	grant   *access.Grant   // nil for a client of the local socket
 	session fsapi.SessionID // 0 until the group has answered
 }
 
-// Forward carries the connection until either end is gone, the client's rights change, or ctx ends. It closes Conn.
+// Forward proxies the connection until either side closes it, the client's rights change, or ctx is done. It
+// closes Conn. After a revocation it returns only when the client's cache leases have expired.
 func (m *Mount) Forward(ctx context.Context) (err error) {
-	who, name := m.Client.Principal, m.Name()
-	if who == nil {
-		return m.introduce(ctx, name)
+	principal, name := m.Client.Principal, m.Name()
+	if principal == nil {
+		return m.proxy(ctx, name)
 	}
-	if m.grant, err = who.Credential(); err == nil && m.grant.Within != nil {
+	if m.grant, err = principal.Credential(); err == nil && m.grant.Within != nil {
 		err = m.grant.Within(name)
 	}
 	if err != nil {
 		m.Greeting.Refuse(err)
 		return err
 	}
-	m.Hello.ForwardedRights, m.Hello.RightsPreserved = access.Delegate(who, m.grant, name), false
-	held, done := m.Access.HoldAsIs(ctx, who, m.grant, name, m.Name)
+	m.Hello.ForwardedRights, m.Hello.RightsPreserved = access.Delegate(principal, m.grant, name), false
+	held, done := m.Access.HoldAsIs(ctx, principal, m.grant, name, m.Name)
 	defer done()
-	err = m.introduce(held, name)
-	why := access.Revoked(held)
-	if why == nil || m.session == 0 {
+	err = m.proxy(held, name)
+	revoked := access.Revoked(held)
+	if revoked == nil || m.session == 0 {
 		return err
 	}
-	leases := m.Clock.After(session.CacheLeaseDuration)
-	if errors.Is(why, fsapi.Unauthorized) {
+	leasesExpired := m.Clock.After(session.CacheLeaseDuration)
+	if errors.Is(revoked, fsapi.Unauthorized) {
 		ctx, cancel := context.WithTimeout(ctx, MountTimeout)
 		defer cancel()
 		// If this fails, the session expires, and loses its locks when others want them.
 		_, err = client.Invoke(ctx, m.Group, apiv1.FreeLocks, api.Named{Name: m.session.String()})
 	}
-	<-leases
+	<-leasesExpired
 	return err
 }
 
-// introduce connects the mount to the group, until either end is gone or until ends.
-func (m *Mount) introduce(until context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(until, MountTimeout)
+// proxy relays the handshake, translating the volume in both directions, and then splices the connections. It
+// closes both when connCtx is done.
+func (m *Mount) proxy(connCtx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(connCtx, MountTimeout)
 	defer cancel()
 	upstream, err := m.Dial(ctx)
 	if err != nil {
 		m.Greeting.Refuse(err) // the mount retries, as during a failover
 		return err
 	}
-	cut := func() { _, _ = m.Conn.Close(), upstream.Close() }
-	defer cut()
-	defer context.AfterFunc(until, cut)()
+	closeBoth := func() { _, _ = m.Conn.Close(), upstream.Close() }
+	defer closeBoth()
+	defer context.AfterFunc(connCtx, closeBoth)()
 	m.Hello.Volume, m.Hello.VolumeID = upstream.Volume, upstream.VolumeID
 	m.Greeting.Message = message.Marshal(&m.Hello)
 	var refused error
@@ -108,17 +110,19 @@ func (m *Mount) introduce(until context.Context, name string) error {
 	return err
 }
 
-// translateWelcome translates the group's welcome into the names that clients know. Its volume is that of the session that
-// the mount named, which may differ from the one it asked for: fsapi.Access if the client may not use it.
-func (m *Mount) translateWelcome(w *message.Welcome, asked string) error {
+// translateWelcome rewrites the group's reply with the volume name and ID that clients use. A mount that
+// resumes a session gets that session's volume, which may not be the requested one, so access to it is checked
+// again here.
+func (m *Mount) translateWelcome(w *message.Welcome, requested string) error {
 	confined := m.grant != nil && m.grant.Confined()
 	if confined && !w.Confined {
-		return fsapi.Errorf(fsapi.NotSupported, "the group that has volume %s runs a version that cannot limit a mount to a user or a directory: upgrade its nodes", asked)
+		return fsapi.Errorf(fsapi.NotSupported, "the group that has volume %s runs a version that cannot limit a mount to a user or "+
+			"a directory: upgrade its nodes", requested)
 	}
-	name := asked
+	name := requested
 	if w.Volume != m.Hello.Volume {
 		if name = m.NameOf(w.Volume); name == "" || confined {
-			return fsapi.Errorf(fsapi.Access, "the session is of another volume than %s", asked)
+			return fsapi.Errorf(fsapi.Access, "the session is of another volume than %s", requested)
 		}
 		if m.grant != nil && m.grant.Within != nil {
 			if err := m.grant.Within(name); err != nil {
@@ -126,6 +130,8 @@ func (m *Mount) translateWelcome(w *message.Welcome, asked string) error {
 			}
 		}
 	}
-	m.session, w.Volume, w.VolumeID, w.Forwarded = w.Session, name, m.ID, true
+	m.session = w.Session
+	w.Volume, w.VolumeID = name, m.ID
+	w.Forwarded = true
 	return nil
 }

@@ -12,43 +12,45 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// An NFSv4 client has its sessions, opens and locks in the memory of one door, and loses them at any other. So all NFS
-// connections from one address go to the door that has its others, for as long as that door takes them. When it does not,
-// the older connections are closed, and the whole client moves.
+// NFS needs client affinity: the sessions, opens and locks of an NFSv4 client exist only in the memory of one
+// door. The proxy therefore binds each client address to a door for as long as that door accepts connections.
+// When it has to choose another door, it closes the client's older connections, so a client never uses two
+// doors at once.
 
 // nfsSection is the section of the NFS door.
 const nfsSection = "nfs"
 
 const (
-	// bindingLinger is how long a client without a connection keeps its door, so that it finds it when it reconnects.
+	// bindingLinger is how long a binding outlives its last connection, so that a client reconnects to its
+	// door.
 	bindingLinger = 10 * time.Second
 	// hostWait is how long a client waits for the node that has its state. After an election, the new leader takes a few
 	// heartbeats to list that node again.
 	hostWait = 5 * time.Second
 )
 
-// nfsClient names the client of a connection.
+// nfsClient identifies an NFS client by its IP address.
 type nfsClient struct {
-	via     member.NodeID // the node without keys that has brought it, and vouches for the address; 0: it came here
+	via     member.NodeID // the untrusted node that forwarded the client and reported its address; 0 if direct
 	address string
 }
 
 func nfsClientAt(via member.NodeID, hostPort string) nfsClient {
-	address, _, _ := net.SplitHostPort(hostPort) // clients without one count as one
+	address, _, _ := net.SplitHostPort(hostPort) // all clients without an address share a binding
 	return nfsClient{via, address}
 }
 
-// nfsDoor names one NFS door of the cluster. The zero value is none.
+// nfsDoor identifies one NFS door in the cluster. The zero value means unbound.
 type nfsDoor struct {
-	gate      *Gate // of a door on this node
-	forwarded bool  // else: the door that a proxiedConn with these fields leads to
+	gate      *Gate // set for a door on this node
+	forwarded bool  // set for a remote door, which host and leader identify as in proxiedConn
 	host      member.NodeID
 	leader    string
 }
 
-// binding is the door of one client, with the connections that lead there.
+// binding ties one client and its connections to a door.
 type binding struct {
-	routing sync.Mutex // held while a connection is given to a door; taken before bindings.mu
+	routeMu sync.Mutex // held while a connection is given to a door; taken before bindings.mu
 	door    nfsDoor    // guarded by routing
 
 	conns    []net.Conn // guarded by bindings.mu
@@ -56,22 +58,22 @@ type binding struct {
 	used     time.Time  // when it was last seen with a connection; guarded by bindings.mu
 }
 
-// bindings has the NFS clients of a Proxy. The zero value is empty. Safe for concurrent use.
+// bindings is the table of a Proxy's NFS clients. The zero value is empty. It is safe for concurrent use.
 type bindings struct {
 	mu sync.Mutex
 	m  map[nfsClient]*binding // guarded by mu
 }
 
 // hold returns the binding of a client, which is kept at least until release is called.
-func (bs *bindings) hold(who nfsClient) (b *binding, release func()) {
+func (bs *bindings) hold(client nfsClient) (b *binding, release func()) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	if bs.m == nil {
 		bs.m = map[nfsClient]*binding{}
 	}
-	if b = bs.m[who]; b == nil {
+	if b = bs.m[client]; b == nil {
 		b = &binding{}
-		bs.m[who] = b
+		bs.m[client] = b
 	}
 	b.arriving++
 	return b, func() {
@@ -82,12 +84,13 @@ func (bs *bindings) hold(who nfsClient) (b *binding, release func()) {
 	}
 }
 
-// bind records that c leads to a door, and closes the client's connections to another. REQUIRES b.routing.
+// bind adds c to b. If door differs from the bound one, it closes the older connections. REQUIRES b.routeMu.
 func (bs *bindings) bind(b *binding, door nfsDoor, c net.Conn) {
 	var stale []net.Conn
 	bs.mu.Lock()
 	if b.door != door {
-		stale, b.conns, b.door = b.conns, nil, door
+		stale, b.conns = b.conns, nil
+		b.door = door
 	}
 	b.conns = append(b.conns, c)
 	bs.mu.Unlock()
@@ -100,16 +103,18 @@ func (bs *bindings) bind(b *binding, door nfsDoor, c net.Conn) {
 func (bs *bindings) sweep(now time.Time) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
-	for who, b := range bs.m {
+	for client, b := range bs.m {
 		if len(b.conns) > 0 || b.arriving > 0 {
-			b.conns, b.used = slices.DeleteFunc(b.conns, isClosed), now
+			b.conns = slices.DeleteFunc(b.conns, isClosed)
+			b.used = now
 		} else if now.Sub(b.used) > bindingLinger {
-			delete(bs.m, who)
+			delete(bs.m, client)
 		}
 	}
 }
 
-// isClosed reports whether this end has closed a connection. Doors need the socket itself, so no wrapper can tell.
+// isClosed reports whether c has been closed locally. It probes the descriptor, because doors need the raw
+// socket, which rules out a wrapper that observes Close.
 func isClosed(c net.Conn) bool {
 	switch c := c.(type) {
 	case interface{ Closed() bool }:
@@ -121,7 +126,7 @@ func isClosed(c net.Conn) bool {
 	return true
 }
 
-// handleNFS is handle for a client of the NFS port.
+// handleNFS routes a new NFS connection. Time spent without a leader does not count towards hostWait.
 func (x *Proxy) handleNFS(c net.Conn) {
 	b, release := x.bindings.hold(nfsClientAt(0, c.RemoteAddr().String()))
 	defer release()
@@ -134,18 +139,20 @@ func (x *Proxy) handleNFS(c net.Conn) {
 	})
 }
 
-// routeNFS makes one attempt to find the door for c. g is the connection to it; nil if a door on this node has taken c. A
-// patient client gets fsapi.NoDevice rather than another node than its own.
-func (x *Proxy) routeNFS(ctx context.Context, b *binding, c net.Conn, patient bool) (g *proxiedConn, err error) {
-	b.routing.Lock()
-	defer b.routing.Unlock()
-	v := visitOf(x.o.Config.Now(), nfsSection, c)
-	if _, leader := x.o.Leader(); b.door.host != 0 {
-		if g, err = x.dialHost(ctx, b.door.host, v); err != nil && patient {
+// routeNFS makes one attempt to route c: to its bound remote door, else to a local door, else to any remote
+// one. It returns the upstream connection, or nil if a local door has accepted c. With waitForHost, an
+// unreachable bound host yields fsapi.NoDevice, so that the caller retries instead of moving the client.
+func (x *Proxy) routeNFS(ctx context.Context, b *binding, c net.Conn, waitForHost bool) (g *proxiedConn, err error) {
+	b.routeMu.Lock()
+	defer b.routeMu.Unlock()
+	v := describeClient(x.o.Config.Now(), nfsSection, c)
+	_, leader := x.o.Leader()
+	if b.door.host != 0 {
+		if g, err = x.dialHost(ctx, b.door.host, v); err != nil && waitForHost {
 			return nil, fsapi.Errorf(fsapi.NoDevice, "%w", err)
 		}
 	} else if b.door.forwarded && b.door.leader == leader {
-		g, _ = x.dialLeader(ctx, v) // another door may do
+		g, _ = x.dialLeader(ctx, v) // on an error, try the other doors
 	}
 	if g == nil {
 		if x.passNFS(b, c) {
@@ -159,20 +166,22 @@ func (x *Proxy) routeNFS(ctx context.Context, b *binding, c net.Conn, patient bo
 	return g, nil
 }
 
-// passNFS hands c to a door on this node: the one that has the client, else the node's own, which outlasts the term, else
-// the leader's. REQUIRES b.routing.
+// passNFS hands c to a local door. It prefers the bound door, then the Host's, which outlives a leader term,
+// and then the leader's. REQUIRES b.routeMu.
 func (x *Proxy) passNFS(b *binding, c net.Conn) bool {
 	var gates []*Gate
 	leads := x.Leads()
 	if h := x.host.Load(); h != nil && h.Opened(nfsSection) {
-		// Without a lease, as during an election, the door has requests wait.
+		// A door without a lease, as during an election, delays requests instead of failing them.
 		if g := h.gates.get(nfsSection); g == b.door.gate || leads || h.Serves(nfsSection) {
 			gates = append(gates, g)
 		}
 	}
 	if s := x.local.Load(); s != nil && leads {
-		if gates = append(gates, s.gates.get(nfsSection)); gates[len(gates)-1] == b.door.gate {
-			slices.Reverse(gates)
+		if g := s.gates.get(nfsSection); g == b.door.gate {
+			gates = slices.Insert(gates, 0, g)
+		} else {
+			gates = append(gates, g)
 		}
 	}
 	for _, g := range gates {
@@ -184,13 +193,14 @@ func (x *Proxy) passNFS(b *binding, c net.Conn) bool {
 	return false
 }
 
-// enterNFS takes a client that a node without keys has brought to the leader. That node may have brought the client's other
-// connections to this node's own door, before it led.
-func (x *Proxy) enterNFS(who nfsClient, c net.Conn) {
-	b, release := x.bindings.hold(who)
+// acceptForwardedNFS routes a connection that an untrusted node has forwarded to the leader. It must respect
+// the binding, since the client's other connections may have reached this node's Host before the node became
+// leader.
+func (x *Proxy) acceptForwardedNFS(client nfsClient, c net.Conn) {
+	b, release := x.bindings.hold(client)
 	defer release()
-	b.routing.Lock()
-	defer b.routing.Unlock()
+	b.routeMu.Lock()
+	defer b.routeMu.Unlock()
 	if !x.passNFS(b, c) {
 		_ = c.Close()
 	}

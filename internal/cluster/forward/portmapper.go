@@ -61,8 +61,8 @@ func LockServices(network string, at netip.AddrPort) (out []rpcbind.Service) {
 	return append(out, rpcbind.Service{Program: wire.MonitorProgram, Version: wire.MonitorVersion, Network: network, Addr: at})
 }
 
-// Publish registers services with the machine's rpcbind, or starts a port mapper if there is none. taken is
-// told, by program, if the machine already runs one. Failures are logged.
+// Publish registers services with the machine's rpcbind, or starts a port mapper if there is none. If another
+// process has registered a program, it calls that program's entry in taken. Failures are only logged.
 func (p *PortMapper) Publish(ctx context.Context, at netip.AddrPort, services []rpcbind.Service, taken map[uint32]func(netip.AddrPort)) {
 	var err error
 	if p.registry, err = rpcbind.Register(ctx, rpcbind.RegistryOptions{Services: services, Log: p.log, Taken: taken}); err == nil {
@@ -72,7 +72,7 @@ func (p *PortMapper) Publish(ctx context.Context, at netip.AddrPort, services []
 		err = p.openMapper(at.Addr(), services)
 	}
 	if err != nil {
-		p.log.Warn("clients do not find the ports of NFS: they must give them, and cannot lock files (nfs.portmap)", "err", err)
+		p.log.Warn("cannot publish the NFS ports: clients must specify them, and cannot lock files (nfs.portmap)", "err", err)
 	}
 }
 
@@ -89,11 +89,14 @@ func (p *PortMapper) openMapper(host netip.Addr, services []rpcbind.Service) err
 	}
 	for _, network := range []string{"tcp", "udp"} {
 		for version := portmap.Version2; version <= portmap.Version4; version++ {
-			services = append(services, rpcbind.Service{Program: portmap.Program, Version: version, Network: network, Addr: netip.MustParseAddrPort(l.Addr().String())})
+			services = append(services, rpcbind.Service{
+				Program: portmap.Program, Version: version, Network: network, Addr: netip.MustParseAddrPort(l.Addr().String()),
+			})
 		}
 	}
 	p.mapper = oncrpc.NewServer(oncrpc.Options{
-		Name: "port mapper", Programs: []oncrpc.Program{rpcbind.Mapper(services)}, MaxRecord: MaxSmallCall, MaxConnections: p.c.Connections, Log: p.log,
+		Name: "port mapper", Programs: []oncrpc.Program{rpcbind.Mapper(services)}, MaxRecord: MaxSmallCall,
+		MaxConnections: p.c.Connections, Log: p.log,
 	})
 	p.mapper.Serve(l)
 	p.mapper.ServePacket(c)

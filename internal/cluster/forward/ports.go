@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// UsualPort is the usual port of the REST door, or of one whose listen may be auto.
+// UsualPort returns the default port of the REST door, or of a door that supports listen = "auto".
 func UsualPort(door string) string {
 	return strconv.Itoa(map[string]int{"rest": 7420, "s3": 7421, "webdav": 7422, "nfs": 2049}[door])
 }
@@ -36,26 +36,26 @@ func listen(door string, c *config.Config) (net.Listener, error) {
 	return ListenTCP(door+".listen", where, advice)
 }
 
-// ListenTCP listens on where, the value of the configuration key key. Its error says what to do: other, if the
-// address is taken.
-func ListenTCP(key, where, other string) (net.Listener, error) {
+// ListenTCP listens on where, the value of the configuration key key. Its error suggests a remedy, which
+// includes hint if the port is taken or privileged.
+func ListenTCP(key, where, hint string) (net.Listener, error) {
 	l, err := net.Listen("tcp", where)
-	kind, advice := fsapi.Invalid, other
+	kind, advice := fsapi.Invalid, hint
 	switch {
 	case err == nil:
 		return l, nil
 	case errors.Is(err, syscall.EADDRINUSE):
-		kind, advice = fsapi.Busy, "another program has it: "+other
+		kind, advice = fsapi.Busy, "another program has it: "+hint
 	case errors.Is(err, syscall.EACCES):
-		kind, advice = fsapi.Access, "ports below 1024 need root or CAP_NET_BIND_SERVICE: "+other
+		kind, advice = fsapi.Access, "ports below 1024 need root or CAP_NET_BIND_SERVICE: "+hint
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		advice = "this machine has no such address: give one of its own, or 0.0.0.0 for all"
 	}
 	return nil, fsapi.InField(key, fsapi.Errorf(kind, "%s=%s: %w (%s)", key, where, err, advice))
 }
 
-// CheckPorts tries the ports that this machine would open if its configuration changed from was to now. A
-// port that is taken passes if the change may free it.
+// CheckPorts test-binds the ports that a change of the configuration from was to now would open. It tolerates a
+// port in use if the same change releases that port.
 func CheckPorts(was, now *config.Config) error {
 	portOf := func(door, at string) string {
 		if _, port, err := net.SplitHostPort(at); at != "auto" || err == nil {
@@ -66,11 +66,13 @@ func CheckPorts(was, now *config.Config) error {
 	wanted := map[string]string{} // addresses, by key
 	var keys, freed []string
 	change := func(door, key, from, to string) {
-		if from != to {
-			freed = append(freed, portOf(door, from))
+		if from == to {
+			return
 		}
-		if from != to && to != "" && to != "auto" {
-			keys, wanted[key] = append(keys, key), to
+		freed = append(freed, portOf(door, from))
+		if to != "" && to != "auto" {
+			keys = append(keys, key)
+			wanted[key] = to
 		}
 	}
 	for _, door := range config.Doors() {
@@ -81,7 +83,7 @@ func CheckPorts(was, now *config.Config) error {
 	for _, key := range keys {
 		l, err := ListenTCP(key, wanted[key], "stop it, or give another port")
 		if err == nil {
-			defer func() { _ = l.Close() }() // only at the end, so that two doors cannot have one port
+			defer func() { _ = l.Close() }() // hold it until the end, to detect two doors on one port
 		} else if !errors.Is(err, syscall.EADDRINUSE) || !slices.Contains(freed, portOf("", wanted[key])) {
 			errs = append(errs, err)
 		}
@@ -95,10 +97,10 @@ type proxyPort struct {
 	wanted string // config.Config.ListenOf when it was opened
 }
 
-// follow makes the ports match the configuration. It does not fail for a port that nobody has asked for, as
-// when several nodes run on one machine.
-func (x *Proxy) follow(_ context.Context, now *config.Config) error {
-	if was := x.published.Swap(now); was != nil && config.Reopens("nfs", was, now) {
+// applyConfig opens and closes ports to match the configuration. Failing to open a default port is only logged,
+// because several nodes may run on one machine.
+func (x *Proxy) applyConfig(_ context.Context, now *config.Config) error {
+	if was := x.applied.Swap(now); was != nil && config.Reopens("nfs", was, now) {
 		x.withdraw()
 	}
 	var errs []error
@@ -123,7 +125,7 @@ func (x *Proxy) open(door string) (net.Addr, error) {
 	c := x.o.Config.Now()
 	for _, other := range config.Doors() { // all of them, since this door may get the port of another
 		if p, ok := x.ports[other]; ok && p.wanted != c.ListenOf(other) {
-			_ = p.Close() // its clients stay
+			_ = p.Close() // established connections are not affected
 			delete(x.ports, other)
 		}
 	}

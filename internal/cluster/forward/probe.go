@@ -18,8 +18,8 @@ import (
 // peekTimeout is how long a client may take to send a request that is to be recognized as a probe.
 const peekTimeout = time.Second
 
-// peekProbe returns the health check that a new client of a door without TLS begins with, and its size in bytes. It
-// takes nothing from the connection.
+// peekProbe detects a health check at the start of a plaintext S3 connection, without consuming any bytes. It
+// returns the kind of check and the size of the request.
 func peekProbe(now *config.Config, section string, c net.Conn) (p httpdoor.Probe, size int) {
 	if level, _ := now.SecurityOf(section); section != "s3" || level != config.Plain {
 		return httpdoor.NoProbe, 0
@@ -35,7 +35,7 @@ func peekProbe(now *config.Config, section string, c net.Conn) (p httpdoor.Probe
 	return httpdoor.ProbeOf(r, now.S3.Domains, now.S3.WebsiteDomains), len(first)
 }
 
-// peek returns the bytes that have arrived first; none if it cannot tell.
+// peek returns the first bytes of c without consuming them, or nothing after an error or peekTimeout.
 func peek(c net.Conn) []byte {
 	socket, ok := c.(syscall.Conn)
 	if !ok {
@@ -48,27 +48,32 @@ func peek(c net.Conn) []byte {
 	_ = c.SetReadDeadline(time.Now().Add(peekTimeout))
 	defer func() { _ = c.SetReadDeadline(time.Time{}) }()
 	buf, n := make([]byte, 2<<10), 0
-	_ = raw.Read(func(fd uintptr) bool { // whoever reads next meets the error, too
+	_ = raw.Read(func(fd uintptr) bool { // the next read sees any lasting error
 		n, _, err = syscall.Recvfrom(int(fd), buf, syscall.MSG_PEEK)
 		return !errors.Is(err, syscall.EAGAIN)
 	})
 	return buf[:max(n, 0)]
 }
 
-// answerProbe answers for a node that reaches no leader, and closes c.
+// answerProbe replies to a health check as a node that is alive but not ready, and closes c.
 func answerProbe(c net.Conn, p httpdoor.Probe, size int) {
 	_ = c.SetDeadline(time.Now().Add(peekTimeout))
 	_, _ = io.CopyN(io.Discard, c, int64(size)) // unread bytes would reset the connection
 	status := p.Status(false)
-	_, _ = fmt.Fprintf(c, "HTTP/1.1 %d %s\r\nCache-Control: no-store\r\nConnection: close\r\nContent-Length: 0\r\n\r\n", status, http.StatusText(status))
+	_, _ = fmt.Fprintf(c, "HTTP/1.1 %d %s\r\nCache-Control: no-store\r\nConnection: close\r\nContent-Length: 0\r\n\r\n",
+		status, http.StatusText(status))
 	_ = c.Close()
 }
 
-// passWaiting hands an S3 client with TLS, whose request the proxy cannot see, to the node's own door although that
-// has no lease. The door answers a probe at once, and has other requests wait for a leader as the proxy would.
-func (x *Proxy) passWaiting(section string, c net.Conn) bool {
+// passWithoutLease hands an S3 connection with TLS to this node's Host even though it has no lease. The proxy
+// cannot recognize a health check inside TLS. The door answers one at once, and makes other requests wait for a
+// leader.
+func (x *Proxy) passWithoutLease(section string, c net.Conn) bool {
+	if level, _ := x.o.Config.Now().SecurityOf(section); section != "s3" || level == config.Plain {
+		return false
+	}
 	h := x.host.Load()
-	if level, _ := x.o.Config.Now().SecurityOf(section); section != "s3" || level == config.Plain || h == nil || x.Leads() || !h.Opened(section) {
+	if h == nil || x.Leads() || !h.Opened(section) {
 		return false
 	}
 	return h.gates.get(section).Pass(c)

@@ -20,30 +20,30 @@ import (
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
-// Proxy owns a node's ports for the clients of all doors, and forwards each client to the leader, which may be
-// this node. The ports stay open during a failover. Safe for concurrent use.
+// Proxy owns a node's client ports, and routes each connection to a local door, another Host or the leader. The
+// ports stay open during a failover. It is safe for concurrent use.
 type Proxy struct {
-	o       ProxyOptions
-	local   atomic.Pointer[localLeader]       // nil: this node does not lead
-	host    atomic.Pointer[hosted]            // nil: this node runs no doors of its own
-	hosts   atomic.Pointer[[]member.DoorHost] // see Spread
-	turn    atomic.Uint32                     // counts the clients that were spread
-	ctx     context.Context                   // ends when the proxy closes
-	end     context.CancelFunc
-	running sync.WaitGroup // accept loops and clients
+	o        ProxyOptions
+	local    atomic.Pointer[localLeader]       // nil: this node does not lead
+	host     atomic.Pointer[hosted]            // nil: this node runs no doors of its own
+	hosts    atomic.Pointer[[]member.DoorHost] // see Spread
+	nextHost atomic.Uint32                     // round-robin counter for HTTP connections
+	ctx      context.Context                   // ends when the proxy closes
+	cancel   context.CancelFunc
+	running  sync.WaitGroup // accept loops and clients
 
-	published atomic.Pointer[config.Config] // that follow has seen last
+	applied atomic.Pointer[config.Config] // the last argument of applyConfig
 
 	mu    sync.Mutex
 	ports map[string]proxyPort  // by section of the configuration; guarded by mu
 	conns map[*proxiedConn]bool // guarded by mu
 
-	logged   sync.Map      // the texts of refusals that were logged
+	logged   sync.Map      // set of the errors that logOnce has logged
 	bindings bindings      // of NFS clients
-	hostWait time.Duration // the constant, but for tests
+	hostWait time.Duration // the constant hostWait, except in tests
 
 	nfsMu sync.Mutex
-	nfs   *PortMapper // nil: the local leader publishes NFS itself, or nobody does; guarded by nfsMu
+	nfs   *PortMapper // nil if the proxy is not publishing NFS; guarded by nfsMu
 }
 
 // ProxyOptions configure a Proxy.
@@ -69,29 +69,29 @@ type localLeader struct {
 // administrator's. Only nodes with the keys may forward clients to it.
 const SocketPort = "socket"
 
-// proxiedConn is the connection to the leader for one forwarded client.
+// proxiedConn is the upstream connection of one forwarded client.
 type proxiedConn struct {
 	net.Conn
 	proxy  *Proxy
 	leader string        // ID from ProxyOptions.Leader
-	host   member.NodeID // the node that it leads to instead; 0: the leader
+	host   member.NodeID // the Host at the other end; 0 for the leader
 }
 
 // Close implements net.Conn.
-func (g *proxiedConn) Close() error {
-	g.proxy.mu.Lock()
-	delete(g.proxy.conns, g)
-	g.proxy.mu.Unlock()
-	return g.Conn.Close()
+func (upstream *proxiedConn) Close() error {
+	upstream.proxy.mu.Lock()
+	delete(upstream.proxy.conns, upstream)
+	upstream.proxy.mu.Unlock()
+	return upstream.Conn.Close()
 }
 
 // CloseWrite half-closes the connection.
-func (g *proxiedConn) CloseWrite() error { return g.Conn.(*tls.Conn).CloseWrite() }
+func (upstream *proxiedConn) CloseWrite() error { return upstream.Conn.(*tls.Conn).CloseWrite() }
 
 // Timing of the search for a leader.
 const (
 	LeaderWait  = 30 * time.Second       // how long a client waits for an election
-	LeaderPoll  = 200 * time.Millisecond // how often it looks for the winner
+	LeaderPoll  = 200 * time.Millisecond // pause between attempts to reach the leader
 	dialTimeout = 2 * time.Second        // how long a single peer may take to answer
 )
 
@@ -109,7 +109,7 @@ func AwaitLeader[T any](ctx context.Context, try func(context.Context) (T, error
 // NewProxy returns a Proxy with no port open.
 func NewProxy(o ProxyOptions) *Proxy {
 	x := &Proxy{o: o, ports: map[string]proxyPort{}, conns: map[*proxiedConn]bool{}, hostWait: hostWait}
-	x.ctx, x.end = context.WithCancel(context.Background())
+	x.ctx, x.cancel = context.WithCancel(context.Background())
 	x.Spread(nil)
 	return x
 }
@@ -117,9 +117,9 @@ func NewProxy(o ProxyOptions) *Proxy {
 // Context ends when the proxy closes.
 func (x *Proxy) Context() context.Context { return x.ctx }
 
-// Run opens the ports that the configuration wants at any time, and serves them until ctx ends.
+// Run serves the configured ports, following changes of the configuration, until ctx is done.
 func (x *Proxy) Run(ctx context.Context) {
-	unfollow := x.o.Config.Follow(x.follow)
+	unfollow := x.o.Config.Follow(x.applyConfig)
 	for {
 		pause := time.Second // less than it takes to replace a dead leader
 		x.mu.Lock()
@@ -183,13 +183,13 @@ func (x *Proxy) withdraw() {
 }
 
 func (x *Proxy) close() {
-	x.end()
+	x.cancel()
 	x.mu.Lock()
 	for _, l := range x.ports {
 		_ = l.Close()
 	}
-	for g := range x.conns {
-		_ = g.Conn.Close() // its reader removes it from the map
+	for upstream := range x.conns {
+		_ = upstream.Conn.Close() // its reader removes it from the map
 	}
 	x.mu.Unlock()
 	x.running.Wait()
@@ -237,39 +237,41 @@ func (x *Proxy) handle(section string, c net.Conn) {
 		if x.passHost(section, c) || x.passLocal(section, c) {
 			return nil, nil
 		}
-		g, err := x.dialDoor(ctx, visitOf(x.o.Config.Now(), section, c))
+		upstream, err := x.dialDoor(ctx, describeClient(x.o.Config.Now(), section, c))
 		if fsapi.KindOf(err) != fsapi.NoDevice {
-			return g, err
+			return upstream, err
 		}
 		if probe != httpdoor.NoProbe {
 			answerProbe(c, probe, size)
-		} else if !x.passWaiting(section, c) {
+		} else if !x.passWithoutLease(section, c) {
 			return nil, err
 		}
 		return nil, nil
 	})
 }
 
-// connect forwards a client over the connection that route finds, or closes it. A nil one means that it was taken here.
+// connect retries route until it finds a door, and then proxies c to it. route returns a nil connection if it
+// has handled c locally. If routing fails, connect closes c.
 func (x *Proxy) connect(section string, c net.Conn, route func(context.Context) (*proxiedConn, error)) {
-	switch g, err := AwaitLeader(x.ctx, route); {
+	switch upstream, err := AwaitLeader(x.ctx, route); {
 	case err != nil:
 		if fsapi.KindOf(err) != fsapi.NoDevice {
 			x.logOnce("cannot forward a client to the leader", section, err)
 		}
 		_ = c.Close()
-	case g != nil:
+	case upstream != nil:
 		level, _ := x.o.Config.Now().SecurityOf(section)
-		x.forward(c, g, level > 0 && isHTTP(section))
+		x.forward(c, upstream, level > 0 && isHTTP(section))
 	}
 }
 
-// forward connects a client to the leader, and closes both in the end.
+// forward splices c to its upstream, and closes both at the end. With onlyTLS it rejects a plaintext client.
 func (x *Proxy) forward(c, leader net.Conn, onlyTLS bool) {
 	if onlyTLS {
 		stop := context.AfterFunc(x.ctx, func() { _ = c.Close() })
 		in, ok := requireTLS(c)
-		if stop(); ok {
+		stop()
+		if ok {
 			_, err := leader.Write(in)
 			ok = err == nil
 		}
@@ -302,11 +304,11 @@ func (x *Proxy) Dial(ctx context.Context, gate string) (net.Conn, error) {
 		if near, far := net.Pipe(); x.passLocal(gate, far) {
 			return near, nil
 		}
-		g, err := x.dialLeader(ctx, member.ForwardedClient{Door: gate})
+		upstream, err := x.dialLeader(ctx, member.ForwardedClient{Door: gate})
 		if err != nil {
 			return nil, err
 		}
-		return g, nil
+		return upstream, nil
 	})
 }
 
@@ -317,7 +319,7 @@ func (x *Proxy) logOnce(message, section string, err error) {
 	}
 }
 
-// dialLeader connects to a door of the leader: fsapi.NoDevice while there is none, or it is this node.
+// dialLeader connects to a door of the leader. It returns fsapi.NoDevice unless another node is the leader.
 func (x *Proxy) dialLeader(ctx context.Context, v member.ForwardedClient) (*proxiedConn, error) {
 	at, leader := x.o.Leader()
 	if len(at) == 0 {
@@ -330,18 +332,19 @@ func (x *Proxy) dialLeader(ctx context.Context, v member.ForwardedClient) (*prox
 	return x.track(&proxiedConn{Conn: door, proxy: x, leader: leader}), nil
 }
 
-// track has a connection closed when it is stale, or the proxy closes.
-func (x *Proxy) track(g *proxiedConn) *proxiedConn {
+// track registers an upstream connection, so that dropStale and close can close it.
+func (x *Proxy) track(upstream *proxiedConn) *proxiedConn {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.conns[g] = true; x.ctx.Err() != nil { // close has not seen it
-		_ = g.Conn.Close()
+	x.conns[upstream] = true
+	if x.ctx.Err() != nil { // close may have run already
+		_ = upstream.Conn.Close()
 	}
-	return g
+	return upstream
 }
 
-// dropStale closes the connections to a former leader, and to a node that no longer serves: a dead one would
-// leave its clients waiting for long.
+// dropStale closes the connections to a former leader, and to hosts that are no longer listed. If such a node
+// is dead, its clients would otherwise wait for a TCP timeout.
 func (x *Proxy) dropStale() {
 	_, at := x.o.Leader()
 	if at == "" && x.local.Load() == nil {
@@ -349,10 +352,13 @@ func (x *Proxy) dropStale() {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for g := range x.conns {
-		serves := slices.ContainsFunc(*x.hosts.Load(), func(h member.DoorHost) bool { return h.NodeID == g.host })
-		if g.host == 0 && g.leader != at || g.host != 0 && !serves {
-			_ = g.Conn.Close()
+	for upstream := range x.conns {
+		stale := upstream.leader != at
+		if upstream.host != 0 {
+			stale = !slices.ContainsFunc(*x.hosts.Load(), func(h member.DoorHost) bool { return h.NodeID == upstream.host })
+		}
+		if stale {
+			_ = upstream.Conn.Close()
 		}
 	}
 }
@@ -369,7 +375,7 @@ func Splice(a, b net.Conn) {
 // pipeBytes is the size of the copy buffer.
 const pipeBytes = 128 << 10
 
-// pipe copies one direction, and passes its end on as a half-close.
+// pipe copies one direction, and propagates EOF as a half-close.
 func pipe(to, from net.Conn) {
 	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, pipeBytes))
 	half, ok := to.(interface{ CloseWrite() error })
@@ -378,13 +384,14 @@ func pipe(to, from net.Conn) {
 	} else if err == nil {
 		err = errors.ErrUnsupported
 	}
-	if err != nil { // nothing more can come the other way
+	if err != nil { // also unblocks the other direction
 		_, _ = to.Close(), from.Close()
 	}
 }
 
-// visitOf describes a client to the leader, with the security that this node's configuration promises it.
-func visitOf(c *config.Config, section string, client net.Conn) member.ForwardedClient {
+// describeClient returns the header for a forwarded connection: its addresses, and the level of TLS that this
+// node's configuration requires for it.
+func describeClient(c *config.Config, section string, client net.Conn) member.ForwardedClient {
 	level, key := c.SecurityOf(section)
 	v := member.ForwardedClient{
 		Door: section, ClientAddress: client.RemoteAddr().String(), LocalAddress: client.LocalAddr().String(),
@@ -400,8 +407,9 @@ func visitOf(c *config.Config, section string, client net.Conn) member.Forwarded
 // helloTimeout is how long a client may take to send its first byte.
 const helloTimeout = 30 * time.Second
 
-// requireTLS returns the first bytes of an HTTP client, if they begin a TLS handshake. Otherwise it
-// tells the client to use HTTPS. A leader of an older version would serve plain HTTP.
+// requireTLS reads the first bytes of an HTTP connection, and returns them if they start a TLS handshake.
+// Otherwise it replies with status 400. The proxy must check this, because a leader of an older release would
+// serve plain HTTP.
 func requireTLS(c net.Conn) (first []byte, ok bool) {
 	const handshakeRecord = 0x16 // RFC 8446, 5.1
 	first = make([]byte, 4<<10)
@@ -409,7 +417,7 @@ func requireTLS(c net.Conn) (first []byte, ok bool) {
 	n, _ := c.Read(first)
 	_ = c.SetReadDeadline(time.Time{})
 	if n > 0 && first[0] != handshakeRecord {
-		_, _ = io.WriteString(c, "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n") // as net/http says it
+		_, _ = io.WriteString(c, "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n") // same as net/http
 		return nil, false
 	}
 	return first[:n], n > 0

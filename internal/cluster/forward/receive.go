@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Receiver is the leader's end of forwarding: it takes the clients that the proxies of other nodes bring.
+// Receiver accepts the connections that other nodes forward to the leader or to a Host.
 type Receiver struct {
 	Gates  *Gates
 	Config *config.Live
@@ -20,10 +20,10 @@ type Receiver struct {
 	OwnTLS func() (*tls.Config, error) // with a certificate of the store's own authority
 }
 
-// Receive admits a client that the node from forwards, and returns the function that takes its connection.
-// fsapi.NoDevice tells the proxy to try again.
-func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.ForwardedClient) (enter func(net.Conn), err error) {
-	who := nfsClientAt(from.NodeID, v.ClientAddress)
+// Receive checks a client that the node from wants to forward, and returns the function that accepts its
+// connection. fsapi.NoDevice tells the proxy to retry.
+func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.ForwardedClient) (accept func(net.Conn), err error) {
+	client := nfsClientAt(from.NodeID, v.ClientAddress)
 	if err := restrict(from, trusted, v); err != nil {
 		return nil, err
 	}
@@ -32,10 +32,11 @@ func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.Forwarded
 	}
 	g := r.Gates.get(v.Door)
 	if g == nil {
-		return nil, fsapi.Errorf(fsapi.NotExist, "the leader does not listen for this: set %s.listen in its configuration, too, or for all nodes with 'strake config set'", v.Door)
+		return nil, fsapi.Errorf(fsapi.NotExist, "the leader does not listen for this: set %s.listen in its configuration, too, "+
+			"or for all nodes with 'strake config set'", v.Door)
 	}
 	if x := r.Gates.proxy; v.Door == nfsSection && !trusted && x != nil && !r.Gates.hosted {
-		return func(c net.Conn) { x.enterNFS(who, c) }, nil
+		return func(c net.Conn) { x.acceptForwardedNFS(client, c) }, nil
 	}
 	secure, err := r.addedTLS(v)
 	if err != nil {
@@ -51,8 +52,9 @@ func (r *Receiver) Receive(from member.Caller, trusted bool, v *member.Forwarded
 	}, nil
 }
 
-// restrict limits what a node may claim about a client that it forwards. A node that is not
-// member.Member.Trusted has no keys, and must not reach the files by naming a trusted address.
+// restrict limits what a node may claim about a forwarded client. An untrusted node has no keys, and must not
+// gain access by spoofing an address that an export allows. Its clients therefore get the node's own address,
+// and it may not use the administrative gates.
 func restrict(from member.Caller, trusted bool, v *member.ForwardedClient) error {
 	if v.Door == SocketPort || strings.HasPrefix(v.Door, NodeGate) {
 		if !trusted {
@@ -66,13 +68,14 @@ func restrict(from member.Caller, trusted bool, v *member.ForwardedClient) error
 	}
 	if !trusted {
 		v.ClientAddress = net.JoinHostPort(from.Address, strconv.Itoa(int(at.Port())))
-		v.Proxies = nil // or a header could name any address
+		v.Proxies = nil // otherwise a forwarding header could spoof the address
 	}
 	return nil
 }
 
-// addedTLS returns the TLS that the leader adds for a forwarded client, whose node demands more
-// than the leader's door does; nil: none is needed. It refuses what it cannot provide.
+// addedTLS returns the TLS configuration with which to wrap a forwarded connection, if the forwarding node
+// requires more security than the local door provides, and otherwise nil. It fails rather than downgrade the
+// connection.
 func (r *Receiver) addedTLS(v *member.ForwardedClient) (*tls.Config, error) {
 	want := config.Security(v.Security)
 	if have, _ := r.Config.Now().SecurityOf(v.Door); have >= want {
@@ -85,5 +88,6 @@ func (r *Receiver) addedTLS(v *member.ForwardedClient) (*tls.Config, error) {
 	if want == config.ClientCerts {
 		key = "nbd.tls_cert and nbd.client_ca"
 	}
-	return nil, fsapi.Errorf(fsapi.NotPermitted, "this node demands more TLS for %s than the leader offers: set %s for all nodes, with 'strake config set'", v.Door, key)
+	return nil, fsapi.Errorf(fsapi.NotPermitted, "this node demands more TLS for %s than the leader offers: set %s for all nodes, "+
+		"with 'strake config set'", v.Door, key)
 }

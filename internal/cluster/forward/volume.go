@@ -20,23 +20,23 @@ import (
 // VolumeDialer connects a mount on a node to its volume. If the node belongs to the volume's metadata group,
 // it dials that group's leader, so that data does not pass through the first group's. Safe for concurrent use.
 type VolumeDialer struct {
-	dir     datadir.Layout
-	first   *client.Client
-	name    string
-	number  uint32                          // 0: the default volume, which never moves
-	place   atomic.Pointer[api.VolumePlace] // the first group's last answer
-	lookups singleflight.Group
+	dir      datadir.Layout
+	first    *client.Client
+	name     string
+	number   uint32                          // 0: the default volume, which never moves
+	location atomic.Pointer[api.VolumePlace] // cached result of the last lookup
+	lookups  singleflight.Group
 }
 
-// placeWait is how long Dial waits to learn whether the volume has moved. A mount must not depend on the first
-// group's leader: a later answer serves the next connection.
-const placeWait = 200 * time.Millisecond
+// lookupWait is how long Dial waits to learn whether the volume has moved before it uses the cached location. A
+// mount must not depend on the first group's leader. A late result is cached for the next connection.
+const lookupWait = 200 * time.Millisecond
 
-// placeTimeout bounds the lookup itself, which goes on in the background.
-const placeTimeout = 2 * time.Second
+// lookupTimeout limits the lookup itself, which continues in the background.
+const lookupTimeout = 2 * time.Second
 
-// NewVolumeDialer looks a volume up through the server on a data directory; "" is the default volume.
-// fsapi.NotExist.
+// NewVolumeDialer looks up a volume through the server on dataDir, or returns fsapi.NotExist. "" is the default
+// volume.
 func NewVolumeDialer(ctx context.Context, dataDir, volume string) (*VolumeDialer, error) {
 	r := &VolumeDialer{dir: datadir.Layout{Path: dataDir}, first: client.Dial("", "", dataDir), name: volume}
 	if volume == "" {
@@ -47,7 +47,7 @@ func NewVolumeDialer(ctx context.Context, dataDir, volume string) (*VolumeDialer
 		return nil, err
 	}
 	r.number = v.ID
-	r.place.Store(&api.VolumePlace{Group: v.Group, NameInGroup: v.NameInGroup})
+	r.location.Store(&api.VolumePlace{Group: v.Group, NameInGroup: v.NameInGroup})
 	return r, nil
 }
 
@@ -60,9 +60,9 @@ func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error
 	select {
 	case answer := <-r.lookups.DoChan("", r.lookUp):
 		deleted = errors.Is(answer.Err, fsapi.NotExist)
-	case <-time.After(placeWait):
+	case <-time.After(lookupWait):
 	}
-	if at := r.place.Load(); at.Group != 0 {
+	if at := r.location.Load(); at.Group != 0 {
 		if c, err := DialGroup(ctx, r.dir.Group(at.Group), readOnly); err == nil {
 			return remote.RoutedConn{Conn: c, Volume: at.NameInGroup, MayBeStale: !deleted}, nil
 		} else if !errors.Is(err, ErrNoPart) {
@@ -78,11 +78,11 @@ func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error
 
 // lookUp asks the first group where the volume is now.
 func (r *VolumeDialer) lookUp() (any, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), placeTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	at, err := client.Invoke(ctx, r.first, apiv1.LocateVolume, api.VolumeNumber{ID: r.number})
 	if err == nil {
-		r.place.Store(&at)
+		r.location.Store(&at)
 	}
 	return at, err
 }

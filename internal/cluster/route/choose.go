@@ -8,19 +8,19 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
-// Choose returns the group for a new volume: wanted if that is set, otherwise the reachable group that is least loaded.
-// 0 is the first group. Groups that are being removed take none.
+// Choose returns the group for a new volume: wanted if it is set, and otherwise the least loaded reachable
+// group that is not being removed. 0 is the first group.
 func (t *Table) Choose(ctx context.Context, wanted *uint32) (uint32, error) {
 	if wanted != nil {
 		return *wanted, nil
 	}
-	here, _, err := t.Groups(ctx)
+	eligible, _, err := t.Groups(ctx)
 	if err != nil {
 		return 0, err
 	}
 	count := t.counts()
 	count[0] = t.o.Volumes.Count()
-	for _, number := range byLoad(append([]uint32{0}, here...), count, t.o.Loads()) {
+	for _, number := range byLoad(append([]uint32{0}, eligible...), count, t.o.Loads()) {
 		if number == 0 || t.group(number).ping(ctx) == nil {
 			return number, nil
 		}
@@ -28,15 +28,17 @@ func (t *Table) Choose(ctx context.Context, wanted *uint32) (uint32, error) {
 	return 0, nil
 }
 
-// minVolumeCalls is the least number of calls a second that weighs as much as one volume.
+// minVolumeCalls is the lowest rate, in calls per second, that adds as much weight as one volume.
 const minVolumeCalls = 100
 
-// byLoad sorts groups, the one that should take a volume first. A group weighs its volumes, plus as many as its calls
-// would keep busy on average. Calls alone would send a burst of new volumes, which are still idle, to one group.
+// byLoad sorts groups by ascending weight. The weight is a group's number of volumes plus its call rate, in
+// units of the average rate per volume. The rate alone would send a burst of new, still idle volumes to one
+// group. A saturated group gets the weight of the whole cluster on top, so that it sorts last.
 func byLoad(groups []uint32, count map[uint32]int, loads map[uint32]api.GroupLoad) []uint32 {
 	var calls, volumes int64
 	for _, number := range groups {
-		calls, volumes = calls+loads[number].CallsPerSecond, volumes+int64(count[number])
+		calls += loads[number].CallsPerSecond
+		volumes += int64(count[number])
 	}
 	perVolume := max(minVolumeCalls, calls/max(1, volumes))
 	weight := func(number uint32) int64 {

@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// Answer is what one further group answered.
+// Answer is the result of a request to one further group.
 type Answer[T any] struct {
 	Group uint32
 	Value T
@@ -33,19 +33,19 @@ func (t *Table) Numbers(ctx context.Context) ([]uint32, error) {
 	return slices.DeleteFunc(slices.Compact(list), func(number uint32) bool { return t.groupRemoved(ctx, number) }), nil
 }
 
-// Each calls ask for all of Numbers in parallel, and returns the answers in that order. Only ctx limits the wait.
+// Each runs call for all of Numbers in parallel, and returns the answers in that order. Only ctx limits the wait.
 // If the groups cannot be listed, the only answer is that error, for group 0.
-func Each[T any](ctx context.Context, t *Table, ask func(number uint32, c *client.Client) (T, error)) []Answer[T] {
+func Each[T any](ctx context.Context, t *Table, call func(number uint32, c *client.Client) (T, error)) []Answer[T] {
 	numbers, err := t.Numbers(ctx)
 	if err != nil {
 		return []Answer[T]{{Err: fsapi.Wrap(fsapi.KindOf(err), err, "further groups")}}
 	}
-	return each(t, numbers, ask)
+	return each(t, numbers, call)
 }
 
-func each[T any](t *Table, groups []uint32, ask func(number uint32, c *client.Client) (T, error)) []Answer[T] {
+func each[T any](t *Table, groups []uint32, call func(number uint32, c *client.Client) (T, error)) []Answer[T] {
 	return peer.Gather(groups, func(number uint32) Answer[T] {
-		v, err := ask(number, t.Client(number))
+		v, err := call(number, t.Client(number))
 		return Answer[T]{number, v, InGroup(number, err)}
 	})
 }

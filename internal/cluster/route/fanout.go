@@ -12,16 +12,16 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// askAll sends a request to all groups that have volumes, in parallel. It skips those that fail or time out: 'strake
-// status' reports them, and so does the error. Calls of take do not overlap.
-func askAll[Req, Resp any](ctx context.Context, t *Table, r apiv1.JSON[Req, Resp], req Req, take func(g *groupClient, r Resp)) error {
+// queryAll sends a request to all groups that have volumes, in parallel. It skips those that fail or time out: 'strake
+// status' reports them, and so does the error. Calls of collect do not overlap.
+func queryAll[Req, Resp any](ctx context.Context, t *Table, r apiv1.JSON[Req, Resp], req Req, collect func(g *groupClient, r Resp)) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	ask := func(_ uint32, c *client.Client) (Resp, error) { return client.Invoke(ctx, c, r, req) }
-	answers := each(t, slices.Sorted(maps.Keys(t.counts())), ask)
+	call := func(_ uint32, c *client.Client) (Resp, error) { return client.Invoke(ctx, c, r, req) }
+	answers := each(t, slices.Sorted(maps.Keys(t.counts())), call)
 	for _, a := range answers {
 		if a.Err == nil {
-			take(t.group(a.Group), a.Value)
+			collect(t.group(a.Group), a.Value)
 		}
 	}
 	return Failures(answers)
@@ -33,7 +33,7 @@ type RemoteName struct {
 	Name  string
 }
 
-// Names maps the remote name of each routed volume to its name here.
+// Names maps the remote name of each routed volume to the name that clients use.
 func (t *Table) Names() map[RemoteName]string {
 	names := map[RemoteName]string{}
 	for _, rec := range t.all() {
@@ -44,12 +44,13 @@ func (t *Table) Names() map[RemoteName]string {
 	return names
 }
 
-// routed returns the entries of a group's list that are of routed volumes, with the names that those have here.
+// routed filters a group's list down to the entries of routed volumes, and translates their volume names.
+// volume returns a pointer to the name in an entry.
 func routed[T any](t *Table, g *groupClient, list []T, volume func(*T) *string) (out []T) {
 	names := t.Names()
 	for _, x := range list {
-		if here := names[RemoteName{g.number, *volume(&x)}]; here != "" {
-			*volume(&x) = here
+		if name := names[RemoteName{g.number, *volume(&x)}]; name != "" {
+			*volume(&x) = name
 			out = append(out, x)
 		}
 	}
@@ -58,7 +59,7 @@ func routed[T any](t *Table, g *groupClient, list []T, volume func(*T) *string) 
 
 // Schedules returns the snapshot schedules of routed volumes. With an error, those of some groups are missing.
 func (t *Table) Schedules(ctx context.Context) (list []api.Schedule, err error) {
-	err = askAll(ctx, t, apiv1.ListSchedules, api.Empty{}, func(g *groupClient, r api.Schedules) {
+	err = queryAll(ctx, t, apiv1.ListSchedules, api.Empty{}, func(g *groupClient, r api.Schedules) {
 		list = append(list, routed(t, g, r.Schedules, func(s *api.Schedule) *string { return &s.Volume })...)
 	})
 	return list, err
@@ -66,7 +67,7 @@ func (t *Table) Schedules(ctx context.Context) (list []api.Schedule, err error) 
 
 // Clients returns the mounts of routed volumes, without the sessions of this leader's doors.
 func (t *Table) Clients(ctx context.Context) (list []api.Client) {
-	_ = askAll(ctx, t, apiv1.ListClients, api.Empty{}, func(g *groupClient, r api.Clients) {
+	_ = queryAll(ctx, t, apiv1.ListClients, api.Empty{}, func(g *groupClient, r api.Clients) {
 		list = append(list, routed(t, g, r.Clients, func(c *api.Client) *string { return &c.Volume })...)
 	})
 	return slices.DeleteFunc(list, func(c api.Client) bool { return strings.HasPrefix(c.Host, volumes.DoorsHost) })
@@ -74,7 +75,7 @@ func (t *Table) Clients(ctx context.Context) (list []api.Client) {
 
 // Locks returns the file locks in one routed volume, or in all if volume is "".
 func (t *Table) Locks(ctx context.Context, volume string) (list []api.Lock) {
-	_ = askAll(ctx, t, apiv1.ListLocks, api.Named{}, func(g *groupClient, r api.Locks) {
+	_ = queryAll(ctx, t, apiv1.ListLocks, api.Named{}, func(g *groupClient, r api.Locks) {
 		list = append(list, routed(t, g, r.Locks, func(l *api.Lock) *string { return &l.Volume })...)
 	})
 	return slices.DeleteFunc(list, func(l api.Lock) bool { return volume != "" && l.Volume != volume })
@@ -82,7 +83,7 @@ func (t *Table) Locks(ctx context.Context, volume string) (list []api.Lock) {
 
 // FreeLocks releases the locks that a client holds directly in further groups. known reports whether a group knew it.
 func (t *Table) FreeLocks(ctx context.Context, name string) (freed int, known bool) {
-	_ = askAll(ctx, t, apiv1.FreeLocks, api.Named{Name: name}, func(_ *groupClient, r api.LocksFreed) {
+	_ = queryAll(ctx, t, apiv1.FreeLocks, api.Named{Name: name}, func(_ *groupClient, r api.LocksFreed) {
 		freed, known = freed+r.Freed, true
 	})
 	return freed, known
@@ -90,7 +91,7 @@ func (t *Table) FreeLocks(ctx context.Context, name string) (freed int, known bo
 
 // Devices returns the disks in routed volumes. With an error, those of some groups are missing.
 func Devices(ctx context.Context, t *Table) (list []api.Device, err error) {
-	err = askAll(ctx, t, apiv1.ListDevices, api.Named{}, func(g *groupClient, r api.Devices) {
+	err = queryAll(ctx, t, apiv1.ListDevices, api.Named{}, func(g *groupClient, r api.Devices) {
 		for _, d := range routed(t, g, r.Devices, func(d *api.Device) *string { return &d.Volume }) {
 			d.Export = d.Volume + "/" + d.Name
 			list = append(list, d)

@@ -18,36 +18,39 @@ import (
 	"github.com/strakefs/strake/internal/door/s3"
 )
 
-// The first group's leader has the users, the webhooks and the names of the buckets. So it reads the changes of the
-// further groups, for S3 events, /v1/events and links. A request waits in the group until there is a change.
+// S3 events, /v1/events and links need the users, webhooks and bucket names, which only the first group has.
+// Its leader therefore follows the change feed of each further group by long polling.
 
 const (
-	changesWait = 25 * time.Second       // for a batch, before a group answers without one; below ChangeTimeout
-	maxChanges  = 5000                   // in an answer, unless one batch has more
-	quietPause  = 100 * time.Millisecond // after an answer without changes
-	// repeatDelay is when an idle feed reports its position once more, for readers that store it at most once a second.
+	changesWait = 25 * time.Second       // duration of a long poll; must be below ChangeTimeout
+	maxChanges  = 5000                   // per response, but a batch is never split
+	idlePause   = 100 * time.Millisecond // after a response without changes
+	// repeatDelay is the idle time after which Follow repeats its position. Readers persist their position at
+	// most once a second, and could otherwise miss the last one.
 	repeatDelay = 2 * time.Second
 )
 
-// Feeds implements httpdoor.Groups, and answers the first group in a further one. Safe for concurrent use.
+// Feeds is both ends of the change feed between groups. In the first group it implements httpdoor.Groups, and
+// in a further group it serves the long polls. It is safe for concurrent use.
 type Feeds struct {
 	table   *Table
 	changed chans.Broadcast
-	moved   sync.Map // the places that volumes leave or have left: fsapi.VolumeID by RemoteName
+	moved   sync.Map // RemoteName to fsapi.VolumeID, for the sources of running and finished moves
 }
 
 // Numbers implements httpdoor.Groups.
 func (fs *Feeds) Numbers(ctx context.Context) ([]uint32, error) { return fs.table.Numbers(ctx) }
 
-// Endpoints are the calls that a group answers for the first one.
+// Endpoints returns the endpoint that the first group polls.
 func (fs *Feeds) Endpoints() []rest.Endpoint {
-	return []rest.Endpoint{rest.JSON(apiv1.GroupChanges, rest.RoleAdmin, fs.ownChanges)}
+	return []rest.Endpoint{rest.JSON(apiv1.GroupChanges, rest.RoleAdmin, fs.serveChanges)}
 }
 
-var errEnough = errors.New("the answer is full")
+var errResponseFull = errors.New("the answer is full")
 
-// ownChanges reads the feed of this group.
-func (fs *Feeds) ownChanges(ctx context.Context, req api.GroupChangesReq) (out api.GroupChanges, err error) {
+// serveChanges returns this group's batches from req.From on, and waits up to changesWait if there are none. If
+// req.From is 0, it returns only the current position. It sets Lost if the batches are no longer retained.
+func (fs *Feeds) serveChanges(ctx context.Context, req api.GroupChangesReq) (out api.GroupChanges, err error) {
 	t := fs.table
 	feed := t.o.Volumes.Feed()
 	if req.From == 0 {
@@ -66,10 +69,10 @@ func (fs *Feeds) ownChanges(ctx context.Context, req api.GroupChangesReq) (out a
 		}
 		return []byte(cmp.Or(v.Name(), feed.FormerName(id)))
 	}
-	waiting, cancel := context.WithTimeout(ctx, changesWait)
+	pollCtx, cancel := context.WithTimeout(ctx, changesWait)
 	defer cancel()
 	to, done := max(out.Last, req.From), req.From-1
-	err = feed.Read(waiting, req.From, to, func(seq uint64, changes []fsapi.Change) error {
+	err = feed.Read(pollCtx, req.From, to, func(seq uint64, changes []fsapi.Change) error {
 		for i := range changes {
 			c := &changes[i]
 			if _, known := names[c.Volume]; !known {
@@ -77,13 +80,15 @@ func (fs *Feeds) ownChanges(ctx context.Context, req api.GroupChangesReq) (out a
 			}
 			if name := names[c.Volume]; len(name) > 0 && (!req.Hooked || c.Kind != fsapi.ChangeAttr) {
 				out.Changes = append(out.Changes, api.GroupChange{
-					Seq: seq, Volume: name, Kind: uint8(c.Kind), Type: uint8(c.Type), Ino: uint64(c.Ino), Dir: uint64(c.Dir), Name: []byte(c.Name),
+					Seq: seq, Volume: name, Kind: uint8(c.Kind), Type: uint8(c.Type), Ino: uint64(c.Ino), Dir: uint64(c.Dir),
+					Name:    []byte(c.Name),
 					FromDir: uint64(c.FromDir), From: []byte(c.From), Door: c.Door,
 				})
 			}
 		}
-		if done = seq; len(out.Changes) >= maxChanges {
-			return errEnough
+		done = seq
+		if len(out.Changes) >= maxChanges {
+			return errResponseFull
 		}
 		return nil
 	})
@@ -92,14 +97,16 @@ func (fs *Feeds) ownChanges(ctx context.Context, req api.GroupChangesReq) (out a
 		done = to
 	case errors.Is(err, fsapi.NotExist):
 		return api.GroupChanges{Last: out.Last, Lost: true}, nil
-	case !errors.Is(err, errEnough) && waiting.Err() == nil:
+	case !errors.Is(err, errResponseFull) && pollCtx.Err() == nil:
 		return out, err
 	}
-	if srv := t.o.Sessions(); srv != nil && len(out.Changes) > 0 { // the reader looks the files up, and must not find them in its cache
+	// The reader will look up the changed files, and must not get stale results from its session's cache.
+	if srv := t.o.Sessions(); srv != nil && len(out.Changes) > 0 {
 		srv.AwaitInvalidations(ctx)
 	}
 	out.Last = done
-	_, err = feed.Durable().Last(ctx) // readers store the numbers, and those of lost batches are used again
+	// Wait until the batches are durable. Readers persist sequence numbers, and those lost in a crash are reused.
+	_, err = feed.Durable().Last(ctx)
 	return out, cmp.Or(err, ctx.Err())
 }
 
@@ -130,7 +137,7 @@ type groupFeed struct {
 }
 
 func (f groupFeed) read(ctx context.Context, from uint64, wait time.Duration) (api.GroupChanges, error) {
-	got, err := ask(ctx, f.group, wait, apiv1.GroupChanges, api.GroupChangesReq{From: from, Hooked: f.hooked})
+	got, err := callGroup(ctx, f.group, wait, apiv1.GroupChanges, api.GroupChangesReq{From: from, Hooked: f.hooked})
 	return got, InGroup(f.group.number, err)
 }
 
@@ -144,10 +151,13 @@ func (f groupFeed) Last(ctx context.Context) (uint64, error) {
 func (f groupFeed) Follow(ctx context.Context, from uint64, fn func(seq uint64, changes []fsapi.Change) error) error {
 	for wait := ChangeTimeout; ; {
 		got, err := f.read(ctx, from, wait)
-		if err != nil && (wait != repeatDelay || ctx.Err() != nil) {
+		shortPoll := wait == repeatDelay
+		if err != nil && (!shortPoll || ctx.Err() != nil) {
 			return err
 		}
-		if wait = ChangeTimeout; err != nil { // the next read reports a failure that lasts
+		wait = ChangeTimeout
+		if err != nil {
+			// A short poll times out when the feed is idle. A real failure recurs in the long poll that follows.
 			got = api.GroupChanges{Last: from - 1}
 		} else if got.Last >= from {
 			wait = repeatDelay
@@ -161,22 +171,24 @@ func (f groupFeed) Follow(ctx context.Context, from uint64, fn func(seq uint64, 
 		if err := fn(got.Last, nil); err != nil {
 			return err
 		}
-		if from = got.Last + 1; len(got.Changes) == 0 {
-			_ = clock.Sleep(ctx, clock.Real, quietPause) // the next read ends with ctx
+		from = got.Last + 1
+		if len(got.Changes) == 0 {
+			_ = clock.Sleep(ctx, clock.Real, idlePause) // the next read reports a cancellation
 		}
 	}
 }
 
-// deliver calls fn for each batch in list, with the numbers that its volumes have in the first group.
+// deliver calls fn once per batch in list. It translates remote names to the first group's volume IDs, and
+// drops the changes of volumes without a route.
 func (f groupFeed) deliver(list []api.GroupChange, fn func(seq uint64, changes []fsapi.Change) error) error {
 	if len(list) == 0 {
 		return nil
 	}
-	numbers := f.all.places()
+	ids := f.all.volumeIDs()
 	var batch []fsapi.Change
 	for i := range list {
 		c := &list[i]
-		if id, routed := numbers[RemoteName{f.group.number, string(c.Volume)}]; routed {
+		if id, routed := ids[RemoteName{f.group.number, string(c.Volume)}]; routed {
 			batch = append(batch, fsapi.Change{
 				Kind: fsapi.ChangeKind(c.Kind), Volume: id, Ino: fsapi.Ino(c.Ino), Dir: fsapi.Ino(c.Dir), Name: string(c.Name),
 				FromDir: fsapi.Ino(c.FromDir), From: string(c.From), Type: fsapi.FileType(c.Type), Door: c.Door,
@@ -192,16 +204,16 @@ func (f groupFeed) deliver(list []api.GroupChange, fn func(seq uint64, changes [
 	return nil
 }
 
-// places returns the number of each volume by its place in a further group, and by those that it has left.
-func (fs *Feeds) places() map[RemoteName]fsapi.VolumeID {
-	numbers := map[RemoteName]fsapi.VolumeID{}
+// volumeIDs maps the current and former remote names of routed volumes to their IDs.
+func (fs *Feeds) volumeIDs() map[RemoteName]fsapi.VolumeID {
+	ids := map[RemoteName]fsapi.VolumeID{}
 	for _, rec := range fs.table.all() {
-		numbers[RemoteName{rec.Group, rec.There}] = rec.ID
+		ids[RemoteName{rec.Group, rec.There}] = rec.ID
 	}
-	for place, id := range fs.moved.Range {
-		numbers[place.(RemoteName)] = id.(fsapi.VolumeID)
+	for remote, id := range fs.moved.Range {
+		ids[remote.(RemoteName)] = id.(fsapi.VolumeID)
 	}
-	return numbers
+	return ids
 }
 
 // NoteMove keeps the changes at a move's source attributed to its volume after the route has changed.

@@ -17,21 +17,22 @@ import (
 func (t *Table) Flush(ctx context.Context) error {
 	for _, number := range slices.Sorted(maps.Keys(t.counts())) {
 		if _, err := client.Invoke(ctx, t.group(number).api, apiv1.Flush, api.Empty{}); err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("flush the volumes of group %d ('strake cluster group list' shows its state)", number))
+			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("flush the volumes of group %d ('strake cluster group list' shows "+
+				"its state)", number))
 		}
 	}
 	return nil
 }
 
-// AddBacklog adds to a backlog those of the other metadata groups. One that does not answer
-// counts as pending.
+// AddBacklog adds the backlogs of the further groups to b. An unreachable group counts as one pending path, so
+// that the total is not reported as empty.
 func (t *Table) AddBacklog(ctx context.Context, b api.Backlog) api.Backlog {
-	silent := t.counts()
-	_ = askAll(ctx, t, apiv1.ShowJournal, api.Empty{}, func(g *groupClient, w api.Wal) {
-		delete(silent, g.number)
+	unreachable := t.counts()
+	_ = queryAll(ctx, t, apiv1.ShowJournal, api.Empty{}, func(g *groupClient, w api.Wal) {
+		delete(unreachable, g.number)
 		b = SumBacklogs(b, w.Backlog)
 	})
-	for number := range silent {
+	for number := range unreachable {
 		b.Paths++
 		b.PathError = fmt.Sprintf("group %d does not answer", number)
 	}
@@ -40,7 +41,10 @@ func (t *Table) AddBacklog(ctx context.Context, b api.Backlog) api.Backlog {
 
 // SumBacklogs returns the backlog of two groups together.
 func SumBacklogs(b, o api.Backlog) api.Backlog {
-	b.Segments, b.Bytes, b.Failing, b.Paths = b.Segments+o.Segments, b.Bytes+o.Bytes, b.Failing+o.Failing, b.Paths+o.Paths
+	b.Segments += o.Segments
+	b.Bytes += o.Bytes
+	b.Failing += o.Failing
+	b.Paths += o.Paths
 	b.Error, b.PathError = cmp.Or(b.Error, o.Error), cmp.Or(b.PathError, o.PathError)
 	if o.Oldest != nil && (b.Oldest == nil || o.Oldest.Before(*b.Oldest)) {
 		b.Oldest = o.Oldest

@@ -25,17 +25,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-// groupClient reaches a further group through its part on this node.
+// groupClient reaches the leader of a further group through the socket of the group's local member.
 type groupClient struct {
 	number uint32
 	dir    string
 	http   *http.Transport
 	api    *client.Client
 
-	changing sync.Mutex // held while volumes are created, deleted or repaired there
+	changeMu sync.Mutex // serializes changes to the group's volumes and their routes
 
 	takeoverMu sync.Mutex // held while the sessions of earlier leaders are ended
-	tookOver   bool       // they have been; guarded by takeoverMu
+	tookOver   bool       // takeOver has succeeded; guarded by takeoverMu
 
 	failure error    // of the last repair, unless package group reports the outage; guarded by Table.mu
 	missing []string // routed volumes that the group lacks; guarded by Table.mu
@@ -55,23 +55,24 @@ func (t *Table) group(number uint32) *groupClient {
 	return g
 }
 
-// Groups returns the groups that have a part on this node and can take volumes. managed holds those that have a record:
-// package group reports their outages.
+// Groups returns the further groups that have a member on this node and accept new volumes. managed marks the
+// groups that have a group.Record, whose outages package group reports.
 func (t *Table) Groups(ctx context.Context) (list []uint32, managed map[uint32]bool, err error) {
-	made, err := t.o.Groups(ctx)
+	records, err := t.o.Groups(ctx)
 	if err != nil {
 		return nil, nil, fsapi.Wrap(fsapi.KindOf(err), err, "list the metadata groups")
 	}
 	managed = map[uint32]bool{}
 	unfit := map[uint32]bool{}
-	for _, r := range made {
-		managed[r.Number], unfit[r.Number] = true, !r.Settled || r.Removed || r.Ended
+	for _, r := range records {
+		managed[r.Number] = true
+		unfit[r.Number] = !r.Settled || r.Removed || r.Ended
 	}
 	list, err = datadir.GroupNumbers(t.o.Dir.Groups())
 	return slices.DeleteFunc(list, func(number uint32) bool { return unfit[number] }), managed, err
 }
 
-// dial connects to the group's socket. It waits while the group's part is down, as after a crash.
+// dial connects to the socket of the group's local member, and retries while that is down, as after a crash.
 func (g *groupClient) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return forward.AwaitLeader(ctx, func(ctx context.Context) (net.Conn, error) {
 		c, err := (&net.Dialer{}).DialContext(ctx, "unix", client.Socket(g.dir))
@@ -103,10 +104,10 @@ func (t *Table) Client(group uint32) *client.Client { return t.group(group).api 
 // Ping returns an error unless a further group's leader answers within two seconds.
 func (t *Table) Ping(ctx context.Context, group uint32) error { return t.group(group).ping(ctx) }
 
-// Host is the name under which the doors of this leader hold sessions in further groups.
+// Host returns the client name under which this leader's doors hold sessions in further groups.
 func (t *Table) Host() string { return t.host }
 
-// newDoorsHost returns such a name. It differs after each start.
+// newDoorsHost returns a value for Host that is unique to this start of the server.
 func newDoorsHost(started time.Time) string {
 	return fmt.Sprintf("%s%s since %d", volumes.DoorsHost, datadir.Hostname(), started.UnixNano())
 }
@@ -122,8 +123,10 @@ func (rt *Route) open(ctx context.Context) (ondemand.Volume, error) {
 	}
 	return remote.Open(ctx, remote.Options{
 		Dial:        rt.dial,
-		IdleTimeout: func() time.Duration { return mount.FailoverTimeout }, Volume: rec.There, Host: rt.table.host, Dir: rec.Name, Version: api.Version(),
-		Yield: o.Yield, ReplayBudget: rt.table.memory, MemoryScale: o.Scale, Timeout: forward.LeaderWait, SinceBoot: host.Uptime, Clock: o.Clock, Log: o.Log.With("volume", rec.Name),
+		IdleTimeout: func() time.Duration { return mount.FailoverTimeout }, Volume: rec.There, Host: rt.table.host, Dir: rec.Name,
+		Version: api.Version(),
+		Yield:   o.Yield, ReplayBudget: rt.table.replayBudget, MemoryScale: o.Scale, Timeout: forward.LeaderWait, SinceBoot: host.Uptime,
+		Clock: o.Clock, Log: o.Log.With("volume", rec.Name),
 	})
 }
 

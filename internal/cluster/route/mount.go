@@ -16,16 +16,17 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-// routeOfMount returns the route that a mount asks for; nil if this group has the volume. A reconnecting mount sends the
-// volume's number. One of an older release sends the name that the volume had when it was mounted.
+// routeOfMount returns the route for a mount's handshake, or nil if the volume is not routed. A reconnecting
+// mount sends the volume's ID. An older release sends only the name at mount time, which is resolved by the
+// session if possible, then by current names, and finally by former names.
 func (t *Table) routeOfMount(ctx context.Context, hello *message.Hello) *Route {
 	if hello.VolumeID != 0 {
-		return t.numbered(t.o.Volumes.Numbers.Current(hello.VolumeID))
+		return t.visibleByID(t.o.Volumes.Numbers.Current(hello.VolumeID))
 	}
 	if hello.Session == 0 {
 		return t.Named(hello.Volume)
 	}
-	if rt, here := t.sessionOwner(ctx, hello); rt != nil || here { // another volume may have the name by now
+	if rt, local := t.sessionOwner(ctx, hello); rt != nil || local { // another volume may have the name by now
 		return rt
 	}
 	if rt := t.Named(hello.Volume); rt != nil {
@@ -34,8 +35,8 @@ func (t *Table) routeOfMount(ctx context.Context, hello *message.Hello) *Route {
 	if _, err := t.o.Volumes.Get(hello.Volume); err == nil {
 		return nil
 	}
-	for _, rt := range t.withName(hello.Volume) {
-		return rt
+	if former := t.withName(hello.Volume); len(former) > 0 {
+		return former[0]
 	}
 	return nil
 }
@@ -77,7 +78,7 @@ func (t *Table) ForwardMount(conn net.Conn, c session.Client) (own net.Conn) {
 			c, err := group.session(ctx, c.ReadOnly)
 			return remote.RoutedConn{Conn: c, Volume: rec.There}, err
 		},
-		NameOf: func(there string) string { return t.Names()[RemoteName{rec.Group, there}] },
+		NameOf: func(inGroup string) string { return t.Names()[RemoteName{rec.Group, inGroup}] },
 	}
 	if err := m.Forward(t.o.Background()); err != nil && !errors.Is(err, net.ErrClosed) {
 		t.o.Log.Debug("cannot forward a mount to its group", "volume", rec.Name, "err", err)
@@ -85,22 +86,23 @@ func (t *Table) ForwardMount(conn net.Conn, c session.Client) (own net.Conn) {
 	return nil
 }
 
-// sessionOwner finds the volume of a reconnecting mount when several have or had its name. here means that this group
-// has the session. If both results are zero, the session was not found.
-func (t *Table) sessionOwner(ctx context.Context, hello *message.Hello) (rt *Route, here bool) {
+// sessionOwner finds the volume of a reconnecting mount if several volumes have or had its name. local reports
+// that the first group has the session. Both results are zero if the name is unambiguous or the session is
+// unknown.
+func (t *Table) sessionOwner(ctx context.Context, hello *message.Hello) (rt *Route, local bool) {
 	if srv := t.o.Sessions(); srv != nil && srv.HasSession(hello.Session) {
 		return nil, true
 	}
-	may := t.withName(hello.Volume)
-	if _, err := t.o.Volumes.Get(hello.Volume); len(may) == 0 || len(may) == 1 && err != nil {
+	candidates := t.withName(hello.Volume)
+	if _, err := t.o.Volumes.Get(hello.Volume); len(candidates) == 0 || len(candidates) == 1 && err != nil {
 		return nil, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	for _, rt := range may {
-		there, _ := client.Invoke(ctx, t.group(rt.Record().Group).api, apiv1.ListClients, api.Empty{})
-		for i := range there.Clients {
-			if c := &there.Clients[i]; c.ID == hello.Session.String() && c.Volume == rt.Record().There {
+	for _, rt := range candidates {
+		inGroup, _ := client.Invoke(ctx, t.group(rt.Record().Group).api, apiv1.ListClients, api.Empty{})
+		for i := range inGroup.Clients {
+			if c := &inGroup.Clients[i]; c.ID == hello.Session.String() && c.Volume == rt.Record().There {
 				return rt, false
 			}
 		}

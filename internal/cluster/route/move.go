@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// Move names the two places of a volume that changes its group. Group 0 is the first group.
+// Move describes the move of a volume between two groups. Group 0 is the first group.
 type Move struct {
 	ID             fsapi.VolumeID
 	From, To       uint32
@@ -20,15 +20,15 @@ func (t *Table) Arrived(m Move) bool {
 	if m.To == 0 {
 		return t.o.Volumes.Numbers.Current(m.ID) != m.ID
 	}
-	rt := t.byNumber(m.ID)
+	rt := t.anyByID(m.ID)
 	return rt != nil && rt.Record().Group == m.To
 }
 
 // Hold keeps the table from creating, deleting and repairing the volumes of a further group until release is called.
 func (t *Table) Hold(group uint32) (release func()) {
 	g := t.group(group)
-	g.changing.Lock()
-	return g.changing.Unlock
+	g.changeMu.Lock()
+	return g.changeMu.Unlock
 }
 
 // Repoint routes the volume to its new group, in one transaction. It may be repeated after an error.
@@ -37,28 +37,28 @@ func (t *Table) Repoint(ctx context.Context, m Move) error {
 		return t.replaceVolume(ctx, m)
 	}
 	g := t.group(m.From)
-	g.changing.Lock()
-	defer g.changing.Unlock()
-	rt := t.byNumber(m.ID)
+	g.changeMu.Lock()
+	defer g.changeMu.Unlock()
+	rt := t.anyByID(m.ID)
 	if rt == nil {
 		return fsapi.Errorf(fsapi.NotExist, "volume %s was deleted", m.Source)
 	}
 	if m.To == 0 {
 		return t.replaceRoute(ctx, m, rt)
 	}
-	now := rt.Record()
-	now.Group, now.There, now.Found = m.To, m.Target, false
-	return t.store(ctx, now.Name, now)
+	rec := rt.Record()
+	rec.Group, rec.There, rec.Found = m.To, m.Target, false
+	return t.store(ctx, rec.Name, rec)
 }
 
-// replaceVolume puts a route in the place of a volume of this group.
+// replaceVolume turns a volume of the first group into a route with the same name and ID.
 func (t *Table) replaceVolume(ctx context.Context, m Move) error {
 	v, err := t.o.Meta.Volume(ctx, m.ID)
 	if err != nil {
 		return err
 	}
-	now := Record{ID: m.ID, Name: v.Name, Group: m.To, There: m.Target, Created: v.Created, Encrypted: v.Encrypted}
-	setting, b, err := now.encode()
+	rec := Record{ID: m.ID, Name: v.Name, Group: m.To, There: m.Target, Created: v.Created, Encrypted: v.Encrypted}
+	setting, b, err := rec.encode()
 	if err != nil {
 		return err
 	}
@@ -70,11 +70,12 @@ func (t *Table) replaceVolume(ctx context.Context, m Move) error {
 	if err != nil {
 		return err
 	}
-	t.put(now)
+	t.put(rec)
 	return nil
 }
 
-// replaceRoute puts a volume of this group in the place of a route.
+// replaceRoute completes a move into the first group. The target takes over the route's name, and the route's
+// ID becomes an alias of the target's.
 func (t *Table) replaceRoute(ctx context.Context, m Move, rt *Route) error {
 	vs, name := t.o.Volumes, rt.Record().Name
 	v, err := vs.Get(m.Target)
@@ -88,8 +89,9 @@ func (t *Table) replaceRoute(ctx context.Context, m Move, rt *Route) error {
 	vs.Rename(m.Target, name)
 	vs.Numbers.Add(m.ID, v.ID)
 	t.drop(rt)
-	now, cancel := context.WithCancel(ctx)
+	// Close without flushing: the doors' writes became durable when the volume was frozen.
+	cancelled, cancel := context.WithCancel(ctx)
 	cancel()
-	_ = rt.fs.Close(now, volumes.ErrMoving) // the doors' writes became durable when the volume was frozen
+	_ = rt.fs.Close(cancelled, volumes.ErrMoving)
 	return nil
 }

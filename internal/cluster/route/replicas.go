@@ -14,7 +14,7 @@ import (
 
 // Replicas implements site.Routes: the replicas and standbys of further groups, under their names here.
 func (t *Table) Replicas(ctx context.Context) (out api.VolumeReplicas) {
-	_ = askAll(ctx, t, apiv1.ListReplicas, api.Empty{}, func(g *groupClient, rt api.VolumeReplicas) {
+	_ = queryAll(ctx, t, apiv1.ListReplicas, api.Empty{}, func(g *groupClient, rt api.VolumeReplicas) {
 		out.Replicas = append(out.Replicas, routed(t, g, rt.Replicas, func(r *api.VolumeReplica) *string { return &r.Volume })...)
 		out.Standbys = append(out.Standbys, routed(t, g, rt.Standbys, func(s *api.Standby) *string { return &s.Volume })...)
 	})
@@ -23,7 +23,8 @@ func (t *Table) Replicas(ctx context.Context) (out api.VolumeReplicas) {
 	return out
 }
 
-// CreateReplica implements site.Routes. The group has its own name for the volume, which is not the default for the source.
+// CreateReplica implements site.Routes. It sets the default source explicitly, because the group would derive
+// it from the volume's remote name.
 func (t *Table) CreateReplica(ctx context.Context, req api.ReplicaCreate) (out api.VolumeReplica, routed bool, err error) {
 	rt := t.Named(req.Volume)
 	if rt == nil {

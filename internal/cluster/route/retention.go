@@ -11,7 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Retain sets the retention of a file for the S3 door.
+// Retain sets the retention of a file for the S3 door. Bypassing governance mode needs the group's admin API.
+// Other changes go through the session.
 func (rt *Route) Retain(ctx context.Context, ino fsapi.Ino, r policy.Retained, override policy.Override) error {
 	if !override.Governance {
 		// An old version can be changed only through the S3 door, and a hold released only by a privileged caller.
@@ -27,6 +28,6 @@ func (rt *Route) Retain(ctx context.Context, ino fsapi.Ino, r policy.Retained, o
 	if r.Hold || override.Hold {
 		req.Hold = &r.Hold
 	}
-	_, err = ask(ctx, rt.table.group(rec.Group), ChangeTimeout, apiv1.SetRetention, req)
+	_, err = callGroup(ctx, rt.table.group(rec.Group), ChangeTimeout, apiv1.SetRetention, req)
 	return err
 }

@@ -37,7 +37,7 @@ const recordSetting = "volume.elsewhere."
 
 func settingOf(id fsapi.VolumeID) string { return fmt.Sprint(recordSetting, id) }
 
-// state says whether a route is complete. After a crash, repair finishes those that are not.
+// state records an unfinished creation or deletion, which repair completes after a crash.
 type state string
 
 const (
@@ -51,12 +51,12 @@ type Record struct {
 	ID        fsapi.VolumeID `json:"id"`
 	Name      string         `json:"name"`
 	Group     uint32         `json:"group"`
-	There     string         `json:"there"` // its name in the group
+	There     string         `json:"there"` // the remote name: the volume's name in Group
 	Created   time.Time      `json:"created"`
 	Encrypted bool           `json:"encrypted,omitempty"`
 	State     state          `json:"state,omitempty"`
 	Before    []string       `json:"before,omitempty"` // earlier names, newest last: mounts may still use them
-	Found     bool           `json:"found,omitempty"`  // adopted by repair, so it may also be deleted in its group
+	Found     bool           `json:"found,omitempty"`  // created by repair, and dropped silently if the volume disappears
 }
 
 // Ready reports whether the volume is neither being created nor being deleted.
@@ -76,22 +76,22 @@ func remoteName(name string, id fsapi.VolumeID) string {
 	return withSuffix(strings.TrimPrefix(name, NewBucketPrefix), fmt.Sprint(".", id))
 }
 
-// MovedName returns the remote name for the target of a move. It includes the time, so that a mount that knows an
-// earlier place in that group does not find the target before it is ready.
+// MovedName returns the remote name for the target of a move. It includes the time, so that a mount that
+// remembers an earlier stay in that group cannot open the target before it is ready.
 func MovedName(name string, id fsapi.VolumeID, begun time.Time) string {
 	return withSuffix(name, fmt.Sprintf(".%d-%d", id, begun.UnixMilli()))
 }
 
-func withSuffix(name, ending string) string {
-	return strings.ToValidUTF8(name[:min(len(name), fsapi.MaxName-len(ending))], "") + ending
+func withSuffix(name, suffix string) string {
+	return strings.ToValidUTF8(name[:min(len(name), fsapi.MaxName-len(suffix))], "") + suffix
 }
 
-// Route is a volume that a further group has. Safe for concurrent use.
+// Route is the first group's handle on a volume in a further group. It is safe for concurrent use.
 type Route struct {
 	id     fsapi.VolumeID
 	table  *Table
 	fs     *ondemand.FS
-	served *trace.FS // for doors
+	served *trace.FS // fs with tracing, as doors use it
 
 	rec Record // guarded by table.mu
 }
@@ -112,7 +112,7 @@ type Options struct {
 	Dir           datadir.Layout
 	DefaultVolume string
 	Scale         memory.Scale // of buffers; 0: 1
-	Started       time.Time    // of this server: groups tell its sessions from those of earlier leaders by it
+	Started       time.Time    // start of this server; distinguishes its sessions from those of earlier leaders
 	Clock         clock.Clock
 	Log           *slog.Logger
 
@@ -136,15 +136,15 @@ type Options struct {
 type Table struct {
 	Feeds Feeds
 
-	o      Options
-	memory *remote.ReplayBudget // for unsynced writes to all routed volumes
-	host   string               // see Host
+	o            Options
+	replayBudget *remote.ReplayBudget // for unsynced writes to all routed volumes
+	host         string               // see Host
 
 	mu     sync.RWMutex
 	byID   map[fsapi.VolumeID]*Route // guarded by mu
 	byName map[string]*Route         // without those in stateCreating; guarded by mu
-	count  map[uint32]int            // of byID, by group; guarded by mu
-	groups map[uint32]*groupClient   // those used so far; guarded by mu
+	count  map[uint32]int            // number of routes per group; guarded by mu
+	groups map[uint32]*groupClient   // created on first use; guarded by mu
 }
 
 // dirtyLimit bounds the bytes that doors have written to routed volumes and the groups have not yet stored.
@@ -153,7 +153,7 @@ const dirtyLimit = 64 << 20
 // New returns an empty table.
 func New(o Options) *Table {
 	t := &Table{
-		o: o, memory: remote.NewReplayBudget(int64(cmp.Or(o.Scale, 1).Buffer(dirtyLimit, 8<<20))), host: newDoorsHost(o.Started),
+		o: o, replayBudget: remote.NewReplayBudget(int64(cmp.Or(o.Scale, 1).Buffer(dirtyLimit, 8<<20))), host: newDoorsHost(o.Started),
 		byID: map[fsapi.VolumeID]*Route{}, byName: map[string]*Route{}, count: map[uint32]int{}, groups: map[uint32]*groupClient{},
 	}
 	t.Feeds.table = t
@@ -190,7 +190,8 @@ func (t *Table) put(rec Record) *Route {
 	if t.byName[rt.rec.Name] == rt {
 		delete(t.byName, rt.rec.Name)
 	}
-	if rt.rec = rec; rec.State != stateCreating {
+	rt.rec = rec
+	if rec.State != stateCreating {
 		t.byName[rec.Name] = rt
 	}
 	return rt
@@ -224,9 +225,9 @@ func (t *Table) Named(name string) *Route {
 	return t.byName[name]
 }
 
-// numbered is Named by number.
-func (t *Table) numbered(id fsapi.VolumeID) *Route {
-	if rt := t.byNumber(id); rt != nil && rt.Record().State != stateCreating {
+// visibleByID returns the route with an ID, or nil if it is missing or still being created.
+func (t *Table) visibleByID(id fsapi.VolumeID) *Route {
+	if rt := t.anyByID(id); rt != nil && rt.Record().State != stateCreating {
 		return rt
 	}
 	return nil
@@ -282,7 +283,7 @@ func (t *Table) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Serving returns the name of the routed volume that fs is; "" if it is none.
+// Serving returns the name of the routed volume whose file system is fs, or "" if there is none.
 func (t *Table) Serving(fs vfs.FS) string {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -298,7 +299,9 @@ func (t *Table) Serving(fs vfs.FS) string {
 func (t *Table) RouteByName(name string) (volumes.Route, bool) { return t.Named(name).resolve() }
 
 // RouteByID implements volumes.Router.
-func (t *Table) RouteByID(id fsapi.VolumeID) (volumes.Route, bool) { return t.numbered(id).resolve() }
+func (t *Table) RouteByID(id fsapi.VolumeID) (volumes.Route, bool) {
+	return t.visibleByID(id).resolve()
+}
 
 func (rt *Route) resolve() (volumes.Route, bool) {
 	if rt == nil {
@@ -319,8 +322,8 @@ func (t *Table) RoutedNames() (names []string) {
 // Await implements volumes.Router.
 func (t *Table) Await(id fsapi.VolumeID) { t.o.Await(id) }
 
-// byNumber returns a route in any state; nil if there is none.
-func (t *Table) byNumber(id fsapi.VolumeID) *Route {
+// anyByID returns a route in any state; nil if there is none.
+func (t *Table) anyByID(id fsapi.VolumeID) *Route {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.byID[id]

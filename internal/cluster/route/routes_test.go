@@ -49,9 +49,8 @@ func newTable(t *testing.T, groups ...group.Record) *Table {
 	return table
 }
 
-// TestMountComesBack: a mount that was made before its volume got another name comes back to that, and not to the volume that
-// has the name now.
-func TestMountComesBack(t *testing.T) {
+// After a rename, a mount reconnects to its own volume, not to the one that now has the old name.
+func TestMountReconnectsAfterRename(t *testing.T) {
 	table := newTable(t)
 	const session = fsapi.SessionID(77)
 	for _, g := range []uint32{1, 2} {
@@ -87,8 +86,8 @@ func TestMountComesBack(t *testing.T) {
 	}
 }
 
-// TestVolumeOfGroupThatIsGone: nobody can ask a removed group about its volumes, and their names can be used again.
-func TestVolumeOfGroupThatIsGone(t *testing.T) {
+// The routes to a removed group can be deleted without contacting it, which frees their names.
+func TestRoutesOfRemovedGroup(t *testing.T) {
 	table := newTable(t, group.Record{Number: 1, Removed: true, Ended: true})
 	for name, state := range map[string]state{"lost": stateReady, "half": stateCreating} {
 		rec := Record{Name: name, Group: 1, There: name + ".1", State: state}
@@ -100,7 +99,7 @@ func TestVolumeOfGroupThatIsGone(t *testing.T) {
 		}
 		table.put(rec)
 	}
-	table.forgetRemoved(t.Context())
+	table.removeOrphans(t.Context())
 	if err := table.Delete(t.Context(), table.Named("lost")); err != nil {
 		t.Error(err)
 	}
