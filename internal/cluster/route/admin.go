@@ -143,19 +143,39 @@ func (t *Table) Set(ctx context.Context, rt *Route, req api.VolumeSet) (api.Volu
 		warned = v.Warned
 	}
 	if req.Rename != nil && *req.Rename != rec.Name {
-		g.changeMu.Lock()
-		from := rec.Name
-		rec.Before = append(slices.Clone(rec.Before[max(0, len(rec.Before)-maxFormerNames+1):]), from)
-		rec.Name = *req.Rename
-		err := t.store(ctx, from, rec)
-		g.changeMu.Unlock()
-		if err != nil {
+		if err := rt.rename(ctx, rec, *req.Rename); err != nil {
 			return api.Volume{}, err
 		}
 	}
 	v, err := t.Show(ctx, rt)
 	v.Warned = warned
 	return v, err
+}
+
+// rename gives a route a new name. rec is its record as the caller has read it.
+func (rt *Route) rename(ctx context.Context, rec Record, name string) error {
+	defer rt.table.Hold(rec.Group)()
+	rec, err := rt.reread(rec)
+	if err != nil {
+		return err
+	}
+	from := rec.Name
+	rec.Before = append(slices.Clone(rec.Before[max(0, len(rec.Before)-maxFormerNames+1):]), from)
+	rec.Name = name
+	return rt.table.store(ctx, from, rec)
+}
+
+// reread returns the current record of a route whose record old was read without the lock. It fails if the volume
+// has been deleted, renamed or moved since, which storing old would undo. REQUIRES changeMu of old.Group.
+func (rt *Route) reread(old Record) (Record, error) {
+	rec := rt.Record()
+	if rt.table.anyByID(rt.id) != rt {
+		return rec, fsapi.Errorf(fsapi.NotExist, "volume %s was deleted or moved meanwhile: see 'strake volume list'", old.Name)
+	}
+	if rec.Name != old.Name || rec.Group != old.Group {
+		return rec, fsapi.Errorf(fsapi.Busy, "volume %s was renamed or moved meanwhile: see 'strake volume list'", old.Name)
+	}
+	return rec, nil
 }
 
 // localize rewrites a group's description of a volume with the name and ID that clients know.
@@ -250,6 +270,10 @@ func (t *Table) Delete(ctx context.Context, rt *Route) error {
 	}
 	g.changeMu.Lock()
 	defer g.changeMu.Unlock()
+	rec, err := rt.reread(rec)
+	if err != nil {
+		return err
+	}
 	rec.State = stateDeleting
 	if err := t.store(ctx, rec.Name, rec); err != nil {
 		return err
