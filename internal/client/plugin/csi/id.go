@@ -67,6 +67,9 @@ func (i id) filesPath() string   { return i.volumeDir() + "/data" }
 func (i id) diskPath() string    { return disksDir + "/" + i.name }
 func (i id) pendingPath() string { return newDir + "/" + i.name }
 
+// partialClonePath returns the name under which the server builds a clone before it renames it to pendingPath.
+func (i id) partialClonePath() string { return newDir + "/." + i.name + ".part" }
+
 // dataPath returns the file of a block volume, or the directory of a filesystem volume.
 func (i id) dataPath(disk bool) string {
 	if disk {

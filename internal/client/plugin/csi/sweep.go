@@ -52,6 +52,9 @@ func (c *controller) sweepVolume(ctx context.Context, volume string, before time
 	}
 	for _, name := range names {
 		m, merr := c.volumes.c.Meta(ctx, volume, newDir+"/"+name)
+		if strings.HasPrefix(name, ".") && strings.HasSuffix(name, ".part") { // see id.partialClonePath
+			name = strings.TrimSuffix(name[1:], ".part")
+		}
 		if merr == nil && m.Btime.Before(before) && safeName.MatchString(name) {
 			err = errors.Join(err, c.runIfIdle(ctx, "volume ", id{volume, name}, c.volumes.removePartial))
 		}

@@ -51,7 +51,8 @@ func TestSweep(t *testing.T) {
 		t.Fatal(err)
 	}
 	slices.Sort(gone)
-	if want := []string{"/csi/new/old", "/csi/snapshots/s", "csi-snapshot-s", "csi-volume-old"}; !slices.Equal(gone, want) {
+	want := []string{"/csi/new/.old.part", "/csi/new/old", "/csi/snapshots/s", "csi-snapshot-s", "csi-volume-old"}
+	if !slices.Equal(gone, want) {
 		t.Errorf("gone are %q, want %q", gone, want)
 	}
 }

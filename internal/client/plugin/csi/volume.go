@@ -81,6 +81,9 @@ func (s *volumes) removePartial(ctx context.Context, i id) error {
 	if err := s.deleteTempSnapshot(ctx, i.volume, i.cloneTempSnapshot()); err != nil {
 		return err
 	}
+	if err := s.purge(ctx, i.volume, i.partialClonePath()); err != nil {
+		return err
+	}
 	return s.purge(ctx, i.volume, i.pendingPath())
 }
 
