@@ -183,7 +183,8 @@ func (c *catalog) createOwn(ctx context.Context, volume, name string, w createOp
 	}
 	at := c.entry(name)
 	err := c.c.Batch(ctx, volume, api.BatchOp{Op: "mkdir", Path: at})
-	if errors.Is(err, fsapi.Exist) { // another machine was faster
+	if errors.Is(err, fsapi.Exist) { // another machine was faster, and may already use the Strake volume
+		*undo = nil
 		return c.apply(ctx, volume, at, w)
 	}
 	if err != nil {
@@ -229,7 +230,14 @@ func (c *catalog) createLinked(ctx context.Context, volume, name string, w creat
 	if err := c.mkdir(ctx, volume, c.dir); err != nil {
 		return err
 	}
-	return c.c.Batch(ctx, volume, api.BatchOp{Op: "symlink", Path: c.entry(name), Target: filepath.ToSlash(target)})
+	err = c.c.Batch(ctx, volume, api.BatchOp{Op: "symlink", Path: c.entry(name), Target: filepath.ToSlash(target)})
+	if errors.Is(err, fsapi.Exist) { // another machine was faster, and may already use what this call has created
+		*undo = nil
+		if winner, ferr := c.find(ctx, name); ferr == nil && winner.path == w.path {
+			return nil
+		}
+	}
+	return err
 }
 
 // apply sets the policy, quota, owner and mode of a directory, as far as w specifies them.

@@ -171,7 +171,8 @@ func (d *Driver) releaseShared(ctx context.Context, source string) {
 	if slices.ContainsFunc(own, used) || slices.ContainsFunc(fusemount.Tenants(), usedIn) {
 		return
 	}
-	if _, err := client.Invoke(ctx, d.o.Client, apiv1.Unmount, api.MountReq{Dir: filepath.Join(d.hostMounts, volumesDir, filepath.Base(dir))}); err != nil {
+	req := api.MountReq{Dir: filepath.Join(d.hostMounts, volumesDir, filepath.Base(dir))}
+	if _, err := client.Invoke(ctx, d.o.Client, apiv1.Unmount, req); err != nil {
 		if d.probe.Alive(dir) {
 			d.o.Log.Warn("a Strake volume that no container uses stays mounted", "dir", dir, "err", err)
 			return
