@@ -1,10 +1,9 @@
-// Package object is the seam to object stores: named bodies of bytes that are
-// replaced whole, under conditions. Below it are S3 and what speaks it, Google
-// Cloud Storage, Azure Blob Storage, a directory and memory; on it stand
-// drive/bucket and what else keeps its state in a bucket.
+// Package object defines the interface to object stores, which replace objects atomically and support
+// conditional writes. Its subpackages implement it for S3, Google Cloud Storage, Azure Blob Storage, a
+// directory and memory. drive/bucket and the other packages that keep state in a bucket build on it.
 //
-// It owns: the Store seam, keys, conditions, the probe that finds out whether a
-// store keeps them. It must not know providers, nor what is in the objects.
+// It owns: the Store interface, the syntax of keys, write conditions, and the probe that tests whether a store
+// enforces them. It must not know providers or the contents of objects.
 package object
 
 import (
@@ -15,78 +14,69 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Store is a bucket, or what is below a prefix of one. Every method may be
-// called concurrently. Implementations pass objecttest.
+// Store is a bucket, or the objects under one prefix of a bucket. It is safe for concurrent use.
+// Implementations must pass objecttest.
 //
-// A key is one or more slash-separated parts (CheckKey). No key may be a
-// leading part of another's, as "a" is of "a/b"; which of the two calls fails
-// then, and how, is not specified. What a call has read or written is seen by
-// every call that begins after its end, List included.
+// A key consists of slash-separated components (see CheckKey). A key must not be the parent of another, as "a"
+// is of "a/b"; it is unspecified which of the two writes then fails, and how. A Store is strongly consistent:
+// every call, including List, observes the reads and writes that completed before it began.
 //
 // Errors have one of these kinds and name the store and the key:
 //
-//	fsapi.NotExist      no object of that key
-//	fsapi.Precondition  the condition of a Put or Commit does not hold; nothing was written
-//	fsapi.Access        the credentials do not allow it
-//	fsapi.Unauthorized  there are no credentials, or the provider does not know them
-//	fsapi.NoDevice      the bucket itself is not there
-//	fsapi.Archived      the object is there and cannot be read before the provider has
-//	                    restored it from an archive
-//	fsapi.NoSpace       the provider's or the directory's space is used up
+//	fsapi.NotExist      the object does not exist
+//	fsapi.Precondition  the condition of a Put or Commit failed; nothing was written
+//	fsapi.Access        the credentials do not permit the request
+//	fsapi.Unauthorized  the credentials are missing or invalid
+//	fsapi.NoDevice      the bucket does not exist
+//	fsapi.Archived      the object must be restored from an archive class before it can be read
+//	fsapi.NoSpace       the bucket or directory is full
 //	fsapi.Invalid       a bad key, offset or setting
-//	fsapi.NotSupported  the store cannot do it
+//	fsapi.NotSupported  the store does not implement the request
 //	fsapi.Interrupted   ctx was cancelled
 //	fsapi.Closed        the store is closed
 //	fsapi.TimedOut, fsapi.IO, fsapi.Busy, fsapi.Conflict
-//	                    transient: no answer in time, a broken connection or a
-//	                    provider's 5xx, too many requests, a lost race between
-//	                    conditional writes that the provider left undecided
+//	                    transient: a timeout, a broken connection or a 5xx status, throttling,
+//	                    or a race between conditional writes that the provider left undecided
 //
-// The last line is what is worth another attempt: it is decided
-// here, by what the provider answered, and by nobody above. A store has already
-// made the attempts it was configured for. After one of these kinds or
-// Interrupted, a Put, Commit or Delete may have happened, or may yet. A store
-// that makes a further attempt of a conditional Put or Commit recognizes its own
-// earlier one: Precondition always means that another's object is there.
+// Only the transient kinds are worth retrying. The store classifies the provider's response, so callers need
+// not, and has already used up its configured retries. After a transient error or Interrupted, the outcome of a
+// Put, Commit or Delete is unknown: it may have taken effect, or may still do so. When the store retries a
+// conditional write, it recognizes the object of its own earlier attempt, so Precondition is never caused by
+// that attempt.
 type Store interface {
-	// Info is who this is; it does no I/O.
+	// Info describes the store. It does no I/O.
 	Info() Info
-	// Get fills p from offset off of an object. Fewer bytes than len(p) come
-	// with io.EOF. The Object is of the version that was read. An empty p reads
-	// nothing, and still says NotExist.
+	// Get fills p from offset off of an object, and describes the version that it read. A short read returns
+	// io.EOF. With an empty p it reads nothing, but still reports NotExist.
 	Get(ctx context.Context, key string, off int64, p []byte) (int, Object, error)
-	// Open starts reading n bytes of an object from off, n being above 0: they, or
-	// those up to the object's end, come as they arrive, while ctx lives and no
-	// slower than a connection may be that is not taken for dead. What breaks off is
-	// not asked for again. The caller closes the body, for which Close of the store
-	// waits.
+	// Open streams up to n bytes of an object from offset off; n must be positive. The body fails if ctx ends
+	// or the transfer is too slow, and an interrupted transfer is not resumed. The caller must close the body;
+	// Store.Close waits for that.
 	Open(ctx context.Context, key string, off, n int64) (io.ReadCloser, Object, error)
-	// Stat is an object's size, version and time of last change.
+	// Stat returns an object's size, version and modification time.
 	Stat(ctx context.Context, key string) (Object, error)
 	// Put sets an object to the first size bytes of body, atomically and
 	// durably, if cond holds. It is one request whatever the size; body may be
 	// read more than once, at any offset, until Put returns.
 	Put(ctx context.Context, key string, body io.ReaderAt, size int64, cond Condition) (Version, error)
-	// Create starts an object whose bytes come one after the other. size is the
-	// expected size in bytes, or 0 where it is not known. An object no larger
-	// than Info.PartSize becomes one request; larger ones are sent in parts
-	// while they are written, or held and sent in one request, where the provider
-	// bills parts and a configured budget of memory allows it. A size above both
-	// asks for parts from the start. A writer holds one part in memory besides, and
-	// all writers of a store together a configured number of parts more, on their
-	// way. ctx holds for Write.
+	// Create starts a sequential write of an object. size is the expected size in bytes, or 0 if unknown. ctx
+	// also applies to the Writer's Write calls.
+	//
+	// An object of at most Info.PartSize bytes is sent in one request. A larger one is sent as a multipart
+	// upload while it is being written. If the provider bills each part, the store may instead buffer the
+	// object, within a memory budget, and send it in one request. A size above both limits selects a multipart
+	// upload from the start. Apart from that budget, each writer buffers one part, and the store has a bounded
+	// number of parts in flight.
 	Create(ctx context.Context, key string, size int64, cond Condition) (Writer, error)
-	// Delete removes objects durably, in as few requests as the provider takes.
-	// Keys that are not there are passed over. After an error any of them may
-	// be gone.
+	// Delete removes objects durably, in as few requests as the provider allows. It ignores missing keys. After
+	// an error, any of the objects may have been deleted.
 	Delete(ctx context.Context, keys ...string) error
 	// List calls fn for objects whose key starts with prefix and sorts after
 	// `after`, in ascending order of their bytes, until fn returns an error,
 	// which List returns (io.EOF: nil). fn may call the store. Some stores give all of
 	// "a/" before "a-": do not use two such names where the order matters.
 	List(ctx context.Context, prefix, after string, fn func(Object) error) error
-	// Requests counts what was asked of the provider since the store was
-	// opened. It does no I/O.
+	// Requests returns the request counts since the store was opened. It does no I/O.
 	Requests() Requests
 	// Close releases the store and aborts writers that are not committed.
 	Close() error
@@ -94,9 +84,9 @@ type Store interface {
 
 // Versioned is a Store whose provider may keep versions of objects.
 type Versioned interface {
-	// KeepsDeleted reports whether deleted objects whose keys start with prefix stay for ever: the
-	// bucket keeps versions, and no lifecycle rule removes them. fsapi.NotSupported or fsapi.Access:
-	// the provider does not tell.
+	// KeepsDeleted reports whether deleted objects under prefix are retained for ever, because the bucket is
+	// versioned and no lifecycle rule expires them. It returns fsapi.NotSupported or fsapi.Access if the
+	// bucket's settings cannot be read.
 	KeepsDeleted(ctx context.Context, prefix string) (bool, error)
 }
 
@@ -106,92 +96,87 @@ type ClassChecker interface {
 	CheckClass(ctx context.Context, key string) error
 }
 
-// Writer writes one object from its start to its end. One goroutine at a time.
+// Writer writes one object sequentially. It is not safe for concurrent use.
 type Writer interface {
 	// Write copies p. It may wait for parts written earlier.
 	io.Writer
-	// WriteNoCopy is Write without the copy: nobody changes p from now on. done is called
-	// once, when nobody reads p any more, which may be after Commit; after an error,
-	// and where an attempt ended without an answer, perhaps never.
+	// WriteNoCopy is like Write, but retains p, which the caller must not modify until done is called. done is
+	// called at most once, possibly after Commit. After an error or an unanswered attempt it may never be
+	// called, because the HTTP client may still be reading p.
 	WriteNoCopy(p []byte, done func()) error
-	// Commit makes the object durable, then visible, if the condition given to
-	// Create holds now. The writer is done, whatever comes of it.
+	// Commit makes the object durable and then visible, provided that the condition given to Create holds now.
+	// It ends the writer even if it fails.
 	Commit(ctx context.Context) (Version, error)
-	// Abort drops what was written, in the store too. It may be called after
-	// Commit, and does nothing then.
+	// Abort discards the written data, including uploaded parts. After Commit it does nothing.
 	Abort()
 }
 
-// Version tells apart the bodies that a key has had: an ETag or a generation.
-// It is opaque and not empty; two bodies of one key with equal bytes may have
-// equal versions.
+// Version identifies one content of a key: it is an ETag or a generation. It is opaque and never empty. Two
+// writes of equal bytes to a key may have the same version.
 type Version string
 
-// Condition is what must hold for a Put or Commit to take place. The zero
-// Condition always holds.
+// Condition is the precondition of a Put or Commit. The zero Condition always holds.
 type Condition struct {
 	absent  bool
 	version Version
 }
 
-// IfAbsent holds while there is no object of the key.
+// IfAbsent returns the condition that the object does not exist.
 func IfAbsent() Condition { return Condition{absent: true} }
 
-// IfVersion holds while the object has version v, which must not be empty.
+// IfVersion returns the condition that the object has version v, which must not be empty.
 func IfVersion(v Version) Condition { return Condition{version: v} }
 
 // Absent reports whether the condition is IfAbsent.
 func (c Condition) Absent() bool { return c.absent }
 
-// Version is the version that IfVersion was given; empty for other conditions.
+// Version returns the argument of IfVersion, or "" for other conditions.
 func (c Condition) Version() Version { return c.version }
 
-// Object is one stored key. Those listed have a Version too.
+// Object describes a stored object. List also sets Version.
 type Object struct {
 	Key      string
 	Size     int64
-	Modified time.Time // by the provider's clock; zero where it does not tell
+	Modified time.Time // by the provider's clock; zero if unknown
 	Version  Version
-	// MD5 is set by List only: the 16 bytes that the provider gives for the checksum of the body, if any. They may
-	// be something else, as S3's ETag is under some kinds of encryption.
+	// MD5 is the 16-byte checksum that the provider reports, if any. Only List sets it. It is not always the
+	// MD5 of the body: S3's ETag differs under some kinds of encryption.
 	MD5 string
 }
 
-// Info is what is fixed about a store.
+// Info holds the fixed properties of a store.
 type Info struct {
 	Kind     string // "s3", "gcs", "azure", "dir", "mem"
-	URL      string // for people and for opening it again; never a secret
-	Class    string // storage class of large, long-lived objects, as the provider calls it; empty: the bucket's own
+	URL      string // for display and for reopening the store; contains no secret
+	Class    string // the provider's storage class for large, long-lived objects; empty: the bucket's default
 	PartSize int64  // bytes; see Store.Create
 }
 
-// Requests are what a provider counts, and mostly bills, since the store was
-// opened. Attempts that failed are counted too.
+// Requests counts the requests and traffic since a store was opened, as providers bill them. Failed attempts
+// are included.
 type Requests struct {
-	Puts    int64 // objects, parts, and the beginning and end of uploads in parts
+	Puts    int64 // objects, parts, and the start and completion of multipart uploads
 	Gets    int64
 	Heads   int64
 	Lists   int64 // pages
-	Deletes int64 // requests, each for one key or for a batch; uploads given up too
-	Retries int64 // those among the above that repeated one which failed
-	Sent    int64 // bytes of bodies, as they go out
-	Read    int64 // bytes of bodies
+	Deletes int64 // single and batch deletions, and aborts of multipart uploads
+	Retries int64 // the requests above that repeated a failed one
+	Sent    int64 // body bytes uploaded
+	Read    int64 // body bytes downloaded
 	// ReadInBackground is the part of Read that no client waited for, where that is known.
 	ReadInBackground int64
 }
 
-// MaxKey bounds a key, in bytes. Providers allow 1024, of which a prefix takes
-// the rest.
+// MaxKey is the maximum length of a key in bytes. Providers allow 1024; the rest is left for the prefix.
 const MaxKey = 512
 
-// CheckKey says fsapi.Invalid for what is not a key: 1 to MaxKey bytes of
-// [a-zA-Z0-9._=-] in slash-separated parts, none of which is empty, "." or "..".
-// Every provider, and every file system, takes such a name as it is.
+// CheckKey returns fsapi.Invalid unless key has 1 to MaxKey bytes and consists of slash-separated components of
+// [a-zA-Z0-9._=-], none of which is empty, "." or "..". No provider or file system needs such a name escaped.
 func CheckKey(key string) error {
 	if len(key) == 0 || len(key) > MaxKey {
 		return fsapi.Errorf(fsapi.Invalid, "key of %d bytes: want 1 to %d", len(key), MaxKey)
 	}
-	start := 0 // of the present part
+	start := 0 // of the current component
 	for i := 0; i <= len(key); i++ {
 		if i < len(key) && key[i] != '/' {
 			if !keyByte(key[i]) {

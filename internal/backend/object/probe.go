@@ -13,8 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Capabilities are what a store was seen to do. Some that speak a provider's
-// protocol take conditions and pay no heed to them.
+// Capabilities lists the conditions that a store was observed to enforce. Some compatible services accept
+// conditional headers and ignore them.
 type Capabilities struct {
 	// IfAbsent: Put refuses to replace an object under IfAbsent.
 	IfAbsent bool
@@ -29,15 +29,13 @@ type Capabilities struct {
 // ProbePrefix begins the keys of the objects that Probe makes.
 const ProbePrefix = ".strake-probe/"
 
-// probeAge is how old an object of a probe is, by the provider's clock, that nobody
-// comes back for.
+// probeAge is the age, by the provider's clock, at which a probe object counts as abandoned.
 const probeAge = 24 * time.Hour
 
-// Probe finds out what a store does by trying it, on objects of its own with
-// random names, which it removes, with those that probes left which were broken
-// off a day ago or before. Each condition is tried where it holds and where it does not,
-// in about 20 requests. An error says that the store could not be tried, not that it lacks
-// something.
+// Probe tests which conditions a store enforces. It tries each condition both when it holds and when it does
+// not, in about 20 requests on objects with random names. It then deletes them, along with objects that
+// interrupted probes left more than a day ago. An error means that the test could not run, not that a
+// capability is missing.
 func Probe(ctx context.Context, s Store) (c Capabilities, err error) {
 	err = withProbeKey(ctx, s, func(key string) (err error) {
 		if c, err = probePut(ctx, s, key); err != nil {
@@ -84,7 +82,7 @@ func withProbeKey(ctx context.Context, s Store, probe func(key string) error) (e
 	rand.Read(nonce[:])
 	key := fmt.Sprintf("%s%x", ProbePrefix, nonce)
 	defer func() {
-		gone, lerr := left(ctx, s, key)
+		gone, lerr := probeLeftovers(ctx, s, key)
 		gone = append(gone, key)
 		if derr := s.Delete(ctx, gone...); err == nil && errors.Join(lerr, derr) != nil {
 			err = errors.Join(lerr, derr)
@@ -97,9 +95,9 @@ func withProbeKey(ctx context.Context, s Store, probe func(key string) error) (e
 	return nil
 }
 
-// left are the keys of old objects of probes, as seen when there is one at key, and of
-// the other objects of that probe.
-func left(ctx context.Context, s Store, key string) (old []string, err error) {
+// probeLeftovers lists the objects to delete besides key: the other objects of the same probe, and those of
+// abandoned probes. The modification time of key serves as the provider's current time.
+func probeLeftovers(ctx context.Context, s Store, key string) (old []string, err error) {
 	var now time.Time
 	all := map[string]time.Time{}
 	err = s.List(ctx, ProbePrefix, "", func(o Object) error {
@@ -129,7 +127,7 @@ func probePut(ctx context.Context, s Store, key string) (c Capabilities, err err
 		return c, err
 	}
 	_, err = PutBytes(ctx, s, key, []byte("2"), IfAbsent())
-	if c.IfAbsent = errors.Is(err, fsapi.Precondition); unrelated(err) != nil {
+	if c.IfAbsent = errors.Is(err, fsapi.Precondition); ignoreConditionError(err) != nil {
 		return c, err
 	}
 	// A start replaces the version that it has read, and a running server the one that it has written.
@@ -138,12 +136,12 @@ func probePut(ctx context.Context, s Store, key string) (c Capabilities, err err
 		return c, err
 	}
 	if _, err := PutBytes(ctx, s, replaced, []byte("3"), IfVersion(read.Version)); err != nil {
-		return c, unrelated(err)
+		return c, ignoreConditionError(err)
 	}
 	// The stale version comes last, so that it is sent in the form that the service has accepted.
 	_, err = PutBytes(ctx, s, replaced, []byte("4"), IfVersion(read.Version))
 	c.IfVersion = errors.Is(err, fsapi.Precondition)
-	return c, unrelated(err)
+	return c, ignoreConditionError(err)
 }
 
 // probeParts finds Parts and PartsRefused. There must be an object at key.
@@ -155,19 +153,19 @@ func probeParts(ctx context.Context, s Store, key string) (enforced, refused boo
 	if errors.Is(err, fsapi.Access) { // a drive that may not upload in parts can still be read
 		return false, true, nil
 	}
-	return enforced, err != nil, unrelated(err)
+	return enforced, err != nil, ignoreConditionError(err)
 }
 
-// unrelated returns the error of a conditional write, or nil if the condition caused it.
-func unrelated(err error) error {
-	if errors.Is(err, fsapi.Precondition) || conditionless(err) {
+// ignoreConditionError returns the error of a conditional write, or nil if the condition caused it.
+func ignoreConditionError(err error) error {
+	if errors.Is(err, fsapi.Precondition) || isConditionUnsupported(err) {
 		return nil
 	}
 	return err
 }
 
-// conditionless reports whether a store may have refused a request for having a condition.
-func conditionless(err error) bool {
+// isConditionUnsupported reports whether a store may have refused a request for having a condition.
+func isConditionUnsupported(err error) bool {
 	return errors.Is(err, fsapi.NotSupported) || errors.Is(err, fsapi.Invalid)
 }
 
@@ -190,12 +188,12 @@ func PutBytes(ctx context.Context, s Store, key string, data []byte, cond Condit
 	return s.Put(ctx, key, bytes.NewReader(data), int64(len(data)), cond)
 }
 
-// PutIf is PutBytes for any store: of one that refuses requests with conditions, as
-// Backblaze's does, it asks before whether cond holds. Of two that do this at one moment
-// both may write.
+// PutIf is like PutBytes, but also works on stores that reject conditional requests, such as Backblaze. There
+// it checks cond with Stat and then writes unconditionally. That is not atomic: two concurrent callers may both
+// succeed.
 func PutIf(ctx context.Context, s Store, key string, data []byte, cond Condition) (Version, error) {
 	v, err := PutBytes(ctx, s, key, data, cond)
-	if !conditionless(err) {
+	if !isConditionUnsupported(err) {
 		return v, err
 	}
 	o, err := s.Stat(ctx, key)
@@ -211,9 +209,8 @@ func PutIf(ctx context.Context, s Store, key string, data []byte, cond Condition
 // readAttempts bounds how often ReadAll finds an object larger than it expected.
 const readAttempts = 8
 
-// ReadAll reads a whole object of at most limit bytes; fsapi.TooBig for a larger
-// one. All bytes are of one version. guess is the size expected, 0 for unknown:
-// an object no larger takes one request.
+// ReadAll reads one version of an object completely. It returns fsapi.TooBig if the object exceeds limit bytes.
+// guess is the expected size, or 0 if unknown; an object no larger than that takes one request.
 func ReadAll(ctx context.Context, s Store, key string, guess, limit int64) ([]byte, Object, error) {
 	size := min(max(guess, 4096), limit)
 	for range readAttempts {
@@ -227,7 +224,7 @@ func ReadAll(ctx context.Context, s Store, key string, guess, limit int64) ([]by
 		case o.Size > limit:
 			return nil, o, fsapi.Errorf(fsapi.TooBig, "%s: %s has %d bytes, more than %d", s.Info().URL, key, o.Size, limit)
 		}
-		size = o.Size // or it has become larger meanwhile: once more
+		size = o.Size // the object may grow again before the next read
 	}
 	return nil, Object{}, fsapi.Errorf(fsapi.IO, "%s: %s was larger than its reported size in %d reads", s.Info().URL, key, readAttempts)
 }

@@ -1,7 +1,7 @@
-// Package azure is Azure Blob Storage: block blobs in a container.
+// Package azure implements provider.API with block blobs in a container of Azure Blob Storage.
 //
-// It owns: the requests, and what the errors mean. It must not know what is in
-// the objects, nor how often a request is repeated. It starts no goroutine.
+// It owns: the requests and the classification of their errors. It must not know the contents of objects or the
+// retry policy. It starts no goroutine.
 package azure
 
 import (
@@ -19,17 +19,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The environment that Azure's own tools read.
+// Environment variables that Azure's own tools read.
 const (
 	connectionEnv = "AZURE_STORAGE_CONNECTION_STRING"
 	accountEnv    = "AZURE_STORAGE_ACCOUNT"
 	keyEnv        = "AZURE_STORAGE_KEY"
 )
 
-// Options say which container, and how to reach it. Credentials are the first
-// there are of: ConnectionString, AccountKey, $AZURE_STORAGE_CONNECTION_STRING,
-// $AZURE_STORAGE_KEY, and the default chain, which is the environment, workload
-// identity, managed identity and the command line tools' login.
+// Options select a container and how to reach it. Credentials come from the first available of
+// ConnectionString, AccountKey, $AZURE_STORAGE_CONNECTION_STRING, $AZURE_STORAGE_KEY and the SDK's default
+// chain (environment, workload identity, managed identity, CLI login).
 type Options struct {
 	Container string
 	// Account is the name of the storage account; empty: that of the connection
@@ -46,14 +45,14 @@ type Options struct {
 	provider.Options
 }
 
-// Open opens a container, which must be there. It makes no request to it.
-// fsapi.Unauthorized: no credentials were found.
+// Open opens an existing container without sending a request to it. It returns fsapi.Unauthorized if it finds
+// no credentials.
 func Open(o Options) (*provider.Store, error) {
 	if o.Container == "" || strings.ContainsAny(o.Container, "/?#") {
 		return nil, fsapi.Errorf(fsapi.Invalid, "azure: %q is not the name of a container", o.Container)
 	}
 	query := o.query()
-	o.environment()
+	o.applyEnv()
 	conns := &http.Client{Transport: provider.NewTransport()}
 	client, err := o.client(conns)
 	if err != nil {
@@ -61,13 +60,13 @@ func Open(o Options) (*provider.Store, error) {
 	}
 	b := &bucket{client: client, conns: conns, traits: provider.Traits{
 		Kind: "azure", URL: "az://" + o.Container, Query: query, Class: o.Class,
-		DeleteBatch: 256, MaxParts: 50_000, MinPart: 1, Whole: provider.Whole,
+		DeleteBatch: 256, MaxParts: 50_000, MinPart: 1, MaxSinglePut: provider.MaxSinglePut,
 	}}
 	return provider.New(b, o.Options)
 }
 
-// environment fills in what the environment says.
-func (o *Options) environment() {
+// applyEnv fills in unset options from the environment.
+func (o *Options) applyEnv() {
 	o.Account = cmp.Or(o.Account, os.Getenv(accountEnv))
 	if o.ConnectionString == "" && o.AccountKey == "" {
 		o.ConnectionString = os.Getenv(connectionEnv)
@@ -75,13 +74,13 @@ func (o *Options) environment() {
 	}
 }
 
-// client makes the client that the credentials call for.
+// client returns a container client for the configured kind of credentials.
 func (o *Options) client(conns *http.Client) (*container.Client, error) {
 	opts := &container.ClientOptions{}
 	opts.Transport = conns
-	opts.Retry = policy.RetryOptions{MaxRetries: -1} // provider.Store makes the attempts
+	opts.Retry = policy.RetryOptions{MaxRetries: -1} // provider.Store does the retries
 	opts.PerCallPolicies = []policy.Policy{&serverTime{}}
-	opts.PerRetryPolicies = []policy.Policy{pacing{}}
+	opts.PerRetryPolicies = []policy.Policy{pacingPolicy{}}
 	if o.ConnectionString != "" {
 		c, err := container.NewClientFromConnectionString(o.ConnectionString, o.Container, opts)
 		return c, invalid(err, "the connection string")
@@ -100,23 +99,25 @@ func (o *Options) client(conns *http.Client) (*container.Client, error) {
 	}
 	token, err := azidentity.NewDefaultAzureCredential(nil)
 	if err != nil {
-		return nil, fsapi.Codef(fsapi.Unauthorized, fsapi.CodeBucketKeys, "azure: no credentials: the server needs them: store a drive's key with --access-key ACCOUNT of 'strake drive add' or 'strake drive set', or start the server with %s (%w)", connectionEnv, err)
+		return nil, fsapi.Codef(fsapi.Unauthorized, fsapi.CodeBucketKeys, "azure: no credentials: the server needs them: "+
+			"store a drive's key with --access-key ACCOUNT of 'strake drive add' or 'strake drive set', "+
+			"or start the server with %s (%w)", connectionEnv, err)
 	}
 	c, err := container.NewClient(at, token, opts)
 	return c, invalid(err, "the endpoint")
 }
 
-// pacing paces the bodies of requests.
-type pacing struct{}
+// pacingPolicy applies the upload rate limit to request bodies.
+type pacingPolicy struct{}
 
 // Do implements policy.Policy. The request is a copy for this attempt.
-func (pacing) Do(r *policy.Request) (*http.Response, error) {
-	provider.SendingRequest(r.Raw())
+func (pacingPolicy) Do(r *policy.Request) (*http.Response, error) {
+	provider.PaceRequest(r.Raw())
 	return r.Next()
 }
 
-// invalid tells which setting the client does not take. The error's own text
-// may hold a secret.
+// invalid replaces a non-nil err by an error that names only the rejected setting, because the SDK's text may
+// contain a secret.
 func invalid(err error, what string) error {
 	if err == nil {
 		return nil
@@ -124,7 +125,7 @@ func invalid(err error, what string) error {
 	return fsapi.Errorf(fsapi.Invalid, "azure: %s is not valid", what)
 }
 
-// url is the container's.
+// url returns the container's URL.
 func (o *Options) url() (string, error) {
 	if o.Endpoint == "" && o.Account == "" {
 		return "", fsapi.Errorf(fsapi.Invalid, "azure: no account: add ?account=NAME, or set %s", accountEnv)
@@ -137,12 +138,12 @@ func (o *Options) url() (string, error) {
 	return u.JoinPath(o.Container).String(), nil
 }
 
-// query is the settings as a URL has them, credentials left out.
+// query returns the settings as a URL query, without credentials.
 func (o *Options) query() string {
 	return provider.Query(map[string]string{"account": o.Account, "endpoint": o.Endpoint, "class": o.Class})
 }
 
-// bucket is a provider.API.
+// bucket implements provider.API for one container.
 type bucket struct {
 	client *container.Client
 	conns  *http.Client

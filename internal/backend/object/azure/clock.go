@@ -11,23 +11,22 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/provider"
 )
 
-// serverTime dates requests by the server's clock, once it was seen that this machine's
-// is off: a request that is signed with an account's key is refused where its date is
-// not about right ("Authorize with Shared Key", Azure Storage REST API).
-type serverTime struct{ ahead atomic.Int64 } // nanoseconds that the server's clock is ahead; 0: about right
+// serverTime dates requests by the server's clock once clock skew has been detected. Azure rejects a request
+// that is signed with an account key if its date is too far off ("Authorize with Shared Key", Azure Storage
+// REST API).
+type serverTime struct{ ahead atomic.Int64 } // nanoseconds that the server's clock is ahead; 0: no skew
 
 var _ policy.Policy = (*serverTime)(nil)
 
-// Do implements policy.Policy. It makes a second attempt where the date may have been
-// why the first was refused.
+// Do implements policy.Policy. It retries once if clock skew may have caused a rejection.
 func (s *serverTime) Do(r *policy.Request) (*http.Response, error) {
 	ahead := s.date(r)
 	resp, err := r.Next()
 	if err != nil || resp.StatusCode != http.StatusForbidden {
 		return resp, err
 	}
-	now := provider.ClockOff(resp.Header)
-	if (now - ahead).Abs() < time.Minute { // it was dated right
+	now := provider.ClockSkew(resp.Header)
+	if (now - ahead).Abs() < time.Minute { // the date was not the cause
 		return resp, nil
 	}
 	s.ahead.Store(int64(now))
@@ -40,8 +39,8 @@ func (s *serverTime) Do(r *policy.Request) (*http.Response, error) {
 	return r.Next()
 }
 
-// date sets the date of a request; where the clock is right the client does. The client
-// looks for the name in small letters only.
+// date sets the x-ms-date header to the server's time and returns the skew that it applied. Without skew it
+// leaves the header to the SDK, which looks it up only in lower case.
 func (s *serverTime) date(r *policy.Request) (ahead time.Duration) {
 	h, name := r.Raw().Header, "x-ms-date"
 	h.Del(name)

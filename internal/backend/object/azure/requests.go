@@ -20,25 +20,28 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// markName is the metadata that carries a provider.Mark. Names must be
-// identifiers of C#; their case is not kept.
+// markName is the metadata key of the provider.Mark. Azure's keys must be C# identifiers, and their case may
+// change on the way.
 const markName = "strakemark"
 
 // Get implements provider.API.
 func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadCloser, object.Object, error) {
 	var raw *http.Response
-	out, err := b.client.NewBlobClient(key).DownloadStream(policy.WithCaptureResponse(ctx, &raw), &blob.DownloadStreamOptions{Range: blob.HTTPRange{Offset: off, Count: n}})
+	out, err := b.client.NewBlobClient(key).DownloadStream(policy.WithCaptureResponse(ctx, &raw),
+		&blob.DownloadStreamOptions{Range: blob.HTTPRange{Offset: off, Count: n}})
 	if code(err) == "InvalidRange" { // at or beyond the end
 		o, _, err := b.Head(ctx, key)
 		return nil, o, err
 	}
 	if err != nil {
-		return nil, object.Object{}, kinded(err)
+		return nil, object.Object{}, classify(err)
 	}
-	o := described(key, nil, out.LastModified, out.ETag)
-	body, size, err := provider.Ranged(provider.Answer{Status: raw.StatusCode, ContentRange: value(out.ContentRange), Length: raw.ContentLength, Body: out.Body}, off)
+	o := newObject(key, nil, out.LastModified, out.ETag)
+	body, size, err := provider.RangeBody(provider.RangeResponse{
+		Status: raw.StatusCode, ContentRange: value(out.ContentRange), Length: raw.ContentLength, Body: out.Body,
+	}, off)
 	if o.Size = size; err == nil && o.Version == "" {
-		body.Close() // what it says is not wanted
+		body.Close()
 		err = fsapi.Errorf(fsapi.IO, "the answer lacks an ETag")
 	}
 	if err != nil {
@@ -47,15 +50,15 @@ func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadClos
 	return body, o, nil
 }
 
-// described is an object as headers tell it.
-func described(key string, size *int64, modified *time.Time, etag *azcore.ETag) object.Object {
+// newObject builds an Object from the optional fields of a response.
+func newObject(key string, size *int64, modified *time.Time, etag *azcore.ETag) object.Object {
 	return object.Object{Key: key, Size: value(size), Modified: value(modified), Version: object.Version(unquoted(value(etag)))}
 }
 
-// unquoted is an ETag as listings have it: without quotes.
+// unquoted strips the quotes from an ETag, to match the form in listings.
 func unquoted(etag azcore.ETag) string { return strings.Trim(string(etag), `"`) }
 
-// value is what a pointer of the client points to, or the zero value.
+// value returns *p, or the zero value if p is nil.
 func value[T any](p *T) (v T) {
 	if p != nil {
 		v = *p
@@ -67,9 +70,9 @@ func value[T any](p *T) (v T) {
 func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.Mark, error) {
 	out, err := b.client.NewBlobClient(key).GetProperties(ctx, nil)
 	if err != nil {
-		return object.Object{}, "", kinded(err)
+		return object.Object{}, "", classify(err)
 	}
-	if directory(nil, out.Metadata) {
+	if isDirectory(nil, out.Metadata) {
 		return object.Object{}, "", fsapi.Errorf(fsapi.NotExist, "it is a directory")
 	}
 	var mark provider.Mark
@@ -78,13 +81,13 @@ func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.
 			mark = provider.Mark(value(text))
 		}
 	}
-	return described(key, out.ContentLength, out.LastModified, out.ETag), mark, nil
+	return newObject(key, out.ContentLength, out.LastModified, out.ETag), mark, nil
 }
 
-// directory reports whether a blob of no bytes stands for a directory. Accounts with a
-// hierarchical namespace have them for all there is above a blob, and list them among
-// the blobs; so do containers into which tools wrote that are made for such accounts.
-func directory(kind *string, metadata map[string]*string) bool {
+// isDirectory reports whether a blob is an empty placeholder for a directory. Accounts with a hierarchical
+// namespace list one for every parent of a blob. Tools that are made for such accounts create them in ordinary
+// containers too.
+func isDirectory(kind *string, metadata map[string]*string) bool {
 	if strings.EqualFold(value(kind), "directory") {
 		return true
 	}
@@ -96,7 +99,7 @@ func directory(kind *string, metadata map[string]*string) bool {
 	return false
 }
 
-// conditions are a condition as headers: If-None-Match and If-Match.
+// conditions translates c into the If-None-Match and If-Match headers.
 func conditions(c object.Condition) *blob.AccessConditions {
 	m := &blob.ModifiedAccessConditions{}
 	if c.Absent() {
@@ -110,7 +113,7 @@ func conditions(c object.Condition) *blob.AccessConditions {
 	return &blob.AccessConditions{ModifiedAccessConditions: m}
 }
 
-// tier is the access tier of a new blob; nil: the account's.
+// tier returns the access tier of a new blob, or nil for the account's default.
 func tier(o provider.PutOptions) *blob.AccessTier {
 	if o.Class == "" {
 		return nil
@@ -129,7 +132,7 @@ func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o 
 		Metadata: metadata(o), Tier: tier(o), AccessConditions: conditions(o.Cond),
 	})
 	if err != nil {
-		return "", kindedWrite(err, o.Cond)
+		return "", classifyWrite(err, o.Cond)
 	}
 	return object.Version(unquoted(value(out.ETag))), nil
 }
@@ -138,49 +141,50 @@ func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o 
 func (b *bucket) Delete(ctx context.Context, keys []string) error {
 	if len(keys) == 1 {
 		_, err := b.client.NewBlobClient(keys[0]).Delete(ctx, nil)
-		return kinded(err)
+		return classify(err)
 	}
 	batch, err := b.client.NewBatchBuilder()
 	if err != nil {
-		return kinded(err)
+		return classify(err)
 	}
 	for _, key := range keys {
 		if err := batch.Delete(key, nil); err != nil {
-			return kinded(err)
+			return classify(err)
 		}
 	}
 	out, err := b.client.SubmitBatch(ctx, batch, nil)
-	if batchless(err) {
+	if isBatchUnsupported(err) {
 		return provider.ErrOneByOne
 	}
 	if err != nil {
-		return kinded(err)
+		return classify(err)
 	}
 	for _, r := range out.Responses {
-		if err := kinded(r.Error); err != nil && fsapi.KindOf(err) != fsapi.NotExist {
+		if err := classify(r.Error); err != nil && fsapi.KindOf(err) != fsapi.NotExist {
 			return err
 		}
 	}
 	return nil
 }
 
-// batchless reports whether an error says that the account takes no batches, as some
-// with a hierarchical namespace, and some ways of access, do not.
-func batchless(err error) bool {
-	var answer *azcore.ResponseError
-	if !errors.As(err, &answer) {
+// isBatchUnsupported reports whether err means that batch requests are unavailable, as with some accounts that
+// have a hierarchical namespace and with some kinds of credentials.
+func isBatchUnsupported(err error) bool {
+	var resp *azcore.ResponseError
+	if !errors.As(err, &resp) {
 		return false
 	}
-	switch answer.StatusCode {
+	switch resp.StatusCode {
 	case http.StatusMethodNotAllowed, http.StatusNotImplemented:
 		return true
 	case http.StatusBadRequest, http.StatusConflict:
-		return strings.Contains(answer.ErrorCode, "NotSupported") || strings.Contains(answer.ErrorCode, "NotYetSupported") || answer.ErrorCode == "UnsupportedHttpVerb"
+		return strings.Contains(resp.ErrorCode, "NotSupported") || strings.Contains(resp.ErrorCode, "NotYetSupported") ||
+			resp.ErrorCode == "UnsupportedHttpVerb"
 	}
 	return false
 }
 
-// List implements provider.API. The first key is inclusive.
+// List implements provider.API. StartFrom is inclusive, so the page may begin with after itself.
 func (b *bucket) List(ctx context.Context, prefix, after, token string) (provider.Page, error) {
 	o := &container.ListBlobsFlatOptions{Prefix: &prefix, Include: container.ListBlobsInclude{Metadata: true}}
 	if token != "" {
@@ -190,9 +194,9 @@ func (b *bucket) List(ctx context.Context, prefix, after, token string) (provide
 	}
 	out, err := b.client.NewListBlobsFlatPager(o).NextPage(ctx)
 	if err != nil {
-		return provider.Page{}, kinded(err)
+		return provider.Page{}, classify(err)
 	}
-	if out.Segment == nil { // an empty one would have all be taken for lost
+	if out.Segment == nil { // if this passed as an empty listing, all objects would seem lost
 		return provider.Page{}, fsapi.Errorf(fsapi.IO, "the answer is not a listing: a proxy on the way may be at fault")
 	}
 	page := provider.Page{Next: value(out.NextMarker)}
@@ -200,10 +204,10 @@ func (b *bucket) List(ctx context.Context, prefix, after, token string) (provide
 		if item == nil || item.Properties == nil {
 			return page, fsapi.Errorf(fsapi.IO, "the listing lacks properties")
 		}
-		if directory(item.Properties.ResourceType, item.Metadata) {
+		if isDirectory(item.Properties.ResourceType, item.Metadata) {
 			continue
 		}
-		listed := described(value(item.Name), item.Properties.ContentLength, item.Properties.LastModified, item.Properties.ETag)
+		listed := newObject(value(item.Name), item.Properties.ContentLength, item.Properties.LastModified, item.Properties.ETag)
 		listed.MD5 = string(item.Properties.ContentMD5)
 		page.Objects = append(page.Objects, listed)
 	}

@@ -16,9 +16,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// upload is a list of blocks to be. There is no beginning and no giving up:
-// blocks that no list names are dropped by the provider with the next write of
-// their blob, or after a week.
+// upload stages blocks and then commits their list. Azure has no request to begin or abort that: it discards
+// uncommitted blocks at the next write of the blob, or after a week.
 type upload struct {
 	b    *bucket
 	key  string
@@ -34,8 +33,8 @@ func (b *bucket) Begin(_ context.Context, key string, o provider.PutOptions) (pr
 	return &upload{b: b, key: key, opts: o}, nil
 }
 
-// id is the id of a block. All of a blob are equally long, and no two uploads
-// share one.
+// id returns the ID of block n. A blob's IDs must have equal length, and the mark keeps those of concurrent
+// uploads apart.
 func (u *upload) id(n int) string {
 	return base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "%s-%06d", u.opts.Mark, n))
 }
@@ -43,7 +42,7 @@ func (u *upload) id(n int) string {
 // Part implements provider.Upload.
 func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error {
 	_, err := u.b.client.NewBlockBlobClient(u.key).StageBlock(ctx, u.id(n), streaming.NopCloser(body), nil)
-	return kindedWrite(err, object.Condition{})
+	return classifyWrite(err, object.Condition{})
 }
 
 // Complete implements provider.Upload.
@@ -56,7 +55,7 @@ func (u *upload) Complete(ctx context.Context, n int) (object.Version, error) {
 		Metadata: metadata(u.opts), Tier: tier(u.opts), AccessConditions: conditions(u.opts.Cond),
 	})
 	if err != nil {
-		return "", kindedWrite(err, u.opts.Cond)
+		return "", classifyWrite(err, u.opts.Cond)
 	}
 	return object.Version(unquoted(value(out.ETag))), nil
 }

@@ -1,19 +1,17 @@
-// Package dir is an object store in a directory of a local disk or of a NAS
-// mount: for tests, and for those who have a NAS and no bucket.
+// Package dir implements an object store in a directory on a local disk or a NAS mount. It serves tests, and
+// sites that have a NAS but no bucket.
 //
-// It owns: the layout of the directory, and how objects are replaced under
-// conditions. It must not know what is in the objects. It starts no goroutine.
+// It owns: the directory layout and conditional replacement. It must not know the contents of objects. It
+// starts no goroutine.
 //
-// Layout: an object is the file of its key below the root. Names with "~", which
-// no key has, are not objects: ~tmp holds bodies on their way, each in a file of
-// a random name, ~lock is locked while an object is replaced or removed.
-// Directories stay when their last object goes.
+// Layout: each object is a file, and its key is the path below the root. Keys cannot contain "~", so internal
+// names use it: ~tmp holds unfinished uploads under random names, and ~lock is locked while an object is
+// replaced or removed. Empty directories are not removed.
 //
-// Conditions: if-absent is link(2), which is atomic; where there are no hard
-// links, and for all else, the lock is taken, between processes by flock(2) and
-// between calls of one process by Bucket.mu, which is held during I/O. Where the
-// mount has no locks, if-version is refused. Readers may see an object a moment
-// before its name is durable; who wrote it is told after.
+// Conditions: IfAbsent uses link(2), which is atomic. All other writes, and IfAbsent without hard links, take
+// the lock: flock(2) between processes, and bucket.mu, which is held during I/O, within a process. If the mount
+// has no locks, conditions that need the lock are refused. Readers may see an object shortly before its name is
+// durable, but the write returns only afterwards.
 //
 // A file is the body and a trailer of 40 bytes, numbers little-endian:
 //
@@ -45,21 +43,21 @@ import (
 const (
 	tempDir  = "~tmp"
 	lockFile = "~lock"
-	// staleTemp is how old a body on its way must be for Open to remove it:
-	// other machines may be writing.
+	// staleTemp is the age at which Open removes a temporary file. Another machine may still be writing a
+	// younger one.
 	staleTemp = 24 * time.Hour
 )
 
-// Options say which directory, and how.
+// Options configure Open.
 type Options struct {
 	FS   osfs.FS // nil: osfs.OS
-	Path string  // absolute; made if it is not there
+	Path string  // absolute; created if missing
 
 	provider.Options
 }
 
-// Open opens a directory. Unless Retry says so attempts are not
-// repeated: what a file system refuses once it refuses again.
+// Open opens a directory as an object store. By default it does not retry, because a file system's errors are
+// rarely transient.
 func Open(o Options) (*provider.Store, error) {
 	if o.FS == nil {
 		o.FS = osfs.OS{}
@@ -78,7 +76,7 @@ func Open(o Options) (*provider.Store, error) {
 	return provider.New(b, o.Options)
 }
 
-// bucket is a provider.API.
+// bucket implements provider.API for one directory.
 type bucket struct {
 	fs   osfs.FS
 	root string
@@ -98,7 +96,7 @@ func (b *bucket) Close() error { return nil }
 
 func (b *bucket) file(key string) string { return path.Join(b.root, key) }
 
-// clearTemps removes bodies whose writers are long gone.
+// clearTemps removes temporary files that are older than staleTemp.
 func (b *bucket) clearTemps() error {
 	names, err := b.fs.ReadDir(path.Join(b.root, tempDir))
 	if err != nil {
@@ -120,7 +118,7 @@ func (b *bucket) clearTemps() error {
 	return nil
 }
 
-// kindOf is the kind of an error of osfs.
+// kindOf returns the fsapi.Kind of a file system error.
 func kindOf(err error) fsapi.Kind {
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR), errors.Is(err, syscall.EISDIR):
@@ -135,19 +133,19 @@ func kindOf(err error) fsapi.Kind {
 	return cmp.Or(fsapi.KindOf(err), fsapi.IO)
 }
 
-// kinded gives an error of osfs its kind. nil stays nil.
-func kinded(err error, verb string) error {
+// classify wraps a file system error with its kind and the failed operation. It returns nil for nil.
+func classify(err error, verb string) error {
 	if err == nil {
 		return nil
 	}
 	return fsapi.Wrap(kindOf(err), err, verb)
 }
 
-// open opens an object and says what it is.
+// open opens an object's file and reads its trailer.
 func (b *bucket) open(key string) (osfs.File, object.Object, error) {
 	f, err := b.fs.OpenFile(b.file(key), os.O_RDONLY, 0)
 	if err != nil {
-		return nil, object.Object{}, kinded(err, "open")
+		return nil, object.Object{}, classify(err, "open")
 	}
 	o, err := describe(f)
 	o.Key = key
@@ -158,18 +156,18 @@ func (b *bucket) open(key string) (osfs.File, object.Object, error) {
 	return f, o, nil
 }
 
-// describe reads what a file is from its trailer.
+// describe validates a file's trailer and returns the object's attributes, without Key.
 func describe(f osfs.File) (object.Object, error) {
 	info, err := f.Stat()
 	if err != nil {
-		return object.Object{}, kinded(err, "stat")
+		return object.Object{}, classify(err, "stat")
 	}
 	if info.IsDir() {
 		return object.Object{}, fsapi.Errorf(fsapi.NotExist, "it is a directory")
 	}
 	var text [trailerSize]byte
 	if _, err := f.ReadAt(text[:], max(info.Size()-trailerSize, 0)); err != nil && !errors.Is(err, io.EOF) {
-		return object.Object{}, kinded(err, "read trailer")
+		return object.Object{}, classify(err, "read trailer")
 	}
 	tr, err := parseTrailer(text[:])
 	if err == nil && tr.size != info.Size()-trailerSize {
@@ -193,7 +191,7 @@ func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadClos
 	return body{io.NewSectionReader(f, off, min(n, o.Size-off)), f}, o, nil
 }
 
-// body is a part of an object's file.
+// body reads a range of an object's file.
 type body struct {
 	part *io.SectionReader
 	f    osfs.File
@@ -203,7 +201,7 @@ type body struct {
 func (b body) Read(p []byte) (int, error) {
 	n, err := b.part.Read(p)
 	if err != nil && err != io.EOF { //nolint:errorlint // the section's own
-		err = kinded(err, "read")
+		err = classify(err, "read")
 	}
 	return n, err
 }
@@ -220,21 +218,21 @@ func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.
 	return o, provider.Mark(o.Version), err
 }
 
-// stat opens the file, so that a NAS answers with what is there now.
+// stat returns an object's attributes. It opens the file, which makes an NFS client revalidate its cache.
 func (b *bucket) stat(key string) (object.Object, error) {
 	f, o, err := b.open(key)
 	if err != nil {
 		return o, err
 	}
-	f.Close() // only looked at
+	f.Close() // opened read-only
 	return o, nil
 }
 
 // damagedVersion is the version of a file whose trailer cannot be read.
 const damagedVersion object.Version = "damaged"
 
-// entry is stat for listings and conditions. It describes a damaged file too, which must neither hide
-// the other objects nor resist its repair.
+// entry is like stat, for listings and conditions. It also succeeds for a damaged file, which must neither fail
+// the listing of other objects nor prevent its own replacement.
 func (b *bucket) entry(key string) (object.Object, error) {
 	o, err := b.stat(key)
 	if !errors.Is(err, fsapi.Corrupt) && !fsapi.IsMediaError(err) {
@@ -242,7 +240,7 @@ func (b *bucket) entry(key string) (object.Object, error) {
 	}
 	info, err := b.fs.Stat(b.file(key))
 	if err != nil {
-		return o, kinded(err, "stat")
+		return o, classify(err, "stat")
 	}
 	return object.Object{Key: key, Size: max(info.Size()-trailerSize, 0), Modified: info.ModTime(), Version: damagedVersion}, nil
 }
@@ -263,20 +261,20 @@ func (b *bucket) Delete(ctx context.Context, keys []string) error {
 	}
 	for dir := range dirs {
 		if err := b.fs.SyncDir(dir); err != nil && kindOf(err) != fsapi.NotExist {
-			return kinded(err, "sync directory")
+			return classify(err, "sync directory")
 		}
 	}
 	return nil
 }
 
-// remove removes an object, not a directory of its name.
+// remove removes an object's file. It ignores a missing file, and a directory of that name.
 func (b *bucket) remove(key string) error {
 	info, err := b.fs.Stat(b.file(key))
 	if err == nil && !info.IsDir() {
 		err = b.fs.Remove(b.file(key))
 	}
 	if err != nil && kindOf(err) != fsapi.NotExist {
-		return kinded(err, "remove")
+		return classify(err, "remove")
 	}
 	return nil
 }

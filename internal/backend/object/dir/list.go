@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// pageSize is objects in a page of a listing.
+// pageSize is the maximum number of objects in a page of a listing.
 const pageSize = 1000
 
 // errFull ends a walk whose page is full.
@@ -35,8 +35,8 @@ type walk struct {
 	page          provider.Page
 }
 
-// dir visits a directory, "" or ending with a slash. The order is that of whole
-// keys: a directory's name counts with its slash.
+// dir visits the directory at, which is "" or ends with a slash. To yield keys in byte order, a subdirectory
+// must sort with its trailing slash. The type of an entry is not known yet, so each is visited in both forms.
 func (w *walk) dir(at string) error {
 	if err := w.ctx.Err(); err != nil {
 		return err
@@ -46,7 +46,7 @@ func (w *walk) dir(at string) error {
 		if kindOf(err) == fsapi.NotExist && at != "" {
 			return nil // an object, or gone meanwhile
 		}
-		return missing(err, "list")
+		return classifyInRoot(err, "list")
 	}
 	keys := make([]string, 0, 2*len(names))
 	for _, name := range names {
@@ -63,7 +63,8 @@ func (w *walk) dir(at string) error {
 	return nil
 }
 
-// visit visits what may be an object, or a directory if key ends with a slash.
+// visit adds key to the page if it is an object in the requested range. If key ends with a slash, it descends
+// into that directory instead.
 func (w *walk) visit(key string) error {
 	if strings.HasSuffix(key, "/") {
 		if !strings.HasPrefix(key, w.prefix) && !strings.HasPrefix(w.prefix, key) || key < w.after && !strings.HasPrefix(w.after, key) {

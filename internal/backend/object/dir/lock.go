@@ -11,12 +11,11 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// lockWait is the longest pause between two looks at a lock that another process
-// holds: flock(2) of osfs does not wait.
+// lockWait is the maximum interval for polling a lock that another process holds. osfs has no blocking lock.
 const lockWait = 50 * time.Millisecond
 
-// lock keeps other calls and processes from replacing objects. held is false
-// where the mount has no locks, so that other machines are not kept.
+// lock excludes other calls and processes from replacing objects. held is false if the mount has no locks; then
+// only the calls of this process are excluded.
 func (b *bucket) lock(ctx context.Context) (unlock func(), held bool, err error) {
 	b.mu.Lock()
 	for wait := time.Millisecond; ; wait = min(2*wait, lockWait) {
@@ -31,7 +30,7 @@ func (b *bucket) lock(ctx context.Context) (unlock func(), held bool, err error)
 			return b.mu.Unlock, false, nil
 		case !errors.Is(err, syscall.EWOULDBLOCK):
 			b.mu.Unlock()
-			return nil, false, kinded(err, "lock")
+			return nil, false, classify(err, "lock")
 		}
 		if err := clock.Sleep(ctx, clock.Real, wait); err != nil {
 			b.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// trailer is what stands behind the body: see the package comment.
+// trailer follows the body in an object's file. The package comment gives its format.
 type trailer struct {
 	size int64 // bytes of the body
 	mark provider.Mark
@@ -23,7 +23,7 @@ const (
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// formatTrailer is the 40 bytes. fsapi.Invalid for a mark of another form.
+// formatTrailer encodes t. It returns fsapi.Invalid for a malformed mark.
 func formatTrailer(t trailer) ([]byte, error) {
 	mark, err := hex.DecodeString(string(t.mark))
 	if err != nil || len(mark) != 16 {
@@ -35,8 +35,8 @@ func formatTrailer(t trailer) ([]byte, error) {
 	return binary.LittleEndian.AppendUint32(dst, checksum(dst)), nil
 }
 
-// parseTrailer reads them; fsapi.Corrupt, or fsapi.NotSupported for the format
-// of a newer release.
+// parseTrailer decodes a trailer. It returns fsapi.Corrupt for a damaged one, and fsapi.NotSupported for the
+// format of a newer release.
 func parseTrailer(b []byte) (trailer, error) {
 	var t trailer
 	if len(b) != trailerSize || string(b[:len(trailerMagic)]) != trailerMagic {

@@ -17,7 +17,8 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// upload is a body on its way, in a file of ~tmp.
+// upload writes an object to a file in ~tmp. The file is synced before it gets the object's name, so a crash
+// never exposes a partial object.
 type upload struct {
 	b    *bucket
 	key  string
@@ -26,7 +27,7 @@ type upload struct {
 
 	mu   sync.Mutex
 	size int64     // guarded by mu
-	file osfs.File // nil: done; guarded by mu, but for WriteAt
+	file osfs.File // nil after the upload has ended; guarded by mu, except in Part
 }
 
 // Put implements provider.API.
@@ -60,17 +61,18 @@ func (b *bucket) begin(ctx context.Context, key string, o provider.PutOptions) (
 	temp := path.Join(b.root, tempDir, hex.EncodeToString(nonce[:]))
 	f, err := b.fs.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return nil, missing(err, "create")
+		return nil, classifyInRoot(err, "create")
 	}
 	return &upload{b: b, key: key, opts: o, temp: temp, file: f}, nil
 }
 
-// missing is kinded for what must be there: the directory itself.
-func missing(err error, verb string) error {
+// classifyInRoot is like classify, for operations that can fail with ENOENT only if the store's directory is
+// gone. It reports that as fsapi.NoDevice, not as a missing object.
+func classifyInRoot(err error, verb string) error {
 	if err != nil && kindOf(err) == fsapi.NotExist {
 		return fsapi.Wrap(fsapi.NoDevice, err, verb+": the directory is missing")
 	}
-	return kinded(err, verb)
+	return classify(err, verb)
 }
 
 // Part implements provider.Upload.
@@ -80,7 +82,7 @@ func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error 
 	u.size = max(u.size, off+body.Size())
 	u.mu.Unlock()
 	p := make([]byte, min(body.Size(), 1<<20))
-	in := provider.Sending(ctx, io.NewSectionReader(body, 0, body.Size()))
+	in := provider.PaceBody(ctx, io.NewSectionReader(body, 0, body.Size()))
 	for done := int64(0); done < body.Size(); {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -92,7 +94,7 @@ func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error 
 			return fsapi.Errorf(fsapi.Invalid, "read the body: %w", err)
 		}
 		if _, err := u.file.WriteAt(p[:k], off+done); err != nil {
-			return missing(err, "write")
+			return classifyInRoot(err, "write")
 		}
 		done += int64(k)
 	}
@@ -114,7 +116,7 @@ func (u *upload) Complete(ctx context.Context, _ int) (object.Version, error) {
 		err = u.file.Sync()
 	}
 	if err != nil {
-		return "", missing(err, "write")
+		return "", classifyInRoot(err, "write")
 	}
 	if err := u.publish(ctx); err != nil {
 		return "", err
@@ -135,21 +137,21 @@ func (u *upload) drop() {
 	u.dropLocked()
 }
 
-// dropLocked ends the upload; its file goes, under that name. Requires mu.
+// dropLocked closes the file and removes its temporary name. Requires mu.
 func (u *upload) dropLocked() {
 	if u.file == nil {
 		return
 	}
-	u.file.Close() // synced already, or not wanted
+	u.file.Close() // already synced, or being discarded
 	u.file = nil
-	_ = u.b.fs.Remove(u.temp) // or Open will, in time
+	_ = u.b.fs.Remove(u.temp) // on failure, a later Open removes it
 }
 
 // publish gives the file the object's name, if the condition holds.
 func (u *upload) publish(ctx context.Context) error {
 	b, name := u.b, u.b.file(u.key)
 	if err := osfs.MkdirSynced(b.fs, path.Dir(name), 0o700); err != nil {
-		return missing(err, "make directory")
+		return classifyInRoot(err, "make directory")
 	}
 	if u.opts.Cond.Absent() {
 		done, err := u.link(name)
@@ -166,9 +168,9 @@ func (u *upload) publish(ctx context.Context) error {
 		return err
 	}
 	if err := osfs.Rename(b.fs, u.temp, name); err != nil {
-		return missing(err, "rename")
+		return classifyInRoot(err, "rename")
 	}
-	return missing(b.fs.SyncDir(path.Dir(name)), "sync directory")
+	return classifyInRoot(b.fs.SyncDir(path.Dir(name)), "sync directory")
 }
 
 // link places the file unless its name is taken. done is false where the file
@@ -177,17 +179,16 @@ func (u *upload) link(name string) (done bool, err error) {
 	err = osfs.Link(u.b.fs, u.temp, name)
 	switch {
 	case err == nil:
-		return true, missing(u.b.fs.SyncDir(path.Dir(name)), "sync directory")
+		return true, classifyInRoot(u.b.fs.SyncDir(path.Dir(name)), "sync directory")
 	case errors.Is(err, fs.ErrExist):
 		return true, fsapi.Errorf(fsapi.Precondition, "there is an object")
 	case osfs.Linkless(err):
 		return false, nil
 	}
-	return false, missing(err, "link")
+	return false, classifyInRoot(err, "link")
 }
 
-// check looks whether the condition holds. The lock is taken; held says whether
-// it keeps other machines off too.
+// check tests the upload's condition. The caller has called bucket.lock, and passes on its result held.
 func (u *upload) check(held bool) error {
 	c := u.opts.Cond
 	if c == (object.Condition{}) {
@@ -200,7 +201,7 @@ func (u *upload) check(held bool) error {
 	switch {
 	case err != nil && !errors.Is(err, fsapi.NotExist):
 		return err
-	case o.Version != c.Version(): // empty where there is no object, or where none is wanted
+	case o.Version != c.Version(): // both are empty if IfAbsent holds
 		return fsapi.Errorf(fsapi.Precondition, "the object has version %q", o.Version)
 	}
 	return nil

@@ -1,9 +1,8 @@
-// Package gcs is Google Cloud Storage, through its JSON API on net/http: the
-// official client would more than double the size of the binary, for gRPC that
-// is not used here.
+// Package gcs implements provider.API for Google Cloud Storage. It calls the JSON API with net/http, because
+// the official client would more than double the size of the binary with gRPC code that is not needed.
 //
-// It owns: the requests, and what the errors mean. It must not know what is in
-// the objects, nor how often a request is repeated. It starts no goroutine.
+// It owns: the requests and the classification of their errors. It must not know the contents of objects or the
+// retry policy. It starts no goroutine.
 package gcs
 
 import (
@@ -23,19 +22,19 @@ import (
 )
 
 const (
-	// scope lets one read and write objects (Cloud Storage OAuth 2.0 scopes).
+	// scope is the OAuth 2.0 scope for reading and writing objects.
 	scope = "https://www.googleapis.com/auth/devstorage.read_write"
-	// publicHost answers the JSON API.
+	// publicHost is Google's endpoint of the JSON API.
 	publicHost = "https://storage.googleapis.com"
-	// emulatorEnv names a host that answers in its place, without credentials.
+	// emulatorEnv is the environment variable that names an emulator, which needs no credentials.
 	emulatorEnv = "STORAGE_EMULATOR_HOST"
 )
 
-// Options say which bucket, and how to reach it.
+// Options select a bucket and how to reach it.
 type Options struct {
 	Bucket string
-	// Endpoint is the URL of a server that wants no credentials, for tests;
-	// empty: that of $STORAGE_EMULATOR_HOST, or Google's.
+	// Endpoint is the URL of a test server that needs no credentials. The default is $STORAGE_EMULATOR_HOST, or
+	// else Google's endpoint.
 	Endpoint string
 	// Class is the storage class of large, long-lived objects, "NEARLINE"; empty: the
 	// bucket's own.
@@ -47,8 +46,8 @@ type Options struct {
 	provider.Options
 }
 
-// Open opens a bucket, which must be there. It makes no request to the bucket.
-// fsapi.Unauthorized: no credentials were found.
+// Open opens an existing bucket without sending a request to it. It returns fsapi.Unauthorized if it finds no
+// credentials.
 func Open(ctx context.Context, o Options) (*provider.Store, error) {
 	if o.Bucket == "" || strings.ContainsAny(o.Bucket, "/?#") {
 		return nil, fsapi.Errorf(fsapi.Invalid, "gcs: %q is not the name of a bucket", o.Bucket)
@@ -73,13 +72,14 @@ func Open(ctx context.Context, o Options) (*provider.Store, error) {
 	return provider.New(b, o.Options)
 }
 
-// credentials finds credentials. They renew themselves after ctx has ended.
+// credentials returns a token source, which keeps refreshing tokens after ctx has ended.
 func (o Options) credentials(ctx context.Context) (oauth2.TokenSource, error) {
 	ctx = context.WithoutCancel(ctx)
 	if o.CredentialsFile == "" {
 		found, err := google.FindDefaultCredentials(ctx, scope)
 		if err != nil {
-			return nil, fsapi.Errorf(fsapi.Unauthorized, "gcs: no credentials: the server needs them: add credentials=FILE of a service account to the URL, or start the server with GOOGLE_APPLICATION_CREDENTIALS (%w)", err)
+			return nil, fsapi.Errorf(fsapi.Unauthorized, "gcs: no credentials: the server needs them: "+
+				"add credentials=FILE of a service account to the URL, or start the server with GOOGLE_APPLICATION_CREDENTIALS (%w)", err)
 		}
 		return found.TokenSource, nil
 	}
@@ -94,7 +94,7 @@ func (o Options) credentials(ctx context.Context) (oauth2.TokenSource, error) {
 	if err := json.Unmarshal(text, &kind); err != nil {
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "gcs: %s is not valid JSON: %v", o.CredentialsFile, textfile.JSONError(text, 0, err))
 	}
-	// Whoever configures the drive chose the file: any type will do.
+	// The administrator chose this file, so any type of credentials is trusted.
 	found, err := google.CredentialsFromJSONWithType(ctx, text, kind.Type, scope)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "gcs: credentials in %s: %w", o.CredentialsFile, err)
@@ -102,12 +102,12 @@ func (o Options) credentials(ctx context.Context) (oauth2.TokenSource, error) {
 	return found.TokenSource, nil
 }
 
-// query is the settings as a URL has them. The file's name is no secret.
+// query returns the settings as a URL query. The path of the credentials file is not a secret.
 func (o Options) query() string {
 	return provider.Query(map[string]string{"endpoint": o.Endpoint, "class": o.Class, "credentials": o.CredentialsFile})
 }
 
-// bucket is a provider.API.
+// bucket implements provider.API for one bucket.
 type bucket struct {
 	client *http.Client
 	host   string // URL without a slash at its end
@@ -118,7 +118,7 @@ type bucket struct {
 
 var _ provider.API = (*bucket)(nil)
 
-// chunk is what the parts of a resumable upload are multiples of, in bytes.
+// chunk is the size in bytes of which all parts of a resumable upload but the last must be multiples.
 const chunk = 256 << 10
 
 // Traits implements provider.API.

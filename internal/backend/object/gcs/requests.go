@@ -20,8 +20,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// resource is an object as the JSON API writes it ("Objects", Cloud Storage JSON
-// API v1). Numbers are in strings.
+// resource is the JSON representation of an object ("Objects", Cloud Storage JSON API v1). Numbers are encoded
+// as strings.
 type resource struct {
 	Name         string            `json:"name,omitempty"`
 	Size         string            `json:"size,omitempty"`
@@ -33,7 +33,7 @@ type resource struct {
 	MD5          []byte            `json:"md5Hash,omitempty"`
 }
 
-// fields are those of a resource that are wanted in answers.
+// fields selects the fields of a resource that responses should contain.
 const fields = "name,size,generation,updated,metadata"
 
 // markName is the metadata that carries a provider.Mark.
@@ -47,8 +47,8 @@ func (r resource) object() (object.Object, error) {
 	return object.Object{Key: r.Name, Size: size, Modified: r.Updated, Version: object.Version(r.Generation)}, nil
 }
 
-// objects is the URL of an object, or of all where key is empty.
-func (b *bucket) objects(key string) string {
+// objectURL returns the URL of an object, or of the collection of objects if key is empty.
+func (b *bucket) objectURL(key string) string {
 	u := b.host + "/storage/v1/b/" + url.PathEscape(b.name) + "/o"
 	if key != "" {
 		u += "/" + url.PathEscape(key)
@@ -56,9 +56,10 @@ func (b *bucket) objects(key string) string {
 	return u
 }
 
-// do sends a request and gives what is no success a kind. 308 is one, of uploads.
+// do sends a request and turns a failure into an error with an fsapi.Kind. Status 308 counts as success: it
+// acknowledges a part of a resumable upload.
 func (b *bucket) do(req *http.Request) (*http.Response, error) {
-	provider.SendingRequest(req)
+	provider.PaceRequest(req)
 	resp, err := b.client.Do(req)
 	if err != nil {
 		if token, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
@@ -66,8 +67,8 @@ func (b *bucket) do(req *http.Request) (*http.Response, error) {
 				return nil, fsapi.Wrap(fsapi.Busy, err, "the token service is unavailable")
 			}
 			help := "credentials"
-			if token.Response != nil { // a token is asked for with the time, which must be right
-				help = cmp.Or(provider.ClockText(provider.ClockOff(token.Response.Header)), help)
+			if token.Response != nil { // token requests carry a timestamp, so clock skew may be the cause
+				help = cmp.Or(provider.ClockText(provider.ClockSkew(token.Response.Header)), help)
 			}
 			return nil, fsapi.Wrap(fsapi.Unauthorized, err, help)
 		}
@@ -77,51 +78,50 @@ func (b *bucket) do(req *http.Request) (*http.Response, error) {
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	said, _ := io.ReadAll(io.LimitReader(resp.Body, 2048)) // what it says is for people
-	return nil, provider.Later(&refusal{resp.StatusCode, strings.Join(strings.Fields(string(said)), " ")}, resp.StatusCode, resp.Header)
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, 2048)) // a partial message will do
+	return nil, provider.WithRetryAfter(&responseError{resp.StatusCode, strings.Join(strings.Fields(string(body)), " ")}, resp.StatusCode, resp.Header)
 }
 
-// refusal is an answer that is no success.
-type refusal struct {
+// responseError is a response with an error status.
+type responseError struct {
 	status int
-	said   string
+	body   string
 }
 
 // Error implements error.
-func (r *refusal) Error() string {
-	var answer struct {
+func (r *responseError) Error() string {
+	var reply struct {
 		Error struct{ Message string }
 	}
-	if err := json.Unmarshal([]byte(r.said), &answer); err == nil && answer.Error.Message != "" {
-		return http.StatusText(r.status) + ": " + answer.Error.Message
+	if err := json.Unmarshal([]byte(r.body), &reply); err == nil && reply.Error.Message != "" {
+		return http.StatusText(r.status) + ": " + reply.Error.Message
 	}
-	return http.StatusText(r.status) + ": " + r.said
+	return http.StatusText(r.status) + ": " + r.body
 }
 
-// Unwrap is the kind. Google's APIs tell some limits of rate with 403, as they tell a lack
-// of rights.
-func (r *refusal) Unwrap() error {
-	if r.status == http.StatusForbidden && strings.Contains(strings.ToLower(r.said), "ratelimitexceeded") {
+// Unwrap returns the fsapi.Kind. Google uses status 403 for some rate limits as well as for missing permissions.
+func (r *responseError) Unwrap() error {
+	if r.status == http.StatusForbidden && strings.Contains(strings.ToLower(r.body), "ratelimitexceeded") {
 		return fsapi.Busy
 	}
-	if r.status == http.StatusNotFound && strings.Contains(r.said, "bucket does not exist") {
+	if r.status == http.StatusNotFound && strings.Contains(r.body, "bucket does not exist") {
 		return fsapi.NoDevice
 	}
 	return provider.KindOfStatus(r.status)
 }
 
 // HTTPStatusCode returns the status, under the name that S3's errors use.
-func (r *refusal) HTTPStatusCode() int { return r.status }
+func (r *responseError) HTTPStatusCode() int { return r.status }
 
-// status is the HTTP status of a refusal, or 0.
+// status returns the HTTP status of a responseError, or 0 for other errors.
 func status(err error) int {
-	if r, ok := errors.AsType[*refusal](err); ok {
+	if r, ok := errors.AsType[*responseError](err); ok {
 		return r.status
 	}
 	return 0
 }
 
-// call sends a request and reads a JSON answer into it, unless that is nil.
+// call sends a request without a body. If into is not nil, it receives the JSON response.
 func (b *bucket) call(ctx context.Context, method, at string, query url.Values, into any) error {
 	if len(query) > 0 {
 		at += "?" + query.Encode()
@@ -137,7 +137,8 @@ func (b *bucket) call(ctx context.Context, method, at string, query url.Values, 
 	return decode(resp, into)
 }
 
-// decode reads a JSON answer whole, so that the connection can be used again.
+// decode reads and closes the response body, so that the connection can be reused. If into is not nil, it
+// receives the JSON.
 func decode(resp *http.Response, into any) error {
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
@@ -155,13 +156,13 @@ func decode(resp *http.Response, into any) error {
 
 // Get implements provider.API.
 func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadCloser, object.Object, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, b.objects(key)+"?alt=media", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, b.objectURL(key)+"?alt=media", nil)
 	if err != nil {
 		return nil, object.Object{}, fsapi.Errorf(fsapi.Invalid, "request: %w", err)
 	}
 	req.Header.Set("Range", "bytes="+strconv.FormatInt(off, 10)+"-"+strconv.FormatInt(off+n-1, 10))
 	resp, err := b.do(req) //nolint:bodyclose // the caller closes it
-	// At the object's end and beyond there is nothing.
+	// The offset is at or beyond the end of the object.
 	if status(err) == http.StatusRequestedRangeNotSatisfiable {
 		o, _, err := b.Head(ctx, key)
 		return nil, o, err
@@ -170,10 +171,12 @@ func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadClos
 		return nil, object.Object{}, err
 	}
 	o := object.Object{Key: key, Version: object.Version(resp.Header.Get("X-Goog-Generation"))}
-	o.Modified, _ = http.ParseTime(resp.Header.Get("Last-Modified")) // zero where it does not tell
-	body, size, err := provider.Ranged(provider.Answer{Status: resp.StatusCode, ContentRange: resp.Header.Get("Content-Range"), Length: resp.ContentLength, Body: resp.Body}, off)
+	o.Modified, _ = http.ParseTime(resp.Header.Get("Last-Modified")) // zero if unknown
+	body, size, err := provider.RangeBody(provider.RangeResponse{
+		Status: resp.StatusCode, ContentRange: resp.Header.Get("Content-Range"), Length: resp.ContentLength, Body: resp.Body,
+	}, off)
 	if o.Size = size; err == nil && o.Version == "" {
-		body.Close() // what it says is not wanted
+		body.Close()
 		err = fsapi.Errorf(fsapi.IO, "the answer lacks the generation")
 	}
 	if err != nil {
@@ -185,16 +188,16 @@ func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadClos
 // Head implements provider.API.
 func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.Mark, error) {
 	var r resource
-	if err := b.call(ctx, http.MethodGet, b.objects(key), url.Values{"fields": {fields}}, &r); err != nil {
+	if err := b.call(ctx, http.MethodGet, b.objectURL(key), url.Values{"fields": {fields}}, &r); err != nil {
 		return object.Object{}, "", err
 	}
 	o, err := r.object()
-	// Downloads tell it to the second; Get and Head are to agree.
+	// Downloads report whole seconds, and Head must agree with Get.
 	o.Modified = o.Modified.Truncate(time.Second)
 	return o, provider.Mark(r.Metadata[markName]), err
 }
 
-// conditions are a condition as parameters; generation 0 is none.
+// conditions returns the query parameters of a write under c. Generation 0 matches only a missing object.
 func conditions(c object.Condition) url.Values {
 	v := url.Values{"fields": {fields}}
 	if c.Absent() {
@@ -205,15 +208,15 @@ func conditions(c object.Condition) url.Values {
 	return v
 }
 
-// written is what an answer to a write says: there is no object to be missing.
-func written(err error) error {
+// bucketError classifies the error of a write or a listing, for which 404 can only mean a missing bucket.
+func bucketError(err error) error {
 	if status(err) == http.StatusNotFound {
 		return fsapi.Wrap(fsapi.NoDevice, err, "there is no such bucket")
 	}
 	return err
 }
 
-// Put implements provider.API. The body's checksum goes with it.
+// Put implements provider.API. It sends the body's CRC32C for the service to verify.
 func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions) (object.Version, error) {
 	r := b.resource(key, o)
 	var err error
@@ -230,32 +233,32 @@ func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o 
 	tail := []byte("\r\n--" + boundary + "--\r\n")
 	query := conditions(o.Cond)
 	query.Set("uploadType", "multipart")
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, b.upload()+"?"+query.Encode(),
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, b.uploadURL()+"?"+query.Encode(),
 		io.MultiReader(bytes.NewReader(head), body, bytes.NewReader(tail)))
 	if err != nil {
 		return "", fsapi.Errorf(fsapi.Invalid, "request: %w", err)
 	}
 	req.ContentLength = int64(len(head)+len(tail)) + body.Size()
 	req.Header.Set("Content-Type", "multipart/related; boundary="+boundary)
-	resp, err := b.do(req) //nolint:bodyclose // made closes it
+	resp, err := b.do(req) //nolint:bodyclose // decodeVersion closes it
 	if err != nil {
-		return "", written(err)
+		return "", bucketError(err)
 	}
-	return made(resp)
+	return decodeVersion(resp)
 }
 
-// upload is the URL of uploads.
-func (b *bucket) upload() string {
+// uploadURL returns the bucket's upload endpoint.
+func (b *bucket) uploadURL() string {
 	return b.host + "/upload/storage/v1/b/" + url.PathEscape(b.name) + "/o"
 }
 
-// resource describes an object to be made.
+// resource returns the metadata of a new object.
 func (b *bucket) resource(key string, o provider.PutOptions) resource {
 	return resource{Name: key, StorageClass: o.Class, Metadata: map[string]string{markName: string(o.Mark)}}
 }
 
-// made is the version of the object that an answer tells of.
-func made(resp *http.Response) (object.Version, error) {
+// decodeVersion returns the generation in the response to a write, and closes its body.
+func decodeVersion(resp *http.Response) (object.Version, error) {
 	var r resource
 	if err := decode(resp, &r); err != nil {
 		return "", err
@@ -267,7 +270,7 @@ func made(resp *http.Response) (object.Version, error) {
 // Delete implements provider.API.
 func (b *bucket) Delete(ctx context.Context, keys []string) error {
 	for _, key := range keys {
-		if err := b.call(ctx, http.MethodDelete, b.objects(key), nil, nil); err != nil && status(err) != http.StatusNotFound {
+		if err := b.call(ctx, http.MethodDelete, b.objectURL(key), nil, nil); err != nil && status(err) != http.StatusNotFound {
 			return err
 		}
 	}
@@ -283,15 +286,15 @@ func (b *bucket) List(ctx context.Context, prefix, after, token string) (provide
 	if token != "" {
 		query.Set("pageToken", token)
 	}
-	var answer struct {
+	var reply struct {
 		Next  string     `json:"nextPageToken"`
 		Items []resource `json:"items"`
 	}
-	if err := b.call(ctx, http.MethodGet, b.objects(""), query, &answer); err != nil {
-		return provider.Page{}, written(err)
+	if err := b.call(ctx, http.MethodGet, b.objectURL(""), query, &reply); err != nil {
+		return provider.Page{}, bucketError(err)
 	}
-	page := provider.Page{Next: answer.Next, Objects: make([]object.Object, len(answer.Items))}
-	for i, r := range answer.Items {
+	page := provider.Page{Next: reply.Next, Objects: make([]object.Object, len(reply.Items))}
+	for i, r := range reply.Items {
 		o, err := r.object()
 		if err != nil {
 			return page, err

@@ -15,18 +15,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// upload is a resumable upload ("Resumable uploads", Cloud Storage). Whatever
-// has an odd size comes last and waits for Complete, which tells the whole size.
-// One goroutine at a time.
+// upload is a resumable upload ("Resumable uploads", Cloud Storage). A part whose size is not a multiple of
+// chunk must be the last. It is deferred until Complete, which sends it along with the total size. An upload is
+// not safe for concurrent use.
 type upload struct {
 	b       *bucket
 	session string // URL
 
-	stored int64             // bytes that the provider has, as far as it said
-	size   int64             // of the parts up to last
-	unsure bool              // a request ended without an answer: stored may be more
-	last   *io.SectionReader // held back; nil: none
-	next   int               // part
+	stored int64             // bytes that the service has acknowledged
+	size   int64             // bytes in all parts so far, including last
+	unsure bool              // the latest request failed, so the service may have more than stored
+	last   *io.SectionReader // the deferred final part, or nil
+	next   int               // number of the next part
 }
 
 // Begin implements provider.API.
@@ -37,14 +37,14 @@ func (b *bucket) Begin(ctx context.Context, key string, o provider.PutOptions) (
 	}
 	query := conditions(o.Cond)
 	query.Set("uploadType", "resumable")
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, b.upload()+"?"+query.Encode(), bytes.NewReader(text))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, b.uploadURL()+"?"+query.Encode(), bytes.NewReader(text))
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "request: %w", err)
 	}
 	req.Header.Set("Content-Type", "application/json; charset=UTF-8")
 	resp, err := b.do(req)
 	if err != nil {
-		return nil, written(err)
+		return nil, bucketError(err)
 	}
 	session := resp.Header.Get("Location")
 	if err := decode(resp, nil); err != nil {
@@ -90,11 +90,12 @@ func (u *upload) Complete(ctx context.Context, _ int) (object.Version, error) {
 		resp.Body.Close()
 		return "", fsapi.Errorf(fsapi.IO, "the upload of %d bytes is not complete", u.size)
 	}
-	return made(resp)
+	return decodeVersion(resp)
 }
 
-// send sends what the provider lacks of the last part, body. total is the whole
-// size, or "*". The answer's body is the caller's.
+// send uploads the bytes of the latest part, body, that the service has not acknowledged. After a failed
+// request it first queries the upload's status. total is the object's size, or "*" if more parts follow. The
+// caller closes the response body.
 func (u *upload) send(ctx context.Context, body *io.SectionReader, total string) (*http.Response, error) {
 	if u.unsure {
 		resp, err := u.put(ctx, nil, "bytes */"+total)
@@ -128,7 +129,7 @@ func (u *upload) send(ctx context.Context, body *io.SectionReader, total string)
 	}
 }
 
-// put makes one request of the session.
+// put sends one request to the upload session, and updates stored from the response.
 func (u *upload) put(ctx context.Context, body *io.SectionReader, contentRange string) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPut, u.session, http.NoBody)
 	if err != nil {
@@ -145,7 +146,7 @@ func (u *upload) put(ctx context.Context, body *io.SectionReader, contentRange s
 	}
 	u.unsure = false
 	if resp.StatusCode == http.StatusPermanentRedirect {
-		u.stored, err = received(resp.Header.Get("Range"))
+		u.stored, err = parseReceived(resp.Header.Get("Range"))
 	}
 	if err != nil {
 		resp.Body.Close()
@@ -154,8 +155,9 @@ func (u *upload) put(ctx context.Context, body *io.SectionReader, contentRange s
 	return resp, nil
 }
 
-// received is the number of bytes in a "bytes=0-41" of an answer; none is 0.
-func received(header string) (int64, error) {
+// parseReceived returns the number of bytes that a Range header such as "bytes=0-41" acknowledges. An empty
+// header means 0.
+func parseReceived(header string) (int64, error) {
 	if header == "" {
 		return 0, nil
 	}
@@ -166,7 +168,7 @@ func received(header string) (int64, error) {
 	return last + 1, nil
 }
 
-// Abort implements provider.Upload. 499 is the success of it.
+// Abort implements provider.Upload. The service confirms the cancellation with status 499.
 func (u *upload) Abort(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodDelete, u.session, http.NoBody)
 	if err != nil {

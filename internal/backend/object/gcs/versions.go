@@ -12,8 +12,7 @@ import (
 
 var _ provider.Versioned = (*bucket)(nil)
 
-// settings are those of a bucket that decide what becomes of deleted objects ("Buckets", Cloud
-// Storage JSON API v1).
+// settings holds a bucket's versioning and lifecycle configuration ("Buckets", Cloud Storage JSON API v1).
 type settings struct {
 	Versioning struct{ Enabled bool }
 	Lifecycle  struct{ Rule []lifecycleRule }

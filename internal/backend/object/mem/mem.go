@@ -1,8 +1,7 @@
-// Package mem is an object store in memory, for tests. It can be told to fail,
-// to do a thing and say it failed, and to pay no heed to conditions.
+// Package mem implements an object store in memory, for tests. It can fail requests, apply a request and still
+// report a failure, and ignore conditions.
 //
-// It owns: the bytes, and the faults. It must not know what is in them. It
-// starts no goroutine.
+// It owns: the stored objects and fault injection. It must not know the contents of objects. It starts no goroutine.
 package mem
 
 import (
@@ -39,39 +38,39 @@ const (
 	Abort    Op = "abort"
 )
 
-// Request is one on its way.
+// Request describes a request to a Rule.
 type Request struct {
 	Op  Op
-	Key string // whole, with the prefix
+	Key string // including the store's prefix
 	Len int    // bytes of the body
 }
 
-// Outcome is what becomes of a request. The zero Outcome lets it pass.
+// Outcome is the fault to inject into a request. The zero Outcome injects none.
 type Outcome struct {
-	// Err is the answer; Late: after the request took place.
+	// Err is returned instead of executing the request or, if Late is set, after executing it.
 	Err  error
 	Late bool
-	// Hang waits until the context ends, before the request takes place.
+	// Hang blocks until the context ends, without executing the request.
 	Hang bool
 }
 
-// Rule decides about requests. It may be called concurrently.
+// Rule chooses the Outcome of each request. It may be called concurrently.
 type Rule func(Request) Outcome
 
 // Options of a Bucket.
 type Options struct {
 	// Name goes into the URL; empty: "mem".
 	Name string
-	// IgnoreConditions makes Put, or uploads in parts, or both, take place
-	// whatever the condition, as some services do.
+	// IgnoreConditions and IgnoreInParts make Put and multipart uploads, respectively, ignore their conditions,
+	// as some services do.
 	IgnoreConditions, IgnoreInParts bool
-	// RefuseConditions makes both fail under any condition, as other services do.
+	// RefuseConditions makes every conditional write fail, as other services do.
 	RefuseConditions bool
 	// Page is the number of objects in a page of a listing; 0: 1000.
 	Page int
-	// MinPart is bytes; 0: none.
+	// MinPart is the minimum size in bytes of each part but the last.
 	MinPart int64
-	// Whole is provider.Traits.Whole.
+	// Whole is the value of provider.Traits.MaxSinglePut.
 	Whole int64
 	Clock clock.Clock // nil: the machine's
 }
@@ -86,7 +85,7 @@ type Bucket struct {
 	rule    Rule
 	objects map[string]entry
 	uploads map[*upload]struct{}
-	last    int64 // generation
+	last    int64 // the latest generation
 }
 
 type entry struct {
@@ -115,8 +114,7 @@ func (b *Bucket) SetRule(r Rule) {
 	b.rule = r
 }
 
-// Uploads is the number of uploads in parts that are neither completed nor given
-// up.
+// Uploads returns the number of multipart uploads that are neither completed nor aborted.
 func (b *Bucket) Uploads() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -125,13 +123,13 @@ func (b *Bucket) Uploads() int {
 
 // Traits implements provider.API.
 func (b *Bucket) Traits() provider.Traits {
-	return provider.Traits{Kind: "mem", URL: "mem://" + b.opts.Name, DeleteBatch: 100, MinPart: b.opts.MinPart, MaxParts: 10_000, Whole: b.opts.Whole}
+	return provider.Traits{Kind: "mem", URL: "mem://" + b.opts.Name, DeleteBatch: 100, MinPart: b.opts.MinPart, MaxParts: 10_000, MaxSinglePut: b.opts.Whole}
 }
 
 // Close implements provider.API.
 func (b *Bucket) Close() error { return nil }
 
-// do makes a request as the rule has it. act is called with mu held.
+// do applies the rule to a request and, unless that prevents it, calls act with mu held.
 func (b *Bucket) do(ctx context.Context, r Request, act func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -158,7 +156,7 @@ func (b *Bucket) do(ctx context.Context, r Request, act func() error) error {
 	return o.Err
 }
 
-// find is an object. Requires mu.
+// find returns the object at key, or fsapi.NotExist. Requires mu.
 func (b *Bucket) find(key string) (entry, error) {
 	e, ok := b.objects[key]
 	if !ok {
@@ -193,7 +191,7 @@ func (b *Bucket) Head(ctx context.Context, key string) (o object.Object, mark pr
 // Put implements provider.API.
 func (b *Bucket) Put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions) (v object.Version, err error) {
 	data := make([]byte, body.Size())
-	if _, err := io.ReadFull(provider.Sending(ctx, body), data); err != nil {
+	if _, err := io.ReadFull(provider.PaceBody(ctx, body), data); err != nil {
 		return "", fsapi.Errorf(fsapi.Invalid, "the body is shorter than its size: %v", err)
 	}
 	err = b.do(ctx, Request{Put, key, len(data)}, func() (err error) {
@@ -203,7 +201,7 @@ func (b *Bucket) Put(ctx context.Context, key string, body *io.SectionReader, o 
 	return v, err
 }
 
-// set makes an object. Requires mu.
+// set stores an object if its condition holds or always is true. Requires mu.
 func (b *Bucket) set(key string, data []byte, o provider.PutOptions, always bool) (object.Version, error) {
 	old, there := b.objects[key]
 	want := o.Cond.Version()

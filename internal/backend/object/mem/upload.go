@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// upload is an object on its way in parts.
+// upload is a multipart upload in progress.
 type upload struct {
 	b     *Bucket
 	key   string
@@ -29,7 +29,7 @@ func (b *Bucket) Begin(ctx context.Context, key string, o provider.PutOptions) (
 
 // Part implements provider.Upload.
 func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error {
-	data, err := io.ReadAll(provider.Sending(ctx, body))
+	data, err := io.ReadAll(provider.PaceBody(ctx, body))
 	if err != nil {
 		return fsapi.Errorf(fsapi.Invalid, "read part: %w", err)
 	}
@@ -39,7 +39,7 @@ func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error 
 	})
 }
 
-// do is Bucket.do while the upload is there.
+// do is like Bucket.do, but returns fsapi.NotExist if the upload was completed or aborted.
 func (u *upload) do(ctx context.Context, r Request, act func() error) error {
 	return u.b.do(ctx, r, func() error {
 		if _, ok := u.b.uploads[u]; !ok {

@@ -42,7 +42,7 @@ func testIfVersion(t *testing.T, s *suite) {
 	if o := s.wantObject(t, "c/y", []byte("second")); o.Version != second {
 		t.Errorf("version %q became %q", second, o.Version)
 	}
-	// The version that listings and reads tell is the one to use.
+	// The version from a listing must work as a condition too.
 	var listed object.Version
 	must(t, s.List(s.ctx, "c/y", "", func(o object.Object) error {
 		listed = o.Version
@@ -117,8 +117,7 @@ func testCreateRaceParts(t *testing.T, s *suite) {
 	s.wantNoUploads(t)
 }
 
-// testSwapRace counts in an object, by reading and replacing what was read. No
-// increment may be lost.
+// testSwapRace increments a counter concurrently by compare-and-swap. No increment may be lost.
 func testSwapRace(t *testing.T, s *suite) {
 	if !s.caps.Has.IfVersion {
 		t.Skip("this store does not keep it")

@@ -16,9 +16,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// listKeys sort differently by whole key than directory by directory.
+// listKeys returns keys in byte order, which for them differs from the order of a directory walk.
 func listKeys() []string {
-	return []string{".s/probe", "A", "a-/x", "a.b", "a/b-c", "a/b.c", "a/b/c", "a/b/d", "a/b0", "a0", "b", "seg/00/1", "seg/01/2", "seg/ff/3", "seg2", "z/z/z/z"}
+	return []string{
+		".s/probe", "A", "a-/x", "a.b", "a/b-c", "a/b.c", "a/b/c", "a/b/d", "a/b0", "a0", "b",
+		"seg/00/1", "seg/01/2", "seg/ff/3", "seg2", "z/z/z/z",
+	}
 }
 
 func testList(t *testing.T, s *suite) {
@@ -52,7 +55,7 @@ func testList(t *testing.T, s *suite) {
 	wantKind(t, err, fsapi.Invalid, "a b")
 }
 
-// fill makes n objects at once and returns their keys in order.
+// fill creates n objects concurrently and returns their keys in order.
 func (s *suite) fill(t *testing.T, n int) (keys []string) {
 	t.Helper()
 	for i := range n {

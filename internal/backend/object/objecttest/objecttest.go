@@ -1,4 +1,4 @@
-// Package objecttest is what every object.Store must pass.
+// Package objecttest is the conformance suite for implementations of object.Store.
 //
 // It owns: the suite. It must not know how stores work.
 package objecttest
@@ -18,33 +18,30 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Capabilities says what a store can do beside the seam, and how much to ask of
-// it.
+// Capabilities describes a store's optional features and the limits of the test.
 type Capabilities struct {
-	// Has is what Probe must find; a store that keeps no conditions passes the
-	// rest of the suite.
+	// Has is the expected result of Probe. The tests of conditions that the store lacks are skipped.
 	Has object.Capabilities
 	// Keys is the number of keys to list; 0: 2100, which is more than a page of
 	// any provider's and little enough for a real server.
 	Keys int
 	// LongKey is the length in bytes of the longest key to test; 0: almost object.MaxKey.
 	LongKey int
-	// Unfinished counts uploads neither completed nor given up; nil: it cannot
-	// be told.
+	// Unfinished, if not nil, counts the multipart uploads that are neither completed nor aborted.
 	Unfinished func(t *testing.T) int
-	// Billed: requests are counted one by one as a provider does.
+	// Billed is set if each part of a multipart upload counts as a request.
 	Billed bool
-	// Whole: objects of a few parts are sent in one request.
+	// Whole is set if objects of a few parts are sent in one request.
 	Whole bool
 }
 
-// All is what a store does that keeps every condition.
+// All returns the capabilities of a store that enforces every condition.
 func All() object.Capabilities {
 	return object.Capabilities{IfAbsent: true, IfVersion: true, Parts: true}
 }
 
-// Run tests the stores that open makes, each of them empty, with parts no larger
-// than 6 MiB. The suite closes them.
+// Run runs the suite. Each call of open must return an empty store with a part size of at most 6 MiB, which the
+// suite closes.
 func Run(t *testing.T, open func(t *testing.T) object.Store, caps Capabilities) {
 	if caps.Keys == 0 {
 		caps.Keys = 2100
@@ -63,7 +60,7 @@ func Run(t *testing.T, open func(t *testing.T) object.Store, caps Capabilities) 
 		{"stream", testStream}, {"stream conditions", testStreamConditions}, {"invisible before commit", testInvisible},
 		{"abort", testAbort}, {"writer is done", testWriterDone},
 		{"delete", testDelete}, {"list", testList}, {"list many", testListMany}, {"list stops", testListStops},
-		{"context", testContext}, {"whole while replaced", testWhole}, {"requests", testRequests}, {"close", testClose},
+		{"context", testContext}, {"whole while replaced", testAtomicReplace}, {"requests", testRequests}, {"close", testClose},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -81,7 +78,7 @@ func Run(t *testing.T, open func(t *testing.T) object.Store, caps Capabilities) 
 	}
 }
 
-// suite is one case's store.
+// suite holds the store of one test case.
 type suite struct {
 	object.Store
 	ctx  context.Context
@@ -105,7 +102,7 @@ func wantKind(t *testing.T, err error, kind fsapi.Kind, key string) {
 	}
 }
 
-// Bytes is n bytes that depend on seed and do not compress.
+// Bytes returns n incompressible bytes that are determined by seed.
 func Bytes(seed uint64, n int) []byte {
 	var key [32]byte
 	key[0], key[1] = byte(seed), byte(seed>>8)
@@ -192,7 +189,7 @@ func (s *suite) list(t *testing.T, prefix, after string) []string {
 	return keys
 }
 
-// wantNoUploads checks that nothing is left of uploads in parts.
+// wantNoUploads checks that no multipart upload is left unfinished.
 func (s *suite) wantNoUploads(t *testing.T) {
 	t.Helper()
 	if s.caps.Unfinished == nil {

@@ -26,7 +26,7 @@ func (p *slowParts) Begin(ctx context.Context, key string, o provider.PutOptions
 }
 
 func (p *slowParts) Part(ctx context.Context, _ int, body *io.SectionReader) error {
-	_, err := io.CopyN(io.Discard, provider.Sending(ctx, body), p.reads)
+	_, err := io.CopyN(io.Discard, provider.PaceBody(ctx, body), p.reads)
 	select {
 	case <-time.After(p.delay):
 		return err

@@ -1,16 +1,15 @@
-// Package provider makes an object.Store of a provider's API, which answers one
-// request a call.
+// Package provider implements object.Store on top of API, the thin request layer that each provider supplies.
 //
-// It owns: what is the same for all providers: keys below a prefix, attempts
-// and how a conditional write recognizes its own earlier one, uploads in parts or
-// held in memory for one request,
-// deletion in batches, paging, pacing, counting, closing. It must not know a provider.
+// It owns: the logic that all providers share, namely key prefixes, retries (including those of conditional
+// writes), multipart and buffered uploads, batch deletion, pagination, rate limiting, request counts and
+// shutdown. It must not know any particular provider.
 //
-// Locks: Store.mu and writer.mu are independent and not held during requests, but
-// writer.mu is held while a writer waits for room to send a part, or for memory to
-// hold it. budget.mu comes after writer.mu and is held for no wait.
-// Goroutines: one for each part on its way, at most Options.Parallel of a Store;
-// Commit, Abort and Close wait for them.
+// Locks: Store.mu is never held during a request. writer.mu is held throughout each call of a writer, including
+// its waits for an upload slot or for memory. Store.mu and Memory.mu are taken after writer.mu, and are not
+// held while waiting.
+//
+// Goroutines: one for each part in flight, at most Options.Parallel per Store. Commit, Abort and Close wait for
+// them.
 package provider
 
 import (
@@ -22,81 +21,72 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// API is a provider's bucket. Every method may be called concurrently, makes
-// one attempt, and answers with errors of object.Store's kinds; Store adds the
-// names of store and key to them. Keys are whole, with the prefix. Bodies go out
-// through Sending.
+// API sends requests to one bucket of a provider. It is safe for concurrent use. Each method makes one attempt
+// and returns the error kinds of object.Store; Store adds the names of the store and the key. Keys include the
+// store's prefix. Request bodies must be sent through PaceBody or PaceRequest.
 type API interface {
-	// Traits are what is fixed. They do no I/O.
+	// Traits returns the bucket's fixed properties. It does no I/O.
 	Traits() Traits
-	// Get opens n bytes of an object from off, n being above 0: a body that gives
-	// them, or those up to the object's end, as they arrive and while ctx lives.
-	// The caller closes it. At the end and beyond it is nil.
+	// Get streams up to n bytes of an object from offset off; n is positive. The body is readable until ctx
+	// ends, and the caller closes it. It is nil if off is at or beyond the end of the object.
 	Get(ctx context.Context, key string, off, n int64) (io.ReadCloser, object.Object, error)
-	// Head is an object and the mark it was written with, "" where there is
-	// none.
+	// Head returns an object's attributes and the mark that it was written with, or "" if it has none.
 	Head(ctx context.Context, key string) (object.Object, Mark, error)
 	// Put writes a whole object.
 	Put(ctx context.Context, key string, body *io.SectionReader, o PutOptions) (object.Version, error)
-	// Delete removes at most Traits.DeleteBatch keys; those that are not there
-	// are passed over. ErrOneByOne: it takes one key only, and nothing was removed.
+	// Delete removes at most Traits.DeleteBatch keys, and ignores missing ones. If it returns ErrOneByOne,
+	// nothing was removed.
 	Delete(ctx context.Context, keys []string) error
-	// List answers with one page of objects in ascending order of key, or directory by
-	// directory, from the first that sorts after `after`, or an earlier one where the
-	// provider cannot begin there; token is Page.Next of the page before, empty for
-	// the first.
+	// List returns one page of objects, in byte order or in the order of a directory walk. It starts at the
+	// first key after `after`, or earlier if the provider cannot start there. token is Next of the previous
+	// page, or empty for the first page.
 	List(ctx context.Context, prefix, after, token string) (Page, error)
-	// Begin starts an upload in parts. Nothing can be seen of it before it is
-	// completed.
+	// Begin starts a multipart upload, which is invisible until it is completed.
 	Begin(ctx context.Context, key string, o PutOptions) (Upload, error)
 	// Close releases connections.
 	Close() error
 }
 
-// Upload is an object on its way in parts.
+// Upload is a multipart upload in progress.
 type Upload interface {
-	// Part sends part n, counted from 0. It may be called concurrently unless
-	// Traits.Serial. A part may be sent again, which replaces it. The body of one
-	// that is smaller than PutOptions.PartSize, which is the last, may be read until
-	// Complete or Abort has returned.
+	// Part sends part n, counted from 0. Sending a part again replaces it. Calls may be concurrent unless
+	// Traits.Serial is set. Only the last part is smaller than PutOptions.PartSize, and its body then stays
+	// readable until Complete or Abort returns.
 	Part(ctx context.Context, n int, body *io.SectionReader) error
-	// Complete makes an object of the first n parts under the conditions given
-	// to Begin. fsapi.NotExist: there is no such upload, which may have been
-	// completed.
+	// Complete assembles the object from the first n parts, under the condition given to Begin. It returns
+	// fsapi.NotExist for an unknown upload, which an earlier attempt may have completed.
 	Complete(ctx context.Context, n int) (object.Version, error)
-	// Abort gives the upload up.
+	// Abort discards the upload and its parts.
 	Abort(ctx context.Context) error
 }
 
-// ErrOneByOne is API.Delete's answer to several keys where the provider turned out to
-// take them one by one only.
+// ErrOneByOne is returned by API.Delete if the service turns out not to support batch deletion.
 var ErrOneByOne = fsapi.Errorf(fsapi.NotSupported, "the provider deletes one object at a time")
 
-// Untold is the Size of a listed object where the listing does not tell it.
-const Untold = -1
+// UnknownSize is the Size of a listed object whose size the listing omits.
+const UnknownSize = -1
 
-// Page is a part of a listing. A Size may be Untold, and a time of change zero.
+// Page is one page of a listing. An object's Size may be UnknownSize, and its Modified time zero.
 type Page struct {
 	Objects []object.Object
 	Next    string // token of the next page; empty: this is the last
 }
 
-// Mark is a random word that an object was written with, which tells a
-// provider's client its own object from another's. It is 32 lower-case
-// hexadecimal digits.
+// Mark is a random ID of a write, stored in the object's metadata. After an attempt with an unknown outcome, it
+// lets the writer recognize its own object. It has 32 lower-case hexadecimal digits.
 type Mark string
 
-// PutOptions go with each write.
+// PutOptions are the parameters of a write.
 type PutOptions struct {
 	Cond object.Condition
 	Mark Mark
 	// Class is the storage class of this object; empty: the bucket's default.
 	Class string
-	// PartSize is bytes of each part of an upload but the last; 0 for Put.
+	// PartSize is the size in bytes of each part but the last. API.Put does not need it.
 	PartSize int64
 }
 
-// Traits are what is fixed about an API.
+// Traits holds the fixed properties of an API.
 type Traits struct {
 	Kind  string // object.Info.Kind
 	URL   string // of the bucket, without prefix, settings and secrets
@@ -104,26 +94,21 @@ type Traits struct {
 	Class string // object.Info.Class
 	// DeleteBatch is the number of keys Delete takes in one request.
 	DeleteBatch int
-	// MinPart is bytes that every part but the last must have; MaxParts the
-	// number of parts of an object.
+	// MinPart is the minimum size in bytes of each part but the last. MaxParts is the maximum number of parts.
 	MinPart  int64
 	MaxParts int
-	// PartAlign is what the sizes of parts but the last are multiples of, in
-	// bytes; 0: anything.
+	// PartAlign, if not 0, is the size in bytes of which each part but the last must be a multiple.
 	PartAlign int64
-	// Whole is the bytes up to which an object had better be one request than
-	// several, though nothing of it is on its way before its end; 0: parts cost
-	// nothing.
-	Whole int64
-	// Serial: parts are sent one after the other, in order. One is sent again
-	// right after it failed only.
+	// MaxSinglePut is the size in bytes up to which one request is preferred to a multipart upload, although
+	// the object must then be buffered completely. It is 0 if parts cost nothing.
+	MaxSinglePut int64
+	// Serial requires parts to be sent one at a time and in order. Only the latest part may be retried.
 	Serial bool
-	// FreeParts: parts are not requests of their own that anybody counts.
+	// FreeParts is set if the provider does not bill parts as requests.
 	FreeParts bool
 }
 
-// Query is the settings of a store as Traits.Query has them: those without a value are left
-// out. They must hold no secret.
+// Query formats settings for Traits.Query, omitting empty values. They must contain no secret.
 func Query(settings map[string]string) string {
 	v := url.Values{}
 	for name, value := range settings {

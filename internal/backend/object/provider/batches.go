@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// batches are the requests of one Delete, some at a time.
+// batches runs the requests of one Store.Delete, at most Options.Parallel at a time.
 type batches struct {
 	s     *Store
 	ctx   context.Context
@@ -26,16 +26,16 @@ func (b *batches) start(keys []string) {
 		<-b.slots
 		return
 	}
-	whole := make([]string, len(keys))
+	fullKeys := make([]string, len(keys))
 	for i, key := range keys {
-		whole[i] = b.s.prefix + key
+		fullKeys[i] = b.s.prefix + key
 	}
 	b.wg.Go(func() {
 		defer func() { <-b.slots }()
-		err := b.delete(whole)
+		err := b.delete(fullKeys)
 		if errors.Is(err, ErrOneByOne) {
 			b.s.oneByOne.Store(true)
-			err = b.deleteEach(whole)
+			err = b.deleteEach(fullKeys)
 		}
 		if err != nil {
 			b.fail(err)
@@ -43,16 +43,16 @@ func (b *batches) start(keys []string) {
 	})
 }
 
-// delete is one request, in as many attempts as it takes.
+// delete sends one delete request, with retries.
 func (b *batches) delete(keys []string) error {
-	err := b.s.attempt(b.ctx, &b.s.counts.deletes, func(ctx context.Context) error { return b.s.api.Delete(ctx, keys) })
+	err := b.s.request(b.ctx, &b.s.counts.deletes, func(ctx context.Context) error { return b.s.api.Delete(ctx, keys) })
 	if errors.Is(err, fsapi.NotExist) {
 		return nil
 	}
 	return err
 }
 
-// deleteEach is a request for each key of a batch that the provider did not take.
+// deleteEach deletes the keys of a rejected batch one at a time.
 func (b *batches) deleteEach(keys []string) error {
 	for i := range keys {
 		if err := b.delete(keys[i : i+1]); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/progress"
 )
 
-// body is a part of an object on its way. Its answer has a time to arrive in, as
-// every attempt has.
+// body is the stream that Store.Open returns. It is subject to the timeout of its attempt, and counts as a
+// running call until it is closed.
 type body struct {
 	s     *Store
 	key   string
@@ -40,16 +40,16 @@ func (s *Store) Open(ctx context.Context, key string, off, n int64) (_ io.ReadCl
 		b.end()
 		return nil, object.Object{}, err
 	}
-	o.Key, b.left = key, inside(o, off, n)
+	o.Key, b.left = key, clampLength(o, off, n)
 	return b, o, nil
 }
 
-// download makes one attempt to get a range. The caller ends it.
+// download makes one attempt to get a range. On success the caller must call end on the result.
 func (s *Store) download(ctx context.Context, key string, off, n int64) (*download, object.Object, error) {
-	d := newDownload(ctx, s.limit(n), s.opts.Receive)
+	d := newDownload(ctx, s.timeout(n), s.opts.Receive)
 	s.counts.gets.Add(1)
 	in, o, err := s.api.Get(d.ctx, s.prefix+key, off, n)
-	if err = s.ended(ctx, d.ctx, n, err); err != nil {
+	if err = s.attemptError(ctx, d.ctx, n, err); err != nil {
 		d.end()
 		return nil, o, err
 	}
@@ -57,8 +57,8 @@ func (s *Store) download(ctx context.Context, key string, off, n int64) (*downlo
 	return d, o, nil
 }
 
-// inside is how many of n bytes from off an object has.
-func inside(o object.Object, off, n int64) int64 { return max(min(n, o.Size-off), 0) }
+// clampLength returns how many of the n bytes at offset off lie within the object.
+func clampLength(o object.Object, off, n int64) int64 { return max(min(n, o.Size-off), 0) }
 
 // Read implements io.Reader.
 func (b *body) Read(p []byte) (n int, err error) {
@@ -66,7 +66,7 @@ func (b *body) Read(p []byte) (n int, err error) {
 		return 0, io.EOF
 	}
 	if b.d.in == nil {
-		return 0, b.s.fail("read", b.key, brokeOff(io.ErrUnexpectedEOF))
+		return 0, b.s.fail("read", b.key, truncatedError(io.ErrUnexpectedEOF))
 	}
 	n, err = b.d.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)
@@ -75,13 +75,13 @@ func (b *body) Read(p []byte) (n int, err error) {
 	case b.left == 0:
 		return n, nil
 	case err != nil:
-		return n, b.s.fail("read", b.key, brokeOff(err))
+		return n, b.s.fail("read", b.key, truncatedError(err))
 	}
 	return n, nil
 }
 
-// brokeOff is the error of an answer that ended before its end.
-func brokeOff(err error) error {
+// truncatedError wraps the error of a response body that ended early. The result never matches io.EOF.
+func truncatedError(err error) error {
 	kind := fsapi.KindOf(err)
 	if kind == fsapi.Other {
 		kind = KindOfFailure(err)

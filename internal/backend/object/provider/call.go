@@ -13,12 +13,13 @@ import (
 
 // Counts add up the requests of one Store, or of several (Options.Counts). The zero value is ready. Safe for concurrent use.
 type Counts struct {
-	// IsBackground tells the downloads that no client waits for; nil: none is. It must not change after the first use.
+	// IsBackground, if not nil, reports whether no client waits for a transfer. It must not change after the
+	// first use.
 	IsBackground func(context.Context) bool
 
 	puts, gets, heads, lists, deletes, retries, sent, read, readInBackground atomic.Int64
 
-	free atomic.Int64 // parts that nobody counts
+	free atomic.Int64 // parts that are not billed; never reported
 }
 
 // Requests returns the totals.
@@ -39,8 +40,8 @@ func (c *Counts) addRead(ctx context.Context, n int) {
 	}
 }
 
-// enter begins a call unless the store is closed or ctx has ended; leave ends
-// it.
+// enter registers a running call, unless the store is closed or ctx has ended. On success the caller must call
+// leave.
 func (s *Store) enter(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -70,17 +71,17 @@ func (s *Store) leave() {
 	}
 }
 
-// attempt makes attempts of one request that carries no object's content.
-func (s *Store) attempt(ctx context.Context, counter *atomic.Int64, call func(context.Context) error) error {
-	return s.retry(ctx, func() error { return s.once(ctx, counter, call) })
+// request runs a request that transfers no object data, with retries.
+func (s *Store) request(ctx context.Context, counter *atomic.Int64, call func(context.Context) error) error {
+	return s.retry(ctx, func() error { return s.requestOnce(ctx, counter, call) })
 }
 
-// once is one such attempt.
-func (s *Store) once(ctx context.Context, counter *atomic.Int64, call func(context.Context) error) error {
-	one, cancel := context.WithTimeout(ctx, s.limit(0))
+// requestOnce makes and counts one attempt of such a request, with a timeout.
+func (s *Store) requestOnce(ctx context.Context, counter *atomic.Int64, call func(context.Context) error) error {
+	attemptCtx, cancel := context.WithTimeout(ctx, s.timeout(0))
 	defer cancel()
 	counter.Add(1)
-	return s.ended(ctx, one, 0, call(one))
+	return s.attemptError(ctx, attemptCtx, 0, call(attemptCtx))
 }
 
 // retryable reports whether another attempt within seconds may do better. A missing bucket is more often a wrong name,
@@ -89,13 +90,13 @@ func retryable(err error) bool {
 	return fsapi.FailureOf(err) == fsapi.FailureUnavailable && fsapi.KindOf(err) != fsapi.NoDevice || fsapi.IsMediaError(err)
 }
 
-// retry makes attempts of which each ends in time.
+// retry calls attempt according to Options.Retry. attempt must apply its own timeout.
 func (s *Store) retry(ctx context.Context, attempt func() error) error {
 	return s.retryPaced(ctx, nil, attempt)
 }
 
-// retryPaced is retry for a request whose body goes through a pacer, which may be nil. Under a limit only
-// the number of attempts is bounded: the first one alone may take all the time that they have together.
+// retryPaced is like retry, for a request whose body goes through pacer, which may be nil. Under a rate limit
+// it bounds only the number of attempts, because the first alone may exceed the policy's total time.
 func (s *Store) retryPaced(ctx context.Context, pacer Pacer, attempt func() error) error {
 	policy := s.opts.Retry
 	if pacer != nil && pacer.Piece() > 0 {
@@ -108,31 +109,33 @@ func (s *Store) retryPaced(ctx context.Context, pacer Pacer, attempt func() erro
 			s.counts.retries.Add(1)
 		}
 		err := attempt()
-		wait = wanted(err)
+		wait = retryAfter(err)
 		return err
 	})
 }
 
-// limit is how long an attempt with an answer of so many bytes may take.
-func (s *Store) limit(size int64) time.Duration {
+// timeout returns the time allowed for an attempt whose response has size bytes.
+func (s *Store) timeout(size int64) time.Duration {
 	return s.opts.Timeout + time.Duration(size/minRate)*time.Second
 }
 
-// ended is the error of an attempt that was made with the context one, of ctx.
-func (s *Store) ended(ctx, one context.Context, size int64, err error) error {
+// attemptError distinguishes cancellation by the caller (ctx) from the timeout of one attempt (attemptCtx).
+// Other errors are returned unchanged.
+func (s *Store) attemptError(ctx, attemptCtx context.Context, size int64, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case one.Err() != nil:
-		return fsapi.Errorf(fsapi.TimedOut, "no answer within %v", s.limit(size)) // err only says that the request was cancelled
+	case attemptCtx.Err() != nil:
+		return fsapi.Errorf(fsapi.TimedOut, "no answer within %v", s.timeout(size)) // err only says that the request was cancelled
 	}
 	return err
 }
 
-// fail names store and key in an error. io.EOF is told apart from a connection
-// that ended: only Get's own stays what it is.
+// fail adds the store, the operation and the key to err. A bare io.EOF, which reports a short Get, passes
+// through. A wrapped io.EOF comes from a broken connection, and is flattened to text so that callers cannot
+// mistake it for the end of the object.
 func (s *Store) fail(verb, key string, err error) error {
 	if err == nil || err == io.EOF { //nolint:errorlint // see above
 		return err

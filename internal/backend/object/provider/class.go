@@ -12,13 +12,13 @@ import (
 // and period for each object, and more for each request (D26).
 const minColdSize = 1 << 20
 
-// classed is an API that fills in PutOptions.Class.
-type classed struct {
+// classAPI wraps an API to fill in PutOptions.Class.
+type classAPI struct {
 	API
 	s *Store
 }
 
-func (c classed) classOf(key string, size int64) string {
+func (c classAPI) classOf(key string, size int64) string {
 	class, longLived := c.s.traits.Class, c.s.opts.LongLived
 	warm := strings.EqualFold(class, "STANDARD") || strings.EqualFold(class, "Hot") // it may override a bucket's cold default
 	if warm || size >= minColdSize && longLived != nil && longLived(strings.TrimPrefix(key, c.s.prefix)) {
@@ -28,13 +28,13 @@ func (c classed) classOf(key string, size int64) string {
 }
 
 // Put implements API.
-func (c classed) Put(ctx context.Context, key string, body *io.SectionReader, o PutOptions) (object.Version, error) {
+func (c classAPI) Put(ctx context.Context, key string, body *io.SectionReader, o PutOptions) (object.Version, error) {
 	o.Class = c.classOf(key, body.Size())
 	return c.API.Put(ctx, key, body, o)
 }
 
 // Begin implements API. It keeps the class that CheckClass has set.
-func (c classed) Begin(ctx context.Context, key string, o PutOptions) (Upload, error) {
+func (c classAPI) Begin(ctx context.Context, key string, o PutOptions) (Upload, error) {
 	if o.Class == "" {
 		o.Class = c.classOf(key, o.PartSize)
 	}
@@ -51,10 +51,10 @@ func (s *Store) CheckClass(ctx context.Context, key string) (err error) {
 		return err
 	}
 	defer s.leave()
-	return s.attempt(ctx, &s.counts.puts, func(ctx context.Context) error {
+	return s.request(ctx, &s.counts.puts, func(ctx context.Context) error {
 		u, err := s.api.Begin(ctx, s.prefix+key, PutOptions{Mark: newMark(), PartSize: s.opts.PartSize, Class: s.traits.Class})
 		if err == nil {
-			_ = s.once(ctx, &s.counts.deletes, u.Abort) // it has no parts to bill
+			_ = s.requestOnce(ctx, &s.counts.deletes, u.Abort) // it has no parts to bill
 		}
 		return err
 	})

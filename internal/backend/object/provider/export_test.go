@@ -4,5 +4,5 @@ package provider
 func (m *Memory) Held() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.held
+	return m.reserved
 }

@@ -34,14 +34,14 @@ func (s *Store) List(ctx context.Context, prefix, after string, fn func(object.O
 		if n := len(page.Objects); n > 0 && page.Objects[n-1].Key > highest {
 			stalled, highest = 0, page.Objects[n-1].Key
 		}
-		objects, err := l.wanted(page.Objects)
+		objects, err := l.filter(page.Objects)
 		if err == nil {
-			objects, err = l.complete(ctx, objects)
+			objects, err = l.statMissing(ctx, objects)
 		}
 		if err != nil {
 			return s.fail("list", prefix, err)
 		}
-		switch err := l.pass(ctx, objects); {
+		switch err := l.emit(ctx, objects); {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
@@ -53,10 +53,11 @@ func (s *Store) List(ctx context.Context, prefix, after string, fn func(object.O
 		}
 		l.token = page.Next
 	}
-	return s.fail("list", prefix, fsapi.Errorf(fsapi.NotSupported, "the listing does not end: %d pages without a new object after %q", maxStalledPages, l.last))
+	return s.fail("list", prefix,
+		fsapi.Errorf(fsapi.NotSupported, "the listing does not end: %d pages without a new object after %q", maxStalledPages, l.last))
 }
 
-// listable reports whether a text may be the beginning of keys, or empty.
+// listable reports whether text is acceptable as a prefix or start key: printable ASCII without spaces.
 func listable(text string) bool {
 	for i := range len(text) {
 		if c := text[i]; c <= ' ' || c >= 0x7f {
@@ -66,34 +67,35 @@ func listable(text string) bool {
 	return true
 }
 
-// listing is one call of List.
+// listing holds the state of one List call. It hides the quirks of providers, and returns an error if their
+// pages loop or are out of order.
 type listing struct {
 	s             *Store
 	prefix, after string
 	token         string   // of the next page
 	last          string   // key of the object seen last, or after
-	seen          []string // keys of the page before, in order
-	repeated      int      // how many of seen were in the page before it
+	seen          []string // keys of the latest page, in order
+	repeated      int      // number of keys in seen that the page before it also had
 	fn            func(object.Object) error
 }
 
-// next asks for a page.
+// next fetches the next page.
 func (l *listing) next(ctx context.Context) (page Page, err error) {
 	s := l.s
 	prefix, after := s.prefix+l.prefix, ""
 	if l.after != "" && s.prefix+l.after >= prefix {
-		after = s.prefix + l.after // else it says nothing that the prefix does not
+		after = s.prefix + l.after // a start key that sorts before the prefix would be redundant
 	}
-	err = s.attempt(ctx, &s.counts.lists, func(ctx context.Context) (err error) {
+	err = s.request(ctx, &s.counts.lists, func(ctx context.Context) (err error) {
 		page, err = s.api.List(ctx, prefix, after, l.token)
 		return err
 	})
 	return page, err
 }
 
-// wanted strips the prefix from the keys and leaves out what was not asked for, and
-// what some providers repeat from the page before.
-func (l *listing) wanted(objects []object.Object) ([]object.Object, error) {
+// filter strips the store's prefix from the keys and checks their order. It drops keys outside the requested
+// range, and those that some providers repeat from the previous page.
+func (l *listing) filter(objects []object.Object) ([]object.Object, error) {
 	before := l.seen
 	l.seen, l.repeated = nil, 0
 	kept := objects[:0]
@@ -103,7 +105,7 @@ func (l *listing) wanted(objects []object.Object) ([]object.Object, error) {
 		}
 		o.Key = strings.TrimPrefix(o.Key, l.s.prefix)
 		if o.Key <= l.after || object.CheckKey(o.Key) != nil {
-			continue // the latter put there by somebody else
+			continue // an invalid key was written by another program
 		}
 		if o.Key <= l.last {
 			if slices.Contains(before, o.Key) {
@@ -121,30 +123,29 @@ func (l *listing) wanted(objects []object.Object) ([]object.Object, error) {
 	return kept, nil
 }
 
-// byDirectory reports whether a comes before b where keys are in order directory by
-// directory: "a/x" before "a-/x", as accounts of Azure with a hierarchical namespace list
-// them. Nobody above has two such names and needs their order.
+// byDirectory reports whether a precedes b in a directory walk, which yields "a/x" before "a-/x". Azure
+// accounts with a hierarchical namespace list in that order. No caller depends on the order of such keys.
 func byDirectory(a, b string) bool {
 	return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/")) < 0
 }
 
-// complete asks for what a listing does not tell of its objects: a size that is taken
-// for another, or a time for an old one, would have good data repaired or removed.
-func (l *listing) complete(ctx context.Context, objects []object.Object) ([]object.Object, error) {
+// statMissing fetches the sizes and modification times that the listing omitted. A wrong size, or a time that
+// looks old, would cause good data to be repaired or deleted.
+func (l *listing) statMissing(ctx context.Context, objects []object.Object) ([]object.Object, error) {
 	lacks := func(o object.Object) bool {
-		return o.Size == Untold || o.Modified.IsZero() && !l.s.undated.Load()
+		return o.Size == UnknownSize || o.Modified.IsZero() && !l.s.undated.Load()
 	}
 	if !slices.ContainsFunc(objects, lacks) {
 		return objects, nil
 	}
 	slots, errs := make(chan struct{}, l.s.opts.Parallel), make([]error, len(objects))
-	var asked sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range objects {
 		if !lacks(objects[i]) {
 			continue
 		}
 		slots <- struct{}{}
-		asked.Go(func() {
+		wg.Go(func() {
 			defer func() { <-slots }()
 			key := objects[i].Key
 			o, err := l.s.stat(ctx, key)
@@ -154,21 +155,21 @@ func (l *listing) complete(ctx context.Context, objects []object.Object) ([]obje
 			objects[i], errs[i] = o, err
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	kept := objects[:0]
 	for i, o := range objects {
 		switch err := errs[i]; {
 		case err == nil:
 			kept = append(kept, o)
-		case !errors.Is(err, fsapi.NotExist): // else it was removed meanwhile
+		case !errors.Is(err, fsapi.NotExist): // an object that was deleted since the listing is skipped
 			return nil, err
 		}
 	}
 	return kept, nil
 }
 
-// pass calls fn.
-func (l *listing) pass(ctx context.Context, objects []object.Object) error {
+// emit calls fn for each object.
+func (l *listing) emit(ctx context.Context, objects []object.Object) error {
 	for _, o := range objects {
 		if err := ctx.Err(); err != nil {
 			return l.s.fail("list", l.prefix, err)

@@ -8,66 +8,66 @@ import (
 )
 
 const (
-	// Whole is Traits.Whole of the providers that bill parts as requests: the
-	// largest segment.
-	Whole = 64 << 20
-	// DefaultHold is bytes for NewMemory where nothing else bounds memory: one
-	// segment on its way while the next is filled.
+	// MaxSinglePut is Traits.MaxSinglePut for providers that bill each part. It is the size of the largest segment.
+	MaxSinglePut = 64 << 20
+	// DefaultHold is the default size of a Memory in bytes: enough to upload one segment while filling the next.
 	DefaultHold = 128 << 20
 )
 
-// Memory is for objects that are held whole, beyond the first part of each, so that
-// they are sent in one request: where providers bill parts as requests, an object of
-// four parts costs six. All stores that were opened with one share it. A store that
-// writes alone may hold all of it. Of several that do, each may hold an equal share,
-// or one object where that is more, as long as there is any: so one whose requests
-// hang takes no memory from the others beyond its share, but for what it held before
-// they began. What a store cannot have it sends in parts; it waits for objects of
-// its own that are on their way, and for no other store. Safe for concurrent use.
+// Memory limits the bytes that stores buffer in order to send a large object in one request. That saves money:
+// as a multipart upload, an object of four parts costs six requests. The first part of each object is not
+// charged to the limit.
+//
+// A store that writes alone may use all of the memory. Otherwise each writing store may use an equal share, or
+// enough for one object if that is more, while memory is free. A store whose requests hang therefore keeps only
+// its share, or the amount that it had before the others began. A store waits only for its own uploads to
+// release memory, never for another store, and otherwise falls back to a multipart upload.
+//
+// Memory is safe for concurrent use.
 type Memory struct {
 	max int64 // bytes
 
 	mu sync.Mutex
 	// All below is guarded by mu.
-	held    int64           // bytes
-	writing int             // stores that are
-	change  chans.Broadcast // notified when something of a store changes
+	reserved int64           // bytes reserved by all stores
+	writing  int             // number of stores with writers that may reserve memory
+	change   chans.Broadcast // notified by budget.update
 }
 
-// NewMemory is max bytes.
+// NewMemory returns a Memory with a limit of max bytes.
 func NewMemory(max int64) *Memory { return &Memory{max: max} }
 
-// budget is what one store has of a Memory. Safe for concurrent use; of a nil Memory
-// there is nothing.
+// budget accounts for one store's use of a Memory. If m is nil, nothing can be reserved. It is safe for
+// concurrent use.
 type budget struct {
-	m     *Memory
-	whole int64 // bytes of the largest object that is held
-	part  int64 // bytes of its first part, for which nothing is taken
+	m         *Memory
+	maxObject int64 // size in bytes of the largest object to buffer
+	part      int64 // size in bytes of its first part, which needs no reservation
 
 	// All below is guarded by m.mu.
-	held    int64 // bytes
-	writers int   // open ones that may want some
-	sending int   // objects on their way, which give back what they hold whatever happens
+	reserved int64 // bytes
+	writers  int   // open writers that may reserve memory
+	sending  int   // buffered objects in flight, which release their memory even if they fail
 }
 
-// size is the bytes up to which an object may be held; 0: none is.
+// size returns the size in bytes of the largest object to buffer, or 0 if buffering is off.
 func (b *budget) size() int64 {
 	if b.m == nil || b.m.max == 0 {
 		return 0
 	}
-	return b.whole
+	return b.maxObject
 }
 
-// take reserves n bytes. Where they are not there it waits for objects of the store
-// that are on their way; false where there are none, or ctx has ended: writers that
-// hold what others wait for do not wait themselves. Requires a Memory.
-func (b *budget) take(ctx context.Context, n int64) bool {
+// reserve reserves n bytes, waiting for the store's uploads in flight if necessary. It returns false if ctx
+// ends or there is no such upload: writers that waited for each other's buffers would deadlock. m must not be
+// nil.
+func (b *budget) reserve(ctx context.Context, n int64) bool {
 	m := b.m
 	for {
 		m.mu.Lock()
-		if b.mayLocked(n) {
-			b.held += n
-			m.held += n
+		if b.fitsLocked(n) {
+			b.reserved += n
+			m.reserved += n
 			m.mu.Unlock()
 			return true
 		}
@@ -85,23 +85,22 @@ func (b *budget) take(ctx context.Context, n int64) bool {
 	}
 }
 
-// mayLocked says whether n more bytes are there, and the store's. Requires m.mu.
-func (b *budget) mayLocked(n int64) bool {
+// fitsLocked reports whether n more bytes fit both the total limit and the store's share. Requires m.mu.
+func (b *budget) fitsLocked(n int64) bool {
 	share := b.m.max / int64(max(b.m.writing, 1))
-	return b.m.held+n <= b.m.max && b.held+n <= max(share, b.whole-b.part)
+	return b.m.reserved+n <= b.m.max && b.reserved+n <= max(share, b.maxObject-b.part)
 }
 
-// open says that a writer begins that may want memory.
+// open registers a writer that may reserve memory.
 func (b *budget) open() { b.update(0, 0, 1) }
 
-// close is the end of open.
+// close unregisters such a writer.
 func (b *budget) close() { b.update(0, 0, -1) }
 
-// give takes n bytes back.
-func (b *budget) give(n int64) { b.update(-n, 0, 0) }
+// release returns n reserved bytes.
+func (b *budget) release(n int64) { b.update(-n, 0, 0) }
 
-// send says that an object which holds n bytes is on its way, until done, which
-// gives them back.
+// send registers the upload of an object with n reserved bytes. done ends it and releases them.
 func (b *budget) send(n int64) (done func()) {
 	b.update(0, 1, 0)
 	return func() { b.update(-n, -1, 0) }
@@ -115,8 +114,8 @@ func (b *budget) update(held int64, sending, writers int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before := b.writers > 0
-	b.held += held
-	m.held += held
+	b.reserved += held
+	m.reserved += held
 	b.sending += sending
 	b.writers += writers
 	switch after := b.writers > 0; {

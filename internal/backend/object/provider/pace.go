@@ -10,13 +10,13 @@ import (
 
 // Pacer limits the bytes per second of all bodies that go in one direction. Safe for concurrent use.
 type Pacer interface {
-	// Piece is the most bytes to move for each Take; 0: there is no limit now.
+	// Piece returns the maximum number of bytes to transfer per Take, or 0 if there is currently no limit.
 	Piece() int
 	// Take waits until n bytes may pass. The only error is that of ctx.
 	Take(ctx context.Context, n int64) error
 }
 
-// piece cuts p to what a pacer, which may be nil, lets pass at once, and reports whether it has a limit now.
+// piece shortens p to the pacer's Piece, and reports whether a rate limit applies. pacer may be nil.
 func piece(pacer Pacer, p []byte) (_ []byte, limited bool) {
 	if pacer == nil {
 		return p, false
@@ -28,9 +28,9 @@ func piece(pacer Pacer, p []byte) (_ []byte, limited bool) {
 	return p[:min(n, len(p))], true
 }
 
-// sending is one attempt that sends a body. It goes to the API in the context, for only that knows when
-// the body is read for the wire: clients also read it for checksums and signatures.
-type sending struct {
+// uploadAttempt is the state of one attempt to send a body. It travels in the context because only the API
+// knows which read of the body goes to the network: SDKs also read it for checksums and signatures.
+type uploadAttempt struct {
 	ctx   context.Context // of the attempt; the request may outlive it
 	pacer Pacer           // nil: no limit
 	sent  *atomic.Int64   // of the store
@@ -39,27 +39,27 @@ type sending struct {
 	uplink        *uplink
 	size          int64     // bytes of the object in this request
 	priorityFrom  time.Time // guarded by uplink.mu
-	priorityBytes int64     // what larger uploads may send until its priority ends; guarded by uplink.mu
+	priorityBytes int64     // bytes that larger uploads may send before its priority ends; guarded by uplink.mu
 }
 
-type sendingKey struct{}
+type uploadAttemptKey struct{}
 
-// count adds up to n bytes to the store's count. What a request has around the object's bytes is left out.
-func (s *sending) count(n int64) {
+// count adds n to the store's sent bytes. The total is capped at the payload's size, to exclude framing.
+func (s *uploadAttempt) count(n int64) {
 	s.sent.Add(min(n, max(s.left.Add(-n)+n, 0)))
 }
 
-// Sending returns a body that is paced and counted as it is read. An API calls it with the context of
-// Put, Part or Complete, for the reading that sends the body. For other contexts it returns body.
-func Sending(ctx context.Context, body io.Reader) io.Reader {
-	if s, ok := ctx.Value(sendingKey{}).(*sending); ok {
+// PaceBody wraps body so that reads are rate-limited and counted. An API calls it for the read that sends the
+// body, with the context of Put, Part or Complete. With any other context it returns body unchanged.
+func PaceBody(ctx context.Context, body io.Reader) io.Reader {
+	if s, ok := ctx.Value(uploadAttemptKey{}).(*uploadAttempt); ok {
 		return &pacedBody{ctx, s, body}
 	}
 	return body
 }
 
-// SendingRequest applies Sending to the body of a request that is about to go to the transport.
-func SendingRequest(r *http.Request) {
+// PaceRequest applies PaceBody to a request that is about to go to the transport.
+func PaceRequest(r *http.Request) {
 	if r.Body == nil || r.Body == http.NoBody {
 		return
 	}
@@ -67,7 +67,7 @@ func SendingRequest(r *http.Request) {
 		return struct {
 			io.Reader
 			io.Closer
-		}{Sending(r.Context(), body), body}
+		}{PaceBody(r.Context(), body), body}
 	}
 	r.Body = pace(r.Body)
 	if again := r.GetBody; again != nil { // the transport repeats a request that met a closed connection
@@ -83,7 +83,7 @@ func SendingRequest(r *http.Request) {
 
 type pacedBody struct {
 	ctx context.Context
-	s   *sending
+	s   *uploadAttempt
 	in  io.Reader
 }
 
@@ -146,7 +146,7 @@ func (d *download) Read(p []byte) (int, error) {
 
 func (d *download) end() {
 	if d.in != nil {
-		_ = d.in.Close() // what was read was read
+		_ = d.in.Close() // a failure does not affect the bytes already read
 	}
 	d.timeout.Stop()
 	d.cancel(nil)

@@ -11,18 +11,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// smallPart is the bytes up to which a part has memory of its own size; beyond
-// it, of a whole part's.
+// smallPart is the size in bytes up to which a buffer is allocated to fit. A larger one gets the full part
+// size, and is pooled.
 const smallPart = 1 << 20
 
-// parts lends the memory of parts, so that one that is large need not be cleared
-// each time. Safe for concurrent use.
-type parts struct {
+// bufferPool recycles large part buffers, to avoid zeroing new ones. It is safe for concurrent use.
+type bufferPool struct {
 	pool sync.Pool // of *[]byte, of more than smallPart bytes
 }
 
-// get is an empty slice with room for n bytes.
-func (p *parts) get(n int64) []byte {
+// get returns an empty slice with a capacity of at least n bytes.
+func (p *bufferPool) get(n int64) []byte {
 	if n <= smallPart {
 		return make([]byte, 0, n)
 	}
@@ -32,27 +31,26 @@ func (p *parts) get(n int64) []byte {
 	return make([]byte, 0, n)
 }
 
-// put takes back what nobody uses any more.
-func (p *parts) put(b []byte) {
+// put recycles a buffer that is no longer in use.
+func (p *bufferPool) put(b []byte) {
 	if cap(b) > smallPart {
 		p.pool.Put(&b)
 	}
 }
 
-// part is a part of an object: pieces of memory, one after the other. It is not
-// changed once it is on its way.
+// part holds the data of one upload request as a list of buffers. It is immutable once it is being sent.
 type part struct {
 	pieces [][]byte
 	size   int64
-	// own is set where the last piece is the part's own, so that more may be
-	// appended to it.
+	// own is set if the last piece was allocated for the part, and can be appended to. Pieces from WriteNoCopy
+	// belong to the caller.
 	own   bool
-	done  []func()      // to be called when nobody reads the part any more
-	moved *atomic.Int64 // bytes read by ReadAt; nil: nobody counts
+	done  []func()      // release the pieces; called by free
+	moved *atomic.Int64 // counts the bytes read by ReadAt; may be nil
 }
 
-// room is how much may be appended to the last piece.
-func (p *part) room() int64 {
+// available returns the number of bytes that can be appended to the last piece.
+func (p *part) available() int64 {
 	if !p.own {
 		return 0
 	}
@@ -60,14 +58,14 @@ func (p *part) room() int64 {
 	return int64(cap(last) - len(last))
 }
 
-// copy appends a copy of b, for which there is room.
+// copy appends b to the last piece. len(b) must not exceed available.
 func (p *part) copy(b []byte) {
 	last := &p.pieces[len(p.pieces)-1]
 	*last = append(*last, b...)
 	p.size += int64(len(b))
 }
 
-// add appends b itself.
+// add appends b as a new piece, without copying it.
 func (p *part) add(b []byte, own bool, done func()) {
 	p.pieces = append(p.pieces, b)
 	p.size += int64(len(b))
@@ -75,8 +73,8 @@ func (p *part) add(b []byte, own bool, done func()) {
 	p.done = append(p.done, done)
 }
 
-// joined is parts, the last apart from those before it, as one, which takes them over.
-func joined(full []part, last part) (all part) {
+// joinParts concatenates full and last into one part, which takes ownership of their buffers.
+func joinParts(full []part, last part) (all part) {
 	if len(full) == 0 {
 		return last
 	}
@@ -90,9 +88,9 @@ func joined(full []part, last part) (all part) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// CRC32C is the checksum of a whole body as S3 and Google write it: base64 of its
-// big-endian bytes (RFC 3720, section 12.1, for the polynomial). The body stays where
-// it is. fsapi.Invalid: it cannot be read.
+// CRC32C returns the checksum of the whole body in the form that S3 and Google use: big-endian, in base64 (RFC
+// 3720, section 12.1, gives the polynomial). It does not move the body's offset. It returns fsapi.Invalid if
+// the body cannot be read.
 func CRC32C(body *io.SectionReader) (string, error) {
 	sum := uint32(0)
 	r, off, n := body.Outer()
@@ -110,7 +108,7 @@ func CRC32C(body *io.SectionReader) (string, error) {
 	return base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, sum)), nil
 }
 
-// free gives the memory back.
+// free releases the buffers. No request may still be reading them.
 func (p *part) free() {
 	for _, done := range p.done {
 		done()
@@ -118,11 +116,11 @@ func (p *part) free() {
 	*p = part{}
 }
 
-// body is the part as it is sent.
+// body returns a new reader of the part.
 func (p *part) body() *io.SectionReader { return io.NewSectionReader(p, 0, p.size) }
 
-// counted begins to count what is read of the part.
-func (p *part) counted() *atomic.Int64 {
+// countReads starts counting the bytes read from the part, and returns the counter.
+func (p *part) countReads() *atomic.Int64 {
 	p.moved = new(atomic.Int64)
 	return p.moved
 }
@@ -145,8 +143,8 @@ func (p *part) ReadAt(b []byte, off int64) (n int, err error) {
 	return n, io.EOF
 }
 
-// shared is done for memory that lies in n parts.
-func shared(n int64, done func()) func() {
+// afterCalls returns a function that calls done on its n-th call. It releases a buffer that spans n parts.
+func afterCalls(n int64, done func()) func() {
 	if n == 1 {
 		return done
 	}

@@ -26,29 +26,26 @@ const (
 	DefaultTimeout  = time.Minute
 )
 
-// minRate is bytes a second below which the connection of an answer is taken for
-// dead.
+// minRate is the average download rate, in bytes per second, below which an attempt times out.
 const minRate = 64 << 10
 
-// Options are what all providers share.
+// Options are the settings that all providers share.
 type Options struct {
-	// Prefix is parts of a key without a slash at either end; empty: none.
+	// Prefix, if not empty, is prepended to every key. It has no leading or trailing slash.
 	Prefix string
-	// PartSize is bytes of each part of an upload; 0: DefaultPartSize. What the
-	// provider cannot take is raised.
+	// PartSize is the part size of multipart uploads in bytes; 0: DefaultPartSize. It is rounded up to the
+	// provider's minimum and alignment.
 	PartSize int64
-	// Parallel bounds the parts on their way, of all writers together; 0:
-	// DefaultParallel.
+	// Parallel limits the parts in flight across all writers; 0: DefaultParallel.
 	Parallel int
-	// Hold is memory, shared with other stores, for objects that had better be one
-	// request, see Traits.Whole; nil: all that is larger than a part goes in parts.
+	// Hold is the memory, shared with other stores, for buffering objects of up to Traits.MaxSinglePut bytes.
+	// If it is nil, a Writer sends every object larger than a part as a multipart upload.
 	Hold *Memory
 	// Retry bounds the attempts of each request; the zero Policy: 6 attempts
 	// within a minute.
 	Retry backoff.Policy
-	// Timeout is how long one attempt may take, besides the time that the body of
-	// its answer takes at 64 KiB/s; of one that sends a body, how long nothing of it
-	// may move, see upload. 0: DefaultTimeout.
+	// Timeout limits one attempt; 0: DefaultTimeout. A download also gets the time that its body takes at 64
+	// KiB/s. An upload times out only when it stalls: see stallTimeout.
 	Timeout time.Duration
 	// Send and Receive pace the bodies of uploads and downloads, in every attempt; nil: no limit.
 	// Waiting for them causes no timeout.
@@ -58,7 +55,7 @@ type Options struct {
 	LongLived func(key string) bool
 	// Counts takes the store's requests, and Store.Requests returns its totals; nil: the store has its own.
 	Counts *Counts
-	// Tell is told of each request as it ends, by the goroutine that made it; nil: nobody is.
+	// Tell, if not nil, is called after each request, on the goroutine that made it.
 	Tell func(context.Context, Request)
 }
 
@@ -76,24 +73,24 @@ func (o *Options) fill(t Traits) {
 	}
 }
 
-// Store is an object.Store over an API.
+// Store implements object.Store on an API.
 type Store struct {
-	api    API
-	opts   Options
-	traits Traits
-	info   object.Info
-	prefix string // ends with a slash, or is empty
-	label  string // info.URL without settings
-	counts *Counts
-	slots  chan struct{} // one for each part on its way
-	parts  parts         // memory of parts
-	budget budget        // for objects that are sent whole
-	uplink uplink
-	// versioned is api, if it can tell of versions.
+	api     API
+	opts    Options
+	traits  Traits
+	info    object.Info
+	prefix  string // ends with a slash, or is empty
+	label   string // info.URL without settings
+	counts  *Counts
+	slots   chan struct{} // semaphore for the parts in flight
+	buffers bufferPool
+	budget  budget // for objects that are buffered and sent in one request
+	uplink  uplink
+	// versioned is nil unless the API implements Versioned.
 	versioned Versioned
-	// oneByOne is set once the provider has said that it deletes no batches.
+	// oneByOne is set once the API has returned ErrOneByOne.
 	oneByOne atomic.Bool
-	// undated is set once an object had no time of change.
+	// undated is set once Head has returned no modification time. Listings then stop fetching missing times.
 	undated atomic.Bool
 
 	mu sync.Mutex
@@ -106,21 +103,22 @@ type Store struct {
 
 var _ object.Store = (*Store)(nil)
 
-// New makes a Store, which owns api from now on. fsapi.Invalid for a bad prefix.
+// New returns a Store, which takes ownership of api. It returns fsapi.Invalid for a bad prefix.
 func New(api API, o Options) (*Store, error) {
 	t := api.Traits()
 	o.fill(t)
 	versioned, _ := api.(Versioned)
 	if o.Tell != nil {
-		api = told{api, o.Tell}
+		api = observedAPI{api, o.Tell}
 	}
 	s := &Store{
 		api: api, opts: o, traits: t, counts: cmp.Or(o.Counts, &Counts{}), versioned: versioned,
 		label: strings.TrimSuffix(t.URL, "/"),
-		slots: make(chan struct{}, o.Parallel), budget: budget{m: o.Hold, whole: t.Whole, part: o.PartSize}, idle: make(chan struct{}), writers: map[*writer]struct{}{},
+		slots: make(chan struct{}, o.Parallel), budget: budget{m: o.Hold, maxObject: t.MaxSinglePut, part: o.PartSize},
+		idle: make(chan struct{}), writers: map[*writer]struct{}{},
 	}
 	if t.Class != "" {
-		s.api = classed{api, s}
+		s.api = classAPI{api, s}
 	}
 	if o.Prefix != "" {
 		if err := object.CheckKey(o.Prefix); err != nil {
@@ -162,10 +160,10 @@ func (s *Store) Get(ctx context.Context, key string, off int64, p []byte) (n int
 		if n, o = 0, got; d.in == nil {
 			return nil
 		}
-		n, err = io.ReadFull(d, p[:inside(o, off, int64(len(p)))])
+		n, err = io.ReadFull(d, p[:clampLength(o, off, int64(len(p)))])
 		s.counts.addRead(ctx, n)
 		if err != nil {
-			return s.ended(ctx, d.ctx, int64(len(p)), brokeOff(err))
+			return s.attemptError(ctx, d.ctx, int64(len(p)), truncatedError(err))
 		}
 		return nil
 	})
@@ -190,7 +188,7 @@ func (s *Store) Stat(ctx context.Context, key string) (o object.Object, err erro
 }
 
 func (s *Store) stat(ctx context.Context, key string) (o object.Object, err error) {
-	err = s.attempt(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
+	err = s.request(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
 		o, _, err = s.api.Head(ctx, s.prefix+key)
 		return err
 	})
@@ -209,7 +207,7 @@ func (s *Store) Put(ctx context.Context, key string, body io.ReaderAt, size int6
 		return "", fsapi.Errorf(fsapi.Invalid, "size %d", size)
 	}
 	o := PutOptions{Cond: cond, Mark: newMark()}
-	m := &moving{ReaderAt: body}
+	m := &countingReader{ReaderAt: body}
 	return s.write(ctx, key, o, payload{size, size, &m.moved}, func(ctx context.Context) (object.Version, error) {
 		return s.api.Put(ctx, s.prefix+key, io.NewSectionReader(m, 0, size), o)
 	})
@@ -221,21 +219,23 @@ func newMark() Mark {
 	return Mark(hex.EncodeToString(b[:]))
 }
 
-// write makes attempts of a call that makes an object. When an attempt ended
-// without an answer it may have happened, or the answer was lost that refused it: a
-// service that refuses a body it has not read may close the connection on it. So
-// before a body is sent again under a condition, one looks what is there.
-func (s *Store) write(ctx context.Context, key string, o PutOptions, body payload, call func(context.Context) (object.Version, error)) (v object.Version, err error) {
-	unsure, done := false, false
-	look := func() error {
-		return s.once(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
-			v, done, err = s.decided(ctx, key, o)
+// write runs call, which creates an object, with retries. An attempt without a response has an unknown outcome.
+// It may have succeeded, or its rejection may have been lost, since a service can close the connection on a
+// body that it has not read. So write checks the object's mark before it repeats a conditional write, and
+// before it reports a failed condition.
+func (s *Store) write(
+	ctx context.Context, key string, o PutOptions, body payload, call func(context.Context) (object.Version, error),
+) (v object.Version, err error) {
+	outcomeUnknown, done := false, false
+	check := func() error {
+		return s.requestOnce(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
+			v, done, err = s.checkOutcome(ctx, key, o)
 			return err
 		})
 	}
 	err = s.retryPaced(ctx, s.opts.Send, func() error {
-		if unsure && (o.Cond.Absent() || o.Cond.Version() != "") {
-			if err := look(); done || err != nil {
+		if outcomeUnknown && (o.Cond.Absent() || o.Cond.Version() != "") {
+			if err := check(); done || err != nil {
 				return err
 			}
 		}
@@ -244,21 +244,21 @@ func (s *Store) write(ctx context.Context, key string, o PutOptions, body payloa
 			return err
 		})
 		if errors.Is(err, fsapi.Precondition) || errors.Is(err, fsapi.NotExist) {
-			// An earlier one came late, or something on the way has sent this one twice.
-			unsure = true
-			if err := look(); done || err != nil {
+			// The cause may be this very write: an earlier attempt arrived late, or a proxy sent it twice.
+			outcomeUnknown = true
+			if err := check(); done || err != nil {
 				return err
 			}
 		}
-		unsure = unsure || retryable(err)
+		outcomeUnknown = outcomeUnknown || retryable(err)
 		return err
 	})
 	return v, err
 }
 
-// decided is what an earlier attempt came to: done, where its object is there or one
-// that breaks the condition.
-func (s *Store) decided(ctx context.Context, key string, o PutOptions) (v object.Version, done bool, err error) {
+// checkOutcome determines the outcome of earlier attempts of a write. done is true if the object has the
+// write's mark, or if the condition no longer holds; err is then nil or fsapi.Precondition, respectively.
+func (s *Store) checkOutcome(ctx context.Context, key string, o PutOptions) (v object.Version, done bool, err error) {
 	obj, mark, err := s.api.Head(ctx, s.prefix+key)
 	switch {
 	case errors.Is(err, fsapi.NotExist):

@@ -19,7 +19,7 @@ const (
 	// maxUnsent bounds the bytes that wait in the kernel. A ping queues behind them, and a whole send buffer
 	// takes minutes on a slow uplink. Bytes in flight do not count, so a fast line stays full.
 	maxUnsent = 32 << 10
-	// maxIdleConns is as many as a bucket drive makes concurrent calls by default.
+	// maxIdleConns matches the default concurrency of a bucket drive.
 	maxIdleConns = 64
 )
 

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// maxSmallUpload is the size in bytes up to which an upload goes before those of more than twice its size.
+	// maxSmallUpload is the size in bytes up to which an upload has priority over those of more than twice its size.
 	maxSmallUpload = 8 << 20
 	// yieldAfter is for how long a small upload runs before others yield to it. On a fast line they never do.
 	yieldAfter = 200 * time.Millisecond
@@ -20,17 +20,18 @@ const (
 	maxYield = 2 * time.Second
 )
 
-// uplink shares the line among the uploads of a Store. TCP and the Pacer divide it equally, which leaves a commit beside
-// nine segments a tenth. So while a small upload runs, only the oldest of the larger ones goes on. The small one gets
-// half of the line, and the line is never idle. The zero value is ready. Safe for concurrent use.
+// uplink shares bandwidth among the uploads of a Store. TCP and the Pacer divide it equally, so a small commit
+// that competes with nine segments would get a tenth. While a small upload runs, all larger ones but the oldest
+// therefore pause. The small one gets half of the bandwidth, and the link is never idle. The zero value is
+// ready, and is safe for concurrent use.
 type uplink struct {
 	mu      sync.Mutex
-	uploads []*sending      // oldest first; guarded by mu
-	changed chans.Broadcast // notified when an upload that yields may be able to go on
+	uploads []*uploadAttempt // oldest first; guarded by mu
+	changed chans.Broadcast  // notified when an upload that yields may be able to go on
 }
 
 // join adds an attempt until leave is called. background means that no client waits for it.
-func (u *uplink) join(s *sending, background bool) (leave func()) {
+func (u *uplink) join(s *uploadAttempt, background bool) (leave func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if s.size <= maxSmallUpload && !background {
@@ -40,16 +41,18 @@ func (u *uplink) join(s *sending, background bool) (leave func()) {
 	return func() {
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		u.uploads = slices.DeleteFunc(u.uploads, func(o *sending) bool { return o == s })
+		u.uploads = slices.DeleteFunc(u.uploads, func(o *uploadAttempt) bool { return o == s })
 		u.changed.Notify()
 	}
 }
 
 // precedes reports whether s has priority over o. REQUIRES uplink.mu.
-func (s *sending) precedes(o *sending) bool { return s.priorityBytes > 0 && 2*s.size < o.size }
+func (s *uploadAttempt) precedes(o *uploadAttempt) bool {
+	return s.priorityBytes > 0 && 2*s.size < o.size
+}
 
 // yield blocks while s must leave the line to a smaller upload, for at most maxYield, or until its attempt ends.
-func (u *uplink) yield(s *sending) {
+func (u *uplink) yield(s *uploadAttempt) {
 	changed := u.blocked(s)
 	if changed == nil {
 		return
@@ -66,13 +69,13 @@ func (u *uplink) yield(s *sending) {
 }
 
 // blocked returns a channel to wait on, or nil if s may send.
-func (u *uplink) blocked(s *sending) <-chan struct{} {
+func (u *uplink) blocked(s *uploadAttempt) <-chan struct{} {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	older := u.uploads[:max(slices.Index(u.uploads, s), 0)]
 	for _, small := range u.uploads {
 		if small.precedes(s) && !time.Now().Before(small.priorityFrom) &&
-			slices.ContainsFunc(older, func(o *sending) bool { return small.precedes(o) && o.left.Load() > 0 }) {
+			slices.ContainsFunc(older, func(o *uploadAttempt) bool { return small.precedes(o) && o.left.Load() > 0 }) {
 			return u.changed.Next()
 		}
 	}
@@ -80,7 +83,7 @@ func (u *uplink) blocked(s *sending) <-chan struct{} {
 }
 
 // charge records that s has sent n bytes.
-func (u *uplink) charge(s *sending, n int64) {
+func (u *uplink) charge(s *uploadAttempt, n int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	changed := s.left.Load() <= 0

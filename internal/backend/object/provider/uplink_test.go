@@ -21,7 +21,7 @@ type sharedLine struct {
 func (sharedLine) Traits() provider.Traits { return provider.Traits{} }
 
 func (l sharedLine) Put(ctx context.Context, key string, body *io.SectionReader, _ provider.PutOptions) (object.Version, error) {
-	_, err := io.Copy(l, provider.Sending(ctx, body))
+	_, err := io.Copy(l, provider.PaceBody(ctx, body))
 	if key == "hung" {
 		<-ctx.Done()
 	}

@@ -10,47 +10,45 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// What a connection on which nothing was sent for a time is allowed to have in the
-// kernel still: the largest send buffer (tcp(7), tcp_wmem), on a line on which one of
-// several uploads has as many bytes a second.
+// An upload seems stalled while the kernel drains its send buffer. The stall timeout allows for the largest
+// buffer (tcp_wmem in tcp(7)) to drain at minSendRate bytes per second, one upload's share of a slow link.
 const (
-	sendBuffer = 4 << 20
-	slowest    = 16 << 10
+	sendBuffer  = 4 << 20
+	minSendRate = 16 << 10
 )
 
-// patience is how long nothing of a body of so many bytes may move.
-func (s *Store) patience(size int64) time.Duration {
-	return s.opts.Timeout + time.Duration(min(size, sendBuffer)/slowest)*time.Second
+// stallTimeout returns how long the upload of a body of size bytes may go without progress.
+func (s *Store) stallTimeout(size int64) time.Duration {
+	return s.opts.Timeout + time.Duration(min(size, sendBuffer)/minSendRate)*time.Second
 }
 
 // payload describes the body of a request.
 type payload struct {
-	size  int64         // bytes of the object that count as sent by it
-	most  int64         // bytes that it may have
-	moved *atomic.Int64 // counts those that were taken
+	size    int64         // object bytes to count as sent by this request
+	maxSize int64         // upper bound of the body's size, for the stall timeout
+	moved   *atomic.Int64 // counts the bytes read from the body
 }
 
-// upload is one attempt that sends a body. However long it takes on a slow line, it goes on while
-// something moves: one that was ended after a time would begin anew, and again, and
-// fill the line for ever.
+// upload makes one attempt to send a body. It has no deadline, and times out only if it stalls. With a
+// deadline, an upload on a slow link would restart for ever and saturate the link.
 func (s *Store) upload(ctx context.Context, counter *atomic.Int64, body payload, call func(context.Context) error) error {
-	one, cancel := context.WithCancel(ctx)
+	attemptCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	out := &sending{ctx: one, pacer: s.opts.Send, sent: &s.counts.sent, uplink: &s.uplink, size: body.size}
+	out := &uploadAttempt{ctx: attemptCtx, pacer: s.opts.Send, sent: &s.counts.sent, uplink: &s.uplink, size: body.size}
 	out.left.Store(body.size)
 	defer s.uplink.join(out, s.counts.IsBackground != nil && s.counts.IsBackground(ctx))()
-	limit := s.patience(body.most)
+	limit := s.stallTimeout(body.maxSize)
 	var stuck atomic.Bool
-	stop := watch(body.moved, limit, func() {
+	stop := watchProgress(body.moved, limit, func() {
 		stuck.Store(true)
 		cancel()
 	})
 	counter.Add(1)
-	err := call(context.WithValue(one, sendingKey{}, out))
+	err := call(context.WithValue(attemptCtx, uploadAttemptKey{}, out))
 	stop()
 	switch {
 	case err == nil:
-		out.count(body.size) // an API may have no wire, or hold the last part back
+		out.count(body.size) // an API may bypass PaceBody, or defer the last part
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -66,7 +64,7 @@ func (s *Store) upload(ctx context.Context, counter *atomic.Int64, body payload,
 func awaitResponse(attempt context.Context, limit time.Duration) (_ context.Context, release func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(attempt))
 	stop := context.AfterFunc(attempt, func() {
-		if out, ok := attempt.Value(sendingKey{}).(*sending); ok && out.left.Load() <= 0 {
+		if out, ok := attempt.Value(uploadAttemptKey{}).(*uploadAttempt); ok && out.left.Load() <= 0 {
 			_ = clock.Sleep(ctx, clock.Real, limit) // release ends it early
 		}
 		cancel()
@@ -77,19 +75,18 @@ func awaitResponse(attempt context.Context, limit time.Duration) (_ context.Cont
 	}
 }
 
-// looks is how often one looks whether something moved, before it is said that
-// nothing did.
-const looks = 4
+// stallChecks is the number of consecutive checks without progress that make a stall.
+const stallChecks = 4
 
-// watch calls stuck once moved has not changed for limit, or some more, unless stop
-// was called before; it has returned by the end of stop.
-func watch(moved *atomic.Int64, limit time.Duration, stuck func()) (stop func()) {
+// watchProgress calls stuck once moved has not changed for at least limit. stop ends the watch, and waits for a
+// running call of stuck.
+func watchProgress(moved *atomic.Int64, limit time.Duration, stuck func()) (stop func()) {
 	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		tick := time.NewTicker(limit / looks)
+		tick := time.NewTicker(limit / stallChecks)
 		defer tick.Stop()
-		for last, idle := moved.Load(), 0; idle < looks; {
+		for last, idle := moved.Load(), 0; idle < stallChecks; {
 			select {
 			case <-tick.C:
 			case <-quit:
@@ -109,13 +106,13 @@ func watch(moved *atomic.Int64, limit time.Duration, stuck func()) (stop func())
 	}
 }
 
-// moving counts the bytes that are read.
-type moving struct {
+// countingReader counts the bytes that are read.
+type countingReader struct {
 	io.ReaderAt
 	moved atomic.Int64
 }
 
-func (m *moving) ReadAt(p []byte, off int64) (int, error) {
+func (m *countingReader) ReadAt(p []byte, off int64) (int, error) {
 	n, err := m.ReaderAt.ReadAt(p, off)
 	m.moved.Add(int64(n))
 	return n, err

@@ -30,14 +30,14 @@ func (s *Store) KeepsDeleted(ctx context.Context, prefix string) (keeps bool, er
 	}
 	defer s.leave()
 	var on, expires bool
-	err = s.once(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
+	err = s.requestOnce(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
 		on, err = s.versioned.Versioning(ctx)
 		return err
 	})
 	if err != nil || !on {
 		return false, err
 	}
-	err = s.once(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
+	err = s.requestOnce(ctx, &s.counts.heads, func(ctx context.Context) (err error) {
 		expires, err = s.versioned.Expires(ctx, s.prefix+prefix)
 		return err
 	})

@@ -10,29 +10,31 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// writer writes one object. It holds the part being filled; parts that are full
-// are sent while the next is filled. Where the budget allows it, it holds them too,
-// and sends a whole object.
+// writer implements object.Writer. It buffers full parts for a single Put while the memory budget allows.
+// Otherwise it switches to a multipart upload, and sends full parts in the background while the next is filled.
+//
+// A buffer is recycled only if its first attempt succeeded: after a failed attempt, the HTTP client may still
+// be reading it.
 type writer struct {
-	s        *Store
-	key      string
-	opts     PutOptions
-	partSize int64
-	inParts  bool  // however small it comes out
-	wants    bool  // it may want memory of the budget
-	hint     int64 // bytes that the first part is likely to have
+	s          *Store
+	key        string
+	opts       PutOptions
+	partSize   int64
+	multipart  bool  // use a multipart upload even if the object turns out small
+	usesBudget bool  // registered with budget.open
+	hint       int64 // expected size of the first part in bytes
 
-	ctx    context.Context // of Create, ended by cancel
-	cancel context.CancelFunc
-	flight sync.WaitGroup // parts on their way
+	ctx      context.Context // of Create, ended by cancel
+	cancel   context.CancelFunc
+	inFlight sync.WaitGroup // parts being sent
 
-	mu     sync.Mutex // uncontended, but for Close of the store
+	mu     sync.Mutex // contended only by Store.Close
 	done   bool
-	full   []part // held: not sent, and followed by part
+	full   []part // buffered parts that precede part
 	part   part   // being filled
-	last   *part  // sent, but perhaps to be read again; nil: none; of flight's goroutines, then of Commit
-	upload Upload // nil: not begun
-	parts  int    // sent
+	last   *part  // the short final part, which Complete may read; set by its goroutine, read after inFlight.Wait
+	upload Upload // nil until a multipart upload has begun
+	parts  int    // number of parts passed to send
 
 	failed struct {
 		sync.Mutex
@@ -50,14 +52,14 @@ func (s *Store) Create(ctx context.Context, key string, size int64, cond object.
 	}
 	defer s.leave()
 	w := &writer{s: s, key: key, opts: PutOptions{Cond: cond, Mark: newMark()}, partSize: s.opts.PartSize}
-	w.inParts = size > max(w.partSize, s.budget.size())
+	w.multipart = size > max(w.partSize, s.budget.size())
 	for size/w.partSize >= int64(s.traits.MaxParts) {
 		w.partSize *= 2
 	}
 	w.opts.PartSize = w.partSize
 	w.ctx, w.cancel = context.WithCancel(ctx)
 	w.hint = min(max(size, 0), w.partSize)
-	if w.wants = !w.inParts && (size == 0 || size > w.partSize) && s.budget.size() > 0; w.wants {
+	if w.usesBudget = !w.multipart && (size == 0 || size > w.partSize) && s.budget.size() > 0; w.usesBudget {
 		s.budget.open()
 	}
 	s.mu.Lock()
@@ -75,7 +77,7 @@ func (w *writer) Write(p []byte) (n int, err error) {
 		return 0, errDone
 	}
 	for len(p) > 0 {
-		k, err := w.fits(len(p))
+		k, err := w.prepare(len(p))
 		if err != nil {
 			return n, err
 		}
@@ -98,9 +100,9 @@ func (w *writer) WriteNoCopy(p []byte, done func()) (err error) {
 		return nil
 	}
 	left := w.partSize - w.part.size%w.partSize // in the part that p begins in
-	done = shared(1+(max(int64(len(p))-left, 0)+w.partSize-1)/w.partSize, done)
+	done = afterCalls(1+(max(int64(len(p))-left, 0)+w.partSize-1)/w.partSize, done)
 	for len(p) > 0 {
-		k, err := w.fits(len(p))
+		k, err := w.prepare(len(p))
 		if err != nil {
 			return err
 		}
@@ -110,10 +112,10 @@ func (w *writer) WriteNoCopy(p []byte, done func()) (err error) {
 	return nil
 }
 
-// fits is how many of n bytes fit into the part, a full one being sent first.
+// prepare returns how many of n bytes fit into the current part, after starting a new part if it is full.
 // Requires mu.
-func (w *writer) fits(n int) (int, error) {
-	if err := w.ended(); err != nil {
+func (w *writer) prepare(n int) (int, error) {
+	if err := w.err(); err != nil {
 		return 0, err
 	}
 	if w.part.size == w.partSize {
@@ -124,22 +126,22 @@ func (w *writer) fits(n int) (int, error) {
 	return int(min(int64(n), w.partSize-w.part.size)), nil
 }
 
-// next begins another part: the full ones are held, or sent. Requires mu.
+// next starts a new part. It buffers the full one if the budget allows, and otherwise sends all full parts.
+// Requires mu.
 func (w *writer) next() error {
 	size := int64(len(w.full)+2) * w.partSize // with the new one
-	if w.upload == nil && !w.inParts && size <= w.s.budget.size() && w.s.budget.take(w.ctx, w.partSize) {
+	if w.upload == nil && !w.multipart && size <= w.s.budget.size() && w.s.budget.reserve(w.ctx, w.partSize) {
 		w.full = append(w.full, w.part)
 		w.part = part{}
 		return nil
 	}
-	if err := w.ended(); err != nil {
+	if err := w.err(); err != nil {
 		return err
 	}
 	return w.sendAll()
 }
 
-// sendAll sends what is held in parts, and gives back what was reserved for it.
-// Requires mu.
+// sendAll sends the buffered parts and the current one, and releases their reservations. Requires mu.
 func (w *writer) sendAll() error {
 	for _, p := range append(w.full, w.part) {
 		w.part = p
@@ -149,29 +151,29 @@ func (w *writer) sendAll() error {
 		}
 		if len(w.full) > 0 {
 			w.full = w.full[1:]
-			w.s.budget.give(w.partSize)
+			w.s.budget.release(w.partSize)
 		}
 	}
 	return nil
 }
 
-// append copies p into the part. What is more than a small object, or comes after a
-// whole part, is taken to become a whole part. Requires mu.
+// append copies p into the current part. Buffers grow by doubling while the object is small. Beyond smallPart,
+// or after the first part, the rest of the part is allocated at once. Requires mu.
 func (w *writer) append(p []byte) {
-	if int64(len(p)) > w.part.room() {
+	if int64(len(p)) > w.part.available() {
 		need := max(int64(len(p)), w.hint-w.part.size, w.part.size)
 		if w.part.size+need > smallPart || w.parts > 0 || len(w.full) > 0 {
 			need = w.partSize - w.part.size
 		}
-		own := w.s.parts.get(need)
-		w.part.add(own, true, func() { w.s.parts.put(own) })
+		own := w.s.buffers.get(need)
+		w.part.add(own, true, func() { w.s.buffers.put(own) })
 	}
 	w.part.copy(p)
 }
 
 var errDone = fsapi.Errorf(fsapi.Closed, "the writer is done")
 
-// send hands the part in the buffer over to be sent. Requires mu.
+// send waits for an upload slot and starts sending the current part in the background. Requires mu.
 func (w *writer) send() error {
 	if err := w.begin(); err != nil {
 		return err
@@ -180,23 +182,23 @@ func (w *writer) send() error {
 		return fsapi.Errorf(fsapi.TooBig, "more than %d parts of %d bytes: open the store with larger parts", w.parts, w.partSize)
 	}
 	if w.s.traits.Serial {
-		w.flight.Wait()
+		w.inFlight.Wait()
 	}
 	select {
 	case w.s.slots <- struct{}{}:
 	case <-w.ctx.Done():
-		return w.ended()
+		return w.err()
 	}
 	n, p := w.parts, w.part
 	w.parts++
 	w.part = part{}
-	w.flight.Go(func() {
+	w.inFlight.Go(func() {
 		defer func() { <-w.s.slots }()
 		attempts, err := w.sendPart(n, &p)
 		switch {
 		case err != nil:
 			w.setFailure(err)
-		case attempts > 1: // one that ended without an answer may be reading the part yet
+		case attempts > 1: // a failed attempt may still be reading the part
 		case p.size < w.partSize:
 			w.last = &p
 		default:
@@ -206,12 +208,12 @@ func (w *writer) send() error {
 	return nil
 }
 
-// begin begins the upload in parts.
+// begin starts the multipart upload, unless it has begun.
 func (w *writer) begin() error {
 	if w.upload != nil {
 		return nil
 	}
-	return w.s.attempt(w.ctx, &w.s.counts.puts, func(ctx context.Context) (err error) {
+	return w.s.request(w.ctx, &w.s.counts.puts, func(ctx context.Context) (err error) {
 		w.upload, err = w.s.api.Begin(ctx, w.s.prefix+w.key, w.opts)
 		return err
 	})
@@ -223,7 +225,7 @@ func (w *writer) sendPart(n int, p *part) (attempts int, err error) {
 	if s.traits.FreeParts {
 		counter = &s.counts.free
 	}
-	moved := p.counted()
+	moved := p.countReads()
 	err = s.retryPaced(w.ctx, s.opts.Send, func() error {
 		return s.upload(w.ctx, counter, payload{p.size, p.size, moved}, func(ctx context.Context) error {
 			attempts++
@@ -235,7 +237,7 @@ func (w *writer) sendPart(n int, p *part) (attempts int, err error) {
 	return attempts, err
 }
 
-// setFailure keeps the first failure and ends the other parts.
+// setFailure records the first failure and cancels the other parts.
 func (w *writer) setFailure(err error) {
 	w.failed.Lock()
 	defer w.failed.Unlock()
@@ -251,8 +253,8 @@ func (w *writer) failure() error {
 	return w.failed.err
 }
 
-// ended is why no more can be written: a part failed or ctx has ended.
-func (w *writer) ended() error {
+// err returns the failure of a part or the error of the writer's context, if any.
+func (w *writer) err() error {
 	if err := w.failure(); err != nil {
 		return err
 	}
@@ -281,10 +283,10 @@ func (w *writer) Commit(ctx context.Context) (v object.Version, err error) {
 }
 
 func (w *writer) commit(ctx context.Context) (object.Version, error) {
-	if err := w.ended(); err != nil { // a Write may have failed so
+	if err := w.err(); err != nil { // a Write may have been cut short
 		return "", err
 	}
-	if w.upload == nil && (!w.inParts || w.part.size == 0) { // what is held was not to be sent in parts
+	if w.upload == nil && (!w.multipart || w.part.size == 0) { // buffered parts imply !w.multipart
 		return w.put(ctx)
 	}
 	stop := context.AfterFunc(ctx, w.cancel)
@@ -294,7 +296,7 @@ func (w *writer) commit(ctx context.Context) (object.Version, error) {
 			return "", errors.Join(ctx.Err(), err)
 		}
 	}
-	w.flight.Wait()
+	w.inFlight.Wait()
 	if err := w.failure(); err != nil {
 		return "", errors.Join(ctx.Err(), err)
 	}
@@ -302,7 +304,7 @@ func (w *writer) commit(ctx context.Context) (object.Version, error) {
 	if w.last != nil {
 		moved = w.last.moved
 	}
-	v, err := w.s.write(ctx, w.key, w.opts, payload{most: w.partSize, moved: moved}, func(ctx context.Context) (object.Version, error) {
+	v, err := w.s.write(ctx, w.key, w.opts, payload{maxSize: w.partSize, moved: moved}, func(ctx context.Context) (object.Version, error) {
 		v, err := w.upload.Complete(ctx, w.parts)
 		failed = failed || err != nil
 		return v, err
@@ -321,14 +323,14 @@ func (w *writer) put(ctx context.Context) (object.Version, error) {
 	if len(w.full) > 0 {
 		defer w.s.budget.send(int64(len(w.full)) * w.partSize)()
 	}
-	p, failed := joined(w.full, w.part), false
+	p, failed := joinParts(w.full, w.part), false
 	w.full = nil
-	v, err := w.s.write(ctx, w.key, w.opts, payload{p.size, p.size, p.counted()}, func(ctx context.Context) (object.Version, error) {
+	v, err := w.s.write(ctx, w.key, w.opts, payload{p.size, p.size, p.countReads()}, func(ctx context.Context) (object.Version, error) {
 		v, err := w.s.api.Put(ctx, w.s.prefix+w.key, p.body(), w.opts)
 		failed = failed || err != nil
 		return v, err
 	})
-	if !failed && err == nil { // an attempt that ended without an answer may be reading it yet
+	if !failed && err == nil { // a failed attempt may still be reading the part
 		p.free()
 	}
 	return v, err
@@ -343,27 +345,27 @@ func (w *writer) Abort() {
 	}
 }
 
-// drop ends the writer and gives the upload up. What cannot be given up now is
-// left to the bucket's own rule for unfinished uploads.
+// drop ends the writer and aborts its multipart upload. If the abort fails, the parts are left to the bucket's
+// lifecycle rule for incomplete uploads.
 func (w *writer) drop() {
 	w.end()
 	if w.upload == nil {
 		return
 	}
-	_ = w.s.attempt(context.WithoutCancel(w.ctx), &w.s.counts.deletes, w.upload.Abort)
+	_ = w.s.request(context.WithoutCancel(w.ctx), &w.s.counts.deletes, w.upload.Abort)
 }
 
 // end stops the parts that are being sent, and waits for the responses to those that were sent.
 func (w *writer) end() {
 	if len(w.full) > 0 {
-		w.s.budget.give(int64(len(w.full)) * w.partSize)
+		w.s.budget.release(int64(len(w.full)) * w.partSize)
 	}
-	if w.wants {
+	if w.usesBudget {
 		w.s.budget.close()
 	}
 	w.done, w.full, w.part = true, nil, part{}
 	w.cancel()
-	w.flight.Wait()
+	w.inFlight.Wait()
 	w.s.mu.Lock()
 	defer w.s.mu.Unlock()
 	delete(w.s.writers, w)

@@ -16,47 +16,50 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/provider"
 )
 
-// once makes each request once, as provider.Store makes the attempts; and once more for
-// each thing that was learnt from a refusal: that this machine's clock is off, so that the
-// client signs with the server's time from then on, and where the bucket is.
-type once struct {
+// retryer leaves ordinary retries to provider.Store. It lets the SDK repeat a request only if the rejection
+// shows how to correct it: by signing with the server's time, or by using another region or addressing style.
+type retryer struct {
 	aws.NopRetryer
-	place *place
+	resolver *endpointResolver
 }
 
 // MaxAttempts implements aws.Retryer.
-func (once) MaxAttempts() int { return 4 }
+func (retryer) MaxAttempts() int { return 4 }
 
 // IsErrorRetryable implements aws.Retryer.
-func (o once) IsErrorRetryable(err error) bool { return o.place.learn(err) || clockOff(err) != 0 }
+func (o retryer) IsErrorRetryable(err error) bool {
+	return o.resolver.learn(err) || clockSkew(err) != 0
+}
 
 // RetryDelay implements aws.Retryer.
-func (once) RetryDelay(int, error) (time.Duration, error) { return 0, nil }
+func (retryer) RetryDelay(int, error) (time.Duration, error) { return 0, nil }
 
-// clockOff is how far the server's clock is ahead, where that may be why it refused a
-// request. The answer to a HEAD has no code that would say so.
-func clockOff(err error) time.Duration {
-	var answer *smithyhttp.ResponseError
-	if !errors.As(err, &answer) || answer.Response == nil || answer.Response.Response == nil {
+// clockSkew returns how far the server's clock is ahead if that may have caused err, and otherwise 0. It goes
+// by the status, because the response to a HEAD has no error code.
+func clockSkew(err error) time.Duration {
+	var resp *smithyhttp.ResponseError
+	if !errors.As(err, &resp) || resp.Response == nil || resp.Response.Response == nil {
 		return 0
 	}
-	switch answer.HTTPStatusCode() {
+	switch resp.HTTPStatusCode() {
 	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden:
-		return provider.ClockOff(answer.Response.Header)
+		return provider.ClockSkew(resp.Response.Header)
 	}
 	return 0
 }
 
-// signer signs requests without Accept-Encoding, which proxies change on the way;
-// Google's own does, so that no signature with it would be right.
+// signer excludes Accept-Encoding from the signature. Proxies, including Google's, rewrite that header, which
+// would invalidate the signature.
 type signer struct{ s3.HTTPSignerV4 }
 
 // SignHTTP implements s3.HTTPSignerV4.
-func (s signer) SignHTTP(ctx context.Context, c aws.Credentials, r *http.Request, payload, service, region string, at time.Time, how ...func(*v4.SignerOptions)) error {
+func (s signer) SignHTTP(
+	ctx context.Context, c aws.Credentials, r *http.Request, payload, service, region string, at time.Time, opts ...func(*v4.SignerOptions),
+) error {
 	const name = "Accept-Encoding"
 	accepted, there := r.Header[name]
 	delete(r.Header, name)
-	err := s.HTTPSignerV4.SignHTTP(ctx, c, r, payload, service, region, at, how...)
+	err := s.HTTPSignerV4.SignHTTP(ctx, c, r, payload, service, region, at, opts...)
 	if there {
 		r.Header[name] = accepted
 	}
@@ -68,21 +71,23 @@ type pacedClient struct{ s3.HTTPClient }
 
 // Do implements s3.HTTPClient.
 func (c pacedClient) Do(r *http.Request) (*http.Response, error) {
-	provider.SendingRequest(r)
+	provider.PaceRequest(r)
 	return c.HTTPClient.Do(r)
 }
 
-// readableTimes brings Last-Modified into the form that the SDK reads, or removes it:
-// an object is no worse for a time that nobody can read.
-func readableTimes(stack *middleware.Stack) error {
-	read := func(ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler) (middleware.DeserializeOutput, middleware.Metadata, error) {
+// normalizeLastModified adds middleware that rewrites Last-Modified in the format that the SDK parses, or
+// removes it. An unparsable time must not make an object unreadable.
+func normalizeLastModified(stack *middleware.Stack) error {
+	read := func(
+		ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler,
+	) (middleware.DeserializeOutput, middleware.Metadata, error) {
 		out, metadata, err := next.HandleDeserialize(ctx, in)
-		if answer, ok := out.RawResponse.(*smithyhttp.Response); ok && answer.Response != nil {
+		if resp, ok := out.RawResponse.(*smithyhttp.Response); ok && resp.Response != nil {
 			const name = "Last-Modified"
-			if at := when(answer.Header.Get(name)); at.IsZero() {
-				answer.Header.Del(name)
+			if at := parseTime(resp.Header.Get(name)); at.IsZero() {
+				resp.Header.Del(name)
 			} else {
-				answer.Header.Set(name, at.Format(http.TimeFormat))
+				resp.Header.Set(name, at.Format(http.TimeFormat))
 			}
 		}
 		return out, metadata, err
@@ -90,24 +95,23 @@ func readableTimes(stack *middleware.Stack) error {
 	return stack.Deserialize.Insert(middleware.DeserializeMiddlewareFunc("ReadableTimes", read), "OperationDeserializer", middleware.After)
 }
 
-// fileAge is how old what was read of a file with credentials may be.
+// fileAge is how long credentials from a file are cached.
 var fileAge = time.Minute // changed by tests only
 
-// files are credentials in the shared files, read again and again: tools that log in put
-// new ones there before the old ones expire, and people who change a key do. The client of
-// Amazon's SDK reads them once.
-type files struct {
-	last aws.Credentials // used where the files cannot be read; the client asks for one at a time
+// fileCredentials reloads the shared credentials files periodically, whereas the SDK reads them only once.
+// Login tools and administrators rotate the keys in them.
+type fileCredentials struct {
+	last aws.Credentials // fallback if the files cannot be read; the SDK serializes calls of Retrieve
 	load func(context.Context) (aws.Credentials, error)
 }
 
-// fromFile reports whether credentials stood in a file as they are.
+// fromFile reports whether c is a static key from the shared files.
 func fromFile(c aws.Credentials) bool {
 	return !c.CanExpire && strings.HasPrefix(c.Source, "SharedConfigCredentials")
 }
 
 // Retrieve implements aws.CredentialsProvider.
-func (f *files) Retrieve(ctx context.Context) (aws.Credentials, error) {
+func (f *fileCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	c, err := f.load(ctx)
 	if err != nil {
 		c = f.last

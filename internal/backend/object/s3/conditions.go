@@ -32,7 +32,9 @@ func preconditionsOf(c object.Condition, unquoted bool) (p preconditions) {
 // spelling is tried only if the object has the very version that was refused: a service may ignore a
 // header that it cannot parse, and must not get one from a writer that has lost. unquoted remembers the
 // spelling that worked last, which may change when the service is upgraded.
-func (b *bucket) conditional(ctx context.Context, key string, c object.Condition, unquoted *atomic.Bool, write func(preconditions) (object.Version, error)) (object.Version, error) {
+func (b *bucket) conditional(
+	ctx context.Context, key string, c object.Condition, unquoted *atomic.Bool, write func(preconditions) (object.Version, error),
+) (object.Version, error) {
 	if c.Version() == "" {
 		return write(preconditionsOf(c, false))
 	}

@@ -18,60 +18,59 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// manner is how a service wants to be told to delete several objects.
-type manner int32
+// deleteMode is a way to delete several objects. The modes are tried in order until the service accepts one.
+type deleteMode int32
 
 const (
-	// withMD5 is DeleteObjects with Content-MD5, which the protocol asked for from its
-	// beginning. Services that know the newer checksums know it too, but for few.
-	withMD5 manner = iota
+	// withMD5 is DeleteObjects with Content-MD5, which the protocol originally required. Almost all services
+	// accept it, even those that support the newer checksums.
+	withMD5 deleteMode = iota
 	// withCRC32 is DeleteObjects with the checksum that Amazon's SDK sends.
 	withCRC32
 	// oneByOne is for services that have no DeleteObjects.
 	oneByOne
 )
 
-// deletion is what is known of how a service deletes. Safe for concurrent use.
-type deletion struct{ manner atomic.Int32 }
+// deleteState holds the first deleteMode that the service has not rejected. It is safe for concurrent use.
+type deleteState struct{ mode atomic.Int32 }
 
 // Delete implements provider.API.
 func (b *bucket) Delete(ctx context.Context, keys []string) error {
 	if len(keys) == 1 {
 		_, err := b.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &b.name, Key: &keys[0]})
-		return kinded(err)
+		return classify(err)
 	}
 	for {
-		m := manner(b.deletes.manner.Load())
+		m := deleteMode(b.deletes.mode.Load())
 		if m == oneByOne {
 			return provider.ErrOneByOne
 		}
 		err := b.deleteMany(ctx, keys, m)
-		if !unwanted(err) {
+		if !isDeleteModeUnsupported(err) {
 			return err
 		}
-		// Whoever asks next begins where this one went on.
-		b.deletes.manner.CompareAndSwap(int32(m), int32(m+1))
+		// Fall back to the next mode, for later calls too.
+		b.deletes.mode.CompareAndSwap(int32(m), int32(m+1))
 	}
 }
 
-// deleteMany is DeleteObjects. An answer of 200 may tell of objects that were not
-// deleted.
-func (b *bucket) deleteMany(ctx context.Context, keys []string, m manner) error {
+// deleteMany sends one DeleteObjects request. Even a response with status 200 may report errors for single keys.
+func (b *bucket) deleteMany(ctx context.Context, keys []string, m deleteMode) error {
 	ids := make([]types.ObjectIdentifier, len(keys))
 	for i := range keys {
 		ids[i].Key = &keys[i]
 	}
-	var how []func(*s3.Options)
+	var opts []func(*s3.Options)
 	switch m {
 	case withMD5:
-		how = append(how, s3.WithAPIOptions(sumMD5))
-	case withCRC32, oneByOne: // the client's own way
+		opts = append(opts, s3.WithAPIOptions(sumMD5))
+	case withCRC32, oneByOne: // the SDK's default
 	}
 	out, err := b.client.DeleteObjects(ctx, &s3.DeleteObjectsInput{
 		Bucket: &b.name, Delete: &types.Delete{Objects: ids, Quiet: aws.Bool(true)},
-	}, how...)
+	}, opts...)
 	if err != nil {
-		return kinded(err)
+		return classify(err)
 	}
 	for _, e := range out.Errors {
 		if kind := kindOfCode(aws.ToString(e.Code), 0); kind != fsapi.NotExist {
@@ -81,8 +80,8 @@ func (b *bucket) deleteMany(ctx context.Context, keys []string, m manner) error 
 	return nil
 }
 
-// sumMD5 sends Content-MD5 in place of the SDK's checksum: some services refuse what
-// they do not know, so that only one of them can go.
+// sumMD5 replaces the SDK's checksum by Content-MD5. Sending both would fail on services that reject unknown
+// checksums.
 func sumMD5(stack *middleware.Stack) error {
 	if _, err := stack.Finalize.Remove("AWSChecksum:ComputeInputPayloadChecksum"); err != nil {
 		return err
@@ -90,16 +89,16 @@ func sumMD5(stack *middleware.Stack) error {
 	return smithyhttp.AddContentChecksumMiddleware(stack)
 }
 
-// unwanted reports whether an error may say that a service does not take DeleteObjects
-// in this manner. Which code it has differs from one to the next; what is sure is that
-// the request as a whole was refused for what it is, and that nothing is deleted.
-func unwanted(err error) bool {
+// isDeleteModeUnsupported reports whether err may mean that the service does not support this form of
+// DeleteObjects. Services use different codes for that. All of them reject the whole request, so nothing was
+// deleted.
+func isDeleteModeUnsupported(err error) bool {
 	var api smithy.APIError
-	var answer *smithyhttp.ResponseError
-	if !errors.As(err, &api) || !errors.As(err, &answer) {
+	var resp *smithyhttp.ResponseError
+	if !errors.As(err, &api) || !errors.As(err, &resp) {
 		return false
 	}
-	switch answer.HTTPStatusCode() {
+	switch resp.HTTPStatusCode() {
 	case http.StatusMethodNotAllowed, http.StatusNotImplemented:
 		return true
 	case http.StatusBadRequest:

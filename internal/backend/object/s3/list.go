@@ -22,15 +22,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// maxListing bounds the text of one page, in bytes: 1000 keys of 1024 bytes, each of
-// which may be escaped, and what goes with them.
+// maxListing limits the XML of one page, in bytes. It allows for 1000 escaped keys of 1024 bytes with their
+// attributes.
 const maxListing = 16 << 20
 
-// listing is a page as services write it ("ListObjectsV2" and "ListObjects", Amazon S3
-// API Reference). All but the keys may be missing, or be in another form than Amazon's:
-// the client of Amazon's SDK would refuse that.
+// listing is a leniently parsed response to ListObjectsV2 or ListObjects (Amazon S3 API Reference). Compatible
+// services may omit any field but the key, or format it in a way that the SDK's parser rejects.
 type listing struct {
-	XMLName   xml.Name `xml:"ListBucketResult"` // anything else is no listing: an empty one would have all be taken for lost
+	XMLName   xml.Name `xml:"ListBucketResult"` // if another document passed as an empty listing, all objects would seem lost
 	Truncated string   `xml:"IsTruncated"`
 	Next      string   `xml:"NextContinuationToken"`
 	Encoding  string   `xml:"EncodingType"`
@@ -39,16 +38,16 @@ type listing struct {
 	}
 }
 
-// afterKey begins the token of a page that was cut off and did not say where to go on.
-// The key that it ended with follows.
+// afterKey starts the token that is made up for a truncated page without a continuation token. The page's last
+// key follows it.
 const afterKey = "after:"
 
 // List implements provider.API.
 func (b *bucket) List(ctx context.Context, prefix, after, token string) (provider.Page, error) {
 	var l listing
 	var err error
-	if last, ok := strings.CutPrefix(token, afterKey); ok { // the first version of the call, whose marker every service knows
-		_, err = b.client.ListObjects(ctx, &s3.ListObjectsInput{Bucket: &b.name, Prefix: &prefix, Marker: &last}, l.instead())
+	if last, ok := strings.CutPrefix(token, afterKey); ok { // every service supports the marker of ListObjects version 1
+		_, err = b.client.ListObjects(ctx, &s3.ListObjectsInput{Bucket: &b.name, Prefix: &prefix, Marker: &last}, l.intercept())
 	} else {
 		in := &s3.ListObjectsV2Input{Bucket: &b.name, Prefix: &prefix}
 		if token != "" {
@@ -56,21 +55,23 @@ func (b *bucket) List(ctx context.Context, prefix, after, token string) (provide
 		} else if after != "" {
 			in.StartAfter = &after
 		}
-		_, err = b.client.ListObjectsV2(ctx, in, l.instead())
+		_, err = b.client.ListObjectsV2(ctx, in, l.intercept())
 	}
 	if err != nil {
-		return provider.Page{}, kinded(err)
+		return provider.Page{}, classify(err)
 	}
 	return l.page(prefix)
 }
 
-// instead has an answer that is no error be read into l.
-func (l *listing) instead() func(*s3.Options) {
+// intercept returns an SDK option that parses a successful response into l, bypassing the SDK's parser.
+func (l *listing) intercept() func(*s3.Options) {
 	return s3.WithAPIOptions(func(stack *middleware.Stack) error {
-		read := func(ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler) (middleware.DeserializeOutput, middleware.Metadata, error) {
+		read := func(
+			ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler,
+		) (middleware.DeserializeOutput, middleware.Metadata, error) {
 			out, metadata, err := next.HandleDeserialize(ctx, in)
-			if answer, ok := out.RawResponse.(*smithyhttp.Response); ok && err == nil && answer.StatusCode == http.StatusOK {
-				err = l.read(answer)
+			if resp, ok := out.RawResponse.(*smithyhttp.Response); ok && err == nil && resp.StatusCode == http.StatusOK {
+				err = l.read(resp)
 			}
 			return out, metadata, err
 		}
@@ -78,11 +79,11 @@ func (l *listing) instead() func(*s3.Options) {
 	})
 }
 
-// read takes the body of an answer and leaves an empty listing.
-func (l *listing) read(answer *smithyhttp.Response) error {
-	text, err := io.ReadAll(io.LimitReader(answer.Body, maxListing))
-	answer.Body.Close()
-	answer.Body = io.NopCloser(strings.NewReader("<ListBucketResult/>"))
+// read parses the response body, and replaces it by an empty listing for the SDK.
+func (l *listing) read(resp *smithyhttp.Response) error {
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxListing))
+	resp.Body.Close()
+	resp.Body = io.NopCloser(strings.NewReader("<ListBucketResult/>"))
 	if err != nil {
 		return fsapi.Errorf(provider.KindOfFailure(err), "the listing broke off: %w", err)
 	}
@@ -93,10 +94,10 @@ func (l *listing) read(answer *smithyhttp.Response) error {
 	return nil
 }
 
-// page is what a listing of keys with a prefix says.
+// page converts the listing of the keys under prefix into a provider.Page.
 func (l *listing) page(prefix string) (provider.Page, error) {
 	page := provider.Page{Objects: make([]object.Object, len(l.Contents))}
-	last := "" // as the service knows it
+	last := "" // the last key, unescaped
 	for i, c := range l.Contents {
 		key := c.Key
 		// Some services escape keys without being asked, and some do not say so.
@@ -105,7 +106,7 @@ func (l *listing) page(prefix string) (provider.Page, error) {
 				key = plain
 			}
 		}
-		o := object.Object{Key: key, Size: provider.Untold, Modified: when(c.LastModified), Version: version(c.ETag, "")}
+		o := object.Object{Key: key, Size: provider.UnknownSize, Modified: parseTime(c.LastModified), Version: version(c.ETag, "")}
 		if n, err := strconv.ParseInt(strings.TrimSpace(c.Size), 10, 64); err == nil && n >= 0 {
 			o.Size = n
 		}
@@ -124,9 +125,8 @@ func (l *listing) page(prefix string) (provider.Page, error) {
 	return page, nil
 }
 
-// when reads a time in one of the forms that services write. It is zero where there is
-// none, or one that nobody can read.
-func when(text string) time.Time {
+// parseTime parses the time formats that services use. It returns the zero time if none matches.
+func parseTime(text string) time.Time {
 	text = strings.TrimSpace(text)
 	if t, err := http.ParseTime(text); err == nil {
 		return t.UTC()

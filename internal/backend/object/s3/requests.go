@@ -30,21 +30,20 @@ func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadClos
 		return nil, o, err
 	}
 	if err != nil {
-		return nil, object.Object{}, kinded(err)
+		return nil, object.Object{}, classify(err)
 	}
 	o := object.Object{Key: key, Modified: aws.ToTime(out.LastModified), Version: version(aws.ToString(out.ETag), out.Metadata[markName])}
-	a := provider.Answer{Status: http.StatusOK, ContentRange: aws.ToString(out.ContentRange), Length: -1, Body: out.Body}
+	a := provider.RangeResponse{Status: http.StatusOK, ContentRange: aws.ToString(out.ContentRange), Length: -1, Body: out.Body}
 	if raw, ok := middleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response); ok {
 		a.Status, a.Length = raw.StatusCode, raw.ContentLength
 	}
-	body, size, err := provider.Ranged(a, off)
+	body, size, err := provider.RangeBody(a, off)
 	o.Size = size
 	return body, o, err
 }
 
-// version is an ETag without the quotes, which some services leave away here or there,
-// and without the mark of weakness that proxies add. Where there is no ETag it is the
-// mark that the object was written with, which tells its bodies apart too.
+// version normalizes an ETag. It strips the quotes, which some services use inconsistently, and the weakness
+// indicator, which proxies add. Without an ETag it uses the object's mark, which also differs between writes.
 func version(etag, mark string) object.Version {
 	if tag := strings.Trim(strings.TrimPrefix(strings.TrimSpace(etag), "W/"), `"`); tag != "" {
 		return object.Version(tag)
@@ -56,21 +55,24 @@ func version(etag, mark string) object.Version {
 func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.Mark, error) {
 	out, err := b.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &b.name, Key: &key})
 	if err != nil {
-		return object.Object{}, "", kinded(err)
+		return object.Object{}, "", classify(err)
 	}
-	o := object.Object{Key: key, Size: aws.ToInt64(out.ContentLength), Modified: aws.ToTime(out.LastModified), Version: version(aws.ToString(out.ETag), out.Metadata[markName])}
+	o := object.Object{
+		Key: key, Size: aws.ToInt64(out.ContentLength), Modified: aws.ToTime(out.LastModified),
+		Version: version(aws.ToString(out.ETag), out.Metadata[markName]),
+	}
 	return o, provider.Mark(out.Metadata[markName]), nil
 }
 
 // Put implements provider.API.
 func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions) (object.Version, error) {
-	sum, err := b.checks.sum(body)
+	sum, err := b.checksums.sum(body)
 	if err != nil {
 		return "", err
 	}
 	return b.conditional(ctx, key, o.Cond, &b.unquotedPut, func(p preconditions) (v object.Version, err error) {
 		if v, err = b.put(ctx, key, body, o, p, sum); sum != nil {
-			err = b.checks.without(err, func() (err error) {
+			err = b.checksums.retryWithout(err, func() (err error) {
 				v, err = b.put(ctx, key, body, o, p, nil)
 				return err
 			})
@@ -79,16 +81,16 @@ func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o 
 	})
 }
 
-// put is one PutObject request with the body's checksum; nil: without one.
+// put sends one PutObject request. sum is the body's checksum, or nil to send none.
 func (b *bucket) put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions, p preconditions, sum *string) (object.Version, error) {
 	out, err := b.client.PutObject(ctx, &s3.PutObjectInput{
 		Bucket: &b.name, Key: &key, Body: io.NewSectionReader(body, 0, body.Size()), ContentLength: aws.Int64(body.Size()), ChecksumCRC32C: sum,
 		IfNoneMatch: p.noneMatch, IfMatch: p.match, StorageClass: types.StorageClass(o.Class),
 		Metadata: map[string]string{markName: string(o.Mark)},
-	}, b.checks.options(sum)...)
+	}, b.checksums.options(sum)...)
 	if err != nil {
-		return "", kindedWrite(err, o.Cond)
+		return "", classifyWrite(err, o.Cond)
 	}
-	b.checks.learn(sum, out.ChecksumCRC32C)
+	b.checksums.learn(sum, out.ChecksumCRC32C)
 	return version(aws.ToString(out.ETag), string(o.Mark)), nil
 }

@@ -1,9 +1,7 @@
-// Package s3 is object stores that speak Amazon's S3: Amazon's own and what is
-// compatible with it.
+// Package s3 implements provider.API for Amazon S3 and compatible services.
 //
-// It owns: the requests, how their bodies are checked on the way, and what S3's errors
-// mean. It must not know what is in the objects, nor how often a request is repeated.
-// It starts no goroutine.
+// It owns: the requests, their checksums and the classification of their errors. It must not know the contents
+// of objects or the retry policy. It starts no goroutine.
 package s3
 
 import (
@@ -24,20 +22,19 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Options say which bucket, and how to reach it.
+// Options select a bucket and how to reach it.
 type Options struct {
 	Bucket string
 	// Endpoint is the URL of a compatible service; empty: Amazon's.
 	Endpoint string
-	// Region; empty: the one of the environment or of the shared
-	// configuration, or us-east-1. A service that names another one gets that.
+	// Region defaults to that of the environment or the shared configuration, or else us-east-1. If the service
+	// reports a different region, that one is used.
 	Region string
-	// PathStyle puts the bucket into the path and not into the host's name. Where the
-	// service wants it otherwise, that is done.
+	// PathStyle puts the bucket's name into the path instead of the host name. The style is switched
+	// automatically if the service requires the other one.
 	PathStyle bool
-	// SignedPayload: without TLS bodies are signed (SHA-256) even where the service
-	// compares checksums: for networks that others can write to. With TLS they never
-	// are.
+	// SignedPayload signs the SHA-256 of bodies on plain HTTP even if the service verifies checksums. It is for
+	// untrusted networks. With TLS, bodies are never signed.
 	SignedPayload bool
 	// Class is the storage class of large, long-lived objects, "STANDARD_IA"; empty: the
 	// bucket's own.
@@ -55,11 +52,11 @@ type Options struct {
 
 const defaultRegion = "us-east-1"
 
-// lookup bounds how long credentials and region are looked for.
-const lookup = 20 * time.Second
+// lookupTimeout limits the search for credentials and the region.
+const lookupTimeout = 20 * time.Second
 
-// Open opens a bucket, which must be there. It makes no request to the bucket.
-// fsapi.Unauthorized: no credentials were found.
+// Open opens an existing bucket without sending a request to it. It returns fsapi.Unauthorized if it finds no
+// credentials.
 func Open(ctx context.Context, o Options) (*provider.Store, error) {
 	b, err := newBucket(ctx, o)
 	if err != nil {
@@ -68,14 +65,14 @@ func Open(ctx context.Context, o Options) (*provider.Store, error) {
 	return provider.New(b, o.Options)
 }
 
-// bucket is a provider.API.
+// bucket implements provider.API for one bucket.
 type bucket struct {
-	client *s3.Client
-	name   string
-	traits provider.Traits
-	checks checks
-	// deletes is how several objects are deleted.
-	deletes deletion
+	client    *s3.Client
+	name      string
+	traits    provider.Traits
+	checksums checksums
+	// deletes remembers which form of batch deletion works.
+	deletes deleteState
 	// How PutObject and CompleteMultipartUpload spell If-Match: see conditional.
 	unquotedPut, unquotedComplete atomic.Bool
 }
@@ -89,7 +86,7 @@ func newBucket(ctx context.Context, o Options) (*bucket, error) {
 	if err := checkEndpoint(o.Endpoint); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookup)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	cfg, err := load(ctx, o)
 	if err != nil {
@@ -97,8 +94,8 @@ func newBucket(ctx context.Context, o Options) (*bucket, error) {
 	}
 	return &bucket{client: s3.NewFromConfig(cfg, o.client), name: o.Bucket, traits: provider.Traits{
 		Kind: "s3", URL: "s3://" + o.Bucket, Query: o.query(), Class: o.Class,
-		DeleteBatch: 1000, MinPart: 5 << 20, MaxParts: 10_000, Whole: provider.Whole,
-	}, checks: checks{signed: o.SignedPayload}}, nil
+		DeleteBatch: 1000, MinPart: 5 << 20, MaxParts: 10_000, MaxSinglePut: provider.MaxSinglePut,
+	}, checksums: checksums{signed: o.SignedPayload}}, nil
 }
 
 func checkEndpoint(endpoint string) error {
@@ -138,7 +135,7 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 			"Or use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile in ~/.aws; a server sees only those that it was started with (%w)", err)
 	}
 	if fromFile(found) {
-		cfg.Credentials = aws.NewCredentialsCache(&files{last: found, load: func(ctx context.Context) (aws.Credentials, error) {
+		cfg.Credentials = aws.NewCredentialsCache(&fileCredentials{last: found, load: func(ctx context.Context) (aws.Credentials, error) {
 			again, err := config.LoadDefaultConfig(ctx, from...)
 			if err != nil {
 				return aws.Credentials{}, err
@@ -153,23 +150,23 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 }
 
 func (o Options) client(c *s3.Options) {
-	at := newPlace(o)
-	c.Retryer, c.EndpointResolverV2 = once{place: at}, at
+	resolver := newEndpointResolver(o)
+	c.Retryer, c.EndpointResolverV2 = retryer{resolver: resolver}, resolver
 	if own, ok := c.HTTPClient.(*awshttp.BuildableClient); ok { // it has the authorities of AWS_CA_BUNDLE
 		c.HTTPClient = own.WithTransportOptions(provider.TuneTransport)
 	}
 	c.HTTPSignerV4, c.HTTPClient = signer{c.HTTPSignerV4}, pacedClient{c.HTTPClient}
-	c.APIOptions = append(c.APIOptions, readableTimes, regions)
+	c.APIOptions = append(c.APIOptions, normalizeLastModified, extractRegion)
 	if o.Endpoint != "" {
 		c.BaseEndpoint = &o.Endpoint
 	}
-	// Checksums go in headers, see checks: not every compatible service takes
-	// them in trailers. Those of ranges are not sent.
+	// The SDK would send checksums in trailers, which some compatible services reject; the type checksums uses
+	// headers instead. Responses to range requests have no checksum to validate.
 	c.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	c.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 }
 
-// query is the settings as a URL has them, credentials left out.
+// query returns the settings as a URL query, without credentials.
 func (o Options) query() string {
 	set := map[string]string{"endpoint": o.Endpoint, "region": o.Region, "class": o.Class, "profile": o.Profile}
 	if o.PathStyle {

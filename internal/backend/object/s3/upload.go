@@ -31,18 +31,18 @@ type upload struct {
 	// confirmed is set if the service repeated the algorithm. Otherwise it may have ignored it, and may
 	// refuse the checksums later.
 	confirmed bool
-	// broken is set once a part ended without its success: it may arrive yet.
+	// broken is set once a part has failed. The service may still store that part.
 	broken atomic.Bool
 
 	mu    sync.Mutex
 	parts map[int]types.CompletedPart // guarded by mu
 }
 
-// Begin implements provider.API. Conditions are for the end.
+// Begin implements provider.API. The condition is checked by Complete.
 func (b *bucket) Begin(ctx context.Context, key string, o provider.PutOptions) (u provider.Upload, err error) {
-	algorithm := b.checks.algorithm()
+	algorithm := b.checksums.algorithm()
 	if u, err = b.begin(ctx, key, o, algorithm); algorithm != "" {
-		err = b.checks.without(err, func() (err error) {
+		err = b.checksums.retryWithout(err, func() (err error) {
 			u, err = b.begin(ctx, key, o, "")
 			return err
 		})
@@ -50,7 +50,7 @@ func (b *bucket) Begin(ctx context.Context, key string, o provider.PutOptions) (
 	return u, err
 }
 
-// begin is Begin of an upload that is checked by an algorithm; empty: by none.
+// begin sends one CreateMultipartUpload request. An empty algorithm requests no checksums.
 func (b *bucket) begin(ctx context.Context, key string, o provider.PutOptions, algorithm types.ChecksumAlgorithm) (provider.Upload, error) {
 	out, err := b.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
 		Bucket: &b.name, Key: &key, StorageClass: types.StorageClass(o.Class),
@@ -58,7 +58,7 @@ func (b *bucket) begin(ctx context.Context, key string, o provider.PutOptions, a
 		ChecksumAlgorithm: algorithm,
 	})
 	if err != nil {
-		return nil, kinded(err)
+		return nil, classify(err)
 	}
 	return &upload{
 		b: b, key: key, id: out.UploadId, opts: o, parts: map[int]types.CompletedPart{},
@@ -66,8 +66,8 @@ func (b *bucket) begin(ctx context.Context, key string, o provider.PutOptions, a
 	}, nil
 }
 
-// number is S3's of a part: they begin at 1.
-func number(n int) *int32 { return aws.Int32(int32(n) + 1) } //nolint:gosec // below 10,000
+// partNumber converts a part index to S3's part number, which starts at 1.
+func partNumber(n int) *int32 { return aws.Int32(int32(n) + 1) } //nolint:gosec // below 10,000
 
 // Part implements provider.Upload.
 func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error {
@@ -81,23 +81,23 @@ func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error 
 	}
 	err := u.part(ctx, n, body, sum)
 	if u.sums && !u.confirmed {
-		err = u.b.checks.without(err, func() error { return u.part(ctx, n, body, nil) })
+		err = u.b.checksums.retryWithout(err, func() error { return u.part(ctx, n, body, nil) })
 	}
 	return err
 }
 
-// part is one UploadPart request with the body's checksum; nil: without one.
+// part sends one UploadPart request. sum is the body's checksum, or nil to send none.
 func (u *upload) part(ctx context.Context, n int, body *io.SectionReader, sum *string) error {
 	in := &s3.UploadPartInput{
-		Bucket: &u.b.name, Key: &u.key, UploadId: u.id, PartNumber: number(n),
+		Bucket: &u.b.name, Key: &u.key, UploadId: u.id, PartNumber: partNumber(n),
 		Body: io.NewSectionReader(body, 0, body.Size()), ContentLength: aws.Int64(body.Size()), ChecksumCRC32C: sum,
 	}
-	out, err := u.b.client.UploadPart(ctx, in, u.b.checks.options(sum)...)
+	out, err := u.b.client.UploadPart(ctx, in, u.b.checksums.options(sum)...)
 	if err != nil {
 		u.broken.Store(true)
-		return kinded(err)
+		return classify(err)
 	}
-	u.b.checks.learn(in.ChecksumCRC32C, out.ChecksumCRC32C)
+	u.b.checksums.learn(in.ChecksumCRC32C, out.ChecksumCRC32C)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.parts[n] = types.CompletedPart{PartNumber: in.PartNumber, ETag: out.ETag, ChecksumCRC32C: in.ChecksumCRC32C}
@@ -114,8 +114,8 @@ func (u *upload) Complete(ctx context.Context, n int) (object.Version, error) {
 	u.mu.Unlock()
 	return u.b.conditional(ctx, u.key, u.opts.Cond, &u.b.unquotedComplete, func(p preconditions) (object.Version, error) {
 		v, err := u.complete(ctx, parts, p)
-		// Google takes only numbers and ETags here, whatever it has said of the algorithm.
-		if u.sums && (strings.HasPrefix(code(err), "Malformed") || !u.confirmed && (refusal(err) || code(err) == "InvalidPart")) {
+		// Google accepts only part numbers and ETags here, even if it has confirmed the algorithm.
+		if u.sums && (strings.HasPrefix(code(err), "Malformed") || !u.confirmed && (isChecksumUnsupported(err) || code(err) == "InvalidPart")) {
 			for i := range parts {
 				parts[i].ChecksumCRC32C = nil
 			}
@@ -125,14 +125,14 @@ func (u *upload) Complete(ctx context.Context, n int) (object.Version, error) {
 	})
 }
 
-// complete is one CompleteMultipartUpload request.
+// complete sends one CompleteMultipartUpload request.
 func (u *upload) complete(ctx context.Context, parts []types.CompletedPart, p preconditions) (object.Version, error) {
 	out, err := u.b.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
 		Bucket: &u.b.name, Key: &u.key, UploadId: u.id, IfNoneMatch: p.noneMatch, IfMatch: p.match,
 		MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
 	})
 	if err != nil {
-		return "", kindedWrite(err, u.opts.Cond)
+		return "", classifyWrite(err, u.opts.Cond)
 	}
 	if aws.ToString(out.ETag) == "" { // Ceph RGW 16. The upload has succeeded even if this lookup fails.
 		if o, mark, err := u.b.Head(ctx, u.key); err == nil && mark == u.opts.Mark {
@@ -142,12 +142,12 @@ func (u *upload) complete(ctx context.Context, parts []types.CompletedPart, p pr
 	return version(aws.ToString(out.ETag), string(u.opts.Mark)), nil
 }
 
-// lateParts is how long parts that were broken off are waited for, at first.
+// lateParts is the initial delay between the repeated aborts of an upload with a failed part.
 const lateParts = 50 * time.Millisecond
 
-// Abort implements provider.Upload. A part that arrives at the same time may stay, and be
-// billed: the upload is given up again until the service does not know it any more
-// ("AbortMultipartUpload", Amazon S3 API Reference).
+// Abort implements provider.Upload. A part that arrives during the abort may be kept and billed
+// ("AbortMultipartUpload", Amazon S3 API Reference). So after a failed part, Abort repeats the request a few
+// times, until the service no longer knows the upload.
 func (u *upload) Abort(ctx context.Context) error {
 	err := u.abort(ctx)
 	for wait := lateParts; err == nil && u.broken.Load() && wait < 10*lateParts; wait *= 2 {
@@ -164,5 +164,5 @@ func (u *upload) Abort(ctx context.Context) error {
 
 func (u *upload) abort(ctx context.Context) error {
 	_, err := u.b.client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &u.b.name, Key: &u.key, UploadId: u.id})
-	return kinded(err)
+	return classify(err)
 }

@@ -18,7 +18,7 @@ var _ provider.Versioned = (*bucket)(nil)
 func (b *bucket) Versioning(ctx context.Context) (bool, error) {
 	out, err := b.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &b.name})
 	if err != nil {
-		return false, kinded(err)
+		return false, classify(err)
 	}
 	return out.Status == types.BucketVersioningStatusEnabled, nil
 }
@@ -30,7 +30,7 @@ func (b *bucket) Expires(ctx context.Context, prefix string) (bool, error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, kinded(err)
+		return false, classify(err)
 	}
 	return slices.ContainsFunc(out.Rules, func(r types.LifecycleRule) bool { return expires(&r, prefix) }), nil
 }

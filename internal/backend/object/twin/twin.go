@@ -44,7 +44,7 @@ type Format[T any] struct {
 
 // Pair is the state of both copies when they were read. Not safe for concurrent use.
 type Pair struct {
-	// Body is that of the best copy, or nil if neither is intact.
+	// Body is the content of the best copy, or nil if neither is intact.
 	Body []byte
 	// Faults says why the primary and the twin do not have Body: fsapi.NotExist, fsapi.Stale, or another kind for corruption.
 	Faults [2]error
@@ -106,8 +106,9 @@ func Read[T any](ctx context.Context, s object.Store, key string, f Format[T]) (
 	return values[good], p, nil
 }
 
-// Write gives body to each copy that lacks it, the primary first; Write(p.Body) repairs. It returns fsapi.Precondition if a copy has
-// changed since Read. After an error the primary may have been written: read again.
+// Write stores body in each copy that differs from it, the primary first. Passing p.Body repairs the pair. It
+// returns fsapi.Precondition if a copy has changed since Read. After an error the primary may have been
+// written, so the caller must read again.
 func (p *Pair) Write(ctx context.Context, body []byte) error {
 	for i, key := range Keys(p.key) {
 		if p.Faults[i] == nil && bytes.Equal(body, p.Body) {

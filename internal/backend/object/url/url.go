@@ -29,8 +29,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Secrets are credentials that are given and not looked for where the
-// provider's own tools look. All are optional.
+// Secrets are explicit credentials, which take precedence over the provider's default sources. All are optional.
 type Secrets struct {
 	AccessKey, SecretKey         string // of S3; AccessKey also names the account of Azure, unless the URL does
 	ConnectionString, AccountKey string // of Azure
@@ -38,35 +37,34 @@ type Secrets struct {
 
 // Scheme opens the stores of one scheme.
 type Scheme struct {
-	// Parameters are the names that the URL may have, besides those that all
-	// schemes take.
+	// Parameters lists the allowed query parameters, besides those common to all schemes.
 	Parameters []string
 	Open       func(ctx context.Context, l Location) (object.Store, error)
-	// Archives are the storage classes whose objects cannot be read at once. They are
-	// refused: what is written there would be lost to every reader.
+	// Archives lists the storage classes whose objects must be restored before a read. They are rejected,
+	// because data written to them would be unreadable.
 	Archives []string
 }
 
-// Location is a URL taken apart.
+// Location is a parsed URL, with the credentials and options for opening it.
 type Location struct {
 	Bucket     string // the host of the URL
-	Path       string // what follows it, with its leading slash
+	Path       string // with its leading slash
 	Parameters map[string]string
 	Secrets    Secrets
 	Provider   provider.Options // without Prefix
 }
 
-// prefix is the path as provider.Options has it.
-func (l Location) prefix() provider.Options {
+// providerOptions returns l.Provider with the URL's path as its Prefix.
+func (l Location) providerOptions() provider.Options {
 	o := l.Provider
 	o.Prefix = strings.Trim(l.Path, "/")
 	return o
 }
 
-// Registry is the schemes there are.
+// Registry maps URL schemes to their implementations.
 type Registry map[string]Scheme
 
-// All are the schemes of this release.
+// All returns all supported schemes.
 func All() Registry {
 	return Registry{
 		"s3":   {[]string{"endpoint", "region", "path-style", "signed-payload", "class", "profile"}, openS3, []string{"GLACIER", "DEEP_ARCHIVE"}},
@@ -76,26 +74,25 @@ func All() Registry {
 	}
 }
 
-// Open opens the store that a URL names. o holds for what the URL says nothing
-// of; its Prefix is not used. fsapi.Invalid for a URL of another form, which the
-// error does not repeat, for it may hold a secret.
+// Open opens the store that a URL names. The URL's parameters override o, and o.Prefix is ignored. A malformed
+// URL yields fsapi.Invalid. The error does not quote the URL, which may contain a secret.
 func (r Registry) Open(ctx context.Context, raw string, secrets Secrets, o provider.Options) (object.Store, error) {
 	s, l, err := r.parse(raw)
 	if err != nil {
 		return nil, err
 	}
 	l.Secrets, l.Provider = secrets, o
-	if err := l.shared(); err != nil {
+	if err := l.parseCommon(); err != nil {
 		return nil, err
 	}
 	return s.Open(ctx, l)
 }
 
-// Check says what is wrong with a URL, without opening anything.
+// Check validates a URL without opening the store.
 func (r Registry) Check(raw string) error {
 	_, l, err := r.parse(raw)
 	if err == nil {
-		err = l.shared()
+		err = l.parseCommon()
 	}
 	return err
 }
@@ -132,7 +129,8 @@ func (r Registry) parse(raw string) (Scheme, Location, error) {
 		l.Parameters[name] = query[name][0]
 	}
 	if class := l.Parameters["class"]; slices.ContainsFunc(s.Archives, func(a string) bool { return strings.EqualFold(a, class) }) {
-		return s, l, fsapi.Errorf(fsapi.Invalid, "%s URL: objects of class %s cannot be read back before the provider has restored them, which takes hours: choose a class that is read at once", u.Scheme, class)
+		return s, l, fsapi.Errorf(fsapi.Invalid, "%s URL: objects of class %s cannot be read back before the provider has restored them, "+
+			"which takes hours: choose a class that is read at once", u.Scheme, class)
 	}
 	return s, l, nil
 }
@@ -143,8 +141,8 @@ const (
 	maxParallel              = 256
 )
 
-// shared reads the parameters that all schemes take.
-func (l *Location) shared() error {
+// parseCommon applies the parameters that all schemes accept, and validates the boolean ones.
+func (l *Location) parseCommon() error {
 	if text, ok := l.Parameters["part-size"]; ok {
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || n < minPartSize || n > maxPartSize {
@@ -176,35 +174,37 @@ func (l *Location) checkBool(name string) error {
 
 func openS3(ctx context.Context, l Location) (object.Store, error) {
 	p := l.Parameters
-	return opened(s3.Open(ctx, s3.Options{
-		Bucket: l.Bucket, Endpoint: p["endpoint"], Region: p["region"], PathStyle: p["path-style"] == "true", SignedPayload: p["signed-payload"] == "true", Class: p["class"], Profile: p["profile"],
-		AccessKey: l.Secrets.AccessKey, SecretKey: l.Secrets.SecretKey, Options: l.prefix(),
+	return asStore(s3.Open(ctx, s3.Options{
+		Bucket: l.Bucket, Endpoint: p["endpoint"], Region: p["region"],
+		PathStyle: p["path-style"] == "true", SignedPayload: p["signed-payload"] == "true",
+		Class: p["class"], Profile: p["profile"],
+		AccessKey: l.Secrets.AccessKey, SecretKey: l.Secrets.SecretKey, Options: l.providerOptions(),
 	}))
 }
 
 func openGCS(ctx context.Context, l Location) (object.Store, error) {
 	p := l.Parameters
-	return opened(gcs.Open(ctx, gcs.Options{
-		Bucket: l.Bucket, Endpoint: p["endpoint"], Class: p["class"], CredentialsFile: p["credentials"], Options: l.prefix(),
+	return asStore(gcs.Open(ctx, gcs.Options{
+		Bucket: l.Bucket, Endpoint: p["endpoint"], Class: p["class"], CredentialsFile: p["credentials"], Options: l.providerOptions(),
 	}))
 }
 
 func openAzure(_ context.Context, l Location) (object.Store, error) {
 	p := l.Parameters
-	return opened(azure.Open(azure.Options{
+	return asStore(azure.Open(azure.Options{
 		Container: l.Bucket, Account: cmp.Or(p["account"], l.Secrets.AccessKey), Endpoint: p["endpoint"], Class: p["class"],
-		ConnectionString: l.Secrets.ConnectionString, AccountKey: l.Secrets.AccountKey, Options: l.prefix(),
+		ConnectionString: l.Secrets.ConnectionString, AccountKey: l.Secrets.AccountKey, Options: l.providerOptions(),
 	}))
 }
 
 func openDir(_ context.Context, l Location) (object.Store, error) {
 	o := l.Provider
 	o.Prefix = ""
-	return opened(dir.Open(dir.Options{Path: l.Path, Options: o}))
+	return asStore(dir.Open(dir.Options{Path: l.Path, Options: o}))
 }
 
-// opened keeps a nil *provider.Store from becoming a Store that is not nil.
-func opened(s *provider.Store, err error) (object.Store, error) {
+// asStore converts the result of an Open, so that a nil *provider.Store does not become a non-nil interface.
+func asStore(s *provider.Store, err error) (object.Store, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ func TestEndpointFollowsRegion(t *testing.T) {
 		"https://s3.us-east-1.amazonaws.com":    "s3.eu-west-1.amazonaws.com",
 		"https://s3.garage.example":             "s3.garage.example",
 	} {
-		p := newPlace(Options{Endpoint: given, PathStyle: true})
+		p := newEndpointResolver(Options{Endpoint: given, PathStyle: true})
 		p.region.Store(new("eu-west-1"))
 		got, err := p.ResolveEndpoint(t.Context(), s3.EndpointParameters{Bucket: new("bucket"), Endpoint: &given})
 		if err != nil || got.URI.Host != want {

@@ -2,7 +2,8 @@ package object
 
 import "context"
 
-// ProbeRoom uploads and deletes an object of size bytes, or of 4 KiB if that is more, to see whether a full store has room again.
+// ProbeRoom tests whether a full store has free space again, by uploading and deleting an object of size
+// bytes, but at least 4 KiB.
 func ProbeRoom(ctx context.Context, s Store, size int64) error {
 	const key = ProbePrefix + "room"
 	if _, err := s.Put(ctx, key, zeros{}, max(size, 4<<10), Condition{}); err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// KindOfStatus is the kind of an error that a provider told by an HTTP status
-// (RFC 9110, section 15) and nothing more exact.
+// KindOfStatus returns the error kind for an HTTP status (RFC 9110, section 15). It is the fallback for
+// responses without a known error code.
 func KindOfStatus(status int) fsapi.Kind {
 	switch status {
 	case http.StatusUnauthorized:
@@ -37,20 +37,21 @@ func KindOfStatus(status int) fsapi.Kind {
 	case http.StatusRequestEntityTooLarge:
 		return fsapi.TooBig
 	}
-	if status >= 300 && status < 500 { // a redirection tells of a wrong region or endpoint
+	if status >= 300 && status < 500 { // a redirect means a wrong region or endpoint
 		return fsapi.Invalid
 	}
 	return fsapi.IO
 }
 
-// ArchivedText says what can be done about fsapi.Archived.
-const ArchivedText = "the object is in an archive class, perhaps by a lifecycle rule of the bucket: have the provider restore it, then it can be read again, and end the rule for this prefix"
+// ArchivedText is the advice that accompanies fsapi.Archived.
+const ArchivedText = "the object is in an archive class, perhaps by a lifecycle rule of the bucket: " +
+	"have the provider restore it, then it can be read again, and end the rule for this prefix"
 
-// TooBigText says what can be done about a body that is refused for its size, where the
-// provider itself has not said that: its own bounds are far above what is sent.
+// TooBigText is the advice for a body that was rejected as too large without the provider's own error code.
+// Providers' limits are far above the sizes sent, so a proxy is the likely cause.
 const TooBigText = "a proxy on the way takes no body of this size: raise its limit, which nginx calls client_max_body_size"
 
-// KindOfFailure is the kind of an error that came without an answer.
+// KindOfFailure returns the error kind for a request that got no response.
 func KindOfFailure(err error) fsapi.Kind {
 	var timeout net.Error
 	switch {
@@ -62,7 +63,7 @@ func KindOfFailure(err error) fsapi.Kind {
 	return fsapi.IO
 }
 
-// brief is an error with another text.
+// brief replaces the message of an error.
 type brief struct {
 	error
 	text string
@@ -71,16 +72,15 @@ type brief struct {
 // Error implements error.
 func (b *brief) Error() string { return b.text }
 
-// Unwrap is the error itself.
+// Unwrap returns the original error.
 func (b *brief) Unwrap() error { return b.error }
 
-// Brief is err with a text for people, in place of what a client library makes of it for
-// those who debug it: what the provider said, on one line, and the id of the request, which
-// its support asks for.
-func Brief(err error, said, request string) error {
+// Brief replaces the verbose text of an SDK error by the provider's message, on one line, and the request ID,
+// which the provider's support asks for. The result wraps err.
+func Brief(err error, message, request string) error {
 	var lines []string
-	for line := range strings.Lines(said) {
-		if line = strings.Trim(line, "- \t\r\n"); line != "" { // without rules between paragraphs
+	for line := range strings.Lines(message) {
+		if line = strings.Trim(line, "- \t\r\n"); line != "" { // drops separator lines too
 			lines = append(lines, line)
 		}
 	}
@@ -91,15 +91,15 @@ func Brief(err error, said, request string) error {
 	return &brief{err, text}
 }
 
-// clockTolerance is how far this machine's clock may be off before that is taken for
-// the cause of a refusal. Providers tolerate 5 to 15 minutes.
+// clockTolerance is the clock skew beyond which skew is suspected of causing a rejection. Providers tolerate 5
+// to 15 minutes.
 const clockTolerance = 4 * time.Minute
 
-// ClockOff is how far the clock of a server is ahead of this machine's, by an answer
-// that arrived just now; 0 where it is about right, or where nothing can be said.
-func ClockOff(answer http.Header) time.Duration {
-	at, err := http.ParseTime(answer.Get("Date"))
-	if err != nil || answer.Get("Age") != "" { // a cache kept it
+// ClockSkew returns how far the server's clock is ahead of this machine's, given the header of a response that
+// has just arrived. It returns 0 if the skew is unknown or within clockTolerance.
+func ClockSkew(header http.Header) time.Duration {
+	at, err := http.ParseTime(header.Get("Date"))
+	if err != nil || header.Get("Age") != "" { // a cached response has an old date
 		return 0
 	}
 	if off := time.Until(at); off.Abs() > clockTolerance {
@@ -108,8 +108,7 @@ func ClockOff(answer http.Header) time.Duration {
 	return 0
 }
 
-// ClockText says for people that the clock may be why a request was refused; "" where
-// it is not off.
+// ClockText returns advice that names clock skew as a possible cause of a rejection, or "" if off is 0.
 func ClockText(off time.Duration) string {
 	switch {
 	case off > 0:

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// code is S3's code of an error ("Error Responses", Amazon S3 API Reference).
+// code returns S3's error code ("Error Responses", Amazon S3 API Reference), or "".
 func code(err error) string {
 	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		return api.ErrorCode()
@@ -22,20 +22,19 @@ func code(err error) string {
 	return ""
 }
 
-// status is the HTTP status of an error, 0 where there was no answer.
+// status returns the HTTP status of err, or 0 if there was no response.
 func status(err error) int {
-	if answer, ok := errors.AsType[*smithyhttp.ResponseError](err); ok {
-		return answer.HTTPStatusCode()
+	if resp, ok := errors.AsType[*smithyhttp.ResponseError](err); ok {
+		return resp.HTTPStatusCode()
 	}
 	return 0
 }
 
-// kindOfCode is the kind of a code and of the HTTP status beside it, 0 where
-// there is none.
+// kindOfCode returns the kind of an error code. For an unknown code it goes by the HTTP status, which may be 0.
 func kindOfCode(code string, status int) fsapi.Kind {
 	switch code {
 	case "NoSuchKey", "NoSuchUpload", "NotFound",
-		"InvalidPart": // the service has lost some of the upload, which has to begin anew
+		"InvalidPart": // the service has lost a part, so the upload must start over
 		return fsapi.NotExist
 	case "NoSuchBucket":
 		return fsapi.NoDevice
@@ -61,53 +60,52 @@ func kindOfCode(code string, status int) fsapi.Kind {
 	case "NotImplemented", "MethodNotAllowed":
 		return fsapi.NotSupported
 	}
-	if strings.HasSuffix(code, "QuotaExceeded") || strings.HasSuffix(code, "StorageFull") { // each service has a word before it
+	if strings.HasSuffix(code, "QuotaExceeded") || strings.HasSuffix(code, "StorageFull") { // the prefix differs by service
 		return fsapi.NoSpace
 	}
 	return provider.KindOfStatus(status)
 }
 
-// kinded gives an error its kind, and says what can be done where that is known. nil
-// stays nil.
-func kinded(err error) error {
+// classify wraps an SDK error with its fsapi.Kind and any advice. It returns nil for nil.
+func classify(err error) error {
 	if err == nil {
 		return nil
 	}
-	var answer *smithyhttp.ResponseError
-	var signing *smithy.CanceledError
-	var sending *url.Error
+	var resp *smithyhttp.ResponseError
+	var cancelErr *smithy.CanceledError
+	var urlErr *url.Error
 	switch {
-	case errors.As(err, &signing):
+	case errors.As(err, &cancelErr):
 		return fsapi.Wrap(fsapi.Interrupted, err, "cancelled")
-	case errors.As(err, &answer) && answer.HTTPStatusCode() != 0:
-		return refused(err, answer)
+	case errors.As(err, &resp) && resp.HTTPStatusCode() != 0:
+		return classifyResponse(err, resp)
 	case code(err) != "":
 		return fsapi.Wrap(kindOfCode(code(err), 0), err, code(err))
-	case errors.As(err, &sending):
-		return fsapi.Wrap(provider.KindOfFailure(err), provider.Brief(err, sending.Err.Error(), ""), "no answer")
+	case errors.As(err, &urlErr):
+		return fsapi.Wrap(provider.KindOfFailure(err), provider.Brief(err, urlErr.Err.Error(), ""), "no answer")
 	}
 	return fsapi.Wrap(provider.KindOfFailure(err), err, "no answer")
 }
 
-// refused is kinded for an answer that is an error.
-func refused(err error, answer *smithyhttp.ResponseError) error {
-	kind, header := kindOfCode(code(err), answer.HTTPStatusCode()), answer.Response.Header
-	said := http.StatusText(answer.HTTPStatusCode()) // of a HEAD, and of a page that is not S3's
-	if api, ok := errors.AsType[smithy.APIError](err); ok && api.ErrorMessage() != "" && api.ErrorMessage() != said {
-		said = api.ErrorCode() + ": " + api.ErrorMessage()
+// classifyResponse classifies an error response.
+func classifyResponse(err error, resp *smithyhttp.ResponseError) error {
+	kind, header := kindOfCode(code(err), resp.HTTPStatusCode()), resp.Response.Header
+	message := http.StatusText(resp.HTTPStatusCode()) // for a HEAD or a proxy's error page, which have no S3 message
+	if api, ok := errors.AsType[smithy.APIError](err); ok && api.ErrorMessage() != "" && api.ErrorMessage() != message {
+		message = api.ErrorCode() + ": " + api.ErrorMessage()
 	}
-	if kind == fsapi.Access && strings.Contains(said, "storage cap exceeded") { // Backblaze's quota
+	if kind == fsapi.Access && strings.Contains(message, "storage cap exceeded") { // Backblaze's quota
 		kind = fsapi.NoSpace
 	}
-	help := advice(err, kind, answer)
-	if code(err) == "NotFound" && fromProxy(answer.Response.Response) { // the SDK has made the code up
+	help := advice(err, kind, resp)
+	if code(err) == "NotFound" && fromProxy(resp.Response.Response) { // the SDK has made the code up
 		kind, help = fsapi.IO, "the answer is not from an S3 service: check the proxy and the endpoint"
 	}
-	err = provider.Brief(err, said, header.Get("X-Amz-Request-Id"))
+	err = provider.Brief(err, message, header.Get("X-Amz-Request-Id"))
 	if help != "" {
 		return fsapi.Wrap(kind, err, help)
 	}
-	return provider.Later(fsapi.Errorf(kind, "%w", err), answer.HTTPStatusCode(), header)
+	return provider.WithRetryAfter(fsapi.Errorf(kind, "%w", err), resp.HTTPStatusCode(), header)
 }
 
 // fromProxy reports whether a 404 lacks every sign of an S3 service, so that it says nothing about the object (D28).
@@ -116,28 +114,27 @@ func fromProxy(r *http.Response) bool {
 	return !bodyless && r.Header.Get("X-Amz-Request-Id") == "" && !strings.Contains(r.Header.Get("Content-Type"), "xml")
 }
 
-// advice is what somebody can do about a refusal; "" where nothing is known.
-func advice(err error, kind fsapi.Kind, answer *smithyhttp.ResponseError) string {
+// advice returns the next step for the user after an error response, or "" if none is known.
+func advice(err error, kind fsapi.Kind, resp *smithyhttp.ResponseError) string {
 	if kind == fsapi.Archived {
 		return provider.ArchivedText
 	}
 	if code(err) == "NoSuchBucket" {
 		return "there is no such bucket: create it, or see whether its name, region and endpoint are right"
 	}
-	if answer.HTTPStatusCode() == http.StatusRequestEntityTooLarge && code(err) != "EntityTooLarge" {
+	if resp.HTTPStatusCode() == http.StatusRequestEntityTooLarge && code(err) != "EntityTooLarge" {
 		return provider.TooBigText
 	}
 	if region := otherRegion(err); region != "" && code(err) != "BadRequest" { // a HEAD does not say why it was refused
 		return "the bucket is in the region " + region + ": add region=" + region + " to its URL, and give that region's endpoint if it has its own"
 	}
-	return provider.ClockText(clockOff(err))
+	return provider.ClockText(clockSkew(err))
 }
 
-// kindedWrite is kinded for a write under a condition: an object that is not
-// there does not have the version wanted.
-func kindedWrite(err error, c object.Condition) error {
+// classifyWrite classifies the error of a write. Under IfVersion, a missing object is a failed condition.
+func classifyWrite(err error, c object.Condition) error {
 	if c.Version() != "" && (code(err) == "NoSuchKey" || code(err) == "NotFound") {
 		return fsapi.Wrap(fsapi.Precondition, err, "there is no object")
 	}
-	return kinded(err)
+	return classify(err)
 }

@@ -28,7 +28,7 @@ func TestRanged(t *testing.T) {
 		"nothing, at the end": {206, "bytes 3-3/3", 0, "", "-"},
 		"beyond the end":      {206, "bytes 3-5/2", 3, "345", ""},
 	} {
-		body, size, err := provider.Ranged(provider.Answer{Status: c.status, ContentRange: c.header, Length: c.length, Body: io.NopCloser(strings.NewReader(c.body))}, 3)
+		body, size, err := provider.RangeBody(provider.RangeResponse{Status: c.status, ContentRange: c.header, Length: c.length, Body: io.NopCloser(strings.NewReader(c.body))}, 3)
 		if c.want == "" {
 			if fsapi.KindOf(err) != fsapi.IO {
 				t.Errorf("%s: %v", name, err)

@@ -48,11 +48,11 @@ func TestOnlyAzureSaysThatABlobIsAbsent(t *testing.T) {
 }
 
 func TestTokenServiceOutageIsNoRefusal(t *testing.T) {
-	if err := kinded(&azidentity.AuthenticationFailedError{}); fsapi.FailureOf(err) != fsapi.FailureUnavailable {
+	if err := classify(&azidentity.AuthenticationFailedError{}); fsapi.FailureOf(err) != fsapi.FailureUnavailable {
 		t.Errorf("without an answer: %v: %v", fsapi.FailureOf(err), err)
 	}
 	for status, want := range map[int]fsapi.Failure{503: fsapi.FailureUnavailable, 429: fsapi.FailureUnavailable, 401: fsapi.FailureRefused} {
-		err := kinded(&azidentity.AuthenticationFailedError{RawResponse: &http.Response{StatusCode: status, Body: http.NoBody}})
+		err := classify(&azidentity.AuthenticationFailedError{RawResponse: &http.Response{StatusCode: status, Body: http.NoBody}})
 		if fsapi.FailureOf(err) != want {
 			t.Errorf("%d: %v: %v", status, fsapi.FailureOf(err), err)
 		}

@@ -14,70 +14,69 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// code is Azure's code of an error ("Blob Storage error codes").
+// code returns Azure's error code ("Blob Storage error codes"), or "".
 func code(err error) string {
-	if answer, ok := errors.AsType[*azcore.ResponseError](err); ok {
-		return answer.ErrorCode
+	if resp, ok := errors.AsType[*azcore.ResponseError](err); ok {
+		return resp.ErrorCode
 	}
 	return ""
 }
 
-// kinded gives an error its kind. nil stays nil.
-func kinded(err error) error {
+// classify wraps an SDK error with its fsapi.Kind. It returns nil for nil.
+func classify(err error) error {
 	if err == nil {
 		return nil
 	}
-	var answer *azcore.ResponseError
+	var resp *azcore.ResponseError
 	var login *azidentity.AuthenticationFailedError
 	switch {
 	case errors.As(err, &login) && (login.RawResponse == nil || provider.Unavailable(login.RawResponse)): // nil: no answer
 		return fsapi.Wrap(fsapi.Busy, provider.Brief(err, err.Error(), ""), "the token service is unavailable")
 	case login != nil:
 		return fsapi.Wrap(fsapi.Unauthorized, provider.Brief(err, err.Error(), ""), "credentials")
-	case errors.As(err, &answer):
-		return refused(responseError{answer}, answer)
+	case errors.As(err, &resp):
+		return classifyResponse(responseError{resp}, resp)
 	}
-	if sending, ok := errors.AsType[*url.Error](err); ok { // its URL may hold a shared access signature
-		err = sending.Err
+	if urlErr, ok := errors.AsType[*url.Error](err); ok { // its URL may hold a shared access signature
+		err = urlErr.Err
 	}
 	return fsapi.Wrap(provider.KindOfFailure(err), provider.Brief(err, err.Error(), ""), "no answer")
 }
 
-// responseError gives the status and the code of a refusal the names that S3's errors use.
-type responseError struct{ answer *azcore.ResponseError }
+// responseError exposes the status and code of an error response through the same methods as S3's errors.
+type responseError struct{ resp *azcore.ResponseError }
 
-func (e responseError) Error() string       { return e.answer.Error() }
-func (e responseError) Unwrap() error       { return e.answer }
-func (e responseError) HTTPStatusCode() int { return e.answer.StatusCode }
-func (e responseError) ErrorCode() string   { return e.answer.ErrorCode }
+func (e responseError) Error() string       { return e.resp.Error() }
+func (e responseError) Unwrap() error       { return e.resp }
+func (e responseError) HTTPStatusCode() int { return e.resp.StatusCode }
+func (e responseError) ErrorCode() string   { return e.resp.ErrorCode }
 
-// refused is kinded for an answer that is an error. Azure puts the message into the line of
-// the status.
-func refused(err error, answer *azcore.ResponseError) error {
-	kind, header := kindOfCode(answer), http.Header{}
-	if raw := answer.RawResponse; raw != nil { // else it is one of a batch
+// classifyResponse classifies an error response. Azure puts the message into the status line.
+func classifyResponse(err error, resp *azcore.ResponseError) error {
+	kind, header := kindOfCode(resp), http.Header{}
+	if raw := resp.RawResponse; raw != nil { // nil for a subrequest of a batch
 		header = raw.Header
 		err = provider.Brief(err, raw.Status, header.Get("X-Ms-Request-Id"))
 	}
-	help := held(answer)
+	help := blockedAdvice(resp)
 	switch {
-	case kind == fsapi.NotExist && answer.ErrorCode == "" && answer.RawResponse != nil && header.Get("X-Ms-Request-Id") == "":
+	case kind == fsapi.NotExist && resp.ErrorCode == "" && resp.RawResponse != nil && header.Get("X-Ms-Request-Id") == "":
 		kind, help = fsapi.IO, "the answer is not from Azure: check the proxy and the endpoint"
 	case kind == fsapi.Archived:
 		help = provider.ArchivedText
-	case answer.StatusCode == http.StatusForbidden && help == "":
-		help = provider.ClockText(provider.ClockOff(header))
+	case resp.StatusCode == http.StatusForbidden && help == "":
+		help = provider.ClockText(provider.ClockSkew(header))
 	}
 	if help != "" {
 		return fsapi.Wrap(kind, err, help)
 	}
-	return provider.Later(fsapi.Wrap(kind, err, answer.ErrorCode), answer.StatusCode, header)
+	return provider.WithRetryAfter(fsapi.Wrap(kind, err, resp.ErrorCode), resp.StatusCode, header)
 }
 
-// held says what keeps a blob from being replaced or deleted, where somebody else's doing
-// does; "" where it is something else.
-func held(answer *azcore.ResponseError) string {
-	switch bloberror.Code(answer.ErrorCode) {
+// blockedAdvice returns advice if another client's snapshot or lease prevents replacing or deleting the blob,
+// and otherwise "".
+func blockedAdvice(resp *azcore.ResponseError) string {
+	switch bloberror.Code(resp.ErrorCode) {
 	case bloberror.SnapshotsPresent:
 		return "the blob has snapshots, which keep it: delete them to free its space"
 	case bloberror.LeaseIDMissing:
@@ -86,8 +85,8 @@ func held(answer *azcore.ResponseError) string {
 	return ""
 }
 
-func kindOfCode(answer *azcore.ResponseError) fsapi.Kind {
-	switch bloberror.Code(answer.ErrorCode) {
+func kindOfCode(resp *azcore.ResponseError) fsapi.Kind {
+	switch bloberror.Code(resp.ErrorCode) {
 	case bloberror.ContainerNotFound, bloberror.ContainerBeingDeleted, bloberror.ContainerDisabled:
 		return fsapi.NoDevice
 	case bloberror.BlobNotFound, bloberror.InvalidBlockList: // the list's blocks are gone, or were never sent
@@ -103,21 +102,21 @@ func kindOfCode(answer *azcore.ResponseError) fsapi.Kind {
 	case bloberror.BlobArchived, bloberror.BlobBeingRehydrated:
 		return fsapi.Archived
 	case bloberror.BlobImmutableDueToPolicy, bloberror.AccountIsDisabled,
-		bloberror.SnapshotsPresent, bloberror.LeaseIDMissing: // 409 and 412, and no attempt will do better
+		bloberror.SnapshotsPresent, bloberror.LeaseIDMissing: // 409 and 412, but a retry cannot help
 		return fsapi.Access
 	case bloberror.RequestBodyTooLarge, bloberror.BlockCountExceedsLimit:
 		return fsapi.TooBig
 	case bloberror.MD5Mismatch, bloberror.InternalError:
 		return fsapi.IO
 	}
-	return provider.KindOfStatus(answer.StatusCode)
+	return provider.KindOfStatus(resp.StatusCode)
 }
 
-// kindedWrite is kinded for a write: a blob that is not there does not have the
-// version wanted, and under no condition it is the container that is not there.
-func kindedWrite(err error, c object.Condition) error {
+// classifyWrite classifies the error of a write. BlobNotFound means a failed condition under IfVersion, and
+// otherwise a missing container.
+func classifyWrite(err error, c object.Condition) error {
 	if code(err) != string(bloberror.BlobNotFound) {
-		return kinded(err)
+		return classify(err)
 	}
 	if c.Version() != "" {
 		return fsapi.Wrap(fsapi.Precondition, err, "there is no object")

@@ -34,7 +34,7 @@ func testRoundTrip(t *testing.T, s *suite) {
 			t.Errorf("put says version %q, stat %q", v, o.Version)
 		}
 	}
-	// Of the reader no more than the size is taken, from its beginning.
+	// Put reads only the first size bytes of the body.
 	_, err := s.Put(s.ctx, "cut", strings.NewReader("0123456789"), 4, object.Condition{})
 	must(t, err)
 	s.wantObject(t, "cut", []byte("0123"))
@@ -92,7 +92,7 @@ func testOpen(t *testing.T, s *suite) {
 		_, _, err := s.Open(s.ctx, "a/open", r[0], r[1])
 		wantKind(t, err, fsapi.Invalid, "a/open")
 	}
-	// One that is left in the midst holds up nobody, Close of the store neither.
+	// A body that is closed half read must not block other calls or Store.Close.
 	body, _, err := s.Open(s.ctx, "a/open", 0, size)
 	must(t, err)
 	_, err = io.ReadFull(body, make([]byte, 10))
@@ -136,7 +136,10 @@ func testKeys(t *testing.T, s *suite) {
 		must(t, s.Delete(s.ctx, key))
 		s.wantAbsent(t, key)
 	}
-	for _, key := range []string{"", "/", "a/", "/a", "a//b", ".", "..", "a/../b", "a/.", "a b", "a%20b", "a+b", "a~", "ä", "a\x00", "a\\b", strings.Repeat("k", object.MaxKey+1)} {
+	for _, key := range []string{
+		"", "/", "a/", "/a", "a//b", ".", "..", "a/../b", "a/.", "a b", "a%20b", "a+b", "a~", "ä", "a\x00", "a\\b",
+		strings.Repeat("k", object.MaxKey+1),
+	} {
 		_, err := object.PutBytes(s.ctx, s, key, nil, object.Condition{})
 		wantKind(t, err, fsapi.Invalid, "")
 		_, err = s.Create(s.ctx, key, 0, object.Condition{})
@@ -164,8 +167,8 @@ func testReadAll(t *testing.T, s *suite) {
 	wantKind(t, err, fsapi.NotExist, "y")
 }
 
-// testWhole reads whole bodies while they are being replaced.
-func testWhole(t *testing.T, s *suite) {
+// testAtomicReplace checks that readers never see a mix of two versions.
+func testAtomicReplace(t *testing.T, s *suite) {
 	content := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, 20_000+i) }
 	s.put(t, "ptr", content(0))
 	var wg sync.WaitGroup
