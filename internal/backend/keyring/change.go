@@ -15,17 +15,17 @@ import (
 
 const errNoSpace = syscall.ENOSPC
 
-// Every change below is durable in the keyring's file when it returns nil.
-// When it returns an error of the file system, the keyring goes on as before
-// but the file may hold the old or the new state, whole in either case.
+// Every change in this file is durable when it returns nil. After a file system error, the keyring in memory is
+// unchanged, and the file holds either the complete old state or the complete new one.
 
-// AddVolume draws keys for a new volume. fsapi.Exist where it has keys, and errors of CheckHash.
+// AddVolume generates the keys of a new volume. It returns fsapi.Exist if the volume has keys, and the errors
+// of CheckHash.
 func (k *Keyring) AddVolume(id fsapi.VolumeID, cipher fsapi.Cipher, hash chunkid.Hash) error {
 	return k.AddVolumeLike(id, cipher, hash, nil)
 }
 
-// AddVolumeLike is AddVolume for a volume whose chunks are to have the ids that they have in
-// another, where hash and idKey are that one's. Its data keys are its own.
+// AddVolumeLike is like AddVolume, but takes the hash and the ID key of another volume, so that equal chunks
+// get equal IDs in both. The data keys are still new.
 func (k *Keyring) AddVolumeLike(id fsapi.VolumeID, cipher fsapi.Cipher, hash chunkid.Hash, idKey []byte) error {
 	if idKey != nil && (len(idKey) != keyLen || cipher == fsapi.CipherNone) {
 		return fsapi.Errorf(fsapi.Invalid, "keyring: a key of %d bytes for the chunk ids of volume %d with cipher %d", len(idKey), id, cipher)
@@ -45,14 +45,14 @@ func (k *Keyring) AddVolumeLike(id fsapi.VolumeID, cipher fsapi.Cipher, hash chu
 			if v.id = slices.Clone(idKey); idKey == nil {
 				v.id = random(keyLen)
 			}
-			v.data = []dataKey{k.draw(1)}
+			v.data = []dataKey{k.newDataKey(1)}
 		}
 		volumes[id] = v
 		return nil
 	})
 }
 
-// reserve is the room in the file that new volumes leave to further wrappings and versions of keys, in bytes.
+// reserve is the space in the file, in bytes, that Full keeps for further wrappings and key versions.
 const reserve = 32 << 10
 
 // Full reports whether no volume should be added: the file is nearly as large as it can be.
@@ -62,9 +62,8 @@ func (k *Keyring) Full() bool {
 	return len(k.file) > maxFile-reserve
 }
 
-// RemoveVolume forgets the keys of volumes, all or none: what is left of their data anywhere can
-// never be read again, except with an older copy of the keyring. The keys in
-// memory are wiped by Close, not here: a reader may still hold them.
+// RemoveVolume atomically removes the keys of volumes. Their remaining data becomes unreadable, except with an
+// older copy of the keyring. The keys are not wiped from memory, because a reader may still hold them.
 func (k *Keyring) RemoveVolume(ids ...fsapi.VolumeID) error {
 	return k.update(func(volumes map[fsapi.VolumeID]*volume) error {
 		for _, id := range ids {
@@ -77,14 +76,14 @@ func (k *Keyring) RemoveVolume(ids ...fsapi.VolumeID) error {
 	})
 }
 
-// NewVersion draws a data key for a volume and makes it the current one; the
-// older ones stay, to read what they sealed. fsapi.Invalid where the volume is
-// not encrypted.
+// NewVersion generates a data key for a volume and makes it current. Older versions remain, to decrypt existing
+// data. It returns fsapi.Invalid if the volume is not encrypted.
 func (k *Keyring) NewVersion(id fsapi.VolumeID) (fsapi.KeyVersion, error) {
 	return k.NewVersions(id, 1)
 }
 
-// NewVersions is NewVersion n times over, in one change of the file. fsapi.NoSpace where they do not fit.
+// NewVersions adds n versions in one update of the file, and returns the last. It returns fsapi.NoSpace if they
+// do not fit.
 func (k *Keyring) NewVersions(id fsapi.VolumeID, n uint32) (fsapi.KeyVersion, error) {
 	var next fsapi.KeyVersion
 	err := k.updateVolume(id, func(v *volume) error {
@@ -95,15 +94,15 @@ func (k *Keyring) NewVersions(id fsapi.VolumeID, n uint32) (fsapi.KeyVersion, er
 		v.data = slices.Clip(v.data)
 		for range n {
 			next++
-			v.data = append(v.data, k.draw(next))
+			v.data = append(v.data, k.newDataKey(next))
 		}
 		return nil
 	})
 	return next, err
 }
 
-// DropVersion forgets a data key that nothing is sealed with any more, which
-// the caller has made sure of. fsapi.Busy for the current version.
+// DropVersion removes a data key. The caller must ensure that no data is still encrypted with it. It returns
+// fsapi.Busy for the current version.
 func (k *Keyring) DropVersion(id fsapi.VolumeID, ver fsapi.KeyVersion) error {
 	return k.updateVolume(id, func(v *volume) error {
 		i := slices.IndexFunc(v.data, func(d dataKey) bool { return d.version == ver })
@@ -118,10 +117,9 @@ func (k *Keyring) DropVersion(id fsapi.VolumeID, ver fsapi.KeyVersion) error {
 	})
 }
 
-// ChangePassword wraps the keys under another password. The old one must be
-// right: fsapi.Unauthorized otherwise; fsapi.NotExist where no password wraps
-// the keys. Until it returns, and after an error of the file system, one of the
-// two passwords opens the file, never neither.
+// ChangePassword replaces the password wrapping. It returns fsapi.Unauthorized if old is wrong, and
+// fsapi.NotExist if there is no such wrapping. One of the two passwords opens the file at all times, even after
+// a crash or an error.
 func (k *Keyring) ChangePassword(old, password []byte, p Params) error {
 	return k.rewrap(func(wraps []*wrapping) ([]*wrapping, error) {
 		i := find(wraps, KindPassword.String())
@@ -134,19 +132,18 @@ func (k *Keyring) ChangePassword(old, password []byte, p Params) error {
 			return nil, err
 		}
 		clear(was)
-		return k.with(ctx, wraps, Password(password, p))
+		return k.withWrapping(ctx, wraps, Password(password, p))
 	})
 }
 
-// Wrap lets another key open the keyring: besides those that do, or in place
-// of the wrapping of its name. It is seen to open before the file changes.
-// Errors of the key; none of the others is needed.
+// Wrap adds a wrapping for kek, replacing any of the same name. It verifies that kek opens the wrapping before
+// it changes the file. The KEKs of the other wrappings are not needed.
 func (k *Keyring) Wrap(ctx context.Context, kek KEK) error {
-	return k.rewrap(func(wraps []*wrapping) ([]*wrapping, error) { return k.with(ctx, wraps, kek) })
+	return k.rewrap(func(wraps []*wrapping) ([]*wrapping, error) { return k.withWrapping(ctx, wraps, kek) })
 }
 
-// with is wraps with one added or replaced.
-func (k *Keyring) with(ctx context.Context, wraps []*wrapping, kek KEK) ([]*wrapping, error) {
+// withWrapping returns wraps with a new wrapping for kek, which replaces any of the same name in place.
+func (k *Keyring) withWrapping(ctx context.Context, wraps []*wrapping, kek KEK) ([]*wrapping, error) {
 	w, err := newWrapping(ctx, kek, k.now())
 	if err != nil {
 		return nil, err
@@ -158,8 +155,8 @@ func (k *Keyring) with(ctx context.Context, wraps []*wrapping, kek KEK) ([]*wrap
 	return append(wraps, w), nil
 }
 
-// Unwrap takes the wrapping of a name away. One that stays must open with one
-// of keks, now: fsapi.Busy otherwise, and for the last. fsapi.NotExist.
+// Unwrap removes the named wrapping, or returns fsapi.NotExist. To prevent a lockout, it returns fsapi.Busy
+// unless one of keks opens a remaining wrapping.
 func (k *Keyring) Unwrap(ctx context.Context, name string, keks ...KEK) error {
 	return k.rewrap(func(wraps []*wrapping) ([]*wrapping, error) {
 		i := find(wraps, name)
@@ -171,38 +168,37 @@ func (k *Keyring) Unwrap(ctx context.Context, name string, keks ...KEK) error {
 			return nil, fsapi.Errorf(fsapi.Busy, "keyring: %s is the only wrapping: without it nothing could open the keyring; add another first", name)
 		}
 		h := &header{wraps: wraps}
-		l, err := h.unlock(ctx, keks)
+		env, err := h.unlock(ctx, keks)
 		if err != nil {
 			return nil, fsapi.Errorf(fsapi.Busy, "%s is kept, as no other wrapping was seen to open: %w", name, err)
 		}
-		l.wipe()
+		env.wipe()
 		return wraps, nil
 	})
 }
 
-// rewrap lets fn change a copy of the wrappings and seals a new master key to
-// them, so that the key of a wrapping that went opens nothing that is written
-// later.
+// rewrap applies fn to a copy of the wrappings and commits them with a new master key, so that the KEK of a
+// removed wrapping cannot open later generations of the file.
 func (k *Keyring) rewrap(fn func([]*wrapping) ([]*wrapping, error)) error {
 	k.change.Lock()
 	defer k.change.Unlock()
-	wraps, err := fn(slices.Clone(k.lock.wraps))
+	wraps, err := fn(slices.Clone(k.envelope.wraps))
 	if err != nil {
 		return err
 	}
-	l, err := newLock(wraps)
+	env, err := newEnvelope(wraps)
 	if err != nil {
 		return err
 	}
 	next := *k.state.Load()
-	if err := k.commit(&next, l); err != nil {
-		l.wipe()
+	if err := k.commit(&next, env); err != nil {
+		env.wipe()
 		return err
 	}
 	return nil
 }
 
-func (k *Keyring) draw(v fsapi.KeyVersion) dataKey {
+func (k *Keyring) newDataKey(v fsapi.KeyVersion) dataKey {
 	created := k.now().Truncate(time.Millisecond) // as it comes back from the file
 	return dataKey{version: v, created: created, key: random(keyLen)}
 }
@@ -216,7 +212,7 @@ func (k *Keyring) update(fn func(map[fsapi.VolumeID]*volume) error) error {
 	if err := fn(next.volumes); err != nil {
 		return err
 	}
-	return k.commit(&next, k.lock)
+	return k.commit(&next, k.envelope)
 }
 
 // updateVolume lets fn change a copy of one encrypted volume and commits it.
@@ -235,28 +231,29 @@ func (k *Keyring) updateVolume(id fsapi.VolumeID, fn func(*volume) error) error 
 	})
 }
 
-// commit writes a state as the next generation, wrapped by l, and then shows
-// it to readers. REQUIRES change, except in Create.
-func (k *Keyring) commit(next *state, l *lock) error {
+// commit writes next as a new generation, encrypted with env, and then publishes it to readers. A failed write
+// also uses up its generation, because it may have reached the file. Requires change, unless k is not shared
+// yet.
+func (k *Keyring) commit(next *state, env *envelope) error {
 	if k.fs == nil {
 		return fsapi.Errorf(fsapi.ReadOnly, "keyring: it was opened from a copy: bind it to a file before changing it")
 	}
 	if next.masters != nil {
-		next.masters = withKeys(next.masters, k.lock.master, l.master)
+		next.masters = withKeys(next.masters, k.envelope.master, env.master)
 	}
 	k.last++
 	next.generation = k.last
-	file, err := l.seal(next)
+	file, err := env.seal(next)
 	if err != nil {
 		return err
 	}
 	if err := replace(k.fs, k.path, file); err != nil {
 		return wrapIO(err, "write keyring "+k.path)
 	}
-	if k.lock != l {
-		k.lock.wipe()
+	if k.envelope != env {
+		k.envelope.wipe()
 	}
-	k.lock, k.file = l, bytes.Clone(file)
+	k.envelope, k.file = env, bytes.Clone(file)
 	k.state.Store(next)
 	return nil
 }

@@ -1,15 +1,15 @@
-// Package keyring keeps the secret keys of a store: the store key, and of each
-// volume an id key and versioned data keys. All are random; any of several
-// key-encryption keys opens them: a password through Argon2id (RFC 9106), a key
-// file, a key that an external service holds (Wrapper). FORMAT.md describes the
-// file for a second implementer.
+// Package keyring stores the secret keys of a store: the store key, and for each encrypted volume a chunk ID
+// key and versioned data keys. All of them are random.
 //
-// It owns: the keyring file, its wrapping, change of password, key versions,
-// where passwords come from. It must not know what is sealed under the keys,
-// nor what a volume is beyond its number and cipher, nor how a service is asked
-// (keyring/kms).
+// The file uses envelope encryption. A random master key encrypts the keys, and is stored in one or more
+// wrappings, which are like the key slots of LUKS. Each wrapping is opened by one key-encryption key (KEK): a
+// password through Argon2id (RFC 9106), a key file, or a key in an external service (Wrapper). FORMAT.md
+// specifies the file.
 //
-// Concurrency: readers take an immutable state without a lock; changes are
-// serialized by Keyring.change, which is held while the file is replaced and
-// while a service is asked to wrap. No goroutines.
+// It owns: the keyring file, its wrappings, password changes, key versions and the sources of passwords. It
+// must not know the encrypted data, anything of a volume but its ID and algorithms, or the protocols of key
+// services (keyring/kms).
+//
+// Concurrency: readers load an immutable state without a lock. Keyring.change serializes changes, and is held
+// while the file is written and during requests to a key service. The package starts no goroutines.
 package keyring

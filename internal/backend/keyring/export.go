@@ -10,15 +10,15 @@ func (k *Keyring) Export() (plain []byte, generation uint64) {
 	return encodeBody(&s), s.generation
 }
 
-// Import makes a keyring of what Export returned. It has no file and no wrappings, and must only be read.
-// plain may be wiped afterwards. fsapi.Corrupt.
+// Import builds a read-only keyring, without a file or wrappings, from the result of Export. The caller may
+// wipe plain afterwards. It returns fsapi.Corrupt for malformed input.
 func Import(plain []byte, generation uint64) (*Keyring, error) {
 	s, err := decodeBody(plain)
 	if err != nil {
 		return nil, err
 	}
 	s.generation = generation
-	k := &Keyring{lock: &lock{}, last: generation, now: time.Now}
+	k := &Keyring{envelope: &envelope{}, last: generation, now: time.Now}
 	k.state.Store(s)
 	return k, nil
 }

@@ -41,18 +41,17 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// header is the file apart from the sealed body's plaintext.
+// header is a parsed keyring file whose body is still encrypted.
 type header struct {
 	generation uint64
 	wraps      []*wrapping
 	head       []byte // the wrappings, with their number and length
 	bodyNonce  []byte
 	body       []byte // sealed
-	aadBody    []byte // what the seal covers besides
+	aadBody    []byte // the body's associated data: all bytes before it
 }
 
-// parseHeader checks a file's shape and checksum and takes it apart. The
-// result points into data.
+// parseHeader verifies a file's structure and checksum, and splits it into fields. The result aliases data.
 func parseHeader(data []byte) (*header, error) {
 	if len(data) < minFile || len(data) > maxFile {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "keyring: %d bytes cannot be a keyring file", len(data))
@@ -66,7 +65,9 @@ func parseHeader(data []byte) (*header, error) {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "keyring: the checksum is wrong: the file is damaged; take the copy meta/keyring of a drive")
 	}
 	if v := le.Uint16(data[offVersion:]); v < version14 || v > version16 {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "keyring: the file has version %d, this program knows versions %d to %d: use the release that wrote it", v, version14, version16)
+		return nil, fsapi.Errorf(fsapi.NotSupported,
+			"keyring: the file has version %d, this program knows versions %d to %d: use the release that wrote it",
+			v, version14, version16)
 	}
 	r := reader{rest: rest[offWraps:]}
 	table := r.take(int(min(le.Uint32(data[offWrapLen:]), maxFile)))
@@ -103,7 +104,7 @@ func (h *header) parseWraps(n int, table []byte) error {
 	return nil
 }
 
-// encodeBody is the plaintext of the body.
+// encodeBody returns the plaintext of the body, which the caller should wipe.
 func encodeBody(s *state) []byte {
 	le := binary.LittleEndian
 	n := keyLen + 4 + 1 + 4 + len(s.masters)
@@ -172,7 +173,7 @@ func decodeBody(body []byte) (*state, error) {
 	return s, nil
 }
 
-// reader takes the body apart; after a failure it returns zeros.
+// reader decodes consecutive fields. After the first failure, bad is set and all reads return zeros.
 type reader struct {
 	rest []byte
 	bad  bool
@@ -201,8 +202,7 @@ func (r *reader) uint32() uint32 { return binary.LittleEndian.Uint32(r.take(4)) 
 
 func (r *reader) key() []byte { return slices.Clone(r.take(keyLen)) }
 
-// count is a number of items of at least size bytes each, which the rest must
-// be able to hold.
+// count reads a number of items, and fails unless that many items of size bytes fit into the remaining input.
 func (r *reader) count(size int) int {
 	n := int64(r.uint32())
 	if r.fail(n*int64(size) > int64(len(r.rest))); r.bad {

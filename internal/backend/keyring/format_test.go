@@ -23,7 +23,7 @@ var cheap = Params{Passes: 1, MemoryKiB: 8, Lanes: 1}
 var right = []byte("correct horse")
 
 // lockOf is a lock with wrappings for keys.
-func lockOf(t testing.TB, keks ...KEK) *lock {
+func lockOf(t testing.TB, keks ...KEK) *envelope {
 	t.Helper()
 	var wraps []*wrapping
 	for _, kek := range keks {
@@ -33,7 +33,7 @@ func lockOf(t testing.TB, keks ...KEK) *lock {
 		}
 		wraps = append(wraps, w)
 	}
-	l, err := newLock(wraps)
+	l, err := newEnvelope(wraps)
 	if err != nil {
 		t.Fatal(err)
 	}

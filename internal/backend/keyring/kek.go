@@ -18,8 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/textfile"
 )
 
-// Kind says what a wrapping's key-encryption key is. The numbers are in the
-// file: append only.
+// Kind is the type of a wrapping's KEK. The values are stored in the file and must not change.
 type Kind uint8
 
 // The kinds.
@@ -29,7 +28,7 @@ const (
 	KindKMS      Kind = 3
 )
 
-// String is the kind as people write it.
+// String returns the name of the kind, as used in commands.
 func (k Kind) String() string {
 	switch k {
 	case KindPassword:
@@ -42,45 +41,44 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// KEK is a key-encryption key as it is given to open a keyring or to wrap it:
-// made by Password, PasswordFile, Asked, KeyFile and External.
+// KEK is a key-encryption key, which creates and opens a wrapping. Password, PasswordFile, Prompted, KeyFile
+// and External return one.
 type KEK interface {
-	// Name is the name of the wrapping that it makes and opens; one keyring
-	// has one wrapping of a name.
+	// Name returns the name of the KEK's wrapping, which is unique within a keyring.
 	Name() string
 	kind() Kind
-	// seal wraps a seed for bind; params is what open needs besides the key.
-	seal(ctx context.Context, seed, bind []byte) (params, sealed []byte, err error)
-	// open is the seed again: fsapi.Unauthorized where this key did not seal
-	// it, fsapi.IO or TimedOut where that cannot be known now.
-	open(ctx context.Context, params, sealed, bind []byte) (seed []byte, err error)
+	// seal encrypts seed, the wrapping's private key, with the associated data aad. params are public values,
+	// such as a salt, that open will need.
+	seal(ctx context.Context, seed, aad []byte) (params, sealed []byte, err error)
+	// open decrypts the seed. It returns fsapi.Unauthorized for a wrong key, and fsapi.IO or fsapi.TimedOut if
+	// the key is unavailable.
+	open(ctx context.Context, params, sealed, aad []byte) (seed []byte, err error)
 }
 
-// sealLocal seals under a 32-byte key, with a random nonce in front.
-func sealLocal(kek, seed, bind, params []byte) []byte {
+// sealLocal encrypts seed with a 32-byte key, authenticating aad and params. The result starts with a random nonce.
+func sealLocal(kek, seed, aad, params []byte) []byte {
 	nonce := random(nonceLen)
-	return aead(kek).Seal(nonce, nonce, seed, append(bytes.Clone(bind), params...))
+	return aead(kek).Seal(nonce, nonce, seed, append(bytes.Clone(aad), params...))
 }
 
-func openLocal(kek, sealed, bind, params []byte) ([]byte, bool) {
+func openLocal(kek, sealed, aad, params []byte) ([]byte, bool) {
 	if len(sealed) < nonceLen {
 		return nil, false
 	}
-	seed, err := aead(kek).Open(nil, sealed[:nonceLen], sealed[nonceLen:], append(bytes.Clone(bind), params...))
+	seed, err := aead(kek).Open(nil, sealed[:nonceLen], sealed[nonceLen:], append(bytes.Clone(aad), params...))
 	return seed, err == nil
 }
 
-// password is the KEK that Argon2id makes of a password.
+// password is a KEK that is derived from a password with Argon2id.
 type password struct {
 	text  []byte
 	p     Params
 	cache *KeyCache // for opening; may be nil
 }
 
-// Password is the key made of a password, which stays the caller's to wipe. It may
-// come as a file holds it: it wraps as typed says and opens what any of its
-// spellings does.
-// Params are for wrapping: opening takes those of the file.
+// Password returns the KEK for a password, which the caller should wipe after use. text may be the raw content
+// of a file: wrapping uses its normalized form, and opening tries all of passwordVariants. p applies only to
+// wrapping; opening uses the stored parameters.
 func Password(text []byte, p Params) KEK { return &password{text: text, p: p} }
 
 func (w *password) Name() string { return KindPassword.String() }
@@ -88,20 +86,20 @@ func (w *password) kind() Kind   { return KindPassword }
 
 const passwordParams = saltLen + 4 + 4 + 1
 
-func (w *password) seal(_ context.Context, seed, bind []byte) (params, sealed []byte, err error) {
+func (w *password) seal(_ context.Context, seed, aad []byte) (params, sealed []byte, err error) {
 	if err := w.p.check(); err != nil {
 		return nil, nil, err
 	}
 	if len(w.text) == 0 {
 		return nil, nil, fsapi.Errorf(fsapi.Invalid, "keyring: the password is empty: give one of at least one byte")
 	}
-	params = passwordParamsOf(w.p)
-	kek := derive(typed(w.text), params[:saltLen], w.p)
+	params = encodePasswordParams(w.p)
+	kek := derive(normalizePassword(w.text), params[:saltLen], w.p)
 	defer clear(kek)
-	return params, sealLocal(kek, seed, bind, params), nil
+	return params, sealLocal(kek, seed, aad, params), nil
 }
 
-func (w *password) open(_ context.Context, params, sealed, bind []byte) ([]byte, error) {
+func (w *password) open(_ context.Context, params, sealed, aad []byte) ([]byte, error) {
 	p, err := parsePassword(params)
 	if err != nil {
 		return nil, err
@@ -112,14 +110,14 @@ func (w *password) open(_ context.Context, params, sealed, bind []byte) ([]byte,
 	}
 	if kek := w.cache.get(params, w.text); kek != nil {
 		defer clear(kek)
-		if seed, ok := openLocal(kek, sealed, bind, params); ok {
+		if seed, ok := openLocal(kek, sealed, aad, params); ok {
 			return seed, nil
 		}
 	}
-	for _, text := range spellings(w.text) {
+	for _, text := range passwordVariants(w.text) {
 		kek := derive(text, params[:saltLen], p)
 		defer clear(kek)
-		if seed, ok := openLocal(kek, sealed, bind, params); ok {
+		if seed, ok := openLocal(kek, sealed, aad, params); ok {
 			w.cache.put(params, w.text, kek)
 			return seed, nil
 		}
@@ -127,8 +125,8 @@ func (w *password) open(_ context.Context, params, sealed, bind []byte) ([]byte,
 	return nil, fsapi.Errorf(fsapi.Unauthorized, "wrong password: give the one this store was made with or the one set last with `strake key passwd`")
 }
 
-// passwordParamsOf are the parameters of a new password's wrapping, with a new salt.
-func passwordParamsOf(p Params) []byte {
+// encodePasswordParams returns the stored parameters of a new password wrapping: a random salt, and p.
+func encodePasswordParams(p Params) []byte {
 	le := binary.LittleEndian
 	params := le.AppendUint32(random(saltLen), p.Passes)
 	return append(le.AppendUint32(params, p.MemoryKiB), p.Lanes)
@@ -144,16 +142,16 @@ func parsePassword(params []byte) (Params, error) {
 	return p, fsapi.Wrap(fsapi.Corrupt, p.check(), "keyring")
 }
 
-// passwordFile is a password in a file that ChangePasswordFile keeps.
+// passwordFile is a KEK that reads its password from a file.
 type passwordFile struct {
 	fs    osfs.FS
 	path  string
 	cache *KeyCache // may be nil
 }
 
-// PasswordFile is the key made of the password in a file. Opening a keyring
-// with it finishes or drops a ChangePasswordFile that was cut short. It opens
-// only; to wrap, read the file and use Password. cache may be nil.
+// PasswordFile returns the KEK for the password in a file. Opening a keyring with it completes or rolls back an
+// interrupted ChangePasswordFile, depending on which password fits. Wrapping uses DefaultParams. cache may be
+// nil.
 func PasswordFile(fsys osfs.FS, path string, cache *KeyCache) KEK {
 	return &passwordFile{fsys, path, cache}
 }
@@ -161,17 +159,17 @@ func PasswordFile(fsys osfs.FS, path string, cache *KeyCache) KEK {
 func (w *passwordFile) Name() string { return KindPassword.String() }
 func (w *passwordFile) kind() Kind   { return KindPassword }
 
-func (w *passwordFile) seal(ctx context.Context, seed, bind []byte) (params, sealed []byte, err error) {
+func (w *passwordFile) seal(ctx context.Context, seed, aad []byte) (params, sealed []byte, err error) {
 	text, err := PasswordFrom(Sources{FS: w.fs, File: w.path})
 	if err != nil {
 		return nil, nil, err
 	}
 	defer clear(text)
-	return Password(text, DefaultParams).seal(ctx, seed, bind)
+	return Password(text, DefaultParams).seal(ctx, seed, aad)
 }
 
-func (w *passwordFile) open(ctx context.Context, params, sealed, bind []byte) ([]byte, error) {
-	seed, err := w.openFrom(ctx, w.path, params, sealed, bind)
+func (w *passwordFile) open(ctx context.Context, params, sealed, aad []byte) ([]byte, error) {
+	seed, err := w.openFrom(ctx, w.path, params, sealed, aad)
 	next := w.path + nextSuffix
 	if _, serr := w.fs.Stat(next); serr != nil {
 		return seed, err
@@ -180,7 +178,7 @@ func (w *passwordFile) open(ctx context.Context, params, sealed, bind []byte) ([
 	case err == nil:
 		err = w.fs.Remove(next)
 	case errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fs.ErrNotExist):
-		if seed, err = w.openFrom(ctx, next, params, sealed, bind); err != nil {
+		if seed, err = w.openFrom(ctx, next, params, sealed, aad); err != nil {
 			return nil, err
 		}
 		err = rename(w.fs, next, w.path)
@@ -194,50 +192,49 @@ func (w *passwordFile) open(ctx context.Context, params, sealed, bind []byte) ([
 	return seed, nil
 }
 
-func (w *passwordFile) openFrom(ctx context.Context, path string, params, sealed, bind []byte) ([]byte, error) {
+func (w *passwordFile) openFrom(ctx context.Context, path string, params, sealed, aad []byte) ([]byte, error) {
 	text, err := PasswordFrom(Sources{FS: w.fs, File: path})
 	if err != nil {
 		return nil, err
 	}
 	defer clear(text)
-	return w.cache.Password(text).open(ctx, params, sealed, bind)
+	return w.cache.Password(text).open(ctx, params, sealed, aad)
 }
 
-// asked is a password that a person is asked for.
-type asked struct {
+// passwordPrompt is a KEK that prompts the user for a password.
+type passwordPrompt struct {
 	ask func() ([]byte, error)
 
-	mu   sync.Mutex // held while a person is asked
-	text []byte     // what opened a keyring; nil: nothing yet; guarded by mu
+	mu   sync.Mutex // held during the prompt
+	text []byte     // the password that has opened a keyring, or nil; guarded by mu
 }
 
-// maxAsks is how often a person may mistype.
-const maxAsks = 3
+// maxPrompts is the number of attempts that the user gets.
+const maxPrompts = 3
 
-// Asked is the key made of the password that a person is asked for when it is
-// needed, again up to three times while it is wrong. What opened a keyring is
-// remembered as long as the KEK. It opens only.
-func Asked(ask func() ([]byte, error)) KEK { return &asked{ask: ask} }
+// Asked returns a KEK that calls ask when it needs the password, up to three times if it is wrong. The KEK
+// remembers the correct password. It can open a keyring, but not wrap one.
+func Asked(ask func() ([]byte, error)) KEK { return &passwordPrompt{ask: ask} }
 
-func (w *asked) Name() string { return KindPassword.String() }
-func (w *asked) kind() Kind   { return KindPassword }
+func (w *passwordPrompt) Name() string { return KindPassword.String() }
+func (w *passwordPrompt) kind() Kind   { return KindPassword }
 
-func (w *asked) seal(context.Context, []byte, []byte) (params, sealed []byte, err error) {
+func (w *passwordPrompt) seal(context.Context, []byte, []byte) (params, sealed []byte, err error) {
 	return nil, nil, fsapi.Errorf(fsapi.NotSupported, "keyring: nothing is wrapped with a password that was asked for once: give it in a file")
 }
 
-func (w *asked) open(ctx context.Context, params, sealed, bind []byte) (seed []byte, err error) {
+func (w *passwordPrompt) open(ctx context.Context, params, sealed, aad []byte) (seed []byte, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.text != nil {
-		return Password(w.text, Params{}).open(ctx, params, sealed, bind)
+		return Password(w.text, Params{}).open(ctx, params, sealed, aad)
 	}
-	for range maxAsks {
+	for range maxPrompts {
 		text, err := w.ask()
 		if err != nil {
 			return nil, err
 		}
-		if seed, err = Password(text, Params{}).open(ctx, params, sealed, bind); err == nil {
+		if seed, err = Password(text, Params{}).open(ctx, params, sealed, aad); err == nil {
 			w.text = text
 			return seed, nil
 		}
@@ -246,21 +243,20 @@ func (w *asked) open(ctx context.Context, params, sealed, bind []byte) (seed []b
 			return nil, err
 		}
 	}
-	return nil, fsapi.Errorf(fsapi.Unauthorized, "a wrong password was given %d times", maxAsks)
+	return nil, fsapi.Errorf(fsapi.Unauthorized, "a wrong password was given %d times", maxPrompts)
 }
 
-// keyFile is 32 random bytes in a file.
+// keyFile is a KEK that reads a random 32-byte key from a file.
 type keyFile struct {
 	fs   osfs.FS
 	path string
 }
 
-// KeyFile is the key in a file of 32 bytes, read when it is needed. The file
-// must be readable by its owner only.
+// KeyFile returns the KEK for the 32-byte key in a file, which is read at each use. Only the file's owner may
+// have access to it.
 func KeyFile(fsys osfs.FS, path string) KEK { return &keyFile{fsys, path} }
 
-// EnsureKeyFile makes a key file, mode 0600, durable, where there is none;
-// made says so.
+// EnsureKeyFile durably creates a key file with mode 0600 unless it exists, and reports whether it was missing.
 func EnsureKeyFile(fsys osfs.FS, path string) (made bool, err error) {
 	_, err = fsys.Stat(path)
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -272,11 +268,11 @@ func EnsureKeyFile(fsys osfs.FS, path string) (made bool, err error) {
 func (w *keyFile) Name() string { return KindFile.String() }
 func (w *keyFile) kind() Kind   { return KindFile }
 
-// maxKeyFile is more than any form of a key has, in bytes.
+// maxKeyFile is the read limit for a key file in bytes. It exceeds every encoding of a key.
 const maxKeyFile = 4 << 10
 
-// parseKey is the key that a file holds: as it is, with a line end after it, or as
-// text in hexadecimal or base64. nil where it is none of them.
+// parseKey decodes a key file: raw bytes with an optional line ending, hexadecimal or base64. It returns nil
+// for any other content.
 func parseKey(b []byte) []byte {
 	for _, raw := range [][]byte{b, bytes.TrimSuffix(b, []byte("\n")), bytes.TrimSuffix(b, []byte("\r\n"))} {
 		if len(raw) == keyLen {
@@ -290,32 +286,35 @@ func parseKey(b []byte) []byte {
 	if key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "=")); err == nil && len(key) == keyLen {
 		return key
 	}
-	if len(text) == keyLen { // a key of 32 characters, saved with a mark or in UTF-16
+	if len(text) == keyLen { // a key of 32 characters, saved with a byte-order mark or in UTF-16
 		return []byte(text)
 	}
 	return nil
 }
 
-// read is the key, which must be nobody else's to read.
+// read returns the key. It refuses a file that other users can access.
 func (w *keyFile) read() ([]byte, error) {
 	st, err := w.fs.Stat(w.path)
 	if err != nil {
 		return nil, wrapIO(err, "read key file "+w.path)
 	}
 	if st.Mode().Perm()&0o077 != 0 {
-		return nil, fsapi.Errorf(fsapi.NotPermitted, "key file %s has mode %04o: others than its owner may read it; chmod 0600 it, and make a new key if it was read", w.path, st.Mode().Perm())
+		return nil, fsapi.Errorf(fsapi.NotPermitted,
+			"key file %s has mode %04o: others than its owner may read it; chmod 0600 it, and make a new key if it was read",
+			w.path, st.Mode().Perm())
 	}
 	b, err := readFile(w.fs, w.path, maxKeyFile)
 	if err != nil {
 		return nil, wrapIO(err, "read key file "+w.path)
 	}
 	if b = parseKey(b); b == nil {
-		return nil, fsapi.Errorf(fsapi.Invalid, "key file %s does not have %d bytes, nor as many in hexadecimal or base64: make one with `strake key wrap file` or head -c 32 /dev/urandom", w.path, keyLen)
+		return nil, fsapi.Errorf(fsapi.Invalid, "key file %s does not have %d bytes, nor as many in hexadecimal or base64: "+
+			"make one with `strake key wrap file` or head -c 32 /dev/urandom", w.path, keyLen)
 	}
 	return b, nil
 }
 
-// fingerprint tells which key file is wanted, without telling the key.
+// fingerprint identifies a key without revealing it.
 func fingerprint(key []byte) []byte {
 	m := hmac.New(sha256.New, key)
 	m.Write([]byte("strake key file v1"))
@@ -324,25 +323,26 @@ func fingerprint(key []byte) []byte {
 
 const fingerprintLen = 8
 
-func (w *keyFile) seal(_ context.Context, seed, bind []byte) (params, sealed []byte, err error) {
+func (w *keyFile) seal(_ context.Context, seed, aad []byte) (params, sealed []byte, err error) {
 	key, err := w.read()
 	if err != nil {
 		return nil, nil, err
 	}
 	defer clear(key)
 	params = fingerprint(key)
-	return params, sealLocal(key, seed, bind, params), nil
+	return params, sealLocal(key, seed, aad, params), nil
 }
 
-func (w *keyFile) open(_ context.Context, params, sealed, bind []byte) ([]byte, error) {
+func (w *keyFile) open(_ context.Context, params, sealed, aad []byte) ([]byte, error) {
 	key, err := w.read()
 	if err != nil {
 		return nil, err
 	}
 	defer clear(key)
-	seed, ok := openLocal(key, sealed, bind, params)
+	seed, ok := openLocal(key, sealed, aad, params)
 	if !ok {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "key file %s is another key (fingerprint %x) than the one that wraps the keyring (%x)", w.path, fingerprint(key), params)
+		return nil, fsapi.Errorf(fsapi.Unauthorized,
+			"key file %s is another key (fingerprint %x) than the one that wraps the keyring (%x)", w.path, fingerprint(key), params)
 	}
 	return seed, nil
 }

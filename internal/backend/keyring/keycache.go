@@ -18,10 +18,10 @@ type KeyCache struct {
 	key   []byte            // guarded by mu
 }
 
-// Password is a KEK that opens through c. text stays the caller's to wipe.
+// Password returns a KEK that uses c when it opens a keyring. The caller should wipe text after use.
 func (c *KeyCache) Password(text []byte) KEK { return &password{text: text, cache: c} }
 
-// get returns the key that a password, as it was saved, gave with these stored parameters, or nil. The caller may wipe it.
+// get returns a copy of the cached key for these stored parameters and this unnormalized password, or nil.
 func (c *KeyCache) get(params, saved []byte) []byte {
 	if c == nil {
 		return nil

@@ -24,12 +24,12 @@ type Keyring struct {
 	state  atomic.Pointer[state]
 	change sync.Mutex // serializes changes; held while the file is written
 
-	fs   osfs.FS // guarded by change; nil: bound to no file
-	path string  // guarded by change
-	lock *lock   // guarded by change
-	file []byte  // guarded by change: the file as it is now
-	last uint64  // guarded by change: the highest generation that may be in the file
-	now  func() time.Time
+	fs       osfs.FS   // guarded by change; nil: bound to no file
+	path     string    // guarded by change
+	envelope *envelope // guarded by change
+	file     []byte    // guarded by change: the file as it is now
+	last     uint64    // guarded by change: the highest generation that may be in the file
+	now      func() time.Time
 }
 
 // state is one immutable generation of the keys.
@@ -45,7 +45,7 @@ type state struct {
 type volume struct {
 	cipher fsapi.Cipher
 	hash   chunkid.Hash
-	id     []byte    // nil where cipher is CipherNone, as data
+	id     []byte    // chunk ID key; id and data are nil with CipherNone
 	data   []dataKey // ascending by version, never empty
 }
 
@@ -69,33 +69,33 @@ func CreateInFormat(ctx context.Context, fsys osfs.FS, path string, format Forma
 		}
 		wraps = append(wraps, w)
 	}
-	l, err := newLock(wraps)
+	env, err := newEnvelope(wraps)
 	if err != nil {
 		return nil, err
 	}
-	return createLocked(fsys, path, format, l)
+	return createWithEnvelope(fsys, path, format, env)
 }
 
-func createLocked(fsys osfs.FS, path string, format Format, l *lock) (*Keyring, error) {
+func createWithEnvelope(fsys osfs.FS, path string, format Format, env *envelope) (*Keyring, error) {
 	if _, err := fsys.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		if err == nil {
 			err = fs.ErrExist
 		}
 		return nil, wrapIO(err, "create keyring "+path)
 	}
-	k := &Keyring{fs: fsys, path: path, lock: l, now: time.Now}
+	k := &Keyring{fs: fsys, path: path, envelope: env, now: time.Now}
 	s := &state{format: format, store: random(keyLen), volumes: map[fsapi.VolumeID]*volume{}}
-	if err := k.commit(s, l); err != nil {
+	if err := k.commit(s, env); err != nil {
 		return nil, err
 	}
 	return k, nil
 }
 
-// OpenWith opens a keyring file with the first of keks that does; changes are
-// written back to it. Errors: fsapi.NotExist; fsapi.Unauthorized where none of
-// keks opens it; fsapi.IO and fsapi.TimedOut where a KMS that may open it does
-// not answer; fsapi.Corrupt where the file is damaged; fsapi.NotSupported where
-// another release wrote it.
+// OpenWith opens a keyring file with the first of keks that fits. Changes are written back to the file.
+//
+// It returns fsapi.NotExist for a missing file, fsapi.Corrupt for a damaged one, and fsapi.NotSupported for an
+// unknown format. If no KEK fits it returns fsapi.Unauthorized, or fsapi.IO or fsapi.TimedOut if a KMS was
+// unavailable.
 func OpenWith(ctx context.Context, fsys osfs.FS, path string, keks ...KEK) (*Keyring, error) {
 	data, err := readFile(fsys, path, maxFile)
 	if err != nil {
@@ -109,37 +109,35 @@ func OpenWith(ctx context.Context, fsys osfs.FS, path string, keks ...KEK) (*Key
 	return k, nil
 }
 
-// ParseWith opens a keyring's bytes, as Bytes gave them. It is bound to no file
-// and refuses changes with fsapi.ReadOnly until Bind. Errors as OpenWith. data
-// may be changed afterwards.
+// ParseWith is like OpenWith, for the result of Bytes. The keyring has no file, so changes fail with
+// fsapi.ReadOnly. It does not retain data.
 func ParseWith(ctx context.Context, data []byte, keks ...KEK) (*Keyring, error) {
-	return parse(data, func(h *header) (*lock, error) { return h.unlock(ctx, keks) })
+	return parse(data, func(h *header) (*envelope, error) { return h.unlock(ctx, keks) })
 }
 
-// parse opens a keyring's bytes with the lock that unlock returns, which it then owns.
-func parse(data []byte, unlock func(*header) (*lock, error)) (*Keyring, error) {
+// parse decrypts a keyring file with the envelope that unlock returns, and takes ownership of that envelope.
+func parse(data []byte, unlock func(*header) (*envelope, error)) (*Keyring, error) {
 	data = slices.Clone(data)
 	h, err := parseHeader(data)
 	if err != nil {
 		return nil, err
 	}
-	l, err := unlock(h)
+	env, err := unlock(h)
 	if err != nil {
 		return nil, err
 	}
-	s, err := h.open(l)
+	s, err := h.open(env)
 	if err != nil {
-		l.wipe()
+		env.wipe()
 		return nil, err
 	}
 	s.generation = h.generation
-	k := &Keyring{lock: l, file: data, last: h.generation, now: time.Now}
+	k := &Keyring{envelope: env, file: data, last: h.generation, now: time.Now}
 	k.state.Store(s)
 	return k, nil
 }
 
-// Wrappings lists the ways to open a keyring's bytes, without opening them.
-// Errors as of Generation.
+// Wrappings lists the wrappings of a keyring file, without needing a key. It fails as Generation does.
 func Wrappings(data []byte) ([]Wrapping, error) {
 	h, err := parseHeader(data)
 	if err != nil {
@@ -160,12 +158,11 @@ func describe(wraps []*wrapping) []Wrapping {
 func (k *Keyring) Wrappings() []Wrapping {
 	k.change.Lock()
 	defer k.change.Unlock()
-	return describe(k.lock.wraps)
+	return describe(k.envelope.wraps)
 }
 
-// Generation is the generation of a keyring's bytes, which grows with every
-// change, read without a password: it tells the newest of several copies.
-// fsapi.Corrupt where they are damaged.
+// Generation returns the generation of a keyring file, without needing a key. It grows with every change, and
+// so orders copies. It returns fsapi.Corrupt for a damaged file.
 func Generation(data []byte) (uint64, error) {
 	h, err := parseHeader(data)
 	if err != nil {
@@ -174,40 +171,37 @@ func Generation(data []byte) (uint64, error) {
 	return h.generation, nil
 }
 
-// Adopt makes the keyring what another one is, which was read from a newer state of
-// the same file and is used up. What was got from this one before stays valid.
+// Adopt replaces k's state by that of next, a newer generation of the same file. The caller must not use or
+// close next afterwards. Keys that k returned earlier stay valid.
 func (k *Keyring) Adopt(next *Keyring) {
 	k.change.Lock()
 	defer k.change.Unlock()
-	k.lock, k.file, k.last = next.lock, next.file, next.last
+	k.envelope, k.file, k.last = next.envelope, next.file, next.last
 	k.state.Store(next.state.Load())
 }
 
-// Bytes is the wrapped file as it is now, for copies on drives: without the
-// password or another key it gives nothing away but how it is wrapped. The
-// caller owns the slice.
+// Bytes returns a copy of the encrypted file, for storing on drives. Without a KEK, it reveals its wrappings
+// but no keys.
 func (k *Keyring) Bytes() []byte {
 	k.change.Lock()
 	defer k.change.Unlock()
 	return slices.Clone(k.file)
 }
 
-// Generation grows by one with every change.
+// Generation returns the current generation, which grows with every change.
 func (k *Keyring) Generation() uint64 { return k.state.Load().generation }
 
-// Close wipes the keys. Nothing may be asked of the keyring afterwards, and
-// slices that it gave are zero.
+// Close wipes the keys, including the slices returned earlier. The keyring must not be used afterwards.
 func (k *Keyring) Close() error {
 	k.change.Lock()
 	defer k.change.Unlock()
-	k.lock.wipe()
+	k.envelope.wipe()
 	k.state.Load().wipe()
 	return nil
 }
 
-// Current is the version and cipher that new frames of a volume are sealed
-// with: 0 and CipherNone where the volume is not encrypted. fsapi.NotExist for
-// an unknown volume.
+// Current returns the key version and cipher for a volume's new frames, or 0 and CipherNone if it is not
+// encrypted. It returns fsapi.NotExist for an unknown volume.
 func (k *Keyring) Current(vol fsapi.VolumeID) (fsapi.KeyVersion, fsapi.Cipher, error) {
 	v, err := k.state.Load().volume(vol)
 	if err != nil || v.cipher == fsapi.CipherNone {
@@ -216,8 +210,7 @@ func (k *Keyring) Current(vol fsapi.VolumeID) (fsapi.KeyVersion, fsapi.Cipher, e
 	return v.data[len(v.data)-1].version, v.cipher, nil
 }
 
-// DataKey is the 32-byte key of one version. fsapi.NotExist for an unknown
-// volume or version.
+// DataKey returns one version of a volume's 32-byte data key, or fsapi.NotExist for an unknown volume or version.
 func (k *Keyring) DataKey(vol fsapi.VolumeID, ver fsapi.KeyVersion) ([]byte, error) {
 	v, err := k.state.Load().volume(vol)
 	if err != nil {
@@ -230,8 +223,8 @@ func (k *Keyring) DataKey(vol fsapi.VolumeID, ver fsapi.KeyVersion) ([]byte, err
 	return v.data[i].key, nil
 }
 
-// IDKey is the 32-byte key of a volume's chunk ids, or nil where the volume is
-// not encrypted. fsapi.NotExist for an unknown volume.
+// IDKey returns the 32-byte key of a volume's chunk IDs, or nil if it is not encrypted. It returns
+// fsapi.NotExist for an unknown volume.
 func (k *Keyring) IDKey(vol fsapi.VolumeID) ([]byte, error) {
 	v, err := k.state.Load().volume(vol)
 	if err != nil {
@@ -249,11 +242,10 @@ func (k *Keyring) Hash(vol fsapi.VolumeID) (chunkid.Hash, error) {
 	return v.hash, nil
 }
 
-// StoreKey is the 32-byte key of what belongs to no volume. Its users derive
-// keys of their own from it.
+// StoreKey returns the 32-byte key for data that belongs to no volume. Callers derive their own keys from it.
 func (k *Keyring) StoreKey() []byte { return k.state.Load().store }
 
-// Volume says what keys a volume has, without the keys.
+// Volume describes a volume's keys without revealing them.
 type Volume struct {
 	ID       fsapi.VolumeID
 	Cipher   fsapi.Cipher
@@ -276,8 +268,7 @@ func (k *Keyring) Volumes() []Volume {
 	return list
 }
 
-// Versions lists the data keys of one volume, the oldest first; none where the keyring
-// does not know it.
+// Versions lists a volume's data keys, oldest first. It returns nil for an unknown volume.
 func (k *Keyring) Versions(id fsapi.VolumeID) []Version {
 	if v := k.state.Load().volumes[id]; v != nil {
 		return v.versions()
@@ -299,7 +290,7 @@ func (s *state) volume(id fsapi.VolumeID) (*volume, error) {
 	return nil, fsapi.Errorf(fsapi.NotExist, "keyring: volume %d has no keys", id)
 }
 
-// ids are the volumes' ids, ascending.
+// ids returns the volume IDs in ascending order.
 func (s *state) ids() []fsapi.VolumeID {
 	return slices.Sorted(maps.Keys(s.volumes))
 }
@@ -319,7 +310,7 @@ func (v *volume) wipe() {
 	}
 }
 
-// wrapIO gives an error of the file system below its kind.
+// wrapIO wraps a file system error with its fsapi.Kind. It returns nil for nil.
 func wrapIO(err error, what string) error {
 	kind := fsapi.IO
 	switch {
@@ -335,7 +326,7 @@ func wrapIO(err error, what string) error {
 	return fsapi.Wrap(kind, err, what)
 }
 
-// readFile reads at most limit bytes, and one more to show that there are.
+// readFile reads at most limit+1 bytes, so that the caller can detect a file that is too large.
 func readFile(fsys osfs.FS, path string, limit int64) ([]byte, error) {
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
@@ -345,7 +336,7 @@ func readFile(fsys osfs.FS, path string, limit int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, limit+1))
 }
 
-// replace sets a file of mode 0600 whole, atomically and durably.
+// replace writes a file with mode 0600, atomically and durably.
 func replace(fsys osfs.FS, path string, data []byte) error {
 	return osfs.ReplaceFile(fsys, path, data, 0o600)
 }

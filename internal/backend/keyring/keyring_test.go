@@ -202,7 +202,7 @@ func TestClose(t *testing.T) {
 	must(t, err)
 	store := k.StoreKey()
 	must(t, k.Close())
-	if zero := make([]byte, keyLen); !bytes.Equal(data, zero) || !bytes.Equal(store, zero) || !bytes.Equal(k.lock.master, zero) {
+	if zero := make([]byte, keyLen); !bytes.Equal(data, zero) || !bytes.Equal(store, zero) || !bytes.Equal(k.envelope.master, zero) {
 		t.Error("keys are left in memory")
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Master is a keyring's master key, in the clear, with which the keyrings of further metadata groups are sealed too (D31).
-// They get its wrappings with it, so each file opens by itself. It is immutable, and its JSON must travel only over an
-// encrypted connection.
+// Master holds a keyring's master key in plaintext, so that the keyrings of other metadata groups can be
+// encrypted with it too (D31). They also copy its wrappings, so each file can be opened independently. A Master
+// is immutable, and its JSON must travel only over an encrypted connection.
 type Master struct {
 	// Keys are the former master keys and then the current one, 32 bytes each. The former ones open a keyring that has
 	// missed a change.
@@ -29,18 +29,18 @@ func (k *Keyring) ShareMaster() error {
 	if next.masters != nil {
 		return nil
 	}
-	next.masters = bytes.Clone(k.lock.master)
-	return k.commit(&next, k.lock)
+	next.masters = bytes.Clone(k.envelope.master)
+	return k.commit(&next, k.envelope)
 }
 
 // Master returns the master key, which outlives k. Call ShareMaster before another keyring is sealed with it.
 func (k *Keyring) Master() *Master {
-	s, l, _ := k.snapshot()
-	defer l.wipe()
-	return &Master{Keys: slices.Concat(s.masters, l.master), Wrappings: l.head, Format: s.format}
+	s, env, _ := k.snapshot()
+	defer env.wipe()
+	return &Master{Keys: slices.Concat(s.masters, env.master), Wrappings: env.head, Format: s.format}
 }
 
-// withKeys returns a copy of a list of keys, with those of more that it lacks.
+// withKeys returns a copy of list, a concatenation of keys, extended by the keys in more that it lacks.
 func withKeys(list []byte, more ...[]byte) []byte {
 	list = bytes.Clone(list)
 	for _, keys := range more {
@@ -53,7 +53,7 @@ func withKeys(list []byte, more ...[]byte) []byte {
 	return list
 }
 
-func (m *Master) lock() (*lock, error) {
+func (m *Master) envelope() (*envelope, error) {
 	const table = offWraps - offWrapN
 	if len(m.Keys) == 0 || len(m.Keys)%keyLen != 0 || len(m.Wrappings) < table {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "keyring: the master key is malformed")
@@ -62,37 +62,39 @@ func (m *Master) lock() (*lock, error) {
 	if err := h.parseWraps(int(binary.LittleEndian.Uint16(m.Wrappings)), m.Wrappings[table:]); err != nil {
 		return nil, err
 	}
-	return &lock{master: bytes.Clone(m.Keys[len(m.Keys)-keyLen:]), wraps: h.wraps, head: m.Wrappings}, nil
+	return &envelope{master: bytes.Clone(m.Keys[len(m.Keys)-keyLen:]), wraps: h.wraps, head: m.Wrappings}, nil
 }
 
 // Create is CreateInFormat for a keyring that is sealed with m, in its format.
 func (m *Master) Create(fsys osfs.FS, path string) (*Keyring, error) {
-	l, err := m.lock()
+	env, err := m.envelope()
 	if err != nil {
 		return nil, err
 	}
-	return createLocked(fsys, path, m.Format, l)
+	return createWithEnvelope(fsys, path, m.Format, env)
 }
 
-// Reseal durably replaces the master key and all wrappings with those of m, unless it has them. All other keys stay.
+// Reseal durably replaces the master key and all wrappings by those of m, if they differ. The other keys are
+// unchanged.
 func (k *Keyring) Reseal(m *Master) (changed bool, err error) {
-	l, err := m.lock()
+	env, err := m.envelope()
 	k.change.Lock()
 	defer k.change.Unlock()
-	if err != nil || bytes.Equal(k.lock.head, l.head) {
+	if err != nil || bytes.Equal(k.envelope.head, env.head) {
 		return false, err
 	}
 	next := *k.state.Load()
-	return true, k.commit(&next, l)
+	return true, k.commit(&next, env)
 }
 
-// KEK opens the keyrings that were ever sealed with m. m may be nil.
+// KEK returns a KEK that opens any keyring encrypted with a current or former key of m. m may be nil.
 func (m *Master) KEK() KEK { return MasterFunc(func(context.Context) *Master { return m }) }
 
-// MasterFunc is Master.KEK for a master key that is costly to get. It returns nil if there is none. It opens only.
+// MasterFunc is a KEK that fetches a Master only when needed, because that is costly. The function returns nil
+// if none is available. It can open a keyring, but not wrap one.
 type MasterFunc func(context.Context) *Master
 
-// Name implements KEK. No wrapping has it.
+// Name implements KEK. It returns "", which matches no wrapping.
 func (MasterFunc) Name() string { return "" }
 func (MasterFunc) kind() Kind   { return 0 }
 

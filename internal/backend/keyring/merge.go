@@ -17,7 +17,7 @@ import (
 func (k *Keyring) OpenCopy(ctx context.Context, data []byte, keks ...KEK) (*Keyring, error) {
 	_, own, _ := k.snapshot()
 	defer own.wipe()
-	other, err := parse(data, func(h *header) (*lock, error) {
+	other, err := parse(data, func(h *header) (*envelope, error) {
 		if bytes.Equal(h.head, own.head) {
 			return own.clone(), nil
 		}
@@ -34,32 +34,37 @@ func (k *Keyring) OpenCopy(ctx context.Context, data []byte, keks ...KEK) (*Keyr
 // has all its keys, the later volumes and key versions of other, and the wrappings of the higher generation.
 // It is bound to no file, and outlives both.
 //
-// If the copies have different keys under one number, they are of different histories: used keeps these keys
-// and its wrappings. fsapi.NoSpace: the keys do not fit into one keyring.
+// If the copies have different keys for one volume or version, their histories have diverged. The result then
+// takes those keys, and the wrappings, from used. Merge returns fsapi.NoSpace if the keys do not fit into one
+// file.
 func Merge(used, other *Keyring) (*Keyring, error) {
-	base, l, file := used.snapshot()
-	theirs, theirLock, theirFile := other.snapshot()
+	base, env, file := used.snapshot()
+	theirs, theirEnvelope, theirFile := other.snapshot()
 	next, conflict := base.union(theirs)
 	highest := max(base.generation, theirs.generation)
 	tied := base.generation == theirs.generation && !bytes.Equal(file, theirFile)
 	if theirs.generation > base.generation && !conflict {
-		base, file, l, theirLock = theirs, theirFile, theirLock, l
+		base, file = theirs, theirFile
+		env, theirEnvelope = theirEnvelope, env
 	}
-	theirLock.wipe()
-	if next.generation = highest; tied || base.generation < highest || !next.sameKeys(base) {
+	theirEnvelope.wipe()
+	// The file of base is reused if it alone has the highest generation and has all keys. Otherwise the
+	// result needs a generation that supersedes both copies.
+	next.generation = highest
+	if tied || base.generation < highest || !next.sameKeys(base) {
 		next.generation++
 		var err error
-		if file, err = l.seal(next); err != nil {
-			l.wipe()
+		if file, err = env.seal(next); err != nil {
+			env.wipe()
 			return nil, err
 		}
 	}
-	return parse(file, func(*header) (*lock, error) { return l, nil })
+	return parse(file, func(*header) (*envelope, error) { return env, nil })
 }
 
-// AddMissing durably adds the later volumes and key versions of a copy from OpenCopy. The wrappings stay, and
-// pruned versions do not come back. conflict reports that the copy has a different key under a number that
-// is taken: only that copy can read what was sealed with it.
+// AddMissing durably adds the later volumes and key versions of a copy from OpenCopy. It keeps k's wrappings,
+// and does not restore pruned versions. conflict reports that the copy has a different key for an existing
+// volume or version, so that data encrypted with that key is readable only with the copy.
 func (k *Keyring) AddMissing(other *Keyring) (added, conflict bool, err error) {
 	k.change.Lock()
 	defer k.change.Unlock()
@@ -69,22 +74,24 @@ func (k *Keyring) AddMissing(other *Keyring) (added, conflict bool, err error) {
 		return false, conflict, nil
 	}
 	k.last = max(k.last, other.Generation())
-	err = k.commit(next, k.lock)
+	err = k.commit(next, k.envelope)
 	return err == nil, conflict, err
 }
 
-// snapshot returns one generation. The caller owns the lock.
-func (k *Keyring) snapshot() (*state, *lock, []byte) {
+// snapshot returns the state, the envelope and the file of one generation. The caller must wipe the envelope,
+// which is a copy.
+func (k *Keyring) snapshot() (*state, *envelope, []byte) {
 	k.change.Lock()
 	defer k.change.Unlock()
-	return k.state.Load(), k.lock.clone(), k.file
+	return k.state.Load(), k.envelope.clone(), k.file
 }
 
-func (l *lock) clone() *lock {
-	return &lock{master: bytes.Clone(l.master), wraps: l.wraps, head: l.head}
+func (env *envelope) clone() *envelope {
+	return &envelope{master: bytes.Clone(env.master), wraps: env.wraps, head: env.head}
 }
 
-// union returns s with copies of the keys that other has drawn later.
+// union returns s extended by copies of the later volumes and key versions of other. On a conflict it keeps the
+// keys of s.
 func (s *state) union(other *state) (next *state, conflict bool) {
 	next = &state{format: max(s.format, other.format), store: s.store, masters: withKeys(s.masters, other.masters), volumes: maps.Clone(s.volumes)}
 	lastID := slices.Max(append(s.ids(), 0))

@@ -21,23 +21,21 @@ import (
 // maxPassword is the longest password in bytes; a longer file is a mistake.
 const maxPassword = 4 << 10
 
-// Sources says where a password may come from. The first that is set is used:
-// File, then Env, then Prompt.
+// Sources lists the sources of a password. The first that is set is used: File, then Env, then Prompt.
 type Sources struct {
 	FS   osfs.FS // for File; nil: the machine's
-	File string  // path of a file that holds the password; one line end after it is taken off, the rest is left to Password
-	Env  string  // name of an environment variable; passed over where it is not set
-	// Prompt asks a person; nil: nobody. See Terminal.
+	File string  // path of a password file; one trailing line ending is removed
+	Env  string  // name of an environment variable; skipped if that is unset
+	// Prompt, if not nil, asks the user. See Terminal.
 	Prompt func(question string) ([]byte, error)
 	// Question is shown by Prompt.
 	Question string
-	// LookupEnv is os.LookupEnv where it is nil.
+	// LookupEnv defaults to os.LookupEnv.
 	LookupEnv func(string) (string, bool)
 }
 
-// PasswordFrom gets a password. The caller wipes it after use. Errors:
-// fsapi.Unauthorized where no source has one, fsapi.Invalid where it is empty
-// or over 4 KiB, the file's own error where it cannot be read.
+// PasswordFrom reads a password, which the caller should wipe after use. It returns fsapi.Unauthorized if no
+// source has one, fsapi.Invalid if it is empty or longer than 4 KiB, or the error from reading the file.
 func PasswordFrom(s Sources) ([]byte, error) {
 	switch {
 	case s.File != "":
@@ -48,7 +46,7 @@ func PasswordFrom(s Sources) ([]byte, error) {
 			lookup = os.LookupEnv
 		}
 		if v, ok := lookup(s.Env); ok {
-			return checked([]byte(v), "environment variable "+s.Env)
+			return checkPasswordLength([]byte(v), "environment variable "+s.Env)
 		}
 	}
 	if s.Prompt == nil {
@@ -79,7 +77,7 @@ func (s Sources) fromFile() ([]byte, error) {
 	}
 	b = bytes.TrimSuffix(b, []byte("\n"))
 	b = bytes.TrimSuffix(b, []byte("\r"))
-	return checked(b, "password file "+s.File)
+	return checkPasswordLength(b, "password file "+s.File)
 }
 
 func (s Sources) ask() ([]byte, error) {
@@ -87,10 +85,10 @@ func (s Sources) ask() ([]byte, error) {
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Unauthorized, err, "ask for the password")
 	}
-	return checked(password, "password")
+	return checkPasswordLength(password, "password")
 }
 
-func checked(password []byte, from string) ([]byte, error) {
+func checkPasswordLength(password []byte, from string) ([]byte, error) {
 	switch {
 	case len(password) == 0:
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s: the password is empty", from)
@@ -101,8 +99,8 @@ func checked(password []byte, from string) ([]byte, error) {
 	return password, nil
 }
 
-// Terminal asks on a terminal, without echo, as a Sources.Prompt. in and
-// out are usually os.Stdin and os.Stderr. It is nil where in is no terminal.
+// Terminal returns a Sources.Prompt that reads without echo, or nil if in is not a terminal. in and out are
+// usually os.Stdin and os.Stderr.
 func Terminal(in *os.File, out io.Writer) func(string) ([]byte, error) {
 	fd := int(in.Fd())
 	if !term.IsTerminal(fd) {
@@ -118,8 +116,8 @@ func Terminal(in *os.File, out io.Writer) func(string) ([]byte, error) {
 	}
 }
 
-// GeneratePassword is a random password of 140 bits that is easy to read and
-// type: seven groups of four out of a to z and 2 to 7.
+// GeneratePassword returns a password of 140 random bits that is easy to type: seven groups of four lower-case
+// base32 characters.
 func GeneratePassword() []byte {
 	text := strings.ToLower(base32.StdEncoding.EncodeToString(random(20)))[:28] // 5 bits a character
 	var b []byte
@@ -132,9 +130,9 @@ func GeneratePassword() []byte {
 	return b
 }
 
-// EnsurePasswordFile is the password in a file that is made, mode 0600 and
-// durable, with a generated password where it is not there; made says so. It
-// comes before CreateInFormat, so that no keyring exists whose password was lost.
+// EnsurePasswordFile returns the password in a file. If the file is missing, it durably creates it with mode
+// 0600 and a generated password, and sets made. Call it before CreateInFormat, so that a crash cannot leave a
+// keyring without its password.
 func EnsurePasswordFile(fsys osfs.FS, path string) (password []byte, made bool, err error) {
 	password, err = PasswordFrom(Sources{FS: fsys, File: path})
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -147,14 +145,12 @@ func EnsurePasswordFile(fsys osfs.FS, path string) (password []byte, made bool, 
 	return password, true, nil
 }
 
-// nextSuffix is added to the name of a password file while the keyring is
-// changed over to the password in it.
+// nextSuffix names the file that holds the new password during ChangePasswordFile.
 const nextSuffix = ".next"
 
-// ChangePasswordFile is ChangePassword for a keyring whose password lies in a
-// file, which gets the new one. A crash at any point leaves a pair that
-// OpenWith and PasswordFile open: the new password is made durable in a second file
-// before the keyring changes over to it, and takes the first one's place after.
+// ChangePasswordFile is like ChangePassword, but also updates the password file. It writes the new password
+// durably to a second file, changes the keyring, and then renames the second file over the first. After a crash
+// at any point, PasswordFile finds the right password in one of the two.
 func (k *Keyring) ChangePasswordFile(fsys osfs.FS, file string, old, password []byte, p Params) error {
 	next := file + nextSuffix
 	if err := replace(fsys, next, append(bytes.Clone(password), '\n')); err != nil {
@@ -164,7 +160,7 @@ func (k *Keyring) ChangePasswordFile(fsys osfs.FS, file string, old, password []
 		if errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fsapi.Invalid) || errors.Is(err, fsapi.NotExist) {
 			return errors.Join(err, fsys.Remove(next)) // refused: nothing was changed
 		}
-		return err // the keyring's file may hold either: both passwords stay
+		return err // the keyring may need either password, so both files stay
 	}
 	if err := rename(fsys, next, file); err != nil {
 		return wrapIO(err, "replace password file "+file)
@@ -172,19 +168,18 @@ func (k *Keyring) ChangePasswordFile(fsys osfs.FS, file string, old, password []
 	return nil
 }
 
-// typed is a password as a person types it, whatever the file that it was saved in:
-// without a byte-order mark, in UTF-8, without blanks and line ends after it. It is
-// what keyrings are wrapped with. A password of blanks alone stays.
-func typed(saved []byte) []byte {
-	if t := textfile.TrimEnd(decoded(saved)); len(t) > 0 {
+// normalizePassword returns a saved password as the user would type it: in UTF-8, without a byte-order mark or
+// trailing white space. New wrappings use this form. A password of only white space is returned unchanged.
+func normalizePassword(saved []byte) []byte {
+	if t := textfile.TrimEnd(decodePassword(saved)); len(t) > 0 {
 		return t
 	}
 	return saved
 }
 
-// decoded is textfile.Decode of a password whose line end may have been taken off:
-// in UTF-16 that was half a character.
-func decoded(saved []byte) []byte {
+// decodePassword converts a saved password to UTF-8. In UTF-16, trimming the line ending may have cut a
+// character in half, so the missing byte is restored first.
+func decodePassword(saved []byte) []byte {
 	if len(saved)%2 == 0 {
 		return textfile.Decode(saved)
 	}
@@ -194,18 +189,17 @@ func decoded(saved []byte) []byte {
 	return textfile.Decode(saved)
 }
 
-// spellings are all that a password may have been when a keyring was wrapped, the
-// likeliest first: keyrings of format 1 may be wrapped with the bytes of a file as
-// they were, or with what JSON made of them on their way to a server. Mostly there is
-// one only.
-func spellings(saved []byte) [][]byte {
-	list := [][]byte{typed(saved)}
+// passwordVariants returns the forms in which a password may have wrapped a keyring, the most likely first.
+// Keyrings of format 1 may be wrapped with the raw bytes of a file, or with invalid UTF-8 replaced by JSON
+// encoding. Usually all forms coincide.
+func passwordVariants(saved []byte) [][]byte {
+	list := [][]byte{normalizePassword(saved)}
 	add := func(s []byte) {
 		if !slices.ContainsFunc(list, func(have []byte) bool { return bytes.Equal(have, s) }) {
 			list = append(list, s)
 		}
 	}
-	for _, s := range [][]byte{saved, decoded(saved), []byte(string([]rune(string(saved))))} {
+	for _, s := range [][]byte{saved, decodePassword(saved), []byte(string([]rune(string(saved))))} {
 		add(s)
 		add(bytes.TrimRight(s, "\r\n"))
 		add(textfile.TrimEnd(s))

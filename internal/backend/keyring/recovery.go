@@ -12,13 +12,13 @@ import (
 
 // RecoveryKey is the secret of a recovery kit. The server does not keep it.
 //
-// In the file its wrapping is that of a KMS with the provider recoveryProvider: releases that know nothing of
-// kits refuse a keyring with a new kind, but keep and reseal this one.
+// Its wrapping is stored as KindKMS with the provider recoveryProvider. Older releases would refuse a keyring
+// with a new Kind, whereas they preserve and reseal this wrapping.
 type RecoveryKey [20]byte
 
 const recoveryProvider = "recovery-kit"
 
-// NewRecoveryKey draws a key.
+// NewRecoveryKey generates a random key.
 func NewRecoveryKey() (k RecoveryKey) {
 	rand.Read(k[:])
 	return k
@@ -30,16 +30,16 @@ func (k RecoveryKey) derive(purpose string) []byte {
 	return m.Sum(nil)
 }
 
-// ID names the key in 8 hexadecimal digits, and tells nothing about it.
+// ID returns 8 hexadecimal digits that identify the key without revealing it.
 func (k RecoveryKey) ID() string { return hex.EncodeToString(k.derive("strake recovery id v1")[:4]) }
 
-// KEK opens and makes the wrapping that is named RecoveryName of the key's ID.
+// KEK returns the KEK for the wrapping named RecoveryName(k.ID()).
 func (k RecoveryKey) KEK() KEK { return External(recoveryWrapper{k}) }
 
-// RecoveryName is the name of the wrapping of a recovery key.
+// RecoveryName returns the name of the wrapping for a recovery key's ID.
 func RecoveryName(id string) string { return "kit-" + id }
 
-// RecoveryID is the ID of the recovery key that opens a wrapping; "": it is of another kind.
+// RecoveryID returns the ID of the recovery key that opens w, or "" for other kinds of wrapping.
 func (w *Wrapping) RecoveryID() string {
 	if w.Kind != KindKMS || w.Provider != recoveryProvider {
 		return ""
@@ -58,13 +58,13 @@ func (w recoveryWrapper) Identity() Identity {
 func (w recoveryWrapper) kek() []byte { return w.key.derive("strake recovery key v1") }
 
 // Wrap implements Wrapper.
-func (w recoveryWrapper) Wrap(_ context.Context, secret, bind []byte) ([]byte, error) {
-	return sealLocal(w.kek(), secret, bind, nil), nil
+func (w recoveryWrapper) Wrap(_ context.Context, secret, aad []byte) ([]byte, error) {
+	return sealLocal(w.kek(), secret, aad, nil), nil
 }
 
 // Unwrap implements Wrapper.
-func (w recoveryWrapper) Unwrap(_ context.Context, sealed, bind []byte) ([]byte, error) {
-	secret, ok := openLocal(w.kek(), sealed, bind, nil)
+func (w recoveryWrapper) Unwrap(_ context.Context, sealed, aad []byte) ([]byte, error) {
+	secret, ok := openLocal(w.kek(), sealed, aad, nil)
 	if !ok {
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "it was wrapped with another recovery key")
 	}

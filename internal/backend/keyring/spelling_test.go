@@ -68,7 +68,7 @@ func TestSavedPasswords(t *testing.T) {
 type asIs struct{ password }
 
 func (w *asIs) seal(_ context.Context, seed, bind []byte) (params, sealed []byte, err error) {
-	params = passwordParamsOf(w.p)
+	params = encodePasswordParams(w.p)
 	kek := derive(w.text, params[:saltLen], w.p)
 	return params, sealLocal(kek, seed, bind, params), nil
 }

@@ -16,7 +16,8 @@ type Format uint8
 const (
 	Format14 Format = 14 // or older: releases up to 0.19 can read the store
 	Format15 Format = 15 // adds frames of version 2, and BLAKE3
-	// Format16 adds what metadata groups share. A keyring shows it by ShareMaster, and Keyring.Format never returns it.
+	// Format16 adds the state that metadata groups share. ShareMaster records it in the file's version;
+	// Keyring.Format never returns it.
 	Format16 Format = 16
 )
 
@@ -35,7 +36,7 @@ func (k *Keyring) RaiseFormat(f Format) error {
 		return nil
 	}
 	next.format = f
-	return k.commit(&next, k.lock)
+	return k.commit(&next, k.envelope)
 }
 
 // CheckHash returns fsapi.NotSupported if the store's format does not allow volumes with that hash.

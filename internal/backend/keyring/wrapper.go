@@ -8,33 +8,30 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Wrapper is a key-encryption key that an external service holds and never
-// shows. Safe for concurrent use. Both methods send at most 64 bytes of secret
-// and one request (besides logging in).
+// Wrapper encrypts with a key that never leaves an external key management service (KMS). It is safe for
+// concurrent use. Wrap and Unwrap each make one request, apart from logging in, for a secret of at most 64
+// bytes.
 //
-// Errors: fsapi.IO and fsapi.TimedOut where the service did not answer or is
-// sealed, throttled or broken, so that asking again later may help;
-// fsapi.Unauthorized where it refused the credentials or the use of the key;
-// fsapi.NotExist where there is no such key; fsapi.Invalid where what is
-// unwrapped was not wrapped by this key or for this bind.
+// fsapi.IO and fsapi.TimedOut are transient: the service is unreachable, sealed, throttled or failing.
+// fsapi.Unauthorized means that it rejected the credentials or the use of the key, and fsapi.NotExist that the
+// key does not exist. fsapi.Invalid means that the ciphertext belongs to another key or other associated data.
 type Wrapper interface {
-	// Identity says which key it is, for people and for the record.
+	// Identity names the key, for display and for the keyring file.
 	Identity() Identity
-	// Wrap seals a secret. bind is not secret; unwrapping wants the same.
-	Wrap(ctx context.Context, secret, bind []byte) (sealed []byte, err error)
-	// Unwrap is the secret again, the caller's to wipe. It opens what an
-	// earlier version of the service's key sealed, too.
-	Unwrap(ctx context.Context, sealed, bind []byte) (secret []byte, err error)
+	// Wrap encrypts secret. aad is public associated data, which Unwrap must be given too.
+	Wrap(ctx context.Context, secret, aad []byte) (sealed []byte, err error)
+	// Unwrap decrypts a secret, which the caller should wipe. It also works after the service has rotated the key.
+	Unwrap(ctx context.Context, sealed, aad []byte) (secret []byte, err error)
 }
 
 // Identity names a key of a service. Each part has 1 to 255 bytes.
 type Identity struct {
 	Name     string // in the configuration
 	Provider string // "transit", "aws"
-	Key      string // where the service knows it
+	Key      string // the key's location in the service
 }
 
-// check refuses what has no place in the file.
+// check rejects an identity that does not fit the file format or has a reserved name.
 func (i Identity) check() error {
 	for _, s := range []string{i.Name, i.Provider, i.Key} {
 		if len(s) == 0 || len(s) > 255 {
@@ -47,7 +44,7 @@ func (i Identity) check() error {
 	return nil
 }
 
-// params is the identity as the file has it, without the name.
+// params encodes Provider and Key as the parameters of a wrapping.
 func (i Identity) params() []byte {
 	b := append([]byte{byte(len(i.Provider))}, i.Provider...)
 	return append(append(b, byte(len(i.Key))), i.Key...)
@@ -65,61 +62,59 @@ func parseIdentity(name string, params []byte) (Identity, error) {
 	return id, nil
 }
 
-// external is the KEK of a Wrapper.
+// external adapts a Wrapper to KEK.
 type external struct{ w Wrapper }
 
-// External is a key that a service holds. The wrapping has the name of its
-// identity.
+// External returns the KEK for a key in a KMS. Its wrapping is named w.Identity().Name.
 func External(w Wrapper) KEK { return &external{w} }
 
 func (e *external) Name() string { return e.w.Identity().Name }
 func (e *external) kind() Kind   { return KindKMS }
 
-func (e *external) seal(ctx context.Context, seed, bind []byte) (params, sealed []byte, err error) {
+func (e *external) seal(ctx context.Context, seed, aad []byte) (params, sealed []byte, err error) {
 	id := e.w.Identity()
 	if err := id.check(); err != nil {
 		return nil, nil, err
 	}
-	if sealed, err = e.w.Wrap(ctx, seed, bind); err != nil {
+	if sealed, err = e.w.Wrap(ctx, seed, aad); err != nil {
 		return nil, nil, fsapi.Wrap(fsapi.KindOf(err), err, "wrap the keyring with "+id.Name)
 	}
 	return id.params(), sealed, nil
 }
 
-func (e *external) open(ctx context.Context, _, sealed, bind []byte) ([]byte, error) {
-	seed, err := e.w.Unwrap(ctx, sealed, bind)
+func (e *external) open(ctx context.Context, _, sealed, aad []byte) ([]byte, error) {
+	seed, err := e.w.Unwrap(ctx, sealed, aad)
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "open the keyring with "+e.Name())
 	}
 	return seed, nil
 }
 
-// Pauses of a patient wrapper, which double from the first to the last.
+// The pause between the attempts of a retryWrapper doubles from firstPause up to lastPause.
 const (
 	firstPause = 250 * time.Millisecond
 	lastPause  = 5 * time.Second
 )
 
-// patient asks again while a service does not answer.
-type patient struct {
+// retryWrapper retries Unwrap after transient errors.
+type retryWrapper struct {
 	Wrapper
 	clock clock.Clock
 	limit time.Duration
 	wait  func(err error, d time.Duration)
 }
 
-// Patient is w, whose Unwrap asks again for at most limit while the service
-// does not answer. wait is told of each failure and how long the pause after
-// it is. For a start, where a service may come up at the same time.
+// Patient returns a Wrapper whose Unwrap retries transient errors for up to limit, because at boot the KMS may
+// still be starting. wait is called with each such error and the pause that follows it.
 func Patient(w Wrapper, c clock.Clock, limit time.Duration, wait func(err error, pause time.Duration)) Wrapper {
-	return &patient{w, c, limit, wait}
+	return &retryWrapper{w, c, limit, wait}
 }
 
 // Unwrap implements Wrapper.
-func (p *patient) Unwrap(ctx context.Context, sealed, bind []byte) ([]byte, error) {
+func (p *retryWrapper) Unwrap(ctx context.Context, sealed, aad []byte) ([]byte, error) {
 	end := p.clock.Now().Add(p.limit)
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
-		secret, err := p.Wrapper.Unwrap(ctx, sealed, bind)
+		secret, err := p.Wrapper.Unwrap(ctx, sealed, aad)
 		if err == nil || !transient(err) {
 			return secret, err
 		}
@@ -133,7 +128,7 @@ func (p *patient) Unwrap(ctx context.Context, sealed, bind []byte) ([]byte, erro
 	}
 }
 
-// transient reports whether asking again may help.
+// transient reports whether a retry may succeed.
 func transient(err error) bool {
 	k := fsapi.KindOf(err)
 	return k == fsapi.IO || k == fsapi.TimedOut

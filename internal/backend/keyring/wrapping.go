@@ -22,25 +22,24 @@ const (
 	minWrapping  = 1 + idLen + 8 + 1 + 2 + 2 + publicLen + masterLen
 )
 
-// wrapping is one way to open a keyring. It has a key pair of its own, whose
-// private key, the seed, is sealed under the key-encryption key, and the master
-// key sealed to the public key: so the master key can be changed without
-// asking for any key-encryption key.
+// wrapping is a key slot: one way to open the keyring. It has its own HPKE key pair. The KEK encrypts the
+// private key (the seed), and the master key is encrypted to the public key. This indirection lets the master
+// key be rotated without access to any KEK.
 type wrapping struct {
 	kind    Kind
 	id      []byte // random, never used again
 	created time.Time
 	name    string
 	params  []byte
-	sealed  []byte // the seed
+	sealed  []byte // the seed, encrypted with the KEK
 	public  []byte
-	master  []byte // sealed to public
+	master  []byte // the master key, encrypted to public
 }
 
 func kem() hpke.KEM { return hpke.MLKEM768X25519() }
 
-// newWrapping draws a key pair and seals it. The master key is set by to. It
-// is seen to open again before it is returned.
+// newWrapping generates a key pair, encrypts its private key with kek, and verifies that kek decrypts it again.
+// withMaster adds the master key.
 func newWrapping(ctx context.Context, kek KEK, now time.Time) (*wrapping, error) {
 	w := &wrapping{kind: kek.kind(), id: random(idLen), created: now.Truncate(time.Millisecond), name: kek.Name()}
 	private, err := kem().GenerateKey()
@@ -53,13 +52,13 @@ func newWrapping(ctx context.Context, kek KEK, now time.Time) (*wrapping, error)
 	}
 	defer clear(seed)
 	w.public = private.PublicKey().Bytes()
-	if w.params, w.sealed, err = kek.seal(ctx, seed, w.bind()); err != nil {
+	if w.params, w.sealed, err = kek.seal(ctx, seed, w.aad()); err != nil {
 		return nil, err
 	}
 	if len(w.sealed) > maxSealed || len(w.params) > maxSealed {
 		return nil, fsapi.Errorf(fsapi.TooBig, "keyring: %s gave %d bytes, the most is %d", w.name, len(w.sealed), maxSealed)
 	}
-	again, err := kek.open(ctx, w.params, w.sealed, w.bind())
+	again, err := kek.open(ctx, w.params, w.sealed, w.aad())
 	if err != nil {
 		return nil, err
 	}
@@ -70,14 +69,14 @@ func newWrapping(ctx context.Context, kek KEK, now time.Time) (*wrapping, error)
 	return w, nil
 }
 
-// bind is what the key-encryption key seals a seed for.
-func (w *wrapping) bind() []byte { return append([]byte("strake keyring seed v1"), w.id...) }
+// aad returns the associated data that binds the encrypted seed to this wrapping.
+func (w *wrapping) aad() []byte { return append([]byte("strake keyring seed v1"), w.id...) }
 
-// info is what the master key is sealed for: all of the wrapping but that.
+// info returns the HPKE info string, which binds the encrypted master key to all other fields.
 func (w *wrapping) info() []byte { return w.appendHead([]byte("strake keyring master v1")) }
 
-// to is a copy of w with a master key sealed to it.
-func (w *wrapping) to(master []byte) (*wrapping, error) {
+// withMaster returns a copy of w that holds master, encrypted to w's public key.
+func (w *wrapping) withMaster(master []byte) (*wrapping, error) {
 	public, err := kem().NewPublicKey(w.public)
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Corrupt, err, "keyring: the public key of wrapping "+w.name)
@@ -87,9 +86,9 @@ func (w *wrapping) to(master []byte) (*wrapping, error) {
 	return &next, fsapi.Wrap(fsapi.Other, err, "keyring: seal the master key")
 }
 
-// open is the master key.
+// open decrypts the master key with kek.
 func (w *wrapping) open(ctx context.Context, kek KEK) ([]byte, error) {
-	seed, err := kek.open(ctx, w.params, w.sealed, w.bind())
+	seed, err := kek.open(ctx, w.params, w.sealed, w.aad())
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +107,7 @@ func (w *wrapping) open(ctx context.Context, kek KEK) ([]byte, error) {
 	return master, nil
 }
 
-// appendHead writes all but the master key.
+// appendHead appends the encoding of all fields but the master key to b.
 func (w *wrapping) appendHead(b []byte) []byte {
 	le := binary.LittleEndian
 	b = append(append(b, byte(w.kind)), w.id...)
@@ -119,7 +118,7 @@ func (w *wrapping) appendHead(b []byte) []byte {
 	return append(b, w.public...)
 }
 
-// wrapping reads one. The result points into the file.
+// wrapping decodes the next wrapping. The result aliases the input.
 func (r *reader) wrapping() *wrapping {
 	w := &wrapping{kind: Kind(r.byte()), id: r.take(idLen)}
 	w.created = time.UnixMilli(int64(binary.LittleEndian.Uint64(r.take(8))))
@@ -131,7 +130,7 @@ func (r *reader) wrapping() *wrapping {
 	return w
 }
 
-// check refuses what no writer of this version makes.
+// check validates the kind, name and parameters of a decoded wrapping.
 func (w *wrapping) check() (err error) {
 	switch w.kind {
 	case KindPassword:
@@ -157,11 +156,11 @@ type Wrapping struct {
 	Kind     Kind
 	Name     string
 	Provider string // of a KMS
-	Key      string // of a KMS: which key; of a file: its fingerprint; of a password: the cost of guessing
+	Key      string // the KMS key, the key file's fingerprint, or the password's Argon2id parameters
 	Created  time.Time
 }
 
-// describe is w for people. It was checked.
+// describe returns the public description of w, which must be valid.
 func (w *wrapping) describe() Wrapping {
 	d := Wrapping{ID: fmt.Sprintf("%x", w.id), Kind: w.kind, Name: w.name, Created: w.created}
 	switch w.kind {

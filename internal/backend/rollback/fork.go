@@ -47,7 +47,8 @@ func (l *Ledger) Recovered(ctx context.Context, rec Recovery, drives []fsapi.Dri
 	return l.putRecovery(ctx, rec)
 }
 
-// Opened records that the reachable drives were opened: any other was missing in the recovery.
+// Opened records that the drives have been opened once since the recovery. A drive that appears later was
+// unreachable during the recovery.
 func (l *Ledger) Opened(ctx context.Context) error {
 	rec := l.Recovery()
 	if rec.Form == 0 || rec.Opened {
@@ -60,7 +61,7 @@ func (l *Ledger) Opened(ctx context.Context) error {
 func (l *Ledger) putRecovery(ctx context.Context, rec Recovery) error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
-	rec.Form = form
+	rec.Form = formatVersion
 	b, err := json.Marshal(&rec)
 	if err := l.put(ctx, recoverySetting, b, err); err != nil {
 		return err
@@ -71,7 +72,7 @@ func (l *Ledger) putRecovery(ctx context.Context, rec Recovery) error {
 	return nil
 }
 
-// Arrival is what a drive of this store shows before it is claimed.
+// Arrival describes one of this store's drives as it is found before it is claimed.
 type Arrival struct {
 	Mark     Mark
 	Head     checkpoint.Position // of its copy of the metadata
@@ -79,18 +80,18 @@ type Arrival struct {
 	TakesAny bool                // the restored metadata would claim it from any copy of the store
 }
 
-// Forked reports whether a drive, whose record is r, has metadata that this recovery or an earlier
-// one did not restore. This metadata must not be the one that claimed the drive last.
+// Forked reports whether a drive, whose record is r, holds metadata that this recovery or an earlier one did
+// not restore. Do not call it for a drive that the current metadata has claimed last.
 func (rec Recovery) Forked(r Record, a Arrival) bool {
 	switch {
-	case a.Head.Stamp == 0 || r.Dismissed && r.Fork.Stamp == 0:
+	case a.Head.Stamp == 0 || r.Dismissed && r.Fork.Stamp == 0: // it has no metadata, or that was dismissed
 		return false
 	case r.Form == 0: // only another history knows the drive
 		// If that was written after the recovery, it is a clone's, and the drive is refused as usual.
 		return (a.Head.Epoch != rec.Head.Epoch || a.Head.Stamp > rec.Head.Stamp) && (a.TakesAny || a.Head.Stamp.Time().Before(rec.Time))
 	case r.Fork.Stamp == 0: // the recovery may have read an older image of this very drive
 		return a.Mark.Lineage != r.Lineage && a.Head.Stamp > rec.Head.Stamp && a.Head.Stamp.Time().Before(rec.Time)
-	case rec.Chosen && !rec.Opened && r.Fork == rec.Head:
+	case rec.Chosen && !rec.Opened && r.Fork == rec.Head: // the administrator chose an older state on purpose
 		return false
 	case a.Head.Stamp > r.Fork.Stamp:
 		return true
@@ -101,7 +102,7 @@ func (rec Recovery) Forked(r Record, a Arrival) bool {
 		a.Head.Stamp.Time().After(a.Claimed.Add(time.Second))
 }
 
-// Preserved reports whether the drive has another history, and must not be changed.
+// Preserved reports whether the drive holds a diverged history of the store, and so must not be modified.
 func (r Record) Preserved() bool { return r.Newer.Stamp != 0 }
 
 // Preserve records that a drive has another history, which ends at head.
@@ -109,8 +110,8 @@ func (l *Ledger) Preserve(ctx context.Context, id fsapi.DriveID, head checkpoint
 	return l.change(ctx, id, func(r *Record) { r.Newer = head })
 }
 
-// Dismiss gives up the other history of a drive. The drive becomes stale, as that history may have
-// deleted copies which this one records there.
+// Dismiss abandons the diverged history on a drive. The drive becomes stale, because that history may have
+// deleted copies that the current metadata still expects on it.
 func (l *Ledger) Dismiss(ctx context.Context, id fsapi.DriveID) error {
 	return l.change(ctx, id, func(r *Record) {
 		r.Stale = r.Newer.Stamp.Time().UTC()

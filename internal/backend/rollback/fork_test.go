@@ -14,9 +14,9 @@ func at(epoch uint64, second int64) checkpoint.Position {
 }
 
 func TestForked(t *testing.T) {
-	last := Recovery{Form: form, Head: at(2, 100), Time: time.Unix(200, 0), Opened: true}
-	chosen := Recovery{Form: form, Head: last.Head, Time: last.Time, Chosen: true}
-	missing, claimed := Record{Form: form, Next: 5, Fork: last.Head}, Record{Form: form, Lineage: "mine"}
+	last := Recovery{Form: formatVersion, Head: at(2, 100), Time: time.Unix(200, 0), Opened: true}
+	chosen := Recovery{Form: formatVersion, Head: last.Head, Time: last.Time, Chosen: true}
+	missing, claimed := Record{Form: formatVersion, Next: 5, Fork: last.Head}, Record{Form: formatVersion, Lineage: "mine"}
 	other := Mark{Lineage: "other", Generation: 6}
 	for name, c := range map[string]struct {
 		Recovery
@@ -29,7 +29,7 @@ func TestForked(t *testing.T) {
 		"newer":                        {last, missing, Arrival{Head: at(2, 101)}, true},
 		"written after the recovery":   {last, missing, Arrival{Head: at(2, 300)}, true},
 		"there for a chosen restore":   {chosen, missing, Arrival{Head: at(2, 101)}, false},
-		"missed before a chosen one":   {chosen, Record{Form: form, Fork: at(1, 10)}, Arrival{Head: at(1, 20)}, true},
+		"missed before a chosen one":   {chosen, Record{Form: formatVersion, Fork: at(1, 10)}, Arrival{Head: at(1, 20)}, true},
 		"served by another recovery":   {last, missing, Arrival{Head: at(1, 90), Mark: other, Claimed: time.Unix(80, 0)}, true},
 		"only claimed by another":      {last, missing, Arrival{Head: at(1, 70), Mark: other, Claimed: time.Unix(80, 0)}, false},
 		"the original of an old image": {last, claimed, Arrival{Head: at(2, 150)}, true},

@@ -28,7 +28,7 @@ type Settings interface {
 	DeleteSetting(ctx context.Context, name string) error
 }
 
-// Record is what the metadata knows of a drive's mark. FORMAT.md explains the fields.
+// Record is the metadata's side of a drive's generation. FORMAT.md explains the fields.
 type Record struct {
 	Form    int       `json:"form"`
 	Next    uint64    `json:"next"`
@@ -43,8 +43,8 @@ type Record struct {
 	Dismissed bool                `json:"dismissed,omitempty"`
 }
 
-// Run is what the metadata knows of the last server that wrote it. FORMAT.md explains the fields.
-// The zero Run is that of metadata which no server of this release has written.
+// Run describes the last server run that wrote the metadata. FORMAT.md explains the fields. It is zero if no
+// run has been recorded.
 type Run struct {
 	Form     int           `json:"form"`
 	ID       string        `json:"id"`
@@ -56,11 +56,12 @@ type Run struct {
 	Accepted bool          `json:"accepted,omitempty"`
 }
 
-// Ledger is the records of all drives, the Run and the Recovery. Only one Ledger may change them at a time.
-// Safe for concurrent use.
+// Ledger stores the Record of each drive, the Run and the Recovery in the metadata, and caches them. The cache
+// is updated only after a write is durable. Only one Ledger may write to the metadata at a time. It is safe for
+// concurrent use.
 type Ledger struct {
 	settings Settings
-	batches  atomic.Uint64 // that it has written, or is writing
+	batches  atomic.Uint64 // number of metadata batches that put has written or is writing
 
 	writing  sync.Mutex
 	mu       sync.RWMutex
@@ -69,7 +70,8 @@ type Ledger struct {
 	recovery Recovery                 // guarded by mu
 }
 
-// OpenLedger reads the records: fsapi.Corrupt, or fsapi.NotSupported for those of a newer release.
+// OpenLedger loads the records. It returns fsapi.Corrupt for a damaged one, and fsapi.NotSupported for one of a
+// newer release.
 func OpenLedger(ctx context.Context, s Settings) (*Ledger, error) {
 	l := &Ledger{settings: s, records: map[fsapi.DriveID]Record{}}
 	var bad error
@@ -79,7 +81,7 @@ func OpenLedger(ctx context.Context, s Settings) (*Ledger, error) {
 		if err == nil {
 			err = json.Unmarshal(value, &r)
 		}
-		l.records[id], bad = r, unreadable(name, r.Form, err)
+		l.records[id], bad = r, decodeError(name, r.Form, err)
 		return bad == nil
 	})
 	if err != nil || bad != nil {
@@ -94,40 +96,40 @@ func readSetting(ctx context.Context, s Settings, setting string, v any, version
 	err := s.Settings(ctx, setting, func(name string, value []byte) bool {
 		if name == setting {
 			err := json.Unmarshal(value, v)
-			bad = unreadable(name, *version, err)
+			bad = decodeError(name, *version, err)
 		}
 		return false
 	})
 	return errors.Join(err, bad)
 }
 
-func unreadable(name string, found int, err error) error {
-	if err == nil && found != form {
+func decodeError(name string, found int, err error) error {
+	if err == nil && found != formatVersion {
 		return fsapi.Errorf(fsapi.NotSupported, "the setting %s has the form %d, which this release does not know: use a newer one", name, found)
 	}
 	return fsapi.Wrap(fsapi.Corrupt, err, "read the setting "+name)
 }
 
-// Record is that of a drive; zero where there is none. It does no I/O.
+// Record returns a drive's record, or the zero Record. It does no I/O.
 func (l *Ledger) Record(id fsapi.DriveID) Record {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.records[id]
 }
 
-// Run is the last run. It does no I/O.
+// Run returns the last run. It does no I/O.
 func (l *Ledger) Run() Run {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.run
 }
 
-// put stores a value that is encoded already. REQUIRES writing.
+// put stores value, unless err, the error from encoding it, is set. REQUIRES writing.
 func (l *Ledger) put(ctx context.Context, name string, value []byte, err error) error {
 	if err != nil {
 		return err
 	}
-	l.batches.Add(1) // first: the batch must at no moment look like somebody else's
+	l.batches.Add(1) // before the write, so that Tracker.activity never counts this batch
 	if err := l.settings.PutSetting(ctx, name, value); err != nil {
 		l.batches.Add(^uint64(0))
 		return fsapi.Wrap(fsapi.KindOf(err), err, "write the setting "+name)
@@ -135,7 +137,7 @@ func (l *Ledger) put(ctx context.Context, name string, value []byte, err error) 
 	return nil
 }
 
-// change stores what fn makes of a drive's record, unless that is the same.
+// change applies fn to a drive's record, and stores the result if it differs.
 func (l *Ledger) change(ctx context.Context, id fsapi.DriveID, fn func(*Record)) error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
@@ -144,7 +146,7 @@ func (l *Ledger) change(ctx context.Context, id fsapi.DriveID, fn func(*Record))
 	if fn(&r); r == was {
 		return nil
 	}
-	r.Form = form
+	r.Form = formatVersion
 	b, err := json.Marshal(&r)
 	if err := l.put(ctx, recordSetting+id.String(), b, err); err != nil {
 		return err
@@ -155,7 +157,7 @@ func (l *Ledger) change(ctx context.Context, id fsapi.DriveID, fn func(*Record))
 	return nil
 }
 
-// ChangeRun stores what fn makes of the Run, unless that is the same.
+// ChangeRun applies fn to the Run, and stores the result if it differs.
 func (l *Ledger) ChangeRun(ctx context.Context, fn func(*Run)) error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
@@ -164,7 +166,7 @@ func (l *Ledger) ChangeRun(ctx context.Context, fn func(*Run)) error {
 	if fn(&r); r == was {
 		return nil
 	}
-	r.Form = form
+	r.Form = formatVersion
 	b, err := json.Marshal(&r)
 	if err := l.put(ctx, runSetting, b, err); err != nil {
 		return err
@@ -175,37 +177,39 @@ func (l *Ledger) ChangeRun(ctx context.Context, fn func(*Run)) error {
 	return nil
 }
 
-// Begin notes that a server starts to write, in the data directory that Process.Dir calls dir.
+// Begin records the start of a run that may write. dir is the server's Process.Dir.
 func (l *Ledger) Begin(ctx context.Context, dir string) error {
 	return l.ChangeRun(ctx, func(r *Run) { *r = Run{ID: rand.Text(), Dir: dir} })
 }
 
-// Chosen notes that an administrator has restored this metadata on purpose: no start rolls it forward.
+// Chosen records that an administrator restored this metadata on purpose, so that startup does not roll it forward.
 func (l *Ledger) Chosen(ctx context.Context) error {
 	return l.ChangeRun(ctx, func(r *Run) { *r = Run{ID: rand.Text(), Clean: true} })
 }
 
-// Admit notes the mark of a drive that is about to be claimed. An older image becomes stale.
-// forced says that the drive is claimed whoever had it: its history does not continue theirs.
+// Admit accepts the mark of a drive that is about to be claimed. A drive that was rolled back becomes stale.
+// forced means that the drive is claimed regardless of its previous owner, which starts a new lineage.
 func (l *Ledger) Admit(ctx context.Context, id fsapi.DriveID, m Mark, forced bool) error {
 	return l.change(ctx, id, func(r *Record) {
 		if r.Age(m, true) == Older {
 			r.setStale(m)
 		}
-		r.Next, r.Moved, r.Fork = max(r.Next, m.Generation), false, checkpoint.Position{}
+		r.Next = max(r.Next, m.Generation)
+		r.Moved = false
+		r.Fork = checkpoint.Position{}
 		if forced {
 			r.Lineage = rand.Text()
 		}
 	})
 }
 
-// Move notes that a drive was given another path while the store was held. Newer metadata on the
-// drives does not know that path. The note lasts until the drive is admitted.
+// Move records that a drive's path was changed during a Hold, so that rolling forward to metadata with the old
+// path keeps the new one. Admit clears the flag.
 func (l *Ledger) Move(ctx context.Context, id fsapi.DriveID) error {
 	return l.change(ctx, id, func(r *Record) { r.Moved = true })
 }
 
-// setStale notes that the drive is an image with the mark m.
+// setStale records that the drive was rolled back to the time of m, or to 1970 if m has no time.
 func (r *Record) setStale(m Mark) {
 	at := m.Time.UTC()
 	if at.IsZero() {

@@ -12,15 +12,17 @@ import (
 
 const (
 	markName = drive.ClaimPrefix + "generation"
-	// KnockName is the blob that a starting server replaces to ask whether the server that has
-	// the drive still runs: see Process.Answered.
+	// KnockName is the blob used for a liveness check between servers that share only a drive. A starting
+	// server overwrites it (it "knocks"), and a running owner responds by updating the mark. See
+	// Process.Answered.
 	KnockName = drive.ClaimPrefix + "knock"
 
-	form     = 1    // of everything that is stored
-	maxBytes = 4096 // of a mark or a knock
+	formatVersion = 1    // of all stored records
+	maxBytes      = 4096 // of a mark or a knock
 )
 
-// Mark is what a drive says of how far it has come. The zero Mark is that of a drive without one.
+// Mark is the drive's side of its generation, with the identity of the server that wrote it. FORMAT.md explains
+// the fields. A drive without a mark has the zero Mark.
 type Mark struct {
 	Form        int       `json:"form"`
 	Generation  uint64    `json:"generation"`
@@ -37,8 +39,8 @@ type Mark struct {
 	foreign bool // another store wrote it
 }
 
-// For is the mark as a store sees it. A store that loses a drive may write one last mark after the
-// new owner has claimed it, and its generations say nothing about the metadata of the new one.
+// For returns m, flagged as foreign if a different store wrote it. After a takeover, the previous store may
+// write one last mark, whose generation is unrelated to the new owner's metadata.
 func (m Mark) For(store string) Mark {
 	m.foreign = m.Store != "" && m.Store != store
 	return m
@@ -77,7 +79,7 @@ func markOf(s ditto.State) (Mark, error) {
 
 // writeMark writes one copy of a mark.
 func writeMark(ctx context.Context, d drive.Drive, name string, m Mark) error {
-	m.Form = form
+	m.Form = formatVersion
 	b, err := json.Marshal(&m)
 	if err != nil {
 		return err
@@ -95,8 +97,8 @@ const (
 	Newer              // it was used by metadata that is newer, or by another copy of the store
 )
 
-// Age compares a mark with the record. known says that the metadata knows the incarnation that
-// has claimed the drive.
+// Age compares a drive's mark with its record. known is true if the metadata knows the incarnation that last
+// claimed the drive.
 func (r Record) Age(m Mark, known bool) Age {
 	switch {
 	case !m.damaged && m.Generation < r.Done:
@@ -104,7 +106,7 @@ func (r Record) Age(m Mark, known bool) Age {
 	case !known || !m.foreign && m.Generation > r.Next:
 		return Newer
 	case m.damaged:
-		return Older // it may be
+		return Older // a rollback cannot be ruled out
 	}
 	return Current
 }

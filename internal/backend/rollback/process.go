@@ -17,8 +17,8 @@ import (
 	"github.com/strakefs/strake/internal/core/host"
 )
 
-// Process identifies a server, so that the next one on its machine need not wait to learn that it
-// is gone. Fields that the system does not tell are empty. FORMAT.md explains them.
+// Process identifies a server process, so that a successor on the same machine can see at once that it has
+// exited. Unavailable fields are empty. FORMAT.md explains them.
 type Process struct {
 	Boot      string `json:"boot,omitempty"`
 	Namespace string `json:"namespace,omitempty"`
@@ -28,9 +28,9 @@ type Process struct {
 	Machine   string `json:"machine,omitempty"`
 }
 
-// Self is this process. dir is the osfs.FileID of the lock of its data directory, which it holds.
+// Self describes this process. dir is the osfs.FileID of the data directory's lock file, which the caller must hold.
 func Self(dir string) Process {
-	namespace, _ := os.Readlink("/proc/self/ns/pid") // what is not known stays empty
+	namespace, _ := os.Readlink("/proc/self/ns/pid") // empty if unavailable
 	_, start := procStat("self")
 	return Process{Boot: host.BootID(), Namespace: namespace, PID: os.Getpid(), Start: start, Dir: dir, Machine: machine()}
 }
@@ -38,7 +38,7 @@ func Self(dir string) Process {
 // machine returns a hash of the hardware's identifiers, which a copy of a disk or of a virtual machine does not
 // share with its original; "": none is readable.
 func machine() string {
-	ids, _ := os.ReadFile("/sys/class/dmi/id/product_uuid") // only root may
+	ids, _ := os.ReadFile("/sys/class/dmi/id/product_uuid") // readable only by root
 	cards, _ := filepath.Glob("/sys/class/net/*/device")
 	for _, card := range cards {
 		address, _ := os.ReadFile(filepath.Join(filepath.Dir(card), "address"))
@@ -51,7 +51,7 @@ func machine() string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// procStat is the state and the start time of a process, as in proc_pid_stat(5); "": not known.
+// procStat returns the state and start time of a process (proc_pid_stat(5)), or empty strings if unknown.
 func procStat(pid string) (state, start string) {
 	b, _ := os.ReadFile("/proc/" + pid + "/stat")
 	text := string(b)
@@ -68,7 +68,7 @@ func (p Process) Runs(other Process) (runs, known bool) {
 	case p.Boot == "" || p.Boot != other.Boot:
 		return false, false
 	case p.Dir != "" && p.Dir == other.Dir:
-		return false, true // this one has its lock
+		return false, true // p holds the lock that other would hold
 	case p.Namespace == "" || p.Namespace != other.Namespace || other.PID <= 0 || p.PID == other.PID:
 		return false, false
 	}
@@ -85,11 +85,12 @@ func (p Process) Runs(other Process) (runs, known bool) {
 	return false, errors.Is(err, os.ErrProcessDone)
 }
 
-// Answered reports whether the server that wrote the mark m to a drive still runs. The caller has
-// just replaced the blob KnockName there. That server reads the blob every poll and then raises
-// the generation; a negative answer takes two and a half polls. Announcing that it is idle is an answer, too.
+// Answered reports whether the server that wrote the mark m is still running. The caller must have just
+// overwritten KnockName on d. A running server reads that blob at the interval poll, and responds by advancing
+// the generation. Any other update of the mark, such as announceIdle's, also counts.
 //
-// It takes m.IdlePoll longer, unless p has that server's hardware and data directory, as after a power cut.
+// Answered gives up after 2.5 intervals plus m.IdlePoll. It omits m.IdlePoll if p has the same hardware and
+// data directory as that server, as after a power cut.
 func (p Process) Answered(ctx context.Context, c clock.Clock, d drive.Drive, m Mark, poll time.Duration) (bool, error) {
 	quick := poll * 5 / 2
 	limit := quick + m.IdlePoll

@@ -126,11 +126,11 @@ func TestAge(t *testing.T) {
 func TestOwnBatches(t *testing.T) {
 	r := newRig(t, Spec{Every: time.Second})
 	d := r.tracker.find(1)
-	if _, advance := r.tracker.wants(d, 1); advance {
+	if _, advance := r.tracker.schedule(d, 1); advance {
 		t.Error("an idle store raises the generation")
 	}
 	r.meta.batches.Add(1)
-	if _, advance := r.tracker.wants(d, 1); !advance {
+	if _, advance := r.tracker.schedule(d, 1); !advance {
 		t.Error("a store that changed does not")
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// Sighting is what a starting server finds at the place of a drive, before it claims any.
+// Sighting describes a drive as a starting server finds it, before any drive is claimed.
 type Sighting struct {
 	ID          fsapi.DriveID
 	Name, Where string
-	Drive       drive.Drive // open read-only; nil: it is away, and the rest is not known
+	Drive       drive.Drive // opened read-only; nil if unreachable, and then its state is unknown
 	Mark        Mark
 	Age         Age
 	Host        string // of the server that claimed it last
@@ -33,27 +33,27 @@ const (
 	InUse      Reason = iota + 1 // another copy of the store runs, and has the drives
 	Diverged                     // the drives have a history that does not continue this metadata
 	Incomplete                   // they have changes that no copy of the metadata describes
-	Waiting                      // the metadata may be old, and the drives that would tell are away
+	Waiting                      // the metadata may be outdated, and drives that could show it are unreachable
 	Failed                       // they have newer metadata, which could not be restored
 )
 
-// Hold says why a server is read-only.
+// Hold describes why a server is held read-only.
 type Hold struct {
 	Reason Reason
-	Drives []Sighting      // that it is about; at least one
+	Drives []Sighting      // the drives concerned; at least one
 	AsOf   time.Time       // of the metadata that is served
 	Err    error           // with Failed
-	Older  []fsapi.DriveID // older images, which cannot be reconciled meanwhile
+	Older  []fsapi.DriveID // drives that were rolled back, and cannot be reconciled during the hold
 }
 
-// Plan is what a starting server does. The zero Plan is a normal start.
+// Plan describes how a server starts. The zero Plan is a normal start.
 type Plan struct {
-	// RollForward, if not 0, is the stamp of the newer metadata on the drives, which is to take the
-	// place of the present. If that fails, Hold applies.
+	// RollForward, if not 0, is the stamp of newer metadata on the drives, which must replace the local
+	// metadata. Hold then applies only if that fails.
 	RollForward clock.Stamp
 	Hold        *Hold
-	// Uncertain says that the metadata is a copy from a server that did not stop cleanly. Nothing
-	// shows a loss, but the last small writes of that server would have left no trace.
+	// Uncertain means that the metadata was copied from a server that did not stop cleanly. There is no sign of
+	// a loss, but that server's last small writes would have left no trace.
 	Uncertain bool
 }
 
@@ -63,13 +63,13 @@ type Survey struct {
 	Dir    string      // Process.Dir of this server
 	AsOf   clock.Stamp // of the metadata: Run.AsOf, or else its last batch before this start
 	Drives []Sighting
-	// Newest is the stamp of the newest metadata on some drives; 0: they have none.
+	// Newest returns the stamp of the newest metadata on the drives, or 0 if they have none.
 	Newest func(ctx context.Context, drives []drive.Drive) (clock.Stamp, error)
-	// Unknown reports whether a drive has a segment from after a time that the metadata does not know.
+	// Unknown reports whether d has a segment that is newer than after and unknown to the metadata.
 	Unknown func(ctx context.Context, d drive.Drive, after time.Time) (bool, error)
 }
 
-// uploadTime is how long before a batch a segment may have been begun that a later one records.
+// uploadTime bounds the time from the start of a segment's upload to the batch that records it.
 const uploadTime = 4 * time.Hour
 
 // Plan decides how the server starts. It changes nothing.
@@ -82,18 +82,19 @@ func (s *Survey) Plan(ctx context.Context) Plan {
 	if len(newer) > 0 && !s.continued(newer) {
 		return s.hold(Diverged, newer, nil)
 	}
-	there := s.where(func(d Sighting) bool { return d.Drive != nil })
+	reachable := s.where(func(d Sighting) bool { return d.Drive != nil })
+	// A copy of a running server's metadata may lack changes that no generation covers yet.
 	copied := run.ID != "" && !run.Clean && (run.Restored || run.Dir != s.Dir)
-	if len(there) > 0 && (len(newer) > 0 || copied || run.ID == "") {
-		about := there
+	if len(reachable) > 0 && (len(newer) > 0 || copied || run.ID == "") {
+		concerned := reachable
 		if len(newer) > 0 {
-			about = newer
+			concerned = newer
 		}
-		switch newest, err := s.Newest(ctx, Drives(there)); {
+		switch newest, err := s.Newest(ctx, Drives(reachable)); {
 		case err != nil && (len(newer) > 0 || copied):
-			return s.hold(Failed, about, err)
+			return s.hold(Failed, concerned, err)
 		case err == nil && newest > s.AsOf:
-			p := s.hold(Failed, about, nil)
+			p := s.hold(Failed, concerned, nil)
 			p.RollForward = newest
 			return p
 		}
@@ -101,14 +102,14 @@ func (s *Survey) Plan(ctx context.Context) Plan {
 	if len(newer) > 0 {
 		return s.hold(Incomplete, newer, nil)
 	}
-	if away := s.where(func(d Sighting) bool { return d.Drive == nil && (copied || d.ID == run.Conflict) }); len(away) > 0 {
-		return s.hold(Waiting, away, nil)
+	if unreachable := s.where(func(d Sighting) bool { return d.Drive == nil && (copied || d.ID == run.Conflict) }); len(unreachable) > 0 {
+		return s.hold(Waiting, unreachable, nil)
 	}
 	if !copied {
 		return Plan{}
 	}
-	for _, d := range there {
-		if d.Age == Older { // what it has too much was deleted since
+	for _, d := range reachable {
+		if d.Age == Older { // its unknown segments are ones that were deleted later
 			continue
 		}
 		switch unknown, err := s.Unknown(ctx, d.Drive, s.AsOf.Time().Add(-uploadTime)); {
@@ -121,9 +122,9 @@ func (s *Survey) Plan(ctx context.Context) Plan {
 	return Plan{Uncertain: true}
 }
 
-// continued reports whether the history on newer drives goes on from this metadata, so that
-// rolling forward loses nothing: the last run that wrote this metadata had one of them, and nobody
-// took them by force since.
+// continued reports whether the history on the newer drives descends from the local metadata, so that rolling
+// forward loses nothing. That is so if the last local run used one of them and saw no conflict, and none has
+// been claimed by force since.
 func (s *Survey) continued(newer []Sighting) bool {
 	run := s.Ledger.Run()
 	return run.Conflict == 0 &&
@@ -143,7 +144,7 @@ func (s *Survey) hold(r Reason, drives []Sighting, err error) Plan {
 	return Plan{Hold: h}
 }
 
-// Drives are the open drives of sightings.
+// Drives returns the reachable drives in seen.
 func Drives(seen []Sighting) (list []drive.Drive) {
 	for _, d := range seen {
 		if d.Drive != nil {
@@ -153,7 +154,7 @@ func Drives(seen []Sighting) (list []drive.Drive) {
 	return list
 }
 
-// Cause says why the server is read-only, without a full stop.
+// Cause explains why the server is read-only, without a final full stop.
 func (h *Hold) Cause() string {
 	names := make([]string, len(h.Drives))
 	for i, d := range h.Drives {
@@ -176,7 +177,7 @@ func (h *Hold) Cause() string {
 	return fmt.Sprintf("the metadata here is from %s, and could not be brought up to date from %s: %v", asOf, drives, h.Err)
 }
 
-// Advice says what to do, in sentences.
+// Advice returns the administrator's next steps, in full sentences.
 func (h *Hold) Advice() string {
 	accept := shell.Inline("strake drive set %s --take-over", h.Drives[0].Name)
 	const found = " Content that this metadata does not know then goes to lost+found."

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// tick is between two looks at whether the store has changed.
+	// tick is the interval at which the tracker checks whether the store has changed.
 	tick = 250 * time.Millisecond
-	// burst is how many advances may follow each other a tick apart. So the first changes after a
-	// pause are covered at once, and a steady load costs one advance in Spec.Every.
+	// burst is the number of advances that may happen on consecutive ticks. The first changes after an idle
+	// period are thus covered at once, while a steady load costs one advance per Spec.Every.
 	burst = 5
 	// retryVerify is the pause after a verification that failed or left copies missing.
 	retryVerify = 30 * time.Second
@@ -38,12 +38,12 @@ type Options struct {
 	// Reopen is called when an open drive turns out to be older or newer than the metadata. It
 	// should close the drive and admit it again.
 	Reopen func(ctx context.Context, id fsapi.DriveID)
-	// Verify checks every part that is recorded on a stale drive, reads those that were written
-	// after since, and repairs what is missing. It returns when that is done.
+	// Verify checks that a stale drive has every part recorded for it, reads the parts written after since, and
+	// repairs missing ones. It blocks until it has finished.
 	Verify func(ctx context.Context, id fsapi.DriveID, since time.Time) error
-	// Missing is how many parts of a drive were found missing and could not be repaired yet.
+	// Missing returns the number of a drive's parts that are missing and not yet repaired.
 	Missing func(ctx context.Context, id fsapi.DriveID) int
-	// Changed is told that Counts may answer differently. It must not block.
+	// Changed is called when the result of Tracker.Reconciled may have changed. It must not block.
 	Changed func()
 	Clock   clock.Clock
 	Log     *slog.Logger
@@ -53,57 +53,59 @@ type Options struct {
 type Spec struct {
 	// Drive must end its calls when their context ends, and must not cache.
 	Drive       drive.Drive
-	Incarnation string // that has claimed it
+	Incarnation string // of the server that has claimed the drive
 	// Every is the mean time between two advances under a steady load.
 	Every time.Duration
-	// Poll is between two reads of the drive while nothing changes; 0: it is left alone then.
+	// Poll is the interval between reads of the drive while nothing changes; 0: no polling.
 	Poll time.Duration
-	// IdlePoll, if set, replaces Poll once a poll has found the store idle, while the knock can be read.
+	// IdlePoll, if set, replaces Poll once the store is idle, as long as KnockName is readable.
 	IdlePoll time.Duration
-	// IdleCheck, if set, is between two polls that read the mark while nothing changes. The others only read the knock.
-	// An advance reads the mark first, and so does Tracker.Check.
+	// IdleCheck, if set, is the minimum interval between reads of the mark while the store is idle. Polls in
+	// between read only KnockName. Advances and Tracker.Check always read the mark.
 	IdleCheck time.Duration
-	// Costly drives charge for requests: a poll only reads the knock, and advances do not come in bursts.
+	// Costly is set if requests are billed. Polls then read only KnockName, and advances do not come in bursts.
 	Costly bool
-	// Shared drives can be reached from other machines, which may knock.
+	// Shared is set if other machines can reach the drive, so that KnockName must be polled.
 	Shared bool
-	// Activity grows when the generation should; nil: when the metadata changes.
+	// Activity returns a counter whose growth triggers an advance. The default counts the metadata's batches.
 	Activity func() uint64
-	// Swapped reports whether the place holds another copy of the drive than when it was opened,
-	// though perhaps with the same mark; nil: that cannot be told.
+	// Swapped, if not nil, reports whether the drive was replaced by a copy since it was opened, even one with
+	// the same mark.
 	Swapped func() bool
-	// Lost is given the error of a read. If that says that the drive has another incarnation now,
-	// which an older image has, too, Lost reads the mark without a claim; otherwise it returns the error.
+	// Lost is called when reading the mark fails. If err means that the drive's owner is now another
+	// incarnation, which is also true after a rollback, Lost reads the mark without claiming the drive.
+	// Otherwise it returns err.
 	Lost func(ctx context.Context, err error) (Mark, error)
 }
 
-// Tracked is an open drive of a Tracker.
+// Tracked holds a Tracker's state for one open drive.
 type Tracked struct {
 	Spec
 	id           fsapi.DriveID
-	doubted      atomic.Bool // it came back, and was not checked since
+	suspect      atomic.Bool // the drive may have been rolled back, and does not count until it is checked
 	unreconciled atomic.Bool // its last verification has failed or left copies missing
 	damage       ditto.Log
 
-	turn chan struct{} // holds a token while the fields below are used
-	// covered is the activity that the last advance covers; due asks for an advance whatever it is.
-	covered uint64
-	due     bool
-	paid    time.Time // until when the advances so far use up the allowance
-	polled  time.Time
-	checked time.Time // when its mark was found current; zero: the last look found something else
-	failed  time.Time // when the last attempt failed
-	knock   string
-	knockOK bool   // the last read of the knock has succeeded
-	written Mark   // the last one
-	seen    uint64 // the generation that was read last
-	marked  bool   // its generation was raised since it was opened
-	older   bool   // it was found to be an older image, and is to be reopened
-	ended   bool   // it is being reopened, or its last mark is written
+	lock chan struct{} // a mutex that guards the fields below; a send acquires it
+	// covered is the value of Activity at the last advance. due forces an advance regardless of activity.
+	covered      uint64
+	due          bool
+	chargedUntil time.Time // rate limit: each advance moves this one interval into the future
+	polled       time.Time
+	checked      time.Time // when the last check found the mark current; zero if it did not
+	failed       time.Time // when the last attempt failed
+	knock        string    // the last content of KnockName
+	knockOK      bool      // the last read of the knock has succeeded
+	written      Mark      // the last mark that this server wrote, or tried to
+	seen         uint64    // the generation that was read last
+	marked       bool      // its generation was raised since it was opened
+	older        bool      // it was found to be an older image, and is to be reopened
+	ended        bool      // it is being reopened, or its last mark is written
 }
 
-// Tracker raises the generations of the open drives while the store changes, notices drives that
-// are swapped, and has stale drives reconciled. Safe for concurrent use.
+// Tracker advances the generations of the open drives while the store changes, detects drives that are rolled
+// back while open, and reconciles stale drives. It checks a mark before each advance, so that it never
+// overwrites unrecorded evidence of a rollback. It is safe for concurrent use.
 type Tracker struct {
 	o Options
 
@@ -118,11 +120,11 @@ func NewTracker(o Options) *Tracker {
 	return &Tracker{o: o, open: map[fsapi.DriveID]*Tracked{}, verifying: map[fsapi.DriveID]*Tracked{}, missing: map[fsapi.DriveID]int{}}
 }
 
-// Prepare takes a drive that has just been claimed. With now, its generation is raised before
-// Prepare returns, so that every image from before is older than all that is written from here
-// on; otherwise, and if that fails, Run does it.
+// Prepare returns the state for Add of a drive that has just been claimed. If now is set, it advances the
+// generation at once, so that every earlier image of the drive is recognized as older than the coming writes.
+// Otherwise, or on failure, that is left to Run.
 func (t *Tracker) Prepare(ctx context.Context, s Spec, now bool) *Tracked {
-	d := &Tracked{Spec: s, id: s.Drive.Info().ID, turn: make(chan struct{}, 1), due: true}
+	d := &Tracked{Spec: s, id: s.Drive.Info().ID, lock: make(chan struct{}, 1), due: true}
 	if d.Activity == nil {
 		d.Activity = t.activity
 	}
@@ -130,13 +132,14 @@ func (t *Tracker) Prepare(ctx context.Context, s Spec, now bool) *Tracked {
 		return d
 	}
 	if age, err := t.check(ctx, d); err == nil && (age == Current || age == Newer && t.admitLateMark(ctx, d)) {
-		_ = t.advance(ctx, d, false) // it stays due
+		_ = t.advance(ctx, d, false) // Run advances it later
 	}
 	return d
 }
 
-// admitLateMark accepts the mark that a running copy of the store wrote between a forced Ledger.Admit and the
-// claim, and reports whether it did. That copy has lost the drive, so a conflict would leave it to neither.
+// admitLateMark accepts a mark that a running clone of the store wrote between a forced Ledger.Admit and the
+// claim, and reports whether it did. The clone has lost the drive, so treating its mark as a conflict would
+// lock out both servers.
 func (t *Tracker) admitLateMark(ctx context.Context, d *Tracked) bool {
 	m, err := ReadMark(ctx, d.Drive)
 	return err == nil && m.Lineage != t.o.Ledger.Record(d.id).Lineage && t.o.Ledger.Admit(ctx, d.id, m, false) == nil
@@ -175,29 +178,29 @@ func (t *Tracker) find(id fsapi.DriveID) *Tracked {
 	return t.open[id]
 }
 
-// Returned says that the machine of a drive was restarted, perhaps from a backup. The drive does
-// not count until its mark has been checked. It does not block.
+// Returned records that a drive's machine has restarted, possibly from a backup. Reconciled is false until the
+// drive's mark has been checked. It does not block.
 func (t *Tracker) Returned(id fsapi.DriveID) {
 	if d := t.find(id); d != nil {
-		d.doubted.Store(true)
+		d.suspect.Store(true)
 	}
 }
 
 // Reconciled reports whether the copies that are recorded on a drive can be relied on. It does no I/O.
 func (t *Tracker) Reconciled(id fsapi.DriveID) bool {
 	d, r := t.find(id), t.o.Ledger.Record(id)
-	return (d == nil || !d.doubted.Load()) && r.Stale.IsZero() && !r.Preserved()
+	return (d == nil || !d.suspect.Load()) && r.Stale.IsZero() && !r.Preserved()
 }
 
-// Missing is how many parts a stale drive lacked after its last verification.
+// Missing returns the number of parts that a stale drive lacked after its last verification.
 func (t *Tracker) Missing(id fsapi.DriveID) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.missing[id]
 }
 
-// Run tracks the drives until ctx ends. Each drive is served by goroutines of its own, so that
-// one that hangs holds up no other; Run waits for them.
+// Run tracks the drives until ctx ends. It uses separate goroutines for each drive, so that a hung drive delays
+// no other, and waits for them before it returns.
 func (t *Tracker) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
@@ -205,11 +208,11 @@ func (t *Tracker) Run(ctx context.Context) error {
 		list := t.all()
 		for _, d := range list {
 			select {
-			case d.turn <- struct{}{}:
-				if poll, advance := t.wants(d, len(list)); poll || advance {
-					work.Go(func() { t.tend(ctx, d, advance) })
+			case d.lock <- struct{}{}:
+				if poll, advance := t.schedule(d, len(list)); poll || advance {
+					work.Go(func() { t.stepAndUnlock(ctx, d, advance) })
 				} else {
-					<-d.turn
+					<-d.lock
 				}
 			default:
 			}
@@ -223,78 +226,83 @@ func (t *Tracker) Run(ctx context.Context) error {
 	}
 }
 
-// wants says what is to be done for one of n drives, and charges an advance to its allowance.
-// REQUIRES turn.
-func (t *Tracker) wants(d *Tracked, n int) (poll, advance bool) {
+// schedule decides whether d, one of n open drives, needs a poll or an advance. It charges an advance for new
+// activity to the drive's rate limit. REQUIRES d.lock.
+func (t *Tracker) schedule(d *Tracked, n int) (poll, advance bool) {
 	now := t.o.Clock.Now()
-	if d.ended || now.Sub(d.failed) < max(d.Poll, time.Second) && !d.doubted.Load() {
+	if d.ended || now.Sub(d.failed) < max(d.Poll, time.Second) && !d.suspect.Load() {
 		return false, false
 	}
-	every := max(d.Every, time.Duration(n)*tick) // all drives together cost the metadata a bounded rate
+	every := max(d.Every, time.Duration(n)*tick) // bounds the rate of ledger writes across all drives
 	credit := (burst - 1) * every
 	if d.Costly {
 		credit = 0
 	}
-	if d.Activity() > d.covered && d.paid.Sub(now) <= credit {
-		if d.paid.Before(now) {
-			d.paid = now
+	if d.Activity() > d.covered && d.chargedUntil.Sub(now) <= credit {
+		if d.chargedUntil.Before(now) {
+			d.chargedUntil = now
 		}
-		d.paid, advance = d.paid.Add(every), true
+		d.chargedUntil = d.chargedUntil.Add(every)
+		advance = true
 	}
 	pause := d.Poll
 	if d.knockOK {
 		pause = max(pause, d.written.IdlePoll)
 	}
-	return d.Poll > 0 && now.Sub(d.polled) >= pause, advance || d.due || d.doubted.Load()
+	return d.Poll > 0 && now.Sub(d.polled) >= pause, advance || d.due || d.suspect.Load()
 }
 
-// tend polls or advances a drive, and gives up its turn.
-func (t *Tracker) tend(ctx context.Context, d *Tracked, advance bool) {
+// stepAndUnlock runs step and releases d.lock, which the caller has acquired. It then reopens the drive if its
+// mark does not match the ledger.
+func (t *Tracker) stepAndUnlock(ctx context.Context, d *Tracked, advance bool) {
 	age, err := t.step(ctx, d, advance)
 	if d.polled = t.o.Clock.Now(); err != nil {
-		d.failed = d.polled // those who watch the drive and the metadata report why
+		d.failed = d.polled // the health checks of the drive and the metadata report the cause
 	}
 	d.ended = age != Current
-	<-d.turn
+	<-d.lock
 	if age != Current {
 		t.o.Reopen(ctx, d.id)
 	}
 }
 
-// step REQUIRES turn.
+// step polls a drive. It advances the generation if advance is set or another server has knocked, provided that
+// the mark is current. REQUIRES d.lock.
 func (t *Tracker) step(ctx context.Context, d *Tracked, advance bool) (Age, error) {
 	if d.Shared {
 		knock, err := drive.SmallBlobs(ctx, d.Drive, maxBytes).Read(KnockName)
 		d.knockOK = err == nil || ditto.Missing(err)
 		if d.knockOK && string(knock) != d.knock {
-			d.knock, d.due, advance = string(knock), true, true
+			d.knock = string(knock)
+			d.due, advance = true, true
 		}
 	}
 	idle := d.Activity() <= d.covered
-	if !advance && idle && d.marked && d.knockOK && d.written.IdlePoll != d.IdlePoll && t.o.Clock.Now().Sub(d.written.Time).Abs() >= d.Poll {
+	canSlowDown := idle && d.marked && d.knockOK && d.written.IdlePoll != d.IdlePoll
+	if !advance && canSlowDown && t.o.Clock.Now().Sub(d.written.Time).Abs() >= d.Poll {
 		return t.announceIdle(ctx, d)
 	}
 	if !advance && (d.Costly || idle && t.o.Clock.Now().Sub(d.checked) < d.IdleCheck) {
 		return Current, nil
 	}
-	doubted := d.doubted.Load()
+	suspect := d.suspect.Load()
 	age, err := t.check(ctx, d)
 	if err != nil || age != Current {
 		return age, err
 	}
-	if advance || doubted {
+	if advance || suspect {
 		d.due = true
 		err = t.advance(ctx, d, false)
 	}
-	if doubted {
-		d.doubted.Store(false)
+	if suspect {
+		d.suspect.Store(false)
 		t.o.Changed()
 	}
 	return Current, err
 }
 
-// announceIdle notes in the mark that the polls become rare. Until then, the successor of a server that has crashed at work
-// need not wait for one. REQUIRES turn.
+// announceIdle records IdlePoll in the mark before polling slows down, so that a server that knocks waits long
+// enough. A busy server's mark omits it, which spares its successor that wait after a crash. REQUIRES d.lock.
 func (t *Tracker) announceIdle(ctx context.Context, d *Tracked) (Age, error) {
 	age, err := t.check(ctx, d)
 	if err != nil || age != Current || d.due {
@@ -303,15 +311,15 @@ func (t *Tracker) announceIdle(ctx context.Context, d *Tracked) (Age, error) {
 	m := d.written
 	m.Generation = d.seen // the last advance may have failed
 	m.Time, m.IdlePoll = t.o.Clock.Now().UTC(), d.IdlePoll
-	// A bucket that refuses this write takes no knock either.
+	// A bucket that rejects this write would also reject a knock, so polling may slow down then too.
 	if err = writeMark(ctx, d.Drive, markName, m); fsapi.FailureOf(err) != fsapi.FailureUnavailable {
 		d.written = m
 	}
 	return Current, err
 }
 
-// check compares the mark with the ledger. A drive that is older is stale from then on.
-// REQUIRES turn.
+// check compares the drive's mark with the ledger, and records a drive that was rolled back as stale. The age
+// is meaningful only if err is nil. REQUIRES d.lock.
 func (t *Tracker) check(ctx context.Context, d *Tracked) (age Age, err error) {
 	defer func() {
 		if d.checked = (time.Time{}); err == nil && age == Current {
@@ -321,25 +329,25 @@ func (t *Tracker) check(ctx context.Context, d *Tracked) (age Age, err error) {
 	if d.older {
 		return Older, nil
 	}
-	m, unread := t.readMark(ctx, d)
-	if unread != nil {
+	m, readErr := t.readMark(ctx, d)
+	if readErr != nil {
 		var err error
-		if m, err = d.Lost(ctx, unread); err != nil {
+		if m, err = d.Lost(ctx, readErr); err != nil {
 			return Current, err
 		}
 	}
 	if m.For(t.o.Store).foreign {
 		d.due = true // the write fails if that store has the drive now, and otherwise replaces its mark
-		return Current, unread
+		return Current, readErr
 	}
 	r := t.o.Ledger.Record(d.id)
 	age = r.Age(m, true)
 	d.seen = m.Generation
 	switch {
-	case unread != nil && age != Older:
-		return Current, unread // another copy of the store has taken it
-	case age == Older && unread == nil && !d.marked && !r.Stale.IsZero():
-		return Current, nil // it was admitted as that, and the next advance replaces the mark
+	case readErr != nil && age != Older:
+		return Current, readErr // another copy of the store has taken it
+	case age == Older && readErr == nil && !d.marked && !r.Stale.IsZero():
+		return Current, nil // Admit has recorded this rollback; the next advance replaces the mark
 	case age == Current && d.Swapped != nil && d.Swapped():
 		age = Older
 	}
@@ -347,7 +355,7 @@ func (t *Tracker) check(ctx context.Context, d *Tracked) (age Age, err error) {
 		return age, nil
 	}
 	t.o.Log.Warn("a drive was replaced by an older image of itself: it does not count until it is verified", "drive", d.Drive.Info().Name, "image_of", m.Time)
-	d.doubted.Store(true) // in case the ledger cannot be written
+	d.suspect.Store(true) // in case the ledger cannot be written
 	err = t.o.Ledger.change(ctx, d.id, func(r *Record) { r.setStale(m) })
 	t.o.Changed()
 	if err != nil {
@@ -357,7 +365,7 @@ func (t *Tracker) check(ctx context.Context, d *Tracked) (age Age, err error) {
 	return Older, nil
 }
 
-// readMark is ReadMark, in one request if the first copy is the one that was written last. REQUIRES turn.
+// readMark is like ReadMark, but skips the second copy if the first is known to be up to date. REQUIRES d.lock.
 func (t *Tracker) readMark(ctx context.Context, d *Tracked) (Mark, error) {
 	f := markOn(ctx, d.Drive)
 	s := f.LoadFirst()
@@ -378,8 +386,8 @@ func (t *Tracker) CheckMark(ctx context.Context, id fsapi.DriveID, repair bool) 
 		return nil
 	}
 	select {
-	case d.turn <- struct{}{}:
-		defer func() { <-d.turn }()
+	case d.lock <- struct{}{}:
+		defer func() { <-d.lock }()
 	case <-ctx.Done():
 		return nil
 	}
@@ -394,7 +402,8 @@ func (t *Tracker) CheckMark(ctx context.Context, id fsapi.DriveID, repair bool) 
 	return d.damage.Report(s.Check(repair))
 }
 
-// advance raises the generation. REQUIRES turn.
+// advance raises the generation in the three steps that the package comment describes. closed marks a clean
+// stop. REQUIRES d.lock.
 func (t *Tracker) advance(ctx context.Context, d *Tracked, closed bool) error {
 	l, activity := t.o.Ledger, d.Activity()
 	run := l.Run().ID
@@ -403,7 +412,8 @@ func (t *Tracker) advance(ctx context.Context, d *Tracked, closed bool) error {
 	}
 	r := l.Record(d.id)
 	m := Mark{
-		Generation: r.Next, Lineage: r.Lineage, Time: t.o.Clock.Now().UTC(), Incarnation: d.Incarnation, Closed: closed, Process: t.o.Process, Store: t.o.Store,
+		Generation: r.Next, Lineage: r.Lineage, Time: t.o.Clock.Now().UTC(),
+		Incarnation: d.Incarnation, Closed: closed, Process: t.o.Process, Store: t.o.Store,
 	}
 	d.written = m
 	if err := writeMark(ctx, d.Drive, markName, m); err != nil {
@@ -414,45 +424,48 @@ func (t *Tracker) advance(ctx context.Context, d *Tracked, closed bool) error {
 	if err := l.change(ctx, d.id, func(now *Record) { now.Done = r.Next }); err != nil {
 		return err
 	}
-	// A second copy that lags is harmless: if it is needed, what was written since is verified.
+	// The second copy may lag. If it is ever needed, the drive merely looks rolled back and is verified.
 	if !d.Costly || !d.marked || closed {
 		if !closed { // announceIdle leaves this copy alone
 			m.IdlePoll = d.IdlePoll
 		}
 		_ = writeMark(ctx, d.Drive, markName+ditto.Suffix, m)
 	}
-	d.due, d.covered, d.marked, d.seen = false, activity, true, r.Next
+	d.due = false
+	d.covered = activity
+	d.marked = true
+	d.seen = r.Next
 	return nil
 }
 
-// Check compares the marks of the drives that are polled anyway with the ledger now, for somebody
-// who is about to report on them. It returns when ctx ends at the latest.
+// Check compares the marks with the ledger now, so that a status report is current. It skips drives that are
+// costly or not polled, and returns early if ctx ends.
 func (t *Tracker) Check(ctx context.Context) {
 	t.each(ctx, func(d *Tracked) {
 		if d.Poll > 0 && !d.Costly {
-			_, _ = t.check(ctx, d) // Run acts on what it finds; that a drive is away is reported by others
+			_, _ = t.check(ctx, d) // Run acts on the result; health checks report unreachable drives
 		}
 	})
 }
 
-// CatchUp checks the marks and raises the generations at once, whatever their allowance. It then waits until each
-// stale drive is reconciled or cannot be now, so Run must be active. It fails only if ctx ends.
+// CatchUp checks the marks and makes pending advances at once, ignoring the rate limit. It then waits until
+// each stale drive is reconciled or has failed verification, so Run must be active. It fails only if ctx ends.
 func (t *Tracker) CatchUp(ctx context.Context) error {
 	for _, d := range t.all() {
 		select {
-		case d.turn <- struct{}{}:
+		case d.lock <- struct{}{}:
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "raise the generation of drive "+d.Drive.Info().Name)
 		}
 		if d.ended {
-			<-d.turn
+			<-d.lock
 			continue
 		}
 		d.checked = time.Time{}
-		t.tend(context.WithoutCancel(ctx), d, d.due || d.doubted.Load() || d.Activity() > d.covered)
+		t.stepAndUnlock(context.WithoutCancel(ctx), d, d.due || d.suspect.Load() || d.Activity() > d.covered)
 	}
 	for _, d := range t.all() {
-		stale := func() bool { return t.find(d.id) == d && !d.doubted.Load() && !t.o.Ledger.Record(d.id).Stale.IsZero() }
+		stale := func() bool { return t.find(d.id) == d && !d.suspect.Load() && !t.o.Ledger.Record(d.id).Stale.IsZero() }
 		for stale() && (t.repaired(ctx, d) || !d.unreconciled.Load()) {
 			if err := clock.Sleep(ctx, t.o.Clock, tick/10); err != nil {
 				return fsapi.Wrap(fsapi.KindOf(err), err, "reconcile drive "+d.Drive.Info().Name)
@@ -462,8 +475,8 @@ func (t *Tracker) CatchUp(ctx context.Context) error {
 	return nil
 }
 
-// Close writes a last mark to each drive, which says that this server has stopped. Run must have
-// returned. A drive that does not take it only costs the next start some time.
+// Close writes a final mark to each drive, recording that this server has stopped. Run must have returned. A
+// failed write only slows the next start.
 func (t *Tracker) Close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
@@ -475,17 +488,17 @@ func (t *Tracker) Close(ctx context.Context) {
 	})
 }
 
-// each calls fn for all drives at once, with their turns.
+// each calls fn concurrently for all drives that have not ended, holding each drive's lock.
 func (t *Tracker) each(ctx context.Context, fn func(*Tracked)) {
 	var work sync.WaitGroup
 	for _, d := range t.all() {
 		work.Go(func() {
 			select {
-			case d.turn <- struct{}{}:
+			case d.lock <- struct{}{}:
 				if !d.ended {
 					fn(d)
 				}
-				<-d.turn
+				<-d.lock
 			case <-ctx.Done():
 			}
 		})
@@ -493,9 +506,9 @@ func (t *Tracker) each(ctx context.Context, fn func(*Tracked)) {
 	work.Wait()
 }
 
-// beginVerify reports whether a drive is stale and the caller is the one to reconcile it.
+// beginVerify reports whether a drive is stale and not yet being reconciled. If so, the caller must reconcile it.
 func (t *Tracker) beginVerify(d *Tracked) bool {
-	if d.doubted.Load() || t.o.Ledger.Record(d.id).Stale.IsZero() {
+	if d.suspect.Load() || t.o.Ledger.Record(d.id).Stale.IsZero() {
 		return false
 	}
 	t.mu.Lock()
@@ -533,12 +546,12 @@ func (t *Tracker) reconcile(ctx context.Context, d *Tracked) {
 	}
 }
 
-// await waits for a pause, or until the parts that were missing are repaired or deleted. It
-// reports whether the drive is to be verified again.
+// await sleeps for pause, or until the missing parts are repaired or deleted. It returns false if ctx has ended
+// or the drive was closed.
 func (t *Tracker) await(ctx context.Context, d *Tracked, pause time.Duration) bool {
-	const look = 2 * time.Second
-	for ; pause > 0; pause -= look {
-		if clock.Sleep(ctx, t.o.Clock, look) != nil {
+	const interval = 2 * time.Second
+	for ; pause > 0; pause -= interval {
+		if clock.Sleep(ctx, t.o.Clock, interval) != nil {
 			return false
 		}
 		if t.find(d.id) != d {
@@ -556,8 +569,9 @@ func (t *Tracker) repaired(ctx context.Context, d *Tracked) bool {
 	return t.Missing(d.id) > 0 && t.o.Missing(ctx, d.id) == 0
 }
 
-// verify reads the parts that were written after *since. It advances that if it only finds parts missing, since they may
-// stay so for good, and a bucket bills each read (D26).
+// verify makes one attempt to reconcile a drive, reading the parts written after *since, and on success clears
+// Record.Stale. If missing parts are the only problem, it advances *since: they may be missing for good, and a
+// bucket would bill every repeated read (D26).
 func (t *Tracker) verify(ctx context.Context, d *Tracked, since *time.Time) error {
 	began := t.o.Clock.Now()
 	err := t.o.Verify(ctx, d.id, *since)
@@ -572,7 +586,7 @@ func (t *Tracker) verify(ctx context.Context, d *Tracked, since *time.Time) erro
 	t.missing[d.id] = missing
 	t.mu.Unlock()
 	if missing > 0 {
-		if !d.doubted.Load() {
+		if !d.suspect.Load() {
 			*since = began
 		}
 		err = fsapi.Errorf(fsapi.NotExist, "%d of its copies are missing, and no other drive has them now", missing)
@@ -580,14 +594,18 @@ func (t *Tracker) verify(ctx context.Context, d *Tracked, since *time.Time) erro
 	if err != nil {
 		return err
 	}
-	select { // no check finds it older in between
-	case d.turn <- struct{}{}:
-		defer func() { <-d.turn }()
+	select { // a concurrent check must not record a new rollback that is then cleared here
+	case d.lock <- struct{}{}:
+		defer func() { <-d.lock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if d.ended || d.doubted.Load() {
+	if d.ended || d.suspect.Load() {
 		return fsapi.Errorf(fsapi.Busy, "it came back or was replaced during the verification")
 	}
-	return t.o.Ledger.change(ctx, d.id, func(r *Record) { r.Stale, r.Dismissed, r.Done = time.Time{}, false, min(r.Done, d.seen) }) // a full disk keeps its old mark
+	return t.o.Ledger.change(ctx, d.id, func(r *Record) {
+		r.Stale = time.Time{}
+		r.Dismissed = false
+		r.Done = min(r.Done, d.seen) // a full disk keeps its old mark, which must not look like a new rollback
+	})
 }

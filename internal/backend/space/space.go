@@ -1,7 +1,8 @@
-// Package space keeps what Strake stores for itself within the size of the disks.
+// Package space keeps Strake's own data, namely the metadata, the journal of small writes and the caches, from
+// filling the disks.
 //
-// It owns: the limit of the journal, and when the journal is trimmed for it. It must not know
-// drives, the metadata or the cluster. It starts no goroutine.
+// It owns: the journal's size limit, and when to trim the journal. It must not know drives, the metadata or the
+// cluster. It starts no goroutine.
 package space
 
 import (
@@ -18,34 +19,34 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// Disk is the disk of the metadata. Its calls are fast and concurrent.
+// Disk is the disk that holds the metadata. Its methods must be fast and safe for concurrent use.
 type Disk interface {
-	// Capacity is zero where it is not known.
+	// Capacity returns the disk's size and free space, or zero if unknown.
 	Capacity() osfs.Capacity
-	// Full says why nothing may be added; nil: there is room.
+	// Full returns an error if the disk is too full to add data.
 	Full() error
 }
 
 // Options of New. All but Disk and BucketFull are required, and are called concurrently.
 type Options struct {
-	// Disk is nil where the metadata is not on this machine.
+	// Disk is nil if the metadata is not on this machine.
 	Disk Disk
-	// BucketFull says why the bucket that holds the metadata takes no more. It is fast.
+	// BucketFull returns an error if the metadata is in a bucket that is full. It must be fast.
 	BucketFull func() error
-	// StepDown is told that Disk is full, and reports whether another node is taking over.
+	// StepDown is called when Disk is full, and reports whether another node is taking over as leader.
 	StepDown func(why error) bool
-	// PackBytes is the size at which the journal is packed anyway.
+	// PackBytes is the size at which the journal is packed into segments regardless of free space.
 	PackBytes int64
-	// JournalBytes is the size of the journal.
+	// JournalBytes returns the size of the journal.
 	JournalBytes func(ctx context.Context) (int64, error)
 	// TrimJournal packs the journal, and reports whether it is below limit bytes.
 	TrimJournal func(ctx context.Context, limit int64) bool
-	// ShrinkCaches has disk caches give way on disks that fill up.
+	// ShrinkCaches evicts from the disk caches whose disks are nearly full.
 	ShrinkCaches func()
 	Clock        clock.Clock
 }
 
-// Budget is the space of one store. Safe for concurrent use.
+// Budget decides whether a store's metadata and journal may grow. It is safe for concurrent use.
 type Budget struct {
 	o             Options
 	smallestDrive atomic.Int64 // bytes; 0: not known
@@ -59,12 +60,12 @@ func New(o Options) *Budget { return &Budget{o: o} }
 // SetSmallestDrive notes the size of the smallest drive in bytes; 0: it is not known.
 func (b *Budget) SetSmallestDrive(bytes int64) { b.smallestDrive.Store(bytes) }
 
-// MetaFull says why no inodes and no file data may be added to the metadata; nil: they may.
+// MetaFull returns an error if there is no space to add inodes or file data to the metadata.
 func (b *Budget) MetaFull() error {
 	return cmp.Or(b.DiskFull(), b.VotersFull(), b.BucketFull())
 }
 
-// BucketFull is MetaFull for metadata in a bucket.
+// BucketFull returns an error if the metadata is in a bucket that is full.
 func (b *Budget) BucketFull() error {
 	if b.o.BucketFull == nil {
 		return nil
@@ -72,7 +73,7 @@ func (b *Budget) BucketFull() error {
 	return b.o.BucketFull()
 }
 
-// SetVotersFull notes why the other machines that store the metadata can take no more; nil: they can.
+// SetVotersFull records why the other voters cannot store more metadata. nil clears the condition.
 func (b *Budget) SetVotersFull(why error) { b.votersFull.Store(&why) }
 
 // VotersFull returns the error of the last SetVotersFull.
@@ -83,7 +84,7 @@ func (b *Budget) VotersFull() error {
 	return nil
 }
 
-// DiskFull is MetaFull for this machine's disk alone.
+// DiskFull returns an error if the local metadata disk is full, unless another node is taking over as leader.
 func (b *Budget) DiskFull() error {
 	if b.o.Disk == nil {
 		return nil
@@ -95,15 +96,15 @@ func (b *Budget) DiskFull() error {
 	return err
 }
 
-// JournalBytes is the size of the journal, for estimates: 0 if it cannot be read.
+// JournalBytes returns the size of the journal, for estimates. It returns 0 if the size cannot be read.
 func (b *Budget) JournalBytes(ctx context.Context) int64 {
-	bytes, _ := b.o.JournalBytes(ctx) // a writer meets the error, too
+	bytes, _ := b.o.JournalBytes(ctx) // writes report the same error
 	return bytes
 }
 
-// JournalLimit is the bytes that the journal may hold, or 0 where the disks are so large
-// that packing alone bounds it. Its data is in the logs and tables of the metadata, and
-// in the copy of the metadata on every drive.
+// JournalLimit returns the journal's maximum size in bytes, or 0 if the disks are so large that regular packing
+// bounds it. The limit is a small fraction of each disk, because journal data is stored in the metadata's logs
+// and tables, and in its copy on every drive.
 func (b *Budget) JournalLimit() int64 {
 	const part = 16
 	limit := int64(math.MaxInt64)
@@ -121,11 +122,11 @@ func (b *Budget) JournalLimit() int64 {
 	return max(limit, osfs.MinUnit/2)
 }
 
-// Times of keeping the journal within its limit.
+// Timing of journal trimming.
 const (
 	checkInterval = time.Second
-	trimTimeout   = time.Second      // for which a write waits for the journal to be trimmed
-	trimPause     = 30 * time.Second // after that did not help
+	trimTimeout   = time.Second      // how long a write waits for a trim
+	trimPause     = 30 * time.Second // the pause after a trim that did not reach the limit
 )
 
 // JournalFull reports whether a write must bypass the journal. It may wait a second for room.
@@ -162,16 +163,16 @@ func (b *Budget) Run(ctx context.Context) error {
 	}
 }
 
-// Drive is what is known of a directory drive's disk. Sizes are in bytes.
+// Drive describes the disk of a directory drive. Sizes are in bytes.
 type Drive struct {
 	Name        string
 	Total, Used int64
 	Reserve     int64
-	Default     bool // nobody chose Reserve
+	Default     bool // Reserve is the default, not a configured value
 }
 
-// ReserveAdvice says that a reserve takes much of its disk, as a sentence, and gives the
-// command that lowers it, in quotes. Both are empty where it does not, or a lower one would not help.
+// ReserveAdvice returns a sentence that explains a reserve of a quarter of the disk or more, and the quoted
+// command that lowers it. Both are empty if the reserve is smaller, or if lowering it would not help.
 func ReserveAdvice(d Drive) (cause, command string) {
 	const mib, enough = 1 << 20, 16 << 20 // enough to compact the smallest segments
 	lower := max(min(max(d.Total/16, enough), d.Total/4)/mib, 1) * mib

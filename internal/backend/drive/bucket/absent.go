@@ -9,8 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// confirmAbsent passes on fsapi.NotExist only if the drive's identity is there (D28). A proxy without its upstream answers
-// 404 to everything, and so does a missing bucket to a HEAD. Claims are polled, and their absence marks no data as damaged.
+// confirmAbsent lets fsapi.NotExist through only if the drive's identity can still be found (D28). A proxy that
+// has lost its upstream returns 404 for everything, and so does a HEAD on a missing bucket. Blobs under
+// drive.ClaimPrefix skip the extra request: they are polled, and their absence marks no data as damaged.
 func (d *Drive) confirmAbsent(ctx context.Context, name string, err error) error {
 	if fsapi.FailureOf(err) != fsapi.FailureAbsent || strings.HasPrefix(name, drive.ClaimPrefix) {
 		return err

@@ -1,26 +1,24 @@
-// Package bucket is a drive in an object store: a bucket, or what is below a
-// prefix of one.
+// Package bucket implements drive.Drive on an object store, which is a bucket or a prefix within one.
 //
-// It owns: the drive's identity object, how conditions of the store make a
-// commit exclusive, and the count of bytes. It must not know providers, nor what
-// is in the blobs.
+// It owns: the drive's identity records, exclusive commits, and the count of used bytes. It must not know
+// providers or the contents of blobs.
 //
-// Layout: a blob is the object of its name. Names of blobs have no part that
-// starts with a dot; .strake/drive holds the identity, .strake/owner the store it
-// belongs to and .strake/usage the count of bytes, while the drive is closed.
-// The first two have second copies: see package ditto.
+// Layout: each blob is the object of the same name. No component of a blob's name starts with a dot, which
+// leaves .strake/ for the drive's records: .strake/drive is its identity, .strake/owner names the Strake store
+// that owns it, and .strake/usage caches the used bytes while the drive is closed. The first two are stored
+// twice: see package ditto.
 //
-// A bucket has no locks: two processes of one store may have it open, those of two
-// stores or of two copies of one may not: one that is taken over is noticed before
-// the next deletion, and soon by commits. Where the object store keeps conditions
-// (object.Probe) no commit of one replaces a blob of the other; where it does not,
-// commits of one process exclude each other only. A commit that ended without an
-// answer may take place yet.
+// A bucket cannot be locked. Two processes of one Strake store may have it open, but two stores, or two clones
+// of a store, must not. The drive therefore rereads the owner record before every deletion or replacement, and
+// periodically before commits. If the object store enforces conditions (object.Probe), a commit never
+// overwrites another process's blob; otherwise commits are exclusive only within a process. A commit that got
+// no response may still take effect.
 //
-// Locks: Drive.mu guards commits in progress, usage.mu the stored count. They are
-// not held together. DeleteMany starts goroutines and waits for them. Another lists
-// the bucket to count its bytes, once after a crash, and now and then where another
-// machine writes; a third probes a full bucket for room. Close ends them.
+// Locks: Drive.mu guards the commits in progress, and usage.mu the stored count. They are not held together.
+//
+// Goroutines: DeleteMany starts some and waits for them. One counts the used bytes by listing the bucket, after
+// a crash and periodically if another machine writes to it. Another probes a full bucket for free space. Close
+// stops both.
 package bucket
 
 import (
@@ -39,41 +37,39 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Unbounded is what is said to be available on a drive without a quota, in bytes,
-// however much is on it: 1 PiB, which is more than anybody wants to write at once,
-// and a number that programs which ask for free space can bear.
+// Unbounded is the free space, in bytes, that a drive without a quota always reports. 1 PiB exceeds any single
+// write, and is small enough for programs that calculate with free space.
 const Unbounded = 1 << 50
 
-// Options say which store, and how.
+// Options configure Open.
 type Options struct {
 	Store object.Store // owned by the Drive, once Open has succeeded
 	// Expect is the id the bucket must have; zero: any.
 	Expect fsapi.DriveID
-	// Role is what it must be for; "": a drive.
+	// Role is the role that the bucket's identity must have; "": an ordinary drive.
 	Role identity.Role
-	// Owner is the store that it must belong to, and belongs to from now on if it
-	// belongs to none; nil: any. TakeOver: whichever it belongs to.
+	// Owner is the Strake store that must own the bucket, and claims it if it has no owner. nil skips the
+	// check. With TakeOver, the bucket is claimed even from another owner.
 	Owner    *identity.Owner
 	TakeOver bool
-	// Claiming is asked before Owner is written there; nil: nobody is.
+	// Claiming, if not nil, is called before Owner is recorded in the bucket, and can veto the claim.
 	Claiming identity.ClaimHook
-	// SoleServer reports whether no other server can be using a bucket that is too full to be claimed, so that this one
-	// may delete there; nil: it may not.
+	// SoleServer is called for a bucket that is too full to be claimed. It reports whether no other server can
+	// be using the bucket, which makes deletions safe without a claim. nil counts as false.
 	SoleServer func(context.Context, drive.Drive) bool
-	// ReadOnly opens a place that another machine writes to: it must belong to
-	// Owner already, nothing in it is changed, and what would fails with
-	// fsapi.ReadOnly.
+	// ReadOnly opens a bucket that another machine writes to. Owner must already own it. Calls that would
+	// modify it return fsapi.ReadOnly.
 	ReadOnly bool
 	// Name, Tier, Domain and Disk go into Info.
 	Name, Tier, Domain, Disk string
-	// Quota is bytes of blobs; 0: none, see Unbounded. Replace may exceed it, and
-	// some writes, see drive.EffectiveQuota.
+	// Quota limits the total size of the blobs in bytes; 0: no limit (see Unbounded). Replace may exceed it,
+	// and so may the writes that drive.EffectiveQuota describes.
 	Quota int64
 	// UsedByOthers returns further bytes that count towards Quota. It may be nil.
 	UsedByOthers func() int64
-	// Has is what the store can do; nil: Open probes it.
+	// Has gives the object store's capabilities. If it is nil, Open probes them.
 	Has *object.Capabilities
-	// Clock says how old what is known of the owner is; nil: the machine's.
+	// Clock times the owner checks, recounts and probes; nil: clock.Real.
 	Clock clock.Clock
 }
 
@@ -87,9 +83,9 @@ type Drive struct {
 	damage ditto.Log
 	cap    providerCap
 	late   lateClaim
-	// claimed is nil where it does not matter whose the bucket is.
+	// claimed detects a takeover. It is nil if the drive is read-only or Options.Owner is nil.
 	claimed *identity.Ownership
-	// buffers are of streams: *[]byte.
+	// buffers pools the *[]byte buffers of streams.
 	buffers sync.Pool
 
 	mu      sync.Mutex
@@ -105,15 +101,14 @@ var (
 	_ drive.Streamer      = (*Drive)(nil)
 )
 
-// Open opens the drive in a store that Init made one. fsapi.NotExist: there is
-// none; fsapi.Stale: it is another one than expected; fsapi.Busy: it belongs to
-// another store; fsapi.Invalid: it has another role; fsapi.Corrupt: its identity
-// is damaged.
+// Open opens a drive that Init has created. It returns fsapi.NotExist if there is none, fsapi.Stale if its ID
+// differs from Expect, fsapi.Busy if another Strake store owns it, fsapi.Invalid if it has another role, and
+// fsapi.Corrupt if its identity is damaged.
 func Open(ctx context.Context, o Options) (*Drive, error) {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	where := o.Store.Info().URL
 	records, _ := recordsOf(ctx, o.Store)
-	if err := o.opening().RestoreIdentity(records, o.Expect); err != nil {
+	if err := o.openRequest().RestoreIdentity(records, o.Expect); err != nil {
 		return nil, err
 	}
 	id, err := ReadIdentity(ctx, o.Store)
@@ -147,7 +142,7 @@ func Open(ctx context.Context, o Options) (*Drive, error) {
 	return d, nil
 }
 
-// claim admits the store, probes the bucket and marks it as that store's.
+// claim checks that o.Owner may use the bucket, probes its capabilities, and records the owner.
 func (d *Drive) claim(ctx context.Context, o Options) error {
 	mark, err := admit(ctx, o)
 	if err != nil || o.ReadOnly {
@@ -167,13 +162,13 @@ func (d *Drive) claim(ctx context.Context, o Options) error {
 // Info implements drive.Drive.
 func (d *Drive) Info() drive.Info { return d.info }
 
-// Has is what the store was seen to do.
+// Has returns the object store's capabilities.
 func (d *Drive) Has() object.Capabilities { return d.has }
 
-// Requests counts what was asked of the provider since the store was opened.
+// Requests returns the object store's request counts.
 func (d *Drive) Requests() object.Requests { return d.store.Requests() }
 
-// KeepsDeleted is that of object.Versioned, for the blobs whose names start with prefix.
+// KeepsDeleted implements object.Versioned for the blobs whose names start with prefix.
 func (d *Drive) KeepsDeleted(ctx context.Context, prefix string) (bool, error) {
 	if v, ok := d.store.(object.Versioned); ok {
 		return v.KeepsDeleted(ctx, prefix)
@@ -181,7 +176,7 @@ func (d *Drive) KeepsDeleted(ctx context.Context, prefix string) (bool, error) {
 	return false, fsapi.NotSupported
 }
 
-// fail names drive and blob in an error of the store. io.EOF stays as it is.
+// fail adds the drive and the blob to an error of the object store. A bare io.EOF passes through.
 func (d *Drive) fail(err error, verb, name string) error {
 	if err == nil || err == io.EOF { //nolint:errorlint // ReadAt returns it bare
 		return err
@@ -219,19 +214,19 @@ func (d *Drive) checkOpen(ctx context.Context, verb, name string) error {
 	return d.fail(cmp.Or(ctx.Err(), d.claimed.TakeoverError()), verb, name)
 }
 
-// claimAge is how old what is known of the owner may be where a blob is added; of
-// what removes or replaces one, nothing may be old. What another store does not
-// know it leaves alone for longer.
-const claimAge = 30 * time.Second
+// ownerCheckInterval is how old the last owner check may be when a blob is committed. A late commit is
+// harmless, because a new owner ignores unknown blobs for longer than that. Deletions and replacements always
+// check again.
+const ownerCheckInterval = 30 * time.Second
 
-// ours refuses a change of a bucket that was taken over (D7).
-func (d *Drive) ours(ctx context.Context, age time.Duration, verb, name string) error {
+// verifyOwner returns an error if the bucket was taken over (D7). It reuses a check that is younger than age.
+func (d *Drive) verifyOwner(ctx context.Context, age time.Duration, verb, name string) error {
 	return d.fail(d.claimed.Verify(ctx, age), verb, name)
 }
 
 // CheckOwner implements drive.OwnerChecker.
 func (d *Drive) CheckOwner(ctx context.Context) error {
-	return d.ours(ctx, 0, "read the drive's owner", "")
+	return d.verifyOwner(ctx, 0, "read the drive's owner", "")
 }
 
 // ReadAt implements drive.Drive.
@@ -255,9 +250,9 @@ func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
 	return d.blob(o), nil
 }
 
-// blob is an object as a blob. Some providers tell the time in full in listings
-// only. One of which no time is known counts as new: what is old and on no record is
-// deleted, and this may be about to be recorded.
+// blob converts an object to a drive.Blob. It truncates the time to seconds, because some providers report
+// fractions only in listings. An object without a time counts as new: old unreferenced blobs are deleted, and
+// this one may be about to be referenced.
 func (d *Drive) blob(o object.Object) drive.Blob {
 	if o.Modified.IsZero() {
 		o.Modified = d.opts.Clock.Now()
@@ -277,19 +272,19 @@ func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Bl
 		return stopped
 	})
 	if stopped != nil {
-		return err // nil where fn ended it so
+		return err // nil if fn returned io.EOF
 	}
-	if err == nil && empty && drive.IsUncached(ctx) { // a check would take all blobs for lost
+	if err == nil && empty && drive.IsUncached(ctx) { // an outage must not make a check report all blobs as lost
 		err = d.checkPresent(ctx)
 	}
 	return d.fail(err, "list", prefix)
 }
 
-// list is List with the errors of the store.
+// list calls fn for the objects that are blobs, and returns the object store's error unwrapped.
 func (d *Drive) list(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
 	return d.store.List(ctx, prefix, after, func(o object.Object) error {
 		if drive.CheckName(o.Key) != nil {
-			return nil // the drive's own, or put there by somebody else
+			return nil // a record of the drive, or another program's object
 		}
 		return fn(d.blob(o))
 	})
@@ -306,14 +301,14 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	if err := d.ensureClaimed(ctx); err != nil {
 		return d.fail(err, "replace", name)
 	}
-	if err := d.ours(ctx, 0, "replace", name); err != nil {
+	if err := d.verifyOwner(ctx, 0, "replace", name); err != nil {
 		return err
 	}
 	old, err := d.store.Stat(ctx, name)
 	if err != nil && !fsapi.IsDamage(err) { // a damaged object may have no size
 		return d.fail(err, "replace", name)
 	}
-	if err := d.usage.touch(ctx); err != nil {
+	if err := d.usage.invalidateSaved(ctx); err != nil {
 		return d.fail(err, "replace", name)
 	}
 	if _, err := object.PutBytes(ctx, d.store, name, data, object.Condition{}); err != nil {
@@ -328,7 +323,7 @@ func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
 	if err := d.checkOpen(ctx, "measure", ""); err != nil {
 		return drive.Capacity{}, err
 	}
-	if d.opts.ReadOnly && d.opts.Quota > 0 { // without one what is said to be there is the same anyway
+	if d.opts.ReadOnly && d.opts.Quota > 0 { // without a quota, free space does not depend on the count
 		d.usage.recount(d.opts.Clock.Now())
 	}
 	used, err := d.measure(ctx)
@@ -372,7 +367,7 @@ func (d *Drive) Close() error {
 		saved = d.usage.save(context.Background())
 	}
 	if fsapi.FailureOf(saved) == fsapi.FailureFull {
-		saved = nil // the next start counts
+		saved = nil // the next start recounts the bytes
 	}
 	return d.fail(errors.Join(saved, d.store.Close()), "close", "")
 }

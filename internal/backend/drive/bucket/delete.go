@@ -9,8 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// statters is how many of a batch are asked for their size at once.
-const statters = 16
+// statConcurrency limits the concurrent Stat requests of DeleteMany.
+const statConcurrency = 16
 
 // mayDelete checks that the bucket still belongs to this store, and still is this drive. A bucket
 // that was emptied and made a drive again has the same owner, and its blobs have the same names.
@@ -18,7 +18,7 @@ func (d *Drive) mayDelete(ctx context.Context, verb, name string) error {
 	if err := d.claimToDelete(ctx); err != nil {
 		return d.fail(err, verb, name)
 	}
-	if err := d.ours(ctx, 0, verb, name); err != nil || d.claimed == nil {
+	if err := d.verifyOwner(ctx, 0, verb, name); err != nil || d.claimed == nil {
 		return err
 	}
 	found, err := ReadIdentity(ctx, d.store)
@@ -41,7 +41,7 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 	}
 	o, err := d.store.Stat(ctx, name)
 	if err == nil || fsapi.IsDamage(err) && !errors.Is(err, fsapi.NotExist) { // a damaged object may have no size
-		err = d.usage.touch(ctx)
+		err = d.usage.invalidateSaved(ctx)
 	}
 	if err == nil {
 		err = d.store.Delete(ctx, name)
@@ -54,8 +54,8 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 	return nil
 }
 
-// DeleteMany implements drive.BatchDeleter. The sizes are asked for one by one,
-// which providers hardly bill; the blobs go in batches.
+// DeleteMany implements drive.BatchDeleter. It deletes in batches, after fetching each blob's size for the
+// usage count. Those requests cost very little.
 func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 	for _, name := range names {
 		if err := d.checkWrite(ctx, "delete", name); err != nil {
@@ -68,10 +68,10 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 	if err := d.mayDelete(ctx, "delete many, of which the first is", names[0]); err != nil {
 		return err
 	}
-	once := unique(names)
-	sizes, err := d.sizes(ctx, once)
+	distinct := unique(names)
+	sizes, err := d.sizes(ctx, distinct)
 	if err == nil {
-		err = d.usage.touch(ctx)
+		err = d.usage.invalidateSaved(ctx)
 	}
 	if err == nil {
 		err = d.store.Delete(ctx, names...)
@@ -80,31 +80,31 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 		d.usage.Forget()
 		return d.fail(err, "delete many, of which the first is", names[0])
 	}
-	for i, name := range once {
+	for i, name := range distinct {
 		d.usage.Add(name, -sizes[i])
 	}
 	d.cap.forget()
 	return nil
 }
 
-func unique(names []string) (once []string) {
+func unique(names []string) (distinct []string) {
 	seen := map[string]bool{}
 	for _, name := range names {
 		if !seen[name] {
 			seen[name] = true
-			once = append(once, name)
+			distinct = append(distinct, name)
 		}
 	}
-	return once
+	return distinct
 }
 
 // sizes returns the size of each blob, or 0 if it is missing.
 func (d *Drive) sizes(ctx context.Context, names []string) ([]int64, error) {
 	var next atomic.Int64
 	sizes := make([]int64, len(names))
-	errs := make([]error, statters)
+	errs := make([]error, statConcurrency)
 	var wg sync.WaitGroup
-	for i := range statters {
+	for i := range statConcurrency {
 		wg.Go(func() {
 			for n := next.Add(1); n <= int64(len(names)); n = next.Add(1) {
 				o, err := d.store.Stat(ctx, names[n-1])

@@ -18,8 +18,8 @@ const (
 	maxProbeBytes = 64 << 20
 )
 
-// providerCap remembers that the provider has refused an upload for lack of room. No provider tells its limit, so the drive
-// counts as full until something is deleted, or a probe of the same size fits.
+// providerCap records that the provider has rejected an upload for lack of space. Providers do not report their
+// limit, so the drive counts as full until a blob is deleted or a probe of the rejected size succeeds.
 type providerCap struct {
 	probes sync.WaitGroup
 
@@ -30,12 +30,14 @@ type providerCap struct {
 	cancel context.CancelFunc // of the running probe; guarded by mu
 }
 
-// noteUpload looks at the result of an upload of size bytes, and returns err.
+// noteUpload marks the drive as full if err, the result of an upload of size bytes, indicates that. It returns err.
 func (d *Drive) noteUpload(err error, size int64) error {
 	if c := &d.cap; fsapi.FailureOf(err) == fsapi.FailureFull {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.tried, c.bytes = d.opts.Clock.Now(), min(size, maxProbeBytes); c.since.IsZero() {
+		c.tried = d.opts.Clock.Now()
+		c.bytes = min(size, maxProbeBytes)
+		if c.since.IsZero() {
 			c.since = c.tried
 		}
 	}
@@ -48,7 +50,7 @@ func (c *providerCap) forget() {
 	c.since = time.Time{}
 }
 
-// isFull does not wait, but may start a probe.
+// isFull reports whether the drive counts as full. If a probe is due, it starts one in the background.
 func (d *Drive) isFull() bool {
 	c := &d.cap
 	c.mu.Lock()
@@ -82,14 +84,16 @@ func (c *providerCap) close() {
 	c.probes.Wait()
 }
 
-// lateClaim is a claim for which the bucket had no room when it was opened. It is made before the first write.
+// lateClaim is the state of a claim (the write of the owner record) that Open had to defer because the bucket
+// was full. The claim is made before the first write.
 type lateClaim struct {
 	pending  atomic.Bool
-	previous identity.Owner // whose record is there
+	previous identity.Owner // the owner record that Open found
 	lock     chan struct{}  // a mutex, held during an attempt
 }
 
-// claimOrDefer probes and claims the bucket. If it is full and already this store's, that is put off.
+// claimOrDefer probes and claims the bucket. If the bucket is full and already belongs to this Strake store, it
+// defers the claim, so that the drive can still be read.
 func (d *Drive) claimOrDefer(ctx context.Context) error {
 	o := d.opts
 	if o.Owner != nil {
@@ -110,7 +114,7 @@ func (d *Drive) claimOrDefer(ctx context.Context) error {
 	return nil
 }
 
-// ensureClaimed makes a claim that was put off, with all checks of Open.
+// ensureClaimed completes a deferred claim, repeating the owner checks of Open.
 func (d *Drive) ensureClaimed(ctx context.Context) error {
 	if !d.late.pending.Load() {
 		return nil
@@ -132,7 +136,8 @@ func (d *Drive) ensureClaimed(ctx context.Context) error {
 	return d.noteUpload(err, 0)
 }
 
-// readOwner returns the owner for identity.Ownership. Until a late claim, the previous record stands for this server's.
+// readOwner reads the owner for identity.Ownership. While a claim is deferred, it returns this server as long
+// as the previous record is unchanged.
 func (d *Drive) readOwner(ctx context.Context) (identity.Owner, error) {
 	pending := d.late.pending.Load()
 	found, err := currentOwner(ctx, d.store)
@@ -142,7 +147,8 @@ func (d *Drive) readOwner(ctx context.Context) (identity.Owner, error) {
 	return found, err
 }
 
-// claimToDelete is ensureClaimed, except that the only server that can be running needs no claim to make room (D7, D17).
+// claimToDelete is like ensureClaimed, but tolerates a full bucket if no other server can be using it.
+// Otherwise a full bucket could never be emptied (D7, D17).
 func (d *Drive) claimToDelete(ctx context.Context) error {
 	err := d.ensureClaimed(ctx)
 	if fsapi.FailureOf(err) != fsapi.FailureFull {

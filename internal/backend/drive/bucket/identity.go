@@ -12,16 +12,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Identity is what tells a drive from any other prefix of a bucket.
+// Identity is the record that identifies a drive.
 type Identity = identity.Identity
 
-// recordStore is the ditto.Store of a drive's records. It writes an object only if that is unchanged since it was read, as far as
-// the provider can check that, so that neither a claim nor a repair undoes another server's claim.
+// recordStore implements ditto.Store for a drive's records. As far as the provider supports it, a write
+// succeeds only if the object is unchanged since it was read, so that neither a claim nor a repair overwrites
+// another server's claim.
 type recordStore struct {
 	ctx   context.Context
 	store object.Store
 	has   object.Capabilities
-	read  map[string]object.Condition // by key
+	read  map[string]object.Condition // for each key read, the condition that it is unchanged
 }
 
 func recordsOf(ctx context.Context, s object.Store) (identity.Records, *recordStore) {
@@ -53,7 +54,7 @@ func (r *recordStore) Write(key string, data []byte) error {
 
 func (r *recordStore) Remove(key string) error { return r.store.Delete(r.ctx, key) }
 
-// ReadIdentity reads who the drive in a store is. fsapi.NotExist: there is none.
+// ReadIdentity returns the identity of the drive in s, or fsapi.NotExist if s holds no drive.
 func ReadIdentity(ctx context.Context, s object.Store) (Identity, error) {
 	records, _ := recordsOf(ctx, s)
 	return parseIdentity(records.Identity.LoadFirst(), s)
@@ -71,7 +72,8 @@ func parseIdentity(read ditto.State, s object.Store) (Identity, error) {
 	return Identity{}, fsapi.Wrap(fsapi.KindOf(read.Err), read.Err, "read drive identity")
 }
 
-// Init makes a store, which must be empty, a drive.
+// Init creates a drive in s by writing its identity. It returns fsapi.Exist if s already holds a drive, and
+// fsapi.NotEmpty if it holds other objects.
 func Init(ctx context.Context, s object.Store, id Identity) error {
 	where := s.Info().URL
 	if id.ID == 0 {
@@ -106,8 +108,7 @@ func Init(ctx context.Context, s object.Store, id Identity) error {
 	return nil
 }
 
-// ReadOwner reads which store the drive in a bucket belongs to. fsapi.NotExist:
-// to none.
+// ReadOwner returns the owner of the drive in s, or fsapi.NotExist if it has none.
 func ReadOwner(ctx context.Context, s object.Store) (identity.Owner, error) {
 	records, _ := recordsOf(ctx, s)
 	return parseOwner(records.Owner.Load(), s)
@@ -143,8 +144,8 @@ func (d *Drive) CheckRecords(ctx context.Context, repair bool) ([]ditto.Finding,
 	return d.damage.Report(found), nil
 }
 
-// Release lets the drive in a bucket belong to no store. fsapi.NotExist or Stale: the
-// drive is not there, or another one is, which stays as it is.
+// Release removes the owner record of drive id. It changes nothing and returns fsapi.NotExist if s holds no
+// drive, or fsapi.Stale if it holds a different one.
 func Release(ctx context.Context, s object.Store, id fsapi.DriveID) error {
 	found, err := ReadIdentity(ctx, s)
 	if err != nil {
@@ -160,38 +161,38 @@ func Release(ctx context.Context, s object.Store, id fsapi.DriveID) error {
 	return nil
 }
 
-func (o *Options) opening() identity.OpenRequest {
+func (o *Options) openRequest() identity.OpenRequest {
 	return identity.OpenRequest{Owner: o.Owner, Role: o.Role, Where: o.Store.Info().URL, TakeOver: o.TakeOver, ReadOnly: o.ReadOnly, BeforeClaim: o.Claiming}
 }
 
-// admit lets the store that opens a bucket have it, and writes nothing. claim, if not nil, repairs the records and marks
-// the bucket as that store's: of two that do so at one moment one is refused, by what is read back where the object
-// store keeps no conditions.
+// admit checks that o.Owner may open the bucket, and writes nothing. The returned claim, if not nil, repairs
+// the records and writes the owner record. It reads that record back, to detect a concurrent claim even on an
+// object store without conditions.
 func admit(ctx context.Context, o Options) (claim func(*Drive) error, err error) {
 	if o.Owner == nil {
 		return nil, nil
 	}
-	as := o.opening()
+	req := o.openRequest()
 	records, store := recordsOf(ctx, o.Store)
 	owner := records.Owner.Load()
 	found, err := parseOwner(owner, o.Store)
-	must, err := as.Admit(ctx, found, err)
+	mustClaim, err := req.Admit(ctx, found, err)
 	if err != nil || o.ReadOnly {
 		return nil, err
 	}
 	return func(d *Drive) error {
 		store.has = d.has
-		d.damage.Note(append(records.Identity.Load().Check(true), owner.Check(!must)...))
-		if !must {
+		d.damage.Note(append(records.Identity.Load().Check(true), owner.Check(!mustClaim)...))
+		if !mustClaim {
 			return nil
 		}
 		text := identity.AppendOwner(nil, *o.Owner)
 		if err := store.Write(records.Owner.Name, text); err != nil && !errors.Is(err, fsapi.Precondition) {
-			return fsapi.Wrap(fsapi.KindOf(err), err, "claim drive in "+as.Where)
+			return fsapi.Wrap(fsapi.KindOf(err), err, "claim drive in "+req.Where)
 		}
 		found, err := currentOwner(ctx, o.Store)
 		if err == nil {
-			err = as.VerifyOwner(found)
+			err = req.VerifyOwner(found)
 		}
 		if err != nil {
 			return err

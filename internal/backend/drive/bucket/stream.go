@@ -9,9 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// stream is a part of a blob as the provider sends it. It goes through one small
-// buffer, which a processor's cache holds, so that what is done with the bytes does
-// not read them from memory again.
+// stream reads a range of a blob as it arrives. It reuses one small buffer, so that the bytes are still in the
+// CPU cache when the caller processes them.
 type stream struct {
 	d    *Drive
 	name string
@@ -46,7 +45,7 @@ func (s *stream) Next(n int) ([]byte, error) {
 	}
 	p := (*s.buf)[:n]
 	k, err := io.ReadFull(s.body, p)
-	if err == io.ErrUnexpectedEOF { // the blob's end; a connection's comes wrapped
+	if err == io.ErrUnexpectedEOF { // the end of the blob; a broken connection yields a wrapped error
 		err = io.EOF
 	}
 	return p[:k], s.d.fail(err, "read", s.name)
@@ -57,7 +56,7 @@ func (s *stream) Close() {
 	if s.buf == nil {
 		return
 	}
-	_ = s.body.Close() // what was read was read
+	_ = s.body.Close() // a failure does not affect the bytes already read
 	s.pool.Put(s.buf)
 	s.buf = nil
 }

@@ -15,10 +15,9 @@ import (
 
 const usageKey = ".strake/usage"
 
-// usage counts bytes of blobs. The count lies in the store while the drive is
-// closed; it is taken away before the first change, so that after a crash there
-// is none and the blobs are counted by listing them, once, when it is asked for.
-// Its text is one line, crc32c over what is before it:
+// usage counts the bytes in blobs. Close saves the count in the bucket, and the first change after Open deletes
+// it, so a crash never leaves a stale count. Without a saved count, the bucket is listed once, on demand. The
+// object is one line, whose checksum covers the text before it:
 //
 //	strake usage 1 bytes 123456 crc32c 89abcdef
 type usage struct {
@@ -27,14 +26,13 @@ type usage struct {
 
 	mu    sync.Mutex
 	saved bool      // the store holds the count; guarded by mu
-	at    time.Time // of the count, where recount asks; guarded by mu
+	at    time.Time // of Open or the last recount; guarded by mu
 }
 
-// recountAfter is how old a count may be where another machine writes.
+// recountAfter is the maximum age of the count for a bucket that another machine writes to.
 const recountAfter = time.Hour
 
-// recount makes the next question be answered by counting anew, where the count is
-// too old.
+// recount discards a count that is older than recountAfter, so that the next Measure lists the bucket.
 func (u *usage) recount(now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -51,8 +49,7 @@ func formatUsage(n int64) []byte {
 	return fmt.Appendf(text, "crc32c %08x\n", crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// parseUsage reads the line; ok is false for anything else, which is as good as
-// none.
+// parseUsage decodes the result of formatUsage. ok is false for any other input.
 func parseUsage(b []byte) (n int64, ok bool) {
 	if _, err := fmt.Sscanf(string(b), "strake usage 1 bytes %d", &n); err != nil || n < 0 {
 		return 0, false
@@ -60,7 +57,7 @@ func parseUsage(b []byte) (n int64, ok bool) {
 	return n, string(formatUsage(n)) == string(b)
 }
 
-// load reads the count. A damaged one is as good as none.
+// load reads the saved count. It ignores a damaged one.
 func (u *usage) load(ctx context.Context) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -78,8 +75,8 @@ func (u *usage) load(ctx context.Context) error {
 	return nil
 }
 
-// touch is called before each change.
-func (u *usage) touch(ctx context.Context) error {
+// invalidateSaved deletes the saved count. It must succeed before any blob is changed.
+func (u *usage) invalidateSaved(ctx context.Context) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if !u.saved {
@@ -92,7 +89,7 @@ func (u *usage) touch(ctx context.Context) error {
 	return nil
 }
 
-// save writes the count, if there is one and it is not there yet.
+// save stores the count, if it is known and not already saved.
 func (u *usage) save(ctx context.Context) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()

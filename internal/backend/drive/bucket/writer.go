@@ -17,8 +17,7 @@ type writer struct {
 	size int64
 }
 
-// exclusive reports whether the store itself keeps a commit from replacing a
-// blob.
+// exclusive reports whether the object store prevents every commit from overwriting a blob.
 func (d *Drive) exclusive() bool { return d.has.IfAbsent && d.has.Parts }
 
 // Create implements drive.Drive.
@@ -33,7 +32,7 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 		return nil, d.fail(err, "create", name)
 	}
 	var cond object.Condition
-	if d.has.IfAbsent && !d.has.PartsRefused { // also if only single requests enforce it: most blobs are one
+	if d.has.IfAbsent && !d.has.PartsRefused { // worthwhile even if only Put enforces it, which writes most blobs
 		cond = object.IfAbsent()
 	}
 	out, err := d.store.Create(ctx, name, size, cond)
@@ -43,7 +42,8 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	return &writer{d: d, name: name, out: out}, nil
 }
 
-// checkSpace refuses what exceeds the quota. Without one nothing is counted.
+// checkSpace returns fsapi.NoSpace if size more bytes would exceed the quota. Without a quota it does not
+// measure the usage.
 func (d *Drive) checkSpace(ctx context.Context, name string, size int64) error {
 	if d.opts.Quota <= 0 {
 		if size > Unbounded {
@@ -79,11 +79,11 @@ func (w *writer) WriteNoCopy(p []byte, done func()) error {
 }
 
 func (w *writer) fail(err error, verb string) error {
-	return w.d.fail(w.d.noteUpload(notBlobs(err), w.size), verb, w.name)
+	return w.d.fail(w.d.noteUpload(uploadError(err), w.size), verb, w.name)
 }
 
-// notBlobs keeps something missing from being taken for a missing blob.
-func notBlobs(err error) error {
+// uploadError turns fsapi.NotExist into fsapi.IO, so that a lost upload is not mistaken for a missing blob.
+func uploadError(err error) error {
 	if err != nil && errors.Is(err, fsapi.NotExist) {
 		return fsapi.Wrap(fsapi.IO, err, "the upload is gone")
 	}
@@ -97,10 +97,10 @@ func (w *writer) Commit(ctx context.Context) error {
 	if err := d.checkOpen(ctx, "commit", w.name); err != nil {
 		return err
 	}
-	if err := d.ours(ctx, claimAge, "commit", w.name); err != nil {
+	if err := d.verifyOwner(ctx, ownerCheckInterval, "commit", w.name); err != nil {
 		return err
 	}
-	if err := d.usage.touch(ctx); err != nil {
+	if err := d.usage.invalidateSaved(ctx); err != nil {
 		return d.fail(err, "commit", w.name)
 	}
 	end, err := d.beginCommit(ctx, w.name)
@@ -109,7 +109,7 @@ func (w *writer) Commit(ctx context.Context) error {
 	}
 	defer end()
 	if _, err = w.out.Commit(ctx); errors.Is(err, fsapi.Precondition) {
-		return d.exist(w.name)
+		return d.existError(w.name)
 	}
 	if err != nil {
 		return w.fail(err, "commit")
@@ -118,12 +118,12 @@ func (w *writer) Commit(ctx context.Context) error {
 	return nil
 }
 
-func (d *Drive) exist(name string) error {
+func (d *Drive) existError(name string) error {
 	return fsapi.Errorf(fsapi.Exist, "drive %s: commit %s: there is a blob of that name", d.info.Label(), name)
 }
 
-// beginCommit does what the store does not do: it keeps others of this process
-// from committing a name, and looks whether it is taken.
+// beginCommit emulates an exclusive commit if the object store lacks one. It locks the name within this process
+// until end is called, and returns fsapi.Exist if the blob exists.
 func (d *Drive) beginCommit(ctx context.Context, name string) (end func(), err error) {
 	if d.exclusive() {
 		return func() {}, nil

@@ -1,21 +1,17 @@
-// Package diskcache decorates a slow drive, a bucket or a NAS, with a cache of
-// its bytes, as stored, in a directory on a local disk.
+// Package diskcache wraps a slow drive, such as a bucket or a NAS, with a page cache in a local directory.
+// Pages hold the bytes exactly as the drive stores them.
 //
-// It owns: the directory, its format (FORMAT.md), which pages are kept. It must
-// not know what is in the blobs.
+// It owns: the directory, its format (FORMAT.md) and eviction. It must not know the contents of blobs.
 //
-// What is cached is verified before it is used; what does not verify is dropped
-// and fetched again, so that a rotten page never makes a good blob look bad. A
-// range that is cached is read without asking the drive at all. Reads that must
-// see the place itself (drive.Uncached) pass the cache by. Nothing is synced:
-// a crash may lose pages and never makes them wrong. Pages of names that are
-// deleted, written or replaced through this drive go; what others do to the
-// drive is not seen, so only names whose bytes never change (D3) should be
-// cached: Options.Cache.
+// Every page is verified before use. A damaged page is dropped and fetched again, so it never makes a good blob
+// look corrupt. Pages therefore need no fsync: a crash can only lose them.
 //
-// There are no goroutines: who fetches a page writes it to the directory, and
-// others who want it meanwhile wait for the fetch. The only lock, Drive.mu, is a
-// leaf, and not held during I/O.
+// A cache hit does not contact the drive, so reads that must check the drive itself bypass the cache
+// (drive.Uncached). Deleting, writing or replacing a blob through the cache invalidates its pages. Changes by
+// other processes go unnoticed, so Options.Cache should select only immutable blobs (D3).
+//
+// The package starts no goroutines. The reader that misses a page fetches and stores it, and concurrent readers
+// wait for that fetch. Drive.mu, the only lock, is a leaf and is not held during I/O.
 package diskcache
 
 import (
@@ -39,17 +35,16 @@ import (
 	"github.com/strakefs/strake/internal/core/ratelimit"
 )
 
-// Options of Open. Drive, Dir and Bytes must be set; zero fields of the rest
-// take the defaults named.
+// Options configure Open. Drive, Dir and Bytes are required. The comments give the defaults of the others.
 type Options struct {
-	Drive drive.Drive // that is cached; it is closed with the cache
-	Dir   string      // made where it is missing; of this cache alone
-	Bytes int64       // of the pages' files together; at least maxRun pages
-	Page  int         // bytes fetched and kept together; 256 KiB
+	Drive drive.Drive // the drive to cache; closed with the cache
+	Dir   string      // created if missing; used by this cache alone
+	Bytes int64       // limit of the total size of the page files; at least maxRun pages
+	Page  int         // page size in bytes; 256 KiB
 
-	// WriteThrough keeps what is written, too.
+	// WriteThrough also caches blobs as they are written.
 	WriteThrough bool
-	// WriteRate bounds what WriteThrough keeps, in bytes a second, after a burst of two seconds' worth. 0: no bound.
+	// WriteRate limits write-through caching, in bytes per second, with a burst of two seconds; 0: no limit.
 	WriteRate int64
 	// Cache says which blobs to cache; nil: all.
 	Cache func(name string) bool
@@ -62,7 +57,7 @@ type Options struct {
 const (
 	defaultPage = 256 << 10
 	maxRun      = 16               // pages fetched by one read of the drive
-	fullPause   = 30 * time.Second // without writing to a directory that failed
+	fullPause   = 30 * time.Second // how long caching pauses after a failed write
 )
 
 // Drive is the drive with its cache. Safe for concurrent use.
@@ -76,16 +71,15 @@ type Drive struct {
 	// written counts pages against Options.WriteRate.
 	written *ratelimit.Limiter
 
-	closed atomic.Bool
-	nonce  atomic.Uint64
-	fresh  atomic.Int64 // bytes of pages of blobs that are not committed yet
-	paused atomic.Int64 // Unix nanoseconds until which nothing is written
+	closed      atomic.Bool
+	nonce       atomic.Uint64
+	uncommitted atomic.Int64 // bytes of pages of blobs that are not committed yet
+	paused      atomic.Int64 // Unix nanoseconds until which nothing is written
 
 	mu      sync.Mutex
-	index   *index          // guarded by mu
-	flights map[key]*flight // guarded by mu
-	// mutable are the few blobs that were replaced: they are not cached; guarded
-	// by mu.
+	index   *index         // guarded by mu
+	fetches map[key]*fetch // guarded by mu
+	// mutable holds the few blobs that were passed to Replace, which are not cached. Guarded by mu.
 	mutable map[blobKey]bool
 }
 
@@ -96,7 +90,7 @@ var (
 	_ drive.CacheEvicter = (*Drive)(nil)
 )
 
-// Stats are counters since Open, and what is there now.
+// Stats holds the counters since Open, and the current size of the cache.
 type Stats struct {
 	Hits, HitBytes   uint64 // reads of pages answered from the directory
 	Misses           uint64 // pages that were fetched
@@ -108,9 +102,9 @@ type Stats struct {
 
 type counters struct{ hits, hitBytes, misses, filled, bad, failures atomic.Uint64 }
 
-// Open makes the cache of a drive, with what the directory holds of it. On an
-// error the drive stays open. fsapi.Invalid; Busy where another has the
-// directory; IO.
+// Open wraps a drive with a cache, reusing the pages already in the directory. It returns fsapi.Invalid for bad
+// options, fsapi.Busy if another process has locked the directory, and otherwise fsapi.IO. After an error the
+// drive remains open.
 func Open(o Options) (*Drive, error) {
 	o.Page = cmp.Or(o.Page, defaultPage)
 	if o.FS == nil {
@@ -121,14 +115,14 @@ func Open(o Options) (*Drive, error) {
 	if o.Drive == nil || o.Dir == "" || o.Page < 1 || o.Bytes < int64(maxRun*(o.Page+headerLen)) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a disk cache needs a drive, a directory and room for %d pages of %d bytes", maxRun, o.Page)
 	}
-	d := &Drive{Drive: o.Drive, o: o, id: o.Drive.Info().ID, index: newIndex(o.Bytes, o.Page), flights: make(map[key]*flight), mutable: make(map[blobKey]bool)}
+	d := &Drive{Drive: o.Drive, o: o, id: o.Drive.Info().ID, index: newIndex(o.Bytes, o.Page), fetches: make(map[key]*fetch), mutable: make(map[blobKey]bool)}
 	d.bufs.New = func() any {
 		b := make([]byte, headerLen+o.Page)
 		return &b
 	}
 	d.written = ratelimit.New(o.Clock, o.WriteRate)
 	d.nonce.Store(rand.Uint64())
-	if err := d.take(); err != nil {
+	if err := d.lockDir(); err != nil {
 		return nil, err
 	}
 	if err := d.load(); err != nil {
@@ -141,8 +135,8 @@ func (d *Drive) failed(what string, err error) error {
 	return fsapi.Errorf(fsapi.IO, "disk cache %s of drive %s: %s: %w", d.o.Dir, d.Info().Name, what, err)
 }
 
-// take makes the directory and locks it.
-func (d *Drive) take() (err error) {
+// lockDir creates the directory and locks it.
+func (d *Drive) lockDir() (err error) {
 	if err := d.o.FS.MkdirAll(d.pages(), 0o700); err != nil {
 		return d.failed("make it", err)
 	}
@@ -156,20 +150,20 @@ func (d *Drive) pages() string           { return path.Join(d.o.Dir, "pages") }
 func (d *Drive) identity() string        { return path.Join(d.o.Dir, "identity") }
 func (d *Drive) cacheable(n string) bool { return d.o.Cache == nil || d.o.Cache(n) }
 
-// file is where a page lies.
+// file returns the path of a page's file.
 func (d *Drive) file(p *page) string {
 	name := p.key.fileName(p.nonce)
-	if p.fresh {
-		name += freshSuffix
+	if p.uncommitted {
+		name += uncommittedSuffix
 	}
 	return path.Join(d.pages(), name[:2], name)
 }
 
-// freshSuffix ends the name of a page of a blob that is not committed yet.
-const freshSuffix = ".new"
+// uncommittedSuffix marks the page files of a blob that is not committed yet. load removes them.
+const uncommittedSuffix = ".new"
 
-// load finds the pages in the directory by their names and sizes. A directory of
-// something else is emptied first.
+// load rebuilds the index from the names and sizes of the page files. It first discards them all if they belong
+// to another drive, page size or format.
 func (d *Drive) load() error {
 	want := fmt.Sprintf("strake-disk-cache 1 %016x %d\n", uint64(d.id), d.o.Page)
 	if d.readIdentity() != want {
@@ -193,7 +187,7 @@ func (d *Drive) load() error {
 			return d.failed("read it", err)
 		}
 		for _, name := range names {
-			d.found(sub, name)
+			d.loadFile(sub, name)
 		}
 	}
 	return nil
@@ -205,18 +199,18 @@ func (d *Drive) readIdentity() string {
 		return ""
 	}
 	defer f.Close()
-	b, _ := io.ReadAll(io.LimitReader(f, 256)) // what is not whole is not it
+	b, _ := io.ReadAll(io.LimitReader(f, 256)) // a partial read will not match
 	return string(b)
 }
 
-// found takes a file in, or removes what is no page.
-func (d *Drive) found(sub, name string) {
+// loadFile adds a page file to the index, or removes it if it is invalid or a duplicate.
+func (d *Drive) loadFile(sub, name string) {
 	full := path.Join(d.pages(), sub, name)
 	k, nonce, ok := parseFile(name)
 	p := &page{key: k, nonce: nonce}
 	st, err := d.o.FS.Stat(full)
 	if !ok || err != nil || d.file(p) != full || st.Size() <= headerLen || st.Size() > int64(headerLen+d.o.Page) || d.index.get(k) != nil {
-		_ = d.o.FS.RemoveAll(full) // what cannot be removed is looked at again the next time
+		_ = d.o.FS.RemoveAll(full) // on failure, the next Open tries again
 		return
 	}
 	p.size = st.Size()
@@ -226,17 +220,20 @@ func (d *Drive) found(sub, name string) {
 // Stats reads the counters.
 func (d *Drive) Stats() Stats {
 	c := &d.count
-	s := Stats{Hits: c.hits.Load(), HitBytes: c.hitBytes.Load(), Misses: c.misses.Load(), Filled: c.filled.Load(), Bad: c.bad.Load(), Failures: c.failures.Load()}
+	s := Stats{
+		Hits: c.hits.Load(), HitBytes: c.hitBytes.Load(), Misses: c.misses.Load(),
+		Filled: c.filled.Load(), Bad: c.bad.Load(), Failures: c.failures.Load(),
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s.Pages, s.PageBytes = int64(d.index.small.Len()+d.index.main.Len()), d.index.bytes
 	return s
 }
 
-// Unwrap is the drive below.
+// Unwrap returns the underlying drive.
 func (d *Drive) Unwrap() drive.Drive { return d.Drive }
 
-// Close closes the drive below, too. The pages stay for the next time.
+// Close closes the underlying drive and unlocks the directory. The pages remain for the next Open.
 func (d *Drive) Close() error {
 	err := d.Drive.Close()
 	if d.closed.Swap(true) {
@@ -245,8 +242,8 @@ func (d *Drive) Close() error {
 	return errors.Join(err, d.lock.Close())
 }
 
-// unlinkAll removes the files of pages that are out of the index. One that cannot
-// be removed is cut off, so that it is no page when the directory is read again.
+// unlinkAll removes the files of pages that are not in the index. If a removal fails, it truncates the file, so
+// that the next Open does not load a stale page.
 func (d *Drive) unlinkAll(list []*page) {
 	for _, p := range list {
 		name := d.file(p)

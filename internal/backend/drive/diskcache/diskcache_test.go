@@ -252,7 +252,7 @@ func TestRottenPages(t *testing.T) {
 		"zeros":  func(b []byte) []byte { return make([]byte, len(b)) },
 		"short":  func(b []byte) []byte { return b[:len(b)/2] },
 		"empty":  func(b []byte) []byte { return nil },
-		"other":  func(b []byte) []byte { return seal(nil, 8, "seg/a", 0, b[headerLen:]) },
+		"other":  func(b []byte) []byte { return encodePage(nil, 8, "seg/a", 0, b[headerLen:]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, nil)
@@ -393,7 +393,7 @@ func TestDeletedWhileFetched(t *testing.T) {
 	if _, err := r.ReadAt(t.Context(), "seg/a", 0, make([]byte, 10)); err != nil {
 		t.Fatal(err)
 	}
-	if s := r.Stats(); s.Pages != 0 || len(r.files()) != 0 || len(r.flights) != 0 {
+	if s := r.Stats(); s.Pages != 0 || len(r.files()) != 0 || len(r.fetches) != 0 {
 		t.Errorf("%+v, %v", s, r.files())
 	}
 }
@@ -478,8 +478,8 @@ func TestReadAfterDeletionBesideFetch(t *testing.T) {
 	close(release)
 	wg.Wait()
 	r.want("seg/a", data, 0, len(data))
-	if len(r.flights) != 0 {
-		t.Errorf("%d fetches are left", len(r.flights))
+	if len(r.fetches) != 0 {
+		t.Errorf("%d fetches are left", len(r.fetches))
 	}
 }
 
@@ -652,7 +652,7 @@ func TestWarm(t *testing.T) {
 }
 
 func FuzzPage(f *testing.F) {
-	good := seal(nil, 7, "seg/a", 3, []byte("some data"))
+	good := encodePage(nil, 7, "seg/a", 3, []byte("some data"))
 	f.Add(good)
 	f.Add(good[:headerLen])
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -668,7 +668,7 @@ func FuzzPage(f *testing.F) {
 		if h2, err := decodeHeader(again); err != nil || h2 != h {
 			t.Errorf("%+v became %+v, %v", h, h2, err)
 		}
-		if data, err := open(slices.Clone(b), h.drive, h.name, h.page); err == nil && len(data) != int(h.length) {
+		if data, err := decodePage(slices.Clone(b), h.drive, h.name, h.page); err == nil && len(data) != int(h.length) {
 			t.Errorf("%d bytes of %d", len(data), h.length)
 		}
 	})

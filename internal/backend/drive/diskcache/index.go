@@ -8,11 +8,9 @@ import (
 	"github.com/strakefs/strake/internal/core/lru"
 )
 
-// index is which pages there are and which is to go: S3-FIFO (Yang et al., "FIFO
-// Queues Are All You Need for Cache Eviction", SOSP 2023). What comes first goes
-// to a small queue, and from there to the main one only if it was read again: so
-// what is read once, however much, leaves the main queue alone. It is not safe
-// for concurrent use.
+// index tracks the cached pages and evicts them by S3-FIFO (Yang et al., "FIFO Queues Are All You Need for
+// Cache Eviction", SOSP 2023). A new page enters the small queue, and moves to the main queue only if it is
+// read again, so a large scan cannot flush the main queue. It is not safe for concurrent use.
 type index struct {
 	limit       int64 // bytes
 	bytes       int64
@@ -24,18 +22,18 @@ type index struct {
 
 // page is an entry of the index.
 type page struct {
-	key   key
-	nonce uint64
-	fresh bool  // its blob is not committed yet; such a page is not in the index
-	size  int64 // bytes of the file
-	at    *list.Element
-	small bool
-	again uint8  // times it was read again, at most maxAgain
-	seen  uint32 // bytes of it from the start that were read: to read on is not to read again
+	key         key
+	nonce       uint64
+	uncommitted bool  // its blob is not committed yet; such a page is not in the index
+	size        int64 // bytes of the file
+	at          *list.Element
+	small       bool
+	freq        uint8  // number of repeated reads, at most maxFreq
+	seen        uint32 // highest offset read so far; a read from there on is sequential, not repeated
 }
 
 const (
-	maxAgain  = 3
+	maxFreq   = 3
 	smallPart = 10 // the small queue has 1/smallPart of the bytes
 )
 
@@ -48,16 +46,15 @@ func newIndex(limit int64, pageSize int) *index {
 
 func (x *index) get(k key) *page { return x.blobs[k.blob][k.page] }
 
-// touch takes note of a read of [from, to) of a page.
+// touch records a read of the bytes [from, to) of the page.
 func (p *page) touch(from, to int) {
 	if uint32(from) < p.seen {
-		p.again = min(p.again+1, maxAgain)
+		p.freq = min(p.freq+1, maxFreq)
 	}
 	p.seen = max(p.seen, uint32(to))
 }
 
-// add puts a page in, and returns those that go for it. keep: to the main queue,
-// whatever its past.
+// add inserts a page and returns the pages evicted for it. With keep, it goes directly to the main queue.
 func (x *index) add(p *page, keep bool) (out []*page) {
 	if old := x.get(p.key); old != nil {
 		x.remove(old)
@@ -78,7 +75,7 @@ func (x *index) add(p *page, keep bool) (out []*page) {
 }
 
 func (x *index) push(p *page, small bool) {
-	p.small, p.again = small, 0
+	p.small, p.freq = small, 0
 	if small {
 		p.at = x.small.PushFront(p)
 		x.smallBytes += p.size
@@ -96,7 +93,7 @@ func (x *index) unlink(p *page) {
 	}
 }
 
-// remove takes a page out.
+// remove deletes a page from the index, but not its file.
 func (x *index) remove(p *page) {
 	x.unlink(p)
 	x.bytes -= p.size
@@ -106,12 +103,12 @@ func (x *index) remove(p *page) {
 	}
 }
 
-// evict takes out the page whose turn it is. There must be one.
+// evict removes and returns the next victim. The index must not be empty.
 func (x *index) evict() *page {
 	for {
 		if x.small.Len() > 0 && (x.smallBytes > x.limit/smallPart || x.main.Len() == 0) {
 			p := x.small.Back().Value.(*page)
-			if p.again == 0 {
+			if p.freq == 0 {
 				x.remove(p)
 				x.ghosts.Put(p.key, struct{}{}, 1)
 				return p
@@ -121,17 +118,17 @@ func (x *index) evict() *page {
 			continue
 		}
 		p := x.main.Back().Value.(*page)
-		if p.again == 0 {
+		if p.freq == 0 {
 			x.remove(p)
 			return p
 		}
-		p.again--
+		p.freq--
 		x.main.MoveToFront(p.at)
 	}
 }
 
-// blob takes out the pages of a blob.
-func (x *index) blob(b blobKey) (out []*page) {
+// removeBlob removes and returns all pages of a blob.
+func (x *index) removeBlob(b blobKey) (out []*page) {
 	out = slices.Collect(maps.Values(x.blobs[b]))
 	for _, p := range out {
 		x.remove(p)

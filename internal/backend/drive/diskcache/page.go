@@ -38,13 +38,12 @@ func keyOf(name string) blobKey {
 	return blobKey(sum[:16])
 }
 
-// fileName is the name of a page's file: nonce tells it from other files of the
-// page, so that none is ever written over.
+// fileName returns the name of a page's file. nonce makes it unique, so that no file is ever overwritten.
 func (k key) fileName(nonce uint64) string {
 	return fmt.Sprintf("%x-%08x-%016x", k.blob, k.page, nonce)
 }
 
-// parseFile reads what fileName made.
+// parseFile is the inverse of fileName.
 func parseFile(name string) (k key, nonce uint64, ok bool) {
 	h, rest, _ := strings.Cut(name, "-")
 	n, last, _ := strings.Cut(rest, "-")
@@ -59,7 +58,7 @@ func parseFile(name string) (k key, nonce uint64, ok bool) {
 	return k, nonce, name == k.fileName(nonce)
 }
 
-// header says what a page holds.
+// header identifies a page and holds the checksum of its data.
 type header struct {
 	drive  fsapi.DriveID
 	name   string // of the blob
@@ -80,7 +79,7 @@ func (h *header) encode(b []byte) {
 	binary.BigEndian.PutUint32(b[headerLen-4:], crc32.Checksum(b[:headerLen-4], castagnoli))
 }
 
-// decodeHeader reads what encode wrote: fsapi.Corrupt.
+// decodeHeader is the inverse of encode. It returns fsapi.Corrupt for a damaged header.
 func decodeHeader(b []byte) (h header, err error) {
 	switch {
 	case len(b) < headerLen:
@@ -100,8 +99,8 @@ func decodeHeader(b []byte) (h header, err error) {
 	return h, nil
 }
 
-// seal makes a page's file of its data, in buf if that is large enough.
-func seal(buf []byte, id fsapi.DriveID, name string, page uint32, data []byte) []byte {
+// encodePage returns the content of a page's file. It uses buf if that is large enough.
+func encodePage(buf []byte, id fsapi.DriveID, name string, page uint32, data []byte) []byte {
 	h := header{drive: id, name: name, page: page, length: uint32(len(data)), sum: crc32.Checksum(data, castagnoli)}
 	b := slices.Grow(buf[:0], headerLen+len(data))[:headerLen+len(data)]
 	h.encode(b)
@@ -109,8 +108,8 @@ func seal(buf []byte, id fsapi.DriveID, name string, page uint32, data []byte) [
 	return b
 }
 
-// open verifies a page's file and returns its data, a part of b.
-func open(b []byte, id fsapi.DriveID, name string, page uint32) ([]byte, error) {
+// decodePage verifies the content of a page's file and returns the data, which aliases b.
+func decodePage(b []byte, id fsapi.DriveID, name string, page uint32) ([]byte, error) {
 	h, err := decodeHeader(b)
 	if err != nil {
 		return nil, err

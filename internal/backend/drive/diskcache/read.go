@@ -12,15 +12,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// flight is a page being fetched.
-type flight struct {
+// fetch is a read of one page from the drive, which concurrent readers share.
+type fetch struct {
 	done chan struct{}
-	data []byte // after done; shorter than a page, or empty, at the blob's end
-	err  error  // after done
-	// gaveUp: err is that of a reader who did not wait; after done.
-	gaveUp bool
-	// doomed: the blob was deleted or written since; guarded by Drive.mu.
-	doomed bool
+	data []byte // valid after done; short or empty at the end of the blob
+	err  error  // valid after done
+	// abandoned means that the fetching reader stopped waiting, so err does not apply to others. Valid after done.
+	abandoned bool
+	// stale means that the blob was deleted or written since the fetch began. Guarded by Drive.mu.
+	stale bool
 }
 
 // ReadAt implements drive.Drive.
@@ -33,7 +33,7 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 		return d.Drive.ReadAt(ctx, name, off, p)
 	}
 	n, err := d.readPages(ctx, blob, name, off, p)
-	if d.isMutable(blob) { // it became so meanwhile: the pages may be of two blobs
+	if d.isMutable(blob) { // replaced during the read, so the pages may mix two versions
 		return d.Drive.ReadAt(ctx, name, off, p)
 	}
 	return n, err
@@ -41,8 +41,8 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 
 var _ drive.Streamer = (*Drive)(nil)
 
-// Stream implements drive.Streamer for reads that pass the cache by. They verify whole segments, and on a slow
-// line the drive's deadline must hold for each piece, not for all of a long range.
+// Stream implements drive.Streamer for uncached reads only. Those verify whole segments, and on a slow link the
+// drive's deadline must apply to each piece, not to the whole range.
 func (d *Drive) Stream(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
 	if !drive.IsUncached(ctx) {
 		return nil, fsapi.NotSupported
@@ -59,12 +59,12 @@ func (d *Drive) isMutable(b blobKey) bool {
 func (d *Drive) readPages(ctx context.Context, blob blobKey, name string, off int64, p []byte) (n int, err error) {
 	for n < len(p) {
 		at := off + int64(n)
-		in := int(at % int64(d.o.Page))
-		want := p[n:min(len(p), n+d.o.Page-in)]
+		pageOff := int(at % int64(d.o.Page))
+		want := p[n:min(len(p), n+d.o.Page-pageOff)]
 		k := key{blob, uint32(at / int64(d.o.Page))}
-		got, ok := d.hit(k, name, in, want)
+		got, ok := d.hit(k, name, pageOff, want)
 		if !ok {
-			if got, err = d.miss(ctx, k, name, in, p[n:], false); err != nil {
+			if got, err = d.miss(ctx, k, name, pageOff, p[n:], false); err != nil {
 				return n + got, err
 			}
 			n += got
@@ -77,12 +77,12 @@ func (d *Drive) readPages(ctx context.Context, blob blobKey, name string, off in
 	return n, nil
 }
 
-// hit reads from a page that is there; false where none is that verifies.
-func (d *Drive) hit(k key, name string, in int, p []byte) (int, bool) {
+// hit copies from offset pageOff of a cached page into p. It returns false if the page is absent or damaged.
+func (d *Drive) hit(k key, name string, pageOff int, p []byte) (int, bool) {
 	d.mu.Lock()
 	pg := d.index.get(k)
 	if pg != nil {
-		pg.touch(in, in+len(p))
+		pg.touch(pageOff, pageOff+len(p))
 	}
 	d.mu.Unlock()
 	if pg == nil {
@@ -96,8 +96,8 @@ func (d *Drive) hit(k key, name string, in int, p []byte) (int, bool) {
 		return 0, false
 	}
 	n := 0
-	if in < len(data) {
-		n = copy(p, data[in:])
+	if pageOff < len(data) {
+		n = copy(p, data[pageOff:])
 	}
 	d.count.hits.Add(1)
 	d.count.hitBytes.Add(uint64(n))
@@ -115,10 +115,10 @@ func (d *Drive) readPage(p *page, name string, buf []byte) ([]byte, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	return open(buf[:n], d.id, name, p.key.page)
+	return decodePage(buf[:n], d.id, name, p.key.page)
 }
 
-// drop takes out a page that is not what it should be.
+// drop removes a page that could not be read or verified.
 func (d *Drive) drop(pg *page, why error) {
 	d.mu.Lock()
 	there := d.index.get(pg.key) == pg
@@ -127,22 +127,23 @@ func (d *Drive) drop(pg *page, why error) {
 	}
 	d.mu.Unlock()
 	if !there {
-		return // it went while it was read
+		return // evicted during the read, so not damaged
 	}
 	d.count.bad.Add(1)
 	d.o.Log.Warn("a page of a disk cache is bad; it is fetched again", "drive", d.Info().Name, "page", d.file(pg), "err", why)
 	d.unlinkAll([]*page{pg})
 }
 
-// miss reads from page k on, from in within it, by fetching pages that are not
-// there, as many as p needs in one run; it may read less than p and no error.
-func (d *Drive) miss(ctx context.Context, k key, name string, in int, p []byte, keep bool) (int, error) {
-	run, other := d.begin(k, in+len(p))
+// miss reads into p from offset pageOff of page k. It fetches and caches a run of consecutive missing pages, or
+// waits for another reader's fetch. It may return fewer than len(p) bytes, even none, without an error; the
+// caller then continues. keep is passed to index.add.
+func (d *Drive) miss(ctx context.Context, k key, name string, pageOff int, p []byte, keep bool) (int, error) {
+	run, other := d.beginFetch(k, pageOff+len(p))
 	if other != nil {
-		return d.share(ctx, other, in, p)
+		return d.awaitFetch(ctx, other, pageOff, p)
 	}
 	if len(run) == 0 {
-		return 0, nil // it came meanwhile
+		return 0, nil // another reader has just cached it
 	}
 	buf := make([]byte, len(run)*d.o.Page)
 	n, err := d.Drive.ReadAt(ctx, name, int64(k.page)*int64(d.o.Page), buf)
@@ -151,26 +152,27 @@ func (d *Drive) miss(ctx context.Context, k key, name string, in int, p []byte, 
 	}
 	buf = buf[:n]
 	for i, f := range run {
-		f.err, f.gaveUp = err, err != nil && ctx.Err() != nil || errors.Is(err, watch.ErrStalled)
+		f.err, f.abandoned = err, err != nil && ctx.Err() != nil || errors.Is(err, watch.ErrStalled)
 		f.data = buf[min(n, i*d.o.Page):min(n, (i+1)*d.o.Page)]
 		close(f.done)
 	}
 	d.count.misses.Add(uint64(len(run)))
-	seen := in + len(p)
+	seen := pageOff + len(p)
 	for i, f := range run {
-		d.end(key{k.blob, k.page + uint32(i)}, name, f, max(0, min(seen-i*d.o.Page, d.o.Page)), keep)
+		d.finishFetch(key{k.blob, k.page + uint32(i)}, name, f, max(0, min(seen-i*d.o.Page, d.o.Page)), keep)
 	}
 	if err != nil {
 		return 0, err
 	}
-	return part(buf, in, p, len(run)*d.o.Page)
+	return copyFetched(buf, pageOff, p, len(run)*d.o.Page)
 }
 
-// part copies from data, which is short of size bytes only at the blob's end.
-func part(data []byte, in int, p []byte, size int) (int, error) {
+// copyFetched copies data[pageOff:] to p. size is the number of bytes that were requested from the drive, so
+// shorter data marks the end of the blob.
+func copyFetched(data []byte, pageOff int, p []byte, size int) (int, error) {
 	n := 0
-	if in < len(data) {
-		n = copy(p, data[in:])
+	if pageOff < len(data) {
+		n = copy(p, data[pageOff:])
 	}
 	if n < len(p) && len(data) < size {
 		return n, io.EOF
@@ -178,60 +180,59 @@ func part(data []byte, in int, p []byte, size int) (int, error) {
 	return n, nil
 }
 
-// begin starts fetching a page and those after it, up to n bytes, that are
-// neither there nor being fetched; other is who fetches the first one already. A
-// flight of a blob that was deleted or written since is no one else's: it may bring
-// what there was before.
-func (d *Drive) begin(k key, n int) (run []*flight, other *flight) {
+// beginFetch registers fetches for page k and its successors, for up to n bytes. It stops at a page that is
+// cached or being fetched. If page k is being fetched, it returns that fetch as other. Stale fetches are not
+// shared, because they may return the blob's old content.
+func (d *Drive) beginFetch(k key, n int) (run []*fetch, other *fetch) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if other = d.flights[k]; other != nil && !other.doomed {
+	if other = d.fetches[k]; other != nil && !other.stale {
 		return nil, other
 	}
 	for i := 0; i < maxRun && i*d.o.Page < n; i++ {
 		next := key{k.blob, k.page + uint32(i)}
-		if there := d.flights[next]; there != nil && !there.doomed || d.index.get(next) != nil {
+		if there := d.fetches[next]; there != nil && !there.stale || d.index.get(next) != nil {
 			break
 		}
-		f := &flight{done: make(chan struct{})}
-		d.flights[next] = f
+		f := &fetch{done: make(chan struct{})}
+		d.fetches[next] = f
 		run = append(run, f)
 	}
 	return run, nil
 }
 
-// share waits for another's fetch. One that failed because its reader gave up
-// says nothing: 0 bytes, to try again.
-func (d *Drive) share(ctx context.Context, f *flight, in int, p []byte) (int, error) {
+// awaitFetch waits for another reader's fetch and copies from it. If the fetch was abandoned, it returns 0 and
+// no error, so that the caller retries.
+func (d *Drive) awaitFetch(ctx context.Context, f *fetch, pageOff int, p []byte) (int, error) {
 	select {
 	case <-f.done:
 	case <-ctx.Done():
 		return 0, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "read from drive "+d.Info().Name)
 	}
 	switch {
-	case f.gaveUp:
+	case f.abandoned:
 		return 0, nil
 	case f.err != nil:
 		return 0, f.err
 	}
-	return part(f.data, in, p[:min(len(p), d.o.Page-in)], d.o.Page)
+	return copyFetched(f.data, pageOff, p[:min(len(p), d.o.Page-pageOff)], d.o.Page)
 }
 
-// end keeps what was fetched, and lets others look for it there. seen is how much
-// of the page was wanted.
-func (d *Drive) end(k key, name string, f *flight, seen int, keep bool) {
+// finishFetch unregisters a fetch and caches its page, unless the blob has changed. seen is the offset in the
+// page at which the caller's read ends.
+func (d *Drive) finishFetch(k key, name string, f *fetch, seen int, keep bool) {
 	var p *page
 	if f.err == nil && len(f.data) > 0 {
 		p = d.write(k, name, f.data, false)
 	}
 	var out []*page
 	d.mu.Lock()
-	if d.flights[k] == f {
-		delete(d.flights, k)
+	if d.fetches[k] == f {
+		delete(d.fetches, k)
 	}
 	switch {
 	case p == nil:
-	case f.doomed || d.mutable[k.blob]:
+	case f.stale || d.mutable[k.blob]:
 		out = []*page{p}
 	default:
 		p.seen = uint32(seen)
@@ -241,9 +242,8 @@ func (d *Drive) end(k key, name string, f *flight, seen int, keep bool) {
 	d.unlinkAll(out)
 }
 
-// write writes a page's file; nil where it could not be: the directory is left
-// alone then for a while.
-func (d *Drive) write(k key, name string, data []byte, fresh bool) *page {
+// write stores a page's file, or returns nil if it cannot. A write error pauses caching for fullPause.
+func (d *Drive) write(k key, name string, data []byte, uncommitted bool) *page {
 	if d.o.Clock.Now().UnixNano() < d.paused.Load() {
 		return nil
 	}
@@ -252,8 +252,8 @@ func (d *Drive) write(k key, name string, data []byte, fresh bool) *page {
 	}
 	buf := d.bufs.Get().(*[]byte)
 	defer d.bufs.Put(buf)
-	b := seal(*buf, d.id, name, k.page, data)
-	p := &page{key: k, nonce: d.nonce.Add(1), fresh: fresh, size: int64(len(b))}
+	b := encodePage(*buf, d.id, name, k.page, data)
+	p := &page{key: k, nonce: d.nonce.Add(1), uncommitted: uncommitted, size: int64(len(b))}
 	err := d.writeFile(d.file(p), b)
 	if err == nil {
 		d.count.filled.Add(uint64(len(b)))
@@ -266,12 +266,12 @@ func (d *Drive) write(k key, name string, data []byte, fresh bool) *page {
 	return nil
 }
 
-// Yield drops pages while the disk is nearly full, as it may hold the metadata or a
-// drive as well, and reports whether there is room for more bytes then.
+// Yield evicts pages while the disk is nearly full, because it may also hold the metadata or a drive. It
+// reports whether `more` additional bytes fit afterwards.
 func (d *Drive) Yield(more int64) bool {
 	c, err := d.o.FS.StatFS(d.o.Dir)
 	if err != nil || c.Total == 0 {
-		return true // the write tells
+		return true // unknown, so let the write try
 	}
 	short := max(2*c.Floor(), min(c.Total/16, keepFree)) + more - c.Avail
 	var out []*page
@@ -285,11 +285,10 @@ func (d *Drive) Yield(more int64) bool {
 	return short <= 0
 }
 
-// keepFree is the bytes that a cache leaves free on a large disk: more than a drive's
-// default reserve.
+// keepFree is the space in bytes that the cache leaves free on a large disk. It exceeds a drive's default reserve.
 const keepFree = 2 << 30
 
-// Limit is Options.Bytes.
+// Limit returns Options.Bytes.
 func (d *Drive) Limit() int64 { return d.o.Bytes }
 
 func (d *Drive) writeFile(name string, b []byte) error {
@@ -336,7 +335,7 @@ func (d *Drive) Warm(ctx context.Context, name string) (int64, error) {
 	return fetched, nil
 }
 
-// has reports whether a page is there, and makes it likelier to stay.
+// has reports whether a page is cached, and if so protects it from its next eviction.
 func (d *Drive) has(k key) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -344,6 +343,6 @@ func (d *Drive) has(k key) bool {
 	if p == nil {
 		return false
 	}
-	p.again = max(p.again, 1)
+	p.freq = max(p.freq, 1)
 	return true
 }

@@ -6,17 +6,16 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-// Forget implements drive.CacheEvicter: the pages of a blob go, and those that are
-// being fetched are not kept.
+// Forget implements drive.CacheEvicter. It removes a blob's pages and marks its running fetches as stale.
 func (d *Drive) Forget(name string) {
 	b := keyOf(name)
 	d.mu.Lock()
-	for k, f := range d.flights {
+	for k, f := range d.fetches {
 		if k.blob == b {
-			f.doomed = true
+			f.stale = true
 		}
 	}
-	out := d.index.blob(b)
+	out := d.index.removeBlob(b)
 	d.mu.Unlock()
 	d.unlinkAll(out)
 }
@@ -24,7 +23,7 @@ func (d *Drive) Forget(name string) {
 // Delete implements drive.Drive.
 func (d *Drive) Delete(ctx context.Context, name string) error {
 	err := d.Drive.Delete(ctx, name)
-	d.Forget(name) // after an error it may be gone, too
+	d.Forget(name) // even a failed deletion may have taken effect
 	return err
 }
 
@@ -37,10 +36,10 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 	return err
 }
 
-// Replace implements drive.Drive. What it sets is not cached from then on.
+// Replace implements drive.Drive. The blob bypasses the cache from then on.
 func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	d.mu.Lock()
-	d.mutable[keyOf(name)] = true // before it is: see ReadAt
+	d.mutable[keyOf(name)] = true // must precede the write: see ReadAt
 	d.mu.Unlock()
 	d.Forget(name)
 	return d.Drive.Replace(ctx, name, data)
@@ -55,15 +54,16 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	return &writer{Writer: w, d: d, name: name, keep: d.o.WriteThrough && d.cacheable(name)}, nil
 }
 
-// writer writes a blob, and its pages beside it where they are to be kept.
+// writer writes a blob to the drive and, while keep is set, to the cache. The pages enter the index only after
+// the commit has succeeded.
 type writer struct {
 	drive.Writer
-	d    *Drive
-	name string
-	keep bool
-	next uint32 // number of the page that is being gathered
-	part []byte // of it
-	made []*page
+	d     *Drive
+	name  string
+	keep  bool
+	next  uint32 // number of the page being filled
+	part  []byte // its data so far
+	pages []*page
 }
 
 // Write implements io.Writer.
@@ -76,7 +76,7 @@ func (w *writer) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteNoCopy implements drive.NoCopyWriter. The pages come first, since the drive may give p back at any time.
+// WriteNoCopy implements drive.NoCopyWriter. It caches p first, because the drive may release p at any time.
 func (w *writer) WriteNoCopy(p []byte, done func()) error {
 	w.gather(p)
 	err := drive.WriteNoCopy(w.Writer, p, done)
@@ -86,21 +86,21 @@ func (w *writer) WriteNoCopy(p []byte, done func()) error {
 	return err
 }
 
-// gather adds p to the pages, where they are kept.
+// gather buffers p and writes each page that fills up. It does nothing unless keep is set.
 func (w *writer) gather(p []byte) {
 	for rest := p; w.keep && len(rest) > 0; {
 		take := min(len(rest), w.d.o.Page-len(w.part))
 		w.part = append(w.part, rest[:take]...)
 		rest = rest[take:]
 		if len(w.part) == w.d.o.Page {
-			w.page()
+			w.flushPage()
 		}
 	}
 }
 
-// page writes what was gathered. After a page that fails or exceeds Options.WriteRate, the rest of the blob is
-// not kept either. Nothing is kept of a blob that would take too much of the directory before its commit.
-func (w *writer) page() {
+// flushPage writes the buffered page. If that fails or exceeds Options.WriteRate, the rest of the blob is not
+// cached. If uncommitted pages exceed half of the cache, this blob's pages are dropped.
+func (w *writer) flushPage() {
 	var p *page
 	if w.d.written.Allow(int64(len(w.part))) {
 		p = w.d.write(key{keyOf(w.name), w.next}, w.name, w.part, true)
@@ -110,46 +110,45 @@ func (w *writer) page() {
 	if w.keep = p != nil; !w.keep {
 		return
 	}
-	w.made = append(w.made, p)
-	if w.d.fresh.Add(p.size) > w.d.o.Bytes/2 {
+	w.pages = append(w.pages, p)
+	if w.d.uncommitted.Add(p.size) > w.d.o.Bytes/2 {
 		w.drop()
 	}
 }
 
-// release gives back the room of pages that are not fresh any more.
-func (d *Drive) release(made []*page) {
-	for _, p := range made {
-		d.fresh.Add(-p.size)
+// release subtracts pages from the count of uncommitted bytes.
+func (d *Drive) release(pages []*page) {
+	for _, p := range pages {
+		d.uncommitted.Add(-p.size)
 	}
 }
 
 // Commit implements drive.Writer.
 func (w *writer) Commit(ctx context.Context) error {
 	if w.keep && len(w.part) > 0 {
-		w.page()
+		w.flushPage()
 	}
 	err := w.Writer.Commit(ctx)
 	if err != nil {
 		w.drop()
 		return err
 	}
-	w.d.release(w.made)
-	w.d.replaced(w.name, w.made)
-	w.made, w.keep, w.part = nil, false, nil
+	w.d.release(w.pages)
+	w.d.publish(w.name, w.pages)
+	w.pages, w.keep, w.part = nil, false, nil
 	return nil
 }
 
-// replaced puts pages in the place of what there was of a blob before it was
-// written.
-func (d *Drive) replaced(name string, made []*page) {
+// publish adds the pages of a committed blob to the index, replacing any older pages of that name.
+func (d *Drive) publish(name string, pages []*page) {
 	d.Forget(name)
 	var out []*page
-	for _, p := range made {
+	for _, p := range pages {
 		from := d.file(p)
-		p.fresh = false
+		p.uncommitted = false
 		if err := d.o.FS.Rename(from, d.file(p)); err != nil {
 			d.count.failures.Add(1)
-			p.fresh = true
+			p.uncommitted = true
 			out = append(out, p)
 			continue
 		}
@@ -170,9 +169,9 @@ func (w *writer) Abort() {
 	w.Writer.Abort()
 }
 
-// drop gives up the pages of a blob that is not to be.
+// drop removes the writer's pages and stops caching the blob.
 func (w *writer) drop() {
-	w.d.release(w.made)
-	w.d.unlinkAll(w.made)
-	w.made, w.keep, w.part = nil, false, nil
+	w.d.release(w.pages)
+	w.d.unlinkAll(w.pages)
+	w.pages, w.keep, w.part = nil, false, nil
 }

@@ -1,9 +1,7 @@
-// Package fault decorates a drive so that tests can make it fail: errors, full
-// drives, slowness, hangs, wrong bits and writes that are lost although they
-// were acknowledged.
+// Package fault wraps a drive to inject faults in tests: errors, lack of space, delays, hangs, bit flips, and
+// writes that are acknowledged but lost.
 //
-// It owns: what happens to a call before it reaches the drive below. It must
-// not know which drive that is.
+// It owns: the injection of faults into calls. It must not know the kind of the underlying drive.
 package fault
 
 import (
@@ -22,7 +20,7 @@ import (
 // Op names a call.
 type Op string
 
-// The calls a rule is asked about.
+// The calls that are passed to a Rule.
 const (
 	Create   Op = "create"
 	Write    Op = "write"
@@ -35,38 +33,35 @@ const (
 	Replace  Op = "replace"
 )
 
-// Call is one call on its way down.
+// Call describes a call to a Rule.
 type Call struct {
 	Op   Op
 	Name string // of the blob
 	Off  int64  // of a read
-	Len  int    // of what is read or written
+	Len  int    // bytes to read or write
 }
 
-// Outcome is what happens to a call. The zero Outcome lets it pass.
+// Outcome is the fault to inject into a call. The zero Outcome injects none.
 type Outcome struct {
-	// Delay is waited first, or until the context ends.
+	// Delay postpones the call. If the context ends first, the call fails.
 	Delay time.Duration
 	// Hang waits until the context ends.
 	Hang bool
-	// Err is returned instead of calling down. Errors without a kind get one:
-	// ENOSPC is fsapi.NoSpace, anything else fsapi.IO. A Commit that fails
-	// leaves nothing behind.
+	// Err is returned without calling the underlying drive, so a failed Commit stores nothing. ENOSPC gets the
+	// kind fsapi.NoSpace, and other errors without a kind get fsapi.IO.
 	Err error
-	// Late makes Err come after the call below was made: a Commit, Delete or
-	// Replace which happened although it failed.
+	// Late returns Err after the underlying call, so that a Commit, Delete or Replace fails but takes effect.
 	Late bool
-	// Lost makes a Commit, Delete or Replace succeed without happening.
+	// Lost makes a Commit, Delete or Replace report success without taking effect.
 	Lost bool
-	// FlipBit, where 1 or more, inverts bit FlipBit-1 of what is read.
+	// FlipBit, if positive, inverts bit number FlipBit-1 of the data that is read.
 	FlipBit int
 }
 
-// Rule decides about calls. It may be called concurrently.
+// Rule chooses the Outcome of each call. It may be called concurrently.
 type Rule func(Call) Outcome
 
-// Drive passes calls on unless its rule says otherwise. Safe for concurrent
-// use.
+// Drive forwards calls to another drive, subject to its Rule. It is safe for concurrent use.
 type Drive struct {
 	drive drive.Drive
 	clock clock.Clock
@@ -78,8 +73,7 @@ var (
 	_ drive.BatchDeleter = (*Drive)(nil)
 )
 
-// New decorates d. A nil rule lets everything pass; a nil clock is the
-// machine's.
+// New wraps d. A nil rule injects no faults, and a nil clock means clock.Real.
 func New(d drive.Drive, rule Rule, c clock.Clock) *Drive {
 	if c == nil {
 		c = clock.Real
@@ -92,10 +86,11 @@ func New(d drive.Drive, rule Rule, c clock.Clock) *Drive {
 // SetRule replaces the rule for calls that begin from now on.
 func (d *Drive) SetRule(rule Rule) { d.rule.Store(&rule) }
 
-// Unwrap is the drive below.
+// Unwrap returns the underlying drive.
 func (d *Drive) Unwrap() drive.Drive { return d.drive }
 
-// before asks the rule and waits. early is the error to return at once.
+// before evaluates the rule and applies its delay. If early is not nil, the caller must return it without
+// calling the underlying drive.
 func (d *Drive) before(ctx context.Context, c Call) (o Outcome, early error) {
 	rule := *d.rule.Load()
 	if rule == nil {
@@ -103,13 +98,13 @@ func (d *Drive) before(ctx context.Context, c Call) (o Outcome, early error) {
 	}
 	o = rule(c)
 	if err := d.wait(ctx, o); err != nil {
-		o.Err = d.named(c, fsapi.KindOf(err), err)
+		o.Err = d.wrapError(c, fsapi.KindOf(err), err)
 		return o, o.Err
 	}
 	if o.Err == nil {
 		return o, nil
 	}
-	o.Err = d.named(c, kindOf(o.Err), o.Err)
+	o.Err = d.wrapError(c, kindOf(o.Err), o.Err)
 	if o.Late {
 		return o, nil
 	}
@@ -133,7 +128,7 @@ func (d *Drive) wait(ctx context.Context, o Outcome) error {
 	}
 }
 
-func (d *Drive) named(c Call, k fsapi.Kind, err error) error {
+func (d *Drive) wrapError(c Call, k fsapi.Kind, err error) error {
 	return fsapi.Errorf(k, "drive %s: %s: injected: %w", d.drive.Info().Name, drive.DescribeCall(string(c.Op), c.Name), err)
 }
 
@@ -144,13 +139,13 @@ func kindOf(err error) fsapi.Kind {
 	return cmp.Or(fsapi.KindOf(err), fsapi.IO)
 }
 
-// refuse is before for calls of which nothing but an error can come.
-func (d *Drive) refuse(ctx context.Context, c Call) error {
+// injectError applies the rule to a call for which Late, Lost and FlipBit have no meaning.
+func (d *Drive) injectError(ctx context.Context, c Call) error {
 	o, _ := d.before(ctx, c)
 	return o.Err
 }
 
-// change is a call that changes the drive: it may be lost, or fail late.
+// change applies the rule to a mutating call, including Lost and Late.
 func (d *Drive) change(ctx context.Context, c Call, call func() error) error {
 	o, err := d.before(ctx, c)
 	if err != nil || o.Lost {
@@ -167,7 +162,7 @@ func (d *Drive) Info() drive.Info { return d.drive.Info() }
 
 // Create implements drive.Drive.
 func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
-	if err := d.refuse(ctx, Call{Op: Create, Name: name}); err != nil {
+	if err := d.injectError(ctx, Call{Op: Create, Name: name}); err != nil {
 		return nil, err
 	}
 	w, err := d.drive.Create(ctx, name, size)
@@ -195,7 +190,7 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 
 // Stat implements drive.Drive.
 func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
-	if err := d.refuse(ctx, Call{Op: Stat, Name: name}); err != nil {
+	if err := d.injectError(ctx, Call{Op: Stat, Name: name}); err != nil {
 		return drive.Blob{}, err
 	}
 	return d.drive.Stat(ctx, name)
@@ -203,7 +198,7 @@ func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
 
 // List implements drive.Drive.
 func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
-	if err := d.refuse(ctx, Call{Op: List, Name: prefix}); err != nil {
+	if err := d.injectError(ctx, Call{Op: List, Name: prefix}); err != nil {
 		return err
 	}
 	return d.drive.List(ctx, prefix, after, fn)
@@ -214,7 +209,7 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 	return d.change(ctx, Call{Op: Delete, Name: name}, func() error { return d.drive.Delete(ctx, name) })
 }
 
-// DeleteMany implements drive.BatchDeleter: the rule is asked about each name.
+// DeleteMany implements drive.BatchDeleter. The rule is applied to each name.
 func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 	for _, name := range names {
 		if err := d.Delete(ctx, name); err != nil && !errors.Is(err, fsapi.NotExist) {
@@ -226,7 +221,7 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 
 // Capacity implements drive.Drive.
 func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
-	if err := d.refuse(ctx, Call{Op: Capacity}); err != nil {
+	if err := d.injectError(ctx, Call{Op: Capacity}); err != nil {
 		return drive.Capacity{}, err
 	}
 	return d.drive.Capacity(ctx)
@@ -239,20 +234,20 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	})
 }
 
-// Close implements drive.Drive. The rule has no say.
+// Close implements drive.Drive. It bypasses the rule.
 func (d *Drive) Close() error { return d.drive.Close() }
 
-// writer asks the rule about a blob being written.
+// writer applies the rule to Write and Commit.
 type writer struct {
 	drive.Writer
 	d    *Drive
-	ctx  context.Context // of Create, for Write has none
+	ctx  context.Context // from Create, because Write takes no context
 	name string
 }
 
 // Write implements drive.Writer.
 func (w *writer) Write(p []byte) (int, error) {
-	if err := w.d.refuse(w.ctx, Call{Op: Write, Name: w.name, Len: len(p)}); err != nil {
+	if err := w.d.injectError(w.ctx, Call{Op: Write, Name: w.name, Len: len(p)}); err != nil {
 		return 0, err
 	}
 	return w.Writer.Write(p)

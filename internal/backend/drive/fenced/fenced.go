@@ -1,8 +1,7 @@
-// Package fenced keeps a process that was replaced from deleting what its
-// replacement may need.
+// Package fenced prevents a process that has lost ownership of the store from deleting blobs that its successor
+// may need.
 //
-// It owns: that nothing is deleted unless the process still has the store. It must
-// not know how that is found out.
+// It owns: the ownership check before each deletion. It must not know how ownership is determined.
 package fenced
 
 import (
@@ -11,37 +10,38 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-// Fence is fsapi.Fenced where another process has taken the store over; nil: none
-// had when it was called. Concurrent.
+// Fence returns fsapi.Fenced if another process has taken over the store, and nil if none had at the time of
+// the call. It must be safe for concurrent use.
 type Fence func(ctx context.Context) error
 
-// New is a drive from which nothing is deleted once another process has taken the
-// store over: what this one's metadata does not know may be the other's. It asks
-// after the drive was listed, so that what was listed then is not of a process that
-// took over later.
-func New(d drive.Drive, fence Fence) drive.Drive { return guarded{d, fence} }
+// New wraps d so that each deletion first calls fence, and fails if fence does. After a takeover, a blob that
+// this process's metadata does not reference may belong to the successor.
+//
+// A takeover between the check and the deletion does not endanger the successor's new blobs: the caller listed
+// the names before the check, when those blobs did not exist.
+func New(d drive.Drive, fence Fence) drive.Drive { return fencedDrive{d, fence} }
 
-type guarded struct {
+type fencedDrive struct {
 	drive.Drive
 	fence Fence
 }
 
 var (
-	_ drive.Drive        = guarded{}
-	_ drive.BatchDeleter = guarded{}
-	_ drive.Streamer     = guarded{}
+	_ drive.Drive        = fencedDrive{}
+	_ drive.BatchDeleter = fencedDrive{}
+	_ drive.Streamer     = fencedDrive{}
 )
 
-// Unwrap is the drive below.
-func (d guarded) Unwrap() drive.Drive { return d.Drive }
+// Unwrap returns the underlying drive.
+func (d fencedDrive) Unwrap() drive.Drive { return d.Drive }
 
 // Stream implements drive.Streamer.
-func (d guarded) Stream(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
+func (d fencedDrive) Stream(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
 	return drive.OpenStream(ctx, d.Drive, name, off, n)
 }
 
 // Delete implements drive.Drive.
-func (d guarded) Delete(ctx context.Context, name string) error {
+func (d fencedDrive) Delete(ctx context.Context, name string) error {
 	if err := d.fence(ctx); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (d guarded) Delete(ctx context.Context, name string) error {
 }
 
 // DeleteMany implements drive.BatchDeleter.
-func (d guarded) DeleteMany(ctx context.Context, names []string) error {
+func (d fencedDrive) DeleteMany(ctx context.Context, names []string) error {
 	if err := d.fence(ctx); err != nil {
 		return err
 	}

@@ -1,10 +1,8 @@
-// Package limit decorates a drive so that it is asked for no more bytes a second
-// and no more calls at once than it is to bear, those that somebody waits for
-// before upkeep (drive.Background).
+// Package limit wraps a drive to limit its bandwidth and its concurrent calls. Foreground calls have priority,
+// apart from a guaranteed share for background calls (drive.Background).
 //
-// It owns: the two queues and the bytes that may pass. It must not know which
-// drive that is. It starts no goroutine. Locks: Rate.mu and slots.mu, never held while
-// anything waits.
+// It owns: the two queues and the token buckets. It must not know the kind of the underlying drive. It starts
+// no goroutine. Its locks, Rate.mu and slots.mu, are never held while waiting.
 package limit
 
 import (
@@ -18,35 +16,34 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// Options say how much. The zero value limits nothing.
+// Options hold the limits. The zero value limits nothing.
 type Options struct {
-	// Read and Write are bytes a second, of all callers together; 0: no limit.
-	// A call may exceed them at once; those after it wait the longer.
+	// Read and Write limit the bytes per second of all callers together; 0: no limit. One large call may exceed
+	// the limit, and later calls then wait longer.
 	Read, Write int64
 	// Line, if set, takes the place of Read and Write. Close lifts its limits.
 	Line *Line
-	// Paced says that the drive below takes its bytes from Line itself, as they
-	// go over the wire. Otherwise each call takes all of its bytes before it begins.
+	// Paced means that the underlying drive charges Line itself as it transfers data. Otherwise each call is
+	// charged in full before it begins.
 	Paced bool
-	// Calls is how many run at once; 0: no limit. A listing is not one of them:
-	// its caller may call the drive from within.
+	// Calls limits the concurrent calls; 0: no limit. List is exempt, because its callback may call the drive.
 	Calls int
-	// BackgroundShare is the part in percent, of bytes and of calls, that upkeep
-	// has even while others wait; 0: DefaultBackgroundShare. Of calls it is
-	// one at least, and upkeep never has more.
+	// BackgroundShare is the percentage of bandwidth and of Calls that background work gets even while
+	// foreground calls wait; 0: DefaultBackgroundShare. The share of Calls is at least one, and is also an
+	// upper limit.
 	BackgroundShare int
 }
 
 // DefaultBackgroundShare is in percent.
 const DefaultBackgroundShare = 10
 
-// Drive is limited. Safe for concurrent use.
+// Drive applies the limits to another drive. It is safe for concurrent use.
 type Drive struct {
 	drive.Drive
 	line        *Line
-	read, write *Rate  // nil: the drive below is paced
+	read, write *Rate  // nil with Options.Paced
 	calls       *slots // nil: no limit
-	fewCalls    bool   // it must see every call to keep their limit
+	fewCalls    bool   // the call limit is below grantCalls
 }
 
 var (
@@ -71,17 +68,17 @@ func New(d drive.Drive, o Options) *Drive {
 	return l
 }
 
-// Unwrap is the drive below.
+// Unwrap returns the underlying drive.
 func (d *Drive) Unwrap() drive.Drive { return d.Drive }
 
-// Close implements drive.Drive. The drive below waits for its transfers, which could take
-// hours at their rate.
+// Close implements drive.Drive. It lifts the rate limits first, because the underlying drive waits for its
+// transfers, which could otherwise take hours.
 func (d *Drive) Close() error {
 	d.line.Set(units.Rates{}, units.Timetable{})
 	return d.Drive.Close()
 }
 
-// enter waits for a call to be let in, with n bytes that r counts.
+// enter waits for a call slot and, if r is not nil, for n bytes of bandwidth. leave releases the slot.
 func (d *Drive) enter(ctx context.Context, verb, name string, r *Rate, n int) (leave func(), err error) {
 	leave, err = d.calls.take(ctx)
 	if err == nil && r != nil {
@@ -95,8 +92,7 @@ func (d *Drive) enter(ctx context.Context, verb, name string, r *Rate, n int) (l
 	return leave, nil
 }
 
-// Create implements drive.Drive. Class and end of ctx hold for the writer's
-// Write too.
+// Create implements drive.Drive. The priority and cancellation of ctx also apply to the writer's Write.
 func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	leave, err := d.enter(ctx, "create", name, nil, 0)
 	if err != nil {
@@ -140,7 +136,7 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 	return d.Drive.Delete(ctx, name)
 }
 
-// DeleteMany implements drive.BatchDeleter. It is one call.
+// DeleteMany implements drive.BatchDeleter. It uses one call slot.
 func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 	leave, err := d.enter(ctx, "delete", "many", nil, 0)
 	if err != nil {
@@ -170,13 +166,14 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 	return d.Drive.Replace(ctx, name, data)
 }
 
-// grantCalls is how many calls at once a drive must bear to issue grants: their bearers make about half as many.
+// grantCalls is the lowest call limit at which a drive issues grants. Grant holders make about half as many
+// concurrent calls.
 const grantCalls = 64
 
 var _ drive.GrantIssuer = (*Drive)(nil)
 
-// Grant implements drive.GrantIssuer. What is done with a grant is not seen here, so a drive with a rate, or with few
-// calls, issues none.
+// Grant implements drive.GrantIssuer. I/O under a grant bypasses this package, so a drive with a rate limit or
+// a low call limit issues none.
 func (d *Drive) Grant(ctx context.Context, a drive.BlobAccess) (drive.Grant, func(used bool), error) {
 	if d.fewCalls || d.line.limited() {
 		return drive.Grant{}, nil, fsapi.Errorf(fsapi.NotSupported, "drive %s is limited, and issues no grants", d.Info().Label())
@@ -184,11 +181,11 @@ func (d *Drive) Grant(ctx context.Context, a drive.BlobAccess) (drive.Grant, fun
 	return drive.IssueGrant(ctx, d.Drive, a)
 }
 
-// writer is limited too.
+// writer applies the limits to each Write and to Commit.
 type writer struct {
 	drive.Writer
 	d    *Drive
-	ctx  context.Context // of Create, for Write has none
+	ctx  context.Context // from Create, because Write takes no context
 	name string
 }
 
@@ -223,7 +220,7 @@ func (w *writer) Commit(ctx context.Context) error {
 	return w.Writer.Commit(ctx)
 }
 
-// stream is one call from Stream to Close.
+// stream holds a call slot until it is closed.
 type stream struct {
 	drive.Stream
 	leave func()

@@ -16,9 +16,9 @@ type Line struct {
 	readers, writers atomic.Int64         // see ShareWith
 }
 
-// plan is the limits of a Line.
+// plan holds the limits of a Line.
 type plan struct {
-	most     units.Rates
+	ceiling  units.Rates
 	schedule units.Timetable
 }
 
@@ -31,23 +31,23 @@ func NewLine(c clock.Clock, share int) *Line {
 	return l
 }
 
-// Set changes the limits to the lower of most and what schedule says. Calls that wait notice
-// it within a second.
-func (l *Line) Set(most units.Rates, schedule units.Timetable) {
-	if most == (units.Rates{}) && schedule.IsZero() {
+// Set changes the limits to the lower of ceiling and the schedule's current rates. Waiting calls notice the
+// change within a second.
+func (l *Line) Set(ceiling units.Rates, schedule units.Timetable) {
+	if ceiling == (units.Rates{}) && schedule.IsZero() {
 		l.plan.Store(nil)
 		return
 	}
-	l.plan.Store(&plan{most, schedule})
+	l.plan.Store(&plan{ceiling, schedule})
 }
 
-// ShareWith divides the limits evenly between l and so many other lines to the same drive.
+// ShareWith divides the limits evenly between l and the given numbers of other readers and writers of the drive.
 func (l *Line) ShareWith(readers, writers int64) {
 	l.readers.Store(readers)
 	l.writers.Store(writers)
 }
 
-// divide never rounds a limit down to 0, which is none.
+// divide returns an equal share of r. It never rounds a limit down to 0, which would mean unlimited.
 func divide(r units.Rate, others int64) int64 { return max(int64(r)/(1+others), min(int64(r), 1)) }
 
 // limited reports whether the line has a limit at any time of the week.
@@ -58,5 +58,5 @@ func (l *Line) now(c clock.Clock) units.Rates {
 	if p == nil {
 		return units.Rates{}
 	}
-	return p.schedule.At(c.Now(), p.most)
+	return p.schedule.At(c.Now(), p.ceiling)
 }

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// burst is how long a drive that was idle may exceed its rate.
+	// burst is the capacity of a token bucket, as time at its rate.
 	burst = 250 * time.Millisecond
 	// recheck bounds one sleep, so that a change of the limit is noticed.
 	recheck = time.Second
@@ -20,49 +20,49 @@ const (
 	maxPiece        = 256 << 10
 )
 
-// Rate is one direction of a Line: a token bucket of bytes that may be overdrawn. A call is let in
-// while there is anything in it, and takes all it needs. Calls of one class are let in in the order
-// they came. Background calls are let in while no other waits; besides, they have a bucket of their
-// own with their share. Safe for concurrent use.
+// Rate limits one direction of a Line with a token bucket that may be overdrawn: a call is admitted if any
+// token is left, and takes all that it needs. Each class of calls is served in FIFO order. A background call is
+// admitted if no foreground call waits, or from a second bucket that fills at the background share. Rate is
+// safe for concurrent use.
 type Rate struct {
 	clock     clock.Clock
 	share     float64          // of background calls, 0 to 1
 	perSecond func() int64     // the limit now; 0: none
-	turn      [2]chan struct{} // by class: holds a token while a call is first in line
+	head      [2]chan struct{} // for each class, a mutex held by the first call in its queue
 	waits     atomic.Int64
 
 	mu sync.Mutex
 	// All below is guarded by mu.
-	all, back bucket
-	waiting   int           // foreground calls
-	calm      chan struct{} // closed when waiting falls to 0; nil: it is 0
+	all, background bucket
+	waiting         int           // foreground calls
+	drained         chan struct{} // closed when waiting falls to 0; nil while it is 0
 }
 
-// bucket holds bytes that may pass. The zero bucket is full at its first use.
+// bucket is a token bucket with one token per byte. The zero value is full at its first use.
 type bucket struct {
 	perSecond float64
 	level     float64 // may be negative
 	at        time.Time
 }
 
-// fill adds what time has brought.
+// fill adds the tokens that have accrued since the last call.
 func (b *bucket) fill(now time.Time, perSecond float64) {
 	b.perSecond = perSecond
-	most := max(perSecond*burst.Seconds(), 1)
-	b.level = min(b.level+max(now.Sub(b.at), 0).Seconds()*perSecond, most)
+	capacity := max(perSecond*burst.Seconds(), 1)
+	b.level = min(b.level+max(now.Sub(b.at), 0).Seconds()*perSecond, capacity)
 	b.at = now
 }
 
-// wait is how long until there is something in it, but at most recheck.
+// wait returns the time until the bucket has a token, but at most recheck.
 func (b *bucket) wait() time.Duration {
 	return time.Duration(min((1-b.level)/b.perSecond, recheck.Seconds())*float64(time.Second)) + time.Microsecond
 }
 
 func newRate(c clock.Clock, share int, perSecond func() int64) *Rate {
-	return &Rate{clock: c, share: float64(share) / 100, perSecond: perSecond, turn: [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}}
+	return &Rate{clock: c, share: float64(share) / 100, perSecond: perSecond, head: [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}}
 }
 
-// Piece is how many bytes a transfer should move for each Take; 0: there is no limit now.
+// Piece returns the number of bytes to transfer per Take, or 0 if there is currently no limit.
 func (r *Rate) Piece() int {
 	n := r.perSecond()
 	if n == 0 {
@@ -71,7 +71,7 @@ func (r *Rate) Piece() int {
 	return int(min(max(n/piecesPerSecond, 1), maxPiece))
 }
 
-// Waits counts the times that a call had to sleep. While it rises, the limit is what makes calls slow.
+// Waits returns how often calls have had to sleep. A rising count shows that the limit is slowing them.
 func (r *Rate) Waits() int64 { return r.waits.Load() }
 
 // Take waits until n bytes may pass. The only error is that of ctx.
@@ -81,46 +81,47 @@ func (r *Rate) Take(ctx context.Context, n int64) error {
 	}
 	class := classOf(ctx)
 	if class == foreground {
-		r.join(1)
-		defer r.join(-1)
+		r.addWaiting(1)
+		defer r.addWaiting(-1)
 	}
 	select {
-	case r.turn[class] <- struct{}{}:
-		defer func() { <-r.turn[class] }()
+	case r.head[class] <- struct{}{}:
+		defer func() { <-r.head[class] }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	for {
-		wait, calm := r.try(class, n)
+		wait, drained := r.try(class, n)
 		if wait == 0 {
 			return nil
 		}
 		r.waits.Add(1)
 		select {
 		case <-r.clock.After(wait):
-		case <-calm:
+		case <-drained:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// join counts foreground calls that wait.
-func (r *Rate) join(n int) {
+// addWaiting adjusts the number of waiting foreground calls by n.
+func (r *Rate) addWaiting(n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.waiting += n
 	switch {
-	case r.waiting > 0 && r.calm == nil:
-		r.calm = make(chan struct{})
-	case r.waiting == 0 && r.calm != nil:
-		close(r.calm)
-		r.calm = nil
+	case r.waiting > 0 && r.drained == nil:
+		r.drained = make(chan struct{})
+	case r.waiting == 0 && r.drained != nil:
+		close(r.drained)
+		r.drained = nil
 	}
 }
 
-// try takes n bytes, or says how long to wait and what else to wait for.
-func (r *Rate) try(class int, n int64) (wait time.Duration, calm <-chan struct{}) {
+// try takes n tokens and returns 0 if the call can be admitted. Otherwise the caller should try again after
+// wait, or when drained is closed.
+func (r *Rate) try(class int, n int64) (wait time.Duration, drained <-chan struct{}) {
 	perSecond := float64(r.perSecond())
 	if perSecond == 0 {
 		return 0, nil
@@ -129,12 +130,12 @@ func (r *Rate) try(class int, n int64) (wait time.Duration, calm <-chan struct{}
 	defer r.mu.Unlock()
 	now := r.clock.Now()
 	r.all.fill(now, perSecond)
-	r.back.fill(now, perSecond*r.share)
-	own := class == background && r.back.level >= 1
-	if own || r.all.level >= 1 && (class == foreground || r.waiting == 0) {
+	r.background.fill(now, perSecond*r.share)
+	fromShare := class == background && r.background.level >= 1
+	if fromShare || r.all.level >= 1 && (class == foreground || r.waiting == 0) {
 		r.all.level -= float64(n)
-		if own {
-			r.back.level -= float64(n)
+		if fromShare {
+			r.background.level -= float64(n)
 		}
 		return 0, nil
 	}
@@ -142,7 +143,7 @@ func (r *Rate) try(class int, n int64) (wait time.Duration, calm <-chan struct{}
 		return r.all.wait(), nil
 	}
 	if r.waiting > 0 {
-		return r.back.wait(), r.calm
+		return r.background.wait(), r.drained
 	}
-	return min(r.all.wait(), r.back.wait()), nil
+	return min(r.all.wait(), r.background.wait()), nil
 }

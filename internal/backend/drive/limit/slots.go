@@ -7,19 +7,19 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-// slots let a number of calls run at once. Those that wait are let in in the
-// order they came, background calls after all others.
+// slots is a semaphore with a FIFO queue for each class of calls. Background calls are admitted first, but
+// never hold more than their share of the slots.
 type slots struct {
 	mu sync.Mutex
 	// All below is guarded by mu.
-	free    int
-	back    int        // more that may go to background calls
-	waiting [2][]*slot // by class
+	free           int
+	backgroundFree int          // unused part of the background share
+	waiting        [2][]*waiter // by class
 }
 
-// slot is one call that waits.
-type slot struct {
-	in chan struct{} // closed when it is let in
+// waiter is a queued call.
+type waiter struct {
+	admitted chan struct{} // closed on admission
 }
 
 // Classes of calls.
@@ -35,9 +35,9 @@ func classOf(ctx context.Context) int {
 	return foreground
 }
 
-func newSlots(n, share int) *slots { return &slots{free: n, back: max(n*share/100, 1)} }
+func newSlots(n, share int) *slots { return &slots{free: n, backgroundFree: max(n*share/100, 1)} }
 
-// take waits for a slot. A nil slots has room for all.
+// take waits for a slot. A nil *slots imposes no limit.
 func (s *slots) take(ctx context.Context) (leave func(), err error) {
 	if s == nil {
 		return func() {}, ctx.Err()
@@ -47,24 +47,24 @@ func (s *slots) take(ctx context.Context) (leave func(), err error) {
 	}
 	class := classOf(ctx)
 	leave = func() { s.leave(class) }
-	me := &slot{in: make(chan struct{})}
+	me := &waiter{admitted: make(chan struct{})}
 	s.mu.Lock()
 	s.waiting[class] = append(s.waiting[class], me)
 	s.admit()
 	s.mu.Unlock()
 	select {
-	case <-me.in:
+	case <-me.admitted:
 		return leave, nil
 	case <-ctx.Done():
 	}
-	if !s.giveUp(class, me) { // let in meanwhile
+	if !s.dequeue(class, me) { // admitted in the meantime
 		leave()
 	}
 	return nil, ctx.Err()
 }
 
-// giveUp takes a call out of the queue, if it is there still.
-func (s *slots) giveUp(class int, me *slot) bool {
+// dequeue removes a waiter from its queue, and reports whether it was still queued.
+func (s *slots) dequeue(class int, me *waiter) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, other := range s.waiting[class] {
@@ -81,25 +81,25 @@ func (s *slots) leave(class int) {
 	defer s.mu.Unlock()
 	s.free++
 	if class == background {
-		s.back++
+		s.backgroundFree++
 	}
 	s.admit()
 }
 
-// admit lets in whom it may: of those who wait, background calls first up to
-// their share, which is theirs even while others wait. Requires mu.
+// admit hands out the free slots: first to background calls, up to their share, and then to foreground calls.
+// Requires mu.
 func (s *slots) admit() {
-	for s.free > 0 && s.back > 0 && len(s.waiting[background]) > 0 {
-		s.back--
-		s.let(background)
+	for s.free > 0 && s.backgroundFree > 0 && len(s.waiting[background]) > 0 {
+		s.backgroundFree--
+		s.admitNext(background)
 	}
 	for s.free > 0 && len(s.waiting[foreground]) > 0 {
-		s.let(foreground)
+		s.admitNext(foreground)
 	}
 }
 
-func (s *slots) let(class int) {
+func (s *slots) admitNext(class int) {
 	s.free--
-	close(s.waiting[class][0].in)
+	close(s.waiting[class][0].admitted)
 	s.waiting[class] = s.waiting[class][1:]
 }

@@ -1,7 +1,6 @@
-// Package mem is a drive in memory, for tests. What is committed is durable for
-// as long as the Drive lives.
+// Package mem implements a drive in memory, for tests. Committed blobs last as long as the Drive.
 //
-// It owns: the bytes. It must not know what is in them.
+// It owns: the stored blobs. It must not know their contents.
 package mem
 
 import (
@@ -19,7 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Options of a Drive. The zero value is a drive without bound.
+// Options configure New. The zero value is valid.
 type Options struct {
 	Info     drive.Info // Kind is set to "mem"; a zero ID to 1
 	Capacity int64      // bytes of blobs; 0: 1 TiB
@@ -227,7 +226,7 @@ func (d *Drive) Reopen() {
 	d.closed = false
 }
 
-// writer gathers a blob.
+// writer buffers a blob until Commit.
 type writer struct {
 	d    *Drive
 	name string
@@ -292,7 +291,7 @@ func (w *writer) Abort() {
 	}
 }
 
-// drop requires Drive.mu.
+// drop discards the buffered data and releases its space. Requires Drive.mu.
 func (w *writer) drop() {
 	w.done = true
 	w.d.used -= int64(len(w.data))

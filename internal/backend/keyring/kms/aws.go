@@ -16,9 +16,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// aws is the AWS Key Management Service's JSON API,
-// docs.aws.amazon.com/kms/latest/APIReference. What a secret is bound to
-// travels as its encryption context, which CloudTrail shows.
+// aws implements keyring.Wrapper with the JSON API of AWS KMS (docs.aws.amazon.com/kms/latest/APIReference).
+// The associated data is sent as the encryption context, which CloudTrail logs.
 type aws struct {
 	*service
 	o Options
@@ -45,23 +44,22 @@ type awsCrypt struct {
 	Context    map[string]string `json:"EncryptionContext,omitempty"`
 }
 
-func context1(bind []byte) map[string]string {
-	return map[string]string{"strake": base64.StdEncoding.EncodeToString(bind)}
+func encryptionContext(aad []byte) map[string]string {
+	return map[string]string{"strake": base64.StdEncoding.EncodeToString(aad)}
 }
 
 // Wrap implements keyring.Wrapper.
-func (a *aws) Wrap(ctx context.Context, secret, bind []byte) ([]byte, error) {
-	got, err := a.call(ctx, "Encrypt", awsCrypt{KeyID: a.o.Key, Plaintext: secret, Context: context1(bind)})
+func (a *aws) Wrap(ctx context.Context, secret, aad []byte) ([]byte, error) {
+	got, err := a.call(ctx, "Encrypt", awsCrypt{KeyID: a.o.Key, Plaintext: secret, Context: encryptionContext(aad)})
 	if err == nil && len(got.Ciphertext) == 0 {
 		err = fsapi.Errorf(fsapi.IO, "kms %s answered without a ciphertext", a.o.Name)
 	}
 	return got.Ciphertext, err
 }
 
-// Unwrap implements keyring.Wrapper. Naming the key keeps one of another
-// account from being used for it.
-func (a *aws) Unwrap(ctx context.Context, sealed, bind []byte) ([]byte, error) {
-	got, err := a.call(ctx, "Decrypt", awsCrypt{KeyID: a.o.Key, Ciphertext: sealed, Context: context1(bind)})
+// Unwrap implements keyring.Wrapper. It names the key, so that a ciphertext under another account's key is rejected.
+func (a *aws) Unwrap(ctx context.Context, sealed, aad []byte) ([]byte, error) {
+	got, err := a.call(ctx, "Decrypt", awsCrypt{KeyID: a.o.Key, Ciphertext: sealed, Context: encryptionContext(aad)})
 	return got.Plaintext, err
 }
 
@@ -81,13 +79,12 @@ func (a *aws) call(ctx context.Context, op string, body awsCrypt) (awsCrypt, err
 		return out, err
 	}
 	if got.status != http.StatusOK {
-		return out, a.refused(op, got)
+		return out, a.responseError(op, got)
 	}
 	return out, a.decode(got, &out)
 }
 
-// awsKinds are errors of KMS, and those common to all services, that are not
-// mended by asking again.
+// awsKinds maps the permanent errors of KMS, and those common to all AWS services, to their kinds.
 var awsKinds = map[string]fsapi.Kind{
 	"AccessDeniedException": fsapi.Unauthorized, "UnrecognizedClientException": fsapi.Unauthorized,
 	"InvalidSignatureException": fsapi.Unauthorized, "SignatureDoesNotMatch": fsapi.Unauthorized,
@@ -95,32 +92,34 @@ var awsKinds = map[string]fsapi.Kind{
 	"InvalidClientTokenId": fsapi.Unauthorized, "MissingAuthenticationToken": fsapi.Unauthorized, "OptInRequired": fsapi.Unauthorized,
 	"DisabledException": fsapi.Unauthorized, "KMSInvalidStateException": fsapi.Unauthorized, "InvalidKeyUsageException": fsapi.Unauthorized,
 	"NotFoundException":          fsapi.NotExist,
-	"InvalidCiphertextException": fsapi.Invalid, "IncorrectKeyException": fsapi.Invalid, "ValidationException": fsapi.Invalid, "SerializationException": fsapi.Invalid,
+	"InvalidCiphertextException": fsapi.Invalid, "IncorrectKeyException": fsapi.Invalid,
+	"ValidationException": fsapi.Invalid, "SerializationException": fsapi.Invalid,
 }
 
-// refused is what an error of the service means. What is not known to be final
-// may be mended by asking again: throttling, a key being unavailable, a fault.
-func (a *aws) refused(op string, got answer) error {
-	var said struct {
+// responseError converts an error response. Codes that are not in awsKinds count as transient, such as
+// throttling, an unavailable key or an internal error.
+func (a *aws) responseError(op string, got response) error {
+	var details struct {
 		Type    string `json:"__type"`
 		Message string `json:"message"`
 	}
-	_ = json.Unmarshal(got.body, &said) // a proxy's page has nothing to show
-	name := said.Type[strings.LastIndexByte(said.Type, '#')+1:]
+	_ = json.Unmarshal(got.body, &details) // a proxy's error page leaves the fields empty
+	name := details.Type[strings.LastIndexByte(details.Type, '#')+1:]
 	kind, ok := awsKinds[name]
 	if !ok {
 		kind = fsapi.IO
 	}
-	return fsapi.Errorf(kind, "kms %s refused %s with status %d: %s %s", a.o.Name, op, got.status, name, said.Message)
+	return fsapi.Errorf(kind, "kms %s refused %s with status %d: %s %s", a.o.Name, op, got.status, name, details.Message)
 }
 
-// credentials are read anew for each request.
+// credentials reads the current credentials from the file or the environment.
 func (a *aws) credentials() (awssdk.Credentials, error) {
 	if a.o.CredentialsFile == "" {
 		env := a.o.LookupEnv
 		c := awssdk.Credentials{AccessKeyID: env("AWS_ACCESS_KEY_ID"), SecretAccessKey: env("AWS_SECRET_ACCESS_KEY"), SessionToken: env("AWS_SESSION_TOKEN")}
 		if c.AccessKeyID == "" || c.SecretAccessKey == "" {
-			return c, fsapi.Errorf(fsapi.Unauthorized, "kms %s: no credentials: set credentials_file, or the environment's AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", a.o.Name)
+			return c, fsapi.Errorf(fsapi.Unauthorized,
+				"kms %s: no credentials: set credentials_file, or the environment's AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", a.o.Name)
 		}
 		return c, nil
 	}
@@ -130,7 +129,8 @@ func (a *aws) credentials() (awssdk.Credentials, error) {
 	}
 	c := parseCredentials(string(b), a.o.Profile)
 	if c.AccessKeyID == "" || c.SecretAccessKey == "" {
-		return c, fsapi.Errorf(fsapi.Unauthorized, "kms %s: %s has no aws_access_key_id and aws_secret_access_key in profile [%s]", a.o.Name, a.o.CredentialsFile, a.o.Profile)
+		return c, fsapi.Errorf(fsapi.Unauthorized, "kms %s: %s has no aws_access_key_id and aws_secret_access_key in profile [%s]",
+			a.o.Name, a.o.CredentialsFile, a.o.Profile)
 	}
 	return c, nil
 }

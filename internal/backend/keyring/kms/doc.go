@@ -1,13 +1,10 @@
-// Package kms asks external services to wrap keys: the transit engine of
-// HashiCorp Vault and OpenBao, and the AWS Key Management Service and what
-// speaks its protocol. Each is a keyring.Wrapper of a few requests over HTTP;
-// the vendors' client libraries would add half of Strake's size again.
+// Package kms implements keyring.Wrapper for the transit engine of HashiCorp Vault and OpenBao, and for AWS KMS
+// and compatible services. It makes the few HTTP requests itself, because the vendors' client libraries would
+// enlarge the binary by half.
 //
-// It owns: how these services are spoken to, how they are logged in to, what
-// their errors mean. It must not know what the wrapped bytes are, nor decide
-// whether to ask again: keyring.Patient does.
+// It owns: the requests, authentication and the classification of errors. It must not know the meaning of the
+// secrets, or retry requests; keyring.WithRetry does that.
 //
-// Wrappers are safe for concurrent use and start no goroutines. Credentials in
-// files are read anew for each request, so that whoever renews them need not
-// tell.
+// Wrappers are safe for concurrent use and start no goroutines. They reread credential files for each request,
+// so renewed credentials take effect at once.
 package kms

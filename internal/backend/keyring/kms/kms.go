@@ -34,7 +34,7 @@ const (
 type Options struct {
 	Name     string // in the configuration
 	Provider string // Transit or AWS
-	Address  string // URL; AWS: the endpoint, that of the region where empty
+	Address  string // URL; for AWS, the default is the region's endpoint
 	Key      string // Transit: name of the key; AWS: id, ARN or alias/NAME
 	CAFile   string // PEM certificates to trust besides the system's
 
@@ -71,8 +71,7 @@ func (o *Options) defaults() {
 	o.Profile = cmp.Or(o.Profile, "default")
 }
 
-// New makes a wrapper. It asks nothing yet. fsapi.Invalid names what is missing
-// or wrong in the options.
+// New returns a Wrapper without contacting the service. It returns fsapi.Invalid for a missing or bad option.
 func New(o Options) (keyring.Wrapper, error) {
 	o.defaults()
 	if o.Name == "" || o.Key == "" {
@@ -144,7 +143,7 @@ func trust(fsys osfs.FS, file string) (*tls.Config, error) {
 	return &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}, nil
 }
 
-// maxSmall bounds files of credentials and answers of services, in bytes.
+// maxSmall limits the size of credential files and responses, in bytes.
 const maxSmall = 1 << 20
 
 // readSmall reads a file of credentials.
@@ -162,41 +161,41 @@ func readSmall(fsys osfs.FS, path string) ([]byte, error) {
 	return textfile.Decode(b), fsapi.Wrap(fsapi.IO, err, "read "+path)
 }
 
-// answer is a response, read whole.
-type answer struct {
+// response is an HTTP response with its body read.
+type response struct {
 	status int
 	body   []byte
 }
 
-// post sends a JSON body. The error is of the transport only: fsapi.IO, or
-// TimedOut, both of which asking again may mend.
-func (s *service) post(ctx context.Context, address string, body any, prepare func(*http.Request, []byte) error) (answer, error) {
+// post sends body as JSON, after prepare has added the headers. The caller checks the response's status.
+// Network failures are fsapi.IO or fsapi.TimedOut, which are transient.
+func (s *service) post(ctx context.Context, address string, body any, prepare func(*http.Request, []byte) error) (response, error) {
 	b, err := json.Marshal(body)
 	if err != nil {
-		return answer{}, fsapi.Wrap(fsapi.Other, err, "encode a request")
+		return response{}, fsapi.Wrap(fsapi.Other, err, "encode a request")
 	}
 	defer clear(b)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(b))
 	if err != nil {
-		return answer{}, fsapi.Wrap(fsapi.Invalid, err, "kms "+s.name)
+		return response{}, fsapi.Wrap(fsapi.Invalid, err, "kms "+s.name)
 	}
 	if err := prepare(req, b); err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	resp, err := s.http.Do(req)
 	if err != nil {
-		return answer{}, s.silent(err)
+		return response{}, s.transportError(err)
 	}
 	defer resp.Body.Close()
-	a := answer{status: resp.StatusCode}
+	a := response{status: resp.StatusCode}
 	if a.body, err = io.ReadAll(io.LimitReader(resp.Body, maxSmall)); err != nil {
-		return answer{}, s.silent(err)
+		return response{}, s.transportError(err)
 	}
 	return a, nil
 }
 
-// silent is the error of a service that did not answer.
-func (s *service) silent(err error) error {
+// transportError wraps the error of a request that got no complete response.
+func (s *service) transportError(err error) error {
 	kind := fsapi.IO
 	var t interface{ Timeout() bool }
 	if errors.As(err, &t) && t.Timeout() {
@@ -205,8 +204,8 @@ func (s *service) silent(err error) error {
 	return fsapi.Wrap(kind, err, "kms "+s.name+" does not answer")
 }
 
-// decode reads a successful answer.
-func (s *service) decode(a answer, v any) error {
+// decode parses a successful response into v, and wipes its body.
+func (s *service) decode(a response, v any) error {
 	defer clear(a.body)
 	if err := json.Unmarshal(a.body, v); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "kms "+s.name+" sent an answer that is not the expected JSON: is the address right?")

@@ -11,10 +11,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// transit is the transit secrets engine's HTTP API,
-// developer.hashicorp.com/vault/api-docs/secret/transit. The key must be of an
-// AEAD type (aes256-gcm96, chacha20-poly1305), whose associated data carries
-// what the secret is bound to.
+// transit implements keyring.Wrapper with the transit secrets engine
+// (developer.hashicorp.com/vault/api-docs/secret/transit). The key must have an AEAD type (aes256-gcm96,
+// chacha20-poly1305), so that the associated data is authenticated.
 type transit struct {
 	*service
 	o Options
@@ -44,8 +43,8 @@ type transitCrypt struct {
 }
 
 // Wrap implements keyring.Wrapper.
-func (t *transit) Wrap(ctx context.Context, secret, bind []byte) ([]byte, error) {
-	got, err := t.call(ctx, "encrypt", transitCrypt{Plaintext: secret, Associated: bind})
+func (t *transit) Wrap(ctx context.Context, secret, aad []byte) ([]byte, error) {
+	got, err := t.call(ctx, "encrypt", transitCrypt{Plaintext: secret, Associated: aad})
 	if err != nil {
 		return nil, err
 	}
@@ -56,8 +55,8 @@ func (t *transit) Wrap(ctx context.Context, secret, bind []byte) ([]byte, error)
 }
 
 // Unwrap implements keyring.Wrapper.
-func (t *transit) Unwrap(ctx context.Context, sealed, bind []byte) ([]byte, error) {
-	got, err := t.call(ctx, "decrypt", transitCrypt{Ciphertext: string(sealed), Associated: bind})
+func (t *transit) Unwrap(ctx context.Context, sealed, aad []byte) ([]byte, error) {
+	got, err := t.call(ctx, "decrypt", transitCrypt{Ciphertext: string(sealed), Associated: aad})
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +75,7 @@ func (t *transit) call(ctx context.Context, op string, body transitCrypt) (trans
 	return out.Data, err
 }
 
-// token is what the service knows this process by.
+// token returns an access token from the token file, an AppRole login or the environment.
 func (t *transit) token(ctx context.Context) (string, error) {
 	switch {
 	case t.o.TokenFile != "":
@@ -127,13 +126,13 @@ func (t *transit) request(ctx context.Context, path, token string, body, out any
 		return err
 	}
 	if a.status != http.StatusOK {
-		return t.refused(path, a)
+		return t.responseError(path, a)
 	}
 	return t.decode(a, out)
 }
 
-// refused is what a status means: developer.hashicorp.com/vault/api-docs.
-func (t *transit) refused(path string, a answer) error {
+// responseError converts an error response by its status (developer.hashicorp.com/vault/api-docs).
+func (t *transit) responseError(path string, a response) error {
 	kind := fsapi.IO // 429 throttled, 472 and 473 standby, 5xx broken, 503 sealed
 	switch a.status {
 	case http.StatusBadRequest:
@@ -143,9 +142,9 @@ func (t *transit) refused(path string, a answer) error {
 	case http.StatusNotFound, http.StatusMethodNotAllowed:
 		kind = fsapi.NotExist
 	}
-	var said struct {
+	var details struct {
 		Errors []string `json:"errors"`
 	}
-	_ = json.Unmarshal(a.body, &said) // a proxy's page has no errors to show
-	return fsapi.Errorf(kind, "kms %s refused %s with status %d: %s", t.o.Name, path, a.status, strings.Join(said.Errors, "; "))
+	_ = json.Unmarshal(a.body, &details) // a proxy's error page leaves the list empty
+	return fsapi.Errorf(kind, "kms %s refused %s with status %d: %s", t.o.Name, path, a.status, strings.Join(details.Errors, "; "))
 }

@@ -1,9 +1,8 @@
-// Package kmstest is a key management service on loopback for tests. It speaks
-// the parts of two HTTP APIs that package kms uses, and checks what a real
-// service checks: tokens and AppRoles of Vault's transit engine, Signature
-// Version 4 of AWS KMS, associated data, keys that do not exist, rotation.
+// Package kmstest is a fake key management service on loopback. It implements the parts of the Vault transit
+// and AWS KMS APIs that package kms uses, including key rotation. Like the real services, it checks tokens,
+// AppRoles, Signature Version 4, associated data and key names.
 //
-// It owns: nothing that lasts. It must not be used outside tests.
+// It owns: only keys in memory. It must not be used outside tests.
 package kmstest
 
 import (
@@ -25,7 +24,7 @@ import (
 	"testing"
 )
 
-// What the service lets in.
+// The credentials that the service accepts.
 const (
 	Token    = "s.test-token"
 	RoleID   = "role"
@@ -71,21 +70,21 @@ func (s *Service) Remove(key string) {
 	delete(s.keys, key)
 }
 
-// Down has the next n requests answered with 503, all where n is negative.
+// Down fails the next n requests with status 503, or all requests if n is negative.
 func (s *Service) Down(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.down = n
 }
 
-// Asked is how many requests came.
+// Asked returns the number of requests received.
 func (s *Service) Asked() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.asked
 }
 
-// failure is an answer that is no success.
+// failure describes an error response. The zero value means success.
 type failure struct {
 	status int
 	kind   string // of AWS
@@ -104,14 +103,14 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	if target := r.Header.Get("X-Amz-Target"); target != "" {
 		out, f := s.aws(r, strings.TrimPrefix(target, "TrentService."), body)
-		answer(w, out, f, map[string]string{"__type": "com.amazonaws.kms#" + f.kind, "message": f.text})
+		respond(w, out, f, map[string]string{"__type": "com.amazonaws.kms#" + f.kind, "message": f.text})
 		return
 	}
 	out, f := s.vault(r, body)
-	answer(w, out, f, map[string][]string{"errors": {f.text}})
+	respond(w, out, f, map[string][]string{"errors": {f.text}})
 }
 
-func answer(w http.ResponseWriter, out any, f failure, text any) {
+func respond(w http.ResponseWriter, out any, f failure, text any) {
 	if f.status != 0 {
 		w.WriteHeader(f.status)
 		out = text
@@ -119,7 +118,7 @@ func answer(w http.ResponseWriter, out any, f failure, text any) {
 	_ = json.NewEncoder(w).Encode(out) // a client that went away gets none
 }
 
-// vault is the transit engine mounted at transit/, and AppRole.
+// vault handles AppRole logins and the transit engine, which is mounted at transit/.
 func (s *Service) vault(r *http.Request, body []byte) (any, failure) {
 	var in struct {
 		Plaintext, Ciphertext string
@@ -179,7 +178,7 @@ func openVersion(versions [][]byte, text string, associated []byte) ([]byte, boo
 	return open(versions[n-1], sealed, associated)
 }
 
-// aws is KMS.
+// aws handles a request to AWS KMS.
 func (s *Service) aws(r *http.Request, op string, body []byte) (any, failure) {
 	if why := checkSignature(r, body); why != "" {
 		return nil, failure{403, "InvalidSignatureException", why}
@@ -216,7 +215,7 @@ func (s *Service) aws(r *http.Request, op string, body []byte) (any, failure) {
 	return nil, failure{400, "UnknownOperationException", op}
 }
 
-// checkSignature says what is wrong with a request's Signature Version 4.
+// checkSignature verifies a request's Signature Version 4. It returns the reason for rejecting it, or "".
 func checkSignature(r *http.Request, body []byte) string {
 	auth := r.Header.Get("Authorization")
 	field := func(name string) string {

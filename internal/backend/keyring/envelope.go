@@ -18,7 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Params are the cost of guessing a password: Argon2id's, RFC 9106 section 3.1.
+// Params are the cost parameters of Argon2id (RFC 9106, section 3.1).
 type Params struct {
 	Passes    uint32 // 1 to 64
 	MemoryKiB uint32 // 8 × Lanes to 4 GiB
@@ -35,71 +35,70 @@ const defaultMemoryKiB = 64 << 10
 // bits cannot be guessed at any cost per guess, so stretching it would only slow every start.
 func GeneratedParams() Params { return Params{Passes: 3, MemoryKiB: 1 << 10, Lanes: 4} }
 
-// check refuses what Argon2 does not define and what would hang or exhaust a
-// machine.
+// check rejects parameters that are invalid for Argon2, or would take excessive time or memory.
 func (p Params) check() error {
 	if p.Passes < 1 || p.Passes > 64 || p.Lanes < 1 || p.MemoryKiB < 8*uint32(p.Lanes) || p.MemoryKiB > 4<<20 {
-		return fsapi.Errorf(fsapi.Invalid, "Argon2id parameters %d passes, %d KiB, %d lanes are out of bounds: want 1 to 64 passes, at least 1 lane, 8 KiB a lane to 4 GiB", p.Passes, p.MemoryKiB, p.Lanes)
+		return fsapi.Errorf(fsapi.Invalid, "Argon2id parameters %d passes, %d KiB, %d lanes are out of bounds: "+
+			"want 1 to 64 passes, at least 1 lane, 8 KiB a lane to 4 GiB", p.Passes, p.MemoryKiB, p.Lanes)
 	}
 	return nil
 }
 
 func derive(password, salt []byte, p Params) []byte {
-	// Argon2's memory is half of a small server's. Without this it would add to that of the call before, and stay.
+	// Argon2 uses half of a small server's memory. Release it at once, or successive calls would add up.
 	if p.MemoryKiB >= defaultMemoryKiB {
 		defer debug.FreeOSMemory()
 	}
 	return argon2.IDKey(password, salt, p.Passes, p.MemoryKiB, p.Lanes, keyLen)
 }
 
-// lock is a master key and its wrappings: all that a save needs besides the
-// state. No key-encryption key is kept.
-type lock struct {
+// envelope holds a plaintext master key and its wrappings. That is enough to write the file, so no KEK needs to
+// stay in memory.
+type envelope struct {
 	master []byte
 	wraps  []*wrapping
 	head   []byte // the wrappings as in the file, with their number and length
 }
 
-// newLock draws a master key and seals it to wrappings, whose former master
-// key is given up.
-func newLock(wraps []*wrapping) (*lock, error) {
+// newEnvelope generates a master key and encrypts it to a copy of each wrapping.
+func newEnvelope(wraps []*wrapping) (*envelope, error) {
 	switch {
 	case len(wraps) == 0:
 		return nil, fsapi.Errorf(fsapi.Busy, "keyring: it must keep one wrapping, or nothing could open it")
 	case len(wraps) > maxWrappings:
 		return nil, fsapi.Errorf(fsapi.TooBig, "keyring: %d wrappings are the most: remove one with `strake key unwrap`", maxWrappings)
 	}
-	l := &lock{master: random(keyLen)}
+	env := &envelope{master: random(keyLen)}
 	var table []byte
 	for _, w := range wraps {
-		next, err := w.to(l.master)
+		next, err := w.withMaster(env.master)
 		if err != nil {
 			return nil, err
 		}
-		l.wraps = append(l.wraps, next)
+		env.wraps = append(env.wraps, next)
 		table = append(next.appendHead(table), next.master...)
 	}
 	le := binary.LittleEndian
-	l.head = le.AppendUint16(l.head, uint16(len(wraps)))
-	l.head = le.AppendUint32(l.head, uint32(len(table)))
-	l.head = append(l.head, table...)
-	return l, nil
+	env.head = le.AppendUint16(env.head, uint16(len(wraps)))
+	env.head = le.AppendUint32(env.head, uint32(len(table)))
+	env.head = append(env.head, table...)
+	return env, nil
 }
 
-// find is the index of the wrapping of a name, or -1.
+// find returns the index of the named wrapping, or -1.
 func find(wraps []*wrapping, name string) int {
 	return slices.IndexFunc(wraps, func(w *wrapping) bool { return w.name == name })
 }
 
-// unlock opens a file's master key with the first of keks that does. An error
-// that asking again may mend wins over those that say which key is wrong.
-func (h *header) unlock(ctx context.Context, keks []KEK) (*lock, error) {
+// unlock decrypts the master key with the first of keks that fits. If all fail, a transient error determines
+// the result's kind, because a retry may succeed.
+func (h *header) unlock(ctx context.Context, keks []KEK) (*envelope, error) {
 	var errs []error
 	kind := fsapi.Unauthorized
 	for _, kek := range keks {
-		if get, ok := kek.(MasterFunc); ok && h.body != nil { // Unwrap asks about the wrappings alone
+		if get, ok := kek.(MasterFunc); ok && h.body != nil { // Unwrap passes no body: it must test a wrapping
 			if master := get(ctx).keyFor(h); master != nil {
-				return &lock{master: master, wraps: h.wraps, head: bytes.Clone(h.head)}, nil
+				return &envelope{master: master, wraps: h.wraps, head: bytes.Clone(h.head)}, nil
 			}
 		}
 		i := find(h.wraps, kek.Name())
@@ -108,7 +107,7 @@ func (h *header) unlock(ctx context.Context, keks []KEK) (*lock, error) {
 		}
 		master, err := h.wraps[i].open(ctx, kek)
 		if err == nil {
-			return &lock{master: master, wraps: h.wraps, head: bytes.Clone(h.head)}, nil
+			return &envelope{master: master, wraps: h.wraps, head: bytes.Clone(h.head)}, nil
 		}
 		if len(errs) == 0 || transient(err) {
 			kind = fsapi.KindOf(err)
@@ -134,8 +133,8 @@ func (h *header) names() string {
 }
 
 // open decrypts a file's body.
-func (h *header) open(l *lock) (*state, error) {
-	body, err := aead(l.master).Open(nil, h.bodyNonce, h.body, h.aadBody)
+func (h *header) open(env *envelope) (*state, error) {
+	body, err := aead(env.master).Open(nil, h.bodyNonce, h.body, h.aadBody)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "keyring: the keys do not verify: the file was altered; take the copy meta/keyring of a drive")
 	}
@@ -143,13 +142,14 @@ func (h *header) open(l *lock) (*state, error) {
 	return decodeBody(body)
 }
 
-// seal makes the file of a state, with fresh nonces.
-func (l *lock) seal(s *state) ([]byte, error) {
+// seal encodes and encrypts a state as a complete file, with a fresh nonce.
+func (env *envelope) seal(s *state) ([]byte, error) {
 	body := encodeBody(s)
 	defer clear(body)
-	size := offWrapN + len(l.head) + bodyHead + len(body) + tagLen + crcLen
+	size := offWrapN + len(env.head) + bodyHead + len(body) + tagLen + crcLen
 	if size > maxFile {
-		return nil, fsapi.Errorf(fsapi.NoSpace, "keyring: %d volumes need %d bytes, the most is %d: remove volumes or old key versions", len(s.volumes), size, maxFile)
+		return nil, fsapi.Errorf(fsapi.NoSpace, "keyring: %d volumes need %d bytes, the most is %d: remove volumes or old key versions",
+			len(s.volumes), size, maxFile)
 	}
 	le := binary.LittleEndian
 	b := make([]byte, 0, size)
@@ -160,18 +160,18 @@ func (l *lock) seal(s *state) ([]byte, error) {
 		version = version15
 	}
 	b = le.AppendUint16(append(b, magic...), version)
-	b = append(b, l.head...)
+	b = append(b, env.head...)
 	b = le.AppendUint64(b, s.generation)
 	nonce := random(nonceLen)
 	b = append(b, nonce...)
 	b = le.AppendUint32(b, uint32(len(body)+tagLen))
-	b = aead(l.master).Seal(b, nonce, body, b)
+	b = aead(env.master).Seal(b, nonce, body, b)
 	return le.AppendUint32(b, crc32.Checksum(b, castagnoli)), nil
 }
 
-func (l *lock) wipe() { clear(l.master) }
+func (env *envelope) wipe() { clear(env.master) }
 
-// aead is AES-256-GCM (NIST SP 800-38D) under a 32-byte key.
+// aead returns AES-256-GCM (NIST SP 800-38D) for a 32-byte key.
 func aead(key []byte) cipher.AEAD {
 	block, err := aes.NewCipher(key)
 	if err != nil {
@@ -184,7 +184,7 @@ func aead(key []byte) cipher.AEAD {
 	return a
 }
 
-// random is n bytes of the system's generator, which does not fail.
+// random returns n bytes from crypto/rand, which cannot fail.
 func random(n int) []byte {
 	b := make([]byte, n)
 	rand.Read(b)

@@ -9,8 +9,8 @@ import (
 // givenKey is the content of a key file.
 type givenKey struct{ content []byte }
 
-// GivenKey is the key of a key file that was read elsewhere. content stays the
-// caller's to wipe. It opens only.
+// GivenKey returns a KEK for the content of a key file that the caller has read, and should wipe afterwards. It
+// can open a keyring, but not wrap one.
 func GivenKey(content []byte) KEK { return givenKey{content} }
 
 func (givenKey) Name() string { return KindFile.String() }
@@ -20,20 +20,20 @@ func (givenKey) seal(context.Context, []byte, []byte) (params, sealed []byte, er
 	return nil, nil, fsapi.Errorf(fsapi.NotSupported, "keyring: nothing is wrapped with a key that was given once: name its file in keys.file")
 }
 
-func (w givenKey) open(_ context.Context, params, sealed, bind []byte) ([]byte, error) {
+func (w givenKey) open(_ context.Context, params, sealed, aad []byte) ([]byte, error) {
 	key := parseKey(w.content)
 	if key == nil {
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the key file does not have %d bytes, nor as many in hexadecimal or base64", keyLen)
 	}
-	seed, ok := openLocal(key, sealed, bind, params)
+	seed, ok := openLocal(key, sealed, aad, params)
 	if !ok {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the key file is another key (fingerprint %x) than the one that wraps the keyring (%x)", fingerprint(key), params)
+		return nil, fsapi.Errorf(fsapi.Unauthorized,
+			"the key file is another key (fingerprint %x) than the one that wraps the keyring (%x)", fingerprint(key), params)
 	}
 	return seed, nil
 }
 
-// Newest is the copy of a keyring with the highest generation; nil where all are
-// damaged.
+// Newest returns the copy of a keyring with the highest generation, or nil if all are damaged.
 func Newest(copies [][]byte) (best []byte) {
 	var newest uint64
 	for _, b := range copies {
