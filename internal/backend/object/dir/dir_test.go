@@ -126,3 +126,22 @@ func TestForeignFile(t *testing.T) {
 		t.Errorf("stat of a foreign file: %v", err)
 	}
 }
+
+// A listing that silently skipped a directory would make its objects seem lost.
+func TestListFailsWithUnreadableDirectory(t *testing.T) {
+	disk := osfstest.NewMem(osfstest.MemOptions{})
+	healthy := opened(t, dir.Options{FS: disk, Path: "/b"})
+	if _, err := object.PutBytes(t.Context(), healthy, "log/1", []byte("x"), object.Condition{}); err != nil {
+		t.Fatal(err)
+	}
+	failing := opened(t, dir.Options{Path: "/b", FS: osfstest.NewFault(disk, func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpStat && c.Name == "/b/log" {
+			return osfstest.Outcome{Err: syscall.ETIMEDOUT}
+		}
+		return osfstest.Outcome{}
+	})})
+	err := failing.List(t.Context(), "log/", "", func(object.Object) error { return nil })
+	if !errors.Is(err, fsapi.TimedOut) {
+		t.Errorf("list: %v, want the error of stat", err)
+	}
+}

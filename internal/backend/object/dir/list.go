@@ -67,13 +67,19 @@ func (w *walk) dir(at string) error {
 // into that directory instead.
 func (w *walk) visit(key string) error {
 	if strings.HasSuffix(key, "/") {
-		if !strings.HasPrefix(key, w.prefix) && !strings.HasPrefix(w.prefix, key) || key < w.after && !strings.HasPrefix(w.after, key) {
+		outsidePrefix := !strings.HasPrefix(key, w.prefix) && !strings.HasPrefix(w.prefix, key)
+		beforeStart := key < w.after && !strings.HasPrefix(w.after, key)
+		if outsidePrefix || beforeStart {
 			return nil
 		}
-		if info, err := w.b.fs.Stat(w.b.file(path.Clean(key))); err != nil || !info.IsDir() {
-			return nil //nolint:nilerr // gone meanwhile, or an object
+		switch info, err := w.b.fs.Stat(w.b.file(path.Clean(key))); {
+		case err == nil && info.IsDir():
+			return w.dir(key)
+		case err == nil || kindOf(err) == fsapi.NotExist:
+			return nil // an object, or removed since ReadDir
+		default:
+			return classify(err, "stat "+key)
 		}
-		return w.dir(key)
 	}
 	if !strings.HasPrefix(key, w.prefix) || key <= w.after {
 		return nil
