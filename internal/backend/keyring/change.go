@@ -235,6 +235,9 @@ func (k *Keyring) updateVolume(id fsapi.VolumeID, fn func(*volume) error) error 
 // also uses up its generation, because it may have reached the file. Requires change, unless k is not shared
 // yet.
 func (k *Keyring) commit(next *state, env *envelope) error {
+	if k.closed { // the wiped keys must not replace those in the file
+		return fsapi.Errorf(fsapi.Closed, "keyring: it was closed before the change: try again when the server is running")
+	}
 	if k.fs == nil {
 		return fsapi.Errorf(fsapi.ReadOnly, "keyring: it was opened from a copy: bind it to a file before changing it")
 	}

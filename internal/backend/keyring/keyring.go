@@ -29,6 +29,7 @@ type Keyring struct {
 	envelope *envelope // guarded by change
 	file     []byte    // guarded by change: the file as it is now
 	last     uint64    // guarded by change: the highest generation that may be in the file
+	closed   bool      // guarded by change
 	now      func() time.Time
 }
 
@@ -191,10 +192,12 @@ func (k *Keyring) Bytes() []byte {
 // Generation returns the current generation, which grows with every change.
 func (k *Keyring) Generation() uint64 { return k.state.Load().generation }
 
-// Close wipes the keys, including the slices returned earlier. The keyring must not be used afterwards.
+// Close wipes the keys, including the slices returned earlier. The keyring must not be read afterwards,
+// and changes fail with fsapi.Closed.
 func (k *Keyring) Close() error {
 	k.change.Lock()
 	defer k.change.Unlock()
+	k.closed = true
 	k.envelope.wipe()
 	k.state.Load().wipe()
 	return nil
