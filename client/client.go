@@ -58,7 +58,7 @@ func New(address string, o Options) (*Client, error) {
 		}
 	}
 	c.OnRefusal(fsapi.Errorf(fsapi.Unauthorized, "%s does not accept these credentials", address))
-	c.Patient()
+	c.EnableRetries()
 	return &Client{c}, nil
 }
 
@@ -67,7 +67,7 @@ func New(address string, o Options) (*Client, error) {
 // and root can open it. NewLocal does not connect yet.
 func NewLocal(dataDir string) *Client {
 	c := rest.Dial("", "", dataDir)
-	c.Patient()
+	c.EnableRetries()
 	return &Client{c}
 }
 

@@ -65,7 +65,7 @@ func (g *globals) dial() *client.Client {
 		return client.Refused(fsapi.Errorf(fsapi.Invalid, "name the server: give --server URL, or set STRAKE_SERVER; or join one with 'strake connect CODE'"))
 	}
 	c := client.Dial(at, g.Token, data)
-	c.Patient()
+	c.EnableRetries()
 	if g.CA != "" && at != "" {
 		c.Trust(g.CA)
 	}

@@ -100,7 +100,7 @@ func askServer(ctx context.Context, s *connection.Server) (*api.Status, error) {
 		ctx, cancel = context.WithTimeout(ctx, answerTimeout)
 		defer cancel()
 	}
-	c.Patient()
+	c.EnableRetries()
 	status, err := client.Invoke(ctx, c, apiv1.Status, api.Empty{})
 	if errors.Is(err, fsapi.Access) {
 		return nil, nil //nolint:nilnil // a member

@@ -46,7 +46,7 @@ type Client struct {
 	nodes nodeList      // the alternative addresses; nil for a single server
 
 	unauthorizedErr error         // see OnRefusal; nil: the default message
-	patient         bool          // see Patient
+	retries         bool          // see EnableRetries
 	waits           *waitReporter // see ReportWaits; nil: none
 	pin             *StorePin     // nil: any store will do
 	dataDir         string        // of the server, if it is reached by its socket
@@ -165,7 +165,7 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, head
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "make request")
 	}
 	maps.Copy(req.Header, header)
-	if c.patient && method != http.MethodGet && method != http.MethodHead { // a change cannot always be retried, so it waits out an outage
+	if c.retries && method != http.MethodGet && method != http.MethodHead { // a change cannot always be retried, so it waits out an outage
 		req.Header.Set(api.WaitHeader, "1")
 		defer watchWait(ctx, c)()
 	}

@@ -125,7 +125,7 @@ func TestDownloadOutlastsFailovers(t *testing.T) {
 				header.Set("Range", c.ranges)
 			}
 			to := client.Dial(server.URL, "", "")
-			to.Patient()
+			to.EnableRetries()
 			resp, err := to.Do(t.Context(), http.MethodGet, "/v1/files/file", nil, header, nil)
 			if err != nil {
 				t.Fatal(err)

@@ -201,7 +201,7 @@ func (c *Client) Put(ctx context.Context, volume, path string, body io.Reader, u
 }
 
 // Remove removes a file or an empty directory or, if recursive is set, any tree. It goes to the trash if its
-// policy has one. A patient client retries after a failover, and may then remove a file that another client has
+// policy has one. A retrying client retries after a failover, and may then remove a file that another client has
 // created there meanwhile. Batch does not have that race.
 func (c *Client) Remove(ctx context.Context, volume, path string, recursive bool) error {
 	resp, err := Send(ctx, c, apiv1.DeleteFile, path, apiv1.DeleteQuery{Volume: volume, Recursive: recursive}, nil, nil)

@@ -19,7 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// A failover interrupts requests, and leaves open whether they took effect. A patient client (see Patient)
+// A failover interrupts requests, and leaves open whether they took effect. A retrying client (see EnableRetries)
 // retries an idempotent request. It sends any other POST with a random id in api.CommandHeader, which the leader
 // records before it starts. After an interruption, the client asks the next leader about that id:
 //
@@ -50,9 +50,9 @@ func interrupted(err error) bool {
 	return errors.Is(err, ErrNoAnswer) || errors.Is(err, fsapi.Fenced) || errors.Is(err, fsapi.Closed)
 }
 
-// Patient makes the client survive a change of the leader. It retries idempotent requests, and other commands
+// EnableRetries makes the client survive a change of the leader. It retries idempotent requests, and other commands
 // only if the next leader confirms that they never started.
-func (c *Client) Patient() { c.patient = true }
+func (c *Client) EnableRetries() { c.retries = true }
 
 // A few retries suffice, because a node holds each of them until there is a leader.
 const (
@@ -81,17 +81,17 @@ func (a *retrier) retry(ctx context.Context) bool {
 	return ok
 }
 
-// Repeat calls fn and, on a patient client, retries it if a failover interrupts it. It is for idempotent work
+// Repeat calls fn and, on a retrying client, retries it if a failover interrupts it. It is for idempotent work
 // that Do cannot retry: a request with a body, or the reading of a response.
 func (c *Client) Repeat(ctx context.Context, fn func() error) error {
 	for a := newRetrier(); ; {
-		if err := fn(); !c.patient || !interrupted(err) || !a.retry(ctx) {
+		if err := fn(); !c.retries || !interrupted(err) || !a.retry(ctx) {
 			return err
 		}
 	}
 }
 
-// doWithRetries is do, but a patient client retries an idempotent request or a DELETE that has no body.
+// doWithRetries is do, but a retrying client retries an idempotent request or a DELETE that has no body.
 func (c *Client) doWithRetries(ctx context.Context, method, path string, q url.Values, header http.Header,
 	body io.Reader,
 ) (*http.Response, error) {
@@ -100,7 +100,7 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, q url.V
 		switch {
 		case a.failed > 0 && method == http.MethodDelete && errors.Is(err, fsapi.NotExist): // an earlier attempt has removed it
 			return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
-		case !c.patient || !interrupted(err):
+		case !c.retries || !interrupted(err):
 			return resp, err
 		case body == nil && (idempotent(method, path) || method == http.MethodDelete) && a.retry(ctx):
 			continue
@@ -116,11 +116,11 @@ func unknownOutcome(err error) error {
 	return fsapi.Errorf(fsapi.KindOf(err), "%w: %w", err, ErrUnknownOutcome)
 }
 
-// exchange sends a request and passes the response to read. A patient client may retry both. read reports
+// exchange sends a request and passes the response to read. A retrying client may retry both. read reports
 // whether it made progress, which resets the count of retries.
 func (c *Client) exchange(ctx context.Context, method, path string, req any, read func(*http.Response) (progress bool, err error)) error {
 	repeatable := idempotent(method, path)
-	recorded := c.patient && !repeatable && method == http.MethodPost
+	recorded := c.retries && !repeatable && method == http.MethodPost
 	for a := newRetrier(); ; {
 		id, sent := "", time.Now()
 		if recorded {
@@ -140,7 +140,7 @@ func (c *Client) exchange(ctx context.Context, method, path string, req any, rea
 			// other cause, or when the retries are used up, send the command without one.
 			recorded = interrupted(err) && a.retry(ctx)
 			continue
-		case !c.patient || !interrupted(err):
+		case !c.retries || !interrupted(err):
 			return err
 		case !repeatable && !recorded:
 			return unknownOutcome(err)

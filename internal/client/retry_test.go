@@ -50,7 +50,7 @@ func TestInterruptedCommand(t *testing.T) {
 			}))
 			defer server.Close()
 			client := Dial(server.URL, "", "")
-			client.Patient()
+			client.EnableRetries()
 			got, err := Call[api.Named](t.Context(), client, "POST", c.path, nil)
 			if !errors.Is(err, c.err) || got.Name != c.answer || sent.Load() != c.sent {
 				t.Errorf("sent %d times: %+v, %v", sent.Load(), got, err)
@@ -71,7 +71,7 @@ func TestInterruptedStream(t *testing.T) {
 	}))
 	defer server.Close()
 	c := Dial(server.URL, "", "")
-	c.Patient()
+	c.EnableRetries()
 	got := ""
 	if err := Follow(t.Context(), c, "POST", "/v1/admin/fsck", nil, func(s string) error { got += s; return nil }); err != nil || got != "ab" {
 		t.Errorf("%q, %v", got, err)

@@ -17,12 +17,12 @@ import (
 // maxSeenEvents bounds the events that Follow remembers in order to drop duplicates after a retry.
 const maxSeenEvents = 1 << 20
 
-// Follow is the untyped form of Stream. It calls fn with each event, and stops at its first error. If a patient
+// Follow is the untyped form of Stream. It calls fn with each event, and stops at its first error. If a retrying
 // client restarts the stream at another leader, events that an earlier attempt delivered are dropped.
 func Follow[Event any](ctx context.Context, c *Client, method, path string, req any, fn func(Event) error) error {
 	seed, attempt := maphash.MakeSeed(), 0
 	seen := map[uint64]int{}                        // by hash, the attempt that first delivered an event
-	dedupe := c.patient && path != apiv1.Trace.Path // a trace never replays events
+	dedupe := c.retries && path != apiv1.Trace.Path // a trace never replays events
 	var fnErr error                                 // kept from exchange, which might retry
 	err := c.exchange(ctx, method, path, req, func(resp *http.Response) (progress bool, _ error) {
 		attempt++
@@ -71,7 +71,7 @@ func (c *Client) disconnectError() error {
 	return fsapi.Errorf(fsapi.IO, "the server at %s %w, as when it stops or the leader changes", c.name, ErrNoAnswer)
 }
 
-// Fetch returns the whole response to a GET. A patient client retries if the response is cut off.
+// Fetch returns the whole response to a GET. A retrying client retries if the response is cut off.
 func (c *Client) Fetch(ctx context.Context, path string, q url.Values, header http.Header) ([]byte, http.Header, error) {
 	for a := newRetrier(); ; {
 		resp, err := c.Do(ctx, http.MethodGet, path, q, header, nil)
@@ -84,7 +84,7 @@ func (c *Client) Fetch(ctx context.Context, path string, q url.Values, header ht
 		if err == nil {
 			return text.Bytes(), resp.Header, nil
 		}
-		if err = c.readError(err); !c.patient || !interrupted(err) || !a.retry(ctx) {
+		if err = c.readError(err); !c.retries || !interrupted(err) || !a.retry(ctx) {
 			return nil, nil, err
 		}
 	}

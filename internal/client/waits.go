@@ -19,7 +19,7 @@ type waitReporter struct {
 }
 
 // ReportWaits arranges for report to be called if a change takes long because the server waits for storage. It
-// is called at most once, in another goroutine. c must be patient, allowed to read the status, and not yet in
+// is called at most once, in another goroutine. c must be retrying, allowed to read the status, and not yet in
 // use.
 func ReportWaits(c *Client, report func(*api.Waiting)) { c.waits = &waitReporter{report: report} }
 

@@ -121,7 +121,7 @@ func (s *Server) CommandClient() *client.Client {
 		}
 		return conn, err
 	})
-	c.Patient()
+	c.EnableRetries()
 	return c
 }
 
