@@ -1,13 +1,14 @@
-// Package access decides what a principal may do, through whichever door it asks (D19).
+// Package access authorizes operations on files, with the same result for every door (protocol frontend; D19).
 //
-// A door authenticates, and serves a View: a vfs.FS that checks every operation. Rules that hold
-// for everybody (versions, retention, quotas, limits) are further down, in package vfs.
+// A door authenticates its client and then serves a View, a vfs.FS that checks every operation. The view
+// translates the operation into an S3 action on a bucket and key, and evaluates policies and ACLs for it. A
+// bucket is a top-level directory of the default volume, or the root of any other volume; the paths below it
+// are its keys. Rules that bind all clients (versioning, retention, quotas, limits) are enforced below the
+// view, in package vfs.
 //
-// It owns: roles and grants, which S3 resource and action an operation is, the owners, ACLs and policies
-// of buckets, and the modes of new files for which a client names none.
-// A bucket is a directory at the root of the default volume, or the root of another
-// volume; what lies below is its keys. It must not know protocols, nor how people sign in:
-// package iam does. Its only goroutines watch holds.
+// The package also defines roles and grants, reads the owners, ACLs and policies of buckets, and chooses the
+// default modes of new files. It must not depend on protocols or on authentication, which is in package iam.
+// Its goroutines only recheck holds and renew a Lease.
 package access
 
 import (
@@ -21,19 +22,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Volumes finds a volume; "" is the default one. fsapi.NotExist.
+// Volumes looks up a volume by name, where "" means the default volume. An unknown name gives fsapi.NotExist.
 type Volumes interface {
 	Volume(name string) (fs vfs.FS, resolved string, err error)
 }
 
-// Place is what a path is in S3. A file at the root of the default volume is in no bucket:
-// its bucket is empty, and its key is its name.
+// Place is the S3 bucket and key of a path. A file in the root of the default volume belongs to no bucket, so
+// its Bucket is empty and its Key is its name.
 type Place struct {
 	Bucket string
 	Key    string // empty: the bucket itself
 }
 
-// Resource is the place as policies name it, without arn:aws:s3:::.
+// Resource returns the resource name that policies match, without the prefix arn:aws:s3:::.
 func (p Place) Resource() string {
 	if p.Key == "" {
 		return p.Bucket
@@ -41,15 +42,16 @@ func (p Place) Resource() string {
 	return p.Bucket + "/" + p.Key
 }
 
-// Checker decides for paths. Safe for concurrent use.
+// Checker creates views, caches the access rules of buckets, and tracks the work that a revocation must cancel.
+// It is safe for concurrent use.
 type Checker struct {
-	volumes   Volumes
-	home      string     // name of the default volume
-	users     *iam.Table // nil: a uid makes nobody the owner of a bucket
-	serverUid uint32
-	umask     uint32
-	holds     holds
-	naming    *keymutex.Mutex // by account: see decision.lockNames
+	volumes       Volumes
+	defaultVolume string
+	users         *iam.Table // if nil, bucket ownership is never inferred from a uid
+	serverUid     uint32
+	umask         uint32
+	holds         holds
+	nameLocks     *keymutex.Mutex // by account: see decision.lockNames
 
 	mu      sync.Mutex
 	buckets map[bucketKey]*Bucket // guarded by mu
@@ -61,19 +63,22 @@ type Option func(*Checker)
 // WithUsers lets a user own the buckets that have their uid and no recorded owner.
 func WithUsers(users *iam.Table) Option { return func(c *Checker) { c.users = users } }
 
-// New makes a checker. home is the name of the default volume.
-func New(v Volumes, home string, options ...Option) *Checker {
-	c := &Checker{volumes: v, home: home, serverUid: uint32(os.Geteuid()), umask: defaultUmask, naming: new(keymutex.Mutex), buckets: map[bucketKey]*Bucket{}}
+// New returns a Checker for the given volumes.
+func New(v Volumes, defaultVolume string, options ...Option) *Checker {
+	c := &Checker{
+		volumes: v, defaultVolume: defaultVolume, serverUid: uint32(os.Geteuid()), umask: defaultUmask,
+		nameLocks: new(keymutex.Mutex), buckets: map[bucketKey]*Bucket{},
+	}
 	for _, set := range options {
 		set(c)
 	}
 	return c
 }
 
-func (c *Checker) isDefault(volume string) bool { return volume == c.home || volume == "" }
+func (c *Checker) isDefault(volume string) bool { return volume == c.defaultVolume || volume == "" }
 
-// Place is what a path in a volume is; dir says whether a directory is there, or is to be
-// made. The volume is named as it is resolved.
+// Place maps a path to its bucket and key. volume must be a resolved name. dir is true if the path is a
+// directory or is about to become one.
 func (c *Checker) Place(volume, path string, dir bool) Place {
 	path = strings.Trim(slashpath.Clean("/"+path), "/") // a/../b is b, as for the volume
 	if !c.isDefault(volume) {

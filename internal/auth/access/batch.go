@@ -14,30 +14,31 @@ import (
 
 // extendedBatch is a caller's batch with operations added between its own.
 type extendedBatch struct {
-	ops   []vfs.Op
-	asked []int // where the caller's are in ops
+	ops       []vfs.Op
+	requested []int // the indexes in ops of the caller's own operations
 }
 
 func (b *extendedBatch) add(ops ...vfs.Op) { b.ops = append(b.ops, ops...) }
 
-func (b *extendedBatch) addAsked(op vfs.Op) {
-	b.asked = append(b.asked, len(b.ops))
+func (b *extendedBatch) addRequested(op vfs.Op) {
+	b.requested = append(b.requested, len(b.ops))
 	b.add(op)
 }
 
-// run returns the results of the caller's operations.
+// run executes the batch and returns only the results of the caller's operations.
 func (b *extendedBatch) run(ctx context.Context, fs vfs.FS, c *fsapi.Cred) ([]fsapi.Attr, error) {
 	attrs, err := fs.Batch(ctx, c, b.ops)
 	if err != nil {
 		return nil, err
 	}
-	for i, at := range b.asked {
+	for i, at := range b.requested {
 		attrs[i] = attrs[at]
 	}
-	return attrs[:len(b.asked)], nil
+	return attrs[:len(b.requested)], nil
 }
 
-// Batch implements vfs.FS. Batches follow no symbolic links, so their paths are what is checked.
+// Batch implements vfs.FS. It checks all operations before it executes any. A batch follows no symbolic links,
+// so its paths can be checked as they are written.
 func (v *View) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
 	d, err := v.begin(ctx)
 	if err != nil {
@@ -59,7 +60,7 @@ func (v *View) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.
 			return nil, err
 		}
 	}
-	if c = d.cred(c); b.replacement(c, ops) {
+	if c = d.cred(c); b.isRewrite(c, ops) {
 		c = asServer(c)
 	}
 	return b.out.run(ctx, v.fs, c)
@@ -70,13 +71,13 @@ type batchCheck struct {
 	*decision
 	c       *fsapi.Cred
 	out     extendedBatch
-	changed []string // where a user's earlier operations put directories, or files from elsewhere
-	created []string // buckets
+	changed []string // paths at which earlier operations create a directory, or link or move a file
+	created []string // buckets that earlier operations create
 }
 
-// replacement reports whether a batch only renames a temporary file over one that c may write, with
-// preconditions, checksums and a time. See decision.replaces.
-func (b *batchCheck) replacement(c *fsapi.Cred, ops []vfs.Op) bool {
+// isRewrite reports whether the batch does nothing but rename a temporary file over a file that c may write,
+// apart from checking preconditions and setting checksums and the mtime. See decision.mayRewrite.
+func (b *batchCheck) isRewrite(c *fsapi.Cred, ops []vfs.Op) bool {
 	i := slices.IndexFunc(ops, func(op vfs.Op) bool { return op.Kind == vfs.OpRename })
 	if i < 0 || c.Uid == 0 {
 		return false
@@ -89,15 +90,16 @@ func (b *batchCheck) replacement(c *fsapi.Cred, ops []vfs.Op) bool {
 		}
 	}
 	_, dir, err := b.resolve(c, parentOf(from))
-	return err == nil && b.v.clean(from) == b.v.clean(to) && b.replaces(c, dir.Ino, from[strings.LastIndexByte(from, '/')+1:])
+	return err == nil && b.v.clean(from) == b.v.clean(to) && b.mayRewrite(c, dir.Ino, from[strings.LastIndexByte(from, '/')+1:])
 }
 
+// check authorizes op and appends it to b.out, along with the operations that record a new bucket's owner.
 func (b *batchCheck) check(op vfs.Op) error {
 	path, to := b.v.clean(op.Path), b.v.clean(op.To)
 	if op.MayMoveRetained {
 		return fsapi.Errorf(fsapi.NotPermitted, "%s: only the server moves a retained file", op.Path)
 	}
-	if b.Confined() && (dotted(path) || dotted(to) && op.Kind != vfs.OpXattr) {
+	if b.Confined() && (hasDotElement(path) || hasDotElement(to) && op.Kind != vfs.OpXattr) {
 		return fsapi.Errorf(fsapi.Invalid, "%s: a path in a batch has no . or ..", op.Path)
 	}
 	var a fsapi.Attr
@@ -107,10 +109,10 @@ func (b *batchCheck) check(op vfs.Op) error {
 		if dir, a, err = b.resolve(fsapi.Root, op.Path); unlessMissing(err) != nil {
 			return err
 		}
-		b.at, b.ino = path, a.Ino
+		b.cachedPath, b.cachedIno = path, a.Ino
 	}
 	if b.User != nil {
-		if err := b.follows(&op); err != nil {
+		if err := b.checkOrder(&op); err != nil {
 			return err
 		}
 		if err := b.createBucket(&op, path, to); err != nil {
@@ -121,14 +123,14 @@ func (b *batchCheck) check(op vfs.Op) error {
 		name := strings.TrimRight(op.Path, "/")
 		return b.rename(op, b.moveOf(b.c, path, to, dentry{dir, name[strings.LastIndexByte(name, '/')+1:]}))
 	}
-	b.out.addAsked(op)
+	b.out.addRequested(op)
 	return b.allowOp(&op, path, to, a.Type)
 }
 
-// follows refuses to move what an earlier operation has put somewhere: the checks see the volume as it
-// is before the batch.
-func (b *batchCheck) follows(op *vfs.Op) error {
-	from := strings.Trim(op.Path, "/") // as it is, for a temporary name is another place
+// checkOrder refuses to rename or link a path that an earlier operation of the batch has filled. The checks see
+// the volume as it was before the batch, so they would miss the new contents.
+func (b *batchCheck) checkOrder(op *vfs.Op) error {
+	from := strings.Trim(op.Path, "/") // not cleaned, because a temporary name must differ from its final name here
 	switch {
 	case op.Kind == vfs.OpRename || op.Kind == vfs.OpLink:
 		if slices.ContainsFunc(b.changed, func(p string) bool { return below(from, p) || below(p, from) }) {
@@ -159,10 +161,10 @@ func (b *batchCheck) createBucket(op *vfs.Op, path, to string) error {
 		return nil
 	}
 	top := vfs.Op{Kind: vfs.OpMkdir, Path: "/" + p.Bucket, IfAbsent: !itself || op.Parents}
-	if err := b.place(top.Path, true); err != nil {
+	if err := b.allowNewName(top.Path, true); err != nil {
 		return err
 	}
-	if itself { // it finds the directory made
+	if itself { // the caller's mkdir must now accept an existing directory
 		top.Mode, op.Parents, op.IfAbsent = op.Mode, true, false
 	}
 	record, err := b.ownerRecord(0)
@@ -173,14 +175,14 @@ func (b *batchCheck) createBucket(op *vfs.Op, path, to string) error {
 
 func (b *batchCheck) rename(op vfs.Op, m move) error {
 	m.afterLink = slices.ContainsFunc(b.out.ops, func(o vfs.Op) bool { return o.Kind == vfs.OpLink })
-	if err := b.move(&m); err != nil {
+	if err := b.allowMove(&m); err != nil {
 		return err
 	}
 	bucket := b.User != nil && m.isDir() && b.isBucket(m.target)
 	if bucket && !m.replacesBucket && m.source != m.target && !slices.ContainsFunc(b.out.ops, func(o vfs.Op) bool { return o.Path == op.To }) {
-		b.out.add(vfs.Op{Kind: vfs.OpMkdir, Path: op.To, IfAbsent: true}) // nor one that was made since the check
+		b.out.add(vfs.Op{Kind: vfs.OpMkdir, Path: op.To, IfAbsent: true}) // fails if the bucket was created since the check
 	}
-	b.out.addAsked(op)
+	b.out.addRequested(op)
 	if !bucket || m.topLevel {
 		return nil
 	}
@@ -189,38 +191,38 @@ func (b *batchCheck) rename(op vfs.Op, m move) error {
 	return err
 }
 
-// allowOp checks an operation other than a rename; t is the type of what is at its path.
+// allowOp checks an operation other than a rename. t is the type of the existing file at path, if any.
 func (d *decision) allowOp(op *vfs.Op, path, to string, t fsapi.FileType) error {
 	dir := t == fsapi.TypeDirectory
 	switch op.Kind {
 	case vfs.OpMkdir:
 		if dir && op.Parents {
-			return d.see(path, true)
+			return d.allowStat(path, true)
 		}
-		return d.create(path, fsapi.TypeDirectory, op.Mode)
+		return d.allowCreate(path, fsapi.TypeDirectory, op.Mode)
 	case vfs.OpPut:
-		return d.create(path, fsapi.TypeRegular, op.Mode)
+		return d.allowCreate(path, fsapi.TypeRegular, op.Mode)
 	case vfs.OpSymlink:
-		return d.create(path, fsapi.TypeSymlink, 0)
+		return d.allowCreate(path, fsapi.TypeSymlink, 0)
 	case vfs.OpMknod:
-		return d.create(path, op.Type, op.Mode)
+		return d.allowCreate(path, op.Type, op.Mode)
 	case vfs.OpRemove:
-		return d.remove(path, dir)
+		return d.allowRemove(path, dir)
 	case vfs.OpLink:
-		return d.link(path, to)
+		return d.allowLink(path, to)
 	case vfs.OpSetattr:
 		if op.Set == (vfs.SetAttr{}) { // only a precondition
-			return d.see(path, dir)
+			return d.allowStat(path, dir)
 		}
-		return d.setattr(path, t, &op.Set)
+		return d.allowSetattr(path, t, &op.Set)
 	case vfs.OpXattr:
-		return d.setxattr(path, dir, op.To)
+		return d.allowSetxattr(path, dir, op.To)
 	}
 	return fsapi.Errorf(fsapi.Invalid, "%d is not an operation", op.Kind)
 }
 
-// makeBucket makes a directory at the root that the user owns. As with S3, the mode of the root does
-// not count.
+// makeBucket creates a top-level directory and records the user as its owner, atomically. As in S3, the
+// permission bits of the root directory are ignored.
 func (d *decision) makeBucket(c *fsapi.Cred, name string, n *vfs.NewNode) (fsapi.Attr, error) {
 	if name == "" || strings.Contains(name, "/") {
 		return fsapi.Attr{}, fsapi.Errorf(fsapi.Invalid, "%q is not a valid name", name)
@@ -244,8 +246,8 @@ func (d *decision) makeBucket(c *fsapi.Cred, name string, n *vfs.NewNode) (fsapi
 	return attrs[len(attrs)-1], nil
 }
 
-// ownerRecord is the BucketXattr of a directory (0: a new one) that becomes the user's bucket. One that
-// was a bucket before keeps its settings, but lets in nobody whom its earlier owner had.
+// ownerRecord returns the BucketXattr that makes the user the owner of dir, which is 0 for a new directory. A
+// former bucket keeps its settings, but loses the ACL that its previous owner had set.
 func (d *decision) ownerRecord(dir fsapi.Ino) ([]byte, error) {
 	fields := map[string]json.RawMessage{}
 	if dir != 0 {

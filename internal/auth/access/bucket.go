@@ -18,11 +18,11 @@ import (
 // The extended attributes in which S3 keeps rules.
 const (
 	PolicyXattr = vfs.BucketPolicyXattr // on a bucket's directory: its policy, as JSON
-	BucketXattr = vfs.BucketXattr       // there too: Rules and the other settings, as one JSON object
+	BucketXattr = vfs.BucketXattr       // on a bucket's directory: Rules and the other settings, as JSON
 	ObjectXattr = vfs.ObjectXattr       // on a file: a number, a space, and JSON with its ACL and tags
 )
 
-// PublicBlock keeps a bucket from being public, whatever ACLs and policies say.
+// PublicBlock is S3's PublicAccessBlockConfiguration. It overrides ACLs and policies that grant public access.
 type PublicBlock struct {
 	BlockACLs   bool `json:"block_acls,omitempty" xml:"BlockPublicAcls"`     // public ACLs are refused
 	IgnoreACLs  bool `json:"ignore_acls,omitempty" xml:"IgnorePublicAcls"`   // existing ones do not count
@@ -35,12 +35,12 @@ type Rules struct {
 	Owner         string             `json:"owner,omitempty"`         // an iam.Identity.Account
 	Grants        []objectmeta.Grant `json:"grants,omitzero"`         // see ACL
 	Public        *PublicBlock       `json:"public,omitempty"`        // see SetPublicBlock
-	PublicSet     *PublicBlock       `json:"public_set,omitempty"`    // the same
+	PublicSet     *PublicBlock       `json:"public_set,omitempty"`    // see SetPublicBlock
 	Owning        Ownership          `json:"ownership,omitempty"`     // see SetOwnership
 	PolicyWritten time.Time          `json:"policy_written,omitzero"` // see iam.Document.WrittenAt
 }
 
-// Block is the public access block; zero where there is none.
+// Block returns the public access block to enforce, or the zero value if there is none.
 func (r *Rules) Block() PublicBlock {
 	if r.Public == nil {
 		return PublicBlock{}
@@ -48,8 +48,8 @@ func (r *Rules) Block() PublicBlock {
 	return *r.Public
 }
 
-// Bucket is a bucket at one moment, for decisions within the context in which it was found. It is not changed once it was returned. One with only a name
-// stands for a bucket that does not exist.
+// Bucket is an immutable copy of a bucket's access rules. It may be used only while the context of the lookup
+// that returned it is live. A Bucket with nothing but a Name represents a bucket that does not exist.
 type Bucket struct {
 	Name     string
 	Volume   string // resolved
@@ -63,17 +63,18 @@ type Bucket struct {
 	versioned  bool
 	policyText []byte
 	policy     *iam.Document
-	broken     error // rules that are not understood may deny, so no decision is made
+	parseErr   error // fails every check, because the unreadable rules might contain a denial
 }
 
 func (b *Bucket) exists() bool { return b.Root.Ino != 0 }
 
-// Policy is the bucket's policy; nil: none. fsapi.Corrupt if it is not understood.
-func (b *Bucket) Policy() (*iam.Document, error) { return b.policy, b.broken }
+// Policy returns the bucket policy, or nil. It returns fsapi.Corrupt if the policy or the settings cannot be
+// parsed.
+func (b *Bucket) Policy() (*iam.Document, error) { return b.policy, b.parseErr }
 
-// OwnedBy reports whether a user created the bucket. A directory made on a mount has no such record,
-// and belongs to the user with its uid. Not so with root's or the server's uid, which users
-// share who were given none.
+// OwnedBy reports whether a user owns the bucket. A directory that was created through a mount may have no
+// recorded owner, and then belongs to the user with its uid. The uids of root and of the server confer no
+// ownership, because all users without a uid of their own share them.
 func (b *Bucket) OwnedBy(who *iam.Identity) bool {
 	switch c, uid := b.checker, b.Root.Uid; {
 	case who.Name == "":
@@ -87,8 +88,8 @@ func (b *Bucket) OwnedBy(who *iam.Identity) bool {
 	}
 }
 
-// needs is the permission of an ACL that allows an action, on a bucket and on an object.
-func needs(action string) (onBucket, onObject string) {
+// aclPermission returns the permission that a bucket ACL or an object ACL must grant to allow action.
+func aclPermission(action string) (onBucket, onObject string) {
 	switch action {
 	case ListBucket, "s3:ListBucketVersions", "s3:ListBucketMultipartUploads":
 		return "READ", ""
@@ -108,7 +109,7 @@ func needs(action string) (onBucket, onObject string) {
 	return "", ""
 }
 
-func (b *Bucket) has(acl []objectmeta.Grant, who *iam.Identity, need string) bool {
+func (b *Bucket) aclGrants(acl []objectmeta.Grant, who *iam.Identity, need string) bool {
 	return need != "" && !b.ACLsOff() && slices.ContainsFunc(acl, func(e objectmeta.Grant) bool {
 		if e.Permission != need && e.Permission != "FULL_CONTROL" || e.Public() && b.Block().IgnoreACLs {
 			return false
@@ -119,22 +120,22 @@ func (b *Bucket) has(acl []objectmeta.Grant, who *iam.Identity, need string) boo
 
 // ObjectGrants reports whether the ACL of an object in the bucket allows an action.
 func (b *Bucket) ObjectGrants(who *iam.Identity, action string, acl []objectmeta.Grant) bool {
-	_, need := needs(action)
-	return b.has(acl, who, need)
+	_, need := aclPermission(action)
+	return b.aclGrants(acl, who, need)
 }
 
-// May is the decision about a user's request in the bucket, for every door: fsapi.Access unless the
-// owner asks, or a policy or the bucket's ACL allows it, or granted is set, as by ObjectGrants. A policy
-// that denies wins, and so does the public access block.
+// May authorizes a user's request in the bucket. All doors end up here. It returns fsapi.Access unless the user
+// owns the bucket, a policy, a share or the bucket ACL allows the request, or granted is set (see
+// ObjectGrants). An explicit Deny and the public access block override all of these.
 func (b *Bucket) May(who *iam.Identity, r *iam.Request, granted bool) error {
-	if b.broken != nil {
-		return b.broken
+	if b.parseErr != nil {
+		return b.parseErr
 	}
 	if who.Name == "" && b.Block().Restrict {
 		return fsapi.Errorf(fsapi.Access, "The bucket %s blocks public access: sign in", b.Name)
 	}
-	need, _ := needs(r.Action)
-	granted = granted || b.OwnedBy(who) || b.has(b.Grants, who, need)
+	need, _ := aclPermission(r.Action)
+	granted = granted || b.OwnedBy(who) || b.aclGrants(b.Grants, who, need)
 	err := who.May(r, b.policy, granted)
 	if err == nil || !who.HasShares() {
 		return err
@@ -145,55 +146,56 @@ func (b *Bucket) May(who *iam.Identity, r *iam.Request, granted bool) error {
 	return who.May(r, b.policy, granted)
 }
 
-// reaches is iam.Identity.Reaches for a directory in the bucket, with its owner and ACL.
-// Unless byName is set, named may be false where possible is true: that saves finding the shared folders.
-func (b *Bucket) reaches(who *iam.Identity, p Place, byName bool) (named, possible bool) {
-	if b.broken != nil || who.Name == "" && b.Block().Restrict {
+// reaches extends iam.Identity.Reaches by the bucket's owner and ACL, for a directory in the bucket. Locating
+// shared folders costs lookups, so unless needNamed is set, named may be left false once possible is true.
+func (b *Bucket) reaches(who *iam.Identity, p Place, needNamed bool) (named, possible bool) {
+	if b.parseErr != nil || who.Name == "" && b.Block().Restrict {
 		return false, false
 	}
-	if named, possible = who.Reaches(p.Resource()+"/", b.policy); !named && (byName || !possible) && who.HasShares() {
+	if named, possible = who.Reaches(p.Resource()+"/", b.policy); !named && (needNamed || !possible) && who.HasShares() {
 		if located, err := b.Locate(who); err == nil { // else May reports the error
 			named, possible = located.Reaches(p.Resource()+"/", b.policy)
 		}
 	}
-	return named, possible || b.OwnedBy(who) || b.has(b.Grants, who, "WRITE")
+	return named, possible || b.OwnedBy(who) || b.aclGrants(b.Grants, who, "WRITE")
 }
 
-// Reachable reports whether a user may be allowed something with some key of the bucket. It is for
-// refusing a request before its body names the keys; May decides about each.
+// Reachable reports whether a user might have access to any key of the bucket. It lets a door refuse a request
+// before reading the body that names the keys. Each key must still be checked with May.
 func (b *Bucket) Reachable(who *iam.Identity) bool {
 	_, possible := b.reaches(who, Place{Bucket: b.Name}, false)
 	return possible
 }
 
-// Cred is how a user whom May has let in acts on the bucket's files. A public bucket lends anonymous
-// users the ids of its directory.
+// Cred returns the POSIX credentials for a request that May has allowed. Anonymous users of a public bucket act
+// with the uid and gid of its directory; other users keep c.
 func (b *Bucket) Cred(who *iam.Identity, c *fsapi.Cred) *fsapi.Cred {
 	if who.Name != "" || !b.exists() {
 		return c
 	}
-	lent := *c
-	lent.Uid, lent.Gid, lent.Groups = b.Root.Uid, b.Root.Gid, nil
-	return &lent
+	anonymous := *c
+	anonymous.Uid, anonymous.Gid, anonymous.Groups = b.Root.Uid, b.Root.Gid, nil
+	return &anonymous
 }
 
-// Bucket finds the bucket of a name: fsapi.NotExist. A directory of the default volume wins over a
+// Bucket looks up a bucket, or returns fsapi.NotExist. A top-level directory of the default volume hides a
 // volume of the same name.
 func (c *Checker) Bucket(ctx context.Context, name string) (*Bucket, error) {
 	if c.isOwnName(ctx, name) {
 		return c.bucketIn(ctx, name, name)
 	}
-	b, err := c.bucketIn(ctx, c.home, name)
-	if errors.Is(err, fsapi.NotExist) && name != c.home && name != "" {
+	b, err := c.bucketIn(ctx, c.defaultVolume, name)
+	if errors.Is(err, fsapi.NotExist) && name != c.defaultVolume && name != "" {
 		return c.bucketIn(ctx, name, name)
 	}
 	return b, err
 }
 
-// NameOwners are Volumes for which a look into the default volume is a call to another metadata group.
+// NameOwners is an optional interface of Volumes. It saves the lookup in the default volume, where that would
+// be a remote call to another metadata group.
 type NameOwners interface {
-	// OwnsName reports that a volume has the name, and that no directory of the default volume hides it. It may say
-	// false for any name.
+	// OwnsName reports whether a volume has the name and no directory of the default volume hides it. False
+	// negatives are allowed.
 	OwnsName(ctx context.Context, name string) bool
 }
 
@@ -205,10 +207,11 @@ func (c *Checker) isOwnName(ctx context.Context, name string) bool {
 // bucketKey tells buckets of one name in several volumes apart.
 type bucketKey struct{ volume, name string }
 
-// mostCached bounds how many buckets are remembered.
-const mostCached = 10_000
+// maxCachedBuckets bounds Checker.buckets. The cache is emptied when it is full.
+const maxCachedBuckets = 10_000
 
-// bucketIn finds a bucket in one volume: its root, but in the default one.
+// bucketIn looks up a bucket in the volume named in. It reuses the cached rules while the bucket's directory is
+// unchanged.
 func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error) {
 	var rules vfs.Xattrs
 	fs, volume, root, err := c.find(ctx, in, name, &rules)
@@ -223,7 +226,7 @@ func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error
 	if known != nil {
 		b = *known
 	}
-	// The root of every volume has the same number.
+	// All volume roots have the same inode number, so the birth time is needed to detect a recreated volume.
 	current := known != nil && b.Root.Ino == root.Ino && b.Root.Change == root.Change && b.Root.Btime.Equal(root.Btime)
 	b.Name, b.Volume, b.FS, b.Root, b.checker = name, volume, c.masked(fs), root, c
 	b.folders = &locator{ctx: ctx, checker: c, fs: fs, volume: volume}
@@ -235,7 +238,7 @@ func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.buckets) >= mostCached {
+	if len(c.buckets) >= maxCachedBuckets {
 		clear(c.buckets)
 	}
 	cached := b
@@ -244,7 +247,8 @@ func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error
 	return &b, nil
 }
 
-// load reads the rules. Every new name changes the directory, so they are parsed only if they differ.
+// load reads the bucket's settings and policy. It runs after every change of the directory, such as a new
+// entry, and so parses them only if their bytes differ from the cached ones.
 func (b *Bucket) load(ctx context.Context, rules *vfs.Xattrs) error {
 	settings, err := noneIfMissing(rules.Get(ctx, b.FS, fsapi.Root, b.Root.Ino, BucketXattr))
 	if err != nil {
@@ -258,23 +262,23 @@ func (b *Bucket) load(ctx context.Context, rules *vfs.Xattrs) error {
 		Rules
 		Versioning string `json:"versioning"`
 	}
-	b.Settings, b.policyText, b.policy, b.broken = settings, policy, nil, nil
+	b.Settings, b.policyText, b.policy, b.parseErr = settings, policy, nil, nil
 	if len(settings) > 0 {
-		b.broken = fsapi.Wrap(fsapi.Corrupt, json.Unmarshal(settings, &stored), "read the settings of bucket "+b.Name)
+		b.parseErr = fsapi.Wrap(fsapi.Corrupt, json.Unmarshal(settings, &stored), "read the settings of bucket "+b.Name)
 	}
 	b.Rules, b.versioned = stored.Rules, stored.Versioning != ""
 	if len(policy) == 0 {
 		return nil
 	}
 	if doc, err := iam.ParseBucket(policy, b.Name); err != nil {
-		b.broken = fsapi.Errorf(fsapi.Corrupt, "the policy of the bucket %s, in the attribute %s: %w", b.Name, PolicyXattr, err)
+		b.parseErr = fsapi.Errorf(fsapi.Corrupt, "the policy of the bucket %s, in the attribute %s: %w", b.Name, PolicyXattr, err)
 	} else {
 		b.policy = doc.WrittenAt(b.PolicyWritten)
 	}
 	return nil
 }
 
-// xattrOf is an extended attribute of an inode; nil: it has none.
+// xattrOf returns an extended attribute of an inode, or nil if it is not set. It checks no permission.
 func xattrOf(ctx context.Context, fs vfs.FS, ino fsapi.Ino, name string) ([]byte, error) {
 	return noneIfMissing(fs.Getxattr(ctx, fsapi.Root, ino, name))
 }
@@ -286,7 +290,8 @@ func noneIfMissing(value []byte, err error) ([]byte, error) {
 	return value, err
 }
 
-// find is the directory that a bucket is in one volume. It sets rules where it looks that up.
+// find returns the directory of a bucket in the volume named in. In the default volume, the same lookup
+// prefetches the bucket's extended attributes into rules.
 func (c *Checker) find(ctx context.Context, in, bucket string, rules *vfs.Xattrs) (fs vfs.FS, volume string, root fsapi.Attr, err error) {
 	none := func() error { return fsapi.Errorf(fsapi.NotExist, "there is no bucket %s", bucket) }
 	if bucket == "" {
@@ -310,5 +315,5 @@ func (c *Checker) find(ctx context.Context, in, bucket string, rules *vfs.Xattrs
 	return fs, volume, root, err
 }
 
-// tagCondition is the key by which policies ask for a tag of an object.
+// tagCondition returns the policy condition key for an object tag.
 func tagCondition(tag string) string { return "s3:existingobjecttag/" + strings.ToLower(tag) }

@@ -8,8 +8,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Shown is a change as the principal may be told of it; false: not at all. A rename of which it sees
-// one side is a creation or a removal. Changes are judged by where their directory is now.
+// Shown filters a change event for the principal, and returns false if the event must be withheld. A rename
+// with only one visible side becomes a creation or a removal. Visibility depends on the current path of the
+// event's directory.
 func (v *View) Shown(ctx context.Context, c fsapi.Change) (fsapi.Change, bool) {
 	if c.Dir == 0 {
 		a, err := v.Getattr(ctx, c.Ino)
@@ -31,9 +32,9 @@ func (v *View) Shown(ctx context.Context, c fsapi.Change) (fsapi.Change, bool) {
 	return c, true
 }
 
-// ShownPath returns the path of a name in the directory ino or, if name is "", of ino itself; t is the type of that file.
-// It returns "" if ino is gone, or the principal may not be told of the path. It checks only the result: vfs.PathOf of a
-// view checks each directory on the way, at a cost that grows with the square of the depth.
+// ShownPath returns the path of name in the directory ino, or of ino itself if name is "". t is the type of
+// that file. It returns "" if ino is gone or the path is not visible to the principal. Only the final path is
+// checked: vfs.PathOf on a view would check every ancestor, at a cost that is quadratic in the depth.
 func ShownPath(ctx context.Context, v *View, ino fsapi.Ino, name string, t fsapi.FileType) string {
 	p, err := vfs.PathOf(ctx, v.fs, ino)
 	if p = path.Join(p, name); err != nil || v.MayDescribe(ctx, p, t == fsapi.TypeDirectory) != nil {

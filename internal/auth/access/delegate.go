@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// delegation is what a principal may do in one volume at one moment, in JSON. The leader of the
-// first metadata group, which has the users and tokens, sends it to that of a further group.
+// delegation is the JSON form of a principal's current rights in one volume. Only the first metadata group
+// stores users and tokens, so its leader sends this to the leader of the group that has the volume.
 type delegation struct {
 	Volume     string              `json:"volume"` // as policies name it
 	Origin     string              `json:"origin"`
@@ -25,7 +25,7 @@ type delegation struct {
 	PreviousVersions bool `json:"previous_versions,omitempty"`
 }
 
-// Delegate describes g, a grant of who, for Delegated. The caller has checked Grant.Within.
+// Delegate encodes the principal's grant g for Delegated. The caller must have checked Grant.Within.
 func Delegate(who *Principal, g *Grant, volume string) []byte {
 	d := delegation{Origin: g.Origin, Role: g.Role, Dir: g.Dir, PreviousVersions: who.PreviousVersions}
 	if g.User != nil {
@@ -33,13 +33,14 @@ func Delegate(who *Principal, g *Grant, volume string) []byte {
 	}
 	b, err := json.Marshal(&d)
 	if err != nil {
-		panic(err) // it has only strings, numbers and a time of the clock
+		panic(err) // strings, numbers and clock readings can always be encoded
 	}
 	return b
 }
 
-// Delegated is the principal that Delegate described, and the name that policies have for its
-// volume: fsapi.Invalid. It is never revoked: the server that delegated ends its connections.
+// Delegated decodes the result of Delegate into a principal and the volume name that policies use, or returns
+// fsapi.Invalid. The credential never fails: the delegating server enforces a revocation by closing the
+// connections.
 func Delegated(b []byte) (who *Principal, volume string, err error) {
 	var d delegation
 	if err := json.Unmarshal(b, &d); err != nil {
@@ -54,15 +55,15 @@ func Delegated(b []byte) (who *Principal, volume string, err error) {
 	return &Principal{Credential: Fixed(g), Conditions: d.Conditions, PreviousVersions: d.PreviousVersions}, d.Volume, nil
 }
 
-// ErrChanged is why HoldAsIs ends a hold whose credential is still valid.
+// ErrChanged is the cause with which HoldAsIs cancels a hold whose credential is still valid.
 var ErrChanged = errors.New("the rights of the client have changed")
 
-// HoldAsIs is Hold for a connection whose other end remembers what the grant g allows, as a mount
-// does in its cache. It also ends when the grant or the name of the volume changes what is allowed:
-// Revoked then wraps ErrChanged.
+// HoldAsIs is like Hold, for a connection whose peer caches what g allows, as a mount does. The hold also ends
+// when the grant changes, or when a rename of the volume affects it. Revoked then returns an error that wraps
+// ErrChanged.
 func (c *Checker) HoldAsIs(ctx context.Context, who *Principal, g *Grant, volume string, nameNow func() string) (held context.Context, done func()) {
 	was := Delegate(who, g, volume)
-	var same atomic.Pointer[Grant] // the last grant that was found to be as g
+	var same atomic.Pointer[Grant] // the last grant found to be equivalent to g
 	same.Store(g)
 	return c.HoldWhile(ctx, who, func(_ context.Context, now *Grant) error {
 		name := nameNow()
@@ -74,8 +75,8 @@ func (c *Checker) HoldAsIs(ctx context.Context, who *Principal, g *Grant, volume
 	})
 }
 
-// Alone is the view of a volume that is not the default one, or of any volume for a grant without
-// a user. It is for callers that have no Checker for it.
+// Alone returns a view for a caller that has no Checker. If the grant has a user, the volume must not be the
+// default one.
 func Alone(who *Principal, fs vfs.FS, volume string) *View {
 	return New(oneVolume{fs, volume}, "").View(who, fs, volume)
 }
@@ -94,23 +95,23 @@ func (o oneVolume) Volume(name string) (vfs.FS, string, error) {
 	return o.fs, o.name, nil
 }
 
-// SessionView is View for a session. It reads the volume's buckets through fs itself: Volumes makes
-// callers wait until sessions have reclaimed their files after a failover or a move, which they do
-// through this view.
+// SessionView returns a view for a mount session, which reads the volume's buckets directly from fs. Using
+// Volumes would deadlock: after a failover or a move it blocks until sessions have reclaimed their files, and
+// they reclaim them through this view.
 func (c *Checker) SessionView(who *Principal, fs vfs.FS, volume string) *View {
-	own := New(ownFirst{oneVolume{fs, volume}, c}, c.home)
-	own.users, own.serverUid, own.umask, own.naming = c.users, c.serverUid, c.umask, c.naming
+	own := New(sessionVolumes{oneVolume{fs, volume}, c}, c.defaultVolume)
+	own.users, own.serverUid, own.umask, own.nameLocks = c.users, c.serverUid, c.umask, c.nameLocks
 	return own.View(who, fs, volume)
 }
 
-// ownFirst implements Volumes: one volume directly, and the others as a checker finds them.
-type ownFirst struct {
+// sessionVolumes implements Volumes. It returns the session's volume directly, and looks up all others.
+type sessionVolumes struct {
 	own    oneVolume
 	others *Checker
 }
 
 // Volume implements Volumes.
-func (o ownFirst) Volume(name string) (vfs.FS, string, error) {
+func (o sessionVolumes) Volume(name string) (vfs.FS, string, error) {
 	if name == o.own.name || name == "" && o.others.isDefault(o.own.name) {
 		return o.own.fs, o.own.name, nil
 	}

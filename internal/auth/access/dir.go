@@ -9,18 +9,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// directory is an open directory of a View. Without the right to list it, it shows only the
-// subdirectories that the grant names, so that a user finds the way to their own files.
+// directory is an open directory of a View. A principal who may not list it still sees the subdirectories that
+// the grant names, so that they can navigate to their own files.
 type directory struct {
-	v   *View
-	h   vfs.Dir
-	ino fsapi.Ino
-	way bool // it was found to have such a subdirectory
+	v               *View
+	h               vfs.Dir
+	ino             fsapi.Ino
+	hasVisibleEntry bool // such a subdirectory has been found
 }
 
 // OpenDir implements vfs.FS.
 func (v *View) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	d, _, err := v.on(ctx, ino)
+	d, _, err := v.beginChecked(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
@@ -31,8 +31,8 @@ func (v *View) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.D
 	return &directory{v: v, h: h, ino: ino}, nil
 }
 
-// SyncDir is vfs.Dir.Sync of a directory that the principal need not be able to open. It only stores
-// what was allowed, and is not checked.
+// SyncDir syncs a directory, even one that the principal cannot open. It needs no check, because it only
+// persists changes that were already allowed.
 func (v *View) SyncDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) error {
 	return vfs.SyncDir(ctx, v.fs, asServer(c), ino)
 }
@@ -45,7 +45,7 @@ type listing struct {
 }
 
 func (h *directory) begin(ctx context.Context) (l listing, err error) {
-	if l.decision, l.path, err = h.v.on(ctx, h.ino); err != nil {
+	if l.decision, l.path, err = h.v.beginChecked(ctx, h.ino); err != nil {
 		return l, err
 	}
 	err = l.allow(l.path, true, ListBucket)
@@ -53,18 +53,18 @@ func (h *directory) begin(ctx context.Context) (l listing, err error) {
 		return l, err
 	}
 	denied := err
-	if !l.names(l.path) {
+	if !l.reachesByName(l.path) {
 		return l, denied
 	}
-	if h.way || l.path == "" {
+	if h.hasVisibleEntry || l.path == "" {
 		return l, nil
 	}
 	// A refusal must not look like an empty directory: a sync client would delete its copies.
-	err = entries(ctx, h.h, 0, false, func(e fsapi.Dirent) (bool, error) {
-		h.way = e.Name != "." && e.Name != ".." && l.shows(&e)
-		return !h.way, nil
+	err = forEachEntry(ctx, h.h, 0, false, func(e fsapi.Dirent) (bool, error) {
+		h.hasVisibleEntry = e.Name != "." && e.Name != ".." && l.shows(&e)
+		return !h.hasVisibleEntry, nil
 	})
-	if err == nil && !h.way {
+	if err == nil && !h.hasVisibleEntry {
 		err = denied
 	}
 	return l, err
@@ -80,17 +80,17 @@ func (l *listing) shows(e *fsapi.Dirent) bool {
 	case l.all:
 		return true
 	case e.Type != fsapi.TypeDirectory:
-		return l.Dir != 0 && path == l.top
+		return l.Dir != 0 && path == l.grantRoot
 	}
-	return l.names(path) || l.allow(path, true, ListBucket) == nil
+	return l.reachesByName(path) || l.allow(path, true, ListBucket) == nil
 }
 
 // pageSize is how many entries are read before they are checked.
 const pageSize = 256
 
-// entries calls fn for the entries after a cookie, while it returns true and no error. Unlike with
-// vfs.Dir.Read, fn may use the volume.
-func entries(ctx context.Context, h vfs.Dir, cookie uint64, attrs bool, fn func(fsapi.Dirent) (bool, error)) error {
+// forEachEntry calls fn for the entries after cookie, until fn returns false or an error. It reads them in
+// pages, so that fn may call the volume, which a callback of vfs.Dir.Read must not.
+func forEachEntry(ctx context.Context, h vfs.Dir, cookie uint64, attrs bool, fn func(fsapi.Dirent) (bool, error)) error {
 	var page []fsapi.Dirent
 	for ctx.Err() == nil {
 		page = page[:0]
@@ -120,19 +120,19 @@ func (h *directory) Read(ctx context.Context, cookie uint64, attrs bool, fn func
 	if !l.Confined() {
 		return h.h.Read(ctx, cookie, attrs, fn)
 	}
-	if l.path == snapshotsDir && l.showsPast(l.path) {
+	if l.path == snapshotsDir && l.servesSnapshotPath(l.path) {
 		return h.readSnapshots(&l, cookie, attrs, fn)
 	}
-	return entries(ctx, h.h, cookie, attrs, func(e fsapi.Dirent) (bool, error) {
+	return forEachEntry(ctx, h.h, cookie, attrs, func(e fsapi.Dirent) (bool, error) {
 		if !l.shows(&e) {
 			return true, nil
 		}
-		h.v.found(h.ino, e.Name, &e.Attr)
+		h.v.rememberLink(h.ino, e.Name, &e.Attr)
 		return fn(e), nil
 	})
 }
 
-// ReadNames implements vfs.Dir. A confined grant gets the attribute only of what it may read.
+// ReadNames implements vfs.Dir. A confined grant gets the extended attribute only for entries that it may read.
 func (h *directory) ReadNames(ctx context.Context, after, xattr string, fn func(e fsapi.Dirent, value []byte) bool) error {
 	l, err := h.begin(ctx)
 	if err != nil {
@@ -141,7 +141,7 @@ func (h *directory) ReadNames(ctx context.Context, after, xattr string, fn func(
 	if !l.Confined() {
 		return h.h.ReadNames(ctx, after, xattr, fn)
 	}
-	if l.path == snapshotsDir && l.showsPast(l.path) {
+	if l.path == snapshotsDir && l.servesSnapshotPath(l.path) {
 		return fsapi.Errorf(fsapi.NotSupported, "the snapshots are not listed by name")
 	}
 	if strings.HasPrefix(xattr, s3Xattrs) {
@@ -164,7 +164,7 @@ func (h *directory) ReadNames(ctx context.Context, after, xattr string, fn func(
 			if values[i] != nil && l.allow(l.path+"/"+e.Name, e.Type == fsapi.TypeDirectory, GetObject) != nil {
 				values[i] = nil
 			}
-			h.v.found(h.ino, e.Name, &e.Attr)
+			h.v.rememberLink(h.ino, e.Name, &e.Attr)
 			if !fn(e, values[i]) {
 				return nil
 			}

@@ -9,8 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// DirPath is the present path of a Grant.Dir. fsapi.NotExist if a View would not serve it: it was
-// deleted, or lies in a snapshot, the trash or the versions of a bucket.
+// DirPath returns the current path of a Grant.Dir. It returns fsapi.NotExist if the inode was deleted, or lies
+// in a snapshot, the trash or a bucket's noncurrent versions.
 func DirPath(ctx context.Context, fs vfs.FS, dir fsapi.Ino) (string, error) {
 	path, err := (&View{fs: fs}).pathOf(ctx, dir)
 	if errors.Is(err, fsapi.Stale) || err == nil && hidden(path) {

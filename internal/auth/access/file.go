@@ -9,18 +9,18 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// file is an open file of a View. Every read and write is checked again: a right that is taken away
-// ends on open files, too.
+// file is an open file of a View. Unlike in POSIX, every read and write is authorized again, so that a
+// revocation also affects open files.
 type file struct {
 	v    *View
 	f    vfs.File
-	path atomic.Pointer[string] // the last one known, by which a deleted file is judged
+	path atomic.Pointer[string] // the last known path, which is checked once the file has been deleted
 
 	locksOnly bool
 	stable    bool // it was opened with vfs.OpenStable
 }
 
-func (v *View) guard(f vfs.File, path string) *file {
+func (v *View) wrapFile(f vfs.File, path string) *file {
 	out := &file{v: v, f: f}
 	out.path.Store(&path)
 	return out
@@ -35,26 +35,26 @@ func (v *View) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs
 	if flags&vfs.OpenWrite == 0 || flags&vfs.OpenRead != 0 {
 		actions = append(actions, GetObject)
 	}
-	d, path, err := v.on(ctx, ino, actions...)
+	d, path, err := v.beginChecked(ctx, ino, actions...)
 	if err != nil {
 		return nil, err
 	}
 	f, err := v.fs.Open(ctx, d.cred(c), ino, flags)
 	if d.User != nil && flags&vfs.OpenNoAtime != 0 && fsapi.KindOf(err) == fsapi.NotPermitted {
-		// Only the owner may leave the access time alone. Mounts ask that for their own reads of anybody's file.
+		// Only the owner may use O_NOATIME, but mounts set it for their internal reads of any file.
 		f, err = v.fs.Open(ctx, d.cred(c), ino, flags&^vfs.OpenNoAtime)
 	}
 	if err != nil {
 		return nil, err
 	}
-	guarded := v.guard(f, path)
+	guarded := v.wrapFile(f, path)
 	guarded.stable = flags&vfs.OpenStable != 0
 	return guarded, nil
 }
 
 // OpenToLock opens a file for locks only. It needs the right to write the file, and not that to read it.
 func (v *View) OpenToLock(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.File, error) {
-	d, path, err := v.on(ctx, ino, PutObject)
+	d, path, err := v.beginChecked(ctx, ino, PutObject)
 	if err == nil {
 		c = d.cred(c)
 		err = v.fs.Access(ctx, c, ino, mayWrite)
@@ -66,7 +66,7 @@ func (v *View) OpenToLock(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vf
 	if err != nil {
 		return nil, err
 	}
-	locks := v.guard(f, path)
+	locks := v.wrapFile(f, path)
 	locks.locksOnly = true
 	return locks, nil
 }
@@ -78,9 +78,9 @@ func (f *file) allow(ctx context.Context, action string) error {
 	}
 	d, err := f.v.begin(ctx)
 	if errors.Is(err, fsapi.NotExist) && f.stable && d.Grant != nil && d.Dir == f.f.Ino() {
-		// The link to a file ends when another file takes its place, but a download that has begun may finish.
-		d.top = *f.path.Load()
-		if _, _, missing := d.resolve(fsapi.Root, d.top); missing == nil || errors.Is(missing, fsapi.Stale) {
+		// A share link's grant ends when its file is replaced, but a download that has begun may finish.
+		d.grantRoot = *f.path.Load()
+		if _, _, lookupErr := d.resolve(fsapi.Root, d.grantRoot); lookupErr == nil || errors.Is(lookupErr, fsapi.Stale) {
 			err = nil
 		}
 	}
@@ -96,9 +96,9 @@ func (f *file) allow(ctx context.Context, action string) error {
 	case path != *f.path.Load():
 		f.path.Store(&path)
 	}
-	d.at, d.ino = path, f.f.Ino()
+	d.cachedPath, d.cachedIno = path, f.f.Ino()
 	if action == "" {
-		return d.see(path, false)
+		return d.allowStat(path, false)
 	}
 	return d.allow(path, false, action)
 }
@@ -146,10 +146,10 @@ func (f *file) Mutate(ctx context.Context, m *vfs.Mutation) (n int, off int64, e
 	return vfs.Mutate(ctx, f.f, m)
 }
 
-// Flush implements vfs.File. It only gives things up, and is not checked.
+// Flush implements vfs.File. It gives no access, and is not checked.
 func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error { return f.f.Flush(ctx, owner) }
 
-// Sync implements vfs.File. It only stores what was allowed, and is not checked.
+// Sync implements vfs.File. It only persists writes that were allowed, and is not checked.
 func (f *file) Sync(ctx context.Context, dataOnly bool) error { return f.f.Sync(ctx, dataOnly) }
 
 // Allocate implements vfs.File.
@@ -168,7 +168,7 @@ func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
 	return f.f.Seek(ctx, off, hole)
 }
 
-// CopyRange implements vfs.File. dst must be of a View.
+// CopyRange implements vfs.File. dst must also have been opened through a View.
 func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
 	to, ok := dst.(*file)
 	if !ok {

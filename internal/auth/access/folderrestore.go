@@ -15,35 +15,35 @@ import (
 // Folders lists and restores the earlier states of a volume's folders for one principal. Safe for concurrent use.
 type Folders struct{ v *View }
 
-// FoldersOf is the past of folders as a view's principal may use it.
+// FoldersOf returns the Folders of a view's principal and volume.
 func FoldersOf(v *View) Folders { return Folders{v} }
 
-// FolderVersion is a folder as a snapshot has it.
+// FolderVersion is the state of a folder in one snapshot.
 type FolderVersion struct {
 	ID       string
 	Snapshot vfs.Snapshot
 
 	ino  fsapi.Ino // in the snapshot
-	path string    // that it had
+	path string    // the folder's path in the snapshot
 	then *decision
 }
 
-// Versions are the earlier states of the folder at a path that the principal may list, the newest first. They
-// follow renames. There are none if no folder has the path. snapshots are as for View.Versions.
+// Versions returns the snapshots of the folder at path that the principal may list, newest first. It follows
+// renames, and returns nothing if path is not a folder now. snapshots are the volume's, oldest first.
 func (f Folders) Versions(ctx context.Context, c *fsapi.Cred, path string, snapshots []vfs.Snapshot) (list []FolderVersion, err error) {
 	v := f.v
 	d, err := v.begin(ctx)
-	if path = v.clean(path); err != nil || d.Dir != 0 || path == "" || dotted(path) || hidden(path) {
+	if path = v.clean(path); err != nil || d.Dir != 0 || path == "" || hasDotElement(path) || hidden(path) {
 		return nil, err
 	}
 	if err := d.allow(path, true, ListBucket); err != nil {
 		return nil, unlessDenied(err)
 	}
-	t, err := d.trailOf(path, fsapi.TypeDirectory)
+	t, err := d.lineageOf(path, fsapi.TypeDirectory)
 	if err != nil || t.attr.Ino == 0 {
 		return nil, err
 	}
-	for _, s := range recent(snapshots) {
+	for _, s := range recentSnapshots(snapshots) {
 		one := FolderVersion{ID: snapshotID + s.Name, Snapshot: s}
 		if one.path, err = t.back(&s); err == nil {
 			one.ino = t.attr.Ino
@@ -52,12 +52,12 @@ func (f Folders) Versions(ctx context.Context, c *fsapi.Cred, path string, snaps
 		if err == nil {
 			err = one.then.allow(one.path, true, ListBucket)
 		}
-		if err == nil { // the modes on the way count
+		if err == nil { // check search permission on each directory of the path
 			_, _, err = d.resolve(d.cred(c), snapshotPath(&s, one.path)+"/.")
 		}
 		if err == nil {
 			list = append(list, one)
-		} else if !unreachable(err) {
+		} else if !missingOrDenied(err) {
 			return nil, err
 		}
 	}
@@ -77,18 +77,20 @@ type FolderRestore struct {
 // FolderRestored counts what a restore has done.
 type FolderRestored struct {
 	Visited, Changed, Removed int64
-	// Retained and Denied have up to maxSkipped paths each that were left unchanged: because of retention, and because
-	// the principal lacks a right or the file is of a kind that is not restored.
+	// Retained and Denied each list up to maxSkipped paths that were left unchanged. Retained paths are under
+	// retention. For Denied paths the principal lacks a right, the file type is not restored, or the file was
+	// written during the restore.
 	Retained, Denied []string
 	Undo             string // the name of the snapshot from TakeUndo; empty: nothing was changed
 }
 
 const maxSkipped = 100
 
-// Restore gives a folder the names and contents that it has in a snapshot, by the principal's own operations.
-// An entry comes back only if they could read it then, and is removed or replaced only if the undo snapshot gives it
-// back to them. What still exists keeps its permissions. The restore is not atomic, and the result is valid after an
-// error too.
+// Restore returns a folder to its state in a snapshot, using only operations that the principal is allowed. An
+// entry is restored only if they could read it at the time of the snapshot. It is removed or replaced only if
+// they could get it back from the undo snapshot. Existing entries keep their permissions.
+//
+// The restore is not atomic. The returned counts are valid even after an error.
 func (f Folders) Restore(ctx context.Context, c *fsapi.Cred, req FolderRestore) (FolderRestored, error) {
 	v, path := f.v, f.v.clean(req.Path)
 	d, err := v.begin(ctx)
@@ -101,14 +103,15 @@ func (f Folders) Restore(ctx context.Context, c *fsapi.Cred, req FolderRestore) 
 	list, err := f.Versions(ctx, c, path, req.Snapshots)
 	i := slices.IndexFunc(list, func(one FolderVersion) bool { return one.ID == req.ID })
 	if i < 0 {
-		return FolderRestored{}, cmp.Or(err, fsapi.Errorf(fsapi.NotExist, "there is no folder %s with the version %q ('strake versions' lists those of a folder)", req.Path, req.ID))
+		return FolderRestored{}, cmp.Or(err, fsapi.Errorf(fsapi.NotExist,
+			"there is no folder %s with the version %q ('strake versions' lists those of a folder)", req.Path, req.ID))
 	}
 	_, top, err := d.resolve(d.cred(c), path)
 	if err != nil {
 		return FolderRestored{}, err
 	}
 	r := &folderRestore{v: v, ctx: ctx, c: c, req: req, from: &list[i], top: path, changed: map[string]bool{}}
-	// Removing comes before copying, so that the quota has room.
+	// Remove before copying, to free quota.
 	for _, pass := range []func(folderPair) error{r.arrange, r.prune, r.fill} {
 		if err := pass(folderPair{old: r.from.ino, live: top.Ino}); err != nil {
 			return r.done, err
@@ -155,7 +158,7 @@ func (e *folderEntry) isDirInBoth() bool {
 	return e.old.Type == fsapi.TypeDirectory && e.live.Type == fsapi.TypeDirectory
 }
 
-// each calls fn for the names of one directory of a pair, and notes those for which fn fails for lack of a right.
+// each calls fn for every name in dir, which is p.old or p.live. It passes the errors of fn through skip.
 func (r *folderRestore) each(p folderPair, dir fsapi.Ino, fn func(*folderEntry) error) error {
 	d, err := r.v.begin(r.ctx)
 	if err == nil {
@@ -172,8 +175,8 @@ func (r *folderRestore) each(p folderPair, dir fsapi.Ino, fn func(*folderEntry) 
 	if err != nil {
 		return err
 	}
-	return members(r.ctx, r.v.fs, dir, func(m fsapi.Dirent) error {
-		if strings.HasPrefix(m.Name, ownPrefix) || vfs.IsUploadTemp(m.Name) {
+	return forEachChild(r.ctx, r.v.fs, dir, func(m fsapi.Dirent) error {
+		if strings.HasPrefix(m.Name, s3Prefix) || vfs.IsUploadTemp(m.Name) {
 			return nil
 		}
 		e := &folderEntry{dir: p.live, name: m.Name, rel: p.rel + "/" + m.Name}
@@ -192,7 +195,7 @@ func (r *folderRestore) each(p folderPair, dir fsapi.Ino, fn func(*folderEntry) 
 	})
 }
 
-// skip turns an error that concerns only one entry into a note, and returns any other.
+// skip records the entry as Retained or Denied if err affects only that entry. It returns any other error.
 func (r *folderRestore) skip(e *folderEntry, err error) error {
 	list := &r.done.Denied
 	switch fsapi.KindOf(err) {
@@ -208,12 +211,12 @@ func (r *folderRestore) skip(e *folderEntry, err error) error {
 	return nil
 }
 
-// mayRead checks that the principal may read an inode of a snapshot at a path. d is a decision of that time.
+// mayRead checks that d allows reading the inode a, as if it were at path.
 func (r *folderRestore) mayRead(d *decision, path string, a *fsapi.Attr) error {
 	if a.Type == fsapi.TypeDirectory {
 		return d.allow(path, true, ListBucket)
 	}
-	d.at, d.ino = path, a.Ino
+	d.cachedPath, d.cachedIno = path, a.Ino
 	if err := d.allow(path, false, GetObject, getObjectVersion); err != nil || a.Type == fsapi.TypeSymlink {
 		return err
 	}
@@ -231,7 +234,7 @@ func (r *folderRestore) mayRestore(e *folderEntry) (*decision, error) {
 		err = cmp.Or(r.mayRead(r.from.then, r.from.path+e.rel, &e.old), r.mayRead(&d, r.top+e.rel, &e.old))
 	}
 	if err == nil {
-		err = d.place(r.top+e.rel, e.old.Type == fsapi.TypeDirectory)
+		err = d.allowNewName(r.top+e.rel, e.old.Type == fsapi.TypeDirectory)
 	}
 	if err == nil {
 		err = r.takeUndo()
@@ -239,7 +242,8 @@ func (r *folderRestore) mayRestore(e *folderEntry) (*decision, error) {
 	return &d, err
 }
 
-// mayDiscard checks that the undo would bring a live entry back.
+// mayDiscard checks that the principal may replace or delete a live entry, and could restore it from the undo
+// snapshot.
 func (r *folderRestore) mayDiscard(e *folderEntry, action string) error {
 	d, err := r.v.begin(r.ctx)
 	if err == nil {
@@ -263,7 +267,7 @@ func (r *folderRestore) takeUndo() (err error) {
 		return nil
 	}
 	if r.undo, err = r.req.TakeUndo(r.ctx, &r.from.Snapshot); err != nil {
-		return fsapi.Wrap(fsapi.Busy, err, "nothing was restored") // a kind that skip does not take for one entry's
+		return fsapi.Wrap(fsapi.Busy, err, "nothing was restored") // skip does not swallow Busy
 	}
 	r.done.Undo = r.undo.Name
 	r.req.Progress(&r.done)
@@ -362,7 +366,7 @@ func (r *folderRestore) remove(e *folderEntry) error {
 		e.live = fsapi.Attr{}
 		r.done.Removed++
 	}
-	if errors.Is(err, fsapi.NotEmpty) || errors.Is(err, fsapi.NotExist) { // what stays in it has been noted
+	if errors.Is(err, fsapi.NotEmpty) || errors.Is(err, fsapi.NotExist) { // skip has recorded the remaining entries
 		return nil
 	}
 	return err
@@ -434,7 +438,7 @@ func (r *folderRestore) build(d *decision, e *folderEntry, temp string) error {
 			if err := r.v.Inherit(r.ctx, r.c, &e.live, made, e.dir, temp, &mode); err != nil {
 				return err
 			}
-			_, err := fs.Setattr(r.ctx, asServer(c), made, vfs.SetAttr{Mode: &mode}) // Inherit leaves out a read-only one
+			_, err := fs.Setattr(r.ctx, asServer(c), made, vfs.SetAttr{Mode: &mode}) // Inherit does not set a read-only mode
 			return err
 		}
 		return r.copyPermissions(d, &e.old, made)
@@ -458,7 +462,7 @@ func (r *folderRestore) copyPermissions(d *decision, old *fsapi.Attr, ino fsapi.
 	if c.Uid == 0 {
 		set.Uid = &old.Uid
 	} else if old.Type == fsapi.TypeDirectory {
-		mode |= 0o700 // its entries are yet to come
+		mode |= 0o700 // the restore must still create its entries
 	}
 	if _, err := fs.Setattr(r.ctx, c, ino, set); errors.Is(err, fsapi.NotPermitted) {
 		mode &^= 0o070

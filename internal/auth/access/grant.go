@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Role is what a token may do. Each includes those below it.
+// Role is the access level of a token. Each role includes the rights of the lower ones.
 type Role uint8
 
 // The roles. The numbers are stored in token records: append only.
@@ -34,21 +34,21 @@ const (
 	putBucketACL     = "s3:PutBucketAcl"
 )
 
-// Grant is what a credential allows at one moment. It is not changed once it was returned.
+// Grant describes the rights that a credential has at one point in time. It is immutable.
 type Grant struct {
-	// User is checked against access policies, and acts on files with its own uid. nil: Role decides.
+	// User is checked against access policies, and acts on files with its own uid. If it is nil, Role applies.
 	User *iam.Identity
-	// Role is that of a token, a share link or an export. They act on files as the door says.
+	// Role is the access level of a token, share link or export. The door chooses the uid for these.
 	Role Role
 	// Within refuses other volumes with fsapi.Access; "" is the default volume. nil: all are allowed.
 	Within func(volume string) error
 	// Dir limits the grant to one inode and what is below it, wherever it is moved. It needs a
 	// Within that allows a single volume. 0: no limit.
 	Dir fsapi.Ino
-	// Origin names the token or user for what must end with it, such as a share link or a lock. It is no
-	// secret, and no later token or user has the same. Empty: nothing that can be revoked.
+	// Origin identifies the token or user, for objects that must be revoked with it, such as share links and
+	// locks. It is not secret and is never reused. It is empty if the grant cannot be revoked.
 	Origin string
-	// Issuer is what a key, share, token or link records that is made with the grant.
+	// Issuer is recorded in every key, share, token or link that is created with this grant.
 	Issuer iam.Issuer
 }
 
@@ -68,26 +68,27 @@ func (g *Grant) Administers() bool {
 // was revoked or has expired. It is called for every operation, concurrently, and does no I/O.
 type Credential func() (*Grant, error)
 
-// Fixed is a credential that is never revoked, such as that of the local socket.
+// Fixed returns a credential that always yields g, such as that of the local socket.
 func Fixed(g Grant) Credential { return func() (*Grant, error) { return &g, nil } }
 
 // Tokens authenticates bearer tokens.
 type Tokens interface {
-	// Authenticate fails with fsapi.Unauthorized for an unknown token, in the same time for each.
+	// Authenticate returns fsapi.Unauthorized for an unknown token. Its timing reveals nothing about tokens.
 	Authenticate(ctx context.Context, token string) (Credential, error)
 }
 
-// Principal is who makes a request or holds a connection. A door authenticates, makes one, and
-// leaves all decisions to package access. It is not changed once it is in use.
+// Principal is the authenticated client of a request or connection. A door creates it and leaves all
+// authorization to this package. It must not be modified once it is in use.
 type Principal struct {
 	Credential Credential
-	// Conditions are what policies may ask about the request, as in iam.Request.Context.
+	// Conditions holds the request's values for policy condition keys, as in iam.Request.Context.
 	Conditions map[string][]string
 	// PreviousVersions lets a user's mount for Samba reach the snapshots: see ShowSnapshots.
 	PreviousVersions bool
 }
 
-// cred is c as the grant may act on files.
+// cred returns a copy of c with the ids of the grant's user, if it has one. The copy is unprivileged unless the
+// grant administers the server. A nil c means root.
 func (g *Grant) cred(c *fsapi.Cred) *fsapi.Cred {
 	out := *cmp.Or(c, fsapi.Root)
 	if u := g.User; u != nil {

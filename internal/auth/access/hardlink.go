@@ -8,11 +8,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Every name of a file reaches all that is written to it later. So that a share can be taken back, its recipient must
-// not get one name of a file inside it and another outside. To them, the edge of a share is like that of a file system,
-// for files with several names.
+// A hard link gives access to everything that is later written to the file. If the recipient of a shared folder
+// could hold one link inside it and another outside, they would keep access after the share is revoked. So for
+// hard links, a share's boundary acts on its recipient like that of a file system (EXDEV).
 
-// crossesShare reports whether two paths differ in the shares that cover them, for a user who needs a share at either.
+// crossesShare reports whether some share covers only one of two paths, and the user needs a share to read and
+// write at least one of them.
 func (d *decision) crossesShare(from, to string, dir bool) (bool, error) {
 	if d.User == nil || !d.User.HasShares() || from == to {
 		return false, nil
@@ -45,9 +46,9 @@ func errLinkCrosses(path string) error {
 	return fsapi.Errorf(fsapi.CrossDevice, "%s would have names (hard links) both inside and outside a folder that is shared with you: copy it instead", path)
 }
 
-// link checks that the file at a path may get another name. That could give every right to the file, so it needs them
-// at the old one.
-func (d *decision) link(from, to string) error {
+// allowLink checks that the file at from may be linked at to. The user may have full access under the new name,
+// so they must already be allowed to read and write the old one.
+func (d *decision) allowLink(from, to string) error {
 	err := d.allow(from, false, GetObject, PutObject)
 	if err == nil {
 		err = d.allow(to, false, PutObject)
@@ -62,10 +63,11 @@ func (d *decision) link(from, to string) error {
 	return err
 }
 
-// lockNames keeps a user with shares from linking or renaming between the check and the execution of a move, on this server.
+// lockNames serializes, on this server, the links and renames of a user who has shares. Otherwise the user
+// could add a link between the check of a move and its execution.
 func (d *decision) lockNames() (unlock func(), err error) {
 	if d.User == nil || !d.User.HasShares() {
 		return func() {}, nil
 	}
-	return d.v.checker.naming.LockContext(d.ctx, d.User.Account())
+	return d.v.checker.nameLocks.LockContext(d.ctx, d.User.Account())
 }

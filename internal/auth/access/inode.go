@@ -17,12 +17,12 @@ func (v *View) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 		return fsapi.Attr{}, err
 	}
 	a, err := v.fs.Getattr(ctx, ino)
-	if err != nil || a.Nlink == 0 { // fstat(2) of a deleted file, which has no path to judge by
+	if err != nil || a.Nlink == 0 { // fstat(2) of a deleted file, which has no path to check
 		return a, err
 	}
 	path, err := d.path(ino)
 	if err == nil {
-		err = d.see(path, a.Type == fsapi.TypeDirectory)
+		err = d.allowStat(path, a.Type == fsapi.TypeDirectory)
 	}
 	if err != nil {
 		return fsapi.Attr{}, err
@@ -30,8 +30,9 @@ func (v *View) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	return a, nil
 }
 
-// change begins an operation that changes an inode.
-func (v *View) change(ctx context.Context, ino fsapi.Ino) (d decision, path string, t fsapi.FileType, err error) {
+// beginInode starts an operation on an inode, and checks no action. It returns the path and type only for a
+// confined grant.
+func (v *View) beginInode(ctx context.Context, ino fsapi.Ino) (d decision, path string, t fsapi.FileType, err error) {
 	if d, err = v.begin(ctx); err != nil || !d.Confined() {
 		return d, "", 0, err
 	}
@@ -42,7 +43,7 @@ func (v *View) change(ctx context.Context, ino fsapi.Ino) (d decision, path stri
 	return d, path, a.Type, err
 }
 
-func (d *decision) setattr(path string, t fsapi.FileType, s *vfs.SetAttr) error {
+func (d *decision) allowSetattr(path string, t fsapi.FileType, s *vfs.SetAttr) error {
 	if err := d.allow(path, t == fsapi.TypeDirectory, PutObject); err != nil {
 		return err
 	}
@@ -52,14 +53,14 @@ func (d *decision) setattr(path string, t fsapi.FileType, s *vfs.SetAttr) error 
 	if s.Mode == nil {
 		return nil
 	}
-	return d.setID(path, t, *s.Mode)
+	return d.allowSetID(path, t, *s.Mode)
 }
 
 // Setattr implements vfs.FS.
 func (v *View) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	d, path, t, err := v.change(ctx, ino)
+	d, path, t, err := v.beginInode(ctx, ino)
 	if err == nil {
-		err = d.setattr(path, t, &s)
+		err = d.allowSetattr(path, t, &s)
 	}
 	if err != nil {
 		return fsapi.Attr{}, err
@@ -67,11 +68,12 @@ func (v *View) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.
 	return v.fs.Setattr(ctx, d.cred(c), ino, s)
 }
 
-// Access implements vfs.FS. Of a directory it checks the mode only: policies are about the names in it.
+// Access implements vfs.FS. For a visible directory it checks only the mode, because policies apply to the
+// individual entries.
 func (v *View) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
-	d, path, t, err := v.change(ctx, ino)
+	d, path, t, err := v.beginInode(ctx, ino)
 	if err == nil {
-		err = d.see(path, t == fsapi.TypeDirectory)
+		err = d.allowStat(path, t == fsapi.TypeDirectory)
 	}
 	if err == nil && want&4 != 0 && t != fsapi.TypeDirectory {
 		err = d.allow(path, false, GetObject)
@@ -87,7 +89,7 @@ func (v *View) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want ui
 
 // Readlink implements vfs.FS.
 func (v *View) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
-	if _, _, err := v.on(ctx, ino); err != nil {
+	if _, _, err := v.beginChecked(ctx, ino); err != nil {
 		return "", err
 	}
 	return v.fs.Readlink(ctx, ino)
@@ -95,7 +97,7 @@ func (v *View) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 
 // Statfs implements vfs.FS.
 func (v *View) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
-	if _, _, err := v.on(ctx, ino); err != nil {
+	if _, _, err := v.beginChecked(ctx, ino); err != nil {
 		return fsapi.StatFS{}, err
 	}
 	return v.fs.Statfs(ctx, ino)
@@ -112,21 +114,21 @@ func (v *View) Syncfs(ctx context.Context) error {
 // s3Xattrs begins the extended attributes in which S3 keeps policies, owners, ACLs and settings.
 const s3Xattrs = "user.s3."
 
-// Getxattr implements vfs.FS. Attributes of users are content, and need the right to read.
+// Getxattr implements vfs.FS. Attributes in the user namespace count as content, and need the right to read.
 func (v *View) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
-	d, path, t, err := v.change(ctx, ino)
+	d, path, t, err := v.beginInode(ctx, ino)
 	switch dir := t == fsapi.TypeDirectory; {
 	case err != nil:
 	case d.Confined() && (strings.HasPrefix(name, s3Xattrs) || strings.HasPrefix(name, vfs.PathXattrPrefix)):
-		if err = d.see(path, dir); err == nil {
+		if err = d.allowStat(path, dir); err == nil {
 			err = fsapi.Errorf(fsapi.NoAttr, "%s has no attribute %s", path, name)
 		}
 	case !dir && strings.HasPrefix(name, "user."):
 		err = d.allow(path, false, GetObject)
 	case strings.HasPrefix(name, "user."):
-		err = d.listed(path, true)
+		err = d.allowDescribe(path, true)
 	default:
-		err = d.see(path, dir)
+		err = d.allowStat(path, dir)
 	}
 	if err != nil {
 		return nil, err
@@ -136,7 +138,7 @@ func (v *View) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name 
 
 // Listxattr implements vfs.FS.
 func (v *View) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]string, error) {
-	d, _, err := v.on(ctx, ino)
+	d, _, err := v.beginChecked(ctx, ino)
 	if err != nil {
 		return nil, err
 	}
@@ -153,9 +155,9 @@ func (v *View) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]s
 	return names, err
 }
 
-// setxattr checks a change of an extended attribute. Some of them are rules, which the right to write
-// must not change.
-func (d *decision) setxattr(path string, dir bool, name string) error {
+// allowSetxattr checks a change of an extended attribute. Some attributes hold access rules, retention or the
+// storage policy, and need more than the right to write.
+func (d *decision) allowSetxattr(path string, dir bool, name string) error {
 	if err := d.allow(path, dir, PutObject); err != nil || d.Administers() {
 		return err
 	}
@@ -173,9 +175,9 @@ func (d *decision) setxattr(path string, dir bool, name string) error {
 
 // Setxattr implements vfs.FS.
 func (v *View) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
-	d, path, t, err := v.change(ctx, ino)
+	d, path, t, err := v.beginInode(ctx, ino)
 	if err == nil {
-		err = d.setxattr(path, t == fsapi.TypeDirectory, name)
+		err = d.allowSetxattr(path, t == fsapi.TypeDirectory, name)
 	}
 	if err != nil {
 		return err
@@ -185,13 +187,13 @@ func (v *View) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name 
 
 // Removexattr implements vfs.FS.
 func (v *View) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
-	d, path, t, err := v.change(ctx, ino)
+	d, path, t, err := v.beginInode(ctx, ino)
 	switch {
 	case err != nil:
 	case name == vfs.CapabilityXattr: // a client's kernel removes it in the name of whoever writes the file
 		err = d.allow(path, t == fsapi.TypeDirectory, PutObject)
 	default:
-		err = d.setxattr(path, t == fsapi.TypeDirectory, name)
+		err = d.allowSetxattr(path, t == fsapi.TypeDirectory, name)
 	}
 	if err != nil {
 		return err

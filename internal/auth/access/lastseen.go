@@ -8,19 +8,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// LastSeen returns a bucket as Checker.Bucket last found it, or nil. It may have changed or gone since, so a decision
-// based on it holds only for a transaction that verifies its Digest.
+// LastSeen returns the cached state of a bucket, or nil. The bucket may since have changed or been deleted, so
+// a decision based on the result is valid only for a transaction that verifies its Digest.
 func (c *Checker) LastSeen(ctx context.Context, name string) *Bucket {
 	fs, volume, err := c.volumes.Volume("")
 	if err != nil {
 		return nil
 	}
 	c.mu.Lock()
-	known, whole := c.buckets[bucketKey{volume, name}], c.buckets[bucketKey{name, name}]
+	known, volumeBucket := c.buckets[bucketKey{volume, name}], c.buckets[bucketKey{name, name}]
 	c.mu.Unlock()
-	// No transaction of another volume can tell whether a directory of the default one hides it.
-	if whole != nil && name != volume && (c.isOwnName(ctx, name) || lacksName(ctx, fs, name)) {
-		known = whole
+	// A transaction in another volume cannot verify that no directory of the default volume hides the bucket,
+	// so that is checked here.
+	if volumeBucket != nil && name != volume && (c.isOwnName(ctx, name) || lacksName(ctx, fs, name)) {
+		known = volumeBucket
 		if fs, volume, err = c.volumes.Volume(name); err != nil {
 			return nil
 		}
@@ -38,5 +39,5 @@ func lacksName(ctx context.Context, fs vfs.FS, name string) bool {
 	return errors.Is(err, fsapi.NotExist)
 }
 
-// Digest is the bucket's vfs.BucketDigest.
+// Digest returns the bucket's vfs.BucketDigest.
 func (b *Bucket) Digest() []byte { return vfs.BucketDigest(&b.Root, b.Settings, b.policyText) }

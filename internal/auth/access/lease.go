@@ -21,9 +21,11 @@ const (
 	LeaseWait = 2 * time.Second
 )
 
-// Lease bounds how long a server trusts its copy of the credentials, where the server that changes
-// them does not know of it. It refreshes the copy only while credentials are used. It measures the
-// machine's monotonic time. Safe for concurrent use.
+// Lease bounds how long a read-only server trusts its copy of the credentials. The writing server does not know
+// of such readers and cannot notify them, so it waits for LeaseWait after a revocation instead.
+//
+// The copy is refreshed only while credentials are in use. Lease uses the monotonic clock, and is safe for
+// concurrent use.
 type Lease struct {
 	ctx     context.Context
 	refresh func(context.Context) error
@@ -49,8 +51,8 @@ func NewLease(ctx context.Context, refresh func(context.Context) error, renewed 
 	return &Lease{ctx: ctx, refresh: refresh, renewed: renewed}
 }
 
-// Check returns nil if the copy may be trusted, and waits for a refresh if it is too old.
-// fsapi.TimedOut while refreshes fail. A nil Lease always holds.
+// Check returns nil if the copy may be trusted, after waiting for a refresh if it is too old. It returns
+// fsapi.TimedOut while refreshes fail. A nil Lease is always valid.
 func (l *Lease) Check() error {
 	if l == nil {
 		return nil
@@ -62,12 +64,15 @@ func (l *Lease) Check() error {
 			return nil
 		}
 		if <-r.done; r.err != nil {
-			return fsapi.Errorf(fsapi.TimedOut, "this read-only server cannot check whether the credential was revoked (%v): try again, or ask the server that writes", r.err)
+			return fsapi.Errorf(fsapi.TimedOut,
+				"this read-only server cannot check whether the credential was revoked (%v): try again, or ask the server that writes",
+				r.err)
 		}
 	}
 }
 
-// next reports whether a refresh that began after oldest has succeeded, or else returns the one that decides.
+// next starts a refresh if one is due. trusted is true if a refresh that began after oldest has succeeded.
+// Otherwise r is the running refresh, or the one that has just failed.
 func (l *Lease) next(oldest time.Time) (r *renewal, trusted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

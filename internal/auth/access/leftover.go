@@ -10,8 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// Recorded reports whether a bucket of the default volume has an account as its owner or in its ACL.
-// It finds what guests, and users whom an earlier release deleted, have left. It reads the whole root.
+// Recorded reports whether any bucket of the default volume names account as its owner or in its ACL. This
+// detects rights left behind by guests and by users whom an earlier release deleted, which a new user of the
+// same name must not inherit. It scans the whole root directory.
 func (c *Checker) Recorded(ctx context.Context, account string) (found bool, err error) {
 	fs, _, err := c.volumes.Volume("")
 	if err != nil {

@@ -12,55 +12,55 @@ import (
 
 // The operations of a View on names.
 
-// Lookup implements vfs.FS. That a name is missing is told to those who could see it.
+// Lookup implements vfs.FS. It reports a name as missing only if the principal could see it if it existed.
 func (v *View) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	d, err := v.begin(ctx)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	path, err := d.child(dir, name)
-	if err == nil && d.at == snapshotsDir && d.showsPast(d.at) {
+	if err == nil && d.cachedPath == snapshotsDir && d.servesSnapshotPath(d.cachedPath) {
 		name, err = d.snapshotNamed(name)
 		path = snapshotsDir + "/" + name
 	}
 	if err == nil && d.User != nil {
-		_, err = d.bucketAt(path, true) // it may lend its ids
+		_, err = d.bucketAt(path, true) // d.cred needs the bucket for anonymous users
 	}
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	a, found := v.fs.Lookup(ctx, d.cred(c), dir, name)
-	if found == nil && (name == "." || name == "..") {
+	a, lookupErr := v.fs.Lookup(ctx, d.cred(c), dir, name)
+	if lookupErr == nil && (name == "." || name == "..") {
 		path, err = d.path(a.Ino)
 	}
-	if d.at, d.ino = path, a.Ino; err == nil {
-		err = d.see(path, a.Type == fsapi.TypeDirectory)
+	if d.cachedPath, d.cachedIno = path, a.Ino; err == nil {
+		err = d.allowStat(path, a.Type == fsapi.TypeDirectory)
 	}
-	if found != nil && errors.Is(err, fsapi.Access) {
-		if d.User != nil && d.User.Name != "" && d.Dir == 0 && d.isBucket(path) { // S3 tells every user, too
-			return fsapi.Attr{}, found
+	if lookupErr != nil && errors.Is(err, fsapi.Access) {
+		if d.User != nil && d.User.Name != "" && d.Dir == 0 && d.isBucket(path) { // S3 also reports a missing bucket to any user
+			return fsapi.Attr{}, lookupErr
 		}
-		err = d.see(path, true)
+		err = d.allowStat(path, true)
 	}
-	if err = cmp.Or(err, found); err != nil {
+	if err = cmp.Or(err, lookupErr); err != nil {
 		return fsapi.Attr{}, err
 	}
 	if d.Confined() {
-		v.found(dir, name, &a)
+		v.rememberLink(dir, name, &a)
 	}
 	return a, nil
 }
 
-// Spelling is vfs.NormalizedName. It checks no right: the operation on the name does.
+// Spelling returns vfs.NormalizedName. It checks nothing; the following operation on the name is checked.
 func (v *View) Spelling(ctx context.Context, dir fsapi.Ino, name string) (string, error) {
 	return vfs.NormalizedName(ctx, v.fs, dir, name)
 }
 
-// Find is the regular file at a path without symbolic links, if the principal may read it. Unlike a walk
-// it needs no right to see the directories on the way, which the ACL of an object does not give.
+// Find looks up a regular file that the principal may read, without following symbolic links. Unlike a walk, it
+// does not require the ancestors to be visible, so an object ACL alone is enough.
 func (v *View) Find(ctx context.Context, c *fsapi.Cred, path string) (fsapi.Attr, error) {
 	d, err := v.begin(ctx)
-	if path = v.clean(path); err == nil && dotted(path) {
+	if path = v.clean(path); err == nil && hasDotElement(path) {
 		err = fsapi.Errorf(fsapi.Invalid, "%s has . or .. in it", path)
 	}
 	if err == nil {
@@ -73,7 +73,7 @@ func (v *View) Find(ctx context.Context, c *fsapi.Cred, path string) (fsapi.Attr
 	if err == nil && a.Type != fsapi.TypeRegular {
 		return fsapi.Attr{}, fsapi.Errorf(fsapi.NotExist, "%s is not a regular file", path)
 	}
-	v.found(dir, path[strings.LastIndexByte(path, '/')+1:], &a)
+	v.rememberLink(dir, path[strings.LastIndexByte(path, '/')+1:], &a)
 	return a, err
 }
 
@@ -91,7 +91,7 @@ func (v *View) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, er
 	if err == nil && a.Ino == ino {
 		return dir, name, nil
 	}
-	v.mu.Lock() // the volume knows it by a name that the principal does not see
+	v.mu.Lock() // the volume returned a link that the principal cannot see; try the one they used
 	link, linked := v.links[ino]
 	v.mu.Unlock()
 	if !linked {
@@ -100,27 +100,28 @@ func (v *View) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, er
 	return link.dir, link.name, nil
 }
 
-// create checks a new inode at a path.
-func (d *decision) create(path string, t fsapi.FileType, mode uint32) error {
-	if err := d.place(path, t == fsapi.TypeDirectory); err != nil {
+// allowCreate checks the creation of an inode at path.
+func (d *decision) allowCreate(path string, t fsapi.FileType, mode uint32) error {
+	if err := d.allowNewName(path, t == fsapi.TypeDirectory); err != nil {
 		return err
 	}
 	if (t == fsapi.TypeCharDev || t == fsapi.TypeBlockDev) && d.Confined() && !d.Administers() {
 		return fsapi.Errorf(fsapi.NotPermitted, "%s: only an administrator makes device files", path)
 	}
-	return d.setID(path, t, mode)
+	return d.allowSetID(path, t, mode)
 }
 
-// setID refuses set-user-ID programs to users who are root on files only because they have no uid.
-func (d *decision) setID(path string, t fsapi.FileType, mode uint32) error {
+// allowSetID refuses the set-user-ID and set-group-ID bits to users who act as root only because they have no
+// uid of their own.
+func (d *decision) allowSetID(path string, t fsapi.FileType, mode uint32) error {
 	if t != fsapi.TypeDirectory && mode&(fsapi.ModeSetuid|fsapi.ModeSetgid) != 0 && d.User != nil && d.User.Cred.Uid == 0 && !d.Administers() {
 		return fsapi.Errorf(fsapi.NotPermitted, "%s: user %s has no uid, and cannot make set-user-ID or set-group-ID files", path, d.User.Name)
 	}
 	return nil
 }
 
-// at begins an operation on a name.
-func (v *View) at(ctx context.Context, dir fsapi.Ino, name string) (d decision, path string, err error) {
+// beginName starts an operation on a name in a directory, and checks no action.
+func (v *View) beginName(ctx context.Context, dir fsapi.Ino, name string) (d decision, path string, err error) {
 	if d, err = v.begin(ctx); err == nil {
 		path, err = d.child(dir, name)
 	}
@@ -129,12 +130,12 @@ func (v *View) at(ctx context.Context, dir fsapi.Ino, name string) (d decision, 
 
 // Mknod implements vfs.FS.
 func (v *View) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
-	d, path, err := v.at(ctx, dir, name)
+	d, path, err := v.beginName(ctx, dir, name)
 	if err == nil {
-		err = d.create(path, n.Type, n.Mode)
+		err = d.allowCreate(path, n.Type, n.Mode)
 	}
 	if errors.Is(err, fsapi.Access) && d.User != nil {
-		if _, missing := v.Lookup(ctx, c, dir, name); missing == nil { // comes first, as in Linux
+		if _, lookupErr := v.Lookup(ctx, c, dir, name); lookupErr == nil { // EEXIST precedes EACCES, as in Linux
 			err = fsapi.Errorf(fsapi.Exist, "%s is there already", path)
 		}
 	}
@@ -149,14 +150,14 @@ func (v *View) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // Create implements vfs.FS. Without the right to read, the file is opened for writing only.
 func (v *View) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
-	d, path, err := v.at(ctx, dir, name)
+	d, path, err := v.beginName(ctx, dir, name)
 	if err == nil {
-		err = d.create(path, fsapi.TypeRegular, n.Mode)
+		err = d.allowCreate(path, fsapi.TypeRegular, n.Mode)
 	}
 	if err != nil {
 		return fsapi.Attr{}, nil, err
 	}
-	if c = d.cred(c); d.replaces(c, dir, name) {
+	if c = d.cred(c); d.mayRewrite(c, dir, name) {
 		c = d.asOwnerOfFinal(c, dir, name)
 	}
 	a, f, err := v.fs.Create(ctx, c, dir, name, n, flags)
@@ -164,15 +165,15 @@ func (v *View) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name st
 		return a, nil, err
 	}
 	if d.Confined() {
-		v.found(dir, name, &a)
+		v.rememberLink(dir, name, &a)
 	}
-	return a, v.guard(f, path), nil
+	return a, v.wrapFile(f, path), nil
 }
 
-// asOwnerOfFinal is c for creating a temporary file that replaces another. The file has that one's owner
-// from the start, so that it counts to the right quota while it is written.
+// asOwnerOfFinal returns the credentials of the owner of the file that temp will replace. Creating temp with
+// them charges it to the right quota while it is being written.
 func (d *decision) asOwnerOfFinal(c *fsapi.Cred, dir fsapi.Ino, temp string) *fsapi.Cred {
-	final, _ := d.v.judged(temp)
+	final, _ := d.v.finalName(temp)
 	old, err := d.v.fs.Lookup(d.ctx, c, dir, final)
 	if err != nil { // deleted just now: this is an ordinary new file
 		return c
@@ -193,13 +194,13 @@ func (v *View) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name
 		return fsapi.Attr{}, err
 	}
 	defer unlock()
-	d, from, err := v.on(ctx, ino, GetObject, PutObject)
+	d, from, err := v.beginChecked(ctx, ino, GetObject, PutObject)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	to, err := d.child(dir, name)
 	if err == nil {
-		err = d.link(from, to)
+		err = d.allowLink(from, to)
 	}
 	if err != nil {
 		return fsapi.Attr{}, err
@@ -207,11 +208,11 @@ func (v *View) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name
 	return v.fs.Link(ctx, d.cred(c), ino, dir, name)
 }
 
-// removal checks that a name may go, and returns the credentials to do it with.
-func (v *View) removal(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, isDir bool) (*fsapi.Cred, error) {
-	d, path, err := v.at(ctx, dir, name)
+// checkRemoval checks that a name may be removed, and returns the credentials to remove it with.
+func (v *View) checkRemoval(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, isDir bool) (*fsapi.Cred, error) {
+	d, path, err := v.beginName(ctx, dir, name)
 	if err == nil {
-		err = d.remove(path, isDir)
+		err = d.allowRemove(path, isDir)
 	}
 	if err != nil {
 		return nil, err
@@ -222,8 +223,8 @@ func (v *View) removal(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name s
 	return d.cred(c), nil
 }
 
-func (d *decision) remove(path string, dir bool) error {
-	if d.Dir != 0 && path == d.top {
+func (d *decision) allowRemove(path string, dir bool) error {
+	if d.Dir != 0 && path == d.grantRoot {
 		return fsapi.Errorf(fsapi.Access, "%s is what this credential is for, and cannot be moved or removed with it", path)
 	}
 	return d.allow(path, dir, DeleteObject)
@@ -231,7 +232,7 @@ func (d *decision) remove(path string, dir bool) error {
 
 // Unlink implements vfs.FS.
 func (v *View) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	c, err := v.removal(ctx, c, dir, name, false)
+	c, err := v.checkRemoval(ctx, c, dir, name, false)
 	if err != nil {
 		return err
 	}
@@ -240,15 +241,15 @@ func (v *View) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name st
 
 // Rmdir implements vfs.FS.
 func (v *View) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	c, err := v.removal(ctx, c, dir, name, true)
+	c, err := v.checkRemoval(ctx, c, dir, name, true)
 	if err != nil {
 		return err
 	}
 	return v.fs.Rmdir(ctx, c, dir, name)
 }
 
-// Watch implements vfs.FS. fn must not wait for a check, so a confined grant gets no names: use Sees
-// with the changes of the volume itself for those.
+// Watch implements vfs.FS. The callback must not block on an access check, so a confined grant gets events
+// without names. A caller that needs names watches the volume itself and filters with Sees.
 func (v *View) Watch(fn func(fsapi.Change)) (stop func()) {
 	return v.fs.Watch(func(c fsapi.Change) {
 		g, err := v.who.Credential()

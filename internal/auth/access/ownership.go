@@ -2,14 +2,14 @@ package access
 
 import "github.com/strakefs/strake/internal/vfs/objectmeta"
 
-// Ownership is the object ownership of a bucket. Empty, it has no such controls: ACLs count, and the bucket's
-// owner owns every object.
+// Ownership is the S3 Object Ownership setting of a bucket. If it is empty, ACLs apply and the bucket's owner
+// owns every object.
 type Ownership string
 
 // The values, as S3 spells them.
 const (
 	OwnerEnforced  Ownership = "BucketOwnerEnforced"  // ACLs are off
-	OwnerPreferred Ownership = "BucketOwnerPreferred" // as ObjectWriter, but for uploads with bucket-owner-full-control
+	OwnerPreferred Ownership = "BucketOwnerPreferred" // like ObjectWriter, except for uploads with bucket-owner-full-control
 	ObjectWriter   Ownership = "ObjectWriter"         // the uploader owns an object
 )
 
@@ -27,7 +27,7 @@ func (r *Rules) ACLsOff() bool {
 	return r.Owning == OwnerEnforced || len(r.Grants) == 1 && r.Grants[0].Grantee == aclsOff
 }
 
-// Ownership is what SetOwnership has set.
+// Ownership returns the value that was passed to SetOwnership.
 func (r *Rules) Ownership() Ownership {
 	if r.ACLsOff() {
 		return OwnerEnforced
@@ -45,7 +45,7 @@ func (r *Rules) SetOwnership(o Ownership) {
 	r.SetPublicBlock(block)
 }
 
-// ACL is the list of the bucket as clients see it; nil: private.
+// ACL returns the bucket ACL as clients see it. Nil means private.
 func (r *Rules) ACL() []objectmeta.Grant {
 	if r.ACLsOff() {
 		return nil
@@ -53,7 +53,7 @@ func (r *Rules) ACL() []objectmeta.Grant {
 	return r.Grants
 }
 
-// PublicBlock is what SetPublicBlock has set; nil: none.
+// PublicBlock returns the value that was passed to SetPublicBlock. Block returns the one to enforce.
 func (r *Rules) PublicBlock() *PublicBlock {
 	if r.Owning == OwnerEnforced {
 		return r.PublicSet
@@ -61,8 +61,8 @@ func (r *Rules) PublicBlock() *PublicBlock {
 	return r.Public
 }
 
-// SetPublicBlock changes the public access block; nil removes it. While ACLs are off, the stored block also ignores
-// public ACLs, so that a server of an earlier release serves nothing by them.
+// SetPublicBlock changes the public access block; nil removes it. While ACLs are off, b is kept in PublicSet
+// and Public also has IgnoreACLs, so that a server of an earlier release does not honor public ACLs.
 func (r *Rules) SetPublicBlock(b *PublicBlock) {
 	r.Owning = r.Ownership()
 	if r.Public, r.PublicSet = b, nil; r.ACLsOff() {

@@ -10,8 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Rename implements vfs.FS. It needs the rights of a copy and a delete, for everything in a directory.
-// A user who moves a directory to the root of the default volume owns that bucket.
+// Rename implements vfs.FS. S3 has no rename, so it requires the rights to copy and delete the source,
+// including every entry below a directory. A user who moves a directory to the root of the default volume
+// becomes the owner of that bucket.
 func (v *View) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
 	d, err := v.begin(ctx)
 	if err != nil {
@@ -30,21 +31,21 @@ func (v *View) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, fro
 		return err
 	}
 	m := d.moveOf(c, source, target, dentry{fromDir, from})
-	err = d.move(&m)
+	err = d.allowMove(&m)
 	exchange := flags&vfs.RenameExchange != 0
 	if err == nil && exchange {
 		back := d.moveOf(c, target, source, dentry{toDir, to})
-		err = d.move(&back)
+		err = d.allowMove(&back)
 	}
 	if err != nil {
 		return err
 	}
 	c = d.cred(c)
 	bucket := d.User != nil && m.isDir() && d.isBucket(target) && !exchange
-	if m.prepared && !exchange && (bucket || d.replaces(c, fromDir, from)) {
+	if m.fromTemp && !exchange && (bucket || d.mayRewrite(c, fromDir, from)) {
 		c = asServer(c)
 	}
-	if bucket && !m.replacesBucket { // not one that somebody else has made since the check
+	if bucket && !m.replacesBucket { // do not replace a bucket that was created since the check
 		flags |= vfs.RenameNoReplace
 	}
 	if err := v.fs.Rename(ctx, c, fromDir, from, toDir, to, flags); err != nil || !bucket || d.isBucket(source) {
@@ -57,26 +58,26 @@ func (v *View) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, fro
 	return v.fs.Setxattr(ctx, &fsapi.Cred{Door: fsapi.Door{Name: c.Door.Name, Role: fsapi.RoleServer}}, m.attr.Ino, BucketXattr, record, 0)
 }
 
-// MayDiscard checks that what has a name may be renamed to a temporary one and discarded, so that a
-// replacement can be refused before it is built.
+// MayDiscard checks that a file or tree may be renamed to a temporary name and then discarded. It lets a door
+// refuse a replacement before building it.
 func (v *View) MayDiscard(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	d, path, err := v.at(ctx, dir, name)
+	d, path, err := v.beginName(ctx, dir, name)
 	if err != nil {
 		return err
 	}
 	m := d.moveOf(c, path, path, dentry{dir, name})
-	return d.move(&m)
+	return d.allowMove(&m)
 }
 
 // move is a rename to be checked.
 type move struct {
 	c              *fsapi.Cred
 	source, target string
-	attr           fsapi.Attr // zero: nothing is there, or the decision does not depend on it
+	attr           fsapi.Attr // of the source; zero if it is missing or the check does not need it
 	lookupErr      error      // of reading attr
 	topLevel       bool       // the source is in the root of the default volume
-	prepared       bool       // the source is a temporary name for the target
-	replacesBucket bool       // set by decision.move
+	fromTemp       bool       // the source is a temporary name for the target
+	replacesBucket bool       // set by decision.allowMove
 	afterLink      bool       // an earlier operation of its batch gives a file another name
 }
 
@@ -84,8 +85,8 @@ func (m *move) isDir() bool { return m.attr.Type == fsapi.TypeDirectory }
 
 func (d *decision) moveOf(c *fsapi.Cred, source, target string, from dentry) move {
 	m := move{c: c, source: source, target: target, topLevel: from.dir == fsapi.RootIno && d.v.checker.isDefault(d.v.volume)}
-	if _, temp := d.v.judged(from.name); temp {
-		m.prepared = source == target
+	if _, temp := d.v.finalName(from.name); temp {
+		m.fromTemp = source == target
 	}
 	if from.dir != 0 && (d.Confined() || m.topLevel) {
 		m.attr, m.lookupErr = d.v.fs.Lookup(d.ctx, fsapi.Root, from.dir, from.name)
@@ -93,8 +94,9 @@ func (d *decision) moveOf(c *fsapi.Cred, source, target string, from dentry) mov
 	return m
 }
 
-// unlessMissing returns nil if a lookup's error proves that nothing has the name: the operation reports that, once it is
-// allowed. After any other error, a directory must not be checked as if it were a file.
+// unlessMissing returns nil if a lookup error proves that the name does not exist, and err otherwise. The check
+// can go on for a missing name, which the operation itself will report. It must stop at any other error, or a
+// directory could be checked as if it were a file.
 func unlessMissing(err error) error {
 	switch fsapi.KindOf(err) {
 	case fsapi.NotExist, fsapi.NotDir, fsapi.Stale, fsapi.Invalid, fsapi.NameTooLong:
@@ -103,37 +105,39 @@ func unlessMissing(err error) error {
 	return err
 }
 
-func (d *decision) move(m *move) error {
+// allowMove checks the target, any directory that the rename would replace, the source, and then the source's
+// contents.
+func (d *decision) allowMove(m *move) error {
 	if err := unlessMissing(m.lookupErr); err != nil {
 		return err
 	}
 	dir := m.isDir()
-	if err := d.place(m.target, dir); err != nil {
+	if err := d.allowNewName(m.target, dir); err != nil {
 		return err
 	}
 	if d.User != nil && dir && d.isBucket(m.target) {
 		d.creating = m.target[1:]
 		if m.replacesBucket = d.bucket.exists(); m.replacesBucket {
-			if err := d.remove(m.target, true); err != nil {
+			if err := d.allowRemove(m.target, true); err != nil {
 				return err
 			}
 		}
 	}
-	if m.prepared {
+	if m.fromTemp {
 		return nil
 	}
-	if d.User != nil && dir && !m.replacesBucket { // an empty directory that it replaces goes, and with it its quota
+	if d.User != nil && dir && !m.replacesBucket { // replacing an empty directory deletes it and its quota
 		_, there, err := d.resolve(fsapi.Root, m.target)
 		if unlessMissing(err) != nil {
 			return err
 		}
 		if there.Type == fsapi.TypeDirectory {
-			if err := d.remove(m.target, true); err != nil {
+			if err := d.allowRemove(m.target, true); err != nil {
 				return err
 			}
 		}
 	}
-	if err := d.remove(m.source, dir); err != nil {
+	if err := d.allowRemove(m.source, dir); err != nil {
 		return err
 	}
 	if m.topLevel && dir && d.Role != RoleAdmin {
@@ -155,26 +159,26 @@ func (d *decision) move(m *move) error {
 		return err
 	}
 	// Versions stay at their keys, unless the whole bucket moves.
-	t := treeMove{decision: d, c: d.cred(m.c), aside: m.source == m.target, versionsStay: d.bucket.versioned && !m.topLevel, crosses: crosses}
-	return t.content(m.source, m.target, m.attr.Ino, dir)
+	t := treeMove{decision: d, c: d.cred(m.c), discard: m.source == m.target, versionsStay: d.bucket.versioned && !m.topLevel, crosses: crosses}
+	return t.allowContents(m.source, m.target, m.attr.Ino, dir)
 }
 
-// treeMove checks what a user's rename takes with it.
+// treeMove checks every entry that a user's rename moves.
 type treeMove struct {
 	*decision
 	c            *fsapi.Cred
-	aside        bool // to a temporary name, under which it is discarded
+	discard      bool // the target is a temporary name, under which the tree will be discarded
 	versionsStay bool
 	crosses      bool // see crossesShare
 }
 
-func (t *treeMove) content(source, target string, ino fsapi.Ino, dir bool) error {
+func (t *treeMove) allowContents(source, target string, ino fsapi.Ino, dir bool) error {
 	switch {
-	case !dir && t.aside:
+	case !dir && t.discard:
 		return nil
 	case !dir:
-		t.at, t.ino = keyPath(source), ino
-		if err := t.ask(t.at, false, GetObject); err != nil || !t.crosses || ino == 0 {
+		t.cachedPath, t.cachedIno = keyPath(source), ino
+		if err := t.checkPolicies(t.cachedPath, false, GetObject); err != nil || !t.crosses || ino == 0 {
 			return err
 		}
 		a, err := t.v.fs.Getattr(t.ctx, ino)
@@ -182,38 +186,38 @@ func (t *treeMove) content(source, target string, ino fsapi.Ino, dir bool) error
 			return errLinkCrosses(source)
 		}
 		return unlessMissing(err)
-	case t.aside:
+	case t.discard:
 		if err := t.v.fs.Access(t.ctx, t.c, ino, mayWrite|maySearch); err != nil {
 			return err
 		}
 	}
-	return members(t.ctx, t.v.fs, ino, func(e fsapi.Dirent) error {
+	return forEachChild(t.ctx, t.v.fs, ino, func(e fsapi.Dirent) error {
 		from, to, dir := source+"/"+e.Name, target+"/"+e.Name, e.Type == fsapi.TypeDirectory
 		if e.Name == vfs.VersionsName && t.versionsStay {
 			return nil
 		}
-		err := cmp.Or(t.ask(keyPath(from), dir, DeleteObject), t.ask(keyPath(to), dir, PutObject))
+		err := cmp.Or(t.checkPolicies(keyPath(from), dir, DeleteObject), t.checkPolicies(keyPath(to), dir, PutObject))
 		if err == nil && !dir && strings.Contains(from, "/"+vfs.VersionsName+"/") {
-			err = cmp.Or(t.ask(keyPath(from), false, DeleteObjectVersion), t.ask(keyPath(from), false, getObjectVersion))
+			err = cmp.Or(t.checkPolicies(keyPath(from), false, DeleteObjectVersion), t.checkPolicies(keyPath(from), false, getObjectVersion))
 		}
 		if err != nil {
 			return err
 		}
-		return t.content(from, to, e.Ino, dir)
+		return t.allowContents(from, to, e.Ino, dir)
 	})
 }
 
-// Files that S3 keeps under names of its own: versions beside an object, an object below whose key there
-// are others, and parts of keys that begin as those names do.
+// These match the S3 door's internal names: noncurrent versions, an object whose key is also a directory, and
+// key components that were escaped because they begin with s3Prefix.
 var (
 	oldVersion = regexp.MustCompile(`/\.s3~versions/([^/]+)(/[^/]*)?$`)
 	keyItself  = regexp.MustCompile(`/\.s3~self$`)
 	quoted     = regexp.MustCompile(`/\.s3~q([^/]+)`)
 )
 
-// keyPath is the path by which policies name what is at a path.
+// keyPath maps a path with internal names to the path of its S3 key, which policies match.
 func keyPath(path string) string {
-	if !strings.Contains(path, "/"+ownPrefix) {
+	if !strings.Contains(path, "/"+s3Prefix) {
 		return path
 	}
 	path = oldVersion.ReplaceAllString(path, "/$1")

@@ -8,10 +8,11 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// What the session of a mount needs of a View beyond vfs.FS: it outlives connections and servers.
+// A mount session survives reconnects and failovers. The functions in this file move its open files to a new
+// View, and repeat its lost operations, without bypassing the view's checks.
 
-// Adopt is an open file or directory of any view of the volume, or of the volume itself, checked by
-// v from now on. A nil view checks nothing.
+// Adopt returns a wrapper of f that v checks from now on. f may come from any view of the volume, or from the
+// volume itself. If v is nil, Adopt returns the unchecked file.
 func Adopt(v *View, f vfs.File) vfs.File {
 	path := LastPath(f)
 	if checked, ok := f.(*file); ok {
@@ -23,10 +24,10 @@ func Adopt(v *View, f vfs.File) vfs.File {
 	if v == nil {
 		return f
 	}
-	return v.guard(f, path)
+	return v.wrapFile(f, path)
 }
 
-// AdoptDir is Adopt for the open directory h of an inode.
+// AdoptDir is like Adopt, for the open directory h of inode ino.
 func AdoptDir(v *View, h vfs.Dir, ino fsapi.Ino) vfs.Dir {
 	if checked, ok := h.(*directory); ok {
 		h = checked.h
@@ -37,7 +38,7 @@ func AdoptDir(v *View, h vfs.Dir, ino fsapi.Ino) vfs.Dir {
 	return &directory{v: v, h: h, ino: ino}
 }
 
-// LastPath is the path by which an open file of a View was last judged; "" if no decision needed one.
+// LastPath returns the path under which an open file was last checked, or "" if no check needed one.
 func LastPath(f vfs.File) string {
 	if checked, ok := f.(*file); ok {
 		return *checked.path.Load()
@@ -48,24 +49,24 @@ func LastPath(f vfs.File) string {
 // Opener opens a file without checking its mode, as local.FS.Reopen does.
 type Opener func(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error)
 
-// Reopen opens again what the principal had open at a LastPath, which the caller vouches for. As
-// with any open file, every read and write is checked; the mode is not.
+// Reopen reopens a file that the principal had open. path is its LastPath, which the caller must have
+// authenticated. As for any open file, policies are checked on every read and write, and the mode is not.
 func (v *View) Reopen(ctx context.Context, open Opener, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, path string) (vfs.File, error) {
 	d, err := v.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if a, err := v.fs.Getattr(ctx, ino); err == nil && a.Nlink > 1 && d.Confined() {
-		_, _ = vfs.Walk(ctx, v, fsapi.Root, path, false) // so that it is judged by this name, if it still has it
+		_, _ = vfs.Walk(ctx, v, fsapi.Root, path, false) // makes the view remember this hard link, if it still exists
 	}
-	if d.User != nil { // the caller knows whether a token repeats writes, which leave set-ID bits as they are
+	if d.User != nil { // for a token the caller chooses c, because replayed writes must not clear set-ID bits
 		c = d.cred(c)
 	}
 	f, err := open(ctx, c, ino, flags)
 	if err != nil {
 		return nil, err
 	}
-	checked := v.guard(f, path)
+	checked := v.wrapFile(f, path)
 	if err := checked.allow(ctx, ""); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -83,7 +84,7 @@ func (v *View) SetattrAgain(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s
 	if err != nil || a.Type != fsapi.TypeRegular || s.Mode != nil || s.Uid != nil || s.Gid != nil {
 		return v.Setattr(ctx, c, ino, s)
 	}
-	if _, _, err := v.on(ctx, ino, PutObject); err != nil {
+	if _, _, err := v.beginChecked(ctx, ino, PutObject); err != nil {
 		return fsapi.Attr{}, err
 	}
 	if d.User == nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// UserCredential is the credential of a user who signed in, or of iam.Nobody. It follows changes of
-// policies and groups, and ends as iam.Table.Current says.
+// UserCredential returns the credential of an authenticated user or of iam.Nobody. It follows changes of
+// policies and groups, and fails when iam.Table.Current does.
 func UserCredential(users *iam.Table, who *iam.Identity) Credential {
 	var last atomic.Pointer[Grant]
 	last.Store(&Grant{User: who, Origin: who.Origin(), Issuer: who.Issuer()})
@@ -40,7 +40,8 @@ const (
 	revokeTimeout = 30 * time.Second
 )
 
-// holds are the requests, streams and sessions in progress. The zero value is ready for use.
+// holds registers the requests, streams and sessions in progress. It upholds the invariant of revocation: once
+// Revoke has returned nil, no other work is still using a revoked right. The zero value is ready for use.
 type holds struct {
 	mu  sync.Mutex
 	all map[*hold]struct{} // guarded by mu
@@ -48,7 +49,7 @@ type holds struct {
 	after func(context.Context) error // see AfterRevoke
 }
 
-// hold is one of them.
+// hold is the registration of one request, stream or session.
 type hold struct {
 	who      *Principal
 	allowed  func(context.Context, *Grant) error // nil: any grant will do
@@ -75,9 +76,9 @@ func (c *Checker) Hold(ctx context.Context, who *Principal) (held context.Contex
 	return c.HoldWhile(ctx, who, nil)
 }
 
-// HoldWhile is Hold that also ends when allowed fails with fsapi.Access or fsapi.Unauthorized. It is
-// for work that a View does not check step by step. allowed gets the grant of now, in every Revoke
-// and once a second, possibly concurrently; not at the start.
+// HoldWhile is like Hold, but also cancels the context when allowed returns fsapi.Access or fsapi.Unauthorized.
+// It is for work that no View checks step by step. allowed is called with the current grant in every Revoke and
+// once a second, possibly concurrently, but not at the start.
 func (c *Checker) HoldWhile(ctx context.Context, who *Principal, allowed func(context.Context, *Grant) error) (held context.Context, done func()) {
 	h := &hold{who: who, allowed: allowed, released: make(chan struct{})}
 	h.outer, _ = ctx.Value(holdKey{}).(*hold)
@@ -88,7 +89,7 @@ func (c *Checker) HoldWhile(ctx context.Context, who *Principal, allowed func(co
 	}
 	c.holds.all[h] = struct{}{}
 	c.holds.mu.Unlock()
-	if _, err := who.Credential(); err != nil { // revoked since the door asked, and before Revoke could see h
+	if _, err := who.Credential(); err != nil { // a Revoke may have run between authentication and the registration
 		h.revoke(err)
 	}
 	timer := time.AfterFunc(recheckInterval, h.watch)
@@ -129,32 +130,33 @@ func (h *hold) check() bool {
 	return h.state.Load() == holdRevoked
 }
 
-// revoked is the cause of a context whose hold was revoked.
-type revoked struct{ error }
+// revokedError is the cause of a context whose hold was revoked.
+type revokedError struct{ error }
 
-func (r revoked) Unwrap() error { return r.error }
+func (r revokedError) Unwrap() error { return r.error }
 
 // Revoked marks the error for packages that cannot import this one.
-func (revoked) Revoked() {}
+func (revokedError) Revoked() {}
 
 func (h *hold) revoke(why error) {
 	if h.state.CompareAndSwap(holdActive, holdRevoked) {
-		h.cancel(revoked{why})
+		h.cancel(revokedError{why})
 	}
 }
 
-// Revoked is why the hold of a context was revoked; nil if it was not.
+// Revoked returns the reason why the hold of ctx was revoked, or nil if it was not.
 func Revoked(ctx context.Context) error {
-	if r, ok := errors.AsType[revoked](context.Cause(ctx)); ok {
+	if r, ok := errors.AsType[revokedError](context.Cause(ctx)); ok {
 		return r.error
 	}
 	return nil
 }
 
-// Revoke runs change, which may take rights away, then cancels every hold that has lost its right
-// and waits until those are done. It does so even if change fails, which may have been half way. The
-// hold of ctx is spared, so that a request can revoke its own credential and still be answered.
-// fsapi.TimedOut if a hold does not end; the change is in force all the same.
+// Revoke runs change, which may remove rights, then cancels every hold that has lost its right and waits for
+// those holds to end. It does so even if change fails, since a part of it may have taken effect. The holds of
+// ctx are spared, so that a request can revoke its own credential and still get a reply.
+//
+// It returns fsapi.TimedOut if a hold does not end in time. The change is in force even then.
 func (c *Checker) Revoke(ctx context.Context, change func() error) error {
 	for h, _ := ctx.Value(holdKey{}).(*hold); h != nil; h = h.outer {
 		h.state.CompareAndSwap(holdActive, holdSpared)
@@ -172,7 +174,9 @@ func (c *Checker) Revoke(ctx context.Context, change func() error) error {
 		case <-ctx.Done():
 			return errors.Join(failed, ctx.Err())
 		case <-timeout.C:
-			return errors.Join(failed, fsapi.Errorf(fsapi.TimedOut, "the change is in force, but a request that began before it has not ended after %v: 'strake status' shows whether a drive is stalled", revokeTimeout))
+			return errors.Join(failed, fsapi.Errorf(fsapi.TimedOut,
+				"the change is in force, but a request that began before it has not ended after %v: "+
+					"'strake status' shows whether a drive is stalled", revokeTimeout))
 		}
 	}
 	return failed
@@ -186,7 +190,7 @@ func (c *Checker) AfterRevoke(wait func(context.Context) error) { c.holds.after 
 // It does not wait for them.
 func (c *Checker) Recheck() { c.holds.check() }
 
-// check returns the holds that are revoked and not done.
+// check rechecks all holds, and returns those that are revoked but still running.
 func (hs *holds) check() []*hold {
 	hs.mu.Lock()
 	all := slices.Collect(maps.Keys(hs.all))

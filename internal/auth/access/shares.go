@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A share is bound to its folder, and policies go by paths. So each decision that needs a share asks the volume where
-// the folder is. No record changes at a rename, and no node can be late to learn of one.
+// A share is bound to its folder's inode, but policies match paths. Each decision that needs a share therefore
+// looks up the folder's current path. A rename changes no share record, so no node can act on a stale path.
 
 // locator finds the shared folders of one volume, for one operation. Safe for concurrent use.
 type locator struct {
@@ -30,7 +30,7 @@ func (d *decision) locator() *locator {
 	return &locator{ctx: d.ctx, checker: d.v.checker, fs: d.v.fs, volume: d.v.volume}
 }
 
-// locate is who with the shared folders where they are now. A nil locator finds none.
+// locate returns the identity with its shares resolved to their current paths. A nil locator resolves none.
 func (l *locator) locate(who *iam.Identity) (*iam.Identity, error) {
 	if l == nil || !who.HasShares() {
 		return who, nil
@@ -47,12 +47,13 @@ func (l *locator) locate(who *iam.Identity) (*iam.Identity, error) {
 	return l.located, nil
 }
 
-// locateAt is who with the shared folders where they were at a time; zero is now.
+// locateAt returns the identity with its shares resolved to their paths at time t, or now if t is zero.
 func (l *locator) locateAt(who *iam.Identity, t time.Time) (*iam.Identity, error) {
 	return who.Locate(func(sh *iam.Share) (iam.Folder, bool, error) { return l.folder(sh, t) })
 }
 
-// folder is where the folder of a bound share is, or was at a time. ok is false if it gives nothing there.
+// folder returns the location of a bound share's folder at time t, or now if t is zero. ok is false if the
+// folder is gone, is in another volume, or was moved to where the share does not apply.
 func (l *locator) folder(sh *iam.Share, t time.Time) (f iam.Folder, ok bool, err error) {
 	c := l.checker
 	if sh.Volume != l.volume && (sh.Volume != "" || !c.isDefault(l.volume)) {
@@ -79,7 +80,7 @@ func (l *locator) folder(sh *iam.Share, t time.Time) (f iam.Folder, ok bool, err
 	return f, sh.Volume != "" || f == sh.Folder || c.follows(sh, f), nil
 }
 
-// follows reports whether a share holds for its folder at a new place in the default volume.
+// follows reports whether a share still applies after its folder has moved to f in the default volume.
 func (c *Checker) follows(sh *iam.Share, f iam.Folder) bool {
 	if c.users == nil || f == (iam.Folder{Bucket: iam.HomeBucket}) {
 		return false
@@ -88,7 +89,8 @@ func (c *Checker) follows(sh *iam.Share, f iam.Folder) bool {
 	if chain, _ := c.users.Issuers().Chain(sh.Issuer); maker == "" && len(chain) > 0 {
 		maker = chain[0].User
 	}
-	if by, err := c.users.Identity(sh.By); err == nil { // else recipients would be shown the way to a folder that they cannot use
+	// If the sharer has no access there, recipients would see the ancestors of a folder that they cannot use.
+	if by, err := c.users.Identity(sh.By); err == nil {
 		if _, possible := by.Own().Reaches(f.Bucket+"/"+f.Prefix(), nil); !possible {
 			return false
 		}
@@ -96,21 +98,22 @@ func (c *Checker) follows(sh *iam.Share, f iam.Folder) bool {
 	return !c.Intrudes(sh.Folder, f, maker)
 }
 
-// Folder is a path in a volume as shares name it.
+// Folder converts the path of a directory to the bucket and key by which shares name it.
 func (c *Checker) Folder(volume, path string) iam.Folder {
 	return iam.Folder(c.Place(volume, path, true))
 }
 
-// Intrudes reports whether a share or link that a user made for was, in the default volume, would reach into somebody
-// else's private folder by following its target to is.
+// Intrudes reports whether the target of a share or link has moved into the private folder of a user other than
+// its creator, maker. was and is are its original and current locations in the default volume.
 func (c *Checker) Intrudes(was, is iam.Folder, maker string) bool {
 	name, _, _ := strings.Cut(is.Key, "/")
 	home := iam.Folder{Bucket: iam.HomeBucket, Key: name}
 	return c.users != nil && home.Holds(is) && !home.Holds(was) && name != maker && iam.HasHome(c.users, name)
 }
 
-// SharedFolder is where the folder of a share is now. ok is false if the share gives nothing: its folder was
-// taken where the share does not follow, or it was deleted, and f is zero. A share of an earlier release is always at its path.
+// SharedFolder returns the current location of a share's folder. ok is false if the folder was moved to where
+// the share does not apply, or was deleted; in the latter case f is zero. A share made by an earlier release
+// has no inode, and stays at its path.
 func (c *Checker) SharedFolder(ctx context.Context, sh *iam.Share) (f iam.Folder, ok bool, err error) {
 	if sh.Ino == 0 {
 		return sh.Folder, true, nil
@@ -125,10 +128,12 @@ func (c *Checker) SharedFolder(ctx context.Context, sh *iam.Share) (f iam.Folder
 	return (&locator{ctx: ctx, checker: c, fs: fs, volume: volume}).folder(sh, time.Time{})
 }
 
-// Locate is who with the shared folders of the bucket's volume where they are now, for iam.Identity.May.
+// Locate resolves the user's shares in the bucket's volume to their current paths, as iam.Identity.May
+// requires.
 func (b *Bucket) Locate(who *iam.Identity) (*iam.Identity, error) { return b.folders.locate(who) }
 
-// AsOf is who for a noncurrent version: with the shares of the time when it was superseded, where their folders were.
+// AsOf returns the identity with which to check a noncurrent version. It has the shares, and their paths, of
+// the time when the version was superseded.
 func (b *Bucket) AsOf(who *iam.Identity, version *fsapi.Attr) (*iam.Identity, error) {
 	l := b.folders
 	if l == nil {
@@ -138,12 +143,12 @@ func (b *Bucket) AsOf(who *iam.Identity, version *fsapi.Attr) (*iam.Identity, er
 	if err != nil {
 		return nil, err
 	}
-	then, _ := who.AsOf(t) // a policy for a bucket's versions also gives those from before its user
+	then, _ := who.AsOf(t) // a policy that allows versions also covers those older than the user
 	return l.locateAt(then, t)
 }
 
-// Keeps reports whether the directory at a key must stay without files: it is a private folder, which would lose its mode,
-// or a share would end with it.
+// Keeps reports whether the directory at key must be kept when it becomes empty. Removing a private folder
+// would lose its mode, and removing a shared folder would end the share.
 func (b *Bucket) Keeps(key string, dir *fsapi.Attr) bool {
 	c := b.checker
 	if c == nil || c.users == nil {
@@ -152,8 +157,8 @@ func (b *Bucket) Keeps(key string, dir *fsapi.Attr) bool {
 	return b.Name == iam.HomeBucket && c.isDefault(b.Volume) && iam.HasHome(c.users, key) || c.users.Shares().BoundTo(dir.Ino, dir.Btime)
 }
 
-// MovesShare reports whether a directory is, or lies above, a folder that is shared with the principal. It says yes
-// if it cannot tell.
+// MovesShare reports whether dir is a folder that is shared with the principal, or an ancestor of one. It
+// returns true after an error.
 func (v *View) MovesShare(ctx context.Context, dir fsapi.Ino) bool {
 	g, err := v.grant()
 	if err != nil || g.User == nil {

@@ -10,10 +10,11 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A user does not reach snapshots by path, except through a view with ShowSnapshots. There a path in a snapshot is
-// judged like an earlier version of the same path: the user needs the rights now, and had them when it was taken.
+// This file serves snapshots to Samba for the "Previous Versions" of Windows. Only a view with ShowSnapshots
+// lets a user reach snapshots by path. Such a path is checked like an earlier version of the live path: the
+// user needs the rights now, and must have had them when the snapshot was taken.
 
-// Snapshots are those of one volume, as local.FS has them.
+// Snapshots looks up the snapshots of one volume. local.FS implements it.
 type Snapshots interface {
 	Snapshots(ctx context.Context) ([]vfs.Snapshot, error)
 	Snapshot(ctx context.Context, name string) (vfs.Snapshot, error)
@@ -26,31 +27,32 @@ const (
 	shadowLayout = "@GMT-2006.01.02-15.04.05"
 )
 
-// ShowSnapshots has v serve the directory of snapshots, if its principal has PreviousVersions. The entries are
-// named by their times. Call it before the view is used.
+// ShowSnapshots makes v serve the snapshot directory if its principal has PreviousVersions. The entries are
+// named by their creation times. Call it before the view is used.
 func ShowSnapshots(v *View, s Snapshots) {
 	if v.who.PreviousVersions {
 		v.snapshots = s
 	}
 }
 
-// showsPast reports whether a path is the directory of snapshots, above it or in it, in a view that serves those.
-func (d *decision) showsPast(path string) bool {
-	return d.v.snapshots != nil && d.Dir == 0 && (path == virtualDir || below(path, snapshotsDir) && !strings.Contains(path, "/"+ownPrefix))
+// servesSnapshotPath reports whether the view serves snapshots and path is the snapshot directory, its parent,
+// or below it.
+func (d *decision) servesSnapshotPath(path string) bool {
+	return d.v.snapshots != nil && d.Dir == 0 && (path == virtualDir || below(path, snapshotsDir) && !strings.Contains(path, "/"+s3Prefix))
 }
 
 // inSnapshot splits a path into the name of its snapshot and the path that it had in the volume.
 func (d *decision) inSnapshot(path string) (name, live string, ok bool) {
 	rest, ok := strings.CutPrefix(path, snapshotsDir+"/")
-	if !ok || !d.showsPast(path) {
+	if !ok || !d.servesSnapshotPath(path) {
 		return "", "", false
 	}
 	name, _, _ = strings.Cut(rest, "/")
 	return name, rest[len(name):], true
 }
 
-// whenTaken is the decision for the time of a snapshot.
-func (d *decision) whenTaken(name string) (*decision, error) {
+// asOfSnapshot calls asOf with the creation time of a snapshot.
+func (d *decision) asOfSnapshot(name string) (*decision, error) {
 	s, err := d.v.snapshots.Snapshot(d.ctx, name)
 	if err != nil {
 		return nil, err
@@ -58,30 +60,30 @@ func (d *decision) whenTaken(name string) (*decision, error) {
 	return d.asOf(s.Created)
 }
 
-// allowPast is allow for a path of showsPast.
-func (d *decision) allowPast(path string, dir bool, actions []string) error {
-	if slices.ContainsFunc(actions, func(action string) bool { return !reads(action) }) {
+// allowInSnapshot implements allow for a path that satisfies servesSnapshotPath.
+func (d *decision) allowInSnapshot(path string, dir bool, actions []string) error {
+	if slices.ContainsFunc(actions, func(action string) bool { return !isReadAction(action) }) {
 		return fsapi.Errorf(fsapi.Access, "%s is read-only", path)
 	}
 	name, live, ok := d.inSnapshot(path)
 	if !ok {
 		return nil
 	}
-	then, err := d.whenTaken(name)
+	then, err := d.asOfSnapshot(name)
 	if err != nil {
 		return err
 	}
-	at, ino := d.at, d.ino
-	defer func() { d.at, d.ino = at, ino }()
-	then.at, then.ino = live, ino // the tags and the ACL of that time
+	at, ino := d.cachedPath, d.cachedIno
+	defer func() { d.cachedPath, d.cachedIno = at, ino }()
+	then.cachedPath, then.cachedIno = live, ino // the tags and the ACL of that time
 	if path != at && !dir {
 		_, a, err := d.resolve(fsapi.Root, path)
-		if then.ino = a.Ino; unlessMissing(err) != nil {
+		if then.cachedIno = a.Ino; unlessMissing(err) != nil {
 			return err
 		}
 	}
 	versioned := live
-	if dir { // earlier names are for those who may read any earlier file there
+	if dir { // listing old names requires the right to read old versions of any file in the directory
 		versioned += "/*"
 	}
 	for _, when := range []*decision{then, d} {
@@ -95,23 +97,23 @@ func (d *decision) allowPast(path string, dir bool, actions []string) error {
 	return nil
 }
 
-// leadsPast is leads for a path of showsPast.
-func (d *decision) leadsPast(path string, byName bool) (named, possible bool) {
+// reachesInSnapshot implements reaches for a path that satisfies servesSnapshotPath.
+func (d *decision) reachesInSnapshot(path string, needNamed bool) (named, possible bool) {
 	name, live, ok := d.inSnapshot(path)
 	if !ok {
 		return true, true
 	}
-	then, err := d.whenTaken(name)
+	then, err := d.asOfSnapshot(name)
 	if err != nil {
 		return false, false
 	}
-	wasNamed, wasPossible := then.leads(live, byName)
-	named, possible = d.leads(live, byName)
+	wasNamed, wasPossible := then.reaches(live, needNamed)
+	named, possible = d.reaches(live, needNamed)
 	return named && wasNamed, possible && wasPossible
 }
 
-// shadowNames maps the name of each snapshot that the user may enter to that of its time. Of several in one second, the
-// later ones get the next seconds.
+// shadowNames maps each snapshot that the user may enter to its name in shadowLayout. If several were taken in
+// one second, the later ones get the following seconds, which keeps the names unique.
 func (d *decision) shadowNames() (map[string]string, error) {
 	list, err := d.v.snapshots.Snapshots(d.ctx)
 	slices.SortStableFunc(list, func(a, b vfs.Snapshot) int { return a.Created.Compare(b.Created) })
@@ -133,7 +135,7 @@ func (d *decision) shadowNames() (map[string]string, error) {
 	return names, err
 }
 
-// snapshotNamed is the snapshot that a name in their directory stands for: fsapi.NotExist.
+// snapshotNamed returns the real name of the snapshot that is shown as shadow, or fsapi.NotExist.
 func (d *decision) snapshotNamed(shadow string) (string, error) {
 	if shadow == "." || shadow == ".." {
 		return shadow, nil
@@ -150,7 +152,7 @@ func (d *decision) snapshotNamed(shadow string) (string, error) {
 	return "", fsapi.Errorf(fsapi.NotExist, "there is no snapshot of the time %q", shadow)
 }
 
-// readSnapshots is Read of the directory of snapshots.
+// readSnapshots implements Read for the snapshot directory.
 func (h *directory) readSnapshots(l *listing, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error {
 	names, err := l.shadowNames()
 	if err != nil {

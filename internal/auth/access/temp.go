@@ -10,24 +10,26 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The atomic replacement of a file or tree, by way of a temporary name.
+// Doors replace a file or tree atomically by building it under a temporary name and renaming it. A policy may
+// allow only the final name, so the view remembers each temporary name that it has issued, and checks the final
+// name in its place. A name that merely looks temporary gets no such treatment.
 
 // maxPurpose leaves room in a name for the prefix and the random part.
 const maxPurpose = 200
 
-// TempName returns a new name for a file or tree that is to be renamed to name, or from it, in the same
-// directory. The view judges it as name, so an atomic replacement needs no other rights than a write.
+// TempName returns a new temporary name for a file or tree that will be renamed to or from name, in the same
+// directory. The view checks it as name, so an atomic replacement needs only the right to write.
 func (v *View) TempName(purpose, name string) string {
 	return v.newTemp(purpose, tempName{final: name})
 }
 
-// RewriteName is TempName for the new content of a file, which Inherit completes. Like a write in place,
-// it needs no permission on the directory if the file is there and may be written.
+// RewriteName is like TempName, for the new content of a file. Call Inherit before the rename. Like a write in
+// place, the replacement needs no write permission on the directory if the file exists and is writable.
 func (v *View) RewriteName(name string) string {
 	return v.newTemp("put", tempName{final: name, rewrite: true})
 }
 
-// tempName is what a temporary name stands for.
+// tempName describes a temporary name that the view has issued.
 type tempName struct {
 	final   string
 	rewrite bool // made by RewriteName
@@ -51,8 +53,9 @@ func forgetTemp(v *View, temp string) {
 	delete(v.temps, temp)
 }
 
-// judged is the name that policies are asked about for a name, and whether that is another one.
-func (v *View) judged(name string) (string, bool) {
+// finalName returns the final name and true for one of the view's temporary names, and otherwise name and
+// false.
+func (v *View) finalName(name string) (string, bool) {
 	if t, ok := v.temp(name); ok {
 		return t.final, true
 	}
@@ -69,8 +72,8 @@ func (v *View) temp(name string) (t tempName, ok bool) {
 	return t, ok
 }
 
-// prepares reports whether a temporary name stands for a name.
-func (v *View) prepares(name string) bool {
+// hasTempFor reports whether the view has issued a temporary name for name.
+func (v *View) hasTempFor(name string) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, t := range v.temps {
@@ -81,9 +84,9 @@ func (v *View) prepares(name string) bool {
 	return false
 }
 
-// replaces reports whether a name is from RewriteName, and stands for a file that c may write. That needs no
-// permission on the directory, and so neither does its replacement.
-func (d *decision) replaces(c *fsapi.Cred, dir fsapi.Ino, name string) bool {
+// mayRewrite reports whether name comes from RewriteName and replaces a file that c may write. Writing in place
+// needs no write permission on the directory, so the replacement does not either.
+func (d *decision) mayRewrite(c *fsapi.Cred, dir fsapi.Ino, name string) bool {
 	t, _ := d.v.temp(name)
 	if !t.rewrite || c.Uid == 0 {
 		return false
@@ -92,21 +95,21 @@ func (d *decision) replaces(c *fsapi.Cred, dir fsapi.Ino, name string) bool {
 	return err == nil && a.Type == fsapi.TypeRegular && d.v.fs.Access(d.ctx, c, a.Ino, mayWrite) == nil
 }
 
-// Inherit gives the file ino under a temporary name what it keeps of the one that it replaces: owner,
-// extended attributes and, with a nil mode, the mode. It keeps neither retention nor, as after a write
-// in place, the privileges of a program. fsapi.Stale if old is gone.
+// Inherit copies the owner and extended attributes of old to its replacement ino, which is named temp in dir.
+// It also copies the mode if mode is nil. Retention is not copied, and capabilities and set-ID bits are dropped
+// as by a write in place. It returns fsapi.Stale if old has been deleted or replaced.
 func (v *View) Inherit(ctx context.Context, c *fsapi.Cred, old *fsapi.Attr, ino, dir fsapi.Ino, temp string, mode *uint32) error {
-	d, path, err := v.at(ctx, dir, temp)
+	d, path, err := v.beginName(ctx, dir, temp)
 	if err == nil {
 		err = d.allow(path, false, PutObject)
 	}
 	if err == nil && mode != nil {
-		err = d.setID(path, fsapi.TypeRegular, *mode)
+		err = d.allowSetID(path, fsapi.TypeRegular, *mode)
 	}
 	if err != nil {
 		return err
 	}
-	final, ok := v.judged(temp)
+	final, ok := v.finalName(temp)
 	if !ok {
 		return fsapi.Errorf(fsapi.Invalid, "%s is not a temporary name", temp)
 	}
@@ -132,10 +135,10 @@ func (v *View) Inherit(ctx context.Context, c *fsapi.Cred, old *fsapi.Attr, ino,
 		mode = &kept
 	}
 	set := vfs.SetAttr{Uid: &old.Uid, Gid: &old.Gid}
-	if *mode&0o222 != 0 { // else it has that mode already, and to set it may begin retention too soon
+	if *mode&0o222 != 0 { // a read-only mode is set already, and setting it again could start retention too early
 		set.Mode = mode
 	}
-	server := &fsapi.Cred{Door: c.Door} // what it copies was allowed when it was set
+	server := &fsapi.Cred{Door: c.Door} // the copied attributes were authorized when they were first set
 	// The directory's default ACL may name users who cannot read old.
 	if err := v.fs.Removexattr(ctx, server, made.Ino, "system.posix_acl_access"); err != nil && !errors.Is(err, fsapi.NoAttr) {
 		return err
@@ -152,18 +155,18 @@ func (v *View) Inherit(ctx context.Context, c *fsapi.Cred, old *fsapi.Attr, ino,
 		if err == nil {
 			err = v.fs.Setxattr(ctx, server, made.Ino, name, value, 0)
 		}
-		if err != nil && !errors.Is(err, fsapi.NoAttr) { // not because it was removed meanwhile
+		if err != nil && !errors.Is(err, fsapi.NoAttr) { // NoAttr: it was removed after the listing
 			return err
 		}
 	}
 	return err
 }
 
-// Discard removes the file or tree under a temporary name, if it is there. It works after ctx has ended
-// and the credential was revoked: the principal made all of it, or was allowed to delete it. What it
-// made (see vfs.IsUploadTemp) does not go to the trash.
+// Discard removes the file or tree under a temporary name, if it exists. It works even after ctx has ended or
+// the credential was revoked, because the principal either created all of it or was allowed to delete it.
+// Unfinished uploads (see vfs.IsUploadTemp) bypass the trash.
 func (v *View) Discard(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, temp string) error {
-	if _, ok := v.judged(temp); !ok {
+	if _, ok := v.finalName(temp); !ok {
 		return fsapi.Errorf(fsapi.Invalid, "%s is not a temporary name", temp)
 	}
 	ctx, c = context.WithoutCancel(ctx), &fsapi.Cred{Door: c.Door, Unprivileged: true}
@@ -172,8 +175,8 @@ func (v *View) Discard(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, temp s
 	}
 	a, err := v.fs.Lookup(ctx, c, dir, temp)
 	if err == nil && a.Type == fsapi.TypeDirectory && vfs.IsUploadTemp(temp) {
-		// The volume knows an unfinished file by its name, but not those in an unfinished tree. If this fails, they
-		// only go to the trash.
+		// The volume recognizes an unfinished file by its name, but not the files inside an unfinished tree. If
+		// this call fails, they merely go to the trash.
 		_ = v.fs.Setxattr(ctx, c, a.Ino, vfs.PolicyXattr, []byte("trash=off"), 0)
 	}
 	if err == nil {
@@ -190,7 +193,7 @@ func removeTree(ctx context.Context, fs vfs.FS, c *fsapi.Cred, dir fsapi.Ino, e 
 		return fs.Unlink(ctx, c, dir, e.Name)
 	}
 	var failed error
-	err := members(ctx, fs, e.Ino, func(m fsapi.Dirent) error {
+	err := forEachChild(ctx, fs, e.Ino, func(m fsapi.Dirent) error {
 		if err := removeTree(ctx, fs, c, e.Ino, m); failed == nil && !errors.Is(err, fsapi.NotExist) {
 			failed = err
 		}
@@ -202,14 +205,14 @@ func removeTree(ctx context.Context, fs vfs.FS, c *fsapi.Cred, dir fsapi.Ino, e 
 	return fs.Rmdir(ctx, c, dir, e.Name)
 }
 
-// members calls fn for what is in a directory, until it fails.
-func members(ctx context.Context, fs vfs.FS, dir fsapi.Ino, fn func(fsapi.Dirent) error) error {
+// forEachChild calls fn for each entry of dir except "." and "..", until fn fails. It checks no permission.
+func forEachChild(ctx context.Context, fs vfs.FS, dir fsapi.Ino, fn func(fsapi.Dirent) error) error {
 	h, err := fs.OpenDir(ctx, fsapi.Root, dir)
 	if err != nil {
 		return err
 	}
 	defer h.Close()
-	return entries(ctx, h, 0, false, func(e fsapi.Dirent) (bool, error) {
+	return forEachEntry(ctx, h, 0, false, func(e fsapi.Dirent) (bool, error) {
 		if e.Name == "." || e.Name == ".." {
 			return true, nil
 		}

@@ -13,10 +13,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Trash decides about the trash of a volume for one principal. Safe for concurrent use.
+// Trash authorizes one principal's use of a volume's trash. An entry is accessible only with rights both at its
+// current path and at the path and time of its deletion, so that neither a later share nor moving a directory
+// reveals another user's deleted files. Trash is safe for concurrent use.
 type Trash struct{ v *View }
 
-// TrashOf is the trash as a view's principal may use it.
+// TrashOf returns the Trash of a view's principal and volume.
 func TrashOf(v *View) Trash { return Trash{v} }
 
 // Keeps returns the vfs.KeepsXattr of an inode that the principal has looked up, or "" if it cannot be read.
@@ -27,22 +29,23 @@ func (t Trash) Keeps(ctx context.Context, ino fsapi.Ino) string {
 
 // Deleted is an entry of the trash.
 type Deleted struct {
-	Path string    // where it would come back to; that changes when a directory above it moves
-	Dir  fsapi.Ino // that it was deleted from
+	Path string    // where a restore would put it; changes when an ancestor is moved
+	Dir  fsapi.Ino // the directory that it was deleted from
 	Attr *fsapi.Attr
 	At   time.Time
-	// IsName says that the file had other names. Last is then the entry of its last one; nil: it still has one.
+	// IsName is true if the entry is one hard link of a file that had others. Last is then the trash entry of
+	// the file's last link, or nil if the file still exists.
 	IsName bool
 	Last   *Deleted
 }
 
-// MayRestore checks that the principal may know of an entry and put it back, or to another path if to is not empty.
-// That takes the rights to read and to write at its path, now and where it was deleted, and of a user with a uid that
-// they own it.
+// MayRestore checks that the principal may see an entry and restore it, to the path to unless that is empty.
+// They need the rights to read and write at its path, both now and at the time of deletion. A user with a uid
+// must also own the file.
 func (t Trash) MayRestore(ctx context.Context, e *Deleted, to string) error {
 	d, err := t.v.begin(ctx)
 	if err == nil {
-		err = d.hasNow(e)
+		err = d.allowAtCurrentPath(e)
 	}
 	if err != nil {
 		return err
@@ -53,10 +56,11 @@ func (t Trash) MayRestore(ctx context.Context, e *Deleted, to string) error {
 	if to == "" {
 		to = e.Path
 	}
-	return d.had(e, t.v.clean(to))
+	return d.allowAtDeletion(e, t.v.clean(to))
 }
 
-// Lock keeps the principal's links and moves apart from a restore, which gives files names, too.
+// Lock blocks the principal's links and renames during a restore, which can create hard links too. See
+// decision.lockNames.
 func (t Trash) Lock(ctx context.Context) (unlock func(), err error) {
 	d, err := t.v.begin(ctx)
 	if err != nil {
@@ -65,22 +69,23 @@ func (t Trash) Lock(ctx context.Context) (unlock func(), err error) {
 	return d.lockNames()
 }
 
-// Exposes reports whether an entry that came back with its directory would give the principal what MayRestore refuses.
+// Exposes reports whether restoring an entry along with its directory would let the principal read a file to
+// which they had no rights when it was deleted.
 func (t Trash) Exposes(ctx context.Context, e *Deleted) bool {
 	d, err := t.v.begin(ctx)
 	if err != nil {
 		return true
 	}
-	d.at, d.ino = t.v.clean(e.Path), e.Attr.Ino
-	if err := d.allow(d.at, e.Attr.Type == fsapi.TypeDirectory, GetObject); err != nil {
+	d.cachedPath, d.cachedIno = t.v.clean(e.Path), e.Attr.Ino
+	if err := d.allow(d.cachedPath, e.Attr.Type == fsapi.TypeDirectory, GetObject); err != nil {
 		return !errors.Is(err, fsapi.Access) // a policy that denies it holds after the restore, too
 	}
-	return d.had(e, d.at) != nil
+	return d.allowAtDeletion(e, d.cachedPath) != nil
 }
 
-func (d *decision) hasNow(e *Deleted) error {
+func (d *decision) allowAtCurrentPath(e *Deleted) error {
 	if d.Dir != 0 {
-		return errNoPast()
+		return errNoHistory()
 	}
 	return d.mayUse(d.v.clean(e.Path), e.Attr)
 }
@@ -88,17 +93,18 @@ func (d *decision) hasNow(e *Deleted) error {
 // mayUse checks the rights to read and write an inode as if it were at a path: its own ACL and tags count, not those of
 // a file that has the path now.
 func (d *decision) mayUse(path string, a *fsapi.Attr) error {
-	d.at, d.ino = path, a.Ino
+	d.cachedPath, d.cachedIno = path, a.Ino
 	return d.allow(path, a.Type == fsapi.TypeDirectory, GetObject, PutObject)
 }
 
-// had checks that the user had the rights to an entry when it was deleted, and gets no others by restoring it to a path.
-func (d *decision) had(e *Deleted, to string) error {
+// allowAtDeletion checks that the user had the rights to an entry when it was deleted, and gains none by
+// restoring it at to.
+func (d *decision) allowAtDeletion(e *Deleted, to string) error {
 	if d.User == nil {
 		return nil
 	}
 	dir, err := vfs.PathAt(d.ctx, d.v.fs, e.Dir, e.At)
-	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) { // only rights to everything reach such a path
+	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale) { // the path is unknown: use one that only a wildcard matches
 		dir, err = "/\x00", nil
 	}
 	if err != nil {
@@ -111,21 +117,21 @@ func (d *decision) had(e *Deleted, to string) error {
 	if err != nil || !e.IsName {
 		return err
 	}
-	// The file has lived on under another name, and gets this one as by a link.
+	// The file outlived this name, so restoring the name amounts to creating a hard link.
 	var from string
 	if e.Last == nil {
 		from, err = d.path(e.Attr.Ino)
-	} else if from, err = d.v.clean(e.Last.Path), d.hasNow(e.Last); err == nil {
-		err = d.had(e.Last, from)
+	} else if from, err = d.v.clean(e.Last.Path), d.allowAtCurrentPath(e.Last); err == nil {
+		err = d.allowAtDeletion(e.Last, from)
 	}
 	if err != nil {
 		return err
 	}
-	return d.link(from, to)
+	return d.allowLink(from, to)
 }
 
-// MayPurge checks that a user may delete an entry for good. That takes MayRestore, and MayPurgeAt both at its path and
-// where it was deleted: the recipient of a share may have moved its directory since.
+// MayPurge checks that a user may delete an entry permanently. It requires MayRestore, and MayPurgeAt for both
+// the current path and the path at deletion, since the recipient of a share may have moved the directory.
 func (t Trash) MayPurge(ctx context.Context, e *Deleted) error {
 	isDir := e.Attr.Type == fsapi.TypeDirectory
 	if err := t.MayPurgeAt(ctx, e.Path, isDir); err != nil {
@@ -138,8 +144,8 @@ func (t Trash) MayPurge(ctx context.Context, e *Deleted) error {
 	return cmp.Or(t.MayPurgeAt(ctx, dir+"/"+slashpath.Base(e.Path), isDir), t.MayRestore(ctx, e, ""))
 }
 
-// MayPurgeAt checks that a user may delete at a path, in their own private folder. A share or another policy is not
-// enough to purge, because the trash is the owner's protection against those who may write. fsapi.Access.
+// MayPurgeAt returns fsapi.Access unless path is in the user's own private folder and they may delete there. A
+// share or another policy is not enough, because the trash protects the owner against other writers.
 func (t Trash) MayPurgeAt(ctx context.Context, path string, dir bool) error {
 	v := t.v
 	d, err := v.begin(ctx)

@@ -8,20 +8,20 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// defaultUmask gives the modes that a batch has by itself.
+// defaultUmask yields the modes that vfs.FS.Batch uses by default.
 const defaultUmask = 0o022
 
 // WithUmask sets the permission bits that new files and directories lack when a client names no mode,
 // as with S3 and WebDAV. The default is 022. It must leave the owner's bits alone.
 func WithUmask(umask uint32) Option { return func(c *Checker) { c.umask = umask } }
 
-// FileMode is the mode of a new file for which the client names none.
+// FileMode returns the mode of a new file for which the client specifies none.
 func (c *Checker) FileMode() uint32 { return 0o666 &^ c.umask }
 
-// DirMode is the same for a directory.
+// DirMode returns the mode of a new directory for which the client specifies none.
 func (c *Checker) DirMode() uint32 { return 0o777 &^ c.umask }
 
-// masked is a volume whose batches have those modes as their defaults.
+// masked wraps fs so that its batches default to FileMode and DirMode.
 func (c *Checker) masked(fs vfs.FS) vfs.FS {
 	if c.umask == defaultUmask {
 		return fs

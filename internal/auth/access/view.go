@@ -10,10 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// View is a volume as one principal may use it: a vfs.FS that asks the credential and the policies
-// before every operation, also on open files. It fails with fsapi.Unauthorized once the credential
-// is revoked, and with fsapi.Access where the grant does not allow the operation. Safe for
-// concurrent use.
+// View is a vfs.FS that restricts a volume to the rights of one principal. It checks the credential and the
+// policies before every operation, including those on open files. Operations return fsapi.Unauthorized once the
+// credential is revoked, and fsapi.Access if the grant does not allow them. A View is safe for concurrent use.
 type View struct {
 	checker *Checker
 	who     *Principal
@@ -35,10 +34,12 @@ type dentry struct {
 	name string
 }
 
-// maxLinks bounds View.links. Beyond it, files are judged by the name that the volume has for them.
+// maxLinks bounds View.links, which is emptied when it is full. A file without an entry is checked under the
+// name that vfs.FS.Parent returns.
 const maxLinks = 1 << 16
 
-// Open is the view of a volume, "" being the default one: fsapi.NotExist, or the errors of a View.
+// Open returns the principal's view of a volume, where "" means the default one. It returns fsapi.NotExist for
+// an unknown volume, and the errors that View describes.
 func (c *Checker) Open(who *Principal, volume string) (*View, error) {
 	v := &View{checker: c, who: who, volume: volume}
 	if _, err := v.grant(); err != nil { // first, so that the names of other volumes stay unknown
@@ -52,12 +53,12 @@ func (c *Checker) Open(who *Principal, volume string) (*View, error) {
 	return v, nil
 }
 
-// View is Open for a volume that the caller has found already, under its resolved name.
+// View is like Open, for a volume that the caller has already looked up. volume is its resolved name.
 func (c *Checker) View(who *Principal, fs vfs.FS, volume string) *View {
 	return &View{checker: c, who: who, fs: c.masked(fs), volume: volume}
 }
 
-// Volume is the resolved name of the volume.
+// Volume returns the resolved name of the volume.
 func (v *View) Volume() string { return v.volume }
 
 func (v *View) grant() (*Grant, error) {
@@ -68,8 +69,9 @@ func (v *View) grant() (*Grant, error) {
 	return g, err
 }
 
-// found remembers the name of a file that has several.
-func (v *View) found(dir fsapi.Ino, name string, a *fsapi.Attr) {
+// rememberLink records the name by which a hard-linked file was looked up, so that later operations on the
+// inode are checked under that name.
+func (v *View) rememberLink(dir fsapi.Ino, name string, a *fsapi.Attr) {
 	if a.Nlink < 2 || a.Type == fsapi.TypeDirectory {
 		return
 	}
@@ -81,8 +83,8 @@ func (v *View) found(dir fsapi.Ino, name string, a *fsapi.Attr) {
 	v.links[a.Ino] = dentry{dir, name}
 }
 
-// pathOf is the path of an inode as policies see it: /a/b, or "" for the root. fsapi.NotExist for
-// one without a name.
+// pathOf returns the path under which an inode is checked: "/a/b", or "" for the root. It returns
+// fsapi.NotExist if the inode has no name.
 func (v *View) pathOf(ctx context.Context, ino fsapi.Ino) (string, error) {
 	if ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno && v.snapshots == nil {
 		return "/" + vfs.VirtualName, nil
@@ -93,7 +95,7 @@ func (v *View) pathOf(ctx context.Context, ino fsapi.Ino) (string, error) {
 	v.mu.Unlock()
 	if linked {
 		if a, err := v.fs.Lookup(ctx, fsapi.Root, link.dir, link.name); err == nil && a.Ino == ino {
-			name, _ := v.judged(link.name)
+			name, _ := v.finalName(link.name)
 			names, ino = append(names, name), link.dir
 		}
 	}
@@ -105,7 +107,7 @@ func (v *View) pathOf(ctx context.Context, ino fsapi.Ino) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		name, _ = v.judged(name)
+		name, _ = v.finalName(name)
 		names, ino = append(names, name), dir
 	}
 	names = append(names, "")

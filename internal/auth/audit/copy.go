@@ -12,25 +12,27 @@ import (
 
 // Bounds of a Tail.
 const (
-	// tailBytes is the most that Read returns. The longest line is shorter.
+	// tailBytes bounds the result of Read. It exceeds the longest possible line.
 	tailBytes = 256 << 10
-	// overlap is how much older than a copy's newest event a Tail begins, if the log lacks that event.
+	// overlap is how long before the copy's newest event a Tail starts, if the log lacks that event.
 	overlap = 5 * time.Second
 )
 
-// Tail reads the lines of a Log that a copy of it lacks, and those that follow. Not for concurrent use.
+// Tail feeds a copy of a Log on another node: it returns the lines that the copy lacks, and then new ones. It
+// is not safe for concurrent use.
 type Tail struct {
 	log      *Log
 	position int64
 }
 
-// Tail returns a Tail for a copy whose newest event is given; nil: the copy is empty. It may repeat a few events.
+// Tail returns a Tail that continues after newest, the copy's latest event, or from the start if that is nil.
+// It may repeat a few events.
 func (l *Log) Tail(newest *Event) (*Tail, error) {
 	t := &Tail{l, oldest}
 	if newest == nil {
 		return t, nil
 	}
-	older := 0 // events in a row; a few may only have been written late
+	older := 0 // consecutive events before the overlap; a short run may just have been written late
 	err := l.backwards(func(e *Event, end int64) bool {
 		switch {
 		case *e == *newest: // both are decoded lines, whose times are in UTC
@@ -65,7 +67,7 @@ func (t *Tail) Read() (lines []byte, err error) {
 					t.position += int64(len(lines))
 					return nil
 				}
-				t.position += int64(len(text)) // half a line, of a full disk
+				t.position += int64(len(text)) // skip a line that a full disk truncated
 			}
 		}
 		return nil

@@ -1,15 +1,15 @@
-// Package audit keeps who did what at the doors that speak HTTP.
+// Package audit records the requests to the HTTP doors: the user, the action, the resource and the result.
 //
-// It owns: the file, its bounds and its lines, and what of a request HTTP itself says. It
-// must not know protocols: a door says what an action is called, with Note. What changes
-// files through a mount is not here, as the kernel does not say who asked.
+// The package manages the log files, and takes the address, method, path and status from HTTP. It must not
+// depend on protocols: each door adds the user and its own name for the action with Note. Changes through a
+// mount are not recorded, because the kernel does not identify the person behind them.
 //
 // # File
 //
-// A line is an object of JSON with the fields of Event. Once the file has more than
-// fileBytes it is renamed to FILE.1, and that to FILE.2, and so on; the last is removed. All
-// have the mode 0600. A copy of a log on another node is the same files, fed by a Tail. It may
-// have a line twice, or out of order; readers sort that out.
+// Each line is an Event in JSON. A file that reaches Options.FileBytes is rotated to FILE.1, that one to
+// FILE.2, and so on, and the oldest is dropped. All files have mode 0600. A copy of the log on another node has
+// the same format and is fed by a Tail. Its lines may be duplicated or out of order, so readers sort and
+// deduplicate them.
 //
 // The package starts no goroutine.
 package audit

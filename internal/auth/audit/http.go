@@ -10,36 +10,35 @@ import (
 	"slices"
 )
 
-// noteKey is where a request's context has its *Event.
+// noteKey is the context key of a request's *Event.
 type noteKey struct{}
 
-// Handler audits each request of a door once it was answered. HTTP says from where it came,
-// its method, path and status. The door adds who it was and what they did, with Note.
+// Handler wraps a door's handler and audits each request after it has been served. It fills in the client
+// address, method, path and status. The door adds the rest with Note.
 func (l *Log) Handler(door string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		e := &Event{
 			Door: door, Address: ClientAddress(r), Action: r.Method, Resource: r.URL.Path, Request: rand.Text()[:16],
 			Changes: !slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodOptions, "PROPFIND", "REPORT"}, r.Method),
 		}
-		answer := &response{ResponseWriter: w}
-		defer func() { // also where the handler cuts the connection, by a panic
-			e.Status = cmp.Or(e.Status, answer.status, http.StatusOK) // a door notes a failure that follows status 200
+		recorder := &statusRecorder{ResponseWriter: w}
+		defer func() { // also runs if the handler aborts the connection with a panic
+			e.Status = cmp.Or(e.Status, recorder.status, http.StatusOK) // a door notes a failure that follows status 200
 			l.Audit(r.Context(), *e)
 		}()
-		next.ServeHTTP(answer, r.WithContext(context.WithValue(r.Context(), noteKey{}, e)))
+		next.ServeHTTP(recorder, r.WithContext(context.WithValue(r.Context(), noteKey{}, e)))
 	})
 }
 
-// Note lets a door say more of the request whose context it is: who made it, what the door
-// calls it, what it is about, and whether it changes something. It must not be called after
-// the request was answered. Without a Handler around the door it does nothing.
+// Note calls fn with the event of the request that ctx belongs to, so that a door can set the user, action,
+// resource or Changes. It must not be called after the handler has returned. Outside a Handler it does nothing.
 func Note(ctx context.Context, fn func(*Event)) {
 	if e, ok := ctx.Value(noteKey{}).(*Event); ok {
 		fn(e)
 	}
 }
 
-// ClientAddress is a client's address without its port, as iam.Table.SignIn takes it.
+// ClientAddress returns the client's address without its port, as iam.Table.SignIn expects it.
 func ClientAddress(r *http.Request) string {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
@@ -48,22 +47,24 @@ func ClientAddress(r *http.Request) string {
 	return host
 }
 
-// response notes the status of an answer.
-type response struct {
+// statusRecorder records the status of a response.
+type statusRecorder struct {
 	http.ResponseWriter
 	status int
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (r *response) WriteHeader(status int) {
-	if r.status == 0 && status >= 200 { // those below come before the answer
+func (r *statusRecorder) WriteHeader(status int) {
+	if r.status == 0 && status >= 200 { // 1xx responses are not final
 		r.status = status
 	}
 	r.ResponseWriter.WriteHeader(status)
 }
 
-// ReadFrom lets the connection take files by itself, where it can.
-func (r *response) ReadFrom(from io.Reader) (int64, error) { return io.Copy(r.ResponseWriter, from) }
+// ReadFrom implements io.ReaderFrom, so that the connection can still use sendfile.
+func (r *statusRecorder) ReadFrom(from io.Reader) (int64, error) {
+	return io.Copy(r.ResponseWriter, from)
+}
 
 // Unwrap is for http.ResponseController.
-func (r *response) Unwrap() http.ResponseWriter { return r.ResponseWriter }
+func (r *statusRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }

@@ -22,30 +22,31 @@ import (
 
 // Bounds of the log.
 const (
-	fileBytes = 16 << 20 // of a file, before the next is begun
-	files     = 8        // with the one that is written
-	textBytes = 4 << 10  // of a field: paths may have that many
+	fileBytes     = 16 << 20 // the size at which a file is rotated
+	maxFiles      = 8        // including the current file
+	maxFieldBytes = 4 << 10  // longer fields are truncated; a path can be this long
 )
 
-// Event is something that somebody did or wanted to do.
+// Event records one request, whether or not it succeeded.
 type Event struct {
 	Time     time.Time `json:"time"`
 	Door     string    `json:"door"`
-	User     string    `json:"user,omitempty"`       // empty: did not sign in
+	User     string    `json:"user,omitempty"`       // empty for an anonymous request
 	Key      string    `json:"access_key,omitempty"` // id of the access key
 	Address  string    `json:"address,omitempty"`    // of the client, without its port
 	Action   string    `json:"action"`
 	Resource string    `json:"resource,omitempty"`
-	Status   int       `json:"status"` // of HTTP
+	Status   int       `json:"status"` // HTTP status code
 	Request  string    `json:"request,omitempty"`
 
-	// Changes says that this changes something where it succeeds.
+	// Changes is true if the request modifies something when it succeeds.
 	Changes bool `json:"-"`
-	// Direct says that a command has sent the request to this metadata group itself, and not through another.
+	// Direct is true if a command sent the request straight to this metadata group, and no other group
+	// forwarded it.
 	Direct bool `json:"-"`
 }
 
-// refused reports whether somebody was not let do it.
+// refused reports whether the request failed authentication or authorization.
 func (e *Event) refused() bool {
 	return e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden
 }
@@ -54,19 +55,18 @@ func (e *Event) refused() bool {
 type Options struct {
 	FS    osfs.FS
 	Path  string
-	All   bool // also what changes nothing and was not refused
+	All   bool // record every request, not just changes and refusals
 	Clock clock.Clock
 	Log   *slog.Logger
-	// FileBytes is how long a file gets before the next is begun; 0: 16 MiB, or less on a
-	// small disk.
+	// FileBytes is the size at which a file is rotated. Zero means 16 MiB, or less on a small disk.
 	FileBytes int64
 }
 
-// Log writes events to a file. Safe for concurrent use. A nil Log takes events and keeps
-// none.
+// Log appends events to a file, without syncing it. It is safe for concurrent use. A nil Log discards all
+// events.
 type Log struct {
 	o       Options
-	forward func(Event) // takes the events in place of a file; nil: there is a file
+	forward func(Event) // if set, it receives the events and there is no file
 
 	grown chans.Broadcast // see Tail.Grown
 
@@ -74,10 +74,10 @@ type Log struct {
 	written int64     // bytes since Open; guarded by mu
 	file    osfs.File // nil: could not be opened; guarded by mu
 	size    int64     // guarded by mu
-	said    bool      // that events cannot be written; guarded by mu
+	failing bool      // the last write failed, and that was logged; guarded by mu
 }
 
-// Open opens the log, which goes on where it is there.
+// Open opens the log for appending, and creates it if necessary.
 func Open(o Options) (*Log, error) {
 	if o.FileBytes == 0 {
 		o.FileBytes = fileLimit(o.FS, o.Path)
@@ -86,19 +86,19 @@ func Open(o Options) (*Log, error) {
 	return l, l.open()
 }
 
-// Forwarding returns a log without a file, which hands the events that are kept to the Append of another one by
-// way of forward. That must not block. Of o it uses All and Clock.
+// Forwarding returns a log without a file. It passes the events to be recorded to forward, which must deliver
+// them to another log's Append without blocking. Only o.All and o.Clock are used.
 func Forwarding(o Options, forward func(Event)) *Log { return &Log{o: o, forward: forward} }
 
-// fileLimit is the default of Options.FileBytes.
+// fileLimit returns the default of Options.FileBytes.
 func fileLimit(fs osfs.FS, path string) int64 {
 	return min(fileBytes, osfs.UnitOf(fs, filepath.Dir(path))/2)
 }
 
-// Limit is the most bytes that all files of the log at path take by default.
-func Limit(fs osfs.FS, path string) int64 { return files * fileLimit(fs, path) }
+// Limit returns the default bound, in bytes, on the total size of the log at path.
+func Limit(fs osfs.FS, path string) int64 { return maxFiles * fileLimit(fs, path) }
 
-// open opens the file. REQUIRES mu, but in Open.
+// open opens the current file. REQUIRES mu, except during Open.
 func (l *Log) open() error {
 	f, err := l.o.FS.OpenFile(l.o.Path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
@@ -109,7 +109,7 @@ func (l *Log) open() error {
 		return errors.Join(fsapi.Wrap(fsapi.IO, err, "read the size of the audit log"), f.Close())
 	}
 	l.file, l.size = f, st.Size()
-	if !l.endsWhole() { // a crash or a full disk cut off a line: the next is not to be a part of it
+	if !l.endsWithNewline() { // terminate a line that a crash or a full disk truncated, to keep the next one readable
 		n, err := f.Write([]byte("\n"))
 		l.size, l.written = l.size+int64(n), l.written+int64(n)
 		return fsapi.Wrap(fsapi.IO, err, "continue the audit log")
@@ -117,22 +117,22 @@ func (l *Log) open() error {
 	return nil
 }
 
-// endsWhole reports whether the file ends with a whole line. REQUIRES mu, but in Open.
-func (l *Log) endsWhole() bool {
+// endsWithNewline reports whether the file's last line is complete. REQUIRES mu, except during Open.
+func (l *Log) endsWithNewline() bool {
 	if l.size == 0 {
 		return true
 	}
 	f, err := l.o.FS.OpenFile(l.o.Path, os.O_RDONLY, 0)
 	if err != nil {
-		return true // nobody can say
+		return true // unknown, so assume that it is
 	}
 	last := make([]byte, 1)
 	_, err = f.ReadAt(last, l.size-1)
-	_ = f.Close() // which was read only
+	_ = f.Close() // it was only read
 	return err != nil || last[0] == '\n'
 }
 
-// Close ends the log.
+// Close closes the log file.
 func (l *Log) Close() error {
 	if l == nil {
 		return nil
@@ -147,9 +147,9 @@ func (l *Log) Close() error {
 	return fsapi.Wrap(fsapi.IO, f.Close(), "close the audit log")
 }
 
-// Audit writes an event, where it is one that is kept: what changed something, what was
-// refused, or all. A time of zero is now. What cannot be written, as with a full disk, is
-// said in the server's messages, and what the event is about goes on.
+// Audit records e if it was refused, if it is a change that did not fail with a 4xx status, or if Options.All
+// is set. A zero e.Time means now. A write error, such as a full disk, goes to the server's log and does not
+// fail the request.
 func (l *Log) Audit(_ context.Context, e Event) {
 	if l == nil || !l.o.All && !e.refused() && (!e.Changes || e.Status >= 400 && e.Status < 500) {
 		return
@@ -157,7 +157,7 @@ func (l *Log) Audit(_ context.Context, e Event) {
 	l.Append(e)
 }
 
-// Append is Audit for events that are known to be kept. They share writes to the file.
+// Append records events without filtering them, and batches their writes.
 func (l *Log) Append(events ...Event) {
 	if l == nil {
 		return
@@ -172,7 +172,7 @@ func (l *Log) Append(events ...Event) {
 		if err := encoder.Encode(&e); err != nil {
 			l.noteResult(err)
 		}
-		// A write goes into one file, so it must be small in comparison.
+		// Rotation does not split a write, so each must be small compared with a file.
 		if n := int64(lines.Len()); n > 0 && (i == len(events)-1 || n >= l.o.FileBytes/64) {
 			l.noteResult(l.write(lines.Bytes()))
 			lines.Reset()
@@ -180,15 +180,15 @@ func (l *Log) Append(events ...Event) {
 	}
 }
 
-// normalize gives an event its time, and cuts long fields.
+// normalize sets a missing time, converts it to UTC, and truncates long fields.
 func (l *Log) normalize(e *Event) {
 	if e.Time.IsZero() {
 		e.Time = l.o.Clock.Now()
 	}
 	e.Time = e.Time.UTC()
 	for _, text := range []*string{&e.User, &e.Key, &e.Address, &e.Action, &e.Resource, &e.Request} {
-		if len(*text) > textBytes {
-			*text = strings.ToValidUTF8((*text)[:textBytes], "") + "…"
+		if len(*text) > maxFieldBytes {
+			*text = strings.ToValidUTF8((*text)[:maxFieldBytes], "") + "…"
 		}
 	}
 }
@@ -197,10 +197,10 @@ func (l *Log) normalize(e *Event) {
 func (l *Log) noteResult(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err != nil && !l.said {
+	if err != nil && !l.failing {
 		l.o.Log.Error("cannot write the audit log: events are missing from it", "err", err)
 	}
-	l.said = err != nil
+	l.failing = err != nil
 }
 
 func (l *Log) write(line []byte) error {
@@ -222,7 +222,7 @@ func (l *Log) write(line []byte) error {
 	return err
 }
 
-// rotate makes room for another file. REQUIRES mu.
+// rotate closes the current file and renames each file to the next number, overwriting the oldest. REQUIRES mu.
 func (l *Log) rotate() error {
 	if l.file != nil {
 		if err := l.file.Close(); err != nil {
@@ -230,7 +230,7 @@ func (l *Log) rotate() error {
 		}
 		l.file = nil
 	}
-	for i := files - 1; i > 0; i-- {
+	for i := maxFiles - 1; i > 0; i-- {
 		from := l.o.Path
 		if i > 1 {
 			from += "." + strconv.Itoa(i-1)

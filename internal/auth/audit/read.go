@@ -22,7 +22,7 @@ type Query struct {
 	Limit  int       `json:"limit"`
 	Before time.Time `json:"before,omitzero"`  // zero: now
 	User   string    `json:"user,omitempty"`   // part of the user's name, or the id of the access key
-	Person string    `json:"person,omitempty"` // a whole name that User stands for, too
+	Person string    `json:"person,omitempty"` // a full user name that matches as an alternative to User
 	Text   string    `json:"text,omitempty"`   // part of the action or the resource
 }
 
@@ -32,7 +32,8 @@ func (q *Query) matches(e *Event) bool {
 		(has(e.User, q.User) || q.Person != "" && e.User == q.Person || e.Key == q.User) && has(e.Action+" "+e.Resource, q.Text)
 }
 
-// lateLines is how far a search reads on when it has enough: events that other nodes send are written late.
+// lateLines is the number of lines that a search reads beyond its last result. Events from other nodes arrive
+// late, so the file is only roughly in order of time.
 const lateLines = 2000
 
 // Last returns the events that q selects, the newest first. A nil Log has none.
@@ -53,12 +54,12 @@ func (l *Log) Last(q Query) (list []Event, err error) {
 	return Merge(q.Limit, list), err
 }
 
-// Search is Last for the files at a path, which need not exist.
+// Search is like Log.Last, for the log files at path, which need not exist.
 func Search(fs osfs.FS, path string, q Query) ([]Event, error) {
 	return (&Log{o: Options{FS: fs, Path: path}}).Last(q)
 }
 
-// Merge returns the limit newest events of some lists, the newest first, and each once.
+// Merge combines lists without duplicates, and returns up to limit events, newest first.
 func Merge(limit int, lists ...[]Event) []Event {
 	all := slices.Concat(lists...)
 	slices.SortStableFunc(all, func(a, b Event) int { return cmp.Or(b.Time.Compare(a.Time), cmp.Compare(a.Request, b.Request)) })
@@ -72,8 +73,8 @@ func Merge(limit int, lists ...[]Event) []Event {
 	return all[:min(limit, len(all))]
 }
 
-// oldest is a position before all others. A position counts the bytes that were written since Open; those of
-// earlier lines are negative.
+// oldest is the position before all others. A position is a byte offset across all files, relative to the end
+// of the log at Open. It survives rotation, and is negative for earlier lines.
 const oldest = math.MinInt64
 
 // part is one file of the log, open for reading.
@@ -82,15 +83,15 @@ type part struct {
 	start, size int64 // start is a position
 }
 
-// readFrom calls fn with the files that have the log from a position on, the newest first. Events that are written
-// meanwhile do not disturb it.
+// readFrom calls fn with the files that cover the log from position on, newest first. Concurrent writes and
+// rotations do not affect them.
 func (l *Log) readFrom(position int64, fn func([]part) error) error {
 	parts, err := l.openParts(position)
 	if err == nil {
 		err = fn(parts)
 	}
 	for _, p := range parts {
-		_ = p.file.Close() // which was read only
+		_ = p.file.Close() // it was only read
 	}
 	return fsapi.Wrap(fsapi.IO, err, "read the audit log")
 }
@@ -98,7 +99,7 @@ func (l *Log) readFrom(position int64, fn func([]part) error) error {
 func (l *Log) openParts(position int64) (parts []part, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i, start := 0, l.written; i < files && start > position; i++ {
+	for i, start := 0, l.written; i < maxFiles && start > position; i++ {
 		path := l.o.Path
 		if i > 0 {
 			path += "." + strconv.Itoa(i)
@@ -123,13 +124,14 @@ func (l *Log) openParts(position int64) (parts []part, err error) {
 // block is how much is read at a time, in bytes.
 const block = 64 << 10
 
-// backwards gives each event with the position after its line, the last first, until fn wants no more.
+// backwards calls fn with each event and the position after its line, from last to first, until fn returns
+// false.
 func (l *Log) backwards(fn func(e *Event, end int64) bool) error {
 	return l.readFrom(oldest, func(parts []part) error {
 		for _, p := range parts {
 			more, err := p.backwards(func(line []byte, end int64) bool {
 				var e Event
-				return json.Unmarshal(line, &e) != nil || fn(&e, end) // half a line is of a full disk
+				return json.Unmarshal(line, &e) != nil || fn(&e, end) // skip a line that a full disk truncated
 			})
 			if err != nil || !more {
 				return err
@@ -140,7 +142,7 @@ func (l *Log) backwards(fn func(e *Event, end int64) bool) error {
 }
 
 func (p part) backwards(fn func(line []byte, end int64) bool) (more bool, err error) {
-	var rest []byte // the beginning of it is not read yet
+	var rest []byte // the end of a line whose start has not been read yet
 	for unread := p.size; unread > 0; {
 		n := min(block, unread)
 		unread -= n

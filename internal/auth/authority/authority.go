@@ -22,44 +22,44 @@ import (
 )
 
 const (
-	early     = time.Hour   // for clients whose clocks are behind
-	lookEvery = time.Second // at the host's names and addresses, at most
+	backdate          = time.Hour   // subtracted from NotBefore, for clients whose clocks are behind
+	hostCheckInterval = time.Second // the least time between checks of the host's names and addresses
 )
 
 // Options of Open.
 type Options struct {
 	FS  osfs.FS
-	Dir string // is made where it is missing
-	// Host is the names and addresses by which clients reach the server.
+	Dir string // created if it is missing
+	// Host returns the names and addresses by which clients reach the server.
 	Host func() []string
-	// Configured are those of Host that an administrator has named.
+	// Configured lists the names from Host that an administrator has set explicitly.
 	Configured []string
 	Clock      clock.Clock
-	// Backup is what Authority.Backup returned, and Key the key it was given. The authority is
-	// restored from it where Dir has neither its certificate nor its key. Nil: there is none.
+	// Backup is an earlier result of Authority.Backup, or nil, and Key encrypts it. The authority is restored
+	// from it if Dir has neither the certificate nor the key, or if they are damaged.
 	Backup, Key []byte
-	// Shared says that other machines sign with the authority in Backup, too. It then replaces
-	// whatever Dir has, unless only the certificate was removed there, which asks for a new one.
+	// Shared is true if other machines also sign with the authority in Backup. The backup then overrides Dir,
+	// unless only the certificate was removed there, which is how an administrator requests a new authority.
 	Shared bool
 	// Pair is the result of Authority.Pair on another machine. If it is set, that authority is
 	// used, and Dir is neither read nor written.
 	Pair []byte
 }
 
-// Authority signs the server's certificate. Safe for concurrent use.
+// Authority issues and renews the server's TLS certificates. It is safe for concurrent use.
 type Authority struct {
 	o      Options
 	cert   *x509.Certificate
 	key    *ecdsa.PrivateKey
 	origin Origin
 
-	mu       sync.Mutex
-	now      *tls.Certificate            // for the names that cert permits; guarded by mu
-	names    []string                    // of the host when now was made; guarded by mu
-	later    []string                    // those of names that only extended permits, sorted; guarded by mu
-	extended *x509.Certificate           // cert, if later is empty; guarded by mu
-	leaves   map[string]*tls.Certificate // for names in later, made at first use; guarded by mu
-	looked   time.Time                   // at the host's names and addresses; guarded by mu
+	mu          sync.Mutex
+	mainLeaf    *tls.Certificate            // for the names that cert permits; guarded by mu
+	names       []string                    // the host's names when mainLeaf was issued; guarded by mu
+	later       []string                    // the names that cert does not permit and extended does, sorted; guarded by mu
+	extended    *x509.Certificate           // cert with later added to its name constraints; guarded by mu
+	leaves      map[string]*tls.Certificate // for names in later, made at first use; guarded by mu
+	hostChecked time.Time                   // when hostChanged last read the host's names; guarded by mu
 }
 
 // Open reads the authority, restores it, or makes it at the first start.
@@ -69,13 +69,15 @@ func Open(o Options) (*Authority, error) {
 		return nil, err
 	}
 	if end := a.cert.NotAfter; !o.Clock.Now().Before(end) {
-		return nil, fsapi.Errorf(fsapi.Invalid, "the certificate authority in %s expired at %s, and the clock says %s: if that is wrong, set it. Otherwise remove %s, start again, and have clients trust the new one",
+		return nil, fsapi.Errorf(fsapi.Invalid,
+			"the certificate authority in %s expired at %s, and the clock says %s: if that is wrong, set it. "+
+				"Otherwise remove %s, start again, and have clients trust the new one",
 			o.Dir, end.Format(time.DateOnly), o.Clock.Now().Format(time.DateOnly), a.Path())
 	}
 	return a, a.renew()
 }
 
-// find sets the authority's certificate and key.
+// find loads, restores or creates the authority's certificate and key.
 func (a *Authority) find() error {
 	if a.o.Pair != nil {
 		return a.parse(a.o.Pair, a.o.Pair)
@@ -85,7 +87,7 @@ func (a *Authority) find() error {
 	case errors.Is(err, os.ErrNotExist):
 		err = a.restore()
 	case a.o.Shared, err != nil && !errors.Is(err, errForeign): // damaged files are replaced too (D27)
-		err = a.conform(err)
+		err = a.preferBackup(err)
 	}
 	if errors.Is(err, os.ErrNotExist) {
 		a.origin, err = Created, a.create()
@@ -93,30 +95,30 @@ func (a *Authority) find() error {
 	return err
 }
 
-// Pair is the authority's certificate and its secret key, as PEM.
+// Pair returns the authority's certificate and private key as PEM.
 func (a *Authority) Pair() ([]byte, error) {
 	key, err := a.keyPEM()
 	return append(encode(a.cert), key...), fsapi.Wrap(fsapi.Other, err, "encode the key of the certificate authority")
 }
 
-// Path is the file with the authority's certificate, for clients to trust.
+// Path returns the path of the CA certificate that clients install.
 func (a *Authority) Path() string { return filepath.Join(a.o.Dir, "ca.pem") }
 
 func (a *Authority) keyPath() string { return filepath.Join(a.o.Dir, "ca-key.pem") }
 
-// PEM is the certificate for clients to trust: that in the file at Path, extended by the names of Later.
+// PEM returns the CA certificate for clients to trust. It is the one at Path, extended by the names from Later.
 func (a *Authority) PEM() []byte {
 	cert, _ := a.current()
 	return encode(cert)
 }
 
-// Fingerprint is the SHA-256 of the certificate from PEM, as browsers and openssl show it.
+// Fingerprint returns the SHA-256 of the certificate from PEM, in the notation of browsers and openssl.
 func (a *Authority) Fingerprint() string {
 	cert, _ := a.current()
 	return fingerprint(cert)
 }
 
-// FileFingerprint is Fingerprint for the file at Path.
+// FileFingerprint returns the fingerprint of the certificate at Path.
 func (a *Authority) FileFingerprint() string { return fingerprint(a.cert) }
 
 // Later returns the names and addresses that the host has got since the authority was made, and that the name
@@ -126,7 +128,7 @@ func (a *Authority) Later() []string {
 	return later
 }
 
-// current returns extended and later for what the host is called now.
+// current returns a.extended and a.later, after updating them for the host's current names.
 func (a *Authority) current() (*x509.Certificate, []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -154,7 +156,7 @@ func (a *Authority) read(path string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, 1<<20))
 }
 
-// load reads what create wrote: os.ErrNotExist where there is no certificate.
+// load reads the certificate and key from the directory. It returns os.ErrNotExist if there is no certificate.
 func (a *Authority) load() error {
 	cert, err := a.read(a.Path())
 	if err != nil {
@@ -172,7 +174,7 @@ func (a *Authority) load() error {
 
 var errForeign = errors.New("not a certificate authority created by strake")
 
-// parse takes the authority from PEM.
+// parse sets the authority's certificate and key from PEM.
 func (a *Authority) parse(cert, key []byte) error {
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
@@ -186,13 +188,13 @@ func (a *Authority) parse(cert, key []byte) error {
 	return nil
 }
 
-// create makes the authority.
+// create generates and stores a new authority.
 func (a *Authority) create() (err error) {
 	host, names := "this server", a.o.Host()
 	if len(names) > 0 {
 		host = names[0]
 	}
-	t := rootTemplate("Strake at "+host, a.o.Clock.Now(), early)
+	t := rootTemplate("Strake at "+host, a.o.Clock.Now(), backdate)
 	constrain(t, names)
 	if a.cert, a.key, err = newRoot(t); err != nil {
 		return err
@@ -200,8 +202,8 @@ func (a *Authority) create() (err error) {
 	return a.write()
 }
 
-// write stores the authority in its directory. The certificate is written last: without it
-// nothing is there.
+// write stores the authority in its directory. The certificate goes last, because its presence marks the
+// authority as complete.
 func (a *Authority) write() error {
 	if err := a.o.FS.MkdirAll(a.o.Dir, 0o700); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "make the directory of the certificate authority")

@@ -16,7 +16,7 @@ type Origin int
 const (
 	Loaded   Origin = iota // in its directory
 	Restored               // in Options.Backup
-	Created                // nowhere: no client trusts it yet
+	Created                // newly generated, so no client trusts it yet
 )
 
 // A backup is a random salt, then the certificate and the key as PEM, sealed with
@@ -26,11 +26,11 @@ const (
 	saltLen    = 16
 )
 
-// Origin is where Open found the authority.
+// Origin reports where Open found the authority.
 func (a *Authority) Origin() Origin { return a.origin }
 
-// Backup is the authority with its key, sealed with Options.Key. It is Options.Backup where
-// that holds this authority already.
+// Backup returns the certificate and key, encrypted with Options.Key. If Options.Backup already holds this
+// authority, it is returned unchanged, so that the caller can skip storing it.
 func (a *Authority) Backup() ([]byte, error) {
 	plain, err := a.Pair()
 	if err != nil {
@@ -52,19 +52,19 @@ func (a *Authority) unseal() ([]byte, error) {
 	return sealed.Cipher(a.o.Key, b[:saltLen], backupInfo).Open(nil, sealed.Nonce(0, true), b[saltLen:], nil)
 }
 
-// conform replaces the authority in the directory by that of a usable backup, if they differ. loaded
-// is the result of load.
-func (a *Authority) conform(loaded error) error {
+// preferBackup overwrites the directory's authority with the backup if it is different or damaged. loadErr is
+// the result of load, and is returned if nothing is overwritten, as when the backup is unusable.
+func (a *Authority) preferBackup(loadErr error) error {
 	saved := &Authority{o: a.o}
-	if plain, err := a.unseal(); err != nil || saved.parse(plain, plain) != nil || loaded == nil && saved.cert.Equal(a.cert) {
-		return loaded
+	if plain, err := a.unseal(); err != nil || saved.parse(plain, plain) != nil || loadErr == nil && saved.cert.Equal(a.cert) {
+		return loadErr
 	}
 	a.cert, a.key, a.origin = saved.cert, saved.key, Restored
 	return a.write()
 }
 
-// restore takes the authority from the backup. os.ErrNotExist: a new one is to be made, since
-// there is no usable backup, or since only the certificate was removed, which asks for that.
+// restore writes the backup's authority to the directory. It returns os.ErrNotExist if a new one must be
+// created: there is no usable backup, or an administrator has requested that by removing only the certificate.
 func (a *Authority) restore() error {
 	if _, err := a.o.FS.Stat(a.keyPath()); !errors.Is(err, os.ErrNotExist) {
 		return os.ErrNotExist

@@ -12,26 +12,26 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// How long certificates last, of this package and of others that sign some.
+// Lifetimes of certificates, including those that other packages make with NewRoot and Leaf.
 const (
-	rootLife = 20 * 365 * 24 * time.Hour
-	life     = 90 * 24 * time.Hour
-	renewal  = 30 * 24 * time.Hour // before its end
+	rootLifetime = 20 * 365 * 24 * time.Hour
+	leafLifetime = 90 * 24 * time.Hour
+	renewBefore  = 30 * 24 * time.Hour // a leaf is renewed this long before it expires
 )
 
 // NewKey makes a key for a certificate: ECDSA on P-256.
 func NewKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 
-// NewRoot makes the certificate of an authority, which lasts for 20 years, and its key. early is for
-// how long before now it is valid, for machines whose clocks are behind. It has no name constraints, so it is
-// not for the trust store of a device.
+// NewRoot creates a CA certificate that is valid for 20 years, and its key. NotBefore is backdated by early,
+// for machines whose clocks are behind. The certificate has no name constraints, so it must not go into a
+// device's trust store.
 func NewRoot(name string, now time.Time, early time.Duration) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	return newRoot(rootTemplate(name, now, early))
 }
 
 func rootTemplate(name string, now time.Time, early time.Duration) *x509.Certificate {
 	return &x509.Certificate{
-		SerialNumber: serial(), NotBefore: now.Add(-early), NotAfter: now.Add(rootLife),
+		SerialNumber: serial(), NotBefore: now.Add(-early), NotAfter: now.Add(rootLifetime),
 		Subject: pkix.Name{CommonName: name, Organization: []string{"Strake"}},
 		IsCA:    true, MaxPathLenZero: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
@@ -56,11 +56,11 @@ func selfSign(t *x509.Certificate, key *ecdsa.PrivateKey) (*x509.Certificate, er
 	return cert, fsapi.Wrap(fsapi.Other, err, "read the new certificate authority")
 }
 
-// Leaf is a certificate to be signed by a root: for 90 days, but not longer than the root lasts. The
-// caller adds whose it is.
+// Leaf returns the template of a certificate for root to sign. It expires after 90 days, or with the root if
+// that is sooner. The caller adds the subject and its names.
 func Leaf(root *x509.Certificate, now time.Time, early time.Duration, use ...x509.ExtKeyUsage) *x509.Certificate {
 	t := &x509.Certificate{
-		SerialNumber: serial(), NotBefore: now.Add(-early), NotAfter: now.Add(life),
+		SerialNumber: serial(), NotBefore: now.Add(-early), NotAfter: now.Add(leafLifetime),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: use,
 	}
 	if t.NotAfter.After(root.NotAfter) {
@@ -69,8 +69,10 @@ func Leaf(root *x509.Certificate, now time.Time, early time.Duration, use ...x50
 	return t
 }
 
-// Renewable reports whether it is time to renew a certificate that was made with Leaf: 30 days are left.
-func Renewable(c *x509.Certificate, now time.Time) bool { return now.After(c.NotAfter.Add(-renewal)) }
+// Renewable reports whether a certificate from Leaf is due for renewal, which it is in its last 30 days.
+func Renewable(c *x509.Certificate, now time.Time) bool {
+	return now.After(c.NotAfter.Add(-renewBefore))
+}
 
 func serial() *big.Int {
 	b := make([]byte, 16)

@@ -19,9 +19,9 @@ const (
 		"192.0.2.0/24 198.51.100.0/24 203.0.113.0/24 198.18.0.0/15 2001:db8::/32" // examples and test networks
 )
 
-// constrain limits the template of an authority to servers in private networks, and to names.
+// constrain restricts a CA template to TLS servers that are in private networks or have one of names.
 func constrain(t *x509.Certificate, names []string) {
-	t.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} // neither programs nor mail
+	t.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} // excludes code signing and S/MIME
 	t.PermittedDNSDomainsCritical, t.PermittedDNSDomains = true, strings.Fields(privateDomains)
 	for text := range strings.FieldsSeq(privateRanges) {
 		_, r, _ := net.ParseCIDR(text) // they are constants
@@ -45,7 +45,7 @@ func permit(t *x509.Certificate, names []string) {
 	}
 }
 
-// permits reports whether clients accept a name or address from an authority. One without constraints permits all.
+// permits reports whether the name constraints of root, if it has any, allow a name or address.
 func permits(root *x509.Certificate, name string) bool {
 	if len(root.PermittedDNSDomains) == 0 {
 		return true
@@ -73,8 +73,8 @@ func isDomain(name string) bool {
 	return !slices.Contains(strings.Split(name, "."), "") && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
 }
 
-// laterOf returns those of names for which the authority must be extended, sorted. Public IPv6 addresses change daily in
-// many homes, so they count only if they are configured.
+// laterOf returns the sorted names that need an extended CA certificate. Public IPv6 addresses change daily on
+// many residential connections, so they are included only if they are configured.
 func (a *Authority) laterOf(names []string) []string {
 	later := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return permits(a.cert, name) || !mayPermit(name) || strings.Contains(name, ":") && !slices.Contains(a.o.Configured, name)

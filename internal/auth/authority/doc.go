@@ -1,14 +1,15 @@
-// Package authority is a certificate authority that a server has for itself, and the
-// certificate that it signs with it.
+// Package authority implements a server's private certificate authority (CA), and issues the server's TLS
+// certificates with it.
 //
-// It owns: ca.pem and ca-key.pem in its directory, the sealed backup of both, what names and addresses the server's
-// certificate is for, and when it is renewed. It must not know doors. Clients that trust
-// ca.pem once go on to trust the server at any private address.
+// It manages ca.pem and ca-key.pem in its directory and their encrypted backup, chooses the names in the
+// server's certificate, and renews that. It must not depend on doors. A client that has installed ca.pem keeps
+// trusting the server at any private address.
 //
-// Devices put ca.pem into their trust store, so a new one has name constraints: private networks, and what the host is
-// called at that time. It never changes. Other names that the host gets later are permitted by an extended certificate
-// with the same subject and key, which is derived and not stored.
+// Devices add ca.pem to their trust store, so it must not be able to vouch for other sites. A new CA has name
+// constraints that permit only private networks and the host's names at that time. The file never changes.
+// Names that the host gains afterwards ("later" names) are permitted by an extended CA certificate with the
+// same subject and key, which is derived on demand and not stored.
 //
-// The server's certificate is in memory alone: each start makes another. Keys are ECDSA on
-// P-256. The package starts no goroutine; a certificate is renewed when a client connects.
+// The server's certificate exists only in memory, so each start issues a new one. Keys are ECDSA on P-256. The
+// package starts no goroutine; a certificate is renewed when a client connects.
 package authority

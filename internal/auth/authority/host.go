@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// mostNames bounds a certificate: some hosts have thousands of addresses for containers.
-const mostNames = 200
+// maxNames bounds the names in a certificate. Some hosts have thousands of addresses for containers.
+const maxNames = 200
 
-// Host is what this machine is called, besides more: its name, that name in the local
-// network (RFC 6762), localhost, and the addresses of its interfaces.
+// Host returns more, followed by this machine's host name, its mDNS name (RFC 6762), localhost and the
+// addresses of its interfaces. The result has no duplicates and at most 200 entries.
 func Host(more []string) []string {
 	names := slices.Clone(more)
 	if host, err := os.Hostname(); err == nil && host != "" {
@@ -21,7 +21,7 @@ func Host(more []string) []string {
 		}
 	}
 	names = append(names, "localhost", "127.0.0.1", "::1")
-	addrs, _ := net.InterfaceAddrs() // none: then there are the names
+	addrs, _ := net.InterfaceAddrs() // after an error, the names must do
 	for _, a := range addrs {
 		if n, ok := a.(*net.IPNet); ok && !n.IP.IsLinkLocalUnicast() {
 			names = append(names, n.IP.String())
@@ -29,15 +29,15 @@ func Host(more []string) []string {
 	}
 	var list []string
 	for _, n := range names {
-		if !slices.Contains(list, n) && len(list) < mostNames {
+		if !slices.Contains(list, n) && len(list) < maxNames {
 			list = append(list, n)
 		}
 	}
 	return list
 }
 
-// WithLocal returns hosts, and NAME.local for each that is a name without a domain. Clients accept that from an
-// authority that is older than the host, but not NAME.
+// WithLocal returns hosts, plus NAME.local for each name without a domain. The name constraints always permit
+// NAME.local, but not the bare name of a host that was added after the CA was created.
 func WithLocal(hosts []string) []string {
 	list := slices.Clone(hosts)
 	for _, h := range hosts {

@@ -17,19 +17,19 @@ import (
 // openACME gets certificates by ACME (RFC 8555) when a client first asks for a name, and keeps them in dir.
 // autocert renews them, with timers that run until the process ends.
 func (s *source) openACME(dir string) (err error) {
-	c := &s.of
+	c := &s.settings
 	m := &autocert.Manager{
 		Prompt: autocert.AcceptTOS, Email: c.Email, Cache: autocert.DirCache(dir),
 		HostPolicy: autocert.HostWhitelist(c.Domains...), Client: &acme.Client{DirectoryURL: c.Directory},
 	}
 	for _, name := range c.Domains {
-		s.served = append(s.served, served{name: name, leaf: func() (*x509.Certificate, error) { return leafIn(filepath.Join(dir, name)) }})
+		s.served = append(s.served, servedCert{name: name, leaf: func() (*x509.Certificate, error) { return leafIn(filepath.Join(dir, name)) }})
 	}
 	first := c.Domains[0]
 	s.config = m.TLSConfig()
 	s.config.MinVersion = tls.VersionTLS12
 	s.config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if hello.ServerName == "" { // a client that knows the address alone
+		if hello.ServerName == "" { // no SNI: the client dialed an IP address
 			named := *hello
 			named.ServerName = first
 			hello = &named
@@ -48,18 +48,21 @@ type challenges struct {
 	ended  chan struct{}
 }
 
-func serveChallenges(at string, answer http.Handler) (*challenges, error) {
+func serveChallenges(at string, handler http.Handler) (*challenges, error) {
 	l, err := net.Listen("tcp", at)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Busy, "listen on tls.http=%s: %w", at, err)
 	}
 	c := &challenges{ended: make(chan struct{})}
-	c.server = &http.Server{Addr: l.Addr().String(), ReadHeaderTimeout: 30 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if host, _, err := net.SplitHostPort(r.Host); err == nil {
-			r.Host = host // autocert knows names without ports
-		}
-		answer.ServeHTTP(w, r)
-	})}
+	c.server = &http.Server{
+		Addr: l.Addr().String(), ReadHeaderTimeout: 30 * time.Second,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if host, _, err := net.SplitHostPort(r.Host); err == nil {
+				r.Host = host // autocert knows names without ports
+			}
+			handler.ServeHTTP(w, r)
+		}),
+	}
 	go func() {
 		defer close(c.ended)
 		_ = c.server.Serve(l) // a challenge that is not answered fails the handshake that asked for the certificate
@@ -67,7 +70,7 @@ func serveChallenges(at string, answer http.Handler) (*challenges, error) {
 	return c, nil
 }
 
-// close frees the port. The authority's answer to a challenge under way would come too late anyway.
+// close frees the port without waiting for challenges in progress, whose result would come too late anyway.
 func (c *challenges) close() {
 	_ = c.server.Close()
 	<-c.ended

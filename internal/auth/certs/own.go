@@ -109,7 +109,8 @@ func (t *Set) forNode(ctx context.Context) (*authority.Authority, error) {
 	defer t.authorityMu.Unlock()
 	if err == nil && t.o.Config().Mode == "off" && !t.warned {
 		t.warned = true
-		t.o.Log.Warn("another node has tls.mode = own and this one has no TLS: only that node's clients get HTTPS. 'strake config set tls.mode=own' sets it for all nodes", "authority", a.Path(), "sha256", a.FileFingerprint())
+		t.o.Log.Warn("another node has tls.mode = own and this one has no TLS: only that node's clients get HTTPS. "+
+			"'strake config set tls.mode=own' sets it for all nodes", "authority", a.Path(), "sha256", a.FileFingerprint())
 	}
 	return a, err
 }

@@ -18,14 +18,14 @@ import (
 
 // Options configure a Set.
 type Options struct {
-	Config       func() *config.TLS // as it is now
+	Config       func() *config.TLS // returns the current [tls] section
 	FS           osfs.FS
 	AuthorityDir string // of the store's own certificate authority
 	ACMEDir      string
 	Meta         *meta.Store // keeps a backup of the authority
 	Keys         *keyring.Keyring
 	ReadOnly     bool            // the metadata takes no changes
-	Voters       bool            // other nodes lead at other times, and use the same authority
+	Voters       bool            // other nodes can become leader, and must use the same authority
 	Hosts        func() []string // names and addresses of the cluster's nodes
 	Clock        clock.Clock
 	Log          *slog.Logger
@@ -43,26 +43,26 @@ type Set struct {
 	o Options
 
 	mu     sync.Mutex
-	source *source           // nil: [tls] could never be loaded; guarded by mu
-	doors  map[string]served // the certificates of single doors, by section; guarded by mu
+	source *source               // nil: [tls] could never be loaded; guarded by mu
+	doors  map[string]servedCert // the certificates of single doors, by section; guarded by mu
 
 	authorityMu sync.Mutex           // taken after mu
 	authority   *authority.Authority // nil: not needed so far; guarded by authorityMu
 	names       []string             // tls.names when it was opened; guarded by authorityMu
 	pair        []byte               // from Options.Leader; guarded by authorityMu
-	warned      bool                 // by OwnTLS; guarded by authorityMu
+	warned      bool                 // forNode has logged its warning; guarded by authorityMu
 }
 
-// source is where certificates come from under one value of [tls].
+// source provides the certificates for one version of the [tls] section.
 type source struct {
-	of         config.TLS
+	settings   config.TLS
 	config     *tls.Config // nil: no TLS
-	served     []served
+	served     []servedCert
 	challenges *challenges // nil: none are answered
 }
 
 // New returns a Set that has loaded nothing yet.
-func New(o Options) *Set { return &Set{o: o, doors: map[string]served{}} }
+func New(o Options) *Set { return &Set{o: o, doors: map[string]servedCert{}} }
 
 // Load loads the certificate that [tls] configures now, if any. After an error, open doors keep the one before.
 func (t *Set) Load(ctx context.Context) error {
@@ -75,12 +75,12 @@ func (t *Set) current(ctx context.Context) (*source, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c := t.o.Config()
-	if t.source != nil && reflect.DeepEqual(&t.source.of, c) {
+	if t.source != nil && reflect.DeepEqual(&t.source.settings, c) {
 		return t.source, nil
 	}
 	if t.source != nil && t.source.challenges != nil { // the next source may need its port
 		t.source.challenges.close()
-		t.source.challenges, t.source.of = nil, config.TLS{}
+		t.source.challenges, t.source.settings = nil, config.TLS{}
 	}
 	s, err := t.open(ctx, c)
 	if err == nil {
@@ -90,12 +90,12 @@ func (t *Set) current(ctx context.Context) (*source, error) {
 }
 
 func (t *Set) open(ctx context.Context, c *config.TLS) (*source, error) {
-	s := &source{of: *c}
+	s := &source{settings: *c}
 	switch c.Mode {
 	case "own":
 		s.config = serverConfig(t.ownCertificate)
-		s.served = []served{{name: "tls", leaf: t.ownLeaf}}
-		if t.o.Leader == nil { // which may not be there yet
+		s.served = []servedCert{{name: "tls", leaf: t.ownLeaf}}
+		if t.o.Leader == nil { // other nodes wait for the first handshake, since the leader may not be up yet
 			_, err := t.openAuthority(ctx)
 			return s, err
 		}
@@ -105,7 +105,7 @@ func (t *Set) open(ctx context.Context, c *config.TLS) (*source, error) {
 			return nil, err
 		}
 		s.config = serverConfig(cert.get)
-		s.served = []served{cert.served()}
+		s.served = []servedCert{cert.served()}
 	case "acme":
 		if t.o.Leader != nil { // an authority's challenge may come to any node, and only the one that asked can answer
 			return nil, fsapi.Errorf(fsapi.NotSupported, "with tls.mode = acme only the leader has the certificates")

@@ -20,8 +20,8 @@ func (t *Set) files(section string) *certificate {
 	return nil
 }
 
-// Names returns the names and addresses that the operator has chosen for a door's certificate. They may have
-// wildcards. It does not include what the store's own authority adds by itself.
+// Names returns the names and addresses that the operator has chosen for a door's certificate, which may
+// contain wildcards. It omits the names that the store's own authority adds automatically.
 func (t *Set) Names(section string) []string {
 	if f := t.files(section); f != nil {
 		leaf, err := leafOf(f.get(nil))
@@ -47,12 +47,12 @@ func namesOf(leaf *x509.Certificate) []string {
 	return names
 }
 
-// Trust says how a client recognises a door that has TLS, also after its certificate was renewed: authority and names
-// are those of api.ServerIdentity.
+// Trust returns the CA certificate and names with which a client can verify a TLS door, even after its
+// certificate has been renewed. See api.ServerIdentity for their meaning.
 func (t *Set) Trust(ctx context.Context, section string) (authority []byte, names []string, err error) {
 	if f := t.files(section); f != nil {
-		chain, _ := f.get(nil)                         // it keeps the last good one
-		if names = t.Names(section); len(names) == 0 { // its issuer may sign for anybody
+		chain, _ := f.get(nil)                         // never fails: it falls back to the last good pair
+		if names = t.Names(section); len(names) == 0 { // pin the leaf, since its CA may also sign for other servers
 			return certificatePEM(chain.Certificate[0]), nil, nil
 		}
 		return certificatePEM(chain.Certificate[len(chain.Certificate)-1]), names, nil

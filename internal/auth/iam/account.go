@@ -9,17 +9,21 @@ import (
 	"time"
 )
 
-// tombstone records when a user or an access key of a name was last deleted.
+// A user name can be reused after a deletion, and the new user must inherit nothing. Ownership is therefore
+// recorded by account, a string that differs for each successive user of a name.
+
+// tombstone records the last deletion of a user name or access key id.
 type tombstone struct {
 	Deleted time.Time `json:"deleted"`
-	// Uids are those whose buckets the users of the name owned, by Table.Named.
+	// Uids lists the uids through which the deleted users owned buckets. See Table.AccountOfUid.
 	Uids []uint32 `json:"uids,omitempty"`
 }
 
-// accountMark separates a name from the suffix that tells its holders apart. No name has it.
+// accountMark separates the name from the suffix in an account. User names cannot contain it.
 const accountMark = "#"
 
-// account is the name itself until a user of that name is deleted, and then a new string each time.
+// account returns the name itself if no user of that name was ever deleted, and otherwise appends the time of
+// the last deletion.
 func (s *state) account(name string) string {
 	if gone, ok := s.deletedUsers[name]; ok {
 		return name + accountMark + strconv.FormatInt(gone.Deleted.UnixNano(), 36)
@@ -27,14 +31,15 @@ func (s *state) account(name string) string {
 	return name
 }
 
-// Account is what to record, and to compare by equality, as the owner of a bucket, an upload or a
-// lock. Unlike the name, it is not passed on to a later user. Empty for Nobody.
+// Account returns the string to record as the owner of a bucket, upload or lock. Unlike the name, it is never
+// reused for a later user. It is empty for Nobody.
 func (who *Identity) Account() string { return who.account }
 
-// AccountNumber is Account as an fsapi.Cred has it: a hash with the top bit set, or 0 for Nobody. It is stored.
+// AccountNumber returns the account as a number for fsapi.Cred: a hash with the top bit set, or 0 for Nobody.
+// The number is stored, so the hash function must not change.
 func (who *Identity) AccountNumber() uint64 { return AccountNumber(who.account) }
 
-// AccountNumber is Identity.AccountNumber for an account, such as one of Table.Account.
+// AccountNumber converts an account to a number, as Identity.AccountNumber does.
 func AccountNumber(account string) uint64 {
 	if account == "" {
 		return 0
@@ -44,17 +49,17 @@ func AccountNumber(account string) uint64 {
 	return h.Sum64() | 1<<63
 }
 
-// Account is Identity.Account of the user who has a name now.
+// Account returns the account of the current or next user of a name.
 func (t *Table) Account(name string) string { return t.state().account(name) }
 
-// AccountName is the user's name in an account, for display.
+// AccountName returns the user name in an account, for display.
 func AccountName(account string) string {
 	name, _, _ := strings.Cut(account, accountMark)
 	return name
 }
 
-// Retire keeps the next user of a name from inheriting what is recorded under it. DeleteUser does
-// this itself; Retire is for owners without a record here. It does nothing while the user exists.
+// Retire gives a name a new account, so that its next user inherits nothing. DeleteUser does this itself;
+// Retire is for owners without a user record, such as guests. It does nothing while the user exists.
 func (t *Table) Retire(ctx context.Context, name string) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -69,13 +74,13 @@ func (t *Table) retire(ctx context.Context, name string) error {
 	s := t.state()
 	u, gone := s.users[name], s.deletedUsers[name]
 	gone.Deleted = t.nowAfter(u.Created, gone.Deleted)
-	if u.Name != "" && s.named(u.Uid) == s.account(name) {
+	if u.Name != "" && s.accountOfUid(u.Uid) == s.account(name) {
 		gone.Uids = append(slices.Clone(gone.Uids), u.Uid)
 	}
 	return t.put(ctx, deletedUserPrefix+name, gone)
 }
 
-// nowAfter is the present time, but later than the given ones even if the clock was set back.
+// nowAfter returns the current time, advanced past all the given times if the clock was set back.
 func (t *Table) nowAfter(times ...time.Time) time.Time {
 	now := t.clock.Now().Round(0)
 	for _, earlier := range times {
@@ -86,17 +91,18 @@ func (t *Table) nowAfter(times ...time.Time) time.Time {
 	return now
 }
 
-// WrittenAt is a copy of a bucket policy that knows when it was stored. A principal given by name
-// gains nothing from it if a user of that name was deleted since; denials keep holding for the name.
-// A policy without this time counts as older than every deletion.
+// WrittenAt returns a copy of a bucket policy with the time at which it was stored. If a user that the policy
+// names is deleted after t, a new user of that name gains nothing from it, but its denials still apply. A
+// policy without this time counts as older than every deletion.
 func (d *Document) WrittenAt(t time.Time) *Document {
 	c := *d
 	c.written = t
 	return &c
 }
 
-// SignedAfterDeletion reports whether a signature of a time, in whole seconds, can have been made
-// with the identity's key, and not with a deleted key of the same id and secret.
+// SignedAfterDeletion reports whether a signature is newer than the last deletion of a key with the identity's
+// key id. It keeps old presigned URLs invalid when a key is recreated with the same id and secret. signed has a
+// resolution of one second.
 func (who *Identity) SignedAfterDeletion(signed time.Time) bool {
 	if who.state == nil {
 		return true

@@ -7,9 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// s3Actions are the actions on buckets and objects that AWS has. Doors ask
-// for some of them; policies brought from AWS may name the others. Source: Service
-// Authorization Reference, "Actions, resources, and condition keys for Amazon S3".
+// s3Actions lists AWS's actions on buckets and objects. Doors check only some of them, but policies copied from
+// AWS may name the others. Source: Service Authorization Reference, "Actions, resources, and condition keys for
+// Amazon S3".
 const s3Actions = `
 	AbortMultipartUpload BypassGovernanceRetention ListAllMyBuckets ListBucket
 	ListBucketMultipartUploads ListBucketVersions ListMultipartUploadParts
@@ -38,13 +38,13 @@ const s3Actions = `
 	ObjectOwnerOverrideToBucketOwner ReplicateDelete ReplicateObject ReplicateTags RestoreObject
 `
 
-// minioActions are those that MinIO has besides. Policies that come from there may name them.
+// minioActions lists the S3 actions that MinIO adds. Policies copied from MinIO may name them.
 const minioActions = `
 	DeleteBucketCors ForceDeleteBucket HeadBucket ListenBucketNotification ListenNotification
 	PutObjectFanOut ResetBucketReplicationState
 `
 
-// S3Actions are all actions of the service s3 that a policy may name, such as s3:GetObject.
+// S3Actions returns all S3 actions that a policy may name, such as s3:GetObject.
 func S3Actions() []string {
 	list := strings.Fields(s3Actions + minioActions)
 	for i := range list {
@@ -55,19 +55,20 @@ func S3Actions() []string {
 
 // Covers reports whether a pattern in a policy, such as s3:Get*, includes an action.
 func Covers(pattern, action string) bool {
-	return like(strings.ToLower(pattern), strings.ToLower(action))
+	return wildcardMatch(strings.ToLower(pattern), strings.ToLower(action))
 }
 
-// KnownActions refuses a policy with an action of S3 that there is not: one that is spelled
-// wrong would have no effect, also where it was to deny. Policies that are stored already
-// are not asked.
+// KnownActions returns fsapi.Invalid if the policy names an unknown S3 action. A misspelled action would
+// silently have no effect, even in a Deny. Policies that are already stored are not checked.
 func (d *Document) KnownActions() error {
 	known := strings.Fields(strings.ToLower(s3Actions + minioActions))
 	for i := range d.statements {
 		for _, pattern := range d.statements[i].actions.list {
 			name, ok := strings.CutPrefix(pattern, "s3:")
-			if ok && !slices.ContainsFunc(known, func(a string) bool { return like(name, a) }) {
-				return fsapi.Errorf(fsapi.Invalid, "statement %d of the policy: there is no action %q. Reading is s3:GetObject, writing s3:PutObject, deleting s3:DeleteObject, and listing s3:ListBucket", i+1, pattern)
+			if ok && !slices.ContainsFunc(known, func(a string) bool { return wildcardMatch(name, a) }) {
+				return fsapi.Errorf(fsapi.Invalid,
+					"statement %d of the policy: there is no action %q. "+
+						"Reading is s3:GetObject, writing s3:PutObject, deleting s3:DeleteObject, and listing s3:ListBucket", i+1, pattern)
 			}
 		}
 	}

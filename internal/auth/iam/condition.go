@@ -11,20 +11,20 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// condition is one key of a Condition with its operator.
+// condition is one test in a statement's Condition element: an operator, a key and the values to compare with.
 type condition struct {
 	key    string // in lower case
 	values []string
 	op     operator
 	negate bool
-	// exists: the condition holds where the request does not have the key.
-	exists bool
-	null   bool   // the operator Null
-	every  string // "all" or "any": the qualifier ForAllValues or ForAnyValue
+	// ifExists is the operator suffix IfExists: the condition holds if the request lacks the key.
+	ifExists  bool
+	null      bool   // the operator Null
+	qualifier string // "all" or "any": the qualifier ForAllValues or ForAnyValue
 }
 
-// operator compares a value of the request with one of the policy. check refuses values of
-// a policy that it cannot compare with; nil takes all.
+// operator is a condition operator. holds compares a value of the request with one of the policy. check
+// validates a policy value during parsing, and may be nil.
 type operator struct {
 	holds    func(have, want string) bool
 	check    func(want string) bool
@@ -47,22 +47,22 @@ func operators() map[string]operator {
 	date := func(cmp func(a, b time.Time) bool) operator {
 		return operator{
 			holds: func(have, want string) bool {
-				a, ok := moment(have)
-				b, ok2 := moment(want)
+				a, ok := parseDate(have)
+				b, ok2 := parseDate(want)
 				return ok && ok2 && cmp(a, b)
 			},
-			check: func(want string) bool { _, ok := moment(want); return ok },
+			check: func(want string) bool { _, ok := parseDate(want); return ok },
 		}
 	}
 	return map[string]operator{
 		"StringEquals":             {holds: equal},
 		"StringEqualsIgnoreCase":   {holds: strings.EqualFold},
-		"StringLike":               {patterns: true, holds: func(have, want string) bool { return like(want, have) }},
+		"StringLike":               {patterns: true, holds: func(have, want string) bool { return wildcardMatch(want, have) }},
 		"ArnEquals":                {patterns: true, holds: sameARN},
 		"ArnLike":                  {patterns: true, holds: sameARN},
 		"Bool":                     {holds: strings.EqualFold, check: isBool},
 		"BinaryEquals":             {holds: equal, check: func(want string) bool { _, err := base64.StdEncoding.DecodeString(want); return err == nil }},
-		"IpAddress":                {holds: within, check: func(want string) bool { _, ok := network(want); return ok }},
+		"IpAddress":                {holds: inNetwork, check: func(want string) bool { _, ok := parseNetwork(want); return ok }},
 		"NumericEquals":            number(func(a, b float64) bool { return a == b }),
 		"NumericLessThan":          number(func(a, b float64) bool { return a < b }),
 		"NumericLessThanEquals":    number(func(a, b float64) bool { return a <= b }),
@@ -76,7 +76,7 @@ func operators() map[string]operator {
 	}
 }
 
-// negated are the operators that hold where another does not.
+// negated maps each negated operator to its positive form.
 func negated() map[string]string {
 	return map[string]string{
 		"StringNotEquals": "StringEquals", "StringNotEqualsIgnoreCase": "StringEqualsIgnoreCase", "StringNotLike": "StringLike",
@@ -85,8 +85,8 @@ func negated() map[string]string {
 	}
 }
 
-// sameARN compares ARNs part by part: a * does not reach beyond a colon, but in the last of
-// the six parts.
+// sameARN matches an ARN against a pattern, component by component. A * matches a colon only in the last of the
+// six components.
 func sameARN(have, want string) bool {
 	parts, patterns := strings.SplitN(have, ":", 6), strings.SplitN(want, ":", 6)
 	if want == "*" {
@@ -96,7 +96,7 @@ func sameARN(have, want string) bool {
 		return false
 	}
 	for i := range parts {
-		if !like(patterns[i], parts[i]) {
+		if !wildcardMatch(patterns[i], parts[i]) {
 			return false
 		}
 	}
@@ -105,8 +105,8 @@ func sameARN(have, want string) bool {
 
 func isBool(s string) bool { return strings.EqualFold(s, "true") || strings.EqualFold(s, "false") }
 
-// moment reads a date as policies have it: RFC 3339, a day, or seconds since 1970.
-func moment(s string) (time.Time, bool) {
+// parseDate parses a date in a policy: RFC 3339, a day, or Unix seconds.
+func parseDate(s string) (time.Time, bool) {
 	for _, form := range []string{time.RFC3339, "2006-01-02T15:04Z", "2006-01-02"} {
 		if t, err := time.Parse(form, s); err == nil {
 			return t, true
@@ -116,7 +116,7 @@ func moment(s string) (time.Time, bool) {
 	return time.Unix(n, 0), err == nil
 }
 
-func network(s string) (netip.Prefix, bool) {
+func parseNetwork(s string) (netip.Prefix, bool) {
 	if p, err := netip.ParsePrefix(s); err == nil {
 		return p.Masked(), true
 	}
@@ -127,9 +127,9 @@ func network(s string) (netip.Prefix, bool) {
 	return netip.PrefixFrom(a, a.BitLen()), true
 }
 
-func within(have, want string) bool {
+func inNetwork(have, want string) bool {
 	a, err := netip.ParseAddr(have)
-	n, ok := network(want)
+	n, ok := parseNetwork(want)
 	return err == nil && ok && n.Contains(a.Unmap())
 }
 
@@ -139,16 +139,16 @@ func readConditions(raw map[string]map[string]Strings) ([]condition, error) {
 	for written, keys := range raw {
 		name, c := written, condition{}
 		if rest, ok := strings.CutPrefix(name, "ForAllValues:"); ok {
-			name, c.every = rest, "all"
+			name, c.qualifier = rest, "all"
 		} else if rest, ok := strings.CutPrefix(name, "ForAnyValue:"); ok {
-			name, c.every = rest, "any"
+			name, c.qualifier = rest, "any"
 		}
-		name, c.exists = strings.CutSuffix(name, "IfExists")
+		name, c.ifExists = strings.CutSuffix(name, "IfExists")
 		if positive, ok := not[name]; ok {
 			name, c.negate = positive, true
 		}
 		op, ok := ops[name]
-		if c.null = name == "Null" && !c.exists; c.null {
+		if c.null = name == "Null" && !c.ifExists; c.null {
 			op, ok = operator{check: isBool}, true
 		}
 		if !ok {
@@ -177,25 +177,25 @@ func (c *condition) holds(who *Identity, r *Request) bool {
 	switch {
 	case c.null:
 		return strings.EqualFold(c.values[0], "true") == (len(have) == 0)
-	case len(have) == 0: // ForAnyValue wants one, whatever else is said
-		return c.every == "all" || c.every == "" && (c.exists || c.negate)
-	case c.every == "any" || c.every == "" && !c.negate:
-		return slices.ContainsFunc(have, func(h string) bool { return c.one(who, r, h) })
+	case len(have) == 0: // ForAnyValue needs a value, even with IfExists or a negated operator
+		return c.qualifier == "all" || c.qualifier == "" && (c.ifExists || c.negate)
+	case c.qualifier == "any" || c.qualifier == "" && !c.negate:
+		return slices.ContainsFunc(have, func(h string) bool { return c.holdsFor(who, r, h) })
 	}
 	for _, h := range have {
-		if !c.one(who, r, h) {
+		if !c.holdsFor(who, r, h) {
 			return false
 		}
 	}
 	return true
 }
 
-// one reports whether the condition holds for one value of the request.
-func (c *condition) one(who *Identity, r *Request, have string) bool {
+// holdsFor reports whether the condition holds for one value of the request.
+func (c *condition) holdsFor(who *Identity, r *Request, have string) bool {
 	for _, want := range c.values {
-		want = who.fill(want, r)
+		want = who.expandVariables(want, r)
 		if !c.op.patterns {
-			want = strings.ReplaceAll(want, string([]byte{mark0, mark0}), "")
+			want = strings.ReplaceAll(want, string([]byte{escapeByte, escapeByte}), "")
 		}
 		if c.op.holds(have, want) {
 			return !c.negate

@@ -8,16 +8,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// proof is what an identity was authenticated with. One of key, session and password is set, or none for
-// an identity that stands for the user as such.
+// proof records how an identity was authenticated, so that Current can revalidate it. At most one of key,
+// session and password is set; none is for an identity that was looked up without a credential.
 type proof struct {
 	key      keyRef
 	session  *session
-	password []byte    // the salt of its hash
+	password []byte    // the salt of the password hash, followed by that of the second factor if it was passed
 	created  time.Time // of the user
 }
 
-// keyRef names one access key, and no other that is created later under its id.
+// keyRef identifies one access key. The salt distinguishes it from a later key with the same id.
 type keyRef struct {
 	ID   string `json:"id"`
 	Salt []byte `json:"salt"` // of its sealed secret, which is random
@@ -25,14 +25,16 @@ type keyRef struct {
 
 func (k *keyRecord) ref() keyRef { return keyRef{k.ID, k.Secret[:min(saltLen, len(k.Secret))]} }
 
-// Current is who with the policies, groups and uid of now. It fails with fsapi.Unauthorized if the
-// user, the access key, or the key that issued the temporary credentials was deleted, is disabled or
-// has expired, or if the password was changed. It does no I/O, and returns who itself if the table has not changed.
+// Current revalidates an identity and returns it with the user's current policies, groups and uid. It returns
+// fsapi.Unauthorized if the password has changed, or if the user, the access key or the key behind temporary
+// credentials is deleted, disabled or expired.
+//
+// It does no I/O, and returns the same pointer while nothing has changed.
 func (t *Table) Current(who *Identity) (*Identity, error) {
 	if who.Name == "" {
 		return who, nil
 	}
-	s, err := t.trusted()
+	s, err := t.freshState()
 	if err != nil {
 		return nil, err
 	}
@@ -43,19 +45,19 @@ func (t *Table) Current(who *Identity) (*Identity, error) {
 	case p.session != nil:
 		return s.session(p.session, t.clock.Now())
 	case p.key.ID != "":
-		return s.keyHolder(p.key, t.clock.Now())
+		return s.keyIdentity(p.key, t.clock.Now())
 	case p.password != nil:
-		return s.passwordHolder(who.Name, p.created, p.password)
+		return s.passwordIdentity(who.Name, p.created, p.password)
 	}
 	return s.user(who.Name, who.proof.created)
 }
 
-// Require makes every authentication fail while fresh does, as on a server whose copy of the records
-// may be out of date. fresh must be cheap. Call it before the table is shared.
+// Require makes every authentication fail while fresh returns an error. It is for a server whose copy of the
+// records may be stale. fresh must be cheap. Call Require before the table is shared.
 func (t *Table) Require(fresh func() error) { t.fresh = fresh }
 
-// trusted is the state, if it may decide who is let in.
-func (t *Table) trusted() (*state, error) {
+// freshState returns the state if it is recent enough for authentication. See Require.
+func (t *Table) freshState() (*state, error) {
 	if t.fresh != nil {
 		if err := t.fresh(); err != nil {
 			return nil, err
@@ -64,7 +66,7 @@ func (t *Table) trusted() (*state, error) {
 	return t.state(), nil
 }
 
-// user is the identity of the enabled user who was created under a name at a time.
+// user returns the identity of the user with the given name and creation time, if they exist and are enabled.
 func (s *state) user(name string, created time.Time) (*Identity, error) {
 	u, ok := s.users[name]
 	switch {
@@ -83,21 +85,21 @@ const (
 	keyOrigin   = "limited-key/"
 )
 
-// Origin names the user for records that must end with the user, such as share links. It is no
-// secret, and differs from that of any later user of the name. Empty for Nobody.
+// Origin returns an identifier of the user, for records that must end when the user is deleted, such as share
+// links. It is not secret, and differs for a later user of the name. It is empty for Nobody.
 func (who *Identity) Origin() string {
 	switch {
 	case who.Name == "":
 		return ""
 	case who.proof.session != nil && who.proof.session.Guest != nil:
 		return guestOrigin + who.account
-	case who.LimitedKey(): // what it makes must not get the rights of its user
+	case who.LimitedKey(): // objects made with this key must not get the user's full rights
 		return keyOrigin + who.Key + "/" + who.account
 	}
 	return userOrigin + who.Name + "/" + strconv.FormatInt(who.proof.created.UnixNano(), 10)
 }
 
-// OriginName is the user's name in an Identity.Origin, for display; empty if it is not a user's.
+// OriginName returns the user name in an Identity.Origin, or "" if the origin is not a user's.
 func OriginName(origin string) string {
 	name, _, _ := parseUserOrigin(origin)
 	return name
@@ -113,10 +115,11 @@ func parseUserOrigin(origin string) (name string, created time.Time, ok bool) {
 	return name, time.Unix(0, nanos), true
 }
 
-// ByOrigin is the user of an Identity.Origin, without a key. fsapi.Unauthorized if the user was
-// deleted or is disabled, for a guest, who has no record, and for a key with a policy of its own.
+// ByOrigin returns the identity, without a key, of the user that an Identity.Origin names. It returns
+// fsapi.Unauthorized if the user is deleted or disabled, and for the origin of a guest or of a key with its own
+// policy.
 func (t *Table) ByOrigin(origin string) (*Identity, error) {
-	s, err := t.trusted()
+	s, err := t.freshState()
 	if err != nil {
 		return nil, err
 	}

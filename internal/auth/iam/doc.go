@@ -1,30 +1,34 @@
-// Package iam says who makes a request, and what they may do.
+// Package iam authenticates users and evaluates their access policies.
 //
-// It owns: users, groups, passwords, second factors, access keys, access policies and shared folders with their records, how secrets
-// are kept, the language of policies and its evaluation, temporary credentials, and what
-// slows down those who guess. It must not know protocols, paths' contents or doors: these
-// name an action and a resource, as S3 does, and every door that people sign in to asks
-// here, so that what a policy refuses at one door another does not give.
+// It stores users, groups, passwords, second factors, access keys, policies and shared folders, issues
+// temporary credentials, and throttles password guessing. It must not depend on protocols, doors or the
+// contents of volumes. Every door describes a request as an S3 action and resource and has it evaluated here,
+// so that no door allows what another refuses.
 //
-// The language is that of AWS identity and bucket policies. Nothing is allowed unless a
-// statement allows it, and a statement that denies wins over all that allow.
+// A "member" is a user who is not an administrator. A "guest" is a federated user: an OpenID Connect provider
+// authenticates them, and they have no user record.
+//
+// The policy language is that of AWS identity and bucket policies. A request is denied unless a statement
+// allows it, and an explicit Deny overrides every Allow.
 //
 // # Records
 //
-// Settings of the metadata hold a record of JSON each: iam/user/NAME, iam/group/NAME,
-// iam/policy/NAME and iam/key/ID. The secret of a key is sealed with AES-256-GCM under a
-// key of its own: HKDF-SHA-256 of the store key with a random salt of 16 bytes and the
-// info "strake access key v1". The record holds the salt and then the ciphertext; the
-// key's id is authenticated with it. The key of a paired device has its kind in the field device,
-// and its name in note. A release that drops that field leaves an ordinary key with the same rights.
+// Each record is a JSON value in the metadata's settings. An earlier release may read the same records, so each
+// addition below states what happens if a release ignores it.
 //
-// iam/limited-key/ID is a key with a policy that must allow, too, and with the time at which its user was
-// created. Releases that do not know it refuse the key. An imported user or group has the field imported; a
-// release that drops it only keeps later imports from changing the record. Policies are stored in the
-// language that every release reads: see Adapt.
+// The basic records are iam/user/NAME, iam/group/NAME, iam/policy/NAME and iam/key/ID. A key's secret is sealed
+// with AES-256-GCM, with the key id as additional data. The encryption key is HKDF-SHA-256 of the store key, a
+// random salt of 16 bytes and the info "strake access key v1". The record holds the salt followed by the
+// ciphertext. The key of a paired device has the device's kind in the field device and its name in note. A
+// release that drops the field leaves an ordinary key with the same rights.
 //
-// iam/import-mark/KIND/NAME holds the source of an imported item, and an HMAC under the store key of what the import
-// left. It gives no rights, and releases that do not know it ignore it.
+// iam/limited-key/ID holds a key whose own policy restricts its user's rights, and the creation time of that
+// user. Releases that do not know the record refuse the key. An imported user or group has the field imported;
+// dropping it only keeps later imports from updating the record. Policies are stored in a form that every
+// release can parse: see Adapt.
+//
+// iam/import-mark/KIND/NAME holds the source of an imported item, and an HMAC of the imported values under the
+// store key. It gives no rights, and releases that do not know it ignore it.
 //
 // iam/deleted-user/NAME holds when a user of that name was last deleted. From then on the name has
 // another account (Identity.Account): NAME#, and that time in nanoseconds in base 36. Owners are
@@ -39,10 +43,11 @@
 // user's password is sealed with another info, so that releases that do not know the record refuse the password.
 // iam/guest/NAME holds the issuer and subject of the guest who has that name.
 //
-// iam/bound-share/ID is a share with the inode number and the birth time of its folder, whose path at that time
-// it has, too. Releases that do not know it allow less.
+// iam/bound-share/ID holds a share with its folder's inode number, birth time and original path. Releases that
+// do not know it allow less.
 //
-// Keys and shares have their Issuer in the field issuer. A release that drops it leaves a right that is its user's own.
+// Keys and shares record their Issuer in the field issuer. If a release drops the field, the key or share no
+// longer ends with its issuer.
 //
 // Temporary credentials are not recorded. Their sealed token names the issuing key by its id and
 // the salt of its secret. A token without a key ends with the user's field key_revoked.

@@ -14,36 +14,36 @@ import (
 	"github.com/strakefs/strake/internal/core/textfile"
 )
 
-// MaxDocument is the most bytes of a policy's text, as AWS has it for a bucket.
+// MaxDocument bounds the text of a policy, in bytes. It is AWS's limit for a bucket policy.
 const MaxDocument = 20 << 10
 
-// Document is a policy that was read. It is not changed afterwards, and may be used by
-// several goroutines.
+// Document is a parsed policy. It is immutable, and so safe for concurrent use.
 type Document struct {
 	statements []statement
 	text       []byte
 	written    time.Time // see WrittenAt
 }
 
-// Text is the policy as it was written.
+// Text returns a copy of the policy's original text.
 func (d *Document) Text() []byte { return bytes.Clone(d.text) }
 
-// statement is one rule.
+// statement is one parsed element of a policy's Statement list.
 type statement struct {
 	allow      bool
-	principals *names // nil: whoever has the policy
-	actions    names  // in lower case
-	resources  names
+	principals *patternList // nil in an identity policy, which applies to the users that it is attached to
+	actions    patternList  // in lower case
+	resources  patternList
 	conditions []condition
 }
 
-// names is a list of patterns, or with not all that matches none of them.
-type names struct {
+// patternList is an Action, Resource or Principal element. If not is set, it is the negated form, such as
+// NotAction, and matches everything that no pattern matches.
+type patternList struct {
 	not  bool
 	list []string
 }
 
-// The forms of JSON in which a policy is written.
+// The JSON form of a policy.
 type (
 	rawDocument struct {
 		Version   string
@@ -61,8 +61,8 @@ type (
 		NotResource  Strings
 		Condition    map[string]map[string]Strings
 	}
-	// Strings is a string or a list of strings; numbers and truth values are taken as
-	// their text, as people write them in conditions.
+	// Strings decodes a JSON string or a list of strings. Numbers and booleans, which are common in conditions,
+	// are converted to text.
 	Strings []string
 	// principals is "*" or an object that lists them by kind.
 	principals []string
@@ -121,26 +121,27 @@ func (p *principals) UnmarshalJSON(b []byte) error {
 		*p = append(*p, list...)
 	}
 	for _, name := range *p {
-		if name != "*" && strings.ContainsAny(name, "*?$") || strings.HasPrefix(name, "arn:") && !strings.Contains(name, ":user/") && !strings.HasSuffix(name, accountRoot) {
+		if name != "*" && strings.ContainsAny(name, "*?$") ||
+			strings.HasPrefix(name, "arn:") && !strings.Contains(name, ":user/") && !strings.HasSuffix(name, accountRoot) {
 			return fsapi.Errorf(fsapi.Invalid, `there is no principal %q: give "*", the name of a user or arn:aws:iam:::user/NAME`, name)
 		}
 	}
 	return nil
 }
 
-// accountRoot ends the principal that stands for an account of AWS. Nobody signs in as it.
+// accountRoot ends the ARN of a whole AWS account. Such a principal matches no user here.
 const accountRoot = ":root"
 
-// ParseIdentity reads a policy for users and groups, which names no principal. An error is
-// fsapi.Invalid and says what is wrong.
+// ParseIdentity parses an identity policy, which is attached to users or groups and names no principal. Errors
+// are of kind fsapi.Invalid.
 func ParseIdentity(text []byte) (*Document, error) { return parse(text, "") }
 
-// ParseBucket reads the policy of a bucket, whose statements name principals and nothing
-// outside of the bucket. Errors as ParseIdentity.
+// ParseBucket parses a bucket policy. Each statement must name a principal, and only resources in the bucket.
+// Errors are of kind fsapi.Invalid.
 func ParseBucket(text []byte, bucket string) (*Document, error) { return parse(text, bucket) }
 
-// current is the version of the language that has variables.
-const current = "2012-10-17"
+// policyVersion is the version of the policy language that supports variables.
+const policyVersion = "2012-10-17"
 
 func parse(text []byte, bucket string) (*Document, error) {
 	if len(text) > MaxDocument {
@@ -150,11 +151,11 @@ func parse(text []byte, bucket string) (*Document, error) {
 	if err := readDocument(text, &raw); err != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "the policy is not understood: %w", err)
 	}
-	if raw.Version != "" && raw.Version != current && raw.Version != "2008-10-17" {
-		return nil, fsapi.Errorf(fsapi.Invalid, "the policy has version %q: give %s", raw.Version, current)
+	if raw.Version != "" && raw.Version != policyVersion && raw.Version != "2008-10-17" {
+		return nil, fsapi.Errorf(fsapi.Invalid, "the policy has version %q: give %s", raw.Version, policyVersion)
 	}
-	if raw.Version != current && bytes.Contains(raw.Statement, []byte("${")) {
-		return nil, fsapi.Errorf(fsapi.Invalid, "the policy has a variable, which means nothing without \"Version\": %q", current)
+	if raw.Version != policyVersion && bytes.Contains(raw.Statement, []byte("${")) {
+		return nil, fsapi.Errorf(fsapi.Invalid, "the policy has a variable, which means nothing without \"Version\": %q", policyVersion)
 	}
 	list := []json.RawMessage{raw.Statement}
 	if len(raw.Statement) == 0 {
@@ -163,7 +164,7 @@ func parse(text []byte, bucket string) (*Document, error) {
 	at := bytes.Index(text, raw.Statement)
 	if raw.Statement[0] != '{' {
 		list = nil
-		if err := strict(raw.Statement, &list); err != nil {
+		if err := decodeStrict(raw.Statement, &list); err != nil {
 			return nil, fsapi.Errorf(fsapi.Invalid, "the policy's statements are not understood: %w", textfile.JSONError(text, at, err))
 		}
 	}
@@ -182,13 +183,13 @@ func parse(text []byte, bucket string) (*Document, error) {
 	return d, nil
 }
 
-// readDocument decodes a policy, but for its statements. An error names the line.
+// readDocument decodes the top level of a policy, and leaves its statements raw. An error names the line.
 func readDocument(text []byte, to *rawDocument) error {
-	if err := strict(text, to); err != nil {
+	if err := decodeStrict(text, to); err != nil {
 		return textfile.JSONError(text, 0, err)
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
-	if err := unique(d); err != nil {
+	if err := checkUniqueKeys(d); err != nil {
 		return textfile.JSONError(text, int(d.InputOffset()), err)
 	}
 	return nil
@@ -196,27 +197,28 @@ func readDocument(text []byte, to *rawDocument) error {
 
 func readStatement(text []byte, bucket string) (statement, error) {
 	var raw rawStatement
-	if err := strict(text, &raw); err != nil {
+	if err := decodeStrict(text, &raw); err != nil {
 		return statement{}, err
 	}
 	return raw.read(bucket)
 }
 
-func strict(text []byte, to any) error {
+// decodeStrict decodes JSON, and rejects unknown fields and trailing data.
+func decodeStrict(text []byte, to any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(to); err != nil {
 		return err
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return json.Unmarshal(text, new(json.RawMessage)) // it says what follows the end, and where
+		return json.Unmarshal(text, new(json.RawMessage)) // its error describes and locates the trailing data
 	}
 	return nil
 }
 
-// unique refuses a value of JSON in which a name stands twice: one of the two would be
-// ignored, and with it perhaps a condition.
-func unique(d *json.Decoder) error {
+// checkUniqueKeys rejects a JSON value in which an object repeats a key, in any case. Decoding would ignore one
+// of the two, and could so drop a condition.
+func checkUniqueKeys(d *json.Decoder) error {
 	t, err := d.Token()
 	open, nested := t.(json.Delim)
 	if err != nil || !nested {
@@ -234,7 +236,7 @@ func unique(d *json.Decoder) error {
 			}
 			names[name] = true
 		}
-		if err := unique(d); err != nil {
+		if err := checkUniqueKeys(d); err != nil {
 			return err
 		}
 	}
@@ -250,10 +252,10 @@ func (r *rawStatement) read(bucket string) (s statement, err error) {
 	default:
 		return s, fsapi.Errorf(fsapi.Invalid, "Effect is %q: give Allow or Deny", r.Effect)
 	}
-	if s.actions, err = either("Action", r.Action, r.NotAction); err != nil {
+	if s.actions, err = readPatterns("Action", r.Action, r.NotAction); err != nil {
 		return s, err
 	}
-	if s.resources, err = either("Resource", r.Resource, r.NotResource); err != nil {
+	if s.resources, err = readPatterns("Resource", r.Resource, r.NotResource); err != nil {
 		return s, err
 	}
 	for i, a := range s.actions.list {
@@ -291,7 +293,7 @@ func (r *rawStatement) readPrincipals(s *statement, bucket string) error {
 	case r.Principal != nil && r.NotPrincipal != nil:
 		return fsapi.Errorf(fsapi.Invalid, "Principal and NotPrincipal exclude each other")
 	case r.Principal != nil:
-		s.principals = &names{list: *r.Principal}
+		s.principals = &patternList{list: *r.Principal}
 		if !s.allow && slices.ContainsFunc(*r.Principal, func(p string) bool { return strings.HasSuffix(p, accountRoot) }) {
 			return fsapi.Errorf(fsapi.Invalid, `there are no accounts to deny something to: give "*" or the names of users`)
 		}
@@ -299,7 +301,7 @@ func (r *rawStatement) readPrincipals(s *statement, bucket string) error {
 		if s.allow {
 			return fsapi.Errorf(fsapi.Invalid, "NotPrincipal is valid only with Deny: with Allow it would allow everybody else")
 		}
-		s.principals = &names{not: true, list: *r.NotPrincipal}
+		s.principals = &patternList{not: true, list: *r.NotPrincipal}
 	}
 	if given && len(s.principals.list) == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "the list of principals is empty")
@@ -307,15 +309,16 @@ func (r *rawStatement) readPrincipals(s *statement, bucket string) error {
 	return nil
 }
 
-// either reads a list that is given by what is in it or by what is not.
-func either(what string, in, out Strings) (names, error) {
+// readPatterns returns the patterns of an element or of its negated form, such as Action or NotAction. Exactly
+// one of the two must be present.
+func readPatterns(what string, in, out Strings) (patternList, error) {
 	switch {
 	case len(in) > 0 && len(out) > 0:
-		return names{}, fsapi.Errorf(fsapi.Invalid, "%s and Not%s exclude each other", what, what)
+		return patternList{}, fsapi.Errorf(fsapi.Invalid, "%s and Not%s exclude each other", what, what)
 	case len(in) == 0 && len(out) == 0:
-		return names{}, fsapi.Errorf(fsapi.Invalid, "%s is missing", what)
+		return patternList{}, fsapi.Errorf(fsapi.Invalid, "%s is missing", what)
 	case len(out) > 0:
-		return names{not: true, list: out}, nil
+		return patternList{not: true, list: out}, nil
 	}
-	return names{list: in}, nil
+	return patternList{list: in}, nil
 }

@@ -7,30 +7,30 @@ import (
 	"unicode/utf8"
 )
 
-// arnPrefix is before a bucket's name in resources.
+// arnPrefix precedes the bucket name in a resource ARN.
 const arnPrefix = "arn:aws:s3:::"
 
-// Request is what somebody wants to do.
+// Request is the input of policy evaluation.
 type Request struct {
-	Action string // as s3:GetObject
-	// Resource is BUCKET or BUCKET/KEY; empty for what concerns no bucket.
+	Action string // such as s3:GetObject
+	// Resource is BUCKET or BUCKET/KEY, or empty for an action that concerns no bucket.
 	Resource string
-	// Context has what conditions ask for, by keys in lower case. Without aws:currenttime and
-	// aws:epochtime, these are the time of the decision.
+	// Context maps lower-case condition keys to their values. aws:currenttime and aws:epochtime default to the
+	// time of the evaluation.
 	Context map[string][]string
 }
 
-// Effect is what a policy says of a request.
+// Effect is the result of evaluating one policy for a request.
 type Effect int
 
 // The effects.
 const (
-	Silent  Effect = iota // no statement is about it
-	Allowed               // one allows it, and none denies it
-	Denied                // one denies it
+	Silent  Effect = iota // no statement matches (AWS's implicit deny)
+	Allowed               // an Allow matches, and no Deny does
+	Denied                // a Deny matches
 )
 
-// decide evaluates a policy for somebody.
+// decide evaluates the policy for a request. A nil policy is Silent.
 func (d *Document) decide(who *Identity, r *Request) Effect {
 	if d == nil {
 		return Silent
@@ -38,7 +38,7 @@ func (d *Document) decide(who *Identity, r *Request) Effect {
 	effect := Silent
 	for i := range d.statements {
 		s := &d.statements[i]
-		if effect == Allowed && s.allow || !d.names(s, who) || !s.holds(who, r) {
+		if effect == Allowed && s.allow || !d.appliesTo(s, who) || !s.holds(who, r) {
 			continue
 		}
 		if !s.allow {
@@ -51,11 +51,11 @@ func (d *Document) decide(who *Identity, r *Request) Effect {
 
 func (s *statement) holds(who *Identity, r *Request) bool {
 	action := strings.ToLower(r.Action)
-	if !s.actions.match(func(p string) bool { return like(p, action) }) {
+	if !s.actions.match(func(p string) bool { return wildcardMatch(p, action) }) {
 		return false
 	}
 	arn := arnPrefix + r.Resource
-	if !s.resources.match(func(p string) bool { return p == "*" || like(who.fill(p, r), arn) }) {
+	if !s.resources.match(func(p string) bool { return p == "*" || wildcardMatch(who.expandVariables(p, r), arn) }) {
 		return false
 	}
 	for i := range s.conditions {
@@ -66,7 +66,7 @@ func (s *statement) holds(who *Identity, r *Request) bool {
 	return true
 }
 
-func (n *names) match(one func(pattern string) bool) bool {
+func (n *patternList) match(one func(pattern string) bool) bool {
 	for _, p := range n.list {
 		if one(p) {
 			return !n.not
@@ -75,9 +75,9 @@ func (n *names) match(one func(pattern string) bool) bool {
 	return n.not
 }
 
-// like reports whether a text matches a pattern, in which * stands for any characters and
-// ? for one, which may have several bytes. Its time is at most the product of their lengths.
-func like(pattern, text string) bool {
+// wildcardMatch reports whether text matches a pattern in which * matches any sequence and ? any one rune. It
+// backtracks only to the last *, so its time is bounded by the product of the two lengths.
+func wildcardMatch(pattern, text string) bool {
 	p, t, star, mark := 0, 0, -1, 0
 	for t < len(text) {
 		switch {
@@ -87,7 +87,7 @@ func like(pattern, text string) bool {
 		case p < len(pattern) && pattern[p] == '?':
 			p++
 			t += width(text[t:])
-		case p < len(pattern) && literal(pattern, p, text[t]):
+		case p < len(pattern) && isEscaped(pattern, p, text[t]):
 			p += 3
 			t++
 		case p < len(pattern) && pattern[p] == text[t]:
@@ -103,25 +103,24 @@ func like(pattern, text string) bool {
 	return strings.Trim(pattern[p:], "*") == ""
 }
 
-// width is how many bytes the first character of a text has.
+// width returns the length in bytes of the first rune of text.
 func width(text string) int {
 	_, n := utf8.DecodeRuneInString(text)
 	return n
 }
 
-// literal reports whether a pattern has the character c there behind the mark that fill
-// puts before those that mean themselves.
-func literal(pattern string, p int, c byte) bool {
-	return pattern[p] == mark0 && p+2 < len(pattern) && pattern[p+1] == mark0 && pattern[p+2] == c
+// isEscaped reports whether pattern has the escaped character c at offset p.
+func isEscaped(pattern string, p int, c byte) bool {
+	return pattern[p] == escapeByte && p+2 < len(pattern) && pattern[p+1] == escapeByte && pattern[p+2] == c
 }
 
-// mark0 stands twice before a character of a pattern that means itself: no name has it.
-const mark0 = 0
+// escapeByte, written twice, makes the next character of a pattern literal. NUL occurs in no name.
+const escapeByte = 0
 
-// fill puts values in the place of variables such as ${aws:username}. A value is taken as
-// it is: a * in a user's name is no wildcard. ${KEY, 'TEXT'} is the text where the request
-// does not have the key; without a text the whole matches nothing then.
-func (who *Identity) fill(pattern string, r *Request) string {
+// expandVariables substitutes policy variables such as ${aws:username}. It escapes wildcards in the values, so
+// that a * in a user name matches only itself. ${KEY, 'TEXT'} gives a default for a missing key. If a variable
+// has no single value and no default applies, the result matches nothing.
+func (who *Identity) expandVariables(pattern string, r *Request) string {
 	if !strings.Contains(pattern, "${") {
 		return pattern
 	}
@@ -144,13 +143,13 @@ func (who *Identity) fill(pattern string, r *Request) string {
 			case len(vs) == 0 && has:
 				value = strings.TrimSuffix(strings.TrimPrefix(instead, "'"), "'")
 			default:
-				return string([]byte{mark0}) // matches nothing
+				return string([]byte{escapeByte}) // matches nothing
 			}
 		}
 		for i := range len(value) {
 			if c := value[i]; c == '*' || c == '?' {
-				b.WriteByte(mark0)
-				b.WriteByte(mark0)
+				b.WriteByte(escapeByte)
+				b.WriteByte(escapeByte)
 			}
 			b.WriteByte(value[i])
 		}
@@ -158,7 +157,7 @@ func (who *Identity) fill(pattern string, r *Request) string {
 	}
 }
 
-// context is the value of a key of conditions.
+// context returns the request's values for a condition key.
 func (who *Identity) context(key string, r *Request) []string {
 	if key == "aws:username" && who.Name != "" {
 		return []string{who.Name}
@@ -173,9 +172,10 @@ func (who *Identity) context(key string, r *Request) []string {
 	return value
 }
 
-// names reports whether a statement is about who. Where a name in it meant an earlier user, the
-// reading that allows less is taken.
-func (d *Document) names(s *statement, who *Identity) bool {
+// appliesTo reports whether a statement's Principal or NotPrincipal element covers the user. If the policy
+// predates the deletion of an earlier user of the name, the name still counts where it restricts, but not where
+// it would give access.
+func (d *Document) appliesTo(s *statement, who *Identity) bool {
 	if s.principals == nil {
 		return true
 	}
@@ -185,7 +185,7 @@ func (d *Document) names(s *statement, who *Identity) bool {
 	return s.principals.match(func(p string) bool { return p == "*" || p == who.ID() })
 }
 
-// isPrincipal reports whether a policy's principal is this one.
+// isPrincipal reports whether p, an entry of a Principal element, matches the identity.
 func (who *Identity) isPrincipal(p string) bool {
 	if p == "*" {
 		return true

@@ -19,27 +19,28 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// factorPrefix has the factorRecord of each user who has one.
+// factorPrefix and a user name form the name of a factorRecord.
 const factorPrefix = RecordPrefix + "second-factor/"
 
-// factorInfo tells the keys that seal the secrets of second factors from those of other things.
+// factorInfo is the HKDF info for the keys that seal TOTP secrets.
 const factorInfo = "strake second factor v1"
 
-// Codes are those that every authenticator app makes (RFC 6238, with SHA-1).
+// The TOTP parameters that every authenticator app supports (RFC 6238, with SHA-1).
 const (
 	codeDigits   = 6
 	codePeriod   = 30 // seconds
 	factorKeyLen = 20 // bytes
 
 	recoveryCodes   = 10
-	recoveryCodeLen = 16 // characters of base 32: 80 bits, which need no brake
+	recoveryCodeLen = 16 // base 32 characters; 80 bits need no throttling
 )
 
-// After freeFailures wrong codes in a row, no code is checked for a time that doubles with each further one.
+// After freeFailures consecutive wrong codes, codes are refused for a time that doubles with each further
+// failure.
 const firstCodeWait, lastCodeWait = 30 * time.Second, time.Hour
 
-// factorRecord is a second factor as stored. It counts codes itself, so that neither a restart nor another
-// node gives a code a second use, or a guesser a new start.
+// factorRecord is a stored second factor. The last used time step and the failure count are stored with it, so
+// that neither a restart nor another node allows a replay or resets the throttling.
 type factorRecord struct {
 	Of       time.Time `json:"of"` // as in passwordRecord
 	Salt     []byte    `json:"salt"`
@@ -50,7 +51,7 @@ type factorRecord struct {
 	FailedAt time.Time `json:"failed_at,omitzero"`
 }
 
-// factor is the record of a user's second factor, or the zero record.
+// factor returns the user's second factor. It ignores one that an earlier user of the name left behind.
 func (s *state) factor(name string) (factorRecord, bool) {
 	f, ok := s.factors[name]
 	if u, there := s.users[name]; !ok || !there || !f.Of.Equal(u.Created) {
@@ -72,7 +73,8 @@ func (who *Identity) LacksSecondFactor() bool {
 // SecondFactors are the time-based one-time passwords (TOTP) of users. The password of a user who has one works only
 // together with a code, and so only in the console.
 //
-// Methods that take a password check it as Table.VerifyPassword does; from is the client's address.
+// Methods that take a password check it as Table.VerifyPassword does. Their parameter from is the client's
+// address.
 type SecondFactors struct{ t *Table }
 
 // SecondFactorsOf returns the second factors of a table.
@@ -84,8 +86,9 @@ func (m SecondFactors) Status(name string) (has bool, recoveryCodes int) {
 	return has, len(f.Recovery)
 }
 
-// Enable gives a user a second factor, and returns its recovery codes. secret is 20 bytes in base 32, and code one
-// that was made with it just now. Whoever signed in with the password is signed out. fsapi.Exist, fsapi.Invalid.
+// Enable adds a second factor to a user, and returns its recovery codes. secret is 20 bytes in base 32, and
+// code must be a current code for it, or the error is fsapi.Invalid. Sessions that used the password end. It
+// returns fsapi.Exist if the user has a second factor already.
 func (m SecondFactors) Enable(ctx context.Context, name, password, secret, code, from string) ([]string, error) {
 	t := m.t
 	if key, err := base32.StdEncoding.DecodeString(secret); err != nil || len(key) != factorKeyLen {
@@ -95,9 +98,10 @@ func (m SecondFactors) Enable(ctx context.Context, name, password, secret, code,
 	if err != nil {
 		return nil, err
 	}
-	step, ok := stepOf(secret, plainCode(code), t.clock.Now())
+	step, ok := stepOf(secret, normalizeCode(code), t.clock.Now())
 	if !ok {
-		return nil, fsapi.InField("code", fsapi.Errorf(fsapi.Invalid, "this is not the code that the app shows now. If it is, check the clocks of the phone and the server"))
+		return nil, fsapi.InField("code", fsapi.Errorf(fsapi.Invalid,
+			"this is not the code that the app shows now. If it is, check the clocks of the phone and the server"))
 	}
 	hash, err := t.hasher.Hash(ctx, password) // the new salt ends connections on nodes of earlier releases, too
 	if err != nil {
@@ -115,8 +119,9 @@ func (m SecondFactors) Enable(ctx context.Context, name, password, secret, code,
 	f := factorRecord{Of: u.Created, Salt: make([]byte, saltLen), LastStep: step}
 	rand.Read(f.Salt)
 	f.Secret = sealed.Cipher(t.storeKey, f.Salt, factorInfo).Seal(nil, sealed.Nonce(0, true), []byte(secret), []byte(u.Name))
-	codes := f.drawRecoveryCodes(secret)
-	// The password is hidden from earlier releases before the factor counts, and until it is gone.
+	codes := f.newRecoveryCodes(secret)
+	// Reseal the password first. While the factor exists, an earlier release must not accept the password
+	// alone.
 	p := passwordRecord{Of: u.Created, Hash: hash, NeedsFactor: true}
 	if err := t.put(ctx, passwordPrefix+u.Name, p.sealed(t.storeKey, u.Name)); err != nil {
 		return nil, err
@@ -127,7 +132,8 @@ func (m SecondFactors) Enable(ctx context.Context, name, password, secret, code,
 	return codes, nil
 }
 
-// Remove takes a user's second factor away, and signs out those who passed it. fsapi.NotExist.
+// Remove deletes a user's second factor, and ends the sessions that used it. It returns fsapi.NotExist if there
+// is none.
 func (m SecondFactors) Remove(ctx context.Context, name string) error {
 	t := m.t
 	t.changing.Lock()
@@ -137,7 +143,7 @@ func (m SecondFactors) Remove(ctx context.Context, name string) error {
 		return noUser(name)
 	}
 	p, _ := s.password(name)
-	if _, has := s.factor(name); !has && !p.NeedsFactor { // the latter alone is left by a crash
+	if _, has := s.factor(name); !has && !p.NeedsFactor { // a crash can leave NeedsFactor without a factor
 		return noFactor(name)
 	}
 	if err := t.drop(ctx, factorPrefix+name); err != nil || !p.NeedsFactor {
@@ -151,7 +157,8 @@ func noFactor(name string) error {
 	return fsapi.Errorf(fsapi.NotExist, "%s has no second factor", name)
 }
 
-// ReplaceRecoveryCodes returns new recovery codes, and ends the earlier ones. fsapi.NotExist.
+// ReplaceRecoveryCodes returns new recovery codes and invalidates the old ones. It returns fsapi.NotExist if
+// the user has no second factor.
 func (m SecondFactors) ReplaceRecoveryCodes(ctx context.Context, name string) ([]string, error) {
 	m.t.changing.Lock()
 	defer m.t.changing.Unlock()
@@ -159,21 +166,22 @@ func (m SecondFactors) ReplaceRecoveryCodes(ctx context.Context, name string) ([
 	if err != nil {
 		return nil, err
 	}
-	codes := f.drawRecoveryCodes(secret)
+	codes := f.newRecoveryCodes(secret)
 	if err := m.t.put(ctx, factorPrefix+name, f); err != nil {
 		return nil, err
 	}
 	return codes, nil
 }
 
-// SignIn is Table.SignIn with a code from the app or a recovery code, which it uses up. The code is ignored where
-// none is needed. Errors about it, as when it is missing, have the field "code", and come only after a right password.
+// SignIn is like Table.SignIn, but also takes a TOTP or recovery code, which it consumes. The code is ignored
+// if none is needed. Errors about a wrong or missing code have the field "code", and occur only after a correct
+// password.
 func (m SecondFactors) SignIn(ctx context.Context, name, secret, code, from string) (*Identity, error) {
 	who, err := m.t.byKeyOrPassword(ctx, name, secret, from)
 	if err != nil || who.Key != "" || !who.LacksSecondFactor() {
 		return who, err
 	}
-	if code = plainCode(code); code == "" {
+	if code = normalizeCode(code); code == "" {
 		return nil, fsapi.InField("code", fsapi.Errorf(fsapi.Unauthorized, "enter the code from your authenticator app, or a recovery code"))
 	}
 	// A client that hangs up must not keep its guess from being counted.
@@ -184,11 +192,11 @@ func (m SecondFactors) SignIn(ctx context.Context, name, secret, code, from stri
 	if err != nil {
 		return nil, fsapi.InField("code", err)
 	}
-	return m.t.state().passwordHolder(who.Name, who.proof.created, slices.Concat(who.proof.password, salt))
+	return m.t.state().passwordIdentity(who.Name, who.proof.created, slices.Concat(who.proof.password, salt))
 }
 
-// useCode returns the salt of the factor that accepts a code. It stores the result before it reveals it, so a server
-// that cannot store gives the same error for a right and a wrong code.
+// useCode verifies and consumes a code, and returns the factor's salt. It stores the outcome of a TOTP code
+// before revealing it, so a server that cannot count failures gives the same error for right and wrong codes.
 func (m SecondFactors) useCode(ctx context.Context, name, code string) (salt []byte, err error) {
 	t := m.t
 	t.changing.Lock()
@@ -207,7 +215,9 @@ func (m SecondFactors) useCode(ctx context.Context, name, code string) (salt []b
 		f.Recovery = slices.Delete(slices.Clone(f.Recovery), i, i+1)
 	} else {
 		if wait := f.wait(now); wait > 0 {
-			return nil, fsapi.Errorf(fsapi.Busy, "too many wrong codes: wait %v, or use a recovery code. If they were not yours, somebody knows your password", wait.Round(time.Second))
+			return nil, fsapi.Errorf(fsapi.Busy,
+				"too many wrong codes: wait %v, or use a recovery code. If they were not yours, somebody knows your password",
+				wait.Round(time.Second))
 		}
 		step, ok := stepOf(secret, code, now)
 		if !ok || step <= f.LastStep {
@@ -231,12 +241,13 @@ func (m SecondFactors) open(name string) (f factorRecord, secret string, err err
 	}
 	text, err := sealed.Cipher(m.t.storeKey, f.Salt, factorInfo).Open(nil, sealed.Nonce(0, true), f.Secret, []byte(name))
 	if err != nil {
-		return f, "", fsapi.Errorf(fsapi.Corrupt, "the second factor of %s is damaged: run %s on the server", name, shell.Inline("strake user reset-second-factor %s", name))
+		return f, "", fsapi.Errorf(fsapi.Corrupt,
+			"the second factor of %s is damaged: run %s on the server", name, shell.Inline("strake user reset-second-factor %s", name))
 	}
 	return f, string(text), nil
 }
 
-// wait is how long no code is checked yet.
+// wait returns how much longer TOTP codes are refused. The result is not positive if they are accepted.
 func (f *factorRecord) wait(now time.Time) time.Duration {
 	if f.Failures < freeFailures || f.FailedAt.Sub(now) > lastCodeWait { // the latter: a clock was set back
 		return 0
@@ -244,7 +255,8 @@ func (f *factorRecord) wait(now time.Time) time.Duration {
 	return f.FailedAt.Add(min(firstCodeWait<<min(f.Failures-freeFailures, 10), lastCodeWait)).Sub(now)
 }
 
-// stepOf is the time step of a code. The steps next to the present one allow for typing and for clocks that differ.
+// stepOf returns the time step for which code is valid. It accepts one step either way, for typing delays and
+// clock skew.
 func stepOf(secret, code string, now time.Time) (uint64, bool) {
 	present := uint64(now.Unix() / codePeriod)
 	for _, step := range []uint64{present + 1, present, present - 1} {
@@ -255,8 +267,8 @@ func stepOf(secret, code string, now time.Time) (uint64, bool) {
 	return 0, false
 }
 
-// drawRecoveryCodes replaces the recovery codes, and returns them as people see them.
-func (f *factorRecord) drawRecoveryCodes(secret string) (codes []string) {
+// newRecoveryCodes replaces the recovery codes, and returns them formatted for display.
+func (f *factorRecord) newRecoveryCodes(secret string) (codes []string) {
 	f.Recovery = nil
 	for range recoveryCodes {
 		c := strings.ToLower(rand.Text()[:recoveryCodeLen])
@@ -272,7 +284,7 @@ func recoveryMAC(secret, code string) []byte {
 	return h.Sum(nil)
 }
 
-// plainCode is a code without the spaces, hyphens and capitals that people type.
-func plainCode(typed string) string {
+// normalizeCode removes spaces and hyphens from a typed code, and converts it to lower case.
+func normalizeCode(typed string) string {
 	return strings.ToLower(strings.Join(strings.Fields(strings.ReplaceAll(typed, "-", " ")), ""))
 }

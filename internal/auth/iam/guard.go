@@ -12,34 +12,35 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of guessing.
+// Parameters of the Guard.
 const (
-	freeFailures = 5                      // that cost nothing: people mistype
-	firstDelay   = 100 * time.Millisecond // doubles with each failure after them
+	freeFailures = 5                      // failures without a delay, to allow for typing mistakes
+	firstDelay   = 100 * time.Millisecond // doubles with each further failure, up to lastDelay
 	lastDelay    = 3 * time.Second
-	nameQueue    = 10 * time.Second // of delays, beyond which a name that keeps failing is not tried
-	addressQueue = time.Minute      // of delays, beyond which no name is tried
-	forgetAfter  = 10 * time.Minute // without a failure
-	maxSources   = 10_000           // that are remembered
-	maxRecent    = 64               // names, and wrong secrets, that are remembered of a source
+	nameQueue    = 10 * time.Second // backlog of delays at which a name that keeps failing is refused
+	addressQueue = time.Minute      // backlog of delays at which the whole address is refused
+	forgetAfter  = 10 * time.Minute // time without a failure after which an address is forgotten
+	maxSources   = 10_000           // addresses that are tracked
+	maxRecent    = 64               // names, and wrong secrets, that are tracked per address
 )
 
 // Attempt is one try at a secret that can be guessed, such as a password.
 type Attempt struct {
 	From string // the client's address without its port
 	Name string // of the user, key or link whose secret it is
-	// Secret identifies the guess: if it was wrong once, it must be wrong again. Empty: guesses cannot be
-	// told apart, as signatures cannot.
+	// Secret identifies the guess, so that repeats can be detected. A value that was wrong once must always be
+	// wrong. It is empty if guesses cannot be compared, as with signatures.
 	Secret string
 }
 
-// Guard slows down those who guess secrets. Safe for concurrent use.
+// Guard throttles the guessing of secrets. It is safe for concurrent use.
 //
-// Replies to wrong guesses from one address come one after another, each later than the one before, and when
-// too many wait, further guesses are refused unchecked: so parallel guesses gain nothing. Many clients may share
-// the address, and one that retries an outdated credential must not lock the others out. So the same wrong secret
-// counts once, a name that keeps failing can fill only a part of the queue, and failures that are no guesses have a
-// queue of their own, which right credentials never meet.
+// Replies to wrong guesses from one address are queued, with a growing delay between them. When the backlog is
+// too long, further attempts are refused without being checked, so parallel guessing gains nothing.
+//
+// Many clients may share an address, and one that retries an outdated credential must not lock the others out.
+// So a repeated wrong secret counts once, and a name that keeps failing can fill only part of the queue.
+// Failures that are not guesses (see Reject) have a separate queue, which never delays a valid credential.
 type Guard struct {
 	clock clock.Clock
 	seed  maphash.Seed
@@ -49,19 +50,19 @@ type Guard struct {
 	stale   sources // see Reject; guarded by mu
 }
 
-// sources are the addresses from which there were failures, by network64.
+// sources holds the clients with recent failures, keyed by network64.
 type sources map[string]*source
 
 type source struct {
-	failures int
-	last     time.Time
-	forgiven time.Time // when its failures were last forgotten for a right secret
-	free     time.Time // when the replies that wait will have been sent
+	failures  int
+	last      time.Time
+	lastReset time.Time // when Passed last reset failures
+	queueEnd  time.Time // when the last queued reply is due
 
 	names, secrets recentFailures
 }
 
-// recentFailures counts the failures of the last maxRecent things that had any, the latest last.
+// recentFailures counts failures for up to maxRecent hashes, with the most recent one last.
 type recentFailures []recentFailure
 
 type recentFailure struct {
@@ -91,7 +92,7 @@ func newGuard(c clock.Clock) *Guard {
 	return &Guard{clock: c, seed: maphash.MakeSeed(), guesses: sources{}, stale: sources{}}
 }
 
-// Guard is what slows down guessing at every door of this server.
+// Guard returns the Guard that all doors of this server share.
 func (t *Table) Guard() *Guard { return t.guard }
 
 func (g *Guard) hash(name, secret string) uint64 {
@@ -108,7 +109,7 @@ func (g *Guard) Admit(a Attempt) error {
 	if s == nil {
 		return nil
 	}
-	if queued := s.free.Sub(now); queued > addressQueue || queued > nameQueue && s.names.count(g.hash(a.Name, ""), now) > freeFailures {
+	if queued := s.queueEnd.Sub(now); queued > addressQueue || queued > nameQueue && s.names.count(g.hash(a.Name, ""), now) > freeFailures {
 		return tooManyAttempts(a.From)
 	}
 	return nil
@@ -128,7 +129,8 @@ func (g *Guard) Repeats(a Attempt) bool {
 	return s != nil && s.secrets.count(g.hash(a.Name, a.Secret), now) > 0
 }
 
-// Failed notes a wrong guess, and returns refusal when it may be sent. A repeat is treated as by Reject.
+// Failed records a wrong guess, sleeps for its delay, and returns refusal. A repeated guess is passed to
+// Reject.
 func (g *Guard) Failed(ctx context.Context, a Attempt, refusal error) error {
 	g.mu.Lock()
 	now := g.clock.Now()
@@ -143,14 +145,14 @@ func (g *Guard) Failed(ctx context.Context, a Attempt, refusal error) error {
 	return g.after(ctx, wait, refusal)
 }
 
-// Reject slows down a client whose credential is wrong, but no guess that could succeed: an unknown key, an expired
-// token, a secret that the server drew. Such credentials are checked without Admit. It returns refusal when that
-// may be sent, or fsapi.Busy at once if too many replies wait.
+// Reject throttles a client whose credential is invalid but could not be guessed anyway: an unknown key, an
+// expired token or a generated secret. Such credentials are checked without Admit. Reject returns refusal after
+// the delay, or fsapi.Busy at once if the backlog is too long.
 func (g *Guard) Reject(ctx context.Context, from string, refusal error) error {
 	g.mu.Lock()
 	now := g.clock.Now()
 	s := g.stale.add(from, now)
-	if s.free.Sub(now) > nameQueue {
+	if s.queueEnd.Sub(now) > nameQueue {
 		g.mu.Unlock()
 		return tooManyAttempts(from)
 	}
@@ -166,18 +168,18 @@ func (g *Guard) after(ctx context.Context, wait time.Duration, refusal error) er
 	return refusal
 }
 
-// Passed forgets the failures of somebody who mistyped. It does so once in a while only:
-// else who has an account could guess the secrets of others between two right ones.
+// Passed resets the failure count of an address after a correct secret. It does so at most once in forgetAfter,
+// or a user could guess other users' secrets between sign-ins to their own account.
 func (g *Guard) Passed(from string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := g.clock.Now()
-	if s := g.guesses.find(from, now); s != nil && now.Sub(s.forgiven) > forgetAfter {
-		s.failures, s.forgiven = 0, now
+	if s := g.guesses.find(from, now); s != nil && now.Sub(s.lastReset) > forgetAfter {
+		s.failures, s.lastReset = 0, now
 	}
 }
 
-// Braked reports whether an address has used up the wrong guesses that cost nothing.
+// Braked reports whether the next wrong guess from an address will be delayed.
 func (g *Guard) Braked(from string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -193,11 +195,11 @@ func (s *source) fail(now time.Time) time.Duration {
 		return 0
 	}
 	delay := min(firstDelay<<min(s.failures-freeFailures-1, 10), lastDelay)
-	if s.free.Before(now) {
-		s.free = now
+	if s.queueEnd.Before(now) {
+		s.queueEnd = now
 	}
-	s.free = s.free.Add(delay)
-	return s.free.Sub(now)
+	s.queueEnd = s.queueEnd.Add(delay)
+	return s.queueEnd.Sub(now)
 }
 
 func (s *source) forgotten(now time.Time) bool { return now.Sub(s.last) > forgetAfter }
@@ -210,7 +212,7 @@ func (m sources) find(from string, now time.Time) *source {
 	return nil
 }
 
-// add is find that makes the source if there is none.
+// add returns the source of an address, and creates it if necessary.
 func (m sources) add(from string, now time.Time) *source {
 	s := m.find(from, now)
 	if s == nil {
@@ -239,8 +241,8 @@ func (m sources) evict(now time.Time) {
 	}
 }
 
-// network64 is what is counted as one client: an address, and of IPv6 the network of 64 bits
-// in which a client may choose its address.
+// network64 returns the key under which a client is counted: its IPv4 address, or its IPv6 /64, since a client
+// can choose any address in that.
 func network64(from string) string {
 	a, err := netip.ParseAddr(from)
 	if err != nil || a.Unmap().Is4() {

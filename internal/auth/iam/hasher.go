@@ -25,8 +25,8 @@ var HashMemoryKiB uint32 = 19 << 10
 const (
 	hashesAtOnce  = 2
 	hashesWaiting = 64
-	mostPasses    = 16
-	mostMemoryKiB = 256 << 10
+	maxPasses     = 16
+	maxMemoryKiB  = 256 << 10
 )
 
 // PasswordHash is a salted Argon2id hash with its cost, to be stored as JSON.
@@ -44,31 +44,31 @@ type Hasher struct {
 	waiting atomic.Int32
 }
 
-// Hash hashes a password with a new salt. fsapi.Busy if too many calls wait.
+// Hash hashes a password with a new salt. It returns fsapi.Busy if too many calls are waiting.
 func (h *Hasher) Hash(ctx context.Context, password string) (PasswordHash, error) {
 	p := unmatchable()
 	rand.Read(p.Salt)
-	leave, err := h.enter(ctx)
+	release, err := h.acquire(ctx)
 	if err != nil {
 		return PasswordHash{}, err
 	}
-	defer leave()
+	defer release()
 	p.Sum = p.sum(password)
 	return p, nil
 }
 
-// Verify reports whether p is the hash of a password. fsapi.Busy if too many calls wait.
+// Verify reports whether p is the hash of password. It returns fsapi.Busy if too many calls are waiting.
 func (h *Hasher) Verify(ctx context.Context, p PasswordHash, password string) (bool, error) {
-	leave, err := h.enter(ctx)
+	release, err := h.acquire(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer leave()
+	defer release()
 	return p.matches(password), nil
 }
 
-// enter waits for a turn to hash.
-func (h *Hasher) enter(ctx context.Context) (leave func(), err error) {
+// acquire waits for one of the hashesAtOnce slots.
+func (h *Hasher) acquire(ctx context.Context) (release func(), err error) {
 	h.once.Do(func() { h.slots = make(chan struct{}, hashesAtOnce) })
 	defer h.waiting.Add(-1)
 	if h.waiting.Add(1) > hashesWaiting {
@@ -82,7 +82,7 @@ func (h *Hasher) enter(ctx context.Context) (leave func(), err error) {
 	}
 }
 
-// unmatchable is a hash that no password has, and that takes as long to check as any.
+// unmatchable returns a hash that matches no password, but takes the usual time to check.
 func unmatchable() PasswordHash {
 	return PasswordHash{Passes: hashPasses, MemoryKiB: HashMemoryKiB, Salt: make([]byte, saltLen)}
 }
@@ -92,7 +92,7 @@ func (p *PasswordHash) sum(password string) []byte {
 }
 
 func (p *PasswordHash) matches(password string) bool {
-	if p.Passes == 0 || p.Passes > mostPasses || p.MemoryKiB > mostMemoryKiB {
+	if p.Passes == 0 || p.Passes > maxPasses || p.MemoryKiB > maxMemoryKiB {
 		return false
 	}
 	return subtle.ConstantTimeCompare(p.sum(password), p.Sum) == 1

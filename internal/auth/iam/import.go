@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Import is the users, groups, access keys and policies of another server. It is used once.
+// Import holds the users, groups, access keys and policies to copy from another server. It can be used once.
 type Import struct {
 	Policies []ImportedPolicy
 	Groups   []ImportedGroup
@@ -23,15 +23,16 @@ type Import struct {
 	DryRun bool
 	// Replace updates what an earlier import made, even if it was changed here since.
 	Replace bool
-	// Source names the other server. With it, the items of earlier imports follow that server: they are updated unless
-	// they were changed here, and users and keys that it has deleted are disabled. Empty: only Replace changes what exists.
+	// Source identifies the other server. If it is set, items from earlier imports track that server: they are
+	// updated unless they were changed here, and users and keys that it has deleted are disabled. If it is
+	// empty, existing items change only with Replace.
 	Source string
 }
 
-// Remarks are what the source of an import says about one item.
+// Remarks are the annotations that the converter attaches to one item of an Import.
 type Remarks struct {
 	Notes    []string // for the report
-	Obstacle string   // why the item is left out; empty: nothing
+	Obstacle string   // if set, the item is skipped for this reason
 	Optional bool     // other imports from the source may lack the item, which does not mean that it was deleted
 }
 
@@ -48,7 +49,8 @@ type ImportedGroup struct {
 	Remarks
 }
 
-// ImportedUser is a user of an Import, as are the user's groups. The policies are as for ImportedGroup.
+// ImportedUser is a user of an Import. Its groups must be in the import, and so must policies that are not
+// built in.
 type ImportedUser struct {
 	User
 	Remarks
@@ -57,7 +59,7 @@ type ImportedUser struct {
 // ImportedKey is an access key of a user of an Import. It may have expired.
 type ImportedKey struct {
 	AccessKey
-	Policy []byte // must allow, too; nil: none
+	Policy []byte // restricts the key's rights; may be nil
 	Remarks
 }
 
@@ -71,7 +73,7 @@ const (
 	Unchanged Result = "unchanged"
 	LeftOut   Result = "left out"
 	Disabled  Result = "disabled"  // the source has deleted it
-	OnlyHere  Result = "only here" // an earlier import made it or its user, and this one does not have it
+	OnlyHere  Result = "only here" // it or its user came from an earlier import, but this one lacks it
 )
 
 // Outcome is one line of the report of an import.
@@ -85,8 +87,8 @@ type Outcome struct {
 // maxImportedName bounds the names and key ids of an import, in bytes.
 const maxImportedName = 255
 
-// Importable reports whether an import can give a user, a group or a policy a name. It takes more names than
-// CreateUser does: all that records, accounts and policy variables of every release can carry.
+// Importable reports whether name is valid for an imported user, group or policy. It is more lenient than
+// CreateUser, and accepts any name that works in the records, accounts and policy variables of every release.
 func Importable(name string) bool {
 	return printable(name) && !reserved(name) && !strings.ContainsAny(name, "/"+accountMark)
 }
@@ -95,13 +97,13 @@ func printable(name string) bool {
 	return name != "" && len(name) <= maxImportedName && utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
 }
 
-// importRun is an import under way.
+// importRun holds the state of one call of Import.Into.
 type importRun struct {
 	*Import
 	t      *Table
 	report []Outcome
 	done   map[[2]string]Result // by kind and name
-	stale  map[[2]string]bool   // policies and groups that cannot follow the source
+	stale  map[[2]string]bool   // policies and groups that changed at the source and could not be updated
 }
 
 // step is the plan for one item.
@@ -109,26 +111,27 @@ type step struct {
 	kind, name string
 	Remarks
 	exists    bool
-	has, want string // see importRun.digest
+	has, want string // the digests of the stored and of the imported item
 	disabled  bool   // at the source
-	stale     bool   // it needs something that cannot follow the source
+	stale     bool   // it depends on an item in importRun.stale
 	write     func() error
 }
 
-// block keeps the first reason to leave the item out.
-func (s *step) block(blocked bool, format string, args ...any) {
+// skipIf marks the item as left out if blocked is true. The first reason is kept.
+func (s *step) skipIf(blocked bool, format string, args ...any) {
 	if blocked && s.Obstacle == "" {
 		s.Obstacle = fmt.Sprintf(format, args...)
 	}
 }
 
-// Into stores the import in a table. Whatever needs an item that is left out is left out too, as a missing policy may
-// have denied something. Each record is written after those it needs, so an import that fails can be repeated.
+// Into applies the import to a table, and reports the outcome for each item. An item that depends on a skipped
+// one is skipped too, because a missing policy might have denied something. Records are written after their
+// dependencies, so a failed import can be repeated.
 func (im *Import) Into(ctx context.Context, t *Table) ([]Outcome, error) {
 	t.changing.Lock()
 	defer t.changing.Unlock()
 	r := &importRun{Import: im, t: t, done: map[[2]string]Result{}, stale: map[[2]string]bool{}}
-	var plans []func() step // each is made once those before it are carried out
+	var plans []func() step // lazy, because each step depends on the results of the earlier ones
 	for i := range im.Policies {
 		plans = append(plans, func() step { return r.policy(ctx, &im.Policies[i]) })
 	}
@@ -142,7 +145,7 @@ func (im *Import) Into(ctx context.Context, t *Table) ([]Outcome, error) {
 		plans = append(plans, func() step { return r.key(ctx, &im.Keys[i]) })
 	}
 	for _, plan := range plans {
-		if err := r.take(ctx, plan()); err != nil {
+		if err := r.apply(ctx, plan()); err != nil {
 			return nil, err
 		}
 	}
@@ -152,13 +155,14 @@ func (im *Import) Into(ctx context.Context, t *Table) ([]Outcome, error) {
 	return r.report, nil
 }
 
-func (r *importRun) take(ctx context.Context, s step) error {
+// apply writes or skips one item, and adds it to the report.
+func (r *importRun) apply(ctx context.Context, s step) error {
 	_, twice := r.done[[2]string{s.kind, s.name}]
-	s.block(twice, "another %s of the import has this name", s.kind)
-	s.block(!printable(s.name) || s.kind != "key" && !Importable(s.name), "the name is too long, or has characters that cannot be stored")
+	s.skipIf(twice, "another %s of the import has this name", s.kind)
+	s.skipIf(!printable(s.name) || s.kind != "key" && !Importable(s.name), "the name is too long, or has characters that cannot be stored")
 	mark, followed := r.followed(s.kind, s.name)
 	untouched := followed && mark.Digest == s.has
-	s.block(s.exists && s.has != s.want && !r.Replace && !untouched, "it differs from the one here, which stays: --replace replaces it")
+	s.skipIf(s.exists && s.has != s.want && !r.Replace && !untouched, "it differs from the one here, which stays: --replace replaces it")
 	result := Created
 	switch {
 	case s.Obstacle != "":
@@ -175,7 +179,7 @@ func (r *importRun) take(ctx context.Context, s step) error {
 	if err == nil && result != LeftOut {
 		err = r.mark(ctx, s.kind, s.name, importMark{Source: cmp.Or(r.Source, mark.Source), Digest: s.want, Optional: s.Optional})
 	}
-	// What cannot follow the source must not keep the rights that the source has taken away.
+	// An item that cannot be updated must not keep rights that the source has removed.
 	if result == LeftOut && followed && !twice && (s.disabled || s.stale || untouched && s.has != s.want) {
 		var did bool
 		if did, err = r.disable(ctx, s.kind, s.name); did {
@@ -191,31 +195,32 @@ func (r *importRun) take(ctx context.Context, s step) error {
 	return nil
 }
 
-// need blocks a step unless some items are in the table as the import has them.
+// need skips a step unless the named items were imported successfully, or are built-in policies.
 func (r *importRun) need(s *step, kind string, names ...string) {
 	for _, name := range names {
 		result, ok := r.done[[2]string{kind, name}]
 		s.stale = s.stale || r.stale[[2]string{kind, name}]
-		s.block(result == LeftOut || !ok && (kind != "policy" || !Builtin(name)), "it needs the %s %s, which is left out", kind, name)
+		s.skipIf(result == LeftOut || !ok && (kind != "policy" || !Builtin(name)), "it needs the %s %s, which is left out", kind, name)
 	}
 }
 
 func (r *importRun) policy(ctx context.Context, p *ImportedPolicy) step {
 	now := r.t.state()
 	old := now.policies[p.Name]
-	s := step{kind: "policy", name: p.Name, Remarks: p.Remarks, exists: old != nil, has: r.digestHere("policy", p.Name), want: r.digest(p.Text)}
+	s := step{kind: "policy", name: p.Name, Remarks: p.Remarks, exists: old != nil, has: r.storedDigest("policy", p.Name), want: r.digest(p.Text)}
 	_, err := ParseIdentity(p.Text)
-	s.block(err != nil, "%v", err)
-	s.block(Builtin(p.Name) || p.Name == PrivateFolder, "Strake has its own policy of this name")
+	s.skipIf(err != nil, "%v", err)
+	s.skipIf(Builtin(p.Name) || p.Name == PrivateFolder, "Strake has its own policy of this name")
 	if s.exists && s.has != s.want {
 		holder := now.nativeHolder(p.Name)
-		s.block(holder != "", "%s has another policy of this name here: give that one another name", holder)
+		s.skipIf(holder != "", "%s has another policy of this name here: give that one another name", holder)
 	}
 	s.write = func() error { return r.t.put(ctx, policyPrefix+p.Name, p.Text) }
 	return s
 }
 
-// nativeHolder is a user or a group that has a policy and was not imported; empty: none.
+// nativeHolder describes a user or group that has the policy and was not imported. It returns "" if there is
+// none.
 func (s *state) nativeHolder(policy string) string {
 	for _, u := range sorted(s.users) {
 		if !u.Imported && slices.Contains(u.Policies, policy) {
@@ -232,8 +237,8 @@ func (s *state) nativeHolder(policy string) string {
 
 func (r *importRun) group(ctx context.Context, g *ImportedGroup) step {
 	old, exists := r.t.state().groups[g.Name]
-	s := step{kind: "group", name: g.Name, Remarks: g.Remarks, exists: exists, has: r.digestHere("group", g.Name), want: r.digest(set(g.Policies))}
-	s.block(exists && !old.Imported, "there is a group of this name that no import made: delete it, or rename the other")
+	s := step{kind: "group", name: g.Name, Remarks: g.Remarks, exists: exists, has: r.storedDigest("group", g.Name), want: r.digest(sortedCopy(g.Policies))}
+	s.skipIf(exists && !old.Imported, "there is a group of this name that no import made: delete it, or rename the other")
 	r.need(&s, "policy", g.Policies...)
 	s.write = func() error {
 		if !exists {
@@ -249,10 +254,10 @@ func (r *importRun) user(ctx context.Context, u *ImportedUser) step {
 	now := r.t.state()
 	old, exists := now.users[u.Name]
 	s := step{kind: "user", name: u.Name, Remarks: u.Remarks, exists: exists, disabled: u.Disabled}
-	s.has, s.want = r.digestHere("user", u.Name), r.userDigest(&u.User)
-	s.block(exists && !old.Imported, "there is a user of this name that no import made: delete it, or give this one a key by hand")
+	s.has, s.want = r.storedDigest("user", u.Name), r.userDigest(&u.User)
+	s.skipIf(exists && !old.Imported, "there is a user of this name that no import made: delete it, or give this one a key by hand")
 	k, taken := now.keys[u.Name]
-	s.block(taken && !exists, "%s is an access key of %s here", u.Name, k.User)
+	s.skipIf(taken && !exists, "%s is an access key of %s here", u.Name, k.User)
 	r.need(&s, "policy", u.Policies...)
 	r.need(&s, "group", u.Groups...)
 	s.write = func() error {
@@ -268,14 +273,14 @@ func (r *importRun) user(ctx context.Context, u *ImportedUser) step {
 func (r *importRun) key(ctx context.Context, k *ImportedKey) step {
 	old, exists := r.t.state().keys[k.ID]
 	s := step{kind: "key", name: k.ID, Remarks: k.Remarks, exists: exists, disabled: k.Disabled}
-	s.has, s.want = r.digestHere("key", k.ID), r.keyDigest(&k.AccessKey, k.Policy)
+	s.has, s.want = r.storedDigest("key", k.ID), r.keyDigest(&k.AccessKey, k.Policy)
 	r.need(&s, "user", k.User)
-	s.block(exists && old.User != k.User, "%s has a key of this id here", old.User)
-	s.block(strings.Contains(k.ID, ","), "a signature cannot name an id with a comma")
-	s.block(len(k.Secret) < minSecret, "its secret has fewer than %d characters", minSecret)
+	s.skipIf(exists && old.User != k.User, "%s has a key of this id here", old.User)
+	s.skipIf(strings.Contains(k.ID, ","), "a signature cannot name an id with a comma")
+	s.skipIf(len(k.Secret) < minSecret, "its secret has fewer than %d characters", minSecret)
 	if k.Policy != nil {
 		_, err := ParseIdentity(k.Policy)
-		s.block(err != nil, "its own policy: %v", err)
+		s.skipIf(err != nil, "its own policy: %v", err)
 	}
 	s.write = func() error {
 		if exists {
@@ -295,8 +300,8 @@ func (r *importRun) key(ctx context.Context, k *ImportedKey) step {
 	return s
 }
 
-// isOf reports whether a key belongs to the user of its name who was created at a time. An earlier release
-// deletes a user without the keys that it does not see.
-func (k *keyRecord) isOf(created time.Time) bool {
+// belongsTo reports whether the key belongs to the user who was created at the given time. An earlier release
+// does not see limited keys, and leaves them behind when it deletes their user.
+func (k *keyRecord) belongsTo(created time.Time) bool {
 	return k.Policy == nil || k.UserCreated.Equal(created)
 }

@@ -9,15 +9,17 @@ import (
 	"slices"
 )
 
-// importMark records what an import left of an item. A later one tells by it on which side the item was changed.
+// importMark records the digest of an item as it was imported. The next import compares it with both sides, to
+// tell a local change, which it keeps, from a change at the source, which it applies.
 type importMark struct {
 	Source   string `json:"source,omitempty"` // Import.Source
 	Digest   string `json:"digest"`
 	Optional bool   `json:"optional,omitempty"` // Remarks.Optional
 }
 
-// followed returns the mark of an item, and whether the item follows the source of this import. One that was
-// imported without a source may be from another server, and follows once this source has had it.
+// followed returns the mark of an item, and whether the item tracks this import's source. An item that was
+// imported without a source counts too. It may be from another server, so leftover disables it only after this
+// source has supplied it once.
 func (r *importRun) followed(kind, name string) (importMark, bool) {
 	m, marked := r.t.state().importMarks[kind+"/"+name]
 	return m, marked && r.Source != "" && (m.Source == r.Source || m.Source == "")
@@ -30,36 +32,36 @@ func (r *importRun) mark(ctx context.Context, kind, name string, m importMark) e
 	return r.t.put(ctx, importMarkPrefix+kind+"/"+name, m)
 }
 
-// digest stands for the fields that an import sets. It is keyed, as they may include a secret.
+// digest hashes the fields that an import sets. The hash is keyed, because they may include a secret.
 func (r *importRun) digest(fields ...any) string {
 	mac := hmac.New(sha256.New, r.t.storeKey)
 	fmt.Fprintf(mac, "strake import mark v1 %q", fields)
 	return fmt.Sprintf("%.16x", mac.Sum(nil))
 }
 
-func set(names []string) []string { return slices.Sorted(slices.Values(names)) }
+func sortedCopy(names []string) []string { return slices.Sorted(slices.Values(names)) }
 
 func (r *importRun) userDigest(u *User) string {
-	return r.digest(set(u.Policies), set(u.Groups), fmt.Sprint(u.Disabled))
+	return r.digest(sortedCopy(u.Policies), sortedCopy(u.Groups), fmt.Sprint(u.Disabled))
 }
 
 func (r *importRun) keyDigest(k *AccessKey, policy []byte) string {
 	return r.digest(k.User, k.Secret, policy, fmt.Sprint(k.Disabled, k.Expires.Unix(), k.Expires.Nanosecond()))
 }
 
-// digestHere is the digest of an item as the table has it; empty: it has none, or none that works.
-func (r *importRun) digestHere(kind, name string) string {
+// storedDigest returns the digest of an item in the table, or "" if it is missing or unusable.
+func (r *importRun) storedDigest(kind, name string) string {
 	now := r.t.state()
 	if p := now.policies[name]; p != nil && kind == "policy" {
 		return r.digest(p.text)
 	}
 	if g, ok := now.groups[name]; ok && kind == "group" {
-		return r.digest(set(g.Policies))
+		return r.digest(sortedCopy(g.Policies))
 	}
 	if u, ok := now.users[name]; ok && kind == "user" {
 		return r.userDigest(&u)
 	}
-	if k, ok := now.keys[name]; ok && kind == "key" && k.isOf(now.users[k.User].Created) {
+	if k, ok := now.keys[name]; ok && kind == "key" && k.belongsTo(now.users[k.User].Created) {
 		if secret, err := k.unseal(r.t.storeKey); err == nil {
 			return r.keyDigest(&AccessKey{User: k.User, Secret: secret, Disabled: k.Disabled, Expires: k.Expires}, k.Policy)
 		}
@@ -67,12 +69,12 @@ func (r *importRun) digestHere(kind, name string) string {
 	return ""
 }
 
-// disable disables an imported user, or a key of one, and reports whether the item is such.
+// disable disables an imported user or one of their keys. It returns false for any other item.
 func (r *importRun) disable(ctx context.Context, kind, name string) (did bool, err error) {
 	now := r.t.state()
 	u, k := now.users[name], now.keys[name]
 	mark := now.importMarks[kind+"/"+name]
-	untouched := mark.Digest == r.digestHere(kind, name)
+	untouched := mark.Digest == r.storedDigest(kind, name)
 	switch {
 	case kind == "user" && u.Imported:
 		if !r.DryRun && !u.Disabled {
@@ -89,8 +91,8 @@ func (r *importRun) disable(ctx context.Context, kind, name string) (did bool, e
 	default:
 		return false, nil
 	}
-	if err == nil && untouched { // it goes on following the source
-		mark.Digest = r.digestHere(kind, name)
+	if err == nil && untouched { // this must not look like a local change to the next import
+		mark.Digest = r.storedDigest(kind, name)
 		err = r.mark(ctx, kind, name, mark)
 	}
 	return true, err
@@ -125,7 +127,8 @@ func (r *importRun) leftovers(ctx context.Context) error {
 	return nil
 }
 
-// leftover is leftovers for one item. command is that for its kind, and imported whether it is reported if it stays as it is.
+// leftover handles one stored item for leftovers. command is the CLI command for its kind. An item that is not
+// disabled is reported only if imported is true.
 func (r *importRun) leftover(ctx context.Context, kind, name, command string, imported bool) (err error) {
 	if _, ok := r.done[[2]string{kind, name}]; ok {
 		return nil

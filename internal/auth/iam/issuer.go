@@ -11,24 +11,28 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Issuer names the credential with which a key, a share, a token or a link was made: an access key, a token, or a
-// user who signed in without either. Such a right works only while its issuer does, and the issuer's issuer (D24).
-// It is no secret, and no later credential has the same. Empty: the right is its user's own.
+// Issuer identifies the credential that created a key, share, token or link: an access key, a token, or a user
+// who signed in without either. The created right works only while its whole chain of issuers does (D24), so
+// revoking a stolen device also revokes what the thief made with it.
+//
+// An Issuer is not secret and is never reused. The empty value means that the right depends on no other
+// credential.
 type Issuer string
 
 // The prefixes of issuers, besides userOrigin.
 const (
 	keyIssuer = "key/" // then the salt in hexadecimal, a slash and the id
-	// TokenOrigin begins the issuer that a token is.
+	// TokenOrigin is the prefix of the Issuer that identifies a token.
 	TokenOrigin = "token/"
 )
 
-// maxIssuers bounds a chain of issuers. It is above the devices that a user may have.
+// maxIssuers bounds the length of a chain. It exceeds the number of devices that a user may have.
 const maxIssuers = 256
 
 func (r keyRef) issuer() Issuer { return Issuer(keyIssuer + hex.EncodeToString(r.Salt) + "/" + r.ID) }
 
-// Issuer is what a right records that is made with this identity. It is empty for a guest, who has no record.
+// Issuer returns the value to record in rights that this identity creates. It is empty for a guest, who has no
+// record.
 func (who *Identity) Issuer() Issuer {
 	switch p := &who.proof; {
 	case who.Name == "" || p.session != nil && p.session.Guest != nil:
@@ -44,32 +48,32 @@ func (who *Identity) Issuer() Issuer {
 // Issuers follows the chains of issuers in a table. Safe for concurrent use.
 type Issuers struct{ t *Table }
 
-// Issuers is the part of the table that knows who made what.
+// Issuers returns the table's methods for chains of issuers.
 func (t *Table) Issuers() Issuers { return Issuers{t} }
 
 // TokenLookup finds the token that an issuer names, and returns its name and its own issuer. It does no I/O.
 type TokenLookup func(Issuer) (name string, issuer Issuer, ok bool)
 
-// UseTokens lets tokens be issuers. Whoever deletes one calls Prune; a server that reads the records of another loads
-// the tokens before it calls Reload. Call it before the table is shared.
+// UseTokens lets tokens act as issuers. Call it before the table is shared. The caller must call Prune after
+// deleting a token. A server that reads another's records must load the tokens before it calls Reload.
 func (is Issuers) UseTokens(find TokenLookup) {
 	t := is.t
 	t.tokens = find
-	t.now = t.now.clone()
-	t.now.tokens = find
+	t.current = t.current.clone()
+	t.current.tokens = find
 }
 
-// Credential is an issuer as people know it.
+// Credential describes the key, token or user that an Issuer identifies.
 type Credential struct {
 	Self   Issuer
-	Issuer Issuer // its own
+	Issuer Issuer // the next link in the chain
 	User   string // empty for a token
-	Key    string // the id; empty for a token, and for a user as such
+	Key    string // the access key id; empty for a token or a user
 	Device string // as in AccessKey
 	Name   string // of a token or a device
 }
 
-// errRevoked is in the error of a right that can never work again.
+// errRevoked is wrapped in the error for a right that can never work again.
 var errRevoked = errors.New("it was made with a credential that has been revoked")
 
 func (s *state) credential(i Issuer) (c Credential, ok bool) {
@@ -79,7 +83,7 @@ func (s *state) credential(i Issuer) (c Credential, ok bool) {
 		k := s.keys[id]
 		u, there := s.users[k.User]
 		c.Issuer, c.User, c.Key, c.Device, c.Name = k.Issuer, k.User, id, k.Device, k.Note
-		return c, there && k.isOf(u.Created) && k.ref().issuer() == i
+		return c, there && k.belongsTo(u.Created) && k.ref().issuer() == i
 	}
 	if name, created, isUser := parseUserOrigin(string(i)); isUser {
 		c.User = name
@@ -92,7 +96,7 @@ func (s *state) credential(i Issuer) (c Credential, ok bool) {
 	return c, ok
 }
 
-// chain is an issuer and those before it; ok is false if one of them was revoked.
+// chain returns the credential i, its issuer, and so on. ok is false if any of them was revoked.
 func (s *state) chain(i Issuer) (list []Credential, ok bool) {
 	for i != "" {
 		c, ok := s.credential(i)
@@ -104,8 +108,9 @@ func (s *state) chain(i Issuer) (list []Credential, ok bool) {
 	return list, true
 }
 
-// checkIssuer says until when a right of a user may work, zero being for ever: fsapi.Unauthorized. A right of
-// anybody but the issuer's user, or of no user (""), needs an issuer who still administers.
+// checkIssuer validates the chain behind a right that i created for user. It returns the earliest expiry in the
+// chain (zero if there is none), or fsapi.Unauthorized. A user who created a right for another user, or for no
+// user (""), must still be an administrator.
 func (s *state) checkIssuer(i Issuer, user string) (until time.Time, err error) {
 	list, ok := s.chain(i)
 	if !ok {
@@ -126,7 +131,7 @@ func (s *state) checkIssuer(i Issuer, user string) (until time.Time, err error) 
 	return until, nil
 }
 
-// earlier is the earlier of two ends, of which a zero one is none.
+// earlier returns the earlier of two expiry times, where zero means never.
 func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
@@ -134,18 +139,19 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// Check fails with fsapi.Unauthorized while a right that was made for a user, or for none (""), must not work.
-// It does no I/O.
+// Check returns fsapi.Unauthorized if a right that i created for user ("" for none) is revoked or suspended. It
+// does no I/O.
 func (is Issuers) Check(i Issuer, user string) error {
 	_, err := is.t.state().checkIssuer(i, user)
 	return err
 }
 
-// Chain is an issuer and those before it. ok is false if one of them was revoked, which is for good.
+// Chain returns the credential i, its issuer, and so on. ok is false if any of them was revoked, which is
+// permanent.
 func (is Issuers) Chain(i Issuer) (list []Credential, ok bool) { return is.t.state().chain(i) }
 
-// DeviceOf is the paired device that an issuer is, or was made with; empty: none. Tokens and the keys of programs record
-// only that, so that one can be replaced by making the next with it.
+// DeviceOf returns the first paired device in the chain of i, or "". Tokens and the keys of programs record
+// only this as their issuer, so that a credential can be rotated by using it to create its successor.
 func (is Issuers) DeviceOf(i Issuer) Issuer {
 	list, _ := is.Chain(i)
 	if at := slices.IndexFunc(list, func(c Credential) bool { return c.Device != "" }); at >= 0 {
@@ -154,7 +160,8 @@ func (is Issuers) DeviceOf(i Issuer) Issuer {
 	return ""
 }
 
-// Prune deletes the keys and shares whose issuer was revoked. They do not work anyway, but for an earlier release.
+// Prune deletes the keys and shares whose issuer was revoked. This release refuses them anyway, but an earlier
+// one would accept them.
 func (is Issuers) Prune(ctx context.Context) error {
 	t := is.t
 	t.changing.Lock()
@@ -171,7 +178,8 @@ func (is Issuers) Prune(ctx context.Context) error {
 	return t.dropShares(ctx, func(*Share) bool { return false })
 }
 
-// Reissue gives the keys and shares whose issuer is picked another one, which must not derive from them.
+// Reissue sets to as the issuer of the keys and shares whose issuer satisfies picked. The chain of to must not
+// contain any of those keys.
 func (is Issuers) Reissue(ctx context.Context, picked func(Issuer) bool, to Issuer) error {
 	t := is.t
 	t.changing.Lock()

@@ -12,10 +12,10 @@ import (
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
-// keyInfo tells the keys that seal secrets from those of other things.
+// keyInfo is the HKDF info for the keys that seal the secrets of access keys.
 const keyInfo = "strake access key v1"
 
-// saltLen is the bytes of a salt, before the sealed secret.
+// saltLen is the length in bytes of the salt that precedes a sealed secret.
 const saltLen = 16
 
 // keyRecord is an access key as stored.
@@ -30,13 +30,14 @@ type keyRecord struct {
 	Created  time.Time `json:"created"`
 	Issuer   Issuer    `json:"issuer,omitempty"`
 
-	// Policy must allow, too; nil: the key has all rights of its user. UserCreated goes with it: see isOf.
+	// Policy restricts the key; if it is nil, the key has all rights of its user. UserCreated is set along with
+	// it: see belongsTo.
 	Policy      []byte    `json:"policy,omitempty"`
 	UserCreated time.Time `json:"user_created,omitzero"`
 	limit       *Document // Policy, parsed
 }
 
-// record is the name under which the key is stored.
+// record returns the name under which the key is stored.
 func (k *keyRecord) record() string {
 	if k.Policy != nil {
 		return limitedKeyPrefix + k.ID
@@ -44,7 +45,8 @@ func (k *keyRecord) record() string {
 	return keyPrefix + k.ID
 }
 
-// readLimitedKey leaves alone an ordinary key of the same id, which an earlier release has made since.
+// readLimitedKey loads a key that has its own policy. An ordinary key with the same id takes precedence: an
+// earlier release, which does not see limited keys, has created it since.
 func (s *state) readLimitedKey(id string, value []byte) (err error) {
 	var k keyRecord
 	if err := json.Unmarshal(value, &k); err != nil {
@@ -63,30 +65,30 @@ func (s *state) readLimitedKey(id string, value []byte) (err error) {
 type AccessKey struct {
 	ID       string
 	User     string
-	Secret   string // where it was just made; empty otherwise
-	Note     string // for people
-	Device   string // the kind of paired device that has it, which Note names; empty: none
-	Policy   string // must allow, too; empty: none
+	Secret   string // returned only by CreateKey
+	Note     string // a description, or the name of the device
+	Device   string // the kind of paired device that uses the key, if any
+	Policy   string // restricts the key's rights; may be empty
 	Expires  time.Time
 	Disabled bool
 	Created  time.Time
 	Issuer   Issuer
-	Self     Issuer // what the rights record that are made with the key; set by Keys
+	Self     Issuer // the issuer of rights that are created with this key; set by Keys
 }
 
-// FilesOnly is the AccessKey.Policy of an app password. It leaves out administration, and the settings and ACLs of
-// buckets, by which a right could outlive the key.
+// FilesOnly returns the AccessKey.Policy of an app password. It excludes administration and changes to bucket
+// settings and ACLs, through which access could outlive the key.
 func FilesOnly() string {
-	return string(text([]string{
+	return string(allowPolicy([]string{
 		"s3:Get*", "s3:List*", "s3:CreateBucket", "s3:DeleteBucket", "s3:PutObject", "s3:PutObjectTagging",
 		"s3:DeleteObject", "s3:DeleteObjectTagging", "s3:AbortMultipartUpload",
 	}))
 }
 
-// A key id that the server draws is drawnPrefix and drawnLen random characters.
+// A generated key id consists of generatedPrefix and generatedLen random characters.
 const (
-	drawnPrefix = "SK"
-	drawnLen    = 18
+	generatedPrefix = "SK"
+	generatedLen    = 18
 )
 
 // Bounds of names and secrets that people choose, in bytes.
@@ -95,9 +97,8 @@ const (
 	minSecret, maxSecret = 8, 256
 )
 
-// CreateKey gives a user another access key. ID and Secret are drawn where they are empty;
-// a secret that people choose has at least 8 characters. The answer is the only place where
-// the secret can be read.
+// CreateKey adds an access key to a user. It generates ID and Secret if they are empty; a given secret needs at
+// least 8 bytes. Only the result includes the secret; Keys omits it.
 func (t *Table) CreateKey(ctx context.Context, k AccessKey) (AccessKey, error) {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -106,7 +107,7 @@ func (t *Table) CreateKey(ctx context.Context, k AccessKey) (AccessKey, error) {
 		return k, noUser(k.User)
 	}
 	if k.ID == "" {
-		k.ID = drawnPrefix + rand.Text()[:drawnLen]
+		k.ID = generatedPrefix + rand.Text()[:generatedLen]
 	}
 	if k.Secret == "" {
 		k.Secret = strings.ToLower(rand.Text()) + rand.Text()[:14]
@@ -127,7 +128,8 @@ func (t *Table) CreateKey(ctx context.Context, k AccessKey) (AccessKey, error) {
 	if _, ok := s.users[k.ID]; ok && k.ID != k.User {
 		return k, fsapi.Errorf(fsapi.Exist, "%s is another user's name: give the access key another id", k.ID)
 	}
-	// Signatures have their time in whole seconds: see SignedAfterDeletion.
+	// Signatures are dated in whole seconds. Wait for the second after the deletion, or SignedAfterDeletion
+	// would refuse the new key's first requests.
 	if wait := s.deletedKeys[k.ID].Deleted.Truncate(time.Second).Add(time.Second).Sub(t.clock.Now()); wait > 0 {
 		<-t.clock.After(min(wait, time.Second))
 	}
@@ -145,7 +147,7 @@ func (t *Table) CreateKey(ctx context.Context, k AccessKey) (AccessKey, error) {
 	return k, t.put(ctx, r.record(), r)
 }
 
-// DisableKey has an access key not work, or work again.
+// DisableKey disables or enables an access key. It returns fsapi.NotExist for an unknown id.
 func (t *Table) DisableKey(ctx context.Context, id string, disabled bool) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -162,21 +164,22 @@ func (t *Table) DisableKey(ctx context.Context, id string, disabled bool) error 
 	return t.put(ctx, k.record(), k)
 }
 
-// RenewKey has an access key that expires work for life from now on, unless it lasts longer already. Requests that
-// are under way go on. fsapi.NotExist; fsapi.Invalid if the key does not expire or has expired, or life is not positive.
-func (t *Table) RenewKey(ctx context.Context, id string, life time.Duration) error {
+// RenewKey extends a key's expiry to lifetime from now, and never shortens it. Requests in progress continue.
+// It returns fsapi.NotExist for an unknown id, and fsapi.Invalid if the key never expires, has expired, or
+// lifetime is not positive.
+func (t *Table) RenewKey(ctx context.Context, id string, lifetime time.Duration) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
 	k, ok := t.state().keys[id]
-	end := t.clock.Now().Add(life)
+	end := t.clock.Now().Add(lifetime)
 	switch {
 	case !ok:
 		return noKey(id)
 	case k.Expires.IsZero():
 		return fsapi.Errorf(fsapi.Invalid, "the access key %s does not expire, and needs no renewal", id)
-	case !t.clock.Now().Before(k.Expires): // what was made with it would work again, too
+	case !t.clock.Now().Before(k.Expires): // renewing would also revive the rights that it issued
 		return fsapi.Errorf(fsapi.Invalid, "the access key %s has expired: make a new one", id)
-	case life <= 0:
+	case lifetime <= 0:
 		return fsapi.Errorf(fsapi.Invalid, "an access key is renewed for at least a second")
 	case end.Before(k.Expires):
 		return nil
@@ -189,7 +192,7 @@ func noKey(id string) error {
 	return fsapi.Errorf(fsapi.NotExist, "there is no access key %s (strake access-key list shows them)", id)
 }
 
-// DeleteKey takes an access key away.
+// DeleteKey deletes an access key. It returns fsapi.NotExist for an unknown id.
 func (t *Table) DeleteKey(ctx context.Context, id string) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -200,7 +203,7 @@ func (t *Table) DeleteKey(ctx context.Context, id string) error {
 	return t.revokeKey(ctx, &k)
 }
 
-// revokeKey is DeleteKey. REQUIRES changing.
+// revokeKey deletes a key and ends the temporary credentials that it may have issued. REQUIRES changing.
 func (t *Table) revokeKey(ctx context.Context, k *keyRecord) error {
 	if err := t.noteRevoked(ctx, k.User); err != nil {
 		return err
@@ -208,11 +211,11 @@ func (t *Table) revokeKey(ctx context.Context, k *keyRecord) error {
 	return t.dropKey(ctx, k.ID)
 }
 
-// dropKey removes a key. One whose id was chosen can be created again, and leaves a tombstone.
+// dropKey removes a key's record. An id that was not generated may be reused, so it leaves a tombstone.
 // REQUIRES changing.
 func (t *Table) dropKey(ctx context.Context, id string) error {
 	k := t.state().keys[id]
-	if len(id) != len(drawnPrefix)+drawnLen || !strings.HasPrefix(id, drawnPrefix) {
+	if len(id) != len(generatedPrefix)+generatedLen || !strings.HasPrefix(id, generatedPrefix) {
 		if err := t.put(ctx, deletedKeyPrefix+id, tombstone{Deleted: t.clock.Now()}); err != nil {
 			return err
 		}
@@ -235,7 +238,7 @@ func (t *Table) noteRevoked(ctx context.Context, user string) error {
 	return t.put(ctx, userPrefix+user, u)
 }
 
-// Keys are the access keys of a user, or of all where user is empty, without secrets.
+// Keys returns the access keys of a user, or of all users if user is empty, without their secrets.
 func (t *Table) Keys(user string) (list []AccessKey) {
 	for _, k := range sorted(t.state().keys) {
 		if user == "" || k.User == user {
@@ -266,16 +269,16 @@ func (k *keyRecord) unseal(storeKey []byte) (string, error) {
 	return string(b), nil
 }
 
-// Key is whose an access key is, with its secret, for protocols that sign with it.
-// fsapi.Unauthorized where it is unknown, has ended or is disabled.
+// Key returns the secret and identity of an access key, for protocols that verify signatures. It returns
+// fsapi.Unauthorized if the key is unknown, expired or disabled.
 func (t *Table) Key(id string) (secret string, who *Identity, err error) {
-	s, err := t.trusted()
+	s, err := t.freshState()
 	if err != nil {
 		return "", nil, err
 	}
 	k := s.keys[id]
 	k.ID = id
-	if who, err = s.keyHolder(k.ref(), t.clock.Now()); err != nil {
+	if who, err = s.keyIdentity(k.ref(), t.clock.Now()); err != nil {
 		return "", nil, err
 	}
 	if known, ok := s.secrets.Load(id); ok {
@@ -284,16 +287,16 @@ func (t *Table) Key(id string) (secret string, who *Identity, err error) {
 	if secret, err = k.unseal(t.storeKey); err != nil {
 		return "", nil, err
 	}
-	s.secrets.Store(strings.Clone(id), secret) // id is part of a request
+	s.secrets.Store(strings.Clone(id), secret) // the clone avoids retaining the request's memory
 	return secret, who, nil
 }
 
-// keyHolder is the identity of an access key that works at a time: fsapi.Unauthorized.
-func (s *state) keyHolder(ref keyRef, now time.Time) (*Identity, error) {
+// keyIdentity returns the identity of an access key, or fsapi.Unauthorized if the key is not valid at now.
+func (s *state) keyIdentity(ref keyRef, now time.Time) (*Identity, error) {
 	k, ok := s.keys[ref.ID]
-	u, there := s.users[k.User]
+	u, userExists := s.users[k.User]
 	switch {
-	case !ok || !there || !k.isOf(u.Created) || !bytes.Equal(k.ref().Salt, ref.Salt):
+	case !ok || !userExists || !k.belongsTo(u.Created) || !bytes.Equal(k.ref().Salt, ref.Salt):
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "there is no access key %s", ref.ID)
 	case k.Disabled || u.Disabled:
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the access key %s is disabled", ref.ID)
@@ -307,15 +310,16 @@ func (s *state) keyHolder(ref keyRef, now time.Time) (*Identity, error) {
 	who := s.identity(&u)
 	who.Key, who.Expires, who.proof.key = ref.ID, earlier(k.Expires, until), ref
 	who.IsDevice = k.Device != ""
-	if k.limit != nil { // an imported key may not reach the private folder
-		who.session, who.home = k.limit, who.home && k.Device != ""
+	if k.limit != nil { // the policy of an imported key might exclude the private folder
+		who.sessionPolicy, who.hasHome = k.limit, who.hasHome && k.Device != ""
 	}
 	return who, nil
 }
 
 func (k *keyRecord) expired(at time.Time) bool { return !k.Expires.IsZero() && !at.Before(k.Expires) }
 
-// identity is a user with all that groups and shares give. A guest has no time of creation, and no shares.
+// identity builds a user's identity, including groups and shares. A guest, recognized by a zero creation time,
+// receives no shares.
 func (s *state) identity(u *User) *Identity {
 	who := s.ownIdentity(u)
 	if !u.Created.IsZero() {
@@ -327,7 +331,7 @@ func (s *state) identity(u *User) *Identity {
 	return who
 }
 
-// ownIdentity is identity without shares, which cannot be passed on.
+// ownIdentity builds a user's identity without received shares, which the user cannot pass on.
 func (s *state) ownIdentity(u *User) *Identity {
 	who := &Identity{
 		Name: u.Name, Cred: &fsapi.Cred{Uid: u.Uid, Gid: u.Gid},
@@ -336,7 +340,7 @@ func (s *state) ownIdentity(u *User) *Identity {
 	add := func(policies []string) {
 		for _, p := range policies {
 			if d := s.policies[p]; d != nil {
-				who.docs, who.home = append(who.docs, d), who.home || p == PrivateFolder
+				who.policies, who.hasHome = append(who.policies, d), who.hasHome || p == PrivateFolder
 			}
 		}
 	}

@@ -18,24 +18,24 @@ import (
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
-// These tell the keys that seal hashes of passwords from those of other things.
+// The HKDF infos for the keys that seal password hashes.
 const (
 	passwordInfo = "strake password v1"
-	// factorPasswordInfo is for users with a second factor. A release that would not ask for it cannot
-	// unseal the hash, and takes every password for wrong.
+	// factorPasswordInfo is for users with a second factor. A release that does not support second factors
+	// cannot unseal the hash, and so rejects every password.
 	factorPasswordInfo = "strake password with second factor v1"
 )
 
 // Bounds of a password, in characters.
 const minPassword, maxPassword = 8, 256
 
-// rememberFor is how long a right password is known without another slow hash.
+// rememberFor is how long a verified password is accepted without another slow hash.
 const rememberFor = 15 * time.Minute
 
 // passwordRecord is a password as stored.
 type passwordRecord struct {
-	// Of is when its user was created. An earlier release deletes a user and leaves this record, which must
-	// not let anybody in as the next user of the name.
+	// Of is the creation time of the user. An earlier release leaves this record behind when it deletes the
+	// user, and the password must not work for the next user of the name.
 	Of   time.Time    `json:"of"`
 	Hash PasswordHash `json:"hash"`         // Sum is sealed, so that the metadata alone allows no guessing
 	NT   []byte       `json:"nt,omitempty"` // sealed; see SMB
@@ -50,13 +50,14 @@ func (p passwordRecord) cipher(storeKey []byte) cipher.AEAD {
 	return sealed.Cipher(storeKey, p.Hash.Salt, passwordInfo)
 }
 
-// sealed is the record to store, of one whose hash is in the clear.
+// sealed returns the record with its hash encrypted for storage.
 func (p passwordRecord) sealed(storeKey []byte, name string) passwordRecord {
 	p.Hash.Sum = p.cipher(storeKey).Seal(nil, sealed.Nonce(0, true), p.Hash.Sum, []byte(name))
 	return p
 }
 
-// unsealed is the hash of a stored record. No password matches that of a zero or damaged one.
+// unsealed decrypts the hash of a stored record. For a zero or damaged record it returns one that never
+// matches.
 func (p passwordRecord) unsealed(storeKey []byte, name string) PasswordHash {
 	hash := p.Hash
 	var err error
@@ -66,7 +67,7 @@ func (p passwordRecord) unsealed(storeKey []byte, name string) PasswordHash {
 	return hash
 }
 
-// password is the record of a user's password, if they have one.
+// password returns a user's password record, and whether it exists and belongs to the current user of the name.
 func (s *state) password(name string) (passwordRecord, bool) {
 	p, ok := s.passwords[name]
 	u, there := s.users[name]
@@ -79,10 +80,11 @@ func (t *Table) HasPassword(name string) bool {
 	return ok
 }
 
-// Hasher is what hashes the table's passwords. Others share it, so that its bounds hold for the server.
+// Hasher returns the table's password hasher. Other packages share it, so that its limits apply to the whole
+// server.
 func (t *Table) Hasher() *Hasher { return &t.hasher }
 
-// CheckPassword refuses a password that is too weak or too long for a user: fsapi.Invalid.
+// CheckPassword returns fsapi.Invalid if a new password is too short, too long, or equal to the user name.
 func CheckPassword(name, password string) error {
 	switch n := utf8.RuneCountInString(password); {
 	case n < minPassword:
@@ -95,8 +97,9 @@ func CheckPassword(name, password string) error {
 	return nil
 }
 
-// SetPassword gives a user a password. Whoever signed in with the earlier one is signed out; access keys and
-// a second factor stay. fsapi.Invalid as by CheckPassword, fsapi.NotExist, fsapi.Busy.
+// SetPassword sets a user's password, and ends the sessions that used the old one. Access keys and a second
+// factor are kept. It returns the error of CheckPassword, fsapi.NotExist for an unknown user, or fsapi.Busy if
+// the hasher is overloaded.
 func (t *Table) SetPassword(ctx context.Context, name, password string) error {
 	if err := CheckPassword(name, password); err != nil {
 		return err
@@ -130,18 +133,19 @@ func (t *Table) VerifyPassword(ctx context.Context, name, password, from string)
 	return err
 }
 
-// byPassword is who has a password. If the identity LacksSecondFactor, it must not be let in.
+// byPassword verifies a password and returns the user's identity. The caller must still refuse an identity for
+// which LacksSecondFactor is true.
 func (t *Table) byPassword(ctx context.Context, name, password, from string) (*Identity, error) {
-	s, err := t.trusted()
+	s, err := t.freshState()
 	if err != nil {
 		return nil, err
 	}
-	name = s.meant(name)
+	name = s.resolveName(name)
 	p, has := s.password(name)
 	if !has || s.users[name].Disabled {
 		p = passwordRecord{}
 	}
-	// With the salt, a wrong password is checked again once another has been set.
+	// The salt is included so that a guess that was wrong is checked again after the password has changed.
 	a := Attempt{From: from, Name: name, Secret: fmt.Sprintf("%x %s", p.Hash.Salt, password)}
 	if err := t.guard.Admit(a); err != nil {
 		return nil, err
@@ -156,7 +160,7 @@ func (t *Table) byPassword(ctx context.Context, name, password, from string) (*I
 		return nil, t.guard.Failed(ctx, a, errWrongSecret)
 	}
 	t.guard.Passed(from)
-	SMBOf(t).learn(ctx, name, fromLatin1(password), &p)
+	SMBOf(t).backfill(ctx, name, fromLatin1(password), &p)
 	who, err := s.user(name, p.Of)
 	if err != nil {
 		return nil, err
@@ -172,12 +176,12 @@ func (t *Table) verify(ctx context.Context, a Attempt, p *passwordRecord, passwo
 	if known() {
 		return true, nil
 	}
-	leave, err := t.hasher.enter(ctx)
+	release, err := t.hasher.acquire(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer leave()
-	if err := t.guard.Admit(a); err != nil { // guesses that waited together stop together
+	defer release()
+	if err := t.guard.Admit(a); err != nil { // the limit may have been reached while this call waited
 		return false, err
 	}
 	if known() { // a file manager begins with many requests at once
@@ -191,9 +195,9 @@ func (t *Table) verify(ctx context.Context, a Attempt, p *passwordRecord, passwo
 	return true, nil
 }
 
-// passwordHolder is the identity of a user whose password, followed by their second factor if they have one,
-// still has the given salts: fsapi.Unauthorized.
-func (s *state) passwordHolder(name string, created time.Time, salts []byte) (*Identity, error) {
+// passwordIdentity returns the identity of a user who signed in with a password. salts must equal the current
+// salt of the password followed by that of any second factor, or the error is fsapi.Unauthorized.
+func (s *state) passwordIdentity(name string, created time.Time, salts []byte) (*Identity, error) {
 	who, err := s.user(name, created)
 	if err != nil {
 		return nil, err
@@ -203,7 +207,8 @@ func (s *state) passwordHolder(name string, created time.Time, salts []byte) (*I
 	switch {
 	case ok && bytes.Equal(salts, slices.Concat(p.Hash.Salt, f.Salt)):
 	case hasFactor && bytes.Equal(salts, p.Hash.Salt):
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "%s has a second factor, so the password works only in the console: make an app password there, under Devices", name)
+		return nil, fsapi.Errorf(fsapi.Unauthorized,
+			"%s has a second factor, so the password works only in the console: make an app password there, under Devices", name)
 	default:
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the password or the second factor of %s was changed: sign in again", name)
 	}
@@ -211,7 +216,8 @@ func (s *state) passwordHolder(name string, created time.Time, salts []byte) (*I
 	return who, nil
 }
 
-// fromLatin1 is text as UTF-8. Some WebDAV clients send names and passwords in ISO 8859-1.
+// fromLatin1 converts text to UTF-8 unless it is valid already. Some WebDAV clients send names and passwords in
+// ISO 8859-1.
 func fromLatin1(text string) string {
 	if utf8.ValidString(text) {
 		return text
@@ -236,7 +242,7 @@ type recentPassword struct {
 	until time.Time
 }
 
-// mac is that of a password with the salt of its record. REQUIRES mu.
+// mac returns the MAC of a password and its record's salt. REQUIRES mu.
 func (r *recentPasswords) mac(salt []byte, password string) []byte {
 	if r.key == nil {
 		r.key, r.seen = []byte(rand.Text()), map[string]recentPassword{}

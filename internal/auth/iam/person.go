@@ -13,16 +13,16 @@ import (
 // HomeBucket is the directory at the root of the default volume that has the private folders.
 const HomeBucket = "home"
 
-// PrivateFolder is the policy that gives its holder the folder of their name in HomeBucket. It is
-// stored with the first person and not built in, so that earlier releases enforce it, too.
+// PrivateFolder names the policy that gives a user the folder with their name in HomeBucket. CreatePerson
+// stores it on first use. It is not built in, so that earlier releases enforce it too.
 const PrivateFolder = "private-folder"
 
 // maxPersonName bounds the name of a person, in characters.
 const maxPersonName = 32
 
-// plainName writes a name as people type it in the characters that a user's name may have, as far as it can.
-// A Latin name loses its accents, so that every keyboard can type it. Any other keeps its letters, in normal form C.
-func plainName(typed string) string {
+// normalizeName converts a typed name to the characters of a user name, as far as possible. A Latin name loses
+// its accents, so that every keyboard can type it. Other scripts keep their letters, in NFC.
+func normalizeName(typed string) string {
 	name := strings.NewReplacer("'", "", "’", "", "\u200c", "", "\u200d", "", "·", " ", "・", " ").Replace(strings.ToLower(typed))
 	name = namekey.Normal(strings.Join(strings.Fields(name), "-"))
 	spellings := namekey.Spellings(name)
@@ -32,9 +32,10 @@ func plainName(typed string) string {
 	return strings.TrimSuffix(strings.ReplaceAll(name+"-", "σ-", "ς-"), "-") // ToLower does not know the final sigma
 }
 
-// withoutAccents writes the Latin letters of a lower-case name in normal form D in ASCII.
+// withoutAccents transliterates the Latin letters of name to ASCII. name must be lower case and in NFD.
 func withoutAccents(name string) string {
-	name = strings.NewReplacer("a\u0308", "ae", "o\u0308", "oe", "u\u0308", "ue", "ß", "ss", "æ", "ae", "ø", "oe", "œ", "oe", "đ", "d", "ð", "d", "ı", "i", "ł", "l").Replace(name)
+	name = strings.NewReplacer("a\u0308", "ae", "o\u0308", "oe", "u\u0308", "ue", "ß", "ss", "æ", "ae",
+		"ø", "oe", "œ", "oe", "đ", "d", "ð", "d", "ı", "i", "ł", "l").Replace(name)
 	return strings.Map(func(c rune) rune {
 		if c >= '\u0300' && c <= '\u036f' {
 			return -1
@@ -43,17 +44,18 @@ func withoutAccents(name string) string {
 	}, name)
 }
 
-// PersonName is the user's name for a name as people type it: "Jürgen Maier" is juergen-maier. Both sign in.
-// fsapi.Invalid.
+// PersonName derives a user name from a person's name, or returns fsapi.Invalid. "Jürgen Maier" becomes
+// juergen-maier, and both spellings work for signing in.
 func PersonName(typed string) (string, error) {
-	name := plainName(typed)
+	name := normalizeName(typed)
 	first, _ := utf8.DecodeRuneInString(name)
 	forbidden := func(c rune) bool { return !namekey.Alphanumeric(c) && !strings.ContainsRune(".-_", c) }
 	switch {
 	case name == "":
 		return "", fsapi.Errorf(fsapi.Invalid, "give the person a name")
 	case strings.ContainsFunc(name, forbidden) || !unicode.In(first, unicode.L, unicode.Nd) || strings.HasSuffix(name, "."):
-		return "", fsapi.Errorf(fsapi.Invalid, "%q cannot be a name to sign in with: write it in letters and digits, with spaces, dots or hyphens between them", typed)
+		return "", fsapi.Errorf(fsapi.Invalid,
+			"%q cannot be a name to sign in with: write it in letters and digits, with spaces, dots or hyphens between them", typed)
 	case utf8.RuneCountInString(name) > maxPersonName:
 		return "", fsapi.Errorf(fsapi.Invalid, "a name has at most %d characters", maxPersonName)
 	default:
@@ -61,20 +63,21 @@ func PersonName(typed string) (string, error) {
 	}
 }
 
-// Meant is the user's name that somebody means by what they typed. There may be no such user.
-func (t *Table) Meant(typed string) string { return t.state().meant(typed) }
+// Meant returns the user name that a typed name refers to. The user need not exist.
+func (t *Table) Meant(typed string) string { return t.state().resolveName(typed) }
 
-// Find is Meant if there is such a user. Otherwise it returns what was typed, for the caller to report.
+// Find is like ResolveName, but returns typed unchanged if there is no such user, for the caller's error
+// message.
 func (t *Table) Find(typed string) string {
 	s := t.state()
-	name := s.meant(typed)
+	name := s.resolveName(typed)
 	if _, ok := s.users[name]; !ok {
 		return typed
 	}
 	return name
 }
 
-func (s *state) meant(typed string) string {
+func (s *state) resolveName(typed string) string {
 	_, isUser := s.users[typed]
 	if _, isKey := s.keys[typed]; isUser || isKey || len(typed) > 12*maxPersonName {
 		return typed
@@ -83,10 +86,10 @@ func (s *state) meant(typed string) string {
 	if _, ok := s.users[typed]; ok {
 		return typed
 	}
-	return plainName(typed)
+	return normalizeName(typed)
 }
 
-// FreeName refuses a person's name that a user or an access key has, in whatever case: fsapi.Exist.
+// FreeName returns fsapi.Exist if name is the id of an access key or, ignoring case, the name of a user.
 func (t *Table) FreeName(name string) error {
 	s := t.state()
 	for taken := range s.users {
@@ -100,8 +103,9 @@ func (t *Table) FreeName(name string) error {
 	return nil
 }
 
-// CreatePerson adds a user who has a password and the policy PrivateFolder. It does not make the folder. The user's
-// record is written last, so a failure leaves nothing that counts. fsapi.Exist, fsapi.Invalid, fsapi.Busy.
+// CreatePerson adds a user with a password and the policy PrivateFolder. It does not create the folder. The
+// user record is written last, so a failure leaves nothing usable. It returns fsapi.Exist if the name is taken,
+// fsapi.Invalid for a bad name or password, and fsapi.Busy if the hasher is overloaded.
 func (t *Table) CreatePerson(ctx context.Context, u User, password string) error {
 	if err := CheckPassword(u.Name, password); err != nil {
 		return err
@@ -131,16 +135,17 @@ func (t *Table) CreatePerson(ctx context.Context, u User, password string) error
 	return t.putUser(ctx, u)
 }
 
-// Home is the user's private folder, if they have one.
-func (who *Identity) Home() (Folder, bool) { return Folder{HomeBucket, who.Name}, who.home }
+// Home returns the user's private folder, and whether they have one.
+func (who *Identity) Home() (Folder, bool) { return Folder{HomeBucket, who.Name}, who.hasHome }
 
 // HasHome reports whether a user exists and has a private folder.
 func HasHome(t *Table, name string) bool {
 	who, err := t.Identity(name)
-	return err == nil && who.home
+	return err == nil && who.hasHome
 }
 
-// Identity is a user as such, without a key: fsapi.NotExist. It lets nobody in, and may be that of a disabled user.
+// Identity looks up a user, or returns fsapi.NotExist. It also returns disabled users, so it must not be used
+// for authentication.
 func (t *Table) Identity(name string) (*Identity, error) {
 	s := t.state()
 	u, ok := s.users[name]

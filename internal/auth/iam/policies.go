@@ -12,28 +12,32 @@ import (
 // Administrator is the policy that allows everything.
 const Administrator = "admin"
 
-// builtin are the policies that are always there.
+// builtin returns the predefined policies, which cannot be changed or deleted.
 func builtin() map[string]*Document {
 	allow := func(actions ...string) *Document {
 		return &Document{
-			statements: []statement{{allow: true, actions: names{list: strings.Fields(strings.ToLower(strings.Join(actions, " ")))}, resources: names{list: []string{"*"}}}},
-			text:       text(actions),
+			statements: []statement{{
+				allow:     true,
+				actions:   patternList{list: strings.Fields(strings.ToLower(strings.Join(actions, " ")))},
+				resources: patternList{list: []string{"*"}},
+			}},
+			text: allowPolicy(actions),
 		}
 	}
 	return map[string]*Document{
 		Administrator: allow("*"),
 		"readwrite":   allow("s3:*"),
-		"ownbuckets":  allow("s3:CreateBucket", "s3:ListAllMyBuckets"), // who makes a bucket may do everything with it
+		"ownbuckets":  allow("s3:CreateBucket", "s3:ListAllMyBuckets"), // a bucket's creator owns it, and so has full access
 		"readonly":    allow("s3:Get*", "s3:List*"),
 		"writeonly":   allow("s3:PutObject", "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"),
 	}
 }
 
-// Builtin reports whether a policy is always there.
+// Builtin reports whether name is a predefined policy.
 func Builtin(name string) bool { return builtin()[name] != nil }
 
-// text is a policy that allows some actions everywhere.
-func text(actions []string) []byte {
+// allowPolicy returns the text of a policy that allows actions on all resources.
+func allowPolicy(actions []string) []byte {
 	b := []byte(`{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":[`)
 	for i, a := range actions {
 		if i > 0 {
@@ -44,10 +48,10 @@ func text(actions []string) []byte {
 	return append(b, `],"Resource":["*"]}]}`...)
 }
 
-// Policies are the names of all policies.
+// Policies returns the sorted names of all policies.
 func (t *Table) Policies() []string { return slices.Sorted(maps.Keys(t.state().policies)) }
 
-// Policy is the text of a policy: fsapi.NotExist.
+// Policy returns the text of a policy, or fsapi.NotExist.
 func (t *Table) Policy(name string) ([]byte, error) {
 	d := t.state().policies[name]
 	if d == nil {
@@ -56,7 +60,7 @@ func (t *Table) Policy(name string) ([]byte, error) {
 	return d.Text(), nil
 }
 
-// PutPolicy adds or replaces a policy, which holds at once for all who have it.
+// PutPolicy adds or replaces a policy. The change applies at once to all users who have it.
 func (t *Table) PutPolicy(ctx context.Context, name string, text []byte) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -76,7 +80,7 @@ func (t *Table) PutPolicy(ctx context.Context, name string, text []byte) error {
 	return t.put(ctx, policyPrefix+name, text)
 }
 
-// DeletePolicy removes a policy that nobody has: fsapi.NotEmpty.
+// DeletePolicy removes a policy. It returns fsapi.NotEmpty while a user or group has it.
 func (t *Table) DeletePolicy(ctx context.Context, name string) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()

@@ -6,8 +6,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Portable is an identity with its policies, for a server that has no table of users: the leader
-// of a further metadata group. It holds no secret, and does not follow later changes.
+// Portable is the serializable form of an identity and its policies. It is sent to the leaders of other
+// metadata groups, which have no user table. It holds no secret, and does not follow later changes.
 type Portable struct {
 	Name     string          `json:"name"`
 	Account  string          `json:"account"`
@@ -22,18 +22,22 @@ type Portable struct {
 	Shares   []portableShare `json:"shares,omitempty"`
 }
 
-// portableShare is the policy of a share, and the member who must be allowed, too.
+// portableShare is the serializable form of a receivedShare.
 type portableShare struct {
 	Policy []byte    `json:"policy"`
 	By     *Portable `json:"by,omitempty"`
-	// Share is what Identity.Locate needs. An earlier release ignores it, and allows nothing by a bound share.
+	// Share is the input of Identity.Locate. An earlier release ignores it, so a bound share gives no access
+	// there.
 	Share Share `json:"share"`
 }
 
-// Portable is the identity as it is now.
+// Portable returns the serializable form of the identity.
 func (who *Identity) Portable() *Portable {
-	p := &Portable{Name: who.Name, Account: who.account, Key: who.Key, IsDevice: who.IsDevice, Since: who.since, Uid: who.Cred.Uid, Gid: who.Cred.Gid, Groups: who.Cred.Groups}
-	for _, d := range who.docs {
+	p := &Portable{
+		Name: who.Name, Account: who.account, Key: who.Key, IsDevice: who.IsDevice, Since: who.since,
+		Uid: who.Cred.Uid, Gid: who.Cred.Gid, Groups: who.Cred.Groups,
+	}
+	for _, d := range who.policies {
 		if d != nil {
 			p.Policies = append(p.Policies, d.text)
 		}
@@ -45,25 +49,28 @@ func (who *Identity) Portable() *Portable {
 		}
 		p.Shares = append(p.Shares, one)
 	}
-	if who.session != nil {
-		p.Session = who.session.text
+	if who.sessionPolicy != nil {
+		p.Session = who.sessionPolicy.text
 	}
 	return p
 }
 
-// Identity decides as the identity that p was made of. fsapi.Invalid for a policy that this
-// version does not understand.
+// Identity rebuilds the identity for policy evaluation. It returns fsapi.Invalid if this release cannot parse
+// one of the policies.
 func (p *Portable) Identity() (who *Identity, err error) {
-	who = &Identity{Name: p.Name, account: p.Account, Key: p.Key, IsDevice: p.IsDevice, since: p.Since, Cred: &fsapi.Cred{Uid: p.Uid, Gid: p.Gid, Groups: p.Groups}}
+	who = &Identity{
+		Name: p.Name, account: p.Account, Key: p.Key, IsDevice: p.IsDevice, since: p.Since,
+		Cred: &fsapi.Cred{Uid: p.Uid, Gid: p.Gid, Groups: p.Groups},
+	}
 	for _, text := range p.Policies {
 		d, err := ParseIdentity(text)
 		if err != nil {
 			return nil, err
 		}
-		who.docs = append(who.docs, d)
+		who.policies = append(who.policies, d)
 	}
 	for _, sh := range p.Shares {
-		one := &received{Share: sh.Share}
+		one := &receivedShare{Share: sh.Share}
 		if one.policy, err = ParseIdentity(sh.Policy); err == nil && sh.By != nil {
 			one.by, err = sh.By.Identity()
 		}
@@ -73,7 +80,7 @@ func (p *Portable) Identity() (who *Identity, err error) {
 		who.shares = append(who.shares, one)
 	}
 	if p.Session != nil {
-		who.session, err = ParseIdentity(p.Session)
+		who.sessionPolicy, err = ParseIdentity(p.Session)
 	}
 	return who, err
 }

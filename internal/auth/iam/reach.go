@@ -5,18 +5,20 @@ import (
 	"strings"
 )
 
-// Reaches reports whether a statement of the user's policies, or of the bucket's (nil: none), allows
-// something on a resource that begins with prefix, as in "home/ann/". named: a statement spells the
-// prefix out. possible: one does, or covers it by a wildcard. Conditions and denials are ignored: this
-// is for finding the way to a resource, and May decides there.
+// Reaches reports whether the user's policies or the bucket policy, which may be nil, have an Allow for a
+// resource that begins with prefix, such as "home/ann/". named is true if a statement spells out the prefix.
+// possible is also true if only a wildcard covers it.
+//
+// Conditions and denials are ignored. The result only lets a user navigate through the ancestors of a resource;
+// May decides about the resource itself.
 func (who *Identity) Reaches(prefix string, bucket *Document) (named, possible bool) {
-	docs := append([]*Document{bucket}, who.docs...)
+	docs := append([]*Document{bucket}, who.policies...)
 	for _, sh := range who.shares {
 		docs = append(docs, sh.policy)
 	}
 	named, possible = who.reachesBy(docs, prefix)
-	if possible && who.LimitedKey() { // it is not shown the way to what only its user may use
-		namedByKey, byKey := who.reachesBy([]*Document{who.session}, prefix)
+	if possible && who.LimitedKey() { // hide the paths that the user may use but this key may not
+		namedByKey, byKey := who.reachesBy([]*Document{who.sessionPolicy}, prefix)
 		return byKey && (named || namedByKey), byKey
 	}
 	return named, possible
@@ -30,7 +32,7 @@ func (who *Identity) reachesBy(docs []*Document, prefix string) (named, possible
 		}
 		for i := range d.statements {
 			s := &d.statements[i]
-			if !s.allow || !d.names(s, who) {
+			if !s.allow || !d.appliesTo(s, who) {
 				continue
 			}
 			if s.resources.not {
@@ -38,7 +40,7 @@ func (who *Identity) reachesBy(docs []*Document, prefix string) (named, possible
 				continue
 			}
 			for _, pattern := range s.resources.list {
-				literal, wild := beginning(who.fill(pattern, &Request{}))
+				literal, wild := literalPrefix(who.expandVariables(pattern, &Request{}))
 				if strings.HasPrefix(literal, arn) {
 					return true, true
 				}
@@ -49,8 +51,9 @@ func (who *Identity) reachesBy(docs []*Document, prefix string) (named, possible
 	return false, possible
 }
 
-// beginning is the text that a filled pattern has before its first wildcard, and whether it has one.
-func beginning(pattern string) (text string, wild bool) {
+// literalPrefix returns the text before the first wildcard of an expanded pattern, and whether it has a
+// wildcard.
+func literalPrefix(pattern string) (text string, wild bool) {
 	const marked = "\x00\x00"
 	for i := 0; i < len(pattern); i++ {
 		if strings.HasPrefix(pattern[i:], marked) {
@@ -65,15 +68,15 @@ func beginning(pattern string) (text string, wild bool) {
 // onObjects reports whether a statement is about reading, writing or deleting objects.
 func (s *statement) onObjects() bool {
 	for _, action := range []string{"s3:getobject", "s3:putobject", "s3:deleteobject"} {
-		if s.actions.match(func(p string) bool { return like(p, action) }) {
+		if s.actions.match(func(p string) bool { return wildcardMatch(p, action) }) {
 			return true
 		}
 	}
 	return false
 }
 
-// PoliciesFor are the names of the policies of the user and their groups that may allow something in a folder, as by
-// Reaches. The identity must be of a table.
+// PoliciesFor returns the names of the user's and their groups' policies that reach a folder, in the sense of
+// Reaches. The identity must come from a Table, not from a Portable.
 func (who *Identity) PoliciesFor(f Folder) (names []string) {
 	s := who.state
 	all := slices.Clone(s.users[who.Name].Policies)

@@ -6,37 +6,39 @@ import (
 	"time"
 )
 
-// received is a share as its recipient has it.
-type received struct {
+// receivedShare is a share prepared for evaluating its recipient's requests. It never allows more than the
+// member who shared the folder may do at that moment.
+type receivedShare struct {
 	Share
 	policy *Document
-	by     *Identity // who must be allowed, too; nil: an administrator shared it
+	by     *Identity // the member who shared the folder; nil for an administrator
 	until  time.Time // when its issuer expires; zero: never
 
-	placed atomic.Pointer[received] // the last result of at, so that its policy is parsed once
+	lastLocated atomic.Pointer[receivedShare] // the last result of at, so that its policy is parsed once
 }
 
-func (r *received) allows(who *Identity, req *Request, bucket *Document) bool {
+func (r *receivedShare) allows(who *Identity, req *Request, bucket *Document) bool {
 	return r.policy.decide(who, req) == Allowed && (r.by == nil || r.by.May(req, bucket, false) == nil)
 }
 
-// at is a bound share as one that goes by the path of a folder; nil if that is too long for a policy.
-func (r *received) at(f Folder) *received {
-	if last := r.placed.Load(); last != nil && last.Folder == f {
+// at returns a copy of a bound share whose policy covers the folder f, or nil if the path is too long for a
+// policy.
+func (r *receivedShare) at(f Folder) *receivedShare {
+	if last := r.lastLocated.Load(); last != nil && last.Folder == f {
 		return last
 	}
 	policy, err := r.document(f)
 	if err != nil {
 		return nil
 	}
-	placed := &received{Share: r.Share, policy: policy, by: r.by}
+	placed := &receivedShare{Share: r.Share, policy: policy, by: r.by}
 	placed.Folder = f
-	r.placed.Store(placed)
+	r.lastLocated.Store(placed)
 	return placed
 }
 
-// sharedWith are the shares that are in force for a user of the table.
-func (s *state) sharedWith(u *User) []*received {
+// sharedWith returns the active shares for a user, for their groups and for everybody.
+func (s *state) sharedWith(u *User) []*receivedShare {
 	if len(s.shares) == 0 {
 		return nil
 	}
@@ -45,18 +47,18 @@ func (s *state) sharedWith(u *User) []*received {
 	for _, g := range u.Groups {
 		list = append(list, s.byRecipient[Recipient{Group: g}]...)
 	}
-	return slices.DeleteFunc(list, func(r *received) bool { return !r.until.IsZero() && !s.clock.Now().Before(r.until) })
+	return slices.DeleteFunc(list, func(r *receivedShare) bool { return !r.until.IsZero() && !s.clock.Now().Before(r.until) })
 }
 
 func (s *state) indexShares() {
-	s.byRecipient = map[Recipient][]*received{}
+	s.byRecipient = map[Recipient][]*receivedShare{}
 	for _, r := range sorted(s.shares) {
 		by := s.users[r.By]
 		until, err := s.checkIssuer(r.Issuer, r.By)
-		if err != nil || !s.stands(r) || by.Disabled {
+		if err != nil || !s.isValid(r) || by.Disabled {
 			continue
 		}
-		one := &received{Share: r.Share, policy: r.policy, until: until}
+		one := &receivedShare{Share: r.Share, policy: r.policy, until: until}
 		if r.By != "" {
 			one.by = s.ownIdentity(&by)
 		}
@@ -64,7 +66,7 @@ func (s *state) indexShares() {
 	}
 }
 
-// Shared are the folders that others have shared with the user. After Locate they have their present paths.
+// Shared returns the shares that the user has received from others. After Locate they have their current paths.
 func (who *Identity) Shared() (list []Share) {
 	for _, r := range who.shares {
 		if r.By != who.Name {
@@ -77,24 +79,25 @@ func (who *Identity) Shared() (list []Share) {
 // HasShares reports whether a share is in force for the user.
 func (who *Identity) HasShares() bool { return len(who.shares) > 0 }
 
-// Only is the identity with those of its shares that are picked.
+// Only returns a copy of the identity with just the shares that satisfy pick.
 func (who *Identity) Only(pick func(*Share) bool) *Identity {
 	c := *who
-	c.shares = slices.DeleteFunc(slices.Clone(who.shares), func(r *received) bool { return !pick(&r.Share) })
+	c.shares = slices.DeleteFunc(slices.Clone(who.shares), func(r *receivedShare) bool { return !pick(&r.Share) })
 	return &c
 }
 
-// Own is the identity without shares.
+// Own returns a copy of the identity without shares.
 func (who *Identity) Own() *Identity { return who.Only(func(*Share) bool { return false }) }
 
-// Locate is the identity for decisions of one moment: its bound shares hold where find says that their folders are.
-// Those for which ok is false are left out. It fails if find does. Its result is not located again.
+// Locate returns a copy of the identity whose bound shares apply at the paths that find returns. It drops the
+// shares for which ok is false, and fails if find does. Use the result for one operation only: calling Locate
+// on it again changes nothing.
 func (who *Identity) Locate(find func(*Share) (f Folder, ok bool, err error)) (*Identity, error) {
 	if who.located {
 		return who, nil
 	}
 	c := *who
-	c.shares, c.located = make([]*received, 0, len(who.shares)), true
+	c.shares, c.located = make([]*receivedShare, 0, len(who.shares)), true
 	for _, r := range who.shares {
 		if r.Ino != 0 {
 			f, ok, err := find(&r.Share)
@@ -113,8 +116,9 @@ func (who *Identity) Locate(find func(*Share) (f Folder, ok bool, err error)) (*
 	return &c, nil
 }
 
-// AsOf is the identity for what was last there at a time, such as a deleted file: it has only the shares that the user had
-// then. ok is false if the user did not exist yet, so that nobody sees what an earlier user of their name had.
+// AsOf returns the identity for checking data that was deleted or replaced at time t. It has only the shares
+// that the user already had then. ok is false if the user did not exist yet, so that they cannot see the data
+// of an earlier user of the name.
 func (who *Identity) AsOf(t time.Time) (then *Identity, ok bool) {
 	var joined map[string]time.Time
 	if who.state != nil {

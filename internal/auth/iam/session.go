@@ -13,7 +13,11 @@ import (
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
-// sessionInfo tells the keys that seal session tokens from those of other things.
+// This file implements temporary credentials, as in AWS STS. The server stores nothing: the session token holds
+// the sealed session. Each use validates it against the current table, so the credentials end with their user
+// or with the key that issued them.
+
+// sessionInfo is the HKDF info for the keys that seal session tokens.
 const sessionInfo = "strake session v1"
 
 // Bounds of temporary credentials, as AWS has them.
@@ -24,32 +28,33 @@ const (
 	maxSessionToken  = 8 << 10 // bytes
 )
 
-// Guest is somebody without a record here, whom another service vouches for.
+// Guest holds the rights of a federated user, who is authenticated by an identity provider and has no user
+// record.
 type Guest struct {
-	Policies []string // names; at least one must be there
-	Uid, Gid uint32   // on files
+	Policies []string // policy names, of which at least one must exist
+	Uid, Gid uint32   // for checks of file permissions
 }
 
-// SessionFor says for whom temporary credentials are.
+// SessionFor holds the arguments of Table.Issue.
 type SessionFor struct {
-	Name string // of the user; a guest's subject, of which GuestName makes the name
-	// By is the user as authenticated with an access key. The credentials end with that key. With nil
-	// they end with any key of the user; a guest has none.
+	Name string // a user name, or a guest's subject (see GuestName)
+	// By is the user, authenticated with the access key whose revocation ends the credentials. If it is nil,
+	// revoking any of the user's keys ends them. It is nil for a guest.
 	By *Identity
-	// Guest is nil for a user of the table. Who is one there cannot be a guest.
+	// Guest is nil for a user of the table. A guest cannot have the name of such a user.
 	Guest *Guest
-	// Policy is one that must allow, too: it takes rights away. nil: none.
+	// Policy is an optional session policy. It can only restrict the user's rights.
 	Policy []byte
 	Life   time.Duration // MinSession to MaxSession
 }
 
-// Temporary is an access key that ends by itself. Clients send Token with each request.
+// Temporary holds temporary credentials. Clients send Token with each request.
 type Temporary struct {
 	ID, Secret, Token string
 	Expires           time.Time
 }
 
-// session is what a token holds, as JSON: nothing is recorded.
+// session is the JSON content of a session token.
 type session struct {
 	ID      string    `json:"id"`
 	Secret  string    `json:"secret"`
@@ -57,12 +62,12 @@ type session struct {
 	Guest   *Guest    `json:"guest,omitempty"`
 	Policy  []byte    `json:"policy,omitempty"`
 	Expires time.Time `json:"expires"`
-	Created time.Time `json:"created"` // a user made later is somebody else
-	// Key issued the session. nil: a guest's, or it is not known.
+	Created time.Time `json:"created"` // the token is not valid for a user who is created later
+	// Key issued the session. It is nil for a guest, or if the key is unknown.
 	Key *keyRef `json:"key,omitempty"`
 }
 
-// prepare gives the name and the policy the form in which a token has them.
+// prepare refuses a limited key, and converts the name and the policy to their form in the token.
 func (f *SessionFor) prepare() (err error) {
 	if f.By != nil && f.By.LimitedKey() {
 		return fsapi.Errorf(fsapi.Access, "the access key %s has a policy of its own, and gives no temporary credentials: sign with another key", f.By.Key)
@@ -76,8 +81,8 @@ func (f *SessionFor) prepare() (err error) {
 	return err
 }
 
-// Issue makes temporary credentials. They hold what somebody may do then, not now: a user
-// who is disabled or deleted can use them no more, and a policy that changes changes them.
+// Issue creates temporary credentials. Their rights are evaluated at each use, so they follow changes of
+// policies, and stop working when the user is disabled or deleted.
 func (t *Table) Issue(f SessionFor) (Temporary, error) {
 	if f.Life < MinSession || f.Life > MaxSession {
 		return Temporary{}, fsapi.Errorf(fsapi.Invalid, "temporary credentials for %v: give %v to %v", f.Life, MinSession, MaxSession)
@@ -99,11 +104,11 @@ func (t *Table) Issue(f SessionFor) (Temporary, error) {
 		}
 		s.Key = &f.By.proof.key
 	}
-	state, err := t.trusted()
+	state, err := t.freshState()
 	if err != nil {
 		return Temporary{}, err
 	}
-	if u := state.users[f.Name]; s.Key == nil { // later than what would end it, whatever the clock did
+	if u := state.users[f.Name]; s.Key == nil { // postdate earlier revocations, even if the clock was set back
 		s.Created = t.nowAfter(u.Created, u.KeyRevoked, state.deletedUsers[f.Name].Deleted)
 	}
 	who, err := state.session(&s, now)
@@ -125,8 +130,8 @@ func (t *Table) Issue(f SessionFor) (Temporary, error) {
 	return k, nil
 }
 
-// Session is whose temporary credentials are, with their secret, as Key for those that
-// stay. keyID is the access key that came with the token. fsapi.Unauthorized.
+// Session is like Key, for temporary credentials. keyID is the access key id that came with the token. It
+// returns fsapi.Unauthorized if they are not valid.
 func (t *Table) Session(token, keyID string) (secret string, who *Identity, err error) {
 	refused := fsapi.Errorf(fsapi.Unauthorized, "the session token is not one of this server's")
 	if len(token) > maxSessionToken {
@@ -147,7 +152,7 @@ func (t *Table) Session(token, keyID string) (secret string, who *Identity, err 
 	if subtle.ConstantTimeCompare([]byte(s.ID), []byte(keyID)) != 1 {
 		return "", nil, fsapi.Errorf(fsapi.Unauthorized, "the session token belongs to another access key than %s", keyID)
 	}
-	state, err := t.trusted()
+	state, err := t.freshState()
 	if err != nil {
 		return "", nil, err
 	}
@@ -157,56 +162,58 @@ func (t *Table) Session(token, keyID string) (secret string, who *Identity, err 
 	return s.Secret, who, nil
 }
 
-// session is who has a session, as things are now.
-func (s *state) session(of *session, now time.Time) (*Identity, error) {
-	u, there := s.users[of.Name]
+// session validates a session against this state, and returns its identity.
+func (s *state) session(sess *session, now time.Time) (*Identity, error) {
+	u, userExists := s.users[sess.Name]
 	switch {
-	case !now.Before(of.Expires):
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the session expired at %s: sign in again", of.Expires.UTC().Format(time.RFC3339))
-	case of.Key == nil && s.deletedUsers[of.Name].Deleted.After(of.Created):
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the user %s was deleted: sign in again", of.Name)
-	case of.Guest != nil && there:
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "%s is a user here, and cannot be a guest of that name", of.Name)
-	case of.Guest != nil:
-		u = User{Name: of.Name, Uid: of.Guest.Uid, Gid: of.Guest.Gid, Policies: of.Guest.Policies}
+	case !now.Before(sess.Expires):
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the session expired at %s: sign in again", sess.Expires.UTC().Format(time.RFC3339))
+	case sess.Key == nil && s.deletedUsers[sess.Name].Deleted.After(sess.Created):
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the user %s was deleted: sign in again", sess.Name)
+	case sess.Guest != nil && userExists:
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "%s is a user here, and cannot be a guest of that name", sess.Name)
+	case sess.Guest != nil:
+		u = User{Name: sess.Name, Uid: sess.Guest.Uid, Gid: sess.Guest.Gid, Policies: sess.Guest.Policies}
 		if !slices.ContainsFunc(u.Policies, func(p string) bool { return s.policies[p] != nil }) {
-			return nil, fsapi.Errorf(fsapi.Unauthorized, "none of the policies of %s is here: %q (strake access-policy list shows those that are)", of.Name, u.Policies)
+			return nil, fsapi.Errorf(fsapi.Unauthorized,
+				"none of the policies of %s is here: %q (strake access-policy list shows those that are)", sess.Name, u.Policies)
 		}
-	case !there || of.Key == nil && u.Created.After(of.Created):
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "there is no user named %s", of.Name)
+	case !userExists || sess.Key == nil && u.Created.After(sess.Created):
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "there is no user named %s", sess.Name)
 	case u.Disabled:
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the user %s is disabled", of.Name)
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the user %s is disabled", sess.Name)
 	}
-	expires, err := s.issuerEnds(of, now)
+	expires, err := s.sessionExpiry(sess, now)
 	if err != nil {
 		return nil, err
 	}
 	who := s.identity(&u)
-	who.Key, who.Expires, who.proof.session = of.ID, expires, of
-	if of.Policy != nil {
-		d, err := ParseIdentity(of.Policy)
+	who.Key, who.Expires, who.proof.session = sess.ID, expires, sess
+	if sess.Policy != nil {
+		d, err := ParseIdentity(sess.Policy)
 		if err != nil {
 			return nil, err
 		}
-		who.session = d
+		who.sessionPolicy = d
 	}
 	return who, nil
 }
 
-// issuerEnds is when a session ends, given the key that issued it: fsapi.Unauthorized if that key
-// no longer works. Where the key is not known, any key that can have issued it counts.
-func (s *state) issuerEnds(of *session, now time.Time) (time.Time, error) {
-	end := of.Expires
+// sessionExpiry returns the session's expiry, capped by that of the key that issued it. It returns
+// fsapi.Unauthorized if the key no longer works. If the key is unknown, all keys that could have issued the
+// session must still work.
+func (s *state) sessionExpiry(sess *session, now time.Time) (time.Time, error) {
+	end := sess.Expires
 	notAfter := func(t time.Time) {
 		if !t.IsZero() && t.Before(end) {
 			end = t
 		}
 	}
-	if of.Guest != nil {
+	if sess.Guest != nil {
 		return end, nil
 	}
-	if of.Key != nil {
-		issuer, err := s.keyHolder(*of.Key, now)
+	if sess.Key != nil {
+		issuer, err := s.keyIdentity(*sess.Key, now)
 		if err != nil {
 			return end, fsapi.Errorf(fsapi.Unauthorized, "these temporary credentials expired with their access key: %w", err)
 		}
@@ -215,13 +222,14 @@ func (s *state) issuerEnds(of *session, now time.Time) (time.Time, error) {
 	}
 	working := false
 	for _, k := range s.keys {
-		if k.User == of.Name && !k.Disabled && !k.Created.After(of.Created) && !k.expired(of.Created) {
+		if k.User == sess.Name && !k.Disabled && !k.Created.After(sess.Created) && !k.expired(sess.Created) {
 			working = true
 			notAfter(k.Expires)
 		}
 	}
-	if !working || !now.Before(end) || !s.users[of.Name].KeyRevoked.Before(of.Created) {
-		return end, fsapi.Errorf(fsapi.Unauthorized, "an access key of %s was revoked or has expired since these temporary credentials were issued: get new ones", of.Name)
+	if !working || !now.Before(end) || !s.users[sess.Name].KeyRevoked.Before(sess.Created) {
+		return end, fsapi.Errorf(fsapi.Unauthorized,
+			"an access key of %s was revoked or has expired since these temporary credentials were issued: get new ones", sess.Name)
 	}
 	return end, nil
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of shares: each is a policy that requests of its recipients are checked against.
-const mostSharesByMember, mostShares = 100, 2000
+// The number of shares is limited, because each adds a policy to evaluate for its recipients' requests.
+const maxSharesByMember, maxShares = 100, 2000
 
 // Folder is a directory as policies name it. Key has no slash at its ends, and is empty for the whole bucket.
 type Folder struct {
@@ -23,7 +23,7 @@ type Folder struct {
 	Key    string `json:"key,omitempty"`
 }
 
-// Prefix is what the keys in the folder begin with.
+// Prefix returns the common prefix of the keys in the folder.
 func (f Folder) Prefix() string { return strings.TrimPrefix(f.Key+"/", "/") }
 
 // Holds reports whether other is the folder, or lies in it.
@@ -37,23 +37,25 @@ type Recipient struct {
 	Group string `json:"group,omitempty"`
 }
 
-// Share is the access policy for one folder and one recipient. It is bound to the folder's inode, and allows something
-// only after Identity.Locate. A share of an earlier release has no inode, and goes by the path.
+// Share gives one recipient access to one folder. A "bound" share records the folder's inode, follows it across
+// renames, and gives access only after Identity.Locate has found its path. A share made by an earlier release
+// has no inode, and applies to a fixed path.
 type Share struct {
-	Folder           // where it was when it was shared
+	Folder           // the location at the time of sharing
 	Ino    fsapi.Ino `json:"ino,omitempty"`
-	Btime  time.Time `json:"btime,omitzero"`   // tells the inode from one of a later volume of the same name
-	Volume string    `json:"volume,omitempty"` // that has the folder; empty: the default one
+	Btime  time.Time `json:"btime,omitzero"`   // distinguishes the inode from one in a recreated volume
+	Volume string    `json:"volume,omitempty"` // empty for the default volume
 	To     Recipient `json:"to"`
 	Write  bool      `json:"write,omitempty"`
-	// By is the member who shared the folder: it allows nothing that they may not do at that moment.
-	// Empty: an administrator.
+	// By is the member who shared the folder, or empty for an administrator. The share never allows more than
+	// that member's current rights.
 	By      string    `json:"by,omitempty"`
 	Created time.Time `json:"created"`
 	Issuer  Issuer    `json:"issuer,omitempty"`
 }
 
-// shareRecord is a share as stored. The times tell its users and group from later ones of the same name.
+// shareRecord is a stored share. The creation times keep it from passing to a later user or group of the same
+// name.
 type shareRecord struct {
 	Share
 	ToCreated time.Time `json:"to_created,omitzero"`
@@ -62,7 +64,7 @@ type shareRecord struct {
 	policy *Document
 }
 
-// record is the name under which the share is stored.
+// record returns the name under which the share is stored. There is one for each folder and recipient.
 func (sh *Share) record() string {
 	prefix, parts := sharePrefix, []string{sh.Bucket, sh.Key, sh.To.User, sh.To.Group}
 	if sh.Ino != 0 {
@@ -72,22 +74,23 @@ func (sh *Share) record() string {
 	return prefix + hex.EncodeToString(sum[:16])
 }
 
-// ShareID names one share, and no later one of the same folder and recipient.
+// ShareID identifies a share. Sharing the folder again after a revocation gives a new id.
 type ShareID string
 
-// ID is valid for a share of the table.
+// ID returns the id of a share that was read from the table.
 func (sh *Share) ID() ShareID {
 	return ShareID(sh.record()[len(RecordPrefix):] + "@" + strconv.FormatInt(sh.Created.UnixNano(), 36))
 }
 
-// document is the policy of the share for a folder.
+// document returns the policy that the share gives while its folder is at f.
 func (sh *Share) document(f Folder) (*Document, error) {
 	literal := strings.NewReplacer("*", "${*}", "?", "${?}", "$", "${$}")
 	return ParseIdentity(folderPolicy(literal.Replace(f.Bucket), literal.Replace(f.Prefix()), sh.Write))
 }
 
-// folderPolicy is the text of a policy for the keys that begin with prefix. Both are patterns. It does not allow to
-// delete or rename the folder itself, to list old versions or to change ACLs.
+// folderPolicy returns the text of a policy for the keys that begin with prefix. bucket and prefix are
+// patterns. The policy does not allow deleting or renaming the folder itself, listing old versions, or changing
+// ACLs.
 func folderPolicy(bucket, prefix string, write bool) []byte {
 	type allow struct {
 		Effect    string
@@ -104,17 +107,23 @@ func folderPolicy(bucket, prefix string, write bool) []byte {
 		{Effect: "Allow", Action: []string{"s3:ListAllMyBuckets"}, Resource: "*"},
 		{Effect: "Allow", Action: []string{"s3:GetBucketLocation"}, Resource: arn},
 		list,
-		{Effect: "Allow", Action: []string{"s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectAttributes", "s3:GetObjectTagging"}, Resource: arn + "/" + prefix + "*"},
+		{
+			Effect: "Allow", Resource: arn + "/" + prefix + "*",
+			Action: []string{"s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectAttributes", "s3:GetObjectTagging"},
+		},
 	}
 	if write {
 		statements = append(statements,
-			allow{Effect: "Allow", Action: []string{"s3:PutObject", "s3:PutObjectTagging", "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"}, Resource: arn + "/" + prefix + "*"},
+			allow{
+				Effect: "Allow", Resource: arn + "/" + prefix + "*",
+				Action: []string{"s3:PutObject", "s3:PutObjectTagging", "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"},
+			},
 			allow{Effect: "Allow", Action: []string{"s3:DeleteObject", "s3:DeleteObjectTagging"}, Resource: arn + "/" + prefix + "?*"})
 	}
 	text, _ := json.Marshal(struct { //nolint:errchkjson // strings can always be encoded
 		Version   string
 		Statement []allow
-	}{current, statements})
+	}{policyVersion, statements})
 	return text
 }
 
@@ -123,15 +132,15 @@ func readShare(value []byte) (*shareRecord, error) {
 	err := json.Unmarshal(value, r)
 	switch {
 	case err != nil:
-	case r.Ino != 0: // all that it allows wherever the folder is
-		r.policy, err = ParseIdentity(text([]string{"s3:ListAllMyBuckets"}))
+	case r.Ino != 0: // the rights that depend on the path are added by Identity.Locate
+		r.policy, err = ParseIdentity(allowPolicy([]string{"s3:ListAllMyBuckets"}))
 	default:
 		r.policy, err = r.document(r.Folder)
 	}
 	return r, err
 }
 
-// created is when a recipient was; zero for everybody. fsapi.NotExist.
+// created returns the creation time of a recipient, or fsapi.NotExist. It is zero for a share with everybody.
 func (s *state) created(to Recipient) (time.Time, error) {
 	u, isUser := s.users[to.User]
 	g, isGroup := s.groups[to.Group]
@@ -146,8 +155,9 @@ func (s *state) created(to Recipient) (time.Time, error) {
 	return g.Created, nil
 }
 
-// stands reports whether the users and the group of a share are still those that it was made for, and its issuer is there.
-func (s *state) stands(r *shareRecord) bool {
+// isValid reports whether the share's original recipient, sharer and issuer still exist. A valid share may
+// still be suspended: see inForce.
+func (s *state) isValid(r *shareRecord) bool {
 	to, err := s.created(r.To)
 	_, issued := s.chain(r.Issuer)
 	return err == nil && issued && to.Equal(r.ToCreated) && (r.By == "" || s.users[r.By].Name != "" && s.users[r.By].Created.Equal(r.ByCreated))
@@ -156,14 +166,14 @@ func (s *state) stands(r *shareRecord) bool {
 // Shares are the shared folders of a table. Safe for concurrent use.
 type Shares struct{ t *Table }
 
-// Shares is the part of the table that has the shared folders.
+// Shares returns the table's methods for shared folders.
 func (t *Table) Shares() Shares { return Shares{t} }
 
-// All returns the shares, by the folder that they were made for.
+// All returns the valid shares, including suspended ones, sorted by their original paths.
 func (ss Shares) All() (list []Share) {
 	s := ss.t.state()
 	for _, r := range sorted(s.shares) {
-		if s.stands(r) {
+		if s.isValid(r) {
 			list = append(list, r.Share)
 		}
 	}
@@ -171,8 +181,9 @@ func (ss Shares) All() (list []Share) {
 	return list
 }
 
-// Put adds a share, or changes that of the same folder and recipient. A member cannot change an administrator's:
-// fsapi.Access. fsapi.NotExist for an unknown recipient, fsapi.Invalid beyond the bounds.
+// Put adds a share, or updates the one with the same folder and recipient. It returns fsapi.Access if a member
+// would change a share that is not theirs, fsapi.NotExist for an unknown recipient, and fsapi.Invalid if there
+// are too many shares or the path is too long.
 func (ss Shares) Put(ctx context.Context, sh Share) error {
 	t := ss.t
 	t.changing.Lock()
@@ -186,7 +197,7 @@ func (ss Shares) Put(ctx context.Context, sh Share) error {
 	if r.ToCreated, err = s.created(sh.To); err != nil {
 		return err
 	}
-	old, err := s.changeable(&sh)
+	old, err := s.existingShare(&sh)
 	if err != nil {
 		return err
 	}
@@ -194,15 +205,15 @@ func (ss Shares) Put(ctx context.Context, sh Share) error {
 		if r.Created = old.Created; old.By == sh.By && (old.Write || !sh.Write) && s.inForce(old) { // the caller adds no right
 			r.Issuer = old.Issuer
 		}
-	} else if err := s.roomFor(sh.By); err != nil {
+	} else if err := s.checkShareLimits(sh.By); err != nil {
 		return err
 	}
 	return t.put(ctx, sh.record(), r)
 }
 
-// changeable is the share that sh would replace; nil: none.
-func (s *state) changeable(sh *Share) (old *shareRecord, err error) {
-	if r := s.shares[sh.record()]; r != nil && s.stands(r) {
+// existingShare returns the share that sh would replace, or nil. It fails if sh.By may not change that share.
+func (s *state) existingShare(sh *Share) (old *shareRecord, err error) {
+	if r := s.shares[sh.record()]; r != nil && s.isValid(r) {
 		old = r
 	}
 	if old != nil && sh.By != "" && old.By != sh.By {
@@ -211,25 +222,27 @@ func (s *state) changeable(sh *Share) (old *shareRecord, err error) {
 	return old, nil
 }
 
-func (s *state) roomFor(by string) error {
+func (s *state) checkShareLimits(by string) error {
 	own := 0
 	for _, r := range s.shares {
 		if by != "" && r.By == by {
 			own++
 		}
 	}
-	if own >= mostSharesByMember || len(s.shares) >= mostShares {
-		return fsapi.Errorf(fsapi.Invalid, "too many folders are shared (%d by one member, %d in all): take one back, or share with a group", mostSharesByMember, mostShares)
+	if own >= maxSharesByMember || len(s.shares) >= maxShares {
+		return fsapi.Errorf(fsapi.Invalid,
+			"too many folders are shared (%d by one member, %d in all): take one back, or share with a group", maxSharesByMember, maxShares)
 	}
 	return nil
 }
 
-// Delete takes back the share with the folder and recipient of sh. fsapi.NotExist; fsapi.Access as for Put.
+// Delete revokes the share with the folder and recipient of sh. It returns fsapi.NotExist if there is none, and
+// fsapi.Access as Put does.
 func (ss Shares) Delete(ctx context.Context, sh Share) error {
 	t := ss.t
 	t.changing.Lock()
 	defer t.changing.Unlock()
-	old, err := t.state().changeable(&sh)
+	old, err := t.state().existingShare(&sh)
 	if err != nil {
 		return err
 	}
@@ -245,11 +258,11 @@ func (ss Shares) Receives(user string, id ShareID, write bool) bool {
 	s := ss.t.state()
 	name, _, _ := strings.Cut(string(id), "@")
 	r := s.shares[RecordPrefix+name]
-	return r != nil && r.ID() == id && s.stands(r) && (r.Write || !write) &&
+	return r != nil && r.ID() == id && s.isValid(r) && (r.Write || !write) &&
 		(r.To == Recipient{} || r.To.User == user || slices.Contains(s.users[user].Groups, r.To.Group))
 }
 
-// BoundTo reports whether a share is bound to the inode that has a number and a birth time.
+// BoundTo reports whether any share is bound to the inode with this number and birth time.
 func (ss Shares) BoundTo(ino fsapi.Ino, btime time.Time) bool {
 	for _, r := range ss.t.state().shares {
 		if r.Ino == ino && r.Btime.Equal(btime) {
@@ -268,14 +281,14 @@ func (ss Shares) InForce(sh *Share) bool {
 
 func (s *state) inForce(r *shareRecord) bool {
 	_, err := s.checkIssuer(r.Issuer, r.By)
-	return err == nil && s.stands(r) && !s.users[r.By].Disabled
+	return err == nil && s.isValid(r) && !s.users[r.By].Disabled
 }
 
-// dropShares removes the shares that are picked, and those that no longer stand. REQUIRES changing.
+// dropShares removes the shares that satisfy pick, and all invalid ones. REQUIRES changing.
 func (t *Table) dropShares(ctx context.Context, pick func(*Share) bool) error {
 	s := t.state()
 	for name, r := range s.shares {
-		if !pick(&r.Share) && s.stands(r) {
+		if !pick(&r.Share) && s.isValid(r) {
 			continue
 		}
 		if err := t.drop(ctx, name); err != nil {

@@ -10,27 +10,30 @@ import (
 
 var errWrongSecret = fsapi.Errorf(fsapi.Unauthorized, "no such user or access key, or a wrong secret or password")
 
-// SignIn is who has a name and a secret, for protocols that send both: the name is that of
-// an access key or of its user, whose password does, too. fsapi.Unauthorized, after a time that grows with each
-// wrong attempt from the same address; fsapi.Busy where there are too many of them. See Guard.
-// The password of a user with a second factor is refused: see SecondFactors.SignIn.
+// SignIn authenticates a name and secret, for protocols that send both. It accepts an access key id with its
+// secret, or a user name with the password or the secret of any of the user's keys. The password of a user with
+// a second factor is refused: see SecondFactors.SignIn.
+//
+// A failure returns fsapi.Unauthorized after a delay that grows with each wrong attempt from the address from,
+// or fsapi.Busy after too many. See Guard.
 func (t *Table) SignIn(ctx context.Context, name, secret, from string) (*Identity, error) {
 	who, err := t.byKeyOrPassword(ctx, name, secret, from)
 	if err != nil || who.Key != "" {
 		return who, err
 	}
-	return t.state().passwordHolder(who.Name, who.proof.created, who.proof.password)
+	return t.state().passwordIdentity(who.Name, who.proof.created, who.proof.password)
 }
 
-// byKeyOrPassword is who has the secret of an access key, or else as byPassword.
+// byKeyOrPassword compares secret with the access keys that name can refer to, and then falls back to
+// byPassword.
 func (t *Table) byKeyOrPassword(ctx context.Context, name, secret, from string) (*Identity, error) {
-	s, err := t.trusted()
+	s, err := t.freshState()
 	if err != nil {
 		return nil, err
 	}
-	user := s.meant(name)
+	user := s.resolveName(name)
 	ids := []string{name}
-	if user != "" { // which would be the keys of all
+	if user != "" { // Keys("") would return the keys of all users
 		for _, k := range t.Keys(user) {
 			ids = append(ids, k.ID)
 		}
@@ -51,13 +54,14 @@ func (t *Table) byKeyOrPassword(ctx context.Context, name, secret, from string) 
 	return t.byPassword(ctx, name, secret, from)
 }
 
-// Guessable reports whether the secret of the identity's access key or temporary credentials may have been
-// chosen by a person. One that the server drew has 100 bits or more, and needs no Guard.Admit.
+// Guessable reports whether a person may have chosen the secret of the identity's access key or temporary
+// credentials. A generated secret has at least 100 random bits, and needs no Guard.Admit.
 func (who *Identity) Guessable(secret string) bool {
 	if who.state != nil && who.state.keys[who.Key].Device != "" {
 		return false
 	}
-	// Records do not say who made a secret, but nobody makes up one of the form that CreateKey and Issue draw.
+	// Records do not store whether a secret was generated, so recognize the format that CreateKey and Issue
+	// use.
 	const lower, upper = 26, 14
 	return len(secret) != lower+upper ||
 		strings.Trim(secret[:lower], "abcdefghijklmnopqrstuvwxyz234567") != "" || strings.Trim(secret[lower:], "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") != ""

@@ -16,21 +16,21 @@ import (
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
-// smbRecord says whether NT hashes are kept, as a JSON boolean.
+// smbRecord names the JSON boolean that enables storing NT hashes.
 const smbRecord = RecordPrefix + "smb"
 
-// ntInfo tells the keys that seal NT hashes from those of other things.
+// ntInfo is the HKDF info for the keys that seal NT hashes.
 const ntInfo = "strake nt hash v1"
 
-// SMB keeps the NT hashes of passwords, which SMB authenticates with. Such a hash has no salt and is fast to
-// guess, so it is kept only while enabled. It cannot be made from the usual hash: a password from before gets
-// one at its next sign-in.
+// SMB manages the NT hashes of passwords, which NTLM authentication needs. An NT hash is unsalted and fast to
+// crack, so it is stored only while SMB is enabled. It cannot be derived from the Argon2id hash, so an older
+// password gets one at its next sign-in.
 type SMB struct{ t *Table }
 
 // SMBOf returns the NT hashes of a table.
 func SMBOf(t *Table) SMB { return SMB{t} }
 
-// SMBUser is an enabled user.
+// SMBUser describes an enabled user for Samba's account database.
 type SMBUser struct {
 	Name   string
 	Origin string // see Identity.Origin
@@ -39,7 +39,7 @@ type SMBUser struct {
 	SecondFactor bool
 }
 
-// Enable begins to keep NT hashes, or ends it and removes those that there are.
+// Enable turns the storing of NT hashes on or off. Turning it off deletes the existing hashes.
 func (m SMB) Enable(ctx context.Context, on bool) error {
 	t := m.t
 	t.changing.Lock()
@@ -61,7 +61,7 @@ func (m SMB) Enable(ctx context.Context, on bool) error {
 	return nil
 }
 
-// Users are the enabled users, the oldest first; none unless NT hashes are kept.
+// Users returns the enabled users, oldest first. It returns nil and false while SMB is disabled.
 func (m SMB) Users() (list []SMBUser, enabled bool) {
 	s := m.t.state()
 	if !s.smb {
@@ -77,7 +77,8 @@ func (m SMB) Users() (list []SMBUser, enabled bool) {
 		if _, one.SecondFactor = s.factor(u.Name); one.SecondFactor {
 			one.NTHash = m.appPasswordHash(u.Name)
 		} else if p, ok := s.password(u.Name); ok && p.NT != nil {
-			hash, _ := sealed.Cipher(m.t.storeKey, p.Hash.Salt, ntInfo).Open(nil, sealed.Nonce(0, true), p.NT, []byte(u.Name)) // a damaged one is not known
+			// A damaged hash is treated as missing.
+			hash, _ := sealed.Cipher(m.t.storeKey, p.Hash.Salt, ntInfo).Open(nil, sealed.Nonce(0, true), p.NT, []byte(u.Name))
 			one.NTHash = hex.EncodeToString(hash)
 		}
 		list = append(list, one)
@@ -85,7 +86,7 @@ func (m SMB) Users() (list []SMBUser, enabled bool) {
 	return list, true
 }
 
-// seal is passwordRecord.NT for a password with a salt; nil unless NT hashes are kept.
+// seal returns the value of passwordRecord.NT, or nil while SMB is disabled.
 func (m SMB) seal(name, password string, salt []byte) []byte {
 	if !m.t.state().smb {
 		return nil
@@ -101,8 +102,8 @@ func ntHash(password string) []byte {
 	return h.Sum(nil)
 }
 
-// appPasswordHash is SMBUser.NTHash of a user's newest working app password named SMB. Samba has one password
-// for each account.
+// appPasswordHash returns the NT hash of the user's newest working app password named SMB. Samba allows only
+// one password for each account.
 func (m SMB) appPasswordHash(user string) (hash string) {
 	var newest time.Time
 	for _, k := range m.t.Keys(user) {
@@ -116,8 +117,8 @@ func (m SMB) appPasswordHash(user string) (hash string) {
 	return hash
 }
 
-// learn adds the NT hash to the record of a password that was found right, if it lacks one.
-func (m SMB) learn(ctx context.Context, name, password string, checked *passwordRecord) {
+// backfill adds a missing NT hash to the record of a password that has just been verified.
+func (m SMB) backfill(ctx context.Context, name, password string, checked *passwordRecord) {
 	t := m.t
 	if checked.NT != nil || checked.NeedsFactor || !t.state().smb {
 		return
@@ -126,15 +127,15 @@ func (m SMB) learn(ctx context.Context, name, password string, checked *password
 	defer t.changing.Unlock()
 	if p, ok := t.state().password(name); ok && p.NT == nil && !p.NeedsFactor && bytes.Equal(p.Hash.Salt, checked.Hash.Salt) {
 		p.NT = m.seal(name, password, p.Hash.Salt)
-		_ = t.put(ctx, passwordPrefix+name, p) // only the leader can store it, and the console's sign-in comes there
+		_ = t.put(ctx, passwordPrefix+name, p) // fails except on the leader, which handles sign-ins to the console
 	}
 }
 
-// InVolume is the user with all files of one volume, and nothing else, whatever their policies say. It is for the
-// volume that has their Time Machine backups.
+// InVolume returns a copy of the identity with access to all files of one volume and nothing else, regardless
+// of the user's policies. It is used for the volume with the user's Time Machine backups.
 func (who *Identity) InVolume(volume string) (*Identity, error) {
 	d, err := (&Share{Write: true}).document(Folder{Bucket: volume})
 	c := who.Own()
-	c.docs, c.home, c.Cred = []*Document{d}, false, &fsapi.Cred{} // root owns a new volume
+	c.policies, c.hasHome, c.Cred = []*Document{d}, false, &fsapi.Cred{} // root owns a new volume
 	return c, err
 }

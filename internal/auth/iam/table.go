@@ -15,8 +15,8 @@ import (
 	"github.com/strakefs/strake/internal/core/namekey"
 )
 
-// Records keep what is known of users: the settings of the metadata. Put and delete return
-// when it is durable.
+// Records is the table's storage, normally the settings of the metadata. PutSetting and DeleteSetting return
+// once the change is durable.
 type Records interface {
 	PutSetting(ctx context.Context, name string, value []byte) error
 	DeleteSetting(ctx context.Context, name string) error
@@ -31,12 +31,12 @@ const (
 	policyPrefix = RecordPrefix + "policy/"
 	keyPrefix    = RecordPrefix + "key/"
 
-	// limitedKeyPrefix has the keys with a policy of their own, where releases that would ignore it do not find them.
+	// limitedKeyPrefix hides keys with their own policy from releases that would ignore that policy.
 	limitedKeyPrefix = RecordPrefix + "limited-key/"
 
 	passwordPrefix = RecordPrefix + "password/"
 	sharePrefix    = RecordPrefix + "folder-share/"
-	// boundSharePrefix has the shares that follow their folder, where releases that would go by its first path do not find them.
+	// boundSharePrefix hides shares that follow their folder from releases that would use the original path.
 	boundSharePrefix = RecordPrefix + "bound-share/"
 
 	importMarkPrefix = RecordPrefix + "import-mark/"
@@ -45,7 +45,7 @@ const (
 	deletedKeyPrefix  = RecordPrefix + "deleted-key/"
 )
 
-// User is somebody who signs in.
+// User is the stored record of a user.
 type User struct {
 	Name     string    `json:"name"`
 	Uid      uint32    `json:"uid"`
@@ -54,14 +54,15 @@ type User struct {
 	Policies []string  `json:"policies,omitempty"`
 	Disabled bool      `json:"disabled,omitempty"`
 	Created  time.Time `json:"created"`
-	Imported bool      `json:"imported,omitempty"` // an Import made it, and another may change it
+	Imported bool      `json:"imported,omitempty"` // an Import created the user, and a later one may update them
 	// KeyRevoked is when one of the user's access keys was last deleted or disabled.
 	KeyRevoked time.Time `json:"key_revoked,omitzero"`
-	// Joined is when SetUser added the user to each of Groups. The others count from the user's creation.
+	// Joined records when SetUser added the user to each group. A group without an entry counts from the user's
+	// creation.
 	Joined map[string]time.Time `json:"joined,omitempty"`
 }
 
-// Group gives its members its number and its policies.
+// Group is a user group. Its members get its policies, and its gid as a supplementary group.
 type Group struct {
 	Name     string    `json:"name"`
 	Gid      *uint32   `json:"gid,omitempty"` // nil: it has none in POSIX
@@ -70,7 +71,9 @@ type Group struct {
 	Imported bool      `json:"imported,omitempty"` // as for a User
 }
 
-// Table is all users, groups, access keys and policies. Safe for concurrent use.
+// Table holds all users, groups, access keys, policies and shares in memory. A change first stores its record
+// and then publishes a new immutable state, so readers never wait for I/O or see a change that is not durable.
+// Each record is written separately: there are no transactions. Table is safe for concurrent use.
 type Table struct {
 	records  Records
 	storeKey []byte
@@ -78,15 +81,15 @@ type Table struct {
 	guard    *Guard
 	hasher   Hasher
 	recent   recentPasswords
-	fresh    func() error // see Require; nil: always
+	fresh    func() error // see Require; may be nil
 	tokens   TokenLookup  // see Issuers.UseTokens
 
-	changing sync.Mutex // held while something is changed
+	changing sync.Mutex // serializes changes and reloads
 	mu       sync.RWMutex
-	now      *state // replaced, never changed; guarded by mu
+	current  *state // replaced, never changed; guarded by mu
 }
 
-// state is what the table knows.
+// state is an immutable snapshot of all records, with caches that are filled on demand.
 type state struct {
 	clock  clock.Clock
 	tokens TokenLookup // nil: there are none
@@ -105,17 +108,17 @@ type state struct {
 	deletedUsers, deletedKeys map[string]tombstone
 	importMarks               map[string]importMark // by KIND/NAME
 
-	// byRecipient has the shares that are in force, once indexed is done. A clone begins without it.
+	// byRecipient indexes the shares in force. It is built on first use, and clone does not copy it.
 	indexed     sync.Once
-	byRecipient map[Recipient][]*received
+	byRecipient map[Recipient][]*receivedShare
 
 	generation uint64 // see Table.Generation
 
-	// secrets has the secret of each of keys that was unsealed so far, by its id. A clone begins without any.
+	// secrets caches the unsealed secrets by key id. clone does not copy it.
 	secrets sync.Map
 }
 
-// Open reads the records. storeKey is what secrets are sealed with; it is not copied.
+// Open loads the table. storeKey seals the secrets; the table retains the slice.
 func Open(ctx context.Context, r Records, storeKey []byte, c clock.Clock) (*Table, error) {
 	t := &Table{records: r, storeKey: storeKey, clock: c, guard: newGuard(c)}
 	return t, t.Reload(ctx)
@@ -123,7 +126,7 @@ func Open(ctx context.Context, r Records, storeKey []byte, c clock.Clock) (*Tabl
 
 // Reload reads the records again, as after another server has changed them.
 func (t *Table) Reload(ctx context.Context) error {
-	t.changing.Lock() // what is stored meanwhile would be forgotten
+	t.changing.Lock() // otherwise the new state could miss a concurrent change
 	defer t.changing.Unlock()
 	s := &state{clock: t.clock, tokens: t.tokens, users: map[string]User{}, groups: map[string]Group{}, policies: builtin(), keys: map[string]keyRecord{}}
 	s.deletedUsers, s.deletedKeys = map[string]tombstone{}, map[string]tombstone{}
@@ -145,7 +148,7 @@ func (t *Table) Reload(ctx context.Context) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.now = s
+	t.current = s
 	return nil
 }
 
@@ -191,10 +194,10 @@ func readInto[T any](m map[string]T, name string, value []byte) error {
 func (t *Table) state() *state {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.now
+	return t.current
 }
 
-// clone is a copy that can be changed.
+// clone returns a copy that may be modified until it is published.
 func (s *state) clone() *state {
 	return &state{
 		clock: s.clock, tokens: s.tokens,
@@ -208,7 +211,7 @@ func (s *state) clone() *state {
 // Generation grows with every change that is made through the table, once that is stored.
 func (t *Table) Generation() uint64 { return t.state().generation }
 
-// put stores a record and then has the table know it. REQUIRES changing.
+// put stores a record and then publishes a state that includes it. REQUIRES changing.
 func (t *Table) put(ctx context.Context, name string, v any) error {
 	text, ok := v.([]byte)
 	if !ok {
@@ -226,11 +229,11 @@ func (t *Table) put(ctx context.Context, name string, v any) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.now = next
+	t.current = next
 	return nil
 }
 
-// drop removes a record and then has the table forget it. REQUIRES changing.
+// drop deletes a record and then publishes a state without it. REQUIRES changing.
 func (t *Table) drop(ctx context.Context, name string) error {
 	if err := t.records.DeleteSetting(ctx, name); err != nil {
 		return err
@@ -247,7 +250,7 @@ func (t *Table) drop(ctx context.Context, name string) error {
 	delete(next.shares, name)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.now = next
+	t.current = next
 	return nil
 }
 
@@ -255,7 +258,7 @@ func (t *Table) drop(ctx context.Context, name string) error {
 func checkName(what, name string) error {
 	ok := name != "" && utf8.RuneCountInString(name) <= 64 && len(name) <= fsapi.MaxName && name != "." && name != ".."
 	for _, c := range name {
-		ok = ok && (inName(c) || namekey.Alphanumeric(c))
+		ok = ok && (isNameChar(c) || namekey.Alphanumeric(c))
 	}
 	if !ok {
 		return fsapi.Errorf(fsapi.Invalid, "the name %q of a %s: give 1 to 64 letters, digits and + = , . @ _ -", name, what)
@@ -263,17 +266,17 @@ func checkName(what, name string) error {
 	return nil
 }
 
-func inName(c rune) bool {
+func isNameChar(c rune) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("+=,.@_-", c)
 }
 
 // Empty reports whether there are no users.
 func (t *Table) Empty() bool { return len(t.state().users) == 0 }
 
-// Users are all users, by name.
+// Users returns all users, sorted by name.
 func (t *Table) Users() []User { return sorted(t.state().users) }
 
-// Groups are all groups, by name.
+// Groups returns all groups, sorted by name.
 func (t *Table) Groups() []Group { return sorted(t.state().groups) }
 
 func sorted[T any](m map[string]T) []T {
@@ -284,7 +287,7 @@ func sorted[T any](m map[string]T) []T {
 	return list
 }
 
-// CreateUser adds a user: fsapi.Exist where there is one of that name.
+// CreateUser adds a user. It returns fsapi.Exist if a user or an access key has the name.
 func (t *Table) CreateUser(ctx context.Context, u User) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -307,7 +310,7 @@ func (t *Table) putUser(ctx context.Context, u User) error {
 			return fsapi.InField("groups", fsapi.Errorf(fsapi.NotExist, "there is no group named %s (strake group create makes one)", g))
 		}
 	}
-	if err := s.known(u.Policies); err != nil {
+	if err := s.checkPoliciesExist(u.Policies); err != nil {
 		return err
 	}
 	if u.Created.IsZero() {
@@ -316,8 +319,8 @@ func (t *Table) putUser(ctx context.Context, u User) error {
 	return t.put(ctx, userPrefix+u.Name, u)
 }
 
-// known refuses names of policies that there are not.
-func (s *state) known(policies []string) error {
+// checkPoliciesExist returns fsapi.NotExist if any of the named policies is missing.
+func (s *state) checkPoliciesExist(policies []string) error {
 	for _, p := range policies {
 		if s.policies[p] == nil {
 			return fsapi.InField("policies", fsapi.Errorf(fsapi.NotExist, "there is no policy named %s (strake access-policy list shows them)", p))
@@ -330,7 +333,7 @@ func noUser(name string) error {
 	return fsapi.Errorf(fsapi.NotExist, "there is no user named %s (strake user list shows them)", name)
 }
 
-// User is the user of a name: fsapi.NotExist.
+// User looks up a user, or returns fsapi.NotExist.
 func (t *Table) User(name string) (User, error) {
 	u, ok := t.state().users[name]
 	if !ok {
@@ -339,7 +342,7 @@ func (t *Table) User(name string) (User, error) {
 	return u, nil
 }
 
-// SetUser changes a user: change gets what is there and may not change the name.
+// SetUser calls change with a copy of the user, and stores the result. Changes to Name and Joined are ignored.
 func (t *Table) SetUser(ctx context.Context, name string, change func(*User)) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -396,7 +399,7 @@ func (t *Table) DeleteUser(ctx context.Context, name string) error {
 	return t.drop(ctx, userPrefix+name)
 }
 
-// CreateGroup adds a group: fsapi.Exist where there is one of that name.
+// CreateGroup adds a group. It returns fsapi.Exist if the name is taken.
 func (t *Table) CreateGroup(ctx context.Context, g Group) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -411,7 +414,7 @@ func (t *Table) CreateGroup(ctx context.Context, g Group) error {
 	return t.putGroup(ctx, g)
 }
 
-// SetGroup changes a group: change gets what is there and may not change the name.
+// SetGroup calls change with a copy of the group, and stores the result. A change to Name is ignored.
 func (t *Table) SetGroup(ctx context.Context, name string, change func(*Group)) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()
@@ -426,7 +429,7 @@ func (t *Table) SetGroup(ctx context.Context, name string, change func(*Group)) 
 }
 
 func (t *Table) putGroup(ctx context.Context, g Group) error {
-	if err := t.state().known(g.Policies); err != nil {
+	if err := t.state().checkPoliciesExist(g.Policies); err != nil {
 		return err
 	}
 	return t.put(ctx, groupPrefix+g.Name, g)
@@ -436,7 +439,7 @@ func noGroup(name string) error {
 	return fsapi.Errorf(fsapi.NotExist, "there is no group named %s (strake group list shows them)", name)
 }
 
-// DeleteGroup removes a group that has no members: fsapi.NotEmpty.
+// DeleteGroup removes a group and the shares that it has received. It returns fsapi.NotEmpty if it has members.
 func (t *Table) DeleteGroup(ctx context.Context, name string) error {
 	t.changing.Lock()
 	defer t.changing.Unlock()

@@ -13,16 +13,16 @@ import (
 
 // Options of Read.
 type Options struct {
-	// RootUser is MinIO's root user, who is in no export; empty: the root user's service accounts are left out.
-	// RootSecret may be empty: the root user then gets no key.
+	// RootUser names MinIO's root user, whom exports omit. If it is empty, the root user's service accounts are
+	// skipped. If RootSecret is empty, the root user gets no key.
 	RootUser, RootSecret string
-	Uid, Gid             uint32 // of the users on files
+	Uid, Gid             uint32 // the POSIX ids of all imported users
 }
 
-// renamed is put before the names that Strake uses itself.
-const renamed = "minio-"
+// renamePrefix is added to imported names that collide with Strake's own.
+const renamePrefix = "minio-"
 
-// readWrite is the policy that both have built in with the same meaning.
+// readWrite is the one built-in policy that means the same in MinIO and Strake.
 const readWrite = "readwrite"
 
 // converter turns an export into an import.
@@ -31,13 +31,13 @@ type converter struct {
 	o   Options
 	out iam.Import
 
-	policyNames map[string]string // ours, by MinIO's
-	usesName    map[string]bool   // of our policies: it depends on the user's name
+	policyNames map[string]string // from MinIO's name to Strake's
+	usesName    map[string]bool   // the policies, by Strake's name, that mention aws:username
 	groupsOf    map[string][]string
 }
 
-// Read translates the zip file of 'mc admin cluster iam export'. The same users and policies give the same
-// result, in whatever order MinIO wrote them. fsapi.Invalid.
+// Read translates the zip file of 'mc admin cluster iam export', or returns fsapi.Invalid. The result does not
+// depend on the order in which MinIO wrote the items, so a repeated import finds them unchanged.
 func Read(file []byte, o Options) (*iam.Import, error) {
 	e, err := readExport(file)
 	if err != nil {
@@ -55,7 +55,7 @@ func Read(file []byte, o Options) (*iam.Import, error) {
 	each(e.users, c.addUser)
 	c.addRoot()
 	each(e.accounts, c.addAccount)
-	c.addOutsiders()
+	c.addExternal()
 	return &c.out, nil
 }
 
@@ -72,10 +72,11 @@ func ourName(name string) string {
 	return iam.EscapeName(name)
 }
 
-// userName keeps "admin" for the user that Strake's first start made.
+// userName returns the imported name of a user. "admin" is renamed, because Strake's first start creates that
+// user.
 func userName(name string) string {
 	if name == iam.Administrator {
-		return renamed + name
+		return renamePrefix + name
 	}
 	return ourName(name)
 }
@@ -88,14 +89,14 @@ func (c *converter) addPolicy(name string) {
 		return
 	}
 	if iam.Builtin(name) || name == iam.PrivateFolder {
-		p.Name = renamed + name
+		p.Name = renamePrefix + name
 		p.Notes = append(p.Notes, fmt.Sprintf("this is MinIO's %s: Strake's own policy of that name allows other things", name))
 	}
 	c.policyNames[name], c.usesName[p.Name] = p.Name, bytes.Contains(p.Text, []byte(userKey))
 	c.out.Policies = append(c.out.Policies, p)
 }
 
-// mapped are our names for the policies of a mapping.
+// mapped returns Strake's names for the policies of a mapping, and notes missing policies in r.
 func (c *converter) mapped(m mapping, r *iam.Remarks) (names []string) {
 	for name := range strings.SplitSeq(m.Policy, ",") {
 		name = strings.TrimSpace(name)
@@ -110,7 +111,7 @@ func (c *converter) mapped(m mapping, r *iam.Remarks) (names []string) {
 
 func (c *converter) addGroup(name string) {
 	g := iam.ImportedGroup{Group: iam.Group{Name: ourName(name)}}
-	g.Policies = c.mapped(c.ofGroups[name], &g.Remarks)
+	g.Policies = c.mapped(c.groupPolicies[name], &g.Remarks)
 	if !c.groups[name].Status.enabled() {
 		g.Policies, g.Notes = nil, append(g.Notes, "it is disabled in MinIO, so it gets no policies")
 	}
@@ -131,10 +132,10 @@ func (c *converter) newUser(name string) iam.ImportedUser {
 func (c *converter) addUser(name string) {
 	u := c.newUser(name)
 	u.Disabled = !c.users[name].Status.enabled()
-	u.Policies = c.mapped(c.ofUsers[name], &u.Remarks)
+	u.Policies = c.mapped(c.userPolicies[name], &u.Remarks)
 	all := slices.Clone(u.Policies)
 	for _, g := range slices.Compact(c.groupsOf[name]) {
-		u.Groups, all = append(u.Groups, ourName(g)), append(all, c.mapped(c.ofGroups[g], new(iam.Remarks))...)
+		u.Groups, all = append(u.Groups, ourName(g)), append(all, c.mapped(c.groupPolicies[g], new(iam.Remarks))...)
 		if !c.groups[g].Status.enabled() {
 			u.Disabled = true
 			u.Notes = append(u.Notes, fmt.Sprintf("disabled, as MinIO refuses all members of the disabled group %s", g))
@@ -189,19 +190,19 @@ func (c *converter) addAccount(id string) {
 	c.out.Keys = append(c.out.Keys, k)
 }
 
-// addOutsiders reports the policies of those whom MinIO knew through a directory or an identity provider.
-func (c *converter) addOutsiders() {
+// addExternal reports as skipped the users and groups that MinIO knew only through LDAP or OpenID Connect.
+func (c *converter) addExternal() {
 	why := func(m mapping) iam.Remarks {
 		return iam.Remarks{Obstacle: "it is known through LDAP or OpenID Connect only: have the provider's token name its policies (" + m.Policy + ")"}
 	}
-	each(c.ofOutsiders, func(name string) {
-		if _, ok := c.users[name]; !ok && name != c.o.RootUser && c.ofOutsiders[name].Policy != "" {
-			c.out.Users = append(c.out.Users, iam.ImportedUser{User: iam.User{Name: userName(name)}, Remarks: why(c.ofOutsiders[name])})
+	each(c.externalPolicies, func(name string) {
+		if _, ok := c.users[name]; !ok && name != c.o.RootUser && c.externalPolicies[name].Policy != "" {
+			c.out.Users = append(c.out.Users, iam.ImportedUser{User: iam.User{Name: userName(name)}, Remarks: why(c.externalPolicies[name])})
 		}
 	})
-	each(c.ofGroups, func(name string) {
-		if _, ok := c.groups[name]; !ok && c.ofGroups[name].Policy != "" {
-			c.out.Groups = append(c.out.Groups, iam.ImportedGroup{Group: iam.Group{Name: ourName(name)}, Remarks: why(c.ofGroups[name])})
+	each(c.groupPolicies, func(name string) {
+		if _, ok := c.groups[name]; !ok && c.groupPolicies[name].Policy != "" {
+			c.out.Groups = append(c.out.Groups, iam.ImportedGroup{Group: iam.Group{Name: ourName(name)}, Remarks: why(c.groupPolicies[name])})
 		}
 	})
 }

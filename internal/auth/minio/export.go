@@ -1,8 +1,8 @@
-// Package minio reads the users, groups, access keys and policies that a MinIO has exported.
+// Package minio converts the users, groups, access keys and policies of a MinIO server to an iam.Import.
 //
-// It owns: the zip file of 'mc admin cluster iam export', and what MinIO means by a policy, as far as that is not
-// what AWS means. Where a right has no exact counterpart, the result allows less, and says so. It must not know
-// the table that takes the result, nor any door.
+// It parses the zip file of 'mc admin cluster iam export', and translates policies where MinIO interprets them
+// differently from AWS. If a right has no exact counterpart, the result allows less and carries a note. The
+// package must not use the iam.Table or any door.
 //
 // It starts no goroutine.
 package minio
@@ -30,7 +30,7 @@ type export struct {
 	groups   map[string]group
 	accounts map[string]serviceAccount
 
-	ofUsers, ofGroups, ofOutsiders map[string]mapping
+	userPolicies, groupPolicies, externalPolicies map[string]mapping
 }
 
 type user struct {
@@ -43,7 +43,7 @@ type group struct {
 	Status  status   `json:"status"`
 }
 
-// mapping has the names of policies, with commas between them.
+// mapping lists the policies attached to a user or group, separated by commas.
 type mapping struct {
 	Policy string `json:"policy"`
 }
@@ -64,10 +64,10 @@ type serviceAccount struct {
 
 type status string
 
-// enabled is false for a word that is not known.
+// enabled treats an unknown status as disabled.
 func (s status) enabled() bool { return s == "enabled" || s == "on" }
 
-// expires is the earlier of the two places that have the account's end; zero: never.
+// expires returns the earlier of Expiration and the exp claim, or zero if neither is set.
 func (a *serviceAccount) expires() (end time.Time) {
 	if a.Expiration.Unix() > 0 {
 		end = a.Expiration
@@ -80,7 +80,7 @@ func (a *serviceAccount) expires() (end time.Time) {
 	return end
 }
 
-// policy is the account's own policy; nil: it has all rights of its user.
+// policy returns the account's session policy, or nil if it inherits all rights of its user.
 func (a *serviceAccount) policy() []byte {
 	for _, text := range [][]byte{a.Policy, a.Claims.Policy} {
 		var d document
@@ -100,9 +100,9 @@ func readExport(file []byte) (*export, error) {
 	// Groups and mappings are required even if empty: without them, a Deny would be missing.
 	err = errors.Join(
 		readFile(z, "policies", &e.policies), readFile(z, "users", &e.users), readFile(z, "groups", &e.groups),
-		readFile(z, "user_mappings", &e.ofUsers), readFile(z, "group_mappings", &e.ofGroups), readFile(z, "svcaccts", &e.accounts),
+		readFile(z, "user_mappings", &e.userPolicies), readFile(z, "group_mappings", &e.groupPolicies), readFile(z, "svcaccts", &e.accounts),
 	)
-	if more := readFile(z, "stsuser_mappings", &e.ofOutsiders); !errors.Is(more, fs.ErrNotExist) {
+	if more := readFile(z, "stsuser_mappings", &e.externalPolicies); !errors.Is(more, fs.ErrNotExist) {
 		err = errors.Join(err, more)
 	}
 	if err != nil {

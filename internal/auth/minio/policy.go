@@ -16,7 +16,7 @@ import (
 const (
 	arnPrefix = "arn:aws:s3:::"
 	userKey   = "aws:username"
-	userIDKey = "aws:userid" // is the user's name in MinIO
+	userIDKey = "aws:userid" // MinIO sets it to the user name
 	allow     = "Allow"
 	deny      = "Deny"
 
@@ -47,7 +47,7 @@ func (s *statement) onWholeBuckets() bool {
 	return len(s.NotResource) == 0 && !slices.ContainsFunc(s.Resource, func(r string) bool { return strings.Contains(strings.TrimSuffix(r, "/*"), "/") })
 }
 
-// translation is the work on one policy.
+// translation holds the state of translating one policy.
 type translation struct {
 	out   []statement
 	notes []string
@@ -55,11 +55,12 @@ type translation struct {
 	lists, listsAll, deniesAdministration bool
 }
 
-// translate writes a policy of MinIO so that every release of Strake reads it, and allows no more than MinIO did.
+// translate converts a MinIO policy to one that every Strake release can parse, and that allows no more than
+// the original.
 func translate(text []byte) ([]byte, iam.Remarks) {
 	var in document
 	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields() // one might be a limit
+	d.DisallowUnknownFields() // an unknown field might be a restriction
 	if err := d.Decode(&in); err != nil {
 		return nil, iam.Remarks{Obstacle: "the policy is not understood: " + textfile.JSONError(text, 0, err).Error()}
 	}
@@ -67,7 +68,7 @@ func translate(text []byte) ([]byte, iam.Remarks) {
 	for i := range in.Statement {
 		t.add(&in.Statement[i])
 	}
-	if t.lists && !t.listsAll { // both show the buckets that one may list, but MinIO wants no permission for that
+	if t.lists && !t.listsAll { // MinIO shows listable buckets without s3:ListAllMyBuckets, which Strake requires
 		t.out = append(t.out, statement{Effect: allow, Action: []string{listAllBuckets}, Resource: []string{"*"}})
 	}
 	if t.deniesAdministration {
@@ -77,11 +78,11 @@ func translate(text []byte) ([]byte, iam.Remarks) {
 		t.out = []statement{{Effect: allow, Action: []string{"strake:Nothing"}, Resource: []string{"*"}}}
 	}
 	out, _ := json.Marshal(document{Version: "2012-10-17", Statement: t.out}) //nolint:errchkjson // strings can always be encoded
-	return out, iam.Remarks{Notes: append(set(t.notes), userPolicyChanges(in.Statement, out)...)}
+	return out, iam.Remarks{Notes: append(sortedSet(t.notes), userPolicyChanges(in.Statement, out)...)}
 }
 
-// set orders a list, which MinIO writes in another order each time.
-func set(list []string) []string { return slices.Compact(slices.Sorted(slices.Values(list))) }
+// sortedSet sorts a list and removes duplicates. MinIO writes lists in a different order each time.
+func sortedSet(list []string) []string { return slices.Compact(slices.Sorted(slices.Values(list))) }
 
 func (t *translation) note(format string, args ...any) {
 	t.notes = append(t.notes, fmt.Sprintf(format, args...))
@@ -98,20 +99,21 @@ func (t *translation) add(s *statement) {
 	} else if out.NotResource = t.resources(s.NotResource, !s.denies()); len(out.NotResource) == 0 {
 		out.Resource = []string{"*"}
 	}
-	var whole bool
-	if out.Condition, whole = t.conditions(s); !whole && !s.denies() || len(out.Resource)+len(out.NotResource) == 0 {
+	var complete bool
+	if out.Condition, complete = t.conditions(s); !complete && !s.denies() || len(out.Resource)+len(out.NotResource) == 0 {
 		return
 	}
 	t.out = append(t.out, out)
 	if !s.denies() {
-		t.lists = t.lists || s.names(listBucket)
-		t.listsAll = t.listsAll || s.names(listAllBuckets) && slices.Contains(out.Resource, "*")
-	} else if s.names(putBucketPolicy) {
+		t.lists = t.lists || s.matchesInMinIO(listBucket)
+		t.listsAll = t.listsAll || s.matchesInMinIO(listAllBuckets) && slices.Contains(out.Resource, "*")
+	} else if s.matchesInMinIO(putBucketPolicy) {
 		t.denyObjectACLs(&out)
 	}
 }
 
-// denyObjectACLs keeps those who may not change a bucket's policy from opening its objects one by one.
+// denyObjectACLs extends a Deny of s3:PutBucketPolicy to object ACLs, with which the user could otherwise
+// publish the objects one by one.
 func (t *translation) denyObjectACLs(of *statement) {
 	more := statement{Effect: deny, Action: putObjectACL(), Condition: of.Condition}
 	for _, r := range of.Resource {
@@ -140,7 +142,8 @@ func (t *translation) otherServices(s *statement) {
 	}
 }
 
-// ourVariables renames the variables of a text. It puts * for those that have no value here, and returns them.
+// ourVariables translates the policy variables in text. It replaces those that Strake does not support with *,
+// and returns them in unknown.
 func ourVariables(text string) (ours string, unknown []string) {
 	if !strings.Contains(text, "${") {
 		return text, nil
@@ -154,7 +157,8 @@ func ourVariables(text string) (ours string, unknown []string) {
 	}), unknown
 }
 
-// resources translates a list. In doubt, a broad one matches more than it did, and another one less.
+// resources translates a list of resources. Where no exact translation exists, the result matches more if broad
+// is set, as is safe in a Deny, and otherwise less.
 func (t *translation) resources(list []string, broad bool) (out []string) {
 	for _, written := range list {
 		r, unknown := ourVariables(written)
@@ -175,15 +179,17 @@ func (t *translation) resources(list []string, broad bool) (out []string) {
 			}
 		}
 	}
-	return set(out)
+	return sortedSet(out)
 }
 
-// missesBuckets reports whether a pattern such as *-logs is meant for buckets. MinIO compares it with "NAME/", in vain.
+// missesBuckets reports whether a pattern such as *-logs looks like one for buckets, but matches none in MinIO,
+// which compares it with "NAME/".
 func missesBuckets(pattern string) bool {
 	return strings.ContainsAny(pattern, "*?") && !strings.Contains(pattern, "/") && !strings.HasSuffix(pattern, "*")
 }
 
-// bucketOf is the pattern for the buckets themselves that MinIO includes in one such as "photos/*".
+// bucketOf returns the bucket part of a pattern such as "photos/*", which in MinIO also matches the bucket
+// itself. ok is false if there is no such part, or if adding it could allow too much.
 func bucketOf(pattern string, broad bool) (bucket string, ok bool) {
 	bucket, rest, ok := strings.Cut(pattern, "/")
 	if !ok || strings.Trim(rest, "*") != "" {
@@ -193,16 +199,18 @@ func bucketOf(pattern string, broad bool) (bucket string, ok bool) {
 	return bucket, broad || !strings.ContainsAny(bucket, "*?") || rest != "" && !strings.ContainsAny(strings.TrimSuffix(bucket, "*"), "*?")
 }
 
-// conditions are those that mean the same here. whole: no other is left.
-func (t *translation) conditions(s *statement) (out map[string]map[string]iam.Strings, whole bool) {
-	out, whole = map[string]map[string]iam.Strings{}, true
+// conditions returns the statement's conditions that mean the same in Strake. complete is false if any was
+// dropped.
+func (t *translation) conditions(s *statement) (out map[string]map[string]iam.Strings, complete bool) {
+	out, complete = map[string]map[string]iam.Strings{}, true
 	for op, keys := range s.Condition {
 		for _, key := range slices.Sorted(maps.Keys(keys)) {
 			ours := strings.Replace(key, userIDKey, userKey, 1)
 			values, ok := ourValues(keys[key])
 			if !ok || !sameMeaning(op, ours, values) || out[op][ours] != nil {
-				whole = false
-				t.note("the condition %s on %s cannot be checked here, so its statement %s", op, key, map[bool]string{true: "always denies", false: "allows nothing"}[s.denies()])
+				complete = false
+				t.note("the condition %s on %s cannot be checked here, so its statement %s", op, key,
+					map[bool]string{true: "always denies", false: "allows nothing"}[s.denies()])
 				continue
 			}
 			if out[op] == nil {
@@ -211,7 +219,7 @@ func (t *translation) conditions(s *statement) (out map[string]map[string]iam.St
 			out[op][ours] = values
 		}
 	}
-	return out, whole
+	return out, complete
 }
 
 func ourValues(list []string) (out []string, ok bool) {
@@ -222,10 +230,10 @@ func ourValues(list []string) (out []string, ok bool) {
 		}
 		out = append(out, v)
 	}
-	return set(out), true
+	return sortedSet(out), true
 }
 
-// sameMeaning reports whether a condition holds for the same requests in both.
+// sameMeaning reports whether a condition holds for the same requests in MinIO and Strake.
 func sameMeaning(op, key string, values []string) bool {
 	const shared = `aws:sourceip aws:securetransport aws:currenttime aws:epochtime aws:username s3:prefix s3:delimiter s3:max-keys
 		s3:signatureversion s3:authtype s3:x-amz-copy-source s3:x-amz-metadata-directive s3:x-amz-content-sha256 s3:x-amz-storage-class

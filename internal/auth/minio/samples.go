@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// request is a sample on which two readings of a policy are compared. Its bucket and key may be patterns, which as
-// plain text match themselves, and stand for all that they match.
+// request is a sample request for comparing MinIO's evaluation of a policy with Strake's. Its bucket and key
+// may be patterns: a pattern matches its own text, and so can represent all the names that it matches.
 type request struct {
 	bucket, key string
 	context     map[string][]string
 }
 
-// resource is what an action is about: nothing, the bucket or the object.
+// resource returns the resource on which action is checked: none, the bucket or the object.
 func (r *request) resource(action string) string {
 	switch {
 	case action == listAllBuckets:
@@ -32,23 +32,24 @@ func (r *request) with(key, value string) *request {
 	return &request{r.bucket, r.key, context}
 }
 
-// Bounds on the samples of one policy, whose comparison takes the product of both and its statements.
+// Bounds on the samples for one policy. The cost of a comparison is the product of both and the number of
+// statements.
 const (
-	maxPlaces   = 200
-	maxContexts = 8
+	maxResources = 200
+	maxContexts  = 8
 )
 
 // samples returns requests for each resource that the rules name, for the rest of its bucket, and for other, a
 // further bucket. Each comes without condition keys, and with the values that each statement names.
 func samples(rules []rule, other string) (list []request) {
-	places, contexts := []string{other + "/*"}, []map[string][]string{nil}
+	resources, contexts := []string{other + "/*"}, []map[string][]string{nil}
 	for _, s := range rules {
 		for _, written := range slices.Concat(s.Resource, s.NotResource) {
 			if pattern, ok := strings.CutPrefix(written, arnPrefix); ok {
 				pattern, _ = ourVariables(pattern)
 				bucket, key, _ := strings.Cut(pattern, "/")
-				if places = append(places, bucket+"/*"); key != "" {
-					places = append(places, pattern)
+				if resources = append(resources, bucket+"/*"); key != "" {
+					resources = append(resources, pattern)
 				}
 			}
 		}
@@ -57,9 +58,9 @@ func samples(rules []rule, other string) (list []request) {
 			contexts = append(contexts, context)
 		}
 	}
-	places = set(places)
-	for _, place := range places[:min(len(places), maxPlaces)] {
-		bucket, key, _ := strings.Cut(place, "/")
+	resources = sortedSet(resources)
+	for _, resource := range resources[:min(len(resources), maxResources)] {
+		bucket, key, _ := strings.Cut(resource, "/")
 		for _, context := range contexts[:min(len(contexts), maxContexts)] {
 			list = append(list, request{bucket, key, context})
 		}
@@ -67,8 +68,8 @@ func samples(rules []rule, other string) (list []request) {
 	return list
 }
 
-// sampleContext has a value for each key that the statement's conditions name, but for those that only listings
-// have, and the time.
+// sampleContext returns a value for each key in the statement's conditions, except for listing parameters and
+// times.
 func (s *statement) sampleContext() map[string][]string {
 	context := map[string][]string{}
 	for _, op := range slices.Sorted(maps.Keys(s.Condition)) {

@@ -11,8 +11,8 @@ import (
 // claims are a JSON object: the payload of a token, or a response of UserInfo.
 type claims map[string]json.RawMessage
 
-// at is the value at a path such as realm_access.roles; nil: there is none. Names may have dots themselves, as
-// https://example.org/roles has: at each level the longest name that the object has is taken.
+// at returns the value at a dotted path such as realm_access.roles, or nil. Claim names can contain dots
+// themselves, as in https://example.org/roles, so the longest matching name wins at each level.
 func (c claims) at(path string) json.RawMessage {
 	if value, ok := c[path]; ok {
 		return value
@@ -26,15 +26,16 @@ func (c claims) at(path string) json.RawMessage {
 	return nil
 }
 
-// text is empty for a claim that is missing or no string.
+// text returns a string claim, or "" if it is missing or has another type.
 func (c claims) text(name string) string { return text(c[name]) }
 
 func text(value json.RawMessage) (s string) {
-	_ = json.Unmarshal(value, &s) // anything else is no text
+	_ = json.Unmarshal(value, &s) // other types leave s empty
 	return s
 }
 
-// values are the elements of a list, or the one value that is none. Numbers and booleans are as JSON writes them.
+// values returns the elements of a JSON array as strings, and treats any other value as an array of one.
+// Numbers and booleans keep their JSON text.
 func values(value json.RawMessage) (list []string) {
 	var elements []json.RawMessage
 	if json.Unmarshal(value, &elements) != nil {
@@ -48,11 +49,11 @@ func values(value json.RawMessage) (list []string) {
 	return list
 }
 
-// assertions are what the provider says of a person: the token's claims, and then those of UserInfo, if it was asked.
-type assertions []claims
+// claimSets holds the claims about a user in order of precedence: the token's, then any from UserInfo.
+type claimSets []claims
 
-// find is the first value at a path that is not null or empty; nil: there is none.
-func (a assertions) find(path string) json.RawMessage {
+// find returns the first value at path that is neither null nor empty, or nil.
+func (a claimSets) find(path string) json.RawMessage {
 	for _, c := range a {
 		if value := c.at(path); slices.ContainsFunc(values(value), func(s string) bool { return s != "" && s != "null" }) {
 			return value
@@ -61,16 +62,16 @@ func (a assertions) find(path string) json.RawMessage {
 	return nil
 }
 
-// claim is assertions.find, but the claim email counts only if it is verified (OpenID Connect Core 1.0, 5.1).
-// Some providers write email_verified as a string.
-func (v *Verifier) claim(a assertions, path string) json.RawMessage {
+// claim is like claimSets.find, but ignores an email claim that is not verified (OpenID Connect Core 1.0, 5.1).
+// Some providers send email_verified as a string.
+func (v *Verifier) claim(a claimSets, path string) json.RawMessage {
 	if path == "email" && !v.o.TrustEmail {
 		a = slices.DeleteFunc(slices.Clone(a), func(c claims) bool { return !slices.Equal(values(c["email_verified"]), []string{"true"}) })
 	}
 	return a.find(path)
 }
 
-// required are the claims without which nobody signs in.
+// required returns the paths of the claims that every sign-in needs.
 func (v *Verifier) required() []string {
 	paths := []string{v.o.UserClaim}
 	if len(v.o.AllowedDomains) > 0 {
@@ -83,15 +84,20 @@ func (v *Verifier) required() []string {
 	return paths
 }
 
-// person says whom assertions are about. granted has the scopes that the provider granted; empty: it does not say.
-func (v *Verifier) person(t *token, a assertions, granted string) (p Person, err error) {
+// person applies the allow-lists, and extracts the user's name and policies. granted lists the granted scopes,
+// and is empty if the provider did not report them.
+func (v *Verifier) person(t *token, a claimSets, granted string) (p Person, err error) {
 	for _, path := range v.required() {
 		switch {
 		case v.claim(a, path) != nil:
 		case a.find(path) != nil:
-			return p, fsapi.Errorf(fsapi.Unauthorized, "%s does not say that your email address is verified: verify it there. If people cannot choose their address, an administrator can set oidc.trust_email", v.o.Issuer)
+			return p, fsapi.Errorf(fsapi.Unauthorized,
+				"%s does not say that your email address is verified: verify it there. "+
+					"If people cannot choose their address, an administrator can set oidc.trust_email", v.o.Issuer)
 		default:
-			return p, fsapi.Errorf(fsapi.Unauthorized, "%s sent no claim %q, without which you may not sign in here: an administrator may have to add its scope to oidc.scopes", v.o.Issuer, path)
+			return p, fsapi.Errorf(fsapi.Unauthorized,
+				"%s sent no claim %q, without which you may not sign in here: an administrator may have to add its scope to oidc.scopes",
+				v.o.Issuer, path)
 		}
 	}
 	if err := v.allow(a); err != nil {
@@ -109,7 +115,7 @@ func (v *Verifier) person(t *token, a assertions, granted string) (p Person, err
 }
 
 // allow applies the allow-lists.
-func (v *Verifier) allow(a assertions) error {
+func (v *Verifier) allow(a claimSets) error {
 	if len(v.o.AllowedDomains) > 0 {
 		email := text(v.claim(a, "email"))
 		_, domain, _ := strings.Cut(email, "@")
@@ -127,9 +133,9 @@ func (v *Verifier) allow(a assertions) error {
 	return nil
 }
 
-// policies reads the policy claim. It fails where the provider may know policies that cannot be read, as the
-// default might allow more than those.
-func (v *Verifier) policies(a assertions, granted string) (names []string, err error) {
+// policies reads the policy claim. It fails if the claim may exist but cannot be read, because the default
+// policy might allow more than the user's real ones.
+func (v *Verifier) policies(a claimSets, granted string) (names []string, err error) {
 	path := v.o.PolicyClaim
 	switch value := a.find(path); {
 	case value == nil:
@@ -140,11 +146,13 @@ func (v *Verifier) policies(a assertions, granted string) (names []string, err e
 	default:
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the claim %q is no list of names and no text: an administrator must check oidc.policy_claim", path)
 	}
-	if a.find("_claim_names."+path) != nil { // 5.6.2; Entra ID does so for people with many groups
+	if a.find("_claim_names."+path) != nil { // a distributed claim (5.6.2), as Entra ID sends for users with many groups
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "%s only refers to another source for the claim %q: have it send the claim itself", v.o.Issuer, path)
 	}
 	if granted != "" && slices.Contains(v.o.Scopes, path) && !slices.Contains(strings.Fields(granted), path) {
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the scope %q was not granted, so your policies are not known: sign in again and allow it, or have an administrator allow it for the client %s", path, v.o.ClientID)
+		return nil, fsapi.Errorf(fsapi.Unauthorized,
+			"the scope %q was not granted, so your policies are not known: "+
+				"sign in again and allow it, or have an administrator allow it for the client %s", path, v.o.ClientID)
 	}
 	return nil, nil
 }

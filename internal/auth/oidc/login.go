@@ -17,9 +17,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Login is one browser's way through the authorization code flow (OpenID Connect Core 1.0, 3.1). The state,
-// the nonce and the PKCE verifier (RFC 7636) are derived from Secret, so the server keeps nothing, and
-// another node can finish what one began.
+// Login is one run of the authorization code flow (OpenID Connect Core 1.0, 3.1). The state, the nonce and the
+// PKCE verifier (RFC 7636) are derived from Secret, so the server stores nothing and any node can finish the
+// flow.
 type Login struct {
 	Secret   string // random; known only to the browser, in a cookie
 	Redirect string // the redirect URI
@@ -31,27 +31,33 @@ func (l Login) derive(purpose string) string {
 	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
 }
 
-func (l Login) has(purpose, value string) bool {
+func (l Login) matches(purpose, value string) bool {
 	return l.Secret != "" && subtle.ConstantTimeCompare([]byte(l.derive(purpose)), []byte(value)) == 1
 }
 
-// Answer is what the issuer sent the browser back with (3.1.2.5 and 3.1.2.6).
+// Answer holds the parameters of the authentication response, with which the provider redirects the browser
+// back (3.1.2.5 and 3.1.2.6).
 type Answer struct {
 	State, Code        string
 	Error, Description string
 }
 
 func (v *Verifier) client(ctx context.Context, l Login) (*oauth2.Config, error) {
-	p, err := v.issuer(ctx)
+	p, err := v.discover(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if p.endpoint.AuthURL == "" || p.endpoint.TokenURL == "" {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "the issuer %s (oidc.issuer) has no sign-in page: it names no authorization_endpoint or token_endpoint", v.o.Issuer)
+		return nil, fsapi.Errorf(fsapi.NotSupported,
+			"the issuer %s (oidc.issuer) has no sign-in page: it names no authorization_endpoint or token_endpoint", v.o.Issuer)
 	}
-	c := &oauth2.Config{ClientID: v.o.ClientID, ClientSecret: v.o.ClientSecret, Endpoint: p.endpoint, RedirectURL: l.Redirect, Scopes: []string{oidc.ScopeOpenID}}
+	c := &oauth2.Config{
+		ClientID: v.o.ClientID, ClientSecret: v.o.ClientSecret, Endpoint: p.endpoint, RedirectURL: l.Redirect,
+		Scopes: []string{oidc.ScopeOpenID},
+	}
 	c.Scopes = append(c.Scopes, slices.DeleteFunc(slices.Clone(v.o.Scopes), func(s string) bool { return s == oidc.ScopeOpenID })...)
-	// Left to itself, the library would try both ways with a code that works once, and report the second error.
+	// By default the library tries both methods of client authentication with the single-use code, and reports
+	// only the second error.
 	c.Endpoint.AuthStyle = oauth2.AuthStyleInHeader
 	if v.o.ClientSecret == "" || slices.Contains(p.methods, "client_secret_post") && !slices.Contains(p.methods, "client_secret_basic") {
 		c.Endpoint.AuthStyle = oauth2.AuthStyleInParams
@@ -59,8 +65,8 @@ func (v *Verifier) client(ctx context.Context, l Login) (*oauth2.Config, error) 
 	return c, nil
 }
 
-// probe asks whether the issuer answers, so that nobody is sent to a page that does not load. The result
-// holds for retryAfter.
+// probe checks that the provider is reachable, so that no browser is redirected to a page that does not load.
+// The result is cached for retryAfter.
 func (v *Verifier) probe(ctx context.Context) error {
 	v.probing.Lock()
 	defer v.probing.Unlock()
@@ -69,12 +75,15 @@ func (v *Verifier) probe(ctx context.Context) error {
 	}
 	_, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), v.httpClient), v.o.Issuer)
 	if v.probed, v.probeErr = v.o.Clock.Now(), nil; err != nil {
-		v.probeErr = fsapi.Errorf(fsapi.TimedOut, "%s does not answer as an OpenID Connect provider: try again later, or have an administrator check oidc.issuer (%.200s)", v.o.Issuer, err.Error())
+		v.probeErr = fsapi.Errorf(fsapi.TimedOut,
+			"%s does not answer as an OpenID Connect provider: try again later, or have an administrator check oidc.issuer (%.200s)",
+			v.o.Issuer, err.Error())
 	}
 	return v.probeErr
 }
 
-// LoginURL is where the browser is to go. fsapi.TimedOut if the issuer cannot be asked.
+// LoginURL returns the URL of the authentication request, to which the browser is redirected. It returns
+// fsapi.TimedOut if the provider is unreachable.
 func (v *Verifier) LoginURL(ctx context.Context, l Login) (string, error) {
 	if err := v.probe(ctx); err != nil {
 		return "", err
@@ -86,10 +95,11 @@ func (v *Verifier) LoginURL(ctx context.Context, l Login) (string, error) {
 	return c.AuthCodeURL(l.derive("state"), oidc.Nonce(l.derive("nonce")), oauth2.S256ChallengeOption(l.derive("verifier"))), nil
 }
 
-// Finish exchanges the code of an answer, and says who signed in. The errors are those of Verify.
+// Finish checks the state, exchanges the authorization code, validates the ID token, and returns its user. It
+// returns the same errors as Verify.
 func (v *Verifier) Finish(ctx context.Context, l Login, a Answer) (Person, error) {
 	switch {
-	case !l.has("state", a.State):
+	case !l.matches("state", a.State):
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "this sign-in has expired, or was begun in another browser or at another address: sign in again")
 	case a.Error != "" || a.Code == "":
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "%s did not sign you in: %.300s", v.o.Issuer, cmp.Or(a.Description, a.Error, "it sent no code"))
@@ -113,22 +123,23 @@ func (v *Verifier) Finish(ctx context.Context, l Login, a Answer) (Person, error
 	switch party := t.claims.text("azp"); { // 3.1.3.7, steps 3 to 5 and 11
 	case party != v.o.ClientID && (party != "" || len(t.Audience) > 1):
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token was issued to another client than %s (oidc.client_id)", v.o.ClientID)
-	case !l.has("nonce", t.Nonce):
+	case !l.matches("nonce", t.Nonce):
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token belongs to another sign-in: sign in again")
 	}
-	said := assertions{t.claims}
+	sets := claimSets{t.claims}
 	if v.needsUserInfo(t) {
 		info, err := v.userInfo(ctx, t, tokens.AccessToken)
 		if err != nil {
 			return Person{}, err
 		}
-		said = append(said, info)
+		sets = append(sets, info)
 	}
 	granted, _ := tokens.Extra("scope").(string)
-	return v.person(t, said, granted)
+	return v.person(t, sets, granted)
 }
 
-// explain says what to do about an error of the token endpoint (RFC 6749, 5.2). It leaves out bodies that are no such error.
+// explain adds advice to an error of the token endpoint (RFC 6749, 5.2). It omits a response body in any other
+// format.
 func (v *Verifier) explain(err error, l Login) error {
 	refused, ok := errors.AsType[*oauth2.RetrieveError](err)
 	switch {
@@ -137,8 +148,11 @@ func (v *Verifier) explain(err error, l Login) error {
 	case refused.Response.StatusCode >= http.StatusInternalServerError:
 		return fsapi.Errorf(fsapi.TimedOut, "%s answered %s: try again later", v.o.Issuer, refused.Response.Status)
 	case refused.ErrorCode == "invalid_client" || refused.ErrorCode == "unauthorized_client" || refused.Response.StatusCode == http.StatusUnauthorized:
-		return fsapi.Errorf(fsapi.Unauthorized, "%s does not accept this server as its client %s: an administrator must check oidc.client_id and oidc.client_secret", v.o.Issuer, v.o.ClientID)
+		return fsapi.Errorf(fsapi.Unauthorized,
+			"%s does not accept this server as its client %s: an administrator must check oidc.client_id and oidc.client_secret",
+			v.o.Issuer, v.o.ClientID)
 	}
-	return fsapi.Errorf(fsapi.Unauthorized, "%s refused the sign-in (%.300s): sign in again. If that fails too, an administrator must register the redirect URI %s there",
+	return fsapi.Errorf(fsapi.Unauthorized,
+		"%s refused the sign-in (%.300s): sign in again. If that fails too, an administrator must register the redirect URI %s there",
 		v.o.Issuer, cmp.Or(refused.ErrorDescription, refused.ErrorCode, refused.Response.Status), l.Redirect)
 }

@@ -1,8 +1,8 @@
-// Package oidc says whom a token of OpenID Connect is about.
+// Package oidc authenticates users through an OpenID Connect provider.
 //
-// It owns: how the issuer and its keys are found, what a token must have to be believed,
-// which of its claims are a name and policies, who is allowed in, and how a browser gets one. It must not know users, nor what becomes
-// of who was believed.
+// It discovers the provider and its keys, validates tokens, maps their claims to a name and policies, applies
+// the allow-lists, and runs the authorization code flow for browsers. It must not depend on the user table or
+// on what the caller does with the result.
 //
 // It starts no goroutine, but go-oidc has one while it fetches keys, which the timeout of the
 // client bounds.
@@ -24,42 +24,42 @@ import (
 	"github.com/strakefs/strake/internal/core/ratelimit"
 )
 
-// Bounds of asking the issuer.
+// Limits on requests to the provider.
 const (
-	answerTime   = 10 * time.Second
-	retryAfter   = 5 * time.Second // it was asked who it is, and did not say
-	keyFetchRate = 4               // per second
+	requestTimeout = 10 * time.Second
+	retryAfter     = 5 * time.Second // the pause after a failed discovery
+	keyFetchRate   = 4               // per second
 )
 
 // Options of New.
 type Options struct {
 	Issuer   string // URL
-	ClientID string // for whom tokens must be
+	ClientID string // the audience that tokens must have
 	// ClientSecret and Scopes are for a Login. The secret may be empty; the scope openid is implied.
 	ClientSecret string
 	Scopes       []string
-	// UserClaim and PolicyClaim name the claims that hold somebody's name, and the names of
-	// their policies: a list, or a text with commas or spaces. Dots lead into nested objects.
+	// UserClaim names the claim with the user's name. PolicyClaim names the one with their policies, as an
+	// array or as a string separated by commas or spaces. Dots select nested objects.
 	UserClaim, PolicyClaim string
-	// NoUserInfo says that tokens have all claims, so that UserInfo is never asked for those that they lack.
+	// NoUserInfo disables fetching missing claims from the UserInfo endpoint.
 	NoUserInfo bool
 	// TrustedClients are the other clients whose tokens Verify accepts, if ClientID is in their audience.
 	TrustedClients []string
 	// TrustEmail takes the claim email as verified, whatever email_verified says.
 	TrustEmail bool
-	// AllowedDomains, unless empty, has the domains of the email addresses of those who may sign in.
+	// AllowedDomains, unless empty, admits only users with an email address in one of these domains.
 	AllowedDomains []string
 	// AllowedClaims has entries CLAIM=VALUE. Each claim that is named must have one of its values.
 	AllowedClaims []string
 	Clock         clock.Clock
 }
 
-// Person is whom a token is about.
+// Person is the user that a valid token identifies.
 type Person struct {
 	Name     string
-	Policies []string // none: the provider names none, so a default may apply
-	// Subject is set if Name is from a claim that another person can have, too, or later (OpenID Connect Core 1.0, 5.7).
-	// With the issuer, it tells them apart.
+	Policies []string // empty if the provider names none, so that a default may apply
+	// Subject is the sub claim. It is set only if Name comes from a claim that need not be unique or stable
+	// (OpenID Connect Core 1.0, 5.7), so that the caller can distinguish people with the same name.
 	Subject string
 }
 
@@ -78,23 +78,23 @@ type Verifier struct {
 	probeErr error      // guarded by probing
 }
 
-// provider is what discovery found.
+// provider holds the result of discovery.
 type provider struct {
 	*oidc.IDTokenVerifier
 	keys        oidc.KeySet // for signed responses of UserInfo
 	endpoint    oauth2.Endpoint
 	userInfoURL string   // empty: it has none
-	methods     []string // by which a client may show its secret
+	methods     []string // the token endpoint's methods of client authentication
 }
 
-// New makes a verifier. The issuer is asked when the first token comes: a server starts
-// also while that is away.
+// New returns a Verifier. Discovery is deferred until first use, so that the server can start while the
+// provider is down.
 func New(o Options) *Verifier {
-	return &Verifier{o: o, httpClient: &http.Client{Timeout: answerTime}}
+	return &Verifier{o: o, httpClient: &http.Client{Timeout: requestTimeout}}
 }
 
-// issuer finds the issuer's keys, once.
-func (v *Verifier) issuer(ctx context.Context) (*provider, error) {
+// discover fetches the provider's metadata. It caches a success forever, and a failure for retryAfter.
+func (v *Verifier) discover(ctx context.Context) (*provider, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now := v.o.Clock.Now()
@@ -112,7 +112,9 @@ func (v *Verifier) issuer(ctx context.Context) (*provider, error) {
 		Keys    string   `json:"jwks_uri"`
 	}
 	_ = p.Claims(&more) // without them, the default method holds
-	forKeys := oidc.ClientContext(context.Background(), &http.Client{Timeout: answerTime, Transport: throttled{ratelimit.New(clock.Real, keyFetchRate)}})
+	forKeys := oidc.ClientContext(context.Background(), &http.Client{
+		Timeout: requestTimeout, Transport: throttledTransport{ratelimit.New(clock.Real, keyFetchRate)},
+	})
 	v.provider, v.failed = &provider{
 		IDTokenVerifier: p.VerifierContext(forKeys, &oidc.Config{ClientID: v.o.ClientID, Now: v.o.Clock.Now}),
 		keys:            oidc.NewRemoteKeySet(forKeys, more.Keys),
@@ -121,15 +123,15 @@ func (v *Verifier) issuer(ctx context.Context) (*provider, error) {
 	return v.provider, nil
 }
 
-// Verify says whom a token is about, for a program that has nothing else: an ID token, or an access token in the form of
-// a JWT. fsapi.Unauthorized where it is not to be believed or its person not allowed, fsapi.TimedOut where the issuer
-// cannot be asked.
+// Verify validates an ID token or a JWT access token that a program presents, and returns its user. It returns
+// fsapi.Unauthorized if the token is invalid or the user is not allowed, and fsapi.TimedOut if the provider is
+// unreachable.
 func (v *Verifier) Verify(ctx context.Context, token string) (Person, error) {
 	t, err := v.verify(ctx, token)
 	if err != nil {
 		return Person{}, err
 	}
-	a := assertions{t.claims}
+	a := claimSets{t.claims}
 	if v.needsUserInfo(t) {
 		info, err := v.userInfo(ctx, t, token)
 		switch {
@@ -139,7 +141,8 @@ func (v *Verifier) Verify(ctx context.Context, token string) (Person, error) {
 			return Person{}, err
 		case a.find(v.o.PolicyClaim) == nil && v.expectsPolicies():
 			return Person{}, fsapi.Errorf(fsapi.Unauthorized, "the token has no claim %q (oidc.policy_claim), and %s does not accept it for UserInfo: "+
-				"have the provider put that claim into its tokens. If it does so for all who have policies, set oidc.userinfo = false", v.o.PolicyClaim, v.o.Issuer)
+				"have the provider put that claim into its tokens. If it does so for all who have policies, set oidc.userinfo = false",
+				v.o.PolicyClaim, v.o.Issuer)
 		}
 	}
 	return v.person(t, a, t.claims.text("scope"))
@@ -154,7 +157,7 @@ type token struct {
 
 // verify checks the signature, issuer, audience, authorized party and expiry of a token (OpenID Connect Core 1.0, 3.1.3.7).
 func (v *Verifier) verify(ctx context.Context, raw string) (*token, error) {
-	issuer, err := v.issuer(ctx)
+	issuer, err := v.discover(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -171,16 +174,18 @@ func (v *Verifier) verify(ctx context.Context, raw string) (*token, error) {
 	case t.Subject == "":
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the token is not valid: it has no claim sub")
 	case party != "" && party != v.o.ClientID && !slices.Contains(v.o.TrustedClients, party):
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the token was issued to another client, %.100q: get one for %s, or have an administrator add that client to oidc.trusted_clients", party, v.o.ClientID)
+		return nil, fsapi.Errorf(fsapi.Unauthorized,
+			"the token was issued to another client, %.100q: "+
+				"get one for %s, or have an administrator add that client to oidc.trusted_clients", party, v.o.ClientID)
 	}
 	return t, nil
 }
 
-// throttled is a transport that limits requests. Every forged token makes go-oidc fetch the keys again.
-type throttled struct{ limit *ratelimit.Limiter }
+// throttledTransport limits the rate of requests. Every forged token makes go-oidc fetch the keys again.
+type throttledTransport struct{ limit *ratelimit.Limiter }
 
 // RoundTrip implements http.RoundTripper.
-func (t throttled) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t throttledTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := t.limit.Wait(r.Context(), 1); err != nil {
 		return nil, err
 	}

@@ -17,18 +17,19 @@ import (
 // maxUserInfo bounds a response of UserInfo, in bytes.
 const maxUserInfo = 1 << 20
 
-// errNoAccessToken says that UserInfo refused a token (RFC 6750, 3.1), as it does an ID token.
+// errNoAccessToken means that the UserInfo endpoint refused the token (RFC 6750, 3.1), as it does for an ID
+// token.
 var errNoAccessToken = errors.New("it does not accept the token")
 
-// needsUserInfo reports whether a token lacks a claim that UserInfo may have. In the code flow, the claims of
-// scopes need be only there (OpenID Connect Core 1.0, 5.4).
+// needsUserInfo reports whether the token lacks a claim that UserInfo may supply. In the code flow, a provider
+// may return the claims of requested scopes only there (OpenID Connect Core 1.0, 5.4).
 func (v *Verifier) needsUserInfo(t *token) bool {
 	return !v.o.NoUserInfo && t.from.userInfoURL != "" &&
-		slices.ContainsFunc(append(v.required(), v.o.PolicyClaim), func(path string) bool { return v.claim(assertions{t.claims}, path) == nil })
+		slices.ContainsFunc(append(v.required(), v.o.PolicyClaim), func(path string) bool { return v.claim(claimSets{t.claims}, path) == nil })
 }
 
-// expectsPolicies reports whether the options were set up to get policies from the provider. Otherwise everybody may
-// be meant to have the default, and programs need not be able to ask UserInfo.
+// expectsPolicies reports whether a custom claim or scope shows that the provider is meant to assign policies.
+// If not, the default policy may be intended for all users, and a token need not be valid for UserInfo.
 func (v *Verifier) expectsPolicies() bool {
 	standard := []string{"openid", "profile", "email", "address", "phone", "offline_access"}
 	return v.o.PolicyClaim != "policy" || slices.ContainsFunc(v.o.Scopes, func(s string) bool { return !slices.Contains(standard, s) })
@@ -42,7 +43,9 @@ func (v *Verifier) userInfo(ctx context.Context, t *token, accessToken string) (
 		if errors.Is(err, errNoAccessToken) {
 			kind = fsapi.Unauthorized
 		}
-		return nil, fsapi.Errorf(kind, "the UserInfo endpoint of %s failed (%w): try again later. If its tokens have all claims, an administrator can set oidc.userinfo = false", v.o.Issuer, err)
+		return nil, fsapi.Errorf(kind,
+			"the UserInfo endpoint of %s failed (%w): try again later. "+
+				"If its tokens have all claims, an administrator can set oidc.userinfo = false", v.o.Issuer, err)
 	}
 	var info claims
 	if signed {

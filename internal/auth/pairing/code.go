@@ -24,30 +24,30 @@ const (
 	groupLen  = 5
 )
 
-// modulus is the largest prime that two characters hold. A code, read as a number, leaves the remainder 1. That
-// catches every wrong character and every swap of neighbours.
+// modulus is the largest prime that fits in the two check characters. A valid code, read as a number, is
+// congruent to 1. That detects any single wrong character and any swap of adjacent ones.
 const modulus = 1021
 
-// Code is a pairing code. The zero value proves nothing.
+// Code is a pairing code. The zero value matches no server.
 type Code struct{ secret, tag string }
 
-// NewCode draws a code for a server.
+// NewCode generates a random code that is bound to the server identity id.
 func NewCode(id *api.ServerIdentity) Code {
-	secret := draw(secretLen)
+	secret := randomText(secretLen)
 	return Code{secret, tag(secret, id)}
 }
 
-// NewPassword draws an app password of 100 bits that can be typed on a phone.
-func NewPassword() string { return strings.ToLower(grouped(draw(codeLen))) }
+// NewPassword generates an app password of 100 bits that is easy to type on a phone.
+func NewPassword() string { return strings.ToLower(grouped(randomText(codeLen))) }
 
-func draw(n int) string {
+func randomText(n int) string {
 	b := make([]byte, n)
 	rand.Read(b)
-	return spell(b)
+	return encode(b)
 }
 
-// spell writes five bits of each byte.
-func spell(b []byte) string {
+// encode maps the low five bits of each byte to a character of alphabet.
+func encode(b []byte) string {
 	text := make([]byte, len(b))
 	for i := range b {
 		text[i] = alphabet[int(b[i])%len(alphabet)]
@@ -61,7 +61,7 @@ func tag(secret string, id *api.ServerIdentity) string {
 	for _, field := range append([]string{id.Store, id.Authority}, id.Names...) {
 		mac.Write(fmt.Appendf(nil, "\n%d:%s", len(field), field))
 	}
-	return spell(mac.Sum(nil)[:tagLen])
+	return encode(mac.Sum(nil)[:tagLen])
 }
 
 func remainder(text string) (r int) {
@@ -79,15 +79,15 @@ func grouped(text string) string {
 	return strings.Join(append(groups, text), "-")
 }
 
-// Text is the code as people type it.
+// Text returns the code with its check characters, in groups for typing.
 func (c Code) Text() string {
 	body := c.secret + c.tag
 	check := (modulus + 1 - remainder(body+"00")) % modulus
-	return grouped(body + spell([]byte{byte(check / len(alphabet)), byte(check % len(alphabet))}))
+	return grouped(body + encode([]byte{byte(check / len(alphabet)), byte(check % len(alphabet))}))
 }
 
-// Parse reads a code in any case, with or without dashes and spaces, and with O for 0 and I or L for 1.
-// fsapi.Invalid for a typing mistake; the error does not repeat the code.
+// Parse reads a code in any case, with or without dashes and spaces, and with O for 0 and I or L for 1. It
+// returns fsapi.Invalid for a typing mistake. The error does not repeat the code.
 func Parse(typed string) (Code, error) {
 	text := symbols(typed)
 	for _, r := range text {
@@ -97,7 +97,9 @@ func Parse(typed string) (Code, error) {
 	}
 	switch {
 	case len(text) != codeLen:
-		return Code{}, fsapi.Errorf(fsapi.Invalid, "a pairing code has four groups of five characters, and this one has %d characters: 'strake pair' on the server shows one", len(text))
+		return Code{}, fsapi.Errorf(fsapi.Invalid,
+			"a pairing code has four groups of five characters, and this one has %d characters: 'strake pair' on the server shows one",
+			len(text))
 	case remainder(text) != 1:
 		return Code{}, fsapi.Errorf(fsapi.Invalid, "the pairing code has a typing mistake: compare it with the one that 'strake pair' or the console shows")
 	}
@@ -124,10 +126,11 @@ func Continues(typed, next string) bool {
 	return len(symbols(typed)) < codeLen && len(symbols(next)) <= codeLen-groupLen && !strings.ContainsAny(next, ".:")
 }
 
-// Proves reports whether the code was made by the server that has an identity.
+// Proves reports whether the code's tag matches the server identity id.
 func (c Code) Proves(id *api.ServerIdentity) bool {
 	return hmac.Equal([]byte(c.tag), []byte(tag(c.secret, id)))
 }
 
-// Secret is what a device sends, once it has verified the server under an identity that the code proves.
+// Secret returns the part of the code that redeems it. A device must send it only over a connection that it has
+// verified with an identity for which Proves is true.
 func (c Code) Secret() string { return c.secret }

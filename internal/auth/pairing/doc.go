@@ -1,8 +1,8 @@
 // Package pairing lets a device and a server authenticate each other by a short code that a person carries from the
 // server to the device.
 //
-// It owns: the format of codes, the codes that wait to be used, and how a device verifies a server's certificate. It
-// must not know HTTP, users or access keys. It stores nothing and starts no goroutine.
+// It defines the format of codes, tracks the unused ones, and verifies the server's certificate for a device.
+// It must not depend on HTTP, users or access keys. It stores nothing and starts no goroutine.
 //
 // # The protocol
 //

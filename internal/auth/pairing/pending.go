@@ -14,18 +14,19 @@ import (
 // Life is how long a code works.
 const Life = 10 * time.Minute
 
-// maxPerUser bounds the codes that wait for one user. Another one replaces the oldest.
+// maxPerUser bounds the unused codes of one user. A further code replaces the oldest.
 const maxPerUser = 5
 
-// Offer is what a code stands for.
+// Offer describes the access that redeeming a code gives.
 type Offer struct {
 	User   string
-	Issuer string // the credential of its maker, which the device records
+	Issuer string // the credential that created the code; it becomes the issuer of the device's key
 	// Holds returns an error if the offer was withdrawn, as when its maker has lost the right to make it.
 	Holds func() error
 }
 
-// Pending are the codes that wait to be used. They are in memory only. Safe for concurrent use.
+// Pending holds the unused codes, in memory only. Each works once, within Lifetime. Pending is safe for
+// concurrent use.
 type Pending struct {
 	clock clock.Clock
 
@@ -42,7 +43,7 @@ type pendingCode struct {
 // NewPending returns a Pending without codes.
 func NewPending(clk clock.Clock) *Pending { return &Pending{clock: clk} }
 
-// Add makes a code for an offer of the server that has an identity.
+// Add creates a code for an offer. id is this server's identity.
 func (p *Pending) Add(id *api.ServerIdentity, o Offer) (c Code, expires time.Time) {
 	c, expires = NewCode(id), p.clock.Now().Add(Life).Round(0) // by the wall clock, which goes on while the machine sleeps
 	p.mu.Lock()
@@ -67,7 +68,8 @@ func (p *Pending) expire() {
 	p.codes = slices.DeleteFunc(p.codes, func(c pendingCode) bool { return !now.Before(c.expires) })
 }
 
-// Take uses up the code that has a secret, and returns its offer. fsapi.Unauthorized, which does not say why.
+// Take consumes the code with this secret, and returns its offer. It returns the same fsapi.Unauthorized
+// whether the code is unknown, used, expired or withdrawn.
 func (p *Pending) Take(secret string) (Offer, error) {
 	if o, ok := p.remove(secret); ok && o.Holds() == nil {
 		return o, nil

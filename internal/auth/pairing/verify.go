@@ -12,11 +12,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// HasTLS reports whether the server that has an identity speaks TLS.
+// HasTLS reports whether id describes a server that uses TLS.
 func HasTLS(id *api.ServerIdentity) bool { return id.Authority != "" || len(id.Names) > 0 }
 
-// ClientTLS returns a configuration that accepts only the server that has an identity, whatever host it is reached at.
-// more are certificates in PEM that count like the system's authorities; it may be empty.
+// ClientTLS returns a configuration that accepts only the server that id describes, at any host name or
+// address. more holds optional PEM certificates that are trusted like the system's roots.
 func ClientTLS(id *api.ServerIdentity, more []byte, host string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12, ServerName: serverName(id, host), NextProtos: []string{"http/1.1"},
@@ -25,7 +25,7 @@ func ClientTLS(id *api.ServerIdentity, more []byte, host string) *tls.Config {
 	}
 }
 
-// serverName is the name to ask for. With ACME a server has no certificate for others than its own.
+// serverName returns the name to send in SNI. A server that uses ACME has certificates only for its own names.
 func serverName(id *api.ServerIdentity, host string) string {
 	i := slices.IndexFunc(id.Names, func(n string) bool { return net.ParseIP(n) == nil && !strings.Contains(n, "*") })
 	if i < 0 || slices.Contains(id.Names, host) {
@@ -39,7 +39,7 @@ func verify(id *api.ServerIdentity, more []byte, chain []*x509.Certificate) erro
 		return fsapi.Errorf(fsapi.Unauthorized, "it shows no certificate")
 	}
 	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
-	if len(id.Names) > 0 { // these authorities sign for others, too
+	if len(id.Names) > 0 { // these CAs also sign for other servers, so the name must match
 		if !slices.ContainsFunc(id.Names, func(n string) bool { return chain[0].VerifyHostname(n) == nil }) {
 			return fsapi.Errorf(fsapi.Unauthorized, "its certificate is not for %s", strings.Join(id.Names, " or "))
 		}
@@ -52,7 +52,8 @@ func verify(id *api.ServerIdentity, more []byte, chain []*x509.Certificate) erro
 		if err != nil {
 			return fsapi.Errorf(fsapi.Unauthorized, "its certificate authority cannot be read: %w", err)
 		}
-		// This authority is trusted for one server only, which may have got names that it does not permit.
+		// The CA is pinned for this one server, so drop its name constraints: the server may have gained other
+		// names.
 		own.PermittedDNSDomains, own.PermittedIPRanges = nil, nil
 		o.Roots.AddCert(own)
 	}

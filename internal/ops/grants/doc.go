@@ -1,6 +1,7 @@
-// Package grants shows the rights that are derived from others as one list: devices, access keys, tokens, shared
-// folders and links, each with its issuer (D24).
+// Package grants lists and revokes derived rights: the devices, access keys, tokens, shared folders and links
+// that were created with another credential, their issuer (D24).
 //
-// It owns: what a revocation deletes and reports, and the answer to "who can reach this path, and why?". It stores
-// nothing, and enforces nothing: packages iam and tokens check the issuer at every use. It starts no goroutine.
+// It determines what a revocation deletes and reports, and explains which users can access a path and why. It
+// neither stores nor enforces rights: packages iam and tokens check the issuer at every use. It starts no
+// goroutine.
 package grants

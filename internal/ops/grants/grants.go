@@ -26,7 +26,7 @@ type Options struct {
 	Links   *tokens.Shares
 	Access  *access.Checker
 	Volumes access.Volumes
-	Config  func() *config.Config // as it holds now
+	Config  func() *config.Config // returns the current configuration
 }
 
 // Registry lists and revokes rights. Safe for concurrent use.
@@ -55,7 +55,7 @@ type right struct {
 	works  bool       // it is not suspended, as while its issuer is disabled
 }
 
-// rights does no I/O, so shares and links have the paths for which they were made.
+// rights lists all derived rights. It does no I/O, so shares and links have their original paths.
 func (r *Registry) rights() (list []right) {
 	issuers := r.o.Users.Issuers()
 	add := func(key string, one right) {
@@ -73,18 +73,21 @@ func (r *Registry) rights() (list []right) {
 		add(t.Name, right{Grant: g, issuer: t.Issuer, works: issuers.Check(t.Issuer, "") == nil})
 	}
 	for _, sh := range r.o.Users.Shares().All() {
-		g := api.Grant{Kind: api.GrantShare, Name: recipient(sh.To), User: sh.By, Volume: sh.Volume, Path: Path(sh.Volume, sh.Folder), Access: level(true, sh.Write)}
+		g := api.Grant{
+			Kind: api.GrantShare, Name: recipient(sh.To), User: sh.By, Volume: sh.Volume,
+			Path: Path(sh.Volume, sh.Folder), Access: level(true, sh.Write),
+		}
 		add(string(sh.ID()), right{Grant: g, issuer: sh.Issuer, share: &sh, works: r.o.Users.Shares().InForce(&sh)})
 	}
 	for _, l := range r.o.Links.All() {
-		blind := l.Uploads != nil && l.Uploads.UploadOnly
-		g := api.Grant{Kind: api.GrantLink, ID: l.ID, User: l.User, Volume: l.Volume, Path: l.Path, Access: level(!blind, l.Uploads != nil)}
+		uploadOnly := l.Uploads != nil && l.Uploads.UploadOnly
+		g := api.Grant{Kind: api.GrantLink, ID: l.ID, User: l.User, Volume: l.Volume, Path: l.Path, Access: level(!uploadOnly, l.Uploads != nil)}
 		add(l.ID, right{Grant: g, issuer: l.Issuer, works: !l.Suspended})
 	}
 	return list
 }
 
-// level is api.Grant.Access.
+// level returns the value of api.Grant.Access.
 func level(read, write bool) string {
 	switch {
 	case read && write:
@@ -104,7 +107,7 @@ func recipient(to iam.Recipient) string {
 	return cmp.Or(to.User, "everybody")
 }
 
-// Path is the path of a folder in its volume, "" being the default one.
+// Path returns the path of a folder within its volume, where "" means the default volume.
 func Path(volume string, f iam.Folder) string {
 	if volume != "" {
 		return "/" + f.Key
@@ -112,7 +115,7 @@ func Path(volume string, f iam.Folder) string {
 	return path.Join("/", f.Bucket, f.Key)
 }
 
-// madeWith says for people where a right came from. Only its user and administrators learn the names of devices.
+// madeWith describes an issuer for display. Only its own user and administrators see the device or key.
 func (r *Registry) madeWith(ctx context.Context, issuer iam.Issuer) string {
 	chain, _ := r.o.Users.Issuers().Chain(issuer)
 	if len(chain) == 0 {
@@ -130,10 +133,10 @@ func (r *Registry) madeWith(ctx context.Context, issuer iam.Issuer) string {
 	return "made by " + c.User + " with the access key " + c.Key
 }
 
-// volumeTimeout bounds the look at volumes whose metadata group does not answer.
+// volumeTimeout bounds path lookups, in case a volume's metadata group is unreachable.
 const volumeTimeout = 5 * time.Second
 
-// describe gives shares their present paths, where it can.
+// describe converts rights for the API, with the current path of each share that can be located.
 func (r *Registry) describe(ctx context.Context, list []right) (out []api.Grant) {
 	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
 	defer cancel()
@@ -164,21 +167,21 @@ func (r *Registry) MadeWith() map[string][]api.Grant {
 	return made
 }
 
-// madeWithOne answers what would end with a credential.
+// madeWithOne lists the rights that revoking one user, key or token would end.
 func (r *Registry) madeWithOne(ctx context.Context, req api.MadeWithReq) (api.Revoked, error) {
 	req.User = r.o.Users.Find(req.User)
 	rev := Revocation{Of: func(c iam.Credential) bool { return User(req.User)(c) || Key(req.Key)(c) || Token(req.Token)(c) }}
 	return api.Revoked{Ended: r.describe(ctx, slices.DeleteFunc(r.rights(), func(one right) bool {
 		chain, _ := r.o.Users.Issuers().Chain(one.issuer)
-		return rev.isAbout(one) || !slices.ContainsFunc(chain, rev.Of)
+		return rev.isTarget(one) || !slices.ContainsFunc(chain, rev.Of)
 	}))}, nil
 }
 
 // Revocation is a change that may take rights away.
 type Revocation struct {
 	Change func() error
-	// Of picks the credentials that Change deletes or disables; nil: none. With Keep, the caller of the request becomes
-	// the issuer of what was made with them.
+	// Of selects the credentials that Change deletes or disables, and may be nil. If Keep is set, the rights
+	// that they issued survive, with the caller as their new issuer.
 	Of   func(iam.Credential) bool
 	Keep bool
 	// Shares are those that Change deletes. Like the credentials of Of, they are not reported.
@@ -197,7 +200,7 @@ func (r *Registry) Revoke(ctx context.Context, rev Revocation) (api.Revoked, err
 				return err
 			}
 		}
-		ended = slices.DeleteFunc(r.rights(), rev.isAbout)
+		ended = slices.DeleteFunc(r.rights(), rev.isTarget)
 		if err := rev.Change(); err != nil {
 			return err
 		}
@@ -206,8 +209,8 @@ func (r *Registry) Revoke(ctx context.Context, rev Revocation) (api.Revoked, err
 			works[one.key] = one.works
 		}
 		ended = slices.DeleteFunc(ended, func(was right) bool {
-			now, left := works[was.key]
-			return left && (now || !was.works)
+			now, exists := works[was.key]
+			return exists && (now || !was.works)
 		})
 		return errors.Join(r.o.Users.Issuers().Prune(ctx), r.o.Tokens.Prune(ctx), r.o.Links.Prune(ctx))
 	})
@@ -217,7 +220,8 @@ func (r *Registry) Revoke(ctx context.Context, rev Revocation) (api.Revoked, err
 	return api.Revoked{Ended: r.describe(ctx, ended)}, nil
 }
 
-func (rev *Revocation) isAbout(one right) bool {
+// isTarget reports whether the revocation names a right directly, as opposed to ending it through its issuer.
+func (rev *Revocation) isTarget(one right) bool {
 	switch {
 	case one.share != nil:
 		return slices.ContainsFunc(rev.Shares, func(sh iam.Share) bool { return sh.ID() == one.share.ID() })
@@ -227,11 +231,14 @@ func (rev *Revocation) isAbout(one right) bool {
 	return rev.Of(iam.Credential{Key: one.ID, User: one.User, Name: one.Name})
 }
 
-// adopt makes the caller the issuer of what was made with the picked credentials.
+// adopt makes the caller the issuer of the rights that the selected credentials issued.
 func (r *Registry) adopt(ctx context.Context, of func(iam.Credential) bool) error {
 	caller := rest.IssuerOf(ctx)
-	if chain, _ := r.o.Users.Issuers().Chain(caller); slices.ContainsFunc(chain, of) { // else a thief could free what they have made
-		return fsapi.Errorf(fsapi.Access, "your own credential ends with this one, so it cannot keep anything: sign in to the console with your password and revoke it there, or do this on the server")
+	// Otherwise a thief could detach the rights that they created from the stolen credential.
+	if chain, _ := r.o.Users.Issuers().Chain(caller); slices.ContainsFunc(chain, of) {
+		return fsapi.Errorf(fsapi.Access,
+			"your own credential ends with this one, so it cannot keep anything: "+
+				"sign in to the console with your password and revoke it there, or do this on the server")
 	}
 	picked := func(issuer iam.Issuer) bool {
 		chain, _ := r.o.Users.Issuers().Chain(issuer)
@@ -240,17 +247,17 @@ func (r *Registry) adopt(ctx context.Context, of func(iam.Credential) bool) erro
 	return errors.Join(r.o.Users.Issuers().Reissue(ctx, picked, caller), r.o.Tokens.Reissue(ctx, picked, caller), r.o.Links.Reissue(ctx, picked, caller))
 }
 
-// Key picks the access key of an id.
+// Key returns a Revocation.Of that selects one access key.
 func Key(id string) func(iam.Credential) bool {
 	return func(c iam.Credential) bool { return c.Key != "" && c.Key == id }
 }
 
-// Token picks the token of a name.
+// Token returns a Revocation.Of that selects one token.
 func Token(name string) func(iam.Credential) bool {
 	return func(c iam.Credential) bool { return c.User == "" && c.Name == name && name != "" }
 }
 
-// User picks a user and their keys.
+// User returns a Revocation.Of that selects a user and their keys.
 func User(name string) func(iam.Credential) bool {
 	return func(c iam.Credential) bool { return c.User != "" && c.User == name }
 }

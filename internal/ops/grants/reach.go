@@ -16,13 +16,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// report is the answer about one path, while it is collected.
+// report collects the users, keys, shares, links, tokens and exports that have access to one path. It evaluates
+// users' rights through an access.View, so that the result agrees with what the doors enforce.
 type report struct {
 	api.Grants
 	*Registry
 	ctx       context.Context
 	fs        vfs.FS
-	isDefault bool // the volume
+	isDefault bool // the path is in the default volume
 	attr      fsapi.Attr
 	users     map[string]string // the api.Grant.Access of each user who reaches the path, by name
 }
@@ -46,7 +47,7 @@ func (r *Registry) reach(ctx context.Context, req api.PathReq) (api.Grants, erro
 	return q.Grants, nil
 }
 
-// newReport finds the path as the caller sees it, and refuses a member who does not own it.
+// newReport resolves the path with the caller's rights. A member may ask only about their private folder.
 func (r *Registry) newReport(ctx context.Context, req api.PathReq) (*report, error) {
 	view, err := r.o.Access.Open(rest.PrincipalOf(ctx), req.Volume)
 	if err != nil {
@@ -68,7 +69,8 @@ func (r *Registry) newReport(ctx context.Context, req api.PathReq) (*report, err
 	q.Path, q.isDefault, q.Grants.Grants = path.Clean("/"+q.Path), q.Volume == r.o.Config().Volume.Name, []api.Grant{}
 	if who := rest.UserOf(ctx); rest.IsNonAdminUser(ctx) {
 		if home, ok := who.Home(); !ok || who.LimitedKey() || !q.isDefault || !home.Holds(r.o.Access.Folder(q.Volume, q.Path)) {
-			return nil, fsapi.Errorf(fsapi.Access, "you can see who has access only within your private folder, and not with an app password for files: ask an administrator")
+			return nil, fsapi.Errorf(fsapi.Access,
+				"you can see who has access only within your private folder, and not with an app password for files: ask an administrator")
 		}
 	}
 	return q, nil
@@ -79,16 +81,17 @@ func (q *report) add(g api.Grant, why string) {
 	q.Grants.Grants = append(q.Grants.Grants, g)
 }
 
-// overlaps reports whether a path of the volume is that of the report, or lies above or below it.
+// overlaps reports whether other is the report's path, an ancestor or a descendant.
 func (q *report) overlaps(other string) bool {
 	a, b := strings.TrimSuffix(q.Path, "/")+"/", strings.TrimSuffix(other, "/")+"/"
 	return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
 }
 
-// partly is the api.Grant.Access of whoever may do something below a path, or under conditions.
+// partly is the api.Grant.Access for rights that cover only part of a directory, or depend on conditions.
 const partly = "partly"
 
-// accessOf asks the policies, as the doors do; "" is no access. File modes are not considered.
+// accessOf returns a user's api.Grant.Access, or "" for none. It tests a directory with a made-up file name in
+// it, and ignores file modes.
 func (q *report) accessOf(who *iam.Identity) (string, error) {
 	view := q.o.Access.View(&access.Principal{Credential: access.Fixed(access.Grant{User: who})}, q.fs, q.Volume)
 	file := q.Path
@@ -107,15 +110,15 @@ func (q *report) accessOf(who *iam.Identity) (string, error) {
 	return level(read == nil, write == nil), nil
 }
 
-// addUsers adds the public, and the users who need no share.
+// addUsers adds anonymous access and the users who have access without a share. It also fills q.users.
 func (q *report) addUsers() error {
 	public, err := q.accessOf(iam.Nobody())
 	if public != "" {
 		q.add(api.Grant{Kind: api.GrantPublic, Name: "anybody", Access: public}, "the bucket's policy or an ACL")
 	}
 	for _, u := range q.o.Users.Users() {
-		who, missing := q.o.Users.Identity(u.Name)
-		if err != nil || missing != nil || u.Disabled {
+		who, lookupErr := q.o.Users.Identity(u.Name)
+		if err != nil || lookupErr != nil || u.Disabled {
 			continue
 		}
 		var own string
@@ -129,7 +132,7 @@ func (q *report) addUsers() error {
 	return err
 }
 
-// why names what lets a user in.
+// why describes the source of a user's access.
 func (q *report) why(who *iam.Identity) string {
 	if (&access.Grant{User: who}).Administers() {
 		return "administrator"
@@ -143,7 +146,7 @@ func (q *report) why(who *iam.Identity) string {
 	return "owner of the bucket, or its policy or an ACL"
 }
 
-// addTargets adds the shares, links and tokens.
+// addTargets adds the shares, links and tokens whose target overlaps the path.
 func (q *report) addTargets(rights []right) error {
 	for _, one := range rights {
 		var at string
@@ -167,7 +170,7 @@ func (q *report) addTargets(rights []right) error {
 	return nil
 }
 
-// sharedPath is "" if a share gives nothing in the volume.
+// sharedPath returns the current path of a shared folder, or "" if the share gives no access in this volume.
 func (q *report) sharedPath(sh *iam.Share) (string, error) {
 	if sh.Volume != q.Volume && (sh.Volume != "" || !q.isDefault) {
 		return "", nil
@@ -201,7 +204,7 @@ func (q *report) addHardLinks() error {
 	return err
 }
 
-// addConfigured adds those whom the configuration lets in.
+// addConfigured adds the OpenID Connect provider and the NFS and 9P exports.
 func (q *report) addConfigured() {
 	c := q.o.Config()
 	if c.OIDC.Issuer != "" {
@@ -216,7 +219,8 @@ func (q *report) addConfigured() {
 		}
 		if q.overlaps(at) {
 			clients := cmp.Or(strings.Join(x.Clients, ", "), "the server's machine")
-			q.add(api.Grant{Kind: api.GrantExport, Name: clients, Volume: q.Volume, Path: at, Access: level(true, !x.ReadOnly)}, "NFS and 9P, as far as file permissions allow")
+			q.add(api.Grant{Kind: api.GrantExport, Name: clients, Volume: q.Volume, Path: at, Access: level(true, !x.ReadOnly)},
+				"NFS and 9P, as far as file permissions allow")
 		}
 	}
 }

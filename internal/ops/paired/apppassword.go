@@ -18,7 +18,8 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
-// createAppPassword makes the key last, so that a failure leaves none.
+// createAppPassword creates a password for one WebDAV client. Storing the key is the last step, so that a
+// failure leaves none behind.
 func (a *API) createAppPassword(ctx context.Context, req api.AppPasswordCreate) (api.AppPassword, error) {
 	user, err := a.owner(ctx, req.User)
 	if err == nil {
@@ -27,7 +28,7 @@ func (a *API) createAppPassword(ctx context.Context, req api.AppPasswordCreate) 
 	if err != nil {
 		return api.AppPassword{}, err
 	}
-	at, warning, err := best("WebDAV", a.o.WebDAV())
+	at, warning, err := preferredURL("WebDAV", a.o.WebDAV())
 	if err != nil {
 		return api.AppPassword{}, err
 	}

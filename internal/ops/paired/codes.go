@@ -17,12 +17,12 @@ import (
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// openAdvice is how an administrator makes the doors fit for devices.
+// openAdvice tells the user how to make the doors reachable for devices.
 const openAdvice = "an administrator opens it to the network, with HTTPS, in the console's set-up or by 'strake network open'"
 
-// best returns the URL to show for a door. It refuses a door that is off, or to which secrets would travel in the
-// clear. warning is set if only this machine reaches it.
-func best(door string, urls []string) (u *url.URL, warning string, err error) {
+// preferredURL returns the URL to show for a door. It fails if the door is off, or if secrets would cross the
+// network unencrypted. warning is set if the door is reachable only from this machine.
+func preferredURL(door string, urls []string) (u *url.URL, warning string, err error) {
 	if len(urls) == 0 {
 		return nil, "", fsapi.Errorf(fsapi.NotSupported, "the server's %s door is off: %s", door, openAdvice)
 	}
@@ -32,7 +32,8 @@ func best(door string, urls []string) (u *url.URL, warning string, err error) {
 	case !discovery.Beyond(u.Host):
 		return u, "Only the server's own machine reaches it so far: " + openAdvice + ".", nil
 	case u.Scheme != "https":
-		return nil, "", fsapi.Errorf(fsapi.NotSupported, "the server's %s door has no HTTPS, so others in the network could read a device's secret: %s", door, openAdvice)
+		return nil, "", fsapi.Errorf(fsapi.NotSupported,
+			"the server's %s door has no HTTPS, so others in the network could read a device's secret: %s", door, openAdvice)
 	}
 	return u, "", nil
 }
@@ -46,7 +47,7 @@ func (a *API) createCode(ctx context.Context, req api.PairingCreate) (out api.Pa
 	if out.User, err = a.owner(ctx, req.User); err != nil {
 		return out, err
 	}
-	at, warning, err := best("REST", a.o.REST())
+	at, warning, err := preferredURL("REST", a.o.REST())
 	if err != nil {
 		return out, err
 	}
@@ -56,7 +57,7 @@ func (a *API) createCode(ctx context.Context, req api.PairingCreate) (out api.Pa
 	}
 	code, expires := a.pending.Add(&id, pairing.Offer{User: out.User, Issuer: string(rest.IssuerOf(ctx)), Holds: a.stillOffered(ctx, out.User)})
 	out.Code, out.Expires, out.Warning, out.Address = code.Text(), expires, warning, at.Host
-	if at.Port() == "7420" { // which strake connect assumes
+	if at.Port() == "7420" { // the default port of strake connect
 		out.Address = at.Hostname()
 	}
 	out.Command = "strake connect " + out.Code
@@ -74,8 +75,8 @@ func quoted(address string) string {
 	return address
 }
 
-// stillOffered returns pairing.Offer.Holds for a request: a code ends with its maker's rights, and does not pass to a
-// later user of the name.
+// stillOffered returns the pairing.Offer.Holds for a new code. The code becomes invalid if its creator loses
+// the right to make it, or if the user is deleted and the name reused.
 func (a *API) stillOffered(ctx context.Context, user string) func() error {
 	maker, account := rest.PrincipalOf(ctx).Credential, a.o.Users.Account(user)
 	return func() error {
@@ -90,13 +91,14 @@ func (a *API) stillOffered(ctx context.Context, user string) func() error {
 	}
 }
 
-// clientKey is where the context of a request to redeem has the client's address.
+// clientKey is the context key under which admit passes the client's address to redeem.
 type clientKey struct{}
 
 // codeAttempt is the name under which wrong pairing codes are counted.
 const codeAttempt = "pairing code"
 
-// admit refuses requests to redeem that others could read, and clients that guess.
+// admit runs before redeem. It refuses connections that could be overheard, and clients with too many wrong
+// codes.
 func (a *API) admit(r *http.Request) (context.Context, error) {
 	if !httpdoor.Private(r) {
 		return nil, fsapi.Errorf(fsapi.Access, "pairing codes are taken over TLS only: %s", openAdvice)
@@ -105,6 +107,7 @@ func (a *API) admit(r *http.Request) (context.Context, error) {
 	return context.WithValue(r.Context(), clientKey{}, from), a.o.Users.Guard().Admit(iam.Attempt{From: from, Name: codeAttempt})
 }
 
+// redeem exchanges the secret of a pairing code for a new access key.
 func (a *API) redeem(ctx context.Context, req api.PairingRedeem) (api.Pairing, error) {
 	if err := checkName(req.Name); err != nil {
 		return api.Pairing{}, err
@@ -127,11 +130,11 @@ func (a *API) addresses(context.Context, api.Empty) (api.ServerAddresses, error)
 	return api.ServerAddresses{URLs: a.allURLs()}, nil
 }
 
-// allURLs are those of the REST door here and on the other nodes. Each node's best one comes before any node's further
-// ones, since a device keeps only so many.
+// allURLs returns the REST URLs of this node, then the preferred URL of every other node, then their remaining
+// ones. The order matters because a device keeps only a limited number.
 func (a *API) allURLs() []string {
 	list := append([]string{}, a.o.REST()...)
-	cluster, _ := a.o.Cluster() // without one it has no nodes
+	cluster, _ := a.o.Cluster() // a single server returns an error and no nodes
 	var best, further []string
 	for i := range cluster.Nodes {
 		best, further = append(best, cluster.Nodes[i].HTTP), append(further, cluster.Nodes[i].URLs...)

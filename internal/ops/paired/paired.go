@@ -31,8 +31,8 @@ type Grants interface {
 
 // Options of New. The functions are called for each request.
 type Options struct {
-	Store       string // its id
-	DefaultUser string // for whom a token pairs if it names nobody
+	Store       string // the store's id
+	DefaultUser string // owns the device if the caller is a token and names no user
 	Users       *iam.Table
 	Grants      Grants
 	Clock       clock.Clock
@@ -41,12 +41,12 @@ type Options struct {
 	REST, WebDAV func() []string
 	// Trust is certs.Set.Trust.
 	Trust    func(ctx context.Context, section string) (authority []byte, names []string, err error)
-	Cluster  func() (api.Cluster, error) // an error: there is none
+	Cluster  func() (api.Cluster, error) // fails if the server is not in a cluster
 	Sessions func() *session.Server      // nil: there are none
 	Publish  func(context.Context) error // as in rest.Options
 }
 
-// API answers the routes. Safe for concurrent use.
+// API serves the REST routes for devices. It is safe for concurrent use.
 type API struct {
 	o       Options
 	pending *pairing.Pending
@@ -76,8 +76,8 @@ const (
 	maxDevices = 100 // of one user
 )
 
-// whose is the user whose devices a request may see and revoke; "" is every user.
-func (a *API) whose(ctx context.Context, named string) (string, error) {
+// targetUser returns the user whose devices the caller asks for and may manage. "" means all users.
+func (a *API) targetUser(ctx context.Context, named string) (string, error) {
 	named = a.o.Users.Find(named)
 	if rest.IsAdmin(ctx) {
 		return named, nil
@@ -95,9 +95,9 @@ func (a *API) whose(ctx context.Context, named string) (string, error) {
 	return user, nil
 }
 
-// owner is the user for whom a request adds a device.
+// owner checks that the caller may add a device, and returns the user who will own it.
 func (a *API) owner(ctx context.Context, named string) (string, error) {
-	user, err := a.whose(ctx, named)
+	user, err := a.targetUser(ctx, named)
 	if err != nil {
 		return "", err
 	}
@@ -106,7 +106,9 @@ func (a *API) owner(ctx context.Context, named string) (string, error) {
 			return "", fsapi.Errorf(fsapi.Access, "you signed in with credentials that expire, and a device does not: ask an administrator to add it")
 		}
 		if own.Key != "" && !rest.IsAdmin(ctx) && !a.isComputer(own) { // else the new key would outlive that of a program
-			return "", fsapi.Errorf(fsapi.Access, "an access key or app password cannot add devices: sign in with your password, use a connected computer, or ask an administrator")
+			return "", fsapi.Errorf(fsapi.Access,
+				"an access key or app password cannot add devices: "+
+					"sign in with your password, use a connected computer, or ask an administrator")
 		}
 		user = cmp.Or(user, own.Name)
 	}
@@ -119,7 +121,7 @@ func (a *API) isComputer(who *iam.Identity) bool {
 	return slices.ContainsFunc(a.devices(who.Name), func(d api.PairedDevice) bool { return d.ID == who.Key && d.Kind == api.DeviceComputer })
 }
 
-// mayAdd refuses a user who can get no further device.
+// mayAdd fails if the user is missing, is disabled, or has maxDevices already.
 func (a *API) mayAdd(user string) error {
 	switch u, err := a.o.Users.User(user); {
 	case err != nil:
@@ -140,7 +142,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// add makes the access key of a device. An empty secret is drawn.
+// add creates the access key of a device. If k.Secret is empty, one is generated.
 func (a *API) add(ctx context.Context, k iam.AccessKey) (iam.AccessKey, error) {
 	a.adding.Lock()
 	defer a.adding.Unlock()
@@ -154,7 +156,7 @@ func describe(k *iam.AccessKey) api.PairedDevice {
 	return api.PairedDevice{ID: k.ID, User: k.User, Name: k.Note, Kind: k.Device, Created: k.Created, Disabled: k.Disabled, FilesOnly: k.Policy != ""}
 }
 
-// devices are those of a user, or of all.
+// devices returns the devices of a user, or of all users if user is empty.
 func (a *API) devices(user string) []api.PairedDevice {
 	list := []api.PairedDevice{}
 	for _, k := range a.o.Users.Keys(user) {
@@ -170,7 +172,7 @@ func (a *API) devices(user string) []api.PairedDevice {
 }
 
 func (a *API) list(ctx context.Context, req api.PairedDevicesReq) (api.PairedDevices, error) {
-	user, err := a.whose(ctx, req.User)
+	user, err := a.targetUser(ctx, req.User)
 	if err == nil && user != "" {
 		_, err = a.o.Users.User(user)
 	}
@@ -191,7 +193,7 @@ func (a *API) list(ctx context.Context, req api.PairedDevicesReq) (api.PairedDev
 }
 
 func (a *API) revoke(ctx context.Context, req api.PairedRevoke) (api.PairedDevice, error) {
-	user, err := a.whose(ctx, req.User)
+	user, err := a.targetUser(ctx, req.User)
 	if err != nil {
 		return api.PairedDevice{}, err
 	}
@@ -205,7 +207,7 @@ func (a *API) revoke(ctx context.Context, req api.PairedRevoke) (api.PairedDevic
 	return d, err
 }
 
-// find returns the device that has an id, or else the only one that has it as its name.
+// find returns the device whose id is name, or else the only device with that name.
 func find(all []api.PairedDevice, name string) (found api.PairedDevice, err error) {
 	var same []string
 	for _, d := range all {

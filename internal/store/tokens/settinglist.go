@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// Settings keeps the lists: the settings of the metadata, or a copy of them.
+// Settings stores tokens and links. It is the settings of the metadata, or a copy of them.
 type Settings interface {
 	SettingJSON(ctx context.Context, name, what string, v any) (found bool, err error)
 	PutSettingJSON(ctx context.Context, name string, v any) error
@@ -23,7 +23,7 @@ type settingList[T any] struct {
 
 	changing sync.Mutex          // held by change; readers do not wait for its write
 	list     atomic.Pointer[[]T] // replaced, never changed in place
-	changes  atomic.Uint64       // counts them
+	changes  atomic.Uint64       // the number of successful calls of change
 }
 
 // Load reads the list from the metadata. A follower calls it again after changes.

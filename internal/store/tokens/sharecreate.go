@@ -21,7 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// What a link accepts unless its creator says otherwise.
+// Default limits of a link that accepts uploads.
 const (
 	defaultUploadBytes = 10 << 30
 	defaultUploadFiles = 1000
@@ -42,9 +42,11 @@ func (s *Shares) Create(ctx context.Context, req api.ShareCreate) (api.Share, er
 		return api.Share{}, err
 	}
 	if r.Origin, r.Issuer, r.Member = creator.Origin, creator.Issuer, isMember(creator); s.ended(r) {
-		return api.Share{}, fsapi.Errorf(fsapi.Access, "you signed in through another service, with an app password for files, or with a key that has its own policy, and none of these makes links: sign in with a password, or ask an administrator")
+		return api.Share{}, fsapi.Errorf(fsapi.Access,
+			"you signed in through another service, with an app password for files, or with a key that has its own policy, "+
+				"and none of these makes links: sign in with a password, or ask an administrator")
 	}
-	if err := s.aim(ctx, who, &req, r); err != nil {
+	if err := s.resolveTarget(ctx, who, &req, r); err != nil {
 		return api.Share{}, err
 	}
 	if req.Password != "" {
@@ -66,17 +68,17 @@ func (s *Shares) Create(ctx context.Context, req api.ShareCreate) (api.Share, er
 	return out, nil
 }
 
-// newRecord checks what needs no volume, and returns a record with the times and limits.
+// newRecord validates the expiry, password and limits of a request, and returns a record without a target.
 func (s *Shares) newRecord(req *api.ShareCreate) (*shareRecord, error) {
 	r := &shareRecord{ID: strings.ToLower(rand.Text()[:8]), Created: s.o.Clock.Now(), Expires: req.Expires}
 	refuse := func(field, format string, args ...any) (*shareRecord, error) {
 		return nil, fsapi.InField(field, fsapi.Errorf(fsapi.Invalid, format, args...))
 	}
-	life, chars, uploads := r.Expires.Sub(r.Created), utf8.RuneCountInString(req.Password), req.Upload || req.UploadOnly
+	lifetime, chars, uploads := r.Expires.Sub(r.Created), utf8.RuneCountInString(req.Password), req.Upload || req.UploadOnly
 	switch {
 	case req.Expires.IsZero():
 		return refuse("expires", "expires is missing: give the time at which the link ends")
-	case life <= 0 || life > maxShareAge:
+	case lifetime <= 0 || lifetime > maxShareAge:
 		return refuse("expires", "the link would work until %s: want a time within a year from now", req.Expires.Format(time.RFC3339))
 	case chars != 0 && (chars < minLinkPassword || chars > maxLinkPassword):
 		return refuse("password", "the password of a link has %d to %d characters", minLinkPassword, maxLinkPassword)
@@ -87,13 +89,16 @@ func (s *Shares) newRecord(req *api.ShareCreate) (*shareRecord, error) {
 	case !uploads && (req.MaxBytes != 0 || req.MaxFiles != 0):
 		return refuse("upload", "limits are for a link that accepts uploads: add --upload or --upload-only")
 	case uploads:
-		r.Uploads = &api.ShareUploads{UploadOnly: req.UploadOnly, MaxBytes: cmp.Or(req.MaxBytes, defaultUploadBytes), MaxFiles: cmp.Or(req.MaxFiles, defaultUploadFiles)}
+		r.Uploads = &api.ShareUploads{
+			UploadOnly: req.UploadOnly, MaxBytes: cmp.Or(req.MaxBytes, defaultUploadBytes),
+			MaxFiles: cmp.Or(req.MaxFiles, defaultUploadFiles),
+		}
 	}
 	return r, nil
 }
 
-// aim finds the target of a new link, as its creator sees it, and notes it in r.
-func (s *Shares) aim(ctx context.Context, who *access.Principal, req *api.ShareCreate, r *shareRecord) error {
+// resolveTarget looks up the target of a new link with its creator's rights, and records it in r.
+func (s *Shares) resolveTarget(ctx context.Context, who *access.Principal, req *api.ShareCreate, r *shareRecord) error {
 	fs, err := s.o.Access.Open(who, req.Volume)
 	if err != nil {
 		return err
@@ -128,7 +133,8 @@ func (s *Shares) aim(ctx context.Context, who *access.Principal, req *api.ShareC
 	return err
 }
 
-// nameOf is the name of a file at a path or, if that ends in a symbolic link, any of its names.
+// nameOf returns the directory entry of the file at a path. If the path ends in a symbolic link, it returns any
+// entry of the file.
 func nameOf(ctx context.Context, fs vfs.FS, at string, ino fsapi.Ino) (*fileName, error) {
 	parent, name := path.Split(at)
 	if dir, err := vfs.Walk(ctx, fs, fsapi.Root, parent, true); err == nil {
@@ -140,7 +146,8 @@ func nameOf(ctx context.Context, fs vfs.FS, at string, ino fsapi.Ino) (*fileName
 	return &fileName{Dir: dir, Name: []byte(name)}, err
 }
 
-// findShares sets r.Through, or fails as mayOffer does.
+// findShares checks that a member may create the link. If their own rights are not enough, it sets r.Through to
+// the shares that are, or returns the error of mayOffer.
 func (s *Shares) findShares(ctx context.Context, who *access.Principal, r *shareRecord, dir bool) error {
 	g, err := who.Credential()
 	if err != nil || g.User == nil { // they have become an administrator meanwhile
@@ -190,7 +197,7 @@ func mayOffer(ctx context.Context, fs *access.View, r *shareRecord, dir bool) (e
 
 // add stores a new link durably.
 func (s *Shares) add(ctx context.Context, r *shareRecord) error {
-	err := errors.Join(s.Prune(ctx), s.catchUp(ctx)) // so that no earlier change counts as a save
+	err := errors.Join(s.Prune(ctx), s.catchUp(ctx)) // earlier changes must not retarget the new link
 	if err == nil && r.File != nil {
 		err = s.groups.Load().catchUp(ctx, r.VolumeID, true)
 	}
@@ -214,8 +221,8 @@ func (s *Shares) add(ctx context.Context, r *shareRecord) error {
 	return s.replace(ctx, nil, r)
 }
 
-// password checks the visitors of a link. Wrong attempts count against their address, as at sign-in, and
-// against the link, so that many addresses gain nothing.
+// password returns the password check for a link. Wrong attempts count against the client's address, as at
+// sign-in, and also against the link, so that guessing from many addresses gains nothing.
 func (s *Shares) password(r *shareRecord) *share.Password {
 	users, link := s.o.Users, "link "+r.ID
 	check := func(ctx context.Context, from, password string) error {

@@ -13,13 +13,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Programs save a file by replacing its inode. A link passes to the file that takes the name of its own, if
+// A link is bound to an inode, but many programs save a file by replacing its inode. This file watches the
+// change feed, and moves a link to the new file that takes over the name if
 //
 //   - its file loses that name in the same transaction, as by rename(2) or an upload; or
 //   - its file was renamed, and then is deleted within saveWindow, as by Vim and Word; or
 //   - its file was renamed to the name of a backup, as by Emacs.
 //
-// A file that is created after a deletion is another one. So is every file after changes that were missed, as in a crash.
+// A file that is created after a deletion is unrelated, and must not be exposed by the link. The same is
+// assumed when changes were missed, as after a crash.
 
 const (
 	saveWindow = 30 * time.Second
@@ -30,12 +32,12 @@ const (
 // Feed is the log of the committed changes in this metadata group.
 type Feed interface {
 	Last() uint64
-	// Read calls fn for each transaction from one number up to another, until fn fails. It waits for those that
-	// are not committed yet, and returns fsapi.NotExist if from is no longer retained.
+	// Read calls fn for the transactions numbered from through to, until fn fails. It waits for those that are
+	// not committed yet, and returns fsapi.NotExist if from is no longer retained.
 	Read(ctx context.Context, from, to uint64, fn func(seq uint64, changes []fsapi.Change) error) error
 }
 
-// fileName is the name by which a link knows its file, which may have others.
+// fileName is the directory entry that a link follows. The file may have other hard links.
 type fileName struct {
 	Dir  fsapi.Ino `json:"dir"`
 	Name []byte    `json:"name"`
@@ -50,32 +52,33 @@ type dentry struct {
 	name     string
 }
 
-// save is a linked file that has left a name.
-type save struct {
-	left dentry
-	at   time.Time
-	// heir has taken that name; zero: none has. earlierHeir had taken the one before.
-	heir, earlierHeir dentry
-	gone              bool // it has no new name, or is an old version now
-	backup            bool // its new name is that of a backup
+// pendingSave tracks a linked file that has lost its name, which may be the first step of a save.
+type pendingSave struct {
+	oldName dentry
+	at      time.Time
+	// successor is the file that has taken oldName, or zero. If the linked file has lost two names in a row,
+	// earlierSuccessor took the first.
+	successor, earlierSuccessor dentry
+	gone                        bool // the linked file was deleted, or became a noncurrent version
+	backup                      bool // its new name is that of a backup
 }
 
-// saves is the state of following the feed.
-type saves struct {
+// saveTracker holds the position in the feed and the saves in progress.
+type saveTracker struct {
 	feed Feed
 
 	mu      sync.Mutex
-	seen    uint64           // the last transaction that was handled; guarded by mu
-	pending map[dentry]*save // by the name that the link has now; guarded by mu
-	linked  map[dentry]bool  // the names that links follow; guarded by mu
-	of      *[]*shareRecord  // the list that linked was made of; guarded by mu
+	seen    uint64                  // the last transaction that was handled; guarded by mu
+	pending map[dentry]*pendingSave // by the name that the link has now; guarded by mu
+	linked  map[dentry]bool         // the names that links follow; guarded by mu
+	indexed *[]*shareRecord         // the list from which linked was built; guarded by mu
 }
 
-// FollowSaves passes links on to the files that replace theirs, until ctx ends.
+// FollowSaves retargets links whose files are replaced, until ctx ends.
 func (s *Shares) FollowSaves(ctx context.Context) error {
 	for clock.Sleep(ctx, clock.Real, followInterval) == nil {
 		next := s.saves.feed.Last() + 1
-		if s.catchUp(ctx) == nil { // else the next round continues, and visitors get the error
+		if s.catchUp(ctx) == nil { // after an error the next iteration retries, and requests for links report it
 			// Sleep until a transaction commits. If that fails, the loop polls.
 			_ = s.saves.feed.Read(ctx, next, next, func(uint64, []fsapi.Change) error { return nil })
 		}
@@ -110,10 +113,10 @@ func (s *Shares) catchUp(ctx context.Context) error {
 // index brings saves.linked up to date. REQUIRES saves.mu.
 func (s *Shares) index() {
 	sv, list := &s.saves, s.list.Load()
-	if list == sv.of {
+	if list == sv.indexed {
 		return
 	}
-	sv.of, sv.linked = list, map[dentry]bool{}
+	sv.indexed, sv.linked = list, map[dentry]bool{}
 	for _, r := range *list {
 		if r.File != nil && !s.expired(r) {
 			sv.linked[s.target(r)] = true
@@ -134,38 +137,38 @@ func (s *Shares) retarget(ctx context.Context, from, to dentry, removed bool) er
 	return err
 }
 
-// follow handles one transaction. Departures come first, because an exchange reports an arrival before one.
-// REQUIRES saves.mu.
+// follow handles one transaction. It first records the names that linked files have lost, and then looks for
+// successors, because RENAME_EXCHANGE reports these in the opposite order. REQUIRES saves.mu.
 func (s *Shares) follow(ctx context.Context, changes []fsapi.Change) error {
 	sv, now := &s.saves, s.o.Clock.Now()
 	s.index()
-	maps.DeleteFunc(sv.pending, func(_ dentry, p *save) bool { return now.Sub(p.at) > saveWindow })
+	maps.DeleteFunc(sv.pending, func(_ dentry, p *pendingSave) bool { return now.Sub(p.at) > saveWindow })
 	for i := range changes {
 		if err := s.noteDeparture(ctx, &changes[i], now); err != nil {
 			return err
 		}
 	}
-	for is, p := range sv.pending {
+	for current, p := range sv.pending {
 		for i := range changes {
 			c := &changes[i]
 			arrives := c.Type == fsapi.TypeRegular && (c.Kind == fsapi.ChangeCreate || c.Kind == fsapi.ChangeRename)
-			if arrives && c.Volume == is.volume && c.Ino != is.ino && c.Dir == p.left.dir && c.Name == p.left.name {
-				p.heir = dentry{c.Volume, c.Dir, c.Ino, c.Name}
+			if arrives && c.Volume == current.volume && c.Ino != current.ino && c.Dir == p.oldName.dir && c.Name == p.oldName.name {
+				p.successor = dentry{c.Volume, c.Dir, c.Ino, c.Name}
 			}
 		}
-		if !p.gone && (!p.backup || p.heir.ino == 0) {
+		if !p.gone && (!p.backup || p.successor.ino == 0) {
 			continue
 		}
-		to := cmp.Or(p.heir, p.earlierHeir, is)
-		if err := s.retarget(ctx, is, to, to == is); err != nil {
+		to := cmp.Or(p.successor, p.earlierSuccessor, current)
+		if err := s.retarget(ctx, current, to, to == current); err != nil {
 			return err
 		}
-		delete(sv.pending, is)
+		delete(sv.pending, current)
 	}
 	return nil
 }
 
-// noteDeparture handles a change by which a file may leave a name. REQUIRES saves.mu.
+// noteDeparture starts a pendingSave if c removes or renames a linked file. REQUIRES saves.mu.
 func (s *Shares) noteDeparture(ctx context.Context, c *fsapi.Change, now time.Time) error {
 	sv := &s.saves
 	from := dentry{c.Volume, c.Dir, c.Ino, c.Name}
@@ -176,16 +179,16 @@ func (s *Shares) noteDeparture(ctx context.Context, c *fsapi.Change, now time.Ti
 		return nil
 	}
 	for _, p := range sv.pending {
-		if p.heir == from {
-			p.heir = dentry{}
+		if p.successor == from {
+			p.successor = dentry{}
 		}
 	}
 	if !sv.linked[from] {
 		return nil
 	}
-	p := &save{left: from, at: now, gone: true, backup: to.name == from.name+"~" || to.name == from.name+".bak"}
+	p := &pendingSave{oldName: from, at: now, gone: true, backup: to.name == from.name+"~" || to.name == from.name+".bak"}
 	if before := sv.pending[from]; before != nil {
-		p.earlierHeir = before.heir
+		p.earlierSuccessor = before.successor
 	}
 	if c.Kind == fsapi.ChangeRename {
 		fs, err := s.o.Volumes.Numbered(c.Volume)

@@ -15,18 +15,19 @@ import (
 )
 
 const (
-	// groupInterval is followInterval for a further metadata group, where each look is a request.
+	// groupInterval replaces followInterval for other metadata groups, where each poll is a remote call.
 	groupInterval = 500 * time.Millisecond
 	// groupTimeout bounds the wait for a group's changes.
 	groupTimeout = 5 * time.Second
-	// cursorPrefix and the number of a group with linked files are the setting that holds the last of its transactions that
-	// was handled. The group takes changes while this one elects a leader, which continues from there.
+	// cursorPrefix and a group number name the setting that holds the last handled transaction of that group.
+	// The group keeps committing while this one elects a leader, so the new leader must resume from there.
 	cursorPrefix = "rest.link-cursor/"
-	// cursorInterval is how often that is stored while the transactions change no link.
+	// cursorInterval is how often the cursor is stored while no link changes.
 	cursorInterval = 5 * time.Second
 )
 
-// groupSaves follows saves (sharefollow.go) in the further groups that have linked files. Safe for concurrent use.
+// groupSaves tracks saves (see sharefollow.go) in the other metadata groups that have linked files. All links
+// are stored in the first group, so it reads the feeds of the others. It is safe for concurrent use.
 type groupSaves struct {
 	s       *Shares
 	feeds   httpdoor.Groups
@@ -40,7 +41,7 @@ type groupCursor struct {
 	storedAt     time.Time
 }
 
-// FollowGroups makes links follow saves in further groups. The caller runs the returned loop.
+// FollowGroups makes links follow saves in other metadata groups. The caller runs the returned loop.
 func (s *Shares) FollowGroups(feeds httpdoor.Groups) func(context.Context) error {
 	g := &groupSaves{s: s, feeds: feeds}
 	s.groups.Store(g)
@@ -50,7 +51,7 @@ func (s *Shares) FollowGroups(feeds httpdoor.Groups) func(context.Context) error
 	}
 }
 
-// linkedGroups returns the further groups that have linked files.
+// linkedGroups returns the other groups that have linked files.
 func (g *groupSaves) linkedGroups() []uint32 {
 	linked := map[fsapi.VolumeID]bool{}
 	for _, r := range g.s.all() {
@@ -72,14 +73,14 @@ func (g *groupSaves) follow(ctx context.Context, group uint32) {
 	}
 	setting := fmt.Sprint(cursorPrefix, group)
 	defer g.reading.Lock(setting)()
-	if !slices.Contains(g.linkedGroups(), group) { // a volume that moves there must not meet its own past
+	if !slices.Contains(g.linkedGroups(), group) { // a stale cursor would replay old changes for a volume that moves there
 		g.cursors.Delete(group)
 		_ = g.s.meta.DeleteSetting(context.WithoutCancel(ctx), setting)
 	}
 }
 
-// catchUp is Shares.catchUp for the further group of a volume, if it is in one. With durable, no later leader handles
-// these changes again. g may be nil.
+// catchUp is like Shares.catchUp, for a volume in another group. If durable is set it stores the cursor, so
+// that no later leader handles these changes again. g may be nil.
 func (g *groupSaves) catchUp(ctx context.Context, volume fsapi.VolumeID, durable bool) (err error) {
 	if g == nil || g.s.o.Follower {
 		return nil
@@ -91,7 +92,7 @@ func (g *groupSaves) catchUp(ctx context.Context, volume fsapi.VolumeID, durable
 	return err
 }
 
-// read is catchUp for a group. It returns the last transaction that was handled.
+// read handles the changes that a group has committed so far, and returns the number of the last transaction.
 func (g *groupSaves) read(ctx context.Context, group uint32, durable bool) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, groupTimeout)
 	defer cancel()

@@ -25,11 +25,11 @@ func (r *shareRecord) describe() api.Share {
 // isMember reports whether a grant is that of a user who does not administer.
 func isMember(g *access.Grant) bool { return g.User != nil && !g.Administers() }
 
-// Issued is a link with the credential that made it.
+// Issued describes a link and the credential that created it.
 type Issued struct {
 	api.Share
 	Issuer iam.Issuer
-	// Suspended says that it does not work now, as while its creator is disabled.
+	// Suspended is true if the link does not work for now, as while its creator is disabled.
 	Suspended bool
 	origin    string
 	volume    fsapi.VolumeID
@@ -61,7 +61,7 @@ func (s *Shares) List(ctx context.Context, _ api.Empty) (api.Shares, error) {
 			if path, err := s.PathIn(ctx, l.ID, volume); path != "" && !strings.HasPrefix(l.Path, "/"+vfs.VirtualName+"/") {
 				l.Path = path
 			} else {
-				l.Missing = err == nil && path == "" // a volume that does not answer leaves the first path
+				l.Missing = err == nil && path == "" // if the volume is unreachable, show the original path
 			}
 			out.Shares = append(out.Shares, l.Share)
 		}
@@ -90,7 +90,7 @@ func (s *Shares) PathIn(ctx context.Context, id, volume string) (string, error) 
 	if slices.Contains([]fsapi.Kind{fsapi.NotExist, fsapi.Stale, fsapi.Access, fsapi.Unauthorized}, fsapi.KindOf(err)) {
 		return "", nil
 	}
-	if err == nil && r.Ino >= fsapi.FirstSnapshotIno { // it shows the past of that path
+	if err == nil && r.Ino >= fsapi.FirstSnapshotIno { // report a target in a snapshot under its live path
 		_, below, _ := strings.Cut(strings.TrimPrefix(r.Path, "/"+vfs.VirtualName+"/snapshots/"), "/")
 		path = "/" + below
 	}
@@ -130,7 +130,8 @@ func (s *Shares) Prune(ctx context.Context) error {
 	return err
 }
 
-// Reissue is iam.Issuers.Reissue for links. The link of a picked token or administrator becomes that of the new issuer.
+// Reissue is like iam.Issuers.Reissue, for links. If picked matches the token or administrator that owns a
+// link, the ownership passes to the new issuer too.
 func (s *Shares) Reissue(ctx context.Context, picked func(iam.Issuer) bool, to iam.Issuer) error {
 	origin := string(to)
 	if chain, _ := s.o.Users.Issuers().Chain(to); len(chain) > 0 && chain[0].Key != "" {

@@ -41,15 +41,15 @@ type shareRecord struct {
 	// VolumeID and Ino are the link's target. Where they are missing, bind resolves Volume and Path.
 	VolumeID fsapi.VolumeID `json:"volume_id,omitempty"`
 	Ino      fsapi.Ino      `json:"ino,omitempty"`
-	// File is the name of a target that is a file. The link passes to one that replaces it there: see sharefollow.go.
+	// File is set if the target is a file. The link follows a replacement under that name: see sharefollow.go.
 	File *fileName `json:"file,omitempty"`
 	// Origin is the access.Grant.Origin of the creator, and Issuer their credential. The link ends when either is revoked.
 	Origin string     `json:"origin,omitempty"`
 	Issuer iam.Issuer `json:"issuer,omitempty"`
-	// Through are the shares by which a member reached the target; none: their own rights were enough. The link uses no
-	// other share, and ends with the last of them.
+	// Through lists the shared folders through which a member had access to the target. It is empty if their
+	// own rights were enough. The link uses no other share, and ends when all of these have ended.
 	Through []iam.ShareID `json:"through,omitempty"`
-	// Member says that the creator was a user who did not administer. The link has that user's rights.
+	// Member is true if the creator was not an administrator. The link is then limited to that user's rights.
 	Member   bool              `json:"member,omitempty"`
 	Password *iam.PasswordHash `json:"password,omitempty"`
 	// Uploads is replaced, never changed in place.
@@ -61,9 +61,10 @@ type shareRecord struct {
 // guarded reports whether the link has a limit that earlier releases do not know.
 func (r *shareRecord) guarded() bool { return r.Member || r.Password != nil || r.Uploads != nil }
 
-// shareHash is the SHA-256 of a link's secret. A guarded link has another one, so that a release which does
-// not know its limits does not find it. If such a release rewrites the record without them, none does.
-// The slash keeps a visitor from naming that text as a secret, which ends at the first one.
+// shareHash returns the SHA-256 of a link's secret. A guarded link is hashed with a prefix, so that a release
+// that would ignore its limits cannot find it. If such a release rewrites the record without the limits, no
+// release finds it. A client cannot supply the prefix itself, because the secret in a URL ends at the first
+// slash.
 func shareHash(secret string, guarded bool) []byte {
 	if guarded {
 		secret = "guarded/" + secret
@@ -72,16 +73,18 @@ func shareHash(secret string, guarded bool) []byte {
 	return h[:]
 }
 
-// Shares holds the share links, which give access without an account. Safe for concurrent use.
+// Shares holds the share links: secret URLs that give access to one file or directory without an account. (An
+// iam.Share, in contrast, gives a folder to a user.) Every use revalidates the creator's credential, so a link
+// never outlives it. Shares is safe for concurrent use.
 type Shares struct {
 	shareStore
 	o      *Options
 	tokens *Table
-	saves  saves
+	saves  saveTracker
 	groups atomic.Pointer[groupSaves] // nil before FollowGroups
 
-	// checking has a value while a password is checked. One at a time leaves the hasher free for sign-ins, and
-	// guesses that arrive together are refused together.
+	// checking is a semaphore that allows one password check at a time. That leaves the hasher free for
+	// sign-ins, and lets the guard refuse a burst of guesses once the first ones have failed.
 	checking chan struct{}
 
 	mu        sync.Mutex
@@ -92,7 +95,8 @@ type Shares struct {
 func OpenShares(ctx context.Context, t *Table, feed Feed) (*Shares, error) {
 	s := &Shares{
 		o: &t.o, tokens: t, checking: make(chan struct{}, 1), receiving: map[string]*uploadUse{},
-		shareStore: shareStore{meta: t.o.Meta, changed: make(chan struct{}, 1)}, saves: saves{feed: feed, seen: feed.Last(), pending: map[dentry]*save{}},
+		shareStore: shareStore{meta: t.o.Meta, changed: make(chan struct{}, 1)},
+		saves:      saveTracker{feed: feed, seen: feed.Last(), pending: map[dentry]*pendingSave{}},
 	}
 	return s, s.Load(ctx)
 }
@@ -111,7 +115,7 @@ func (s *Shares) ended(r *shareRecord) bool {
 	return over || !issued || !owned || len(r.Through) > 0 && !slices.ContainsFunc(r.Through, received)
 }
 
-// uses reports whether a member's link has the rights of a share. One that is made later must not revive it.
+// uses reports whether a member's link may use the rights of a share. A later share must not revive the link.
 func (r *shareRecord) uses(sh *iam.Share) bool {
 	if r.legacy {
 		return !r.Created.Before(sh.Created)
@@ -119,7 +123,7 @@ func (r *shareRecord) uses(sh *iam.Share) bool {
 	return slices.Contains(r.Through, sh.ID())
 }
 
-// Door serves the links.
+// Door returns the HTTP frontend that serves the links.
 func (s *Shares) Door(thumbnails *thumbnail.Maker, log *slog.Logger) *share.Door {
 	return share.New(share.Options{Find: s.find, Access: s.o.Access, Thumbnails: thumbnails, Clock: s.o.Clock, Log: log})
 }
@@ -157,12 +161,12 @@ func (s *Shares) find(ctx context.Context, secret string) (share.Link, error) {
 	return link, nil
 }
 
-// locate returns the present record of a link, and the path of its target: "" if that is in a snapshot, or
-// perhaps deleted.
-// fsapi.NotExist if the link has expired, or does not follow its target to that place.
+// locate returns the current record of a link and the path of its target. The path is "" if the target is in a
+// snapshot or may have been deleted. locate returns fsapi.NotExist if the link has expired, or if its target
+// has moved to where the link does not apply.
 func (s *Shares) locate(ctx context.Context, r *shareRecord) (*shareRecord, string, error) {
 	var tried fsapi.Ino
-	for r.File != nil { // a save may come between the feed and the lookup
+	for r.File != nil { // retry if the file is replaced between catchUp and the lookup
 		_ = s.groups.Load().catchUp(ctx, r.VolumeID, false) // the lookup waits for a group that is down
 		err := s.catchUp(ctx)
 		if r = s.byID(r.ID); err != nil || r == nil || r.Ino == tried {
@@ -176,7 +180,7 @@ func (s *Shares) locate(ctx context.Context, r *shareRecord) (*shareRecord, stri
 	return s.locateRecord(ctx, r)
 }
 
-// locateRecord is locate for a record that is up to date.
+// locateRecord implements locate for a record that is up to date.
 func (s *Shares) locateRecord(ctx context.Context, r *shareRecord) (_ *shareRecord, path string, err error) {
 	if s.expired(r) {
 		return nil, "", errNoShare
@@ -188,17 +192,18 @@ func (s *Shares) locateRecord(ctx context.Context, r *shareRecord) (_ *shareReco
 	if err != nil {
 		return nil, "", err
 	}
-	if path, err = r.presentPath(ctx, fs); errors.Is(err, fsapi.NotExist) && r.File == nil {
+	if path, err = r.currentPath(ctx, fs); errors.Is(err, fsapi.NotExist) && r.File == nil {
 		return r, "", nil
 	}
 	if err == nil {
-		err = s.follows(ctx, r, path)
+		err = s.checkLocation(ctx, r, path)
 	}
 	return r, path, err
 }
 
-// presentPath is where the target of a link is: fsapi.NotExist. Of the names of a file, that is the link's own.
-func (r *shareRecord) presentPath(ctx context.Context, fs vfs.FS) (string, error) {
+// currentPath returns the path of the link's target, or fsapi.NotExist. Among a file's hard links it prefers
+// the one that the link follows.
+func (r *shareRecord) currentPath(ctx context.Context, fs vfs.FS) (string, error) {
 	if f := r.File; f != nil {
 		a, err := fs.Lookup(ctx, fsapi.Root, f.Dir, string(f.Name))
 		switch {
@@ -213,11 +218,12 @@ func (r *shareRecord) presentPath(ctx context.Context, fs vfs.FS) (string, error
 	} else if ino, _ := share.Bind(ctx, fs, r.Path); ino == r.Ino && ino < fsapi.FirstVirtualIno {
 		return r.Path, nil
 	}
-	return access.DirPath(ctx, fs, r.Ino) // it was renamed, and the feed has not said so
+	return access.DirPath(ctx, fs, r.Ino) // renamed, but the feed has not reported it
 }
 
-// follows refuses a path in somebody else's private folder, or outside the shares that a link uses.
-func (s *Shares) follows(ctx context.Context, r *shareRecord, path string) error {
+// checkLocation fails if the target has moved into another user's private folder, or out of the shares that the
+// link uses.
+func (s *Shares) checkLocation(ctx context.Context, r *shareRecord, path string) error {
 	c, volume := s.o.Access, s.o.Volumes.NameOf(r.VolumeID)
 	is := c.Folder(volume, path)
 	if len(r.Through) == 0 {
@@ -237,20 +243,21 @@ func (s *Shares) follows(ctx context.Context, r *shareRecord, path string) error
 	return errNoShare
 }
 
-// credential allows a link's target until the link ends. A member's link has the member's rights of the
-// moment. That of an administrator ends when they no longer are one. fsapi.Unauthorized if it does not work now.
+// credential returns the credential with which a link is served, or fsapi.Unauthorized if the link does not
+// work now. A member's link has the member's current rights. An administrator's link works only while they are
+// one.
 func (s *Shares) credential(r *shareRecord) (access.Credential, error) {
 	creator, err := s.tokens.ByOrigin(r.Origin)
 	if err != nil {
 		return nil, err
 	}
-	type answer struct { // of the last call, with what it depends on
+	type cachedGrant struct { // the last result, valid while list and creator are unchanged
 		list    *[]*shareRecord
 		creator *access.Grant
 		record  *shareRecord
 		grant   *access.Grant
 	}
-	var last atomic.Pointer[answer]
+	var last atomic.Pointer[cachedGrant]
 	credential := func() (*access.Grant, error) {
 		m, err := creator()
 		if err != nil {
@@ -258,7 +265,7 @@ func (s *Shares) credential(r *shareRecord) (access.Credential, error) {
 		}
 		a := last.Load()
 		if list := s.list.Load(); a == nil || a.list != list || a.creator != m {
-			a = &answer{list, m, s.byID(r.ID), r.grant(m)}
+			a = &cachedGrant{list, m, s.byID(r.ID), r.grant(m)}
 			if a.record != nil && s.ended(a.record) {
 				a.record = nil
 			}
@@ -281,7 +288,7 @@ func (s *Shares) works(r *shareRecord, creator *access.Grant) bool {
 	return !s.expired(r) && (creator.User == nil || r.Member || creator.Administers()) && s.o.Users.Issuers().Check(r.Issuer, iam.OriginName(r.Origin)) == nil
 }
 
-// grant is what a link allows, given the grant of its creator.
+// grant returns the rights of a link, given the grant of its creator.
 func (r *shareRecord) grant(creator *access.Grant) *access.Grant {
 	switch {
 	case r.Member:
@@ -299,18 +306,18 @@ func (s *Shares) bind(ctx context.Context, old *shareRecord) (*shareRecord, erro
 		return old, nil
 	}
 	r := new(*old)
-	fs, _, found := s.o.Volumes.Volume(r.Volume)
-	if found == nil {
-		r.VolumeID, found = s.o.Volumes.Number(r.Volume)
+	fs, _, lookupErr := s.o.Volumes.Volume(r.Volume)
+	if lookupErr == nil {
+		r.VolumeID, lookupErr = s.o.Volumes.Number(r.Volume)
 	}
-	if found == nil {
-		r.Ino, found = share.Bind(ctx, fs, r.Path)
+	if lookupErr == nil {
+		r.Ino, lookupErr = share.Bind(ctx, fs, r.Path)
 	}
-	if found != nil && !errors.Is(found, fsapi.NotExist) || s.o.Follower { // a follower stores nothing
-		return r, found
+	if lookupErr != nil && !errors.Is(lookupErr, fsapi.NotExist) || s.o.Follower { // a follower stores nothing
+		return r, lookupErr
 	}
 	var store func(*shareRecord)
-	if found == nil {
+	if lookupErr == nil {
 		store = func(next *shareRecord) { next.VolumeID, next.Ino = r.VolumeID, r.Ino }
 	}
 	if _, err := s.change(ctx, func(o *shareRecord) bool { return o.ID == r.ID && o.Ino == 0 }, store); err != nil {
@@ -318,7 +325,7 @@ func (s *Shares) bind(ctx context.Context, old *shareRecord) (*shareRecord, erro
 	} else if now := s.byID(r.ID); now != nil { // another request may have been first
 		return now, nil
 	}
-	return r, found
+	return r, lookupErr
 }
 
 // BindAll binds links at startup, before their paths change further. A link whose volume is unreachable is

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// linkPrefix and its id are the setting that holds a link, as JSON.
+	// linkPrefix and a link's id name the setting that holds its record, as JSON.
 	linkPrefix = "rest.link/"
 	// legacySetting holds the links of earlier releases, as one JSON list. They stay there, where those releases find them.
 	legacySetting = "rest.shares"
@@ -21,7 +21,7 @@ const (
 // shareStore keeps the records of links. Safe for concurrent use.
 type shareStore struct {
 	meta    Settings
-	changed chan struct{} // gets a token after each change
+	changed chan struct{} // signalled after each change
 
 	changing sync.Mutex                     // held by change; readers do not wait for its writes
 	list     atomic.Pointer[[]*shareRecord] // the oldest first; neither it nor a record is changed in place

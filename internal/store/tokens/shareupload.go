@@ -10,13 +10,14 @@ import (
 	"github.com/strakefs/strake/internal/door/share"
 )
 
-// uploadUse is what a link has received, plus what uploads in progress have reserved.
+// uploadUse counts the files and bytes that a link has received, plus those that running uploads have reserved.
+// All uploads to a link share one, so that together they cannot exceed its limits.
 type uploadUse struct {
 	api.ShareUploads
 	tickets int
 }
 
-// ticket implements share.Ticket.
+// ticket implements share.Ticket. It is the reservation of one upload.
 type ticket struct {
 	s      *Shares
 	id     string     // of the link
@@ -25,7 +26,7 @@ type ticket struct {
 	stored bool
 }
 
-// admit reserves one file of what a link accepts.
+// admit reserves one file of a link's limit, or returns fsapi.TooBig.
 func (s *Shares) admit(id string) (share.Ticket, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,19 +59,20 @@ func (t *ticket) Take(bytes int64) error {
 	return nil
 }
 
-// Store implements share.Ticket. The count comes first, so that a crash cannot raise the limits.
-func (t *ticket) Store(ctx context.Context, name func() error) error {
+// Store implements share.Ticket. It counts the file durably before publish gives it its name, so that a crash
+// cannot leave an uncounted file.
+func (t *ticket) Store(ctx context.Context, publish func() error) error {
 	if err := t.count(ctx, 1); err != nil {
 		return err
 	}
-	if err := name(); err != nil {
+	if err := publish(); err != nil {
 		return errors.Join(err, t.count(context.WithoutCancel(ctx), -1))
 	}
 	t.stored = true
 	return nil
 }
 
-// count adds the file to the link's record, or with -1 takes it away.
+// count adds the upload to the link's stored totals if files is 1, and subtracts it if files is -1.
 func (t *ticket) count(ctx context.Context, files int64) error {
 	n, err := t.s.change(ctx, hasID(t.id), func(r *shareRecord) {
 		u := *r.Uploads

@@ -88,7 +88,8 @@ func (vs liveVolumes) NameOf(id fsapi.VolumeID) string {
 // Number implements Volumes.
 func (vs liveVolumes) Number(name string) (fsapi.VolumeID, error) {
 	if strings.HasPrefix(name, DeletedBucketPrefix) {
-		return 0, fsapi.Errorf(fsapi.NotExist, "volume %s belongs to a deleted bucket, and has no links or tokens: rename it first, with 'strake volume set'", name)
+		return 0, fsapi.Errorf(fsapi.NotExist,
+			"volume %s belongs to a deleted bucket, and has no links or tokens: rename it first, with 'strake volume set'", name)
 	}
 	return vs.Volumes.Number(name)
 }
@@ -334,7 +335,7 @@ func (t *Table) path(ctx context.Context, rec *Record) (path string, deleted boo
 	return cmp.Or(path, rec.Path), errors.Is(err, fsapi.NotExist)
 }
 
-// PathIn returns the directory that the token of a name reaches in a volume, or "" if it reaches none.
+// PathIn returns the directory that the named token can access in a volume, or "" if there is none.
 func (t *Table) PathIn(ctx context.Context, name, volume string) (string, error) {
 	for _, rec := range t.all() {
 		switch {
@@ -365,7 +366,7 @@ func (t *Table) Prune(ctx context.Context) error {
 	return t.change(ctx, func(list []Record) ([]Record, error) { return slices.DeleteFunc(list, revoked), nil })
 }
 
-// Reissue is iam.Issuers.Reissue for tokens.
+// Reissue is like iam.Issuers.Reissue, for tokens.
 func (t *Table) Reissue(ctx context.Context, picked func(iam.Issuer) bool, to iam.Issuer) error {
 	return t.change(ctx, func(list []Record) ([]Record, error) {
 		for i := range list {
@@ -377,7 +378,7 @@ func (t *Table) Reissue(ctx context.Context, picked func(iam.Issuer) bool, to ia
 	})
 }
 
-// Delete removes a token, within access.Checker.Revoke. It returns fsapi.NotExist for an unknown name.
+// Delete removes a token, or returns fsapi.NotExist. Call it within access.Checker.Revoke.
 func (t *Table) Delete(ctx context.Context, name string) error {
 	return t.change(ctx, func(list []Record) ([]Record, error) {
 		i := slices.IndexFunc(list, func(o Record) bool { return o.Name == name })

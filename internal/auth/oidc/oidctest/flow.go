@@ -14,14 +14,14 @@ import (
 	"time"
 )
 
-// Client is how ClientID is registered for the authorization code flow.
+// Client is the registration of ClientID for the authorization code flow.
 type Client struct {
 	Redirect string
 	Secret   string // "": a public client
 	Claims   Claims // as for Token
-	Scope    string // that the token endpoint says it granted
-	// UserInfo is what that endpoint answers to any token: Claims, or a string that is a signed response.
-	// With nil it has only the subject, for the code flow's access token.
+	Scope    string // the granted scopes that the token endpoint reports
+	// UserInfo is that endpoint's response to any token: Claims, or a string with a signed JWT. If it is nil,
+	// the endpoint accepts only the code flow's access token, and returns only the subject.
 	UserInfo any
 }
 
@@ -56,7 +56,7 @@ func (i *Issuer) authorize(w http.ResponseWriter, r *http.Request) {
 func (i *Issuer) token(w http.ResponseWriter, r *http.Request) {
 	code := r.PostFormValue("code")
 	i.mu.Lock()
-	client, asked, away := i.client, i.codes[code], i.away
+	client, authRequest, down := i.client, i.codes[code], i.down
 	delete(i.codes, code)
 	i.mu.Unlock()
 	id, secret, ok := r.BasicAuth()
@@ -67,21 +67,21 @@ func (i *Issuer) token(w http.ResponseWriter, r *http.Request) {
 	challenge := sha256.Sum256([]byte(r.PostFormValue("code_verifier")))
 	refusal := ""
 	switch {
-	case away:
+	case down:
 	case id != ClientID || secret != client.Secret:
 		refusal = "invalid_client"
-	case asked.Get("code_challenge") != Encode(challenge[:]) || r.PostFormValue("redirect_uri") != client.Redirect:
+	case authRequest.Get("code_challenge") != Encode(challenge[:]) || r.PostFormValue("redirect_uri") != client.Redirect:
 		refusal = "invalid_grant"
 	}
 	if refusal != "" {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusBadRequest)
-		i.answer(w, map[string]string{"error": refusal})
+		i.writeJSON(w, map[string]string{"error": refusal})
 		return
 	}
-	claims := Claims{"nonce": asked.Get("nonce")}
+	claims := Claims{"nonce": authRequest.Get("nonce")}
 	maps.Copy(claims, client.Claims)
-	i.answer(w, map[string]string{"access_token": accessToken, "scope": client.Scope, "token_type": "Bearer", "id_token": i.Token(time.Now(), claims)})
+	i.writeJSON(w, map[string]string{"access_token": accessToken, "scope": client.Scope, "token_type": "Bearer", "id_token": i.Token(time.Now(), claims)})
 }
 
 func (i *Issuer) userInfo(w http.ResponseWriter, r *http.Request) {
@@ -93,9 +93,9 @@ func (i *Issuer) userInfo(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/jwt")
 		_, _ = fmt.Fprint(w, signed) // the client may have gone
 	case client.UserInfo != nil:
-		i.answer(w, client.UserInfo)
+		i.writeJSON(w, client.UserInfo)
 	case r.Header.Get("Authorization") == "Bearer "+accessToken:
-		i.answer(w, Claims{"sub": cmp.Or(client.Claims["sub"], "ann")})
+		i.writeJSON(w, Claims{"sub": cmp.Or(client.Claims["sub"], "ann")})
 	default:
 		w.WriteHeader(http.StatusUnauthorized)
 	}

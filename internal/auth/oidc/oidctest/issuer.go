@@ -1,6 +1,6 @@
-// Package oidctest is a small issuer of OpenID Connect on loopback, for tests.
+// Package oidctest runs a minimal OpenID Connect provider on the loopback interface, for tests.
 //
-// It owns: its key, and what tokens say. It must not know who checks them.
+// It signs tokens with any claims that a test chooses, and must not depend on the code that verifies them.
 package oidctest
 
 import (
@@ -21,10 +21,10 @@ import (
 	"time"
 )
 
-// ClientID is for whom tokens are.
+// ClientID is the default audience of tokens.
 const ClientID = "strake"
 
-// Claims are what a token says.
+// Claims is the payload of a token.
 type Claims = map[string]any
 
 // Issuer makes tokens until the test ends.
@@ -35,10 +35,10 @@ type Issuer struct {
 	mu   sync.Mutex
 	key  *ecdsa.PrivateKey // guarded by mu
 	kid  int               // guarded by mu
-	away bool              // guarded by mu
+	down bool              // guarded by mu
 
 	client Client                // guarded by mu
-	codes  map[string]url.Values // the requests that codes were given for; guarded by mu
+	codes  map[string]url.Values // the authentication request for each unused code; guarded by mu
 }
 
 // Start starts an issuer.
@@ -47,7 +47,7 @@ func Start(t testing.TB) *Issuer {
 	i.Rotate()
 	mux := http.NewServeMux()
 	mux.HandleFunc("/.well-known/openid-configuration", func(w http.ResponseWriter, _ *http.Request) {
-		i.answer(w, map[string]any{
+		i.writeJSON(w, map[string]any{
 			"issuer": i.URL, "jwks_uri": i.URL + "/keys", "id_token_signing_alg_values_supported": []string{"ES256"},
 			"authorization_endpoint": strings.Replace(i.URL, "127.0.0.1", "localhost", 1) + "/authorize", // to browsers, another site
 			"token_endpoint":         i.URL + "/token", "userinfo_endpoint": i.URL + "/userinfo",
@@ -56,17 +56,19 @@ func Start(t testing.TB) *Issuer {
 	mux.HandleFunc("GET /authorize", i.authorize)
 	mux.HandleFunc("POST /token", i.token)
 	mux.HandleFunc("GET /userinfo", i.userInfo)
-	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) { i.answer(w, map[string]any{"keys": []any{i.public()}}) })
+	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) {
+		i.writeJSON(w, map[string]any{"keys": []any{i.public()}})
+	})
 	s := httptest.NewServer(mux)
 	t.Cleanup(s.Close)
 	i.URL = s.URL
 	return i
 }
 
-func (i *Issuer) answer(w http.ResponseWriter, v any) {
+func (i *Issuer) writeJSON(w http.ResponseWriter, v any) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.away {
+	if i.down {
 		http.Error(w, "away", http.StatusServiceUnavailable)
 		return
 	}
@@ -76,7 +78,7 @@ func (i *Issuer) answer(w http.ResponseWriter, v any) {
 	}
 }
 
-// public is the key as clients get it (RFC 7517).
+// public returns the public key as a JWK (RFC 7517).
 func (i *Issuer) public() map[string]string {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -102,17 +104,18 @@ func (i *Issuer) Rotate() {
 	i.key, i.kid = key, i.kid+1
 }
 
-// Away has the issuer answer nothing useful, or again what it should.
-func (i *Issuer) Away(away bool) {
+// Away starts or ends a simulated outage, during which the JSON endpoints return status 503.
+func (i *Issuer) Away(down bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.away = away
+	i.down = down
 }
 
-// Encode is base64 as tokens have it (RFC 7515).
+// Encode returns b in unpadded base64url (RFC 7515).
 func Encode(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
 
-// Token is one about ann for an hour from now; claims are besides those, or in their place.
+// Token returns a signed token for the subject "ann" that expires an hour after now. more adds or overrides
+// claims.
 func (i *Issuer) Token(now time.Time, more Claims) string {
 	i.Helper()
 	c := Claims{"iss": i.URL, "aud": ClientID, "sub": "ann", "exp": now.Add(time.Hour).Unix(), "iat": now.Unix()}

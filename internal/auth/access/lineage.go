@@ -18,31 +18,31 @@ const formerNamesXattr = vfs.PathXattrPrefix + "s"
 // originalIno masks the part of an inode number in a snapshot that is the number of the live inode.
 const originalIno = 1<<fsapi.SnapshotShift - 1
 
-// inSnapshot is the number under which a snapshot serves an inode, live or of another snapshot.
+// inSnapshot returns the inode number that ino has in s. ino may be live or belong to another snapshot.
 func inSnapshot(s *vfs.Snapshot, ino fsapi.Ino) fsapi.Ino {
 	return fsapi.FirstSnapshotIno | fsapi.Ino(s.ID)<<fsapi.SnapshotShift | ino&originalIno
 }
 
-// snapshotPath is where a snapshot serves a path.
+// snapshotPath returns the path under which s serves a path of the volume.
 func snapshotPath(s *vfs.Snapshot, path string) string {
 	return "/" + vfs.VirtualName + "/snapshots/" + s.Name + path
 }
 
-// trail follows a file or directory back through snapshots, across renames and replacements. It needs a few lookups for
-// each snapshot, and checks no rights.
-type trail struct {
+// lineage traces a file or directory back through snapshots, across renames and replacements. It costs a few
+// lookups for each snapshot, and checks no rights.
+type lineage struct {
 	d    *decision
 	kind fsapi.FileType
-	// The last known state, live or in the snapshot that was asked before.
+	// The file's state in the last snapshot that had it; initially its live state.
 	attr   fsapi.Attr // zero: nothing has the path
 	entry  dentry
 	path   string
 	former string // formerNamesXattr
 }
 
-// trailOf begins at a live path, which need not exist.
-func (d *decision) trailOf(path string, kind fsapi.FileType) (*trail, error) {
-	t := &trail{d: d, kind: kind, path: path}
+// lineageOf starts tracing at a live path, which need not exist.
+func (d *decision) lineageOf(path string, kind fsapi.FileType) (*lineage, error) {
+	t := &lineage{d: d, kind: kind, path: path}
 	_, dir, err := d.resolve(fsapi.Root, parentOf(path))
 	if err != nil {
 		return t, unlessMissing(err)
@@ -55,7 +55,7 @@ func (d *decision) trailOf(path string, kind fsapi.FileType) (*trail, error) {
 	return t, t.moveTo(&a)
 }
 
-func (t *trail) moveTo(a *fsapi.Attr) error {
+func (t *lineage) moveTo(a *fsapi.Attr) error {
 	if t.attr = *a; a.Type != fsapi.TypeRegular {
 		return nil
 	}
@@ -66,8 +66,8 @@ func (t *trail) moveTo(a *fsapi.Attr) error {
 	return unlessMissing(err)
 }
 
-// entryAt is the name that the file had at a time.
-func (t *trail) entryAt(at time.Time) dentry {
+// entryAt returns the directory and name that the file had at a time.
+func (t *lineage) entryAt(at time.Time) dentry {
 	for record := range strings.SplitSeq(t.former, "\x00") {
 		if fields := strings.SplitN(record, "/", 3); len(fields) == 3 {
 			until, errUntil := strconv.ParseInt(fields[0], 10, 64)
@@ -80,8 +80,8 @@ func (t *trail) entryAt(at time.Time) dentry {
 	return t.entry
 }
 
-// back returns the path that it has in a snapshot, or fsapi.NotExist. Snapshots must be asked the newest first.
-func (t *trail) back(s *vfs.Snapshot) (string, error) {
+// back returns the file's path in s, or fsapi.NotExist. Callers must pass snapshots from newest to oldest.
+func (t *lineage) back(s *vfs.Snapshot) (string, error) {
 	a, entry, err := t.find(s)
 	if err != nil {
 		return "", err
@@ -99,7 +99,7 @@ func (t *trail) back(s *vfs.Snapshot) (string, error) {
 }
 
 // find tries the same inode, then the same name in the same directory, then the same path.
-func (t *trail) find(s *vfs.Snapshot) (a fsapi.Attr, entry dentry, err error) {
+func (t *lineage) find(s *vfs.Snapshot) (a fsapi.Attr, entry dentry, err error) {
 	fs, ctx := t.d.v.fs, t.d.ctx
 	if t.attr.Ino != 0 {
 		if a, err = fs.Getattr(ctx, inSnapshot(s, t.attr.Ino)); err == nil && a.Type == t.kind {

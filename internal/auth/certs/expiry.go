@@ -15,16 +15,16 @@ import (
 	"github.com/strakefs/strake/internal/core/telemetry"
 )
 
-// served is a certificate that a door presents.
-type served struct {
+// servedCert is a certificate that a door presents to clients.
+type servedCert struct {
 	name  string // its configuration section, or its domain
 	leaf  func() (*x509.Certificate, error)
 	files *certificate // nil: it does not come from files
 }
 
 // served describes a certificate in files.
-func (t *certificate) served() served {
-	return served{name: t.door, leaf: func() (*x509.Certificate, error) { return leafOf(t.get(nil)) }, files: t}
+func (t *certificate) served() servedCert {
+	return servedCert{name: t.door, leaf: func() (*x509.Certificate, error) { return leafOf(t.get(nil)) }, files: t}
 }
 
 // leafOf returns the leaf of a chain.
@@ -74,13 +74,15 @@ func (t *Set) Served() map[string]*x509.Certificate {
 func Samples(served map[string]*x509.Certificate) (list []telemetry.Sample) {
 	for name, c := range served {
 		list = append(list,
-			telemetry.Gauge("certificate_start_timestamp_seconds", "When a certificate that the server presents became valid.", telemetry.UnixSeconds(c.NotBefore), "certificate", name),
+			telemetry.Gauge("certificate_start_timestamp_seconds", "When a certificate that the server presents became valid.",
+				telemetry.UnixSeconds(c.NotBefore), "certificate", name),
 			telemetry.Gauge("certificate_end_timestamp_seconds", "When it ends.", telemetry.UnixSeconds(c.NotAfter), "certificate", name))
 	}
 	return list
 }
 
-// Certificates are usually renewed when a third of their lifetime, or a month, is left. A warning comes later.
+// A certificate is usually renewed when a third of its lifetime, or a month, is left. The warning starts only
+// after that renewal is overdue: EndsSoon before the expiry.
 const (
 	EndsSoon      = 14 * 24 * time.Hour
 	endsSoonShare = 7 // or this fraction of the lifetime, if that is less
@@ -95,7 +97,8 @@ func Problems(served map[string]*x509.Certificate, now time.Time) (out []problem
 		}
 		p := problem.New("certificate_ends", problem.Warning, name, "the certificate of %s ends on %s", name, c.NotAfter.Format("2006-01-02 15:04 MST"))
 		if left <= 0 {
-			p = problem.New("certificate_ends", problem.Critical, name, "the certificate of %s ended on %s: clients refuse it", name, c.NotAfter.Format("2006-01-02 15:04 MST"))
+			p = problem.New("certificate_ends", problem.Critical, name, "the certificate of %s ended on %s: clients refuse it",
+				name, c.NotAfter.Format("2006-01-02 15:04 MST"))
 		}
 		out = append(out, p.WithAdvice("Renew it. Strake reads changed files by itself. docs/guides/outside.md says who renews which."))
 	}

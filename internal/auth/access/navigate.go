@@ -8,8 +8,8 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 )
 
-// Way is what a user who may not list a prefix of the bucket is shown there: the next prefixes, in order, that lead
-// to their private folder and to those shared with them. prefix is empty, or ends in a slash.
+// Way returns a substitute listing for a user who may not list prefix: the sorted prefixes one level down that
+// lead to their private folder or to folders shared with them. prefix is empty or ends in a slash.
 func (b *Bucket) Way(who *iam.Identity, prefix string, conditions map[string][]string) (next []string) {
 	if located, err := b.Locate(who); err == nil { // else May refuses them
 		who = located
@@ -26,7 +26,7 @@ func (b *Bucket) Way(who *iam.Identity, prefix string, conditions map[string][]s
 		if f.Bucket != b.Name || !leads || rest == "" {
 			continue
 		}
-		there := with(conditions, map[string][]string{})
+		there := mergeConditions(conditions, map[string][]string{})
 		there["s3:prefix"] = []string{f.Prefix()}
 		if b.May(who, &iam.Request{Action: ListBucket, Resource: b.Name, Context: there}, false) == nil {
 			next = append(next, prefix+rest[:strings.IndexByte(rest, '/')+1])
@@ -36,7 +36,7 @@ func (b *Bucket) Way(who *iam.Identity, prefix string, conditions map[string][]s
 	return slices.Compact(next)
 }
 
-// ReachesVolume reports whether a user may be allowed something in a volume that is not the default one.
+// ReachesVolume reports whether a user might have any access to a volume, which must not be the default one.
 func (c *Checker) ReachesVolume(ctx context.Context, who *iam.Identity, volume string) bool {
 	b, err := c.bucketIn(ctx, volume, volume)
 	return err == nil && (b.Reachable(who) || b.May(who, &iam.Request{Action: ListBucket, Resource: volume}, false) == nil)

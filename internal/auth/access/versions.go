@@ -15,14 +15,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// The past of a path: what was deleted there, and the earlier versions of its file. A user reaches it if they have the
-// rights at the path now, and had them where it was when it was last there: see asOf.
+// This file lists, opens and restores earlier versions of a file, from snapshots and from S3 versioning. A user
+// needs the rights to the file's path now, and must also have had them when the version was last current (see
+// asOf). A new share therefore reveals nothing that was replaced before it was made.
 
-func errNoPast() error {
+func errNoHistory() error {
 	return fsapi.Errorf(fsapi.Access, "this credential is for one directory, and does not reach the trash or earlier versions")
 }
 
-// asOf is the decision for the paths of a time. Its user has the shares of that time, where their folders were then.
+// asOf returns a decision for paths as they were at time t. Its user has only the shares that they had then, at
+// the paths that those folders had then. Policies are the current ones.
 func (d *decision) asOf(t time.Time) (*decision, error) {
 	if d.User == nil {
 		return d, nil
@@ -38,24 +40,24 @@ func (d *decision) asOf(t time.Time) (*decision, error) {
 // Version is an earlier content of a file.
 type Version struct {
 	ID       string
-	Snapshot string // that has it; empty: a noncurrent version of S3
-	Path     string // that the file had then, if that was another
+	Snapshot string // the snapshot that holds it; empty for a noncurrent S3 version
+	Path     string // the file's path at the time, if it has been renamed since
 	Attr     fsapi.Attr
 }
 
-// What the ids of versions begin with. snapshotID names the file that a snapshot has at the path or, without one, the
-// file under its former path. movedID names the latter if the snapshot has both.
+// Prefixes of Version.ID. snapshotID selects the file that a snapshot has at the same path or, if there is
+// none, the file under its former path. movedID selects the latter when the snapshot has both.
 const snapshotID, movedID, s3ID = "snapshot/", "moved/", "s3/"
 
-// mostVersions bounds the snapshots, and the versions of S3, that Versions looks at.
-const mostVersions = 200
+// maxVersions bounds the number of snapshots, and of S3 versions, that Versions examines.
+const maxVersions = 200
 
-// recent are the snapshots that are searched for versions, the newest first. Undo snapshots are counted apart, so that
-// users cannot push the others out.
-func recent(snapshots []vfs.Snapshot) (list []vfs.Snapshot) {
+// recentSnapshots returns the snapshots to search for versions, newest first. Undo snapshots have a limit of
+// their own, so that users cannot displace the others by restoring often.
+func recentSnapshots(snapshots []vfs.Snapshot) (list []vfs.Snapshot) {
 	count := map[bool]int{}
 	for _, s := range slices.Backward(snapshots) {
-		if !s.Deleting && count[s.IsUndo()] < mostVersions {
+		if !s.Deleting && count[s.IsUndo()] < maxVersions {
 			list = append(list, s)
 			count[s.IsUndo()]++
 		}
@@ -63,11 +65,13 @@ func recent(snapshots []vfs.Snapshot) (list []vfs.Snapshot) {
 	return list
 }
 
-// Versions are the earlier contents of the file at a path that the principal may read, the newest first. That takes
-// s3:GetObjectVersion, too. snapshots are those of the volume, the oldest first. Those from snapshots follow renames of the
-// file and of the directories above it. No symbolic link is followed.
+// Versions returns the earlier versions of the file at path that the principal may read, newest first. It also
+// requires s3:GetObjectVersion. snapshots are the volume's, oldest first.
+//
+// In snapshots it follows renames of the file and of its ancestors, but no symbolic links. A version with the
+// size and mtime of the live file or of another version is omitted.
 func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapshots []vfs.Snapshot) ([]Version, error) {
-	d, path, err := v.history(ctx, path)
+	d, path, err := v.beginVersions(ctx, path)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +79,7 @@ func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapsho
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range recent(snapshots) {
+	for _, s := range recentSnapshots(snapshots) {
 		ids = append(ids, snapshotID+s.Name)
 	}
 	type content struct{ size, mtime int64 }
@@ -88,7 +92,7 @@ func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapsho
 		one, err := d.version(c, path, id, snapshots)
 		if err == nil {
 			found = append(found, one)
-		} else if !unreachable(err) {
+		} else if !missingOrDenied(err) {
 			return nil, err
 		}
 	}
@@ -105,17 +109,17 @@ func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapsho
 	return list, nil
 }
 
-// movedVersions are the versions that the file at a path has in snapshots under other paths, and that the principal
-// could read there.
+// movedVersions returns the versions that snapshots hold under former paths of the file, if the principal could
+// read them there.
 func (d *decision) movedVersions(c *fsapi.Cred, path string, snapshots []vfs.Snapshot) (list []Version, err error) {
-	if _, _, err := d.resolve(d.cred(c), parentOf(path)+"/."); errors.Is(err, fsapi.Access) { // the modes on the way count
+	if _, _, err := d.resolve(d.cred(c), parentOf(path)+"/."); errors.Is(err, fsapi.Access) { // no search permission
 		return nil, nil
 	}
-	t, err := d.trailOf(path, fsapi.TypeRegular)
+	t, err := d.lineageOf(path, fsapi.TypeRegular)
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range recent(snapshots) {
+	for _, s := range recentSnapshots(snapshots) {
 		was, err := t.back(&s)
 		if err == nil && was != path {
 			var one Version
@@ -127,29 +131,29 @@ func (d *decision) movedVersions(c *fsapi.Cred, path string, snapshots []vfs.Sna
 				list = append(list, one)
 			}
 		}
-		if err != nil && !unreachable(err) {
+		if err != nil && !missingOrDenied(err) {
 			return nil, err
 		}
 	}
 	return list, nil
 }
 
-// unreachable reports whether an error says that something is not there for the principal.
-func unreachable(err error) bool {
+// missingOrDenied reports whether err means that a file does not exist or is not accessible to the principal.
+func missingOrDenied(err error) bool {
 	return slices.Contains([]fsapi.Kind{fsapi.NotExist, fsapi.Stale, fsapi.Access, fsapi.NameTooLong}, fsapi.KindOf(err))
 }
 
-// history begins an operation on the versions of a path.
-func (v *View) history(ctx context.Context, path string) (*decision, string, error) {
+// beginVersions starts an operation on the versions of a path, and returns the cleaned path.
+func (v *View) beginVersions(ctx context.Context, path string) (*decision, string, error) {
 	d, err := v.begin(ctx)
 	if err == nil && d.Dir != 0 {
-		err = errNoPast()
+		err = errNoHistory()
 	}
 	switch path = v.clean(path); {
 	case err != nil:
 	case path == "":
 		err = fsapi.Errorf(fsapi.Invalid, `"/" is the top folder of the volume, and has no versions: name a file or folder in it`)
-	case dotted(path) || hidden(path):
+	case hasDotElement(path) || hidden(path):
 		err = fsapi.Errorf(fsapi.Invalid, "%q has no versions: give the path of a file from the root, without . or ..", "/"+path)
 	default:
 		err = d.allow(path, false, getObjectVersion)
@@ -157,15 +161,15 @@ func (v *View) history(ctx context.Context, path string) (*decision, string, err
 	return &d, path, err
 }
 
-// historyOf is the directory in which S3 keeps the noncurrent versions of a path.
+// historyOf returns the directory that holds the noncurrent S3 versions of path.
 func historyOf(path string) string {
 	return parentOf(path) + "/" + vfs.VersionsName + "/" + slashpath.Base(path)
 }
 
-// noncurrent are the ids of the newest versions that S3 keeps of a path.
+// noncurrent returns the ids of the newest noncurrent S3 versions of path, without delete markers.
 func (d *decision) noncurrent(c *fsapi.Cred, path string) (ids []string, err error) {
 	_, dir, err := d.resolve(asServer(c), historyOf(path))
-	if unreachable(err) || err == nil && dir.Type != fsapi.TypeDirectory {
+	if missingOrDenied(err) || err == nil && dir.Type != fsapi.TypeDirectory {
 		return nil, nil
 	}
 	if err != nil {
@@ -180,12 +184,12 @@ func (d *decision) noncurrent(c *fsapi.Cred, path string) (ids []string, err err
 		if marker := e.Attr.Size == 0 && objectmeta.Parse(record).IsDeleteMarker; !marker {
 			ids = append(ids, s3ID+e.Name)
 		}
-		return len(ids) < mostVersions
+		return len(ids) < maxVersions
 	})
 	return ids, err
 }
 
-// version finds a version that the principal may read. One that they may not is missing, too: fsapi.NotExist.
+// version looks up a version. It returns fsapi.NotExist if there is none, or if the principal may not read it.
 func (d *decision) version(c *fsapi.Cred, path, id string, snapshots []vfs.Snapshot) (Version, error) {
 	one, at, err := d.findVersion(c, path, id, snapshots)
 	var then *decision
@@ -193,16 +197,16 @@ func (d *decision) version(c *fsapi.Cred, path, id string, snapshots []vfs.Snaps
 		then, err = d.asOf(at)
 	}
 	if err == nil {
-		then.at, then.ino = path, one.Attr.Ino
+		then.cachedPath, then.cachedIno = path, one.Attr.Ino
 		err = then.allow(path, false, GetObject, getObjectVersion)
 	}
-	if unreachable(err) || err == nil && one.Attr.Type != fsapi.TypeRegular {
+	if missingOrDenied(err) || err == nil && one.Attr.Type != fsapi.TypeRegular {
 		err = fsapi.Errorf(fsapi.NotExist, "%s has no version %q ('strake versions' lists those that it has)", path, id)
 	}
 	return one, err
 }
 
-// findVersion also says when the version was last at the path.
+// findVersion looks up a version without checking policies, and returns when it was last current.
 func (d *decision) findVersion(c *fsapi.Cred, path, id string, snapshots []vfs.Snapshot) (one Version, at time.Time, err error) {
 	one.ID = id
 	if i := slices.IndexFunc(snapshots, func(s vfs.Snapshot) bool { return id == snapshotID+s.Name && !s.Deleting }); i >= 0 {
@@ -211,10 +215,10 @@ func (d *decision) findVersion(c *fsapi.Cred, path, id string, snapshots []vfs.S
 		return one, snapshots[i].Created, err
 	}
 	name, ok := strings.CutPrefix(id, s3ID)
-	if !ok || strings.Contains(name, "/") || dotted("/"+name) {
+	if !ok || strings.Contains(name, "/") || hasDotElement("/"+name) {
 		return one, at, fsapi.NotExist
 	}
-	if _, _, err = d.resolve(d.cred(c), parentOf(path)+"/."); err == nil { // the modes on the way count
+	if _, _, err = d.resolve(d.cred(c), parentOf(path)+"/."); err == nil { // checks search permission
 		_, one.Attr, err = d.resolve(asServer(c), historyOf(path)+"/"+name)
 	}
 	if at = one.Attr.Ctime; err == nil && d.User != nil && d.User.HasShares() {
@@ -223,8 +227,9 @@ func (d *decision) findVersion(c *fsapi.Cred, path, id string, snapshots []vfs.S
 	return one, at, err
 }
 
-// supersededAt is when a noncurrent version of S3 was last the current one, or somewhat earlier. That is its ctime, unless
-// its tags or retention were changed since; so it is no later than when the next version was written.
+// supersededAt returns when an S3 version became noncurrent, or a slightly earlier time. That is usually its
+// ctime. But changing tags or retention advances the ctime, so the result is capped at the time when the next
+// version was written.
 func supersededAt(ctx context.Context, fs vfs.FS, version *fsapi.Attr) (time.Time, error) {
 	next, err := nextVersion(ctx, fs, version.Ino)
 	written := next.Mtime
@@ -237,7 +242,8 @@ func supersededAt(ctx context.Context, fs vfs.FS, version *fsapi.Attr) (time.Tim
 	return version.Ctime, unlessMissing(err)
 }
 
-// nextVersion is the version or delete marker that follows a noncurrent one: see package objectmeta.
+// nextVersion returns the version or delete marker that replaced a noncurrent version. Package objectmeta
+// describes the layout.
 func nextVersion(ctx context.Context, fs vfs.FS, version fsapi.Ino) (next fsapi.Attr, err error) {
 	history, name, err := fs.Parent(ctx, version)
 	if err != nil {
@@ -268,10 +274,10 @@ func nextVersion(ctx context.Context, fs vfs.FS, version fsapi.Ino) (next fsapi.
 	return next, err
 }
 
-// OpenVersion opens one of Versions for reading: fsapi.NotExist. The rights are checked once, so the caller must
-// hold the principal while it reads.
+// OpenVersion opens a result of Versions for reading, or returns fsapi.NotExist. Reads of the file are not
+// checked again, so the caller must use Checker.Hold while it reads.
 func (v *View) OpenVersion(ctx context.Context, c *fsapi.Cred, path, id string, snapshots []vfs.Snapshot) (vfs.File, error) {
-	d, path, err := v.history(ctx, path)
+	d, path, err := v.beginVersions(ctx, path)
 	if err != nil {
 		return nil, err
 	}
@@ -289,8 +295,8 @@ func (v *View) OpenVersion(ctx context.Context, c *fsapi.Cred, path, id string, 
 	return v.fs.Open(ctx, d.cred(c), one.Attr.Ino, vfs.OpenRead)
 }
 
-// RestoreVersion makes a durable copy of one of Versions beside the file, named with the version's date, and returns
-// its path. Nothing is replaced: fsapi.Exist if it was restored before.
+// RestoreVersion makes a durable copy of a version next to the file, with the version's date in its name, and
+// returns the copy's path. It never replaces a file, and returns fsapi.Exist if the name is taken.
 func (v *View) RestoreVersion(ctx context.Context, c *fsapi.Cred, path, id string, snapshots []vfs.Snapshot) (restored string, err error) {
 	old, err := v.OpenVersion(ctx, c, path, id, snapshots)
 	if err != nil {
@@ -301,7 +307,7 @@ func (v *View) RestoreVersion(ctx context.Context, c *fsapi.Cred, path, id strin
 	if err != nil {
 		return "", err
 	}
-	d, path, err := v.history(ctx, path)
+	d, path, err := v.beginVersions(ctx, path)
 	if err != nil {
 		return "", err
 	}
@@ -334,22 +340,25 @@ func (v *View) RestoreVersion(ctx context.Context, c *fsapi.Cred, path, id strin
 	return restored, v.SyncDir(ctx, c, dir.Ino)
 }
 
-// datedName is a name with a time before its extension, shortened so that it fits.
+// datedName inserts t before the extension of name, and shortens the stem to keep the name valid.
 func datedName(name string, t time.Time) string {
-	const mostStem, mostExtension = 200, 16
+	const maxStem, maxExtension = 200, 16
 	ext := slashpath.Ext(name)
-	if len(ext) > mostExtension || ext == name {
+	if len(ext) > maxExtension || ext == name {
 		ext = ""
 	}
 	stem := strings.TrimSuffix(name, ext)
-	if len(stem) > mostStem {
-		stem = strings.ToValidUTF8(stem[:mostStem], "")
+	if len(stem) > maxStem {
+		stem = strings.ToValidUTF8(stem[:maxStem], "")
 	}
 	return fmt.Sprintf("%s (%s)%s", stem, t.Local().Format("2006-01-02 15.04.05"), ext)
 }
 
-// copyTo makes a private new file with the content and time of src, whose attributes a is, and calls finish with it.
-func (v *View) copyTo(ctx context.Context, c *fsapi.Cred, src vfs.File, a *fsapi.Attr, dir fsapi.Ino, name string, finish func(fsapi.Ino, vfs.File) error) (err error) {
+// copyTo creates a file of mode 0600 with the content and mtime of src, and calls finish before closing it. a
+// holds the attributes of src.
+func (v *View) copyTo(ctx context.Context, c *fsapi.Cred, src vfs.File, a *fsapi.Attr, dir fsapi.Ino, name string,
+	finish func(fsapi.Ino, vfs.File) error,
+) (err error) {
 	made, dst, err := v.fs.Create(ctx, c, dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
 	if err != nil {
 		return err

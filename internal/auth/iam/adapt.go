@@ -9,10 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Administrate is the action of those who may change the server.
+// Administrate is the policy action that allows administering the server.
 const Administrate = "strake:Administrate"
 
-// inertPrefix makes an action of MinIO's administration one that every release reads, and no door asks for.
+// inertPrefix turns a MinIO admin action into one that every release can parse and that no door checks.
 const inertPrefix = "strake:minio-"
 
 // AdministersMinIO reports whether an action, or a pattern, belongs to MinIO's admin API or its KMS.
@@ -21,7 +21,8 @@ func AdministersMinIO(action string) bool {
 	return service == "admin" || service == "kms"
 }
 
-// fields is an object of JSON that is changed in part. Names match in any case, as they do when it is parsed.
+// fields is a JSON object that can be edited without decoding its values. Keys match case-insensitively, as
+// they do in the policy parser.
 type fields map[string]json.RawMessage
 
 func (f fields) set(name string, list []string) {
@@ -37,17 +38,20 @@ func (f fields) remove(name string) {
 	}
 }
 
-// adaption is the work of Adapt on one policy.
-type adaption struct {
-	bucket     string
-	changed    bool
-	deniesSome bool // of MinIO's administration
-	notes      []string
+// adapter holds the state of one call of Adapt.
+type adapter struct {
+	bucket      string
+	changed     bool
+	deniesAdmin bool // a statement denies one of MinIO's admin actions
+	notes       []string
 }
 
-// Adapt prepares a policy that names MinIO's own actions, for a user (bucket is empty) or for a bucket. Earlier releases
-// do not start on a policy with admin: or kms: actions, so these get names that allow nothing. Where they were denied,
-// Administrate is. notes say that to people. Any other text, valid or not, is returned as it is.
+// Adapt rewrites a policy that names MinIO-specific actions so that it can be stored. bucket is empty for an
+// identity policy.
+//
+// Earlier releases fail to start if a stored policy has admin: or kms: actions, so these are renamed to actions
+// without effect. An identity policy that denied any of them also denies Administrate. notes explains the
+// changes to the user. Any other text, valid or not, is returned unchanged.
 func Adapt(text []byte, bucket string) (adapted []byte, notes []string) {
 	var doc rawDocument
 	if len(text) > MaxDocument || readDocument(text, &doc) != nil {
@@ -57,7 +61,7 @@ func Adapt(text []byte, bucket string) (adapted []byte, notes []string) {
 	if len(doc.Statement) > 0 && doc.Statement[0] == '[' && json.Unmarshal(doc.Statement, &list) != nil {
 		return text, nil
 	}
-	a := adaption{bucket: bucket}
+	a := adapter{bucket: bucket}
 	for i := range list {
 		var err error
 		if list[i], err = a.statement(list[i]); err != nil {
@@ -67,7 +71,7 @@ func Adapt(text []byte, bucket string) (adapted []byte, notes []string) {
 	if !a.changed {
 		return text, a.notes
 	}
-	if a.deniesSome && bucket == "" { // without the conditions, which are not known when it is asked for
+	if a.deniesAdmin && bucket == "" { // unconditional, because Administrate is checked without condition keys
 		list = append(list, json.RawMessage(`{"Effect":"Deny","Action":"`+Administrate+`","Resource":"*"}`))
 		a.note("it denies a part of MinIO's administration, and so denies " + Administrate)
 	}
@@ -82,16 +86,16 @@ func Adapt(text []byte, bucket string) (adapted []byte, notes []string) {
 	return adapted, a.notes
 }
 
-func (a *adaption) note(text string) {
+func (a *adapter) note(text string) {
 	if !slices.Contains(a.notes, text) {
 		a.notes = append(a.notes, text)
 	}
 }
 
-func (a *adaption) statement(text json.RawMessage) (json.RawMessage, error) {
+func (a *adapter) statement(text json.RawMessage) (json.RawMessage, error) {
 	var s rawStatement
 	var f fields
-	if strict(text, &s) != nil || json.Unmarshal(text, &f) != nil {
+	if decodeStrict(text, &s) != nil || json.Unmarshal(text, &f) != nil {
 		return nil, fsapi.Invalid
 	}
 	name, list := "Action", s.Action
@@ -107,7 +111,7 @@ func (a *adaption) statement(text json.RawMessage) (json.RawMessage, error) {
 		if name == "NotAction" && s.Effect == "Allow" {
 			actions = append(actions, Administrate)
 		}
-		a.deniesSome = a.deniesSome || name == "Action" && s.Effect == "Deny"
+		a.deniesAdmin = a.deniesAdmin || name == "Action" && s.Effect == "Deny"
 	}
 	if len(s.Resource)+len(s.NotResource) == 0 && !slices.ContainsFunc(s.Action, func(p string) bool { return !AdministersMinIO(p) }) && name == "Action" {
 		f.set("Resource", []string{a.anyResource()})
@@ -116,15 +120,16 @@ func (a *adaption) statement(text json.RawMessage) (json.RawMessage, error) {
 	return json.Marshal(f)
 }
 
-func (a *adaption) anyResource() string {
+func (a *adapter) anyResource() string {
 	if a.bucket == "" {
 		return "*"
 	}
 	return arnPrefix + a.bucket
 }
 
-// actions adapts a list. withheld: the statement takes these actions away, or leaves them out of what it gives.
-func (a *adaption) actions(list []string, withheld bool) (out []string) {
+// actions rewrites a list of actions. withheld is true if the statement denies them, or excludes them from an
+// Allow.
+func (a *adapter) actions(list []string, withheld bool) (out []string) {
 	const putCORS = "s3:PutBucketCORS"
 	for _, action := range list {
 		name := strings.TrimPrefix(strings.ToLower(action), "s3:")
