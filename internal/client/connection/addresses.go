@@ -14,13 +14,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Bounds of Saved.URLs and Saved.Given. Together they leave room in a race for what a search finds.
+// Limits on the lengths of Saved.URLs and Saved.Given. Their sum is below maxCandidates, so that a race can also
+// try the addresses that a Search finds.
 const (
 	maxURLs  = 40
 	maxGiven = 8
 )
 
-// merged returns a new list of the first distinct addresses of some lists, at most limit.
+// merged concatenates the lists into a new one, without duplicates and with at most limit entries.
 func merged(limit int, lists ...[]string) (list []string) {
 	for _, at := range slices.Concat(lists...) {
 		if !slices.Contains(list, at) && len(list) < limit {
@@ -30,10 +31,11 @@ func merged(limit int, lists ...[]string) (list []string) {
 	return list
 }
 
-// Address is the URL at which the server answered last.
+// Address returns the URL at which the server was last reached.
 func (s *Server) Address() string { return s.known()[0] }
 
-// known returns the addresses to try, the likeliest first. It reads the file, to which other processes add.
+// known returns the addresses to try, the most likely first. It rereads the file, since other processes add to
+// it.
 func (s *Server) known() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,17 +51,17 @@ func (s *Server) reorder(change func(old []string) []string) {
 	s.mu.Lock()
 	s.urls = change(s.urls)
 	s.mu.Unlock()
-	_ = s.file.Update(s.Device.ID, func(now *Saved) { now.URLs = change(now.URLs) }) // else the next process finds out again
+	_ = s.file.Update(s.Device.ID, func(now *Saved) { now.URLs = change(now.URLs) }) // on failure, the next process relearns them
 }
 
-// prefer tries an address first from now on.
+// prefer moves an address to the front of the list.
 func (s *Server) prefer(at string) {
 	s.reorder(func(old []string) []string { return merged(maxURLs, []string{at}, old) })
 }
 
-// Learn asks the server, through a client from Client, for the addresses that it has now, and saves them. Those that it
-// no longer has are the first to be forgotten when the list is full: a VPN may only be down. A server of an earlier
-// release tells none, which is no error.
+// Learn fetches the server's current addresses through c, which must come from Client, and saves them. Addresses
+// that the server no longer reports move to the end and are dropped only when the list is full, since a VPN may
+// just be down. It is not an error if the server is too old to report addresses.
 func (s *Server) Learn(ctx context.Context, c *client.Client) error {
 	got, err := client.Invoke(ctx, c, apiv1.ServerAddresses, api.Empty{})
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotSupported) || errors.Is(err, fsapi.Access) {
@@ -75,10 +77,11 @@ func (s *Server) Learn(ctx context.Context, c *client.Client) error {
 	return nil
 }
 
-// learnInterval is how often Follow asks, and how long it waits for an answer.
+// learnInterval is both the polling interval and the request timeout of Follow.
 const learnInterval = 10 * time.Second
 
-// Follow calls Learn until ctx ends, or the server refuses this computer: to ask on would count as guessing.
+// Follow calls Learn periodically until ctx ends or the server rejects this computer's key. Further attempts
+// would count as failed sign-ins.
 func (s *Server) Follow(ctx context.Context) {
 	c := s.Client()
 	defer c.CloseIdle()
@@ -92,8 +95,8 @@ func (s *Server) Follow(ctx context.Context) {
 	}
 }
 
-// Moved verifies that the server is at an address, as people write it, and saves that beside the known ones. Running
-// mounts use it from their next attempt to connect.
+// Moved verifies that the server is at an address that the user has typed, and adds it to the saved ones. Running
+// mounts use it the next time they reconnect.
 func (s *Server) Moved(ctx context.Context, address string) error {
 	urls, err := candidates(address)
 	if err != nil {

@@ -18,12 +18,13 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// endpoint is the TCP side of a URL.
+// endpoint is the host, port and TLS setting of a server URL.
 type endpoint struct {
 	host, port string
 	tls        bool
 }
 
+// endpointOf parses a server URL. It allows plain HTTP only for loopback addresses.
 func endpointOf(at string) (endpoint, error) {
 	u, err := url.Parse(at)
 	if err != nil {
@@ -33,13 +34,14 @@ func endpointOf(at string) (endpoint, error) {
 		return endpoint{u.Hostname(), cmp.Or(u.Port(), "443"), true}, nil
 	}
 	if !loopback(u.Hostname()) {
-		return endpoint{}, fsapi.Errorf(fsapi.Invalid, "%s is plain HTTP, which others in the network can read: give the address without http://, and run 'strake network open' on the server if it has no HTTPS", at)
+		return endpoint{}, fsapi.Errorf(fsapi.Invalid, "%s is plain HTTP, which others in the network can read: "+
+			"give the address without http://, and run 'strake network open' on the server if it has no HTTPS", at)
 	}
 	return endpoint{u.Hostname(), cmp.Or(u.Port(), "80"), false}, nil
 }
 
 func loopback(host string) bool {
-	a, _ := netip.ParseAddr(host) // a name is no address
+	a, _ := netip.ParseAddr(host) // a host name yields the zero Addr
 	return a.IsLoopback() || host == "localhost"
 }
 
@@ -57,8 +59,8 @@ func (e endpoint) open(ctx context.Context, secure *tls.Config) (net.Conn, error
 	return s, nil
 }
 
-// dialVerified connects to a URL, and fails unless the server there has an identity. One without TLS must be on this
-// machine.
+// dialVerified connects to a URL, and fails unless the peer proves the identity id in the TLS handshake. A server
+// without TLS cannot be verified, and must be on this machine.
 func dialVerified(ctx context.Context, at string, id *api.ServerIdentity, ca string) (net.Conn, error) {
 	e, err := endpointOf(at)
 	if err != nil {
@@ -70,9 +72,9 @@ func dialVerified(ctx context.Context, at string, id *api.ServerIdentity, ca str
 	return e.open(ctx, pairing.ClientTLS(id, []byte(ca), e.host))
 }
 
-// Server reaches a saved server wherever it is now. Safe for concurrent use.
+// Server dials the paired server at whichever of its addresses works. Safe for concurrent use.
 type Server struct {
-	*Saved // as it was loaded; not changed
+	*Saved // read-only; the state at the time of loading
 	file   File
 	search Search
 
@@ -89,7 +91,7 @@ func (f File) Open(search Search) (*Server, error) {
 	return f.Server(s, search), nil
 }
 
-// Server is Open for a connection that the caller has.
+// Server is like Open, for a connection that is already loaded.
 func (f File) Server(s *Saved, search Search) *Server {
 	if !pairing.HasTLS(&s.Server) {
 		search = nil
@@ -100,11 +102,11 @@ func (f File) Server(s *Saved, search Search) *Server {
 // Client returns a client that signs in as the device. It tries all known addresses, and then searches the network.
 func (s *Server) Client() *client.Client { return s.client(s.URLs[0], s.dial) }
 
-// commandPause is the longest time between the end of a command's request and its next one.
+// commandPause is how long CommandClient caches a failed dial. It covers the gap between a command's requests.
 const commandPause = 500 * time.Millisecond
 
-// CommandClient is a patient Client for a command. If that goes on after a request has found no server, its next
-// request fails at once.
+// CommandClient is like Client, but waits for the server as the command line does. After a dial has found no
+// server, a request that follows immediately fails at once instead of repeating the search.
 func (s *Server) CommandClient() *client.Client {
 	type failure struct {
 		at  time.Time
@@ -125,7 +127,7 @@ func (s *Server) CommandClient() *client.Client {
 	return c
 }
 
-// ClientAt is Client for one address, such as that of another node of the cluster.
+// ClientAt is like Client, but dials only the given address, such as that of another node of the cluster.
 func (s *Server) ClientAt(at string) *client.Client {
 	return s.client(at, func(ctx context.Context) (net.Conn, error) {
 		conn, err := dialVerified(ctx, at, &s.Server, s.CA)
@@ -139,7 +141,9 @@ func (s *Server) ClientAt(at string) *client.Client {
 func (s *Server) client(base string, dial func(context.Context) (net.Conn, error)) *client.Client {
 	c := client.Through(base, s.Server.Store, dial)
 	c.SignIn(s.Device.ID, s.Secret)
-	c.OnRefusal(fsapi.Errorf(fsapi.Unauthorized, "the server refuses this computer: it was revoked, or the user %s or whoever paired it is disabled. To connect anew, run 'strake disconnect', and then 'strake connect' with a new code", s.Device.User))
+	c.OnRefusal(fsapi.Errorf(fsapi.Unauthorized, "the server refuses this computer: it was revoked, "+
+		"or the user %s or whoever paired it is disabled. To connect anew, "+
+		"run 'strake disconnect', and then 'strake connect' with a new code", s.Device.User))
 	return c
 }
 
@@ -161,10 +165,10 @@ func (s *Server) dial(ctx context.Context) (net.Conn, error) {
 	}), nil
 }
 
-// dialTimeout is how long a saved server is looked for. Away from it, commands fail after this time.
+// dialTimeout bounds the search for a saved server. Outside its network, commands fail after this time.
 const dialTimeout = 4 * time.Second
 
-// dialAny connects to the first of some addresses, and of those that search finds, at which the server answers.
+// dialAny races urls and the addresses that search finds, and returns the first verified connection.
 func (s *Server) dialAny(ctx context.Context, urls []string, search Search) (at string, conn net.Conn, err error) {
 	r := race[net.Conn]{
 		try:     func(ctx context.Context, at string) (net.Conn, error) { return dialVerified(ctx, at, &s.Server, s.CA) },
@@ -178,7 +182,8 @@ func (s *Server) dialAny(ctx context.Context, urls []string, search Search) (at 
 	return at, conn, err
 }
 
-// unreachable is fsapi.NoDevice also where a stranger answers: a mount must go on waiting for its own server.
+// unreachable returns the error for a failed dial. Its kind is fsapi.NoDevice even if a different server
+// responded, because a mount must keep waiting for its own.
 func (s *Server) unreachable(ctx context.Context, at string, cause error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
@@ -186,5 +191,7 @@ func (s *Server) unreachable(ctx context.Context, at string, cause error) error 
 	if errors.Is(cause, context.DeadlineExceeded) {
 		cause = errors.New("timed out")
 	}
-	return fsapi.Errorf(fsapi.NoDevice, "%w as the one that this computer is connected to (%s: %v). Check this computer's network, and that the server runs; if it has a new address, give that: strake connect --server ADDRESS", client.ErrNoServer, at, cause)
+	return fsapi.Errorf(fsapi.NoDevice, "%w as the one that this computer is connected to (%s: %v). "+
+		"Check this computer's network, and that the server runs; if it has a new address, give that: strake connect --server ADDRESS",
+		client.ErrNoServer, at, cause)
 }

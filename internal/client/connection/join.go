@@ -21,7 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// JoinOptions say which server to join.
+// JoinOptions are the arguments of Join.
 type JoinOptions struct {
 	Code string // as it was typed
 	// Address is HOST, HOST:PORT or a URL. If it is empty, the server is looked for on this machine and by Search.
@@ -37,8 +37,9 @@ const maxIdentity = 256 << 10
 // joinTimeout is how long Join looks for the server.
 const joinTimeout = 10 * time.Second
 
-// Join finds the server that made a code, and uses the code up for an access key. It saves nothing. The code stays
-// usable after every error but the server's own refusal, or a connection that breaks at the very end.
+// Join finds the server that issued a pairing code, and redeems the code for an access key. It saves nothing.
+// After an error the code is still usable, unless the server rejected it or the connection broke while redeeming
+// it.
 func Join(ctx context.Context, o JoinOptions) (*Saved, error) {
 	code, err := pairing.Parse(o.Code)
 	if err != nil {
@@ -55,7 +56,9 @@ func Join(ctx context.Context, o JoinOptions) (*Saved, error) {
 		return nil, err
 	}
 	r := race[*api.ServerIdentity]{
-		try:     func(ctx context.Context, at string) (*api.ServerIdentity, error) { return prove(ctx, at, code, o.CA) },
+		try: func(ctx context.Context, at string) (*api.ServerIdentity, error) {
+			return verifyIssuer(ctx, at, code, o.CA)
+		},
 		discard: func(*api.ServerIdentity) {},
 		timeout: joinTimeout,
 	}
@@ -68,7 +71,7 @@ func Join(ctx context.Context, o JoinOptions) (*Saved, error) {
 	}
 	c := client.Through(at, "", func(ctx context.Context) (net.Conn, error) { return dialVerified(ctx, at, id, o.CA) })
 	defer c.CloseIdle()
-	// Not to be interrupted: the server might make a key that nobody gets.
+	// Ignore cancellation from here on, or the server might issue a key that this computer never receives.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 6*joinTimeout)
 	defer cancel()
 	got, err := client.Invoke(ctx, c, apiv1.RedeemPairingCode, api.PairingRedeem{Secret: code.Secret(), Name: o.Name})
@@ -82,7 +85,8 @@ func Join(ctx context.Context, o JoinOptions) (*Saved, error) {
 	return s, nil
 }
 
-// candidates are the URLs that an address can mean. Without a scheme it is https, and on this machine also http.
+// candidates returns the URLs that a typed address can mean. Without a scheme, that is HTTPS, and for a loopback
+// address also HTTP.
 func candidates(address string) ([]string, error) {
 	base, err := client.Base(address)
 	if err != nil {
@@ -99,33 +103,35 @@ func candidates(address string) ([]string, error) {
 	return list, nil
 }
 
-// strangerError is that of a server which answers, but is not the one that is wanted.
-type strangerError struct{ reason string }
+// wrongServerError reports that a server responded, but could not be verified as the issuer of the code.
+type wrongServerError struct{ reason string }
 
-func (e strangerError) Error() string { return e.reason }
+func (e wrongServerError) Error() string { return e.reason }
 
-// prove returns the identity of the server at a URL if that server made the code. It sends nothing of the code.
-func prove(ctx context.Context, at string, code pairing.Code, ca string) (*api.ServerIdentity, error) {
-	id, err := askIdentity(ctx, at)
+// verifyIssuer returns the identity of the server at a URL if that server issued the code. It sends no part of
+// the code.
+func verifyIssuer(ctx context.Context, at string, code pairing.Code, ca string) (*api.ServerIdentity, error) {
+	id, err := fetchIdentity(ctx, at)
 	if err != nil {
 		return nil, err
 	}
 	if !code.Proves(id) {
-		return nil, strangerError{"it did not make this code, or its HTTPS has changed since"}
+		return nil, wrongServerError{"it did not make this code, or its HTTPS has changed since"}
 	}
 	conn, err := dialVerified(ctx, at, id, ca)
 	if err != nil {
-		return nil, strangerError{"it cannot prove that it made this code (" + err.Error() + "): check this computer's clock, and give --ca if a private ACME authority signs for the server"}
+		return nil, wrongServerError{"it cannot prove that it made this code (" + err.Error() + "): check this computer's clock, " +
+			"and give --ca if a private ACME authority signs for the server"}
 	}
 	_ = conn.Close()
 	return id, nil
 }
 
-// askIdentity returns what the server at a URL claims to be.
-func askIdentity(ctx context.Context, at string) (*api.ServerIdentity, error) {
+// fetchIdentity returns the identity that the server at a URL claims. The result is not verified yet.
+func fetchIdentity(ctx context.Context, at string) (*api.ServerIdentity, error) {
 	e, err := endpointOf(at)
 	if err != nil {
-		return nil, strangerError{"it has no HTTPS: run 'strake network open' there"}
+		return nil, wrongServerError{"it has no HTTPS: run 'strake network open' there"}
 	}
 	anyone := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: e.host, InsecureSkipVerify: true} //nolint:gosec // the code verifies the answer
 	open := func(context.Context, string, string) (net.Conn, error) { return e.open(ctx, anyone) }
@@ -135,18 +141,18 @@ func askIdentity(ctx context.Context, at string) (*api.ServerIdentity, error) {
 	}
 	resp, err := (&http.Transport{DialContext: open, DialTLSContext: open, DisableKeepAlives: true, MaxResponseHeaderBytes: maxIdentity}).RoundTrip(req)
 	if errors.As(err, new(tls.RecordHeaderError)) && !loopback(e.host) {
-		return nil, strangerError{"it has no HTTPS: run 'strake network open' there"}
+		return nil, wrongServerError{"it has no HTTPS: run 'strake network open' there"}
 	}
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 	id := new(api.ServerIdentity)
-	if resp.StatusCode == http.StatusBadRequest && !e.tls { // the same server was asked by HTTPS, too
+	if resp.StatusCode == http.StatusBadRequest && !e.tls { // the race also tries this address with HTTPS
 		return nil, errors.New("it speaks HTTPS only")
 	}
 	if resp.StatusCode != http.StatusOK || json.NewDecoder(io.LimitReader(resp.Body, maxIdentity)).Decode(id) != nil {
-		return nil, strangerError{"it answers " + resp.Status + ", so it is no Strake server that pairs"}
+		return nil, wrongServerError{"it answers " + resp.Status + ", so it is no Strake server that pairs"}
 	}
 	return id, nil
 }
@@ -156,7 +162,7 @@ func notFound(address string, failures map[string]error) error {
 	var strangers []string
 	var cause error
 	for _, at := range slices.Sorted(maps.Keys(failures)) {
-		if cause = failures[at]; errors.As(cause, new(strangerError)) {
+		if cause = failures[at]; errors.As(cause, new(wrongServerError)) {
 			strangers = append(strangers, inert.Line(at+": "+cause.Error()))
 		}
 	}
@@ -165,9 +171,11 @@ func notFound(address string, failures map[string]error) error {
 	case len(strangers) > 0 && address != "":
 		return fsapi.Errorf(fsapi.Unauthorized, "the code was not sent to %s", strangers[0])
 	case len(strangers) > 0:
-		return fsapi.Errorf(fsapi.NoDevice, "the server that made this code was not found, and the code was sent to nobody; %s\n  %s", advice, strings.Join(strangers, "\n  "))
+		return fsapi.Errorf(fsapi.NoDevice, "the server that made this code was not found, and the code was sent to nobody; %s\n  %s",
+			advice, strings.Join(strangers, "\n  "))
 	case address != "":
-		return fsapi.Errorf(fsapi.NoDevice, "%w at %s: check the address, and that 'strake network' on the server says that it is open (%v)", client.ErrNoServer, address, cause)
+		return fsapi.Errorf(fsapi.NoDevice, "%w at %s: check the address, and that 'strake network' on the server says that it is open (%v)",
+			client.ErrNoServer, address, cause)
 	}
 	return fsapi.Errorf(fsapi.NoDevice, "no server was found in the local network; %s", advice)
 }

@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// lockDir keeps other callers out until unlock is called, as far as the file system allows.
+// lockDir takes an exclusive flock on dir. If the file system does not allow that, it proceeds without the lock.
 func lockDir(dir string) (unlock func()) {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // loginName names the login item.
 const loginName = "strake-connect"
 
-// agentLabel names it for launchd.
+// agentLabel is the launchd label of the login item.
 const agentLabel = "io.github.strakefs.connect"
 
 // The files of the login item, below the user's configuration directory.
@@ -52,9 +52,9 @@ Exec=%s connect --foreground
 Terminal=false
 `
 
-// InstallLogin has the user's session run "PROGRAM connect --foreground" from the next login on, and returns the file
-// that says so: a launchd agent on macOS, a systemd user unit if systemd manages the session, else an XDG autostart
-// entry. It starts nothing. launchd and systemd start the command again unless it exits with 0.
+// InstallLogin arranges for "PROGRAM connect --foreground" to run at each login, and returns the file that it
+// wrote: a launchd agent on macOS, a systemd user unit if systemd manages the session, and otherwise an XDG
+// autostart entry. It starts nothing. launchd and systemd restart the command unless it exits with 0.
 func InstallLogin(program string) (file string, err error) {
 	if runtime.GOOS == "darwin" {
 		return installAgent(program)
@@ -63,7 +63,7 @@ func InstallLogin(program string) (file string, err error) {
 	if err != nil {
 		return "", fsapi.Wrap(fsapi.NotExist, err, "find your configuration directory")
 	}
-	if strings.ContainsAny(program, "\"'`$\\\n") { // each has its own rules in the two formats
+	if strings.ContainsAny(program, "\"'`$\\\n") { // units and desktop entries escape these differently
 		return "", fsapi.Errorf(fsapi.Invalid, "the path %q cannot be started at login: move strake to one without quotes, $ and backslashes", program)
 	}
 	word := `"` + strings.ReplaceAll(program, "%", "%%") + `"`

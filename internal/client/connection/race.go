@@ -12,14 +12,15 @@ type Search func(ctx context.Context, found func(url string))
 
 // Bounds of a race.
 const (
-	headStart     = 300 * time.Millisecond // of the first address
+	headStart     = 300 * time.Millisecond // how long the first address is tried alone
 	maxCandidates = 64
 )
 
-// race tries addresses in parallel. Whoever answers slowly, or not at all, holds up nobody else.
+// race tries addresses in parallel and keeps the first success, so that a slow or dead address delays no other. A
+// race is used once.
 type race[T any] struct {
 	try     func(ctx context.Context, url string) (T, error)
-	discard func(T) // a success that came too late
+	discard func(T) // releases a successful result that lost the race
 	timeout time.Duration
 
 	running sync.WaitGroup

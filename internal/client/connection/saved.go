@@ -12,37 +12,40 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Saved is what a computer knows of the server that it has joined.
+// Saved is the stored result of pairing: the server's identity and addresses, this computer's access key, and the
+// settings of its mount.
 type Saved struct {
 	Server api.ServerIdentity `json:"server"`
-	CA     string             `json:"ca,omitempty"` // more authorities in PEM, as for pairing.ClientTLS
+	CA     string             `json:"ca,omitempty"` // additional CA certificates in PEM, for pairing.ClientTLS
 	URLs   []string           `json:"urls"`         // never empty; the one that answered last comes first
-	// Given are the addresses that the user has typed, the newest first. The server may not know them, as that of a
-	// forwarded port, so they stay when its own push them out of URLs.
+	// Given holds the addresses that the user has typed, newest first. They are kept apart from URLs so that the
+	// server's own addresses cannot displace them: the server does not know, for example, a forwarded port.
 	Given  []string         `json:"given,omitempty"`
 	Device api.PairedDevice `json:"device"`
 	Secret string           `json:"secret"`
 
-	Dir     string      `json:"dir,omitempty"` // where it is mounted; empty: nowhere
+	Dir     string      `json:"dir,omitempty"` // mount point; empty if there is no mount
 	MadeDir bool        `json:"made_dir,omitempty"`
-	DirPerm fs.FileMode `json:"dir_perm,omitempty"` // that Dir had before; 0: not known
+	DirPerm fs.FileMode `json:"dir_perm,omitempty"` // original permissions of Dir; 0 if unknown
 	Volume  string      `json:"volume,omitempty"`
 }
 
 // File is the path of a saved connection.
 type File string
 
-// DefaultFile is that of the user who runs the program.
+// DefaultFile returns the path of the current user's saved connection.
 func DefaultFile() (File, error) {
 	dir, err := os.UserConfigDir()
 	return File(filepath.Join(dir, "strake", "connection.json")), fsapi.Wrap(fsapi.NotExist, err, "find your configuration directory")
 }
 
-// Load reads the file. fsapi.NotExist: this computer has joined no server.
+// Load reads the file. It returns fsapi.NotExist if this computer is not paired, and fsapi.Corrupt if the file is
+// damaged.
 func (f File) Load() (*Saved, error) {
 	b, err := os.ReadFile(string(f))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fsapi.Errorf(fsapi.NotExist, "this computer is not connected to a server: get a code from the console or 'strake pair', and run 'strake connect CODE'")
+		return nil, fsapi.Errorf(fsapi.NotExist, "this computer is not connected to a server: "+
+			"get a code from the console or 'strake pair', and run 'strake connect CODE'")
 	}
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "read the saved connection")
@@ -54,7 +57,7 @@ func (f File) Load() (*Saved, error) {
 	return s, nil
 }
 
-// Save replaces the file, durably and for its owner's eyes only. Several processes may do so at once.
+// Save replaces the file atomically and durably, with mode 0600. Several processes may call it at once.
 func (f File) Save(s *Saved) error {
 	b, err := json.MarshalIndent(s, "", "  ") //nolint:gosec // the secret is what the file is for
 	if err == nil {
@@ -63,8 +66,8 @@ func (f File) Save(s *Saved) error {
 	return fsapi.Wrap(fsapi.IO, err, "save the connection")
 }
 
-// Update changes the file, and loses no change that another process makes with Update. It writes nothing if the
-// change is none. fsapi.NotExist: the file is no longer that of the device.
+// Update applies change to the file under a lock, so that concurrent updates are not lost. It skips the write if
+// nothing changed. It returns fsapi.NotExist if the file is gone or now belongs to another device.
 func (f File) Update(deviceID string, change func(*Saved)) error {
 	defer lockDir(filepath.Dir(string(f)))()
 	s, err := f.Load()
@@ -93,7 +96,7 @@ func (f File) Writable() error {
 
 // Remove removes the file, which need not exist.
 func (f File) Remove() error {
-	defer lockDir(filepath.Dir(string(f)))() // or an Update could bring it back
+	defer lockDir(filepath.Dir(string(f)))() // a concurrent Update could otherwise recreate the file
 	return fsapi.Wrap(fsapi.IO, remove(string(f)), "forget the connection")
 }
 
@@ -104,7 +107,7 @@ func createBeside(name string) (*os.File, error) {
 	return os.CreateTemp(filepath.Dir(name), ".strake-*")
 }
 
-// replace sets the content of a file of mode 0600, all at once.
+// replace atomically replaces a file with one of mode 0600 that holds data.
 func replace(name string, data []byte) error {
 	tmp, err := createBeside(name)
 	if err != nil {
@@ -118,7 +121,7 @@ func replace(name string, data []byte) error {
 		return errors.Join(err, remove(tmp.Name()))
 	}
 	if dir, err := os.Open(filepath.Dir(name)); err == nil {
-		_ = dir.Sync() // not every system can
+		_ = dir.Sync() // not every system can sync a directory
 		_ = dir.Close()
 	}
 	return nil

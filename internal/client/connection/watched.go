@@ -12,14 +12,14 @@ import (
 // stallInterval is how long a request may make no progress before the server's address is probed.
 const stallInterval = 3 * time.Second
 
-// watchedConn ends when its server becomes unreachable during a request. TCP's keep-alive does not notice that while
-// data is unacknowledged, and the retransmissions go on for a quarter of an hour. A server that is only busy passes the
-// probe.
+// watchedConn closes itself if the server becomes unreachable during a request. TCP keep-alive does not detect
+// that while data is unacknowledged, and retransmissions go on for a quarter of an hour. A server that is merely
+// busy passes the probe, and keeps its connection.
 type watchedConn struct {
 	net.Conn
 	stop     context.CancelFunc
 	progress atomic.Uint64         // counts reads and writes
-	lost     atomic.Pointer[error] // why the watch has closed it; nil: it has not
+	lost     atomic.Pointer[error] // the probe error that closed the connection, or nil
 	waiting  atomic.Bool           // nothing was read since the last write began
 }
 
@@ -37,7 +37,7 @@ func watch(conn net.Conn, probe func(context.Context) error) net.Conn {
 			if !stalled() || probe(ctx) == nil {
 				continue
 			}
-			if err := probe(ctx); err != nil && ctx.Err() == nil && stalled() { // one probe may drown in an upload
+			if err := probe(ctx); err != nil && ctx.Err() == nil && stalled() { // probe twice, since an upload can starve one
 				w.lost.Store(&err)
 				_ = w.Close()
 			}

@@ -1,31 +1,33 @@
-// Package fusemount mounts volumes of a server elsewhere for programs that may end sooner than the mounts: the drivers of
-// Docker and Kubernetes.
+// Package fusemount provides FUSE mounts of remote volumes to the Docker and Kubernetes drivers. The mounts
+// outlive the driver, so that restarting or upgrading it does not disturb running containers.
 //
-// It owns: the processes behind such mounts, and what of them other mount namespaces, which are containers, have. It must not
-// know what the volumes are for.
+// It owns the mount processes, and the repair of their bind mounts in the mount namespaces of containers. It must
+// not know what the volumes are used for.
 //
 // # Processes
 //
-// Each Strake volume has one process, `strake mount --server`, however many directories of it are shown. It runs in the
-// namespaces of the machine and in a control group of its own, so that no container takes it along when that ends: a scope of
-// systemd, or Group where there is no systemd.
+// Each volume is served by one `strake mount --server` process, however many of its directories are bind-mounted.
+// The process runs in the host's namespaces and in a cgroup of its own, so that it is not killed with the
+// driver's container. That cgroup is a systemd scope, or Group on a host without systemd.
 //
-// # Where things lie
+// # Directory layout
 //
-//	DIR/strake              this program, where it is in a container: for the machine to start
-//	DIR/GENERATION/VOLUME   a Strake volume
-//	DIR/GENERATION.pem      the authorities to trust
+//	DIR/strake              a copy of this program for the host to run, if the driver is in a container
+//	DIR/GENERATION/VOLUME   the FUSE mount of a volume
+//	DIR/GENERATION.pem      additional CA certificates
 //
-// A generation is a version of this program with a server and a token. What a program of another generation had mounted
-// stays until nobody uses it, and new users get a new mount.
+// A generation is a hash of the program's version, the server, the token and the CA certificates. When one of
+// these changes, new containers get a new mount. The old mount stays until it is unused.
 //
 // # Repair
 //
-// A container gets a living mount on top of a dead one. In a shared directory, such as kubelet's, that would not do: the
-// mount would propagate to all peers of the dead one, and so would its unmount, and kubelet unmounts a subPath only once.
-// There the living mount goes beneath the dead one, which is then detached.
+// A mount is dead when its process has exited. Inside a container, Repair stacks a working mount on top of the
+// dead one. That does not work in a directory with shared propagation, such as kubelet's: the new mount would
+// propagate to all peers of the dead one, and so would its unmount, and kubelet unmounts a subPath only once.
+// There Repair inserts the working mount beneath the dead one, and then detaches the dead one.
 //
 // # State
 //
-// There is none that could be lost: the kernel's tables of mounts say what is mounted, and who has it.
+// The package persists no state. The kernel's mount tables show which volumes are mounted and where they are
+// used.
 package fusemount

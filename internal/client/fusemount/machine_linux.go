@@ -15,19 +15,21 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Group is the control group of processes where there is no systemd (cgroups(7)).
+// Group is the cgroup in which mount processes run on a host without systemd. See cgroups(7).
 const Group = "/sys/fs/cgroup/strake-mounts"
 
-// machine is the one that this program runs on, which may be in a container.
+// machine describes the host, as seen from this process, which may be in a container.
 type machine struct {
-	spaces  []string // the kinds of namespaces of the machine that this process is not in; "mnt": it is in a container
+	spaces  []string // the host's namespaces that this process is not in, such as "mnt"
 	systemd bool
 }
 
-// thisMachine finds it by its first process. fsapi.NotSupported in a container that does not see that.
+// thisMachine inspects the host through PID 1. It returns fsapi.NotSupported if this process is PID 1 itself,
+// which means that its container has a private PID namespace.
 func thisMachine() (m machine, err error) {
 	if os.Getpid() == 1 {
-		return m, fsapi.Errorf(fsapi.NotSupported, "this container does not see the processes of its machine, where mounts must outlive it: set hostPID: true (Docker: --pid host)")
+		return m, fsapi.Errorf(fsapi.NotSupported, "this container does not see the processes of its machine, where mounts must outlive it: "+
+			"set hostPID: true (Docker: --pid host)")
 	}
 	for _, name := range []string{"mnt", "net", "uts", "cgroup"} {
 		of, err := os.Readlink(filepath.Join("/proc/1/ns", name))
@@ -44,17 +46,17 @@ func thisMachine() (m machine, err error) {
 	return m, nil
 }
 
-// contained reports whether this process has files of its own.
+// contained reports whether this process is in a different mount namespace than the host.
 func (m machine) contained() bool { return slices.Contains(m.spaces, "mnt") }
 
-// run runs a command on the machine, and returns when it has ended. What it says is the error. What it leaves running
-// outlives this process.
+// run runs a command on the host and waits for it. If the command fails, its output becomes the error. A daemon
+// that the command starts outlives this process.
 func (m machine) run(ctx context.Context, env []string, command ...string) error {
-	var said bytes.Buffer
+	var output bytes.Buffer
 	started := make(chan *exec.Cmd, 1)
 	failed := make(chan error, 1)
-	go onOwnThread(func() { // the thread may leave the container, as does its child
-		cmd, err := m.start(ctx, &said, env, command)
+	go onOwnThread(func() { // start may move the thread into the host's namespaces
+		cmd, err := m.start(ctx, &output, env, command)
 		if err != nil {
 			failed <- err
 			return
@@ -69,17 +71,17 @@ func (m machine) run(ctx context.Context, env []string, command ...string) error
 		if err == nil {
 			return nil
 		}
-		if text := strings.TrimSpace(said.String()); text != "" {
+		if text := strings.TrimSpace(output.String()); text != "" {
 			return fsapi.Errorf(fsapi.IO, "%s", strings.TrimPrefix(text, "strake: "))
 		}
 		return fsapi.Wrap(fsapi.IO, err, command[0])
 	}
 }
 
-// start starts a command from the namespaces of the machine.
-func (m machine) start(ctx context.Context, said *bytes.Buffer, env, command []string) (*exec.Cmd, error) {
+// start starts a command in the host's namespaces. It must be called through onOwnThread.
+func (m machine) start(ctx context.Context, output *bytes.Buffer, env, command []string) (*exec.Cmd, error) {
 	if m.contained() {
-		out, err := openPlace("1", m.spaces...)
+		out, err := openNamespaces("1", m.spaces...)
 		if err != nil {
 			return nil, err
 		}
@@ -91,12 +93,14 @@ func (m machine) start(ctx context.Context, said *bytes.Buffer, env, command []s
 	attr := &syscall.SysProcAttr{Setsid: true}
 	switch {
 	case m.systemd:
-		// A scope is not ended with the service or container that asked for it. When the machine is shut down it
-		// ends before the network, so that everything can be saved.
-		command = append([]string{"systemd-run", "--scope", "--quiet", "--collect", "--description=Strake volumes", "--property=After=network-online.target", "--"}, command...)
+		// A scope survives the service or container that created it. At shutdown, systemd stops this one before
+		// the network, so that the mount can still flush its writes.
+		command = append([]string{"systemd-run", "--scope", "--quiet", "--collect", "--description=Strake volumes",
+			"--property=After=network-online.target", "--"}, command...)
 	case m.contained():
 		if err := os.Mkdir(Group, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-			return nil, fsapi.Errorf(fsapi.NotSupported, "this machine has neither systemd nor control groups of version 2, by which mounts outlive a container: %w", err)
+			return nil, fsapi.Errorf(fsapi.NotSupported,
+				"this machine has neither systemd nor control groups of version 2, by which mounts outlive a container: %w", err)
 		}
 		group, err := os.Open(Group)
 		if err != nil {
@@ -106,6 +110,6 @@ func (m machine) start(ctx context.Context, said *bytes.Buffer, env, command []s
 		attr.UseCgroupFD, attr.CgroupFD = true, int(group.Fd())
 	}
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Env, cmd.Dir, cmd.SysProcAttr, cmd.Stdout, cmd.Stderr = env, "/", attr, said, said
+	cmd.Env, cmd.Dir, cmd.SysProcAttr, cmd.Stdout, cmd.Stderr = env, "/", attr, output, output
 	return cmd, cmd.Start()
 }

@@ -16,54 +16,56 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// patience is how long a mount may take to answer before it counts as one whose server is away.
-const patience = time.Second
+// probeTimeout is how long Probe waits for statfs before it assumes that the mount is waiting for its server.
+const probeTimeout = time.Second
 
-// Probe asks whether the processes behind mounts are there. Safe for concurrent use.
+// Probe detects FUSE mounts whose process has exited. The zero value is ready, and safe for concurrent use.
 type Probe struct {
-	mu    sync.Mutex
-	asked map[string]bool // without an answer yet; guarded by mu
+	mu      sync.Mutex
+	pending map[string]bool // directories with a statfs in progress; guarded by mu
 }
 
-// Alive reports whether the process behind a mount is there. One that waits for its server does not answer, and is.
+// Alive reports whether the process that serves dir is running. A dead mount fails at once, so a mount that hangs
+// counts as alive. At most one goroutine is left blocked on each directory.
 func (p *Probe) Alive(dir string) bool {
 	if !p.begin(dir) {
 		return true
 	}
 	answer := make(chan bool, 1)
-	go func() { // it ends when the server is back, or the process gone
+	go func() { // blocks until the server is reachable or the mount process exits
 		defer p.end(dir)
-		answer <- answers(dir)
+		answer <- connected(dir)
 	}()
 	select {
 	case alive := <-answer:
 		return alive
-	case <-time.After(patience):
+	case <-time.After(probeTimeout):
 		return true
 	}
 }
 
-// begin reports whether no earlier question waits for its answer.
+// begin registers a probe of dir. It returns false if an earlier probe is still blocked.
 func (p *Probe) begin(dir string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.asked[dir] {
+	if p.pending[dir] {
 		return false
 	}
-	if p.asked == nil {
-		p.asked = map[string]bool{}
+	if p.pending == nil {
+		p.pending = map[string]bool{}
 	}
-	p.asked[dir] = true
+	p.pending[dir] = true
 	return true
 }
 
 func (p *Probe) end(dir string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.asked, dir)
+	delete(p.pending, dir)
 }
 
-func answers(dir string) bool {
+// connected calls statfs on dir, and returns false if the error shows that the FUSE connection is broken.
+func connected(dir string) bool {
 	var st unix.Statfs_t
 	err := unix.Statfs(dir, &st)
 	for _, dead := range []error{unix.ENOTCONN, unix.ECONNABORTED, unix.ECONNRESET, unix.EIO, unix.EPIPE, unix.EREMOTEIO} {
@@ -74,14 +76,13 @@ func answers(dir string) bool {
 	return true
 }
 
-// Detach takes the uppermost mount of a directory away. Whoever has it open, or has it elsewhere,
-// keeps it.
+// Detach unmounts the topmost mount at dir, lazily if it is busy. Open files and other bind mounts keep working.
 func Detach(dir string) error {
-	err := unix.Unmount(dir, 0) // which waits until all is written
+	err := unix.Unmount(dir, 0) // unlike MNT_DETACH, this waits for writeback
 	if errors.Is(err, unix.EBUSY) {
 		err = unix.Unmount(dir, unix.MNT_DETACH)
 	}
-	if _, there := mountinfo.At(mountinfo.Table("self"), dir); errors.Is(err, unix.EINVAL) && !there { // somebody else was faster
+	if _, there := mountinfo.At(mountinfo.Table("self"), dir); errors.Is(err, unix.EINVAL) && !there { // already unmounted
 		return nil
 	}
 	if err != nil {
@@ -90,8 +91,8 @@ func Detach(dir string) error {
 	return nil
 }
 
-// openIn opens a directory of a mounted volume. Who writes to the volume may have made symlinks, which must not lead out of
-// it.
+// openIn opens the directory name below the mount point volume. Users of the volume can create symlinks, so it
+// follows none that leads out of the volume.
 func openIn(volume, name string) (*os.File, error) {
 	root, err := os.OpenRoot(volume)
 	if err != nil {
@@ -109,7 +110,7 @@ func openIn(volume, name string) (*os.File, error) {
 	return dir, nil
 }
 
-// Show mounts a directory of a volume that is mounted here at another place, which is made if it is missing.
+// Show bind-mounts the directory name, below the mount point volume, at the path at. It creates at if necessary.
 func Show(volume, name, at string) error {
 	dir, err := openIn(volume, name)
 	if err != nil {
@@ -119,14 +120,14 @@ func Show(volume, name, at string) error {
 	if err := os.MkdirAll(at, 0o755); err != nil {
 		return err
 	}
-	if err := unix.Mount(held(dir), at, "", unix.MS_BIND, ""); err != nil {
+	if err := unix.Mount(fdPath(dir), at, "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("mount %s: %w", at, err)
 	}
 	return nil
 }
 
-// held is a path of an open file, whatever becomes of its name.
-func held(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
+// fdPath returns a path that refers to the open file even if the file is renamed or replaced.
+func fdPath(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
 
 // onOwnThread runs fn, which may enter other namespaces, on a thread that ends with the calling
 // goroutine. That is never the main thread: it cannot end, and /proc/self shows its namespaces.
@@ -145,14 +146,14 @@ func onOwnThread(fn func()) {
 	<-done
 }
 
-// place is where a process is: in namespaces, and below a directory that it takes for the root.
-type place struct {
+// namespaces holds open descriptors of a process's namespaces and of its root directory.
+type namespaces struct {
 	spaces []*os.File
 	root   *os.File
 }
 
-// openPlace finds some namespaces of a process, that of mounts among them.
-func openPlace(pid string, spaces ...string) (p place, err error) {
+// openNamespaces opens the root directory and the named namespaces of a process. spaces must include "mnt".
+func openNamespaces(pid string, spaces ...string) (p namespaces, err error) {
 	if p.root, err = os.Open(filepath.Join("/proc", pid, "root")); err != nil {
 		return p, err
 	}
@@ -167,16 +168,16 @@ func openPlace(pid string, spaces ...string) (p place, err error) {
 	return p, nil
 }
 
-func (p place) close() {
+func (p namespaces) close() {
 	_ = p.root.Close()
 	for _, f := range p.spaces {
 		_ = f.Close()
 	}
 }
 
-// enter takes the thread to the place. Other threads stay where they are.
-func (p place) enter() error {
-	if err := unix.Unshare(unix.CLONE_FS); err != nil { // which a thread with files of its own must not share
+// enter moves the calling thread, and no other, into the namespaces and the root directory.
+func (p namespaces) enter() error {
+	if err := unix.Unshare(unix.CLONE_FS); err != nil { // setns refuses a thread that shares its root and working directory
 		return os.NewSyscallError("unshare", err)
 	}
 	for _, f := range p.spaces {

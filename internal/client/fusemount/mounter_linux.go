@@ -23,35 +23,35 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// Type is that of file systems that Strake serves by FUSE.
+// Type is the file system type of Strake's FUSE mounts in the mount table.
 const Type = "fuse.strake"
 
-// Options of New. Name, Dir, Outside, Log and one of Server and Data must be set.
+// Options configure a Mounter. Name, Dir, Outside, Log and either Server or Data are required.
 type Options struct {
-	Name    string // that the sources of mounts begin with: no other program of this machine may have it
-	Dir     string // for mounts
-	Outside string // Dir as the machine sees it, where this program is in a container; else Dir
-	Server  string // URL, or several with commas between, for which Token has the role write
+	Name    string // prefix of the mount sources, by which a Mounter recognizes its mounts; unique on the host
+	Dir     string // directory below which volumes are mounted
+	Outside string // path of Dir on the host; equal to Dir unless this program is in a container
+	Server  string // comma-separated URLs; Token needs the write role there
 	Token   string
-	Data    string // where Server is "": data directory, as the machine sees it, of a node whose cluster's home can move
-	CA      string // PEM file with authorities to trust besides the machine's; "": none
+	Data    string // used if Server is empty: host path of the data directory of a node in a cluster with failover
+	CA      string // optional PEM file with CA certificates to trust in addition to the host's
 	Log     *slog.Logger
 }
 
-// Mounter shows directories of a server's volumes. Safe for concurrent use.
+// Mounter mounts a server's volumes on demand and bind-mounts directories from them. Safe for concurrent use.
 type Mounter struct {
-	o          Options
-	generation string
-	probe      Probe
-	lost       atomic.Bool // a dead process was found since Tend last looked
-	repairing  sync.Mutex  // taken before mu
+	o           Options
+	generation  string
+	probe       Probe
+	needsRepair atomic.Bool // set when volume finds a dead mount, so that Tend runs a repair
+	repairMu    sync.Mutex  // taken before mu
 
-	mu     sync.Mutex           // one volume is mounted, shown or unmounted at a time
-	copied bool                 // this program was given to the machine; guarded by mu
-	idle   map[string]time.Time // since when nobody uses what is mounted at a directory; guarded by mu
+	mu     sync.Mutex           // serializes mounts, bind mounts and unmounts
+	copied bool                 // copySelf has run; guarded by mu
+	idle   map[string]time.Time // when each mount point became unused; guarded by mu
 }
 
-// New makes a Mounter and its directory. What an earlier one had mounted there is its own from then on.
+// New returns a Mounter and creates Options.Dir. The Mounter adopts the mounts that a predecessor left there.
 func New(o Options) (*Mounter, error) {
 	var authorities []byte
 	if o.CA != "" {
@@ -63,7 +63,7 @@ func New(o Options) (*Mounter, error) {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, err
 	}
-	at, err := filepath.EvalSymlinks(o.Dir) // as the kernel's table has it
+	at, err := filepath.EvalSymlinks(o.Dir) // the mount table has resolved paths
 	if err != nil {
 		return nil, err
 	}
@@ -74,19 +74,19 @@ func New(o Options) (*Mounter, error) {
 	sum := sha256.Sum256([]byte(strings.Join([]string{api.Version(), o.Server, o.Token, o.Data, string(authorities)}, "\x00")))
 	m := &Mounter{o: o, generation: hex.EncodeToString(sum[:6]), idle: map[string]time.Time{}}
 	if o.CA != "" {
-		return m, os.WriteFile(filepath.Join(at, m.generation+pem), authorities, 0o600)
+		return m, os.WriteFile(filepath.Join(at, m.generation+pemSuffix), authorities, 0o600)
 	}
 	return m, nil
 }
 
-// pem ends the names of files with authorities.
-const pem = ".pem"
+// pemSuffix is the extension of a generation's CA file.
+const pemSuffix = ".pem"
 
-// theDefault stands for the default volume where others have their names, none of which becomes this.
-const theDefault = "%"
+// defaultVolumeDir names the default volume in mount points and mount sources. No URL-escaped name equals it.
+const defaultVolumeDir = "%"
 
-// Show mounts a directory of a Strake volume at another place, which is made if it is missing. The volume "" is the default
-// one.
+// Show bind-mounts the directory name of a volume at the path at, which it creates if necessary. It first mounts
+// the volume if necessary. An empty volume selects the default one.
 func (m *Mounter) Show(ctx context.Context, volume, name, at string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -97,37 +97,37 @@ func (m *Mounter) Show(ctx context.Context, volume, name, at string) error {
 	return Show(from, name, at)
 }
 
-// Has reports whether a mount is of a volume that a Mounter of this name has shown.
+// Has reports whether a mount was made by a Mounter with the same Options.Name.
 func (m *Mounter) Has(o mountinfo.Mount) bool {
 	return o.Type == Type && strings.HasPrefix(o.Source, m.o.Name+":")
 }
 
-// volume is where a Strake volume is mounted, which it is if it was not. REQUIRES m.mu.
+// volume returns the mount point of a volume. It mounts the volume unless a working mount exists. REQUIRES m.mu.
 func (m *Mounter) volume(ctx context.Context, name string) (dir string, err error) {
-	word := url.PathEscape(name) // a comma would end the option
+	escaped := url.PathEscape(name) // a comma would end the option
 	switch name {
 	case "":
-		word = theDefault
+		escaped = defaultVolumeDir
 	case ".", "..":
 		return "", fsapi.Errorf(fsapi.Invalid, "%q is not a valid Strake volume name", name)
 	}
-	dir = filepath.Join(m.o.Dir, m.generation, word)
+	dir = filepath.Join(m.o.Dir, m.generation, escaped)
 	delete(m.idle, dir)
 	if o, ok := mountinfo.At(mountinfo.Table("self"), dir); ok && m.Has(o) {
 		if m.probe.Alive(dir) {
 			return dir, nil
 		}
-		m.lost.Store(true) // Tend will find the new process, and must repair what the old one had
+		m.needsRepair.Store(true) // Tend will see only the new process, but must repair the bind mounts of the old one
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) { // a dead mount is there, and no directory
+	if err := os.MkdirAll(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) { // a dead mount causes EEXIST
 		return "", err
 	}
-	args := []string{"mount", "--server=" + m.o.Server, "--volume=" + name, "--options=fsname=" + m.o.Name + ":" + word}
+	args := []string{"mount", "--server=" + m.o.Server, "--volume=" + name, "--options=fsname=" + m.o.Name + ":" + escaped}
 	if m.o.Server == "" {
 		args = append(args, "--data="+m.o.Data)
 	}
 	if m.o.CA != "" {
-		args = append(args, "--ca="+filepath.Join(m.o.Outside, m.generation+pem))
+		args = append(args, "--ca="+filepath.Join(m.o.Outside, m.generation+pemSuffix))
 	}
 	if err := m.strake(ctx, append(args, "--", m.outside(dir))...); err != nil {
 		return "", fsapi.Errorf(fsapi.KindOf(err), "the Strake volume %s cannot be mounted: %w", name, err)
@@ -139,10 +139,10 @@ func (m *Mounter) volume(ctx context.Context, name string) (dir string, err erro
 	return dir, nil
 }
 
-// outside is a directory in Options.Dir as the machine sees it.
+// outside translates a path below Options.Dir to its path on the host.
 func (m *Mounter) outside(dir string) string { return m.o.Outside + strings.TrimPrefix(dir, m.o.Dir) }
 
-// strake runs this program on the machine. REQUIRES m.mu.
+// strake runs this program on the host with the given arguments. REQUIRES m.mu.
 func (m *Mounter) strake(ctx context.Context, args ...string) error {
 	on, err := thisMachine()
 	if err != nil {
@@ -150,7 +150,8 @@ func (m *Mounter) strake(ctx context.Context, args ...string) error {
 	}
 	program, env := "", os.Environ()
 	if on.contained() {
-		program, env = filepath.Join(m.o.Outside, "strake"), []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/run/current-system/sw/bin"}
+		program = filepath.Join(m.o.Outside, "strake")
+		env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/run/current-system/sw/bin"}
 		err = m.copySelf()
 	} else {
 		program, err = os.Executable()
@@ -158,11 +159,12 @@ func (m *Mounter) strake(ctx context.Context, args ...string) error {
 	if err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "find this program")
 	}
-	return on.run(ctx, append(env, "STRAKE_TOKEN="+m.o.Token, "STRAKE_TOKEN_FILE=", "STRAKE_SERVER=", "STRAKE_CA="), append([]string{program}, args...)...)
+	env = append(env, "STRAKE_TOKEN="+m.o.Token, "STRAKE_TOKEN_FILE=", "STRAKE_SERVER=", "STRAKE_CA=")
+	return on.run(ctx, env, append([]string{program}, args...)...)
 }
 
-// copySelf gives this program to the machine, which does not see the files of a container. Processes that run the file
-// of an earlier one keep it. REQUIRES m.mu.
+// copySelf copies this executable into Options.Dir, because the host cannot see the container's other files. It
+// replaces an older copy by rename, which does not disturb the processes that run it. REQUIRES m.mu.
 func (m *Mounter) copySelf() error {
 	name := filepath.Join(m.o.Dir, "strake")
 	if m.copied || sameFile("/proc/self/exe", name) {
@@ -189,7 +191,7 @@ func (m *Mounter) copySelf() error {
 	return os.Rename(name+".new", name)
 }
 
-// sameFile reports whether two files hold the same.
+// sameFile reports whether two files are readable and have the same content.
 func sameFile(a, b string) bool {
 	sum := func(name string) []byte {
 		f, err := os.Open(name)
@@ -209,30 +211,34 @@ func sameFile(a, b string) bool {
 
 // Intervals of Tend.
 const (
-	look = 2 * time.Second
-	// lookRarely is for attempts that fail.
-	lookRarely = 30 * time.Second
-	// unused is for how long a volume stays mounted that nobody uses: somebody may come again.
-	unused = 10 * time.Second
-	// saving is how long a mount may take to end. It goes on to save what was written.
-	saving = 30 * time.Second
+	pollInterval = 2 * time.Second
+	// retryInterval replaces pollInterval after a failed repair.
+	retryInterval = 30 * time.Second
+	// idleTimeout is how long an unused volume stays mounted, in case another container needs it.
+	idleTimeout = 10 * time.Second
+	// unmountTimeout is how long to wait for an unmount. The mount process keeps flushing after that.
+	unmountTimeout = 30 * time.Second
 )
 
-// Tend keeps what was shown alive until ctx ends. What a dead process had mounted is mounted anew, in containers, too,
-// and what nobody uses is unmounted.
+// Tend maintains the mounts until ctx ends. It repairs dead mounts, including those inside containers, and
+// unmounts unused volumes.
 func (m *Mounter) Tend(ctx context.Context) {
-	checked, said, pause := false, "", look // another Mounter may have left something dead
+	healthy := false // start with a repair, since a predecessor may have left dead mounts
+	pause := pollInterval
+	var lastWarning string
 	for {
 		own := m.mounted()
 		for _, o := range own {
-			checked = checked && m.probe.Alive(o.At)
+			healthy = healthy && m.probe.Alive(o.At)
 		}
-		if m.lost.Swap(false) || !checked {
+		if m.needsRepair.Swap(false) || !healthy {
 			err := m.Repair(ctx)
-			if pause, checked = look, err == nil; err != nil {
-				pause = lookRarely
-				if said != err.Error() {
-					said = err.Error()
+			healthy = err == nil
+			pause = pollInterval
+			if err != nil {
+				pause = retryInterval
+				if lastWarning != err.Error() {
+					lastWarning = err.Error()
 					m.o.Log.Warn("cannot remount volumes whose process has exited; retrying", "err", err)
 				}
 			}
@@ -244,7 +250,7 @@ func (m *Mounter) Tend(ctx context.Context) {
 	}
 }
 
-// mounted are the Strake volumes that are mounted in Options.Dir.
+// mounted returns the volume mounts below Options.Dir, of all generations.
 func (m *Mounter) mounted() (list []mountinfo.Mount) {
 	for _, o := range mountinfo.Table("self") {
 		if m.Has(o) && strings.HasPrefix(o.At, m.o.Dir+"/") {
@@ -254,54 +260,56 @@ func (m *Mounter) mounted() (list []mountinfo.Mount) {
 	return list
 }
 
-// Keeps reports whether a place is one of Options.Dir. Other containers may see that, too, below any directory.
+// Keeps reports whether a mount point lies in Options.Dir, and so is the Mounter's own and not a use of the
+// volume. Other containers may see that directory below any prefix, such as /host.
 func (m *Mounter) Keeps(at string) bool {
 	return strings.HasPrefix(at, m.o.Dir+"/") || strings.Contains(at, m.o.Outside+"/")
 }
 
-// sweep unmounts volumes that nobody has used for a while.
+// sweep unmounts the volumes that have had no bind mount in any namespace for idleTimeout.
 func (m *Mounter) sweep(ctx context.Context, own []mountinfo.Mount) {
 	table := mountinfo.Table("self")
 	for _, o := range own {
 		used := func(u mountinfo.Mount) bool { return u.Dev == o.Dev && !m.Keeps(u.At) }
-		since, long := m.idleSince(o.At, !slices.ContainsFunc(table, used))
-		if !long || time.Since(since) < unused {
+		since, wasIdle := m.idleSince(o.At, !slices.ContainsFunc(table, used))
+		if !wasIdle || time.Since(since) < idleTimeout {
 			continue
 		}
 		if slices.ContainsFunc(Tenants(), func(t Tenant) bool { return slices.ContainsFunc(t.Table, used) }) {
 			m.idleSince(o.At, false)
 			continue
 		}
-		if err := m.end(ctx, o, used); err != nil {
+		if err := m.unmountIdle(ctx, o, used); err != nil {
 			m.o.Log.Warn("an unused Strake volume stays mounted", "dir", o.At, "err", err)
 		}
 	}
 }
 
-// idleSince notes whether somebody uses what is mounted at a directory. If nobody does, it says since when.
-func (m *Mounter) idleSince(dir string, idle bool) (since time.Time, long bool) {
+// idleSince records whether the volume at dir is idle. If it is, and already was at the previous call, idleSince
+// returns when it became idle, and true.
+func (m *Mounter) idleSince(dir string, idle bool) (since time.Time, wasIdle bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !idle {
 		delete(m.idle, dir)
 		return since, false
 	}
-	if since, long = m.idle[dir]; !long {
+	if since, wasIdle = m.idle[dir]; !wasIdle {
 		m.idle[dir] = time.Now()
 	}
-	return since, long
+	return since, wasIdle
 }
 
-// end unmounts a volume, unless somebody has come to use it.
-func (m *Mounter) end(ctx context.Context, o mountinfo.Mount, used func(mountinfo.Mount) bool) error {
+// unmountIdle unmounts a volume unless it has been bind-mounted since sweep checked.
+func (m *Mounter) unmountIdle(ctx context.Context, o mountinfo.Mount, used func(mountinfo.Mount) bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if slices.ContainsFunc(mountinfo.Table("self"), used) {
 		return nil
 	}
-	m.idle[o.At] = time.Now() // if it fails, it is tried again after a while
+	m.idle[o.At] = time.Now() // if the unmount fails, retry after idleTimeout
 	if m.probe.Alive(o.At) {
-		ctx, cancel := context.WithTimeout(ctx, saving)
+		ctx, cancel := context.WithTimeout(ctx, unmountTimeout)
 		defer cancel()
 		if err := m.strake(ctx, "umount", m.outside(o.At)); err != nil {
 			return err
@@ -310,10 +318,10 @@ func (m *Mounter) end(ctx context.Context, o mountinfo.Mount, used func(mountinf
 		return err
 	}
 	delete(m.idle, o.At)
-	// What is not empty stays: others are mounted there.
+	// Remove an old generation's directory and CA file with its last volume. os.Remove fails while others remain.
 	generation := filepath.Dir(o.At)
 	if os.Remove(o.At) == nil && generation != filepath.Join(m.o.Dir, m.generation) && os.Remove(generation) == nil {
-		_ = os.Remove(generation + pem)
+		_ = os.Remove(generation + pemSuffix)
 	}
 	return nil
 }

@@ -17,14 +17,15 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// Repair puts living mounts in the place of those whose process has exited: first here, and so on the machine, then in
-// containers. It waits for the server. Tend calls it, too.
+// Repair replaces dead mounts with working ones: first in this namespace, from which they propagate to the host,
+// and then in containers. It blocks while the server is unreachable. Tend calls it when it finds a dead mount.
 func (m *Mounter) Repair(ctx context.Context) error {
-	m.repairing.Lock()
-	defer m.repairing.Unlock()
+	m.repairMu.Lock()
+	defer m.repairMu.Unlock()
 	var errs []error
 	for _, stack := range m.sharedStacks() {
-		// Earlier releases left living mounts on dead ones, which all go when one of them is unmounted.
+		// Earlier releases stacked working mounts on dead ones, where one unmount removes them from all peers.
+		// Replace such stacks too.
 		if top := stack[0]; len(stack) > 1 || !m.probe.Alive(top.At) {
 			errs = append(errs, m.report("self", top, m.replace(ctx, top, swap)))
 		}
@@ -41,8 +42,8 @@ func (m *Mounter) Repair(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// sharedStacks are the mounts of our volumes in directories that this namespace may share with others, such as kubelet's: for
-// each place, the uppermost first.
+// sharedStacks returns this Mounter's bind mounts whose parent mount has shared propagation, as kubelet's
+// directory does. Each stack lists the mounts at one mount point, topmost first.
 func (m *Mounter) sharedStacks() (stacks [][]mountinfo.Mount) {
 	table, seen := mountinfo.Table("self"), map[string]bool{}
 	foreign := func(o mountinfo.Mount) bool { return !m.Has(o) }
@@ -59,18 +60,19 @@ func (m *Mounter) sharedStacks() (stacks [][]mountinfo.Mount) {
 	return stacks
 }
 
-// swap makes the mount at from the only one at the place of another. The bare directory never shows: a container that started
-// at that moment would write to the machine's disk. Where no mount can go beneath, it goes on top.
+// swap replaces all mounts at to.At with a bind mount of from. It never exposes the underlying directory, because
+// a container that started at that moment would write to the host's disk. If the new mount cannot be inserted
+// beneath the old ones, swap puts it on top.
 func swap(from string, to mountinfo.Mount) error {
 	depth := func() int {
 		stack, _ := mountinfo.Stack(mountinfo.Table("self"), to.At)
 		return len(stack)
 	}
 	before := depth()
-	if before == 0 { // its user has left meanwhile
+	if before == 0 { // unmounted in the meantime
 		return nil
 	}
-	if err := tuck(from, to); err != nil || depth() <= before { // as in a user namespace
+	if err := mountBeneath(from, to); err != nil || depth() <= before { // no propagation, as in a user namespace
 		if depth() == 0 || new(Probe).Alive(to.At) {
 			return nil
 		}
@@ -84,7 +86,8 @@ func swap(from string, to mountinfo.Mount) error {
 	return nil
 }
 
-// repairIn puts living mounts on top of the dead ones of a namespace, but for those of some peer groups, which swap reaches.
+// repairIn stacks working mounts on the dead ones in a namespace. It skips members of the peer groups in peers,
+// which swap has reached by propagation.
 func (m *Mounter) repairIn(ctx context.Context, t Tenant, peers map[string]bool) error {
 	var errs []error
 	graft := func(from string, to mountinfo.Mount) error { return Graft(t.PID, from, to) }
@@ -105,7 +108,7 @@ func (m *Mounter) repairIn(ctx context.Context, t Tenant, peers map[string]bool)
 	return errors.Join(errs...)
 }
 
-// report logs what came of the repair of a mount. It returns an error if another attempt may help.
+// report logs the outcome of one repair. It returns an error only if a retry may succeed.
 func (m *Mounter) report(pid string, o mountinfo.Mount, err error) error {
 	switch {
 	case errors.Is(err, fsapi.NotExist):
@@ -118,11 +121,11 @@ func (m *Mounter) report(pid string, o mountinfo.Mount, err error) error {
 	return nil
 }
 
-// replace calls put with a living path of what a mount showed.
+// replace remounts the volume behind the dead mount o, and calls put with a path to o's root in the new mount.
 func (m *Mounter) replace(ctx context.Context, o mountinfo.Mount, put func(from string, to mountinfo.Mount) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	name, err := url.PathUnescape(strings.TrimSuffix(strings.TrimPrefix(o.Source, m.o.Name+":"), theDefault))
+	name, err := url.PathUnescape(strings.TrimSuffix(strings.TrimPrefix(o.Source, m.o.Name+":"), defaultVolumeDir))
 	if err != nil {
 		return err
 	}
@@ -135,18 +138,18 @@ func (m *Mounter) replace(ctx context.Context, o mountinfo.Mount, put func(from 
 		return err
 	}
 	defer root.Close()
-	return put(held(root), o)
+	return put(fdPath(root), o)
 }
 
-// openRoot opens the directory or file that a mount showed, in its volume. It follows no symlink: a container could have put
-// one there that leads to the files of another.
+// openRoot opens the root of the bind mount o, a directory or file, below the mount point volume. It follows no
+// symlinks, since a container could have planted one that leads to another container's files.
 func openRoot(volume string, o mountinfo.Mount) (*os.File, error) {
 	top, err := os.OpenFile(volume, unix.O_PATH, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer top.Close()
-	name := strings.TrimSuffix(o.Root, "//deleted") // the kernel also says so of a name that a dead process did not confirm
+	name := strings.TrimSuffix(o.Root, "//deleted") // the kernel also adds this suffix when a dead mount fails to revalidate a name
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_BENEATH}
 	fd, err := unix.Openat2(int(top.Fd()), path.Join(".", name), &how)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {

@@ -7,19 +7,19 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// Tenant is a mount namespace, with the mounts in it: such as that of a container.
+// Tenant is a mount namespace, usually a container's, with its mount table.
 type Tenant struct {
-	PID   string // of a process in it
+	PID   string // any process in the namespace
 	Table []mountinfo.Mount
 }
 
-// Tenants are all other than our own that this process may see.
+// Tenants returns all mount namespaces that this process can inspect, except its own.
 func Tenants() (list []Tenant) {
 	seen := map[string]bool{}
 	if own, err := os.Readlink("/proc/self/ns/mnt"); err == nil {
 		seen[own] = true
 	}
-	dirs, _ := filepath.Glob("/proc/[0-9]*") // an error is of the pattern
+	dirs, _ := filepath.Glob("/proc/[0-9]*") // only a malformed pattern fails
 	for _, d := range dirs {
 		ns, err := os.Readlink(filepath.Join(d, "ns/mnt"))
 		if err != nil || seen[ns] {

@@ -9,17 +9,18 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// Tree is a bind mount that has no place yet. It must be closed, whether it was attached or not.
+// Tree is a detached bind mount from open_tree(2). It must be closed whether or not it was attached.
 type Tree struct{ fd int }
 
-// attributeOf are the options of a single mount that a container may have set.
+// attributeOf maps the per-mount options that a container may have to mount_setattr(2) flags.
 var attributeOf = map[string]uint64{
 	"ro": unix.MOUNT_ATTR_RDONLY, "nosuid": unix.MOUNT_ATTR_NOSUID, "nodev": unix.MOUNT_ATTR_NODEV, "noexec": unix.MOUNT_ATTR_NOEXEC,
 	"noatime": unix.MOUNT_ATTR_NOATIME, "nodiratime": unix.MOUNT_ATTR_NODIRATIME,
 }
 
-// Clone makes a bind mount of a path, with flags besides those that it has there. Unlike one by mount(2), it is no peer of
-// its origin: mounts on either do not propagate to the other. Linux before 5.12 gives ENOSYS.
+// Clone returns a detached bind mount of from, with flags added to its mount options. Unlike a bind mount made by
+// mount(2), it is private: mounts do not propagate between it and its origin. It fails with ENOSYS before Linux
+// 5.12.
 func Clone(from string, flags ...string) (Tree, error) {
 	t, err := openTree(from)
 	if err != nil {
@@ -30,7 +31,7 @@ func Clone(from string, flags ...string) (Tree, error) {
 		a.Attr_set |= attributeOf[f]
 	}
 	if a.Attr_set&unix.MOUNT_ATTR_NOATIME != 0 {
-		a.Attr_clr = unix.MOUNT_ATTR__ATIME // it must be cleared whole to be set
+		a.Attr_clr = unix.MOUNT_ATTR__ATIME // the kernel requires this for any change of the atime mode
 	}
 	if err := unix.MountSetattr(t.fd, "", unix.AT_EMPTY_PATH, &a); err != nil {
 		t.Close()
@@ -39,7 +40,7 @@ func Clone(from string, flags ...string) (Tree, error) {
 	return t, nil
 }
 
-// openTree makes a bind mount that is a peer of its origin, without the mounts below that.
+// openTree returns a detached, non-recursive bind mount in the peer group of its origin.
 func openTree(from string) (Tree, error) {
 	fd, err := unix.OpenTree(unix.AT_FDCWD, from, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	return Tree{fd}, os.NewSyscallError("open_tree", err)
@@ -53,9 +54,10 @@ func (t Tree) Attach(at string) error {
 // Close releases the tree. One that was attached stays mounted.
 func (t Tree) Close() { _ = unix.Close(t.fd) }
 
-// Graft puts the mount at from on top of another one in the namespace of a process, with the options of that (Linux 5.12).
+// Graft bind-mounts from on top of the mount to, in the mount namespace of process pid. The new mount gets the
+// options of the old one. It needs Linux 5.12.
 func Graft(pid, from string, to mountinfo.Mount) error {
-	there, err := openPlace(pid, "mnt")
+	there, err := openNamespaces(pid, "mnt")
 	if err != nil {
 		return err
 	}
@@ -63,12 +65,12 @@ func Graft(pid, from string, to mountinfo.Mount) error {
 	return attachElsewhere(from, to, there.enter)
 }
 
-// tuck puts the mount at from beneath all that are at the place of another one, with the options of that. It has an effect
-// only where the directory of that place is in a shared mount.
+// mountBeneath bind-mounts from beneath all mounts at to.At, with the options of to. It has no effect unless the
+// parent directory is in a mount with shared propagation.
 //
-// The kernel puts a mount that arrives by propagation beneath those that are there. So it is made in a scratch namespace, on a
-// peer of the directory. MOVE_MOUNT_BENEATH would need Linux 6.5.
-func tuck(from string, to mountinfo.Mount) error {
+// MOVE_MOUNT_BENEATH would need Linux 6.5. However, the kernel puts a mount that arrives by propagation beneath
+// the existing ones. So mountBeneath mounts in a scratch namespace, on a peer of the parent directory.
+func mountBeneath(from string, to mountinfo.Mount) error {
 	return attachElsewhere(from, to, func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 			return os.NewSyscallError("unshare", err)
@@ -86,7 +88,8 @@ func tuck(from string, to mountinfo.Mount) error {
 	})
 }
 
-// attachElsewhere mounts from at the place of another mount, on a thread that enter has taken to another namespace.
+// attachElsewhere clones from in this namespace, and attaches it at to.At in the namespace that enter switches
+// to.
 func attachElsewhere(from string, to mountinfo.Mount, enter func() error) error {
 	t, err := Clone(from, to.Flags...)
 	if err != nil {

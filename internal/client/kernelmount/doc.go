@@ -1,10 +1,8 @@
-// Package kernelmount mounts what an NFS or 9P server exports, by the client that the
-// kernel of this machine has.
+// Package kernelmount mounts NFS and 9P exports with the kernel's own clients.
 //
-// It owns: the options that such a mount needs, which versions of NFS to try, what a machine must have, and what
-// to tell people whose machine lacks something. It must not know Strake's configuration
-// or its API: who calls says where the server is.
+// It owns the mount options, the order in which NFS versions are tried, the checks for prerequisites, and the
+// advice that users get when one is missing. It must not know Strake's configuration or API: the caller supplies
+// the server's address.
 //
-// mount(8) does the work, so that what is done is what can be printed, and what others
-// do with a mount, such as umount(8), works as usual.
+// It runs mount(8), so that the exact command can be printed, and tools such as umount(8) work as usual.
 package kernelmount

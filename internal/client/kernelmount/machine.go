@@ -11,19 +11,19 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// Machine is what a machine offers to those who mount.
+// Machine inspects the local system for the prerequisites of a mount: kernel modules, helpers and privileges.
 type Machine struct {
-	root   string // of its files
-	uid    int    // who mounts
+	root   string // prefix of the system files that it reads; "/" except in tests
+	uid    int    // effective user ID
 	system string // as runtime.GOOS; "" is Linux
 }
 
-// This is the machine that the program runs on, for its user.
+// This returns the Machine for the current system and user.
 func This() Machine { return Machine{root: "/", uid: os.Geteuid(), system: runtime.GOOS} }
 
-// read is the content of a file; "" where there is none.
+// read returns the content of a system file, or "" if it cannot be read.
 func (m Machine) read(path string) string {
-	b, _ := os.ReadFile(filepath.Join(m.root, path)) // none is no such thing
+	b, _ := os.ReadFile(filepath.Join(m.root, path))
 	return string(b)
 }
 
@@ -32,16 +32,16 @@ func (m Machine) has(path string) bool {
 	return err == nil
 }
 
-// helper reports whether mount(8) finds a program of its own for a type of file system.
+// helper reports whether a helper program, such as mount.nfs, is installed.
 func (m Machine) helper(name string) bool {
 	return m.has("sbin/"+name) || m.has("usr/sbin/"+name)
 }
 
-// release is that of the running kernel, as uname -r has it.
+// release returns the kernel release, as uname -r prints it.
 func (m Machine) release() string { return strings.TrimSpace(m.read("proc/sys/kernel/osrelease")) }
 
-// knows reports whether the kernel has a file system, or can load it.
-func (m Machine) knows(fstype string) bool {
+// supports reports whether the kernel has a file system type, or can load it.
+func (m Machine) supports(fstype string) bool {
 	for line := range strings.Lines(m.read("proc/filesystems")) {
 		if f := strings.Fields(line); len(f) > 0 && f[len(f)-1] == fstype {
 			return true
@@ -50,7 +50,7 @@ func (m Machine) knows(fstype string) bool {
 	return m.module(fstype)
 }
 
-// module reports whether there is a module of the running kernel, be it a part of it.
+// module reports whether the running kernel has the named module, loadable or built in.
 func (m Machine) module(name string) bool {
 	dir := filepath.Join("lib/modules", m.release())
 	for _, list := range []string{"modules.dep", "modules.builtin"} {
@@ -64,8 +64,8 @@ func (m Machine) module(name string) bool {
 	return false
 }
 
-// check says what is missing for a mount, and how to get it: fsapi.NotSupported, or
-// fsapi.NotPermitted for one who is not the superuser.
+// check verifies the prerequisites of a mount. It returns fsapi.NotSupported if the kernel lacks the client, and
+// fsapi.NotPermitted if the user is not root. The error includes the remedy.
 func (m Machine) check(via string) error {
 	if m.system == macOS {
 		if m.uid != 0 {
@@ -76,10 +76,11 @@ func (m Machine) check(via string) error {
 	if !m.has("proc/filesystems") {
 		return fsapi.Errorf(fsapi.NotSupported, "only Linux can mount in this way; the documentation has the commands of other systems")
 	}
-	if !m.knows(via) {
+	if !m.supports(via) {
 		what := map[string]string{NFS: "NFS", NineP: "9P"}[via]
 		return fsapi.Errorf(fsapi.NotSupported, "this kernel (%s) has no %s client, and no module %s: install the package with all modules of your kernel "+
-			"(Debian: linux-image-amd64 in place of a cloud kernel; Ubuntu: linux-modules-extra-%[1]s; Fedora: kernel-modules-extra), or mount with another --via", m.release(), what, via)
+			"(Debian: linux-image-amd64 in place of a cloud kernel; Ubuntu: linux-modules-extra-%[1]s; Fedora: kernel-modules-extra), "+
+			"or mount with another --via", m.release(), what, via)
 	}
 	if m.uid != 0 {
 		return fsapi.Errorf(fsapi.NotPermitted, "only root can mount by the kernel: use sudo, or --print to see the command")
@@ -87,15 +88,14 @@ func (m Machine) check(via string) error {
 	return nil
 }
 
-// locker reports whether the client can hold locks that the server knows of: for NFS 3
-// that takes rpc.statd, which tells both sides of a restart, and rpcbind, by which it is
-// found.
-func (m Machine) locker() bool {
+// canUseNLM reports whether an NFSv3 mount can take locks on the server. That needs rpc.statd, which notifies
+// each side when the other restarts, and rpcbind, through which rpc.statd is found.
+func (m Machine) canUseNLM() bool {
 	return m.helper("mount.nfs") && m.helper("rpc.statd") && m.has("run/rpcbind.sock")
 }
 
-// Mounted is the type of the file system that is mounted at a directory; "": none is.
-// It is NFS for all versions. It does not touch the directory, whose server may be away.
+// Mounted returns the type of the file system mounted at dir, or "" if there is none. All NFS versions are
+// reported as NFS. It does not access dir, which would hang if the server is unreachable.
 func (m Machine) Mounted(dir string) (fstype string) {
 	if parent, err := filepath.EvalSymlinks(filepath.Dir(dir)); err == nil {
 		dir = filepath.Join(parent, filepath.Base(dir))
@@ -116,7 +116,7 @@ func (m Machine) Mounted(dir string) (fstype string) {
 	return fstype
 }
 
-// escape writes a field of fstab(5).
+// escape encodes s as a field of fstab(5).
 func escape(s string) string {
 	return strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(s)
 }

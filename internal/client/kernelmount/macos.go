@@ -8,12 +8,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// macOS is the name of this system for Go.
+// macOS is the value of runtime.GOOS on macOS.
 const macOS = "darwin"
 
-// planMacOS is for mount_nfs(8) of macOS. All its releases have version 3; only recent ones have 4.1, and none has 4.2.
-// Without a lock manager that the server has for this machine, locks hold among its own programs. nfc sends names
-// composed, as other systems write them. Transfers would be of 32 KiB.
+// planMacOS fills in p for mount_nfs(8) on macOS. All releases support NFSv3, recent ones support 4.1, and none
+// supports 4.2. If the server offers this machine no lock manager, locks are local to the machine. The option nfc
+// sends names in composed form, as other systems write them. rsize and wsize raise the default of 32 KiB.
 func (m Machine) planMacOS(t Target, p *Plan) error {
 	if t.Via != NFS {
 		return fsapi.Errorf(fsapi.NotSupported, "macOS cannot mount by 9P: use --via nfs")
@@ -33,7 +33,7 @@ func (m Machine) planMacOS(t Target, p *Plan) error {
 	switch version {
 	case "3":
 		p.Options = fmt.Sprintf("vers=3,tcp,port=%d,mountport=%[1]d,%s", t.Port, common)
-	case "4.1": // t.Options has the version. It needs no other port, and has its own locks
+	case "4.1": // t.Options supplies vers; NFSv4 needs neither MOUNT nor NLM
 		p.Options = fmt.Sprintf("tcp,port=%d,%s", t.Port, common)
 	default:
 		return fsapi.Errorf(fsapi.Invalid, "macOS and Strake have no NFS %s in common: give vers=3, or vers=4.1 on a recent macOS", version)

@@ -17,22 +17,20 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 )
 
-// answerTime is how long a server may take to answer before anything is mounted. mount(8)
-// itself would wait for minutes.
-const answerTime = 10 * time.Second
+// pingTimeout bounds the check that the server is reachable. mount(8) alone would wait for minutes.
+const pingTimeout = 10 * time.Second
 
-// Mount makes the mount, and its directory if that is missing. hides says that the
-// directory had files, which nobody sees until it is unmounted. fsapi.NotSupported where
-// the machine lacks something, and fsapi.NotPermitted for one who is not root: the error
-// says what to do. It changes p as Try does.
+// Mount creates the mount point if necessary and mounts the export. hides reports that the mount covers existing
+// files. It returns fsapi.NotSupported if a prerequisite is missing and fsapi.NotPermitted if the user is not
+// root, each with the remedy. It updates p as Try does.
 func (p *Plan) Mount(ctx context.Context) (hides bool, err error) {
-	if err := p.on.check(p.Type); err != nil {
+	if err := p.machine.check(p.Type); err != nil {
 		return false, err
 	}
-	if t := p.on.Mounted(p.Dir); t == NFS || t == NineP || t == mountinfo.NFSType || strings.HasPrefix(t, "fuse.") {
+	if t := p.machine.Mounted(p.Dir); t == NFS || t == NineP || t == mountinfo.NFSType || strings.HasPrefix(t, "fuse.") {
 		return false, fsapi.Errorf(fsapi.Busy, "%s is mounted already", p.Dir)
 	}
-	if err := p.reach(ctx); err != nil {
+	if err := p.ping(ctx); err != nil {
 		return false, err
 	}
 	if err := os.MkdirAll(p.Dir, 0o755); err != nil {
@@ -42,34 +40,34 @@ func (p *Plan) Mount(ctx context.Context) (hides bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if p.Type == NineP { // older kernels do not load it by themselves; others need no help
+	if p.Type == NineP { // older kernels do not load the transport on demand
 		_ = run(ctx, "modprobe", "9pnet_fd")
 	}
 	return len(list) > 0, p.Try(ctx, func(p Plan) error { return run(ctx, "mount", p.args()...) })
 }
 
-// reach reports whether the server answers.
-func (p Plan) reach(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+// ping checks that the server responds: to a NULL call for NFS, and to a connection attempt for 9P.
+func (p Plan) ping(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	if p.Type != NFS {
-		c, err := new(net.Dialer).DialContext(ctx, p.network, p.at)
+		c, err := new(net.Dialer).DialContext(ctx, p.network, p.addr)
 		if err != nil {
-			return fsapi.Wrap(fsapi.IO, err, "no 9P server answers at "+p.at)
+			return fsapi.Wrap(fsapi.IO, err, "no 9P server answers at "+p.addr)
 		}
 		return c.Close()
 	}
-	_, err := oncrpc.Call(ctx, p.network, p.at, rpcmsg.Call{Program: nfs3.Program, Version: nfs3.Version}, nil)
+	_, err := oncrpc.Call(ctx, p.network, p.addr, rpcmsg.Call{Program: nfs3.Program, Version: nfs3.Version}, nil)
 	if err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "no NFS server answers at "+p.at)
+		return fsapi.Wrap(fsapi.IO, err, "no NFS server answers at "+p.addr)
 	}
 	return nil
 }
 
-// Unmount takes a mount down: fsapi.Busy while files are in use there.
+// Unmount runs umount(8) on dir. It returns fsapi.Busy while files are in use.
 func Unmount(ctx context.Context, dir string) error { return run(ctx, "umount", dir) }
 
-// run runs mount(8) or umount(8). What they print is the error.
+// run runs a program such as mount(8). If the program fails, its output becomes the error.
 func run(ctx context.Context, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
@@ -77,16 +75,16 @@ func run(ctx context.Context, name string, args ...string) error {
 	if err == nil {
 		return nil
 	}
-	said := strings.Join(strings.Fields(string(out)), " ")
-	if errors.Is(err, exec.ErrNotFound) || said == "" {
+	output := strings.Join(strings.Fields(string(out)), " ")
+	if errors.Is(err, exec.ErrNotFound) || output == "" {
 		return fsapi.Wrap(fsapi.Other, err, name)
 	}
-	kind, hint := explain(said)
-	return fsapi.Errorf(kind, "%s%s", said, hint)
+	kind, hint := explain(output)
+	return fsapi.Errorf(kind, "%s%s", output, hint)
 }
 
-// explain finds what people can do about a message.
-func explain(said string) (fsapi.Kind, string) {
+// explain maps the output of mount(8) or umount(8) to an error kind and a hint to append.
+func explain(output string) (fsapi.Kind, string) {
 	for _, m := range []struct {
 		word string
 		kind fsapi.Kind
@@ -94,8 +92,9 @@ func explain(said string) (fsapi.Kind, string) {
 	}{
 		{"busy", fsapi.Busy, ""},
 		{"denied", fsapi.Access, ": an [[export]] of the server must name this machine; the server's log says why it refuses"},
-		// So mount(8) says that the server refuses, as it tries again to mount for reading.
-		{"read-only", fsapi.Access, ": the server refuses. An [[export]] there must name this machine, and its token, if it has one, is part of -o aname=TOKEN@/DIRECTORY; the server's log says more"},
+		// mount(8) retries a refused mount read-only, and reports only that failure.
+		{"read-only", fsapi.Access, ": the server refuses. An [[export]] there must name this machine, " +
+			"and its token, if it has one, is part of -o aname=TOKEN@/DIRECTORY; the server's log says more"},
 		{"not permitted", fsapi.NotPermitted, ": in a container, mounting takes the capability SYS_ADMIN"},
 		{"special device", fsapi.NotExist, ": the server has no such directory or volume"},
 		{"No such file", fsapi.NotExist, ": the server has no such directory or volume"},
@@ -103,20 +102,21 @@ func explain(said string) (fsapi.Kind, string) {
 		{"requested NFS version", fsapi.NotSupported, ": " + VersionHint},
 		{"rpc.statd", fsapi.NotSupported, ": or give -o nolock, and locks hold on this machine only"},
 	} {
-		if strings.Contains(said, m.word) {
+		if strings.Contains(output, m.word) {
 			return m.kind, m.hint
 		}
 	}
 	return fsapi.Other, ""
 }
 
-// Locks asks a server for its lock manager, as the kernel does.
+// Locks reports whether host has registered a lock manager (NLM) with its portmapper, where the kernel looks for
+// it.
 func Locks(ctx context.Context, host string) bool {
-	ctx, cancel := context.WithTimeout(ctx, answerTime/5)
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout/5)
 	defer cancel()
 	a, err := lookUp(ctx, host, "ip")
 	if err != nil {
-		return false // the mount will say so
+		return false // the mount itself will report the error
 	}
 	_, err = oncrpc.Caller{}.Locate(ctx, "tcp", a, nlm.Program, nlm.Version4)
 	return err == nil

@@ -18,7 +18,7 @@ import (
 // IsNFS reports whether a type in the table of mounts is that of the kernel's NFS client, of any version.
 func IsNFS(fstype string) bool { return fstype == NFS || fstype == "nfs4" }
 
-// version is a version of NFS, as the option vers has it.
+// version is a value of the NFS mount option vers.
 type version string
 
 const (
@@ -36,7 +36,8 @@ type attempt struct {
 	notes   []string
 }
 
-// versionsFor returns the versions that a user's options allow, the best first, and the options that name no version.
+// versionsFor returns the NFS versions that the user's mount options allow, in order of preference. rest holds
+// the options that do not select a version.
 func versionsFor(options string) (versions []version, rest []string) {
 	var named version
 	var minor string
@@ -68,7 +69,7 @@ func versionsFor(options string) (versions []version, rest []string) {
 	return []version{version42, version41, version3}, rest
 }
 
-// checkSecurity refuses options that allow only Kerberos. The kernel would say that access is denied.
+// checkSecurity rejects a sec option that allows only Kerberos. The kernel would merely report "access denied".
 func checkSecurity(options []string) error {
 	for _, o := range options {
 		flavors, ok := strings.CutPrefix(o, "sec=")
@@ -79,7 +80,7 @@ func checkSecurity(options []string) error {
 	return nil
 }
 
-// needsVersion3 reports whether version 4 would refuse an option, or ignore it. (nfs(5))
+// needsVersion3 reports whether NFSv4 would reject or ignore a mount option. See nfs(5).
 func needsVersion3(key, value string) bool {
 	switch key {
 	case "lock", "nolock", "acl", "noacl", "udp", "mountport", "mountproto", "mounthost", "mountaddr", "mountvers":
@@ -90,20 +91,20 @@ func needsVersion3(key, value string) bool {
 	return key == "proto" && strings.HasPrefix(value, "udp")
 }
 
-// planNFS is for Linux.
+// planNFS fills in p for the Linux NFS client, with one attempt for each allowed version.
 func (m Machine) planNFS(ctx context.Context, t Target, p *Plan) error {
 	host := t.Host
 	if strings.Contains(host, ":") {
 		host = "[" + host + "]"
 	}
 	p.Source = host + ":" + path.Join("/", t.Path)
-	both := []string{"hard"}
+	common := []string{"hard"}
 	if p.Direct = !m.helper("mount.nfs"); p.Direct {
 		a, err := lookUp(ctx, t.Host, "ip")
 		if err != nil {
 			return err
 		}
-		both = append(both, "addr="+a.String())
+		common = append(common, "addr="+a.String())
 	}
 	versions, given := versionsFor(t.Options)
 	if err := checkSecurity(given); err != nil {
@@ -112,10 +113,10 @@ func (m Machine) planNFS(ctx context.Context, t Target, p *Plan) error {
 	for _, v := range versions {
 		a := attempt{version: v}
 		words := []string{fmt.Sprintf("vers=%s,proto=tcp,port=%d", v, t.Port)}
-		if !v.is4() { // MOUNT has the same port
+		if !v.is4() { // Strake serves the MOUNT protocol on the NFS port
 			words = append(words, fmt.Sprintf("mountproto=tcp,mountport=%d", t.Port))
 		}
-		words = append(words, both...)
+		words = append(words, common...)
 		if v.is4() && t.Apart {
 			words = append(words, "nosharecache")
 		}
@@ -129,12 +130,12 @@ func (m Machine) planNFS(ctx context.Context, t Target, p *Plan) error {
 	return nil
 }
 
-// whyNoLocks says why a mount of version 3 cannot have the server's locks; "": it can.
+// whyNoLocks returns the reason why an NFSv3 mount cannot take locks on the server, or "" if it can.
 func (m Machine) whyNoLocks(t Target) string {
 	switch {
 	case !t.Locks:
 		return "the server has no lock manager for this machine"
-	case !m.locker():
+	case !m.canUseNLM():
 		return "to share them, install mount.nfs and rpc.statd (Debian, Ubuntu: nfs-common; Fedora: nfs-utils), and start rpcbind"
 	}
 	return ""
@@ -142,13 +143,13 @@ func (m Machine) whyNoLocks(t Target) string {
 
 func (p *Plan) choose(a attempt) { p.Options, p.Notes = a.options, a.notes }
 
-// Try calls mount with each version of NFS that the plan allows, the best first, until one works; once for other plans. It
-// leaves p as it was tried last, and returns that error. So a missing directory or export is reported by version 3, which
-// tells the two apart.
+// Try calls mount with each allowed NFS version, in order of preference, until one succeeds. Other plans get a
+// single call. It leaves p set to the last attempt and returns that attempt's error. That is usually the error of
+// NFSv3, which distinguishes a missing directory from a missing export.
 func (p *Plan) Try(ctx context.Context, mount func(Plan) error) error {
 	err := mount(*p)
 	first := err
-	for i := 1; i < len(p.attempts) && err != nil && !unanswered(err) && ctx.Err() == nil; i++ {
+	for i := 1; i < len(p.attempts) && err != nil && !unreachable(err) && ctx.Err() == nil; i++ {
 		p.choose(p.attempts[i])
 		if err = mount(*p); err == nil && !p.attempts[i].version.is4() {
 			p.Refusal = first
@@ -157,23 +158,24 @@ func (p *Plan) Try(ctx context.Context, mount func(Plan) error) error {
 	return err
 }
 
-// unanswered reports whether a mount has failed because the server was away. That is no reason to settle for version 3,
-// which may have no locks.
-func unanswered(err error) bool {
-	return slices.ContainsFunc([]syscall.Errno{syscall.ETIMEDOUT, syscall.ECONNREFUSED, syscall.EHOSTUNREACH, syscall.ENETUNREACH}, func(e syscall.Errno) bool {
-		return errors.Is(err, e) || strings.Contains(strings.ToLower(err.Error()), e.Error()) // mount(8) has only words
+// unreachable reports whether a mount failed because the server could not be reached. Such a failure must not
+// cause a fallback to NFSv3, which may lack locking.
+func unreachable(err error) bool {
+	errnos := []syscall.Errno{syscall.ETIMEDOUT, syscall.ECONNREFUSED, syscall.EHOSTUNREACH, syscall.ENETUNREACH}
+	return slices.ContainsFunc(errnos, func(e syscall.Errno) bool {
+		return errors.Is(err, e) || strings.Contains(strings.ToLower(err.Error()), e.Error()) // mount(8) reports only text
 	})
 }
 
-// Predict makes p the plan that Try is likely to end with, for Command and Fstab. It asks the server, and mounts nothing. Without
-// an answer, p stays as it is.
+// Predict sets p to the attempt that is likely to succeed, so that Command and Fstab print working options. It
+// queries the server but mounts nothing. A server that does not reply is assumed to support every version.
 func (p *Plan) Predict(ctx context.Context) {
 	if len(p.attempts) < 2 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTime/5)
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout/5)
 	defer cancel()
-	lacks4 := p.on.knows(NFS) && !p.on.knows("nfs4") && !p.on.module("nfsv4")
+	lacks4 := p.machine.supports(NFS) && !p.machine.supports("nfs4") && !p.machine.module("nfsv4")
 	for _, a := range p.attempts {
 		if !a.version.is4() || !lacks4 && !p.refuses(ctx, a.version) {
 			p.choose(a)
@@ -182,15 +184,16 @@ func (p *Plan) Predict(ctx context.Context) {
 	}
 }
 
-// refuses reports whether the server says that it does not take new clients of version 4.1 or 4.2. Only EXCHANGE_ID
-// tells (RFC 8881, 18.35). Its flags are invalid, so the server neither records a client nor logs a refused mount.
+// refuses reports whether the server rejects new clients of version v, which is 4.1 or 4.2. Only EXCHANGE_ID (RFC
+// 8881, 18.35) reveals that. The request has deliberately invalid flags, so that the server neither registers a
+// client nor logs a refused mount.
 func (p Plan) refuses(ctx context.Context, v version) bool {
 	m := nfs4.Compound{Minor: 2, Ops: []nfs4.Args{&nfs4.ExchangeIDArgs{Owner: "strake mount --print", Flags: nfs4.ExchangeConfirmed}}}
 	if v == version41 {
 		m.Minor = 1
 	}
 	call := rpcmsg.Call{Program: nfs4.Program, Version: nfs4.Version, Procedure: nfs4.ProcCompound, Flavor: rpcmsg.AuthSys, Cred: new(rpcmsg.Sys).Append(nil)}
-	results, err := oncrpc.Call(ctx, p.network, p.at, call, m.Append(nil))
+	results, err := oncrpc.Call(ctx, p.network, p.addr, call, m.Append(nil))
 	if failure, ok := errors.AsType[*rpcmsg.ReplyError](err); ok {
 		return !failure.Denied && failure.Stat == uint32(rpcmsg.ProgMismatch)
 	}

@@ -13,16 +13,16 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// The kinds of mount: the names of file systems in the kernel.
+// The supported protocols, named by their file system types in the kernel.
 const (
 	NFS   = "nfs"
 	NineP = "9p"
 )
 
-// DefaultPort is where a server of a kind listens by custom; 0 for what is no kind.
+// DefaultPort returns the well-known TCP port of NFS or NineP, and 0 for any other value.
 func DefaultPort(via string) int { return map[string]int{NFS: 2049, NineP: 564}[via] }
 
-// Target is what is to be mounted, and where.
+// Target describes an export and its mount point.
 type Target struct {
 	Via  string // NFS or NineP
 	Host string // name or address of the server
@@ -30,37 +30,38 @@ type Target struct {
 	// Socket is the path of the server's socket on this machine, instead of Host and
 	// Port. Only for NineP.
 	Socket  string
-	Path    string // what the server exports
-	Dir     string // absolute; where it is mounted, and made if missing
-	Options string // of mount(8), which win over ours
-	// Locks says that the server has a lock manager that this machine can use with NFS 3. That is never
-	// so on the server's own machine, where the kernel would need to be another one.
+	Path    string // exported path
+	Dir     string // absolute path of the mount point, which is created if missing
+	Options string // the user's mount(8) options, which override the defaults
+	// Locks is set if the server has a lock manager that this machine can use with NFSv3. It is never set on the
+	// server's own machine, where the kernel would have to run a second lock manager.
 	Locks bool
-	// Apart keeps a mount of NFS 4 from sharing its cache with other mounts of the server. The kernel looks Path up in that
-	// cache, and would mount the old directory if one was just removed and made again.
+	// Apart keeps an NFSv4 mount from sharing its cache with other mounts of the server (nosharecache). The
+	// kernel resolves Path in that cache, and would mount the old directory if Path was just removed and
+	// recreated.
 	Apart bool
 }
 
-// Plan is how to make a mount on a machine.
+// Plan holds the mount(8) arguments for a Target. It can be executed, or printed as a command or an fstab line.
 type Plan struct {
-	Type    string // of the file system
+	Type    string // file system type
 	Source  string
 	Dir     string
 	Options string
-	// Direct is without the helper mount.nfs, which is missing.
+	// Direct is set if the helper mount.nfs is missing, so that mount(8) must call the kernel itself.
 	Direct bool
-	// Notes say what would be better with more on this machine or on the server.
+	// Notes describe limitations of the mount, such as local-only locks, for the user.
 	Notes []string
-	// Refusal is why NFS 4 failed, after Try has mounted with version 3 instead.
+	// Refusal is the NFSv4 error, if Try fell back to NFSv3.
 	Refusal error
 
-	attempts    []attempt // for NFS on Linux, the best first
-	on          Machine
-	network, at string // where the server listens
+	attempts      []attempt // for NFS on Linux, the best first
+	machine       Machine
+	network, addr string // where the server listens
 }
 
-// Plan says how to mount t: fsapi.Invalid where that cannot be. It may look up the server's
-// name, and does not ask whether the machine has what it takes: Mount does.
+// Plan returns the plan for mounting t, or fsapi.Invalid if t is not valid. It may resolve the server's name. It
+// leaves the check of prerequisites to Mount.
 func (m Machine) Plan(ctx context.Context, t Target) (Plan, error) {
 	if DefaultPort(t.Via) == 0 {
 		return Plan{}, fsapi.Errorf(fsapi.Invalid, "%q is not a mount method: give %s or %s", t.Via, NFS, NineP)
@@ -71,14 +72,14 @@ func (m Machine) Plan(ctx context.Context, t Target) (Plan, error) {
 	if strings.HasPrefix(t.Host, "-") { // mount(8) would read it as a flag
 		return Plan{}, fsapi.Errorf(fsapi.Invalid, "%q is not a host name", t.Host)
 	}
-	p := Plan{on: m, Type: t.Via, Dir: t.Dir, network: "tcp", at: net.JoinHostPort(t.Host, strconv.Itoa(t.Port))}
+	p := Plan{machine: m, Type: t.Via, Dir: t.Dir, network: "tcp", addr: net.JoinHostPort(t.Host, strconv.Itoa(t.Port))}
 	var err error
 	switch {
 	case m.system == macOS:
 		err = m.planMacOS(t, &p)
 	case t.Via == NFS:
 		err = m.planNFS(ctx, t, &p)
-		return p, err // with t.Options
+		return p, err // planNFS has merged t.Options
 	default:
 		err = planNineP(ctx, t, &p)
 	}
@@ -88,16 +89,16 @@ func (m Machine) Plan(ctx context.Context, t Target) (Plan, error) {
 	return p, err
 }
 
-// planNineP is for 9P2000.L. The kernel wants an address, not a name, and exports want a port that
-// only the superuser has.
+// planNineP fills in p for 9P2000.L. The kernel needs an IP address instead of a host name, and exports require a
+// privileged source port.
 func planNineP(ctx context.Context, t Target, p *Plan) error {
 	rest := "version=9p2000.L,access=client,posixacl,cache=mmap,msize=1048576,aname=" + path.Join("/", t.Path)
 	if t.Socket != "" {
-		p.network, p.at, p.Source = "unix", t.Socket, t.Socket
+		p.network, p.addr, p.Source = "unix", t.Socket, t.Socket
 		p.Options = "trans=unix," + rest
 		return nil
 	}
-	a, err := lookUp(ctx, t.Host, "ip4") // older kernels read no other
+	a, err := lookUp(ctx, t.Host, "ip4") // older kernels parse only IPv4 addresses
 	if err != nil {
 		a, err = lookUp(ctx, t.Host, "ip6")
 	}
@@ -106,7 +107,7 @@ func planNineP(ctx context.Context, t Target, p *Plan) error {
 	return err
 }
 
-// lookUp is the first address of a host, for network "ip", "ip4" or "ip6".
+// lookUp returns the first address of host. network is "ip", "ip4" or "ip6".
 func lookUp(ctx context.Context, host, network string) (netip.Addr, error) {
 	list, err := net.DefaultResolver.LookupNetIP(ctx, network, host)
 	if err != nil {
@@ -115,7 +116,7 @@ func lookUp(ctx context.Context, host, network string) (netip.Addr, error) {
 	return list[0].Unmap(), nil
 }
 
-// args are those of mount(8).
+// args returns the arguments for mount(8).
 func (p Plan) args() []string {
 	args := []string{"-t", p.Type, "-o", p.Options, p.Source, p.Dir}
 	if p.Direct {
@@ -124,7 +125,7 @@ func (p Plan) args() []string {
 	return args
 }
 
-// Command is what does it, for a shell.
+// Command returns the mount command, quoted for a shell.
 func (p Plan) Command() string {
 	words := []string{"mount"}
 	for _, a := range p.args() {
@@ -133,7 +134,7 @@ func (p Plan) Command() string {
 	return strings.Join(words, " ")
 }
 
-// Fstab is the line of fstab(5) that does it at each start of the machine.
+// Fstab returns the fstab(5) line that mounts the export at boot.
 func (p Plan) Fstab() string {
 	return fmt.Sprintf("%s %s %s %s,_netdev,nofail 0 0", escape(p.Source), escape(p.Dir), p.Type, escape(p.Options))
 }

@@ -55,8 +55,9 @@ func (a Alias) Command() string {
 	return path
 }
 
-// aboutAliases introduces their list.
-const aboutAliases = "Earlier releases spelled these commands differently. The earlier spellings keep working, with the same subcommands, flags, output and exit codes."
+// aboutAliases is the paragraph above the list of aliases.
+const aboutAliases = "Earlier releases spelled these commands differently. " +
+	"The earlier spellings keep working, with the same subcommands, flags, output and exit codes."
 
 // spellings returns the path of a command, and the other paths that reach it.
 func spellings(path string, aliases []Alias) []string {

@@ -9,7 +9,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// words of a command line node: its subcommands and flags.
+// words returns the subcommands and flags of a command, separated by spaces.
 func words(n *kong.Node) string {
 	var w []string
 	for _, c := range n.Children {
@@ -25,8 +25,8 @@ func words(n *kong.Node) string {
 	return strings.Join(w, " ")
 }
 
-// pathCommands returns the commands with an argument that is a path of the volume, and those of them that begin with no
-// local path.
+// pathCommands returns all commands that take a path in a volume as an argument. remote is the subset whose
+// arguments do not start with a local path. Both follow from the "in" tags of the positional arguments.
 func pathCommands(app *kong.Application) (all, remote []string) {
 	Walk(app.Node, "", func(path string, n *kong.Node) {
 		tags := ""
@@ -42,7 +42,8 @@ func pathCommands(app *kong.Application) (all, remote []string) {
 	return all, remote
 }
 
-// valuedFlags returns the spellings of the flags that take a value, and may come before the last word of a command.
+// valuedFlags returns the long and short names of the flags that take a value and may precede a subcommand. The
+// scripts must not mistake such a value for a subcommand.
 func valuedFlags(app *kong.Application) (list []string) {
 	Walk(app.Node, "", func(_ string, n *kong.Node) {
 		for _, f := range n.Flags {
@@ -60,7 +61,7 @@ func valuedFlags(app *kong.Application) (list []string) {
 
 // BashCompletion writes the completion script for bash. It offers no alias, but completes after one.
 func BashCompletion(w io.Writer, app *kong.Application, aliases []Alias) {
-	// Bash makes words of their own of the = and : in --server=http://nas:7420.
+	// Bash splits --server=http://nas:7420 at = and :, and passes those characters as separate words.
 	fmt.Fprintf(w, `_strake() {
 	local cur=${COMP_WORDS[COMP_CWORD]} path="" value="" i IFS=$' \t\n'
 	for ((i = 1; i < COMP_CWORD; i++)); do

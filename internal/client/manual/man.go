@@ -29,34 +29,35 @@ func WritePages(dir string, app *kong.Application, aliases []Alias) error {
 	return nil
 }
 
-// roff writes a manual page: man(7).
+// roff builds a manual page with the macros of man(7).
 type roff struct{ strings.Builder }
 
 func newPage(name string, section int, about string) *roff {
 	r := &roff{}
 	fmt.Fprintf(r, ".TH %s %d \"\" \"Strake\" \"Strake\"\n.nh\n.ad l\n", strings.ToUpper(name), section)
 	r.section("Name")
-	fmt.Fprintf(r, "%s \\- %s\n", plain(name), plain(about))
+	fmt.Fprintf(r, "%s \\- %s\n", escape(name), escape(about))
 	return r
 }
 
-func (r *roff) section(title string)    { fmt.Fprintf(r, ".SH %s\n", strings.ToUpper(plain(title))) }
-func (r *roff) subsection(title string) { fmt.Fprintf(r, ".SS \"%s\"\n", plain(title)) }
+func (r *roff) section(title string)    { fmt.Fprintf(r, ".SH %s\n", strings.ToUpper(escape(title))) }
+func (r *roff) subsection(title string) { fmt.Fprintf(r, ".SS \"%s\"\n", escape(title)) }
 
-// item is a word with what it means.
-func (r *roff) item(word, text string) { fmt.Fprintf(r, ".TP\n.B %s\n%s\n", plain(word), line(text)) }
+// item writes a term and its description.
+func (r *roff) item(word, text string) {
+	fmt.Fprintf(r, ".TP\n.B %s\n%s\n", escape(word), escapeLine(text))
+}
 
-// code are lines as they are typed.
+// code writes lines verbatim, as an indented block.
 func (r *roff) code(lines []string) {
 	fmt.Fprint(r, ".PP\n.RS 4\n.nf\n")
 	for _, l := range lines {
-		fmt.Fprintln(r, line(l))
+		fmt.Fprintln(r, escapeLine(l))
 	}
 	fmt.Fprint(r, ".fi\n.RE\n")
 }
 
-// text is text as the help has it: an empty line parts paragraphs, and examples are
-// indented.
+// text writes help text, in which blank lines separate paragraphs and examples are indented.
 func (r *roff) text(s string) {
 	for part := range strings.SplitSeq(s, "\n\n") {
 		lines := strings.Split(strings.Trim(part, "\n"), "\n")
@@ -68,19 +69,19 @@ func (r *roff) text(s string) {
 			}
 			r.code(lines)
 		default:
-			fmt.Fprintf(r, ".PP\n%s\n", line(strings.Join(lines, " ")))
+			fmt.Fprintf(r, ".PP\n%s\n", escapeLine(strings.Join(lines, " ")))
 		}
 	}
 }
 
-// plain is text in which nothing means anything to troff.
-func plain(s string) string {
+// escape escapes the characters that troff would interpret.
+func escape(s string) string {
 	return strings.NewReplacer(`\`, `\e`, "-", `\-`, "\n", " ", `"`, `\(dq`, "'", `\(aq`, "`", `\(ga`, "^", `\(ha`, "~", `\(ti`).Replace(s)
 }
 
-// line is plain text that begins a line, where a dot would be a request.
-func line(s string) string {
-	if s = plain(s); strings.HasPrefix(s, ".") {
+// escapeLine is like escape, but also protects a leading dot, which would start a troff request.
+func escapeLine(s string) string {
+	if s = escape(s); strings.HasPrefix(s, ".") {
 		return `\&` + s
 	}
 	return s
@@ -152,21 +153,21 @@ func commandPage(top *kong.Node) string {
 	return r.String()
 }
 
-// Marks of the generated page of the configuration.
+// These strip Markdown links, code spans and emphasis.
 var (
 	mdLink = regexp.MustCompile(`\[([^\]]*)\]\([^)]*\)`)
 	mdTick = strings.NewReplacer("`", "", "**", "")
 )
 
-// configPage is the page of the configuration: its headings, tables, examples and text.
+// configPage converts the configuration reference from Markdown to strake.toml(5).
 func configPage(md string) string {
 	r := newPage("strake.toml", 5, "configuration of a Strake server")
 	r.section("Description")
-	said := func(s string) string { return mdTick.Replace(mdLink.ReplaceAllString(s, "$1")) }
+	stripMarkdown := func(s string) string { return mdTick.Replace(mdLink.ReplaceAllString(s, "$1")) }
 	var code, text []string
 	inCode := false
 	flush := func() {
-		r.text(said(strings.Join(text, "\n")))
+		r.text(stripMarkdown(strings.Join(text, "\n")))
 		text = nil
 	}
 	for l := range strings.SplitSeq(md, "\n") {
@@ -181,11 +182,11 @@ func configPage(md string) string {
 		case strings.HasPrefix(l, "<!--"), strings.HasPrefix(l, "# "), strings.HasPrefix(l, "|---"):
 		case strings.HasPrefix(l, "## "):
 			flush()
-			r.subsection(said(strings.TrimPrefix(l, "## ")))
+			r.subsection(stripMarkdown(strings.TrimPrefix(l, "## ")))
 		case strings.HasPrefix(l, "| key |"), strings.HasPrefix(l, "| value |"):
 			flush()
 		case strings.HasPrefix(l, "| "):
-			cells := strings.Split(said(strings.Trim(l, "| ")), " | ")
+			cells := strings.Split(stripMarkdown(strings.Trim(l, "| ")), " | ")
 			if len(cells) == 3 {
 				r.item(cells[0]+" = "+cells[1], cells[2])
 			} else {

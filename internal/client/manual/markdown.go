@@ -10,13 +10,15 @@ import (
 
 // exits are the exit codes and their meaning.
 var exits = [][2]string{
-	{"0", "done"}, {"1", "it failed"}, {"2", "the command line or configuration is wrong"}, {"3", "a check, such as fsck or drill, found problems"}, {"130", "interrupted"},
+	{"0", "done"}, {"1", "it failed"}, {"2", "the command line or configuration is wrong"},
+	{"3", "a check, such as fsck or drill, found problems"}, {"130", "interrupted"},
 }
 
 // Markdown writes the reference: an index by task, the global flags, the aliases, and every command.
 func Markdown(w io.Writer, app *kong.Application, aliases []Alias) {
 	fmt.Fprint(w, "# Command line\n\n`strake help COMMAND` shows a command with examples. `make docs` generates this page from the code.\n"+
-		"After the index come the [global flags and exit codes](#global-flags-and-exit-codes), the [aliases](#aliases), and every command.\n\n## Commands by task\n")
+		"After the index come the [global flags and exit codes](#global-flags-and-exit-codes), the [aliases](#aliases), "+
+		"and every command.\n\n## Commands by task\n")
 	for _, t := range tasks(app) {
 		fmt.Fprintf(w, "\n| %s | |\n|---|---|\n", t.title)
 		for _, n := range t.commands {
@@ -50,7 +52,7 @@ func Markdown(w io.Writer, app *kong.Application, aliases []Alias) {
 	})
 }
 
-// anchor links to the section of a command.
+// anchor returns the URL fragment of a command's section.
 func anchor(path string) string { return "#strake-" + strings.ReplaceAll(path, " ", "-") }
 
 func flags(w io.Writer, fs []*kong.Flag) {
@@ -63,14 +65,14 @@ func flags(w io.Writer, fs []*kong.Flag) {
 	}
 }
 
-// flagText is how a flag is written, and what it does, its default and its environment
-// variables, in Markdown.
+// flagText returns the syntax of a flag and its description in Markdown, including the default and any
+// environment variables.
 func flagText(f *kong.Flag) (word, text string) {
 	word, text = f.String(), f.Help
 	if f.Group != nil {
 		text = f.Group.Title + " " + text
 	}
-	if f.Name == "data" { // f.Default is that of the user who writes the page
+	if f.Name == "data" { // f.Default depends on the user who generates the page
 		word = "--data=DIR"
 		text += " Default: `$XDG_DATA_HOME/strake` if that is set, otherwise `~/.local/share/strake`, or `/var/lib/strake` for root."
 	} else if f.HasDefault && f.Default != "" {

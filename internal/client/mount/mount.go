@@ -42,17 +42,20 @@ type Options struct {
 	Options     string      // as of mount(8)
 	AllowOther  bool
 	Scale       memory.Scale // of caches and buffers; 0: 1
-	// LocalUser stands for the user whose credentials Dial shows; nil: it shows a token.
+	// LocalUser is the local account that owns the files of the user whom Dial signs in as. It is nil if Dial
+	// uses a token.
 	LocalUser *LocalUser
-	Embedded  bool // the process does more than this, and notifies systemd itself
+	Embedded  bool // the mount is part of a larger process, which notifies systemd itself
 	// BeforeMount, where set, is called when the session is open. It may wait; an error ends Run.
 	BeforeMount func(context.Context) error
 	// ServersChanged, where set, is called when Dial should ask for the addresses of the servers again. It must not block.
 	ServersChanged func()
-	// Revoked, where set, is called when the server has ended the mount's rights for good. It must not block.
+	// Revoked, where set, is called when the server has permanently revoked the mount's access. It must not
+	// block.
 	Revoked func()
-	// Offline, where set, makes the mount one for a laptop: it starts without the server, its calls fail instead of waiting
-	// for that, and it keeps unsent writes and offline folders in this directory. It needs LocalUser.
+	// Offline, where set, enables offline mode for laptops. The mount then starts without the server, fails calls
+	// instead of waiting for it, and keeps unsent writes and offline folders in this directory. It needs
+	// LocalUser.
 	Offline OfflineDir
 }
 
@@ -72,11 +75,11 @@ const kernelCacheTimeout = time.Second
 // FailoverTimeout is how long a server may be silent before the mount dials again, if there are several.
 const FailoverTimeout = 2500 * time.Millisecond
 
-// A mount with Options.Offline dials again when the server was silent for laptopIdleTimeout, and fails calls after
-// awayTimeout more. That is longer than a cluster takes to elect a leader.
+// In offline mode, the mount redials after the server has been silent for laptopIdleTimeout, and fails calls
+// after a further unreachableTimeout. That is longer than a cluster takes to elect a leader.
 const (
-	laptopIdleTimeout = 5 * time.Second
-	awayTimeout       = 7 * time.Second
+	laptopIdleTimeout  = 5 * time.Second
+	unreachableTimeout = 7 * time.Second
 )
 
 // volume is a remote.FS, or an offline.FS.
@@ -110,10 +113,10 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	if err != nil {
 		machine = "unknown"
 	}
-	var told atomic.Pointer[localmount.Server]
+	var mounted atomic.Pointer[localmount.Server] // nil until the kernel has mounted the volume
 	session := remote.Options{
 		AwaitWatchers: func(ctx context.Context) error {
-			if m := told.Load(); m != nil {
+			if m := mounted.Load(); m != nil {
 				return (*m).Settle(ctx)
 			}
 			return nil
@@ -132,7 +135,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	localmount.Suit(&session, &o)
 	var fs volume
 	if a.Offline != "" {
-		session.Soft = awayTimeout
+		session.Soft = unreachableTimeout
 		fs, err = offline.Open(ctx, a.Offline, session)
 	} else {
 		fs, err = remote.Open(ctx, session)
@@ -158,7 +161,7 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	if err != nil {
 		return errors.Join(err, fs.Close(ctx))
 	}
-	told.Store(&m)
+	mounted.Store(&m)
 	at := &remoteMount{fs: fs, mount: m, log: log, ended: make(chan struct{}), embedded: a.Embedded}
 	if err := at.listen(dir); err != nil {
 		log.Warn("strake umount will not wait until everything is saved", "err", err)
@@ -174,7 +177,7 @@ type remoteMount struct {
 	mount    localmount.Server
 	log      *slog.Logger
 	l        net.Listener // the control socket; nil: there is none
-	requests chan bool    // to unmount; true: even if data is lost
+	requests chan bool    // unmount requests; true forces the unmount even if data is lost
 	ended    chan struct{}
 	err      error          // of the unmount; valid once ended is closed
 	replies  sync.WaitGroup // to clients of the control socket
@@ -253,7 +256,7 @@ func controlSocket(dir string) string {
 			base = filepath.Join(base, "strake")
 		}
 	}
-	space, _ := os.Readlink("/proc/self/ns/mnt") // containers may have the same directory, and this one
+	space, _ := os.Readlink("/proc/self/ns/mnt") // containers may share the socket directory and use the same mount point
 	sum := sha256.Sum256([]byte(dir + "\x00" + space))
 	return filepath.Join(base, "mount-"+hex.EncodeToString(sum[:8])+".sock")
 }
@@ -275,7 +278,7 @@ func (a *remoteMount) listen(dir string) error {
 			if err != nil {
 				return
 			}
-			a.replies.Go(func() { a.answer(c) })
+			a.replies.Go(func() { a.serveControl(c) })
 		}
 	}()
 	return nil
@@ -284,15 +287,16 @@ func (a *remoteMount) listen(dir string) error {
 // busyPrefix begins the reply if the mount is in use and stays.
 const busyPrefix = "busy: "
 
-// answer serves one call of Unmount: a word of request, and a line of reply that is empty on success.
-func (a *remoteMount) answer(c net.Conn) {
+// serveControl serves one connection to the control socket. An unmount request is one line, "umount" or "force".
+// The reply is sent when the mount has ended, and is an empty line on success or else the error.
+func (a *remoteMount) serveControl(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(time.Second))
 	word, err := bufio.NewReader(c).ReadString('\n')
 	if word == stateRequest || word == refreshRequest {
-		a.answerState(c, word == refreshRequest)
+		a.serveState(c, word == refreshRequest)
 	}
-	if err != nil {
+	if err != nil { // includes state requests, which end without a newline
 		return
 	}
 	force := word == "force\n"
@@ -316,7 +320,7 @@ func (a *remoteMount) answer(c net.Conn) {
 	_, _ = fmt.Fprintln(c, text) // the caller may have gone
 }
 
-// free is localmount.Server.Free, unless the end of the mount would lose unsent writes.
+// free calls localmount.Server.Free, unless ending the mount would lose unsent writes.
 func (a *remoteMount) free() error {
 	if laptop, ok := a.fs.(*offline.FS); ok {
 		if err := laptop.CanClose(); err != nil {

@@ -14,25 +14,25 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-// State is what a running mount says of itself.
+// State is the status that a running mount reports on its control socket.
 type State struct {
-	Saved   bool               `json:"saved"`             // all that programs wrote before the question is durable on the server
-	Saving  bool               `json:"saving,omitempty"`  // Saved is false only because that takes longer than the mount waits
+	Saved   bool               `json:"saved"`             // all writes before the request are durable on the server
+	Saving  bool               `json:"saving,omitempty"`  // Saved is false because the flush outlasted saveTimeout
 	Offline *api.OfflineStatus `json:"offline,omitempty"` // nil without Options.Offline
 }
 
-// stateRequest asks for a State on the control socket. It ends with the stream and not with a newline: a mount of an
-// earlier release takes every line for a request to unmount.
+// stateRequest asks for a State on the control socket. It is terminated by EOF and not by a newline, because
+// mounts of earlier releases treat every complete line as a request to unmount.
 const stateRequest = "state"
 
-// refreshRequest is stateRequest after offline.FS.Refresh.
+// refreshRequest is like stateRequest, but first waits for offline.FS.Refresh.
 const refreshRequest = "refresh"
 
-// saveTimeout is how long a mount that is asked for its state waits for the server to save.
+// saveTimeout is how long a state request waits for the server to make earlier writes durable.
 const saveTimeout = 2 * time.Second
 
-// answerState serves one call of StateOf.
-func (a *remoteMount) answerState(c net.Conn, refresh bool) {
+// serveState flushes pending writes and replies to StateOf or Refresh.
+func (a *remoteMount) serveState(c net.Conn, refresh bool) {
 	if laptop, ok := a.fs.(*offline.FS); ok && refresh {
 		select {
 		case <-laptop.Refresh():
@@ -55,16 +55,17 @@ func (a *remoteMount) answerState(c net.Conn, refresh bool) {
 	_ = json.NewEncoder(c).Encode(s) // the caller may have gone
 }
 
-// StateOf asks the mount that Run serves at dir, an absolute path, and takes a few seconds at most. fsapi.NotExist if no
-// process of this user has mounted dir; fsapi.NotSupported if that is of an earlier release.
+// StateOf returns the state of the mount at dir, an absolute path, within a few seconds. It returns
+// fsapi.NotExist if no process of this user has mounted dir, and fsapi.NotSupported if the process runs an
+// earlier release.
 func StateOf(ctx context.Context, dir string) (State, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*saveTimeout)
 	defer cancel()
 	return askState(ctx, dir, stateRequest)
 }
 
-// Refresh is StateOf after the mount has applied the offline.Settings, which may take as long as a download. That goes on
-// if ctx ends.
+// Refresh makes the mount apply its offline.Settings, which may involve a long download, and then returns its
+// state. If ctx ends, the mount continues in the background.
 func Refresh(ctx context.Context, dir string) (State, error) {
 	return askState(ctx, dir, refreshRequest)
 }

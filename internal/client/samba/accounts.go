@@ -20,8 +20,8 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// account is the name under which Samba and the machine know a user. It is not the user's name, which
-// somebody else may have here, and no later user of that name gets it.
+// account is the name of the Unix and Samba account that represents a Strake user. It is derived from the user's
+// ID, so that it cannot collide with a local user or pass to a later Strake user of the same name.
 type account string
 
 func accountOf(u *api.SambaUser) account {
@@ -29,7 +29,7 @@ func accountOf(u *api.SambaUser) account {
 	return account("strake-" + hex.EncodeToString(sum[:6]))
 }
 
-// mountPoint is where an account has the files, or its Time Machine backups.
+// mountPoint identifies one of an account's two mounts: for files, or for Time Machine backups.
 type mountPoint struct {
 	account
 	backups bool
@@ -44,20 +44,20 @@ func (p mountPoint) dir() string {
 	return filepath.Join(mountsDir, string(p.account))
 }
 
-// accountComment begins the comment of these accounts in /etc/passwd. Only one with it is ever changed.
+// accountComment is the GECOS prefix that marks this package's accounts. No other account is ever changed.
 const accountComment = "Strake SMB user "
 
 var (
 	accountName = regexp.MustCompile(`^strake-[0-9a-f]{12}$`)
-	// userName is what SMB clients send unchanged, and the username map takes literally.
+	// userName matches the names that SMB clients send unchanged and that the username map takes literally.
 	userName = regexp.MustCompile(`^[\pL\p{Nd}_][\pL\pM\p{Nd}._-]*$`)
 	ntHash   = regexp.MustCompile(`^[0-9A-Fa-f]{32}$`)
 )
 
-// ids are the numbers of an account.
+// ids holds the user and group ID of an account.
 type ids struct{ uid, gid uint32 }
 
-// ownAccounts are the accounts of the machine that this package has made.
+// ownAccounts returns the accounts in /etc/passwd that this package has created.
 func ownAccounts() (map[account]ids, error) {
 	text, err := os.ReadFile("/etc/passwd")
 	own := map[account]ids{}
@@ -75,9 +75,10 @@ func ownAccounts() (map[account]ids, error) {
 	return own, err
 }
 
-// addAccount makes an account of the machine with which nobody can log in.
+// addAccount creates a Unix system account that cannot log in.
 func addAccount(ctx context.Context, a account, name string) (ids, error) {
-	_, err := run(ctx, "useradd", "--system", "--user-group", "--no-create-home", "--home-dir", "/nonexistent", "--shell", "/usr/sbin/nologin", "--comment", accountComment+name, string(a))
+	_, err := run(ctx, "useradd", "--system", "--user-group", "--no-create-home", "--home-dir", "/nonexistent",
+		"--shell", "/usr/sbin/nologin", "--comment", accountComment+name, string(a))
 	if err != nil {
 		return ids{}, err
 	}
@@ -88,7 +89,7 @@ func addAccount(ctx context.Context, a account, name string) (ids, error) {
 	return own[a], err
 }
 
-// hashes are the NT hashes of all of Samba's users, by name in lower case.
+// hashes returns the NT hashes of all Samba users, keyed by lower-case name.
 func (s Samba) hashes(ctx context.Context) (map[string]string, error) {
 	out, err := run(ctx, "pdbedit", "-s", s.Conf, "--list", "--smbpasswd-style")
 	all := map[string]string{}
@@ -100,7 +101,7 @@ func (s Samba) hashes(ctx context.Context) (map[string]string, error) {
 	return all, err
 }
 
-// addHash adds an account to Samba. The hash goes by a file, as everybody can read a command line.
+// addHash adds an account to Samba. It passes the hash in a file, because command lines are visible to all users.
 func (s Samba) addHash(ctx context.Context, a account, uid uint32, hash string) error {
 	dir, err := os.MkdirTemp(mountsDir, ".import")
 	if err != nil {
@@ -128,12 +129,12 @@ func (s Samba) dropHash(ctx context.Context, a account) error {
 	return err
 }
 
-// disconnect ends the connections of an account. Samba checks a password only when one begins.
+// disconnect closes an account's SMB connections, since Samba checks the password only when a client connects.
 func (s Samba) disconnect(ctx context.Context, uid uint32) error {
 	out, err := run(ctx, "smbstatus", "-s", s.Conf, "--processes", "--numeric")
 	for line := range strings.Lines(out) {
 		if f := strings.Fields(line); len(f) > 2 && f[1] == strconv.FormatUint(uint64(uid), 10) {
-			_, _ = run(ctx, "smbcontrol", "-s", s.Conf, f[0], "shutdown") // it may have ended
+			_, _ = run(ctx, "smbcontrol", "-s", s.Conf, f[0], "shutdown") // the process may have exited
 		}
 	}
 	return err
@@ -142,16 +143,16 @@ func (s Samba) disconnect(ctx context.Context, uid uint32) error {
 // Person is a user of Strake, and whether Samba can serve them.
 type Person struct {
 	Name     string `json:"name"`
-	Obstacle string `json:"obstacle,omitempty"` // empty: it can
+	Obstacle string `json:"obstacle,omitempty"` // why the user cannot connect; empty if they can
 }
 
-// People says which of the server's users Samba can serve.
+// People reports, for each of users, whether Samba can serve them.
 func (s Samba) People(ctx context.Context, users []api.SambaUser) ([]Person, error) {
 	hashes, err := s.hashes(ctx)
 	return people(users, hashes), err
 }
 
-// people has an entry for each of users. hashes are those of Samba.hashes.
+// people returns one entry for each of users, in the same order. hashes is the result of Samba.hashes.
 func people(users []api.SambaUser, hashes map[string]string) []Person {
 	list := make([]Person, len(users))
 	for i, u := range users {
@@ -174,16 +175,16 @@ func people(users []api.SambaUser, hashes map[string]string) []Person {
 	return list
 }
 
-// removeAccount takes an account from the machine. Its mounts have ended.
+// removeAccount deletes a Unix account and its mount points. The caller must have stopped its mounts.
 func removeAccount(ctx context.Context, a account) error {
 	for _, p := range a.mountPoints() {
-		_ = os.Remove(p.dir()) // a mount of a killed process stays until the next boot, and serves nobody
+		_ = os.Remove(p.dir()) // a dead mount blocks this until the next boot, but gives no access
 	}
 	_, err := run(ctx, "userdel", string(a))
 	return err
 }
 
-// Remove undoes Configure and Follow. fsapi.Busy while Follow runs.
+// Remove undoes Configure and Follow. It returns fsapi.Busy while Follow runs.
 func (s Samba) Remove(ctx context.Context) error {
 	lock, err := lockMounts()
 	if err != nil {

@@ -19,16 +19,17 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// mountsDir has a mount for each account.
+// mountsDir contains the mount points of all accounts.
 const mountsDir = "/run/strake-samba"
 
-// The lines around what this package writes into a file.
+// These lines delimit the block that this package manages in a file. Text outside the block is never changed.
 const (
 	beginMark = "# BEGIN strake samba: 'strake samba enable' replaces these lines, 'strake samba disable' removes them\n"
 	endMark   = "# END strake samba\n"
 )
 
-// commonText is what both shares have. It also sets what another [global] must not change.
+// commonText holds the parameters of both shares. It also pins defaults that the owner's [global] section could
+// otherwise override.
 const commonText = `	read only = no
 	guest ok = no
 	force user =
@@ -50,7 +51,7 @@ const commonText = `	read only = no
 	kernel oplocks = no
 `
 
-// filesText is the share of the files, of its name.
+// filesText is the template of the file share. Its argument is the share's name.
 const filesText = `[%s]
 	comment = Strake
 	path = ` + mountsDir + `/%%u
@@ -69,7 +70,7 @@ const filesText = `[%s]
 	fruit:time machine = no
 ` + commonText
 
-// backupsText is the share for Time Machine, of its name.
+// backupsText is the template of the Time Machine share. Its argument is the share's name.
 const backupsText = `[%s]
 	comment = Time Machine backups
 	path = ` + mountsDir + `/%%u` + backupsSuffix + `
@@ -83,13 +84,13 @@ const backupsText = `[%s]
 // backupsSuffix ends the names of the share for Time Machine, and of the directories of its mounts.
 const backupsSuffix = "-timemachine"
 
-// Shares says what Samba is to offer.
+// Shares selects the shares that Samba offers.
 type Shares struct {
-	Name        string // of the share of the files
+	Name        string // name of the file share
 	TimeMachine bool
 }
 
-// Backups is the name of the share for Time Machine; "": there is none.
+// Backups returns the name of the Time Machine share, or "" if that is disabled.
 func (s Shares) Backups() string {
 	if !s.TimeMachine {
 		return ""
@@ -97,11 +98,11 @@ func (s Shares) Backups() string {
 	return s.Name + backupsSuffix
 }
 
-// block is the text for a configuration that has these settings without it.
+// block returns the managed block of smb.conf. now holds the settings from the rest of the file.
 func (s Shares) block(now settings, usernameMap string) string {
 	var b strings.Builder
 	b.WriteString("[global]\n")
-	// Samba reads these only here, and they hold for other shares, too: what the owner has chosen stays.
+	// These parameters are global and affect other shares too, so keep any value that the owner has set.
 	for _, p := range [][2]string{{"username map", usernameMap}, {"fruit:nfs_aces", "no"}} {
 		if now[p[0]] == "" {
 			fmt.Fprintf(&b, "\t%s = %s\n", p[0], p[1])
@@ -114,7 +115,7 @@ func (s Shares) block(now settings, usernameMap string) string {
 	return b.String()
 }
 
-// Samba is the Samba of this machine. Its methods need root.
+// Samba manages the local Samba installation. Its methods need root.
 type Samba struct {
 	Conf string // path of smb.conf
 }
@@ -122,23 +123,23 @@ type Samba struct {
 // toolTimeout bounds one run of another program.
 const toolTimeout = time.Minute
 
-// run runs a program, and returns its output. The error has the last that it said.
+// run runs a program and returns its standard output. An error includes the end of its standard error.
 func run(ctx context.Context, name string, args ...string) (string, error) {
-	// A stop lets the tool finish: userdel, for one, leaves a group behind if it is killed.
+	// Let the tool finish even if ctx is cancelled. A killed userdel, for example, leaves a group behind.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toolTimeout)
 	defer cancel()
-	var said bytes.Buffer
+	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), "LC_ALL=C"), &said
+	cmd.Env, cmd.Stderr = append(os.Environ(), "LC_ALL=C"), &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		text := strings.Join(strings.Fields(said.String()), " ")
+		text := strings.Join(strings.Fields(stderr.String()), " ")
 		return "", fsapi.Errorf(fsapi.IO, "%s failed: %s", name, cmp.Or(text[max(len(text)-400, 0):], err.Error()))
 	}
 	return string(out), nil
 }
 
-// CheckInstalled says what to install, if a program or module is missing: fsapi.NotSupported.
+// CheckInstalled returns fsapi.NotSupported, with installation advice, if a program or VFS module is missing.
 func CheckInstalled(ctx context.Context) error {
 	const advice = "on Debian and Ubuntu, run: apt-get install samba samba-vfs-modules"
 	for _, name := range []string{"smbd", "testparm", "pdbedit", "smbcontrol", "smbstatus", "useradd", "userdel"} {
@@ -177,14 +178,14 @@ func withBlock(text, block string) (string, error) {
 	return before + beginMark + block + endMark + after, nil
 }
 
-// file is a file of Samba that has, or gets, a block.
+// file holds the content of smb.conf or of the username map.
 type file struct {
 	path string // without symlinks
 	text string
 	mode fs.FileMode
 }
 
-// readFile reads a file; one that is missing is empty.
+// readFile reads a file. A missing file is treated as empty.
 func readFile(path string) (*file, error) {
 	real, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -209,7 +210,7 @@ func (f *file) with(block string) (string, error) {
 	return text, nil
 }
 
-// setBlock replaces the block of a file, in one step.
+// setBlock atomically replaces the managed block of a file.
 func setBlock(path, block string) error {
 	f, err := readFile(path)
 	if err != nil {
@@ -225,10 +226,10 @@ func setBlock(path, block string) error {
 	return os.Chmod(f.path, f.mode) // whatever the umask
 }
 
-// settings are the parameters of [global], and the names of the shares in brackets, in lower case.
+// settings holds the parameters of [global], plus a key "[name]" for each section. Keys are in lower case.
 type settings map[string]string
 
-// load has Samba read a configuration.
+// load validates and parses the text of an smb.conf with testparm.
 func load(ctx context.Context, text string) (settings, error) {
 	f, err := os.CreateTemp("", "strake-smb-*.conf")
 	if err != nil {
@@ -251,8 +252,8 @@ func load(ctx context.Context, text string) (settings, error) {
 	return s, err
 }
 
-// refuse says why a configuration cannot take the share.
-func (s settings) refuse(share string) string {
+// conflict returns the reason why the share cannot be added to this configuration, or "" if it can.
+func (s settings) conflict(share string) string {
 	role, security, backend := strings.ToLower(s["server role"]), strings.ToLower(s["security"]), s["passdb backend"]
 	switch {
 	case s["["+strings.ToLower(share)+"]"] != "":
@@ -271,12 +272,13 @@ var shareName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,39}$`)
 
 func (s Samba) ownMap() string { return filepath.Join(filepath.Dir(s.Conf), "strake.map") }
 
-// Plan returns the block for smb.conf, once Samba has accepted it. It changes nothing. fsapi.Invalid if the
-// share does not fit to what is there.
+// Plan returns the block for smb.conf after validating it with testparm. It changes nothing. It returns
+// fsapi.Invalid if the shares conflict with the existing configuration.
 func (s Samba) Plan(ctx context.Context, shares Shares) (block string, err error) {
 	share := shares.Name
 	if !shareName.MatchString(share) || slices.Contains([]string{"global", "homes", "printers"}, strings.ToLower(share)) {
-		return "", fsapi.Errorf(fsapi.Invalid, "%q cannot be the name of the share: give up to 40 letters, digits, - and _, and not global, homes or printers", share)
+		return "", fsapi.Errorf(fsapi.Invalid, "%q cannot be the name of the share: "+
+			"give up to 40 letters, digits, - and _, and not global, homes or printers", share)
 	}
 	f, err := readFile(s.Conf)
 	if err != nil {
@@ -290,7 +292,7 @@ func (s Samba) Plan(ctx context.Context, shares Shares) (block string, err error
 	if err != nil {
 		return "", fsapi.Errorf(fsapi.Invalid, "Samba does not accept %s as it is, so nothing was changed: %w", s.Conf, err)
 	}
-	if why := cmp.Or(now.refuse(share), now.refuse(shares.Backups())); why != "" {
+	if why := cmp.Or(now.conflict(share), now.conflict(shares.Backups())); why != "" {
 		return "", fsapi.Errorf(fsapi.Invalid, "%s was not changed: %s", s.Conf, why)
 	}
 	block = shares.block(now, s.ownMap())
@@ -331,7 +333,7 @@ func (s Samba) Running(ctx context.Context) bool {
 	return err == nil
 }
 
-// setNames writes the block of the username map that smb.conf names.
+// setNames replaces the managed block in the username map file that smb.conf refers to.
 func (s Samba) setNames(ctx context.Context, block string) error {
 	out, err := run(ctx, "testparm", "--suppress-prompt", "--parameter-name=username map", s.Conf)
 	if err != nil {

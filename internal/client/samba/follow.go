@@ -20,25 +20,26 @@ import (
 
 // Intervals of Follow.
 const (
-	askEvery = time.Second
-	// checkEvery is how often Samba's accounts are compared although the users are unchanged.
+	pollInterval = time.Second
+	// checkEvery is how often the accounts are reconciled even if the user list has not changed.
 	checkEvery = time.Minute
 	retryAfter = 10 * time.Second
 	// saveTimeout is how long the mount of a user who has lost access may try to save.
 	saveTimeout = 5 * time.Second
 )
 
-// Mount is a mount that Options.Mount is to serve.
+// Mount describes one mount for Options.Mount to serve.
 type Mount struct {
 	User     api.SambaUser
-	Backups  bool // it is of the user's volume for Time Machine
+	Backups  bool // mount the user's Time Machine volume
 	Dir      string
 	Uid, Gid uint32 // of the only account that may enter it
-	// Ready is to be called when it is mounted.
+	// Ready must be called once the volume is mounted.
 	Ready func()
-	// Revoked is to be called when the server has ended the mount. The user may be enabled again before Follow asks.
+	// Revoked must be called if the server revokes the mount. Polling alone would miss a user who is disabled and
+	// enabled again between two polls.
 	Revoked func()
-	// GiveUp has a value when the end is not to wait for the server any longer.
+	// GiveUp receives a value when the unmount should stop waiting for the server, and drop unsaved writes.
 	GiveUp <-chan struct{}
 }
 
@@ -50,9 +51,9 @@ type Options struct {
 	Users func(context.Context) ([]api.SambaUser, error)
 	// Mount serves a mount until ctx ends, and returns when everything is saved.
 	Mount func(ctx context.Context, m Mount) error
-	// Ready is called once, after the first attempt to bring Samba in step.
+	// Ready is called once, after the first attempt to reconcile the accounts.
 	Ready func()
-	// GiveUp has a value when Follow is to return without saving.
+	// GiveUp receives a value when a stopping Follow should return without waiting for unsaved writes.
 	GiveUp <-chan struct{}
 	Log    *slog.Logger
 }
@@ -61,12 +62,12 @@ type Options struct {
 type follower struct {
 	Samba
 	o      Options
-	mounts map[mountPoint]*mounted
+	mounts map[mountPoint]*activeMount
 	people []Person // as last logged
 }
 
-// mounted is a running Options.Mount.
-type mounted struct {
+// activeMount tracks a running call of Options.Mount.
+type activeMount struct {
 	uid     uint32
 	revoked atomic.Bool
 	cancel  context.CancelFunc
@@ -75,10 +76,10 @@ type mounted struct {
 	err     error // valid once done is closed
 }
 
-// abandon keeps the mount's end from waiting for the server.
-func (m *mounted) abandon() { chans.Wake(m.giveUp) }
+// abandon makes the unmount drop unsaved writes instead of waiting for the server.
+func (m *activeMount) abandon() { chans.Wake(m.giveUp) }
 
-// unmount ends a mount, without waiting long for it to save.
+// unmount stops a mount. It waits up to saveTimeout for unsaved writes, and not at all if the mount was revoked.
 func (f *follower) unmount(p mountPoint) {
 	if m := f.mounts[p]; m != nil {
 		m.cancel()
@@ -92,19 +93,19 @@ func (f *follower) unmount(p mountPoint) {
 	}
 }
 
-// Follow keeps Samba's accounts and their mounts in step with the users, until ctx ends. While the server
-// does not answer, they stay as they are. fsapi.Busy if another process follows.
+// Follow polls the server's users and reconciles Samba's accounts and mounts with them until ctx ends. It changes
+// nothing while the server is unreachable. It returns fsapi.Busy if another process is already running Follow.
 func (s Samba) Follow(ctx context.Context, o Options) error {
 	lock, err := lockMounts()
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	f := &follower{Samba: s, o: o, mounts: map[mountPoint]*mounted{}}
+	f := &follower{Samba: s, o: o, mounts: map[mountPoint]*activeMount{}}
 	var known []api.SambaUser
 	var due time.Time
-	ready, said := sync.OnceFunc(o.Ready), ""
-	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, clock.Real, askEvery) {
+	ready, lastWarning := sync.OnceFunc(o.Ready), ""
+	for ; ctx.Err() == nil; _ = clock.Sleep(ctx, clock.Real, pollInterval) {
 		users, err := o.Users(ctx)
 		if err == nil && !f.reap(ctx) && slices.Equal(users, known) && time.Now().Before(due) {
 			continue
@@ -114,9 +115,9 @@ func (s Samba) Follow(ctx context.Context, o Options) error {
 			known, due = users, time.Now().Add(checkEvery)
 		}
 		if err == nil {
-			said = ""
-		} else if due = time.Now().Add(retryAfter); err.Error() != said && ctx.Err() == nil {
-			said = err.Error()
+			lastWarning = ""
+		} else if due = time.Now().Add(retryAfter); err.Error() != lastWarning && ctx.Err() == nil {
+			lastWarning = err.Error()
 			o.Log.Warn("cannot bring Samba in step with the users; retrying", "err", err)
 		}
 		ready()
@@ -134,7 +135,7 @@ func (f *follower) reap(ctx context.Context) (some bool) {
 			if !m.revoked.Load() {
 				continue
 			}
-			_ = f.disconnect(ctx, m.uid) // they only delay the unmount, and reconcile tries again
+			_ = f.disconnect(ctx, m.uid) // connections only delay the unmount, and reconcile retries
 		}
 		f.unmount(p)
 		some = true
@@ -142,8 +143,8 @@ func (f *follower) reap(ctx context.Context) (some bool) {
 	return some
 }
 
-// reconcile makes the accounts those of users. It takes access away before it gives any, and one user's
-// failure does not hold up the others.
+// reconcile makes the accounts and mounts match users. It revokes access before it grants any, and a failure for
+// one user does not hold up the others.
 func (f *follower) reconcile(ctx context.Context, users []api.SambaUser) error {
 	own, err := ownAccounts()
 	if err != nil {
@@ -168,7 +169,7 @@ func (f *follower) reconcile(ctx context.Context, users []api.SambaUser) error {
 	errs = append(errs, f.setNames(ctx, names.String()))
 	for i := range users {
 		if a := accountOf(&users[i]); wanted[a] != nil {
-			errs = append(errs, f.serve(ctx, a, &users[i], own, hashes))
+			errs = append(errs, f.provision(ctx, a, &users[i], own, hashes))
 		}
 	}
 	if err = errors.Join(errs...); err == nil {
@@ -177,7 +178,8 @@ func (f *follower) reconcile(ctx context.Context, users []api.SambaUser) error {
 	return err
 }
 
-// withdraw ends what an account has and should not: an earlier password, or with a nil user everything.
+// withdraw removes an account's outdated password and closes its connections. If u is nil, it also removes the
+// mounts and the account itself.
 func (f *follower) withdraw(ctx context.Context, a account, id ids, u *api.SambaUser, hashes map[string]string) error {
 	hash, known := hashes[string(a)]
 	if u != nil && strings.EqualFold(hash, u.NTHash) {
@@ -196,7 +198,7 @@ func (f *follower) withdraw(ctx context.Context, a account, id ids, u *api.Samba
 		f.unmount(p)
 	}
 	var err error
-	for range 10 { // userdel refuses while a process of the account still ends
+	for range 10 { // userdel fails while a process of the account is still exiting
 		if err = removeAccount(ctx, a); err == nil || clock.Sleep(ctx, clock.Real, 200*time.Millisecond) != nil {
 			break
 		}
@@ -204,8 +206,8 @@ func (f *follower) withdraw(ctx context.Context, a account, id ids, u *api.Samba
 	return err
 }
 
-// serve gives a user what is missing of an account, mounts and a password.
-func (f *follower) serve(ctx context.Context, a account, u *api.SambaUser, own map[account]ids, hashes map[string]string) (err error) {
+// provision creates a user's account, mounts and Samba password, as far as they are missing.
+func (f *follower) provision(ctx context.Context, a account, u *api.SambaUser, own map[account]ids, hashes map[string]string) (err error) {
 	id, ok := own[a]
 	if !ok {
 		id, err = addAccount(ctx, a, u.Name)
@@ -213,24 +215,25 @@ func (f *follower) serve(ctx context.Context, a account, u *api.SambaUser, own m
 	if err == nil {
 		err = f.mount(ctx, mountPoint{a, false}, u, id)
 	}
-	var noBackups error // must not keep the user from the files
+	var backupsErr error // a failed backup mount must not block access to the files
 	if err == nil && f.o.TimeMachine {
-		noBackups = f.mount(ctx, mountPoint{a, true}, u, id)
+		backupsErr = f.mount(ctx, mountPoint{a, true}, u, id)
 	}
 	hash, known := hashes[string(a)]
-	if err == nil && known && !strings.EqualFold(hash, u.NTHash) { // left from an account that somebody removed
+	if err == nil && known && !strings.EqualFold(hash, u.NTHash) { // left over from a Unix account that was deleted by hand
 		err, known = f.dropHash(ctx, a), false
 	}
 	if err == nil && !known {
 		err = f.addHash(ctx, a, id.uid, u.NTHash)
 	}
-	if err = errors.Join(err, noBackups); err != nil {
+	if err = errors.Join(err, backupsErr); err != nil {
 		return fmt.Errorf("user %s: %w", u.Name, err)
 	}
 	return nil
 }
 
-// mount starts a mount, unless it runs. Without it the directory is root's alone, so no file lands below it.
+// mount starts a mount unless it is running. Only root can enter the bare mount point, so clients cannot write to
+// the local disk while the volume is not mounted.
 func (f *follower) mount(ctx context.Context, p mountPoint, u *api.SambaUser, id ids) error {
 	if f.mounts[p] != nil {
 		return nil
@@ -238,12 +241,13 @@ func (f *follower) mount(ctx context.Context, p mountPoint, u *api.SambaUser, id
 	if err := os.Mkdir(p.dir(), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	life, cancel := context.WithCancel(context.WithoutCancel(ctx)) // close ends it, after its clients
-	m, ready := &mounted{uid: id.uid, cancel: cancel, giveUp: make(chan struct{}, 1), done: make(chan struct{})}, make(chan struct{})
+	mountCtx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // close cancels it after disconnecting the clients
+	m, ready := &activeMount{uid: id.uid, cancel: cancel, giveUp: make(chan struct{}, 1), done: make(chan struct{})}, make(chan struct{})
 	go func() {
 		defer close(m.done)
-		m.err = f.o.Mount(life, Mount{
-			User: *u, Backups: p.backups, Dir: p.dir(), Uid: id.uid, Gid: id.gid, Ready: func() { close(ready) }, Revoked: func() { m.revoked.Store(true) }, GiveUp: m.giveUp,
+		m.err = f.o.Mount(mountCtx, Mount{
+			User: *u, Backups: p.backups, Dir: p.dir(), Uid: id.uid, Gid: id.gid,
+			Ready: func() { close(ready) }, Revoked: func() { m.revoked.Store(true) }, GiveUp: m.giveUp,
 		})
 	}()
 	select {
@@ -254,10 +258,10 @@ func (f *follower) mount(ctx context.Context, p mountPoint, u *api.SambaUser, id
 	case <-ctx.Done():
 	}
 	f.mounts[p] = m
-	return f.disconnect(ctx, id.uid) // they would stay with an earlier mount
+	return f.disconnect(ctx, id.uid) // existing connections would keep using the previous mount
 }
 
-// report logs what has changed for whom.
+// report logs the users whose ability to connect has changed.
 func (f *follower) report(list []Person) {
 	for _, p := range list {
 		switch {

@@ -17,7 +17,7 @@ const Service = "strake-samba.service"
 
 const unitPath = "/etc/systemd/system/" + Service
 
-// unitText has no mount namespace of its own: smbd must see the mounts.
+// unitText avoids all settings that create a mount namespace, because smbd must see the mounts.
 const unitText = `# Written by 'strake samba enable'. 'strake samba disable' removes it.
 [Unit]
 Description=Strake's users and files for Samba

@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// ClientText is a client in a few words.
+// ClientText returns a short label for a client. It omits empty fields and escapes control characters.
 func ClientText(door, address string, uid *uint32, user, program string) string {
 	var words []string
 	for _, s := range []string{program, user} {
@@ -28,7 +28,7 @@ func ClientText(door, address string, uid *uint32, user, program string) string 
 	return strings.Join(words, " ")
 }
 
-// Duration is a time in at most seven characters.
+// Duration formats d in at most seven characters.
 func Duration(d time.Duration) string {
 	for _, u := range []struct {
 		unit time.Duration

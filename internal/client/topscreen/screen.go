@@ -15,9 +15,9 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// Codes of terminals (ECMA-48, and what xterm adds).
+// Terminal control sequences from ECMA-48 and xterm.
 const (
-	screenOpen  = "\x1b[?1049h\x1b[?25l" // a screen of its own, without cursor
+	screenOpen  = "\x1b[?1049h\x1b[?25l" // switch to the alternate screen and hide the cursor
 	screenClose = "\x1b[?25h\x1b[?1049l"
 	screenHome  = "\x1b[H"
 	lineClear   = "\x1b[K"
@@ -38,7 +38,8 @@ const topKeys = `
 
   Rates count requests that reach the server, not those that a client's own cache answers.`
 
-// Screen shows activities on a terminal.
+// Screen is the interactive display of strake top. It calls Fetch in the background, with a pause of Every
+// between calls, so that keys work even while the server is slow. Only the goroutine of Run changes its state.
 type Screen struct {
 	View  *View
 	Every time.Duration
@@ -47,20 +48,20 @@ type Screen struct {
 	Out   *os.File
 
 	last   *api.Activity
-	err    error // of the last look
+	err    error // from the last Fetch
 	help   bool
-	still  bool
-	typing bool // a filter
+	paused bool
+	typing bool // keys currently edit the filter
 	width  int
 	height int
 }
 
-type looked struct {
+type fetchResult struct {
 	a   api.Activity
 	err error
 }
 
-// resizeEvery is how often the size of the terminal is asked for: not every system tells.
+// resizeEvery is how often the terminal size is polled, since not every system has SIGWINCH.
 const resizeEvery = 250 * time.Millisecond
 
 // Run takes over the terminal until the user quits or ctx ends.
@@ -78,11 +79,11 @@ func (s *Screen) Run(ctx context.Context) (err error) {
 	}()
 	keys := make(chan []byte)
 	go s.read(keys) // ends with the process
-	answers := make(chan looked, 1)
+	answers := make(chan fetchResult, 1)
 	ask := func() {
 		go func(every time.Duration) {
 			a, err := s.Fetch(every)
-			answers <- looked{a, err}
+			answers <- fetchResult{a, err}
 		}(s.Every)
 	}
 	ask()
@@ -100,11 +101,11 @@ func (s *Screen) Run(ctx context.Context) (err error) {
 		case <-ctx.Done():
 			return nil
 		case k, ok := <-keys:
-			if !ok || s.press(k) {
+			if !ok || s.handleInput(k) {
 				return nil
 			}
 		case x := <-answers:
-			if s.err = x.err; x.err == nil && !s.still {
+			if s.err = x.err; x.err == nil && !s.paused {
 				s.last = &x.a
 			}
 			next.Reset(s.Every)
@@ -129,24 +130,24 @@ func (s *Screen) read(keys chan<- []byte) {
 	}
 }
 
-// press does what somebody typed, and reports whether it was to leave.
-func (s *Screen) press(k []byte) (leave bool) {
-	if len(k) > 1 && k[0] == 0x1b { // an arrow, say
+// handleInput processes bytes from the keyboard, and reports whether the user wants to quit.
+func (s *Screen) handleInput(k []byte) (leave bool) {
+	if len(k) > 1 && k[0] == 0x1b { // ignore escape sequences, such as arrow keys
 		return false
 	}
 	for len(k) > 0 && !leave {
 		r, n := utf8.DecodeRune(k)
 		k = k[n:]
-		if s.typing && r != 3 {
-			s.typed(r)
+		if s.typing && r != 3 { // Ctrl-C also quits from the filter
+			s.editFilter(r)
 		} else {
-			leave = s.pressed(r)
+			leave = s.handleKey(r)
 		}
 	}
 	return leave
 }
 
-func (s *Screen) typed(r rune) {
+func (s *Screen) editFilter(r rune) {
 	f := s.View.Filter
 	switch {
 	case r == '\r' || r == '\n':
@@ -161,7 +162,7 @@ func (s *Screen) typed(r rune) {
 	}
 }
 
-func (s *Screen) pressed(r rune) (leave bool) {
+func (s *Screen) handleKey(r rune) (leave bool) {
 	switch r {
 	case 'q', 'Q', 3, 4: // Ctrl-C, Ctrl-D
 		return true
@@ -177,7 +178,7 @@ func (s *Screen) pressed(r rune) (leave bool) {
 	case '/':
 		s.help, s.typing = false, true
 	case ' ':
-		s.still = !s.still
+		s.paused = !s.paused
 	case '+', '=':
 		s.Every = min(s.Every+time.Second, 30*time.Second)
 	case '-':
@@ -186,7 +187,7 @@ func (s *Screen) pressed(r rune) (leave bool) {
 	return false
 }
 
-// draw puts everything on the screen, in one write.
+// draw repaints the screen with a single write.
 func (s *Screen) draw() error {
 	w, h, err := term.GetSize(int(s.Out.Fd()))
 	if err != nil || w <= 0 || h <= 0 {
@@ -215,7 +216,7 @@ func (s *Screen) draw() error {
 		if l.strong {
 			text = strongOn + text + strongOff
 		}
-		b.WriteString(lineClear + text) // the last column may be written to
+		b.WriteString(lineClear + text) // clear first, since the text may fill the last column
 	}
 	if len(lines) < h {
 		b.WriteString("\r\n" + screenEnd)
@@ -232,7 +233,7 @@ func (s *Screen) title() string {
 	case s.View.Filter != "":
 		parts = append(parts, "only "+inert.Name(s.View.Filter))
 	}
-	if s.still {
+	if s.paused {
 		parts = append(parts, "PAUSED (space resumes)")
 	}
 	if s.err != nil {

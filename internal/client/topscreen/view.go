@@ -13,27 +13,27 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// topOrders are what lines can be sorted by.
+// topOrders lists the sort keys, in the order in which the s key cycles through them.
 var topOrders = []string{"calls", "bytes", "latency", "errors"}
 
-// View makes lines of an activity.
+// View renders an api.Activity as a summary followed by sorted and filtered tables.
 type View struct {
-	Order  string // of topOrders
-	Filter string // lines of tables contain it
-	only   int    // of topTables, from 1; 0: all
+	Order  string // "calls", "bytes", "latency" or "errors"
+	Filter string // show only rows that contain this text, ignoring case
+	only   int    // 1-based index of the only table to show; 0 shows all
 }
 
-// Line is a line; strong ones are headings.
+// Line is one line of output.
 type Line struct {
 	Text   string
-	strong bool
+	strong bool // a heading, shown in reverse video
 }
 
 // topRow is a line of a table.
 type topRow struct {
 	api.Rate
 	name string
-	text string // all of the line, where it is no Rate
+	text string // preformatted line, for rows without a Rate
 }
 
 type topTable struct {
@@ -41,7 +41,7 @@ type topTable struct {
 	rows []topRow
 }
 
-// topTables are the tables, in the order of their keys from 1 on.
+// topTables builds the tables in the order of the keys 1 to 6 that select them.
 func topTables(a *api.Activity) []topTable {
 	ops, clients, files := topTable{name: "OPERATION"}, topTable{name: "CLIENT"}, topTable{name: "FILE"}
 	drives, buckets, jobs := topTable{name: "DRIVE"}, topTable{name: "BUCKET"}, topTable{name: "JOB"}
@@ -72,7 +72,7 @@ func topTables(a *api.Activity) []topTable {
 	for _, b := range a.Buckets {
 		r := api.Rate{Calls: b.Puts + b.Gets + b.Heads + b.Lists + b.Deletes, Errors: b.Retries, Read: b.Read, Written: b.Sent}
 		buckets.rows = append(buckets.rows, topRow{Rate: r, name: fmt.Sprintf("%s: %s put, %s get, %s head, %s list, %s delete",
-			inert.Name(b.Drive), each(b.Puts), each(b.Gets), each(b.Heads), each(b.Lists), each(b.Deletes))})
+			inert.Name(b.Drive), formatRate(b.Puts), formatRate(b.Gets), formatRate(b.Heads), formatRate(b.Lists), formatRate(b.Deletes))})
 	}
 	for i := range a.Jobs {
 		jobs.rows = append(jobs.rows, topRow{text: topJob(&a.Jobs[i])})
@@ -88,15 +88,16 @@ func topJob(j *api.Job) string {
 	case j.Total > 0:
 		part = fmt.Sprintf("%d of %d", j.Done, j.Total)
 	}
-	line := fmt.Sprintf("%6d  %-9s %9s/s  %-16s  %s %s", j.ID, j.State, units.Size(j.BytesPerSecond).Short(), part, j.Kind, inert.Name(strings.Join(j.Args, " ")))
+	line := fmt.Sprintf("%6d  %-9s %9s/s  %-16s  %s %s",
+		j.ID, j.State, units.Size(j.BytesPerSecond).Short(), part, j.Kind, inert.Name(strings.Join(j.Args, " ")))
 	if j.Error != "" {
 		line += "  " + inert.Name(j.Error)
 	}
 	return strings.TrimRight(line, " ")
 }
 
-// each is a number each second, short.
-func each(v float64) string {
+// formatRate formats a count per second compactly, as in "0.5", "120" or "150k".
+func formatRate(v float64) string {
 	switch {
 	case v == 0:
 		return "0"
@@ -119,13 +120,14 @@ func (r *topRow) String() string {
 	if r.P99 > 0 {
 		slow = Duration(r.P99)
 	}
-	return fmt.Sprintf("%8s %7s %9s %9s %8s %8s  %s", each(r.Calls), each(r.Errors), units.Size(int64(r.Read)).Short(), units.Size(int64(r.Written)).Short(), latency, slow, r.name)
+	return fmt.Sprintf("%8s %7s %9s %9s %8s %8s  %s", formatRate(r.Calls), formatRate(r.Errors),
+		units.Size(int64(r.Read)).Short(), units.Size(int64(r.Written)).Short(), latency, slow, r.name)
 }
 
 const topHeader = "%8s %7s %9s %9s %8s %8s  %s"
 
-// before orders rows as the view has it.
-func (v *View) before(a, b topRow) int {
+// compareRows sorts rows by v.Order and then by calls, both descending.
+func (v *View) compareRows(a, b topRow) int {
 	by := 0
 	switch v.Order {
 	case "bytes":
@@ -138,7 +140,7 @@ func (v *View) before(a, b topRow) int {
 	return cmp.Or(by, cmp.Compare(b.Calls, a.Calls))
 }
 
-// Lines are all there is to see, cut to a screen of so many columns and lines; 0 is no bound.
+// Lines renders a for a screen of the given width and height. Zero means unlimited.
 func (v *View) Lines(a *api.Activity, width, height int) []Line {
 	out := v.summary(a)
 	if a.GroupErrors != "" {
@@ -153,12 +155,12 @@ func (v *View) Lines(a *api.Activity, width, height int) []Line {
 		t.rows = slices.DeleteFunc(t.rows, func(r topRow) bool {
 			return v.Filter != "" && !strings.Contains(strings.ToLower(r.String()), strings.ToLower(v.Filter))
 		})
-		slices.SortStableFunc(t.rows, v.before)
+		slices.SortStableFunc(t.rows, v.compareRows)
 		if len(t.rows) > 0 || v.only != 0 {
 			shown = append(shown, t)
 		}
 	}
-	for i, n := range share(shown, height-len(out)) {
+	for i, n := range allotRows(shown, height-len(out)) {
 		t := &shown[i]
 		out = append(out, Line{}, Line{Text: topHead(t), strong: true})
 		for _, r := range t.rows[:n] {
@@ -186,9 +188,9 @@ func topHead(t *topTable) string {
 	return fmt.Sprintf(topHeader, "CALLS/S", "ERR/S", "READ/S", "WRITE/S", "MEAN", "P99", t.name)
 }
 
-// share says how many rows of each table are shown on so many lines, each table taking two
-// more; below 0: all.
-func share(tables []topTable, lines int) []int {
+// allotRows distributes the available lines round-robin, and returns how many rows each table may show. A table
+// needs two extra lines for its heading. If lines is not positive, all rows are shown.
+func allotRows(tables []topTable, lines int) []int {
 	n := make([]int, len(tables))
 	if lines <= 0 {
 		for i := range tables {
@@ -209,26 +211,27 @@ func share(tables []topTable, lines int) []int {
 	return n
 }
 
-// summary are the lines about everything.
+// summary returns the totals that appear above the tables.
 func (v *View) summary(a *api.Activity) []Line {
 	t := &a.Total
 	hits := "no reads"
 	if n := a.Cache.Hits + a.Cache.Misses; n > 0 {
-		hits = fmt.Sprintf("%.0f%% of %s/s found", 100*a.Cache.Hits/n, each(n))
+		hits = fmt.Sprintf("%.0f%% of %s/s found", 100*a.Cache.Hits/n, formatRate(n))
 	}
 	var doors []string
 	for _, d := range a.Doors {
-		doors = append(doors, fmt.Sprintf("%s %s/s", inert.Name(d.Door), each(d.Calls)))
+		doors = append(doors, fmt.Sprintf("%s %s/s", inert.Name(d.Door), formatRate(d.Calls)))
 	}
 	return []Line{
 		{Text: fmt.Sprintf("files  %s calls/s, %s errors/s, read %s/s, written %s/s, mean %s, 99%% within %s",
-			each(t.Calls), each(t.Errors), units.Size(int64(t.Read)).Short(), units.Size(int64(t.Written)).Short(), Duration(t.Latency), Duration(t.P99))},
+			formatRate(t.Calls), formatRate(t.Errors), units.Size(int64(t.Read)).Short(), units.Size(int64(t.Written)).Short(), Duration(t.Latency), Duration(t.P99))},
 		{Text: "doors  " + cmp.Or(strings.Join(doors, ", "), "no requests")},
-		{Text: fmt.Sprintf("cache  %s, %s; %s dirty, %s in the journal", units.Size(a.Cache.Bytes).Short(), hits, units.Size(a.Write.DirtyBytes).Short(), units.Size(a.Write.JournalBytes).Short())},
+		{Text: fmt.Sprintf("cache  %s, %s; %s dirty, %s in the journal", units.Size(a.Cache.Bytes).Short(), hits,
+			units.Size(a.Write.DirtyBytes).Short(), units.Size(a.Write.JournalBytes).Short())},
 	}
 }
 
-// fit cuts a line to so many columns.
+// fit truncates s to width terminal columns.
 func fit(s string, width int) string {
 	columns := 0
 	for i, r := range s {

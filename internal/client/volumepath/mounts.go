@@ -26,7 +26,8 @@ var (
 // probeTimeout is longer than a mount needs to find a new leader.
 const probeTimeout = 15 * time.Second
 
-// probe returns fn(local), unless the file system hangs. The call is then abandoned, and that mount is not asked again.
+// probe returns fn(local), with a timeout in case the file system hangs. After a timeout the call is abandoned,
+// and later probes of the same mount fail at once.
 func probe[T any](ctx context.Context, r *Resolver, local string, fn func(string) T) (none T, err error) {
 	at := r.mountOf(local).At
 	if !r.hung[at] {
@@ -44,8 +45,8 @@ func probe[T any](ctx context.Context, r *Resolver, local string, fn func(string
 	return none, fsapi.Errorf(fsapi.IO, "the mount at %s %w: %s", at, errHung, fromTop)
 }
 
-// workingDir is the current directory without symlinks. Unlike os.Getwd, it does not wait for a mount on Linux. If the
-// directory has no path any more, it returns the one that the shell remembers, and false.
+// workingDir returns the current directory without symlinks. Unlike os.Getwd, it does not block on a hung mount
+// on Linux. If the directory no longer has a path, it returns $PWD and false.
 func workingDir() (dir string, ok bool) {
 	dir, err := syscall.Getwd()
 	if err != nil {
@@ -54,7 +55,7 @@ func workingDir() (dir string, ok bool) {
 	return withoutFirmlink(dir), true
 }
 
-// withoutFirmlink is the usual one of the two paths that macOS has for a user's directory.
+// withoutFirmlink strips the prefix of the macOS data volume, under which user directories have a second path.
 func withoutFirmlink(p string) string {
 	if rest, ok := strings.CutPrefix(p, "/System/Volumes/Data/"); ok {
 		return "/" + rest
@@ -79,7 +80,8 @@ func (r *Resolver) mountOf(local string) mountinfo.Mount {
 	}
 }
 
-// belowStrake is also true on another file system that is mounted inside a volume.
+// belowStrake reports whether dir is at or below a Strake mount point, even if another file system is mounted in
+// between.
 func (r *Resolver) belowStrake(dir string) bool {
 	return slices.ContainsFunc(r.mounts, func(m mountinfo.Mount) bool { return m.Strake() && strings.HasPrefix(dir+"/", m.At+"/") })
 }
@@ -88,7 +90,8 @@ func mayShowVolume(m mountinfo.Mount) bool {
 	return m.Strake() || m.Type == "nfs" || m.Type == "nfs4" || m.Type == "9p"
 }
 
-// locate translates a clean local path. The result is zero outside a mount of a volume.
+// locate translates a clean local path to a volume and a path in it. It returns the zero Target if the path is
+// not in a mounted volume, and errForeign if it is in a Strake mount that this command's server does not serve.
 func (r *Resolver) locate(ctx context.Context, local string) (_ Target, err error) {
 	m := r.mountOf(local)
 	if !mayShowVolume(m) {
@@ -112,7 +115,8 @@ func (r *Resolver) locate(ctx context.Context, local string) (_ Target, err erro
 	return Target{}, fsapi.Errorf(fsapi.Invalid, "the mount at %s %w: choose its server with --server or --data, or %s", m.At, errForeign, fromTop)
 }
 
-// stamp tells directories apart by a time that no program can set. Inode numbers repeat in every volume.
+// stamp identifies a directory by timestamps that programs cannot set. Inode numbers would not do, because they
+// repeat in every volume.
 type stamp struct {
 	birth  time.Time // zero if the kernel or the protocol lacks it
 	change time.Time
@@ -123,8 +127,9 @@ func (s stamp) matches(m *api.Meta) bool {
 	return s.birth.Equal(m.Btime) || s.birth.IsZero() && s.change.Equal(m.Ctime)
 }
 
-// identify finds the directory of the server that a mount shows; zero if there is none. The table of mounts cannot say: a
-// source is free text, and a server has many addresses.
+// identify returns the server's directory that is mounted at m, or the zero Target if there is none. It compares
+// the stamp of the mount point with each candidate on the server. The mount table is not enough, because the
+// source is free text and a server has many addresses.
 func (r *Resolver) identify(ctx context.Context, m mountinfo.Mount) (Target, error) {
 	me, err := client.Invoke(ctx, r.client(), apiv1.Me, api.Empty{})
 	if err != nil && !isHidden(err) {
@@ -132,7 +137,7 @@ func (r *Resolver) identify(ctx context.Context, m mountinfo.Mount) (Target, err
 	}
 	var last stamp
 	var failed error // a volume that is down must not hide the others
-	for range 20 {   // until the directory has not changed meanwhile
+	for range 20 {   // without a birth time, a concurrent change causes a mismatch, so retry until ctime is stable
 		s, err := probe(ctx, r, m.At, stampOf)
 		switch {
 		case err != nil:
@@ -162,8 +167,8 @@ func (r *Resolver) identify(ctx context.Context, m mountinfo.Mount) (Target, err
 	return Target{}, fsapi.Errorf(fsapi.Busy, "%s changes too fast to tell which volume it shows: try again, or %s", m.At, fromTop)
 }
 
-// candidates lists what a mount may show, the likeliest first. volumes begins with the default one, and is empty if the
-// caller may not list them.
+// candidates returns the directories that may be mounted at m, the most likely first. volumes starts with the
+// default volume, and is empty if the caller may not list volumes.
 func candidates(m mountinfo.Mount, volumes []string, named string) (list []Target) {
 	if len(volumes) == 0 {
 		volumes = []string{named}
@@ -183,7 +188,7 @@ func candidates(m mountinfo.Mount, volumes []string, named string) (list []Targe
 			export = mountinfo.Unescape(name)
 		}
 	}
-	export = path.Join("/", export, m.Root) // in the default volume, or it begins with the name of another
+	export = path.Join("/", export, m.Root) // a path in the default volume, or /VOLUME/PATH
 	list = append(list, Target{volumes[0], export})
 	if volume, rest, _ := strings.Cut(export[1:], "/"); slices.Contains(volumes, volume) {
 		list = append(list, Target{volume, "/" + rest})

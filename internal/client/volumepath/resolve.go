@@ -31,8 +31,8 @@ type Resolver struct {
 	hung   map[string]bool   // by mount point
 }
 
-// New returns the Resolver of a command that names a volume, or "" for none. It calls server only for a path that involves
-// one of the mounts, and warn for a path that may not mean what its author thinks.
+// New returns a Resolver. volume is the volume that the command names, or "" if it names none. The Resolver calls
+// server only for paths that involve one of mounts, and calls warn if a path may not mean what the user intended.
 func New(server func() *client.Client, volume string, mounts []mountinfo.Mount, warn func(text string)) *Resolver {
 	r := &Resolver{client: server, volume: volume, warn: warn, roots: map[string]Target{}, hung: map[string]bool{}}
 	for _, m := range mounts {
@@ -42,7 +42,7 @@ func New(server func() *client.Client, volume string, mounts []mountinfo.Mount, 
 	return r
 }
 
-// Target is what a typed path means.
+// Target is a resolved path.
 type Target struct {
 	Volume string // as the command names it, unless the path leads into a mount of another volume
 	Path   string // without . and ..; a bare name stays as it was typed
@@ -55,9 +55,9 @@ func IsRelative(p string) bool {
 	return !path.IsAbs(p) && (parts[0] == "." || slices.Contains(parts, ".."))
 }
 
-// Resolve returns the meaning of a path, which need not exist. A slash at its end stays. It fails with fsapi.Invalid if the
-// path is ambiguous, leaves its mount, or leads to another server or volume than the command names. With deleted, a bare
-// name is also ambiguous if the current directory once had it.
+// Resolve translates a typed path, which need not exist, and keeps a trailing slash. It returns fsapi.Invalid if
+// the path is ambiguous, leaves its mount, or leads to a different server or volume than the command names. If
+// deleted is set, a bare name is also ambiguous if it was deleted from the current directory.
 func (r *Resolver) Resolve(ctx context.Context, typed string, deleted bool) (t Target, err error) {
 	t = Target{r.volume, clean(typed)}
 	switch {
@@ -70,12 +70,14 @@ func (r *Resolver) Resolve(ctx context.Context, typed string, deleted bool) (t T
 		err = r.checkBare(ctx, typed, deleted)
 	}
 	if err == nil && r.volume != "" && t.Volume != r.volume {
-		err = fsapi.Errorf(fsapi.Invalid, "%s is in volume %s, but the command names volume %s: name %s instead, or %s", typed, t.Volume, r.volume, t.Volume, fromTop)
+		err = fsapi.Errorf(fsapi.Invalid, "%s is in volume %s, but the command names volume %s: name %s instead, or %s",
+			typed, t.Volume, r.volume, t.Volume, fromTop)
 	}
 	return t, err
 }
 
-// RefuseRelative stands in for Resolve where no server can be asked what a mount shows.
+// RefuseRelative rejects a relative path inside a mount. Commands that run without a server use it instead of
+// Resolve, since they cannot identify the mounted volume.
 func (r *Resolver) RefuseRelative(typed string) error {
 	if cwd, _ := workingDir(); IsRelative(typed) && r.belowStrake(cwd) {
 		return fsapi.Errorf(fsapi.Invalid, "this command cannot start %s at the current directory: %s", typed, fromTop)
@@ -83,10 +85,10 @@ func (r *Resolver) RefuseRelative(typed string) error {
 	return nil
 }
 
-// fromTop is the step that helps after every refusal.
+// fromTop is the advice in this package's errors. It works in every case.
 const fromTop = "give the path from the top of the volume, with / in front"
 
-// clean resolves . and .., which the server does not have; the top is above itself.
+// clean resolves . and .. lexically, since the server does not accept them. The root is its own parent.
 func clean(p string) string {
 	parts := strings.Split(p, "/")
 	if !slices.Contains(parts, ".") && !slices.Contains(parts, "..") {
@@ -108,7 +110,7 @@ func (t Target) is(o Target) bool {
 	return t.Volume == o.Volume && path.Join("/", t.Path) == path.Join("/", o.Path)
 }
 
-// String is the full path, for people. It names the volume unless that is the default.
+// String returns the absolute path for messages. It names the volume unless that is the default.
 func (t Target) String() string {
 	p := path.Join("/", t.Path)
 	switch {
@@ -136,12 +138,13 @@ func (r *Resolver) exists(ctx context.Context, p string) (bool, error) {
 	return err == nil, err
 }
 
-// isHidden reports whether the server has answered that there is nothing, or nothing for this caller.
+// isHidden reports whether err means that the path does not exist or that the caller may not see it.
 func isHidden(err error) bool {
 	return errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir) || errors.Is(err, fsapi.Access)
 }
 
-// absolute returns literal, the reading from the top of the volume, unless the path leads into a mount.
+// absolute resolves an absolute path. literal is the same path taken from the root of the volume, and is the
+// result unless the path leads into a mount.
 func (r *Resolver) absolute(ctx context.Context, typed string, literal Target) (Target, error) {
 	if !slices.ContainsFunc(r.mounts, mayShowVolume) {
 		return literal, nil
@@ -163,14 +166,16 @@ func (r *Resolver) absolute(ctx context.Context, typed string, literal Target) (
 	}
 	both, err := r.exists(ctx, literal.Path) // a symlink has led into the mount
 	if both {
-		err = fsapi.Errorf(fsapi.Invalid, "%s is ambiguous: the volume has this path, and on this machine it leads to %s. Give either one by its path in the mount at %s", typed, t, m.At)
+		err = fsapi.Errorf(fsapi.Invalid, "%s is ambiguous: the volume has this path, and on this machine it leads to %s. "+
+			"Give either one by its path in the mount at %s", typed, t, m.At)
 	}
 	return t, err
 }
 
-// relative returns literal outside a mount.
+// relative resolves a path from the current directory. Outside a mount it returns literal.
 func (r *Resolver) relative(ctx context.Context, typed string, literal Target) (Target, error) {
-	stale := fsapi.Errorf(fsapi.Invalid, "cannot find %s, as the current directory was removed, moved or unmounted: enter it again with cd, or %s", typed, fromTop)
+	stale := fsapi.Errorf(fsapi.Invalid, "cannot find %s, as the current directory was removed, moved or unmounted: "+
+		"enter it again with cd, or %s", typed, fromTop)
 	cwd, ok := workingDir()
 	if !ok {
 		return Target{}, stale
@@ -189,7 +194,8 @@ func (r *Resolver) relative(ctx context.Context, typed string, literal Target) (
 	return t, err
 }
 
-// checkBare refuses a bare name that means something else to the shell.
+// checkBare rejects a bare name, which starts at the root of the volume, if the user may have meant a file in the
+// current directory of a mount.
 func (r *Resolver) checkBare(ctx context.Context, typed string, deleted bool) error {
 	cwd, _ := workingDir()
 	here, err := r.locate(ctx, cwd)
@@ -199,7 +205,7 @@ func (r *Resolver) checkBare(ctx context.Context, typed string, deleted bool) er
 	}
 	name, top := path.Clean(typed), shell.Quote("/"+typed)
 	both, failed := probe(ctx, r, path.Join(cwd, name), existsLocally)
-	if !both && failed == nil && path.Dir(name) != "." { // a name that neither has, such as a destination, goes by its directory
+	if !both && failed == nil && path.Dir(name) != "." { // judge a new name, such as a destination, by its parent
 		if both, failed = probe(ctx, r, path.Join(cwd, path.Dir(name)), existsLocally); both {
 			var atTop bool
 			atTop, failed = r.exists(ctx, name)
@@ -220,8 +226,8 @@ func (r *Resolver) checkBare(ctx context.Context, typed string, deleted bool) er
 	return nil
 }
 
-// hadName reports whether a name in dir is among the newest entries of the trash, or in a snapshot. What the caller may not
-// see does not count.
+// hadName reports whether name in dir appears among the newest trash entries or in a snapshot that the caller can
+// see.
 func (r *Resolver) hadName(ctx context.Context, dir Target, name string) bool {
 	p := path.Join(dir.Path, name)
 	trash, _ := client.Invoke(ctx, r.client(), apiv1.ListTrash, api.TrashList{Volume: dir.Volume, Path: dir.Path, Trees: true, Limit: 1000})
@@ -243,8 +249,9 @@ func (r *Resolver) hadName(ctx context.Context, dir Target, name string) bool {
 // maxSymlinks is as many as Linux follows in one path.
 const maxSymlinks = 40
 
-// follow walks a path from dir as the kernel does, and by name where it does not exist. It returns the local path that it
-// has reached, and locate's result. A symlink at the end is followed only outside a volume, so that one can be removed.
+// follow resolves a path from dir as the kernel does, and lexically where it does not exist. It returns the local
+// path that it reached, and the result of locate. Inside a volume it does not follow a final symlink, so that
+// commands can remove the link itself.
 func (r *Resolver) follow(ctx context.Context, dir, typed string) (local string, t Target, err error) {
 	local = dir
 	for rest, links := strings.Split(typed, "/"), 0; len(rest) > 0; {

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stampOf opens the directory, at which an NFS client checks its cached attributes.
+// stampOf returns the stamp of dir. Opening the directory makes the NFS client revalidate its cached attributes.
 func stampOf(dir string) stamp {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stampOf asks the mount's server, not the kernel's cache.
+// stampOf returns the stamp of dir, bypassing the kernel's attribute cache.
 func stampOf(dir string) stamp {
 	var st unix.Statx_t
 	s := stamp{err: unix.EINTR}

@@ -20,7 +20,8 @@ const (
 	defaultACL = "system.posix_acl_default"
 )
 
-// dropInheritedACLs keeps the ACL of the destination from giving access to what is copied into it.
+// dropInheritedACLs removes the ACLs that a new directory has inherited from the destination. They could grant
+// access to the extracted files that the originals did not.
 func dropInheritedACLs(dir int) {
 	_ = unix.Fremovexattr(dir, accessACL) // most directories have none
 	_ = unix.Fremovexattr(dir, defaultACL)
@@ -53,7 +54,7 @@ func setTimes(dir int, name string, atime, mtime time.Time) error {
 	return retry(func() error { return unix.UtimesNanoAt(dir, name, []unix.Timespec{a, m}, unix.AT_SYMLINK_NOFOLLOW) })
 }
 
-// attrTarget is a local file that gets attributes.
+// attrTarget is a local file or directory whose attributes are to be restored.
 type attrTarget struct {
 	dir      int
 	name     string
@@ -98,12 +99,12 @@ func (t attrTarget) apply(in *inode) error {
 	} else {
 		owned = int(in.Uid) == user && chown() == nil
 	}
-	if !owned && in.Type != fsapi.TypeDirectory { // the program would run with the rights of whoever copied it
+	if !owned && in.Type != fsapi.TypeDirectory { // a set-id program would run as the user who extracted it
 		mode &^= unix.S_ISUID | unix.S_ISGID
 	}
 	try("the times", func() error { return setTimes(t.dir, t.name, in.Atime, in.Mtime) })
 	for _, name := range slices.Sorted(maps.Keys(in.xattrs)) {
-		if name != accessACL && !strings.HasPrefix(name, "user.strake.") && !strings.HasPrefix(name, "trusted.strake.") { // settings of the store
+		if name != accessACL && !strings.HasPrefix(name, "user.strake.") && !strings.HasPrefix(name, "trusted.strake.") { // skip Strake's own attributes
 			try(name, func() error { return t.setxattr(name, in.xattrs[name]) })
 		}
 	}

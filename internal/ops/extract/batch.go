@@ -14,17 +14,18 @@ import (
 	"github.com/strakefs/strake/internal/store/readonly"
 )
 
-// batch is the work between two syncs of the destination.
+// batch collects the work between two syncs of the destination, so that chunks can be read in storage order and
+// one sync covers many files. A file gets its final name only after that sync.
 type batch struct {
-	files  []*file          // whose extents are all in this batch or earlier ones; a directory follows its contents
-	linked map[string]*file // the staged ones with several names, by id
-	chunks []fsapi.Chunk    // each once
+	files  []*file          // entries that this batch completes; a directory follows its contents
+	linked map[string]*file // staged files with several hard links, by id
+	chunks []fsapi.Chunk    // chunks to read, without duplicates
 	pieces map[fsapi.ChunkID][]piece
 	items  int
 	bytes  int64
 }
 
-// piece is a range of a chunk that belongs into a file.
+// piece maps a range of a chunk to an offset in a file.
 type piece struct {
 	file               *file
 	off, chunkOff, len int64
@@ -85,7 +86,7 @@ func (c *copier) flush(ctx context.Context) {
 // readBytes is the plaintext that one reader holds at a time. It is the size of blob's largest request.
 const readBytes = 8 << 20
 
-// readChunks writes the pieces of a batch into the parts of their files.
+// readChunks reads the batch's chunks in storage order, in parallel, and writes their pieces to the part files.
 func (c *copier) readChunks(ctx context.Context, b *batch) {
 	slices.SortFunc(b.chunks, func(x, y fsapi.Chunk) int {
 		return cmp.Or(bytes.Compare(x.Loc.Segment[:], y.Loc.Segment[:]), cmp.Compare(x.Loc.Offset, y.Loc.Offset))

@@ -24,15 +24,15 @@ type content struct {
 	drives readonly.Drives
 	blobs  *blob.Store
 
-	mu     sync.Mutex
-	strays map[fsapi.SegmentID][]fsapi.DriveID // results of findStrays; guarded by mu
+	mu         sync.Mutex
+	unrecorded map[fsapi.SegmentID][]fsapi.DriveID // cached results of findUnrecorded; guarded by mu
 }
 
-// maxRemembered bounds each cache of missing things, in entries.
+// maxRemembered limits the entries in content.unrecorded and in breaker.unavailable.
 const maxRemembered = 1 << 14
 
 func openContent(s *recovery.Source) (c *content, err error) {
-	c = &content{Index: s.Meta, source: s, drives: readonly.Drives{}, strays: map[fsapi.SegmentID][]fsapi.DriveID{}}
+	c = &content{Index: s.Meta, source: s, drives: readonly.Drives{}, unrecorded: map[fsapi.SegmentID][]fsapi.DriveID{}}
 	for id, d := range s.Drives {
 		if d.Info().Kind == drives.KindBucket {
 			d = &breaker{Drive: d, now: time.Now, unavailable: map[string]error{}}
@@ -48,15 +48,16 @@ func openContent(s *recovery.Source) (c *content, err error) {
 func (c *content) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error) {
 	seg, err := c.Index.Segment(ctx, id)
 	if err == nil && !c.drives.Holds(&seg) {
-		seg.Copies = append(slices.Clip(seg.Copies), fsapi.Placement{Drives: c.findStrays(ctx, id)})
+		seg.Copies = append(slices.Clip(seg.Copies), fsapi.Placement{Drives: c.findUnrecorded(ctx, id)})
 	}
 	return seg, err
 }
 
-func (c *content) findStrays(ctx context.Context, id fsapi.SegmentID) []fsapi.DriveID {
+// findUnrecorded returns the drives that have a replica of the segment, regardless of the metadata.
+func (c *content) findUnrecorded(ctx context.Context, id fsapi.SegmentID) []fsapi.DriveID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	found, known := c.strays[id]
+	found, known := c.unrecorded[id]
 	if known {
 		return found
 	}
@@ -65,14 +66,15 @@ func (c *content) findStrays(ctx context.Context, id fsapi.SegmentID) []fsapi.Dr
 			found = append(found, on)
 		}
 	}
-	if len(c.strays) >= maxRemembered {
-		clear(c.strays)
+	if len(c.unrecorded) >= maxRemembered {
+		clear(c.unrecorded)
 	}
-	c.strays[id] = found
+	c.unrecorded[id] = found
 	return found
 }
 
-// explain words the failure to read a chunk for a user who has no server to ask.
+// explain rewords the error of a chunk read. The usual advice assumes a running server, so explain instead names
+// the missing drives that hold a copy.
 func (c *content) explain(ctx context.Context, vol fsapi.VolumeID, id fsapi.ChunkID, cause error) error {
 	rec, err := c.Chunk(ctx, vol, id)
 	if err != nil {
@@ -105,8 +107,8 @@ const (
 	breakerPause = time.Minute
 )
 
-// breaker spares a bucket the requests that would fail as earlier ones did. Otherwise each chunk of a lost
-// segment would be billed, and each chunk would wait for the retries of a dead connection.
+// breaker is a circuit breaker for reads from a bucket. Without it, each chunk of a lost segment would cost a
+// billed request, and each chunk would wait for the retries on a dead connection.
 type breaker struct {
 	drive.Drive
 	now func() time.Time
@@ -135,7 +137,7 @@ func (b *breaker) ReadAt(ctx context.Context, name string, off int64, p []byte) 
 	case ctx.Err() == nil:
 		b.failures, b.last = b.failures+1, err
 		// One blob that always fails must not keep the others from being read.
-		if b.failures == maxFailures && b.answers(ctx) {
+		if b.failures == maxFailures && b.reachable(ctx) {
 			b.giveUp(name, err)
 			b.failures = 0
 		}
@@ -144,13 +146,13 @@ func (b *breaker) ReadAt(ctx context.Context, name string, off int64, p []byte) 
 	return n, err
 }
 
-// answers asks the bucket for a blob that cannot exist.
-func (b *breaker) answers(ctx context.Context) bool {
+// reachable reports whether the bucket responds, by asking for a blob that cannot exist.
+func (b *breaker) reachable(ctx context.Context) bool {
 	_, err := b.Stat(ctx, blob.SegmentName(fsapi.SegmentID{}))
 	return errors.Is(err, fsapi.NotExist)
 }
 
-// giveUp requires mu.
+// giveUp makes further reads of a blob fail with err. The caller must hold b.mu.
 func (b *breaker) giveUp(name string, err error) {
 	if len(b.unavailable) >= maxRemembered {
 		clear(b.unavailable)
@@ -158,6 +160,7 @@ func (b *breaker) giveUp(name string, err error) {
 	b.unavailable[name] = err
 }
 
+// admit returns the cached error if a read of the blob should not be attempted.
 func (b *breaker) admit(name string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -24,19 +24,19 @@ const (
 	maxBatchItems   = 1 << 14 // entries and extents
 )
 
-// file is an entry on its way to the destination.
+// file is the state of an entry that is being copied.
 type file struct {
 	entry
-	id         string // begins its names in the staging directory
-	staged     bool   // it has a part; otherwise it is a directory, or a further name of a hard link
-	first      *file  // the earlier name in the same batch, if it is such a name
+	id         string // prefix of its names in the staging directory
+	staged     bool   // it has a part file; false for directories and additional hard links
+	first      *file  // for an additional hard link, the staged file if that is in the same batch
 	ciphertext bool   // it is an SSE-C object
 	received   int64  // bytes that count as progress
 
 	readErr, writeErr error // the first of each
 }
 
-// copier copies one volume after the other.
+// copier copies volumes to the destination, one at a time. The package comment describes the steps.
 type copier struct {
 	*run
 	dest    *destination
@@ -141,12 +141,14 @@ func (c *copier) visit(ctx context.Context, e *entry) bool {
 	return err == nil
 }
 
-// idOf identifies a version of a file, so that no part of another version is ever resumed.
+// idOf returns a hash that identifies this version of a file, so that a part file of another version is never
+// resumed.
 func (c *copier) idOf(e *entry) string {
 	sum := sha256.Sum256(fmt.Appendln(nil, c.v.source.Store, c.v.Volume, e.Ino, e.Change, e.Ctime.UnixNano(), e.Mtime.UnixNano(), e.Size))
 	return fmt.Sprintf("%x", sum[:16])
 }
 
+// plan decides whether to keep the existing file, to link to an earlier copy, or to copy the content.
 func (c *copier) plan(ctx context.Context, f *file) error {
 	in, _ := c.v.inode(ctx, f.Ino) // finish reports the error, if the file has to be copied
 	record := objectmeta.Parse(in.xattrs[vfs.ObjectXattr])
@@ -174,7 +176,7 @@ func (c *copier) plan(ctx context.Context, f *file) error {
 	return nil
 }
 
-// mayEqual reports whether only its content can tell an existing file from f.
+// mayEqual reports whether f and the existing file are regular files of the same size.
 func (f *file) mayEqual(s slot) bool {
 	return f.Type == fsapi.TypeRegular && s.holds(f.Type) && s.existing.Size == f.Size
 }
@@ -194,15 +196,15 @@ func (c *copier) looksCopied(f *file, in *inode, s slot) bool {
 	return uint32(s.existing.Rdev) == f.Rdev
 }
 
-// keep accepts the file that the destination has.
+// keep counts the existing file as an up-to-date copy of f.
 func (c *copier) keep(f *file, s slot) {
 	c.reportCiphertext(f)
 	c.result.Unchanged++
 	c.advance(f, f.Size)
-	c.remember(f, s)
+	c.saveLinkSource(f, s)
 }
 
-// reportCiphertext names a file in the destination that looks complete, but that no program can read.
+// reportCiphertext warns if f is an SSE-C object, whose copy looks complete but is still encrypted.
 func (c *copier) reportCiphertext(f *file) {
 	if f.ciphertext {
 		c.result.Encrypted++
@@ -210,14 +212,16 @@ func (c *copier) reportCiphertext(f *file) {
 	}
 }
 
-// remember lets the further names of a hard link find the file. If that fails, they become copies.
-func (c *copier) remember(f *file, s slot) {
+// saveLinkSource links a file with several names into the staging directory, so that its other names can be
+// linked to it. If that fails, they become separate copies.
+func (c *copier) saveLinkSource(f *file, s slot) {
 	if f.Nlink > 1 {
 		_ = c.dest.stage.link(s, f.id+linkSuffix)
 	}
 }
 
-// stage adds a file and its extents to the batch. A large file fills several.
+// stage creates or resumes the part file of f, and adds its extents to the batch. A large file spans several
+// batches, and gets a checkpoint after each.
 func (c *copier) stage(ctx context.Context, f *file) {
 	f.staged = true
 	defer c.enqueue(ctx, f)
@@ -232,19 +236,21 @@ func (c *copier) stage(ctx context.Context, f *file) {
 	}
 	c.advance(f, from)
 	for x, err := range c.v.Extents(ctx, f.Ino, from) {
-		if f.readErr = cmp.Or(f.readErr, err, ctx.Err()); err != nil || ctx.Err() != nil || c.abandoned(f) {
+		f.readErr = cmp.Or(f.readErr, err, ctx.Err())
+		if err != nil || ctx.Err() != nil || c.abandoned(f) {
 			return
 		}
 		c.addExtent(ctx, f, x)
 		if c.full() {
-			if c.flush(ctx); ctx.Err() == nil && f.readErr == nil && f.writeErr == nil {
+			c.flush(ctx)
+			if ctx.Err() == nil && f.readErr == nil && f.writeErr == nil {
 				f.writeErr = stage.checkpoint(f.id, min(x.End(), f.Size))
 			}
 		}
 	}
 }
 
-// abandoned reports whether the rest of a file is of no use.
+// abandoned reports whether an error has made it pointless to copy the rest of f.
 func (c *copier) abandoned(f *file) bool {
 	return f.writeErr != nil || f.readErr != nil && !c.KeepDamaged
 }

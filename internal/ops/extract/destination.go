@@ -95,7 +95,8 @@ func localDirs(places []string) dirSet {
 	return set
 }
 
-// containing returns the directory of the set that a path is in, or would be created in; "": none.
+// containing returns the directory in the set that contains name, or "" if there is none. name need not exist. It
+// compares inodes on the way up to the root, so symlinks cannot hide a match.
 func (s dirSet) containing(name string) string {
 	var st unix.Stat_t
 	for unix.Stat(name, &st) != nil && name != filepath.Dir(name) {
@@ -155,7 +156,8 @@ func openDestination(name string, sources []string) (*destination, error) {
 	return d, nil
 }
 
-// close makes the new names durable. keepPartial leaves unfinished files for the next run.
+// close cleans up the staging directory, and makes the new names durable where syncFS is supported. keepPartial
+// leaves unfinished files for the next run.
 func (d *destination) close(keepPartial bool) error {
 	err := d.stage.close(d.fds[0], keepPartial)
 	_, serr := syncFS(d.fds[0])

@@ -63,7 +63,7 @@ type Snapshot struct {
 	Created time.Time `json:"created"`
 }
 
-// Finding says what is wrong with a path, or without one, with a volume or the store.
+// Finding describes a problem with a path. If Path is empty, it concerns a volume or the whole store.
 type Finding struct {
 	Path    string `json:"path,omitempty"`
 	RawPath []byte `json:"raw_path,omitempty"` // if Path is not UTF-8
@@ -74,7 +74,7 @@ type Finding struct {
 // Reason classifies a Finding.
 type Reason string
 
-// The reasons of problems, and the last two of warnings.
+// Attributes and ClientEncrypted are reasons for warnings. The others are reasons for problems.
 const (
 	Unreadable      Reason = "unreadable" // no copy of some content can be read
 	NoMetadata      Reason = "no_metadata"
@@ -106,8 +106,8 @@ type run struct {
 	hidVersions bool
 }
 
-// Run lists or copies files. It carries on past whatever concerns single files or volumes, and counts that
-// in Result.Problems. emit is not called concurrently, and its error ends the run.
+// Run lists or copies files. It continues after errors that affect single files or volumes, and counts them in
+// Result.Problems. emit is not called concurrently, and an error from it ends the run.
 func Run(ctx context.Context, req Request, emit func(Event) error) (Result, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -147,7 +147,7 @@ func (r *run) do(ctx context.Context) error {
 }
 
 func (r *run) send(e Event) {
-	if r.ended() != nil { // what fails from now on is no damage
+	if r.ended() != nil { // errors after cancellation must not be reported as damage
 		return
 	}
 	if err := r.emit(e); err != nil {

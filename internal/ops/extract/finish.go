@@ -12,7 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// finish gives an entry its attributes and its name, or reports why it cannot.
+// finish restores the attributes of an entry and moves it to its final path, or reports why it cannot. The
+// content must have been synced. After a failure, the part file is kept only if it can be resumed.
 func (c *copier) finish(ctx context.Context, f *file) {
 	defer c.advance(f, f.Size)
 	in, err := c.v.inode(ctx, f.Ino)
@@ -50,6 +51,7 @@ func (c *copier) setAttrs(f *file, t attrTarget, in *inode) {
 	}
 }
 
+// placePart completes a staged entry and moves it into place. Symlinks and special files are created only now.
 func (c *copier) placePart(f *file, in *inode) (err error) {
 	stage, part := c.dest.stage, f.id+partSuffix
 	switch f.Type {
@@ -67,20 +69,21 @@ func (c *copier) placePart(f *file, in *inode) (err error) {
 	return c.place(f, part)
 }
 
-// placeLink makes a further name of a file. If that is impossible, it copies the file again.
+// placeLink creates an additional hard link to a copied file. If that fails, it copies the file again.
 func (c *copier) placeLink(ctx context.Context, f *file) error {
 	stage := c.dest.stage
 	if stage.link(slot{dir: stage.fd, name: f.id + linkSuffix}, f.id+tempSuffix) == nil {
 		return c.place(f, f.id+tempSuffix)
 	}
 	c.warn(c.v.name, f.path, Attributes, errors.New("cannot link it to its other name, so it is a separate file"))
-	// The batch is empty during a flush, so this one has only this file.
+	// flush has already reset c.batch, so the nested flush handles only this file.
 	c.stage(ctx, f)
 	c.flush(ctx)
 	return nil
 }
 
-// place moves a complete file out of the staging directory, unless something is in the way.
+// place renames a complete staged file to its final path. Without Overwrite it never replaces an existing file,
+// and returns errDiffers unless the contents are equal.
 func (c *copier) place(f *file, staged string) error {
 	stage := c.dest.stage
 	defer stage.remove(staged)
@@ -98,7 +101,7 @@ func (c *copier) place(f *file, staged string) error {
 		c.keep(f, s)
 		return nil
 	}
-	c.remember(f, slot{dir: stage.fd, name: staged})
+	c.saveLinkSource(f, slot{dir: stage.fd, name: staged})
 	if err := stage.move(staged, s); err != nil {
 		return err
 	}
@@ -108,7 +111,7 @@ func (c *copier) place(f *file, staged string) error {
 	return nil
 }
 
-// keepDamaged saves what was read of a file beside its name, if that was requested.
+// keepDamaged saves the readable parts of f under its name plus DamagedSuffix, if KeepDamaged is set.
 func (c *copier) keepDamaged(f *file) error {
 	if !c.KeepDamaged {
 		return nil

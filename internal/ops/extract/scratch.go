@@ -14,8 +14,9 @@ import (
 
 const scratchPrefix = "strake-extract-"
 
-// newScratch creates a private directory, which is locked while the file is open. It removes those that
-// killed runs have left. sources are paths and URLs that it must stay out of.
+// newScratch creates a private temporary directory, which stays locked while the returned file is open. It also
+// removes the directories that killed runs have left. It refuses a parent inside one of sources, which are paths
+// or URLs.
 func newScratch(parent string, sources []string) (*os.File, error) {
 	if parent = cmp.Or(parent, os.Getenv("TMPDIR")); parent == "" {
 		if parent = "/var/tmp"; unix.Access(parent, unix.W_OK) != nil { // the first choice, since /tmp is often in memory
@@ -42,7 +43,8 @@ func newScratch(parent string, sources []string) (*os.File, error) {
 	return f, err
 }
 
-// scratchMarker tells a scratch directory that was locked from a user's directory with a similar name.
+// scratchMarker is a file that is created once a scratch directory is locked. It distinguishes the directory from
+// a user's directory with a similar name.
 const scratchMarker = "remove-when-unlocked"
 
 func removeAbandoned(name string) {

@@ -61,7 +61,8 @@ func openStaging(root int, rootPath string) (_ *staging, err error) {
 	return s, nil
 }
 
-// probe finds out how the file system treats a new file, and that the directory is this user's.
+// probe measures the file system's timestamp precision and case sensitivity, and checks that this user owns the
+// staging directory.
 func (s *staging) probe() error {
 	const name = "probe" + tempSuffix
 	if err := s.create(name, 0); err != nil {
@@ -128,7 +129,7 @@ func (s *staging) with(name string, flags int, fn func(*os.File) error) error {
 
 const createFlags = unix.O_WRONLY | unix.O_CREAT | unix.O_EXCL
 
-// create makes a file that is one hole.
+// create replaces name with an empty sparse file of the given size.
 func (s *staging) create(name string, size int64) error {
 	s.remove(name)
 	return s.with(name, createFlags, func(f *os.File) error { return f.Truncate(size) })

@@ -61,12 +61,13 @@ func find(list []*volume, name string) *volume {
 	return nil
 }
 
-// volumesOf takes over a group that was just opened, and lists its volumes by their names in it.
+// volumesOf returns the volumes of a newly opened metadata group, under their group-local names. Run closes s.
 func (r *run) volumesOf(ctx context.Context, s *recovery.Source, number uint32) (list []*volume, err error) {
 	r.sources = append(r.sources, s)
 	r.send(Event{AsOf: &s.AsOf, Group: number})
 	if s.Truncated != "" {
-		r.problem("", "", NoMetadata, fmt.Errorf("changes after %s may be missing, since %s. Name another drive with --drive; failing that, 'strake recover' brings later files to lost+found",
+		r.problem("", "", NoMetadata, fmt.Errorf("changes after %s may be missing, since %s. "+
+			"Name another drive with --drive; failing that, 'strake recover' brings later files to lost+found",
 			s.AsOf.Format(time.RFC3339), s.Truncated))
 	}
 	recs, err := s.Meta.Volumes(ctx)
@@ -100,7 +101,8 @@ func (r *run) openGroup(ctx context.Context, first *recovery.Source, number uint
 	if err != nil && r.result.Problems == reported {
 		r.problem("", "", NoMetadata, why)
 	}
-	// The first group's metadata may be older than a volume. But every group has an empty default volume.
+	// The remaining volumes have no route, as happens if the first group's metadata copy predates them. Include
+	// them under a qualified name unless they are empty, like the unused default volume of every group.
 	for _, v := range found {
 		if c, err := v.contents(ctx); err != nil || c.Inodes > 1 || len(c.Snapshots) > 0 {
 			v.name, list = fmt.Sprintf("%s@group%d", v.name, number), append(list, v)
@@ -151,7 +153,8 @@ func (r *run) choose(ctx context.Context, all []*volume) (list []*volume, err er
 // selectPath adds a path to the selection of each volume that has it.
 func selectPath(ctx context.Context, list []*volume, p string) error {
 	names := splitPath(path.Join("/", p))
-	missing := fsapi.Errorf(fsapi.NotExist, "%s was not found: a path starts at the root of a volume, without the volume's name, and --list shows all. For a path in a snapshot, add --snapshot", p)
+	missing := fsapi.Errorf(fsapi.NotExist, "%s was not found: a path starts at the root of a volume, "+
+		"without the volume's name, and --list shows all. For a path in a snapshot, add --snapshot", p)
 	for _, v := range list {
 		at, err := fsapi.RootIno, error(nil)
 		for i := 0; i < len(names) && err == nil; i++ {

@@ -47,9 +47,9 @@ type entry struct {
 type walker struct {
 	*run
 	v *volume
-	// visit returns false to skip what is in a directory.
+	// visit is called for each entry. It returns false to skip the contents of a directory.
 	visit func(*entry) bool
-	// leave follows the contents of a directory; it may be nil.
+	// leave, if set, is called after the contents of a directory.
 	leave func(*entry)
 	// quiet keeps a first pass from reporting unreadable directories.
 	quiet bool
@@ -86,7 +86,7 @@ func (w *walker) descend(ctx context.Context, e *entry, wanted *selection, versi
 			w.fail(e.path, err)
 		case !validName(d.Name):
 			w.fail(e.path, fmt.Errorf("it has an entry %q, which is not a valid name", d.Name))
-		case !wanted.all: // a path that leads into the history asks for it
+		case !wanted.all: // an explicit path into the version history selects it
 			w.descend(ctx, &entry{path.Join(e.path, d.Name), d.Attr}, wanted.below[d.Name], versions || w.onlyHistory(d))
 		case !versions && w.onlyHistory(d):
 			w.hidVersions = true
@@ -116,8 +116,8 @@ func validName(name string) bool {
 	return name != "" && name != "." && name != ".." && !strings.ContainsAny(name, "/\x00")
 }
 
-// onlyHistory reports whether an entry holds nothing but noncurrent versions, so that mounts do not list it.
-// The mark of a deleted directory counts only below its own bucket.
+// onlyHistory reports whether d is a directory that holds only noncurrent S3 versions, and is hidden from mounts.
+// The marker of a deleted directory is valid only below the S3 bucket that it names.
 func (w *walker) onlyHistory(d *fsapi.Dirent) bool {
 	marked := func(bucket fsapi.Ino) bool { return d.Attr.Rdev == objectmeta.DeletedDirRdev(uint64(bucket)) }
 	return d.Attr.Type == fsapi.TypeDirectory && (d.Name == vfs.VersionsName || slices.ContainsFunc(w.above, marked))
@@ -134,7 +134,7 @@ func (v *volume) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsap
 	return a, err
 }
 
-// inode is all that is copied of a file, besides its content.
+// inode holds the metadata that is restored for a file.
 type inode struct {
 	fsapi.Attr
 	target string

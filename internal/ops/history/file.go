@@ -17,12 +17,13 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// The file is a line of JSON, then the values as 32-bit floating point numbers, least
-// significant byte first: of each ring, of each of its series in the order of the line, as many
-// as the ring keeps. Its last four bytes are the CRC-32C of all before.
+// The history file consists of:
+//   - a header, as one line of JSON;
+//   - Keep little-endian float32 values for each series of each ring, in the header's order;
+//   - the CRC-32C of all preceding bytes.
 const (
 	format = "strake history 1"
-	// maxFile bounds what is read, in bytes: all series in all resolutions are less.
+	// maxFile limits the size of the file, in bytes. A full history is smaller.
 	maxFile = 32 << 20
 )
 
@@ -40,8 +41,8 @@ type ringHeader struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Open reads what is there. A file that is not understood is fsapi.Corrupt: the log is usable
-// then, and begins anew.
+// Open loads the history file, if it exists. It returns a usable, empty Log even with an error, which is
+// fsapi.Corrupt if the file cannot be decoded.
 func Open(o Options) (*Log, error) {
 	if o.Resolutions == nil {
 		o.Resolutions = Resolutions()
@@ -58,7 +59,7 @@ func Open(o Options) (*Log, error) {
 		return l, fsapi.Wrap(fsapi.IO, err, "read "+o.Path)
 	}
 	old, err := decode(b)
-	for i, r := range old { // of other resolutions, as of another version: they begin anew
+	for i, r := range old { // drop rings whose resolution has changed, as after an upgrade
 		if i < len(l.rings) && r.Resolution == l.rings[i].Resolution {
 			l.rings[i] = r
 		}
@@ -118,7 +119,7 @@ func decode(b []byte) ([]*ring, error) {
 	return rings, nil
 }
 
-// Save writes the file.
+// Save atomically replaces the history file.
 func (l *Log) Save() error {
 	b, err := l.encode()
 	if err != nil {

@@ -8,8 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Resolution is how closely figures are kept, and for how long: Keep values, one for each
-// Every.
+// Resolution describes a ring of Keep slots, each of which holds the mean over an interval of Every.
 type Resolution struct {
 	Every time.Duration
 	Keep  int
@@ -21,8 +20,8 @@ func Resolutions() []Resolution {
 	return []Resolution{{10 * time.Second, 720}, {2 * time.Minute, 720}, {30 * time.Minute, 1488}}
 }
 
-// mostSeries bounds how many names there are: more are left out.
-const mostSeries = 512
+// maxSeries limits the number of series in a ring. Samples of further series are dropped.
+const maxSeries = 512
 
 // Options of Open.
 type Options struct {
@@ -32,22 +31,22 @@ type Options struct {
 	Resolutions []Resolution
 }
 
-// Log is the figures. Safe for concurrent use.
+// Log holds the history of named metrics at several resolutions. Safe for concurrent use.
 type Log struct {
 	o     Options
 	mu    sync.Mutex
 	rings []*ring // by resolution; guarded by mu
 }
 
-// ring is all series in one resolution. Values that were not seen are NaN.
+// ring holds a circular buffer for each series at one resolution. Slots without a sample are NaN.
 type ring struct {
 	Resolution
 	last   int64 // number of the newest slot: the time since 1970 divided by Every; 0: none
-	seen   int   // samples in the newest slot since the start
+	seen   int   // samples that this process has added to the newest slot
 	values map[string][]float32
 }
 
-// Series are figures at equal distances. A value that is not known is NaN.
+// Series holds evenly spaced values by metric name. Missing values are NaN.
 type Series struct {
 	Start  time.Time // of the first value
 	Every  time.Duration
@@ -56,20 +55,19 @@ type Series struct {
 
 func newRing(r Resolution) *ring { return &ring{Resolution: r, values: map[string][]float32{}} }
 
-// Add takes figures down as of a moment. If that is before those of earlier calls, the clock was
-// set back: what was noted for later is forgotten.
-func (l *Log) Add(now time.Time, figures map[string]float64) {
+// Add records one sample of each metric. If the clock has been set back, it discards the slots after now.
+func (l *Log) Add(now time.Time, metrics map[string]float64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range l.rings {
-		r.add(now, figures)
+		r.add(now, metrics)
 	}
 }
 
-// slot is where a slot's values are.
+// slot returns the buffer index of slot number n.
 func (r *ring) slot(n int64) int { return int(n % int64(r.Keep)) }
 
-func (r *ring) add(now time.Time, figures map[string]float64) {
+func (r *ring) add(now time.Time, metrics map[string]float64) {
 	n := now.UnixNano() / int64(r.Every)
 	if n <= 0 {
 		return
@@ -79,10 +77,10 @@ func (r *ring) add(now time.Time, figures map[string]float64) {
 		r.last, r.seen = n, 0
 	}
 	r.advance(n)
-	for name, v := range figures {
+	for name, v := range metrics {
 		values := r.values[name]
 		if values == nil {
-			if len(r.values) >= mostSeries {
+			if len(r.values) >= maxSeries {
 				continue
 			}
 			values = unknown(r.Keep)
@@ -98,13 +96,13 @@ func (r *ring) add(now time.Time, figures map[string]float64) {
 	r.seen++
 }
 
-// advance begins a new slot, and forgets what the slots since the last one held.
+// advance makes n the newest slot, and clears the slots that it reuses.
 func (r *ring) advance(n int64) {
 	if n == r.last {
 		return
 	}
 	r.clear(r.last, n)
-	for name, values := range r.values { // as of a drive that was removed a month ago
+	for name, values := range r.values { // drop expired series, such as those of a removed drive
 		if empty(values) {
 			delete(r.values, name)
 		}
@@ -112,7 +110,7 @@ func (r *ring) advance(n int64) {
 	r.last, r.seen = n, 0
 }
 
-// clear forgets the slots after one up to another.
+// clear resets the slots in the range (after, to] to NaN.
 func (r *ring) clear(after, to int64) {
 	for i := max(after, to-int64(r.Keep)) + 1; i <= to; i++ {
 		for _, values := range r.values {
@@ -138,7 +136,7 @@ func empty(values []float32) bool {
 	return true
 }
 
-// Since is what is known from a moment on, as closely as it is kept that far back.
+// Since returns the values from the given time on, at the finest resolution that reaches back that far.
 func (l *Log) Since(from time.Time) Series {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
+// addBucket turns the form of a bucket provider into a drive, or only tests the bucket if req.TestOnly is set.
 func (g *Guide) addBucket(ctx context.Context, req api.SetupBucket) (api.Drive, error) {
 	all := services()
 	i := slices.IndexFunc(all, func(s service) bool { return s.ID == req.Provider })
@@ -30,16 +31,16 @@ func (g *Guide) addBucket(ctx context.Context, req api.SetupBucket) (api.Drive, 
 	if err != nil {
 		return api.Drive{}, err
 	}
-	g.changing.Lock()
-	defer g.changing.Unlock()
+	g.changeMu.Lock()
+	defer g.changeMu.Unlock()
 	if req.TestOnly {
-		return api.Drive{Kind: drives.KindBucket, Location: where}, s.blame(drives.TryBucket(ctx, where, keys))
+		return api.Drive{Kind: drives.KindBucket, Location: where}, s.inFormField(drives.TryBucket(ctx, where, keys))
 	}
 	d, err := g.putBucket(ctx, req.Name, where, keys)
 	if err != nil {
-		return d, s.blame(err)
+		return d, s.inFormField(err)
 	}
-	g.tick(ctx, api.StepBucket)
+	g.markDone(ctx, api.StepBucket)
 	d.Note = problem.Lines(d.Note, g.unusedNote(ctx, d.Tier))
 	if strings.Contains(where, "endpoint=http:") && !drives.Nearby(where) {
 		d.Note = problem.Lines(d.Note, "The endpoint has no HTTPS. Files are encrypted before they leave, but prefer https:// if the service has it.")
@@ -47,7 +48,7 @@ func (g *Guide) addBucket(ctx context.Context, req api.SetupBucket) (api.Drive, 
 	return d, nil
 }
 
-// putBucket adds a bucket, or gives the drive that it is already these keys.
+// putBucket adds a bucket as a drive. If it already is one, putBucket only replaces its keys.
 func (g *Guide) putBucket(ctx context.Context, name, where string, keys api.BucketKeys) (api.Drive, error) {
 	for _, rec := range g.o.Drives.Buckets() {
 		if drives.BucketPlace(rec.Where) == drives.BucketPlace(where) {
@@ -62,23 +63,23 @@ func (g *Guide) putBucket(ctx context.Context, name, where string, keys api.Buck
 	}
 	d, err := g.o.Admin.AddDrive(ctx, api.DriveAdd{Name: name, Path: where, Tier: bucketTier, Keys: &keys})
 	if err == nil {
-		d.Note = g.o.Drives.Versioning.Warning(g.o.Drives.ByName(name)) // the other notes are for those who know tiers
+		d.Note = g.o.Drives.Versioning.Warning(g.o.Drives.ByName(name)) // replaces notes that assume knowledge of tiers
 	}
-	return d, ofAnotherStore(err)
+	return d, rewordOtherStore(err)
 }
 
-// blame moves an error to a field that the form of this service has.
-func (s *service) blame(err error) error {
+// inFormField attributes err to a field that exists in this provider's form, so that the console can show it.
+func (s *service) inFormField(err error) error {
 	field := fsapi.FieldOf(err)
 	switch {
 	case err == nil || field == "name" || s.has(field):
 		return err
 	case field == "":
-		field = "prefix" // the bucket and the keys have passed the trial
+		field = "prefix" // the bucket and the keys have passed the test
 	case field == "access_key":
 		field = "secret_key"
 	default:
-		field = s.Fields[0].Name // it says where the service is
+		field = s.Fields[0].Name // the first field selects the endpoint
 	}
 	return fsapi.InField(field, err)
 }
@@ -107,14 +108,15 @@ func (s *service) locate(req api.SetupBucket) (where string, keys api.BucketKeys
 	if region := cmp.Or(v["region"], s.region); region != "" {
 		q.Set("region", region)
 	}
-	u.RawQuery = strings.NewReplacer("%3A", ":", "%2F", "/").Replace(q.Encode()) // people read this URL
+	u.RawQuery = strings.NewReplacer("%3A", ":", "%2F", "/").Replace(q.Encode()) // keep the URL readable
 	return u.String(), keys, nil
 }
 
-// values returns the fields of a form by name, as they go into a URL.
+// values validates and normalizes the form, and returns its fields by name.
 func (s *service) values(req api.SetupBucket) (map[string]string, error) {
 	v := map[string]string{
-		"endpoint": req.Endpoint, "region": req.Region, "account": req.Account, "bucket": req.Bucket, "prefix": req.Prefix, "access_key": req.AccessKey, "secret_key": req.SecretKey,
+		"endpoint": req.Endpoint, "region": req.Region, "account": req.Account, "bucket": req.Bucket, "prefix": req.Prefix,
+		"access_key": req.AccessKey, "secret_key": req.SecretKey,
 	}
 	for _, name := range slices.Sorted(maps.Keys(v)) {
 		switch v[name] = strings.TrimSpace(v[name]); {

@@ -26,7 +26,7 @@ func (p plan) byNode() plan {
 	out := slices.Clone(p)
 	for i := range out {
 		d := &out[i]
-		d.inHouse = d.onMachine || drives.Nearby(d.where)
+		d.onSite = d.onMachine || drives.Nearby(d.where)
 		if d.kind == api.SetupDriveBucket {
 			continue
 		}
@@ -38,8 +38,8 @@ func (p plan) byNode() plan {
 	return out
 }
 
-// judgeNodes says in a proposal whether the data outlasts the loss of any one node. Whether the cluster then keeps its
-// metadata and its quorum does not depend on a policy.
+// judgeNodes records in out whether the data survives the loss of any one node. It ignores the cluster's metadata
+// and quorum, which do not depend on the storage policy.
 func (p plan) judgeNodes(out *api.Proposal, copies policy.Copies) {
 	store := survival.Store{Metadata: []survival.MetadataCopy{{Current: true}}}
 	for _, d := range p {

@@ -16,14 +16,16 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// offer is the proposals, with the move off the system disk that they count on.
+// offer holds the proposals, and the evacuation of the system disk that they assume.
 type offer struct {
 	api.Proposals
-	evacuate string // the drive on the system disk; "": nothing moves
+	evacuate string // drive to evacuate, or "" for none
 }
 
+// offer computes the proposals for the default volume. Unless keepSystemDisk is set, they leave out the drive on
+// the system disk if its data fits on the others. It returns fsapi.Busy while a writable drive is unreachable.
 func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err error) {
-	if err := g.refusal(); err != nil {
+	if err := g.checkSupported(); err != nil {
 		return o, err
 	}
 	policies, err := g.o.Policies(ctx)
@@ -32,17 +34,20 @@ func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err er
 	}
 	current := g.currentCopies(policies)
 	others := slices.DeleteFunc(policies, g.isDefault)
-	p := plan(slices.DeleteFunc(g.places(ctx), func(d place) bool { return !d.writable }))
-	if i := slices.IndexFunc(p, func(d place) bool { return !d.open }); i >= 0 { // which disk it is on is not known
-		return o, fsapi.Errorf(fsapi.Busy, "drive %s cannot be reached, so copies cannot be planned: bring it back, or remove it (%s says what is wrong)", p[i].name, shell.Inline("strake drive show %s", p[i].name))
+	p := plan(slices.DeleteFunc(g.describeDrives(ctx), func(d driveInfo) bool { return !d.writable }))
+	if i := slices.IndexFunc(p, func(d driveInfo) bool { return !d.open }); i >= 0 { // its failure domain is unknown
+		return o, fsapi.Errorf(fsapi.Busy, "drive %s cannot be reached, so copies cannot be planned: "+
+			"bring it back, or remove it (%s says what is wrong)", p[i].name, shell.Inline("strake drive show %s", p[i].name))
 	}
 	usage, stored, err := drives.Held(ctx, g.o.Drives)
 	if err != nil {
 		return o, err
 	}
 	for i := range p {
-		if p[i].held = usage[p[i].id].Evictable.Bytes; len(others) == 0 { // else it is not known whose the data is
-			p[i].held, p[i].stored = usage[p[i].id].Parts.Bytes, stored
+		p[i].reusable = usage[p[i].id].Evictable.Bytes
+		if len(others) == 0 { // with other policies, the share of the default volume is unknown
+			p[i].reusable = usage[p[i].id].Parts.Bytes
+			p[i].stored = stored
 		}
 	}
 	if rest, first := p.withoutSystemDisk(others); first != "" && g.fitsOn(ctx, first, rest) {
@@ -58,12 +63,12 @@ func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err er
 	return o, nil
 }
 
-// fitsOn reports whether the other drives of its tier have room for what a drive holds.
+// fitsOn reports whether the data of the named drive fits on the drives of the same tier in rest.
 func (g *Guide) fitsOn(ctx context.Context, name string, rest plan) bool {
 	d, err := g.o.Admin.ShowDrive(ctx, api.Named{Name: name})
 	room := rest.tierSize(d.Tier)
 	for _, other := range rest.on(d.Tier) {
-		room -= other.held
+		room -= other.reusable
 	}
 	return err == nil && d.Bytes <= room
 }
@@ -73,37 +78,38 @@ func (g *Guide) listProposals(ctx context.Context, req api.ProposalsReq) (api.Pr
 	return o.Proposals, err
 }
 
-// unusedNote says how a new drive gets files, if the owner has chosen copies before and none is on its tier.
+// unusedNote returns advice for a new drive if the owner has already chosen a policy that does not use its tier.
 func (g *Guide) unusedNote(ctx context.Context, tier string) string {
 	p, _ := g.progress(ctx) // the note is only advice
 	policies, err := g.o.Policies(ctx)
-	if err != nil || g.refusal() != nil || !p.Finished && !slices.Contains(p.Done, api.StepCopies) || strings.Contains(g.currentCopies(policies), tier+":") {
+	if err != nil || g.checkSupported() != nil || !p.Finished && !slices.Contains(p.Done, api.StepCopies) || strings.Contains(g.currentCopies(policies), tier+":") {
 		return ""
 	}
 	return "It gets files once you choose the copies again: in the step Copies, or with 'strake setup --copies recommended'."
 }
 
-// metadataTimeout is how long a person is kept waiting for copies that are also made without them.
+// metadataTimeout bounds how long the user waits for metadata copies, which are also made in the background.
 const metadataTimeout = 10 * time.Second
 
-// copyMetadata gives new drives the metadata now. Otherwise status would warn of a risk, for some
-// seconds, just after the guide has said that it is gone.
+// copyMetadata copies the metadata to new drives at once. Otherwise status would, for a few seconds, warn of a
+// risk that the guide has just declared gone.
 func (g *Guide) copyMetadata(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
 	defer cancel()
-	_ = g.o.Admin.CopyMetadata(ctx) // it is tried again in the background, and status reports what lasts
+	_ = g.o.Admin.CopyMetadata(ctx) // retried in the background; status reports a persistent failure
 }
 
-// applyProposal sets the copies, and then the snapshots that come with them.
+// applyProposal sets the chosen storage policy. It also schedules snapshots if the request asks for them, which
+// the recommended proposal does by default.
 func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out api.ProposalApplied, err error) {
-	g.changing.Lock()
-	defer g.changing.Unlock()
+	g.changeMu.Lock()
+	defer g.changeMu.Unlock()
 	p, err := g.progress(ctx)
 	if err != nil {
 		return out, err
 	}
 	req.ID = strings.TrimPrefix(strings.ToLower(strings.TrimSpace(req.ID)), "copies=")
-	if typed, err := policy.Parse("copies=" + req.ID); err == nil && !strings.Contains(typed.String(), " ") { // no other key
+	if typed, err := policy.Parse("copies=" + req.ID); err == nil && !strings.Contains(typed.String(), " ") { // canonicalize, if only copies are given
 		req.ID = policy.Copies(typed.Copies).String()
 	}
 	recommended := req.ID == api.RecommendedProposal
@@ -111,7 +117,7 @@ func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out 
 	if req.Snapshots != nil {
 		snapshots = *req.Snapshots
 	}
-	if why := g.refusal(); why != nil && recommended && snapshots {
+	if why := g.checkSupported(); why != nil && recommended && snapshots {
 		out.Note = "The copies stay as they are. " + why.Error()
 	} else if out, err = g.setCopies(ctx, req); err != nil {
 		return out, err
@@ -127,8 +133,8 @@ func (g *Guide) applyProposal(ctx context.Context, req api.ProposalChoice) (out 
 	return out, err
 }
 
-// setCopies sets the policy first: it holds with or without the first drive, so that a failure
-// between the two changes leaves a sound store, and the call can be repeated.
+// setCopies sets the policy and then evacuates the system disk. The policy can be met with or without that drive,
+// so a failure between the two steps leaves a sound store, and the call can be repeated.
 func (g *Guide) setCopies(ctx context.Context, req api.ProposalChoice) (out api.ProposalApplied, err error) {
 	o, err := g.offer(ctx, req.KeepSystemDisk)
 	if err != nil {
@@ -161,8 +167,9 @@ func (g *Guide) setCopies(ctx context.Context, req api.ProposalChoice) (out api.
 		if _, err := g.o.Admin.EvacuateDrive(ctx, api.Named{Name: o.evacuate}); err != nil {
 			return out, fsapi.Errorf(fsapi.KindOf(err), "the copies are set, but files are still on the system disk: try again (%w)", err)
 		}
-		out.Note = problem.Lines(out.Note, "Files move off the system disk in the background. Drive "+o.evacuate+" keeps only the list of files, users and settings.")
+		out.Note = problem.Lines(out.Note,
+			"Files move off the system disk in the background. Drive "+o.evacuate+" keeps only the list of files, users and settings.")
 	}
-	g.tick(ctx, api.StepCopies)
+	g.markDone(ctx, api.StepCopies)
 	return out, nil
 }

@@ -24,9 +24,11 @@ const (
 	bucketTier = "cold"
 )
 
+// listDisks lists the machine's file systems as candidates for drives. It probes them in parallel, since any may
+// hang.
 func (g *Guide) listDisks(ctx context.Context, _ api.Empty) (api.Disks, error) {
 	out := api.Disks{Disks: []api.Disk{}}
-	if err := g.refusal(); err != nil {
+	if err := g.checkSupported(); err != nil {
 		return out, err
 	}
 	mounts := device.List()
@@ -34,7 +36,7 @@ func (g *Guide) listDisks(ctx context.Context, _ api.Empty) (api.Disks, error) {
 	seen, errs := make([]folder, len(mounts)), make([]error, len(mounts))
 	var all sync.WaitGroup
 	for i, m := range mounts {
-		all.Go(func() { seen[i], errs[i] = g.machine.look(ctx, m.Mount) })
+		all.Go(func() { seen[i], errs[i] = g.machine.probe(ctx, m.Mount) })
 	}
 	all.Wait()
 	system, listed := device.Of("/").Disk, map[string]bool{}
@@ -44,7 +46,7 @@ func (g *Guide) listDisks(ctx context.Context, _ api.Empty) (api.Disks, error) {
 		switch {
 		case errs[i] != nil:
 			d.Problem = "It does not answer. Check its disk or NAS."
-		case f.notDir || listed[f.FS]: // a further mount of a file system is no further space
+		case f.notDir || listed[f.FS]: // list each file system once, at its shortest mount point
 			continue
 		default:
 			listed[f.FS] = true
@@ -78,7 +80,7 @@ func (g *Guide) describeDisk(d *api.Disk, f *folder, system string) {
 	}
 }
 
-// noteSameDisks marks the file systems that are lost together.
+// noteSameDisks marks the file systems that share a physical disk, and so fail together.
 func noteSameDisks(disks []api.Disk) {
 	for i := range disks {
 		d := &disks[i]
@@ -88,7 +90,7 @@ func noteSameDisks(disks []api.Disk) {
 			}
 		}
 		if len(d.SameDisk) > 0 {
-			d.Note = strings.TrimSpace(d.Note + " It is on the same disk as " + words(d.SameDisk) + ": copies on both count as one.")
+			d.Note = strings.TrimSpace(d.Note + " It is on the same disk as " + joinAnd(d.SameDisk) + ": copies on both count as one.")
 		}
 	}
 }
@@ -96,22 +98,26 @@ func noteSameDisks(disks []api.Disk) {
 // maxPath bounds a typed path, in bytes.
 const maxPath = 1024
 
+// addFolder adds a directory on a disk or NAS as a drive. It succeeds if the directory already is an available
+// drive.
 func (g *Guide) addFolder(ctx context.Context, req api.SetupFolder) (api.Drive, error) {
-	if err := g.refusal(); err != nil {
+	if err := g.checkSupported(); err != nil {
 		return api.Drive{}, err
 	}
 	f, err := g.checkFolder(ctx, req)
 	if err != nil {
 		return api.Drive{}, fsapi.InField("path", err)
 	}
-	g.changing.Lock()
-	defer g.changing.Unlock()
+	g.changeMu.Lock()
+	defer g.changeMu.Unlock()
 	for _, e := range g.o.Drives.List() {
 		switch {
 		case e.Where == f.path:
 			d, err := g.o.Admin.ShowDrive(ctx, api.Named{Name: e.Name})
 			if err == nil && d.State == "offline" { // as with a new disk at the old place, after a recovery
-				return api.Drive{}, invalid("path", "drive %s belongs at %s, but is not there. Mount its disk, or if that is gone for good, run: %s", d.Name, f.path, shell.Command("strake drive replace %s %s", d.Name, f.path))
+				return api.Drive{}, invalid("path", "drive %s belongs at %s, but is not there. "+
+					"Mount its disk, or if that is gone for good, run: %s",
+					d.Name, f.path, shell.Command("strake drive replace %s %s", d.Name, f.path))
 			}
 			d.Note = problem.Lines("It is drive "+d.Name+" already.", d.Note)
 			return d, err
@@ -128,9 +134,9 @@ func (g *Guide) addFolder(ctx context.Context, req api.SetupFolder) (api.Drive, 
 	}
 	d, err := g.o.Admin.AddDrive(ctx, add)
 	if err != nil {
-		return d, fsapi.InField("path", ofAnotherStore(err))
+		return d, fsapi.InField("path", rewordOtherStore(err))
 	}
-	g.tick(ctx, step)
+	g.markDone(ctx, step)
 	d.Note = problem.Lines(folderNote(&f, g.o.Drives.SharedDiskWarning(g.o.Drives.ByName(d.Name)), d.AvailBytes), g.unusedNote(ctx, d.Tier))
 	return d, nil
 }
@@ -140,24 +146,29 @@ func (g *Guide) checkFolder(ctx context.Context, req api.SetupFolder) (folder, e
 	share := req.NAS && strings.HasPrefix(req.Path, "//") // as in //nas/share
 	if share || !filepath.IsAbs(req.Path) || len(req.Path) > maxPath || strings.ContainsRune(req.Path, 0) {
 		if req.NAS {
-			return folder{}, fsapi.Errorf(fsapi.Invalid, "give the folder on the server at which the NAS is mounted, as in /mnt/nas. Strake does not mount it: add the share to /etc/fstab first, or on a Mac connect to it in Finder")
+			return folder{}, fsapi.Errorf(fsapi.Invalid, "give the folder on the server at which the NAS is mounted, as in /mnt/nas. "+
+				"Strake does not mount it: add the share to /etc/fstab first, or on a Mac connect to it in Finder")
 		}
 		return folder{}, fsapi.Errorf(fsapi.Invalid, "give the full path of a folder on the server, as in /mnt/disk1")
 	}
 	dir := filepath.Clean(req.Path)
-	f, err := g.machine.look(ctx, dir)
+	f, err := g.machine.probe(ctx, dir)
 	switch {
 	case err != nil:
 		return f, err
 	case f.notDir:
-		return f, fsapi.Errorf(fsapi.Invalid, "%s is not a folder. If it is a disk, make a file system on it, mount that, and give the folder where it is mounted", dir)
+		return f, fsapi.Errorf(fsapi.Invalid, "%s is not a folder. If it is a disk, "+
+			"make a file system on it, mount that, and give the folder where it is mounted", dir)
 	case req.NAS && !f.system.Network:
-		return f, fsapi.Errorf(fsapi.Invalid, "%s is not on a network mount, but on the disk at %s. Mount the NAS there first, or add the folder as a disk", dir, cmp.Or(f.Mount, "/"))
+		return f, fsapi.Errorf(fsapi.Invalid, "%s is not on a network mount, but on the disk at %s. "+
+			"Mount the NAS there first, or add the folder as a disk", dir, cmp.Or(f.Mount, "/"))
 	case inside(f.path, g.o.Node.Dir.Path) && f.path != g.o.Node.Dir.MainDrive():
 		return f, fsapi.Errorf(fsapi.Invalid, "%s is in the server's data directory: choose a folder outside it", dir)
 	case f.missing && dir != filepath.Join(f.Mount, ownFolder) && (f.onSystemDisk() || f.inMemory()):
-		// A typing mistake, or a disk that is not mounted. Only the folder that the list of disks offers is made there.
-		return f, fsapi.Errorf(fsapi.Invalid, "there is no directory %s: correct the path, or mount the disk first. If you do want files there, make it: mkdir -p %s", dir, quoted(dir))
+		// This is probably a typo or an unmounted disk. On the system disk, create only the folder that listDisks
+		// offers.
+		return f, fsapi.Errorf(fsapi.Invalid, "there is no directory %s: correct the path, or mount the disk first. "+
+			"If you do want files there, make it: mkdir -p %s", dir, quoted(dir))
 	}
 	if why := f.problem(); why != "" {
 		return f, fsapi.Errorf(fsapi.Invalid, "%s: %s", dir, why)
@@ -165,7 +176,7 @@ func (g *Guide) checkFolder(ctx context.Context, req api.SetupFolder) (folder, e
 	return f, nil
 }
 
-// folderNote says what to know of a new drive. sharedDisk is the table's warning for it.
+// folderNote returns the warnings for a new drive. sharedDisk is the result of drives.Table.SharedDiskWarning.
 func folderNote(f *folder, sharedDisk string, avail int64) (note string) {
 	switch {
 	case f.inMemory():
@@ -179,7 +190,7 @@ func folderNote(f *folder, sharedDisk string, avail int64) (note string) {
 	return problem.Lines(note, sharedDisk)
 }
 
-// folderName names a drive after the last telling part of its path.
+// folderName derives a drive name from the last element of path, ignoring a final ownFolder.
 func folderName(path string) string {
 	if filepath.Base(path) == ownFolder {
 		path = filepath.Dir(path)

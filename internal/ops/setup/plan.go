@@ -12,18 +12,21 @@ import (
 	"github.com/strakefs/strake/internal/store/survival"
 )
 
-// plan is the drives that will take new data. Its methods do no I/O.
-type plan []place
+// plan is the set of drives that will take new data. Its methods enumerate the storage policies that suit these
+// drives (candidates), compute their capacity and fault tolerance (size, survives), and order them (rank). They
+// do no I/O.
+type plan []driveInfo
 
 func (p plan) on(tier string) plan {
-	return slices.DeleteFunc(slices.Clone(p), func(d place) bool { return d.tier != tier })
+	return slices.DeleteFunc(slices.Clone(p), func(d driveInfo) bool { return d.tier != tier })
 }
 
 func (p plan) all(kind string) bool {
-	return !slices.ContainsFunc(p, func(d place) bool { return d.kind != kind })
+	return !slices.ContainsFunc(p, func(d driveInfo) bool { return d.kind != kind })
 }
 
-// free returns the bytes that each failure domain has for files, those that it holds included. Drives on one file system share its space.
+// free returns the free and reusable bytes of each failure domain. Drives on one file system count its space
+// once.
 func (p plan) free() []int64 {
 	byFS, domain := map[string]int64{}, map[string]string{}
 	byDomain := map[string]int64{}
@@ -32,7 +35,7 @@ func (p plan) free() []int64 {
 			d.avail = drives.UnknownCapacity / int64(len(p))
 		}
 		byFS[d.fs], domain[d.fs] = max(byFS[d.fs], d.avail), d.domain
-		byDomain[d.domain] += d.held
+		byDomain[d.domain] += d.reusable
 	}
 	for fs, n := range byFS {
 		byDomain[domain[fs]] += n
@@ -43,8 +46,11 @@ func (p plan) free() []int64 {
 // maxDataShards keeps a repair from reading more than four times what it rebuilds.
 const maxDataShards = 4
 
-// candidates returns the copies worth proposing: each layout of the fastest tier alone, and with one
-// further copy on the slower tiers; and faster tiers as caches of a larger one.
+// candidates returns the policies worth proposing:
+//   - each layout of the fastest tier (one copy, replicas or parity), with and without a copy on the slowest
+//     tier;
+//   - with three tiers, single copies on the first two, and on all three;
+//   - faster tiers as evictable caches in front of a bucket or a larger tier.
 func (p plan) candidates() (list []policy.Copies) {
 	var ones []policy.Copy
 	for _, tier := range fsapi.Tiers() {
@@ -97,12 +103,12 @@ func (p plan) candidates() (list []policy.Copies) {
 	return list
 }
 
-// size returns the bytes of files, old and new, that fit with each part of a copy on a disk of its own;
-// drives.UnknownCapacity if there is no limit.
+// size returns how many bytes of files, existing and new, fit if each replica or shard has its own failure
+// domain. It returns drives.UnknownCapacity if there is no limit.
 func (p plan) size(copies policy.Copies) int64 {
 	least := int64(drives.UnknownCapacity)
 	for _, c := range copies {
-		if on := p.on(c.Tier); !c.Evictable && !slices.ContainsFunc(on, func(d place) bool { return d.avail == unlimited }) {
+		if on := p.on(c.Tier); !c.Evictable && !slices.ContainsFunc(on, func(d driveInfo) bool { return d.avail == unlimited }) {
 			least = min(least, drives.Usable(c, on.free()))
 		}
 	}
@@ -111,7 +117,7 @@ func (p plan) size(copies policy.Copies) int64 {
 
 func (p plan) tierSize(tier string) int64 { return p.size(policy.Copies{{Tier: tier, Replicas: 1}}) }
 
-// outgrows reports whether a tier is larger than another by an eighth, which is worth a proposal.
+// outgrows reports whether tier is more than an eighth larger than other, which makes tiering worth proposing.
 func (p plan) outgrows(tier, other string) bool { return p.tierSize(tier) > p.tierSize(other)/8*9 }
 
 // smallDisk reports whether a copy of everything on the disks would leave more than half of the NAS unused.
@@ -133,14 +139,14 @@ func (p plan) usable(copies policy.Copies) int64 {
 	return 0
 }
 
-// The keys of the failures that take many drives.
+// The names of this machine and its site in the model that survives builds.
 const (
 	thisMachine = "machine"
-	thisHouse   = "house"
+	thisSite    = "house"
 )
 
-// survives judges copies as status will once they are written. bucket: a bucket may be lost, too. The
-// metadata in the data directory is not counted on.
+// survives reports which failures the copies survive once they are written, by the same rules as status. bucket
+// reports whether they also survive the loss of any remote bucket. The metadata in the data directory is ignored.
 func (p plan) survives(copies policy.Copies) (s api.Survives, bucket bool) {
 	var store survival.Store
 	for _, d := range p {
@@ -148,8 +154,8 @@ func (p plan) survives(copies policy.Copies) (s api.Survives, bucket bool) {
 		if d.onMachine {
 			at.Node = thisMachine
 		}
-		if d.inHouse {
-			at.Site = thisHouse
+		if d.onSite {
+			at.Site = thisSite
 		}
 		store.Drives = append(store.Drives, survival.Drive{Place: at, Name: d.name, Tier: d.tier, Disk: d.disk, Writable: true})
 		// A bucket gets the metadata only if a policy names its tier.
@@ -158,7 +164,7 @@ func (p plan) survives(copies policy.Copies) (s api.Survives, bucket bool) {
 		}
 	}
 	without := func(kind, key string) bool { return store.WouldSurvive(copies, survival.Failure{Kind: kind, Key: key}) }
-	s, bucket = api.Survives{Disk: true, Machine: without(api.LossMachine, thisMachine), Site: without(api.LossSite, thisHouse)}, true
+	s, bucket = api.Survives{Disk: true, Machine: without(api.LossMachine, thisMachine), Site: without(api.LossSite, thisSite)}, true
 	for _, d := range p {
 		if ok := without(api.LossDisk, d.domain); d.kind == api.SetupDriveBucket && !d.onMachine {
 			bucket = bucket && ok
@@ -169,17 +175,17 @@ func (p plan) survives(copies policy.Copies) (s api.Survives, bucket bool) {
 	return s, bucket
 }
 
-// minShare is the part of one copy's space, as a divisor, that a second local copy must leave: a
-// small second disk is not to cap a large one.
+// A policy ranks lower if it leaves less than 1/minShare of the capacity of a single copy, so that a small second
+// disk does not cap a large one.
 const minShare = 4
 
-// rank orders copies: the higher, the more they are recommended.
+// rank returns a sort key whose elements are criteria in order of importance. A higher key is more recommended.
 func (p plan) rank(copies policy.Copies) []int {
 	s, bucket := p.survives(copies)
 	first := copies[0]
 	size := p.size(copies)
 	roomy := size >= p.tierSize(first.Tier)/minShare
-	// A large NAS behind a small disk is there to be filled, and neither is to limit the store.
+	// With a small disk and a large NAS, prefer policies that use the NAS and are limited by the size of neither.
 	tiered := p.smallDisk() && slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == nasTier }) && size > p.tierSize(diskTier)
 	inBucket, local := false, 0
 	for _, c := range copies {
@@ -201,7 +207,7 @@ func (p plan) rank(copies policy.Copies) []int {
 func (p plan) proposals(current string) []api.Proposal {
 	list := p.candidates()
 	rank := func(c policy.Copies) []int {
-		if !p.fits(c) && c.String() != current { // last; but a full store is not advised to give up its safety
+		if !p.fits(c) && c.String() != current { // rank it last, unless that would advise a full store to drop its redundancy
 			return nil
 		}
 		return p.rank(c)
@@ -217,15 +223,16 @@ func (p plan) proposals(current string) []api.Proposal {
 	return out
 }
 
-// withoutSystemDisk returns the plan without the first drive, and that drive's name. The name is
-// empty unless the drive is on the system disk, and its tier has other disks that suit the other policies.
+// withoutSystemDisk returns the plan without the drive in the data directory, and that drive's name. It returns p
+// and "" unless the drive is on the system disk, its tier has another disk, and the other policies can do without
+// it.
 func (p plan) withoutSystemDisk(others []survival.Policy) (rest plan, first string) {
-	i := slices.IndexFunc(p, func(d place) bool { return d.first && d.system })
+	i := slices.IndexFunc(p, func(d driveInfo) bool { return d.inDataDir && d.system })
 	if i < 0 {
 		return p, ""
 	}
 	from, rest := p[i], slices.Delete(slices.Clone(p), i, i+1)
-	another := slices.ContainsFunc(rest.on(from.tier), func(d place) bool { return d.kind == api.SetupDriveDisk && !d.system && d.avail > 0 })
+	another := slices.ContainsFunc(rest.on(from.tier), func(d driveInfo) bool { return d.kind == api.SetupDriveDisk && !d.system && d.avail > 0 })
 	needed := slices.ContainsFunc(others, func(o survival.Policy) bool {
 		return slices.ContainsFunc(o.Copies, func(c policy.Copy) bool { return c.Tier == from.tier && c.Width() > len(rest.on(c.Tier).free()) })
 	})

@@ -13,26 +13,26 @@ import (
 
 const tb = 1 << 40
 
-func disk(name, on string, avail int64) place {
-	return place{name: name, tier: diskTier, kind: api.SetupDriveDisk, fs: name, disk: on, domain: on, avail: avail, onMachine: true, inHouse: true, metadata: true}
+func disk(name, on string, avail int64) driveInfo {
+	return driveInfo{name: name, tier: diskTier, kind: api.SetupDriveDisk, fs: name, disk: on, domain: on, avail: avail, onMachine: true, onSite: true, metadata: true}
 }
 
-func nas() place {
+func nas() driveInfo {
 	p := disk("nas", "share", 8*tb)
 	p.tier, p.kind, p.onMachine = nasTier, api.SetupDriveNAS, false
 	return p
 }
 
-func bucket(where string) place {
-	return place{name: "cloud", where: where, tier: bucketTier, kind: api.SetupDriveBucket, fs: where, disk: "bucket", domain: "cloud", avail: unlimited, inHouse: drives.Nearby(where), metadata: true}
+func bucket(where string) driveInfo {
+	return driveInfo{name: "cloud", where: where, tier: bucketTier, kind: api.SetupDriveBucket, fs: where, disk: "bucket", domain: "cloud", avail: unlimited, onSite: drives.Nearby(where), metadata: true}
 }
 
 func TestRecommendation(t *testing.T) {
 	a, b, c, far := disk("a", "sda", 4*tb), disk("b", "sdb", 2*tb), disk("c", "sdc", 2*tb), bucket("s3://b/strake")
 	ssd, all := disk("ssd", "sde", tb/4), api.Survives{Disk: true, Machine: true, Site: true}
 	const tiers = "hot:1:evictable,warm:1:evictable,cold:1"
-	sized := func(d place, avail, held, stored int64) place {
-		d.avail, d.held, d.stored = avail, held, stored
+	sized := func(d driveInfo, avail, held, stored int64) driveInfo {
+		d.avail, d.reusable, d.stored = avail, held, stored
 		return d
 	}
 	for _, c := range []struct {
@@ -95,7 +95,7 @@ func TestProposalsSayNoMore(t *testing.T) {
 
 func TestLeavingTheSystemDisk(t *testing.T) {
 	first, same, other := disk("main", "sda", tb), disk("same", "sda", tb), disk("other", "sdb", tb)
-	first.first, first.system, same.system = true, true, true
+	first.inDataDir, first.system, same.system = true, true, true
 	if rest, name := (plan{first, same, other}).withoutSystemDisk(nil); name != "main" || !slices.Equal(rest, plan{same, other}) {
 		t.Errorf("%q leaves, and %v stay", name, rest)
 	}

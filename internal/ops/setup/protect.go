@@ -21,7 +21,7 @@ const (
 
 const protectedText = "Only the server itself can delete them: no paired device can."
 
-// schedule returns that of the default volume; nil: it has none.
+// schedule returns the snapshot schedule of the default volume, or nil if it has none.
 func (g *Guide) schedule(ctx context.Context) (*api.Schedule, error) {
 	v, err := g.o.Volumes.Get("")
 	if err != nil {
@@ -34,22 +34,27 @@ func (g *Guide) schedule(ctx context.Context) (*api.Schedule, error) {
 	return new(volumes.ScheduleOf(v, s)), nil
 }
 
-// startSchedule gives the default volume the recommended schedule, and says so. One that the owner has set stays as it is.
+// startSchedule gives the default volume the recommended schedule, and returns a note that describes it. If the
+// volume already has a schedule, it changes nothing and returns "".
 func (g *Guide) startSchedule(ctx context.Context) (note string, err error) {
 	if s, err := g.schedule(ctx); err != nil || s != nil {
 		return "", err
 	}
-	s, others, err := g.o.Admin.SetSchedule(ctx, api.ScheduleSet{Hourly: new(keepHourly), Daily: new(keepDaily), Weekly: new(keepWeekly), Protected: new(true), GivesWay: new(true)})
+	s, others, err := g.o.Admin.SetSchedule(ctx, api.ScheduleSet{Hourly: new(keepHourly), Daily: new(keepDaily), Weekly: new(keepWeekly),
+		Protected: new(true), GivesWay: new(true)})
 	if err != nil {
 		return "", fsapi.Wrap(fsapi.KindOf(err), err, "schedule snapshots")
 	}
-	return problem.Lines(fmt.Sprintf("Snapshots: volume %s keeps %d hourly, %d daily and %d weekly ones. %s When space runs short, all but the last %d daily ones give way.",
+	return problem.Lines(fmt.Sprintf("Snapshots: volume %s keeps %d hourly, %d daily and %d weekly ones. %s "+
+		"When space runs short, all but the last %d daily ones give way.",
 		s.Volume, s.Hourly, s.Daily, s.Weekly, protectedText, volumes.KeptDays), others), nil
 }
 
+// protect ensures that the default volume has a snapshot schedule, and that paired devices cannot delete its
+// snapshots.
 func (g *Guide) protect(ctx context.Context, _ api.Empty) (out api.SetupDone, err error) {
-	g.changing.Lock()
-	defer g.changing.Unlock()
+	g.changeMu.Lock()
+	defer g.changeMu.Unlock()
 	if out.Note, err = g.startSchedule(ctx); err != nil || out.Note != "" {
 		return out, err
 	}
@@ -61,8 +66,8 @@ func (g *Guide) protect(ctx context.Context, _ api.Empty) (out api.SetupDone, er
 const familyFolder = "/family"
 
 func (g *Guide) makeFamilyFolder(ctx context.Context, _ api.Empty) (api.SetupDone, error) {
-	g.changing.Lock()
-	defer g.changing.Unlock()
+	g.changeMu.Lock()
+	defer g.changeMu.Unlock()
 	if p, err := g.progress(ctx); err != nil || p.Family {
 		return api.SetupDone{}, err
 	}
@@ -75,7 +80,7 @@ func (g *Guide) makeFamilyFolder(ctx context.Context, _ api.Empty) (api.SetupDon
 	return api.SetupDone{Note: note}, g.update(ctx, func(p *progress) { p.Family = true })
 }
 
-// alerts names the receivers of notices.
+// alerts returns the e-mail addresses and webhook names that receive alerts.
 func (g *Guide) alerts() []string {
 	c := &g.o.Settings.Now().Notify
 	names := slices.Clone(c.Email.To)
@@ -85,8 +90,9 @@ func (g *Guide) alerts() []string {
 	return names
 }
 
-// Reminders returns the protection that the store lacks and its owner has not declined. A server that cannot be set up
-// has none, and neither has one whose records cannot be read: status reports that otherwise.
+// Reminders lists the safeguards that the store lacks and its owner has not declined. It returns none for a
+// further metadata group or a read-only store, which cannot be set up. It also returns none if the metadata is
+// unreadable, which status reports separately.
 func (g *Guide) Reminders(ctx context.Context) (list []api.Reminder) {
 	p, err := g.progress(ctx)
 	if err != nil || g.o.Node.Config.Group != 0 || g.o.Drives.Guard.ReadOnly() {
@@ -103,7 +109,8 @@ func (g *Guide) Reminders(ctx context.Context) (list []api.Reminder) {
 		}
 	}
 	if len(g.alerts()) == 0 {
-		remind(api.RemindAlerts, "No alerts are set up, so nobody is told when a disk dies. Run 'strake setup --alert-url URL', or follow 'strake setup' for e-mail.")
+		remind(api.RemindAlerts, "No alerts are set up, so nobody is told when a disk dies. "+
+			"Run 'strake setup --alert-url URL', or follow 'strake setup' for e-mail.")
 	}
 	return list
 }

@@ -11,14 +11,14 @@ import (
 // service is a bucket provider: its form, and how its fields become a URL.
 type service struct {
 	api.Provider
-	// host is that of its endpoint, with * for the value of the field named by hostField; "": the
-	// endpoint is given, or is the default of the scheme.
+	// host is the endpoint's host name, in which * stands for the form field named by hostField. It is empty if
+	// the user enters the endpoint or the URL scheme implies it.
 	host, hostField string
-	region          string // that requests are signed for, if the form has none
-	terms           string // what is charged besides storage
+	region          string // signing region, if the form does not ask for one
+	terms           string // describes charges other than for storage
 }
 
-// services returns the providers, the most common for homes first.
+// services returns the known providers, starting with those most common for private use.
 func services() []service {
 	bucket := api.ProviderField{Name: "bucket", Label: "Bucket", Hint: "Create it at the provider first, and keep it private.", Required: true}
 	prefix := api.ProviderField{Name: "prefix", Label: "Folder in the bucket", Hint: "It must be empty. Each server needs its own.", Placeholder: ownFolder}
@@ -30,15 +30,18 @@ func services() []service {
 		if access != "" {
 			first = append(first, api.ProviderField{Name: "access_key", Label: access, Required: true})
 		}
-		return api.Provider{ID: id, Name: name, Hint: hint, Fields: append(first, api.ProviderField{Name: "secret_key", Label: secret, Required: true, Secret: true}, prefix)}
+		secretKey := api.ProviderField{Name: "secret_key", Label: secret, Required: true, Secret: true}
+		return api.Provider{ID: id, Name: name, Hint: hint, Fields: append(first, secretKey, prefix)}
 	}
 	const downloads = "requests and downloads cost extra"
 	return []service{{
-		Provider: form("b2", "Backblaze B2", "Add an application key that may read and write this bucket. The master key does not work.", "keyID", "applicationKey",
+		Provider: form("b2", "Backblaze B2", "Add an application key that may read and write this bucket. The master key does not work.",
+			"keyID", "applicationKey",
 			region("Region", "Or paste the bucket's endpoint, as in s3.eu-central-003.backblazeb2.com.", "eu-central-003")),
 		host: "s3.*.backblazeb2.com", hostField: "region", terms: "large downloads cost extra",
 	}, {
-		Provider: form("aws", "Amazon S3", "In IAM, create an access key for a user who may read, write, list and delete in this bucket.", "Access key ID", "Secret access key",
+		Provider: form("aws", "Amazon S3", "In IAM, create an access key for a user who may read, write, list and delete in this bucket.",
+			"Access key ID", "Secret access key",
 			region("Region", "", "eu-central-1")),
 		terms: downloads,
 	}, {
@@ -49,8 +52,9 @@ func services() []service {
 		Provider: form("wasabi", "Wasabi", "Create an access key under Access Keys.", "Access key", "Secret key", region("Region", "", "eu-central-1")),
 		host:     "s3.*.wasabisys.com", hostField: "region", terms: "at least 1 TB and 90 days are billed",
 	}, {
-		Provider: form("hetzner", "Hetzner Object Storage", "Generate S3 credentials in the bucket's project.", "Access key", "Secret key", region("Location", "", "fsn1")),
-		host:     "*.your-objectstorage.com", hostField: "region", terms: "at least 1 TB is billed",
+		Provider: form("hetzner", "Hetzner Object Storage", "Generate S3 credentials in the bucket's project.", "Access key", "Secret key",
+			region("Location", "", "fsn1")),
+		host: "*.your-objectstorage.com", hostField: "region", terms: "at least 1 TB is billed",
 	}, {
 		Provider: form("gcs", "Google Cloud Storage", "Create an HMAC key under Settings, Interoperability.", "Access ID", "Secret"),
 		host:     "storage.googleapis.com", region: "auto", terms: downloads,
@@ -69,7 +73,7 @@ func (s *service) has(field string) bool {
 	return slices.ContainsFunc(s.Fields, func(f api.ProviderField) bool { return f.Name == field })
 }
 
-// hostPart returns what stands for the * in a host of this service.
+// hostPart matches host against s.host, and returns the part that corresponds to the *.
 func (s *service) hostPart(host string) (part string, ok bool) {
 	before, after, _ := strings.Cut(s.host, "*")
 	part, begins := strings.CutPrefix(host, before)
@@ -77,7 +81,7 @@ func (s *service) hostPart(host string) (part string, ok bool) {
 	return part, s.host != "" && begins && ends
 }
 
-// serviceOf finds the provider of a bucket drive; false: it is none of the known ones.
+// serviceOf returns the provider of a bucket URL, and whether it is a known one.
 func serviceOf(where string) (service, bool) {
 	scheme, host := drives.EndpointHost(where)
 	byScheme := map[string]string{"s3": "aws", "gs": "gcs", "az": "azure"}

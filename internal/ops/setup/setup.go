@@ -31,15 +31,16 @@ type Admin interface {
 	EvacuateDrive(context.Context, api.Named) (api.Drive, error)
 	SetPolicy(context.Context, api.PolicySet) (api.Policy, error)
 	SetVolume(context.Context, api.VolumeSet) (api.Volume, error)
-	// SetSchedule changes the default volume's snapshot schedule. note names the volumes that have none then.
+	// SetSchedule changes the default volume's snapshot schedule. note names the volumes that still have none.
 	SetSchedule(context.Context, api.ScheduleSet) (set api.Schedule, note string, err error)
-	// WithoutCopies returns a sentence that names the volumes which these copies of the default volume leave out, or "".
+	// WithoutCopies returns a sentence that names the volumes not covered by the default volume's new copies, or
+	// "".
 	WithoutCopies(ctx context.Context, copies string) (string, error)
 	// CopyMetadata brings the copies of the metadata on all drives up to date.
 	CopyMetadata(context.Context) error
 	// ShareNewFolder makes a folder in which everybody may write; fsapi.Exist if the path is taken.
 	ShareNewFolder(ctx context.Context, path string) error
-	// People is api.Setup.People.
+	// People returns the value of api.Setup.People.
 	People() []string
 }
 
@@ -54,16 +55,16 @@ type Options struct {
 	Settings *config.Live
 	// Policies returns the copies that each volume asks for, at its root and below.
 	Policies func(context.Context) ([]survival.Policy, error)
-	// Cluster reports whether the store is that of a cluster.
+	// Cluster reports whether the store belongs to a cluster.
 	Cluster func() bool
 }
 
-// Guide answers the routes of the set-up. Safe for concurrent use.
+// Guide serves the REST routes of the set-up guide. Safe for concurrent use.
 type Guide struct {
-	o        Options
-	machine  *machine
-	changing sync.Mutex // one change at a time, which also bounds the trials of buckets
-	marking  sync.Mutex // held while the record is changed; taken after changing
+	o          Options
+	machine    *machine
+	changeMu   sync.Mutex // serializes changes, and so also limits concurrent bucket tests
+	progressMu sync.Mutex // serializes updates of the progress record; taken after changeMu
 }
 
 // New returns the guide of a store. It does no I/O.
@@ -88,13 +89,16 @@ func (g *Guide) Endpoints() []rest.Endpoint {
 // progressSetting holds a progress as JSON. A store of an earlier release has none.
 const progressSetting = "setup.progress"
 
+// progress is the stored state of the guide.
 type progress struct {
-	New      bool     `json:"new,omitempty"` // the store was created with a guide
+	New      bool     `json:"new,omitempty"` // the store was created by a release that has the guide
 	Finished bool     `json:"finished,omitempty"`
 	Done     []string `json:"done,omitempty"`
-	// Normalized says that the default volume was given its normalization. The owner may take it away again.
+	// Normalized records that the guide has enabled Unicode normalization. It does so only once, since the owner
+	// may disable it.
 	Normalized bool `json:"normalized,omitempty"`
-	// Family says that the family folder was made. The owner may rename or remove it.
+	// Family records that the family folder was created. It is not created again if the owner renames or removes
+	// it.
 	Family   bool     `json:"family,omitempty"`
 	Declined []string `json:"declined,omitempty"` // kinds of api.Reminder
 }
@@ -110,8 +114,8 @@ func (g *Guide) progress(ctx context.Context) (p progress, err error) {
 }
 
 func (g *Guide) update(ctx context.Context, change func(*progress)) error {
-	g.marking.Lock()
-	defer g.marking.Unlock()
+	g.progressMu.Lock()
+	defer g.progressMu.Unlock()
 	p, err := g.progress(ctx)
 	if err != nil {
 		return err
@@ -120,20 +124,21 @@ func (g *Guide) update(ctx context.Context, change func(*progress)) error {
 	return g.o.Meta.PutSettingJSON(ctx, progressSetting, p)
 }
 
-func (p *progress) tick(step string) {
+func (p *progress) markDone(step string) {
 	if step != "" && !slices.Contains(p.Done, step) {
 		p.Done = append(p.Done, step)
 	}
 }
 
-// tick records a step whose change has been made. A failure must not pass for one of that change.
-func (g *Guide) tick(ctx context.Context, step string) {
-	if err := g.update(ctx, func(p *progress) { p.tick(step) }); err != nil {
+// markDone records a completed step. It only logs a failure, because the step itself has succeeded.
+func (g *Guide) markDone(ctx context.Context, step string) {
+	if err := g.update(ctx, func(p *progress) { p.markDone(step) }); err != nil {
 		g.o.Node.Log.Warn("cannot record a step of the set-up", "step", step, "err", err)
 	}
 }
 
-// normalize lets the default volume of a new store find the names that a Mac sends. It does that once.
+// normalize enables NFC normalization on the default volume of a new store, so that the decomposed names from a
+// Mac match. It does so only once.
 func (g *Guide) normalize(ctx context.Context) error {
 	if p, err := g.progress(ctx); err != nil || !p.New || p.Normalized {
 		return err
@@ -161,7 +166,8 @@ func (g *Guide) mark(ctx context.Context, req api.SetupMark) (api.Setup, error) 
 		if req.Decline != "" && !slices.Contains(p.Declined, req.Decline) {
 			p.Declined = append(p.Declined, req.Decline)
 		}
-		if p.tick(req.Step); req.Finished != nil {
+		p.markDone(req.Step)
+		if req.Finished != nil {
 			p.Finished = *req.Finished
 		}
 	})
@@ -188,24 +194,25 @@ func (g *Guide) show(ctx context.Context, _ api.Empty) (api.Setup, error) {
 	if out.Schedule, err = g.schedule(ctx); err != nil {
 		return api.Setup{}, err
 	}
-	if err := g.refusal(); err != nil {
+	if err := g.checkSupported(); err != nil {
 		out.UnavailableReason = err.Error()
 	}
 	out.Show = p.New && !p.Finished && out.UnavailableReason == ""
 	var onSystem []string
-	for _, d := range g.places(ctx) {
-		if d.first && !d.writable { // the files were taken off the system disk
+	for _, d := range g.describeDrives(ctx) {
+		if d.inDataDir && !d.writable { // the files were taken off the system disk
 			continue
 		}
 		out.Drives = append(out.Drives, api.SetupDrive{
-			Name: d.name, Location: d.where, Kind: d.kind, State: g.o.Drives.Set.State(d.id).String(), AvailBytes: max(d.avail, 0), OnSystemDisk: d.system, StoredKeys: d.storedKeys,
+			Name: d.name, Location: d.where, Kind: d.kind, State: g.o.Drives.Set.State(d.id).String(),
+			AvailBytes: max(d.avail, 0), OnSystemDisk: d.system, StoredKeys: d.storedKeys,
 		})
 		if d.system && d.writable {
 			onSystem = append(onSystem, fmt.Sprintf("%s (drive %s)", d.where, d.name))
 		}
 	}
 	if len(onSystem) > 0 {
-		out.SystemDiskWarning = "Files are stored on the system disk, in " + words(onSystem) + ". They can fill it, and reinstalling the system may erase them."
+		out.SystemDiskWarning = "Files are stored on the system disk, in " + joinAnd(onSystem) + ". They can fill it, and reinstalling the system may erase them."
 	}
 	for _, s := range services() {
 		out.Providers = append(out.Providers, s.Provider)
@@ -225,18 +232,21 @@ func (g *Guide) isDefault(p survival.Policy) bool {
 	return p.Volume == g.o.Node.Config.Volume.Name && p.Path == "/"
 }
 
-// refusal says why the guide offers no disks and copies for this store; nil: it does.
-func (g *Guide) refusal() error {
+// checkSupported returns fsapi.NotSupported, with the reason, if the guide cannot plan disks and copies for this
+// store.
+func (g *Guide) checkSupported() error {
 	switch {
 	case g.o.Cluster():
-		return fsapi.Errorf(fsapi.NotSupported, "In a cluster, each node serves the disks in its own configuration, and 'strake cluster auto' chooses the copies. A bucket can be added here, and used with 'strake policy set / copies=…'.")
+		return fsapi.Errorf(fsapi.NotSupported, "In a cluster, each node serves the disks in its own configuration, "+
+			"and 'strake cluster auto' chooses the copies. A bucket can be added here, and used with 'strake policy set / copies=…'.")
 	case g.o.Node.Config.Engine.Shared():
-		return fsapi.Errorf(fsapi.NotSupported, "The metadata of this store is not on this machine, so the guide cannot judge its disks. Use 'strake drive add' and 'strake policy set'.")
+		return fsapi.Errorf(fsapi.NotSupported, "The metadata of this store is not on this machine, "+
+			"so the guide cannot judge its disks. Use 'strake drive add' and 'strake policy set'.")
 	}
 	return nil
 }
 
-// freeName returns name, or name with a number if a drive has it.
+// freeName returns name, with a numeric suffix if it is already taken by a drive.
 func (g *Guide) freeName(name string) string {
 	free := name
 	for i := 2; g.o.Drives.ByName(free) != 0; i++ {
@@ -248,7 +258,7 @@ func (g *Guide) freeName(name string) string {
 // maxName bounds the name of a drive, in characters.
 const maxName = 64
 
-// driveName checks the name that was asked for, or makes one from usual.
+// driveName validates the requested drive name. If that is empty, it derives an unused name from usual.
 func (g *Guide) driveName(asked, usual string) (string, error) {
 	switch {
 	case asked == "":
@@ -262,7 +272,7 @@ func (g *Guide) driveName(asked, usual string) (string, error) {
 	return asked, nil
 }
 
-// plainName reduces a text to what needs no quotes in a command.
+// plainName lower-cases text and replaces all characters that might need quoting in a shell.
 func plainName(text string) string {
 	return strings.TrimLeft(strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '.' || r == '_' {
@@ -272,11 +282,12 @@ func plainName(text string) string {
 	}, strings.ToLower(text)), "-._")
 }
 
-// ofAnotherStore rewords the refusal of a place that another store has claimed. Its advice is to take
-// the place over, but a new user who meets it more likely wants that store's files back.
-func ofAnotherStore(err error) error {
+// rewordOtherStore replaces the error for a location that belongs to another store. The original error explains
+// how to take the location over, but a new user more likely wants to recover that store's files.
+func rewordOtherStore(err error) error {
 	if errors.Is(err, fsapi.CodeOtherStore) {
-		return fsapi.Errorf(fsapi.Busy, "this folder holds the files of another Strake server: choose another one. If that server is lost, 'strake recover' with its recovery kit brings them back")
+		return fsapi.Errorf(fsapi.Busy, "this folder holds the files of another Strake server: choose another one. "+
+			"If that server is lost, 'strake recover' with its recovery kit brings them back")
 	}
 	return err
 }
@@ -285,8 +296,8 @@ func invalid(field, format string, args ...any) error {
 	return fsapi.InField(field, fsapi.Errorf(fsapi.Invalid, format, args...))
 }
 
-// words joins a list as a sentence does.
-func words(list []string) string {
+// joinAnd formats a list as "a, b and c".
+func joinAnd(list []string) string {
 	if n := len(list); n > 1 {
 		return strings.Join(list[:n-1], ", ") + " and " + list[n-1]
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/live"
 )
 
-// sample is a reading of the counters of drives and cache, which always count.
+// sample is a reading of the cumulative drive and cache counters. Rates are the difference between two samples.
 type sample struct {
 	at     time.Time
 	drives map[fsapi.DriveID]drives.Counters
@@ -60,7 +60,7 @@ func (w *Monitor) addCounters(a *api.Activity, last time.Duration) {
 	for id, now := range to.drives {
 		was, ok := from.drives[id]
 		if !ok || now.Calls[watch.Read].Calls < was.Calls[watch.Read].Calls || now.Calls[watch.Stat].Calls < was.Calls[watch.Stat].Calls {
-			was = drives.Counters{} // it was opened in between
+			was = drives.Counters{} // the drive was opened or reopened between the samples
 		}
 		d := driveRate(&was, &now, took)
 		d.State = w.o.Drives.State(now.Record).String()
@@ -72,8 +72,9 @@ func (w *Monitor) addCounters(a *api.Activity, last time.Duration) {
 	slices.SortFunc(a.Drives, func(x, y api.DriveRate) int { return strings.Compare(x.Drive, y.Drive) })
 	slices.SortFunc(a.Buckets, func(x, y api.BucketRate) int { return cmp.Compare(x.Drive, y.Drive) })
 	a.Cache = api.CacheRate{
-		Bytes: to.cache.CacheBytes,
-		Hits:  perSecond(int64(to.cache.CacheHits)-int64(from.cache.CacheHits), took), Misses: perSecond(int64(to.cache.CacheMisses)-int64(from.cache.CacheMisses), took),
+		Bytes:  to.cache.CacheBytes,
+		Hits:   perSecond(int64(to.cache.CacheHits)-int64(from.cache.CacheHits), took),
+		Misses: perSecond(int64(to.cache.CacheMisses)-int64(from.cache.CacheMisses), took),
 	}
 }
 

@@ -1,3 +1,4 @@
 // Package top serves 'strake top' and 'strake trace': the current rates of clients, files, drives and buckets,
-// and a stream of single calls. It records only while somebody asks, and changes nothing in the store.
+// and a stream of individual calls. It records calls only while a client is watching, and changes nothing in the
+// store.
 package top

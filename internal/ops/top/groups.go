@@ -21,7 +21,8 @@ import (
 // groupTimeout is how long activity, and the start of a trace, wait for a further metadata group.
 const groupTimeout = 4 * time.Second
 
-// askGroups asks the further groups in the background, as each may listen for a second first. add merges their answers.
+// askGroups fetches the activity of the other metadata groups in the background, since each may first record for
+// a second. add waits for the replies and merges them into its argument.
 func (w *Monitor) askGroups(ctx context.Context, seconds int) (add func(*api.Activity)) {
 	ask := sync.OnceValues(func() ([]route.Answer[api.Activity], string) {
 		ctx, cancel := context.WithTimeout(ctx, groupTimeout)
@@ -45,7 +46,7 @@ func (w *Monitor) askGroups(ctx context.Context, seconds int) (add func(*api.Act
 	}
 }
 
-// addActivity adds the figures of a further group.
+// addActivity adds the rates of another metadata group, g, to a.
 func addActivity(a, g *api.Activity) {
 	addRate(&a.Total, &g.Total)
 	addRate(&a.Unlisted, &g.Unlisted)
@@ -134,12 +135,15 @@ func (w *Monitor) traceGroup(ctx context.Context, group uint32, req api.TraceReq
 			if _, known := names[e.Volume]; !known {
 				names[e.Volume] = cmp.Or(w.o.Routes.Names()[route.RemoteName{Group: group, Name: e.Volume}], e.Volume)
 			}
-			if e.Volume, reported = names[e.Volume], false; !e.Began && !e.End {
+			e.Volume = names[e.Volume]
+			reported = false
+			if !e.Began && !e.End {
 				send(e)
 			}
 			return nil
 		})
-		if began(); !reported && ctx.Err() == nil && !errors.Is(err, fsapi.NotExist) { // it may lack the drive
+		began()
+		if !reported && ctx.Err() == nil && !errors.Is(err, fsapi.NotExist) { // the group may lack the drive in the filter
 			send(api.TraceEvent{Time: w.o.Clock.Now(), GroupErrors: problem.OneLine(route.InGroup(group, cmp.Or(err, errors.New("its leader has changed"))))})
 		}
 		reported = true

@@ -78,10 +78,10 @@ func New(o Options) *Monitor {
 }
 
 func (w *Monitor) activity(ctx context.Context, req api.ActivityReq) (api.Activity, error) {
-	most := int(live.MaxWindow / time.Second)
+	maxSeconds := int(live.MaxWindow / time.Second)
 	req.Seconds = cmp.Or(req.Seconds, defaultSeconds)
-	if req.Seconds < 1 || req.Seconds > most {
-		return api.Activity{}, fsapi.Errorf(fsapi.Invalid, "seconds=%d: want 1 to %d", req.Seconds, most)
+	if req.Seconds < 1 || req.Seconds > maxSeconds {
+		return api.Activity{}, fsapi.Errorf(fsapi.Invalid, "seconds=%d: want 1 to %d", req.Seconds, maxSeconds)
 	}
 	calls := w.calls
 	if req.SkipRelayed {

@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/trace"
 )
 
-// missedInterval is how often an idle reader is told how many events it missed.
+// missedInterval is how often an idle trace reports the number of dropped events.
 const missedInterval = time.Second
 
 func traceFailed(err error) api.TraceEvent { return api.TraceEvent{End: true, Error: err.Error()} }

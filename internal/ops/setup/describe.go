@@ -13,7 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/store/survival"
 )
 
-// describe puts copies into plain words.
+// describe builds the proposal for a policy: its title, explanation, capacity, cost and the failures that it
+// survives.
 func (p plan) describe(copies policy.Copies) api.Proposal {
 	out := api.Proposal{ID: copies.String(), UsableBytes: p.usable(copies), Space: "No limit to the space."}
 	if !p.fits(copies) {
@@ -25,10 +26,10 @@ func (p plan) describe(copies policy.Copies) api.Proposal {
 	for i, c := range copies {
 		cached := i > 0 && copies[i-1].Evictable
 		on := p.on(c.Tier)
-		title, text := on.wordCopy(c, i == 0, cached)
+		title, text := on.describeCopy(c, i == 0, cached)
 		titles, texts = append(titles, title), append(texts, text)
 		for _, d := range on {
-			if d.kind == api.SetupDriveBucket && !d.inHouse {
+			if d.kind == api.SetupDriveBucket && !d.onSite {
 				costs = append(costs, cost(&d))
 				if cached {
 					costs = append(costs, "Each time data leaves a full disk or NAS, its copy in the bucket is downloaded as a check.")
@@ -36,10 +37,10 @@ func (p plan) describe(copies policy.Copies) api.Proposal {
 			}
 		}
 		if c.Evictable {
-			out.Space += " " + on.wordCache()
+			out.Space += " " + on.describeCache()
 		}
 	}
-	out.Title = words(titles)
+	out.Title = joinAnd(titles)
 	out.Title, out.Text, out.Cost = strings.ToUpper(out.Title[:1])+out.Title[1:], strings.Join(texts, " "), strings.Join(costs, " ")
 	var bucket bool
 	out.Survives, bucket = p.survives(copies)
@@ -55,26 +56,27 @@ func (p plan) names() (list []string) {
 	return list
 }
 
-// wordCache says how much the drives of a tier keep of an evictable copy.
-func (p plan) wordCache() string {
+// describeCache returns a sentence on how much data an evictable copy keeps on p, the drives of one tier.
+func (p plan) describeCache() string {
 	if len(p) == 0 {
 		return ""
 	}
 	bytes, counted := p.tierSize(p[0].tier), map[string]bool{}
 	for _, d := range p {
 		if !counted[d.fs] {
-			bytes, counted[d.fs] = bytes-min(d.headroom, d.avail+d.held), true
+			bytes -= min(d.headroom, d.avail+d.reusable)
+			counted[d.fs] = true
 		}
 	}
 	if bytes <= 0 {
-		return "Files do not stay on " + words(p.names()) + ": too little space is free there."
+		return "Files do not stay on " + joinAnd(p.names()) + ": too little space is free there."
 	}
-	return "About " + units.Size(bytes).Short() + " stay on " + words(p.names()) + "."
+	return "About " + units.Size(bytes).Short() + " stay on " + joinAnd(p.names()) + "."
 }
 
-// wordCopy describes one copy on the drives of its tier. The first copy is written at once. cached says that the copy before
-// it is evictable.
-func (p plan) wordCopy(c policy.Copy, first, cached bool) (title, text string) {
+// describeCopy returns a title fragment and an explanation for one copy on p, the drives of its tier. first marks
+// the copy that is written synchronously. cached is set if the preceding copy is evictable.
+func (p plan) describeCopy(c policy.Copy, first, cached bool) (title, text string) {
 	names, unit := p.names(), "disks"
 	if nodes := p.nodes(); len(nodes) > 1 {
 		names, unit = nodes, "nodes"
@@ -99,7 +101,8 @@ func (p plan) wordCopy(c policy.Copy, first, cached bool) (title, text string) {
 		return "recent files " + title, "Files that were used lately stay " + at + " while there is room. Others open as usual, but more slowly."
 	case c.K > 0:
 		return fmt.Sprintf("spread over %d %s with parity", c.Width(), unit),
-			fmt.Sprintf("Each file is cut into %d parts and one of parity, each on another of %s. It takes %.3g times its size.", c.K, words(names), float64(c.Width())/float64(c.K))
+			fmt.Sprintf("Each file is cut into %d parts and one of parity, each on another of %s. It takes %.3g times its size.",
+				c.K, joinAnd(names), float64(c.Width())/float64(c.K))
 	case c.Replicas == 2:
 		return "two copies on two " + unit, "Each file is stored twice, on different " + unit + " (" + strings.Join(names, ", ") + ")."
 	case c.Replicas == 3:
@@ -110,35 +113,38 @@ func (p plan) wordCopy(c policy.Copy, first, cached bool) (title, text string) {
 	return "a copy " + title, "An encrypted copy follows in the background, " + at + ", with the names, folders and users."
 }
 
-func cost(d *place) string {
+func cost(d *driveInfo) string {
 	s, known := serviceOf(d.where)
 	l, priced := price.ByID(s.ID)
 	if !known || !priced {
 		return "The provider of " + d.name + " charges for the size of your files."
 	}
-	return fmt.Sprintf("%s charges roughly %s per TB and month (as of %s); %s. Its price list has today's figures.", s.Name, price.Format(l.Storage, l.Currency), l.AsOf, s.terms)
+	return fmt.Sprintf("%s charges roughly %s per TB and month (as of %s); %s. Its price list has today's figures.",
+		s.Name, price.Format(l.Storage, l.Currency), l.AsOf, s.terms)
 }
 
-// note says what the proposals assume, and what would make them safer.
+// note returns the assumptions behind the proposals, and advice on how to make the data safer.
 func (p plan) note() string {
 	list := []string{"This holds once the copies are written. Bringing files back on a new machine takes the recovery kit."}
 	bucket := false
 	for _, d := range p {
-		if d.unknownDisks && slices.ContainsFunc(p, func(o place) bool { return o.host == d.host && o.domain != d.domain }) {
-			list = append(list, fmt.Sprintf("The disks below %s cannot be determined. If no other drive is on them, run %s.", d.name, shell.Inline("strake drive set %s --domain disk-of-%s", d.name, d.name)))
+		if d.unknownDisks && slices.ContainsFunc(p, func(o driveInfo) bool { return o.host == d.host && o.domain != d.domain }) {
+			list = append(list, fmt.Sprintf("The disks below %s cannot be determined. If no other drive is on them, run %s.",
+				d.name, shell.Inline("strake drive set %s --domain disk-of-%s", d.name, d.name)))
 		}
 		if d.kind != api.SetupDriveBucket {
 			continue
 		}
 		bucket = true
-		if _, known := serviceOf(d.where); d.inHouse {
+		if _, known := serviceOf(d.where); d.onSite {
 			list = append(list, "The address of "+d.name+" is a local one, so it counts as in the house.")
 		} else if !known {
 			list = append(list, "It is assumed that "+d.name+" is not in your house.")
 		}
 	}
 	if !bucket && p.smallDisk() {
-		list = append(list, "Two copies limit the space to that of the disk, and files that are only on the NAS are lost with it. Add a bucket for both space and safety, also in a fire or burglary.")
+		list = append(list, "Two copies limit the space to that of the disk, and files that are only on the NAS are lost with it. "+
+			"Add a bucket for both space and safety, also in a fire or burglary.")
 	} else if !bucket {
 		list = append(list, "Add a bucket to survive a fire or burglary.")
 	}

@@ -24,6 +24,8 @@ func (g *Guide) ProtectionEndpoint() rest.Endpoint {
 	return rest.JSON(apiv1.ShowProtection, rest.RoleWrite, g.protection).VolumeScoped()
 }
 
+// protection lists the storage policies that a path can be given: its parent's, its current one, and the guide's
+// candidates, each with its cost and the failures that it survives. It changes nothing.
 func (g *Guide) protection(ctx context.Context, req api.ProtectionReq) (api.Protection, error) {
 	out, at := api.Protection{Choices: []api.Proposal{}}, path.Clean("/"+req.Path)
 	own, effective, err := g.policyAt(ctx, req.Volume, at)
@@ -39,7 +41,7 @@ func (g *Guide) protection(ctx context.Context, req api.ProtectionReq) (api.Prot
 	inherits := at != "/" && len(own.Copies) == 0
 	choice := func(copies policy.Copies) api.Proposal {
 		c := p.describe(copies)
-		if !isNamed(copies) { // describe has no words for these, and they may share disks
+		if !isNamed(copies) { // describe knows only the candidates; custom copies may share disks
 			c.Title, c.Text, c.Space = "Custom copies ("+c.ID+")", "", ""
 		}
 		p.qualify(&c, copies)
@@ -66,38 +68,41 @@ func (g *Guide) protection(ctx context.Context, req api.ProtectionReq) (api.Prot
 	return out, nil
 }
 
-// presentPlan returns the drives that are meant to take data, and what choices on them assume. Unreachable drives are
-// among them, or an outage would leave only the choices with fewer copies.
+// presentPlan returns the writable drives, and a note on the assumptions behind the choices. It includes
+// unreachable drives, since an outage would otherwise leave only choices with fewer copies.
 func (g *Guide) presentPlan(ctx context.Context) (p plan, note string) {
-	p = slices.DeleteFunc(g.places(ctx), func(d place) bool { return !d.writable })
+	p = slices.DeleteFunc(g.describeDrives(ctx), func(d driveInfo) bool { return !d.writable })
 	for i := range p {
 		d := &p[i]
-		if d.metadata = d.metadata && d.open; d.open || d.fs != "" {
+		d.metadata = d.metadata && d.open
+		if d.open || d.fs != "" {
 			continue
 		}
 		// Its space is not known, and must not count against the choices that use it.
-		if d.fs, d.avail = d.name, unlimited; d.kind == api.SetupDriveDisk && d.tier == nasTier {
+		d.fs, d.avail = d.name, unlimited
+		if d.kind == api.SetupDriveDisk && d.tier == nasTier {
 			d.kind = "" // a share that is not mounted looks like a disk
 		}
 	}
 	switch {
 	case g.o.Cluster():
-		return p.byNode(), "This holds for the content of files, once the copies are written. Safety shows whether the cluster and its metadata survive a failure."
+		return p.byNode(), "This holds for the content of files, once the copies are written. " +
+			"Safety shows whether the cluster and its metadata survive a failure."
 	case g.o.Node.Config.Engine.Shared():
 		return p, p.note() + " It is assumed that the metadata, which is kept elsewhere, is safe."
 	}
 	return p, p.note()
 }
 
-// qualify corrects what describe says of a single server with all its drives.
+// qualify corrects the result of describe, which assumes a single server whose drives are all reachable.
 func (p plan) qualify(out *api.Proposal, copies policy.Copies) {
-	absent := slices.DeleteFunc(slices.Clone(p), func(d place) bool {
+	absent := slices.DeleteFunc(slices.Clone(p), func(d driveInfo) bool {
 		return d.open || !slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == d.tier })
 	})
 	switch {
 	case len(absent) > 0:
 		out.Space, out.UsableBytes, out.Survives, out.Survived = "", 0, api.Survives{}, ""
-		out.NotSurvived = "What it survives is not known while " + words(absent.names()) + " cannot be reached."
+		out.NotSurvived = "What it survives is not known while " + joinAnd(absent.names()) + " cannot be reached."
 	case len(p.nodes()) > 1:
 		p.judgeNodes(out, copies)
 	}
@@ -116,7 +121,7 @@ func (g *Guide) policyAt(ctx context.Context, volume, at string) (own, effective
 	return v.Local.EffectivePolicy(ctx, a.Ino)
 }
 
-// priceFor adds to a proposal the space and money that bytes of data take with its copies; without bytes, those of a TB.
+// priceFor adds to out the space and monthly cost of storing bytes with these copies, or of one TB if bytes is 0.
 func (p plan) priceFor(out *api.Proposal, copies policy.Copies, bytes int64, own []config.Price) {
 	var spaces, costs []string
 	for _, c := range copies {
@@ -145,12 +150,12 @@ func (p plan) priceFor(out *api.Proposal, copies policy.Copies, bytes int64, own
 					amount = "less than " + price.Format(0.01, rate.Currency)
 				}
 				costs = append(costs, fmt.Sprintf("Storage in %s costs %s a month%s, at %s.", d.name, amount, per, rate.Prices))
-			} else if d.kind == api.SetupDriveBucket && !d.inHouse {
+			} else if d.kind == api.SetupDriveBucket && !d.onSite {
 				costs = append(costs, cost(&d))
 			}
 		}
 	}
 	if out.Cost = strings.Join(costs, " "); len(spaces) > 0 {
-		out.Space = strings.TrimSpace("Takes " + words(spaces) + ". " + out.Space)
+		out.Space = strings.TrimSpace("Takes " + joinAnd(spaces) + ". " + out.Space)
 	}
 }

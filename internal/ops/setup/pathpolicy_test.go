@@ -11,7 +11,7 @@ import (
 func TestChoicesOfACluster(t *testing.T) {
 	var p plan
 	for _, name := range []string{"a1", "a2", "b1", "c1"} { // file systems of different nodes may have the same number
-		p = append(p, place{name: name, node: name[:1], fs: name[1:], disk: name, domain: name, tier: "hot", kind: api.SetupDriveNode, avail: 1 << 30, open: true, onMachine: true})
+		p = append(p, driveInfo{name: name, node: name[:1], fs: name[1:], disk: name, domain: name, tier: "hot", kind: api.SetupDriveNode, avail: 1 << 30, open: true, onMachine: true})
 	}
 	choices := func() (all string) {
 		for _, copies := range p.byNode().candidates() {
