@@ -45,7 +45,8 @@ import (
 // only a voter also has the metadata and the keys, and may lead. Safe for concurrent use.
 type Agent struct {
 	datadir.Node
-	// Doors, if set before Run, serves clients on this node until ctx ends. The node leads on until it has returned.
+	// Doors, if set before Run, serves clients on this node until ctx ends. A leader that is stopping keeps its
+	// term until Doors has returned.
 	Doors  func(ctx context.Context)
 	Mounts *Mounts // of the process; the caller sets it before Run
 
@@ -64,7 +65,7 @@ type Agent struct {
 	part    *Part
 	server  *member.Server     // set by run
 	socket  *rest.Server       // answers on the administration socket while this node does not lead; set by run
-	waiting *forward.Gate      // of socket; set by run
+	waiting *forward.Gate      // passes connections to socket; set by run
 	port    string             // on which the leader reaches this machine
 	urls    discovery.URLCache // of the REST door, for heartbeats
 
@@ -76,9 +77,9 @@ type Agent struct {
 	term    atomic.Uint64 // of the last heartbeat
 	voterMu sync.Mutex    // held by becomeVoter
 
-	refused atomic.Pointer[error] // why the leader does not want this node; nil: it does
+	refused atomic.Pointer[error] // why the leader rejected this node's registration, or nil
 
-	abandoned atomic.Bool // the process is to end with nothing closed
+	abandoned atomic.Bool // unsaved data was given up: exit without closing anything
 
 	removed    chan struct{} // closed when the node has left its cluster
 	restarting chan struct{} // closed when its role has changed
@@ -91,7 +92,8 @@ type Agent struct {
 // is not shared with other voters.
 func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 	l := &Agent{part: p, Node: datadir.New(cfg, log), started: time.Now(), removed: make(chan struct{}), restarting: make(chan struct{})}
-	// A new leader has each voter check the keyring. Argon2id would take the processors from Raft just then.
+	// A new leader makes each voter check the keyring. The key cache avoids running Argon2id then, which would
+	// starve Raft of CPU time.
 	if l.KeyAgent, l.KeyCache = &p.Host.Keys, &p.Host.Keys.Cache; cfg.Group != 0 && p.Member == nil {
 		l.KeyCache = new(keyring.KeyCache)
 	}
@@ -127,7 +129,7 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 	case err != nil:
 		return nil, err
 	case cfg.Group == 0:
-		p.Host.SetMembership(m) // this one gets the renewals
+		p.Host.SetMembership(m) // this Membership receives the renewed certificates
 	}
 	l.member = m
 	l.search = newAddressSearch(l)
@@ -176,7 +178,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	}
 	l.OnClose(l.tasks.close)
 	host, first, listen := l.part.Host, l.Config.Group == 0, l.Config.Cluster.Listen
-	var at net.Listener // nil: it answers on the port of group 0
+	var at net.Listener // nil in a further group, which shares the port of group 0
 	if l.part.Member == nil {
 		if at, err = forward.ListenTCP("cluster.listen", listen, "give another"); err != nil {
 			return err
@@ -186,7 +188,8 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 	}
 	_, l.port, _ = net.SplitHostPort(listen) // it was validated
 	o := member.ServerOptions{Identity: l.member.Identity, Port: &host.Port, Log: l.Log, MaxInFlightBytes: int(l.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)), Services: []member.Service{{
-		Name: peer.DriveService, AllowedCallers: member.LeaderOnly, Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.lender.Handler(), l}, nil },
+		Name: peer.DriveService, AllowedCallers: member.LeaderOnly,
+		Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.lender.Handler(), l}, nil },
 	}, l.direct.service(), l.search.finder.Service()}}
 	o.AcceptForwarded, o.AllowedForwarders = l.proxy.Receive, member.Anybody
 	o.Addresses = func(c member.Caller) []string { return callerAddresses(l, c) }
@@ -201,7 +204,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		return err
 	}
 
-	if l.replica == nil || !l.replica.onlyCopy() { // which is about to lead again
+	if l.replica == nil || !l.replica.onlyCopy() { // a node with the only copy is about to lead again
 		client.EndRestart(l.Dir.Path)
 	}
 
@@ -253,7 +256,7 @@ func (l *Agent) wait(ctx context.Context, lead Lead) (err error) {
 	if l.Doors != nil {
 		doors.Go(func() { l.Doors(open) })
 	}
-	if l.Trusted() { // otherwise a heartbeat will say
+	if l.Trusted() { // otherwise onHeartbeat mounts once the node is trusted
 		l.mountFiles()
 	}
 	ended := make(chan error, 1)
@@ -281,8 +284,8 @@ func (l *Agent) wait(ctx context.Context, lead Lead) (err error) {
 	return err
 }
 
-// Lead serves the store for one term as leader, until ctx or the term ends. closed is false if a
-// person gave up unsaved data: nothing was closed then, and the process must end.
+// Lead serves the store for one term as leader, until ctx or the term ends. closed is false if the operator
+// abandoned unsaved data: the store is then still open, and the process must exit.
 type Lead func(ctx context.Context, p *Part) (closed bool, err error)
 
 func (l *Agent) serveTerm(ctx context.Context, t *Term, lead Lead) error {
@@ -296,7 +299,7 @@ func (l *Agent) serveTerm(ctx context.Context, t *Term, lead Lead) error {
 	return err
 }
 
-// restart has the process start again in its new role, after the caller has got its answer.
+// restart schedules a restart in the node's new role, after ReplyGrace so that the current call gets its reply.
 func (l *Agent) restart() {
 	l.once.Do(func() {
 		client.BeginRestart(l.Dir.Path)
@@ -320,7 +323,7 @@ func (l *Agent) announce(out io.Writer, listen string) error {
 	return p.Err
 }
 
-// leaderCalls answers the leader: calls of drives, and those about the node.
+// leaderCalls handles the leader's calls to this node. It passes drive I/O on to the embedded Handler.
 type leaderCalls struct {
 	rpc.Handler // of drives
 	l           *Agent
@@ -344,7 +347,10 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		}
 		c.l.onHeartbeat(&g)
 		conf := &c.l.Config.Cluster
-		about := peer.NodeStatus{Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(), Level: member.NewestLevel, Started: c.l.started.UnixMilli()}
+		about := peer.NodeStatus{
+			Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(),
+			Level: member.NewestLevel, Started: c.l.started.UnixMilli(),
+		}
 		if about.Features = peer.AllFeatures; c.l.Config.Group == 0 {
 			m, _ := c.l.part.Host.Map()
 			about.Groups, about.Map = c.l.part.Host.States(), cmp.Or(m, new(peer.Map)).Version
@@ -429,12 +435,14 @@ func (l *Agent) leaderLink() *member.Link {
 	}})
 }
 
-// callOnce makes one call over a link, and closes that.
+// callOnce makes one call over link and then closes the link.
 func callOnce[Reply any](ctx context.Context, link *member.Link, op uint16, q any) (Reply, error) {
 	defer link.Close()
 	return peer.Call[Reply](ctx, link, op, q)
 }
 
+// sendRegistration sends this node's address to the leader. If the leader no longer knows the node, it drops the
+// in-memory keys of all groups, and retires a learner's replica.
 func (l *Agent) sendRegistration(ctx context.Context) error {
 	at := cmp.Or(l.Config.Cluster.Address, ":"+l.port)
 	_, err := callOnce[api.Empty](ctx, l.leaderLink(), peer.OpRegister, peer.Registration{Address: at, Started: l.started.UnixMilli()})
@@ -455,7 +463,8 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 	return err
 }
 
-// door answers on the administration socket. What only the leader can do is refused, with its name.
+// door returns the REST handler of the administration socket. It refuses leader-only requests and names the
+// leader.
 func (l *Agent) door() *rest.Door {
 	return rest.New(rest.Options{
 		Volumes: noStore{l}, Tokens: noStore{l}, Feed: noStore{l}, Endpoints: l.endpoints(),

@@ -17,7 +17,8 @@ import (
 // leader converts the member table (member.Table.Follow). Converted and unconverted parts cannot reach each other, which
 // to Raft is an ordinary partition.
 
-// convert converts a part, unless that is done. book may be nil. Each step is atomic and can be repeated.
+// convert switches a part to the node's shared certificate and node numbers, if it has not been converted yet.
+// state may be nil. Each step is atomic and idempotent.
 func (p *Part) convert(n *datadir.Node, book *voter.State) (err error) {
 	m, _ := p.Host.Map()
 	self := m.Member(p.Member.NodeID)
@@ -32,7 +33,8 @@ func (p *Part) convert(n *datadir.Node, book *voter.State) (err error) {
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	n.Log.Info("converting this node's part in a group")
-	if own != nil && book != nil && own.Name() != self.Name { // as after a restore: the others cannot tell whose vote it has
+	// The names differ after a restore. The other voters could not match this replica to a member, so retire it.
+	if own != nil && book != nil && own.Name() != self.Name {
 		err = book.End(true)
 	}
 	if own != nil && err == nil { // first, so that the part never runs with old certificates and new numbers
@@ -52,13 +54,14 @@ func useOwnPort(c *config.Config) (err error) {
 	return err
 }
 
-// groupPort is an address with the port that a group has there until it is converted.
+// groupPort adds the group number to the port of address, which gives the address of an unconverted group.
 func groupPort(address string, number uint32) (string, error) {
 	host, port, _ := net.SplitHostPort(address) // it was validated
 	first, err := strconv.ParseUint(port, 10, 16)
 	next := first + uint64(number)
 	if err != nil || first == 0 || next > 65535 {
-		return "", fsapi.Errorf(fsapi.Invalid, "group %d has the port %d above that of the node, and there is none above %q: set another port in cluster.listen (and cluster.address)", number, number, port)
+		return "", fsapi.Errorf(fsapi.Invalid, "group %d has the port %d above that of the node, and there is none above %q: "+
+			"set another port in cluster.listen (and cluster.address)", number, number, port)
 	}
 	return net.JoinHostPort(host, strconv.FormatUint(next, 10)), nil
 }

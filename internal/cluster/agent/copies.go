@@ -11,11 +11,11 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// leaderCopies keeps this node's copies of the leader's audit log and state files. They are at the paths where
-// this node's own server goes on with them when it leads. Safe for concurrent use.
+// leaderCopies stores this node's copies of the leader's audit log and state files. They are written to the paths
+// that this node's own server uses, so that it continues them after a failover. Safe for concurrent use.
 type leaderCopies struct {
 	mu   sync.Mutex // held while a file is written
-	term uint64     // the highest of a state file; guarded by mu
+	term uint64     // the highest term of any state file received; guarded by mu
 }
 
 func (k *leaderCopies) answer(l *Agent, c *rpc.Call) (rpc.Reply, error) {
@@ -42,5 +42,5 @@ func (k *leaderCopies) answer(l *Agent, c *rpc.Call) (rpc.Reply, error) {
 			err = fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(l.FS, path, f.Content, 0o600), "write "+path)
 		}
 	}
-	return peer.EncodeReply(struct{}{}, err) // also for a file of a later release
+	return peer.EncodeReply(struct{}{}, err) // an unknown file, from a later release, is ignored
 }

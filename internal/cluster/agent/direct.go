@@ -25,7 +25,7 @@ type directIO struct {
 	lender  *remote.Server
 	replica *replica // nil: the node is neither voter nor learner
 	pool    *rpc.Pool
-	staged  *relay.StagingBuffer // what sessions wrote that is not stored yet
+	staged  *relay.StagingBuffer // session writes that are not on drives yet
 	speeds  nodeSpeeds
 	read    atomic.Int64 // bytes
 	written atomic.Int64 // bytes
@@ -35,7 +35,7 @@ type directIO struct {
 	closed  bool       // guarded by mu
 }
 
-// directAnswers is the memory for data on its way between sessions and the relay, in bytes.
+// relayPoolBytes bounds the memory for data in transit between sessions and the relay.
 const directAnswers = 64 << 20
 
 // maxDirectAhead bounds the read-ahead of one file, in bytes.
@@ -48,7 +48,7 @@ func newDirectIO(l *Agent) *directIO {
 	}
 }
 
-// relayOptions are those of one connection of a session.
+// relayOptions returns the relay's options for one session connection.
 func (x *directIO) relayOptions(dial func(context.Context) (net.Conn, error)) relay.Options {
 	return relay.Options{
 		Pool: x.pool, Dial: dial, Silence: mount.FailoverTimeout, Open: x.reader, Ahead: min(x.node.Config.MemorySizes().Ahead, maxDirectAhead),
@@ -56,8 +56,8 @@ func (x *directIO) relayOptions(dial func(context.Context) (net.Conn, error)) re
 	}
 }
 
-// onHeartbeat follows the leader. Nothing outlasts a term: after a restore or a lost quorum, the number of a
-// volume may stand for other keys.
+// onHeartbeat updates the roster, and replaces the termStore when the term or this node's trust changes. No
+// cached state may outlive a term: after a restore or a lost quorum, the same volume ID may have different keys.
 func (x *directIO) onHeartbeat(g *peer.Heartbeat) {
 	if !x.roster.note(g) {
 		return
@@ -74,7 +74,7 @@ func (x *directIO) onHeartbeat(g *peer.Heartbeat) {
 	}
 }
 
-// expel drops the keys and all data of a node that was removed from its cluster.
+// expel drops the in-memory keys and cached data after this node was removed from its cluster.
 func (x *directIO) expel() {
 	x.roster.clear()
 	x.mu.Lock()
@@ -90,8 +90,8 @@ func (x *directIO) dropLocked() {
 	}
 }
 
-// store returns the store of the current term, with keys of a generation or newer ones. fsapi.NoDevice while
-// there is no leader.
+// store returns the current term's store, with keys of at least the given generation. It returns fsapi.NoDevice
+// if no heartbeat with members has arrived, and fsapi.Unauthorized if this node is not trusted.
 func (x *directIO) store(ctx context.Context, generation uint64) (*termStore, error) {
 	x.mu.Lock()
 	s := x.current
@@ -105,7 +105,8 @@ func (x *directIO) store(ctx context.Context, generation uint64) (*termStore, er
 	return nil, fsapi.Errorf(fsapi.NoDevice, "this node has had no heartbeat from a leader with voters")
 }
 
-// admit refuses a node that may not read and write this one's drives: fsapi.Access. Without heartbeats, nobody may.
+// admit returns fsapi.Access unless a recent heartbeat lists the caller as a trusted member. When heartbeats
+// stop, all callers are refused.
 func (x *directIO) admit(c member.Caller) error {
 	if m := x.roster.member(c.NodeID); m.NodeID == 0 || m.KeyFingerprint != c.KeyFingerprint || !m.Trusted() || x.roster.freshTerm() == 0 {
 		return fsapi.Errorf(fsapi.Access, "node %d may not use the drives of this node, as far as the last heartbeat says", c.NodeID)
@@ -113,7 +114,7 @@ func (x *directIO) admit(c member.Caller) error {
 	return nil
 }
 
-// service is where other nodes read and write this one's drives.
+// service returns the RPC service through which trusted nodes read and write this node's drives.
 func (x *directIO) service() member.Service {
 	return member.Service{Name: peer.DirectService, AllowedCallers: member.Anybody, Open: func(c member.Caller) (rpc.Handler, error) {
 		return x.lender.DirectHandler(func() error { return x.admit(c) }), x.admit(c)

@@ -17,8 +17,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// nodeDrives are the drives of all nodes as this one reaches them: those that the leader has named for a read or a flush.
-// Safe for concurrent use.
+// nodeDrives implements blob.Drives for direct I/O. It knows only the drives, local or remote, that the leader
+// has named for a read or a flush. Safe for concurrent use.
 type nodeDrives struct {
 	x     *directIO
 	links nodeLinks
@@ -86,7 +86,7 @@ func newNodeDrives(x *directIO) *nodeDrives {
 // nodeLabel is drive.Info.Node of the drives that are read.
 func nodeLabel(n member.NodeID) string { return strconv.FormatUint(uint64(n), 10) }
 
-// learn notes where drives are.
+// learn records which nodes serve the given drives.
 func (ds *nodeDrives) learn(places []vfs.DriveLocation) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -138,7 +138,7 @@ func (ds *nodeDrives) State(id fsapi.DriveID) drive.State {
 // Large reads outweigh it, and use the leader's link like any other.
 const leaderHandicap = 128 << 10
 
-// pending is blob.Options.PendingReadBytes.
+// pending implements blob.Options.PendingReadBytes.
 func (ds *nodeDrives) pending(id fsapi.DriveID) (bytes int64) {
 	if k := ds.get(id); k != nil {
 		if bytes = k.pending.Load(); member.NodeID(k.at.Node) == ds.x.roster.leader().NodeID {
@@ -156,7 +156,7 @@ func (ds *nodeDrives) target(d *peer.FlushDrive) (drive.Drive, error) {
 	return ds.remote(d.Node, d.Info, d.Grant)
 }
 
-// writeLatencies returns what earlier flushes have learned about a drive.
+// writeLatencies returns a drive's write latency history, which all flushes share.
 func (ds *nodeDrives) writeLatencies(id fsapi.DriveID) *watch.Latencies {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// answer answers the leader's calls about the staged writes of this node's sessions.
+// answer handles the leader's calls to read, release or flush the staged writes of this node's sessions.
 func (x *directIO) answer(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	switch c.Op {
 	case peer.OpStagedRead:
@@ -38,7 +38,8 @@ func (x *directIO) answer(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	return peer.EncodeReply(stored, err)
 }
 
-// flush makes segments of what is here.
+// flush packs the requested staged writes into segments, and writes them to the drives that the leader chose. The
+// writes stay staged until the leader releases them.
 func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.StoredData, error) {
 	s, err := x.store(ctx, q.Keys)
 	if err != nil {
@@ -50,7 +51,8 @@ func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stor
 		if err != nil {
 			return nil, err
 		}
-		plan.Drives = append(plan.Drives, watch.New(d, watch.Options{Latencies: s.drives.writeLatencies(d.Info().ID)})) // so that its calls can be given up
+		// The watcher lets the flush abandon calls to a stalled drive.
+		plan.Drives = append(plan.Drives, watch.New(d, watch.Options{Latencies: s.drives.writeLatencies(d.Info().ID)}))
 	}
 	pieces, bytes := make([]blob.Piece, len(q.Pieces)), int64(0)
 	for i, p := range q.Pieces {
@@ -70,8 +72,8 @@ func (x *directIO) flush(ctx context.Context, q *peer.FlushRequest) (*fsapi.Stor
 	return stored, err
 }
 
-// findDuplicates asks this node's copy of the metadata, or else the leader. The copy may be behind: the leader refuses
-// to record a duplicate that is gone.
+// findDuplicates looks chunks up in the local replica, and falls back to the leader. A stale replica is safe,
+// because the leader refuses to commit a reference to a chunk that no longer exists.
 func (s *termStore) findDuplicates(ctx context.Context, q *peer.DuplicatesRequest) ([]fsapi.Chunk, error) {
 	if index, err := s.index.open(ctx); err == nil {
 		if found, err := blob.FindDuplicates(ctx, index, q.Volume, q.Want, q.IDs); err == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/relay"
 )
 
-// reader is relay.Options.Open.
+// reader implements relay.Options.Open. It caches the drive and segment locations that the leader sent.
 func (x *directIO) reader(ctx context.Context, at *vfs.Layout) (relay.Reader, error) {
 	s, err := x.store(ctx, at.KeyringGeneration)
 	if err != nil {
@@ -35,10 +35,11 @@ func (s *termStore) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsa
 	return err
 }
 
-// maxSuspects bounds the reports of bad copies that are under way. The next read of what is left out reports it.
+// maxSuspects bounds the reports of bad copies in flight. A dropped report is repeated by the next read of that
+// copy.
 const maxSuspects = 4
 
-// suspect is blob.Options.ReportToLeader: the leader verifies the copy, and repairs it.
+// suspect implements blob.Options.ReportToLeader, without blocking. The leader verifies the copy and repairs it.
 func (s *termStore) suspect(bad blob.PartRef) {
 	select {
 	case s.suspects <- struct{}{}:

@@ -14,8 +14,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// termStore is the blob store of a trusted node under one leader. Its keys come from that leader, and are in
-// memory only. They are never wiped: a batch under way would go on sealing with zeros. Safe for concurrent use.
+// termStore is the blob store of a trusted node for one leader's term. Its keys come from that leader and stay in
+// memory. They are never wiped, because a batch in progress would go on encrypting with all-zero keys. Safe for
+// concurrent use.
 type termStore struct {
 	*blob.Store // valid once open has succeeded, as is keys
 	keys        *keyring.Keyring
@@ -28,11 +29,11 @@ type termStore struct {
 	leader     *member.Link
 	drives     *nodeDrives
 	suspects   chan struct{} // one token for each report to the leader that is under way
-	turn       chan struct{} // holds one: the turn to ask for keys, for which callers wait no longer than their ctx
-	generation atomic.Uint64 // of keys; 0: there are none yet
+	turn       chan struct{} // a mutex for fetching keys; a channel, so that waiters can be cancelled
+	generation atomic.Uint64 // the generation of keys; 0 before the first fetch
 }
 
-// anyGeneration asks for whichever keys there are. No keyring has a lower generation.
+// anyGeneration is the lowest keyring generation, so any keys satisfy it.
 const anyGeneration = 1
 
 func newTermStore(x *directIO, term uint64) *termStore {
@@ -42,7 +43,8 @@ func newTermStore(x *directIO, term uint64) *termStore {
 	})}
 }
 
-// open gets the keys, unless those of a generation or newer ones are here.
+// open fetches the keys from the leader, unless the store already has that generation or a later one. The first
+// fetch also opens the blob store.
 func (s *termStore) open(ctx context.Context, generation uint64) error {
 	generation = max(generation, anyGeneration)
 	if s.generation.Load() >= generation {
@@ -99,7 +101,7 @@ func (s *termStore) openBlob(keys *keyring.Keyring) (err error) {
 	return nil
 }
 
-// close ends what goes on. Later calls fail.
+// close closes the store's links and its blob store. Later calls fail.
 func (s *termStore) close() {
 	s.leader.Close()
 	s.drives.links.close()

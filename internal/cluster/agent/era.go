@@ -17,7 +17,8 @@ var errSuperseded = fsapi.Errorf(fsapi.Fenced, "the metadata was recovered on an
 // votersOf returns the names of the voters among members.
 func votersOf(members []member.Member) []string { return member.Names(member.Voters(members)) }
 
-// storedHolding reads what a node has of a group whose agent does not run. name is the node's.
+// storedHolding reads the census entry of a group from disk, for a group whose agent is not running. name is this
+// node's name.
 func storedHolding(at datadir.Layout, name string) locate.Holding {
 	if book, err := voter.OpenState(at.FS(), at.Voter()); err == nil && !book.Ended() {
 		return locate.Holding{Term: book.Term(), Voters: votersOf(book.Members())}
@@ -27,7 +28,7 @@ func storedHolding(at datadir.Layout, name string) locate.Holding {
 	return locate.Holding{}
 }
 
-// newestTerm returns locate.Holding.Term.
+// newestTerm returns the highest fencing term known from current heartbeats or the voter state.
 func newestTerm(l *Agent) uint64 {
 	if l.replica != nil {
 		return max(l.roster.freshTerm(), l.replica.book.Term())
@@ -48,7 +49,8 @@ func holdingOf(l *Agent) locate.Holding {
 	return h
 }
 
-// Census returns the node's answer to a census. own returns the Holding of this part, which is in group number.
+// Census returns the node's census service, which reports on all its groups. own returns the entry for this part,
+// which belongs to group number.
 func (p *Part) Census(number uint32, own func() locate.Holding) member.Service {
 	return locate.CensusService(func() locate.Holdings {
 		h, parts := p.Host, map[uint32]runningPart{}
@@ -81,15 +83,19 @@ func (p *Part) Retire(n *datadir.Node) error {
 	return cmp.Or(voter.CreateEnded(n.FS, n.Dir.Voter()), errSuperseded)
 }
 
-// admitEra refuses the heartbeat of a leader from before a recovery, and retires a replica from before one.
+// admitEra enforces the order of recoveries (see locate.Era). It refuses a heartbeat from an earlier era. If the
+// heartbeat is from a later era and does not list this replica, it retires the replica and keeps its log aside.
 func admitEra(l *Agent, g *peer.Heartbeat) error {
 	if locate.Era(g.Term) < locate.Era(newestTerm(l)) {
 		return fsapi.Errorf(fsapi.Fenced, "it follows a leader whose metadata was recovered later")
 	}
-	if v := l.replica; v != nil && !v.book.Ended() && locate.Era(g.Term) > locate.Era(v.book.Term()) && !slices.ContainsFunc(g.Members, func(m member.Member) bool {
-		return m.NodeID == l.member.NodeID && (m.Voter || m.Learner) && m.Incarnation == v.book.Incarnation()
-	}) {
-		if v.retire(errSuperseded.Error(), true); !v.book.Ended() { // a later heartbeat would delete the log
+	if v := l.replica; v != nil && !v.book.Ended() && locate.Era(g.Term) > locate.Era(v.book.Term()) &&
+		!slices.ContainsFunc(g.Members, func(m member.Member) bool {
+			return m.NodeID == l.member.NodeID && (m.Voter || m.Learner) && m.Incarnation == v.book.Incarnation()
+		}) {
+		// Refuse the heartbeat until the retirement is durable: accepting it would get the log deleted, not set
+		// aside.
+		if v.retire(errSuperseded.Error(), true); !v.book.Ended() {
 			return fsapi.Errorf(fsapi.IO, "it cannot put its old metadata aside: see its log")
 		}
 	}

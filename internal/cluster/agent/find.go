@@ -18,7 +18,7 @@ import (
 // A node that gets no heartbeats looks for the others (package locate), and registers with the leader: its address may
 // have changed, or theirs.
 
-// addressSearch is what an Agent needs for that.
+// addressSearch holds an Agent's state for that search.
 type addressSearch struct {
 	finder  *locate.Finder
 	machine *locate.Machine
@@ -98,7 +98,8 @@ func (l *Agent) register(ctx context.Context) {
 	for due := true; ; {
 		if due {
 			err := l.sendRegistration(ctx)
-			if errors.Is(err, fsapi.Exist) { // asking again would win the address at the next restart of the real node
+			// Stop registering, or this clone would take over the address when the real node next restarts.
+			if errors.Is(err, fsapi.Exist) {
 				l.search.finder.Refuse(err)
 				l.Log.Error("this machine is a clone of a running node, and takes no part in the cluster", "err", err)
 				return

@@ -82,7 +82,7 @@ func (x *directIO) Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*foll
 	if err != nil {
 		return nil, err
 	}
-	// The numbers of batches mean the same only within one Raft group: this node may be left over from before a recovery.
+	// Batch numbers are comparable only within one Raft log, and this node's log may predate a recovery.
 	if len(b.Dirty) != len(volumes) || r.Status().Term != b.Term || x.replica.leader() != x.roster.leader().NodeID {
 		return nil, fsapi.Errorf(fsapi.Busy, "this node does not follow the leader of term %d", b.Term)
 	}
@@ -96,7 +96,10 @@ func (x *directIO) Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*foll
 	if err := r.AwaitApplied(ctx, b.Seq); err != nil {
 		return nil, err
 	}
-	state := &follower.State{Before: b.Before, Blob: followerBlob{local.AdaptBlobStore(s.Store), s}, Dirty: make(map[fsapi.VolumeID]local.InoRanges, len(volumes))}
+	state := &follower.State{
+		Before: b.Before, Blob: followerBlob{local.AdaptBlobStore(s.Store), s},
+		Dirty: make(map[fsapi.VolumeID]local.InoRanges, len(volumes)),
+	}
 	for i, id := range volumes {
 		state.Dirty[id] = b.Dirty[i]
 	}
@@ -167,7 +170,8 @@ func (i *followerIndex) JournalFrame(ctx context.Context, vol fsapi.VolumeID, lo
 	return s.JournalFrame(ctx, vol, loc)
 }
 
-// followerBlob is the blob store of follower reads. It notes the segments that they use, which the leader does not see.
+// followerBlob is the blob store of follower reads. It records which segments they read, since the leader needs
+// that for tiering and does not see these reads.
 type followerBlob struct {
 	local.Blob
 	s *termStore

@@ -9,10 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// What the server of a node's part in another group is given is made from what the node's own server has. Where
-// something must not be used by two stores, the group has a place of its own beside it.
+// The configuration of a further group is derived from the node's own. Two stores must never share a data
+// directory, drive or backup location, so each group gets its own subdirectory or prefix in each of them.
 
-// GroupPlace is drives.GroupDir, also for the URL of a bucket.
+// GroupPlace returns a group's location within a drive or backup location, which may be a path or a bucket URL.
 func GroupPlace(where string, number uint32) (string, error) {
 	if !drives.IsURL(where) {
 		return drives.GroupDir(where, number), nil
@@ -20,7 +20,8 @@ func GroupPlace(where string, number uint32) (string, error) {
 	return datadir.Below(where, drives.GroupDir("/", number)[1:])
 }
 
-// GroupConfig is the configuration for the part in a group of a node that is called name, and serves dirs.
+// GroupConfig returns the configuration of a node's part in group number. name and dirs are the node's name and
+// drives.
 func GroupConfig(c config.Config, number uint32, name string, dirs []config.Drive) (config.Config, error) {
 	var err error
 	c.Group = number
@@ -30,7 +31,7 @@ func GroupConfig(c config.Config, number uint32, name string, dirs []config.Driv
 	for i := range c.Drives {
 		d := &c.Drives[i]
 		d.Path = drives.GroupDir(d.Path, number)
-		c.Typed = append(c.Typed, d.Path) // so that it is not made where the disk is not mounted
+		c.Typed = append(c.Typed, d.Path) // prevents creating the directory on an unmounted disk
 	}
 	c.Backup.To = slices.Clone(c.Backup.To)
 	for i, where := range c.Backup.To {
@@ -39,7 +40,7 @@ func GroupConfig(c config.Config, number uint32, name string, dirs []config.Driv
 		}
 	}
 
-	// Clients come to the first group, and its leader reports all problems.
+	// Clients connect to group 0, whose leader also reports all problems, so doors and notifications are off.
 	none := config.Default()
 	c.Fuse.Mount, c.Rest.Listen, c.S3.Listen, c.WebDAV.Listen, c.NFS.Listen = "", "off", "off", "off", "off"
 	c.NBD.Listen, c.NBD.Socket, c.NineP.Listen, c.NineP.Socket, c.Containerd.Socket = "off", false, "off", false, false
@@ -66,7 +67,7 @@ func OfflineConfig(c config.Config, number uint32) (config.Config, error) {
 	return g, err
 }
 
-// GroupsIn returns the numbers of the further groups that have something in a data directory, or in one of places,
+// GroupsIn returns the sorted numbers of the further groups that have a directory in dataDir or in one of places,
 // which are drives or backups. Buckets are not searched. It fails if the data directory cannot be read, but skips
 // unreadable places: a dead drive must not prevent a recovery.
 func GroupsIn(dataDir string, places []string) ([]uint32, error) {

@@ -10,17 +10,19 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// A further group that was rebuilt or restored is a store without voters, and so is the first. No leader orders its
-// part to be served, so the command that restores it records the part, and the server of the data directory starts it.
+// After a rebuild or restore, group 0 and each further group are standalone stores without voters, and no leader
+// orders the node to run its parts. The restoring command therefore records each part, so that the server starts
+// it.
 
-// HasGroup reports whether a node's data directory has metadata of a further group, or may have, or is a voter's in it.
+// HasGroup reports whether a data directory holds metadata or voter state of a further group. It also returns
+// true if the metadata directory cannot be read.
 func HasGroup(dataDir string, number uint32) bool {
 	at := datadir.Layout{Path: dataDir}.Group(number)
 	names, err := os.ReadDir(at.Meta())
 	return len(names) > 0 || err != nil && !errors.Is(err, os.ErrNotExist) || isFile(at.FS(), at.Voter())
 }
 
-// GroupPlaces returns a group's places in those drives or backups that may have something of it.
+// GroupPlaces returns GroupPlace for each of places, omitting directories that are known to be missing or empty.
 func GroupPlaces(places []string, number uint32) (list []string, err error) {
 	for _, where := range places {
 		at, err := GroupPlace(where, number)
@@ -37,8 +39,9 @@ func GroupPlaces(places []string, number uint32) (list []string, err error) {
 	return list, nil
 }
 
-// RecordRestored makes the server of a node's data directory serve a further group whose metadata a command has put
-// there. It does nothing if there is none, or if the node is a voter in that group. cfg is the node's.
+// RecordRestored makes the node's server start a further group whose metadata was restored into its data
+// directory. It does nothing if there is no such metadata, or if the node is a voter in that group. cfg is the
+// node's configuration.
 func RecordRestored(cfg config.Config, number uint32) error {
 	h := NewHost(cfg, slog.New(slog.DiscardHandler), nil)
 	if !HasGroup(cfg.Data.Dir, number) || isFile(h.node.FS, h.node.Dir.Group(number).Voter()) {

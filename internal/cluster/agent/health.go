@@ -14,13 +14,14 @@ import (
 
 // Every node reports the health of the whole store (D16). Only the leader knows it, so the node asks.
 
-// healthTimeout is how long the leader may take to say how the store is.
+// healthTimeout bounds one health request to the leader.
 const healthTimeout = 5 * time.Second
 
-// electionPatience is how long the commands about the cluster wait for a leader that is being elected, or is starting.
+// electionWait is how long cluster commands wait for a leader that is being elected or is starting.
 const electionPatience = 20 * time.Second
 
-// storeNodes are all nodes as the leader sees them, or else as this node finds them.
+// storeNodes returns the leader's view of all nodes. If the leader is unreachable, it returns this node's own
+// survey.
 func (l *Agent) storeNodes(ctx context.Context, _ api.Empty) (api.Cluster, error) {
 	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{Nodes: true}, healthTimeout, electionPatience)
 	if o == nil && err == nil && v.Nodes != nil {
@@ -39,12 +40,13 @@ func (l *Agent) storeNodes(ctx context.Context, _ api.Empty) (api.Cluster, error
 		own.Nodes = all
 	} else {
 		lead := &own.Nodes[0]
-		lead.State, lead.Error = api.NodeUnreachable, "it cannot be reached from this node, so the state of the other nodes is not known: "+problem.OneLine(o.err)
+		lead.State, lead.Error = api.NodeUnreachable, "it cannot be reached from this node, "+
+			"so the state of the other nodes is not known: "+problem.OneLine(o.err)
 	}
 	return own, nil
 }
 
-// storeCheck is the cluster check, as the leader makes it.
+// storeCheck asks the leader to run the cluster check. An unreachable leader is reported as a finding.
 func (l *Agent) storeCheck(ctx context.Context, _ api.Empty) (api.ClusterCheck, error) {
 	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{Check: true}, 2*group.CheckTimeout, electionPatience)
 	switch {
@@ -58,8 +60,8 @@ func (l *Agent) storeCheck(ctx context.Context, _ api.Empty) (api.ClusterCheck, 
 	return *v.Check, nil
 }
 
-// storeStatus is the state of this node, with the health, problems and redundancy of the whole store. While the
-// leader cannot be asked, the health is that of a store which cannot be read.
+// storeStatus returns this node's status, with the health, problems and redundancy of the whole store. While the
+// leader is unreachable, it reports api.HealthLost.
 func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error) {
 	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{}, healthTimeout, healthTimeout)
 	out := l.status()
@@ -78,8 +80,8 @@ func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error
 	return out, nil
 }
 
-// reportClone adds to the status of the whole store that this machine is a refused clone, if it is.
-// The leader's answer is about the real node.
+// reportClone adds a problem to st if this machine is a refused clone. The leader's reply cannot show that,
+// because it describes the real node.
 func reportClone(l *Agent, st *api.Status) {
 	why := l.search.finder.Clone()
 	if why == nil {

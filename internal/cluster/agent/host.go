@@ -27,8 +27,9 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// Host runs a node's parts in the further metadata groups, and has what they share: the node's certificate, its
-// cluster port and the cluster map (D31). Safe for concurrent use.
+// Host runs a node's parts in the further metadata groups, starting and deleting them as the cluster map directs.
+// It owns the state that they share: the node's certificate, its cluster port and the map (D31). Safe for
+// concurrent use.
 type Host struct {
 	// Port is the node's cluster port.
 	Port member.Port
@@ -36,7 +37,7 @@ type Host struct {
 
 	node      datadir.Node // of group 0
 	serve     ServePart
-	leaveOpen atomic.Bool                       // files may be open on drives that hang, when the process ends
+	leaveOpen atomic.Bool                       // files may still be open on hung drives at exit
 	member    atomic.Pointer[member.Membership] // nil: the node is in no cluster
 	latest    atomic.Pointer[peer.Map]          // nil: there is none
 	newMap    chans.Broadcast
@@ -44,7 +45,7 @@ type Host struct {
 
 	changing sync.Mutex            // held while a file is written, or parts are started; taken before mu
 	records  map[uint32]partRecord // guarded by changing
-	unread   error                 // why records is unknown
+	unread   error                 // set if the records could not be read; they are then never overwritten
 	dirs     *driveDirs            // nil before Start; guarded by changing
 	stopped  bool                  // guarded by changing
 
@@ -71,25 +72,28 @@ func (p *Part) transport(group uint32, m *member.Membership, book *voter.State, 
 // ServePart serves a part until ctx ends, or returns datadir.ErrRestart when its role has changed.
 type ServePart func(ctx context.Context, cfg config.Config, log *slog.Logger, p *Part) error
 
-// partRecord is what a node stores about its part in a group, as JSON.
+// partRecord is the durable JSON record of a node's part in a group.
 type partRecord struct {
-	First bool `json:"first,omitempty"` // it creates the store
-	Made  bool `json:"made,omitempty"`  // the store was there once, and is never created again
-	Gone  bool `json:"gone,omitempty"`  // it is being removed
-	// Restored says that a command has made its metadata from drives, a backup or a dump.
+	First bool `json:"first,omitempty"` // this node creates the group's store
+	Made  bool `json:"made,omitempty"`  // the store has existed, and must never be created again
+	Gone  bool `json:"gone,omitempty"`  // the part is being deleted
+	// Restored is set if the metadata was restored from drives, a backup or a dump.
 	Restored bool `json:"restored,omitempty"`
-	// Found are directories of the group that held a drive before this node had a part. They may belong to a store that
-	// was rebuilt from an older group of this number, and are not removed.
+	// Found lists the group's directories that already held a drive when the part was created. They may belong to
+	// a store that was rebuilt from an earlier group with this number, so deleting the part leaves them alone.
 	Found []string `json:"found,omitempty"`
 }
 
-// NewHost reads what the node knows about its groups. cfg may be that of any of them if serve is nil, as it is for a
-// tool, which runs no parts.
+// NewHost reads the node's part records, certificate and cluster map. Offline tools pass a nil serve and run no
+// parts; cfg may then be the configuration of any group.
 func NewHost(cfg config.Config, log *slog.Logger, serve ServePart) *Host {
 	if cfg.Group != 0 {
 		cfg.Data.Dir = datadir.Layout{Path: cfg.Data.Dir}.First().Path
 	}
-	h := &Host{node: datadir.New(cfg, log), serve: serve, records: map[uint32]partRecord{}, parts: map[uint32]*runningPart{}, clients: map[uint32]*client.Client{}}
+	h := &Host{
+		node: datadir.New(cfg, log), serve: serve,
+		records: map[uint32]partRecord{}, parts: map[uint32]*runningPart{}, clients: map[uint32]*client.Client{},
+	}
 	n, stored := &h.node, (*peer.Map)(nil)
 	h.unread = readJSON(n.FS, h.recordsFile(), &h.records)
 	if m, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); err == nil {
@@ -129,8 +133,8 @@ func (h *Host) Map() (*peer.Map, <-chan struct{}) {
 	return h.latest.Load(), newer
 }
 
-// SetMap makes m the node's cluster map, unless it is older and force is false. The map holds even if it cannot be
-// stored, so that a full disk delays no revocation.
+// SetMap installs m as the node's cluster map. It returns fsapi.Fenced for an older map, unless force is set. The
+// map takes effect even if it cannot be stored, so that a full disk does not delay a revocation.
 func (h *Host) SetMap(m *peer.Map, force bool) error {
 	h.changing.Lock()
 	defer h.changing.Unlock()
@@ -165,8 +169,8 @@ func (h *Host) start(dirs *driveDirs) {
 	}
 }
 
-// syncLocked starts and ends parts as the map says. A part that the map does not name goes on, since group 0 may have
-// been restored from an older backup. REQUIRES h.changing.
+// syncLocked starts and deletes parts according to the map. A part that the map does not mention keeps running,
+// since group 0 may have been restored from an older backup. REQUIRES h.changing.
 func (h *Host) syncLocked() (err error) {
 	if h.dirs == nil || h.stopped || h.serve == nil {
 		return nil
@@ -197,9 +201,9 @@ func (h *Host) syncLocked() (err error) {
 	return err
 }
 
-// found returns the directories of a group that hold a drive, or may.
+// found returns the directories of a group that hold a drive, or that could not be checked in time.
 func (h *Host) found(number uint32) (list []string) {
-	const spinUp = 10 * time.Second // further maps and Stop wait meanwhile
+	const spinUp = 10 * time.Second // SetMap and Stop block for up to this long
 	dirs, empty := h.dirs, make([]atomic.Bool, len(h.dirs.list))
 	dirs.each(h.node.Clock.After(spinUp), func(i int) {
 		_, err := dir.ReadIdentity(h.node.FS, drives.GroupDir(dirs.list[i].Path, number))
@@ -217,12 +221,14 @@ func (h *Host) found(number uint32) (list []string) {
 const (
 	// ReportEvery is the interval at which it logs what it waits for.
 	ReportEvery = 10 * time.Second
-	// ConfirmDelay is how long a person has to read that, before another signal gives the data up.
+	// ConfirmDelay is how long after that message a further signal is ignored, so that the operator can read it
+	// before abandoning the data.
 	ConfirmDelay = 3 * time.Second
 )
 
-// Stop ends all parts, however long they take to store what was written. A request on again, after that was logged,
-// gives up with an error. The process must end then.
+// Stop stops all parts and waits, without a limit, until they have stored their unsaved writes. A signal on
+// again, at least ConfirmDelay after the wait was first logged, abandons them with an error. The process must
+// then exit.
 func (h *Host) Stop(again <-chan struct{}) error {
 	h.changing.Lock()
 	h.stopped = true
@@ -274,7 +280,7 @@ func (h *Host) States() map[uint32]peer.GroupPartState {
 	return out
 }
 
-// Report sets what this node's heartbeats say about a group that it leads.
+// Report sets the status that this node's heartbeat replies carry for a group that it leads.
 func (h *Host) Report(number uint32, r peer.GroupReport) {
 	h.update(number, func(p *runningPart) { p.state.GroupReport = r })
 }
@@ -288,7 +294,7 @@ func (h *Host) update(number uint32, fn func(*runningPart)) {
 	}
 }
 
-// Client reaches the leader of a group through this node's part.
+// Client returns a REST client that reaches the leader of a group through this node's part.
 func (h *Host) Client(number uint32) *client.Client {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -298,7 +304,8 @@ func (h *Host) Client(number uint32) *client.Client {
 	return h.clients[number]
 }
 
-// makeGroupDirs makes the groups' directories in a drive that was found. Where that fails, the group says what is wrong.
+// makeGroupDirs creates each running group's directory on the drive at path. A failure is only logged, because
+// the group reports the missing directory itself.
 func (h *Host) makeGroupDirs(path string) {
 	for number, state := range h.States() {
 		if room := drives.GroupDir(path, number); state.Ready && !isFile(h.node.FS, room) {

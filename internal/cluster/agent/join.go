@@ -21,7 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// Joined says as what a machine has joined.
+// Joined describes the node that Join has created.
 type Joined struct {
 	Node   string `json:"node"`
 	Number uint32 `json:"number"`
@@ -32,14 +32,14 @@ type Joined struct {
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Join makes this machine a node of the cluster that an invite is for. Its server serves its
-// drives from then on.
+// Join redeems an invite and stores the node's certificate in its data directory. It returns fsapi.Exist if that
+// directory holds a store or belongs to another cluster. The node serves its drives once its server is started.
 func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, err error) {
 	i, err := member.ParseInvite(invite)
 	if err != nil {
 		return out, err
 	}
-	log, err := telemetry.NewLogger(os.Stderr, "warn", cfg.Log.Format) // the command says what it did
+	log, err := telemetry.NewLogger(os.Stderr, "warn", cfg.Log.Format) // the command prints the result itself
 	if err != nil {
 		return out, err
 	}
@@ -51,13 +51,16 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	case cfg.Engine.Shared():
 		return out, fsapi.Errorf(fsapi.Invalid, "the configuration keeps a store in a bucket or in TiKV, and a node has none: take [engine] out of it")
 	case made && isFile(n.FS, n.Dir.Voter()):
-		return out, fsapi.Errorf(fsapi.Exist, "%s holds the metadata of a voter. If this machine was removed from its cluster, or is to replace itself ('strake cluster invite --replace NAME'), give another directory with --data; its drives can stay where they are", n.Dir.Path)
+		return out, fsapi.Errorf(fsapi.Exist, "%s holds the metadata of a voter. If this machine was removed from its cluster, "+
+			"or is to replace itself ('strake cluster invite --replace NAME'), give another directory with --data; "+
+			"its drives can stay where they are", n.Dir.Path)
 	case made:
 		return out, errOwnStore(n.Dir.Path, cfg.Drives)
 	}
 	was, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock)
 	if err == nil && !was.MatchesInvite(i) {
-		return out, fsapi.Errorf(fsapi.Exist, "this machine is node %s of another cluster: run 'strake cluster leave' first, or give another directory with --data", was.Name())
+		return out, fsapi.Errorf(fsapi.Exist,
+			"this machine is node %s of another cluster: run 'strake cluster leave' first, or give another directory with --data", was.Name())
 	} else if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return out, err
 	}
@@ -77,10 +80,14 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	if err != nil {
 		return out, err
 	}
-	return Joined{Node: m.Name(), Number: uint32(m.NodeID), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name(), Notes: fetchSettings(ctx, &n, m)}, nil
+	return Joined{
+		Node: m.Name(), Number: uint32(m.NodeID), ID: m.Cluster.String(), Data: n.Dir.Path, Role: m.Role().Name(),
+		Notes: fetchSettings(ctx, &n, m),
+	}, nil
 }
 
-// setGroupsAside keeps a machine that has become another node from using its former parts in further groups.
+// setGroupsAside deletes the cluster map and renames the groups directory, so that a machine that rejoins under a
+// new node number does not reuse its former replicas.
 func setGroupsAside(n *datadir.Node) error {
 	err := n.FS.RemoveAll(n.Dir.ClusterMap())
 	if groups := n.Dir.Groups(); err == nil && isFile(n.FS, groups) {
@@ -89,7 +96,8 @@ func setGroupsAside(n *datadir.Node) error {
 	return fsapi.Wrap(fsapi.IO, err, "put the former groups of this machine aside")
 }
 
-// errOwnStore names every directory to set aside: the cluster refuses a drive that is overlooked.
+// errOwnStore returns the error for joining with an existing store. It lists every directory that must be
+// renamed, because the cluster would refuse a drive that still belongs to that store.
 func errOwnStore(data string, drives []config.Drive) error {
 	dirs := []string{data}
 	for i := range drives {
@@ -98,7 +106,8 @@ func errOwnStore(data string, drives []config.Drive) error {
 	if len(drives) == 0 {
 		dirs = append(dirs, "the directories of its drives")
 	}
-	return fsapi.Errorf(fsapi.Exist, "%s holds a store of its own, which a node cannot have. If its server was started by mistake, stop it, rename each of these, and join again: %s. "+
+	return fsapi.Errorf(fsapi.Exist, "%s holds a store of its own, which a node cannot have. "+
+		"If its server was started by mistake, stop it, rename each of these, and join again: %s. "+
 		"To go on using that store, give another directory with --data, and other drives", data, strings.Join(dirs, ", "))
 }
 
@@ -115,13 +124,13 @@ func Unused(cfg *config.Config) (bool, error) {
 	return false, err
 }
 
-// A leader is not reached for a moment while it restarts as a voter, or during a failover.
+// The leader is briefly unreachable while it restarts as a voter, and during a failover.
 const (
 	joinPatience = 5 * time.Second
 	joinRetry    = 250 * time.Millisecond
 )
 
-// joinPatiently is member.Join, repeated for joinPatience while no leader answers.
+// joinWithRetry calls member.Join, and retries for up to joinTimeout while no leader answers.
 func joinPatiently(ctx context.Context, o member.JoinOptions) (*member.Membership, error) {
 	for start := time.Now(); ; {
 		m, err := member.Join(ctx, o)

@@ -17,11 +17,13 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// The keyring in the Raft log is usually the newest. It is not after 'strake cluster recover' on a voter whose
-// log was behind, nor if an earlier release gave voters to a recovered store: that kept the lost cluster's record.
+// The keyring in the Raft log is usually the newest. It can be stale after 'strake cluster recover' on a voter
+// whose log was behind, or if an earlier release added voters to a recovered store, which still had the lost
+// cluster's record. This file repairs it from newer copies, so that no key is lost.
 
-// currentKeyring returns the keyring for a new term. file is nil if this node has none. onlyVoter is its name
-// if no other node votes: only then are its drives read, which would delay a failover.
+// currentKeyring returns the keyring for a new term: logged, merged with any newer copy. file is the node's
+// keyring file, or nil. onlyVoter is the node's name if it is the only voter, and otherwise "". Only a sole voter
+// also reads the copies on its drives, since that would delay a failover.
 func currentKeyring(ctx context.Context, n *datadir.Node, m *meta.Store, logged, file []byte, onlyVoter string) (current []byte, err error) {
 	if current, err = mergeNewer(ctx, n, m, logged, file); err != nil || onlyVoter == "" {
 		return current, err
@@ -73,8 +75,8 @@ func keyringOnDrives(ctx context.Context, n *datadir.Node, recs []meta.DriveReco
 	return keyring.Newest(copies)
 }
 
-// mergeNewer returns logged, merged with other if that has a higher generation. logged is then set aside,
-// since it may not open with the current password.
+// mergeNewer returns logged, merged with other if that has a higher generation. Before merging, it saves a copy
+// of logged, which may not open with the current password.
 func mergeNewer(ctx context.Context, n *datadir.Node, m *meta.Store, logged, other []byte) ([]byte, error) {
 	have, _ := keyring.Generation(logged) // 0 if it is damaged
 	offered, _ := keyring.Generation(other)

@@ -17,7 +17,8 @@ const (
 	leaveInterval = time.Second
 )
 
-// leave asks the leader to let this node go, and ends the process when it has.
+// leave asks the leader to remove this node. Once it is removed, leave deletes its certificate and stops the
+// server.
 func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error) {
 	if l.Config.Group != 0 {
 		return api.ClusterLeft{}, fsapi.Errorf(fsapi.Invalid, "all groups share the nodes: run 'strake cluster leave' without --group")

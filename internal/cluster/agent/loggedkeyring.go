@@ -18,9 +18,9 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// loggedKeyring is a file system on which the keyring's file is in the log of the metadata before it
-// gets its name here: the next leader must find every key that data was encrypted with. The log has it
-// as it is on disk, wrapped.
+// loggedKeyring is an osfs.FS that commits each new keyring to the Raft log before renaming it into place. This
+// guarantees that the next leader finds every key that data was encrypted with. The log holds the same wrapped
+// bytes as the file.
 type loggedKeyring struct {
 	osfs.FS
 	ctx     context.Context
@@ -28,22 +28,22 @@ type loggedKeyring struct {
 	records *meta.Store
 }
 
-// The settings that hold the keyring: a loggedHead, and its parts under the head's name, a dot, their
-// hash and number.
+// The keyring is stored in metadata settings: a loggedHead under keyringSetting, and the content in parts named
+// keyringSetting.HASH.INDEX.
 const (
 	keyringSetting = leader.KeyringSetting
 	keyringPart    = 60 << 10 // bytes
 )
 
-// loggedHead says which parts the keyring has now, as JSON.
+// loggedHead is the JSON record that identifies the parts of the current keyring.
 type loggedHead struct {
-	Form  int    `json:"form"` // 1
-	Hash  string `json:"hash"` // SHA-256 of all, hexadecimal
+	Form  int    `json:"form"` // format version; always 1
+	Hash  string `json:"hash"` // hexadecimal SHA-256 of the whole keyring
 	Parts int    `json:"parts"`
 }
 
-// openLoggedKeyring brings the log and the file on this machine up to date. ctx gives later changes their
-// values. onlyVoter is as for currentKeyring.
+// openLoggedKeyring brings both the logged keyring and the local file up to date. Later saves use the values of
+// ctx, but not its cancellation. See currentKeyring for onlyVoter.
 func openLoggedKeyring(ctx context.Context, n *datadir.Node, e kv.Engine, onlyVoter string) (*loggedKeyring, error) {
 	m, err := meta.Open(ctx, e, meta.Options{Clock: n.Clock})
 	if err != nil {
@@ -53,7 +53,7 @@ func openLoggedKeyring(ctx context.Context, n *datadir.Node, e kv.Engine, onlyVo
 	logged, err := k.load(ctx)
 	there, rerr := osfs.ReadFile(n.FS, k.path)
 	switch {
-	case errors.Is(err, fsapi.NotExist) && rerr == nil: // the first time
+	case errors.Is(err, fsapi.NotExist) && rerr == nil: // the log has no keyring yet
 		return k, k.save(there)
 	case err != nil:
 		return nil, err
@@ -101,7 +101,7 @@ func (k *loggedKeyring) load(ctx context.Context) (data []byte, err error) {
 	return data, nil
 }
 
-// save makes data the keyring, in one step.
+// save replaces the logged keyring with data in one transaction.
 func (k *loggedKeyring) save(data []byte) error {
 	old, err := k.head(k.ctx)
 	if err != nil && !errors.Is(err, fsapi.NotExist) {

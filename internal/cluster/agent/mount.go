@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	mountRetry = 5 * time.Second // until a mount that could not be made is tried again
-	mountIdle  = time.Second     // for which nobody must have used a server's own mount before it is replaced
+	mountRetry = 5 * time.Second // between attempts to mount
+	mountIdle  = time.Second     // how long a server's in-process mount must be idle before it is replaced
 )
 
-// Mounts are the mounts of a node's process. Each is a session, as those of 'strake mount' are: it follows the
-// leader, and its open files survive when the process starts again in another role. Safe for concurrent use.
+// Mounts manages the FUSE mounts of a node's process. Like 'strake mount', each uses a session, so it follows the
+// leader, and its open files survive when the server restarts in another role. Safe for concurrent use.
 type Mounts struct {
 	cfg   *config.Config
 	log   *slog.Logger
@@ -35,13 +35,13 @@ type Mounts struct {
 	closed  bool                          // guarded by mu
 }
 
-// NewMounts returns no mounts. A value on again gives up what an ending mount cannot save.
+// NewMounts returns an empty set of mounts. A signal on again makes a stopping mount abandon its unsaved data.
 func NewMounts(cfg *config.Config, log *slog.Logger, again <-chan struct{}) *Mounts {
 	return &Mounts{cfg: cfg, log: log, again: again, stops: map[string]context.CancelFunc{}}
 }
 
-// During calls serve, and ends the mounts when ctx ends or serve returns. The context of serve ends only when they
-// have saved everything, for which they need a server.
+// During calls serve, and unmounts everything when ctx ends or serve returns. The mounts need the server to save
+// their data, so the context passed to serve is cancelled only after they have finished.
 func (m *Mounts) During(ctx context.Context, serve func(context.Context) error) error {
 	serving, saved := context.WithCancel(context.WithoutCancel(ctx))
 	ctx, end := context.WithCancel(ctx)
@@ -59,7 +59,7 @@ func (m *Mounts) During(ctx context.Context, serve func(context.Context) error) 
 	return err
 }
 
-// unmountAll begins to end all mounts. With forGood, no further one is made.
+// unmountAll starts unmounting all mounts and does not wait. With final, it also refuses new ones.
 func (m *Mounts) unmountAll(forGood bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -69,7 +69,7 @@ func (m *Mounts) unmountAll(forGood bool) {
 	}
 }
 
-// mountFiles makes the mount that the configuration wants, once, or ends all mounts if this node may have none.
+// mountFiles starts the configured mount once, if this node is trusted. Otherwise it stops all mounts.
 func (l *Agent) mountFiles() {
 	if l.Trusted() {
 		l.mounting.Do(func() { l.Mounts.startConfigured(l.member.Name()) })
@@ -83,8 +83,8 @@ func (l *Agent) mountFiles() {
 	}
 }
 
-// MountConfigured makes the mount that the configuration wants, unless it is there, and returns the result of the
-// first attempt.
+// MountConfigured starts the mount at fuse.mount unless it is running, and returns the result of the first
+// attempt.
 func (m *Mounts) MountConfigured(ctx context.Context) error {
 	select {
 	case err := <-m.startConfigured(forward.NodeName(&m.cfg.Cluster)):
@@ -99,14 +99,16 @@ func (m *Mounts) startConfigured(node string) <-chan error {
 	return m.start(mount.Options{Server: node, Volume: c.Volume, Dir: c.Mount, Options: c.Options, AllowOther: c.AllowOther, Scale: m.cfg.Scale()})
 }
 
-// TakeOver replaces each of a server's own mounts as soon as it is idle: open files cannot move to a session. It
-// returns the directories that the server still serves, and does not wait.
+// TakeOver replaces each of a server's in-process mounts with a session mount. It does so in the background, when
+// the mount is idle, because open files cannot move to a session. It returns the directories that the server
+// still serves.
 func (m *Mounts) TakeOver(own *mounts.Table) []string {
 	for _, o := range own.List() {
 		as, free := o.Request(), false
 		m.start(mount.Options{
 			Server: forward.NodeName(&m.cfg.Cluster), Volume: as.Volume, Dir: as.Dir, Options: as.Options, AllowOther: as.AllowOther, Scale: m.cfg.Scale(),
-			BeforeMount: func(ctx context.Context) (err error) { // the session is open, so the directory is bare only for an instant
+			// The session is already open here, so the directory is unmounted only for an instant.
+			BeforeMount: func(ctx context.Context) (err error) {
 				for !free {
 					if free, err = own.Expire(as.Dir); err != nil || !free && clock.Sleep(ctx, clock.Real, mountIdle) != nil {
 						return errUnwanted
@@ -122,7 +124,7 @@ func (m *Mounts) TakeOver(own *mounts.Table) []string {
 // errUnwanted ends the attempts to make a mount that was unmounted meanwhile.
 var errUnwanted = errors.New("the mount is no longer wanted")
 
-// start serves a mount in the background, unless there is one at its directory or that is "". The channel gets the
+// start serves a mount in the background, unless o.Dir is empty or already mounted. The channel receives the
 // result of the first attempt.
 func (m *Mounts) start(o mount.Options) <-chan error {
 	first := make(chan error, 1)
@@ -146,8 +148,8 @@ func (m *Mounts) start(o mount.Options) <-chan error {
 	return first
 }
 
-// serve mounts, however long that takes, and tells of each attempt. It returns when somebody unmounted it, or when
-// ctx has ended and everything is saved.
+// serve retries until the mount succeeds, calling tried with the result of each attempt, and then serves it. It
+// returns after an unmount, or when ctx has ended and all data is saved.
 func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) {
 	defer tried(nil)
 	o.HasFailover, o.Embedded = func() bool { return true }, true
@@ -160,7 +162,8 @@ func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) 
 				mounted = true
 				m.log.Info("the files are mounted", "dir", o.Dir)
 				if hides {
-					m.log.Warn("the mount hides files that were written to its directory while nothing was mounted: they are not in the store, and appear when it is unmounted", "dir", o.Dir)
+					m.log.Warn("the mount hides files that were written to its directory while nothing was mounted: "+
+						"they are not in the store, and appear when it is unmounted", "dir", o.Dir)
 				}
 				tried(nil)
 			})

@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// outage is what a node knows when the leader does not answer it.
+// outage holds a node's diagnosis of why it cannot reach the leader.
 type outage struct {
 	survey locate.Survey
 	err    error // of the request to the leader
@@ -33,8 +33,9 @@ const (
 // errUnanswered is why a request to the leader was given up.
 var errUnanswered = fsapi.Errorf(fsapi.NoDevice, "it does not answer")
 
-// askOrSurvey sends a request to the leader, which may take timeout to answer. It waits up to patience for an election,
-// but only while enough voters answer for one. An error is the leader's own; an outage means that it was not reached.
+// askOrSurvey sends a health request to the leader, allowing timeout for each attempt, and surveys the other
+// nodes if the reply is slow. It retries for up to retryFor, but only while enough voters answer to elect a
+// leader. It returns an outage if no leader was reached, and an error if the leader returned one or ctx ended.
 func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, patience time.Duration) (peer.Health, *outage, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -85,10 +86,10 @@ func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, p
 	return peer.Health{}, o, nil
 }
 
-// errStopping answers a cancelled request. If its client is still there to read that, the server has cancelled it.
+// errStopping is the reply to a cancelled request. A client can only receive it if the server did the cancelling.
 var errStopping = fsapi.Errorf(fsapi.Interrupted, "this node's server is stopping, or restarting in a new role: try again in some seconds")
 
-// leaderAway reports whether a request has failed because no leader serves now.
+// isLeaderUnavailable reports whether a request failed because no leader is serving.
 func leaderAway(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.NoDevice, fsapi.TimedOut, fsapi.Interrupted, fsapi.Fenced, fsapi.Closed:
@@ -99,7 +100,7 @@ func leaderAway(err error) bool {
 	return false
 }
 
-// finding says what is wrong, as seen from the node l, and what to do.
+// finding describes the outage as seen from node l, with a remedy.
 func (o *outage) finding(l *Agent) api.ClusterFinding {
 	self := l.member.Name()
 	f := api.ClusterFinding{Kind: kindNoLeader, Level: string(problem.Critical)}

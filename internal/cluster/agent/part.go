@@ -19,15 +19,17 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// Part is a node's part in one metadata group, which may be group 0.
+// Part is a node's instance of one metadata group, which may be group 0. Every node has a part in every group,
+// which serves the group's directories on its drives and, on a voter, runs the group's replica.
 type Part struct {
 	Host *Host
-	// Member is the node in a further group. It is nil in group 0, and in a group that still has a cluster of its own.
+	// Member is the node's identity in a further group. It is nil in group 0, and in an unconverted group (see
+	// convert.go).
 	Member *member.Membership
 	// Term is set while the part leads a group with voters.
 	Term *Term
 
-	founds bool // it is to create the group's store
+	founds bool // this part must create the group's store
 }
 
 // Part returns the node's part in a group. A further group uses the node's certificate as soon as there is a map.
@@ -51,14 +53,14 @@ func (h *Host) Part(number uint32) *Part {
 
 // runningPart is the goroutine that serves a part in a further group. It is guarded by Host.mu.
 type runningPart struct {
-	stop        context.CancelFunc // for good
+	stop        context.CancelFunc // permanently
 	restart     context.CancelFunc
 	unconverted bool // it started without a cluster map
 	state       peer.GroupPartState
 	agent       *Agent // nil while none runs
 }
 
-// A part that fails is started again: soon at first, then ever later.
+// partBackoff spaces the restarts of a part that fails.
 var partBackoff = backoff.Policy{Base: 2 * time.Second, Max: time.Minute}
 
 // run serves a part until ctx ends, or the part has been deleted.
@@ -118,7 +120,7 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 		name = m.Name()
 	}
 	if made && rec.Restored && !isFile(n.FS, at.Voter()) {
-		dirs = nil // its metadata names them
+		dirs = nil // the restored metadata already lists the drives
 	}
 	if err != nil {
 		return err
@@ -136,13 +138,15 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 	return h.serve(ctx, cfg, log, part)
 }
 
-// drop deletes all that this node has of a group.
+// drop deletes a group's metadata and data from this node, except the directories in rec.Found. The part's record
+// is removed last, so that an interrupted deletion resumes.
 func (h *Host) drop(number uint32, rec partRecord) error {
 	var errs []error
 	for _, d := range h.dirs.list {
 		room := drives.GroupDir(d.Path, number)
 		if slices.Contains(rec.Found, room) {
-			h.node.Log.Warn("a drive stays where a group was, as it is older than this node's part in that: remove it if nobody needs it", "group", number, "path", room)
+			h.node.Log.Warn("a drive stays where a group was, as it is older than this node's part in that: remove it if nobody needs it",
+				"group", number, "path", room)
 			continue
 		}
 		errs = append(errs, h.node.FS.RemoveAll(room))

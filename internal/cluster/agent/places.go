@@ -22,17 +22,18 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// driveDirs are the directories that this node serves, with the drives that are in them. Safe
-// for concurrent use.
+// driveDirs probes the node's configured directories and offers the drives in them to the leader. It initializes
+// a directory only the first time that it sees the drive's name, so that an unmounted disk is never mistaken for
+// a new one. Safe for concurrent use.
 type driveDirs struct {
 	n      *datadir.Node
 	lender *remote.Server
 	list   []config.Drive
-	found  func(path string) // is told each time that a drive is there; nil: nobody is
+	found  func(path string) // called after each probe that finds a drive; may be nil
 
 	mu     sync.Mutex
 	offers []remote.Offer           // one for each of list; guarded by mu
-	known  map[string]fsapi.DriveID // which drive each name stood for first; guarded by mu
+	known  map[string]fsapi.DriveID // the first drive ID seen under each name; guarded by mu
 }
 
 func (l *Agent) termsDir() string { return filepath.Join(l.Dir.Cluster(), "terms") }
@@ -49,8 +50,8 @@ func driveDirsFor(n *datadir.Node, m *member.Membership, lender *remote.Server, 
 	return &driveDirs{n: n, lender: lender}, nil
 }
 
-// newDriveDirs prepares the configured drives. votes: the node is a voter, and opens its buckets
-// itself when it leads.
+// newDriveDirs prepares the configured drives. Bucket drives are an error unless votes is set: a voter skips them
+// here, and opens them itself when it leads.
 func newDriveDirs(n *datadir.Node, lender *remote.Server, votes bool) (*driveDirs, error) {
 	p := &driveDirs{n: n, lender: lender, list: slices.Clone(n.Config.Drives), known: map[string]fsapi.DriveID{}}
 	if votes {
@@ -71,7 +72,8 @@ func newDriveDirs(n *datadir.Node, lender *remote.Server, votes bool) (*driveDir
 		p.list = []config.Drive{{Name: drives.MainDrive, Path: n.Dir.MainDrive(), Tier: "hot"}}
 	}
 	if i := slices.IndexFunc(p.list, func(d config.Drive) bool { return drives.IsURL(d.Path) }); i >= 0 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "[[drive]] %s is a bucket, and a node serves directories only: add it on the leader, with 'strake drive add'", p.list[i].Name)
+		return nil, fsapi.Errorf(fsapi.Invalid,
+			"[[drive]] %s is a bucket, and a node serves directories only: add it on the leader, with 'strake drive add'", p.list[i].Name)
 	}
 	p.offers = make([]remote.Offer, len(p.list))
 	for i := range p.list {
@@ -81,7 +83,7 @@ func newDriveDirs(n *datadir.Node, lender *remote.Server, votes bool) (*driveDir
 	return p, readJSON(n.FS, p.n.Dir.DriveIDs(), &p.known)
 }
 
-// readJSON reads a small file; v stays as it is where there is none.
+// readJSON decodes a file into v. A missing file is no error, and leaves v unchanged.
 func readJSON(fsys osfs.FS, path string, v any) error {
 	if err := member.ReadJSON(fsys, path, v); fsapi.KindOf(err) != fsapi.NotExist {
 		return err
@@ -91,15 +93,16 @@ func readJSON(fsys osfs.FS, path string, v any) error {
 
 func offerOf(d *config.Drive) remote.Offer {
 	return remote.Offer{
-		Name: d.Name, Path: filepath.Clean(d.Path), Tier: d.Tier, FailureDomain: d.Domain, ReserveBytes: int64(d.Reserve), QuotaBytes: int64(d.Quota), BytesPerSecond: int64(d.Rate),
+		Name: d.Name, Path: filepath.Clean(d.Path), Tier: d.Tier, FailureDomain: d.Domain,
+		ReserveBytes: int64(d.Reserve), QuotaBytes: int64(d.Quota), BytesPerSecond: int64(d.Rate),
 		MaxInFlight: d.Calls, Timeout: d.Deadline, Spindown: d.Spindown, ReadCacheBytes: int64(d.Cache), RateSchedule: d.RateSchedule,
 	}
 }
 
-// probeAll finds the drives that are there at once.
+// probeAll probes all directories in parallel, for at most drives.ProbeTimeout.
 func (p *driveDirs) probeAll() { p.each(p.n.Clock.After(drives.ProbeTimeout), p.probe) }
 
-// each calls fn for all directories at once. It leaves the calls behind that still hang at the timeout.
+// each calls fn for all directories in parallel. Calls that are still running at the timeout are abandoned.
 func (p *driveDirs) each(timeout <-chan time.Time, fn func(i int)) {
 	var all sync.WaitGroup
 	done := make(chan struct{})
@@ -113,8 +116,8 @@ func (p *driveDirs) each(timeout <-chan time.Time, fn func(i int)) {
 	}
 }
 
-// run probes the directories until ctx ends. One that hangs holds up none of the others, and nobody
-// waits for it.
+// run probes the directories periodically until ctx ends. A hung probe delays neither the other directories nor
+// the return of run.
 func (p *driveDirs) run(ctx context.Context) {
 	busy := make([]sync.Mutex, len(p.list))
 	for clock.Sleep(ctx, clock.Aligned(p.n.Clock), drives.HealthInterval) == nil {
@@ -129,7 +132,7 @@ func (p *driveDirs) run(ctx context.Context) {
 	}
 }
 
-// probe finds out which drive is at a place, and makes one of an empty directory.
+// probe identifies the drive in directory i, initializing a new one if needed, and updates its offer.
 func (p *driveDirs) probe(i int) {
 	if p.keepSleeping(i) {
 		return
@@ -154,8 +157,8 @@ func (p *driveDirs) probe(i int) {
 	p.lender.SetOffers(slices.Clone(p.offers))
 }
 
-// keepSleeping reports whether a place spins down and was found before. Its health is then updated without touching it.
-// If its disk goes missing, the next call to the drive shows that.
+// keepSleeping reports whether directory i is on a known spin-down disk, which a probe must not wake. In that
+// case it refreshes only the disk's health. If the disk disappears, the next I/O to the drive detects that.
 func (p *driveDirs) keepSleeping(i int) bool {
 	p.mu.Lock()
 	o := p.offers[i]

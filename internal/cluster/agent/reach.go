@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// reachBucketTimeout bounds the trial of one bucket.
+// reachBucketTimeout bounds the probe of one bucket.
 const reachBucketTimeout = 8 * time.Second
 
 // answerReach implements peer.OpReach.

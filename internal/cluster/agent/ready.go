@@ -16,12 +16,13 @@ import (
 )
 
 const (
-	readyTimeout = 2 * time.Second // for the leader to say that it serves
-	// verdictWait is how long a probe waits for news of the further groups. One that is down must not time it out.
+	readyTimeout = 2 * time.Second // bounds one readiness call to the leader
+	// verdictWait is how long a readiness probe waits for the further groups, so that a group that is down cannot
+	// make the probe time out.
 	verdictWait = 500 * time.Millisecond
 )
 
-// readiness is what a node last found out about the leader of one group. Safe for concurrent use.
+// readiness caches whether this node can reach the leader of one group. Safe for concurrent use.
 type readiness struct {
 	mu  sync.Mutex
 	at  time.Time // when the leader last answered or failed; guarded by mu
@@ -85,7 +86,7 @@ func cutOff(ctx context.Context, l *Agent, s *locate.Survey) error {
 	return fsapi.Errorf(fsapi.NoDevice, "node %s is cut off from the leader of group %d, which serves node %s", l.member.Name(), l.Config.Group, other)
 }
 
-// reachLeader is askReady, whose answer concurrent and frequent callers share.
+// reachLeader calls askReady and caches its result for leaderRetry.
 func reachLeader(l *Agent) error {
 	r := &l.ready
 	r.mu.Lock()

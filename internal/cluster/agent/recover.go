@@ -28,41 +28,45 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// Remains describes what a voter has of the metadata.
+// Remains describes a surviving voter's Raft log, as 'strake cluster recover' reports it.
 type Remains struct {
 	Node string `json:"node"`
-	// Of several nodes, the one with the highest term has the most, and of these the one with the highest index.
+	// Term and Index are the end of the log. The most complete log has the highest term, and then the highest
+	// index.
 	Term  uint64    `json:"term"`
 	Index uint64    `json:"index"`
-	Last  time.Time `json:"last,omitzero"` // of the newest change, if the log still has one
-	Alone bool      `json:"alone"`         // it goes on alone from its next start on
-	// Group is the metadata group that this is about, and Groups are the further ones where it is the first.
+	Last  time.Time `json:"last,omitzero"` // the time of the newest change, if the log still has one
+	Alone bool      `json:"alone"`         // the node is the only voter from its next start
+	// Group is the metadata group described. For group 0, Groups describes the further groups.
 	Group  uint32    `json:"group,omitempty"`
 	Groups []Remains `json:"groups,omitempty"`
 	Quorum
-	// Refused says why the group cannot be recovered on this node.
+	// Refused is the reason why the group cannot be recovered on this node, or "".
 	Refused string `json:"refused,omitempty"`
 }
 
-// Quorum says which voters of a group are left.
+// Quorum lists the surviving and the missing voters of a group.
 type Quorum struct {
 	Present []string `json:"present,omitempty"`
 	Missing []string `json:"missing,omitempty"`
-	Healthy bool     `json:"healthy,omitempty"` // they are a majority, and the group must not be recovered
+	Healthy bool     `json:"healthy,omitempty"` // Present is a majority, so the group must not be recovered
 }
 
-// censusTimeout is how long a recovery waits for a node, before it takes that for lost.
+// censusTimeout is how long a recovery waits for a node before treating it as lost.
 const censusTimeout = 5 * time.Second
 
-// Survivors is what the running nodes have of all groups. Every recovery decides by it. Not safe for concurrent use.
+// Survivors records which running nodes still have a log of each group. Every recovery consults it, because
+// recovering a group that still has a quorum would create two leaders with diverging histories. Not safe for
+// concurrent use.
 type Survivors struct {
 	census  locate.Census
-	voters  map[uint32][]string // as last known here
-	records []group.Record      // of a restored group 0
-	self    string              // the stopped node that asks, if it is one
+	voters  map[uint32][]string // each group's voters, as last known on this node
+	records []group.Record      // the further groups, from the cluster map or a restored group 0
+	self    string              // the name of this stopped node; "" if it is not a member
 }
 
-// FindSurvivors asks the nodes that a stopped node knows. It finds none for any other data directory.
+// FindSurvivors takes a census of the members known to the stopped node that cfg describes. The result is empty
+// if the data directory does not belong to a cluster node.
 func FindSurvivors(ctx context.Context, cfg config.Config) *Survivors {
 	h, s := NewHost(cfg, slog.New(slog.DiscardHandler), nil), &Survivors{census: locate.Census{}, voters: map[uint32][]string{}}
 	self := h.member.Load()
@@ -80,7 +84,7 @@ func FindSurvivors(ctx context.Context, cfg config.Config) *Survivors {
 		s.voters[g.Number], s.records = g.Voters, append(s.records, group.Record{Number: g.Number, Ended: g.Removed})
 	}
 	s.census = locate.TakeCensus(ctx, self.Identity, nodes, censusTimeout)
-	own := map[uint32]locate.Holding{} // its votes count, since it can be started again
+	own := map[uint32]locate.Holding{} // this node's votes count, since it can be restarted
 	for _, number := range append(slices.Collect(maps.Keys(h.records)), 0) {
 		at := h.node.Dir
 		if number != 0 {
@@ -101,7 +105,8 @@ func (s *Survivors) Vet(judge func() error) func(context.Context, *meta.Store, [
 	}
 }
 
-// ask asks the nodes that restored metadata of group 0 knows, with its authority, and those that these know.
+// ask extends the census with the members listed in the restored metadata of group 0, authenticating with the
+// restored CA. It then also queries members that appear only in those nodes' newer cluster maps.
 func (s *Survivors) ask(ctx context.Context, m *meta.Store, storeKey []byte) (err error) {
 	if s.records, err = group.ReadRecords(ctx, m); err != nil {
 		return err
@@ -131,19 +136,19 @@ func (s *Survivors) Groups(found []uint32) []uint32 {
 	return slices.DeleteFunc(group.Live(found, s.records), func(number uint32) bool { return number == 0 })
 }
 
-// Quorum judges a group.
+// Quorum reports which voters of a group survive, and whether they are a majority.
 func (s *Survivors) Quorum(number uint32) (q Quorum) {
 	q.Present, q.Missing = s.census.Voters(number, s.voters[number])
 	q.Healthy = len(q.Present) > len(q.Missing)
 	return q
 }
 
-// HasLog reports whether the node that asks keeps the Raft log of a group.
+// HasLog reports whether this node has a Raft log of the group.
 func (s *Survivors) HasLog(number uint32) bool {
 	return len(s.census[s.self].Groups[number].Voters) > 0
 }
 
-// Best returns the running voter that has committed most of a group's log, if that is more than index; otherwise "".
+// Best returns the running voter with the highest commit index in a group, or "" if none exceeds index.
 func (s *Survivors) Best(number uint32, index uint64) (name string) {
 	for _, node := range s.Quorum(number).Present {
 		if commit := s.census[node].Groups[number].Commit; commit > index {
@@ -153,8 +158,9 @@ func (s *Survivors) Best(number uint32, index uint64) (name string) {
 	return name
 }
 
-// Recover says what this stopped node has of the group of cfg. With alone it makes the node the only voter, unless the
-// group is healthy, or the result is Refused. fsapi.Busy: the server runs.
+// Recover describes this stopped node's log of the group cfg.Group. With alone, it also makes the node the only
+// voter in a new era, unless the result is Healthy or Refused. It returns fsapi.Busy if the node's server is
+// running.
 func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err error) {
 	out = Remains{Node: s.self, Group: cfg.Group, Quorum: s.Quorum(cfg.Group)}
 	log, err := telemetry.NewLogger(os.Stderr, cfg.Log.Level, cfg.Log.Format)
@@ -188,7 +194,7 @@ func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err err
 		out.Last = r.Last.Stamp.Time()
 	}
 	if slices.Equal(out.Present, []string{s.self}) && (l.replica.book.IsAlone() || cfg.Group == 0 && len(s.records) == 0) {
-		out.Healthy = false // an only voter may repeat the command, as after a crash in it
+		out.Healthy = false // a sole voter may repeat the command, for example after it crashed halfway
 	}
 	switch {
 	case out.Healthy:
@@ -213,8 +219,8 @@ func lastBatch(e kv.Engine) (checkpoint.Position, error) {
 	return end, s.Close()
 }
 
-// recordForkPoint records where the log of a voter ended that continues alone. The lost voters may have copied
-// later batches to drives, which are then preserved.
+// recordForkPoint records where the log ended when this node became the only voter. The lost voters may have
+// backed up later batches to drives, and the record makes the store preserve those drives.
 func recordForkPoint(ctx context.Context, m *meta.Store, end checkpoint.Position, now time.Time) (err error) {
 	if end.Epoch, err = backup.RecordedEpoch(ctx, m); err != nil {
 		return err

@@ -18,7 +18,7 @@ type roster struct {
 	at      time.Time       // of the heartbeat; guarded by mu
 }
 
-// note records a heartbeat, unless a newer leader still sends its own. It reports whether it did.
+// note records a heartbeat and returns true, unless heartbeats from a later term are still arriving.
 func (r *roster) note(g *peer.Heartbeat) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -29,14 +29,14 @@ func (r *roster) note(g *peer.Heartbeat) bool {
 	return true
 }
 
-// clear forgets all members: this node is none of them any more.
+// clear forgets all members after this node was removed from the cluster.
 func (r *roster) clear() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.members = nil
 }
 
-// find returns the first member that matches; its Number is 0 if none does.
+// find returns the first member that matches, or the zero Member.
 func (r *roster) find(match func(member.Member) bool) member.Member {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -16,11 +16,12 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// Settings are what the doors of a node need of the shared settings. Agent.Config is only what its file and
-// flags say. Safe for concurrent use.
+// Settings holds the node's effective configuration, including the cluster's shared settings, and the TLS
+// certificates for its doors. Agent.Config, in contrast, has only the node's file and flags. Safe for concurrent
+// use.
 type Settings struct {
 	*settings.Node
-	// Certificates are those of a trusted node, whether or not it leads. They need no Shutdown.
+	// Certificates serves the doors of a trusted node, whether or not it leads. It needs no Shutdown.
 	Certificates *certs.Set
 
 	term func() uint64 // of the last heartbeat
@@ -36,7 +37,7 @@ func openSettings(n *datadir.Node, link func() *member.Link, term func() uint64)
 	return s
 }
 
-// answer answers peer.OpSettings and peer.OpCheckSettings.
+// answer handles peer.OpSettings and peer.OpCheckSettings.
 func (s *Settings) answer(ctx context.Context, op uint16, q peer.Settings) (peer.SettingsState, error) {
 	switch {
 	case q.Term < s.term():
@@ -55,10 +56,12 @@ func fetchSettings(ctx context.Context, n *datadir.Node, m *member.Membership) (
 	link := member.NewLink(member.LinkOptions{
 		Identity: m.Identity, Service: peer.MemberService, Target: func() ([]string, member.NodeID) { return m.LeaderAddresses(), 0 },
 	})
-	s, _ := callOnce[peer.Settings](ctx, link, peer.OpFetchSettings, api.Empty{}) // none replace those of an earlier cluster, too
+	// After an error s is empty. It is still applied, to clear the settings cached from an earlier cluster.
+	s, _ := callOnce[peer.Settings](ctx, link, peer.OpFetchSettings, api.Empty{})
 	node := settings.NewNode(n)
 	if err := node.Check(s); err != nil {
-		notes = append(notes, "this machine cannot use all shared settings of the cluster: "+problem.OneLine(err)+". Until that is put right, the doors in question stay closed here")
+		notes = append(notes, "this machine cannot use all shared settings of the cluster: "+problem.OneLine(err)+
+			". Until that is put right, the doors in question stay closed here")
 	}
 	node.Apply(ctx, s)
 	return notes
@@ -95,5 +98,6 @@ func (a *leaderAuthority) pair(ctx context.Context) ([]byte, error) {
 	return a.last, nil
 }
 
-// leaderRetry is how long an answer of the leader stands for all clients: anybody can cause the question.
+// leaderRetry is how long a reply from the leader is cached. It limits the calls that unauthenticated clients can
+// cause.
 const leaderRetry = 250 * time.Millisecond

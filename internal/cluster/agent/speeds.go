@@ -8,8 +8,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// nodeSpeeds is what a node knows of slow drives. The leader judges them: a heartbeat brings its verdicts, and the reply
-// takes this node's observations there. Safe for concurrent use.
+// nodeSpeeds implements blob.Speeds on a node. The leader decides which drives are slow: each heartbeat brings
+// its list, and each reply reports the delays that this node observed. Safe for concurrent use.
 type nodeSpeeds struct {
 	mu      sync.Mutex
 	slow    []fsapi.DriveID // not changed in place; guarded by mu
@@ -26,7 +26,8 @@ func (s *nodeSpeeds) exchange(slow []fsapi.DriveID) (delayed []fsapi.DriveID) {
 	return delayed
 }
 
-// Tracks implements blob.Speeds. The leader says of each flush whether it may give up.
+// Tracks implements blob.Speeds. It is always true, because the leader decides for each flush whether a stalled
+// drive may be abandoned.
 func (s *nodeSpeeds) Tracks(fsapi.DriveID) bool { return true }
 
 // Slow implements blob.Speeds.
@@ -36,10 +37,10 @@ func (s *nodeSpeeds) Slow(string) []fsapi.DriveID {
 	return s.slow
 }
 
-// HasSlowLink implements blob.Speeds. Only placement asks.
+// HasSlowLink implements blob.Speeds. Only placement calls it, and that runs on the leader.
 func (s *nodeSpeeds) HasSlowLink(string) bool { return false }
 
-// Stalled implements blob.Speeds. The reply to the flush tells the leader.
+// Stalled implements blob.Speeds. It does nothing, because peer.FlushReply reports stalls to the leader.
 func (s *nodeSpeeds) Stalled(fsapi.DriveID, string) {}
 
 // Delayed implements blob.Speeds.

@@ -14,15 +14,15 @@ import (
 	"github.com/strakefs/strake/internal/transport/rpc"
 )
 
-// tasks is this node's share of upkeep: it copies, rebuilds and checks what the leader tells it to. Safe for
-// concurrent use.
+// tasks runs the upkeep that the leader delegates to this node: copying, rebuilding and verifying parts of
+// segments. Safe for concurrent use.
 type tasks struct {
 	direct *directIO // has the keys
 	worker *blob.Worker
 	links  nodeLinks
 }
 
-// newTasks gives tasks a sixth of the memory limit, and room for two segments at least.
+// newTasks gives tasks a sixth of the memory limit, but at least enough for two segments.
 func newTasks(l *Agent) (*tasks, error) {
 	w, err := blob.NewWorker(max(int64(l.Config.MemoryLimit())/6, 2*l.Config.MemorySizes().Segment))
 	if err != nil {
@@ -31,12 +31,15 @@ func newTasks(l *Agent) (*tasks, error) {
 	return &tasks{direct: l.direct, worker: w, links: nodeLinks{self: l.member, service: peer.GrantService}}, nil
 }
 
-// service is where other nodes redeem grants for this node's drives.
+// service returns the RPC service at which other nodes redeem grants for this node's drives.
 func (t *tasks) service() member.Service {
-	return member.Service{Name: peer.GrantService, AllowedCallers: member.Anybody, Open: func(member.Caller) (rpc.Handler, error) { return t.direct.lender.GrantHandler(), nil }}
+	return member.Service{
+		Name: peer.GrantService, AllowedCallers: member.Anybody,
+		Open: func(member.Caller) (rpc.Handler, error) { return t.direct.lender.GrantHandler(), nil },
+	}
 }
 
-// answer answers peer.OpTask.
+// answer handles peer.OpTask.
 func (t *tasks) answer(ctx context.Context, q *peer.TaskRequest) (blob.TaskReport, error) {
 	for _, p := range slices.Concat(q.Task.From.Parts, q.Task.To.Parts) {
 		if q.Nodes[p.Node].Number == 0 {
@@ -56,7 +59,7 @@ func (t *tasks) answer(ctx context.Context, q *peer.TaskRequest) (blob.TaskRepor
 	})
 }
 
-// drive is that of a part, as it is reached from here.
+// drive returns the local or remote drive that holds part p, limited to the part's grant.
 func (t *tasks) drive(p *blob.Part, on peer.TaskNode) drive.Drive {
 	if on.Number == t.direct.member.NodeID {
 		return t.direct.lender.GrantedDrive(p.Info(), p.Grant)

@@ -126,8 +126,8 @@ func (t *Term) OpenNode(ctx context.Context, n *datadir.Node, mode datadir.Mode)
 	return n.Open(ctx, mode)
 }
 
-// After is meta.Options.MinTime: no file gets a time before those that the previous leader gave,
-// whose clock may have been ahead.
+// After returns meta.Options.MinTime, so that file times do not go backwards after a failover from a leader whose
+// clock was ahead. It returns the zero time if that clock was ahead by more than leader.MaxClockRegress.
 func (t *Term) After() time.Time {
 	end, err := lastBatch(t.Engine)
 	if err != nil {
@@ -145,8 +145,8 @@ func (t *Term) After() time.Time {
 	return newest
 }
 
-// Apart returns blob.Options.MinNodes: with n voters, an acknowledged write survives the loss of
-// (n-1)/2 nodes. storing is leader.Storing: a tier on fewer nodes does what it can.
+// Apart returns blob.Options.MinNodes: with n voters, an acknowledged write must survive the loss of (n-1)/2
+// nodes. The result is capped by storing (leader.Storing), the number of nodes that have drives in the tier.
 func (t *Term) Apart(storing func(tier string) int) func(tier string) int {
 	return func(tier string) int {
 		voters := len(t.raft.Status().Members.Voters)
@@ -156,8 +156,8 @@ func (t *Term) Apart(storing func(tier string) int) func(tier string) int {
 
 // Times of a leader whose disk is nearly full.
 const (
-	handoverTime   = 3 * time.Second  // for which it accepts writes while it steps down
-	stepAsideEvery = 10 * time.Minute // at most while it stays full, as every voter's disk may be
+	handoverTime   = 3 * time.Second  // how long it still accepts writes while stepping down
+	stepAsideEvery = 10 * time.Minute // minimum interval while it stays full, since all voters may be full
 )
 
 // StepAside has a leader whose disk is nearly full give way to another voter, and reports

@@ -26,7 +26,7 @@ import (
 type replica struct {
 	node    *datadir.Node
 	member  *member.Membership
-	restart func() // has the process start again in its new role
+	restart func() // restarts the server in its new role
 	book    *voter.State
 	links   *voter.Transport
 	clock   *leader.Clock
@@ -36,35 +36,39 @@ type replica struct {
 	// monotonic reading: a wall clock that is set back must not keep the node from leading.
 	backedOff atomic.Pointer[time.Time]
 
-	locked       atomic.Bool // it has failed to lead for lack of the password, and waits for that
+	locked       atomic.Bool // the node cannot lead until it gets the store's password
 	recordFailed atomic.Bool // the last heartbeat's members could not be stored
 
 	mu      sync.Mutex
 	raft    *raft.Node // nil: the metadata could not be opened yet; guarded by mu
-	failure error      // why; guarded by mu
-	damaged time.Time  // since when raft says that what it has is damaged; zero: it does not; guarded by mu
+	failure error      // why raft is nil; guarded by mu
+	damaged time.Time  // since when raft has reported corruption, or zero; guarded by mu
 }
 
 func newReplica(n *datadir.Node, m *member.Membership, b *voter.State, links *voter.Transport, restart func()) *replica {
-	return &replica{node: n, member: m, restart: restart, witness: m.Role() == member.RoleWitness, book: b, links: links, clock: leader.NewClock(n.Clock), disk: datadir.NewGauge(n.FS, n.Dir.Path)}
+	return &replica{
+		node: n, member: m, restart: restart, witness: m.Role() == member.RoleWitness,
+		book: b, links: links, clock: leader.NewClock(n.Clock), disk: datadir.NewGauge(n.FS, n.Dir.Path),
+	}
 }
 
-// leastTail is the fewest bytes of recent changes that a group keeps in memory. Who follows them and falls further behind
-// must start anew.
+// minTailBytes is the minimum size of a group's in-memory buffer of recent batches. A reader of the tail that
+// falls further behind must start over.
 const leastTail = 16 << 20
 
 func (v *replica) options() raft.Options {
 	m := datadir.EngineMemoryOf(&v.node.Config)
 	return raft.Options{
-		ID: voter.ID(&member.Member{NodeID: v.member.NodeID, Replica: v.book.Member(v.member.NodeID).Replica, Incarnation: v.book.Incarnation()}), MustExist: v.book.Begun(),
-		FS: v.node.FS, Dir: v.node.Dir.Raft(), Transport: v.links, Clock: v.clock, Log: v.node.Log,
+		ID:        voter.ID(&member.Member{NodeID: v.member.NodeID, Replica: v.book.Member(v.member.NodeID).Replica, Incarnation: v.book.Incarnation()}),
+		MustExist: v.book.Begun(),
+		FS:        v.node.FS, Dir: v.node.Dir.Raft(), Transport: v.links, Clock: v.clock, Log: v.node.Log,
 		CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: max(m.Tail, leastTail),
 		PendingBytes: v.node.Config.NodeBuffer(raft.DefaultPendingBytes, 16<<20), BufferBytes: v.node.Config.NodeBuffer(raft.DefaultBufferBytes, 16<<20),
 		MayLead: v.mayLead,
 	}
 }
 
-// learns reports whether this node only follows the log. It has no keys on its disk then.
+// isLearner reports whether this node follows the log without a vote. A learner has no keys on its disk.
 func (v *replica) learns() bool { return v.book.Member(v.member.NodeID).Learner }
 
 func (v *replica) mayLead() bool {
@@ -107,7 +111,7 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 			v.locked.Store(true)
 		} else if err != nil && !errors.Is(err, datadir.ErrRestart) {
 			select {
-			case <-e.Done(): // what could not be stored then is with the clients
+			case <-e.Done(): // clients still have the writes that were not stored, and replay them
 				v.node.Log.Info("this node is no longer the leader", "err", problem.OneLine(err))
 			default:
 				v.node.Log.Error("this node cannot serve as leader: another voter may", "err", problem.OneLine(err))
@@ -122,7 +126,7 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 	}
 }
 
-// generation is that of the keyring that is here; 0: there is none.
+// generation returns the generation of the local keyring file, or 0 if there is none.
 func (v *replica) generation() uint64 {
 	data, _ := osfs.ReadFile(v.node.FS, v.node.Dir.Keyring())
 	g, _ := keyring.Generation(data) // 0 if it is missing or damaged
@@ -154,6 +158,7 @@ func (v *replica) onHeartbeat(g *peer.Heartbeat) {
 	}
 }
 
+// retire durably marks the replica for removal and restarts the server. See voter.State.End for aside.
 func (v *replica) retire(why string, aside bool) {
 	v.node.Log.Info(why)
 	if err := v.book.End(aside); err != nil {
@@ -163,8 +168,8 @@ func (v *replica) retire(why string, aside bool) {
 	v.restart()
 }
 
-// forgetMetadata removes a former voter's metadata and keys, or puts them aside: into the directory
-// "before" of its data directory. The voter state goes last, since it says that this is to be done.
+// forgetMetadata deletes a former voter's metadata and keys. With aside, it moves them into the subdirectory
+// "before" instead. The voter state is removed last, so that an interrupted call is repeated at the next start.
 func forgetMetadata(n *datadir.Node, aside bool) error {
 	before := filepath.Join(n.Dir.Path, "before")
 	if aside {
@@ -176,7 +181,7 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 		err := error(nil)
 		if _, missing := n.FS.Stat(path); aside && path != n.Dir.Voter() && missing == nil {
 			to := filepath.Join(before, filepath.Base(path))
-			if err = n.FS.RemoveAll(to); err == nil { // of the time before that
+			if err = n.FS.RemoveAll(to); err == nil { // replaces the copy from an earlier retirement
 				err = n.FS.Rename(path, to)
 			}
 		} else {

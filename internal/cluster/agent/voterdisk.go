@@ -11,17 +11,17 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// A voter that cannot open its metadata still serves its drives, and reports the failure. A full or
-// unwritable disk is retried. Damaged metadata is useless, since the node's Raft promises are unknown:
-// the leader gives the node a new incarnation (voter.ID), which copies all metadata from the others.
+// A voter that cannot open its metadata still serves its drives, and reports the failure. A full or unwritable
+// disk is retried. A damaged replica is unusable, since its votes and acknowledgements are unknown: the leader
+// gives the node a new incarnation (voter.ID), which copies all metadata from the other voters.
 
 const (
 	openRetry      = 5 * time.Second  // between two attempts to open the metadata
-	corruptTimeout = 10 * time.Second // for which metadata that is open must be damaged to count as lost
+	corruptTimeout = 10 * time.Second // how long an open replica must report corruption to count as lost
 )
 
-// open opens the node's metadata, however long that takes. nil: ctx has ended, or the error is one with
-// which the process must end.
+// open retries until the node's replica is open. It returns nil and no error if ctx ends. It returns an error,
+// which must end the process, only if this node has the only copy of the metadata.
 func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 	for {
 		r, err := v.tryOpen()
@@ -40,7 +40,7 @@ func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 		}
 		again := v.node.Clock.After(openRetry)
 		if errors.Is(err, fsapi.Corrupt) {
-			again = nil // the leader has this process restart
+			again = nil // wait for the leader to assign a new incarnation, which restarts the server
 		}
 		select {
 		case <-ctx.Done():
@@ -50,7 +50,7 @@ func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 	}
 }
 
-// onlyCopy reports whether this machine had the metadata alone, and no other has them yet.
+// onlyCopy reports whether this node's standalone store has yet to bootstrap the Raft group.
 func (v *replica) onlyCopy() bool {
 	return v.book.First() && !v.book.Begun() && isFile(v.node.FS, v.node.Dir.Meta())
 }
@@ -92,15 +92,15 @@ func (v *replica) close() (err error) {
 	return err
 }
 
-// running is the open metadata; nil: there is none.
+// running returns the Raft node, or nil while the replica is not open.
 func (v *replica) running() *raft.Node {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.raft
 }
 
-// failureState is why this replica does not work; nil: it does, or will in a moment. lost: it cannot
-// in this incarnation.
+// failureState returns why the replica does not work, or nil if it works or is still opening. lost is set if it
+// is corrupt and needs a new incarnation.
 func (v *replica) failureState() (why error, lost bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

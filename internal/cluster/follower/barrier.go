@@ -21,18 +21,18 @@ type Replica interface {
 	Following() bool
 	// VolumeID looks a volume up in the copy, as it is now.
 	VolumeID(ctx context.Context, name string) (fsapi.VolumeID, error)
-	// Tail follows the batches that the copy applies after the one that it returns, which is its last.
+	// Tail returns the sequence number of the last applied batch, and a tail of the batches that follow it.
 	Tail() (kv.Tail, kv.Seq, error)
 	// Barrier returns when the copy has every change that was acknowledged before the call, except those of State.Dirty.
 	Barrier(ctx context.Context, volumes []fsapi.VolumeID) (*State, error)
 }
 
-// State is what a barrier lets a node read.
+// State is the result of a barrier: the stores that a request may read, and the inodes that it must not.
 type State struct {
 	Meta  *meta.Store
 	Blob  local.Blob
 	Dirty map[fsapi.VolumeID]local.InoRanges // has an entry for each volume that was asked for
-	// Before is a batch that the leader had before it read Dirty.
+	// Before is the leader's last batch before it collected Dirty.
 	Before kv.Seq
 
 	later laterChanges
@@ -41,29 +41,32 @@ type State struct {
 const (
 	// barrierTimeout is how long requests wait for a node that lags, before they ask the leader.
 	barrierTimeout = 500 * time.Millisecond
-	// probeInterval is between barriers while they fail. No request waits for those.
+	// probeInterval is the pause between barriers while they fail. Requests do not wait for these probes.
 	probeInterval = 200 * time.Millisecond
-	// A barrier costs the leader more than a request would. So it is delayed until as many requests wait as were seen
-	// last time, by at most gatherPerRequest for each and maxGather in all, and for at most idleGather after the node has
-	// answered those of the last barrier. A single client is not delayed.
+	// A barrier costs the leader more than a forwarded request, so it pays only if several requests share it. The
+	// next barrier is therefore delayed until as many requests wait as last time. The delay is at most
+	// gatherPerRequest for each expected request and maxGather in total, and ends idleGather after the last
+	// barrier's requests have all been answered. A single client is never delayed.
 	gatherPerRequest = 400 * time.Microsecond
 	maxGather        = 10 * time.Millisecond
 	idleGather       = 3 * time.Millisecond
-	// volumeLinger is how long barriers go on to ask for a volume. An S3 request may use two, and then needs one barrier.
+	// volumeLinger is how long barriers keep including a volume after its last use, so that an S3 request that
+	// uses two volumes needs only one barrier.
 	volumeLinger = time.Second
 )
 
-// barriers lets concurrent requests share barriers, and sends one at a time. Safe for concurrent use.
+// barriers lets concurrent requests share barriers, and sends one at a time. A request only joins a barrier that
+// has not been sent yet, which keeps its reads linearizable. Safe for concurrent use.
 type barriers struct {
 	replica Replica
 	log     *slog.Logger
 
 	mu       sync.Mutex
-	next     *barrier                     // not sent yet; nil: nobody waits; guarded by mu
-	last     *barrier                     // the last that succeeded; nil: none; guarded by mu
+	next     *barrier                     // not sent yet; nil if no request waits; guarded by mu
+	last     *barrier                     // the last successful one, or nil; guarded by mu
 	running  bool                         // a goroutine is in run; guarded by mu
 	expected int                          // requests that waited at the end of the last barrier; guarded by mu
-	failedAt time.Time                    // of the last barrier; zero: it succeeded; guarded by mu
+	failedAt time.Time                    // when the last barrier failed; zero if it succeeded; guarded by mu
 	volumes  map[fsapi.VolumeID]time.Time // when each was last asked for; guarded by mu
 }
 
@@ -71,13 +74,13 @@ type barrier struct {
 	waiters int           // guarded by barriers.mu
 	full    chan struct{} // closed when waiters reaches barriers.expected
 	done    chan struct{}
-	state   *State // nil: it failed; set before done is closed
+	state   *State // nil if the barrier failed; set before done is closed
 
-	unanswered atomic.Int64  // of waiters
-	answered   chan struct{} // closed when that is 0
+	unanswered atomic.Int64  // reference count: the requests that still use the barrier
+	answered   chan struct{} // closed when unanswered reaches 0
 }
 
-// release notes that a waiter has been answered.
+// release drops one reference. The last one closes the barrier's tail.
 func (b *barrier) release() {
 	if b.unanswered.Add(-1) == 0 {
 		close(b.answered)
@@ -114,7 +117,7 @@ func (bs *barriers) join(volume fsapi.VolumeID) *barrier {
 	bs.volumes[volume] = now
 	if bs.next == nil {
 		bs.next = &barrier{full: make(chan struct{}), done: make(chan struct{}), answered: make(chan struct{})}
-		bs.next.unanswered.Store(1) // until finish
+		bs.next.unanswered.Store(1) // finish releases this reference
 	}
 	if bs.next.waiters++; bs.next.waiters == bs.expected {
 		close(bs.next.full)
@@ -130,7 +133,7 @@ func (bs *barriers) join(volume fsapi.VolumeID) *barrier {
 	return bs.next
 }
 
-// run sends barriers until nobody waits.
+// run sends barriers until no request waits.
 func (bs *barriers) run() {
 	for more := true; more; {
 		b, volumes := bs.gather()
@@ -156,7 +159,7 @@ func (bs *barriers) send(volumes []fsapi.VolumeID) (*State, error) {
 	return state, nil
 }
 
-// gather waits for more requests, and closes the next barrier to them.
+// gather waits briefly for more requests, then detaches the next barrier so that no further request can join it.
 func (bs *barriers) gather() (*barrier, []fsapi.VolumeID) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
@@ -200,7 +203,7 @@ func (bs *barriers) finish(b *barrier, state *State, err error) (more bool) {
 		if bs.failedAt.IsZero() {
 			bs.log.Debug("this node sends its reads to the leader", "why", err)
 		}
-		if bs.next != nil { // they would wait as long again
+		if bs.next != nil { // fail the next barrier too, rather than let its requests wait for another timeout
 			close(bs.next.done)
 		}
 		bs.next, bs.running, bs.failedAt = nil, false, time.Now()

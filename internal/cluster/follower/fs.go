@@ -8,8 +8,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/ondemand"
 )
 
-// FS is a volume at the leader, except for the common reads of a request that Reads.Begin has started.
-// Safe for concurrent use.
+// FS is a vfs.FS that forwards calls to the leader, except for the common reads within a request started by
+// Reads.Begin, which it tries on the local replica first. Safe for concurrent use.
 type FS struct {
 	*ondemand.FS
 	// Location returns where the volume is now.

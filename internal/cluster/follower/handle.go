@@ -9,7 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// file is a stable handle of a view. What the view cannot do is done with the same content at the leader.
+// file is a stable, read-only handle that was opened on the local replica. If the view cannot serve a call, the
+// file is reopened at the leader, provided that its content is unchanged. A handle never mixes two versions.
 type file struct {
 	view   *view
 	read   func(context.Context, *fsapi.Cred, fsapi.Ino, vfs.OpenFlags, []byte, int64) (fsapi.Attr, int, error) // pinned.readFile
@@ -19,8 +20,8 @@ type file struct {
 	attr   fsapi.Attr
 
 	mu     sync.Mutex
-	remote vfs.File // guarded by mu
-	kept   []byte   // content from keptAt on; guarded by mu
+	remote vfs.File // the leader's handle, opened on demand; guarded by mu
+	kept   []byte   // content from bufOff on; guarded by mu
 	keptAt int64    // guarded by mu
 }
 
@@ -44,8 +45,9 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	return atLeader(ctx, f, func(r vfs.File) (int, error) { return r.ReadAt(ctx, p, off) })
 }
 
-// readAlone fills p without the leader, if it can. The first call also reads what the caller may ask for later: by then
-// the view may have expired, and nothing keeps a replaced file at the leader.
+// readLocal fills p from the local replica. ok is false if the leader must serve the read. It also buffers the
+// range that the caller may read later, because by then the view may have expired, and no handle at the leader
+// keeps the content of a replaced file.
 func (f *file) readAlone(ctx context.Context, p []byte, off int64) (n int, ok bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -131,7 +133,8 @@ func (f *file) Close() error {
 	return f.remote.Close()
 }
 
-// dir is a directory of a view. The leader lists what the view cannot, from the entry on at which that stopped.
+// dir is a directory that was opened on the local replica. If a local listing cannot continue, the leader resumes
+// it after the last entry returned.
 type dir struct {
 	view   *view
 	leader vfs.FS
@@ -153,7 +156,8 @@ func (d *dir) ReadNames(ctx context.Context, after, xattr string, fn func(fsapi.
 	return d.atLeader(ctx, func() error { return d.remote.ReadNames(ctx, after, xattr, fn) })
 }
 
-// Read lists only from the start without the leader, whose cache finds the name of a cookie without a search.
+// Read implements vfs.Dir. Only a listing from the start is served locally: resuming at a cookie would need a
+// search here, while the leader has the cookie's name cached.
 func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error {
 	ok, err := d.view.try(d.ino, func(s *pinned) error {
 		if cookie > vfs.AfterDots {

@@ -9,8 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// laterChanges are those that followed State.Dirty. Their files may have become dirty since, and what is stored of a dirty
-// file may never have been visible: half of a write, or a new name with the old content. Safe for concurrent use.
+// laterChanges collects the changes committed after the leader computed State.Dirty. Their files may have become
+// dirty since, and must be read at the leader: the stored state of a dirty file may be one that no client could
+// have seen, such as half of a write or a new name with the old content. Safe for concurrent use.
 type laterChanges struct {
 	mu   sync.Mutex
 	tail kv.Tail

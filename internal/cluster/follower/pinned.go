@@ -12,13 +12,14 @@ import (
 
 var errAskLeader = fsapi.Errorf(fsapi.Busy, "only the leader can answer this")
 
-// isVerdict reports whether an error follows from the metadata, so that the leader would return it, too.
+// isDefinitive reports whether err follows from the metadata alone, so that the leader would return it too.
 func isVerdict(err error) bool {
 	kind := fsapi.KindOf(err)
 	return kind == fsapi.NotExist || kind == fsapi.NoAttr || kind == fsapi.Access || kind == fsapi.NotDir
 }
 
-// pinned reads one volume as of one moment, and keeps nothing open. After an error that is no verdict, ask the leader.
+// pinned reads one volume from a fixed snapshot of the local replica, and keeps no handles open between calls. If
+// a call fails with an error that is not definitive, the caller must repeat it at the leader.
 type pinned struct {
 	fs      *local.FS
 	dirty   local.InoRanges
@@ -53,7 +54,7 @@ func (p *pinned) readFile(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fla
 		return a, 0, err
 	}
 	n, err = f.ReadAt(ctx, into, off)
-	if errors.Join(err, f.Close()) != nil { // a missing chunk is no verdict
+	if errors.Join(err, f.Close()) != nil { // a missing chunk must not be reported as a missing file
 		return a, 0, errAskLeader
 	}
 	return a, n, nil

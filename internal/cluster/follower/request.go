@@ -12,7 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// Reads are the follower reads of a node in one metadata group. Those of group 0 begin all requests. Safe for concurrent use.
+// Reads manages a node's follower reads in one metadata group. Every request begins at the Reads of group 0. Safe
+// for concurrent use.
 type Reads struct {
 	barriers barriers
 	further  func(group uint32) *Reads
@@ -29,17 +30,18 @@ func NewReads(r Replica, further func(group uint32) *Reads, log *slog.Logger) *R
 // Counts returns how many requests the node has answered alone, and for how many it has asked a leader.
 func (rs *Reads) Counts() (served, forwarded int64) { return rs.served.Load(), rs.forwarded.Load() }
 
-// Expire sends the further calls of all running requests to the leader, so that they see a right that was just revoked.
+// Expire sends all further calls of running requests to the leader, so that they observe a permission that was
+// just revoked.
 func (rs *Reads) Expire() { rs.epoch.Add(1) }
 
-// Location says where the metadata of a volume is.
+// Location identifies a volume and its metadata group.
 type Location struct {
 	Group  uint32
 	Volume fsapi.VolumeID // in group 0
 	Name   string         // in a further group
 }
 
-// maxPin is how long a request reads pinned metadata, which keeps old tables on the disk.
+// maxPin bounds how long a request may pin the metadata, since a pin keeps obsolete tables on disk.
 const maxPin = time.Second
 
 type requestKey struct{}
@@ -77,7 +79,7 @@ type view struct {
 	atLeader atomic.Bool // all further calls go there, so that none goes back in time
 }
 
-// viewOf returns the view of the request of ctx; nil: it is none that Begin has started.
+// viewOf returns the view of a volume for the request in ctx, or nil if ctx does not come from Begin.
 func viewOf(ctx context.Context, at Location) *view {
 	if q, ok := ctx.Value(requestKey{}).(*request); ok {
 		return q.view(ctx, at)
@@ -110,7 +112,8 @@ func (q *request) expired() bool {
 	return q.ended.Load() || q.reads.epoch.Load() != q.epoch || time.Now().After(q.deadline)
 }
 
-// try makes a call about an inode at the source of v, which may be nil. It reports whether the result counts.
+// try runs call on the local snapshot, unless ino is dirty or the view has expired. If ok is false, the caller
+// must ask the leader, as must all later calls on this view. v may be nil.
 func (v *view) try(ino fsapi.Ino, call func(*pinned) error) (ok bool, err error) {
 	if v == nil || v.atLeader.Load() {
 		return false, nil
@@ -124,7 +127,7 @@ func (v *view) try(ino fsapi.Ino, call func(*pinned) error) (ok bool, err error)
 	return false, nil
 }
 
-// leave sends the further calls to the leader. v may be nil.
+// useLeader sends all further calls on the view to the leader. v may be nil.
 func (v *view) leave() {
 	if v != nil {
 		v.atLeader.Store(true)
@@ -154,7 +157,7 @@ func (q *request) openPinnedLocked(ctx context.Context, volume fsapi.VolumeID) *
 	if !q.coversLocked(volume) && (!q.pinLocked(ctx, volume) || !q.coversLocked(volume)) {
 		return nil
 	}
-	if rec, err := q.meta.Volume(ctx, volume); err != nil || rec.Deleting { // since the barrier
+	if rec, err := q.meta.Volume(ctx, volume); err != nil || rec.Deleting { // it was deleted after the barrier
 		return nil
 	}
 	changed, ok := q.state.changedFiles(ctx, volume, q.meta.LastSeq())

@@ -17,22 +17,23 @@ import (
 // never reach its terms, however many elections they hold.
 func Era(term uint64) uint64 { return term >> 32 }
 
-// NewEra returns the first term of an era after that of term. The clock orders recoveries that do not know each other.
+// NewEra returns the first term of an era later than that of term. Eras follow the Unix time, which orders
+// recoveries that are unaware of each other.
 func NewEra(term uint64, now time.Time) uint64 {
 	return uint64(max(int64(Era(term))+1, min(now.Unix(), 1<<32-1<<16))) << 32
 }
 
-// Holding is what a node has of one metadata group.
+// Holding describes a node's local state in one metadata group.
 type Holding struct {
-	Term   uint64   `json:"term,omitempty"`   // the fencing term of its log, or of a leader that it hears now
-	Voters []string `json:"voters,omitempty"` // of its log; none if it has no log
-	Commit uint64   `json:"commit,omitempty"` // the index up to which that is committed
+	Term   uint64   `json:"term,omitempty"`   // the higher fencing term of its log and of its current leader
+	Voters []string `json:"voters,omitempty"` // the voters of its log; empty if it has no log
+	Commit uint64   `json:"commit,omitempty"` // the commit index of its log
 }
 
 // Holdings is a node's answer to a census.
 type Holdings struct {
-	Groups map[uint32]Holding `json:"groups"`        // nil: its release does not say
-	Map    *peer.Map          `json:"map,omitempty"` // only a leader is told
+	Groups map[uint32]Holding `json:"groups"`        // nil if the node's release has no census service
+	Map    *peer.Map          `json:"map,omitempty"` // sent only to a leader
 }
 
 const censusService = "census"
@@ -51,11 +52,12 @@ func CensusService(own func() Holdings) member.Service {
 	})
 }
 
-// Census has the answers of the nodes that run, by name.
+// Census holds the replies of the reachable nodes, by node name. Recoveries and new leaders use it to find out
+// which voters and terms of each group still exist.
 type Census map[string]Holdings
 
-// TakeCensus asks nodes at once, each for up to timeout. It drops the terms and the map of a storage node without a vote,
-// which must not be able to depose a leader or to add a node.
+// TakeCensus queries nodes in parallel, and omits those that do not reply within timeout. It discards the terms
+// and the map reported by an untrusted storage node, which must not be able to depose a leader or to add a node.
 func TakeCensus(ctx context.Context, id *member.Identity, nodes []member.Member, timeout time.Duration) Census {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -73,7 +75,8 @@ func TakeCensus(ctx context.Context, id *member.Identity, nodes []member.Member,
 			}
 			h.Map = nil
 		}
-		i := slices.IndexFunc(nodes, func(o member.Member) bool { return o.NodeID == from.NodeID }) // a restored node has a new key
+		// Match by number only, because a restored node has a new key.
+		i := slices.IndexFunc(nodes, func(o member.Member) bool { return o.NodeID == from.NodeID })
 		if i >= 0 && (from.IsLeader || from.NodeID == m.NodeID) && (err == nil || errors.Is(err, fsapi.NotSupported)) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -102,8 +105,8 @@ func (c Census) Map() *peer.Map {
 	return newest
 }
 
-// Voters returns the voters of a group that have answered with their log, and the others. known are the voters if no
-// answer names any.
+// Voters splits the voters of a group into those that replied and still have their log, and the rest. The list of
+// voters comes from the reply with the highest term, or from known if no reply has one.
 func (c Census) Voters(group uint32, known []string) (present, missing []string) {
 	var term uint64
 	for _, h := range c {

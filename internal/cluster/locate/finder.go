@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	lostAfter     = 5 * time.Second // without a heartbeat; the leader leaves up to four between two
-	roundPause    = time.Second     // at first; it grows with the outage
+	lostAfter     = 5 * time.Second // the search starts after this long without a heartbeat; gaps of up to 4 s are normal
+	roundPause    = time.Second     // the initial pause between rounds, which grows with the outage
 	maxRoundPause = 10 * time.Second
-	multicastFrom = 3 * time.Second // of an outage: an ordinary start or election is over by then
+	multicastFrom = 3 * time.Second // delays multicast until an ordinary start or election would be over
 
 	redirectLife  = time.Minute
 	candidateLife = 2 * time.Minute
 	confirmedLife = 15 * time.Minute
-	freshRound    = 2 * maxRoundPause // for which a round's answers are passed on
+	freshRound    = 2 * maxRoundPause // how long the results of a round are used and shared
 )
 
 // Options configure a Finder. All must be set. The functions may be called concurrently.
@@ -40,7 +40,7 @@ type Options struct {
 
 	// Self describes this node: Name, Version, Started, Leads, Trouble, Was, and for a voter Members.
 	Self func() Greeting
-	// Seeds returns further addresses to try, and whether they count as confirmed.
+	// Seeds returns further addresses to try, and whether to trust them as if an administrator had named them.
 	Seeds func() (addresses []string, confirmed bool)
 	// Redirected is called when Address returns a new address for a voter.
 	Redirected func(member.NodeID)
@@ -55,23 +55,26 @@ type Finder struct {
 	wake   chan struct{} // holds a token when there is a new candidate
 
 	mu         sync.Mutex
-	heartbeat  time.Time                  // the last one; guarded by mu
-	members    []member.Member            // as heard last, for a node that stores none; guarded by mu
+	heartbeat  time.Time                  // when the last one arrived; guarded by mu
+	members    []member.Member            // last known, for a node without voter state; guarded by mu
 	candidates map[string]candidate       // by address; guarded by mu
 	redirects  map[member.NodeID]redirect // guarded by mu
-	clone      error                      // this node is one; guarded by mu
+	clone      error                      // set if this node is a clone; guarded by mu
 
 	surveyed time.Time               // when the last round ended; guarded by mu
-	leader   string                  // its Survey.Leader; guarded by mu
-	known    []string                // its Greeting.Known; not changed in place; guarded by mu
-	sees     map[member.NodeID]int64 // its Greeting.Sees; not changed in place; guarded by mu
+	leader   string                  // Survey.Leader of that round; guarded by mu
+	known    []string                // for Greeting.Known; never modified; guarded by mu
+	sees     map[member.NodeID]int64 // for Greeting.Sees; never modified; guarded by mu
 }
 
+// candidate is an address to try until it expires. It is confirmed if an administrator or a confirmed seed named
+// it.
 type candidate struct {
 	until     time.Time
 	confirmed bool
 }
 
+// redirect temporarily overrides the recorded address of a voter.
 type redirect struct {
 	address string
 	until   time.Time
@@ -85,31 +88,31 @@ func NewFinder(o Options) *Finder {
 	}
 }
 
-// Service is what the node offers to the others.
+// Service returns the RPC service that answers the greetings of other nodes.
 func (f *Finder) Service() member.Service { return Service(f.o.Config, f.greeted) }
 
-// Heartbeat notes a heartbeat of the leader, with its members.
+// Heartbeat records that a heartbeat with this member table has arrived.
 func (f *Finder) Heartbeat(members []member.Member) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.heartbeat, f.members = f.o.Clock.Now(), members
 }
 
-// Refuse ends this node's part for good: why says that it is a clone.
+// Refuse marks this node as a clone, for the reason why. It then stops searching and refuses greetings.
 func (f *Finder) Refuse(why error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.clone = why
 }
 
-// Clone returns why this node is a clone of a running one, as fsapi.Exist; nil if it is not known to be.
+// Clone returns an fsapi.Exist error if this node is known to be a clone of a running node, and otherwise nil.
 func (f *Finder) Clone() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.clone
 }
 
-// Address returns where a member is reached now.
+// Address returns the address to which m is redirected, or else its recorded address.
 func (f *Finder) Address(m *member.Member) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -119,7 +122,7 @@ func (f *Finder) Address(m *member.Member) string {
 	return m.Address
 }
 
-// Leader returns where a leader has just answered; "": nowhere.
+// Leader returns the address at which a recent round found the leader, or "".
 func (f *Finder) Leader() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -129,7 +132,7 @@ func (f *Finder) Leader() string {
 	return f.leader
 }
 
-// LastHeartbeat returns when Heartbeat was called last; zero: never.
+// LastHeartbeat returns when Heartbeat was last called, or the zero time.
 func (f *Finder) LastHeartbeat() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -138,14 +141,14 @@ func (f *Finder) LastHeartbeat() time.Time {
 
 func (f *Finder) lost() bool { return f.o.Clock.Now().Sub(f.LastHeartbeat()) > lostAfter }
 
-// Run looks for the others whenever heartbeats stay away, until ctx ends or this node turns out to be a clone.
+// Run searches for the other nodes whenever heartbeats stop, until ctx ends or this node turns out to be a clone.
 func (f *Finder) Run(ctx context.Context) {
 	ctx, stop := context.WithCancel(ctx)
 	var announcing sync.WaitGroup
 	announcing.Go(func() { f.beacon.Run(ctx, func() *member.Identity { return f.o.Identity }) })
 	defer announcing.Wait()
 	defer stop()
-	well := f.o.Clock.Now() // when there was last a leader
+	well := f.o.Clock.Now()
 	logged := map[member.TooOldError]bool{}
 	for pause := roundPause; f.Clone() == nil; {
 		select {
@@ -175,7 +178,8 @@ func (f *Finder) Run(ctx context.Context) {
 	}
 }
 
-// multicast announces this node and looks for others, if some are missing that were beyond this machine.
+// multicast announces this node if nodes on other machines are missing. If too few voters answer to elect a
+// leader, it also searches the local network for them.
 func (f *Finder) multicast(ctx context.Context, s *Survey) {
 	missing, _ := f.o.Seeds()
 	if len(s.Nodes) > 0 {
@@ -196,7 +200,7 @@ func (f *Finder) multicast(ctx context.Context, s *Survey) {
 	f.consider(found, false)
 }
 
-// consider adds candidates, and has Run try the new ones at once.
+// addCandidates adds or refreshes addresses to try, and wakes Run if any is new or newly confirmed.
 func (f *Finder) consider(addresses []string, confirmed bool) {
 	now := f.o.Clock.Now()
 	f.mu.Lock()
@@ -238,7 +242,8 @@ func (f *Finder) greeting() Greeting {
 	return g
 }
 
-// greeted answers another node. Only a voter knows the members, and only the word of one confirms an address.
+// handleGreeting answers another node's greeting and adds its addresses to the candidates. The member table is
+// sent only to a caller that is listed in it. Only the leader or a voter can confirm addresses.
 func (f *Finder) greeted(from member.Caller, g *Greeting) (Greeting, error) {
 	if err := f.Clone(); err != nil {
 		return Greeting{}, fsapi.Errorf(fsapi.Exist, "the machine there is a refused clone of a node")
@@ -299,7 +304,8 @@ func (f *Finder) Survey(ctx context.Context) Survey {
 	return s
 }
 
-// WhoReachesLeader asks the other nodes that have answered a survey, and names one that reaches a leader now; "": none does.
+// WhoReachesLeader queries the other nodes that answered survey s. It returns the name of one that can reach a
+// leader now, or "".
 func (f *Finder) WhoReachesLeader(ctx context.Context, s *Survey) string {
 	var others []string
 	for i := range s.Nodes {
@@ -325,7 +331,8 @@ func addressesOf(members []member.Member) []string {
 	return list
 }
 
-// learn acts on a round.
+// applyRound acts on the results of a round: it detects that this node is a clone, collects new candidates, and,
+// if this node votes, redirects the voters that have moved.
 func (f *Finder) learn(r *round, s *Survey, votes bool) {
 	if at := r.original(); at != "" {
 		f.Refuse(member.ErrClone(r.own.Name, at))
@@ -346,7 +353,8 @@ func (f *Finder) learn(r *round, s *Survey, votes bool) {
 			continue
 		}
 		sees[n.NodeID] = n.Greeting.Started
-		// With a leader, it is for that to accept a new address.
+		// While there is a leader, only the leader may accept a new address. Existing redirects are still renewed
+		// or ended.
 		if votes && n.Voter && !n.Unconfirmed && (s.Leader == "" && !r.own.Leads || n.At == r.redirects[n.NodeID] || n.At == n.Address) {
 			f.redirect(n)
 		}
@@ -359,7 +367,8 @@ func (f *Finder) learn(r *round, s *Survey, votes bool) {
 	}
 }
 
-// redirect has Raft reach a voter where it has answered.
+// redirect points Raft at the address where a voter answered, or ends the redirect if that is its recorded
+// address.
 func (f *Finder) redirect(n *Node) {
 	to := n.At
 	f.mu.Lock()

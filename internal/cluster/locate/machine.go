@@ -26,7 +26,7 @@ type machineRecord struct {
 	Hardware string `json:"hardware"` // address of the interface that had HOST
 }
 
-// OpenMachine reads a file. One that is missing or damaged says nothing.
+// OpenMachine reads the record from file. A missing or damaged file is treated as empty.
 func OpenMachine(fsys osfs.FS, file string) *Machine {
 	m := &Machine{fs: fsys, file: file}
 	if member.ReadJSON(fsys, file, &m.rec) != nil {
@@ -35,8 +35,8 @@ func OpenMachine(fsys osfs.FS, file string) *Machine {
 	return m
 }
 
-// Reached notes that the leader has reached this machine at an address, also in the file. After an error the note
-// lasts until the process ends.
+// Reached records that the leader has reached this machine at address. If the file cannot be written, the record
+// is still kept in memory.
 func (m *Machine) Reached(address string) error {
 	m.mu.Lock()
 	was := m.rec
@@ -54,20 +54,20 @@ func (m *Machine) Reached(address string) error {
 	return member.WriteJSON(m.fs, m.file, rec)
 }
 
-// Was returns Greeting.Was.
+// Was returns the recorded address if this machine still has the recorded interface, and otherwise "".
 func (m *Machine) Was() string {
 	m.mu.Lock()
 	rec := m.rec
 	m.mu.Unlock()
-	all, _ := net.Interfaces() // without them, nothing is known
+	all, _ := net.Interfaces() // on failure nothing matches, which is the safe result
 	if rec.Hardware == "" || !slices.ContainsFunc(all, func(i net.Interface) bool { return i.HardwareAddr.String() == rec.Hardware }) {
 		return ""
 	}
 	return rec.Address
 }
 
-// hardwareOf returns the hardware address of the interface that has HOST:PORT; "" if there is none, as for a name or
-// behind a router.
+// hardwareOf returns the MAC address of the interface that has the host of address. It returns "" if there is
+// none, as for a DNS name or an address behind NAT.
 func hardwareOf(address string) string {
 	host, _, _ := net.SplitHostPort(address)
 	all, _ := net.Interfaces()

@@ -23,21 +23,21 @@ const (
 	searchTime = time.Second
 	// linger is how long an announcement outlasts its cause, for mounts and nodes that come back later.
 	linger     = 15 * time.Minute
-	beaconLook = 5 * time.Second // between two looks whether an announcement is to end or begin again
+	beaconLook = 5 * time.Second // between checks whether to end or restart the announcement
 )
 
-// tag stands for a cluster in announcements.
+// tag shortens a CA fingerprint to the form that identifies a cluster in announcements.
 func tag(authority string) string { return authority[:min(len(authority), 16)] }
 
-// search returns the addresses that are announced for the cluster of an authority. They prove nothing.
+// search returns the addresses announced for the cluster with this CA fingerprint. They are not authenticated.
 func search(ctx context.Context, authority string) ([]string, error) {
 	found, err := discovery.FindNodes(ctx, tag(authority), searchTime)
 	return found[:min(len(found), maxAddresses)], err
 }
 
-// Hosts looks in the local network for the nodes of the cluster that has an authority, as in api.Cluster. It returns
-// the hosts at which a node has proven who it is, and has named that host as its own: a stranger cannot pass for one by
-// relaying the connection.
+// Hosts searches the local network for the nodes of the cluster whose CA has the fingerprint authority, as in
+// api.Cluster. It returns a host only if the node there authenticates and lists that host among its own, so that
+// a third party cannot pose as a node by relaying the connection.
 func Hosts(ctx context.Context, authority string) ([]string, error) {
 	found, err := search(ctx, authority)
 	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
@@ -62,13 +62,14 @@ type Beacon struct {
 	until  atomic.Pointer[time.Time]
 }
 
-// NewBeacon returns a Beacon that is silent.
+// NewBeacon returns a Beacon that stays silent until Announce is called.
 func NewBeacon(c *config.Cluster, clk clock.Clock, log *slog.Logger) *Beacon {
 	return &Beacon{config: c, clock: clk, log: log, wake: make(chan struct{}, 1)}
 }
 
-// Announce has Run announce the node for a while, since nobody answers at some addresses. It reports whether multicast
-// is of use for these, and allowed.
+// Announce makes Run announce this node for the duration of linger, because the nodes at the missing addresses do
+// not answer. It does nothing and returns false if multicast is disabled, or if this node's listener or all
+// missing addresses are confined to this machine.
 func (b *Beacon) Announce(missing ...string) bool {
 	if !b.config.Multicast || !discovery.Beyond(b.config.Listen) || !slices.ContainsFunc(missing, discovery.Beyond) {
 		return false
@@ -94,8 +95,8 @@ func (b *Beacon) Run(ctx context.Context, id func() *member.Identity) {
 	}
 }
 
-// announce returns when the announcement is no longer wanted, or the machine has other addresses, and so perhaps other
-// interfaces.
+// announce runs one announcement. It returns when that has expired, or when the machine's addresses have changed,
+// because its interfaces may have changed with them.
 func (b *Beacon) announce(ctx context.Context, id *member.Identity) {
 	ctx, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup

@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/member"
 )
 
-// Unreachable returns those of some nodes that fail to answer this one twice in a row, at their recorded addresses.
+// Unreachable greets nodes at their recorded addresses, and returns those that fail to answer twice in a row.
 func (f *Finder) Unreachable(ctx context.Context, nodes []member.Member) (list []member.NodeID) {
 	hello := f.greeting()
 	hello.Members, nodes = nil, slices.Clone(nodes)

@@ -13,19 +13,21 @@ import (
 
 // Survey is the cluster as one node finds it without the leader's help.
 type Survey struct {
-	Nodes  []Node // as in the member table; none if this node knows no table
-	Leader string // address at which a node says that it leads; "": none does
-	// TooOld is one of the nodes that this one refuses for their release, the leader if that is among them; nil: none.
+	Nodes  []Node // in the order of the member table; empty if this node knows no table
+	Leader string // the address of a node that claims to lead, or ""
+	// TooOld describes a node that was refused because its release is too old, preferably the leader. It may be
+	// nil.
 	TooOld *member.TooOldError
 }
 
-// Node is a member, and how it answered.
+// Node is a member with the result of greeting it.
 type Node struct {
 	member.Member
 	Greeting Greeting
-	At       string // where it answered; "": nowhere
-	Err      error  // why it takes no part; nil: it does
-	// Unconfirmed says that it answers at a new address, which is not used: it may be a clone, or is configured with the old one.
+	At       string // the address at which it answered, or ""
+	Err      error  // why it cannot take part in the cluster, or nil
+	// Unconfirmed is set if the node answered at a new address that is not used, because the node may be a clone
+	// or is still configured with its old address.
 	Unconfirmed bool
 }
 
@@ -47,7 +49,7 @@ func (s *Survey) Hopeful() bool {
 	return s.Leader != "" || able > all/2
 }
 
-// Outage says which voters a cluster without a quorum lacks, and what to do.
+// Outage describes which voters a cluster without a quorum lacks, and what the administrator should do.
 func (s *Survey) Outage() (text, todo string) {
 	var missing, unconfirmed []string
 	for i := range s.Nodes {
@@ -60,24 +62,28 @@ func (s *Survey) Outage() (text, todo string) {
 		}
 	}
 	able, all := s.Votes()
-	text = fmt.Sprintf("the cluster has no leader, and everything waits: it needs %d of its %d voters, and has %d. Missing: %s", all/2+1, all, able, strings.Join(missing, "; "))
+	text = fmt.Sprintf("the cluster has no leader, and everything waits: it needs %d of its %d voters, and has %d. Missing: %s",
+		all/2+1, all, able, strings.Join(missing, "; "))
 	if len(unconfirmed) > 0 {
-		return text, fmt.Sprintf("If the machine has moved, and nothing runs at its old address, run 'strake cluster find %s' on this node.", strings.Join(unconfirmed, " "))
+		return text, fmt.Sprintf("If the machine has moved, and nothing runs at its old address, run 'strake cluster find %s' on this node.",
+			strings.Join(unconfirmed, " "))
 	}
-	return text, "Start the missing voters. If their addresses have changed, run 'strake cluster find ADDRESS...' with the new ones. If they run, this node is cut off from them. If they are gone for good, see 'strake cluster recover'."
+	return text, "Start the missing voters. If their addresses have changed, run 'strake cluster find ADDRESS...' with the new ones. " +
+		"If they run, this node is cut off from them. If they are gone for good, see 'strake cluster recover'."
 }
 
-// round is the answers that a node has got, and what it needs to judge them.
+// round holds the answers from greeting all known addresses once, and the state needed to evaluate them.
 type round struct {
 	self      member.NodeID
 	own       Greeting
 	members   []member.Member
 	answers   []answer
-	redirects map[member.NodeID]string // that are in use
+	redirects map[member.NodeID]string // the redirects in effect
 	confirmed func(address string) bool
 }
 
-// of returns the answers of a member. The leader of a cluster without voters has no key on record.
+// answersOf returns the successful answers from m. A leader matches without its key, because the leader of a
+// cluster without voters has no key on record.
 func (r *round) of(m *member.Member) (list []*answer) {
 	for i := range r.answers {
 		if a := &r.answers[i]; a.from.NodeID == m.NodeID && (a.from.KeyFingerprint == m.KeyFingerprint || a.from.IsLeader) && a.err == nil {
@@ -87,7 +93,8 @@ func (r *round) of(m *member.Member) (list []*answer) {
 	return list
 }
 
-// original returns the address at which another process runs as this node, if that is the recorded one.
+// original returns this node's recorded address if another process answers there with this node's identity, which
+// means that this one is a clone. Otherwise it returns "".
 func (r *round) original() string {
 	for i := range r.members {
 		m := &r.members[i]
@@ -98,7 +105,7 @@ func (r *round) original() string {
 	return ""
 }
 
-// judge applies the rules in the package's comment.
+// judge builds the Survey, applying the rules for moved voters and clones in the package comment.
 func (r *round) judge() (s Survey) {
 	for i := range r.answers {
 		a := &r.answers[i]
@@ -125,7 +132,8 @@ func (r *round) judge() (s Survey) {
 		case moved && n.Greeting.Address == n.Address && !r.confirmed(n.At):
 			n.Unconfirmed, n.Err = true, fsapi.Errorf(fsapi.NoDevice, "it answers at %s, but its cluster.address is %s, where it does not", n.At, n.Address)
 		case moved && silent+1 > voters/2 && n.Greeting.Was != n.Address && !r.confirmed(n.At):
-			n.Unconfirmed, n.Err = true, fsapi.Errorf(fsapi.NoDevice, "it answers at the new address %s, but that may be a clone of the machine at %s", n.At, n.Address)
+			n.Unconfirmed, n.Err = true, fsapi.Errorf(fsapi.NoDevice,
+				"it answers at the new address %s, but that may be a clone of the machine at %s", n.At, n.Address)
 		case n.Greeting.Trouble != "":
 			n.Err = fsapi.Errorf(fsapi.IO, "%s", n.Greeting.Trouble)
 		}
@@ -134,7 +142,8 @@ func (r *round) judge() (s Survey) {
 	return s
 }
 
-// find returns where a member answers: at its recorded address, else at the one in use, else at another.
+// find returns where a member answers, preferring its recorded address, then its current redirect, then a
+// confirmed address. It refuses a new address if two processes answer as that member.
 func (r *round) find(m *member.Member) Node {
 	if m.NodeID == r.self {
 		return Node{Member: *m, Greeting: r.own, At: m.Address}

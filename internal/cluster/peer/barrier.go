@@ -8,26 +8,28 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// OpBarrier is a call of MemberService for trusted nodes: a BarrierRequest, answered with a Barrier once a majority has
-// confirmed the leader and has its batches.
+// OpBarrier is the MemberService call for follower reads (Raft's ReadIndex), which only trusted nodes may make.
+// The leader answers a BarrierRequest with a Barrier once a majority has confirmed its term and stored its
+// batches.
 const OpBarrier = 38
 
-// BarrierRequest asks what a node needs to read some volumes from its own copy of the metadata.
+// BarrierRequest asks how far a node must catch up before it may read Volumes from its own replica.
 type BarrierRequest struct {
 	Volumes []fsapi.VolumeID  `json:"volumes"`
 	Drives  uint64            `json:"drives,omitempty"` // ReadableDrives.Version that the node has
-	Read    []fsapi.SegmentID `json:"read,omitempty"`   // since it last said so, for tiering
+	Read    []fsapi.SegmentID `json:"read,omitempty"`   // segments read since the last report, for tiering
 	Ack     raft.Ack          `json:"ack,omitzero"`     // older leaders ignore it
 }
 
-// Barrier says that every acknowledged change is in the batches up to Seq, or is one of a dirty inode.
+// Barrier guarantees that every acknowledged change is either in the batches up to Seq or belongs to an inode in
+// Dirty.
 type Barrier struct {
 	Term   uint64            `json:"term"`
 	Seq    kv.Seq            `json:"seq"`
 	Before kv.Seq            `json:"before,omitempty"` // the last batch before Dirty was read; 0 from an earlier release
-	Dirty  []local.InoRanges `json:"dirty"`            // of each of BarrierRequest.Volumes
+	Dirty  []local.InoRanges `json:"dirty"`            // one entry for each of BarrierRequest.Volumes
 	Keys   uint64            `json:"keys"`             // generation of a keyring that can decrypt those batches
-	Drives *ReadableDrives   `json:"drives,omitempty"` // nil: the node has them
+	Drives *ReadableDrives   `json:"drives,omitempty"` // nil if the node's list is current
 }
 
 // ReadableDrives are the drives that nodes may read without the leader.

@@ -2,7 +2,7 @@ package peer
 
 // Calls of DriveService for the copies of the leader's files.
 const (
-	OpAuditAppend = 150 // lines of the leader's audit log, as they are
+	OpAuditAppend = 150 // raw lines of the leader's audit log
 	OpAuditSearch = 151 // audit.Query, answered with a list of audit.Event
 	OpStateFile   = 152 // StateFile
 )

@@ -6,7 +6,7 @@ import "github.com/strakefs/strake/internal/core/fsapi"
 // fsapi.Unauthorized unless the node is member.Member.Trusted.
 const (
 	OpKeys       = 35 // answered with Keys
-	OpDuplicates = 36 // DuplicatesRequest, answered with the fsapi.Chunk of each that is stored
+	OpDuplicates = 36 // DuplicatesRequest, answered with an fsapi.Chunk for each chunk that is already stored
 	OpSuspect    = 37 // the blob.PartRef of a copy that failed a read
 )
 
@@ -19,6 +19,6 @@ type DuplicatesRequest struct {
 
 // Keys are the store's keys, unwrapped. A node keeps them in memory only.
 type Keys struct {
-	Plain      []byte `json:"plain"` // as of keyring.Keyring.Export
+	Plain      []byte `json:"plain"` // the output of keyring.Keyring.Export
 	Generation uint64 `json:"generation,string"`
 }

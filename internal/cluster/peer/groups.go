@@ -19,23 +19,26 @@ type GroupPartState struct {
 	GroupReport
 }
 
-// GroupReport is what the leader of a further group adds to its node's heartbeat. It is zero on other nodes.
+// GroupReport is the status that the leader of a further group adds to its heartbeat replies. It is zero on other
+// nodes.
 type GroupReport struct {
 	Term    uint64 `json:"term,omitempty"`
 	Pending string `json:"pending,omitempty"` // why the group does not match the map yet
-	// Calm is a digest of the state of an idle, healthy group, and 0 otherwise. Nobody need ask while it stays the same.
+	// Calm is a digest of the state of an idle, healthy group, and 0 otherwise. Group 0 need not poll the group
+	// while the digest stays the same.
 	Calm uint32 `json:"calm,omitempty"`
 
 	Drives *drives.Use `json:"drives,omitempty"`
 }
 
-// Map is the cluster map: what group 0 has decided for all groups (D31). Its leader sends it to every node of a cluster
-// with further groups, from member.OneClusterLevel on. It is never changed in place, and has no secret in the clear.
+// Map is the cluster map: the members, groups and drives that group 0 has decided on for all groups (D31). From
+// member.OneClusterLevel on, its leader sends it to every node of a cluster with further groups. A Map is
+// immutable and contains no plaintext secrets.
 type Map struct {
 	Version  member.MapVersion `json:"version"`
 	OneCopy  member.OneCopy    `json:"one_copy,omitempty"`
 	Members  []member.Member   `json:"members"`             // with their votes in group 0
-	LastNode member.NodeID     `json:"last_node,omitempty"` // a node up to this number that is no member was removed
+	LastNode member.NodeID     `json:"last_node,omitempty"` // nodes up to this number that are not in Members were removed
 	Groups   []GroupSpec       `json:"groups"`
 	Drives   *drives.Catalog   `json:"drives,omitempty"`
 }
@@ -43,10 +46,10 @@ type Map struct {
 // GroupSpec is a further group in the Map.
 type GroupSpec struct {
 	Number  uint32        `json:"number"`
-	Founder member.NodeID `json:"founder,omitempty"` // that creates its store; 0: the group is complete
-	Removed bool          `json:"removed,omitempty"` // every node is to delete its part
-	Want    []string      `json:"want,omitempty"`    // sorted names of the voters that it is to have; none: those that it has
-	Voters  []string      `json:"voters,omitempty"`  // that it had when it last answered
+	Founder member.NodeID `json:"founder,omitempty"` // the node that creates its store; 0 once the group is complete
+	Removed bool          `json:"removed,omitempty"` // every node must delete its part
+	Want    []string      `json:"want,omitempty"`    // sorted names of the desired voters; empty keeps the current ones
+	Voters  []string      `json:"voters,omitempty"`  // the voters that it last reported
 }
 
 // Group returns the entry of a group; zero if there is none. m may be nil.

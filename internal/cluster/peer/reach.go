@@ -9,7 +9,8 @@ import (
 // OpReach is a call of DriveService: ReachRequest, answered with Reach.
 const OpReach = 145
 
-// ReachRequest has a voter try what it would need as the leader. A witness gets none.
+// ReachRequest asks a voter to test its connections to the nodes and buckets that it would need as the leader. It
+// is not sent to witnesses.
 type ReachRequest struct {
 	Nodes   []member.Member `json:"nodes,omitempty"`
 	Buckets []ReachBucket   `json:"buckets,omitempty"`
@@ -22,7 +23,7 @@ type ReachBucket struct {
 	Keys  *api.BucketKeys `json:"keys,omitempty"` // nil: the node looks for credentials of its own
 }
 
-// Reach lists what a voter could not reach.
+// Reach lists the nodes and buckets that a voter could not reach.
 type Reach struct {
 	Nodes   []member.NodeID   `json:"nodes,omitempty"`
 	Buckets map[string]string `json:"buckets,omitempty"` // the cause, by ReachBucket.Where

@@ -38,12 +38,12 @@ func (s Settings) Digest() string {
 	return hex.EncodeToString(sum[:12])
 }
 
-// SettingsState is how a node is configured. It holds no secret.
+// SettingsState reports a node's effective configuration. It contains no secrets.
 type SettingsState struct {
-	Digest  string            `json:"digest"`            // of the Settings that it has
-	Values  map[string]string `json:"values,omitempty"`  // in effect, of the keys that can be shared, unless they are the default
-	Own     []string          `json:"own,omitempty"`     // those of these keys that its file or flags give
-	Flags   []string          `json:"flags,omitempty"`   // those of Own that a flag gives; releases before 0.22 name none
+	Digest  string            `json:"digest"`            // Settings.Digest of the last settings applied
+	Values  map[string]string `json:"values,omitempty"`  // the effective non-default values of shareable keys
+	Own     []string          `json:"own,omitempty"`     // the shareable keys that its own file or flags set
+	Flags   []string          `json:"flags,omitempty"`   // the keys in Own that a flag sets; empty before 0.22
 	File    string            `json:"file,omitempty"`    // its configuration file
 	Trouble []string          `json:"trouble,omitempty"` // the settings that it cannot honour
 }

@@ -15,11 +15,11 @@ const OpTask = 140
 // TaskRequest asks a node to copy, rebuild or check parts of a segment.
 type TaskRequest struct {
 	Task  blob.Task           `json:"task"`
-	Nodes map[string]TaskNode `json:"nodes"`       // that have its drives, by name
+	Nodes map[string]TaskNode `json:"nodes"`       // the nodes that serve the task's drives, by name
 	Keys  uint64              `json:"keys,string"` // generation of the leader's keyring
 }
 
-// TaskNode is how a node is reached and recognised.
+// TaskNode has the address and key fingerprint needed to connect to a node.
 type TaskNode struct {
 	Number  member.NodeID `json:"number"`
 	Address string        `json:"address"`

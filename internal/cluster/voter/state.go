@@ -12,34 +12,36 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// stateRecord is a State as it is stored.
+// stateRecord is the stored form of a State.
 type stateRecord struct {
-	Form        int             `json:"form"`            // 1
-	First       bool            `json:"first,omitempty"` // this node had the metadata alone before
-	Ended       bool            `json:"ended,omitempty"` // it is to keep the metadata no more
-	Aside       bool            `json:"aside,omitempty"` // then what it has is to be put aside, not removed
-	Alone       bool            `json:"alone,omitempty"` // the others are lost for good
-	Incarnation uint32          `json:"life,omitempty"`  // member.Member.Incarnation that the metadata here is of
-	Begun       bool            `json:"begun,omitempty"` // it was opened in this incarnation
-	Renewed     bool            `json:"anew,omitempty"`  // what is there is of an incarnation before
-	Term        uint64          `json:"term,omitempty"`  // of the leader that said who the members are
+	Form        int             `json:"form"`            // format version; always stateFormat
+	First       bool            `json:"first,omitempty"` // this node's standalone store bootstraps the Raft group
+	Ended       bool            `json:"ended,omitempty"` // the replica is retired, and is removed at the next start
+	Aside       bool            `json:"aside,omitempty"` // with Ended: move the metadata aside instead of deleting it
+	Alone       bool            `json:"alone,omitempty"` // a forced recovery has made this node the only voter
+	Incarnation uint32          `json:"life,omitempty"`  // the member.Member.Incarnation of the local replica
+	Begun       bool            `json:"begun,omitempty"` // the replica has been opened in this incarnation
+	Renewed     bool            `json:"anew,omitempty"`  // the replica on disk belongs to an earlier incarnation
+	Term        uint64          `json:"term,omitempty"`  // the term of the leader that sent Members
 	Members     []member.Member `json:"members"`
-	Level       member.Level    `json:"level,omitempty"` // of the cluster
+	Level       member.Level    `json:"level,omitempty"` // the cluster version
 }
 
 const stateForm = 1
 
-// State is who belongs to the cluster, as this node heard last. Safe for concurrent use.
+// State is the durable state that a voter or learner keeps outside its Raft log: the last member table that it
+// received, and the lifecycle of its replica. Every change is written to disk before it becomes visible. Safe for
+// concurrent use.
 type State struct {
 	fs   osfs.FS
 	file string
 
-	mu  sync.Mutex                  // held during change
-	rec atomic.Pointer[stateRecord] // not changed in place
+	mu  sync.Mutex                  // serializes calls of change
+	rec atomic.Pointer[stateRecord] // replaced, never modified
 }
 
-// OpenState reads the state: fsapi.NotExist where this node keeps no metadata with others; fsapi.NotSupported
-// where the others do so in a way that this release does not know.
+// OpenState reads the state from file. It returns fsapi.NotExist if this node has no Raft replica, and
+// fsapi.NotSupported if the file's format or the cluster version is newer than this release supports.
 func OpenState(fsys osfs.FS, file string) (*State, error) {
 	s, rec := &State{fs: fsys, file: file}, new(stateRecord)
 	if err := member.ReadJSON(fsys, file, rec); err != nil {
@@ -49,23 +51,25 @@ func OpenState(fsys osfs.FS, file string) (*State, error) {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", file, rec.Form)
 	}
 	if rec.Level > member.NewestLevel {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "the other nodes of this cluster have a newer strake, whose records this one cannot read: install the same here")
+		return nil, fsapi.Errorf(fsapi.NotSupported,
+			"the other nodes of this cluster have a newer strake, whose records this one cannot read: install the same here")
 	}
 	s.rec.Store(rec)
 	return s, nil
 }
 
-// CreateState makes this node one that keeps the metadata from its next start on. first: it had it alone.
+// CreateState writes the state file, which makes this node run a Raft replica from its next start. Set first on
+// the node whose standalone store bootstraps the group.
 func CreateState(fsys osfs.FS, file string, self member.NodeID, first bool, members []member.Member) error {
 	return member.WriteJSON(fsys, file, stateRecord{Form: stateForm, First: first, Members: members, Incarnation: member.Find(members, self).Incarnation})
 }
 
-// CreateEnded has a node that keeps the metadata alone put it aside at its next start.
+// CreateEnded writes a state file that makes a standalone server move its metadata aside at its next start.
 func CreateEnded(fsys osfs.FS, file string) error {
 	return member.WriteJSON(fsys, file, stateRecord{Form: stateForm, Ended: true, Aside: true})
 }
 
-// change applies fn to a copy of the record. If that differs, it is stored before it takes effect.
+// change applies fn to a copy of the record. If fn changed it, the copy is written to disk and then published.
 func (s *State) change(fn func(*stateRecord)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,17 +84,19 @@ func (s *State) change(fn func(*stateRecord)) error {
 	return err
 }
 
-// First reports whether this node had the metadata alone before.
+// First reports whether this node's standalone store bootstraps the Raft group.
 func (s *State) First() bool { return s.rec.Load().First }
 
-// Incarnation is how often this node has begun anew to keep the metadata (member.Member).
+// Incarnation returns the incarnation of the local replica, which increases each time the replica is reset.
 func (s *State) Incarnation() uint32 { return s.rec.Load().Incarnation }
 
-// Begun reports whether the metadata here was opened in this incarnation. If it is gone then, it is lost.
+// Begun reports whether the replica has been opened in this incarnation. If so, a missing Raft log is lost state,
+// and must not be replaced by an empty one.
 func (s *State) Begun() bool { return s.rec.Load().Begun }
 
-// Begin notes that the metadata was opened in an incarnation. No message of the node may leave before.
-// fsapi.Stale: Renew was called meanwhile, and what was opened is to be removed.
+// Begin records that the replica was opened in the given incarnation. The node must not send any Raft message
+// before Begin returns. It returns fsapi.Stale if Renew was called in the meantime; the opened replica must then
+// be discarded.
 func (s *State) Begin(incarnation uint32) error {
 	stale := fsapi.Errorf(fsapi.Stale, "the leader has reset this node while it opened its metadata")
 	err := s.change(func(r *stateRecord) {
@@ -101,8 +107,8 @@ func (s *State) Begin(incarnation uint32) error {
 	return cmp.Or(stale, err)
 }
 
-// Renew notes that the leader has given this node a new incarnation, and so counts on nothing that it has: its
-// metadata is to be removed, and got from the others.
+// Renew records that the leader has assigned this node a new incarnation, and so no longer relies on its log. The
+// caller must delete the replica and copy it again from the other voters.
 func (s *State) Renew(incarnation uint32) error {
 	return s.change(func(r *stateRecord) { r.Incarnation, r.First, r.Begun, r.Renewed = incarnation, false, false, true })
 }
@@ -110,8 +116,8 @@ func (s *State) Renew(incarnation uint32) error {
 // Renewed reports whether Renew was called since Begin.
 func (s *State) Renewed() bool { return s.rec.Load().Renewed }
 
-// Heard notes who belongs to the cluster, and its level, as a leader says in its term. An older one than that of which
-// this node has heard knows less: it is not heeded.
+// Heard records the member table and cluster version from a heartbeat. It ignores an empty table and heartbeats
+// from an older term. The cluster version never decreases.
 func (s *State) Heard(term uint64, level member.Level, members []member.Member) error {
 	return s.change(func(r *stateRecord) {
 		if len(members) > 0 && (term > r.Term || term == r.Term && (level > r.Level || !slices.Equal(members, r.Members))) {
@@ -127,16 +133,17 @@ func (s *State) Renumber(nodes []member.Member) error {
 	})
 }
 
-// Term is that of the newest leader of which this node has heard.
+// Term returns the highest fencing term recorded by a heartbeat or a forced recovery.
 func (s *State) Term() uint64 { return s.rec.Load().Term }
 
-// End notes that this node is to keep the metadata no more, from its next start on. aside: others may not
-// have all that it has.
+// End retires the replica, which is removed at the next start. Set aside if it may contain changes that no other
+// node has: it is then moved aside instead of deleted.
 func (s *State) End(aside bool) error {
 	return s.change(func(r *stateRecord) { r.Ended, r.Aside = true, aside })
 }
 
-// Alone notes that all others that kept the metadata are lost for good. No leader below term is heeded any more.
+// Alone records a forced recovery after all other voters were permanently lost. It makes self the only voter, and
+// from then on heartbeats from terms below term are ignored.
 func (s *State) Alone(self member.NodeID, term uint64) error {
 	return s.change(func(r *stateRecord) {
 		r.Alone, r.Term, r.Members = true, term, slices.Clone(r.Members)
@@ -146,22 +153,22 @@ func (s *State) Alone(self member.NodeID, term uint64) error {
 	})
 }
 
-// IsAlone reports whether Alone was called, and no member was heard of since.
+// IsAlone reports whether Alone was called and no heartbeat has updated the members since.
 func (s *State) IsAlone() bool { return s.rec.Load().Alone }
 
 // Ended reports whether End was called.
 func (s *State) Ended() bool { return s.rec.Load().Ended }
 
-// Aside is what End was told.
+// Aside reports whether the retired replica must be moved aside instead of deleted.
 func (s *State) Aside() bool { return s.rec.Load().Aside }
 
-// Members are all nodes.
+// Members returns all nodes of the cluster. The caller must not modify the slice.
 func (s *State) Members() []member.Member { return s.rec.Load().Members }
 
-// Member is a node; nothing where there is none with that number.
+// Member returns node n, or the zero Member if it is unknown.
 func (s *State) Member(n member.NodeID) member.Member { return member.Find(s.Members(), n) }
 
-// Admit lets in who keeps the metadata, too: fsapi.Unauthorized.
+// Admit returns fsapi.Unauthorized unless the caller is a known voter or learner with its recorded key.
 func (s *State) Admit(c member.Caller) error {
 	if m := s.Member(c.NodeID); m.NodeID == 0 || !m.Voter && !m.Learner || m.KeyFingerprint != c.KeyFingerprint {
 		return fsapi.Errorf(fsapi.Unauthorized, "node %d is not a voter, as far as this node knows", c.NodeID)

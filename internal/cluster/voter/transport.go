@@ -30,13 +30,13 @@ const (
 	noticePart = 2
 	callFile   = 1
 
-	messagePart = 8 << 20   // bytes of a message in one notice
-	messageMost = 512 << 20 // bytes of a message: a batch is far smaller
-	filePart    = 4 << 20   // bytes of a file in one answer
-	batchBytes  = 64 << 10  // from which a notice takes no further messages
+	messagePart = 8 << 20   // maximum bytes of a message in one notice
+	messageMost = 512 << 20 // maximum bytes of a reassembled message; real batches are far smaller
+	filePart    = 4 << 20   // maximum bytes of a checkpoint file in one reply
+	batchBytes  = 64 << 10  // a notice of this size takes no further messages
 
-	queued   = 1024        // messages that wait for a connection
-	patience = time.Second // for a connection: the next message comes soon
+	queued   = 1024        // messages that may wait for one connection
+	patience = time.Second // short, because Raft's next message triggers another attempt
 )
 
 // Links are a node's two connections to each other node, which the Transports of all further groups share. Safe for
@@ -54,7 +54,7 @@ type Links struct {
 	peers map[member.Caller]*peer // by number and key; guarded by mu
 }
 
-// peer is another node.
+// peer holds the link to another node, and a send queue for each of its two connections.
 type peer struct {
 	number        member.NodeID
 	link          *member.Link
@@ -73,8 +73,8 @@ func newLinks(i *member.Identity, find func(member.NodeID) member.Member) *Links
 	return l
 }
 
-// SharedLinks returns the Links of a node's further groups, and answers for them on its port. find looks a node up in
-// the cluster map.
+// SharedLinks returns the Links of a node's further groups, and registers their service on port. find looks a
+// node up in the cluster map.
 func SharedLinks(m *member.Membership, port *member.Port, find func(member.NodeID) member.Member, log *slog.Logger) *Links {
 	l := newLinks(m.InGroup(allGroups, func(n member.NodeID) (member.Member, bool) { return find(n), false }, nil).Identity, find)
 	l.shared = true
@@ -83,7 +83,7 @@ func SharedLinks(m *member.Membership, port *member.Port, find func(member.NodeI
 	return l
 }
 
-// Close ends all connections to others.
+// Close closes all outgoing connections and waits for their senders.
 func (l *Links) Close() {
 	l.stop()
 	for _, p := range l.allPeers() {
@@ -101,9 +101,9 @@ func (l *Links) allPeers() []*peer {
 // Transport carries the messages of one Raft group. Safe for concurrent use.
 type Transport struct {
 	links *Links
-	group uint32 // 0: the links are its own
+	group uint32 // 0 if links is not shared
 	state *State
-	node  atomic.Pointer[raft.Node] // nil: it does not run
+	node  atomic.Pointer[raft.Node] // nil before Run and after Close
 }
 
 var _ raft.Transport = (*Transport)(nil)
@@ -123,13 +123,13 @@ func NewTransport(i *member.Identity, b *State, address func(*member.Member) str
 	}).Transport(0, b)
 }
 
-// Run gives messages that come to a node.
+// Run starts delivering incoming messages to n. It does not block.
 func (t *Transport) Run(n *raft.Node) {
 	t.node.Store(n)
 	t.links.groups.Store(t.group, t)
 }
 
-// Close ends that, and the connections that are its own.
+// Close stops delivering messages, and closes the connections unless they are shared.
 func (t *Transport) Close() {
 	if t.node.Store(nil); !t.links.shared {
 		t.links.Close()
@@ -145,7 +145,7 @@ func (t *Transport) Reconnect(n member.NodeID) {
 	}
 }
 
-// peer returns nil for a node that is not known here yet.
+// peer returns the peer for a Raft ID, and starts its senders on first use. It returns nil for an unknown node.
 func (t *Transport) peer(id raft.NodeID) *peer {
 	l, number := t.links, t.state.Number(id)
 	key := t.state.Member(number).KeyFingerprint
@@ -177,11 +177,12 @@ func (t *Transport) Send(m raft.Message) {
 	}
 	select {
 	case q <- envelope{m, t}:
-	default: // it is lost, and Raft sends it again
+	default: // the queue is full: drop the message, since Raft retransmits
 	}
 }
 
-// carry sends what comes from a queue, until Close.
+// sendLoop sends the messages from q until Close. On shared links it batches them. After a failure it drops all
+// queued messages and reports the peer as unreachable to Raft.
 func (l *Links) carry(p *peer, q chan envelope, connect func(context.Context) (*rpc.Client, error)) {
 	for wait := patience; ; {
 		var batch []envelope
@@ -193,12 +194,13 @@ func (l *Links) carry(p *peer, q chan envelope, connect func(context.Context) (*
 		}
 		data := batch[0].Data
 		if l.shared {
-			if l.member(p.number).NodeID == 0 { // it was removed, and must get no more entries while it keeps its vote
+			// A removed node must get no more entries, even while the group still lists it as a voter.
+			if l.member(p.number).NodeID == 0 {
 				p.link.DropConnections()
 				continue
 			}
 			if batch[0].Idle {
-				runtime.Gosched() // the other groups are about to send theirs
+				runtime.Gosched() // let the other groups queue their heartbeats for the same batch
 			}
 			for data = batch[0].appendTo(nil); len(q) > 0 && len(data) < batchBytes; {
 				e := <-q
@@ -210,7 +212,7 @@ func (l *Links) carry(p *peer, q chan envelope, connect func(context.Context) (*
 		if cancel(); err == nil && send(c, data) == nil {
 			continue
 		}
-		for len(q) > 0 { // they are old
+		for len(q) > 0 { // the queued messages are stale by now
 			batch = append(batch, <-q)
 		}
 		for _, e := range batch {
@@ -237,7 +239,7 @@ func send(c *rpc.Client, data []byte) error {
 	return c.Notify(noticeEnd, data)
 }
 
-// fileRequest asks for a part of a file of a checkpoint, as JSON.
+// fileRequest is the JSON request for up to filePart bytes of a checkpoint file.
 type fileRequest struct {
 	Checkpoint uint64 `json:"checkpoint,string"`
 	Name       string `json:"name"`
@@ -252,16 +254,16 @@ func (t *Transport) Fetch(ctx context.Context, from raft.NodeID, f raft.Checkpoi
 		return nil, fsapi.Errorf(fsapi.NoDevice, "node %d is not known here yet", from)
 	}
 	r := &fetched{ctx: ctx, p: p, buf: make([]byte, filePart), q: fileRequest{f.Checkpoint, f.Name, offset, t.group}}
-	return io.NopCloser(r), r.more() // also to learn whether there is such a file
+	return io.NopCloser(r), r.more() // the first read also reports a missing file
 }
 
-// fetched reads a file on another node.
+// fileReader reads a checkpoint file from another node.
 type fetched struct {
 	ctx  context.Context
 	p    *peer
 	q    fileRequest
-	buf  []byte // all of it
-	rest []byte // what was not read yet
+	buf  []byte // receives each reply
+	rest []byte // the unread part of buf
 	end  bool
 }
 
@@ -298,7 +300,7 @@ func (r *fetched) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Service is what a transport from NewTransport offers to the others.
+// Service returns the RPC service that receives the messages for a transport from NewTransport.
 func (t *Transport) Service() member.Service { return t.links.service() }
 
 func (l *Links) service() member.Service {
@@ -307,15 +309,18 @@ func (l *Links) service() member.Service {
 	}}
 }
 
-// received is a connection from another node. One goroutine calls Notice.
+// receiver handles one incoming connection. Notice is called from a single goroutine.
 type received struct {
-	links    *Links
-	from     member.Caller
-	admitted sync.Map // by *Transport. That lasts, since a voter that leaves takes part in that change
+	links *Links
+	from  member.Caller
+	// admitted is the set of *Transport that have admitted the caller. Admission lasts as long as the connection,
+	// because a voter that is being removed still takes part in that membership change.
+	admitted sync.Map
 	parts    []byte
 }
 
-// to returns a group that runs here and admits the caller; n is nil otherwise.
+// lookup returns the transport and Raft node of a group. n is nil unless the group runs here and admits the
+// caller.
 func (r *received) to(group uint32) (t *Transport, n *raft.Node) {
 	v, ok := r.links.groups.Load(group)
 	if !ok {
@@ -333,7 +338,8 @@ func (r *received) to(group uint32) (t *Transport, n *raft.Node) {
 
 func (r *received) deliver(group uint32, message []byte) {
 	if t, n := r.to(group); n != nil {
-		_ = n.Receive(func(id raft.NodeID) bool { return t.state.Number(id) == r.from.NodeID }, message) // what cannot be read is as good as lost
+		// An invalid message is dropped, which Raft tolerates like a lost one.
+		_ = n.Receive(func(id raft.NodeID) bool { return t.state.Number(id) == r.from.NodeID }, message)
 	}
 }
 
@@ -367,7 +373,8 @@ func (r *received) Notice(op uint16, head []byte) {
 func (r *received) Call(_ context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q fileRequest
 	if c.Op != callFile {
-		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "this node has an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
+		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported,
+			"this node has an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
 	}
 	if err := json.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Reply{}, fsapi.Wrap(fsapi.Invalid, err, "read a message from another node")
