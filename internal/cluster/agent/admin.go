@@ -23,7 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// endpoints are those that a node answers while it does not lead. All others are refused.
+// endpoints returns the routes that a node answers itself while it does not lead. All others are refused.
 func (l *Agent) endpoints() []rest.Endpoint {
 	const status = "How the node is, with the health of the whole store as the leader says."
 	return []rest.Endpoint{
@@ -47,20 +47,26 @@ func (l *Agent) endpoints() []rest.Endpoint {
 // errNotLeader refuses a request, and names the leader.
 func (l *Agent) errNotLeader() error {
 	lead := cmp.Or(l.replica.leaderName(), strings.Join(l.member.LeaderAddresses(), ", "))
-	return fsapi.Errorf(fsapi.NotSupported, "this machine is node %s of a cluster, and is not its leader: run the command there (%s), or name its HTTP server with --server", l.member.Name(), lead)
+	return fsapi.Errorf(fsapi.NotSupported,
+		"this machine is node %s of a cluster, and is not its leader: run the command there (%s), or name its HTTP server with --server",
+		l.member.Name(), lead)
 }
 
 func (l *Agent) status() api.Status {
 	out := api.Status{
 		Version: api.Version(), Started: l.started, DataDir: l.Dir.Path, Ready: true, Health: api.HealthOK,
-		Problems: l.problems(), Volumes: []api.Volume{}, Drives: []api.Drive{}, Scrubs: []api.Scrub{}, Doors: []api.Door{}, Overhead: store.LocalOverhead(&l.Node),
+		Problems: l.problems(), Volumes: []api.Volume{}, Drives: []api.Drive{}, Scrubs: []api.Scrub{},
+		Doors: []api.Door{}, Overhead: store.LocalOverhead(&l.Node),
 		StorageNode: &api.Lending{Node: l.member.Name(), LeaderAddresses: l.member.LeaderAddresses(), Leader: l.replica.leaderName()},
 	}
 	if at := l.heartbeatTime(); !at.IsZero() {
 		out.StorageNode.LastHeartbeat = &at
 	}
 	for _, o := range l.lender.Offers() {
-		d := api.Drive{ID: o.ID.String(), Name: o.Name, Kind: drives.KindDir, Location: o.Path, Tier: o.Tier, Domain: o.FailureDomain, State: "online", Error: o.Error, Disks: drives.DescribeDisks(o.Health)}
+		d := api.Drive{
+			ID: o.ID.String(), Name: o.Name, Kind: drives.KindDir, Location: o.Path, Tier: o.Tier, Domain: o.FailureDomain,
+			State: "online", Error: o.Error, Disks: drives.DescribeDisks(o.Health),
+		}
 		switch {
 		case o.ID == 0:
 			d.State = "offline"
@@ -80,7 +86,7 @@ func (l *Agent) status() api.Status {
 
 func (l *Agent) heartbeatTime() time.Time { return l.search.finder.LastHeartbeat() }
 
-// problems are those of this node alone.
+// problems returns the problems of this node, not those of the store.
 func (l *Agent) problems() []string {
 	out := []string{}
 	if l.replica != nil {
@@ -107,10 +113,10 @@ func (l *Agent) problems() []string {
 	return out
 }
 
-// leader is the leader's number; 0: there is none, or it is not known.
+// leader returns the leader's node number, or 0 if no leader is known.
 func (v *replica) leader() member.NodeID { return v.book.Number(v.status().Leader) }
 
-// leaderName is the leader's name; "": there is none, or v is nil.
+// leaderName returns the leader's name, or "" if no leader is known or v is nil.
 func (v *replica) leaderName() string {
 	if v == nil {
 		return ""
@@ -118,7 +124,7 @@ func (v *replica) leaderName() string {
 	return v.book.Member(v.leader()).Name
 }
 
-// failureText says why this voter cannot vote; "": it can.
+// failureText explains why this voter cannot vote, or returns "" if it can.
 func (v *replica) failureText() string {
 	why, lost := v.failureState()
 	if lost {
@@ -130,7 +136,7 @@ func (v *replica) failureText() string {
 	return ""
 }
 
-// status is that of Raft; zero while the metadata is not open.
+// status returns the Raft status, which is zero while the replica is not open.
 func (v *replica) status() (s raft.Status) {
 	if r := v.running(); r != nil {
 		return r.Status()
@@ -138,7 +144,7 @@ func (v *replica) status() (s raft.Status) {
 	return s
 }
 
-// ownProblem is what keeps this voter from voting or leading; "": nothing.
+// ownProblem describes a local fault that keeps this voter from voting or leading, or returns "".
 func (v *replica) ownProblem() string {
 	if text := v.failureText(); text != "" {
 		return text
@@ -152,17 +158,20 @@ func (v *replica) ownProblem() string {
 	return ""
 }
 
-// problem is what keeps the cluster from having a leader; "": nothing.
+// problem explains why this node sees no leader: a local fault or a missing quorum. It returns "" otherwise.
 func (v *replica) problem() string {
 	if text := v.ownProblem(); text != "" {
 		return text
 	}
 	if s := v.status(); s.Leader == 0 && len(s.Members.Voters) > 1 {
-		return fmt.Sprintf("the cluster has no leader: of its %d voters, %d must run and reach each other. Until then everything waits. 'strake cluster status' says which are missing", len(s.Members.Voters), len(s.Members.Voters)/2+1)
+		return fmt.Sprintf("the cluster has no leader: of its %d voters, %d must run and reach each other. "+
+			"Until then everything waits. 'strake cluster status' says which are missing",
+			len(s.Members.Voters), len(s.Members.Voters)/2+1)
 	}
 	return ""
 }
 
+// show returns the minimal view of the cluster that needs no network call: the leader and this node.
 func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 	name := cmp.Or(l.replica.leaderName(), "(the leader)")
 	lead := api.ClusterNode{Name: name, Leader: true, Address: strings.Join(l.member.LeaderAddresses(), ", "), State: api.NodeOnline}
@@ -177,7 +186,8 @@ func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 		return api.Cluster{}, err
 	}
 	me := api.ClusterNode{
-		NodeID: uint32(l.member.NodeID), Name: l.member.Name(), Voter: l.replica != nil && !l.replica.learns(), Address: ":" + l.port, Site: l.Config.Cluster.Site, Rack: l.Config.Cluster.Rack, State: api.NodeOnline,
+		NodeID: uint32(l.member.NodeID), Name: l.member.Name(), Voter: l.replica != nil && !l.replica.learns(),
+		Address: ":" + l.port, Site: l.Config.Cluster.Site, Rack: l.Config.Cluster.Rack, State: api.NodeOnline,
 		Since: &l.started, Version: api.Version(), CertificateExpires: &cert.Leaf.NotAfter, Problems: l.problems(),
 	}
 	for _, o := range l.lender.Offers() {
@@ -200,11 +210,16 @@ func (l *Agent) metrics() http.Handler {
 		}
 		if served, forwarded := l.Reads.Counts(); l.Trusted() {
 			const help = "GET and HEAD requests, by whether this node's copy of the metadata answered them alone."
-			out = append(out, telemetry.Counter("follower_reads_total", help, served, "by", "node"), telemetry.Counter("follower_reads_total", help, forwarded, "by", "leader"))
+			out = append(out,
+				telemetry.Counter("follower_reads_total", help, served, "by", "node"),
+				telemetry.Counter("follower_reads_total", help, forwarded, "by", "leader"))
 		}
 		if l.Trusted() {
-			out = append(out, telemetry.Counter("near_read_bytes_total", "Bytes that clients of this node read straight from the drives, and not by way of the leader.", l.direct.read.Load()),
-				telemetry.Counter("near_written_bytes_total", "Bytes that clients of this node wrote, and that it stored without sending them by way of the leader.", l.direct.written.Load()))
+			out = append(out,
+				telemetry.Counter("near_read_bytes_total",
+					"Bytes that clients of this node read straight from the drives, and not by way of the leader.", l.direct.read.Load()),
+				telemetry.Counter("near_written_bytes_total",
+					"Bytes that clients of this node wrote, and that it stored without sending them by way of the leader.", l.direct.written.Load()))
 		}
 		return out
 	}))

@@ -49,8 +49,8 @@ func (l *Agent) DialSession(ctx context.Context, readOnly bool) (net.Conn, error
 	return near, nil
 }
 
-// StoreKey returns the key of what belongs to no volume, which must not be stored. It waits for a leader as
-// DialSession does. fsapi.Unauthorized unless the node is Trusted.
+// StoreKey returns the key for data that belongs to no volume. The caller must not write it to disk. It waits for
+// a leader as DialSession does, and returns fsapi.Unauthorized unless the node is Trusted.
 func (l *Agent) StoreKey(ctx context.Context) ([]byte, error) {
 	s, err := forward.AwaitLeader(ctx, func(ctx context.Context) (*termStore, error) { return l.direct.store(ctx, anyGeneration) })
 	if err != nil {

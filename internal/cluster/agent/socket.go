@@ -18,8 +18,8 @@ import (
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
-// ownPaths are those that a node answers by itself. All else the leader answers, as far as the node has the
-// keys: the administrator of such a node can read all files anyway.
+// ownPaths are the routes that a node answers itself. A node with the keys forwards all others to the leader,
+// which is safe because its administrator can read all files anyway.
 var ownPaths = []string{
 	apiv1.Status.Path, apiv1.ClusterStatus.Path, apiv1.ShowCluster.Pattern(), apiv1.CheckCluster.Path,
 	apiv1.FindNodes.Path, apiv1.LeaveCluster.Path, apiv1.ShowConfig.Pattern(),
@@ -33,12 +33,14 @@ func (l *Agent) openSocket() error {
 		return err
 	}
 	l.waiting = forward.NewForwardedGate(sock.Addr())
-	l.socket = httpdoor.Serve(l.waiting, httpdoor.Options{Protocol: "HTTP", Door: "rest", Handler: l.handler(), Log: slog.NewLogLogger(l.Log.Handler(), slog.LevelWarn)})
+	l.socket = httpdoor.Serve(l.waiting, httpdoor.Options{
+		Protocol: "HTTP", Door: "rest", Handler: l.handler(), Log: slog.NewLogLogger(l.Log.Handler(), slog.LevelWarn),
+	})
 	l.proxy.ServeSocket(sock)
 	return nil
 }
 
-// handler is what the socket answers.
+// handler returns the HTTP handler of the administration socket.
 func (l *Agent) handler() http.Handler {
 	own := l.door().Handler(true)
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -79,7 +81,8 @@ func (l *Agent) handler() http.Handler {
 		case l.replica != nil && !l.replica.witness || l.Trusted() || l.part.trusted():
 			mux.ServeHTTP(w, r)
 		case strings.HasPrefix(r.URL.Path, apiv1.Session.Path):
-			rest.WriteError(w, fsapi.Errorf(fsapi.NotSupported, "node %s does not have the keys: 'strake mount DIR --server URL' mounts the files here", l.member.Name()))
+			rest.WriteError(w, fsapi.Errorf(fsapi.NotSupported,
+				"node %s does not have the keys: 'strake mount DIR --server URL' mounts the files here", l.member.Name()))
 		default:
 			own.ServeHTTP(w, r)
 		}
@@ -97,5 +100,5 @@ func (p *Part) trusted() bool {
 	return self.Trusted()
 }
 
-// unsentError is the error of a request that no leader has got.
+// unsentError marks a request that never reached a leader, and so certainly had no effect.
 type unsentError struct{ error }

@@ -21,7 +21,8 @@ const (
 // auditLinger is how long an event waits for others.
 const auditLinger = 50 * time.Millisecond
 
-// auditQueue brings a node's audit events into the leader's log. Safe for concurrent use.
+// auditQueue sends a node's audit events to the leader in batches. It never blocks a request: events are dropped
+// and counted when it is full. Safe for concurrent use.
 type auditQueue struct {
 	queued  chan audit.Event
 	dropped atomic.Int64  // since that was last logged
@@ -38,14 +39,14 @@ func (q *auditQueue) add(e audit.Event) {
 	}
 }
 
-// run sends events until ctx ends. One whose answer was lost is written twice, and shown once.
+// run sends events until ctx ends. After a lost reply a batch is written twice, and searches drop the duplicates.
 func (q *auditQueue) run(ctx context.Context, leader leaderClient, log *slog.Logger) {
 	for {
 		if len(q.unsent) == 0 {
 			select {
 			case e := <-q.queued:
 				q.unsent = append(q.unsent, e)
-				if len(q.queued) < eventsAtOnce { // so that a write costs the leader no second call
+				if len(q.queued) < eventsAtOnce { // batch events, so that each write does not cost the leader a second call
 					_ = clock.Sleep(ctx, clock.Real, auditLinger)
 				}
 			case <-ctx.Done():
@@ -70,7 +71,7 @@ func (q *auditQueue) send(ctx context.Context, leader leaderClient) error {
 	return err
 }
 
-// finish sends what is left after run, for as long as that succeeds.
+// finish sends the events that remain after run. At the first failure it drops the rest.
 func (q *auditQueue) finish(ctx context.Context, leader leaderClient, log *slog.Logger) {
 	for len(q.unsent)+len(q.queued) > 0 {
 		if q.send(ctx, leader) != nil {

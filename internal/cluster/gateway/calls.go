@@ -39,7 +39,7 @@ func (l *Leases) Serve(gate net.Listener, log *slog.Logger) *httpdoor.Server {
 	return httpdoor.Serve(gate, httpdoor.Options{Protocol: "the calls of nodes", Handler: mux, Log: httpdoor.ErrorLog(log, slog.LevelDebug)})
 }
 
-// answer is the leader's end of call.
+// jsonHandler adapts fn to an HTTP handler. It is the leader's end of call.
 func answer[Request, Reply any](fn func(context.Context, Request) (Reply, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var q Request
@@ -59,7 +59,7 @@ func answer[Request, Reply any](fn func(context.Context, Request) (Reply, error)
 	})
 }
 
-// errRefused marks the error of a leader that will not have this node serve clients.
+// errRefused means that the leader does not allow this node to serve clients.
 var errRefused = errors.New("the leader refuses")
 
 // leaderClient makes the calls of a node. Safe for concurrent use.

@@ -26,21 +26,21 @@ const (
 // Times of a lease.
 const (
 	leaseTerm  = 3 * time.Second
-	leaseSlack = leaseTerm / 20 // for clocks that do not run equally fast
-	renewEvery = time.Second    // how long the leader holds back an answer without news
+	leaseSlack = leaseTerm / 20 // allows for clock drift
+	renewEvery = time.Second    // how long the leader delays a reply if nothing has changed
 )
 
 // round numbers the changes of the catalog. Each leader starts at a random number.
 type round uint64
 
-// renewal asks for a lease, and says how the node is.
+// renewal requests a lease and reports the node's state.
 type renewal struct {
 	Node     member.NodeID    `json:"node"`
 	Process  string           `json:"process"`            // differs after each start of the node
-	Have     round            `json:"have,omitempty"`     // of its catalog
-	Done     round            `json:"done,omitempty"`     // no request goes on with rights from before it
-	Wait     bool             `json:"wait,omitempty"`     // its lease lasts for longer than renewEvery
-	Doors    []string         `json:"doors,omitempty"`    // the sections of those that take clients
+	Have     round            `json:"have,omitempty"`     // the round of its catalog
+	Done     round            `json:"done,omitempty"`     // no running request uses rights from before this round
+	Wait     bool             `json:"wait,omitempty"`     // enough of its lease is left for the leader to delay the reply
+	Doors    []string         `json:"doors,omitempty"`    // the configuration sections of its open doors
 	Requests map[string]int64 `json:"requests,omitempty"` // answered by the node itself, by door
 	States   []api.Door       `json:"states,omitempty"`   // of the doors that clients mount
 	End      bool             `json:"end,omitempty"`      // its doors are closed: it wants no lease
@@ -57,13 +57,13 @@ type grant struct {
 // layout is the catalog without users and tokens. It is not changed once it is made.
 type layout struct {
 	Store   storeSettings     `json:"store"`
-	Terms   map[string]string `json:"terms"` // termsOf the leader's configuration
+	Terms   map[string]string `json:"terms"` // doorDigests of the leader's configuration
 	Volumes []volume          `json:"volumes"`
 	Nodes   []peer            `json:"nodes"`
 	NFS4    bool              `json:"nfs4,omitempty"` // always set: without it, a node of 0.17.0 offers no NFS version 4
 }
 
-// storeSettings hold at all doors as the leader's configuration has them.
+// storeSettings are the values of the leader's configuration that apply at the doors of all nodes.
 type storeSettings struct {
 	Volume string `json:"volume"` // the default one
 	Umask  string `json:"umask"`
@@ -72,7 +72,7 @@ type storeSettings struct {
 
 // volume is a volume of any metadata group.
 type volume struct {
-	// Numbers are all that it has had, the present one first. A move may give it a new one.
+	// Numbers lists every ID that the volume has had, the current one first. A move may assign a new one.
 	Numbers   []fsapi.VolumeID `json:"numbers"`
 	Name      []byte           `json:"name"` // need not be UTF-8
 	Group     uint32           `json:"group,omitempty"`
@@ -89,7 +89,7 @@ type peer struct {
 	Trusted bool          `json:"trusted,omitempty"`
 }
 
-// lockQuery asks for a WebDAV lock that holds for one of the paths.
+// lockQuery asks whether a WebDAV lock covers any of the paths.
 type lockQuery struct {
 	Volume []byte   `json:"volume"`
 	Paths  [][]byte `json:"paths"`
@@ -99,17 +99,17 @@ type lockAnswer struct {
 	Href string `json:"href,omitempty"` // of the lock; "": there is none
 }
 
-// termsOf sums up, by section, what a configuration promises the clients of each door that is on. A node serves
-// a door only on the leader's terms: it must not offer less TLS or more exports than its clients get when
-// they are forwarded.
+// doorDigests returns, by section, a digest of the client-visible settings of each enabled door. A node serves a
+// door only if its digest equals the leader's, so that it never offers weaker TLS or more exports than a
+// forwarded client would get.
 func termsOf(c *config.Config) map[string]string {
 	terms := map[string]string{}
 	s3 := []any{c.S3.Region, orNil(c.S3.Domains)}
-	if len(c.S3.WebsiteDomains) > 0 { // without them, the terms are those of earlier releases
+	if len(c.S3.WebsiteDomains) > 0 { // omitted when empty, so that the digest matches earlier releases
 		s3 = append(s3, c.S3.WebsiteDomains)
 	}
 	nfs := []any{orNil(c.Exports), c.NFS.Locks}
-	if !c.NFS.V4 { // by default, the terms are those of earlier releases
+	if !c.NFS.V4 { // omitted by default, so that the digest matches earlier releases
 		nfs = append(nfs, "only version 3")
 	}
 	for section, d := range map[string]struct {

@@ -11,9 +11,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// lease is for how long a node may trust its catalog. Safe for concurrent use.
+// lease tracks until when a node may trust its catalog. Safe for concurrent use.
 type lease struct {
-	sinceBoot func() time.Duration // goes on while the machine sleeps
+	sinceBoot func() time.Duration // a monotonic clock that keeps running during suspend
 	until     atomic.Int64         // by sinceBoot
 
 	mu      sync.Mutex
@@ -25,7 +25,7 @@ func (l *lease) left() time.Duration { return time.Duration(l.until.Load()) - l.
 
 func (l *lease) valid() bool { return l.left() > 0 }
 
-// set has the lease last until a time; 0 ends it for now.
+// set moves the expiry to until, as read from sinceBoot. 0 invalidates the lease until the next call.
 func (l *lease) set(until time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -35,7 +35,7 @@ func (l *lease) set(until time.Duration) {
 	}
 }
 
-// end ends the lease for good.
+// end ends the lease permanently. Waiters get the error why.
 func (l *lease) end(why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -44,8 +44,8 @@ func (l *lease) end(why error) {
 	l.changed.Notify()
 }
 
-// await returns nil when the lease is valid. It waits as long as a forwarded client waits for a leader:
-// fsapi.TimedOut.
+// await blocks until the lease is valid. It returns fsapi.TimedOut after forward.LeaderWait, which is how long a
+// forwarded client would wait.
 func (l *lease) await(ctx context.Context) error {
 	if l.valid() {
 		return nil

@@ -24,18 +24,20 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// LeaderOptions are what Leases reads on the leader. All but Audit are required.
+// LeaderOptions are the dependencies of Leases. All but Audit are required.
 type LeaderOptions struct {
-	Config   func() *config.Config // as it holds now
+	Config   func() *config.Config // returns the current configuration
 	Settings Settings
 	Users    *iam.Table
 	Tokens   *tokens.Table
 	// Volumes lists the volumes of all metadata groups.
 	Volumes func() []volumes.Entry
 	Members func() []member.Member
-	// Confirm returns when a majority has all that was read, and has confirmed the leader since the call.
+	// Confirm returns once a majority has stored everything read so far, and has confirmed this leader after the
+	// call began.
 	Confirm func(context.Context) error
-	// Started is told the host and directory of the sessions that a node's process opens: its others are dead.
+	// Started is called for each new process of a node, with the host and directory that its sessions use. The
+	// node's other sessions are then dead.
 	Started func(host, dir string)
 	// Locked is webdav.Door.Locked.
 	Locked func(volume string, paths []string) (href string)
@@ -48,8 +50,8 @@ type Settings interface {
 	Settings(ctx context.Context, prefix string, fn func(name string, value []byte) bool) error
 }
 
-// Leases is the leader's end: it gives nodes the catalog, and knows who may still trust an older one. Safe for
-// concurrent use.
+// Leases is the leader's end. It sends nodes the catalog, and tracks which of them may still trust an older one.
+// Safe for concurrent use.
 type Leases struct {
 	o     LeaderOptions
 	first round
@@ -60,7 +62,7 @@ type Leases struct {
 	layoutAt  round                     // when it changed last; guarded by mu
 	records   [2]uint64                 // generations of users and tokens; guarded by mu
 	recordsAt round                     // guarded by mu
-	looked    time.Time                 // last for changes; guarded by mu
+	looked    time.Time                 // when the catalog was last checked for changes; guarded by mu
 	holders   map[member.NodeID]*holder // guarded by mu
 	begun     chans.Broadcast           // notified when a round begins
 	reported  chans.Broadcast           // notified when a node has reported
@@ -68,13 +70,14 @@ type Leases struct {
 
 // holder is a node that has or had a lease.
 type holder struct {
-	renewal // its last
+	renewal // the last one received
 	name    string
 	address string
-	until   time.Time // when it trusts its catalog no more
+	until   time.Time // when its lease has certainly expired
 }
 
-// NewLeases begins a leader's term.
+// NewLeases returns the Leases for a new term. It assumes that every trusted node holds a fresh lease from the
+// previous leader.
 func NewLeases(o LeaderOptions) *Leases {
 	first := round(rand.Uint64()>>2 + 1)
 	l := &Leases{
@@ -102,7 +105,7 @@ func (l *Leases) read() (*layout, [2]uint64) {
 	return now, [2]uint64{l.o.Users.Generation(), l.o.Tokens.Generation()}
 }
 
-// lookLocked begins a round if the catalog has changed, or always. REQUIRES l.mu.
+// refreshLocked rereads the catalog, and begins a round if it has changed or always is set. REQUIRES l.mu.
 func (l *Leases) lookLocked(always bool) {
 	now, records := l.read()
 	next := l.round + 1
@@ -118,8 +121,8 @@ func (l *Leases) lookLocked(always bool) {
 	}
 }
 
-// Publish returns when every node that serves clients has the catalog as it is now. It does not wait if
-// nothing has changed. fsapi.TimedOut if a node has it, but a request there does not end. l may be nil.
+// Publish blocks until every node with a lease uses the current catalog. It does not wait if nothing has changed.
+// It returns fsapi.TimedOut if a node has the catalog but an older request there does not end. l may be nil.
 func (l *Leases) Publish(ctx context.Context) error {
 	if l == nil {
 		return nil
@@ -131,7 +134,7 @@ func (l *Leases) Publish(ctx context.Context) error {
 // the same, since the rules of buckets are not in it.
 func (l *Leases) Revoked(ctx context.Context) error { return l.publish(ctx, true) }
 
-// publishTimeout is less than clients and nodes wait for a revocation.
+// publishTimeout must be shorter than the time that clients and nodes wait for a revocation.
 const publishTimeout = 20 * time.Second
 
 func (l *Leases) publish(ctx context.Context, always bool) error {
@@ -155,7 +158,8 @@ func (l *Leases) publish(ctx context.Context, always bool) error {
 	}
 }
 
-// behind names a node that has not done a round, with the time that is left of its lease; 0: there is none.
+// behind returns a node with a valid lease that has not completed round wanted, the time left on that lease, and
+// a channel that the next report closes. left is 0 if there is no such node.
 func (l *Leases) behind(wanted round) (name string, left time.Duration, reported <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -204,8 +208,8 @@ func (l *Leases) renew(ctx context.Context, q renewal) (grant, error) {
 	return g, l.o.Confirm(ctx)
 }
 
-// report notes what a node says. started: its process is new to this leader. news is closed when a round
-// begins, and nil if the node lacks the present one.
+// report records a node's renewal. started is set if its process is new to this leader. nextRound is closed when
+// the next round begins, and is nil if the node lacks the current one.
 func (l *Leases) report(m *member.Member, q *renewal) (h *holder, started bool, news <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -229,7 +233,8 @@ func (l *Leases) report(m *member.Member, q *renewal) (h *holder, started bool, 
 	return h, started, news
 }
 
-// extend gives a lease. Records is empty, and not nil, if the node lacks them.
+// extend renews a lease. If the node's users and tokens are stale, Records is an empty map for the caller to
+// fill.
 func (l *Leases) extend(h *holder, have round) grant {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -20,8 +20,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-// takesMount reports whether r comes from a mount of a volume of a further metadata group that this node has a part in.
-// The node then connects it to that group itself.
+// takesMount reports whether r opens a mount of a volume in a further metadata group, and this node has a part in
+// that group. The node then connects the mount to the group directly.
 func (n *Node) takesMount(section string, r *http.Request) bool {
 	name, _ := url.PathUnescape(r.Header.Get(api.VolumeHeader))
 	if section != "rest" || name == "" || r.Header.Get("Authorization") == "" || !strings.HasPrefix(r.URL.Path, apiv1.Session.Path) {
@@ -72,8 +72,8 @@ func (n *Node) ServeMount(conn net.Conn, c session.Client) {
 	}
 }
 
-// volumeOfMount decodes a greeting, and finds its volume. After renames that may be another than its request named, even
-// one of the first group.
+// volumeOfMount decodes a mount's handshake and finds its volume. After a rename, that may differ from the volume
+// named in the HTTP request, and may even be in group 0.
 func (n *Node) volumeOfMount(g *rpc.Hello, hello *message.Hello) (v *nodeVolume, err error) {
 	if err := message.Unmarshal(g.Message, hello); err != nil {
 		return nil, err

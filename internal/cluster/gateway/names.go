@@ -11,14 +11,15 @@ import (
 
 var _ access.NameOwners = (*Volumes)(nil)
 
-// nameCheck records that no directory hid a volume. No door can make such a directory while the volume has its name, so
-// the result holds until the catalog changes.
+// nameCheck caches that a volume is not shadowed by a directory of the same name in the root of the default
+// volume. No door can create such a directory while the volume has that name, so the result is valid until the
+// catalog changes.
 type nameCheck struct {
 	of *volume
 	at time.Time
 }
 
-// nameCheckAge bounds the use of a nameCheck all the same, as a restore may bring a directory back.
+// nameCheckAge expires a nameCheck anyway, because a restore may bring such a directory back.
 const nameCheckAge = 5 * time.Second
 
 // OwnsName implements access.NameOwners, so that requests for a bucket of a further group cost the first group nothing.

@@ -22,7 +22,8 @@ import (
 	"github.com/strakefs/strake/internal/store/tokens"
 )
 
-// Node is what the doors of a node use in place of the store. Safe for concurrent use.
+// Node gives a node's doors the volumes, users and access checks that the store provides on the leader.
+// Credentials are checked only while the catalog's lease is valid. Safe for concurrent use.
 type Node struct {
 	Volumes  *Volumes
 	Users    *iam.Table
@@ -45,7 +46,7 @@ type Node struct {
 
 	have     round                    // of the catalog; only renew uses it
 	done     atomic.Uint64            // the last round whose requests were checked
-	rounds   chan pendingRound        // of one
+	rounds   chan pendingRound        // holds only the newest round
 	requests map[string]*atomic.Int64 // by the sections of the HTTP doors
 }
 
@@ -62,10 +63,10 @@ func newNode(o Options, process string) *Node {
 	}
 }
 
-// errSettings has the doors opened again.
+// errSettings makes Run close the doors and reopen them with the leader's settings.
 var errSettings = errors.New("the new leader has other settings")
 
-// apply takes in the parts of the catalog that a grant brings.
+// apply installs the parts of the catalog that g contains.
 func (n *Node) apply(ctx context.Context, g *grant) error {
 	if g.Records != nil {
 		n.records.now.Store(&g.Records)
@@ -86,7 +87,7 @@ func (n *Node) apply(ctx context.Context, g *grant) error {
 	return errors.Join(n.Tokens.Load(ctx), n.Users.Reload(ctx)) // in this order: see iam.Issuers.UseTokens
 }
 
-// build makes the tables of the first catalog.
+// build creates the node's tables from its first catalog.
 func (n *Node) build(ctx context.Context, g *grant) (err error) {
 	if g.Layout == nil || g.Records == nil {
 		return fsapi.Errorf(fsapi.Invalid, "the leader sent no catalog")
@@ -121,7 +122,8 @@ func (n *Node) build(ctx context.Context, g *grant) (err error) {
 	return nil
 }
 
-// doors are the sections of the doors that are open on the leader's terms.
+// doors returns the sections of the doors that this node may serve: those that are open and configured like the
+// leader's. HTTP doors are omitted while the clock is skewed.
 func (n *Node) doors() (list []string) {
 	if n.open.Load() == nil {
 		return nil
@@ -145,7 +147,7 @@ func (n *Node) Serves(section string) bool {
 // Opened implements forward.Host.
 func (n *Node) Opened(section string) bool { return slices.Contains(n.doors(), section) }
 
-// Number is that of the node in its cluster.
+// Number returns this node's number in the cluster.
 func (n *Node) Number() member.NodeID { return n.o.Number }
 
 // Admit implements forward.Host.
@@ -164,8 +166,8 @@ func (n *Node) Dial(ctx context.Context, gate string) (net.Conn, error) {
 	return n.o.Proxy.Dial(ctx, gate)
 }
 
-// Listen returns the listener of a door; nil if c has the door off. An HTTP door that serves on it answers only
-// what any node can, and passes its other requests to the leader.
+// Listen returns the listener of a door, or nil if c disables it. On an HTTP door, requests that only the leader
+// can answer are forwarded to it.
 func (n *Node) Listen(section string, c *config.Config) (net.Listener, error) {
 	l, err := n.gates.Listen(section, c, func() []string { return nil }) // names matter to the leader's routes only
 	if web, ok := l.(httpdoor.Listener); ok {
@@ -177,7 +179,8 @@ func (n *Node) Listen(section string, c *config.Config) (net.Listener, error) {
 	return l, err
 }
 
-// front decides who answers a request at an HTTP door.
+// front wraps the handler of an HTTP door. It serves a request with own if anywhere allows that and the lease is
+// valid, and forwards leader-only requests.
 func (n *Node) front(section string, own http.Handler, anywhere func(*http.Request) bool) http.Handler {
 	leader := httpdoor.PassOn(func(ctx context.Context) (net.Conn, error) { return n.Dial(ctx, forward.NodeGate+section) }, n.o.Log)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -191,7 +194,8 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 			own.ServeHTTP(w, r)
 			return
 		}
-		// An address that guesses secrets meets the leader's brake, whichever nodes it tries.
+		// An address that is throttled for guessing secrets goes to the leader, so that one limit covers all
+		// nodes.
 		if !anywhere(r) && !n.takesMount(section, r) || n.Users.Guard().Braked(audit.ClientAddress(r)) {
 			leader.ServeHTTP(w, r)
 			return
@@ -216,8 +220,8 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 // Ready implements rest.Options.Ready.
 func (n *Node) Ready() error { return n.o.Ready() }
 
-// answerProbe answers a health check, unless the request is none, or the leader must judge. A lease shows that this
-// node reaches a leader that has a majority.
+// answerProbe answers a health check. It returns false if r is not one, or if only the leader can answer it. A
+// valid lease proves that this node reaches a leader with a majority.
 func (n *Node) answerProbe(w http.ResponseWriter, r *http.Request) bool {
 	c, served := &n.o.Config().S3, n.lease.valid()
 	p := httpdoor.ProbeOf(r, c.Domains, c.WebsiteDomains)

@@ -9,7 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// records are the leader's settings of users and tokens, as iam and tokens read them. Safe for concurrent use.
+// records is a read-only copy of the leader's user and token settings, for packages iam and tokens. Safe for
+// concurrent use.
 type records struct {
 	now atomic.Pointer[map[string][]byte]
 }

@@ -25,7 +25,7 @@ import (
 type Options struct {
 	Number member.NodeID
 	Name   string
-	Config func() *config.Config // as it holds now
+	Config func() *config.Config // returns the current configuration
 	Dir    datadir.Layout
 	Proxy  Proxy
 	Reads  *follower.Reads
@@ -168,7 +168,8 @@ const renewTimeout = 20 * time.Second
 // and how long an object is retained. The other doors stay open, since closing them would take disks from their clients.
 const maxSkew = 5 * time.Second
 
-// renew asks for a lease once, and takes in what has changed.
+// renew makes one renewal and applies the catalog changes in the reply. The lease counts from before the request
+// was sent, so it expires here before it does on the leader.
 func (n *Node) renew(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
@@ -210,11 +211,12 @@ func (n *Node) report() renewal {
 // recheckWait is how long the next renewal waits for requests to end, so that it can report their round as done.
 const recheckWait = renewEvery / 2
 
-// beginRound has the requests under way checked against the catalog of a round.
+// beginRound starts rechecking the running requests against the catalog of round r, and waits up to recheckWait
+// for that.
 func (n *Node) beginRound(ctx context.Context, r round) {
 	next := pendingRound{r, make(chan struct{})}
 	select {
-	case <-n.rounds: // this one includes it
+	case <-n.rounds: // the new round supersedes one that has not started
 	default:
 	}
 	n.rounds <- next
@@ -239,7 +241,7 @@ func (n *Node) recheck(ctx context.Context) {
 			return
 		case r := <-n.rounds:
 			n.o.Reads.Expire()
-			_ = n.Access.Revoke(ctx, func() error { return nil }) // the leader has given up before this does
+			_ = n.Access.Revoke(ctx, func() error { return nil }) // the leader times out first, and reports that
 			n.done.Store(uint64(r.round))
 			close(r.done)
 		}

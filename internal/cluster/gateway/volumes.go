@@ -40,7 +40,7 @@ type Volumes struct {
 	byNumber map[fsapi.VolumeID]*nodeVolume // by all numbers that each has had; guarded by mu
 }
 
-// nodeVolume is one of them. It stays the same through renames and moves.
+// nodeVolume is one volume as this node serves it. It keeps its identity through renames and moves.
 type nodeVolume struct {
 	vs     *Volumes
 	now    atomic.Pointer[volume]
@@ -108,7 +108,7 @@ func (vs *Volumes) named(name string) (*nodeVolume, error) {
 	return nil, fsapi.Errorf(fsapi.NotExist, "there is no volume %q (strake volume list shows them)", name)
 }
 
-// numbered is nil for a deleted volume.
+// numbered returns the volume that has or had this ID, or nil if it was deleted.
 func (vs *Volumes) numbered(id fsapi.VolumeID) *nodeVolume {
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
@@ -195,14 +195,14 @@ func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r pol
 	return v.served.Setxattr(ctx, &fsapi.Cred{Door: fsapi.ParseDoor("s3"), Unprivileged: true}, ino, vfs.RetentionXattr, []byte(r.String()), 0)
 }
 
-// How long a session stays open that nobody uses. The next leader waits for the sessions of one that died, so
-// a leader keeps them only briefly.
+// How long an unused session stays open. The leader's own node closes its sessions sooner, because after its
+// death the next leader would wait for them.
 const (
 	restAfter        = 30 * time.Second
 	restAfterLeading = time.Second
 )
 
-// rest closes unused sessions until ctx ends.
+// closeIdle periodically closes unused sessions, until ctx ends.
 func (vs *Volumes) rest(ctx context.Context) {
 	for clock.Sleep(ctx, clock.Aligned(clock.Real), restAfterLeading) == nil {
 		unused := restAfter
@@ -210,7 +210,7 @@ func (vs *Volumes) rest(ctx context.Context) {
 			unused = restAfterLeading
 		}
 		for _, v := range vs.all() {
-			if vs.n.lease.valid() { // else the leader would not hear of it
+			if vs.n.lease.valid() { // without a lease the close would not reach the leader
 				_, _ = v.fs.Rest(ctx, unused) // it has nothing to save
 			}
 		}
@@ -271,8 +271,8 @@ func (v *nodeVolume) dial(ctx context.Context, readOnly bool) (remote.RoutedConn
 	return remote.RoutedConn{Conn: c, Volume: string(now.Name), VolumeID: now.Numbers[0]}, err
 }
 
-// nodeSession is a session that tries to reach the leader before it ends. One that is left behind delays the next
-// failover.
+// nodeSession is a session that tries to reach the leader before it closes, since an abandoned session delays the
+// next failover.
 type nodeSession struct{ *remote.FS }
 
 // byeTimeout is how long a session without unsaved data waits for a leader before it ends.

@@ -19,8 +19,8 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// Open gives the groups of a leader without voters, as after a restore, its certificate and a cluster map. An agent has
-// both from before.
+// Open prepares the drives of a further group. On a leader of group 0 without voters, as after a restore, it
+// gives the node's parts a certificate and a cluster map, which a node with an agent already has.
 func (gs *Groups) Open(ctx context.Context) error {
 	if gs.o.Host.States()[gs.o.Config.Group].Ready { // not in group 0, nor in a tool
 		gs.o.Drives.Sharing.Prepare(ctx, gs.driveSource())
@@ -75,7 +75,9 @@ func (gs *Groups) Publish(ctx context.Context) error {
 	return cmp.Or(sent.Wait(), err)
 }
 
-// updateMap gives this node a map of the committed state, and returns that even if it cannot be stored here.
+// updateMap builds the cluster map from the current state, and installs it on this node if it has changed. The
+// metadata is synced first, so that a map never shows uncommitted state. The map is returned even if it cannot be
+// stored here.
 func (gs *Groups) updateMap(ctx context.Context) (*peer.Map, error) {
 	gs.changing.Lock()
 	defer gs.changing.Unlock()
@@ -160,7 +162,7 @@ func (gs *Groups) adopt(ctx context.Context) error {
 	return err
 }
 
-// report keeps the peer.GroupReport of the further group that this node leads current, until ctx ends.
+// report periodically updates the peer.GroupReport of the further group that this node leads, until ctx ends.
 func (gs *Groups) report(ctx context.Context) {
 	defer gs.o.Host.Report(gs.o.Config.Group, peer.GroupReport{})
 	for {
@@ -171,7 +173,8 @@ func (gs *Groups) report(ctx context.Context) {
 	}
 }
 
-// calm returns peer.GroupReport.Calm.
+// idleDigest returns peer.GroupReport.Calm: a checksum of the group's nodes and notices, or 0 if the group must
+// be polled.
 func (gs *Groups) calm(ctx context.Context) uint32 {
 	c, err := gs.o.Nodes.Describe()
 	open, nerr := gs.o.Notices(ctx)
@@ -181,7 +184,7 @@ func (gs *Groups) calm(ctx context.Context) uint32 {
 	sum := crc32.NewIEEE()
 	for i := range c.Nodes {
 		v := &c.Nodes[i]
-		if gs.o.Nodes.Table.AdminStateOf(v.Name) != member.InService { // its progress matters
+		if gs.o.Nodes.Table.AdminStateOf(v.Name) != member.InService { // group 0 needs the progress of a cordon or drain
 			return 0
 		}
 		fmt.Fprintln(sum, v.Name, v.State, v.Voter)
@@ -192,7 +195,7 @@ func (gs *Groups) calm(ctx context.Context) uint32 {
 	return sum.Sum32()
 }
 
-// driveSource is what the drives of a further group follow.
+// driveSource returns the drive catalog of the cluster map, which the drives of a further group follow.
 func (gs *Groups) driveSource() drives.Source {
 	self, _ := gs.o.Nodes.Table.Leader()
 	return drives.Source{Self: self.Name, Place: gs.o.Place, Catalog: func() (*drives.Catalog, <-chan struct{}) {

@@ -47,7 +47,7 @@ type Record struct {
 	SpreadsBuckets bool `json:"spreads_buckets,omitempty"`
 }
 
-// State is a further group as the leader of the first last saw it.
+// State is the state of a further group, as last polled by the leader of group 0.
 type State struct {
 	Number  uint32
 	Leader  string        // node name; "" if it has none now
@@ -55,17 +55,17 @@ type State struct {
 	Volumes int           // at the last count; the default volume counts only if it is not empty
 	Pending string        // the step in progress, or what blocks it; "" if none
 	Removed bool          // it is being removed, and takes no new volume
-	Load    api.GroupLoad // zero if its leader does not tell
+	Load    api.GroupLoad // zero if its leader did not report it
 
-	Unasked  bool              // this leader has just started, and Err only says so
+	Unasked  bool              // not polled since this leader started; Err does not indicate a fault
 	Settled  bool              // it is created and has voters
 	nodes    []api.ClusterNode // as its leader sees them
 	problems []api.Notice      // its open notices
 	counted  time.Time         // when Volumes was counted
-	report   peer.GroupReport  // before it was last asked
+	report   peer.GroupReport  // its heartbeat report just before the last poll
 }
 
-// Host is this node, as agent.Host describes it.
+// Host runs this node's parts in the further groups. agent.Host implements it.
 type Host interface {
 	Client(number uint32) *client.Client
 	Map() (*peer.Map, <-chan struct{})
@@ -88,7 +88,7 @@ type Options struct {
 	Log     *slog.Logger
 
 	Host Host
-	// Voters says that the metadata is replicated. It is not after a restore.
+	// Voters is set if the metadata is replicated with Raft. It is false after a restore.
 	Voters bool
 	// Notices returns the open notices of this store.
 	Notices func(context.Context) (api.Notices, error)
@@ -96,7 +96,7 @@ type Options struct {
 	Place func(where string, number uint32) (string, error)
 	// Jobs lists the background jobs of this store.
 	Jobs func(context.Context) ([]job.Job, error)
-	// Localize rewrites a text of a further group with the names and commands that hold in the whole cluster.
+	// Localize rewrites a message from a further group to use the cluster-wide names and commands.
 	Localize func(group uint32, text string) string
 }
 
@@ -167,7 +167,8 @@ func ReadRecords(ctx context.Context, m *meta.Store) (list []Record, err error) 
 	return list, err
 }
 
-// ReadSettings decodes the JSON settings whose names have a prefix, up to the first that is fsapi.Corrupt.
+// ReadSettings decodes the JSON settings whose names start with prefix. It stops with fsapi.Corrupt at the first
+// one that cannot be decoded.
 func ReadSettings[T any](ctx context.Context, m *meta.Store, prefix string) (list []T, err error) {
 	err = m.EachSetting(ctx, prefix, func(name string, value []byte) error {
 		var r T
@@ -180,8 +181,8 @@ func ReadSettings[T any](ctx context.Context, m *meta.Store, prefix string) (lis
 	return list, err
 }
 
-// Live returns, in order, the groups that may have volumes: those of the records, and those of found that no record
-// says are gone. The records of a restored store may be older than a group.
+// Live returns the sorted numbers of the groups that may have volumes: those that records lists as in service,
+// and those in found that are not recorded as ended. found matters because restored records may predate a group.
 func Live(found []uint32, records []Record) []uint32 {
 	list := slices.Clone(found)
 	for _, r := range records {

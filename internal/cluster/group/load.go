@@ -20,13 +20,13 @@ import (
 
 const (
 	loadInterval = 5 * time.Second
-	loadSamples  = 12 // that a load covers
+	loadSamples  = 12 // samples in the averaging window
 
 	// A leader is saturated while its own process uses this share of its processors. The rest goes to the kernel's
 	// network work and to the node's parts in other groups. Other programs only lower the share.
 	saturatedShare = 0.75
-	// maxCallCost is the most processor time per call that calls explain. Above it the time goes to upkeep, or to
-	// large transfers, which more groups do not speed up.
+	// maxCallCost is the most CPU time per call that can be attributed to calls. Above it the time goes to upkeep
+	// or to large transfers, which more groups do not speed up.
 	maxCallCost = 2 * time.Millisecond
 )
 
@@ -51,7 +51,7 @@ func (m *meter) add(s sample) {
 	m.samples = append(m.samples[max(0, len(m.samples)-loadSamples+1):], s)
 }
 
-// load sums the samples up. home is the default volume.
+// load summarizes the samples. defaultVolume is never suggested as movable.
 func (m *meter) load(home string) (l api.GroupLoad) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -139,7 +139,7 @@ func (gs *Groups) Loads() map[uint32]api.GroupLoad {
 // saturation returns a problem for each saturated leader. name is Options.Localize.
 func saturation(loads map[uint32]api.GroupLoad, name func(group uint32, there string) string) (out []problem.Problem) {
 	const (
-		dominant = 90 // percent of a group's calls: a move of such a volume takes the problem along
+		dominant = 90 // percent of a group's calls; moving such a volume would only move the problem
 		spare    = 50 // percent of its processors, below which a leader can take a volume
 	)
 	numbers := slices.Sorted(maps.Keys(loads))

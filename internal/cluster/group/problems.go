@@ -38,7 +38,7 @@ func (gs *Groups) Problems(ctx context.Context) (out []problem.Problem) {
 	return out
 }
 
-// ownProblems are those of a group that the first group sees by itself.
+// ownProblems returns the problems of a group that group 0 observes itself, as opposed to those that it relays.
 func (gs *Groups) ownProblems(st *State) (out []problem.Problem) {
 	name := fmt.Sprint(st.Number)
 	for _, p := range gs.o.Nodes.Peers() {
@@ -67,7 +67,7 @@ func (gs *Groups) relay(st *State, kind, level, subject, text, todo string) []pr
 		return nil
 	}
 	text = gs.o.Localize(st.Number, text)
-	if kind == "drive_away" { // a drive exists once, whichever group misses it first
+	if kind == "drive_away" { // all groups share the drive, so report it without a group
 		return []problem.Problem{problem.New(kind, problem.Level(level), subject, "%s", strings.TrimSuffix(text, ".")).WithAdvice("%s", todo)}
 	}
 	subject = strings.TrimSpace(fmt.Sprint(st.Number, " ", subject))
@@ -83,7 +83,8 @@ func (gs *Groups) advice(number uint32, todo string) string {
 	return gs.o.Localize(number, todo)
 }
 
-// Ready fails while a group has a leader, but this node's part, through which it passes clients there, cannot start.
+// Ready fails if a group has a leader but this node cannot start its part, which it needs to forward clients
+// there.
 func (gs *Groups) Ready() error {
 	for number, part := range gs.o.Host.States() {
 		if part.Error != "" && newestReport(gs.parts(number)).Term != 0 {

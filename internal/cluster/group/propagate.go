@@ -105,7 +105,9 @@ func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error 
 		_, err := call(limited, gs, &r, apiv1.RemoveNode, req)
 		cancel()
 		if m, _ := gs.o.Host.Map(); m == nil && errors.Is(err, fsapi.Invalid) && (states[i].Leader != req.Name || gs.o.Host.States()[r.Number].Term != 0) {
-			continue // an unconverted group has checked its data. It keeps a voter, and if it was restored here its lost leader's name
+			// An unconverted group has checked its data by now. It refuses only because the node is one of its
+			// voters, or because it was restored here and still has the lost leader's name.
+			continue
 		}
 		if err != nil && !errors.Is(err, fsapi.NotExist) {
 			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("group %d", r.Number))
@@ -114,8 +116,8 @@ func (gs *Groups) ReleaseNode(ctx context.Context, req api.ClusterRemove) error 
 	return nil
 }
 
-// checkMajority returns fsapi.Busy unless a group has a majority without a node. Of two voters that both run, it has the
-// other go on alone.
+// checkMajority returns fsapi.Busy unless a group keeps its majority without the named node. If that node is one
+// of two voters and the other is online, it also starts making the other the only voter.
 func (gs *Groups) checkMajority(ctx context.Context, r *Record, st *State, name string) error {
 	if st.Err != nil {
 		return fsapi.Errorf(fsapi.Busy, "group %d does not answer now, and may need the node: try again when it does, or add --lose", r.Number)

@@ -12,9 +12,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// The groups' leaders should be on different nodes, the busy ones above all. Leadership is transferred only if that
-// improves the balance, one group at a time, when no leader has changed for rebalanceDelay and all the group's voters are
-// online. Writes do not put it off: the leader stores what is dirty first, and clients wait for the next.
+// Rebalancing spreads the groups' leaders over the nodes, weighted by their load. It transfers one leadership at
+// a time, and only if that improves the balance, no leader has changed for rebalanceDelay, and all the group's
+// voters are online. Ongoing writes do not postpone it: the old leader flushes first, and clients wait for the
+// new one.
 
 const (
 	rebalanceDelay = time.Minute
@@ -22,7 +23,7 @@ const (
 	minGain = 0.5
 )
 
-// seat is the leadership of one group.
+// leadership describes where one group's leader runs, and how much load it causes.
 type seat struct {
 	group  uint32
 	leader string
@@ -39,7 +40,7 @@ func weightOf(l api.GroupLoad) float64 {
 	return 1 + float64(l.CPUPercent)/25
 }
 
-// weights sums the seats up by node.
+// weights returns the total weight of the leaderships on each node.
 func weights(seats []seat) map[string]float64 {
 	sum := map[string]float64{}
 	for _, s := range seats {
@@ -48,7 +49,7 @@ func weights(seats []seat) map[string]float64 {
 	return sum
 }
 
-// leastLoaded returns the first node of may that has the least weight; "" if there is none.
+// leastLoaded returns the first of candidates with the lowest weight, or "" if there is none.
 func leastLoaded(may []string, sum map[string]float64) (name string) {
 	for _, m := range may {
 		if name == "" || sum[m] < sum[name] {
@@ -58,7 +59,8 @@ func leastLoaded(may []string, sum map[string]float64) (name string) {
 	return name
 }
 
-// bestTransfer returns the seat whose transfer improves the balance most, and its new node; "" if none is worth it.
+// bestTransfer returns the leadership whose transfer improves the balance most, and its new node. to is "" if no
+// transfer gains more than minGain.
 func bestTransfer(seats []seat) (best seat, to string) {
 	sum, most := weights(seats), minGain
 	for _, s := range seats {
@@ -77,7 +79,8 @@ func (gs *Groups) candidates(voters []string) []string {
 	}))
 }
 
-// seats returns that of each group. The first group's never moves, and a new group's is with its founder.
+// leaderships returns one entry for each group. That of group 0 never moves, and a new group counts towards its
+// founder.
 func (gs *Groups) seats(recs []Record) (list []seat) {
 	loads := gs.Loads()
 	if first, ok := gs.o.Nodes.Table.Leader(); ok {

@@ -80,7 +80,7 @@ func (gs *Groups) reconcile(ctx context.Context, r *Record, always bool, unpubli
 	st := State{Volumes: was.Volumes, problems: was.problems, counted: was.counted}
 	parts := gs.parts(r.Number)
 	st.report = newestReport(parts)
-	st.report.Drives = nil // reports are compared
+	st.report.Drives = nil // a pointer would break the comparison below
 	var err error
 	if r.Removed {
 		st.Err = fsapi.Errorf(fsapi.NotExist, "group %d is being removed", r.Number)
@@ -93,7 +93,7 @@ func (gs *Groups) reconcile(ctx context.Context, r *Record, always bool, unpubli
 		}
 		err = gs.converge(ctx, r, &st, parts)
 	}
-	if !errors.Is(unpublished, fsapi.NotSupported) || !r.Settled || r.Removed { // an upgrade may take its time
+	if !errors.Is(unpublished, fsapi.NotSupported) || !r.Settled || r.Removed { // a pending rolling upgrade is no problem
 		err = cmp.Or(unpublished, err)
 	}
 	if ctx.Err() != nil {
@@ -118,7 +118,7 @@ func (gs *Groups) reconcile(ctx context.Context, r *Record, always bool, unpubli
 // pollNodes asks a group for its nodes and its leader.
 func (gs *Groups) pollNodes(ctx context.Context, r *Record, st *State) {
 	c, err := call(ctx, gs, r, apiv1.ShowCluster, api.Empty{})
-	if err == nil && c.Outage != nil { // nothing is to be decided by the view of one node
+	if err == nil && c.Outage != nil { // one node's view during an outage is no basis for decisions
 		c.Nodes, err = nil, fsapi.Errorf(fsapi.NoDevice, "%s", c.Outage.Text)
 	}
 	st.nodes, st.Err = c.Nodes, err

@@ -10,7 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/store/survival"
 )
 
-// survivalTimeout is how long status waits for a further group. It is shorter than a node waits for the leader's status.
+// survivalTimeout is how long status waits for a further group. It must be shorter than a node's timeout for the
+// leader's status.
 const survivalTimeout = 3 * time.Second
 
 // AddSurvival merges what the further groups would survive into v. It returns their statuses by number, with nil

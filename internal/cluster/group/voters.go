@@ -17,9 +17,10 @@ import (
 // minVoters is the smallest number of voters that survives a failure.
 const minVoters = 3
 
-// pickVoters completes keep to as many voters as first has, and at least three, from spare if that suffices.
-// votes counts the groups in which each node
-// votes. It returns nil if the group must have the voters of the first.
+// pickVoters returns the sorted names of a group's voters. It extends keep to the size of first, the voters of
+// group 0, rounded up to an odd number of at least three. It prefers the spare nodes that vote in the fewest
+// groups, as counted by votes, and returns only keep if there are too few. It returns nil if the group must use
+// the voters of group 0.
 func pickVoters(first, keep, spare []member.Member, votes map[string]int) []string {
 	if slices.ContainsFunc(first, func(m member.Member) bool { return m.Role == member.RoleStorage }) {
 		return nil
@@ -39,7 +40,7 @@ func pickVoters(first, keep, spare []member.Member, votes map[string]int) []stri
 // namesOf returns the sorted names of nodes.
 func namesOf(list []member.Member) []string { return slices.Sorted(slices.Values(member.Names(list))) }
 
-// chooseVoters returns the value for Record.Voters of a group that keeps the voters keep.
+// chooseVoters returns Record.Voters for a group, retaining the eligible nodes in keep.
 func (gs *Groups) chooseVoters(recs []Record, keep []string) []string {
 	first := gs.voters()
 	votes := map[string]int{}
@@ -69,8 +70,8 @@ func (gs *Groups) reachable(m *member.Member) bool {
 	return p.Answers() || p == nil && m.Leader
 }
 
-// wantedVoters returns peer.GroupSpec.Want for a group that has the voters have, and updates r.Voters. A healthy group
-// keeps its voters while group 0 has lost its own.
+// wantedVoters returns peer.GroupSpec.Want for a group whose current voters are have, and updates r.Voters. A
+// healthy group keeps its voters even when group 0 has lost its own.
 func (gs *Groups) wantedVoters(recs []Record, r *Record, have []string) []string {
 	first := namesOf(gs.voters())
 	keep := slices.Clone(r.Voters)
@@ -101,7 +102,8 @@ func (st *State) voters() (names []string) {
 	return names
 }
 
-// trust is for a leader of group 0 before 0.23.0, which has no cluster map.
+// trust gives a storage node the full role in this group. Only a leader of group 0 older than 0.23.0 calls it,
+// since that has no cluster map.
 func (gs *Groups) trust(ctx context.Context, req api.Named) (out api.Empty, err error) {
 	if gs.o.Config.Group == 0 {
 		return out, fsapi.Errorf(fsapi.Invalid, "this is for further groups: 'strake cluster auto' gives nodes the keys")

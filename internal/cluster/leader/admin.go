@@ -22,15 +22,15 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// Groups is what the administration of nodes needs of the further metadata groups.
+// Groups is the view of the further metadata groups that the node commands need.
 type Groups interface {
 	// Wake makes the groups follow a change of the nodes soon.
 	Wake()
 	// Publish returns when all reachable nodes have a cluster map with the members as they are now.
 	Publish(context.Context) error
-	// DrainBlocker says why a drained node may not be switched off yet; "": it may.
+	// DrainBlocker returns why a drained node must stay on, or "" if it may be switched off.
 	DrainBlocker(ctx context.Context, node string) string
-	// RemovalBlocker says why a node may not leave yet; "": it may.
+	// RemovalBlocker returns why a node cannot leave yet, or "" if it can.
 	RemovalBlocker(ctx context.Context, node string) string
 	// ReleaseNode has every group stop relying on a node that is about to be removed.
 	ReleaseNode(context.Context, api.ClusterRemove) error
@@ -38,7 +38,8 @@ type Groups interface {
 	Check(ctx context.Context, losses []api.ClusterLoss) (found []problem.Problem, lost bool)
 }
 
-// DriveAdmin empties drives, and lists the files that would be lost with them. each visits the segments in question.
+// DriveAdmin evacuates drives, and lists the files that would be lost with them. The each arguments iterate over
+// the affected segments.
 type DriveAdmin interface {
 	Leave(ctx context.Context, name string, st drive.State) (api.Drive, error)
 	LastFailure(ctx context.Context, id fsapi.DriveID) string
@@ -60,7 +61,7 @@ type AdminOptions struct {
 	Drives   DriveAdmin
 	Survival Survival
 
-	CopiesInUse func(context.Context) ([][]fsapi.CopySpec, error) // that stored segments ask for
+	CopiesInUse func(context.Context) ([][]fsapi.CopySpec, error) // the layouts that stored segments require
 	Status      func(context.Context, api.Empty) (api.Status, error)
 	Problems    func(context.Context) ([]problem.Problem, error) // of the whole server
 	Ready       func() error                                     // why the server does not serve
@@ -70,10 +71,10 @@ type AdminOptions struct {
 	MayServe  func(context.Context) error           // why clients would not be served now; it confirms the majority
 	Authority func(context.Context) ([]byte, error) // certs.Set.AuthorityPair
 
-	// RaiseCopies gives a second copy to the volumes for which Autopilot.TwoCopies holds.
+	// RaiseCopies gives a second copy to the volumes on the tiers for which Autopilot.TwoCopies is true.
 	RaiseCopies func(context.Context) error
-	// HandOverMounts has the server's own mounts replaced by ones that survive its restart, each when it is idle. It
-	// returns those that are still in use, and does not wait.
+	// HandOverMounts starts replacing the server's in-process mounts, as each becomes idle, with mounts that
+	// survive its restart. It returns those that are still in use, and does not wait.
 	HandOverMounts func() []string
 }
 
@@ -124,7 +125,8 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 }
 
 func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {
-	if rest.IsNonAdminUser(ctx) { // the route admits confined grants for the mounts of tokens; those of users have their own
+	// The route admits confined credentials because token mounts need it. User mounts have a separate route.
+	if rest.IsNonAdminUser(ctx) {
 		return api.Cluster{}, fsapi.Errorf(fsapi.Access, "you may not do this")
 	}
 	c, err := a.ns.Describe()
@@ -223,7 +225,8 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 		out.Note = fmt.Sprintf("Strake moves %s to other drives, from %s. 'strake drive list' on the leader shows the progress: run this command again when it is done", units.FormatSize(bytes), strings.Join(left, ", "))
 		return out, nil
 	}
-	if _, status, _, _ := a.ns.Peer(m.NodeID).Status(); status.Votes { // it must hear that it is to remove its metadata and keys
+	// Keep the node a member until a heartbeat has made it delete its metadata and keys.
+	if _, status, _, _ := a.ns.Peer(m.NodeID).Status(); status.Votes {
 		out.Note = "its vote is moving to another node: run this command again in some seconds"
 		if wasLearner(a.ns.Peer(m.NodeID)) {
 			out.Note = "it is removing its copy of the metadata: run this command again in some seconds"
@@ -246,8 +249,11 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 	return out, nil
 }
 
-// remove ends a node's membership, reachable or not. The data on its drives is rebuilt from other copies. A further group
-// only gives up the drives: the cluster map ends the membership.
+// remove ends a node's membership, whether or not it is reachable. The data on its drives is rebuilt from other
+// copies. A further group only retires the drives, because the cluster map ends the membership.
+//
+// Unless req.AcceptLoss is set, remove refuses to drop the only copy of any data. It checks that twice: before
+// asking for confirmation, and again with writes to the node's drives barred.
 func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.ClusterLeft, err error) {
 	m, err := a.ns.Table.ByName(req.Name)
 	if err != nil {
@@ -266,13 +272,15 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 		return out, err
 	}
 	err = a.ns.AwaitSettled(ctx, m.NodeID, func() bool {
-		_, _, err := a.checkLoss(ctx, m, ids, false) // --lose must not give up what a node is about to bring back
+		// Even with --lose, wait for a returning node that may have another copy.
+		_, _, err := a.checkLoss(ctx, m, ids, false)
 		return err == nil && a.canReleaseVote(m)
 	})
 	if err != nil {
 		return out, err
 	}
-	only, retained, err := a.checkLoss(ctx, m, ids, req.AcceptLoss) // without a bar: a refusal or a question must not disturb writers
+	// Writes are not barred yet, so that a refusal or a confirmation prompt does not disturb clients.
+	only, retained, err := a.checkLoss(ctx, m, ids, req.AcceptLoss)
 	if err != nil {
 		return out, err
 	}
@@ -336,8 +344,8 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	return out, nil
 }
 
-// checkLoss returns what only the drives ids of a node hold, and a note on the files under retention among it. It fails
-// if that may not be given up.
+// checkLoss returns the files whose only copy is on the drives ids of node m, and a note about those under
+// retention. It fails if there are any and acceptLoss is false, or if retention forbids giving them up.
 func (a *Admin) checkLoss(ctx context.Context, m member.Member, ids []fsapi.DriveID, acceptLoss bool) (only api.LostFiles, retained string, err error) {
 	if m.Leader {
 		return only, "", nil // its removal is refused

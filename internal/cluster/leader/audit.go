@@ -68,7 +68,8 @@ func (a AuditLog) copyTo(ctx context.Context, p *Peer) error {
 	if err != nil {
 		return err
 	}
-	// That may have read the whole log. A node that cannot write, as on a full disk, must not cause it every second.
+	// Finding the position may have read the whole log. Delay the next attempt in proportion, so that a node that
+	// cannot write, as on a full disk, does not cause such a scan every second.
 	next := time.Now().Add(min(50*time.Since(begun), time.Minute))
 	defer func() { _ = clock.Sleep(ctx, clock.Real, time.Until(next)) }()
 	// The events of a leader's last requests still go out when it steps down.

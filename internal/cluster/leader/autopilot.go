@@ -17,8 +17,9 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// Autopilot makes an automatic cluster safe: from its third node on it has three voters, and volumes without an
-// explicit storage policy have two copies. It also orders all changes of the voters. Safe for concurrent use.
+// Autopilot keeps an automatic cluster fault tolerant: from the third node on it maintains three voters, and two
+// copies for volumes without an explicit storage policy. Its mutex also serializes all changes of the voters,
+// including manual ones. Safe for concurrent use.
 type Autopilot struct {
 	ns      *Nodes
 	wake    chan struct{}             // holds a token when the rules have changed
@@ -77,8 +78,8 @@ func (a *Admin) RunAutopilot(ctx context.Context) error {
 	}
 }
 
-// expectJoin puts the restart under Raft off for joinWait. fsapi.Closed: it is too late for that, and the command
-// line repeats its request afterwards.
+// expectJoin postpones the restart under Raft by joinWait. It returns fsapi.Closed if the restart has already
+// begun; the CLI then retries the request.
 func (p *Autopilot) expectJoin() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -135,13 +136,14 @@ func (a *Admin) chooseVoters(ctx context.Context) error {
 	return a.changeVotersLocked(ctx, numbersOf(want))
 }
 
-// Voters returns the voters of the member table. Without Raft the leader is the only one, whatever the table has
-// from before a rebuild.
+// Voters returns the voters of the member table. Without Raft it returns only the leader, ignoring voter flags
+// left over from before a rebuild.
 func (p *Autopilot) Voters() []member.Member {
 	return slices.DeleteFunc(p.ns.Table.Members(), func(m member.Member) bool { return !m.Leader && (!m.Voter || p.ns.o.Term == nil) })
 }
 
-// settled reports whether Raft has exactly these voters, three or more, and all are in sync.
+// settled reports whether Raft has exactly these voters, their number is odd and at least three, and all are in
+// sync.
 func (p *Autopilot) settled(voters []member.Member) bool {
 	if len(voters) < minVoters || len(voters)%2 == 0 || p.ns.voterErr.Load() != nil {
 		return false
@@ -175,7 +177,7 @@ func CountNodes(members []member.Member) int {
 	return len(member.Where(members, func(m member.Member) bool { return m.Role != member.RoleGateway }))
 }
 
-// Advice says how a cluster with fewer than three voters gets them; "" if it has them, or is a further group.
+// Advice explains how to get three voters. It returns "" if the cluster has them, and in a further group.
 func (p *Autopilot) Advice() string {
 	members, rules := p.ns.Table.Members(), p.ns.Table.Rules()
 	if p.ns.n.Config.Group != 0 || len(p.Voters()) >= minVoters {
@@ -202,8 +204,8 @@ func keysClause(names []string) string {
 	return ", and gives the keys to " + strings.Join(names, ", ")
 }
 
-// toTrust returns the nodes that 'strake cluster auto' gives the keys if it names none. In a cluster that is
-// automatic already, a storage node is one by choice.
+// toTrust returns the nodes that get the keys when 'strake cluster auto' is run without names. It returns none if
+// the cluster is already automatic, because its storage nodes were then given that role deliberately.
 func toTrust(members []member.Member, rules member.Rules) []member.Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m member.Member) bool {
 		return rules.Automatic || m.Role != member.RoleStorage || m.Keyless || m.Trusted()
@@ -250,7 +252,7 @@ func (a *Admin) namedForTrust(names []string) (trust []member.Member, err error)
 	return trust, nil
 }
 
-// enable makes the cluster automatic, and full nodes of those in trust.
+// enable makes the cluster automatic, and gives the nodes in trust the full role.
 func (p *Autopilot) enable(ctx context.Context, trust []member.NodeID) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -282,13 +284,13 @@ func (a *Admin) canReleaseVote(m member.Member) bool {
 	return left >= need && a.hasSpareFor(m)
 }
 
-// awaitSpareFor is Nodes.AwaitSettled for a node that is to give its vote to another.
+// awaitSpareFor waits, as Nodes.AwaitSettled does, until a spare node can take over the vote of m.
 func (a *Admin) awaitSpareFor(ctx context.Context, m member.Member) error {
 	return a.ns.AwaitSettled(ctx, m.NodeID, func() bool { return a.canReleaseVote(m) })
 }
 
-// releaseVote takes the vote from a node that is to leave the cluster, and gives it to a spare node. Without one
-// the other voters remain, unless needSpare refuses that. Where the administrator names the voters it does nothing.
+// releaseVote moves the vote of a departing node to a spare node. If there is no spare, it shrinks the set of
+// voters, or fails with fsapi.Busy if needSpare is set. It leaves voters that the administrator named unchanged.
 func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool) (note string, err error) {
 	p := a.ns.Auto
 	p.mu.Lock()

@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// barrier answers peer.OpBarrier.
+// barrier handles peer.OpBarrier, the leader's side of a follower read (see package follower).
 func barrier(ctx context.Context, ns *Nodes, q *peer.BarrierRequest) (b peer.Barrier, err error) {
 	if ns.o.Term == nil {
 		return b, fsapi.Errorf(fsapi.NotSupported, "no other node has the metadata")
@@ -23,7 +23,7 @@ func barrier(ctx context.Context, ns *Nodes, q *peer.BarrierRequest) (b peer.Bar
 	for i, id := range q.Volumes {
 		b.Dirty[i] = ns.o.DirtyInodes(id)
 	}
-	b.Term, b.Seq = term, ns.o.Meta.LastSeq() // in this order: see local.FS.DirtyInodes
+	b.Term, b.Seq = term, ns.o.Meta.LastSeq() // must be read after Dirty: see local.FS.DirtyInodes
 	b.Keys = ns.n.Keys.Generation()
 	if drives := ns.readable.get(ns); drives.Version != q.Drives {
 		b.Drives = &drives

@@ -12,9 +12,12 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// CallbackDialer implements nlm.Options.Elsewhere: if local is the address of another node, it returns a dialer that calls
-// NFS clients through that node, and the node's name. Nobody records where an address is that moves between the nodes, so
-// for that it tries them in turn: only the one that has the address can connect from it.
+// CallbackDialer implements nlm.Options.Elsewhere. An NFS client expects callbacks from the address that it
+// mounted, local. If that belongs to another node, CallbackDialer returns a dialer that connects through that
+// node, and the node's name. Otherwise dial is nil.
+//
+// The owner of a floating address is not recorded, so the dialer tries each node in turn: only the one that has
+// the address can connect from it.
 func (ns *Nodes) CallbackDialer(local netip.Addr) (dial func(ctx context.Context, address string) (net.Conn, error), name string) {
 	through := func(ctx context.Context, m member.Member, address string) (net.Conn, error) {
 		v := member.ForwardedClient{Door: forward.CallbackPort, ClientAddress: address, LocalAddress: netip.AddrPortFrom(local, 0).String()}
@@ -46,7 +49,7 @@ func (ns *Nodes) CallbackDialer(local netip.Addr) (dial func(ctx context.Context
 	}, local.String()
 }
 
-// isOwn reports whether this machine has an address; true if that cannot be told.
+// isLocalAddress reports whether this machine has address a. It returns true if the interfaces cannot be listed.
 func isOwn(a netip.Addr) bool {
 	all, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(all, func(own net.Addr) bool {

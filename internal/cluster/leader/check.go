@@ -126,8 +126,8 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	return out, nil
 }
 
-// policyFindings reports the policies whose data would not survive a node, unless found has them. The check is
-// run before data is written, so stored data does not decide.
+// policyFindings reports the storage policies that would not survive the loss of a node, unless they are already
+// in found. It examines policies rather than stored data, because users run the check before they write any.
 func (a *Admin) policyFindings(ctx context.Context, found []problem.Problem) (out []problem.Problem, err error) {
 	v, err := a.o.Survival.Judge(ctx)
 	if err != nil {
@@ -241,9 +241,9 @@ func (a *Admin) checkRebuild(u *failureDomain, sum *redundancy.Summary, wanted [
 	}
 }
 
-// lossFindings reports the failures that would stop the store or lose data. Those of a rack or site are only
-// informative, and left out if a single node has the same effect: of two racks, one always has a majority.
-// coming means that new voters are catching up.
+// lossFindings reports the failures that would stop the store or make data unreadable. Findings about a rack or
+// site are only informative, since of two racks one always has the majority, and are omitted if a single node has
+// the same effect. coming is set while new voters are catching up.
 func (a *Admin) lossFindings(domains []failureDomain, sum *redundancy.Summary, coming bool) (out []problem.Problem) {
 	stops := func(u *failureDomain) bool { return u.CausesOutage }
 	loses := func(u *failureDomain) bool { return u.Unreadable.Segments > 0 }
@@ -270,8 +270,8 @@ func (a *Admin) lossFindings(domains []failureDomain, sum *redundancy.Summary, c
 	return append(out, rebuildFindings(domains)...)
 }
 
-// failing names the domains of the given kinds for which is holds, joined by "or". It leaves out a rack or
-// site that contains all nodes.
+// failing returns the names, joined by "or", of the domains of the given kinds that satisfy the predicate. It
+// omits a rack or site that contains all nodes.
 func failing(units []failureDomain, is func(*failureDomain) bool, kinds ...string) string {
 	var names []string
 	for i := range units {

@@ -37,10 +37,11 @@ func FillVoters(voters, spare []member.Member, target int) []member.Member {
 	return voters
 }
 
-// spreadVoters exchanges one voter other than the leader for a spare node, if fewer of them share a site or a rack
-// then; nil: no exchange does that. Nodes join one by one, so the first three were no choice.
+// spreadVoters returns voters with one non-leader replaced by a spare node, so that fewer of them share a site or
+// rack. It returns nil if no replacement achieves that. This corrects the first three voters, which were simply
+// the first three nodes to join.
 func spreadVoters(voters, spare []member.Member) (best []member.Member) {
-	const places = 2 // the parts of crowding that are worth two restarts
+	const places = 2 // compare only sites and racks: one witness fewer is not worth two restarts
 	now := crowding(voters)[:places]
 	for i := len(voters) - 1; i >= 0; i-- {
 		for _, m := range spare {
@@ -73,7 +74,8 @@ func crowding(voters []member.Member) []int {
 	return []int{sites, racks, witnesses(voters)}
 }
 
-// witnesses counts those among voters. They must be a minority: every quorum needs a node that can lead.
+// witnesses counts the witnesses among voters. They must be a minority, since every quorum needs a node that can
+// lead.
 func witnesses(voters []member.Member) int {
 	return len(member.Where(voters, func(m member.Member) bool { return m.Role == member.RoleWitness }))
 }

@@ -10,21 +10,21 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Every heartbeat reads a node's clock (peer.NodeStatus.Now), and tells it the median of the voters' clocks.
-// With an even number of voters every time between the middle two is right: of two clocks, nobody can say
-// which is wrong.
+// Every heartbeat reads a node's clock (peer.NodeStatus.Now), and sends it the median of the voters' clocks. With
+// an even number of voters, any time between the middle two counts as correct, since either could be the wrong
+// one.
 
 const (
 	// MaxClockSkew is how far a node's clock may be off for it to stand in an election. Two successive leaders
 	// differ by at most twice that.
 	MaxClockSkew = 30 * time.Second
-	// skewMemory is how long a node heeds the leader's verdict on its clock. If all eligible voters were told that
-	// they are off, one must lead all the same: the store is unavailable until then.
+	// skewMemory is how long a node stays out of elections after its clock was found skewed. It must expire: if
+	// all eligible voters are skewed, the store is unavailable until one of them leads anyway.
 	skewMemory = 10 * time.Second
-	// MaxClockRegress is how far the last leader's newest change may be ahead of a new leader's clock for file
-	// times to stand still until that clock catches up; programs such as make(1) compare them. Leaders whose
-	// clocks were compared never differ by so much. If the last one had no other to compare with and was wrong by
-	// more, file times go back once, rather than stand still for days.
+	// MaxClockRegress bounds how long file times stand still after a failover. If the previous leader's newest
+	// change is ahead of the new leader's clock, file times wait for that clock to catch up, because programs
+	// such as make(1) compare them. Only a leader that had no other clock to compare with can be ahead by more
+	// than this. File times then go back once, rather than stand still for days.
 	MaxClockRegress = time.Hour
 )
 
@@ -41,8 +41,8 @@ func medianSpan(clocks []time.Time) Span {
 	return Span{sorted[(n-1)/2], sorted[n/2]}
 }
 
-// agreedTime is the median of all clocks, if by it one of the nodes that are able to lead is right. Otherwise
-// it is the median of the able ones, which would else all defer to a node that cannot take over.
+// agreedTime returns the median of all clocks, provided that a node that is able to lead agrees with it.
+// Otherwise it returns the median of the able nodes, which would else all defer to a node that cannot take over.
 func agreedTime(all, able []time.Time) Span {
 	is := medianSpan(all)
 	if len(able) == 0 || slices.ContainsFunc(able, func(at time.Time) bool { return is.skew(at).Abs() <= MaxClockSkew }) {

@@ -9,8 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// refuseClone keeps the address of a node for the process that answers there (D17): fsapi.Exist if
-// the caller, which has the node's key and was started at started, is another process.
+// refuseClone keeps a clone from taking over a running node's address (D17). It sends a heartbeat to the recorded
+// address, and returns fsapi.Exist if the process there has a different start time than the caller.
 func refuseClone(ctx context.Context, ns *Nodes, from member.Caller, started int64) error {
 	m := ns.Member(from.NodeID)
 	p, _, err := ns.peerByName(m.Name)

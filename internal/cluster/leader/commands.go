@@ -19,7 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
-// Settings of the commands' records.
+// Names of the metadata settings that hold the command records.
 const (
 	commandPrefix   = "command/" // then the SHA-256 of the id, in hexadecimal: commandRecord
 	coverageSetting = "commands" // coverage
@@ -31,16 +31,17 @@ const (
 	maxCommands     = 4096
 )
 
-// coverage says for which commands a missing record proves that they were not carried out.
+// coverage is the period in which every command was recorded. Within it, a missing record proves that a command
+// was not executed.
 type coverage struct {
-	Term  uint64    `json:"term"`  // of the last leader that kept records; those of earlier releases keep none
-	Since time.Time `json:"since"` // each command that came later has one
+	Term  uint64    `json:"term"`  // the last term that kept records; leaders of earlier releases keep none
+	Since time.Time `json:"since"` // every command received after this time has a record
 }
 
-// commandRecord is durable before its command begins.
+// commandRecord is the record of one command. It is made durable before the command starts.
 type commandRecord struct {
 	Time    time.Time `json:"time"`
-	Refused bool      `json:"refused,omitempty"` // its outcome was asked for before it came
+	Refused bool      `json:"refused,omitempty"` // its outcome was queried before it arrived, so it must never run
 	Status  int       `json:"status,omitempty"`
 	Answer  []byte    `json:"answer,omitempty"` // sealed under the id, since it may hold a secret
 
@@ -115,7 +116,8 @@ func (c *Commands) trim(ctx context.Context, now time.Time) error {
 	}
 	for ; len(kept) > maxCommands*3/4 || len(kept) > 0 && now.Sub(kept[0].Time) > commandLifetime; kept = kept[1:] {
 		changes[kept[0].name] = nil
-		if end := kept[0].Time.Add(2 * MaxClockSkew); end.After(c.coverage.Since) { // another leader's clock has stamped it
+		// Add a margin, since the record may carry the time of another leader's clock.
+		if end := kept[0].Time.Add(2 * MaxClockSkew); end.After(c.coverage.Since) {
 			c.coverage.Since = end
 		}
 	}
@@ -135,7 +137,7 @@ func (c *Commands) Begin(ctx context.Context, id string) (finish func(status int
 	r := &commandRecord{running: make(chan struct{})}
 	found, err := c.findOrAdd(ctx, id, r)
 	switch {
-	case err != nil: // the command may be the one that makes room
+	case err != nil: // the error names the header, since the command may be the one that frees space
 		close(r.running)
 		return nil, fsapi.InField(api.CommandHeader, fsapi.Wrap(fsapi.KindOf(err), err, "record the command"))
 	case found != r:
@@ -151,7 +153,7 @@ func (c *Commands) Begin(ctx context.Context, id string) (finish func(status int
 		kept := slices.Contains(c.records, r)
 		c.mu.Unlock()
 		if value, err := json.Marshal(r); err == nil && kept {
-			// Without it, the next leader says that the outcome is unknown.
+			// If this write is lost, the next leader reports the outcome as unknown.
 			_ = meta.UnsyncedSettings{Store: c.ns.o.Meta}.PutSetting(context.WithoutCancel(ctx), r.name, value)
 		}
 	}, nil
@@ -169,9 +171,11 @@ func (c *Commands) Endpoint() rest.Endpoint {
 	return rest.JSON(apiv1.CommandOutcome, rest.RoleRead, c.outcome).ChecksOwnVolumes().AllowConfined()
 }
 
+// outcome returns the result of a command, and waits for it if it is running. An unknown command is recorded as
+// refused, so that a delayed original cannot run after the client has sent it again.
 func (c *Commands) outcome(ctx context.Context, req api.CommandOutcomeReq) (api.CommandOutcome, error) {
 	if c == nil {
-		return api.CommandOutcome{}, nil // which covers no time
+		return api.CommandOutcome{}, nil // Covers is 0, so the reply proves nothing
 	}
 	r, err := c.findOrAdd(ctx, req.Command, &commandRecord{Refused: true})
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// voterLosses describes a change to so many voters, if they tolerate fewer failures than the present ones (D25).
+// voterLosses returns a warning to confirm if a set of next voters tolerates fewer failures than the current one
+// (D25).
 func voterLosses(members []member.Member, next int) []string {
 	switch was, now := (len(member.Voters(members))-1)/2, (next-1)/2; {
 	case now >= was:
@@ -24,20 +25,23 @@ func voterLosses(members []member.Member, next int) []string {
 	}
 }
 
-// lossesWithout describes what is given up if a node takes no more data, and with forGood no longer votes either.
+// lossesWithout describes the protection that is lost if node m takes no more data, and, with permanent, no
+// longer votes.
 func (a *Admin) lossesWithout(ctx context.Context, m member.Member, forGood bool) []string {
 	var ids []fsapi.DriveID
 	for _, rec := range a.ns.drivesOf(m) {
 		ids = append(ids, rec.ID)
 	}
-	losses, _ := a.o.Drives.LossesWithout(ctx, "node "+m.Name, ids...) // damaged metadata must not keep a dead node
+	// Damaged metadata must not prevent the removal of a dead node.
+	losses, _ := a.o.Drives.LossesWithout(ctx, "node "+m.Name, ids...)
 	if members := a.ns.Table.Members(); m.Voter && forGood && !a.hasSpareFor(m) {
 		losses = append(losses, voterLosses(members, len(member.Voters(members))-1)...)
 	}
 	return losses
 }
 
-// confirmRemoval confirms the removal of a node whose drives alone have the data only.
+// confirmRemoval asks the operator to confirm the removal of m. only lists the files whose only copy is on that
+// node.
 func (a *Admin) confirmRemoval(ctx context.Context, m member.Member, only *api.LostFiles) error {
 	if m.Leader {
 		return nil // it is refused
@@ -45,8 +49,8 @@ func (a *Admin) confirmRemoval(ctx context.Context, m member.Member, only *api.L
 	return rest.Confirm(ctx, append(drives.GivenUpLosses(only, "node "+m.Name), a.lossesWithout(ctx, m, true)...)...)
 }
 
-// alertLosses warns of a change of the shared settings after which a node with the configuration own sends no alert
-// for a dead disk.
+// alertLosses returns a warning to confirm if changing the shared settings from was to next would turn off alerts
+// about dead disks. own is the node's own configuration.
 func alertLosses(own *config.Config, was, next config.Shared) []string {
 	alerts := func(s config.Shared) bool {
 		c, _ := own.With(s) // it is usable even with an error

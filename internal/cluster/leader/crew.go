@@ -10,14 +10,14 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// crew is the nodes as those that do upkeep.
+// workerPool implements blob.WorkerPool by sending upkeep tasks to the cluster's nodes.
 type crew struct{ ns *Nodes }
 
 // Crew returns the nodes for blob.Options.WorkerPool.
 func (ns *Nodes) Crew() blob.WorkerPool { return crew{ns} }
 
-// Workers implements blob.WorkerPool: the reachable nodes that serve drives, and know tasks. Who has the keys is what the
-// member table says, not what a node claims; without voters, no node gets them.
+// Workers implements blob.WorkerPool. It returns the reachable nodes that serve drives. HasKeys comes from the
+// member table, never from the node itself; in a cluster without voters no node has the keys.
 func (c crew) Workers() (list []blob.WorkerNode) {
 	slow := slowNodes(c.ns)
 	for _, m := range c.ns.Table.Members() {

@@ -44,8 +44,8 @@ func (ns *Nodes) Offers(name string) (offers []remote.Offer) {
 type adopter struct {
 	ns *Nodes
 
-	// leaving is held from when the drives of a node are forgotten until it is no member, as it still offers them. add
-	// holds it for reading.
+	// leaving keeps add from adopting the drives of a departing node again, which still offers them. It is held
+	// from when those drives are forgotten until the node is removed. add holds it for reading.
 	leaving sync.RWMutex
 
 	mu      sync.Mutex

@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// eraInterval is how often a leader that misses nodes asks whether they go on without it.
+// eraInterval is how often a leader with unreachable nodes checks whether the group was recovered without it.
 const eraInterval = 5 * time.Second
 
 func takeCensus(ctx context.Context, ns *Nodes) locate.Census {
@@ -48,7 +48,8 @@ func checkEra(ctx context.Context, ns *Nodes) error {
 	return ns.o.Part.Retire(ns.n)
 }
 
-// watchEra repeats checkEra while a node is unreachable, as those of a newer era are, until ctx ends.
+// watchEra repeats checkEra until ctx ends, and steps down if it fails. It checks only while a node is
+// unreachable, which includes every node of a newer era, since those refuse this leader's heartbeats.
 func watchEra(ctx context.Context, ns *Nodes) {
 	for ns.o.Part.MayRetire() && clock.Sleep(ctx, clock.Aligned(ns.n.Clock), eraInterval) == nil {
 		if slices.ContainsFunc(ns.Peers(), func(p *Peer) bool { return p.Unreachable() != nil }) && checkEra(ctx, ns) != nil {

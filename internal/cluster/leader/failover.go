@@ -114,8 +114,8 @@ func (ns *Nodes) inSync(p *Peer) bool {
 	return err == nil && status.Trouble == "" && ns.isVoter(p.Number)
 }
 
-// successors returns the voters that could lead next: they are in sync and have a good clock, and are not draining
-// unless all such are. Those that are slow or nearly full come last.
+// successors returns the voters that could lead next, best first. They are in sync, are not witnesses and have a
+// correct clock. Slow or nearly full voters come last, and draining ones are returned only if there is no other.
 func successors(ns *Nodes) []member.NodeID {
 	var fit, strained, draining []member.NodeID
 	slow := slowNodes(ns)
@@ -144,8 +144,8 @@ func successors(ns *Nodes) []member.NodeID {
 // successor chooses the next leader for a planned failover; 0: there is none.
 func (ns *Nodes) successor() member.NodeID { return cmp.Or(successors(ns)...) }
 
-// preferSuccessors tells Raft who could lead next. Raft ends the term by itself as soon as this node's clock is found
-// wrong, so it must know before: it sees only the voters' logs, and not their clocks.
+// preferSuccessors passes the successors to Raft, which sees the voters' logs but not their clocks. Raft needs
+// the list in advance, because it ends the term by itself as soon as this node's clock is found to be skewed.
 func preferSuccessors(ns *Nodes) {
 	if ns.o.Term == nil {
 		return

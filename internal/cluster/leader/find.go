@@ -11,8 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// The leader looks for nobody: it lets itself be found by nodes that have moved, which then register. See package
-// locate.
+// The leader does not search for nodes. It answers greetings and announces itself, so that nodes that have moved
+// can find it and register. See package locate.
 
 func greetingOf(ns *Nodes) locate.Greeting {
 	self, _ := ns.Table.Leader()

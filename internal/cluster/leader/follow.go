@@ -22,7 +22,8 @@ import (
 // followRetry is the pause between attempts while a group does not match the map.
 const followRetry = 500 * time.Millisecond
 
-// FollowsMap reports whether ns are those of a further group that is converted.
+// FollowsMap reports whether ns belongs to a further group that follows the cluster map, which all do once
+// converted.
 func FollowsMap(ns *Nodes) bool { return ns.o.Member != nil }
 
 // refuseInGroup refuses the commands that change the cluster map, in a group that follows it.
@@ -43,6 +44,7 @@ func refuseInGroup(ns *Nodes, list []rest.Endpoint) []rest.Endpoint {
 // Pending says why a further group does not match the cluster map yet; "" if it does.
 func (p *Autopilot) Pending() string { return *cmp.Or(p.blocker.Load(), new("")) }
 
+// runFollow makes the group's members, voters and learners match each new cluster map, until ctx ends.
 func runFollow(ctx context.Context, a *Admin) {
 	for {
 		m, changed := a.ns.o.Map()
@@ -81,7 +83,8 @@ func followMembers(ctx context.Context, a *Admin, m *peer.Map) error {
 	return nil
 }
 
-// followVoters takes the next step towards the voters names. The error says what it waits for.
+// followVoters takes one step towards making the nodes in the sorted list names the voters. It returns nil when
+// there is nothing to do, and otherwise an error that describes what it is waiting for.
 func followVoters(ctx context.Context, a *Admin, names []string) error {
 	p := a.ns.Auto
 	p.mu.Lock()
@@ -118,7 +121,7 @@ func followVoters(ctx context.Context, a *Admin, names []string) error {
 		if len(want) < minVoters {
 			return changing
 		}
-		want[0] = self.NodeID // none of them can take over yet, so the leader goes last
+		want[0] = self.NodeID // none of them can take over yet, so replace the leader last
 	}
 	if len(want) == len(have) && !slices.ContainsFunc(p.Voters(), func(m member.Member) bool { return !slices.Contains(want, m.NodeID) }) {
 		return changing

@@ -50,7 +50,7 @@ func (a *Admin) invite(ctx context.Context, req api.ClusterInvite) (out api.Clus
 	return api.ClusterInvited{Invite: i.String(), Expires: ends, Addresses: req.Addresses, Role: g.Role.Name(), Note: note}, nil
 }
 
-// grantRole is the grant for a new node, with a note on what that node is trusted with.
+// grantRole returns the grant for a new node, and a note on what that node is trusted with.
 func grantRole(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g member.Grant, note string, err error) {
 	rules := ns.Table.Rules()
 	if rules.Automatic {
@@ -77,7 +77,7 @@ func grantRole(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g member
 	return g, note, err
 }
 
-// grantPlace is the grant for a machine that replaces a dead node.
+// grantReplacement returns the grant for a machine that replaces a dead node.
 func grantPlace(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g member.Grant, note string, err error) {
 	m, err := ns.Table.ByName(req.Replace)
 	switch {

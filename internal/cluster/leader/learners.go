@@ -57,8 +57,8 @@ func checkLearner(ns *Nodes, m *member.Member) error {
 	return nil
 }
 
-// syncLearners has the learners of the member table create their Raft state, and returns those that have one. A learner
-// that fails holds back nothing else.
+// syncLearners makes the learners of the member table create their Raft state, and returns the sorted IDs of
+// those that have it. A learner's failure is only logged, so that it blocks no other change.
 func (v *voterSync) syncLearners(ctx context.Context, now raft.Members) (ids []raft.NodeID) {
 	for _, m := range v.ns.Table.Members() {
 		p := v.ns.Peer(m.NodeID)
@@ -90,14 +90,15 @@ func isLearning(ns *Nodes, m *member.Member, status *peer.NodeStatus) bool {
 	return m.Learner && ns.o.Term != nil && status.Trouble == "" && slices.Contains(ns.o.Term.RaftNode().Status().Members.Learners, voter.ID(m))
 }
 
-// wasLearner tells a former learner from a node that was about to vote, which has the keys or is a witness. p may be nil.
-// A learner that took itself for a voter would keep its metadata when it is removed from the cluster.
+// wasLearner reports whether a Raft learner had the learner role, rather than being a future voter, which has the
+// keys or is a witness. The difference matters because a node that considers itself a voter keeps its metadata
+// when it is removed from the cluster. p may be nil.
 func wasLearner(p *Peer) bool {
 	_, status, _, _ := p.Status() // the last one will do
 	return status.Version != "" && status.Keys == 0 && !status.Witness
 }
 
-// learnerProblems is ownProblems for a learner, on which nothing depends.
+// learnerProblems reports a learner's faults. They are only warnings, since nothing depends on a learner.
 func learnerProblems(name string, status *peer.NodeStatus) []problem.Problem {
 	why := status.Trouble
 	if why == "" && status.Full {

@@ -11,7 +11,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Locate implements local.Options.Locate. The reads count for tiering as the leader's own do.
+// Locate implements local.Options.Locate. It adds the segment and drive locations that a node needs to read the
+// extents of l directly, and returns false if the leader must serve the read. Such reads count for tiering like
+// the leader's own.
 func (s *Staging) Locate(ctx context.Context, l *vfs.Layout) bool {
 	heat := s.blob().Options().Heat
 	for i := range l.Extents {
@@ -74,8 +76,9 @@ func driveLocation(ns *Nodes, id fsapi.DriveID) (at vfs.DriveLocation, ok bool) 
 	return vfs.DriveLocation{ID: id, Node: uint32(on.Number), Spindown: spindown}, true
 }
 
-// servedBy returns the node at which others may use a drive, and whether that spins down. nil: it is on no node, or has limits
-// or a cache, which are the leader's.
+// servedBy returns the node through which other nodes may access a drive directly, and whether the drive spins
+// down. It returns nil if the drive is not on a node, or has rate limits or a cache, which only the leader
+// applies.
 func servedBy(ns *Nodes, id fsapi.DriveID) (on *Peer, spindown bool) {
 	rec, _ := ns.o.Drives().Table.Record(id)
 	if rec.Kind != drives.KindNode || rec.Rate != 0 || rec.RateSchedule != "" || rec.Calls != 0 || rec.Cache != 0 {

@@ -47,7 +47,7 @@ type Term interface {
 	RaftNode() *raft.Node
 	// Alone reports whether all other voters were declared lost for good, and none has been heard of since.
 	Alone() bool
-	// Floor is a fencing term above which this one must be.
+	// Floor returns a value that this leader's fencing term must exceed.
 	Floor() uint64
 	// Moved is the new address at which a voter was found before the election; "": it has not moved.
 	Moved(member.NodeID) string
@@ -62,7 +62,7 @@ type Term interface {
 
 // Part is this node's part in the group that it leads.
 type Part interface {
-	// Census returns the service that tells what this node has of all groups.
+	// Census returns the service that reports this node's state in all groups.
 	Census(group uint32, own func() locate.Holding) member.Service
 	// MayRetire is false for a tool, and for group 0 without voters, whose node could not go on as a follower.
 	MayRetire() bool
@@ -94,7 +94,7 @@ type Options struct {
 
 	// DirtyInodes is local.FS.DirtyInodes, or all inodes while a volume cannot be read.
 	DirtyInodes func(fsapi.VolumeID) local.InoRanges
-	// ContinueEpoch lets the metadata backups of the term was go on in term.
+	// ContinueEpoch carries the metadata backup epoch of the previous term, was, over into term.
 	ContinueEpoch func(ctx context.Context, was, term uint64) error
 	// ServersChanged is called when a voter reports a new REST address.
 	ServersChanged func()
@@ -173,7 +173,8 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	n.OnClose(ns.close)
 	if o.Member != nil {
 		m, _ := o.Map()
-		var v member.MapVersion // restored metadata may know maps that are lost
+		// Without voters the metadata may have been restored, and may record a map version that no longer exists.
+		var v member.MapVersion
 		if o.Term != nil {
 			v = m.Version
 		}
@@ -212,7 +213,7 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	if ns.settings, err = openSettings(ctx, ns); err != nil {
 		return nil, err
 	}
-	fenced := make(chan error, 1) // beside the heartbeats, which wait for the same dead nodes
+	fenced := make(chan error, 1) // run in parallel with the heartbeats, which wait for the same dead nodes
 	go func() { fenced <- checkEra(ctx, ns) }()
 	if o.Term != nil {
 		o.Term.SetSuccessor(ns.successor)
@@ -226,8 +227,8 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	return ns, nil
 }
 
-// OnStepDown sets the function that stops this server in order, so that the process looks again what its
-// role is. It must be called before any loop or door starts.
+// OnStepDown sets the function that shuts this server down gracefully, after which the process determines its
+// role again. It must be called before any loop or door starts.
 func (ns *Nodes) OnStepDown(stop func()) { ns.stepDown = stop }
 
 // Fence is the number of the current term; 0: there is no cluster.
@@ -247,7 +248,7 @@ func (ns *Nodes) disconnect(n member.NodeID) {
 	}
 }
 
-// BeginTerm implements drives.Nodes: it begins a term above both the last one and above.
+// BeginTerm implements drives.Nodes. It begins a fencing term that is higher than both the last term and above.
 func (ns *Nodes) BeginTerm(ctx context.Context, above fsapi.Fence) error {
 	was := ns.Table.Term()
 	term, err := ns.Table.RaiseTerm(ctx, uint64(above))
@@ -260,7 +261,8 @@ func (ns *Nodes) BeginTerm(ctx context.Context, above fsapi.Fence) error {
 			return err
 		}
 	}
-	// The features of this version are used without a gate, so no release that would misread them may lead again.
+	// The features of this cluster version are used unconditionally, so a release that would misread them must
+	// never lead again.
 	if err := requireStoredVersion(ctx, ns); err != nil {
 		return err
 	}
@@ -296,7 +298,7 @@ func (ns *Nodes) syncPeers() {
 	}
 }
 
-// Member returns a node's entry in the member table; only Number is set if the node was removed.
+// Member returns a node's entry in the member table. Only NodeID is set if the node was removed.
 func (ns *Nodes) Member(n member.NodeID) member.Member {
 	m := member.Find(ns.Table.Members(), n)
 	m.NodeID = n
@@ -363,8 +365,8 @@ type peerConn struct{ p *Peer }
 
 var _ remote.Node = peerConn{}
 
-// Calls wait for a node that restarts to become a voter: nobody chose the moment, and it may have the only copy of
-// some data.
+// Drive calls wait for a node that is restarting to become a voter. The restart is automatic, and the node may
+// have the only copy of some data, so failing the calls would show clients errors in a healthy cluster.
 const (
 	restartTimeout = 10 * time.Second
 	restartPoll    = 100 * time.Millisecond

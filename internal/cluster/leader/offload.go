@@ -106,7 +106,7 @@ func callFlush(ctx context.Context, p *Peer, q *peer.FlushRequest, size int64, t
 			}
 		}
 	}()
-	connect := p.Link.Control // the order must not wait behind data
+	connect := p.Link.Control // the request must not queue behind data
 	if size > shortFlush {
 		connect = p.Link.Bulk
 	}

@@ -43,9 +43,11 @@ func chooseOneCopy(ctx context.Context, ns *Nodes, text string) error {
 	return ns.Table.ChangeRules(ctx, func(r *member.Rules) { r.OneCopy = choice })
 }
 
-// Storing counts the nodes on which a new segment of a tier is expected: those with a drive for new data there.
-// Unreachable and cordoned ones count only if writes with one copy are refused. A reachable one whose disk has
-// failed counts unless they were accepted.
+// Storing counts the nodes that a new segment of a tier is expected to be able to reach, which caps the nodes
+// that a write must be on before it is acknowledged. It depends on the one-copy setting:
+//   - accept: the nodes with a working, writable drive in the tier;
+//   - refuse: all nodes with a drive meant for new data there, even unreachable or cordoned ones;
+//   - unset: as for accept, plus reachable nodes whose drive has failed.
 func Storing(ns *Nodes, tier string) int {
 	choice, table := ns.Table.Rules().OneCopy, ns.o.Drives().Table
 	if choice == member.OneCopyAccept {
@@ -87,8 +89,9 @@ func witnessedPair(ns *Nodes) []member.Member {
 	return pair
 }
 
-// checkCordonOfPair is checkCordon for one of a witnessedPair. A cordon means for writes what the node's absence
-// does. A drain would gather both copies of all old data on the other node.
+// checkCordonOfPair decides whether a node of a witnessedPair may be cordoned or drained. A cordon affects writes
+// like an outage of the node. A drain is always refused, since it would move both copies of all data to the other
+// node.
 func checkCordonOfPair(ns *Nodes, name string, d member.AdminState) error {
 	const instead = "To service it, wait until 'strake cluster check' exits with 0, and stop its server"
 	switch {

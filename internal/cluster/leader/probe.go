@@ -13,9 +13,9 @@ import (
 // Prober runs the health checks of the S3 door, on a leader or a single server. Safe for concurrent use.
 type Prober struct {
 	Admin *Admin
-	// Doors is why a door of this node is not as the settings want it, or nil.
+	// Doors returns an error if a door of this node does not match its settings.
 	Doors func() error
-	// Unsaved is why written data cannot be stored, or nil.
+	// Unsaved returns an error if written data cannot be stored.
 	Unsaved func() error
 }
 
@@ -48,7 +48,8 @@ func (p Prober) readable(ctx context.Context) error {
 	if !sum.Ready {
 		return errors.New("the copies have not been counted yet")
 	}
-	if _, groupLost := p.Admin.o.Groups.Check(ctx, nil); groupLost || sum.LostToMissingDrives.Segments > 0 { // one damaged block must not take all nodes out of a load balancer
+	// Only missing drives count: one damaged block must not take all nodes out of a load balancer.
+	if _, groupLost := p.Admin.o.Groups.Check(ctx, nil); groupLost || sum.LostToMissingDrives.Segments > 0 {
 		return errors.New("some data cannot be read now: 'strake status' says why")
 	}
 	return nil

@@ -52,7 +52,8 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	return out
 }
 
-// tooOld returns the refusal of a node whose last heartbeat failed for its release, or nil.
+// tooOld returns the error of a node's last heartbeat if that failed because its release is too old, and
+// otherwise nil.
 func tooOld(ns *Nodes, n member.NodeID) (old *member.TooOldError) {
 	if p := ns.Peer(n); p != nil {
 		old, _ = errors.AsType[*member.TooOldError](p.Unreachable())
@@ -195,7 +196,7 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 		WithAdvice("%s", voterAwayAdvice))
 }
 
-// ownProblems reports what a voter says about itself.
+// ownProblems returns the problems that a voter reports about itself.
 func ownProblems(name string, status *peer.NodeStatus) (out []problem.Problem) {
 	const processor = "See with 'top' what uses its processors, and whether it swaps. In a container or virtual machine, raise its CPU limit."
 	advice := "Check that the disk of its data directory works and has free space. Its drives stay in use, and it catches up by itself."

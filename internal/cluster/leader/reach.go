@@ -15,16 +15,17 @@ import (
 	"github.com/strakefs/strake/internal/store/survival"
 )
 
-// That the leader reaches every node and bucket says nothing of its successors. So each of them tries for itself (D16).
+// The leader may reach every node and bucket while its possible successors do not. Each successor therefore tests
+// its own connections, so that status does not promise a failover that would fail (D16).
 const (
 	reachNodesEvery   = 5 * time.Second
-	reachInGroupEvery = time.Minute      // each trial is a TLS handshake with the port that group 0 tries, too
+	reachInGroupEvery = time.Minute      // each probe costs a TLS handshake, on a port that group 0 also probes
 	reachBucketsEvery = time.Hour        // providers bill each request
 	reachBucketsRetry = 30 * time.Second // after a failure
 	reachTimeout      = 12 * time.Second
 )
 
-// reachReport is what a voter could not reach. It is never changed.
+// reachReport is the immutable result of a voter's last connection test.
 type reachReport struct {
 	peer.Reach
 	nodesAt, bucketsAt time.Time          // when each was last tried
@@ -32,7 +33,7 @@ type reachReport struct {
 	started            int64              // peer.NodeStatus.Started: a new process may have other credentials
 }
 
-// refreshReach has all successors try now, and waits for them.
+// refreshReach makes all successors test their connections now, and waits for the results.
 func refreshReach(ctx context.Context, ns *Nodes) {
 	peer.Each(ns.Peers(), func(p *Peer) { askReach(ctx, ns, p, true) })
 }
@@ -88,7 +89,8 @@ func (p *Peer) lastReach() reachReport {
 	return p.reach
 }
 
-// openBuckets returns the bucket drives that the leader can read, and the same for a request.
+// openBuckets returns the remote bucket drives that the leader can read, both as records and in the form for a
+// request.
 func openBuckets(t *drives.Table) (recs []meta.DriveRecord, list []peer.ReachBucket) {
 	for _, d := range t.List() {
 		if d.Kind != drives.KindBucket || !d.Readable || !drives.IsOffMachine(&d.DriveRecord) { // a directory counts as lost with the leader
@@ -101,8 +103,9 @@ func openBuckets(t *drives.Table) (recs []meta.DriveRecord, list []peer.ReachBuc
 	return recs, list
 }
 
-// TakeoverObstacle returns why the remaining nodes might not serve all files if those that gone selects failed, although
-// enough voters would be left; nil: there is no such reason. It does no I/O.
+// TakeoverObstacle checks a failover after the loss of the nodes that gone selects. If the leader is among them
+// and a quorum remains, it returns why the survivors might still not serve all files. Otherwise, or if nothing is
+// in the way, it returns nil. It does no I/O.
 func TakeoverObstacle(ns *Nodes, gone func(member.Member) bool) *survival.Obstacle {
 	self, _ := ns.Table.Leader()
 	left, need := ns.VotesWithout(gone)
@@ -163,7 +166,7 @@ func obstacleOf(ns *Nodes, p *Peer, gone func(member.Member) bool) *survival.Obs
 	return nil
 }
 
-// reachableSince reports whether the leader has reached a node, which may be nil, without a break since a time.
+// reachableSince reports whether p has been continuously reachable since t. p may be nil.
 func reachableSince(p *Peer, t time.Time) bool {
 	_, _, since, err := p.Status()
 	return err == nil && !since.After(t)

@@ -41,8 +41,8 @@ func (r replacer) joined(n member.NodeID) {
 	}
 }
 
-// settle takes the next steps for a replacement that answers with offers. back says that it has just become
-// reachable. It must run before the offers are adopted.
+// settle takes the next steps for the replacement node m, whose heartbeat listed offers. back is set if it has
+// just become reachable. settle must run before the offers are adopted.
 func (r replacer) settle(ctx context.Context, m member.Member, offers []remote.Offer, back bool) error {
 	ds := r.ns.o.Drives()
 	var gone []meta.DriveRecord

@@ -11,7 +11,7 @@ type Serving struct {
 	list atomic.Pointer[func() []member.DoorHost]
 }
 
-// Set sets what lists those nodes.
+// Set installs the function that lists those nodes.
 func (s *Serving) Set(list func() []member.DoorHost) { s.list.Store(&list) }
 
 // hostsFor returns peer.Heartbeat.Hosts for a node. One with keys forwards to the leader, if at all.
@@ -22,7 +22,7 @@ func (s *Serving) hostsFor(m member.Member) []member.DoorHost {
 	return nil
 }
 
-// Away reports whether the last heartbeat to the node of a name failed.
+// Away reports whether the last heartbeat to the named node failed.
 func Away(ns *Nodes, name string) bool {
 	p, _, err := ns.peerByName(name)
 	return err == nil && p.Unreachable() != nil

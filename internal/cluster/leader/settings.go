@@ -23,8 +23,8 @@ import (
 // settingsTimeout is how long a node may take to check shared settings, or to reopen its doors.
 const settingsTimeout = 30 * time.Second
 
-// sharedSettings keeps the shared settings of the store, and brings them to the nodes: at a change, and to any
-// node whose heartbeat shows others. Safe for concurrent use.
+// sharedSettings stores the shared settings and distributes them: to all nodes after a change, and to any node
+// whose heartbeat reports a different digest. Safe for concurrent use.
 type sharedSettings struct {
 	ns     *Nodes
 	node   *settings.Node // of this process
@@ -34,8 +34,8 @@ type sharedSettings struct {
 	values   atomic.Pointer[config.Shared] // as stored; nil: the record is damaged
 }
 
-// openSettings puts the stored settings into effect on this machine. The server of a further metadata group has
-// no doors, and one that only follows a bucket must not open the writer's: both go without.
+// openSettings applies the stored settings on this machine. It skips that in a further metadata group, which has
+// no doors, and on a read-only follower of a bucket, which must not open the writer's doors.
 func openSettings(ctx context.Context, ns *Nodes) (*sharedSettings, error) {
 	s := &sharedSettings{ns: ns, node: ns.o.Settings, record: settings.Record{Meta: ns.o.Meta, Key: ns.n.Keys.StoreKey()}}
 	if s.unused() {
@@ -59,7 +59,7 @@ func (s *sharedSettings) unused() bool {
 	return s.ns.n.Config.Group != 0 || s.ns.n.Config.Engine.ReadOnly
 }
 
-// self is this node, also without a cluster.
+// self returns this node's member entry, or a placeholder if there is no cluster.
 func (s *sharedSettings) self() member.Member {
 	if m, ok := s.ns.Table.Leader(); ok {
 		return m
@@ -67,7 +67,7 @@ func (s *sharedSettings) self() member.Member {
 	return member.Member{Name: "this server", Leader: true}
 }
 
-// of returns what a node gets of values.
+// forMember returns the subset of values that node m receives.
 func (s *sharedSettings) of(m *member.Member, values config.Shared) peer.Settings {
 	out := settings.For(m, values, s.ns.Hosts())
 	out.Term = s.ns.term.Load()
@@ -83,7 +83,7 @@ func (s *sharedSettings) fetch(n member.NodeID) (peer.Settings, error) {
 	return s.of(&m, *values), nil
 }
 
-// update sends a node the settings, if its last heartbeat showed others.
+// update sends a node the settings if its last heartbeat reported different ones.
 func (s *sharedSettings) update(ctx context.Context, p *Peer, m *member.Member, has *peer.SettingsState) {
 	if has == nil || !s.changing.TryRLock() { // a change sends them itself
 		return
@@ -113,13 +113,13 @@ func (s *sharedSettings) call(ctx context.Context, p *Peer, op uint16, q peer.Se
 	return state, err
 }
 
-// answer is a node's reply to peer.OpCheckSettings or peer.OpSettings.
+// settingsReply is a node's reply to peer.OpCheckSettings or peer.OpSettings.
 type answer struct {
 	settings.Report
 	err error // fsapi.NoDevice: it is unreachable
 }
 
-// ask has all nodes check or apply values, at the same time.
+// broadcast makes all nodes check or apply values, in parallel.
 func (s *sharedSettings) ask(ctx context.Context, op uint16, values config.Shared) []answer {
 	members := s.ns.Table.Members()
 	if len(members) == 0 {
@@ -179,7 +179,7 @@ func (s *sharedSettings) change(ctx context.Context, req api.SettingsChange) (ou
 	return out, nil
 }
 
-// check refuses values that a reachable node could not honour, and returns how the nodes are now.
+// check fails if a reachable node could not honour values. Otherwise it returns the nodes' current states.
 func (s *sharedSettings) check(ctx context.Context, values config.Shared) ([]answer, error) {
 	if err := settings.CheckSize(values); err != nil {
 		return nil, err
@@ -218,7 +218,7 @@ func (s *sharedSettings) store(ctx context.Context, values config.Shared) error 
 	return nil
 }
 
-// newTrouble returns what has begun to fail on the nodes.
+// newTrouble returns the failures that the nodes report in after but did not report in before.
 func newTrouble(before, after []answer) error {
 	var errs []error
 	for i := range after {
@@ -233,7 +233,8 @@ func newTrouble(before, after []answer) error {
 	return errors.Join(errs...)
 }
 
-// describe says where a change holds. set are the keys that the administrator named.
+// describe adds to out the nodes on which a change took effect, and notes about those where it did not. set lists
+// the keys that the administrator named.
 func (s *sharedSettings) describe(out *api.SettingsChanged, after []answer, values config.Shared, set []string) {
 	for i := range after {
 		a := &after[i]

@@ -15,14 +15,16 @@ import (
 // Commands judge the nodes by their last heartbeats. After an election, a restart or one missed heartbeat, a healthy node
 // looks unreachable for a moment, and its drives open later still. A refusal must not rest on that.
 const (
-	// settleTimeout is how long after it came or went a node may still be on its way, and how long a command waits for it.
+	// settleTimeout is how long a node counts as in transition after it became reachable or unreachable. It also
+	// bounds how long a command waits.
 	settleTimeout = lostTimeout
 	settlePoll    = 200 * time.Millisecond
 )
 
-// AwaitSettled delays a command that would be refused while the state of the nodes is about to change. It returns when
-// allowed holds, when all nodes but except (0: none) have settled, or after 15 seconds. The caller then makes its checks
-// as usual. In a settled cluster it does not call allowed. It returns only errors of ctx.
+// AwaitSettled delays a command that would be refused while nodes are in transition. It returns when allowed
+// returns true, when no node other than except (0 for none) is in transition, or after 15 seconds. The caller
+// must then make its checks as usual. allowed is not called in a stable cluster. AwaitSettled fails only if ctx
+// ends.
 func (ns *Nodes) AwaitSettled(ctx context.Context, except member.NodeID, allowed func() bool) error {
 	if len(ns.Peers()) == 0 || ns.n.Config.Group != 0 { // a further group's commands come from the first, which asks again
 		return nil
@@ -41,7 +43,7 @@ func (ns *Nodes) AwaitSettled(ctx context.Context, except member.NodeID, allowed
 	return nil
 }
 
-// awaitNamed is AwaitSettled for a command that check refuses because of a node that it names.
+// awaitNamed waits, as AwaitSettled does, while one of the named nodes is in transition and fails check.
 func awaitNamed(ctx context.Context, ns *Nodes, names []string, check func(member.Member) error) error {
 	return ns.AwaitSettled(ctx, 0, func() bool {
 		return !slices.ContainsFunc(names, func(name string) bool {
@@ -51,7 +53,7 @@ func awaitNamed(ctx context.Context, ns *Nodes, names []string, check func(membe
 	})
 }
 
-// isUnsettled reports whether a node is not fully in service, but may be in a moment.
+// inTransition reports whether a node is not fully in service, but may be in a moment.
 func isUnsettled(ns *Nodes, p *Peer) bool {
 	m := ns.Member(p.Number)
 	offers, status, since, err := p.Status()

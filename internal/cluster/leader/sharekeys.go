@@ -24,8 +24,8 @@ func ShareKeys(ctx context.Context, ns *Nodes) {
 	})
 }
 
-// CheckProtection fails with fsapi.Busy unless every voter that has the password is reachable, and has opened the
-// keyring that it was sent last. Another voter would keep the old password on its disk.
+// CheckProtection returns fsapi.Busy unless every voter that holds the password is reachable and could open the
+// last keyring sent to it. A voter that missed a password change would keep the old password on its disk.
 func CheckProtection(ns *Nodes) error {
 	for _, p := range ns.Peers() {
 		m := ns.Member(p.Number)

@@ -20,7 +20,7 @@ type Staging struct {
 	blob  func() *blob.Store
 
 	mu       sync.Mutex
-	released map[member.NodeID][]uint64    // IDs that each node has yet to be told of; an entry has a goroutine; guarded by mu
+	released map[member.NodeID][]uint64    // releases not sent yet; each entry has a sender goroutine; guarded by mu
 	grants   map[fsapi.DriveID]cachedGrant // guarded by mu
 }
 

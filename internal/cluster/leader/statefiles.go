@@ -27,7 +27,7 @@ type StateFiles struct {
 	copiers sync.WaitGroup
 }
 
-// stateCopy is what a node has got.
+// stateCopy records which versions of the state files a node has received.
 type stateCopy struct {
 	busy    sync.Mutex             // held by the goroutine that sends; it guards the rest
 	started int64                  // peer.NodeStatus.Started of the process that got them
@@ -37,7 +37,8 @@ type stateCopy struct {
 
 type fileVersion struct{ modified, size int64 }
 
-// NewStateFiles returns the copier. It sends the files once more when the store closes, after what was opened later.
+// NewStateFiles returns the copier. It sends the files once more when the store closes, after the layers opened
+// later have closed.
 func NewStateFiles(ns *Nodes) *StateFiles {
 	s := &StateFiles{ns: ns}
 	ns.n.OnClose(func() error {

@@ -11,7 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// speeds returns what is known of slow drives; nil before the drives are open.
+// speeds returns the tracker of slow drives, or nil before the drives are open.
 func speeds(ns *Nodes) *drives.Speeds {
 	if m := ns.o.Drives(); m != nil {
 		return m.Table.Speeds
@@ -27,7 +27,7 @@ func slowNodes(ns *Nodes) (nodes map[string]drives.Slowness) {
 	return nodes
 }
 
-// slowProblems reports the slow nodes. Nothing can go around a slow leader.
+// slowProblems reports the slow nodes. A slow leader is reported separately, because I/O cannot avoid it.
 func slowProblems(ns *Nodes) (out []problem.Problem) {
 	nodes := slowNodes(ns)
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
@@ -47,8 +47,9 @@ func slowProblems(ns *Nodes) (out []problem.Problem) {
 	return out
 }
 
-// noteFullVoters has writes refused while a majority needs voters whose metadata disks are nearly full. Their remaining space
-// is for deletions: without their logs, the cluster could not even delete. The leader watches its own disk itself.
+// noteFullVoters refuses writes while there is no majority without the voters whose metadata disks are nearly
+// full. Their remaining space is reserved for deletions, which also need a majority of logs. The leader's own
+// disk is checked elsewhere.
 func noteFullVoters(ns *Nodes) {
 	if ns.o.Term == nil {
 		return

@@ -44,7 +44,7 @@ func (a *Admin) setVoters(ctx context.Context, req api.ClusterVoters) (out api.C
 	}
 	rules := a.ns.Table.Rules()
 	var alone []string
-	if !rules.Automatic { // which gives volumes their second copy by itself
+	if !rules.Automatic { // an automatic cluster adds second copies by itself
 		if alone, err = a.singleCopyVolumes(ctx); err != nil {
 			return out, err
 		}
@@ -319,7 +319,9 @@ func (v *voterSync) reincarnate(ctx context.Context, m *member.Member, now raft.
 	id := voter.ID(m)
 	forgot := !status.Votes && (slices.Contains(now.Voters, id) || slices.Contains(now.Learners, id))
 	damaged := status.Lost && status.Incarnation >= m.Incarnation && v.ns.n.Clock.Now().Sub(v.reincarnated[m.NodeID]) >= minIncarnationAge
-	if err != nil || !forgot && !damaged { // one that forgot cannot wait: ensureKeys would give it an empty log under its old ID
+	// minIncarnationAge does not apply to a node without any Raft state: ensureKeys would otherwise give it an
+	// empty log under its old ID.
+	if err != nil || !forgot && !damaged {
 		return nil //nolint:nilerr // an unreachable node is reported elsewhere
 	}
 	if err := v.ns.Table.NewIncarnation(ctx, m.NodeID, max(m.Incarnation, status.Incarnation)); err != nil {

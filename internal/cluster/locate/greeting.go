@@ -25,27 +25,27 @@ const (
 	callHosts = 2
 
 	greetTimeout = 2 * time.Second
-	maxAddresses = 256 // that are taken from anywhere
+	maxAddresses = 256 // bounds the addresses accepted from any source
 )
 
-// Greeting is what a node says about itself, in a call and in the answer.
+// Greeting is a node's description of itself. It is both the request and the reply of callGreet.
 type Greeting struct {
 	Name    string `json:"name"`
 	Version string `json:"version"`
 	Address string `json:"address"` // HOST:PORT, or :PORT for the host that the call comes from
-	Started int64  `json:"started"` // as in peer.NodeStatus: it tells two processes of one node apart
+	Started int64  `json:"started"` // as in peer.NodeStatus; distinguishes two processes with the same identity
 	Leads   bool   `json:"leads,omitempty"`
 	Trouble string `json:"trouble,omitempty"` // why this voter cannot vote
-	// Ready, in a call, asks whether the node reaches a leader that serves. The answer has it if so.
+	// Ready, in a request, asks whether the receiver can reach a serving leader. In the reply it is the result.
 	Ready bool `json:"ready,omitempty"`
-	// Was is the address at which a leader last reached this very machine; "": that is not known.
+	// Was is the address at which a leader last reached this physical machine (see Machine), or "" if unknown.
 	Was string `json:"was,omitempty"`
-	// Known are the addresses at which nodes have just answered. Confirmed says that an administrator named them.
+	// Known lists the addresses at which nodes answered recently. With Confirmed, an administrator named them.
 	Known     []string `json:"known,omitempty"`
 	Confirmed bool     `json:"confirmed,omitempty"`
-	// Sees are the processes that have just answered, by Started.
+	// Sees has the Started value of each node that answered recently. Conflicting values reveal a clone.
 	Sees map[member.NodeID]int64 `json:"sees,omitempty"`
-	// Members is the member table as a voter knows it; in answers only.
+	// Members is the sender's stored member table. It is set only in replies.
 	Members []member.Member `json:"members,omitempty"`
 }
 
@@ -61,8 +61,8 @@ func OwnAddress(c *config.Cluster) string {
 	return c.Listen
 }
 
-// Service returns what a node with a configuration offers. greeted answers the greeting of a caller that has a
-// certificate of the cluster; the greeting's Address has a host.
+// Service returns the "locate" RPC service. It calls handle for each greeting from a caller with a certificate of
+// the cluster, after filling in the host of Greeting.Address if that is missing.
 func Service(c *config.Cluster, greeted func(member.Caller, *Greeting) (Greeting, error)) member.Service {
 	return member.Stateless(service, member.Anybody, func(_ context.Context, from member.Caller, q *rpc.Call) (rpc.Reply, error) {
 		switch {
@@ -91,15 +91,15 @@ func hostsOf(addresses []string) (hosts []string) {
 	return hosts
 }
 
-// answer is what came of greeting an address.
+// answer is the result of greeting one address.
 type answer struct {
 	address  string
-	from     member.Caller // zero: no node of the cluster is there
-	Greeting               // zero but for Leads if the node refuses
+	from     member.Caller // zero if no node of the cluster is there
+	Greeting               // only Leads is set if the node refused the greeting
 	err      error
 }
 
-// greet greets all addresses at once. The answers are in the order of the sorted addresses.
+// greet greets all addresses in parallel. It returns one answer for each distinct address, sorted by address.
 func greet(ctx context.Context, id *member.Identity, addresses []string, hello *Greeting) []answer {
 	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
 	defer cancel()
@@ -131,8 +131,9 @@ func call[Request, Reply any](ctx context.Context, c *rpc.Client, op uint16, q R
 	return member.CallJSON(ctx, c, op, q, reply)
 }
 
-// Introduce tells the nodes at addresses that an administrator has named of each other and of this one, which hello
-// describes: fsapi.Invalid.
+// Introduce sends hello to each address in req, with all those addresses marked as confirmed, so that the nodes
+// find each other and this one. It returns fsapi.Invalid for a malformed address. Unreachable nodes are reported
+// in out.
 func Introduce(ctx context.Context, id *member.Identity, hello Greeting, req api.ClusterFind) (out api.ClusterFound, err error) {
 	if hello.Known, err = withPorts(req.Addresses); err != nil {
 		return out, err
@@ -148,7 +149,7 @@ func Introduce(ctx context.Context, id *member.Identity, hello Greeting, req api
 	return out, nil
 }
 
-// withPorts makes HOST:PORT of addresses as people write them.
+// withPorts validates addresses and adds the default port where none is given.
 func withPorts(addresses []string) ([]string, error) {
 	if len(addresses) == 0 || len(addresses) > maxAddresses {
 		return nil, fsapi.Errorf(fsapi.Invalid, "name the addresses at which the nodes run now, at most %d", maxAddresses)

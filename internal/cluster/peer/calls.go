@@ -28,8 +28,8 @@ const (
 	OpMakeVoter     = 103 // VoterKeys
 	OpStagedRead    = 104 // StagedRead, answered with the data
 	OpStagedRelease = 105 // IDs of staged writes that are no longer needed
-	OpStagedFlush   = 135 // FlushRequest, answered with fsapi.StoredData; 106 was that for one file
-	OpGroupKeys     = 160 // GroupKeys; 107 and 108 were for groups with a cluster of their own
+	OpStagedFlush   = 135 // FlushRequest, answered with fsapi.StoredData; 106 is retired (single-file flush)
+	OpGroupKeys     = 160 // GroupKeys; 107 and 108 are retired (groups as separate clusters)
 	OpMap           = 161 // Map
 )
 
@@ -43,14 +43,14 @@ const (
 	OpHealth   = 3 // HealthRequest, answered with Health
 )
 
-// Heartbeat is what the leader sends to every node once a second.
+// Heartbeat is the message that the leader periodically sends to every node.
 type Heartbeat struct {
 	Leader  []string          `json:"home"`              // addresses of the leader, and of the voters that may succeed it
 	Members []member.Member   `json:"members,omitempty"` // empty in a cluster without voters
 	Term    uint64            `json:"term,omitempty"`    // of the leader
 	Clock   []int64           `json:"clock,omitempty"`   // the cluster's time, earliest and latest, in Unix milliseconds
 	Level   member.Level      `json:"level,omitempty"`   // the cluster version
-	Hosts   []member.DoorHost `json:"hosts,omitempty"`   // to which a node without keys forwards its clients
+	Hosts   []member.DoorHost `json:"hosts,omitempty"`   // the nodes to which a node without keys forwards its clients
 	Slow    []fsapi.DriveID   `json:"slow,omitempty"`    // drives that this node should read last
 }
 
@@ -69,26 +69,27 @@ type NodeStatus struct {
 	Incarnation uint32       `json:"life,omitempty"`        // of its Raft member (member.Member.Incarnation)
 	Trouble     string       `json:"trouble,omitempty"`     // why this voter is out of sync
 	Lost        bool         `json:"lost,omitempty"`        // this incarnation has lost its metadata
-	// Strain says why a voter's election timeout is raised. Starved says that its own processor is the cause, and that it
-	// stalls for long enough to delay clients.
+	// Strain is the reason why a voter's election timeout is raised. Starved is set if the cause is a lack of CPU
+	// time on this node, with stalls long enough to delay clients.
 	Strain  string `json:"strain,omitempty"`
 	Starved bool   `json:"starved,omitempty"`
-	// Full says that the disk of a voter's metadata is too full for it to take writes as the leader.
+	// Full is set if a voter's metadata disk is too full for it to accept writes as the leader.
 	Full bool `json:"full,omitempty"`
 	// Delayed lists the drives whose calls took long at this node since the last heartbeat.
 	Delayed []fsapi.DriveID `json:"delayed,omitempty"`
-	// Witness says that it votes, and cannot lead.
+	// Witness is set if the node votes but cannot lead.
 	Witness bool `json:"witness,omitempty"`
 	Features
 
 	Groups   map[uint32]GroupPartState `json:"groups,omitempty"` // by metadata group
-	Map      member.MapVersion         `json:"map,omitzero"`     // that it has
+	Map      member.MapVersion         `json:"map,omitzero"`     // the version of its cluster map
 	Settings *SettingsState            `json:"settings,omitempty"`
 
 	read time.Time // the local monotonic time at which the node's clock read Now
 }
 
-// Features are what a leader of 0.17.0 uses only if a node reports them. Every node has them all.
+// Features are capability flags that a 0.17.0 leader checks before it uses a feature. Current nodes set all of
+// them.
 type Features struct {
 	Tasks    bool `json:"tasks,omitempty"`
 	Protects bool `json:"protects,omitempty"`
@@ -103,12 +104,12 @@ var AllFeatures = Features{true, true, true, true, true}
 // Clock extrapolates the node's clock to the local time at.
 func (s *NodeStatus) Clock(at time.Time) time.Time { return time.UnixMilli(s.Now).Add(at.Sub(s.read)) }
 
-// VoterKeys is what a node needs, besides the metadata, to become a voter and to lead.
+// VoterKeys holds the members and secrets that a node needs, besides the metadata, to become a voter and to lead.
 type VoterKeys struct {
 	Members  []member.Member `json:"members"`
 	Keyring  []byte          `json:"keyring"`            // content of the keyring file
 	Password []byte          `json:"password,omitempty"` // the generated password, if there is one
-	// MemoryPassword takes its place in a protected store, and must stay off the disk.
+	// MemoryPassword replaces Password in a password-protected store. It must never be written to disk.
 	MemoryPassword []byte            `json:"memory_password,omitempty"`
 	TLS            map[string][]byte `json:"tls,omitempty"` // files of the certificate authority, by name
 }
@@ -119,12 +120,13 @@ type Registration struct {
 	Started int64  `json:"started,omitempty"` // as in NodeStatus
 }
 
-// Call sends a request as JSON and decodes the reply: fsapi.NoDevice if the connection breaks.
+// Call sends q as JSON over the link's control connection and decodes the reply. It returns fsapi.NoDevice if the
+// connection breaks.
 func Call[Reply any](ctx context.Context, l *member.Link, op uint16, q any) (Reply, error) {
 	return CallOver[Reply](ctx, l.Control, op, q)
 }
 
-// CallOver is Call over either connection of a link.
+// CallOver is like Call, but uses the connection that connect returns, such as Link.Bulk.
 func CallOver[Reply any](ctx context.Context, connect func(context.Context) (*rpc.Client, error), op uint16, q any) (a Reply, err error) {
 	c, err := connect(ctx)
 	if err != nil {
@@ -136,7 +138,7 @@ func CallOver[Reply any](ctx context.Context, connect func(context.Context) (*rp
 	return a, err
 }
 
-// Gather calls ask for all of a list in parallel, and returns the results in the list's order.
+// Gather calls ask for each element of list in parallel, and returns the results in the list's order.
 func Gather[T, Result any](list []T, ask func(T) Result) []Result {
 	results := make([]Result, len(list))
 	var all sync.WaitGroup
@@ -155,7 +157,7 @@ func Each[T any](list []T, do func(T)) {
 	})
 }
 
-// DecodeRequest decodes what Call sent: fsapi.Invalid.
+// DecodeRequest decodes a request sent by Call. It returns fsapi.Invalid for malformed JSON.
 func DecodeRequest[Request any](c *rpc.Call) (q Request, err error) {
 	return q, fsapi.Wrap(fsapi.Invalid, json.Unmarshal(c.Head, &q), "decode the request of another node")
 }
@@ -192,7 +194,7 @@ func SendHeartbeat(ctx context.Context, l *member.Link, h Heartbeat) (NodeStatus
 	return s, err
 }
 
-// HealthRequest is what a node asks the leader for; the zero value is the store's health.
+// HealthRequest selects the report that OpHealth returns. The zero value selects the store's health.
 type HealthRequest struct {
 	Nodes bool `json:"nodes,omitempty"`
 	Check bool `json:"check,omitempty"`
@@ -200,7 +202,7 @@ type HealthRequest struct {
 	Leave bool `json:"leave,omitempty"`
 }
 
-// Health is what the leader answers to OpHealth.
+// Health is the leader's reply to OpHealth.
 type Health struct {
 	Health     string          `json:"health"`
 	Problems   []string        `json:"problems"`
@@ -209,10 +211,10 @@ type Health struct {
 	Count      *api.NodeCount  `json:"count,omitempty"`
 	Surplus    []api.Surplus   `json:"surplus,omitempty"`
 	Buckets    []api.BucketUse `json:"buckets,omitempty"`
-	Losses     []string        `json:"losses,omitempty"` // of protection, if the asking node left
+	Losses     []string        `json:"losses,omitempty"` // the protection that would be lost if the caller left
 
-	Nodes *api.Cluster      `json:"nodes,omitempty"` // instead of the above, if it was asked for
-	Check *api.ClusterCheck `json:"check,omitempty"` // likewise
+	Nodes *api.Cluster      `json:"nodes,omitempty"` // set, instead of the above, for HealthRequest.Nodes
+	Check *api.ClusterCheck `json:"check,omitempty"` // set, instead of the above, for HealthRequest.Check
 	Kit   *api.KitReminder  `json:"kit,omitempty"`
 
 	Reminders []api.Reminder    `json:"reminders,omitempty"`

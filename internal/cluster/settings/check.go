@@ -14,8 +14,8 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Check says why this node could not honour settings, and what to do. It changes nothing. It looks only at
-// what would change, so that one bad setting does not stand in the way of all others.
+// Check returns an error if this node could not honour s. It changes nothing. It examines only the settings that
+// would change, so that one bad setting does not block changes to all others.
 func (x *Node) Check(s peer.Settings) error {
 	was := x.Live.Now()
 	now, err := x.Live.Own().With(s.Values)
@@ -28,7 +28,8 @@ func (x *Node) Check(s peer.Settings) error {
 	return x.checkFiles(was.Files(), &now)
 }
 
-// checkFiles reads the files that a configuration names anew.
+// checkFiles verifies that the files newly named in now are readable, and that changed certificates match their
+// keys.
 func (x *Node) checkFiles(was map[string]string, now *config.Config) error {
 	var errs []error
 	files := now.Files()

@@ -20,13 +20,13 @@ const (
 	KindFailed = "settings_failed" // a node does not honour a setting
 )
 
-// Report is how one node is configured.
+// Report is one node's effective configuration.
 type Report struct {
 	member.Member
 	State peer.SettingsState
 }
 
-// value is the summary of a key's value in effect.
+// value returns the effective value of key, shortened by summary.
 func (r *Report) value(key string) string {
 	if text, ok := r.State.Values[key]; ok {
 		return text
@@ -51,7 +51,7 @@ func (r *Report) source(key string) string {
 	return r.State.File + " on " + r.Name
 }
 
-// KeepsOwn is in each note of Report.Overridden.
+// KeepsOwn is a phrase in every note of Report.Overridden, by which callers recognise such notes.
 const KeepsOwn = "keeps its own value of"
 
 // Overridden returns a note for each of the changed keys whose shared value does not hold on the node.
@@ -77,7 +77,7 @@ func (r *Report) ownBeside(key string) []string {
 	return r.State.Own
 }
 
-// aspect is something that the clients of one node rely on at the next.
+// aspect is a property of the configuration that must be equal on all nodes for clients to move between them.
 type aspect struct {
 	key    string
 	level  problem.Level
@@ -130,8 +130,8 @@ func aspects() (list []aspect) {
 	return list
 }
 
-// Differences reports the differences between the nodes that serve clients: as warnings if they would strand
-// clients that go from one node to another.
+// Differences reports where the configurations of the nodes that serve clients differ. A difference is a warning
+// if it would break clients that move from one node to another.
 func Differences(nodes []Report) (out []problem.Problem) {
 	if len(nodes) < 2 || !slices.ContainsFunc(nodes, func(r Report) bool { return len(r.State.Values) > 0 }) {
 		return nil

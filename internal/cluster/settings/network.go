@@ -105,7 +105,7 @@ func serving(nodes []Report) []Report {
 // owns reports whether the node's file or flags give a key.
 func (r *Report) owns(key string) bool { return slices.Contains(r.State.Own, key) }
 
-// fixes says that the node's own value of a key has an effect, and how to end that.
+// overrideNote explains that the node's own value of key causes effect, and how to remove that value.
 func (r *Report) fixes(key, effect string) string {
 	place := "that value"
 	if !r.byFlag(key) {

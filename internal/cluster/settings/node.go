@@ -38,7 +38,7 @@ type Node struct {
 	held     atomic.Pointer[held]
 }
 
-// held is the settings that a node has, and its SettingsState without Trouble.
+// applied holds the settings that a node has applied, and the resulting SettingsState without Trouble.
 type held struct {
 	settings peer.Settings
 	state    peer.SettingsState
@@ -51,8 +51,8 @@ func NewNode(n *datadir.Node) *Node {
 	return x
 }
 
-// OpenNode returns a Node with the settings that it has cached, so that its doors open rightly before a
-// leader is there.
+// OpenNode returns a Node with the cached settings, so that its doors open correctly before a leader is
+// reachable.
 func OpenNode(n *datadir.Node) *Node {
 	x := NewNode(n)
 	var s peer.Settings
@@ -66,8 +66,8 @@ func OpenNode(n *datadir.Node) *Node {
 	return x
 }
 
-// Apply puts settings into effect, and returns when the doors have followed. A node of a cluster, which has
-// Hosts or no keys, caches them.
+// Apply puts s into effect, and returns when the doors have been reconfigured. It caches s on disk unless this is
+// a single server, which is recognised by having Serves set and no Hosts.
 func (x *Node) Apply(ctx context.Context, s peer.Settings) peer.SettingsState {
 	x.applying.Lock()
 	defer x.applying.Unlock()
@@ -86,7 +86,8 @@ func (x *Node) Apply(ctx context.Context, s peer.Settings) peer.SettingsState {
 	return x.State()
 }
 
-// cache writes the file, unless it is current. There is none without settings.
+// cache writes s to the cache file if it has changed, or removes the file if s is empty. Secrets are omitted
+// unless s.Stores is set.
 func (x *Node) cache(s peer.Settings) error {
 	s.Term, s.Values = 0, maps.Clone(s.Values)
 	if !s.Stores {
@@ -123,7 +124,8 @@ func (x *Node) hold(s peer.Settings) {
 	x.held.Store(&held{s, state})
 }
 
-// summary stands for a value in a SettingsState and in messages: lists of tables are long, and may hold secrets.
+// summary returns the form of a value for a SettingsState and for messages. Secrets, long values and lists of
+// tables, which may contain secrets, are replaced by a checksum.
 func summary(key, text string) string {
 	if text == "" || text == "[]" || len(text) <= 120 && !strings.HasPrefix(text, "[{") && !config.IsSecret(key) {
 		return text
@@ -144,7 +146,7 @@ func Changed(was, now config.Shared) []string {
 	return keys
 }
 
-// State is how the node is configured now.
+// State returns the node's current configuration and the settings that it fails to honour.
 func (x *Node) State() peer.SettingsState {
 	state := x.held.Load().state
 	if err := x.Live.Trouble(); err != nil {
@@ -156,7 +158,7 @@ func (x *Node) State() peer.SettingsState {
 // Values are the shared settings that the node has.
 func (x *Node) Values() config.Shared { return x.held.Load().settings.Values }
 
-// Hosts are the names and addresses of all nodes, as the leader said last.
+// Hosts returns the names and addresses of all nodes, as last sent by the leader.
 func (x *Node) Hosts() []string { return x.held.Load().settings.Hosts }
 
 // Show answers GET /v1/admin/config.

@@ -13,9 +13,9 @@ import (
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// For returns the settings that a node gets. One without keys only forwards clients, and needs neither
-// secrets nor exports. It opens no port for NFS or 9P: its clients would pass for the node itself, which an
-// export may admit. A witness serves nobody.
+// For returns the subset of the settings that node m receives. A witness serves no clients and gets none. A node
+// without keys only forwards clients, and needs neither secrets nor exports. It must not open NFS or 9P ports,
+// because its clients would appear to come from the node's own address, which an export may admit.
 func For(m *member.Member, all config.Shared, hosts []string) peer.Settings {
 	switch {
 	case m.Role == member.RoleWitness:
@@ -57,7 +57,7 @@ func Adopt(own *config.Config) (set map[string]string, notes []string) {
 	return set, notes
 }
 
-// onlyHere reports whether HOST:PORT is neither all addresses of a machine nor loopback.
+// onlyHere reports whether address names a specific host, rather than a wildcard or loopback address.
 func onlyHere(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	return discovery.Beyond(address) && host != "" && !net.ParseIP(host).IsUnspecified()

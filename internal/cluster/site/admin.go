@@ -62,7 +62,8 @@ func (r *Replicas) create(ctx context.Context, req api.ReplicaCreate) (out api.V
 	return out, err
 }
 
-// follow makes a volume follow a source. made reports that it created the volume, even with an error.
+// follow makes a volume a replica of a source. made reports whether it created the volume, and is valid even with
+// an error.
 func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.VolumeReplica, made bool, err error) {
 	r.changing.Lock()
 	defer r.changing.Unlock()
@@ -127,7 +128,7 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	return r.show(v, f), made, nil
 }
 
-// volumeFor returns the volume that becomes the replica: a new one, or with req.Follow an existing one.
+// volumeFor returns the volume that becomes the replica: a new one, or with req.DemoteExisting an existing one.
 func (r *Replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *replica.Description) (v *volumes.Volume, made bool, err error) {
 	v, err = r.o.Volumes.Get(req.Volume)
 	switch {

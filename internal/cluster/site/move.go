@@ -20,10 +20,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// MovingAs is the prefix of the name that a source knows the target of a move by. The target's group follows.
+// MovingAs, followed by the target group's number, is the replica name that marks a move between groups.
 const MovingAs = "moving-to-group-"
 
-// movingTo returns the group of such a target; ok is false for any other replica.
+// movingTo returns the target group from the replica name of a move. ok is false for any other replica.
 func movingTo(as string) (group uint32, ok bool) {
 	rest, ok := strings.CutPrefix(as, MovingAs)
 	n, err := strconv.ParseUint(rest, 10, 32)
@@ -47,6 +47,8 @@ func (r *Replicas) moveEndpoints() []rest.Endpoint {
 	}
 }
 
+// own returns the state of a volume that replication does not copy, such as policies and quotas, so that a move
+// can apply it to the target.
 func (r *Replicas) own(ctx context.Context, req api.ReplicationOwn) (out api.ReplicationOwned, err error) {
 	v, err := r.o.Volumes.Get(req.Volume)
 	if err != nil {
@@ -131,7 +133,7 @@ func (r *Replicas) setRules(ctx context.Context, req api.ReplicationRules) (api.
 				return err
 			}
 		}
-		// The volume had these policies all along: it has no change to undo.
+		// These policies are not new to the moved volume, so it needs no grace period in which to undo them.
 		if _, err := (meta.Graces{Store: r.o.Meta}).Release(ctx, v.ID, func(*meta.Grace) []fsapi.CopySpec { return nil }); err != nil {
 			return err
 		}
@@ -172,6 +174,7 @@ func (r *Replicas) setRule(ctx context.Context, v *volumes.Volume, rule *api.Rep
 	return err
 }
 
+// same reports whether a volume is frozen and unchanged since a sync point.
 func (r *Replicas) same(ctx context.Context, req api.ReplicationSame) (api.ReplicationEqual, error) {
 	o, err := r.origin(req.Volume)
 	if err != nil {

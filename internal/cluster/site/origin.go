@@ -37,7 +37,7 @@ func (r *Replicas) describe(ctx context.Context, req api.ReplicationDescribe) (a
 		return api.ReplicationVolume{}, err
 	}
 	d, err := o.Describe(ctx)
-	if err == nil && d.Hash != chunkid.SHA256 && !req.AnyHash { // it would take every chunk for damaged
+	if err == nil && d.Hash != chunkid.SHA256 && !req.AnyHash { // an older replica would reject every chunk as damaged
 		return api.ReplicationVolume{}, fsapi.Errorf(fsapi.NotSupported, "volume %s uses the hash %v, which the replica's Strake does not know: install 0.20.0 or later there", d.Name, d.Hash)
 	}
 	return api.ReplicationVolume{Name: d.Name, Store: d.StoreID, SourceID: d.SourceID, Cipher: d.Cipher.String(), Hash: d.Hash.String(), ChunkIDKey: d.ChunkIDKey, Bytes: d.Bytes, Inodes: d.Inodes, NextIno: uint64(d.InoLimit), SyncPoints: d.SyncPoints}, err

@@ -52,7 +52,7 @@ type Options struct {
 
 	StoreID  string
 	Instance string    // differs each time that the store is opened
-	Started  time.Time // of this server: a standby is not overdue for the time before
+	Started  time.Time // when this server started; downtime does not make a standby overdue
 	ReadOnly bool      // this server follows the writer of a shared store, and cannot be a source
 
 	// Sessions returns the server of mounts, or nil while there is none.
@@ -99,8 +99,8 @@ func ConfigureVolume(ctx context.Context, m *meta.Store, o *local.Options) error
 	return err
 }
 
-// Load reads the replicas of the store. Call it before serving requests, which would take a replica for an ordinary
-// volume.
+// Load reads the replicas of the store. Call it before serving requests, which would otherwise treat a replica as
+// an ordinary volume.
 func (r *Replicas) Load(ctx context.Context) error {
 	all, err := replica.States(ctx, r.o.Meta)
 	if err != nil {

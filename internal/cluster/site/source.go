@@ -172,7 +172,7 @@ func (w *idleReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// A part of an answer is a uvarint length, followed by that many bytes.
+// writePart writes one part of a streamed reply: a uvarint length, followed by that many bytes.
 
 func writePart(w io.Writer, p []byte) error {
 	if _, err := w.Write(binary.AppendUvarint(nil, uint64(len(p)))); err != nil {

@@ -44,7 +44,8 @@ func (r *Replicas) All(ctx context.Context) []api.VolumeReplica {
 	return append(r.local(), r.o.Routes.Replicas(ctx).Replicas...)
 }
 
-// Problems reports local replicas that are out of space or too far behind, and remote ones that stopped asking.
+// Problems reports local replicas that are out of space or too far behind, and remote ones that have stopped
+// polling.
 func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err error) {
 	for _, x := range r.local() {
 		why := x.Error
