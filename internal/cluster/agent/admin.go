@@ -62,7 +62,7 @@ func (l *Agent) status() api.Status {
 	if at := l.heartbeatTime(); !at.IsZero() {
 		out.StorageNode.LastHeartbeat = &at
 	}
-	for _, o := range l.lender.Offers() {
+	for _, o := range l.driveServer.Offers() {
 		d := api.Drive{
 			ID: o.ID.String(), Name: o.Name, Kind: drives.KindDir, Location: o.Path, Tier: o.Tier, Domain: o.FailureDomain,
 			State: "online", Error: o.Error, Disks: drives.DescribeDisks(o.Health),
@@ -70,7 +70,7 @@ func (l *Agent) status() api.Status {
 		switch {
 		case o.ID == 0:
 			d.State = "offline"
-		case !l.lender.IsOpen(o.ID):
+		case !l.driveServer.IsOpen(o.ID):
 			d.Note = "the leader does not use it now"
 		}
 		if c, err := l.FS.StatFS(o.Path); err == nil && o.ID != 0 {
@@ -100,7 +100,7 @@ func (l *Agent) problems() []string {
 	case l.Clock.Now().Sub(called) > heartbeatTimeout && l.Clock.Now().Sub(l.started) > heartbeatTimeout:
 		out = append(out, "no heartbeat from the leader: check that it runs, and that it reaches port "+l.port+" of this machine")
 	}
-	for _, o := range l.lender.Offers() {
+	for _, o := range l.driveServer.Offers() {
 		if o.Error != "" {
 			out = append(out, "drive "+o.Name+": "+o.Error)
 		}
@@ -114,14 +114,14 @@ func (l *Agent) problems() []string {
 }
 
 // leader returns the leader's node number, or 0 if no leader is known.
-func (v *replica) leader() member.NodeID { return v.book.Number(v.status().Leader) }
+func (v *replica) leader() member.NodeID { return v.state.Number(v.status().Leader) }
 
 // leaderName returns the leader's name, or "" if no leader is known or v is nil.
 func (v *replica) leaderName() string {
 	if v == nil {
 		return ""
 	}
-	return v.book.Member(v.leader()).Name
+	return v.state.Member(v.leader()).Name
 }
 
 // failureText explains why this voter cannot vote, or returns "" if it can.
@@ -186,12 +186,12 @@ func (l *Agent) show(context.Context, api.Empty) (api.Cluster, error) {
 		return api.Cluster{}, err
 	}
 	me := api.ClusterNode{
-		NodeID: uint32(l.member.NodeID), Name: l.member.Name(), Voter: l.replica != nil && !l.replica.learns(),
+		NodeID: uint32(l.member.NodeID), Name: l.member.Name(), Voter: l.replica != nil && !l.replica.isLearner(),
 		Address: ":" + l.port, Site: l.Config.Cluster.Site, Rack: l.Config.Cluster.Rack, State: api.NodeOnline,
 		Since: &l.started, Version: api.Version(), CertificateExpires: &cert.Leaf.NotAfter, Problems: l.problems(),
 	}
-	for _, o := range l.lender.Offers() {
-		if l.lender.IsOpen(o.ID) {
+	for _, o := range l.driveServer.Offers() {
+		if l.driveServer.IsOpen(o.ID) {
 			me.Drives++
 		}
 	}

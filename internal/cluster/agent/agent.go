@@ -50,24 +50,24 @@ type Agent struct {
 	Doors  func(ctx context.Context)
 	Mounts *Mounts // of the process; the caller sets it before Run
 
-	started time.Time
-	member  *member.Membership
-	lender  *remote.Server
-	dirs    *driveDirs
-	replica *replica // nil: the node is neither voter nor learner
-	roster  roster
-	copies  leaderCopies
-	ready   readiness
-	direct  *directIO
-	tasks   *tasks // set by run
-	proxy   *forward.Proxy
-	search  *addressSearch
-	part    *Part
-	server  *member.Server     // set by run
-	socket  *rest.Server       // answers on the administration socket while this node does not lead; set by run
-	waiting *forward.Gate      // passes connections to socket; set by run
-	port    string             // on which the leader reaches this machine
-	urls    discovery.URLCache // of the REST door, for heartbeats
+	started     time.Time
+	member      *member.Membership
+	driveServer *remote.Server
+	dirs        *driveDirs
+	replica     *replica // nil: the node is neither voter nor learner
+	roster      roster
+	copies      leaderCopies
+	ready       readiness
+	direct      *directIO
+	tasks       *tasks // set by run
+	proxy       *forward.Proxy
+	search      *addressSearch
+	part        *Part
+	server      *member.Server     // set by run
+	socket      *rest.Server       // answers on the administration socket while this node does not lead; set by run
+	waiting     *forward.Gate      // passes connections to socket; set by run
+	port        string             // on which the leader reaches this machine
+	urls        discovery.URLCache // of the REST door, for heartbeats
 
 	// Reads answers requests from this node's copy of the metadata, when it has one.
 	Reads *follower.Reads
@@ -97,22 +97,22 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 	if l.KeyAgent, l.KeyCache = &p.Host.Keys, &p.Host.Keys.Cache; cfg.Group != 0 && p.Member == nil {
 		l.KeyCache = new(keyring.KeyCache)
 	}
-	book, err := voter.OpenState(l.FS, l.Dir.Voter())
+	state, err := voter.OpenState(l.FS, l.Dir.Voter())
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return nil, err
 	}
 	if p.Member != nil {
-		if err := p.convert(&l.Node, book); err != nil {
+		if err := p.convert(&l.Node, state); err != nil {
 			return nil, err
 		}
 	}
-	if book != nil && book.Ended() {
-		if err := forgetMetadata(&l.Node, book.Aside()); err != nil {
+	if state != nil && state.Ended() {
+		if err := forgetMetadata(&l.Node, state.Aside()); err != nil {
 			return nil, err
 		}
-		book = nil
+		state = nil
 	}
-	if made, err := l.Dir.Exists(l.FS); (made || p.founds) && book == nil || err != nil || cfg.Engine.Shared() {
+	if made, err := l.Dir.Exists(l.FS); (made || p.founds) && state == nil || err != nil || cfg.Engine.Shared() {
 		return nil, err
 	}
 	m := p.Member
@@ -123,7 +123,7 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 	}
 	switch {
 	case errors.Is(err, fsapi.NotExist) && cfg.Group == 0:
-		return nil, nil //nolint:nilnil // as said above
+		return nil, nil //nolint:nilnil // see the function comment
 	case errors.Is(err, fsapi.NotExist):
 		return nil, fsapi.Errorf(fsapi.Busy, "this node joins group %d when it gets the cluster map, for which all nodes must be upgraded", cfg.Group)
 	case err != nil:
@@ -134,19 +134,19 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 	l.member = m
 	l.search = newAddressSearch(l)
 	l.Settings = openSettings(&l.Node, l.leaderLink, l.term.Load)
-	l.lender = remote.NewServer(remote.ServerOptions{
+	l.driveServer = remote.NewServer(remote.ServerOptions{
 		FS: l.FS, FallbackTermDir: l.termsDir(), Clock: l.Clock, Buffer: int(l.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer)),
 		CheckNode: func(repair bool) []ditto.Finding { return datadir.CheckFiles(&l.Node, repair) },
 	})
-	if book != nil {
-		l.replica = newReplica(&l.Node, m, book, p.transport(cfg.Group, m, book, l.search.finder), l.restart)
+	if state != nil {
+		l.replica = newReplica(&l.Node, m, state, p.transport(cfg.Group, m, state, l.search.finder), l.restart)
 	}
 	l.direct = newDirectIO(l)
 	l.Reads = follower.NewReads(l.direct, p.Host.reads, l.Log)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
 		Config: l.Settings.Live, Log: log, Member: m, Leader: l.leaderAddress, Fallback: func(c net.Conn) bool { return l.waiting.Pass(c) },
 	})
-	if l.dirs, err = driveDirsFor(&l.Node, m, l.lender, book != nil); err != nil {
+	if l.dirs, err = driveDirsFor(&l.Node, m, l.driveServer, state != nil); err != nil {
 		return nil, err
 	}
 	if cfg.Group == 0 {
@@ -164,7 +164,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		return err
 	}
 	l.OnClose(lock.Close)
-	l.OnClose(l.lender.Close)
+	l.OnClose(l.driveServer.Close)
 	datadir.RepairFiles(&l.Node)
 	datadir.EraseMovedPassword(&l.Node)
 	defer func() {
@@ -187,15 +187,19 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		listen = at.Addr().String()
 	}
 	_, l.port, _ = net.SplitHostPort(listen) // it was validated
-	o := member.ServerOptions{Identity: l.member.Identity, Port: &host.Port, Log: l.Log, MaxInFlightBytes: int(l.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)), Services: []member.Service{{
-		Name: peer.DriveService, AllowedCallers: member.LeaderOnly,
-		Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.lender.Handler(), l}, nil },
-	}, l.direct.service(), l.search.finder.Service()}}
+	o := member.ServerOptions{
+		Identity: l.member.Identity, Port: &host.Port, Log: l.Log,
+		MaxInFlightBytes: int(l.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)),
+		Services: []member.Service{{
+			Name: peer.DriveService, AllowedCallers: member.LeaderOnly,
+			Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.driveServer.Handler(), l}, nil },
+		}, l.direct.service(), l.search.finder.Service()},
+	}
 	o.AcceptForwarded, o.AllowedForwarders = l.proxy.Receive, member.Anybody
 	o.Addresses = func(c member.Caller) []string { return callerAddresses(l, c) }
 	if l.replica != nil {
 		l.OnClose(l.replica.close)
-		o.Admit, o.Services = l.replica.book.Admit, append(o.Services, l.replica.links.Service())
+		o.Admit, o.Services = l.replica.state.Admit, append(o.Services, l.replica.links.Service())
 	}
 	l.OnClose(l.direct.close)
 	o.Services = append(o.Services, l.tasks.service(), l.part.Census(l.Config.Group, func() locate.Holding { return holdingOf(l) }))
@@ -311,7 +315,7 @@ func (l *Agent) announce(out io.Writer, listen string) error {
 	p := &banner.Printer{Out: out}
 	p.Line("data    %s", l.Dir.Path)
 	p.Line("cluster this is node %s, and listens at %s for the other nodes", l.member.Name(), listen)
-	for _, o := range l.lender.Offers() {
+	for _, o := range l.driveServer.Offers() {
 		if o.Error != "" {
 			p.Line("drive   %s: %s", o.Name, o.Error)
 		} else {
@@ -347,30 +351,31 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		}
 		c.l.onHeartbeat(&g)
 		conf := &c.l.Config.Cluster
-		about := peer.NodeStatus{
+		status := peer.NodeStatus{
 			Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(),
 			Level: member.NewestLevel, Started: c.l.started.UnixMilli(),
 		}
-		if about.Features = peer.AllFeatures; c.l.Config.Group == 0 {
+		if status.Features = peer.AllFeatures; c.l.Config.Group == 0 {
 			m, _ := c.l.part.Host.Map()
-			about.Groups, about.Map = c.l.part.Host.States(), cmp.Or(m, new(peer.Map)).Version
+			status.Groups, status.Map = c.l.part.Host.States(), cmp.Or(m, new(peer.Map)).Version
 		}
-		about.Settings, about.Delayed = new(c.l.Settings.State()), c.l.direct.speeds.exchange(g.Slow)
+		status.Settings, status.Delayed = new(c.l.Settings.State()), c.l.direct.speeds.exchange(g.Slow)
 		if c.l.replica != nil {
-			about.Votes, about.Keys, about.HTTP, about.Incarnation = true, c.l.replica.generation(), forward.HTTPAddress(c.l.Settings.Live.Now()), c.l.replica.book.Incarnation()
-			if about.Witness = c.l.replica.witness; about.Witness || c.l.replica.learns() {
-				about.HTTP = "" // clients must not take it for a server that can lead
+			status.Votes, status.Keys, status.HTTP, status.Incarnation = true, c.l.replica.generation(),
+				forward.HTTPAddress(c.l.Settings.Live.Now()), c.l.replica.state.Incarnation()
+			if status.Witness = c.l.replica.witness; status.Witness || c.l.replica.isLearner() {
+				status.HTTP = "" // clients must not take it for a server that can lead
 			}
-			about.URLs = c.l.urls.Get(about.HTTP, c.l.Clock.Now())
-			about.Full = c.l.replica.disk.Full() != nil
+			status.URLs = c.l.urls.Get(status.HTTP, c.l.Clock.Now())
+			status.Full = c.l.replica.disk.Full() != nil
 			strain := c.l.replica.status().Strain
-			about.Strain, about.Starved = strain.String(), strain.Starved
+			status.Strain, status.Starved = strain.String(), strain.Starved
 			why, lost := c.l.replica.failureState()
-			if about.Lost = lost; why != nil {
-				about.Trouble = problem.OneLine(why)
+			if status.Lost = lost; why != nil {
+				status.Trouble = problem.OneLine(why)
 			}
 		}
-		return peer.EncodeReply(about, nil)
+		return peer.EncodeReply(status, nil)
 	case peer.OpMakeVoter:
 		return peer.Acknowledge(q, func(k *peer.VoterKeys) error { return c.l.becomeVoter(ctx, k) })
 	case peer.OpGroupKeys:
@@ -457,7 +462,7 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 			p.agent.direct.expel()
 		}
 	})
-	if l.replica != nil && l.replica.learns() && !l.replica.book.Ended() {
+	if l.replica != nil && l.replica.isLearner() && !l.replica.state.Ended() {
 		l.replica.retire("this learner was removed from its cluster", false)
 	}
 	return err
@@ -475,7 +480,7 @@ func (l *Agent) door() *rest.Door {
 // leaderAddress returns the leader's addresses, and an id that changes with the leader. There are
 // none if there is no leader, or if it is this node.
 func (l *Agent) leaderAddress() (at []string, id string) {
-	if l.replica == nil || l.replica.learns() {
+	if l.replica == nil || l.replica.isLearner() {
 		at = l.roster.leaderFirst(l.member.LeaderAddresses())
 		return at, fmt.Sprint(l.term.Load(), at)
 	}
@@ -483,7 +488,7 @@ func (l *Agent) leaderAddress() (at []string, id string) {
 	if leader == 0 || leader == l.member.NodeID {
 		return nil, ""
 	}
-	if m := l.replica.book.Member(leader); m.Address != "" {
+	if m := l.replica.state.Member(leader); m.Address != "" {
 		address := l.search.finder.Address(&m)
 		return []string{address}, address
 	}

@@ -19,11 +19,11 @@ import (
 
 // convert switches a part to the node's shared certificate and node numbers, if it has not been converted yet.
 // state may be nil. Each step is atomic and idempotent.
-func (p *Part) convert(n *datadir.Node, book *voter.State) (err error) {
+func (p *Part) convert(n *datadir.Node, state *voter.State) (err error) {
 	m, _ := p.Host.Map()
 	self := m.Member(p.Member.NodeID)
 	own, _ := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock) // a damaged one is not needed either
-	renumber := book != nil && book.Member(self.NodeID).KeyFingerprint != self.KeyFingerprint
+	renumber := state != nil && state.Member(self.NodeID).KeyFingerprint != self.KeyFingerprint
 	if own == nil && !renumber {
 		return nil
 	}
@@ -34,14 +34,14 @@ func (p *Part) convert(n *datadir.Node, book *voter.State) (err error) {
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	n.Log.Info("converting this node's part in a group")
 	// The names differ after a restore. The other voters could not match this replica to a member, so retire it.
-	if own != nil && book != nil && own.Name() != self.Name {
-		err = book.End(true)
+	if own != nil && state != nil && own.Name() != self.Name {
+		err = state.End(true)
 	}
 	if own != nil && err == nil { // first, so that the part never runs with old certificates and new numbers
 		err = own.Forget()
 	}
 	if renumber && err == nil {
-		err = book.Renumber(m.Members)
+		err = state.Renumber(m.Members)
 	}
 	return err
 }

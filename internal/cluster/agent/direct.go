@@ -19,16 +19,16 @@ import (
 // directIO is the direct I/O path of the sessions on this node: it reads from drives and writes to them. The
 // leader says where the bytes are and go, but they do not pass through it. Safe for concurrent use.
 type directIO struct {
-	node    *datadir.Node
-	member  *member.Membership
-	roster  *roster
-	lender  *remote.Server
-	replica *replica // nil: the node is neither voter nor learner
-	pool    *rpc.Pool
-	staged  *relay.StagingBuffer // session writes that are not on drives yet
-	speeds  nodeSpeeds
-	read    atomic.Int64 // bytes
-	written atomic.Int64 // bytes
+	node        *datadir.Node
+	member      *member.Membership
+	roster      *roster
+	driveServer *remote.Server
+	replica     *replica // nil: the node is neither voter nor learner
+	pool        *rpc.Pool
+	staged      *relay.StagingBuffer // session writes that are not on drives yet
+	speeds      nodeSpeeds
+	read        atomic.Int64 // bytes
+	written     atomic.Int64 // bytes
 
 	mu      sync.Mutex
 	current *termStore // nil: there is no leader yet, or the node is not trusted; guarded by mu
@@ -36,15 +36,15 @@ type directIO struct {
 }
 
 // relayPoolBytes bounds the memory for data in transit between sessions and the relay.
-const directAnswers = 64 << 20
+const relayPoolBytes = 64 << 20
 
 // maxDirectAhead bounds the read-ahead of one file, in bytes.
 const maxDirectAhead = 16 << 20
 
 func newDirectIO(l *Agent) *directIO {
 	return &directIO{
-		node: &l.Node, member: l.member, roster: &l.roster, lender: l.lender, replica: l.replica,
-		pool: rpc.NewPool(int(l.Config.Buffer(directAnswers, 8<<20))), staged: relay.NewStagingBuffer(l.Config.MemorySizes().Dirty),
+		node: &l.Node, member: l.member, roster: &l.roster, driveServer: l.driveServer, replica: l.replica,
+		pool: rpc.NewPool(int(l.Config.Buffer(relayPoolBytes, 8<<20))), staged: relay.NewStagingBuffer(l.Config.MemorySizes().Dirty),
 	}
 }
 
@@ -117,7 +117,7 @@ func (x *directIO) admit(c member.Caller) error {
 // service returns the RPC service through which trusted nodes read and write this node's drives.
 func (x *directIO) service() member.Service {
 	return member.Service{Name: peer.DirectService, AllowedCallers: member.Anybody, Open: func(c member.Caller) (rpc.Handler, error) {
-		return x.lender.DirectHandler(func() error { return x.admit(c) }), x.admit(c)
+		return x.driveServer.DirectHandler(func() error { return x.admit(c) }), x.admit(c)
 	}}
 }
 

@@ -58,7 +58,7 @@ func newKnownDrive(ds *nodeDrives, at vfs.DriveLocation) *knownDrive {
 func (k *knownDrive) open() (drive.Drive, error) {
 	node := member.NodeID(k.at.Node)
 	if node == k.ds.x.member.NodeID {
-		return k.ds.x.lender.ReadOnlyDrive(k.at.ID)
+		return k.ds.x.driveServer.ReadOnlyDrive(k.at.ID)
 	}
 	return k.ds.remote(node, k.Info(), drive.Grant{})
 }
@@ -151,7 +151,7 @@ func (ds *nodeDrives) pending(id fsapi.DriveID) (bytes int64) {
 // target returns a drive that a flush may write to.
 func (ds *nodeDrives) target(d *peer.FlushDrive) (drive.Drive, error) {
 	if d.Node == ds.x.member.NodeID {
-		return ds.x.lender.GrantedDrive(d.Info, d.Grant), nil
+		return ds.x.driveServer.GrantedDrive(d.Info, d.Grant), nil
 	}
 	return ds.remote(d.Node, d.Info, d.Grant)
 }

@@ -29,7 +29,7 @@ type termStore struct {
 	leader     *member.Link
 	drives     *nodeDrives
 	suspects   chan struct{} // one token for each report to the leader that is under way
-	turn       chan struct{} // a mutex for fetching keys; a channel, so that waiters can be cancelled
+	fetchLock  chan struct{} // a mutex for fetching keys; a channel, so that waiters can be cancelled
 	generation atomic.Uint64 // the generation of keys; 0 before the first fetch
 }
 
@@ -37,10 +37,15 @@ type termStore struct {
 const anyGeneration = 1
 
 func newTermStore(x *directIO, term uint64) *termStore {
-	return &termStore{x: x, term: term, index: followerIndex{x: x}, drives: newNodeDrives(x), suspects: make(chan struct{}, maxSuspects), turn: make(chan struct{}, 1), leader: member.NewLink(member.LinkOptions{
-		Identity: x.member.Identity, Service: peer.MemberService,
-		Target: func() ([]string, member.NodeID) { return []string{x.roster.leader().Address}, 0 },
-	})}
+	return &termStore{
+		x: x, term: term, index: followerIndex{x: x}, drives: newNodeDrives(x),
+		suspects:  make(chan struct{}, maxSuspects),
+		fetchLock: make(chan struct{}, 1),
+		leader: member.NewLink(member.LinkOptions{
+			Identity: x.member.Identity, Service: peer.MemberService,
+			Target: func() ([]string, member.NodeID) { return []string{x.roster.leader().Address}, 0 },
+		}),
+	}
 }
 
 // open fetches the keys from the leader, unless the store already has that generation or a later one. The first
@@ -51,11 +56,11 @@ func (s *termStore) open(ctx context.Context, generation uint64) error {
 		return nil
 	}
 	select {
-	case s.turn <- struct{}{}:
+	case s.fetchLock <- struct{}{}:
 	case <-ctx.Done():
 		return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the keys")
 	}
-	defer func() { <-s.turn }()
+	defer func() { <-s.fetchLock }()
 	if s.generation.Load() >= generation {
 		return nil
 	}
@@ -105,8 +110,8 @@ func (s *termStore) openBlob(keys *keyring.Keyring) (err error) {
 func (s *termStore) close() {
 	s.leader.Close()
 	s.drives.links.close()
-	s.turn <- struct{}{}
-	defer func() { <-s.turn }()
+	s.fetchLock <- struct{}{}
+	defer func() { <-s.fetchLock }()
 	if s.keys == nil {
 		return
 	}

@@ -20,8 +20,8 @@ func votersOf(members []member.Member) []string { return member.Names(member.Vot
 // storedHolding reads the census entry of a group from disk, for a group whose agent is not running. name is this
 // node's name.
 func storedHolding(at datadir.Layout, name string) locate.Holding {
-	if book, err := voter.OpenState(at.FS(), at.Voter()); err == nil && !book.Ended() {
-		return locate.Holding{Term: book.Term(), Voters: votersOf(book.Members())}
+	if state, err := voter.OpenState(at.FS(), at.Voter()); err == nil && !state.Ended() {
+		return locate.Holding{Term: state.Term(), Voters: votersOf(state.Members())}
 	} else if err != nil && isFile(at.FS(), at.Meta()) {
 		return locate.Holding{Voters: []string{name}}
 	}
@@ -31,16 +31,16 @@ func storedHolding(at datadir.Layout, name string) locate.Holding {
 // newestTerm returns the highest fencing term known from current heartbeats or the voter state.
 func newestTerm(l *Agent) uint64 {
 	if l.replica != nil {
-		return max(l.roster.freshTerm(), l.replica.book.Term())
+		return max(l.roster.freshTerm(), l.replica.state.Term())
 	}
 	return l.roster.freshTerm()
 }
 
 func holdingOf(l *Agent) locate.Holding {
 	h := locate.Holding{Term: newestTerm(l)}
-	if v := l.replica; v != nil && !v.book.Ended() {
+	if v := l.replica; v != nil && !v.state.Ended() {
 		if _, lost := v.failureState(); !lost {
-			h.Voters = votersOf(v.book.Members())
+			h.Voters = votersOf(v.state.Members())
 		}
 		if r := v.running(); r != nil && !v.witness {
 			h.Commit = r.Status().Commit
@@ -89,13 +89,13 @@ func admitEra(l *Agent, g *peer.Heartbeat) error {
 	if locate.Era(g.Term) < locate.Era(newestTerm(l)) {
 		return fsapi.Errorf(fsapi.Fenced, "it follows a leader whose metadata was recovered later")
 	}
-	if v := l.replica; v != nil && !v.book.Ended() && locate.Era(g.Term) > locate.Era(v.book.Term()) &&
+	if v := l.replica; v != nil && !v.state.Ended() && locate.Era(g.Term) > locate.Era(v.state.Term()) &&
 		!slices.ContainsFunc(g.Members, func(m member.Member) bool {
-			return m.NodeID == l.member.NodeID && (m.Voter || m.Learner) && m.Incarnation == v.book.Incarnation()
+			return m.NodeID == l.member.NodeID && (m.Voter || m.Learner) && m.Incarnation == v.state.Incarnation()
 		}) {
 		// Refuse the heartbeat until the retirement is durable: accepting it would get the log deleted, not set
 		// aside.
-		if v.retire(errSuperseded.Error(), true); !v.book.Ended() {
+		if v.retire(errSuperseded.Error(), true); !v.state.Ended() {
 			return fsapi.Errorf(fsapi.IO, "it cannot put its old metadata aside: see its log")
 		}
 	}

@@ -45,7 +45,7 @@ func newAddressSearch(l *Agent) *addressSearch {
 func greetingOf(l *Agent) locate.Greeting {
 	g := locate.Greeting{Name: l.member.Name(), Version: api.Version(), Started: l.started.UnixMilli()}
 	if v := l.replica; v != nil {
-		g.Leads, g.Trouble, g.Members, g.Was = v.leader() == l.member.NodeID, v.failureText(), v.book.Members(), l.search.machine.Was()
+		g.Leads, g.Trouble, g.Members, g.Was = v.leader() == l.member.NodeID, v.failureText(), v.state.Members(), l.search.machine.Was()
 	}
 	return g
 }
@@ -105,7 +105,8 @@ func (l *Agent) register(ctx context.Context) {
 				return
 			}
 			now := l.Clock.Now()
-			if starting := l.replica != nil && now.Sub(l.started) <= heartbeatTimeout; err != nil && ctx.Err() == nil && !starting && now.Sub(warned) > registerWarning {
+			if starting := l.replica != nil && now.Sub(l.started) <= heartbeatTimeout; err != nil && ctx.Err() == nil && !starting &&
+				now.Sub(warned) > registerWarning {
 				l.Log.Warn("no heartbeat from the leader, and this node cannot register with it; trying again", "err", err)
 				warned = now
 			}

@@ -18,12 +18,12 @@ import (
 const healthTimeout = 5 * time.Second
 
 // electionWait is how long cluster commands wait for a leader that is being elected or is starting.
-const electionPatience = 20 * time.Second
+const electionWait = 20 * time.Second
 
 // storeNodes returns the leader's view of all nodes. If the leader is unreachable, it returns this node's own
 // survey.
 func (l *Agent) storeNodes(ctx context.Context, _ api.Empty) (api.Cluster, error) {
-	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{Nodes: true}, healthTimeout, electionPatience)
+	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{Nodes: true}, healthTimeout, electionWait)
 	if o == nil && err == nil && v.Nodes != nil {
 		v.Nodes.Self = l.member.Name()
 		return *v.Nodes, nil
@@ -48,7 +48,7 @@ func (l *Agent) storeNodes(ctx context.Context, _ api.Empty) (api.Cluster, error
 
 // storeCheck asks the leader to run the cluster check. An unreachable leader is reported as a finding.
 func (l *Agent) storeCheck(ctx context.Context, _ api.Empty) (api.ClusterCheck, error) {
-	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{Check: true}, 2*group.CheckTimeout, electionPatience)
+	v, o, err := askOrSurvey(ctx, l, peer.HealthRequest{Check: true}, 2*group.CheckTimeout, electionWait)
 	switch {
 	case o != nil:
 		return api.ClusterCheck{Health: api.HealthLost, Losses: []api.ClusterLoss{}, Findings: []api.ClusterFinding{o.finding(l)}}, nil

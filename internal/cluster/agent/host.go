@@ -43,11 +43,11 @@ type Host struct {
 	newMap    chans.Broadcast
 	running   sync.WaitGroup
 
-	changing sync.Mutex            // held while a file is written, or parts are started; taken before mu
-	records  map[uint32]partRecord // guarded by changing
-	unread   error                 // set if the records could not be read; they are then never overwritten
-	dirs     *driveDirs            // nil before Start; guarded by changing
-	stopped  bool                  // guarded by changing
+	changing   sync.Mutex            // held while a file is written, or parts are started; taken before mu
+	records    map[uint32]partRecord // guarded by changing
+	recordsErr error                 // set if the records could not be read; they are then never overwritten
+	dirs       *driveDirs            // nil before Start; guarded by changing
+	stopped    bool                  // guarded by changing
 
 	mu      sync.Mutex
 	parts   map[uint32]*runningPart   // guarded by mu
@@ -56,17 +56,17 @@ type Host struct {
 }
 
 // transport returns the Raft transport of a part.
-func (p *Part) transport(group uint32, m *member.Membership, book *voter.State, f *locate.Finder) *voter.Transport {
+func (p *Part) transport(group uint32, m *member.Membership, state *voter.State, f *locate.Finder) *voter.Transport {
 	h := p.Host
 	if p.Member == nil {
-		return voter.NewTransport(m.Identity, book, f.Address)
+		return voter.NewTransport(m.Identity, state, f.Address)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.links == nil {
 		h.links = voter.SharedLinks(h.member.Load(), &h.Port, func(n member.NodeID) member.Member { return h.latest.Load().Member(n) }, h.node.Log)
 	}
-	return h.links.Transport(group, book)
+	return h.links.Transport(group, state)
 }
 
 // ServePart serves a part until ctx ends, or returns datadir.ErrRestart when its role has changed.
@@ -95,7 +95,7 @@ func NewHost(cfg config.Config, log *slog.Logger, serve ServePart) *Host {
 		records: map[uint32]partRecord{}, parts: map[uint32]*runningPart{}, clients: map[uint32]*client.Client{},
 	}
 	n, stored := &h.node, (*peer.Map)(nil)
-	h.unread = readJSON(n.FS, h.recordsFile(), &h.records)
+	h.recordsErr = readJSON(n.FS, h.recordsFile(), &h.records)
 	if m, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); err == nil {
 		h.member.Store(m)
 		if err := readJSON(n.FS, n.Dir.ClusterMap(), &stored); err != nil {
@@ -116,7 +116,7 @@ func (h *Host) record(number uint32, r *partRecord) error {
 	if delete(next, number); r != nil {
 		next[number] = *r
 	}
-	err := h.unread
+	err := h.recordsErr
 	if err == nil {
 		err = member.WriteJSON(h.node.FS, h.recordsFile(), next)
 	}
@@ -164,7 +164,7 @@ func (h *Host) start(dirs *driveDirs) {
 	h.changing.Lock()
 	defer h.changing.Unlock()
 	h.dirs = dirs
-	if err := cmp.Or(h.unread, h.syncLocked()); err != nil {
+	if err := cmp.Or(h.recordsErr, h.syncLocked()); err != nil {
 		h.node.Log.Error("this node does not serve all its groups", "err", err)
 	}
 }
@@ -236,7 +236,7 @@ func (h *Host) Stop(again <-chan struct{}) error {
 	h.each(func(_ uint32, p *runningPart) { p.stop() })
 	ended := make(chan struct{})
 	go func() { h.running.Wait(); close(ended) }()
-	for told := (time.Time{}); ; told = cmp.Or(told, time.Now()) {
+	for loggedAt := (time.Time{}); ; loggedAt = cmp.Or(loggedAt, time.Now()) {
 		select {
 		case <-ended:
 			if h.links != nil { // no part is left to set it
@@ -244,7 +244,7 @@ func (h *Host) Stop(again <-chan struct{}) error {
 			}
 			return nil
 		case <-again:
-			if !told.IsZero() && time.Since(told) >= ConfirmDelay {
+			if !loggedAt.IsZero() && time.Since(loggedAt) >= ConfirmDelay {
 				return fsapi.Errorf(fsapi.IO, "ended before all groups had stored everything: writes that were not synced may be lost")
 			}
 		case <-time.After(ReportEvery):
@@ -308,8 +308,8 @@ func (h *Host) Client(number uint32) *client.Client {
 // the group reports the missing directory itself.
 func (h *Host) makeGroupDirs(path string) {
 	for number, state := range h.States() {
-		if room := drives.GroupDir(path, number); state.Ready && !isFile(h.node.FS, room) {
-			if err := osfs.MkdirSynced(h.node.FS, room, 0o700); err != nil {
+		if groupDir := drives.GroupDir(path, number); state.Ready && !isFile(h.node.FS, groupDir) {
+			if err := osfs.MkdirSynced(h.node.FS, groupDir, 0o700); err != nil {
 				h.node.Log.Debug("cannot create a group's directory on a drive", "group", number, "path", path, "err", err)
 			}
 		}

@@ -70,7 +70,7 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	c := &cfg.Cluster
-	m, err := joinPatiently(ctx, member.JoinOptions{
+	m, err := joinWithRetry(ctx, member.JoinOptions{
 		FS: n.FS, Dir: n.Dir.Cluster(), Invite: i, Name: forward.NodeName(c), Address: locate.OwnAddress(c), Site: c.Site, Rack: c.Rack, Clock: n.Clock,
 		HasDrives: len(cfg.Drives) > 0,
 	})
@@ -126,16 +126,16 @@ func Unused(cfg *config.Config) (bool, error) {
 
 // The leader is briefly unreachable while it restarts as a voter, and during a failover.
 const (
-	joinPatience = 5 * time.Second
-	joinRetry    = 250 * time.Millisecond
+	joinTimeout = 5 * time.Second
+	joinRetry   = 250 * time.Millisecond
 )
 
 // joinWithRetry calls member.Join, and retries for up to joinTimeout while no leader answers.
-func joinPatiently(ctx context.Context, o member.JoinOptions) (*member.Membership, error) {
+func joinWithRetry(ctx context.Context, o member.JoinOptions) (*member.Membership, error) {
 	for start := time.Now(); ; {
 		m, err := member.Join(ctx, o)
-		away := errors.Is(err, fsapi.NoDevice) || errors.Is(err, rpc.ErrBroken)
-		if !away || time.Since(start) > joinPatience || clock.Sleep(ctx, clock.Real, joinRetry) != nil {
+		unreachable := errors.Is(err, fsapi.NoDevice) || errors.Is(err, rpc.ErrBroken)
+		if !unreachable || time.Since(start) > joinTimeout || clock.Sleep(ctx, clock.Real, joinRetry) != nil {
 			return m, err
 		}
 	}

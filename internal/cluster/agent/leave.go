@@ -55,7 +55,7 @@ func leaveCluster(ctx context.Context, confirm func() error, ask func() (api.Clu
 		if confirmed {
 			out, err = ask()
 		}
-		again := leaderAway(err) || err == nil && !out.HasLeft
+		again := isLeaderUnavailable(err) || err == nil && !out.HasLeft
 		if !again || !time.Now().Before(end) || clock.Sleep(ctx, clock.Real, leaveInterval) != nil {
 			return out, err
 		}

@@ -60,10 +60,10 @@ func (m *Mounts) During(ctx context.Context, serve func(context.Context) error) 
 }
 
 // unmountAll starts unmounting all mounts and does not wait. With final, it also refuses new ones.
-func (m *Mounts) unmountAll(forGood bool) {
+func (m *Mounts) unmountAll(final bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.closed = m.closed || forGood
+	m.closed = m.closed || final
 	for _, stop := range m.stops {
 		stop()
 	}
@@ -153,7 +153,7 @@ func (m *Mounts) start(o mount.Options) <-chan error {
 func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) {
 	defer tried(nil)
 	o.HasFailover, o.Embedded = func() bool { return true }, true
-	for said := ""; ; {
+	for logged := ""; ; {
 		mounted := false
 		route, err := forward.NewVolumeDialer(ctx, m.cfg.Data.Dir, o.Volume)
 		if err == nil {
@@ -174,9 +174,9 @@ func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) 
 			}
 			return
 		}
-		if tried(err); err.Error() != said {
+		if tried(err); err.Error() != logged {
 			m.log.Warn("the files cannot be mounted now; trying again", "dir", o.Dir, "err", err)
-			said = err.Error()
+			logged = err.Error()
 		}
 		if clock.Sleep(ctx, clock.Real, mountRetry) != nil {
 			return

@@ -36,7 +36,7 @@ var errUnanswered = fsapi.Errorf(fsapi.NoDevice, "it does not answer")
 // askOrSurvey sends a health request to the leader, allowing timeout for each attempt, and surveys the other
 // nodes if the reply is slow. It retries for up to retryFor, but only while enough voters answer to elect a
 // leader. It returns an outage if no leader was reached, and an error if the leader returned one or ctx ended.
-func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, patience time.Duration) (peer.Health, *outage, error) {
+func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, retryFor time.Duration) (peer.Health, *outage, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type reply struct {
@@ -67,15 +67,15 @@ func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, p
 			if r.err != nil && ctx.Err() != nil {
 				return peer.Health{}, nil, errStopping
 			}
-			if !leaderAway(r.err) {
+			if !isLeaderUnavailable(r.err) {
 				return r.health, nil, r.err
 			}
-			if o.err, asking = r.err, l.Clock.Now().Sub(begun) < patience; asking {
+			if o.err, asking = r.err, l.Clock.Now().Sub(begun) < retryFor; asking {
 				go ask(askPause)
 			}
 		case o.survey = <-surveys:
 			// A leader that still sends heartbeats may only be slow.
-			if surveyed = true; !o.survey.Hopeful() && (!errors.Is(o.err, errUnanswered) || l.Clock.Now().Sub(l.heartbeatTime()) > surveyAfter+time.Second) {
+			if surveyed = true; !o.survey.HasLeaderOrQuorum() && (!errors.Is(o.err, errUnanswered) || l.Clock.Now().Sub(l.heartbeatTime()) > surveyAfter+time.Second) {
 				asking = false
 				break
 			}
@@ -90,7 +90,7 @@ func askOrSurvey(ctx context.Context, l *Agent, q peer.HealthRequest, timeout, p
 var errStopping = fsapi.Errorf(fsapi.Interrupted, "this node's server is stopping, or restarting in a new role: try again in some seconds")
 
 // isLeaderUnavailable reports whether a request failed because no leader is serving.
-func leaderAway(err error) bool {
+func isLeaderUnavailable(err error) bool {
 	switch fsapi.KindOf(err) {
 	case fsapi.NoDevice, fsapi.TimedOut, fsapi.Interrupted, fsapi.Fenced, fsapi.Closed:
 		return true
@@ -108,13 +108,13 @@ func (o *outage) finding(l *Agent) api.ClusterFinding {
 	switch _, voters := o.survey.Votes(); {
 	case o.survey.Leader != "":
 		f.Remedy = "The leader runs at " + o.survey.Leader + ", and may be starting: try again soon, or read its log."
-	case o.survey.TooOld != nil && !o.survey.Hopeful(): // the cluster may run without this node, and must not be recovered
+	case o.survey.TooOld != nil && !o.survey.HasLeaderOrQuorum(): // the cluster may run without this node, and must not be recovered
 		f.Text, f.Remedy = "node "+self+" takes no part in the cluster: "+o.survey.TooOld.Cause(), member.UpgradeAdvice+"."
 	case o.cutOff != nil:
 		f.Text, f.Remedy = problem.OneLine(o.cutOff), "The group itself works. Check the network and the firewall between node "+self+" and the group's voters."
-	case o.survey.Hopeful() && l.replica != nil && l.replica.locked.Load():
+	case o.survey.HasLeaderOrQuorum() && l.replica != nil && l.replica.locked.Load():
 		f.Text, f.Remedy = "the cluster has no leader, and node "+self+" is locked", "On one voter, "+l.Dir.UnlockAdvice()+"."
-	case o.survey.Hopeful():
+	case o.survey.HasLeaderOrQuorum():
 		f.Text = "the cluster has no leader, though enough voters answer node " + self
 		f.Remedy = "An election may be under way: try again soon. Otherwise check that the voters reach each other, and read their logs."
 	case voters > 0:

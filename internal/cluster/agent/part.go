@@ -125,7 +125,7 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 	if err != nil {
 		return err
 	}
-	if h.dirs.lender != nil {
+	if h.dirs.driveServer != nil {
 		h.dirs.probeAll() // it makes the group's directories
 	}
 	cfg, err := GroupConfig(n.Config, number, name, dirs)
@@ -143,13 +143,13 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 func (h *Host) drop(number uint32, rec partRecord) error {
 	var errs []error
 	for _, d := range h.dirs.list {
-		room := drives.GroupDir(d.Path, number)
-		if slices.Contains(rec.Found, room) {
+		groupDir := drives.GroupDir(d.Path, number)
+		if slices.Contains(rec.Found, groupDir) {
 			h.node.Log.Warn("a drive stays where a group was, as it is older than this node's part in that: remove it if nobody needs it",
-				"group", number, "path", room)
+				"group", number, "path", groupDir)
 			continue
 		}
-		errs = append(errs, h.node.FS.RemoveAll(room))
+		errs = append(errs, h.node.FS.RemoveAll(groupDir))
 	}
 	if err := errors.Join(append(errs, h.node.FS.RemoveAll(h.node.Dir.Group(number).Path), h.Keys.ForgetPassword(h.node.Dir))...); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "remove what this node has of the group")

@@ -100,7 +100,7 @@ func reachLeader(l *Agent) error {
 
 // askReady fails unless this node reaches a leader that has a majority.
 func askReady(l *Agent) error {
-	if r := l.replica; r != nil && !r.learns() && r.running() != nil && r.leader() == 0 {
+	if r := l.replica; r != nil && !r.isLearner() && r.running() != nil && r.leader() == 0 {
 		return errors.New("the cluster has no leader, or this node is cut off from it")
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)

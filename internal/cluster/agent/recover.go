@@ -76,8 +76,8 @@ func FindSurvivors(ctx context.Context, cfg config.Config) *Survivors {
 	m, _ := h.Map()
 	m = cmp.Or(m, new(peer.Map))
 	nodes := m.Members
-	if book, err := voter.OpenState(h.node.FS, h.node.Dir.Voter()); err == nil && (nodes == nil || !book.IsAlone()) {
-		nodes = book.Members()
+	if state, err := voter.OpenState(h.node.FS, h.node.Dir.Voter()); err == nil && (nodes == nil || !state.IsAlone()) {
+		nodes = state.Members()
 	}
 	s.self, s.voters[0] = self.Name(), votersOf(nodes)
 	for _, g := range m.Groups {
@@ -174,7 +174,7 @@ func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err err
 	case l == nil && s.self != "" && len(storedHolding(datadir.Layout{Path: cfg.Data.Dir}, s.self).Voters) > 0: // restored, and without voters yet
 		out.Quorum = Quorum{Present: []string{s.self}, Healthy: true}
 		return out, nil
-	case l == nil || l.replica == nil || l.replica.learns():
+	case l == nil || l.replica == nil || l.replica.isLearner():
 		out.Refused = cfg.Data.Dir + " is not the data directory of a voter"
 		return out, nil
 	case l.replica.witness:
@@ -193,7 +193,7 @@ func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err err
 	if out.Term, out.Index = r.Term, r.Index; r.Last.Seq != 0 {
 		out.Last = r.Last.Stamp.Time()
 	}
-	if slices.Equal(out.Present, []string{s.self}) && (l.replica.book.IsAlone() || cfg.Group == 0 && len(s.records) == 0) {
+	if slices.Equal(out.Present, []string{s.self}) && (l.replica.state.IsAlone() || cfg.Group == 0 && len(s.records) == 0) {
 		out.Healthy = false // a sole voter may repeat the command, for example after it crashed halfway
 	}
 	switch {
@@ -201,7 +201,7 @@ func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err err
 	case s.Best(cfg.Group, r.Index) != "":
 		out.Refused = "node " + s.self + " lacks changes that another voter has"
 	case alone:
-		if err = l.replica.book.Alone(l.member.NodeID, locate.NewEra(s.census.Term(cfg.Group), l.Clock.Now())); err == nil {
+		if err = l.replica.state.Alone(l.member.NodeID, locate.NewEra(s.census.Term(cfg.Group), l.Clock.Now())); err == nil {
 			err = raft.Recover(l.replica.options())
 		}
 		out.Alone = err == nil

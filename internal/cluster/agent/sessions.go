@@ -31,7 +31,7 @@ func (l *Agent) Trusted() bool { return new(knownMember(l, l.member.NodeID)).Tru
 func knownMember(l *Agent, n member.NodeID) member.Member {
 	m := l.roster.member(n)
 	if m.NodeID == 0 && l.replica != nil {
-		m = l.replica.book.Member(n)
+		m = l.replica.state.Member(n)
 	}
 	return m
 }

@@ -35,7 +35,7 @@ func newTasks(l *Agent) (*tasks, error) {
 func (t *tasks) service() member.Service {
 	return member.Service{
 		Name: peer.GrantService, AllowedCallers: member.Anybody,
-		Open: func(member.Caller) (rpc.Handler, error) { return t.direct.lender.GrantHandler(), nil },
+		Open: func(member.Caller) (rpc.Handler, error) { return t.direct.driveServer.GrantHandler(), nil },
 	}
 }
 
@@ -62,7 +62,7 @@ func (t *tasks) answer(ctx context.Context, q *peer.TaskRequest) (blob.TaskRepor
 // drive returns the local or remote drive that holds part p, limited to the part's grant.
 func (t *tasks) drive(p *blob.Part, on peer.TaskNode) drive.Drive {
 	if on.Number == t.direct.member.NodeID {
-		return t.direct.lender.GrantedDrive(p.Info(), p.Grant)
+		return t.direct.driveServer.GrantedDrive(p.Info(), p.Grant)
 	}
 	return remote.Redeem(t.links.get(on), p.Info(), p.Grant)
 }

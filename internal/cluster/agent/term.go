@@ -19,8 +19,7 @@ import (
 // Term is one term of this node as the leader of its voters. The store that it serves keeps its
 // metadata in the node's Raft log, and uses the node's drives as it uses those of other nodes.
 //
-// A nil Term stands for a server that no other node can replace; methods that accept one say so.
-// Term implements leader.Term.
+// A server without voters has no Term. Term implements leader.Term.
 type Term struct {
 	// Engine is the metadata, writable until the term ends.
 	Engine *raft.Leader
@@ -52,14 +51,14 @@ func (t *Term) BeginRequest() (term uint64, confirm func(context.Context) error)
 func (t *Term) RaftNode() *raft.Node { return t.raft }
 
 // Alone reports whether 'strake cluster recover' has made this node the only voter.
-func (t *Term) Alone() bool { return t.v.book.IsAlone() }
+func (t *Term) Alone() bool { return t.v.state.IsAlone() }
 
 // Floor is the fencing term that 'strake cluster recover' has chosen; 0 unless Alone.
 func (t *Term) Floor() uint64 {
 	if !t.Alone() {
 		return 0
 	}
-	return t.v.book.Term()
+	return t.v.state.Term()
 }
 
 // Moved returns the new address at which a voter was found before the election; "": it has not moved.
@@ -76,7 +75,7 @@ func (t *Term) SetSuccessor(choose func() member.NodeID) { t.successor = choose 
 
 // RaftID is the Raft id of a voter; 0 if the node is not one.
 func (t *Term) RaftID(n member.NodeID) raft.NodeID {
-	all, m := t.raft.Status().Members.Voters, t.v.book.Member(n)
+	all, m := t.raft.Status().Members.Voters, t.v.state.Member(n)
 	if m.NodeID == 0 { // it has joined since the last heartbeat
 		return 0
 	}

@@ -27,7 +27,7 @@ type replica struct {
 	node    *datadir.Node
 	member  *member.Membership
 	restart func() // restarts the server in its new role
-	book    *voter.State
+	state   *voter.State
 	links   *voter.Transport
 	clock   *leader.Clock
 	disk    *datadir.Gauge
@@ -48,28 +48,28 @@ type replica struct {
 func newReplica(n *datadir.Node, m *member.Membership, b *voter.State, links *voter.Transport, restart func()) *replica {
 	return &replica{
 		node: n, member: m, restart: restart, witness: m.Role() == member.RoleWitness,
-		book: b, links: links, clock: leader.NewClock(n.Clock), disk: datadir.NewGauge(n.FS, n.Dir.Path),
+		state: b, links: links, clock: leader.NewClock(n.Clock), disk: datadir.NewGauge(n.FS, n.Dir.Path),
 	}
 }
 
 // minTailBytes is the minimum size of a group's in-memory buffer of recent batches. A reader of the tail that
 // falls further behind must start over.
-const leastTail = 16 << 20
+const minTailBytes = 16 << 20
 
 func (v *replica) options() raft.Options {
 	m := datadir.EngineMemoryOf(&v.node.Config)
 	return raft.Options{
-		ID:        voter.ID(&member.Member{NodeID: v.member.NodeID, Replica: v.book.Member(v.member.NodeID).Replica, Incarnation: v.book.Incarnation()}),
-		MustExist: v.book.Begun(),
+		ID:        voter.ID(&member.Member{NodeID: v.member.NodeID, Replica: v.state.Member(v.member.NodeID).Replica, Incarnation: v.state.Incarnation()}),
+		MustExist: v.state.Begun(),
 		FS:        v.node.FS, Dir: v.node.Dir.Raft(), Transport: v.links, Clock: v.clock, Log: v.node.Log,
-		CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: max(m.Tail, leastTail),
+		CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: max(m.Tail, minTailBytes),
 		PendingBytes: v.node.Config.NodeBuffer(raft.DefaultPendingBytes, 16<<20), BufferBytes: v.node.Config.NodeBuffer(raft.DefaultBufferBytes, 16<<20),
 		MayLead: v.mayLead,
 	}
 }
 
 // isLearner reports whether this node follows the log without a vote. A learner has no keys on its disk.
-func (v *replica) learns() bool { return v.book.Member(v.member.NodeID).Learner }
+func (v *replica) isLearner() bool { return v.state.Member(v.member.NodeID).Learner }
 
 func (v *replica) mayLead() bool {
 	at := v.backedOff.Load()
@@ -135,25 +135,25 @@ func (v *replica) generation() uint64 {
 
 // onHeartbeat records the cluster's members, and retires this replica if the node is no longer a voter.
 func (v *replica) onHeartbeat(g *peer.Heartbeat) {
-	if len(g.Members) == 0 && g.Term > v.book.Term() && !v.book.Ended() {
+	if len(g.Members) == 0 && g.Term > v.state.Term() && !v.state.Ended() {
 		v.retire("the leader is now the only voter, as after a rebuild: this node's metadata is put aside", true)
 		return
 	}
-	if g.Term >= v.book.Term() && len(g.Clock) == 2 {
+	if g.Term >= v.state.Term() && len(g.Clock) == 2 {
 		v.clock.Compare(leader.Span{From: time.UnixMilli(g.Clock[0]), To: time.UnixMilli(g.Clock[1])})
 	}
-	err := v.book.Heard(g.Term, g.Level, g.Members)
-	if unheard := v.recordFailed.Swap(err != nil); err != nil {
-		if !unheard {
+	err := v.state.RecordMembers(g.Term, g.Level, g.Members)
+	if failedBefore := v.recordFailed.Swap(err != nil); err != nil {
+		if !failedBefore {
 			v.node.Log.Warn("cannot record the members of the cluster; trying again", "err", err)
 		}
 		return
 	}
-	switch m := v.book.Member(v.member.NodeID); {
-	case m.NodeID == 0 || v.book.Ended():
+	switch m := v.state.Member(v.member.NodeID); {
+	case m.NodeID == 0 || v.state.Ended():
 	case !m.Voter && !m.Learner:
 		v.retire("this node is no longer a voter or learner", false)
-	case m.Incarnation > v.book.Incarnation():
+	case m.Incarnation > v.state.Incarnation():
 		v.reincarnate(m.Incarnation)
 	}
 }
@@ -161,7 +161,7 @@ func (v *replica) onHeartbeat(g *peer.Heartbeat) {
 // retire durably marks the replica for removal and restarts the server. See voter.State.End for aside.
 func (v *replica) retire(why string, aside bool) {
 	v.node.Log.Info(why)
-	if err := v.book.End(aside); err != nil {
+	if err := v.state.End(aside); err != nil {
 		v.node.Log.Error("cannot remove this node's metadata and keys; trying again", "err", err)
 		return
 	}

@@ -26,7 +26,7 @@ func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 	for {
 		r, err := v.tryOpen()
 		v.mu.Lock()
-		said := v.failure != nil
+		logged := v.failure != nil
 		v.raft, v.failure = r, err
 		v.mu.Unlock()
 		if err == nil {
@@ -35,7 +35,7 @@ func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 		if v.onlyCopy() {
 			return nil, err
 		}
-		if !said {
+		if !logged {
 			v.node.Log.Error("this node serves its drives, but cannot open its metadata", "err", problem.OneLine(err))
 		}
 		again := v.node.Clock.After(openRetry)
@@ -44,7 +44,7 @@ func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return nil, nil //nolint:nilnil // as said above
+			return nil, nil //nolint:nilnil // see the function comment
 		case <-again:
 		}
 	}
@@ -52,12 +52,12 @@ func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 
 // onlyCopy reports whether this node's standalone store has yet to bootstrap the Raft group.
 func (v *replica) onlyCopy() bool {
-	return v.book.First() && !v.book.Begun() && isFile(v.node.FS, v.node.Dir.Meta())
+	return v.state.First() && !v.state.Begun() && isFile(v.node.FS, v.node.Dir.Meta())
 }
 
 func (v *replica) tryOpen() (*raft.Node, error) {
-	life := v.book.Incarnation()
-	if v.book.Renewed() {
+	incarnation := v.state.Incarnation()
+	if v.state.Renewed() {
 		dir := v.node.Dir.Raft()
 		err := v.node.FS.RemoveAll(dir)
 		if err == nil {
@@ -68,7 +68,7 @@ func (v *replica) tryOpen() (*raft.Node, error) {
 		}
 	}
 	o := v.options()
-	if v.book.First() && !o.MustExist { // the store that this machine had becomes the cluster's
+	if v.state.First() && !o.MustExist { // the store that this machine had becomes the cluster's
 		if err := raft.Bootstrap(o, v.node.Dir.Meta()); err != nil && !errors.Is(err, fsapi.Exist) {
 			return nil, err
 		}
@@ -77,7 +77,7 @@ func (v *replica) tryOpen() (*raft.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := v.book.Begin(life); err != nil {
+	if err := v.state.Begin(incarnation); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
 	v.links.Run(r)
@@ -120,9 +120,9 @@ func (v *replica) failureState() (why error, lost bool) {
 }
 
 // reincarnate begins the incarnation that the leader has given this node.
-func (v *replica) reincarnate(life uint32) {
+func (v *replica) reincarnate(incarnation uint32) {
 	v.node.Log.Info("this node copies all metadata again from the other voters")
-	if err := v.book.Renew(life); err != nil {
+	if err := v.state.Renew(incarnation); err != nil {
 		v.node.Log.Error("this node cannot begin to copy the metadata again; trying again", "err", err)
 		return
 	}

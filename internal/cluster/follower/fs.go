@@ -65,19 +65,19 @@ func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uin
 
 // Readlink implements vfs.FS, at the leader.
 func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
-	fs.view(ctx).leave()
+	fs.view(ctx).useLeader()
 	return fs.FS.Readlink(ctx, ino)
 }
 
 // Listxattr implements vfs.FS, at the leader.
 func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]string, error) {
-	fs.view(ctx).leave()
+	fs.view(ctx).useLeader()
 	return fs.FS.Listxattr(ctx, c, ino)
 }
 
 // HardLinks implements vfs.LinkLister, at the leader.
 func (fs *FS) HardLinks(ctx context.Context, ino fsapi.Ino) ([]vfs.HardLink, error) {
-	fs.view(ctx).leave()
+	fs.view(ctx).useLeader()
 	return fs.FS.HardLinks(ctx, ino)
 }
 
@@ -93,7 +93,7 @@ func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, err
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	if flags&^(vfs.OpenScan|vfs.OpenNoAtime) != vfs.OpenRead|vfs.OpenStable {
-		fs.view(ctx).leave()
+		fs.view(ctx).useLeader()
 	} else if f, _, ok, err := fs.open(ctx, c, ino, flags, nil, 0); ok {
 		return f, err
 	}

@@ -21,8 +21,8 @@ type file struct {
 
 	mu     sync.Mutex
 	remote vfs.File // the leader's handle, opened on demand; guarded by mu
-	kept   []byte   // content from bufOff on; guarded by mu
-	keptAt int64    // guarded by mu
+	buf    []byte   // content from bufOff on; guarded by mu
+	bufOff int64    // guarded by mu
 }
 
 var errReadOnlyHandle = fsapi.Errorf(fsapi.BadHandle, "the handle is open for reading only")
@@ -38,7 +38,7 @@ func (f *file) SetLock(context.Context, vfs.Lock, bool) error               { re
 
 func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if off >= 0 {
-		if n, ok, err := f.readAlone(ctx, p[:min(int64(len(p)), max(f.attr.Size-off, 0))], off); ok {
+		if n, ok, err := f.readLocal(ctx, p[:min(int64(len(p)), max(f.attr.Size-off, 0))], off); ok {
 			return n, err
 		}
 	}
@@ -48,13 +48,13 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 // readLocal fills p from the local replica. ok is false if the leader must serve the read. It also buffers the
 // range that the caller may read later, because by then the view may have expired, and no handle at the leader
 // keeps the content of a replaced file.
-func (f *file) readAlone(ctx context.Context, p []byte, off int64) (n int, ok bool, err error) {
+func (f *file) readLocal(ctx context.Context, p []byte, off int64) (n int, ok bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(p) == 0 {
 		return 0, true, nil
 	}
-	if end := off + int64(len(p)); off < f.keptAt || end > f.keptAt+int64(len(f.kept)) {
+	if end := off + int64(len(p)); off < f.bufOff || end > f.bufOff+int64(len(f.buf)) {
 		from, to := int64(0), f.attr.Size
 		if wanted, known := vfs.ReadEnd(ctx); known {
 			from, to = off, min(max(wanted, end), to)
@@ -73,9 +73,9 @@ func (f *file) readAlone(ctx context.Context, p []byte, off int64) (n int, ok bo
 		if n < len(into) {
 			return 0, false, nil
 		}
-		f.kept, f.keptAt = into, from
+		f.buf, f.bufOff = into, from
 	}
-	return copy(p, f.kept[off-f.keptAt:]), true, nil
+	return copy(p, f.buf[off-f.bufOff:]), true, nil
 }
 
 func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
@@ -92,7 +92,7 @@ func (f *file) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
 
 // atLeader makes a call with the leader's handle. It returns vfs.ErrChanged if the file has been replaced.
 func atLeader[T any](ctx context.Context, f *file, call func(vfs.File) (T, error)) (out T, err error) {
-	f.view.leave()
+	f.view.useLeader()
 	f.mu.Lock()
 	if f.remote == nil {
 		f.remote, err = f.reopen(ctx)
@@ -185,7 +185,7 @@ func (d *dir) Sync(ctx context.Context) error {
 
 // atLeader opens d.remote for a call. A directory that was removed meanwhile is empty.
 func (d *dir) atLeader(ctx context.Context, call func() error) error {
-	d.view.leave()
+	d.view.useLeader()
 	if d.remote == nil {
 		remote, err := d.leader.OpenDir(ctx, &d.cred, d.ino)
 		if errors.Is(err, fsapi.Stale) {

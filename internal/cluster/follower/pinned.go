@@ -13,7 +13,7 @@ import (
 var errAskLeader = fsapi.Errorf(fsapi.Busy, "only the leader can answer this")
 
 // isDefinitive reports whether err follows from the metadata alone, so that the leader would return it too.
-func isVerdict(err error) bool {
+func isDefinitive(err error) bool {
 	kind := fsapi.KindOf(err)
 	return kind == fsapi.NotExist || kind == fsapi.NoAttr || kind == fsapi.Access || kind == fsapi.NotDir
 }

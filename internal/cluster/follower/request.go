@@ -119,16 +119,16 @@ func (v *view) try(ino fsapi.Ino, call func(*pinned) error) (ok bool, err error)
 		return false, nil
 	}
 	if !v.request.expired() && !v.source.isDirty(ino) {
-		if err = call(v.source); err == nil || isVerdict(err) {
+		if err = call(v.source); err == nil || isDefinitive(err) {
 			return true, err
 		}
 	}
-	v.leave()
+	v.useLeader()
 	return false, nil
 }
 
 // useLeader sends all further calls on the view to the leader. v may be nil.
-func (v *view) leave() {
+func (v *view) useLeader() {
 	if v != nil {
 		v.atLeader.Store(true)
 	}

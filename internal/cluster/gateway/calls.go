@@ -24,12 +24,12 @@ const maxCall = 16 << 20
 // Serve answers the calls of nodes on the listener of Gate, until the server is shut down.
 func (l *Leases) Serve(gate net.Listener, log *slog.Logger) *httpdoor.Server {
 	mux := http.NewServeMux()
-	mux.Handle("POST "+renewPath, answer(l.renew))
-	mux.Handle("POST "+auditPath, answer(func(_ context.Context, events []audit.Event) (api.Empty, error) {
+	mux.Handle("POST "+renewPath, jsonHandler(l.renew))
+	mux.Handle("POST "+auditPath, jsonHandler(func(_ context.Context, events []audit.Event) (api.Empty, error) {
 		l.o.Audit.Append(events...)
 		return api.Empty{}, nil
 	}))
-	mux.Handle("POST "+lockedPath, answer(func(_ context.Context, q lockQuery) (lockAnswer, error) {
+	mux.Handle("POST "+lockedPath, jsonHandler(func(_ context.Context, q lockQuery) (lockAnswer, error) {
 		paths := make([]string, len(q.Paths))
 		for i, p := range q.Paths {
 			paths[i] = string(p)
@@ -40,7 +40,7 @@ func (l *Leases) Serve(gate net.Listener, log *slog.Logger) *httpdoor.Server {
 }
 
 // jsonHandler adapts fn to an HTTP handler. It is the leader's end of call.
-func answer[Request, Reply any](fn func(context.Context, Request) (Reply, error)) http.Handler {
+func jsonHandler[Request, Reply any](fn func(context.Context, Request) (Reply, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var q Request
 		var a Reply

@@ -102,7 +102,7 @@ type lockAnswer struct {
 // doorDigests returns, by section, a digest of the client-visible settings of each enabled door. A node serves a
 // door only if its digest equals the leader's, so that it never offers weaker TLS or more exports than a
 // forwarded client would get.
-func termsOf(c *config.Config) map[string]string {
+func doorDigests(c *config.Config) map[string]string {
 	terms := map[string]string{}
 	s3 := []any{c.S3.Region, orNil(c.S3.Domains)}
 	if len(c.S3.WebsiteDomains) > 0 { // omitted when empty, so that the digest matches earlier releases

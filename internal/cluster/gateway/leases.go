@@ -62,7 +62,7 @@ type Leases struct {
 	layoutAt  round                     // when it changed last; guarded by mu
 	records   [2]uint64                 // generations of users and tokens; guarded by mu
 	recordsAt round                     // guarded by mu
-	looked    time.Time                 // when the catalog was last checked for changes; guarded by mu
+	refreshed time.Time                 // when the catalog was last checked for changes; guarded by mu
 	holders   map[member.NodeID]*holder // guarded by mu
 	begun     chans.Broadcast           // notified when a round begins
 	reported  chans.Broadcast           // notified when a node has reported
@@ -95,7 +95,7 @@ func NewLeases(o LeaderOptions) *Leases {
 
 func (l *Leases) read() (*layout, [2]uint64) {
 	c := l.o.Config()
-	now := &layout{Store: storeSettings{Volume: c.Volume.Name, Umask: c.Users.Umask, Audit: c.Users.Audit}, Terms: termsOf(c), NFS4: true}
+	now := &layout{Store: storeSettings{Volume: c.Volume.Name, Umask: c.Users.Umask, Audit: c.Users.Audit}, Terms: doorDigests(c), NFS4: true}
 	for _, v := range l.o.Volumes() {
 		now.Volumes = append(now.Volumes, volume{Numbers: v.Numbers, Name: []byte(v.Name), Group: v.Group, There: v.RemoteName, Encrypted: v.Encrypted})
 	}
@@ -106,10 +106,10 @@ func (l *Leases) read() (*layout, [2]uint64) {
 }
 
 // refreshLocked rereads the catalog, and begins a round if it has changed or always is set. REQUIRES l.mu.
-func (l *Leases) lookLocked(always bool) {
+func (l *Leases) refreshLocked(always bool) {
 	now, records := l.read()
 	next := l.round + 1
-	if l.looked = time.Now(); !reflect.DeepEqual(now, l.layout) {
+	if l.refreshed = time.Now(); !reflect.DeepEqual(now, l.layout) {
 		l.layout, l.layoutAt, always = now, next, true
 	}
 	if records != l.records {
@@ -139,7 +139,7 @@ const publishTimeout = 20 * time.Second
 
 func (l *Leases) publish(ctx context.Context, always bool) error {
 	l.mu.Lock()
-	l.lookLocked(always)
+	l.refreshLocked(always)
 	wanted := l.round
 	l.mu.Unlock()
 	for timeout := time.After(publishTimeout); ; {
@@ -153,7 +153,9 @@ func (l *Leases) publish(ctx context.Context, always bool) error {
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for node "+name)
 		case <-timeout:
-			return fsapi.Errorf(fsapi.TimedOut, "the change is in force, but a request that began before it on node %s has not ended after %v: 'strake status' shows whether a drive is stalled", name, publishTimeout)
+			return fsapi.Errorf(fsapi.TimedOut,
+				"the change is in force, but a request that began before it on node %s has not ended after %v: "+
+					"'strake status' shows whether a drive is stalled", name, publishTimeout)
 		}
 	}
 }
@@ -178,16 +180,16 @@ func (l *Leases) renew(ctx context.Context, q renewal) (grant, error) {
 	if i < 0 || !members[i].Trusted() {
 		return grant{}, fsapi.Errorf(fsapi.Unauthorized, "node %d is not trusted with the keys", q.Node)
 	}
-	h, started, news := l.report(&members[i], &q)
+	h, started, nextRound := l.report(&members[i], &q)
 	if started {
 		l.o.Started(session.NodeHostPrefix+members[i].Name, q.Process)
 	}
 	if q.End {
 		return grant{}, nil
 	}
-	if q.Wait && news != nil {
+	if q.Wait && nextRound != nil {
 		select {
-		case <-news:
+		case <-nextRound:
 		case <-clock.Aligned(clock.Real).After(renewEvery):
 		case <-ctx.Done():
 			return grant{}, ctx.Err()
@@ -210,7 +212,7 @@ func (l *Leases) renew(ctx context.Context, q renewal) (grant, error) {
 
 // report records a node's renewal. started is set if its process is new to this leader. nextRound is closed when
 // the next round begins, and is nil if the node lacks the current one.
-func (l *Leases) report(m *member.Member, q *renewal) (h *holder, started bool, news <-chan struct{}) {
+func (l *Leases) report(m *member.Member, q *renewal) (h *holder, started bool, nextRound <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range []*round{&q.Have, &q.Done} {
@@ -228,9 +230,9 @@ func (l *Leases) report(m *member.Member, q *renewal) (h *holder, started bool, 
 	}
 	l.reported.Notify()
 	if q.Have == l.round {
-		news = l.begun.Next()
+		nextRound = l.begun.Next()
 	}
-	return h, started, news
+	return h, started, nextRound
 }
 
 // extend renews a lease. If the node's users and tokens are stale, Records is an empty map for the caller to
@@ -238,8 +240,8 @@ func (l *Leases) report(m *member.Member, q *renewal) (h *holder, started bool, 
 func (l *Leases) extend(h *holder, have round) grant {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if have == 0 || time.Since(l.looked) > renewEvery/2 { // for changes that no command waits for
-		l.lookLocked(false)
+	if have == 0 || time.Since(l.refreshed) > renewEvery/2 { // for changes that no command waits for
+		l.refreshLocked(false)
 	}
 	h.until = time.Now().Add(leaseTerm + leaseSlack)
 	g := grant{Round: l.round, Now: l.o.Clock.Now()}
@@ -291,10 +293,12 @@ func (l *Leases) Samples() (out []telemetry.Sample) {
 			continue
 		}
 		for _, door := range h.Doors {
-			out = append(out, telemetry.Gauge("node_door_open", "1 for each door at which a node serves clients itself, and does not forward them.", 1, "node", h.name, "door", door))
+			out = append(out, telemetry.Gauge("node_door_open",
+				"1 for each door at which a node serves clients itself, and does not forward them.", 1, "node", h.name, "door", door))
 		}
 		for door, n := range h.Requests {
-			out = append(out, telemetry.Counter("node_door_requests_total", "HTTP requests that a node has answered itself while it did not lead.", n, "node", h.name, "door", door))
+			out = append(out, telemetry.Counter("node_door_requests_total",
+				"HTTP requests that a node has answered itself while it did not lead.", n, "node", h.name, "door", door))
 		}
 	}
 	return out

@@ -86,7 +86,7 @@ func (n *Node) volumeOfMount(g *rpc.Hello, hello *message.Hello) (v *nodeVolume,
 	switch {
 	case v == nil:
 		return nil, fsapi.Errorf(fsapi.NotExist, "the volume that was mounted was deleted")
-	case v.name() == n.Volumes.home: // delegated rights do not describe the buckets in it
+	case v.name() == n.Volumes.defaultName: // delegated rights do not describe the buckets in it
 		return nil, fsapi.Errorf(fsapi.Invalid, "only the leader serves mounts of the default volume")
 	}
 	return v, nil

@@ -25,9 +25,9 @@ const nameCheckAge = 5 * time.Second
 // OwnsName implements access.NameOwners, so that requests for a bucket of a further group cost the first group nothing.
 func (vs *Volumes) OwnsName(ctx context.Context, name string) bool {
 	vs.mu.RLock()
-	v, home := vs.byName[name], vs.byName[vs.home]
+	v, defaultVolume := vs.byName[name], vs.byName[vs.defaultName]
 	vs.mu.RUnlock()
-	if v == nil || home == nil {
+	if v == nil || defaultVolume == nil {
 		return false
 	}
 	check := nameCheck{v.now.Load(), time.Now()}
@@ -37,7 +37,7 @@ func (vs *Volumes) OwnsName(ctx context.Context, name string) bool {
 	if last := v.named.Load(); last != nil && last.of == check.of && check.at.Sub(last.at) < nameCheckAge {
 		return true
 	}
-	_, err := home.served.Lookup(ctx, fsapi.Root, fsapi.RootIno, name)
+	_, err := defaultVolume.served.Lookup(ctx, fsapi.Root, fsapi.RootIno, name)
 	if !errors.Is(err, fsapi.NotExist) {
 		return false
 	}

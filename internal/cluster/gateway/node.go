@@ -129,7 +129,7 @@ func (n *Node) doors() (list []string) {
 		return nil
 	}
 	leader := n.layout.Load().Terms
-	for section, terms := range termsOf(n.o.Config()) {
+	for section, terms := range doorDigests(n.o.Config()) {
 		_, web := n.requests[section]
 		if leader[section] == terms && n.gates.Has(section) && (!web || !n.skewed.Load()) {
 			list = append(list, section)

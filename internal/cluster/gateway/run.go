@@ -35,8 +35,8 @@ type Options struct {
 	StoreKey func(context.Context) ([]byte, error)
 	// DialSession connects a session to the leader, with an administrator's rights.
 	DialSession func(ctx context.Context, readOnly bool) (net.Conn, error)
-	// Patient reports whether the client of a call takes an error as final. Such a call waits for a leader until its
-	// context ends; others wait for forward.LeaderWait.
+	// Patient reports whether a call must wait for a leader until its context ends, because its client would treat
+	// an error as final. Other calls wait for forward.LeaderWait.
 	Patient func(context.Context) bool
 	// Open opens the doors.
 	Open  func(context.Context, *Node) Doors
@@ -66,12 +66,12 @@ const refusedPause = 2 * time.Second
 // clients wrote, which needs a leader.
 func Run(ctx context.Context, o Options) {
 	process := "process " + rand.Text()[:8]
-	for said := ""; ctx.Err() == nil; {
+	for logged := ""; ctx.Err() == nil; {
 		pause := forward.LeaderPoll
 		if o.wanted() {
 			err := newNode(o, process).run(ctx)
-			if err != nil && ctx.Err() == nil && err.Error() != said {
-				said = err.Error()
+			if err != nil && ctx.Err() == nil && err.Error() != logged {
+				logged = err.Error()
 				o.Log.Info("this node forwards its clients to the leader", "why", problem.OneLine(err))
 			}
 			if errors.Is(err, errRefused) {
@@ -95,7 +95,7 @@ func (n *Node) run(ctx context.Context) error {
 	refused := make(chan error, 1)
 	loops.Go(func() { n.recheck(background) })
 	loops.Go(func() { n.events.run(background, n.leader, n.o.Log) })
-	loops.Go(func() { n.Volumes.rest(background) })
+	loops.Go(func() { n.Volumes.closeIdle(background) })
 
 	var end func()
 	n.gates, end = n.o.Proxy.Host(n)

@@ -29,11 +29,11 @@ import (
 // Volumes are the volumes of all metadata groups, each a session that is open while doors use it. Safe for
 // concurrent use.
 type Volumes struct {
-	n       *Node
-	home    string               // name of the default volume
-	memory  *remote.ReplayBudget // for unsynced writes to all of them
-	trace   *trace.Log
-	closing sync.WaitGroup // sessions of deleted volumes; run waits for them
+	n           *Node
+	defaultName string               // name of the default volume
+	memory      *remote.ReplayBudget // for unsynced writes to all of them
+	trace       *trace.Log
+	closing     sync.WaitGroup // sessions of deleted volumes; run waits for them
 
 	mu       sync.RWMutex
 	byName   map[string]*nodeVolume         // guarded by mu
@@ -52,8 +52,8 @@ type nodeVolume struct {
 // dirtyLimit bounds the bytes that doors have written and the leader has not yet had stored.
 const dirtyLimit = 128 << 20
 
-func newVolumes(n *Node, home string) *Volumes {
-	return &Volumes{n: n, home: home, memory: remote.NewReplayBudget(n.o.Config().Buffer(dirtyLimit, 8<<20)), trace: trace.NewLog()}
+func newVolumes(n *Node, defaultName string) *Volumes {
+	return &Volumes{n: n, defaultName: defaultName, memory: remote.NewReplayBudget(n.o.Config().Buffer(dirtyLimit, 8<<20)), trace: trace.NewLog()}
 }
 
 // update replaces the list of volumes, and closes those that were deleted.
@@ -102,7 +102,7 @@ func (vs *Volumes) confirm(ctx context.Context) error {
 func (vs *Volumes) named(name string) (*nodeVolume, error) {
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
-	if v := vs.byName[cmp.Or(name, vs.home)]; v != nil {
+	if v := vs.byName[cmp.Or(name, vs.defaultName)]; v != nil {
 		return v, nil
 	}
 	return nil, fsapi.Errorf(fsapi.NotExist, "there is no volume %q (strake volume list shows them)", name)
@@ -127,7 +127,7 @@ func (vs *Volumes) Volume(name string) (vfs.FS, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	return v.served, cmp.Or(name, vs.home), nil
+	return v.served, cmp.Or(name, vs.defaultName), nil
 }
 
 // Number returns the present number of a volume: fsapi.NotExist.
@@ -165,7 +165,7 @@ func (vs *Volumes) Original(id fsapi.VolumeID) fsapi.VolumeID {
 
 // Names returns the default volume, then the others by name.
 func (vs *Volumes) Names() []string {
-	return append([]string{vs.home}, slices.DeleteFunc(vs.AllNames(), func(name string) bool { return name == vs.home })...)
+	return append([]string{vs.defaultName}, slices.DeleteFunc(vs.AllNames(), func(name string) bool { return name == vs.defaultName })...)
 }
 
 // AllNames returns the volumes of all metadata groups, sorted.
@@ -198,16 +198,16 @@ func (vs *Volumes) Retain(ctx context.Context, name string, ino fsapi.Ino, r pol
 // How long an unused session stays open. The leader's own node closes its sessions sooner, because after its
 // death the next leader would wait for them.
 const (
-	restAfter        = 30 * time.Second
-	restAfterLeading = time.Second
+	idleTimeout       = 30 * time.Second
+	leaderIdleTimeout = time.Second
 )
 
 // closeIdle periodically closes unused sessions, until ctx ends.
-func (vs *Volumes) rest(ctx context.Context) {
-	for clock.Sleep(ctx, clock.Aligned(clock.Real), restAfterLeading) == nil {
-		unused := restAfter
+func (vs *Volumes) closeIdle(ctx context.Context) {
+	for clock.Sleep(ctx, clock.Aligned(clock.Real), leaderIdleTimeout) == nil {
+		unused := idleTimeout
 		if vs.n.o.Proxy.Leads() {
-			unused = restAfterLeading
+			unused = leaderIdleTimeout
 		}
 		for _, v := range vs.all() {
 			if vs.n.lease.valid() { // without a lease the close would not reach the leader

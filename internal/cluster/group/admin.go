@@ -34,7 +34,10 @@ func (gs *Groups) listGroups(ctx context.Context, _ api.Empty) (out api.ClusterG
 	list, err := gs.List(ctx)
 	for i := range list {
 		st := &list[i]
-		v := api.ClusterGroup{GroupID: st.Number, Leader: st.Leader, State: api.GroupOnline, Volumes: st.Volumes, Note: st.Pending, Voters: st.voters(), Load: st.Load}
+		v := api.ClusterGroup{
+			GroupID: st.Number, Leader: st.Leader, State: api.GroupOnline, Volumes: st.Volumes, Note: st.Pending, Voters: st.voters(),
+			Load: st.Load,
+		}
 		v.DataDir = fmt.Sprintf("groups/%d", st.Number)
 		switch {
 		case st.Removed:
@@ -55,7 +58,8 @@ func (gs *Groups) checkSupported() error {
 	case gs.o.Config.Group != 0:
 		return fsapi.Errorf(fsapi.Invalid, "this is group %d: ask the first group, whose data directory is %s", gs.o.Config.Group, gs.o.Dir.First().Path)
 	case len(gs.voters()) < 3:
-		return fsapi.Errorf(fsapi.Invalid, "further groups need three or more voters: add nodes, or see 'strake cluster voters'. If there are three, try again in some seconds")
+		return fsapi.Errorf(fsapi.Invalid, "further groups need three or more voters: add nodes, or see 'strake cluster voters'. "+
+			"If there are three, try again in some seconds")
 	}
 	return nil
 }
@@ -81,14 +85,15 @@ func (gs *Groups) addGroup(ctx context.Context, _ api.Empty) (out api.ClusterGro
 	number := highestNumber(all, nodes) + 1
 	all = slices.DeleteFunc(all, func(r Record) bool { return r.Ended })
 	if limit, need := gs.o.Config.Memory.Limit, config.MemoryFor(len(all)+1); limit != 0 && limit < need {
-		return out, fsapi.Errorf(fsapi.Invalid, "memory.limit is %v, and all groups of a node share it: with this group it must be at least %v. Raise it on each node, and restart them one at a time", limit, need)
+		return out, fsapi.Errorf(fsapi.Invalid, "memory.limit is %v, and all groups of a node share it: "+
+			"with this group it must be at least %v. Raise it on each node, and restart them one at a time", limit, need)
 	}
 	r := Record{Number: number, Created: gs.o.Clock.Now().UTC(), SpreadsBuckets: true}
 	voters := namesOf(gs.voters())
 	if own := gs.chooseVoters(all, nil); len(own) == len(voters) && !slices.Equal(own, voters) {
 		r.Voters, voters = own, own
 	}
-	founder, err := gs.o.Nodes.Table.ByName(leastLoaded(gs.candidates(voters), weights(gs.seats(all))))
+	founder, err := gs.o.Nodes.Table.ByName(leastLoaded(gs.candidates(voters), weights(gs.leaderships(all))))
 	if err != nil {
 		return out, fsapi.Errorf(fsapi.Busy, "no node can lead another group now: 'strake cluster status' says why")
 	}
@@ -158,7 +163,8 @@ func (gs *Groups) refuseVolumes(ctx context.Context, r *Record) error {
 		return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("see whether group %d has volumes", r.Number))
 	}
 	if n > 0 {
-		return fsapi.Errorf(fsapi.NotEmpty, "group %d has volumes (%d): move them away with 'strake volume move', or delete them. 'strake volume list --group %[1]d' shows them; the default volume there must be empty", r.Number, n)
+		return fsapi.Errorf(fsapi.NotEmpty, "group %d has volumes (%d): move them away with 'strake volume move', or delete them. "+
+			"'strake volume list --group %[1]d' shows them; the default volume there must be empty", r.Number, n)
 	}
 	return nil
 }

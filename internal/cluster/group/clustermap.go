@@ -166,7 +166,9 @@ func (gs *Groups) adopt(ctx context.Context) error {
 func (gs *Groups) report(ctx context.Context) {
 	defer gs.o.Host.Report(gs.o.Config.Group, peer.GroupReport{})
 	for {
-		gs.o.Host.Report(gs.o.Config.Group, peer.GroupReport{Term: gs.o.Nodes.Fence(), Pending: gs.o.Nodes.Auto.Pending(), Calm: gs.calm(ctx), Drives: gs.o.Drives.Sharing.Use()})
+		gs.o.Host.Report(gs.o.Config.Group, peer.GroupReport{
+			Term: gs.o.Nodes.Fence(), Pending: gs.o.Nodes.Auto.Pending(), Calm: gs.idleDigest(ctx), Drives: gs.o.Drives.Sharing.Use(),
+		})
 		if clock.Sleep(ctx, clock.Aligned(gs.o.Clock), reconcileInterval) != nil {
 			return
 		}
@@ -175,7 +177,7 @@ func (gs *Groups) report(ctx context.Context) {
 
 // idleDigest returns peer.GroupReport.Calm: a checksum of the group's nodes and notices, or 0 if the group must
 // be polled.
-func (gs *Groups) calm(ctx context.Context) uint32 {
+func (gs *Groups) idleDigest(ctx context.Context) uint32 {
 	c, err := gs.o.Nodes.Describe()
 	open, nerr := gs.o.Notices(ctx)
 	if err != nil || nerr != nil || gs.meter.load("").CallsPerSecond > 0 {

@@ -52,7 +52,7 @@ func (m *meter) add(s sample) {
 }
 
 // load summarizes the samples. defaultVolume is never suggested as movable.
-func (m *meter) load(home string) (l api.GroupLoad) {
+func (m *meter) load(defaultVolume string) (l api.GroupLoad) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var sum sample
@@ -75,7 +75,7 @@ func (m *meter) load(home string) (l api.GroupLoad) {
 		if byVolume[name] > byVolume[l.Busiest] {
 			l.Busiest, l.BusiestPercent = name, int(100*byVolume[name]/total)
 		}
-		if byVolume[name] > byVolume[l.Movable] && name != home {
+		if byVolume[name] > byVolume[l.Movable] && name != defaultVolume {
 			l.Movable = name
 		}
 	}
@@ -165,7 +165,8 @@ func saturation(loads map[uint32]api.GroupLoad, name func(group uint32, there st
 			advice = fmt.Sprintf("Add a group with 'strake cluster group create', and move volume %s there with 'strake volume move'.", l.Movable)
 		}
 		out = append(out, problem.New("leader_saturated", problem.Warning, fmt.Sprint("group ", number),
-			"the leader of group %d is the limit: for a minute, %d calls a second have used %d%% of its processors", number, l.CallsPerSecond, l.CPUPercent).WithAdvice("%s", advice))
+			"the leader of group %d is the limit: for a minute, %d calls a second have used %d%% of its processors", number,
+			l.CallsPerSecond, l.CPUPercent).WithAdvice("%s", advice))
 	}
 	return out
 }

@@ -45,14 +45,17 @@ func (gs *Groups) ownProblems(st *State) (out []problem.Problem) {
 		_, about, _, err := p.Status()
 		if part, has := about.Groups[st.Number]; err == nil && has && !part.Ready && part.Error != "" {
 			on := gs.o.Nodes.Member(p.Number).Name
-			out = append(out, problem.New(leader.KindGroup+"part", problem.Warning, name+" on "+on, "group %s: node %s does not serve its part: %s", name, on, part.Error).
-				WithAdvice("Strake tries again by itself. The log of node %s has more. If that node leads group 0, let another lead with 'strake cluster move NAME'.", on))
+			out = append(out, problem.New(leader.KindGroup+"part", problem.Warning, name+" on "+on,
+				"group %s: node %s does not serve its part: %s", name, on, part.Error).
+				WithAdvice("Strake tries again by itself. The log of node %s has more. "+
+					"If that node leads group 0, let another lead with 'strake cluster move NAME'.", on))
 		}
 	}
 	switch {
 	case st.Removed || !st.Settled:
 	case st.Err != nil:
-		out = append(out, problem.New(leader.KindGroup+"away", problem.Critical, name, "group %s: its volumes are unavailable: %s", name, problem.OneLine(st.Err)).
+		out = append(out, problem.New(leader.KindGroup+"away", problem.Critical, name, "group %s: its volumes are unavailable: %s", name,
+			problem.OneLine(st.Err)).
 			WithAdvice("'strake cluster status --group %d' shows its nodes.", st.Number))
 	case st.Pending != "":
 		out = append(out, problem.New(leader.KindGroup+"waits", problem.Warning, name, "group %s: %s", name, st.Pending).

@@ -73,7 +73,8 @@ func (gs *Groups) RemovalBlocker(ctx context.Context, name string) string {
 	}
 	for number, v := range gs.nodeStates(name) {
 		if !v.Drained {
-			return fmt.Sprintf("Strake moves its part of group %d to other nodes. 'strake cluster status' shows the progress: run this command again when it is done", number)
+			return fmt.Sprintf("Strake moves its part of group %d to other nodes. 'strake cluster status' shows the progress: "+
+				"run this command again when it is done", number)
 		}
 	}
 	return ""
@@ -135,5 +136,7 @@ func (gs *Groups) checkMajority(ctx context.Context, r *Record, st *State, name 
 		return cmp.Or(gs.change(ctx, r.Number, func(r *Record) { r.Voters = left }),
 			fsapi.Errorf(fsapi.Busy, "%s is giving up its vote in group %d: run this command again in some seconds", name, r.Number))
 	}
-	return fsapi.Errorf(fsapi.Busy, "group %d would have no majority without %s: first bring its other voters back, or add --lose and recover the group", r.Number, name)
+	return fsapi.Errorf(fsapi.Busy,
+		"group %d would have no majority without %s: first bring its other voters back, or add --lose and recover the group", r.Number,
+		name)
 }

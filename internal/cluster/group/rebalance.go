@@ -24,11 +24,11 @@ const (
 )
 
 // leadership describes where one group's leader runs, and how much load it causes.
-type seat struct {
-	group  uint32
-	leader string
-	weight float64
-	may    []string // the nodes that can take it now
+type leadership struct {
+	group      uint32
+	leader     string
+	weight     float64
+	candidates []string // the nodes that can take it now
 }
 
 // weightOf is 1 for an idle leader, and 5 for one whose calls take all its processors.
@@ -41,17 +41,17 @@ func weightOf(l api.GroupLoad) float64 {
 }
 
 // weights returns the total weight of the leaderships on each node.
-func weights(seats []seat) map[string]float64 {
+func weights(list []leadership) map[string]float64 {
 	sum := map[string]float64{}
-	for _, s := range seats {
+	for _, s := range list {
 		sum[s.leader] += s.weight
 	}
 	return sum
 }
 
 // leastLoaded returns the first of candidates with the lowest weight, or "" if there is none.
-func leastLoaded(may []string, sum map[string]float64) (name string) {
-	for _, m := range may {
+func leastLoaded(candidates []string, sum map[string]float64) (name string) {
+	for _, m := range candidates {
 		if name == "" || sum[m] < sum[name] {
 			name = m
 		}
@@ -61,12 +61,12 @@ func leastLoaded(may []string, sum map[string]float64) (name string) {
 
 // bestTransfer returns the leadership whose transfer improves the balance most, and its new node. to is "" if no
 // transfer gains more than minGain.
-func bestTransfer(seats []seat) (best seat, to string) {
-	sum, most := weights(seats), minGain
-	for _, s := range seats {
-		name := leastLoaded(s.may, sum)
-		if gain := sum[s.leader] - s.weight - sum[name]; name != "" && gain > most {
-			best, to, most = s, name, gain
+func bestTransfer(list []leadership) (best leadership, to string) {
+	sum, bestGain := weights(list), minGain
+	for _, s := range list {
+		name := leastLoaded(s.candidates, sum)
+		if gain := sum[s.leader] - s.weight - sum[name]; name != "" && gain > bestGain {
+			best, to, bestGain = s, name, gain
 		}
 	}
 	return best, to
@@ -81,23 +81,23 @@ func (gs *Groups) candidates(voters []string) []string {
 
 // leaderships returns one entry for each group. That of group 0 never moves, and a new group counts towards its
 // founder.
-func (gs *Groups) seats(recs []Record) (list []seat) {
+func (gs *Groups) leaderships(recs []Record) (list []leadership) {
 	loads := gs.Loads()
 	if first, ok := gs.o.Nodes.Table.Leader(); ok {
-		list = append(list, seat{leader: first.Name, weight: weightOf(loads[0])})
+		list = append(list, leadership{leader: first.Name, weight: weightOf(loads[0])})
 	}
 	for i := range recs {
 		r := &recs[i]
 		gs.mu.Lock()
 		st := gs.seen[r.Number]
 		gs.mu.Unlock()
-		s := seat{group: r.Number, leader: st.Leader, weight: weightOf(loads[r.Number])}
+		s := leadership{group: r.Number, leader: st.Leader, weight: weightOf(loads[r.Number])}
 		away := func(v api.ClusterNode) bool { return v.Voter && v.State != api.NodeOnline }
 		switch {
 		case !r.Settled:
 			s.leader = gs.o.Nodes.Member(member.NodeID(r.Founder)).Name
 		case st.Err == nil && st.Pending == "" && !r.Removed && !slices.ContainsFunc(st.nodes, away):
-			s.may = gs.candidates(st.voters())
+			s.candidates = gs.candidates(st.voters())
 		}
 		list = append(list, s)
 	}
@@ -112,7 +112,7 @@ func (gs *Groups) rebalance(ctx context.Context, recs []Record) {
 	if !calm || len(recs) == 0 {
 		return
 	}
-	s, to := bestTransfer(gs.seats(recs))
+	s, to := bestTransfer(gs.leaderships(recs))
 	if to == "" {
 		return
 	}

@@ -142,8 +142,8 @@ func (gs *Groups) poll(ctx context.Context, r *Record, st *State) {
 		return
 	}
 	st.Load, _ = call(ctx, gs, r, apiv1.GroupLoad, api.Empty{}) // the group works without it
-	told, err := call(ctx, gs, r, apiv1.ListNotices, api.NoticesReq{OnlyActive: true})
-	st.problems, st.Err = told.Notices, err
+	notices, err := call(ctx, gs, r, apiv1.ListNotices, api.NoticesReq{OnlyActive: true})
+	st.problems, st.Err = notices.Notices, err
 	if now := gs.o.Clock.Now(); err == nil && now.Sub(st.counted) > countInterval {
 		if st.Volumes, st.Err = gs.countVolumes(ctx, r); st.Err == nil {
 			st.counted = now

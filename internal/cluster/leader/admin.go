@@ -171,7 +171,8 @@ func (a *Admin) leave(context.Context, api.Empty) (out api.ClusterLeft, err erro
 	if !ok {
 		return out, fsapi.Errorf(fsapi.NotExist, "this server is in no cluster")
 	}
-	return out, fsapi.Errorf(fsapi.Invalid, "%s is the leader, and cannot leave the cluster. Run this on the node that should leave, or 'strake cluster remove NAME' here", self.Name)
+	return out, fsapi.Errorf(fsapi.Invalid, "%s is the leader, and cannot leave the cluster. Run this on the node that should leave, "+
+		"or 'strake cluster remove NAME' here", self.Name)
 }
 
 // decommission removes a node once its drives are empty. Until then it has them evacuated, and reports the
@@ -222,7 +223,8 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 		}
 	}
 	if len(left) > 0 {
-		out.Note = fmt.Sprintf("Strake moves %s to other drives, from %s. 'strake drive list' on the leader shows the progress: run this command again when it is done", units.FormatSize(bytes), strings.Join(left, ", "))
+		out.Note = fmt.Sprintf("Strake moves %s to other drives, from %s. 'strake drive list' on the leader shows the progress: "+
+			"run this command again when it is done", units.FormatSize(bytes), strings.Join(left, ", "))
 		return out, nil
 	}
 	// Keep the node a member until a heartbeat has made it delete its metadata and keys.
@@ -354,7 +356,8 @@ func (a *Admin) checkLoss(ctx context.Context, m member.Member, ids []fsapi.Driv
 		return only, "", err
 	}
 	if only.Segments > 0 && !acceptLoss {
-		return only, "", fsapi.Errorf(fsapi.Busy, "node %s has the only copy of %s of data:%s\nRun 'strake cluster leave' on it, which moves them first; or bring it or other nodes back. 'strake cluster remove %[1]s --lose' gives them up",
+		return only, "", fsapi.Errorf(fsapi.Busy, "node %s has the only copy of %s of data:%s\nRun 'strake cluster leave' on it, "+
+			"which moves them first; or bring it or other nodes back. 'strake cluster remove %[1]s --lose' gives them up",
 			m.Name, units.FormatSize(only.Bytes), drives.FileLines(&only, "strake drive only NAME"))
 	}
 	if only.Segments > 0 || err != nil {

@@ -126,7 +126,9 @@ func (a *Admin) chooseVoters(ctx context.Context) error {
 			return err
 		}
 		if len(mounted) > 0 {
-			return fsapi.Errorf(fsapi.Busy, "programs use the mount at %s, which is older than the cluster and would not survive a failover: end them ('fuser -vm %[1]s' names them), or restart the server", mounted[0])
+			return fsapi.Errorf(fsapi.Busy, "programs use the mount at %s, "+
+				"which is older than the cluster and would not survive a failover: end them ('fuser -vm %[1]s' names them), "+
+				"or restart the server", mounted[0])
 		}
 		if at := p.invited.Load(); at != nil && a.n.Clock.Now().Sub(*at).Abs() < joinWait {
 			return nil
@@ -188,7 +190,8 @@ func (p *Autopilot) Advice() string {
 	case !rules.ChoosesVoters() && CountNodes(members) < minVoters:
 		return "That takes three nodes: add them with 'strake cluster invite', then run 'strake cluster auto' or 'strake cluster voters'."
 	case !rules.ChoosesVoters():
-		return fmt.Sprintf("Run 'strake cluster auto': it makes three voters and two copies%s. Or name three nodes with 'strake cluster voters'.", keysClause(member.Names(toTrust(members, rules))))
+		return fmt.Sprintf("Run 'strake cluster auto': it makes three voters and two copies%s. "+
+			"Or name three nodes with 'strake cluster voters'.", keysClause(member.Names(toTrust(members, rules))))
 	case why != nil:
 		return "Strake cannot make three voters yet: " + *why + "."
 	case len(able) < minVoters || witnesses(able) > len(able)-2:
@@ -307,7 +310,8 @@ func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool
 	}
 	is := func(o member.Member) bool { return o.NodeID == m.NodeID }
 	if left, need := a.ns.VotesWithout(is); left < need {
-		return "", fsapi.Errorf(fsapi.Busy, "%s is a voter, and without it %d of the voters are in sync where %d must be: first bring the others back, add a node, or name voters with 'strake cluster voters'", m.Name, left, need)
+		return "", fsapi.Errorf(fsapi.Busy, "%s is a voter, and without it %d of the voters are in sync where %d must be: "+
+			"first bring the others back, add a node, or name voters with 'strake cluster voters'", m.Name, left, need)
 	}
 	rest := slices.DeleteFunc(p.Voters(), is)
 	want := completeVoters(rest, p.spareLocked())
@@ -315,7 +319,9 @@ func (a *Admin) releaseVote(ctx context.Context, m member.Member, needSpare bool
 	case want != nil:
 		note = strings.Join(member.Names(want[len(rest):]), ", ") + " takes its vote"
 	case needSpare:
-		return "", fsapi.Errorf(fsapi.Busy, "%s is a voter, and no other node can take its vote: first add one with 'strake cluster invite'. If it is dead or was reinstalled, use 'strake cluster invite --replace %[1]s'", m.Name)
+		return "", fsapi.Errorf(fsapi.Busy, "%s is a voter, and no other node can take its vote: "+
+			"first add one with 'strake cluster invite'. If it is dead or was reinstalled, use 'strake cluster invite --replace %[1]s'",
+			m.Name)
 	default:
 		want, note = rest, fmt.Sprintf("%d voters are left: add a node with 'strake cluster invite', and Strake makes it a voter", len(rest))
 	}

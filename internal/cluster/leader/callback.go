@@ -29,7 +29,7 @@ func (ns *Nodes) CallbackDialer(local netip.Addr) (dial func(ctx context.Context
 		}
 	}
 	peers := ns.Peers()
-	if len(peers) == 0 || !local.IsValid() || local.IsLoopback() || isOwn(local) {
+	if len(peers) == 0 || !local.IsValid() || local.IsLoopback() || isLocalAddress(local) {
 		return nil, ""
 	}
 	return func(ctx context.Context, address string) (net.Conn, error) {
@@ -50,7 +50,7 @@ func (ns *Nodes) CallbackDialer(local netip.Addr) (dial func(ctx context.Context
 }
 
 // isLocalAddress reports whether this machine has address a. It returns true if the interfaces cannot be listed.
-func isOwn(a netip.Addr) bool {
+func isLocalAddress(a netip.Addr) bool {
 	all, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(all, func(own net.Addr) bool {
 		n, ok := own.(*net.IPNet)

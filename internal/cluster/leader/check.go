@@ -97,7 +97,8 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	groups, groupLost := a.o.Groups.Check(ctx, out.Losses)
 	coming := a.pendingVoters()
 	if len(coming) > 0 && !slices.ContainsFunc(found, func(p problem.Problem) bool { return p.Kind == KindVotersMissing }) {
-		found = append(found, problem.New(KindVotersMissing, problem.Warning, "", "%s cannot take over yet: Strake is copying the metadata there", strings.Join(coming, ", ")).
+		found = append(found, problem.New(KindVotersMissing, problem.Warning, "",
+			"%s cannot take over yet: Strake is copying the metadata there", strings.Join(coming, ", ")).
 			WithAdvice("Wait until 'strake cluster check' exits with 0. With much metadata that takes minutes."))
 	}
 	found = slices.Concat(found, weak, a.lossFindings(units, &sum, len(coming) > 0), a.apartFindings(wanted), a.versionFindings(), a.keyFindings(ctx), groups)
@@ -105,7 +106,8 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 		found = append(found, p)
 	}
 	if sum.Stale {
-		found = append(found, problem.New("counting", problem.Warning, "", "the count of copies may be out of date: a drive came or went, or a metadata record is unreadable").
+		found = append(found, problem.New("counting", problem.Warning, "",
+			"the count of copies may be out of date: a drive came or went, or a metadata record is unreadable").
 			WithAdvice("Run the check again in a moment. If this remains, the metadata may be damaged."))
 	}
 	found = FoldGroups(found)
@@ -134,8 +136,8 @@ func (a *Admin) policyFindings(ctx context.Context, found []problem.Problem) (ou
 		return nil, err
 	}
 	for _, w := range v.Weaknesses {
-		told := slices.ContainsFunc(found, func(p problem.Problem) bool { return p.Kind == w.Kind && p.Subject == w.Subject })
-		if w.Failure == api.LossNode && w.Kind != api.WeakMetadata && w.Kind != api.WeakData && !told {
+		reported := slices.ContainsFunc(found, func(p problem.Problem) bool { return p.Kind == w.Kind && p.Subject == w.Subject })
+		if w.Failure == api.LossNode && w.Kind != api.WeakMetadata && w.Kind != api.WeakData && !reported {
 			out = append(out, WeaknessProblem(w))
 		}
 	}
@@ -204,8 +206,11 @@ func (a *Admin) failureDomains(sum *redundancy.Summary) (list []failureDomain) {
 			loss := sum.Units[of][name]
 			left, need := a.ns.VotesWithout(func(o member.Member) bool { return PlaceOfMember(o)[of] == name })
 			list = append(list, failureDomain{
-				ClusterLoss: api.ClusterLoss{Kind: kind, Name: name, CausesOutage: left < need, Unreadable: api.Amount(loss.Unreadable), Unprotected: api.Amount(loss.Unprotected)},
-				of:          redundancy.Unit(of), all: names[name] == len(members),
+				ClusterLoss: api.ClusterLoss{
+					Kind: kind, Name: name, CausesOutage: left < need, Unreadable: api.Amount(loss.Unreadable),
+					Unprotected: api.Amount(loss.Unprotected),
+				},
+				of: redundancy.Unit(of), all: names[name] == len(members),
 			})
 			delete(names, name)
 		}
@@ -231,12 +236,14 @@ func (a *Admin) checkRebuild(u *failureDomain, sum *redundancy.Summary, wanted [
 		for _, copies := range wanted {
 			i := slices.IndexFunc(copies, func(c fsapi.CopySpec) bool { return c.Tier == tier && c.Width() > len(left) })
 			if i >= 0 && u.Obstacle == "" {
-				u.Obstacle = fmt.Sprintf("copies=%s needs %d of the drives of tier %s, and %d would be left", policy.Copies(copies), copies[i].Width(), tier, len(left))
+				u.Obstacle = fmt.Sprintf("copies=%s needs %d of the drives of tier %s, and %d would be left", policy.Copies(copies),
+					copies[i].Width(), tier, len(left))
 			}
 		}
 		if room := drives.TotalFree(left); room < lost[tier] && u.Obstacle == "" {
 			u.full = true
-			u.Obstacle = fmt.Sprintf("%s of tier %s would have to be written again, and the other drives have room for %s", units.FormatSize(lost[tier]), tier, units.FormatSize(room))
+			u.Obstacle = fmt.Sprintf("%s of tier %s would have to be written again, and the other drives have room for %s",
+				units.FormatSize(lost[tier]), tier, units.FormatSize(room))
 		}
 	}
 }
@@ -250,10 +257,13 @@ func (a *Admin) lossFindings(domains []failureDomain, sum *redundancy.Summary, c
 	if which := failing(domains, stops, api.LossNode); which != "" {
 		out = append(out, a.stopFinding(which, coming))
 	} else if which := failing(domains, stops, api.LossRack, api.LossSite); which != "" {
-		out = append(out, problem.New(KindVoters, problem.Info, "", "if %s fails, all files are unavailable until it is back: it has a majority of the voters", which).
+		out = append(out, problem.New(KindVoters, problem.Info, "",
+			"if %s fails, all files are unavailable until it is back: it has a majority of the voters", which).
 			WithAdvice("Choose voters in three places, with 'strake cluster voters'."))
 	}
-	todo := "Ask for another copy with 'strake drive mirror' (and --volume NAME). Where the policy asks for two, 'strake job start relayout VOLUME' gives them to older data, the trash and snapshots, and 'strake job start spread' moves them apart."
+	todo := "Ask for another copy with 'strake drive mirror' (and --volume NAME). Where the policy asks for two, " +
+		"'strake job start relayout VOLUME' gives them to older data, the trash and snapshots, " +
+		"and 'strake job start spread' moves them apart."
 	if sum.Classes[redundancy.Critical].Segments > 0 {
 		todo = "Bring back the unreachable drives or nodes, or wait until Strake has rebuilt their copies: 'strake status' shows the progress."
 	}
@@ -264,7 +274,8 @@ func (a *Admin) lossFindings(domains []failureDomain, sum *redundancy.Summary, c
 			level = problem.Info
 		}
 		if loses(u) && (u.Kind == api.LossNode || !alone && !u.all) {
-			out = append(out, problem.New("loss_unreadable", level, u.Name, "if %s %s fails, %s cannot be read", u.Kind, u.Name, units.FormatSize(u.Unreadable.Bytes)).WithAdvice("%s", todo))
+			out = append(out, problem.New("loss_unreadable", level, u.Name, "if %s %s fails, %s cannot be read", u.Kind, u.Name,
+				units.FormatSize(u.Unreadable.Bytes)).WithAdvice("%s", todo))
 		}
 	}
 	return append(out, rebuildFindings(domains)...)
@@ -320,7 +331,8 @@ func (a *Admin) apartFindings(wanted [][]fsapi.CopySpec) (out []problem.Problem)
 	for _, copies := range wanted {
 		for _, c := range copies {
 			if nodes, name := a.ns.CountWritable(c.Tier, ""), policy.Copies(copies).String(); nodes > 1 && c.Replicas > nodes {
-				out = append(out, problem.New(api.WeakCopiesTogether, problem.Info, name, "copies=%s cannot all be on different nodes: drives of tier %s are on %d", name, c.Tier, nodes).
+				out = append(out, problem.New(api.WeakCopiesTogether, problem.Info, name,
+					"copies=%s cannot all be on different nodes: drives of tier %s are on %d", name, c.Tier, nodes).
 					WithAdvice("Add drives of tier %s to other nodes, or ask for %d copies.", c.Tier, nodes))
 			}
 		}

@@ -70,7 +70,8 @@ func ClockProblem(off time.Duration) string {
 	if off < 0 {
 		word = "behind"
 	}
-	return fmt.Sprintf("the clock of this machine is %v %s those of most nodes, so it cannot be the leader: set it, as with 'timedatectl set-ntp true'", off.Abs().Round(time.Second), word)
+	return fmt.Sprintf("the clock of this machine is %v %s those of most nodes, so it cannot be the leader: "+
+		"set it, as with 'timedatectl set-ntp true'", off.Abs().Round(time.Second), word)
 }
 
 // Clock is a voter's clock. It ignores a jump of the machine's clock until a comparison with the other voters

@@ -27,14 +27,14 @@ func voterLosses(members []member.Member, next int) []string {
 
 // lossesWithout describes the protection that is lost if node m takes no more data, and, with permanent, no
 // longer votes.
-func (a *Admin) lossesWithout(ctx context.Context, m member.Member, forGood bool) []string {
+func (a *Admin) lossesWithout(ctx context.Context, m member.Member, permanent bool) []string {
 	var ids []fsapi.DriveID
 	for _, rec := range a.ns.drivesOf(m) {
 		ids = append(ids, rec.ID)
 	}
 	// Damaged metadata must not prevent the removal of a dead node.
 	losses, _ := a.o.Drives.LossesWithout(ctx, "node "+m.Name, ids...)
-	if members := a.ns.Table.Members(); m.Voter && forGood && !a.hasSpareFor(m) {
+	if members := a.ns.Table.Members(); m.Voter && permanent && !a.hasSpareFor(m) {
 		losses = append(losses, voterLosses(members, len(member.Voters(members))-1)...)
 	}
 	return losses

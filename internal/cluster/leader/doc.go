@@ -10,7 +10,7 @@
 //   - clock.go: clock skew, which can keep a voter from winning an election
 //   - drives.go, staging.go: the drives and staging buffers of other nodes
 //   - locate.go, offload.go, direct.go: reads and writes that nodes do themselves, and their keys
-//   - crew.go: the nodes that run upkeep tasks
+//   - workers.go: the nodes that run upkeep tasks
 //   - admin.go, drain.go, check.go: the 'strake cluster' commands
 //   - settings.go: changing the shared settings, and sending them to the nodes
 //   - server.go: the calls and forwarded clients that come from other nodes

@@ -23,16 +23,16 @@ import (
 
 // AdminState implements drives.Nodes.
 func (ns *Nodes) AdminState(rec *meta.DriveRecord) drive.State {
-	duty := member.InService
+	state := member.InService
 	switch rec.Kind {
 	case drives.KindNode:
 		name, _, _ := drives.SplitNodePath(rec.Where)
-		duty = ns.Table.AdminStateOf(name)
+		state = ns.Table.AdminStateOf(name)
 	case drives.KindDir:
 		self, _ := ns.Table.Leader()
-		duty = self.AdminState
+		state = self.AdminState
 	}
-	switch duty {
+	switch state {
 	case member.Cordoned:
 		return drive.ReadOnly
 	case member.Draining:
@@ -128,7 +128,9 @@ func (ns *Nodes) CountWritable(tier, without string) int {
 // files unavailable, unless the administrator has accepted writes with one copy.
 func (a *Admin) checkCordon(ctx context.Context, m member.Member, d member.AdminState) error {
 	if d == member.Draining && m.Leader && a.term == nil {
-		return fsapi.Errorf(fsapi.Invalid, "%s alone has the metadata, so all files are unavailable while it is off: first give the cluster three voters, as 'strake cluster check' says. To empty single drives, use 'strake drive evacuate'", m.Name)
+		return fsapi.Errorf(fsapi.Invalid, "%s alone has the metadata, so all files are unavailable while it is off: "+
+			"first give the cluster three voters, as 'strake cluster check' says. To empty single drives, use 'strake drive evacuate'",
+			m.Name)
 	}
 	used, err := a.tiersUsed(ctx)
 	if err != nil {
@@ -143,13 +145,16 @@ func (a *Admin) checkCordon(ctx context.Context, m member.Member, d member.Admin
 		switch {
 		case !used[tier] || now == without || without >= need:
 		case without == 0:
-			return fsapi.Errorf(fsapi.Busy, "nothing could be stored on tier %s without %s: no other node has drives that take data. Add some, or use a node again with 'strake cluster uncordon'", tier, m.Name)
+			return fsapi.Errorf(fsapi.Busy, "nothing could be stored on tier %s without %s: no other node has drives that take data. "+
+				"Add some, or use a node again with 'strake cluster uncordon'", tier, m.Name)
 		case witnessedPair(a.ns) != nil:
 			if err := checkCordonOfPair(a.ns, m.Name, d); err != nil {
 				return err
 			}
 		default:
-			return fsapi.Errorf(fsapi.Busy, "new data of tier %s must be on %d nodes to survive what the metadata survives, and without %s only %d could take it: add drives to another, or use a node again with 'strake cluster uncordon'", tier, need, m.Name, without)
+			return fsapi.Errorf(fsapi.Busy, "new data of tier %s must be on %d nodes to survive what the metadata survives, "+
+				"and without %s only %d could take it: add drives to another, or use a node again with 'strake cluster uncordon'", tier,
+				need, m.Name, without)
 		}
 	}
 	return nil
@@ -229,7 +234,9 @@ func (ns *Nodes) usage(ctx context.Context, m member.Member) (segments, bytes in
 // adminStateProblems reports cordoned and draining nodes, so that they are not forgotten.
 func (ns *Nodes) adminStateProblems() (out []problem.Problem) {
 	for _, m := range ns.Table.Members() {
-		what := map[member.AdminState]string{member.Cordoned: "nothing new is stored on it", member.Draining: "it should neither hold data nor lead"}[m.AdminState]
+		what := map[member.AdminState]string{
+			member.Cordoned: "nothing new is stored on it", member.Draining: "it should neither hold data nor lead",
+		}[m.AdminState]
 		if what != "" {
 			out = append(out, problem.New("node_"+string(m.AdminState), problem.Info, m.Name, "node %s is %s: %s", m.Name, m.AdminState, what).
 				WithAdvice("To use it again, run 'strake cluster uncordon %s'.", m.Name))

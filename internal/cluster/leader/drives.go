@@ -112,7 +112,10 @@ func (a *adopter) add(ctx context.Context, m member.Member, o *remote.Offer) {
 	defer cancel()
 	_, err := a.ns.o.Drives().Add(limited, api.DriveAdd{
 		Name: name, Path: m.Name + ":" + o.Path, Tier: o.Tier, Domain: domain, ReserveBytes: o.ReserveBytes,
-		DriveLimits: api.DriveLimits{Quota: o.QuotaBytes, Rate: o.BytesPerSecond, Calls: o.MaxInFlight, Deadline: o.Timeout, Spindown: o.Spindown, Cache: o.ReadCacheBytes, RateSchedule: o.RateSchedule},
+		DriveLimits: api.DriveLimits{
+			Quota: o.QuotaBytes, Rate: o.BytesPerSecond, Calls: o.MaxInFlight, Deadline: o.Timeout, Spindown: o.Spindown,
+			Cache: o.ReadCacheBytes, RateSchedule: o.RateSchedule,
+		},
 	})
 	if err == nil {
 		a.ns.n.Log.Info("added a drive of another node", "drive", name, "where", m.Name+":"+o.Path)

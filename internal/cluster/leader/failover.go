@@ -61,7 +61,7 @@ func (a *Admin) transferLeadership(ctx context.Context, req api.Named) (out api.
 		return out, fsapi.Errorf(fsapi.Exist, "%s is the leader already", m.Name)
 	}
 	p, _, err := a.ns.peerByName(m.Name)
-	if err := a.ns.AwaitSettled(ctx, 0, func() bool { return p == nil || a.ns.inSync(p) || !isUnsettled(a.ns, p) }); err != nil {
+	if err := a.ns.AwaitSettled(ctx, 0, func() bool { return p == nil || a.ns.inSync(p) || !inTransition(a.ns, p) }); err != nil {
 		return out, err
 	}
 	if err != nil || p.Unreachable() != nil {
@@ -123,7 +123,8 @@ func successors(ns *Nodes) []member.NodeID {
 	is := ns.clocks().cluster(now)
 	for _, p := range ns.Peers() {
 		_, status, _, _ := p.Status()
-		if p.Number == ns.o.Term.Number() || !ns.inSync(p) || ns.Member(p.Number).Role == member.RoleWitness || is.skew(status.Clock(now)).Abs() > MaxClockSkew {
+		if p.Number == ns.o.Term.Number() || !ns.inSync(p) || ns.Member(p.Number).Role == member.RoleWitness ||
+			is.skew(status.Clock(now)).Abs() > MaxClockSkew {
 			continue
 		}
 		switch m := ns.Member(p.Number); {

@@ -91,7 +91,10 @@ func goUnlessBusy(all *sync.WaitGroup, busy *sync.Mutex, fn func()) {
 }
 
 func newHeartbeat(ns *Nodes) peer.Heartbeat {
-	return peer.Heartbeat{Leader: ns.leaderAddresses(), Members: ns.heartbeatMembers(), Term: ns.term.Load(), Level: ns.Table.Level(), Clock: ns.heartbeatClock()}
+	return peer.Heartbeat{
+		Leader: ns.leaderAddresses(), Members: ns.heartbeatMembers(), Term: ns.term.Load(), Level: ns.Table.Level(),
+		Clock: ns.heartbeatClock(),
+	}
 }
 
 // sendHeartbeat sends one heartbeat, records the reply and the node's drives, and renews its certificate if

@@ -34,7 +34,7 @@ func (a *Admin) invite(ctx context.Context, req api.ClusterInvite) (out api.Clus
 	}
 	grant := grantRole
 	if req.Replace != "" {
-		grant = grantPlace
+		grant = grantReplacement
 	}
 	g, note, err := grant(ctx, a.ns, &req)
 	if err != nil {
@@ -66,7 +66,8 @@ func grantRole(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g member
 	case !witness && req.OneCopy != "":
 		return g, "", fsapi.Errorf(fsapi.Invalid, "--one-copy goes with --role witness: 'strake cluster one-copy' sets it alone")
 	case witness && req.OneCopy == "" && rules.OneCopy == "":
-		return g, "", fsapi.Errorf(fsapi.Invalid, "a witness stores no data: while one of two nodes with drives is away, a write can have one copy only. Add '--one-copy accept' to acknowledge such writes, or '--one-copy refuse' to fail them")
+		return g, "", fsapi.Errorf(fsapi.Invalid, "a witness stores no data: while one of two nodes with drives is away, "+
+			"a write can have one copy only. Add '--one-copy accept' to acknowledge such writes, or '--one-copy refuse' to fail them")
 	case req.OneCopy != "":
 		err = chooseOneCopy(ctx, ns, req.OneCopy)
 	}
@@ -78,7 +79,7 @@ func grantRole(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g member
 }
 
 // grantReplacement returns the grant for a machine that replaces a dead node.
-func grantPlace(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g member.Grant, note string, err error) {
+func grantReplacement(ctx context.Context, ns *Nodes, req *api.ClusterInvite) (g member.Grant, note string, err error) {
 	m, err := ns.Table.ByName(req.Replace)
 	switch {
 	case err != nil:

@@ -108,5 +108,6 @@ func learnerProblems(name string, status *peer.NodeStatus) []problem.Problem {
 		return nil
 	}
 	return []problem.Problem{problem.New("learner_failed", problem.Warning, name, "learner %s has trouble with its copy of the metadata: %s", name, why).
-		WithAdvice("Check that the disk of its data directory works and has free space, or leave it out of 'strake cluster learners'. The leader answers the reads that it cannot.")}
+		WithAdvice("Check that the disk of its data directory works and has free space, or leave it out of 'strake cluster learners'. " +
+			"The leader answers the reads that it cannot.")}
 }

@@ -23,7 +23,8 @@ const kindOneCopy = "one_copy_writes"
 // setOneCopy implements 'strake cluster one-copy'.
 func (a *Admin) setOneCopy(ctx context.Context, req api.ClusterOneCopy) (out api.ClusterChanged, err error) {
 	if choice, _ := member.ParseOneCopy(req.Choice); choice == member.OneCopyAccept && a.ns.Table.Rules().OneCopy != choice {
-		if err := rest.Confirm(ctx, "While only one node with drives is reachable, writes are acknowledged with one copy: they are lost if that node's disk fails before the others return."); err != nil {
+		if err := rest.Confirm(ctx, "While only one node with drives is reachable, writes are acknowledged with one copy: "+
+			"they are lost if that node's disk fails before the others return."); err != nil {
 			return out, err
 		}
 	}

@@ -37,11 +37,14 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 			out = append(out, problem.New("node_away", problem.Warning, v.Name, "%s", old.Cause()).WithAdvice("%s.", member.UpgradeAdvice))
 		} else if v.State == api.NodeUnreachable && v.Since != nil && !ns.mayBeOff(ctx, v.Name) {
 			out = append(out, problem.New("node_away", problem.Warning, v.Name, "node %s is unreachable: %s", v.Name, v.Error).
-				WithAdvice("Check that the machine runs, that 'strake serve' runs on it, and that %s can be reached from here. If it was reinstalled, or another machine is to take its place, join that with an invite of 'strake cluster invite --replace %s'. If it is gone for good, %s",
+				WithAdvice("Check that the machine runs, that 'strake serve' runs on it, and that %s can be reached from here. "+
+					"If it was reinstalled, or another machine is to take its place, "+
+					"join that with an invite of 'strake cluster invite --replace %s'. If it is gone for good, %s",
 					v.Address, v.Name, removalAdvice(ctx, ns, v.Name)))
 		}
 		if end := v.CertificateExpires; end != nil && end.Sub(ns.n.Clock.Now()) < certs.EndsSoon {
-			out = append(out, problem.New("node_certificate", problem.Warning, v.Name, "the certificate of node %s ends on %s", v.Name, end.Format(time.DateOnly)).
+			out = append(out, problem.New("node_certificate", problem.Warning, v.Name, "the certificate of node %s ends on %s", v.Name,
+				end.Format(time.DateOnly)).
 				WithAdvice("Strake renews it while the node is reachable: start it. After that day, the node must join again with a new invite."))
 		}
 		for _, text := range v.Problems {
@@ -115,7 +118,8 @@ func clockProblems(list []api.ClusterNode) (out []problem.Problem) {
 	}
 	right := there[len(there)/2].ClockAhead
 	if first, last := there[0], there[len(there)-1]; len(there) == 2 && last.ClockAhead-first.ClockAhead > MaxClockSkew {
-		return []problem.Problem{problem.New("node_clock", problem.Warning, last.Name, "the clocks of %s and %s are %v apart", first.Name, last.Name, last.ClockAhead-first.ClockAhead).
+		return []problem.Problem{problem.New("node_clock", problem.Warning, last.Name, "the clocks of %s and %s are %v apart", first.Name,
+			last.Name, last.ClockAhead-first.ClockAhead).
 			WithAdvice("See with 'date' which is wrong, and set it there, as with 'timedatectl set-ntp true'.")}
 	}
 	for _, v := range there {
@@ -143,8 +147,10 @@ func (ns *Nodes) togetherProblems(ctx context.Context) (out []problem.Problem) {
 	}
 	for _, m := range ns.Table.Members() {
 		if sum := s.Units[redundancy.Machine][m.Name].Colocated; sum.Segments > 0 {
-			p := problem.New(KindTogether, problem.Warning, m.Name, "all copies of %s are on node %s, and would be lost with it", units.FormatSize(sum.Bytes), m.Name)
-			out = append(out, p.WithAdvice("Strake moves them apart once a day, if other nodes have room on the same tier. 'strake job start spread' does it now."))
+			p := problem.New(KindTogether, problem.Warning, m.Name, "all copies of %s are on node %s, and would be lost with it",
+				units.FormatSize(sum.Bytes), m.Name)
+			out = append(out, p.WithAdvice("Strake moves them apart once a day, if other nodes have room on the same tier. "+
+				"'strake job start spread' does it now."))
 		}
 	}
 	return out
@@ -192,7 +198,8 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 	if votes < 3 || there > votes/2+1 {
 		return out
 	}
-	return append(out, problem.New(KindVoters, problem.Warning, "", "%d of the %d voters are in sync: if one more fails, the store is unavailable until it is back", there, votes).
+	return append(out, problem.New(KindVoters, problem.Warning, "",
+		"%d of the %d voters are in sync: if one more fails, the store is unavailable until it is back", there, votes).
 		WithAdvice("%s", voterAwayAdvice))
 }
 
@@ -212,4 +219,5 @@ func ownProblems(name string, status *peer.NodeStatus) (out []problem.Problem) {
 	return out
 }
 
-const voterAwayAdvice = "Bring back the unreachable voters, replace them with 'strake cluster invite --replace NAME', or name others with 'strake cluster voters'."
+const voterAwayAdvice = "Bring back the unreachable voters, replace them with 'strake cluster invite --replace NAME', " +
+	"or name others with 'strake cluster voters'."

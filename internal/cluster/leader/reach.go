@@ -112,7 +112,10 @@ func TakeoverObstacle(ns *Nodes, gone func(member.Member) bool) *survival.Obstac
 	if ns.o.Term == nil || !gone(self) || left < need {
 		return nil
 	}
-	none := &survival.Obstacle{Stops: true, Text: "no other voter could become the leader", Todo: "See 'strake cluster status': a witness, or a node whose clock is wrong, cannot lead."}
+	none := &survival.Obstacle{
+		Stops: true, Text: "no other voter could become the leader",
+		Todo: "See 'strake cluster status': a witness, or a node whose clock is wrong, cannot lead.",
+	}
 	electable := false
 	for _, n := range successors(ns) {
 		if p := ns.Peer(n); p != nil && !gone(ns.Member(n)) {
@@ -139,7 +142,10 @@ func obstacleOf(ns *Nodes, p *Peer, gone func(member.Member) bool) *survival.Obs
 	report, keysErr := p.reach, p.keysErr
 	p.mu.Unlock()
 	if keysErr != nil {
-		return &survival.Obstacle{Stops: true, Text: "node " + name + " cannot open the keys", Todo: "Start its server with the option that unlocks the leader's keys, such as --password-file."}
+		return &survival.Obstacle{
+			Stops: true, Text: "node " + name + " cannot open the keys",
+			Todo: "Start its server with the option that unlocks the leader's keys, such as --password-file.",
+		}
 	}
 	var cut []string
 	hasDrives := false
@@ -159,7 +165,9 @@ func obstacleOf(ns *Nodes, p *Peer, gone func(member.Member) bool) *survival.Obs
 		if why, failed := report.Buckets[rec.Where]; failed {
 			return &survival.Obstacle{
 				Text: fmt.Sprintf("node %s cannot open drive %s (%s)", name, rec.Name, why),
-				Todo: fmt.Sprintf("Make %s reachable from every voter. If credentials are missing there, store them for all nodes with %s.", rec.Where, shell.Inline("strake drive set %s --access-key ID", rec.Name)),
+				Todo: fmt.Sprintf(
+					"Make %s reachable from every voter. If credentials are missing there, store them for all nodes with %s.", rec.Where,
+					shell.Inline("strake drive set %s --access-key ID", rec.Name)),
 			}
 		}
 	}

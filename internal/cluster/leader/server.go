@@ -136,10 +136,12 @@ func (d *Server) Announce(p *banner.Printer) {
 func (d *Server) Create(ctx context.Context) error {
 	n := d.ns.n
 	if n.Config.Engine.TiKV() {
-		return fsapi.Errorf(fsapi.NotSupported, "the metadata of this store is in TiKV, from where any machine can take it over: it needs no cluster of Strake. See docs/cluster/groups.md")
+		return fsapi.Errorf(fsapi.NotSupported, "the metadata of this store is in TiKV, from where any machine can take it over: "+
+			"it needs no cluster of Strake. See docs/cluster/groups.md")
 	}
 	if n.Config.Engine.Bucket() {
-		return fsapi.Errorf(fsapi.NotSupported, "all of this store is in a bucket, which any machine can take over: it needs no cluster. See docs/guides/buckets.md")
+		return fsapi.Errorf(fsapi.NotSupported,
+			"all of this store is in a bucket, which any machine can take over: it needs no cluster. See docs/guides/buckets.md")
 	}
 	if self, ok := d.ns.Table.Leader(); ok {
 		return fsapi.Errorf(fsapi.Exist, "this server is the leader of a cluster already, as %s: 'strake cluster invite' lets other machines join", self.Name)
@@ -181,7 +183,8 @@ func (d *Server) answer(ctx context.Context, from member.Caller, c *rpc.Call) (r
 	case peer.OpLeave:
 		return peer.EncodeReply(d.admin.decommission(ctx, d.ns.Member(from.NodeID)))
 	}
-	return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported, "the leader runs an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
+	return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported,
+		"the leader runs an older version of strake, which does not know call %d: install the same on all nodes", c.Op)
 }
 
 // health answers peer.OpHealth.
@@ -201,5 +204,8 @@ func (d *Server) health(ctx context.Context, from member.Caller, q *peer.HealthR
 		return peer.Health{Check: &v}, err
 	}
 	v, err := d.admin.o.Status(ctx, api.Empty{})
-	return peer.Health{Surplus: v.Surplus, Buckets: v.Buckets, Health: v.Health, Problems: v.Problems, Redundancy: v.Redundancy, Survival: v.Survival, Count: v.Nodes, Kit: v.Kit, Reminders: v.Reminders, Advice: v.Advice}, err
+	return peer.Health{
+		Surplus: v.Surplus, Buckets: v.Buckets, Health: v.Health, Problems: v.Problems, Redundancy: v.Redundancy, Survival: v.Survival,
+		Count: v.Nodes, Kit: v.Kit, Reminders: v.Reminders, Advice: v.Advice,
+	}, err
 }

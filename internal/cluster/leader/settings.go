@@ -51,7 +51,7 @@ func openSettings(ctx context.Context, ns *Nodes) (*sharedSettings, error) {
 	}
 	s.values.Store(&values)
 	self := s.self()
-	s.node.Apply(ctx, s.of(&self, values))
+	s.node.Apply(ctx, s.forMember(&self, values))
 	return s, nil
 }
 
@@ -68,7 +68,7 @@ func (s *sharedSettings) self() member.Member {
 }
 
 // forMember returns the subset of values that node m receives.
-func (s *sharedSettings) of(m *member.Member, values config.Shared) peer.Settings {
+func (s *sharedSettings) forMember(m *member.Member, values config.Shared) peer.Settings {
 	out := settings.For(m, values, s.ns.Hosts())
 	out.Term = s.ns.term.Load()
 	return out
@@ -80,7 +80,7 @@ func (s *sharedSettings) fetch(n member.NodeID) (peer.Settings, error) {
 	if values == nil {
 		return peer.Settings{}, fsapi.Errorf(fsapi.NotExist, "the leader has no shared settings that it can read")
 	}
-	return s.of(&m, *values), nil
+	return s.forMember(&m, *values), nil
 }
 
 // update sends a node the settings if its last heartbeat reported different ones.
@@ -90,10 +90,10 @@ func (s *sharedSettings) update(ctx context.Context, p *Peer, m *member.Member, 
 	}
 	defer s.changing.RUnlock()
 	values := s.values.Load()
-	if values == nil || s.of(m, *values).Digest() == has.Digest {
+	if values == nil || s.forMember(m, *values).Digest() == has.Digest {
 		return
 	}
-	if _, err := s.call(ctx, p, peer.OpSettings, s.of(m, *values)); err != nil && ctx.Err() == nil {
+	if _, err := s.call(ctx, p, peer.OpSettings, s.forMember(m, *values)); err != nil && ctx.Err() == nil {
 		s.ns.n.Log.Debug("cannot send the shared settings to a node; retrying", "node", m.Name, "err", err)
 	}
 }
@@ -114,19 +114,19 @@ func (s *sharedSettings) call(ctx context.Context, p *Peer, op uint16, q peer.Se
 }
 
 // settingsReply is a node's reply to peer.OpCheckSettings or peer.OpSettings.
-type answer struct {
+type settingsReply struct {
 	settings.Report
 	err error // fsapi.NoDevice: it is unreachable
 }
 
 // broadcast makes all nodes check or apply values, in parallel.
-func (s *sharedSettings) ask(ctx context.Context, op uint16, values config.Shared) []answer {
+func (s *sharedSettings) broadcast(ctx context.Context, op uint16, values config.Shared) []settingsReply {
 	members := s.ns.Table.Members()
 	if len(members) == 0 {
 		members = []member.Member{s.self()}
 	}
-	return peer.Gather(members, func(m member.Member) (a answer) {
-		q := s.of(&m, values)
+	return peer.Gather(members, func(m member.Member) (a settingsReply) {
+		q := s.forMember(&m, values)
 		a.Member = m
 		switch p := s.ns.Peer(m.NodeID); {
 		case m.Leader && op == peer.OpSettings:
@@ -167,12 +167,12 @@ func (s *sharedSettings) change(ctx context.Context, req api.SettingsChange) (ou
 	if err != nil {
 		return out, err
 	}
-	after := s.ask(ctx, peer.OpSettings, next)
+	after := s.broadcast(ctx, peer.OpSettings, next)
 	if failed := newTrouble(before, after); failed != nil {
 		if err := s.store(ctx, was); err != nil {
 			return out, fsapi.Errorf(fsapi.IO, "%w\nThe settings from before could not be put back: %w", failed, err)
 		}
-		s.ask(ctx, peer.OpSettings, was)
+		s.broadcast(ctx, peer.OpSettings, was)
 		return out, fsapi.Errorf(fsapi.Busy, "%w\nThe settings from before are in effect again", failed)
 	}
 	s.describe(&out, after, next, slices.Sorted(maps.Keys(req.Set)))
@@ -180,11 +180,11 @@ func (s *sharedSettings) change(ctx context.Context, req api.SettingsChange) (ou
 }
 
 // check fails if a reachable node could not honour values. Otherwise it returns the nodes' current states.
-func (s *sharedSettings) check(ctx context.Context, values config.Shared) ([]answer, error) {
+func (s *sharedSettings) check(ctx context.Context, values config.Shared) ([]settingsReply, error) {
 	if err := settings.CheckSize(values); err != nil {
 		return nil, err
 	}
-	answers := s.ask(ctx, peer.OpCheckSettings, values)
+	answers := s.broadcast(ctx, peer.OpCheckSettings, values)
 	var errs []error
 	for i := range answers {
 		a := &answers[i]
@@ -199,7 +199,7 @@ func (s *sharedSettings) check(ctx context.Context, values config.Shared) ([]ans
 }
 
 // title names the node in a sentence.
-func (a *answer) title() string {
+func (a *settingsReply) title() string {
 	if a.NodeID == 0 {
 		return a.Name
 	}
@@ -219,11 +219,11 @@ func (s *sharedSettings) store(ctx context.Context, values config.Shared) error 
 }
 
 // newTrouble returns the failures that the nodes report in after but did not report in before.
-func newTrouble(before, after []answer) error {
+func newTrouble(before, after []settingsReply) error {
 	var errs []error
 	for i := range after {
 		a := &after[i]
-		was := slices.IndexFunc(before, func(b answer) bool { return b.NodeID == a.NodeID && b.err == nil })
+		was := slices.IndexFunc(before, func(b settingsReply) bool { return b.NodeID == a.NodeID && b.err == nil })
 		for _, text := range a.State.Trouble {
 			if was >= 0 && !slices.Contains(before[was].State.Trouble, text) {
 				errs = append(errs, fmt.Errorf("%s cannot use these settings: %s", a.title(), text))
@@ -235,19 +235,20 @@ func newTrouble(before, after []answer) error {
 
 // describe adds to out the nodes on which a change took effect, and notes about those where it did not. set lists
 // the keys that the administrator named.
-func (s *sharedSettings) describe(out *api.SettingsChanged, after []answer, values config.Shared, set []string) {
+func (s *sharedSettings) describe(out *api.SettingsChanged, after []settingsReply, values config.Shared, set []string) {
 	for i := range after {
 		a := &after[i]
 		if a.err != nil {
 			if len(out.Changed) > 0 {
-				out.Notes = append(out.Notes, a.title()+" did not answer, and gets the settings when it is back: 'strake status' says then if it cannot use them")
+				out.Notes = append(out.Notes,
+					a.title()+" did not answer, and gets the settings when it is back: 'strake status' says then if it cannot use them")
 			}
 			continue
 		}
 		if a.NodeID != 0 {
 			out.Nodes = append(out.Nodes, a.Name)
 		}
-		out.Notes = append(out.Notes, a.Overridden(s.of(&a.Member, values).Values, set)...)
+		out.Notes = append(out.Notes, a.Overridden(s.forMember(&a.Member, values).Values, set)...)
 	}
 	if slices.Contains(out.Changed, "tls.mode") {
 		note := "clients must use https:// now"
@@ -259,7 +260,8 @@ func (s *sharedSettings) describe(out *api.SettingsChanged, after []answer, valu
 		}
 		out.Notes = append(out.Notes, note+". Mount again what 'strake mount --server' has mounted")
 	} else if slices.Contains(out.Changed, "tls.names") && values["tls.names"] != "" {
-		out.Notes = append(out.Notes, "clients that use a new public name or address need the certificate authority from /v1/ca.pem again; paired computers do not")
+		out.Notes = append(out.Notes,
+			"clients that use a new public name or address need the certificate authority from /v1/ca.pem again; paired computers do not")
 	}
 }
 
@@ -287,7 +289,7 @@ func (s *sharedSettings) problems() (out []problem.Problem) {
 	}
 	reports := s.reports()
 	for _, r := range reports {
-		a := answer{Report: r}
+		a := settingsReply{Report: r}
 		for _, text := range a.State.Trouble {
 			out = append(out, problem.New(settings.KindFailed, problem.Warning, a.Name, "%s cannot use a setting: %s", a.title(), text).
 				WithAdvice("Remove the cause, or change the setting with 'strake config set'. Strake tries again every few seconds."))

@@ -29,9 +29,9 @@ func (ns *Nodes) AwaitSettled(ctx context.Context, except member.NodeID, allowed
 	if len(ns.Peers()) == 0 || ns.n.Config.Group != 0 { // a further group's commands come from the first, which asks again
 		return nil
 	}
-	unsettled := func(p *Peer) bool { return p.Number != except && isUnsettled(ns, p) }
+	changing := func(p *Peer) bool { return p.Number != except && inTransition(ns, p) }
 	timeout := ns.n.Clock.After(settleTimeout)
-	for slices.ContainsFunc(ns.Peers(), unsettled) && !allowed() {
+	for slices.ContainsFunc(ns.Peers(), changing) && !allowed() {
 		select {
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the other nodes")
@@ -48,13 +48,13 @@ func awaitNamed(ctx context.Context, ns *Nodes, names []string, check func(membe
 	return ns.AwaitSettled(ctx, 0, func() bool {
 		return !slices.ContainsFunc(names, func(name string) bool {
 			p, m, err := ns.peerByName(name)
-			return err == nil && isUnsettled(ns, p) && check(m) != nil
+			return err == nil && inTransition(ns, p) && check(m) != nil
 		})
 	})
 }
 
 // inTransition reports whether a node is not fully in service, but may be in a moment.
-func isUnsettled(ns *Nodes, p *Peer) bool {
+func inTransition(ns *Nodes, p *Peer) bool {
 	m := ns.Member(p.Number)
 	offers, status, since, err := p.Status()
 	recent := since.IsZero() || ns.n.Clock.Now().Sub(since).Abs() < settleTimeout

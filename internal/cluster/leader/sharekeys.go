@@ -37,7 +37,8 @@ func CheckProtection(ns *Nodes) error {
 		p.mu.Unlock()
 		switch {
 		case !p.Answers():
-			return fsapi.Errorf(fsapi.Busy, "voter %s is unreachable, and would miss the change of its password file: start it, or remove it from the cluster", m.Name)
+			return fsapi.Errorf(fsapi.Busy,
+				"voter %s is unreachable, and would miss the change of its password file: start it, or remove it from the cluster", m.Name)
 		case failed != nil:
 			return fsapi.Errorf(fsapi.Busy, "voter %s has not taken the keys: %v", m.Name, failed)
 		}

@@ -24,7 +24,10 @@ func (ns *Nodes) Describe() (api.Cluster, error) {
 	out.Automatic, out.OneCopy = rules.Automatic, string(rules.OneCopy)
 	slow := slowNodes(ns)
 	for _, m := range ns.Table.Members() {
-		v := api.ClusterNode{NodeID: uint32(m.NodeID), Name: m.Name, Leader: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack, State: api.NodeOnline, Version: api.Version()}
+		v := api.ClusterNode{
+			NodeID: uint32(m.NodeID), Name: m.Name, Leader: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack,
+			State: api.NodeOnline, Version: api.Version(),
+		}
 		v.Voter, v.Role, v.Slow = ns.isVoter(m.NodeID), m.Role.Name(), slow[m.Name].Text
 		if m.Leader && ns.o.Term == nil {
 			v.Drives = len(ns.o.Drives().Table.OnNode(""))
@@ -108,13 +111,17 @@ func (ns *Nodes) Samples() (out []telemetry.Sample) {
 			telemetry.Gauge("node_resting", "1 while a node is cordoned or drained.", is(m.AdminState != member.InService), "node", v.Name),
 			telemetry.Gauge("node_required", "1 if all files would be unavailable without this node.", is(left < need), "node", v.Name))
 		if counted {
-			out = append(out, telemetry.Gauge("node_only_bytes", "Bytes that could not be read without a node.", s.Units[redundancy.Machine][v.Name].Unreadable.Bytes, "node", v.Name))
+			out = append(out, telemetry.Gauge("node_only_bytes", "Bytes that could not be read without a node.",
+				s.Units[redundancy.Machine][v.Name].Unreadable.Bytes, "node", v.Name))
 		}
 		if v.CertificateExpires != nil {
-			out = append(out, telemetry.Gauge("node_certificate_end_timestamp_seconds", "When the certificate of a node ends. It is renewed 30 days before.", telemetry.UnixSeconds(*v.CertificateExpires), "node", v.Name))
+			out = append(out, telemetry.Gauge("node_certificate_end_timestamp_seconds",
+				"When the certificate of a node ends. It is renewed 30 days before.", telemetry.UnixSeconds(*v.CertificateExpires),
+				"node", v.Name))
 		}
 		if v.State == api.NodeOnline && !v.Leader {
-			out = append(out, telemetry.Gauge("node_clock_ahead_seconds", "How far the clock of a node is ahead of the leader's.", v.ClockAhead.Seconds(), "node", v.Name))
+			out = append(out, telemetry.Gauge("node_clock_ahead_seconds", "How far the clock of a node is ahead of the leader's.",
+				v.ClockAhead.Seconds(), "node", v.Name))
 		}
 	}
 	return out

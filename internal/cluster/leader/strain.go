@@ -34,7 +34,8 @@ func slowProblems(ns *Nodes) (out []problem.Problem) {
 		why := nodes[name]
 		if !why.LeaderLink {
 			out = append(out, problem.New("node_slow", problem.Warning, name, "node %s is slow: %s", name, why.Text).
-				WithAdvice("Strake uses other nodes where it can, until this one is quick again. Check its network link with 'ethtool', and its disks with 'dmesg'."))
+				WithAdvice("Strake uses other nodes where it can, until this one is quick again. Check its network link with 'ethtool', "+
+					"and its disks with 'dmesg'."))
 			continue
 		}
 		todo := "Check its network link with 'ethtool'."
@@ -55,22 +56,23 @@ func noteFullVoters(ns *Nodes) {
 		return
 	}
 	var full []string
-	roomy := 1
+	withSpace := 1
 	for _, p := range ns.Peers() {
 		switch _, status, _, err := p.Status(); {
 		case err != nil || p.Number == ns.o.Term.Number() || !ns.isVoter(p.Number):
 		case status.Full:
 			full = append(full, ns.Member(p.Number).Name)
 		case status.Trouble == "":
-			roomy++
+			withSpace++
 		}
 	}
-	if len(full) == 0 || roomy > len(ns.o.Term.RaftNode().Status().Members.Voters)/2 {
+	if len(full) == 0 || withSpace > len(ns.o.Term.RaftNode().Status().Members.Voters)/2 {
 		ns.o.Space.SetVotersFull(nil)
 		return
 	}
 	slices.Sort(full)
-	ns.o.Space.SetVotersFull(fsapi.Errorf(fsapi.NoSpace, "too few voters have room for more metadata: free some space on the disk of the data directory of %s", strings.Join(full, " or ")))
+	ns.o.Space.SetVotersFull(fsapi.Errorf(fsapi.NoSpace,
+		"too few voters have room for more metadata: free some space on the disk of the data directory of %s", strings.Join(full, " or ")))
 }
 
 // fullVoterProblem reports a voter other than the leader whose metadata disk is nearly full.

@@ -60,7 +60,8 @@ func (a *Admin) setVoters(ctx context.Context, req api.ClusterVoters) (out api.C
 		out.Note = problem.Lines(out.Note, "Strake no longer chooses the voters: 'strake cluster auto' has it do so again")
 	}
 	if len(want) > 1 && len(alone) > 0 {
-		out.Note = problem.Lines(out.Note, fmt.Sprintf("volume %s has one copy of new files: when its node dies, they cannot be read. 'strake drive mirror --volume NAME' makes two", strings.Join(alone, ", ")))
+		out.Note = problem.Lines(out.Note, fmt.Sprintf("volume %s has one copy of new files: when its node dies, they cannot be read. "+
+			"'strake drive mirror --volume NAME' makes two", strings.Join(alone, ", ")))
 	}
 	return out, a.changeVotersLocked(ctx, numbersOf(want))
 }
@@ -87,13 +88,17 @@ func (a *Admin) namedVoters(names []string) (want []member.Member, err error) {
 	mounted := a.o.Mounted()
 	switch {
 	case len(want)%2 == 0 || len(want) == 1 && a.term == nil:
-		return nil, fsapi.Errorf(fsapi.Invalid, "name three nodes, or five: three voters survive one failure, five survive two. An even number survives no more than the odd number below it")
+		return nil, fsapi.Errorf(fsapi.Invalid, "name three nodes, or five: three voters survive one failure, five survive two. "+
+			"An even number survives no more than the odd number below it")
 	case a.term == nil && len(mounted) > 0:
-		return nil, fsapi.Errorf(fsapi.Busy, "the files are mounted at %s by this server, and that mount would not survive a failover: run %s, then this again. What the configuration mounts comes back by itself, the rest by 'strake mount'", mounted[0], shell.Inline("strake umount %s", mounted[0]))
+		return nil, fsapi.Errorf(fsapi.Busy, "the files are mounted at %s by this server, and that mount would not survive a failover: "+
+			"run %s, then this again. What the configuration mounts comes back by itself, the rest by 'strake mount'", mounted[0],
+			shell.Inline("strake umount %s", mounted[0]))
 	case !slices.Contains(numbersOf(want), self.NodeID):
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s is the leader: name it, too, or make another node the leader first, with 'strake cluster move'", self.Name)
 	case witnesses(want)*2 > len(want):
-		return nil, fsapi.Errorf(fsapi.Invalid, "a witness cannot lead, so most voters must be other nodes: name at most one witness among three, or two among five")
+		return nil, fsapi.Errorf(fsapi.Invalid,
+			"a witness cannot lead, so most voters must be other nodes: name at most one witness among three, or two among five")
 	}
 	return want, nil
 }
@@ -147,7 +152,8 @@ func (ns *Nodes) checkVoter(self, m member.Member) error {
 	case m.Role == member.RoleGateway:
 		return fsapi.Errorf(fsapi.Invalid, "node %s is a gateway, and cannot vote: name a node with drives, or a witness", m.Name)
 	case m.Keyless:
-		return fsapi.Errorf(fsapi.Invalid, "node %s was invited as a storage node, which never gets the keys: name another, or first trust it with 'strake cluster auto %[1]s'", m.Name)
+		return fsapi.Errorf(fsapi.Invalid, "node %s was invited as a storage node, which never gets the keys: "+
+			"name another, or first trust it with 'strake cluster auto %[1]s'", m.Name)
 	case m.Role.HasDrives() && len(ns.drivesOf(m)) == 0:
 		return fsapi.Errorf(fsapi.Invalid, "node %s has no drive of the store: a voter must store data, too", m.Name)
 	}
@@ -342,10 +348,10 @@ func (v *voterSync) ensureKeys(ctx context.Context, m member.Member) error {
 		return fsapi.Errorf(fsapi.NoDevice, "node %s is unreachable: %w", m.Name, err)
 	}
 	p.mu.Lock()
-	proved, failed := p.keysSent, p.keysErr
+	sentAt, failed := p.keysSent, p.keysErr
 	p.mu.Unlock()
-	switch asked := !proved.IsZero(); {
-	case asked && failed != nil && v.ns.n.Clock.Now().Sub(proved) < KeysRetry:
+	switch asked := !sentAt.IsZero(); {
+	case asked && failed != nil && v.ns.n.Clock.Now().Sub(sentAt) < KeysRetry:
 		return failed
 	case status.Votes && (m.Role == member.RoleWitness || asked && failed == nil && status.Keys >= v.ns.n.Keys.Generation()):
 		return nil

@@ -1,4 +1,4 @@
-// Package locate lets the nodes of a cluster find each other, and see who is missing, while they have no leader.
+// Package locate lets the nodes of a cluster find each other, and see which are missing, while they have no leader.
 //
 // It owns: the greeting between any two nodes, the rule for using a voter's new address before a leader has recorded
 // it, and the search by multicast DNS. It must not know Raft, drives or HTTP.
@@ -7,7 +7,7 @@
 //
 // The member table has each node's address, and only the leader changes it. A node that gets no heartbeats greets all
 // addresses that it knows, in rounds. It gets more of them from the nodes that greet it, from their answers, from the
-// local network, and from 'strake cluster find'. These are only candidates: who answers there is proven by mutual TLS.
+// local network, and from 'strake cluster find'. These are only candidates: mutual TLS proves which node answers there.
 //
 // Once it has found the leader, the node registers there. If there is none, voters use each other's new addresses for
 // Raft, so that they can elect one, which records them. Such a redirection ends a minute after the last round.
@@ -31,7 +31,7 @@
 // The service is "locate". Requests and answers are JSON.
 //
 //	call 1  Greeting, answered with Greeting; for nodes
-//	call 2  answered with the hosts at which the node is reached; for anybody
+//	call 2  answered with the hosts at which the node is reached; needs no certificate
 //
 // The service "census" has one call, answered with Holdings. Recoveries and new leaders use it.
 //

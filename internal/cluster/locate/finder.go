@@ -22,10 +22,10 @@ const (
 	maxRoundPause = 10 * time.Second
 	multicastFrom = 3 * time.Second // delays multicast until an ordinary start or election would be over
 
-	redirectLife  = time.Minute
-	candidateLife = 2 * time.Minute
-	confirmedLife = 15 * time.Minute
-	freshRound    = 2 * maxRoundPause // how long the results of a round are used and shared
+	redirectTTL  = time.Minute
+	candidateTTL = 2 * time.Minute
+	confirmedTTL = 15 * time.Minute
+	freshRound   = 2 * maxRoundPause // how long the results of a round are used and shared
 )
 
 // Options configure a Finder. All must be set. The functions may be called concurrently.
@@ -89,7 +89,7 @@ func NewFinder(o Options) *Finder {
 }
 
 // Service returns the RPC service that answers the greetings of other nodes.
-func (f *Finder) Service() member.Service { return Service(f.o.Config, f.greeted) }
+func (f *Finder) Service() member.Service { return Service(f.o.Config, f.handleGreeting) }
 
 // Heartbeat records that a heartbeat with this member table has arrived.
 func (f *Finder) Heartbeat(members []member.Member) {
@@ -148,7 +148,7 @@ func (f *Finder) Run(ctx context.Context) {
 	announcing.Go(func() { f.beacon.Run(ctx, func() *member.Identity { return f.o.Identity }) })
 	defer announcing.Wait()
 	defer stop()
-	well := f.o.Clock.Now()
+	lastHadLeader := f.o.Clock.Now()
 	logged := map[member.TooOldError]bool{}
 	for pause := roundPause; f.Clone() == nil; {
 		select {
@@ -159,7 +159,7 @@ func (f *Finder) Run(ctx context.Context) {
 		}
 		f.expire()
 		if !f.lost() {
-			well, pause = f.o.Clock.Now(), roundPause
+			lastHadLeader, pause = f.o.Clock.Now(), roundPause
 			continue
 		}
 		s := f.Survey(ctx)
@@ -167,7 +167,7 @@ func (f *Finder) Run(ctx context.Context) {
 			logged[*s.TooOld] = true
 			f.o.Log.Error("another node is too old to work with this one", "err", s.TooOld)
 		}
-		outage := f.o.Clock.Now().Sub(well)
+		outage := f.o.Clock.Now().Sub(lastHadLeader)
 		pause = min(max(outage/10, roundPause), maxRoundPause)
 		switch {
 		case s.Leader != "" && f.lost():
@@ -190,18 +190,18 @@ func (f *Finder) multicast(ctx context.Context, s *Survey) {
 			missing = append(missing, n.Address)
 		}
 	}
-	if !f.beacon.Announce(missing...) || s.Hopeful() {
+	if !f.beacon.Announce(missing...) || s.HasLeaderOrQuorum() {
 		return
 	}
 	found, err := search(ctx, f.o.Identity.CAFingerprint())
 	if err != nil {
 		f.o.Log.Debug("cannot look for nodes in the local network", "err", err)
 	}
-	f.consider(found, false)
+	f.addCandidates(found, false)
 }
 
 // addCandidates adds or refreshes addresses to try, and wakes Run if any is new or newly confirmed.
-func (f *Finder) consider(addresses []string, confirmed bool) {
+func (f *Finder) addCandidates(addresses []string, confirmed bool) {
 	now := f.o.Clock.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -209,11 +209,11 @@ func (f *Finder) consider(addresses []string, confirmed bool) {
 		was, known := f.candidates[at]
 		switch {
 		case confirmed:
-			f.candidates[at] = candidate{now.Add(confirmedLife), true}
+			f.candidates[at] = candidate{now.Add(confirmedTTL), true}
 		case was.confirmed || !known && len(f.candidates) >= maxAddresses:
 			continue
 		default:
-			f.candidates[at] = candidate{until: now.Add(candidateLife)}
+			f.candidates[at] = candidate{until: now.Add(candidateTTL)}
 		}
 		if !known || confirmed && !was.confirmed {
 			chans.Wake(f.wake)
@@ -244,7 +244,7 @@ func (f *Finder) greeting() Greeting {
 
 // handleGreeting answers another node's greeting and adds its addresses to the candidates. The member table is
 // sent only to a caller that is listed in it. Only the leader or a voter can confirm addresses.
-func (f *Finder) greeted(from member.Caller, g *Greeting) (Greeting, error) {
+func (f *Finder) handleGreeting(from member.Caller, g *Greeting) (Greeting, error) {
 	if err := f.Clone(); err != nil {
 		return Greeting{}, fsapi.Errorf(fsapi.Exist, "the machine there is a refused clone of a node")
 	}
@@ -254,7 +254,7 @@ func (f *Finder) greeted(from member.Caller, g *Greeting) (Greeting, error) {
 	if i < 0 {
 		own.Members = nil
 	}
-	f.consider(append([]string{g.Address}, g.Known...), g.Confirmed && (from.IsLeader || i >= 0 && own.Members[i].Voter))
+	f.addCandidates(append([]string{g.Address}, g.Known...), g.Confirmed && (from.IsLeader || i >= 0 && own.Members[i].Voter))
 	return own, nil
 }
 
@@ -267,14 +267,14 @@ func (f *Finder) Find(ctx context.Context, req api.ClusterFind) (api.ClusterFoun
 	hello.Members = nil
 	out, err := Introduce(ctx, f.o.Identity, hello, req)
 	for _, n := range out.Nodes {
-		f.consider([]string{n.Address}, true)
+		f.addCandidates([]string{n.Address}, true)
 	}
 	return out, err
 }
 
 // Survey greets all nodes, which takes up to four seconds. While this node has no leader, it acts on the answers.
 func (f *Finder) Survey(ctx context.Context) Survey {
-	f.consider(f.o.Seeds())
+	f.addCandidates(f.o.Seeds())
 	r := round{self: f.o.Identity.NodeID, own: f.greeting(), redirects: map[member.NodeID]string{}}
 	r.members, r.own.Members = r.own.Members, nil
 	votes := len(r.members) > 0
@@ -299,7 +299,7 @@ func (f *Finder) Survey(ctx context.Context) Survey {
 	}
 	s := r.judge()
 	if ctx.Err() == nil && f.lost() && f.Clone() == nil {
-		f.learn(&r, &s, votes)
+		f.applyRound(&r, &s, votes)
 	}
 	return s
 }
@@ -333,7 +333,7 @@ func addressesOf(members []member.Member) []string {
 
 // applyRound acts on the results of a round: it detects that this node is a clone, collects new candidates, and,
 // if this node votes, redirects the voters that have moved.
-func (f *Finder) learn(r *round, s *Survey, votes bool) {
+func (f *Finder) applyRound(r *round, s *Survey, votes bool) {
 	if at := r.original(); at != "" {
 		f.Refuse(member.ErrClone(r.own.Name, at))
 		f.o.Log.Error("this machine is a clone of a running node, and takes no part in the cluster", "original", at)
@@ -343,7 +343,7 @@ func (f *Finder) learn(r *round, s *Survey, votes bool) {
 	for i := range r.answers {
 		if a := &r.answers[i]; a.from.NodeID != 0 && a.err == nil {
 			known = append(known, a.address)
-			f.consider(a.Known, false)
+			f.addCandidates(a.Known, false)
 		}
 	}
 	sees := map[member.NodeID]int64{}
@@ -377,7 +377,7 @@ func (f *Finder) redirect(n *Node) {
 		to = ""
 		delete(f.redirects, n.NodeID)
 	} else {
-		f.redirects[n.NodeID] = redirect{to, f.o.Clock.Now().Add(redirectLife)}
+		f.redirects[n.NodeID] = redirect{to, f.o.Clock.Now().Add(redirectTTL)}
 	}
 	f.mu.Unlock()
 	if to != was {

@@ -63,7 +63,7 @@ func OwnAddress(c *config.Cluster) string {
 
 // Service returns the "locate" RPC service. It calls handle for each greeting from a caller with a certificate of
 // the cluster, after filling in the host of Greeting.Address if that is missing.
-func Service(c *config.Cluster, greeted func(member.Caller, *Greeting) (Greeting, error)) member.Service {
+func Service(c *config.Cluster, handle func(member.Caller, *Greeting) (Greeting, error)) member.Service {
 	return member.Stateless(service, member.Anybody, func(_ context.Context, from member.Caller, q *rpc.Call) (rpc.Reply, error) {
 		switch {
 		case q.Op == callHosts:
@@ -77,7 +77,7 @@ func Service(c *config.Cluster, greeted func(member.Caller, *Greeting) (Greeting
 			if port, ok := strings.CutPrefix(g.Address, ":"); ok {
 				g.Address = net.JoinHostPort(from.Address, port)
 			}
-			return greeted(from, g)
+			return handle(from, g)
 		})
 	})
 }

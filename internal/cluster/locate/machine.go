@@ -15,9 +15,9 @@ type Machine struct {
 	fs   osfs.FS
 	file string
 
-	mu     sync.Mutex
-	rec    machineRecord // guarded by mu
-	looked string        // the address of the last Reached; guarded by mu
+	mu      sync.Mutex
+	rec     machineRecord // guarded by mu
+	checked string        // the address of the last Reached; guarded by mu
 }
 
 // machineRecord is a Machine as it is stored, as JSON.
@@ -40,8 +40,8 @@ func OpenMachine(fsys osfs.FS, file string) *Machine {
 func (m *Machine) Reached(address string) error {
 	m.mu.Lock()
 	was := m.rec
-	if address != m.looked {
-		m.looked = address
+	if address != m.checked {
+		m.checked = address
 		if now := (machineRecord{address, hardwareOf(address)}); now.Hardware != "" {
 			m.rec = now
 		}

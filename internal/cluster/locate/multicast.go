@@ -23,7 +23,7 @@ const (
 	searchTime = time.Second
 	// linger is how long an announcement outlasts its cause, for mounts and nodes that come back later.
 	linger     = 15 * time.Minute
-	beaconLook = 5 * time.Second // between checks whether to end or restart the announcement
+	beaconPoll = 5 * time.Second // between checks whether to end or restart the announcement
 )
 
 // tag shortens a CA fingerprint to the form that identifies a cluster in announcements.
@@ -110,7 +110,7 @@ func (b *Beacon) announce(ctx context.Context, id *member.Identity) {
 			b.log.Warn("cannot announce this node in the local network: if addresses have changed, use 'strake cluster find'", "err", err)
 		}
 	})
-	for clock.Sleep(ctx, b.clock, beaconLook) == nil {
+	for clock.Sleep(ctx, b.clock, beaconPoll) == nil {
 		if !b.wanted() || !slices.Equal(addresses, forward.NodeAddresses(interfaces)) {
 			return
 		}

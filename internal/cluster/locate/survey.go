@@ -43,8 +43,8 @@ func (s *Survey) Votes() (able, all int) {
 	return able, all
 }
 
-// Hopeful reports whether there is a leader, or enough voters to elect one.
-func (s *Survey) Hopeful() bool {
+// HasLeaderOrQuorum reports whether there is a leader, or enough voters to elect one.
+func (s *Survey) HasLeaderOrQuorum() bool {
 	able, all := s.Votes()
 	return s.Leader != "" || able > all/2
 }
@@ -84,7 +84,7 @@ type round struct {
 
 // answersOf returns the successful answers from m. A leader matches without its key, because the leader of a
 // cluster without voters has no key on record.
-func (r *round) of(m *member.Member) (list []*answer) {
+func (r *round) answersOf(m *member.Member) (list []*answer) {
 	for i := range r.answers {
 		if a := &r.answers[i]; a.from.NodeID == m.NodeID && (a.from.KeyFingerprint == m.KeyFingerprint || a.from.IsLeader) && a.err == nil {
 			list = append(list, a)
@@ -98,7 +98,7 @@ func (r *round) of(m *member.Member) (list []*answer) {
 func (r *round) original() string {
 	for i := range r.members {
 		m := &r.members[i]
-		if m.NodeID == r.self && slices.ContainsFunc(r.of(m), func(a *answer) bool { return a.address == m.Address && a.Started != r.own.Started }) {
+		if m.NodeID == r.self && slices.ContainsFunc(r.answersOf(m), func(a *answer) bool { return a.address == m.Address && a.Started != r.own.Started }) {
 			return m.Address
 		}
 	}
@@ -119,7 +119,7 @@ func (r *round) judge() (s Survey) {
 	voters, silent := 0, 0
 	for i := range r.members {
 		if m := &r.members[i]; m.Voter {
-			if voters++; m.NodeID != r.self && len(r.of(m)) == 0 {
+			if voters++; m.NodeID != r.self && len(r.answersOf(m)) == 0 {
 				silent++
 			}
 		}
@@ -148,7 +148,7 @@ func (r *round) find(m *member.Member) Node {
 	if m.NodeID == r.self {
 		return Node{Member: *m, Greeting: r.own, At: m.Address}
 	}
-	list := r.of(m)
+	list := r.answersOf(m)
 	for _, at := range []string{m.Address, r.redirects[m.NodeID]} {
 		if i := slices.IndexFunc(list, func(a *answer) bool { return a.address == at }); i >= 0 {
 			return Node{Member: *m, Greeting: list[i].Greeting, At: at}

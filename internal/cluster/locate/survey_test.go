@@ -69,11 +69,11 @@ func TestACloneFindsItsOriginal(t *testing.T) {
 
 func TestOutageSaysWhatToDo(t *testing.T) {
 	s := roundOf(3, "", from(2, "new2", Greeting{}), from(3, "old3", Greeting{Trouble: "disk full"})).judge()
-	if !s.Hopeful() {
+	if !s.HasLeaderOrQuorum() {
 		t.Errorf("two of three voters cannot elect: %+v", s)
 	}
 	s = roundOf(3, "", from(2, "new2", Greeting{}), answer{address: "old3", err: errors.New("silent")}).judge()
-	if text, todo := s.Outage(); s.Hopeful() || !strings.Contains(text, "n3 (silent)") || !strings.Contains(todo, "'strake cluster find new2'") {
+	if text, todo := s.Outage(); s.HasLeaderOrQuorum() || !strings.Contains(text, "n3 (silent)") || !strings.Contains(todo, "'strake cluster find new2'") {
 		t.Errorf("%s\n%s", text, todo)
 	}
 }
@@ -108,7 +108,7 @@ func FuzzGreeting(f *testing.F) {
 func TestOldVoters(t *testing.T) {
 	second, third := from(2, "old2", Greeting{Leads: true}), from(3, "old3", Greeting{})
 	second.err, third.err = member.CheckRelease("n2", "v0.16.0"), member.CheckRelease("n3", "v0.16.0")
-	if s := roundOf(3, "", third, second).judge(); s.Hopeful() || s.TooOld == nil || s.TooOld.Node != "n2" {
+	if s := roundOf(3, "", third, second).judge(); s.HasLeaderOrQuorum() || s.TooOld == nil || s.TooOld.Node != "n2" {
 		t.Errorf("got %+v", s)
 	}
 }

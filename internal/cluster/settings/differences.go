@@ -60,9 +60,11 @@ func (r *Report) Overridden(got config.Shared, changed []string) (notes []string
 		switch text, ok := got[key]; {
 		case !ok || r.value(key) == summary(key, text) || len(r.State.Own) == 0:
 		case !r.owns(key): // as with another mail server, which takes no shared password
-			notes = append(notes, fmt.Sprintf("%s "+KeepsOwn+" %s, because the shared one does not go with its own %s: 'strake config show' there says where that is set", r.Name, key, strings.Join(r.ownBeside(key), ", ")))
+			notes = append(notes, fmt.Sprintf("%s "+KeepsOwn+" %s, because the shared one does not go with its own %s: "+
+				"'strake config show' there says where that is set", r.Name, key, strings.Join(r.ownBeside(key), ", ")))
 		default:
-			notes = append(notes, fmt.Sprintf("%s "+KeepsOwn+" %s: to use the shared one, take it out of %s, and restart that server", r.Name, key, r.source(key)))
+			notes = append(notes, fmt.Sprintf("%s "+KeepsOwn+" %s: to use the shared one, take it out of %s, and restart that server",
+				r.Name, key, r.source(key)))
 		}
 	}
 	return notes
@@ -122,9 +124,11 @@ func aspects() (list []aspect) {
 	equal(problem.Warning, "what clients have mounted at one node is refused at another", open("nfs", "ninep"), "export")
 	equal(problem.Warning, "clients cannot mount or lock alike at every node", open("nfs"), "nfs.locks", "nfs.portmap", "nfs.v4", "nfs.lease")
 	equal(problem.Warning, "requests that work at one node fail at another", open("s3"), "s3.region", "s3.domains", "s3.kms_key_ids")
-	equal(problem.Warning, "users cannot sign in alike at every node", open("rest", "s3"), "oidc.issuer", "oidc.client_id", "oidc.user_claim", "oidc.policy_claim", "oidc.policies",
+	equal(problem.Warning, "users cannot sign in alike at every node", open("rest", "s3"), "oidc.issuer", "oidc.client_id",
+		"oidc.user_claim", "oidc.policy_claim", "oidc.policies",
 		"oidc.allowed_domains", "oidc.allowed_claims")
-	equal(problem.Warning, "messages stop or go elsewhere after a failover", func(r *Report) bool { return r.Voter }, "webhook", "notify.webhook", "notify.email.to")
+	equal(problem.Warning, "messages stop or go elsewhere after a failover", func(r *Report) bool { return r.Voter }, "webhook",
+		"notify.webhook", "notify.email.to")
 	equal(problem.Info, "a name that is valid at one node may not be at another", all, "tls.names", "tls.domains")
 	equal(problem.Info, "not every node has the console", open("rest"), "console.enabled")
 	return list

@@ -47,20 +47,20 @@ func PlanOpen(now *config.Config, nodes []Report, port func(door string) string)
 	}
 	for _, r := range nodes {
 		if r.lacksTLS() && r.owns("tls.mode") {
-			p.Obstacles = append(p.Obstacles, r.fixes("tls.mode", "HTTPS cannot be turned on"))
+			p.Obstacles = append(p.Obstacles, r.overrideNote("tls.mode", "HTTPS cannot be turned on"))
 		} else if r.lacksTLS() {
 			p.Change.Set["tls.mode"] = "own"
 		}
 		if r.owns("rest.listen") && !r.open("rest") {
-			p.Obstacles = append(p.Obstacles, r.fixes("rest.listen", "other machines cannot reach it"))
+			p.Obstacles = append(p.Obstacles, r.overrideNote("rest.listen", "other machines cannot reach it"))
 		}
 		for _, door := range webDoors()[1:] {
 			if key := door + ".listen"; r.owns(key) && !r.open(door) && r.value(key) != "off" {
-				p.Notes = append(p.Notes, r.fixes(key, "other machines cannot reach that port"))
+				p.Notes = append(p.Notes, r.overrideNote(key, "other machines cannot reach that port"))
 			}
 		}
 		if r.Leader && r.owns("discovery.announce") && !now.Discovery.Announce {
-			p.Notes = append(p.Notes, r.fixes("discovery.announce", "devices do not find it by themselves"))
+			p.Notes = append(p.Notes, r.overrideNote("discovery.announce", "devices do not find it by themselves"))
 		}
 	}
 	return p
@@ -90,7 +90,7 @@ func PlanClose(now *config.Config, nodes []Report) NetworkPlan {
 			case !slices.Contains(webDoors(), door):
 				p.Notes = append(p.Notes, fmt.Sprintf("%s stays open to the network on %s: %s is %s", door, r.Name, key, r.value(key)))
 			case r.owns(key):
-				p.Obstacles = append(p.Obstacles, r.fixes(key, "it stays open"))
+				p.Obstacles = append(p.Obstacles, r.overrideNote(key, "it stays open"))
 			}
 		}
 	}
@@ -106,7 +106,7 @@ func serving(nodes []Report) []Report {
 func (r *Report) owns(key string) bool { return slices.Contains(r.State.Own, key) }
 
 // overrideNote explains that the node's own value of key causes effect, and how to remove that value.
-func (r *Report) fixes(key, effect string) string {
+func (r *Report) overrideNote(key, effect string) string {
 	place := "that value"
 	if !r.byFlag(key) {
 		place = "that line in " + r.State.File

@@ -35,11 +35,11 @@ type Node struct {
 	log  *slog.Logger
 
 	applying sync.Mutex // held during Apply
-	held     atomic.Pointer[held]
+	applied  atomic.Pointer[applied]
 }
 
 // applied holds the settings that a node has applied, and the resulting SettingsState without Trouble.
-type held struct {
+type applied struct {
 	settings peer.Settings
 	state    peer.SettingsState
 }
@@ -47,7 +47,7 @@ type held struct {
 // NewNode returns a Node without shared settings.
 func NewNode(n *datadir.Node) *Node {
 	x := &Node{Live: config.NewLive(n.Config), fs: n.FS, path: n.Dir.Settings(), log: n.Log}
-	x.hold(peer.Settings{})
+	x.setApplied(peer.Settings{})
 	return x
 }
 
@@ -59,7 +59,7 @@ func OpenNode(n *datadir.Node) *Node {
 	switch err := member.ReadJSON(x.fs, x.path, &s); {
 	case err == nil:
 		x.Live.Set(context.Background(), s.Values)
-		x.hold(s)
+		x.setApplied(s)
 	case !errors.Is(err, fsapi.NotExist):
 		x.log.Warn("cannot read the cached shared settings: this node goes without until the leader sends them", "file", x.path, "err", err)
 	}
@@ -71,18 +71,18 @@ func OpenNode(n *datadir.Node) *Node {
 func (x *Node) Apply(ctx context.Context, s peer.Settings) peer.SettingsState {
 	x.applying.Lock()
 	defer x.applying.Unlock()
-	was := x.held.Load()
+	was := x.applied.Load()
 	if len(s.Hosts) > 0 || !s.Serves {
 		if err := x.cache(s); err != nil {
 			x.log.Warn("cannot cache the shared settings: after a restart this node has older ones until the leader sends them", "file", x.path, "err", err)
 		}
 	}
-	x.held.Store(&held{s, was.state}) // doors that open now use its Hosts
+	x.applied.Store(&applied{s, was.state}) // doors that open now use its Hosts
 	if !maps.Equal(was.settings.Values, s.Values) {
 		x.Live.Set(ctx, s.Values)
 		x.log.Info("the shared settings are in effect", "changed", strings.Join(Changed(was.settings.Values, s.Values), " "))
 	}
-	x.hold(s)
+	x.setApplied(s)
 	return x.State()
 }
 
@@ -107,7 +107,7 @@ func (x *Node) cache(s peer.Settings) error {
 	return member.WriteFile(x.fs, x.path, b)
 }
 
-func (x *Node) hold(s peer.Settings) {
+func (x *Node) setApplied(s peer.Settings) {
 	own, now, usual := x.Live.Own(), x.Live.Now(), config.Default()
 	state := peer.SettingsState{Digest: s.Digest(), Values: map[string]string{}, File: own.File}
 	for _, key := range config.SharedKeys() {
@@ -121,7 +121,7 @@ func (x *Node) hold(s peer.Settings) {
 			state.Flags = append(state.Flags, key)
 		}
 	}
-	x.held.Store(&held{s, state})
+	x.applied.Store(&applied{s, state})
 }
 
 // summary returns the form of a value for a SettingsState and for messages. Secrets, long values and lists of
@@ -148,7 +148,7 @@ func Changed(was, now config.Shared) []string {
 
 // State returns the node's current configuration and the settings that it fails to honour.
 func (x *Node) State() peer.SettingsState {
-	state := x.held.Load().state
+	state := x.applied.Load().state
 	if err := x.Live.Trouble(); err != nil {
 		state.Trouble = slices.Compact(slices.Sorted(strings.SplitSeq(err.Error(), "\n"))) // a port fails for the proxy, and for its door
 	}
@@ -156,10 +156,10 @@ func (x *Node) State() peer.SettingsState {
 }
 
 // Values are the shared settings that the node has.
-func (x *Node) Values() config.Shared { return x.held.Load().settings.Values }
+func (x *Node) Values() config.Shared { return x.applied.Load().settings.Values }
 
 // Hosts returns the names and addresses of all nodes, as last sent by the leader.
-func (x *Node) Hosts() []string { return x.held.Load().settings.Hosts }
+func (x *Node) Hosts() []string { return x.applied.Load().settings.Hosts }
 
 // Show answers GET /v1/admin/config.
 func (x *Node) Show(context.Context, api.Empty) (api.Settings, error) {

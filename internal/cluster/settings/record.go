@@ -61,7 +61,8 @@ func CheckSize(s config.Shared) error {
 func encode(s config.Shared) ([]byte, error) {
 	plain, err := json.Marshal(s)
 	if err == nil && len(plain) > maxRecord {
-		err = fsapi.Errorf(fsapi.Invalid, "the shared settings would take %s, and may take %s: name networks instead of single clients, or put long lists into the nodes' files",
+		err = fsapi.Errorf(fsapi.Invalid, "the shared settings would take %s, and may take %s: name networks instead of single clients, "+
+			"or put long lists into the nodes' files",
 			units.FormatSize(int64(len(plain))), units.FormatSize(maxRecord))
 	}
 	return plain, err

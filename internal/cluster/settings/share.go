@@ -42,7 +42,8 @@ func Adopt(own *config.Config) (set map[string]string, notes []string) {
 		case text == usual.Text(key):
 		case (strings.HasSuffix(key, ".listen") || key == "tls.http") && onlyHere(text):
 			_, port, _ := net.SplitHostPort(text)
-			notes = append(notes, fmt.Sprintf("%s=%s is an address of this machine, and other nodes do not get it: give each its own in its file, or all their addresses with 'strake config set %[1]s=0.0.0.0:%[3]s'", key, text, port))
+			notes = append(notes, fmt.Sprintf("%s=%s is an address of this machine, and other nodes do not get it: "+
+				"give each its own in its file, or all their addresses with 'strake config set %[1]s=0.0.0.0:%[3]s'", key, text, port))
 		default:
 			set[key] = text
 		}

@@ -68,7 +68,8 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	r.changing.Lock()
 	defer r.changing.Unlock()
 	if req.Server == "" && req.Group == nil || req.Volume == "" {
-		return out, false, fsapi.Errorf(fsapi.Invalid, "say which volume is to be the replica, and which server has its source, as in: strake replica create photos --from https://nas.example.org:7420 --from-token FILE")
+		return out, false, fsapi.Errorf(fsapi.Invalid, "say which volume is to be the replica, and which server has its source, as in: "+
+			"strake replica create photos --from https://nas.example.org:7420 --from-token FILE")
 	}
 	if req.WithHistory && (req.Group == nil || !strings.HasPrefix(req.ReplicaName, MovingAs)) {
 		return out, false, fsapi.Errorf(fsapi.Invalid, "snapshots and trash are copied only by 'strake volume move'")
@@ -138,7 +139,9 @@ func (r *Replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 		v, err = r.createVolume(ctx, req.Volume, d)
 		return v, err == nil, err
 	case !req.DemoteExisting:
-		return nil, false, fsapi.Errorf(fsapi.Exist, "there is a volume %s already: choose another name (--source says what it is called there). If it should follow the other one, %s keeps what it has in a snapshot",
+		return nil, false, fsapi.Errorf(fsapi.Exist, "there is a volume %s already: "+
+			"choose another name (--source says what it is called there). If it should follow the other one, "+
+			"%s keeps what it has in a snapshot",
 			req.Volume, shell.Inline("strake replica follow %s --from %s --from-token FILE --source %s", req.Volume, req.Server, req.Source))
 	}
 	if f := r.follower(v.ID); f != nil {
@@ -248,11 +251,14 @@ func (r *Replicas) prepareSource(ctx context.Context, f *replica.Follower, s *re
 	case err != nil && req.Switchover:
 		return fsapi.Errorf(fsapi.KindOf(err), "the source cannot be made read-only, so nothing was changed. If it is lost, promote without --switch: %w", err)
 	case err != nil && replica.IsRefusal(err):
-		return fsapi.Errorf(fsapi.Busy, "the source %s refuses the request, but is running and may still take writes. If nobody changes it any more, give --anyway: %w", s.SourceLabel, err)
+		return fsapi.Errorf(fsapi.Busy, "the source %s refuses the request, but is running and may still take writes. "+
+			"If nobody changes it any more, give --anyway: %w", s.SourceLabel, err)
 	case err != nil:
 		return nil // the source is lost
 	case !req.Switchover:
-		return fsapi.Errorf(fsapi.Busy, "the source %s answers, and would keep taking writes. %s makes it read-only and brings its last changes; --anyway leaves it as it is", s.SourceLabel, shell.Inline("strake replica promote %s --switch", req.Volume))
+		return fsapi.Errorf(fsapi.Busy, "the source %s answers, and would keep taking writes. "+
+			"%s makes it read-only and brings its last changes; --anyway leaves it as it is", s.SourceLabel,
+			shell.Inline("strake replica promote %s --switch", req.Volume))
 	}
 	if err := src.Freeze(ctx, s.Name, false); err != nil {
 		if !replica.IsRefusal(err) { // the freeze may have happened anyway
@@ -301,7 +307,10 @@ func (r *Replicas) list(ctx context.Context, _ api.Empty) (api.VolumeReplicas, e
 func (r *Replicas) show(v *volumes.Volume, f *replica.Follower) api.VolumeReplica {
 	s, err := f.State()
 	a, _ := accessOf(&s)
-	out := api.VolumeReplica{Volume: v.Name(), From: s.SourceLabel, ReplicaName: s.Name, State: api.ReplicaFollowing, MaxLagSeconds: a.MaxLag, DivergedSnapshot: s.DivergedSnapshot, WithHistory: s.WithHistory}
+	out := api.VolumeReplica{
+		Volume: v.Name(), From: s.SourceLabel, ReplicaName: s.Name, State: api.ReplicaFollowing, MaxLagSeconds: a.MaxLag,
+		DivergedSnapshot: s.DivergedSnapshot, WithHistory: s.WithHistory,
+	}
 	if len(s.SyncPoints) > 0 {
 		last := s.SyncPoints[len(s.SyncPoints)-1]
 		out.SyncPoint = &last.Taken
@@ -357,7 +366,8 @@ func (r *Replicas) standbys(ctx context.Context, v *volumes.Volume) ([]api.Stand
 
 // confirmForget is forgetStandby for an operator (D25).
 func (r *Replicas) confirmForget(ctx context.Context, req api.ReplicaForget) (api.Warned, error) {
-	err := rest.Confirm(ctx, "Nothing is kept any more for the site replica "+req.ReplicaName+". Unless it follows again, changes from now on do not survive the loss of this site.")
+	err := rest.Confirm(ctx, "Nothing is kept any more for the site replica "+req.ReplicaName+
+		". Unless it follows again, changes from now on do not survive the loss of this site.")
 	if err == nil {
 		_, err = r.forgetStandby(ctx, req)
 	}

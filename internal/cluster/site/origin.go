@@ -38,9 +38,13 @@ func (r *Replicas) describe(ctx context.Context, req api.ReplicationDescribe) (a
 	}
 	d, err := o.Describe(ctx)
 	if err == nil && d.Hash != chunkid.SHA256 && !req.AnyHash { // an older replica would reject every chunk as damaged
-		return api.ReplicationVolume{}, fsapi.Errorf(fsapi.NotSupported, "volume %s uses the hash %v, which the replica's Strake does not know: install 0.20.0 or later there", d.Name, d.Hash)
+		return api.ReplicationVolume{}, fsapi.Errorf(fsapi.NotSupported,
+			"volume %s uses the hash %v, which the replica's Strake does not know: install 0.20.0 or later there", d.Name, d.Hash)
 	}
-	return api.ReplicationVolume{Name: d.Name, Store: d.StoreID, SourceID: d.SourceID, Cipher: d.Cipher.String(), Hash: d.Hash.String(), ChunkIDKey: d.ChunkIDKey, Bytes: d.Bytes, Inodes: d.Inodes, NextIno: uint64(d.InoLimit), SyncPoints: d.SyncPoints}, err
+	return api.ReplicationVolume{
+		Name: d.Name, Store: d.StoreID, SourceID: d.SourceID, Cipher: d.Cipher.String(), Hash: d.Hash.String(), ChunkIDKey: d.ChunkIDKey,
+		Bytes: d.Bytes, Inodes: d.Inodes, NextIno: uint64(d.InoLimit), SyncPoints: d.SyncPoints,
+	}, err
 }
 
 func (r *Replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.ReplicationMoment, error) {
@@ -50,7 +54,8 @@ func (r *Replicas) begin(ctx context.Context, req api.ReplicationBegin) (api.Rep
 	}
 	m, err := o.BeginPass(ctx, req)
 	return api.ReplicationMoment{
-		Name: m.Name, Taken: m.Taken, Base: m.Base, NextIno: uint64(m.InoLimit), ChangeToken: m.ChangeToken, Bytes: m.Bytes, UserSnapshot: m.Copy, DeletedSnapshots: m.DeletedSnapshots,
+		Name: m.Name, Taken: m.Taken, Base: m.Base, NextIno: uint64(m.InoLimit), ChangeToken: m.ChangeToken, Bytes: m.Bytes,
+		UserSnapshot: m.Copy, DeletedSnapshots: m.DeletedSnapshots,
 	}, err
 }
 

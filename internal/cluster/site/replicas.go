@@ -138,7 +138,8 @@ func (r *Replicas) Run(ctx context.Context) error {
 	r.changing.Unlock()
 	for _, s := range promoting {
 		if err := r.resumePromotion(ctx, &s); err != nil && ctx.Err() == nil {
-			r.o.Log.Error("the promotion of a replica was interrupted and cannot be resumed: 'strake replica promote' tries again", "from", s.SourceLabel, "err", err)
+			r.o.Log.Error("the promotion of a replica was interrupted and cannot be resumed: 'strake replica promote' tries again",
+				"from", s.SourceLabel, "err", err)
 		}
 	}
 	<-ctx.Done()
@@ -269,7 +270,8 @@ func (r *Replicas) releaseSource(ctx context.Context, v *volumes.Volume, s *repl
 		err = src.Forget(asking, s.Name)
 	}
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
-		r.o.Log.Warn("the source of a deleted replica keeps a snapshot for it: 'strake replica forget' there gives it up", "volume", v.Name(), "from", s.SourceLabel, "as", s.Name, "err", err)
+		r.o.Log.Warn("the source of a deleted replica keeps a snapshot for it: 'strake replica forget' there gives it up",
+			"volume", v.Name(), "from", s.SourceLabel, "as", s.Name, "err", err)
 	}
 }
 

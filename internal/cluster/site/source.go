@@ -53,15 +53,20 @@ func (s *source) Describe(ctx context.Context) (d replica.Description, err error
 		}
 	}
 	if errors.Is(err, fsapi.Access) {
-		err = fsapi.Errorf(fsapi.Access, "the source refuses the token, which must have the role admin (%s there): %w", shell.Inline("strake token create NAME --role admin --volume %s", s.volume), err)
+		err = fsapi.Errorf(fsapi.Access, "the source refuses the token, which must have the role admin (%s there): %w",
+			shell.Inline("strake token create NAME --role admin --volume %s", s.volume), err)
 	}
 	if err != nil {
 		return d, err
 	}
-	d = replica.Description{Name: v.Name, StoreID: v.Store, SourceID: v.SourceID, ChunkIDKey: v.ChunkIDKey, Bytes: v.Bytes, Inodes: v.Inodes, InoLimit: fsapi.Ino(v.NextIno), SyncPoints: v.SyncPoints}
+	d = replica.Description{
+		Name: v.Name, StoreID: v.Store, SourceID: v.SourceID, ChunkIDKey: v.ChunkIDKey, Bytes: v.Bytes, Inodes: v.Inodes,
+		InoLimit: fsapi.Ino(v.NextIno), SyncPoints: v.SyncPoints,
+	}
 	if v.Hash != "" {
 		if d.Hash, err = chunkid.Parse(v.Hash); err != nil {
-			return d, fsapi.Errorf(fsapi.NotSupported, "volume %s uses the hash %q, which this Strake does not know: install the source's version here", v.Name, v.Hash)
+			return d, fsapi.Errorf(fsapi.NotSupported,
+				"volume %s uses the hash %q, which this Strake does not know: install the source's version here", v.Name, v.Hash)
 		}
 	}
 	d.Cipher, err = fsapi.ParseCipher(v.Cipher)
@@ -73,19 +78,22 @@ func (s *source) BeginPass(ctx context.Context, r replica.Request) (replica.Sync
 	r.Volume = s.volume
 	m, err := call(ctx, s, apiv1.ReplicationBegin, r)
 	return replica.SyncPoint{
-		Name: m.Name, Taken: m.Taken, Base: m.Base, InoLimit: fsapi.Ino(m.NextIno), ChangeToken: m.ChangeToken, Bytes: m.Bytes, Copy: m.UserSnapshot, DeletedSnapshots: m.DeletedSnapshots,
+		Name: m.Name, Taken: m.Taken, Base: m.Base, InoLimit: fsapi.Ino(m.NextIno), ChangeToken: m.ChangeToken, Bytes: m.Bytes,
+		Copy: m.UserSnapshot, DeletedSnapshots: m.DeletedSnapshots,
 	}, err
 }
 
 // EstimateSize implements replica.Source.
-func (s *source) EstimateSize(ctx context.Context, round replica.Span) (replica.Amount, error) {
-	a, err := call(ctx, s, apiv1.ReplicationSize, api.ReplicationSpan{Volume: s.volume, From: round.From, To: round.To, WithHistory: round.WithHistory})
+func (s *source) EstimateSize(ctx context.Context, span replica.Span) (replica.Amount, error) {
+	a, err := call(ctx, s, apiv1.ReplicationSize, api.ReplicationSpan{Volume: s.volume, From: span.From, To: span.To, WithHistory: span.WithHistory})
 	return replica.Amount(a), err
 }
 
 // Entries implements replica.Source.
-func (s *source) Entries(ctx context.Context, round replica.Span, from meta.Cursor, most int) (list []meta.Entry, next meta.Cursor, err error) {
-	err = stream(ctx, s, apiv1.ReplicationEntries, api.ReplicationEntries{Volume: s.volume, From: round.From, To: round.To, Cursor: from, MaxBytes: most, WithHistory: round.WithHistory}, func(r *bufio.Reader) error {
+func (s *source) Entries(ctx context.Context, span replica.Span, from meta.Cursor, maxBytes int) (list []meta.Entry, next meta.Cursor, err error) {
+	err = stream(ctx, s, apiv1.ReplicationEntries, api.ReplicationEntries{
+		Volume: s.volume, From: span.From, To: span.To, Cursor: from, MaxBytes: maxBytes, WithHistory: span.WithHistory,
+	}, func(r *bufio.Reader) error {
 		if next, err = readPart(r); err != nil {
 			return err
 		}

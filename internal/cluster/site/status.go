@@ -60,7 +60,8 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 			why = cmp.Or(why, "much has changed, or the network is slow")
 			behind := time.Duration(*x.LagSeconds) * time.Second
 			out = append(out, problem.New("replica_behind", problem.Warning, x.Volume, "replica %s is %v behind %s: %s", x.Volume, behind, x.From, why).
-				WithAdvice("Strake goes on by itself when it can. If the source is lost, %s makes this one the volume.", shell.Inline("strake replica promote %s", x.Volume)))
+				WithAdvice("Strake goes on by itself when it can. If the source is lost, %s makes this one the volume.",
+					shell.Inline("strake replica promote %s", x.Volume)))
 		}
 	}
 	list, err := r.localStandbys(ctx)
@@ -74,7 +75,8 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 		}
 		out = append(out, problem.New("standby_gone", problem.Warning, s.Volume+"/"+s.ReplicaName, "%s has not asked since %s, and %s are kept for it",
 			what, s.LastContact.UTC().Format(time.RFC3339), units.FormatSize(s.PinnedBytes)).
-			WithAdvice("See that it runs and reaches this server. If it is gone for good, %s releases the space.", shell.Inline("strake replica forget %s --volume %s", s.ReplicaName, s.Volume)))
+			WithAdvice("See that it runs and reaches this server. If it is gone for good, %s releases the space.",
+				shell.Inline("strake replica forget %s --volume %s", s.ReplicaName, s.Volume)))
 	}
 	return out, err
 }
@@ -83,7 +85,8 @@ func (r *Replicas) Problems(ctx context.Context) (out []problem.Problem, err err
 func (r *Replicas) Samples(ctx context.Context) (list []telemetry.Sample) {
 	for _, x := range r.All(ctx) {
 		if x.LagSeconds != nil {
-			list = append(list, telemetry.Gauge("replica_lag_seconds", "Seconds since a replica was last known to have all data of its source.", *x.LagSeconds, "volume", x.Volume))
+			list = append(list, telemetry.Gauge("replica_lag_seconds",
+				"Seconds since a replica was last known to have all data of its source.", *x.LagSeconds, "volume", x.Volume))
 		}
 		working := 1
 		if x.State == api.ReplicaWaiting {
@@ -91,7 +94,8 @@ func (r *Replicas) Samples(ctx context.Context) (list []telemetry.Sample) {
 		}
 		list = append(list,
 			telemetry.Gauge("replica_up", "1 while a replica receives the changes of its source, otherwise 0.", working, "volume", x.Volume),
-			telemetry.Gauge("replica_coming_bytes", "Upper bound of the bytes that a replica still lacks of the snapshot being copied.", x.BytesTotal-x.BytesDone, "volume", x.Volume))
+			telemetry.Gauge("replica_coming_bytes", "Upper bound of the bytes that a replica still lacks of the snapshot being copied.",
+				x.BytesTotal-x.BytesDone, "volume", x.Volume))
 	}
 	return list
 }

@@ -1,28 +1,27 @@
-// Package voter is what a node of a cluster needs to keep the metadata with others.
-//
-// It owns: who the others are and where they are reached (State), and how the messages of package
-// kv/raft get to them (Transport). It must not know what the messages say, nor drives, keys or
-// the leader's work.
+// Package voter connects a node's Raft replica to the cluster. State stores the members and the replica's
+// lifecycle, and Transport carries the messages of package kv/raft between nodes. The package must not know the
+// content of those messages, nor drives, keys or the leader's work.
 //
 // # State
 //
-// A file, as JSON: {"form":1, "first":true, "members":[…], "level":1}, the members as the cluster's table
-// has them. The leader sends it with each greeting. A node reads it before it knows of any leader.
+// The state is a JSON file, such as {"form":1, "first":true, "members":[…], "level":1}. The leader's heartbeats
+// keep its copy of the member table current. A starting node needs that copy to reach the other voters before
+// there is a leader.
 //
 // # Transport
 //
-// The service is "metadata". A message of Raft is a notice; one that is longer than a part comes in
-// parts. Two connections lead to each node, so that votes do not wait for entries.
+// The RPC service is "metadata". Raft messages are sent as notices, which have no reply, and are split if they
+// exceed messagePart. There are two connections to each node, so that votes do not queue behind log entries.
 //
-//	notice 1  the end of a message, or all of it
-//	notice 2  a part that others follow
-//	call 1    fileRequest, answered with at most filePart bytes; none: the file has ended
+//	notice 1  a whole message, or its last part
+//	notice 2  any earlier part of a message
+//	call 1    fileRequest, answered with at most filePart bytes; an empty reply means end of file
 //
-// Further groups share their two connections (Links). There, a notice has several messages, each after its group and its
-// length: four bytes each, big-endian. Group 0 has its own, since it must elect a leader before there is a cluster map.
+// All further groups share one pair of connections (Links). There a notice holds several messages, each preceded
+// by its group and its length as big-endian uint32. Group 0 has its own pair, since it must elect a leader before
+// there is a cluster map.
 //
 // # Goroutines and locks
 //
-// Two for each node that there are messages for; Close ends them. State.mu, Links.mu and Transport.mu are
-// innermost.
+// Each destination node has two sender goroutines, which Close ends. State.mu and Links.mu are innermost.
 package voter

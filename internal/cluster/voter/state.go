@@ -27,7 +27,7 @@ type stateRecord struct {
 	Level       member.Level    `json:"level,omitempty"` // the cluster version
 }
 
-const stateForm = 1
+const stateFormat = 1
 
 // State is the durable state that a voter or learner keeps outside its Raft log: the last member table that it
 // received, and the lifecycle of its replica. Every change is written to disk before it becomes visible. Safe for
@@ -47,7 +47,7 @@ func OpenState(fsys osfs.FS, file string) (*State, error) {
 	if err := member.ReadJSON(fsys, file, rec); err != nil {
 		return nil, err
 	}
-	if rec.Form != stateForm {
+	if rec.Form != stateFormat {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", file, rec.Form)
 	}
 	if rec.Level > member.NewestLevel {
@@ -61,12 +61,12 @@ func OpenState(fsys osfs.FS, file string) (*State, error) {
 // CreateState writes the state file, which makes this node run a Raft replica from its next start. Set first on
 // the node whose standalone store bootstraps the group.
 func CreateState(fsys osfs.FS, file string, self member.NodeID, first bool, members []member.Member) error {
-	return member.WriteJSON(fsys, file, stateRecord{Form: stateForm, First: first, Members: members, Incarnation: member.Find(members, self).Incarnation})
+	return member.WriteJSON(fsys, file, stateRecord{Form: stateFormat, First: first, Members: members, Incarnation: member.Find(members, self).Incarnation})
 }
 
 // CreateEnded writes a state file that makes a standalone server move its metadata aside at its next start.
 func CreateEnded(fsys osfs.FS, file string) error {
-	return member.WriteJSON(fsys, file, stateRecord{Form: stateForm, Ended: true, Aside: true})
+	return member.WriteJSON(fsys, file, stateRecord{Form: stateFormat, Ended: true, Aside: true})
 }
 
 // change applies fn to a copy of the record. If fn changed it, the copy is written to disk and then published.
@@ -116,9 +116,9 @@ func (s *State) Renew(incarnation uint32) error {
 // Renewed reports whether Renew was called since Begin.
 func (s *State) Renewed() bool { return s.rec.Load().Renewed }
 
-// Heard records the member table and cluster version from a heartbeat. It ignores an empty table and heartbeats
+// RecordMembers records the member table and cluster version from a heartbeat. It ignores an empty table and heartbeats
 // from an older term. The cluster version never decreases.
-func (s *State) Heard(term uint64, level member.Level, members []member.Member) error {
+func (s *State) RecordMembers(term uint64, level member.Level, members []member.Member) error {
 	return s.change(func(r *stateRecord) {
 		if len(members) > 0 && (term > r.Term || term == r.Term && (level > r.Level || !slices.Equal(members, r.Members))) {
 			r.Term, r.Members, r.Alone, r.Level = term, members, false, max(level, r.Level)

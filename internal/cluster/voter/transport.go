@@ -31,12 +31,12 @@ const (
 	callFile   = 1
 
 	messagePart = 8 << 20   // maximum bytes of a message in one notice
-	messageMost = 512 << 20 // maximum bytes of a reassembled message; real batches are far smaller
+	maxMessage  = 512 << 20 // maximum bytes of a reassembled message; real batches are far smaller
 	filePart    = 4 << 20   // maximum bytes of a checkpoint file in one reply
 	batchBytes  = 64 << 10  // a notice of this size takes no further messages
 
-	queued   = 1024        // messages that may wait for one connection
-	patience = time.Second // short, because Raft's next message triggers another attempt
+	queueLength    = 1024        // messages that may wait for one connection
+	connectTimeout = time.Second // short, because Raft's next message triggers another attempt
 )
 
 // Links are a node's two connections to each other node, which the Transports of all further groups share. Safe for
@@ -149,19 +149,19 @@ func (t *Transport) Reconnect(n member.NodeID) {
 func (t *Transport) peer(id raft.NodeID) *peer {
 	l, number := t.links, t.state.Number(id)
 	key := t.state.Member(number).KeyFingerprint
-	who := member.Caller{NodeID: number, KeyFingerprint: key}
+	caller := member.Caller{NodeID: number, KeyFingerprint: key}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if p := l.peers[who]; p != nil || key == "" || l.ctx.Err() != nil {
+	if p := l.peers[caller]; p != nil || key == "" || l.ctx.Err() != nil {
 		return p
 	}
-	p := &peer{number: number, control: make(chan envelope, queued), bulk: make(chan envelope, queued), link: member.NewLink(member.LinkOptions{
+	p := &peer{number: number, control: make(chan envelope, queueLength), bulk: make(chan envelope, queueLength), link: member.NewLink(member.LinkOptions{
 		Identity: l.identity, Service: service, KeyFingerprint: key,
 		Target: func() ([]string, member.NodeID) { return []string{l.member(number).Address}, number },
 	})}
-	l.peers[who] = p
-	l.work.Go(func() { l.carry(p, p.control, p.link.Control) })
-	l.work.Go(func() { l.carry(p, p.bulk, p.link.Bulk) })
+	l.peers[caller] = p
+	l.work.Go(func() { l.sendLoop(p, p.control, p.link.Control) })
+	l.work.Go(func() { l.sendLoop(p, p.bulk, p.link.Bulk) })
 	return p
 }
 
@@ -183,8 +183,8 @@ func (t *Transport) Send(m raft.Message) {
 
 // sendLoop sends the messages from q until Close. On shared links it batches them. After a failure it drops all
 // queued messages and reports the peer as unreachable to Raft.
-func (l *Links) carry(p *peer, q chan envelope, connect func(context.Context) (*rpc.Client, error)) {
-	for wait := patience; ; {
+func (l *Links) sendLoop(p *peer, q chan envelope, connect func(context.Context) (*rpc.Client, error)) {
+	for wait := connectTimeout; ; {
 		var batch []envelope
 		select {
 		case <-l.ctx.Done():
@@ -218,7 +218,7 @@ func (l *Links) carry(p *peer, q chan envelope, connect func(context.Context) (*
 		for _, e := range batch {
 			if n := e.from.node.Load(); n != nil {
 				n.ReportUnreachable(e.To)
-				wait = n.Status().Strain.Stretch(patience) // starved nodes need longer for a handshake
+				wait = n.Status().Strain.Stretch(connectTimeout) // starved nodes need longer for a handshake
 			}
 		}
 	}
@@ -253,12 +253,12 @@ func (t *Transport) Fetch(ctx context.Context, from raft.NodeID, f raft.Checkpoi
 	if p == nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "node %d is not known here yet", from)
 	}
-	r := &fetched{ctx: ctx, p: p, buf: make([]byte, filePart), q: fileRequest{f.Checkpoint, f.Name, offset, t.group}}
-	return io.NopCloser(r), r.more() // the first read also reports a missing file
+	r := &fileReader{ctx: ctx, p: p, buf: make([]byte, filePart), q: fileRequest{f.Checkpoint, f.Name, offset, t.group}}
+	return io.NopCloser(r), r.fill() // the first read also reports a missing file
 }
 
 // fileReader reads a checkpoint file from another node.
-type fetched struct {
+type fileReader struct {
 	ctx  context.Context
 	p    *peer
 	q    fileRequest
@@ -267,7 +267,7 @@ type fetched struct {
 	end  bool
 }
 
-func (r *fetched) more() error {
+func (r *fileReader) fill() error {
 	head, err := json.Marshal(&r.q)
 	if err != nil {
 		return err
@@ -286,9 +286,9 @@ func (r *fetched) more() error {
 }
 
 // Read implements io.Reader.
-func (r *fetched) Read(b []byte) (int, error) {
+func (r *fileReader) Read(b []byte) (int, error) {
 	if len(r.rest) == 0 && !r.end {
-		if err := r.more(); err != nil {
+		if err := r.fill(); err != nil {
 			return 0, err
 		}
 	}
@@ -305,12 +305,12 @@ func (t *Transport) Service() member.Service { return t.links.service() }
 
 func (l *Links) service() member.Service {
 	return member.Service{Name: service, AllowedCallers: member.MembersOnly, Open: func(c member.Caller) (rpc.Handler, error) {
-		return &received{links: l, from: c}, nil
+		return &receiver{links: l, from: c}, nil
 	}}
 }
 
 // receiver handles one incoming connection. Notice is called from a single goroutine.
-type received struct {
+type receiver struct {
 	links *Links
 	from  member.Caller
 	// admitted is the set of *Transport that have admitted the caller. Admission lasts as long as the connection,
@@ -321,7 +321,7 @@ type received struct {
 
 // lookup returns the transport and Raft node of a group. n is nil unless the group runs here and admits the
 // caller.
-func (r *received) to(group uint32) (t *Transport, n *raft.Node) {
+func (r *receiver) lookup(group uint32) (t *Transport, n *raft.Node) {
 	v, ok := r.links.groups.Load(group)
 	if !ok {
 		return nil, nil
@@ -336,18 +336,18 @@ func (r *received) to(group uint32) (t *Transport, n *raft.Node) {
 	return t, t.node.Load()
 }
 
-func (r *received) deliver(group uint32, message []byte) {
-	if t, n := r.to(group); n != nil {
+func (r *receiver) deliver(group uint32, message []byte) {
+	if t, n := r.lookup(group); n != nil {
 		// An invalid message is dropped, which Raft tolerates like a lost one.
 		_ = n.Receive(func(id raft.NodeID) bool { return t.state.Number(id) == r.from.NodeID }, message)
 	}
 }
 
 // Notice implements rpc.Handler.
-func (r *received) Notice(op uint16, head []byte) {
+func (r *receiver) Notice(op uint16, head []byte) {
 	switch op {
 	case noticePart:
-		if len(r.parts)+len(head) <= messageMost {
+		if len(r.parts)+len(head) <= maxMessage {
 			r.parts = append(r.parts, head...)
 		}
 	case noticeEnd:
@@ -370,7 +370,7 @@ func (r *received) Notice(op uint16, head []byte) {
 }
 
 // Call implements rpc.Handler.
-func (r *received) Call(_ context.Context, c *rpc.Call) (rpc.Reply, error) {
+func (r *receiver) Call(_ context.Context, c *rpc.Call) (rpc.Reply, error) {
 	var q fileRequest
 	if c.Op != callFile {
 		return rpc.Reply{}, fsapi.Errorf(fsapi.NotSupported,
@@ -379,7 +379,7 @@ func (r *received) Call(_ context.Context, c *rpc.Call) (rpc.Reply, error) {
 	if err := json.Unmarshal(c.Head, &q); err != nil {
 		return rpc.Reply{}, fsapi.Wrap(fsapi.Invalid, err, "read a message from another node")
 	}
-	_, node := r.to(q.Group)
+	_, node := r.lookup(q.Group)
 	if node == nil {
 		return rpc.Reply{}, fsapi.Errorf(fsapi.Busy, "this node is starting, or does not know node %d as a voter", r.from.NodeID)
 	}

@@ -233,9 +233,9 @@ func TestBook(t *testing.T) {
 	must(t, voter.CreateState(osfs.OS{}, file, 1, false, []member.Member{{NodeID: 1, Voter: true, KeyFingerprint: "a"}}))
 	b, err := voter.OpenState(osfs.OS{}, file)
 	must(t, err)
-	must(t, b.Heard(7, 0, []member.Member{{NodeID: 1, Voter: true, KeyFingerprint: "a"}, {NodeID: 2, Voter: true, KeyFingerprint: "b"}}))
-	must(t, b.Heard(6, 0, []member.Member{{NodeID: 1, Voter: true, KeyFingerprint: "a"}, {NodeID: 2, KeyFingerprint: "b"}}))
-	must(t, b.Heard(8, 0, nil))
+	must(t, b.RecordMembers(7, 0, []member.Member{{NodeID: 1, Voter: true, KeyFingerprint: "a"}, {NodeID: 2, Voter: true, KeyFingerprint: "b"}}))
+	must(t, b.RecordMembers(6, 0, []member.Member{{NodeID: 1, Voter: true, KeyFingerprint: "a"}, {NodeID: 2, KeyFingerprint: "b"}}))
+	must(t, b.RecordMembers(8, 0, nil))
 	b, err = voter.OpenState(osfs.OS{}, file)
 	must(t, err)
 	for _, c := range []struct {
@@ -246,7 +246,7 @@ func TestBook(t *testing.T) {
 			t.Errorf("%+v: %v", c.who, err)
 		}
 	}
-	must(t, b.Heard(9, member.NewestLevel, b.Members()))
+	must(t, b.RecordMembers(9, member.NewestLevel, b.Members()))
 	if _, err := voter.OpenState(osfs.OS{}, file); err != nil {
 		t.Errorf("a book of the newest level: %v", err)
 	}
@@ -254,7 +254,7 @@ func TestBook(t *testing.T) {
 	if b, err = voter.OpenState(osfs.OS{}, file); err != nil || !b.Ended() || b.First() {
 		t.Errorf("a book that has ended: %v", err)
 	}
-	must(t, b.Heard(9, member.NewestLevel+1, b.Members()))
+	must(t, b.RecordMembers(9, member.NewestLevel+1, b.Members()))
 	if _, err := voter.OpenState(osfs.OS{}, file); fsapi.KindOf(err) != fsapi.NotSupported {
 		t.Errorf("a book of nodes that know more: %v", err)
 	}

@@ -11,14 +11,14 @@ import (
 )
 
 // workerPool implements blob.WorkerPool by sending upkeep tasks to the cluster's nodes.
-type crew struct{ ns *Nodes }
+type workerPool struct{ ns *Nodes }
 
 // Crew returns the nodes for blob.Options.WorkerPool.
-func (ns *Nodes) Crew() blob.WorkerPool { return crew{ns} }
+func (ns *Nodes) Crew() blob.WorkerPool { return workerPool{ns} }
 
 // Workers implements blob.WorkerPool. It returns the reachable nodes that serve drives. HasKeys comes from the
 // member table, never from the node itself; in a cluster without voters no node has the keys.
-func (c crew) Workers() (list []blob.WorkerNode) {
+func (c workerPool) Workers() (list []blob.WorkerNode) {
 	slow := slowNodes(c.ns)
 	for _, m := range c.ns.Table.Members() {
 		if offers, _, _, err := c.ns.Peer(m.NodeID).Status(); err == nil && len(offers) > 0 {
@@ -29,7 +29,7 @@ func (c crew) Workers() (list []blob.WorkerNode) {
 }
 
 // NodeOf implements blob.WorkerPool.
-func (c crew) NodeOf(d drive.Info) string {
+func (c workerPool) NodeOf(d drive.Info) string {
 	if d.Kind != drives.KindNode {
 		return ""
 	}
@@ -38,7 +38,7 @@ func (c crew) NodeOf(d drive.Info) string {
 }
 
 // Send implements blob.WorkerPool.
-func (c crew) Send(ctx context.Context, node string, e *blob.Task) (blob.TaskReport, error) {
+func (c workerPool) Send(ctx context.Context, node string, e *blob.Task) (blob.TaskReport, error) {
 	p, _, err := c.ns.peerByName(node)
 	if err != nil {
 		return blob.TaskReport{}, err

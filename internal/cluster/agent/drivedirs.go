@@ -26,10 +26,10 @@ import (
 // a directory only the first time that it sees the drive's name, so that an unmounted disk is never mistaken for
 // a new one. Safe for concurrent use.
 type driveDirs struct {
-	n      *datadir.Node
-	lender *remote.Server
-	list   []config.Drive
-	found  func(path string) // called after each probe that finds a drive; may be nil
+	n           *datadir.Node
+	driveServer *remote.Server
+	list        []config.Drive
+	found       func(path string) // called after each probe that finds a drive; may be nil
 
 	mu     sync.Mutex
 	offers []remote.Offer           // one for each of list; guarded by mu
@@ -40,20 +40,20 @@ func (l *Agent) termsDir() string { return filepath.Join(l.Dir.Cluster(), "terms
 
 // driveDirsFor is newDriveDirs for a node in its role. A gateway or a witness serves no directory, and refuses
 // to start with one.
-func driveDirsFor(n *datadir.Node, m *member.Membership, lender *remote.Server, votes bool) (*driveDirs, error) {
+func driveDirsFor(n *datadir.Node, m *member.Membership, driveServer *remote.Server, votes bool) (*driveDirs, error) {
 	switch {
 	case m.Role().HasDrives():
-		return newDriveDirs(n, lender, votes)
+		return newDriveDirs(n, driveServer, votes)
 	case len(n.Config.Drives) > 0:
 		return nil, member.ErrNoDrives(m.Name(), m.Role())
 	}
-	return &driveDirs{n: n, lender: lender}, nil
+	return &driveDirs{n: n, driveServer: driveServer}, nil
 }
 
 // newDriveDirs prepares the configured drives. Bucket drives are an error unless votes is set: a voter skips them
 // here, and opens them itself when it leads.
-func newDriveDirs(n *datadir.Node, lender *remote.Server, votes bool) (*driveDirs, error) {
-	p := &driveDirs{n: n, lender: lender, list: slices.Clone(n.Config.Drives), known: map[string]fsapi.DriveID{}}
+func newDriveDirs(n *datadir.Node, driveServer *remote.Server, votes bool) (*driveDirs, error) {
+	p := &driveDirs{n: n, driveServer: driveServer, list: slices.Clone(n.Config.Drives), known: map[string]fsapi.DriveID{}}
 	if votes {
 		p.list = slices.DeleteFunc(p.list, func(d config.Drive) bool { return drives.IsURL(d.Path) })
 		var own map[string]string
@@ -154,7 +154,7 @@ func (p *driveDirs) probe(i int) {
 		p.n.Log.Warn("a drive cannot be served; trying again", "drive", o.Name, "path", o.Path, "err", err)
 	}
 	p.offers[i] = o
-	p.lender.SetOffers(slices.Clone(p.offers))
+	p.driveServer.SetOffers(slices.Clone(p.offers))
 }
 
 // keepSleeping reports whether directory i is on a known spin-down disk, which a probe must not wake. In that
@@ -170,7 +170,7 @@ func (p *driveDirs) keepSleeping(i int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.offers[i].Health = health
-	p.lender.SetOffers(slices.Clone(p.offers))
+	p.driveServer.SetOffers(slices.Clone(p.offers))
 	return true
 }
 
