@@ -84,8 +84,13 @@ func (b *batchCheck) isRewrite(c *fsapi.Cred, ops []vfs.Op) bool {
 	}
 	from, to := ops[i].Path, ops[i].To
 	for j, op := range ops {
+		if j == i {
+			continue
+		}
 		checksums := op.Kind == vfs.OpXattr && op.WithContentStamp
-		if j != i && (op.Kind != vfs.OpSetattr && !checksums || op.Path != to || op.Set != vfs.SetAttr{Mtime: op.Set.Mtime}) {
+		metadata := checksums || op.Kind == vfs.OpSetattr
+		onlyMtime := op.Set == vfs.SetAttr{Mtime: op.Set.Mtime}
+		if !metadata || !onlyMtime || op.Path != to {
 			return false
 		}
 	}

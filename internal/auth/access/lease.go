@@ -93,8 +93,11 @@ func (l *Lease) renew(r *renewal) {
 	r.err = l.refresh(ctx)
 	r.ended = time.Now()
 	l.mu.Lock()
-	if l.running, l.failed = nil, r; r.err == nil {
+	l.running = nil
+	if r.err == nil {
 		l.since, l.failed = r.began, nil
+	} else {
+		l.failed = r
 	}
 	l.mu.Unlock()
 	close(r.done)

@@ -151,10 +151,13 @@ func (l *Log) Close() error {
 // is set. A zero e.Time means now. A write error, such as a full disk, goes to the server's log and does not
 // fail the request.
 func (l *Log) Audit(_ context.Context, e Event) {
-	if l == nil || !l.o.All && !e.refused() && (!e.Changes || e.Status >= 400 && e.Status < 500) {
+	if l == nil {
 		return
 	}
-	l.Append(e)
+	clientError := e.Status >= 400 && e.Status < 500
+	if l.o.All || e.refused() || e.Changes && !clientError {
+		l.Append(e)
+	}
 }
 
 // Append records events without filtering them, and batches their writes.

@@ -56,8 +56,11 @@ func (a *Authority) unseal() ([]byte, error) {
 // the result of load, and is returned if nothing is overwritten, as when the backup is unusable.
 func (a *Authority) preferBackup(loadErr error) error {
 	saved := &Authority{o: a.o}
-	if plain, err := a.unseal(); err != nil || saved.parse(plain, plain) != nil || loadErr == nil && saved.cert.Equal(a.cert) {
+	if plain, err := a.unseal(); err != nil || saved.parse(plain, plain) != nil {
 		return loadErr
+	}
+	if loadErr == nil && saved.cert.Equal(a.cert) {
+		return nil
 	}
 	a.cert, a.key, a.origin = saved.cert, saved.key, Restored
 	return a.write()

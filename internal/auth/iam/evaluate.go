@@ -179,7 +179,9 @@ func (d *Document) appliesTo(s *statement, who *Identity) bool {
 	if s.principals == nil {
 		return true
 	}
-	if who.since.IsZero() || d.written.After(who.since) || s.allow == s.principals.not {
+	nameIsCurrent := who.since.IsZero() || d.written.After(who.since)
+	matchRestricts := s.allow == s.principals.not // as in a Deny with a Principal
+	if nameIsCurrent || matchRestricts {
 		return s.principals.match(who.isPrincipal)
 	}
 	return s.principals.match(func(p string) bool { return p == "*" || p == who.ID() })

@@ -109,7 +109,9 @@ func (g *Guard) Admit(a Attempt) error {
 	if s == nil {
 		return nil
 	}
-	if queued := s.queueEnd.Sub(now); queued > addressQueue || queued > nameQueue && s.names.count(g.hash(a.Name, ""), now) > freeFailures {
+	queued := s.queueEnd.Sub(now)
+	nameKeepsFailing := s.names.count(g.hash(a.Name, ""), now) > freeFailures
+	if queued > addressQueue || queued > nameQueue && nameKeepsFailing {
 		return tooManyAttempts(a.From)
 	}
 	return nil

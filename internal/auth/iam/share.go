@@ -160,7 +160,10 @@ func (s *state) created(to Recipient) (time.Time, error) {
 func (s *state) isValid(r *shareRecord) bool {
 	to, err := s.created(r.To)
 	_, issued := s.chain(r.Issuer)
-	return err == nil && issued && to.Equal(r.ToCreated) && (r.By == "" || s.users[r.By].Name != "" && s.users[r.By].Created.Equal(r.ByCreated))
+	sameRecipient := err == nil && to.Equal(r.ToCreated)
+	by := s.users[r.By]
+	sameSharer := r.By == "" || by.Name != "" && by.Created.Equal(r.ByCreated)
+	return issued && sameRecipient && sameSharer
 }
 
 // Shares are the shared folders of a table. Safe for concurrent use.
@@ -201,12 +204,18 @@ func (ss Shares) Put(ctx context.Context, sh Share) error {
 	if err != nil {
 		return err
 	}
-	if r.Created = t.clock.Now(); old != nil {
-		if r.Created = old.Created; old.By == sh.By && (old.Write || !sh.Write) && s.inForce(old) { // the caller adds no right
-			r.Issuer = old.Issuer
+	if old == nil {
+		if err := s.checkShareLimits(sh.By); err != nil {
+			return err
 		}
-	} else if err := s.checkShareLimits(sh.By); err != nil {
-		return err
+		r.Created = t.clock.Now()
+		return t.put(ctx, sh.record(), r)
+	}
+	r.Created = old.Created
+	// An update that adds no right keeps the issuer, so that revoking the caller does not end the share.
+	addsWrite := sh.Write && !old.Write
+	if old.By == sh.By && !addsWrite && s.inForce(old) {
+		r.Issuer = old.Issuer
 	}
 	return t.put(ctx, sh.record(), r)
 }

@@ -39,7 +39,9 @@ func (r *Registry) reach(ctx context.Context, req api.PathReq) (api.Grants, erro
 	}
 	for _, one := range rights {
 		mine := !rest.IsNonAdminUser(ctx) || one.User == rest.UserOf(ctx).Name
-		if one.Access = q.users[one.User]; one.ID != "" && one.Kind != api.GrantLink && one.Access != "" && mine {
+		isKey := one.ID != "" && one.Kind != api.GrantLink
+		one.Access = q.users[one.User] // a key is reported with the access of its user
+		if isKey && one.Access != "" && mine {
 			q.add(one.Grant, r.madeWith(ctx, one.issuer))
 		}
 	}

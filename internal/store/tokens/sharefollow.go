@@ -156,7 +156,8 @@ func (s *Shares) follow(ctx context.Context, changes []fsapi.Change) error {
 				p.successor = dentry{c.Volume, c.Dir, c.Ino, c.Name}
 			}
 		}
-		if !p.gone && (!p.backup || p.successor.ino == 0) {
+		replacedAfterBackup := p.backup && p.successor.ino != 0
+		if !p.gone && !replacedAfterBackup { // so far it is an ordinary rename
 			continue
 		}
 		to := cmp.Or(p.successor, p.earlierSuccessor, current)
@@ -202,7 +203,8 @@ func (s *Shares) noteDeparture(ctx context.Context, c *fsapi.Change, now time.Ti
 			return err
 		}
 	}
-	if delete(sv.pending, from); p.gone {
+	delete(sv.pending, from)
+	if p.gone {
 		to = from
 	}
 	sv.pending[to] = p
