@@ -257,7 +257,7 @@ func (r *folderRestore) mayDiscard(e *folderEntry, action string) error {
 	}
 	saved, err := r.v.fs.Getattr(r.ctx, inSnapshot(&r.undo, e.live.Ino))
 	if unlessMissing(err) == nil && (err != nil || saved.Type == fsapi.TypeRegular && !saved.HasContent(e.live.ContentStamp())) {
-		return fsapi.Errorf(fsapi.NotPermitted, "%s was written during the restore", r.top+e.rel)
+		return r.errWritten(e)
 	}
 	return err
 }
@@ -406,7 +406,10 @@ func (r *folderRestore) put(e *folderEntry) error {
 	if e.live.Ino != 0 {
 		flags = 0
 	}
-	if err = r.build(d, e, temp); err == nil {
+	if err = r.build(d, e, temp); err == nil && e.live.Ino != 0 {
+		err = r.checkUnchanged(e)
+	}
+	if err == nil {
 		err = r.v.Rename(r.ctx, r.c, e.dir, temp, e.dir, e.name, flags)
 	}
 	if err != nil {
@@ -416,6 +419,20 @@ func (r *folderRestore) put(e *folderEntry) error {
 		r.done.Changed++
 	}
 	return nil
+}
+
+// checkUnchanged fails if a live file was written or replaced since it was looked up, as it can be during a long
+// copy. The undo snapshot would lack that content. The check is not atomic with the rename that follows.
+func (r *folderRestore) checkUnchanged(e *folderEntry) error {
+	now, err := r.v.fs.Lookup(r.ctx, fsapi.Root, e.dir, e.name)
+	if err == nil && !sameContent(&e.live, &now) {
+		return r.errWritten(e)
+	}
+	return unlessMissing(err)
+}
+
+func (r *folderRestore) errWritten(e *folderEntry) error {
+	return fsapi.Errorf(fsapi.NotPermitted, "%s was written during the restore", r.top+e.rel)
 }
 
 func (r *folderRestore) build(d *decision, e *folderEntry, temp string) error {

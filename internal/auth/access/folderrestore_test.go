@@ -1,0 +1,67 @@
+package access_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/test/stack"
+)
+
+// beforeCreate calls hook before each Create.
+type beforeCreate struct {
+	vfs.FS
+	hook func()
+}
+
+func (b beforeCreate) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
+	b.hook()
+	return b.FS.Create(ctx, c, dir, name, n, flags)
+}
+
+// The undo snapshot lacks a write that arrives while the old version is being copied, so the file must stay.
+func TestFolderRestoreKeepsConcurrentWrite(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	fs := stack.Start(t, stack.Options{Engine: stack.Mem}).Local
+	stat := func(path string) fsapi.Attr {
+		a, err := vfs.Walk(ctx, fs, fsapi.Root, path, false)
+		r.ok(err)
+		return a
+	}
+	write := func(path, text string) {
+		f, err := fs.Open(ctx, fsapi.Root, stat(path).Ino, vfs.OpenWrite)
+		r.ok(err)
+		_, err = f.WriteAt(ctx, []byte(text), 0)
+		r.ok(err)
+		r.ok(f.Close())
+	}
+	_, err := fs.Batch(ctx, fsapi.Root, []vfs.Op{
+		{Kind: vfs.OpMkdir, Path: "/b"}, {Kind: vfs.OpPut, Path: "/b/busy"}, {Kind: vfs.OpPut, Path: "/b/idle"},
+	})
+	r.ok(err)
+	old, err := fs.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: "old"})
+	r.ok(err)
+	write("/b/busy", "new")
+	write("/b/idle", "new")
+
+	const newest = "the only copy"
+	writer := &access.Principal{Credential: access.Fixed(access.Grant{Role: access.RoleWrite})}
+	view := access.Alone(writer, beforeCreate{fs, sync.OnceFunc(func() { write("/b/busy", newest) })}, "main")
+	done, err := access.FoldersOf(view).Restore(ctx, fsapi.Root, access.FolderRestore{
+		Path: "/b", ID: "snapshot/old", Snapshots: []vfs.Snapshot{old}, Progress: func(*access.FolderRestored) {},
+		TakeUndo: func(ctx context.Context, _ *vfs.Snapshot) (vfs.Snapshot, error) {
+			return fs.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: "undo"})
+		},
+	})
+	r.ok(err)
+	if done.Changed != 1 || !slices.Equal(done.Denied, []string{"/b/busy"}) {
+		t.Errorf("got %+v, want idle restored and busy skipped", done)
+	}
+	if busy, idle := stat("/b/busy").Size, stat("/b/idle").Size; busy != int64(len(newest)) || idle != 0 {
+		t.Errorf("busy has %d bytes and idle %d, want %d and 0", busy, idle, len(newest))
+	}
+}
