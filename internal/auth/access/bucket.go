@@ -308,8 +308,11 @@ func (c *Checker) find(ctx context.Context, in, bucket string, rules *vfs.Xattrs
 		}
 		return fs, volume, root, err
 	}
-	if fs, volume, err = c.volumes.Volume(in); err != nil {
-		return nil, "", root, none()
+	if fs, volume, err = c.volumes.Volume(in); errors.Is(err, fsapi.NotExist) {
+		err = none()
+	}
+	if err != nil {
+		return nil, "", root, err
 	}
 	root, err = fs.Getattr(ctx, fsapi.RootIno)
 	return fs, volume, root, err

@@ -51,3 +51,21 @@ func TestRenameFailsIfItCannotBeChecked(t *testing.T) {
 		}
 	}
 }
+
+// stoppingVolumes fails the lookup of every volume but the default one, as a server that stops during a grace period can.
+type stoppingVolumes struct{ volumes }
+
+func (v stoppingVolumes) Volume(name string) (vfs.FS, string, error) {
+	if name != "" {
+		return nil, "", fsapi.Closed
+	}
+	return v.volumes.Volume(name)
+}
+
+// A missing bucket has no policy that could deny, and a sync client takes it for deleted.
+func TestUnavailableVolumeIsNoMissingBucket(t *testing.T) {
+	c := access.New(stoppingVolumes{newRig(t).volumes}, "main")
+	if _, err := c.Bucket(t.Context(), "photos"); !errors.Is(err, fsapi.Closed) {
+		t.Errorf("got %v, want the error of the lookup", err)
+	}
+}
