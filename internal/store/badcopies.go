@@ -14,7 +14,8 @@ func (n *Store) openDamage(ctx context.Context) *damage.Register {
 	return r
 }
 
-// noteBadCopy is blob.Options.OnBadPart.
+// noteBadCopy implements blob.Options.OnBadPart. It keeps a part that a read found damaged in the register
+// until it is repaired.
 func (n *Store) noteBadCopy(b blob.BadPart) {
 	n.Log.Error("a stored replica is bad", "segment", b.Segment, "drive", b.Drive, "repaired", b.Repaired, "err", b.Err)
 	ctx := context.Background() // the register bounds its writes

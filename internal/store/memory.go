@@ -9,7 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// ShareMemory keeps the process within memory.limit, which all configurations that derive from c then share.
+// ShareMemory sets the Go runtime's memory limit from memory.limit, less the off-heap caches. It also creates
+// the Share by which the metadata groups whose configurations derive from c divide that memory.
 func ShareMemory(c *config.Config) {
 	limit := int64(c.Memory.Limit)
 	memory.LimitRuntime(max(limit-OffHeap(c), limit/2))
@@ -24,7 +25,7 @@ func WarnOfMemory(c *config.Config, m memory.Machine, log *slog.Logger) {
 	}
 }
 
-// OffHeap is how many bytes of a process's caches Go's runtime does not count.
+// OffHeap returns the bytes of the metadata engine's caches that are allocated outside the Go heap.
 func OffHeap(c *config.Config) int64 {
 	m := datadir.EngineMemoryOf(c)
 	return pebble.OffHeap(m.Cache, m.MemTable)
@@ -46,8 +47,8 @@ func (n *Store) followShare() {
 	})
 }
 
-// segmentBuffers is how many segments may be in memory while they are copied between drives: a sixth of the
-// memory limit, and at least two. In a cluster they are for what the nodes cannot copy among themselves.
+// segmentBuffers returns how many segments may be in memory while they are copied between drives: a sixth of
+// the memory limit, and at least two. A cluster uses them only for copies that the nodes cannot make directly.
 func segmentBuffers(c *config.Config) int {
 	return max(2, int(int64(c.MemoryLimit())/6/max(c.MemorySizes().Segment, 1)))
 }

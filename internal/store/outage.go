@@ -19,6 +19,8 @@ func newOutages(n *Store) *local.Outages {
 	}
 }
 
+// syncBlocked returns the outage for which an fsync of data with these copies would have to wait, or nil. An
+// fsync needs one writable copy, the copies in buckets if ackRemote is set, and the metadata engine.
 func syncBlocked(n *Store, copies []policy.Copy, ackRemote bool) error {
 	err := cmp.Or(n.Drives.Set.Outage(copies...), drives.WritesHang(n.Drives, copies...))
 	for i, c := range copies {

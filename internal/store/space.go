@@ -26,7 +26,8 @@ func (n *Store) newSpace() *space.Budget {
 	if !n.Config.Engine.Shared() {
 		disk := datadir.NewGauge(n.FS, n.Dir.Path)
 		o.Disk, hadRoom = disk, l != nil && disk.Full() == nil
-		// With no byte left, a voter lets its log fail: only then do voters with skewed clocks take over.
+		// If the disk is completely full, the voter lets its log fail even without a willing successor: voters
+		// with skewed clocks take over only then.
 		o.StepDown = func(why error) bool {
 			return stepDown(why) || l != nil && l.Voters() > 1 && disk.Capacity().Avail == 0
 		}

@@ -41,11 +41,11 @@ import (
 	"github.com/strakefs/strake/internal/vfs/trace"
 )
 
-// Options are what a Store takes from the layers above it.
+// Options holds the configuration of a Store and its callbacks to the layers above.
 type Options struct {
 	Config config.Config
 	Log    *slog.Logger
-	// Asked is the password that a person is asked for; nil: nobody can be asked.
+	// Asked prompts the user for the password. It is nil if there is no terminal.
 	Asked keyring.KEK
 	// Leader is set where other nodes can lead as well.
 	Leader *Leader
@@ -54,7 +54,8 @@ type Options struct {
 	RollForward func(ctx context.Context, n *datadir.Node, from []drive.Drive, after clock.Stamp, path func(meta.DriveRecord) string) error
 	// CheckDismiss is drives.Options.CheckDismiss for the open store.
 	CheckDismiss func(context.Context, *Store, fsapi.DriveID) error
-	// Repaired is told that a copy on a drive was repaired, or with "" the metadata in the data directory.
+	// Repaired is called after a copy on a drive was repaired. drive is "" for the metadata in the data
+	// directory.
 	Repaired func(drive string)
 	// OnOpen, OnDelete and OnReclaim are those of volumes.Options.
 	OnOpen    func(context.Context, *local.Options) error
@@ -62,7 +63,7 @@ type Options struct {
 	OnReclaim func(context.Context, fsapi.VolumeID) error
 }
 
-// Leader is one term as the leader of several voters, as far as a Store depends on it.
+// Leader gives a Store access to one term in which this node leads several voters.
 type Leader struct {
 	drives.Voter
 	Engine kv.Engine // replicated, and writable until the term ends
@@ -222,7 +223,7 @@ func (n *Store) bucketEngine(ctx context.Context) (kv.Engine, error) {
 		return nil, err
 	}
 	n.SharedEngine = e
-	if err = e.Sync(ctx); err == nil { // it fails if the engine's own takeover waits for room
+	if err = e.Sync(ctx); err == nil { // fails if a full bucket has deferred the engine's own takeover
 		err = n.TakeOver(ctx)
 	}
 	if n.takeOverDue = fsapi.FailureOf(err) == fsapi.FailureFull; err != nil && !n.takeOverDue {
@@ -259,7 +260,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMaxBytes: int(n.Config.Journal.Max),
 		InlineMaxBytes: int(n.Config.Write.Inline), Workers: sizes.Workers, PrefetchBytes: sizes.Prefetch, MaxImages: segmentBuffers(&n.Config),
 		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
-		Clock: n.Clock, Log: n.Log, AwaitDrive: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, IsDamaged: n.Damage.Has, MayReturn: drives.MayReturn(n.Drives), Heat: n.heat, OnTierFull: n.noRoom, JournalFull: n.Space.JournalFull,
+		Clock: n.Clock, Log: n.Log, AwaitDrive: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, IsDamaged: n.Damage.Has, MayReturn: drives.MayReturn(n.Drives), Heat: n.heat, OnTierFull: n.onTierFull, JournalFull: n.Space.JournalFull,
 		AdmitWrite: func(ctx context.Context) error { return n.Upkeep.AdmitWrite(ctx) },
 		StagingCopy: func(want []fsapi.CopySpec, plain int64) (fsapi.CopySpec, bool) {
 			return n.Upkeep.Uploads.StagingCopy(want, plain)

@@ -20,7 +20,7 @@ import (
 
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 	return upkeep.New(upkeep.Options{
-		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.settle, RenameCount: n.volumeMoves, ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
+		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.flushVolume, RenameCount: n.volumeMoves, ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
 		Leaving:   func(id fsapi.DriveID) bool { return n.Drives.Wanted(n.Drives.Get(id).DriveRecord).Leaving() },
 		ScrubMeta: n.scrubMeta, Damage: n.Damage, MustKeep: n.Drives.Guard.OtherHistoryNeeds, Graces: meta.Graces{Store: n.Meta}, MetadataCopies: n.Backups,
 		DeleteDelay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
@@ -48,8 +48,8 @@ func (n *Store) uploadAge() time.Duration {
 	return n.Config.Tiering.UploadAge
 }
 
-// settle writes back a volume's dirty data. A deleted volume has none.
-func (n *Store) settle(_ context.Context, vol fsapi.VolumeID) error {
+// flushVolume writes back a volume's dirty data. A deleted volume has none.
+func (n *Store) flushVolume(_ context.Context, vol fsapi.VolumeID) error {
 	if v := n.Volumes.ByID(vol); v != nil {
 		return v.Local.FlushAll()
 	}
@@ -135,5 +135,5 @@ func (n *Store) tiering() upkeep.Tiering {
 	}
 }
 
-// noRoom tells upkeep that a new segment found no free space on a tier.
-func (n *Store) noRoom(tier string) { n.Upkeep.RequestSpace(tier) }
+// onTierFull tells upkeep that a new segment found no free space on a tier.
+func (n *Store) onTierFull(tier string) { n.Upkeep.RequestSpace(tier) }

@@ -20,16 +20,17 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// entry is the place and the key of one rendition.
+// entry holds the file name and the encryption key of one cached rendition.
 type entry struct {
 	size Size
 	name string
 	key  []byte
 }
 
-// identify derives an entry from what names a file's content. A rename, or a change of mode or times, keeps it. The
-// time of creation tells files apart that had one inode number, as after a restore of the metadata. The number
-// grows when decoders are corrected, so that wrong renditions and failures in caches, browsers' too, are not used again.
+// identify derives the cache entry from the identity of a file's content, which a rename or a change of mode or
+// times does not affect. The creation time distinguishes files that had the same inode number, as after a
+// restore of the metadata. Raise the version number in info when a decoder is corrected, so that wrong
+// renditions and failures are not served from this cache or from browsers'.
 func identify(storeKey []byte, o *Original, size Size) entry {
 	a := &o.Attr
 	info := fmt.Sprintf("thumbnail 2 %s %q %d %d %d %d", size, o.Volume, uint64(a.Ino), a.Btime.UnixNano(), a.Size, a.ContentVersion())
@@ -53,7 +54,7 @@ const (
 	touchEvery = time.Hour
 )
 
-// cache is a bounded set of encrypted files. Those that were not used for longest go first.
+// cache is a size-bounded set of encrypted files, with least-recently-used eviction. Safe for concurrent use.
 type cache struct {
 	dir   string
 	space int64
@@ -108,7 +109,9 @@ func (c *cache) put(e entry, plain []byte) error {
 		return nil
 	}
 	c.used[dir] += need
-	return os.WriteFile(filepath.Join(dir, e.name), sealed, 0o600) // a reader of a part finds no valid tag, and waits for the maker
+	// The write need not be atomic: a partial file fails authentication, and its reader then waits in
+	// Maker.Get.
+	return os.WriteFile(filepath.Join(dir, e.name), sealed, 0o600)
 }
 
 func blocks(size int64) int64 { return max(1, (size+block-1)/block) * block }

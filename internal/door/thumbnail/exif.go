@@ -33,17 +33,17 @@ const (
 	tagThumbnailLength = 514
 )
 
-// tags is an image file directory. The zero value has no entries.
+// tags is a TIFF image file directory (IFD). The zero value has no entries.
 type tags struct {
 	r      io.ReaderAt
 	order  binary.ByteOrder
 	fields map[uint16]field
 }
 
-// field is where the values of a tag are. A RATIONAL counts as two.
+// field locates the values of a tag: count values of size bytes each, at off. A RATIONAL counts as two.
 type field struct{ off, size, count int64 }
 
-// at is a value of a tag, or 0 if it has none or cannot be read.
+// at returns value i of a tag, or 0 if it is missing or unreadable.
 func (t tags) at(tag uint16, i int64) int64 {
 	var b [4]byte
 	f := t.fields[tag]
@@ -64,9 +64,9 @@ func (t tags) at(tag uint16, i int64) int64 {
 
 func (t tags) get(tag uint16) int64 { return t.at(tag, 0) }
 
-// upTo is the value of a tag, or most if that is less or the value is unknown.
-func (t tags) upTo(tag uint16, most int64) int64 {
-	return min(cmp.Or(t.get(tag), most), most)
+// upTo returns the value of a tag, capped at limit. It returns limit if the value is unknown.
+func (t tags) upTo(tag uint16, limit int64) int64 {
+	return min(cmp.Or(t.get(tag), limit), limit)
 }
 
 func (t tags) orientation() orientation {

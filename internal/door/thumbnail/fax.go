@@ -97,7 +97,8 @@ func (d *faxDecoder) skipEndOfLine() (found bool) {
 	return false
 }
 
-// run reads the length of a run, paints it from x, and returns its end. That is -1 if the data is damaged, or x is.
+// run reads the length of a run, paints it from x, and returns its end. It returns -1 if the data is damaged or
+// x is already -1.
 func (d *faxDecoder) run(row []byte, x int, colour byte) int {
 	for x >= 0 {
 		index := d.code(d.runs[colour])

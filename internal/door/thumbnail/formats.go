@@ -16,7 +16,8 @@ import (
 	"golang.org/x/image/bmp"
 )
 
-// plan is how a picture will be decoded. Making it reads headers only.
+// plan describes how a picture will be decoded. Planning reads only headers, so that the memory can be reserved
+// before decoding starts.
 type plan struct {
 	memory      int64 // bytes that decoding and scaling allocate, at most
 	orientation orientation
@@ -45,7 +46,7 @@ func planFor(s *source, edge int, memory int64) (p plan, err error) {
 	if n, _ := s.ReadAt(head[:], 0); n < 16 {
 		return p, errFormat
 	}
-	codec := "" // ffmpeg's, if it may take over
+	codec := "" // the ffmpeg codec to fall back to, if any
 	switch magic := string(head[:]); {
 	case magic[:3] == "\xff\xd8\xff":
 		p, err = planJPEG(s, edge, memory)
@@ -59,7 +60,7 @@ func planFor(s *source, edge int, memory int64) (p plan, err error) {
 	case magic[:2] == "BM":
 		p, err = planWhole(s, edge, bmp.DecodeConfig, bmp.Decode, func(c image.Config) int64 { return 4 * pixels(c) })
 		if codec = "bmp"; errors.Is(err, bmp.ErrUnsupported) {
-			err = &rareError{error: err, codec: codec, turn: upright}
+			err = &fallbackError{error: err, codec: codec, orient: upright}
 		}
 	case magic[:4] == "RIFF" && magic[8:12] == "WEBP":
 		codec = "webp"
@@ -73,7 +74,7 @@ func planFor(s *source, edge int, memory int64) (p plan, err error) {
 	if err == nil && p.memory > memory {
 		err = fmt.Errorf("the picture needs %d MiB to decode, and memory.limit leaves %d MiB for that", (p.memory+1<<20-1)>>20, memory>>20)
 		if codec != "" {
-			err = &rareError{error: err, codec: codec, turn: cmp.Or(p.orientation, upright)}
+			err = &fallbackError{error: err, codec: codec, orient: cmp.Or(p.orientation, upright)}
 		}
 	}
 	return p, err
@@ -122,7 +123,8 @@ func planEmbedded(s *source, head []byte, off, size int64, planner func(*source)
 
 func pixels(c image.Config) int64 { return int64(c.Width) * int64(c.Height) }
 
-// pixelSize is in bytes. Grey counts as colour, which it becomes if it has transparency.
+// pixelSize returns the bytes per decoded pixel. Grey counts as colour, which it becomes if it has
+// transparency.
 func pixelSize(c image.Config) int64 {
 	if _, ok := c.ColorModel.(color.Palette); ok {
 		return 1
@@ -133,7 +135,7 @@ func pixelSize(c image.Config) int64 {
 	return 4
 }
 
-// rasterOf shows a picture on white.
+// rasterOf returns m composited over a white background.
 func rasterOf(m image.Image) (raster, error) {
 	direct, ok := m.(image.RGBA64Image)
 	b := m.Bounds()

@@ -33,7 +33,7 @@ func (m *Maker) renderHEIF(ctx context.Context, s *source, head []byte, size Siz
 	if err := linkOutput(j.dir, extension); err != nil {
 		return nil, fmt.Errorf("%w: %w", sandbox.ErrUnavailable, err)
 	}
-	// libheif has turned the picture, and some versions pass on the Exif that asks for the same turn.
+	// libheif has already rotated the picture, but some versions keep the Exif orientation, so ignore that.
 	image, err := m.convert(ctx, s, j, size, upright)
 	if advice := libheifAdvice(err); advice != "" {
 		err = fmt.Errorf("%s: %w", advice, err)
@@ -67,8 +67,9 @@ func hasAlpha(head []byte) bool {
 	return bytes.Contains(head, []byte("hevc:2015:auxid:1\x00")) || bytes.Contains(head, []byte("auxiliary:alpha\x00"))
 }
 
-// linkOutput makes names for the converter's output. It takes the format from the name, and numbers the pictures of a
-// file that has several.
+// linkOutput creates symbolic links in dir that lead the converter's output to sandbox.OutputPath. The
+// converter takes the format from the file name's extension, and appends "-1" if the input has several
+// pictures.
 func linkOutput(dir, extension string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

@@ -1,7 +1,7 @@
 package thumbnail
 
-// bits reads the entropy-coded data of a JPEG scan. After its end it gives zeros, so that the inner loops need no
-// checks; failed says whether too many of them were used.
+// bits reads the entropy-coded data of a JPEG scan. Past the end of the data it returns zero bits, so that the
+// inner loops need no checks. Callers check failed afterwards.
 type bits struct {
 	s      *source
 	acc    uint64 // the next n bits, from the top

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// scaled is the tables for decoding blocks to k × k samples.
+// scaled holds the tables for decoding blocks to k × k samples.
 type scaled struct {
 	k      int
 	slot   [64]int // by position in zigzag order: the index among the k × k coefficients; -1: it is dropped
@@ -37,7 +37,7 @@ func scaleTo(k int) scaled {
 	return s
 }
 
-// inverse turns the coefficients of a block into its samples (A.3.3, with k points instead of 8).
+// inverse computes the samples of a block by the inverse DCT (A.3.3, with k points instead of 8).
 func (d *jpegDecoder) inverse(c *component, block int, low []int16) {
 	k, quant := d.k, &d.quant[c.quant]
 	var rows [8][8]float32
@@ -67,8 +67,8 @@ type jpegScan struct {
 	*jpegDecoder
 	of          []*component
 	first, last int  // of the coefficients, in zigzag order
-	shift       uint // the lowest bit that it gives
-	refines     bool // it adds that bit to what earlier scans gave
+	shift       uint // Al, the point transform: the lowest bit that the scan codes
+	refines     bool // Ah is not 0: the scan adds that bit to the results of earlier scans
 	endOfBands  int32
 }
 
@@ -183,7 +183,8 @@ func (s *jpegScan) sequential(c *component, low *[64]int16) {
 	}
 }
 
-// set notes a coefficient. Of one that is dropped, later scans still need to know that it is not zero.
+// set stores a coefficient. It also marks a dropped one as nonzero, which later scans need in order to parse
+// their data.
 func (s *jpegScan) set(low []int16, nonzero *uint64, z int, v int32) {
 	if z > s.last {
 		return
@@ -207,7 +208,7 @@ func (s *jpegScan) firstBand(c *component, low []int16, nonzero *uint64) {
 	s.endOfBands = max(s.endOfBands-1, 0)
 }
 
-// refineBand reads one more bit of them (G.1.2.3).
+// refineBand reads one more bit of each coefficient in the band (G.1.2.3).
 func (s *jpegScan) refineBand(c *component, low []int16, nonzero *uint64) {
 	z := s.first
 	for ; z <= s.last && s.endOfBands == 0; z++ {
@@ -230,8 +231,8 @@ func (s *jpegScan) refineBand(c *component, low []int16, nonzero *uint64) {
 	}
 }
 
-// correct passes over so many zero coefficients from z, and reads a bit for each other one. It returns the position
-// of the next zero.
+// correct advances from position z past the given number of zero coefficients, and reads a correction bit for
+// each nonzero one on the way. It returns the position of the next zero.
 func (s *jpegScan) correct(low []int16, nonzero uint64, z, zeros int) int {
 	for ; z <= s.last; z++ {
 		if nonzero>>z == 0 {

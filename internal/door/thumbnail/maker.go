@@ -49,7 +49,7 @@ const (
 	maxWaiting = 256 // requests that wait for a rendition
 )
 
-// How long failures that may pass are remembered. The others last as long as the content.
+// How long transient failures are cached. Other failures are cached until the content changes.
 const (
 	afterTimeout   = 24 * time.Hour
 	afterReadError = 5 * time.Minute
@@ -88,7 +88,7 @@ func New(o Options) *Maker {
 	}
 }
 
-// OpenFlags are those with which to open an original: reading it is no use of the file.
+// OpenFlags are the flags for opening an original, so that making a thumbnail does not count as an access.
 const OpenFlags = vfs.OpenRead | vfs.OpenNoAtime | vfs.OpenScan
 
 // Original is a file that the caller may read.
@@ -98,10 +98,11 @@ type Original struct {
 	Attr   fsapi.Attr // of File, after it was opened
 }
 
-// Tag names the rendition of an original's present content. It tells nothing about the file.
+// Tag returns an opaque identifier of the rendition of an original's current content. It reveals nothing about
+// the file.
 func (m *Maker) Tag(o *Original, size Size) string { return identify(m.o.Key, o, size).name }
 
-// ErrNone is in the errors of Get that are due to the content: its format, its size, or damage.
+// ErrNone is wrapped by the errors of Get that are due to the content: its format, its size, or damage.
 var ErrNone = errors.New("no thumbnail")
 
 // Get returns a rendition as JPEG. It fails with ErrNone, with the errors of reading the file, and with fsapi.Busy
@@ -136,13 +137,13 @@ const (
 	isFailure = 'F'
 )
 
-// failure is why there is no rendition.
+// failure is the cached reason why a file has no rendition.
 type failure struct {
 	Why    string     `json:"why"`
 	Kind   fsapi.Kind `json:"kind,omitzero"`   // of a read error
 	Until  time.Time  `json:"until,omitzero"`  // zero: as long as the content
-	Memory int64      `json:"memory"`          // Options.Memory then: with more, it is tried again
-	Needs  []string   `json:"needs,omitempty"` // programs: once one is installed, it is tried again
+	Memory int64      `json:"memory"`          // Options.Memory at the time; a higher limit allows a retry
+	Needs  []string   `json:"needs,omitempty"` // missing programs; installing one allows a retry
 }
 
 func (f *failure) err() error {
@@ -195,7 +196,8 @@ func (m *Maker) remember(ctx context.Context, o *Original, e entry, image []byte
 	return failed
 }
 
-// failureOf is nil for errors that concern only this caller or this moment, such as a revoked right.
+// failureOf returns the record to cache for err, or nil if err concerns only this caller or this moment, such
+// as a revoked permission.
 func (m *Maker) failureOf(err error) *failure {
 	f := &failure{Why: err.Error(), Memory: m.o.Memory}
 	if errors.Is(err, errTimeout) {
@@ -218,7 +220,7 @@ func (m *Maker) failureOf(err error) *failure {
 
 var errTimeout = errors.New("reading the picture took more than a minute")
 
-// headSize is the bytes by which a format is recognized.
+// headSize is the number of leading bytes from which the format is recognized.
 const headSize = 8 << 10
 
 func (m *Maker) render(ctx context.Context, o *Original, size Size) ([]byte, error) {
@@ -236,14 +238,15 @@ func (m *Maker) render(ctx context.Context, o *Original, size Size) ([]byte, err
 		return m.renderHEIF(ctx, s, head[:], size)
 	}
 	image, err := m.renderPicture(ctx, s, size, 0)
-	if rare, ok := errors.AsType[*rareError](err); ok {
-		return m.renderRare(ctx, s, rare, size)
+	if fallback, ok := errors.AsType[*fallbackError](err); ok {
+		return m.renderFallback(ctx, s, fallback, size)
 	}
 	return image, err
 }
 
-// renderPicture decodes in this process. If turn is not 0, it replaces the orientation that the picture states.
-func (m *Maker) renderPicture(ctx context.Context, s *source, size Size, turn orientation) (image []byte, err error) {
+// renderPicture decodes in this process. If orient is not 0, it overrides the orientation that the picture
+// states.
+func (m *Maker) renderPicture(ctx context.Context, s *source, size Size, orient orientation) (image []byte, err error) {
 	if err := m.workers.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -256,7 +259,7 @@ func (m *Maker) renderPicture(ctx context.Context, s *source, size Size, turn or
 		return nil, err
 	}
 	defer m.memory.Release(p.memory)
-	p.orientation = cmp.Or(turn, p.orientation)
+	p.orientation = cmp.Or(orient, p.orientation)
 	err = s.within(ctx, func() (err error) { image, err = p.run(size.edge()); return err })
 	return image, err
 }

@@ -24,7 +24,7 @@ var (
 	errNoOutput = errors.New("it gave no picture")
 )
 
-// program is a decoder that may be installed. As an error, it says that it is not.
+// program describes an external decoder. It doubles as the error that reports the decoder as not installed.
 type program struct {
 	names []string // the first that is found is run
 	from  string   // what to install
@@ -44,14 +44,14 @@ func installed(names []string) string {
 	return ""
 }
 
-// job is one run of a program.
+// job is one run of an external decoder in the sandbox, with bounded time and memory.
 type job struct {
 	program
 	args []string
 	dir  string
-	// load copies what the program needs of the original to its input, at the same offsets.
+	// load copies the needed ranges of the original to the program's input, at the same offsets.
 	load func(in *os.File) error
-	// read takes the output. The program is ended when it returns, or when it calls stop.
+	// read consumes the program's output. The program is stopped when read returns or calls stop.
 	read func(out io.Reader, stop func()) error
 }
 
@@ -81,11 +81,11 @@ func (m *Maker) run(ctx context.Context, s *source, j *job) error {
 	})
 }
 
-// convert runs a job that turns a whole picture into a JPEG or PNG, and scales that like any other. turn is how the
-// result is to be shown, whatever its Exif says.
-func (m *Maker) convert(ctx context.Context, s *source, j *job, size Size, turn orientation) ([]byte, error) {
-	if most := childMemory / 3 * m.o.Memory; s.size > most {
-		return nil, fmt.Errorf("the file is larger than the %d MiB that memory.limit leaves for it", most>>20)
+// convert runs a job that converts a whole picture to JPEG or PNG, and scales the result in this process.
+// orient overrides any Exif orientation of the result.
+func (m *Maker) convert(ctx context.Context, s *source, j *job, size Size, orient orientation) ([]byte, error) {
+	if limit := childMemory / 3 * m.o.Memory; s.size > limit {
+		return nil, fmt.Errorf("the file is larger than the %d MiB that memory.limit leaves for it", limit>>20)
 	}
 	if err := m.child.Acquire(ctx, 1); err != nil {
 		return nil, err
@@ -106,10 +106,11 @@ func (m *Maker) convert(ctx context.Context, s *source, j *job, size Size, turn 
 	if err := m.run(ctx, s, j); err != nil {
 		return nil, err
 	}
-	return m.renderPicture(ctx, inMemory(ctx, converted), size, turn)
+	return m.renderPicture(ctx, inMemory(ctx, converted), size, orient)
 }
 
-// ffmpeg is a job that scales the first picture or video in the input. It has one thread for each step.
+// ffmpeg returns a job that scales the first picture or video stream of the input. Decoding, filtering and
+// encoding get one thread each.
 func ffmpeg(input []string, size Size, output ...string) *job {
 	factor := fmt.Sprintf("min(1,%d/max(iw*sar,ih))", size.edge())
 	scale := fmt.Sprintf("scale=w='max(1,round(iw*sar*%s))':h='max(1,round(ih*%[1]s))':flags=area", factor)
@@ -120,22 +121,22 @@ func ffmpeg(input []string, size Size, output ...string) *job {
 	)}
 }
 
-// rareError is the error for a picture that only ffmpeg may decode: a kind of TIFF or BMP such as CMYK or run-length
+// fallbackError is the error for a picture that only ffmpeg may decode: a kind of TIFF or BMP such as CMYK or run-length
 // coding, or one that needs more memory than this process has for it.
-type rareError struct {
+type fallbackError struct {
 	error
 	codec  string
-	turn   orientation
+	orient orientation
 	opaque bool // ffmpeg would take a further channel for transparency
 }
 
-func (m *Maker) renderRare(ctx context.Context, s *source, e *rareError, size Size) ([]byte, error) {
+func (m *Maker) renderFallback(ctx context.Context, s *source, e *fallbackError, size Size) ([]byte, error) {
 	input := []string{"-noautorotate", "-f", "image2", "-pattern_type", "none", "-c:v", e.codec}
 	format := "rgba"
 	if e.opaque {
 		format = "rgb24"
 	}
-	image, err := m.convert(ctx, s, ffmpeg(input, size, "-frames:v", "1", "-pix_fmt", format, "-c:v", "png"), size, e.turn)
+	image, err := m.convert(ctx, s, ffmpeg(input, size, "-frames:v", "1", "-pix_fmt", format, "-c:v", "png"), size, e.orient)
 	if err != nil {
 		return nil, fmt.Errorf("%w; %w", e.error, err)
 	}

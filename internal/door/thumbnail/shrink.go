@@ -8,8 +8,8 @@ type raster struct {
 	row  func(y int, rgb []byte)
 }
 
-// onCanvas puts a picture on a white one of w × h, if it fits there. The first frame of an animation lacks its
-// transparent margins.
+// onCanvas places r on a white canvas of w × h, if it fits. The first frame of an animation needs this, because
+// it is stored without its transparent margins.
 func (r raster) onCanvas(at image.Point, w, h int) raster {
 	if at.X+r.w > w || at.Y+r.h > h || r.w == w && r.h == h {
 		return r
@@ -24,12 +24,13 @@ func (r raster) onCanvas(at image.Point, w, h int) raster {
 	}}
 }
 
-// orientation is that of Exif: how stored rows and columns are to be shown, from 1 to 8.
+// orientation is the value of the Exif Orientation tag, from 1 to 8: how to rotate and mirror the stored
+// picture.
 type orientation uint8
 
 const upright orientation = 1
 
-// place is where a stored pixel of a picture of w × h is shown.
+// place returns the displayed position of the stored pixel (x, y) in a picture of w × h.
 func (o orientation) place(x, y, w, h int) (int, int) {
 	if o == 2 || o == 3 || o == 7 || o == 8 {
 		x = w - 1 - x
@@ -43,7 +44,7 @@ func (o orientation) place(x, y, w, h int) (int, int) {
 	return x, y
 }
 
-// fit is the size of a picture whose longer side is cut down to edge.
+// fit returns the size of a picture of w × h, scaled down so that its longer side is at most edge.
 func fit(w, h, edge int) (int, int) {
 	long := max(w, h)
 	if long <= edge {
@@ -52,13 +53,15 @@ func fit(w, h, edge int) (int, int) {
 	return max(1, (w*edge+long/2)/long), max(1, (h*edge+long/2)/long)
 }
 
-// shrinkMemory is the bytes for a rendition, as pixels and encoded, and for rows and tables of any decoder.
+// shrinkMemory returns the bytes needed for a rendition, raw and encoded, plus the row buffers and tables of
+// any decoder.
 func shrinkMemory(w, h, edge int) int64 {
 	dw, dh := fit(w, h, edge)
 	return 6*int64(dw)*int64(dh) + 32*int64(w) + 512<<10
 }
 
-// shrink scales a picture down by averaging areas, and turns it.
+// shrink scales a picture down with a box filter, and applies its orientation. It holds one source row at a
+// time.
 func shrink(r raster, edge int, o orientation) *image.RGBA {
 	w, h := fit(r.w, r.h, edge)
 	bounds := image.Rect(0, 0, w, h)
@@ -68,15 +71,16 @@ func shrink(r raster, edge int, o orientation) *image.RGBA {
 	out := image.NewRGBA(bounds)
 	rgb, narrow, sum := make([]byte, 3*r.w), make([]uint32, 3*(w+1)), make([]uint64, 3*w)
 	area := uint64(r.w) * uint64(r.h)
-	// A source row is h units high and a row of the result r.h, so the first adds to at most two of the second.
-	for sy, y, room := 0, 0, r.h; sy < r.h; sy++ {
+	// To keep the weights integral, a source row is h units high and an output row r.h units. So each source
+	// row contributes to at most two output rows. unfilled counts the units that the current output row lacks.
+	for sy, y, unfilled := 0, 0, r.h; sy < r.h; sy++ {
 		r.row(sy, rgb)
 		shrinkRow(narrow, rgb, r.w, w)
-		part := min(h, room)
+		part := min(h, unfilled)
 		for i := range sum {
 			sum[i] += uint64(narrow[i]) * uint64(part)
 		}
-		if room -= part; room > 0 {
+		if unfilled -= part; unfilled > 0 {
 			continue
 		}
 		for x := range w {
@@ -86,20 +90,21 @@ func shrink(r raster, edge int, o orientation) *image.RGBA {
 		for i := range sum {
 			sum[i] = uint64(narrow[i]) * uint64(h-part)
 		}
-		y, room = y+1, r.h-(h-part)
+		y, unfilled = y+1, r.h-(h-part)
 	}
 	return out
 }
 
-// shrinkRow adds up from pixels into to. Each sum has the weight from; sums has room for one pixel more.
-func shrinkRow(sums []uint32, rgb []byte, from, to int) {
+// shrinkRow scales a row of srcWidth pixels down to dstWidth weighted sums per channel. The weights of each sum
+// add up to srcWidth. sums must have space for dstWidth+1 pixels.
+func shrinkRow(sums []uint32, rgb []byte, srcWidth, dstWidth int) {
 	clear(sums)
-	for room := from; len(rgb) > 0; rgb = rgb[3:] {
-		part := min(to, room)
+	for unfilled := srcWidth; len(rgb) > 0; rgb = rgb[3:] {
+		part := min(dstWidth, unfilled)
 		r, g, b, weight := uint32(rgb[0]), uint32(rgb[1]), uint32(rgb[2]), uint32(part)
 		sums[0], sums[1], sums[2] = sums[0]+r*weight, sums[1]+g*weight, sums[2]+b*weight
-		if room -= part; room == 0 {
-			sums, weight, room = sums[3:], uint32(to-part), from-(to-part)
+		if unfilled -= part; unfilled == 0 {
+			sums, weight, unfilled = sums[3:], uint32(dstWidth-part), srcWidth-(dstWidth-part)
 			sums[0], sums[1], sums[2] = r*weight, g*weight, b*weight
 		}
 	}

@@ -15,7 +15,8 @@ type fileReader interface {
 	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
 }
 
-// source is an original as decoders read it. It is for one goroutine.
+// source is a buffered reader of an original for the decoders. It remembers errors of the file, so that they
+// are not mistaken for a damaged picture. Not safe for concurrent use.
 type source struct {
 	ctx  context.Context // set by within
 	file fileReader
@@ -124,20 +125,20 @@ func (s *source) ReadAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// held is bytes in memory as a fileReader.
-type held []byte
+// memoryFile implements fileReader for a byte slice.
+type memoryFile []byte
 
 // ReadAt implements fileReader.
-func (h held) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
+func (h memoryFile) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
 	return copy(p, h[off:]), nil
 }
 
-// inMemory is a source of bytes that are at hand.
+// inMemory returns a source that reads b.
 func inMemory(ctx context.Context, b []byte) *source {
-	return &source{ctx: ctx, file: held(b), size: int64(len(b))}
+	return &source{ctx: ctx, file: memoryFile(b), size: int64(len(b))}
 }
 
-// prefixed is some bytes, followed by those of a source from an offset.
+// prefixed is a fileReader that yields head, followed by the bytes of s from off.
 type prefixed struct {
 	head []byte
 	s    *source

@@ -137,7 +137,7 @@ func redCorner(m image.Image) (corner string) {
 
 func decodeAt(t *testing.T, data []byte, k int) raster {
 	t.Helper()
-	d, err := readJPEGHeader(&source{ctx: t.Context(), file: held(data), size: int64(len(data))})
+	d, err := readJPEGHeader(&source{ctx: t.Context(), file: memoryFile(data), size: int64(len(data))})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -376,7 +376,7 @@ func FuzzRender(f *testing.F) {
 	}
 	f.Add(withExif(flat(32, 32, true), 6, flat(16, 16, false)), uint8(16))
 	f.Fuzz(func(t *testing.T, data []byte, edge uint8) {
-		p, err := planFor(&source{ctx: t.Context(), file: held(data), size: int64(len(data))}, 1+int(edge), 8<<20)
+		p, err := planFor(&source{ctx: t.Context(), file: memoryFile(data), size: int64(len(data))}, 1+int(edge), 8<<20)
 		if err != nil {
 			return
 		}

@@ -38,9 +38,11 @@ func planTIFF(s *source, edge int, memory int64) (p plan, err error) {
 	if err != nil {
 		return p, err
 	}
-	rare := func(err error) error { return &rareError{err, "tiff", t.orientation(), t.get(tagExtraSamples) == 0} }
+	fallback := func(err error) error {
+		return &fallbackError{err, "tiff", t.orientation(), t.get(tagExtraSamples) == 0}
+	}
 	if t.get(tagPlanar) == 2 && t.get(tagSamplesPerPixel) > 1 {
-		return p, rare(tiff.UnsupportedError("colours in separate planes"))
+		return p, fallback(tiff.UnsupportedError("colours in separate planes"))
 	}
 	switch t.get(tagCompression) {
 	case compressionHuffman, compressionGroup3, compressionGroup4:
@@ -60,7 +62,7 @@ func planTIFF(s *source, edge int, memory int64) (p plan, err error) {
 		}
 		p, err = planWhole(s, edge, tiff.DecodeConfig, decode, func(c image.Config) int64 { return list + tiffMemory(t, c, s.size) })
 		if err != nil { // x/image also calls malformed what it does not know, such as a film scanner's infrared channel
-			err = rare(err)
+			err = fallback(err)
 		}
 	}
 	p.orientation = t.orientation()
@@ -76,7 +78,8 @@ func planTIFF(s *source, edge int, memory int64) (p plan, err error) {
 	return p, err
 }
 
-// tiffMemory is the picture, the table of its strips or tiles, and one of these in a growing buffer.
+// tiffMemory returns the bytes that x/image's decoder allocates: the picture, the table of its strips or tiles,
+// and a growing buffer for one of them.
 func tiffMemory(t tags, c image.Config, fileSize int64) int64 {
 	w, h := int64(c.Width), int64(c.Height)
 	part, parts := w*t.upTo(tagRowsPerStrip, h), h
@@ -111,7 +114,7 @@ func layoutOf(t tags) (tiffLayout, error) {
 
 func (l tiffLayout) count() int { return ceilDiv(l.w, l.partW) * ceilDiv(l.h, l.partH) }
 
-// memory is the bytes that parts allocates.
+// memory returns the bytes that the method parts allocates.
 func (l tiffLayout) memory() int64 { return 16 * int64(l.count()) }
 
 // tiffPart is a strip or tile. Its rectangle is cut to the picture.
@@ -121,7 +124,7 @@ type tiffPart struct {
 	data       *bufio.Reader
 }
 
-// parts ends early if the time is up.
+// parts yields the strips or tiles in order. It stops early when s.ctx ends.
 func (l tiffLayout) parts(s *source, t tags) iter.Seq[tiffPart] {
 	return func(yield func(tiffPart) bool) {
 		var lists [2][]int64 // read first, so that the window does not jump between them and the data
@@ -144,7 +147,8 @@ func (l tiffLayout) parts(s *source, t tags) iter.Seq[tiffPart] {
 
 func byOffset(a, b tiffPart) int { return cmp.Compare(a.off, b.off) }
 
-// reversedParts is a file in which the first bit of each byte of the parts is its lowest. x/image ignores that order.
+// reversedParts reads a TIFF file with the bits of each byte reversed inside its strips or tiles. This
+// implements FillOrder 2, which x/image ignores.
 type reversedParts struct {
 	s     *source
 	parts []tiffPart // by offset
@@ -166,7 +170,8 @@ func (r reversedParts) ReadAt(b []byte, off int64) (int, error) {
 	return n, err
 }
 
-// planTIFFJPEG plans for what scanners write: each strip or tile is a JPEG, and their tables may be stored once.
+// planTIFFJPEG plans for a JPEG-compressed TIFF, as scanners write. Each strip or tile is a JPEG stream, and
+// their common tables may be stored once in JPEGTables.
 func planTIFFJPEG(s *source, t tags, l tiffLayout, edge int) plan {
 	const maxTables = 1 << 16
 	k := (&jpegDecoder{w: l.w, h: l.h}).scaleFor(edge)

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/image/webp"
 )
 
-// Bytes before the first chunk of a file, and of a frame of an animation.
+// Sizes in bytes of the RIFF file header, and of the frame header in an ANMF chunk.
 const webpHeader, frameHeader = 12, 16
 
 func planWebP(s *source, edge int) (p plan, err error) {
@@ -29,7 +29,8 @@ func planStill(s *source, edge int) (plan, error) {
 	return planWhole(s, edge, webp.DecodeConfig, decodeWebP, func(c image.Config) int64 { return webpMemory(s, c) })
 }
 
-// planAnimation makes the frame at an offset a picture of its own, as the decoder knows no animations.
+// planAnimation plans for the animation frame in the ANMF chunk at off. x/image cannot decode animations, so
+// the frame gets a synthetic header that makes it a still picture.
 func planAnimation(s *source, off, size int64, edge int) (plan, error) {
 	var frame [frameHeader + 4]byte
 	if _, err := s.ReadAt(frame[:], off); err != nil {
@@ -57,7 +58,7 @@ func planAnimation(s *source, off, size int64, edge int) (plan, error) {
 	}}, err
 }
 
-// findChunk returns the place of the content of the first chunk that has one of some names, or zeros.
+// findChunk returns the offset and size of the payload of the first RIFF chunk with one of the names, or zeros.
 func findChunk(s *source, names ...string) (_, size int64) {
 	var chunk [8]byte
 	for off := int64(webpHeader); ; off += 8 + size + size&1 {
@@ -70,7 +71,8 @@ func findChunk(s *source, names ...string) (_, size int64) {
 	}
 }
 
-// decodeWebP stretches the samples of a lossy picture. They have the range of video, and image.YCbCr that of JPEG.
+// decodeWebP decodes a picture and corrects the range of a lossy one. VP8 samples have the limited range of
+// video, while image.YCbCr assumes the full range of JPEG.
 func decodeWebP(r io.Reader) (image.Image, error) {
 	m, err := webp.Decode(r)
 	planes, _ := m.(*image.YCbCr)
@@ -95,8 +97,9 @@ func stretch(samples []byte, low, high int) {
 	}
 }
 
-// webpMemory depends on whether anything is coded losslessly, as transparency is. The header does not tell how many
-// prefix codes that has, and a few bytes can describe a large one, so the most that the decoder accepts is assumed.
+// webpMemory returns an upper bound of the bytes that decoding allocates. Lossless data, which includes the
+// alpha channel, needs far more: the header does not give its number of prefix codes, and a few bytes can
+// describe a large one, so the bound assumes the most that the decoder accepts.
 func webpMemory(s *source, c image.Config) int64 {
 	const maxGroups, groupSize = 2600, 52 << 10
 	first, _ := findChunk(s, "VP8 ", "ALPH", "VP8L")

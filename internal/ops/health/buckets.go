@@ -24,10 +24,11 @@ func (n *Status) addBuckets(ctx context.Context, out *api.Status) {
 	var places []place
 	for _, d := range out.Drives {
 		if d.Kind == drives.KindBucket {
-			if t := n.Checker.Drives.Table; d.Quota > 0 { // sumBuckets adds those
+			if t := n.Checker.Drives.Table; d.Quota > 0 { // sumBuckets adds the bytes of the other groups
 				d.UsedBytes -= t.Sharing.BytesOfOthers(t.ByName(d.Name))
 			}
-			places = append(places, place{bucketOf(d.Location), d.Name, max(d.UsedBytes, d.Bytes), true}) // the first has the copies of the metadata too, but may not be known
+			// UsedBytes includes the metadata backups, but may not be known.
+			places = append(places, place{bucketOf(d.Location), d.Name, max(d.UsedBytes, d.Bytes), true})
 		}
 	}
 	copies := n.Checker.Backups.Status()
@@ -83,7 +84,7 @@ func (n *Status) priceBuckets(out *api.Status) {
 	}
 }
 
-// scrubbedBuckets says what a scrub has proved of the buckets that it did not read whole (D16).
+// scrubbedBuckets describes how far a scrub has verified each bucket that it did not read completely (D16).
 func scrubbedBuckets(s *upkeep.ScrubResult) (list []api.ScrubbedBucket) {
 	for _, b := range s.Buckets {
 		var did []string

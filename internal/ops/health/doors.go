@@ -16,10 +16,9 @@ import (
 // DoorReporter is a door that clients mount. Status and the metrics show its state, and `strake mount
 // --via` learns from it where to connect.
 type DoorReporter interface {
-	// State says how the door is. It sets Name, and whichever of Listen, Socket,
-	// Connections and Mounts there are; Locks are counted for it, by vfs.LockOwner.Door,
-	// which is Name or begins with Name and a colon. It is called at any time until the
-	// end of Shutdown, and must not wait for a client.
+	// State returns the door's Name, and its Listen, Socket, Connections and Mounts where they apply. The
+	// caller fills in Locks: those whose vfs.LockOwner.Door is Name, or Name followed by a colon. State may be
+	// called at any time until Shutdown returns, and must not wait for a client.
 	State() api.Door
 }
 

@@ -28,9 +28,9 @@ func (n *Status) addGroups(ctx context.Context, out *api.Status) {
 			continue
 		}
 		lists = append(lists, route.Answer[api.Drives]{Group: number, Value: api.Drives{Drives: g.Drives}})
-		addFigures(out, g)
+		addTotals(out, g)
 		lost = lost || g.Redundancy.Lost.Segments > 0
-		if own > 0 { // they include the groups' problems, but some seconds late
+		if own > 0 { // group 0's problems include those of the other groups, with some seconds of delay
 			continue
 		}
 		for _, text := range g.Problems {
@@ -47,8 +47,8 @@ func (n *Status) addGroups(ctx context.Context, out *api.Status) {
 	}
 }
 
-// addFigures adds the byte counts of a further group.
-func addFigures(out, g *api.Status) {
+// addTotals adds the byte counts of a further group.
+func addTotals(out, g *api.Status) {
 	out.Write.DirtyBytes, out.Write.JournalBytes = out.Write.DirtyBytes+g.Write.DirtyBytes, out.Write.JournalBytes+g.Write.JournalBytes
 	out.Trash = api.Kept{Count: out.Trash.Count + g.Trash.Count, Bytes: out.Trash.Bytes + g.Trash.Bytes}
 	out.Snapshots = api.Kept{Count: out.Snapshots.Count + g.Snapshots.Count, Bytes: out.Snapshots.Bytes + g.Snapshots.Bytes}

@@ -34,7 +34,7 @@ const (
 	saveInterval   = 15 * time.Minute
 )
 
-// RecorderOptions are what a Recorder reads.
+// RecorderOptions lists the sources of a Recorder's metrics.
 type RecorderOptions struct {
 	FS     osfs.FS
 	Path   string // of the history file
@@ -47,7 +47,7 @@ type RecorderOptions struct {
 	Upkeep *upkeep.Upkeep
 	Tally  *redundancy.Tally
 	Budget *local.Budget
-	Uplink *Uplink // gets the figures of a further group, which has no history of its own
+	Uplink *Uplink // receives the metrics of a further group, which has no history of its own
 }
 
 // Recorder keeps a history of metrics for the console's graphs.
@@ -56,16 +56,17 @@ type Recorder struct {
 	log  *history.Log // nil in a further group
 	last *reading     // nil: none yet
 
-	sent    groupFigures // by a further group
-	further sync.Map     // the last groupFigures of each, by its number
+	sent    groupValues // the values that this further group sent last
+	further sync.Map    // in group 0: the latest groupValues of each further group, by number
 }
 
-type groupFigures struct {
+type groupValues struct {
 	at     time.Time
 	values map[string]float64
 }
 
-// resendInterval is how often a further group repeats figures that have not changed. They count for twice as long.
+// resendInterval is how often a further group repeats unchanged values. Group 0 ignores them after twice that
+// time.
 const resendInterval = time.Minute
 
 // reading holds the counters at one moment.
@@ -96,7 +97,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 			r.save()
 			return nil
 		}
-		r.note(ctx)
+		r.sample(ctx)
 		if now := r.o.Clock.Now(); now.Sub(saved) >= saveInterval {
 			saved = now
 			r.save()
@@ -113,42 +114,42 @@ func (r *Recorder) save() {
 	}
 }
 
-func (r *Recorder) note(ctx context.Context) {
+func (r *Recorder) sample(ctx context.Context) {
 	if r.log == nil {
 		r.send(ctx)
 		return
 	}
 	now := &reading{at: r.o.Clock.Now(), calls: telemetry.Read(r.o.Trace), blob: r.o.Blob.Stats(), bucket: r.o.Drives.Requests()}
-	figures := r.now(ctx)
+	metrics := r.gauges(ctx)
 	if r.last != nil && now.at.After(r.last.at) {
-		now.since(r.last, figures)
+		now.since(r.last, metrics)
 	}
 	r.last = now
 	for _, v := range r.further.Range {
-		if g, _ := v.(groupFigures); now.at.Sub(g.at) < 2*resendInterval {
+		if g, _ := v.(groupValues); now.at.Sub(g.at) < 2*resendInterval {
 			for name, value := range g.values {
-				figures[name] += value
+				metrics[name] += value
 			}
 		}
 	}
 	at, _ := r.logTime()
-	r.log.Add(at, figures)
+	r.log.Add(at, metrics)
 }
 
 // send reports the gauges and bucket requests of a further group. Its calls are left out: group 0 has counted some of them.
 func (r *Recorder) send(ctx context.Context) {
-	now, figures := &reading{at: r.o.Clock.Now(), bucket: r.o.Drives.Requests()}, r.now(ctx)
+	now, metrics := &reading{at: r.o.Clock.Now(), bucket: r.o.Drives.Requests()}, r.gauges(ctx)
 	if r.last != nil && now.at.After(r.last.at) {
-		now.since(r.last, figures)
+		now.since(r.last, metrics)
 	}
-	if r.last = now; !maps.Equal(figures, r.sent.values) || now.at.Sub(r.sent.at) >= resendInterval {
-		r.sent = groupFigures{now.at, figures}
-		r.o.Uplink.queue(func(q *groupEvents) { q.Figures = figures })
+	if r.last = now; !maps.Equal(metrics, r.sent.values) || now.at.Sub(r.sent.at) >= resendInterval {
+		r.sent = groupValues{now.at, metrics}
+		r.o.Uplink.queue(func(q *groupEvents) { q.Figures = metrics })
 	}
 }
 
-// logTime returns the present in the log, and how far the machine's date is ahead of it. One sample with a wrong date
-// would erase all others.
+// logTime returns the timestamp for a new sample, and how far the wall clock is ahead of it. It uses the
+// store's trusted time while the clock is suspect, because one sample with a wrong date would erase all others.
 func (r *Recorder) logTime() (at time.Time, ahead time.Duration) {
 	now := r.o.Meta.Ages()
 	if now.Doubt() == age.NoDoubt {
@@ -157,24 +158,24 @@ func (r *Recorder) logTime() (at time.Time, ahead time.Duration) {
 	return now.Trusted, now.Wall.Sub(now.Trusted)
 }
 
-// now returns the current gauges.
-func (r *Recorder) now(ctx context.Context) map[string]float64 {
-	owed := r.o.Upkeep.Backlog()
-	figures := map[string]float64{"dirty_bytes": float64(r.o.Budget.Used()), "pending_bytes": float64(owed.Bytes)}
+// gauges returns the current gauges.
+func (r *Recorder) gauges(ctx context.Context) map[string]float64 {
+	backlog := r.o.Upkeep.Backlog()
+	metrics := map[string]float64{"dirty_bytes": float64(r.o.Budget.Used()), "pending_bytes": float64(backlog.Bytes)}
 	if journal, err := r.o.Meta.JournalBytes(ctx); err == nil {
-		figures["journal_bytes"] = float64(journal)
+		metrics["journal_bytes"] = float64(journal)
 	}
 	if s, err := r.o.Tally.Summary(ctx); err == nil && s.Ready {
 		all := admin.RedundancyOf(&s, nil)
-		figures["stored_bytes"], figures["endangered_bytes"] = float64(all.Stored.Bytes), float64(all.Lost.Bytes+all.Unverified.Bytes+all.Critical.Bytes+all.Degraded.Bytes)
+		metrics["stored_bytes"], metrics["endangered_bytes"] = float64(all.Stored.Bytes), float64(all.Lost.Bytes+all.Unverified.Bytes+all.Critical.Bytes+all.Degraded.Bytes)
 	}
-	return figures
+	return metrics
 }
 
 // since adds the rates, ratios and latencies since an earlier reading.
-func (now *reading) since(last *reading, figures map[string]float64) {
+func (now *reading) since(last *reading, metrics map[string]float64) {
 	seconds := now.at.Sub(last.at).Seconds()
-	rate := func(name string, v, before float64) { figures[name] = max(0, v-before) / seconds }
+	rate := func(name string, v, before float64) { metrics[name] = max(0, v-before) / seconds }
 	for _, op := range []string{"read", "write"} {
 		bytes := "strake_vfs_op_bytes_total{" + op + "}"
 		rate(op+"_bytes", now.calls.Values[bytes], last.calls.Values[bytes])
@@ -184,28 +185,28 @@ func (now *reading) since(last *reading, figures map[string]float64) {
 		h = h.Since(last.calls.Histograms[name])
 		switch name {
 		case "strake_vfs_op_seconds{read}":
-			took("read", h, seconds, figures)
+			addCallStats("read", h, seconds, metrics)
 		case "strake_vfs_op_seconds{write}":
-			took("write", h, seconds, figures)
+			addCallStats("write", h, seconds, metrics)
 		default:
 			files = files.Add(h)
 		}
 	}
-	took("file", files, seconds, figures)
+	addCallStats("file", files, seconds, metrics)
 	hits, misses := now.blob.CacheHits-last.blob.CacheHits, now.blob.CacheMisses-last.blob.CacheMisses
 	if hits+misses > 0 {
-		figures["cache_share"] = float64(hits) / float64(hits+misses)
+		metrics["cache_share"] = float64(hits) / float64(hits+misses)
 	}
 	a, b := now.bucket, last.bucket
 	rate("bucket_requests", float64(a.Puts+a.Gets+a.Heads+a.Lists+a.Deletes), float64(b.Puts+b.Gets+b.Heads+b.Lists+b.Deletes))
 }
 
-// took adds the rate of calls, and their median and 99th percentile latency.
-func took(kind string, h telemetry.Histogram, seconds float64, figures map[string]float64) {
-	figures[kind+"_calls"] = float64(h.Count) / seconds
+// addCallStats adds the rate of calls, and their median and 99th percentile latency.
+func addCallStats(kind string, h telemetry.Histogram, seconds float64, metrics map[string]float64) {
+	metrics[kind+"_calls"] = float64(h.Count) / seconds
 	for name, q := range map[string]float64{"_median_seconds": 0.5, "_slow_seconds": 0.99} {
 		if v, ok := h.Quantile(q); ok {
-			figures[kind+name] = v
+			metrics[kind+name] = v
 		}
 	}
 }
@@ -215,11 +216,11 @@ func (r *Recorder) Endpoints() []rest.Endpoint {
 	if r.log == nil {
 		return nil
 	}
-	return []rest.Endpoint{rest.JSON(apiv1.MetricsHistory, rest.RoleRead, r.past)}
+	return []rest.Endpoint{rest.JSON(apiv1.MetricsHistory, rest.RoleRead, r.getHistory)}
 }
 
-// past answers GET /v1/admin/history.
-func (r *Recorder) past(_ context.Context, req api.HistoryReq) (api.History, error) {
+// getHistory answers GET /v1/admin/history.
+func (r *Recorder) getHistory(_ context.Context, req api.HistoryReq) (api.History, error) {
 	if req.Since.IsZero() {
 		req.Since = r.o.Clock.Now().Add(-time.Hour)
 	}

@@ -72,7 +72,7 @@ func (n *Metrics) Samples() []telemetry.Sample {
 	return n.appendFurther(ctx, append(list, formerSamples(list)...))
 }
 
-// groupSamples are those that each metadata group has for itself.
+// groupSamples returns the metrics that exist once per metadata group.
 func (n *Metrics) groupSamples(ctx context.Context) []telemetry.Sample {
 	return slices.Concat(n.redundancySamples(ctx), n.copySamples(), n.scrubSamples(ctx), n.volumeSamples(ctx), n.bucketSamples(), n.cacheSamples(),
 		n.blobSamples(), n.upkeepSamples(), n.metadataSamples())
@@ -93,8 +93,8 @@ func (n *Metrics) Endpoint() rest.Endpoint {
 	}).Undocumented()
 }
 
-// appendFurther appends the samples of the further groups that answer, with the label group. Sums would fall whenever
-// a group changes its leader.
+// appendFurther appends the samples of the further groups that respond, with the label "group". They are not
+// summed, because a sum of counters would drop whenever one group changes its leader.
 func (n *Metrics) appendFurther(ctx context.Context, list []telemetry.Sample) []telemetry.Sample {
 	ctx, cancel := context.WithTimeout(ctx, groupMetricsTimeout)
 	defer cancel()
@@ -120,8 +120,8 @@ func (n *Metrics) appendFurther(ctx context.Context, list []telemetry.Sample) []
 	return list
 }
 
-// former are metrics that had other names. They stay for one release beside the new ones.
-var former = []struct{ was, now, labels string }{
+// formerNames maps the old names of metrics to the new ones. Both are exported for one release.
+var formerNames = []struct{ was, now, labels string }{
 	{"object_puts_total", "bucket_requests_total", `{operation="put"}`},
 	{"object_gets_total", "bucket_requests_total", `{operation="get"}`},
 	{"object_heads_total", "bucket_requests_total", `{operation="head"}`},
@@ -164,7 +164,7 @@ func formerSamples(list []telemetry.Sample) (out []telemetry.Sample) {
 			out = append(out, old)
 		}
 	}
-	for _, f := range former {
+	for _, f := range formerNames {
 		if s := by[f.now+f.labels]; s != nil {
 			out = append(out, telemetry.Sample{Name: f.was, Help: formerHelp(f.now + f.labels), Gauge: s.Gauge, Value: s.Value})
 		}
@@ -251,19 +251,19 @@ func (n *Metrics) upkeepSamples() []telemetry.Sample {
 	return list
 }
 
-// copySamples are about copies that are still to be written.
+// copySamples returns the metrics of copies that are still to be written.
 func (n *Metrics) copySamples() []telemetry.Sample {
-	owed := n.Upkeep.Backlog()
+	backlog := n.Upkeep.Backlog()
 	list := []telemetry.Sample{
-		telemetry.Gauge("pending_segments", "Segments whose copies are not those they should have.", owed.Segments),
-		telemetry.Gauge("pending_bytes", "Bytes of these segments.", owed.Bytes),
-		telemetry.Gauge("pending_failing_segments", "Of these, the ones whose last attempt failed.", owed.Failing),
-		telemetry.Gauge("pending_paths", "Files and directories that came under another policy and whose data is not among these segments yet; at most 10,000.", owed.PendingPaths),
+		telemetry.Gauge("pending_segments", "Segments whose copies are not those they should have.", backlog.Segments),
+		telemetry.Gauge("pending_bytes", "Bytes of these segments.", backlog.Bytes),
+		telemetry.Gauge("pending_failing_segments", "Of these, the ones whose last attempt failed.", backlog.Failing),
+		telemetry.Gauge("pending_paths", "Files and directories that came under another policy and whose data is not among these segments yet; at most 10,000.", backlog.PendingPaths),
 	}
 	age := 0.0
-	if !owed.Oldest.IsZero() {
-		age = n.Clock.Now().Sub(owed.Oldest).Truncate(1e9).Seconds()
-		list = append(list, telemetry.Gauge("pending_oldest_timestamp_seconds", "Since when the oldest copy is to be written. Absent: none is.", telemetry.UnixSeconds(owed.Oldest)))
+	if !backlog.Oldest.IsZero() {
+		age = n.Clock.Now().Sub(backlog.Oldest).Truncate(1e9).Seconds()
+		list = append(list, telemetry.Gauge("pending_oldest_timestamp_seconds", "Since when the oldest copy is to be written. Absent: none is.", telemetry.UnixSeconds(backlog.Oldest)))
 	}
 	return append(list, telemetry.Gauge("pending_oldest_seconds", formerHelp("pending_oldest_timestamp_seconds"), age))
 }
@@ -271,15 +271,15 @@ func (n *Metrics) copySamples() []telemetry.Sample {
 // scrubSamples count damaged and repaired replicas and shards.
 func (n *Metrics) scrubSamples(ctx context.Context) []telemetry.Sample {
 	b, u := n.Blob.Stats(), n.Upkeep.Progress()
-	const found, mended = "Replicas and shards found missing or damaged, by what found them: read or scrub.", "Of these, the ones rewritten from good ones."
+	const found, repaired = "Replicas and shards found missing or damaged, by what found them: read or scrub.", "Of these, the ones rewritten from good ones."
 	const tasks = "Copies, rebuilds and checks that the leader gave to nodes, by result: done, or failed and then made by the leader."
 	list := []telemetry.Sample{
 		telemetry.Counter("upkeep_tasks_total", tasks, b.Tasks, "result", "done"),
 		telemetry.Counter("upkeep_tasks_total", tasks, b.TasksFailed, "result", "failed"),
 		telemetry.Counter("damaged_parts_total", found, b.BadReplicas, "found_by", "read"),
 		telemetry.Counter("damaged_parts_total", found, u.Bad, "found_by", "scrub"),
-		telemetry.Counter("repaired_parts_total", mended, b.Repaired, "found_by", "read"),
-		telemetry.Counter("repaired_parts_total", mended, u.Repaired, "found_by", "scrub"),
+		telemetry.Counter("repaired_parts_total", repaired, b.Repaired, "found_by", "read"),
+		telemetry.Counter("repaired_parts_total", repaired, u.Repaired, "found_by", "scrub"),
 	}
 	if damaged, err := n.Upkeep.Damage().Segments(ctx); err == nil {
 		list = append(list, telemetry.Gauge("unrepaired_parts", "Replicas and shards known to be missing or damaged now, which could not be repaired yet.", countDamagedParts(damaged)))
@@ -337,8 +337,8 @@ func (n *Metrics) volumeSamples(ctx context.Context) (list []telemetry.Sample) {
 			telemetry.Gauge("volume_used_bytes", "Bytes of a volume's files, as they are read.", use.Bytes, "volume", name),
 			telemetry.Gauge("volume_inodes", "Files, directories and links of a volume.", use.Inodes, "volume", name))
 		list = append(list, quotaSamples(ctx, r.v)...)
-		if r.err == nil && r.room.AllCopies < drives.UnknownCapacity {
-			list = append(list, telemetry.Gauge("volume_available_bytes", "Bytes that drives have room for with all copies that the volume's policy asks for. Volumes share drives: do not add them up.", r.room.AllCopies, "volume", name))
+		if r.err == nil && r.free.AllCopies < drives.UnknownCapacity {
+			list = append(list, telemetry.Gauge("volume_available_bytes", "Bytes that drives have room for with all copies that the volume's policy asks for. Volumes share drives: do not add them up.", r.free.AllCopies, "volume", name))
 		}
 	}
 	return list

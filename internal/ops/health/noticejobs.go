@@ -30,8 +30,8 @@ var announcedJobs = map[string]jobTexts{
 	upkeep.JobEvacuate: {"Strake is moving the data of drive %s to other drives.", "Drive %s has been evacuated"},
 }
 
-// poll compares the jobs with those of the last poll. The first poll announces nothing: the server
-// that ran those jobs did.
+// poll announces the jobs whose state has changed since the last poll. The first poll only records the states,
+// because the previous server has already announced them.
 func (j *jobWatch) poll(ctx context.Context, w *watcher) {
 	list, err := w.o.Upkeep.Runner.Jobs(ctx)
 	if err != nil {
@@ -56,16 +56,16 @@ func (j *jobWatch) poll(ctx context.Context, w *watcher) {
 
 // announceJob announces a job about a drive. begun means that its start was announced already.
 func (w *watcher) announceJob(x *job.Job, begun bool) {
-	news := announcedJobs[x.Kind]
+	texts := announcedJobs[x.Kind]
 	name := w.driveOf(x)
 	if !begun && x.State != job.Queued {
 		w.log.add(problem.Fact{
-			Kind: x.Kind + "_started", Level: problem.Info, Subject: name, Text: fmt.Sprintf(news.began, name), Todo: fmt.Sprintf("'strake job show %d' shows how far it is.", admin.ClusterJobID(w.o.Node.Config.Group, x.ID)),
+			Kind: x.Kind + "_started", Level: problem.Info, Subject: name, Text: fmt.Sprintf(texts.began, name), Todo: fmt.Sprintf("'strake job show %d' shows how far it is.", admin.ClusterJobID(w.o.Node.Config.Group, x.ID)),
 		}, nil)
 	}
 	if x.State == job.Done {
 		w.log.add(problem.Fact{
-			Kind: x.Kind + "_ended", Level: problem.Info, Subject: name, Text: fmt.Sprintf(news.done, name) + copiedText(x.Progress.DoneBytes),
+			Kind: x.Kind + "_ended", Level: problem.Info, Subject: name, Text: fmt.Sprintf(texts.done, name) + copiedText(x.Progress.DoneBytes),
 		}, nil)
 	}
 }

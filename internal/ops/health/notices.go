@@ -70,7 +70,7 @@ func (n *Notices) List(_ context.Context, req api.NoticesReq) (api.Notices, erro
 	if current == nil {
 		return out, nil // the server has just started
 	}
-	for _, x := range current.book.List(notice.Filter{Since: since, Open: req.OnlyActive, Limit: req.Limit}) {
+	for _, x := range current.entries.List(notice.Filter{Since: since, Open: req.OnlyActive, Limit: req.Limit}) {
 		out.Notices = append(out.Notices, api.Notice{
 			ID: x.ID, Time: x.Began(), Kind: x.Kind, Level: string(x.Level), Subject: x.Subject, Text: x.Text, Remedy: x.Todo, Ended: admin.OptionalTime(x.Ended), IsCondition: x.Lasts,
 		})
@@ -84,7 +84,7 @@ func (n *Notices) test(ctx context.Context, _ api.Empty) (api.NoticeTest, error)
 	if current == nil {
 		return out, fsapi.Errorf(fsapi.Busy, "the server has just started: try again")
 	}
-	notifier, err := current.follow()
+	notifier, err := current.currentNotifier()
 	if err != nil {
 		return out, err
 	}
@@ -105,7 +105,7 @@ type Notices struct{ started atomic.Pointer[noticeLog] }
 
 // noticeLog is the log of notices and its sender.
 type noticeLog struct {
-	book    *notice.Log
+	entries *notice.Log
 	watcher *watcher
 	dataDir string
 	o       NoticeOptions
@@ -114,20 +114,21 @@ type noticeLog struct {
 
 	mu       sync.Mutex
 	notifier *notice.Notifier // nil: [notify] was never usable; guarded by mu
-	of       config.Notify    // that notifier was made for; guarded by mu
+	settings config.Notify    // the settings from which notifier was built; guarded by mu
 	stop     func()           // ends notifier, and waits for it; guarded by mu
-	failed   error            // why notifier is not that of [notify]; guarded by mu
+	failed   error            // why the current [notify] could not be applied; guarded by mu
 }
 
-// follow returns the notifier for [notify] as it is now. After an error the one before goes on.
-func (l *noticeLog) follow() (*notice.Notifier, error) {
+// currentNotifier returns the notifier for the current [notify] settings, and replaces the running one if they
+// have changed. If they are invalid, it returns an error and the previous notifier keeps running.
+func (l *noticeLog) currentNotifier() (*notice.Notifier, error) {
 	if o := &l.o; o.Uplink != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "group %d sends no notices itself: ask the node's server", o.Node.Config.Group)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c, node := &l.o.Settings.Now().Notify, l.o.Node
-	if l.failed = nil; l.notifier != nil && (reflect.DeepEqual(&l.of, c) || l.ctx.Err() != nil) {
+	if l.failed = nil; l.notifier != nil && (reflect.DeepEqual(&l.settings, c) || l.ctx.Err() != nil) {
 		return l.notifier, nil
 	}
 	receivers, err := noticeReceivers(c)
@@ -139,16 +140,16 @@ func (l *noticeLog) follow() (*notice.Notifier, error) {
 		l.stop()
 	}
 	notifier := notice.NewNotifier(notice.NotifierOptions{
-		Notices: l.book, Receivers: receivers, Server: serverName(c), After: c.After, Repeat: c.Repeat, Clock: node.Clock, Log: node.Log,
+		Notices: l.entries, Receivers: receivers, Server: serverName(c), After: c.After, Repeat: c.Repeat, Clock: node.Clock, Log: node.Log,
 	})
 	ctx, cancel := context.WithCancel(l.ctx)
 	ended := make(chan struct{})
-	l.notifier, l.of, l.stop = notifier, *c, func() { cancel(); <-ended }
+	l.notifier, l.settings, l.stop = notifier, *c, func() { cancel(); <-ended }
 	l.o.Run(ctx, "notice delivery", func(ctx context.Context) error { defer close(ended); return notifier.Run(ctx) })
 	return notifier, nil
 }
 
-// serverName is what messages call this server.
+// serverName returns the name of this server in alerts.
 func serverName(c *config.Notify) string {
 	host, _ := os.Hostname()
 	return cmp.Or(c.Name, host, "strake")
@@ -168,7 +169,7 @@ func (l *noticeLog) failing() map[string]error {
 	return out
 }
 
-// NoticeOptions are what Notices watch.
+// NoticeOptions lists the sources that Notices polls.
 type NoticeOptions struct {
 	Node     *datadir.Node // the log is closed with it
 	Name     string        // of this node; "": it is in no cluster
@@ -196,14 +197,14 @@ func (n *Notices) Start(ctx context.Context, o NoticeOptions) error {
 	if o.Uplink != nil {
 		path = ""
 	}
-	book := notice.Open(notice.Options{FS: node.FS, Path: path, Node: o.Name, Clock: node.Clock, Log: node.Log})
-	node.OnClose(func() error { _ = book.Close(); return nil }) // which logs it: a stop does not fail for it
-	current := &noticeLog{book: book, dataDir: node.Dir.Path, o: o, ctx: ctx}
-	_, _ = current.follow() // Problems reports the error
+	entries := notice.Open(notice.Options{FS: node.FS, Path: path, Node: o.Name, Clock: node.Clock, Log: node.Log})
+	node.OnClose(func() error { _ = entries.Close(); return nil }) // which logs it: a stop does not fail for it
+	current := &noticeLog{entries: entries, dataDir: node.Dir.Path, o: o, ctx: ctx}
+	_, _ = current.currentNotifier() // Problems reports the error
 	if o.Uplink == nil {
-		noteStart(book, book.Killed())
+		noteStart(entries, entries.Killed())
 	}
-	current.watcher = &watcher{o: o, book: book, log: current}
+	current.watcher = &watcher{o: o, entries: entries, log: current}
 	n.started.Store(current)
 	o.Run(ctx, "notices", current.watcher.run)
 	return nil
@@ -221,17 +222,17 @@ func (n *Notices) Poll(ctx context.Context) {
 
 // noteStart records the server's start, and an unclean stop before it. Repeated starts, as by a
 // service manager, merge into one notice.
-func noteStart(book *notice.Log, killed bool) {
+func noteStart(entries *notice.Log, killed bool) {
 	if killed {
 		const where = "it was killed, or the machine lost power. What was synced is there."
-		book.Add(problem.Fact{
+		entries.Add(problem.Fact{
 			Kind: "server_killed", Level: problem.Warning, Text: "The server did not shut down cleanly: " + where,
 			Todo: "If that was not intended, the earlier log may say why: 'journalctl -u strake'.",
 		}, func(times int) string {
 			return fmt.Sprintf("The server did not shut down cleanly %d times: %s", times, where)
 		})
 	}
-	book.Add(problem.Fact{Kind: "server_started", Level: problem.Info, Text: "The server has started: Strake " + api.Version() + "."},
+	entries.Add(problem.Fact{Kind: "server_started", Level: problem.Info, Text: "The server has started: Strake " + api.Version() + "."},
 		func(times int) string {
 			return fmt.Sprintf("The server has started %d times, last as Strake %s.", times, api.Version())
 		})
@@ -270,13 +271,13 @@ func (n *Notices) Problems() (out []problem.Problem) {
 	return out
 }
 
-// add is notice.Log.Add for the log of the cluster.
+// add records an event as notice.Log.Add does. A further group sends it to group 0 instead.
 func (l *noticeLog) add(f problem.Fact, many func(times int) string) {
 	if u := l.o.Uplink; u != nil {
 		u.queue(func(q *groupEvents) { q.Notices = append(q.Notices, f) })
 		return
 	}
-	l.book.Add(f, many)
+	l.entries.Add(f, many)
 }
 
 const kindCopyRepaired = "copy_repaired"
@@ -304,9 +305,9 @@ func (n *Notices) Repaired(drive string) {
 
 // watcher polls problems, jobs and certificates, and records them in the notice log.
 type watcher struct {
-	o    NoticeOptions
-	book *notice.Log
-	log  *noticeLog
+	o       NoticeOptions
+	entries *notice.Log
+	log     *noticeLog
 
 	mu      sync.Mutex // held by poll; guards all below
 	jobs    jobWatch
@@ -317,7 +318,7 @@ type watcher struct {
 
 func (w *watcher) run(ctx context.Context) error {
 	for {
-		_, _ = w.log.follow() // poll finds the error among the problems
+		_, _ = w.log.currentNotifier() // poll finds the error among the problems
 		w.poll(ctx)
 		if clock.Sleep(ctx, w.o.Node.Clock, pollInterval) != nil {
 			return nil
@@ -329,7 +330,7 @@ func (w *watcher) run(ctx context.Context) error {
 func (w *watcher) poll(ctx context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	defer func() { _ = w.book.Save() }() // which logs a failure; the next poll tries again
+	defer func() { _ = w.entries.Save() }() // which logs a failure; the next poll tries again
 	w.o.Backups.UpdateAges()
 	found, unknown, err := w.o.Problems(drive.Background(ctx))
 	if ctx.Err() != nil {
@@ -350,7 +351,7 @@ func (w *watcher) poll(ctx context.Context) {
 	}
 	// Problems with a subject go first: they usually cause the general ones.
 	slices.SortStableFunc(facts, func(a, b problem.Fact) int { return cmp.Compare(len(b.Subject), 0) - cmp.Compare(len(a.Subject), 0) })
-	w.book.SetActive(facts, unknown...)
+	w.entries.SetActive(facts, unknown...)
 	w.jobs.poll(ctx, w)
 	w.renewed()
 }
@@ -360,7 +361,7 @@ func (w *watcher) renewed() {
 	now := w.o.Certificates()
 	for name, c := range now {
 		if was := w.certificates[name]; was != nil && !was.NotAfter.Equal(c.NotAfter) {
-			w.book.Add(problem.Fact{
+			w.entries.Add(problem.Fact{
 				Kind: "certificate_renewed", Level: problem.Info, Subject: name, Text: "The certificate of " + name + " was renewed. It is valid until " + c.NotAfter.Format("2006-01-02") + ".",
 			}, nil)
 		}
@@ -376,7 +377,7 @@ func (n *Notices) Samples() (list []telemetry.Sample) {
 	}
 	type key struct{ kind, level string }
 	count := map[key]int{}
-	for _, x := range current.book.List(openNotices) {
+	for _, x := range current.entries.List(openNotices) {
 		count[key{x.Kind, string(x.Level)}]++
 	}
 	for k, v := range count {

@@ -131,7 +131,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	if err != nil {
 		return out, err
 	}
-	away, given := n.missing(ctx)
+	unreachable, leaving := n.missing(ctx)
 	damaged, unreadable := n.Damage.Segments(ctx)
 	stopped, err := n.Jobs.StoppedRebuild()
 	if err != nil {
@@ -146,7 +146,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	case slices.ContainsFunc(failed, upkeep.IsRebuild) || len(damaged) > 0 || unreadable != nil:
 		stuck = "They could not be rebuilt yet: another problem here says why."
 	}
-	out = append(out, redundancyProblems(&st.Redundancy, away, given, n.deadAdvice(away), stuck)...)
+	out = append(out, redundancyProblems(&st.Redundancy, unreachable, leaving, n.deadAdvice(unreachable), stuck)...)
 	if n.Space.BucketFull() != nil {
 		out = append(out, problem.New("bucket_full", problem.Critical, "", "the bucket of the store is full, and no change is stored: raise the provider's limit, or delete files and run 'strake trash empty' and 'strake gc --now'").
 			WithText("The bucket of the store is full. Files can be read and deleted, but no change is stored").
@@ -157,7 +157,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 		d := &st.Drives[i]
 		if d.Error != "" && !n.Drives.Table.GivenUp(d.Name) && !n.Nodes.ReportsUnreachable(d.Location) {
 			why := strings.TrimPrefix(d.Error, "drive "+d.Name+": ")
-			out = append(out, problem.New(kindAway, problem.Warning, d.Name, "drive %s: %s", d.Name, why).
+			out = append(out, problem.New(kindUnreachable, problem.Warning, d.Name, "drive %s: %s", d.Name, why).
 				WithText("Drive %s (%s) is unreachable: %s. The error is: %s", d.Name, d.Location, unreachableCause(d), why).
 				WithAdvice("%s", unreachableAdvice(d)))
 		}
@@ -187,16 +187,16 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 
 // withoutEchoes drops the problem that a drive's metadata is behind if that drive is reported as unreachable.
 func withoutEchoes(list []problem.Problem) []problem.Problem {
-	away := map[string]bool{}
+	unreachable := map[string]bool{}
 	for i := range list {
-		if list[i].Kind == kindAway {
-			away[list[i].Subject] = true
+		if list[i].Kind == kindUnreachable {
+			unreachable[list[i].Subject] = true
 		}
 	}
-	return slices.DeleteFunc(list, func(p problem.Problem) bool { return p.Kind == "drive_metadata_behind" && away[p.Subject] })
+	return slices.DeleteFunc(list, func(p problem.Problem) bool { return p.Kind == "drive_metadata_behind" && unreachable[p.Subject] })
 }
 
-const kindAway = "drive_away"
+const kindUnreachable = "drive_away"
 
 // unsavedProblem reports files that are only in memory. refused means that the metadata cannot be
 // written, which is a problem of its own.
@@ -238,7 +238,7 @@ func (n *Checker) metaDiskProblems(m *api.Metadata) []problem.Problem {
 	return nil
 }
 
-// problemAdvice is api.Status.Advice.
+// problemAdvice returns api.Status.Advice: the next step for each problem whose line does not already give one.
 func problemAdvice(list []problem.Problem) map[string]string {
 	advice := map[string]string{}
 	for _, p := range list {

@@ -10,8 +10,8 @@ import (
 
 func TestUnreachableDriveIsNotAlsoBehind(t *testing.T) {
 	of := func(kind, drive string) problem.Problem { return problem.New(kind, problem.Warning, drive, "text") }
-	got := withoutEchoes([]problem.Problem{of(kindAway, "cloud"), of("drive_metadata_behind", "cloud"), of("drive_metadata_behind", "nas")})
-	if len(got) != 2 || got[0].Kind != kindAway || got[1].Subject != "nas" {
+	got := withoutEchoes([]problem.Problem{of(kindUnreachable, "cloud"), of("drive_metadata_behind", "cloud"), of("drive_metadata_behind", "nas")})
+	if len(got) != 2 || got[0].Kind != kindUnreachable || got[1].Subject != "nas" {
 		t.Errorf("%+v", got)
 	}
 }

@@ -16,8 +16,9 @@ import (
 	"github.com/strakefs/strake/internal/ops/notice"
 )
 
-// addReceiver keeps a receiver in the shared settings, so that every node that may lead has it. It tests the receiver
-// first: one that does not work must not end the reminder, nor replace one that does.
+// addReceiver stores an alert receiver in the shared settings, so that every node that may lead has it. It
+// sends a test message first: a broken receiver must neither end the reminder to set up alerts nor replace a
+// working one.
 func (n *Notices) addReceiver(ctx context.Context, req api.SetupAlerts) (out api.SetupDone, err error) {
 	current := n.started.Load()
 	if current == nil {
@@ -26,7 +27,7 @@ func (n *Notices) addReceiver(ctx context.Context, req api.SetupAlerts) (out api
 	current.adding.Lock()
 	defer current.adding.Unlock()
 	now, field := current.o.Settings.Now(), "url"
-	var trial, set config.Shared // the receiver alone, and with those that stay
+	var trial, set config.Shared // the new receiver alone, and together with the existing ones
 	switch {
 	case (req.URL == "") == (req.Email == ""):
 		err = invalidField(field, "give either the URL of a webhook, or an e-mail address")
@@ -56,13 +57,13 @@ func (n *Notices) addReceiver(ctx context.Context, req api.SetupAlerts) (out api
 		return out, invalidField(field, "the test message was not delivered, so nothing was changed: %v", err)
 	}
 	changed, err := current.o.ChangeSettings(ctx, api.SettingsChange{Set: set})
-	changed.Notes = append(displaced(&now.Notify, &c.Notify), changed.Notes...)
+	changed.Notes = append(replacedReceivers(&now.Notify, &c.Notify), changed.Notes...)
 	out.Note = strings.Join(append([]string{"A test message was sent to " + cmp.Or(req.Email, list[0].Name) + ": see that it has arrived. Alerts go there from now on."}, changed.Notes...), "\n")
 	return out, err
 }
 
-// displaced names the receivers of have whose place is taken by the one receiver of added.
-func displaced(have, added *config.Notify) (notes []string) {
+// replacedReceivers returns a note for each receiver in have that the single receiver in added replaces.
+func replacedReceivers(have, added *config.Notify) (notes []string) {
 	for _, w := range have.Webhooks {
 		if len(added.Webhooks) > 0 && w.Name == added.Webhooks[0].Name && w.URL != added.Webhooks[0].URL {
 			notes = append(notes, "The earlier webhook at "+w.Name+" no longer gets any. For several at one host, use [[notify.webhook]] in the configuration.")
@@ -80,7 +81,8 @@ func invalidField(field, format string, args ...any) error {
 	return fsapi.InField(field, fsapi.Errorf(fsapi.Invalid, format, args...))
 }
 
-// webhookSettings names a webhook after its host, which is no secret, and puts it in the place of one of that name.
+// webhookSettings returns the settings for a new webhook, alone and merged with have. The webhook is named
+// after its host, which unlike its URL is no secret, and replaces an existing webhook of that name.
 func webhookSettings(req *api.SetupAlerts, have []config.NotifyWebhook) (alone, all config.Shared, err error) {
 	req.URL = units.Endpoint(req.URL)
 	u, err := url.Parse(req.URL)

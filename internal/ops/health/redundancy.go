@@ -15,27 +15,27 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// missing returns the names of the unreachable drives that hold data. Those that an operator has
-// drained or retired are in given: their data is being rebuilt, if it can be.
-func (n *Checker) missing(ctx context.Context) (names, given []string) {
+// missing returns the names of the unreachable drives that hold data. Those that an operator has drained or
+// retired are in leaving instead: their data is being rebuilt, if it can be.
+func (n *Checker) missing(ctx context.Context) (names, leaving []string) {
 	s, err := n.Tally.Summary(ctx)
 	if err != nil {
 		return nil, nil
 	}
 	for id, p := range n.Drives.Table.Places() {
-		if p.Available || p.Unverified || s.Drives[id].Segments == 0 { // to be unverified is a problem of its own
+		if p.Available || p.Unverified || s.Drives[id].Segments == 0 { // unverified drives are reported separately
 			continue
 		}
 		rec, _ := n.Drives.Table.Record(id)
 		if n.Drives.Table.Wanted(rec).Leaving() {
-			given = append(given, rec.Name)
+			leaving = append(leaving, rec.Name)
 		} else {
 			names = append(names, rec.Name)
 		}
 	}
 	slices.Sort(names)
-	slices.Sort(given)
-	return names, given
+	slices.Sort(leaving)
+	return names, leaving
 }
 
 // theDrives names one drive or several.
@@ -53,16 +53,16 @@ const (
 	kindUnverified = "data_unverified"
 )
 
-// redundancyProblems reports lost and under-replicated data. away and given come from Checker.missing,
-// dead from deadAdvice. stuck says why missing copies are not being rebuilt; "": they are.
-func redundancyProblems(r *api.Redundancy, away, given []string, dead, stuck string) (out []problem.Problem) {
+// redundancyProblems reports lost and under-replicated data. unreachable and leaving come from Checker.missing,
+// and dead from deadAdvice. stuck explains why missing copies are not being rebuilt, and is "" if they are.
+func redundancyProblems(r *api.Redundancy, unreachable, leaving []string, dead, stuck string) (out []problem.Problem) {
 	add := func(kind string, level problem.Level, text, todo string) {
 		f := problem.Fact{Kind: kind, Level: level, Text: text, Todo: todo}
 		out = append(out, problem.Problem{Fact: f, Line: text + " " + todo})
 	}
 	if r.Lost.Segments > 0 {
 		todo := "'strake fsck --online' names the files: restore them from a backup."
-		if all := slices.Concat(away, given); len(all) > 0 {
+		if all := slices.Concat(unreachable, leaving); len(all) > 0 {
 			list := shell.Inline("strake drive only %s", all[0])
 			if r.Unverified.Segments > 0 { // that command would name those files, too
 				list = "'strake fsck --online'"
@@ -77,8 +77,8 @@ func redundancyProblems(r *api.Redundancy, away, given []string, dead, stuck str
 	}
 	if fewer := r.Critical.Bytes + r.Degraded.Bytes; r.Critical.Segments+r.Degraded.Segments > 0 {
 		todo := cmp.Or(stuck, "Strake is rebuilding them: 'strake pending' and 'strake job list' show how far it is.")
-		if len(away) > 0 {
-			todo = fmt.Sprintf("Bring back %s; %s.", theDrives(away), dead)
+		if len(unreachable) > 0 {
+			todo = fmt.Sprintf("Bring back %s; %s.", theDrives(unreachable), dead)
 		}
 		text := fmt.Sprintf("%s have fewer copies than they should.", units.FormatSize(fewer))
 		if r.Critical.Segments > 0 {
@@ -132,7 +132,7 @@ func unreachableCause(d *api.Drive) string {
 // unreachableAdvice is the advice for an unreachable drive. No command replaces the disk of a node: the node
 // serves the new disk, which then becomes a drive by itself.
 func unreachableAdvice(d *api.Drive) string {
-	if node, _, lent := drives.SplitNodePath(d.Location); lent {
+	if node, _, onNode := drives.SplitNodePath(d.Location); onNode {
 		return fmt.Sprintf("Mount its disk on node %s. %s.", node, drives.NewDiskAdvice(d.Name, node))
 	}
 	if strings.HasPrefix(d.Location, "s3:") || strings.HasPrefix(d.Location, "az:") {
@@ -146,12 +146,12 @@ func unreachableAdvice(d *api.Drive) string {
 		shell.Inline("strake drive replace %s PATH", d.Name))
 }
 
-// deadAdvice is the advice, as half a sentence, in case the named drives are dead.
+// deadAdvice returns a clause that tells the user what to do if the named drives are dead.
 func (n *Checker) deadAdvice(names []string) string {
-	var own, lent []string
+	var own, onNode []string
 	for _, name := range names {
 		if n.Drives.Table.Kind(n.Drives.Table.ByName(name)) == drives.KindNode {
-			lent = append(lent, name)
+			onNode = append(onNode, name)
 		} else {
 			own = append(own, name)
 		}
@@ -164,9 +164,9 @@ func (n *Checker) deadAdvice(names []string) string {
 	} else if len(own) > 1 {
 		parts = append(parts, "'strake drive replace' replaces a dead drive with a new disk")
 	}
-	if len(lent) == 1 {
-		parts = append(parts, fmt.Sprintf("if %s is dead, %s has its copies written again on others", lent[0], shell.Inline("strake drive remove %s", lent[0])))
-	} else if len(lent) > 1 {
+	if len(onNode) == 1 {
+		parts = append(parts, fmt.Sprintf("if %s is dead, %s has its copies written again on others", onNode[0], shell.Inline("strake drive remove %s", onNode[0])))
+	} else if len(onNode) > 1 {
 		parts = append(parts, "if a node's drive is dead, 'strake drive remove' has its copies written again on others")
 	}
 	return strings.Join(parts, "; ")

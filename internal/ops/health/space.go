@@ -22,7 +22,7 @@ type volumeSpace struct {
 	v      *volumes.Volume
 	trash  bool // files that are deleted at its root go to the trash
 	copies []policy.Copy
-	room   local.FreeSpace
+	free   local.FreeSpace
 	err    error // why the drives cannot hold these copies
 }
 
@@ -43,7 +43,7 @@ func volumeSpaces(ctx context.Context, ds *drives.Table, table *volumes.Table) (
 		if !ok {
 			r = volumeSpace{copies: p.Copies}
 			if r.err = ds.CheckPolicy(policy.Policy{Copies: p.Copies}, policy.Policy{}); r.err == nil {
-				if r.room, err = ds.LastAvailable(ctx, p.Copies); err != nil {
+				if r.free, err = ds.LastAvailable(ctx, p.Copies); err != nil {
 					return out
 				}
 			}
@@ -64,17 +64,17 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 			out = append(out, problem.New("copies_impossible", problem.Warning, name, "volume %s: %v, or choose other copies with 'strake policy set'", name, r.err))
 			continue
 		}
-		if r.room.AllCopies >= segment {
+		if r.free.AllCopies >= segment {
 			continue
 		}
 		if offer, err := table.Space.Offer(ctx, r.copies); err == nil { // as df shows it
-			r.room = offer
+			r.free = offer
 		}
 		total, disks := ds.DisksFor(r.copies)
-		if r.room.AllCopies >= drive.LowSpaceThreshold(segment, total) {
+		if r.free.AllCopies >= drive.LowSpaceThreshold(segment, total) {
 			continue
 		}
-		what := makeRoom(ctx, table, &r, failover)
+		what := freeSpaceAdvice(ctx, table, &r, failover)
 		var causes, commands []string
 		for _, d := range disks { // a file with two copies needs room on two of them
 			if cause, command := space.ReserveAdvice(d); cause != "" {
@@ -88,16 +88,16 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 		if len(r.copies) > 1 && !r.copies[0].Evictable {
 			todo += " If the slower drives have room, 'strake setup' can keep only recent files on the disks."
 		}
-		left, why := units.FormatSize(r.room.AllCopies), strings.Join(causes, "")
+		left, why := units.FormatSize(r.free.AllCopies), strings.Join(causes, "")
 		out = append(out, problem.New("volume_full", problem.Critical, name, "volume %s is nearly full: its drives have room for %s with copies=%s.%s %s", name, left, policy.Copies(r.copies), why, todo).
 			WithText("Volume %s is nearly full: there is room for only %s of new files.%s", name, left, why).WithAdvice("%s", todo))
 	}
 	return out
 }
 
-// makeRoom says how to free space, from the middle of a sentence on. A deleted file keeps its space while it is in the
-// trash or in a snapshot.
-func makeRoom(ctx context.Context, table *volumes.Table, r *volumeSpace, failover bool) string {
+// freeSpaceAdvice returns the steps that free space in a volume, as the end of a sentence. It mentions the
+// trash and snapshots, because a deleted file keeps its space while it is in either.
+func freeSpaceAdvice(ctx context.Context, table *volumes.Table, r *volumeSpace, failover bool) string {
 	name, steps := r.v.Name(), "delete files"
 	var empty []string
 	if r.trash {

@@ -120,7 +120,7 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 			d.State = t.Set.State(t.ByName(d.Name)).String()
 		}
 	}
-	if err := n.holdings(ctx, &out); err != nil {
+	if err := n.addScrubsAndKept(ctx, &out); err != nil {
 		return out, err
 	}
 	found, err := c.problems(ctx, &out)
@@ -144,8 +144,8 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	return out, nil
 }
 
-// holdings adds the scrubs, and the data held by the trash and by snapshots.
-func (n *Status) holdings(ctx context.Context, out *api.Status) error {
+// addScrubsAndKept adds the scrubs, and the data held by the trash and by snapshots.
+func (n *Status) addScrubsAndKept(ctx context.Context, out *api.Status) error {
 	out.Scrubs, out.Trash = []api.Scrub{}, n.Volumes.Trash.Current(ctx)
 	scrubs, err := n.Upkeep.LastScrubs(ctx)
 	if err != nil {
@@ -161,7 +161,7 @@ func (n *Status) holdings(ctx context.Context, out *api.Status) error {
 	return err
 }
 
-// health sums a status up.
+// health reduces a status to api.HealthOK, api.HealthAttention or api.HealthLost.
 func health(s *api.Status) string {
 	switch {
 	case !s.Ready || s.Redundancy.Lost.Segments > 0:

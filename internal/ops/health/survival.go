@@ -50,12 +50,12 @@ type Survival struct {
 	DrillFault func() *api.DrillResult
 }
 
-// survivalInput collects what package survival judges.
+// survivalInput builds the survival.Store that survival.Judge evaluates.
 type survivalInput struct {
 	*Survival
 	store   survival.Store
 	drives  map[fsapi.DriveID]survival.Place // those that can be read now
-	domains map[string]string                // by disk of this machine, or bucket
+	domains map[string]string                // the failure domain of each local disk or bucket
 	images  []string                         // the drives that count as disks although they are in temporary image files
 	here    survival.Place                   // of this machine, without a Domain
 }
@@ -155,7 +155,8 @@ func (in *survivalInput) addDrives() {
 	}
 }
 
-// onDisk is the place of something that is no drive, but may share the disk of one.
+// onDisk returns the failure domains of the data directory or a backup location on disk. These are not drives,
+// but fail together with any drive that shares the disk.
 func (in *survivalInput) onDisk(disk string) (at survival.Place) {
 	if !strings.HasPrefix(disk, drives.BucketDisk) {
 		at = in.here
@@ -172,7 +173,7 @@ func (in *survivalInput) onDisk(disk string) (at survival.Place) {
 	return at
 }
 
-// singleSite is the house of a store that is in no cluster; "" in a cluster.
+// singleSite returns the site of a store outside a cluster, and "" in a cluster.
 func (in *survivalInput) singleSite() string {
 	if in.store.Nodes > 0 {
 		return ""
@@ -180,7 +181,7 @@ func (in *survivalInput) singleSite() string {
 	return drives.ThisSite
 }
 
-// located puts a place into the house if where is the URL of a bucket with a local address.
+// located assigns at to this machine's site if where is the URL of a bucket on the local network.
 func (in *survivalInput) located(at survival.Place, where string) survival.Place {
 	if drives.Nearby(where) {
 		at.Site = cmp.Or(at.Site, in.singleSite())
@@ -188,8 +189,8 @@ func (in *survivalInput) located(at survival.Place, where string) survival.Place
 	return at
 }
 
-// addMetadata adds the copies of the metadata. A current one has every durable batch, and those
-// up to counted, which say where the copies of the data are.
+// addMetadata adds the copies of the metadata. A copy is current if it has every durable batch, and every batch
+// up to counted: those record the locations of the data that the tally has counted.
 func (in *survivalInput) addMetadata(counted kv.Seq) {
 	s, durable := &in.store, in.Engine.DurableSeq()
 	s.Unsynced = durable < counted
@@ -203,7 +204,7 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 		primary.Place = in.onDisk(drives.PlaceOf(&meta.DriveRecord{Kind: drives.KindBucket, Where: e.URL}).Disk)
 		primary.Place = in.located(primary.Place, e.URL)
 	case e.TiKV():
-		primary.Place = survival.Place{Site: in.singleSite()} // TiKV answers for its own copies
+		primary.Place = survival.Place{Site: in.singleSite()} // TiKV is responsible for its own redundancy
 	}
 	s.Metadata = append(s.Metadata, primary)
 	if !in.Backups.Started() {
@@ -220,13 +221,14 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 				}
 			}
 		}
-		// A write that got no answer leaves the copy that the drive had.
+		// After a write has timed out, the drive still has its previous copy.
 		if there && (d.Err == nil || d.Behind && d.Seq > 0 && fsapi.KindOf(d.Err) == fsapi.TimedOut) {
 			s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Current: shipped.HasBase && !d.Behind && d.Seq >= max(durable, counted)})
 		}
 	}
 }
 
+// addFailures adds one scenario for the loss of each disk, machine, rack and site.
 func (in *survivalInput) addFailures(sum *redundancy.Summary) {
 	s := &in.store
 	add := func(kind, key string, unreadable redundancy.Sum, gone func(member.Member) bool) {
@@ -254,7 +256,8 @@ func (in *survivalInput) addFailures(sum *redundancy.Summary) {
 	}
 }
 
-// addFailedDrill adds a drill, unless it assumed no failure that status judges, as that of a backup location.
+// addFailedDrill adds a failed drill, if it simulated the loss of a drive or the data directory. Status does
+// not judge other losses, such as that of a backup location.
 func (in *survivalInput) addFailedDrill(r *api.DrillResult) {
 	d := &survival.FailedDrill{LosesFiles: r.LostFiles > r.NewerFiles, Command: drill.Command(r.DrillLoss)}
 	self, _ := in.Members.Leader()
@@ -294,7 +297,7 @@ func survivalProblems(v *api.Survival, nodes int, found []problem.Problem) (out 
 	return out
 }
 
-// survivalSamples are the metrics of what status says is survivable.
+// survivalSamples returns the survival verdicts of status as metrics.
 func (n *Metrics) survivalSamples(ctx context.Context) []telemetry.Sample {
 	v, err := n.Survival.Judge(ctx)
 	if err != nil {

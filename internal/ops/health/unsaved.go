@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Unsaved is what the end of this process would lose now.
+// Unsaved describes the changes that would be lost if the process ended now.
 type Unsaved struct {
 	Files   int
 	Bytes   int64

@@ -162,14 +162,14 @@ func UplinkEndpoint(n *Notices, r *Recorder, log *audit.Log, groups *admin.AllGr
 				continue
 			}
 			f.Text, f.Todo = fmt.Sprintf("Group %d: %s", q.Group, groups.Localize(q.Group, f.Text)), groups.Localize(q.Group, f.Todo)
-			current.book.Add(f, nil)
+			current.entries.Add(f, nil)
 		}
 		for _, e := range q.Audit {
 			e.Resource = strings.TrimSpace(fmt.Sprintf("%s (group %d)", e.Resource, q.Group))
 			log.Append(e)
 		}
 		if q.Figures != nil {
-			r.further.Store(q.Group, groupFigures{r.o.Clock.Now(), q.Figures})
+			r.further.Store(q.Group, groupValues{r.o.Clock.Now(), q.Figures})
 		}
 		return out, nil
 	}).Undocumented()

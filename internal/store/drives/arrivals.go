@@ -40,7 +40,7 @@ func (t *Table) ExpectArrivals() {
 	t.arrivals = a
 }
 
-// booting reports whether the machine has just started, or that is not known.
+// booting reports whether the machine started less than bootTime ago. An unknown uptime counts as booting.
 func booting() bool {
 	text, err := os.ReadFile("/proc/uptime")
 	if err != nil {

@@ -8,9 +8,10 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 )
 
-// guardBackups wraps a drive so that a metadata backup begins only after the drive's claim was
-// checked. Writes of another store in the seconds after a takeover are harmless, as they have their
-// own names and keys. A copy of this store uses the same ones, and the same batch numbers.
+// guardBackups wraps a drive so that each write of a metadata backup first verifies that this server still owns
+// the drive. Other writes notice a takeover only after some seconds. That is harmless if the new owner is
+// another store, which has its own blob names and keys. But a copy of this store uses the same names, keys and
+// batch numbers, so the backups of the two could not be told apart.
 func guardBackups(d drive.Drive) drive.Drive {
 	if c, ok := d.(drive.OwnerChecker); ok {
 		return backupGuard{d, c}

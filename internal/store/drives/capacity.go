@@ -27,11 +27,12 @@ const unresponsiveAfter = HealthInterval
 // errUnresponsive is the error of a drive whose capacity query is open for unresponsiveAfter.
 var errUnresponsive = fsapi.Errorf(fsapi.TimedOut, "it does not answer")
 
-// capacity is what an open drive reported last, and where it is.
+// capacity holds the location of an open drive and the result of its last capacity query. At most one query per
+// drive is in flight, so a hung drive does not pile up goroutines. Guarded by Table.mu.
 type capacity struct {
-	device    string // the file system that it is on
-	disk      string // and the disk below that
-	mount     string // and where that is mounted; "": not known
+	device    string // the file system that holds the drive
+	disk      string // the disk below that file system
+	mount     string // the mount point, or "" if unknown
 	share     string // as in device.Place.Share
 	unknown   bool   // as in device.Place.Unknown
 	image     bool   // as in device.Place.Image
@@ -41,13 +42,13 @@ type capacity struct {
 	known     bool          // it has reported at least once
 	err       error         // of the last query; cap is then from an earlier one
 	queriedAt time.Time     // when the open query began
-	answered  chan struct{} // closed when it ends; nil: no query is open
+	queryDone chan struct{} // closed when it ends; nil: no query is open
 }
 
 // unresponsiveLocked reports whether a drive's capacity query is overdue. REQUIRES: mu held.
 func (t *Table) unresponsiveLocked(id fsapi.DriveID) bool {
 	r := t.capacities[id]
-	return r != nil && r.answered != nil && t.n.Clock.Now().Sub(r.queriedAt) >= unresponsiveAfter
+	return r != nil && r.queryDone != nil && t.n.Clock.Now().Sub(r.queriedAt) >= unresponsiveAfter
 }
 
 // Capacity queries the capacity of a drive: fsapi.NotExist if it is not open, fsapi.TimedOut if it
@@ -62,7 +63,7 @@ func (t *Table) Capacity(ctx context.Context, id fsapi.DriveID) (drive.Capacity,
 	switch {
 	case r == nil:
 		return drive.Capacity{}, fsapi.Errorf(fsapi.NotExist, "drive %s is not open", t.recs[id].Name)
-	case r.answered != nil:
+	case r.queryDone != nil:
 		return drive.Capacity{}, fsapi.Errorf(fsapi.TimedOut, "%s was asked for its capacity %s ago and has not answered",
 			t.recs[id].Where, t.n.Clock.Now().Sub(r.queriedAt).Round(time.Second))
 	}
@@ -114,12 +115,12 @@ func (t *Table) queryCapacity(id fsapi.DriveID) chan struct{} {
 	switch {
 	case r == nil || t.closing:
 		return nil
-	case r.answered != nil && now.Sub(r.queriedAt) >= CapacityTimeout:
+	case r.queryDone != nil && now.Sub(r.queriedAt) >= CapacityTimeout:
 		return nil
-	case r.answered != nil:
-		return r.answered
+	case r.queryDone != nil:
+		return r.queryDone
 	}
-	r.queriedAt, r.answered = now, make(chan struct{})
+	r.queriedAt, r.queryDone = now, make(chan struct{})
 	t.querying.Go(func() {
 		c, err := t.Set.Capacity(t.queries, id)
 		if t.n.Clock.Now().Sub(now) > slowProbe {
@@ -127,12 +128,12 @@ func (t *Table) queryCapacity(id fsapi.DriveID) chan struct{} {
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		close(r.answered)
-		if r.err, r.answered = err, nil; err == nil {
+		close(r.queryDone)
+		if r.err, r.queryDone = err, nil; err == nil {
 			r.cap, r.known = c, true
 		}
 	})
-	return r.answered
+	return r.queryDone
 }
 
 // LastCapacity returns what a drive reported last, without I/O. It implements
@@ -146,10 +147,11 @@ func (t *Table) LastCapacity(id fsapi.DriveID) (drive.Capacity, bool) {
 	return drive.Capacity{}, false
 }
 
-// Available returns the free space for data with these copies. For all copies, the one with the
-// least space decides, except evictable ones, which free their own; a write needs only one copy.
-// Space on unreachable drives is not promised, but no write is refused because of them: they may be
-// back in a moment.
+// Available refreshes the capacities of the drives and returns the free space for data with the given copies.
+//
+// AllCopies is limited by the copy with the least space. Evictable copies do not limit it, because they can
+// evict older data. MinCopies follows the copy with the most space, because a write needs only one. The space
+// of unreachable drives is not promised, but no write is refused because of them: they may be back in a moment.
 func (t *Table) Available(ctx context.Context, copies []policy.Copy) (local.FreeSpace, error) {
 	var ids []fsapi.DriveID
 	for _, d := range t.Set.All() {
@@ -181,8 +183,8 @@ func (t *Table) LastAvailable(ctx context.Context, copies []policy.Copy) (local.
 	return availableWith(ctx, t, copies, held.PendingBytes, func(id fsapi.DriveID) int64 { return held.Drives[id].Evictable.Bytes }), nil
 }
 
-// availableWith returns the free space if each drive had so many more bytes than it reported last. more is called with the
-// table locked. pending is redundancy.Summary.PendingBytes.
+// availableWith computes the free space as if each drive had more(id) free bytes beyond its last report. It
+// calls more with the table locked. pending is redundancy.Summary.PendingBytes.
 func availableWith(ctx context.Context, t *Table, copies []policy.Copy, pending [3]int64, more func(fsapi.DriveID) int64) local.FreeSpace {
 	pinned := slices.ContainsFunc(copies, func(c policy.Copy) bool { return !c.Evictable })
 	r := local.FreeSpace{AllCopies: UnknownCapacity}
@@ -204,9 +206,9 @@ func availableWith(ctx context.Context, t *Table, copies []policy.Copy, pending 
 		}
 		apart := int64(UnknownCapacity)
 		if t.o.Voter != nil {
-			apart = writableApart(c, t.o.NodesNeeded(copies, c.Tier), on)
+			apart = writableAcrossNodes(c, t.o.NodesNeeded(copies, c.Tier), on)
 		}
-		room := min(acceptable(c, on, t.o.Voter != nil), apart)
+		room := min(admissibleBytes(c, on, t.o.Voter != nil), apart)
 		r.MinCopies = max(r.MinCopies, room)
 		if rank := fsapi.TierRank(c.Tier); rank >= 0 && len(copies) > 1 {
 			room -= pending[rank]
@@ -239,12 +241,14 @@ func unreported(t *Table, tier string) (n int) {
 	return n
 }
 
-// smallestSegment is the bytes for which placement wants room at least.
+// smallestSegment is the least free space, in bytes, that placement requires for a new segment.
 const smallestSegment = 1 << 20
 
-// acceptable is how many bytes of a copy writers may add. An unreachable drive may cost a segment a part, but a full one may not
-// (D25, D30), unless the policy sets its own minimum. With failover, a full node is one of the failures that writes must survive.
-func acceptable(c policy.Copy, on []Free, failover bool) int64 {
+// admissibleBytes returns how many bytes writers may add to copy c. A segment may be written with fewer parts
+// because a drive is unreachable, but not because one is full (D25, D30). There are two exceptions, in which
+// the write quorum suffices: the policy sets its own minimum, or the cluster has failover, where a full node is
+// one of the failures that writes must survive.
+func admissibleBytes(c policy.Copy, on []Free, failover bool) int64 {
 	if c.Min > 0 || failover {
 		return writable(c, c.WriteQuorum(), on)
 	}
@@ -280,8 +284,8 @@ type Free struct {
 	device      string // drives on one file system share its space; "": it has its own
 	node        string // as in drive.Info.Node
 	free        int64  // up to its quota
-	bound       int64  // of all drives on the device; 0: not known
-	unreachable bool   // these are its last reported figures
+	bound       int64  // limit for all drives on the device together; 0 if unknown
+	unreachable bool   // free and bound are from the drive's last report
 }
 
 // DisksFor returns the total size in bytes of the writable drives on the tiers of some copies.
@@ -329,9 +333,9 @@ func writable(c policy.Copy, width int, drives []Free) int64 {
 	return low
 }
 
-// writableApart is how many bytes of a copy fit if each must be on so many nodes (D14). With fewer nodes than that it sets no
-// bound: writers wait for the others.
-func writableApart(c policy.Copy, need int, drives []Free) int64 {
+// writableAcrossNodes returns how many bytes of copy c fit if each segment must span need nodes (D14). With
+// fewer nodes it returns UnknownCapacity, because writers then wait for the missing nodes.
+func writableAcrossNodes(c policy.Copy, need int, drives []Free) int64 {
 	byNode := map[string][]Free{}
 	for _, d := range drives {
 		byNode[d.node] = append(byNode[d.node], d)
@@ -351,7 +355,8 @@ func writableApart(c policy.Copy, need int, drives []Free) int64 {
 	return TotalFree(nodes[need-1:])
 }
 
-// spread is how many bytes the drives take together if none takes more than each.
+// spread returns how many bytes fit on the drives in total, with at most each bytes per drive. Drives on one
+// file system share its free space.
 func spread(drives []Free, each int64) (sum float64) {
 	type device struct{ want, bound float64 }
 	shared := map[string]device{}
@@ -375,8 +380,8 @@ func spread(drives []Free, each int64) (sum float64) {
 	return sum
 }
 
-// Usable is how many bytes fit as a copy on disks with so many bytes free, with each replica or shard
-// on a disk of its own.
+// Usable returns how many bytes of data fit in copy c if each replica or shard needs its own disk. free lists
+// the free bytes of each disk.
 func Usable(c policy.Copy, free []int64) int64 {
 	if len(free) < c.Width() {
 		return 0

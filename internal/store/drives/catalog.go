@@ -19,11 +19,12 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// Drives exist once for all metadata groups (D31). Group 0 owns them, and publishes a Catalog in the cluster map. A further
-// group keeps its segments in a directory on each: its part of the drive. A part has a record and an ID of its own, since
-// segments refer to those, but that record only follows the catalog.
+// All metadata groups share one set of drives (D31). Group 0 owns the drives and publishes them as a Catalog in
+// the cluster map. Every other group (a "further group") keeps its segments in a subdirectory of each drive,
+// called its part of the drive. A part has its own drive record and ID, because the group's segments refer to
+// them, but that record only mirrors the catalog: see follow.go.
 
-// Catalog is the drives of group 0, and what each group uses of their limits. It is never changed in place.
+// Catalog lists the drives of group 0 and each group's use of their limits. It is immutable.
 type Catalog struct {
 	Drives  []Spec         `json:"drives,omitempty"`
 	JobRate int64          `json:"job_rate"` // as in upkeep.Upkeep.SetRate
@@ -152,7 +153,8 @@ func (s *Sharing) specOf(rec meta.DriveRecord) Spec {
 	}
 }
 
-// clusterPlace returns the place of a drive as all nodes understand it. self has the store's directories.
+// clusterPlace returns the location of a drive in a form that is valid on every node: a URL or NODE:PATH. self
+// names the node that has the store's local directories.
 func clusterPlace(rec meta.DriveRecord, self string) string {
 	if rec.Kind == KindDir {
 		return self + ":" + rec.Where
@@ -171,7 +173,7 @@ func (s *Sharing) offeredAt(where string) fsapi.DriveID {
 	return 0
 }
 
-// displaced reports whether a node has another disk at the place of a drive.
+// displaced reports whether a drive's node now has a different disk at the drive's path.
 func (s *Sharing) displaced(rec meta.DriveRecord) bool {
 	id := s.offeredAt(rec.Where)
 	return id != 0 && id != rec.ID

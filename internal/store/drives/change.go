@@ -39,7 +39,8 @@ func (m *Manager) Bar(ctx context.Context, ids ...fsapi.DriveID) (release func()
 			r()
 		}
 	}
-	// A transaction that has already passed the metadata's check has read the record. Rewriting it makes that one run again.
+	// Rewrite the records unchanged. A transaction that passed the metadata's drive check before the bar has
+	// read one of them, so it now conflicts, retries and sees the bar.
 	if err := m.o.Meta.PutDrives(ctx, recs...); err != nil {
 		release()
 		return nil, err
@@ -137,7 +138,7 @@ func (m *Manager) SetState(ctx context.Context, id fsapi.DriveID, st drive.State
 	return m.apply(ctx, old, rec)
 }
 
-// checkChange is check for a record that is to replace another.
+// checkChange validates rec as the replacement of old. The kind of a drive cannot change.
 func (m *Manager) checkChange(old meta.DriveRecord, rec *meta.DriveRecord) error {
 	if err := m.check(rec); err != nil {
 		return err
@@ -207,7 +208,7 @@ func (m *Manager) apply(ctx context.Context, old, rec meta.DriveRecord) error {
 		return err
 	}
 	if rec.Where != old.Where {
-		m.Table.renewIncarnation(rec.ID) // what is left at the old place is an old copy from now on
+		m.Table.renewIncarnation(rec.ID) // any data left at the old location now counts as a stale copy
 	}
 	err = m.startWithin(ctx, rec, OpenTimeout)
 	if err != nil && (rec.Where != old.Where || rec.Keys != old.Keys && !notOpen) {

@@ -88,8 +88,8 @@ func (m *Manager) checkReplacementDir(ctx context.Context, old, rec meta.DriveRe
 	return nil
 }
 
-// otherOnDisk names a drive on a disk that did not share the file system at mount with an old
-// drive; "": there is none.
+// otherOnDisk returns the name of another drive on disk, or "". It ignores the drive old, and the drives that
+// already shared old's file system, whose mount point is mount.
 func (t *Table) otherOnDisk(disk, mount string, old fsapi.DriveID) (name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -149,8 +149,8 @@ func CheckNewPath(n *datadir.Node, path string) error {
 	return nil
 }
 
-// CreationNote returns, before the directory of a new drive is created, a note that says on which
-// disk; "": it exists, or is inside the data directory.
+// CreationNote returns a note for the user that names the disk on which a new drive's directory is created.
+// Call it before creating the directory. It returns "" if path exists or is inside the data directory.
 func CreationNote(n *datadir.Node, path string) string {
 	if _, err := n.FS.Stat(path); !errors.Is(err, fs.ErrNotExist) || inside(path, n.Dir.Path) {
 		return ""

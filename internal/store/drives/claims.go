@@ -17,9 +17,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// For each drive, the metadata records the incarnation of the store that claimed it last. If the
-// drive shows another, then a copy of the store has opened it since, or this metadata is older
-// than the drive, or the drive is an older image of itself. Its generation tells which: see Guard.
+// Claims keep two copies of one store from writing to the same drive. Each process draws a random incarnation,
+// writes it to the drives that it opens, and records it in the metadata. If a drive shows another incarnation,
+// then a copy of the store has opened it since, or this metadata is older than the drive, or the drive is an
+// older image of itself. Guard tells these cases apart by the drive's generation.
 //
 // The record is made durable before the drive is marked, and includes the mark that was found
 // there: whichever of the two a crash leaves on the drive is this store's. An unreachable drive
@@ -102,10 +103,11 @@ func (c *claims) write(ctx context.Context, setting string, rec claimRecord) err
 	return fsapi.Wrap(fsapi.KindOf(err), err, "record the claim of a drive")
 }
 
-// noticeOlderRelease makes up for an older release that has run the store since. The files that it
-// moved did not get the copies of their new policy (D15), so all are checked again. It may have given
-// others the locks of NFSv4 clients, so those reclaim nothing. It marks the records of drives that
-// are unreachable too, so that one such run is noticed once.
+// noticeOlderRelease detects from the claim records that an older release has run the store, and compensates
+// for the features that it lacks. Files that it moved did not get the copies of their new policy (D15), so all
+// files are rechecked. It may have granted locks that conflict with those of NFSv4 clients, so these clients
+// may not reclaim theirs. The records of unreachable drives are rewritten too, so that each such run is
+// detected only once.
 func (c *claims) noticeOlderRelease(ctx context.Context) error {
 	older, recheck := map[string]claimRecord{}, false
 	err := c.meta.Settings(ctx, claimSetting, func(name string, value []byte) bool {
@@ -122,7 +124,7 @@ func (c *claims) noticeOlderRelease(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := forgetHolders(ctx, c.meta); err != nil {
+	if err := forgetNFSClients(ctx, c.meta); err != nil {
 		return err
 	}
 	for name, rec := range older {
@@ -133,8 +135,8 @@ func (c *claims) noticeOlderRelease(ctx context.Context) error {
 	return nil
 }
 
-// forgetHolders takes the right to reclaim their locks from all clients of NFSv4.
-func forgetHolders(ctx context.Context, m *meta.Store) error {
+// forgetNFSClients deletes the records of all NFSv4 clients, so that none can reclaim its locks.
+func forgetNFSClients(ctx context.Context, m *meta.Store) error {
 	return local.DeleteNFSClients(ctx, m, func(fsapi.VolumeID) bool { return true })
 }
 
@@ -219,7 +221,7 @@ func ResetClaims(ctx context.Context, e kv.Engine) error {
 	if err := (&claims{meta: m}).noticeOlderRelease(ctx); err != nil {
 		return err
 	}
-	if err := forgetHolders(ctx, m); err != nil { // their files have gone back in time
+	if err := forgetNFSClients(ctx, m); err != nil { // their files have gone back in time
 		return err
 	}
 	if err := SkipLostInodes(ctx, m); err != nil {
@@ -246,8 +248,8 @@ func ResetClaims(ctx context.Context, e kv.Engine) error {
 	return m.PutSetting(ctx, anyClaimSetting, []byte("{}"))
 }
 
-// incarnation is the mark that this process gives a drive. It is the process's own, unless the
-// drive was taken over from a copy of the store, which may know that one.
+// incarnation returns the incarnation with which this process claims a drive. That is normally the process's
+// own. A drive that was taken over from a copy of the store gets a new one, which that copy cannot know.
 func (t *Table) incarnation(id fsapi.DriveID) identity.Incarnation {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,12 +266,13 @@ func (t *Table) renewIncarnation(id fsapi.DriveID) {
 	t.retaken[id] = identity.NewIncarnation()
 }
 
-// claiming returns the callback that admits a drive and records its claim before it is marked.
-func (m *Manager) claiming(rec meta.DriveRecord, mine identity.Incarnation, takeOver bool) identity.ClaimHook {
+// claimHook returns the callback that admits a drive and records its claim before it is marked.
+func (m *Manager) claimHook(rec meta.DriveRecord, mine identity.Incarnation, takeOver bool) identity.ClaimHook {
 	return func(ctx context.Context, found identity.Owner) (err error) {
 		defer func() {
-			// The claim cannot be recorded, so the next attempt opens the drive under its last one. The engine keeps
-			// servers apart. A bucket makes its claim later instead.
+			// The claim cannot be made durable now, so let openPlace retry with the incarnation that the drive
+			// already has. That is safe because the shared engine fences other servers. A bucket defers its
+			// claim instead.
 			if meta.IsQueued(err) && rec.Kind != KindBucket && !takeOver && found.Incarnation != (identity.Incarnation{}) {
 				m.Table.mu.Lock()
 				defer m.Table.mu.Unlock()
@@ -290,8 +293,9 @@ func (m *Manager) claiming(rec meta.DriveRecord, mine identity.Incarnation, take
 	}
 }
 
-// soleServer implements bucket.Options.SoleServer. Voters and shared engines keep their servers apart themselves. Otherwise
-// the last mark must come from this data directory, whose lock this process holds: no copy of it can say the same.
+// soleServer implements bucket.Options.SoleServer: it reports whether no other server can be using d. Voters
+// and shared engines fence other servers themselves. Otherwise the drive's mark must be current and come from
+// this data directory, whose lock this process holds. A copied directory has another identity.
 func (g *Guard) soleServer(ctx context.Context, d drive.Drive) bool {
 	if !g.embedded() {
 		return true

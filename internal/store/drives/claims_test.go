@@ -114,7 +114,7 @@ func TestClaims(t *testing.T) {
 			t.Errorf("it is marked with %v", got)
 		}
 		// A crash between the record and the mark.
-		r.must(n.claiming(n.Table.recs[r.id], identity.NewIncarnation(), false)(t.Context(), r.owner()))
+		r.must(n.claimHook(n.Table.recs[r.id], identity.NewIncarnation(), false)(t.Context(), r.owner()))
 	})
 	r.open(func(n *rig) { r.wantWritable(n, true) })
 

@@ -19,19 +19,19 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// A drive can be changed in two places: its [[drive]] in the configuration, and by
-// commands. For each setting, the last change wins. So that a start can
-// tell which that was, the metadata keeps every [[drive]] as the last start found it.
-// Settings that commands have overridden are logged.
+// A drive can be changed in two ways: in its [[drive]] section of the configuration, and by commands. For each
+// setting the last change wins. The metadata keeps every [[drive]] as it was at the last start, which allows a
+// three-way merge: a value that has changed in the file since then is applied, and any other difference comes
+// from a command and is only logged.
 //
-// A drive that a command removed does not come back because the file still has it. A
-// store that has drives starts whatever the file says of others.
+// A drive that a command has removed stays removed, even if the file still lists it. A store that already has
+// drives starts even if a [[drive]] cannot be added.
 
 // entrySetting is the prefix of the settings that hold a ConfigRecord. The name in the
 // configuration follows.
 const entrySetting = "drive.configured."
 
-// ConfigRecord is what the metadata knows of a [[drive]], stored as JSON.
+// ConfigRecord links a [[drive]] section to its drive. It is stored in the metadata as JSON.
 type ConfigRecord struct {
 	Form    int         `json:"form"`              // 1
 	Drive   string      `json:"drive"`             // id of the drive it stands for
@@ -76,9 +76,9 @@ func recordedEntry(r *meta.DriveRecord) configEntry {
 	return entryOf(r.Name, r.Where, r.Tier, r.Domain, r.Reserve, api.DriveLimits(r.DriveLimits))
 }
 
-// configured reconciles the [[drive]] sections of the configuration with the records. Safe for
+// configReconciler reconciles the [[drive]] sections of the configuration with the records. Safe for
 // concurrent use.
-type configured struct {
+type configReconciler struct {
 	m    *Manager
 	file string // for messages
 	list []config.Drive
@@ -89,29 +89,29 @@ type configured struct {
 	retryAt time.Time                // when these are tried again; guarded by mu
 }
 
-func newConfigured(m *Manager, cfg *config.Config) *configured {
-	c := &configured{m: m, file: "the configuration", list: cfg.Drives, ids: map[string]fsapi.DriveID{}, failed: map[string]error{}}
+func newConfigReconciler(m *Manager, cfg *config.Config) *configReconciler {
+	c := &configReconciler{m: m, file: "the configuration", list: cfg.Drives, ids: map[string]fsapi.DriveID{}, failed: map[string]error{}}
 	if cfg.File != "" {
 		c.file = "the configuration file " + cfg.File
 	}
 	return c
 }
 
-// apply adds the drives that are new in the configuration, and applies what was changed there.
-// none: the store has no drives yet, so that a drive that cannot be added is an error. Otherwise
-// only errors of the metadata are returned.
-func (c *configured) apply(ctx context.Context, none bool) error {
+// apply adds the drives that are new in the configuration, and applies changed settings. If the store has no
+// drives yet (firstDrives), a drive that cannot be added is an error. Otherwise that drive is retried later,
+// and apply returns only errors of the metadata.
+func (c *configReconciler) apply(ctx context.Context, firstDrives bool) error {
 	known, err := c.records(ctx)
 	if err != nil {
 		return err
 	}
 	for _, d := range c.list {
-		if err := c.applyOne(ctx, d, known, none); err != nil {
+		if err := c.applyOne(ctx, d, known, firstDrives); err != nil {
 			return err
 		}
 	}
 	if len(c.list) == 0 {
-		return nil // a start without the file says nothing of what is in it
+		return nil // keep the records: the server may have been started without its file
 	}
 	for name := range known {
 		if !slices.ContainsFunc(c.list, func(d config.Drive) bool { return d.Name == name }) {
@@ -123,7 +123,7 @@ func (c *configured) apply(ctx context.Context, none bool) error {
 	return nil
 }
 
-func (c *configured) records(ctx context.Context) (map[string]ConfigRecord, error) {
+func (c *configReconciler) records(ctx context.Context) (map[string]ConfigRecord, error) {
 	known := map[string]ConfigRecord{}
 	err := c.m.o.Meta.EachSetting(ctx, entrySetting, func(name string, value []byte) error {
 		var r ConfigRecord
@@ -138,28 +138,28 @@ func (c *configured) records(ctx context.Context) (map[string]ConfigRecord, erro
 	return known, err
 }
 
-func (c *configured) put(ctx context.Context, name string, r ConfigRecord) error {
+func (c *configReconciler) put(ctx context.Context, name string, r ConfigRecord) error {
 	r.Form = entryForm
 	return c.m.o.Meta.PutSettingJSON(ctx, entrySetting+name, &r)
 }
 
 // applyOne is apply for one [[drive]].
-func (c *configured) applyOne(ctx context.Context, d config.Drive, known map[string]ConfigRecord, none bool) error {
+func (c *configReconciler) applyOne(ctx context.Context, d config.Drive, known map[string]ConfigRecord, firstDrives bool) error {
 	log, now := c.m.n.Log, configuredEntry(d)
-	was, seen := known[d.Name]
+	previous, seen := known[d.Name]
 	id := c.m.Table.ByName(d.Name)
-	if old, err := fsapi.ParseDriveID(was.Drive); id == 0 && seen && err == nil && c.m.Table.Recorded(old) {
+	if old, err := fsapi.ParseDriveID(previous.Drive); id == 0 && seen && err == nil && c.m.Table.Recorded(old) {
 		id = old
 	}
-	if id == 0 && was.Removed != nil && was.Last.Path == now.Path {
+	if id == 0 && previous.Removed != nil && previous.Last.Path == now.Path {
 		log.Warn("a drive that was removed is still in "+c.file+": delete its [[drive]] there; to have it again, use 'strake drive add'",
-			"drive", d.Name, "path", d.Path, "removed", was.Removed.Format(time.DateOnly))
+			"drive", d.Name, "path", d.Path, "removed", previous.Removed.Format(time.DateOnly))
 		return nil
 	}
 	if id == 0 {
 		var err error
 		if id, err = c.add(ctx, d, known); err != nil {
-			if none {
+			if firstDrives {
 				return fsapi.Errorf(fsapi.KindOf(err), "[[drive]] %s: %w", d.Name, err)
 			}
 			log.Error("a drive of "+c.file+" cannot be added; trying again", "drive", d.Name, "path", d.Path, "err", err)
@@ -168,20 +168,20 @@ func (c *configured) applyOne(ctx context.Context, d config.Drive, known map[str
 		}
 		seen = false
 	} else {
-		now = c.merge(ctx, id, d, was.Last, seen)
+		now = c.merge(ctx, id, d, previous.Last, seen)
 	}
 	c.mu.Lock()
 	c.ids[d.Name] = id
 	c.mu.Unlock()
 	next := ConfigRecord{Form: entryForm, Drive: id.String(), Last: now}
-	if seen && next == was {
+	if seen && next == previous {
 		return nil
 	}
 	return c.put(ctx, d.Name, next)
 }
 
 // add adds a new [[drive]], unless it is recorded under another name.
-func (c *configured) add(ctx context.Context, d config.Drive, known map[string]ConfigRecord) (fsapi.DriveID, error) {
+func (c *configReconciler) add(ctx context.Context, d config.Drive, known map[string]ConfigRecord) (fsapi.DriveID, error) {
 	rec, err := c.m.plan(ctx, driveOf(d))
 	if !errors.Is(err, fsapi.Exist) || !c.m.Table.Recorded(rec.ID) {
 		if err != nil {
@@ -190,9 +190,9 @@ func (c *configured) add(ctx context.Context, d config.Drive, known map[string]C
 		return c.m.Add(ctx, driveOf(d))
 	}
 	old := c.m.Table.Label(rec.ID)
-	for name, was := range known {
-		// It was called so in the file, and is not any more.
-		if was.Drive == rec.ID.String() && !slices.ContainsFunc(c.list, func(o config.Drive) bool { return o.Name == name || o.Name == old }) {
+	for name, previous := range known {
+		// The drive's former name has left the file, so this section is a rename.
+		if previous.Drive == rec.ID.String() && !slices.ContainsFunc(c.list, func(o config.Drive) bool { return o.Name == name || o.Name == old }) {
 			if err := c.m.Change(ctx, rec.ID, api.DriveSet{Name: old, Rename: &d.Name}); err != nil {
 				return 0, err
 			}
@@ -204,20 +204,20 @@ func (c *configured) add(ctx context.Context, d config.Drive, known map[string]C
 	return rec.ID, nil
 }
 
-// merge applies what was changed in the file since the last start, and logs what else differs. It
-// returns the entry to record: the old one if a change failed, so that it is tried again.
-func (c *configured) merge(ctx context.Context, id fsapi.DriveID, d config.Drive, was configEntry, seen bool) configEntry {
+// merge applies the settings that have changed in the file since the last start, and logs other differences. It
+// returns the entry to record. After a failure that is the old entry, so the next start tries again.
+func (c *configReconciler) merge(ctx context.Context, id fsapi.DriveID, d config.Drive, previous configEntry, seen bool) configEntry {
 	rec, _ := c.m.Table.Record(id)
-	file, has := configuredEntry(d), recordedEntry(&rec)
+	file, recorded := configuredEntry(d), recordedEntry(&rec)
 	next := file
-	req, differ := compare(file, was, has, seen)
+	req, differ := diffEntries(file, previous, recorded, seen)
 	if req != (api.DriveSet{}) {
 		if req.Domain != nil && *req.Domain == "" {
 			req.Domain = &rec.Name
 		}
 		req.Name = rec.Name
 		if err := c.m.Change(ctx, id, req); err != nil {
-			next = was
+			next = previous
 			c.m.n.Log.Error("a change to a drive in "+c.file+" cannot be applied, and the drive stays as it was. To replace a disk, use 'strake drive replace'",
 				"drive", rec.Name, "where", rec.Where, "err", err)
 		} else {
@@ -233,21 +233,22 @@ func (c *configured) merge(ctx context.Context, id fsapi.DriveID, d config.Drive
 	return next
 }
 
-// compare returns the changes to apply from the file, and as KEY=VALUE the settings that commands
-// have changed since.
-func compare(file, was, has configEntry, seen bool) (req api.DriveSet, differ []string) {
+// diffEntries compares a drive's settings in the file, in the file at the last start (previous, valid if seen),
+// and in the drive's record. It returns the changes to apply, and as KEY=VALUE the settings that commands have
+// overridden.
+func diffEntries(file, previous, recorded configEntry, seen bool) (req api.DriveSet, differ []string) {
 	c := comparison{seen: seen}
-	differs(&c, "path", file.Path, was.Path, has.Path, &req.Path)
-	differs(&c, "tier", file.Tier, was.Tier, has.Tier, &req.Tier)
-	differs(&c, "domain", file.Domain, was.Domain, has.Domain, &req.Domain)
-	differs(&c, "reserve", file.Reserve, was.Reserve, has.Reserve, &req.ReserveBytes)
-	differs(&c, "quota", file.Quota, was.Quota, has.Quota, &req.Quota)
-	differs(&c, "rate", file.Rate, was.Rate, has.Rate, &req.Rate)
-	differs(&c, "rate_schedule", file.RateSchedule, was.RateSchedule, has.RateSchedule, &req.RateSchedule)
-	differs(&c, "calls", file.Calls, was.Calls, has.Calls, &req.Calls)
-	differs(&c, "deadline", file.Deadline, was.Deadline, has.Deadline, &req.Deadline)
-	differs(&c, "spindown", file.Spindown, was.Spindown, has.Spindown, &req.Spindown)
-	differs(&c, "cache", file.Cache, was.Cache, has.Cache, &req.Cache)
+	diffSetting(&c, "path", file.Path, previous.Path, recorded.Path, &req.Path)
+	diffSetting(&c, "tier", file.Tier, previous.Tier, recorded.Tier, &req.Tier)
+	diffSetting(&c, "domain", file.Domain, previous.Domain, recorded.Domain, &req.Domain)
+	diffSetting(&c, "reserve", file.Reserve, previous.Reserve, recorded.Reserve, &req.ReserveBytes)
+	diffSetting(&c, "quota", file.Quota, previous.Quota, recorded.Quota, &req.Quota)
+	diffSetting(&c, "rate", file.Rate, previous.Rate, recorded.Rate, &req.Rate)
+	diffSetting(&c, "rate_schedule", file.RateSchedule, previous.RateSchedule, recorded.RateSchedule, &req.RateSchedule)
+	diffSetting(&c, "calls", file.Calls, previous.Calls, recorded.Calls, &req.Calls)
+	diffSetting(&c, "deadline", file.Deadline, previous.Deadline, recorded.Deadline, &req.Deadline)
+	diffSetting(&c, "spindown", file.Spindown, previous.Spindown, recorded.Spindown, &req.Spindown)
+	diffSetting(&c, "cache", file.Cache, previous.Cache, recorded.Cache, &req.Cache)
 	return req, c.differ
 }
 
@@ -256,15 +257,15 @@ type comparison struct {
 	differ []string
 }
 
-// differs compares one setting.
-func differs[T comparable](c *comparison, key string, file, was, has T, set **T) {
+// diffSetting does the work of diffEntries for one setting. It points *set at the file's value if that wins.
+func diffSetting[T comparable](c *comparison, key string, file, previous, recorded T, set **T) {
 	switch {
-	case file == has:
-	case c.seen && file != was:
+	case file == recorded:
+	case c.seen && file != previous:
 		*set = &file
 	default:
-		text := fmt.Sprint(has)
-		if n, ok := any(has).(int64); ok { // all of these are bytes
+		text := fmt.Sprint(recorded)
+		if n, ok := any(recorded).(int64); ok { // all of these are bytes
 			text = config.Size(n).String()
 		}
 		c.differ = append(c.differ, key+"="+text)
@@ -272,7 +273,7 @@ func differs[T comparable](c *comparison, key string, file, was, has T, set **T)
 }
 
 // fail notes that a [[drive]] could not be added.
-func (c *configured) fail(name string, err error) {
+func (c *configReconciler) fail(name string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.failed[name] = err
@@ -283,7 +284,7 @@ func (c *configured) fail(name string, err error) {
 const configRetryInterval = time.Minute
 
 // retry tries again to add each [[drive]] that failed: its disk or network may be back.
-func (c *configured) retry(ctx context.Context) {
+func (c *configReconciler) retry(ctx context.Context) {
 	c.mu.Lock()
 	due := len(c.failed) > 0 && !c.m.n.Clock.Now().Before(c.retryAt)
 	c.mu.Unlock()
@@ -305,7 +306,8 @@ func (c *configured) retry(ctx context.Context) {
 	}
 }
 
-// Problems reports each bucket that keeps deleted objects, and each [[drive]] that could not be added.
+// Problems reports failing disks, buckets that keep deleted objects, slow drives, and drives of the catalog or
+// the configuration that could not be added.
 func (m *Manager) Problems() []problem.Problem {
 	out, _ := m.Table.Disks.Problems()
 	out = slices.Concat(out, m.Table.Versioning.problems(), m.Table.Speeds.problems(), m.Table.Sharing.problems())
@@ -321,7 +323,7 @@ func (m *Manager) Problems() []problem.Problem {
 
 // remove records that a command is about to remove a drive, so that the next start does not add it
 // again.
-func (c *configured) remove(ctx context.Context, id fsapi.DriveID) error {
+func (c *configReconciler) remove(ctx context.Context, id fsapi.DriveID) error {
 	known, err := c.records(ctx)
 	if err != nil {
 		return err
@@ -340,7 +342,7 @@ func (c *configured) remove(ctx context.Context, id fsapi.DriveID) error {
 }
 
 // moved records that drive to has replaced drive id.
-func (c *configured) moved(ctx context.Context, id, to fsapi.DriveID) error {
+func (c *configReconciler) moved(ctx context.Context, id, to fsapi.DriveID) error {
 	known, err := c.records(ctx)
 	if err != nil {
 		return err
@@ -364,9 +366,9 @@ func (c *configured) moved(ctx context.Context, id, to fsapi.DriveID) error {
 	return nil
 }
 
-// note tells the user what to change in the configuration after a command has changed a drive; "":
-// nothing. gone: the drive was removed.
-func (c *configured) note(id fsapi.DriveID, gone bool) string {
+// note returns advice on how to update the configuration after a command has changed a drive, or removed it
+// (gone). It returns "" if no update is needed.
+func (c *configReconciler) note(id fsapi.DriveID, gone bool) string {
 	rec, _ := c.m.Table.Record(id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -377,7 +379,7 @@ func (c *configured) note(id fsapi.DriveID, gone bool) string {
 		if gone {
 			return fmt.Sprintf("it is still in %s: delete its [[drive]] %q there", c.file, d.Name)
 		}
-		_, differ := compare(configuredEntry(d), configEntry{}, recordedEntry(&rec), false)
+		_, differ := diffEntries(configuredEntry(d), configEntry{}, recordedEntry(&rec), false)
 		if d.Name != rec.Name {
 			differ = append(differ, "name="+rec.Name)
 		}
@@ -388,11 +390,10 @@ func (c *configured) note(id fsapi.DriveID, gone bool) string {
 	return ""
 }
 
-// ConfigNote tells the user what to change in the configuration after a command has changed a
-// drive; "": nothing.
+// ConfigNote returns advice on how to update the configuration after a command has changed a drive, or "".
 func (m *Manager) ConfigNote(id fsapi.DriveID) string { return m.entries.note(id, false) }
 
-// ConfigRecords returns what the metadata knows of each [[drive]], by its name in the configuration.
+// ConfigRecords returns the record of each [[drive]], by its name in the configuration.
 func (m *Manager) ConfigRecords(ctx context.Context) (map[string]ConfigRecord, error) {
 	return m.entries.records(ctx)
 }

@@ -22,7 +22,7 @@ func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.Dri
 		ID: id.String(), Name: rec.Name, Kind: rec.Kind, Location: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: t.Set.State(id).String(),
 		ReserveBytes: rec.Reserve, DriveLimits: api.DriveLimits(rec.DriveLimits), Segments: h.Parts.Segments, Bytes: h.Parts.Bytes,
 	}
-	out.Restarting, out.StoredKeys, out.Disks = t.Guard.Restarting(), rec.Keys != "", DescribeDisks(t.Disks.of(&rec))
+	out.Restarting, out.StoredKeys, out.Disks = t.Guard.Restarting(), rec.Keys != "", DescribeDisks(t.Disks.healthOf(&rec))
 	if most, schedule := ratesOf(&rec); !schedule.IsZero() {
 		now := t.n.Clock.Now()
 		out.RateNow = schedule.At(now, most).String() + " at " + now.Format("15:04 MST")
@@ -81,10 +81,10 @@ func latencies(w *watch.Drive) map[string]time.Duration {
 	return took
 }
 
-// ThisMachine is the machine of a store that is in no cluster. No node has such a name.
+// ThisMachine is the machine name of a store outside a cluster. It is not a valid node name.
 const ThisMachine = "."
 
-// ThisSite is the house of a store that is in no cluster.
+// ThisSite is the site name of a store outside a cluster.
 const ThisSite = "."
 
 // IsOffMachine reports whether a drive is off this machine: on another node, or in a bucket that is not a

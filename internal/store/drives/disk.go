@@ -34,7 +34,8 @@ func PlaceOf(rec *meta.DriveRecord) device.Place {
 	return device.Place{FS: rec.Where, Disk: BucketDisk + u.Scheme + "://" + u.Host + " " + u.Query().Get("endpoint")}
 }
 
-// BucketPlace is the same for all URLs of one prefix in one bucket, whatever else they set.
+// BucketPlace returns a key that is equal for all URLs of one prefix in one bucket, whatever their other
+// options.
 func BucketPlace(where string) string {
 	u, err := neturl.Parse(where)
 	if err != nil {
@@ -55,7 +56,7 @@ func sharedDiskText(disk string) string {
 	return "on one disk"
 }
 
-// diskGroup is the same for open drives whose disks overlap.
+// diskGroup returns a key that is equal for open drives whose disks overlap.
 func (r *capacity) diskGroup(set *blob.DriveSet) string {
 	return set.WithDiskGroup(drive.Info{Disk: r.disk}).Disk
 }

@@ -14,13 +14,14 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// bucketCacheRate is how many written bytes a second the cache of a bucket store keeps by default. Behind a slower link that is
-// all of them. A faster link can fetch them again quickly, and a large copy would wait for the cache's disk, wear it, and evict what is in use.
+// bucketCacheRate limits, in bytes per second, how much newly written data a bucket store caches by default.
+// Behind a slower link every write is cached. A faster link can fetch the data again quickly, and without the
+// limit a large copy would wait for the cache's disk, wear it out and evict the working set.
 const bucketCacheRate = 32 << 20
 
-// cached puts a drive behind its disk cache where it should have one. Without
-// its cache a drive is slow, but works.
-func cached(n *datadir.Node, rec meta.DriveRecord, d drive.Drive) drive.Drive {
+// withDiskCache wraps d in its disk cache, if it should have one. If the cache cannot be opened, it logs the
+// error and returns d, which is slower but works.
+func withDiskCache(n *datadir.Node, rec meta.DriveRecord, d drive.Drive) drive.Drive {
 	size, through := rec.Cache, n.Config.DiskCache.WriteThrough
 	var rate int64
 	if size == 0 && n.Config.Engine.Bucket() && rec.Kind == KindBucket && !strings.HasPrefix(rec.Where, "file:") {

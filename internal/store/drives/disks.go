@@ -16,14 +16,14 @@ import (
 	"github.com/strakefs/strake/internal/core/telemetry"
 )
 
-// KindDiskFailing is the problem of a disk that SMART says should be replaced.
+// KindDiskFailing is the problem kind for a disk that should be replaced according to SMART.
 const KindDiskFailing = "disk_failing"
 
 // Disks reports the health of the disks below the drives. Safe for concurrent use.
 type Disks struct{ t *Table }
 
-// below returns the device.Place.Disk that a drive had when it was opened, without touching the drive.
-func (d Disks) below(id fsapi.DriveID) string {
+// diskOf returns the device.Place.Disk that a drive had when it was opened, without touching the drive.
+func (d Disks) diskOf(id fsapi.DriveID) string {
 	d.t.mu.Lock()
 	defer d.t.mu.Unlock()
 	if r := d.t.capacities[id]; r != nil {
@@ -32,12 +32,13 @@ func (d Disks) below(id fsapi.DriveID) string {
 	return ""
 }
 
-// of returns the health of a drive's disks, without waiting for them. Another node reports that of its own.
-func (d Disks) of(rec *meta.DriveRecord) []device.Health {
+// healthOf returns the cached health of a drive's disks, without waiting for them. For a drive of another node
+// it returns that node's last report.
+func (d Disks) healthOf(rec *meta.DriveRecord) []device.Health {
 	switch t := d.t; {
 	case WantedState(*rec) == drive.Retired:
 	case rec.Kind == KindDir:
-		return device.HealthOf(d.below(rec.ID))
+		return device.HealthOf(d.diskOf(rec.ID))
 	case rec.Kind == KindNode:
 		node, _, _ := SplitNodePath(rec.Where)
 		offers := t.o.Nodes.Offers(node)
@@ -48,9 +49,10 @@ func (d Disks) of(rec *meta.DriveRecord) []device.Health {
 	return nil
 }
 
-// SharedWith names something else that the store keeps on the disk of an open drive, as in "drive disk2"; "": nothing.
+// SharedWith names another part of the store that is on the same disk as an open drive, such as "drive disk2"
+// or "the data directory". It returns "" if there is none.
 func (d Disks) SharedWith(id fsapi.DriveID) string {
-	if rec, _ := d.t.Record(id); rec.Kind == KindDir && device.Overlap(d.below(id), device.Of(d.t.n.Dir.Path).Disk) {
+	if rec, _ := d.t.Record(id); rec.Kind == KindDir && device.Overlap(d.diskOf(id), device.Of(d.t.n.Dir.Path).Disk) {
 		return "the data directory"
 	}
 	if names := d.t.sameDisk(id); len(names) > 0 {
@@ -67,8 +69,9 @@ func DescribeDisks(list []device.Health) (out []api.DiskHealth) {
 	return out
 }
 
-// Problems reports the disks of drives and of the data directory that should be replaced. complete is false while a
-// disk has not been asked since its server started, so that an earlier alert may still hold.
+// Problems reports the disks that should be replaced, below the drives and the data directory. complete is
+// false while some disk has not been checked since its server started; an earlier alert may then still be
+// valid.
 func (d Disks) Problems() (out []problem.Problem, complete bool) {
 	complete = true
 	bad := func(h *device.Health) bool {
@@ -81,7 +84,7 @@ func (d Disks) Problems() (out []problem.Problem, complete bool) {
 	moveData := fmt.Sprintf("The data directory is on this disk. Save a recovery kit with 'strake kit', stop the server, copy all of %s to another disk, and mount that at the same path.", dir.Path)
 	reported := map[string]bool{}
 	for _, e := range d.t.List() {
-		for _, h := range d.of(&e.DriveRecord) {
+		for _, h := range d.healthOf(&e.DriveRecord) {
 			if !bad(&h) {
 				continue
 			}
@@ -105,8 +108,9 @@ func (d Disks) Problems() (out []problem.Problem, complete bool) {
 	return out, complete
 }
 
-// diskProblem reports a disk. of names what is on it, and where its node, as in " on node nas2".
-func diskProblem(subject, of, where string, h *device.Health, advice string) problem.Problem {
+// diskProblem builds the problem for a bad disk. user names the drive or directory on it. where is "" or names
+// its node, as in " on node nas2".
+func diskProblem(subject, user, where string, h *device.Health, advice string) problem.Problem {
 	level, is := problem.Critical, "is failing"
 	if h.Condition == device.Degraded {
 		level, is = problem.Warning, "may fail soon"
@@ -115,8 +119,8 @@ func diskProblem(subject, of, where string, h *device.Health, advice string) pro
 	if label := strings.TrimSpace(h.Model + " " + h.Serial); label != "" {
 		disk += " (" + label + ")"
 	}
-	return problem.New(KindDiskFailing, level, subject+" "+h.Device, "%s: disk %s%s %s: %s. %s", of, disk, where, is, h.Detail, advice).
-		WithText("The disk of %s %s, and should be replaced. It is %s%s, and reports: %s", of, is, disk, where, h.Detail).
+	return problem.New(KindDiskFailing, level, subject+" "+h.Device, "%s: disk %s%s %s: %s. %s", user, disk, where, is, h.Detail, advice).
+		WithText("The disk of %s %s, and should be replaced. It is %s%s, and reports: %s", user, is, disk, where, h.Detail).
 		WithAdvice("%s If the disk is part of a RAID or pool, replace it there instead. 'smartctl -a %s' shows its full report.", advice, h.Device)
 }
 

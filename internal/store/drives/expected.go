@@ -19,7 +19,8 @@ func expectedOn(t *Table, tier string) (list []drive.Info) {
 	return list
 }
 
-// MayReturn returns blob.Options.MayReturn.
+// MayReturn returns the function for blob.Options.MayReturn, which reports whether an unreachable drive can
+// come back without an administrator, so that waiting for it makes sense.
 func MayReturn(t *Table) func(fsapi.DriveID) bool {
 	return func(id fsapi.DriveID) bool {
 		t.mu.Lock()
@@ -29,7 +30,8 @@ func MayReturn(t *Table) func(fsapi.DriveID) bool {
 	}
 }
 
-// HasOutage reports whether a drive is unreachable that nobody has retired. That says nothing about its data (D28).
+// HasOutage reports whether any drive is unreachable and not retired. An outage does not imply that data is
+// damaged or lost (D28).
 func HasOutage(t *Table) bool { return hasOutage(t, false) }
 
 // HasBucketOutage is HasOutage for buckets alone. Unlike a missing disk, a bucket is unlikely to be dead.
@@ -46,14 +48,15 @@ func hasOutage(t *Table, bucketsOnly bool) bool {
 	return false
 }
 
+// mayReturnLocked reports whether a drive is healthy or has a transient error. REQUIRES: t.mu held.
 func mayReturnLocked(t *Table, id fsapi.DriveID) bool {
 	err := t.errs[id]
 	if w := t.watched[id]; w != nil && !Healthy(w) {
 		err = w.Status().LastErr
 	}
 	f := fsapi.FailureOf(err)
-	passes := f == fsapi.FailureUnavailable || f != fsapi.FailureRefused && f != fsapi.FailureCorrupt && !refuses(err)
-	return passes && fsapi.CodeOf(err) != fsapi.CodeMediaError
+	transient := f == fsapi.FailureUnavailable || f != fsapi.FailureRefused && f != fsapi.FailureCorrupt && !refuses(err)
+	return transient && fsapi.CodeOf(err) != fsapi.CodeMediaError
 }
 
 // ReadsHang returns an error with fsapi.CodeOutage if reads wait for a drive that hangs: see watch.Drive.Hangs.

@@ -27,7 +27,8 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// Source is what a further group follows.
+// Source supplies a further group with the Catalog of group 0. The group reconciles its parts of the drives
+// with it in repeated, idempotent passes, and never retires a part that holds the only copy of some data.
 type Source struct {
 	Self string // the name of this node
 	// Catalog returns the newest catalog, which may be nil, and a channel that is closed when there may be a newer one.
@@ -38,8 +39,8 @@ type Source struct {
 
 const (
 	followInterval = 30 * time.Second // between passes while nothing is left to do
-	followRetry    = time.Second      // otherwise
-	followWait     = 5 * time.Second  // of a command, for a pass
+	followRetry    = time.Second      // between passes while a step is unfinished
+	followWait     = 5 * time.Second  // how long a command waits for a pass
 )
 
 // followBackoff spaces the attempts for one drive: a bucket's provider bills them.
@@ -52,8 +53,9 @@ type followFailure struct {
 	err  error
 }
 
-// Prepare gives the parts their names and settings, which reopens those that change. Call it before clients are served, so
-// that the conversion of a group disturbs none. Follow repeats what fails.
+// Prepare applies the catalog's names and settings to the parts, and reopens those that change. Call it before
+// clients are served, so that converting the group of an earlier release does not disturb them. It ignores
+// errors, because Follow retries.
 func (s *Sharing) Prepare(ctx context.Context, from Source) {
 	if c, _ := from.Catalog(); c != nil && s.m.Table.Guard.Hold() == nil {
 		p := followPass{Sharing: s, from: from, catalog: c}
@@ -61,7 +63,7 @@ func (s *Sharing) Prepare(ctx context.Context, from Source) {
 	}
 }
 
-// Follow keeps the parts of a further group as the catalog says, until ctx ends.
+// Follow reconciles the parts of a further group with each new catalog, until ctx ends.
 func (s *Sharing) Follow(ctx context.Context, from Source) {
 	s.source.Store(&from)
 	for {
@@ -80,7 +82,7 @@ func (s *Sharing) Follow(ctx context.Context, from Source) {
 	}
 }
 
-// Wake makes Follow look again, as when a node offers a new directory.
+// Wake starts another pass of Follow, for example because a node offers a new directory.
 func (s *Sharing) Wake() { chans.Wake(s.wake) }
 
 // Follows reports whether this is a further group with a catalog. It first waits some seconds for the newest to be applied.
@@ -164,7 +166,7 @@ func (p *followPass) run(ctx context.Context) {
 	for _, leaving := range []bool{false, true} { // a successor comes before the drive that it replaces
 		for _, d := range p.catalog.Drives {
 			if d.state().Leaving() == leaving && ctx.Err() == nil {
-				p.try(ctx, d)
+				p.reconcile(ctx, d)
 			}
 		}
 	}
@@ -175,8 +177,8 @@ func (p *followPass) run(ctx context.Context) {
 	p.followed.Notify()
 }
 
-// try follows one drive, unless that has failed recently.
-func (p *followPass) try(ctx context.Context, d Spec) {
+// reconcile adds or updates this group's part of one drive, unless it is backing off after a failure.
+func (p *followPass) reconcile(ctx context.Context, d Spec) {
 	p.mu.Lock()
 	f := p.failed[d.Name]
 	p.mu.Unlock()
@@ -209,7 +211,8 @@ func (p *followPass) partOf(parent fsapi.DriveID) meta.DriveRecord {
 	return meta.DriveRecord{}
 }
 
-// place returns where the part of a drive belongs, in the form of clusterPlace and in that of this store's records.
+// place returns the location for this group's part of a drive in two forms: as clusterPlace spells it, and as
+// this store's drive records do.
 func (p *followPass) place(d Spec) (inCluster, where string) {
 	inCluster, _ = p.from.Place(d.Where, p.m.n.Config.Group) // group 0 has checked the URL
 	if node, path, ok := SplitNodePath(inCluster); ok && node == p.from.Self && p.m.o.Voter == nil {
@@ -223,7 +226,8 @@ func (p *followPass) link(ctx context.Context, part, parent fsapi.DriveID) error
 	return p.m.o.Meta.PutSetting(ctx, parentSetting+part.String(), []byte(parent.String()))
 }
 
-// findParents reads the links of the parts, and links those of earlier releases by their places.
+// findParents loads the link from each part to its drive in the catalog. Earlier releases recorded no links, so
+// their parts are matched by location.
 func (p *followPass) findParents(ctx context.Context, parts []Entry) error {
 	p.parents = map[fsapi.DriveID]fsapi.DriveID{}
 	err := p.m.o.Meta.EachSetting(ctx, parentSetting, func(name string, value []byte) error {
@@ -233,7 +237,9 @@ func (p *followPass) findParents(ctx context.Context, parts []Entry) error {
 		}
 		return nil
 	})
-	for _, alike := range []bool{true, false} { // an old disk and its replacement may have one place
+	// An old disk and its replacement may have the same location. So the first round pairs only a departing
+	// part with a departing drive, and a staying part with a staying one.
+	for _, alike := range []bool{true, false} {
 		for _, part := range parts {
 			if err != nil || p.parents[part.ID] != 0 {
 				continue
@@ -362,8 +368,8 @@ func (p *followPass) driveAt(ctx context.Context, rec meta.DriveRecord) (fsapi.D
 	}, func(fsapi.DriveID) {})
 }
 
-// followPlace gives a part the path and the credentials of its drive, but only if it is found with them: a restored group 0
-// may have outdated ones.
+// followPlace applies the path and credentials of a drive to its part. It first verifies that they lead to the
+// part, because a group 0 that was restored from a backup may publish outdated ones.
 func (p *followPass) followPlace(ctx context.Context, part meta.DriveRecord, d Spec) error {
 	if d.Removed {
 		return nil
@@ -433,7 +439,7 @@ func (p *followPass) followState(ctx context.Context, part meta.DriveRecord, d S
 // setState changes the state of a part. One with the only copy of data is drained, and never retired.
 func (p *followPass) setState(ctx context.Context, part meta.DriveRecord, want drive.State) error {
 	if want.Leaving() {
-		_ = p.m.upkeep.Grace.YieldTo(ctx, part.ID) // or surplus copies are given up later
+		_ = p.m.upkeep.Grace.YieldTo(ctx, part.ID) // if this fails, surplus copies are released later
 	}
 	if want != drive.Retired {
 		return p.m.SetState(ctx, part.ID, want)

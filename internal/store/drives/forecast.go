@@ -14,8 +14,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// Forecast computes the free space for data with some copies if drives gave up bytes. It uses the capacities that they
-// reported last, and queries none.
+// Forecast predicts the free space for data with a given set of copies after bytes have been freed on some
+// drives. It uses the last reported capacities and queries no drive.
 type Forecast struct {
 	t       *Table
 	copies  []policy.Copy
@@ -29,8 +29,9 @@ func NewForecast(ctx context.Context, t *Table, copies []policy.Copy) (Forecast,
 	return Forecast{t, copies, sum.Drives, sum.PendingBytes}, err
 }
 
-// With returns the free space after drives have given up so many bytes, and with evicted all their evictable copies. An
-// evictable copy can always take the place of others.
+// With returns the free space after freed[id] bytes have been deleted from each drive. If evicted is set, all
+// evictable data counts as deleted too. It always does on a tier where the new data is itself evictable,
+// because one evictable copy may displace another.
 func (f Forecast) With(ctx context.Context, freed map[fsapi.DriveID]int64, evicted bool) local.FreeSpace {
 	return availableWith(ctx, f.t, f.copies, f.pending, func(id fsapi.DriveID) int64 {
 		rec, c, more := f.t.recs[id], f.t.capacities[id].cap, freed[id]
@@ -56,12 +57,14 @@ func excessBytes(rec *meta.DriveRecord, c drive.Capacity) int64 {
 	return 0
 }
 
-// isCapped reports whether a bucket is full by its provider's word. Nothing says how much deleting would help, if at all.
+// isCapped reports whether a bucket is full because of its provider's limit and not its quota. It is then
+// unknown how much would have to be deleted, or whether deleting helps at all.
 func isCapped(rec *meta.DriveRecord, c drive.Capacity) bool {
 	return rec.Kind == KindBucket && c.Avail == 0 && (rec.Quota == 0 || c.Used < rec.Quota)
 }
 
-// Size returns the bytes of data that the smallest tier with a permanent copy has room for, used or not.
+// Size returns the total capacity for data, used or free, in bytes. The smallest tier with a permanent copy
+// decides.
 func (f Forecast) Size(ctx context.Context) int64 {
 	all := map[fsapi.DriveID]int64{}
 	for id, u := range f.held {
@@ -70,9 +73,9 @@ func (f Forecast) Size(ctx context.Context) int64 {
 	return f.With(ctx, all, false).AllCopies
 }
 
-// Short returns the drives whose lack of space keeps so many bytes from getting all their permanent copies, each with the
-// most bytes that it may have to give up. unreachable names a drive on any tier of the copies that cannot be read or relied
-// on (D17); "": there is none.
+// Short returns the drives that are too full for the permanent copies of bytes of new data, each with an upper
+// bound of the bytes to free there. unreachable names a drive on one of the copies' tiers that is unreadable or
+// not yet reconciled (D17), or is "".
 func (f Forecast) Short(ctx context.Context, bytes int64) (short map[fsapi.DriveID]int64, unreachable string) {
 	short, places := map[fsapi.DriveID]int64{}, f.t.Places()
 	for _, c := range f.copies {
@@ -101,7 +104,8 @@ func (f Forecast) Usage(ids []fsapi.DriveID) (reported, recorded int64) {
 	return reported, recorded
 }
 
-// Caches returns the drives on the tiers of evictable copies that have less than so many bytes free, each with what it lacks.
+// Caches returns the drives that hold evictable data for these copies and have less than bytes free, each with
+// its shortfall in bytes.
 func (f Forecast) Caches(bytes int64) map[fsapi.DriveID]int64 {
 	short := map[fsapi.DriveID]int64{}
 	for id, u := range f.held {

@@ -9,8 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// RecordRecovery makes rec.Head the fork point of all recorded drives, so that one with later metadata is
-// preserved when it is opened (D22). No Manager may be using m.
+// RecordRecovery makes rec.Head the fork point of all recorded drives: the last batch that the restored
+// metadata shares with the lost one. A drive with metadata beyond that point is preserved when it is opened
+// (D22); see preserve.go. No Manager may be using m.
 func RecordRecovery(ctx context.Context, m *meta.Store, rec rollback.Recovery) error {
 	recs, err := m.Drives(ctx)
 	if err != nil {
@@ -27,9 +28,10 @@ func RecordRecovery(ctx context.Context, m *meta.Store, rec rollback.Recovery) e
 	return ledger.Recovered(ctx, rec, ids)
 }
 
-// recordLoad gives a fork point to the drives that are missing when a loaded dump is first opened. A dump has no
-// position in the drives' log. As in 'meta restore', the operator has given up what the reachable drives have,
-// so their last batch is the fork point. Call it before any metadata is copied to them.
+// recordLoad sets the fork point of the drives that are missing when a loaded dump is first opened. A dump has
+// no position in the metadata log on the drives. As with 'meta restore', the operator has chosen to discard the
+// history on the reachable drives, so their last batch serves as the fork point. Call it before any metadata is
+// backed up to them.
 func (g *Guard) recordLoad(ctx context.Context, recs []meta.DriveRecord) error {
 	if restored, err := g.m.claims.restored(ctx); err != nil || !restored || !g.embedded() {
 		return err

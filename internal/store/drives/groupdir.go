@@ -7,8 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 )
 
-// GroupDir returns a further group's directory in the drive at path. It is on the same disk, and so is absent while that is
-// not mounted, but in dir.Private, where group 0 takes nothing for its own data.
+// GroupDir returns the directory of a further metadata group inside the drive at path. It is on the drive's
+// disk, so it is absent while that is unmounted. It lies below dir.Private, so group 0 never mistakes its files
+// for its own blobs.
 func GroupDir(path string, number uint32) string {
 	return filepath.Join(dir.Private(path), "groups", strconv.FormatUint(uint64(number), 10))
 }

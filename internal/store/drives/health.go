@@ -203,7 +203,7 @@ func (m *Manager) checkHealth(ctx context.Context, last map[fsapi.DriveID]drive.
 	m.verifyUnclean(ctx)
 	m.Table.Versioning.check(ctx)
 	for _, rec := range m.Table.OnNode("") {
-		m.Table.Disks.of(&rec) // starts the checks that are due
+		m.Table.Disks.healthOf(&rec) // starts the checks that are due
 	}
 }
 
@@ -236,7 +236,7 @@ func (m *Manager) Retry(ctx context.Context, id fsapi.DriveID) {
 		defer end()
 		_ = w.ProbeNow(probe) // the result shows in its status
 	case m.Table.Versioning.last(id).keeps:
-		m.Table.Versioning.ask(ctx, id)
+		m.Table.Versioning.query(ctx, id)
 	}
 }
 

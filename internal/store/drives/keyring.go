@@ -12,7 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// MergeKeyring is datadir.MergeKeyring with the newest copy on drives, if they have one.
+// MergeKeyring merges the newest keyring copy on the given drives into the keyring of the data directory: see
+// datadir.MergeKeyring.
 func MergeKeyring(ctx context.Context, n *datadir.Node, from []drive.Drive, origin datadir.MetadataOrigin) error {
 	copies, _ := checkpoint.Keyrings(ctx, from) // without one there is nothing to merge
 	err := datadir.MergeKeyring(ctx, n, keyring.Newest(copies), origin)

@@ -24,7 +24,8 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// Sealed keys are the form, a random salt, and the JSON of api.BucketKeys under AES-256-GCM.
+// The credentials of a bucket are stored in its drive record, encrypted: a format version byte, a random salt,
+// and the JSON of api.BucketKeys under AES-256-GCM.
 const (
 	keysForm    = 1
 	keysSaltLen = 32
@@ -128,10 +129,10 @@ func setKeys(ctx context.Context, n *datadir.Node, rec *meta.DriveRecord, keys *
 	return nil
 }
 
-// trialTimeout bounds TryBucket: somebody is waiting for it.
+// trialTimeout bounds TryBucket, for which a user is waiting.
 const trialTimeout = 30 * time.Second
 
-// trialKey is always the same, so that a trial removes what a failed one has left.
+// trialKey names the test object. It is constant, so that each trial removes the leftover of a failed one.
 const trialKey = object.ProbePrefix + "trial"
 
 // TryBucket writes, reads, lists and deletes a small object, and makes a multipart upload. A failure is
@@ -211,10 +212,10 @@ func findTrial(ctx context.Context, store object.Store) error {
 	return err
 }
 
-// trialError words the failure of a trial. Its kind is never fsapi.Unauthorized, which clients take
-// for the end of their own session.
+// trialError turns the failure of a trial into advice for the user. Its kind is never fsapi.Unauthorized, which
+// API clients would take for the expiry of their own session.
 func trialError(verb string, err error, keys *api.BucketKeys) error {
-	says := func(words ...string) bool {
+	mentions := func(words ...string) bool {
 		text := strings.ToLower(err.Error())
 		return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(text, w) })
 	}
@@ -223,19 +224,19 @@ func trialError(verb string, err error, keys *api.BucketKeys) error {
 	}
 	field, text := "endpoint", "cannot "+verb+" the bucket: check the address of the service"
 	switch kind := fsapi.KindOf(err); {
-	case says("invalidaccesskeyid", "xadminusernotfound", "credential access key"):
+	case mentions("invalidaccesskeyid", "xadminusernotfound", "credential access key"):
 		return plain("access_key", "the service does not know this access key: copy it again, and check that it is for this region")
-	case says("signaturedoesnotmatch"):
+	case mentions("signaturedoesnotmatch"):
 		return plain("secret_key", "the service refuses the secret key: copy it again, or make a new key")
-	case kind == fsapi.NoDevice, says("invalidbucketname"):
+	case kind == fsapi.NoDevice, mentions("invalidbucketname"):
 		return plain("bucket", "the service has no bucket of this name: create it there first, or check the name and the region")
-	case kind == fsapi.Unauthorized, says("authenticationfailed"):
+	case kind == fsapi.Unauthorized, mentions("authenticationfailed"):
 		field, text = "secret_key", "the service refuses these keys: copy them again, or make new ones"
-	case kind == fsapi.NoSpace, says("cap exceeded"):
+	case kind == fsapi.NoSpace, mentions("cap exceeded"):
 		field, text = "bucket", "the bucket is full, or its account has reached a limit"
 	case kind == fsapi.Access: // Cloudflare and Garage also answer so for a wrong name or secret
 		field, text = "access_key", "this key may not "+verb+" the bucket: allow it to read, write, list and delete, and check the secret key and the bucket's name"
-	case says("authorizationheadermalformed", "permanentredirect", "illegallocationconstraint"):
+	case mentions("authorizationheadermalformed", "permanentredirect", "illegallocationconstraint"):
 		field, text = "region", "the bucket is in another region"
 	}
 	return plain(field, text+" ("+inert.Line(redact(err.Error(), keys))+")")

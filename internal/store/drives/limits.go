@@ -10,14 +10,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Limits hold for all metadata groups together. A rate is divided among the groups that wait for it, and a bucket's quota
-// and scrub budget by what the groups store there. Package dir keeps the quota of a directory, since one process has all its
-// parts.
+// The limits of a drive apply to all metadata groups together. Each group reports its Use, and derives its
+// share from the reports of the others. A rate is divided among the groups that it currently throttles. A
+// bucket's quota and scrub budget are divided according to the bytes that each group stores there. The quota of
+// a directory is enforced by package dir, because one process serves all of its parts.
 
-// Use is what one group uses of the limits, by the IDs in the Catalog. It is coarse, so that the cluster map seldom changes.
+// Use is one group's consumption of the shared limits, by the drive IDs of the Catalog. The values are coarse,
+// so that the cluster map seldom changes.
 type Use struct {
 	Bytes   map[fsapi.DriveID]int64 `json:"bytes,omitempty"`   // in each bucket, rounded up
-	Reading []fsapi.DriveID         `json:"reading,omitempty"` // the drives for whose rate its reads wait
+	Reading []fsapi.DriveID         `json:"reading,omitempty"` // drives whose rate limit throttles the group's reads
 	Writing []fsapi.DriveID         `json:"writing,omitempty"`
 	Jobs    bool                    `json:"jobs,omitempty"` // its jobs use a limited job rate
 }
@@ -25,19 +27,19 @@ type Use struct {
 const (
 	// busyFor is how long a group keeps its share of a rate after it has waited for it.
 	busyFor = 3 * time.Second
-	// quotaSteps is how many different Use.Bytes there are up to a quota.
+	// quotaSteps sets the granularity of Use.Bytes: it is rounded up to a multiple of quota/quotaSteps.
 	quotaSteps = 1024
 	// evenScrubShare is the part of a scrub budget that is divided evenly, so that a small group can read a whole segment.
 	evenScrubShare = 1.0 / 8
 )
 
-// rateWaits is limit.Rate.Waits for reads and for writes, and when each last changed.
+// rateWaits holds the last value of limit.Rate.Waits and when it changed, for reads and for writes.
 type rateWaits [2]struct {
 	count int64
 	at    time.Time
 }
 
-// Use returns what this group uses now. It does no I/O.
+// Use returns this group's current consumption. It does no I/O.
 func (s *Sharing) Use() *Use {
 	t, v, now := s.m.Table, s.view.Load(), s.m.n.Clock.Now()
 	u := &Use{Bytes: map[fsapi.DriveID]int64{}, Jobs: upkeep.Limiter(s.m.upkeep).UsedWithin(busyFor)}
@@ -73,7 +75,8 @@ func (s *Sharing) Use() *Use {
 	return u
 }
 
-// completed returns u with bytes for exactly the buckets of c. Where the group cannot tell now, those of was still count.
+// completed returns a copy of u whose Bytes has only drives that are still in c. Where u lacks a value, as for
+// an unreachable bucket, it keeps the one from the previous report, was.
 func (u *Use) completed(c *Catalog, was Use) Use {
 	out := *u
 	out.Bytes = map[fsapi.DriveID]int64{}
@@ -118,7 +121,7 @@ func (s *Sharing) setView(v *sharedView) {
 	}
 }
 
-// BytesOfOthers returns what the other groups stored in a bucket drive some seconds ago.
+// BytesOfOthers returns the bytes that the other groups store in a bucket drive, as of some seconds ago.
 func (s *Sharing) BytesOfOthers(id fsapi.DriveID) (n int64) {
 	for u := range s.others {
 		n += u.Bytes[s.view.Load().parent(id)]

@@ -28,8 +28,8 @@ func FileLines(lost *api.LostFiles, command string) inert.Lines {
 	return inert.Lines(b.String())
 }
 
-// GivenUpText names the files that --lose gave up; "": there are none. retained is the note of
-// the check for retained files, which is added where the list is cut short.
+// GivenUpText returns a message that names the files which lost data to --lose. retained is the note about
+// files under retention. It is appended if the list is truncated, and returned alone if the list is empty.
 func GivenUpText(lost *api.LostFiles, retained string) string {
 	if len(lost.Files) == 0 {
 		return retained
@@ -41,7 +41,8 @@ func GivenUpText(lost *api.LostFiles, retained string) string {
 	return text
 }
 
-// GivenUpLosses says, before it happens, that the data which is only on what is given up; nothing if there is none.
+// GivenUpLosses returns the warning to show before the data in only is discarded, or nil if there is no such
+// data. what names the drive or node that is being removed.
 func GivenUpLosses(only *api.LostFiles, what string) []string {
 	if only.Segments == 0 {
 		return nil

@@ -9,13 +9,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// lostInodes is how many inode numbers a lost history is assumed to have used at most: those of 256 starts. It is small
-// enough that dozens of restores leave the numbers within 32 bits.
+// lostInodes is the assumed upper bound of the inode numbers allocated after a restored state: as many as 256
+// server starts reserve. It is small enough to keep the numbers within 32 bits through dozens of restores.
 const lostInodes = 1 << 24
 
-// SkipLostInodes makes metadata that has gone back pass over the inode numbers that were likely used since. Mounts and NFS
-// clients still have those, and would reach other files by them. Change counters derive from them, too (D29).
-// The distance is random, because the same state may be restored again.
+// SkipLostInodes advances the inode allocator of each volume after a restore, past the numbers that the lost
+// changes probably used. Mounts and NFS clients still hold those numbers, and would reach unrelated files if
+// they were reused. Change counters derive from them too (D29). The distance is random, because the same state
+// may be restored again.
 func SkipLostInodes(ctx context.Context, m *meta.Store) error {
 	list, err := m.Volumes(ctx)
 	for i := 0; i < len(list) && (err == nil || errors.Is(err, fsapi.Corrupt)); i++ {

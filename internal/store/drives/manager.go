@@ -23,7 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/trace"
 )
 
-// Options are what the drives of a store need. Fields are required unless they say otherwise.
+// Options configures a Manager. Fields are required unless noted otherwise.
 type Options struct {
 	Node   *datadir.Node
 	Meta   *meta.Store
@@ -83,7 +83,7 @@ type Manager struct {
 	o        *Options
 	upkeep   *upkeep.Upkeep // nil until Attach
 	claims   *claims
-	entries  *configured
+	entries  *configReconciler
 	uploads  *provider.Memory   // shared by all bucket drives
 	changing sync.Mutex         // held while a record is changed; taken before Table.mu
 	checks   chan chan struct{} // asks Run for a health check, after which it closes the channel
@@ -105,8 +105,8 @@ func New(ctx context.Context, o Options) (*Manager, error) {
 	t.Guard = guard
 	t.Set.SetUnreachable(t.notOpen)
 	t.Set.SetExpected(func(tier string) []drive.Info { return expectedOn(t, tier) })
-	t.Set.SetReconciled(guard.counts)
-	m.entries = newConfigured(m, &m.n.Config)
+	t.Set.SetReconciled(guard.reconciled)
+	m.entries = newConfigReconciler(m, &m.n.Config)
 	t.queries, t.cancelQueries = context.WithCancel(context.WithoutCancel(ctx))
 	m.n.OnClose(m.close)
 	return m, nil

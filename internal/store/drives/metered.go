@@ -11,26 +11,26 @@ import (
 )
 
 // Metered returns d with the bytes that are written to it and read from it added to bytes.
-func Metered(d drive.Drive, bytes *atomic.Int64) drive.Drive { return metered{d, bytes} }
+func Metered(d drive.Drive, bytes *atomic.Int64) drive.Drive { return meteredDrive{d, bytes} }
 
-type metered struct {
+type meteredDrive struct {
 	drive.Drive
 	bytes *atomic.Int64
 }
 
-var _ drive.BatchDeleter = metered{}
+var _ drive.BatchDeleter = meteredDrive{}
 
 // Meter is Metered for several drives.
 func Meter(drives []drive.Drive, bytes *atomic.Int64) []drive.Drive {
 	list := make([]drive.Drive, len(drives))
 	for i, d := range drives {
-		list[i] = metered{d, bytes}
+		list[i] = meteredDrive{d, bytes}
 	}
 	return list
 }
 
 // Create implements drive.Drive.
-func (m metered) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
+func (m meteredDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
 	w, err := m.Drive.Create(ctx, name, size)
 	if err != nil {
 		return nil, err
@@ -39,14 +39,14 @@ func (m metered) Create(ctx context.Context, name string, size int64) (drive.Wri
 }
 
 // ReadAt implements drive.Drive.
-func (m metered) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+func (m meteredDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	n, err := m.Drive.ReadAt(ctx, name, off, p)
 	m.bytes.Add(int64(n))
 	return n, err
 }
 
 // DeleteMany implements drive.BatchDeleter.
-func (m metered) DeleteMany(ctx context.Context, names []string) error {
+func (m meteredDrive) DeleteMany(ctx context.Context, names []string) error {
 	return drive.DeleteMany(ctx, m.Drive, names)
 }
 

@@ -42,7 +42,7 @@ func (t *Table) Samples(ctx context.Context) (out []telemetry.Sample) {
 			out = append(out, callSamples(name, d.Watch)...)
 		}
 		out = append(out, t.capacitySamples(name, id)...)
-		out = append(out, diskSamples(name, t.Disks.of(&d.DriveRecord))...)
+		out = append(out, diskSamples(name, t.Disks.healthOf(&d.DriveRecord))...)
 	}
 	return out
 }

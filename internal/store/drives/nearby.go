@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// EndpointHost returns the scheme of a bucket's URL, and the host of its endpoint; "" for what it lacks.
+// EndpointHost returns the scheme of a bucket's URL and the lower-case host of its endpoint parameter. A
+// missing part is "", and both are if the URL is invalid.
 func EndpointHost(where string) (scheme, host string) {
 	u, err := url.Parse(where)
 	if err != nil {
@@ -20,7 +21,8 @@ func EndpointHost(where string) (scheme, host string) {
 	return u.Scheme, strings.ToLower(e.Hostname())
 }
 
-// Nearby reports whether the address of a bucket is one that only a local network has.
+// Nearby reports whether a bucket's endpoint is on the local network, judging only by its URL. Such a bucket
+// does not count as an off-site copy.
 func Nearby(where string) bool {
 	scheme, host := EndpointHost(where)
 	if host == "" {

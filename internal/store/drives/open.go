@@ -66,10 +66,12 @@ func (m *Manager) Add(ctx context.Context, req api.DriveAdd) (fsapi.DriveID, err
 	if req.TakeOver {
 		m.tookOver(rec)
 	}
-	m.Table.Versioning.ask(ctx, rec.ID)
+	m.Table.Versioning.query(ctx, rec.ID)
 	return rec.ID, nil
 }
 
+// plan validates a request and returns the record of the new drive, without storing it. It writes an identity
+// to a location that has none. If the drive is already recorded, the record comes with fsapi.Exist.
 func (m *Manager) plan(ctx context.Context, req api.DriveAdd) (meta.DriveRecord, error) {
 	rec := meta.DriveRecord{
 		Name: req.Name, Where: req.Path, Tier: req.Tier, Domain: req.Domain, Reserve: req.ReserveBytes,
@@ -231,8 +233,8 @@ func (m *Manager) Start(ctx context.Context, rec meta.DriveRecord) error {
 	return m.startIf(ctx, rec, false)
 }
 
-// startIf is Start. recorded: the drive is used only if rec is still its record once it is open,
-// which may take as long as its place hangs.
+// startIf implements Start. If recorded is set, the opened drive is used only if rec is still its record:
+// opening can hang for any length of time, and the drive may be changed or removed meanwhile.
 func (m *Manager) startIf(ctx context.Context, rec meta.DriveRecord, recorded bool) error {
 	o, err := m.open(ctx, rec)
 	var at device.Place
@@ -313,7 +315,8 @@ func (m *Manager) startWithin(ctx context.Context, rec meta.DriveRecord, timeout
 	return awaitOpen(ctx, m, rec, timeout)
 }
 
-// beginOpenLocked records a drive as not answering, until the awaitOpen that must follow knows better.
+// beginOpenLocked registers an attempt to open a drive, which counts as unresponsive until the attempt ends.
+// The caller holds t.mu, and must call awaitOpen next.
 func beginOpenLocked(t *Table, rec meta.DriveRecord) {
 	t.opening[rec.ID] = rec
 	t.recs[rec.ID] = rec
@@ -340,8 +343,8 @@ func awaitOpen(ctx context.Context, m *Manager, rec meta.DriveRecord, timeout ti
 	return errNoResponse(&rec)
 }
 
-// opened is an open drive with its health watcher. unclean is set if it was not detached cleanly.
-type opened struct {
+// openDrive is an open drive with its health watcher. unclean is set if it was not detached cleanly.
+type openDrive struct {
 	top     drive.Drive
 	watch   *watch.Drive
 	line    *limit.Line
@@ -356,11 +359,11 @@ const (
 )
 
 // open opens the place of a record, wrapped for health checks, rate limits and caching.
-func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (opened, error) {
+func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (openDrive, error) {
 	line := limit.NewLine(m.n.Clock, limit.DefaultBackgroundShare)
 	base, err := m.openPlace(ctx, rec, false, line)
 	if err != nil {
-		return opened{}, err
+		return openDrive{}, err
 	}
 	id := rec.ID
 	watching := WatchOptions(rec, func(watch.Change) { m.wake(id) })
@@ -369,7 +372,7 @@ func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (opened, error
 	if paced {
 		watching.ReadWaits, watching.WriteWaits = line.Read.Waits, line.Write.Waits
 	}
-	o := opened{watch: watch.New(guardBackups(base), watching), line: line}
+	o := openDrive{watch: watch.New(guardBackups(base), watching), line: line}
 	if a, ok := base.(drive.CrashTracker); ok {
 		if _, risk := a.UncleanSince(); risk {
 			o.unclean = a
@@ -382,7 +385,7 @@ func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (opened, error
 	}
 	line.Set(ratesOf(&rec)) // not before: opening has a timeout
 	o.top = limit.New(below, limit.Options{Line: line, Paced: paced, Calls: calls(rec)})
-	o.top = cached(m.n, rec, o.top)
+	o.top = withDiskCache(m.n, rec, o.top)
 	return o, nil
 }
 
@@ -439,7 +442,7 @@ func WatchOptions(rec meta.DriveRecord, changed func(watch.Change)) watch.Option
 func (m *Manager) openPlace(ctx context.Context, rec meta.DriveRecord, takeOver bool, line *limit.Line) (drive.Drive, error) {
 	was := m.Table.Guard.Preserved(rec.ID)
 	d, err := openPlaceOnce(ctx, m, rec, takeOver, line)
-	if meta.IsQueued(err) { // see claiming
+	if meta.IsQueued(err) { // claimHook has chosen the incarnation for a second attempt
 		return openPlaceOnce(ctx, m, rec, takeOver, line)
 	}
 	if err != nil && !was && m.Table.Guard.Preserved(rec.ID) { // the attempt to claim it found that out
@@ -452,7 +455,7 @@ func openPlaceOnce(ctx context.Context, m *Manager, rec meta.DriveRecord, takeOv
 	readOnly := m.Table.Guard.ReadOnly() || m.Table.Guard.Preserved(rec.ID)
 	owner := m.n.Owner()
 	owner.Incarnation = m.Table.incarnation(rec.ID)
-	claiming := m.claiming(rec, owner.Incarnation, takeOver)
+	claiming := m.claimHook(rec, owner.Incarnation, takeOver)
 	if rec.Kind == KindNode {
 		return m.openOnNode(ctx, rec, owner, claiming, takeOver)
 	}

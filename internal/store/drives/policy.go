@@ -10,16 +10,16 @@ import (
 )
 
 // CheckPolicy returns fsapi.Invalid if the recorded drives, reachable or not, cannot satisfy a policy
-// that is to be set. holds is the effective policy that would result.
-func (t *Table) CheckPolicy(own, holds policy.Policy) error {
+// that is to be set. effective is the policy that would result.
+func (t *Table) CheckPolicy(own, effective policy.Policy) error {
 	for _, c := range own.Copies {
 		if n := t.onTier(c.Tier); n < c.WriteQuorum() {
 			return fsapi.Errorf(fsapi.Invalid, "copies=%s needs at least %d drives of tier %s and there are %d: add some with 'strake drive add'",
 				policy.Copies{c}, c.WriteQuorum(), c.Tier, n)
 		}
 	}
-	if holds.Ack == policy.AckRemote && (own.Ack != "" || len(own.Copies) > 0) {
-		return t.CheckRemoteAck(holds.Copies)
+	if effective.Ack == policy.AckRemote && (own.Ack != "" || len(own.Copies) > 0) {
+		return t.CheckRemoteAck(effective.Copies)
 	}
 	return nil
 }

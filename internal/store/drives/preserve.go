@@ -37,8 +37,9 @@ func (g *Guard) PreservesOpen() bool {
 	return slices.ContainsFunc(g.t.Set.All(), func(d drive.Drive) bool { return g.Preserved(d.Info().ID) })
 }
 
-// OtherHistoryNeeds implements upkeep.Options.MustKeep. The history on an open preserved drive may use any segment
-// from before its end, and loses it to a deletion unless the preserved drives have a whole copy. It does no I/O.
+// OtherHistoryNeeds implements upkeep.Options.MustKeep. The metadata on an open preserved drive may refer to
+// any segment created before its last batch. Such a segment must be kept, unless the preserved drives alone
+// hold a readable copy of it. It does no I/O.
 func (g *Guard) OtherHistoryNeeds(s *fsapi.Segment) bool {
 	shared := slices.ContainsFunc(g.t.Set.All(), func(d drive.Drive) bool {
 		r := g.ledger.Record(d.Info().ID)
@@ -76,7 +77,7 @@ func (g *Guard) compareHistory(ctx context.Context, rec meta.DriveRecord, d driv
 	switch {
 	case err != nil:
 		return err
-	case head.Stamp == 0: // it takes no metadata, but may have the segments of another drive's
+	case head.Stamp == 0: // the drive has no metadata backup, but may hold segments of another drive's history
 		if usedLater && last.Opened && r.Fork.Stamp != 0 && g.embedded() {
 			return g.markUnadopted(ctx, rec.ID, Unadopted{})
 		}

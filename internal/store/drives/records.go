@@ -13,8 +13,9 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// SmallFiles returns the check of the files that are needed to open the data directory and the drives (D27). A drive of another
-// node brings the findings of that node's data directory along. places returns further locations, such as metadata backups.
+// SmallFiles returns a check of the files that are needed to open the data directory and the drives (D27).
+// Checking a drive of another node also covers that node's data directory. places returns further locations to
+// check, such as metadata backups.
 func SmallFiles(t *Table, places func() []drive.Drive) metascrub.Check {
 	return func(ctx context.Context, sc metascrub.Scope) (out []metascrub.Finding, unchecked error) {
 		add := func(driveName, where string, found []ditto.Finding) {

@@ -23,7 +23,7 @@ func (t *Table) Places() map[fsapi.DriveID]redundancy.DriveStatus {
 	defer t.mu.Unlock()
 	at := make(map[fsapi.DriveID]redundancy.DriveStatus, len(t.recs))
 	for id, rec := range t.recs {
-		readable, counts := t.readableLocked(id), t.Guard.counts(id)
+		readable, counts := t.readableLocked(id), t.Guard.reconciled(id)
 		at[id] = redundancy.DriveStatus{Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), UnitNames: unitsLocked(t, &rec)}
 	}
 	// Drives fail together if they share a disk, a node or a named domain, also by way of a

@@ -15,9 +15,10 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// A replacement drive takes the name and settings of the old one at once. The old one is renamed
-// NAME-old, drains, and is forgotten when it is empty. Three steps are made durable in turn: the
-// successor setting, both drive records, the job. Upkeep starts the job if a crash came before it.
+// A replacement drive takes over the name and settings of the old drive at once. The old drive is renamed
+// NAME-old, drains, and is forgotten when it is empty. Three steps become durable in this order: the successor
+// setting, both drive records in one transaction, and the replace job. The setting has no effect without the
+// records, and upkeep starts the job after a crash before the last step.
 
 // successorSetting is the prefix of the settings that hold a successorRecord. The id of the replaced
 // drive follows.
@@ -53,8 +54,8 @@ func (t *Table) SetSuccessor(ctx context.Context, id, by fsapi.DriveID) error {
 	return t.o.Meta.PutSettingJSON(ctx, successorSetting+id.String(), successorRecord{Form: successorForm, By: by.String()})
 }
 
-// Replace makes a place a new drive that replaces an old one, which holds held bytes, and returns
-// the new id. Nothing is changed if the place is unsuitable.
+// Replace creates a drive at req.Path to replace drive id, and returns the new ID. held is the number of bytes
+// on the old drive. Nothing is changed if the new location is unsuitable.
 func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveReplace, held int64) (fsapi.DriveID, error) {
 	m.changing.Lock()
 	defer m.changing.Unlock()

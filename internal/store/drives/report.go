@@ -14,8 +14,9 @@ import (
 	"github.com/strakefs/strake/internal/core/price"
 )
 
-// A report is put together from fixed words. Nothing is copied from the URL or from the provider's messages, which may
-// repeat keys, signatures and account ids in any form.
+// A bucket report lists the checks that a provider passed or failed, and must be safe to share. It is therefore
+// built from fixed strings. Nothing is copied from the URL or from the provider's messages, which may contain
+// keys, signatures and account IDs in any form.
 
 // ReportAdded returns the report on a drive that req has just added; nil: it is not at a provider.
 func ReportAdded(ctx context.Context, t *Table, id fsapi.DriveID, req api.DriveAdd) *api.BucketReport {
@@ -67,7 +68,7 @@ func hasKeys(req api.DriveAdd) bool { return req.Keys != nil && *req.Keys != api
 
 func atProvider(where string) bool { return IsURL(where) && !strings.HasPrefix(where, "file:") }
 
-// newReport returns a report in which so many of trialSteps have passed, followed by more checks.
+// newReport returns a report that lists trialSteps[:passed] as successful, followed by more.
 func newReport(where string, passed int, more ...api.BucketCheck) *api.BucketReport {
 	scheme, _ := EndpointHost(where)
 	name := "another provider"
@@ -94,7 +95,7 @@ type (
 	}
 )
 
-// errorCode matches words in camel case, which no key or id is.
+// errorCode matches error codes such as NoSuchBucket. Keys and IDs do not have that shape.
 var errorCode = regexp.MustCompile(`^X?([A-Z][a-z]{1,15}|XML|MD5|SHA256|KMS){1,8}$`)
 
 func failedCheck(name string, err error) api.BucketCheck {

@@ -26,8 +26,13 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// Guard protects a store whose data directory or drives were rolled back or copied (D17). It
-// connects package rollback to the drives. Safe for concurrent use.
+// Guard protects a store whose data directory or drives were rolled back or copied (D17). It connects package
+// rollback to the drives. Safe for concurrent use.
+//
+// Each drive carries a mark with a generation number that grows while the store writes, and the ledger in the
+// metadata records it. A drive that is behind the ledger is an older image: its copies do not count until they
+// are verified. A drive that is ahead of the ledger has data that this metadata does not know and would delete
+// as garbage, so it is not claimed: the server rolls its metadata forward, or is held read-only.
 type Guard struct {
 	m       *Manager
 	t       *Table
@@ -89,9 +94,9 @@ func (g *Guard) embedded() bool { return g.o.Voter == nil && !g.o.Shared }
 // ReadOnly reports whether drives are opened without a claim, and nothing on them can be changed.
 func (g *Guard) ReadOnly() bool { return g.hold != nil || g.o.Follower }
 
-// counts reports whether the copies on a drive can be relied on: it is not an older image that waits
+// reconciled reports whether the copies on a drive can be relied on: it is not an older image that waits
 // to be reconciled. It does no I/O.
-func (g *Guard) counts(id fsapi.DriveID) bool {
+func (g *Guard) reconciled(id fsapi.DriveID) bool {
 	if g.hold != nil && slices.Contains(g.hold.Older, id) {
 		return false
 	}
@@ -117,7 +122,8 @@ func (g *Guard) tracks(rec *meta.DriveRecord) bool {
 	return !g.ReadOnly() && !g.Preserved(rec.ID) && (!g.o.Shared || rec.Kind != KindBucket)
 }
 
-// prepare raises the generation of a drive that was just opened; nil: it has none.
+// prepare raises the generation of a drive that was just opened, and sets how its mark is polled. It returns
+// nil for a drive without generations.
 func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Drive) *rollback.Tracked {
 	if !g.tracks(&rec) {
 		return nil
@@ -138,7 +144,7 @@ func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Driv
 	case rec.Kind == KindDir && device.Shared(rec.Where):
 		s.Shared = true
 	case rec.Kind == KindDir:
-		// Another image replaces every file. A repair or a fault replaces one.
+		// Swapping in another disk image replaces both files, while a repair or a fault replaces only one.
 		record, lock := watchReplaced(filepath.Join(dir.Private(rec.Where), "drive")), watchReplaced(filepath.Join(dir.Private(rec.Where), "lock"))
 		s.Swapped = func() bool { return record() && lock() }
 	}
@@ -182,8 +188,8 @@ func (g *Guard) verify(ctx context.Context, id fsapi.DriveID, since time.Time) e
 	return err
 }
 
-// admit decides from its mark and its owner whether a drive may be claimed. It is refused if it is
-// newer than the metadata, or in use. forced: it is claimed unless it is to be preserved.
+// admit decides from a drive's mark and owner whether it may be claimed. It refuses a drive that is newer than
+// the metadata or in use by another server. With forced it refuses only a drive that must be preserved.
 func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.Owner, forced bool) error {
 	if g.Preserved(rec.ID) {
 		return refusePreserved(rec)
@@ -223,7 +229,7 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 			}
 		}
 		if age == rollback.Newer || inUse {
-			if g.t.Recorded(rec.ID) { // a start compares no others, and would come here again
+			if g.t.Recorded(rec.ID) { // a start surveys only recorded drives, so others would cause a restart loop
 				select {
 				case g.conflicts <- rec.ID:
 				default:
@@ -238,7 +244,8 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 	return g.ledger.Admit(ctx, rec.ID, m, forced)
 }
 
-// refuseNewer is refuseCopy among voters, which neither roll forward nor fill lost+found.
+// refuseNewer replaces refuseCopy among voters. The advice differs, because voters neither roll forward nor
+// fill lost+found.
 func refuseNewer(rec meta.DriveRecord, found identity.Owner) error {
 	return fsapi.Errorf(fsapi.Busy,
 		"%s is newer than the metadata of the voters, and is left as it is: they were restored from a backup, or another copy of this store (host %s) has used it. To keep the newer data, stop all nodes and run 'strake fsck --rebuild' with the newer drives. %s keeps the metadata here, and deletes the content that it does not know",

@@ -71,9 +71,10 @@ func (g *Guard) locked(rec meta.DriveRecord, m rollback.Mark) bool {
 	return !m.Closed && (runs || !known) && dir.Locked(g.n.FS, rec.Where)
 }
 
-// begin compares the metadata with the drives before any is claimed. The server then writes, or is
-// held read-only, or has to open the store again (ErrReopen). A tool is only ever held: what it
-// wrote to the drives would look like the newest metadata to the next start.
+// begin compares the metadata with the drives before any drive is claimed. For a server there are three
+// outcomes: it may write, it is held read-only (g.hold), or its metadata was rolled forward and it must reopen
+// the store (ErrReopen). An offline tool does not roll forward, and is held instead: anything that it wrote to
+// the drives would look like the newest metadata at the next start.
 func (g *Guard) begin(ctx context.Context, recs []meta.DriveRecord, tool bool) error {
 	n, run := g.n, g.ledger.Run()
 	seen := g.surveyAll(ctx, recs)

@@ -17,24 +17,25 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// A stall or a long call only raises a doubt: the machine may be busy, or all links alike. The drive is then probed beside
-// others of its tier, and is slow if it takes several times as long as the best. An idle or healthy store probes nothing.
+// A stalled or slow call only makes a drive a suspect: the machine may be busy, or all links equally slow. The
+// drive is then probed together with others of its tier, and counts as slow if it takes several times as long
+// as the best. An idle or healthy store probes nothing.
 const (
 	probeBlob    = "strake-speed"
 	probeBytes   = 256 << 10
 	probeTimeout = 3 * time.Second
 
 	slowProbe    = 500 * time.Millisecond // a quicker probe is never slow
-	slowFarProbe = 2 * time.Second        // nor is a quicker one of another site, which takes many long round trips
-	slowTimes    = 5                      // nor is one that takes less than so many times the best
+	slowFarProbe = 2 * time.Second        // the same for another site, where a probe takes many long round trips
+	slowTimes    = 5                      // a slow probe also takes more than this multiple of the best
 
 	slowRounds = 3 // slow probes in a row after which a drive is reported
 	fastRounds = 2 // quick probes in a row after which that ends
 
 	roundPause     = time.Second      // between probes while a verdict is open
-	slowPause      = 5 * time.Second  // and while all are reported, since probes load a slow link
-	stallAvoided   = 5 * time.Second  // at least: the probes do not cross the link on which it stalled
-	slowRemembered = time.Minute      // while a drive is unreachable: a slow link loses heartbeats now and then
+	slowPause      = 5 * time.Second  // between probes once all suspects are reported: probes load a slow link
+	stallAvoided   = 5 * time.Second  // least time that a stalled drive is avoided: probes may not cross the link that stalled
+	slowRemembered = time.Minute      // how long an unreachable drive stays slow: a slow link loses some heartbeats
 	delaysIgnored  = 30 * time.Second // after a quick probe, so that a busy store is not probed all the time
 )
 
@@ -44,35 +45,35 @@ type Speeds struct {
 	t    *Table
 	wake chan struct{}
 
-	mu      sync.RWMutex                // taken after Table.mu
-	doubts  map[fsapi.DriveID]*doubt    // guarded by mu
-	cleared map[fsapi.DriveID]time.Time // when a doubt ended last; guarded by mu
+	mu       sync.RWMutex                // taken after Table.mu
+	suspects map[fsapi.DriveID]*suspect  // guarded by mu
+	cleared  map[fsapi.DriveID]time.Time // when each drive last ceased to be a suspect; guarded by mu
 }
 
 var _ blob.Speeds = (*Speeds)(nil)
 
-// doubt is the state of a drive that is being probed.
-type doubt struct {
+// suspect is the state of a drive that is being probed.
+type suspect struct {
 	node       string    // as in drive.Info.Node
-	stalledAt  time.Time // zero: no call was given up
-	stalledFor string    // the node that gave it up
+	stalledAt  time.Time // when a call was last abandoned; zero if none was
+	stalledFor string    // the node that abandoned the call
 	diskIsSlow bool      // it is slow from its own node, too
 	slow, fast int       // probes in a row; fast ones do not reset slow
 	last       verdict   // of the last slow probe
 }
 
-func (d *doubt) avoided() bool  { return d.slow > 0 || !d.stalledAt.IsZero() }
-func (d *doubt) reported() bool { return d.slow >= slowRounds }
+func (d *suspect) avoided() bool  { return d.slow > 0 || !d.stalledAt.IsZero() }
+func (d *suspect) reported() bool { return d.slow >= slowRounds }
 
 // verdict is the outcome of a slow probe.
 type verdict struct {
 	at         time.Time
 	took, best time.Duration
-	leaderLink bool // the drive is the leader's, and it is the drives of all other nodes that took long
+	leaderLink bool // the drive is the leader's, and the probes of all other nodes were slow
 }
 
-// tracked is an open drive that is expected to keep up.
-type tracked struct {
+// speedTarget is an open drive that is expected to keep up.
+type speedTarget struct {
 	id         fsapi.DriveID
 	tier, node string
 	watch      *watch.Drive
@@ -94,13 +95,13 @@ func (s *Speeds) Tracks(id fsapi.DriveID) bool {
 }
 
 // online returns the tracked drives that respond, by id.
-func (s *Speeds) online() (list []tracked) {
+func (s *Speeds) online() (list []speedTarget) {
 	t := s.t
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(t.watched)) {
 		if tracksLocked(t, id) && t.watched[id].Status().State == watch.Online {
-			list = append(list, tracked{id, t.recs[id].Tier, t.capacities[id].node, t.watched[id], WantedState(t.recs[id]) == drive.ReadOnly})
+			list = append(list, speedTarget{id, t.recs[id].Tier, t.capacities[id].node, t.watched[id], WantedState(t.recs[id]) == drive.ReadOnly})
 		}
 	}
 	return list
@@ -110,7 +111,7 @@ func (s *Speeds) online() (list []tracked) {
 func (s *Speeds) Slow(node string) (ids []fsapi.DriveID) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for id, d := range s.doubts {
+	for id, d := range s.suspects {
 		if d.avoided() && (d.diskIsSlow || d.node != node) {
 			ids = append(ids, id)
 		}
@@ -126,7 +127,7 @@ func (s *Speeds) HasSlowLink(node string) bool {
 }
 
 func (s *Speeds) hasSlowLinkLocked(node string) bool {
-	for _, d := range s.doubts {
+	for _, d := range s.suspects {
 		if d.node == node && d.slow > 0 && !d.diskIsSlow {
 			return true
 		}
@@ -137,7 +138,7 @@ func (s *Speeds) hasSlowLinkLocked(node string) bool {
 // Stalled implements blob.Speeds. After a stall across the network, the link at either end may be the cause.
 func (s *Speeds) Stalled(id fsapi.DriveID, node string) {
 	all := s.online()
-	at := slices.IndexFunc(all, func(d tracked) bool { return d.id == id })
+	at := slices.IndexFunc(all, func(d speedTarget) bool { return d.id == id })
 	if at < 0 {
 		return
 	}
@@ -147,10 +148,10 @@ func (s *Speeds) Stalled(id fsapi.DriveID, node string) {
 	for _, d := range all {
 		switch {
 		case d.id == id, !own && d.node == all[at].node:
-			x := s.doubtLocked(d)
+			x := s.suspectLocked(d)
 			x.stalledAt, x.stalledFor, x.diskIsSlow = time.Now(), node, x.diskIsSlow || own
 		case !own && d.node == node:
-			s.doubtLocked(d)
+			s.suspectLocked(d)
 		}
 	}
 }
@@ -158,35 +159,35 @@ func (s *Speeds) Stalled(id fsapi.DriveID, node string) {
 // Delayed implements blob.Speeds.
 func (s *Speeds) Delayed(id fsapi.DriveID) {
 	s.mu.RLock()
-	known := s.doubts[id] != nil || time.Since(s.cleared[id]) < delaysIgnored
+	known := s.suspects[id] != nil || time.Since(s.cleared[id]) < delaysIgnored
 	s.mu.RUnlock()
 	if known {
 		return
 	}
 	all := s.online()
-	at := slices.IndexFunc(all, func(d tracked) bool { return d.id == id })
+	at := slices.IndexFunc(all, func(d speedTarget) bool { return d.id == id })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, d := range all {
 		if at >= 0 && (d.id == id || d.node == all[at].node && d.node != s.self()) {
-			s.doubtLocked(d)
+			s.suspectLocked(d)
 		}
 	}
 }
 
-// doubtLocked has a drive probed. REQUIRES s.mu.
-func (s *Speeds) doubtLocked(d tracked) *doubt {
-	if s.doubts[d.id] == nil {
-		s.doubts[d.id] = &doubt{node: d.node}
+// suspectLocked makes a drive a suspect, which starts its probes. REQUIRES: s.mu held.
+func (s *Speeds) suspectLocked(d speedTarget) *suspect {
+	if s.suspects[d.id] == nil {
+		s.suspects[d.id] = &suspect{node: d.node}
 		chans.Wake(s.wake)
 	}
-	return s.doubts[d.id]
+	return s.suspects[d.id]
 }
 
 // self is the drive.Info.Node of this machine's drives.
 func (s *Speeds) self() string { return s.t.o.Voter.Position() }
 
-// run probes the drives that are in doubt, until ctx ends.
+// run probes the suspects until ctx ends.
 func (s *Speeds) run(ctx context.Context) {
 	for next := (<-chan time.Time)(nil); ; {
 		select {
@@ -197,26 +198,26 @@ func (s *Speeds) run(ctx context.Context) {
 		}
 		all := s.online()
 		s.mu.RLock()
-		asked := slices.Collect(maps.Keys(s.doubts))
-		leaderWasSlow := slices.ContainsFunc(asked, func(id fsapi.DriveID) bool { return s.doubts[id].slow > 0 && s.doubts[id].last.leaderLink })
+		suspects := slices.Collect(maps.Keys(s.suspects))
+		leaderWasSlow := slices.ContainsFunc(suspects, func(id fsapi.DriveID) bool { return s.suspects[id].slow > 0 && s.suspects[id].last.leaderLink })
 		s.mu.RUnlock()
-		probed := withReferences(all, asked, s.self())
+		probed := withReferences(all, suspects, s.self())
 		took := probeAll(ctx, all, probed)
 		if next = nil; ctx.Err() != nil {
 			return
 		}
-		if pause := s.record(asked, probed, judge(probed, took, s.self(), leaderWasSlow)); pause > 0 {
+		if pause := s.record(suspects, probed, judge(probed, took, s.self(), leaderWasSlow)); pause > 0 {
 			next = time.After(pause)
 		}
 	}
 }
 
-// withReferences returns the drives that are asked for, and others of their tiers to compare them with: one of this
-// machine, and one each of two other nodes.
-func withReferences(all []tracked, asked []fsapi.DriveID, self string) (list []tracked) {
+// withReferences returns the suspects, and other drives of their tiers to compare them with: one on this
+// machine, and one on each of two other nodes.
+func withReferences(all []speedTarget, suspects []fsapi.DriveID, self string) (list []speedTarget) {
 	others := map[string][]string{} // the nodes of the references, by tier
 	for _, d := range all {
-		if slices.Contains(asked, d.id) {
+		if slices.Contains(suspects, d.id) {
 			list = append(list, d)
 			others[d.tier] = nil
 		}
@@ -224,7 +225,7 @@ func withReferences(all []tracked, asked []fsapi.DriveID, self string) (list []t
 	for _, d := range all {
 		nodes, wanted := others[d.tier]
 		remote := len(slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == self }))
-		if wanted && !d.readOnly && !slices.Contains(asked, d.id) && !slices.Contains(nodes, d.node) && (d.node == self || remote < 2) {
+		if wanted && !d.readOnly && !slices.Contains(suspects, d.id) && !slices.Contains(nodes, d.node) && (d.node == self || remote < 2) {
 			list, others[d.tier] = append(list, d), append(nodes, d.node)
 		}
 	}
@@ -233,7 +234,7 @@ func withReferences(all []tracked, asked []fsapi.DriveID, self string) (list []t
 
 // probeAll probes drives at once, and returns how long each took; 0 if it refused or is read-only. A probe queues behind
 // this process's other transfers to its node, so it is charged only its share of the time.
-func probeAll(ctx context.Context, all, probed []tracked) []time.Duration {
+func probeAll(ctx context.Context, all, probed []speedTarget) []time.Duration {
 	moved := func(node string) (bytes int64) {
 		for _, d := range all {
 			if d.node == node {
@@ -281,9 +282,10 @@ func probe(ctx context.Context, d drive.Drive) time.Duration {
 	return 0
 }
 
-// judge returns the verdicts of those drives that were slow. took is parallel to probed. It takes two slow nodes to blame the
-// leader's link, and one to go on blaming it.
-func judge(probed []tracked, took []time.Duration, self string, leaderWasSlow bool) map[fsapi.DriveID]verdict {
+// judge returns a verdict for each slow drive. took is parallel to probed. If only the leader's own drives are
+// fast, it blames the leader's link and returns those drives instead. That conclusion needs two slow nodes at
+// first, and one if leaderWasSlow.
+func judge(probed []speedTarget, took []time.Duration, self string, leaderWasSlow bool) map[fsapi.DriveID]verdict {
 	best := map[string]time.Duration{} // by tier
 	for i, d := range probed {
 		if took[i] > 0 {
@@ -317,13 +319,13 @@ func judge(probed []tracked, took []time.Duration, self string, leaderWasSlow bo
 	return slow
 }
 
-// record applies a round of probes, and returns the pause before the next; 0: no drive is in doubt.
-func (s *Speeds) record(asked []fsapi.DriveID, probed []tracked, slow map[fsapi.DriveID]verdict) (pause time.Duration) {
+// record applies a round of probes. It returns the pause before the next round, or 0 if no suspect is left.
+func (s *Speeds) record(suspects []fsapi.DriveID, probed []speedTarget, slow map[fsapi.DriveID]verdict) (pause time.Duration) {
 	var became, recovered []fsapi.DriveID
 	s.mu.Lock()
 	for _, d := range probed {
 		if v, ok := slow[d.id]; ok {
-			x := s.doubtLocked(d)
+			x := s.suspectLocked(d)
 			x.slow, x.fast, x.last = x.slow+1, 0, v
 			x.diskIsSlow = x.diskIsSlow || d.node == s.self() && !v.leaderLink
 			if x.slow == slowRounds {
@@ -331,12 +333,12 @@ func (s *Speeds) record(asked []fsapi.DriveID, probed []tracked, slow map[fsapi.
 			}
 		}
 	}
-	for _, id := range asked {
+	for _, id := range suspects {
 		if _, ok := slow[id]; ok {
 			continue
 		}
-		x := s.doubts[id]
-		if x.slow > 0 && time.Since(x.last.at) < slowRemembered && !slices.ContainsFunc(probed, func(d tracked) bool { return d.id == id }) {
+		x := s.suspects[id]
+		if x.slow > 0 && time.Since(x.last.at) < slowRemembered && !slices.ContainsFunc(probed, func(d speedTarget) bool { return d.id == id }) {
 			continue
 		}
 		if x.fast++; x.reported() && x.fast < fastRounds {
@@ -346,12 +348,12 @@ func (s *Speeds) record(asked []fsapi.DriveID, probed []tracked, slow map[fsapi.
 			recovered = append(recovered, id)
 		}
 		if x.slow = 0; time.Since(x.stalledAt) >= stallAvoided || s.hasSlowLinkLocked(x.stalledFor) {
-			delete(s.doubts, id)
+			delete(s.suspects, id)
 			s.cleared[id] = time.Now()
 		}
 	}
 	maps.DeleteFunc(s.cleared, func(_ fsapi.DriveID, at time.Time) bool { return time.Since(at) > delaysIgnored })
-	for _, x := range s.doubts {
+	for _, x := range s.suspects {
 		if pause = cmp.Or(pause, slowPause); !x.reported() || x.fast > 0 {
 			pause = roundPause
 		}
@@ -390,7 +392,7 @@ func (v verdict) slowness() Slowness {
 func (s *Speeds) Reported() (drives map[fsapi.DriveID]Slowness, nodes map[string]Slowness) {
 	drives, nodes = map[fsapi.DriveID]Slowness{}, map[string]Slowness{}
 	s.mu.RLock()
-	for id, x := range s.doubts {
+	for id, x := range s.suspects {
 		if x.reported() {
 			drives[id] = x.last.slowness()
 		}

@@ -13,7 +13,7 @@ import (
 
 // TestOnlyOutliersAreSlow: a busy machine, or a tier of slow disks, raises no alarm.
 func TestOnlyOutliersAreSlow(t *testing.T) {
-	probed := []tracked{{id: 1, node: "//leader", tier: "hot"}, {id: 2, node: "//b", tier: "hot"}, {id: 3, node: "//c", tier: "hot"}, {id: 4, node: "//leader", tier: "cold"}, {id: 5, node: "far//d", tier: "hot"}}
+	probed := []speedTarget{{id: 1, node: "//leader", tier: "hot"}, {id: 2, node: "//b", tier: "hot"}, {id: 3, node: "//c", tier: "hot"}, {id: 4, node: "//leader", tier: "cold"}, {id: 5, node: "far//d", tier: "hot"}}
 	for name, c := range map[string]struct {
 		millis []time.Duration
 		slow   []fsapi.DriveID
@@ -40,9 +40,9 @@ func TestOnlyOutliersAreSlow(t *testing.T) {
 }
 
 func TestReadOnlyDriveIsNotProbed(t *testing.T) {
-	var all []tracked
+	var all []speedTarget
 	for id := range fsapi.DriveID(3) {
-		all = append(all, tracked{id: id, watch: watch.New(blobtest.NewDrive(id), watch.Options{}), readOnly: id < 2})
+		all = append(all, speedTarget{id: id, watch: watch.New(blobtest.NewDrive(id), watch.Options{}), readOnly: id < 2})
 	}
 	probeAll(t.Context(), all, withReferences(all, []fsapi.DriveID{0}, ""))
 	for _, d := range all {

@@ -67,14 +67,14 @@ func newTable(o *Options) *Table {
 		unclean: map[fsapi.DriveID]drive.CrashTracker{}, retaken: map[fsapi.DriveID]identity.Incarnation{}, creationNotes: map[fsapi.DriveID]string{},
 		lines: map[fsapi.DriveID]*limit.Line{},
 	}
-	t.Versioning = &Versioning{t: t, answers: map[fsapi.DriveID]versioningAnswer{}}
+	t.Versioning = &Versioning{t: t, states: map[fsapi.DriveID]versioningState{}}
 	t.Disks = Disks{t}
-	t.Speeds = &Speeds{t: t, wake: make(chan struct{}, 1), doubts: map[fsapi.DriveID]*doubt{}, cleared: map[fsapi.DriveID]time.Time{}}
+	t.Speeds = &Speeds{t: t, wake: make(chan struct{}, 1), suspects: map[fsapi.DriveID]*suspect{}, cleared: map[fsapi.DriveID]time.Time{}}
 	t.Closing = &CloseProbe{n: o.Node, t: t, unresponsive: map[fsapi.DriveID]bool{}}
 	return t
 }
 
-// Entry is a copy of what the table knows of a drive at one moment.
+// Entry is a snapshot of the table's state for one drive.
 type Entry struct {
 	meta.DriveRecord
 	Err          error        // why it is not open
@@ -133,7 +133,7 @@ func (t *Table) forget(id fsapi.DriveID) {
 	delete(t.refused, id)
 	delete(t.watched, id)
 	delete(t.lines, id)
-	delete(t.Versioning.answers, id)
+	delete(t.Versioning.states, id)
 	delete(t.capacities, id)
 	delete(t.unclean, id)
 	t.Guard.tracker.Remove(id)

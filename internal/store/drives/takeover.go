@@ -21,11 +21,14 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
-// This file answers what a recovery asks before it takes the drives of a store over.
+// This file has the checks that a recovery runs before it takes over the drives of a store.
 
-// InUse reports whether a server still has the drive at a place open (D17). keys may be nil. waiting is called
-// before the server is asked through the drive, which takes up to 25 seconds plus BucketIdlePoll. quick leaves the
-// latter out, and so misses a server that idles on a bucket. An idle cluster never answers through a bucket.
+// InUse reports whether a server still has the drive at where open (D17). keys may be nil.
+//
+// For a local directory its lock decides. On a NAS or in a bucket, InUse may have to call waiting, write a
+// knock file, and watch whether a server responds by advancing the drive's mark. That takes up to 25 seconds
+// plus BucketIdlePoll. quick omits the latter, and so misses a server that is idle on a bucket. An idle cluster
+// never responds through a bucket.
 func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketKeys, quick bool, waiting func()) (bool, error) {
 	knock := []byte(rand.Text())
 	if !IsURL(where) {
@@ -37,7 +40,7 @@ func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketK
 		if locked := dir.Locked(n.FS, where); locked || !device.Shared(where) {
 			return locked, nil
 		}
-		return answers(ctx, d, func(m rollback.Mark) (bool, error) {
+		return ownerRuns(ctx, d, func(m rollback.Mark) (bool, error) {
 			waiting()
 			if err := osfs.ReplaceFile(n.FS, filepath.Join(where, rollback.KnockName), knock, 0o600); err != nil {
 				return false, fsapi.Wrap(fsapi.IO, err, "write to "+where)
@@ -54,7 +57,7 @@ func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketK
 		return false, errors.Join(err, store.Close())
 	}
 	defer func() { _ = d.Close() }() // the knock is complete when it returns
-	return answers(ctx, d, func(m rollback.Mark) (bool, error) {
+	return ownerRuns(ctx, d, func(m rollback.Mark) (bool, error) {
 		waiting()
 		if _, err := object.PutBytes(ctx, store, rollback.KnockName, knock, object.Condition{}); err != nil {
 			return false, err
@@ -66,8 +69,9 @@ func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketK
 	})
 }
 
-// answers reports whether the server that wrote the mark of a drive runs. It calls ask if the mark does not tell.
-func answers(ctx context.Context, d drive.Drive, ask func(rollback.Mark) (bool, error)) (bool, error) {
+// ownerRuns reports whether the server that wrote a drive's mark is still running. It calls probe only if
+// neither the mark nor this machine's processes settle that.
+func ownerRuns(ctx context.Context, d drive.Drive, probe func(rollback.Mark) (bool, error)) (bool, error) {
 	m, err := rollback.ReadMark(ctx, d)
 	if err != nil || m.Closed || m.Generation == 0 {
 		return false, err
@@ -75,7 +79,7 @@ func answers(ctx context.Context, d drive.Drive, ask func(rollback.Mark) (bool, 
 	if runs, known := rollback.Self("").Runs(m.Process); known {
 		return runs, nil
 	}
-	return ask(m)
+	return probe(m)
 }
 
 // Unserved reports whether metadata was restored from the drives, and no server has changed it since.

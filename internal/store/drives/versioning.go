@@ -14,43 +14,44 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// How often a bucket is asked whether it keeps deleted objects, and how long it has to answer.
+// Intervals and timeout of the query whether a bucket keeps deleted objects.
 const (
 	versioningInterval = 24 * time.Hour
-	versioningRetry    = time.Hour // while it does, or after it gave no answer
+	versioningRetry    = time.Hour // while it keeps them, or after a failed query
 	versioningTimeout  = 5 * time.Second
 )
 
-// Versioning knows which buckets keep what Strake deletes. Safe for concurrent use.
+// Versioning detects buckets that keep, and bill for, old versions of deleted objects. The result is only used
+// for warnings. Safe for concurrent use.
 type Versioning struct {
-	t       *Table
-	answers map[fsapi.DriveID]versioningAnswer // of open drives; guarded by t.mu
+	t      *Table
+	states map[fsapi.DriveID]versioningState // of open drives; guarded by t.mu
 }
 
-// versioningAnswer is what a bucket last said about deleted objects.
-type versioningAnswer struct {
+// versioningState is the result of the last query of a bucket.
+type versioningState struct {
 	keeps bool
-	next  time.Time // when it is asked again
+	next  time.Time // when the next query is due
 }
 
-func (v *Versioning) last(id fsapi.DriveID) versioningAnswer {
+func (v *Versioning) last(id fsapi.DriveID) versioningState {
 	v.t.mu.Lock()
 	defer v.t.mu.Unlock()
-	return v.answers[id]
+	return v.states[id]
 }
 
-// check asks the open buckets that are due.
+// check queries the open buckets that are due.
 func (v *Versioning) check(ctx context.Context) {
 	for _, rec := range v.t.Buckets() {
 		if !v.t.n.Clock.Now().Before(v.last(rec.ID).next) {
-			v.ask(ctx, rec.ID)
+			v.query(ctx, rec.ID)
 		}
 	}
 }
 
-// ask asks a drive, if it is a healthy bucket. A refusal counts as "no": the permission
-// to ask is optional.
-func (v *Versioning) ask(ctx context.Context, id fsapi.DriveID) {
+// query refreshes the state of a drive, if it is a healthy bucket. A denied request counts as "keeps nothing",
+// because the permission for it is optional. Any other failure leaves the previous result in place.
+func (v *Versioning) query(ctx context.Context, id fsapi.DriveID) {
 	t := v.t
 	w := t.Get(id).Watch
 	if !Healthy(w) {
@@ -70,13 +71,13 @@ func (v *Versioning) ask(ctx context.Context, id fsapi.DriveID) {
 	}
 	unanswered := err != nil && !refuses(err)
 	if unanswered {
-		keeps = v.answers[id].keeps
+		keeps = v.states[id].keeps
 	}
 	pause := versioningInterval
 	if keeps || unanswered {
 		pause = versioningRetry
 	}
-	v.answers[id] = versioningAnswer{keeps, t.n.Clock.Now().Add(pause)}
+	v.states[id] = versioningState{keeps, t.n.Clock.Now().Add(pause)}
 }
 
 const (
@@ -84,7 +85,7 @@ const (
 	versioningAdvice = "add such a rule at the provider, or suspend versioning"
 )
 
-// Warning says that a drive's bucket keeps what is deleted, and what to do; "" if that is not known to be so.
+// Warning returns a warning with advice if a drive's bucket is known to keep deleted objects, and otherwise "".
 func (v *Versioning) Warning(id fsapi.DriveID) string {
 	if !v.last(id).keeps {
 		return ""

@@ -19,10 +19,11 @@ import (
 	"github.com/strakefs/strake/internal/store/readonly"
 )
 
-// AcceptLoss is Fsck for a store in a bucket whose journal has a gap. It first takes the store back to the state before the gap, and
-// saves later data in lost+found. If that fails or is interrupted the gap stays, so that no server deletes this data.
-// The gap counts as a problem. say gets sentences for the user.
-func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emit func(api.FsckEvent) error, say func(string)) error {
+// AcceptLoss runs Fsck on a bucket store whose metadata journal may have a gap. It first rolls the store back
+// to the state before the gap, and saves later data in lost+found. If that fails or is interrupted, the gap
+// stays, so that no server deletes this data. The gap counts as a problem of the check. notify receives
+// messages for the user.
+func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emit func(api.FsckEvent) error, notify func(string)) error {
 	if !cfg.Engine.Bucket() {
 		return fsapi.Errorf(fsapi.Invalid, "--accept-loss needs --bucket, or --rebuild for metadata that is restored from drives")
 	}
@@ -30,7 +31,7 @@ func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req api.Fsc
 	if err != nil {
 		return err
 	}
-	r.say = say
+	r.notify = notify
 	if err := (bucketJournal{r}).closeGap(ctx, open); err != nil {
 		return err
 	}
@@ -70,7 +71,8 @@ func (j bucketJournal) check(ctx context.Context) error {
 	return errors.Join(j.noteGap(e.Loss()), e.Close())
 }
 
-// followOnce returns the options that open a bucket store's last consistent state, and keep it.
+// followOnce returns options that open the last consistent state of a bucket store and never poll for a newer
+// one.
 func followOnce(objects object.Store, storeKey []byte, cfg *config.Config) bucket.Options {
 	const never = 365 * 24 * time.Hour
 	return bucket.Options{Objects: objects, Key: storeKey, DiskBytes: int64(cfg.Engine.Cache), PollMin: never, PollMax: never, AcceptLoss: true}
@@ -97,14 +99,14 @@ func (j bucketJournal) closeGap(ctx context.Context, open Opener) error {
 	return errors.Join(err, closeStore(ctx))
 }
 
-// saveLaterData gives the data that was written after a gap its records and names.
+// saveLaterData adopts the segments that were written after a gap, and recreates their files in lost+found.
 func (j bucketJournal) saveLaterData(ctx context.Context, n *store.Store, loss *bucket.Loss) error {
 	if j.r.finder != nil { // a recovery has found the drives, perhaps at other places
 		if err := j.r.moveDrives(ctx, n); err != nil {
 			return err
 		}
 	}
-	if err := errors.Join(j.noteGap(loss), keepLate(ctx, n.Meta, &n.Node)); err != nil {
+	if err := errors.Join(j.noteGap(loss), protectLateData(ctx, n.Meta, &n.Node)); err != nil {
 		return err
 	}
 	present, err := findParts(ctx, n.Drives.Guard.Claimed())
@@ -120,5 +122,5 @@ func (j bucketJournal) saveLaterData(ctx context.Context, n *store.Store, loss *
 	if a.unfinished {
 		return fsapi.Errorf(fsapi.IO, "the gap stays, because later segments could not be read: repeat the command, or move those named above off their drives")
 	}
-	return restoreLate(ctx, n, loss.Later, j.r.say)
+	return restoreLate(ctx, n, loss.Later, j.r.notify)
 }

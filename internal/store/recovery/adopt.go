@@ -15,8 +15,8 @@ import (
 	"github.com/strakefs/strake/internal/store"
 )
 
-// adopt records what only the drives know: their new locations, and segments written after the last restored
-// batch. After a gap it also restores the later files.
+// adopt brings restored metadata up to date with the drives: it records their new locations, and the segments
+// written after the last restored batch. After a gap it also restores the later files.
 func (r *rebuild) adopt(ctx context.Context, n *store.Store) error {
 	if err := r.moveDrives(ctx, n); err != nil {
 		return err
@@ -33,7 +33,7 @@ func (r *rebuild) adopt(ctx context.Context, n *store.Store) error {
 	if err := adoptUnknown(ctx, n, present, r.emit); err != nil || r.gap == nil {
 		return err
 	}
-	return restoreLate(ctx, n, r.gap.Later(n.Drives.Guard.Claimed(), n.Keys.StoreKey()), r.say)
+	return restoreLate(ctx, n, r.gap.Later(n.Drives.Guard.Claimed(), n.Keys.StoreKey()), r.notify)
 }
 
 // adoptUnknown records the segments that have no record, and the copies that a record lacks and needs.
@@ -76,16 +76,17 @@ func permanent(err error) bool {
 	return err != nil && (kind == fsapi.Corrupt || kind == fsapi.NotExist)
 }
 
-// adoption records unknown segments.
+// adoption creates records for segments that are on the drives but not in the restored metadata. It must run
+// before the orphan sweep, which would delete them. It deletes no blob itself.
 type adoption struct {
 	store   *store.Store
 	present map[fsapi.SegmentID]*foundParts
-	made    map[fsapi.SegmentID]bool // by salvage
+	made    map[fsapi.SegmentID]bool // the segments that salvage has written
 	opens   map[fsapi.SegmentID]bool // whether the parts found can be opened; filled on demand
 	problem func(text string) error  // reports damage
 
 	otherKeys  bool // segments may be sealed with the keys of a history that was given up
-	unfinished bool // a segment was left out for a reason that may pass
+	unfinished bool // a segment was skipped after a transient error
 }
 
 func newAdoption(n *store.Store, present map[fsapi.SegmentID]*foundParts, problem func(string) error) *adoption {
@@ -306,7 +307,7 @@ func (a *adoption) addToLostAndFound(ctx context.Context, vol fsapi.VolumeID, na
 	return err
 }
 
-// piecePrefix begins the names of the files in lost+found that hold an inode's content, one for each segment.
+// piecePrefix returns the name prefix of the files in lost+found that hold an inode's content, one per segment.
 func piecePrefix(ino fsapi.Ino) string { return fmt.Sprintf("inode-%d-", ino) }
 
 // lostAndFound finds or creates /lost+found, or a path of directories below it.

@@ -9,9 +9,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// dropDeadOnMissing deletes the records of the segments that are only on missing drives, and to which nothing in all
-// metadata refers (D4). GC cannot read their directories, and would keep them. No blob is deleted: if a drive returns,
-// adoptReturned examines what it has, so each must have an upkeep.UnadoptedSetting.
+// dropDeadOnMissing deletes the records of unreferenced segments (D4) that exist only on missing drives. GC
+// cannot read their directories, and would keep them forever. No blob is deleted. Each missing drive must have
+// an upkeep.UnadoptedSetting, so that adoptReturned examines its segments if it returns.
 func dropDeadOnMissing(ctx context.Context, m *meta.Store, missing func(fsapi.DriveID) bool) error {
 	dead := map[fsapi.SegmentID]bool{}
 	err := m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {

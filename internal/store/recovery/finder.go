@@ -28,14 +28,16 @@ import (
 	"github.com/strakefs/strake/internal/store/kit"
 )
 
-// finder is the one search for the drives of a store. Its users differ only in the places at which they begin, and in which
-// absences are fatal. It writes nothing, and a server may be using the drives, until openForWriting. Not safe for
-// concurrent use.
+// finder locates the drives of a store for every kind of recovery. Callers differ only in the locations where
+// they start, and in which missing drives are fatal. It keeps one image of each drive: the one that the user
+// named, or else the newest. Until openForWriting it writes nothing, so a server may be using the drives. Not
+// safe for concurrent use.
 type finder struct {
 	fs     osfs.FS
 	counts *provider.Counts // of the requests to buckets; may be nil
 	store  identity.StoreID // zero until setStore: the drives of any store are taken
-	// unowned admits a drive whose owner cannot be read, at a place that the caller gives. Only the keyring vouches for it.
+	// unowned accepts a drive whose owner record is unreadable, at a location that the caller gives. Only the
+	// keyring then shows that it belongs to the store.
 	unowned bool
 
 	given  *api.BucketKeys            // by the user; may be nil
@@ -43,7 +45,7 @@ type finder struct {
 	stored map[string]*api.BucketKeys // from the metadata, by drives.BucketPlace
 	parent *finder                    // of the first group, in whose buckets a further group has its drives; may be nil
 
-	found  []sighting
+	found  []probeResult
 	absent map[string]error // why there is no drive at a place
 	opened []io.Closer
 }
@@ -52,15 +54,15 @@ func newFinder(fs osfs.FS) *finder {
 	return &finder{fs: fs, stored: map[string]*api.BucketKeys{}, absent: map[string]error{}}
 }
 
-// sighting is the result of a look at one place.
-type sighting struct {
+// probeResult is the outcome of opening one location.
+type probeResult struct {
 	where      string
 	err        error // if set, only where is valid
 	drive      drive.Drive
 	store      identity.StoreID // its owner; zero: unknown
 	keys       *api.BucketKeys  // that opened it; nil: those of the environment, or none
 	generation uint64           // of two images of a drive, the newer has the higher one
-	named      bool             // by the user, whose choice among images holds
+	named      bool             // the user named this location, so a newer image does not replace it
 	announced  bool
 }
 
@@ -70,11 +72,11 @@ type openMode struct{ write, unowned, backup bool }
 // openTimeout is longer than a server's: a disk that spins up or recovers may hold the only copy.
 const openTimeout = time.Minute
 
-// sight opens a place with the first of keys that works, or reports the first error. It may run concurrently with all methods.
-func (f *finder) sight(ctx context.Context, where string, mode openMode, keys ...*api.BucketKeys) sighting {
+// probe opens a place with the first of keys that works, or reports the first error. It may run concurrently with all methods.
+func (f *finder) probe(ctx context.Context, where string, mode openMode, keys ...*api.BucketKeys) probeResult {
 	var first error
 	for _, k := range keys {
-		s := sighting{where: where, keys: k}
+		s := probeResult{where: where, keys: k}
 		d, err := f.open(ctx, &s, mode)
 		if err == nil {
 			mark, _ := rollback.ReadMark(ctx, d) // without one it counts as the oldest image
@@ -83,11 +85,11 @@ func (f *finder) sight(ctx context.Context, where string, mode openMode, keys ..
 		}
 		first = cmp.Or(first, err)
 	}
-	return sighting{where: where, err: first}
+	return probeResult{where: where, err: first}
 }
 
 // open opens s.where with s.keys, and sets s.store.
-func (f *finder) open(ctx context.Context, s *sighting, mode openMode) (drive.Drive, error) {
+func (f *finder) open(ctx context.Context, s *probeResult, mode openMode) (drive.Drive, error) {
 	role := identity.Drive
 	admit := func(o identity.Owner, err error, readIdentity func() (identity.Identity, error)) error {
 		switch s.store = o.Store; {
@@ -165,8 +167,8 @@ func keysRefused(where string, err error) bool {
 	return (strings.HasPrefix(where, "s3:") || strings.HasPrefix(where, "az:")) && (errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fsapi.Access))
 }
 
-// why is absent[where] for the commands that have --access-key.
-func (f *finder) why(where string) error {
+// absenceError returns f.absent[where]. If the bucket refused the keys, it adds the advice to use --access-key.
+func (f *finder) absenceError(where string) error {
 	err := f.absent[where]
 	if keysRefused(where, err) {
 		return fsapi.Codef(fsapi.KindOf(err), fsapi.CodeBucketKeys, "%w; give the bucket's current keys with --access-key", err)
@@ -174,10 +176,10 @@ func (f *finder) why(where string) error {
 	return err
 }
 
-// look looks at the places that the user has named, and at others. Each ends up in found or absent, unless it has a
-// second image of a drive.
-func (f *finder) look(ctx context.Context, named, others []string) {
-	f.lookAs(ctx, openMode{unowned: f.unowned}, named, others)
+// scan concurrently probes the locations that the user has named, and others. Each ends up in f.found or
+// f.absent, unless it holds a second image of a drive.
+func (f *finder) scan(ctx context.Context, named, others []string) {
+	f.scanAs(ctx, openMode{unowned: f.unowned}, named, others)
 }
 
 // hinted returns the places of hints.
@@ -188,20 +190,20 @@ func (f *finder) hinted() (list []string) {
 	return list
 }
 
-// lookAs is look, and reports whether found has changed.
-func (f *finder) lookAs(ctx context.Context, mode openMode, named, others []string) (changed bool) {
+// scanAs is like scan with an explicit mode. It reports whether f.found has changed.
+func (f *finder) scanAs(ctx context.Context, mode openMode, named, others []string) (changed bool) {
 	places := slices.Clone(named)
 	for _, where := range others {
 		if !slices.Contains(places, where) {
 			places = append(places, where)
 		}
 	}
-	var probes []func() sighting
+	var probes []func() probeResult
 	for i, where := range places {
 		keys := f.keysToTry(where, i < len(named))
-		probes = append(probes, func() sighting { return f.sight(ctx, where, mode, keys...) })
+		probes = append(probes, func() probeResult { return f.probe(ctx, where, mode, keys...) })
 	}
-	for i, s := range inTime(ctx, openTimeout, probes, sighting{err: errNoAnswer}) {
+	for i, s := range runProbes(ctx, openTimeout, probes, probeResult{err: errNoAnswer}) {
 		s.where, s.named = places[i], i < len(named)
 		changed = f.add(s) || changed
 	}
@@ -213,8 +215,8 @@ var (
 	errOtherStore = fsapi.Errorf(fsapi.NotExist, "the drive there belongs to another store")
 )
 
-// add records a sighting, and reports whether it is a new drive or a newer image of one.
-func (f *finder) add(s sighting) bool {
+// add records the result of a probe, and reports whether it is a new drive or a newer image of one.
+func (f *finder) add(s probeResult) bool {
 	if s.err == nil {
 		if f.opened = append(f.opened, s.drive); f.foreign(s.store) {
 			s.err = errOtherStore
@@ -250,11 +252,11 @@ func (f *finder) setStore(id identity.StoreID) {
 
 // drop makes a drive that was found count as absent.
 func (f *finder) drop(where string, why error) {
-	f.found, f.absent[where] = slices.DeleteFunc(f.found, func(s sighting) bool { return s.where == where }), why
+	f.found, f.absent[where] = slices.DeleteFunc(f.found, func(s probeResult) bool { return s.where == where }), why
 }
 
-func (f *finder) byID(id fsapi.DriveID) *sighting {
-	if i := slices.IndexFunc(f.found, func(s sighting) bool { return s.drive.Info().ID == id }); i >= 0 {
+func (f *finder) byID(id fsapi.DriveID) *probeResult {
+	if i := slices.IndexFunc(f.found, func(s probeResult) bool { return s.drive.Info().ID == id }); i >= 0 {
 		return &f.found[i]
 	}
 	return nil
@@ -267,10 +269,10 @@ func (f *finder) missing(recs []meta.DriveRecord) []meta.DriveRecord {
 	})
 }
 
-// notFound continues the word "drive" to a sentence about a missing one.
+// notFound describes a missing drive. The caller puts the word "drive" in front.
 func (f *finder) notFound(rec meta.DriveRecord) string {
 	text := fmt.Sprintf("%s was not found. It was at %s", rec.Name, rec.Where)
-	if err := f.why(withoutNode(rec.Where)); err != nil && !errors.Is(err, fsapi.NotExist) {
+	if err := f.absenceError(withoutNode(rec.Where)); err != nil && !errors.Is(err, fsapi.NotExist) {
 		text += " (" + problem.OneLine(err) + ")"
 	}
 	return text
@@ -301,7 +303,7 @@ func (f *finder) follow(ctx context.Context, recs []meta.DriveRecord, storeKey [
 			places = append(places, where)
 		}
 	}
-	more := f.lookAs(ctx, openMode{}, nil, places)
+	more := f.scanAs(ctx, openMode{}, nil, places)
 	if places = slices.DeleteFunc(places, drives.IsURL); search && len(places) > 0 && len(f.missing(recs)) > 0 {
 		more = f.searchMounts(ctx, places) || more
 	}
@@ -312,23 +314,23 @@ func (f *finder) follow(ctx context.Context, recs []meta.DriveRecord, storeKey [
 // absent. It claims none.
 func (f *finder) openForWriting(ctx context.Context) {
 	was := f.found
-	var probes []func() sighting
+	var probes []func() probeResult
 	for _, s := range was {
-		probes = append(probes, func() sighting { return f.sight(ctx, s.where, openMode{write: true, unowned: true}, s.keys) })
+		probes = append(probes, func() probeResult { return f.probe(ctx, s.where, openMode{write: true, unowned: true}, s.keys) })
 	}
 	f.found = nil
-	for i, s := range inTime(ctx, openTimeout, probes, sighting{err: errNoAnswer}) {
+	for i, s := range runProbes(ctx, openTimeout, probes, probeResult{err: errNoAnswer}) {
 		s.where, s.named, s.announced = was[i].where, was[i].named, was[i].announced
 		f.add(s)
 	}
 }
 
 // announce tells the user of each drive, once.
-func (f *finder) announce(say func(string)) {
+func (f *finder) announce(notify func(string)) {
 	for i := range f.found {
 		if s := &f.found[i]; !s.announced {
 			s.announced = true
-			say("found a drive at " + s.where)
+			notify("found a drive at " + s.where)
 		}
 	}
 }

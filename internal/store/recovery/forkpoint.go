@@ -12,8 +12,9 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// recordForkPoint records in restored metadata how far its sources reach, so that a drive with later
-// metadata is noticed. Batches that were left out on purpose, or reported as damaged, count as reached.
+// recordForkPoint records in restored metadata the last batch that its sources hold, so that a drive which
+// returns with later batches is noticed and preserved. Batches that the restore skipped on purpose, or reported
+// as damaged, lie before the fork point.
 func recordForkPoint(ctx context.Context, r *rebuild, e kv.Engine, from []drive.Drive, res checkpoint.Restored) error {
 	rec := rollback.Recovery{Head: checkpoint.Position{Epoch: res.Epoch, Seq: res.Seq, Stamp: res.Stamp}, Time: r.Clock.Now().UTC(), Chosen: r.chosen}
 	for _, d := range from {

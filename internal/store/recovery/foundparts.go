@@ -10,10 +10,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// foundParts are the replicas and shards of one segment that are on the drives, whatever its record says.
+// foundParts holds the replicas and shards of one segment that a listing of the drives has found. The segment
+// may have no record, or one that disagrees.
 type foundParts struct {
-	whole  []drive.Drive
-	shards []foundShard
+	replicas []drive.Drive
+	shards   []foundShard
 }
 
 type foundShard struct {
@@ -35,7 +36,7 @@ func findParts(ctx context.Context, drives []drive.Drive) (map[fsapi.SegmentID]*
 	for _, d := range drives {
 		err := d.List(ctx, blob.SegmentPrefix, "", func(b drive.Blob) error {
 			if id, err := blob.ParseSegmentName(b.Name); err == nil {
-				of(id).whole = append(of(id).whole, d)
+				of(id).replicas = append(of(id).replicas, d)
 			}
 			return nil
 		})
@@ -75,7 +76,7 @@ func (f *foundParts) copies(ctx context.Context, s *blob.Store) (list []foundCop
 		}
 		return &list[i]
 	}
-	for _, d := range f.whole {
+	for _, d := range f.replicas {
 		c := at(foundCopy{Placement: fsapi.Placement{Tier: d.Info().Tier}})
 		c.Drives = append(c.Drives, d.Info().ID)
 	}
@@ -125,7 +126,7 @@ func (c *foundCopy) want() fsapi.CopySpec {
 // open reads the segment's directory from the first copy that has it.
 func (f *foundParts) open(ctx context.Context, s *blob.Store, id fsapi.SegmentID, copies []foundCopy) (*blob.SegmentReader, error) {
 	var errs []error
-	for _, d := range f.whole {
+	for _, d := range f.replicas {
 		r, err := s.OpenSegment(ctx, d, id)
 		if err == nil {
 			return r, nil
@@ -155,6 +156,6 @@ func (f *foundParts) open(ctx context.Context, s *blob.Store, id fsapi.SegmentID
 
 // isOn reports whether a drive has a replica or a shard.
 func (f *foundParts) isOn(id fsapi.DriveID) bool {
-	return slices.ContainsFunc(f.whole, func(d drive.Drive) bool { return d.Info().ID == id }) ||
+	return slices.ContainsFunc(f.replicas, func(d drive.Drive) bool { return d.Info().ID == id }) ||
 		slices.ContainsFunc(f.shards, func(s foundShard) bool { return s.d.Info().ID == id })
 }

@@ -163,8 +163,9 @@ func (c *checkRun) drives(ctx context.Context) error {
 	return nil
 }
 
-// copies checks what a start or a recovery needs. A server rewrites damaged copies of the metadata unasked, since status would
-// otherwise count on them (D16). An offline check replaces them only with metadata that it has found sound.
+// copies checks the metadata backups and the small files that a start or a recovery needs. A server rewrites
+// damaged backups even without Repair, because status would otherwise count on them (D16). An offline check
+// replaces them only with metadata that it has found sound.
 func (c *checkRun) copies(ctx context.Context) error {
 	if c.layers.MetaScrub == nil {
 		return nil
@@ -247,7 +248,8 @@ func (c *checkRun) snapshots(ctx context.Context, rec meta.Volume) error {
 	return nil
 }
 
-// oldFrames restores, with Repair, what would be reported as lost although an older segment still has it.
+// oldFrames, with Repair, recovers unreadable chunks from older segments that still contain them. It runs
+// before the segment check, which would report them as lost.
 func (c *checkRun) oldFrames(ctx context.Context) error {
 	if !c.req.Repair {
 		return nil
@@ -359,7 +361,8 @@ func (c *checkRun) noteUnchecked(id fsapi.DriveID, bytes int64, cause error) {
 	c.unchecked[id] = uncheckedParts{u.count + 1, u.bytes + bytes, cmp.Or(u.cause, cause)}
 }
 
-// reportUnchecked says how much was left out on each drive. A server leaves an open drive to a scrub, which waits for it.
+// reportUnchecked reports how much data could not be checked on each open drive. A server also starts a scrub
+// of that drive, which waits until it responds.
 func (c *checkRun) reportUnchecked(ctx context.Context) error {
 	depth := "shallow"
 	if c.req.Deep {
@@ -406,7 +409,7 @@ func (c *checkRun) parts(ctx context.Context, seg *fsapi.Segment) (bad []badPart
 				}
 				continue
 			}
-			deep := c.req.Deep || known.Has(seg.ID, id) // that it is there does not clear it
+			deep := c.req.Deep || known.Has(seg.ID, id) // only a full read can clear known damage
 			err := c.part(ctx, seg, cp, part, deep)
 			if fsapi.IsMediaError(err) { // the deep check tells a bad sector from a dead disk
 				err = c.part(ctx, seg, cp, part, true)

@@ -26,7 +26,7 @@ const asidePrefix = "before-"
 // staysInPlace reports whether an entry of the data directory is no part of a former store.
 func (r *kitRebuild) staysInPlace(path string) bool {
 	name := filepath.Base(path)
-	own := []string{r.run.Dir.Password(), r.run.Dir.Reserve(), r.run.Dir.Recovering(), dirTarget{r.run}.aside()}
+	own := []string{r.run.Dir.Password(), r.run.Dir.Reserve(), r.run.Dir.Recovering(), dirTarget{r.run}.stagingDir()}
 	prefixed := strings.HasPrefix(name, asidePrefix) || strings.HasPrefix(name, scratchPrefix)
 	if filepath.Dir(path) == r.run.Dir.Path && (slices.Contains(own, path) || slices.Contains([]string{"lock", "run", "protected"}, name) || prefixed) {
 		return true
@@ -77,8 +77,9 @@ func (r *kitRebuild) has(path string) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// refuseStore fails unless the data directory is empty, or holds what may be moved aside: an empty store, a cache,
-// or this store without metadata that a server has changed.
+// refuseStore fails unless the data directory is empty or its contents can safely be moved aside. That is true
+// of an empty store, of a cache, of an interrupted recovery, and of this store if no server has changed its
+// metadata.
 func (r *kitRebuild) refuseStore(ctx context.Context) error {
 	left, err := r.leftovers()
 	refuse := func(what, advice string) error {
@@ -112,8 +113,9 @@ func (r *kitRebuild) refuseStore(ctx context.Context) error {
 	return refuse("another store that is in use", other)
 }
 
-// unused reports whether the metadata in the data directory is of a recovery that no server has used, or, if it
-// is of another store, has no files.
+// unused reports whether the metadata in the data directory can be set aside. Metadata of the same store must
+// come from a recovery that no server has used yet. That of another store must have no files, snapshots or
+// trash.
 func (r *kitRebuild) unused(ctx context.Context, same bool) (unused bool, err error) {
 	e, err := r.run.Pebble(ctx)
 	if err != nil {
@@ -144,8 +146,8 @@ func (r *kitRebuild) unused(ctx context.Context, same bool) (unused bool, err er
 	return unused, err
 }
 
-// clear moves the leftovers aside. From here until Finish no server starts on the data directory, and a
-// recovery takes whatever it finds there for its own.
+// clear marks the data directory as being recovered, and moves the leftovers aside. Until Finish, no server
+// starts on it, and a repeated recovery treats its contents as its own unfinished work.
 func (r *kitRebuild) clear() error {
 	r.begun = true
 	if r.run.Config.Group == 0 {

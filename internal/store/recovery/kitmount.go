@@ -7,7 +7,8 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 )
 
-// mountSetting holds a Mount as JSON. Flags and the configuration file are lost with the machine.
+// mountSetting holds a Mount as JSON. It is in the metadata because flags and the configuration file are lost
+// with the machine.
 const mountSetting = "recovery.mount"
 
 // Mount is the mount that a server was last started with. Dir is "" if none is known.

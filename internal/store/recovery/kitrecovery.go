@@ -32,11 +32,12 @@ type KitRequest struct {
 	// AcceptLoss goes on even if no checkpoint of the metadata is left, or the journal of a bucket store has a gap.
 	// Any other gap is a risk for Confirm.
 	AcceptLoss bool
-	// ServerGone is the owner's word that the old server is off. A server that idles on a bucket is then not waited for.
+	// ServerGone means that the user vouches that the old server is off. The recovery then skips the long wait
+	// for a server that is idle on a bucket.
 	ServerGone bool
-	// Confirm is told what a recovery would risk, in sentences, before anything is changed. Its error ends it.
+	// Confirm receives the risks of the recovery, as sentences, before anything is changed. An error aborts it.
 	Confirm func(risks []string) error
-	// Say tells the user a sentence on what is done.
+	// Say shows a progress message to the user.
 	Say func(text string)
 	Vet Vet
 }
@@ -97,7 +98,7 @@ func NewKitRecovery(ctx context.Context, cfg config.Config, req KitRequest) (*Ki
 	return k, nil
 }
 
-// engine is where the metadata is; nil: on the drives.
+// engine returns the bucket or TiKV cluster that holds the metadata, or nil if it is restored from the drives.
 func (k *KitRecovery) engine() *config.KeptEngine {
 	p := k.kit.Engine
 	if p.Where == "" {
@@ -117,19 +118,19 @@ func (k *KitRecovery) engine() *config.KeptEngine {
 // all mounted file systems.
 func (k *KitRecovery) locate(ctx context.Context) error {
 	n := datadir.New(k.cfg, nil)
-	k.finder.look(ctx, k.req.Drives, append(k.finder.hinted(), configuredPlaces(&n)...))
+	k.finder.scan(ctx, k.req.Drives, append(k.finder.hinted(), configuredPlaces(&n)...))
 	k.finder.searchMounts(ctx, slices.DeleteFunc(k.finder.hinted(), drives.IsURL))
 	if err := ctx.Err(); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "look for the drives")
 	}
 	for _, where := range k.req.Drives {
-		if err := k.finder.why(where); err != nil {
+		if err := k.finder.absenceError(where); err != nil {
 			return fsapi.Errorf(fsapi.KindOf(err), "--drive %s: %w", where, err)
 		}
 	}
 	if len(k.finder.found) == 0 && k.engine() == nil {
 		return fsapi.Errorf(fsapi.NotExist, "%s. Mount its disks, or name them with --drive. If the keys of a bucket were changed, give them with --access-key",
-			strings.Join(slices.Insert(k.absentees(), 0, "no drive of the store was found"), "; "))
+			strings.Join(slices.Insert(k.missingKitDrives(), 0, "no drive of the store was found"), "; "))
 	}
 	k.announce()
 	return nil
@@ -140,10 +141,10 @@ func (k *KitRecovery) announce() {
 	k.finder.announce(k.req.Say)
 }
 
-// absentees names the drives of the kit that are not where they were.
-func (k *KitRecovery) absentees() (list []string) {
+// missingKitDrives names the drives of the kit that are not where they were.
+func (k *KitRecovery) missingKitDrives() (list []string) {
 	for _, d := range k.kit.Drives {
-		if err := k.finder.why(d.Where); err != nil {
+		if err := k.finder.absenceError(d.Where); err != nil {
 			list = append(list, fmt.Sprintf("drive %s is not at %s (%s)", d.Name, d.Where, problem.OneLine(err)))
 		}
 	}
@@ -153,8 +154,9 @@ func (k *KitRecovery) absentees() (list []string) {
 // Places returns the paths and URLs of the drives that were found.
 func (k *KitRecovery) Places() []string { return slices.Clone(k.places) }
 
-// Try finds the drives and reads their metadata as Restore does, and says how new that is: zero if a bucket or TiKV
-// holds it. It changes nothing, and the server may run. fsapi.Corrupt: the metadata has a gap.
+// Try is a dry run of Restore: it finds the drives and reads their metadata. It returns the time of the last
+// change, or zero if a bucket or TiKV holds the metadata. It changes nothing, so the server may be running. It
+// fails with fsapi.Corrupt if the metadata has a gap.
 func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	r := k.newRun(k.cfg, func(api.FsckEvent) error { return nil })
 	defer func() { err = errors.Join(err, r.CloseLayers()) }()
@@ -162,10 +164,10 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	if k.engine() != nil {
 		err = k.unlockShared(ctx, r)
 	} else {
-		recs, asOf, err = k.readAhead(ctx, r)
+		recs, asOf, err = k.verifyMetadata(ctx, r)
 	}
-	if recs == nil { // otherwise the records know better: the kit may name drives that were replaced since
-		for _, text := range k.absentees() {
+	if recs == nil { // prefer the records: the kit may name drives that were replaced since
+		for _, text := range k.missingKitDrives() {
 			k.req.Say(text)
 		}
 	}
@@ -183,8 +185,8 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 // TryGroup is Try for the further group of cfg, from its places. Call it after Try.
 func (k *KitRecovery) TryGroup(ctx context.Context, cfg config.Config, from []string) (asOf time.Time, err error) {
 	r := k.newRun(cfg, func(api.FsckEvent) error { return nil })
-	r.finder.look(ctx, nil, from)
-	if _, asOf, err = k.readAhead(ctx, r); err == nil && r.gap != nil {
+	r.finder.scan(ctx, nil, from)
+	if _, asOf, err = k.verifyMetadata(ctx, r); err == nil && r.gap != nil {
 		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s", r.gap, gapAdvice(r.gap))
 	}
 	return asOf, errors.Join(err, r.CloseLayers())
@@ -192,7 +194,7 @@ func (k *KitRecovery) TryGroup(ctx context.Context, cfg config.Config, from []st
 
 // newRun returns the rebuild of one group. It logs nothing: the log would only repeat that drives are missing.
 func (k *KitRecovery) newRun(cfg config.Config, emit func(api.FsckEvent) error) *rebuild {
-	r := &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, say: k.req.Say, vet: k.req.Vet, finder: k.finder}
+	r := &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, notify: k.req.Say, vet: k.req.Vet, finder: k.finder}
 	if cfg.Group != 0 {
 		r.finder = newFinder(r.FS)
 		r.finder.parent, r.finder.unowned = k.finder, true
@@ -201,8 +203,9 @@ func (k *KitRecovery) newRun(cfg config.Config, emit func(api.FsckEvent) error) 
 	return r
 }
 
-// readAhead is rebuild.readAhead with the kit's key. A further group has its drives inside those of the first.
-func (k *KitRecovery) readAhead(ctx context.Context, r *rebuild) ([]meta.DriveRecord, time.Time, error) {
+// verifyMetadata calls rebuild.verifyMetadata with the kit's key. Only the first group searches for more
+// drives, because a further group keeps its data inside those of the first.
+func (k *KitRecovery) verifyMetadata(ctx context.Context, r *rebuild) ([]meta.DriveRecord, time.Time, error) {
 	unlock := func(ctx context.Context) error {
 		data, err := newestKeyring(ctx, r.finder.drives())
 		if err != nil {
@@ -210,7 +213,7 @@ func (k *KitRecovery) readAhead(ctx context.Context, r *rebuild) ([]meta.DriveRe
 		}
 		return k.parseKeyring(ctx, r, data)
 	}
-	return r.readAhead(ctx, unlock, func(recs []meta.DriveRecord) bool {
+	return r.verifyMetadata(ctx, unlock, func(recs []meta.DriveRecord) bool {
 		if r.Config.Group != 0 {
 			return false
 		}
@@ -255,8 +258,8 @@ func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte)
 	return nil
 }
 
-// refuseRunning fails if a server still uses one of the drives: two would destroy each other's data (D17).
-// A drive that could not be asked becomes absent.
+// refuseRunning fails if a server still uses one of the drives: two servers would destroy each other's data
+// (D17). A drive that cannot be checked is treated as absent.
 func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
 	text := "waiting up to 25 seconds to see whether the old server still runs"
 	waiting := sync.OnceFunc(func() { k.req.Say(text) })
@@ -276,7 +279,7 @@ func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
 		})
 	}
 	places := r.finder.places()
-	for i, err := range inTime(ctx, timeout, probes, errNoAnswer) {
+	for i, err := range runProbes(ctx, timeout, probes, errNoAnswer) {
 		if errors.Is(err, fsapi.Busy) {
 			return err
 		} else if err != nil {
@@ -293,13 +296,14 @@ func (k *KitRecovery) diskFailed(where string, err error) bool {
 	return err != nil && slices.Contains(broken, fsapi.KindOf(err)) && !drives.IsURL(where) && !slices.Contains(k.req.Drives, where)
 }
 
-// Finish lets a server start on the data directory if the first group was restored and ctx has not ended, which
-// it reports. In any case it gives what root has written to the owner of the data directory.
+// Finish ends the recovery, and reports whether a server may now start on the data directory. That requires
+// that the first group was restored and ctx has not ended. In any case it hands the files that root has created
+// to the owner of the data directory.
 func (k *KitRecovery) Finish(ctx context.Context) (ready bool, err error) {
 	if ready = k.restored && ctx.Err() == nil; ready {
 		n := datadir.New(k.cfg, nil)
 		err = n.Dir.EndRecovery(n.FS)
 	}
 	usable := slices.DeleteFunc(k.Places(), func(where string) bool { return k.finder.absent[where] != nil })
-	return ready && err == nil, errors.Join(err, k.finder.close(), k.owner.give(k.begun, usable))
+	return ready && err == nil, errors.Join(err, k.finder.close(), k.owner.chown(k.begun, usable))
 }

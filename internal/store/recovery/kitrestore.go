@@ -30,13 +30,15 @@ type kitRebuild struct {
 	missing []meta.DriveRecord
 	lost    int64 // bytes that are not known to be readable without them
 	newer   bool  // the other drives have segments or shards that are not recorded, and may hold those bytes
-	// emptied are missing, too, but were evacuated, as set-up does with the drive in the data directory.
+	// emptied lists missing drives that had been evacuated, so their absence is no risk. 'strake setup'
+	// evacuates the drive in the data directory, for example.
 	emptied []fsapi.DriveID
 }
 
-// Restore is Rebuild with the kit, for the group of cfg from its places. Nothing in the data directory or on the
-// drives is changed before the user has confirmed the risks. Missing drives are no problems of the check, but
-// data that is only on them is.
+// Restore rebuilds the metadata group of cfg as Rebuild does, with the kit's key. from lists the drive
+// locations of a further group. Nothing in the data directory or on the drives is changed before the user has
+// confirmed the risks. The final check does not count a missing drive as a problem, but does count data that is
+// only there.
 func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Config, from []string, emit func(api.FsckEvent) error) (err error) {
 	if cfg.Group == 0 {
 		cfg = k.cfg
@@ -64,7 +66,7 @@ func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Confi
 	return errors.Join(err, closeStore(ctx))
 }
 
-// install fills the data directory.
+// install puts the keyring and the restored metadata into the data directory.
 func (r *kitRebuild) install(ctx context.Context, from []string) error {
 	if _, err := r.run.GivenPassword(); err != nil {
 		return fsapi.Errorf(fsapi.KindOf(err), "%w. With the kit, a new password will do", err)
@@ -84,12 +86,12 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 		return r.installShared(ctx)
 	}
 	if r.run.Config.Group != 0 {
-		r.run.finder.look(ctx, nil, from)
+		r.run.finder.scan(ctx, nil, from)
 		if err := r.reportFailed(from); err != nil {
 			return err
 		}
 	}
-	if _, _, err := r.readAhead(ctx, r.run); err != nil {
+	if _, _, err := r.verifyMetadata(ctx, r.run); err != nil {
 		return err
 	}
 	if err := r.takeDrives(ctx); err != nil {
@@ -128,10 +130,11 @@ func (r *kitRebuild) takeDrives(ctx context.Context) error {
 	return cmp.Or(ctx.Err(), r.reportFailed(places))
 }
 
-// reportFailed names the disks among places that have failed, and returns any other error of one.
+// reportFailed checks the outcome of opening places. It notifies the user of each failed disk, which the
+// recovery leaves out, and returns any other error.
 func (r *kitRebuild) reportFailed(places []string) error {
 	for _, where := range places {
-		switch err := r.run.finder.why(where); {
+		switch err := r.run.finder.absenceError(where); {
 		case err == nil, errors.Is(err, fsapi.NotExist) && r.run.Config.Group != 0: // a group need not use every bucket
 		case r.diskFailed(where, err):
 			r.req.Say("the drive at " + where + " cannot be used: " + problem.OneLine(err))
@@ -150,7 +153,8 @@ func (r *kitRebuild) survey(ctx context.Context, m *meta.Store) error {
 	}
 	f := r.run.finder
 	r.missing = f.missing(recs)
-	// An earlier run of this recovery has made these, and no server has used them: makeWritable takes them again.
+	// Ignore the spare drives that an earlier attempt of this recovery has created. No server has used them,
+	// and makeWritable adds them again.
 	for _, s := range slices.Clone(f.found) {
 		recorded := slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == s.drive.Info().ID })
 		if !recorded && isSpare(r.run.Dir, s.where) {
@@ -166,8 +170,9 @@ func (r *kitRebuild) survey(ctx context.Context, m *meta.Store) error {
 	return r.measureLoss(ctx, m, func(id fsapi.DriveID) bool { return f.byID(id) == nil })
 }
 
-// measureLoss sets lost and newer. A drive's metadata is older than its segments: the copies that it got last, and
-// the segments into which small ones were merged for their upload, are not recorded yet.
+// measureLoss sets r.lost and r.newer. It also lists the drives, because the metadata backup on a drive lags
+// behind its segments: the latest copies, and segments merged from small ones for an upload, have no records
+// yet.
 func (r *kitRebuild) measureLoss(ctx context.Context, m *meta.Store, gone func(fsapi.DriveID) bool) (err error) {
 	if r.lost, err = drives.UnreadableWithout(ctx, m, gone); err != nil || r.lost == 0 {
 		return err
@@ -176,7 +181,7 @@ func (r *kitRebuild) measureLoss(ctx context.Context, m *meta.Store, gone func(f
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		switch parts := unrecorded[s.ID]; {
 		case parts == nil || slices.ContainsFunc(fsapi.SurvivingCopies(s.Copies, gone), func(c fsapi.Placement) bool { return c.Readable() }):
-		case len(parts.whole) > 0:
+		case len(parts.replicas) > 0:
 			r.lost -= s.LiveBytes
 		case slices.ContainsFunc(parts.shards, func(sh foundShard) bool { return !isRecordedOn(&s.Segment, sh.d.Info().ID) }):
 			return true
@@ -214,7 +219,8 @@ func (r *kitRebuild) setEmptiedApart(ctx context.Context, m *meta.Store) error {
 	return nil
 }
 
-// risks says what is missing, and what that costs.
+// risks returns the sentences that the user must confirm: the missing drives and metadata, and their
+// consequences.
 func (r *kitRebuild) risks() (list []string) {
 	for _, rec := range r.missing {
 		list = append(list, "Drive "+r.run.finder.notFound(rec)+".")
@@ -245,7 +251,8 @@ func (r *kitRebuild) confirm(risks []string) error {
 	return r.req.Confirm(risks)
 }
 
-// installShared makes the data directory a cache of the bucket or of TiKV, which has the metadata as it is.
+// installShared sets up the data directory as a cache of the bucket or of TiKV. The metadata there needs no
+// restore.
 func (r *kitRebuild) installShared(ctx context.Context) error {
 	if err := r.unlockShared(ctx, r.run); err != nil {
 		return err
@@ -254,10 +261,10 @@ func (r *kitRebuild) installShared(ctx context.Context) error {
 	if r.run.journalGap != nil && !r.req.AcceptLoss { // unlike a recovery from drives, this cannot be repeated
 		return fsapi.Errorf(fsapi.Corrupt, "nothing was changed. Put the missing objects back, or add --accept-loss: the %s", goesBack)
 	}
-	if err := r.confirm(append(r.absentees(), takeOver)); err != nil {
+	if err := r.confirm(append(r.missingKitDrives(), takeOver)); err != nil {
 		return err
 	}
-	r.finder.found = slices.DeleteFunc(r.finder.found, func(s sighting) bool { return drives.IsURL(s.where) }) // the engine fences those
+	r.finder.found = slices.DeleteFunc(r.finder.found, func(s probeResult) bool { return drives.IsURL(s.where) }) // the engine fences those
 	if err := r.takeDrives(ctx); err != nil {
 		return err
 	}
@@ -288,8 +295,8 @@ func (r *kitRebuild) installShared(ctx context.Context) error {
 	return r.letServerOpen(ctx)
 }
 
-// letServerOpen makes the keyring in the data directory open with what a server has here. Unless something
-// does already, the given password or a generated one replaces the store's.
+// letServerOpen ensures that a server on this machine can unlock the keyring without the kit. If no configured
+// password or key opens it, the given password or a generated one replaces the store's.
 func (r *kitRebuild) letServerOpen(ctx context.Context) error {
 	keks, err := r.run.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
 	if err != nil {
@@ -314,8 +321,8 @@ func (r *kitRebuild) letServerOpen(ctx context.Context) error {
 	return nil
 }
 
-// reviewMissing looks again at what is only on the missing drives. The survey could not know the newer segments that have
-// been adopted since, such as the merged upload of small ones.
+// reviewMissing measures again how much data is only on the missing drives. survey could not count the segments
+// that have been adopted since, such as those merged from small ones for an upload.
 func (r *kitRebuild) reviewMissing(ctx context.Context, m *meta.Store) error {
 	if len(r.missing) == 0 {
 		return nil

@@ -26,9 +26,10 @@ import (
 // they would count references and bytes that the restored state does not have. The files that they describe are
 // created again in lost+found instead, by ordinary transactions.
 
-// keepLate prepares metadata that ends at a gap, before a store opens on it. It creates the later volumes, which only the
-// keyring still knows, and stops the orphan sweep until the drives' segments are adopted, even if the caller is interrupted.
-func keepLate(ctx context.Context, m *meta.Store, n *datadir.Node) error {
+// protectLateData prepares metadata that ends at a gap, before a store opens on it. It recreates the later
+// volumes, which only the keyring still lists. It also durably stops the orphan sweep until the drives'
+// segments are adopted, so that an interrupted recovery loses nothing.
+func protectLateData(ctx context.Context, m *meta.Store, n *datadir.Node) error {
 	next, err := meta.NextVolumeID(ctx, m)
 	if err != nil {
 		return err
@@ -73,15 +74,15 @@ func markUnadopted(ctx context.Context, m *meta.Store, recs []meta.DriveRecord) 
 	return nil
 }
 
-// restoreLate creates the files that the batches after a gap have written, below lost+found/after-gap-BATCH. later may
-// have further gaps, each of which begins a new directory. The unknown segments must have been adopted. say gets the
-// result, and the files that fail.
-func restoreLate(ctx context.Context, n *store.Store, later kv.Source, say func(string)) (err error) {
+// restoreLate recreates the files that the batches after a gap have written, below lost+found/after-gap-BATCH.
+// later may have further gaps, each of which begins a new directory. The unknown segments must have been
+// adopted. notify receives the result, and the files that fail.
+func restoreLate(ctx context.Context, n *store.Store, later kv.Source, notify func(string)) (err error) {
 	earlier, err := n.Engine.Snapshot()
 	if err != nil {
 		return err
 	}
-	l := &lateFiles{store: n, earlier: earlier, say: say}
+	l := &lateFiles{store: n, earlier: earlier, notify: notify}
 	scratch := readonly.Scratch{FS: readonly.Ephemeral(n.FS), Dir: n.Dir.Meta() + ".late", User: "the recovery", Log: n.Log}
 	defer func() { err = errors.Join(err, scratch.Close(), earlier.Close()) }()
 	var next kv.Seq
@@ -105,9 +106,9 @@ func restoreLate(ctx context.Context, n *store.Store, later kv.Source, say func(
 type lateFiles struct {
 	store   *store.Store
 	earlier kv.Reader // the state before the gap
-	say     func(string)
+	notify  func(string)
 
-	remains        kv.Engine // has the run applied; nil: there is none
+	remains        kv.Engine // a scratch engine with only the current run applied, or nil
 	dir            string    // in lost+found
 	whole, partial int
 }
@@ -121,18 +122,19 @@ func (l *lateFiles) restoreRun(ctx context.Context) error {
 	err := e.View(ctx, func(names kv.Reader) error {
 		return meta.RemainingFiles(ctx, names, l.earlier, func(f *meta.RemainingFile) error {
 			if err := e.View(ctx, func(r kv.Reader) error { return l.restore(ctx, r, f) }); err != nil && ctx.Err() == nil {
-				l.say(fmt.Sprintf("the later file %q (inode %d) cannot be restored: %v", path.Join(path.Join(f.Dirs...), f.Name), f.Ino, err))
+				l.notify(fmt.Sprintf("the later file %q (inode %d) cannot be restored: %v", path.Join(path.Join(f.Dirs...), f.Name), f.Ino, err))
 			}
 			return ctx.Err()
 		})
 	})
 	if l.whole+l.partial > 0 {
-		l.say(fmt.Sprintf("files that were written after the gap are in lost+found/%s: %d whole, %d in part", l.dir, l.whole, l.partial))
+		l.notify(fmt.Sprintf("files that were written after the gap are in lost+found/%s: %d whole, %d in part", l.dir, l.whole, l.partial))
 	}
 	return err
 }
 
-// eachReadable is f.Extents without those whose chunk is nowhere.
+// eachReadable calls fn for each extent of f whose data has survived. It passes a journal frame only if the
+// store has no record of the chunk.
 func (l *lateFiles) eachReadable(ctx context.Context, r kv.Reader, f *meta.RemainingFile, fn func(*fsapi.Extent, *fsapi.JournalFrame) error) error {
 	return f.Extents(ctx, r, func(e *fsapi.Extent, frame *fsapi.JournalFrame) error {
 		if e.Kind == fsapi.ExtentData {

@@ -20,8 +20,9 @@ func RebuildAdvice(dir datadir.Layout) string {
 		", which restores the newest copy on the drives; add the server's --config, if it has one"
 }
 
-// RepairAtStart is for a server whose start failed with fsapi.Corrupt. If the cause is damaged
-// metadata that can be repaired without loss, it does so and returns datadir.ErrRestart.
+// RepairAtStart handles a server start that failed with cause, an fsapi.Corrupt. If the metadata is damaged and
+// can be repaired from its backups without loss, it repairs it and returns datadir.ErrRestart. Otherwise it
+// returns cause, with advice if the repair failed.
 func RepairAtStart(ctx context.Context, cfg config.Config, log *slog.Logger, cause error) (err error) {
 	r := &rebuild{Node: datadir.New(cfg, log), emit: func(api.FsckEvent) error { return nil }}
 	defer func() { err = errors.Join(err, r.CloseLayers()) }()
@@ -36,7 +37,7 @@ func RepairAtStart(ctx context.Context, cfg config.Config, log *slog.Logger, cau
 		if !errors.Is(e.Scrub(ctx), fsapi.Corrupt) {
 			return cause
 		}
-		if r.finder.look(ctx, nil, recorded); len(r.finder.found) == 0 {
+		if r.finder.scan(ctx, nil, recorded); len(r.finder.found) == 0 {
 			err = r.findDrives(ctx, nil)
 		}
 	}

@@ -121,8 +121,9 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 	return out, err
 }
 
-// refuseMisdated fails if a restore has stopped at a change that is dated in the future. Stamps never go back, so all changes
-// after a wrong date have it, also those of months before the moment that was asked for (D29).
+// refuseMisdated fails if a point-in-time restore has stopped at a change that is dated in the future. Stamps
+// never decrease, so once the clock has been ahead, all later changes carry that date. The restore would then
+// silently drop changes that were made months before the requested time (D29).
 func refuseMisdated(res *checkpoint.Restored, at, now time.Time) error {
 	reached, next := res.Stamp.Time().UTC(), res.Next.Time().UTC()
 	if next.Sub(now) <= age.MaxSkew || !at.After(reached) || at.After(now) {
@@ -184,7 +185,7 @@ func (r *rebuild) recorded(ctx context.Context) (places []string, err error) {
 	return places, err
 }
 
-// MetaSpan is a period to any moment of which a drive or backup can restore the metadata.
+// MetaSpan is a period within which a drive or backup can restore the metadata to any point in time.
 type MetaSpan struct {
 	Drive string    `json:"drive"`
 	From  time.Time `json:"from"`

@@ -16,9 +16,9 @@ import (
 
 // This file searches the mounted file systems for drives.
 
-// inTime runs the probes concurrently, and returns the results of those that end within a limit: the mount of a
-// dead disk or NAS may hang. The result of the others is late.
-func inTime[T any](ctx context.Context, limit time.Duration, probes []func() T, late T) []T {
+// runProbes runs the probes concurrently and returns their results in order. It waits at most limit, because
+// the mount of a dead disk or NAS may hang. A probe that has not finished by then gets the value late.
+func runProbes[T any](ctx context.Context, limit time.Duration, probes []func() T, late T) []T {
 	type answer struct {
 		i int
 		v T
@@ -60,13 +60,13 @@ func (f *finder) searchMounts(ctx context.Context, former []string) (changed boo
 	for _, m := range table {
 		points[m.At] = true
 	}
-	var probes []func() []sighting
+	var probes []func() []probeResult
 	for _, m := range table {
 		if mayHoldDrives(&m) {
-			probes = append(probes, func() []sighting { return f.searchBelow(ctx, store, m.At, former, points) })
+			probes = append(probes, func() []probeResult { return f.searchBelow(ctx, store, m.At, former, points) })
 		}
 	}
-	for _, s := range slices.Concat(inTime(ctx, searchTimeout, probes, nil)...) {
+	for _, s := range slices.Concat(runProbes(ctx, searchTimeout, probes, nil)...) {
 		changed = f.add(s) || changed
 	}
 	return changed
@@ -82,9 +82,10 @@ func mayHoldDrives(m *mountinfo.Mount) bool {
 	return !m.Strake() && !slices.Contains([]string{"autofs", "squashfs", "nsfs", "proc", "sysfs"}, m.Type)
 }
 
-// searchBelow looks at the top directories of a file system, and where each former path would be if this file
-// system had been mounted at some part of it. It does not descend into the mount points.
-func (f *finder) searchBelow(ctx context.Context, store identity.StoreID, root string, former []string, points map[string]bool) (found []sighting) {
+// searchBelow probes the top directories of the file system at root, without descending into other mount
+// points. It also probes each suffix of each former path: a drive that was at /mnt/disk/a may now be at
+// root/disk/a or root/a.
+func (f *finder) searchBelow(ctx context.Context, store identity.StoreID, root string, former []string, points map[string]bool) (found []probeResult) {
 	var paths []string
 	for _, was := range former {
 		parts := strings.Split(was, "/")
@@ -103,7 +104,7 @@ func (f *finder) searchBelow(ctx context.Context, store identity.StoreID, root s
 		if o, _ := dir.ReadOwner(f.fs, path); o.Store != store {
 			continue
 		}
-		if s := f.sight(ctx, path, openMode{}, nil); s.err == nil {
+		if s := f.probe(ctx, path, openMode{}, nil); s.err == nil {
 			found = append(found, s)
 		}
 	}

@@ -16,15 +16,15 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// owner is the user who will run the server, where root recovers for another one, as under sudo.
+// owner is the user who will run the server when root recovers a store for another user, as under sudo.
 type owner struct {
 	uid, gid int
 	top      string // the data directory, or the highest directory above it that did not exist
 	existed  bool
 }
 
-// ownerOf returns the owner of a data directory, or of the directory in which it will be made; nil unless this
-// process is root's and that is another user.
+// ownerOf returns the owner of a data directory, or of its nearest existing ancestor. It returns nil unless
+// this process runs as root and the owner is another user.
 func ownerOf(data string) *owner {
 	if os.Geteuid() != 0 {
 		return nil
@@ -42,10 +42,10 @@ func ownerOf(data string) *owner {
 	return nil
 }
 
-// give hands the data directory to the owner, and what Strake keeps in the directories among the drives. These
-// may come from a machine with other user ids. Unless the recovery has begun, it hands over only what looking at
-// the directory has made. It does nothing for a nil owner.
-func (o *owner) give(begun bool, places []string) error {
+// chown gives the owner the data directory and Strake's files on the directory drives among places, which may
+// come from a machine with other user IDs. If the recovery has not begun, it covers only the files that
+// inspecting the data directory may have created. It does nothing if o is nil.
+func (o *owner) chown(begun bool, places []string) error {
 	if o == nil {
 		return nil
 	}
@@ -53,22 +53,22 @@ func (o *owner) give(begun bool, places []string) error {
 	if !begun && o.existed {
 		trees = []string{"lock", "reserve", "meta"}
 	}
-	errs := []error{o.giveTrees(o.top, trees...)}
+	errs := []error{o.chownTrees(o.top, trees...)}
 	for _, where := range places {
 		if begun && !drives.IsURL(where) {
-			errs = append(errs, o.giveDrive(where))
+			errs = append(errs, o.chownDrive(where))
 		}
 	}
 	return fsapi.Wrap(fsapi.NotPermitted, errors.Join(errs...), "give the files to the owner of the data directory")
 }
 
-func (o *owner) giveDrive(root string) error {
+func (o *owner) chownDrive(root string) error {
 	trees := []string{dir.Private(""), blob.SegmentPrefix, blob.ShardPrefix, checkpoint.Prefix, filepath.Dir(rollback.KnockName)}
-	return errors.Join(o.giveTrees(root, trees...), os.Chown(root, o.uid, o.gid))
+	return errors.Join(o.chownTrees(root, trees...), os.Chown(root, o.uid, o.gid))
 }
 
-// giveTrees changes the owner of some trees in a directory. It follows no link out of that directory.
-func (o *owner) giveTrees(path string, trees ...string) error {
+// chownTrees changes the owner of some trees in a directory. It follows no link out of that directory.
+func (o *owner) chownTrees(path string, trees ...string) error {
 	root, err := os.OpenRoot(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -38,7 +38,7 @@ type RebuildRequest struct {
 	AcceptLoss bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask func() ([]byte, error)
-	// Say tells the user a sentence on what is done; may be nil.
+	// Say shows a progress message to the user. It may be nil.
 	Say func(text string)
 	Vet Vet
 }
@@ -56,7 +56,7 @@ func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildReq
 		return err
 	}
 	if r.vet = req.Vet; req.Say != nil {
-		r.say = req.Say
+		r.notify = req.Say
 	}
 	if err := errors.Join(r.restore(ctx, req), r.CloseLayers()); err != nil {
 		return err
@@ -68,19 +68,19 @@ func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildReq
 type rebuild struct {
 	datadir.Node
 	emit     func(api.FsckEvent) error
-	say      func(text string)
+	notify   func(text string)
 	vet      Vet
 	finder   *finder
 	backups  []drive.Drive
 	skipped  []string // problems that were reported before the check, such as drives that could not be opened
-	expected []string // places whose absence is such a problem
-	named    bool     // or an error, since the user has given them
+	expected []string // locations where a missing drive is such a problem
+	named    bool     // the user gave those locations, so a missing drive is an error instead
 	chosen   bool     // the user asked for this state, whatever the reachable drives have
 	vacant   bool     // a dry run has found nothing to lock in the data directory
 	searched bool     // drives were found by a search, and not named by the user or the configuration
 
-	keyCopy    []byte          // the wrapped keyring from a drive that Keys is; nil: it is the data directory's
-	verified   int             // how many drives readAhead has read without meeting damage
+	keyCopy    []byte          // the wrapped keyring that Keys was parsed from; nil if Keys is the data directory's
+	verified   int             // how many drives verifyMetadata has read without meeting damage
 	gap        *checkpoint.Gap // at which the metadata ends; nil: none
 	journalGap error           // the same for a store in a bucket
 }
@@ -90,7 +90,7 @@ func newRebuild(cfg config.Config, ask func() ([]byte, error), emit func(api.Fsc
 	if err != nil {
 		return nil, err
 	}
-	r := &rebuild{Node: datadir.New(cfg, log), emit: emit, say: func(text string) { log.Error(text) }}
+	r := &rebuild{Node: datadir.New(cfg, log), emit: emit, notify: func(text string) { log.Error(text) }}
 	if ask != nil {
 		r.Asked = keyring.Asked(ask)
 	}
@@ -126,8 +126,8 @@ func (r *rebuild) restore(ctx context.Context, req RebuildRequest) error {
 	if err != nil {
 		return err
 	}
-	_, _, err = r.readAhead(ctx, r.unlock, func(recs []meta.DriveRecord) bool {
-		defer r.finder.announce(r.say)
+	_, _, err = r.verifyMetadata(ctx, r.unlock, func(recs []meta.DriveRecord) bool {
+		defer r.finder.announce(r.notify)
 		recs = slices.DeleteFunc(recs, func(rec meta.DriveRecord) bool { return rec.Kind == drives.KindNode }) // its node may still serve it
 		return !r.named && r.finder.follow(ctx, recs, r.Keys.StoreKey(), false)
 	})
@@ -157,7 +157,7 @@ func (r *rebuild) restore(ctx context.Context, req RebuildRequest) error {
 // noCheckpoint reports whether there is a gap at the very beginning.
 func noCheckpoint(g *checkpoint.Gap) bool { return g != nil && g.After.Epoch == 0 }
 
-// gapAdvice follows the description of the gap.
+// gapAdvice returns the user's options, to be printed after the description of the gap.
 func gapAdvice(g *checkpoint.Gap) string {
 	const other = "Another drive may have the missing part: connect it, or name all drives with --drive. "
 	if noCheckpoint(g) {
@@ -173,9 +173,10 @@ func gapError(g *checkpoint.Gap) error {
 	return fsapi.Errorf(fsapi.Corrupt, "%v, and nothing was changed. %s: for that, repeat the command with --accept-loss", g, gapAdvice(g))
 }
 
-// readAhead verifies the metadata on the drives, and sets gap. It writes and reports nothing. It begins again as long as
-// follow finds further drives by the records, since those may have a newer keyring and newer metadata.
-func (r *rebuild) readAhead(ctx context.Context, unlock func(context.Context) error, follow func([]meta.DriveRecord) bool) (recs []meta.DriveRecord, asOf time.Time, err error) {
+// verifyMetadata reads all metadata on the drives and sets r.gap. It writes nothing and reports no problems. It
+// passes the drive records to follow, and starts over whenever that finds more drives, because they may have a
+// newer keyring and newer metadata.
+func (r *rebuild) verifyMetadata(ctx context.Context, unlock func(context.Context) error, follow func([]meta.DriveRecord) bool) (recs []meta.DriveRecord, asOf time.Time, err error) {
 	for {
 		if err := unlock(ctx); err != nil {
 			return nil, asOf, err
@@ -261,7 +262,8 @@ func (r *rebuild) stage(ctx context.Context, into target, inspect func(context.C
 	return r.emit(api.FsckEvent{AsOf: &as})
 }
 
-// beginEmpty makes metadata that has only the drives that were found, and an empty volume for each of the keyring.
+// beginEmpty creates new metadata when no checkpoint has survived. It has only the drives that were found, and
+// an empty volume for each volume in the keyring.
 func (r *rebuild) beginEmpty(ctx context.Context, e kv.Engine) error {
 	m, err := meta.Open(ctx, e, meta.Options{})
 	if err != nil {
@@ -276,7 +278,7 @@ func (r *rebuild) beginEmpty(ctx context.Context, e kv.Engine) error {
 			return err
 		}
 	}
-	return errors.Join(keepLate(ctx, m, &r.Node), recordForkPoint(ctx, r, e, r.finder.drives(), checkpoint.Restored{}), drives.ResetClaims(ctx, e), r.problem(r.gap.String()))
+	return errors.Join(protectLateData(ctx, m, &r.Node), recordForkPoint(ctx, r, e, r.finder.drives(), checkpoint.Restored{}), drives.ResetClaims(ctx, e), r.problem(r.gap.String()))
 }
 
 // unknownDrive returns a record for a drive that the restored metadata lacks.
@@ -310,7 +312,7 @@ func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(contex
 		}
 	}
 	if r.gap != nil {
-		if err := keepLate(ctx, m, &r.Node); err != nil {
+		if err := protectLateData(ctx, m, &r.Node); err != nil {
 			return err
 		}
 	}
@@ -328,7 +330,7 @@ func isPlace(recorded, path string) bool {
 }
 
 // placed returns the drive's record with the place at which it was found, and the keys that opened it.
-func (s *sighting) placed(rec meta.DriveRecord, storeKey []byte) meta.DriveRecord {
+func (s *probeResult) placed(rec meta.DriveRecord, storeKey []byte) meta.DriveRecord {
 	if rec.Kind, rec.Where = drives.KindDir, s.where; drives.IsURL(s.where) {
 		rec.Kind = drives.KindBucket
 	}
@@ -407,7 +409,7 @@ func (r *rebuild) findAt(ctx context.Context, places []string) error {
 	if r.expected = slices.Clone(places); len(places) == 0 {
 		return fsapi.Errorf(fsapi.NotExist, "neither the data directory nor the configuration has drives: name their directories and buckets with --drive")
 	}
-	r.finder.look(ctx, nil, slices.DeleteFunc(slices.Clone(places), drives.IsURL))
+	r.finder.scan(ctx, nil, slices.DeleteFunc(slices.Clone(places), drives.IsURL))
 	buckets := slices.DeleteFunc(slices.Clone(places), func(where string) bool { return !drives.IsURL(where) })
 	if len(buckets) > 0 && len(r.finder.found) > 0 && r.unlock(ctx) == nil {
 		_, recs, _ := r.readRecords(ctx) // the restore meets the same errors
@@ -415,7 +417,7 @@ func (r *rebuild) findAt(ctx context.Context, places []string) error {
 			r.finder.learnKeys(rec, r.Keys.StoreKey())
 		}
 	}
-	r.finder.look(ctx, nil, buckets)
+	r.finder.scan(ctx, nil, buckets)
 	r.finder.announce(func(string) {}) // the user knows these
 	if err := r.reportAbsent(ctx); err != nil || len(r.finder.found) > 0 {
 		return err
@@ -554,12 +556,12 @@ func (r *rebuild) restoreInto(ctx context.Context, t target, from []drive.Drive,
 			return err
 		})
 		for _, p := range res.Problems {
-			r.say("metadata copies: " + p) // only a gap is a loss
+			r.notify("metadata copies: " + p) // only a gap is a loss
 		}
 		if err == nil && r.gap != nil {
 			err = r.problem(r.gap.String())
 		} else if err == nil && res.Gap != nil { // it may lie after the moment that was asked for
-			r.say(res.Gap.String())
+			r.notify(res.Gap.String())
 		}
 		if err != nil || res.Seq == 0 {
 			return err

@@ -14,10 +14,12 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// adoptReturned records what only those drives know that were missing in a recovery and are back: content that
-// was written after the restored metadata goes to lost+found. Until it has succeeded, upkeep deletes no orphans.
-// Among voters it runs only after an operator has dismissed a drive's history, as a failover must not be delayed.
-// It waits while a drive is preserved, which may have shards of the same segments.
+// adoptReturned adopts the unrecorded segments of drives that were missing in a recovery and are back. Content
+// that was written after the restored metadata goes to lost+found. Until it has succeeded, upkeep deletes no
+// orphans.
+//
+// Among voters it runs only after an operator has dismissed a drive's history, because a failover must not be
+// delayed. It does nothing while a preserved drive is open, which may have shards of the same segments.
 func adoptReturned(ctx context.Context, n *store.Store) error {
 	if n.Drives.Guard.ReadOnly() || n.Drives.Guard.PreservesOpen() {
 		return nil

@@ -19,7 +19,7 @@ func (a *adoption) salvage(ctx context.Context, id fsapi.SegmentID, parts *found
 	defer s.abort()
 	var errs []error
 	take := func(r *blob.SegmentReader) error { return s.take(ctx, r) }
-	for _, d := range parts.whole {
+	for _, d := range parts.replicas {
 		errs = append(errs, a.store.Blob.Salvage(ctx, d, id, take))
 	}
 	for i := range copies {

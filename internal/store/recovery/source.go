@@ -128,7 +128,7 @@ func (s *Source) Group(ctx context.Context, number uint32, placeIn func(where st
 	return openSource(ctx, &Source{req: req, keks: append([]keyring.KEK{s.Keys.Master().KEK()}, s.keks...), finder: f}, likely)
 }
 
-// scratchSpare is what the copy of the metadata leaves free, in bytes.
+// scratchSpare is the disk space, in bytes, that the scratch copy of the metadata must leave free.
 const scratchSpare = 256 << 20
 
 // openSource opens one group. likely are places at which it may have a drive.

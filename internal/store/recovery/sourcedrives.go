@@ -34,7 +34,7 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 		f.hints, likely = append(f.hints, kit.Place{Where: first, Keys: engine.Keys}), append(likely, first)
 	}
 	if where := s.req.History; where != "" {
-		seen := f.sight(ctx, where, openMode{backup: true}, f.keysToTry(where, true)...)
+		seen := f.probe(ctx, where, openMode{backup: true}, f.keysToTry(where, true)...)
 		if seen.err == nil {
 			s.history, f.opened, seen.err = seen.drive, append(f.opened, seen.drive), s.setStore(seen.store)
 		}
@@ -51,7 +51,7 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 	if !s.req.NoSearch {
 		hinted = f.hinted()
 	}
-	if f.look(ctx, named, append(likely, hinted...)); len(f.found) > 0 {
+	if f.scan(ctx, named, append(likely, hinted...)); len(f.found) > 0 {
 		f.setStore(cmp.Or(f.store, f.found[0].store))
 	}
 	if former := slices.DeleteFunc(hinted, drives.IsURL); len(former) > 0 {
@@ -60,7 +60,7 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 	s.Store = f.store
 	absent, advice := "", ". Mount its disks, or name them with --drive. Give the keys of a bucket with --access-key"
 	for _, where := range slices.Sorted(maps.Keys(f.absent)) {
-		switch err := f.why(where); {
+		switch err := f.absenceError(where); {
 		case err == nil:
 		case !slices.Contains(s.req.Drives, where):
 			if errors.Is(err, fs.ErrPermission) && !drives.IsURL(where) {

@@ -39,21 +39,21 @@ func (r *rebuild) target(dryRun bool) target {
 // dirTarget is the directory of the embedded engine.
 type dirTarget struct{ r *rebuild }
 
-func (t dirTarget) aside() string { return t.r.Dir.Meta() + ".new" }
+func (t dirTarget) stagingDir() string { return t.r.Dir.Meta() + ".new" }
 
 // open implements target.
 func (t dirTarget) open(context.Context) (kv.Engine, error) {
-	if err := t.r.FS.RemoveAll(t.aside()); err != nil {
-		return nil, fsapi.Wrap(fsapi.IO, err, "remove the remains of an earlier restore in "+t.aside())
+	if err := t.r.FS.RemoveAll(t.stagingDir()); err != nil {
+		return nil, fsapi.Wrap(fsapi.IO, err, "remove the remains of an earlier restore in "+t.stagingDir())
 	}
-	return pebble.Open(t.r.PebbleOptions(t.aside()))
+	return pebble.Open(t.r.PebbleOptions(t.stagingDir()))
 }
 
 // commit implements target. A crash leaves the old metadata, the new, or, between the two renames, neither in
 // place. A start refuses the last case, and says where to look.
 func (t dirTarget) commit(context.Context) (kept string, err error) {
 	fs, at := t.r.FS, t.r.Dir
-	moves := [][2]string{{t.aside(), at.Meta()}}
+	moves := [][2]string{{t.stagingDir(), at.Meta()}}
 	names, err := fs.ReadDir(at.Meta())
 	switch {
 	case err != nil && !errors.Is(err, os.ErrNotExist):
@@ -75,7 +75,7 @@ func (t dirTarget) commit(context.Context) (kept string, err error) {
 }
 
 // drop implements target.
-func (t dirTarget) drop() error { return t.r.FS.RemoveAll(t.aside()) }
+func (t dirTarget) drop() error { return t.r.FS.RemoveAll(t.stagingDir()) }
 
 // sharedTarget is a bucket prefix or a TiKV name that holds no store, except perhaps the remains of an
 // interrupted load. The keyring is written last: without it there is no store.

@@ -27,9 +27,10 @@ func isSpare(at datadir.Layout, path string) bool {
 	return strings.HasPrefix(path, spareDrivePath(at, spareDrive)) || strings.HasPrefix(path, spareDrivePath(at.First(), spareDrive))
 }
 
-// makeWritable adds drives inside the data directory until each storage policy has one copy that can be written.
-// Where a bucket takes one it adds none: repair would fill the system's disk with all that the bucket holds.
-func makeWritable(ctx context.Context, n *store.Store, say func(string)) error {
+// makeWritable adds drives inside the data directory until each storage policy has one copy that can be
+// written. It adds none for a policy whose copy in a bucket is writable: repair would fill the system disk with
+// the bucket's contents.
+func makeWritable(ctx context.Context, n *store.Store, notify func(string)) error {
 	for _, v := range n.Volumes.All() {
 		_, root, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
 		if err != nil {
@@ -46,7 +47,7 @@ func makeWritable(ctx context.Context, n *store.Store, say func(string)) error {
 		for _, copies := range wanted {
 			tier, lacking := cheapestCopy(n.Drives, copies)
 			for range lacking {
-				if err := addSpare(ctx, n, tier, say); err != nil {
+				if err := addSpare(ctx, n, tier, notify); err != nil {
 					return err
 				}
 			}
@@ -71,7 +72,7 @@ func cheapestCopy(t *drives.Table, copies []fsapi.CopySpec) (tier string, lackin
 	return tier, max(lacking, 0)
 }
 
-func addSpare(ctx context.Context, n *store.Store, tier string, say func(string)) error {
+func addSpare(ctx context.Context, n *store.Store, tier string, notify func(string)) error {
 	name := spareDrive
 	for i := 2; n.Drives.ByName(name) != 0; i++ {
 		name = fmt.Sprintf("%s%d", spareDrive, i)
@@ -86,6 +87,6 @@ func addSpare(ctx context.Context, n *store.Store, tier string, say func(string)
 	if _, err := n.DriveManager.Add(ctx, api.DriveAdd{Name: name, Path: path, Tier: tier}); err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "add a drive for new files")
 	}
-	say("too few drives are left for new files, so drive " + name + " was added at " + path)
+	notify("too few drives are left for new files, so drive " + name + " was added at " + path)
 	return nil
 }
