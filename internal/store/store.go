@@ -154,7 +154,9 @@ func (n *Store) HasVoters() bool { return n.o.Leader != nil }
 // OpenMeta opens the data directory, the keyring, the metadata and the users.
 func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	if n.Config.Engine.ReadOnly && mode != datadir.OpenFollowing {
-		return fsapi.Errorf(fsapi.ReadOnly, "engine.read_only is set, and this would take %s over from the server that writes: give another configuration", n.Config.Engine.URL)
+		return fsapi.Errorf(fsapi.ReadOnly,
+			"engine.read_only is set, and this would take %s over from the server that writes: give another configuration",
+			n.Config.Engine.URL)
 	}
 	if l := n.o.Leader; l != nil {
 		err = l.OpenNode(ctx, &n.Node, mode)
@@ -206,7 +208,8 @@ func (n *Store) openEngine(ctx context.Context, mode datadir.Mode) error {
 	}
 	e, err := open(ctx)
 	if errors.Is(err, syscall.ENOSPC) {
-		return fsapi.Errorf(fsapi.NoSpace, "the disk of %s is full, and the metadata needs room to start: free some space there, and start again (%w)", n.Dir.Path, err)
+		return fsapi.Errorf(fsapi.NoSpace,
+			"the disk of %s is full, and the metadata needs room to start: free some space there, and start again (%w)", n.Dir.Path, err)
 	}
 	if err != nil {
 		return err
@@ -260,7 +263,8 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		CacheBytes: sizes.Chunks, SegmentBytes: sizes.Segment, JournalMaxBytes: int(n.Config.Journal.Max),
 		InlineMaxBytes: int(n.Config.Write.Inline), Workers: sizes.Workers, PrefetchBytes: sizes.Prefetch, MaxImages: segmentBuffers(&n.Config),
 		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
-		Clock: n.Clock, Log: n.Log, AwaitDrive: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, IsDamaged: n.Damage.Has, MayReturn: drives.MayReturn(n.Drives), Heat: n.heat, OnTierFull: n.onTierFull, JournalFull: n.Space.JournalFull,
+		Clock: n.Clock, Log: n.Log, AwaitDrive: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, IsDamaged: n.Damage.Has,
+		MayReturn: drives.MayReturn(n.Drives), Heat: n.heat, OnTierFull: n.onTierFull, JournalFull: n.Space.JournalFull,
 		AdmitWrite: func(ctx context.Context) error { return n.Upkeep.AdmitWrite(ctx) },
 		StagingCopy: func(want []fsapi.CopySpec, plain int64) (fsapi.CopySpec, bool) {
 			return n.Upkeep.Uploads.StagingCopy(want, plain)

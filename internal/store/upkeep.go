@@ -20,7 +20,8 @@ import (
 
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 	return upkeep.New(upkeep.Options{
-		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.flushVolume, RenameCount: n.volumeMoves, ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
+		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.flushVolume, RenameCount: n.volumeMoves,
+		ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
 		Leaving:   func(id fsapi.DriveID) bool { return n.Drives.Wanted(n.Drives.Get(id).DriveRecord).Leaving() },
 		ScrubMeta: n.scrubMeta, Damage: n.Damage, MustKeep: n.Drives.Guard.OtherHistoryNeeds, Graces: meta.Graces{Store: n.Meta}, MetadataCopies: n.Backups,
 		DeleteDelay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
@@ -117,7 +118,10 @@ func (n *Store) newTally() *redundancy.Tally {
 // newHeat returns the access statistics for tiering.
 func (n *Store) newHeat() *heat.Table {
 	t := &n.Config.Tiering
-	return heat.New(heat.Options{MaxSegments: int(n.Config.Buffer(64<<20, 4<<20) / 64), MinAccesses: t.PromoteReads, Window: t.PromoteWindow, AccessInterval: t.PromoteApart, Clock: n.Clock})
+	return heat.New(heat.Options{
+		MaxSegments: int(n.Config.Buffer(64<<20, 4<<20) / 64), MinAccesses: t.PromoteReads, Window: t.PromoteWindow,
+		AccessInterval: t.PromoteApart, Clock: n.Clock,
+	})
 }
 
 // tiering converts the configuration for upkeep.

@@ -88,7 +88,10 @@ func checkDimensions(w, h int) error {
 }
 
 // planWhole plans for a decoder that holds the whole picture. cost is the bytes that it allocates.
-func planWhole(s *source, edge int, config func(io.Reader) (image.Config, error), decode func(io.Reader) (image.Image, error), cost func(image.Config) int64) (plan, error) {
+func planWhole(
+	s *source, edge int, config func(io.Reader) (image.Config, error), decode func(io.Reader) (image.Image, error),
+	cost func(image.Config) int64,
+) (plan, error) {
 	s.seek(0)
 	c, err := config(s)
 	if err == nil {

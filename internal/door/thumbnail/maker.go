@@ -163,7 +163,8 @@ func (m *Maker) cached(e entry) ([]byte, error) {
 		return b[1:], nil
 	}
 	var f failure
-	if known := json.Unmarshal(b[1:], &f) == nil; known && f.Memory >= m.o.Memory && (f.Until.IsZero() || m.o.Clock.Now().Before(f.Until)) && installed(f.Needs) == "" {
+	if known := json.Unmarshal(b[1:], &f) == nil; known && f.Memory >= m.o.Memory &&
+		(f.Until.IsZero() || m.o.Clock.Now().Before(f.Until)) && installed(f.Needs) == "" {
 		return nil, f.err()
 	}
 	return nil, nil

@@ -167,7 +167,8 @@ func (r *Recorder) gauges(ctx context.Context) map[string]float64 {
 	}
 	if s, err := r.o.Tally.Summary(ctx); err == nil && s.Ready {
 		all := admin.RedundancyOf(&s, nil)
-		metrics["stored_bytes"], metrics["endangered_bytes"] = float64(all.Stored.Bytes), float64(all.Lost.Bytes+all.Unverified.Bytes+all.Critical.Bytes+all.Degraded.Bytes)
+		metrics["stored_bytes"] = float64(all.Stored.Bytes)
+		metrics["endangered_bytes"] = float64(all.Lost.Bytes + all.Unverified.Bytes + all.Critical.Bytes + all.Degraded.Bytes)
 	}
 	return metrics
 }

@@ -258,12 +258,15 @@ func (n *Metrics) copySamples() []telemetry.Sample {
 		telemetry.Gauge("pending_segments", "Segments whose copies are not those they should have.", backlog.Segments),
 		telemetry.Gauge("pending_bytes", "Bytes of these segments.", backlog.Bytes),
 		telemetry.Gauge("pending_failing_segments", "Of these, the ones whose last attempt failed.", backlog.Failing),
-		telemetry.Gauge("pending_paths", "Files and directories that came under another policy and whose data is not among these segments yet; at most 10,000.", backlog.PendingPaths),
+		telemetry.Gauge("pending_paths",
+			"Files and directories that came under another policy and whose data is not among these segments yet; at most 10,000.",
+			backlog.PendingPaths),
 	}
 	age := 0.0
 	if !backlog.Oldest.IsZero() {
 		age = n.Clock.Now().Sub(backlog.Oldest).Truncate(1e9).Seconds()
-		list = append(list, telemetry.Gauge("pending_oldest_timestamp_seconds", "Since when the oldest copy is to be written. Absent: none is.", telemetry.UnixSeconds(backlog.Oldest)))
+		list = append(list, telemetry.Gauge("pending_oldest_timestamp_seconds",
+			"Since when the oldest copy is to be written. Absent: none is.", telemetry.UnixSeconds(backlog.Oldest)))
 	}
 	return append(list, telemetry.Gauge("pending_oldest_seconds", formerHelp("pending_oldest_timestamp_seconds"), age))
 }
@@ -282,11 +285,14 @@ func (n *Metrics) scrubSamples(ctx context.Context) []telemetry.Sample {
 		telemetry.Counter("repaired_parts_total", repaired, u.Repaired, "found_by", "scrub"),
 	}
 	if damaged, err := n.Upkeep.Damage().Segments(ctx); err == nil {
-		list = append(list, telemetry.Gauge("unrepaired_parts", "Replicas and shards known to be missing or damaged now, which could not be repaired yet.", countDamagedParts(damaged)))
+		list = append(list, telemetry.Gauge("unrepaired_parts",
+			"Replicas and shards known to be missing or damaged now, which could not be repaired yet.", countDamagedParts(damaged)))
 	}
 	scrubs, _ := n.Upkeep.LastScrubs(ctx)
 	for _, s := range scrubs {
-		list = append(list, telemetry.Gauge("scrub_last_end_timestamp_seconds", "When all drives were last checked. shallow: everything is there; deep: every byte is right.", float64(s.Ended)/1000, "kind", s.Kind))
+		list = append(list, telemetry.Gauge("scrub_last_end_timestamp_seconds",
+			"When all drives were last checked. shallow: everything is there; deep: every byte is right.",
+			float64(s.Ended)/1000, "kind", s.Kind))
 	}
 	return list
 }
@@ -338,7 +344,9 @@ func (n *Metrics) volumeSamples(ctx context.Context) (list []telemetry.Sample) {
 			telemetry.Gauge("volume_inodes", "Files, directories and links of a volume.", use.Inodes, "volume", name))
 		list = append(list, quotaSamples(ctx, r.v)...)
 		if r.err == nil && r.free.AllCopies < drives.UnknownCapacity {
-			list = append(list, telemetry.Gauge("volume_available_bytes", "Bytes that drives have room for with all copies that the volume's policy asks for. Volumes share drives: do not add them up.", r.free.AllCopies, "volume", name))
+			list = append(list, telemetry.Gauge("volume_available_bytes",
+				"Bytes that drives have room for with all copies that the volume's policy asks for. Volumes share drives: "+
+					"do not add them up.", r.free.AllCopies, "volume", name))
 		}
 	}
 	return list
@@ -384,13 +392,15 @@ func quotaSamples(ctx context.Context, v *volumes.Volume) (list []telemetry.Samp
 	add := func(kind string, id uint64, q local.Quota, u fsapi.Usage) {
 		labels := []string{"volume", v.Name(), "kind", kind, "id", strconv.FormatUint(id, 10)}
 		list = append(list,
-			telemetry.Gauge("quota_used_bytes", "Bytes that count to a quota. kind: directory, user or group; id: its inode number, uid or gid.", u.Bytes, labels...),
+			telemetry.Gauge("quota_used_bytes",
+				"Bytes that count to a quota. kind: directory, user or group; id: its inode number, uid or gid.", u.Bytes, labels...),
 			telemetry.Gauge("quota_used_inodes", "Files, directories and links that count to a quota.", u.Inodes, labels...))
 		if q.Bytes > 0 {
 			list = append(list, telemetry.Gauge("quota_limit_bytes", "Bytes that a quota allows. Absent: any number.", q.Bytes, labels...))
 		}
 		if q.Inodes > 0 {
-			list = append(list, telemetry.Gauge("quota_limit_inodes", "Files, directories and links that a quota allows. Absent: any number.", q.Inodes, labels...))
+			list = append(list, telemetry.Gauge("quota_limit_inodes",
+				"Files, directories and links that a quota allows. Absent: any number.", q.Inodes, labels...))
 		}
 	}
 	for _, q := range all.Dirs {

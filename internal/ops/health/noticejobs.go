@@ -60,7 +60,8 @@ func (w *watcher) announceJob(x *job.Job, begun bool) {
 	name := w.driveOf(x)
 	if !begun && x.State != job.Queued {
 		w.log.add(problem.Fact{
-			Kind: x.Kind + "_started", Level: problem.Info, Subject: name, Text: fmt.Sprintf(texts.began, name), Todo: fmt.Sprintf("'strake job show %d' shows how far it is.", admin.ClusterJobID(w.o.Node.Config.Group, x.ID)),
+			Kind: x.Kind + "_started", Level: problem.Info, Subject: name, Text: fmt.Sprintf(texts.began, name),
+			Todo: fmt.Sprintf("'strake job show %d' shows how far it is.", admin.ClusterJobID(w.o.Node.Config.Group, x.ID)),
 		}, nil)
 	}
 	if x.State == job.Done {
@@ -92,7 +93,10 @@ func copiedText(bytes int64) string {
 func (w *watcher) scrubbed(ctx context.Context, x *job.Job) {
 	kind := x.Args[0]
 	name := strings.TrimPrefix(w.o.Jobs.Name(*x), upkeep.JobScrub+" "+kind+" ")
-	f := problem.Fact{Kind: "scrub_ended", Level: problem.Info, Subject: kind, Text: fmt.Sprintf("A %s scrub of drive %s has ended.", kind, name), Todo: "'strake status' says whether something is damaged."}
+	f := problem.Fact{
+		Kind: "scrub_ended", Level: problem.Info, Subject: kind, Text: fmt.Sprintf("A %s scrub of drive %s has ended.", kind, name),
+		Todo: "'strake status' says whether something is damaged.",
+	}
 	if len(x.Args) == 1 || x.Args[1] == upkeep.ScrubAuto { // of all drives
 		if all, err := w.o.Upkeep.LastScrubs(ctx); err == nil {
 			for _, s := range all {
@@ -110,7 +114,8 @@ func scrubFact(s *upkeep.ScrubResult) problem.Fact {
 	f.Text = fmt.Sprintf("A %s scrub has checked %s on all drives: everything is right.", s.Kind, units.FormatSize(s.Bytes))
 	if s.Bad > 0 {
 		f.Level = problem.Warning
-		f.Text = fmt.Sprintf("A %s scrub has checked %s on all drives: %d replicas or shards were missing or damaged, and %d of them are repaired.", s.Kind, units.FormatSize(s.Bytes), s.Bad, s.Repaired)
+		f.Text = fmt.Sprintf("A %s scrub has checked %s on all drives: %d replicas or shards were missing or damaged, and %d of them are repaired.",
+			s.Kind, units.FormatSize(s.Bytes), s.Bad, s.Repaired)
 		f.Todo = "A drive that damages data should be replaced: 'strake drive list' shows errors."
 	}
 	for _, b := range scrubbedBuckets(s) {

@@ -72,7 +72,8 @@ func (n *Notices) List(_ context.Context, req api.NoticesReq) (api.Notices, erro
 	}
 	for _, x := range current.entries.List(notice.Filter{Since: since, Open: req.OnlyActive, Limit: req.Limit}) {
 		out.Notices = append(out.Notices, api.Notice{
-			ID: x.ID, Time: x.Began(), Kind: x.Kind, Level: string(x.Level), Subject: x.Subject, Text: x.Text, Remedy: x.Todo, Ended: admin.OptionalTime(x.Ended), IsCondition: x.Lasts,
+			ID: x.ID, Time: x.Began(), Kind: x.Kind, Level: string(x.Level), Subject: x.Subject, Text: x.Text, Remedy: x.Todo,
+			Ended: admin.OptionalTime(x.Ended), IsCondition: x.Lasts,
 		})
 	}
 	return out, nil
@@ -241,7 +242,9 @@ func noteStart(entries *notice.Log, killed bool) {
 // noticeReceivers builds the configured receivers.
 func noticeReceivers(c *config.Notify) (list []notice.Receiver, err error) {
 	if e := &c.Email; len(e.To) > 0 {
-		mail, err := notice.NewEmail(notice.EmailOptions{To: e.To, From: e.From, Server: e.Server, User: e.User, Password: e.Password, PasswordFile: e.PasswordFile, CAFile: e.CAFile})
+		mail, err := notice.NewEmail(notice.EmailOptions{
+			To: e.To, From: e.From, Server: e.Server, User: e.User, Password: e.Password, PasswordFile: e.PasswordFile, CAFile: e.CAFile,
+		})
 		if err != nil {
 			return nil, fsapi.Errorf(fsapi.Invalid, "notify.email: %w", err)
 		}
@@ -295,7 +298,8 @@ func (n *Notices) Repaired(drive string) {
 		}, nil)
 	default:
 		current.add(problem.Fact{
-			Kind: kindCopyRepaired, Level: problem.Warning, Subject: drive, Text: "Drive " + drive + " had a damaged or missing copy. Strake has repaired it from another one.",
+			Kind: kindCopyRepaired, Level: problem.Warning, Subject: drive,
+			Text: "Drive " + drive + " had a damaged or missing copy. Strake has repaired it from another one.",
 			Todo: "Nothing now. A drive that does this often should be replaced.",
 		}, func(times int) string {
 			return fmt.Sprintf("Drive %s had %d damaged or missing copies. Strake has repaired them from others.", drive, times)
@@ -362,7 +366,8 @@ func (w *watcher) renewed() {
 	for name, c := range now {
 		if was := w.certificates[name]; was != nil && !was.NotAfter.Equal(c.NotAfter) {
 			w.entries.Add(problem.Fact{
-				Kind: "certificate_renewed", Level: problem.Info, Subject: name, Text: "The certificate of " + name + " was renewed. It is valid until " + c.NotAfter.Format("2006-01-02") + ".",
+				Kind: "certificate_renewed", Level: problem.Info, Subject: name,
+				Text: "The certificate of " + name + " was renewed. It is valid until " + c.NotAfter.Format("2006-01-02") + ".",
 			}, nil)
 		}
 	}
@@ -381,7 +386,8 @@ func (n *Notices) Samples() (list []telemetry.Sample) {
 		count[key{x.Kind, string(x.Level)}]++
 	}
 	for k, v := range count {
-		list = append(list, telemetry.Gauge("problems", "What needs attention now, by kind: 'strake notice list --open' describes them.", v, "kind", k.kind, "level", k.level))
+		list = append(list, telemetry.Gauge("problems",
+			"What needs attention now, by kind: 'strake notice list --open' describes them.", v, "kind", k.kind, "level", k.level))
 	}
 	return list
 }

@@ -142,13 +142,15 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	case stopped.State == job.Paused:
 		stuck = fmt.Sprintf("Their rebuild is paused: run 'strake job resume %d'.", stopped.ID)
 	case stopped.State == job.Cancelled:
-		stuck = fmt.Sprintf("Their rebuild was cancelled, and starts again within ten minutes. To start it now, run 'strake job start %s'.", n.Jobs.Name(stopped))
+		stuck = fmt.Sprintf("Their rebuild was cancelled, and starts again within ten minutes. To start it now, run 'strake job start %s'.",
+			n.Jobs.Name(stopped))
 	case slices.ContainsFunc(failed, upkeep.IsRebuild) || len(damaged) > 0 || unreadable != nil:
 		stuck = "They could not be rebuilt yet: another problem here says why."
 	}
 	out = append(out, redundancyProblems(&st.Redundancy, unreachable, leaving, n.deadAdvice(unreachable), stuck)...)
 	if n.Space.BucketFull() != nil {
-		out = append(out, problem.New("bucket_full", problem.Critical, "", "the bucket of the store is full, and no change is stored: raise the provider's limit, or delete files and run 'strake trash empty' and 'strake gc --now'").
+		out = append(out, problem.New("bucket_full", problem.Critical, "", "the bucket of the store is full, and no change is stored: "+
+			"raise the provider's limit, or delete files and run 'strake trash empty' and 'strake gc --now'").
 			WithText("The bucket of the store is full. Files can be read and deleted, but no change is stored").
 			WithAdvice("Raise the provider's limit. Or delete files, and run 'strake trash empty' and 'strake gc --now'."))
 	}
@@ -167,14 +169,16 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	failure := n.Engine.Stats().Failure
 	if failure != nil && !errors.Is(failure, fsapi.Fenced) { // Ready has reported that
 		why := watch.Cause(failure)
-		out = append(out, problem.New("changes_refused", problem.Critical, "", "metadata in %s: changes are refused until its log can be written: %v", n.DataDir, why).
+		out = append(out, problem.New("changes_refused", problem.Critical, "",
+			"metadata in %s: changes are refused until its log can be written: %v", n.DataDir, why).
 			WithText("Nothing can be written now: the metadata in %s cannot be stored: %v", n.DataDir, why).
 			WithAdvice("Free some space on the disk of %s, or see what is wrong with it. Strake goes on by itself then.", n.DataDir))
 	}
 	out = append(out, n.Backups.Problems(n.Backups.Status())...)
 	out = append(out, n.Maintenance.Problems(ctx)...)
 	if w := st.Waiting; w != nil {
-		out = append(out, problem.New("calls_waiting", problem.Warning, "", "programs have been waiting for storage since %s (reads: %d, writes: %d, fsyncs: %d): %s",
+		out = append(out, problem.New("calls_waiting", problem.Warning, "",
+			"programs have been waiting for storage since %s (reads: %d, writes: %d, fsyncs: %d): %s",
 			w.Since.UTC().Format("2006-01-02 15:04:05 MST"), w.Reads, w.Writes, w.Syncs, w.Reason).
 			WithAdvice("Bring back the unreachable drives. The programs then continue by themselves."))
 	}
@@ -205,7 +209,8 @@ func unsavedProblem(u *Unsaved, refused bool) problem.Problem {
 	if refused {
 		why, todo = "the metadata cannot be written", "Strake stores them by itself when the metadata can be written again."
 	}
-	return problem.New("writes_unsaved", problem.Critical, "", "%v cannot be stored, and are in memory only: %s", u, why).WithAdvice("Do not stop the server. %s", todo)
+	return problem.New("writes_unsaved", problem.Critical, "", "%v cannot be stored, and are in memory only: %s", u, why).
+		WithAdvice("Do not stop the server. %s", todo)
 }
 
 // notReady converts the error of Checker.Ready to a problem.
@@ -229,9 +234,12 @@ const metaLow = 1 << 30
 func (n *Checker) metaDiskProblems(m *api.Metadata) []problem.Problem {
 	switch {
 	case m.DiskTotal == 0:
-		return []problem.Problem{problem.New("metadata_disk_unknown", problem.Warning, "", "the disk of the metadata cannot be measured: see what 'df %s' says", n.DataDir)}
+		return []problem.Problem{problem.New("metadata_disk_unknown", problem.Warning, "",
+			"the disk of the metadata cannot be measured: see what 'df %s' says", n.DataDir)}
 	case m.DiskAvail < metaLow && m.DiskAvail < m.DiskTotal/20, n.Space.DiskFull() != nil:
-		return []problem.Problem{problem.New("metadata_disk_full", problem.Critical, "", "the disk of %s has %s left: free some, changes are refused when the metadata has no room", n.DataDir, units.FormatSize(m.DiskAvail)).
+		return []problem.Problem{problem.New("metadata_disk_full", problem.Critical, "",
+			"the disk of %s has %s left: free some, changes are refused when the metadata has no room",
+			n.DataDir, units.FormatSize(m.DiskAvail)).
 			WithText("The disk of the metadata, %s, has only %s left. Nothing can be written when it is full", n.DataDir, units.FormatSize(m.DiskAvail)).
 			WithAdvice("Delete something else on that disk, or make it larger: 'df %s' shows it.", n.DataDir)}
 	}

@@ -42,7 +42,8 @@ func (n *Notices) addReceiver(ctx context.Context, req api.SetupAlerts) (out api
 	}
 	for _, key := range slices.Sorted(maps.Keys(set)) {
 		if own := current.o.Settings.Own(); own.Overrides(set, key) != "" {
-			return out, invalidField(field, "%s is set in %s, which takes precedence: change it there and restart the server", own.Overrides(set, key), cmp.Or(own.File, "the server's configuration"))
+			return out, invalidField(field, "%s is set in %s, which takes precedence: change it there and restart the server",
+				own.Overrides(set, key), cmp.Or(own.File, "the server's configuration"))
 		}
 	}
 	c, err := config.Default().With(trial)
@@ -58,7 +59,9 @@ func (n *Notices) addReceiver(ctx context.Context, req api.SetupAlerts) (out api
 	}
 	changed, err := current.o.ChangeSettings(ctx, api.SettingsChange{Set: set})
 	changed.Notes = append(replacedReceivers(&now.Notify, &c.Notify), changed.Notes...)
-	out.Note = strings.Join(append([]string{"A test message was sent to " + cmp.Or(req.Email, list[0].Name) + ": see that it has arrived. Alerts go there from now on."}, changed.Notes...), "\n")
+	out.Note = strings.Join(append([]string{
+		"A test message was sent to " + cmp.Or(req.Email, list[0].Name) + ": see that it has arrived. Alerts go there from now on.",
+	}, changed.Notes...), "\n")
 	return out, err
 }
 

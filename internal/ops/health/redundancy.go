@@ -72,7 +72,8 @@ func redundancyProblems(r *api.Redundancy, unreachable, leaving []string, dead, 
 		add(kindLost, problem.Critical, fmt.Sprintf("%s cannot be read: no copy is there now.", units.FormatSize(r.Lost.Bytes)), todo)
 	}
 	if r.Unverified.Segments > 0 {
-		add(kindUnverified, problem.Warning, fmt.Sprintf("%s are only on drives that do not count yet, and are not known to be lost.", units.FormatSize(r.Unverified.Bytes)),
+		add(kindUnverified, problem.Warning, fmt.Sprintf("%s are only on drives that do not count yet, and are not known to be lost.",
+			units.FormatSize(r.Unverified.Bytes)),
 			"They count again when those drives are reconciled: 'strake status' shows which.")
 	}
 	if fewer := r.Critical.Bytes + r.Degraded.Bytes; r.Critical.Segments+r.Degraded.Segments > 0 {
@@ -109,13 +110,20 @@ func (n *Metrics) redundancySamples(ctx context.Context) []telemetry.Sample {
 	}{{"lost", r.Lost}, {"unverified", r.Unverified}, {"one_failure_from_loss", r.Critical}, {"fewer_copies", r.Degraded}, {"being_written", r.Writing}} {
 		labels := map[string]string{"state": x.class}
 		out = append(out,
-			telemetry.Sample{Name: "redundancy_missing_bytes", Help: "Bytes with fewer copies than they should have, by how bad that is.", Gauge: true, Value: float64(x.Bytes), Labels: labels},
+			telemetry.Sample{
+				Name: "redundancy_missing_bytes", Help: "Bytes with fewer copies than they should have, by how bad that is.",
+				Gauge: true, Value: float64(x.Bytes), Labels: labels,
+			},
 			telemetry.Sample{Name: "redundancy_missing_segments", Help: "Segments of these bytes.", Gauge: true, Value: float64(x.Segments), Labels: labels})
 	}
-	out = append(out, telemetry.Sample{Name: "redundancy_stored_bytes", Help: "Bytes of segments in use, each counted once.", Gauge: true, Value: float64(r.Stored.Bytes)})
+	out = append(out, telemetry.Sample{
+		Name: "redundancy_stored_bytes", Help: "Bytes of segments in use, each counted once.",
+		Gauge: true, Value: float64(r.Stored.Bytes),
+	})
 	for _, f := range r.Failures {
 		out = append(out, telemetry.Sample{
-			Name: "redundancy_domain_only_bytes", Help: "Bytes that would be lost with a failure domain.", Gauge: true, Value: float64(f.Bytes), Labels: map[string]string{"domain": f.Domain},
+			Name: "redundancy_domain_only_bytes", Help: "Bytes that would be lost with a failure domain.",
+			Gauge: true, Value: float64(f.Bytes), Labels: map[string]string{"domain": f.Domain},
 		})
 	}
 	return out
@@ -142,7 +150,8 @@ func unreachableAdvice(d *api.Drive) string {
 	if drives.IsURL(d.Location) {
 		return fmt.Sprintf("See that this machine reaches the bucket. If it is gone, run %s.", shell.Inline("strake drive replace %s URL", d.Name))
 	}
-	return fmt.Sprintf("Check its power and cables, and that it is mounted. Strake then uses it again by itself. If it is dead, mount a new disk and run %s, where PATH is a folder on the new disk.",
+	return fmt.Sprintf("Check its power and cables, and that it is mounted. Strake then uses it again by itself. "+
+		"If it is dead, mount a new disk and run %s, where PATH is a folder on the new disk.",
 		shell.Inline("strake drive replace %s PATH", d.Name))
 }
 
@@ -165,7 +174,8 @@ func (n *Checker) deadAdvice(names []string) string {
 		parts = append(parts, "'strake drive replace' replaces a dead drive with a new disk")
 	}
 	if len(onNode) == 1 {
-		parts = append(parts, fmt.Sprintf("if %s is dead, %s has its copies written again on others", onNode[0], shell.Inline("strake drive remove %s", onNode[0])))
+		parts = append(parts, fmt.Sprintf("if %s is dead, %s has its copies written again on others",
+			onNode[0], shell.Inline("strake drive remove %s", onNode[0])))
 	} else if len(onNode) > 1 {
 		parts = append(parts, "if a node's drive is dead, 'strake drive remove' has its copies written again on others")
 	}

@@ -61,7 +61,8 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 	for _, r := range volumeSpaces(ctx, ds, table) {
 		name := r.v.Name()
 		if r.err != nil {
-			out = append(out, problem.New("copies_impossible", problem.Warning, name, "volume %s: %v, or choose other copies with 'strake policy set'", name, r.err))
+			out = append(out, problem.New("copies_impossible", problem.Warning, name,
+				"volume %s: %v, or choose other copies with 'strake policy set'", name, r.err))
 			continue
 		}
 		if r.free.AllCopies >= segment {
@@ -89,7 +90,8 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 			todo += " If the slower drives have room, 'strake setup' can keep only recent files on the disks."
 		}
 		left, why := units.FormatSize(r.free.AllCopies), strings.Join(causes, "")
-		out = append(out, problem.New("volume_full", problem.Critical, name, "volume %s is nearly full: its drives have room for %s with copies=%s.%s %s", name, left, policy.Copies(r.copies), why, todo).
+		out = append(out, problem.New("volume_full", problem.Critical, name,
+			"volume %s is nearly full: its drives have room for %s with copies=%s.%s %s", name, left, policy.Copies(r.copies), why, todo).
 			WithText("Volume %s is nearly full: there is room for only %s of new files.%s", name, left, why).WithAdvice("%s", todo))
 	}
 	return out

@@ -87,7 +87,8 @@ func (n *Status) Get(ctx context.Context, _ api.Empty) (api.Status, error) {
 		case <-time.After(local.RetryingWait):
 		}
 		if _, since, err := engine.WaitingReads(); err != nil {
-			return api.Status{}, fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "the bucket of the store is unreachable, and programs have been waiting for it since %s: %v",
+			return api.Status{}, fsapi.Codef(fsapi.IO, fsapi.CodeOutage,
+				"the bucket of the store is unreachable, and programs have been waiting for it since %s: %v",
 				since.UTC().Format("2006-01-02 15:04:05 MST"), err)
 		}
 	}
@@ -98,7 +99,10 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	stats := c.Engine.Stats()
 	out := api.Status{
 		Version: api.Version(), Started: n.Started, DataDir: c.DataDir, Problems: []string{},
-		Metadata: api.Metadata{Engine: n.Node.Config.Engine.Kind, LastSeq: uint64(c.Engine.LastSeq()), DurableSeq: uint64(c.Engine.DurableSeq()), DiskBytes: stats.DiskBytes, BackupSeq: c.Backups.Seq()},
+		Metadata: api.Metadata{
+			Engine: n.Node.Config.Engine.Kind, LastSeq: uint64(c.Engine.LastSeq()), DurableSeq: uint64(c.Engine.DurableSeq()),
+			DiskBytes: stats.DiskBytes, BackupSeq: c.Backups.Seq(),
+		},
 	}
 	out.Following, out.Memory = c.Following(), memoryOf(&n.Node.Config)
 	out.Ready = c.Ready() == nil

@@ -150,7 +150,8 @@ func (in *survivalInput) addDrives() {
 		}
 		in.drives[d.ID], in.domains[d.Disk] = at, p.Domain
 		in.store.Drives = append(in.store.Drives, survival.Drive{
-			Place: at, Name: d.Name, Tier: d.Tier, Disk: d.Disk, Writable: in.Drives.Wanted(d.DriveRecord).Writable(), Bucket: strings.HasPrefix(d.Disk, drives.BucketDisk),
+			Place: at, Name: d.Name, Tier: d.Tier, Disk: d.Disk, Writable: in.Drives.Wanted(d.DriveRecord).Writable(),
+			Bucket: strings.HasPrefix(d.Disk, drives.BucketDisk),
 		})
 	}
 }
@@ -236,7 +237,10 @@ func (in *survivalInput) addFailures(sum *redundancy.Summary) {
 			return
 		}
 		left, need := in.Nodes.VotesWithout(gone)
-		s.Failures = append(s.Failures, survival.Failure{Kind: kind, Key: key, Unreadable: api.Amount(unreadable), NoQuorum: left < need, Obstacle: leader.TakeoverObstacle(in.Nodes, gone)})
+		s.Failures = append(s.Failures, survival.Failure{
+			Kind: kind, Key: key, Unreadable: api.Amount(unreadable), NoQuorum: left < need,
+			Obstacle: leader.TakeoverObstacle(in.Nodes, gone),
+		})
 	}
 	none := func(member.Member) bool { return false }
 	for i := range s.Drives { // which disk of a voter has its metadata is not known here: any may
@@ -289,7 +293,8 @@ func survivalProblems(v *api.Survival, nodes int, found []problem.Problem) (out 
 		case w.Kind == api.WeakSharedDisk:
 		case w.Failure != api.LossNode || nodes < faultTolerantNodes:
 			continue
-		case w.Kind == api.WeakMetadata && reported(leader.KindVoters, leader.KindVotersMissing), w.Kind == api.WeakData && reported(kindMissing, leader.KindTogether):
+		case w.Kind == api.WeakMetadata && reported(leader.KindVoters, leader.KindVotersMissing),
+			w.Kind == api.WeakData && reported(kindMissing, leader.KindTogether):
 			continue
 		}
 		out = append(out, leader.WeaknessProblem(w))

@@ -36,12 +36,16 @@ type Maintenance struct {
 func (n *Maintenance) Problems(ctx context.Context) (out []problem.Problem) {
 	out = append(n.damagedCopies(ctx), recovery.FsckProblems(ctx, n.Meta)...)
 	if skipped := n.Upkeep.Skipped(ctx); len(skipped) > 0 {
-		out = append(out, problem.New("upkeep_doubts", problem.Warning, "", "upkeep skipped %d segments or blobs that may still be needed: 'strake gc' names them. The first: %s", len(skipped), skipped[0]).
+		out = append(out, problem.New("upkeep_doubts", problem.Warning, "",
+			"upkeep skipped %d segments or blobs that may still be needed: 'strake gc' names them. The first: %s",
+			len(skipped), skipped[0]).
 			WithText("Strake has not deleted %d segments or blobs, because it cannot prove that they are unused. The first: %s", len(skipped), skipped[0]).
 			WithAdvice("'strake gc' names them."))
 	}
 	if b := n.Upkeep.Backlog(); b.Failing > 0 {
-		out = append(out, problem.New("copies_failing", problem.Warning, "", "%d segments lack copies, and the last attempt to write them failed: 'strake pending' names them: %s", b.Failing, problem.FirstLine(b.Err)).
+		out = append(out, problem.New("copies_failing", problem.Warning, "",
+			"%d segments lack copies, and the last attempt to write them failed: 'strake pending' names them: %s",
+			b.Failing, problem.FirstLine(b.Err)).
 			WithText("%d segments lack copies, and the last attempt to write them failed: %s", b.Failing, problem.FirstLine(b.Err)).
 			WithAdvice("'strake pending' says what each waits for."))
 	}
@@ -75,10 +79,13 @@ func (n *Maintenance) damageProblems() []problem.Problem {
 	}
 	state, todo := "it is being repaired from its copies", "Nothing, unless this lasts."
 	if err := n.MetaScrub.Failure(); err != nil {
-		state, todo = "the repair failed ("+problem.OneLine(err)+")", "Bring back unreachable drives: Strake tries again. Otherwise stop the server and "+recovery.RebuildAdvice(n.Dir)+"."
+		state = "the repair failed (" + problem.OneLine(err) + ")"
+		todo = "Bring back unreachable drives: Strake tries again. Otherwise stop the server and " + recovery.RebuildAdvice(n.Dir) + "."
 		if n.Shared {
 			todo = "Restore the metadata from a backup into an empty prefix, with 'strake meta restore --from'."
 		}
 	}
-	return []problem.Problem{problem.New("metadata_damaged", problem.Critical, "", "the metadata is damaged, and some files cannot be read; %s: %s", state, problem.FirstLine(damage.Error())).WithAdvice("%s", todo)}
+	return []problem.Problem{problem.New("metadata_damaged", problem.Critical, "",
+		"the metadata is damaged, and some files cannot be read; %s: %s", state, problem.FirstLine(damage.Error())).
+		WithAdvice("%s", todo)}
 }

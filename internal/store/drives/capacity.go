@@ -161,7 +161,8 @@ func (t *Table) Available(ctx context.Context, copies []policy.Copy) (local.Free
 	for _, id := range slow {
 		t.queryCapacity(id) // writers do not wait for the answer
 	}
-	if err := t.RefreshCapacity(ctx, slices.DeleteFunc(slices.Clone(ids), func(id fsapi.DriveID) bool { return slices.Contains(slow, id) })); err != nil {
+	fast := slices.DeleteFunc(slices.Clone(ids), func(id fsapi.DriveID) bool { return slices.Contains(slow, id) })
+	if err := t.RefreshCapacity(ctx, fast); err != nil {
 		return local.FreeSpace{}, err
 	}
 	smallest := int64(0)

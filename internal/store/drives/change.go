@@ -76,7 +76,8 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 	} else if err == nil { // it was open
 		err := m.release(ctx, rec)
 		if err != nil && !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.Stale) { // its disk is elsewhere
-			m.n.Log.Warn("a drive that was removed keeps the mark of this store, where it is: another store takes it with 'strake drive add --take-over'", "drive", rec.Name, "where", rec.Where, "err", err)
+			m.n.Log.Warn("a drive that was removed keeps the mark of this store, where it is: "+
+				"another store takes it with 'strake drive add --take-over'", "drive", rec.Name, "where", rec.Where, "err", err)
 		}
 	}
 	for _, setting := range []string{successorSetting, mountSetting, parentSetting} {
@@ -106,7 +107,8 @@ func (m *Manager) Change(ctx context.Context, id fsapi.DriveID, req api.DriveSet
 	if st, err := drive.ParseState(rec.State); err != nil {
 		return err
 	} else if req.State != nil && st != drive.Online && st != drive.ReadOnly {
-		return fsapi.Errorf(fsapi.Invalid, "state %s cannot be set by hand: want online or readonly, or use 'strake drive evacuate' or 'strake drive remove'", rec.State)
+		return fsapi.Errorf(fsapi.Invalid,
+			"state %s cannot be set by hand: want online or readonly, or use 'strake drive evacuate' or 'strake drive remove'", rec.State)
 	}
 	if err := setKeys(ctx, m.n, &rec, req.Keys); err != nil {
 		return err

@@ -41,7 +41,8 @@ func (m *Manager) checkReplacement(ctx context.Context, old, rec meta.DriveRecor
 }
 
 func errTooSmall(old, rec meta.DriveRecord, held, free int64) error {
-	return fsapi.Errorf(fsapi.NoSpace, "%s is too small: drive %s holds %s, and there is room for %s above the reserve", rec.Where, old.Name, units.FormatSize(held), units.FormatSize(free))
+	return fsapi.Errorf(fsapi.NoSpace, "%s is too small: drive %s holds %s, and there is room for %s above the reserve",
+		rec.Where, old.Name, units.FormatSize(held), units.FormatSize(free))
 }
 
 func (m *Manager) checkReplacementDir(ctx context.Context, old, rec meta.DriveRecord, req api.DriveReplace, held int64) error {
@@ -54,7 +55,8 @@ func (m *Manager) checkReplacementDir(ctx context.Context, old, rec meta.DriveRe
 	if _, notOpen := m.Table.Set.Drive(old.ID); notOpen == nil && old.Kind != KindBucket && !req.SameDisk {
 		id, err := dir.ReadIdentity(m.n.FS, old.Where)
 		if at := device.Of(rec.Where); err == nil && id.ID == old.ID && at.Disk == device.Of(old.Where).Disk {
-			return fsapi.Errorf(fsapi.Invalid, "%s is on the disk that drive %s is on, so that no disk would be replaced: is the new one mounted? To move the drive within its disk all the same, say so with --same-disk", rec.Where, old.Name)
+			return fsapi.Errorf(fsapi.Invalid, "%s is on the disk that drive %s is on, so that no disk would be replaced: "+
+				"is the new one mounted? To move the drive within its disk all the same, say so with --same-disk", rec.Where, old.Name)
 		}
 	}
 	recorded, err := m.o.Meta.Setting(ctx, mountSetting+old.ID.String())
@@ -64,10 +66,12 @@ func (m *Manager) checkReplacementDir(ctx context.Context, old, rec meta.DriveRe
 	if own := string(recorded); own != "" && own != "/" && !req.SameDisk {
 		at := device.Of(rec.Where)
 		if at.Mount == "/" {
-			return fsapi.Errorf(fsapi.Invalid, "%s is on the disk of the system, and drive %s had one of its own at %s: mount the new disk first. To use the system's all the same, say so with --same-disk", rec.Where, old.Name, own)
+			return fsapi.Errorf(fsapi.Invalid, "%s is on the disk of the system, and drive %s had one of its own at %s: "+
+				"mount the new disk first. To use the system's all the same, say so with --same-disk", rec.Where, old.Name, own)
 		}
 		if other := m.Table.otherOnDisk(at.Disk, own, old.ID); other != "" {
-			return fsapi.Errorf(fsapi.Invalid, "%s is on the disk of drive %s, so that one failure would lose both: mount the new disk first, or give its path. To use that disk all the same, say so with --same-disk", rec.Where, other)
+			return fsapi.Errorf(fsapi.Invalid, "%s is on the disk of drive %s, so that one failure would lose both: "+
+				"mount the new disk first, or give its path. To use that disk all the same, say so with --same-disk", rec.Where, other)
 		}
 	}
 	c, err := m.n.FS.StatFS(nearestExisting(m.n.FS.Stat, rec.Where))
@@ -119,7 +123,8 @@ func (m *Manager) checkNewPath(ctx context.Context, path string) error {
 	}
 	for at, name := range m.mountPoints(ctx) {
 		if inside(path, at) && !device.Mounted(at) {
-			return fsapi.Errorf(fsapi.NoDevice, "nothing is mounted at %s, where the disk of drive %s was, so that %s would be on another disk: mount the new disk first", at, name, path)
+			return fsapi.Errorf(fsapi.NoDevice, "nothing is mounted at %s, where the disk of drive %s was, "+
+				"so that %s would be on another disk: mount the new disk first", at, name, path)
 		}
 	}
 	return nil
@@ -134,7 +139,8 @@ func CheckNewPath(n *datadir.Node, path string) error {
 	case errors.Is(err, fs.ErrNotExist):
 		above := filepath.Dir(path)
 		if _, err := n.FS.Stat(above); errors.Is(err, fs.ErrNotExist) && !inside(path, n.Dir.Path) && !n.Config.HasDrive(path) {
-			return fsapi.Errorf(fsapi.NoDevice, "there is no directory %s: correct the path, or mount the disk first. If %s is what you want, make it: mkdir -p '%[2]s'", above, path)
+			return fsapi.Errorf(fsapi.NoDevice, "there is no directory %s: correct the path, or mount the disk first. "+
+				"If %s is what you want, make it: mkdir -p '%[2]s'", above, path)
 		}
 	case err != nil:
 		return fsapi.Wrap(fsapi.IO, err, "look at "+path)

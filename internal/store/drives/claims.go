@@ -307,7 +307,11 @@ func (g *Guard) soleServer(ctx context.Context, d drive.Drive) bool {
 // refuseCopy is the error for a drive that a copy of this store has opened since.
 func refuseCopy(rec meta.DriveRecord, found identity.Owner) error {
 	return fsapi.Errorf(fsapi.Busy,
-		"%s was last opened by another copy of this store (from host %s on %s): either that one is in use, or the metadata here is older than the drive, as after a data directory or machine was copied, rolled back or restored from files. Two copies on one drive destroy each other's data: see that only one runs. Then %s brings the newest metadata that the drive has, or %s (of a drive that is not listed: %s) claims the drive for what is here",
+		"%s was last opened by another copy of this store (from host %s on %s): "+
+			"either that one is in use, or the metadata here is older than the drive, as after a data directory or machine was copied, "+
+			"rolled back or restored from files. Two copies on one drive destroy each other's data: see that only one runs. "+
+			"Then %s brings the newest metadata that the drive has, or %s (of a drive that is not listed: "+
+			"%s) claims the drive for what is here",
 		rec.Where, found.Host, found.Since.UTC().Format(time.DateOnly), shell.Inline("strake meta restore --drive %s", rec.Where),
 		shell.Inline("strake drive set %s --take-over", rec.Name), shell.Inline("strake drive add %s %s --take-over", rec.Name, rec.Where))
 }

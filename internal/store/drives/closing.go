@@ -128,7 +128,8 @@ func (p *CloseProbe) warnBehind(st checkpoint.Status) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(behind)) {
-		p.n.Log.Warn("a drive lacks the newest copy of the metadata, which others have: the next start brings it up to date", "drive", name, "err", watch.Cause(behind[name]))
+		p.n.Log.Warn("a drive lacks the newest copy of the metadata, which others have: the next start brings it up to date",
+			"drive", name, "err", watch.Cause(behind[name]))
 	}
 }
 

@@ -384,7 +384,8 @@ func (c *configReconciler) note(id fsapi.DriveID, gone bool) string {
 			differ = append(differ, "name="+rec.Name)
 		}
 		if len(differ) > 0 {
-			return fmt.Sprintf("%s differs for [[drive]] %q, and the command takes precedence: change it there, too (%s)", c.file, d.Name, strings.Join(differ, " "))
+			return fmt.Sprintf("%s differs for [[drive]] %q, and the command takes precedence: change it there, too (%s)",
+				c.file, d.Name, strings.Join(differ, " "))
 		}
 	}
 	return ""

@@ -102,7 +102,8 @@ func (t *Table) warnSharedDisks() {
 	for disk, names := range by {
 		if len(names) > 1 {
 			slices.Sort(names)
-			t.n.Log.Warn("drives are "+sharedDiskText(disk)+": one failure loses all of them, and replicas on them count as one", "drives", strings.Join(names, ", "), "disk", disk)
+			t.n.Log.Warn("drives are "+sharedDiskText(disk)+": one failure loses all of them, and replicas on them count as one",
+				"drives", strings.Join(names, ", "), "disk", disk)
 		}
 	}
 }

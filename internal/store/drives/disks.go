@@ -64,7 +64,9 @@ func (d Disks) SharedWith(id fsapi.DriveID) string {
 // DescribeDisks returns the health of disks as the API shows it.
 func DescribeDisks(list []device.Health) (out []api.DiskHealth) {
 	for _, h := range list {
-		out = append(out, api.DiskHealth{Device: h.Device, Model: h.Model, Serial: h.Serial, Condition: string(h.Condition), Detail: h.Detail, Checked: h.Checked})
+		out = append(out, api.DiskHealth{
+			Device: h.Device, Model: h.Model, Serial: h.Serial, Condition: string(h.Condition), Detail: h.Detail, Checked: h.Checked,
+		})
 	}
 	return out
 }
@@ -81,19 +83,24 @@ func (d Disks) Problems() (out []problem.Problem, complete bool) {
 	dir := d.t.n.Dir
 	_, disk := device.Recent(dir.Path)
 	own := device.HealthOf(disk)
-	moveData := fmt.Sprintf("The data directory is on this disk. Save a recovery kit with 'strake kit', stop the server, copy all of %s to another disk, and mount that at the same path.", dir.Path)
+	moveData := fmt.Sprintf("The data directory is on this disk. Save a recovery kit with 'strake kit', stop the server, "+
+		"copy all of %s to another disk, and mount that at the same path.", dir.Path)
 	reported := map[string]bool{}
 	for _, e := range d.t.List() {
 		for _, h := range d.healthOf(&e.DriveRecord) {
 			if !bad(&h) {
 				continue
 			}
-			where, advice := "", fmt.Sprintf("While it still works, mount a new disk and run %s, where PATH is a folder on the new disk.", shell.Inline("strake drive replace %s PATH", e.Name))
+			where := ""
+			advice := fmt.Sprintf("While it still works, mount a new disk and run %s, where PATH is a folder on the new disk.",
+				shell.Inline("strake drive replace %s PATH", e.Name))
 			if node, _, ok := SplitNodePath(e.Where); ok {
 				where = " on node " + node
 				advice = fmt.Sprintf("Run %s while the disk still works, and give node %s a new one.", shell.Inline("strake drive evacuate %s", e.Name), node)
 			} else if slices.ContainsFunc(own, func(o device.Health) bool { return o.Device == h.Device }) {
-				if reported[h.Device], advice = true, advice+" "+moveData; e.Where == dir.MainDrive() { // it moves with the directory
+				reported[h.Device] = true
+				advice += " " + moveData
+				if e.Where == dir.MainDrive() { // it moves with the directory
 					advice = moveData
 				}
 			}

@@ -250,7 +250,9 @@ func (p *followPass) findParents(ctx context.Context, parts []Entry) error {
 				if at != clusterPlace(part.DriveRecord, p.from.Self) || p.partOf(d.ID).ID != 0 {
 					return false
 				}
-				return !alike && !displaced || (d.Absent || d.state().Leaving()) == (displaced || WantedState(part.DriveRecord).Leaving())
+				driveDeparts := d.Absent || d.state().Leaving()
+				partDeparts := displaced || WantedState(part.DriveRecord).Leaving()
+				return driveDeparts == partDeparts || !alike && !displaced
 			}); i >= 0 {
 				err = p.link(ctx, part.ID, p.catalog.Drives[i].ID)
 			}
@@ -339,7 +341,9 @@ func (p *followPass) add(ctx context.Context, d Spec) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
-	id, err := p.m.Add(limited, api.DriveAdd{Name: d.Name, Path: where, Keys: keys, Tier: d.Tier, Domain: d.Domain, ReserveBytes: d.Reserve, DriveLimits: d.Limits})
+	id, err := p.m.Add(limited, api.DriveAdd{
+		Name: d.Name, Path: where, Keys: keys, Tier: d.Tier, Domain: d.Domain, ReserveBytes: d.Reserve, DriveLimits: d.Limits,
+	})
 	if err != nil {
 		return err
 	}

@@ -124,7 +124,8 @@ func (g *Guard) inUse(ctx context.Context, rec meta.DriveRecord, d drive.Drive, 
 	case rec.Kind == KindNode:
 		used, err = g.usedOnNode(ctx, rec)
 	default:
-		n.Log.Info("the server that had a drive last did not stop cleanly: waiting to see whether it still runs, up to 6 minutes for a bucket", "drive", rec.Name, "host", owner.Host)
+		n.Log.Info("the server that had a drive last did not stop cleanly: "+
+			"waiting to see whether it still runs, up to 6 minutes for a bucket", "drive", rec.Name, "host", owner.Host)
 		used, err = g.knock(ctx, rec, d, m)
 	}
 	if !used && err == nil && (known || rec.Kind != KindDir) {

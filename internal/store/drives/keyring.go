@@ -18,7 +18,9 @@ func MergeKeyring(ctx context.Context, n *datadir.Node, from []drive.Drive, orig
 	copies, _ := checkpoint.Keyrings(ctx, from) // without one there is nothing to merge
 	err := datadir.MergeKeyring(ctx, n, keyring.Newest(copies), origin)
 	if errors.Is(err, datadir.ErrNewerKeyring) {
-		return fsapi.Errorf(fsapi.KindOf(err), "the drives have %w. If the password was changed, stop the server, move %s and keyring.copy away, and run 'strake meta restore --drive WHERE --password-file FILE' with the new one", err, n.Dir.Keyring())
+		return fsapi.Errorf(fsapi.KindOf(err), "the drives have %w. If the password was changed, stop the server, "+
+			"move %s and keyring.copy away, and run 'strake meta restore --drive WHERE --password-file FILE' with the new one",
+			err, n.Dir.Keyring())
 	}
 	return err
 }

@@ -67,7 +67,8 @@ func OpenKeys(storeKey []byte, rec meta.DriveRecord) (*api.BucketKeys, error) {
 			return &keys, nil
 		}
 	}
-	return nil, fsapi.Errorf(fsapi.Corrupt, "the stored keys of drive %s cannot be read: give them again with %s", rec.Name, shell.Inline("strake drive set %s --access-key ID", rec.Name))
+	return nil, fsapi.Errorf(fsapi.Corrupt, "the stored keys of drive %s cannot be read: give them again with %s",
+		rec.Name, shell.Inline("strake drive set %s --access-key ID", rec.Name))
 }
 
 // StoredKeys is OpenKeys with the key of this store.
@@ -98,7 +99,8 @@ func OpenBucket(ctx context.Context, where string, keys *api.BucketKeys, o provi
 func checkKeys(where string, keys api.BucketKeys) error {
 	switch {
 	case strings.HasPrefix(where, "gs://"):
-		return fsapi.Errorf(fsapi.Invalid, "a gs:// drive takes the file of a service account, with credentials=FILE in its URL. To store an HMAC key instead, use 'strake setup --provider gcs'")
+		return fsapi.Errorf(fsapi.Invalid, "a gs:// drive takes the file of a service account, with credentials=FILE in its URL. "+
+			"To store an HMAC key instead, use 'strake setup --provider gcs'")
 	case !strings.HasPrefix(where, "s3://") && !strings.HasPrefix(where, "az://"):
 		return fsapi.Errorf(fsapi.Invalid, "only a bucket with an s3:// or az:// URL has keys")
 	}
@@ -107,7 +109,8 @@ func checkKeys(where string, keys api.BucketKeys) error {
 			return fsapi.InField(k.field, fsapi.Errorf(fsapi.Invalid, "the %s is missing", k.what))
 		}
 		if len(k.value) > maxKeyLen || strings.ContainsFunc(k.value, func(r rune) bool { return r <= ' ' || r > '~' }) {
-			return fsapi.InField(k.field, fsapi.Errorf(fsapi.Invalid, "the %s has a space or another character that keys do not have, or is too long: copy it again", k.what))
+			return fsapi.InField(k.field, fsapi.Errorf(fsapi.Invalid,
+				"the %s has a space or another character that keys do not have, or is too long: copy it again", k.what))
 		}
 	}
 	return nil
@@ -146,7 +149,8 @@ func TryBucket(ctx context.Context, where string, keys api.BucketKeys) error {
 func tryBucket(ctx context.Context, where string, keys *api.BucketKeys) error {
 	limited, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
-	store, err := OpenBucket(limited, where, keys, provider.Options{Timeout: trialTimeout / 3, Retry: backoff.Policy{Attempts: 2, Base: 200 * time.Millisecond}})
+	store, err := OpenBucket(limited, where, keys,
+		provider.Options{Timeout: trialTimeout / 3, Retry: backoff.Policy{Attempts: 2, Base: 200 * time.Millisecond}})
 	if errors.Is(err, fsapi.Unauthorized) {
 		return trialError("open", err, keys)
 	}
@@ -235,7 +239,8 @@ func trialError(verb string, err error, keys *api.BucketKeys) error {
 	case kind == fsapi.NoSpace, mentions("cap exceeded"):
 		field, text = "bucket", "the bucket is full, or its account has reached a limit"
 	case kind == fsapi.Access: // Cloudflare and Garage also answer so for a wrong name or secret
-		field, text = "access_key", "this key may not "+verb+" the bucket: allow it to read, write, list and delete, and check the secret key and the bucket's name"
+		field, text = "access_key", "this key may not "+verb+
+			" the bucket: allow it to read, write, list and delete, and check the secret key and the bucket's name"
 	case mentions("authorizationheadermalformed", "permanentredirect", "illegallocationconstraint"):
 		field, text = "region", "the bucket is in another region"
 	}

@@ -38,7 +38,8 @@ func (t *Table) Samples(ctx context.Context) (out []telemetry.Sample) {
 			if _, ok := slow[id]; ok {
 				isSlow = 1
 			}
-			out = append(out, telemetry.Gauge("drive_slow", "1 while a drive, or the link to it, is much slower than the others of its tier.", isSlow, "drive", name))
+			out = append(out, telemetry.Gauge("drive_slow",
+				"1 while a drive, or the link to it, is much slower than the others of its tier.", isSlow, "drive", name))
 			out = append(out, callSamples(name, d.Watch)...)
 		}
 		out = append(out, t.capacitySamples(name, id)...)
@@ -56,10 +57,20 @@ func callSamples(name string, w *watch.Drive) (out []telemetry.Sample) {
 		}
 		labels := map[string]string{"drive": name, "call": op.String()}
 		out = append(out,
-			telemetry.Sample{Name: "drive_calls_total", Help: "Calls of a drive that ended or were given up, by class.", Value: float64(s.Calls), Labels: labels},
-			telemetry.Sample{Name: "drive_call_errors_total", Help: "Of these, the ones that failed in a way a drive is not to.", Value: float64(s.Errors), Labels: labels},
+			telemetry.Sample{
+				Name: "drive_calls_total", Help: "Calls of a drive that ended or were given up, by class.",
+				Value: float64(s.Calls), Labels: labels,
+			},
+			telemetry.Sample{
+				Name: "drive_call_errors_total", Help: "Of these, the ones that failed in a way a drive is not to.",
+				Value: float64(s.Errors), Labels: labels,
+			},
 			telemetry.Sample{Name: "drive_call_bytes_total", Help: "Bytes read or written by these calls.", Value: float64(s.Bytes), Labels: labels},
-			telemetry.Sample{Name: "drive_call_latency_seconds", Help: "What such a call took lately: the moving average, the last one counting an eighth.", Gauge: true, Value: s.Latency.Seconds(), Labels: labels})
+			telemetry.Sample{
+				Name:  "drive_call_latency_seconds",
+				Help:  "What such a call took lately: the moving average, the last one counting an eighth.",
+				Gauge: true, Value: s.Latency.Seconds(), Labels: labels,
+			})
 	}
 	return out
 }

@@ -92,7 +92,9 @@ func (m *Manager) placeOf(rec *meta.DriveRecord) device.Place {
 
 // openOnNode opens a drive of another node. It fails if the drive has seen a newer term, unless the
 // user takes the drive over or has restored the metadata.
-func (m *Manager) openOnNode(ctx context.Context, rec meta.DriveRecord, owner *identity.Owner, claiming identity.ClaimHook, takeOver bool) (drive.Drive, error) {
+func (m *Manager) openOnNode(
+	ctx context.Context, rec meta.DriveRecord, owner *identity.Owner, claiming identity.ClaimHook, takeOver bool,
+) (drive.Drive, error) {
 	ns := m.o.Nodes
 	name, _, _ := SplitNodePath(rec.Where)
 	conn, position, err := ns.Conn(name)

@@ -35,7 +35,8 @@ func driveOf(c config.Drive) api.DriveAdd {
 	return api.DriveAdd{
 		Name: c.Name, Path: c.Path, Tier: c.Tier, Domain: c.Domain, ReserveBytes: int64(c.Reserve),
 		DriveLimits: api.DriveLimits{
-			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
+			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline,
+			Spindown: c.Spindown, Cache: int64(c.Cache),
 		},
 	}
 }
@@ -123,7 +124,8 @@ func (m *Manager) check(rec *meta.DriveRecord) error {
 		return nil
 	}
 	if m.o.Voter != nil {
-		return fsapi.Errorf(fsapi.Invalid, "name the node that has it, as in %s:%s. A node serves each [[drive]] of its configuration", m.o.Voter.Name, rec.Where)
+		return fsapi.Errorf(fsapi.Invalid, "name the node that has it, as in %s:%s. A node serves each [[drive]] of its configuration",
+			m.o.Voter.Name, rec.Where)
 	}
 	if !filepath.IsAbs(rec.Where) {
 		return fsapi.Errorf(fsapi.Invalid, "drive path %q is not absolute, nor the URL of a bucket", rec.Where)
@@ -280,7 +282,9 @@ func (m *Manager) startIf(ctx context.Context, rec meta.DriveRecord, recorded bo
 	if o.tracked != nil {
 		m.Table.Guard.tracker.Add(o.tracked)
 	}
-	m.Table.capacities[rec.ID] = &capacity{device: at.FS, disk: at.Disk, mount: at.Mount, share: at.Share, unknown: at.Unknown, image: at.Image, node: o.top.Info().Node}
+	m.Table.capacities[rec.ID] = &capacity{
+		device: at.FS, disk: at.Disk, mount: at.Mount, share: at.Share, unknown: at.Unknown, image: at.Image, node: o.top.Info().Node,
+	}
 	if o.unclean != nil {
 		m.Table.unclean[rec.ID] = o.unclean
 		m.wake(rec.ID)
@@ -432,7 +436,8 @@ func WatchOptions(rec meta.DriveRecord, changed func(watch.Change)) watch.Option
 	case own:
 		o.ReadTimeout, o.WriteTimeout, o.CommitTimeout, o.OtherTimeout = bucketCallTimeout, bucketCallTimeout, bucketCommitTimeout, bucketCallTimeout
 	case rec.Kind == KindBucket:
-		o.ReadTimeout, o.WriteTimeout, o.CommitTimeout, o.OtherTimeout, o.UploadTimeout = bucketCallTimeout, bucketCallTimeout, bucketCommitTimeout, bucketCallTimeout, bucketUploadTimeout
+		o.ReadTimeout, o.WriteTimeout, o.OtherTimeout = bucketCallTimeout, bucketCallTimeout, bucketCallTimeout
+		o.CommitTimeout, o.UploadTimeout = bucketCommitTimeout, bucketUploadTimeout
 	}
 	return o
 }
@@ -462,7 +467,8 @@ func openPlaceOnce(ctx context.Context, m *Manager, rec meta.DriveRecord, takeOv
 	if rec.Kind != KindBucket {
 		d, err := dir.Open(dir.Options{
 			FS: m.n.FS, Path: rec.Where, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: readOnly,
-			Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Reserve: rec.Reserve, Quota: rec.Quota, Spindown: rec.Spindown, Clock: m.n.Clock,
+			Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Reserve: rec.Reserve, Quota: rec.Quota,
+			Spindown: rec.Spindown, Clock: m.n.Clock,
 			Buffer: int(m.n.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer)),
 		})
 		if err != nil {

@@ -57,7 +57,8 @@ func (t *Table) CheckRemoteAck(copies []policy.Copy) error {
 			return nil
 		}
 	}
-	return fsapi.Errorf(fsapi.Invalid, "ack=remote waits for a bucket, and with copies=%s data may never reach one%s: name a tier of which all drives are buckets, as in copies=hot:1,cold:1, or choose ack=local",
+	return fsapi.Errorf(fsapi.Invalid, "ack=remote waits for a bucket, and with copies=%s data may never reach one%s: "+
+		"name a tier of which all drives are buckets, as in copies=hot:1,cold:1, or choose ack=local",
 		policy.Copies(copies), why)
 }
 

@@ -94,7 +94,8 @@ func (g *Guard) compareHistory(ctx context.Context, rec meta.DriveRecord, d driv
 	if err := g.ledger.Preserve(ctx, rec.ID, head); err != nil {
 		return err
 	}
-	g.n.Log.Warn("a drive has newer metadata than the store was recovered from, and is left unchanged: see 'strake status'", "drive", rec.Name, "as_of", head.Stamp.Time())
+	g.n.Log.Warn("a drive has newer metadata than the store was recovered from, and is left unchanged: see 'strake status'",
+		"drive", rec.Name, "as_of", head.Stamp.Time())
 	return refusePreserved(rec)
 }
 
@@ -103,7 +104,8 @@ func (g *Guard) markUnadopted(ctx context.Context, id fsapi.DriveID, u Unadopted
 }
 
 func refusePreserved(rec meta.DriveRecord) error {
-	return fsapi.Errorf(fsapi.Busy, "%s has newer metadata than the store was recovered from, and is left unchanged: add it with 'strake drive add', and 'strake status' then shows how to get its files", rec.Where)
+	return fsapi.Errorf(fsapi.Busy, "%s has newer metadata than the store was recovered from, and is left unchanged: "+
+		"add it with 'strake drive add', and 'strake status' then shows how to get its files", rec.Where)
 }
 
 // dismiss gives up the other history of a preserved drive, and claims the drive.
@@ -145,9 +147,12 @@ func (g *Guard) PreservedProblems() (out []problem.Problem) {
 		}
 		f := problem.Fact{
 			Kind: "drive_newer", Level: problem.Warning, Subject: d.Name,
-			Text: fmt.Sprintf("Drive %s has newer metadata than the store was recovered from: another history, up to %s, whose changes are missing here. The drive is left unchanged, and its copies do not count. Deleting older files frees no space meanwhile.",
+			Text: fmt.Sprintf("Drive %s has newer metadata than the store was recovered from: "+
+				"another history, up to %s, whose changes are missing here. The drive is left unchanged, and its copies do not count. "+
+				"Deleting older files frees no space meanwhile.",
 				d.Name, r.Newer.Stamp.Time().UTC().Format(time.RFC3339)),
-			Todo: fmt.Sprintf("To copy its files out, run %s%s (without a recovery kit, give the old password with --password-file). Then run %s to discard that history and use the drive again.",
+			Todo: fmt.Sprintf("To copy its files out, run %s%s (without a recovery kit, give the old password with --password-file). "+
+				"Then run %s to discard that history and use the drive again.",
 				shell.Inline("strake extract KIT --history %s --to DIR", where), on, shell.Inline("strake drive set %s --take-over", d.Name)),
 		}
 		out = append(out, problem.Problem{Fact: f, Line: f.Text + " " + f.Todo})

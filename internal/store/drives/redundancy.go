@@ -24,7 +24,10 @@ func (t *Table) Places() map[fsapi.DriveID]redundancy.DriveStatus {
 	at := make(map[fsapi.DriveID]redundancy.DriveStatus, len(t.recs))
 	for id, rec := range t.recs {
 		readable, counts := t.readableLocked(id), t.Guard.reconciled(id)
-		at[id] = redundancy.DriveStatus{Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()), UnitNames: unitsLocked(t, &rec)}
+		at[id] = redundancy.DriveStatus{
+			Available: readable && counts, Unverified: readable && !counts, Domain: cmp.Or(rec.Domain, id.String()),
+			UnitNames: unitsLocked(t, &rec),
+		}
 	}
 	// Drives fail together if they share a disk, a node or a named domain, also by way of a
 	// third drive. The lowest name stands for all.
@@ -91,7 +94,8 @@ func unitsLocked(t *Table, rec *meta.DriveRecord) [redundancy.UnitCount]string {
 		if in[redundancy.Site] = ThisSite; r != nil && r.share != "" && !strings.HasPrefix(rec.Where, t.n.Dir.First().Path+"/") {
 			in[redundancy.Machine] = ""
 		}
-	case rec.Kind == KindBucket && in[redundancy.Machine] == "" && Nearby(rec.Where) && t.o.Nodes.Within(&meta.DriveRecord{Kind: KindDir})[redundancy.Machine] == ThisMachine:
+	case rec.Kind == KindBucket && in[redundancy.Machine] == "" && Nearby(rec.Where) &&
+		t.o.Nodes.Within(&meta.DriveRecord{Kind: KindDir})[redundancy.Machine] == ThisMachine:
 		in[redundancy.Site] = ThisSite
 	}
 	return in

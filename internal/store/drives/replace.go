@@ -61,7 +61,8 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 	defer m.changing.Unlock()
 	old, _ := m.Table.Record(id)
 	if by := m.Table.Successor(id); by != 0 {
-		return 0, fsapi.Errorf(fsapi.Busy, "drive %s is being replaced by drive %s already: 'strake job list' shows how far that is", old.Name, m.Table.Label(by))
+		return 0, fsapi.Errorf(fsapi.Busy, "drive %s is being replaced by drive %s already: 'strake job list' shows how far that is",
+			old.Name, m.Table.Label(by))
 	}
 	rec := successorOf(old, req)
 	if node, _, onNode := SplitNodePath(old.Where); onNode && filepath.IsAbs(req.Path) && !req.SameDisk {
@@ -69,7 +70,8 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 		if m.o.Voter == nil {
 			own = ". To have a disk of this machine take its place, say so with --same-disk"
 		}
-		return 0, fsapi.Errorf(fsapi.Invalid, "%s is a disk of node %s, where no command replaces one. %s%s", old.Name, node, NewDiskAdvice(old.Name, node), own)
+		return 0, fsapi.Errorf(fsapi.Invalid, "%s is a disk of node %s, where no command replaces one. %s%s",
+			old.Name, node, NewDiskAdvice(old.Name, node), own)
 	}
 	if err := m.check(&rec); err != nil {
 		return 0, err
@@ -84,7 +86,9 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 		return 0, err
 	}
 	if m.Table.Recorded(rec.ID) && rec.Kind == KindNode {
-		return 0, fsapi.Errorf(fsapi.Exist, "%s is drive %s already, as the disks of nodes are added automatically: run %s, and its copies are written again on others", req.Path, m.Table.Label(rec.ID), shell.Inline("strake drive remove %s", old.Name))
+		return 0, fsapi.Errorf(fsapi.Exist, "%s is drive %s already, as the disks of nodes are added automatically: "+
+			"run %s, and its copies are written again on others",
+			req.Path, m.Table.Label(rec.ID), shell.Inline("strake drive remove %s", old.Name))
 	}
 	if m.Table.Recorded(rec.ID) {
 		return 0, fsapi.Errorf(fsapi.Exist, "%s is drive %s already: mount the new disk there first, or give another place", req.Path, m.Table.Label(rec.ID))
@@ -175,5 +179,6 @@ func (m *Manager) ForgetReplaced(ctx context.Context, id fsapi.DriveID) error {
 
 // NewDiskAdvice says what to do if the disk of a node is dead. The text has no final full stop.
 func NewDiskAdvice(name, node string) string {
-	return fmt.Sprintf("If it is dead, put in another, replace its [[drive]] in the configuration of %s by one with a new name, and restart the server there. Then run %s", node, shell.Inline("strake drive remove %s", name))
+	return fmt.Sprintf("If it is dead, put in another, replace its [[drive]] in the configuration of %s by one with a new name, "+
+		"and restart the server there. Then run %s", node, shell.Inline("strake drive remove %s", name))
 }

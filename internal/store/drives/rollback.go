@@ -248,7 +248,10 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 // fill lost+found.
 func refuseNewer(rec meta.DriveRecord, found identity.Owner) error {
 	return fsapi.Errorf(fsapi.Busy,
-		"%s is newer than the metadata of the voters, and is left as it is: they were restored from a backup, or another copy of this store (host %s) has used it. To keep the newer data, stop all nodes and run 'strake fsck --rebuild' with the newer drives. %s keeps the metadata here, and deletes the content that it does not know",
+		"%s is newer than the metadata of the voters, and is left as it is: "+
+			"they were restored from a backup, or another copy of this store (host %s) has used it. "+
+			"To keep the newer data, stop all nodes and run 'strake fsck --rebuild' with the newer drives. "+
+			"%s keeps the metadata here, and deletes the content that it does not know",
 		rec.Where, found.Host, shell.Inline("strake drive set %s --take-over", rec.Name))
 }
 
@@ -320,7 +323,9 @@ func (g *Guard) Problems() (out []problem.Problem) {
 		add("rolled_back", problem.Critical, "", "this server is read-only and deletes nothing: "+h.Cause(), h.Advice())
 	}
 	if at := g.uncertain.Load(); at != nil {
-		add("restored_unclean", problem.Warning, "", "the data directory is a copy from a server that did not stop cleanly: small changes after "+at.UTC().Format(time.RFC3339)+" may be missing",
+		add("restored_unclean", problem.Warning, "",
+			"the data directory is a copy from a server that did not stop cleanly: small changes after "+at.UTC().Format(time.RFC3339)+
+				" may be missing",
 			"Check the newest files. The next restart ends this warning.")
 	}
 	if g.ReadOnly() {
@@ -335,7 +340,8 @@ func (g *Guard) Problems() (out []problem.Problem) {
 		}
 		todo := "Strake verifies it and repairs the missing copies: 'strake job list' shows the progress."
 		if g.tracker.Missing(in.ID) > 0 {
-			todo = "Some copies that it lacks are on no other drive now. Bring back the unreachable drives, or the newer disk. Otherwise 'strake fsck --online' names the files: delete them, or restore them from a backup."
+			todo = "Some copies that it lacks are on no other drive now. Bring back the unreachable drives, or the newer disk. " +
+				"Otherwise 'strake fsck --online' names the files: delete them, or restore them from a backup."
 		}
 		cause := " was restored from an older image"
 		if g.ledger.Record(in.ID).Dismissed {

@@ -105,7 +105,8 @@ func (g *Guard) begin(ctx context.Context, recs []meta.DriveRecord, tool bool) e
 	case tool && plan.RollForward != 0:
 		plan.Hold.Err = errors.New("only the server does that, at its next start")
 	case plan.RollForward != 0:
-		n.Log.Warn("the drives have newer metadata than the data directory, as after a restore from a backup: rolling forward", "here", asOf.Time(), "drives", plan.RollForward.Time())
+		n.Log.Warn("the drives have newer metadata than the data directory, as after a restore from a backup: rolling forward",
+			"here", asOf.Time(), "drives", plan.RollForward.Time())
 		err := g.o.RollForward(ctx, rollback.Drives(seen), asOf, func(rec meta.DriveRecord) string { return g.pathAfter(rec, recs) })
 		if errors.Is(err, ErrReopen) || ctx.Err() != nil {
 			return err

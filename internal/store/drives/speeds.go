@@ -149,7 +149,8 @@ func (s *Speeds) Stalled(id fsapi.DriveID, node string) {
 		switch {
 		case d.id == id, !own && d.node == all[at].node:
 			x := s.suspectLocked(d)
-			x.stalledAt, x.stalledFor, x.diskIsSlow = time.Now(), node, x.diskIsSlow || own
+			x.stalledAt, x.stalledFor = time.Now(), node
+			x.diskIsSlow = x.diskIsSlow || own
 		case !own && d.node == node:
 			s.suspectLocked(d)
 		}
@@ -384,7 +385,8 @@ func (v verdict) slowness() Slowness {
 	if v.leaderLink {
 		took, other = took+" to each other node", "to its own drive"
 	}
-	return Slowness{v.leaderLink, "a test transfer of 256 KiB takes " + took + ", and " + max(v.best.Round(time.Millisecond), time.Millisecond).String() + " " + other}
+	best := max(v.best.Round(time.Millisecond), time.Millisecond)
+	return Slowness{v.leaderLink, "a test transfer of 256 KiB takes " + took + ", and " + best.String() + " " + other}
 }
 
 // Reported returns the drives that have been slow for several probes, and by name the nodes that are slow as a whole: by
@@ -431,7 +433,8 @@ func (s *Speeds) problems() (out []problem.Problem) {
 		if _, whole := nodes[s.nodeName(id)]; !whole {
 			name := s.t.Label(id)
 			out = append(out, problem.New("drive_slow", problem.Warning, name, "drive %s is slow: %s", name, drives[id].Text).
-				WithAdvice("Strake uses other drives where it can, until this one is quick again. Check its disk and cable with 'dmesg' and 'smartctl', or move it to a colder tier."))
+				WithAdvice("Strake uses other drives where it can, until this one is quick again. "+
+					"Check its disk and cable with 'dmesg' and 'smartctl', or move it to a colder tier."))
 		}
 	}
 	return out

@@ -69,9 +69,9 @@ func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketK
 	})
 }
 
-// ownerRuns reports whether the server that wrote a drive's mark is still running. It calls probe only if
+// ownerRuns reports whether the server that wrote a drive's mark is still running. It calls knock only if
 // neither the mark nor this machine's processes settle that.
-func ownerRuns(ctx context.Context, d drive.Drive, probe func(rollback.Mark) (bool, error)) (bool, error) {
+func ownerRuns(ctx context.Context, d drive.Drive, knock func(rollback.Mark) (bool, error)) (bool, error) {
 	m, err := rollback.ReadMark(ctx, d)
 	if err != nil || m.Closed || m.Generation == 0 {
 		return false, err
@@ -79,7 +79,7 @@ func ownerRuns(ctx context.Context, d drive.Drive, probe func(rollback.Mark) (bo
 	if runs, known := rollback.Self("").Runs(m.Process); known {
 		return runs, nil
 	}
-	return probe(m)
+	return knock(m)
 }
 
 // Unserved reports whether metadata was restored from the drives, and no server has changed it since.

@@ -81,7 +81,8 @@ func (v *Versioning) query(ctx context.Context, id fsapi.DriveID) {
 }
 
 const (
-	versioningCause  = "the bucket of drive %s has versioning and no lifecycle rule that expires noncurrent versions, so what Strake deletes stays there and is billed"
+	versioningCause = "the bucket of drive %s has versioning and no lifecycle rule that expires noncurrent versions, " +
+		"so what Strake deletes stays there and is billed"
 	versioningAdvice = "add such a rule at the provider, or suspend versioning"
 )
 

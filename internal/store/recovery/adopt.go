@@ -274,7 +274,9 @@ func (a *adoption) readable(ctx context.Context, id fsapi.SegmentID) (bool, erro
 
 // addToLostAndFound creates a file in lost+found from chunks at their file offsets. Callers put the segment
 // into the name, so that two versions of a file are never mixed.
-func (a *adoption) addToLostAndFound(ctx context.Context, vol fsapi.VolumeID, name string, entries []blob.DirEntry, at func(blob.DirEntry) fsapi.Location) error {
+func (a *adoption) addToLostAndFound(
+	ctx context.Context, vol fsapi.VolumeID, name string, entries []blob.DirEntry, at func(blob.DirEntry) fsapi.Location,
+) error {
 	stored := &fsapi.StoredData{}
 	var exts []fsapi.Extent
 	end := int64(0)

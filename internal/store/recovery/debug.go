@@ -27,7 +27,9 @@ type DebugRecord struct {
 // Opener opens the store of a data directory that no server is using, without starting its loops. asked prompts
 // for the password, and may be nil. The caller must call closeStore. A higher layer supplies the Opener,
 // because drives may be on other nodes.
-type Opener func(ctx context.Context, cfg config.Config, log *slog.Logger, asked keyring.KEK) (n *store.Store, closeStore func(context.Context) error, err error)
+type Opener func(
+	ctx context.Context, cfg config.Config, log *slog.Logger, asked keyring.KEK,
+) (n *store.Store, closeStore func(context.Context) error, err error)
 
 // with calls fn with the open store, and logs nothing.
 func (open Opener) with(ctx context.Context, cfg config.Config, fn func(n *store.Store) error) error {

@@ -100,7 +100,10 @@ func Fsck(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emi
 // and the verdict go to emit, which is never called concurrently. An error means that the check was aborted.
 func (n *Checker) Fsck(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error {
 	c := &checkRun{layers: n, req: req, emit: emit, unchecked: map[fsapi.DriveID]uncheckedParts{}}
-	for _, phase := range []func(context.Context) error{c.drives, c.metadata, c.oldFrames, c.segments, c.reportUnchecked, c.files, c.orphans, c.journal, c.copies, c.recordFindings} {
+	phases := []func(context.Context) error{
+		c.drives, c.metadata, c.oldFrames, c.segments, c.reportUnchecked, c.files, c.orphans, c.journal, c.copies, c.recordFindings,
+	}
+	for _, phase := range phases {
 		if err := phase(ctx); err != nil {
 			return err
 		}
@@ -378,7 +381,8 @@ func (c *checkRun) reportUnchecked(ctx context.Context) error {
 				next = "a scrub checks the drive when it responds"
 			}
 		}
-		c.problem(false, "%s in %d replicas or shards on drive %s were not checked (%s): %v", units.FormatSize(u.bytes), u.count, c.layers.Drives.Label(id), next, u.cause)
+		c.problem(false, "%s in %d replicas or shards on drive %s were not checked (%s): %v",
+			units.FormatSize(u.bytes), u.count, c.layers.Drives.Label(id), next, u.cause)
 	}
 	return ctx.Err()
 }

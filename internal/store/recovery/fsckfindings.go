@@ -65,6 +65,8 @@ func FsckProblems(ctx context.Context, m *meta.Store) []problem.Problem {
 		return nil
 	}
 	first := cmp.Or(f.Present.First, f.Snapshots.First)
-	return []problem.Problem{problem.New("fsck_findings", problem.Warning, "", "fsck left problems in the metadata (%d): run 'strake fsck --online --repair'. The first: %s", f.Present.Count+f.Snapshots.Count, first).
+	return []problem.Problem{problem.New("fsck_findings", problem.Warning, "",
+		"fsck left problems in the metadata (%d): run 'strake fsck --online --repair'. The first: %s",
+		f.Present.Count+f.Snapshots.Count, first).
 		WithAdvice("'strake fsck --online --repair' repairs what it can and names the rest. This ends with a check that finds nothing.")}
 }

@@ -108,7 +108,8 @@ func (r *kitRebuild) refuseStore(ctx context.Context) error {
 	case err == nil && unused:
 		return nil
 	case same:
-		return refuse("this store already", "start it with 'strake serve'. If its metadata is damaged, move "+r.run.Dir.Meta()+" out of the directory, and run this command again")
+		return refuse("this store already", "start it with 'strake serve'. If its metadata is damaged, move "+r.run.Dir.Meta()+
+			" out of the directory, and run this command again")
 	}
 	return refuse("another store that is in use", other)
 }

@@ -31,8 +31,11 @@ func (k *KitRecovery) ResetPassword(ctx context.Context, groups []uint32) (done 
 	if !k.onlyKitOpens(ctx, &n) || !k.readServed(ctx, &n) {
 		return false, nil
 	}
-	if err := k.req.Confirm([]string{"The store is here, but its password is missing or wrong. A new one will replace it; files and metadata stay as they are."}); err != nil {
-		return false, fsapi.Errorf(fsapi.Exist, "%s holds this store already, and nothing was changed: start it with 'strake serve --password-file FILE', or add --yes to set a new password", n.Dir.Path)
+	const risk = "The store is here, but its password is missing or wrong. " +
+		"A new one will replace it; files and metadata stay as they are."
+	if err := k.req.Confirm([]string{risk}); err != nil {
+		return false, fsapi.Errorf(fsapi.Exist, "%s holds this store already, and nothing was changed: "+
+			"start it with 'strake serve --password-file FILE', or add --yes to set a new password", n.Dir.Path)
 	}
 	k.begun = true
 	password, err := n.GivenPassword()

@@ -175,7 +175,8 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 		k.req.Say("drive " + k.finder.notFound(rec))
 	}
 	if err == nil && r.journalGap != nil {
-		err = fsapi.Errorf(fsapi.Corrupt, "%v. In a recovery the %s. If the server still runs, 'strake fsck --online --repair' repairs this", r.journalGap, goesBack)
+		err = fsapi.Errorf(fsapi.Corrupt,
+			"%v. In a recovery the %s. If the server still runs, 'strake fsck --online --repair' repairs this", r.journalGap, goesBack)
 	} else if err == nil && r.gap != nil {
 		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s. If the server still runs, 'strake job start scrub deep' repairs this", r.gap, gapAdvice(r.gap))
 	}
@@ -209,7 +210,8 @@ func (k *KitRecovery) verifyMetadata(ctx context.Context, r *rebuild) ([]meta.Dr
 	unlock := func(ctx context.Context) error {
 		data, err := newestKeyring(ctx, r.finder.drives())
 		if err != nil {
-			return fsapi.Errorf(fsapi.NotExist, "the drives that were found have no readable keyring; a bucket has one only if a storage policy uses it. Mount the other disks, or name them with --drive")
+			return fsapi.Errorf(fsapi.NotExist, "the drives that were found have no readable keyring; "+
+				"a bucket has one only if a storage policy uses it. Mount the other disks, or name them with --drive")
 		}
 		return k.parseKeyring(ctx, r, data)
 	}
@@ -246,7 +248,8 @@ func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte) error {
 	keys, err := keyring.ParseWith(ctx, data, k.kit.Key.KEK(), k.master.KEK())
 	if errors.Is(err, fsapi.Unauthorized) {
-		return fsapi.Errorf(fsapi.Unauthorized, "kit %s does not open the keyring: it was revoked, or is newer than what these drives have. Use another kit, or the password with 'strake fsck --rebuild'", k.kit.Key.ID())
+		return fsapi.Errorf(fsapi.Unauthorized, "kit %s does not open the keyring: it was revoked, "+
+			"or is newer than what these drives have. Use another kit, or the password with 'strake fsck --rebuild'", k.kit.Key.ID())
 	}
 	if err != nil {
 		return err
@@ -273,7 +276,8 @@ func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
 		probes = append(probes, func() error {
 			used, err := drives.InUse(ctx, &r.Node, s.where, s.keys, k.req.ServerGone, waiting)
 			if used {
-				return fsapi.Errorf(fsapi.Busy, "the old server still runs, and uses %s: stop it first. To try the kit without taking the store over, add --dry-run", s.where)
+				return fsapi.Errorf(fsapi.Busy, "the old server still runs, and uses %s: stop it first. "+
+					"To try the kit without taking the store over, add --dry-run", s.where)
 			}
 			return fsapi.Wrap(fsapi.KindOf(err), err, "see whether a server uses it")
 		})

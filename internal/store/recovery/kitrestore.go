@@ -73,7 +73,8 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 	}
 	lock, err := r.run.Dir.Take(r.run.FS)
 	if errors.Is(err, fsapi.Busy) {
-		return fsapi.Errorf(fsapi.Busy, "a server runs on %s: stop it (with 'systemctl stop strake', if it is the service), and run this command again. A new, empty store is then moved aside; any other is left alone", r.run.Dir.Path)
+		return fsapi.Errorf(fsapi.Busy, "a server runs on %s: stop it (with 'systemctl stop strake', if it is the service), "+
+			"and run this command again. A new, empty store is then moved aside; any other is left alone", r.run.Dir.Path)
 	}
 	if err != nil {
 		return err
@@ -231,15 +232,19 @@ func (r *kitRebuild) risks() (list []string) {
 			cost = "Up to " + units.Size(r.lost).Short() + " of files cannot be read until a missing drive is back."
 		}
 		if r.lost > 0 && r.newer {
-			cost += " It may be less: the other drives have data that is newer than their metadata. Strake searches that next, and names the files that it does not find."
+			cost += " It may be less: the other drives have data that is newer than their metadata. " +
+				"Strake searches that next, and names the files that it does not find."
 		}
-		list = append(list, cost+" A missing drive may have newer metadata, with later changes: if you still have it, connect it and run this command again before you start the server. If it returns after that, 'strake status' shows how to get its files.")
+		list = append(list, cost+" A missing drive may have newer metadata, with later changes: "+
+			"if you still have it, connect it and run this command again before you start the server. "+
+			"If it returns after that, 'strake status' shows how to get its files.")
 	}
 	if r.run.gap != nil {
 		list = append(list, gapAdvice(r.run.gap)+".")
 	}
 	if r.kit.Cluster && r.run.Config.Group == 0 {
-		list = append(list, "This store is a cluster, and Strake cannot tell from here whether it still runs. All its voters must be off, and must not start again with their old data directories.")
+		list = append(list, "This store is a cluster, and Strake cannot tell from here whether it still runs. "+
+			"All its voters must be off, and must not start again with their old data directories.")
 	}
 	return list
 }

@@ -98,7 +98,9 @@ func (r *rebuild) unseal(ctx context.Context, in io.Reader) (io.Reader, error) {
 		return nil, err
 	}
 	if err := datadir.MergeKeyring(ctx, &r.Node, dump.Keyring(), datadir.RestoredMetadata); err != nil {
-		return nil, fsapi.Errorf(fsapi.KindOf(err), "cannot merge the keyring of the dump with %s: load the dump into an empty data directory, with its own password (%w)", r.Dir.Keyring(), err)
+		return nil, fsapi.Errorf(fsapi.KindOf(err),
+			"cannot merge the keyring of the dump with %s: load the dump into an empty data directory, with its own password (%w)",
+			r.Dir.Keyring(), err)
 	}
 	dump.Unlock(r.Keys.StoreKey())
 	return dump, nil
@@ -112,7 +114,9 @@ func (r *rebuild) requireKeyring(ctx context.Context) error {
 	case err != nil:
 		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+r.Dir.Path)
 	case !made:
-		return fsapi.Errorf(fsapi.NotExist, "%s has no keyring, which is needed to read the loaded files: copy the store's keyring there first (drives have it as meta/keyring), or load an encrypted dump, which includes it", r.Dir.Path)
+		return fsapi.Errorf(fsapi.NotExist, "%s has no keyring, which is needed to read the loaded files: "+
+			"copy the store's keyring there first (drives have it as meta/keyring), or load an encrypted dump, which includes it",
+			r.Dir.Path)
 	case r.Config.Engine.Shared():
 		return r.openKeyring(ctx)
 	}

@@ -129,8 +129,9 @@ func refuseMisdated(res *checkpoint.Restored, at, now time.Time) error {
 	if next.Sub(now) <= age.MaxSkew || !at.After(reached) || at.After(now) {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Invalid, "the server's clock was ahead, so all changes after %[1]s are dated %[2]s or later, and no moment among them can be found. "+
-		"Restore a snapshot instead, or drop all of them with --at %[1]s", reached.Format(time.RFC3339Nano), next.Format(time.DateOnly))
+	return fsapi.Errorf(fsapi.Invalid,
+		"the server's clock was ahead, so all changes after %[1]s are dated %[2]s or later, and no moment among them can be found. "+
+			"Restore a snapshot instead, or drop all of them with --at %[1]s", reached.Format(time.RFC3339Nano), next.Format(time.DateOnly))
 }
 
 // openSources opens the backups and drives that are named, or the drives that the
@@ -214,7 +215,10 @@ func MetaHistory(ctx context.Context, cfg config.Config, req RestoreRequest) (sp
 			r.skipped = append(r.skipped, fmt.Sprintf("drive %s is left out: %v", d.Info().Where, err))
 		}
 		for _, s := range list {
-			spans = append(spans, MetaSpan{Drive: filepath.ToSlash(d.Info().Where), From: s.From.Time().UTC(), To: s.To.Time().UTC(), Bytes: s.Bytes, Group: cfg.Group})
+			spans = append(spans, MetaSpan{
+				Drive: filepath.ToSlash(d.Info().Where), From: s.From.Time().UTC(), To: s.To.Time().UTC(), Bytes: s.Bytes,
+				Group: cfg.Group,
+			})
 		}
 	}
 	for _, text := range r.skipped {

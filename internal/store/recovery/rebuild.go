@@ -176,7 +176,9 @@ func gapError(g *checkpoint.Gap) error {
 // verifyMetadata reads all metadata on the drives and sets r.gap. It writes nothing and reports no problems. It
 // passes the drive records to follow, and starts over whenever that finds more drives, because they may have a
 // newer keyring and newer metadata.
-func (r *rebuild) verifyMetadata(ctx context.Context, unlock func(context.Context) error, follow func([]meta.DriveRecord) bool) (recs []meta.DriveRecord, asOf time.Time, err error) {
+func (r *rebuild) verifyMetadata(
+	ctx context.Context, unlock func(context.Context) error, follow func([]meta.DriveRecord) bool,
+) (recs []meta.DriveRecord, asOf time.Time, err error) {
 	for {
 		if err := unlock(ctx); err != nil {
 			return nil, asOf, err
@@ -248,13 +250,14 @@ func (r *rebuild) stage(ctx context.Context, into target, inspect func(context.C
 	if r.verified == len(r.finder.found) {
 		restore = checkpoint.RestoreInOnePass
 	}
-	res, err := r.restoreInto(ctx, t, r.finder.drives(), func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error) {
-		res, err := restore(ctx, from, r.Keys.StoreKey(), apply)
-		if r.gap = res.Gap; err == nil && res.Seq > 0 {
-			err = r.relocate(ctx, t.engine, inspect)
-		}
-		return res, err
-	})
+	res, err := r.restoreInto(ctx, t, r.finder.drives(),
+		func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error) {
+			res, err := restore(ctx, from, r.Keys.StoreKey(), apply)
+			if r.gap = res.Gap; err == nil && res.Seq > 0 {
+				err = r.relocate(ctx, t.engine, inspect)
+			}
+			return res, err
+		})
 	if err != nil || res.Seq == 0 {
 		return err
 	}
@@ -278,7 +281,8 @@ func (r *rebuild) beginEmpty(ctx context.Context, e kv.Engine) error {
 			return err
 		}
 	}
-	return errors.Join(protectLateData(ctx, m, &r.Node), recordForkPoint(ctx, r, e, r.finder.drives(), checkpoint.Restored{}), drives.ResetClaims(ctx, e), r.problem(r.gap.String()))
+	return errors.Join(protectLateData(ctx, m, &r.Node), recordForkPoint(ctx, r, e, r.finder.drives(), checkpoint.Restored{}),
+		drives.ResetClaims(ctx, e), r.problem(r.gap.String()))
 }
 
 // unknownDrive returns a record for a drive that the restored metadata lacks.
@@ -303,7 +307,8 @@ func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(contex
 			continue
 		}
 		if was := recs[i].Where; r.searched && !drives.IsURL(s.where) && !isPlace(was, s.where) {
-			return fsapi.Errorf(fsapi.Invalid, "drive %s was at %s, but was found at %s, which may be an old copy of it: mount all disks, and name each drive with --drive", recs[i].Name, was, s.where)
+			return fsapi.Errorf(fsapi.Invalid, "drive %s was at %s, but was found at %s, which may be an old copy of it: "+
+				"mount all disks, and name each drive with --drive", recs[i].Name, was, s.where)
 		}
 		if rec := s.placed(recs[i], r.Keys.StoreKey()); rec != recs[i] {
 			if err := m.PutDrive(ctx, rec); err != nil {
@@ -464,7 +469,8 @@ func wasRemoved(fs osfs.FS, path string) bool {
 
 // skipDrive reports a configured drive that cannot be read. The others may suffice.
 func (r *rebuild) skipDrive(where string, why error) error {
-	return r.problem(fmt.Sprintf("drive %s is left out: %v. Metadata that no other drive has will be missing: if it comes back, rebuild again before the store is used", where, why))
+	return r.problem(fmt.Sprintf("drive %s is left out: %v. Metadata that no other drive has will be missing: "+
+		"if it comes back, rebuild again before the store is used", where, why))
 }
 
 // problem reports something that keeps the verdict from being clean.
@@ -549,7 +555,10 @@ func newestKeyring(ctx context.Context, from []drive.Drive) ([]byte, error) {
 }
 
 // restoreInto fills a target by calling restore with the drives, and reports the progress.
-func (r *rebuild) restoreInto(ctx context.Context, t target, from []drive.Drive, restore func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error)) (res checkpoint.Restored, err error) {
+func (r *rebuild) restoreInto(
+	ctx context.Context, t target, from []drive.Drive,
+	restore func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error),
+) (res checkpoint.Restored, err error) {
 	err = r.populate(ctx, t, func(e kv.Engine) error {
 		err := drives.Reporting(ctx, r.progress("restore metadata"), func(ctx context.Context, bytes *atomic.Int64) (err error) {
 			res, err = restore(ctx, drives.Meter(from, bytes), replayInto(ctx, e))

@@ -44,7 +44,8 @@ func (r *rebuild) checkRetained(ctx context.Context, req RestoreRequest, from []
 		return ctx.Err()
 	}
 	return fsapi.Errorf(fsapi.Immutable,
-		"the restore would remove these files under retention, or their protection:%s\nNothing was changed. Restore a later moment; or copy the files out, and repeat the command with --lose-retained",
+		"the restore would remove these files under retention, or their protection:%s\nNothing was changed. Restore a later moment; "+
+			"or copy the files out, and repeat the command with --lose-retained",
 		loss.Lines(drives.MaxFilesInMessage))
 }
 

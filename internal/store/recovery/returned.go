@@ -30,7 +30,10 @@ func adoptReturned(ctx context.Context, n *store.Store) error {
 		id, _ := fsapi.ParseDriveID(strings.TrimPrefix(name, upkeep.UnadoptedSetting)) // no drive has the id 0
 		if _, err := n.Drives.Set.Drive(id); err == nil {
 			var u drives.Unadopted
-			back, dismissed = append(back, id), dismissed || json.Unmarshal(value, &u) == nil && u.Dismissed
+			if json.Unmarshal(value, &u) == nil && u.Dismissed {
+				dismissed = true
+			}
+			back = append(back, id)
 		}
 		return true
 	})
@@ -89,7 +92,10 @@ func CheckDismiss(ctx context.Context, n *store.Store, preserved fsapi.DriveID) 
 			return err
 		}
 		if needs {
-			return fsapi.Errorf(fsapi.Busy, "drive %s has the only copy of some of this store's files, under a key of its other history. 'strake fsck --online' names them. Copy them out as 'strake status' shows and write them back, or delete them, also from trash and snapshots; then run 'strake gc --now' and this command again", n.Drives.Label(preserved))
+			return fsapi.Errorf(fsapi.Busy, "drive %s has the only copy of some of this store's files, "+
+				"under a key of its other history. 'strake fsck --online' names them. "+
+				"Copy them out as 'strake status' shows and write them back, or delete them, also from trash and snapshots; "+
+				"then run 'strake gc --now' and this command again", n.Drives.Label(preserved))
 		}
 	}
 	return nil

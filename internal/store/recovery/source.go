@@ -42,7 +42,7 @@ type SourceRequest struct {
 	Ask func() ([]byte, error)
 	// Scratch is a private directory. It gets a copy of the metadata that only this process can decrypt.
 	Scratch string
-	// Say gets sentences for the user.
+	// Say shows a progress message to the user.
 	Say func(text string)
 	// Progress gets the bytes of metadata that were read. Its error ends the opening.
 	Progress func(bytes int64) error

@@ -25,7 +25,8 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 	f, named := s.finder, s.req.Drives
 	switch engine := s.engine; {
 	case strings.HasPrefix(engine.Where, "tikv:") && s.req.History == "":
-		return fsapi.Errorf(fsapi.NotSupported, "the metadata of this store is in TiKV, which only a server can read: name a metadata backup with --history, or use 'strake recover'")
+		return fsapi.Errorf(fsapi.NotSupported, "the metadata of this store is in TiKV, which only a server can read: "+
+			"name a metadata backup with --history, or use 'strake recover'")
 	case engine.Where != "" && !strings.HasPrefix(engine.Where, "tikv:"):
 		first, err := datadir.Below(engine.Where, datadir.BucketData)
 		if err != nil {
@@ -36,7 +37,9 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 	if where := s.req.History; where != "" {
 		seen := f.probe(ctx, where, openMode{backup: true}, f.keysToTry(where, true)...)
 		if seen.err == nil {
-			s.history, f.opened, seen.err = seen.drive, append(f.opened, seen.drive), s.setStore(seen.store)
+			s.history = seen.drive
+			f.opened = append(f.opened, seen.drive)
+			seen.err = s.setStore(seen.store)
 		}
 		if seen.err != nil {
 			return fsapi.Errorf(fsapi.KindOf(seen.err), "--history %s: %w%s", where, seen.err, placeAdvice(where, seen.err))

@@ -64,7 +64,8 @@ func (s *Source) load(ctx context.Context) error {
 func (s *Source) unlock(ctx context.Context, data []byte) (err error) {
 	s.Keys, err = keyring.ParseWith(ctx, data, s.keks...)
 	if errors.Is(err, fsapi.Unauthorized) {
-		return fsapi.Errorf(fsapi.Unauthorized, "the keyring does not open (%s). Give a recovery kit, --password-file or --key-file that was valid when these drives were last used", problem.OneLine(err))
+		return fsapi.Errorf(fsapi.Unauthorized, "the keyring does not open (%s). "+
+			"Give a recovery kit, --password-file or --key-file that was valid when these drives were last used", problem.OneLine(err))
 	}
 	if err == nil {
 		s.loaded = append(s.loaded, s.Keys)
@@ -77,7 +78,8 @@ func (s *Source) restore(ctx context.Context) (kv.Engine, error) {
 	from := s.copies()
 	newest, err := newestKeyring(ctx, from)
 	if err != nil {
-		return nil, fsapi.Errorf(fsapi.NotExist, "the drives that were found have no readable keyring (%s). Name other drives with --drive, or a store that was served with --bucket with --bucket",
+		return nil, fsapi.Errorf(fsapi.NotExist, "the drives that were found have no readable keyring (%s). "+
+			"Name other drives with --drive, or a store that was served with --bucket with --bucket",
 			problem.OneLine(err))
 	}
 	if err := s.unlock(ctx, newest); err != nil {
@@ -92,7 +94,8 @@ func (s *Source) restore(ctx context.Context) (kv.Engine, error) {
 		return nil, err
 	}
 	if s.damaged = res.Problems; res.Damage != nil {
-		return nil, fsapi.Errorf(fsapi.KindOf(res.Damage), "no copy of the metadata can be read (%w). Name other drives with --drive, or a metadata backup with --history", res.Damage)
+		return nil, fsapi.Errorf(fsapi.KindOf(res.Damage),
+			"no copy of the metadata can be read (%w). Name other drives with --drive, or a metadata backup with --history", res.Damage)
 	}
 	s.stamp, s.AsOf, s.Truncated = res.Stamp, res.Stamp.Time().UTC(), ""
 	if res.Gap != nil {

@@ -105,7 +105,8 @@ func (t *sharedTarget) open(ctx context.Context) (kv.Engine, error) {
 	r.OnClose(n.CloseLayers)
 	if err != nil {
 		if !fresh && errors.Is(err, fsapi.Corrupt) {
-			err = fsapi.Errorf(fsapi.Corrupt, "the remains of another store's load cannot be removed with this store's keys: remove everything below %s, or give another prefix: %w", r.Config.Engine.URL, err)
+			err = fsapi.Errorf(fsapi.Corrupt, "the remains of another store's load cannot be removed with this store's keys: "+
+				"remove everything below %s, or give another prefix: %w", r.Config.Engine.URL, err)
 		}
 		return nil, err
 	}
