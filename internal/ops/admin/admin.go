@@ -61,7 +61,8 @@ type Options struct {
 	Host   group.Host
 	Routes *route.Table
 	Moves  *move.Mover
-	// GroupPlace returns the directory or URL that a further group uses within a drive or backup of the first.
+	// GroupPlace returns the directory or URL that metadata group number uses within a drive or backup of group
+	// 0.
 	GroupPlace func(where string, number uint32) (string, error)
 }
 
@@ -103,30 +104,48 @@ func New(o Options) *API {
 	devices := &Devices{routes: o.Routes, config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
 	rights := grants.New(grants.Options{Users: o.Users, Tokens: o.Tokens, Links: o.Shares, Access: o.Access, Volumes: o.Volumes, Config: o.Settings.Now})
 	snapshots := &snapshotAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, routes: o.Routes}
-	master := &MasterKey{node: o.Node, meta: o.Meta, nodes: o.Nodes, host: o.Host, routes: o.Routes, backups: o.Backups, failover: o.Failover, turn: make(chan struct{}, 1)}
+	master := &MasterKey{
+		node: o.Node, meta: o.Meta, nodes: o.Nodes, host: o.Host, routes: o.Routes, backups: o.Backups,
+		failover: o.Failover, sem: make(chan struct{}, 1),
+	}
 	a := &API{
 		Master: master, Grants: rights, Jobs: jobs, Devices: devices,
 		Volumes: &Volumes{
 			config: cfg, keys: o.Node.Keys, meta: o.Meta, drives: table, upkeep: o.Upkeep, volumes: o.Volumes,
 			routes: o.Routes, moves: o.Moves, devices: devices, failover: o.Failover, nodes: o.Nodes,
 		},
-		Drives: &Drives{meta: o.Meta, drives: table, manager: o.Drives, upkeep: o.Upkeep, tally: o.Tally, volumes: o.Volumes, nodes: o.Nodes, jobs: jobs, log: log, firstDrive: o.Node.Dir.MainDrive(), gcDelay: cfg.GC.Delay},
-		Copies: &Copies{config: cfg, meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, tally: o.Tally, nodes: o.Nodes, jobs: jobs, clock: clk, started: o.Started},
+		Drives: &Drives{
+			meta: o.Meta, drives: table, manager: o.Drives, upkeep: o.Upkeep, tally: o.Tally, volumes: o.Volumes,
+			nodes: o.Nodes, jobs: jobs, log: log, firstDrive: o.Node.Dir.MainDrive(), gcDelay: cfg.GC.Delay,
+		},
+		Copies: &Copies{
+			config: cfg, meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, tally: o.Tally,
+			nodes: o.Nodes, jobs: jobs, clock: clk, started: o.Started,
+		},
 		Tiers:  &Tiers{volumes: o.Volumes, routes: o.Routes, upkeep: o.Upkeep, log: log},
 		SignIn: NewWebSignIn(o.Settings, o.Users, clk),
 
-		paths:     &pathAdmin{meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs, grace: cfg.GC.Grace, walks: make(chan struct{}, maxWalks)},
+		paths: &pathAdmin{
+			meta: o.Meta, drives: table, blob: o.Blob, upkeep: o.Upkeep, volumes: o.Volumes, jobs: jobs,
+			grace: cfg.GC.Grace, walks: make(chan struct{}, maxWalks),
+		},
 		snapshots: snapshots,
 		trash:     &trashAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, access: o.Access},
 		factors:   factorAdmin{users: o.Users, access: o.Access},
 		people:    &peopleAdmin{users: o.Users, access: o.Access, grants: rights, volumes: o.Volumes, refuseDevice: snapshots.refuseDevice},
-		keys:      &keyAdmin{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes, backups: o.Backups, master: master, routes: o.Routes, failover: o.Failover},
-		tokens:    &tokenAdmin{tokens: o.Tokens, grants: rights},
-		users:     &userAdmin{users: o.Users, access: o.Access, grants: rights},
-		quotas:    &quotaAdmin{config: cfg, meta: o.Meta, volumes: o.Volumes, users: o.Users, nodes: o.Nodes, routes: o.Routes, failover: o.Failover},
-		Metadata:  &Metadata{engine: o.Engine, drives: table, meta: o.Meta, upkeep: o.Upkeep, budget: o.Budget, volumes: o.Volumes, backups: o.Backups, routes: o.Routes, failover: o.Failover},
-		locks:     lockAdmin{volumes: o.Volumes, routes: o.Routes},
-		server:    serverAdmin{users: o.Users, shares: o.Shares},
+		keys: &keyAdmin{
+			node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes,
+			backups: o.Backups, master: master, routes: o.Routes, failover: o.Failover,
+		},
+		tokens: &tokenAdmin{tokens: o.Tokens, grants: rights},
+		users:  &userAdmin{users: o.Users, access: o.Access, grants: rights},
+		quotas: &quotaAdmin{config: cfg, meta: o.Meta, volumes: o.Volumes, users: o.Users, nodes: o.Nodes, routes: o.Routes, failover: o.Failover},
+		Metadata: &Metadata{
+			engine: o.Engine, drives: table, meta: o.Meta, upkeep: o.Upkeep, budget: o.Budget, volumes: o.Volumes,
+			backups: o.Backups, routes: o.Routes, failover: o.Failover,
+		},
+		locks:  lockAdmin{volumes: o.Volumes, routes: o.Routes},
+		server: serverAdmin{users: o.Users, shares: o.Shares},
 	}
 	buckets := &inheritance{admin: a.Volumes, snapshots: snapshots, groups: o.Groups, self: client.Dial("", "", o.Node.Dir.Path), wake: make(chan struct{}, 1)}
 	a.Volumes.buckets, a.paths.buckets, a.Metadata.buckets = buckets, buckets, buckets
@@ -134,11 +153,14 @@ func New(o Options) *API {
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
 	a.paths.ownVolume = a.trash.ownVolume
 	a.Risks = &Risks{Copies: a.Copies, groups: o.Groups, routes: o.Routes, kits: a.Kits}
-	a.All = &AllGroups{groups: o.Groups, routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, billing: o.Billing, paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata}
+	a.All = &AllGroups{
+		groups: o.Groups, routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, billing: o.Billing,
+		paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata,
+	}
 	return a
 }
 
-// Doors is what the handlers need of a running server.
+// Doors gives the handlers access to the protocol frontends of a running server.
 type Doors struct {
 	Audit   leader.AuditLog
 	Lockers func() []Locker // of the open doors
@@ -160,7 +182,8 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		}
 		return a.Volumes.deleteVolume(ctx, req, d.RefuseMounted)
 	}
-	return slices.Concat(a.users.endpoints(), a.people.endpoints(), a.factors.endpoints(), a.quotas.endpoints(), a.Kits.endpoints(), a.Grants.Endpoints(), []rest.Endpoint{
+	others := slices.Concat(a.users.endpoints(), a.people.endpoints(), a.factors.endpoints(), a.quotas.endpoints(), a.Kits.endpoints())
+	return slices.Concat(others, a.Grants.Endpoints(), []rest.Endpoint{
 		rest.JSON(apiv1.CreateSession, rest.RoleNone, a.SignIn.create),
 		rest.JSON(apiv1.ListLinks, read, server.shares.List).AllowUsers(),
 		rest.JSON(apiv1.CreateLink, write, server.createShare).VolumeScoped().NeverForward().AllowUsers(),

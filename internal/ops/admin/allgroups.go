@@ -22,8 +22,9 @@ import (
 	"github.com/strakefs/strake/internal/store/billing"
 )
 
-// AllGroups extends commands to the further metadata groups, and merges the answers into those of the first. Without
-// further groups, as in such a group itself, each handler is that of this store.
+// AllGroups runs a command in every metadata group. The leader of group 0 handles its own share, calls the
+// leaders of the further groups, and merges their replies. A group that fails is named in the result or the
+// error. On a store without further groups, and in a further group itself, only the local handler runs.
 type AllGroups struct {
 	groups   *group.Groups
 	routes   *route.Table
@@ -37,15 +38,16 @@ type AllGroups struct {
 	metadata *Metadata
 }
 
-// partly is the error of a command that the first group has carried out; nil if all others have, too.
-func partly(err error) error {
+// partialFailure wraps the errors of further groups for a command that succeeded in group 0. It returns nil for
+// nil.
+func partialFailure(err error) error {
 	if err == nil {
 		return nil
 	}
 	return fsapi.Errorf(fsapi.KindOf(err), "done, except in %w\nRepeat the command, or give it to that group alone with --group N", err)
 }
 
-// volumeNames returns a function that gives a volume of a further group the name by which users know it.
+// volumeNames returns a function that translates a group's internal volume name to the name that users see.
 func (h *AllGroups) volumeNames() func(group uint32, name string) string {
 	names := h.routes.Names()
 	return func(group uint32, name string) string {
@@ -53,7 +55,8 @@ func (h *AllGroups) volumeNames() func(group uint32, name string) string {
 	}
 }
 
-// oneGroupCommand matches a quoted command that acts on one group. Longer job numbers are those of ClusterJobID.
+// oneGroupCommand matches a quoted command that needs --group. Job numbers of ten digits already include the
+// group: see ClusterJobID.
 var oneGroupCommand = regexp.MustCompile(`'strake\s(job [a-z]+ \d{1,9}|(cluster move|fsck --rebuild|meta (dump|load|restore))[^']*)'`)
 
 // Localize rewrites a message of a further group for the whole cluster. Its volumes get the names by which users know
@@ -105,7 +108,7 @@ func (h *AllGroups) gc(ctx context.Context, req api.GC) (api.GCReport, error) {
 			out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("group %d: %s", a.Group, why))
 		}
 	}
-	return out, partly(route.Failures(answers))
+	return out, partialFailure(route.Failures(answers))
 }
 
 func (h *AllGroups) listKeys(ctx context.Context, req api.Empty) (api.Keys, error) {
@@ -130,10 +133,11 @@ func (h *AllGroups) listKeys(ctx context.Context, req api.Empty) (api.Keys, erro
 	return out, route.Failures(answers)
 }
 
-// FsckFunc checks a store, and ends with an event that has End set.
+// FsckFunc checks one store. Its last event has End set.
 type FsckFunc = func(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error
 
-// Fsck returns a check of one group after the other, with one verdict. A group that cannot be checked is a problem.
+// Fsck extends first, the check of group 0, to check all groups in turn and report a single verdict. A group that
+// cannot be checked counts as a problem.
 func (h *AllGroups) Fsck(first FsckFunc) FsckFunc {
 	return func(ctx context.Context, req api.Fsck, emit func(api.FsckEvent) error) error {
 		groups, unlisted := h.routes.Numbers(ctx)
@@ -183,7 +187,8 @@ func (h *AllGroups) Fsck(first FsckFunc) FsckFunc {
 	}
 }
 
-// backup backs up each further group below the backup of the first, where backup.to has it too.
+// backup backs up the metadata of group 0, and then that of each further group into a subdirectory, in the same
+// layout as the continuous backups of backup.to.
 func (h *AllGroups) backup(ctx context.Context, req api.MetaBackup, emit func(api.MetaBackupEvent) error) error {
 	var end api.MetaBackupEvent
 	relay := func(e api.MetaBackupEvent) error {
@@ -216,10 +221,11 @@ func (h *AllGroups) backup(ctx context.Context, req api.MetaBackup, emit func(ap
 		if err == nil && !fetched && end.Backup == nil {
 			err = errors.New(cmp.Or(end.Error, "its leader stopped before the backup finished"))
 		}
-		failed, all.Backup.Groups = errors.Join(failed, route.InGroup(number, err)), append(all.Backup.Groups, number)
+		failed = errors.Join(failed, route.InGroup(number, err))
+		all.Backup.Groups = append(all.Backup.Groups, number)
 	}
 	if failed != nil {
-		return partly(failed)
+		return partialFailure(failed)
 	}
 	return emit(all)
 }

@@ -42,18 +42,18 @@ type Buckets struct {
 const (
 	// deletedPrefix begins the name of a deleted bucket's volume. The time in Unix milliseconds, a hyphen and the bucket's name follow.
 	deletedPrefix = tokens.DeletedBucketPrefix
-	// maxBucketVolumes is the number of volumes per group from which on new buckets are directories again. Any user may
-	// create buckets, and must not use up the keyring.
+	// maxBucketVolumes limits the average number of volumes per group. Beyond it, new buckets are directories.
+	// Any user may create buckets, and each volume takes space in the keyring.
 	maxBucketVolumes = 1000
 	reapInterval     = 10 * time.Minute
-	// inheritInterval is how long a change of the default volume may go unnoticed if no command made it, as through an
-	// extended attribute. inheritRetry is the pause while a bucket may be behind.
+	// inheritInterval is how often Run polls for changes of the default volume that bypass the commands, such as
+	// a policy set through an extended attribute. inheritRetry replaces it while a bucket may be out of date.
 	inheritInterval, inheritRetry = 30 * time.Second, 5 * time.Second
 )
 
 // Create implements s3.BucketVolumes. The volume gets its name last, so that no client sees it half made.
 func (h *Buckets) Create(ctx context.Context, name string, setUp func(vfs.FS) error) (made bool, err error) {
-	if spread, err := h.spreads(ctx); !spread || name == iam.HomeBucket || name == h.admin.config.Volume.Name {
+	if spread, err := h.usesVolumes(ctx); !spread || name == iam.HomeBucket || name == h.admin.config.Volume.Name {
 		return false, err
 	}
 	req, err := h.newVolume(ctx)
@@ -63,7 +63,7 @@ func (h *Buckets) Create(ctx context.Context, name string, setUp func(vfs.FS) er
 	ctx = context.WithoutCancel(ctx)
 	before, _, _ := h.defaults(ctx) // update reports an error
 	req.Name = route.NewBucketPrefix + name
-	if err := h.delete(ctx, req.Name); err != nil { // of an attempt that failed
+	if err := h.delete(ctx, req.Name); err != nil { // left over from a failed attempt
 		return false, err
 	}
 	v, err := h.admin.createVolume(ctx, *req)
@@ -84,54 +84,57 @@ func (h *Buckets) Create(ctx context.Context, name string, setUp func(vfs.FS) er
 	if err == nil {
 		err = h.rename(ctx, req.Name, name)
 	}
-	if now, _, _ := h.defaults(ctx); !maps.Equal(before, now) { // a pass may have skipped it
+	if now, _, _ := h.defaults(ctx); !maps.Equal(before, now) { // a concurrent pass skips volumes that are still being created
 		h.done.Store(nil)
 		chans.Wake(h.wake)
 	}
 	return err == nil, err
 }
 
-// spreads reports whether new buckets are to be volumes.
-func (h *Buckets) spreads(ctx context.Context) (bool, error) {
+// usesVolumes reports whether new buckets should be volumes instead of directories.
+func (h *Buckets) usesVolumes(ctx context.Context) (bool, error) {
 	mode := h.settings.Now().S3.NewBuckets
 	here, _, err := h.admin.routes.Groups(ctx)
 	if err != nil || len(here) == 0 || mode == "directories" || h.admin.volumes.Count()+len(h.admin.routes.RoutedNames()) >= maxBucketVolumes*(len(here)+1) {
 		return false, err
 	}
 	recs, err := h.groups.AllRecords(ctx)
-	return err == nil && (mode == "volumes" || slices.ContainsFunc(recs, func(r group.Record) bool { return r.SpreadsBuckets && slices.Contains(here, r.Number) })), err
+	spreads := func(r group.Record) bool { return r.SpreadsBuckets && slices.Contains(here, r.Number) }
+	return err == nil && (mode == "volumes" || slices.ContainsFunc(recs, spreads)), err
 }
 
-// newVolume returns what a directory at the root of the default volume would get. req is nil if a volume cannot have
-// that: a share in quotas, a default ACL, or a site replica.
+// newVolume returns a request for a volume with the settings that a top-level directory of the default volume
+// would inherit. req is nil if the default volume has quotas, a default ACL or a site replica, none of which can
+// extend to another volume.
 func (h *Buckets) newVolume(ctx context.Context) (req *api.VolumeCreate, err error) {
-	home, err := h.admin.volumes.Get("")
+	def, err := h.admin.volumes.Get("")
 	if err != nil {
 		return nil, err
 	}
-	quotas, err := home.Local.Quotas(ctx)
+	quotas, err := def.Local.Quotas(ctx)
 	if err != nil || len(quotas.Owners) > 0 || slices.ContainsFunc(quotas.Dirs, func(q local.DirQuota) bool { return q.Dir == fsapi.RootIno }) {
 		return nil, err
 	}
-	if standbys, err := replica.Standbys(ctx, h.admin.meta, home.ID); err != nil || len(standbys) > 0 {
+	if standbys, err := replica.Standbys(ctx, h.admin.meta, def.ID); err != nil || len(standbys) > 0 {
 		return nil, err
 	}
-	if _, err := home.Local.Getxattr(ctx, fsapi.Root, fsapi.RootIno, "system.posix_acl_default"); !errors.Is(err, fsapi.NoAttr) {
+	if _, err := def.Local.Getxattr(ctx, fsapi.Root, fsapi.RootIno, "system.posix_acl_default"); !errors.Is(err, fsapi.NoAttr) {
 		return nil, err
 	}
-	v, err := h.admin.showVolume(ctx, api.Named{Name: home.Name()})
+	v, err := h.admin.showVolume(ctx, api.Named{Name: def.Name()})
 	if err != nil {
 		return nil, err
 	}
-	_, holds, err := home.Local.EffectivePolicy(ctx, fsapi.RootIno)
+	_, effective, err := def.Local.EffectivePolicy(ctx, fsapi.RootIno)
 	if err != nil {
 		return nil, err
 	}
-	return &api.VolumeCreate{Cipher: v.Cipher, Policy: holds.String(), Normalization: v.Normalization}, nil
+	return &api.VolumeCreate{Cipher: v.Cipher, Policy: effective.String(), Normalization: v.Normalization}, nil
 }
 
-// Hide implements s3.BucketVolumes. The volume stays until its history has expired, as that of a directory would.
-// Its new name ends its links and tokens.
+// Hide implements s3.BucketVolumes. It renames the volume, which invalidates its links and tokens. The volume
+// stays until its trash and snapshots have expired, so that a deleted bucket can be restored like a deleted
+// directory.
 func (h *Buckets) Hide(ctx context.Context, name string) (undo func() error, err error) {
 	ctx = context.WithoutCancel(ctx)
 	hidden := fmt.Sprintf("%s%d-%s", deletedPrefix, h.clock.Now().UnixMilli(), name)

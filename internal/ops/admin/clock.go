@@ -13,9 +13,12 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
+// acceptDate makes all groups trust their current wall clock. It asks for confirmation if the clock has jumped
+// ahead, since retention and expiry then advance with it.
 func (h *AllGroups) acceptDate(ctx context.Context, req api.Empty) (api.Warned, error) {
 	if now := h.metadata.meta.Ages(); now.Wall.Sub(now.Trusted) > age.MaxSkew {
-		loss := "The server's clock says " + now.Wall.Format(time.RFC3339) + ". If that is wrong, retention ends early, and the trash and lifecycle rules may delete files early."
+		loss := "The server's clock says " + now.Wall.Format(time.RFC3339) + ". If that is wrong, " +
+			"retention ends early, and the trash and lifecycle rules may delete files early."
 		if err := rest.Confirm(ctx, loss); err != nil {
 			return api.Warned{}, err
 		}
@@ -26,5 +29,5 @@ func (h *AllGroups) acceptDate(ctx context.Context, req api.Empty) (api.Warned, 
 	answers := route.Each(ctx, h.routes, func(_ uint32, c *client.Client) (api.Warned, error) {
 		return client.Invoke(ctx, c, apiv1.AcceptClock, req)
 	})
-	return api.Warned{}, partly(route.Failures(answers))
+	return api.Warned{}, partialFailure(route.Failures(answers))
 }

@@ -44,7 +44,7 @@ type ConsoleOptions struct {
 	Users       *iam.Table
 	Tokens      *tokens.Table
 	SignInLinks *SignInLinks
-	// Before is the console that this one replaces, whose sessions go on; nil: there was none.
+	// Before, if set, is the console that this one replaces. Its sessions stay valid.
 	Before *Console
 	Links  *share.Door
 	OIDC   *WebSignIn
@@ -96,14 +96,16 @@ func (w *Console) signIn(ctx context.Context, from string, c console.Credentials
 	}
 	grant, err := w.tokens.Authenticate(ctx, c.Token)
 	if fsapi.KindOf(err) == fsapi.Unauthorized {
-		err = w.users.Guard().Reject(ctx, from, fsapi.Errorf(fsapi.Unauthorized, "there is no such token: 'strake token create NAME' makes one; that of the first start is in the file 'token' in the data directory"))
+		err = w.users.Guard().Reject(ctx, from, fsapi.Errorf(fsapi.Unauthorized,
+			"there is no such token: 'strake token create NAME' makes one; that of the first start is in the file 'token' in the data directory"))
 	}
 	if err != nil {
 		return console.Who{}, err
 	}
 	rec, _ := w.tokens.Find(c.Token)
 	if len(rec.Volumes) > 0 {
-		return console.Who{}, fsapi.Errorf(fsapi.Access, "this token is for single volumes, and the console shows the whole server: sign in as a user, or with another token")
+		return console.Who{}, fsapi.Errorf(fsapi.Access,
+			"this token is for single volumes, and the console shows the whole server: sign in as a user, or with another token")
 	}
 	return withRole(ctx, console.Who{Name: "token " + rec.Name, Account: "token/" + rec.Name, Credential: byToken, Grant: grant})
 }
@@ -115,7 +117,8 @@ func withRole(_ context.Context, who console.Who) (console.Who, error) {
 	case err != nil:
 		return console.Who{}, err
 	case g.User != nil && g.User.LacksSecondFactor():
-		return console.Who{}, fsapi.Errorf(fsapi.Unauthorized, "%s has a second factor: sign in with the password, not with an app password or access key", g.User.Name)
+		return console.Who{}, fsapi.Errorf(fsapi.Unauthorized,
+			"%s has a second factor: sign in with the password, not with an app password or access key", g.User.Name)
 	case g.Administers():
 		who.Role = tokens.RoleNames[rest.RoleAdmin]
 	case g.User != nil:

@@ -39,17 +39,21 @@ func copyModel(ds *drives.Table, spec fsapi.CopySpec, req *api.DurabilityReq) (d
 		if err != nil {
 			return c, err
 		}
-		c.Bucket = &durability.Bucket{ObjectLoss: loss, AccountLoss: figure(req.BucketLoss)}
+		c.Bucket = &durability.Bucket{ObjectLoss: loss, AccountLoss: givenParameter(req.BucketLoss)}
 		if drives.Nearby(far.Where) {
-			c.Site = here
+			c.Site = localSite
 		}
 		return c, nil
 	}
 	if count < spec.Width() {
-		return c, fsapi.Errorf(fsapi.Invalid, "copies=%s needs %d drives of tier %s and there are %d: its durability cannot be computed", c.Name, spec.Width(), spec.Tier, count)
+		return c, fsapi.Errorf(fsapi.Invalid, "copies=%s needs %d drives of tier %s and there are %d: its durability cannot be computed",
+			c.Name, spec.Width(), spec.Tier, count)
 	}
-	c.Site = here
-	c.Drives = &durability.Drives{K: spec.K, M: spec.M, Count: count, AFR: figure(req.AFR), Latent: figure(req.Latent), DomainLoss: figure(req.DomainLoss)}
+	c.Site = localSite
+	c.Drives = &durability.Drives{
+		K: spec.K, M: spec.M, Count: count,
+		AFR: givenParameter(req.AFR), Latent: givenParameter(req.Latent), DomainLoss: givenParameter(req.DomainLoss),
+	}
 	if spec.K == 0 {
 		c.Drives.K, c.Drives.M = 1, spec.Replicas-1
 	}
@@ -94,7 +98,8 @@ func addsNoDisk(ds *drives.Table, spec fsapi.CopySpec, earlier []fsapi.CopySpec)
 func statedLoss(name, where string) (durability.Figure, error) {
 	scheme, _, _ := strings.Cut(where, "://")
 	if strings.Contains(where, "endpoint=") || !slices.Contains([]string{"s3", "gs", "az"}, scheme) {
-		return durability.Figure{}, fsapi.InField("bucket_nines", fsapi.Errorf(fsapi.Invalid, "drive %s: the durability of its provider is unknown: set it with --bucket-nines", name))
+		return durability.Figure{}, fsapi.InField("bucket_nines", fsapi.Errorf(fsapi.Invalid,
+			"drive %s: the durability of its provider is unknown: set it with --bucket-nines", name))
 	}
 	return durability.Figure{Value: 1e-11, Source: durability.Stated}, nil
 }
@@ -107,11 +112,11 @@ func bucketLoss(nines *float64, rec meta.DriveRecord) (durability.Figure, error)
 	return durability.Figure{Value: math.Pow(10, -*nines), Source: durability.Given}, nil
 }
 
-// here is the site of the drives beside the server.
-const here = "here"
+// localSite is the model's name for the site of the server and its drives.
+const localSite = "here"
 
-// figure converts an optional value of a request.
-func figure(v *float64) durability.Figure {
+// givenParameter converts an optional value of a request to a model parameter. nil selects the model's default.
+func givenParameter(v *float64) durability.Figure {
 	if v == nil {
 		return durability.Figure{}
 	}

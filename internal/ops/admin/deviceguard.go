@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// endangersSnapshots are the routes that can destroy snapshots without naming one.
+// endangersSnapshots returns the routes through which a caller could destroy snapshots indirectly.
 func endangersSnapshots() []string {
 	return []string{
 		// They drop drives or replace a volume, or admit a machine whose socket counts as the server's.
@@ -27,8 +27,9 @@ func endangersSnapshots() []string {
 	}
 }
 
-// GuardSnapshots makes the routes in list that endanger snapshots refuse paired devices, and what was made with them,
-// while a volume has a protected schedule. It changes list, and returns it.
+// GuardSnapshots protects snapshots from ransomware on a paired device. While any volume has a protected
+// schedule, the routes of endangersSnapshots refuse paired devices and all credentials created with them. It
+// modifies list in place and returns it.
 func (a *API) GuardSnapshots(list []rest.Endpoint) []rest.Endpoint {
 	guard := func(r *http.Request) (context.Context, error) {
 		return r.Context(), a.snapshots.refuseDevice(r.Context())
@@ -41,20 +42,21 @@ func (a *API) GuardSnapshots(list []rest.Endpoint) []rest.Endpoint {
 	return list
 }
 
-// refuseDevice fails if the caller's credential derives from a paired device, and a volume has or may have a protected
-// schedule. The error is fsapi.Access if one is known to.
+// refuseDevice fails if the caller's credential derives from a paired device, unless it is certain that no volume
+// has a protected schedule. The error is fsapi.Access if a volume does have one.
 func (h *snapshotAdmin) refuseDevice(ctx context.Context) error {
 	if h.users.Issuers().DeviceOf(rest.IssuerOf(ctx)) == "" {
 		return nil
 	}
-	routed, silent := h.routes.Schedules(ctx) // a group that does not answer may have one
+	routed, groupErr := h.routes.Schedules(ctx) // a group that does not answer may have one
 	all, err := h.listSchedules(ctx, api.Empty{})
 	for _, s := range append(all.Schedules, routed...) {
 		if s.Protected {
-			return fsapi.Errorf(fsapi.Access, "a paired device may not do this, because ransomware on it could then destroy the protected snapshots of volume %s: do it on the server, or in the console", s.Volume)
+			return fsapi.Errorf(fsapi.Access, "a paired device may not do this, because ransomware on it could then destroy "+
+				"the protected snapshots of volume %s: do it on the server, or in the console", s.Volume)
 		}
 	}
-	return errors.Join(err, silent)
+	return errors.Join(err, groupErr)
 }
 
 // checkVolumeDeletion fails with fsapi.Access if a volume's protected snapshots forbid the caller to delete it.
@@ -65,10 +67,10 @@ func (h *snapshotAdmin) checkVolumeDeletion(ctx context.Context, name string) (e
 		s, err = h.volumes.Schedule(ctx, v.ID)
 		protected = s.Protected
 	} else if h.routes.Named(name) != nil {
-		routed, silent := h.routes.Schedules(ctx)
+		routed, groupErr := h.routes.Schedules(ctx)
 		protected = slices.ContainsFunc(routed, func(s api.Schedule) bool { return s.Volume == name && s.Protected })
-		if !protected && silent != nil && volumes.RequireServer(ctx, name, "delete the volume") != nil {
-			err = silent // it may be protected
+		if !protected && groupErr != nil && volumes.RequireServer(ctx, name, "delete the volume") != nil {
+			err = groupErr // it may be protected
 		}
 	}
 	if !protected {

@@ -61,7 +61,7 @@ func (h *Devices) listDevices(ctx context.Context, req api.Named) (api.Devices, 
 
 // RefuseAttached fails with fsapi.Busy if a disk of the volume is attached.
 func (h *Devices) RefuseAttached(ctx context.Context, volume string) error {
-	if v, err := h.volumes.Get(volume); err == nil && v.Local.Migrating() { // its clients go along, and leave their locks behind here
+	if v, err := h.volumes.Get(volume); err == nil && v.Local.Migrating() { // clients follow a moving volume, so the locks left here are stale
 		return nil
 	}
 	list, err := h.listDevices(ctx, api.Named{Name: volume})
@@ -134,7 +134,8 @@ func (h *Devices) resizeDevice(ctx context.Context, req api.DeviceChange) (api.D
 			return err
 		}
 		if req.Size < d.Attr.Size && !req.Force {
-			return fsapi.Errorf(fsapi.Invalid, "disk %s has %s: making it smaller destroys what is behind %s. Shrink its filesystem first, then repeat this with --force",
+			return fsapi.Errorf(fsapi.Invalid, "disk %s has %s: making it smaller destroys what is behind %s. "+
+				"Shrink its filesystem first, then repeat this with --force",
 				req.Name, units.FormatSize(d.Attr.Size), units.FormatSize(req.Size))
 		}
 		return nbd.Resize(ctx, fs, req.Name, req.Size, req.Force)

@@ -18,7 +18,8 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// confirmDownloads tells the owner what a deep scrub is about to download from buckets (D26).
+// confirmDownloads asks for confirmation before a deep scrub downloads data from bucket drives, and states the
+// size and cost (D26). It does nothing for other jobs.
 func (h *AllGroups) confirmDownloads(ctx context.Context, req api.JobStart) error {
 	if req.Kind != upkeep.JobScrub || len(req.Args) == 0 || len(req.Args) > 2 || req.Args[0] != "deep" {
 		return nil
@@ -56,13 +57,14 @@ func (h *AllGroups) confirmDownloads(ctx context.Context, req api.JobStart) erro
 	return rest.Confirm(ctx, lines...)
 }
 
-// confirmDownloads tells the owner what the re-encryption of a volume is about to download: the data that only buckets have (D26).
+// confirmDownloads asks for confirmation before the re-encryption of a volume downloads the data that is stored
+// only in buckets (D26).
 func (h *keyAdmin) confirmDownloads(ctx context.Context, vol fsapi.VolumeID) error {
 	list := slices.DeleteFunc(h.drives.List(), func(e drives.Entry) bool { return e.Kind != drives.KindBucket })
 	if len(list) == 0 {
 		return nil
 	}
-	bytes := map[fsapi.DriveID]int64{} // has all bucket drives
+	bytes := map[fsapi.DriveID]int64{} // has a key for every bucket drive
 	for _, e := range list {
 		bytes[e.ID] = 0
 	}
@@ -90,13 +92,14 @@ func (h *keyAdmin) confirmDownloads(ctx context.Context, vol fsapi.VolumeID) err
 	var lines []string
 	for _, e := range list {
 		if n := bytes[e.ID]; n > 0 {
-			lines = append(lines, fmt.Sprintf("re-encryption downloads %s from bucket drive %s, and uploads it again%s", units.FormatSize(n), e.Name, downloadCost(h.node, e.Name, e.Where, n)))
+			lines = append(lines, fmt.Sprintf("re-encryption downloads %s from bucket drive %s, and uploads it again%s",
+				units.FormatSize(n), e.Name, downloadCost(h.node, e.Name, e.Where, n)))
 		}
 	}
 	return rest.Confirm(ctx, lines...)
 }
 
-// downloadCost returns the end of a warning: the price of a download of all the bytes on a bucket drive, or "" if it is not known.
+// downloadCost returns ": about PRICE" for a download from a bucket drive, or "" if the price is unknown.
 func downloadCost(n *datadir.Node, name, where string, bytes int64) string {
 	use := api.BucketUse{Bucket: n.Meter.BucketOf(where), Drives: []string{name}, Stored: bytes}
 	if cost := billing.DownloadCost(use, bytes, n.Config.Prices); cost != "" {

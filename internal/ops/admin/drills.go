@@ -41,7 +41,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// DrillOptions are what Drills describe and read.
+// DrillOptions are the parts of a store that a drill needs.
 type DrillOptions struct {
 	Node     *datadir.Node
 	Engine   kv.Engine
@@ -60,7 +60,9 @@ type DrillOptions struct {
 	Survival    func(context.Context) (*api.Survival, error)
 }
 
-// Drills describes the store to package drill, and reports its results.
+// Drills connects package drill to a running store. A drill simulates the loss of a disk or machine, and checks
+// that the files can be read from the rest. Drills supplies the locations of drives, metadata and keys, runs the
+// drill in all metadata groups, and reports its results.
 type Drills struct {
 	*drill.Runner
 	o DrillOptions
@@ -86,7 +88,7 @@ func NewDrills(opts DrillOptions) *Drills {
 	return d
 }
 
-// machine is the name of this node, in a cluster.
+// machine returns this node's name, or api.DrillMachine outside a cluster.
 func (d *Drills) machine() string {
 	self, _ := d.o.Nodes.Table.Leader()
 	return cmp.Or(self.Name, api.DrillMachine)
@@ -111,8 +113,8 @@ func (d *Drills) locate(kind drill.Kind, name, where string) drill.Place {
 	return at
 }
 
-// drivePlace describes a drive. open is nil where it is unreachable: its path is not
-// looked at then, as that may hang.
+// drivePlace describes a drive. open is nil if the drive is unreachable. Its path is then not accessed, since
+// that may hang.
 func (d *Drills) drivePlace(rec *meta.DriveRecord, open drive.Drive) drill.Place {
 	at := drill.Place{Kind: drill.KindDrive, Name: rec.Name, Where: rec.Where}
 	on, path, _ := drives.SplitNodePath(rec.Where)
@@ -136,8 +138,8 @@ func (d *Drills) drivePlace(rec *meta.DriveRecord, open drive.Drive) drill.Place
 	return at
 }
 
-// noteBadPart implements drill.Options.OnBadPart. The finding counts as one of fsck: nothing relies on the part any more,
-// and a scrub or fsck repairs it.
+// noteBadPart implements drill.Options.OnBadPart. It records the damage as if fsck had found it, so that the part
+// no longer counts as a copy, and a scrub or fsck repairs it.
 func (d *Drills) noteBadPart(b blob.BadPart) {
 	if !fsapi.IsDamage(b.Err) || !d.o.Drives.Get(b.Drive).Readable {
 		return
@@ -229,8 +231,8 @@ func groupDisks(places []drill.Place) {
 	}
 }
 
-// metadataPlaces are the data directories of all nodes, and the bucket or TiKV cluster of
-// the metadata. The disk of another node's data directory is known by the drive inside it.
+// metadataPlaces returns the data directories of all nodes, and the bucket or TiKV cluster that holds the
+// metadata. The disk of another node's data directory is inferred from the drive inside that directory.
 func (d *Drills) metadataPlaces(drives []drill.Place) []drill.Place {
 	n := d.o.Node
 	self, _ := d.o.Nodes.Table.Leader()
@@ -359,7 +361,7 @@ func (d *Drills) run(ctx context.Context, req api.Drill, emit func(api.DrillEven
 	return emit(api.DrillEvent{End: true, Result: &sum})
 }
 
-// inGroup gives the places of a failure the names that they have in a further group.
+// inGroup translates the names of failed or spared locations to their names in a further group.
 func (d *Drills) inGroup(group uint32, names []string) []string {
 	names = slices.Clone(names)
 	for i, name := range names {

@@ -49,7 +49,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if err := h.awaitOtherCopies(ctx, id); err != nil {
 		return api.Drive{}, err
 	}
-	only, _, err := h.checkLoss(ctx, id, req)               // without a bar: a refusal or a question must not disturb writers
+	only, _, err := h.checkLoss(ctx, id, req)               // not barred yet: a refusal or a prompt must not block writers
 	if rebuilding && only.Segments > 0 && !req.AcceptLoss { // the rebuild has met damage, and falls back on this drive
 		d, err := h.describeDrive(ctx, id)
 		d.Error = rebuildText(held, bytes)
@@ -61,7 +61,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if err := h.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
 		return api.Drive{}, err
 	}
-	// Leave starts or retries the rebuild, so the failure is read first: the answer must not depend on how fast that job is.
+	// Read the last failure before retire restarts the rebuild, so that the reply does not race with the new job.
 	failure := ""
 	if rec, _ := h.drives.Record(id); h.drives.Wanted(rec) == drive.Retired {
 		failure = h.LastFailure(ctx, id)
@@ -97,10 +97,12 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 }
 
 func rebuildText(held int, bytes int64) string {
-	return fmt.Sprintf("it is retired: %d segments (%s) of it are being rebuilt on other drives. 'strake drive list' shows when that is done: then run this command again", held, units.FormatSize(bytes))
+	return fmt.Sprintf("it is retired: %d segments (%s) of it are being rebuilt on other drives. "+
+		"'strake drive list' shows when that is done: then run this command again", held, units.FormatSize(bytes))
 }
 
-// awaitOtherCopies waits for nodes that are about to bring back copies of what only a drive seems to hold.
+// awaitOtherCopies gives reconnecting nodes time to come back if the drive appears to hold the only copy of some
+// data.
 func (h *Drives) awaitOtherCopies(ctx context.Context, id fsapi.DriveID) error {
 	return h.nodes.AwaitSettled(ctx, 0, func() bool {
 		only, err := h.onlyOn(ctx, id, 1)
@@ -108,8 +110,8 @@ func (h *Drives) awaitOtherCopies(ctx context.Context, id fsapi.DriveID) error {
 	})
 }
 
-// checkLoss returns what only a drive holds, and a note on the files under retention among it. It fails if req may not
-// give that up.
+// checkLoss returns the data whose only readable copy is on the drive, and a note on the files under retention
+// among it. It fails if there is such data and req does not accept its loss, or if retention forbids the loss.
 func (h *Drives) checkLoss(ctx context.Context, id fsapi.DriveID, req api.DriveRemove) (only api.LostFiles, retained string, err error) {
 	only, err = h.onlyOn(ctx, id, drives.MaxFilesInMessage)
 	if err != nil && !req.AcceptLoss { // damaged metadata must not keep a dead drive in the store
@@ -126,7 +128,8 @@ func (h *Drives) checkLoss(ctx context.Context, id fsapi.DriveID, req api.DriveR
 	return only, retained, err
 }
 
-// retire retires a drive if checkLoss allows it while nothing can be added to the drive. givenUp names the lost files.
+// retire bars writes to a drive, repeats checkLoss, and retires the drive. The bar ensures that no sole copy
+// lands on the drive after the check. givenUp names the lost files.
 func (h *Drives) retire(ctx context.Context, req api.DriveRemove) (d api.Drive, givenUp string, err error) {
 	id := h.drives.ByName(req.Name)
 	release, err := h.manager.Bar(ctx, id)
@@ -174,7 +177,8 @@ func (h *Drives) lastMove(ctx context.Context, id fsapi.DriveID) (last job.Job, 
 // refusedLoss is the fsapi.Busy error for a drive whose removal would lose data.
 func refusedLoss(name string, only *api.LostFiles) error {
 	return fsapi.Errorf(fsapi.Busy,
-		"drive %s holds the only readable copy of %d segments (%s):%s\nif the drive works, run %s first; if it is unreachable, bring it back; if it is dead, %s gives these files up",
+		"drive %s holds the only readable copy of %d segments (%s):%s\n"+
+			"if the drive works, run %s first; if it is unreachable, bring it back; if it is dead, %s gives these files up",
 		name, only.Segments, units.FormatSize(only.Bytes), drives.FileLines(only, "strake drive only "+shell.QuoteInline(name)),
 		shell.Inline("strake drive evacuate %s", name), shell.Inline("strake drive remove %s --lose", name))
 }
@@ -217,7 +221,8 @@ func (h *Drives) driveReplicas(ctx context.Context, req api.ReplicasReq) (api.Re
 			for part, d := range c.Drives {
 				if d == id {
 					held = append(held, api.Replica{
-						Segment: s.ID.String(), Blob: blob.PartName(s.ID, c, part), Bytes: blob.PartSize(s.Size, c, part), LiveBytes: s.LiveBytes, ToleratedFailures: survives(h.drives, h.upkeep, &s.Segment),
+						Segment: s.ID.String(), Blob: blob.PartName(s.ID, c, part), Bytes: blob.PartSize(s.Size, c, part), LiveBytes: s.LiveBytes,
+						ToleratedFailures: survives(h.drives, h.upkeep, &s.Segment),
 					})
 				}
 			}
@@ -260,7 +265,8 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 	}
 	readable := h.drives.Set.State(id).Readable()
 	if held > 0 && usage.Segments == 0 && only == 0 && readable && h.drives.Successor(id) == 0 { // an evacuation leaves condemned segments to GC
-		return fmt.Sprintf("all data in use is copied. Leave its disk in until %s of deleted data expire: Strake keeps them for %s (gc.delay), in case older metadata is restored",
+		return fmt.Sprintf("all data in use is copied. Leave its disk in until %s of deleted data expire: "+
+			"Strake keeps them for %s (gc.delay), in case older metadata is restored",
 			units.FormatSize(usage.Parts.Bytes), units.FormatTime(h.gcDelay)), nil
 	}
 	text := pullText(held, only, bytes, readable)
@@ -279,8 +285,8 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 	return text, nil
 }
 
-// pullText says whether a disk with parts of held segments may be pulled. only of them, with the given
-// live bytes, cannot be read without it.
+// pullText returns advice on whether a disk may be pulled. held is the number of segments with a part on it. only
+// is the number of those that are unreadable without it, and bytes is their live size.
 func pullText(held, only, bytes int64, readable bool) string {
 	switch {
 	case held == 0:
@@ -290,7 +296,8 @@ func pullText(held, only, bytes int64, readable bool) string {
 	case only > 0:
 		return fmt.Sprintf("%s of data are nowhere else, and it cannot be read: keep its disk, and bring it back if that is possible", units.FormatSize(bytes))
 	case readable:
-		return "leave its disk in until all is copied, and deleted data has expired (gc.delay). If it must go now, no data is lost, but until the copying ends another failure may lose some"
+		return "leave its disk in until all is copied, and deleted data has expired (gc.delay). " +
+			"If it must go now, no data is lost, but until the copying ends another failure may lose some"
 	}
 	return "all it held is on other drives, too. If its disk still works, leave it in until all is rebuilt, in case another copy is damaged"
 }

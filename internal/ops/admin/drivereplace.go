@@ -35,14 +35,14 @@ func (h *Drives) replaceDrive(ctx context.Context, req api.DriveReplace) (api.Dr
 	// copies than data that can still be read.
 	dead := !h.drives.Set.State(id).Readable()
 	if !dead {
-		err = h.inherit(ctx, id, by)
+		err = h.redirectReplacements(ctx, id, by)
 	}
 	if err != nil {
 		return out, err
 	}
 	j, err := h.upkeep.Runner.Start(ctx, upkeep.JobReplace, []string{id.String(), by.String()}, false)
 	if err == nil && dead {
-		err = h.inherit(ctx, id, by)
+		err = h.redirectReplacements(ctx, id, by)
 	}
 	if err != nil {
 		return out, err
@@ -58,9 +58,9 @@ func (h *Drives) replaceDrive(ctx context.Context, req api.DriveReplace) (api.Dr
 	return out, err
 }
 
-// inherit makes by the successor of the drives that id had not finished replacing: a new disk may die
-// first.
-func (h *Drives) inherit(ctx context.Context, id, by fsapi.DriveID) error {
+// redirectReplacements handles a replacement disk that itself needs replacing. It redirects the unfinished
+// replacements whose target was id to the drive by.
+func (h *Drives) redirectReplacements(ctx context.Context, id, by fsapi.DriveID) error {
 	jobs, err := h.upkeep.Runner.Jobs(ctx)
 	if err != nil {
 		return err

@@ -72,7 +72,8 @@ func fullReason(d *api.Drive) string {
 		reserve = dir.DefaultReserve
 	}
 	if free := d.TotalBytes - d.UsedBytes; free > 0 && free <= reserve {
-		return fmt.Sprintf("its disk has %s free, and %s are reserved. %s changes that", units.FormatSize(free), units.FormatSize(reserve), shell.Inline("strake drive set %s --reserve SIZE", d.Name))
+		return fmt.Sprintf("its disk has %s free, and %s are reserved. %s changes that",
+			units.FormatSize(free), units.FormatSize(reserve), shell.Inline("strake drive set %s --reserve SIZE", d.Name))
 	}
 	return "it is full"
 }

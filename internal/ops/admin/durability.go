@@ -43,7 +43,7 @@ func (h *Risks) durability(ctx context.Context, req api.DurabilityReq) (out api.
 	if out.GroupErrors = missing; req.Brief {
 		return out, nil
 	}
-	held, err := heldByCopies(ctx, h.meta, further...)
+	held, err := usageByCopies(ctx, h.meta, further...)
 	if err != nil {
 		return out, err
 	}
@@ -52,7 +52,7 @@ func (h *Risks) durability(ctx context.Context, req api.DurabilityReq) (out api.
 		if err != nil {
 			return out, err
 		}
-		held = []heldCopies{hypothetical(p.Copies, held)}
+		held = []copiesUsage{hypothetical(p.Copies, held)}
 	}
 	repair, err := h.measuredRepair(ctx)
 	if err != nil {
@@ -65,7 +65,8 @@ func (h *Risks) durability(ctx context.Context, req api.DurabilityReq) (out api.
 		}
 		if err != nil { // still report the others
 			of = api.DurabilityOf{
-				Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Segments: use.segments, Error: err.Error(), MissingField: fsapi.FieldOf(err), Terms: []api.DurabilityTerm{}, Inputs: []api.DurabilityInput{},
+				Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Segments: use.segments,
+				Error: err.Error(), MissingField: fsapi.FieldOf(err), Terms: []api.DurabilityTerm{}, Inputs: []api.DurabilityInput{},
 			}
 		}
 		out.Policies = append(out.Policies, of)
@@ -73,7 +74,7 @@ func (h *Risks) durability(ctx context.Context, req api.DurabilityReq) (out api.
 	return out, nil
 }
 
-func (h *Copies) durabilityOf(use heldCopies, repair durability.Figure, req *api.DurabilityReq) (api.DurabilityOf, error) {
+func (h *Copies) durabilityOf(use copiesUsage, repair durability.Figure, req *api.DurabilityReq) (api.DurabilityOf, error) {
 	sys, err := h.system(use, repair, req)
 	if err != nil {
 		return api.DurabilityOf{}, err
@@ -85,22 +86,23 @@ func (h *Copies) durabilityOf(use heldCopies, repair durability.Figure, req *api
 	return durabilityText(use, &sys, &r), nil
 }
 
-// heldCopies sums the segments that should have the same copies.
-type heldCopies struct {
-	copies   []fsapi.CopySpec
-	segments int64
-	bytes    int64 // of segments, each once
-	stored   int64 // bytes of all segments, whatever their copies
-	supposed bool  // the totals are hypothetical
+// copiesUsage sums the segments whose policies ask for the same copies.
+type copiesUsage struct {
+	copies       []fsapi.CopySpec
+	segments     int64
+	bytes        int64 // segment bytes, not multiplied by the number of copies
+	stored       int64 // bytes of all segments, whatever their copies
+	hypothetical bool  // the data does not really have these copies
 }
 
-// heldByCopies sums the segments by the copies they should have, skipping condemned ones. It adds the sums of further groups.
-func heldByCopies(ctx context.Context, m *meta.Store, further ...api.DurabilityOf) ([]heldCopies, error) {
-	by, stored := map[string]*heldCopies{}, int64(0)
+// usageByCopies sums the segments by the copies that they should have, largest sum first. It skips condemned
+// segments, and includes the sums of further groups.
+func usageByCopies(ctx context.Context, m *meta.Store, further ...api.DurabilityOf) ([]copiesUsage, error) {
+	by, stored := map[string]*copiesUsage{}, int64(0)
 	add := func(copies []fsapi.CopySpec, segments, bytes int64) {
 		key := policy.Copies(copies).String()
 		if by[key] == nil {
-			by[key] = &heldCopies{copies: copies}
+			by[key] = &copiesUsage{copies: copies}
 		}
 		by[key].segments += segments
 		by[key].bytes += bytes
@@ -112,7 +114,7 @@ func heldByCopies(ctx context.Context, m *meta.Store, further ...api.DurabilityO
 		if err != nil {
 			return nil, err
 		}
-		add(p.Copies, max(of.Segments, of.Bytes/maxSegment), of.Bytes) // an earlier release does not count them
+		add(p.Copies, max(of.Segments, of.Bytes/maxSegment), of.Bytes) // earlier releases report no segment count
 	}
 	err := m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		if s.Condemned.IsZero() {
@@ -120,12 +122,12 @@ func heldByCopies(ctx context.Context, m *meta.Store, further ...api.DurabilityO
 		}
 		return true
 	})
-	list := make([]heldCopies, 0, len(by))
+	list := make([]copiesUsage, 0, len(by))
 	for _, use := range by {
 		use.stored = stored
 		list = append(list, *use)
 	}
-	slices.SortFunc(list, func(a, b heldCopies) int { return int(b.bytes>>1 - a.bytes>>1) })
+	slices.SortFunc(list, func(a, b copiesUsage) int { return int(b.bytes>>1 - a.bytes>>1) })
 	return list, err
 }
 
@@ -133,8 +135,8 @@ func heldByCopies(ctx context.Context, m *meta.Store, further ...api.DurabilityO
 const assumedBytes = 1 << 40
 
 // hypothetical treats all stored data as if it should have the given copies.
-func hypothetical(copies []fsapi.CopySpec, held []heldCopies) heldCopies {
-	use := heldCopies{copies: copies, supposed: true}
+func hypothetical(copies []fsapi.CopySpec, held []copiesUsage) copiesUsage {
+	use := copiesUsage{copies: copies, hypothetical: true}
 	for _, o := range held {
 		use.segments += o.segments
 		use.bytes += o.bytes
@@ -164,15 +166,15 @@ func (h *Copies) measuredRepair(ctx context.Context) (durability.Figure, error) 
 }
 
 // system builds the input of the durability model.
-func (h *Copies) system(use heldCopies, repair durability.Figure, req *api.DurabilityReq) (durability.System, error) {
+func (h *Copies) system(use copiesUsage, repair durability.Figure, req *api.DurabilityReq) (durability.System, error) {
 	stored := max(use.bytes, use.stored)
 	from := durability.Measured
-	if use.supposed {
+	if use.hypothetical {
 		from = durability.Assumed
 	}
 	s := durability.System{
 		Bytes: use.bytes, From: from, Segment: max(use.bytes/max(use.segments, 1), 1),
-		SiteLoss: figure(req.SiteLoss), Ingest: h.ingest(req.Ingest),
+		SiteLoss: givenParameter(req.SiteLoss), Ingest: h.ingest(req.Ingest),
 	}
 	var counted []fsapi.CopySpec
 	for i, spec := range use.copies {
@@ -207,7 +209,7 @@ func (h *Copies) system(use heldCopies, repair durability.Figure, req *api.Durab
 	return s, nil
 }
 
-// neverRead stands for the years between two reads of an object that no scrub reads.
+// neverRead is the scrub interval, in years, that models an object which is never scrubbed.
 const neverRead = 100
 
 // allowForSampling tells the model that scheduled scrubs read only a sample of a bucket (D16). bytes is what the bucket may hold.
@@ -253,7 +255,7 @@ func limitEvictable(copies []durability.Copy, specs []fsapi.CopySpec) (list []du
 // ingest returns the segment bytes written per second: as given, or the average since the start.
 func (h *Copies) ingest(given *float64) durability.Figure {
 	if given != nil {
-		return figure(given)
+		return givenParameter(given)
 	}
 	up := max(h.clock.Now().Sub(h.started), time.Second)
 	return durability.Figure{Value: float64(h.blob.Stats().BytesSealed) / up.Seconds(), Source: durability.Measured}
@@ -272,9 +274,9 @@ func (h *Copies) pendingAge() durability.Figure {
 // maxTerms bounds the ways to lose data that are listed.
 const maxTerms = 5
 
-func durabilityText(use heldCopies, sys *durability.System, r *durability.Result) api.DurabilityOf {
+func durabilityText(use copiesUsage, sys *durability.System, r *durability.Result) api.DurabilityOf {
 	out := api.DurabilityOf{
-		Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Segments: use.segments, Hypothetical: use.supposed,
+		Copies: policy.Copies(use.copies).String(), Bytes: use.bytes, Segments: use.segments, Hypothetical: use.hypothetical,
 		Loss: r.Loss, BytesLost: r.Bytes, Terms: []api.DurabilityTerm{}, Inputs: []api.DurabilityInput{},
 	}
 	if !math.IsInf(r.Nines, 1) {
@@ -300,7 +302,7 @@ func durabilityText(use heldCopies, sys *durability.System, r *durability.Result
 
 // CopiesInUse returns each list of copies that some stored segment should have. It reads all segment records.
 func CopiesInUse(ctx context.Context, m *meta.Store) ([][]fsapi.CopySpec, error) {
-	held, err := heldByCopies(ctx, m)
+	held, err := usageByCopies(ctx, m)
 	var list [][]fsapi.CopySpec
 	for _, use := range held {
 		list = append(list, use.copies)

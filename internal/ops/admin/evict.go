@@ -13,8 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// maxKept bounds the reasons that are reported one by one.
-const maxKept = 100
+// maxSkipReasons limits the length of api.EvictReport.SkipReasons.
+const maxSkipReasons = 100
 
 // evict removes evictable copies, below a path or everywhere. With neither a path nor a tier it drops
 // the memory caches.
@@ -36,7 +36,7 @@ func (h *pathAdmin) evict(ctx context.Context, req api.Evict) (api.EvictReport, 
 	return e.out, err
 }
 
-// evictTier evicts all that may leave a tier.
+// evictTier evicts all evictable copies from a tier.
 func (h *pathAdmin) evictTier(ctx context.Context, e *eviction) error {
 	for _, v := range h.volumes.All() {
 		_, uniform, err := h.meta.UniformCopies(ctx, v.ID)
@@ -50,8 +50,8 @@ func (h *pathAdmin) evictTier(ctx context.Context, e *eviction) error {
 	})
 }
 
-// evictPath evicts the files at and below a path. Data that is pinned although their policy allows
-// eviction is first released from the files that shared it.
+// evictPath evicts the files at and below a path. A segment may still be pinned for a file that once shared it,
+// although the policy of its current files allows eviction. evictPath then drops such pins and tries again.
 func (h *pathAdmin) evictPath(ctx context.Context, e *eviction, at api.PathReq) error {
 	p, err := find(ctx, h.volumes, at)
 	if err != nil {
@@ -60,13 +60,13 @@ func (h *pathAdmin) evictPath(ctx context.Context, e *eviction, at api.PathReq) 
 	seen := map[fsapi.SegmentID]bool{}
 	walk := func() (pinned fsapi.Ino, err error) {
 		err = h.eachFile(ctx, p, func(a *fsapi.Attr) error {
-			_, holds, err := p.v.Local.EffectivePolicy(ctx, a.Ino)
+			_, effective, err := p.v.Local.EffectivePolicy(ctx, a.Ino)
 			if err != nil {
 				return err
 			}
-			e.out.Evictable = e.out.Evictable || slices.ContainsFunc(holds.Copies, e.takes)
+			e.out.Evictable = e.out.Evictable || slices.ContainsFunc(effective.Copies, e.takes)
 			_, _, err = h.volumes.SegmentsOf(ctx, p.v, a.Ino, func(s *fsapi.Segment) error {
-				if e.pinned(s, holds.Copies) {
+				if e.pinned(s, effective.Copies) {
 					pinned = a.Ino
 				} else if !seen[s.ID] {
 					seen[s.ID] = true
@@ -88,9 +88,9 @@ func (h *pathAdmin) evictPath(ctx context.Context, e *eviction, at api.PathReq) 
 	}
 	graces, err := meta.Graces{Store: h.meta}.List(ctx)
 	if slices.ContainsFunc(graces, func(g meta.Grace) bool { return g.Volume == p.v.ID }) {
-		e.keep(p.v.PathOf(ctx, pinned) + " keeps the copies of its former policy for a grace period: 'strake gc --surplus' ends that")
+		e.skip(p.v.PathOf(ctx, pinned) + " keeps the copies of its former policy for a grace period: 'strake gc --surplus' ends that")
 	} else {
-		e.keep(fmt.Sprintf("%s is pinned by the policy at another of its names, or its data was being moved just now: then try again", p.v.PathOf(ctx, pinned)))
+		e.skip(fmt.Sprintf("%s is pinned by the policy at another of its names, or its data was being moved just now: then try again", p.v.PathOf(ctx, pinned)))
 	}
 	return err
 }
@@ -114,24 +114,24 @@ func (e *eviction) pinned(s *fsapi.Segment, policy []fsapi.CopySpec) bool {
 	})
 }
 
-func (e *eviction) keep(why string) {
-	if len(e.out.SkipReasons) < maxKept {
+func (e *eviction) skip(why string) {
+	if len(e.out.SkipReasons) < maxSkipReasons {
 		e.out.SkipReasons = append(e.out.SkipReasons, why)
 	}
 }
 
-// release drops the pins below an inode that no file needs. It reports whether it explained a pin that
-// stays.
+// release drops the pins below an inode that no file needs. It returns true if it has added a skip reason for a
+// pin that remains.
 func (e *eviction) release(ctx context.Context, v *volumes.Volume, top fsapi.Ino) (explained bool) {
 	pins, err := e.upkeep.DropUnwantedCopies(ctx, v.ID, top)
 	if err != nil {
-		e.keep(fmt.Sprintf("data in %s is not laid out as its policy asks yet: %v", v.PathOf(ctx, top), err))
+		e.skip(fmt.Sprintf("data in %s is not laid out as its policy asks yet: %v", v.PathOf(ctx, top), err))
 		return true
 	}
 	for _, p := range pins {
 		if e.pinned(&fsapi.Segment{Want: p.Copies}, p.Want) {
 			explained = true
-			e.keep(fmt.Sprintf("%s shares its content with %s, which has copies=%s: change that policy, or remove that file",
+			e.skip(fmt.Sprintf("%s shares its content with %s, which has copies=%s: change that policy, or remove that file",
 				v.PathOf(ctx, p.File), v.PathOf(ctx, p.SharedWith), copiesText(p.Copies)))
 		}
 	}
@@ -149,7 +149,7 @@ func (e *eviction) segment(ctx context.Context, s *fsapi.Segment) {
 			err = e.upkeep.CompleteCopies(ctx, s.ID)
 		}
 		if refused := e.upkeep.Evict(ctx, s.ID, w.Tier); refused != nil {
-			e.keep(errors.Join(refused, err).Error())
+			e.skip(errors.Join(refused, err).Error())
 			continue
 		}
 		e.out.Copies++

@@ -19,11 +19,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// locatedShare is a share with the place of its folder.
+// locatedShare is a folder share with the current location of its folder. A share is bound to an inode and
+// follows renames, unless Ino is 0 and it applies to a fixed path.
 type locatedShare struct {
 	iam.Share
-	at      iam.Folder // where it is now; if it is gone, where it was shared
-	missing bool       // it is gone, or where the share does not follow
+	at      iam.Folder // current location, or the original one if the folder is gone
+	missing bool       // the folder was deleted, or moved to where the share does not apply
 }
 
 func (sh *locatedShare) path() string { return grants.Path(sh.Volume, sh.at) }
@@ -34,7 +35,8 @@ func (h *peopleAdmin) locate(ctx context.Context, sh *iam.Share) (locatedShare, 
 	out := locatedShare{Share: *sh, at: sh.Folder}
 	at, ok, err := h.access.SharedFolder(ctx, sh)
 	out.at = cmp.Or(at, sh.Folder)
-	if out.missing = !ok && err == nil; sh.Ino != 0 {
+	out.missing = !ok && err == nil
+	if sh.Ino != 0 {
 		return out, err
 	}
 	fs, _, err := h.volumes.Volume(sh.Volume)
@@ -78,16 +80,17 @@ func manages(ctx context.Context, sh *locatedShare) bool {
 	return ok && !who.LimitedKey() && sh.Volume == "" && home.Holds(sh.at)
 }
 
-// asListed is a share as the caller may know it. A member does not learn where their folder was taken.
-func asListed(ctx context.Context, sh *locatedShare) bool {
+// redactForCaller reports whether the caller may see a share. If a member's shared folder was moved out of their
+// private folder, it resets sh to the original location and marks it missing, so as not to reveal the new one.
+func redactForCaller(ctx context.Context, sh *locatedShare) bool {
 	if !manages(ctx, sh) && sh.By == rest.UserOf(ctx).Name {
 		sh.at, sh.missing = sh.Folder, true
 	}
 	return manages(ctx, sh)
 }
 
-// recipients are whom the caller may share with. A member gets the other people and their own groups, and so does
-// not learn of the users that programs have.
+// recipients returns the users and groups that the caller may share with. A member sees only the other users with
+// a private folder, and their own groups, so that service accounts stay hidden.
 func (h *peopleAdmin) recipients(ctx context.Context) (users, groups []string) {
 	users, groups = []string{}, []string{}
 	var own iam.User
@@ -113,7 +116,7 @@ func (h *peopleAdmin) recipients(ctx context.Context) (users, groups []string) {
 func (h *peopleAdmin) listShares(ctx context.Context, _ api.Empty) (api.FolderShares, error) {
 	out := api.FolderShares{Shares: []api.FolderShare{}}
 	out.Users, out.Groups = h.recipients(ctx)
-	list, _ := h.findShares(ctx, func(sh *locatedShare) bool { return asListed(ctx, sh) }) // a volume that does not answer leaves the first path
+	list, _ := h.findShares(ctx, func(sh *locatedShare) bool { return redactForCaller(ctx, sh) }) // an unreachable volume shows the original path
 	for i := range list {
 		out.Shares = append(out.Shares, h.describeShare(&list[i]))
 	}
@@ -135,7 +138,7 @@ func (h *peopleAdmin) setShare(ctx context.Context, req api.FolderShareSet) (api
 		}
 	}
 	same, err := h.findShares(ctx, func(o *locatedShare) bool {
-		return o.To == sh.To && o.Volume == sh.Volume && asListed(ctx, o) && (o.at == sh.at || o.missing && o.Folder == sh.at)
+		return o.To == sh.To && o.Volume == sh.Volume && redactForCaller(ctx, o) && (o.at == sh.at || o.missing && o.Folder == sh.at)
 	})
 	var done api.Revoked
 	switch {
@@ -146,7 +149,7 @@ func (h *peopleAdmin) setShare(ctx context.Context, req api.FolderShareSet) (api
 		err = fsapi.Errorf(fsapi.NotExist, "the folder is not shared in that way ('strake folder list' shows how it is)")
 	default:
 		for i := range same {
-			same[i].By = sh.By // who takes it back
+			same[i].By = sh.By // the user who revokes the share
 		}
 		sh.Ino, sh.missing = same[0].Ino, same[0].missing
 		done, err = h.deleteShares(ctx, same)
@@ -159,7 +162,8 @@ func (h *peopleAdmin) setShare(ctx context.Context, req api.FolderShareSet) (api
 	return out, nil
 }
 
-// putShare adds a share, or changes the one that is among same. One that goes by its path stays that way.
+// putShare adds a share, or updates those in same, which have the same folder and recipient. An existing share of
+// a fixed path stays one.
 func (h *peopleAdmin) putShare(ctx context.Context, sh *locatedShare, same []locatedShare) (api.Revoked, error) {
 	if err := h.checkShare(ctx, sh); err != nil {
 		return api.Revoked{}, err
@@ -173,7 +177,7 @@ func (h *peopleAdmin) putShare(ctx context.Context, sh *locatedShare, same []loc
 			one := sh.Share
 			one.Folder, one.Ino, one.Btime = old.Folder, old.Ino, old.Btime
 			changed = append(changed, one)
-		} else if old.Ino == sh.Ino { // it has not followed the folder to its new owner
+		} else if old.Ino == sh.Ino { // the share lapsed when the folder moved to another owner
 			stale = append(stale, old.Share)
 		}
 	}
@@ -204,7 +208,8 @@ func (h *peopleAdmin) changeShares(ctx context.Context, remove, put []iam.Share)
 	}})
 }
 
-// shareOf is the share that a request is about, if the caller manages its folder. The folder need not exist.
+// shareOf builds the share that req describes, and checks that the caller manages its folder. The folder need not
+// exist.
 func (h *peopleAdmin) shareOf(ctx context.Context, req *api.FolderShareSet) (sh locatedShare, err error) {
 	if !slices.Contains([]api.FolderAccess{api.FolderRead, api.FolderWrite, api.FolderNone}, req.Access) {
 		return sh, fsapi.InField("access", fsapi.Errorf(fsapi.Invalid, "access is %q: give read, write or none", req.Access))
@@ -219,7 +224,8 @@ func (h *peopleAdmin) shareOf(ctx context.Context, req *api.FolderShareSet) (sh 
 	sh.Folder, sh.Write, sh.Issuer = sh.at, req.Access == api.FolderWrite, rest.IssuerOf(ctx)
 	sh.To = iam.Recipient{User: h.users.Find(req.User), Group: req.Group}
 	if !manages(ctx, &sh) {
-		return sh, fsapi.InField("path", fsapi.Errorf(fsapi.Access, "you can share only your private folder and the folders in it, and not with an app password for files: ask an administrator for others"))
+		return sh, fsapi.InField("path", fsapi.Errorf(fsapi.Access,
+			"you can share only your private folder and the folders in it, and not with an app password for files: ask an administrator for others"))
 	}
 	if rest.IsNonAdminUser(ctx) {
 		sh.By = rest.UserOf(ctx).Name
@@ -234,9 +240,11 @@ func (h *peopleAdmin) checkShare(ctx context.Context, sh *locatedShare) error {
 	case sh.By != "" && !iam.HasHome(h.users, sh.By):
 		return fsapi.Errorf(fsapi.Access, "only users of this server can share folders")
 	case to.User != "" && !slices.Contains(users, to.User):
-		return fsapi.InField("user", fsapi.Errorf(fsapi.NotExist, "there is nobody named %s to share with; there are: %s", to.User, cmp.Or(strings.Join(users, ", "), "none")))
+		return fsapi.InField("user", fsapi.Errorf(fsapi.NotExist, "there is nobody named %s to share with; there are: %s",
+			to.User, cmp.Or(strings.Join(users, ", "), "none")))
 	case to.Group != "" && !slices.Contains(groups, to.Group):
-		return fsapi.InField("group", fsapi.Errorf(fsapi.NotExist, "there is no group named %s to share with; there are: %s", to.Group, cmp.Or(strings.Join(groups, ", "), "none")))
+		return fsapi.InField("group", fsapi.Errorf(fsapi.NotExist, "there is no group named %s to share with; there are: %s",
+			to.Group, cmp.Or(strings.Join(groups, ", "), "none")))
 	}
 	if sh.Volume == "" {
 		if sh.Bucket == "" || sh.Folder == (iam.Folder{Bucket: iam.HomeBucket}) {
@@ -249,8 +257,8 @@ func (h *peopleAdmin) checkShare(ctx context.Context, sh *locatedShare) error {
 	return nil
 }
 
-// makeFolder makes the folder of a share if it is missing, with the caller's rights. It makes none for a share that is
-// refused anyway.
+// makeFolder creates the folder of a share with the caller's rights, if it is missing. It validates the share
+// first, so that a refused request leaves nothing behind.
 func (h *peopleAdmin) makeFolder(ctx context.Context, sh *locatedShare) error {
 	if err := h.checkShare(ctx, sh); err != nil {
 		return err
@@ -272,7 +280,8 @@ func (h *peopleAdmin) makeFolder(ctx context.Context, sh *locatedShare) error {
 	return fsapi.InField("path", err)
 }
 
-// checkFolder binds a share to its folder, and checks that its modes let a user with a uid in.
+// checkFolder binds a share to the inode of its folder. If the recipient is a single user, it also checks that
+// the POSIX permissions admit that user's uid.
 func (h *peopleAdmin) checkFolder(ctx context.Context, sh *locatedShare) error {
 	fs, _, err := h.volumes.Volume(sh.Volume)
 	if err != nil {
@@ -282,7 +291,8 @@ func (h *peopleAdmin) checkFolder(ctx context.Context, sh *locatedShare) error {
 		return fsapi.InField("path", h.refuseAmbiguous(sh.Bucket))
 	}
 	a, err := plainWalk(ctx, fs, volumes.Admin, sh.path())
-	if sh.Ino, sh.Btime = a.Ino, a.Btime; err != nil || sh.To.User == "" {
+	sh.Ino, sh.Btime = a.Ino, a.Btime
+	if err != nil || sh.To.User == "" {
 		return fsapi.InField("path", err)
 	}
 	who, err := h.users.Identity(sh.To.User)
@@ -298,7 +308,8 @@ func (h *peopleAdmin) checkFolder(ctx context.Context, sh *locatedShare) error {
 	}
 	if errors.Is(err, fsapi.Access) {
 		return fsapi.InField("user", fsapi.Errorf(fsapi.Conflict,
-			"%s acts as uid %d, and the owners and modes on the way to this folder keep that uid out: change them, or let policies alone decide (%s)", who.Name, who.Cred.Uid, shell.Inline("strake user set %s --uid 0", who.Name)))
+			"%s acts as uid %d, and the owners and modes on the way to this folder keep that uid out: change them, or let policies alone decide (%s)",
+			who.Name, who.Cred.Uid, shell.Inline("strake user set %s --uid 0", who.Name)))
 	}
 	return nil
 }

@@ -11,8 +11,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// aheadOfJournal returns the upkeep.GCOptions.AheadOfJournal of 'gc --now', or nil if the metadata is in no bucket. If that
-// is full, it first deletes superseded metadata.
+// aheadOfJournal lets 'gc --now' free space in a bucket that is too full to take metadata commits. It returns the
+// function for upkeep.GCOptions.AheadOfJournal, which finds the dropped segments that the durable metadata would
+// still need after a crash. If commits are queued for lack of space, it first deletes superseded metadata. It
+// returns nil without --now, or if the metadata is not in a bucket.
 func (h *Metadata) aheadOfJournal(ctx context.Context, req api.GC) (upkeep.NeededAfterCrash, error) {
 	e, ok := h.engine.(*bucket.Engine)
 	if !ok || !req.SkipDelay {

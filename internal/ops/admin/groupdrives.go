@@ -22,13 +22,18 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// A further group has a part of each drive, which follows the cluster map (see drives.Catalog). Only what concerns a group's
-// own data is asked of it: figures, checks for loss, and take-overs. Until all nodes are upgraded there is no map. Changes
-// are then repeated in each group, which has its own names for its parts.
+// This file applies drive commands to all metadata groups. Each further group stores its data in its own
+// subdirectory or prefix of every drive, called its part. Users see one drive, which must not be reported as
+// empty or safe to pull unless that holds for all of its parts.
+//
+// Group 0 publishes changes of drives in the cluster map, which the groups follow (see drives.Catalog). They are
+// called directly only about their own data: for usage, checks for loss, and take-overs. Until all nodes are
+// upgraded there is no map. Each change is then repeated in every group, under that group's name for its part.
 
-// publish sends the drives to the further groups, and reports whether those follow them.
+// publish sends the cluster map to the further groups. It returns false if they do not follow the map yet, so
+// that the caller must repeat its change in each.
 func (h *AllGroups) publish(ctx context.Context) bool {
-	_ = h.groups.Publish(ctx) // it is repeated, and 'strake cluster group list' shows a failure
+	_ = h.groups.Publish(ctx) // retried in the background; 'strake cluster group list' shows a failure
 	return h.drives.drives.Sharing.Active()
 }
 
@@ -45,8 +50,8 @@ func (h *AllGroups) refusePart(ctx context.Context, command, name string) error 
 // listTimeout is how long a listing waits for a further group.
 const listTimeout = 10 * time.Second
 
-// partOf finds the part of a drive among those of a group; -1: there is none. While a drive is replaced, two may have
-// one place: then the name decides.
+// partOf returns the index of a drive's part in a group's list of drives, or -1. It matches by location. During a
+// replacement two drives may have the same location, and then the name decides.
 func (h *AllGroups) partOf(name, where string, group uint32, list []api.Drive) int {
 	at, err := h.place(where, group)
 	if err != nil {
@@ -84,7 +89,8 @@ func (h *AllGroups) parts(ctx context.Context, name string) parts {
 	return route.Each(ctx, h.routes, func(group uint32, c *client.Client) (*api.Drive, error) { return h.partIn(ctx, group, c, name) })
 }
 
-// onParts makes the request that req returns for each part. The answers include the errors of ps.
+// onParts calls route r in each group that has a part, with the request that req builds. The results also include
+// the errors in ps.
 func onParts[Req, Resp any](ctx context.Context, h *AllGroups, ps parts, r apiv1.JSON[Req, Resp],
 	req func(group uint32, name string) (Req, error),
 ) []route.Answer[Resp] {
@@ -112,8 +118,8 @@ func (h *AllGroups) lists(ctx context.Context) []route.Answer[api.Drives] {
 	return route.CallEach(ctx, h.routes, apiv1.ListDrives, api.Empty{})
 }
 
-// AddParts adds to the drives of the first group what the further groups have on them, and appends the drives that only
-// such a group has.
+// AddParts adds the usage and state of the further groups' parts to own, the drives of group 0. It appends the
+// drives that exist only in a further group.
 func (h *AllGroups) AddParts(ctx context.Context, own []api.Drive, lists []route.Answer[api.Drives]) []api.Drive {
 	matched := map[*api.Drive]bool{}
 	for i := range own {
@@ -123,7 +129,8 @@ func (h *AllGroups) AddParts(ctx context.Context, own []api.Drive, lists []route
 			if j := h.partOf(own[i].Name, own[i].Location, l.Group, l.Value.Drives); j >= 0 {
 				p.Value = &l.Value.Drives[j]
 			}
-			ps, matched[p.Value] = append(ps, p), true
+			ps = append(ps, p)
+			matched[p.Value] = true
 		}
 		h.merge(ctx, &own[i], ps)
 	}
@@ -151,7 +158,8 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 		}
 		d.Segments, d.Bytes, d.CachedBytes, d.Errors = d.Segments+p.Segments, d.Bytes+p.Bytes, d.CachedBytes+p.CachedBytes, d.Errors+p.Errors
 		d.LastError = cmp.Or(d.LastError, p.LastError)
-		if unreachable := p.State == drive.Suspect.String() || p.State == drive.Offline.String(); unreachable && p.Error != "" && d.State == drive.Online.String() {
+		unreachable := p.State == drive.Suspect.String() || p.State == drive.Offline.String()
+		if unreachable && p.Error != "" && d.State == drive.Online.String() {
 			d.State, d.Error = p.State, fmt.Sprintf("group %d: %s", a.Group, p.Error) // it is online only when all groups can use it
 		} else if p.State != d.State {
 			notes = problem.Lines(notes, fmt.Sprintf("in group %d it is %s", a.Group, p.State))
@@ -184,7 +192,7 @@ func (h *AllGroups) pullNote(ctx context.Context, d *api.Drive, ps parts) string
 }
 
 func (h *AllGroups) listDrives(ctx context.Context, req api.Empty) (api.Drives, error) {
-	h.drives.drives.Sharing.Follows(ctx) // by this wait, a command of group 0 returns when its change holds here, too
+	h.drives.drives.Sharing.Follows(ctx) // waits for the map, so that a command in group 0 returns only when its change applies here
 	out, err := h.drives.listDrives(ctx, req)
 	if err == nil {
 		out.Drives = h.AddParts(ctx, out.Drives, h.lists(ctx))
@@ -192,8 +200,8 @@ func (h *AllGroups) listDrives(ctx context.Context, req api.Empty) (api.Drives, 
 	return out, err
 }
 
-// whole completes the description of a drive with its parts as they are now.
-func (h *AllGroups) whole(ctx context.Context, d api.Drive) api.Drive {
+// withParts fetches the parts of a drive and merges them into its description.
+func (h *AllGroups) withParts(ctx context.Context, d api.Drive) api.Drive {
 	return h.AddParts(ctx, []api.Drive{d}, h.lists(ctx))[0]
 }
 
@@ -202,7 +210,7 @@ func (h *AllGroups) showDrive(ctx context.Context, req api.Named) (api.Drive, er
 	if err != nil {
 		return d, err
 	}
-	return h.whole(ctx, d), nil
+	return h.withParts(ctx, d), nil
 }
 
 func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, error) {
@@ -216,7 +224,7 @@ func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, 
 		return d, err
 	}
 	if h.publish(ctx) && !req.TakeOver || d.Kind == drives.KindDir {
-		return h.whole(ctx, d), nil
+		return h.withParts(ctx, d), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
 	defer cancel()
@@ -235,7 +243,7 @@ func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, 
 }
 
 func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, error) {
-	own := api.DriveSet{Name: req.Name, Path: req.Path, TakeOver: req.TakeOver} // these only help a group to open its part
+	own := api.DriveSet{Name: req.Name, Path: req.Path, TakeOver: req.TakeOver} // the only fields that a further group may change itself
 	if err := h.refusePart(ctx, "drive set", req.Name); err != nil && req != own {
 		return api.Drive{}, err
 	}
@@ -246,7 +254,7 @@ func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, 
 	}
 	if h.publish(ctx) {
 		if !req.TakeOver {
-			return h.whole(ctx, d), nil
+			return h.withParts(ctx, d), nil
 		}
 		req, ps = own, h.parts(ctx, d.Name)
 	}
@@ -259,7 +267,7 @@ func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, 
 		there.Path = &at
 		return there, err
 	})
-	return h.whole(ctx, d), partly(route.Failures(answers))
+	return h.withParts(ctx, d), partialFailure(route.Failures(answers))
 }
 
 func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive, error) {
@@ -271,12 +279,12 @@ func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive
 		return d, err
 	}
 	if h.publish(ctx) {
-		return h.whole(ctx, d), nil
+		return h.withParts(ctx, d), nil
 	}
 	answers := onParts(ctx, h, h.parts(ctx, req.Name), apiv1.EvacuateDrive, func(_ uint32, name string) (api.Named, error) {
 		return api.Named{Name: name}, nil
 	})
-	return h.whole(ctx, d), partly(route.Failures(answers))
+	return h.withParts(ctx, d), partialFailure(route.Failures(answers))
 }
 
 func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api.DriveReplaced, error) {
@@ -300,7 +308,7 @@ func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api
 		there := req
 		there.Name = name
 		there.Path, err = h.place(req.Path, group)
-		if err == nil && out.Drive.Kind == drives.KindDir { // a group takes a missing parent for a disk that is not mounted
+		if err == nil && out.Drive.Kind == drives.KindDir { // a group treats a missing parent as an unmounted disk
 			err = osfs.MkdirSynced(h.fs, filepath.Dir(there.Path), 0o700)
 		}
 		return there, err
@@ -309,14 +317,14 @@ func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api
 		out.Job.SiblingIDs = appendJob(out.Job.SiblingIDs, a.Group, a.Value.Job.ID)
 	}
 	if out.Old.Name != "" {
-		out.Old = h.whole(ctx, out.Old)
+		out.Old = h.withParts(ctx, out.Old)
 	}
-	return out, cmp.Or(unstarted, partly(route.Failures(answers)))
+	return out, cmp.Or(unstarted, partialFailure(route.Failures(answers)))
 }
 
 // replaceJobs returns the jobs with which further groups copy their parts to a new drive.
 func (h *AllGroups) replaceJobs(ctx context.Context, old parts, to string) (ids []uint64, err error) {
-	h.lists(ctx) // waits until they follow
+	h.lists(ctx) // waits until the groups have applied the map
 	for _, p := range old {
 		if p.Value == nil {
 			continue
@@ -325,14 +333,15 @@ func (h *AllGroups) replaceJobs(ctx context.Context, old parts, to string) (ids 
 		if i := slices.IndexFunc(list.Jobs, func(j api.Job) bool { return j.Kind == upkeep.JobReplace && j.Args[1] == to }); i >= 0 {
 			ids = appendJob(ids, p.Group, list.Jobs[i].ID)
 		} else {
-			err = fsapi.Errorf(fsapi.Busy, "the drive is replaced, but group %d has not begun to copy its data: keep the old one as long as 'strake drive list' shows it", p.Group)
+			err = fsapi.Errorf(fsapi.Busy, "the drive is replaced, but group %d has not begun to copy its data: "+
+				"keep the old one as long as 'strake drive list' shows it", p.Group)
 		}
 	}
 	return ids, err
 }
 
-// removeDrive changes nothing unless no group would lose data. The first group forgets the drive last: until then its
-// name stands for all parts.
+// removeDrive removes a drive from all groups. Without req.AcceptLoss, it first checks that no group would lose
+// data. Group 0 forgets the drive last, so that the command can be repeated by name until all parts are gone.
 func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.Drive, error) {
 	sharing, id := h.drives.drives.Sharing, h.drives.drives.ByName(req.Name)
 	if err := sharing.CheckRemoval(ctx, "drive remove", id); err != nil {
@@ -354,7 +363,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 			return api.Drive{}, refusedLoss(req.Name, &only)
 		}
 	}
-	if rest.Asks(ctx) { // the further groups come first, and do not ask
+	if rest.Asks(ctx) { // confirm now, since the further groups act first and do not ask
 		only, _ := h.only(ctx, api.DriveOnlyReq{Name: req.Name, Limit: 1}, ps)
 		if err := h.drives.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
 			return api.Drive{}, err
@@ -364,7 +373,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	defer sharing.BeginRemoval(id)()
 	h.publish(ctx)
 	var notes, waiting string
-	if err := route.Failures(ps); err != nil { // with Lose: a group that is gone for good must not keep a dead drive
+	if err := route.Failures(ps); err != nil { // only with AcceptLoss: a permanently lost group must not block the removal
 		notes = "it was not removed from " + problem.OneLine(err)
 	}
 	ps = slices.DeleteFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Err != nil })
@@ -388,7 +397,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 		d, err = h.drives.removeDrive(ctx, req)
 	} else if err = h.drives.confirmWithout(ctx, req.Name); err == nil {
 		if d, _, err = h.drives.retire(ctx, req); err == nil {
-			d = h.whole(ctx, d)
+			d = h.withParts(ctx, d)
 			d.Error = waiting
 		}
 	}
@@ -400,7 +409,7 @@ func (h *AllGroups) onlyOnDrive(ctx context.Context, req api.DriveOnlyReq) (api.
 	return h.only(ctx, req, h.parts(ctx, req.Name))
 }
 
-// only lists what cannot be read without a drive and its parts.
+// only lists the files of all groups that are unreadable without a drive.
 func (h *AllGroups) only(ctx context.Context, req api.DriveOnlyReq, ps parts) (api.LostFiles, error) {
 	out, err := h.drives.onlyOnDrive(ctx, req)
 	if err != nil {
@@ -421,7 +430,8 @@ func (h *AllGroups) lostFiles(ctx context.Context, req api.LostReq) (api.LostFil
 	}))
 }
 
-// addLost merges lists of files. It fails if one is missing: a part must not pass for the whole.
+// addLost merges the groups' lists of lost files into out. It fails if a group has not replied, so that an
+// incomplete list is never taken as complete.
 func (h *AllGroups) addLost(out api.LostFiles, limit int, answers []route.Answer[api.LostFiles]) (api.LostFiles, error) {
 	name := h.volumeNames()
 	for _, a := range answers {

@@ -16,7 +16,7 @@ import (
 // jobsPerGroup makes job IDs unique in a cluster: job 7 of group 1 is 1000000007.
 const jobsPerGroup = 1_000_000_000
 
-// adopt gives a job of a further group its ID in the cluster, and its volume's name.
+// adopt translates the ID and the volume name in a further group's job to their cluster-wide forms.
 func adopt(j api.Job, group uint32, volumeName func(uint32, string) string) api.Job {
 	j.ID, j.Group = ClusterJobID(group, j.ID), group
 	if namesVolume(j.Kind, j.Args) {
@@ -109,7 +109,7 @@ func (h *AllGroups) startJob(ctx context.Context, req api.JobStart) (api.Job, er
 	for _, a := range answers {
 		out.SiblingIDs = appendJob(out.SiblingIDs, a.Group, a.Value.ID)
 	}
-	return out, partly(route.Failures(answers))
+	return out, partialFailure(route.Failures(answers))
 }
 
 // appendJob appends the cluster-wide ID of a further group's job, unless id is 0: none was started.
@@ -128,5 +128,5 @@ func (h *AllGroups) jobRate(ctx context.Context, req api.JobRate) (api.JobRate, 
 	if err != nil || h.publish(ctx) {
 		return out, err
 	}
-	return out, partly(route.Failures(route.CallEach(ctx, h.routes, apiv1.SetJobRate, req)))
+	return out, partialFailure(route.Failures(route.CallEach(ctx, h.routes, apiv1.SetJobRate, req)))
 }

@@ -12,15 +12,16 @@ import (
 	"github.com/strakefs/strake/internal/core/apiv1"
 )
 
-// AddRedundancy adds the figures o of a further group to r.
+// AddRedundancy adds o, the report of a further group, to r. The worse of the two states wins.
 func AddRedundancy(r, o *api.Redundancy) {
 	for sum, more := range map[*api.Amount]api.Amount{
-		&r.Stored: o.Stored, &r.Lost: o.Lost, &r.Critical: o.Critical, &r.Degraded: o.Degraded, &r.Writing: o.Writing, &r.Unverified: o.Unverified, &r.LocalOnly: o.LocalOnly,
+		&r.Stored: o.Stored, &r.Lost: o.Lost, &r.Critical: o.Critical, &r.Degraded: o.Degraded,
+		&r.Writing: o.Writing, &r.Unverified: o.Unverified, &r.LocalOnly: o.LocalOnly,
 	} {
 		sum.Segments, sum.Bytes = sum.Segments+more.Segments, sum.Bytes+more.Bytes
 	}
 	r.PendingPaths, r.Stale, r.Outage = r.PendingPaths+o.PendingPaths, r.Stale || o.Stale, r.Outage || o.Outage
-	for _, f := range o.Failures { // the verdicts have the same sums
+	for _, f := range o.Failures { // summed by domain, as in the survival verdicts
 		if i := slices.IndexFunc(r.Failures, func(k api.Failure) bool { return k.Domain == f.Domain }); i >= 0 {
 			r.Failures[i].Segments, r.Failures[i].Bytes = r.Failures[i].Segments+f.Segments, r.Failures[i].Bytes+f.Bytes
 		} else {
@@ -49,7 +50,7 @@ func firstPage[T any](list []T, limit int, segment func(T) string) (page []T, mo
 	return list[:n], n < len(list)
 }
 
-// pending extends the list of this group.
+// pending returns a handler that merges the pending copies of all groups.
 func (h *AllGroups) pending(own *Copies) func(context.Context, api.PendingReq) (api.PendingList, error) {
 	return func(ctx context.Context, req api.PendingReq) (api.PendingList, error) {
 		out, err := own.pending(ctx, req)

@@ -28,18 +28,19 @@ import (
 )
 
 const (
-	// inheritedPrefix, followed by the number that a bucket's volume was created with, names the setting with its
-	// inherited record. It is in group 0, whichever group has the volume.
+	// inheritedPrefix, followed by the original number of a bucket's volume, names the setting that holds its
+	// inheritRecord. The setting is in group 0, whichever group has the volume.
 	inheritedPrefix = "volume.inherits."
 	maxInherited    = 8 // values that a record remembers for a key
 
 	copiesKey, scheduleKey = "copies", "schedule"
 )
 
-// inherited has an entry for each key that a volume takes from the default volume: the last values that it was sent.
-// The volume has one of them, whichever request was lost and whichever backup its group was restored from. Any other
-// value is its own, as one that was set through a leader of an earlier release.
-type inherited map[string][]string
+// inheritRecord has an entry for each policy key that a volume inherits from the default volume. The entry lists
+// the values recently sent to the volume, newest last. A value is recorded before it is sent, so an inheriting
+// volume has one of them even if a request was lost or its group was restored from a backup. Any other value was
+// set on the volume itself, for example through a leader of an earlier release, and is not overwritten.
+type inheritRecord map[string][]string
 
 // rules are a volume's storage policy and snapshot schedule as text, by key. A missing key has the value "".
 type rules map[string]string
@@ -63,17 +64,17 @@ func (r rules) covers(other rules) bool {
 	return err == nil && werr == nil && fsapi.Covers(have.Copies, want.Copies)
 }
 
-// inheritance gives the volumes of S3 buckets the storage policy at the root of the default volume and its snapshot
-// schedule, as a directory there would have them. It writes a volume's record, so a policy on the bucket's root wins.
-// Safe for concurrent use.
+// inheritance propagates the default volume's root storage policy and snapshot schedule to the volumes of S3
+// buckets, so that they are protected like top-level directories. It writes the policy in the volume's record, so
+// a policy on the bucket's root directory takes precedence. Safe for concurrent use.
 type inheritance struct {
 	admin     *Volumes
 	snapshots *snapshotAdmin
 	groups    *group.Groups
 	self      *client.Client // this server, which passes requests on to the group of their volume
 
-	locks   keymutex.Mutex        // by setting, while a volume and its record change; before that "", during a pass
-	done    atomic.Pointer[rules] // those that the last pass gave to all; nil: a pass is due
+	locks   keymutex.Mutex        // keyed by setting name, to change a volume with its record; key "" covers a pass and is taken first
+	done    atomic.Pointer[rules] // the rules that all buckets have received; nil if a pass is due
 	failure atomic.Pointer[error] // of the last pass; nil: none
 	wake    chan struct{}         // of Buckets.Run
 }
@@ -83,7 +84,7 @@ func (h *inheritance) setting(id uint32) string {
 }
 
 // load returns nil for a volume without a record.
-func (h *inheritance) load(ctx context.Context, id uint32) (rec inherited, err error) {
+func (h *inheritance) load(ctx context.Context, id uint32) (rec inheritRecord, err error) {
 	_, err = h.admin.meta.SettingJSON(ctx, h.setting(id), "the inherited policy of a bucket", &rec)
 	return rec, err
 }
@@ -94,10 +95,10 @@ func (h *inheritance) defaults(ctx context.Context) (rules, api.Schedule, error)
 	if err != nil {
 		return nil, api.Schedule{}, err
 	}
-	_, holds, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
+	_, effective, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
 	stored, serr := h.admin.volumes.Schedule(ctx, v.ID)
 	s := volumes.ScheduleOf(v, stored)
-	return rulesOf(holds.String(), s), s, cmp.Or(err, serr)
+	return rulesOf(effective.String(), s), s, cmp.Or(err, serr)
 }
 
 // sync brings all buckets up to date. It asks no group if the default volume is unchanged since its last success.
@@ -114,7 +115,7 @@ func (h *inheritance) sync(ctx context.Context) error {
 	if done := h.done.Load(); err != nil || done != nil && maps.Equal(*done, want) {
 		return err
 	}
-	h.done.Store(&want) // first: the pass withdraws it for a volume that moves
+	h.done.Store(&want) // before the pass, which resets it if a volume is moving or unreachable
 	if err := h.pass(rest.AsServer(ctx), want); err != nil {
 		h.done.Store(nil)
 		h.failure.Store(&err)
@@ -135,7 +136,7 @@ func (h *inheritance) pass(ctx context.Context, want rules) error {
 	if err != nil {
 		return err
 	}
-	schedules, silent := h.schedules(ctx)
+	schedules, groupErrs := h.schedules(ctx)
 	var behind []string
 	for i := range list.Volumes {
 		v := &list.Volumes[i]
@@ -145,9 +146,10 @@ func (h *inheritance) pass(ctx context.Context, want rules) error {
 		rec, failed := h.load(ctx, v.ID)
 		switch {
 		case failed != nil:
-		case v.Error != "" || silent[v.Group] != nil:
-			if h.done.Store(nil); rec.lacks(want) || len(rec) > 0 && h.failure.Load() != nil {
-				failed = cmp.Or(silent[v.Group], errors.New(v.Error))
+		case v.Error != "" || groupErrs[v.Group] != nil:
+			h.done.Store(nil)
+			if rec.lacks(want) || len(rec) > 0 && h.failure.Load() != nil {
+				failed = cmp.Or(groupErrs[v.Group], errors.New(v.Error))
 			}
 		case rec != nil || s3.IsOwnVolume(v.BucketSettings):
 			failed = h.update(ctx, v, rulesOf(v.Policy, schedules[route.RemoteName{Group: v.Group, Name: cmp.Or(v.NameInGroup, v.Name)}]))
@@ -166,7 +168,7 @@ func (h *inheritance) pass(ctx context.Context, want rules) error {
 }
 
 // lacks reports whether an inherited key has not been sent its value in want yet.
-func (rec inherited) lacks(want rules) bool {
+func (rec inheritRecord) lacks(want rules) bool {
 	for key, sent := range rec {
 		if slices.Index(sent, want[key]) != len(sent)-1 {
 			return true
@@ -175,12 +177,12 @@ func (rec inherited) lacks(want rules) bool {
 	return false
 }
 
-// schedules returns the schedules of all volumes, and the errors of the groups that did not tell theirs.
+// schedules returns the schedules of all volumes, and an error for each group that did not reply.
 func (h *inheritance) schedules(ctx context.Context) (map[route.RemoteName]api.Schedule, map[uint32]error) {
-	all, silent := map[route.RemoteName]api.Schedule{}, map[uint32]error{}
+	all, groupErrs := map[route.RemoteName]api.Schedule{}, map[uint32]error{}
 	for _, v := range h.admin.volumes.All() {
 		s, err := h.admin.volumes.Schedule(ctx, v.ID)
-		all[route.RemoteName{Name: v.Name()}], silent[0] = volumes.ScheduleOf(v, s), cmp.Or(silent[0], err)
+		all[route.RemoteName{Name: v.Name()}], groupErrs[0] = volumes.ScheduleOf(v, s), cmp.Or(groupErrs[0], err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
@@ -188,9 +190,9 @@ func (h *inheritance) schedules(ctx context.Context) (map[route.RemoteName]api.S
 		for _, s := range a.Value.Schedules {
 			all[route.RemoteName{Group: a.Group, Name: s.Volume}] = s
 		}
-		silent[a.Group] = a.Err
+		groupErrs[a.Group] = a.Err
 	}
-	return all, silent
+	return all, groupErrs
 }
 
 // prune deletes the records of deleted volumes.
@@ -208,7 +210,8 @@ func (h *inheritance) prune(ctx context.Context) error {
 	return h.admin.meta.ChangeSettings(ctx, gone)
 }
 
-// update sends a bucket's volume, which has the rules has, the values of the keys that it inherits.
+// update sends the default volume's values of the inherited keys to a bucket's volume. has holds the volume's
+// current rules.
 func (h *inheritance) update(ctx context.Context, v *api.Volume, has rules) error {
 	defer h.locks.Lock(h.setting(v.ID))()
 	want, s, err := h.defaults(ctx)
@@ -226,8 +229,9 @@ func (h *inheritance) update(ctx context.Context, v *api.Volume, has rules) erro
 	var reschedule bool
 	for key, sent := range rec {
 		if !slices.Contains(sent, has[key]) && has[key] != want[key] {
-			continue
+			continue // the value was set on the volume itself
 		}
+		// Move the current and the new value to the end, so that trimming keeps both.
 		sent = append(slices.DeleteFunc(slices.Clone(sent), func(old string) bool { return old == has[key] || old == want[key] }), has[key], want[key])
 		rec[key] = slices.Compact(sent[max(0, len(sent)-maxInherited):])
 		if key == scheduleKey {
@@ -236,7 +240,7 @@ func (h *inheritance) update(ctx context.Context, v *api.Volume, has rules) erro
 			pairs = append(pairs, key+"="+cmp.Or(want[key], policy.Inherit))
 		}
 	}
-	if was == nil || !maps.EqualFunc(was, rec, slices.Equal) { // first: a value that the record lacks would count as the volume's own
+	if was == nil || !maps.EqualFunc(was, rec, slices.Equal) { // record before sending: see inheritRecord
 		if err := h.admin.meta.PutSettingJSON(ctx, h.setting(v.ID), rec); err != nil {
 			return err
 		}
@@ -253,9 +257,9 @@ func (h *inheritance) update(ctx context.Context, v *api.Volume, has rules) erro
 
 // firstRecord decides which keys a volume inherits. A new one inherits all. Earlier releases did not record whether a
 // value that differs is the volume's own or merely old, so it is replaced only to add copies or a first schedule.
-func (h *inheritance) firstRecord(ctx context.Context, v *api.Volume, has, want rules) (inherited, error) {
+func (h *inheritance) firstRecord(ctx context.Context, v *api.Volume, has, want rules) (inheritRecord, error) {
 	_, unmarked := h.admin.meta.Setting(ctx, explicitSetting(v.ID))
-	rec := inherited{}
+	rec := inheritRecord{}
 	for _, key := range append(policy.Keys(), scheduleKey) {
 		gains := key == scheduleKey && has[key] == "" || key == copiesKey && unmarked != nil && want.covers(has)
 		if gains || has[key] == want[key] || strings.HasPrefix(v.Name, route.NewBucketPrefix) {
@@ -268,14 +272,17 @@ func (h *inheritance) firstRecord(ctx context.Context, v *api.Volume, has, want 
 	list, err := client.Invoke(ctx, h.self, apiv1.ListSnapshots, api.VolumeReq{Volume: v.Name})
 	for _, s := range list.Snapshots {
 		if _, scheduled := policy.ParseSlotName(s.Name); scheduled && s.Auto {
-			delete(rec, scheduleKey) // its schedule was ended, and another would delete what that has left
+			delete(rec, scheduleKey) // its schedule was turned off, and a new one would expire the remaining snapshots
 		}
 	}
 	return rec, err
 }
 
 func (h *inheritance) setSchedule(ctx context.Context, volume string, s api.Schedule) (err error) {
-	req := api.ScheduleSet{Volume: volume, Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly, Protected: &s.Protected, GivesWay: &s.GivesWay}
+	req := api.ScheduleSet{
+		Volume: volume, Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly,
+		Protected: &s.Protected, GivesWay: &s.GivesWay,
+	}
 	if r, routed := h.admin.routes.RouteByName(volume); routed {
 		ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
 		defer cancel()
@@ -287,11 +294,12 @@ func (h *inheritance) setSchedule(ctx context.Context, volume string, s api.Sche
 	return err
 }
 
-// change runs a user's change of a volume, and stores what do makes of its record. rec is nil unless it is a bucket.
-func (h *inheritance) change(ctx context.Context, volume string, do func(rec inherited) error) error {
+// change calls do, a user's change of a volume, with the volume's record locked, and then stores the record as do
+// has modified it. rec is nil unless the volume belongs to a bucket.
+func (h *inheritance) change(ctx context.Context, volume string, do func(rec inheritRecord) error) error {
 	id, err := h.admin.volumes.Number(volume)
 	if err != nil {
-		return do(nil) // which reports it
+		return do(nil) // do reports the missing volume
 	}
 	defer h.locks.Lock(h.setting(uint32(id)))()
 	rec, err := h.load(ctx, uint32(id))
@@ -304,9 +312,9 @@ func (h *inheritance) change(ctx context.Context, volume string, do func(rec inh
 	return h.admin.meta.PutSettingJSON(context.WithoutCancel(ctx), h.setting(uint32(id)), rec)
 }
 
-// ownSchedule runs set, after which a bucket keeps its schedule even if that equals the default volume's.
+// ownSchedule runs set and stops the bucket from inheriting its schedule, even if the two schedules are equal.
 func (h *inheritance) ownSchedule(ctx context.Context, volume string, set func() error) error {
-	return h.change(ctx, volume, func(rec inherited) error {
+	return h.change(ctx, volume, func(rec inheritRecord) error {
 		delete(rec, scheduleKey)
 		return set()
 	})
@@ -319,20 +327,22 @@ func (h *inheritance) changeSchedule(ctx context.Context, req api.ScheduleSet) (
 		return err
 	})
 	if err == nil {
-		s.Warning = h.passOn(ctx, req.Volume)
+		s.Warning = h.propagate(ctx, req.Volume)
 	}
 	return s, err
 }
 
-// ownPolicy notes a change of a bucket's policy in rec, and returns the change with the default volume's value for each
-// key that is to be inherited again.
-func (h *inheritance) ownPolicy(ctx context.Context, rec inherited, text string) (string, error) {
+// ownPolicy updates rec for a change of a bucket's policy: keys that are set stop being inherited, and keys that
+// are reset are inherited again. It returns the change with the default volume's values filled in for the reset
+// keys.
+func (h *inheritance) ownPolicy(ctx context.Context, rec inheritRecord, text string) (string, error) {
 	change, err := policy.ParseChange(text)
 	if err != nil || rec == nil || strings.TrimSpace(text) == "" {
 		return text, err
 	}
 	want, _, err := h.defaults(ctx)
-	set, left := rulesOf(change.Apply(policy.Policy{}).String(), api.Schedule{}), rulesOf(change.Apply(policy.Default()).String(), api.Schedule{})
+	set := rulesOf(change.Apply(policy.Policy{}).String(), api.Schedule{})
+	left := rulesOf(change.Apply(policy.Default()).String(), api.Schedule{}) // lacks the keys that the change resets
 	var pairs []string
 	for _, key := range policy.Keys() {
 		if set[key] != "" {
@@ -348,9 +358,9 @@ func (h *inheritance) ownPolicy(ctx context.Context, rec inherited, text string)
 
 const behindText = "these S3 buckets do not have the default volume's storage policy and snapshot schedule yet: "
 
-// passOn is called after a command has changed a volume. If that is the default one, it updates the buckets, and
-// returns a sentence about those that are left to Buckets.Run.
-func (h *inheritance) passOn(ctx context.Context, volume string) (note string) {
+// propagate updates the buckets after a command has changed the default volume, and does nothing for other
+// volumes. It returns a warning about the buckets that it could not update, which Buckets.Run retries.
+func (h *inheritance) propagate(ctx context.Context, volume string) (note string) {
 	if !h.isDefault(volume) {
 		return ""
 	}
@@ -367,7 +377,8 @@ func (h *inheritance) isDefault(volume string) bool {
 	return h.admin.config.Group == 0 && (volume == "" || volume == h.admin.config.Volume.Name)
 }
 
-// alsoBuckets returns the words that extend a warning about a volume to the buckets that follow it; mostly none.
+// alsoBuckets returns a phrase that extends a warning about the default volume to the buckets that inherit from
+// it, or "" if there are none.
 func (h *inheritance) alsoBuckets(ctx context.Context, volume string) string {
 	if h.isDefault(volume) && h.hasRecords(ctx) {
 		return " and in the S3 buckets that follow the default volume"
@@ -375,8 +386,8 @@ func (h *inheritance) alsoBuckets(ctx context.Context, volume string) string {
 	return ""
 }
 
-// leftOut names the volumes that the caller may see, and that a change of a key of the default volume does not reach.
-// It omits those of which served says that they do not need it.
+// leftOut names the volumes, visible to the caller, that a change of key on the default volume does not cover.
+// served reports whether a volume is covered, by inheritance or by its own settings.
 func (h *inheritance) leftOut(ctx context.Context, key string, served func(v *api.Volume, inherits bool) bool) (string, error) {
 	list, err := h.admin.List(ctx, api.VolumesReq{})
 	var names []string
@@ -404,10 +415,12 @@ func (h *inheritance) withoutCopies(ctx context.Context, copies string) (string,
 	if names == "" {
 		return "", err
 	}
-	return fmt.Sprintf("These volumes are left out, and keep their own copies: %s. 'strake policy set / copies=%s --volume NAME' includes one.", names, copies), err
+	return fmt.Sprintf("These volumes are left out, and keep their own copies: %s. 'strake policy set / copies=%s --volume NAME' includes one.",
+		names, copies), err
 }
 
-// withoutSchedule is withoutCopies for a snapshot schedule.
+// withoutSchedule returns a sentence that names the volumes which neither have nor inherit a snapshot schedule,
+// or "".
 func (h *inheritance) withoutSchedule(ctx context.Context) (string, error) {
 	all, serr := h.snapshots.listSchedules(ctx, api.Empty{})
 	names, err := h.leftOut(ctx, scheduleKey, func(v *api.Volume, inherits bool) bool {
@@ -416,7 +429,8 @@ func (h *inheritance) withoutSchedule(ctx context.Context) (string, error) {
 	if names == "" || serr != nil {
 		return "", cmp.Or(err, serr)
 	}
-	return "These volumes are left out, and have no scheduled snapshots: " + names + ". 'strake snapshot schedule set --daily 14 --volume NAME' includes one.", err
+	return "These volumes are left out, and have no scheduled snapshots: " + names +
+		". 'strake snapshot schedule set --daily 14 --volume NAME' includes one.", err
 }
 
 // someNames lists the first names, and counts the others.

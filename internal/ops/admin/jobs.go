@@ -156,7 +156,7 @@ func OptionalTime(t time.Time) *time.Time {
 	return &t
 }
 
-// jobText is a job's arguments with names and paths, as far as they are known.
+// jobText returns a job's arguments with IDs replaced by names and paths, where these are known.
 func (h *Jobs) jobText(ctx context.Context, j job.Job) []string {
 	args := append([]string{}, j.Args...)
 	for _, i := range driveArgs(j.Kind) {
@@ -192,7 +192,7 @@ func (h *Jobs) jobRate(_ context.Context, req api.JobRate) (api.JobRate, error) 
 
 // relayoutsOf returns the unfinished relayouts of a path, its ancestors and its descendants, newest
 // first.
-func (h *Jobs) relayoutsOf(ctx context.Context, at place) ([]api.Job, error) {
+func (h *Jobs) relayoutsOf(ctx context.Context, at resolvedPath) ([]api.Job, error) {
 	jobs, err := h.upkeep.Runner.Jobs(ctx)
 	if err != nil {
 		return nil, err
@@ -224,7 +224,7 @@ func unfinished(relayouts []api.Job, path string) []api.Job {
 	return left
 }
 
-// isIn reports whether a path is a directory's or below it.
+// isIn reports whether path is dir or lies below it.
 func isIn(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }

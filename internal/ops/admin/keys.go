@@ -40,8 +40,8 @@ type keyAdmin struct {
 	failover bool
 }
 
-// passwd re-wraps the keyring. With a generated password its file follows, so
-// that the next start finds the new one.
+// passwd rewraps the keyring with a new password. Unless the configuration supplies the password, it also updates
+// the password file for the next start.
 func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error) {
 	defer h.master.lock()()
 	if err := h.master.checkChange(); err != nil {
@@ -70,17 +70,19 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.master.publish(ctx)) // the copies on the drives
 }
 
-// minProtectedLen is the least length of a password that must hold against a thief's guesses, in characters.
+// minProtectedLen is the minimum length, in characters, of a password that must withstand offline guessing.
 const minProtectedLen = 12
 
 func checkProtectedLen(password string) error {
 	if utf8.RuneCountInString(strings.TrimSpace(password)) < minProtectedLen {
-		return fsapi.InField("new", fsapi.Errorf(fsapi.Invalid, "a thief can try passwords without limit: choose one of at least %d characters, such as five random words", minProtectedLen))
+		return fsapi.InField("new", fsapi.Errorf(fsapi.Invalid,
+			"a thief can try passwords without limit: choose one of at least %d characters, such as five random words", minProtectedLen))
 	}
 	return nil
 }
 
-// protect takes the password off the disks of the server and all voters, or puts it back.
+// protect sets a new password that the server and all voters keep only in memory, so that stolen disks cannot be
+// decrypted. With req.Off, it stores the password on disk again.
 func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, error) {
 	defer h.master.lock()()
 	if err := h.master.checkChange(); err != nil {
@@ -93,7 +95,8 @@ func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, 
 	case err != nil || errGiven != nil:
 		err = errors.Join(err, errGiven)
 	case given != nil:
-		err = fsapi.Errorf(fsapi.Invalid, "the server gets its password from --password-file, data.password_file or the environment: put it into %s instead, restart the server without that setting, and try again", n.Dir.Password())
+		err = fsapi.Errorf(fsapi.Invalid, "the server gets its password from --password-file, data.password_file or the environment: "+
+			"put it into %s instead, restart the server without that setting, and try again", n.Dir.Password())
 	case stored.Disk == nil && stored.Memory == nil:
 		err = fsapi.Errorf(fsapi.Invalid, "the server keeps no password: 'strake key list' shows what opens its keyring")
 	case req.Off && req.New != "":
@@ -122,8 +125,9 @@ func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, 
 	return api.Empty{}, errors.Join(err, h.master.publish(ctx))
 }
 
-// wrapKeys lets another key open the keyring. A password that is not the
-// configured one replaces the generated file, which would open nothing.
+// wrapKeys adds a wrapping of the master key, so that another password, key file or key service opens the
+// keyring. A new password also replaces the obsolete password file, unless the configuration supplies the
+// password.
 func (h *keyAdmin) wrapKeys(ctx context.Context, req api.KeyWrap) (api.Empty, error) {
 	defer h.master.lock()()
 	if err := h.master.checkChange(); err != nil {

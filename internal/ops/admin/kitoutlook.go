@@ -30,9 +30,10 @@ func (h *Kits) withMetadata() (list []fsapi.DriveID) {
 	return list
 }
 
-// ship brings the keyring and the metadata to the drives, and returns those from which a kit's wrapping was read
-// back. It fails if there is none, unless a bucket or TiKV holds both.
-func (h *Kits) ship(ctx context.Context, id string) (holders []fsapi.DriveID, err error) {
+// flushAndVerify copies the keyring and the metadata to the drives, and returns the drives from which it could
+// read back the wrapping of kit id. It fails if there is none, unless a bucket or TiKV holds the keyring and the
+// metadata.
+func (h *Kits) flushAndVerify(ctx context.Context, id string) (holders []fsapi.DriveID, err error) {
 	if _, err := h.metadata.flush(ctx, api.Empty{}); err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "copy the keyring and the metadata to the drives")
 	}
@@ -53,20 +54,20 @@ func (h *Kits) ship(ctx context.Context, id string) (holders []fsapi.DriveID, er
 	return holders, nil
 }
 
-// elsewhere reports whether a drive is left when the machines of the store are gone with their disks.
-func elsewhere(d *drives.Entry) bool {
+// offMachine reports whether a drive survives the loss of all the store's machines with their disks.
+func offMachine(d *drives.Entry) bool {
 	return d.Share != "" || d.Kind == drives.KindBucket && drives.IsOffMachine(&d.DriveRecord)
 }
 
-// outlook says what a kit would bring back if the machine and its disks were gone now (D16). holders are the
-// drives that have the metadata.
-func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text string, whole bool, err error) {
+// outlook describes how much a kit would recover if all machines and their disks were lost now (D16). holders are
+// the drives that have the metadata. complete reports whether that is everything but the latest changes.
+func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text string, complete bool, err error) {
 	list, places, left := h.drives.List(), h.drives.Places(), map[fsapi.DriveID]bool{}
 	var names []string
 	engine := &h.node.Config.Engine
 	hasMetadata := engine.Shared() && !strings.HasPrefix(engine.URL, "file:")
 	for i := range list {
-		if d := &list[i]; elsewhere(d) && places[d.ID].Available {
+		if d := &list[i]; offMachine(d) && places[d.ID].Available {
 			left[d.ID], names = true, append(names, d.Name)
 			hasMetadata = hasMetadata || !engine.Shared() && slices.Contains(holders, d.ID)
 		}
@@ -76,9 +77,10 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 		when = "If all nodes and their disks are gone, "
 	}
 	if !hasMetadata {
-		return when + "nothing comes back: no bucket or NAS that answers has a copy. The kit helps only if a disk survives. Add a bucket or NAS, and choose copies that use it.", false, nil
+		return when + "nothing comes back: no bucket or NAS that answers has a copy. " +
+			"The kit helps only if a disk survives. Add a bucket or NAS, and choose copies that use it.", false, nil
 	}
-	short, err := h.shortPolicies(ctx, list, left)
+	short, err := h.unprotectedPaths(ctx, list, left)
 	if err != nil {
 		return "", false, err
 	}
@@ -93,26 +95,31 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 	}
 	switch {
 	case short != "":
-		text = "people, settings and the names of files come back, but not the content of files in " + short + ": their storage policy keeps no copy in a bucket or on a NAS."
+		text = "people, settings and the names of files come back, but not the content of files in " + short +
+			": their storage policy keeps no copy in a bucket or on a NAS."
 	case lost > 0:
-		text = fmt.Sprintf("files, people and settings come back from %s, except %s that have not been copied there yet.", strings.Join(names, " and "), units.Size(lost).Short())
+		text = fmt.Sprintf("files, people and settings come back from %s, except %s that have not been copied there yet.",
+			strings.Join(names, " and "), units.Size(lost).Short())
 	case slices.ContainsFunc(damaged, func(s damage.Segment) bool { return !tolerance.Readable(s.Copies, gone.Or(s.Drives()...)) }):
-		text = fmt.Sprintf("files, people and settings come back from %s, except those whose copy there is damaged: 'strake fsck --online --deep --repair' repairs it from the other copies.", strings.Join(names, " and "))
+		text = fmt.Sprintf("files, people and settings come back from %s, except those whose copy there is damaged: "+
+			"'strake fsck --online --deep --repair' repairs it from the other copies.", strings.Join(names, " and "))
 	default:
-		text, whole = fmt.Sprintf("files, people and settings come back from %s, except the last changes that were still being copied.", strings.Join(names, " and ")), true
+		text = fmt.Sprintf("files, people and settings come back from %s, except the last changes that were still being copied.",
+			strings.Join(names, " and "))
+		complete = true
 	}
 	groups, _, err := h.keys.routes.Groups(ctx)
 	if err != nil {
 		return "", false, err
 	}
 	if len(groups) > 0 {
-		text, whole = text+" This is not known of the volumes in further metadata groups.", false
+		text, complete = text+" This is not known of the volumes in further metadata groups.", false
 	}
-	return when + text, whole, nil
+	return when + text, complete, nil
 }
 
-// shortPolicies names the paths whose storage policy keeps no copy on the drives that are left; "": there are none.
-func (h *Kits) shortPolicies(ctx context.Context, list []drives.Entry, left map[fsapi.DriveID]bool) (string, error) {
+// unprotectedPaths names the paths whose storage policy guarantees no copy on the drives in left, or returns "".
+func (h *Kits) unprotectedPaths(ctx context.Context, list []drives.Entry, left map[fsapi.DriveID]bool) (string, error) {
 	policies, err := h.Policies(ctx)
 	places := h.drives.Places()
 	var writable []tolerance.Drive
@@ -132,9 +139,9 @@ func (h *Kits) shortPolicies(ctx context.Context, list []drives.Entry, left map[
 			paths = append(paths, p.Path+" of volume "+p.Volume)
 		}
 	}
-	const most = 3
-	if len(paths) > most {
-		paths = append(paths[:most], fmt.Sprintf("%d more places", len(paths)-most))
+	const maxListed = 3
+	if len(paths) > maxListed {
+		paths = append(paths[:maxListed], fmt.Sprintf("%d more places", len(paths)-maxListed))
 	}
 	return strings.Join(paths, ", "), err
 }

@@ -26,9 +26,11 @@ import (
 	"github.com/strakefs/strake/internal/store/survival"
 )
 
-// Kits issues and revokes recovery kits, and knows whether one is saved. Each kit has a key of its own, which
-// wraps the master key and is kept nowhere: whoever once knew the store key could read it
-// in the metadata, and would open all later keyrings.
+// Kits issues and revokes recovery kits, and tracks whether an up-to-date one has been saved. A kit is a document
+// with the locations of the drives, the keys of the buckets, and a recovery key that wraps the master key.
+//
+// The server never stores a recovery key. If it were in the metadata, anyone who once had the store key could
+// read it, and open all later keyrings.
 type Kits struct {
 	// Policies lists the copies that the volumes ask for. Set it before the first call.
 	Policies func(context.Context) ([]survival.Policy, error)
@@ -39,25 +41,26 @@ type Kits struct {
 	nodes    *leader.Nodes
 	keys     *keyAdmin
 	metadata *Metadata
-	changing sync.Mutex // held while a kit is made or revoked
+	changeMu sync.Mutex // held while a kit is made or revoked
 }
 
 // Bounds of kits.
 const (
-	maxKits    = 5  // that open the keyring, which has room for 16 wrappings
-	maxKitDirs = 12 // directories that one names; a recovery finds the others by their identity
+	maxKits    = 5  // valid kits; the keyring has space for 16 wrappings
+	maxKitDirs = 12 // local drive paths listed in a kit; a recovery finds the others by their identity records
 )
 
 // kitSetting is the prefix of the settings that hold a kitRecord. The kit's id follows.
 const kitSetting = "kit."
 
-// kitRecord is what a kit was made with, stored as JSON. The keyring alone says which kits are valid.
+// kitRecord describes the content of a kit, so that an outdated kit can be detected. It is stored as JSON. Only
+// the keyring determines whether a kit is valid.
 type kitRecord struct {
-	Form  int        `json:"form"` // 1
+	Form  int        `json:"form"` // format version, always 1
 	Saved *time.Time `json:"saved,omitempty"`
-	// Places has, by path or URL, a digest of the keys that the kit has for it; "": none.
+	// Places maps each path or URL in the kit to a digest of the kit's keys for it, or to "" if it has none.
 	Places map[string]string `json:"places"`
-	Groups []uint32          `json:"groups,omitempty"` // whose own keyrings a release before 0.23.0 has wrapped with it
+	Groups []uint32          `json:"groups,omitempty"` // groups whose separate keyrings a release before 0.23.0 wrapped with this kit
 }
 
 func (h *Kits) endpoints() []rest.Endpoint {
@@ -71,11 +74,11 @@ func (h *Kits) endpoints() []rest.Endpoint {
 	}
 }
 
-// kitPlace is a place that a kit names.
+// kitPlace is the location of a drive or of the metadata engine, as listed in a kit.
 type kitPlace struct {
 	kit.Place
 	engine bool
-	remote bool // a recovery does not find it among the disks of a machine
+	remote bool // a bucket, NAS or engine, which a recovery cannot find by scanning local disks
 	stored bool // its keys are in the metadata, and not in the server's environment
 }
 
@@ -93,7 +96,7 @@ func (h *Kits) places() (list []kitPlace) {
 			_, p.Where, _ = drives.SplitNodePath(d.Where)
 		case d.Kind == drives.KindBucket:
 			p.Where, p.Keys = kit.WithEndpoint(os.Getenv, d.Where), kit.KeysIn(os.Getenv, d.Where)
-			if keys, _ := h.drives.StoredKeys(d.DriveRecord); keys != nil { // the drive reports keys that do not open
+			if keys, _ := h.drives.StoredKeys(d.DriveRecord); keys != nil { // the drive's own status reports unreadable keys
 				p.Where, p.Keys, p.stored = d.Where, *keys, true
 			}
 		}
@@ -102,7 +105,7 @@ func (h *Kits) places() (list []kitPlace) {
 	return list
 }
 
-// digest tells whether keys have changed, without telling them.
+// digest returns an HMAC of bucket keys, which detects a change without revealing them.
 func (h *Kits) digest(keys api.BucketKeys) string {
 	if keys.SecretKey == "" {
 		return ""
@@ -112,8 +115,8 @@ func (h *Kits) digest(keys api.BucketKeys) string {
 	return hex.EncodeToString(m.Sum(nil)[:8])
 }
 
-// lacks says what a recovery needs now that a kit does not have; "": nothing.
-func (h *Kits) lacks(rec *kitRecord, places []kitPlace, groups []uint32) string {
+// outdatedReason returns why a kit no longer suffices for a recovery, or "" if it is up to date.
+func (h *Kits) outdatedReason(rec *kitRecord, places []kitPlace, groups []uint32) string {
 	for _, p := range places {
 		what := "drive " + p.Name
 		if p.engine {
@@ -155,7 +158,7 @@ func (h *Kits) record(ctx context.Context, id string) (rec kitRecord, err error)
 	return rec, err
 }
 
-// list is valid with what the records say.
+// list returns the valid kits, oldest first, with whether each is saved and up to date.
 func (h *Kits) list(ctx context.Context) ([]api.KitInfo, error) {
 	list := h.valid()
 	if len(list) == 0 {
@@ -173,11 +176,12 @@ func (h *Kits) list(ctx context.Context) ([]api.KitInfo, error) {
 		if err != nil {
 			return nil, err
 		}
-		list[i].Saved, list[i].Lacks = rec.Saved, h.lacks(&rec, places, groups)
+		list[i].Saved, list[i].Lacks = rec.Saved, h.outdatedReason(&rec, places, groups)
 	}
 	return list, nil
 }
 
+// remind returns the reminder for a list of kits. One kit that is both saved and up to date satisfies it.
 func remind(list []api.KitInfo) api.KitReminder {
 	out := api.KitReminder{State: api.KitNone, Reminder: "No recovery kit is saved. Run 'strake kit' to make one, and keep it somewhere else."}
 	for _, k := range list {
@@ -185,15 +189,18 @@ func remind(list []api.KitInfo) api.KitReminder {
 		case k.Saved != nil && k.Lacks == "":
 			return api.KitReminder{State: api.KitSaved}
 		case k.Lacks == "":
-			out = api.KitReminder{State: api.KitUnsaved, Reminder: fmt.Sprintf("Recovery kit %s is not known to be saved. Put it in a safe place and run 'strake kit saved %[1]s', or make another with 'strake kit'.", k.ID)}
+			out = api.KitReminder{State: api.KitUnsaved, Reminder: fmt.Sprintf("Recovery kit %s is not known to be saved. "+
+				"Put it in a safe place and run 'strake kit saved %[1]s', or make another with 'strake kit'.", k.ID)}
 		case k.Saved != nil:
-			out = api.KitReminder{State: api.KitOutdated, Reminder: fmt.Sprintf("The saved recovery kit is out of date: %s. Run 'strake kit' to make a new one.", k.Lacks)}
+			out = api.KitReminder{State: api.KitOutdated, Reminder: fmt.Sprintf(
+				"The saved recovery kit is out of date: %s. Run 'strake kit' to make a new one.", k.Lacks)}
 		}
 	}
 	return out
 }
 
-// Reminder is the part of status; nil where this server makes no kits, or cannot tell.
+// Reminder returns the state of the recovery kits for status. It returns nil if this server issues no kits or
+// cannot read their records.
 func (h *Kits) Reminder(ctx context.Context) *api.KitReminder {
 	if h.node.Config.Group != 0 || h.drives.Guard.ReadOnly() {
 		return nil
@@ -216,13 +223,13 @@ func (h *Kits) show(ctx context.Context, _ api.Empty) (out api.Kits, err error) 
 	return out, err
 }
 
-// create makes a kit. If it fails, the key that nobody has seen is taken out of the keyrings again.
+// create issues a kit. If that fails, it removes the new wrapping from the keyring again.
 func (h *Kits) create(ctx context.Context, _ api.Empty) (api.Kit, error) {
 	if h.node.Config.Group != 0 {
 		return api.Kit{}, fsapi.Errorf(fsapi.Invalid, "one recovery kit covers all metadata groups: ask the first group")
 	}
-	h.changing.Lock()
-	defer h.changing.Unlock()
+	h.changeMu.Lock()
+	defer h.changeMu.Unlock()
 	if err := h.keys.master.checkChange(); err != nil {
 		return api.Kit{}, err
 	}
@@ -236,7 +243,7 @@ func (h *Kits) create(ctx context.Context, _ api.Empty) (api.Kit, error) {
 	if err != nil {
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 		defer cancel()
-		_ = h.remove(undo, key.ID()) // what stays opens with a key that is gone
+		_ = h.remove(undo, key.ID()) // a leftover wrapping is harmless, since its key was never disclosed
 		return api.Kit{}, fsapi.Wrap(fsapi.KindOf(err), err, "no recovery kit was made")
 	}
 	out.Notes = append(out.Notes, notes...)
@@ -251,13 +258,14 @@ func (h *Kits) makeRoom(ctx context.Context) (notes []string, err error) {
 	}
 	i := slices.IndexFunc(list, func(k api.KitInfo) bool { return k.Saved == nil })
 	if i < 0 {
-		return nil, fsapi.Errorf(fsapi.Busy, "there are %d saved recovery kits, which is the most: revoke the oldest with 'strake kit remove %s'", len(list), list[0].ID)
+		return nil, fsapi.Errorf(fsapi.Busy, "there are %d saved recovery kits, which is the most: revoke the oldest with 'strake kit remove %s'",
+			len(list), list[0].ID)
 	}
 	note := fmt.Sprintf("Kit %s, which nobody said was saved, was revoked: a store has at most %d.", list[i].ID, maxKits)
 	return []string{note}, h.remove(ctx, list[i].ID)
 }
 
-// issue lets a key open the keyrings, brings these and the metadata to the drives, and writes the page.
+// issue wraps the master key with key, copies the keyrings and the metadata to the drives, and renders the kit.
 func (h *Kits) issue(ctx context.Context, key keyring.RecoveryKey) (out api.Kit, err error) {
 	k, rec, notes := h.assemble(ctx, key)
 	if err := h.node.Keys.Wrap(ctx, key.KEK()); err != nil {
@@ -265,13 +273,14 @@ func (h *Kits) issue(ctx context.Context, key keyring.RecoveryKey) (out api.Kit,
 	}
 	unlock := h.keys.master.lock()
 	err = h.keys.master.sendAll(ctx)
-	if unlock(); err != nil {
+	unlock()
+	if err != nil {
 		return out, fsapi.Errorf(fsapi.KindOf(err), "a metadata group did not take the key: try again when 'strake status' shows all groups (%w)", err)
 	}
 	if err := h.meta.PutSettingJSON(ctx, kitSetting+key.ID(), rec); err != nil {
 		return out, err
 	}
-	holders, err := h.ship(ctx, key.ID())
+	holders, err := h.flushAndVerify(ctx, key.ID())
 	if err != nil {
 		return out, err
 	}
@@ -283,8 +292,8 @@ func (h *Kits) issue(ctx context.Context, key keyring.RecoveryKey) (out api.Kit,
 	return out, err
 }
 
-// assemble collects the content of a kit. Keys from the server's environment may open more than its buckets, so
-// only the administrator of the machine gets them.
+// assemble collects the content of a kit. Bucket keys from the server's environment may grant access to more than
+// the store's buckets, so they are included only for a caller on the local socket.
 func (h *Kits) assemble(ctx context.Context, key keyring.RecoveryKey) (k *kit.Kit, rec *kitRecord, notes []string) {
 	k = &kit.Kit{Store: h.node.Owner().Store, Key: key, Lease: h.node.Config.Engine.Lease, Cluster: leader.CountNodes(h.nodes.Table.Members()) > 1}
 	rec = &kitRecord{Form: 1, Places: map[string]string{}}
@@ -327,8 +336,8 @@ func errNoKit(id string) error {
 }
 
 func (h *Kits) saved(ctx context.Context, req api.KitID) (api.Empty, error) {
-	h.changing.Lock()
-	defer h.changing.Unlock()
+	h.changeMu.Lock()
+	defer h.changeMu.Unlock()
 	id := strings.ToLower(req.ID)
 	if !h.isValid(id) {
 		return api.Empty{}, errNoKit(req.ID)
@@ -343,8 +352,8 @@ func (h *Kits) saved(ctx context.Context, req api.KitID) (api.Empty, error) {
 }
 
 func (h *Kits) revoke(ctx context.Context, req api.KitID) (out api.Warned, err error) {
-	h.changing.Lock()
-	defer h.changing.Unlock()
+	h.changeMu.Lock()
+	defer h.changeMu.Unlock()
 	id := strings.ToLower(req.ID)
 	if !h.isValid(id) {
 		return out, errNoKit(req.ID)
@@ -354,7 +363,9 @@ func (h *Kits) revoke(ctx context.Context, req api.KitID) (out api.Warned, err e
 	}
 	list, _ := h.list(ctx) // records that cannot be read must not keep a stolen kit valid
 	if remind(list).State == api.KitSaved && remind(slices.DeleteFunc(list, func(k api.KitInfo) bool { return k.ID == id })).State != api.KitSaved {
-		if err := rest.Confirm(ctx, "No other up-to-date recovery kit is saved: if this machine is lost, the files come back only with the password. 'strake kit' makes a new kit."); err != nil {
+		const loss = "No other up-to-date recovery kit is saved: if this machine is lost, the files come back only with the password. " +
+			"'strake kit' makes a new kit."
+		if err := rest.Confirm(ctx, loss); err != nil {
 			return out, err
 		}
 	}
@@ -382,7 +393,8 @@ func (h *Kits) remove(ctx context.Context, id string) error {
 	return h.meta.DeleteSetting(ctx, kitSetting+id)
 }
 
-// setKey is the part of a further group in making or revoking a kit, while a release before 0.23.0 leads group 0.
+// setKey adds or removes a kit's key in the keyring of a further group. Only a leader of group 0 that runs a
+// release before 0.23.0 calls it.
 func (h *Kits) setKey(ctx context.Context, req api.KitKey) (_ api.Empty, err error) {
 	var key keyring.RecoveryKey
 	switch {
@@ -399,7 +411,7 @@ func (h *Kits) setKey(ctx context.Context, req api.KitKey) (_ api.Empty, err err
 	default:
 		key = keyring.RecoveryKey(req.Key)
 		if err = h.node.Keys.Wrap(ctx, key.KEK()); err == nil {
-			_, err = h.ship(ctx, key.ID())
+			_, err = h.flushAndVerify(ctx, key.ID())
 		}
 	}
 	return api.Empty{}, err

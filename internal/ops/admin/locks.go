@@ -50,13 +50,13 @@ func (h *lockAdmin) listLocks(ctx context.Context, req api.Named) (api.Locks, er
 		out.Locks = append(out.Locks, locksOf(ctx, v, name, lockers)...)
 	}
 	for _, l := range h.routes.Locks(ctx, req.Name) {
-		if l.ProxiedOwner != nil && strings.HasPrefix(l.Client, h.routes.Host()+":") { // an earlier leader used other numbers
+		if l.ProxiedOwner != nil && strings.HasPrefix(l.Client, h.routes.Host()+":") { // only this leader's lock owners can be resolved here
 			l.Door, l.Client = describeOwner(vfs.LockOwner{Door: l.ProxiedOwner.Door, Owner: l.ProxiedOwner.Owner}, lockers)
 		}
 		l.ProxiedOwner = nil
 		out.Locks = append(out.Locks, l)
 	}
-	// That door knows the holders, and has locks of directories, too.
+	// Take WebDAV locks from the door instead, which knows their holders and also has the locks on directories.
 	out.Locks = slices.DeleteFunc(out.Locks, func(l api.Lock) bool { return l.Door == "webdav" })
 	for _, l := range h.webdav.Locks() {
 		if req.Name == "" || l.Volume == req.Name {
@@ -179,7 +179,8 @@ func (h *lockAdmin) freeLocks(ctx context.Context, req api.Named) (out api.Locks
 	}
 	n, ok := h.routes.FreeLocks(ctx, req.Name)
 	if out.Freed += n; !known && !ok {
-		return out, fsapi.Errorf(fsapi.NotExist, "no client %q has locks that can be freed: 'strake lock list' shows the holders (locks of programs on this machine end with the program)", req.Name)
+		return out, fsapi.Errorf(fsapi.NotExist, "no client %q has locks that can be freed: 'strake lock list' shows the holders "+
+			"(locks of programs on this machine end with the program)", req.Name)
 	}
 	return out, nil
 }

@@ -20,7 +20,8 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// This file words what a change gives up, for rest.Confirm (D25).
+// This file describes the protection that a change would give up: copies, snapshots or retention. The handlers
+// pass these descriptions to rest.Confirm before they change anything (D25).
 
 // tierDrives are drives that are meant to keep data, reachable or not.
 type tierDrives []drives.Entry
@@ -54,7 +55,7 @@ func (ds tierDrives) where() string {
 	return "on drive " + names
 }
 
-// possible returns the pinned copies as far as the drives can hold them.
+// possible returns the non-evictable copies, reduced to the replicas and shards for which there are drives.
 func (ds tierDrives) possible(copies []policy.Copy) (out []policy.Copy) {
 	for _, c := range copies {
 		n := len(ds.on(c.Tier))
@@ -74,8 +75,9 @@ func (ds tierDrives) inBucket(copies []policy.Copy) bool {
 	})
 }
 
-// consequence says which failures are no longer survived when the possible copies from, on the drives before, become
-// to, on the drives after. It is empty, or ends a sentence.
+// consequence describes the fault tolerance that is lost when the copies change from from to to, and the drives
+// from before to after. Both lists of copies must come from possible. The result completes a sentence, or is
+// empty.
 func consequence(before tierDrives, from []policy.Copy, after tierDrives, to []policy.Copy) (text string) {
 	switch was, now := tolerance.FatalDrives(from), tolerance.FatalDrives(to); {
 	case now == 0:
@@ -127,7 +129,7 @@ func confirmPolicy(ctx context.Context, table *drives.Table, where string, from,
 }
 
 // confirmAt confirms a change of the policy at a path.
-func (h *pathAdmin) confirmAt(ctx context.Context, p place, change policy.Change) error {
+func (h *pathAdmin) confirmAt(ctx context.Context, p resolvedPath, change policy.Change) error {
 	var own, above policy.Policy
 	err := h.meta.View(ctx, p.v.ID, func(tx *meta.Tx) error {
 		in, err := tx.Inode(p.attr.Ino)
@@ -144,7 +146,7 @@ func (h *pathAdmin) confirmAt(ctx context.Context, p place, change policy.Change
 		return err
 	}
 	next := change.Apply(own)
-	if err := h.drives.CheckPolicy(change.Asks(next, next.Or(above)), next.Or(above)); err != nil { // before anybody is asked
+	if err := h.drives.CheckPolicy(change.Asks(next, next.Or(above)), next.Or(above)); err != nil { // reject an invalid policy before asking for confirmation
 		return err
 	}
 	where := "in " + p.path
@@ -167,8 +169,8 @@ func (h *Volumes) confirmVolume(ctx context.Context, rec *meta.Volume, next poli
 	return confirmPolicy(ctx, h.drives, "in the volume"+h.buckets.alsoBuckets(ctx, rec.Name), root.Or(rec.Policy), root.Or(next), h.config.GC.Grace)
 }
 
-// LossesWithout describes the copies that policies ask for, and that would have no place if some drives took no more
-// data. what names those drives, as in "drive disk2".
+// LossesWithout describes the storage policies that could no longer be met if the given drives took no more data.
+// what names those drives, as in "drive disk2".
 func (h *Drives) LossesWithout(ctx context.Context, what string, ids ...fsapi.DriveID) (losses []string, err error) {
 	before := tierDrives(slices.DeleteFunc(h.drives.List(), func(e drives.Entry) bool { return !h.drives.Wanted(e.DriveRecord).Writable() }))
 	after := slices.DeleteFunc(slices.Clone(before), func(e drives.Entry) bool { return slices.Contains(ids, e.ID) })
@@ -188,13 +190,14 @@ func (h *Drives) LossesWithout(ctx context.Context, what string, ids ...fsapi.Dr
 	}
 	graces, gerr := meta.Graces{Store: h.meta}.List(ctx)
 	if slices.ContainsFunc(graces, func(g meta.Grace) bool { return !fsapi.Covers(after.possible(g.Held), before.possible(g.Held)) }) {
-		losses = append(losses, "Without "+what+", the surplus copies that 'strake status' lists have no place, and their change can no longer be undone for free.")
+		losses = append(losses, "Without "+what+", the surplus copies that 'strake status' lists have no place, "+
+			"and their change can no longer be undone for free.")
 	}
 	return losses, errors.Join(err, gerr)
 }
 
-// confirmWithout confirms that a drive takes no more data for its tier, together with further losses. Policies that
-// cannot be read must not keep a dead drive in the store.
+// confirmWithout asks for confirmation before a drive stops taking data for its tier, and includes the further
+// losses. It ignores unreadable policies, which must not prevent the removal of a dead drive.
 func (h *Drives) confirmWithout(ctx context.Context, name string, further ...string) error {
 	id := h.drives.ByName(name)
 	rec, _ := h.drives.Record(id)
@@ -202,7 +205,8 @@ func (h *Drives) confirmWithout(ctx context.Context, name string, further ...str
 	return rest.Confirm(ctx, append(further, losses...)...)
 }
 
-// confirmReplacement confirms a new drive that has another tier than the old one, or is in the house or in this machine while that was not.
+// confirmReplacement asks for confirmation if the new drive is on another tier than the old one, or brings its
+// copies from a NAS into this machine or from a bucket to this site.
 func (h *Drives) confirmReplacement(ctx context.Context, id fsapi.DriveID, req *api.DriveReplace) error {
 	var losses []string
 	old := h.drives.Get(id)
@@ -218,7 +222,8 @@ func (h *Drives) confirmReplacement(ctx context.Context, id fsapi.DriveID, req *
 	return rest.Confirm(ctx, losses...)
 }
 
-// setSchedule confirms a schedule that keeps fewer snapshots, and sets it. also is inheritance.alsoBuckets.
+// setSchedule sets a snapshot schedule, after confirmation if it protects less than the current one. also is the
+// result of inheritance.alsoBuckets.
 func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet, also string) (api.Schedule, error) {
 	v, err := h.volumes.Get(req.Volume)
 	if err != nil {
@@ -255,14 +260,16 @@ func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet, al
 	switch {
 	case len(fewer) == 0:
 	case left == 0:
-		losses = append(losses, "Without a schedule no more snapshots are taken: a file that is overwritten, or encrypted by ransomware, can only be brought back from the existing ones.")
+		losses = append(losses, "Without a schedule no more snapshots are taken: "+
+			"a file that is overwritten, or encrypted by ransomware, can only be brought back from the existing ones.")
 	default:
-		losses = append(losses, "The schedule keeps "+strings.Join(fewer, ", and ")+". The older ones are deleted at once, with the versions of files that only they have.")
+		losses = append(losses, "The schedule keeps "+strings.Join(fewer, ", and ")+
+			". The older ones are deleted at once, with the versions of files that only they have.")
 	}
 	if len(losses) > 0 && also != "" {
 		losses = append(losses, "That holds in volume "+v.Name()+also+".")
 	}
-	if !was.Protected || rest.FromServer(ctx) { // others are refused, and need no question first
+	if !was.Protected || rest.FromServer(ctx) { // SetSchedule refuses other callers, so do not ask them
 		if err := rest.Confirm(ctx, losses...); err != nil {
 			return api.Schedule{}, err
 		}
@@ -270,7 +277,8 @@ func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet, al
 	return h.volumes.SetSchedule(ctx, req)
 }
 
-// retentionLosses describes how a file is held less by next than by was. Only an override shortens a period.
+// retentionLosses describes the protection that a file loses when its retention changes from was to next. Only an
+// override can shorten a retention period.
 func retentionLosses(path string, was, next policy.Retained, override bool, now time.Time) (losses []string) {
 	if was.Hold && !next.Hold {
 		losses = append(losses, "The legal hold no longer protects "+path+" from change and deletion.")

@@ -48,7 +48,7 @@ func (h *Drives) lostFiles(ctx context.Context, req api.LostReq) (api.LostFiles,
 	})
 }
 
-// FilesOf adds up the segments that each visits, and names up to limit of their files.
+// FilesOf sums the segments that the iterator each yields, and lists up to limit of the files that use them.
 func (h *Drives) FilesOf(ctx context.Context, limit int, each func(func(meta.SegmentUse) bool) error) (api.LostFiles, error) {
 	out := api.LostFiles{OnlyHere: api.OnlyHere{Listed: []api.OnlySegment{}}, Files: []api.LostFile{}}
 	if limit = cmp.Or(limit, api.LostFilesLimit); limit < 0 || limit > maxLostFiles {
@@ -64,7 +64,8 @@ func (h *Drives) FilesOf(ctx context.Context, limit int, each func(func(meta.Seg
 			if v := h.volumes.ByID(s.Volume); v != nil {
 				one.Volume = v.Name()
 			}
-			listed[s.ID], out.Listed = len(out.Listed), append(out.Listed, one)
+			listed[s.ID] = len(out.Listed)
+			out.Listed = append(out.Listed, one)
 		}
 		return true
 	})
@@ -90,10 +91,13 @@ func lostFile(f *meta.AffectedFile) api.LostFile {
 	return api.LostFile{Volume: f.Volume, Path: f.Path, Snapshot: f.Snapshot, Trashed: f.Trashed, Retained: f.Retained, Bytes: f.Bytes}
 }
 
-// RetainedOn checks that drives may be given up with the segments that each visits. It fails with
-// fsapi.Immutable while one of them can still read data of a retained file; advice says how to move
-// that data. Otherwise it returns a note that names the retained files which are lost, or "".
-func (h *Drives) RetainedOn(ctx context.Context, ids []fsapi.DriveID, each func(func(meta.SegmentUse) bool) error, what, advice string) (note string, err error) {
+// RetainedOn keeps a forced drive removal from bypassing retention. The iterator each yields the segments that
+// would be lost with the drives ids. RetainedOn fails with fsapi.Immutable if one of the drives can still read
+// such data of a file under retention; what names the drives, and advice explains how to move the data. Otherwise
+// it returns a note that names the retained files which are already lost, or "".
+func (h *Drives) RetainedOn(
+	ctx context.Context, ids []fsapi.DriveID, each func(func(meta.SegmentUse) bool) error, what, advice string,
+) (note string, err error) {
 	segments := map[fsapi.SegmentID]bool{}
 	var lost, readable api.LostFiles
 	err = each(func(s meta.SegmentUse) bool {

@@ -35,15 +35,16 @@ type MasterKey struct {
 	backups  *backup.Manager
 	failover bool
 
-	turn chan struct{} // see lock
+	sem  chan struct{} // a mutex: see lock
 	sent sync.Map      // the last keyDelivery to each member.NodeID, and for each group
 }
 
-// keyDelivery is one message with the keys. It is repeated only if a field changes.
+// keyDelivery identifies one transfer of the keys to a node. A successful one is repeated only if a field
+// changes, as after a restart, an election or a change of the keyring.
 type keyDelivery struct {
-	node       member.NodeID // 0: this one
+	node       member.NodeID // 0 means this node
 	started    int64         // as in peer.NodeStatus
-	votes      bool          // in a further group, or is about to; otherwise it forgets the keys
+	votes      bool          // the node is, or is about to be, a voter of a further group; otherwise it must drop the keys
 	group      uint32        // as datadir.SharedKeys.Reseal
 	term       uint64        // of that group
 	generation uint64        // of group 0's keyring
@@ -52,9 +53,10 @@ type keyDelivery struct {
 const (
 	masterKeyInterval = 2 * time.Second
 	resealTimeout     = time.Minute      // every voter may have to derive a key from the password
-	electionWait      = 15 * time.Second // for which a command waits for a group's leader
+	electionWait      = 15 * time.Second // how long a command waits for a group to elect a leader
 
-	// resealedSetting is the prefix of the settings which say that a group has had the master key. Its number follows.
+	// resealedSetting, followed by a group's number, names the setting which records that the group's keyring has
+	// been resealed with the master key.
 	resealedSetting = "keys.resealed."
 )
 
@@ -69,7 +71,8 @@ func (h *MasterKey) Run(ctx context.Context) error {
 		m, changed := h.host.Map()
 		unlock := h.lock()
 		err := h.send(ctx, false)
-		if unlock(); err != nil && !errors.Is(err, fsapi.NoDevice) && ctx.Err() == nil && err.Error() != logged {
+		unlock()
+		if err != nil && !errors.Is(err, fsapi.NoDevice) && ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
 			h.node.Log.Warn("not all groups have the master key; trying again", "err", err)
 		}
@@ -88,19 +91,22 @@ func (h *MasterKey) Run(ctx context.Context) error {
 
 // lock is held while keys are sent or the password is changed, so that no node gets half of a change.
 func (h *MasterKey) lock() (unlock func()) {
-	h.turn <- struct{}{}
-	return func() { <-h.turn }
+	h.sem <- struct{}{}
+	return func() { <-h.sem }
 }
 
-// shared reports whether no voter of an earlier release can need this group's keyring.
+// shared reports whether the groups may share the master key, which requires that no voter runs an earlier
+// release.
 func (h *MasterKey) shared() bool {
 	m, _ := h.host.Map()
 	return m != nil || !h.failover && datadir.AllowsFormat(h.node, keyring.Format16)
 }
 
-var errOwnKeys = fsapi.Errorf(fsapi.Busy, "further metadata groups have keys of their own until all nodes run Strake 0.23.0 or later: finish the upgrade first, and remove data.max_format if it is set")
+var errOwnKeys = fsapi.Errorf(fsapi.Busy, "further metadata groups have keys of their own until all nodes run Strake 0.23.0 or later: "+
+	"finish the upgrade first, and remove data.max_format if it is set")
 
-// reseal is the part of a further group's leader. The keyring changes in one step, and the rest is repeated after a crash.
+// reseal runs on the leader of a further group, and seals its keyring with the master key. The keyring is
+// replaced atomically, and the other steps are repeated after a crash.
 func (h *MasterKey) reseal(ctx context.Context, k datadir.SharedKeys) error {
 	if !h.shared() {
 		return errOwnKeys
@@ -121,18 +127,19 @@ func (h *MasterKey) checkChange() error {
 	switch first := h.node.Config.Group == 0; {
 	case !first && h.shared():
 		return fsapi.Errorf(fsapi.Invalid, "all groups share the password and the other keys: run the command without --group")
-	case first && !h.shared() && (len(h.host.States()) > 0 || !h.routes.Empty()): // a node that joins meanwhile has no parts
+	case first && !h.shared() && (len(h.host.States()) > 0 || !h.routes.Empty()): // routes too, since a node that has just joined hosts no group yet
 		return errOwnKeys
 	}
 	return nil
 }
 
-// checkVoters is leader.CheckProtection for the voters of all groups.
+// checkVoters extends leader.CheckProtection to the voters of all groups.
 func (h *MasterKey) checkVoters() error {
 	m, _ := h.host.Map()
 	for _, p := range h.nodes.Peers() {
 		if p.Unreachable() != nil && votesInGroup(m, p.Number) {
-			return fsapi.Errorf(fsapi.Busy, "voter %s is unreachable, and would miss the change of its password file: start it, or remove it from the cluster", m.Member(p.Number).Name)
+			return fsapi.Errorf(fsapi.Busy, "voter %s is unreachable, and would miss the change of its password file: "+
+				"start it, or remove it from the cluster", m.Member(p.Number).Name)
 		}
 	}
 	return leader.CheckProtection(h.nodes)
@@ -146,14 +153,14 @@ func votesInGroup(m *peer.Map, id member.NodeID) bool {
 	})
 }
 
-// publish brings a change of the wrappings to the keyrings of all groups, and to their drives. After an error, Run goes on.
-// REQUIRES lock.
+// publish applies a change of the wrappings to the keyrings of all groups, and to the copies on their drives.
+// After an error, Run keeps retrying. REQUIRES lock.
 func (h *MasterKey) publish(ctx context.Context) error {
 	err := h.sendAll(ctx)
 	return fsapi.Wrap(fsapi.KindOf(err), err, "the change is made, and Strake completes it by itself, but the former keys may still open a group")
 }
 
-// sendAll is send with all, and waits for elections. REQUIRES lock.
+// sendAll repeats every delivery, and retries for up to electionWait while a group has no leader. REQUIRES lock.
 func (h *MasterKey) sendAll(ctx context.Context) error {
 	for end := time.Now().Add(electionWait); h.node.Config.Group == 0; {
 		err := h.send(ctx, true)
@@ -170,7 +177,8 @@ func (h *MasterKey) plan(m *peer.Map) (nodes, leaders []keyDelivery, err error) 
 	add := func(d keyDelivery, parts map[uint32]peer.GroupPartState) {
 		nodes = append(nodes, d)
 		for number, p := range parts {
-			if d.group, d.term = number, p.Term; d.votes && (p.Term > found[number].term || m == nil) && !m.Group(number).Removed {
+			d.group, d.term = number, p.Term
+			if d.votes && (p.Term > found[number].term || m == nil) && !m.Group(number).Removed {
 				found[number] = d
 			}
 		}
@@ -251,7 +259,7 @@ func (h *MasterKey) deliver(ctx context.Context, d keyDelivery, flush bool) (err
 	return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprint("group ", d.group))
 }
 
-// opens reports whether a group is known to open through group 0's keyring.
+// opens reports whether a group's keyring is known to be sealed with the master key of group 0.
 func (h *MasterKey) opens(ctx context.Context, number uint32) bool {
 	_, err := h.meta.Setting(ctx, fmt.Sprint(resealedSetting, number))
 	return err == nil

@@ -32,9 +32,11 @@ type Metadata struct {
 	failover bool
 }
 
+// flush writes back all volumes and copies the metadata to the drives, in all groups. Callers that also need all
+// pending copies written then poll wal.
 func (h *Metadata) flush(ctx context.Context, _ api.Empty) (api.Empty, error) {
-	h.buckets.passOn(ctx, "") // wal reports a failure
-	h.drives.ProbeSoon()      // a bucket may have returned during its backoff
+	h.buckets.propagate(ctx, "") // wal reports a failure
+	h.drives.ProbeSoon()         // a bucket may have returned during its backoff
 	for _, v := range h.volumes.All() {
 		if err := v.Local.Syncfs(ctx); err != nil {
 			return api.Empty{}, err
@@ -108,7 +110,8 @@ func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
 		out.SkipReasons = append(out.SkipReasons, d.String())
 	}
 	if len(r.Collect.Lagging) > 0 {
-		out.SkipReasons = append(out.SkipReasons, "dead data stays on drives whose copy of the metadata is behind, until they catch up: 'strake status' names them")
+		out.SkipReasons = append(out.SkipReasons,
+			"dead data stays on drives whose copy of the metadata is behind, until they catch up: 'strake status' names them")
 	}
 	if packed.Waiting > 0 {
 		out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("%d frames or more stay in the journal for now: %v", packed.Waiting, packed.WaitCause))
@@ -130,8 +133,10 @@ func (h *Metadata) pack(ctx context.Context) (upkeep.PackReport, error) {
 	return r, errors.Join(append(errs, err)...)
 }
 
-// errNotNow refuses what is safe only while no other leader can have begun to write (see upkeep).
-var errNotNow = fsapi.Errorf(fsapi.NotSupported, "--now is not available in a cluster with failover: writes of an earlier leader may still be in flight. Without --now, it is done once they are certain to have ended")
+// errNotNow rejects --now in a cluster with failover. Skipping the GC delay is safe only if no other leader can
+// have writes in flight (see package upkeep).
+var errNotNow = fsapi.Errorf(fsapi.NotSupported, "--now is not available in a cluster with failover: "+
+	"writes of an earlier leader may still be in flight. Without --now, it is done once they are certain to have ended")
 
 func backupFailed(err error) api.MetaBackupEvent {
 	return api.MetaBackupEvent{End: true, Error: err.Error()}

@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
-// mirrored returns copies with one more on a tier: a first one there, or a second replica. A tier that survives a
-// drive already is left as it is. No other copy changes.
+// mirrored returns copies with one more copy on tier: a first one there, or a second replica. It leaves the tier
+// unchanged if it already tolerates a drive failure.
 func mirrored(copies []policy.Copy, tier string) ([]policy.Copy, error) {
 	copies = slices.Clone(copies)
 	switch i := slices.IndexFunc(copies, func(c policy.Copy) bool { return c.Tier == tier }); {
@@ -24,14 +24,15 @@ func mirrored(copies []policy.Copy, tier string) ([]policy.Copy, error) {
 		}
 		return slices.Insert(copies, at, policy.Copy{Tier: tier, Replicas: 1}), nil
 	case copies[i].Evictable:
-		return nil, fsapi.Errorf(fsapi.Invalid, "tier %s keeps only the files that were used lately (copies=%s), and may be too small for all: choose other copies with 'strake setup'", tier, policy.Copies(copies))
+		return nil, fsapi.Errorf(fsapi.Invalid, "tier %s keeps only the files that were used lately (copies=%s), and may be too small for all: "+
+			"choose other copies with 'strake setup'", tier, policy.Copies(copies))
 	case copies[i].FaultTolerance() == 0:
 		copies[i] = policy.Copy{Tier: tier, Replicas: 2}
 	}
 	return copies, nil
 }
 
-// planMirror says what mirror would do.
+// planMirror is a dry run of mirror.
 func (h *pathAdmin) planMirror(ctx context.Context, req api.MirrorReq) (out api.Mirror, err error) {
 	v, err := h.volumes.Get(req.Volume)
 	if err != nil {
@@ -57,7 +58,8 @@ func (h *pathAdmin) planMirror(ctx context.Context, req api.MirrorReq) (out api.
 		on := ds.on(c.Tier)
 		switch {
 		case c.Tier == req.Tier && len(on) < c.Width():
-			return out, fsapi.Errorf(fsapi.Invalid, "another copy needs another drive of tier %s: add one with 'strake drive add NAME PATH --tier %[1]s --mirror'", c.Tier)
+			return out, fsapi.Errorf(fsapi.Invalid, "another copy needs another drive of tier %s: "+
+				"add one with 'strake drive add NAME PATH --tier %[1]s --mirror'", c.Tier)
 		case c.Evictable || len(on) == 0:
 		case c.K > 0:
 			places = append(places, "with parity "+on.where())
@@ -93,7 +95,7 @@ func (h *pathAdmin) mirror(ctx context.Context, req api.MirrorReq) (api.Mirror, 
 		set, err = h.setPolicy(ctx, api.PolicySet{Volume: req.Volume, Path: "/", Policy: "copies=" + out.Copies})
 		out.Note = problem.Lines(out.Note, set.Warning)
 	} else if err == nil {
-		out.Note = problem.Lines(out.Note, h.buckets.passOn(ctx, req.Volume))
+		out.Note = problem.Lines(out.Note, h.buckets.propagate(ctx, req.Volume))
 	}
 	return out, err
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// pathAdmin answers for a path: storage policy, quota, usage, layout and tiers.
+// pathAdmin handles the requests about a path: storage policy, quota, usage, layout and tiers.
 type pathAdmin struct {
 	meta    *meta.Store
 	drives  *drives.Table
@@ -34,8 +34,8 @@ type pathAdmin struct {
 	ownVolume func(ctx context.Context, name string) (*volumes.Volume, *access.View, error)
 }
 
-// place is a resolved path of a volume.
-type place struct {
+// resolvedPath is a file or directory with its volume.
+type resolvedPath struct {
 	v    *volumes.Volume
 	name string
 	attr fsapi.Attr
@@ -43,12 +43,12 @@ type place struct {
 }
 
 // find resolves a request's path, not following a symlink at its end.
-func find(ctx context.Context, table *volumes.Table, req api.PathReq) (place, error) {
+func find(ctx context.Context, table *volumes.Table, req api.PathReq) (resolvedPath, error) {
 	v, err := table.Get(req.Volume)
 	if err != nil {
-		return place{}, err
+		return resolvedPath{}, err
 	}
-	p := place{v: v, name: v.Name()}
+	p := resolvedPath{v: v, name: v.Name()}
 	if p.attr, err = vfs.Walk(ctx, v.Local, volumes.Admin, req.Path, false); err != nil {
 		return p, err
 	}
@@ -63,11 +63,14 @@ func (h *pathAdmin) showPolicy(ctx context.Context, req api.PathReq) (api.Policy
 	if err != nil {
 		return api.Policy{}, err
 	}
-	own, holds, err := p.v.Local.EffectivePolicy(ctx, p.attr.Ino)
+	own, effective, err := p.v.Local.EffectivePolicy(ctx, p.attr.Ino)
 	if err != nil {
 		return api.Policy{}, err
 	}
-	out := api.Policy{Path: p.path, Explicit: own.String(), Effective: holds.String(), Backlog: Backlog(ctx, h.upkeep), Note: h.drives.CrowdingWarning(holds.Copies)}
+	out := api.Policy{
+		Path: p.path, Explicit: own.String(), Effective: effective.String(),
+		Backlog: Backlog(ctx, h.upkeep), Note: h.drives.CrowdingWarning(effective.Copies),
+	}
 	out.Relayouts, err = h.jobs.relayoutsOf(ctx, p)
 	for i := range out.Relayouts {
 		j, group := &out.Relayouts[i], h.jobs.node.Config.Group
@@ -97,7 +100,7 @@ func (h *pathAdmin) setPolicy(ctx context.Context, req api.PolicySet) (api.Polic
 	}
 	var behind string
 	if p.attr.Ino == fsapi.RootIno {
-		behind = h.buckets.passOn(ctx, p.name)
+		behind = h.buckets.propagate(ctx, p.name)
 	}
 	out, err := h.showPolicy(ctx, at)
 	out.Warning = behind
@@ -134,13 +137,13 @@ func (h *pathAdmin) info(ctx context.Context, req api.PathReq) (api.Info, error)
 	if err != nil {
 		return api.Info{}, err
 	}
-	_, holds, err := p.v.Local.EffectivePolicy(ctx, p.attr.Ino)
+	_, effective, err := p.v.Local.EffectivePolicy(ctx, p.attr.Ino)
 	if err != nil {
 		return api.Info{}, err
 	}
 	out := api.Info{
 		Path: p.path, Ino: p.attr.Serial(), Volume: p.name, Type: api.TypeName(p.attr.Type),
-		Size: p.attr.Size, Used: p.attr.Used, Policy: holds.String(),
+		Size: p.attr.Size, Used: p.attr.Used, Policy: effective.String(),
 	}
 	if p.attr.Type == fsapi.TypeDirectory {
 		d, err := h.du(ctx, api.DuReq{Volume: req.Volume, Path: req.Path})
@@ -215,7 +218,10 @@ func (h *pathAdmin) explainSegment(ctx context.Context, id fsapi.SegmentID, out 
 	if err != nil {
 		return err
 	}
-	x := api.ExplainSegment{ID: id.String(), Size: use.Size, LiveBytes: use.LiveBytes, WantedCopies: copiesText(use.Want), ToleratedFailures: survives(h.drives, h.upkeep, &use.Segment)}
+	x := api.ExplainSegment{
+		ID: id.String(), Size: use.Size, LiveBytes: use.LiveBytes, WantedCopies: copiesText(use.Want),
+		ToleratedFailures: survives(h.drives, h.upkeep, &use.Segment),
+	}
 	for i := range use.Copies {
 		x.Copies = append(x.Copies, h.explainCopy(&use.Copies[i]))
 	}
@@ -269,8 +275,8 @@ func (h *pathAdmin) segmentUse(ctx context.Context, id fsapi.SegmentID) (use met
 	return use, err
 }
 
-// eachFile calls fn for the regular files at and below a place.
-func (h *pathAdmin) eachFile(ctx context.Context, p place, fn func(*fsapi.Attr) error) error {
+// eachFile calls fn for the regular files at and below p.
+func (h *pathAdmin) eachFile(ctx context.Context, p resolvedPath, fn func(*fsapi.Attr) error) error {
 	return treeWalk{fs: p.v.Local, visit: func(a *fsapi.Attr) error {
 		if a.Type != fsapi.TypeRegular {
 			return nil

@@ -47,9 +47,9 @@ func joinPending(queued, rebuilding []api.Pending) []api.Pending {
 		}
 		q := &list[at]
 		q.Job = p.Job
-		for _, owed := range p.Missing {
-			if !slices.Contains(q.Missing, owed) {
-				q.Missing = append(q.Missing, owed)
+		for _, missing := range p.Missing {
+			if !slices.Contains(q.Missing, missing) {
+				q.Missing = append(q.Missing, missing)
 			}
 		}
 	}
@@ -117,12 +117,12 @@ func (h *Copies) pending(ctx context.Context, req api.PendingReq) (api.PendingLi
 }
 
 // queued returns the first entries of the queue after a segment.
-func (h *Copies) queued(ctx context.Context, after fsapi.SegmentID, most int, tiers map[string]bool) (out []api.Pending, err error) {
-	for len(out) < most {
+func (h *Copies) queued(ctx context.Context, after fsapi.SegmentID, limit int, tiers map[string]bool) (out []api.Pending, err error) {
+	for len(out) < limit {
 		var list []meta.Pending
 		if err := h.meta.Pending(ctx, after, func(p meta.Pending) bool {
 			list = append(list, p)
-			return len(out)+len(list) < most
+			return len(out)+len(list) < limit
 		}); err != nil || len(list) == 0 {
 			return out, err
 		}
@@ -145,23 +145,23 @@ func (h *Copies) queued(ctx context.Context, after fsapi.SegmentID, most int, ti
 }
 
 // rebuilding returns the first segments after the given one that jobs are rebuilding.
-func (h *Copies) rebuilding(ctx context.Context, after fsapi.SegmentID, most int, tiers map[string]bool) (out []api.Pending, err error) {
+func (h *Copies) rebuilding(ctx context.Context, after fsapi.SegmentID, limit int, tiers map[string]bool) (out []api.Pending, err error) {
 	jobs, err := h.jobs.latest()
 	if err != nil {
 		return nil, err
 	}
 	jobs = slices.DeleteFunc(jobs, func(j job.Job) bool { return !upkeep.IsRebuild(j) || j.State == job.Done || j.State == job.Cancelled })
-	err = h.upkeep.EachRebuilding(ctx, jobs, after, func(s *meta.SegmentUse, owed []fsapi.CopySpec, by job.Job) bool {
+	err = h.upkeep.EachRebuilding(ctx, jobs, after, func(s *meta.SegmentUse, missing []fsapi.CopySpec, by job.Job) bool {
 		p := api.Pending{
 			Segment: s.ID.String(), Size: s.Size, Since: by.Created, NextAttempt: by.Created, Error: problem.FirstLine(by.Err),
 			BlockedBy: fmt.Sprintf("job %d (%s), %v", by.ID, h.jobs.Name(by), by.State), Job: by.ID,
 		}
-		for _, c := range owed {
+		for _, c := range missing {
 			p.Missing = append(p.Missing, c.Tier+":"+policy.Layout(c))
 			tiers[c.Tier] = true
 		}
 		out = append(out, p)
-		return len(out) < most
+		return len(out) < limit
 	})
 	return out, err
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// peopleAdmin adds people, changes passwords and shares folders.
+// peopleAdmin manages people, which are users with a password and a private folder, and their shared folders.
 type peopleAdmin struct {
 	users   *iam.Table
 	access  *access.Checker
@@ -30,7 +30,7 @@ type peopleAdmin struct {
 
 	refuseDevice func(context.Context) error // as snapshotAdmin.refuseDevice
 
-	adding sync.Mutex // held while a person is added
+	addMu sync.Mutex // held while a person is added
 }
 
 func (h *peopleAdmin) endpoints() []rest.Endpoint {
@@ -44,23 +44,24 @@ func (h *peopleAdmin) endpoints() []rest.Endpoint {
 	}
 }
 
-// homePath is the private folder of a user.
+// homePath returns the path of a user's private folder.
 func homePath(name string) string { return "/" + iam.HomeBucket + "/" + name }
 
-// add makes the folder first and the user last. What a crash leaves is an empty folder, which the next attempt takes.
+// add creates a person. It creates the folder first and the user last, so a crash leaves only an empty folder,
+// which the next attempt reuses.
 func (h *peopleAdmin) add(ctx context.Context, req api.PersonAdd) (api.Person, error) {
-	h.adding.Lock()
-	defer h.adding.Unlock()
+	h.addMu.Lock()
+	defer h.addMu.Unlock()
 	name, err := h.checkPerson(ctx, &req)
 	if err != nil {
 		return api.Person{}, err
 	}
 	made, err := h.makeHome(ctx, name, req.ReuseFolder)
 	if err == nil {
-		err = h.giveHome(ctx, name, &req)
+		err = h.createOwner(ctx, name, &req)
 	}
 	if err != nil {
-		if made { // if this fails, too, the next attempt takes the folder
+		if made { // best effort: the next attempt reuses an empty folder
 			h.removeHome(context.WithoutCancel(ctx), name)
 		}
 		return api.Person{}, err
@@ -68,7 +69,7 @@ func (h *peopleAdmin) add(ctx context.Context, req api.PersonAdd) (api.Person, e
 	return api.Person{Name: name, HomeDir: homePath(name), Admin: req.Admin}, nil
 }
 
-// checkPerson returns the user's name for a request that has nothing wrong.
+// checkPerson validates a request, and returns the normalized user name.
 func (h *peopleAdmin) checkPerson(ctx context.Context, req *api.PersonAdd) (string, error) {
 	name, err := iam.PersonName(req.Name)
 	if err == nil {
@@ -92,7 +93,8 @@ func (h *peopleAdmin) checkPerson(ctx context.Context, req *api.PersonAdd) (stri
 	}
 	for _, u := range h.users.Users() {
 		if who, err := h.users.Identity(u.Name); err == nil && b.OwnedBy(who) && !administers(who) {
-			return "", fsapi.Errorf(fsapi.Conflict, "the user %s owns /%s and could read every private folder in it: rename it first ('strake mv')", u.Name, iam.HomeBucket)
+			return "", fsapi.Errorf(fsapi.Conflict, "the user %s owns /%s and could read every private folder in it: rename it first ('strake mv')",
+				u.Name, iam.HomeBucket)
 		}
 	}
 	return name, nil
@@ -100,7 +102,8 @@ func (h *peopleAdmin) checkPerson(ctx context.Context, req *api.PersonAdd) (stri
 
 func administers(who *iam.Identity) bool { return (&access.Grant{User: who}).Administers() }
 
-// refuseAmbiguous refuses a directory at the root of the default volume that policies cannot tell from another volume.
+// refuseAmbiguous rejects a top-level directory of the default volume that has the name of another volume. Access
+// policies cannot distinguish the two.
 func (h *peopleAdmin) refuseAmbiguous(top string) error {
 	if slices.Contains(h.volumes.Names()[1:], top) {
 		return fsapi.Errorf(fsapi.Conflict, "a right to /%s would also hold in the volume %s: rename one of them first", top, top)
@@ -108,7 +111,7 @@ func (h *peopleAdmin) refuseAmbiguous(top string) error {
 	return nil
 }
 
-// makeHome makes a private folder. One that is there must be empty, unless keep is set.
+// makeHome creates a private folder. An existing one must be empty, unless keep is set.
 func (h *peopleAdmin) makeHome(ctx context.Context, name string, keep bool) (made bool, err error) {
 	fs, _, err := h.volumes.Volume("")
 	if err != nil {
@@ -132,10 +135,11 @@ func (h *peopleAdmin) makeHome(ctx context.Context, name string, keep bool) (mad
 		return false, err
 	}
 	return false, fsapi.InField("keep_folder", fsapi.Errorf(fsapi.Exist,
-		"%s is there already and has files, perhaps of an earlier %s: move it away, choose another name, or give it to the new person (--keep-folder)", path, name))
+		"%s is there already and has files, perhaps of an earlier %s: move it away, choose another name, or give it to the new person (--keep-folder)",
+		path, name))
 }
 
-// plainWalk finds a directory without following symbolic links, as policies do. path is clean.
+// plainWalk resolves a clean path to an ordinary directory. Like access policies, it does not follow symlinks.
 func plainWalk(ctx context.Context, fs vfs.FS, c *fsapi.Cred, path string) (a fsapi.Attr, err error) {
 	if a, err = fs.Getattr(ctx, fsapi.RootIno); err != nil {
 		return a, err
@@ -173,8 +177,8 @@ func (h *peopleAdmin) removeHome(ctx context.Context, name string) {
 	}
 }
 
-// giveHome makes the user of a private folder that is there.
-func (h *peopleAdmin) giveHome(ctx context.Context, name string, req *api.PersonAdd) error {
+// createOwner sets the quota of an existing private folder, and creates the user who owns it.
+func (h *peopleAdmin) createOwner(ctx context.Context, name string, req *api.PersonAdd) error {
 	p, err := find(ctx, h.volumes, api.PathReq{Path: homePath(name)})
 	if err != nil {
 		return err
@@ -184,7 +188,7 @@ func (h *peopleAdmin) giveHome(ctx context.Context, name string, req *api.Person
 			return fsapi.InField("quota_bytes", err)
 		}
 	}
-	if !req.ReuseFolder { // shares of an earlier folder at this path would open the new one
+	if !req.ReuseFolder { // shares of an earlier folder at this path would expose the new one
 		home := iam.Folder{Bucket: iam.HomeBucket, Key: name}
 		old, err := h.findShares(ctx, func(sh *locatedShare) bool { return sh.Volume == "" && home.Holds(sh.at) })
 		if err == nil {
@@ -197,7 +201,7 @@ func (h *peopleAdmin) giveHome(ctx context.Context, name string, req *api.Person
 	if err := retireLeftovers(ctx, h.users, h.access, name); err != nil {
 		return err
 	}
-	u := iam.User{Name: name} // uid 0, so that policies alone decide: what an administrator uploads belongs to root
+	u := iam.User{Name: name} // uid 0 leaves access to the policies; files that an administrator uploads belong to root
 	if req.Admin {
 		u.Policies = []string{iam.Administrator}
 	}
@@ -227,7 +231,8 @@ func (h *peopleAdmin) setPassword(ctx context.Context, req api.PasswordChange) (
 	return api.Empty{}, h.access.Revoke(ctx, func() error { return h.users.SetPassword(ctx, name, req.Password) })
 }
 
-// checkOld takes no access key in place of the password: a lost device must not be able to take the account over.
+// checkOld verifies a user's current password. It accepts no access key instead, so that a lost device cannot
+// take over the account.
 func (h *peopleAdmin) checkOld(ctx context.Context, name, old string) error {
 	if !h.users.HasPassword(name) {
 		return fsapi.Errorf(fsapi.Access, "%s has no password yet: an administrator sets the first one (%s)", name, shell.Inline("strake user passwd %s", name))
@@ -235,7 +240,7 @@ func (h *peopleAdmin) checkOld(ctx context.Context, name, old string) error {
 	return wrongPassword(h.users.VerifyPassword(ctx, name, old, clientAddress(ctx)))
 }
 
-// volumeTimeout bounds the look at a volume whose metadata group does not answer.
+// volumeTimeout bounds a lookup in a volume, whose metadata group may be unreachable.
 const volumeTimeout = 2 * time.Second
 
 func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
@@ -254,7 +259,7 @@ func (h *peopleAdmin) me(ctx context.Context, _ api.Empty) (api.Me, error) {
 		out.HomeDir = homePath(who.Name)
 	}
 	for _, sh := range who.Shared() {
-		if one, _ := h.locate(ctx, &sh); !one.missing { // a volume that does not answer leaves the first path
+		if one, _ := h.locate(ctx, &sh); !one.missing { // an unreachable volume shows the original path
 			out.Shared = append(out.Shared, h.describeShare(&one))
 		}
 	}

@@ -29,8 +29,9 @@ import (
 // the count continues in the background.
 const countWait = 5 * time.Second
 
-// quotaAdmin answers for the quotas of users and groups. Only the first metadata group knows their
-// names, so it answers itself, and asks the group that has the volume by number.
+// quotaAdmin manages the quotas of users and user groups. Only metadata group 0 knows their names, so these
+// routes are never forwarded. The handlers resolve a name to a uid or gid, and then call the group that has the
+// volume.
 type quotaAdmin struct {
 	config   *config.Config
 	meta     *meta.Store
@@ -49,7 +50,7 @@ func (h *quotaAdmin) endpoints() []rest.Endpoint {
 	}
 }
 
-// owner resolves a user or a group. A number is a uid or gid, whoever has it.
+// owner resolves the name of a user or group. A number is taken as a uid or gid, even if no Strake user has it.
 func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 	if (user == "") == (group == "") {
 		return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "name either a user or a group")
@@ -61,13 +62,16 @@ func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 		user = h.users.Find(user)
 		u, err := h.users.User(user)
 		if err != nil {
-			return fsapi.Owner{}, fsapi.Errorf(fsapi.NotExist, "there is no user %q: 'strake user list' shows them. For an account of the operating system, give its uid", user)
+			return fsapi.Owner{}, fsapi.Errorf(fsapi.NotExist, "there is no user %q: 'strake user list' shows them. "+
+				"For an account of the operating system, give its uid", user)
 		}
 		if slices.Contains(u.Policies, iam.PrivateFolder) && u.Uid == 0 {
-			return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "user %s has no uid of their own: limit their private folder, with 'strake quota set %s --bytes SIZE'", user, homePath(user))
+			return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "user %s has no uid of their own: "+
+				"limit their private folder, with 'strake quota set %s --bytes SIZE'", user, homePath(user))
 		}
 		if u.Uid == uint32(os.Geteuid()) {
-			return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "user %s has no uid of their own and acts as the server's uid %d: set one with %s, and chown their files", user, u.Uid, shell.Inline("strake user set %s --uid UID", user))
+			return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "user %s has no uid of their own and acts as the server's uid %d: "+
+				"set one with %s, and chown their files", user, u.Uid, shell.Inline("strake user set %s --uid UID", user))
 		}
 		return fsapi.Owner{ID: u.Uid}, nil
 	}
@@ -75,14 +79,17 @@ func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 	i := slices.IndexFunc(groups, func(g iam.Group) bool { return g.Name == group })
 	switch {
 	case i < 0:
-		return fsapi.Owner{}, fsapi.Errorf(fsapi.NotExist, "there is no group %q: 'strake group list' shows them. For a group of the operating system, give its gid", group)
+		return fsapi.Owner{}, fsapi.Errorf(fsapi.NotExist, "there is no group %q: 'strake group list' shows them. "+
+			"For a group of the operating system, give its gid", group)
 	case groups[i].Gid == nil:
-		return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "group %s has no gid, so no file belongs to it: set one with %s", group, shell.Inline("strake group set %s --gid GID", group))
+		return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "group %s has no gid, so no file belongs to it: set one with %s",
+			group, shell.Inline("strake group set %s --gid GID", group))
 	}
 	return fsapi.Owner{Group: true, ID: *groups[i].Gid}, nil
 }
 
-// names has the first name of each uid and gid. The server's own uid and root's are nobody's.
+// names maps each uid and gid to the first user or group that has it. It omits the server's uid and root's, which
+// many users share.
 func (h *quotaAdmin) names() map[fsapi.Owner]string {
 	names := map[fsapi.Owner]string{}
 	for _, u := range slices.Backward(h.users.Users()) {
@@ -98,7 +105,7 @@ func (h *quotaAdmin) names() map[fsapi.Owner]string {
 	return names
 }
 
-// byNumber is an owner as requests name it.
+// byNumber formats an owner for the User or Group field of a request.
 func byNumber(o fsapi.Owner) (user, group string) {
 	id := strconv.FormatUint(uint64(o.ID), 10)
 	if o.Group {
@@ -120,10 +127,11 @@ func DescribeOwnerQuota(q local.OwnerQuota, counting bool) api.OwnerQuota {
 	}
 }
 
-// otherGroup is a client of the metadata group that has a volume, and the volume's name there; nil: this one has it.
+// otherGroup returns a client for the metadata group that has a volume, and the volume's name there. The client
+// is nil if the volume is local.
 func (h *quotaAdmin) otherGroup(volume string) (*client.Client, string) {
 	ls := h.routes
-	if ls.Elsewhere(volume) == nil { // it waits for a move that is ending
+	if ls.Elsewhere(volume) == nil { // Elsewhere waits if a move is about to finish
 		return nil, ""
 	}
 	l := ls.Named(volume)
@@ -190,7 +198,7 @@ func (h *quotaAdmin) setHere(ctx context.Context, req *api.OwnerQuotaSet, o fsap
 	}
 	counting, stop := context.WithTimeout(ctx, countWait)
 	defer stop()
-	_ = v.Local.CountUsage(counting) // the volume goes on with it, and the answer says so
+	_ = v.Local.CountUsage(counting) // on a timeout, counting continues in the background and the reply has Counting set
 	if err := h.meta.Sync(ctx); err != nil {
 		return out, err
 	}
@@ -227,7 +235,9 @@ func quotasOf(ctx context.Context, fs *local.FS) (api.Quotas, error) {
 		if err != nil {
 			return out, err
 		}
-		out.Directories = append(out.Directories, api.Quota{Path: path, Bytes: q.Quota.Bytes, Inodes: q.Quota.Inodes, UsedBytes: q.Used.Bytes, UsedInodes: q.Used.Inodes})
+		out.Directories = append(out.Directories, api.Quota{
+			Path: path, Bytes: q.Quota.Bytes, Inodes: q.Quota.Inodes, UsedBytes: q.Used.Bytes, UsedInodes: q.Used.Inodes,
+		})
 	}
 	slices.SortFunc(out.Directories, func(a, b api.Quota) int { return cmp.Compare(a.Path, b.Path) })
 	for _, q := range list.Owners {
@@ -236,7 +246,7 @@ func quotasOf(ctx context.Context, fs *local.FS) (api.Quotas, error) {
 	return out, nil
 }
 
-// ReplaceOwnerQuotas gives a volume that has moved here the quotas of users and groups that it had, and no others.
+// ReplaceOwnerQuotas replaces all user and group quotas of a volume. It is used after the volume has moved here.
 func ReplaceOwnerQuotas(ctx context.Context, fs *local.FS, owners []api.OwnerQuota) error {
 	has, err := fs.Quotas(ctx)
 	if err != nil {

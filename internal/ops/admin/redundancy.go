@@ -34,7 +34,7 @@ type Copies struct {
 
 // Redundancy reports how much data has fewer copies than it should, from the tally's counters.
 func (h *Copies) Redundancy(ctx context.Context) (api.Redundancy, error) {
-	paths := Backlog(ctx, h.upkeep).Paths // first: they become segments that the tally counts
+	paths := Backlog(ctx, h.upkeep).Paths // read before the tally, so that paths which turn into pending segments are not missed by both
 	s, err := h.tally.Summary(ctx)
 	if err != nil {
 		return api.Redundancy{Failures: []api.Failure{}}, err
@@ -53,7 +53,8 @@ func (h *Copies) Redundancy(ctx context.Context) (api.Redundancy, error) {
 func RedundancyOf(s *redundancy.Summary, names map[string][]string) api.Redundancy {
 	amount := func(c redundancy.Class) api.Amount { return api.Amount(s.Classes[c]) }
 	out := api.Redundancy{
-		Stale: s.Stale, Lost: amount(redundancy.Lost), Critical: amount(redundancy.Critical), Degraded: amount(redundancy.Degraded), Writing: amount(redundancy.Writing),
+		Stale: s.Stale, Lost: amount(redundancy.Lost), Critical: amount(redundancy.Critical),
+		Degraded: amount(redundancy.Degraded), Writing: amount(redundancy.Writing),
 		Unverified: amount(redundancy.Unverified), Failures: []api.Failure{},
 	}
 	for _, c := range s.Classes {

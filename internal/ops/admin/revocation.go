@@ -12,11 +12,12 @@ import (
 	"github.com/strakefs/strake/internal/store/tokens"
 )
 
-// ShareRevocations makes revocations hold on the read-only servers of a bucket, which the writer does
-// not know: they trust credentials for a lease, and the writer waits that out. The nodes of a cluster
-// are known to their leader: see package gateway.
+// ShareRevocations makes revocations take effect on read-only servers that follow the metadata in a bucket. The
+// writer does not know these servers and cannot notify them. Instead, they trust credentials only for the length
+// of a lease, and the writer waits that long after each revocation. For the nodes of a cluster, see package
+// gateway.
 //
-// follower is nil on the writer; bucket is the writer's engine, or nil if that is not in a bucket.
+// follower is nil on the writer. bucket is the writer's engine, or nil if the metadata is not in a bucket.
 func ShareRevocations(ctx context.Context, checker *access.Checker, users *iam.Table, table *tokens.Table, follower *store.Follower, bucket kv.Engine) {
 	switch {
 	case follower != nil:

@@ -14,14 +14,14 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
-// sambaAdmin answers strake samba. Its routes give out hashes of passwords and act as any user, so only
-// the local socket has them.
+// sambaAdmin serves 'strake samba'. Its routes disclose password hashes and act as any user, so they are
+// available only on the local socket.
 type sambaAdmin struct{ users *iam.Table }
 
-// sambaUserKey is where the context of a request has the user that a mount is for.
+// sambaUserKey is the context key of the principal on whose behalf a mount acts.
 type sambaUserKey struct{}
 
-// SambaEndpoints are the routes of strake samba. serve takes the connection of a mount over.
+// SambaEndpoints returns the routes of 'strake samba'. serve takes over the connection of a mount.
 func SambaEndpoints(users *iam.Table, serve func(ctx context.Context, conn net.Conn, who *access.Principal, readOnly bool)) []rest.Endpoint {
 	h := sambaAdmin{users}
 	mount := func(ctx context.Context, conn net.Conn) error {
@@ -36,7 +36,8 @@ func SambaEndpoints(users *iam.Table, serve func(ctx context.Context, conn net.C
 	}
 }
 
-// socketOnly refuses tokens, users and browsers. A session from a sign-in link has no origin either.
+// socketOnly refuses tokens, users and browsers. It checks the headers too, because a session from a sign-in link
+// has an empty Origin, like a caller on the socket.
 func socketOnly(r *http.Request) (context.Context, error) {
 	g, err := rest.PrincipalOf(r.Context()).Credential()
 	if err == nil && (g.Origin != "" || r.Header.Get("Cookie") != "" || r.Header.Get("Authorization") != "") {
@@ -52,11 +53,15 @@ func (h sambaAdmin) asUser(r *http.Request) (context.Context, error) {
 	}
 	audit.Note(r.Context(), func(e *audit.Event) { e.Resource = id.Name })
 	// The client's address is not known, and its connection may be unencrypted.
-	who := &access.Principal{Credential: access.UserCredential(h.users, id), Conditions: map[string][]string{"aws:securetransport": {"false"}}, PreviousVersions: true}
+	who := &access.Principal{
+		Credential:       access.UserCredential(h.users, id),
+		Conditions:       map[string][]string{"aws:securetransport": {"false"}},
+		PreviousVersions: true,
+	}
 	return context.WithValue(r.Context(), sambaUserKey{}, who), nil
 }
 
-// forTimeMachine gives a mount the user's volume for backups, for as long as they may sign in.
+// forTimeMachine confines a mount to the user's backup volume. The access lasts as long as the user may sign in.
 func (h sambaAdmin) forTimeMachine(r *http.Request) (context.Context, error) {
 	id, err := h.users.ByOrigin(r.PathValue("path"))
 	if err != nil {

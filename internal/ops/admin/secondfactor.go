@@ -17,10 +17,10 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
-// qrPixels is the side of the QR code's image.
+// qrPixels is the width and height of the QR code.
 const qrPixels = 400
 
-// factorAdmin lets people manage their second factor, and the server's operator remove it.
+// factorAdmin lets users manage their TOTP second factor, and lets the server's operator reset it.
 type factorAdmin struct {
 	users  *iam.Table
 	access *access.Checker
@@ -37,7 +37,8 @@ func (h factorAdmin) endpoints() []rest.Endpoint {
 	}
 }
 
-// requireSecondFactor keeps a user's keys and app passwords away from what the second factor protects.
+// requireSecondFactor fails if the user has a second factor but authenticated without it, as with an access key
+// or app password.
 func requireSecondFactor(who *iam.Identity) error {
 	if who != nil && who.LacksSecondFactor() {
 		return fsapi.Errorf(fsapi.Access, "%s has a second factor: sign in to the console with the password and a code", who.Name)
@@ -45,7 +46,7 @@ func requireSecondFactor(who *iam.Identity) error {
 	return nil
 }
 
-// owner is the caller, if they may manage their second factor.
+// owner returns the caller's name if they may manage their second factor.
 func (h factorAdmin) owner(ctx context.Context) (string, error) {
 	who := rest.UserOf(ctx)
 	if who == nil || !h.users.HasPassword(who.Name) {
@@ -54,7 +55,7 @@ func (h factorAdmin) owner(ctx context.Context) (string, error) {
 	return who.Name, requireSecondFactor(who)
 }
 
-// confirmedOwner is owner, who has typed their password again.
+// confirmedOwner is like owner, but also verifies the caller's password.
 func (h factorAdmin) confirmedOwner(ctx context.Context, password string) (string, error) {
 	name, err := h.owner(ctx)
 	if err != nil {
@@ -63,7 +64,7 @@ func (h factorAdmin) confirmedOwner(ctx context.Context, password string) (strin
 	return name, fsapi.InField("password", wrongPassword(h.users.VerifyPassword(ctx, name, password, clientAddress(ctx))))
 }
 
-// wrongPassword rewords the refusal of a password that somebody who is signed in has typed again.
+// wrongPassword turns a failed password confirmation into fsapi.Access, since the caller is still signed in.
 func wrongPassword(err error) error {
 	if errors.Is(err, fsapi.Unauthorized) {
 		return fsapi.Errorf(fsapi.Access, "this is not the present password")
@@ -111,7 +112,7 @@ func (h factorAdmin) enable(ctx context.Context, req api.SecondFactorEnable) (ou
 		out.Codes, err = iam.SecondFactorsOf(h.users).Enable(ctx, name, req.Password, req.Secret, req.Code, clientAddress(ctx))
 		return err
 	})
-	if out.Codes != nil { // the factor is on: the codes must arrive, even if an old request is slow to end
+	if out.Codes != nil { // the factor is enabled, so deliver the codes even if waiting for older requests failed
 		return out, nil
 	}
 	return out, err
@@ -133,7 +134,8 @@ func (h factorAdmin) remove(ctx context.Context, req api.SecondFactorChange) (ap
 	return api.Empty{}, h.access.Revoke(ctx, func() error { return iam.SecondFactorsOf(h.users).Remove(ctx, name) })
 }
 
-// reset takes no credential that could be stolen in place of the factor, not even an administrator's.
+// reset removes a user's second factor. It works only on the local socket, so that no stolen credential, not even
+// an administrator's, can bypass the factor.
 func (h factorAdmin) reset(ctx context.Context, req api.Named) (api.Empty, error) {
 	if !rest.OnSocket(ctx) {
 		return api.Empty{}, fsapi.Errorf(fsapi.Access, "a second factor is reset on the server's own machine only: run the command there, without --server")

@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/store/tokens"
 )
 
-// serverAdmin answers for share links and the audit log.
+// serverAdmin handles share links and the audit log.
 type serverAdmin struct {
 	shares *tokens.Shares
 	users  *iam.Table

@@ -25,16 +25,17 @@ import (
 const (
 	// SignInLinkLife is how long an unused sign-in link works.
 	SignInLinkLife = 30 * time.Minute
-	// maxSignInLinks bounds the unused links. A new one ends the oldest.
+	// maxSignInLinks limits the number of unused links. Beyond it, a new link invalidates the oldest.
 	maxSignInLinks = 100
-	// linkPrefix tells the secret of a link from a token. The pages send it in the place of one.
+	// linkPrefix distinguishes a link's secret from an API token. The console sends both in the same field.
 	linkPrefix = "link-"
-	// localAdministrator is the name of somebody who signs in with a link from the server's own machine.
+	// localAdministrator is the display name for a link that no user account created.
 	localAdministrator = "local administrator"
 )
 
-// SignInLinks makes links that sign in to the console once, with the credential of their maker: revoking that
-// ends link and session. Links are in memory only, like sessions. Safe for concurrent use.
+// SignInLinks issues single-use links that sign in to the console. The session runs on the credential that
+// created the link, so revoking that credential invalidates both. Like sessions, links are kept only in memory.
+// Safe for concurrent use.
 type SignInLinks struct {
 	Settings *config.Live
 	Clock    clock.Clock
@@ -47,7 +48,7 @@ type SignInLinks struct {
 }
 
 type signInLink struct {
-	hash    [sha256.Size]byte // of the secret, so that the time of a comparison says nothing about it
+	hash    [sha256.Size]byte // the secret is hashed so that comparisons leak nothing through timing
 	expires time.Time
 	who     console.Who
 }
@@ -68,7 +69,8 @@ func (l *SignInLinks) Endpoint() rest.Endpoint {
 		})
 }
 
-// Local returns a link for whoever runs the server. fsapi.NotSupported: there is no console.
+// Local returns a link with administrator rights for the server's operator, or fsapi.NotSupported if the console
+// is off.
 func (l *SignInLinks) Local() (api.ConsoleLink, error) {
 	return l.create(localAdministrator, "local/start", access.Fixed(access.Grant{Role: access.RoleAdmin}))
 }
@@ -98,7 +100,8 @@ func (l *SignInLinks) addresses() ([]string, error) {
 	case !l.Settings.Now().Console.Enabled:
 		return nil, fsapi.Errorf(fsapi.NotSupported, "the console is turned off: %s", l.howToTurnOn("console.enabled"))
 	}
-	// Without TLS the secret had better stay on this machine. A container's published port is there, too.
+	// Without TLS, prefer loopback, so that the secret does not cross the network. That also works for a
+	// container's published port.
 	scheme, listen := l.Listen()
 	if host, port, _ := net.SplitHostPort(listen); scheme == "http" && net.ParseIP(host).IsUnspecified() {
 		here := (&url.URL{Scheme: scheme, Host: net.JoinHostPort("127.0.0.1", port)}).String()
@@ -119,7 +122,7 @@ func (l *SignInLinks) howToTurnOn(key string) string {
 	}
 }
 
-// take uses a link up.
+// take consumes a link, and reports whether it was valid.
 func (l *SignInLinks) take(secret string) (console.Who, bool) {
 	hash := sha256.Sum256([]byte(secret))
 	l.mu.Lock()
@@ -137,7 +140,8 @@ func (l *SignInLinks) take(secret string) (console.Who, bool) {
 func (w *Console) signInByLink(ctx context.Context, from, secret string) (console.Who, error) {
 	who, ok := w.signIns.take(secret)
 	if !ok {
-		return console.Who{}, w.users.Guard().Reject(ctx, from, fsapi.Errorf(fsapi.Unauthorized, "this link was used already, or has expired: 'strake console' on the server prints a new one"))
+		return console.Who{}, w.users.Guard().Reject(ctx, from, fsapi.Errorf(fsapi.Unauthorized,
+			"this link was used already, or has expired: 'strake console' on the server prints a new one"))
 	}
 	return withRole(ctx, who)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// snapshotAdmin answers for snapshots, clones and retention.
+// snapshotAdmin handles snapshots, clones and retention.
 type snapshotAdmin struct {
 	meta    *meta.Store
 	users   *iam.Table
@@ -119,7 +119,8 @@ func (h *snapshotAdmin) restoreSnapshot(ctx context.Context, req api.SnapshotRes
 	}
 	ctx, cancel, progress := follow(ctx, emit)
 	defer cancel()
-	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, local.RestoreRequest{Snapshot: req.Name, Path: req.Path, To: req.To, RemoveMissing: req.RemoveMissing}, progress)
+	restore := local.RestoreRequest{Snapshot: req.Name, Path: req.Path, To: req.To, RemoveMissing: req.RemoveMissing}
+	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, restore, progress)
 	v.Served.Publish(ctx, volumes.Admin.Door.Name)
 	if err != nil && done.SafetySnapshot != "" {
 		return fsapi.Errorf(fsapi.KindOf(err), "%w; the restore may be incomplete, and snapshot %s has the state before it", err, done.SafetySnapshot)

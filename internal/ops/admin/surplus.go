@@ -17,7 +17,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// surplus lists the copies of this metadata group that are in their grace period, without the commands.
+// surplus lists this group's surplus copies: those that a policy change has dropped, but that stay for a grace
+// period so that the change can be undone cheaply. It leaves the Undo commands to AllGroups.Surplus.
 func (h *pathAdmin) surplus(ctx context.Context) (out []api.Surplus, err error) {
 	list, err := meta.Graces{Store: h.meta}.List(ctx)
 	for _, g := range list {
@@ -27,8 +28,8 @@ func (h *pathAdmin) surplus(ctx context.Context) (out []api.Surplus, err error) 
 		}
 		s := api.Surplus{Volume: v.Name(), Until: g.Until, Drives: []string{}}
 		if g.Scope != meta.GraceMany {
-			_, holds, err := v.Local.EffectivePolicy(ctx, g.Ino)
-			if g.Held = policy.Uncovered(g.Held, holds.Copies); err != nil || len(g.Held) == 0 {
+			_, effective, err := v.Local.EffectivePolicy(ctx, g.Ino)
+			if g.Held = policy.Uncovered(g.Held, effective.Copies); err != nil || len(g.Held) == 0 {
 				continue // deleted, or another policy asks for the copies again
 			}
 			s.Policy = "copies=" + cmp.Or(g.Undo, policy.Inherit)
@@ -75,7 +76,8 @@ func (h *AllGroups) Surplus(ctx context.Context, groups map[uint32]*api.Status) 
 	return list, err
 }
 
-// endGraces confirms the end of the grace periods in all groups, and ends those of this one.
+// endGraces asks for confirmation to drop the surplus copies of all groups, and ends the grace periods in this
+// one.
 func (h *AllGroups) endGraces(ctx context.Context) error {
 	groups := map[uint32]*api.Status{}
 	for _, a := range route.CallEach(ctx, h.routes, apiv1.Status, api.Empty{}) {

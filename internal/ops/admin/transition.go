@@ -18,8 +18,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Tiers moves objects to slower tiers, for the lifecycles of the S3 door. Their copies on
-// faster ones are evicted, as the policies of the volume let them.
+// Tiers carries out the transitions of S3 lifecycle rules. It moves an object to a slower tier by evicting its
+// copies from faster ones, as far as its storage policy allows.
 type Tiers struct {
 	volumes *volumes.Table
 	routes  *route.Table
@@ -37,11 +37,11 @@ func (h *Tiers) CheckDemoteTo(ctx context.Context, volume string, dir fsapi.Ino,
 	if err != nil {
 		return err
 	}
-	_, holds, err := v.Local.EffectivePolicy(ctx, dir)
+	_, effective, err := v.Local.EffectivePolicy(ctx, dir)
 	if err != nil {
 		return err
 	}
-	stays := slices.DeleteFunc(slices.Clone(holds.Copies), func(c policy.Copy) bool { return c.Evictable || !faster(c.Tier, tier) })
+	stays := slices.DeleteFunc(slices.Clone(effective.Copies), func(c policy.Copy) bool { return c.Evictable || !faster(c.Tier, tier) })
 	if len(stays) == 0 {
 		return nil
 	}
@@ -95,7 +95,7 @@ func (h *Tiers) inGroup(ctx context.Context, rec route.Record, req api.Demotion)
 	return out.Complete, nil
 }
 
-// demote is the other end of inGroup.
+// demote serves, in a further group, the request that inGroup sends.
 func (h *Tiers) demote(ctx context.Context, req api.Demotion) (out api.Demoted, err error) {
 	switch {
 	case !slices.Contains(fsapi.Tiers(), req.Tier):

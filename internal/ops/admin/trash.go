@@ -39,7 +39,7 @@ func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Tras
 		limit = 1000
 	}
 	if req.Trees || req.Path != "" || req.Ino != 0 {
-		return h.listThrown(ctx, v, local.TrashQuery{Ino: fsapi.Ino(req.Ino), Path: req.Path, Limit: limit})
+		return h.listTrees(ctx, v, local.TrashQuery{Ino: fsapi.Ino(req.Ino), Path: req.Path, Limit: limit})
 	}
 	entries, more, err := v.Local.Trash(ctx, limit)
 	if err != nil {
@@ -53,7 +53,7 @@ func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Tras
 	return out, nil
 }
 
-func (h *trashAdmin) listThrown(ctx context.Context, v *volumes.Volume, q local.TrashQuery) (api.Trash, error) {
+func (h *trashAdmin) listTrees(ctx context.Context, v *volumes.Volume, q local.TrashQuery) (api.Trash, error) {
 	list, more, err := v.Local.TrashedTrees(ctx, q)
 	out := api.Trash{Entries: []api.TrashEntry{}, More: more}
 	names := h.userNames()
@@ -65,7 +65,7 @@ func (h *trashAdmin) listThrown(ctx context.Context, v *volumes.Volume, q local.
 	return out, err
 }
 
-// ownVolume is a volume of this metadata group, and a member's view of it.
+// ownVolume returns a volume of this metadata group, and a view of it with the calling member's rights.
 func (h *trashAdmin) ownVolume(ctx context.Context, name string) (*volumes.Volume, *access.View, error) {
 	if as := rest.DelegatedVolume(ctx); as != "" {
 		v, err := h.volumes.Get(name)
@@ -82,10 +82,11 @@ func (h *trashAdmin) ownVolume(ctx context.Context, name string) (*volumes.Volum
 	return v, view, err
 }
 
-// mostOwn bounds a member's list of the trash, in entries.
-const mostOwn = 10_000
+// maxOwnEntries limits a member's listing of the trash.
+const maxOwnEntries = 10_000
 
-// listOwn lists what a member may restore. Nothing else is counted, and a path of somebody else gives an empty list.
+// listOwn lists the entries that the calling member may restore. It reveals nothing about others: totals exclude
+// them, and another user's path yields an empty list.
 func (h *trashAdmin) listOwn(ctx context.Context, req api.TrashList) (api.Trash, error) {
 	v, view, err := h.ownVolume(ctx, req.Volume)
 	if err != nil {
@@ -95,15 +96,15 @@ func (h *trashAdmin) listOwn(ctx context.Context, req api.TrashList) (api.Trash,
 		return api.Trash{}, fsapi.Errorf(fsapi.Invalid, "name the directory by its path")
 	}
 	within := strings.TrimSuffix(path.Clean("/"+req.Path), "/") + "/"
-	return h.listThrown(ctx, v, local.TrashQuery{Limit: min(req.Limit, mostOwn), Filter: func(e *local.TrashEntry) bool {
+	return h.listTrees(ctx, v, local.TrashQuery{Limit: min(req.Limit, maxOwnEntries), Filter: func(e *local.TrashEntry) bool {
 		at := "/" + strings.TrimPrefix(e.Path, "/")
 		named := at+"/" == within && e.Attr.Type != fsapi.TypeDirectory
 		return (named || strings.HasPrefix(at, within)) && access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), "") == nil
 	}})
 }
 
-// restoreOwn restores an entry of listOwn. A directory goes back to its place only, where policies that deny
-// something in it still hold.
+// restoreOwn restores an entry for a member. A directory can only return to its original path, where the access
+// policies that deny parts of it still apply.
 func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q local.Undelete) (api.TrashRestored, error) {
 	v, view, err := h.ownVolume(ctx, req.Volume)
 	if err != nil {
@@ -117,7 +118,7 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 		if err := view.May(ctx, q.To, false, access.PutObject); err != nil {
 			return api.TrashRestored{}, fsapi.InField("to", err)
 		}
-		if _, err := plainWalk(ctx, view, volumes.Admin, path.Dir(q.To)); err != nil { // else it would be made
+		if _, err := plainWalk(ctx, view, volumes.Admin, path.Dir(q.To)); err != nil { // Undelete would create missing parents
 			return api.TrashRestored{}, fsapi.InField("to", err)
 		}
 	}
@@ -141,11 +142,11 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 	return h.undelete(ctx, v, c, q)
 }
 
-// deleted is an entry as package access judges it.
+// deleted converts a trash entry for the checks of package access.
 func deleted(ctx context.Context, v *volumes.Volume, e *local.TrashEntry) *access.Deleted {
 	d := &access.Deleted{Path: e.Path, Dir: e.Parent, Attr: &e.Attr, At: e.Deleted, IsName: e.IsRemovedLink}
 	if e.IsRemovedLink {
-		if last, err := v.Local.TrashEntry(ctx, e.Ino); err == nil { // else the file is judged by its path, if it has one
+		if last, err := v.Local.TrashEntry(ctx, e.Ino); err == nil { // otherwise access is checked at the file's current path, if any
 			d.Last = deleted(ctx, v, last)
 		}
 	}
@@ -228,7 +229,7 @@ func (h *trashAdmin) emptyOwn(ctx context.Context, req api.TrashEmpty) (api.Coun
 	if req.Path != "" {
 		q.Ino, q.Path = 0, path.Clean("/"+req.Path)
 	}
-	// A credential that can purge nothing there is told so, and costs no scan of the trash.
+	// Reject a caller who may not purge anything there, before the expensive scan of the trash.
 	if err := access.TrashOf(view).MayPurgeAt(ctx, cmp.Or(q.Path, homePath(rest.UserOf(ctx).Name)+"/*"), false); err != nil {
 		return api.Count{}, err
 	}

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// maxWalks is how many counts of usage work at a time. They take turns page by page, so a huge tree holds up no other.
+	// maxWalks limits concurrent usage scans. They alternate page by page, so that a huge tree does not block
+	// others.
 	maxWalks = 2
 	// walkPage is how many entries or extents are read at a time.
 	walkPage = 1024
@@ -25,8 +26,8 @@ const (
 	maxSampled = 1 << 17
 )
 
-// du counts a subtree until ctx ends. A file with several names counts once. A member's count has only what they may
-// list, and no savings, which say something about content.
+// du sums the usage of a subtree, counting hard links once. For a member it includes only the directories that
+// they may list, and omits the savings, which would reveal something about the content.
 func (h *pathAdmin) du(ctx context.Context, req api.DuReq) (api.Du, error) {
 	p, fs, err := h.findAsCaller(ctx, api.PathReq{Volume: req.Volume, Path: req.Path})
 	if err != nil {
@@ -62,8 +63,8 @@ func (h *pathAdmin) du(ctx context.Context, req api.DuReq) (api.Du, error) {
 	return d, err
 }
 
-// findAsCaller is find, with the volume as the caller may see it.
-func (h *pathAdmin) findAsCaller(ctx context.Context, req api.PathReq) (place, vfs.FS, error) {
+// findAsCaller is like find, but applies the caller's rights. It also returns the caller's view of the volume.
+func (h *pathAdmin) findAsCaller(ctx context.Context, req api.PathReq) (resolvedPath, vfs.FS, error) {
 	if !rest.IsNonAdminUser(ctx) {
 		p, err := find(ctx, h.volumes, req)
 		if err != nil {
@@ -73,9 +74,9 @@ func (h *pathAdmin) findAsCaller(ctx context.Context, req api.PathReq) (place, v
 	}
 	v, view, err := h.ownVolume(ctx, req.Volume)
 	if err != nil {
-		return place{}, nil, err
+		return resolvedPath{}, nil, err
 	}
-	p := place{v: v, name: v.Name(), path: path.Clean("/" + req.Path)}
+	p := resolvedPath{v: v, name: v.Name(), path: path.Clean("/" + req.Path)}
 	if p.attr, err = vfs.Walk(ctx, view, volumes.Admin, p.path, false); err == nil && p.attr.Type != fsapi.TypeDirectory {
 		err = fsapi.Errorf(fsapi.NotDir, "%s is not a folder", p.path) // whether a file may be seen is decided by listing it
 	}
@@ -153,8 +154,9 @@ func (w treeWalk) readPage(ctx context.Context, dh vfs.Dir, cookie uint64) (page
 	return page, vfs.Interrupted(ctx)
 }
 
-// chunkSample finds the distinct chunks of files in bounded memory. It keeps those whose ID ends in level zero bits, each
-// of which stands for 2^level chunks: IDs are hashes.
+// chunkSample estimates the savings from deduplication and compression in bounded memory. It keeps only the
+// chunks whose ID has at least level trailing zero bits, and raises level when it is full. IDs are hashes, so
+// each kept chunk represents 2^level chunks.
 type chunkSample struct {
 	chunks      map[uint64]chunkUse
 	level       int
@@ -162,7 +164,8 @@ type chunkSample struct {
 	inlineSaved int64 // by compression, in files that are stored in the metadata
 }
 
-// chunkUse has the bytes of a chunk: as written, as stored, and how many of the former files still use, at most.
+// chunkUse holds a chunk's uncompressed size, its stored size, and an upper bound of the bytes that files refer
+// to.
 type chunkUse struct{ plain, stored, used uint32 }
 
 func (c chunkUse) saved() int64 {
@@ -206,14 +209,14 @@ func (s *chunkSample) add(e *fsapi.Extent) {
 	}
 }
 
-// savings returns the result for files that use so many bytes. Bytes that are not stored yet count in full.
+// savings returns the estimate for files with a total usage of bytes. Data that is not stored yet counts in full.
 func (s *chunkSample) savings(bytes int64) *api.Savings {
 	out, distinct := &api.Savings{Compression: s.inlineSaved, Estimated: s.level > 0}, int64(0)
 	for _, c := range s.chunks {
 		distinct += int64(c.used) << s.level
 		out.Compression += c.saved() << s.level
 	}
-	if saved := s.referenced - distinct; !out.Estimated || saved > s.referenced/100 { // less is the error of the sample
+	if saved := s.referenced - distinct; !out.Estimated || saved > s.referenced/100 { // below 1% is sampling error
 		out.Deduplication = saved
 	}
 	out.Stored = max(bytes-out.Deduplication-out.Compression, 0)

@@ -32,7 +32,7 @@ func (h *userAdmin) importUsers(ctx context.Context, req api.UsersImport) (api.U
 	return out, err
 }
 
-// retireNames is retireLeftovers for the users that an import may create.
+// retireNames calls retireLeftovers for each user that an import may create.
 func (h *userAdmin) retireNames(ctx context.Context, im *iam.Import) error {
 	for i := range im.Users {
 		u := &im.Users[i]

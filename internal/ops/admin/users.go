@@ -24,7 +24,7 @@ type userAdmin struct {
 	grants *grants.Registry
 }
 
-// endpoints are those for users, groups, access keys and access policies.
+// endpoints returns the routes for users, groups, access keys and access policies.
 func (h *userAdmin) endpoints() []rest.Endpoint {
 	const admin = rest.RoleAdmin
 	return []rest.Endpoint{
@@ -55,7 +55,7 @@ func (h *userAdmin) endpoints() []rest.Endpoint {
 
 func (h *userAdmin) describe(u iam.User) api.User {
 	out := api.User{
-		Name: u.Name, UID: u.Uid, GID: u.Gid, Groups: listed(u.Groups), Policies: listed(u.Policies),
+		Name: u.Name, UID: u.Uid, GID: u.Gid, Groups: nonNil(u.Groups), Policies: nonNil(u.Policies),
 		Disabled: u.Disabled, Created: u.Created, KeyCount: len(h.users.Keys(u.Name)), HasPassword: h.users.HasPassword(u.Name),
 	}
 	out.SecondFactor, _ = iam.SecondFactorsOf(h.users).Status(u.Name)
@@ -67,8 +67,8 @@ func (h *userAdmin) describe(u iam.User) api.User {
 	return out
 }
 
-// listed is a list that is [] in JSON where it is empty, and not null.
-func listed(names []string) []string { return append([]string{}, names...) }
+// nonNil copies a list so that, if empty, it is encoded in JSON as [] instead of null.
+func nonNil(names []string) []string { return append([]string{}, names...) }
 
 func (h *userAdmin) listUsers(context.Context, api.Empty) (api.Users, error) {
 	out := api.Users{Users: []api.User{}}
@@ -88,7 +88,10 @@ func (h *userAdmin) showUser(_ context.Context, req api.Named) (api.User, error)
 
 func (h *userAdmin) createUser(ctx context.Context, req api.UserCreate) (out api.UserCreated, err error) {
 	req.Name = namekey.Normal(req.Name)
-	u := iam.User{Name: req.Name, Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid()), Groups: with(nil, req.Groups, nil), Policies: with(nil, req.Policies, nil)}
+	u := iam.User{
+		Name: req.Name, Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid()),
+		Groups: with(nil, req.Groups, nil), Policies: with(nil, req.Policies, nil),
+	}
 	if req.UID != nil {
 		u.Uid = *req.UID
 	}
@@ -192,7 +195,10 @@ func (h *userAdmin) listKeys(_ context.Context, req api.AccessKeysReq) (api.Acce
 
 func (h *userAdmin) createKey(ctx context.Context, req api.AccessKeyCreate) (api.AccessKey, error) {
 	req.User = h.users.Find(req.User)
-	k, err := h.users.CreateKey(ctx, iam.AccessKey{User: req.User, ID: req.ID, Secret: req.Secret, Note: req.Note, Expires: req.Expires, Issuer: h.users.Issuers().DeviceOf(rest.IssuerOf(ctx))})
+	k, err := h.users.CreateKey(ctx, iam.AccessKey{
+		User: req.User, ID: req.ID, Secret: req.Secret, Note: req.Note, Expires: req.Expires,
+		Issuer: h.users.Issuers().DeviceOf(rest.IssuerOf(ctx)),
+	})
 	if err != nil {
 		return api.AccessKey{}, err
 	}

@@ -12,12 +12,13 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// In an automatic cluster, a volume without an explicit storage policy gets two copies. A volume's record has a
-// whole policy, and does not say which parts somebody asked for. Only a single replica can be either a default or
-// a choice, so that choice is noted apart. A policy on the root directory needs no note: it overrides the volume's.
+// In an automatic cluster, a volume gets two copies unless its owner has explicitly chosen one. A volume's record
+// holds a complete policy, and does not show which values are defaults. Only a single replica is ambiguous, so an
+// explicit choice of it is recorded in a separate setting. A policy on the root directory needs no such marker,
+// because it overrides the volume's.
 
-// explicitSetting names the setting that marks a volume whose single replica was asked for. It is in the first
-// group, whichever has the volume.
+// explicitSetting names the setting that marks a volume's single replica as an explicit choice. The setting is in
+// group 0, whichever group has the volume.
 func explicitSetting(id uint32) string {
 	return "volume.one-copy." + strconv.FormatUint(uint64(id), 10)
 }
@@ -34,7 +35,7 @@ func singleReplica(text string) (tier string) {
 	return ""
 }
 
-// noteExplicit records that a volume was given the policy asked, if that has a single replica.
+// noteExplicit sets the marker of explicitSetting if the requested policy has a single replica.
 func (h *Volumes) noteExplicit(ctx context.Context, id uint32, asked string) error {
 	if singleReplica(asked) == "" || h.config.Group != 0 {
 		return nil
@@ -68,8 +69,8 @@ func (h *Volumes) withDefaultCopies(ctx context.Context, asked string) (string, 
 // RaiseCopies gives a second replica to each volume, of any group, that has a single one by default, if
 // leader.Autopilot.TwoCopies says so. A relayout then copies its old data.
 func (h *Volumes) RaiseCopies(ctx context.Context) error {
-	h.choosing.Lock()
-	h.choosing.Unlock() //nolint:staticcheck // a volume that is being created with one copy must be in the list
+	h.policyMu.Lock()
+	h.policyMu.Unlock() //nolint:staticcheck // a volume that is being created with one copy must be in the list
 	list, err := h.List(ctx, api.VolumesReq{})
 	errs := []error{err}
 	for i := range list.Volumes {
@@ -82,8 +83,8 @@ func (h *Volumes) RaiseCopies(ctx context.Context) error {
 }
 
 func (h *Volumes) raiseCopies(ctx context.Context, name string) error {
-	h.choosing.Lock()
-	defer h.choosing.Unlock()
+	h.policyMu.Lock()
+	defer h.policyMu.Unlock()
 	v, err := h.showVolume(ctx, api.Named{Name: name})
 	if err != nil {
 		return err
@@ -98,7 +99,7 @@ func (h *Volumes) raiseCopies(ctx context.Context, name string) error {
 	if rec, err := h.buckets.load(ctx, v.ID); err != nil || rec[copiesKey] != nil { // the default volume decides
 		return err
 	}
-	if c := &h.config.Volume; name == c.Name && singleReplica(c.Policy) != "" { // the next leader may have another file
+	if c := &h.config.Volume; name == c.Name && singleReplica(c.Policy) != "" { // record it, since the next leader's configuration may differ
 		return h.noteExplicit(ctx, v.ID, c.Policy)
 	}
 	_, err = h.changeVolume(ctx, api.VolumeSet{Name: name, Policy: new("copies=" + tier + ":2")})

@@ -43,8 +43,8 @@ type Volumes struct {
 	nodes    *leader.Nodes
 	failover bool
 
-	names    keymutex.Mutex // held while a volume is created or deleted: its name is taken before, and after, it can be used
-	choosing sync.RWMutex   // held shared while a volume is created or changed, and alone while it gets a second copy
+	names    keymutex.Mutex // held while a volume is created or deleted, when its name is taken but it is not usable
+	policyMu sync.RWMutex   // read-locked to create or change a volume; locked exclusively by raiseCopies
 }
 
 // List describes the volumes of all groups that the caller in ctx may see.
@@ -97,7 +97,7 @@ func (h *Volumes) describeVolume(ctx context.Context, rec meta.Volume) (api.Volu
 		return v, nil
 	}
 	err = h.meta.View(ctx, rec.ID, func(tx *meta.Tx) error {
-		// An unreadable form is left out: status lists the volumes, and must work on damaged metadata.
+		// Omit an unreadable normalization: status lists the volumes, and must work on damaged metadata.
 		if form, err := tx.Xattr(fsapi.RootIno, vfs.NormalizationXattr); err == nil {
 			v.Normalization = string(form)
 		} else if errors.Is(err, fsapi.NoAttr) {
@@ -135,8 +135,8 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 		return api.Volume{}, err
 	}
 	defer h.names.Lock(req.Name)()
-	h.choosing.RLock()
-	defer h.choosing.RUnlock()
+	h.policyMu.RLock()
+	defer h.policyMu.RUnlock()
 	asked := req.Policy
 	if req.Policy, err = h.withDefaultCopies(ctx, asked); err != nil {
 		return api.Volume{}, fsapi.InField("policy", err)
@@ -180,9 +180,9 @@ func (h *Volumes) setNormalization(ctx context.Context, volume, text string) err
 
 // Set changes a volume's name, storage policy, quota or normalization. New copies start a relayout.
 func (h *Volumes) Set(ctx context.Context, req api.VolumeSet) (v api.Volume, err error) {
-	h.choosing.RLock()
-	defer h.choosing.RUnlock()
-	err = h.buckets.change(ctx, req.Name, func(rec inherited) (err error) {
+	h.policyMu.RLock()
+	defer h.policyMu.RUnlock()
+	err = h.buckets.change(ctx, req.Name, func(rec inheritRecord) (err error) {
 		if req.Policy != nil {
 			text, err := h.buckets.ownPolicy(ctx, rec, *req.Policy)
 			if err != nil {
@@ -195,7 +195,7 @@ func (h *Volumes) Set(ctx context.Context, req api.VolumeSet) (v api.Volume, err
 	})
 	if err == nil && req.Policy != nil {
 		err = h.noteExplicit(ctx, v.ID, *req.Policy)
-		v.Warning = problem.Lines(v.Warning, h.buckets.passOn(ctx, v.Name))
+		v.Warning = problem.Lines(v.Warning, h.buckets.propagate(ctx, v.Name))
 	}
 	v.ShadowedInS3 = err == nil && h.volumes.Hidden(ctx, v.Name)
 	return v, err
@@ -282,7 +282,8 @@ func (h *Volumes) deleteVolume(ctx context.Context, req api.VolumeDelete, refuse
 	case req.Confirm != req.Name || req.Name == "":
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "confirm must repeat the volume's name, %q", req.Name)
 	case req.Name == h.config.Volume.Name:
-		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "%s is the default volume and cannot be deleted; 'strake rm -r' removes what is in it, and volume.name in the configuration makes another one the default", req.Name)
+		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "%s is the default volume and cannot be deleted; "+
+			"'strake rm -r' removes what is in it, and volume.name in the configuration makes another one the default", req.Name)
 	}
 	defer h.names.Lock(req.Name)()
 	if err := h.moves.Refuse(req.Name); err != nil {

@@ -21,9 +21,8 @@ type warmupRun struct {
 	sum  api.WarmupEvent
 }
 
-// warmup promotes each segment below a path to the hottest tier it should be on,
-// or the one asked for, and brings those that stay on a drive with a disk cache
-// into that.
+// warmup promotes each segment below a path to the requested tier, or else to the fastest tier of its policy. A
+// segment that is not promoted is loaded into its drive's disk cache, if there is one.
 func (h *pathAdmin) warmup(ctx context.Context, req api.Warmup, emit func(api.WarmupEvent) error) error {
 	if req.Tier != "" && fsapi.TierRank(req.Tier) < 0 {
 		return fsapi.Errorf(fsapi.Invalid, "tier %q is not hot, warm or cold", req.Tier)

@@ -28,7 +28,7 @@ type WebSignIn struct {
 
 	mu       sync.Mutex
 	verifier *oidc.Verifier // nil: none was needed yet; guarded by mu
-	of       config.OIDC    // that verifier was made for; guarded by mu
+	of       config.OIDC    // the configuration of verifier; guarded by mu
 }
 
 // NewWebSignIn returns a WebSignIn that follows [oidc]. It does no I/O.
@@ -66,8 +66,10 @@ func (w *WebSignIn) Session(ctx context.Context, from, token string, policy []by
 
 var errNoIssuer = fsapi.Errorf(fsapi.NotSupported, "sign-in with OIDC tokens is not configured: set oidc.issuer in the server's configuration")
 
-// issue is Session for the person whom identify names.
-func (w *WebSignIn) issue(ctx context.Context, policy []byte, life time.Duration, identify func(*oidc.Verifier) (oidc.Person, error)) (k iam.Temporary, name string, err error) {
+// issue implements Session for the person that identify returns.
+func (w *WebSignIn) issue(
+	ctx context.Context, policy []byte, life time.Duration, identify func(*oidc.Verifier) (oidc.Person, error),
+) (k iam.Temporary, name string, err error) {
 	c := &w.settings.Now().OIDC
 	if c.Issuer == "" {
 		return k, "", errNoIssuer
@@ -81,7 +83,8 @@ func (w *WebSignIn) issue(ctx context.Context, policy []byte, life time.Duration
 		p.Policies = c.Policies
 	}
 	if len(p.Policies) == 0 {
-		return k, "", fsapi.Errorf(fsapi.Unauthorized, "%s has no access policy here: an administrator must set oidc.policies, or have the provider name one in the claim %q", p.Name, c.PolicyClaim)
+		return k, "", fsapi.Errorf(fsapi.Unauthorized, "%s has no access policy here: "+
+			"an administrator must set oidc.policies, or have the provider name one in the claim %q", p.Name, c.PolicyClaim)
 	}
 	k, err = users.Issue(iam.SessionFor{
 		Name: p.Name, Policy: policy, Life: life,
@@ -125,7 +128,8 @@ func (p consoleProvider) Begin(ctx context.Context, l console.Login) (string, er
 func (p consoleProvider) Finish(ctx context.Context, from string, l console.Login, a console.Answer) (console.Who, error) {
 	attempt := iam.Attempt{From: from, Name: "authorization code"}
 	k, _, err := p.issue(ctx, nil, min(max(p.life, iam.MinSession), iam.MaxSession), func(v *oidc.Verifier) (oidc.Person, error) {
-		// No guess, but each attempt is a request to the provider in this server's name.
+		// A code cannot be guessed, but limit attempts anyway: each one calls the provider with this server's
+		// credentials.
 		if err := p.users.Guard().Admit(attempt); err != nil {
 			return oidc.Person{}, err
 		}

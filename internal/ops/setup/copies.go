@@ -82,7 +82,8 @@ func (g *Guide) listProposals(ctx context.Context, req api.ProposalsReq) (api.Pr
 func (g *Guide) unusedNote(ctx context.Context, tier string) string {
 	p, _ := g.progress(ctx) // the note is only advice
 	policies, err := g.o.Policies(ctx)
-	if err != nil || g.checkSupported() != nil || !p.Finished && !slices.Contains(p.Done, api.StepCopies) || strings.Contains(g.currentCopies(policies), tier+":") {
+	chosen := p.Finished || slices.Contains(p.Done, api.StepCopies)
+	if err != nil || g.checkSupported() != nil || !chosen || strings.Contains(g.currentCopies(policies), tier+":") {
 		return ""
 	}
 	return "It gets files once you choose the copies again: in the step Copies, or with 'strake setup --copies recommended'."

@@ -12,7 +12,7 @@ func (h *userAdmin) listGroups(context.Context, api.Empty) (api.Groups, error) {
 	out := api.Groups{Groups: []api.Group{}}
 	for _, g := range h.users.Groups() {
 		members := h.usersWhere(func(u iam.User) bool { return slices.Contains(u.Groups, g.Name) })
-		out.Groups = append(out.Groups, api.Group{Name: g.Name, GID: g.Gid, Policies: listed(g.Policies), Members: members, Created: g.Created})
+		out.Groups = append(out.Groups, api.Group{Name: g.Name, GID: g.Gid, Policies: nonNil(g.Policies), Members: members, Created: g.Created})
 	}
 	return out, nil
 }
@@ -92,5 +92,5 @@ func (h *userAdmin) putPolicy(ctx context.Context, req api.AccessPolicyPut) (api
 }
 
 func (h *userAdmin) deletePolicy(ctx context.Context, req api.Named) (api.Revoked, error) {
-	return h.revoking(ctx, func() error { return h.users.DeletePolicy(ctx, req.Name) }) // a guest may have it
+	return h.revoking(ctx, func() error { return h.users.DeletePolicy(ctx, req.Name) }) // an OIDC session may use it
 }

@@ -14,7 +14,7 @@ import (
 // Storage implements setup.Admin with the handlers of the commands.
 type Storage struct{ a *API }
 
-// Storage returns the changes of drives and policies that the set-up guide makes.
+// Storage returns the handlers through which the set-up guide makes its changes.
 func (a *API) Storage() Storage { return Storage{a} }
 
 // AddDrive is 'strake drive add'.
@@ -63,8 +63,8 @@ func (s Storage) EvacuateDrive(ctx context.Context, req api.Named) (api.Drive, e
 	return s.a.All.evacuateDrive(ctx, req)
 }
 
-// ShareNewFolder makes a folder in the default volume, and lets everybody write in it. It fails with fsapi.Exist if the
-// path is taken: what is there may be private.
+// ShareNewFolder creates a folder in the default volume and gives all users write access. It returns fsapi.Exist
+// if the path exists, since its content may be private.
 func (s Storage) ShareNewFolder(ctx context.Context, path string) error {
 	switch _, err := find(ctx, s.a.people.volumes, api.PathReq{Path: path}); {
 	case err == nil:
@@ -76,7 +76,7 @@ func (s Storage) ShareNewFolder(ctx context.Context, path string) error {
 	return err
 }
 
-// People returns the enabled users with a private folder, the first one added first.
+// People returns the enabled users who have a private folder, oldest first.
 func (s Storage) People() (names []string) {
 	users := s.a.people.users.Users()
 	slices.SortStableFunc(users, func(a, b iam.User) int { return a.Created.Compare(b.Created) })

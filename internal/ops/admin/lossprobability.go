@@ -29,9 +29,12 @@ type Risks struct {
 	kits   *Kits
 }
 
-// Chance estimates the probability that the store loses anything within a year, if it stays as it is now. v is the verdict
-// of status, groups are the statuses of the further metadata groups (nil for a silent one), and req may replace assumed
-// figures. Its cost does not grow with the stored data.
+// Chance estimates the probability that the store, in its current state, loses any data within a year. It
+// combines the single failures that v, the survival verdict of status, reports as fatal with the multiple
+// failures that the durability model derives from the stored layouts.
+//
+// groups holds the statuses of the further metadata groups, with nil for an unreachable one. req may override the
+// assumed failure rates. The cost of a call does not grow with the amount of data.
 func (h *Risks) Chance(ctx context.Context, v *api.Survival, groups map[uint32]*api.Status, req api.DurabilityReq) api.Chance {
 	const unknown = "not known"
 	sum, err := h.tally.Summary(ctx)
@@ -45,11 +48,12 @@ func (h *Risks) Chance(ctx context.Context, v *api.Survival, groups map[uint32]*
 	case !v.Known:
 		return api.Chance{Odds: unknown, Why: "Not all copies are counted yet."}
 	}
-	layouts, missing := map[redundancy.Layout]int64{}, sum.Classes[redundancy.Critical].Segments+sum.Classes[redundancy.Degraded].Segments > 0
+	layouts := map[redundancy.Layout]int64{}
+	missing := sum.Classes[redundancy.Critical].Segments+sum.Classes[redundancy.Degraded].Segments > 0
 	maps.Copy(layouts, sum.Layouts)
 	for _, g := range groups {
 		if g == nil {
-			continue // v is not known then
+			continue // v.Known is false if a group is unreachable
 		}
 		for _, use := range g.Layouts {
 			var l redundancy.Layout
@@ -96,7 +100,8 @@ func anyLost(groups map[uint32]*api.Status) bool {
 	return false
 }
 
-// bucketAssumption is a further sentence for a risk that rests on countsAsDisk, or empty.
+// bucketAssumption returns an explanatory sentence if the risk rests on the assumption of countsAsDisk, and else
+// "".
 func (h *Risks) bucketAssumption(r durability.Risk, req *api.DurabilityReq) string {
 	for _, d := range stayingDrives(h.drives) {
 		if countsAsDisk(&d, req) && slices.ContainsFunc(r.Events, func(e durability.Event) bool {
@@ -114,10 +119,12 @@ func (h *Risks) Samples(ctx context.Context, v *api.Survival, groups map[uint32]
 	if loss == nil {
 		return nil
 	}
-	return []telemetry.Sample{{Name: "annual_loss_probability", Help: "Chance that anything is lost within a year, if the store stays as it is now.", Gauge: true, Value: *loss}}
+	const help = "Chance that anything is lost within a year, if the store stays as it is now."
+	return []telemetry.Sample{{Name: "annual_loss_probability", Help: help, Gauge: true, Value: *loss}}
 }
 
-// countsAsDisk reports whether a drive is a bucket of which nothing is known. It may be a single disk.
+// countsAsDisk reports whether a drive is a bucket of unknown durability. It is modelled as a single disk, which
+// it may well be.
 func countsAsDisk(e *drives.Entry, req *api.DurabilityReq) bool {
 	_, known := price.ByURL(e.Where)
 	return e.Kind == drives.KindBucket && !known && req.BucketNines == nil && req.BucketLoss == nil
@@ -135,24 +142,27 @@ func givenOr(probability *float64, assumed float64) float64 {
 	return min(*cmp.Or(probability, &assumed), 1)
 }
 
-// The model takes data to be spread over all drives of its tier, in at least minSegments segments of at most maxSegment
-// bytes. How the data happens to be packed then does not move the figure.
+// The model assumes that data is spread over all drives of its tier, in at least minSegments segments of at most
+// maxSegment bytes. This makes the estimate independent of how the data happens to be packed.
 const (
 	minSegments = 1 << 12
 	maxSegment  = 64 << 20
 )
 
-// layoutRisks are the ways in which stored data loses the copies that it has now.
-func (h *Risks) layoutRisks(ctx context.Context, layouts map[redundancy.Layout]int64, v *api.Survival, asked api.DurabilityReq) (all []durability.Risk, err error) {
+// layoutRisks returns the modelled ways to lose all existing copies of some data. layouts holds the stored bytes
+// for each layout.
+func (h *Risks) layoutRisks(
+	ctx context.Context, layouts map[redundancy.Layout]int64, v *api.Survival, asked api.DurabilityReq,
+) (all []durability.Risk, err error) {
 	repair, err := h.measuredRepair(ctx)
 	if err != nil {
 		return nil, err
 	}
 	req := asked
 	req.BucketNines = cmp.Or(req.BucketNines, new(11.0)) // accountLoss allows for an unknown provider
-	req.Ingest = new(0.0)                                // verdictRisks has the data that is really pending
+	req.Ingest = new(0.0)                                // verdictRisks accounts for pending copies
 	if sites := slices.DeleteFunc(slices.Clone(v.Failures), func(f api.SurvivalFailure) bool { return f.Kind != api.LossSite }); len(sites) > 1 {
-		req.SiteLoss = new(0.0) // the model knows one site only, and the verdict all
+		req.SiteLoss = new(0.0) // the model supports only one site, so leave sites to verdictRisks
 	}
 	var total int64
 	for _, bytes := range layouts {
@@ -165,7 +175,7 @@ func (h *Risks) layoutRisks(ctx context.Context, layouts map[redundancy.Layout]i
 		}
 	}
 	for layout, bytes := range layouts {
-		use := heldCopies{copies: staying.possible(layout.Copies()), bytes: total, segments: max(total/maxSegment, minSegments)}
+		use := copiesUsage{copies: staying.possible(layout.Copies()), bytes: total, segments: max(total/maxSegment, minSegments)}
 		if len(use.copies) == 0 {
 			continue
 		}
@@ -179,7 +189,7 @@ func (h *Risks) layoutRisks(ctx context.Context, layouts map[redundancy.Layout]i
 				c.Drives.Count = max(len(c.Disks), c.Drives.K+c.Drives.M)
 				c.Drives.Domains = min(c.Drives.Domains, c.Drives.Count)
 			} else {
-				c.Bucket.AccountLoss = figure(new(h.accountLoss(c.Disks, &asked)))
+				c.Bucket.AccountLoss = givenParameter(new(h.accountLoss(c.Disks, &asked)))
 			}
 		}
 		risks, err := durability.Risks(sys, float64(bytes)/float64(total))
@@ -191,8 +201,8 @@ func (h *Risks) layoutRisks(ctx context.Context, layouts map[redundancy.Layout]i
 	return all, nil
 }
 
-// verdictRisks are the single failures that status does not call survivable (D16). They cover what the model cannot see:
-// the metadata, the recovery kit, pending copies and failed drills.
+// verdictRisks returns the single failures that status does not report as survivable (D16). They cover the risks
+// that the model cannot see: the metadata, the recovery kit, pending copies and failed drills.
 func (h *Risks) verdictRisks(ctx context.Context, v *api.Survival, req *api.DurabilityReq) (risks []durability.Risk) {
 	for i := range v.Failures {
 		f := &v.Failures[i]
@@ -201,7 +211,7 @@ func (h *Risks) verdictRisks(ctx context.Context, v *api.Survival, req *api.Dura
 		}
 		event, p, what := h.eventOf(f, req)
 		onlyPending := f.Verdict.Outcome == api.OutcomePending
-		if f.Verdict.Outcome == api.OutcomeNeedsKit && f.Kind == api.LossDisk { // a kit from before a new drive still has its key
+		if f.Verdict.Outcome == api.OutcomeNeedsKit && f.Kind == api.LossDisk { // an outdated kit still opens the keyring
 			kit := h.kits.Reminder(ctx)
 			onlyPending = kit != nil && kit.State == api.KitOutdated
 		}
@@ -209,14 +219,14 @@ func (h *Risks) verdictRisks(ctx context.Context, v *api.Survival, req *api.Dura
 			if f.Unreadable.Segments == 0 {
 				continue
 			}
-			p *= min(max(h.pendingAge().Value, durability.Years(24*time.Hour)), 1) // the wait is taken to last as long again
+			p *= min(max(h.pendingAge().Value, durability.Years(24*time.Hour)), 1) // assume that it stays pending as long again, at least a day
 		}
 		risks = append(risks, durability.SingleRisk(event, p, what+": "+f.Verdict.Answer))
 	}
 	return risks
 }
 
-// eventOf returns a failure as the model knows it, with its probability within a year and its name.
+// eventOf converts a failure to an event of the durability model, with its annual probability and a description.
 func (h *Risks) eventOf(f *api.SurvivalFailure, req *api.DurabilityReq) (e durability.Event, p float64, what string) {
 	if f.Kind == api.LossSite || f.Kind == api.LossMachine {
 		return durability.Event{Cause: durability.SiteLoss}, givenOr(req.SiteLoss, durability.AssumedDomain), "a fire or burglary"
