@@ -361,8 +361,10 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		}
 		status.Settings, status.Delayed = new(c.l.Settings.State()), c.l.direct.speeds.exchange(g.Slow)
 		if c.l.replica != nil {
-			status.Votes, status.Keys, status.HTTP, status.Incarnation = true, c.l.replica.generation(),
-				forward.HTTPAddress(c.l.Settings.Live.Now()), c.l.replica.state.Incarnation()
+			status.Votes = true
+			status.Keys = c.l.replica.generation()
+			status.HTTP = forward.HTTPAddress(c.l.Settings.Live.Now())
+			status.Incarnation = c.l.replica.state.Incarnation()
 			if status.Witness = c.l.replica.witness; status.Witness || c.l.replica.isLearner() {
 				status.HTTP = "" // clients must not take it for a server that can lead
 			}

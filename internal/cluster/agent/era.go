@@ -89,10 +89,14 @@ func admitEra(l *Agent, g *peer.Heartbeat) error {
 	if locate.Era(g.Term) < locate.Era(newestTerm(l)) {
 		return fsapi.Errorf(fsapi.Fenced, "it follows a leader whose metadata was recovered later")
 	}
-	if v := l.replica; v != nil && !v.state.Ended() && locate.Era(g.Term) > locate.Era(v.state.Term()) &&
-		!slices.ContainsFunc(g.Members, func(m member.Member) bool {
-			return m.NodeID == l.member.NodeID && (m.Voter || m.Learner) && m.Incarnation == v.state.Incarnation()
-		}) {
+	v := l.replica
+	if v == nil || v.state.Ended() || locate.Era(g.Term) <= locate.Era(v.state.Term()) {
+		return nil
+	}
+	listed := slices.ContainsFunc(g.Members, func(m member.Member) bool {
+		return m.NodeID == l.member.NodeID && (m.Voter || m.Learner) && m.Incarnation == v.state.Incarnation()
+	})
+	if !listed {
 		// Refuse the heartbeat until the retirement is durable: accepting it would get the log deleted, not set
 		// aside.
 		if v.retire(errSuperseded.Error(), true); !v.state.Ended() {

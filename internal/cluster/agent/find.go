@@ -105,8 +105,8 @@ func (l *Agent) register(ctx context.Context) {
 				return
 			}
 			now := l.Clock.Now()
-			if starting := l.replica != nil && now.Sub(l.started) <= heartbeatTimeout; err != nil && ctx.Err() == nil && !starting &&
-				now.Sub(warned) > registerWarning {
+			starting := l.replica != nil && now.Sub(l.started) <= heartbeatTimeout
+			if err != nil && ctx.Err() == nil && !starting && now.Sub(warned) > registerWarning {
 				l.Log.Warn("no heartbeat from the leader, and this node cannot register with it; trying again", "err", err)
 				warned = now
 			}

@@ -289,8 +289,10 @@ func (a *Admin) remove(ctx context.Context, req api.ClusterRemove) (out api.Clus
 	if err := a.confirmRemoval(ctx, m, &only); err != nil {
 		return out, err
 	}
-	if left, need := a.ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID }); !follows && !m.Leader &&
-		(!m.Voter || a.term == nil || a.ns.Table.Rules().ChoosesVoters() && left >= need) { // otherwise it is refused below
+	left, need := a.ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID })
+	voteCanGo := !m.Voter || a.term == nil || a.ns.Table.Rules().ChoosesVoters() && left >= need
+	// The further groups must not give up the node's drives if its removal will be refused below.
+	if !follows && !m.Leader && voteCanGo {
 		defer a.drives.Sharing.BeginRemoval(ids...)()
 		if err := a.o.Groups.ReleaseNode(ctx, req); err != nil {
 			return out, err

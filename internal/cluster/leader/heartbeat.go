@@ -139,7 +139,8 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	}
 	was := p.lost
 	p.lost = err != nil && ns.n.Clock.Now().Sub(p.since) >= lostTimeout
-	lost, missed := p.lost && !was, err != nil && ns.n.Clock.Now().Sub(p.since) >= announceAfter
+	lost := p.lost && !was
+	missed := err != nil && ns.n.Clock.Now().Sub(p.since) >= announceAfter
 	newServer := status.HTTP != "" && status.HTTP != p.status.HTTP
 	if status.Version != "" { // it answered, though it may be too old
 		if status.Started != p.status.Started { // it restarted, perhaps with another configuration

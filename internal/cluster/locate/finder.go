@@ -355,7 +355,9 @@ func (f *Finder) applyRound(r *round, s *Survey, votes bool) {
 		sees[n.NodeID] = n.Greeting.Started
 		// While there is a leader, only the leader may accept a new address. Existing redirects are still renewed
 		// or ended.
-		if votes && n.Voter && !n.Unconfirmed && (s.Leader == "" && !r.own.Leads || n.At == r.redirects[n.NodeID] || n.At == n.Address) {
+		leaderless := s.Leader == "" && !r.own.Leads
+		knownAddress := n.At == r.redirects[n.NodeID] || n.At == n.Address
+		if votes && n.Voter && !n.Unconfirmed && (leaderless || knownAddress) {
 			f.redirect(n)
 		}
 	}

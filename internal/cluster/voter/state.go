@@ -120,8 +120,12 @@ func (s *State) Renewed() bool { return s.rec.Load().Renewed }
 // from an older term. The cluster version never decreases.
 func (s *State) RecordMembers(term uint64, level member.Level, members []member.Member) error {
 	return s.change(func(r *stateRecord) {
-		if len(members) > 0 && (term > r.Term || term == r.Term && (level > r.Level || !slices.Equal(members, r.Members))) {
-			r.Term, r.Members, r.Alone, r.Level = term, members, false, max(level, r.Level)
+		differs := level > r.Level || !slices.Equal(members, r.Members)
+		newer := term > r.Term || term == r.Term && differs
+		if len(members) > 0 && newer {
+			r.Term, r.Members = term, members
+			r.Level = max(level, r.Level)
+			r.Alone = false
 		}
 	})
 }
