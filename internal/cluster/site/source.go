@@ -198,8 +198,9 @@ func readPart(r *bufio.Reader) ([]byte, error) {
 	if err == nil && n > maxPart {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "the source sends %d bytes at once", n)
 	}
-	p := make([]byte, n)
+	var p []byte
 	if err == nil {
+		p = make([]byte, n)
 		_, err = io.ReadFull(r, p)
 	}
 	if err != nil {
