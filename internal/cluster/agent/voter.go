@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -178,12 +179,9 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 		}
 	}
 	for _, path := range []string{n.Dir.Raft(), n.Dir.Meta(), n.Dir.Keyring(), n.Dir.TLS(), n.Dir.Token(), n.Dir.Credentials(), n.Dir.Voter()} {
-		err := error(nil)
-		if _, missing := n.FS.Stat(path); aside && path != n.Dir.Voter() && missing == nil {
-			to := filepath.Join(before, filepath.Base(path))
-			if err = n.FS.RemoveAll(to); err == nil { // replaces the copy from an earlier retirement
-				err = n.FS.Rename(path, to)
-			}
+		var err error
+		if aside && path != n.Dir.Voter() {
+			err = moveInto(n.FS, path, before)
 		} else {
 			err = n.FS.RemoveAll(path)
 		}
@@ -195,6 +193,23 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 		}
 	}
 	return nil
+}
+
+// moveInto moves path into dir, replacing an earlier copy there. It does nothing if path does not exist.
+func moveInto(fsys osfs.FS, path, dir string) error {
+	if _, err := fsys.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	to := filepath.Join(dir, filepath.Base(path))
+	if err := fsys.RemoveAll(to); err != nil {
+		return err
+	}
+	if err := fsys.Rename(path, to); err != nil {
+		return err
+	}
+	return fsys.SyncDir(dir)
 }
 
 // becomeVoter stores the keys and certificates that a leader needs, if this node can open the keyring.

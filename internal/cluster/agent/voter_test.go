@@ -1,7 +1,11 @@
 package agent
 
 import (
+	"errors"
+	"io/fs"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -10,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -48,4 +53,36 @@ func TestStepAsideOnceForEachFilling(t *testing.T) {
 			}
 		}
 	})
+}
+
+// statFails is a file system on which Stat of one path returns an I/O error.
+type statFails struct {
+	osfs.FS
+	path string
+}
+
+func (s statFails) Stat(name string) (fs.FileInfo, error) {
+	if name == s.path {
+		return nil, syscall.EIO
+	}
+	return s.FS.Stat(name)
+}
+
+// A log that must be moved aside may have changes that exist nowhere else. An I/O error must not get it deleted.
+func TestSettingAsideSurvivesAFailedStat(t *testing.T) {
+	dir := datadir.Layout{Path: t.TempDir()}
+	if err := errors.Join(os.MkdirAll(dir.Raft(), 0o700), os.MkdirAll(dir.Cluster(), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	n := &datadir.Node{Dir: dir, FS: statFails{dir.FS(), dir.Raft()}, KeyAgent: new(datadir.KeyAgent)}
+	if err := forgetMetadata(n, true); err == nil {
+		t.Error("the I/O error was not reported")
+	}
+	n.FS = dir.FS()
+	if err := forgetMetadata(n, true); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(dir.Path, "before", filepath.Base(dir.Raft()))); err != nil {
+		t.Errorf("the log was not kept: %v", err)
+	}
 }
