@@ -124,15 +124,18 @@ func (fs *FS) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.A
 	return withVolume(ctx, fs, func(v Volume) ([]fsapi.Attr, error) { return v.Batch(ctx, c, ops) })
 }
 
-// Syncfs implements vfs.FS. It does not open a closed volume, which has no unsaved changes.
+// Syncfs implements vfs.FS. It does not open a closed volume, but waits for a Suspend or Close that is still
+// saving, and fails if that did.
 func (fs *FS) Syncfs(ctx context.Context) error {
 	fs.mu.Lock()
 	closed := fs.open == nil
 	fs.mu.Unlock()
-	if closed {
-		return nil
+	if !closed {
+		if err := do(ctx, fs, func(v Volume) error { return v.Syncfs(ctx) }); err != nil {
+			return err
+		}
 	}
-	return do(ctx, fs, func(v Volume) error { return v.Syncfs(ctx) })
+	return fs.awaitSaved(ctx)
 }
 
 // Arrive implements vfs.Arriver.

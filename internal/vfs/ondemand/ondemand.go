@@ -3,6 +3,7 @@ package ondemand
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -50,6 +51,9 @@ type FS struct {
 	used      time.Time    // when the last call ended; guarded by mu
 	opening   *openAttempt // the attempt in progress, or nil; guarded by mu
 	closedErr error        // set by Close, and returned by all later calls; guarded by mu
+
+	saving  []chan struct{} // one for each Suspend in progress, closed when it ends; guarded by mu
+	saveErr error           // a failure of Suspend that Syncfs has yet to report; guarded by mu
 }
 
 // openAttempt is one call of Options.Open, shared by all calls that wait for it.
@@ -193,12 +197,48 @@ func (fs *FS) Suspend(ctx context.Context) error {
 	if fs.opening != nil {
 		fs.opening.suspended = true
 	}
-	fs.mu.Unlock()
 	if v == nil {
+		fs.mu.Unlock()
 		return nil
 	}
+	ended := make(chan struct{})
+	defer close(ended)
+	fs.saving = append(fs.saving, ended)
+	fs.mu.Unlock()
+
 	unwatch()
-	return v.Close(ctx)
+	err := v.Close(ctx)
+
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.saving = slices.DeleteFunc(fs.saving, func(c chan struct{}) bool { return c == ended })
+	if err != nil {
+		fs.saveErr = err
+	}
+	return err
+}
+
+// awaitSaved waits for the calls of Suspend that are in progress. It reports a failed Suspend once (D6). After a
+// failed Close it always returns closedErr, as other calls do, since that may redirect the caller.
+func (fs *FS) awaitSaved(ctx context.Context) error {
+	fs.mu.Lock()
+	saving := slices.Clone(fs.saving)
+	fs.mu.Unlock()
+	for _, ended := range saving {
+		select {
+		case <-ended:
+		case <-ctx.Done():
+			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait until the volume is saved")
+		}
+	}
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	err := fs.saveErr
+	if err != nil && fs.closedErr != nil {
+		return fs.closedErr
+	}
+	fs.saveErr = nil
+	return err
 }
 
 // IsOpen reports whether the volume is open or being opened.

@@ -2,6 +2,7 @@ package ondemand
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,4 +53,43 @@ func TestSuspendedWhileItOpens(t *testing.T) {
 			t.Errorf("place %d answered; the first was closed: %v", n, places[0].closed)
 		}
 	})
+}
+
+// slowClose is a volume whose Close takes a second, and returns err.
+type slowClose struct {
+	place
+	err error
+}
+
+func (v *slowClose) Close(context.Context) error { time.Sleep(time.Second); return v.err }
+
+func TestSyncfsAwaitsClose(t *testing.T) {
+	for _, c := range []struct{ why, saving, first, second error }{
+		{},
+		{saving: fsapi.Lost, first: fsapi.Lost},
+		{why: fsapi.Closed},
+		{why: fsapi.Closed, saving: fsapi.Lost, first: fsapi.Closed, second: fsapi.Closed},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, start := t.Context(), time.Now()
+			defer time.Sleep(time.Second)
+			fs := New(Options{Timeout: time.Minute, Open: func(context.Context) (Volume, error) { return &slowClose{err: c.saving}, nil }})
+			if _, err := fs.Getattr(ctx, fsapi.RootIno); err != nil {
+				t.Fatal(err)
+			}
+			go func() {
+				if c.why == nil {
+					_ = fs.Suspend(ctx)
+				} else {
+					_ = fs.Close(ctx, c.why)
+				}
+			}()
+			synctest.Wait()
+			for _, want := range []error{c.first, c.second} {
+				if err := fs.Syncfs(ctx); !errors.Is(err, want) || time.Since(start) != time.Second {
+					t.Errorf("%+v: Syncfs returned %v after %v", c, err, time.Since(start))
+				}
+			}
+		})
+	}
 }
