@@ -210,9 +210,14 @@ func Wrap(fs vfs.FS, log *Log) *FS {
 	return &FS{FS: fs, log: log, caches: &vfs.Caches{}, calls: new(atomic.Int64)}
 }
 
-// Calls returns the number of finished calls of this FS and of those derived from it. Renames and calls on open
-// files are not included.
+// Calls returns the number of finished calls of this FS and of those derived from it.
 func (t *FS) Calls() int64 { return t.calls.Load() }
+
+// record counts a call for Calls, and passes it to Log.record.
+func (t *FS) record(o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail string, n int, err error) time.Duration {
+	t.calls.Add(1)
+	return t.log.record(o, start, c, ino, detail, n, err)
+}
 
 // Caches returns the registry of the kernel caches of all local mounts of this FS and of those derived from it.
 // A mutation returns only after these caches reflect it. The exception is a door that has a cache itself: it
@@ -310,8 +315,7 @@ var (
 // It returns the error to report to the caller.
 func (t *FS) done(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail string, n int, err error) error {
 	err = t.beforeReply(ctx, o, callerOf(c).Door, err)
-	t.calls.Add(1)
-	took := t.log.record(o, start, c, ino, detail, n, err)
+	took := t.record(o, start, c, ino, detail, n, err)
 	if t.log.hub.Wanted() {
 		call := live.Call{Caller: callerOf(c)}
 		if o.takesName() {
@@ -330,7 +334,7 @@ func (t *FS) Made(ctx context.Context, start time.Time, list []vfs.NewEntry) {
 		if e.Node.Type == fsapi.TypeRegular {
 			o = opCreate
 		}
-		if took := t.log.record(o, start, e.Cred, e.Dir, e.Name, 0, nil); t.log.hub.Wanted() {
+		if took := t.record(o, start, e.Cred, e.Dir, e.Name, 0, nil); t.log.hub.Wanted() {
 			t.notify(ctx, o, start, took, e.Dir, 0, nil, &live.Call{Caller: callerOf(e.Cred), Name: e.Name})
 		}
 	}
@@ -339,7 +343,7 @@ func (t *FS) Made(ctx context.Context, start time.Time, list []vfs.NewEntry) {
 // renameDone finishes a rename as done finishes other calls, and reports both names to the observers.
 func (t *FS) renameDone(ctx context.Context, start time.Time, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, err error) error {
 	err = t.beforeReply(ctx, opRename, callerOf(c).Door, err)
-	took := t.log.record(opRename, start, c, fromDir, from, 0, err)
+	took := t.record(opRename, start, c, fromDir, from, 0, err)
 	if t.log.hub.Wanted() {
 		t.notify(ctx, opRename, start, took, fromDir, 0, err, &live.Call{Caller: callerOf(c), Name: from, ToDir: toDir, To: to})
 	}
@@ -575,8 +579,7 @@ func (t *FS) BatchAll(ctx context.Context, calls []*vfs.BatchCall) {
 
 func (t *FS) batchDone(ctx context.Context, start time.Time, c *fsapi.Cred, ops []vfs.Op, err error) error {
 	err = t.beforeReply(ctx, opBatch, callerOf(c).Door, err)
-	t.calls.Add(1)
-	took := t.log.record(opBatch, start, c, 0, "", len(ops), err)
+	took := t.record(opBatch, start, c, 0, "", len(ops), err)
 	if t.log.hub.Wanted() && len(ops) > 0 {
 		call := batchCall(ops)
 		call.Caller = callerOf(c)
@@ -652,7 +655,7 @@ func (t *FS) Located(ctx context.Context, start time.Time, c *fsapi.Cred, ino fs
 }
 
 func (t *FS) recordIO(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64, err error) {
-	took := t.log.record(o, start, c, ino, "", int(n), err)
+	took := t.record(o, start, c, ino, "", int(n), err)
 	if t.log.hub.Wanted() {
 		t.notify(ctx, o, start, took, ino, int(n), err, &live.Call{Off: off, Caller: callerOf(c)})
 	}
@@ -669,7 +672,7 @@ func newFile(f vfs.File, t *FS, c *fsapi.Cred) *file {
 // done finishes a call as FS.done does. Calls on a file carry no credentials, so it reports those of the open.
 func (f *file) done(ctx context.Context, o op, start time.Time, off int64, n int, err error) error {
 	err = f.fs.beforeReply(ctx, o, f.door, err)
-	took := f.fs.log.record(o, start, nil, f.Ino(), "", n, err)
+	took := f.fs.record(o, start, nil, f.Ino(), "", n, err)
 	if f.fs.log.hub.Wanted() {
 		c := live.Call{Off: off, Caller: vfs.Caller{Door: f.door, Uid: f.uid, HasUid: true}}
 		f.fs.notify(ctx, o, start, took, f.Ino(), n, err, &c)
@@ -734,14 +737,16 @@ func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
 	return at, err
 }
 
-// CopyRange unwraps dst, because the wrapped FS accepts only its own type of file.
+// CopyRange unwraps dst, because the wrapped FS accepts only its own type of file. The call is traced as a
+// write to dst.
 func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n int64) (int64, error) {
 	start := time.Now()
+	written := f
 	if d, ok := dst.(*file); ok {
-		dst = d.File
+		written, dst = d, d.File
 	}
 	n, err := f.File.CopyRange(ctx, off, dst, dstOff, n)
-	err = f.done(ctx, opCopyRange, start, off, int(n), err)
+	err = written.done(ctx, opCopyRange, start, dstOff, int(n), err)
 	return n, err
 }
 
