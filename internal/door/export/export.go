@@ -239,12 +239,15 @@ func (h *hostName) hasAddr(ctx context.Context, a netip.Addr) bool {
 	return slices.ContainsFunc(last.addrs, func(x netip.Addr) bool { return x.Unmap() == a })
 }
 
-// resolveLocked looks up the name and caches the result. If the lookup fails, it keeps addrs. REQUIRES h.resolveMu.
+// resolveLocked looks up the name and caches the result. If the lookup fails, it keeps addrs. A cancelled
+// lookup says nothing about the name, and is not cached. REQUIRES h.resolveMu.
 func (h *hostName) resolveLocked(ctx context.Context, addrs []netip.Addr) *hostAddrs {
 	if found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", h.name); err == nil {
 		addrs = found
 	}
 	now := &hostAddrs{time.Now(), addrs}
-	h.last.Store(now)
+	if ctx.Err() == nil {
+		h.last.Store(now)
+	}
 	return now
 }
