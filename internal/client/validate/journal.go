@@ -34,6 +34,7 @@ type journalState struct {
 type journal struct {
 	f       *os.File
 	flushMu sync.Mutex // held while writing and syncing
+	err     error      // the first failure to write or sync; guarded by flushMu
 
 	mu      sync.Mutex
 	lines   []byte // not written yet; guarded by mu
@@ -64,7 +65,8 @@ func (r *journal) full() bool {
 	return r.size > maxJournalSize
 }
 
-// add appends a line and returns once it is durable. Concurrent calls share one fsync.
+// add appends a line and returns once it is durable. Concurrent calls share one fsync. After a failure all
+// later calls fail too, because the failed write may have held their lines, or left half a line in the file.
 func (r *journal) add(line string) error {
 	r.mu.Lock()
 	r.lines = append(append(r.lines, line...), '\n')
@@ -82,11 +84,14 @@ func (r *journal) add(line string) error {
 	r.size += len(lines)
 	r.lines = nil
 	r.mu.Unlock()
-	if _, err := r.f.Write(lines); err != nil {
-		return err
+	if r.err == nil {
+		_, r.err = r.f.Write(lines)
 	}
-	if err := r.f.Sync(); err != nil {
-		return err
+	if r.err == nil {
+		r.err = r.f.Sync()
+	}
+	if r.err != nil {
+		return r.err
 	}
 	r.mu.Lock()
 	r.durable = all

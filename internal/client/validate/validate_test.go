@@ -11,7 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/ratelimit"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -247,5 +249,44 @@ func TestBadOptions(t *testing.T) {
 	}
 	if _, err := Run(t.Context(), options(dir, time.Second), nil); !errors.Is(err, fsapi.Exist) {
 		t.Errorf("a directory of somebody else: %v", err)
+	}
+}
+
+// A failed write may hold the lines of other workers, or leave half a line, so no later call may succeed.
+func TestJournalStaysFailed(t *testing.T) {
+	j, err := createJournal(filepath.Join(t.TempDir(), "record"), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	working := j.f
+	defer working.Close()
+	for _, f := range []*os.File{nil, working} {
+		j.f = f
+		if j.add("n 1 1") == nil {
+			t.Error("a line was reported as durable")
+		}
+	}
+}
+
+// A synced cycle promises the file's name, even if an earlier, unsynced cycle renamed it.
+func TestSyncedCycleCoversEarlierRename(t *testing.T) {
+	dir := t.TempDir()
+	j, err := createJournal(filepath.Join(dir, "record"), 1)
+	if err = errors.Join(err, os.Mkdir(filepath.Join(dir, "a"), 0o700), os.Mkdir(filepath.Join(dir, "b"), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	defer j.f.Close()
+	w := newWorker(&run{dir: dir, journal: j, limiter: ratelimit.New(clock.Real, 0)}, 0)
+	f := &activeFile{file: file{seed: 1, number: 1, maxSize: 4096}, model: &model{}}
+	durableRenames := -1
+	w.syncDir = func(string) { durableRenames = f.renames }
+	for cycle := range maxCycles {
+		_, synced := f.steps(f.model, cycle)
+		if ok, err := w.runCycle(t.Context(), f); !ok {
+			t.Fatalf("cycle %d failed: %v", cycle, err)
+		}
+		if synced && durableRenames != f.renames {
+			t.Fatalf("cycle %d is synced, but only %d of %d renames are", cycle, durableRenames, f.renames)
+		}
 	}
 }

@@ -16,7 +16,8 @@ const slots = 6
 type activeFile struct {
 	file
 	*model
-	cycle int // number of the next cycle
+	cycle         int // number of the next cycle
+	syncedRenames int // model.renames when the directories were last synced
 }
 
 // worker modifies and verifies files that no other worker touches, so their models need no locks.
@@ -25,10 +26,12 @@ type worker struct {
 	rand  *rand.Rand
 	files [slots]*activeFile
 	buf   []byte
+
+	syncDir func(name string) // replaced in tests
 }
 
 func newWorker(r *run, i int) *worker {
-	return &worker{r: r, rand: rand.New(rand.NewPCG(r.seed, uint64(i))), buf: make([]byte, ioSize)}
+	return &worker{r: r, rand: rand.New(rand.NewPCG(r.seed, uint64(i))), buf: make([]byte, ioSize), syncDir: syncDir}
 }
 
 // run works until ctx is done or the journal is full, and then verifies each file once more.
@@ -97,7 +100,6 @@ func (w *worker) runCycle(ctx context.Context, f *activeFile) (ok bool, err erro
 		return false, w.r.journalFailed(err)
 	}
 	steps, sync := f.steps(f.model, f.cycle)
-	renamesBefore := f.renames
 	h, what, err := w.perform(ctx, f, steps)
 	if err == nil && sync {
 		what, err = "fsync", h.Sync()
@@ -111,9 +113,10 @@ func (w *worker) runCycle(ctx context.Context, f *activeFile) (ok bool, err erro
 		return false, w.r.callFailed(filepath.Join(w.r.dir, f.name(f.renames)), what, err)
 	}
 	if sync {
-		if f.cycle == 0 || renamesBefore != f.renames {
-			syncDir(filepath.Join(w.r.dir, "a"))
-			syncDir(filepath.Join(w.r.dir, "b"))
+		if f.cycle == 0 || f.syncedRenames != f.renames {
+			w.syncDir(filepath.Join(w.r.dir, "a"))
+			w.syncDir(filepath.Join(w.r.dir, "b"))
+			f.syncedRenames = f.renames
 		}
 		if err := w.r.journal.add(fmt.Sprintf("e %d %d", f.number, f.cycle)); err != nil {
 			return false, w.r.journalFailed(err)
