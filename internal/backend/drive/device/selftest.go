@@ -1,6 +1,7 @@
 package device
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"regexp"
@@ -65,6 +66,17 @@ func parseSCSITests(out []byte, text []string) (tests []selfTest) {
 	return tests
 }
 
+// readExtendedTests adds the result of an ATA disk's extended self-test log. It is only a fallback for disks without
+// the standard log, because it needs 48-bit commands, which not every USB bridge forwards.
+func (r *smartReport) readExtendedTests(ctx context.Context, node string) {
+	extended, err := runSmartctl(ctx, node, "-l", "xselftest")
+	if err != nil || extended.ATATests == nil {
+		r.noATATests = true
+		return
+	}
+	r.Smartctl.ExitStatus |= extended.Smartctl.ExitStatus & exitSelfTestFailed
+}
+
 // nvmeTests returns the entries of the device self-test log.
 func (r *smartReport) nvmeTests() (tests []selfTest) {
 	const (
@@ -95,9 +107,11 @@ func (r *smartReport) selfTestFailed() bool {
 // through it resets the USB device with smartctl 7.4, and can return garbage in the last entry with 7.5.
 func (r *smartReport) selfTestLogUnsafe() bool { return strings.HasPrefix(r.Device.Type, "sntjmicron") }
 
-// selfTestCaveat explains why the self-test results of an NVMe disk were not checked, or returns "".
+// selfTestCaveat explains why the self-test results of a disk were not checked, or returns "".
 func (r *smartReport) selfTestCaveat() string {
 	switch {
+	case r.noATATests:
+		return "it has no readable self-test log"
 	case r.selfTestLogUnsafe():
 		return "self-test results cannot be read safely through its USB enclosure"
 	case r.Device.Protocol == "NVMe" && r.olderThan(7, 4):

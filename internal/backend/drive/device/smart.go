@@ -78,7 +78,8 @@ type smartReport struct {
 			} `json:"raw"`
 		} `json:"table"`
 	} `json:"ata_smart_attributes"`
-	NVMe struct {
+	ATATests *struct{} `json:"ata_smart_self_test_log"` // nil if no log was read
+	NVMe     struct {
 		CriticalWarning uint8   `json:"critical_warning"`
 		PercentageUsed  int     `json:"percentage_used"`
 		MediaErrors     float64 `json:"media_errors"` // it has 128 bits
@@ -98,7 +99,8 @@ type smartReport struct {
 		Uncorrected uint64 `json:"total_uncorrected_errors"`
 	} `json:"scsi_error_counter_log"`
 
-	scsiTests []selfTest
+	scsiTests  []selfTest
+	noATATests bool // neither the standard nor the extended self-test log could be read
 }
 
 const (
@@ -131,7 +133,11 @@ func smartctl(ctx context.Context, node string) (*smartReport, error) {
 			args = append(args, "--json=o") // adds the text output, for parseSCSITests
 		}
 	}
-	return runSmartctl(ctx, node, args...)
+	r, err := runSmartctl(ctx, node, args...)
+	if err == nil && r.Device.Protocol == "ATA" && r.Status != nil && r.ATATests == nil {
+		r.readExtendedTests(ctx, node)
+	}
+	return r, err
 }
 
 func runSmartctl(ctx context.Context, node string, args ...string) (*smartReport, error) {
