@@ -64,6 +64,7 @@ func (q *request) completeUpload() error {
 		return q.replyIfCompleted(in.Part, err)
 	}
 	rec := u.Record
+	rec.UploadID = q.query.Get("uploadId")
 	header, err := u.encryptionHeader(q.r.Header, &rec, chosen)
 	if err != nil {
 		return err
@@ -117,8 +118,8 @@ func (q *request) lockUpload(id string) (done func(), err error) {
 	return q.locks.LockContext(q.ctx, "upload/"+id)
 }
 
-// replyIfCompleted handles a retry after a lost response. It succeeds if the current object consists of the same parts,
-// and returns missing otherwise.
+// replyIfCompleted handles a retry after a lost response. It succeeds if the current object came from this upload
+// and these parts, and returns missing otherwise. The same parts in another upload may have had another lock or metadata.
 func (q *request) replyIfCompleted(parts []completedPart, missing error) error {
 	if code := toAPIError(missing).Code; code != "NoSuchUpload" && code != "InvalidPart" || len(parts) == 0 {
 		return missing
@@ -133,6 +134,9 @@ func (q *request) replyIfCompleted(parts []completedPart, missing error) error {
 	}
 	o, err := q.keys().Find(q.ctx, q.key)
 	if err != nil || o.ETag() != hex.EncodeToString(etagHash.Sum(nil))+"-"+strconv.Itoa(len(parts)) {
+		return missing
+	}
+	if id := o.Record.UploadID; id == "" || id != q.query.Get("uploadId") {
 		return missing
 	}
 	decryptChecksums(&o.Record, nil)

@@ -37,6 +37,7 @@ type Record struct {
 	Sum            *Checksum         `json:"sum,omitempty"`
 	CRC            string            `json:"crc,omitempty"` // CRC64NVME in Base64, if Sum has another algorithm
 	Parts          []Part            `json:"parts,omitempty"`
+	UploadID       string            `json:"upload,omitempty"`      // of the multipart upload that created the object
 	Version        string            `json:"version,omitempty"`     // see SetVersion
 	OriginHash     string            `json:"origin,omitempty"`      // hash of an imported version's source
 	OriginTagsHash string            `json:"origin_tags,omitempty"` // hash of the tags that it was imported with
