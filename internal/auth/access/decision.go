@@ -46,6 +46,8 @@ type decision struct {
 	creating   string    // the bucket that the operation creates, which the user will own
 	cachedPath string    // saves objectRecord a lookup; callers set it to choose whose ACL and tags apply
 	cachedIno  fsapi.Ino // the inode at cachedPath; 0 if there is none
+
+	lockKeys map[string][]string // condition keys of the lock that the operation sets, as in S3 (D19)
 }
 
 // begin starts the checks of an operation. It fails if the credential is no longer valid for the volume.
@@ -195,6 +197,9 @@ func (d *decision) checkPolicies(path string, dir bool, action string) error {
 	}
 	b := d.bucket
 	r := iam.Request{Action: action, Resource: p.Resource(), Context: d.v.who.Conditions}
+	if d.lockKeys != nil {
+		r.Context = mergeConditions(r.Context, d.lockKeys)
+	}
 	granted := action != CreateBucket && d.willOwn(b)
 	switch {
 	case action == ListBucket && p.Bucket != "": // S3 lists a directory as a prefix of the bucket

@@ -3,8 +3,10 @@ package access
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -176,6 +178,10 @@ func (d *decision) allowSetxattr(path string, dir bool, name string) error {
 // Setxattr implements vfs.FS.
 func (v *View) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
 	d, path, t, err := v.beginInode(ctx, ino)
+	if name == vfs.RetentionXattr {
+		lock, _ := policy.ParseRetained(string(value)) // the file system rejects an invalid value
+		d.lockKeys = LockKeys(lock, time.Now())
+	}
 	if err == nil {
 		err = d.allowSetxattr(path, t == fsapi.TypeDirectory, name)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/s3/keyspace"
@@ -115,6 +116,30 @@ func (q *request) requestedRetention() (r policy.Retained, err error) {
 	return r, err
 }
 
+// lockHeaderKeys returns the condition keys for the lock in the headers of a write. Other actions get none, because
+// they ignore those headers.
+func lockHeaderKeys(q *request, action string) map[string][]string {
+	if action != "s3:PutObject" && action != "s3:PutObjectRetention" && action != "s3:PutObjectLegalHold" {
+		return nil
+	}
+	h := q.r.Header
+	return lockKeys(q, h.Get("X-Amz-Object-Lock-Mode"), h.Get("X-Amz-Object-Lock-Retain-Until-Date"), h.Get("X-Amz-Object-Lock-Legal-Hold"))
+}
+
+// lockKeys returns the condition keys for the fields of a lock, as the client sent them. The handler rejects
+// invalid ones.
+func lockKeys(q *request, mode, until, hold string) map[string][]string {
+	if mode == "" && hold == "" {
+		return nil
+	}
+	r, _ := q.parseRetention(mode, until)
+	keys := access.LockKeys(r, q.opts.Clock.Now())
+	if hold != "" {
+		keys[access.LegalHoldKey] = []string{hold}
+	}
+	return keys
+}
+
 // requestsLock reports whether the headers ask to lock the new object. A directory cannot be locked,
 // so a folder object is stored as a file then.
 func requestsLock(h http.Header) bool {
@@ -197,8 +222,12 @@ func (q *request) getRetention() error {
 
 func (q *request) putRetention() error {
 	var in retentionXML
-	if err := q.readXML(&in); err != nil {
+	readErr := q.readXML(&in)
+	if err := q.authorizeWith("s3:PutObjectRetention", q.key, lockKeys(q, in.Mode, in.Until, ""), false); err != nil {
 		return err
+	}
+	if readErr != nil {
+		return readErr
 	}
 	bypass := q.mayBypass(q.key)
 	return q.changeRetention(policy.Override{Governance: bypass}, func(old policy.Retained) (r policy.Retained, err error) {
@@ -278,8 +307,12 @@ func (q *request) getLegalHold() error {
 
 func (q *request) putLegalHold() error {
 	var in legalHoldXML
-	if err := q.readXML(&in); err != nil {
+	readErr := q.readXML(&in)
+	if err := q.authorizeWith("s3:PutObjectLegalHold", q.key, lockKeys(q, "", "", in.Status), false); err != nil {
 		return err
+	}
+	if readErr != nil {
+		return readErr
 	}
 	if in.Status != "ON" && in.Status != "OFF" {
 		return errMalformedXML("Status is ON or OFF")

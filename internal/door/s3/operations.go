@@ -14,6 +14,7 @@ type operation struct {
 	header        string // header that selects it; may be ""
 	action        string // policy action to authorize; "" if the handler does that
 	tagged        bool   // action is authorized with the tags in x-amz-tagging
+	keysInBody    bool   // the handler authorizes action, with condition keys from the body
 	createsBucket bool
 	// service marks an operation that addresses no bucket.
 	service bool
@@ -100,9 +101,9 @@ func operations() []operation {
 		{method: put, object: true, subresource: "tagging", anyNode: true, run: (*request).putTags},
 		{method: del, object: true, subresource: "tagging", anyNode: true, run: (*request).deleteTags},
 		{method: get, object: true, subresource: "retention", action: "s3:GetObjectRetention", run: (*request).getRetention},
-		{method: put, object: true, subresource: "retention", action: "s3:PutObjectRetention", run: (*request).putRetention},
+		{method: put, object: true, subresource: "retention", action: "s3:PutObjectRetention", keysInBody: true, run: (*request).putRetention},
 		{method: get, object: true, subresource: "legal-hold", action: "s3:GetObjectLegalHold", run: (*request).getLegalHold},
-		{method: put, object: true, subresource: "legal-hold", action: "s3:PutObjectLegalHold", run: (*request).putLegalHold},
+		{method: put, object: true, subresource: "legal-hold", action: "s3:PutObjectLegalHold", keysInBody: true, run: (*request).putLegalHold},
 		{method: get, object: true, subresource: "attributes", run: (*request).getAttributes},
 		{method: get, object: true, subresource: "uploadId", action: "s3:ListMultipartUploadParts", run: (*request).listParts},
 		{

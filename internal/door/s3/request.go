@@ -130,7 +130,7 @@ func (q *request) serve() error {
 		}
 	}
 	noteOperation(q, op)
-	if op.action != "" {
+	if op.action != "" && !op.keysInBody {
 		err := q.authorizeWith(op.action, q.key, op.tagKeys(q.r.Header), false)
 		// A denied listing may still show the user's own entries, and a part may be allowed by its upload's headers.
 		if err != nil && !q.limitToSharedFolders(op, err) && !limitToOwnUploads(q, op, err) && !allowedAsUpload(q, op) {
@@ -254,6 +254,7 @@ func (q *request) authorizeWith(action, key string, more map[string][]string, gr
 	if key != "" {
 		r.Resource += "/" + key
 	}
+	maps.Copy(r.Context, lockHeaderKeys(q, action))
 	maps.Copy(r.Context, more)
 	b := &access.Bucket{Name: q.bucketName}
 	if q.bucket != nil {

@@ -5,10 +5,12 @@ import (
 	"crypto/md5" //nolint:gosec // the protocol checks keys with it
 	"encoding/base64"
 	"encoding/xml"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/s3/ssec"
 )
@@ -221,7 +223,7 @@ func (q *request) deleteEncryption() error {
 	return q.updateSettingsAndReply(http.StatusNoContent, func(s *bucketSettings) { s.SSE, s.SSERule = "", encryptionRule{} })
 }
 
-// allowedAsUpload repeats a denied check for UploadPart or CompleteMultipartUpload with the upload's tags and
+// allowedAsUpload repeats a denied check for UploadPart or CompleteMultipartUpload with the upload's tags, lock and
 // encryption as condition keys. Clients send those headers only when they create the upload.
 func allowedAsUpload(q *request, op *operation) bool {
 	if op.subresource != "uploadId" || op.action != "s3:PutObject" {
@@ -232,6 +234,9 @@ func allowedAsUpload(q *request, op *operation) bool {
 		return false
 	}
 	initial := requestTags(u.Record.Tags)
+	if lock, err := u.retention(); err == nil {
+		maps.Copy(initial, access.LockKeys(lock, u.dir.Created))
+	}
 	if u.Record.SSE != "" {
 		initial["s3:x-amz-server-side-encryption"] = []string{u.Record.SSE}
 	}
