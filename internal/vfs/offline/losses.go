@@ -6,12 +6,14 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
@@ -44,6 +46,20 @@ const (
 // newLossReport returns an unused path for a loss report.
 func (d Dir) newLossReport() string {
 	return d.join(lossPrefix + time.Now().UTC().Format(stampLayout) + ".txt")
+}
+
+// reportLoss appends lines to the loss report of a batch. It fails only if the report cannot be created: on a full
+// disk the report stays empty, which still shows in the status and must not hold the delivery up.
+func (d Dir) reportLoss(b *batch, lines string) error {
+	f, err := os.OpenFile(d.join(lossPrefix+filepath.Base(b.dir)+".txt"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "write a loss report")
+	}
+	_, _ = f.WriteString(lines)
+	_ = f.Sync()
+	_ = f.Close()
+	_ = osfs.OS{}.SyncDir(string(d))
+	return nil
 }
 
 // lossReports returns the paths of the loss reports.

@@ -47,7 +47,24 @@ type delivery struct {
 	ctx  context.Context
 	b    *batch
 	data io.ReaderAt // nil: no bytes were written
+
+	dropped string // lines for the loss report
 }
+
+// drop notes an acknowledged change that can neither be applied nor be kept as a conflict copy. The text continues
+// a sentence that starts with the entry's path.
+func (d *delivery) drop(format string, args ...any) {
+	d.dropped += fmt.Sprintf("%q %s.\n", d.path(), fmt.Sprintf(format, args...))
+}
+
+// dropMode notes that the server's inode a keeps its mode, if the entry has another one.
+func (d *delivery) dropMode(a *fsapi.Attr) {
+	if d.modeOr(a.Mode) != a.Mode {
+		d.drop("did not get mode %04o: %s", d.Mode, changedOrRefused)
+	}
+}
+
+const changedOrRefused = "it was changed on the server meanwhile, or the server refused"
 
 // deliver returns when the entry's changes are durable at the server. conflict is the path of a conflict copy, or "".
 func (c *replayer) deliver(ctx context.Context, b *batch, e *entry) (conflict string, err error) {
@@ -69,6 +86,8 @@ func (c *replayer) deliver(ctx context.Context, b *batch, e *entry) (conflict st
 	switch {
 	case err == nil && discards != c.session.Unsaved.Discards():
 		err = fsapi.Errorf(fsapi.Lost, "the session has ended meanwhile")
+	case err == nil && d.dropped != "":
+		err = c.dir.reportLoss(b, d.dropped)
 	case isRefusal(err): // a refusal of the whole session may be lifted, so it does not count as permanent
 		if _, sessionErr := c.session.Statfs(ctx, fsapi.RootIno); sessionErr != nil {
 			err = fsapi.Errorf(fsapi.IO, "%s", sessionErr.Error())
@@ -83,6 +102,8 @@ func (c *replayer) deliver(ctx context.Context, b *batch, e *entry) (conflict st
 //   - If the file already has the written data, at most its attributes need setting.
 //   - If no other client has changed the file, run updates it in place.
 //   - Otherwise, or if the server refuses the update, run puts the written data, if any, into a conflict copy.
+//
+// A creation, rename, truncation or chmod that it cannot apply goes into the loss report.
 func (d *delivery) run() (conflict string, err error) {
 	a, err := d.session.Getattr(d.ctx, d.Ino)
 	switch {
@@ -97,6 +118,7 @@ func (d *delivery) run() (conflict string, err error) {
 	}
 	if a.Type != fsapi.TypeRegular {
 		if changed && a.Type != fsapi.TypeDirectory { // a directory's change counter also advances with its entries
+			d.dropMode(&a)
 			return "", nil
 		}
 		return "", d.setAttributes(&a)
@@ -113,6 +135,7 @@ func (d *delivery) run() (conflict string, err error) {
 	case err != nil && !isRefusal(err):
 		return "", err
 	case same && changed:
+		d.dropMode(&a)
 		return "", nil
 	case same && a.Mtime.Equal(d.Mtime):
 		return "", d.setAttributes(&a)
@@ -122,6 +145,10 @@ func (d *delivery) run() (conflict string, err error) {
 		}
 	}
 	if d.data == nil {
+		if d.Truncated {
+			d.drop("was not truncated to %d bytes: %s", d.Size, changedOrRefused)
+		}
+		d.dropMode(&a)
 		return "", nil
 	}
 	dir, name, err := d.session.Parent(d.ctx, d.Ino)
@@ -155,15 +182,20 @@ func (d *delivery) finishRename() error {
 			err = d.session.Rename(d.ctx, d.cred, d.OldName.Dir, d.OldName.Name, dir, d.name(), vfs.RenameNoReplace)
 		}
 	}
-	if gone(err) || isRefusal(err) || errors.Is(err, fsapi.Exist) {
-		return nil
+	if isRefusal(err) || errors.Is(err, fsapi.Exist) {
+		d.drop("still has its old name %q: %v", d.OldName.Name, err)
+	} else if !gone(err) {
+		return err
 	}
-	return err
+	return nil
 }
 
 // recreate delivers an entry whose inode the server does not have.
 func (d *delivery) recreate() (conflict string, err error) {
 	if d.Made == nil && d.data == nil {
+		if d.Truncated || d.HasMode || d.OldName != nil {
+			d.drop("was not changed: it was deleted or replaced on the server meanwhile, or the server refused")
+		}
 		return "", nil
 	}
 	dir, err := d.makeParents()
@@ -179,11 +211,30 @@ func (d *delivery) recreate() (conflict string, err error) {
 	}
 	a, err := d.session.Mknod(d.ctx, d.cred, dir, d.name(), n)
 	if errors.Is(err, fsapi.Exist) {
-		return "", nil
+		return "", d.compareExisting(dir)
 	} else if err != nil {
 		return "", err
 	}
 	return "", d.setAttributes(&a)
+}
+
+// compareExisting handles a directory, symlink or special file whose name in dir is taken. Nothing is lost if the
+// existing one is equivalent, as after an earlier replay.
+func (d *delivery) compareExisting(dir fsapi.Ino) error {
+	a, err := d.session.Lookup(d.ctx, d.cred, dir, d.name())
+	target := ""
+	if err == nil && a.Type == fsapi.TypeSymlink {
+		target, err = d.session.Readlink(d.ctx, a.Ino)
+	}
+	if err != nil {
+		return err
+	}
+	if a.Type != d.Made.Type || target != d.Made.Target {
+		d.drop("was not created: its name was taken on the server meanwhile")
+	} else {
+		d.dropMode(&a)
+	}
+	return nil
 }
 
 // makeParents returns the directory of the entry's path, and creates missing ancestors. These get mode 0700,
@@ -319,7 +370,7 @@ func (d *delivery) modeOr(mode uint32) uint32 {
 	return mode
 }
 
-// setAttributes sets the entry's mode and mtime on the inode a. It ignores a refusal by the server.
+// setAttributes sets the entry's mode and mtime on the inode a. A refusal by the server is not an error.
 func (d *delivery) setAttributes(a *fsapi.Attr) error {
 	var s vfs.SetAttr
 	if mode := d.modeOr(a.Mode); mode != a.Mode {
@@ -337,6 +388,7 @@ func (d *delivery) setAttributes(a *fsapi.Attr) error {
 	if _, err := d.session.Setattr(d.ctx, d.cred, a.Ino, s); !isRefusal(err) {
 		return err
 	}
+	d.dropMode(a)
 	return nil
 }
 
@@ -398,15 +450,8 @@ func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, conflict
 
 // reportIncomplete leaves a loss report about a conflict copy that lacks a part of this computer's version.
 func (d *delivery) reportIncomplete(name string) error {
-	text := fmt.Sprintf("The server no longer has the version of %q that this computer changed. "+
-		"%q has the changes, but the rest of it is older or zeros.\n",
-		d.path(), name)
-	report := d.dir.join(fmt.Sprintf("%s%s-%d.txt", lossPrefix, filepath.Base(d.b.dir), uint64(d.Ino)))
-	err := os.WriteFile(report, []byte(text), 0o600)
-	if _, statErr := os.Stat(report); statErr == nil { // on a full disk it is empty, which must not hold the delivery up
-		return nil
-	}
-	return fsapi.Wrap(fsapi.IO, err, "note that it is incomplete")
+	return d.dir.reportLoss(d.b, fmt.Sprintf("The server no longer has the version of %q that this computer changed. "+
+		"%q has the changes, but the rest of it is older or zeros.\n", d.path(), name))
 }
 
 // copyBase writes the content on which the entry's writes are applied: the entry's own Base if it has one, and

@@ -23,7 +23,7 @@ import (
 
 // spool keeps batches of unsaved changes on the local disk, and delivers them oldest first. It removes a batch
 // only after each entry is durable on the server, is part of a newer stored batch, or was refused and set
-// aside. It is safe for concurrent use.
+// aside or reported. It is safe for concurrent use.
 type spool struct {
 	dir      Dir
 	log      *slog.Logger
@@ -268,7 +268,11 @@ func (s *spool) deliver(ctx context.Context, b *batch) error {
 		conflict, err := s.replayer.deliver(ctx, b, e)
 		if isRefusal(err) && b.stored {
 			s.log.Error("the server refuses an unsent change", "path", e.path(), "err", err)
-			err = s.setAside(b, e)
+			if len(e.Ranges) > 0 {
+				err = s.setAside(b, e)
+			} else {
+				err = s.dir.reportLoss(b, fmt.Sprintf("The server refused to create or change %q: %v.\n", e.path(), err))
+			}
 		}
 		if err != nil {
 			left, failed = append(left, e), fsapi.Wrap(fsapi.KindOf(err), err, "send "+e.path())
