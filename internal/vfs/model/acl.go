@@ -16,10 +16,10 @@ const (
 	tagOther    = 0x20
 )
 
-// aclVersion begins the extended attribute (linux/posix_acl_xattr.h).
+// aclVersion is the header of an ACL's extended attribute (linux/posix_acl_xattr.h).
 const aclVersion = 2
 
-// noID is e_id of an entry whose tag has none.
+// noID is the e_id of an entry that names no user or group.
 const noID = 0xffffffff
 
 // aclEntry is one line of an ACL.
@@ -32,7 +32,7 @@ type aclEntry struct {
 // acl is an access or default ACL in canonical order.
 type acl []aclEntry
 
-// parseACL reads the extended attribute's form. An ACL without entries is nil.
+// parseACL decodes the value of an ACL's extended attribute. It returns nil for an ACL without entries.
 func parseACL(b []byte) (acl, error) {
 	bad := fsapi.Errorf(fsapi.Invalid, "not an ACL in the kernel's form")
 	if len(b) == 0 {
@@ -59,8 +59,8 @@ func parseACL(b []byte) (acl, error) {
 	return a, nil
 }
 
-// valid is Linux's posix_acl_valid: tags in order, one each of the three
-// owners, a mask where there are named entries.
+// valid applies the rules of Linux's posix_acl_valid: the tags ascend, the owner, the owning group and others
+// have exactly one entry each, and an ACL with named entries has a mask.
 func (a acl) valid() bool {
 	count := map[uint16]int{}
 	last := uint16(0)
@@ -77,7 +77,7 @@ func (a acl) valid() bool {
 		count[tagMask] <= 1 && (named == 0 || count[tagMask] == 1) && total == len(a)
 }
 
-// encode is the extended attribute's form.
+// encode returns a as the value of an extended attribute.
 func (a acl) encode() []byte {
 	b := binary.LittleEndian.AppendUint32(nil, aclVersion)
 	for _, e := range a {
@@ -88,7 +88,7 @@ func (a acl) encode() []byte {
 	return b
 }
 
-// find is the only entry with a tag, or nil.
+// find returns the first entry with the tag, or nil.
 func (a acl) find(tag uint16) *aclEntry {
 	for i := range a {
 		if a[i].tag == tag {
@@ -98,7 +98,7 @@ func (a acl) find(tag uint16) *aclEntry {
 	return nil
 }
 
-// group is the entry that the group bits of the mode mirror.
+// group returns the entry that the group bits of the mode mirror: the mask, or else the owning group's.
 func (a acl) group() *aclEntry {
 	if m := a.find(tagMask); m != nil {
 		return m
@@ -106,23 +106,23 @@ func (a acl) group() *aclEntry {
 	return a.find(tagGroupObj)
 }
 
-// minimal reports whether mode bits say all that a says.
+// minimal reports whether a is equivalent to plain mode bits.
 func (a acl) minimal() bool { return len(a) == 3 }
 
-// mode is the permission bits that a corresponds to.
+// mode returns the permission bits that correspond to a.
 func (a acl) mode() uint32 {
 	return uint32(a.find(tagUserObj).perm)<<6 | uint32(a.group().perm)<<3 | uint32(a.find(tagOther).perm)
 }
 
-// chmod makes a agree with permission bits.
+// chmod updates a to match the permission bits of mode.
 func (a acl) chmod(mode uint32) {
 	a.find(tagUserObj).perm = uint16(mode >> 6 & 7)
 	a.group().perm = uint16(mode >> 3 & 7)
 	a.find(tagOther).perm = uint16(mode & 7)
 }
 
-// permits is the access check algorithm of acl(5) for everybody but the owner.
-// Where several group entries match, one of them must grant all of want.
+// permits runs the access check algorithm of acl(5) for a caller other than the file's owner. gid is the
+// file's group. If several group entries match, a single one must grant all of want.
 func (a acl) permits(c *fsapi.Cred, gid, want uint32) bool {
 	mask := uint32(7)
 	if m := a.find(tagMask); m != nil {
@@ -145,9 +145,8 @@ func (a acl) permits(c *fsapi.Cred, gid, want uint32) bool {
 	return !matched && uint32(a.find(tagOther).perm)&want == want
 }
 
-// inherit is what a new object below a directory with default ACL a gets: the
-// access ACL (nil where the mode says it all) and the mode (acl(5), "Object
-// creation and default ACLs").
+// inherit returns the access ACL and the mode of an object that is created in a directory with the default
+// ACL a (acl(5), "Object creation and default ACLs"). The ACL is nil if the mode is equivalent to it.
 func (a acl) inherit(mode uint32) (acl, uint32) {
 	b := append(acl(nil), a...)
 	b.find(tagUserObj).perm &= uint16(mode >> 6 & 7)

@@ -7,14 +7,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Block is what collapsed and inserted ranges are multiples of, in bytes.
+// Block is the alignment, in bytes, of the ranges that Allocate collapses or inserts.
 const Block = 4096
 
 // Allocate implements vfs.File.
 func (h *file) Allocate(_ context.Context, mode vfs.AllocMode, off, n int64) error {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if err := h.usable(vfs.OpenWrite); err != nil {
+	if err := h.checkOpen(vfs.OpenWrite); err != nil {
 		return err
 	}
 	if err := checkAllocate(mode, off, n); err != nil {
@@ -54,17 +54,17 @@ func (h *file) Allocate(_ context.Context, mode vfs.AllocMode, off, n int64) err
 	if mode&(vfs.AllocKeepSize|vfs.AllocCollapse|vfs.AllocInsert) == 0 {
 		d.size = max(d.size, end)
 	}
-	h.wrote(off, changed)
+	h.afterWrite(off, changed)
 	return nil
 }
 
-// checkAllocate is the argument checks of fallocate(2).
+// checkAllocate validates the arguments as fallocate(2) does.
 func checkAllocate(mode vfs.AllocMode, off, n int64) error {
 	switch {
 	case off < 0 || n <= 0:
-		return fsapi.Errorf(fsapi.Invalid, "range %d+%d is not one", off, n)
+		return fsapi.Errorf(fsapi.Invalid, "invalid range %d+%d", off, n)
 	case mode&vfs.AllocPunch != 0 && mode&vfs.AllocKeepSize == 0:
-		return fsapi.Errorf(fsapi.NotSupported, "punching keeps the size")
+		return fsapi.Errorf(fsapi.NotSupported, "AllocPunch needs AllocKeepSize")
 	case mode&(vfs.AllocCollapse|vfs.AllocInsert) != 0 && mode&(mode-1) != 0:
 		return fsapi.Errorf(fsapi.Invalid, "fallocate mode %#x", uint32(mode))
 	case off > fsapi.MaxFileSize-n:

@@ -11,14 +11,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Bounds of a batch, as vfs.Op says.
+// The limits on a batch's data, in bytes, as documented at vfs.Op.
 const (
 	maxOpData    = 1 << 20
 	maxBatchData = 8 << 20
 )
 
-// Batch implements vfs.FS: does everything, and undoes everything where one
-// operation fails.
+// Batch implements vfs.FS. It is atomic because it saves the state of the whole volume first, and restores it
+// if an operation fails. Watchers are notified only after all operations have succeeded.
 func (f *FS) Batch(_ context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
 	if err := checkBatch(ops); err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func checkBatch(ops []vfs.Op) error {
 func (f *FS) batch(c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
 	attrs := make([]fsapi.Attr, len(ops))
 	for i, op := range ops {
-		n, err := f.do(c, op)
+		n, err := f.apply(c, op)
 		if err != nil {
 			return nil, fsapi.Wrap(fsapi.KindOf(err), err, op.Path)
 		}
@@ -66,9 +66,8 @@ func (f *FS) batch(c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
 	return attrs, nil
 }
 
-// do is one operation; the result is the inode it made or changed, nil for
-// OpRemove.
-func (f *FS) do(c *fsapi.Cred, op vfs.Op) (*node, error) {
+// apply executes one operation. It returns the inode that it created or changed, or nil for OpRemove.
+func (f *FS) apply(c *fsapi.Cred, op vfs.Op) (*node, error) {
 	if op.Path == "" || strings.Trim(op.Path, "/") == "" {
 		if op.Kind != vfs.OpSetattr {
 			return nil, fsapi.Errorf(fsapi.Invalid, "the root cannot be made, moved or removed")
@@ -84,22 +83,22 @@ func (f *FS) do(c *fsapi.Cred, op vfs.Op) (*node, error) {
 	} else if e := d.entries[name]; e != nil {
 		n = e.node
 	}
-	if err := f.precondition(n, op); err != nil {
+	if err := f.checkPreconditions(n, op); err != nil {
 		return nil, err
 	}
 	if op.Kind == vfs.OpMkdir || op.Kind == vfs.OpPut || op.Kind == vfs.OpSymlink || op.Kind == vfs.OpMknod {
-		return f.doMake(c, d, name, n, op)
+		return f.applyCreate(c, d, name, n, op)
 	}
 	if n == nil {
 		return nil, notExist(op.Path)
 	}
 	switch op.Kind {
 	case vfs.OpRemove:
-		return nil, f.doRemove(c, d, name, n)
+		return nil, f.applyRemove(c, d, name, n)
 	case vfs.OpSetattr:
 		return n, f.setattr(c, n, op.Set)
 	case vfs.OpXattr:
-		return n, f.doXattr(c, n, op)
+		return n, f.applyXattr(c, n, op)
 	case vfs.OpRename, vfs.OpLink:
 		td, to, err := f.resolve(c, op.To, op.Parents, op.ParentMode())
 		if err != nil {
@@ -113,8 +112,8 @@ func (f *FS) do(c *fsapi.Cred, op vfs.Op) (*node, error) {
 	return nil, fsapi.Errorf(fsapi.Invalid, "%d is not an operation", op.Kind)
 }
 
-// precondition is IfAbsent, IfChange and IfIno.
-func (f *FS) precondition(n *node, op vfs.Op) error {
+// checkPreconditions checks IfAbsent, IfChange and IfIno against n, which is nil if the path does not exist.
+func (f *FS) checkPreconditions(n *node, op vfs.Op) error {
 	present := op.IfAbsent && n != nil
 	changed := op.IfChange != 0 && (n == nil || n.attr.Change != op.IfChange)
 	other := op.IfIno != 0 && (n == nil || n.attr.Ino != op.IfIno)
@@ -124,8 +123,8 @@ func (f *FS) precondition(n *node, op vfs.Op) error {
 	return nil
 }
 
-// resolve walks to the directory of a path. Symlinks are not followed. With
-// parents, missing directories are made.
+// resolve returns the parent directory and the last component of path, or the root and "" for the root
+// itself. It does not follow symlinks. If parents is set, it creates missing directories.
 func (f *FS) resolve(c *fsapi.Cred, path string, parents bool, parentMode uint32) (*node, string, error) {
 	d := f.nodes[fsapi.RootIno]
 	parts := strings.Split(strings.Trim(path, "/"), "/")
@@ -139,7 +138,7 @@ func (f *FS) resolve(c *fsapi.Cred, path string, parents bool, parentMode uint32
 		if d.attr.Type != fsapi.TypeDirectory {
 			return nil, "", fsapi.Errorf(fsapi.NotDir, "%q is not a directory", strings.Join(parts[:i], "/"))
 		}
-		if err := f.may(c, d, execute); err != nil {
+		if err := f.checkAccess(c, d, execute); err != nil {
 			return nil, "", err
 		}
 		if i == len(parts)-1 {
@@ -150,7 +149,7 @@ func (f *FS) resolve(c *fsapi.Cred, path string, parents bool, parentMode uint32
 			return nil, "", notExist(name)
 		}
 		if e == nil {
-			n, err := f.makeIn(c, d, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: parentMode})
+			n, err := f.createIn(c, d, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: parentMode})
 			if err != nil {
 				return nil, "", err
 			}
@@ -162,18 +161,18 @@ func (f *FS) resolve(c *fsapi.Cred, path string, parents bool, parentMode uint32
 	return d, parts[len(parts)-1], nil
 }
 
-func (f *FS) makeIn(c *fsapi.Cred, d *node, name string, w vfs.NewNode) (*node, error) {
+func (f *FS) createIn(c *fsapi.Cred, d *node, name string, w vfs.NewNode) (*node, error) {
 	if err := checkNew(w); err != nil {
 		return nil, err
 	}
-	if _, err := f.creatable(c, d.attr.Ino, name); err != nil {
+	if _, err := f.dirForCreate(c, d.attr.Ino, name); err != nil {
 		return nil, err
 	}
-	return f.make(c, d, name, w)
+	return f.createNode(c, d, name, w)
 }
 
-// doMake is OpMkdir, OpPut, OpSymlink and OpMknod; n is what is there, or nil.
-func (f *FS) doMake(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*node, error) {
+// applyCreate executes OpMkdir, OpPut, OpSymlink or OpMknod. n is the inode that has the name now, or nil.
+func (f *FS) applyCreate(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*node, error) {
 	mode := func(d uint32) uint32 {
 		if op.Mode != 0 {
 			return op.Mode
@@ -184,21 +183,21 @@ func (f *FS) doMake(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*n
 	case op.Kind == vfs.OpMkdir && op.Parents && n != nil && n.attr.Type == fsapi.TypeDirectory:
 		return n, nil
 	case op.Kind == vfs.OpMkdir:
-		return f.makeIn(c, d, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: mode(0o755)})
+		return f.createIn(c, d, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: mode(0o755)})
 	case op.Kind == vfs.OpMknod && (op.Type == fsapi.TypeRegular || op.Type == fsapi.TypeDirectory || op.Type == fsapi.TypeSymlink || op.Type == 0):
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s: mknod of type %v", op.Path, op.Type)
 	case op.Kind == vfs.OpMknod:
-		return f.makeIn(c, d, name, vfs.NewNode{Type: op.Type, Mode: mode(0o644), Rdev: op.Rdev})
+		return f.createIn(c, d, name, vfs.NewNode{Type: op.Type, Mode: mode(0o644), Rdev: op.Rdev})
 	case op.Kind == vfs.OpSymlink:
-		return f.makeIn(c, d, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: op.Target})
+		return f.createIn(c, d, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: op.Target})
 	}
 	if n == nil {
-		made, err := f.makeIn(c, d, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode(0o644)})
+		made, err := f.createIn(c, d, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode(0o644)})
 		if err != nil {
 			return nil, err
 		}
 		n = made
-	} else if n.attr.Nlink == 1 && len(n.locks)+len(n.flocks) > 0 { // it keeps its inode, and so its locks (D18)
+	} else if n.attr.Nlink == 1 && len(n.locks)+len(n.flocks) > 0 { // a locked file keeps its inode, and so its locks (D18)
 		h, err := f.open(c, n, vfs.OpenWrite|vfs.OpenTrunc)
 		if err != nil {
 			return nil, err
@@ -214,24 +213,25 @@ func (f *FS) doMake(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*n
 		return nil, fsapi.Errorf(fsapi.NoSpace, "the volume is full")
 	}
 	f.edit(n, func(d *content) { d.write(op.Data, 0) })
-	f.written(c, n)
+	f.markWritten(c, n)
 	f.notifyContent(c, n, 0, -1)
 	return n, nil
 }
 
-// replaceFile gives the name of a file to an empty one with the same owner, mode and attributes.
+// replaceFile points name at a new, empty file with the owner, mode and extended attributes of old. File
+// capabilities are dropped, as by any write.
 func replaceFile(f *FS, c *fsapi.Cred, d *node, name string, old *node) *node {
 	n, kept := f.newNode(fsapi.TypeRegular, old.attr.Mode, old.attr.Uid, old.attr.Gid), old.clone()
-	n.attr.Nlink, n.attr.Mtime, n.attr.Skew, n.xattrs, n.access = 1, old.attr.Mtime, old.attr.Skew, kept.xattrs, kept.access
+	n.attr.Nlink, n.attr.Mtime, n.attr.Skew, n.xattrs, n.accessACL = 1, old.attr.Mtime, old.attr.Skew, kept.xattrs, kept.accessACL
 	delete(n.xattrs, vfs.CapabilityXattr)
 	f.remove(c, d, name, old)
-	d.enter(name, n)
+	d.addEntry(name, n)
 	f.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.attr.Ino, Dir: d.attr.Ino, Name: name, Type: n.attr.Type, Door: c.Door.Name})
 	return n
 }
 
-// doXattr is OpXattr.
-func (f *FS) doXattr(c *fsapi.Cred, n *node, op vfs.Op) error {
+// applyXattr executes OpXattr.
+func (f *FS) applyXattr(c *fsapi.Cred, n *node, op vfs.Op) error {
 	if !strings.HasPrefix(op.To, "user.") || op.To == vfs.PolicyXattr || op.To == vfs.RetentionXattr {
 		return fsapi.Errorf(fsapi.Invalid, "a batch does not set %q", op.To)
 	}
@@ -249,8 +249,8 @@ func (f *FS) doXattr(c *fsapi.Cred, n *node, op vfs.Op) error {
 	return nil
 }
 
-// doRemove is OpRemove.
-func (f *FS) doRemove(c *fsapi.Cred, d *node, name string, n *node) error {
+// applyRemove executes OpRemove.
+func (f *FS) applyRemove(c *fsapi.Cred, d *node, name string, n *node) error {
 	if err := f.mayRemove(c, d, n); err != nil {
 		return err
 	}
@@ -261,37 +261,39 @@ func (f *FS) doRemove(c *fsapi.Cred, d *node, name string, n *node) error {
 	return nil
 }
 
-// saved is a whole volume to go back to.
-type saved struct {
-	nodes map[fsapi.Ino]*node // the nodes themselves
-	was   map[*node]node      // their values
-	last  fsapi.Ino
-	used  int64
+// savepoint is the state to which a failed batch rolls back. Nodes are restored in place, because open
+// handles and directory entries point to them.
+type savepoint struct {
+	nodes   map[fsapi.Ino]*node // the inode table
+	values  map[*node]node      // a copy of each node
+	lastIno fsapi.Ino
+	used    int64
 }
 
-func (f *FS) save() saved {
-	s := saved{nodes: maps.Clone(f.nodes), was: map[*node]node{}, last: f.lastIno, used: f.used}
+func (f *FS) save() savepoint {
+	s := savepoint{nodes: maps.Clone(f.nodes), values: map[*node]node{}, lastIno: f.lastIno, used: f.used}
 	for _, n := range f.nodes {
-		s.was[n] = n.clone()
+		s.values[n] = n.clone()
 	}
 	return s
 }
 
-func (f *FS) restore(s saved) {
-	f.nodes, f.lastIno, f.used = s.nodes, s.last, s.used
-	for n, was := range s.was {
+func (f *FS) restore(s savepoint) {
+	f.nodes, f.lastIno, f.used = s.nodes, s.lastIno, s.used
+	for n, was := range s.values {
 		*n = was
 	}
 }
 
-// clone is a copy whose changes do not touch n.
+// clone returns a copy of n with its own maps and lists. The bytes of the content are shared, which is safe
+// because a span's bytes are never overwritten in place.
 func (n *node) clone() node {
 	d := *n
 	d.entries = maps.Clone(n.entries)
 	d.xattrs = maps.Clone(n.xattrs)
 	d.data.ranges = slices.Clone(n.data.ranges)
-	d.access = slices.Clone(n.access)
-	d.deflt = slices.Clone(n.deflt)
+	d.accessACL = slices.Clone(n.accessACL)
+	d.defaultACL = slices.Clone(n.defaultACL)
 	d.locks = slices.Clone(n.locks)
 	d.flocks = slices.Clone(n.flocks)
 	return d

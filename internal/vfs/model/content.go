@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// content is the bytes of a file: ranges that hold bytes or are preallocated,
-// ascending, not overlapping, none of them empty. The rest is holes. A range
-// may lie past the size: preallocated space (never written bytes).
+// content holds the bytes of a file as a list of written or preallocated ranges. The ranges are sorted,
+// disjoint and never empty, and the gaps between them are holes. Only a preallocated range may lie beyond
+// size.
 type content struct {
 	size   int64
 	ranges []span
 }
 
-// span is a range of a file. data is nil where it is preallocated: zeros.
+// span is a range of a file. A preallocated range has nil data and reads as zeros.
 type span struct {
 	off, n int64
 	data   []byte
@@ -21,7 +21,7 @@ type span struct {
 
 func (s span) end() int64 { return s.off + s.n }
 
-// cut is the part of s within [from, to), which must not be empty.
+// cut returns a copy of the part of s within [from, to). That part must not be empty.
 func (s span) cut(from, to int64) span {
 	from, to = max(from, s.off), min(to, s.end())
 	c := span{off: from, n: to - from}
@@ -31,7 +31,7 @@ func (s span) cut(from, to int64) span {
 	return c
 }
 
-// used is the number of bytes in ranges.
+// used returns the number of written and preallocated bytes.
 func (c *content) used() int64 {
 	n := int64(0)
 	for _, s := range c.ranges {
@@ -40,7 +40,7 @@ func (c *content) used() int64 {
 	return n
 }
 
-// clone is a copy that shares nothing.
+// clone returns a deep copy.
 func (c *content) clone() content {
 	d := content{size: c.size}
 	for _, s := range c.ranges {
@@ -68,7 +68,7 @@ func (c *content) punch(off, end int64) {
 	c.ranges = keep
 }
 
-// put places s, in place of what was there.
+// put inserts s, replacing the bytes that it overlaps.
 func (c *content) put(s span) {
 	if s.n == 0 {
 		return
@@ -85,7 +85,7 @@ func (c *content) put(s span) {
 	c.ranges = slices.Insert(c.ranges, i, s)
 }
 
-// write puts p at off and extends the file.
+// write stores a copy of p at off, and extends the file if necessary.
 func (c *content) write(p []byte, off int64) {
 	if len(p) > 0 {
 		c.put(span{off: off, n: int64(len(p)), data: slices.Clone(p)})
@@ -93,7 +93,7 @@ func (c *content) write(p []byte, off int64) {
 	}
 }
 
-// read fills p from off up to the end of file.
+// read fills p from off and returns the number of bytes read, which is short only at the end of the file.
 func (c *content) read(p []byte, off int64) int {
 	if off >= c.size {
 		return 0
@@ -110,8 +110,8 @@ func (c *content) read(p []byte, off int64) int {
 	return len(p)
 }
 
-// truncate sets the size; what lies past a smaller one goes, and everything
-// with size 0. What was preallocated past the end stays otherwise.
+// truncate sets the size. Shrinking the file, or setting the size to 0, frees all ranges beyond the new size.
+// Otherwise space that was preallocated beyond the end is kept.
 func (c *content) truncate(size int64) {
 	if size < c.size || size == 0 {
 		c.punch(size, math.MaxInt64)
@@ -119,7 +119,7 @@ func (c *content) truncate(size int64) {
 	c.size = size
 }
 
-// allocate preallocates what is a hole in [off, end).
+// allocate preallocates the holes in [off, end).
 func (c *content) allocate(off, end int64) {
 	at := off
 	for _, s := range slices.Clone(c.ranges) {
@@ -136,7 +136,7 @@ func (c *content) allocate(off, end int64) {
 	}
 }
 
-// shift moves what lies at or after off by delta.
+// shift moves the bytes at or after off by delta, and adjusts the size.
 func (c *content) shift(off, delta int64) {
 	head := content{ranges: slices.Clone(c.ranges)}
 	head.punch(off, math.MaxInt64)
@@ -150,8 +150,8 @@ func (c *content) shift(off, delta int64) {
 	c.size += delta
 }
 
-// seek finds the first byte at or after off, before the size, that lies in
-// data (or, with hole, does not). Preallocated ranges are holes.
+// seek returns the first offset at or after off that lies in data, or in a hole if hole is set. It reports
+// false if there is none. Preallocated ranges and the end of the file count as holes.
 func (c *content) seek(off int64, hole bool) (int64, bool) {
 	for _, s := range c.ranges {
 		if s.data == nil || s.end() <= off || s.off >= c.size {

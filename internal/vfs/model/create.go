@@ -14,36 +14,36 @@ func (f *FS) Mknod(_ context.Context, c *fsapi.Cred, dir fsapi.Ino, name string,
 	if err := checkNew(w); err != nil {
 		return fsapi.Attr{}, err
 	}
-	d, err := f.creatable(c, dir, name)
+	d, err := f.dirForCreate(c, dir, name)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	n, err := f.make(c, d, name, w)
+	n, err := f.createNode(c, d, name, w)
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	return n.stat(), nil
 }
 
-// creatable finds a directory in which c may make name: search permission,
-// absence, write permission, in the order Linux looks.
-func (f *FS) creatable(c *fsapi.Cred, dir fsapi.Ino, name string) (*node, error) {
-	d, err := f.searchable(c, dir, name)
+// dirForCreate returns the directory if c may create name in it. The checks are in Linux's order, which
+// decides the error: search permission, absence of the name, write permission.
+func (f *FS) dirForCreate(c *fsapi.Cred, dir fsapi.Ino, name string) (*node, error) {
+	d, err := f.dirForLookup(c, dir, name)
 	if err != nil {
 		return nil, err
 	}
 	if d.entries[name] != nil {
 		return nil, fsapi.Errorf(fsapi.Exist, "%q exists", name)
 	}
-	if err := f.may(c, d, write); err != nil {
+	if err := f.checkAccess(c, d, write); err != nil {
 		return nil, err
 	}
 	return d, nil
 }
 
-// make makes an inode with a name in d.
-func (f *FS) make(c *fsapi.Cred, d *node, name string, w vfs.NewNode) (*node, error) {
-	if err := f.mayMake(c, w); err != nil {
+// createNode creates an inode and links it into d. The caller has checked the name with dirForCreate.
+func (f *FS) createNode(c *fsapi.Cred, d *node, name string, w vfs.NewNode) (*node, error) {
+	if err := f.mayCreate(c, w); err != nil {
 		return nil, err
 	}
 	gid := c.Gid
@@ -70,14 +70,15 @@ func (f *FS) make(c *fsapi.Cred, d *node, name string, w vfs.NewNode) (*node, er
 		n.attr.Rdev = w.Rdev
 	}
 	f.inheritMode(n, d, w.Umask)
-	d.enter(name, n)
-	f.modified(d)
+	d.addEntry(name, n)
+	f.markModified(d)
 	f.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.attr.Ino, Dir: d.attr.Ino, Name: name, Type: w.Type, Door: c.Door.Name})
 	return n, nil
 }
 
-// inheritSetgid is the mode of what is made in a set-group-ID directory:
-// directories take the bit; files that run as the group only by a member.
+// inheritSetgid returns the mode of an inode that is created in a set-group-ID directory. A directory
+// inherits the bit. A group-executable file loses it unless the caller is privileged or a member of the
+// group.
 func inheritSetgid(c *fsapi.Cred, t fsapi.FileType, mode, gid uint32) uint32 {
 	const runsAsGroup = fsapi.ModeSetgid | 0o010
 	switch {
@@ -93,17 +94,17 @@ func inheritSetgid(c *fsapi.Cred, t fsapi.FileType, mode, gid uint32) uint32 {
 func (f *FS) inheritMode(n, d *node, umask uint32) {
 	switch {
 	case n.attr.Type == fsapi.TypeSymlink:
-	case d.deflt == nil:
+	case d.defaultACL == nil:
 		n.attr.Mode &^= umask & 0o777
 	default:
-		n.access, n.attr.Mode = d.deflt.inherit(n.attr.Mode)
+		n.accessACL, n.attr.Mode = d.defaultACL.inherit(n.attr.Mode)
 		if n.attr.Type == fsapi.TypeDirectory {
-			n.deflt = append(acl(nil), d.deflt...)
+			n.defaultACL = append(acl(nil), d.defaultACL...)
 		}
 	}
 }
 
-// checkNew refuses what nobody can make, which Linux sees first.
+// checkNew validates the type and the symlink target. Linux reports these errors before permission errors.
 func checkNew(w vfs.NewNode) error {
 	switch w.Type {
 	case fsapi.TypeRegular, fsapi.TypeDirectory, fsapi.TypeFIFO, fsapi.TypeSocket, fsapi.TypeCharDev, fsapi.TypeBlockDev:
@@ -120,8 +121,8 @@ func checkNew(w vfs.NewNode) error {
 	return nil
 }
 
-// mayMake refuses what c may not make, and what there is no room for.
-func (f *FS) mayMake(c *fsapi.Cred, w vfs.NewNode) error {
+// mayCreate checks that c may create an inode of this type, and that the volume has a free inode.
+func (f *FS) mayCreate(c *fsapi.Cred, w vfs.NewNode) error {
 	if device := w.Type == fsapi.TypeCharDev || w.Type == fsapi.TypeBlockDev; device && !privileged(c) {
 		return fsapi.Errorf(fsapi.NotPermitted, "only root makes device nodes")
 	}
@@ -131,8 +132,8 @@ func (f *FS) mayMake(c *fsapi.Cred, w vfs.NewNode) error {
 	return nil
 }
 
-// enter adds a name.
-func (n *node) enter(name string, child *node) {
+// addEntry adds a name to the directory n, with a readdir cookie above all earlier ones.
+func (n *node) addEntry(name string, child *node) {
 	n.cookie++
 	n.entries[name] = &entry{node: child, cookie: n.cookie}
 }
@@ -144,26 +145,26 @@ func (f *FS) Create(_ context.Context, c *fsapi.Cred, dir fsapi.Ino, name string
 	if w.Type != 0 && w.Type != fsapi.TypeRegular {
 		return fsapi.Attr{}, nil, fsapi.Errorf(fsapi.Invalid, "only regular files are opened")
 	}
-	d, err := f.searchable(c, dir, name)
+	d, err := f.dirForLookup(c, dir, name)
 	if err != nil {
 		return fsapi.Attr{}, nil, err
 	}
 	if e := d.entries[name]; e != nil {
 		return f.createExisting(c, e.node, name, flags)
 	}
-	if d, err = f.creatable(c, dir, name); err != nil {
+	if d, err = f.dirForCreate(c, dir, name); err != nil {
 		return fsapi.Attr{}, nil, err
 	}
 	w.Type = fsapi.TypeRegular
-	n, err := f.make(c, d, name, w)
+	n, err := f.createNode(c, d, name, w)
 	if err != nil {
 		return fsapi.Attr{}, nil, err
 	}
-	// The mode of a new file does not bind the process that makes it.
-	return n.stat(), f.handle(c, n, flags), nil
+	// As in open(2), the mode of a new file restricts only later opens.
+	return n.stat(), f.newHandle(c, n, flags), nil
 }
 
-// createExisting is open(2) with O_CREAT of what exists.
+// createExisting handles an open(2) with O_CREAT of a name that exists.
 func (f *FS) createExisting(c *fsapi.Cred, n *node, name string, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
 	if flags&vfs.OpenExcl != 0 {
 		return fsapi.Attr{}, nil, fsapi.Errorf(fsapi.Exist, "%q exists", name)
@@ -190,7 +191,7 @@ func (f *FS) Link(_ context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name str
 }
 
 func (f *FS) link(c *fsapi.Cred, n *node, dir fsapi.Ino, name string) error {
-	d, err := f.creatable(c, dir, name)
+	d, err := f.dirForCreate(c, dir, name)
 	switch {
 	case err != nil:
 		return err
@@ -202,9 +203,9 @@ func (f *FS) link(c *fsapi.Cred, n *node, dir fsapi.Ino, name string) error {
 		return fsapi.Errorf(fsapi.TooManyLinks, "inode %d has %d links", n.attr.Ino, n.attr.Nlink)
 	}
 	n.attr.Nlink++
-	f.changed(n)
-	d.enter(name, n)
-	f.modified(d)
+	f.markChanged(n)
+	d.addEntry(name, n)
+	f.markModified(d)
 	f.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.attr.Ino, Dir: dir, Name: name, Type: n.attr.Type, Door: c.Door.Name})
 	return nil
 }

@@ -11,10 +11,10 @@ import (
 
 // dir is an open directory. closed is guarded by FS.mu.
 type dir struct {
-	f      *FS
-	n      *node
-	noTime bool
-	closed bool
+	f       *FS
+	n       *node
+	noAtime bool
+	closed  bool
 }
 
 var _ vfs.Dir = (*dir)(nil)
@@ -27,14 +27,14 @@ func (f *FS) OpenDir(_ context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, 
 	if err != nil {
 		return nil, err
 	}
-	if err := f.may(c, n, read); err != nil {
+	if err := f.checkAccess(c, n, read); err != nil {
 		return nil, err
 	}
 	n.handles++
-	return &dir{f: f, n: n, noTime: c.NoAtime}, nil
+	return &dir{f: f, n: n, noAtime: c.NoAtime}, nil
 }
 
-// Read implements vfs.Dir. Entries come in the order they were made.
+// Read implements vfs.Dir. It lists entries in the order of their creation.
 func (d *dir) Read(_ context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error {
 	list, err := d.list(cookie, attrs)
 	if err != nil {
@@ -56,15 +56,15 @@ func (d *dir) ReadNames(_ context.Context, after, xattr string, fn func(fsapi.Di
 	}
 	slices.SortFunc(list, func(a, b fsapi.Dirent) int { return cmp.Compare(a.Name, b.Name) })
 	for _, e := range list {
-		if e.Name > after && !fn(e, d.value(e.Ino, xattr)) {
+		if e.Name > after && !fn(e, d.xattrValue(e.Ino, xattr)) {
 			return nil
 		}
 	}
 	return nil
 }
 
-// value is a copy of an attribute, nil where there is none.
-func (d *dir) value(ino fsapi.Ino, xattr string) []byte {
+// xattrValue returns a copy of an extended attribute, or nil if it is not set.
+func (d *dir) xattrValue(ino fsapi.Ino, xattr string) []byte {
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()
 	n := d.f.nodes[ino]
@@ -78,7 +78,8 @@ func (d *dir) value(ino fsapi.Ino, xattr string) []byte {
 	return append([]byte{}, v...)
 }
 
-// list is the entries after cookie, ascending by cookie.
+// list returns the entries after cookie, sorted by cookie. The callers run their callbacks on this copy,
+// without FS.mu.
 func (d *dir) list(cookie uint64, attrs bool) ([]fsapi.Dirent, error) {
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()
@@ -105,13 +106,13 @@ func (d *dir) list(cookie uint64, attrs bool) ([]fsapi.Dirent, error) {
 		add(name, e.node, e.cookie)
 	}
 	slices.SortFunc(list, func(a, b fsapi.Dirent) int { return cmp.Compare(a.Cookie, b.Cookie) })
-	if !d.noTime {
-		d.f.accessed(d.n)
+	if !d.noAtime {
+		d.f.markAccessed(d.n)
 	}
 	return list, nil
 }
 
-// Sync implements vfs.Dir: there is nothing to wait for.
+// Sync implements vfs.Dir. It does nothing, because the model has no durable state.
 func (d *dir) Sync(context.Context) error { return nil }
 
 // Close implements vfs.Dir.

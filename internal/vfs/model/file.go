@@ -9,8 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// file is an open regular file. Its fields but closed are fixed; closed is
-// guarded by FS.mu.
+// file is an open regular file. closed is guarded by FS.mu; the other fields are immutable.
 type file struct {
 	f      *FS
 	c      fsapi.Cred
@@ -33,7 +32,7 @@ func (f *FS) Open(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.Ope
 	return f.open(c, n, flags)
 }
 
-// open checks what open(2) checks of a file that exists.
+// open opens an existing file, with the checks of open(2).
 func (f *FS) open(c *fsapi.Cred, n *node, flags vfs.OpenFlags) (vfs.File, error) {
 	switch n.attr.Type {
 	case fsapi.TypeRegular:
@@ -44,7 +43,7 @@ func (f *FS) open(c *fsapi.Cred, n *node, flags vfs.OpenFlags) (vfs.File, error)
 	default:
 		return nil, fsapi.Errorf(fsapi.NoDevice, "inode %d is not a regular file", n.attr.Ino)
 	}
-	if flags&vfs.OpenReplaced != 0 && n.attr.Nlink == 0 { // nothing lingers here
+	if flags&vfs.OpenReplaced != 0 && n.attr.Nlink == 0 { // the model does not keep replaced files
 		return nil, fsapi.Errorf(fsapi.Stale, "inode %d has no name", n.attr.Ino)
 	}
 	want := uint32(0)
@@ -57,22 +56,22 @@ func (f *FS) open(c *fsapi.Cred, n *node, flags vfs.OpenFlags) (vfs.File, error)
 	if flags&vfs.OpenExec != 0 {
 		want |= execute
 	}
-	if err := f.may(c, n, want); err != nil {
+	if err := f.checkAccess(c, n, want); err != nil {
 		return nil, err
 	}
 	if flags&vfs.OpenNoAtime != 0 {
-		if err := owns(c, n); err != nil {
+		if err := checkOwner(c, n); err != nil {
 			return nil, err
 		}
 	}
 	if flags&vfs.OpenTrunc != 0 {
 		f.truncate(c, n, 0)
 	}
-	return f.handle(c, n, flags), nil
+	return f.newHandle(c, n, flags), nil
 }
 
-// handle makes an open file without asking.
-func (f *FS) handle(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
+// newHandle opens n without checking permissions.
+func (f *FS) newHandle(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	n.handles++
 	h := &file{f: f, c: *c, n: n, flags: flags}
 	h.c.Groups = append([]uint32(nil), c.Groups...)
@@ -83,14 +82,14 @@ func (f *FS) handle(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	return h
 }
 
-// seen is the node as reads of the handle see it.
-func (h *file) seen() *node { return cmp.Or(h.stable, h.n) }
+// readView returns the node that this handle reads: the copy made for vfs.OpenStable, or else the live node.
+func (h *file) readView() *node { return cmp.Or(h.stable, h.n) }
 
 // Ino implements vfs.File.
 func (h *file) Ino() fsapi.Ino { return h.n.attr.Ino }
 
-// usable refuses a closed handle, or one opened without any of flags.
-func (h *file) usable(flags vfs.OpenFlags) error {
+// checkOpen fails if the handle is closed, or if flags is not 0 and the handle was opened with none of them.
+func (h *file) checkOpen(flags vfs.OpenFlags) error {
 	if h.closed || flags != 0 && h.flags&flags == 0 {
 		return fsapi.Errorf(fsapi.BadHandle, "handle of inode %d is not open for this", h.n.attr.Ino)
 	}
@@ -101,25 +100,25 @@ func (h *file) usable(flags vfs.OpenFlags) error {
 func (h *file) Attr(context.Context) (fsapi.Attr, error) {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if err := h.usable(0); err != nil {
+	if err := h.checkOpen(0); err != nil {
 		return fsapi.Attr{}, err
 	}
-	return h.seen().stat(), nil
+	return h.readView().stat(), nil
 }
 
 // ReadAt implements vfs.File.
 func (h *file) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if err := h.usable(vfs.OpenRead | vfs.OpenExec); err != nil {
+	if err := h.checkOpen(vfs.OpenRead | vfs.OpenExec); err != nil {
 		return 0, err
 	}
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "%d is not an offset", off)
 	}
-	n := h.seen().data.read(p, off)
+	n := h.readView().data.read(p, off)
 	if len(p) > 0 && h.flags&vfs.OpenNoAtime == 0 {
-		h.f.accessed(h.n)
+		h.f.markAccessed(h.n)
 	}
 	return n, nil
 }
@@ -128,7 +127,7 @@ func (h *file) ReadAt(_ context.Context, p []byte, off int64) (int, error) {
 func (h *file) WriteAt(_ context.Context, p []byte, off int64) (int, error) {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if err := h.usable(vfs.OpenWrite); err != nil {
+	if err := h.checkOpen(vfs.OpenWrite); err != nil {
 		return 0, err
 	}
 	if h.flags&vfs.OpenAppend != 0 {
@@ -147,13 +146,14 @@ func (h *file) WriteAt(_ context.Context, p []byte, off int64) (int, error) {
 		return 0, fsapi.Errorf(fsapi.NoSpace, "the volume is full")
 	}
 	h.f.edit(h.n, func(d *content) { d.write(p, off) })
-	h.wrote(off, int64(len(p)))
+	h.afterWrite(off, int64(len(p)))
 	return len(p), nil
 }
 
-// wrote is what follows a change of n bytes at off; n < 0 is to the end.
-func (h *file) wrote(off, n int64) {
-	h.f.written(&h.c, h.n)
+// afterWrite updates the attributes and notifies watchers after n bytes at off have changed. A negative n
+// means up to the end of the file.
+func (h *file) afterWrite(off, n int64) {
+	h.f.markWritten(&h.c, h.n)
 	h.f.notifyContent(&h.c, h.n, off, n)
 }
 
@@ -161,7 +161,7 @@ func (h *file) wrote(off, n int64) {
 func (h *file) Truncate(_ context.Context, size int64) error {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if err := h.usable(vfs.OpenWrite); err != nil {
+	if err := h.checkOpen(vfs.OpenWrite); err != nil {
 		return err
 	}
 	if err := checkSize(size); err != nil {
@@ -175,28 +175,28 @@ func (h *file) Truncate(_ context.Context, size int64) error {
 func (h *file) Flush(_ context.Context, owner vfs.LockOwner) error {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if err := h.usable(0); err != nil {
+	if err := h.checkOpen(0); err != nil {
 		return err
 	}
 	h.f.setLock(h.n, vfs.Lock{Owner: owner, End: math.MaxInt64})
 	return nil
 }
 
-// Sync implements vfs.File: there is nothing to wait for.
+// Sync implements vfs.File. It only checks the handle, because the model has no durable state.
 func (h *file) Sync(context.Context, bool) error {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	return h.usable(0)
+	return h.checkOpen(0)
 }
 
 // Seek implements vfs.File.
 func (h *file) Seek(_ context.Context, off int64, hole bool) (int64, error) {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if err := h.usable(0); err != nil {
+	if err := h.checkOpen(0); err != nil {
 		return 0, err
 	}
-	d := &h.seen().data
+	d := &h.readView().data
 	if off >= 0 && off < d.size {
 		if at, ok := d.seek(off, hole); ok {
 			return at, nil
@@ -213,10 +213,10 @@ func (h *file) CopyRange(_ context.Context, off int64, dst vfs.File, dstOff, n i
 	}
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if err := h.usable(vfs.OpenRead); err != nil {
+	if err := h.checkOpen(vfs.OpenRead); err != nil {
 		return 0, err
 	}
-	if err := to.usable(vfs.OpenWrite); err != nil {
+	if err := to.checkOpen(vfs.OpenWrite); err != nil {
 		return 0, err
 	}
 	if to.flags&vfs.OpenAppend != 0 {
@@ -225,7 +225,7 @@ func (h *file) CopyRange(_ context.Context, off int64, dst vfs.File, dstOff, n i
 	if off < 0 || dstOff < 0 || n < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "negative offset or length")
 	}
-	n = min(n, max(h.seen().data.size-off, 0))
+	n = min(n, max(h.readView().data.size-off, 0))
 	if n == 0 {
 		return 0, nil
 	}
@@ -235,14 +235,14 @@ func (h *file) CopyRange(_ context.Context, off int64, dst vfs.File, dstOff, n i
 	if h.n == to.n && off < dstOff+n && dstOff < off+n {
 		return 0, fsapi.Errorf(fsapi.Invalid, "the ranges overlap")
 	}
-	src := h.seen().data.clone()
+	src := h.readView().data.clone()
 	h.f.edit(to.n, func(d *content) { d.copy(&src, off, dstOff, n) })
-	h.f.accessed(h.n)
-	to.wrote(dstOff, n)
+	h.f.markAccessed(h.n)
+	to.afterWrite(dstOff, n)
 	return n, nil
 }
 
-// copy replaces n bytes at dstOff by those of src at off, holes by holes.
+// copy replaces n bytes at dstOff with those of src at off. Holes and preallocated ranges become holes.
 func (c *content) copy(src *content, off, dstOff, n int64) {
 	c.punch(dstOff, dstOff+n)
 	for _, s := range src.ranges {
@@ -259,7 +259,7 @@ func (c *content) copy(src *content, off, dstOff, n int64) {
 func (h *file) Close() error {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if err := h.usable(0); err != nil {
+	if err := h.checkOpen(0); err != nil {
 		return err
 	}
 	h.closed = true

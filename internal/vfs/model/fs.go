@@ -13,14 +13,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Options of New. Zero fields take the defaults named.
+// Options configures New. A zero field takes its default.
 type Options struct {
-	Clock    clock.Clock    // clock.Real
-	Volume   fsapi.VolumeID // 1; comes back in Change.Volume
-	Capacity int64          // bytes that Statfs reports and writes are bounded by; 1 TiB
-	Inodes   int64          // inodes there may be; 1 << 30
-	Atime    policy.Atime   // policy.Relatime
-	RootMode uint32         // 0o755
+	Clock    clock.Clock    // default clock.Real
+	Volume   fsapi.VolumeID // reported in Change.Volume; default 1
+	Capacity int64          // in bytes, limits writes and is reported by Statfs; default 1 TiB
+	Inodes   int64          // the maximum number of inodes; default 1 << 30
+	Atime    policy.Atime   // default policy.Relatime
+	RootMode uint32         // default 0o755
 }
 
 // FS is a volume in memory. It implements vfs.FS. Safe for concurrent use.
@@ -30,30 +30,30 @@ type FS struct {
 	mu       sync.Mutex
 	nodes    map[fsapi.Ino]*node
 	lastIno  fsapi.Ino
-	used     int64              // sum of node.content.used()
-	watchers []*watcher         // in order of Watch
-	pending  []fsapi.Change     // of the batch that runs, delivered when it succeeds
-	inBatch  bool               // changes wait in pending
-	unlocked chan struct{}      // closed and replaced when a lock is released
-	waits    map[*wait]struct{} // POSIX lock requests that wait
+	used     int64                // the sum of data.used() over all nodes
+	watchers []*watcher           // in the order of the calls to Watch
+	pending  []fsapi.Change       // changes of the running batch, delivered if it succeeds
+	inBatch  bool                 // notify queues changes in pending
+	unlocked chan struct{}        // closed and replaced when a lock is released
+	waiters  map[*waiter]struct{} // blocked POSIX lock requests, for deadlock detection
 }
 
 var _ vfs.FS = (*FS)(nil)
 
 // node is an inode. Everything is guarded by FS.mu.
 type node struct {
-	attr    fsapi.Attr // Size and Used of regular files are computed by stat
-	parent  *node      // directories: where .. leads
-	entries map[string]*entry
-	cookie  uint64 // of the newest entry
-	target  string // symlinks
-	data    content
-	xattrs  map[string][]byte
-	access  acl // nil where the mode says it all
-	deflt   acl // directories; nil where there is none
-	handles int
-	locks   []vfs.Lock
-	flocks  []flock
+	attr       fsapi.Attr // Size and Used of regular files are computed by stat
+	parent     *node      // for a directory, the target of ".."
+	entries    map[string]*entry
+	cookie     uint64 // the readdir cookie of the newest entry
+	target     string // of a symlink
+	data       content
+	xattrs     map[string][]byte
+	accessACL  acl // nil if the mode is equivalent
+	defaultACL acl // only for directories; may be nil
+	handles    int
+	locks      []vfs.Lock
+	flocks     []flock
 }
 
 // entry is a name in a directory.
@@ -62,7 +62,7 @@ type entry struct {
 	cookie uint64
 }
 
-// New makes an empty volume: a root directory that belongs to root.
+// New returns an empty volume whose root directory belongs to uid 0.
 func New(o Options) *FS {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Volume = cmp.Or(o.Volume, 1)
@@ -70,14 +70,14 @@ func New(o Options) *FS {
 	o.Inodes = cmp.Or(o.Inodes, 1<<30)
 	o.Atime = cmp.Or(o.Atime, policy.Relatime)
 	o.RootMode = cmp.Or(o.RootMode, 0o755)
-	f := &FS{o: o, nodes: map[fsapi.Ino]*node{}, unlocked: make(chan struct{}), waits: map[*wait]struct{}{}}
+	f := &FS{o: o, nodes: map[fsapi.Ino]*node{}, unlocked: make(chan struct{}), waiters: map[*waiter]struct{}{}}
 	root := f.newNode(fsapi.TypeDirectory, o.RootMode, 0, 0)
 	root.parent = root
 	root.attr.Nlink = 2
 	return f
 }
 
-// newNode makes an inode without a name.
+// newNode allocates an inode that has no name yet.
 func (f *FS) newNode(t fsapi.FileType, mode, uid, gid uint32) *node {
 	f.lastIno++
 	now := f.o.Clock.Now()
@@ -113,7 +113,7 @@ func (f *FS) directory(ino fsapi.Ino) (*node, error) {
 	return n, nil
 }
 
-// stat is what stat(2) says of n.
+// stat returns the attributes of n, as stat(2) does.
 func (n *node) stat() fsapi.Attr {
 	a := n.attr
 	switch a.Type {
@@ -125,19 +125,20 @@ func (n *node) stat() fsapi.Attr {
 	return a
 }
 
-// modified marks mtime and ctime for update; changed marks ctime.
-func (f *FS) modified(n *node) {
+// markModified updates mtime, ctime and the change counter.
+func (f *FS) markModified(n *node) {
 	n.attr.MarkModified(f.o.Clock.Now())
-	f.changed(n)
+	f.markChanged(n)
 }
 
-func (f *FS) changed(n *node) {
+// markChanged updates ctime and the change counter.
+func (f *FS) markChanged(n *node) {
 	n.attr.Ctime = f.o.Clock.Now()
 	n.attr.Change++
 }
 
-// accessed marks atime for update as the mount option says (mount(8)).
-func (f *FS) accessed(n *node) {
+// markAccessed updates atime according to Options.Atime (see relatime in mount(8)).
+func (f *FS) markAccessed(n *node) {
 	now := f.o.Clock.Now()
 	a := &n.attr
 	switch f.o.Atime {
@@ -151,7 +152,7 @@ func (f *FS) accessed(n *node) {
 	a.Atime = now
 }
 
-// release frees an inode that has neither name nor handle.
+// release frees n if it has no name and no open handle left.
 func (f *FS) release(n *node) {
 	if n.attr.Nlink == 0 && n.handles == 0 {
 		f.used -= n.data.used()
@@ -159,7 +160,7 @@ func (f *FS) release(n *node) {
 	}
 }
 
-// checkName is the rule for names of vfs.FS.
+// checkName checks that name is a valid path component other than "." and "..".
 func checkName(name string) error {
 	switch {
 	case name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00"):
@@ -178,7 +179,7 @@ func (f *FS) Lookup(_ context.Context, c *fsapi.Cred, dir fsapi.Ino, name string
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	if err := f.may(c, d, execute); err != nil {
+	if err := f.checkAccess(c, d, execute); err != nil {
 		return fsapi.Attr{}, err
 	}
 	switch name {
@@ -223,7 +224,7 @@ func (f *FS) Readlink(_ context.Context, ino fsapi.Ino) (string, error) {
 	if n.attr.Type != fsapi.TypeSymlink {
 		return "", fsapi.Errorf(fsapi.Invalid, "inode %d is not a symlink", ino)
 	}
-	f.accessed(n)
+	f.markAccessed(n)
 	return n.target, nil
 }
 
@@ -241,11 +242,11 @@ func (f *FS) Statfs(_ context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
 	}, nil
 }
 
-// Syncfs implements vfs.FS: there is nothing to wait for.
+// Syncfs implements vfs.FS. It does nothing, because the model has no durable state.
 func (f *FS) Syncfs(context.Context) error { return nil }
 
-// Parent implements vfs.FS: the first name that a walk in order of inode and
-// name meets.
+// Parent implements vfs.FS. Among several hard links it picks the lowest directory number, then the lowest
+// name, so that the result is deterministic.
 func (f *FS) Parent(_ context.Context, ino fsapi.Ino) (fsapi.Ino, string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

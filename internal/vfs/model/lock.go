@@ -15,8 +15,8 @@ type flock struct {
 	via  *file
 }
 
-// wait is a POSIX lock request that waits for owners.
-type wait struct {
+// waiter is a blocked request for a POSIX lock.
+type waiter struct {
 	owner vfs.LockOwner
 	n     *node
 	lock  vfs.Lock
@@ -29,7 +29,7 @@ func (h *file) GetLock(_ context.Context, l vfs.Lock) (vfs.Lock, error) {
 	if err := h.checkLock(l); err != nil {
 		return vfs.Lock{}, err
 	}
-	if held, ok := h.n.refuses(l); ok {
+	if held, ok := h.n.findConflict(l); ok {
 		return held, nil
 	}
 	l.Type = vfs.LockNone
@@ -48,21 +48,21 @@ func (h *file) SetLock(ctx context.Context, l vfs.Lock, block bool) error {
 		return err
 	}
 	for {
-		if _, refused := h.n.refuses(l); !refused {
+		if _, refused := h.n.findConflict(l); !refused {
 			break
 		}
 		if !block {
 			return fsapi.Errorf(fsapi.WouldBlock, "inode %d is locked", h.n.attr.Ino)
 		}
 		if l.Flock {
-			// "the existing lock is first removed, and then a new lock is
-			// established", flock(2); the seam keeps it where that fails at once.
+			// A conversion is not atomic: "the existing lock is first removed, and then a new lock is established"
+			// (flock(2)). vfs.File keeps the existing lock only if a non-blocking request fails.
 			f.setFlock(h, vfs.Lock{Owner: l.Owner, Flock: true})
 		}
 		if err := f.await(ctx, h.n, l); err != nil {
 			return err
 		}
-		if err := h.usable(0); err != nil {
+		if err := h.checkOpen(0); err != nil {
 			return err
 		}
 	}
@@ -75,7 +75,7 @@ func (h *file) SetLock(ctx context.Context, l vfs.Lock, block bool) error {
 }
 
 func (h *file) checkLock(l vfs.Lock) error {
-	if err := h.usable(0); err != nil {
+	if err := h.checkOpen(0); err != nil {
 		return err
 	}
 	if l.Type > vfs.LockWrite || !l.Flock && (l.Start < 0 || l.End < l.Start) {
@@ -84,28 +84,29 @@ func (h *file) checkLock(l vfs.Lock) error {
 	return nil
 }
 
-// mayLock is that a POSIX lock is of what the file is open for (fcntl(2)).
+// mayLock checks that the handle is open for reading to take a POSIX read lock, and for writing to take a
+// write lock (fcntl(2)).
 func (h *file) mayLock(l vfs.Lock) error {
 	switch {
 	case l.Flock:
 		return nil
 	case l.Type == vfs.LockRead:
-		return h.usable(vfs.OpenRead)
+		return h.checkOpen(vfs.OpenRead)
 	case l.Type == vfs.LockWrite:
-		return h.usable(vfs.OpenWrite)
+		return h.checkOpen(vfs.OpenWrite)
 	}
 	return nil
 }
 
-// await lets go of the mutex until some lock was released or ctx ends. A
-// POSIX lock that would wait for one who waits for it is refused (fcntl(2)).
+// await releases FS.mu until any lock changes or ctx ends; the caller must then check for conflicts again. It
+// returns fsapi.Deadlock if a POSIX request would close a cycle of waiters (fcntl(2)).
 func (f *FS) await(ctx context.Context, n *node, l vfs.Lock) error {
 	if !l.Flock && f.waitsFor(n, l, l.Owner, map[vfs.LockOwner]bool{}) {
 		return fsapi.Errorf(fsapi.Deadlock, "waiting for inode %d would never end", n.attr.Ino)
 	}
-	w := &wait{owner: l.Owner, n: n, lock: l}
+	w := &waiter{owner: l.Owner, n: n, lock: l}
 	if !l.Flock {
-		f.waits[w] = struct{}{}
+		f.waiters[w] = struct{}{}
 	}
 	unlocked := f.unlocked
 	f.mu.Unlock()
@@ -116,7 +117,7 @@ func (f *FS) await(ctx context.Context, n *node, l vfs.Lock) error {
 		err = fsapi.Wrap(fsapi.Interrupted, ctx.Err(), "wait for a lock")
 	}
 	f.mu.Lock()
-	delete(f.waits, w)
+	delete(f.waiters, w)
 	return err
 }
 
@@ -131,7 +132,7 @@ func (f *FS) waitsFor(n *node, l vfs.Lock, owner vfs.LockOwner, seen map[vfs.Loc
 			return true
 		}
 		seen[held.Owner] = true
-		for w := range f.waits {
+		for w := range f.waiters {
 			if w.owner == held.Owner && f.waitsFor(w.n, w.lock, owner, seen) {
 				return true
 			}
@@ -140,15 +141,16 @@ func (f *FS) waitsFor(n *node, l vfs.Lock, owner vfs.LockOwner, seen map[vfs.Loc
 	return false
 }
 
-// conflict reports whether a held lock refuses another.
+// conflict reports whether the lock held conflicts with the request l.
 func conflict(held, l vfs.Lock) bool {
 	return held.Owner != l.Owner && l.Type != vfs.LockNone &&
 		(held.Type == vfs.LockWrite || l.Type == vfs.LockWrite) &&
 		(l.Flock || held.Start <= l.End && l.Start <= held.End)
 }
 
-// refuses finds the first lock on n that refuses l.
-func (n *node) refuses(l vfs.Lock) (vfs.Lock, bool) {
+// findConflict returns the first lock on n that conflicts with l. Flocks and POSIX locks do not conflict with
+// each other, unless the flock has vfs.BothKinds.
+func (n *node) findConflict(l vfs.Lock) (vfs.Lock, bool) {
 	for _, held := range n.flocks {
 		if l.Flock && conflict(held.lock, l) {
 			return held.lock, true
@@ -177,14 +179,14 @@ func (f *FS) setFlock(h *file, l vfs.Lock) {
 	f.wake()
 }
 
-// dropFlocks releases what was taken through a handle.
+// dropFlocks releases the flocks that were taken through h.
 func (f *FS) dropFlocks(h *file) {
 	h.n.flocks = slices.DeleteFunc(h.n.flocks, func(k flock) bool { return k.via == h })
 	f.wake()
 }
 
-// setLock replaces what l's owner holds of l's range by l, then joins ranges
-// of one type that touch.
+// setLock replaces the POSIX locks that l's owner holds within l's range by l, splitting and merging ranges
+// as fcntl(2) does.
 func (f *FS) setLock(n *node, l vfs.Lock) {
 	var list []vfs.Lock
 	for _, held := range n.locks {
@@ -205,12 +207,12 @@ func (f *FS) setLock(n *node, l vfs.Lock) {
 		list = append(list, l)
 	}
 	slices.SortFunc(list, func(a, b vfs.Lock) int { return cmp.Compare(a.Start, b.Start) })
-	n.locks = join(list)
+	n.locks = mergeAdjacent(list)
 	f.wake()
 }
 
-// join merges locks of one owner and type that touch. list ascends by Start.
-func join(list []vfs.Lock) []vfs.Lock {
+// mergeAdjacent merges adjacent locks of the same owner and type. list must be sorted by Start.
+func mergeAdjacent(list []vfs.Lock) []vfs.Lock {
 	var out []vfs.Lock
 next:
 	for _, l := range list {
@@ -226,7 +228,7 @@ next:
 	return out
 }
 
-// wake lets every waiter look again.
+// wake wakes all blocked lock requests.
 func (f *FS) wake() {
 	close(f.unlocked)
 	f.unlocked = make(chan struct{})

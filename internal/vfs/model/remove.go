@@ -7,9 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// found finds a name and its directory, which c must be able to search.
-func (f *FS) found(c *fsapi.Cred, dir fsapi.Ino, name string) (d, n *node, err error) {
-	if d, err = f.searchable(c, dir, name); err != nil {
+// lookup returns the directory and the inode that name refers to. c needs search permission.
+func (f *FS) lookup(c *fsapi.Cred, dir fsapi.Ino, name string) (d, n *node, err error) {
+	if d, err = f.dirForLookup(c, dir, name); err != nil {
 		return nil, nil, err
 	}
 	e := d.entries[name]
@@ -19,13 +19,13 @@ func (f *FS) found(c *fsapi.Cred, dir fsapi.Ino, name string) (d, n *node, err e
 	return d, e.node, nil
 }
 
-// searchable finds a directory in which c may look for name.
-func (f *FS) searchable(c *fsapi.Cred, dir fsapi.Ino, name string) (*node, error) {
+// dirForLookup returns the directory if it has not been removed, c may search it, and name is valid.
+func (f *FS) dirForLookup(c *fsapi.Cred, dir fsapi.Ino, name string) (*node, error) {
 	d, err := f.directory(dir)
 	if err != nil {
 		return nil, err
 	}
-	if err := f.may(c, d, execute); err != nil {
+	if err := f.checkAccess(c, d, execute); err != nil {
 		return nil, err
 	}
 	if err := checkName(name); err != nil {
@@ -41,7 +41,7 @@ func (f *FS) searchable(c *fsapi.Cred, dir fsapi.Ino, name string) (*node, error
 func (f *FS) Unlink(_ context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	d, n, err := f.found(c, dir, name)
+	d, n, err := f.lookup(c, dir, name)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (f *FS) Unlink(_ context.Context, c *fsapi.Cred, dir fsapi.Ino, name string
 func (f *FS) Rmdir(_ context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	d, n, err := f.found(c, dir, name)
+	d, n, err := f.lookup(c, dir, name)
 	if err != nil {
 		return err
 	}
@@ -76,23 +76,23 @@ func (f *FS) Rmdir(_ context.Context, c *fsapi.Cred, dir fsapi.Ino, name string)
 	return nil
 }
 
-// remove takes a name away, and tells.
+// remove removes a name of n from d and notifies watchers.
 func (f *FS) remove(c *fsapi.Cred, d *node, name string, n *node) {
 	delete(d.entries, name)
-	f.modified(d)
-	f.unname(d, n)
+	f.markModified(d)
+	f.dropLink(d, n)
 	f.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: n.attr.Ino, Dir: d.attr.Ino, Name: name, Type: n.attr.Type, Door: c.Door.Name})
 }
 
-// unname is what happens to n when a name of it in d goes.
-func (f *FS) unname(d, n *node) {
+// dropLink updates the link counts after a name of n was removed from d, and frees n if it is now unused.
+func (f *FS) dropLink(d, n *node) {
 	if n.attr.Type == fsapi.TypeDirectory {
 		d.attr.Nlink--
 		n.attr.Nlink = 0
 	} else {
 		n.attr.Nlink--
 	}
-	f.changed(n)
+	f.markChanged(n)
 	f.release(n)
 }
 
@@ -103,26 +103,26 @@ func (f *FS) Rename(_ context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from st
 	return f.rename(c, fromDir, from, toDir, to, flags)
 }
 
-// rename is renameat2(2), the checks in the order of Linux's do_renameat2 and
-// vfs_rename.
+// rename implements renameat2(2). The checks are in the order of Linux's do_renameat2 and vfs_rename, which
+// decides the error if several apply.
 func (f *FS) rename(c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
 	const both = vfs.RenameNoReplace | vfs.RenameExchange
 	if flags&^both != 0 || flags == both {
 		return fsapi.Errorf(fsapi.Invalid, "%#x is not a set of rename flags", uint32(flags))
 	}
-	if _, err := f.searchable(c, fromDir, from); err != nil {
+	if _, err := f.dirForLookup(c, fromDir, from); err != nil {
 		return err
 	}
-	td, err := f.searchable(c, toDir, to)
+	dstDir, err := f.dirForLookup(c, toDir, to)
 	if err != nil {
 		return err
 	}
-	fd, n, err := f.found(c, fromDir, from)
+	srcDir, n, err := f.lookup(c, fromDir, from)
 	if err != nil {
 		return err
 	}
 	var victim *node
-	if e := td.entries[to]; e != nil {
+	if e := dstDir.entries[to]; e != nil {
 		victim = e.node
 	}
 	exchange := flags&vfs.RenameExchange != 0
@@ -131,24 +131,24 @@ func (f *FS) rename(c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.I
 		return fsapi.Errorf(fsapi.Exist, "%q exists", to)
 	case victim == nil && exchange:
 		return notExist(to)
-	case n.above(td):
+	case n.contains(dstDir):
 		return fsapi.Errorf(fsapi.Invalid, "%q would become a directory below itself", from)
-	case victim != nil && victim.above(fd) && exchange:
+	case victim != nil && victim.contains(srcDir) && exchange:
 		return fsapi.Errorf(fsapi.Invalid, "%q would become a directory below itself", to)
-	case victim != nil && victim.above(fd):
+	case victim != nil && victim.contains(srcDir):
 		return fsapi.Errorf(fsapi.NotEmpty, "directory %q is not empty", to)
 	case victim == n:
 		return nil
 	}
-	if err := f.mayRename(c, fd, n, td, victim, exchange); err != nil {
+	if err := f.mayRename(c, srcDir, n, dstDir, victim, exchange); err != nil {
 		return err
 	}
-	f.move(c, fd, from, n, td, to, victim, exchange)
+	f.move(c, srcDir, from, n, dstDir, to, victim, exchange)
 	return nil
 }
 
-// above reports whether n is d or a directory above it.
-func (n *node) above(d *node) bool {
+// contains reports whether n is the directory d or an ancestor of it.
+func (n *node) contains(d *node) bool {
 	for {
 		if d == n {
 			return true
@@ -160,25 +160,26 @@ func (n *node) above(d *node) bool {
 	}
 }
 
-// mayRename is the permissions and the rules of types for rename(2).
-func (f *FS) mayRename(c *fsapi.Cred, fd, n, td, victim *node, exchange bool) error {
-	if err := f.mayRemove(c, fd, n); err != nil {
+// mayRename checks permissions and file types for rename(2). victim is the inode that has the new name now,
+// or nil.
+func (f *FS) mayRename(c *fsapi.Cred, srcDir, n, dstDir, victim *node, exchange bool) error {
+	if err := f.mayRemove(c, srcDir, n); err != nil {
 		return err
 	}
 	isDir := n.attr.Type == fsapi.TypeDirectory
 	if victim == nil {
-		if err := f.may(c, td, write|execute); err != nil {
+		if err := f.checkAccess(c, dstDir, write|execute); err != nil {
 			return err
 		}
 	} else {
-		if err := f.mayRemove(c, td, victim); err != nil {
+		if err := f.mayRemove(c, dstDir, victim); err != nil {
 			return err
 		}
 		victimIsDir := victim.attr.Type == fsapi.TypeDirectory
 		switch {
 		case exchange:
-			if victimIsDir && fd != td {
-				if err := f.may(c, victim, write); err != nil {
+			if victimIsDir && srcDir != dstDir {
+				if err := f.checkAccess(c, victim, write); err != nil {
 					return err
 				}
 			}
@@ -188,8 +189,8 @@ func (f *FS) mayRename(c *fsapi.Cred, fd, n, td, victim *node, exchange bool) er
 			return fsapi.Errorf(fsapi.IsDir, "inode %d is a directory", victim.attr.Ino)
 		}
 	}
-	if isDir && fd != td {
-		if err := f.may(c, n, write); err != nil { // its ".." changes
+	if isDir && srcDir != dstDir {
+		if err := f.checkAccess(c, n, write); err != nil { // its ".." changes
 			return err
 		}
 	}
@@ -199,41 +200,41 @@ func (f *FS) mayRename(c *fsapi.Cred, fd, n, td, victim *node, exchange bool) er
 	return nil
 }
 
-// move changes the names.
-func (f *FS) move(c *fsapi.Cred, fd *node, from string, n, td *node, to string, victim *node, exchange bool) {
-	delete(fd.entries, from)
+// move performs a rename that has passed all checks, and notifies watchers.
+func (f *FS) move(c *fsapi.Cred, srcDir *node, from string, n, dstDir *node, to string, victim *node, exchange bool) {
+	delete(srcDir.entries, from)
 	if victim != nil {
-		delete(td.entries, to)
+		delete(dstDir.entries, to)
 	}
-	td.enter(to, n)
-	n.reparent(fd, td)
-	f.modified(fd)
-	if td != fd {
-		f.modified(td)
+	dstDir.addEntry(to, n)
+	n.reparent(srcDir, dstDir)
+	f.markModified(srcDir)
+	if dstDir != srcDir {
+		f.markModified(dstDir)
 	}
-	f.changed(n)
+	f.markChanged(n)
 	switch {
 	case exchange:
-		fd.enter(from, victim)
-		victim.reparent(td, fd)
-		f.changed(victim)
+		srcDir.addEntry(from, victim)
+		victim.reparent(dstDir, srcDir)
+		f.markChanged(victim)
 	case victim != nil:
-		f.unname(td, victim)
-		f.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: victim.attr.Ino, Dir: td.attr.Ino, Name: to, Type: victim.attr.Type, Door: c.Door.Name})
+		f.dropLink(dstDir, victim)
+		f.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: victim.attr.Ino, Dir: dstDir.attr.Ino, Name: to, Type: victim.attr.Type, Door: c.Door.Name})
 	}
 	f.notify(fsapi.Change{
-		Kind: fsapi.ChangeRename, Ino: n.attr.Ino, Dir: td.attr.Ino, Name: to,
-		FromDir: fd.attr.Ino, From: from, Type: n.attr.Type, Door: c.Door.Name,
+		Kind: fsapi.ChangeRename, Ino: n.attr.Ino, Dir: dstDir.attr.Ino, Name: to,
+		FromDir: srcDir.attr.Ino, From: from, Type: n.attr.Type, Door: c.Door.Name,
 	})
 	if exchange {
 		f.notify(fsapi.Change{
-			Kind: fsapi.ChangeRename, Ino: victim.attr.Ino, Dir: fd.attr.Ino, Name: from,
-			FromDir: td.attr.Ino, From: to, Type: victim.attr.Type, Door: c.Door.Name,
+			Kind: fsapi.ChangeRename, Ino: victim.attr.Ino, Dir: srcDir.attr.Ino, Name: from,
+			FromDir: dstDir.attr.Ino, From: to, Type: victim.attr.Type, Door: c.Door.Name,
 		})
 	}
 }
 
-// reparent moves the ".." of a directory and the links it makes.
+// reparent updates ".." and the link counts of both parents if n is a directory.
 func (n *node) reparent(from, to *node) {
 	if n.attr.Type == fsapi.TypeDirectory {
 		from.attr.Nlink--

@@ -21,7 +21,7 @@ func (f *FS) Setattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetA
 	return n.stat(), nil
 }
 
-// setattr checks everything first, then changes everything.
+// setattr makes all checks before the first change, so that a failed call has no effect.
 func (f *FS) setattr(c *fsapi.Cred, n *node, s vfs.SetAttr) error {
 	if s.Size != nil {
 		if err := f.mayTruncate(c, n, *s.Size); err != nil {
@@ -35,9 +35,8 @@ func (f *FS) setattr(c *fsapi.Cred, n *node, s vfs.SetAttr) error {
 		return nil
 	}
 	if s.Size != nil && *s.Size == n.data.size {
-		// truncate(2) to the size there is changes nothing, in Linux's file
-		// systems.
-		dropWritten(c, n)
+		// On Linux, truncate(2) to the current size leaves the content and the times unchanged.
+		dropPrivilegesOnWrite(c, n)
 		if s.Size = nil; s == (vfs.SetAttr{}) {
 			return nil
 		}
@@ -49,7 +48,7 @@ func (f *FS) setattr(c *fsapi.Cred, n *node, s vfs.SetAttr) error {
 	if s.Mode != nil {
 		n.chmod(c, *s.Mode)
 	}
-	f.changed(n)
+	f.markChanged(n)
 	f.utimes(n, s)
 	if s.Size == nil || s.Mode != nil || s.Uid != nil || s.Gid != nil {
 		f.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.attr.Ino, Type: n.attr.Type, Door: c.Door.Name})
@@ -57,7 +56,7 @@ func (f *FS) setattr(c *fsapi.Cred, n *node, s vfs.SetAttr) error {
 	return nil
 }
 
-// mayTruncate is the checks of truncate(2) with their precedence.
+// mayTruncate makes the checks of truncate(2), in their order of precedence.
 func (f *FS) mayTruncate(c *fsapi.Cred, n *node, size int64) error {
 	switch {
 	case n.attr.Type == fsapi.TypeDirectory:
@@ -68,7 +67,7 @@ func (f *FS) mayTruncate(c *fsapi.Cred, n *node, size int64) error {
 	if err := checkSize(size); err != nil {
 		return err
 	}
-	return f.may(c, n, write)
+	return f.checkAccess(c, n, write)
 }
 
 func checkSize(size int64) error {
@@ -81,11 +80,11 @@ func checkSize(size int64) error {
 	return nil
 }
 
-// maySetattr is the checks of chmod(2), chown(2), utimensat(2).
+// maySetattr makes the permission checks of chmod(2), chown(2) and utimensat(2).
 func (f *FS) maySetattr(c *fsapi.Cred, n *node, s vfs.SetAttr) error {
 	a := &n.attr
 	if s.Mode != nil {
-		if err := owns(c, n); err != nil {
+		if err := checkOwner(c, n); err != nil {
 			return err
 		}
 	}
@@ -96,22 +95,22 @@ func (f *FS) maySetattr(c *fsapi.Cred, n *node, s vfs.SetAttr) error {
 		return fsapi.Errorf(fsapi.NotPermitted, "user %d may not give inode %d to group %d", c.Uid, a.Ino, *s.Gid)
 	}
 	if s.Atime != nil || s.Mtime != nil {
-		return owns(c, n)
+		return checkOwner(c, n)
 	}
-	if (s.TouchAtime || s.TouchMtime) && owns(c, n) != nil {
-		return f.may(c, n, write)
+	if (s.TouchAtime || s.TouchMtime) && checkOwner(c, n) != nil {
+		return f.checkAccess(c, n, write)
 	}
 	return nil
 }
 
-// chown changes the owners. Set-user-ID and set-group-ID of anything but a
-// directory go, whoever asks (chown(2), notes).
+// chown changes the owner and the group. Except on a directory it also clears the set-ID bits and the file
+// capabilities, even for root (chown(2)).
 func (f *FS) chown(c *fsapi.Cred, n *node, s vfs.SetAttr) {
 	if s.Uid == nil && s.Gid == nil {
 		return
 	}
 	if n.attr.Type != fsapi.TypeDirectory {
-		dropPrivileges(c, n)
+		clearSetID(c, n)
 		delete(n.xattrs, vfs.CapabilityXattr)
 	}
 	if s.Uid != nil {
@@ -122,16 +121,16 @@ func (f *FS) chown(c *fsapi.Cred, n *node, s vfs.SetAttr) {
 	}
 }
 
-// chmod changes the mode, and the ACL with it. Set-group-ID is not for those
-// outside of the group (chmod(2)).
+// chmod changes the mode and updates the access ACL to match. It drops set-group-ID if the caller is
+// unprivileged and not a member of the file's group (chmod(2)).
 func (n *node) chmod(c *fsapi.Cred, mode uint32) {
 	mode &= fsapi.ModeMask
 	if !privileged(c) && !c.InGroup(n.attr.Gid) {
 		mode &^= fsapi.ModeSetgid
 	}
 	n.attr.Mode = mode
-	if n.access != nil {
-		n.access.chmod(mode)
+	if n.accessACL != nil {
+		n.accessACL.chmod(mode)
 	}
 }
 
@@ -159,11 +158,11 @@ func (f *FS) utimes(n *node, s vfs.SetAttr) {
 func (f *FS) truncate(c *fsapi.Cred, n *node, size int64) {
 	old := n.data.size
 	f.edit(n, func(d *content) { d.truncate(size) })
-	f.written(c, n)
+	f.markWritten(c, n)
 	f.notifyContent(c, n, min(old, size), -1)
 }
 
-// edit changes a file's content and keeps count of space.
+// edit applies change to the content of n and updates FS.used.
 func (f *FS) edit(n *node, change func(*content)) {
 	before := n.data.used()
 	change(&n.data)

@@ -22,7 +22,7 @@ func (f *FS) Watch(fn func(fsapi.Change)) (stop func()) {
 	}
 }
 
-// notify tells what happened, at once or when the running batch succeeds.
+// notify delivers c to all watchers. Inside a batch it queues c until the batch succeeds.
 func (f *FS) notify(c fsapi.Change) {
 	c.Volume = f.o.Volume
 	if f.inBatch {

@@ -12,19 +12,19 @@ import (
 
 // The attributes that hold ACLs.
 const (
-	accessACL  = "system.posix_acl_access"
-	defaultACL = "system.posix_acl_default"
+	accessACLXattr  = "system.posix_acl_access"
+	defaultACLXattr = "system.posix_acl_default"
 )
 
-// xattrName is the rules for names, xattr(7).
-func xattrName(name string) error {
+// checkXattrName validates the length and the namespace of an attribute's name (xattr(7)).
+func checkXattrName(name string) error {
 	space, rest, _ := strings.Cut(name, ".")
 	switch {
 	case name == "" || strings.Contains(name, "\x00"):
 		return fsapi.Errorf(fsapi.Invalid, "%q is not the name of an attribute", name)
 	case len(name) > fsapi.MaxXattrName:
 		return fsapi.Errorf(fsapi.Range, "an attribute's name of %d bytes is over %d", len(name), fsapi.MaxXattrName)
-	case name == accessACL || name == defaultACL:
+	case name == accessACLXattr || name == defaultACLXattr:
 		return nil
 	case !slices.Contains([]string{"user", "trusted", "security"}, space):
 		return fsapi.Errorf(fsapi.NotSupported, "attribute %q is in no known namespace", name)
@@ -35,9 +35,9 @@ func xattrName(name string) error {
 }
 
 // isACL reports whether name is one of the two that hold ACLs.
-func isACL(name string) bool { return name == accessACL || name == defaultACL }
+func isACL(name string) bool { return name == accessACLXattr || name == defaultACLXattr }
 
-// mayReadXattr is who may see an attribute, xattr(7).
+// mayReadXattr checks that c may read the attribute (xattr(7)).
 func (f *FS) mayReadXattr(c *fsapi.Cred, n *node, name string) error {
 	none := fsapi.Errorf(fsapi.NoAttr, "inode %d has no attribute %q", n.attr.Ino, name)
 	switch {
@@ -46,39 +46,39 @@ func (f *FS) mayReadXattr(c *fsapi.Cred, n *node, name string) error {
 			return none
 		}
 	case strings.HasPrefix(name, "user."):
-		if !n.takesUser() {
+		if !n.allowsUserXattrs() {
 			return none
 		}
-		return f.may(c, n, read)
+		return f.checkAccess(c, n, read)
 	}
 	return nil
 }
 
-// mayWriteXattr is who may change an attribute, xattr(7).
+// mayWriteXattr checks that c may set or remove the attribute (xattr(7)).
 func (f *FS) mayWriteXattr(c *fsapi.Cred, n *node, name string) error {
 	switch {
 	case isACL(name):
 		if n.attr.Type == fsapi.TypeSymlink {
 			return fsapi.Errorf(fsapi.NotSupported, "symlinks have no ACL")
 		}
-		return owns(c, n)
+		return checkOwner(c, n)
 	case !strings.HasPrefix(name, "user."):
 		if c.Uid != 0 {
 			return fsapi.Errorf(fsapi.NotPermitted, "only root changes %q", name)
 		}
 		return nil
-	case !n.takesUser():
+	case !n.allowsUserXattrs():
 		return fsapi.Errorf(fsapi.NotPermitted, "inode %d takes no user attributes", n.attr.Ino)
 	case n.attr.Type == fsapi.TypeDirectory && n.attr.Mode&fsapi.ModeSticky != 0:
-		if err := owns(c, n); err != nil {
+		if err := checkOwner(c, n); err != nil {
 			return err
 		}
 	}
-	return f.may(c, n, write)
+	return f.checkAccess(c, n, write)
 }
 
-// takesUser reports whether n may have attributes of the user namespace.
-func (n *node) takesUser() bool {
+// allowsUserXattrs reports whether n may have attributes in the user namespace.
+func (n *node) allowsUserXattrs() bool {
 	return n.attr.Type == fsapi.TypeRegular || n.attr.Type == fsapi.TypeDirectory
 }
 
@@ -90,7 +90,7 @@ func (f *FS) Getxattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, name stri
 	if err != nil {
 		return nil, err
 	}
-	if err := xattrName(name); err != nil {
+	if err := checkXattrName(name); err != nil {
 		return nil, err
 	}
 	if err := f.mayReadXattr(c, n, name); err != nil {
@@ -103,13 +103,13 @@ func (f *FS) Getxattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, name stri
 	return bytes.Clone(value), nil
 }
 
-// xattr is the value of an attribute.
+// xattr returns the value of an attribute and whether it is set.
 func (n *node) xattr(name string) ([]byte, bool) {
 	switch name {
-	case accessACL:
-		return n.access.encode(), n.access != nil
-	case defaultACL:
-		return n.deflt.encode(), n.deflt != nil
+	case accessACLXattr:
+		return n.accessACL.encode(), n.accessACL != nil
+	case defaultACLXattr:
+		return n.defaultACL.encode(), n.defaultACL != nil
 	}
 	v, ok := n.xattrs[name]
 	return v, ok
@@ -129,7 +129,7 @@ func (f *FS) Setxattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, name stri
 	if len(value) > fsapi.MaxXattr {
 		return fsapi.Errorf(fsapi.TooBig, "an attribute of %d bytes is over %d", len(value), fsapi.MaxXattr)
 	}
-	if err := xattrName(name); err != nil {
+	if err := checkXattrName(name); err != nil {
 		return err
 	}
 	if err := f.mayWriteXattr(c, n, name); err != nil {
@@ -143,7 +143,8 @@ func (f *FS) Setxattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, name stri
 		return fsapi.Errorf(fsapi.NoAttr, "inode %d has no attribute %q", ino, name)
 	}
 	if !exists && !isACL(name) {
-		// 120 bytes are for attributes that have a meaning of their own.
+		// All names must fit into one listing. 120 bytes of it are reserved for the attributes that the file system
+		// interprets, such as ACLs.
 		size := len(name) + 1 + 120
 		for other := range n.xattrs {
 			size += len(other) + 1
@@ -160,11 +161,11 @@ func (f *FS) Setxattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, name stri
 }
 
 func (f *FS) xattrChanged(c *fsapi.Cred, n *node) {
-	f.changed(n)
+	f.markChanged(n)
 	f.notify(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: n.attr.Ino, Type: n.attr.Type, Door: c.Door.Name})
 }
 
-// setXattr stores an attribute. ACLs change the mode (acl(5)).
+// setXattr stores an attribute. Setting the access ACL also changes the mode (acl(5)).
 func (n *node) setXattr(c *fsapi.Cred, name string, value []byte) error {
 	if !isACL(name) {
 		if n.xattrs == nil {
@@ -177,14 +178,14 @@ func (n *node) setXattr(c *fsapi.Cred, name string, value []byte) error {
 	if err != nil {
 		return err
 	}
-	if name == defaultACL {
+	if name == defaultACLXattr {
 		if a != nil && n.attr.Type != fsapi.TypeDirectory {
 			return fsapi.Errorf(fsapi.Access, "inode %d is not a directory", n.attr.Ino)
 		}
-		n.deflt = a
+		n.defaultACL = a
 		return nil
 	}
-	n.access = nil
+	n.accessACL = nil
 	if a == nil {
 		return nil
 	}
@@ -193,7 +194,7 @@ func (n *node) setXattr(c *fsapi.Cred, name string, value []byte) error {
 		n.attr.Mode &^= fsapi.ModeSetgid
 	}
 	if !a.minimal() {
-		n.access = a
+		n.accessACL = a
 	}
 	return nil
 }
@@ -212,11 +213,11 @@ func (f *FS) Listxattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]strin
 			names = append(names, name)
 		}
 	}
-	if n.access != nil {
-		names = append(names, accessACL)
+	if n.accessACL != nil {
+		names = append(names, accessACLXattr)
 	}
-	if n.deflt != nil {
-		names = append(names, defaultACL)
+	if n.defaultACL != nil {
+		names = append(names, defaultACLXattr)
 	}
 	slices.Sort(names)
 	return names, nil
@@ -230,10 +231,10 @@ func (f *FS) Removexattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 	if err != nil {
 		return err
 	}
-	if err := xattrName(name); err != nil {
+	if err := checkXattrName(name); err != nil {
 		return err
 	}
-	if name == vfs.CapabilityXattr && (owns(c, n) == nil || f.may(c, n, write) == nil) {
+	if name == vfs.CapabilityXattr && (checkOwner(c, n) == nil || f.checkAccess(c, n, write) == nil) {
 		c = fsapi.Root // a write would remove it, too
 	}
 	if err := f.mayWriteXattr(c, n, name); err != nil {
@@ -243,10 +244,10 @@ func (f *FS) Removexattr(_ context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		return fsapi.Errorf(fsapi.NoAttr, "inode %d has no attribute %q", ino, name)
 	}
 	switch name {
-	case accessACL:
-		n.access = nil
-	case defaultACL:
-		n.deflt = nil
+	case accessACLXattr:
+		n.accessACL = nil
+	case defaultACLXattr:
+		n.defaultACL = nil
 	default:
 		delete(n.xattrs, name)
 	}
