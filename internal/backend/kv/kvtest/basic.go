@@ -150,7 +150,7 @@ func testContext(t *testing.T, e kv.Engine) {
 	ctx, cancel = context.WithCancel(context.Background())
 	_, err = e.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error {
 		get(t, tx, "k")
-		put(t, e, "k", "other") // makes this attempt lose
+		put(t, e, "k", "other") // makes this attempt conflict
 		cancel()
 		tx.Put([]byte("k"), []byte("mine"))
 		return nil

@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 )
 
-// Bench measures an engine: transactions of the size metadata has, and how
-// concurrent Syncs share flushes.
+// Bench benchmarks an engine with transactions the size of typical metadata operations, and measures how well
+// concurrent syncs share a flush. It closes the engine.
 func Bench(b *testing.B, open func(b *testing.B) kv.Engine) {
 	e := open(b)
 	defer func() { check(b, e.Close()) }()
@@ -21,7 +21,7 @@ func Bench(b *testing.B, open func(b *testing.B) kv.Engine) {
 	fillInodes(b, e, inodes)
 	b.Run("UpdateCreate", func(b *testing.B) { benchCreate(b, e, inodes) })
 	b.Run("UpdateBlind", func(b *testing.B) {
-		defer cpu(b)()
+		defer measureCPU(b)()
 		b.ReportAllocs()
 		for i := range b.N {
 			update(b, e, func(tx kv.Tx) { tx.Put(inodeKey(i%inodes), make([]byte, 120)) })
@@ -38,9 +38,9 @@ func Bench(b *testing.B, open func(b *testing.B) kv.Engine) {
 	b.Run("Frame1MiB", func(b *testing.B) { benchFrames(b, e) })
 }
 
-// cpu reports the processor time of the process per operation: unlike time on
-// the wall it means something on a busy machine. Background work is in it.
-func cpu(b *testing.B) func() {
+// measureCPU returns a function that reports the process's CPU time per operation, including background work.
+// Unlike wall-clock time, this is meaningful on a busy machine.
+func measureCPU(b *testing.B) func() {
 	before := processorTime()
 	return func() { b.ReportMetric(float64(processorTime()-before)/float64(b.N), "cpu-ns/op") }
 }
@@ -73,8 +73,8 @@ func fillInodes(b *testing.B, e kv.Engine, n int) {
 	}
 }
 
-// create is what making a file does: read the directory, see that the name is
-// free, look at a quota, write inode, dentry, directory, and three counters.
+// create imitates the transaction that creates a file. It reads the directory, checks that the name is free
+// and peeks at the usage, then writes the inode, the dentry, the directory and two counters.
 func create(b *testing.B, tx kv.Tx, dir, i int) {
 	_, _, err := tx.Get(inodeKey(dir))
 	check(b, err)
@@ -95,7 +95,7 @@ func create(b *testing.B, tx kv.Tx, dir, i int) {
 }
 
 func benchCreate(b *testing.B, e kv.Engine, inodes int) {
-	defer cpu(b)()
+	defer measureCPU(b)()
 	b.ReportAllocs()
 	base := int(e.LastSeq()) << 20
 	for i := range b.N {
@@ -104,7 +104,7 @@ func benchCreate(b *testing.B, e kv.Engine, inodes int) {
 }
 
 func benchParallel(b *testing.B, e kv.Engine, inodes int) {
-	defer cpu(b)()
+	defer measureCPU(b)()
 	b.ReportAllocs()
 	base := int(e.LastSeq()) << 20
 	var serial atomic.Int64
@@ -119,7 +119,7 @@ func benchParallel(b *testing.B, e kv.Engine, inodes int) {
 }
 
 func benchHot(b *testing.B, e kv.Engine) {
-	defer cpu(b)()
+	defer measureCPU(b)()
 	b.ReportAllocs()
 	before := e.Stats().Conflicts
 	b.SetParallelism(8)
@@ -136,7 +136,7 @@ func benchHot(b *testing.B, e kv.Engine) {
 }
 
 func benchGet(b *testing.B, e kv.Engine, inodes, n int) {
-	defer cpu(b)()
+	defer measureCPU(b)()
 	b.ReportAllocs()
 	for i := range b.N {
 		err := e.View(context.Background(), func(r kv.Reader) error {
@@ -152,7 +152,7 @@ func benchGet(b *testing.B, e kv.Engine, inodes, n int) {
 }
 
 func benchScan(b *testing.B, e kv.Engine) {
-	defer cpu(b)()
+	defer measureCPU(b)()
 	b.ReportAllocs()
 	for i := range b.N {
 		n := 0
@@ -166,9 +166,9 @@ func benchScan(b *testing.B, e kv.Engine) {
 	}
 }
 
-// benchSync: n writers, each waiting for its own batch.
+// benchSync runs n writers, each of which waits until its own batch is durable.
 func benchSync(b *testing.B, e kv.Engine, n int) {
-	defer cpu(b)()
+	defer measureCPU(b)()
 	before := e.Stats().Syncs
 	var left atomic.Int64
 	left.Store(int64(b.N))
@@ -188,21 +188,20 @@ func benchSync(b *testing.B, e kv.Engine, n int) {
 	b.ReportMetric(float64(e.Stats().Syncs-before)/float64(b.N), "syncs/op")
 }
 
-// benchFrames: journal frames that live for a while, as small barriers make
-// them.
+// benchFrames writes large, short-lived values, like the journal frames that small barriers produce.
 func benchFrames(b *testing.B, e kv.Engine) {
-	defer cpu(b)()
+	defer measureCPU(b)()
 	frame := make([]byte, 1<<20)
 	for i := range frame {
 		frame[i] = byte(i * 7919 >> 3)
 	}
 	b.SetBytes(int64(len(frame)))
-	const lives = 8
+	const liveFrames = 8
 	for i := range b.N {
 		_, err := e.Update(context.Background(), kv.UpdateOptions{Sync: true}, func(tx kv.Tx) error {
 			tx.Put(binary.BigEndian.AppendUint64([]byte("j"), uint64(i)), frame)
-			if i >= lives {
-				tx.Delete(binary.BigEndian.AppendUint64([]byte("j"), uint64(i-lives)))
+			if i >= liveFrames {
+				tx.Delete(binary.BigEndian.AppendUint64([]byte("j"), uint64(i-liveFrames)))
 			}
 			return nil
 		})

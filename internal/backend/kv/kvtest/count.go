@@ -7,14 +7,14 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 )
 
-// Counted is an engine that counts the keys that are read outside of transactions: in
-// views and snapshots. Tests of how work grows compare that, not time.
+// Counted wraps an engine and counts the keys that are read in views and snapshots, but not in Update.
+// Scaling tests compare this count, which unlike time does not depend on the machine's load.
 type Counted struct {
 	kv.Engine
 	keys atomic.Int64
 }
 
-// Reads is how many keys fn reads.
+// Reads returns the number of keys that are read, by any goroutine, while fn runs.
 func (c *Counted) Reads(fn func()) int64 {
 	before := c.keys.Load()
 	fn()

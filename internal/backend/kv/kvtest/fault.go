@@ -13,53 +13,54 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// faulty is an engine whose log a test can have fail.
-type faulty struct {
+// faultyEngine is an engine with fault injection in its log. See Subject.Faulty.
+type faultyEngine struct {
 	kv.Engine
 	fail func(kind fsapi.Kind)
 }
 
-// runFaults runs what must hold while the log fails, and when that ends.
+// runFaults tests an engine whose log fails. During the fault the engine must refuse writes and keep serving
+// reads. Afterwards it must recover by itself, without losing a committed batch.
 func runFaults(t *testing.T, s Subject) {
 	for _, c := range []struct {
 		name string
-		test func(t *testing.T, e faulty, kind fsapi.Kind)
+		test func(t *testing.T, e faultyEngine, kind fsapi.Kind)
 	}{
-		{"RefusesAndGoesOn", testRefusesAndGoesOn},
-		{"KeepsWhatIsRead", testKeepsWhatIsRead},
-		{"FailsAgain", testFailsAgain},
-		{"WritersGoOn", testWritersGoOn},
+		{"RefusesThenRecovers", testRefusesThenRecovers},
+		{"ReadersSurviveRecovery", testReadersSurviveRecovery},
+		{"RepeatedFaults", testRepeatedFaults},
+		{"WritersDuringFaults", testWritersDuringFaults},
 		{"CloseWhileFailing", testCloseWhileFailing},
-		{"CloseAfterwards", testCloseAfterwards},
+		{"CloseAfterFault", testCloseAfterFault},
 	} {
 		for _, kind := range []fsapi.Kind{fsapi.NoSpace, fsapi.IO} {
 			t.Run(fmt.Sprintf("Log%s/%v", c.name, kind), func(t *testing.T) {
 				e, fail := s.Faulty(t)
-				c.test(t, faulty{e, fail}, kind)
+				c.test(t, faultyEngine{e, fail}, kind)
 			})
 		}
 	}
 }
 
-// patience is how long an engine may take to go on.
-const patience = 20 * time.Second
+// recoveryTimeout limits how long an engine may refuse writes after a fault has ended.
+const recoveryTimeout = 20 * time.Second
 
-// comeBack writes until that is taken, and checks what must hold then where the
-// log had failed: all that was committed before is durable.
-func (e faulty) comeBack(t *testing.T) kv.Seq {
+// awaitRecovery retries a write until it commits, and returns its sequence number. If the log had failed, all
+// batches that were committed before must be durable by then.
+func (e faultyEngine) awaitRecovery(t *testing.T) kv.Seq {
 	t.Helper()
 	last := kv.Seq(0)
 	if e.Stats().Failure != nil {
 		last = e.LastSeq()
 	}
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(recoveryTimeout); ; {
 		seq, err := e.Update(context.Background(), kv.UpdateOptions{}, func(tx kv.Tx) error {
 			tx.Put([]byte("back"), nil)
 			return nil
 		})
 		if err == nil {
 			if d := e.DurableSeq(); d < last {
-				t.Fatalf("batch %d is taken, but only %d of the %d before the failure are durable", seq, d, last)
+				t.Fatalf("batch %d has committed, but only %d of the %d before the failure are durable", seq, d, last)
 			}
 			return seq
 		}
@@ -70,38 +71,37 @@ func (e faulty) comeBack(t *testing.T) kv.Seq {
 	}
 }
 
-// notice has the engine find out that its log fails, with a batch that is
-// visible and not durable.
-func (e faulty) notice(t *testing.T, kind fsapi.Kind) {
+// failLog starts a fault and makes the engine detect it. It leaves one batch that is visible but not durable.
+func (e faultyEngine) failLog(t *testing.T, kind fsapi.Kind) {
 	t.Helper()
 	put(t, e, "pending", "v")
 	e.fail(kind)
 	wantKind(t, e.Sync(context.Background()), kind)
 }
 
-func (e faulty) end(t *testing.T) {
+func (e faultyEngine) healAndClose(t *testing.T) {
 	t.Helper()
 	e.fail(fsapi.Other)
 	check(t, e.Close())
 }
 
-func testRefusesAndGoesOn(t *testing.T, e faulty, kind fsapi.Kind) {
-	defer e.end(t)
+func testRefusesThenRecovers(t *testing.T, e faultyEngine, kind fsapi.Kind) {
+	defer e.healAndClose(t)
 	ctx := context.Background()
 	put(t, e, "safe", "v")
 	check(t, e.Sync(ctx))
 	durable := e.DurableSeq()
-	e.notice(t, kind)
+	e.failLog(t, kind)
 	for range 20 {
 		_, err := e.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error { tx.Put([]byte("refused"), nil); return nil })
 		wantKind(t, err, kind)
 		wantKind(t, e.Sync(ctx), kind)
 	}
 	if s := e.Stats(); s.LogFailures == 0 || s.Failure == nil || fsapi.KindOf(s.Failure) != kind {
-		t.Errorf("stats tell of %d failures, now %v", s.LogFailures, s.Failure)
+		t.Errorf("Stats reports %d failures, now %v", s.LogFailures, s.Failure)
 	}
 	if e.DurableSeq() != durable || e.LastSeq() != durable+1 {
-		t.Fatalf("batches to %d are there and to %d durable; want %d and %d", e.LastSeq(), e.DurableSeq(), durable+1, durable)
+		t.Fatalf("LastSeq is %d and DurableSeq is %d; want %d and %d", e.LastSeq(), e.DurableSeq(), durable+1, durable)
 	}
 	want := []pair{{"pending", "v"}, {"safe", "v"}}
 	wantAll(t, e, "while the log fails", want)
@@ -109,7 +109,7 @@ func testRefusesAndGoesOn(t *testing.T, e faulty, kind fsapi.Kind) {
 	check(t, err)
 	defer tl.Close()
 	e.fail(fsapi.Other)
-	seq := e.comeBack(t)
+	seq := e.awaitRecovery(t)
 	for want := durable + 1; want <= seq; want++ {
 		b, err := tl.Next(ctx)
 		check(t, err)
@@ -120,20 +120,20 @@ func testRefusesAndGoesOn(t *testing.T, e faulty, kind fsapi.Kind) {
 	check(t, e.Sync(ctx))
 	wantAll(t, e, "afterwards", append([]pair{{"back", ""}}, want...))
 	if s := e.Stats(); s.Failure != nil {
-		t.Errorf("stats tell of a failure that has ended: %v", s.Failure)
+		t.Errorf("Stats reports a failure that has ended: %v", s.Failure)
 	}
 }
 
-// testKeepsWhatIsRead: a view and a snapshot from before show the same after.
-func testKeepsWhatIsRead(t *testing.T, e faulty, kind fsapi.Kind) {
-	defer e.end(t)
+// testReadersSurviveRecovery checks that a view and a snapshot from before a fault show the same keys after it.
+func testReadersSurviveRecovery(t *testing.T, e faultyEngine, kind fsapi.Kind) {
+	defer e.healAndClose(t)
 	const keys = 3000
 	for i := range keys {
 		put(t, e, fmt.Sprintf("k%04d", i), string(make([]byte, 300)))
 	}
 	s, err := e.Snapshot()
 	check(t, err)
-	defer func() { _ = s.Close() }() // where the test fails: the engine waits for it
+	defer func() { _ = s.Close() }() // if the test fails, the engine's Close would wait for the snapshot
 	count := func(r kv.Reader) (n int) {
 		check(t, r.Scan(nil, nil, func(_, _ []byte) (bool, error) { n++; return true, nil }))
 		return n
@@ -142,10 +142,10 @@ func testKeepsWhatIsRead(t *testing.T, e faulty, kind fsapi.Kind) {
 		if got := get(t, r, "k0000"); len(got) != 300 {
 			t.Fatalf("value of %d bytes", len(got))
 		}
-		e.notice(t, kind)
+		e.failLog(t, kind)
 		e.fail(fsapi.Other)
-		e.comeBack(t)
-		// What the new log has no use for goes; what is read must stay.
+		e.awaitRecovery(t)
+		// The recovered engine no longer needs the deleted keys, but must keep them for the older readers.
 		for i := range keys {
 			update(t, e, func(tx kv.Tx) { tx.Delete(fmt.Appendf(nil, "k%04d", i)) })
 		}
@@ -165,10 +165,9 @@ func testKeepsWhatIsRead(t *testing.T, e faulty, kind fsapi.Kind) {
 	})
 }
 
-// testFailsAgain: counters and plain keys are right after one failure upon
-// another.
-func testFailsAgain(t *testing.T, e faulty, kind fsapi.Kind) {
-	defer e.end(t)
+// testRepeatedFaults checks that successive recoveries neither lose a write nor apply an Add twice.
+func testRepeatedFaults(t *testing.T, e faultyEngine, kind fsapi.Kind) {
+	defer e.healAndClose(t)
 	const rounds, each = 6, 20
 	for round := range rounds {
 		for i := range each {
@@ -177,9 +176,9 @@ func testFailsAgain(t *testing.T, e faulty, kind fsapi.Kind) {
 				tx.Put(fmt.Appendf(nil, "%d/%d", round, i), nil)
 			})
 		}
-		e.notice(t, kind)
+		e.failLog(t, kind)
 		e.fail(fsapi.Other)
-		e.comeBack(t)
+		e.awaitRecovery(t)
 	}
 	read(t, e, func(r kv.Reader) {
 		if n := counter(t, r, "n"); n != rounds*each {
@@ -191,10 +190,11 @@ func testFailsAgain(t *testing.T, e faulty, kind fsapi.Kind) {
 	})
 }
 
-// testWritersGoOn: what was taken is there, what was refused is not, whoever
-// wrote and synced meanwhile, and the tail tells the same story.
-func testWritersGoOn(t *testing.T, e faulty, kind fsapi.Kind) {
-	defer e.end(t)
+// testWritersDuringFaults turns the fault on and off while several goroutines write and sync. Each committed
+// transaction must take effect once and a refused one not at all, and replaying the tail must give the same
+// state.
+func testWritersDuringFaults(t *testing.T, e faultyEngine, kind fsapi.Kind) {
+	defer e.healAndClose(t)
 	tl, err := e.Tail(1)
 	check(t, err)
 	defer tl.Close()
@@ -223,7 +223,7 @@ func testWritersGoOn(t *testing.T, e faulty, kind fsapi.Kind) {
 	close(done)
 	wg.Wait()
 	e.fail(fsapi.Other)
-	e.comeBack(t)
+	e.awaitRecovery(t)
 	want := map[string]string{}
 	read(t, e, func(r kv.Reader) {
 		for _, p := range scan(t, r, "", "") {
@@ -238,11 +238,12 @@ func testWritersGoOn(t *testing.T, e faulty, kind fsapi.Kind) {
 	}
 }
 
-// write commits n transactions, each as often as it takes.
-func (e faulty) write(t *testing.T, kind fsapi.Kind, w, n int) {
+// write commits n transactions as writer w, and retries those that are refused. An error that comes with a
+// sequence number is not retried: the transaction has committed, and only its sync failed.
+func (e faultyEngine) write(t *testing.T, kind fsapi.Kind, w, n int) {
 	ctx := context.Background()
 	for i := range n {
-		for end := time.Now().Add(patience); ; {
+		for end := time.Now().Add(recoveryTimeout); ; {
 			seq, err := e.Update(ctx, kv.UpdateOptions{Sync: i%5 == 0}, func(tx kv.Tx) error {
 				tx.Put(fmt.Appendf(nil, "%d/%d", w, i), nil)
 				tx.Add([]byte("n"), 1)
@@ -263,17 +264,17 @@ func (e faulty) write(t *testing.T, kind fsapi.Kind, w, n int) {
 	}
 }
 
-// testCloseWhileFailing: an engine that ends with what is not durable says so.
-func testCloseWhileFailing(t *testing.T, e faulty, kind fsapi.Kind) {
-	e.notice(t, kind)
+// testCloseWhileFailing checks that Close returns an error if committed batches are not durable.
+func testCloseWhileFailing(t *testing.T, e faultyEngine, kind fsapi.Kind) {
+	e.failLog(t, kind)
 	wantKind(t, e.Close(), kind)
 	_, err := e.Update(context.Background(), kv.UpdateOptions{}, func(tx kv.Tx) error { tx.Put([]byte("k"), nil); return nil })
 	wantKind(t, err, fsapi.Closed)
 }
 
-// testCloseAfterwards: Close is an occasion to try again.
-func testCloseAfterwards(t *testing.T, e faulty, kind fsapi.Kind) {
-	e.notice(t, kind)
+// testCloseAfterFault checks that Close retries the log, and makes all batches durable if the fault has ended.
+func testCloseAfterFault(t *testing.T, e faultyEngine, kind fsapi.Kind) {
+	e.failLog(t, kind)
 	e.fail(fsapi.Other)
 	last := e.LastSeq()
 	check(t, e.Close())

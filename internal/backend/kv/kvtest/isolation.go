@@ -47,7 +47,7 @@ func testSnapshotStable(t *testing.T, e kv.Engine) {
 	}
 }
 
-// testBank moves money between accounts while scans add it up.
+// testBank transfers money between accounts while concurrent scans check that the total is constant.
 func testBank(t *testing.T, e kv.Engine) {
 	const accounts, total, movers, moves = 8, 800, 4, 150
 	openAccounts(t, e, accounts, total)
@@ -80,7 +80,7 @@ func testBank(t *testing.T, e kv.Engine) {
 
 func account(i int) []byte { return fmt.Appendf(nil, "acct%d", i) }
 
-// openAccounts shares total out among n accounts.
+// openAccounts divides total evenly among n accounts.
 func openAccounts(t *testing.T, e kv.Engine, n, total int) {
 	update(t, e, func(tx kv.Tx) {
 		for i := range n {
@@ -104,22 +104,23 @@ func wantTotal(t *testing.T, r kv.Reader, total int) {
 	}
 }
 
-// testWriteSkew: two doctors on call, each may leave only while the other
-// stays. Each transaction reads both and writes one.
+// testWriteSkew runs the classic example of write skew: two doctors are on call, and each may leave only if
+// the other stays. Each transaction reads both keys and writes one, so snapshot isolation would let both
+// leave.
 func testWriteSkew(t *testing.T, e kv.Engine) {
 	for round := range 50 {
 		a, b := fmt.Sprintf("a%d", round), fmt.Sprintf("b%d", round)
 		update(t, e, func(tx kv.Tx) { tx.Put([]byte(a), []byte("on")); tx.Put([]byte(b), []byte("on")) })
-		leave := func(me, other string, meet func()) {
+		leave := func(me, other string, barrier func()) {
 			update(t, e, func(tx kv.Tx) {
 				if get(t, tx, me)+get(t, tx, other) != "onon" {
 					return
 				}
-				meet()
+				barrier()
 				tx.Put([]byte(me), []byte("off"))
 			})
 		}
-		together(leave, a, b)
+		racePair(leave, a, b)
 		read(t, e, func(r kv.Reader) {
 			if got := get(t, r, a) + get(t, r, b); got != "offon" && got != "onoff" {
 				t.Fatalf("round %d: both left: %s", round, got)
@@ -128,21 +129,20 @@ func testWriteSkew(t *testing.T, e kv.Engine) {
 	}
 }
 
-// testPhantom: each transaction counts a range and inserts into it only where
-// it is empty.
+// testPhantom races two transactions that each insert into a range only if it is empty. Exactly one may do so.
 func testPhantom(t *testing.T, e kv.Engine) {
 	for round := range 50 {
 		p := fmt.Sprintf("p%02d/", round)
-		claim := func(me, _ string, meet func()) {
+		claim := func(me, _ string, barrier func()) {
 			update(t, e, func(tx kv.Tx) {
 				if len(scan(t, tx, p, p+"~")) > 0 {
 					return
 				}
-				meet()
+				barrier()
 				tx.Put([]byte(p+me), nil)
 			})
 		}
-		together(claim, "a", "b")
+		racePair(claim, "a", "b")
 		read(t, e, func(r kv.Reader) {
 			if got := scan(t, r, p, p+"~"); len(got) != 1 {
 				t.Fatalf("round %d: %q claimed the range", round, got)
@@ -151,9 +151,9 @@ func testPhantom(t *testing.T, e kv.Engine) {
 	}
 }
 
-// together runs fn for both sides and, on their first attempt, brings both to
-// the same point after reading.
-func together(fn func(me, other string, meet func()), a, b string) {
+// racePair runs fn(a, b) and fn(b, a) concurrently. Each side's first call of barrier waits for the other's,
+// so that both have read before either commits. A retry does not wait.
+func racePair(fn func(me, other string, barrier func()), a, b string) {
 	var wg, both sync.WaitGroup
 	both.Add(2)
 	for _, s := range [][2]string{{a, b}, {b, a}} {
@@ -163,9 +163,9 @@ func together(fn func(me, other string, meet func()), a, b string) {
 	wg.Wait()
 }
 
-// attempts runs a transaction into whose first attempt a rival commits, and
-// counts its attempts.
-func attempts(t *testing.T, e kv.Engine, fn, rival func(tx kv.Tx)) int {
+// countAttempts runs fn as a transaction, commits rival during its first attempt, and returns the number of
+// attempts: 2 if they conflict, and otherwise 1.
+func countAttempts(t *testing.T, e kv.Engine, fn, rival func(tx kv.Tx)) int {
 	t.Helper()
 	n := 0
 	update(t, e, func(tx kv.Tx) {
@@ -179,6 +179,7 @@ func attempts(t *testing.T, e kv.Engine, fn, rival func(tx kv.Tx)) int {
 	return n
 }
 
+// testScanStops checks that a scan that stops early conflicts only with writes up to the last key that it visited.
 func testScanStops(t *testing.T, e kv.Engine) {
 	update(t, e, func(tx kv.Tx) {
 		for _, k := range []string{"s/b", "s/d", "s/f"} {
@@ -190,7 +191,7 @@ func testScanStops(t *testing.T, e kv.Engine) {
 		check(t, tx.Scan([]byte("s/"), []byte("s0"), func(k, v []byte) (bool, error) { n++; return n < 2, nil }))
 	}
 	for key, want := range map[string]int{"s/a": 2, "s/c": 2, "s/d": 2, "s/d\x00": 1, "s/e": 1, "s/f": 1, "r": 1, "s0": 1} {
-		got := attempts(t, e, firstTwo, func(tx kv.Tx) { tx.Put([]byte(key), []byte("x")) })
+		got := countAttempts(t, e, firstTwo, func(tx kv.Tx) { tx.Put([]byte(key), []byte("x")) })
 		if got != want {
 			t.Errorf("a write of %q against a scan up to s/d: %d attempts, want %d", key, got, want)
 		}
@@ -212,16 +213,17 @@ func testPeek(t *testing.T, e kv.Engine) {
 		check(t, err)
 		check(t, tx.PeekScan(nil, nil, func(k, v []byte) (bool, error) { return true, nil }))
 	}
-	if n := attempts(t, e, peek, rival); n != 1 {
+	if n := countAttempts(t, e, peek, rival); n != 1 {
 		t.Fatalf("a transaction that only peeked took %d attempts", n)
 	}
-	if n := attempts(t, e, func(tx kv.Tx) { get(t, tx, "k") }, rival); n != 2 {
+	if n := countAttempts(t, e, func(tx kv.Tx) { get(t, tx, "k") }, rival); n != 2 {
 		t.Fatalf("a transaction whose read was overwritten took %d attempts, want 2", n)
 	}
 }
 
-// testUnwritten: who relies on what a key held runs again where that changes.
-func testUnwritten(t *testing.T, e kv.Engine) {
+// testUnchangedSince checks that UnchangedSince never misses a write, and that it counts as a read: the
+// transaction retries if the key changes before it commits.
+func testUnchangedSince(t *testing.T, e kv.Engine) {
 	key := []byte("k")
 	old := put(t, e, "k", "1")
 	seq := put(t, e, "k", "2")
@@ -230,33 +232,33 @@ func testUnwritten(t *testing.T, e kv.Engine) {
 		return ok
 	}
 	if known(old) {
-		t.Error("a key that was written since is said not to be")
+		t.Error("UnchangedSince is true for a key that has changed")
 	}
-	for range 9 { // it may be false without a reason
+	for range 9 { // UnchangedSince may spuriously return false
 		if known(seq) {
 			break
 		}
 		seq = put(t, e, "k", "2")
 	}
 	if !known(seq) {
-		t.Error("a key that was not written since is said to be, again and again")
+		t.Error("UnchangedSince is repeatedly false for an unchanged key")
 	}
 	update(t, e, func(tx kv.Tx) {
 		tx.Put(key, []byte("mine"))
 		if tx.UnchangedSince(key, seq) {
-			t.Error("a key that the transaction itself wrote is said not to be written")
+			t.Error("UnchangedSince is true for a key that the transaction itself wrote")
 		}
 	})
 	seq = e.LastSeq()
 	rely := func(tx kv.Tx) { tx.UnchangedSince(key, seq) }
-	if n := attempts(t, e, rely, func(tx kv.Tx) { tx.Put(key, []byte("3")) }); n != 2 {
+	if n := countAttempts(t, e, rely, func(tx kv.Tx) { tx.Put(key, []byte("3")) }); n != 2 {
 		t.Fatalf("a transaction that relied on what was overwritten took %d attempts, want 2", n)
 	}
 }
 
-// testUnwrittenView changes two keys together, after a transaction began to rely on
-// one and before it reads the other: it must never see one old and one new.
-func testUnwrittenView(t *testing.T, e kv.Engine) {
+// testUnchangedSinceView changes two keys together, after a transaction has validated one with UnchangedSince
+// and before it reads the other. The transaction must never see one old and one new value.
+func testUnchangedSinceView(t *testing.T, e kv.Engine) {
 	both := func(v int) kv.Seq {
 		return update(t, e, func(tx kv.Tx) {
 			tx.Put([]byte("a"), fmt.Append(nil, v))
@@ -288,9 +290,9 @@ func testUnwrittenView(t *testing.T, e kv.Engine) {
 	}
 }
 
-// testUnwrittenBank moves money between accounts. Who moves it remembers what he left in
-// them, and adds them all up each time.
-func testUnwrittenBank(t *testing.T, e kv.Engine) {
+// testUnchangedSinceBank is like testBank, but caches the balances and validates them with UnchangedSince.
+// Every attempt of a transaction must see the correct total.
+func testUnchangedSinceBank(t *testing.T, e kv.Engine) {
 	const accounts, total, movers, moves = 8, 800, 4, 300
 	type balance struct {
 		n     int
@@ -379,13 +381,13 @@ func testBlindAdds(t *testing.T, e kv.Engine) {
 }
 
 func testCounterConflict(t *testing.T, e kv.Engine) {
-	n := attempts(t, e, func(tx kv.Tx) { counter(t, tx, "n") }, func(tx kv.Tx) { tx.Add([]byte("n"), 1) })
+	n := countAttempts(t, e, func(tx kv.Tx) { counter(t, tx, "n") }, func(tx kv.Tx) { tx.Add([]byte("n"), 1) })
 	if n != 2 {
 		t.Fatalf("a counter that was read and then added to: %d attempts, want 2", n)
 	}
 }
 
-// testHotKey: everybody increments one plain key.
+// testHotKey checks that concurrent read-modify-write transactions on one key all finish, and lose no update.
 func testHotKey(t *testing.T, e kv.Engine) {
 	const workers, each = 8, 100
 	var wg sync.WaitGroup
@@ -405,7 +407,7 @@ func testHotKey(t *testing.T, e kv.Engine) {
 			t.Errorf("%d increments left %s", workers*each, got)
 		}
 	})
-	// Somebody who would lose every time must win in the end.
+	// A transaction that conflicts repeatedly must be retried until it commits.
 	tries := 0
 	_, err := e.Update(context.Background(), kv.UpdateOptions{}, func(tx kv.Tx) error {
 		get(t, tx, "hot")
@@ -421,8 +423,8 @@ func testHotKey(t *testing.T, e kv.Engine) {
 	}
 }
 
-// testStrictOrder: what returned before is seen by what starts later, and two
-// counters always written together are never seen apart.
+// testStrictOrder checks that a view sees every transaction that returned before it began, and never sees
+// only a part of a transaction.
 func testStrictOrder(t *testing.T, e kv.Engine) {
 	const rounds = 300
 	ready := make(chan int)

@@ -1,7 +1,7 @@
-// Package kvtest is the conformance suite of kv.Engine: what every engine must
-// do, whatever its log is.
+// Package kvtest is the conformance suite of kv.Engine. It checks isolation, the order and durability of
+// batches, and recovery from a failing log, however the engine stores that log.
 //
-// It owns: the tests behind Run. It must not know any engine.
+// It owns the tests and benchmarks that all engines share. It must not know about any particular engine.
 package kvtest
 
 import (
@@ -17,20 +17,19 @@ import (
 
 // Subject is the engine under test.
 type Subject struct {
-	// Open makes an empty engine. The suite closes it.
+	// Open returns an empty engine. The suite closes it.
 	Open func(t *testing.T) kv.Engine
-	// Durable opens an empty place that survives Close, or is nil where the
-	// engine does not keep anything.
+	// Durable returns empty storage whose contents survive Close. It is nil for an engine that persists nothing.
 	Durable func(t *testing.T) Place
-	// Faulty makes an empty engine, which the suite closes, and what has its
-	// log fail: with an error of the kind, from the call on until one with
-	// fsapi.Other. Nil where the log cannot fail.
+	// Faulty returns an empty engine, which the suite closes, and a function that injects faults. After
+	// fail(kind) the log fails with errors of that kind, until fail(fsapi.Other). Faulty is nil if the log cannot
+	// fail.
 	Faulty func(t *testing.T) (e kv.Engine, fail func(kind fsapi.Kind))
 }
 
-// Place is where a durable engine lives.
+// Place is the persistent state of an engine, such as a directory or a bucket.
 type Place interface {
-	// Open opens the engine; the one before was closed.
+	// Open opens an engine on this state. The suite has closed the previous one.
 	Open(t *testing.T) kv.Engine
 }
 
@@ -55,9 +54,9 @@ func Run(t *testing.T, s Subject) {
 		{"PhantomRefused", testPhantom},
 		{"ScanStopsTracking", testScanStops},
 		{"PeekDoesNotConflict", testPeek},
-		{"UnwrittenIsRead", testUnwritten},
-		{"UnwrittenFitsTheView", testUnwrittenView},
-		{"UnwrittenBankTransfer", testUnwrittenBank},
+		{"UnchangedSinceIsRead", testUnchangedSince},
+		{"UnchangedSinceIsConsistent", testUnchangedSinceView},
+		{"UnchangedSinceBankTransfer", testUnchangedSinceBank},
 		{"BlindAddsDoNotConflict", testBlindAdds},
 		{"CounterReadConflicts", testCounterConflict},
 		{"HotKeyProgress", testHotKey},
@@ -65,7 +64,8 @@ func Run(t *testing.T, s Subject) {
 		{"SeqAndStampGrow", testSeqAndStamp},
 		{"TailGapless", testTailGapless},
 		{"TailStates", testTailStates},
-		{"SyncMakesDurable", testSync}, {"SyncBesideWriters", testSyncBeside},
+		{"SyncMakesDurable", testSync},
+		{"SyncBesideWriters", testSyncWithWriters},
 		{"ClosedRefuses", testClosed},
 		{"CloseWhileBusy", testCloseBusy},
 		{"LargeValues", testLargeValues},
@@ -107,7 +107,7 @@ func put(t testing.TB, e kv.Engine, key, value string) kv.Seq {
 	return update(t, e, func(tx kv.Tx) { tx.Put([]byte(key), []byte(value)) })
 }
 
-// get is the value of a key in r, or "-" where there is none.
+// get returns the value of key, or "-" if it does not exist.
 func get(t testing.TB, r kv.Reader, key string) string {
 	t.Helper()
 	v, ok, err := r.Get([]byte(key))
@@ -132,7 +132,7 @@ func read(t testing.TB, e kv.Engine, fn func(r kv.Reader)) {
 
 type pair struct{ K, V string }
 
-// scan collects a range.
+// scan returns the pairs in [from, to). An empty to means no upper bound.
 func scan(t testing.TB, r kv.Reader, from, to string) []pair {
 	t.Helper()
 	var hi []byte
@@ -154,7 +154,7 @@ func wantKind(t testing.TB, err error, kind fsapi.Kind) {
 	}
 }
 
-// wantAll compares all that an engine holds.
+// wantAll checks that the engine contains exactly the pairs in want.
 func wantAll(t *testing.T, e kv.Engine, what string, want []pair) {
 	t.Helper()
 	read(t, e, func(r kv.Reader) {
@@ -164,7 +164,7 @@ func wantAll(t *testing.T, e kv.Engine, what string, want []pair) {
 	})
 }
 
-// wantValue compares what an engine holds under a key, as get has it.
+// wantValue checks the value of key. A want of "-" means that the key must not exist.
 func wantValue(t *testing.T, e kv.Engine, key, want string) {
 	t.Helper()
 	read(t, e, func(r kv.Reader) {

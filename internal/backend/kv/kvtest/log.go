@@ -34,8 +34,8 @@ func testSeqAndStamp(t *testing.T, e kv.Engine) {
 	}
 }
 
-// testTailGapless follows from several goroutines while others commit, and
-// rebuilds the state from what came.
+// testTailGapless follows the log from several goroutines while others commit. Each tail must deliver every
+// batch in order, so that replaying it gives the engine's state.
 func testTailGapless(t *testing.T, e kv.Engine) {
 	const writers, each = 4, 200
 	var wg sync.WaitGroup
@@ -87,7 +87,7 @@ func replay(t *testing.T, tl kv.Tail, n int) map[string]string {
 	return state
 }
 
-// apply is what a batch does to a state.
+// apply applies the operations of b to state.
 func apply(state map[string]string, b kv.Batch) {
 	for _, op := range b.Ops {
 		switch k := string(op.Key); op.Kind {
@@ -171,8 +171,8 @@ func testSync(t *testing.T, e kv.Engine) {
 	wg.Wait()
 }
 
-// testSyncBeside syncs again and again beside others who write and wait for nothing.
-func testSyncBeside(t *testing.T, e kv.Engine) {
+// testSyncWithWriters checks that Sync covers all earlier batches while other goroutines write without syncing.
+func testSyncWithWriters(t *testing.T, e kv.Engine) {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	var syncers, writers sync.WaitGroup
@@ -231,7 +231,7 @@ func testReopen(t *testing.T, p Place) {
 	}
 	e := p.Open(t)
 	defer func() { check(t, e.Close()) }()
-	// The position "next" is good after every reopening.
+	// A reopened engine must allow a tail that starts at its next batch.
 	tl, err := e.Tail(e.LastSeq() + 1)
 	check(t, err)
 	defer tl.Close()

@@ -12,17 +12,17 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 )
 
-// names are few and overlapping, so that histories collide. Counters start
-// with n.
-func names() *rapid.Generator[string] {
+// keyNames draws from a small set of neighbouring keys, so that random operations often collide. Keys that
+// start with "n" are counters.
+func keyNames() *rapid.Generator[string] {
 	return rapid.SampledFrom([]string{"a", "a\x00", "ab", "b", "b\xff", "c", "na", "nb", "nc", "z", "\xfe"})
 }
 
 func isCounter(k string) bool { return k[0] == 'n' }
 
-// randomWrite makes one random write in the transaction and in the model.
+// randomWrite applies one random write to both the transaction and the model m.
 func randomWrite(rt *rapid.T, tx kv.Tx, m map[string]string) {
-	k := names().Draw(rt, "key")
+	k := keyNames().Draw(rt, "key")
 	switch {
 	case rapid.IntRange(0, 3).Draw(rt, "delete") == 0:
 		tx.Delete([]byte(k))
@@ -38,9 +38,9 @@ func randomWrite(rt *rapid.T, tx kv.Tx, m map[string]string) {
 	}
 }
 
-// wantModel compares a random range and a random key.
+// wantModel checks that r and the model m agree on a random range and on a random key.
 func wantModel(rt *rapid.T, r kv.Reader, m map[string]string) {
-	from, to := rapid.OneOf(names(), rapid.Just("")).Draw(rt, "from"), rapid.OneOf(names(), rapid.Just("")).Draw(rt, "to")
+	from, to := rapid.OneOf(keyNames(), rapid.Just("")).Draw(rt, "from"), rapid.OneOf(keyNames(), rapid.Just("")).Draw(rt, "to")
 	limit := rapid.IntRange(1, 12).Draw(rt, "limit")
 	var want, got []pair
 	for _, k := range slices.Sorted(maps.Keys(m)) {
@@ -63,7 +63,7 @@ func wantModel(rt *rapid.T, r kv.Reader, m map[string]string) {
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		rt.Fatalf("scan [%q, %q) (-model +engine): %v\n%s", from, to, err, diff)
 	}
-	k := names().Draw(rt, "get")
+	k := keyNames().Draw(rt, "get")
 	v, ok, err := r.Get([]byte(k))
 	if mv, mok := m[k]; err != nil || ok != mok || string(v) != mv {
 		rt.Fatalf("Get(%q) is %q, %v, %v; the model has %q, %v", k, v, ok, err, mv, mok)
@@ -76,7 +76,8 @@ func wantModel(rt *rapid.T, r kv.Reader, m map[string]string) {
 	}
 }
 
-// randomTransaction is a transaction of random reads and writes that may abort.
+// randomTransaction runs a transaction of random reads and writes, which may abort. It returns the model of
+// the resulting state, and leaves m unchanged.
 func randomTransaction(rt *rapid.T, e kv.Engine, m map[string]string) map[string]string {
 	next := maps.Clone(m)
 	abort := rapid.IntRange(0, 4).Draw(rt, "abort") == 0
@@ -100,7 +101,7 @@ func randomTransaction(rt *rapid.T, e kv.Engine, m map[string]string) map[string
 	return next
 }
 
-// clearAll empties an engine for the next history.
+// clearAll deletes all keys, so that the next random history can reuse the engine.
 func clearAll(rt *rapid.T, e kv.Engine) {
 	_, err := e.Update(context.Background(), kv.UpdateOptions{}, func(tx kv.Tx) error {
 		var keys [][]byte
@@ -113,6 +114,7 @@ func clearAll(rt *rapid.T, e kv.Engine) {
 	check(rt, err)
 }
 
+// testModel runs random transactions one after another, and compares the engine with a map.
 func testModel(t *testing.T, e kv.Engine) {
 	rapid.Check(t, func(rt *rapid.T) {
 		clearAll(rt, e)
@@ -125,10 +127,11 @@ func testModel(t *testing.T, e kv.Engine) {
 	})
 }
 
-// program is a transaction in which every write depends on reads: step i adds
-// what it finds under from (or in the range up to it) to what is under to.
+// program is a transaction in which every write depends on a read, so that a stale read changes the result.
 type program []step
 
+// step reads the key from, or all keys below it if ranged is set, and writes a value derived from that to the
+// key to.
 type step struct {
 	from, to string
 	ranged   bool
@@ -139,7 +142,7 @@ func programs() *rapid.Generator[program] {
 		var p program
 		for range rapid.IntRange(1, 5).Draw(rt, "steps") {
 			p = append(p, step{
-				from: names().Draw(rt, "from"), to: names().Filter(func(k string) bool { return !isCounter(k) }).Draw(rt, "to"),
+				from: keyNames().Draw(rt, "from"), to: keyNames().Filter(func(k string) bool { return !isCounter(k) }).Draw(rt, "to"),
 				ranged: rapid.Bool().Draw(rt, "ranged"),
 			})
 		}
@@ -172,7 +175,7 @@ func (p program) onModel(m map[string]string) {
 	}
 }
 
-// onEngine runs p, and between in the middle of the first attempt.
+// onEngine runs p as a transaction, and calls between once, during the first attempt.
 func (p program) onEngine(rt *rapid.T, e kv.Engine, between func()) {
 	first := true
 	_, err := e.Update(context.Background(), kv.UpdateOptions{}, func(tx kv.Tx) error {
@@ -201,8 +204,8 @@ func (p program) onEngine(rt *rapid.T, e kv.Engine, between func()) {
 	check(rt, err)
 }
 
-// testTransactionModel commits one transaction in the middle of another. What
-// is left must be what one of the two orders leaves.
+// testTransactionModel checks serializability. It commits one transaction in the middle of another, and the
+// result must equal that of one of the two serial orders.
 func testTransactionModel(t *testing.T, e kv.Engine) {
 	rapid.Check(t, func(rt *rapid.T) {
 		clearAll(rt, e)
@@ -224,10 +227,10 @@ func testTransactionModel(t *testing.T, e kv.Engine) {
 	})
 }
 
-// testReopenModel closes and opens between transactions.
-func testReopenModel(t *testing.T, newPlace func(t *testing.T) Place) {
+// testReopenModel is like testModel, but closes and reopens the engine between transactions.
+func testReopenModel(t *testing.T, newStorage func(t *testing.T) Place) {
 	rapid.Check(t, func(rt *rapid.T) {
-		p := newPlace(t)
+		p := newStorage(t)
 		m := map[string]string{}
 		for range rapid.IntRange(1, 3).Draw(rt, "lives") {
 			e := p.Open(t)
