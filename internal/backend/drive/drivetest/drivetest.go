@@ -1,6 +1,7 @@
-// Package drivetest is what every drive.Drive must pass.
+// Package drivetest is the conformance suite of drive.Drive. Its central rule is that a blob appears whole
+// when it is committed or replaced, or not at all.
 //
-// It owns: the suite. It must not know how drives work.
+// It owns the tests that all drives share. It must not know how any drive is implemented.
 package drivetest
 
 import (
@@ -22,16 +23,15 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Capabilities says what a drive can do beside the seam.
+// Capabilities adapts the suite to the drive under test.
 type Capabilities struct {
-	// Reopen opens the place of a closed drive again; nil: it cannot be.
+	// Reopen opens a new drive on the storage of a closed one. If it is nil, the test of reopening is skipped.
 	Reopen func(t *testing.T, closed drive.Drive) drive.Drive
-	// BigBlob is the size in bytes of the largest blob to test; zero: 9 MiB.
+	// BigBlob is the size in bytes of the largest blob to test. The default is 9 MiB.
 	BigBlob int
 }
 
-// Run tests the drives that open makes, each of them empty. The suite closes
-// them.
+// Run runs the suite. It calls open for an empty drive in each subtest, and closes that drive afterwards.
 func Run(t *testing.T, open func(t *testing.T) drive.Drive, caps Capabilities) {
 	if caps.BigBlob == 0 {
 		caps.BigBlob = 9 << 20
@@ -40,7 +40,8 @@ func Run(t *testing.T, open func(t *testing.T) drive.Drive, caps Capabilities) {
 		name string
 		run  func(*testing.T, *suite)
 	}{
-		{"info", testInfo}, {"round trip", testRoundTrip}, {"read ranges", testReadRanges}, {"stream", testStream}, {"give", testGive},
+		{"info", testInfo}, {"round trip", testRoundTrip}, {"read ranges", testReadRanges}, {"stream", testStream},
+		{"write without copying", testWriteNoCopy},
 		{"invisible before commit", testInvisible}, {"abort", testAbort}, {"writer is done", testWriterDone},
 		{"exist", testExist}, {"commit race", testCommitRace}, {"not exist", testNotExist},
 		{"names", testNames}, {"list", testList}, {"list stops", testListStops}, {"list while changing", testListWhileChanging},
@@ -62,7 +63,7 @@ func Run(t *testing.T, open func(t *testing.T) drive.Drive, caps Capabilities) {
 	}
 }
 
-// suite is one case's drive.
+// suite holds the drive of one subtest.
 type suite struct {
 	drive.Drive
 	ctx  context.Context
@@ -86,7 +87,7 @@ func wantKind(t *testing.T, err error, kind fsapi.Kind, name string) {
 	}
 }
 
-// Bytes is n bytes that depend on seed and do not compress.
+// Bytes returns n incompressible bytes, determined by the low 16 bits of seed.
 func Bytes(seed uint64, n int) []byte {
 	var key [32]byte
 	key[0], key[1] = byte(seed), byte(seed>>8)
@@ -95,7 +96,7 @@ func Bytes(seed uint64, n int) []byte {
 	return b
 }
 
-// Put commits a blob written in pieces of step bytes.
+// Put writes data in pieces of step bytes and commits the blob. size is the size hint for Create.
 func Put(ctx context.Context, d drive.Drive, name string, data []byte, size int64, step int) error {
 	w, err := d.Create(ctx, name, size)
 	if err != nil {
@@ -116,7 +117,7 @@ func Put(ctx context.Context, d drive.Drive, name string, data []byte, size int6
 	return w.Commit(ctx)
 }
 
-// Get reads a whole blob and checks that it ends where Stat says.
+// Get reads a whole blob and checks that its length matches Stat.
 func Get(ctx context.Context, d drive.Drive, name string) ([]byte, error) {
 	b, err := d.Stat(ctx, name)
 	if err != nil {
@@ -215,39 +216,39 @@ func testReadRanges(t *testing.T, s *suite) {
 	}
 }
 
-// testGive writes memory that comes back at most once, and where nothing failed it
-// does.
-func testGive(t *testing.T, s *suite) {
+// testWriteNoCopy checks that a successful writer releases each buffer exactly once. Buffers are cleared on
+// release, so a drive that uses one afterwards stores the wrong bytes.
+func testWriteNoCopy(t *testing.T, s *suite) {
 	sizes := []int{1, 4096, 0, 1 << 20, 2<<20 + 1, 77, 3 << 20}
 	w, err := s.Create(s.ctx, "seg/ab/given", 0)
 	must(t, err)
 	defer w.Abort()
 	var want []byte
-	back := make([]atomic.Int32, len(sizes))
+	released := make([]atomic.Int32, len(sizes))
 	for i, n := range sizes {
 		p := Bytes(uint64(i), n)
 		want = append(want, p...)
-		if i == 3 { // Write goes between
+		if i == 3 { // mix in an ordinary Write
 			_, err = w.Write(p)
-			back[i].Add(1)
+			released[i].Add(1)
 		} else {
-			err = drive.WriteNoCopy(w, p, func() { back[i].Add(1); clear(p) })
+			err = drive.WriteNoCopy(w, p, func() { released[i].Add(1); clear(p) })
 		}
 		must(t, err)
 	}
 	must(t, w.Commit(s.ctx))
 	s.wantBlob(t, "seg/ab/given", want)
-	for i := range back {
-		if n := back[i].Load(); n != 1 {
-			t.Errorf("memory %d came back %d times", i, n)
+	for i := range released {
+		if n := released[i].Load(); n != 1 {
+			t.Errorf("buffer %d was released %d times", i, n)
 		}
 	}
 	if err := drive.WriteNoCopy(w, want, func() {}); err == nil {
-		t.Error("a writer takes more after its Commit")
+		t.Error("WriteNoCopy succeeded after Commit")
 	}
 }
 
-// testStream holds for drives that stream, and for those that say they do not.
+// testStream tests drive.OpenStream. A drive without streams must return fsapi.NotSupported.
 func testStream(t *testing.T, s *suite) {
 	const size = 3 << 20
 	data := Bytes(7, size)
@@ -270,7 +271,7 @@ func testStream(t *testing.T, s *suite) {
 			var p []byte
 			p, err = in.Next(min(r.step, r.n-len(got)))
 			got = append(got, p...)
-			clear(p) // it is the caller's
+			clear(p) // the caller may modify the buffer
 		}
 		if !bytes.Equal(got, want) || (len(got) < r.n) != (err == io.EOF) || err != nil && err != io.EOF { //nolint:errorlint // bare, by contract
 			t.Errorf("stream of %d at %d by %d: %d bytes, %v", r.n, r.off, r.step, len(got), err)
@@ -281,14 +282,14 @@ func testStream(t *testing.T, s *suite) {
 	s.wantBlob(t, "seg/ab/stream", data)
 	_, err = drive.OpenStream(s.ctx, s.Drive, "seg/ab/none", 0, 1)
 	wantKind(t, err, fsapi.NotExist, "seg/ab/none")
-	// One that is left in the midst holds up nobody.
+	// Closing a partly read stream must not block.
 	in, err := drive.OpenStream(s.ctx, s.Drive, "seg/ab/stream", 0, size)
 	must(t, err)
 	_, err = in.Next(1)
 	must(t, err)
 	in.Close()
 	if _, err := in.Next(1); err == nil {
-		t.Error("a stream goes on after its end")
+		t.Error("Next succeeded after Close")
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	cancel()
@@ -439,7 +440,7 @@ func testNames(t *testing.T, s *suite) {
 	}
 }
 
-// listNames sort differently by whole name than directory by directory.
+// listNames returns names in bytewise order, chosen so that a directory walk would visit them in another order.
 func listNames() []string {
 	return []string{"a-/x", "a.b", "a/b-c", "a/b.c", "a/b/c", "a/b/d", "a/b0", "a0", "b", "seg/00/1", "seg/01/2", "seg/ff/3", "seg2", "z/z/z/z"}
 }
@@ -497,8 +498,8 @@ func testListStops(t *testing.T, s *suite) {
 	}
 }
 
-// testListWhileChanging lists what stays, whatever comes and goes, and calls
-// the drive from within.
+// testListWhileChanging checks that List reports every unchanged blob while others are created and deleted,
+// and that its callback may call the drive.
 func testListWhileChanging(t *testing.T, s *suite) {
 	for i := range 20 {
 		s.put(t, fmt.Sprintf("stay/%02d", i), []byte("x"))
@@ -542,7 +543,7 @@ func testListWhileChanging(t *testing.T, s *suite) {
 func testDelete(t *testing.T, s *suite) {
 	s.put(t, "d/x", []byte("x"))
 	s.put(t, "d/y", []byte("y"))
-	s.wantBlob(t, "d/x", []byte("x")) // a descriptor may be open now
+	s.wantBlob(t, "d/x", []byte("x")) // the drive may now have a cached file descriptor
 	must(t, s.Delete(s.ctx, "d/x"))
 	s.wantAbsent(t, "d/x")
 	wantKind(t, s.Delete(s.ctx, "d/x"), fsapi.NotExist, "d/x")
@@ -606,7 +607,7 @@ func testReplace(t *testing.T, s *suite) {
 	s.wantBlob(t, "mine", []byte("mine"))
 }
 
-// testReplaceAtomic reads whole contents while they are being replaced.
+// testReplaceAtomic checks that a read that races with Replace never returns a mix of two versions.
 func testReplaceAtomic(t *testing.T, s *suite) {
 	content := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, 20_000) }
 	must(t, s.Replace(s.ctx, "ptr", content(0)))

@@ -7,8 +7,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// ReadOnly checks a drive that is open read-only on a place where a writer, which
-// is open too, writes: it shows what is there, and changes nothing.
+// ReadOnly tests a read-only drive, reader, that shares its storage with the open drive writer. The reader
+// must see the blobs that the writer commits, and must refuse every change with fsapi.ReadOnly.
 func ReadOnly(t *testing.T, writer, reader drive.Drive) {
 	t.Helper()
 	must(t, Put(t.Context(), writer, "seg/one", []byte("before"), 6, 6))

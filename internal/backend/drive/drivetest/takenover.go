@@ -8,19 +8,20 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// TakenOver tests a drive that another store takes over while it is open: nothing is
-// removed, replaced or added there any more (D7). mine opens it for one store, which
-// takes it over where it is another's; theirs has another store take it over, and
-// later has ten minutes go by on the drive's clock. Errors must have code.
-func TakenOver(t *testing.T, code fsapi.Code, mine func() drive.Drive, theirs, later func()) {
+// TakenOver tests a drive that another store takes over while it is open. Once the drive has rechecked its
+// owner, it must refuse to delete, replace or add blobs (D7), with errors that carry code.
+//
+// open opens the drive for the first store, taking it back if necessary. takeOver makes the other store take
+// it. advanceClock moves the drive's clock forward by ten minutes, so that the check is due.
+func TakenOver(t *testing.T, code fsapi.Code, open func() drive.Drive, takeOver, advanceClock func()) {
 	t.Helper()
 	ctx := t.Context()
 	put := func(d drive.Drive, name string) error { return Put(ctx, d, name, nil, 0, 1) }
-	d := mine()
+	d := open()
 	must(t, put(d, "a"))
 	must(t, d.Replace(ctx, "p", nil))
-	theirs()
-	must(t, put(d, "b")) // as far as is known
+	takeOver()
+	must(t, put(d, "b")) // the drive has not noticed the takeover yet
 	must(t, d.Close())
 	for what, change := range map[string]func(d drive.Drive) error{
 		"commit":      func(d drive.Drive) error { return put(d, "c") },
@@ -28,9 +29,9 @@ func TakenOver(t *testing.T, code fsapi.Code, mine func() drive.Drive, theirs, l
 		"delete many": func(d drive.Drive) error { return drive.DeleteMany(ctx, d, []string{"a", "b"}) },
 		"replace":     func(d drive.Drive) error { return d.Replace(ctx, "p", []byte("new")) },
 	} {
-		d := mine()
-		theirs()
-		later()
+		d := open()
+		takeOver()
+		advanceClock()
 		if err := change(d); !errors.Is(err, fsapi.NoDevice) || !errors.Is(err, code) {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -39,7 +40,7 @@ func TakenOver(t *testing.T, code fsapi.Code, mine func() drive.Drive, theirs, l
 		}
 		must(t, d.Close())
 	}
-	d = mine()
+	d = open()
 	for name, want := range map[string]error{"a": nil, "b": nil, "c": fsapi.NotExist} {
 		if _, err := d.Stat(ctx, name); !errors.Is(err, want) {
 			t.Errorf("%s: %v, want %v", name, err, want)
