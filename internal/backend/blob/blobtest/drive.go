@@ -1,7 +1,7 @@
-// Package blobtest has what tests of blob and of those above it need: a drive
-// in memory whose bytes can be damaged, and keys.
+// Package blobtest provides fakes for the tests of package blob and its users: an in-memory drive whose blobs
+// can be damaged, and fixed encryption keys.
 //
-// It owns: nothing that lasts. It must not be used outside tests.
+// It owns nothing durable. It must not be used outside tests.
 package blobtest
 
 import (
@@ -18,65 +18,65 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Drive is a drive in memory. Safe for concurrent use.
+// Drive is an in-memory drive.Drive with fault injection. Its methods are safe for concurrent use, but the
+// hooks Fail, OnRead and Now are read without a lock. Methods that are not part of drive.Drive bypass Fail.
 type Drive struct {
 	info drive.Info
-	// Fail, where set, is asked before each call; its error is returned. op is
-	// the method's name, "Write" and "Commit" for writers.
+	// Fail, if set, is called before each operation, and a non-nil result fails it. op is the name of the drive's
+	// method, or "Write" or "Commit" for a writer.
 	Fail func(op, name string) error
-	// OnRead, where set, is told how many bytes each read asks for.
+	// OnRead, if set, is called with the number of bytes that each ReadAt requests.
 	OnRead func(n int)
-	// Now stamps blobs; time.Now where nil.
+	// Now supplies the creation time of blobs. The default is time.Now.
 	Now func() time.Time
 
 	mu    sync.Mutex
-	blobs map[string]stored // guarded by mu
-	avail int64             // guarded by mu
-	spare [][]byte          // guarded by mu
+	blobs map[string]storedBlob // guarded by mu
+	avail int64                 // guarded by mu
+	spare [][]byte              // buffers that Clear has freed; guarded by mu
 }
 
-type stored struct {
+type storedBlob struct {
 	data    []byte
 	created time.Time
 }
 
 var _ drive.Drive = (*Drive)(nil)
 
-// NewDrive makes an empty hot drive, its own failure domain, with room for
-// 1 TiB.
+// NewDrive returns an empty drive in the tier "hot", with a failure domain of its own and 1 TiB available.
 func NewDrive(id fsapi.DriveID) *Drive {
 	return &Drive{
 		info:  drive.Info{ID: id, Name: "d" + id.String()[14:], Kind: "mem", Tier: "hot", Domain: id.String()},
-		blobs: make(map[string]stored), avail: 1 << 40,
+		blobs: make(map[string]storedBlob), avail: 1 << 40,
 	}
 }
 
-// With changes what Info says. Not once the drive is in use.
+// With sets the tier and the failure domain, and returns d. Call it before the drive is in use.
 func (d *Drive) With(tier, domain string) *Drive {
 	d.info.Tier, d.info.Domain = tier, domain
 	return d
 }
 
-// OnNode puts the drive on another machine, as drive.Info names it. Not once the drive is in use.
+// OnNode sets the node that Info reports, and returns d. Call it before the drive is in use.
 func (d *Drive) OnNode(name string) *Drive {
 	d.info.Node = name
 	return d
 }
 
-// OfKind changes the kind that Info says. Not once the drive is in use.
+// OfKind sets the kind that Info reports, and returns d. Call it before the drive is in use.
 func (d *Drive) OfKind(kind string) *Drive {
 	d.info.Kind = kind
 	return d
 }
 
-// SetAvail sets the room left, in bytes.
+// SetAvail sets the free space that Capacity reports, in bytes. Writes neither reduce it nor are limited by it.
 func (d *Drive) SetAvail(n int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.avail = n
 }
 
-// Damage changes a blob's bytes in place. fn must not keep them.
+// Damage replaces the bytes of a blob with the result of fn, which may modify its argument but must not retain it.
 func (d *Drive) Damage(name string, fn func(data []byte) []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -85,21 +85,21 @@ func (d *Drive) Damage(name string, fn func(data []byte) []byte) {
 	d.blobs[name] = b
 }
 
-// Put stores a blob as it is.
+// Put stores a copy of data, replacing any blob of that name.
 func (d *Drive) Put(name string, data []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.blobs[name] = stored{slices.Clone(data), d.now()}
+	d.blobs[name] = storedBlob{slices.Clone(data), d.now()}
 }
 
-// Remove loses a blob.
+// Remove deletes a blob to simulate its loss.
 func (d *Drive) Remove(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.blobs, name)
 }
 
-// Clear removes all blobs. The writers that come next use their memory again.
+// Clear removes all blobs. Later writers reuse their memory.
 func (d *Drive) Clear() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -109,14 +109,14 @@ func (d *Drive) Clear() {
 	}
 }
 
-// Names are the names of all blobs, sorted.
+// Names returns the names of all blobs, sorted.
 func (d *Drive) Names() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Sorted(maps.Keys(d.blobs))
 }
 
-// Bytes is a copy of a blob, nil where it is not there.
+// Bytes returns a copy of a blob, or nil if it does not exist.
 func (d *Drive) Bytes(name string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -137,12 +137,12 @@ func (d *Drive) fail(op, name string) error {
 	return d.Fail(op, name)
 }
 
-// Info is drive.Drive's.
+// Info implements drive.Drive.
 func (d *Drive) Info() drive.Info { return d.info }
 
-func (d *Drive) get(op, name string) (stored, error) {
+func (d *Drive) get(op, name string) (storedBlob, error) {
 	if err := d.fail(op, name); err != nil {
-		return stored{}, err
+		return storedBlob{}, err
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -153,7 +153,7 @@ func (d *Drive) get(op, name string) (stored, error) {
 	return b, nil
 }
 
-// ReadAt is drive.Drive's.
+// ReadAt implements drive.Drive.
 func (d *Drive) ReadAt(_ context.Context, name string, off int64, p []byte) (int, error) {
 	if d.OnRead != nil {
 		d.OnRead(len(p))
@@ -172,13 +172,13 @@ func (d *Drive) ReadAt(_ context.Context, name string, off int64, p []byte) (int
 	return n, nil
 }
 
-// Stat is drive.Drive's.
+// Stat implements drive.Drive.
 func (d *Drive) Stat(_ context.Context, name string) (drive.Blob, error) {
 	b, err := d.get("Stat", name)
 	return drive.Blob{Name: name, Size: int64(len(b.data)), Created: b.created}, err
 }
 
-// List is drive.Drive's.
+// List implements drive.Drive.
 func (d *Drive) List(_ context.Context, prefix, after string, fn func(drive.Blob) error) error {
 	if err := d.fail("List", prefix); err != nil {
 		return err
@@ -203,7 +203,7 @@ func (d *Drive) List(_ context.Context, prefix, after string, fn func(drive.Blob
 	return nil
 }
 
-// Delete is drive.Drive's.
+// Delete implements drive.Drive.
 func (d *Drive) Delete(_ context.Context, name string) error {
 	if _, err := d.get("Delete", name); err != nil {
 		return err
@@ -214,7 +214,7 @@ func (d *Drive) Delete(_ context.Context, name string) error {
 	return nil
 }
 
-// Capacity is drive.Drive's.
+// Capacity implements drive.Drive.
 func (d *Drive) Capacity(context.Context) (drive.Capacity, error) {
 	if err := d.fail("Capacity", ""); err != nil {
 		return drive.Capacity{}, err
@@ -224,7 +224,7 @@ func (d *Drive) Capacity(context.Context) (drive.Capacity, error) {
 	return drive.Capacity{Total: 1 << 41, Used: 1<<41 - d.avail, Avail: d.avail}, nil
 }
 
-// Replace is drive.Drive's.
+// Replace implements drive.Drive.
 func (d *Drive) Replace(_ context.Context, name string, data []byte) error {
 	if err := d.fail("Replace", name); err != nil {
 		return err
@@ -233,10 +233,10 @@ func (d *Drive) Replace(_ context.Context, name string, data []byte) error {
 	return nil
 }
 
-// Close is drive.Drive's.
+// Close implements drive.Drive.
 func (d *Drive) Close() error { return nil }
 
-// Create is drive.Drive's.
+// Create implements drive.Drive.
 func (d *Drive) Create(_ context.Context, name string, _ int64) (drive.Writer, error) {
 	if err := d.fail("Create", name); err != nil {
 		return nil, err
@@ -278,7 +278,7 @@ func (w *writer) Commit(context.Context) error {
 	if _, ok := w.d.blobs[w.name]; ok {
 		return fsapi.Errorf(fsapi.Exist, "%s: blob %s exists", w.d.info.Name, w.name)
 	}
-	w.d.blobs[w.name] = stored{w.data, w.d.now()}
+	w.d.blobs[w.name] = storedBlob{w.data, w.d.now()}
 	return nil
 }
 

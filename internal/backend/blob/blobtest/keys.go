@@ -6,7 +6,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Keys are the same for all volumes.
+// Keys implements blob.Keys with fixed keys that all volumes share. The only key version is 1.
 type Keys struct {
 	Cipher fsapi.Cipher
 	IDHash chunkid.Hash
@@ -22,7 +22,7 @@ func key(b byte) []byte {
 	return k
 }
 
-// Current is blob.Keys'.
+// Current implements blob.Keys.
 func (k Keys) Current(fsapi.VolumeID) (fsapi.KeyVersion, fsapi.Cipher, error) {
 	if k.Cipher == fsapi.CipherNone {
 		return 0, k.Cipher, nil
@@ -30,7 +30,7 @@ func (k Keys) Current(fsapi.VolumeID) (fsapi.KeyVersion, fsapi.Cipher, error) {
 	return 1, k.Cipher, nil
 }
 
-// DataKey is blob.Keys'.
+// DataKey implements blob.Keys.
 func (k Keys) DataKey(vol fsapi.VolumeID, v fsapi.KeyVersion) ([]byte, error) {
 	if v != 1 {
 		return nil, fsapi.Errorf(fsapi.NotExist, "volume %d has no key version %d", vol, v)
@@ -38,7 +38,7 @@ func (k Keys) DataKey(vol fsapi.VolumeID, v fsapi.KeyVersion) ([]byte, error) {
 	return key(1), nil
 }
 
-// IDKey is blob.Keys'.
+// IDKey implements blob.Keys.
 func (k Keys) IDKey(fsapi.VolumeID) ([]byte, error) {
 	if k.Cipher == fsapi.CipherNone {
 		return nil, nil
@@ -49,7 +49,7 @@ func (k Keys) IDKey(fsapi.VolumeID) ([]byte, error) {
 // Hash implements blob.Keys.
 func (k Keys) Hash(fsapi.VolumeID) (chunkid.Hash, error) { return k.IDHash, nil }
 
-// StoreKey is blob.Keys'.
+// StoreKey implements blob.Keys.
 func (k Keys) StoreKey() []byte {
 	if k.Cipher == fsapi.CipherNone {
 		return nil
