@@ -2,36 +2,35 @@ package osfstest
 
 import "math/rand/v2"
 
-// CrashMode says what a power cut does to what was not synced.
+// CrashMode selects what a simulated power cut does to unsynced changes.
 type CrashMode int
 
-// The modes. In all of them what Sync and SyncDir covered is kept.
+// The crash modes. All of them keep the changes that Sync or SyncDir has made durable.
 const (
-	// CrashRandom loses, keeps or tears each unsynced write on its own, in
-	// units of sectors, so that a later write may survive an earlier one; the
-	// size may have grown without its bytes, which are zeros then; each
-	// unsynced change of names happens or not, except that a file never loses
-	// all its names to a rename or a link that did not happen.
+	// CrashRandom loses, keeps or tears each unsynced write independently, at sector boundaries, so a later write
+	// may survive although an earlier one is lost. A file may have grown without its data, which then reads as
+	// zeros. Each unsynced directory operation is also kept or lost at random, except that a lost rename or link
+	// never leaves a file without any name.
 	CrashRandom CrashMode = iota
-	// CrashPrefix keeps a prefix of the changes of names and of each file's
-	// writes, the last of them torn: a journaling file system.
+	// CrashPrefix keeps a prefix of the directory operations and of each file's writes, and tears the last write,
+	// like a journaling file system.
 	CrashPrefix
 	// CrashLose loses everything that was not synced.
 	CrashLose
-	// CrashKeep loses nothing: the kill of a process.
+	// CrashKeep loses nothing, as when only the process is killed.
 	CrashKeep
 )
 
-// AnyCrash picks a mode, the random ones more often.
+// AnyCrash picks a mode at random, favouring CrashRandom and CrashPrefix.
 func AnyCrash(r *rand.Rand) CrashMode {
 	return [...]CrashMode{CrashRandom, CrashRandom, CrashRandom, CrashPrefix, CrashPrefix, CrashLose, CrashKeep}[r.IntN(7)]
 }
 
-// CrashClone is what a power cut at this instant would leave, as a file system
-// of its own in which everything is durable and nothing is open or locked. m
-// goes on unharmed; other goroutines may be using it. The same history, r and
-// mode give the same clone. It costs time in proportion to the number of files
-// and to what is not synced, not to what they hold. r is used by one goroutine.
+// CrashClone returns a new Mem in a state that a power cut could leave now. In the clone everything is
+// durable, and nothing is open or locked. The same history, r and mode give the same clone.
+//
+// m is not affected, and other goroutines may be using it; they must not be using r. The cost grows with the
+// number of files and the amount of unsynced data, not with the size of the files.
 func (m *Mem) CrashClone(r *rand.Rand, mode CrashMode) *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -44,25 +43,25 @@ func (m *Mem) CrashClone(r *rand.Rand, mode CrashMode) *Mem {
 	return c.to
 }
 
-// crash is one clone in the making.
+// crash holds the state of one call of CrashClone.
 type crash struct {
 	mode  CrashMode
 	seed  uint64
-	kept  []bool // by dirOp.index
+	kept  []bool // whether an operation survives, by dirOp.index
 	nodes map[*node]*node
 	to    *Mem
 }
 
-// random is a source that depends on the seed and on one node's number only,
-// so that the order of map iteration does not matter.
+// random returns a generator that depends only on the seed and on a node's id, so that the order of map
+// iteration does not affect the clone.
 func (c *crash) random(id uint64) *rand.Rand { return rand.New(rand.NewPCG(c.seed, id)) }
 
-// keepOps decides which changes of names happened.
+// keepOps decides which pending directory operations survive.
 func (c *crash) keepOps(pending []*dirOp) {
 	r := c.random(0)
 	c.kept = make([]bool, len(pending))
 	prefix := r.IntN(len(pending) + 1)
-	odds := oddsOf(r)
+	odds := survivalOdds(r)
 	for i, op := range pending {
 		op.index = i
 		switch c.mode {
@@ -78,16 +77,16 @@ func (c *crash) keepOps(pending []*dirOp) {
 
 func (c *crash) depsKept(op *dirOp) bool {
 	for _, d := range op.deps {
-		if !d.done && !c.kept[d.index] {
+		if !d.durable && !c.kept[d.index] {
 			return false
 		}
 	}
 	return true
 }
 
-// oddsOf is how likely one thing survives: extremes are as interesting as the
-// middle.
-func oddsOf(r *rand.Rand) float64 { return [...]float64{0.03, 0.3, 0.5, 0.7, 0.97}[r.IntN(5)] }
+// survivalOdds picks the probability that a change survives. Values near 0 and 1 are included, because losing
+// or keeping almost everything is as interesting as losing half.
+func survivalOdds(r *rand.Rand) float64 { return [...]float64{0.03, 0.3, 0.5, 0.7, 0.97}[r.IntN(5)] }
 
 func (c *crash) clone(n *node) *node {
 	if to := c.nodes[n]; to != nil {
@@ -111,7 +110,7 @@ func (c *crash) clone(n *node) *node {
 			put(name, child)
 		}
 	}
-	for name, child := range c.settle(n) {
+	for name, child := range c.survivingNames(n) {
 		if child != nil {
 			put(name, child)
 		}
@@ -119,20 +118,21 @@ func (c *crash) clone(n *node) *node {
 	return to
 }
 
-// settle is what the unsynced names of a directory come to.
-func (c *crash) settle(n *node) map[string]*node {
+// survivingNames returns the node that each unsynced name in the directory n refers to after the crash, or
+// nil for a name that does not exist then.
+func (c *crash) survivingNames(n *node) map[string]*node {
 	if len(n.dir.unsynced) == 0 {
 		return nil
 	}
 	names := make(map[string]*node, len(n.dir.unsynced))
 	for name, u := range n.dir.unsynced {
-		names[name] = u.was
+		names[name] = u.durable
 	}
 	for _, op := range n.dir.ops {
-		if op.done || !c.kept[op.index] {
+		if op.durable || !c.kept[op.index] {
 			continue
 		}
-		for _, s := range op.sets {
+		for _, s := range op.updates {
 			if s.dir == n {
 				names[s.name] = s.node
 			}
@@ -141,140 +141,141 @@ func (c *crash) settle(n *node) map[string]*node {
 	return names
 }
 
-// cloneData decides what is left of a file.
+// cloneData returns the content of the file n after the crash.
 func (c *crash) cloneData(n *node) content {
 	d := &n.data
 	switch {
 	case len(d.log) == 0 || c.mode == CrashKeep:
 		return newDurable(d.live.share(), d.size)
 	case c.mode == CrashLose:
-		return newDurable(d.durable.share(), d.synced)
+		return newDurable(d.durable.share(), d.durableSize)
 	}
 	d.durable.share()
-	t := tear{from: d, r: c.random(n.id), last: map[int64]int{}}
+	t := tornFile{from: d, r: c.random(n.id), applied: map[int64]int{}}
 	if c.mode == CrashPrefix {
-		t.prefix()
+		t.keepPrefix()
 	} else {
-		t.scatter()
+		t.keepRandom()
 	}
 	return newDurable(t.replay().share(), t.size)
 }
 
-// newDurable is a file of which everything is synced. t must be shared.
+// newDurable returns content that is fully synced. t must be shared.
 func newDurable(t *table, size int64) content {
-	return content{live: t, durable: t, size: size, synced: size}
+	return content{live: t, durable: t, size: size, durableSize: size}
 }
 
-// tear decides which sectors of a file have which of their versions, as a page
-// cache written back in any order would: a sector holds all the changes up to
-// some point in time.
-type tear struct {
+// tornFile decides which version of each sector of a file survives. It models a page cache that is written
+// back in any order: a sector contains all changes up to some point in the log, and that point differs
+// between sectors.
+type tornFile struct {
 	from *content
 	r    *rand.Rand
-	// last is the last change in the log that a sector shows, plus one.
-	last map[int64]int
-	// size of the file, and how many changes are in it.
-	size  int64
-	sized int
+	// applied maps a sector to the length of the prefix of the log that it reflects.
+	applied map[int64]int
+	// size is the surviving size of the file. It reflects the first sizeApplied changes of the log.
+	size        int64
+	sizeApplied int
 }
 
-// prefix keeps changes up to one, which is torn.
-func (t *tear) prefix() {
-	t.sized = t.r.IntN(len(t.from.log) + 1)
-	for i := range t.sized {
-		t.show(i, func(int64) bool { return true })
+// keepPrefix keeps a random prefix of the log, and the leading sectors of the next write.
+func (t *tornFile) keepPrefix() {
+	t.sizeApplied = t.r.IntN(len(t.from.log) + 1)
+	for i := range t.sizeApplied {
+		t.persist(i, func(int64) bool { return true })
 	}
-	t.size = t.sizeAt(t.sized)
-	if t.sized < len(t.from.log) && t.from.log[t.sized].data != nil {
-		ch := t.from.log[t.sized]
+	t.size = t.sizeAt(t.sizeApplied)
+	if t.sizeApplied < len(t.from.log) && t.from.log[t.sizeApplied].data != nil {
+		ch := t.from.log[t.sizeApplied]
 		cut := ch.off + t.r.Int64N(ch.end-ch.off+1)
-		t.show(t.sized, func(s int64) bool { return (s+1)*sectorSize <= cut })
+		t.persist(t.sizeApplied, func(s int64) bool { return (s+1)*sectorSize <= cut })
 		t.size = max(t.size, min(ch.size, cut/sectorSize*sectorSize))
 	}
 }
 
-// scatter treats every change on its own.
-func (t *tear) scatter() {
-	odds, sectorOdds := oddsOf(t.r), oddsOf(t.r)
+// keepRandom keeps, tears or drops each write independently, and picks the size independently of the data.
+func (t *tornFile) keepRandom() {
+	odds, sectorOdds := survivalOdds(t.r), survivalOdds(t.r)
 	for i := range t.from.log {
 		switch f := t.r.Float64(); {
 		case f < odds/2:
-			t.show(i, func(int64) bool { return true })
+			t.persist(i, func(int64) bool { return true })
 		case f < odds && t.from.log[i].data != nil:
-			t.show(i, func(int64) bool { return t.r.Float64() < sectorOdds })
+			t.persist(i, func(int64) bool { return t.r.Float64() < sectorOdds })
 		}
 	}
-	t.sized = t.r.IntN(len(t.from.log) + 1)
-	t.size = t.sizeAt(t.sized)
-	t.showCuts()
-	if t.sized < len(t.from.log) {
-		if next := t.from.log[t.sized].size; next > t.size && t.r.IntN(2) == 0 {
+	t.sizeApplied = t.r.IntN(len(t.from.log) + 1)
+	t.size = t.sizeAt(t.sizeApplied)
+	t.persistTruncations()
+	if t.sizeApplied < len(t.from.log) {
+		if next := t.from.log[t.sizeApplied].size; next > t.size && t.r.IntN(2) == 0 {
 			t.size += t.r.Int64N(next-t.size) / sectorSize * sectorSize
 		}
 	}
 }
 
-// sizeAt is the size after the first n changes.
-func (t *tear) sizeAt(n int) int64 {
+// sizeAt returns the size of the file after the first n changes.
+func (t *tornFile) sizeAt(n int) int64 {
 	if n == 0 {
-		return t.from.synced
+		return t.from.durableSize
 	}
 	return t.from.log[n-1].size
 }
 
-// show makes the sectors of change i that keep approves show it.
-func (t *tear) show(i int, keep func(sector int64) bool) {
+// persist marks change i as written back in each of its sectors for which keep returns true.
+func (t *tornFile) persist(i int, keep func(sector int64) bool) {
 	ch := &t.from.log[i]
 	if ch.data == nil {
-		return // a truncation shows with the size, or below a later write
+		return // a truncation survives with the size, or in a sector that a later write persists
 	}
 	for s := ch.off / sectorSize; s*sectorSize < ch.end; s++ {
 		if keep(s) {
-			t.last[s] = i + 1
+			t.applied[s] = i + 1
 		}
 	}
 }
 
-// showCuts makes the sector in which the file was cut show the cut, as a
-// journaling file system writes the cleared rest of it before the new size.
-func (t *tear) showCuts() {
-	for i := range t.sized {
+// persistTruncations persists the partial last sector of each surviving truncation, because a journaling file
+// system writes the zeroed tail of that sector before the new size.
+func (t *tornFile) persistTruncations() {
+	for i := range t.sizeApplied {
 		ch := &t.from.log[i]
 		if s := ch.off / sectorSize; ch.data == nil && ch.off < ch.end && ch.off%sectorSize != 0 {
-			t.last[s] = max(t.last[s], i+1)
+			t.applied[s] = max(t.applied[s], i+1)
 		}
 	}
 }
 
-// replay builds the surviving bytes from the durable ones.
-func (t *tear) replay() *table {
+// replay applies the surviving parts of the log to a copy of the durable blocks.
+func (t *tornFile) replay() *table {
 	out := t.from.durable.owned()
 	for i := range t.from.log {
 		ch := &t.from.log[i]
 		if ch.data == nil {
-			t.replayCut(out, i, ch)
+			t.replayTruncation(out, i, ch)
 			continue
 		}
 		for s := ch.off / sectorSize; s*sectorSize < ch.end; s++ {
-			if t.last[s] > i {
+			if t.applied[s] > i {
 				from, to := max(ch.off, s*sectorSize), min(ch.end, (s+1)*sectorSize)
 				out.write(ch.data[from-ch.off:to-ch.off], from)
 			}
 		}
 	}
-	out.cut(t.size)
+	out.truncate(t.size)
 	return out
 }
 
-// replayCut clears what a truncation cut off, where it shows.
-func (t *tear) replayCut(out *table, i int, ch *change) {
-	if i < t.sized {
+// replayTruncation zeroes the bytes that change i cut off: all of them if the size reflects that change, and
+// otherwise only those in sectors that were written back after it.
+func (t *tornFile) replayTruncation(out *table, i int, ch *change) {
+	if i < t.sizeApplied {
 		out.zero(ch.off, ch.end)
 		return
 	}
 	end := min(ch.end, int64(len(out.blocks))*blockSize)
 	for s := ch.off / sectorSize; s*sectorSize < end; s++ {
-		if t.last[s] > i {
+		if t.applied[s] > i {
 			out.zero(max(ch.off, s*sectorSize), min(end, (s+1)*sectorSize))
 		}
 	}

@@ -10,50 +10,48 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Op names a call for Fault's rules.
+// Op identifies the kind of a Call.
 type Op string
 
-// A Rule of Fault decides what happens to a call before it reaches the file
-// system below. It may be called concurrently.
+// A Rule decides which fault, if any, to inject into a call. It runs before the wrapped file system is
+// called, and may be called concurrently.
 type Rule func(Call) Outcome
 
-// Call is one call on its way down. Off and Len are zero where they do not
-// apply.
+// Call describes an intercepted call. Off and Len are in bytes, and zero if they do not apply.
 type Call struct {
 	Op   Op
 	Name string
 	Off  int64
 	Len  int
-	// Creates says that an OpOpen has O_CREATE.
+	// Creates is set for an OpOpen with O_CREATE.
 	Creates bool
 }
 
-// Outcome is what Fault does to a call. The zero Outcome lets it pass.
+// Outcome is the fault to inject into a call. The zero Outcome injects none.
 type Outcome struct {
-	// Err is returned instead of calling down, after Short bytes of a write
-	// have been passed on (a torn write).
+	// Err, if set, is returned instead of making the call. A write first stores its leading Short bytes, which
+	// simulates a torn write.
 	Err   error
 	Short int
-	// Late has a call that makes, moves or removes a name take place, and Err be
-	// answered all the same, as after a lost reply of a file server.
+	// Late makes Remove, Rename, Link or MkdirAll take effect and still return Err, as when the reply of a file
+	// server is lost. Other calls ignore it.
 	Late bool
-	// Delay is waited before anything else.
+	// Delay is the time to sleep before the call proceeds or fails.
 	Delay time.Duration
-	// FlipBit, where 1 or more, inverts bit FlipBit-1 of the bytes read.
+	// FlipBit, if positive, inverts bit FlipBit-1 of the bytes read.
 	FlipBit int
-	// Forget, with an Err of a sync, has every later sync through the same
-	// open file do nothing and succeed, as kernels do that drop what they
-	// could not write (fsyncgate).
+	// Forget applies to a sync that fails with Err. Every later sync of the same open file then succeeds without
+	// doing anything, as on kernels that drop the dirty pages that they could not write ("fsyncgate").
 	Forget bool
 }
 
-// The calls Fault asks its rule about.
+// The calls that Fault intercepts.
 const (
 	OpOpen        Op = "open"
 	OpRemove      Op = "remove"
 	OpRemoveAll   Op = "removeall"
-	OpRename      Op = "rename" // Name is the new one
-	OpLink        Op = "link"   // Name is the new one
+	OpRename      Op = "rename" // Call.Name is the new name
+	OpLink        Op = "link"   // Call.Name is the new name
 	OpMkdirAll    Op = "mkdirall"
 	OpStat        Op = "stat"
 	OpReadDir     Op = "readdir"
@@ -69,7 +67,7 @@ const (
 	OpClose       Op = "close"
 )
 
-// Fault passes calls on to a file system below unless its rule says otherwise.
+// Fault wraps a file system and injects the faults that its Rule selects. It is safe for concurrent use.
 type Fault struct {
 	fs    osfs.FS
 	rule  atomic.Pointer[Rule]
@@ -81,22 +79,22 @@ var (
 	_ osfs.File = (*faultFile)(nil)
 )
 
-// NewFault decorates fsys. A nil rule lets everything pass.
+// NewFault wraps fsys. A nil rule injects no faults.
 func NewFault(fsys osfs.FS, rule Rule) *Fault {
 	f := &Fault{fs: fsys, sleep: time.Sleep}
 	f.SetRule(rule)
 	return f
 }
 
-// SetRule replaces the rule for calls that begin from now on, those on open
-// files too. It may be called at any time.
+// SetRule replaces the rule for all later calls, including those on files that are already open. It may be
+// called at any time.
 func (f *Fault) SetRule(rule Rule) { f.rule.Store(&rule) }
 
 // SetSleep replaces time.Sleep for delays. It must be called before first use.
 func (f *Fault) SetSleep(sleep func(time.Duration)) { f.sleep = sleep }
 
-// before asks the rule and waits its delay.
-func (f *Fault) before(c Call) Outcome {
+// intercept evaluates the rule for c, and sleeps for the outcome's delay.
+func (f *Fault) intercept(c Call) Outcome {
 	rule := *f.rule.Load()
 	if rule == nil {
 		return Outcome{}
@@ -109,12 +107,12 @@ func (f *Fault) before(c Call) Outcome {
 	return o
 }
 
-// check is before for calls that pass or fail, no more.
-func (f *Fault) check(op Op, name string) error { return f.before(Call{Op: op, Name: name}).Err }
+// check intercepts a call that can only proceed or fail, and returns the injected error.
+func (f *Fault) check(op Op, name string) error { return f.intercept(Call{Op: op, Name: name}).Err }
 
-// change is a call that changes names.
-func (f *Fault) change(op Op, name string, call func() error) error {
-	o := f.before(Call{Op: op, Name: name})
+// changeNamespace intercepts and runs a call that supports Outcome.Late.
+func (f *Fault) changeNamespace(op Op, name string, call func() error) error {
+	o := f.intercept(Call{Op: op, Name: name})
 	if o.Err != nil && !o.Late {
 		return o.Err
 	}
@@ -126,7 +124,7 @@ func (f *Fault) change(op Op, name string, call func() error) error {
 
 // OpenFile implements osfs.FS.
 func (f *Fault) OpenFile(name string, flag int, perm fs.FileMode) (osfs.File, error) {
-	if err := f.before(Call{Op: OpOpen, Name: name, Creates: flag&os.O_CREATE != 0}).Err; err != nil {
+	if err := f.intercept(Call{Op: OpOpen, Name: name, Creates: flag&os.O_CREATE != 0}).Err; err != nil {
 		return nil, err
 	}
 	file, err := f.fs.OpenFile(name, flag, perm)
@@ -138,7 +136,7 @@ func (f *Fault) OpenFile(name string, flag int, perm fs.FileMode) (osfs.File, er
 
 // Remove implements osfs.FS.
 func (f *Fault) Remove(name string) error {
-	return f.change(OpRemove, name, func() error { return f.fs.Remove(name) })
+	return f.changeNamespace(OpRemove, name, func() error { return f.fs.Remove(name) })
 }
 
 // RemoveAll implements osfs.FS.
@@ -151,17 +149,17 @@ func (f *Fault) RemoveAll(name string) error {
 
 // Rename implements osfs.FS.
 func (f *Fault) Rename(from, to string) error {
-	return f.change(OpRename, to, func() error { return f.fs.Rename(from, to) })
+	return f.changeNamespace(OpRename, to, func() error { return f.fs.Rename(from, to) })
 }
 
 // Link implements osfs.FS.
 func (f *Fault) Link(from, to string) error {
-	return f.change(OpLink, to, func() error { return f.fs.Link(from, to) })
+	return f.changeNamespace(OpLink, to, func() error { return f.fs.Link(from, to) })
 }
 
 // MkdirAll implements osfs.FS.
 func (f *Fault) MkdirAll(name string, perm fs.FileMode) error {
-	return f.change(OpMkdirAll, name, func() error { return f.fs.MkdirAll(name, perm) })
+	return f.changeNamespace(OpMkdirAll, name, func() error { return f.fs.MkdirAll(name, perm) })
 }
 
 // Stat implements osfs.FS.
@@ -204,7 +202,7 @@ func (f *Fault) StatFS(name string) (osfs.Capacity, error) {
 	return f.fs.StatFS(name)
 }
 
-// faultFile asks the rule about calls on an open file.
+// faultFile injects faults into the calls on an open file.
 type faultFile struct {
 	osfs.File
 	fault  *Fault
@@ -212,7 +210,7 @@ type faultFile struct {
 }
 
 func (f *faultFile) check(op Op, off, n int64) error {
-	return f.fault.before(Call{Op: op, Name: f.Name(), Off: off, Len: int(n)}).Err
+	return f.fault.intercept(Call{Op: op, Name: f.Name(), Off: off, Len: int(n)}).Err
 }
 
 // Read implements osfs.File. The rule sees no offset.
@@ -226,7 +224,7 @@ func (f *faultFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (f *faultFile) read(p []byte, off int64, call func() (int, error)) (int, error) {
-	o := f.fault.before(Call{Op: OpRead, Name: f.Name(), Off: off, Len: len(p)})
+	o := f.fault.intercept(Call{Op: OpRead, Name: f.Name(), Off: off, Len: len(p)})
 	if o.Err != nil {
 		return 0, o.Err
 	}
@@ -246,7 +244,7 @@ func (f *faultFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (f *faultFile) write(p []byte, off int64, call func([]byte) (int, error)) (int, error) {
-	o := f.fault.before(Call{Op: OpWrite, Name: f.Name(), Off: off, Len: len(p)})
+	o := f.fault.intercept(Call{Op: OpWrite, Name: f.Name(), Off: off, Len: len(p)})
 	if o.Err == nil {
 		return call(p)
 	}
@@ -275,7 +273,7 @@ func (f *faultFile) Sync() error { return f.sync(f.File.Sync) }
 func (f *faultFile) SyncData() error { return f.sync(f.File.SyncData) }
 
 func (f *faultFile) sync(call func() error) error {
-	o := f.fault.before(Call{Op: OpSync, Name: f.Name()})
+	o := f.fault.intercept(Call{Op: OpSync, Name: f.Name()})
 	if o.Err != nil && o.Forget {
 		f.forgot.Store(true)
 	}
@@ -309,7 +307,7 @@ func (f *faultFile) Stat() (fs.FileInfo, error) {
 	return f.File.Stat()
 }
 
-// Close implements osfs.File. The file below is closed whatever the rule says.
+// Close implements osfs.File. It closes the wrapped file even if the rule injects an error.
 func (f *faultFile) Close() error {
 	err := f.check(OpClose, 0, 0)
 	if closeErr := f.File.Close(); closeErr != nil {

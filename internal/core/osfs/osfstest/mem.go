@@ -18,30 +18,33 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// Mem is a file system in memory that knows what has been synced: CrashClone
-// is what a power cut would leave of it. It is stricter than any real file
-// system: only SyncDir makes a name durable (or thousands of later changes of
-// names, or hundreds of MiB in files removed later), only Sync what is in a file.
+// Mem is an in-memory file system that tracks which changes are durable, so that CrashClone can simulate a
+// power cut. It is safe for concurrent use.
 //
-// Locks, outermost first: Mem.mu (writing: names, links, CrashClone; reading:
-// everything else), memFile.mu before it, node.mu after it.
+// Mem is stricter than real file systems: only Sync makes a file's content durable, and only SyncDir makes a
+// name durable. The exception is that old directory operations become durable after thousands of later ones,
+// or after hundreds of MiB of files have been removed (see maxPending).
+//
+// The lock order is memFile.mu, Mem.mu, node.mu. Mem.mu is held exclusively to change names, links or open
+// counts and by CrashClone, and shared for everything else.
 type Mem struct {
 	opts MemOptions
-	used atomic.Int64 // blocks
+	used atomic.Int64 // allocated blocks
 
 	mu       sync.RWMutex
 	root     *node
 	nextID   uint64
-	pending  []*dirOp // not durable, in the order they happened
-	removed  int64    // blocks of files without a name that these may bring back, at most
-	lastMove *dirOp   // of a directory
+	pending  []*dirOp // directory operations that are not durable, oldest first
+	removed  int64    // estimated blocks of removed files that a crash could bring back
+	lastMove *dirOp   // the latest rename of a directory
 }
 
-// MemOptions are the bounds of a Mem.
+// MemOptions configures NewMem.
 type MemOptions struct {
-	// Capacity in bytes, in units of 4 KiB; 0: none. Names cost nothing.
+	// Capacity limits file data, in bytes; 0 means no limit. Space is allocated in blocks of 4 KiB, and
+	// directories take none.
 	Capacity int64
-	// Now is the clock of modification times; nil: time.Now.
+	// Now supplies modification times. The default is time.Now.
 	Now func() time.Time
 }
 
@@ -50,8 +53,8 @@ var (
 	_ osfs.File = (*memFile)(nil)
 )
 
-// NewMem makes a file system with an empty root directory, durable. Names may
-// begin with a slash or not: all start at the root.
+// NewMem returns a file system with an empty, durable root directory. All paths are relative to that root,
+// with or without a leading slash.
 func NewMem(o MemOptions) *Mem {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -61,7 +64,7 @@ func NewMem(o MemOptions) *Mem {
 	return m
 }
 
-// newNode makes an inode without a name. Requires mu, or m not yet shared.
+// newNode allocates an inode that has no name yet. The caller must hold mu, unless m is not shared yet.
 func (m *Mem) newNode(mode fs.FileMode) *node {
 	m.nextID++
 	n := &node{id: m.nextID, mode: mode, mtime: m.opts.Now()}
@@ -73,7 +76,7 @@ func (m *Mem) newNode(mode fs.FileMode) *node {
 	return n
 }
 
-// walk finds a node. Requires mu.
+// walk resolves a path. The caller must hold mu.
 func (m *Mem) walk(name string) (*node, error) {
 	n := m.root
 	for part := range strings.SplitSeq(clean(name)[1:], "/") {
@@ -92,7 +95,7 @@ func (m *Mem) walk(name string) (*node, error) {
 
 func clean(name string) string { return path.Clean("/" + name) }
 
-// parent finds the directory a name is in, and its last part. Requires mu.
+// parent returns the parent directory and the last component of a path. The caller must hold mu.
 func (m *Mem) parent(name string) (*node, string, error) {
 	dirName, base := path.Split(clean(name))
 	d, err := m.walk(dirName)
@@ -107,8 +110,7 @@ func (m *Mem) parent(name string) (*node, string, error) {
 	return d, base, nil
 }
 
-// release frees the space of a file that has neither name nor handle left.
-// Requires mu.
+// release frees the space of n if it is a file with no name and no open handle left. The caller must hold mu.
 func (m *Mem) release(n *node) {
 	if n.dir == nil && n.opens == 0 && len(n.links) == 0 {
 		m.used.Add(-n.data.live.alloc)
@@ -131,7 +133,7 @@ func (m *Mem) OpenFile(name string, flag int, perm fs.FileMode) (osfs.File, erro
 
 func (m *Mem) open(name string, flag int, perm fs.FileMode) (*node, error) {
 	if clean(name) == "/" {
-		return m.root, dirFlags(flag)
+		return m.root, checkDirFlags(flag)
 	}
 	d, base, err := m.parent(name)
 	if err != nil {
@@ -143,20 +145,20 @@ func (m *Mem) open(name string, flag int, perm fs.FileMode) (*node, error) {
 		return nil, syscall.ENOENT
 	case n == nil:
 		n = m.newNode(perm.Perm())
-		m.record(&dirOp{sets: []nameSet{{d, base, n}}}, n)
+		m.record(&dirOp{updates: []entryUpdate{{d, base, n}}}, n)
 		return n, nil
 	case flag&(os.O_CREATE|os.O_EXCL) == os.O_CREATE|os.O_EXCL:
 		return nil, syscall.EEXIST
 	case n.dir != nil:
-		return n, dirFlags(flag)
+		return n, checkDirFlags(flag)
 	case flag&os.O_TRUNC != 0:
 		m.truncate(n, 0)
 	}
 	return n, nil
 }
 
-// dirFlags refuses to open a directory for anything but reading.
-func dirFlags(flag int) error {
+// checkDirFlags refuses to open a directory for anything but reading.
+func checkDirFlags(flag int) error {
 	if flag&(os.O_WRONLY|os.O_RDWR|os.O_CREATE|os.O_TRUNC) != 0 {
 		return syscall.EISDIR
 	}
@@ -184,21 +186,21 @@ func (m *Mem) remove(d *node, base string) error {
 	case n.dir != nil && len(n.dir.entries) > 0:
 		return syscall.ENOTEMPTY
 	}
-	op := &dirOp{sets: []nameSet{{d, base, nil}}}
-	m.dependOnRest(op, n)
+	op := &dirOp{updates: []entryUpdate{{d, base, nil}}}
+	m.addUnlinkDeps(op, n)
 	m.record(op, n)
 	return nil
 }
 
-// dependOnRest makes op, in which n loses a name, wait for what keeps n, or
-// what was in it, reachable elsewhere.
-func (m *Mem) dependOnRest(op *dirOp, n *node) {
+// addUnlinkDeps orders op, which removes a name of n, after the pending operations that keep n or its former
+// children reachable under other names. Otherwise a crash could keep the removal and lose the new name.
+func (m *Mem) addUnlinkDeps(op *dirOp, n *node) {
 	switch {
 	case n.dir != nil:
 		op.depend(n.dir.ops...)
 		op.depend(n.pendingOps()...)
 	case len(n.links) > 1:
-		op.depend(n.anchor()...)
+		op.depend(n.pendingPathOps()...)
 	default:
 		op.depend(n.pendingOps()...)
 	}
@@ -232,8 +234,7 @@ func (m *Mem) removeTree(d *node, base string) error {
 	return m.remove(d, base)
 }
 
-// Rename moves a file or a directory; it replaces a file but, as os.Rename, no
-// directory.
+// Rename moves a file or a directory. Like os.Rename, it replaces an existing file but not a directory.
 func (m *Mem) Rename(from, to string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -244,15 +245,15 @@ func (m *Mem) Rename(from, to string) error {
 }
 
 func (m *Mem) rename(from, to string) error {
-	fd, fb, err := m.parent(from)
+	srcDir, srcName, err := m.parent(from)
 	if err != nil {
 		return err
 	}
-	td, tb, err := m.parent(to)
+	dstDir, dstName, err := m.parent(to)
 	if err != nil {
 		return err
 	}
-	n, target := fd.dir.entries[fb], td.dir.entries[tb]
+	n, target := srcDir.dir.entries[srcName], dstDir.dir.entries[dstName]
 	switch {
 	case n == nil:
 		return syscall.ENOENT
@@ -265,23 +266,23 @@ func (m *Mem) rename(from, to string) error {
 	case n.dir != nil && strings.HasPrefix(clean(to), clean(from)+"/"):
 		return syscall.EINVAL
 	}
-	if fd != td && n.dir == nil {
-		m.renameAcross(n, nameSet{fd, fb, nil}, nameSet{td, tb, n}, target)
+	if srcDir != dstDir && n.dir == nil {
+		m.renameAcross(n, entryUpdate{srcDir, srcName, nil}, entryUpdate{dstDir, dstName, n}, target)
 		return nil
 	}
-	op := &dirOp{sets: []nameSet{{fd, fb, nil}, {td, tb, n}}}
+	op := &dirOp{updates: []entryUpdate{{srcDir, srcName, nil}, {dstDir, dstName, n}}}
 	op.depend(n.pendingOps()...)
 	nodes := []*node{n}
 	if target != nil {
-		m.dependOnRest(op, target)
+		m.addUnlinkDeps(op, target)
 		nodes = append(nodes, target)
 	}
 	if n.dir != nil {
 		if m.lastMove != nil {
 			op.depend(m.lastMove)
 		}
-		if fd != td {
-			op.depend(td.anchor()...)
+		if srcDir != dstDir {
+			op.depend(dstDir.pendingPathOps()...)
 		}
 		m.lastMove = op
 	}
@@ -292,16 +293,16 @@ func (m *Mem) rename(from, to string) error {
 // renameAcross moves a file between directories as two operations, the new
 // name first: until both directories are synced, a power cut may leave both
 // names.
-func (m *Mem) renameAcross(n *node, unset, set nameSet, target *node) {
-	link := &dirOp{sets: []nameSet{set}}
+func (m *Mem) renameAcross(n *node, unset, set entryUpdate, target *node) {
+	link := &dirOp{updates: []entryUpdate{set}}
 	nodes := []*node{n}
 	if target != nil {
-		m.dependOnRest(link, target)
+		m.addUnlinkDeps(link, target)
 		nodes = append(nodes, target)
 	}
 	m.record(link, nodes...)
-	unlink := &dirOp{sets: []nameSet{unset}}
-	unlink.depend(n.anchor()...)
+	unlink := &dirOp{updates: []entryUpdate{unset}}
+	unlink.depend(n.pendingPathOps()...)
 	m.record(unlink, n)
 }
 
@@ -329,11 +330,11 @@ func (m *Mem) link(from, to string) error {
 	case n.dir != nil:
 		return syscall.EPERM
 	}
-	m.record(&dirOp{sets: []nameSet{{d, base, n}}}, n)
+	m.record(&dirOp{updates: []entryUpdate{{d, base, n}}}, n)
 	return nil
 }
 
-// MkdirAll makes a directory and those above it.
+// MkdirAll creates a directory and its missing parents.
 func (m *Mem) MkdirAll(name string, perm fs.FileMode) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -348,7 +349,7 @@ func (m *Mem) MkdirAll(name string, perm fs.FileMode) error {
 		child := n.dir.entries[part]
 		if child == nil {
 			child = m.newNode(fs.ModeDir | perm.Perm())
-			m.record(&dirOp{sets: []nameSet{{n, part, child}}}, child)
+			m.record(&dirOp{updates: []entryUpdate{{n, part, child}}}, child)
 		}
 		if child.dir == nil {
 			return pathError("mkdir", name, syscall.ENOTDIR)
@@ -369,7 +370,7 @@ func (m *Mem) Stat(name string) (fs.FileInfo, error) {
 	return n.info(path.Base(clean(name))), nil
 }
 
-// ReadDir is the names in a directory, sorted.
+// ReadDir returns the names in a directory, sorted.
 func (m *Mem) ReadDir(name string) ([]string, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -383,8 +384,8 @@ func (m *Mem) ReadDir(name string) ([]string, error) {
 	return slices.Sorted(maps.Keys(n.dir.entries)), nil
 }
 
-// SyncDir makes the names in a directory durable, and no others, unless losing
-// those would lose a file.
+// SyncDir makes the entries of a directory durable. Entries of other directories become durable with them
+// only if a crash could otherwise lose a file.
 func (m *Mem) SyncDir(name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -399,8 +400,8 @@ func (m *Mem) SyncDir(name string) error {
 	return nil
 }
 
-// Lock locks a file, which it makes where it is missing. A crash clone has no
-// locks.
+// Lock locks a file, creating it if necessary. It fails with EWOULDBLOCK if the file is locked. A crash clone
+// has no locks.
 func (m *Mem) Lock(name string) (io.Closer, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -421,7 +422,7 @@ type memLock struct {
 	node *node // nil once closed; guarded by m.mu
 }
 
-// Close gives the lock back.
+// Close releases the lock.
 func (l *memLock) Close() error {
 	l.m.mu.Lock()
 	defer l.m.mu.Unlock()
@@ -435,7 +436,7 @@ func (l *memLock) Close() error {
 	return nil
 }
 
-// StatFS is the capacity; an unbounded Mem says 1 TiB more than it holds.
+// StatFS reports the total and free space. A Mem without a capacity always has 1 TiB free.
 func (m *Mem) StatFS(name string) (osfs.Capacity, error) {
 	if _, err := m.Stat(name); err != nil {
 		return osfs.Capacity{}, err
@@ -448,7 +449,7 @@ func (m *Mem) StatFS(name string) (osfs.Capacity, error) {
 	return osfs.Capacity{Total: total, Free: max(total-used, 0), Avail: max(total-used, 0)}, nil
 }
 
-// reserve takes up to want blocks from the capacity and says how many it got.
+// reserve allocates up to want blocks of the capacity, and returns how many it allocated.
 func (m *Mem) reserve(want int64) int64 {
 	if want == 0 {
 		return 0
@@ -461,7 +462,7 @@ func (m *Mem) reserve(want int64) int64 {
 	if over <= 0 {
 		return want
 	}
-	give := min(over, want)
-	m.used.Add(-give)
-	return want - give
+	excess := min(over, want)
+	m.used.Add(-excess)
+	return want - excess
 }

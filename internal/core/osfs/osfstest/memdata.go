@@ -5,23 +5,21 @@ import (
 	"syscall"
 )
 
-// blockSize is the unit of copy-on-write in bytes, sectorSize what a disk
-// writes whole.
+// blockSize is the unit of copy-on-write, and sectorSize the unit that a disk writes atomically, both in bytes.
 const (
 	blockSize  = 4096
 	sectorSize = 512
 )
 
-// block is a piece of a file. Once frozen it never changes again: it is part of
-// a durable image or of another Mem. frozen goes from false to true only, under
-// the lock of the file that alone holds the block then.
+// block is a piece of a file. A frozen block is immutable, because a durable image or another Mem may refer
+// to it. frozen is set only once, while a single file owns the block and is locked.
 type block struct {
 	frozen bool
 	b      [blockSize]byte
 }
 
-// table is the blocks of a file; nil is zeros. Once shared it never changes
-// again; shared is set as block.frozen is.
+// table lists the blocks of a file; a nil block is a hole. A shared table is immutable, and shared is set
+// under the same rule as block.frozen.
 type table struct {
 	shared bool
 	blocks []*block
@@ -41,7 +39,7 @@ func (t *table) share() *table {
 	return t
 }
 
-// owned is t, or a copy of it where t is shared.
+// owned returns a table that the caller may modify: t itself, or a copy if t is shared.
 func (t *table) owned() *table {
 	if !t.shared {
 		return t
@@ -69,7 +67,7 @@ func (t *table) get(i int64) *block {
 	return t.blocks[i]
 }
 
-// writable is block i, made if missing, copied if frozen.
+// writable returns block i for modification. It allocates a missing block and copies a frozen one.
 func (t *table) writable(i int64) *block {
 	b := t.get(i)
 	if b == nil {
@@ -82,7 +80,7 @@ func (t *table) writable(i int64) *block {
 	return b
 }
 
-// write puts p at off. t must be owned.
+// write copies p to off. t must not be shared.
 func (t *table) write(p []byte, off int64) {
 	for len(p) > 0 {
 		n := copy(t.writable(off / blockSize).b[off%blockSize:], p)
@@ -90,7 +88,7 @@ func (t *table) write(p []byte, off int64) {
 	}
 }
 
-// zero clears [off, end) without making blocks that are not there.
+// zero clears [off, end). It frees whole blocks and leaves holes unallocated.
 func (t *table) zero(off, end int64) {
 	end = min(end, int64(len(t.blocks))*blockSize)
 	for off < end {
@@ -107,8 +105,8 @@ func (t *table) zero(off, end int64) {
 	}
 }
 
-// cut drops everything from size on.
-func (t *table) cut(size int64) {
+// truncate discards all bytes at or after size.
+func (t *table) truncate(size int64) {
 	end := int64(len(t.blocks)) * blockSize
 	t.zero(size, end)
 	if n := (size + blockSize - 1) / blockSize; n < int64(len(t.blocks)) {
@@ -116,7 +114,7 @@ func (t *table) cut(size int64) {
 	}
 }
 
-// read fills p from off; holes and what lies past the table are zeros.
+// read fills p from off. Holes and bytes beyond the last block read as zeros.
 func (t *table) read(p []byte, off int64) {
 	for len(p) > 0 {
 		from := off % blockSize
@@ -132,26 +130,26 @@ func (t *table) read(p []byte, off int64) {
 
 // change is one unsynced write or truncation of a file.
 type change struct {
-	off  int64  // of the write; of the first byte cut off
-	end  int64  // of the bytes written or cut off
-	data []byte // nil: a truncation
-	size int64  // of the file afterwards
+	off  int64  // the start of the range that was written or cut off
+	end  int64  // the end of that range, exclusive
+	data []byte // nil for a truncation
+	size int64  // the size of the file afterwards
 }
 
-// content is the bytes of a file: as the program sees them, as a power cut
-// leaves them at least, and the changes that lie between.
+// content holds two images of a file: live, which reads return, and durable, as of the last sync. Applying
+// log to durable gives live; a crash applies only parts of it.
 type content struct {
-	live    *table
-	size    int64
-	durable *table
-	synced  int64 // size in durable
-	log     []change
+	live        *table
+	size        int64
+	durable     *table
+	durableSize int64 // the size at the last sync
+	log         []change
 }
 
 func newContent() content { return content{live: new(table), durable: new(table)} }
 
-// need is how many blocks a write of n bytes at off would add.
-func (c *content) need(off, n int64) (blocks int64) {
+// blocksNeeded returns the number of blocks that a write of n bytes at off would allocate.
+func (c *content) blocksNeeded(off, n int64) (blocks int64) {
 	for i := off / blockSize; i*blockSize < off+n; i++ {
 		if c.live.get(i) == nil {
 			blocks++
@@ -178,14 +176,13 @@ func (c *content) truncate(size int64) {
 	old := c.size
 	c.live = c.live.owned()
 	if size < old {
-		c.live.cut(size)
+		c.live.truncate(size)
 	}
 	c.size = size
 	c.log = append(c.log, change{off: size, end: max(old, size), size: size})
 }
 
-// sync makes the live bytes the durable ones, in time proportional to what
-// changed.
+// sync makes the live image durable. It visits only the blocks that the log touches.
 func (c *content) sync() {
 	if len(c.log) == 0 {
 		return
@@ -207,8 +204,8 @@ func (c *content) sync() {
 	if len(d.blocks) > len(c.live.blocks) {
 		d.blocks = d.blocks[:len(c.live.blocks)]
 	}
-	c.durable, c.synced, c.log = d, c.size, nil
+	c.durable, c.durableSize, c.log = d, c.size, nil
 }
 
-// errNoSpace is what a full Mem answers.
+// errNoSpace is the error of a full Mem.
 const errNoSpace = syscall.ENOSPC

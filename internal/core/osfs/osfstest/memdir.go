@@ -7,68 +7,68 @@ import (
 	"time"
 )
 
-// node is an inode of a Mem. What is not marked otherwise is guarded by Mem.mu.
+// node is an inode of a Mem. Its fields are guarded by Mem.mu unless noted otherwise.
 type node struct {
 	id     uint64
 	mode   fs.FileMode
 	locked bool
-	opens  int     // handles
-	links  []*node // the directory of each name, as the program sees it
-	ops    []*dirOp
+	opens  int      // open handles and locks
+	links  []*node  // the parent directory of each current name
+	ops    []*dirOp // operations on its names; some may be durable already
 
 	// dir is nil for a file.
 	dir *dir
 
-	mu    sync.RWMutex // taken with Mem.mu held, for reading at least
+	mu    sync.RWMutex // taken while Mem.mu is held, shared or exclusively
 	data  content      // guarded by mu
 	mtime time.Time    // guarded by mu
 }
 
-// dir is the names in a directory.
+// dir holds the current entries of a directory, and the state needed to undo those that are not durable.
 type dir struct {
 	entries map[string]*node
-	// unsynced has the names for which a power cut may leave something other
-	// than what is in entries.
+	// unsynced has a record for each name that a pending operation changes. Only these names can differ from
+	// entries after a crash.
 	unsynced map[string]*unsyncedName
-	ops      []*dirOp // on this directory, in order; some may be done
+	ops      []*dirOp // operations on this directory, oldest first; some may be durable already
 }
 
 type unsyncedName struct {
-	was     *node // durable value; nil: no such name
-	pending int   // operations not done
-	last    *dirOp
+	durable *node  // the node that the name durably refers to, or nil
+	pending int    // the number of operations on the name that are not durable
+	last    *dirOp // the latest of them
 }
 
 func newDir() *dir {
 	return &dir{entries: map[string]*node{}, unsynced: map[string]*unsyncedName{}}
 }
 
-// dirOp is a change of names which happens whole or not at all.
+// dirOp is an atomic change of directory entries. It is visible at once, but a crash may undo it until it is
+// committed.
 type dirOp struct {
-	sets []nameSet
-	// deps happen before this one if it happens, so that no crash loses both
-	// the old and the new name of a file, or makes a cycle of directories.
-	deps []*dirOp
-	done bool // durable
-	// index is the place among the operations of a crash clone.
+	updates []entryUpdate
+	// deps must survive any crash that this operation survives, so that no crash loses both the old and the new
+	// name of a file, or creates a cycle of directories.
+	deps    []*dirOp
+	durable bool // set by commit
+	// index is the position in Mem.pending. It is valid only during CrashClone.
 	index int
 }
 
-// nameSet gives a name in a directory to a node, or to none.
-type nameSet struct {
+// entryUpdate points a name in dir at node, or removes the name if node is nil.
+type entryUpdate struct {
 	dir  *node
 	name string
 	node *node
 }
 
-// record enters an operation which has not been applied yet, and applies it.
-// nodes are those that gain or lose a name in it.
+// record applies op and adds it to the pending operations. nodes are the inodes that gain or lose a name by it.
 func (m *Mem) record(op *dirOp, nodes ...*node) {
-	for _, s := range op.sets {
+	for _, s := range op.updates {
 		d := s.dir.dir
 		u := d.unsynced[s.name]
 		if u == nil {
-			u = &unsyncedName{was: d.entries[s.name]}
+			u = &unsyncedName{durable: d.entries[s.name]}
 			d.unsynced[s.name] = u
 		} else {
 			op.depend(u.last)
@@ -87,9 +87,9 @@ func (m *Mem) record(op *dirOp, nodes ...*node) {
 	}
 }
 
-// The bounds of what a crash may undo: maxPending changes of names, and maxRemoved
-// blocks of files without a name, kept for that. The journal of a real file system is
-// written out now and then without being asked, too.
+// A crash can undo at most maxPending directory operations, and about maxRemoved blocks of removed files are
+// kept in memory for it. Beyond that, writeBack commits operations without a sync, as the journal of a real
+// file system also does.
 const (
 	maxPending = 8192
 	maxRemoved = 256 << 20 / blockSize
@@ -101,19 +101,19 @@ func (m *Mem) writeBack() {
 	dirs := map[*dir]bool{}
 	for _, op := range m.pending[:len(m.pending)/2] {
 		m.commit(op)
-		for _, s := range op.sets {
+		for _, s := range op.updates {
 			dirs[s.dir.dir] = true
 		}
 	}
-	isDone := func(op *dirOp) bool { return op.done }
+	isDurable := func(op *dirOp) bool { return op.durable }
 	for d := range dirs {
-		d.ops = slices.DeleteFunc(d.ops, isDone)
+		d.ops = slices.DeleteFunc(d.ops, isDurable)
 	}
-	m.pending = slices.DeleteFunc(m.pending, isDone)
+	m.pending = slices.DeleteFunc(m.pending, isDurable)
 }
 
-// apply makes a set visible.
-func (s nameSet) apply() {
+// apply makes the update visible.
+func (s entryUpdate) apply() {
 	d := s.dir.dir
 	if old := d.entries[s.name]; old != nil {
 		i := slices.Index(old.links, s.dir)
@@ -129,48 +129,48 @@ func (s nameSet) apply() {
 
 func (op *dirOp) depend(on ...*dirOp) {
 	for _, d := range on {
-		if d != op && !d.done {
+		if d != op && !d.durable {
 			op.deps = append(op.deps, d)
 		}
 	}
 }
 
-// pendingOps forgets those which are done.
+// pendingOps returns the operations on n's names that are not durable, and drops the others from n.ops.
 func (n *node) pendingOps() []*dirOp {
-	n.ops = slices.DeleteFunc(n.ops, func(op *dirOp) bool { return op.done })
+	n.ops = slices.DeleteFunc(n.ops, func(op *dirOp) bool { return op.durable })
 	return n.ops
 }
 
-// anchor is what must be durable for n to be reachable by the names it has:
-// its own operations and those of the directories above it.
-func (n *node) anchor() []*dirOp {
+// pendingPathOps returns the operations that must be durable for n to be reachable by its current paths: its
+// own and those of all its ancestors.
+func (n *node) pendingPathOps() []*dirOp {
 	ops := slices.Clone(n.pendingOps())
 	for _, parent := range n.links {
-		ops = append(ops, parent.anchor()...)
+		ops = append(ops, parent.pendingPathOps()...)
 	}
 	return ops
 }
 
-// commit makes op durable, with all it depends on.
+// commit makes op and its dependencies durable.
 func (m *Mem) commit(op *dirOp) {
-	if op.done {
+	if op.durable {
 		return
 	}
 	for _, d := range op.deps {
 		m.commit(d)
 	}
-	op.done, op.deps = true, nil
-	for _, s := range op.sets {
+	op.durable, op.deps = true, nil
+	for _, s := range op.updates {
 		d := s.dir.dir
 		u := d.unsynced[s.name]
-		u.was = s.node
+		u.durable = s.node
 		if u.pending--; u.pending == 0 {
 			delete(d.unsynced, s.name)
 		}
 	}
 }
 
-// syncDirLocked makes the names in a directory durable. Requires mu.
+// syncDirLocked makes the entries of a directory durable. The caller must hold mu exclusively.
 func (m *Mem) syncDirLocked(n *node) {
 	if len(n.dir.ops) == 0 {
 		return
@@ -179,5 +179,5 @@ func (m *Mem) syncDirLocked(n *node) {
 		m.commit(op)
 	}
 	n.dir.ops = nil
-	m.pending = slices.DeleteFunc(m.pending, func(op *dirOp) bool { return op.done })
+	m.pending = slices.DeleteFunc(m.pending, func(op *dirOp) bool { return op.durable })
 }

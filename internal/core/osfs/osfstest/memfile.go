@@ -26,8 +26,7 @@ type memFile struct {
 	pos int64 // guarded by mu
 }
 
-// check refuses calls on a closed handle, on a directory, or against the mode
-// it was opened with.
+// check fails a read or write if the handle is closed, was not opened for that access, or is a directory.
 func (f *memFile) check(op string, write bool) error {
 	mode := f.flag & (os.O_RDONLY | os.O_WRONLY | os.O_RDWR)
 	var err error
@@ -42,8 +41,8 @@ func (f *memFile) check(op string, write bool) error {
 	return pathError(op, f.name, err)
 }
 
-// checkDirect is stricter than open(2) about what osfs.DirectIO takes, but for the
-// place in memory, which it does not look at.
+// checkDirect requires the offset and length of direct I/O to be multiples of osfs.DirectAlign, which is
+// stricter than open(2). It does not check the alignment of the buffer.
 func (f *memFile) checkDirect(op string, n int, off int64) error {
 	if f.flag&osfs.DirectIO != 0 && (off%osfs.DirectAlign != 0 || n%osfs.DirectAlign != 0) {
 		return pathError(op, f.name, syscall.EINVAL)
@@ -51,13 +50,13 @@ func (f *memFile) checkDirect(op string, n int, off int64) error {
 	return nil
 }
 
-// Name is the name given to OpenFile.
+// Name returns the name that was passed to OpenFile.
 func (f *memFile) Name() string { return f.name }
 
-// Fd is no descriptor.
+// Fd returns an invalid descriptor.
 func (f *memFile) Fd() uintptr { return ^uintptr(0) }
 
-// Read reads from the shared position.
+// Read reads at the file offset, which it shares with Write.
 func (f *memFile) Read(p []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -69,7 +68,7 @@ func (f *memFile) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ReadAt is os.File.ReadAt.
+// ReadAt behaves like os.File.ReadAt.
 func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 	if err := f.check("read", false); err != nil {
 		return 0, err
@@ -96,7 +95,7 @@ func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 	return int(n), nil
 }
 
-// Write writes at the shared position, or at the end with O_APPEND.
+// Write writes at the file offset, or at the end with O_APPEND.
 func (f *memFile) Write(p []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -115,7 +114,7 @@ func (f *memFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteAt is os.File.WriteAt.
+// WriteAt behaves like os.File.WriteAt.
 func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	err := f.check("write", true)
 	switch {
@@ -133,27 +132,27 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.writeLocked(p, off)
 }
 
-// writeLocked writes as much as there is space for. Requires Mem.mu and
-// node.mu.
+// writeLocked writes as much of p as fits, and returns ENOSPC if that is not all. The caller must hold Mem.mu
+// and node.mu.
 func (f *memFile) writeLocked(p []byte, off int64) (int, error) {
 	if err := f.checkDirect("write", len(p), off); err != nil {
 		return 0, err
 	}
 	c := &f.node.data
-	want := c.need(off, int64(len(p)))
+	want := c.blocksNeeded(off, int64(len(p)))
 	got := f.m.reserve(want)
 	var err error
 	if got < want {
-		p, err = c.fits(p, off, got), pathError("write", f.name, errNoSpace)
-		f.m.used.Add(c.need(off, int64(len(p))) - got)
+		p, err = c.fittingPrefix(p, off, got), pathError("write", f.name, errNoSpace)
+		f.m.used.Add(c.blocksNeeded(off, int64(len(p))) - got)
 	}
 	c.write(p, off)
 	f.node.mtime = f.m.opts.Now()
 	return len(p), err
 }
 
-// fits is how much of p can be written at off with so many new blocks.
-func (c *content) fits(p []byte, off, blocks int64) []byte {
+// fittingPrefix returns the longest prefix of p that can be written at off with the given number of new blocks.
+func (c *content) fittingPrefix(p []byte, off, blocks int64) []byte {
 	end := off
 	for i := off / blockSize; end < off+int64(len(p)); i++ {
 		if c.live.get(i) == nil {
@@ -181,7 +180,7 @@ func (f *memFile) Truncate(size int64) error {
 	return nil
 }
 
-// truncate requires Mem.mu, for reading at least.
+// truncate sets the size of n. The caller must hold Mem.mu, shared or exclusively.
 func (m *Mem) truncate(n *node, size int64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -191,8 +190,7 @@ func (m *Mem) truncate(n *node, size int64) {
 	n.mtime = m.opts.Now()
 }
 
-// Sync makes contents and size durable, not the name. On a directory it is
-// SyncDir.
+// Sync makes the content and the size durable, but not the name. On a directory it is equivalent to SyncDir.
 func (f *memFile) Sync() error {
 	if f.closed.Load() {
 		return pathError("sync", f.name, fs.ErrClosed)
@@ -211,13 +209,13 @@ func (f *memFile) Sync() error {
 	return nil
 }
 
-// SyncData is Sync.
+// SyncData is equivalent to Sync.
 func (f *memFile) SyncData() error { return f.Sync() }
 
-// SyncRange does nothing: it promises nothing.
+// SyncRange does nothing, because sync_file_range(2) does not guarantee durability.
 func (f *memFile) SyncRange(_, _ int64) error { return f.checkOpen("sync_file_range") }
 
-// Preallocate says ENOSPC where the range cannot fit, and reserves nothing.
+// Preallocate returns ENOSPC if the range does not fit. It reserves no space.
 func (f *memFile) Preallocate(off, n int64) error {
 	if err := f.check("fallocate", true); err != nil {
 		return err
@@ -229,7 +227,7 @@ func (f *memFile) Preallocate(off, n int64) error {
 	defer f.m.mu.RUnlock()
 	f.node.mu.RLock()
 	defer f.node.mu.RUnlock()
-	if f.m.used.Load()+f.node.data.need(off, n) > f.m.opts.Capacity/blockSize {
+	if f.m.used.Load()+f.node.data.blocksNeeded(off, n) > f.m.opts.Capacity/blockSize {
 		return pathError("fallocate", f.name, errNoSpace)
 	}
 	return nil
@@ -252,7 +250,7 @@ func (f *memFile) Stat() (fs.FileInfo, error) {
 	return f.node.info(path.Base(clean(f.name))), nil
 }
 
-// Close ends the handle. Nothing is synced by it.
+// Close closes the handle without syncing.
 func (f *memFile) Close() error {
 	if f.closed.Swap(true) {
 		return pathError("close", f.name, fs.ErrClosed)
@@ -270,10 +268,10 @@ type memInfo struct {
 	size  int64
 	mode  fs.FileMode
 	mtime time.Time
-	node  *node // which file it is
+	node  *node // the file's identity, for SameFile
 }
 
-// info requires Mem.mu, for reading at least.
+// info describes n. The caller must hold Mem.mu, shared or exclusively.
 func (n *node) info(name string) fs.FileInfo {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -293,7 +291,7 @@ func (i memInfo) SameFile(other fs.FileInfo) bool {
 	return ok && i.node == o.node
 }
 
-// pathError names the file in err. A nil err stays nil.
+// pathError wraps err in an fs.PathError. It returns nil if err is nil.
 func pathError(op, name string, err error) error {
 	if err == nil {
 		return nil

@@ -10,14 +10,13 @@ import (
 	"time"
 )
 
-// Ready-made rules for Fault. Each value counts on its own and may be used
-// concurrently; none should be shared between two Faults.
+// This file has common rules for Fault. They are safe for concurrent use. A rule has its own call counter or
+// random generator, so two Faults should not share one.
 
 // FailNth fails call number n, counted from 1 over all calls, with err.
 func FailNth(n int64, err error) Rule { return FailBetween("", "*", n, n, err) }
 
-// FailOp fails every call of kind op ("": any) on names that match glob, with
-// err.
+// FailOp fails with err every call that Match selects for op and glob.
 func FailOp(op Op, glob string, err error) Rule {
 	return func(c Call) Outcome {
 		if Match(c, op, glob) {
@@ -27,8 +26,8 @@ func FailOp(op Op, glob string, err error) Rule {
 	}
 }
 
-// FailBetween fails calls number from to to, both counted from 1 among those
-// of kind op ("": any) on names that match glob, with err.
+// FailBetween numbers the calls that Match selects for op and glob, starting at 1, and fails those in [from,
+// to] with err.
 func FailBetween(op Op, glob string, from, to int64, err error) Rule {
 	var count atomic.Int64
 	return func(c Call) Outcome {
@@ -42,9 +41,8 @@ func FailBetween(op Op, glob string, from, to int64, err error) Rule {
 	}
 }
 
-// Match says whether a call is of kind op ("": any) and its name, or the last
-// part of it, matches glob as path.Match does. A malformed glob matches
-// nothing.
+// Match reports whether c is of kind op, and its path or base name matches glob as in path.Match. An empty op
+// matches every kind. A malformed glob matches nothing.
 func Match(c Call, op Op, glob string) bool {
 	if op != "" && c.Op != op {
 		return false
@@ -57,22 +55,21 @@ func Match(c Call, op Op, glob string) bool {
 	return whole || last
 }
 
-// Odds are the chances, from 0 to 1 each, of what Random does to a call.
+// Odds configures Random. Probabilities range from 0 to 1.
 type Odds struct {
-	// Fail is that a call of the kinds in Ops (none: all) fails with Err (nil:
-	// EIO); a write is torn then.
+	// Fail is the probability that a call of a kind in Ops fails with Err. A failed write is torn. An empty Ops
+	// means all kinds, and a nil Err means EIO.
 	Fail float64
 	Ops  []Op
 	Err  error
-	// Flip is that one bit of what is read is wrong.
+	// Flip is the probability that a read returns one inverted bit.
 	Flip float64
-	// Slow is that a call takes Delay longer.
+	// Slow is the probability that a call is delayed by Delay.
 	Slow  float64
 	Delay time.Duration
 }
 
-// Random decides by chance; the same seed and sequence of calls give the same
-// faults.
+// Random returns a rule that injects faults at random. The same seed and sequence of calls give the same faults.
 func Random(seed uint64, o Odds) Rule {
 	if o.Err == nil {
 		o.Err = syscall.EIO
