@@ -55,18 +55,18 @@ func setattrSize(e *env) {
 	f := e.file(root, "f", 0o644)
 	e.put(f, []byte("0123456789"))
 	e.ok(e.truncate(fsapi.Root, f, 4))
-	e.holds(f, []byte("0123"))
+	e.wantContent(f, []byte("0123"))
 	e.ok(e.truncate(fsapi.Root, f, 6))
-	e.holds(f, []byte("0123\x00\x00"))
+	e.wantContent(f, []byte("0123\x00\x00"))
 	e.fails(fsapi.Invalid, e.truncate(fsapi.Root, f, -1))
 	e.fails(fsapi.FileTooBig, e.truncate(fsapi.Root, f, fsapi.MaxFileSize+1))
 	e.fails(fsapi.Access, e.truncate(alice(), f, 0))
-	e.holds(f, []byte("0123\x00\x00"))
+	e.wantContent(f, []byte("0123\x00\x00"))
 }
 
 func setattrSizeOther(e *env) {
 	e.fails(fsapi.IsDir, e.truncate(fsapi.Root, e.dir(root, "d", 0o755), 0))
-	fifo := e.mk(fsapi.Root, root, "p", vfs.NewNode{Type: fsapi.TypeFIFO, Mode: 0o600}).Ino
+	fifo := e.mknod(fsapi.Root, root, "p", vfs.NewNode{Type: fsapi.TypeFIFO, Mode: 0o600}).Ino
 	e.fails(fsapi.Invalid, e.truncate(fsapi.Root, fifo, 0))
 	e.fails(fsapi.Invalid, e.truncate(fsapi.Root, e.symlink(root, "l", "x"), 0))
 }
@@ -108,12 +108,12 @@ func setattrTimesFar(e *env) {
 
 func setattrAtomic(e *env) {
 	d := e.dir(root, "d", 0o777)
-	f := e.fileOf(alice(), d, "f", 0o644)
+	f := e.fileAs(alice(), d, "f", 0o644)
 	e.put(f, []byte("data"))
 	before := e.attr(f)
 	e.fails(fsapi.NotPermitted, e.setattr(alice(), f, vfs.SetAttr{Mode: new(uint32(0o600)), Uid: new(uint32(7)), Size: new(int64(0))}))
 	e.equal("attributes", e.attr(f), before)
-	e.holds(f, []byte("data"))
+	e.wantContent(f, []byte("data"))
 }
 
 func setattrSeveral(e *env) {
@@ -180,7 +180,11 @@ func setattrContentVersion(e *env) {
 		e.ok(e.chmod(fsapi.Root, f, 0o600))
 		e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, f, "user.a", nil, 0))
 		e.ok(h.Sync(e.ctx, false))
-		e.batch(vfs.Op{Kind: vfs.OpSetattr, Path: "f", Set: keep}, vfs.Op{Kind: vfs.OpRename, Path: "f", To: "g"}, vfs.Op{Kind: vfs.OpRename, Path: "g", To: "f"})
+		e.batch(
+			vfs.Op{Kind: vfs.OpSetattr, Path: "f", Set: keep},
+			vfs.Op{Kind: vfs.OpRename, Path: "f", To: "g"},
+			vfs.Op{Kind: vfs.OpRename, Path: "g", To: "f"},
+		)
 		e.equal("content version after changes of attributes", version(), v)
 	}
 }

@@ -56,7 +56,7 @@ func (e *env) batch(ops ...vfs.Op) []fsapi.Attr {
 	return attrs
 }
 
-// batchFails wants the operations to fail.
+// batchFails runs operations as root, and checks that they fail with the kind want.
 func (e *env) batchFails(want fsapi.Kind, ops ...vfs.Op) {
 	e.Helper()
 	_, err := e.fs.Batch(e.ctx, fsapi.Root, ops)
@@ -81,12 +81,13 @@ func batchAll(e *env) {
 	d := e.lookup(root, "d")
 	e.equal("names", e.names(d), []string{"f", "h", "l", "p", "z"})
 	p, z := e.attr(e.lookup(d, "p")), e.attr(e.lookup(d, "z"))
-	e.equal("special files", []any{p.Type, p.Mode, z.Type, z.Mode, z.Rdev}, []any{fsapi.TypeFIFO, uint32(0o620), fsapi.TypeCharDev, uint32(0o644), uint32(0x105)})
+	e.equal("special files", []any{p.Type, p.Mode, z.Type, z.Mode, z.Rdev},
+		[]any{fsapi.TypeFIFO, uint32(0o620), fsapi.TypeCharDev, uint32(0o644), uint32(0x105)})
 	e.batchFails(fsapi.Invalid, vfs.Op{Kind: vfs.OpMknod, Path: "r", Type: fsapi.TypeRegular})
 	e.batchFails(fsapi.Exist, vfs.Op{Kind: vfs.OpMknod, Path: "d/p", Type: fsapi.TypeFIFO})
 	e.equal("names of the root", e.names(root), []string{"d"})
 	f := e.lookup(d, "f")
-	e.holds(f, []byte("content"))
+	e.wantContent(f, []byte("content"))
 	a := e.attr(f)
 	e.equal("file", []any{a.Ino, a.Mode, a.Nlink, a.Size}, []any{attrs[1].Ino, uint32(0o600), uint32(2), int64(7)})
 	e.equal("directory", []any{e.attr(d).Mode, attrs[0].Ino}, []any{uint32(0o711), d})
@@ -99,7 +100,7 @@ func batchAtomic(e *env) {
 	f := e.file(root, "f", 0o644)
 	e.put(f, []byte("old"))
 	d := e.dir(root, "d", 0o755)
-	before, rootBefore := e.attr(f), still(e.attr(root))
+	before, rootBefore := e.attr(f), withoutAtime(e.attr(root))
 	e.batchFails(fsapi.NotExist,
 		put("f", "new"),
 		put("d/made", "x"),
@@ -110,8 +111,8 @@ func batchAtomic(e *env) {
 	e.equal("names", e.names(root), []string{"d", "f"})
 	e.equal("names in d", e.names(d), []string{})
 	e.equal("attributes", e.attr(f), before)
-	e.equal("attributes of the root", still(e.attr(root)), rootBefore)
-	e.holds(f, []byte("old"))
+	e.equal("attributes of the root", withoutAtime(e.attr(root)), rootBefore)
+	e.wantContent(f, []byte("old"))
 	e.batchFails(fsapi.NotEmpty, put("d/x", ""), vfs.Op{Kind: vfs.OpRemove, Path: "d"})
 	e.equal("names in d", e.names(d), []string{})
 }
@@ -127,8 +128,8 @@ func batchSees(e *env) {
 		put("e/b", "3"),
 	)
 	e.equal("names", e.names(root), []string{"a", "e"})
-	e.holds(e.lookup(root, "a"), []byte("2"))
-	e.holds(e.lookup(e.lookup(root, "e"), "b"), []byte("3"))
+	e.wantContent(e.lookup(root, "a"), []byte("2"))
+	e.wantContent(e.lookup(e.lookup(root, "e"), "b"), []byte("3"))
 }
 
 func batchParents(e *env) {
@@ -136,7 +137,7 @@ func batchParents(e *env) {
 	e.batch(vfs.Op{Kind: vfs.OpPut, Path: "a/b/f", Data: []byte("x"), Parents: true})
 	b := e.lookup(e.lookup(root, "a"), "b")
 	e.equal("mode", e.attr(b).Mode, uint32(0o755))
-	e.holds(e.lookup(b, "f"), []byte("x"))
+	e.wantContent(e.lookup(b, "f"), []byte("x"))
 	e.batch(vfs.Op{Kind: vfs.OpMkdir, Path: "a/b", Parents: true})
 	e.batchFails(fsapi.Exist, vfs.Op{Kind: vfs.OpMkdir, Path: "a/b"})
 	e.batchFails(fsapi.NotDir, vfs.Op{Kind: vfs.OpPut, Path: "a/b/f/g", Parents: true})
@@ -151,7 +152,7 @@ func batchConditions(e *env) {
 	e.batchFails(fsapi.Precondition, put("x", ""), check(vfs.Op{IfChange: a.Change + 1}))
 	e.batchFails(fsapi.Precondition, put("x", ""), check(vfs.Op{IfIno: f + 1}))
 	e.batchFails(fsapi.Precondition, put("x", ""), check(vfs.Op{IfAbsent: true}))
-	e.absent(root, "x")
+	e.wantAbsent(root, "x")
 	ifAbsent := vfs.Op{Kind: vfs.OpPut, Path: "x", Data: []byte("1"), IfAbsent: true}
 	e.batch(ifAbsent)
 	e.batchFails(fsapi.Precondition, ifAbsent)
@@ -160,7 +161,7 @@ func batchConditions(e *env) {
 	e.put(f, []byte("changed"))
 	e.batchFails(fsapi.Precondition, vfs.Op{Kind: vfs.OpRemove, Path: "f", IfChange: a.Change})
 	e.batch(vfs.Op{Kind: vfs.OpRemove, Path: "f", IfChange: e.attr(f).Change})
-	e.absent(root, "f")
+	e.wantAbsent(root, "f")
 }
 
 func batchPut(e *env) {
@@ -170,13 +171,13 @@ func batchPut(e *env) {
 	e.tick()
 	before := e.attr(f)
 	e.batch(vfs.Op{Kind: vfs.OpPut, Path: "f", Data: []byte("new"), Mode: 0o777})
-	e.holds(e.lookup(root, "f"), []byte("new"))
+	e.wantContent(e.lookup(root, "f"), []byte("new"))
 	after := e.attr(e.lookup(root, "f"))
 	e.equal("attributes", []any{after.Mode, after.Size, after.Mtime.After(before.Mtime)}, []any{uint32(0o600), int64(3), true})
 	e.equal("bytes by an open handle", string(e.read(h, 10, 0)), string(pattern(100_000, 1)[:10]))
 	big := string(pattern(1<<20, 3))
 	e.batch(put("big", big))
-	e.holds(e.lookup(root, "big"), []byte(big))
+	e.wantContent(e.lookup(root, "big"), []byte(big))
 	e.batchFails(fsapi.IsDir, vfs.Op{Kind: vfs.OpMkdir, Path: "d"}, put("d", "x"))
 }
 

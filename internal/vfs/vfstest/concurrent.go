@@ -23,8 +23,8 @@ func concurrentTests() []test {
 
 const workers = 8
 
-// together runs do in several goroutines at once and waits for them.
-func (e *env) together(do func(i int)) {
+// inParallel starts do in several goroutines at once and waits for them.
+func (e *env) inParallel(do func(i int)) {
 	var wg sync.WaitGroup
 	start := make(chan struct{})
 	for i := range workers {
@@ -37,12 +37,12 @@ func (e *env) together(do func(i int)) {
 	wg.Wait()
 }
 
-// winners runs do in several goroutines and wants all but one to fail with a
-// kind.
-func (e *env) winners(lose fsapi.Kind, do func(i int) error) {
+// wantOneWinner runs do in several goroutines. Exactly one must succeed, and the others must fail with the
+// kind lose.
+func (e *env) wantOneWinner(lose fsapi.Kind, do func(i int) error) {
 	e.Helper()
 	errs := make([]error, workers)
-	e.together(func(i int) { errs[i] = do(i) })
+	e.inParallel(func(i int) { errs[i] = do(i) })
 	won := 0
 	for _, err := range errs {
 		if err == nil {
@@ -57,21 +57,21 @@ func (e *env) winners(lose fsapi.Kind, do func(i int) error) {
 func concurrentExclusive(e *env) {
 	for round := range 20 {
 		name := fmt.Sprint("f", round)
-		e.winners(fsapi.Exist, func(int) error {
+		e.wantOneWinner(fsapi.Exist, func(int) error {
 			_, f, err := e.fs.Create(e.ctx, fsapi.Root, root, name, vfs.NewNode{Mode: 0o644}, rw|vfs.OpenExcl)
 			if err == nil {
 				err = f.Close()
 			}
 			return err
 		})
-		e.winners(fsapi.NotExist, func(int) error { return e.fs.Unlink(e.ctx, fsapi.Root, root, name) })
+		e.wantOneWinner(fsapi.NotExist, func(int) error { return e.fs.Unlink(e.ctx, fsapi.Root, root, name) })
 	}
 }
 
 func concurrentRename(e *env) {
 	for round := range 20 {
 		f := e.file(root, "f", 0o644)
-		e.winners(fsapi.NotExist, func(i int) error { return e.rename(root, "f", root, fmt.Sprint("to", i), 0) })
+		e.wantOneWinner(fsapi.NotExist, func(i int) error { return e.rename(root, "f", root, fmt.Sprint("to", i), 0) })
 		names := e.names(root)
 		e.equal("names", len(names), 1)
 		e.equal("number", e.lookup(root, names[0]), f)
@@ -83,7 +83,7 @@ func concurrentRename(e *env) {
 func concurrentAppend(e *env) {
 	const rounds = 50
 	f := e.file(root, "f", 0o644)
-	e.together(func(i int) {
+	e.inParallel(func(i int) {
 		h, err := e.fs.Open(e.ctx, fsapi.Root, f, vfs.OpenWrite|vfs.OpenAppend)
 		if err != nil {
 			e.Error(err)
@@ -115,7 +115,7 @@ func concurrentAppend(e *env) {
 
 func concurrentLinks(e *env) {
 	f := e.file(root, "f", 0o644)
-	e.together(func(i int) {
+	e.inParallel(func(i int) {
 		for round := range 20 {
 			name := fmt.Sprintf("l%d-%d", i, round)
 			if _, err := e.fs.Link(e.ctx, fsapi.Root, f, root, name); err != nil {
@@ -132,11 +132,12 @@ func concurrentLinks(e *env) {
 	e.equal("names", len(e.names(root)), 1+workers*10)
 }
 
-// concurrentWriters: each owns every eighth block of 5000 bytes.
+// concurrentWriters has the workers write interleaved, unaligned blocks of one file. No write may disturb its
+// neighbours.
 func concurrentWriters(e *env) {
 	const block, blocks = 5000, 160
 	f := e.file(root, "f", 0o644)
-	e.together(func(i int) {
+	e.inParallel(func(i int) {
 		h, err := e.fs.Open(e.ctx, fsapi.Root, f, rw)
 		if err != nil {
 			e.Error(err)
@@ -163,9 +164,9 @@ func concurrentWriters(e *env) {
 	for b := range blocks {
 		want = append(want, pattern(block, byte(b))...)
 	}
-	e.holds(f, want)
+	e.wantContent(f, want)
 	e.ok(e.fs.Syncfs(e.ctx))
-	e.holds(f, want)
+	e.wantContent(f, want)
 }
 
 // concurrentTree moves directories into each other: none may end up below
@@ -175,7 +176,7 @@ func concurrentTree(e *env) {
 	for i := range workers {
 		dirs = append(dirs, e.dir(root, fmt.Sprint("d", i), 0o755))
 	}
-	e.together(func(i int) {
+	e.inParallel(func(i int) {
 		for round := range 30 {
 			mine := dirs[i+1]
 			from, name, err := e.fs.Parent(e.ctx, mine)
@@ -200,7 +201,7 @@ func concurrentTree(e *env) {
 	}
 }
 
-// orOther is err, or an error of no kind for nil.
+// orOther returns err, or fsapi.Other if err is nil.
 func orOther(err error) error {
 	if err == nil {
 		return fsapi.Other
@@ -222,11 +223,11 @@ func (e *env) visit(d fsapi.Ino, fn func(fsapi.Dirent)) {
 	}
 }
 
-// concurrentHammer has all kinds of calls meet on a few names; afterwards link
-// counts, names and numbers must agree.
+// concurrentHammer races many kinds of calls on a few names. Afterwards the listing, lookups and link counts
+// must agree.
 func concurrentHammer(e *env) {
 	d := e.dir(root, "d", 0o755)
-	e.together(func(i int) {
+	e.inParallel(func(i int) {
 		for round := range 60 {
 			e.hammer(d, uint32(i*1000+round))
 		}
@@ -244,7 +245,7 @@ func concurrentHammer(e *env) {
 	e.equal("links of the directory", e.attr(d).Nlink, uint32(2))
 }
 
-// hammer does one thing to one of few names; failing is fine.
+// hammer makes one call, chosen by x, on a small set of names. It ignores errors, which the races make likely.
 func (e *env) hammer(d fsapi.Ino, x uint32) {
 	x = x*2654435761 + 1
 	a, b := fmt.Sprint("n", x>>8%5), fmt.Sprint("n", x>>16%5)

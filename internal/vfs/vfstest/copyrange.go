@@ -13,14 +13,14 @@ func copyTests() []test {
 		{"copy/sees what is not stored", copyDirty},
 		{"copy/later writes stay apart", copyApart},
 		{"copy/holes", copyHoles},
-		{"copy/holes beside few bytes", copyFew},
+		{"copy/holes beside few bytes", copySmallSparse},
 		{"copy/within a file", copyWithin},
 		{"copy/bounds and handles", copyBounds},
 		{"copy/other file system", copyForeign},
 	}
 }
 
-// copyRange copies and wants all of want bytes to be.
+// copyRange requests a copy of n bytes, and checks that want bytes were copied.
 func (e *env) copyRange(src vfs.File, off int64, dst vfs.File, dstOff, n, want int64) {
 	e.Helper()
 	got, err := src.CopyRange(e.ctx, off, dst, dstOff, n)
@@ -40,10 +40,10 @@ func copyBetween(e *env) {
 		}
 		e.copyRange(src, 12_345, dst, 54_321, 200_001, 200_001)
 		copy(old[54_321:], data[12_345:12_345+200_001])
-		e.becomes(b, dst, old)
+		e.wantAcrossSync(b, dst, old)
 		e.copyRange(src, 0, dst, 299_000, 300_000, 300_000)
-		e.becomes(b, dst, append(old[:299_000], data...))
-		e.becomes(a, src, data)
+		e.wantAcrossSync(b, dst, append(old[:299_000], data...))
+		e.wantAcrossSync(a, src, data)
 		e.unlink(root, "a")
 		e.unlink(root, "b")
 	}
@@ -58,7 +58,7 @@ func copyDirty(e *env) {
 	e.write(src, []byte("fresh"), 50_000)
 	copy(data[50_000:], "fresh")
 	e.copyRange(src, 0, dst, 0, 100_000, 100_000)
-	e.becomes(b, dst, data)
+	e.wantAcrossSync(b, dst, data)
 }
 
 func copyApart(e *env) {
@@ -73,11 +73,11 @@ func copyApart(e *env) {
 	wantA, wantB := slices.Clone(data), slices.Clone(data)
 	copy(wantA[1000:], "src")
 	copy(wantB[1000:], "dst")
-	e.becomes(a, src, wantA)
-	e.becomes(b, dst, wantB)
+	e.wantAcrossSync(a, src, wantA)
+	e.wantAcrossSync(b, dst, wantB)
 	e.ok(src.Close())
 	e.unlink(root, "a")
-	e.becomes(b, dst, wantB)
+	e.wantAcrossSync(b, dst, wantB)
 }
 
 func copyHoles(e *env) {
@@ -89,14 +89,14 @@ func copyHoles(e *env) {
 	e.copyRange(src, 0, dst, 0, 300_000, 300_000)
 	want := make([]byte, 300_000)
 	copy(want[100_000:], pattern(1000, 1))
-	e.becomes(b, dst, want)
+	e.wantAcrossSync(b, dst, want)
 	e.copyRange(src, 200_000, dst, 400_000, 100_000, 100_000)
-	e.becomes(b, dst, append(want, make([]byte, 200_000)...))
+	e.wantAcrossSync(b, dst, append(want, make([]byte, 200_000)...))
 }
 
-// copyFew copies a file that was of a few bytes, which may be stored with the
-// metadata, when it was synced, and has holes since: wholly and in part.
-func copyFew(e *env) {
+// copySmallSparse copies all and parts of a sparse file that was first synced with only a few bytes, which
+// may therefore be stored inline with the metadata.
+func copySmallSparse(e *env) {
 	const size = 100_000
 	a, b := e.file(root, "a", 0o644), e.file(root, "b", 0o644)
 	src, dst := e.open(a, rw), e.open(b, rw)
@@ -114,7 +114,7 @@ func copyFew(e *env) {
 		e.copyRange(src, r[0], dst, r[0], r[1]-r[0], r[1]-r[0])
 		want := pattern(size, 3)
 		copy(want[r[0]:r[1]], data[r[0]:r[1]])
-		e.becomes(b, dst, want)
+		e.wantAcrossSync(b, dst, want)
 
 		e.ok(dst.Truncate(e.ctx, 0))
 		e.copyRange(src, r[0], dst, r[0], r[1]-r[0], r[1]-r[0])
@@ -137,10 +137,10 @@ func copyWithin(e *env) {
 	e.write(h, data, 0)
 	e.copyRange(h, 0, h, 150_000, 50_000, 50_000)
 	want := append(append(slices.Clone(data), make([]byte, 50_000)...), data[:50_000]...)
-	e.becomes(f, h, want)
+	e.wantAcrossSync(f, h, want)
 	_, err := h.CopyRange(e.ctx, 0, h, 10, 100)
 	e.fails(fsapi.Invalid, err)
-	e.becomes(f, h, want)
+	e.wantAcrossSync(f, h, want)
 }
 
 func copyBounds(e *env) {
@@ -151,7 +151,7 @@ func copyBounds(e *env) {
 	e.copyRange(src, 10, dst, 0, 100, 0)
 	e.copyRange(src, 100, dst, 0, 100, 0)
 	e.copyRange(src, 0, dst, 500, 0, 0)
-	e.becomes(b, dst, []byte("89"))
+	e.wantAcrossSync(b, dst, []byte("89"))
 	_, err := src.CopyRange(e.ctx, -1, dst, 0, 1)
 	e.fails(fsapi.Invalid, err)
 	_, err = src.CopyRange(e.ctx, 0, dst, -1, 1)

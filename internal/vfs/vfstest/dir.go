@@ -33,7 +33,7 @@ func dirEntries(e *env) {
 		if typ == fsapi.TypeSymlink {
 			target = "x"
 		}
-		inos[name] = e.mk(fsapi.Root, d, name, vfs.NewNode{Type: typ, Mode: 0o644, Target: target}).Ino
+		inos[name] = e.mknod(fsapi.Root, d, name, vfs.NewNode{Type: typ, Mode: 0o644, Target: target}).Ino
 		want[name] = typ
 	}
 	list := e.entries(d, false)
@@ -58,7 +58,7 @@ func dirAttributes(e *env) {
 	e.symlink(d, "l", "target")
 	e.dir(d, "sub", 0o700)
 	for _, en := range e.entries(d, true) {
-		e.equal("attributes of "+en.Name, still(en.Attr), still(e.attr(en.Ino)))
+		e.equal("attributes of "+en.Name, withoutAtime(en.Attr), withoutAtime(e.attr(en.Ino)))
 	}
 }
 
@@ -132,7 +132,7 @@ func (e *env) page(h vfs.Dir, cookie uint64, n int) []fsapi.Dirent {
 func dirConcurrent(e *env) {
 	d := e.dir(root, "d", 0o755)
 	stay := e.fill(d, "stay", 100)
-	go1 := e.fill(d, "go", 100)
+	toRemove := e.fill(d, "go", 100)
 	h, err := e.fs.OpenDir(e.ctx, fsapi.Root, d)
 	e.ok(err)
 	defer h.Close()
@@ -148,9 +148,9 @@ func dirConcurrent(e *env) {
 			cookie = en.Cookie
 		}
 		for range 3 {
-			if len(go1) > 0 {
-				e.unlink(d, go1[0])
-				go1 = go1[1:]
+			if len(toRemove) > 0 {
+				e.unlink(d, toRemove[0])
+				toRemove = toRemove[1:]
 			}
 		}
 		if round < 100 {

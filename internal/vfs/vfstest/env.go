@@ -18,18 +18,18 @@ const root = fsapi.RootIno
 // rw opens for reading and writing.
 const rw = vfs.OpenRead | vfs.OpenWrite
 
-// patience is how long something that must happen may take.
-const patience = 20 * time.Second
+// waitTimeout limits the wait for an event that must happen.
+const waitTimeout = 20 * time.Second
 
-// Who asks, besides fsapi.Root. Alice and bob share the group staff.
+// The unprivileged callers of the suite. alice and bob share the group staff.
 func alice() *fsapi.Cred { return &fsapi.Cred{Uid: 1000, Gid: 1000, Groups: []uint32{staff}} }
 func bob() *fsapi.Cred   { return &fsapi.Cred{Uid: 1001, Gid: 1001, Groups: []uint32{7, staff}} }
 func carol() *fsapi.Cred { return &fsapi.Cred{Uid: 1002, Gid: 1002} }
 
 const staff = 50
 
-// env is what a case works with. Its methods fail the case where the file
-// system does not do as asked.
+// env holds the volume of one test case. Its helper methods act as root unless they take credentials, and
+// fail the test on an unexpected error unless they return one.
 type env struct {
 	*testing.T
 	ctx  context.Context
@@ -48,7 +48,7 @@ func (e *env) ok(err error) {
 	}
 }
 
-// fails wants an error of a kind.
+// fails checks that err is of the kind want.
 func (e *env) fails(want fsapi.Kind, err error) {
 	e.Helper()
 	switch {
@@ -59,7 +59,7 @@ func (e *env) fails(want fsapi.Kind, err error) {
 	}
 }
 
-// equal compares what is with what should be.
+// equal fails the test if got and want differ. what names the value in the message.
 func (e *env) equal(what string, got, want any) {
 	e.Helper()
 	if d := cmp.Diff(want, got); d != "" {
@@ -67,7 +67,7 @@ func (e *env) equal(what string, got, want any) {
 	}
 }
 
-// tick moves the clock.
+// tick returns once the clock that stamps inodes has advanced.
 func (e *env) tick() {
 	if e.caps.Tick != nil {
 		e.caps.Tick()
@@ -78,8 +78,8 @@ func (e *env) tick() {
 	}
 }
 
-// mk makes an inode as c.
-func (e *env) mk(c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) fsapi.Attr {
+// mknod creates an inode as c.
+func (e *env) mknod(c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) fsapi.Attr {
 	e.Helper()
 	a, err := e.fs.Mknod(e.ctx, c, dir, name, n)
 	e.ok(err)
@@ -89,31 +89,31 @@ func (e *env) mk(c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) fsapi
 // dir makes a directory as root.
 func (e *env) dir(dir fsapi.Ino, name string, mode uint32) fsapi.Ino {
 	e.Helper()
-	return e.dirOf(fsapi.Root, dir, name, mode)
+	return e.dirAs(fsapi.Root, dir, name, mode)
 }
 
-func (e *env) dirOf(c *fsapi.Cred, dir fsapi.Ino, name string, mode uint32) fsapi.Ino {
+func (e *env) dirAs(c *fsapi.Cred, dir fsapi.Ino, name string, mode uint32) fsapi.Ino {
 	e.Helper()
-	return e.mk(c, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: mode}).Ino
+	return e.mknod(c, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: mode}).Ino
 }
 
 // file makes an empty regular file as root.
 func (e *env) file(dir fsapi.Ino, name string, mode uint32) fsapi.Ino {
 	e.Helper()
-	return e.fileOf(fsapi.Root, dir, name, mode)
+	return e.fileAs(fsapi.Root, dir, name, mode)
 }
 
-func (e *env) fileOf(c *fsapi.Cred, dir fsapi.Ino, name string, mode uint32) fsapi.Ino {
+func (e *env) fileAs(c *fsapi.Cred, dir fsapi.Ino, name string, mode uint32) fsapi.Ino {
 	e.Helper()
-	return e.mk(c, dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode}).Ino
+	return e.mknod(c, dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode}).Ino
 }
 
 func (e *env) symlink(dir fsapi.Ino, name, target string) fsapi.Ino {
 	e.Helper()
-	return e.mk(fsapi.Root, dir, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: target}).Ino
+	return e.mknod(fsapi.Root, dir, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: target}).Ino
 }
 
-// open opens as root; the end of the case closes.
+// open opens a file as root. The handle is closed when the test ends.
 func (e *env) open(ino fsapi.Ino, flags vfs.OpenFlags) vfs.File {
 	e.Helper()
 	return e.openAs(fsapi.Root, ino, flags)
@@ -144,7 +144,7 @@ func (e *env) read(f vfs.File, n int, off int64) []byte {
 	return p[:n]
 }
 
-// put gives a file its content.
+// put replaces the content of a file.
 func (e *env) put(ino fsapi.Ino, data []byte) {
 	e.Helper()
 	f := e.open(ino, rw|vfs.OpenTrunc)
@@ -152,7 +152,7 @@ func (e *env) put(ino fsapi.Ino, data []byte) {
 	e.ok(f.Close())
 }
 
-// get is a file's content.
+// get returns the content of a file.
 func (e *env) get(ino fsapi.Ino) []byte {
 	e.Helper()
 	f := e.open(ino, vfs.OpenRead)
@@ -161,14 +161,14 @@ func (e *env) get(ino fsapi.Ino) []byte {
 	return data
 }
 
-// holds wants a file to have some content.
-func (e *env) holds(ino fsapi.Ino, want []byte) {
+// wantContent checks the content of a file.
+func (e *env) wantContent(ino fsapi.Ino, want []byte) {
 	e.Helper()
-	e.same(e.get(ino), want)
+	e.equalBytes(e.get(ino), want)
 }
 
-// same compares bytes and says where they begin to differ.
-func (e *env) same(got, want []byte) {
+// equalBytes fails the test if got and want differ, and reports the first offset at which they do.
+func (e *env) equalBytes(got, want []byte) {
 	e.Helper()
 	if bytes.Equal(got, want) {
 		return
@@ -177,7 +177,7 @@ func (e *env) same(got, want []byte) {
 	for i < min(len(got), len(want)) && got[i] == want[i] {
 		i++
 	}
-	e.Fatalf("%d bytes where %d are due, different from byte %d on: %.16x… for %.16x…", len(got), len(want), i, got[i:], want[i:])
+	e.Fatalf("got %d bytes, want %d; at offset %d got %.16x…, want %.16x…", len(got), len(want), i, got[i:], want[i:])
 }
 
 func (e *env) attr(ino fsapi.Ino) fsapi.Attr {
@@ -187,7 +187,7 @@ func (e *env) attr(ino fsapi.Ino) fsapi.Attr {
 	return a
 }
 
-// lookup is the inode a name leads to.
+// lookup returns the inode that a name refers to.
 func (e *env) lookup(dir fsapi.Ino, name string) fsapi.Ino {
 	e.Helper()
 	a, err := e.fs.Lookup(e.ctx, fsapi.Root, dir, name)
@@ -195,9 +195,8 @@ func (e *env) lookup(dir fsapi.Ino, name string) fsapi.Ino {
 	return a.Ino
 }
 
-// gone wants an inode to be gone, now or soon: what nobody can see may be
-// released in the background.
-func (e *env) gone(ino fsapi.Ino) {
+// awaitStale waits until an unlinked inode has been freed, which may happen in the background.
+func (e *env) awaitStale(ino fsapi.Ino) {
 	e.Helper()
 	for start := time.Now(); ; e.tick() {
 		a, err := e.fs.Getattr(e.ctx, ino)
@@ -205,15 +204,15 @@ func (e *env) gone(ino fsapi.Ino) {
 			e.fails(fsapi.Stale, err)
 			return
 		}
-		e.equal("links of what goes", a.Nlink, uint32(0))
-		if time.Since(start) > patience {
-			e.Fatalf("inode %d does not go", ino)
+		e.equal("links of an unlinked inode", a.Nlink, uint32(0))
+		if time.Since(start) > waitTimeout {
+			e.Fatalf("inode %d was not freed", ino)
 		}
 	}
 }
 
-// absent wants a name not to exist.
-func (e *env) absent(dir fsapi.Ino, name string) {
+// wantAbsent checks that a name does not exist.
+func (e *env) wantAbsent(dir fsapi.Ino, name string) {
 	e.Helper()
 	_, err := e.fs.Lookup(e.ctx, fsapi.Root, dir, name)
 	e.fails(fsapi.NotExist, err)
@@ -268,9 +267,9 @@ func (e *env) names(dir fsapi.Ino) []string {
 	return names
 }
 
-// touched says which times of an inode do changed: a subset of "amc". mtime and
-// ctime must not go back; where they changed, Change must have grown.
-func (e *env) touched(ino fsapi.Ino, do func()) string {
+// changedTimes calls do and returns which of the inode's atime, mtime and ctime have changed, as a subset of
+// "amc". It checks that mtime and ctime do not go back, and that Change grows if either has moved.
+func (e *env) changedTimes(ino fsapi.Ino, do func()) string {
 	e.Helper()
 	e.tick()
 	before := e.attr(ino)
@@ -294,7 +293,7 @@ func (e *env) touched(ino fsapi.Ino, do func()) string {
 	return string(s)
 }
 
-// pattern is n bytes, none of them zero, that differ with seed.
+// pattern returns n bytes determined by seed. None is zero, so they cannot be mistaken for a hole.
 func pattern(n int, seed byte) []byte {
 	p := make([]byte, n)
 	x := uint32(seed) + 1
@@ -305,8 +304,8 @@ func pattern(n int, seed byte) []byte {
 	return p
 }
 
-// still is a without the time of access, which looking changes.
-func still(a fsapi.Attr) fsapi.Attr {
+// withoutAtime clears the access time, which the test's own reads may change.
+func withoutAtime(a fsapi.Attr) fsapi.Attr {
 	a.Atime = time.Time{}
 	return a
 }

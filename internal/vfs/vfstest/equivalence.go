@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// QuotaVolume is a volume with the means to set byte quotas, which vfs.FS lacks.
+// QuotaVolume is a volume with functions to set byte quotas, which vfs.FS lacks.
 type QuotaVolume struct {
 	FS           vfs.FS
 	SetDirQuota  func(dir fsapi.Ino, bytes int64)
@@ -97,9 +97,9 @@ func scenarios() []scenario {
 		{"sticky", "stranger", false, func(f *fixture) { f.setMode("src", 0o1777); f.setMode("dst", 0o1777) }},
 		{"read-only directory", "owner", false, func(f *fixture) { f.setMode("dst", 0o555) }},
 		{"ACLs", "owner stranger", false, func(f *fixture) {
-			f.e.setACL(f.ino("src/file"), accessACL, with(6, 4, 6, 0, entry(vfs.ACLUser, carol().Uid, 6)))
-			f.e.setACL(f.ino("src"), accessACL, with(7, 7, 7, 7, entry(vfs.ACLUser, carol().Uid, 5)))
-			f.e.setACL(f.ino("dst"), defaultACL, with(7, 5, 7, 0, entry(vfs.ACLGroup, staff, 7)))
+			f.e.setACL(f.ino("src/file"), accessACL, newACL(6, 4, 6, 0, aclEntry(vfs.ACLUser, carol().Uid, 6)))
+			f.e.setACL(f.ino("src"), accessACL, newACL(7, 7, 7, 7, aclEntry(vfs.ACLUser, carol().Uid, 5)))
+			f.e.setACL(f.ino("dst"), defaultACL, newACL(7, 5, 7, 0, aclEntry(vfs.ACLGroup, staff, 7)))
 		}},
 		{"retained", "root", false, func(f *fixture) { f.setXattr("src/file", vfs.RetentionXattr, "hold=on") }},
 		{"default retention", "owner", true, func(f *fixture) { f.setXattr("", vfs.PolicyXattr, "retention=governance:1h") }},
@@ -155,7 +155,7 @@ func changes() []namedOp {
 		{"xattr of a directory", xattr("src", "user.a")},
 		{"xattr without a name", xattr("src/file", "user.")},
 		{"bucket settings", xattr("", vfs.BucketXattr)},
-		{"overwrite", vfs.Op{Kind: vfs.OpPut, Path: "src/file", Mode: 0o640, Data: pattern(100, 4)}}, // last: the volumes differ afterwards
+		{"overwrite", vfs.Op{Kind: vfs.OpPut, Path: "src/file", Mode: 0o640, Data: pattern(100, 4)}}, // last, as the volumes differ afterwards
 	}
 }
 
@@ -170,10 +170,10 @@ func newFixture(t *testing.T, vol QuotaVolume, top string, s scenario) *fixture 
 	e := newEnv(t, vol.FS, Caps{})
 	f := &fixture{e, vol, top}
 	dir := e.dir(root, top, 0o777)
-	src, dst := e.dirOf(alice(), dir, "src", 0o777), e.dirOf(alice(), dir, "dst", 0o777)
-	e.dirOf(alice(), src, "dir", 0o755)
-	e.fileOf(alice(), src, path.Base(emptyUpload), 0o644)
-	file, old := e.fileOf(alice(), src, "file", 0o644), e.fileOf(alice(), dst, "old", 0o644)
+	src, dst := e.dirAs(alice(), dir, "src", 0o777), e.dirAs(alice(), dir, "dst", 0o777)
+	e.dirAs(alice(), src, "dir", 0o755)
+	e.fileAs(alice(), src, path.Base(emptyUpload), 0o644)
+	file, old := e.fileAs(alice(), src, "file", 0o644), e.fileAs(alice(), dst, "old", 0o644)
 	if s.dirty {
 		s.setUp(f)
 	}
@@ -299,7 +299,8 @@ func (f *fixture) walk(ino fsapi.Ino, at string, visit func(at string, a fsapi.A
 // describe returns the attributes and content of an inode, and the direction in which each time has moved.
 func (f *fixture) describe(before, a fsapi.Attr) string {
 	e := f.e
-	s := fmt.Sprintf("type %d mode %o owner %d:%d links %d size %d used %d times %d/%d/%d", a.Type, a.Mode, a.Uid, a.Gid, a.Nlink, a.Size, a.Used,
+	s := fmt.Sprintf("type %d mode %o owner %d:%d links %d size %d used %d times %d/%d/%d",
+		a.Type, a.Mode, a.Uid, a.Gid, a.Nlink, a.Size, a.Used,
 		a.Atime.Compare(before.Atime), a.Mtime.Compare(before.Mtime), a.Ctime.Compare(before.Ctime))
 	if a.Type == fsapi.TypeRegular {
 		s += fmt.Sprintf(" crc %x", crc32.ChecksumIEEE(e.read(e.open(a.Ino, vfs.OpenRead|vfs.OpenNoAtime), int(a.Size), 0)))

@@ -77,9 +77,9 @@ func writeHole(e *env) {
 	e.write(h, []byte("y"), 300_000)
 	want := make([]byte, 300_001)
 	want[0], want[300_000] = 'x', 'y'
-	e.same(e.read(h, len(want)+5, 0), want)
+	e.equalBytes(e.read(h, len(want)+5, 0), want)
 	e.ok(h.Sync(e.ctx, false))
-	e.same(e.read(h, len(want)+5, 0), want)
+	e.equalBytes(e.read(h, len(want)+5, 0), want)
 }
 
 func writeBounds(e *env) {
@@ -88,14 +88,14 @@ func writeBounds(e *env) {
 			f := e.file(root, "f", 0o644)
 			data := pattern(size, byte(size))
 			e.put(f, data)
-			e.holds(f, data)
+			e.wantContent(f, data)
 			h := e.open(f, rw)
 			e.ok(h.Sync(e.ctx, false))
 			e.write(h, pattern(3, 1), int64(size-2))
 			data = append(data[:size-2], pattern(3, 1)...)
-			e.holds(f, data)
+			e.wantContent(f, data)
 			e.ok(h.Sync(e.ctx, false))
-			e.holds(f, data)
+			e.wantContent(f, data)
 			e.ok(h.Close())
 			e.unlink(root, "f")
 		}
@@ -108,14 +108,14 @@ func writeFar(e *env) {
 	for i, off := range []int64{1<<31 - 2, 1<<32 - 2, 1 << 40, 1 << 60} {
 		data := pattern(5, byte(i))
 		e.write(h, data, off)
-		e.same(e.read(h, 10, off), data)
+		e.equalBytes(e.read(h, 10, off), data)
 		e.equal("size", e.attr(f).Size, off+5)
 		e.ok(h.Sync(e.ctx, true))
-		e.same(e.read(h, 10, off), data)
-		e.same(e.read(h, 4, off-4), make([]byte, 4))
+		e.equalBytes(e.read(h, 10, off), data)
+		e.equalBytes(e.read(h, 4, off-4), make([]byte, 4))
 	}
 	e.ok(h.Truncate(e.ctx, 1))
-	e.same(e.read(h, 10, 0), []byte{0})
+	e.equalBytes(e.read(h, 10, 0), []byte{0})
 }
 
 func writeTooFar(e *env) {
@@ -150,7 +150,7 @@ func writeSeen(e *env) {
 		attr, err := h.Attr(e.ctx)
 		e.ok(err)
 		e.equal("size", attr.Size, int64(6))
-		e.same(e.read(h, 10, 0), []byte("\x00\x00\x00\x00\x00x"))
+		e.equalBytes(e.read(h, 10, 0), []byte("\x00\x00\x00\x00\x00x"))
 	}
 	list := e.entries(root, true)
 	for _, en := range list {
@@ -167,7 +167,7 @@ func writeBuffer(e *env) {
 	e.write(h, buf, 0)
 	clear(buf)
 	e.ok(h.Sync(e.ctx, false))
-	e.holds(f, want)
+	e.wantContent(f, want)
 }
 
 func truncateZeros(e *env) {
@@ -182,12 +182,12 @@ func truncateZeros(e *env) {
 		e.ok(h.Truncate(e.ctx, 70_001))
 		e.ok(h.Truncate(e.ctx, 200_000))
 		clear(data[70_001:])
-		e.holds(f, data)
+		e.wantContent(f, data)
 		e.ok(h.Sync(e.ctx, false))
-		e.holds(f, data)
+		e.wantContent(f, data)
 		e.ok(h.Truncate(e.ctx, 0))
 		e.write(h, []byte("z"), 10)
-		e.holds(f, []byte("\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00z"))
+		e.wantContent(f, []byte("\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00z"))
 		e.ok(h.Close())
 		e.unlink(root, "f")
 	}
@@ -207,7 +207,7 @@ func openOther(e *env) {
 		fsapi.TypeDirectory: fsapi.IsDir, fsapi.TypeSymlink: fsapi.Loop,
 		fsapi.TypeFIFO: fsapi.NoDevice, fsapi.TypeSocket: fsapi.NoDevice, fsapi.TypeCharDev: fsapi.NoDevice,
 	} {
-		a := e.mk(fsapi.Root, root, string(rune('a'+typ)), vfs.NewNode{Type: typ, Mode: 0o777, Target: map[bool]string{true: "x"}[typ == fsapi.TypeSymlink]})
+		a := e.mknod(fsapi.Root, root, string(rune('a'+typ)), vfs.NewNode{Type: typ, Mode: 0o777, Target: map[bool]string{true: "x"}[typ == fsapi.TypeSymlink]})
 		_, err := e.fs.Open(e.ctx, fsapi.Root, a.Ino, vfs.OpenRead)
 		e.fails(want, err)
 	}
@@ -234,7 +234,7 @@ func syncKeeps(e *env) {
 		part := data[i*100_000 : (i+1)*100_000]
 		e.write(h, part, int64(i*100_000))
 		e.ok(step())
-		e.same(e.read(h, 100_000, int64(i*100_000)), part)
+		e.equalBytes(e.read(h, 100_000, int64(i*100_000)), part)
 	}
 	e.ok(h.Sync(e.ctx, false))
 	e.equal("used", e.attr(f).Used, int64(400_000))

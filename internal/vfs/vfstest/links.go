@@ -31,7 +31,7 @@ func linkTwo(e *env) {
 	e.equal("number and links", []any{a.Ino, a.Nlink}, []any{f, uint32(2)})
 	e.equal("lookup", e.lookup(d, "g"), f)
 	e.put(f, []byte("both"))
-	e.holds(e.lookup(d, "g"), []byte("both"))
+	e.wantContent(e.lookup(d, "g"), []byte("both"))
 	e.link(f, root, "h")
 	e.equal("links", e.attr(f).Nlink, uint32(3))
 }
@@ -56,7 +56,7 @@ func linkErrors(e *env) {
 func linkOthers(e *env) {
 	l := e.symlink(root, "l", "t")
 	e.equal("links of a symlink", e.link(l, root, "m").Nlink, uint32(2))
-	fifo := e.mk(fsapi.Root, root, "p", vfs.NewNode{Type: fsapi.TypeFIFO, Mode: 0o600}).Ino
+	fifo := e.mknod(fsapi.Root, root, "p", vfs.NewNode{Type: fsapi.TypeFIFO, Mode: 0o600}).Ino
 	e.equal("links of a fifo", e.link(fifo, root, "q").Nlink, uint32(2))
 	e.unlink(root, "l")
 	target, err := e.fs.Readlink(e.ctx, l)
@@ -69,9 +69,9 @@ func unlinkNames(e *env) {
 	e.put(f, []byte("x"))
 	e.link(f, root, "g")
 	e.unlink(root, "f")
-	e.absent(root, "f")
+	e.wantAbsent(root, "f")
 	e.equal("links", e.attr(f).Nlink, uint32(1))
-	e.holds(f, []byte("x"))
+	e.wantContent(f, []byte("x"))
 	e.unlink(root, "g")
 	_, err := e.fs.Getattr(e.ctx, f)
 	e.fails(fsapi.Stale, err)
@@ -100,7 +100,7 @@ func rmdirErrors(e *env) {
 	e.unlink(d, "f")
 	e.ok(e.fs.Rmdir(e.ctx, fsapi.Root, d, "sub"))
 	e.ok(e.fs.Rmdir(e.ctx, fsapi.Root, root, "d"))
-	e.absent(root, "d")
+	e.wantAbsent(root, "d")
 }
 
 func rmdirRemoved(e *env) {
@@ -122,5 +122,5 @@ func rmdirRemoved(e *env) {
 		return true
 	}))
 	e.ok(open.Close())
-	e.gone(d)
+	e.awaitStale(d)
 }

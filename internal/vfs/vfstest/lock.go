@@ -16,7 +16,7 @@ func lockTests() []test {
 		{"lock/one owner's ranges split and merge", lockSplit},
 		{"lock/one owner converts", lockConvert},
 		{"lock/to the end of file and beyond", lockEnd},
-		{"lock/asking who refuses", lockAsk},
+		{"lock/asking who refuses", lockGetConflict},
 		{"lock/owners of different doors", lockDoors},
 		{"lock/flush ends an owner's POSIX locks", lockFlush},
 		{"lock/waits", lockWaits},
@@ -48,19 +48,20 @@ func (l locker) lock(t vfs.LockType, start, end int64) vfs.Lock {
 	return vfs.Lock{Owner: l.owner, Type: t, Start: start, End: end, Pid: uint32(l.owner.Owner) + 100}
 }
 
-// set wants a lock to be had or (refused) not.
+// set requests a POSIX lock without waiting. The request must fail with fsapi.WouldBlock if refused is set,
+// and succeed otherwise.
 func (l locker) set(t vfs.LockType, start, end int64, refused bool) {
 	l.Helper()
 	want := fsapi.Other
 	if refused {
 		want = fsapi.WouldBlock
 	}
-	l.either(want, l.h.SetLock(l.ctx, l.lock(t, start, end), false))
+	l.wantResult(want, l.h.SetLock(l.ctx, l.lock(t, start, end), false))
 }
 
-// free wants another's write locks to be possible exactly where free says, a
-// byte a letter: '.' where it is.
-func (l locker) free(pattern string) {
+// wantOthersLocks checks the locks of other owners. pattern has one character for each byte of the file: 'r'
+// for a read lock, 'w' for a write lock and '.' for none.
+func (l locker) wantOthersLocks(pattern string) {
 	l.Helper()
 	for i, c := range pattern {
 		got, err := l.h.GetLock(l.ctx, l.lock(vfs.LockWrite, int64(i), int64(i)))
@@ -91,15 +92,15 @@ func lockSplit(e *env) {
 	a, b := e.locker(f, 1), e.locker(f, 2)
 	a.set(vfs.LockWrite, 0, 9, false)
 	a.set(vfs.LockNone, 3, 4, false)
-	b.free("www..wwwww..")
+	b.wantOthersLocks("www..wwwww..")
 	a.set(vfs.LockRead, 2, 5, false)
-	b.free("wwrrrrwwww..")
+	b.wantOthersLocks("wwrrrrwwww..")
 	a.set(vfs.LockWrite, 2, 5, false)
 	got, err := b.h.GetLock(e.ctx, b.lock(vfs.LockRead, 0, 100))
 	e.ok(err)
 	e.equal("merged range", []int64{got.Start, got.End}, []int64{0, 9})
 	a.set(vfs.LockNone, 0, math.MaxInt64, false)
-	b.free("............")
+	b.wantOthersLocks("............")
 }
 
 func lockConvert(e *env) {
@@ -111,7 +112,7 @@ func lockConvert(e *env) {
 	a.set(vfs.LockRead, 0, 9, false)
 	b.set(vfs.LockRead, 0, 9, false)
 	a.set(vfs.LockWrite, 0, 9, true)
-	b.free("rrrrrrrrrr.")
+	b.wantOthersLocks("rrrrrrrrrr.")
 }
 
 func lockEnd(e *env) {
@@ -126,13 +127,13 @@ func lockEnd(e *env) {
 	a.set(vfs.LockWrite, 50, 150, true)
 }
 
-func lockAsk(e *env) {
+func lockGetConflict(e *env) {
 	f := e.file(root, "f", 0o644)
 	a, b := e.locker(f, 1), e.locker(f, 2)
 	a.set(vfs.LockWrite, 10, 19, false)
 	got, err := b.h.GetLock(e.ctx, b.lock(vfs.LockRead, 0, 100))
 	e.ok(err)
-	e.equal("who refuses", got, a.lock(vfs.LockWrite, 10, 19))
+	e.equal("conflicting lock", got, a.lock(vfs.LockWrite, 10, 19))
 	got, err = a.h.GetLock(e.ctx, a.lock(vfs.LockWrite, 0, 100))
 	e.ok(err)
 	e.equal("type for the holder", got.Type, vfs.LockNone)
@@ -160,21 +161,21 @@ func lockFlush(e *env) {
 	b.set(vfs.LockWrite, 0, 9, false)
 }
 
-// wait begins to wait for a lock.
+// wait starts a blocking lock request, and returns the channel that receives its result.
 func (l locker) wait(ctx context.Context, lock vfs.Lock) <-chan error {
 	done := make(chan error, 1)
 	go func() { done <- l.h.SetLock(ctx, lock, true) }()
 	return done
 }
 
-// soon is what comes from c.
-func (e *env) soon(c <-chan error) error {
+// await receives from c, or fails the test after waitTimeout.
+func (e *env) await(c <-chan error) error {
 	e.Helper()
 	select {
 	case err := <-c:
 		return err
-	case <-time.After(patience):
-		e.Fatal("nothing happens")
+	case <-time.After(waitTimeout):
+		e.Fatal("timed out waiting for a lock")
 		return nil
 	}
 }
@@ -183,27 +184,27 @@ func lockWaits(e *env) {
 	for _, flock := range []bool{false, true} {
 		f := e.file(root, "f", 0o644)
 		a, b := e.locker(f, 1), e.locker(f, 2)
-		mine, his := a.lock(vfs.LockWrite, 0, 9), b.lock(vfs.LockWrite, 5, 20)
-		mine.Flock, his.Flock = flock, flock
-		e.ok(a.h.SetLock(e.ctx, mine, false))
+		held, requested := a.lock(vfs.LockWrite, 0, 9), b.lock(vfs.LockWrite, 5, 20)
+		held.Flock, requested.Flock = flock, flock
+		e.ok(a.h.SetLock(e.ctx, held, false))
 		var released atomic.Bool
 		early := make(chan bool, 1)
 		done := make(chan error, 1)
 		go func() {
-			err := b.h.SetLock(e.ctx, his, true)
+			err := b.h.SetLock(e.ctx, requested, true)
 			early <- !released.Load()
 			done <- err
 		}()
 		e.write(a.h, []byte("x"), 0)
 		released.Store(true)
-		mine.Type = vfs.LockNone
-		e.ok(a.h.SetLock(e.ctx, mine, false))
-		e.ok(e.soon(done))
+		held.Type = vfs.LockNone
+		e.ok(a.h.SetLock(e.ctx, held, false))
+		e.ok(e.await(done))
 		if <-early {
-			e.Fatal("a lock was had while another held it")
+			e.Fatal("a lock was granted while another owner held it")
 		}
-		mine.Type = vfs.LockRead
-		e.fails(fsapi.WouldBlock, a.h.SetLock(e.ctx, mine, false))
+		held.Type = vfs.LockRead
+		e.fails(fsapi.WouldBlock, a.h.SetLock(e.ctx, held, false))
 		e.unlink(root, "f")
 	}
 }
@@ -215,13 +216,13 @@ func lockInterrupted(e *env) {
 	ctx, cancel := context.WithCancel(e.ctx)
 	done := b.wait(ctx, b.lock(vfs.LockWrite, 0, 9))
 	cancel()
-	e.fails(fsapi.Interrupted, e.soon(done))
+	e.fails(fsapi.Interrupted, e.await(done))
 	a.set(vfs.LockNone, 0, 9, false)
 	a.set(vfs.LockWrite, 0, 9, false)
-	a.free(".")
+	a.wantOthersLocks(".")
 }
 
-// lockDeadlock has two owners wait for each other: one of them is refused.
+// lockDeadlock makes two owners wait for each other. One of them must get fsapi.Deadlock.
 func lockDeadlock(e *env) {
 	f, g := e.file(root, "f", 0o644), e.file(root, "g", 0o644)
 	af, bf, ag, bg := e.locker(f, 1), e.locker(f, 2), e.locker(g, 1), e.locker(g, 2)
@@ -236,15 +237,15 @@ func lockDeadlock(e *env) {
 		loser, rest = af, b
 	case err = <-b:
 		loser, rest = bg, a
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		e.Fatal("a deadlock was not found")
 	}
 	e.fails(fsapi.Deadlock, err)
 	loser.set(vfs.LockNone, 0, 9, false)
-	e.ok(e.soon(rest))
+	e.ok(e.await(rest))
 }
 
-// flock is a lock of the whole file.
+// flock returns a request for a whole-file lock, as in flock(2).
 func (l locker) flock(t vfs.LockType) vfs.Lock {
 	k := l.lock(t, 0, math.MaxInt64)
 	k.Flock = true
@@ -265,11 +266,11 @@ func flockOfBothKinds(e *env) {
 	b.set(vfs.LockWrite, 7, 7, true)
 	b.set(vfs.LockNone, 100, 100, false)
 	e.ok(both(vfs.LockWrite))
-	b.free("ww")
+	b.wantOthersLocks("ww")
 	e.fails(fsapi.WouldBlock, b.h.SetLock(e.ctx, b.flock(vfs.LockRead), false))
 	done := b.wait(e.ctx, b.lock(vfs.LockRead, 0, 0))
 	e.ok(both(vfs.LockNone))
-	e.ok(e.soon(done))
+	e.ok(e.await(done))
 }
 
 func flockShare(e *env) {

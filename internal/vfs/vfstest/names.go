@@ -11,7 +11,7 @@ func nameTests() []test {
 	return []test{
 		{"lookup/root", lookupRoot},
 		{"lookup/dots", lookupDots},
-		{"lookup/missing", func(e *env) { e.absent(root, "nothing") }},
+		{"lookup/missing", func(e *env) { e.wantAbsent(root, "nothing") }},
 		{"lookup/in a file", lookupInFile},
 		{"lookup/inode that never was", lookupStale},
 		{"names/255 bytes", nameLongest},
@@ -90,7 +90,7 @@ func nameTooLong(e *env) {
 	long := strings.Repeat("n", fsapi.MaxName+1)
 	d := e.dir(root, "d", 0o755)
 	e.file(root, "f", 0o644)
-	e.everyName(d, long, fsapi.NameTooLong)
+	e.wantNameRefused(d, long, fsapi.NameTooLong)
 }
 
 func nameInvalid(e *env) {
@@ -99,15 +99,15 @@ func nameInvalid(e *env) {
 	for _, bad := range []string{"", "a/b", "/", "a\x00b", "\x00"} {
 		_, err := e.fs.Lookup(e.ctx, fsapi.Root, d, bad)
 		e.fails(fsapi.Invalid, err)
-		e.everyName(d, bad, fsapi.Invalid)
+		e.wantNameRefused(d, bad, fsapi.Invalid)
 	}
 	for _, bad := range []string{".", ".."} {
-		e.everyName(d, bad, fsapi.Invalid)
+		e.wantNameRefused(d, bad, fsapi.Invalid)
 	}
 }
 
-// everyName tries a bad name wherever a call takes one but Lookup.
-func (e *env) everyName(d fsapi.Ino, bad string, want fsapi.Kind) {
+// wantNameRefused checks that every call that creates or removes a name fails with the kind want for bad.
+func (e *env) wantNameRefused(d fsapi.Ino, bad string, want fsapi.Kind) {
 	e.Helper()
 	_, err := e.fs.Mknod(e.ctx, fsapi.Root, d, bad, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o755})
 	e.fails(want, err)
@@ -128,7 +128,7 @@ func nameBytes(e *env) {
 	}
 	e.equal("count", len(e.names(root)), 9)
 	e.unlink(root, "\xff\xfe")
-	e.absent(root, "\xff\xfe")
+	e.wantAbsent(root, "\xff\xfe")
 	e.lookup(root, "\xc0\xaf")
 }
 

@@ -20,10 +20,10 @@ func orphanUse(e *env) {
 	h := e.open(f, rw)
 	e.write(h, pattern(100_000, 1), 0)
 	e.unlink(root, "f")
-	e.same(e.read(h, 100_000, 0), pattern(100_000, 1))
+	e.equalBytes(e.read(h, 100_000, 0), pattern(100_000, 1))
 	e.write(h, pattern(100_000, 2), 50_000)
 	e.ok(h.Sync(e.ctx, false))
-	e.same(e.read(h, 200_000, 50_000), pattern(100_000, 2))
+	e.equalBytes(e.read(h, 200_000, 50_000), pattern(100_000, 2))
 	e.ok(h.Truncate(e.ctx, 10))
 	e.ok(h.Allocate(e.ctx, 0, 0, 20))
 	a, err := h.Attr(e.ctx)
@@ -38,7 +38,7 @@ func orphanEnd(e *env) {
 	e.ok(a.Close())
 	e.equal("links", e.attr(f).Nlink, uint32(0))
 	e.ok(b.Close())
-	e.gone(f)
+	e.awaitStale(f)
 	_, err := e.fs.Open(e.ctx, fsapi.Root, f, rw)
 	e.fails(fsapi.Stale, err)
 }
@@ -51,7 +51,7 @@ func orphanName(e *env) {
 	f := e.file(root, "f", 0o644)
 	e.put(f, []byte("new"))
 	e.equal("bytes of the orphan", string(e.read(h, 9, 0)), "old")
-	e.holds(e.lookup(root, "f"), []byte("new"))
+	e.wantContent(e.lookup(root, "f"), []byte("new"))
 	if f == old {
 		e.Fatal("the number of an orphan was used again")
 	}

@@ -17,14 +17,14 @@ func permTests() []test {
 		{"access/directories", accessDirectories},
 		{"access/handles keep what they may", accessHandles},
 		{"access/checked callers", accessChecked},
-		{"chmod/who may", chmodWho},
-		{"chown/who may", chownWho},
-		{"utimes/who may", utimesWho},
+		{"chmod/who may", chmodPermissions},
+		{"chown/who may", chownPermissions},
+		{"utimes/who may", utimesPermissions},
 		{"sticky/unlink, rmdir, rename", stickyRemove},
 	}
 }
 
-// may is Access.
+// may reports whether Access grants c all permissions in want.
 func (e *env) may(c *fsapi.Cred, ino fsapi.Ino, want uint32) bool {
 	e.Helper()
 	err := e.fs.Access(e.ctx, c, ino, want)
@@ -34,8 +34,9 @@ func (e *env) may(c *fsapi.Cred, ino fsapi.Ino, want uint32) bool {
 	return err == nil
 }
 
-// accesses is the set of 4, 2, 1 that c has singly.
-func (e *env) accesses(c *fsapi.Cred, ino fsapi.Ino) uint32 {
+// permissions returns the bits for read (4), write (2) and execute (1) that c is granted when it requests
+// each separately.
+func (e *env) permissions(c *fsapi.Cred, ino fsapi.Ino) uint32 {
 	e.Helper()
 	set := uint32(0)
 	for _, one := range []uint32{4, 2, 1} {
@@ -51,9 +52,9 @@ func accessClasses(e *env) {
 	e.ok(e.chown(fsapi.Root, f, 1000, staff))
 	for mode := uint32(0); mode < 0o1000; mode += 0o37 {
 		e.ok(e.chmod(fsapi.Root, f, mode))
-		e.equal("owner", e.accesses(alice(), f), mode>>6&7)
-		e.equal("group", e.accesses(bob(), f), mode>>3&7)
-		e.equal("other", e.accesses(carol(), f), mode&7)
+		e.equal("owner", e.permissions(alice(), f), mode>>6&7)
+		e.equal("group", e.permissions(bob(), f), mode>>3&7)
+		e.equal("other", e.permissions(carol(), f), mode&7)
 	}
 }
 
@@ -61,16 +62,16 @@ func accessGroups(e *env) {
 	f := e.file(root, "f", 0o040)
 	for gid, want := range map[uint32]uint32{1001: 4, 7: 4, staff: 4, 51: 0} {
 		e.ok(e.chown(fsapi.Root, f, 0, gid))
-		e.equal("bob", e.accesses(bob(), f), want)
+		e.equal("bob", e.permissions(bob(), f), want)
 	}
 }
 
 func accessRoot(e *env) {
 	f := e.file(root, "f", 0)
-	e.equal("file without execute bits", e.accesses(fsapi.Root, f), uint32(6))
+	e.equal("file without execute bits", e.permissions(fsapi.Root, f), uint32(6))
 	e.ok(e.chmod(fsapi.Root, f, 0o001))
-	e.equal("file with one execute bit", e.accesses(fsapi.Root, f), uint32(7))
-	e.equal("directory", e.accesses(fsapi.Root, e.dir(root, "d", 0)), uint32(7))
+	e.equal("file with one execute bit", e.permissions(fsapi.Root, f), uint32(7))
+	e.equal("directory", e.permissions(fsapi.Root, e.dir(root, "d", 0)), uint32(7))
 }
 
 func accessNone(e *env) {
@@ -118,15 +119,15 @@ func accessDirectories(e *env) {
 			return fsapi.Access
 		}
 		_, err := e.fs.Lookup(e.ctx, alice(), d, "f")
-		e.either(kind(1), err)
+		e.wantResult(kind(1), err)
 		h, err := e.fs.OpenDir(e.ctx, alice(), d)
-		e.either(kind(4), err)
+		e.wantResult(kind(4), err)
 		if err == nil {
 			e.ok(h.Close())
 		}
 		_, err = e.fs.Mknod(e.ctx, alice(), d, "new", vfs.NewNode{Type: fsapi.TypeFIFO})
-		e.either(kind(3), err)
-		e.either(kind(3), e.fs.Rename(e.ctx, alice(), d, "f", d, "g", 0))
+		e.wantResult(kind(3), err)
+		e.wantResult(kind(3), e.fs.Rename(e.ctx, alice(), d, "f", d, "g", 0))
 		if bits&3 == 3 {
 			e.ok(e.fs.Unlink(e.ctx, alice(), d, "new"))
 			e.ok(e.fs.Rename(e.ctx, alice(), d, "g", d, "f", 0))
@@ -135,8 +136,8 @@ func accessDirectories(e *env) {
 	e.equal("f", e.lookup(d, "f"), f)
 }
 
-// either wants success for fsapi.Other, else the kind.
-func (e *env) either(want fsapi.Kind, err error) {
+// wantResult checks that err is of the kind want, or nil if want is fsapi.Other.
+func (e *env) wantResult(want fsapi.Kind, err error) {
 	e.Helper()
 	if want == fsapi.Other {
 		e.ok(err)
@@ -147,7 +148,7 @@ func (e *env) either(want fsapi.Kind, err error) {
 
 func accessHandles(e *env) {
 	d := e.dir(root, "d", 0o777)
-	f := e.fileOf(alice(), d, "f", 0o600)
+	f := e.fileAs(alice(), d, "f", 0o600)
 	h := e.openAs(alice(), f, rw)
 	e.ok(e.chmod(fsapi.Root, f, 0))
 	e.ok(e.chown(fsapi.Root, f, 0, 0))
@@ -165,12 +166,12 @@ func accessChecked(e *env) {
 	e.ok(err)
 	h := e.openAs(c, f, rw)
 	e.write(h, []byte("x"), 0)
-	a := e.mk(c, d, "g", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600})
+	a := e.mknod(c, d, "g", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600})
 	e.equal("owner", a.Uid, uint32(1000))
 	e.ok(e.chmod(c, f, 0o600))
 }
 
-func chmodWho(e *env) {
+func chmodPermissions(e *env) {
 	f := e.file(root, "f", 0o666)
 	e.ok(e.chown(fsapi.Root, f, 1000, 1000))
 	e.ok(e.chmod(alice(), f, 0o640))
@@ -178,7 +179,7 @@ func chmodWho(e *env) {
 	e.ok(e.chmod(fsapi.Root, f, 0o600))
 }
 
-func chownWho(e *env) {
+func chownPermissions(e *env) {
 	f := e.file(root, "f", 0o666)
 	e.ok(e.chown(fsapi.Root, f, 1000, 1000))
 	to := func(c *fsapi.Cred, s vfs.SetAttr) error { return e.setattr(c, f, s) }
@@ -191,7 +192,7 @@ func chownWho(e *env) {
 	e.ok(to(fsapi.Root, vfs.SetAttr{Uid: new(uint32(1001)), Gid: new(uint32(7))}))
 }
 
-func utimesWho(e *env) {
+func utimesPermissions(e *env) {
 	f := e.file(root, "f", 0o644)
 	e.ok(e.chown(fsapi.Root, f, 1000, staff))
 	when := time.Unix(5, 0)
@@ -219,16 +220,16 @@ func stickyRemove(e *env) {
 			want = fsapi.NotPermitted
 		}
 		e.ok(e.chown(fsapi.Root, e.file(d, "f", 0o666), own.file, 0))
-		e.either(want, e.fs.Rename(e.ctx, bob(), d, "f", d, "g", 0))
+		e.wantResult(want, e.fs.Rename(e.ctx, bob(), d, "f", d, "g", 0))
 		name := "f"
 		if own.ok {
 			name = "g"
 		}
-		e.fileOf(bob(), d, "mine", 0o666)
-		e.either(want, e.fs.Rename(e.ctx, bob(), d, "mine", d, name, 0))
-		e.either(want, e.fs.Unlink(e.ctx, bob(), d, name))
+		e.fileAs(bob(), d, "mine", 0o666)
+		e.wantResult(want, e.fs.Rename(e.ctx, bob(), d, "mine", d, name, 0))
+		e.wantResult(want, e.fs.Unlink(e.ctx, bob(), d, name))
 		e.ok(e.chown(fsapi.Root, e.dir(d, "sub", 0o777), own.file, 0))
-		e.either(want, e.fs.Rmdir(e.ctx, bob(), d, "sub"))
+		e.wantResult(want, e.fs.Rmdir(e.ctx, bob(), d, "sub"))
 		for _, left := range e.names(d) {
 			if e.fs.Rmdir(e.ctx, fsapi.Root, d, left) != nil {
 				e.unlink(d, left)

@@ -27,7 +27,7 @@ func renameTests() []test {
 	}
 }
 
-// renameMatrix replaces each kind of thing by each other.
+// renameMatrix renames each kind of inode over each kind. "empty" and "full" are directories.
 func renameMatrix(e *env) {
 	kinds := []string{"file", "link", "fifo", "empty", "full"}
 	want := func(from, to string) fsapi.Kind {
@@ -45,8 +45,8 @@ func renameMatrix(e *env) {
 	for _, from := range kinds {
 		for _, to := range kinds {
 			d := e.dir(root, from+to, 0o755)
-			src := e.thing(d, "from", from)
-			dst := e.thing(d, "to", to)
+			src := e.createKind(d, "from", from)
+			dst := e.createKind(d, "to", to)
 			err := e.rename(d, "from", d, "to", 0)
 			if kind := want(from, to); kind != fsapi.Other {
 				e.fails(kind, err)
@@ -63,8 +63,8 @@ func renameMatrix(e *env) {
 	}
 }
 
-// thing makes something of a kind that renameMatrix knows.
-func (e *env) thing(d fsapi.Ino, name, kind string) fsapi.Ino {
+// createKind creates an inode of one of the kinds in renameMatrix.
+func (e *env) createKind(d fsapi.Ino, name, kind string) fsapi.Ino {
 	e.Helper()
 	switch kind {
 	case "file":
@@ -72,7 +72,7 @@ func (e *env) thing(d fsapi.Ino, name, kind string) fsapi.Ino {
 	case "link":
 		return e.symlink(d, name, "x")
 	case "fifo":
-		return e.mk(fsapi.Root, d, name, vfs.NewNode{Type: fsapi.TypeFIFO, Mode: 0o644}).Ino
+		return e.mknod(fsapi.Root, d, name, vfs.NewNode{Type: fsapi.TypeFIFO, Mode: 0o644}).Ino
 	case "full":
 		n := e.dir(d, name, 0o755)
 		e.file(n, "in", 0o644)
@@ -85,10 +85,10 @@ func renameNew(e *env) {
 	f, d := e.file(root, "f", 0o644), e.dir(root, "d", 0o755)
 	e.put(f, []byte("content"))
 	e.ok(e.rename(root, "f", d, "g", 0))
-	e.absent(root, "f")
+	e.wantAbsent(root, "f")
 	e.equal("number", e.lookup(d, "g"), f)
 	e.equal("links", e.attr(f).Nlink, uint32(1))
-	e.holds(f, []byte("content"))
+	e.wantContent(f, []byte("content"))
 }
 
 func renameReplaces(e *env) {
@@ -97,8 +97,8 @@ func renameReplaces(e *env) {
 	e.put(g, []byte("old"))
 	e.link(g, root, "other")
 	e.ok(e.rename(root, "f", root, "g", 0))
-	e.holds(e.lookup(root, "g"), []byte("new"))
-	e.holds(e.lookup(root, "other"), []byte("old"))
+	e.wantContent(e.lookup(root, "g"), []byte("new"))
+	e.wantContent(e.lookup(root, "other"), []byte("old"))
 	e.equal("links", e.attr(g).Nlink, uint32(1))
 }
 
@@ -178,7 +178,7 @@ func renameNoReplace(e *env) {
 	e.equal("g", e.lookup(root, "g"), g)
 	e.ok(e.rename(root, "f", root, "h", vfs.RenameNoReplace))
 	e.equal("h", e.lookup(root, "h"), f)
-	e.absent(root, "f")
+	e.wantAbsent(root, "f")
 }
 
 func renameExchange(e *env) {
@@ -229,7 +229,7 @@ func renameMissing(e *env) {
 
 func renamePermissions(e *env) {
 	open, shut := e.dir(root, "open", 0o777), e.dir(root, "shut", 0o755)
-	e.fileOf(alice(), open, "f", 0o644)
+	e.fileAs(alice(), open, "f", 0o644)
 	e.file(shut, "g", 0o666)
 	mv := func(from fsapi.Ino, name string, to fsapi.Ino, as string) error {
 		return e.fs.Rename(e.ctx, alice(), from, name, to, as, 0)

@@ -10,64 +10,63 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Retainer is an FS that can keep files from being changed.
+// Retainer is a file system that supports retention periods and legal holds, which make a file immutable.
 type Retainer interface {
 	vfs.FS
 	Retention(ctx context.Context, ino fsapi.Ino) (policy.Retained, error)
 	SetRetention(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, r policy.Retained, override policy.Override) error
 }
 
-// RunRetention runs the cases about retention, each on what open returns, as
-// Run does.
+// RunRetention tests retention periods and legal holds. open is as for Run.
 func RunRetention(t *testing.T, open func(t *testing.T) Retainer, caps Caps) {
 	for _, tc := range []struct {
 		name string
-		run  func(e *keepEnv)
+		run  func(e *retentionEnv)
 	}{
-		{"every change is refused", keepRefuses},
-		{"an open handle is refused", keepOpenHandle},
-		{"what may still be done", keepAllows},
-		{"only grows", keepGrows},
-		{"legal hold", keepHold},
-		{"moved by a door that keeps versions", keepMoves},
-		{"as an attribute", keepXattr},
-		{"read-only commits", keepCommits},
-		{"who may", keepWho},
-		{"files only", keepFiles},
+		{"every change is refused", retentionRefuses},
+		{"an open handle is refused", retentionOpenHandle},
+		{"what may still be done", retentionAllows},
+		{"only grows", retentionOnlyExtends},
+		{"legal hold", retentionLegalHold},
+		{"moved by a door that keeps versions", retentionMoves},
+		{"as an attribute", retentionXattr},
+		{"read-only commits", retentionStartsOnChmod},
+		{"who may", retentionPermissions},
+		{"files only", retentionFilesOnly},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if why := caps.Skip[tc.name]; why != "" {
 				t.Skip(why)
 			}
 			fs := open(t)
-			tc.run(&keepEnv{newEnv(t, fs, caps), fs})
+			tc.run(&retentionEnv{newEnv(t, fs, caps), fs})
 		})
 	}
 }
 
-type keepEnv struct {
+type retentionEnv struct {
 	*env
-	keep Retainer
+	retainer Retainer
 }
 
-// until is retention for some hours from now.
-func until(mode policy.RetentionMode, hours int) policy.Retained {
+// retainFor returns a retention that ends the given number of hours from now.
+func retainFor(mode policy.RetentionMode, hours int) policy.Retained {
 	return policy.Retained{Mode: mode, Until: time.Now().Add(time.Duration(hours) * time.Hour).UTC().Truncate(time.Second)}
 }
 
-// kept makes a file under retention in a directory of its own.
-func (e *keepEnv) kept(r policy.Retained) (dir, ino fsapi.Ino) {
+// retainedFile creates the file d/f with the retention r.
+func (e *retentionEnv) retainedFile(r policy.Retained) (dir, ino fsapi.Ino) {
 	e.Helper()
 	dir = e.dir(root, "d", 0o777)
 	ino = e.file(dir, "f", 0o644)
 	e.put(ino, []byte("content"))
 	e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, ino, "user.a", []byte("b"), 0))
-	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, ino, r, policy.Override{}))
+	e.ok(e.retainer.SetRetention(e.ctx, fsapi.Root, ino, r, policy.Override{}))
 	return dir, ino
 }
 
-func keepRefuses(e *keepEnv) {
-	d, f := e.kept(until(policy.Compliance, 1))
+func retentionRefuses(e *retentionEnv) {
+	d, f := e.retainedFile(retainFor(policy.Compliance, 1))
 	other := e.file(d, "other", 0o644)
 	e.dir(root, "free", 0o755)
 	open := func(flags vfs.OpenFlags) error {
@@ -90,11 +89,11 @@ func keepRefuses(e *keepEnv) {
 		"extend":                     e.truncate(fsapi.Root, f, 100),
 		"chmod":                      e.chmod(fsapi.Root, f, 0o600),
 		"chown":                      e.chown(fsapi.Root, f, 1, 1),
-		"mtime":                      second(e.fs.Setattr(e.ctx, fsapi.Root, f, vfs.SetAttr{Mtime: &now})),
+		"mtime":                      errorOf(e.fs.Setattr(e.ctx, fsapi.Root, f, vfs.SetAttr{Mtime: &now})),
 		"setxattr":                   e.fs.Setxattr(e.ctx, fsapi.Root, f, "user.a", []byte("c"), 0),
 		"removexattr":                e.fs.Removexattr(e.ctx, fsapi.Root, f, "user.a"),
 		"policy":                     e.fs.Setxattr(e.ctx, fsapi.Root, f, vfs.PolicyXattr, []byte("ack=async"), 0),
-		"link":                       second(e.fs.Link(e.ctx, fsapi.Root, f, d, "g")),
+		"link":                       errorOf(e.fs.Link(e.ctx, fsapi.Root, f, d, "g")),
 		"unlink":                     e.fs.Unlink(e.ctx, fsapi.Root, d, "f"),
 		"rename":                     e.rename(d, "f", d, "g", 0),
 		"rename over":                e.rename(d, "other", d, "f", 0),
@@ -110,34 +109,34 @@ func keepRefuses(e *keepEnv) {
 		"rename the directory":       e.rename(root, "d", root, "e", 0),
 		"exchange the directory":     e.rename(root, "free", root, "d", vfs.RenameExchange),
 		"batch rename the directory": batch(vfs.Op{Kind: vfs.OpRename, Path: "d", To: "free/d"}),
-		"the directory":              notEmpty(e.fs.Rmdir(e.ctx, fsapi.Root, root, "d")),
-		"batch of directory":         notEmpty(batch(vfs.Op{Kind: vfs.OpRemove, Path: "d"})),
+		"the directory":              notEmptyAsImmutable(e.fs.Rmdir(e.ctx, fsapi.Root, root, "d")),
+		"batch of directory":         notEmptyAsImmutable(batch(vfs.Op{Kind: vfs.OpRemove, Path: "d"})),
 	} {
 		if err == nil || fsapi.KindOf(err) != fsapi.Immutable {
 			e.Errorf("%s: %v", name, err)
 		}
 	}
 	e.equal("names", e.names(d), []string{"f", "other"})
-	e.holds(f, []byte("content"))
+	e.wantContent(f, []byte("content"))
 	e.equal("the other", e.lookup(d, "other"), other)
 }
 
-// second is the error of a call that gives something else, too.
-func second[T any](_ T, err error) error { return err }
+// errorOf returns the error of a call that has two results.
+func errorOf[T any](_ T, err error) error { return err }
 
-// notEmpty takes fsapi.NotEmpty for the refusal that it is.
-func notEmpty(err error) error {
+// notEmptyAsImmutable maps fsapi.NotEmpty to fsapi.Immutable. Either protects the directory of a retained file.
+func notEmptyAsImmutable(err error) error {
 	if err != nil && fsapi.KindOf(err) == fsapi.NotEmpty {
 		return fsapi.Immutable
 	}
 	return err
 }
 
-func keepOpenHandle(e *keepEnv) {
+func retentionOpenHandle(e *retentionEnv) {
 	f := e.file(root, "f", 0o644)
 	h := e.open(f, rw)
 	e.write(h, []byte("before"), 0)
-	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, f, until(policy.Compliance, 1), policy.Override{}))
+	e.ok(e.retainer.SetRetention(e.ctx, fsapi.Root, f, retainFor(policy.Compliance, 1), policy.Override{}))
 	_, err := h.WriteAt(e.ctx, []byte("after"), 0)
 	e.fails(fsapi.Immutable, err)
 	e.fails(fsapi.Immutable, h.Truncate(e.ctx, 0))
@@ -149,11 +148,11 @@ func keepOpenHandle(e *keepEnv) {
 	_, err = src.CopyRange(e.ctx, 0, h, 0, 5)
 	e.fails(fsapi.Immutable, err)
 	e.ok(h.Sync(e.ctx, false))
-	e.holds(f, []byte("before"))
+	e.wantContent(f, []byte("before"))
 }
 
-func keepAllows(e *keepEnv) {
-	d, f := e.kept(until(policy.Compliance, 1))
+func retentionAllows(e *retentionEnv) {
+	d, f := e.retainedFile(retainFor(policy.Compliance, 1))
 	now := time.Now()
 	_, err := e.fs.Setattr(e.ctx, fsapi.Root, f, vfs.SetAttr{Atime: &now})
 	e.ok(err)
@@ -167,26 +166,26 @@ func keepAllows(e *keepEnv) {
 	e.put(to.Ino(), []byte("a copy is not under retention"))
 }
 
-func keepGrows(e *keepEnv) {
-	_, f := e.kept(until(policy.Governance, 2))
+func retentionOnlyExtends(e *retentionEnv) {
+	_, f := e.retainedFile(retainFor(policy.Governance, 2))
 	set := func(r policy.Retained, override bool) error {
-		return e.keep.SetRetention(e.ctx, fsapi.Root, f, r, policy.Override{Governance: override, Hold: true})
+		return e.retainer.SetRetention(e.ctx, fsapi.Root, f, r, policy.Override{Governance: override, Hold: true})
 	}
-	e.ok(set(until(policy.Governance, 3), false))
-	e.fails(fsapi.Immutable, set(until(policy.Governance, 1), false))
+	e.ok(set(retainFor(policy.Governance, 3), false))
+	e.fails(fsapi.Immutable, set(retainFor(policy.Governance, 1), false))
 	e.fails(fsapi.Immutable, set(policy.Retained{}, false))
-	e.ok(set(until(policy.Governance, 1), true))
+	e.ok(set(retainFor(policy.Governance, 1), true))
 	e.ok(set(policy.Retained{}, true))
 	e.put(f, []byte("free"))
-	e.ok(set(until(policy.Compliance, 2), false))
-	e.fails(fsapi.Immutable, set(until(policy.Compliance, 1), true))
+	e.ok(set(retainFor(policy.Compliance, 2), false))
+	e.fails(fsapi.Immutable, set(retainFor(policy.Compliance, 1), true))
 	e.fails(fsapi.Immutable, set(policy.Retained{}, true))
-	e.fails(fsapi.Immutable, set(until(policy.Governance, 9), true))
-	e.ok(set(until(policy.Compliance, 3), false))
+	e.fails(fsapi.Immutable, set(retainFor(policy.Governance, 9), true))
+	e.ok(set(retainFor(policy.Compliance, 3), false))
 }
 
-func keepMoves(e *keepEnv) {
-	d, f := e.kept(until(policy.Compliance, 1))
+func retentionMoves(e *retentionEnv) {
+	d, f := e.retainedFile(retainFor(policy.Compliance, 1))
 	move := func(from, to string, retained bool) error {
 		_, err := e.fs.Batch(e.ctx, fsapi.Root, []vfs.Op{{Kind: vfs.OpRename, Path: from, To: to, MayMoveRetained: retained}})
 		return err
@@ -199,22 +198,22 @@ func keepMoves(e *keepEnv) {
 	e.fails(fsapi.Immutable, e.fs.Unlink(e.ctx, fsapi.Root, d, "g"))
 }
 
-func keepHold(e *keepEnv) {
-	d, f := e.kept(policy.Retained{Hold: true})
+func retentionLegalHold(e *retentionEnv) {
+	d, f := e.retainedFile(policy.Retained{Hold: true})
 	e.fails(fsapi.Immutable, e.fs.Unlink(e.ctx, fsapi.Root, d, "f"))
-	r, err := e.keep.Retention(e.ctx, f)
+	r, err := e.retainer.Retention(e.ctx, f)
 	e.ok(err)
 	e.equal("retention", r, policy.Retained{Hold: true})
-	e.fails(fsapi.Immutable, e.keep.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, policy.Override{Governance: true}))
-	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, policy.Override{Hold: true}))
+	e.fails(fsapi.Immutable, e.retainer.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, policy.Override{Governance: true}))
+	e.ok(e.retainer.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, policy.Override{Hold: true}))
 	e.ok(e.fs.Unlink(e.ctx, fsapi.Root, d, "f"))
 }
 
-func keepXattr(e *keepEnv) {
+func retentionXattr(e *retentionEnv) {
 	f := e.file(root, "f", 0o644)
 	_, err := e.fs.Getxattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr)
 	e.fails(fsapi.NoAttr, err)
-	want := until(policy.Governance, 1)
+	want := retainFor(policy.Governance, 1)
 	e.fails(fsapi.Invalid, e.fs.Setxattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr, []byte("for ever"), 0))
 	e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr, []byte(want.String()), 0))
 	v, err := e.fs.Getxattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr)
@@ -225,20 +224,20 @@ func keepXattr(e *keepEnv) {
 	e.equal("names", names, []string{vfs.RetentionXattr})
 	e.fails(fsapi.Immutable, e.fs.Removexattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr))
 	e.fails(fsapi.Immutable, e.truncate(fsapi.Root, f, 1))
-	e.ok(e.keep.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, policy.Override{Governance: true}))
+	e.ok(e.retainer.SetRetention(e.ctx, fsapi.Root, f, policy.Retained{}, policy.Override{Governance: true}))
 	_, err = e.fs.Getxattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr)
 	e.fails(fsapi.NoAttr, err)
 	e.ok(e.truncate(fsapi.Root, f, 1))
 }
 
-func keepCommits(e *keepEnv) {
+func retentionStartsOnChmod(e *retentionEnv) {
 	d := e.dir(root, "d", 0o777)
 	e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, d, vfs.PolicyXattr, []byte("retention=compliance:24h"), 0))
-	f := e.fileOf(alice(), d, "f", 0o644)
+	f := e.fileAs(alice(), d, "f", 0o644)
 	e.put(f, []byte("1"))
-	e.put(f, []byte("2")) // as long as it is not committed
+	e.put(f, []byte("2")) // retention begins only when the file is made read-only
 	e.ok(e.chmod(alice(), f, 0o444))
-	r, err := e.keep.Retention(e.ctx, f)
+	r, err := e.retainer.Retention(e.ctx, f)
 	e.ok(err)
 	e.equal("mode", r.Mode, policy.Compliance)
 	if left := time.Until(r.Until); left < 23*time.Hour || left > 25*time.Hour {
@@ -253,14 +252,14 @@ func keepCommits(e *keepEnv) {
 	e.ok(e.chmod(fsapi.Root, free, 0o644))
 }
 
-func keepWho(e *keepEnv) {
-	f := e.fileOf(alice(), e.dir(root, "d", 0o777), "f", 0o666)
+func retentionPermissions(e *retentionEnv) {
+	f := e.fileAs(alice(), e.dir(root, "d", 0o777), "f", 0o666)
 	set := func(c *fsapi.Cred, r policy.Retained, override bool) error {
-		return e.keep.SetRetention(e.ctx, c, f, r, policy.Override{Governance: override, Hold: true})
+		return e.retainer.SetRetention(e.ctx, c, f, r, policy.Override{Governance: override, Hold: true})
 	}
-	e.fails(fsapi.NotPermitted, set(bob(), until(policy.Governance, 1), false))
+	e.fails(fsapi.NotPermitted, set(bob(), retainFor(policy.Governance, 1), false))
 	e.fails(fsapi.NotPermitted, set(alice(), policy.Retained{Hold: true}, false))
-	e.ok(set(alice(), until(policy.Governance, 1), false))
+	e.ok(set(alice(), retainFor(policy.Governance, 1), false))
 	e.fails(fsapi.NotPermitted, set(alice(), policy.Retained{}, true))
 	token := &fsapi.Cred{Unprivileged: true}
 	e.fails(fsapi.NotPermitted, set(token, policy.Retained{}, true))
@@ -270,9 +269,9 @@ func keepWho(e *keepEnv) {
 	e.ok(set(fsapi.Root, policy.Retained{}, false))
 }
 
-func keepFiles(e *keepEnv) {
+func retentionFilesOnly(e *retentionEnv) {
 	d, l := e.dir(root, "d", 0o777), e.symlink(root, "l", "x")
 	for _, ino := range []fsapi.Ino{d, l} {
-		e.fails(fsapi.Invalid, e.keep.SetRetention(e.ctx, fsapi.Root, ino, until(policy.Governance, 1), policy.Override{}))
+		e.fails(fsapi.Invalid, e.retainer.SetRetention(e.ctx, fsapi.Root, ino, retainFor(policy.Governance, 1), policy.Override{}))
 	}
 }

@@ -14,7 +14,7 @@ func seekTests() []test {
 	}
 }
 
-// seek wants Seek to answer want, or fsapi.NoDevice for -1.
+// seek checks that Seek returns want, or fails with fsapi.NoDevice (ENXIO) if want is -1.
 func (e *env) seek(h vfs.File, off int64, hole bool, want int64) {
 	e.Helper()
 	got, err := h.Seek(e.ctx, off, hole)
@@ -74,8 +74,7 @@ func seekAllHole(e *env) {
 	e.seek(h, 1<<49, true, 1<<49)
 }
 
-// seekPreallocated: whether preallocated ranges are data is up to the
-// implementation, but what it says must hold together.
+// seekPreallocated allows preallocated ranges to count as either data or holes. Written bytes must count as data.
 func seekPreallocated(e *env) {
 	const mib = 1 << 20
 	h := e.open(e.file(root, "f", 0o644), rw)

@@ -8,22 +8,21 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Snapshotter is an FS that can take snapshots, which are then below
-// .strake/snapshots.
+// Snapshotter is a file system that can take snapshots, and shows them in .strake/snapshots.
 type Snapshotter interface {
 	vfs.FS
 	CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot) (vfs.Snapshot, error)
 	DeleteSnapshot(ctx context.Context, c *fsapi.Cred, name string) error
 }
 
-// RunSnapshots runs the cases about snapshots' trees, each on what open
-// returns, as Run does.
+// RunSnapshots tests that a snapshot is a read-only image of the volume at the time when it was taken. open
+// is as for Run.
 func RunSnapshots(t *testing.T, open func(t *testing.T) Snapshotter, caps Caps) {
 	for _, tc := range []struct {
 		name string
 		run  func(e *snapEnv)
 	}{
-		{"everything as it was", snapWas},
+		{"everything as it was", snapPreserves},
 		{"nothing can be changed", snapReadOnly},
 		{"many names", snapNames},
 		{"large files", snapLarge},
@@ -34,7 +33,7 @@ func RunSnapshots(t *testing.T, open func(t *testing.T) Snapshotter, caps Caps) 
 		{"numbers and parents", snapNumbers},
 		{"deleted while in use", snapDeleted},
 		{"names of snapshots", snapListed},
-		{"who may", snapWho},
+		{"who may", snapNeedsRoot},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if why := caps.Skip[tc.name]; why != "" {
@@ -66,13 +65,13 @@ func (e *snapEnv) at(path string) fsapi.Ino {
 	return a.Ino
 }
 
-// asThen is an attribute as a snapshot shows it.
-func asThen(a fsapi.Attr, ino fsapi.Ino) fsapi.Attr {
+// withIno returns a with another inode number, the only attribute that differs in a snapshot.
+func withIno(a fsapi.Attr, ino fsapi.Ino) fsapi.Attr {
 	a.Ino = ino
 	return a
 }
 
-func snapWas(e *snapEnv) {
+func snapPreserves(e *snapEnv) {
 	d := e.dir(root, "d", 0o755)
 	f := e.file(d, "f", 0o640)
 	e.put(f, []byte("then"))
@@ -92,16 +91,16 @@ func snapWas(e *snapEnv) {
 	old := e.lookup(snap, "d")
 	e.equal("names then", e.names(old), []string{"f", "l", "removed"})
 	e.equal("names now", e.names(d), []string{"new"})
-	of := e.lookup(old, "f")
-	e.equal("attributes then", e.attr(of), asThen(was, of))
-	e.holds(of, []byte("then"))
-	e.holds(f, []byte("now, and longer"))
+	snapFile := e.lookup(old, "f")
+	e.equal("attributes then", e.attr(snapFile), withIno(was, snapFile))
+	e.wantContent(snapFile, []byte("then"))
+	e.wantContent(f, []byte("now, and longer"))
 	target, err := e.fs.Readlink(e.ctx, e.lookup(old, "l"))
 	e.ok(err)
 	e.equal("target", target, "f")
 	for _, en := range e.entries(old, true) {
 		if en.Name == "f" {
-			e.equal("attributes in the listing", en.Attr, asThen(was, of))
+			e.equal("attributes in the listing", en.Attr, withIno(was, snapFile))
 		}
 	}
 }
@@ -111,37 +110,37 @@ func snapReadOnly(e *snapEnv) {
 	e.put(f, []byte("x"))
 	d := e.dir(root, "d", 0o777)
 	snap := e.take("s")
-	of, od := e.lookup(snap, "f"), e.lookup(snap, "d")
-	_, err := e.fs.Open(e.ctx, fsapi.Root, of, rw)
+	snapFile, snapDir := e.lookup(snap, "f"), e.lookup(snap, "d")
+	_, err := e.fs.Open(e.ctx, fsapi.Root, snapFile, rw)
 	e.fails(fsapi.ReadOnly, err)
-	_, err = e.fs.Open(e.ctx, fsapi.Root, of, vfs.OpenRead|vfs.OpenTrunc)
+	_, err = e.fs.Open(e.ctx, fsapi.Root, snapFile, vfs.OpenRead|vfs.OpenTrunc)
 	e.fails(fsapi.ReadOnly, err)
-	e.fails(fsapi.ReadOnly, e.chmod(fsapi.Root, of, 0o600))
-	e.fails(fsapi.ReadOnly, e.truncate(fsapi.Root, of, 0))
-	e.fails(fsapi.ReadOnly, e.chown(fsapi.Root, od, 1, 1))
-	_, err = e.fs.Mknod(e.ctx, fsapi.Root, od, "n", vfs.NewNode{Type: fsapi.TypeRegular})
+	e.fails(fsapi.ReadOnly, e.chmod(fsapi.Root, snapFile, 0o600))
+	e.fails(fsapi.ReadOnly, e.truncate(fsapi.Root, snapFile, 0))
+	e.fails(fsapi.ReadOnly, e.chown(fsapi.Root, snapDir, 1, 1))
+	_, err = e.fs.Mknod(e.ctx, fsapi.Root, snapDir, "n", vfs.NewNode{Type: fsapi.TypeRegular})
 	e.fails(fsapi.ReadOnly, err)
 	_, _, err = e.fs.Create(e.ctx, fsapi.Root, snap, "n", vfs.NewNode{Mode: 0o644}, rw)
 	e.fails(fsapi.ReadOnly, err)
-	_, err = e.fs.Link(e.ctx, fsapi.Root, f, od, "n")
+	_, err = e.fs.Link(e.ctx, fsapi.Root, f, snapDir, "n")
 	e.fails(fsapi.ReadOnly, err)
-	_, err = e.fs.Link(e.ctx, fsapi.Root, of, d, "n")
+	_, err = e.fs.Link(e.ctx, fsapi.Root, snapFile, d, "n")
 	e.fails(fsapi.ReadOnly, err)
 	e.fails(fsapi.ReadOnly, e.fs.Unlink(e.ctx, fsapi.Root, snap, "f"))
 	e.fails(fsapi.ReadOnly, e.fs.Rmdir(e.ctx, fsapi.Root, snap, "d"))
 	e.fails(fsapi.ReadOnly, e.rename(snap, "f", root, "n", 0))
 	e.fails(fsapi.ReadOnly, e.rename(root, "f", snap, "n", 0))
-	e.fails(fsapi.ReadOnly, e.fs.Setxattr(e.ctx, fsapi.Root, of, "user.a", []byte("b"), 0))
-	e.fails(fsapi.ReadOnly, e.fs.Removexattr(e.ctx, fsapi.Root, of, "user.a"))
-	e.fails(fsapi.ReadOnly, e.fs.Access(e.ctx, fsapi.Root, of, 2))
-	h := e.open(of, vfs.OpenRead)
+	e.fails(fsapi.ReadOnly, e.fs.Setxattr(e.ctx, fsapi.Root, snapFile, "user.a", []byte("b"), 0))
+	e.fails(fsapi.ReadOnly, e.fs.Removexattr(e.ctx, fsapi.Root, snapFile, "user.a"))
+	e.fails(fsapi.ReadOnly, e.fs.Access(e.ctx, fsapi.Root, snapFile, 2))
+	h := e.open(snapFile, vfs.OpenRead)
 	_, err = h.WriteAt(e.ctx, []byte("y"), 0)
 	e.fails(fsapi.ReadOnly, err)
 	e.fails(fsapi.ReadOnly, h.Truncate(e.ctx, 0))
 	e.fails(fsapi.ReadOnly, h.Allocate(e.ctx, 0, 0, 10))
 	e.ok(h.Sync(e.ctx, false))
 	e.ok(h.Flush(e.ctx, vfs.LockOwner{}))
-	e.holds(of, []byte("x"))
+	e.wantContent(snapFile, []byte("x"))
 }
 
 func snapNames(e *snapEnv) {
@@ -161,7 +160,7 @@ func snapNames(e *snapEnv) {
 	}
 	old := e.lookup(snap, "d")
 	e.equal("how many", len(e.names(old)), len(want))
-	// A listing that is read on by cookies of another handle.
+	// A cookie must be valid on another handle, so read each page through a new one.
 	seen := map[string]int{}
 	for cookie, more := uint64(0), true; more; {
 		h, err := e.fs.OpenDir(e.ctx, fsapi.Root, old)
@@ -190,38 +189,38 @@ func snapLarge(e *snapEnv) {
 	e.write(h, pattern(100_000, 2), 1<<20)
 	e.ok(h.Truncate(e.ctx, 3<<20))
 	e.ok(h.Sync(e.ctx, false))
-	of := e.lookup(snap, "f")
-	e.holds(of, data)
-	oh := e.open(of, vfs.OpenRead)
-	e.same(e.read(oh, 1000, 4<<20), data[4<<20:4<<20+1000])
-	e.same(e.read(oh, 1000, 5<<20-10), data[5<<20-10:])
-	e.equal("past the end", len(e.read(oh, 10, 6<<20)), 0)
-	at, err := oh.Seek(e.ctx, 100, false)
+	snapFile := e.lookup(snap, "f")
+	e.wantContent(snapFile, data)
+	snapHandle := e.open(snapFile, vfs.OpenRead)
+	e.equalBytes(e.read(snapHandle, 1000, 4<<20), data[4<<20:4<<20+1000])
+	e.equalBytes(e.read(snapHandle, 1000, 5<<20-10), data[5<<20-10:])
+	e.equal("past the end", len(e.read(snapHandle, 10, 6<<20)), 0)
+	at, err := snapHandle.Seek(e.ctx, 100, false)
 	e.ok(err)
 	e.equal("data", at, int64(100))
-	at, err = oh.Seek(e.ctx, 100, true)
+	at, err = snapHandle.Seek(e.ctx, 100, true)
 	e.ok(err)
 	e.equal("hole", at, int64(5<<20))
-	_, err = oh.Seek(e.ctx, 5<<20, true)
+	_, err = snapHandle.Seek(e.ctx, 5<<20, true)
 	e.fails(fsapi.NoDevice, err)
 }
 
 func snapPermissions(e *snapEnv) {
-	d := e.dirOf(alice(), e.dir(root, "top", 0o777), "private", 0o700)
-	f := e.fileOf(alice(), d, "f", 0o600)
+	d := e.dirAs(alice(), e.dir(root, "top", 0o777), "private", 0o700)
+	f := e.fileAs(alice(), d, "f", 0o600)
 	snap := e.take("s")
 	e.ok(e.chmod(alice(), d, 0o777))
 	e.ok(e.chmod(alice(), f, 0o666))
 	old := e.lookup(e.lookup(snap, "top"), "private")
-	of := e.lookup(old, "f")
+	snapFile := e.lookup(old, "f")
 	_, err := e.fs.Lookup(e.ctx, bob(), old, "f")
 	e.fails(fsapi.Access, err)
 	_, err = e.fs.OpenDir(e.ctx, bob(), old)
 	e.fails(fsapi.Access, err)
-	_, err = e.fs.Open(e.ctx, bob(), of, vfs.OpenRead)
+	_, err = e.fs.Open(e.ctx, bob(), snapFile, vfs.OpenRead)
 	e.fails(fsapi.Access, err)
-	e.fails(fsapi.Access, e.fs.Access(e.ctx, bob(), of, 4))
-	e.ok(e.openAs(alice(), of, vfs.OpenRead).Close())
+	e.fails(fsapi.Access, e.fs.Access(e.ctx, bob(), snapFile, 4))
+	e.ok(e.openAs(alice(), snapFile, vfs.OpenRead).Close())
 	e.openAs(bob(), f, vfs.OpenRead)
 }
 
@@ -240,22 +239,22 @@ func snapXattrs(e *snapEnv) {
 	e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, f, "user.b", []byte("now"), 0))
 	e.ok(e.fs.Removexattr(e.ctx, fsapi.Root, f, "system.posix_acl_access"))
 	e.ok(e.fs.Removexattr(e.ctx, fsapi.Root, f, vfs.PolicyXattr))
-	of := e.lookup(snap, "f")
-	v, err := e.fs.Getxattr(e.ctx, fsapi.Root, of, "user.a")
+	snapFile := e.lookup(snap, "f")
+	v, err := e.fs.Getxattr(e.ctx, fsapi.Root, snapFile, "user.a")
 	e.ok(err)
 	e.equal("user.a", string(v), "then")
-	_, err = e.fs.Getxattr(e.ctx, fsapi.Root, of, "user.b")
+	_, err = e.fs.Getxattr(e.ctx, fsapi.Root, snapFile, "user.b")
 	e.fails(fsapi.NoAttr, err)
-	v, err = e.fs.Getxattr(e.ctx, fsapi.Root, of, vfs.PolicyXattr)
+	v, err = e.fs.Getxattr(e.ctx, fsapi.Root, snapFile, vfs.PolicyXattr)
 	e.ok(err)
 	e.equal("policy", string(v), "compression=none")
-	names, err := e.fs.Listxattr(e.ctx, fsapi.Root, of)
+	names, err := e.fs.Listxattr(e.ctx, fsapi.Root, snapFile)
 	e.ok(err)
 	e.equal("names", names, []string{"system.posix_acl_access", "user.a", vfs.PolicyXattr})
-	e.openAs(bob(), of, vfs.OpenRead) // by the ACL of then
+	e.openAs(bob(), snapFile, vfs.OpenRead) // allowed by the ACL in the snapshot
 	_, err = e.fs.Open(e.ctx, bob(), f, vfs.OpenRead)
 	e.fails(fsapi.Access, err)
-	_, err = e.fs.Open(e.ctx, carol(), of, vfs.OpenRead)
+	_, err = e.fs.Open(e.ctx, carol(), snapFile, vfs.OpenRead)
 	e.fails(fsapi.Access, err)
 }
 
@@ -271,7 +270,7 @@ func snapLinks(e *snapEnv) {
 	a, b := e.lookup(e.lookup(snap, "d"), "a"), e.lookup(snap, "b")
 	e.equal("inode", a, b)
 	e.equal("links", e.attr(a).Nlink, uint32(2))
-	e.holds(a, []byte("1"))
+	e.wantContent(a, []byte("1"))
 	e.equal("links now", e.attr(f).Nlink, uint32(1))
 }
 
@@ -286,7 +285,7 @@ func snapCopy(e *snapEnv) {
 	n, err := from.CopyRange(e.ctx, 100, to, 0, 1<<20)
 	e.ok(err)
 	e.equal("bytes", n, int64(len(data)-100))
-	e.holds(to.Ino(), data[100:])
+	e.wantContent(to.Ino(), data[100:])
 }
 
 func snapNumbers(e *snapEnv) {
@@ -306,7 +305,7 @@ func snapNumbers(e *snapEnv) {
 	up, err = e.fs.Lookup(e.ctx, fsapi.Root, e.lookup(one, "d"), "..")
 	e.ok(err)
 	e.equal("parent", up.Ino, one)
-	e.absent(one, vfs.VirtualName)
+	e.wantAbsent(one, vfs.VirtualName)
 	_, err = e.fs.Statfs(e.ctx, a)
 	e.ok(err)
 }
@@ -315,16 +314,16 @@ func snapDeleted(e *snapEnv) {
 	f := e.file(root, "f", 0o644)
 	e.put(f, pattern(100_000, 1))
 	snap := e.take("s")
-	of := e.lookup(snap, "f")
-	h := e.open(of, vfs.OpenRead)
+	snapFile := e.lookup(snap, "f")
+	h := e.open(snapFile, vfs.OpenRead)
 	e.ok(e.snaps.DeleteSnapshot(e.ctx, fsapi.Root, "s"))
-	_, err := e.fs.Getattr(e.ctx, of)
+	_, err := e.fs.Getattr(e.ctx, snapFile)
 	e.fails(fsapi.Stale, err)
 	_, err = e.fs.Lookup(e.ctx, fsapi.Root, snap, "f")
 	e.fails(fsapi.Stale, err)
 	_, err = h.ReadAt(e.ctx, make([]byte, 10), 0)
 	e.fails(fsapi.Stale, err)
-	e.holds(f, pattern(100_000, 1))
+	e.wantContent(f, pattern(100_000, 1))
 	e.ok(h.Close())
 	e.fails(fsapi.NotExist, e.snaps.DeleteSnapshot(e.ctx, fsapi.Root, "s"))
 	again := e.take("s")
@@ -338,7 +337,7 @@ func snapListed(e *snapEnv) {
 	e.take("a")
 	dir := e.at(vfs.VirtualName + "/snapshots")
 	e.equal("names", e.names(dir), []string{"a", "b"})
-	e.absent(dir, "c")
+	e.wantAbsent(dir, "c")
 	_, err := e.snaps.CreateSnapshot(e.ctx, fsapi.Root, vfs.Snapshot{Name: "a"})
 	e.fails(fsapi.Exist, err)
 	_, err = e.snaps.CreateSnapshot(e.ctx, fsapi.Root, vfs.Snapshot{Name: "x/y"})
@@ -347,7 +346,7 @@ func snapListed(e *snapEnv) {
 	e.fails(fsapi.NotPermitted, err)
 }
 
-func snapWho(e *snapEnv) {
+func snapNeedsRoot(e *snapEnv) {
 	_, err := e.snaps.CreateSnapshot(e.ctx, alice(), vfs.Snapshot{Name: "a"})
 	e.fails(fsapi.NotPermitted, err)
 	e.take("a")

@@ -20,25 +20,25 @@ func timeTests() []test {
 	}
 }
 
-// effect is something done and the times of an inode it changes.
+// effect is an operation and the timestamps that it must change.
 type effect struct {
 	what string
-	want string // of "amc"
+	want string // a subset of "amc", as changedTimes returns it
 	do   func()
 }
 
-// effects checks each in order on one inode.
-func (e *env) effects(ino fsapi.Ino, list []effect) {
+// wantEffects runs the operations in order, and checks the effect of each on the timestamps of ino.
+func (e *env) wantEffects(ino fsapi.Ino, list []effect) {
 	e.Helper()
 	for _, x := range list {
-		e.equal(x.what+" changes the times", e.touched(ino, x.do), x.want)
+		e.equal(x.what+" changes the times", e.changedTimes(ino, x.do), x.want)
 	}
 }
 
 func timesFile(e *env) {
 	f := e.file(root, "f", 0o644)
 	h := e.open(f, rw)
-	e.effects(f, []effect{
+	e.wantEffects(f, []effect{
 		{"write", "mc", func() { e.write(h, []byte("0123456789"), 0) }},
 		{"write of nothing", "", func() { e.write(h, nil, 0) }},
 		{"overwrite", "mc", func() { e.write(h, []byte("0"), 0) }},
@@ -66,7 +66,7 @@ func timesFile(e *env) {
 func timesDirectory(e *env) {
 	d := e.dir(root, "d", 0o755)
 	f := e.file(root, "f", 0o644)
-	e.effects(d, []effect{
+	e.wantEffects(d, []effect{
 		{"create", "mc", func() { e.file(d, "a", 0o644) }},
 		{"mkdir", "mc", func() { e.dir(d, "b", 0o755) }},
 		{"symlink", "mc", func() { e.symlink(d, "c", "x") }},
@@ -85,9 +85,9 @@ func timesRename(e *env) {
 	a, b := e.dir(root, "a", 0o755), e.dir(root, "b", 0o755)
 	f, g := e.file(a, "f", 0o644), e.file(b, "g", 0o644)
 	h := e.open(g, rw)
-	e.effects(f, []effect{{"rename", "c", func() { e.ok(e.rename(a, "f", b, "f", 0)) }}})
-	e.effects(b, []effect{{"rename into", "mc", func() { e.ok(e.rename(b, "f", a, "f", 0)); e.ok(e.rename(a, "f", b, "f", 0)) }}})
-	e.effects(g, []effect{
+	e.wantEffects(f, []effect{{"rename", "c", func() { e.ok(e.rename(a, "f", b, "f", 0)) }}})
+	e.wantEffects(b, []effect{{"rename into", "mc", func() { e.ok(e.rename(b, "f", a, "f", 0)); e.ok(e.rename(a, "f", b, "f", 0)) }}})
+	e.wantEffects(g, []effect{
 		{"exchange", "c", func() { e.ok(e.rename(b, "f", b, "g", vfs.RenameExchange)) }},
 		{"being replaced", "c", func() { e.ok(e.rename(b, "g", b, "f", 0)) }},
 	})
@@ -98,14 +98,14 @@ func timesRelatime(e *env) {
 	f := e.file(root, "f", 0o644)
 	e.put(f, []byte("x"))
 	h := e.open(f, vfs.OpenRead)
-	quiet := e.open(f, vfs.OpenRead|vfs.OpenNoAtime)
+	noAtime := e.open(f, vfs.OpenRead|vfs.OpenNoAtime)
 	old := time.Unix(1000, 0)
 	read := func(h vfs.File) func() { return func() { e.read(h, 1, 0) } }
-	e.effects(f, []effect{
+	e.wantEffects(f, []effect{
 		{"first read after a write", "a", read(h)},
 		{"second read", "", read(h)},
 		{"setting an old time", "ac", func() { e.ok(e.setattr(fsapi.Root, f, vfs.SetAttr{Atime: &old})) }},
-		{"read with O_NOATIME", "", read(quiet)},
+		{"read with O_NOATIME", "", read(noAtime)},
 		{"read of an old time", "a", read(h)},
 	})
 	d := e.dir(root, "d", 0o755)
@@ -117,7 +117,7 @@ func timesRelatime(e *env) {
 			e.ok(h.Close())
 		}
 	}
-	e.effects(d, []effect{
+	e.wantEffects(d, []effect{
 		{"listing with O_NOATIME", "", list(&fsapi.Cred{NoAtime: true})},
 		{"listing", "a", list(fsapi.Root)},
 	})
@@ -140,11 +140,11 @@ func timesGiven(e *env) {
 	atime, mtime := time.Unix(1000, 1), time.Unix(2000, 2)
 	for typ := fsapi.TypeRegular; typ <= fsapi.TypeSocket; typ++ {
 		name := fmt.Sprint("n", typ)
-		a := e.mk(fsapi.Root, root, name, vfs.NewNode{Type: typ, Target: "t", Atime: &atime, Mtime: &mtime})
+		a := e.mknod(fsapi.Root, root, name, vfs.NewNode{Type: typ, Target: "t", Atime: &atime, Mtime: &mtime})
 		if !a.Atime.Equal(atime) || !a.Mtime.Equal(mtime) || a.Ctime.Equal(mtime) || !a.Btime.Equal(a.Ctime) {
 			e.Fatalf("type %d was made with times %v %v %v %v", typ, a.Atime, a.Mtime, a.Ctime, a.Btime)
 		}
-		e.equal("attributes later", still(e.attr(a.Ino)), still(a))
+		e.equal("attributes later", withoutAtime(e.attr(a.Ino)), withoutAtime(a))
 	}
 	a, f, err := e.fs.Create(e.ctx, fsapi.Root, root, "f", vfs.NewNode{Mode: 0o644, Mtime: &mtime}, rw)
 	e.ok(err)
@@ -158,7 +158,7 @@ func timesFailure(e *env) {
 	d := e.dir(root, "d", 0o755)
 	f := e.file(d, "f", 0o644)
 	for _, ino := range []fsapi.Ino{d, f} {
-		e.effects(ino, []effect{{"a failure", "", func() {
+		e.wantEffects(ino, []effect{{"a failure", "", func() {
 			e.fails(fsapi.Access, e.fs.Unlink(e.ctx, alice(), d, "f"))
 			e.fails(fsapi.NotPermitted, e.chmod(alice(), f, 0o777))
 			e.fails(fsapi.Access, e.truncate(alice(), f, 0))

@@ -1,8 +1,8 @@
-// Package vfstest is the conformance suite of vfs.FS: what a door relies on,
-// one behaviour a case, from POSIX.1-2017 and the Linux manual pages.
+// Package vfstest is the conformance suite of vfs.FS. Each case checks one behaviour that doors (protocol
+// frontends) rely on, following POSIX.1-2017 and the Linux manual pages.
 //
-// It owns: the cases. It must not know an implementation; what one may do
-// differently it says in Caps.
+// It owns the cases. It must not know about any implementation: an implementation declares its differences in
+// Caps.
 package vfstest
 
 import (
@@ -11,24 +11,23 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Caps says what an implementation does where the seam leaves a choice.
+// Caps adapts the suite to an implementation.
 type Caps struct {
-	// Tick returns when the clock that stamps inodes has moved; nil waits for
-	// the machine's.
+	// Tick returns once the clock that stamps inodes has advanced. If it is nil, the suite waits for the system clock.
 	Tick func()
-	// Skip names cases that do not apply, each with the reason.
+	// Skip maps the name of each case that does not apply to the reason.
 	Skip map[string]string
 }
 
-// test is one behaviour. It gets a volume of its own.
+// test is one case, which runs on a volume of its own. Callers refer to its name in Caps.Skip.
 type test struct {
 	name string
 	run  func(e *env)
 }
 
-// Run runs every case, each on what open returns: an empty volume whose root
-// belongs to root with mode 0755, with relatime and without trash. open must
-// clean up after itself with t.Cleanup.
+// Run runs the suite, and calls open for each case. open must return an empty volume with relatime and
+// without a trash, whose root directory belongs to uid 0 and has mode 0755. It must release the volume with
+// t.Cleanup.
 func Run(t *testing.T, open func(t *testing.T) vfs.FS, caps Caps) {
 	for _, tc := range tests() {
 		t.Run(tc.name, func(t *testing.T) {
@@ -43,7 +42,7 @@ func Run(t *testing.T, open func(t *testing.T) vfs.FS, caps Caps) {
 func tests() []test {
 	var all []test
 	for _, some := range [][]test{
-		nameTests(), makeTests(), linkTests(), renameTests(), attrTests(), timeTests(), permTests(), modeTests(),
+		nameTests(), createTests(), linkTests(), renameTests(), attrTests(), timeTests(), permTests(), modeTests(),
 		aclTests(), fileTests(), allocTests(), seekTests(), copyTests(), orphanTests(), dirTests(), lockTests(),
 		xattrTests(), batchTests(), watchTests(), walkTests(), statTests(), concurrentTests(),
 	} {

@@ -20,7 +20,7 @@ func watchTests() []test {
 	}
 }
 
-// watcher keeps what Watch delivers.
+// watcher records the changes that Watch delivers.
 type watcher struct {
 	*env
 	mu   sync.Mutex
@@ -43,11 +43,11 @@ func (e *env) watch() *watcher {
 	return w
 }
 
-// sees waits for a change that has all that want has, and forgets what came
-// before it. Off and Len count where want's Kind is ChangeContent.
-func (w *watcher) sees(want fsapi.Change) {
+// awaitChange waits for a change that matches want, and discards it and all earlier ones. A change of content
+// matches if its range covers that of want.
+func (w *watcher) awaitChange(want fsapi.Change) {
 	w.Helper()
-	timeout := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
 		if w.take(want) {
 			return
@@ -57,7 +57,7 @@ func (w *watcher) sees(want fsapi.Change) {
 		case <-timeout:
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.Fatalf("change %+v does not come; there are %+v", want, w.got)
+			w.Fatalf("change %+v was not delivered; got %+v", want, w.got)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func (w *watcher) take(want fsapi.Change) bool {
 		}
 	}
 	missed := slices.IndexFunc(w.got, func(c fsapi.Change) bool { return c.Kind == fsapi.ChangeUnknown })
-	if missed >= 0 { // the change may be one of those that nobody could be told of
+	if missed >= 0 { // notifications were lost, and want may have been among them
 		w.got = w.got[missed+1:]
 	}
 	return missed >= 0
@@ -91,48 +91,48 @@ func matches(c, want fsapi.Change) bool {
 func watchKinds(e *env) {
 	w := e.watch()
 	d := e.dir(root, "d", 0o755)
-	w.sees(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: d, Dir: root, Name: "d", Type: fsapi.TypeDirectory})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: d, Dir: root, Name: "d", Type: fsapi.TypeDirectory})
 	f := e.file(d, "f", 0o644)
-	w.sees(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: f, Dir: d, Name: "f", Type: fsapi.TypeRegular})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: f, Dir: d, Name: "f", Type: fsapi.TypeRegular})
 	e.put(f, []byte("x"))
-	w.sees(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f, Off: 0, Len: 1})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f, Off: 0, Len: 1})
 	e.ok(e.chmod(fsapi.Root, f, 0o600))
-	w.sees(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: f})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: f})
 	e.setxattr(f, "user.a", "v")
-	w.sees(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: f})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: f})
 	e.link(f, root, "g")
-	w.sees(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: f, Dir: root, Name: "g"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: f, Dir: root, Name: "g"})
 	e.ok(e.rename(d, "f", root, "h", 0))
-	w.sees(fsapi.Change{Kind: fsapi.ChangeRename, Ino: f, Dir: root, Name: "h", FromDir: d, From: "f"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeRename, Ino: f, Dir: root, Name: "h", FromDir: d, From: "f"})
 	e.unlink(root, "h")
-	w.sees(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: f, Dir: root, Name: "h"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: f, Dir: root, Name: "h"})
 	e.ok(e.fs.Rmdir(e.ctx, fsapi.Root, root, "d"))
-	w.sees(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: d, Dir: root, Name: "d", Type: fsapi.TypeDirectory})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: d, Dir: root, Name: "d", Type: fsapi.TypeDirectory})
 	a, b := e.file(root, "a", 0o644), e.file(root, "b", 0o644)
 	e.ok(e.rename(root, "a", root, "b", vfs.RenameExchange))
-	w.sees(fsapi.Change{Kind: fsapi.ChangeRename, Ino: a, Dir: root, Name: "b", FromDir: root, From: "a"})
-	w.sees(fsapi.Change{Kind: fsapi.ChangeRename, Ino: b, Dir: root, Name: "a", FromDir: root, From: "b"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeRename, Ino: a, Dir: root, Name: "b", FromDir: root, From: "a"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeRename, Ino: b, Dir: root, Name: "a", FromDir: root, From: "b"})
 	e.ok(e.rename(root, "a", root, "b", 0))
-	w.sees(fsapi.Change{Kind: fsapi.ChangeRename, Ino: b, Dir: root, Name: "b", FromDir: root, From: "a"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeRename, Ino: b, Dir: root, Name: "b", FromDir: root, From: "a"})
 }
 
 func watchDoor(e *env) {
 	w := e.watch()
 	c := &fsapi.Cred{Door: fsapi.ParseDoor("mine")}
-	f := e.fileOf(c, root, "f", 0o644)
+	f := e.fileAs(c, root, "f", 0o644)
 	h := e.openAs(c, f, rw)
 	e.write(h, []byte("x"), 0)
 	e.ok(e.chmod(c, f, 0o600))
-	w.sees(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: f})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeAttr, Ino: f})
 	e.ok(e.fs.Unlink(e.ctx, c, root, "f"))
 	w2 := e.watch()
-	g := e.fileOf(&fsapi.Cred{Door: fsapi.ParseDoor("mine")}, root, "g", 0o644)
+	g := e.fileAs(&fsapi.Cred{Door: fsapi.ParseDoor("mine")}, root, "g", 0o644)
 	w2.mu.Lock()
 	got := append([]fsapi.Change(nil), w2.got...)
 	w2.mu.Unlock()
-	w2.sees(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: g, Dir: root, Name: "g"})
+	w2.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: g, Dir: root, Name: "g"})
 	for _, ch := range got {
-		if ch.Kind == fsapi.ChangeUnknown { // a connection was lost, which no door did
+		if ch.Kind == fsapi.ChangeUnknown { // reports a lost connection, and so names no door
 			continue
 		}
 		if ch.Door != "mine" {
@@ -150,7 +150,7 @@ func watchContent(e *env) {
 	h := e.open(f, rw)
 	content := func(off, n int64) {
 		e.Helper()
-		w.sees(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f, Off: off, Len: n})
+		w.awaitChange(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f, Off: off, Len: n})
 	}
 	e.write(h, pattern(100, 1), 50)
 	content(50, 100)
@@ -185,18 +185,18 @@ func watchFailures(e *env) {
 		}
 	}
 	w.mu.Unlock()
-	w.sees(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: last, Dir: root, Name: "last"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: last, Dir: root, Name: "last"})
 	if n > 1 {
-		e.Fatalf("%d changes for what failed", n-1)
+		e.Fatalf("%d changes were reported for failed calls", n-1)
 	}
 }
 
 func watchBatch(e *env) {
 	w := e.watch()
 	attrs := e.batch(put("f", "x"), vfs.Op{Kind: vfs.OpRename, Path: "f", To: "g"}, vfs.Op{Kind: vfs.OpMkdir, Path: "d"})
-	w.sees(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: attrs[0].Ino, Dir: root, Name: "f"})
-	w.sees(fsapi.Change{Kind: fsapi.ChangeRename, Ino: attrs[0].Ino, Dir: root, Name: "g", FromDir: root, From: "f"})
-	w.sees(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: attrs[2].Ino, Dir: root, Name: "d"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: attrs[0].Ino, Dir: root, Name: "f"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeRename, Ino: attrs[0].Ino, Dir: root, Name: "g", FromDir: root, From: "f"})
+	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: attrs[2].Ino, Dir: root, Name: "d"})
 }
 
 func watchStop(e *env) {
@@ -206,7 +206,7 @@ func watchStop(e *env) {
 	other := e.watch()
 	stop()
 	f := e.file(root, "f", 0o644)
-	other.sees(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: f, Dir: root, Name: "f"})
+	other.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: f, Dir: root, Name: "f"})
 	mu.Lock()
 	defer mu.Unlock()
 	e.equal("changes after stop", n, 0)

@@ -36,7 +36,7 @@ func (e *env) getxattr(ino fsapi.Ino, name string) string {
 	return string(v)
 }
 
-// listxattr is the names, sorted.
+// listxattr returns the names of an inode's extended attributes, sorted.
 func (e *env) listxattr(ino fsapi.Ino) []string {
 	e.Helper()
 	names, err := e.fs.Listxattr(e.ctx, fsapi.Root, ino)
@@ -88,15 +88,16 @@ func xattrBounds(e *env) {
 	e.fails(fsapi.Range, e.fs.Setxattr(e.ctx, fsapi.Root, f, long+"n", nil, 0))
 }
 
-// xattrListable sets attributes until no more names can be listed, in the end short
-// ones. An ACL can be set all the same, and each of the names again.
+// xattrListable adds attributes, first with long names and then with short ones, until the list of names is
+// full. Setting an ACL or overwriting an attribute must still succeed, and the list must stay within its
+// limit.
 func xattrListable(e *env) {
 	f := e.file(root, "f", 0o644)
 	n := 0
 	fill := func(length int) {
 		for ; ; n++ {
 			if n > fsapi.MaxXattrList {
-				e.Fatal("there is no end of it")
+				e.Fatal("the number of attributes is not limited")
 			}
 			name := fmt.Sprintf("user.%0*d", length, n)
 			if err := e.fs.Setxattr(e.ctx, fsapi.Root, f, name, []byte("v"), 0); err != nil {
@@ -107,7 +108,7 @@ func xattrListable(e *env) {
 	}
 	fill(200)
 	fill(5)
-	e.setACL(f, accessACL, with(6, 0, 4, 0, entry(vfs.ACLUser, 7, 4)))
+	e.setACL(f, accessACL, newACL(6, 0, 4, 0, aclEntry(vfs.ACLUser, 7, 4)))
 	names := e.listxattr(f)
 	size := 0
 	for _, n := range names {
@@ -156,7 +157,7 @@ func xattrUser(e *env) {
 func xattrTypes(e *env) {
 	for _, ino := range []fsapi.Ino{
 		e.symlink(root, "l", "x"),
-		e.mk(fsapi.Root, root, "p", vfs.NewNode{Type: fsapi.TypeFIFO, Mode: 0o666}).Ino,
+		e.mknod(fsapi.Root, root, "p", vfs.NewNode{Type: fsapi.TypeFIFO, Mode: 0o666}).Ino,
 	} {
 		e.fails(fsapi.NotPermitted, e.fs.Setxattr(e.ctx, fsapi.Root, ino, "user.a", nil, 0))
 		_, err := e.fs.Getxattr(e.ctx, fsapi.Root, ino, "user.a")

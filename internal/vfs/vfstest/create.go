@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-func makeTests() []test {
+func createTests() []test {
 	return []test{
 		{"mknod/every type", mknodTypes},
 		{"mknod/exists", mknodExists},
@@ -44,7 +44,7 @@ func mknodTypes(e *env) {
 			rdev = 0x103
 		}
 		name := string(rune('a' + i))
-		a := e.mk(fsapi.Root, root, name, n)
+		a := e.mknod(fsapi.Root, root, name, n)
 		got, err := e.fs.Lookup(e.ctx, fsapi.Root, root, name)
 		e.ok(err)
 		e.equal("attributes of "+name, []any{got.Ino, got.Type, got.Mode, got.Nlink, got.Rdev}, []any{a.Ino, typ, mode, nlink, rdev})
@@ -75,7 +75,7 @@ func mknodUnknown(e *env) {
 		_, err := e.fs.Mknod(e.ctx, fsapi.Root, root, "x", vfs.NewNode{Type: typ})
 		e.fails(fsapi.Invalid, err)
 	}
-	e.absent(root, "x")
+	e.wantAbsent(root, "x")
 }
 
 func mknodDevice(e *env) {
@@ -84,12 +84,12 @@ func mknodDevice(e *env) {
 		_, err := e.fs.Mknod(e.ctx, alice(), d, "dev", vfs.NewNode{Type: typ})
 		e.fails(fsapi.NotPermitted, err)
 	}
-	e.mk(alice(), d, "fifo", vfs.NewNode{Type: fsapi.TypeFIFO})
+	e.mknod(alice(), d, "fifo", vfs.NewNode{Type: fsapi.TypeFIFO})
 }
 
 func mknodUmask(e *env) {
 	for _, typ := range []fsapi.FileType{fsapi.TypeRegular, fsapi.TypeDirectory, fsapi.TypeFIFO} {
-		a := e.mk(fsapi.Root, root, string(rune('a'+typ)), vfs.NewNode{Type: typ, Mode: 0o4777, Umask: 0o027})
+		a := e.mknod(fsapi.Root, root, string(rune('a'+typ)), vfs.NewNode{Type: typ, Mode: 0o4777, Umask: 0o027})
 		e.equal("mode", a.Mode, uint32(0o4750))
 	}
 }
@@ -122,7 +122,7 @@ func symlinkBounds(e *env) {
 	long := strings.Repeat("t", fsapi.MaxSymlink+1)
 	_, err = e.fs.Mknod(e.ctx, fsapi.Root, root, "l", vfs.NewNode{Type: fsapi.TypeSymlink, Target: long})
 	e.fails(fsapi.NameTooLong, err)
-	e.absent(root, "l")
+	e.wantAbsent(root, "l")
 }
 
 func readlinkOther(e *env) {
@@ -132,7 +132,7 @@ func readlinkOther(e *env) {
 	e.fails(fsapi.Invalid, err)
 }
 
-// create is Create with the handle closed at the end.
+// create calls Create. The handle is closed when the test ends.
 func (e *env) create(c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File) {
 	e.Helper()
 	a, f, err := e.fs.Create(e.ctx, c, dir, name, n, flags)
@@ -175,7 +175,7 @@ func createTruncates(e *env) {
 	e.put(f, []byte("old"))
 	a, _ := e.create(fsapi.Root, root, "f", vfs.NewNode{Mode: 0o644}, rw|vfs.OpenTrunc)
 	e.equal("size", a.Size, int64(0))
-	e.holds(f, []byte{})
+	e.wantContent(f, []byte{})
 }
 
 func createReadOnly(e *env) {

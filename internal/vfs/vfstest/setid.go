@@ -20,8 +20,8 @@ func modeTests() []test {
 	}
 }
 
-// setid makes a file of alice's with mode, whatever it takes.
-func (e *env) setid(name string, mode uint32) fsapi.Ino {
+// setidFile creates a file that alice owns. It sets the mode last, because chown clears the set-ID bits.
+func (e *env) setidFile(name string, mode uint32) fsapi.Ino {
 	e.Helper()
 	f := e.file(root, name, 0o666)
 	e.ok(e.chown(fsapi.Root, f, 1000, 1000))
@@ -30,22 +30,22 @@ func (e *env) setid(name string, mode uint32) fsapi.Ino {
 }
 
 func setidWrite(e *env) {
-	f := e.setid("f", 0o6777)
+	f := e.setidFile("f", 0o6777)
 	e.write(e.openAs(bob(), f, rw), []byte("x"), 0)
 	e.equal("mode", e.attr(f).Mode, uint32(0o777))
-	f = e.setid("g", 0o6777)
+	f = e.setidFile("g", 0o6777)
 	e.write(e.openAs(alice(), f, rw), []byte("x"), 0)
 	e.equal("mode after the owner's write", e.attr(f).Mode, uint32(0o777))
 }
 
 func setidWriteRoot(e *env) {
-	f := e.setid("f", 0o6777)
+	f := e.setidFile("f", 0o6777)
 	e.write(e.open(f, rw), []byte("x"), 0)
 	e.equal("mode", e.attr(f).Mode, uint32(0o6777))
 }
 
 func setidChown(e *env) {
-	f := e.setid("f", 0o6777)
+	f := e.setidFile("f", 0o6777)
 	e.ok(e.chown(alice(), f, 1000, staff))
 	e.equal("mode", e.attr(f).Mode, uint32(0o777))
 	d := e.dir(root, "d", 0o777)
@@ -55,7 +55,7 @@ func setidChown(e *env) {
 }
 
 func setidTruncate(e *env) {
-	f := e.setid("f", 0o6777)
+	f := e.setidFile("f", 0o6777)
 	e.put(f, []byte("data"))
 	e.ok(e.truncate(bob(), f, 1))
 	e.equal("mode", e.attr(f).Mode, uint32(0o777))
@@ -65,14 +65,14 @@ func capabilityCleared(e *env) {
 	src := e.open(e.file(root, "source", 0o644), rw)
 	e.write(src, []byte("other"), 0)
 	for name, change := range map[string]func(h vfs.File) error{
-		"write":    func(h vfs.File) error { return second(h.WriteAt(e.ctx, []byte("x"), 0)) },
+		"write":    func(h vfs.File) error { return errorOf(h.WriteAt(e.ctx, []byte("x"), 0)) },
 		"truncate": func(h vfs.File) error { return h.Truncate(e.ctx, 1) },
 		"allocate": func(h vfs.File) error { return h.Allocate(e.ctx, 0, 0, 4096) },
-		"copy":     func(h vfs.File) error { return second(src.CopyRange(e.ctx, 0, h, 0, 5)) },
+		"copy":     func(h vfs.File) error { return errorOf(src.CopyRange(e.ctx, 0, h, 0, 5)) },
 		"chown":    func(h vfs.File) error { return e.chown(fsapi.Root, h.Ino(), 7, 7) },
-		"batch":    func(vfs.File) error { return second(e.fs.Batch(e.ctx, bob(), []vfs.Op{put("batch", "x")})) },
+		"batch":    func(vfs.File) error { return errorOf(e.fs.Batch(e.ctx, bob(), []vfs.Op{put("batch", "x")})) },
 	} {
-		f := e.setid(name, 0o777)
+		f := e.setidFile(name, 0o777)
 		e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, f, "user.a", []byte("b"), 0))
 		h := e.openAs(bob(), f, rw)
 		e.write(h, []byte("before it has any"), 0)
@@ -85,7 +85,7 @@ func capabilityCleared(e *env) {
 }
 
 func capabilityRemoved(e *env) {
-	f := e.setid("f", 0o755)
+	f := e.setidFile("f", 0o755)
 	e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, f, vfs.CapabilityXattr, []byte("caps"), 0))
 	e.fails(fsapi.NotPermitted, e.fs.Removexattr(e.ctx, bob(), f, vfs.CapabilityXattr))
 	e.ok(e.fs.Removexattr(e.ctx, alice(), f, vfs.CapabilityXattr))
@@ -93,7 +93,7 @@ func capabilityRemoved(e *env) {
 }
 
 func setgidNoExec(e *env) {
-	f := e.setid("f", 0o2767)
+	f := e.setidFile("f", 0o2767)
 	e.write(e.openAs(alice(), f, rw), []byte("x"), 0)
 	e.equal("mode", e.attr(f).Mode, uint32(0o2767))
 }
@@ -102,13 +102,13 @@ func setgidInherit(e *env) {
 	d := e.dir(root, "d", 0o777)
 	e.ok(e.chown(fsapi.Root, d, 0, staff))
 	e.ok(e.chmod(fsapi.Root, d, 0o2777))
-	f := e.attr(e.fileOf(alice(), d, "f", 0o644))
+	f := e.attr(e.fileAs(alice(), d, "f", 0o644))
 	e.equal("file", []uint32{f.Gid, f.Mode}, []uint32{staff, 0o644})
-	sub := e.attr(e.dirOf(alice(), d, "sub", 0o755))
+	sub := e.attr(e.dirAs(alice(), d, "sub", 0o755))
 	e.equal("directory", []uint32{sub.Gid, sub.Mode}, []uint32{staff, 0o2755})
-	l := e.mk(alice(), d, "l", vfs.NewNode{Type: fsapi.TypeSymlink, Target: "x"})
+	l := e.mknod(alice(), d, "l", vfs.NewNode{Type: fsapi.TypeSymlink, Target: "x"})
 	e.equal("symlink", l.Gid, uint32(staff))
-	plain := e.attr(e.fileOf(alice(), e.dir(root, "p", 0o777), "f", 0o644))
+	plain := e.attr(e.fileAs(alice(), e.dir(root, "p", 0o777), "f", 0o644))
 	e.equal("elsewhere", plain.Gid, uint32(1000))
 }
 
@@ -116,18 +116,18 @@ func setgidChmod(e *env) {
 	f := e.file(root, "f", 0o644)
 	e.ok(e.chown(fsapi.Root, f, 1000, 7))
 	e.ok(e.chmod(alice(), f, 0o2755))
-	e.equal("mode by who is not in the group", e.attr(f).Mode, uint32(0o755))
+	e.equal("mode set by a non-member", e.attr(f).Mode, uint32(0o755))
 	e.ok(e.chown(fsapi.Root, f, 1000, staff))
 	e.ok(e.chmod(alice(), f, 0o2755))
-	e.equal("mode by who is in the group", e.attr(f).Mode, uint32(0o2755))
+	e.equal("mode set by a member", e.attr(f).Mode, uint32(0o2755))
 }
 
 func setgidCreate(e *env) {
 	d := e.dir(root, "d", 0o777)
 	e.ok(e.chown(fsapi.Root, d, 0, 7))
 	e.ok(e.chmod(fsapi.Root, d, 0o2777))
-	a := e.attr(e.fileOf(alice(), d, "f", 0o2775))
-	e.equal("mode by who is not in the group", a.Mode, uint32(0o775))
-	a = e.attr(e.fileOf(bob(), d, "g", 0o2775))
-	e.equal("mode by who is in the group", a.Mode, uint32(0o2775))
+	a := e.attr(e.fileAs(alice(), d, "f", 0o2775))
+	e.equal("mode set by a non-member", a.Mode, uint32(0o775))
+	a = e.attr(e.fileAs(bob(), d, "g", 0o2775))
+	e.equal("mode set by a member", a.Mode, uint32(0o2775))
 }
