@@ -396,6 +396,8 @@ func TestMemNoSpace(t *testing.T) {
 		t.Error(diff)
 	}
 	wantIs(t, f.Preallocate(5*4096, 1), syscall.ENOSPC)
+	_, err = f.WriteAt([]byte{1}, 6*4096+1) // writes nothing, so it must take no space
+	wantIs(t, err, syscall.ENOSPC)
 	must(t, m.Remove("/f"))
 	if c, _ = m.StatFS("/"); c.Free != 0 {
 		t.Errorf("an open file gave up its space: %+v", c)

@@ -150,6 +150,9 @@ func newContent() content { return content{live: new(table), durable: new(table)
 
 // blocksNeeded returns the number of blocks that a write of n bytes at off would allocate.
 func (c *content) blocksNeeded(off, n int64) (blocks int64) {
+	if n == 0 {
+		return 0
+	}
 	for i := off / blockSize; i*blockSize < off+n; i++ {
 		if c.live.get(i) == nil {
 			blocks++
