@@ -159,7 +159,7 @@ func testSync(t *testing.T, e kv.Engine) {
 					tx.Put(fmt.Appendf(nil, "%d/%d", w, i), nil)
 					return nil
 				})
-				if i%2 == 1 {
+				if err == nil && i%2 == 1 {
 					err = e.Sync(ctx)
 				}
 				if d := e.DurableSeq(); err != nil || d < seq {
