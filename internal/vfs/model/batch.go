@@ -197,17 +197,20 @@ func (f *FS) applyCreate(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op
 			return nil, err
 		}
 		n = made
-	} else if n.attr.Nlink == 1 && len(n.locks)+len(n.flocks) > 0 { // a locked file keeps its inode, and so its locks (D18)
-		h, err := f.open(c, n, vfs.OpenWrite|vfs.OpenTrunc)
-		if err != nil {
+	} else {
+		// A locked file with one name is overwritten in place, so that it keeps its locks (D18).
+		inPlace := n.attr.Nlink == 1 && len(n.locks)+len(n.flocks) > 0
+		flags := vfs.OpenWrite
+		if inPlace {
+			flags |= vfs.OpenTrunc
+		}
+		if _, err := f.open(c, n, flags); err != nil {
 			return nil, err
 		}
-		h.(*file).n.handles--
-	} else if h, err := f.open(c, n, vfs.OpenWrite); err != nil {
-		return nil, err
-	} else {
-		h.(*file).n.handles--
-		n = replaceFile(f, c, d, name, n)
+		n.handles-- // the handle itself is not needed
+		if !inPlace {
+			n = replaceFile(f, c, d, name, n)
+		}
 	}
 	if f.used+int64(len(op.Data)) > f.o.Capacity {
 		return nil, fsapi.Errorf(fsapi.NoSpace, "the volume is full")
@@ -221,8 +224,11 @@ func (f *FS) applyCreate(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op
 // replaceFile points name at a new, empty file with the owner, mode and extended attributes of old. File
 // capabilities are dropped, as by any write.
 func replaceFile(f *FS, c *fsapi.Cred, d *node, name string, old *node) *node {
-	n, kept := f.newNode(fsapi.TypeRegular, old.attr.Mode, old.attr.Uid, old.attr.Gid), old.clone()
-	n.attr.Nlink, n.attr.Mtime, n.attr.Skew, n.xattrs, n.accessACL = 1, old.attr.Mtime, old.attr.Skew, kept.xattrs, kept.accessACL
+	n := f.newNode(fsapi.TypeRegular, old.attr.Mode, old.attr.Uid, old.attr.Gid)
+	n.attr.Nlink = 1
+	n.attr.Mtime, n.attr.Skew = old.attr.Mtime, old.attr.Skew
+	n.xattrs = maps.Clone(old.xattrs)
+	n.accessACL = slices.Clone(old.accessACL)
 	delete(n.xattrs, vfs.CapabilityXattr)
 	f.remove(c, d, name, old)
 	d.addEntry(name, n)

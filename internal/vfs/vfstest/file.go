@@ -207,7 +207,11 @@ func openOther(e *env) {
 		fsapi.TypeDirectory: fsapi.IsDir, fsapi.TypeSymlink: fsapi.Loop,
 		fsapi.TypeFIFO: fsapi.NoDevice, fsapi.TypeSocket: fsapi.NoDevice, fsapi.TypeCharDev: fsapi.NoDevice,
 	} {
-		a := e.mknod(fsapi.Root, root, string(rune('a'+typ)), vfs.NewNode{Type: typ, Mode: 0o777, Target: map[bool]string{true: "x"}[typ == fsapi.TypeSymlink]})
+		n := vfs.NewNode{Type: typ, Mode: 0o777}
+		if typ == fsapi.TypeSymlink {
+			n.Target = "x"
+		}
+		a := e.mknod(fsapi.Root, root, string(rune('a'+typ)), n)
 		_, err := e.fs.Open(e.ctx, fsapi.Root, a.Ino, vfs.OpenRead)
 		e.fails(want, err)
 	}

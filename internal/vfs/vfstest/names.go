@@ -2,6 +2,7 @@ package vfstest
 
 import (
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -24,7 +25,10 @@ func nameTests() []test {
 
 func lookupRoot(e *env) {
 	a := e.attr(root)
-	a.Atime, a.Mtime, a.Ctime, a.Btime, a.Change, a.Size, a.Used = fsapi.Attr{}.Atime, fsapi.Attr{}.Mtime, fsapi.Attr{}.Ctime, fsapi.Attr{}.Btime, 0, 0, 0
+	// Ignore the attributes that depend on the implementation or the clock.
+	var zero time.Time
+	a.Atime, a.Mtime, a.Ctime, a.Btime = zero, zero, zero, zero
+	a.Change, a.Size, a.Used = 0, 0, 0
 	e.equal("root", a, fsapi.Attr{Ino: root, Type: fsapi.TypeDirectory, Mode: 0o755, Nlink: 2})
 }
 
