@@ -28,7 +28,7 @@ var largeTypes = map[string]exemption{
 	"internal/backend/blob.Store":              {104, "the whole data path: write, read, copy and repair"},
 	"internal/backend/blob/upkeep.Upkeep":      {256, "it embeds ten components, each with its own state (components.go)"},
 	"internal/backend/blob/upkeep.copyManager": {68, "the only place that creates and removes copies"},
-	"internal/vfs/vfstest.keepEnv":             {69, "it embeds env"},
+	"internal/vfs/vfstest.retentionEnv":        {69, "it embeds env"},
 	"internal/vfs/vfstest.locker":              {73, "it embeds env"},
 	"internal/vfs/vfstest.snapEnv":             {70, "it embeds env"},
 	"internal/vfs/vfstest.watcher":             {70, "it embeds env"},
