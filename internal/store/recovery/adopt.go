@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // adopt brings restored metadata up to date with the drives: it records their new locations, and the segments
@@ -26,7 +28,7 @@ func (r *rebuild) adopt(ctx context.Context, n *store.Store) error {
 		if ctx.Err() != nil {
 			return err
 		}
-		if err := r.skipDrive("that cannot be listed", err); err != nil {
+		if err := errors.Join(postponeAdoption(ctx, n), r.skipDrive("that cannot be listed", err)); err != nil {
 			return err
 		}
 	}
@@ -49,7 +51,28 @@ func adoptUnknown(ctx context.Context, n *store.Store, present map[fsapi.Segment
 			return err
 		}
 	}
+	if a.unfinished {
+		if err := postponeAdoption(ctx, n); err != nil {
+			return err
+		}
+	}
 	return n.Meta.Sync(ctx)
+}
+
+// postponeAdoption stops the orphan sweep until adoptReturned succeeds at a later start. The sweep would
+// otherwise delete the segments that an outage kept from being adopted, as soon as it can read them.
+func postponeAdoption(ctx context.Context, n *store.Store) error {
+	for _, d := range n.Drives.Guard.Claimed() {
+		name := upkeep.UnadoptedSetting + d.Info().ID.String()
+		_, err := n.Meta.Setting(ctx, name)
+		if errors.Is(err, fsapi.NotExist) { // an existing one may have Dismissed set
+			err = n.Meta.PutSettingJSON(ctx, name, drives.Unadopted{})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // record adopts a segment that was found, or the copies that its record lacks and needs.
@@ -62,7 +85,7 @@ func (a *adoption) record(ctx context.Context, id fsapi.SegmentID, on *foundPart
 		return err
 	}
 	if err := a.segment(ctx, id, on); err != nil {
-		if !permanent(err) {
+		if !permanent(err) || anyUnavailable(err) {
 			a.unfinished = true
 		}
 		return a.problem(fmt.Sprintf("segment %v, which no restored record knows: %v", id, err))
@@ -74,6 +97,15 @@ func (a *adoption) record(ctx context.Context, id fsapi.SegmentID, on *foundPart
 func permanent(err error) bool {
 	kind := fsapi.KindOf(err)
 	return err != nil && (kind == fsapi.Corrupt || kind == fsapi.NotExist)
+}
+
+// anyUnavailable reports whether any error in the tree of err is an outage. A joined error has the kind of its
+// first part, so a damaged replica would hide that another one was merely unreachable.
+func anyUnavailable(err error) bool {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return slices.ContainsFunc(joined.Unwrap(), anyUnavailable)
+	}
+	return err != nil && (fsapi.FailureOf(err) == fsapi.FailureUnavailable || anyUnavailable(errors.Unwrap(err)))
 }
 
 // adoption creates records for segments that are on the drives but not in the restored metadata. It must run

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
 )
@@ -118,6 +120,56 @@ func TestAdoptsFromARetiredDrive(t *testing.T) {
 			if s, err := n.Meta.Segment(ctx, id); err != nil || !s.HasPartOn(false, 0, disk) {
 				t.Errorf("segment %v is recorded on %+v: %v", id, s.Copies, err)
 			}
+		}
+	})
+}
+
+// stalledDrive lists its blobs, but times out on reads.
+type stalledDrive struct{ drive.Drive }
+
+func (stalledDrive) ReadAt(context.Context, string, int64, []byte) (int, error) {
+	return 0, fsapi.TimedOut
+}
+
+// A segment that an outage kept from being adopted is adopted at the next start.
+func TestAdoptionResumesAfterOutage(t *testing.T) {
+	t.Run("only replica", func(t *testing.T) { testAdoptionResumes(t, false) })
+	t.Run("other replica damaged", func(t *testing.T) { testAdoptionResumes(t, true) })
+}
+
+func testAdoptionResumes(t *testing.T, damagedReplica bool) {
+	r := newStoreRig(t)
+	ctx := t.Context()
+	var id fsapi.SegmentID
+	r.open(func(n *store.Store) {
+		vol := n.Volumes.All()[0].ID
+		p, err := n.Meta.VolumePolicy(ctx, vol)
+		r.must(err)
+		b := n.Blob.NewBatch(ctx, vol, blob.ClassOf(p))
+		_, err = b.AddNew(ctx, 7, 0, bytes.Repeat([]byte("late"), 10_000), false)
+		r.must(err)
+		st, err := b.Finish(ctx, blob.Segment)
+		r.must(err)
+		id = st.Segments[0].ID
+
+		disk, err := n.Drives.Set.Drive(n.Drives.ByName("disk"))
+		r.must(err)
+		nas, err := n.Drives.Set.Drive(n.Drives.ByName("nas"))
+		r.must(err)
+		if damagedReplica {
+			r.must(nas.Replace(ctx, blob.SegmentName(id), make([]byte, 1000)))
+		}
+		present, err := findParts(ctx, []drive.Drive{nas, stalledDrive{disk}})
+		r.must(err)
+		r.must(adoptUnknown(ctx, n, present, func(api.FsckEvent) error { return nil }))
+		if _, err := n.Meta.Segment(ctx, id); !errors.Is(err, fsapi.NotExist) {
+			t.Fatalf("record of the unreadable segment: got %v, want NotExist", err)
+		}
+	})
+	r.open(func(n *store.Store) {
+		r.must(AdoptAccepted(ctx, n))
+		if _, err := n.Meta.Segment(ctx, id); err != nil {
+			t.Errorf("the segment is left to the orphan sweep: %v", err)
 		}
 	})
 }
