@@ -30,7 +30,7 @@ func (c *accessCmd) Run(g *globals) error {
 	})
 }
 
-// grantee names who has a grant, so that it can be found in the list of its kind.
+// grantee returns the name under which the list command of the grant's kind shows its holder.
 func grantee(g *api.Grant) string {
 	name := cmp.Or(g.Name, g.ID)
 	if g.Kind == api.GrantKey {
@@ -66,23 +66,25 @@ type keepFlag struct {
 	Keep bool `help:"Keep the clients, folder shares and links that were created with it, as if you had created them. Do not use this after a theft."`
 }
 
-// confirmEnd asks on a terminal whether rights are to end. advice says how to keep them.
-func confirmEnd(g *globals, list []api.Grant, advice string) error {
+// confirmRevocation lists the grants that would be revoked along with a credential, and asks whether to continue.
+// It asks only on a terminal. advice explains how to keep the grants.
+func confirmRevocation(g *globals, list []api.Grant, advice string) error {
 	if len(list) == 0 || !term.IsTerminal(int(os.Stdin.Fd())) {
 		return nil
 	}
-	if printGrants(onTerminal(os.Stderr), "These were made with it, and would end, too:", list); !agrees(g, advice+" End them?") {
+	if printGrants(onTerminal(os.Stderr), "These were made with it, and would end, too:", list); !askYesNo(g, advice+" End them?") {
 		return fsapi.Errorf(fsapi.Interrupted, "nothing was revoked")
 	}
 	return nil
 }
 
-// revoke deletes the token, key or user of what, and lists what has ended with it. format has one %s, for the name.
+// revoke deletes a token, access key or user, and lists the grants that were revoked with it. format is the
+// confirmation, with one %s for the name.
 func (k keepFlag) revoke(g *globals, route apiv1.JSON[api.Revoke, api.Revoked], what api.MadeWithReq, format string) error {
 	name := cmp.Or(what.User, what.Key, what.Token)
 	if !k.Keep && term.IsTerminal(int(os.Stdin.Fd())) {
 		made, _ := client.Invoke(g.ctx, g.client(), apiv1.MadeWith, what) // an earlier release has no such route
-		if err := confirmEnd(g, made.Ended, "--keep would keep them."); err != nil {
+		if err := confirmRevocation(g, made.Ended, "--keep would keep them."); err != nil {
 			return err
 		}
 	}

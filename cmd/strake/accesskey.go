@@ -27,7 +27,7 @@ type accessKeyCreateCmd struct {
 }
 
 func (c *accessKeyCreateCmd) Run(g *globals) error {
-	req := api.AccessKeyCreate{User: c.User, ID: c.ID, Note: c.Note, Expires: c.ExpiresIn.ends()}
+	req := api.AccessKeyCreate{User: c.User, ID: c.ID, Note: c.Note, Expires: c.ExpiresIn.fromNow()}
 	if c.SecretFile != "" {
 		var err error
 		if req.Secret, err = readPassword(c.SecretFile, "", ""); err != nil {
@@ -48,7 +48,7 @@ func (c *accessKeyListCmd) Run(g *globals) error {
 func printAccessKeys(w io.Writer, keys []api.AccessKey) {
 	var t [][]any
 	for _, k := range keys {
-		s := state(k.Disabled)
+		s := disabledText(k.Disabled)
 		if s == "" && !k.Expires.IsZero() && k.Expires.Before(time.Now()) {
 			s = "ended"
 		}
@@ -86,14 +86,14 @@ func (c *accessKeyEnableCmd) Run(g *globals) error {
 	return c.set(g, false, "access key %s is enabled")
 }
 
-func (c *accessKeyID) set(g *globals, disabled bool, said string) error {
+func (c *accessKeyID) set(g *globals, disabled bool, format string) error {
 	req := api.AccessKeySet{ID: c.ID, Disabled: disabled}
 	done, err := client.Invoke(g.ctx, g.client(), apiv1.SetAccessKey, req)
 	if err != nil {
 		return err
 	}
 	return g.out.value(req, func(w io.Writer) {
-		inert.Fprintf(w, said+"\n", c.ID)
+		inert.Fprintf(w, format+"\n", c.ID)
 		printGrants(w, "these are disabled with it:", done.Ended)
 	})
 }

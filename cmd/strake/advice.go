@@ -21,7 +21,8 @@ func serverFlags(k *kong.Context) (list []typedFlag) {
 	return list
 }
 
-// advice is shell.Command for a command that must reach the same server as this one.
+// advice formats a suggested command like shell.Command, and appends this invocation's server flags so that the
+// suggestion reaches the same server.
 func (g *globals) advice(format string, args ...any) string {
 	for _, f := range g.typed {
 		format, args = format+" --"+f.name+" %s", append(args, f.value)

@@ -61,7 +61,7 @@ var commandWords = regexp.MustCompile(`\bstrake((?: [a-z-]+){1,3})`)
 // aliasIn returns the first alias that a text names after the word strake, or "".
 func aliasIn(text string) string {
 	for _, m := range commandWords.FindAllStringSubmatch(text, -1) {
-		if words := strings.Fields(m[1]); !slices.Equal(respell(words), words) {
+		if words := strings.Fields(m[1]); !slices.Equal(expandAlias(words), words) {
 			return m[0]
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/strakefs/strake/internal/client/manual"
 )
 
-// aliases are the released spellings of commands that have another name now. They work forever, and appear only in the
-// reference. The grammar does not know them: respell replaces them before a command line is parsed.
+// aliases are the released spellings of commands that have been renamed. They keep working, but appear only in the
+// reference. The grammar does not know them: expandAlias replaces them before a command line is parsed.
 var aliases = []manual.Alias{
 	{Old: "access-key delete", New: "access-key remove"},
 	{Old: "access-policy delete", New: "access-policy remove"},
@@ -31,8 +31,9 @@ var aliases = []manual.Alias{
 	{Old: "volume delete", New: "volume remove"},
 }
 
-// respell replaces the longest alias with which a command line begins. Flags before and between its words move behind them.
-func respell(args []string) []string {
+// expandAlias replaces the longest alias at the start of a command line. Flags that come before or between its
+// words move behind them.
+func expandAlias(args []string) []string {
 	var words, flags []string
 	out := args
 	for i := 0; i < len(args); i++ {

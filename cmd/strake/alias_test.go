@@ -23,7 +23,7 @@ func TestRespell(t *testing.T) {
 		"kit --output new":        "kit --output new",
 		"group add":               "group add",
 	} {
-		if got := strings.Join(respell(strings.Fields(typed)), " "); got != want {
+		if got := strings.Join(expandAlias(strings.Fields(typed)), " "); got != want {
 			t.Errorf("%s: %s, want %s", typed, got, want)
 		}
 	}

@@ -35,11 +35,12 @@ import (
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// attachedLine begins what a mount in the background says when it is there.
-const attachedLine = "mounted"
+// mountedMarker starts the line by which a background mount process reports success to its parent.
+const mountedMarker = "mounted"
 
-// limitMemory keeps the process within --memory, or what suits a small machine, and returns the scale of its buffers.
-// On a large machine it has no limit: the kernel decides how many inodes a mount must remember.
+// limitMemory limits the process to --memory, or to the default for a small machine, and returns the scale of its
+// buffers. A large machine gets no default limit, because the kernel decides how many inodes a mount must
+// remember.
 func (c *mountCmd) limitMemory() memory.Scale {
 	limit := c.Memory
 	if limit == 0 {
@@ -51,8 +52,9 @@ func (c *mountCmd) limitMemory() memory.Scale {
 	return memory.ScaleOf(limit)
 }
 
-// attach mounts a volume of a server elsewhere: in a process of its own, which ends with the mount. "" is the node of a cluster
-// on the data directory.
+// attach mounts a volume over a session with a server. The mount has its own process, which exits at the unmount:
+// this one with --foreground, and otherwise a child. server is a comma-separated list of addresses, or "" for the
+// cluster node that runs on the local data directory.
 func (c *mountCmd) attach(g *globals, server string) error {
 	secret, err := c.secret()
 	if err != nil {
@@ -61,19 +63,19 @@ func (c *mountCmd) attach(g *globals, server string) error {
 	if !c.Foreground {
 		return c.background(g, server, secret)
 	}
-	at := &leaderDialer{g: g, saved: c.saved, user: c.User, secret: secret, of: map[string]bool{}, stale: make(chan struct{}, 1)}
+	at := &leaderDialer{g: g, saved: c.saved, user: c.User, secret: secret, addresses: map[string]bool{}, stale: make(chan struct{}, 1)}
 	if server != "" {
 		at.add(strings.Split(server, ",")...)
-		at.learn(g.ctx, leaderTimeout)
-		go at.follow(g.ctx)
+		at.refresh(g.ctx, leaderTimeout)
+		go at.refreshLoop(g.ctx)
 	}
 	name, _, _ := strings.Cut(server, ",")
 	if u, err := url.Parse(name); err == nil && u.Host != "" {
 		name = u.Hostname()
 	}
 	a := mount.Options{
-		Server: name, HasFailover: func() bool { return server == "" || len(at.now()) > 1 }, Volume: c.Volume, Dir: c.Dir, Options: c.Options, AllowOther: mayLetIn(os.Getuid()),
-		ServersChanged: at.outdate, Scale: c.limitMemory(),
+		Server: name, HasFailover: func() bool { return server == "" || len(at.snapshot()) > 1 }, Volume: c.Volume, Dir: c.Dir, Options: c.Options, AllowOther: mayAllowOther(os.Getuid()),
+		ServersChanged: at.requestRefresh, Scale: c.limitMemory(),
 		Dial: func(ctx context.Context, readOnly bool) (net.Conn, error) {
 			conn, err := at.Upgrade(client.ForVolume(ctx, c.Volume), apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 			if fsapi.KindOf(err) == fsapi.Access && !readOnly {
@@ -98,30 +100,33 @@ func (c *mountCmd) attach(g *globals, server string) error {
 		a.Dial = route.Dial
 	}
 	return c.runMount(g, a, func(hides bool) {
-		if g.behind {
-			fmt.Println(attachedLine, hides)
-			_ = os.Stdout.Close() // who started this waits for the end of it
+		if g.background {
+			fmt.Println(mountedMarker, hides)
+			_ = os.Stdout.Close() // the parent process reads this pipe
 			return
 		}
 		_ = c.mounted(g, hides)
 	})
 }
 
-// leaderDialer connects to whichever server of a cluster is the leader. Safe for concurrent use.
+// leaderDialer connects a mount to whichever server of a cluster is the leader. It starts with the addresses from
+// the command line, and adds those that the cluster reports or that multicast discovery finds. It never drops an
+// address. It is safe for concurrent use.
 type leaderDialer struct {
 	g            *globals
-	saved        *connection.Server // makes the clients; nil: the flags do
-	user, secret string             // shown in place of the token; "": none
-	stale        chan struct{}      // of one: follow is to ask at once
-	// refused says that the credential was refused since the mount last connected. Asking on would count as guessing.
+	saved        *connection.Server // creates the clients; nil if the flags name the server
+	user, secret string             // sent instead of the token, if set
+	stale        chan struct{}      // capacity 1; wakes refreshLoop
+	// refused is set if the credential was refused since the mount last connected. Periodic refreshes then stop,
+	// because the server would count them as password guessing.
 	refused atomic.Bool
 	store   client.StorePin
-	// authority is api.Cluster.Authority; nil: the server is in no cluster, or has not said.
+	// authority identifies the cluster for discovery (api.Cluster.Authority). It is nil until a server reports one.
 	authority atomic.Pointer[string]
 
-	mu  sync.Mutex
-	all []*client.Client // guarded by mu; not changed in place
-	of  map[string]bool  // the addresses of all; guarded by mu
+	mu        sync.Mutex
+	clients   []*client.Client // guarded by mu; copied on write
+	addresses map[string]bool  // the addresses of the clients; guarded by mu
 }
 
 func (h *leaderDialer) add(list ...string) {
@@ -129,17 +134,17 @@ func (h *leaderDialer) add(list ...string) {
 	defer h.mu.Unlock()
 	for _, one := range list {
 		one = strings.TrimSuffix(strings.TrimSpace(one), "/")
-		if h.of[one] {
+		if h.addresses[one] {
 			continue
 		}
-		h.of[one], h.all = true, append(slices.Clip(h.all), h.client(one))
+		h.addresses[one], h.clients = true, append(slices.Clip(h.clients), h.client(one))
 	}
 }
 
-// client makes the client of an address. REQUIRES mu.
+// client creates the client for an address. The caller must hold mu.
 func (h *leaderDialer) client(address string) *client.Client {
 	switch {
-	case h.saved != nil && len(h.all) == 0: // one that searches is enough
+	case h.saved != nil && len(h.clients) == 0: // only the first client searches the network for a server that has moved
 		return h.saved.Client()
 	case h.saved != nil:
 		return h.saved.ClientAt(address)
@@ -155,22 +160,22 @@ func (h *leaderDialer) client(address string) *client.Client {
 	return c
 }
 
-func (h *leaderDialer) now() []*client.Client {
+func (h *leaderDialer) snapshot() []*client.Client {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.all
+	return h.clients
 }
 
-// learn asks the leader which nodes can take its place, and reports whether a server answered within a timeout. A node counts
-// before it has its vote, as it may be the only one left soon after.
-func (h *leaderDialer) learn(ctx context.Context, timeout time.Duration) (answered bool) {
+// refresh asks all known servers for the cluster's nodes and adds their addresses. It reports whether any server
+// replied within the timeout. Nodes that do not vote yet are included, since one may soon be the only node left.
+func (h *leaderDialer) refresh(ctx context.Context, timeout time.Duration) (answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	type answer struct {
 		list []string
 		err  error
 	}
-	all, route := h.now(), apiv1.ShowCluster
+	all, route := h.snapshot(), apiv1.ShowCluster
 	if h.user != "" {
 		route = apiv1.UserMountServers
 	}
@@ -200,21 +205,22 @@ func (h *leaderDialer) learn(ctx context.Context, timeout time.Duration) (answer
 		if errors.Is(a.err, fsapi.Unauthorized) {
 			h.refused.Store(true)
 		}
-		answered = answered || a.err == nil || errors.Is(a.err, fsapi.NotExist) // it is in no cluster
+		answered = answered || a.err == nil || errors.Is(a.err, fsapi.NotExist) // NotExist: the server is in no cluster
 	}
 	return answered
 }
 
-// outdate has follow ask at once.
-func (h *leaderDialer) outdate() { chans.Wake(h.stale) }
+// requestRefresh makes refreshLoop run a refresh now.
+func (h *leaderDialer) requestRefresh() { chans.Wake(h.stale) }
 
-// learnAgain is how often learn is called without a cause. An older server announces no new nodes, nor does the leader of a
-// further group.
-const learnAgain = 15 * time.Second
+// refreshInterval is the time between periodic refreshes. They are needed because neither older servers nor the
+// leaders of additional metadata groups announce new nodes.
+const refreshInterval = 15 * time.Second
 
-// follow keeps learning until ctx ends. A question that got no answer is repeated soon, with a longer timeout.
-func (h *leaderDialer) follow(ctx context.Context) {
-	next, timeout := time.After(learnAgain), leaderTimeout
+// refreshLoop keeps the address list current until ctx ends. If no server replies, it searches the network and
+// retries with twice the timeout.
+func (h *leaderDialer) refreshLoop(ctx context.Context) {
+	next, timeout := time.After(refreshInterval), leaderTimeout
 	for {
 		select {
 		case <-ctx.Done():
@@ -228,10 +234,10 @@ func (h *leaderDialer) follow(ctx context.Context) {
 			timeout = leaderTimeout
 		}
 		next = time.After(timeout)
-		if h.learn(ctx, timeout) {
-			next, timeout = time.After(learnAgain), leaderTimeout
+		if h.refresh(ctx, timeout) {
+			next, timeout = time.After(refreshInterval), leaderTimeout
 		} else {
-			timeout = min(2*timeout, learnAgain)
+			timeout = min(2*timeout, refreshInterval)
 			h.search(ctx)
 		}
 	}
@@ -241,11 +247,11 @@ func (h *leaderDialer) follow(ctx context.Context) {
 // ones.
 func (h *leaderDialer) search(ctx context.Context) {
 	h.mu.Lock()
-	known := slices.Collect(maps.Keys(h.of))
+	known := slices.Collect(maps.Keys(h.addresses))
 	h.mu.Unlock()
 	var doors []*url.URL
 	for _, at := range known {
-		base, _ := client.Base(at) // "" is no door
+		base, _ := client.Base(at) // "" on an error, which is skipped below
 		if u, err := url.Parse(base); err == nil && discovery.Beyond(u.Host) {
 			doors = append(doors, u)
 		}
@@ -264,16 +270,18 @@ func (h *leaderDialer) search(ctx context.Context) {
 	}
 }
 
-// leaderTimeout is how long the leader may take to answer where there are several: it may move meanwhile.
+// leaderTimeout bounds one attempt to reach the leader among several servers. It is short because leadership may
+// move during the attempt.
 const leaderTimeout = 1500 * time.Millisecond
 
-// directWait is how long a connection by way of another node waits for a direct one.
+// directWait is how long Upgrade waits for a direct connection to the leader once it has a proxied one.
 const directWait = 300 * time.Millisecond
 
-// Upgrade is that of the first server that takes it. All are asked at once: one that is dead or hangs
-// must not hold up the others.
+// Upgrade opens a session connection. It tries all servers concurrently, so that a dead or hung one delays
+// nothing, and prefers a direct connection to one that another node proxies. It closes the connections that it
+// does not return.
 func (h *leaderDialer) Upgrade(ctx context.Context, path, protocol string) (net.Conn, error) {
-	all := h.now()
+	all := h.snapshot()
 	if len(all) == 1 {
 		return all[0].Upgrade(ctx, path, protocol)
 	}
@@ -306,7 +314,7 @@ func (h *leaderDialer) Upgrade(ctx context.Context, path, protocol string) (net.
 			}
 			best, late = a.conn, time.After(directWait)
 		case <-late:
-			direct = true // there is none
+			direct = true // settle for the proxied connection
 		}
 	}
 	go func() {
@@ -320,7 +328,7 @@ func (h *leaderDialer) Upgrade(ctx context.Context, path, protocol string) (net.
 	if best != nil {
 		return best, nil
 	}
-	for _, err := range errs { // what the leader says counts for more than that others are not there
+	for _, err := range errs { // a refusal by the leader matters more than unreachable nodes
 		if k := fsapi.KindOf(err); k == fsapi.Access || k == fsapi.Unauthorized {
 			return nil, err
 		}
@@ -333,7 +341,8 @@ func (h *leaderDialer) Upgrade(ctx context.Context, path, protocol string) (net.
 	return nil, fsapi.Errorf(kind, "find the leader of the cluster: %v", errors.Join(errs...))
 }
 
-// background starts this program again, to serve the mount, and waits until it is there.
+// background re-executes this program as a detached mount process, and waits until that has mounted or failed.
+// Secrets travel in the environment, because other users can read command lines.
 func (c *mountCmd) background(g *globals, server, secret string) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -349,7 +358,7 @@ func (c *mountCmd) background(g *globals, server, secret string) error {
 	}
 	defer log.Close()
 	cmd := exec.Command(self, "mount", "--foreground", fmt.Sprint("--connected=", c.saved != nil), "--server", server, "--data", g.Data, "--volume", c.Volume, "--user="+c.User, "--options="+c.Options, fmt.Sprint("--memory=", int64(c.Memory)), "--", c.Dir)
-	cmd.Env = append(os.Environ(), behindEnv+"=1", "STRAKE_TOKEN="+g.Token, "STRAKE_TOKEN_FILE=", "STRAKE_CA="+g.CA, secretEnv+"="+secret)
+	cmd.Env = append(os.Environ(), backgroundEnv+"=1", "STRAKE_TOKEN="+g.Token, "STRAKE_TOKEN_FILE=", "STRAKE_CA="+g.CA, secretEnv+"="+secret)
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Dir = "/"
@@ -362,16 +371,16 @@ func (c *mountCmd) background(g *globals, server, secret string) error {
 	}
 	stop := context.AfterFunc(g.ctx, func() { _ = cmd.Process.Signal(os.Interrupt) })
 	defer stop()
-	line, _ := bufio.NewReader(out).ReadString('\n') // none: it has ended
-	if word, hides, _ := strings.Cut(strings.TrimSpace(line), " "); word == attachedLine {
+	line, _ := bufio.NewReader(out).ReadString('\n') // empty if the process has exited
+	if word, hides, _ := strings.Cut(strings.TrimSpace(line), " "); word == mountedMarker {
 		return c.mounted(g, hides == "true")
 	}
 	_ = cmd.Wait()
-	return errors.New(lastWords(log))
+	return errors.New(lastError(log))
 }
 
-// lastWords is what a program said before it failed, without its name.
-func lastWords(log io.ReadSeeker) string {
+// lastError returns the last error message in the log of a failed mount process, without the "strake: " prefix.
+func lastError(log io.ReadSeeker) string {
 	_, _ = log.Seek(0, io.SeekStart)
 	b, _ := io.ReadAll(io.LimitReader(log, 64<<10))
 	b = bytes.TrimSpace(b)
@@ -387,5 +396,5 @@ func lastWords(log io.ReadSeeker) string {
 // attached reports whether attach has mounted dir, and its process still runs.
 func attached(dir string) bool { return mount.Running(dir) }
 
-// detach unmounts what attach has mounted. fsapi.NotExist: that is not it.
+// detach unmounts a directory that attach has mounted. It returns fsapi.NotExist for any other directory.
 func detach(g *globals, dir string, force bool) error { return mount.Unmount(g.ctx, dir, force) }

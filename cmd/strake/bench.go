@@ -52,7 +52,7 @@ func (c *benchCmd) Run(g *globals) error {
 	})
 }
 
-// bench measures through the REST door, so what it says includes HTTP.
+// bench measures through the REST API, so its results include the cost of HTTP.
 type bench struct {
 	ctx  context.Context
 	r    remote

@@ -29,7 +29,7 @@ func (c *clientListCmd) Run(g *globals) error {
 		}
 		var t [][]any
 		for _, d := range l.Devices {
-			now := state(d.Disabled)
+			now := disabledText(d.Disabled)
 			if d.Mounted {
 				now = "mounted"
 			}
@@ -84,7 +84,7 @@ func (c *clientMountsCmd) Run(g *globals) error {
 	})
 }
 
-// seenText is when a client was there last.
+// seenText formats the time since the server last heard from a client.
 func seenText(d *api.Client) string {
 	if d.SilentSeconds == 0 {
 		return "now"

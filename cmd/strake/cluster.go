@@ -85,7 +85,7 @@ type clusterJoinCmd struct {
 	Name   string `help:"Name of this node (default: cluster.name of the configuration, or the host's name)." placeholder:"NAME"`
 }
 
-// invite is the text of the invite.
+// invite returns the invite from the argument or, for "-", from in.
 func (c *clusterJoinCmd) invite(in io.Reader) (string, error) {
 	if c.Invite != "-" {
 		return c.Invite, nil

@@ -35,25 +35,27 @@ func (c *clusterJoinCmd) Run(g *globals) error {
 	return g.out.done(v, "this machine is node %s now. Start its server with: %s", v.Node, c.startCommand(&cfg))
 }
 
+// Run inspects each metadata group on a stopped voter. With --alone it makes this node the only voter of the
+// groups that have lost their majority. A failure in one additional group does not stop the others.
 func (c *clusterRecoverCmd) Run(g *globals) error {
 	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
-	left := agent.FindSurvivors(g.ctx, cfg)
-	v, err := left.Recover(cfg, c.Alone)
+	survivors := agent.FindSurvivors(g.ctx, cfg)
+	v, err := survivors.Recover(cfg, c.Alone)
 	if err != nil {
 		return err
 	}
 	others, failed := g.otherGroups(&cfg)
 	if g.group == nil {
-		others = left.Groups(others)
+		others = survivors.Groups(others)
 	}
 	for _, number := range others {
 		var part agent.Remains
 		in, err := groupConfig(cfg, number)
 		if err == nil {
-			part, err = left.Recover(in, c.Alone)
+			part, err = survivors.Recover(in, c.Alone)
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("group %d was left as it is: repeat the command with --group %[1]d, here or on another voter: %w", number, err))
@@ -64,12 +66,12 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 	if v.Refused != "" && len(others) == 0 && v.Index == 0 && (g.group == nil || v.Node == "") {
 		return fsapi.Errorf(fsapi.Invalid, "%s: run this command on a voter that has drives", v.Refused)
 	}
-	return errors.Join(failed, c.report(g, left, &v))
+	return errors.Join(failed, c.report(g, survivors, &v))
 }
 
-// report says for each group what was done, or is to be done. With --alone it fails if a group is left without a majority,
-// or if none needed it.
-func (c *clusterRecoverCmd) report(g *globals, left *agent.Survivors, v *agent.Remains) (failed error) {
+// report prints for each group what was done or what the user should do next. With --alone it fails if a group
+// still has no majority, or if no group needed recovery.
+func (c *clusterRecoverCmd) report(g *globals, survivors *agent.Survivors, v *agent.Remains) (failed error) {
 	text, needed := "", false
 	for i, r := range append([]agent.Remains{*v}, v.Groups...) {
 		switch {
@@ -88,9 +90,9 @@ func (c *clusterRecoverCmd) report(g *globals, left *agent.Survivors, v *agent.R
 		case r.Healthy:
 			text = problem.Lines(text, healthyText(r.Group, r.Quorum))
 		case r.Refused != "" && c.Alone:
-			failed = errors.Join(failed, fsapi.Errorf(fsapi.Invalid, "%s, but %s: %s", lost, r.Refused, recoverAdvice(left, r.Group)))
+			failed = errors.Join(failed, fsapi.Errorf(fsapi.Invalid, "%s, but %s: %s", lost, r.Refused, recoverAdvice(survivors, r.Group)))
 		case r.Refused != "":
-			text = problem.Lines(text, fmt.Sprintf("%s, but %s: %s", lost, r.Refused, recoverAdvice(left, r.Group)))
+			text = problem.Lines(text, fmt.Sprintf("%s, but %s: %s", lost, r.Refused, recoverAdvice(survivors, r.Group)))
 		default:
 			if needed = true; !c.Alone && len(r.Missing) > 0 {
 				text = problem.Lines(text, lost)
@@ -113,9 +115,9 @@ func healthyText(number uint32, q agent.Quorum) string {
 	return fmt.Sprintf("group %d has its majority (%s), and is left alone", number, strings.Join(q.Present, ", "))
 }
 
-// recoverAdvice says where to recover a group that has lost its majority.
-func recoverAdvice(left *agent.Survivors, number uint32) string {
-	if node := left.Best(number, 0); node != "" {
+// recoverAdvice tells the user on which node to recover a group that has lost its majority.
+func recoverAdvice(survivors *agent.Survivors, number uint32) string {
+	if node := survivors.Best(number, 0); node != "" {
 		return fmt.Sprintf("stop the server of node %s, and run 'strake cluster recover --alone --group %d' there", node, number)
 	}
 	const other = "start its voters, or run this command on one that has drives. If none is left, "
@@ -125,7 +127,7 @@ func recoverAdvice(left *agent.Survivors, number uint32) string {
 	return other + fmt.Sprintf("run 'strake fsck --rebuild --group %d' on a stopped full node", number)
 }
 
-// logPosition says how much of a group's log a voter has.
+// logPosition formats the position of a voter's last Raft log entry.
 func logPosition(r *agent.Remains) string {
 	last := "older than its log"
 	if !r.Last.IsZero() {

@@ -30,15 +30,15 @@ func (c *completionCmd) Run(g *globals) error {
 	return nil
 }
 
-// completeCmd lists the paths that begin like one, for the scripts below. It is silent
-// where it knows none.
+// completeCmd lists the volume's paths that start with a prefix, for the shell completion scripts. It ignores
+// errors, since a message would garble the user's command line.
 type completeCmd struct {
 	Prefix string `arg:"" optional:"" help:"What was typed."`
 	Volume string `help:"Volume." short:"V"`
 }
 
-// completeWithin bounds how long a shell waits.
-const completeWithin = 3 * time.Second
+// completeTimeout bounds how long the shell waits for completions.
+const completeTimeout = 3 * time.Second
 
 func (c *completeCmd) Run(g *globals) error {
 	if strings.Contains(c.Prefix, "/") && volumepath.IsRelative(c.Prefix) {
@@ -46,9 +46,9 @@ func (c *completeCmd) Run(g *globals) error {
 	}
 	saved, _ := g.connected() // nil on an error
 	if _, err := os.Stat(client.Socket(g.Data)); err != nil && g.Server == "" && saved == nil {
-		return nil // nobody is to be asked for anything here
+		return nil // discovering a server might prompt the user
 	}
-	ctx, cancel := context.WithTimeout(g.ctx, completeWithin)
+	ctx, cancel := context.WithTimeout(g.ctx, completeTimeout)
 	defer cancel()
 	dir := c.Prefix[:strings.LastIndexByte(c.Prefix, '/')+1]
 	_ = g.remote(c.Volume).list(ctx, dir, func(m api.Meta) error {

@@ -80,7 +80,7 @@ func changeSettings(g *globals, f yesFlag, req api.SettingsChange) error {
 	})
 }
 
-// noteAll prints notes for a person beside the result of a command.
+// noteAll prints notes to standard error, unless the output is JSON.
 func (g *globals) noteAll(notes []string) {
 	for _, note := range notes {
 		if !g.JSON {
@@ -124,7 +124,7 @@ type configCheckCmd struct {
 	File string `arg:"" help:"Configuration file." type:"path"`
 }
 
-// configReport is what a check found, for programs.
+// configReport is the JSON output of 'strake config check'.
 type configReport struct {
 	File     string          `json:"file"`
 	Problems config.Problems `json:"problems"`

@@ -20,28 +20,29 @@ type yesFlag struct {
 	Yes bool `short:"y" help:"Do not ask on a terminal before a change that lowers protection. The warning is still printed."`
 }
 
-// attended reports whether a person would see a question, and could answer it.
-func attended(g *globals) bool {
+// interactive reports whether a user would see a prompt and could answer it.
+func interactive(g *globals) bool {
 	return !g.JSON && term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stderr.Fd()))
 }
 
-// warned is a pointer to an answer that embeds api.Warned.
-type warned[T any] interface {
+// warningReply constrains a type parameter to a pointer to a response that embeds api.Warned.
+type warningReply[T any] interface {
 	*T
 	Warnings() *api.Warned
 }
 
-// postConfirmed posts a change that may lower protection (D25). The server says what would be lost: a person is asked
-// first, and a script gets a warning on standard error.
-func postConfirmed[Req, T any, P warned[T]](g *globals, f yesFlag, route apiv1.JSON[Req, T], req Req) (T, error) {
-	ask := !f.Yes && attended(g)
+// postConfirmed sends a change that may lower protection (D25). In an interactive session the first request asks
+// the server to refuse such a change and describe its effect; the request is repeated if the user agrees. In a
+// script, or with --yes, the change is made at once and the warning goes to standard error.
+func postConfirmed[Req, T any, P warningReply[T]](g *globals, f yesFlag, route apiv1.JSON[Req, T], req Req) (T, error) {
+	ask := !f.Yes && interactive(g)
 	if ask {
 		v, err := client.Invoke(client.AskFirst(g.ctx), g.client(), route, req)
 		if !client.NeedsConsent(err) {
 			printWarning(P(&v).Warnings().Warning)
 			return v, err
 		}
-		if printWarning(err.Error()); !agrees(g, "Go on?") {
+		if printWarning(err.Error()); !askYesNo(g, "Go on?") {
 			return v, errors.New("nothing was changed")
 		}
 	}
@@ -52,8 +53,8 @@ func postConfirmed[Req, T any, P warned[T]](g *globals, f yesFlag, route apiv1.J
 	return v, err
 }
 
-// reportConfirmed is report for postConfirmed.
-func reportConfirmed[Req, T any, P warned[T]](g *globals, f yesFlag, route apiv1.JSON[Req, T], req Req, text func(io.Writer, T)) error {
+// reportConfirmed calls postConfirmed and prints the response as report does.
+func reportConfirmed[Req, T any, P warningReply[T]](g *globals, f yesFlag, route apiv1.JSON[Req, T], req Req, text func(io.Writer, T)) error {
 	v, err := postConfirmed[Req, T, P](g, f, route, req)
 	if err != nil {
 		return err

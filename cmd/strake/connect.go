@@ -35,7 +35,7 @@ type connectCmd struct {
 	Foreground bool   `help:"Without a code: stay in the foreground until unmounted. This is what runs at login."`
 }
 
-// connectResult is what connect prints.
+// connectResult is the JSON output of 'strake connect'.
 type connectResult struct {
 	Server string           `json:"server"`
 	Device api.PairedDevice `json:"device"`
@@ -79,7 +79,7 @@ func (c *connectCmd) Run(g *globals) error {
 	return g.out.value(result, func(w io.Writer) { printConnected(w, g, &result) })
 }
 
-// prepare refuses what can be refused before the code is used up.
+// prepare runs the checks that need no server, so that a failure does not waste the single-use pairing code.
 func (c *connectCmd) prepare(g *globals, file connection.File) (o connection.JoinOptions, err error) {
 	if s, err := file.Load(); err == nil {
 		return o, fsapi.Errorf(fsapi.Exist, "this computer is connected to %s as %s already: run 'strake disconnect' first", s.URLs[0], s.Device.User)
@@ -101,7 +101,7 @@ func (c *connectCmd) prepare(g *globals, file connection.File) (o connection.Joi
 
 // makeDir sets c.Dir to an empty directory, or to "" if nothing is to be mounted.
 func (c *connectCmd) makeDir() (made bool, err error) {
-	if c.NoMount || !servesHere {
+	if c.NoMount || !hasServer {
 		c.Dir = ""
 		return false, nil
 	}
@@ -128,7 +128,8 @@ func (c *connectCmd) makeDir() (made bool, err error) {
 	return made, nil
 }
 
-// join uses the code, and sets the computer up. If that fails, it gives the access key back.
+// join redeems the pairing code, saves the connection, and mounts. If a step after the pairing fails, it revokes
+// the new access key and undoes the local changes.
 func (c *connectCmd) join(g *globals, file connection.File, o connection.JoinOptions, madeDir bool) (connectResult, error) {
 	saved, err := connection.Join(g.ctx, o)
 	if err != nil {
@@ -153,7 +154,7 @@ func (c *connectCmd) join(g *globals, file connection.File, o connection.JoinOpt
 		return result, nil
 	}
 	if s.Dir != "" {
-		giveDirBack(s)
+		releaseMountPoint(s)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), time.Minute)
 	defer cancel()
@@ -163,7 +164,8 @@ func (c *connectCmd) join(g *globals, file connection.File, o connection.JoinOpt
 	return result, fmt.Errorf("%w\nThis computer is not connected, and the code is used up. Get a new one; with --no-mount it connects for commands only", err)
 }
 
-// privateFolder is where the mount has the user's private folder, or "": a member can write nowhere above it.
+// privateFolder returns the local path of the user's private folder, or "" if it is unknown. The command shows it
+// because a member cannot write above it.
 func privateFolder(ctx context.Context, s *connection.Server) string {
 	if s.Dir == "" || s.Volume != "" {
 		return ""
@@ -177,8 +179,8 @@ func privateFolder(ctx context.Context, s *connection.Server) string {
 	return filepath.Join(s.Dir, me.HomeDir)
 }
 
-// ownProgram is the path at which this program is found after an upgrade, too: a package manager's link stays, while
-// its target changes.
+// ownProgram returns a path to this executable that stays valid after an upgrade. It prefers the link in PATH,
+// because a package manager keeps the link and changes its target.
 func ownProgram() string {
 	self, _ := os.Executable() // on an error the mount fails, too
 	if link, err := exec.LookPath("strake"); err == nil && filepath.IsAbs(link) && realPath(link) == realPath(self) {
@@ -194,7 +196,7 @@ func printConnected(w io.Writer, g *globals, r *connectResult) {
 		inert.Fprintf(w, "your files are in %s, now and after each login\n", r.Mount)
 	case r.Mount != "":
 		inert.Fprintf(w, "your files are in %s; after a restart, 'strake connect' mounts them again\n", r.Mount)
-	case !servesHere:
+	case !hasServer:
 		fmt.Fprintln(w, "this program does not mount: use 'strake ls', 'put' and 'get', or 'strake app-password NAME' for your file manager")
 	}
 	if r.Home != "" {
@@ -237,7 +239,7 @@ func reconnect(g *globals) error {
 	}
 	if err == nil && s.Dir != "" {
 		awaitMount(g.ctx, s)
-		if bringIn(g.ctx, s); !attached(s.Dir) {
+		if uploadStraysNow(g.ctx, s); !attached(s.Dir) {
 			err = mountSaved(g, s, false)
 		}
 	}
@@ -265,8 +267,8 @@ func awaitMount(ctx context.Context, s *connection.Server) {
 	}
 }
 
-// mountAtLogin serves the mount, which does not need the server to start. It ends without one if the computer is
-// disconnected or revoked, or another process has mounted.
+// mountAtLogin serves the mount in the foreground, even if the server is unreachable. It exits successfully
+// without mounting if the computer is disconnected or revoked, or if another process has already mounted.
 func mountAtLogin(g *globals) error {
 	s, err := savedServer()
 	if errors.Is(err, fsapi.NotExist) || err == nil && (s.Dir == "" || attached(s.Dir)) {
@@ -278,7 +280,7 @@ func mountAtLogin(g *globals) error {
 	if g.ctx.Err() != nil && errors.Is(err, context.Canceled) { // it was asked to stop
 		return nil
 	}
-	if errors.Is(err, fsapi.Unauthorized) { // after a failure it would be started again, which counts as guessing
+	if errors.Is(err, fsapi.Unauthorized) { // exit with 0: the server would count restarts as password guessing
 		return exitError{0, err}
 	}
 	return err

@@ -12,17 +12,17 @@ import (
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// searchFor is how long a paired computer listens for its server's announcement.
-const searchFor = 4 * time.Second
+// searchTimeout is how long a paired computer listens for its server's announcement.
+const searchTimeout = 4 * time.Second
 
 // searchNetwork implements connection.Search by multicast DNS.
 func searchNetwork(ctx context.Context, found func(url string)) {
 	if os.Getenv("STRAKE_DISCOVER") != "off" {
-		_ = discovery.Watch(ctx, searchFor, found) // without multicast nothing is found
+		_ = discovery.Watch(ctx, searchTimeout, found) // without multicast nothing is found
 	}
 }
 
-// savedServer is the one that strake connect has saved. fsapi.NotExist: there is none.
+// savedServer returns the server that 'strake connect' has saved, or fsapi.NotExist.
 func savedServer() (*connection.Server, error) {
 	file, err := connection.DefaultFile()
 	if err != nil {
@@ -38,7 +38,8 @@ func (g *globals) hasOwnServer() bool {
 	return len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
-// connected is savedServer for a command that names no server and has none on this machine; else nil.
+// connected returns the saved server if the command should use it: the flags name no server, and this machine has
+// none of its own. Otherwise it returns nil.
 func (g *globals) connected() (*connection.Server, error) {
 	named := g.Server != "" || g.Token != "" || g.TokenFile != "" || g.group != nil || g.Data != defaultData()
 	if named || g.local || g.hasOwnServer() {
@@ -51,7 +52,7 @@ func (g *globals) connected() (*connection.Server, error) {
 	return s, err
 }
 
-// savedServer is the server that strake connect has saved, if the mount is one of that; else nil.
+// savedServer returns the server that 'strake connect' has saved if this mount should use it, and nil otherwise.
 func (c *mountCmd) savedServer(g *globals) (*connection.Server, error) {
 	switch {
 	case c.Connected:

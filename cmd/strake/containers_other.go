@@ -2,7 +2,7 @@
 
 package main
 
-// Containers run on Linux, and so do the programs that give them volumes.
+// The CSI driver and the Docker plugin exist only in the full Linux build.
 type (
 	csiCmds    struct{}
 	dockerCmds struct{}

@@ -20,7 +20,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// csiCmds are the commands of Kubernetes.
+// csiCmds are the commands that Kubernetes runs.
 type csiCmds struct {
 	CSI csiCmd `cmd:"" name:"csi" group:"programs" help:"Run the storage driver of Kubernetes (CSI)."`
 
@@ -40,8 +40,8 @@ type csiCmd struct {
 	Node     string   `help:"Name of this node (default: that of the machine)." env:"NODE_NAME" placeholder:"NAME"`
 	Name     string   `help:"Name of the driver." default:"csi.strakefs.github.io"`
 
-	Protocol   string `help:"Controller: how nodes mount files of storage classes that do not say so (default: fuse if the server belongs to a cluster with failover, else nfs)." enum:",fuse,nfs,9p" default:"" placeholder:"PROTOCOL"`
-	AlwaysFUSE bool   `name:"always-fuse" help:"Node: mount by fuse also the volumes that were made for nfs or 9p."`
+	Protocol   string `help:"Controller: protocol by which nodes mount a volume whose storage class names none (default: fuse if the server belongs to a cluster with failover, else nfs)." enum:",fuse,nfs,9p" default:"" placeholder:"PROTOCOL"`
+	AlwaysFUSE bool   `name:"always-fuse" help:"Node: mount all volumes by FUSE, including those that were created for nfs or 9p."`
 	FSGroup    bool   `name:"apply-fs-group" help:"Node: apply the fsGroup of pods in kubelet's place, and only to volumes whose top directory lacks it."`
 	Mounts     string `help:"Node: directory for mounts by fuse. In a container it must be the same as on the machine (default: /var/lib/kubelet/plugins/NAME/volumes)." type:"path" placeholder:"DIR"`
 
@@ -118,7 +118,8 @@ func hostPort(at string) (host string, port int, err error) {
 	return host, port, err
 }
 
-// files finds the servers that nodes mount: where the flags say, or the server does.
+// files returns the function that locates the NFS or 9P server for a mount. It uses --nfs or --9p if given, and
+// otherwise asks the Strake server.
 func (c *csiCmd) files(g *globals) func(context.Context, *kernelmount.Target) error {
 	return func(ctx context.Context, t *kernelmount.Target) (err error) {
 		at := map[string]string{kernelmount.NFS: c.NFS, kernelmount.NineP: c.NineP}[t.Via]

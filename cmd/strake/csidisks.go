@@ -17,32 +17,32 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// diskServers finds the servers of disks for a node of Kubernetes. In a cluster each node that can be the leader is one.
-// Safe for concurrent use.
+// diskServers finds the NBD servers from which a Kubernetes node attaches block volumes. In a cluster these are
+// all voters, since each may become the leader. It is safe for concurrent use.
 type diskServers struct {
 	g     *globals
-	named string // HOST:PORT, with commas between; "": as the server says
+	named string // the value of --nbd; if empty, the server is queried
 
 	mu    sync.Mutex
-	known []string // what the server said last; guarded by mu
+	known []string // the result of the last query; guarded by mu
 }
 
-// find is csi.Locator.NBD.
+// find implements csi.Locator.NBD.
 func (s *diskServers) find(ctx context.Context) ([]string, error) {
 	if s.named != "" {
 		return hostPorts(s.named)
 	}
-	list, err := s.ask(ctx)
+	list, err := s.query(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err != nil && len(s.known) > 0 { // the one that was asked may be the one that died
+	if err != nil && len(s.known) > 0 { // the queried server may be dead while the others still serve
 		return s.known, nil
 	}
 	s.known = list
 	return list, err
 }
 
-func (s *diskServers) ask(ctx context.Context) ([]string, error) {
+func (s *diskServers) query(ctx context.Context) ([]string, error) {
 	l, err := client.Invoke(ctx, s.g.client(), apiv1.ListDoors, api.Empty{})
 	if err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func (s *diskServers) ask(ctx context.Context) ([]string, error) {
 	}
 	servers := strings.Split(s.g.Server, ",")
 	if s.g.Server != "" {
-		if c, err := client.Invoke(ctx, s.g.client(), apiv1.ShowCluster, api.Empty{}); err == nil { // else there is none
+		if c, err := client.Invoke(ctx, s.g.client(), apiv1.ShowCluster, api.Empty{}); err == nil { // fails outside a cluster
 			for j := range c.Nodes {
 				if n := &c.Nodes[j]; n.Voter && n.HTTP != "" {
 					servers = append(servers, n.HTTP)
@@ -70,7 +70,7 @@ func (s *diskServers) ask(ctx context.Context) ([]string, error) {
 			}
 		}
 		var t kernelmount.Target
-		if err := reach(&one, l.Doors[i], &t); err != nil {
+		if err := setDoorAddress(&one, l.Doors[i], &t); err != nil {
 			return nil, err
 		}
 		if at := net.JoinHostPort(t.Host, strconv.Itoa(t.Port)); !slices.Contains(all, at) {
@@ -80,7 +80,7 @@ func (s *diskServers) ask(ctx context.Context) ([]string, error) {
 	return all, nil
 }
 
-// hostPorts are addresses with commas between.
+// hostPorts parses a comma-separated list of HOST:PORT addresses.
 func hostPorts(text string) ([]string, error) {
 	list := strings.Split(text, ",")
 	for i := range list {

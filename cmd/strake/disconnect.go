@@ -40,7 +40,7 @@ func (c *disconnectCmd) Run(g *globals) error {
 		return err
 	}
 	if s.Dir != "" {
-		giveDirBack(s)
+		releaseMountPoint(s)
 		forgetOffline(s)
 		if at := strayDir(s); at != "" {
 			fmt.Fprintf(onTerminal(os.Stderr), "strake: files that were saved while nothing was mounted are not on the server: they stay in %q\n", at)
@@ -49,7 +49,9 @@ func (c *disconnectCmd) Run(g *globals) error {
 	return g.out.done(s.Device, "disconnected from %s", s.Address())
 }
 
-// leave unmounts, and then gives the access key back: the mount needs it to save what was written.
+// leave unmounts and then revokes this computer's access key, in that order because the mount needs the key to
+// save its writes. Without --force it refuses to revoke the key while the server lacks changes that could still be
+// sent.
 func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 	before, reachErr := ownDevices(g.ctx, s)
 	refused := errors.Is(reachErr, fsapi.Unauthorized)
@@ -63,7 +65,7 @@ func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 	if i := slices.IndexFunc(before.Devices, func(d api.PairedDevice) bool { return d.ID == s.Device.ID }); i >= 0 {
 		made = before.Devices[i].Made
 	}
-	if err := confirmEnd(g, made, "To keep them, first revoke this computer in the console."); err != nil {
+	if err := confirmRevocation(g, made, "To keep them, first revoke this computer in the console."); err != nil {
 		return err
 	}
 	if s.Dir != "" {

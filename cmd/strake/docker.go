@@ -16,7 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// dockerCmds are the commands that containers run on.
+// dockerCmds are the commands for Docker and Podman.
 type dockerCmds struct {
 	Docker dockerCmd `cmd:"" group:"programs" help:"Run the volume plugin for Docker and Podman. It stays in the foreground."`
 }
@@ -24,7 +24,7 @@ type dockerCmds struct {
 type dockerCmd struct {
 	Name   string `help:"Name of the plugin: what docker volume create --driver takes." default:"strake"`
 	Socket string `help:"Socket to serve (default: /run/docker/plugins/NAME.sock, where Docker looks)." type:"path" placeholder:"FILE"`
-	Via    string `help:"How to mount: fuse, by a server on this machine or, with --server, by a process of its own; nfs or 9p, by the kernel, from a server anywhere (default: fuse; with --server: nfs, unless it belongs to a cluster with failover)." enum:",fuse,nfs,9p" default:""`
+	Via    string `help:"How to mount: fuse, nfs or 9p. The local server serves a FUSE mount, or with --server a separate process does; the kernel mounts nfs and 9p from any server (default: fuse; with --server nfs, unless the server belongs to a cluster with failover)." enum:",fuse,nfs,9p" default:""`
 	Volume string `help:"Strake volume for Docker volumes that name none (default: the default one)." short:"V"`
 	Path   string `in:"volume,serverless" help:"Directory in it that has a directory for each Docker volume." default:"/docker"`
 	Mounts string `help:"Directory of this machine for the mounts (default: /run/strake/NAME)." type:"path" placeholder:"DIR"`
@@ -59,14 +59,14 @@ func (c *dockerCmd) Run(g *globals) error {
 	c.Mounts = cmp.Or(c.Mounts, filepath.Join("/run/strake", c.Name))
 	data := g.Data
 	for _, file := range []*string{&g.Data, &g.TokenFile, &g.CA} {
-		*file = c.ofMachine(*file)
+		*file = c.hostPath(*file)
 	}
 	o := docker.Options{
 		Client: g.client(), Volume: c.Volume, Path: c.Path, Mounts: c.Mounts, Host: c.Host, Via: c.Via, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 		Target: func(_ context.Context, via string) (kernelmount.Target, error) {
 			t := kernelmount.Target{Via: via}
 			err := locate(g, &t)
-			t.Socket = c.ofMachine(t.Socket)
+			t.Socket = c.hostPath(t.Socket)
 			return t, err
 		},
 	}
@@ -81,8 +81,8 @@ func (c *dockerCmd) Run(g *globals) error {
 	return d.Serve(g.ctx, c.Socket)
 }
 
-// ofMachine is a path of the machine as the plugin sees it.
-func (c *dockerCmd) ofMachine(path string) string {
+// hostPath translates a path on the host to the path at which a managed plugin sees it.
+func (c *dockerCmd) hostPath(path string) string {
 	if path == "" {
 		return ""
 	}

@@ -103,12 +103,12 @@ func lastDrill(g *globals) error {
 	}))
 }
 
-// drillVerdict is how the command ends after it has printed a result.
-func drillVerdict(r *api.DrillResult, printed error) error {
-	if printed == nil && !r.OK {
+// drillVerdict returns the command's error: that of printing the result, or errProblems if the drill failed.
+func drillVerdict(r *api.DrillResult, printErr error) error {
+	if printErr == nil && !r.OK {
 		return errProblems
 	}
-	return printed
+	return printErr
 }
 
 // drillPrinter prints the events of a drill, or gathers them for JSON.
@@ -229,7 +229,7 @@ func printDrillResult(w io.Writer, r *api.DrillResult) {
 	fmt.Fprintln(w, drillOutcome(&r.DrillSummary))
 }
 
-// drillOutcome is the verdict of a drill in a few words.
+// drillOutcome summarizes the result of a drill in one phrase.
 func drillOutcome(d *api.DrillSummary) string {
 	switch {
 	case d.Error != "":
@@ -252,7 +252,7 @@ func drillOutcome(d *api.DrillSummary) string {
 	return "nothing would be lost"
 }
 
-// drillText is the last drill as status shows it; d may be nil.
+// drillText formats the last drill for status. d is nil if none has run.
 func drillText(d *api.DrillSummary) string {
 	if d == nil {
 		return "not yet; 'strake drill --without machine' tries a recovery"

@@ -85,7 +85,7 @@ func (c *driveAddCmd) Run(g *globals) error {
 	return c.mirror(g, &d)
 }
 
-// onNode is a directory of another node, as in nas2:/mnt/disk1.
+// onNode matches a directory on another node, such as nas2:/mnt/disk1.
 var onNode = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]*:/`)
 
 // drivePath makes a directory absolute; a URL and a directory of another node stay as they are.
@@ -93,10 +93,10 @@ func drivePath(path string) (string, error) {
 	if strings.Contains(path, "://") || onNode.MatchString(path) {
 		return path, nil
 	}
-	return filepath.Abs(kong.ExpandPath(path)) // --path=~/x comes as it is from some shells
+	return filepath.Abs(kong.ExpandPath(path)) // some shells do not expand the tilde in --path=~/x
 }
 
-// driveSettings are the flags of what can be changed of a drive.
+// driveSettings are the flags that 'drive set' and 'drive replace' share. A nil field leaves the setting unchanged.
 type driveSettings struct {
 	Tier         *string        `help:"hot, warm or cold." placeholder:"TIER"`
 	Domain       *string        `help:"Failure domain." placeholder:"DOMAIN"`
@@ -110,7 +110,7 @@ type driveSettings struct {
 	Cache        *sizeFlag      `help:"Size of the local disk cache for reads from this drive; 0: none." placeholder:"SIZE"`
 }
 
-func (s *driveSettings) asked() api.DriveSettings {
+func (s *driveSettings) request() api.DriveSettings {
 	return api.DriveSettings{
 		Tier: s.Tier, Domain: s.Domain, ReserveBytes: (*int64)(s.Reserve), Quota: (*int64)(s.Quota), Rate: (*int64)(s.Rate),
 		Calls: s.Calls, Deadline: s.Deadline, Spindown: s.Spindown, Cache: (*int64)(s.Cache), RateSchedule: s.RateSchedule,
@@ -143,7 +143,7 @@ func (c *driveSetCmd) Run(g *globals) error {
 	if c.ForgetKeys {
 		keys = &api.BucketKeys{}
 	}
-	req := api.DriveSet{Name: c.Name, Rename: c.Rename, Path: c.Path, State: c.State, DriveSettings: c.asked(), Keys: keys, TakeOver: c.TakeOver}
+	req := api.DriveSet{Name: c.Name, Rename: c.Rename, Path: c.Path, State: c.State, DriveSettings: c.request(), Keys: keys, TakeOver: c.TakeOver}
 	if c.Path != nil {
 		path, err := drivePath(*c.Path)
 		if err != nil {
@@ -167,7 +167,8 @@ func (c *driveListCmd) Run(g *globals) error {
 	return report(g, apiv1.ListDrives, api.Empty{}, func(w io.Writer, l api.Drives) { printDrives(w, l.Drives, true) })
 }
 
-// printDrives prints a table of drives. Their segments are counted only by the server that runs the store.
+// printDrives prints a table of drives, and their errors and notes. counted is false on a node that does not lead,
+// because only the leader knows how much data a drive holds.
 func printDrives(w io.Writer, ds []api.Drive, counted bool) {
 	var t [][]any
 	for _, d := range ds {
@@ -178,7 +179,7 @@ func printDrives(w io.Writer, ds []api.Drive, counted bool) {
 		t = append(t, []any{d.Name, d.Tier, d.State, segments, size(d.AvailBytes), size(d.TotalBytes), d.Domain, d.Location})
 	}
 	rows(w, []any{"DRIVE", "TIER", "STATE", "SEGMENTS", "AVAIL", "SIZE", "DOMAIN", "WHERE"}, t)
-	said := map[string]bool{} // what is so of several drives
+	printed := map[string]bool{} // a note that several drives share is printed once
 	for _, d := range ds {
 		if d.Error != "" {
 			fmt.Fprintf(w, "%s: %s\n", d.Name, d.Error)
@@ -186,15 +187,15 @@ func printDrives(w io.Writer, ds []api.Drive, counted bool) {
 		if d.RateNow != "" {
 			fmt.Fprintf(w, "%s: rate schedule %s\n", d.Name, scheduleText(&d))
 		}
-		if d.Note != "" && !said[d.Note] {
+		if d.Note != "" && !printed[d.Note] {
 			fmt.Fprintf(w, "%s: %s\n", d.Name, d.Note)
 		}
-		said[d.Note] = true
+		printed[d.Note] = true
 	}
 	printUnwatched(w, ds)
 }
 
-// printUnwatched names the drives whose disks would fail without a warning, by cause.
+// printUnwatched lists the drives whose disk health cannot be monitored, grouped by cause.
 func printUnwatched(w io.Writer, ds []api.Drive) {
 	names := map[string][]string{}
 	for _, d := range ds {
@@ -234,7 +235,7 @@ func (c *driveShowCmd) Run(g *globals) error {
 	})
 }
 
-// latencyText is what calls took lately, those first that people wait for.
+// latencyText formats a drive's recent latencies, starting with the operations that users wait for.
 func latencyText(took map[string]time.Duration) string {
 	var parts []string
 	for _, call := range []string{"read", "write", "commit", "stat", "delete"} {
@@ -245,7 +246,7 @@ func latencyText(took map[string]time.Duration) string {
 	return strings.Join(parts, ", ")
 }
 
-// scheduleText is a drive's rate schedule and what holds now; "" if it has none.
+// scheduleText formats a drive's rate schedule and its current rate. It returns "" if there is no schedule.
 func scheduleText(d *api.Drive) string {
 	if d.RateNow == "" {
 		return ""
@@ -253,7 +254,7 @@ func scheduleText(d *api.Drive) string {
 	return strings.Join(strings.Fields(d.RateSchedule), " ") + " (now: " + d.RateNow + ")"
 }
 
-// limitsText is how the use of a drive is bounded, as far as it is.
+// limitsText formats the limits that are set on a drive.
 func limitsText(l api.DriveLimits) string {
 	var parts []string
 	for _, p := range []struct {
@@ -321,7 +322,7 @@ func removeRetired(g *globals, retired *api.Drive) (api.Drive, error) {
 		return api.Drive{}, err
 	}
 	i := slices.IndexFunc(l.Drives, func(d api.Drive) bool { return d.ID == retired.ID })
-	if i < 0 { // the drives of a removed node go by themselves
+	if i < 0 { // the server drops the drives of a removed node by itself
 		return api.Drive{ID: retired.ID, Name: retired.Name, State: "removed"}, nil
 	}
 	if d := &l.Drives[i]; d.State != "retired" && d.State != "offline" {
@@ -330,7 +331,7 @@ func removeRetired(g *globals, retired *api.Drive) (api.Drive, error) {
 	return client.Invoke(g.ctx, g.client(), apiv1.RemoveDrive, api.DriveRemove{Name: l.Drives[i].Name})
 }
 
-// noteText is a note below an answer.
+// noteText formats a note for appending to a message, on a line of its own. An empty note adds nothing.
 func noteText(note string) inert.Lines {
 	if note == "" {
 		return ""
@@ -396,11 +397,12 @@ func (c *driveOnlyCmd) Run(g *globals) error {
 	})
 }
 
-// afterRestart waits until a server that restarts, to take its drives over or to compare one at a new
-// path, is ready again, and describes the drive anew. That may take minutes: the server may roll its
-// metadata forward, or look through all drives for content that its metadata does not know.
+// afterRestart waits until the server is ready again if a drive change has restarted it, and returns the drive's
+// new state. A server restarts to take over its drives, or to compare a drive at a new path with its metadata.
+// That can take minutes: it may roll the metadata forward, or scan all drives for content that the metadata does
+// not know.
 func afterRestart(ctx context.Context, c *client.Client, d api.Drive) (api.Drive, error) {
-	const limit = 10 * time.Minute // the server may have failed to start, which its log says
+	const limit = 10 * time.Minute // the server may have failed to start
 	for name, begun := d.Name, time.Now(); d.Restarting; {
 		if err := clock.Sleep(ctx, clock.Real, 200*time.Millisecond); err != nil {
 			return d, err

@@ -7,7 +7,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// bucketKeyFlags give the keys of a bucket. The secret is no flag: others can read command lines.
+// bucketKeyFlags give the credentials of a bucket. There is no flag for the secret itself, because other users can
+// read command lines.
 type bucketKeyFlags struct {
 	AccessKey     string `help:"Access key of the bucket; for Azure, the storage account. The secret key is asked for. Both are tested, and stored encrypted in the server." placeholder:"ID"`
 	SecretKeyFile string `help:"File that holds the secret key, where it cannot be asked for." type:"path" placeholder:"FILE"`

@@ -43,11 +43,11 @@ func mirrorText(m *api.Mirror) inert.Lines {
 // mirror gives the files a copy on a drive that was just added, if the flag or a person says so.
 func (c *driveAddCmd) mirror(g *globals, d *api.Drive) error {
 	req := api.MirrorReq{Tier: d.Tier}
-	if c.Mirror == nil && attended(g) {
+	if c.Mirror == nil && interactive(g) {
 		plan, err := client.Invoke(g.ctx, g.client(), apiv1.PlanMirror, req)
 		if err == nil && plan.Recommended { // an earlier release has no such route
 			inert.Fprintf(onTerminal(os.Stderr), "It can hold another copy of your files. %s\n", inert.Lines(plan.Text)+noteText(plan.Note))
-			c.Mirror = new(agrees(g, "Keep them that way? Otherwise "+shell.Inline("strake drive mirror %s", d.Name)+" does it later."))
+			c.Mirror = new(askYesNo(g, "Keep them that way? Otherwise "+shell.Inline("strake drive mirror %s", d.Name)+" does it later."))
 		}
 	}
 	if c.Mirror == nil || !*c.Mirror {
@@ -57,7 +57,7 @@ func (c *driveAddCmd) mirror(g *globals, d *api.Drive) error {
 	if err != nil {
 		return fmt.Errorf("drive %s was added, but the copies are unchanged: %w", d.Name, err)
 	}
-	if g.JSON { // the drive has been printed, and there is one value
+	if g.JSON { // the JSON output is a single document, which Run has printed
 		return nil
 	}
 	return g.out.done(m, "%s", mirrorText(&m))

@@ -12,12 +12,12 @@ import (
 
 type driveReplaceCmd struct {
 	Name string `arg:"" help:"Name of the drive to replace. The new drive takes over its name and settings."`
-	Path string `arg:"" help:"Directory on the new disk, whose last part is created if missing; it may be the path of the old one, where the new disk is mounted there now. Or the URL of a bucket."`
+	Path string `arg:"" help:"Directory on the new disk, or the URL of a bucket. The directory's last part is created if missing. It may be the old drive's path if the new disk is mounted there."`
 	Wait bool   `help:"Show progress until everything is copied; exit 1 if that failed. Otherwise copying continues in the background, as it does after Ctrl-C or a restart."`
 
 	driveSettings
 	bucketKeyFlags
-	SameDisk bool `help:"Even if the new place is on the disk of the old one, or of the system."`
+	SameDisk bool `help:"Allow a location on the same disk as the old drive, or on the system disk."`
 	TakeOver bool `help:"Claim a place that belongs to another store or another copy of this one, which is gone for good: two stores in one place destroy each other's data."`
 	yesFlag
 }
@@ -32,7 +32,7 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 		return err
 	}
 	r, err := postConfirmed(g, c.yesFlag, apiv1.ReplaceDrive, api.DriveReplace{
-		Name: c.Name, Path: path, DriveSettings: c.asked(), Keys: keys, SameDisk: c.SameDisk, TakeOver: c.TakeOver,
+		Name: c.Name, Path: path, DriveSettings: c.request(), Keys: keys, SameDisk: c.SameDisk, TakeOver: c.TakeOver,
 	})
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 	return g.out.done(j, "everything is copied: the old disk can be removed%s", noteText(stillMissing(g)))
 }
 
-// stillMissing names the drives that are offline; "": there are none, or the server cannot tell.
+// stillMissing returns a note that lists the offline drives, or "" if there are none or the request fails.
 func stillMissing(g *globals) string {
 	l, _ := client.Invoke(g.ctx, g.client(), apiv1.ListDrives, api.Empty{}) // the replacement is done all the same
 	var names []string

@@ -11,14 +11,14 @@ import (
 
 type durabilityCmd struct {
 	inGroup
-	Copies      string   `arg:"" optional:"" help:"Ask about these copies, as in hot:1,warm:4+2, instead of those in use."`
-	AFR         *chance  `name:"afr" help:"Probability that a drive fails within a year." placeholder:"P"`
-	Latent      *float64 `help:"Bad blocks that appear in 10^12 bytes a year." placeholder:"N"`
-	DomainLoss  *chance  `help:"Probability that a failure domain is lost for good within a year." placeholder:"P"`
-	SiteLoss    *chance  `help:"Probability that this machine is lost with all its drives within a year." placeholder:"P"`
-	BucketNines *float64 `help:"Durability of an object in a bucket, as its provider states, in nines." placeholder:"N"`
-	BucketLoss  *chance  `help:"Probability that a whole bucket is lost within a year." placeholder:"P"`
-	Ingest      *flow    `help:"Bytes per second that are written (default: as many as since the server was started)." placeholder:"SIZE"`
+	Copies      string           `arg:"" optional:"" help:"Ask about these copies, as in hot:1,warm:4+2, instead of those in use."`
+	AFR         *probabilityFlag `name:"afr" help:"Probability that a drive fails within a year." placeholder:"P"`
+	Latent      *float64         `help:"Bad blocks that appear in 10^12 bytes a year." placeholder:"N"`
+	DomainLoss  *probabilityFlag `help:"Probability that a failure domain is lost for good within a year." placeholder:"P"`
+	SiteLoss    *probabilityFlag `help:"Probability that this machine is lost with all its drives within a year." placeholder:"P"`
+	BucketNines *float64         `help:"Durability of an object in a bucket, as its provider states, in nines." placeholder:"N"`
+	BucketLoss  *probabilityFlag `help:"Probability that a whole bucket is lost within a year." placeholder:"P"`
+	Ingest      *fractionalRate  `help:"Bytes per second that are written (default: as many as since the server was started)." placeholder:"SIZE"`
 }
 
 func (c *durabilityCmd) Run(g *globals) error {
@@ -52,8 +52,8 @@ func (c *durabilityCmd) Run(g *globals) error {
 	})
 }
 
-// onAverage is bytes for people, of which there may be less than one.
-func onAverage(bytes float64) string {
+// fractionalSize formats an expected number of bytes, which may be less than one.
+func fractionalSize(bytes float64) string {
 	if bytes < 1024 {
 		return fmt.Sprintf("%.3g B", bytes)
 	}
@@ -74,7 +74,7 @@ func printDurability(w io.Writer, p api.DurabilityOf) {
 		fmt.Fprint(w, "none of the modelled failures can lose data\n\n")
 		return
 	}
-	fmt.Fprintf(w, "probability that anything is lost within a year: %.3g (%.1f nines); %s lost a year on average\n\n", p.Loss, *p.Nines, onAverage(p.BytesLost))
+	fmt.Fprintf(w, "probability that anything is lost within a year: %.3g (%.1f nines); %s lost a year on average\n\n", p.Loss, *p.Nines, fractionalSize(p.BytesLost))
 	var t [][]any
 	for _, x := range p.Terms {
 		t = append(t, []any{fmt.Sprintf("%.1f %%", 100*x.Share), x.Text})

@@ -8,8 +8,8 @@ import (
 	"github.com/strakefs/strake/internal/client/manual"
 )
 
-// examples are command lines, by command and without its name, that its help shows. A
-// test reads each as the program would. Commands whose own help has some need none here.
+// examples holds the example arguments that the help of each command shows. A test parses each one. A command
+// whose Help method has examples needs no entry.
 var examples = map[string][]string{
 	"init":                     {"", "--config /etc/strake.toml"},
 	"serve":                    {"--mount ~/strake", "--config /etc/strake.toml", "--data /srv/strake --listen 0.0.0.0:7420", "--drive /mnt/disk1 --drive /mnt/disk2"},
@@ -198,7 +198,7 @@ var examples = map[string][]string{
 	"completion":               {"bash > /etc/bash_completion.d/strake", "zsh > ~/.zfunc/_strake", "fish > ~/.config/fish/completions/strake.fish"},
 }
 
-// addExamples puts the examples of a command, or of those below it, into its help.
+// addExamples appends the examples to the help of every command.
 func addExamples(app *kong.Application) {
 	manual.Walk(app.Node, "", func(path string, n *kong.Node) {
 		var b strings.Builder

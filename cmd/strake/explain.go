@@ -54,7 +54,7 @@ func printExplain(w io.Writer, x api.Explain, chunks bool) {
 		for _, c := range s.Copies {
 			copies = append(copies, copyText(c))
 		}
-		toCome := stillToCome(s.Pending)
+		toCome := missingCopiesText(s.Pending)
 		if x.PolicyPending && s.Pending == nil {
 			toCome = "not known yet"
 		}
@@ -66,18 +66,17 @@ func printExplain(w io.Writer, x api.Explain, chunks bool) {
 func printChunks(w io.Writer, extents []api.ExplainExtent) {
 	var t [][]any
 	for _, e := range extents {
-		t = append(t, []any{e.Off, e.Len, e.Kind, short(e.Chunk), fmt.Sprintf("%d+%d", e.ChunkOff, e.ChunkLen), where(e)})
+		t = append(t, []any{e.Off, e.Len, e.Kind, short(e.Chunk), fmt.Sprintf("%d+%d", e.ChunkOff, e.ChunkLen), extentLocation(e)})
 	}
 	rows(w, []any{"OFFSET", "LENGTH", "KIND", "CHUNK", "IN CHUNK", "LOCATION"}, t)
 }
 
-// printRuns prints extents that follow each other in the file, and in what they lie
-// in, as one.
+// printRuns prints one row for each run of extents that are adjacent both in the file and in storage.
 func printRuns(w io.Writer, extents []api.ExplainExtent) {
 	var t [][]any
 	for len(extents) > 0 {
 		n := 1
-		for n < len(extents) && follows(extents[n-1], extents[n]) {
+		for n < len(extents) && adjacent(extents[n-1], extents[n]) {
 			n++
 		}
 		first, last := extents[0], extents[n-1]
@@ -87,19 +86,19 @@ func printRuns(w io.Writer, extents []api.ExplainExtent) {
 		if first.Chunk != "" {
 			chunks = fmt.Sprint(n)
 		}
-		t = append(t, []any{first.Off, last.Off + last.Len - first.Off, first.Kind, chunks, where(run)})
+		t = append(t, []any{first.Off, last.Off + last.Len - first.Off, first.Kind, chunks, extentLocation(run)})
 		extents = extents[n:]
 	}
 	rows(w, []any{"OFFSET", "LENGTH", "KIND", "CHUNKS", "LOCATION"}, t)
 }
 
-// follows reports whether b goes on where a ends.
-func follows(a, b api.ExplainExtent) bool {
+// adjacent reports whether b continues a, both in the file and in storage.
+func adjacent(a, b api.ExplainExtent) bool {
 	return a.Off+a.Len == b.Off && a.Kind == b.Kind && a.Journal == b.Journal && a.Segment == b.Segment && (a.Chunk == "") == (b.Chunk == "") &&
 		(a.Journal || a.Segment == "" || a.SegOff+a.StoredLen == b.SegOff)
 }
 
-// copyText is one copy: its tier, its layout where that is shards, its drives.
+// copyText formats a copy's tier, its erasure-coding layout if it has one, and its drives.
 func copyText(c api.ExplainCopy) string {
 	drives := make([]string, len(c.Drives))
 	for i, d := range c.Drives {
@@ -121,8 +120,8 @@ func survivesText(n int) string {
 	return number(int64(n), "drive")
 }
 
-// stillToCome is what is pending of a segment.
-func stillToCome(p *api.Pending) string {
+// missingCopiesText formats the copies that a segment still lacks, with the last error.
+func missingCopiesText(p *api.Pending) string {
 	if p == nil {
 		return ""
 	}
@@ -133,7 +132,7 @@ func stillToCome(p *api.Pending) string {
 	return text
 }
 
-func where(e api.ExplainExtent) string {
+func extentLocation(e api.ExplainExtent) string {
 	switch {
 	case e.Journal:
 		return "journal"

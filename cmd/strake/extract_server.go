@@ -28,7 +28,7 @@ func (c *extractCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	source.Ask = p.bar.interrupted(datadir.AskPassword(os.Stdin, os.Stderr))
+	source.Ask = p.bar.clearBefore(datadir.AskPassword(os.Stdin, os.Stderr))
 	if c.Kit == "-" {
 		source.Kit = untilInterrupted(g.ctx, os.Stdin)
 	} else if c.Kit != "" {
@@ -63,7 +63,7 @@ func (c *extractCmd) Run(g *globals) error {
 	return errProblems
 }
 
-// source is where the flags say that the store is. Unlike configFlags.load, it ignores the data directory,
+// source builds the location of the store from the flags. Unlike configFlags.load, it ignores the data directory,
 // which may belong to another store or user.
 func (c *extractCmd) source() (req recovery.SourceRequest, err error) {
 	cfg, err := config.Load(c.Config, os.Getenv)
@@ -92,7 +92,8 @@ func (c *extractCmd) source() (req recovery.SourceRequest, err error) {
 	return req, err
 }
 
-// extractPrinter prints the events of extract: listings to standard output, and for people all else to standard error.
+// extractPrinter prints the events of an extraction. Listings and JSON go to standard output, and all other text
+// to standard error.
 type extractPrinter struct {
 	g        *globals
 	bar      *progress
@@ -102,7 +103,7 @@ type extractPrinter struct {
 	closed   bool      // the reader of standard output has gone
 }
 
-// maxAttributeWarnings bounds those that people get: on FAT, every file has one.
+// maxAttributeWarnings limits the warnings about lost attributes in text output. On FAT, every file would cause one.
 const maxAttributeWarnings = 10
 
 func (p *extractPrinter) event(e extract.Event) (err error) {
@@ -171,7 +172,7 @@ func (p *extractPrinter) text(e *extract.Event) (err error) {
 	return err
 }
 
-// roughly is a duration in the largest unit of which it has two.
+// roughly formats a duration in the largest unit that fits into it at least twice.
 func roughly(d time.Duration) string {
 	switch {
 	case d >= 48*time.Hour:

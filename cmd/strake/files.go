@@ -18,7 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// remote is how the file commands reach one volume.
+// remote is a client bound to one volume, for the file commands.
 type remote struct {
 	c      *client.Client
 	volume string
@@ -30,10 +30,10 @@ func (r remote) meta(ctx context.Context, path string) (api.Meta, error) {
 	return r.c.Meta(ctx, r.volume, path)
 }
 
-// nameOf is the name of an entry, byte for byte.
+// nameOf returns the exact bytes of an entry's name, which need not be UTF-8.
 func nameOf(m api.Meta) string { return api.TextOrRaw(m.Name, m.RawName) }
 
-// targetOf is where a symlink leads, byte for byte.
+// targetOf returns the exact bytes of a symlink's target.
 func targetOf(m api.Meta) string { return api.TextOrRaw(m.Target, m.RawTarget) }
 
 // list calls fn for every entry of a directory, in order of name.
@@ -85,7 +85,7 @@ func (c *lsCmd) show(g *globals, m api.Meta) error {
 		return json.NewEncoder(g.out.w).Encode(m)
 	}
 	if !c.Long {
-		if _, ok := g.out.w.(terminal); !ok { // programs read the bare list, as that of ls(1)
+		if _, ok := g.out.w.(terminal); !ok { // scripts expect unescaped names, as from ls(1)
 			name = nameOf(m)
 		}
 		_, err := fmt.Fprintln(g.out.w, name)
@@ -102,7 +102,7 @@ func (c *lsCmd) show(g *globals, m api.Meta) error {
 	return err
 }
 
-// modeString is the first column of ls -l.
+// modeString formats a file's type and mode as ls -l does.
 func modeString(m api.Meta) string {
 	kinds := map[string]byte{"file": '-', "directory": 'd', "symlink": 'l', "chardev": 'c', "blockdev": 'b', "fifo": 'p', "socket": 's'}
 	s := []byte{kinds[m.Type]}

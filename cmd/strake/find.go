@@ -12,14 +12,14 @@ import (
 )
 
 type findCmd struct {
-	Name     string `arg:"" help:"A part of a name, several in quotes and in any order, or a quoted pattern for the whole name with *, ? and [a-z]. Case and Unicode normal form do not matter."`
+	Name     string `arg:"" help:"Part of a name. In quotes, give several parts in any order, or a pattern for the whole name with *, ? and [a-z]. Case and Unicode normal form do not matter."`
 	Path     string `arg:"" optional:"" in:"volume" help:"Directory to search, with all below it (default: the root). Snapshots are in /.strake/snapshots, the trash is /.strake/trash."`
 	Long     bool   `short:"l" help:"Show attributes."`
 	Internal bool   `help:"Also find unfinished uploads, and the old versions in S3 buckets."`
 	Volume   string `help:"Volume." short:"V"`
 }
 
-// longToken is the length from which the token between pages goes in the body. Proxies limit URLs to about 8 KiB.
+// longToken is the length from which a continuation token is sent in a POST body. Proxies limit URLs to about 8 KiB.
 const longToken = 2000
 
 func (c *findCmd) Run(g *globals) error {

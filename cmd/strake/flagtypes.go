@@ -19,63 +19,64 @@ type sizeFlag = units.Size
 // rateFlag is a flag of bytes per second.
 type rateFlag = units.Rate
 
-// timeFlag is a moment flag: see units.ParseMoment.
+// timeFlag is a flag for a point in time: see units.ParseMoment.
 type timeFlag struct{ time.Time }
 
-// UnmarshalText reads a moment.
+// UnmarshalText parses a date or time, by default in the local zone.
 func (f *timeFlag) UnmarshalText(text []byte) (err error) {
 	f.Time, err = units.ParseMoment(string(text), time.Local)
 	return err
 }
 
-// chance is a probability: "0.05" or "5%".
-type chance float64
+// probabilityFlag is a flag such as "0.05" or "5%".
+type probabilityFlag float64
 
 // UnmarshalText reads a probability.
-func (f *chance) UnmarshalText(text []byte) error {
+func (f *probabilityFlag) UnmarshalText(text []byte) error {
 	v, err := units.ParseNumber(string(text))
 	if err != nil || !(v >= 0 && v < 1) { // refuses NaN, too
 		return fsapi.Errorf(fsapi.Invalid, "%q is not a probability such as 5%% or 0.05", text)
 	}
-	*f = chance(v)
+	*f = probabilityFlag(v)
 	return nil
 }
 
-// flow is a rate that may be less than one byte per second.
-type flow float64
+// fractionalRate is a rate in bytes per second that may be less than one.
+type fractionalRate float64
 
-// parseFlow reads a plain number, or a rate.
-func parseFlow(text string) (flow, error) {
+// parseFractionalRate reads a plain number, or a rate.
+func parseFractionalRate(text string) (fractionalRate, error) {
 	if v, err := units.ParseNumber(text); err == nil && !strings.Contains(text, "%") {
-		return flow(v), nil
+		return fractionalRate(v), nil
 	}
 	r, err := units.ParseRate(text)
-	return flow(r), err
+	return fractionalRate(r), err
 }
 
-// mappers read what flags and arguments hold with the parsers of package units. They add to doubts what is probably a slip.
-func mappers(doubts *[]string) kong.Option {
-	doubted := func(doubt func(string) string, read kong.MapperFunc) kong.MapperFunc {
+// mappers makes kong parse flags and arguments with package units. For a value that is valid but probably a typo,
+// a warning is appended to warnings: see confirmValues.
+func mappers(warnings *[]string) kong.Option {
+	withWarning := func(check func(string) string, read kong.MapperFunc) kong.MapperFunc {
 		return func(ctx *kong.DecodeContext, target reflect.Value) error {
-			if d := doubt(ctx.Scan.Peek().String()); d != "" {
+			if d := check(ctx.Scan.Peek().String()); d != "" {
 				if ctx.Value.Flag != nil {
 					d = "--" + ctx.Value.Name + ": " + d
 				}
-				*doubts = append(*doubts, d)
+				*warnings = append(*warnings, d)
 			}
 			return read(ctx, target)
 		}
 	}
 	return kong.OptionFunc(func(k *kong.Kong) error {
 		for _, o := range []kong.Option{
-			typeMapper[time.Duration](parsed("time", units.ParseTime)),
-			typeMapper[float64](parsed("number", units.ParseNumber)),
-			typeMapper[sizeFlag](doubted(units.SizeDoubt, parsed("size", units.ParseSize))),
-			typeMapper[rateFlag](doubted(units.RateDoubt, parsed("rate", units.ParseRate))),
-			typeMapper[flow](doubted(units.RateDoubt, parsed("rate", parseFlow))),
+			typeMapper[time.Duration](parseWith("time", units.ParseTime)),
+			typeMapper[float64](parseWith("number", units.ParseNumber)),
+			typeMapper[sizeFlag](withWarning(units.SizeDoubt, parseWith("size", units.ParseSize))),
+			typeMapper[rateFlag](withWarning(units.RateDoubt, parseWith("rate", units.ParseRate))),
+			typeMapper[fractionalRate](withWarning(units.RateDoubt, parseWith("rate", parseFractionalRate))),
 			kong.TypeMapper(reflect.TypeFor[bool](), boolMapper{}),
 			kong.NamedMapper("code", kong.MapperFunc(codeValue)),
-			kong.KindMapper(reflect.String, doubted(units.TimetableDoubt, stringValue)),
+			kong.KindMapper(reflect.String, withWarning(units.TimetableDoubt, stringValue)),
 			kong.NamedMapper("path", kong.MapperFunc(pathValue)),
 		} {
 			if err := o.Apply(k); err != nil {
@@ -86,8 +87,8 @@ func mappers(doubts *[]string) kong.Option {
 	})
 }
 
-// word is the next value of a command line, byte for byte: names need not be UTF-8.
-func word(ctx *kong.DecodeContext, what string) (string, error) {
+// popValue returns the exact bytes of the next value on the command line. Names need not be UTF-8.
+func popValue(ctx *kong.DecodeContext, what string) (string, error) {
 	t, err := ctx.Scan.PopValue(what)
 	return t.String(), err
 }
@@ -100,10 +101,10 @@ func typeMapper[T any](read kong.MapperFunc) kong.Option {
 	})
 }
 
-// parsed makes a mapper of a parser.
-func parsed[T any](what string, parse func(string) (T, error)) kong.MapperFunc {
+// parseWith adapts a parse function to kong. what names the expected value in errors.
+func parseWith[T any](what string, parse func(string) (T, error)) kong.MapperFunc {
 	return func(ctx *kong.DecodeContext, target reflect.Value) error {
-		text, err := word(ctx, what)
+		text, err := popValue(ctx, what)
 		if err != nil {
 			return err
 		}
@@ -122,7 +123,7 @@ func (boolMapper) IsBool() bool { return true }
 // Decode implements kong.Mapper.
 func (boolMapper) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 	if ctx.Scan.Peek().Type == kong.FlagValueToken {
-		return parsed("true or false", units.ParseBool)(ctx, target)
+		return parseWith("true or false", units.ParseBool)(ctx, target)
 	}
 	target.SetBool(true)
 	return nil
@@ -130,7 +131,7 @@ func (boolMapper) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 
 // stringValue reads a text. Keywords, timetables and the URLs of buckets become canonical.
 func stringValue(ctx *kong.DecodeContext, target reflect.Value) error {
-	text, err := word(ctx, "string")
+	text, err := popValue(ctx, "string")
 	switch ctx.Value.Name {
 	case "alert-format", "door", "hash", "kind", "layer", "one-copy", "provider", "role", "tier":
 		text = units.Keyword(text)
@@ -148,7 +149,7 @@ func stringValue(ctx *kong.DecodeContext, target reflect.Value) error {
 
 // codeValue reads a pairing code, whose groups may be separate arguments.
 func codeValue(ctx *kong.DecodeContext, target reflect.Value) error {
-	text, err := word(ctx, "code")
+	text, err := popValue(ctx, "code")
 	for err == nil && ctx.Scan.Peek().IsValue() && connection.ContinuesCode(text, ctx.Scan.Peek().String()) {
 		text += ctx.Scan.Pop().String()
 	}
@@ -156,10 +157,9 @@ func codeValue(ctx *kong.DecodeContext, target reflect.Value) error {
 	return err
 }
 
-// pathValue reads a path of this machine and makes it absolute; "" stays, and "-",
-// which is standard input or output.
+// pathValue reads a local path and makes it absolute. It keeps "", and "-" for standard input or output.
 func pathValue(ctx *kong.DecodeContext, target reflect.Value) error {
-	text, err := word(ctx, "file")
+	text, err := popValue(ctx, "file")
 	if err != nil {
 		return err
 	}

@@ -59,8 +59,7 @@ func (c *flushCmd) Run(g *globals) error {
 	}
 }
 
-// syncMounts writes what the kernel itself still holds for the mounts that the server
-// has on this machine.
+// syncMounts flushes the kernel's dirty pages for the server's mounts on this machine.
 func syncMounts(ctx context.Context, server *client.Client) error {
 	l, err := client.Invoke(ctx, server, apiv1.ListDoors, api.Empty{})
 	if err != nil {

@@ -24,7 +24,7 @@ func TestFlushCopiesFlushesAfterLastCopy(t *testing.T) {
 		_, _ = io.WriteString(w, "{}") // no mounts, and no backlog
 	}))
 	defer server.Close()
-	g := &globals{ctx: t.Context(), out: &printer{w: io.Discard}, found: client.Dial(server.URL, "", "")}
+	g := &globals{ctx: t.Context(), out: &printer{w: io.Discard}, cachedClient: client.Dial(server.URL, "", "")}
 	if err := (&flushCmd{Copies: true}).Run(g); err != nil {
 		t.Fatal(err)
 	}

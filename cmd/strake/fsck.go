@@ -18,7 +18,7 @@ type fsckCmd struct {
 	configFlags
 	Shallow    bool     `help:"Check records and presence only; do not read every stored byte."`
 	Repair     bool     `help:"Repair what can be repaired without losing data."`
-	Deep       bool     `help:"With --rebuild: read every stored byte, too, and name what is damaged. Without --rebuild that is done unless --shallow is given."`
+	Deep       bool     `help:"With --rebuild: also read every stored byte, and list damaged data. A check without --rebuild does that unless --shallow is given."`
 	Rebuild    bool     `help:"Rebuild the metadata from the drives alone; needs no server."`
 	Drive      []string `help:"With --rebuild: a drive to read, the path of its directory or the URL of its bucket; may be given several times (default: those inside the data directory and in the configuration, or else those on the mounted disks)." aliases:"from" placeholder:"DIR|URL" sep:"none"`
 	AcceptLoss bool     `help:"Go on from the last consistent state if the metadata journal has a gap, and save later files in /lost+found. For a store in a bucket, or with --rebuild."`
@@ -26,7 +26,7 @@ type fsckCmd struct {
 }
 
 func (c *fsckCmd) Run(g *globals) error {
-	v := &verdict{g: g, bar: newProgress(g)}
+	v := &checkPrinter{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	if c.Online || g.Server != "" {
 		if c.AcceptLoss {
@@ -34,19 +34,19 @@ func (c *fsckCmd) Run(g *globals) error {
 		}
 		return v.end(client.Stream(g.ctx, g.client(), apiv1.Fsck, c.request(), v.event))
 	}
-	return c.here(g, v)
+	return c.runOffline(g, v)
 }
 
 func (c *fsckCmd) request() api.Fsck { return api.Fsck{Deep: !c.Shallow, Repair: c.Repair} }
 
-// verdict prints a check's events and remembers how it ended.
-type verdict struct {
+// checkPrinter prints the events of a consistency check, and keeps the final one for the exit code.
+type checkPrinter struct {
 	g    *globals
 	bar  *progress
 	last api.FsckEvent
 }
 
-func (v *verdict) event(e api.FsckEvent) error {
+func (v *checkPrinter) event(e api.FsckEvent) error {
 	if e.End {
 		v.last = e
 	}
@@ -56,11 +56,11 @@ func (v *verdict) event(e api.FsckEvent) error {
 	switch {
 	case e.Problem != "":
 		v.bar.clear()
-		mended := ""
+		suffix := ""
 		if e.Repaired {
-			mended = " (mended)"
+			suffix = " (mended)"
 		}
-		inert.Fprintf(v.g.out.w, "problem: %s%s\n", e.Problem, mended)
+		inert.Fprintf(v.g.out.w, "problem: %s%s\n", e.Problem, suffix)
 	case e.AsOf != nil:
 		v.bar.clear()
 		fmt.Fprintf(v.g.out.w, "the drives have the metadata as of %s; content written later is in lost+found\n", e.AsOf.Format(time.RFC3339))
@@ -72,7 +72,9 @@ func (v *verdict) event(e api.FsckEvent) error {
 	return nil
 }
 
-func (v *verdict) end(err error) error {
+// end prints the outcome of the check. It succeeds only if a final event has reported a clean store, so a stream
+// that was cut short does not pass.
+func (v *checkPrinter) end(err error) error {
 	v.bar.clear()
 	switch {
 	case err != nil:

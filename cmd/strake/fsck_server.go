@@ -12,13 +12,13 @@ import (
 	"github.com/strakefs/strake/internal/store/recovery"
 )
 
-// here checks a data directory that no server has open.
-func (c *fsckCmd) here(g *globals, v *verdict) error {
-	say := func(text string) { g.noteAll([]string{text}) }
+// runOffline checks or rebuilds a data directory that no server has open.
+func (c *fsckCmd) runOffline(g *globals, v *checkPrinter) error {
+	note := func(text string) { g.noteAll([]string{text}) }
 	if c.Rebuild {
 		r := restorer{g: g}
 		return r.run(c.configFlags, origins{drives: c.Drive}, func(cfg config.Config, from origins) error {
-			req := recovery.RebuildRequest{From: from.drives, Deep: c.Deep, AcceptLoss: c.AcceptLoss, Ask: password(), Say: say, Vet: r.vet()}
+			req := recovery.RebuildRequest{From: from.drives, Deep: c.Deep, AcceptLoss: c.AcceptLoss, Ask: passwordPrompt(), Say: note, Vet: r.vet()}
 			return v.end(recovery.Rebuild(g.ctx, daemon.OpenOffline, cfg, req, v.event))
 		})
 	}
@@ -27,7 +27,7 @@ func (c *fsckCmd) here(g *globals, v *verdict) error {
 		return err
 	}
 	if c.AcceptLoss {
-		err = recovery.AcceptLoss(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event, say)
+		err = recovery.AcceptLoss(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event, note)
 	} else {
 		err = recovery.Fsck(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event)
 	}

@@ -56,7 +56,7 @@ func (c *getCmd) Run(g *globals) error {
 			err = w.argument(g.ctx, p, last)
 		}
 		if len(from) > 1 {
-			err = w.left.goOn(g.ctx, w.bar, err)
+			err = w.skipped.skipOrAbort(g.ctx, w.bar, err)
 		}
 		if err != nil {
 			return err
@@ -66,7 +66,7 @@ func (c *getCmd) Run(g *globals) error {
 	if len(from) > 1 {
 		last = to
 	}
-	return errors.Join(g.out.done(map[string]any{"to": last, "bytes": w.bytes, "files": w.files}, "got %s, %s", last, size(w.bytes)), w.left.err())
+	return errors.Join(g.out.done(map[string]any{"to": last, "bytes": w.bytes, "files": w.files}, "got %s, %s", last, size(w.bytes)), w.skipped.err())
 }
 
 // endsInSlash reports whether a local path ends in a separator, which on Windows is also a backslash.
@@ -78,7 +78,7 @@ type get struct {
 	bar          *progress
 	times        bool
 	files, bytes int64
-	left         leftOut
+	skipped      skippedFiles
 }
 
 // argument copies one source of the command line.
@@ -162,9 +162,9 @@ func (w *get) dir(ctx context.Context, p, to string, m api.Meta) error {
 			return nil
 		}
 		if err := names.Admit(name); err != nil {
-			return w.left.goOn(ctx, w.bar, fmt.Errorf("%s: %w", printable(p), err))
+			return w.skipped.skipOrAbort(ctx, w.bar, fmt.Errorf("%s: %w", printable(p), err))
 		}
-		return w.left.goOn(ctx, w.bar, w.tree(ctx, path.Join(p, name), filepath.Join(to, name), e))
+		return w.skipped.skipOrAbort(ctx, w.bar, w.tree(ctx, path.Join(p, name), filepath.Join(to, name), e))
 	})
 	if err != nil {
 		return err

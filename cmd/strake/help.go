@@ -32,7 +32,7 @@ func (c *helpCmd) Run(*globals) error {
 		return err
 	}
 	at := k.Model.Node
-	path := slices.DeleteFunc(respell(c.Command), func(word string) bool { return strings.HasPrefix(word, "--") })
+	path := slices.DeleteFunc(expandAlias(c.Command), func(word string) bool { return strings.HasPrefix(word, "--") })
 	for i, name := range path {
 		next := child(at, name)
 		if next == nil {
@@ -92,7 +92,7 @@ func isEveryday(n *kong.Node) bool {
 	return false
 }
 
-// hideClusterFlags reports whether the command had any.
+// hideClusterFlags hides the command's cluster flags from its help, and reports whether it has any.
 func hideClusterFlags(n *kong.Node) (found bool) {
 	for _, f := range slices.Concat(n.AllFlags(true)...) {
 		if f.Group != nil && f.Group.Key == "In a cluster:" {

@@ -101,7 +101,7 @@ func TestConsole(t *testing.T) {
 
 // parseLine parses a command line as the first attempt of run does, but knows no aliases.
 func parseLine(args []string) error {
-	args = habits(args)
+	args = translateShortFlags(args)
 	_, _, err := parse(args, ignoreUnnamedCommands(args))
 	return err
 }
@@ -152,7 +152,7 @@ func TestHabits(t *testing.T) {
 		"ls -lh /x": "ls -l --human-readable /x", "ls -hl": "ls --human-readable -l", "ls -l -h": "ls -l --human-readable", "ls -h": "ls -h", "ls -la": "ls -la",
 		"du -sh /x": "du -s --human-readable /x", "du -h /x": "du --human-readable /x", "rm -h": "rm -h", "ls -Vh": "ls -Vh", "ls -- -lh": "ls -- -lh",
 	} {
-		got := habits(strings.Fields(line))
+		got := translateShortFlags(strings.Fields(line))
 		if slices.Sort(got[1:]); !slices.Equal(got, sorted(want)) {
 			t.Errorf("%s: %q, want %s", line, got, want)
 		}
@@ -190,13 +190,13 @@ func TestNoTokenUnasked(t *testing.T) {
 	}))
 	defer s.Close()
 	g := &globals{Token: "secret", ctx: t.Context()}
-	if err := g.consent(s.URL, "it"); !errors.Is(err, fsapi.Unauthorized) || !strings.Contains(err.Error(), "--server "+s.URL) {
+	if err := g.confirmServer(s.URL, "it"); !errors.Is(err, fsapi.Unauthorized) || !strings.Contains(err.Error(), "--server "+s.URL) {
 		t.Errorf("%v", err)
 	}
 	if err := trust(s.URL); err != nil {
 		t.Fatal(err)
 	}
-	if err := g.consent(s.URL, "it"); err != nil {
+	if err := g.confirmServer(s.URL, "it"); err != nil {
 		t.Errorf("one that was confirmed before: %v", err)
 	}
 }

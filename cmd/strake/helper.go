@@ -5,19 +5,20 @@ import (
 	"strings"
 )
 
-// helperArgs is the command line without the program's name. Where that is
-// mount.fuse.strake or mount.strake, mount(8) calls us as its helper, for a line of
-// fstab(5) or `mount -t fuse.strake SOURCE DIR`, and the answer is the command that
-// does it. SOURCE is the server's data directory, or a word that means the usual one; or a server elsewhere, as
-// https://HOST:PORT or as HOST:/VOLUME. The option volume=NAME chooses the volume; token_file=FILE, secret_file=FILE and ca=FILE are
-// the flags of these names, and username=NAME is --user: mount(8) has a meaning of its own for user.
+// helperArgs returns the arguments after the program's name. If that name is mount.fuse.strake or mount.strake,
+// mount(8) has called the program as a mount helper, for a line of fstab(5) or for `mount -t fuse.strake`.
+// helperArgs then translates the helper's arguments into a 'strake mount' command. Their form is:
 //
-// The arguments of a helper are SOURCE DIR [-sfnv] [-N NAMESPACE] [-o OPTIONS] [-t TYPE].
+//	SOURCE DIR [-sfnv] [-N NAMESPACE] [-o OPTIONS] [-t TYPE]
+//
+// SOURCE is a remote server (https://HOST:PORT or HOST:/VOLUME), the path of a data directory, or any word without
+// a slash for the default data directory. The options volume, token_file, secret_file and ca become the flags of
+// those names. The option for --user is username, because mount(8) reserves user.
 func helperArgs(argv []string) []string {
 	if name := filepath.Base(argv[0]); name != "mount.fuse.strake" && name != "mount.strake" {
 		return argv[1:]
 	}
-	var places []string
+	var operands []string
 	var options string
 	fake := false
 	for args := argv[1:]; len(args) > 0; args = args[1:] {
@@ -29,26 +30,26 @@ func helperArgs(argv []string) []string {
 		case strings.HasPrefix(a, "-") && len(a) > 1:
 			fake = fake || strings.Contains(a, "f")
 		default:
-			places = append(places, a)
+			operands = append(operands, a)
 		}
 	}
 	switch {
-	case len(places) != 2:
+	case len(operands) != 2:
 		return []string{"mount", "--help"}
-	case fake: // everything but the mounting
+	case fake: // mount -f: succeed without mounting
 		return []string{"version"}
 	}
 	cmd := []string{"mount"}
-	host, volume, elsewhere := strings.Cut(places[0], ":/")
+	host, volume, elsewhere := strings.Cut(operands[0], ":/")
 	switch {
-	case strings.Contains(places[0], "://"):
-		cmd = append(cmd, "--server", places[0])
+	case strings.Contains(operands[0], "://"):
+		cmd = append(cmd, "--server", operands[0])
 	case elsewhere && !strings.Contains(host, "/"):
 		if cmd = append(cmd, "--server", host); volume != "" {
 			cmd = append(cmd, "--volume", volume)
 		}
-	case strings.Contains(places[0], "/"):
-		cmd = append(cmd, "--data", places[0])
+	case strings.Contains(operands[0], "/"):
+		cmd = append(cmd, "--data", operands[0])
 	}
 	flags := map[string]string{"volume": "--volume", "token_file": "--token-file", "ca": "--ca", "username": "--user", "secret_file": "--secret-file"}
 	var rest []string
@@ -59,5 +60,5 @@ func helperArgs(argv []string) []string {
 			rest = append(rest, o)
 		}
 	}
-	return append(cmd, "--options="+strings.Join(rest, ","), "--", places[1])
+	return append(cmd, "--options="+strings.Join(rest, ","), "--", operands[1])
 }

@@ -15,15 +15,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// groupNumber is the value of --group where it selects the store that a command acts on.
+// groupNumber is the number of a metadata group: a set of volumes in a cluster with its own metadata and leader.
+// Group 0 uses the node's data directory, and group N its subdirectory groups/N.
 type groupNumber uint32
 
-// inGroup gives a command and its subcommands that flag.
+// inGroup adds the flag --group, which restricts a command and its subcommands to one metadata group.
 type inGroup struct {
 	OnlyGroup *groupNumber `name:"group" group:"In a cluster:" help:"Act on this metadata group alone. Run it on a voter." placeholder:"N"`
 }
 
-// selectedGroup is the value of inGroup's flag; nil if it was not given.
+// selectedGroup returns the value of inGroup's flag, or nil if it was not given.
 func selectedGroup(k *kong.Context) *groupNumber {
 	for _, f := range k.Flags() {
 		if n, ok := f.Target.Interface().(*groupNumber); ok {
@@ -33,7 +34,7 @@ func selectedGroup(k *kong.Context) *groupNumber {
 	return nil
 }
 
-// groupData is the data directory whose socket reaches the group of --group.
+// groupData returns the data directory whose socket serves the group that --group selects.
 func (g *globals) groupData() (string, error) {
 	switch {
 	case g.group == nil:
@@ -50,7 +51,7 @@ func (g *globals) groupData() (string, error) {
 	return dir, nil
 }
 
-// loadGroup is load for the store that --group selects.
+// loadGroup loads the configuration of the group that --group selects, by default group 0.
 func (f configFlags) loadGroup(g *globals) (config.Config, error) {
 	cfg, err := f.load(g)
 	if err != nil || g.group == nil || *g.group == 0 {
@@ -67,7 +68,8 @@ func noteGroupLeftOut(number uint32) {
 	fmt.Fprintf(os.Stderr, "strake: metadata group %d is not included: if it needs this too, repeat the command with --group %[1]d\n", number)
 }
 
-// noteGroupsOf is noteOtherGroups for a running server, whose data directory may be on another machine.
+// noteGroupsOf warns about omitted groups like noteOtherGroups, but asks a running server, whose data directory
+// may be on another machine.
 func (g *globals) noteGroupsOf(server *client.Client) {
 	if g.group != nil {
 		return
@@ -85,8 +87,8 @@ func (g *globals) noteGroupsOf(server *client.Client) {
 	}
 }
 
-// places makes drives and backups absolute, and with --group leads to that group's place in each.
-func (g *globals) places(list []string) (_ []string, err error) {
+// locations makes the paths of drives and backups absolute. With --group it returns that group's subdirectory of each.
+func (g *globals) locations(list []string) (_ []string, err error) {
 	list = absolute(list)
 	for i := 0; i < len(list) && err == nil && g.group != nil && *g.group != 0; i++ {
 		list[i], err = groupPlace(list[i], uint32(*g.group))

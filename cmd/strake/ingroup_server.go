@@ -18,24 +18,25 @@ func groupConfig(cfg config.Config, number uint32) (config.Config, error) {
 
 func groupPlace(where string, number uint32) (string, error) { return agent.GroupPlace(where, number) }
 
-// otherGroups are the further groups in a data directory and in places, unless --group has selected one.
-func (g *globals) otherGroups(cfg *config.Config, places ...string) ([]uint32, error) {
+// otherGroups returns the groups other than 0 that exist in the data directory or in the given drives and backups.
+// It returns none if --group has selected a group.
+func (g *globals) otherGroups(cfg *config.Config, locations ...string) ([]uint32, error) {
 	if g.group != nil {
 		return nil, nil
 	}
-	return agent.GroupsIn(cfg.Data.Dir, places)
+	return agent.GroupsIn(cfg.Data.Dir, locations)
 }
 
-// noteGroup heads the output about a further group.
+// noteGroup prints the heading for the output about an additional group.
 func noteGroup(number uint32) { fmt.Fprintf(os.Stderr, "strake: metadata group %d:\n", number) }
 
-// eachOtherGroup calls fn for otherGroups, and goes on after a failure. It skips a group that is neither in places nor
-// has metadata in the data directory.
-func (g *globals) eachOtherGroup(node *config.Config, places []string, fn func(config.Config) error) error {
-	others, failed := g.otherGroups(node, places...)
+// eachOtherGroup calls fn with the configuration of each of otherGroups, and continues after a failure. It skips a
+// group that has no metadata in the given locations or, if there are none, in the data directory.
+func (g *globals) eachOtherGroup(node *config.Config, locations []string, fn func(config.Config) error) error {
+	others, failed := g.otherGroups(node, locations...)
 	var problems error
 	for _, number := range others {
-		if at, _ := agent.GroupPlaces(places, number); len(at) == 0 && (len(places) > 0 || !agent.HasGroup(node.Data.Dir, number)) {
+		if at, _ := agent.GroupPlaces(locations, number); len(at) == 0 && (len(locations) > 0 || !agent.HasGroup(node.Data.Dir, number)) {
 			fmt.Fprintf(os.Stderr, "strake: metadata group %d is left out: its metadata is not here\n", number)
 			continue
 		}
@@ -52,9 +53,9 @@ func (g *globals) eachOtherGroup(node *config.Config, places []string, fn func(c
 	return cmp.Or(failed, problems)
 }
 
-// noteOtherGroups says which groups a command has left out that works on one store at a time.
-func (g *globals) noteOtherGroups(cfg *config.Config, places ...string) {
-	others, err := g.otherGroups(cfg, places...)
+// noteOtherGroups warns about the groups that were omitted by a command that handles one group at a time.
+func (g *globals) noteOtherGroups(cfg *config.Config, locations ...string) {
+	others, err := g.otherGroups(cfg, locations...)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "strake:", err)
 	}

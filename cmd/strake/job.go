@@ -52,7 +52,7 @@ func (c *jobListCmd) Run(g *globals) error {
 		}
 		var t [][]any
 		for _, j := range l.Jobs {
-			t = append(t, []any{j.ID, j.Kind, strings.Join(j.Args, " "), j.State, jobDone(j), jobRate(j), when(j.Created), strings.TrimSpace(j.Error + " " + j.Note)})
+			t = append(t, []any{j.ID, j.Kind, strings.Join(j.Args, " "), j.State, jobProgress(j), jobRate(j), when(j.Created), strings.TrimSpace(j.Error + " " + j.Note)})
 		}
 		rows(w, []any{"JOB", "KIND", "OF", "STATE", "DONE", "RATE", "CREATED", "NOTE"}, t)
 	})
@@ -62,8 +62,8 @@ func jobs(g *globals) (api.Jobs, error) {
 	return client.Invoke(g.ctx, g.client(), apiv1.ListJobs, api.Empty{})
 }
 
-// jobDone is how far a job is.
-func jobDone(j api.Job) string {
+// jobProgress formats the items and bytes that a job has processed.
+func jobProgress(j api.Job) string {
 	text := fmt.Sprint(j.Done)
 	if j.State == "done" { // the rest needed no work any more
 		j.Total, j.TotalBytes = 0, 0
@@ -96,7 +96,7 @@ func (c *jobShowCmd) Run(g *globals) error {
 }
 
 func printJob(w io.Writer, j api.Job) {
-	inert.Fprintf(w, "job      %d\nkind     %s\nof       %s\nstate    %s\ndone     %s\n", j.ID, j.Kind, strings.Join(j.Args, " "), j.State, jobDone(j))
+	inert.Fprintf(w, "job      %d\nkind     %s\nof       %s\nstate    %s\ndone     %s\n", j.ID, j.Kind, strings.Join(j.Args, " "), j.State, jobProgress(j))
 	fmt.Fprintf(w, "created  %s\nstarted  %s\nended    %s\n", when(j.Created), whenSet(j.Started), whenSet(j.Ended))
 	for _, l := range [][2]string{{"rate", jobRate(j)}, {"note", j.Note}, {"error", j.Error}} {
 		if l[1] != "" {
@@ -135,7 +135,7 @@ type jobStartCmd struct {
 	Yes  bool     `short:"y" help:"Do not ask on a terminal before a deep scrub that downloads a bucket. The warning is still printed."`
 }
 
-// jobPoll is how often a job that is waited for is asked about.
+// jobPoll is the polling interval of commands that wait for the server or a mount.
 const jobPoll = 200 * time.Millisecond
 
 func (c *jobStartCmd) Run(g *globals) error {
@@ -201,21 +201,21 @@ type jobPauseCmd struct {
 	ID uint64 `arg:"" help:"Number of the job."`
 }
 
-func (c *jobPauseCmd) Run(g *globals) error { return moveJob(g, c.ID, apiv1.PauseJob) }
+func (c *jobPauseCmd) Run(g *globals) error { return setJobState(g, c.ID, apiv1.PauseJob) }
 
 type jobResumeCmd struct {
 	ID uint64 `arg:"" help:"Number of the job."`
 }
 
-func (c *jobResumeCmd) Run(g *globals) error { return moveJob(g, c.ID, apiv1.ResumeJob) }
+func (c *jobResumeCmd) Run(g *globals) error { return setJobState(g, c.ID, apiv1.ResumeJob) }
 
 type jobCancelCmd struct {
 	ID uint64 `arg:"" help:"Number of the job."`
 }
 
-func (c *jobCancelCmd) Run(g *globals) error { return moveJob(g, c.ID, apiv1.CancelJob) }
+func (c *jobCancelCmd) Run(g *globals) error { return setJobState(g, c.ID, apiv1.CancelJob) }
 
-func moveJob(g *globals, id uint64, route apiv1.JSON[api.JobID, api.Job]) error {
+func setJobState(g *globals, id uint64, route apiv1.JSON[api.JobID, api.Job]) error {
 	j, err := client.Invoke(g.ctx, g.client(), route, api.JobID{ID: id})
 	if err != nil {
 		return err

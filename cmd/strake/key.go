@@ -34,7 +34,7 @@ type keyPasswdCmd struct {
 }
 
 func (c *keyPasswdCmd) Run(g *globals) error {
-	// The server keeps a generated password there, and no other.
+	// This file exists only for a password that the server keeps itself.
 	generated := filepath.Join(g.Data, "password")
 	if c.OldFile == "" && g.Server == "" {
 		c.OldFile = generatedPassword(g.Data)
@@ -59,7 +59,7 @@ func (c *keyPasswdCmd) Run(g *globals) error {
 	return g.out.done(api.Empty{}, "the password was changed: put the new one where the server gets it at its next start (--password-file, data.password_file or STRAKE_PASSWORD)")
 }
 
-// passwordOnDisk is what people must know about a store that is not protected.
+// passwordOnDisk is the warning for a store that does not use 'strake key protect'.
 const passwordOnDisk = "The password lies in clear in the data directory, so whoever steals the machine can read all files.\n" +
 	"'strake key protect' sets one that you give after each boot instead."
 
@@ -90,7 +90,7 @@ type keyUnlockCmd struct {
 	PasswordFile string `help:"File with the password (default: ask)." type:"existingfile"`
 }
 
-// newPassword reads a new password, twice where a person types it.
+// newPassword reads a new password from a file, or prompts for it twice.
 func newPassword(file string) (string, error) {
 	fresh, err := readPassword(file, "New password: ", "--new-file")
 	if err != nil || file != "" {
@@ -103,8 +103,8 @@ func newPassword(file string) (string, error) {
 	return fresh, err
 }
 
-// readPassword reads a password from a file, or asks for it; flag names the
-// file where there is nobody to ask.
+// readPassword reads a password from file, or prompts for it if file is empty. Without a terminal it returns an
+// error that suggests flag.
 func readPassword(file, prompt, flag string) (string, error) {
 	if file != "" {
 		b, err := os.ReadFile(file)
@@ -160,7 +160,7 @@ func printKeys(w io.Writer, l api.Keys) {
 	}
 }
 
-// keyState says what a version is for.
+// keyState describes whether a key version is current, still in use, or about to be dropped.
 func keyState(k api.Key, rs []api.Rekeying) string {
 	if k.Current {
 		return "current"

@@ -38,7 +38,8 @@ func (c *keyUnlockCmd) Run(g *globals) error {
 	return g.out.done(api.Empty{}, "unlocked until this machine restarts; a server that waits for the password starts now")
 }
 
-// protectedDirs returns the protected ones among the data directory and its groups, or the one of --group.
+// protectedDirs returns the directories that need a password after a boot, among the data directory and those of
+// its metadata groups. --group narrows the choice.
 func protectedDirs(g *globals) ([]datadir.Layout, error) {
 	data, err := g.groupData()
 	if err != nil {
@@ -62,8 +63,8 @@ func protectedDirs(g *globals) ([]datadir.Layout, error) {
 	return dirs, err
 }
 
-// orLocked says why no server answers on a data directory that is locked.
-func (g *globals) orLocked(err error) error {
+// explainLocked adds advice on unlocking to client.ErrNoServer if the data directory is waiting for its password.
+func (g *globals) explainLocked(err error) error {
 	if dir := (datadir.Layout{Path: g.Data}); errors.Is(err, client.ErrNoServer) && g.Server == "" && dir.Locked() {
 		return fsapi.Errorf(fsapi.KindOf(err), "%w, as %w: %s", client.ErrNoServer, datadir.ErrLocked, dir.UnlockAdvice())
 	}

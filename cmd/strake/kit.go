@@ -34,16 +34,17 @@ type kitCreateCmd struct {
 
 func (c *kitCreateCmd) Run(g *globals) error { return offerKit(g, c.Output) }
 
-// savedKit is the answer of 'strake kit' where the text went to a file.
+// savedKit is the JSON output of 'strake kit' when the kit was written to a file.
 type savedKit struct {
 	api.Kit
 	File string `json:"file"`
 }
 
-// offerKit makes a recovery kit and writes it to a new file; "": in this directory, "-": to standard output. On a
-// terminal it then asks whether the kit is in a safe place.
+// offerKit creates a recovery kit and writes it to a new file. An empty name selects a default in the current
+// directory, and "-" standard output. If the file cannot be written, the kit is revoked. On a terminal, offerKit
+// then asks whether the kit is in a safe place.
 func offerKit(g *globals, file string) error {
-	if strings.HasPrefix(file, "~/") { // typed at a prompt, or as --output=~/x, it has passed no shell
+	if strings.HasPrefix(file, "~/") { // no shell has expanded a reply to a prompt, or --output=~/x
 		file = kong.ExpandPath(file)
 	}
 	if err := checkKitFile(file); err != nil {
@@ -74,7 +75,7 @@ func offerKit(g *globals, file string) error {
 	if err != nil || g.JSON {
 		return err
 	}
-	if !agrees(g, "Is it in a safe place now?") {
+	if !askYesNo(g, "Is it in a safe place now?") {
 		inert.Fprintf(g.out.w, "%s\n", later)
 		return nil
 	}
@@ -96,15 +97,15 @@ func checkKitFile(file string) error {
 	return err
 }
 
-// agrees asks a question on the terminal. Without one, and after an interrupt, the answer is no.
-func agrees(g *globals, question string) bool {
+// askYesNo prompts on the terminal. It returns false without a terminal, and after an interrupt.
+func askYesNo(g *globals, question string) bool {
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
 		return false
 	}
 	fmt.Fprint(os.Stderr, question+" [y/N] ")
 	answer := make(chan string, 1)
 	go func() {
-		line, _ := bufio.NewReader(os.Stdin).ReadString('\n') // none is no
+		line, _ := bufio.NewReader(os.Stdin).ReadString('\n') // a read error counts as no
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {

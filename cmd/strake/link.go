@@ -28,18 +28,18 @@ type linkCreateCmd struct {
 	PasswordFile string `help:"File that holds that password." type:"path" placeholder:"FILE" xor:"password"`
 
 	Upload     bool     `help:"Let visitors add files to the directory. They never replace one." xor:"upload"`
-	UploadOnly bool     `help:"The same, but visitors see nothing of the directory." xor:"upload"`
+	UploadOnly bool     `help:"Like --upload, but visitors cannot list or read the directory." xor:"upload"`
 	MaxSize    sizeFlag `help:"Size of all uploads together (default: 10GiB)." placeholder:"SIZE"`
 	MaxFiles   int64    `help:"Number of uploads (default: 1000)." placeholder:"N"`
 
 	Yes bool `short:"y" help:"Do not ask on a terminal before a link to the top of a volume. The warning is still printed."`
 }
 
-// confirmTop warns of a link to the top of a volume or of its snapshot, and asks if a person is there.
+// confirmTop warns about a link to the root of a volume or snapshot, and asks for confirmation if it can.
 func (c *linkCreateCmd) confirmTop(g *globals) error {
 	m, err := g.client().Stat(g.ctx, c.Volume, c.Path)
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Access) {
-		return nil // the server gives the reason why there can be no link
+		return nil // the request that creates the link reports this error
 	} else if err != nil || m.Ino != fsapi.RootIno.Serial() && m.Ino != (fsapi.FirstSnapshotIno|fsapi.RootIno).Serial() {
 		return err
 	}
@@ -48,13 +48,13 @@ func (c *linkCreateCmd) confirmTop(g *globals) error {
 	} else {
 		printWarning("this link is to the top of the volume: anybody who has it can read the whole volume, private folders included")
 	}
-	if !c.Yes && attended(g) && !agrees(g, "Create the link?") {
+	if !c.Yes && interactive(g) && !askYesNo(g, "Create the link?") {
 		return errors.New("no link was created")
 	}
 	return nil
 }
 
-// password is that of the link; "" if it is to have none.
+// password reads the link's password. It returns "" if no flag asks for one.
 func (c *linkCreateCmd) password() (string, error) {
 	if !c.Password && c.PasswordFile == "" {
 		return "", nil
@@ -69,7 +69,7 @@ func (c *linkCreateCmd) password() (string, error) {
 func (c *linkCreateCmd) Run(g *globals) error {
 	end := c.Until.Time
 	if end.IsZero() {
-		end = c.For.ends()
+		end = c.For.fromNow()
 	}
 	if end.IsZero() {
 		return fsapi.Errorf(fsapi.Invalid, "give the link's lifetime: --for 7d, or --until 2027-01-31")
@@ -139,8 +139,8 @@ func (c *linkRemoveCmd) Run(g *globals) error {
 type auditCmd struct {
 	User   string   `help:"Only users and tokens whose name contains this text, or the access key with this id." placeholder:"NAME"`
 	Text   string   `help:"Only actions and paths that contain this text." placeholder:"TEXT"`
-	Before timeFlag `help:"Before a moment, as in 2027-01-31." placeholder:"TIME"`
-	Limit  int      `help:"How many, at most 1000." default:"100"`
+	Before timeFlag `help:"Only events before this time, as in 2027-01-31." placeholder:"TIME"`
+	Limit  int      `help:"Maximum events to list, up to 1000." default:"100"`
 }
 
 func (c *auditCmd) Run(g *globals) error {

@@ -29,7 +29,6 @@ func (c *lockListCmd) Run(g *globals) error {
 	})
 }
 
-// lockType is what kind of lock it is.
 func lockType(k *api.Lock) string {
 	switch k.Kind {
 	case api.LockDelegation:
@@ -42,7 +41,7 @@ func lockType(k *api.Lock) string {
 	return k.Type
 }
 
-// lockedBytes is the range of a lock.
+// lockedBytes formats the byte range of a lock.
 func lockedBytes(k *api.Lock) string {
 	switch {
 	case k.Flock:
@@ -55,7 +54,7 @@ func lockedBytes(k *api.Lock) string {
 	return fmt.Sprintf("%d-%d", k.Start, k.End)
 }
 
-// lockedBy is who has a lock.
+// lockedBy describes the holder of a lock.
 func lockedBy(k *api.Lock) string {
 	by := k.Door
 	if k.Client != "" {

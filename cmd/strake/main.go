@@ -1,10 +1,12 @@
-// Command strake is the one binary: server, mounts, and the tools for both.
+// Command strake is the server, the mount client, and the tools for both.
 //
-// It owns: the command line. Each subcommand is a file: flags in, a call of
-// daemon or client, a print. It must hold no logic of its own.
+// This package holds only the command line. The type cli is the grammar, which kong builds from struct tags. Each
+// command is a struct of flags whose Run method calls package daemon or client and prints the result; storage
+// logic belongs below. Files named *_server.go need the server's packages, and clientonly.go replaces them in
+// other builds.
 //
-// Exit codes: 0 done; 1 it failed; 2 the command line or configuration is
-// wrong; 3 fsck, drill, extract or a member's status found problems; 130 interrupted. status --check has codes of its own.
+// The exit code is 0 on success, 1 on failure, 2 for an invalid command line or configuration, 3 if fsck, drill,
+// extract or a member's status found problems, and 130 after an interrupt. 'status --check' has its own codes.
 package main
 
 import (
@@ -32,7 +34,7 @@ const (
 	exitInterrupted = 130
 )
 
-// errProblems ends a command whose report already said what is wrong.
+// errProblems makes a command exit with exitProblems without a message, because its output has listed the problems.
 var errProblems = errors.New("problems were found")
 
 // globals are the flags that every command takes.
@@ -44,17 +46,17 @@ type globals struct {
 	CA        string `name:"ca" help:"PEM certificates to trust besides the system's, for a --server with https://." type:"path" env:"STRAKE_CA" placeholder:"FILE"`
 	JSON      bool   `name:"json" help:"Print JSON instead of text."`
 
-	ctx   context.Context // ends when the command is to end
-	end   *ending
-	out   *printer
-	group *groupNumber   // see inGroup; nil: all groups
-	found *client.Client // once it was looked for
-	typed []typedFlag    // see advice
+	ctx          context.Context // cancelled by the first stop signal
+	signals      *signalHandler
+	out          *printer
+	group        *groupNumber   // see inGroup; nil: all groups
+	cachedClient *client.Client // cached by the method client
+	typed        []typedFlag    // see advice
 
-	doubts []string // see confirmDoubts
+	valueWarnings []string // see confirmValues
 
-	behind bool // another strake started this one in the background
-	local  bool // the command takes a server that is not named for one on this machine, so it must not use a saved one
+	background bool // this is a mount process that mountCmd.background has started
+	local      bool // the command assumes that an unnamed server is on this machine, so it must not use the saved one
 }
 
 // cli is the grammar. The first sentence of a help is the summary in lists of commands, and must fit on their line.
@@ -157,8 +159,8 @@ type cli struct {
 	Docs       docsCmd       `cmd:"" group:"other" hidden:"" help:"Write the generated pages of the documentation."`
 }
 
-// behindEnv is set for the program that serves a mount in the background.
-const behindEnv = "STRAKE_BEHIND"
+// backgroundEnv is set in the environment of a background mount process.
+const backgroundEnv = "STRAKE_BEHIND"
 
 func main() {
 	sandbox.Main()
@@ -166,29 +168,29 @@ func main() {
 }
 
 func run(args []string) int {
-	ctx, end := newEnding()
+	ctx, signals := handleSignals()
 	if len(args) == 0 {
 		args = []string{"--help"}
 	}
-	args = habits(respell(args))
+	args = translateShortFlags(expandAlias(args))
 	c, k, err := parse(args, ignoreUnnamedCommands(args))
 	if err != nil {
-		c, k, err = parse(joinUnits(args)) // the message may suggest any command
+		c, k, err = parse(joinUnits(args)) // with the full grammar, so that an error can suggest any command
 	}
 	if err != nil {
 		return usage(onTerminal(os.Stderr), err)
 	}
-	c.ctx, c.end, c.out = ctx, end, newPrinter(c.JSON)
+	c.ctx, c.signals, c.out = ctx, signals, newPrinter(c.JSON)
 	c.group, c.typed = selectedGroup(k), serverFlags(k)
-	c.behind = os.Getenv(behindEnv) != ""
-	if err := confirmDoubts(&c.globals, k); err != nil {
+	c.background = os.Getenv(backgroundEnv) != ""
+	if err := confirmValues(&c.globals, k); err != nil {
 		return exitCode(ctx, err)
 	}
 	respellNames(&c.globals, k)
 	if err := volumePaths(&c.globals, k.Selected()); err != nil {
 		return exitCode(ctx, err)
 	}
-	return exitCode(ctx, withCheck(k.Selected(), blameEnvironment(k, c.orLocked(k.Run(&c.globals)))))
+	return exitCode(ctx, withOutcomeHint(k.Selected(), blameEnvironment(k, c.explainLocked(k.Run(&c.globals)))))
 }
 
 func parse(args []string, options ...kong.Option) (*cli, *kong.Context, error) {
@@ -201,8 +203,8 @@ func parse(args []string, options ...kong.Option) (*cli, *kong.Context, error) {
 	return c, k, err
 }
 
-// ignoreUnnamedCommands leaves out the commands that args cannot select, unless they ask for help.
-// Building the grammar of all commands takes half the time of a short one.
+// ignoreUnnamedCommands omits the commands that args cannot select from the grammar, unless args ask for help.
+// Building the full grammar would take half the run time of a short command.
 func ignoreUnnamedCommands(args []string) kong.Option {
 	var unnamed []string
 	named := false
@@ -228,7 +230,7 @@ func newParser(c *cli, options ...kong.Option) (*kong.Kong, error) {
 		kong.Description("A file system on the disks, NAS and buckets that you own, which repairs itself."),
 		kong.Vars{"data": defaultData(), "version": "strake " + api.Version()},
 		kong.UsageOnError(),
-		mappers(&c.doubts),
+		mappers(&c.valueWarnings),
 		kong.Help(printHelp),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 		kong.ExplicitGroups([]kong.Group{
@@ -251,6 +253,7 @@ func newParser(c *cli, options ...kong.Option) (*kong.Kong, error) {
 	return k, err
 }
 
+// exitCode prints err, unless the command has already reported it, and returns the exit code for it.
 func exitCode(ctx context.Context, err error) int {
 	switch {
 	case err == nil:
@@ -263,7 +266,7 @@ func exitCode(ctx context.Context, err error) int {
 		fmt.Fprintln(os.Stderr, "strake: interrupted")
 		return exitInterrupted
 	}
-	fmt.Fprintln(onTerminal(os.Stderr), "strake:", worded(err))
+	fmt.Fprintln(onTerminal(os.Stderr), "strake:", withoutSyscall(err))
 	if report := api.ReportOf(err); report != nil {
 		fmt.Fprintln(onTerminal(os.Stderr), report.Text())
 	}
@@ -273,7 +276,8 @@ func exitCode(ctx context.Context, err error) int {
 	return 1
 }
 
-// defaultData is $XDG_DATA_HOME/strake, for root /var/lib/strake.
+// defaultData returns the default data directory: $XDG_DATA_HOME/strake if that variable is set, /var/lib/strake
+// for root, and otherwise ~/.local/share/strake.
 func defaultData() string {
 	if d := os.Getenv("XDG_DATA_HOME"); d != "" {
 		return filepath.Join(d, "strake")
@@ -288,11 +292,10 @@ func defaultData() string {
 	return userData(home)
 }
 
-// userData is the default data directory of the user with a home directory.
+// userData returns the default data directory below a user's home directory.
 func userData(home string) string { return filepath.Join(home, ".local", "share", "strake") }
 
-// exitError ends a command with an exit code of its own, after err has been printed;
-// nil: the command has said all.
+// exitError makes a command exit with a specific code. err is printed first, unless it is nil.
 type exitError struct {
 	code int
 	err  error
@@ -307,7 +310,7 @@ func (e exitError) Error() string {
 
 func (e exitError) Unwrap() error { return e.err }
 
-// exitOf prints what an exitError has to say and returns its code.
+// exitOf prints the cause of an exitError, if any, and returns its code.
 func exitOf(err error) int {
 	var e exitError
 	errors.As(err, &e)

@@ -64,7 +64,7 @@ func TestCommandsOfTheManual(t *testing.T) {
 			for _, m := range shellCommand.FindAllStringSubmatch(placeholders.Replace(code), -1) {
 				words := arguments(strings.ReplaceAll(m[1], `"`, "'"))
 				if withAliases {
-					words = respell(words)
+					words = expandAlias(words)
 				}
 				if err := checkAdvice(k.Model.Node, words, true); err != nil {
 					t.Errorf("%s: %s: %v", file, code, err)

@@ -25,9 +25,9 @@ type metaCmd struct {
 	Restore metaRestoreCmd `cmd:"" help:"Restore a store's metadata from a backup, or roll it back to a point in time; the server must be down."`
 }
 
-// running is the server to ask instead of opening the data directory: the one that
-// was named, or the one that has the directory open; nil where there is none.
-func (f configFlags) running(g *globals, dataDir string) *client.Client {
+// runningServer returns a client for --server, or for the server that has the data directory open. It returns nil
+// if there is neither, and the command must open the directory itself.
+func (f configFlags) runningServer(g *globals, dataDir string) *client.Client {
 	if g.Server != "" {
 		return g.client()
 	}
@@ -35,7 +35,7 @@ func (f configFlags) running(g *globals, dataDir string) *client.Client {
 	if err != nil {
 		return nil
 	}
-	_ = conn.Close() // it was only to see whether somebody listens
+	_ = conn.Close() // the connection was only a probe
 	return client.Dial("", "", dataDir)
 }
 
@@ -59,15 +59,15 @@ func (c *metaBackupCmd) Run(g *globals) error {
 		}
 		return nil
 	}
-	to, err := g.places([]string{c.To})
+	to, err := g.locations([]string{c.To})
 	if err != nil {
 		return err
 	}
 	req := api.MetaBackup{To: to[0]}
-	if server := c.running(g, cfg.Data.Dir); server != nil {
+	if server := c.runningServer(g, cfg.Data.Dir); server != nil {
 		err = client.Stream(g.ctx, server, apiv1.BackupMetadata, req, event)
 	} else {
-		err = metaBackupHere(g, cfg, req, event)
+		err = metaBackupOffline(g, cfg, req, event)
 	}
 	bar.clear()
 	switch {
@@ -88,7 +88,7 @@ func (c *metaBackupCmd) Run(g *globals) error {
 type metaDumpCmd struct {
 	configFlags
 	File    string `arg:"" help:"File to write, which must not exist; - is standard output."`
-	Encrypt bool   `help:"Encrypt it with the key of the store, and put the keyring in front: it and the password are enough to load it."`
+	Encrypt bool   `help:"Encrypt the dump with the store's key, and include the keyring. The dump and the password are then enough to load it."`
 }
 
 func (c *metaDumpCmd) Run(g *globals) error {
@@ -96,9 +96,9 @@ func (c *metaDumpCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	write := func(w io.Writer) error { return metaDumpHere(g.ctx, cfg, api.MetaDump{Encrypt: c.Encrypt}, w) }
+	write := func(w io.Writer) error { return metaDumpOffline(g.ctx, cfg, api.MetaDump{Encrypt: c.Encrypt}, w) }
 	noteGroups := func() { g.noteOtherGroups(&cfg) }
-	if server := c.running(g, cfg.Data.Dir); server != nil {
+	if server := c.runningServer(g, cfg.Data.Dir); server != nil {
 		noteGroups = func() { g.noteGroupsOf(server) }
 		write = func(w io.Writer) error {
 			return client.Download(g.ctx, server, apiv1.DumpMetadata, api.MetaDump{Encrypt: c.Encrypt}, w)
@@ -106,7 +106,7 @@ func (c *metaDumpCmd) Run(g *globals) error {
 	}
 	bar := newProgress(g)
 	defer bar.clear()
-	dump := moved{bar: bar, what: "write the dump"}
+	dump := progressStream{bar: bar, what: "write the dump"}
 	shown := func(w io.Writer) error {
 		dump.w = w
 		return write(&dump)
@@ -129,8 +129,9 @@ func (c *metaDumpCmd) Run(g *globals) error {
 	return g.out.done(map[string]any{"file": c.File, "bytes": dump.done}, "wrote %s, %s", c.File, size(dump.done))
 }
 
-// moved shows how many bytes passed it. One goroutine at a time.
-type moved struct {
+// progressStream wraps a reader or a writer, and shows the bytes that pass through it. It is not safe for
+// concurrent use.
+type progressStream struct {
 	r           io.Reader
 	w           io.Writer
 	bar         *progress
@@ -139,26 +140,26 @@ type moved struct {
 }
 
 // Read implements io.Reader.
-func (m *moved) Read(p []byte) (int, error) {
+func (m *progressStream) Read(p []byte) (int, error) {
 	n, err := m.r.Read(p)
 	m.add(n)
 	return n, err
 }
 
 // Write implements io.Writer.
-func (m *moved) Write(p []byte) (int, error) {
+func (m *progressStream) Write(p []byte) (int, error) {
 	n, err := m.w.Write(p)
 	m.add(n)
 	return n, err
 }
 
-func (m *moved) add(n int) {
+func (m *progressStream) add(n int) {
 	m.done += int64(n)
 	m.bar.show(m.what, m.done, m.total, size)
 }
 
-// writeNew writes a new file that only its owner can read, durably. One that
-// failed is removed.
+// writeNew creates a file that only its owner can read, fills it and syncs it. It fails if the file exists, and
+// removes an incomplete one.
 func writeNew(path string, write func(io.Writer) error) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -181,20 +182,20 @@ type metaLoadCmd struct {
 type metaHistoryCmd struct {
 	configFlags
 	From  []string `help:"A backup to read, the path of its directory or the URL of its bucket; may be given several times." placeholder:"DIR|URL" sep:"none"`
-	Drive []string `help:"A drive to read, likewise (default: without --from, those that are recorded)." placeholder:"DIR|URL" sep:"none"`
+	Drive []string `help:"A drive to read, by its directory or URL; may be given several times (default without --from: the recorded drives)." placeholder:"DIR|URL" sep:"none"`
 }
 
 type metaRestoreCmd struct {
 	configFlags
-	At     timeFlag `help:"The moment, as 2006-01-02T15:04:05Z or with an offset (default, with --from: the newest there is)." placeholder:"TIME"`
+	At     timeFlag `help:"Time to restore to, as 2006-01-02T15:04:05Z or with an offset (default with --from: the latest state)." placeholder:"TIME"`
 	From   []string `help:"A backup to read, the path of its directory or the URL of its bucket; may be given several times. The data directory (or --bucket) may be empty." placeholder:"DIR|URL" sep:"none"`
-	Drive  []string `help:"A drive to read, too, likewise, and where it is now (default: without --from, those that are recorded)." placeholder:"DIR|URL" sep:"none"`
+	Drive  []string `help:"Current directory or URL of a drive to read as well; may be given several times (default without --from: the recorded drives)." placeholder:"DIR|URL" sep:"none"`
 	DryRun bool     `help:"Show what would be restored, and change nothing."`
 
 	LoseRetained bool `help:"Restore even if files under retention, or their protection, are lost by it. They are listed."`
 }
 
-// absolute makes the paths among places absolute.
+// absolute makes local paths absolute, and leaves URLs unchanged.
 func absolute(drives []string) []string {
 	out := make([]string, len(drives))
 	for i, d := range drives {

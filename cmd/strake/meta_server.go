@@ -22,9 +22,10 @@ import (
 	"github.com/strakefs/strake/internal/store/recovery"
 )
 
-// metaBackupHere and metaDumpHere work on a data directory that no server has open.
+// metaBackupOffline backs up all metadata groups of a data directory that no server has open. The events of later
+// groups carry the first group's result, which lists the others.
 
-func metaBackupHere(g *globals, cfg config.Config, req api.MetaBackup, emit func(api.MetaBackupEvent) error) error {
+func metaBackupOffline(g *globals, cfg config.Config, req api.MetaBackup, emit func(api.MetaBackupEvent) error) error {
 	var first *api.MetaBackedUp
 	relay := func(e api.MetaBackupEvent) error {
 		first = cmp.Or(first, e.Backup)
@@ -44,22 +45,22 @@ func metaBackupHere(g *globals, cfg config.Config, req api.MetaBackup, emit func
 	})
 }
 
-func metaDumpHere(ctx context.Context, cfg config.Config, req api.MetaDump, w io.Writer) error {
+func metaDumpOffline(ctx context.Context, cfg config.Config, req api.MetaDump, w io.Writer) error {
 	return recovery.MetaDump(ctx, daemon.OpenOffline, cfg, req, w)
 }
 
-// password asks for the store's password on the terminal; nil where there is none.
-func password() func() ([]byte, error) { return datadir.AskPassword(os.Stdin, os.Stderr) }
+// passwordPrompt returns a function that prompts for the store's password, or nil without a terminal.
+func passwordPrompt() func() ([]byte, error) { return datadir.AskPassword(os.Stdin, os.Stderr) }
 
 func (c *metaLoadCmd) Run(g *globals) error {
 	cfg, err := c.loadGroup(g)
 	if err != nil {
 		return err
 	}
-	if err := (&restorer{left: *agent.FindSurvivors(g.ctx, cfg)}).refuseHealthy(cfg.Group); err != nil {
+	if err := (&restorer{survivors: *agent.FindSurvivors(g.ctx, cfg)}).refuseHealthy(cfg.Group); err != nil {
 		return err
 	}
-	in := &moved{bar: newProgress(g), what: "read the dump", r: os.Stdin}
+	in := &progressStream{bar: newProgress(g), what: "read the dump", r: os.Stdin}
 	defer in.bar.clear()
 	var ask func() ([]byte, error)
 	if c.File != "-" {
@@ -71,9 +72,9 @@ func (c *metaLoadCmd) Run(g *globals) error {
 		if st, err := f.Stat(); err == nil && st.Mode().IsRegular() {
 			in.total = st.Size()
 		}
-		in.r, ask = f, in.bar.interrupted(password())
+		in.r, ask = f, in.bar.clearBefore(passwordPrompt())
 	}
-	if in.total == 0 { // it may make us wait
+	if in.total == 0 { // a pipe or terminal may block
 		in.r = untilInterrupted(g.ctx, in.r)
 	}
 	if err := recovery.MetaLoad(g.ctx, cfg, in, ask); err != nil {
@@ -92,8 +93,8 @@ func (c *metaLoadCmd) Run(g *globals) error {
 	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "loaded. Start the server with: %s", c.startCommand(&node))
 }
 
-// untilInterrupted is r until ctx ends: then a Read that waits fails. What reads r
-// ends with the process.
+// untilInterrupted wraps r so that a blocked Read fails when ctx ends. The goroutine that reads r may remain until
+// the process exits.
 func untilInterrupted(ctx context.Context, r io.Reader) io.Reader {
 	out, in := io.Pipe()
 	go func() {
@@ -111,19 +112,19 @@ func (c *metaHistoryCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	from, ferr := g.places(c.From)
-	drives, derr := g.places(c.Drive)
+	from, ferr := g.locations(c.From)
+	drives, derr := g.locations(c.Drive)
 	if err := errors.Join(ferr, derr); err != nil {
 		return err
 	}
-	spans, err := recovery.MetaHistory(g.ctx, cfg, recovery.RestoreRequest{From: from, Drives: drives, Ask: password()})
+	spans, err := recovery.MetaHistory(g.ctx, cfg, recovery.RestoreRequest{From: from, Drives: drives, Ask: passwordPrompt()})
 	if err != nil {
 		return err
 	}
 	failed := g.eachOtherGroup(&cfg, slices.Concat(from, drives), func(cfg config.Config) error {
 		from, ferr := agent.GroupPlaces(from, cfg.Group)
 		drives, derr := agent.GroupPlaces(drives, cfg.Group)
-		more, err := recovery.MetaHistory(g.ctx, cfg, recovery.RestoreRequest{From: from, Drives: drives, Ask: password()})
+		more, err := recovery.MetaHistory(g.ctx, cfg, recovery.RestoreRequest{From: from, Drives: drives, Ask: passwordPrompt()})
 		spans = append(spans, more...)
 		return cmp.Or(ferr, derr, err)
 	})
@@ -148,10 +149,10 @@ func (c *metaRestoreCmd) Run(g *globals) error {
 
 // restore restores one group, and prints the result.
 func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config, from origins) error {
-	v := &verdict{g: g, bar: newProgress(g)}
+	v := &checkPrinter{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	r, err := recovery.MetaRestore(g.ctx, daemon.OpenOffline, cfg, recovery.RestoreRequest{
-		At: c.At.Time, From: from.backups, Drives: from.drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: password(), Vet: vet,
+		At: c.At.Time, From: from.backups, Drives: from.drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: passwordPrompt(), Vet: vet,
 	}, v.event)
 	if err != nil {
 		return err

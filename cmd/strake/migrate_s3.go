@@ -24,7 +24,7 @@ type migrateS3Flags struct {
 	KeysFile  string `help:"For --from: a file with those variables, or MINIO_ROOT_USER and MINIO_ROOT_PASSWORD, as NAME=VALUE lines." type:"path" placeholder:"FILE"`
 	IAM       string `name:"iam" help:"For s3://: first import the users, keys, groups and policies in this file of mc admin cluster iam export." type:"path" placeholder:"FILE"`
 	Replace   bool   `help:"For --iam: also update imported users, keys, groups and policies that were changed in Strake."`
-	RootUser  string `help:"For --iam: MinIO's root user, who is not in the export: gets the policy readwrite, and their service accounts." placeholder:"NAME"`
+	RootUser  string `help:"For --iam: name of MinIO's root user, which the export lacks. The user gets the policy readwrite, and keeps their service accounts." placeholder:"NAME"`
 	Owner     string `help:"For s3://: the administrator who owns the new buckets (default: admin)." placeholder:"USER"`
 	To        string `help:"For s3://: the address of Strake's S3 endpoint (default: the one that the server names)." placeholder:"URL"`
 	Overwrite bool   `help:"For s3://: replace objects, tags and settings that clients have changed in Strake with those of the source."`
@@ -34,7 +34,7 @@ const bucketScheme = "s3://"
 
 func isBucketURL(p string) bool { return strings.HasPrefix(p, bucketScheme) }
 
-// buckets is strake migrate s3://.
+// buckets runs 'strake migrate s3://'.
 func (c *migrateCmd) buckets(g *globals) error {
 	rep := bucketReport{DryRun: c.DryRun}
 	screen := &bucketScreen{bar: newProgress(g), start: time.Now()}

@@ -20,15 +20,15 @@ const (
 	firstUser = "admin"
 
 	migrateKeyNote = "strake migrate"
-	// migrateKeyLife ends the key of a run that was killed. It covers the error that S3 allows in a client's clock.
-	migrateKeyLife    = 15 * time.Minute
+	// migrateKeyTTL limits how long the key of a killed run stays valid. It covers the clock skew that S3 tolerates.
+	migrateKeyTTL     = 15 * time.Minute
 	migrateKeyRenewal = time.Minute
-	// unrenewedKeyLife is for a server before 0.14.0, which renews no keys.
-	unrenewedKeyLife = 30 * 24 * time.Hour
+	// unrenewedKeyTTL is for a server before 0.14.0, which renews no keys.
+	unrenewedKeyTTL = 30 * 24 * time.Hour
 )
 
-// borrowKey makes an access key of an administrator for one migration, and renews it until release deletes it.
-// One key serves the whole run, since an upload ends with the key that began it.
+// borrowKey creates a temporary access key of an administrator, and renews it until release deletes it. One key
+// serves the whole migration, because an upload ends with the key that began it.
 func borrowKey(ctx context.Context, c *client.Client, clk clock.Clock, owner string) (key api.AccessKey, release func() error, err error) {
 	create := func(life time.Duration) (api.AccessKey, error) {
 		req := api.AccessKeyCreate{User: cmp.Or(owner, firstUser), Note: migrateKeyNote, Expires: clk.Now().Add(life)}
@@ -37,10 +37,10 @@ func borrowKey(ctx context.Context, c *client.Client, clk clock.Clock, owner str
 	renew := func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, migrateKeyRenewal)
 		defer cancel()
-		_, err := client.Invoke(ctx, c, apiv1.RenewAccessKey, api.AccessKeyRenew{ID: key.ID, Seconds: int32(migrateKeyLife / time.Second)})
+		_, err := client.Invoke(ctx, c, apiv1.RenewAccessKey, api.AccessKeyRenew{ID: key.ID, Seconds: int32(migrateKeyTTL / time.Second)})
 		return err
 	}
-	if key, err = create(migrateKeyLife); errors.Is(err, fsapi.NotExist) {
+	if key, err = create(migrateKeyTTL); errors.Is(err, fsapi.NotExist) {
 		return key, nil, fmt.Errorf("%w: name an administrator with --owner", err)
 	} else if err != nil {
 		return key, nil, err
@@ -48,7 +48,7 @@ func borrowKey(ctx context.Context, c *client.Client, clk clock.Clock, owner str
 	deleteExpiredKeys(ctx, c, key.Created)
 	if err := renew(ctx); errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotSupported) {
 		_ = deleteKey(ctx, c, key.ID) // it expires anyway
-		key, err = create(unrenewedKeyLife)
+		key, err = create(unrenewedKeyTTL)
 		return key, func() error { return deleteKey(ctx, c, key.ID) }, err
 	}
 	renewing, stop := context.WithCancel(ctx)

@@ -17,7 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// bucketReport is what a migration of buckets did, for programs. findingSpool adds the field "findings".
+// bucketReport is the JSON output of an S3 migration. findingSpool adds the field "findings".
 type bucketReport struct {
 	DryRun    bool    `json:"dry_run,omitempty"`
 	Buckets   int64   `json:"buckets"`
@@ -57,7 +57,8 @@ func (r *bucketReport) print(w io.Writer) {
 	}
 }
 
-// judge gives the verdict of --verify. all: the run was for all buckets. users: it had --iam.
+// judge decides after --verify whether the source can be erased. all is set if the run covered all buckets, and
+// users if it had --iam.
 func (r *bucketReport) judge(failures int64, all, users bool) {
 	r.Erasable = new(failures == 0 && !r.DryRun && r.Buckets > 0)
 	switch {

@@ -26,7 +26,7 @@ type mountCmd struct {
 	Dir    string `arg:"" help:"Directory to mount at." type:"path"`
 	Volume string `help:"Volume (default: the default one)." short:"V"`
 
-	Via   string `help:"How: fuse, by the running server itself, or with --server by this program (on macOS through a private NFS socket); nfs or 9p, by the kernel: then --server HOST[:PORT] names an NFS or 9P server." enum:"fuse,nfs,9p" default:"fuse"`
+	Via   string `help:"Protocol: fuse, nfs or 9p. The local server serves a FUSE mount, or with --server this program does (on macOS through a private NFS socket). The kernel mounts nfs and 9p; --server HOST[:PORT] then names an NFS or 9P server." enum:"fuse,nfs,9p" default:"fuse"`
 	Path  string `in:"volume,serverless" help:"Directory of the volume, with --via nfs or 9p (default: all of it)." placeholder:"PATH"`
 	Print bool   `help:"With --via nfs or 9p: only print the command of mount(8), and the line for /etc/fstab."`
 
@@ -37,14 +37,17 @@ type mountCmd struct {
 
 	Memory sizeFlag `help:"With --server: soft limit of the mount's process, which sizes its caches and buffers (0: it follows the machine or control group)." placeholder:"SIZE"`
 
-	Options string `help:"Mount options as of mount(8): ro, suid, dev, noexec, noatime, noallow_other; with --user also uid=N and gid=N, the local owner; with --via nfs or 9p those of the kernel." short:"o" placeholder:"LIST"`
+	Options string `help:"Mount options, as for mount(8): ro, suid, dev, noexec, noatime, noallow_other. With --user, uid=N and gid=N set the local owner. With --via nfs or 9p, the options go to the kernel." short:"o" placeholder:"LIST"`
 
 	Connected bool               `hidden:"" help:"Mount the server that strake connect has saved, whatever else the flags name."`
 	saved     *connection.Server // nil: the flags name the server
 }
 
+// Run mounts in one of three ways. The kernel's own client mounts NFS and 9P. A separate process (attach) serves a
+// FUSE mount of a remote server, of a cluster with failover, or of a volume in an additional metadata group. The
+// local server serves any other FUSE mount itself.
 func (c *mountCmd) Run(g *globals) error {
-	if !servesHere && (c.Via == "fuse" || runtime.GOOS == "windows") {
+	if !hasServer && (c.Via == "fuse" || runtime.GOOS == "windows") {
 		return fsapi.Errorf(fsapi.NotSupported, "this build mounts nothing itself. %s", otherMounts(runtime.GOOS, g.Server))
 	}
 	if c.Memory != 0 && c.Memory < memory.Least {
@@ -67,18 +70,18 @@ func (c *mountCmd) Run(g *globals) error {
 	if c.Path != "" || c.Print {
 		return fsapi.Errorf(fsapi.Invalid, "--path and --print are for --via nfs and --via 9p")
 	}
-	if at, err := g.elsewhere(); err != nil || at != "" {
+	if at, err := g.remoteServer(); err != nil || at != "" {
 		if err != nil {
 			return err
 		}
 		return c.attach(g, at)
 	}
-	if moves, err := g.client().HasFailover(g.ctx); err == nil && moves { // and a mount must follow it
+	if failover, err := g.client().HasFailover(g.ctx); err == nil && failover { // the mount must follow the leader
 		return c.attach(g, "")
 	}
 	if c.Volume != "" {
 		v, err := client.Invoke(g.ctx, g.client(), apiv1.ShowVolume, api.Named{Name: c.Volume})
-		if err == nil && v.Group != 0 { // the server here does not have it
+		if err == nil && v.Group != 0 { // another group's leader serves the volume
 			return c.attach(g, "")
 		}
 	}
@@ -89,14 +92,14 @@ func (c *mountCmd) Run(g *globals) error {
 		return fsapi.Errorf(fsapi.Invalid, "--foreground is for a mount from another machine: give --server")
 	}
 	m, err := client.Invoke(g.ctx, g.client(), apiv1.Mount,
-		api.MountReq{Volume: c.Volume, Dir: c.Dir, AllowOther: mayLetIn(serverUser(g)), Options: c.Options})
+		api.MountReq{Volume: c.Volume, Dir: c.Dir, AllowOther: mayAllowOther(serverUser(g)), Options: c.Options})
 	if err != nil {
 		return err
 	}
 	return c.mounted(g, m.HidesFiles)
 }
 
-// otherMounts says what to type on a system on which no server runs.
+// otherMounts explains how to mount with the operating system's own clients, for builds that cannot mount.
 func otherMounts(system, server string) string {
 	host := "HOST"
 	if u, err := url.Parse(server); err == nil && u.Hostname() != "" {
@@ -128,7 +131,7 @@ func (c *mountCmd) mounted(g *globals, hides bool) error {
 	return g.out.done(map[string]string{"mount": c.Dir}, text, c.Dir)
 }
 
-// byKernel mounts by the client of the kernel.
+// byKernel mounts with the kernel's NFS or 9P client.
 func (c *mountCmd) byKernel(g *globals) error {
 	g.local = true
 	t := kernelmount.Target{Via: c.Via, Path: path.Join("/", c.Volume, c.Path), Dir: c.Dir, Options: c.Options}
@@ -158,8 +161,8 @@ func (c *mountCmd) byKernel(g *globals) error {
 	return c.mounted(g, hides)
 }
 
-// locate finds the server of t: the one that --server names, or what the server of this
-// machine, or of the URL in --server, says of its doors.
+// locate fills in the address of t's NFS or 9P server. A --server without a scheme is that address. Otherwise
+// locate asks the Strake server where its door listens.
 func locate(g *globals, t *kernelmount.Target) error {
 	if strings.Contains(g.Server, ",") {
 		return fsapi.Errorf(fsapi.NotSupported, "--server names several nodes, of which %s takes one: name one, or mount by fuse", t.Via)
@@ -185,11 +188,11 @@ func locate(g *globals, t *kernelmount.Target) error {
 		section := map[string]string{kernelmount.NFS: "nfs", kernelmount.NineP: "ninep"}[t.Via]
 		return fsapi.Errorf(fsapi.NotSupported, "the server does not serve %s: set listen in [%s] of its configuration, and restart it", t.Via, section)
 	}
-	return reach(g, l.Doors[i], t)
+	return setDoorAddress(g, l.Doors[i], t)
 }
 
-// reach sets where a door is reached from here.
-func reach(g *globals, d api.Door, t *kernelmount.Target) error {
+// setDoorAddress sets t to the socket, or the host and port, at which this machine reaches a door.
+func setDoorAddress(g *globals, d api.Door, t *kernelmount.Target) error {
 	if g.Server == "" && d.Socket != "" {
 		t.Socket = d.Socket
 		return nil
@@ -238,7 +241,7 @@ func (c *umountCmd) Run(g *globals) error {
 		}
 		return g.out.done(map[string]string{"mount": c.Dir}, "unmounted %s", c.Dir)
 	}
-	if t := kernelmount.This().Mounted(dir); t == kernelmount.NFS || t == kernelmount.NineP || !servesHere {
+	if t := kernelmount.This().Mounted(dir); t == kernelmount.NFS || t == kernelmount.NineP || !hasServer {
 		err = kernelmount.Unmount(g.ctx, dir)
 	} else {
 		_, err = client.Invoke(g.ctx, g.client(), apiv1.Unmount, api.MountReq{Dir: dir, Force: c.Force})

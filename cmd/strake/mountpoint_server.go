@@ -19,15 +19,20 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// How often a mount looks beneath itself, where a program of root's can still write, and the longest pause between two
-// attempts to send what it found.
+// Stray files are files that were saved into the directory of 'strake connect' while nothing was mounted there.
+// The mount would hide them, so it moves them aside and uploads them. It keeps checking, because root can write to
+// the underlying directory even while it is sealed.
+
+// strayInterval is the time between checks for stray files, and maxStrayPause the longest backoff after a failed
+// upload.
 const (
 	strayInterval = 5 * time.Second
 	maxStrayPause = 10 * time.Minute
 )
 
-// runMount is mount.Run. For a saved server it also keeps up with the addresses, and keeps a mount at the directory of
-// strake connect from hanging and from hiding files.
+// runMount calls mount.Run. For a saved server it also tracks address changes. At the directory of 'strake
+// connect' it enables offline operation, so that the mount does not hang without a network, and handles stray
+// files.
 func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool)) error {
 	ctx, stop := context.WithCancel(g.ctx)
 	defer stop()
@@ -39,7 +44,7 @@ func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool))
 	if err != nil {
 		return err
 	} else if p == nil {
-		return mount.Run(g.ctx, g.end.serving(), o, ready)
+		return mount.Run(g.ctx, g.signals.holdExit(), o, ready)
 	}
 	defer p.Close()
 	if c.Volume == c.saved.Volume {
@@ -52,7 +57,7 @@ func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool))
 		return err
 	}
 	var watched chan struct{}
-	err = mount.Run(g.ctx, g.end.serving(), o, func(hides bool) {
+	err = mount.Run(g.ctx, g.signals.holdExit(), o, func(hides bool) {
 		p.Seal()
 		ready(hides)
 		watched = make(chan struct{})
@@ -69,17 +74,19 @@ func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool))
 	return err
 }
 
-// mountPoint is nil unless the mount is at the directory of strake connect, and nothing else is mounted there.
+// mountPoint opens the directory of 'strake connect'. It returns nil if this mount is elsewhere, or if something
+// is already mounted there.
 func (c *mountCmd) mountPoint() (p *mountpoint.Point, err error) {
 	if c.saved != nil && c.saved.Dir != "" && mountPath(c.saved.Dir) == mountPath(c.Dir) {
 		if p, err = mountpoint.Open(c.saved.Dir); errors.Is(err, fsapi.Busy) {
-			err = nil // the mount says what it means
+			err = nil // mount.Run reports this with a better message
 		}
 	}
 	return p, err
 }
 
-// mountPath is realPath for a mount point. It asks nothing of what is mounted there, which may be waiting for its server.
+// mountPath resolves the symlinks in the path of a mount point. Unlike realPath it does not stat the mounted file
+// system, which may be blocked on its server.
 func mountPath(dir string) string {
 	for range 40 { // as many links as Linux follows
 		dir = filepath.Join(realPath(filepath.Dir(dir)), filepath.Base(dir))
@@ -95,10 +102,10 @@ func mountPath(dir string) string {
 	return dir
 }
 
-// watchStrays sends what is saved beneath a mount to the server, until ctx ends.
+// watchStrays uploads the stray files that appear beneath a mount, until ctx ends.
 func watchStrays(ctx context.Context, p *mountpoint.Point, s *connection.Server) {
 	var next time.Time
-	said, pause := "", strayInterval
+	lastLogged, pause := "", strayInterval
 	for {
 		found, err := p.SetAside()
 		if err == nil && (found || time.Now().After(next)) {
@@ -108,11 +115,11 @@ func watchStrays(ctx context.Context, p *mountpoint.Point, s *connection.Server)
 				pause = min(2*pause, maxStrayPause)
 			}
 		}
-		if err != nil && err.Error() != said && ctx.Err() == nil {
-			said = err.Error()
-			fmt.Fprintln(onTerminal(os.Stderr), "strake:", said)
+		if err != nil && err.Error() != lastLogged && ctx.Err() == nil {
+			lastLogged = err.Error()
+			fmt.Fprintln(onTerminal(os.Stderr), "strake:", lastLogged)
 		}
-		// To ask on with a key that is refused would count as guessing.
+		// The server would count retries with a refused key as password guessing.
 		if errors.Is(err, fsapi.Unauthorized) || clock.Sleep(ctx, clock.Real, strayInterval) != nil {
 			return
 		}
@@ -132,8 +139,9 @@ func sendStrays(ctx context.Context, s *connection.Server) error {
 	return nil
 }
 
-// bringIn sends what was saved into the unmounted directory, and says so. The mount would do it, but only log it.
-func bringIn(ctx context.Context, s *connection.Server) {
+// uploadStraysNow uploads the stray files before a mount starts. The mount would do that too, but would report it
+// only in its log.
+func uploadStraysNow(ctx context.Context, s *connection.Server) {
 	if p, err := mountpoint.Open(s.Dir); err == nil {
 		_, _ = p.SetAside() // the mount reports a failure
 		p.Close()
@@ -143,7 +151,7 @@ func bringIn(ctx context.Context, s *connection.Server) {
 	}
 }
 
-// strayDir is the directory with files that were saved while nothing was mounted; "": there are none.
+// strayDir returns the directory that holds stray files, or "" if there are none.
 func strayDir(s *connection.Server) string {
 	aside := mountpoint.Aside(s.Dir)
 	if entries, _ := os.ReadDir(aside); len(entries) > 0 {
@@ -157,8 +165,8 @@ func strayDir(s *connection.Server) string {
 	return ""
 }
 
-// giveDirBack undoes what strake connect did to its directory, also after the mount has crashed.
-func giveDirBack(s *connection.Server) {
+// releaseMountPoint restores the directory of 'strake connect' to its earlier state, even after the mount has crashed.
+func releaseMountPoint(s *connection.Server) {
 	p, err := mountpoint.Open(s.Dir)
 	if err != nil { // something else is mounted there
 		return

@@ -12,10 +12,11 @@ import (
 	"github.com/strakefs/strake/internal/core/textfile"
 )
 
-// secretEnv has the secret of --user where no file does.
+// secretEnv holds the secret of --user if there is no --secret-file.
 const secretEnv = "STRAKE_SECRET"
 
-// secret is that of --user; "" without a user, and for a saved server, whose client has it.
+// secret returns the secret of --user. It returns "" without that flag, and for a saved server, whose client has
+// its own.
 func (c *mountCmd) secret() (string, error) {
 	if c.User == "" || c.saved != nil {
 		return "", nil
@@ -34,8 +35,9 @@ func (c *mountCmd) secret() (string, error) {
 	return secret, nil
 }
 
-// localUser is who owns a user's files here, and the mount options that are not about that: who
-// mounts, also through sudo(8), unless uid= and gid= name another.
+// localUser determines the local owner of the files in a user's mount, and returns the remaining mount options.
+// The owner is the user who runs the command, or who called sudo(8), unless the options uid= and gid= override
+// that.
 func localUser(options string) (u *mount.LocalUser, rest string, err error) {
 	u = &mount.LocalUser{Uid: uint32(os.Getuid()), Gid: uint32(os.Getgid()), Private: true}
 	words := strings.Split(options, ",")

@@ -17,14 +17,14 @@ type nbdCmd struct {
 	Remove nbdRemoveCmd `cmd:"" help:"Remove a disk (to the trash)."`
 }
 
-// ofDevice are the flags and the argument that name one.
-type ofDevice struct {
+// deviceArgs are the argument and flag that name a virtual disk.
+type deviceArgs struct {
 	Name   string `arg:"" help:"Name of the disk."`
 	Volume string `help:"Volume." short:"V"`
 }
 
 type nbdCreateCmd struct {
-	ofDevice
+	deviceArgs
 	Size sizeFlag `arg:"" help:"Its size, such as 10GiB."`
 }
 
@@ -54,7 +54,7 @@ func (c *nbdListCmd) Run(g *globals) error {
 }
 
 type nbdResizeCmd struct {
-	ofDevice
+	deviceArgs
 	Size  sizeFlag `arg:"" help:"Its new size, such as 20GiB."`
 	Force bool     `help:"Allow shrinking, even if the disk is in use. Data beyond the new end is lost."`
 }
@@ -68,7 +68,7 @@ func (c *nbdResizeCmd) Run(g *globals) error {
 }
 
 type nbdRemoveCmd struct {
-	ofDevice
+	deviceArgs
 	Force bool `help:"Remove it even if it is in use."`
 }
 

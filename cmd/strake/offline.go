@@ -46,11 +46,11 @@ func printOffline(w io.Writer, dir string, s *api.OfflineStatus) {
 	}
 }
 
-// printUnsent names what the mount at dir has not saved, or has saved under another name. It reports whether the
-// server lacks something. refused means that it refuses this computer.
+// printUnsent lists the changes that the mount at dir has not saved, or has saved as conflict copies. It reports
+// whether the server lacks any. refused is set if the server rejects this computer's key.
 func printUnsent(w io.Writer, dir string, s *api.OfflineStatus, refused bool) bool {
 	if s.UnsentFiles > 0 {
-		fmt.Fprintf(w, "not saved on the server yet: %s, %s. %s\n", number(int64(s.UnsentFiles), "file"), size(s.UnsentBytes), outlook(s, refused))
+		fmt.Fprintf(w, "not saved on the server yet: %s, %s. %s\n", number(int64(s.UnsentFiles), "file"), size(s.UnsentBytes), unsentOutlook(s, refused))
 	}
 	if s.DiskError != "" {
 		inert.Fprintf(w, "free some space before you log out: %s\n", s.DiskError)
@@ -70,8 +70,8 @@ func printUnsent(w io.Writer, dir string, s *api.OfflineStatus, refused bool) bo
 	return s.UnsentFiles+len(s.Refused)+len(s.Lost) > 0 || s.UnsentError != ""
 }
 
-// outlook says what becomes of unsent files.
-func outlook(s *api.OfflineStatus, refused bool) string {
+// unsentOutlook tells the user what will happen to the unsent files.
+func unsentOutlook(s *api.OfflineStatus, refused bool) string {
 	switch {
 	case s.DiskError != "":
 		return "They are only in memory, and are lost if the mount ends"

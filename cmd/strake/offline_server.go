@@ -21,12 +21,12 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// offlineDir is where the mount of strake connect keeps its unsent writes and offline folders. Unsent writes are not
-// for a cache directory, which programs empty, and each pairing has its own.
+// offlineDir returns the directory for the unsent writes and offline folders of a pairing. It is below the user's
+// state directory, because cleanup tools empty the cache directory.
 func offlineDir(s *connection.Server) mount.OfflineDir {
 	base := os.Getenv("XDG_STATE_HOME")
 	if !filepath.IsAbs(base) {
-		home, _ := os.UserHomeDir() // else the saved connection was found by XDG_CONFIG_HOME
+		home, _ := os.UserHomeDir() // without HOME, the saved connection was found through XDG_CONFIG_HOME
 		if base = filepath.Join(home, ".local", "state"); home == "" {
 			base, _ = os.UserConfigDir()
 		}
@@ -34,7 +34,8 @@ func offlineDir(s *connection.Server) mount.OfflineDir {
 	return mount.OfflineDir(filepath.Join(base, "strake", s.Device.ID))
 }
 
-// mountState asks the mount of strake connect, with the errors of mount.StateOf. Without one, state has what is on the disk.
+// mountState queries the mount of 'strake connect', and returns the errors of mount.StateOf. If no mount reports
+// an offline state, that state is read from disk.
 func mountState(ctx context.Context, s *connection.Server) (saved saveState, state api.OfflineStatus, err error) {
 	running, err := mount.StateOf(ctx, s.Dir)
 	switch {
@@ -109,8 +110,8 @@ func (c *offlineLimitCmd) Run(g *globals) error {
 	})
 }
 
-// pathInMount returns the path in the volume that a local path stands for. An absolute path outside the mount is one in
-// the volume already, as for strake ls. "": it is neither.
+// pathInMount translates a local path inside the mount to a path in the volume. An absolute path outside the mount
+// is taken as a path in the volume, as by 'strake ls'. Any other path yields "".
 func pathInMount(s *connection.Server, name string) string {
 	if local, err := filepath.Abs(name); err == nil {
 		if rel, err := filepath.Rel(realPath(s.Dir), realPath(local)); err == nil && filepath.IsLocal(rel) {

@@ -11,8 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// printOverhead says what Strake keeps for itself, each kind summed over the drives: a
-// line for this machine's own disk and one for the drives.
+// printOverhead prints the space that Strake uses for its own data, summed by kind: one line for the server's
+// local disk, and one for the drives.
 func printOverhead(w io.Writer, all []api.Overhead) {
 	var sums []api.Overhead
 	for _, o := range all {

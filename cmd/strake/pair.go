@@ -19,8 +19,9 @@ type pairCmd struct {
 	User string `arg:"" optional:"" help:"User whose files the computer gets (default: you; on the server, the first person at a terminal, and admin in a script)."`
 }
 
-// deviceUser returns the user to ask a new device for; "" leaves that to the server, which takes the caller, and admin
-// for a token. At a terminal, the first person takes the place of admin. how is the way to name a user.
+// deviceUser chooses the user of a new device. A result of "" leaves the choice to the server, which takes the
+// calling user, or admin for a token. On a terminal, the first person who was created is chosen instead of admin.
+// how is the text that precedes a user's name on the command line, for the hint.
 func deviceUser(g *globals, named, how string) string {
 	if named != "" {
 		return named
@@ -83,7 +84,7 @@ func (c *appPasswordCmd) Run(g *globals) error {
 	})
 }
 
-// printQR draws two rows in a line, black on white whatever the terminal's colours.
+// printQR draws a QR code with two rows of modules per line, black on white whatever the terminal's colours.
 func printQR(w io.Writer, code api.QRCode) {
 	const margin = 4 // modules, as scanners expect
 	dark := func(x, y int) int {

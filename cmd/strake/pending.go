@@ -50,12 +50,11 @@ func noteMissingGroups(why string) {
 	}
 }
 
-// pageSize is how many entries of a list are asked for at a time.
+// pageSize is the maximum number of entries per list request.
 const pageSize = 1000
 
-// pages reads a list until it has so many entries, 0 for all, and says whether there
-// are more. next reads up to limit of them, and returns how many there are now and
-// whether more follow.
+// pages fetches a list until it has want entries, or all if want is 0, and reports whether more remain. next
+// fetches up to limit further entries, and returns the total so far and whether more follow.
 func pages(want int, next func(limit int) (have int, more bool, err error)) (bool, error) {
 	if want < 0 {
 		return false, fmt.Errorf("--limit=%d: want a number of entries, or 0 for all", want)
@@ -77,11 +76,11 @@ func printPending(w io.Writer, l api.PendingList) {
 	for _, line := range redundancyLines(&l.Redundancy) {
 		fmt.Fprintln(w, line)
 	}
-	remade := slices.ContainsFunc(l.Pending, func(p api.Pending) bool { return p.Job != 0 })
-	if remade {
+	rebuilding := slices.ContainsFunc(l.Pending, func(p api.Pending) bool { return p.Job != 0 })
+	if rebuilding {
 		fmt.Fprintln(w, "drives are unreachable: Strake is rebuilding their data ('strake job list' shows the progress)")
 	}
-	if l.Backlog.Segments+l.Backlog.Paths > 0 || !remade {
+	if l.Backlog.Segments+l.Backlog.Paths > 0 || !rebuilding {
 		fmt.Fprintln(w, backlogLine(l.Backlog))
 	}
 	var t [][]any
@@ -103,7 +102,7 @@ func printPending(w io.Writer, l api.PendingList) {
 	}
 }
 
-// troubleLine says of a drive why it takes no copies.
+// troubleLine explains why a drive accepts no copies.
 func troubleLine(d api.DriveTrouble) string {
 	line := fmt.Sprintf("drive %s (%s) takes none: it is %s", d.Name, d.Tier, d.State)
 	if d.Since != nil {
@@ -118,7 +117,7 @@ func troubleLine(d api.DriveTrouble) string {
 	return line
 }
 
-// backlogLine is what is pending, in a line.
+// backlogLine summarizes the pending copies in one line.
 func backlogLine(b api.Backlog) string {
 	var parts []string
 	if b.Segments > 0 {
@@ -133,7 +132,7 @@ func backlogLine(b api.Backlog) string {
 	return cmp.Or(strings.Join(parts, "; "), "nothing is pending")
 }
 
-// pendingPaths tells of files and directories that came under another policy.
+// pendingPaths describes n files and directories whose storage policy has changed.
 func pendingPaths(n int64) string {
 	return "the copies of " + number(n, "path") + " are being matched to the policy"
 }

@@ -72,5 +72,5 @@ func (c *servePodCmd) serve(g *globals, p *pod.Pod, cfg *config.Config) error {
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
 	go p.Reconcile(ctx)
-	return daemon.Serve(g.ctx, g.end.serving(), *cfg, os.Stdout)
+	return daemon.Serve(g.ctx, g.signals.holdExit(), *cfg, os.Stdout)
 }

@@ -27,7 +27,7 @@ type policyCmd struct {
 
 type policySetCmd struct {
 	target
-	Policy []string `arg:"" help:"key=value pairs, such as copies=hot:2,cold:1 compression=zstd-9; copies names all copies, not only further ones. key=inherit removes one key, all=inherit all that are not named."`
+	Policy []string `arg:"" help:"key=value pairs, such as copies=hot:2,cold:1 compression=zstd-9. copies lists all copies, not only additional ones. key=inherit removes one key, and all=inherit removes every key that you do not give."`
 	yesFlag
 }
 
@@ -49,7 +49,7 @@ func printPolicy(w io.Writer, p api.Policy) {
 		if note != "" {
 			note = ": " + note
 		}
-		inert.Fprintf(w, "to come  relayout of %s, %s, %s (job %d)%s\n", j.Args[1], j.State, jobDone(j), j.ID, note)
+		inert.Fprintf(w, "to come  relayout of %s, %s, %s (job %d)%s\n", j.Args[1], j.State, jobProgress(j), j.ID, note)
 	}
 	switch {
 	case p.Backlog.Segments > 0 || p.Backlog.Paths > 0 && len(p.Relayouts) == 0:

@@ -27,7 +27,7 @@ type printer struct {
 	json bool
 }
 
-// name is a name as it is printed for people, also into a file or a pager.
+// name escapes the control characters in a file name. On a terminal, the result can be pasted into a shell.
 func (p *printer) name(s string) string {
 	if _, ok := p.w.(terminal); ok {
 		return printable(s)
@@ -35,7 +35,7 @@ func (p *printer) name(s string) string {
 	return inert.Line(s)
 }
 
-// value prints v as JSON where that is asked for, else runs text.
+// value prints v as JSON with --json, and otherwise calls text.
 func (p *printer) value(v any, text func(w io.Writer)) error {
 	if p.json {
 		e := json.NewEncoder(p.w)
@@ -46,12 +46,12 @@ func (p *printer) value(v any, text func(w io.Writer)) error {
 	return nil
 }
 
-// done prints a sentence for people; programs get v.
+// done prints v as JSON with --json, and otherwise a formatted line.
 func (p *printer) done(v any, format string, args ...any) error {
 	return p.value(v, func(w io.Writer) { inert.Fprintf(w, format+"\n", args...) })
 }
 
-// report calls the server and prints its answer: as JSON where that is asked for, else by text.
+// report calls a route and prints the response: as JSON with --json, and otherwise with text.
 func report[Req, T any](g *globals, route apiv1.JSON[Req, T], req Req, text func(io.Writer, T)) error {
 	v, err := client.Invoke(g.ctx, g.client(), route, req)
 	if err != nil {
@@ -90,10 +90,10 @@ func rows(w io.Writer, header []any, rows [][]any) {
 	}
 }
 
-// size prints bytes for people.
+// size formats a number of bytes with a unit.
 func size(n int64) string { return units.Size(n).Short() }
 
-// number is so many of something, in words: "1 file", "2 directories".
+// number formats a count with its noun: "1 file", "2 directories".
 func number(n int64, what string) string {
 	if stem, y := strings.CutSuffix(what, "y"); n != 1 && y {
 		what = stem + "ies"
@@ -103,7 +103,7 @@ func number(n int64, what string) string {
 	return fmt.Sprintf("%d %s", n, what)
 }
 
-// when prints a time for people.
+// when formats a time in the local zone, and the zero time as "-".
 func when(t time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -111,8 +111,8 @@ func when(t time.Time) string {
 	return t.Local().Format("2006-01-02 15:04:05")
 }
 
-// progress is a line that is rewritten in place on a terminal, and nothing
-// elsewhere. Not for concurrent use.
+// progress is a progress bar on standard error. It prints nothing without a terminal, or with --json. It is not
+// safe for concurrent use.
 type progress struct {
 	w     io.Writer
 	live  bool
@@ -146,7 +146,7 @@ func (p *progress) show(what string, done, total int64, unit func(int64) string)
 	fmt.Fprintf(p.w, "\r\033[K%s %s %3d%% %s of %s", what, string(bar), done*100/total, unit(done), unit(total))
 }
 
-// clear takes the line away.
+// clear erases the bar. Call it before printing anything else.
 func (p *progress) clear() {
 	if p.shown {
 		fmt.Fprint(p.w, "\r\033[K")
@@ -154,8 +154,8 @@ func (p *progress) clear() {
 	p.shown = false
 }
 
-// interrupted is ask without the line in the way; nil where ask is.
-func (p *progress) interrupted(ask func() ([]byte, error)) func() ([]byte, error) {
+// clearBefore wraps a prompt so that it first erases the bar. It returns nil if ask is nil.
+func (p *progress) clearBefore(ask func() ([]byte, error)) func() ([]byte, error) {
 	if ask == nil {
 		return nil
 	}

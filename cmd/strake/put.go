@@ -49,14 +49,14 @@ func (c *putCmd) Run(g *globals) error {
 		}
 		err := p.tree(g.ctx, f, dst)
 		if len(from) > 1 {
-			err = p.left.goOn(g.ctx, p.bar, err)
+			err = p.skipped.skipOrAbort(g.ctx, p.bar, err)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	p.bar.clear()
-	return errors.Join(g.out.done(p.total, "put %s, %s", number(p.total.Files, "file"), size(p.total.Bytes)), p.left.err())
+	return errors.Join(g.out.done(p.total, "put %s, %s", number(p.total.Files, "file"), size(p.total.Bytes)), p.skipped.err())
 }
 
 // baseOf returns the name that a copy of the local path p gets in a directory. It returns "" for paths such as
@@ -97,8 +97,8 @@ type put struct {
 		Files int64 `json:"files"`
 		Bytes int64 `json:"bytes"`
 	}
-	left leftOut
-	dirs []api.BatchOp // sets the mtimes of directories at the end, since filling them changes these
+	skipped skippedFiles
+	dirs    []api.BatchOp // sets the mtimes of directories at the end, since filling them changes these
 }
 
 func (p *put) tree(ctx context.Context, from, to string) error {
@@ -121,7 +121,7 @@ func (p *put) tree(ctx context.Context, from, to string) error {
 		if err == nil || name == from {
 			return err
 		}
-		if err = p.left.goOn(ctx, p.bar, err); err == nil && d.IsDir() {
+		if err = p.skipped.skipOrAbort(ctx, p.bar, err); err == nil && d.IsDir() {
 			return filepath.SkipDir
 		}
 		return err
@@ -176,14 +176,14 @@ func (p *put) checkOverlap(ctx context.Context, from, to string) (skip []string,
 	if root, err = filepath.EvalSymlinks(root); err != nil {
 		return nil, err
 	}
-	around, err := holding(ctx, append([]string{root}, volumeMounts(root)...), p.r.nearest(ctx, to))
+	around, err := containingDirs(ctx, append([]string{root}, volumeMounts(root)...), p.r.nearest(ctx, to))
 	if err != nil {
 		return nil, err
 	}
 	if slices.Contains(around, root) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s holds %s: it cannot be copied into itself", from, to)
 	}
-	sayLeftOut(around)
+	printSkippedMounts(around)
 	for _, m := range around {
 		rel, err := filepath.Rel(root, m)
 		if err != nil {

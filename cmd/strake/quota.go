@@ -89,7 +89,7 @@ func (c *quotaShowCmd) Run(g *globals) error {
 	return g.out.value(q, func(w io.Writer) { printQuota(w, "path", q) })
 }
 
-// stillCounting follows figures of use that are not complete.
+// stillCounting is printed below usage figures that are incomplete.
 const stillCounting = "Usage is still being counted. Until that is done, these numbers are too low and quotas admit too much."
 
 func callOwnerQuota[Req any](g *globals, route apiv1.JSON[Req, api.OwnerQuota], req Req) error {
@@ -101,7 +101,7 @@ func callOwnerQuota[Req any](g *globals, route apiv1.JSON[Req, api.OwnerQuota], 
 	})
 }
 
-// asQuota is the quota of an owner with its name in the place of a path.
+// asQuota converts a user's or group's quota for printing, with the owner's name as the path.
 func asQuota(q api.OwnerQuota) api.Quota {
 	name := strconv.FormatUint(uint64(q.ID), 10)
 	if q.Name != "" {
@@ -110,7 +110,7 @@ func asQuota(q api.OwnerQuota) api.Quota {
 	return api.Quota{Path: name, Bytes: q.Bytes, Inodes: q.Inodes, UsedBytes: q.UsedBytes, UsedInodes: q.UsedInodes}
 }
 
-// quotaUse is the use of bytes and of inodes for people. Use is counted only where there is a bound.
+// quotaUse formats the usage of bytes and inodes. The server tracks usage only if at least one limit is set.
 func quotaUse(q api.Quota) (bytes, inodes string) {
 	use := func(used, bound int64, print func(int64) string) string {
 		switch {

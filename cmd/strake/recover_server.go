@@ -19,7 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/store/recovery"
 )
 
-// recoverEvent is a line that 'strake recover --json' prints between those of the check.
+// recoverEvent is a line of 'strake recover --json'. These lines are mixed with the events of the consistency check.
 type recoverEvent struct {
 	Note  string     `json:"note,omitempty"`
 	Risks []string   `json:"risks,omitempty"`
@@ -33,7 +33,7 @@ func (c *recoverCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	v := &verdict{g: g, bar: newProgress(g)}
+	v := &checkPrinter{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	r := &restorer{g: g, dryRun: c.DryRun, fresh: c.DryRun}
 	k, err := c.begin(g, cfg, v, r.vet())
@@ -56,16 +56,16 @@ func (c *recoverCmd) Run(g *globals) error {
 	ready, ferr := k.Finish(g.ctx)
 	if ready && !done {
 		const theft = "the old machine's tokens and keys still work: if it was stolen, see docs/guides/recovery.md#6-after-a-theft"
-		v.tell(recoverEvent{Note: theft}, theft)
+		v.emit(recoverEvent{Note: theft}, theft)
 	}
 	if ready {
-		c.tellStart(&cfg, k.Mount(), v)
+		c.printStartCommand(&cfg, k.Mount(), v)
 	}
 	return cmp.Or(ferr, err)
 }
 
-// tellStart says how to start the server, with the mount that the lost one had.
-func (c *recoverCmd) tellStart(cfg *config.Config, mount recovery.Mount, v *verdict) {
+// printStartCommand prints the command that starts the recovered server, with the mount that the lost server had.
+func (c *recoverCmd) printStartCommand(cfg *config.Config, mount recovery.Mount, v *checkPrinter) {
 	serve, service := c.serveCommand(cfg), c.serviceCommand(cfg)
 	note := ""
 	switch {
@@ -80,13 +80,13 @@ func (c *recoverCmd) tellStart(cfg *config.Config, mount recovery.Mount, v *verd
 		note = "to see the files in a folder, start the server with --mount DIR"
 	}
 	if note != "" {
-		v.tell(recoverEvent{Note: note}, note)
+		v.emit(recoverEvent{Note: note}, note)
 	}
-	v.tell(recoverEvent{Start: serve}, "the store is recovered. Start the server with: "+cmp.Or(service, serve))
+	v.emit(recoverEvent{Start: serve}, "the store is recovered. Start the server with: "+cmp.Or(service, serve))
 }
 
-// tell prints an event, or for people its lines.
-func (v *verdict) tell(e recoverEvent, lines ...string) {
+// emit prints e with --json, and otherwise the lines.
+func (v *checkPrinter) emit(e recoverEvent, lines ...string) {
 	v.bar.clear()
 	if v.g.JSON {
 		_ = json.NewEncoder(v.g.out.w).Encode(e) // a reader that has gone must not stop a recovery
@@ -97,7 +97,7 @@ func (v *verdict) tell(e recoverEvent, lines ...string) {
 	}
 }
 
-func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict, vet recovery.Vet) (*recovery.KitRecovery, error) {
+func (c *recoverCmd) begin(g *globals, cfg config.Config, v *checkPrinter, vet recovery.Vet) (*recovery.KitRecovery, error) {
 	if g.Server != "" {
 		return nil, fsapi.Errorf(fsapi.Invalid, "a recovery works on the machine that is to be the server: run it there, without --server and STRAKE_SERVER")
 	}
@@ -105,10 +105,10 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict, vet recove
 	if err != nil {
 		return nil, err
 	}
-	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone, Say: func(text string) { v.tell(recoverEvent{Note: text}, text) }}
+	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone, Say: func(text string) { v.emit(recoverEvent{Note: text}, text) }}
 	req.Confirm = func(risks []string) error {
-		v.tell(recoverEvent{Risks: risks}, risks...)
-		if c.Yes || c.AcceptLoss || agrees(g, "Go on?") {
+		v.emit(recoverEvent{Risks: risks}, risks...)
+		if c.Yes || c.AcceptLoss || askYesNo(g, "Go on?") {
 			return nil
 		}
 		return errors.New("nothing was changed. Connect what is missing and run this command again, or add --yes to go on")
@@ -126,7 +126,7 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *verdict, vet recove
 	return recovery.NewKitRecovery(g.ctx, cfg, req)
 }
 
-func (c *recoverCmd) tryKit(r *restorer, k *recovery.KitRecovery, v *verdict) error {
+func (c *recoverCmd) tryKit(r *restorer, k *recovery.KitRecovery, v *checkPrinter) error {
 	var asOf time.Time
 	err := r.run(c.configFlags, origins{drives: k.Places()}, func(cfg config.Config, from origins) (err error) {
 		if cfg.Group == 0 {
@@ -135,16 +135,16 @@ func (c *recoverCmd) tryKit(r *restorer, k *recovery.KitRecovery, v *verdict) er
 		}
 		at, err := k.TryGroup(r.g.ctx, cfg, from.drives)
 		if text := fmt.Sprintf("the kit opens group %d, as of %s", cfg.Group, at.Format(time.RFC3339)); err == nil {
-			v.tell(recoverEvent{Note: text}, text)
+			v.emit(recoverEvent{Note: text}, text)
 		}
 		return err
 	})
 	switch {
 	case err != nil:
 	case asOf.IsZero():
-		v.tell(recoverEvent{Opens: true}, "the kit opens the store")
+		v.emit(recoverEvent{Opens: true}, "the kit opens the store")
 	default:
-		v.tell(recoverEvent{Opens: true, AsOf: &asOf}, "the kit opens the store; the drives have the metadata as of "+asOf.Format(time.RFC3339))
+		v.emit(recoverEvent{Opens: true, AsOf: &asOf}, "the kit opens the store; the drives have the metadata as of "+asOf.Format(time.RFC3339))
 	}
 	return err
 }

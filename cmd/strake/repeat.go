@@ -14,12 +14,12 @@ import (
 // maxRepeatPause is the longest pause of repeatUntilDone.
 const maxRepeatPause = time.Minute
 
-// repeatAdvice matches the advice, in a server's answer, that --wait makes needless.
+// repeatAdvice matches the server's advice to repeat the command, which does not apply with --wait.
 var repeatAdvice = regexp.MustCompile(`(\. 'strake drive list' .*)?: (then )?run this command again.*`)
 
-// repeatUntilDone implements --wait for a request that starts a move of data, and completes when it is repeated after
-// that. step repeats it, and returns what is left to do; "": nothing. Each new state is printed to w. The pauses grow,
-// since each request scans the store.
+// repeatUntilDone implements --wait for a request that starts moving data, and must be repeated after the move to
+// complete. step repeats the request and describes the remaining work, or returns "" when there is none. Each new
+// description is printed to w. The pauses grow, because each request scans the store.
 func repeatUntilDone(ctx context.Context, w io.Writer, step func() (left string, err error)) error {
 	begun, shown := time.Now(), ""
 	for clock.Sleep(ctx, clock.Real, min(jobPoll+time.Since(begun)/8, maxRepeatPause)) == nil {

@@ -18,45 +18,48 @@ import (
 // origins are the backups and drives that a restore reads.
 type origins struct{ backups, drives []string }
 
-// restoreStore restores one group. errProblems means that it was restored, and the check has found problems.
+// restoreStore restores one metadata group. errProblems means that it was restored, but the check afterwards found
+// problems.
 type restoreStore func(cfg config.Config, from origins) error
 
-// restorer restores the metadata groups that need it.
+// restorer decides which metadata groups 'recover', 'meta restore' and 'fsck --rebuild' restore. It never restores
+// a group that still has a running majority, or over a Raft log in the data directory.
 type restorer struct {
-	g      *globals
-	dryRun bool // it also reads the healthy groups, since it may be the test of a kit or backup
-	fresh  bool // it ignores what the data directory holds
-	left   agent.Survivors
+	g         *globals
+	dryRun    bool // healthy groups are read too, since the run may be a test of a kit or backup
+	fresh     bool // ignore the contents of the data directory
+	survivors agent.Survivors
 }
 
-// vet refuses to restore group 0 beside a cluster that runs.
+// vet returns the check that refuses to restore group 0 while its cluster is running.
 func (r *restorer) vet() recovery.Vet {
-	return r.left.Vet(func() error { return r.refuseHealthy(0) })
+	return r.survivors.Vet(func() error { return r.refuseHealthy(0) })
 }
 
 func (r *restorer) refuseHealthy(number uint32) error {
-	if q := r.left.Quorum(number); q.Healthy && !r.dryRun {
+	if q := r.survivors.Quorum(number); q.Healthy && !r.dryRun {
 		return fsapi.Errorf(fsapi.Exist, "%s: nothing was changed. To replace its metadata all the same, stop those nodes first", healthyText(number, q))
 	}
 	return nil
 }
 
-// skips reports whether a group is left out because it is healthy, and says so.
+// skips reports whether a group is skipped because it is healthy. It prints a note for a healthy group.
 func (r *restorer) skips(number uint32) bool {
-	q := r.left.Quorum(number)
+	q := r.survivors.Quorum(number)
 	if q.Healthy {
 		fmt.Fprintln(os.Stderr, "strake:", healthyText(number, q))
 	}
 	return q.Healthy && !r.dryRun
 }
 
-// run restores the group of --group. Without that flag it restores group 0, and then each further one of which neither the
-// data directory nor a running voter has the metadata. from are the node's own places.
+// run restores the group that --group selects. Without that flag it restores group 0, and then each additional
+// group whose metadata is neither in the data directory nor on a running voter. from lists the node's drives and
+// backups, not the groups' subdirectories in them.
 func (r *restorer) run(f configFlags, from origins, restore restoreStore) error {
 	g := r.g
 	node, err := f.load(g)
 	if err == nil && g.Server != "" && g.group != nil && *g.group != 0 {
-		_, err = g.groupData() // it refuses that
+		_, err = g.groupData() // returns the error for --group with --server
 	}
 	if err != nil {
 		return err
@@ -65,33 +68,33 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 	if r.fresh {
 		known.Data.Dir = os.DevNull
 	}
-	from, r.left = origins{absolute(from.backups), absolute(from.drives)}, *agent.FindSurvivors(g.ctx, known)
+	from, r.survivors = origins{absolute(from.backups), absolute(from.drives)}, *agent.FindSurvivors(g.ctx, known)
 	if g.group != nil {
 		return r.group(node, uint32(*g.group), from, restore)
 	}
 	places := slices.Concat(from.backups, from.drives)
 	var problems error
-	needless := r.refuseHealthy(0) // on a node of a cluster that runs, a further group may be lost
-	if needless == nil {
+	healthyErr := r.refuseHealthy(0) // an error only if no additional group needs restoring either
+	if healthyErr == nil {
 		if problems = r.group(node, 0, from, restore); problems != nil && !errors.Is(problems, errProblems) {
 			return problems
 		}
 	}
 	r.skips(0)
 	others, failed := g.otherGroups(&known, places...)
-	for _, number := range r.left.Groups(others) {
+	for _, number := range r.survivors.Groups(others) {
 		if r.skips(number) {
 			continue
 		}
-		if !r.left.Quorum(number).Healthy && r.left.Best(number, 0) != "" {
-			err := fmt.Errorf("group %d is not restored, since a voter has newer metadata: %s", number, recoverAdvice(&r.left, number))
+		if !r.survivors.Quorum(number).Healthy && r.survivors.Best(number, 0) != "" {
+			err := fmt.Errorf("group %d is not restored, since a voter has newer metadata: %s", number, recoverAdvice(&r.survivors, number))
 			if !r.dryRun {
 				failed = errors.Join(failed, err)
 				continue
 			}
 			fmt.Fprintln(os.Stderr, "strake:", err)
 		}
-		if agent.HasGroup(node.Data.Dir, number) && !r.fresh && !r.left.HasLog(number) {
+		if agent.HasGroup(node.Data.Dir, number) && !r.fresh && !r.survivors.HasLog(number) {
 			noteGroupLeftOut(number)
 			continue
 		}
@@ -104,17 +107,18 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 		case err != nil:
 			failed = errors.Join(failed, fmt.Errorf("group %d was not restored (--group %[1]d tries it again): %w", number, err))
 		}
-		needless = nil
+		healthyErr = nil
 	}
-	return cmp.Or(failed, problems, needless)
+	return cmp.Or(failed, problems, healthyErr)
 }
 
-// group restores one group from its places in the node's origins, for the node's server to serve.
+// group restores one group from its subdirectories of the drives and backups, and records a new group so that the
+// node's server starts it.
 func (r *restorer) group(node config.Config, number uint32, from origins, restore restoreStore) error {
 	if err := r.refuseHealthy(number); err != nil {
 		return err
 	}
-	if r.left.HasLog(number) && !r.dryRun {
+	if r.survivors.HasLog(number) && !r.dryRun {
 		return fsapi.Errorf(fsapi.Exist, "%s holds a voter of a cluster with the log of group %d, and nothing was changed: run 'strake cluster recover', or give another directory with --data", node.Data.Dir, number)
 	}
 	if number == 0 {

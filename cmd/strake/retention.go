@@ -47,7 +47,7 @@ type retentionSetCmd struct {
 func (c *retentionSetCmd) Run(g *globals) error {
 	end := c.Until.Time
 	if end.IsZero() {
-		end = c.For.ends().Truncate(time.Second)
+		end = c.For.fromNow().Truncate(time.Second)
 	}
 	return setRetention(g, c.yesFlag, api.RetentionSet{Volume: c.Volume, Path: c.Path, Mode: c.Mode, Until: end, Override: c.Override})
 }

@@ -135,7 +135,7 @@ func (c *sambaEnableCmd) follow(g *globals, s samba.Samba, server *client.Client
 		return err
 	}
 	return s.Follow(g.ctx, samba.Options{
-		Ready: ready, GiveUp: g.end.serving(), Log: log, TimeMachine: c.TimeMachine != 0,
+		Ready: ready, GiveUp: g.signals.holdExit(), Log: log, TimeMachine: c.TimeMachine != 0,
 		Users: func(ctx context.Context) ([]api.SambaUser, error) {
 			list, err := client.Invoke(ctx, server, apiv1.ListSambaUsers, api.Empty{})
 			return list.Users, err
@@ -160,8 +160,9 @@ func (c *sambaEnableCmd) follow(g *globals, s samba.Samba, server *client.Client
 	})
 }
 
-// prepareBackups makes a person's volume for Time Machine, or sets its size. A Mac takes the quota for the size of the
-// disk, and deletes its oldest backups to stay within it. So neither the trash nor the snapshots of the files may keep those.
+// prepareBackups creates a person's Time Machine volume, or updates its quota. A Mac treats the quota as the size
+// of the disk, and deletes its oldest backups to stay within it. The backups therefore get a volume of their own,
+// where neither the trash nor the snapshots of the shared files retain them.
 func (c *sambaEnableCmd) prepareBackups(ctx context.Context, server *client.Client, volume string) error {
 	limit := int64(c.TimeMachine)
 	_, err := client.Invoke(ctx, server, apiv1.SetVolume, api.VolumeSet{Name: volume, QuotaBytes: &limit})
@@ -174,7 +175,7 @@ func (c *sambaEnableCmd) prepareBackups(ctx context.Context, server *client.Clie
 	}
 	create := api.VolumeCreate{Name: volume, Policy: "trash=off", QuotaBytes: limit}
 	for setting := range strings.FieldsSeq(files.Explicit) {
-		if strings.HasPrefix(setting, "copies=") { // else the store would survive less than before
+		if strings.HasPrefix(setting, "copies=") { // with fewer copies, the store as a whole would tolerate fewer failures
 			create.Policy += " " + setting
 		}
 	}

@@ -53,7 +53,7 @@ func (f configFlags) load(g *globals) (config.Config, error) {
 	if err := cfg.Validate(); err != nil {
 		return cfg, err
 	}
-	if cfg.Memory.Limit < memory.Usual { // also for commands that work offline. A server sets its own
+	if cfg.Memory.Limit < memory.Usual { // for offline commands; a server sets its own limit later
 		memory.LimitRuntime(int64(cfg.Memory.Limit))
 	}
 	return cfg, nil
@@ -66,11 +66,11 @@ type serveCmd struct {
 	Drive      []string `help:"Directory to use as a drive, with the defaults of a [[drive]] in the configuration. Its last part is created if missing. May be given several times." placeholder:"[NAME=]PATH"`
 	Listen     string   `help:"Address of the console and the REST API ('off': only the socket in the data directory)." placeholder:"HOST:PORT"`
 	ReadOnly   bool     `help:"Only follow what another server writes to the bucket."`
-	AllowOther *bool    `help:"Let other users into the mount (default: yes, where the system lets this user)." negatable:""`
-	Options    string   `help:"Mount options as of mount(8): ro, suid, dev, noexec, noatime." short:"o" placeholder:"LIST"`
+	AllowOther *bool    `help:"Let other users access the mount (default: yes, if the system allows it)." negatable:""`
+	Options    string   `help:"Mount options, as for mount(8): ro, suid, dev, noexec, noatime." short:"o" placeholder:"LIST"`
 }
 
-// drives adds those that were given as flags to the configuration.
+// drives appends the drives of --drive to the configuration.
 func (c *serveCmd) drives(cfg *config.Config) error {
 	for _, text := range c.Drive {
 		name, path, ok := strings.Cut(text, "=")
@@ -87,16 +87,16 @@ func (c *serveCmd) drives(cfg *config.Config) error {
 	return nil
 }
 
-// fuseConf says what ordinary users may ask of fusermount(1).
+// fuseConf is the configuration file of fusermount(1).
 const fuseConf = "/etc/fuse.conf"
 
-// mayLetIn reports whether what a user mounts may be open to others. Asked for in vain,
-// it makes the mount fail.
-func mayLetIn(uid int) bool {
+// mayAllowOther reports whether a user may mount with the option allow_other. Requesting it without that right
+// makes the mount fail.
+func mayAllowOther(uid int) bool {
 	if uid == 0 {
 		return true
 	}
-	b, _ := os.ReadFile(fuseConf) // none allows nothing
+	b, _ := os.ReadFile(fuseConf) // a missing file grants nothing
 	return slices.ContainsFunc(strings.Split(string(b), "\n"), func(line string) bool { return strings.TrimSpace(line) == "user_allow_other" })
 }
 

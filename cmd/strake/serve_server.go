@@ -13,8 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/daemon"
 )
 
-// servesHere says whether this program can be a server.
-const servesHere = true
+// hasServer reports whether this build can run a server and serve mounts.
+const hasServer = true
 
 func (c *serveCmd) Run(g *globals) error {
 	cfg, err := c.load(g)
@@ -35,7 +35,7 @@ func (c *serveCmd) Run(g *globals) error {
 	switch {
 	case c.AllowOther != nil:
 		cfg.Fuse.AllowOther = *c.AllowOther
-	case cfg.Fuse.Mount != "" && cfg.Fuse.AllowOther && !mayLetIn(os.Getuid()):
+	case cfg.Fuse.Mount != "" && cfg.Fuse.AllowOther && !mayAllowOther(os.Getuid()):
 		cfg.Fuse.AllowOther = false
 		how := "put user_allow_other into " + fuseConf
 		if runtime.GOOS == "darwin" {
@@ -46,10 +46,10 @@ func (c *serveCmd) Run(g *globals) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	return daemon.Serve(g.ctx, g.end.serving(), cfg, os.Stdout)
+	return daemon.Serve(g.ctx, g.signals.holdExit(), cfg, os.Stdout)
 }
 
-// serverUser is who runs the server, if it is one of this machine; else root.
+// serverUser returns the uid of the local server, taken from its socket, or 0 if there is no local server.
 func serverUser(g *globals) int {
 	var st syscall.Stat_t
 	if g.Server != "" || syscall.Stat(client.Socket(g.Data), &st) != nil {

@@ -31,15 +31,15 @@ type serviceInstallCmd struct {
 	Mount  string `help:"Directory to mount the default volume at." type:"path" placeholder:"DIR"`
 }
 
-// service is where the server's job goes, and whose it is.
+// service identifies the launchd domain and the user of the server's job.
 type service struct {
 	domain launchd.Domain
 	user   *user.User // runs the server
 	boot   bool       // the domain is the system's
 }
 
-// findService is the service of this user. With sudo it starts at boot and still runs as the user, whose data
-// directory and mount it has.
+// findService returns the service of the invoking user. With sudo, the job starts at boot but still runs as that
+// user, who owns the data directory and the mount.
 func findService() (service, error) {
 	if runtime.GOOS != "darwin" {
 		return service{}, fsapi.Errorf(fsapi.NotSupported, "'strake service' is for launchd on macOS. On Linux, install the package, and run: sudo systemctl enable --now strake")
@@ -62,7 +62,7 @@ func findService() (service, error) {
 // sudo reports whether root installs the service for another user.
 func (s service) sudo() bool { return s.boot && s.user.Uid != "0" }
 
-// defaultData is the data directory that 'strake serve' has for the user, not that of root.
+// defaultData returns the default data directory of the service's user, which under sudo differs from root's.
 func (s service) defaultData() string {
 	if s.sudo() {
 		return userData(s.user.HomeDir)
@@ -70,7 +70,7 @@ func (s service) defaultData() string {
 	return defaultData()
 }
 
-// job runs program on a data directory.
+// job returns the launchd job that runs program as a server on a data directory.
 func (c *serviceInstallCmd) job(s service, program, data string) *launchd.Job {
 	j := &launchd.Job{Label: serviceLabel, Log: "/Library/Logs/strake.log"}
 	if s.user.Uid != "0" {
@@ -125,7 +125,7 @@ func (c *serviceInstallCmd) Run(g *globals) error {
 		"the server starts now and at each %s, as %s, on %s. Its log is %s; 'strake status' shows whether it runs", when, s.user.Username, data, job.Log)
 }
 
-// createLog makes the log private to the user, unless it exists: it names files and users.
+// createLog creates the log if it is missing. Only the user may read it, because it contains names of files and users.
 func (s service) createLog(name string) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {

@@ -37,15 +37,15 @@ type setupCmd struct {
 	PasswordFile   string `help:"File that holds the person's password, where it cannot be asked for." type:"path" placeholder:"FILE"`
 	NoFamilyFolder bool   `help:"With --person: make no folder /family."`
 
-	AlertURL         string `name:"alert-url" help:"Send alerts to this webhook, as of ntfy, Slack or Gotify, if it takes a test message." placeholder:"URL"`
+	AlertURL         string `name:"alert-url" help:"Send alerts to this webhook, such as one of ntfy, Slack or Gotify. It must accept a test message." placeholder:"URL"`
 	AlertFormat      string `help:"Format of the webhook: json, ntfy or slack (default: what its host suggests)." placeholder:"NAME"`
-	AlertEmail       string `help:"Send alerts to these addresses, separated by commas, if the mail server takes a test message." placeholder:"ADDRESS"`
+	AlertEmail       string `help:"Send alerts to these addresses, separated by commas. The mail server must accept a test message." placeholder:"ADDRESS"`
 	SMTPServer       string `name:"smtp-server" help:"Mail server: smtps://HOST, or smtp://HOST for STARTTLS." placeholder:"HOST"`
 	SMTPUser         string `name:"smtp-user" help:"User name at the mail server." placeholder:"NAME"`
 	SMTPPasswordFile string `name:"smtp-password-file" help:"File that holds that user's password, where it cannot be asked for. The server stores it encrypted." type:"path" placeholder:"FILE"`
 	SMTPFrom         string `name:"smtp-from" help:"Address of the sender (default: the user, or the first recipient)." placeholder:"ADDRESS"`
 
-	Decline []string `help:"End the reminder in 'strake status' of snapshots or alerts. Repeatable." enum:"snapshots,alerts" placeholder:"NAME"`
+	Decline []string `help:"Stop 'strake status' from reminding you of snapshots or alerts. Repeatable." enum:"snapshots,alerts" placeholder:"NAME"`
 	Kit     string   `help:"Save a recovery kit in this file, which finishes the set-up." type:"path" placeholder:"FILE"`
 	Browser bool     `help:"Open the server to the local network, and print a link to go on in a browser."`
 	Show    bool     `help:"Ask nothing, and list the disks, the drives and the proposals of copies."`
@@ -72,7 +72,7 @@ func (c *setupCmd) Run(g *globals) error {
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
-			return flagged(err)
+			return withFlagName(err)
 		}
 	}
 	if len(steps) == 0 || c.Show || g.JSON {
@@ -81,7 +81,8 @@ func (c *setupCmd) Run(g *globals) error {
 	return nil
 }
 
-// steps returns what the flags ask for. It reads the secrets first, so that a missing file changes nothing.
+// steps returns the set-up steps that the flags select, in order. It reads all secrets before any step runs, so
+// that a missing file changes nothing.
 func (c *setupCmd) steps(s *setupSteps) (steps []func() error, err error) {
 	add := func(asked bool, step func() error) {
 		if asked {
@@ -163,8 +164,8 @@ func smtpPassword(file string) (string, error) {
 	return readPassword(file, "Password at the mail server (not shown): ", "--smtp-password-file")
 }
 
-// flagged names the flag that an error is about.
-func flagged(err error) error {
+// withFlagName prefixes an error about a request field with the corresponding flag.
+func withFlagName(err error) error {
 	switch field := fsapi.FieldOf(err); field {
 	case "provider", "bucket", "endpoint", "region", "account", "prefix", "access_key", "smtp_server", "smtp_user":
 		return fsapi.Wrap(fsapi.KindOf(err), err, "--"+strings.ReplaceAll(field, "_", "-"))
@@ -181,14 +182,14 @@ func personPassword(file, name string) (string, error) {
 	return choosePassword(file, "Password for "+printable(name))
 }
 
-// setupSteps makes the calls of the set-up, for flags and for the dialog, and says what each has done.
+// setupSteps sends the request for each set-up step and prints its result. The flags and the dialog share it.
 type setupSteps struct {
 	g   *globals
 	w   io.Writer
 	yes yesFlag
 }
 
-func (s *setupSteps) say(format string, args ...any) { inert.Fprintf(s.w, format+"\n", args...) }
+func (s *setupSteps) printLine(format string, args ...any) { inert.Fprintf(s.w, format+"\n", args...) }
 
 func (s *setupSteps) state() (api.Setup, error) {
 	return client.Invoke(s.g.ctx, s.g.client(), apiv1.ShowSetup, api.Empty{})
@@ -209,14 +210,15 @@ func (s *setupSteps) proposals(keepSystemDisk bool) (api.Proposals, error) {
 }
 
 func (s *setupSteps) folder(path string, nas bool) (err error) {
-	if !strings.Contains(path, ":") && !strings.HasPrefix(path, `\\`) && !strings.HasPrefix(path, "/") { // the server explains what to do with the address of a share
+	// The address of a network share goes to the server unchanged, which explains how to mount it.
+	if !strings.Contains(path, ":") && !strings.HasPrefix(path, `\\`) && !strings.HasPrefix(path, "/") {
 		if path, err = drivePath(path); err != nil {
 			return err
 		}
 	}
 	d, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.SetupFolder, api.SetupFolder{Path: path, NAS: nas})
 	if err == nil {
-		s.say("Drive %s is at %s, with %s free.%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note))
+		s.printLine("Drive %s is at %s, with %s free.%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note))
 	}
 	return err
 }
@@ -224,7 +226,7 @@ func (s *setupSteps) folder(path string, nas bool) (err error) {
 func (s *setupSteps) bucket(req api.SetupBucket) error {
 	d, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.SetupBucket, req)
 	if err == nil {
-		s.say("The bucket works, and is drive %s. Its keys are stored encrypted.%s%s", d.Name, noteText(d.Note), noteText(d.Report.Text()))
+		s.printLine("The bucket works, and is drive %s. Its keys are stored encrypted.%s%s", d.Name, noteText(d.Note), noteText(d.Report.Text()))
 	}
 	return err
 }
@@ -234,9 +236,9 @@ func (s *setupSteps) copies(req api.ProposalChoice) error {
 	switch {
 	case err != nil:
 	case a.Proposal.ID == "":
-		s.say("%s", inert.Lines(a.Note))
+		s.printLine("%s", inert.Lines(a.Note))
 	default:
-		s.say("Copies: %s (%s).\n%s%s", a.Proposal.Title, a.Proposal.ID, a.Proposal.SurvivesText, noteText(a.Note))
+		s.printLine("Copies: %s (%s).\n%s%s", a.Proposal.Title, a.Proposal.ID, a.Proposal.SurvivesText, noteText(a.Note))
 	}
 	return err
 }
@@ -245,7 +247,7 @@ func (s *setupSteps) copies(req api.ProposalChoice) error {
 func setupStep[Req any](s *setupSteps, route apiv1.JSON[Req, api.SetupDone], req Req) error {
 	done, err := client.Invoke(s.g.ctx, s.g.client(), route, req)
 	if done.Note != "" {
-		s.say("%s", inert.Lines(done.Note))
+		s.printLine("%s", inert.Lines(done.Note))
 	}
 	return err
 }
@@ -260,7 +262,7 @@ func (s *setupSteps) alerts(req api.SetupAlerts) error {
 func (s *setupSteps) decline(kind string) error {
 	err := s.mark(api.SetupMark{Decline: kind})
 	if err == nil {
-		s.say("'strake status' no longer reminds you of %s.", kind)
+		s.printLine("'strake status' no longer reminds you of %s.", kind)
 	}
 	return err
 }
@@ -279,9 +281,9 @@ func (s *setupSteps) link() error {
 	if err != nil {
 		return err
 	}
-	s.say("\nOpen this link in a browser to go on. It signs you in once, until %s:\n\n  %s", when(l.Expires), l.URL)
+	s.printLine("\nOpen this link in a browser to go on. It signs you in once, until %s:\n\n  %s", when(l.Expires), l.URL)
 	for _, other := range l.OtherURLs {
-		s.say("  or %s", other)
+		s.printLine("  or %s", other)
 	}
 	return nil
 }
@@ -290,11 +292,11 @@ func (s *setupSteps) person(name, password string) error {
 	p, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.AddPerson, api.PersonAdd{Name: name, Password: password})
 	switch {
 	case errors.Is(err, fsapi.Exist):
-		s.say("Nothing was changed for %s: %v", name, err)
+		s.printLine("Nothing was changed for %s: %v", name, err)
 	case err != nil:
 		return err
 	default:
-		s.say("%s can sign in now, and has the private folder %s.", p.Name, p.HomeDir)
+		s.printLine("%s can sign in now, and has the private folder %s.", p.Name, p.HomeDir)
 	}
 	return s.mark(api.SetupMark{Step: api.StepPeople})
 }
@@ -308,14 +310,14 @@ func (s *setupSteps) kit(file string) error {
 	return s.mark(api.SetupMark{Step: api.StepKit, Finished: new(true)})
 }
 
-// warnOfTheft says so if the password is on the server's disk.
+// warnOfTheft prints a warning if the store's password is on the server's disk.
 func (s *setupSteps) warnOfTheft() {
 	if keys, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.ListKeys, api.Empty{}); err == nil && keys.Password == api.PasswordOnDisk {
-		s.say("\n" + passwordOnDisk)
+		s.printLine("\n" + passwordOnDisk)
 	}
 }
 
-// setupOverview is what 'strake setup --json' prints.
+// setupOverview is the JSON output of 'strake setup'.
 type setupOverview struct {
 	api.Setup
 	api.Proposals
@@ -340,7 +342,7 @@ func (s *setupSteps) overview(keepSystemDisk bool) (err error) {
 	return s.g.out.value(o, func(w io.Writer) {
 		printSetupDrives(w, &o.Setup)
 		if o.UnavailableReason != "" {
-			s.say("%s", o.UnavailableReason)
+			s.printLine("%s", o.UnavailableReason)
 			return
 		}
 		fmt.Fprintln(w, "\nDisks of the server:")
@@ -348,7 +350,7 @@ func (s *setupSteps) overview(keepSystemDisk bool) (err error) {
 		fmt.Fprintln(w, "\nCopies:")
 		printProposals(w, &o.Proposals)
 		if o.LeaveSystemDisk != "" && !keepSystemDisk {
-			s.say("%s --copies does that, unless --keep-system-disk is given.", o.LeaveSystemDisk)
+			s.printLine("%s --copies does that, unless --keep-system-disk is given.", o.LeaveSystemDisk)
 		}
 	})
 }

@@ -18,12 +18,12 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// setupDialog is the set-up guide on a terminal. An answer that the server refuses is asked for again.
+// setupDialog is the interactive set-up on a terminal. It repeats a question if the server refuses the answer.
 type setupDialog struct {
 	*setupSteps
 	in *bufio.Reader
-	// ended is set once the input has ended or the command was interrupted. Every question is then
-	// answered with nothing, and no default is taken.
+	// ended is set at the end of the input or after an interrupt. From then on every question gets an empty answer and
+	// no default applies, so that nothing changes without the user.
 	ended error
 }
 
@@ -36,7 +36,7 @@ func (d *setupDialog) run() error {
 	if err != nil {
 		return err
 	}
-	d.say("Each step takes effect at once. You can stop with Ctrl-C, and run 'strake setup' again later.\n")
+	d.printLine("Each step takes effect at once. You can stop with Ctrl-C, and run 'strake setup' again later.\n")
 	if !st.Finished && !hasScreen() && d.confirm("Go on in the browser of another computer? This opens the server to the local network, with HTTPS.", false) {
 		if err := d.network(); err != nil {
 			return err
@@ -46,7 +46,8 @@ func (d *setupDialog) run() error {
 	printSetupDrives(d.w, &st)
 	steps := []func() error{d.askDisks, d.askNAS, func() error { return d.askBucket(&st) }, d.askCopies, d.askSnapshots, d.askNetwork, d.askPeople, d.askAlerts, func() error { return d.askKit(&st) }}
 	if st.UnavailableReason != "" {
-		d.say("%s", st.UnavailableReason)
+		d.printLine("%s", st.UnavailableReason)
+		// Skip the disks, the NAS and the copies.
 		steps = slices.Concat(steps[2:3], steps[4:])
 	}
 	for _, step := range steps {
@@ -63,7 +64,7 @@ func (d *setupDialog) run() error {
 	return d.finish()
 }
 
-// finish ends the guide with what status says of the store, and how the first person connects.
+// finish prints which failures the store survives and how the first person connects, and marks the set-up as finished.
 func (d *setupDialog) finish() error {
 	s, err := client.Invoke(d.g.ctx, d.g.client(), apiv1.Status, api.Empty{})
 	if err != nil {
@@ -73,24 +74,24 @@ func (d *setupDialog) finish() error {
 	if err != nil {
 		return err
 	}
-	d.say("\nThe server is set up.")
+	d.printLine("\nThe server is set up.")
 	if s.Survival != nil {
 		verdicts := s.Survival.Scenarios
 		if verdicts == nil { // a server before 0.22
 			verdicts = s.Survival.Verdicts
 		}
 		for i := range verdicts {
-			d.say("  %s", verdictLine(&verdicts[i]))
+			d.printLine("  %s", verdictLine(&verdicts[i]))
 		}
 	}
 	printReminders(d.w, &s)
 	if len(st.People) > 0 {
-		d.say("'strake pair %s' connects a laptop of %[1]s, and 'strake console' opens the console.", st.People[0])
+		d.printLine("'strake pair %s' connects a laptop of %[1]s, and 'strake console' opens the console.", st.People[0])
 	} else {
-		d.say("'strake setup --person NAME' adds a person whose laptop can connect, and 'strake console' opens the console.")
+		d.printLine("'strake setup --person NAME' adds a person whose laptop can connect, and 'strake console' opens the console.")
 	}
 	if runtime.GOOS == "linux" {
-		d.say("'sudo strake samba enable' gives Windows and Macs a network drive, with Previous Versions. Add '--time-machine 1TiB' to back up Macs.")
+		d.printLine("'sudo strake samba enable' gives Windows and Macs a network drive, with Previous Versions. Add '--time-machine 1TiB' to back up Macs.")
 	}
 	return d.mark(api.SetupMark{Finished: new(true)})
 }
@@ -103,7 +104,7 @@ func hasScreen() bool {
 	return runtime.GOOS != "linux" || os.Getenv("DISPLAY") != "" || os.Getenv("WAYLAND_DISPLAY") != ""
 }
 
-// ask returns a line without the space around it.
+// ask prints a prompt and returns the trimmed reply.
 func (d *setupDialog) ask(format string, args ...any) string {
 	if d.ended != nil {
 		return ""
@@ -127,7 +128,7 @@ func (d *setupDialog) ask(format string, args ...any) string {
 	case <-d.g.ctx.Done():
 		d.ended = d.g.ctx.Err()
 	}
-	d.say("")
+	d.printLine("")
 	return ""
 }
 
@@ -141,27 +142,27 @@ func (d *setupDialog) confirm(question string, usual bool) bool {
 		case "n", "no":
 			return false
 		}
-		d.say("Type y or n.")
+		d.printLine("Type y or n.")
 	}
 }
 
-// choose asks for a number from 1 to n, and returns its index; -1: none was given.
+// choose prompts for a number from 1 to n. It returns the zero-based index, or -1 for an empty reply.
 func (d *setupDialog) choose(question string, n int) int {
 	for {
 		text := d.ask("%s", question)
 		if i, err := strconv.Atoi(text); text == "" || err == nil && i >= 1 && i <= n {
 			return i - 1
 		}
-		d.say("Type a number from 1 to %d.", n)
+		d.printLine("Type a number from 1 to %d.", n)
 	}
 }
 
-// accepted shows why an answer was refused, if it was.
+// accepted reports whether a step succeeded, and otherwise prints its error.
 func (d *setupDialog) accepted(err error) bool {
 	if d.g.ctx.Err() != nil {
 		d.ended = d.g.ctx.Err()
 	} else if err != nil {
-		d.say("That did not work: %v%s", err, noteText(api.ReportOf(err).Text()))
+		d.printLine("That did not work: %v%s", err, noteText(api.ReportOf(err).Text()))
 	}
 	return err == nil
 }
@@ -171,7 +172,7 @@ func (d *setupDialog) askDisks() error {
 	if err != nil {
 		return err
 	}
-	d.say("\nDisks")
+	d.printLine("\nDisks")
 	printDisks(d.w, disks)
 	for {
 		path := d.ask("Store files on (a number or a folder; Enter to go on):")
@@ -180,7 +181,7 @@ func (d *setupDialog) askDisks() error {
 		}
 		if i, err := strconv.Atoi(path); err == nil {
 			if i < 1 || i > len(disks) {
-				d.say("There is no disk %d.", i)
+				d.printLine("There is no disk %d.", i)
 				continue
 			}
 			path = cmp.Or(disks[i-1].Path, disks[i-1].Mount)
@@ -198,7 +199,7 @@ func (d *setupDialog) askNAS() error {
 	if slices.ContainsFunc(st.Drives, func(d api.SetupDrive) bool { return d.Kind == api.SetupDriveNAS }) {
 		which = "another"
 	}
-	d.say("\nNAS")
+	d.printLine("\nNAS")
 	for {
 		path := d.ask("Folder at which %s NAS is mounted (Enter for none):", which)
 		if path == "" || d.accepted(d.folder(path, true)) {
@@ -208,9 +209,9 @@ func (d *setupDialog) askNAS() error {
 }
 
 func (d *setupDialog) askBucket(st *api.Setup) error {
-	d.say("\nBucket: an encrypted copy outside the house")
+	d.printLine("\nBucket: an encrypted copy outside the house")
 	for i, p := range st.Providers {
-		d.say("%3d  %s", i+1, p.Name)
+		d.printLine("%3d  %s", i+1, p.Name)
 	}
 	for {
 		i := d.choose("Provider (Enter to go on):", len(st.Providers))
@@ -223,7 +224,7 @@ func (d *setupDialog) askBucket(st *api.Setup) error {
 // fillBucket asks for the fields of a provider, and then again for the one at fault. It reports whether
 // the bucket was added; an empty answer to a required field gives up.
 func (d *setupDialog) fillBucket(p *api.Provider) bool {
-	d.say("%s", p.Hint)
+	d.printLine("%s", p.Hint)
 	req := api.SetupBucket{Provider: p.ID}
 	values := map[string]*string{
 		"endpoint": &req.Endpoint, "region": &req.Region, "account": &req.Account, "bucket": &req.Bucket, "prefix": &req.Prefix, "access_key": &req.AccessKey, "secret_key": &req.SecretKey,
@@ -232,14 +233,14 @@ func (d *setupDialog) fillBucket(p *api.Provider) bool {
 		for _, f := range fields {
 			text := d.askField(f)
 			if text == "" && f.Required || d.ended != nil {
-				d.say("The bucket was not added.")
+				d.printLine("The bucket was not added.")
 				return false
 			}
 			if value := values[f.Name]; value != nil {
 				*value = text
 			}
 		}
-		d.say("Testing the bucket…")
+		d.printLine("Testing the bucket…")
 		err := d.bucket(req)
 		if d.accepted(err) {
 			return true
@@ -264,7 +265,7 @@ func (d *setupDialog) askField(f api.ProviderField) string {
 }
 
 func (d *setupDialog) askCopies() error {
-	d.say("\nCopies")
+	d.printLine("\nCopies")
 	l, err := d.proposals(false)
 	if errors.Is(err, fsapi.Busy) {
 		d.accepted(err)
@@ -307,7 +308,7 @@ func (d *setupDialog) askSnapshots() error {
 	if err != nil || st.Schedule != nil {
 		return err
 	}
-	d.say("\nSnapshots: they bring back what you have overwritten, or what ransomware has encrypted")
+	d.printLine("\nSnapshots: they bring back what you have overwritten, or what ransomware has encrypted")
 	if d.confirm("Take one every hour?", !slices.Contains(st.Declined, api.RemindSnapshots)) {
 		d.accepted(setupStep(d.setupSteps, apiv1.SetupSnapshots, api.Empty{}))
 	}
@@ -319,9 +320,9 @@ func (d *setupDialog) askAlerts() error {
 	if err != nil {
 		return err
 	}
-	d.say("\nAlerts: a message when a disk dies or space runs short")
+	d.printLine("\nAlerts: a message when a disk dies or space runs short")
 	if len(st.Alerts) > 0 {
-		d.say("They go to %s.", strings.Join(st.Alerts, " and "))
+		d.printLine("They go to %s.", strings.Join(st.Alerts, " and "))
 	}
 	for {
 		to := d.ask("E-mail address, or URL of a webhook such as https://ntfy.sh/YOUR-TOPIC (Enter to go on):")
@@ -337,7 +338,7 @@ func (d *setupDialog) askAlerts() error {
 				continue
 			}
 		}
-		d.say("Sending a test message…")
+		d.printLine("Sending a test message…")
 		if d.accepted(d.alerts(req)) {
 			return nil
 		}
@@ -345,7 +346,7 @@ func (d *setupDialog) askAlerts() error {
 }
 
 func (d *setupDialog) askNetwork() error {
-	d.say("\nNetwork")
+	d.printLine("\nNetwork")
 	n, err := client.Invoke(d.g.ctx, d.g.client(), apiv1.ShowNetwork, api.Empty{})
 	switch {
 	case err != nil:
@@ -359,7 +360,7 @@ func (d *setupDialog) askNetwork() error {
 }
 
 func (d *setupDialog) askPeople() error {
-	d.say("\nPeople: each gets a password and a private folder, and all share a family folder")
+	d.printLine("\nPeople: each gets a password and a private folder, and all share a family folder")
 	for {
 		name := d.ask("Name of a person, yours first (Enter to go on):")
 		if name == "" {
@@ -374,7 +375,7 @@ func (d *setupDialog) askPeople() error {
 
 func (d *setupDialog) askKit(st *api.Setup) error {
 	d.warnOfTheft()
-	d.say("\nRecovery kit: everything that you need when this machine is gone")
+	d.printLine("\nRecovery kit: everything that you need when this machine is gone")
 	for usual := !slices.Contains(st.DoneSteps, api.StepKit); d.confirm("Make a kit now?", usual); usual = false {
 		file := d.ask("File to save it in (Enter for one in this folder):")
 		if d.ended != nil || d.accepted(d.kit(file)) {

@@ -12,20 +12,21 @@ import (
 	"github.com/strakefs/strake/internal/core/chans"
 )
 
-// sameAsk is how long after a signal another one is the same request: timeout(1),
-// shells and service managers send it to a process and to its group.
-const sameAsk = 2 * time.Second
+// duplicateSignalWindow is how long after the first signal a further one counts as a duplicate. timeout(1), shells
+// and service managers signal both a process and its group.
+const duplicateSignalWindow = 2 * time.Second
 
-// ending turns signals into one orderly end of the command.
-type ending struct {
-	came  chan os.Signal
-	again chan struct{} // has a value when Ctrl-C came after the first signal, while serve is set
-	serve atomic.Bool   // later signals do not end the process
+// signalHandler turns signals into an orderly stop. The first signal cancels the command's context. A later one
+// exits the process, unless the command has called holdExit.
+type signalHandler struct {
+	signals  chan os.Signal
+	again    chan struct{} // receives each SIGINT after the first signal, once holdExit was called
+	exitHeld atomic.Bool   // set by holdExit
 }
 
-// endSignals ask for the end: SIGHUP comes when a terminal or its connection has gone.
-// Who ignores SIGHUP from the start, as nohup(1) has it, goes on without a terminal.
-func endSignals() []os.Signal {
+// stopSignals returns the signals that stop a command. They include SIGHUP, unless the process was started with it
+// ignored, as by nohup(1).
+func stopSignals() []os.Signal {
 	list := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) {
 		list = append(list, syscall.SIGHUP)
@@ -33,32 +34,30 @@ func endSignals() []os.Signal {
 	return list
 }
 
-// newEnding returns a context that ends with the first signal.
-func newEnding() (context.Context, *ending) {
+// handleSignals installs the handler, and returns a context that the first signal cancels.
+func handleSignals() (context.Context, *signalHandler) {
 	ctx, cancel := context.WithCancel(context.Background())
-	e := &ending{came: make(chan os.Signal, 8), again: make(chan struct{}, 1)}
-	signal.Notify(e.came, endSignals()...)
-	go e.follow(cancel)
+	e := &signalHandler{signals: make(chan os.Signal, 8), again: make(chan struct{}, 1)}
+	signal.Notify(e.signals, stopSignals()...)
+	go e.run(cancel)
 	return ctx, e
 }
 
-// follow ends the command at the first signal, and the process at a later one, unless
-// the command wants to hear of those.
-func (e *ending) follow(cancel func()) {
+func (e *signalHandler) run(cancel func()) {
 	var first time.Time
-	for sig := range e.came {
+	for sig := range e.signals {
 		switch sig {
 		case syscall.SIGPIPE:
-			continue // the write has failed, which is all
+			continue // the write fails with EPIPE instead
 		case syscall.SIGQUIT:
-			_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 2) // what it is for in other programs, too
+			_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 2) // dump the stacks, as other Go programs do
 		}
 		switch {
 		case first.IsZero():
 			first = time.Now()
 			cancel()
-		case !e.serve.Load():
-			if time.Since(first) >= sameAsk {
+		case !e.exitHeld.Load():
+			if time.Since(first) >= duplicateSignalWindow {
 				os.Exit(exitInterrupted)
 			}
 		case sig == os.Interrupt:
@@ -67,11 +66,11 @@ func (e *ending) follow(cancel func()) {
 	}
 }
 
-// serving is for a command that holds what others have written. Only Ctrl-C is
-// reported as asking again, since service managers and scripts repeat other signals.
-// Nothing else ends the process: neither Ctrl-\, nor that nobody reads its output.
-func (e *ending) serving() <-chan struct{} {
-	e.serve.Store(true)
-	signal.Notify(e.came, syscall.SIGPIPE, syscall.SIGQUIT)
+// holdExit keeps signals from killing a process that may hold unsaved writes, such as a server or a mount. That
+// includes SIGQUIT and SIGPIPE. The returned channel reports each further Ctrl-C, by which the user can abandon
+// those writes. Other signals are not reported, because service managers and scripts repeat them.
+func (e *signalHandler) holdExit() <-chan struct{} {
+	e.exitHeld.Store(true)
+	signal.Notify(e.signals, syscall.SIGPIPE, syscall.SIGQUIT)
 	return e.again
 }

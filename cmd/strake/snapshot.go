@@ -37,8 +37,8 @@ func (f *spanFlag) UnmarshalText(text []byte) error {
 	return err
 }
 
-// ends is that long from now; zero where the flag was not given.
-func (f spanFlag) ends() time.Time {
+// fromNow returns the current time plus the duration, or the zero time if the flag was not given.
+func (f spanFlag) fromNow() time.Time {
 	if f == 0 {
 		return time.Time{}
 	}
@@ -52,7 +52,7 @@ type snapshotCreateCmd struct {
 }
 
 func (c *snapshotCreateCmd) Run(g *globals) error {
-	s, err := g.client().CreateSnapshot(g.ctx, api.SnapshotCreate{Volume: c.Volume, Name: c.Name, Until: c.KeepFor.ends()})
+	s, err := g.client().CreateSnapshot(g.ctx, api.SnapshotCreate{Volume: c.Volume, Name: c.Name, Until: c.KeepFor.fromNow()})
 	if err != nil {
 		return err
 	}
@@ -123,10 +123,10 @@ func (c *snapshotDiffCmd) Run(g *globals) error {
 			slash = "/"
 		}
 		if d.From != "" {
-			inert.Fprintf(g.out.w, "%-8s  %s%s -> %s%s\n", d.Kind, listed(g, d.From), slash, listed(g, d.Path), slash)
+			inert.Fprintf(g.out.w, "%-8s  %s%s -> %s%s\n", d.Kind, listedPath(g, d.From), slash, listedPath(g, d.Path), slash)
 			return nil
 		}
-		inert.Fprintf(g.out.w, "%-8s  %s%s\n", d.Kind, listed(g, d.Path), slash)
+		inert.Fprintf(g.out.w, "%-8s  %s%s\n", d.Kind, listedPath(g, d.Path), slash)
 		return nil
 	})
 	if err == nil && !ended {
@@ -166,8 +166,8 @@ func (c *snapshotRestoreCmd) Run(g *globals) error {
 	})
 }
 
-// followCopy shows how a restore or clone comes along, and what it did. undo spells the command that undoes it, for
-// an event that names a snapshot.
+// followCopy runs a restore or clone, and prints its progress and result. undo formats the command that reverts
+// it, and is called only if the server has taken an undo snapshot.
 func followCopy[Req any](g *globals, run func(context.Context, Req, func(api.CopyEvent) error) (api.CopyEvent, error), req Req, undo func(*api.CopyEvent) string) error {
 	bar := newProgress(g)
 	defer bar.clear()
@@ -244,7 +244,7 @@ type scheduleSetCmd struct {
 	Daily   *int   `help:"Daily snapshots to keep." placeholder:"N"`
 	Weekly  *int   `help:"Weekly snapshots to keep." placeholder:"N"`
 	Monthly *int   `help:"Monthly snapshots to keep." placeholder:"N"`
-	Protect *bool  `help:"Let only commands on the server itself delete these snapshots, or keep fewer." negatable:""`
+	Protect *bool  `help:"Allow only commands on the server itself to delete these snapshots or to lower their number." negatable:""`
 	GiveWay *bool  `help:"When a write needs their space, delete the oldest early, except the last 7 daily ones." negatable:""`
 	Inherit bool   `help:"Let the volume of an S3 bucket follow the default volume's schedule again."`
 	yesFlag
@@ -295,11 +295,11 @@ func setSchedule(g *globals, yes yesFlag, change api.ScheduleSet) error {
 	if s.Hourly+s.Daily+s.Weekly+s.Monthly == 0 {
 		return g.out.done(s, "volume %s has no snapshot schedule now; existing snapshots are kept", s.Volume)
 	}
-	return g.out.done(s, "volume %s keeps %s", s.Volume, keeps(s))
+	return g.out.done(s, "volume %s keeps %s", s.Volume, scheduleSummary(s))
 }
 
-// keeps is what a schedule keeps: "24 hourly and 7 daily snapshots".
-func keeps(s api.Schedule) string {
+// scheduleSummary formats a non-empty schedule, as in "24 hourly and 7 daily snapshots".
+func scheduleSummary(s api.Schedule) string {
 	var parts []string
 	for _, p := range []struct {
 		n    int
@@ -317,7 +317,7 @@ func keeps(s api.Schedule) string {
 }
 
 type cloneCmd struct {
-	From   string `arg:"" in:"volume" help:"File or directory; below .strake/snapshots/NAME, as it was then."`
+	From   string `arg:"" in:"volume" help:"File or directory to copy. For an earlier state, give a path below .strake/snapshots/NAME."`
 	To     string `arg:"" in:"volume" help:"Destination, which must not exist."`
 	Volume string `help:"Volume." short:"V"`
 }
@@ -326,9 +326,9 @@ func (c *cloneCmd) Run(g *globals) error {
 	return followCopy(g, g.client().Clone, api.Clone{Volume: c.Volume, From: c.From, To: c.To}, nil)
 }
 
-// listed is a path in a list that programs read, too: in a pipe, a name in another encoding than
-// UTF-8 keeps its bytes.
-func listed(g *globals, path string) inert.Lines {
+// listedPath escapes a path for a listing that scripts also read. In a pipe, a name that is not UTF-8 keeps its
+// bytes, unless it contains control characters.
+func listedPath(g *globals, path string) inert.Lines {
 	if _, ok := g.out.w.(terminal); !ok && !strings.ContainsFunc(path, inert.Active) {
 		return inert.Lines(path)
 	}

@@ -11,22 +11,22 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// Where the service of the packages has its configuration and its store.
+// The configuration file and data directory of the packaged systemd service.
 const (
 	packagedConfig = "/etc/strake/strake.toml"
 	packagedData   = "/var/lib/strake"
 )
 
-// startCommand is what starts the server on a data directory that a command with these flags has prepared.
+// startCommand returns the command that starts a server on the data directory that this command has prepared.
 func (f configFlags) startCommand(cfg *config.Config) string {
 	return cmp.Or(f.serviceCommand(cfg), f.serveCommand(cfg))
 }
 
-// serveCommand is 'strake serve' with these flags.
+// serveCommand returns a 'strake serve' command with these flags.
 func (f configFlags) serveCommand(cfg *config.Config) string {
 	command := "strake serve"
 	if cfg.Data.Dir == packagedData {
-		command = sudoAgain() + command
+		command = sudoPrefix() + command
 	}
 	if cfg.Data.Dir != defaultData() {
 		command += " --data " + shell.Quote(cfg.Data.Dir)
@@ -42,8 +42,8 @@ func (f configFlags) serveCommand(cfg *config.Config) string {
 	return command
 }
 
-// serviceCommand starts the packaged service. It is "" if that is not installed, has another data directory, or would
-// lack one of these flags.
+// serviceCommand returns the command that starts the packaged service. It returns "" if the service is not
+// installed, uses another data directory, or would lack one of these flags.
 func (f configFlags) serviceCommand(cfg *config.Config) string {
 	installed := slices.ContainsFunc([]string{"/usr/lib", "/lib", "/etc"}, func(dir string) bool {
 		_, err := os.Stat(dir + "/systemd/system/strake.service")
@@ -56,11 +56,11 @@ func (f configFlags) serviceCommand(cfg *config.Config) string {
 	if err != nil || cmp.Or(packaged.Data.Dir, packagedData) != cfg.Data.Dir {
 		return ""
 	}
-	return sudoAgain() + "systemctl enable --now strake"
+	return sudoPrefix() + "systemctl enable --now strake"
 }
 
-// sudoAgain begins a command that needs the rights which this one has.
-func sudoAgain() string {
+// sudoPrefix returns "sudo " if this command runs under sudo, for suggested commands that need the same rights.
+func sudoPrefix() string {
 	if os.Getenv("SUDO_USER") != "" {
 		return "sudo "
 	}

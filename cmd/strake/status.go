@@ -19,11 +19,11 @@ import (
 
 type statusCmd struct {
 	inGroup
-	Verbose bool `short:"v" help:"On a terminal, print all details, as into a pipe."`
+	Verbose bool `short:"v" help:"Print all details on a terminal, too. Output to a pipe always has them."`
 	Check   bool `help:"For monitoring: print only what needs attention, and which failures would lose data. Exit with 0 if the data has the copies that its policies ask for, 1 if something needs attention (a drive is unreachable, copies are missing or share a disk, a cluster of three would not survive a node), 2 if data cannot be read or the server does not answer. On any node of a cluster, it reports on the whole store. Without this flag the exit code is 0 whenever the server answers; for a member on a connected computer it is 3 if the directory is not mounted or something is not saved."`
 }
 
-// Exit codes of status --check, as monitoring plugins have them.
+// Exit codes of 'status --check', by the convention of monitoring plugins.
 const (
 	exitAttention = 1
 	exitLost      = 2
@@ -44,7 +44,8 @@ func (c *statusCmd) Run(g *globals) error {
 		}
 		return g.out.value(s, func(w io.Writer) { c.print(g, w, "", &s) })
 	}
-	if err == nil && s.StorageNode != nil && s.Health != api.HealthLost && s.Redundancy.State == "" { // a node of an earlier release speaks of itself only
+	// A storage node of an earlier release reports only its own state.
+	if err == nil && s.StorageNode != nil && s.Health != api.HealthLost && s.Redundancy.State == "" {
 		s, err = client.Invoke(g.ctx, g.client(), apiv1.ClusterStatus, api.Empty{})
 	}
 	if err != nil {
@@ -68,7 +69,7 @@ func (c *statusCmd) print(g *globals, w io.Writer, prefix string, s *api.Status)
 		printBrief(g, w, prefix, s)
 		return
 	}
-	atRoot(g, s.Volumes)
+	useRootPolicies(g, s.Volumes)
 	fmt.Fprint(w, prefix)
 	printStatus(w, *s)
 }
@@ -84,7 +85,7 @@ func healthExit(health string) error {
 	return exitError{exitLost, nil}
 }
 
-// printCheck is what status --check says: a line that sums up, then each problem.
+// printCheck prints the output of 'status --check': a summary line, then each problem and risk.
 func printCheck(w io.Writer, s *api.Status) {
 	if s.StorageNode != nil && s.Redundancy.State == "" {
 		fmt.Fprintf(w, "%s: node %s does not know the state of the whole store\n", s.Health, s.StorageNode.Node)
@@ -119,23 +120,23 @@ func printRisks(w io.Writer, s *api.Status) {
 	}
 }
 
-// survivalLines say which failures the store survives now. A statement covers stored data,
-// metadata and every policy.
+// survivalLines describes which failures the store would survive now. Each statement covers stored data, metadata
+// and every policy. A line such as "any one drive may fail" replaces the safe verdicts that it implies.
 func survivalLines(s *api.Status) (lines []string) {
 	v := s.Survival
 	if v == nil || !v.Known {
 		return nil
 	}
-	well := s.Health == api.HealthOK // a problem may be one that the judgement knows nothing of
+	healthy := s.Health == api.HealthOK // the survival calculation may not account for a current problem
 	// Without a recovery kit, the disk that has the password must not fail.
-	drives := well && v.AnyDisk && !slices.ContainsFunc(v.Verdicts, func(k api.Verdict) bool { return k.Failure == api.LossDisk && k.Outcome != api.OutcomeSafe })
+	drives := healthy && v.AnyDisk && !slices.ContainsFunc(v.Verdicts, func(k api.Verdict) bool { return k.Failure == api.LossDisk && k.Outcome != api.OutcomeSafe })
 	for i := range v.Verdicts {
 		k := &v.Verdicts[i]
-		if said := k.Failure == api.LossDisk && drives || k.Failure == api.LossNode && well && v.AnyNode; !said || k.Outcome != api.OutcomeSafe {
+		if implied := k.Failure == api.LossDisk && drives || k.Failure == api.LossNode && healthy && v.AnyNode; !implied || k.Outcome != api.OutcomeSafe {
 			lines = append(lines, verdictLine(k))
 		}
 	}
-	if well && v.AnyNode {
+	if healthy && v.AnyNode {
 		lines = slices.Insert(lines, 0, "any one node may fail without loss of data")
 	}
 	if drives {
@@ -144,7 +145,7 @@ func survivalLines(s *api.Status) (lines []string) {
 	return lines
 }
 
-// verdictLine is a verdict as status, the guide and a drill print it.
+// verdictLine formats the outcome of one failure, for status, set-up and drills.
 func verdictLine(v *api.Verdict) string {
 	line := "if " + v.If + ": " + v.Answer
 	if v.Why != "" {
@@ -171,7 +172,7 @@ func printStatus(w io.Writer, s api.Status) {
 	printReminders(w, &s)
 	fmt.Fprintf(w, "\nstrake %s, up since %s\ndata   %s\n", s.Version, when(s.Started), s.DataDir)
 	if s.StorageNode != nil {
-		printLending(w, &s)
+		printStorageNode(w, &s)
 		return
 	}
 	if s.Mount != "" {
@@ -199,7 +200,8 @@ func printStatus(w io.Writer, s api.Status) {
 	}
 	fmt.Fprintf(w, "write  %s dirty, %s in the journal\n", size(s.Write.DirtyBytes), size(s.Write.JournalBytes))
 	copies := append(redundancyLines(&s.Redundancy), survivalLines(&s)...)
-	if r := &s.Redundancy; s.Backlog.Segments > 0 || r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments+r.Writing.Segments == 0 { // else copies are missing that no queue has
+	// Do not print "nothing is pending" while copies are missing that are not queued.
+	if r := &s.Redundancy; s.Backlog.Segments > 0 || r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments+r.Writing.Segments == 0 {
 		copies = append(copies, backlogLine(s.Backlog)+pendingMetadata(&s))
 	}
 	fmt.Fprintf(w, "copies %s\n", strings.Join(copies, "\n       "))
@@ -226,7 +228,7 @@ func printStatus(w io.Writer, s api.Status) {
 	printDrives(w, s.Drives, true)
 }
 
-// pendingMetadata qualifies an empty backlog while a verdict says that the newest changes are still being copied.
+// pendingMetadata returns a suffix for "nothing is pending" while the newest changes are still being copied.
 func pendingMetadata(s *api.Status) string {
 	if s.Backlog.Segments+s.Backlog.Paths == 0 && s.Survival != nil && slices.ContainsFunc(s.Survival.Failures, func(f api.SurvivalFailure) bool {
 		return !f.Survives && f.Verdict != nil && (f.Verdict.Outcome == api.OutcomePending || f.Verdict.Outcome == api.OutcomeNeedsKit)
@@ -247,8 +249,8 @@ func printNodeCount(w io.Writer, n *api.NodeCount) {
 	fmt.Fprintf(w, "nodes  %d, %d unreachable%s ('strake cluster status' lists them)\n", n.Total, n.Unreachable, rest)
 }
 
-// printLending is the rest of what status says of a node that lends its drives.
-func printLending(w io.Writer, s *api.Status) {
+// printStorageNode prints the rest of the status of a cluster node that is not the leader.
+func printStorageNode(w io.Writer, s *api.Status) {
 	called := "no heartbeat yet"
 	if s.StorageNode.LastHeartbeat != nil {
 		called = "last heartbeat at " + when(*s.StorageNode.LastHeartbeat)
@@ -265,8 +267,7 @@ func printLending(w io.Writer, s *api.Status) {
 	printDrives(w, s.Drives, false)
 }
 
-// redundancyLines say how many copies are missing, then what the next failure would
-// cost.
+// redundancyLines returns a line on how much data lacks copies and, if known, a line on the worst next failure.
 func redundancyLines(r *api.Redundancy) []string {
 	if r.State == api.RedundancyCounting || r.State == "" { // "": an older server
 		return []string{"the copies of all data are being counted"}
@@ -316,7 +317,7 @@ func redundancyLines(r *api.Redundancy) []string {
 	return lines
 }
 
-// scrubText is when stored bytes were last looked at, and what was found.
+// scrubText formats the time and findings of the latest scrubs.
 func scrubText(scrubs []api.Scrub) string {
 	if len(scrubs) == 0 {
 		return "not yet; 'strake job start scrub deep' reads and checks everything"

@@ -21,14 +21,15 @@ const (
 	briefWidth = 80
 	// spaceTimeout is how long the short status waits for the free space, which a hung drive may delay.
 	spaceTimeout = 3 * time.Second
-	// unlimitedBytes tells a bucket without a quota, which reports 1 PiB, from a drive with a size.
+	// unlimitedBytes is the threshold that distinguishes a bucket without a quota, which reports 1 PiB, from a drive
+	// of limited size.
 	unlimitedBytes = 1 << 49
 )
 
 // unbreakable matches a word, or a quoted command, which must stay on one line to be pasted.
 var unbreakable = regexp.MustCompile(`\(?(?:'strake\s.*?'|"strake\s.*?")[.,;:)]*(?: |$)|\S+`)
 
-// printField prints a label and a text, which continues below itself. An empty text prints nothing.
+// printField prints a label and a text, wrapped with a hanging indent. It prints nothing for an empty text.
 func printField(w io.Writer, label, text string) {
 	line := ""
 	for _, word := range unbreakable.FindAllString(inert.Line(text), -1) {
@@ -47,7 +48,7 @@ func printField(w io.Writer, label, text string) {
 	}
 }
 
-// printBrief is status for a terminal. It prints every problem; the rest does not grow with the store.
+// printBrief prints the short status for a terminal. It lists every problem; the rest does not grow with the store.
 func printBrief(g *globals, w io.Writer, prefix string, s *api.Status) {
 	_, summary := s.Summarize()
 	if len(prefix+summary) > briefWidth {
@@ -72,7 +73,7 @@ func printBrief(g *globals, w io.Writer, prefix string, s *api.Status) {
 		first := slices.MinFunc(s.Surplus, func(a, b api.Surplus) int { return a.Until.Compare(b.Until) })
 		printField(w, "surplus", "copies that no policy asks for are removed after "+when(first.Until))
 	}
-	if prefix == "" { // a connected computer has named its own
+	if prefix == "" { // a connected computer has already printed its own mount and address
 		printField(w, "open", joinSome(" or ", s.Mount, strings.Join(s.URLs[:min(1, len(s.URLs))], "")))
 	}
 	label := "to do"
@@ -88,7 +89,8 @@ func joinSome(sep string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(p string) bool { return p == "" }), sep)
 }
 
-// printScenarios says what each kind of failure would cost. Those with the same long answer share it.
+// printScenarios prints the outcome of each kind of failure. It merges consecutive failures that have the same
+// long outcome.
 func printScenarios(w io.Writer, s *api.Status) {
 	if s.Survival == nil || !s.Survival.Known {
 		return
@@ -115,7 +117,7 @@ func isUnreachable(d api.Drive) bool {
 	return d.State == "offline" || d.State == "suspect" || d.State == "online" && d.Error != ""
 }
 
-// briefFiles gives the used and free space as df does (D30), and what the buckets cost.
+// briefFiles formats the used and free space as df reports them (D30), and the cost of the buckets.
 func briefFiles(g *globals, s *api.Status) string {
 	volumes := s.Volumes
 	if s.Health != api.HealthLost {
@@ -160,7 +162,7 @@ func briefFiles(g *globals, s *api.Status) string {
 	return text + briefCost(s.Buckets)
 }
 
-// briefCost is empty unless all buckets have prices, in one currency.
+// briefCost formats the month's total cost. It returns "" unless all buckets have prices in the same currency.
 func briefCost(list []api.BucketUse) string {
 	var total float64
 	for i := range list {
@@ -176,7 +178,7 @@ func briefCost(list []api.BucketUse) string {
 	return "; about " + price.Format(total, list[0].Cost.Currency) + " this month"
 }
 
-// briefDrives names the drives by state, or counts them if there are many, and says how far the copies are.
+// briefDrives lists the drives by state, or counts them if there are many, and adds the pending copies.
 func briefDrives(s *api.Status) string {
 	const maxNames = 24 // columns
 	names, states := map[string][]string{}, []string{"unreachable", "online"}
@@ -184,7 +186,7 @@ func briefDrives(s *api.Status) string {
 		if isUnreachable(d) {
 			d.State = states[0]
 		} else if d.State == "draining" && d.Segments == 0 && s.StorageNode == nil && s.Redundancy.State == api.RedundancyFull {
-			d.State = "not used for files" // the set-up leaves the system disk so for good
+			d.State = "not used for files" // set-up leaves the system disk in this state permanently
 		}
 		if names[d.State] = append(names[d.State], d.Name); !slices.Contains(states, d.State) {
 			states = append(states, d.State)

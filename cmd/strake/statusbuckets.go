@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/price"
 )
 
-// printBuckets says what each bucket was used for in this month, and what that costs.
+// printBuckets prints each bucket's usage and estimated cost for the current month.
 func printBuckets(w io.Writer, list []api.BucketUse) {
 	for _, b := range list {
 		name := b.Bucket

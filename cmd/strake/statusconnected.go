@@ -17,7 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// connectionStatus is what status says of a connected computer.
+// connectionStatus is the status of a computer that 'strake connect' has set up.
 type connectionStatus struct {
 	Connected bool   `json:"connected"`
 	Server    string `json:"server"` // the address that answered last
@@ -47,11 +47,11 @@ const (
 // savingTimeout is how long status waits for a busy mount whose server answers.
 const savingTimeout = 20 * time.Second
 
-// answerTimeout is how long status waits for the server of a connected computer. It is longer than the search for it.
+// answerTimeout is how long status waits for the server of a connected computer. It must exceed searchTimeout.
 const answerTimeout = 6 * time.Second
 
-// onConnected is status on a computer that strake connect has set up. A user who may see the status of the server gets
-// that as well, with its exit codes.
+// onConnected prints the status of a connected computer. If the user may read the server's status, it prints that
+// too, and the state of the connection does not affect the exit code.
 func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 	st := connectionStatus{User: s.Device.User, Dir: s.Dir, Saved: true}
 	var asking sync.WaitGroup
@@ -87,7 +87,8 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 	return st.exit(c.Check)
 }
 
-// askServer returns an error unless the server answers this computer. status is nil if its user may not see it.
+// askServer returns the server's status, or nil if the user may not read it. It fails if the server is unreachable
+// or refuses this computer.
 func askServer(ctx context.Context, s *connection.Server) (*api.Status, error) {
 	c := s.Client()
 	defer c.CloseIdle()
@@ -161,7 +162,7 @@ func (st *connectionStatus) print(w io.Writer) {
 	}
 }
 
-// exit ends status with the code for st; check selects those of monitoring.
+// exit returns the error that sets the exit code for st. check selects the codes of 'status --check'.
 func (st *connectionStatus) exit(check bool) error {
 	unreachable, attention := 1, exitProblems
 	if check {

@@ -12,20 +12,20 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// printable is a name that stands by itself, in the form that can be pasted into a shell.
+// printable escapes a name in a form that can be pasted into a shell.
 func printable(name string) string { return inert.Name(name) }
 
-// terminal is a writer to a terminal that passes text on, and of control characters
-// only line ends and tabs: names and messages come from others.
+// terminal is a writer that escapes all control characters except newlines and tabs. File names and messages come
+// from other users, who must not be able to send escape sequences to the terminal.
 type terminal struct{ w io.Writer }
 
-// Write implements io.Writer. A character that is cut in two is shown as two.
+// Write implements io.Writer. A character that is split across two calls is not reassembled.
 func (t terminal) Write(p []byte) (int, error) {
 	_, err := io.WriteString(t.w, inert.Text(string(p)))
 	return len(p), err
 }
 
-// jsonTerminal is terminal for JSON, which keeps its exact value.
+// jsonTerminal escapes control characters like terminal, but as \uXXXX, so that the JSON keeps its value.
 type jsonTerminal struct{ w io.Writer }
 
 // Write implements io.Writer for whole characters.
@@ -44,7 +44,7 @@ func (t jsonTerminal) Write(p []byte) (int, error) {
 	return len(p), err
 }
 
-// onTerminal is f, or a terminal where it is one.
+// onTerminal wraps f in the escaping writer if f is a terminal.
 func onTerminal(f *os.File) io.Writer {
 	if term.IsTerminal(int(f.Fd())) {
 		return terminal{f}

@@ -71,14 +71,14 @@ func (c *evictCmd) Run(g *globals) error {
 		default:
 			fmt.Fprintln(w, "nothing there has an evictable copy: a policy marks it, as in copies=hot:1:evictable,cold:1")
 		}
-		for _, k := range counted(r.SkipReasons) {
+		for _, k := range countDuplicates(r.SkipReasons) {
 			inert.Fprintf(w, "kept: %s\n", k)
 		}
 	})
 }
 
-// counted is each line once, with how often it was there.
-func counted(lines []string) (list []string) {
+// countDuplicates merges equal lines, and appends their count.
+func countDuplicates(lines []string) (list []string) {
 	times := map[string]int{}
 	for _, l := range lines {
 		if times[l]++; times[l] == 1 {

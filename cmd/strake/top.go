@@ -39,24 +39,24 @@ func (c *topCmd) Run(g *globals) error {
 	if c.Every < time.Second || c.Every > 30*time.Second {
 		return fsapi.Errorf(fsapi.Invalid, "--every %v: want 1s to 30s", c.Every)
 	}
-	look := func(every time.Duration) (api.Activity, error) {
+	fetch := func(every time.Duration) (api.Activity, error) {
 		seconds := int((every + time.Second - 1) / time.Second)
 		return client.Invoke(g.ctx, g.client(), apiv1.Activity, api.ActivityReq{Seconds: seconds})
 	}
 	v := &topscreen.View{Order: c.Sort, Filter: c.Filter}
 	if !c.Once && !g.JSON && term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stdout.Fd())) {
-		return (&topscreen.Screen{View: v, Every: c.Every, Fetch: look, Out: os.Stdout, In: os.Stdin}).Run(g.ctx)
+		return (&topscreen.Screen{View: v, Every: c.Every, Fetch: fetch, Out: os.Stdout, In: os.Stdin}).Run(g.ctx)
 	}
-	a, err := look(c.Every)
+	a, err := fetch(c.Every)
 	if err != nil {
 		return err
 	}
-	// The first answer is of one second: who wants more waits for it.
+	// The first reply covers only one second. For a longer interval, wait and fetch again.
 	if wait := c.Every - a.To.Sub(a.From); wait > time.Second/2 && c.Every > 2*time.Second {
 		if err := clock.Sleep(g.ctx, clock.Real, wait); err != nil {
 			return err
 		}
-		if a, err = look(c.Every); err != nil {
+		if a, err = fetch(c.Every); err != nil {
 			return err
 		}
 	}

@@ -58,14 +58,14 @@ func (c *traceCmd) Run(g *globals) error {
 	}
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
-	t := &tracing{g: g, most: c.Count, ops: map[string]*traceSum{}}
+	t := &tracePrinter{g: g, maxCalls: c.Count, ops: map[string]*traceSum{}}
 	if c.For > 0 {
-		// It begins with the trace, however long the server takes to answer.
-		t.began = func() { time.AfterFunc(c.For, cancel) }
+		// Start the timer when the trace starts, however long the server takes to reply.
+		t.onStart = func() { time.AfterFunc(c.For, cancel) }
 	}
 	err := client.Stream(ctx, g.client(), apiv1.Trace, req, t.event)
 	switch {
-	case errors.Is(err, errEnough) || ctx.Err() != nil && t.start != (time.Time{}):
+	case errors.Is(err, errCountReached) || ctx.Err() != nil && t.start != (time.Time{}):
 		err = nil
 	case err == nil:
 		err = fsapi.Errorf(fsapi.Closed, "the server has ended the trace")
@@ -76,38 +76,38 @@ func (c *traceCmd) Run(g *globals) error {
 	return errors.Join(t.summary(), err)
 }
 
-// errEnough ends a trace of so many calls.
-var errEnough = errors.New("enough")
+// errCountReached ends the stream after --count calls.
+var errCountReached = errors.New("enough")
 
-// traceSum is what the calls of an operation came to.
+// traceSum holds the totals of one operation.
 type traceSum struct {
 	Layer     string        `json:"layer"`
 	Operation string        `json:"operation"`
 	Calls     int64         `json:"calls"`
 	Errors    int64         `json:"errors"`
 	Bytes     int64         `json:"bytes"`
-	Took      time.Duration `json:"took_ns"` // of all together
+	Took      time.Duration `json:"took_ns"` // summed over all calls
 	Slowest   time.Duration `json:"slowest_ns"`
 }
 
-// tracing prints events and adds them up.
-type tracing struct {
-	g      *globals
-	most   int // 0: any number
-	began  func()
-	start  time.Time
-	calls  int
-	missed int64
-	ops    map[string]*traceSum
+// tracePrinter prints trace events, and accumulates the summary.
+type tracePrinter struct {
+	g        *globals
+	maxCalls int // 0: no limit
+	onStart  func()
+	start    time.Time
+	calls    int
+	missed   int64
+	ops      map[string]*traceSum
 }
 
-func (t *tracing) event(e api.TraceEvent) error {
+func (t *tracePrinter) event(e api.TraceEvent) error {
 	switch {
-	case e.Began && !t.start.IsZero(): // at a new leader
+	case e.Began && !t.start.IsZero(): // the stream has restarted on a new leader
 		return nil
 	case e.Began:
-		if t.start = time.Now(); t.began != nil {
-			t.began()
+		if t.start = time.Now(); t.onStart != nil {
+			t.onStart()
 		}
 		return nil
 	case e.End:
@@ -137,13 +137,13 @@ func (t *tracing) event(e api.TraceEvent) error {
 	if e.Failed {
 		s.Errors++
 	}
-	if t.calls++; t.calls == t.most {
-		return errEnough
+	if t.calls++; t.calls == t.maxCalls {
+		return errCountReached
 	}
 	return nil
 }
 
-func (t *tracing) print(e *api.TraceEvent) error {
+func (t *tracePrinter) print(e *api.TraceEvent) error {
 	if e.Missed > 0 {
 		fmt.Fprintf(t.g.out.w, "… %s missed here: they came faster than they could be shown\n", number(e.Missed, "call"))
 	}
@@ -154,7 +154,7 @@ func (t *tracing) print(e *api.TraceEvent) error {
 	return err
 }
 
-// traceParts are what a line says after the operation. Names cannot break it.
+// traceParts returns the fields that follow the operation on a line. Names are escaped, so an event stays one line.
 func traceParts(e *api.TraceEvent) (parts []string) {
 	switch {
 	case e.Layer != "file":
@@ -186,7 +186,7 @@ func traceParts(e *api.TraceEvent) (parts []string) {
 	return parts
 }
 
-func (t *tracing) summary() error {
+func (t *tracePrinter) summary() error {
 	all := slices.SortedFunc(maps.Values(t.ops), func(a, b *traceSum) int {
 		return cmp.Or(cmp.Compare(b.Calls, a.Calls), strings.Compare(a.Layer+a.Operation, b.Layer+b.Operation))
 	})

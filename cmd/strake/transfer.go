@@ -17,10 +17,10 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// remoteMark starts a path on the server, where both kinds are possible.
+// remoteMark prefixes a path on the server, in arguments that may also be local paths.
 const remoteMark = "strake:"
 
-// errEmptyPath keeps an unset variable of a script from meaning the current directory.
+// errEmptyPath keeps an unset variable in a script from selecting the current directory.
 var errEmptyPath = fsapi.Errorf(fsapi.Invalid, "a path is empty: write . for the current directory, or / for the top of the volume")
 
 // copyFlags are those that migrate and sync share.
@@ -29,15 +29,15 @@ type copyFlags struct {
 	Verify      bool     `help:"Read everything back at the end, compare it in both directions, and say whether the source can be erased."`
 	VerifyOnly  bool     `help:"As --verify, but copy nothing."`
 	DryRun      bool     `help:"Change nothing; show what would be done."`
-	Checksum    bool     `help:"Compare content, not size and time, to find out what is there already."`
+	Checksum    bool     `help:"Compare content instead of size and modification time to find unchanged files."`
 	Exclude     []string `help:"Neither copy nor delete what matches this pattern, by the rules of rsync. May be repeated." placeholder:"PATTERN" sep:"none"`
 	ExcludeFrom []string `help:"Read such patterns from a file, one in each line; - is standard input. They come after those of --exclude." placeholder:"FILE" sep:"none"`
-	Workers     int      `help:"Directories and files, or keys, worked on at one time." default:"8"`
+	Workers     int      `help:"Number of directories and files, or S3 keys, to process concurrently." default:"8"`
 
 	inUse []string // directories in the sources that the server needs: erasing them would destroy the copy
 }
 
-// options returns all but the two ends of a copy.
+// options returns the transfer options, without the sources and the destination.
 func (f *copyFlags) options(remove bool) (transfer.Options, error) {
 	o := transfer.Options{Delete: remove, Checksum: f.Checksum, DryRun: f.DryRun || f.VerifyOnly, Workers: f.Workers, Exclude: &exclude.List{}}
 	for _, pattern := range f.Exclude {
@@ -67,10 +67,10 @@ func addPatterns(list *exclude.List, file string) error {
 }
 
 type migrateCmd struct {
-	Paths []string `arg:"" in:"volume,last,url,echo" help:"Local directories, then the directory of the volume that they go to. A directory keeps its name there, unless it ends in a slash: then what it holds goes there. Or buckets of an S3 server: s3://BUCKET for each, or s3:// for all."`
+	Paths []string `arg:"" in:"volume,last,url,echo" help:"Local directories, followed by the destination directory in the volume. A source that ends in a slash stands for its contents; otherwise the directory itself is copied. For an S3 server, give s3://BUCKET for each bucket, or s3:// for all."`
 	copyFlags
-	Delete  bool   `help:"Remove what an earlier run brought and the source no longer has. It goes to the trash, unless the policy turns that off."`
-	Journal string `help:"Journal file, which remembers what earlier runs brought (default: one for these directories in the user's cache)." type:"path" placeholder:"FILE"`
+	Delete  bool   `help:"Remove files that an earlier run copied and the source no longer has. They go to the trash, unless the policy turns that off."`
+	Journal string `help:"Journal file, which records what earlier runs copied (default: one for these directories in the user's cache)." type:"path" placeholder:"FILE"`
 	migrateS3Flags
 }
 
@@ -92,7 +92,7 @@ func (c *migrateCmd) Run(g *globals) error {
 		return err
 	}
 	n := len(c.Paths) - 1
-	if err := c.into(g, &o, strings.TrimPrefix(c.Paths[n], remoteMark), c.Paths[:n]); err != nil {
+	if err := c.prepareUpload(g, &o, strings.TrimPrefix(c.Paths[n], remoteMark), c.Paths[:n]); err != nil {
 		return err
 	}
 	if err = c.runWithJournal(g, o); errors.Is(err, errDeleteWanted) {
@@ -109,9 +109,10 @@ func (c *migrateCmd) runWithJournal(g *globals, o transfer.Options) (err error) 
 	return errors.Join(c.run(g, o), o.Journal.Close())
 }
 
-// into sets the ends of a copy from local directories to dest in the volume, which it makes. A directory keeps its name
-// unless it ends in a slash. A mount in which the copy is made is left out.
-func (f *copyFlags) into(g *globals, o *transfer.Options, dest string, dirs []string) error {
+// prepareUpload sets the local sources and the destination in o, and creates the destination. A source that ends
+// in a slash stands for its contents. Mounts that contain the destination, and the server's own directories, are
+// excluded.
+func (f *copyFlags) prepareUpload(g *globals, o *transfer.Options, dest string, dirs []string) error {
 	to := transfer.NewRemote(g.client(), f.Volume, dest).Resolved(g.ctx)
 	near := g.remote(f.Volume).nearest(g.ctx, dest)
 	stores := storeDirs(g)
@@ -120,11 +121,11 @@ func (f *copyFlags) into(g *globals, o *transfer.Options, dest string, dirs []st
 		if err != nil {
 			return err
 		}
-		mounts, err := holding(g.ctx, volumeMounts(abs), near)
+		mounts, err := containingDirs(g.ctx, volumeMounts(abs), near)
 		if err != nil {
 			return err
 		}
-		sayLeftOut(mounts)
+		printSkippedMounts(mounts)
 		own := within(abs, stores)
 		for _, dir := range own {
 			fmt.Fprintf(os.Stderr, "strake: skipped %s: the server keeps its data there\n", printable(dir))
@@ -165,7 +166,7 @@ func (c *migrateCmd) openJournal(o transfer.Options) (*transfer.Journal, error) 
 		}
 	}
 	j, err := transfer.OpenJournal(name, what, o.DryRun)
-	for i, s := range o.Sources { // it changes while it would be copied
+	for i, s := range o.Sources { // exclude the journal itself, which changes during the copy
 		o.Sources[i].Tree = s.Tree.(*transfer.Local).Without(realPath(name))
 	}
 	return j, err
@@ -192,9 +193,9 @@ func (c *syncCmd) Run(g *globals) error {
 		return err
 	}
 	if in {
-		err = c.into(g, &o, to, []string{filepath.Clean(from) + "/"})
+		err = c.prepareUpload(g, &o, to, []string{filepath.Clean(from) + "/"})
 	} else {
-		err = c.outOf(g, &o, from, to)
+		err = c.prepareDownload(g, &o, from, to)
 	}
 	if err != nil {
 		return err
@@ -202,9 +203,10 @@ func (c *syncCmd) Run(g *globals) error {
 	return c.run(g, o)
 }
 
-// outOf sets the ends of a copy from the volume to a local directory, which it makes. Volumes that are mounted in
-// there stay as they are: --delete would empty them.
-func (f *copyFlags) outOf(g *globals, o *transfer.Options, from, dir string) error {
+// prepareDownload sets the source in the volume and the local destination in o, and creates the destination.
+// Mounted volumes and the server's own directories in the destination are excluded, because --delete would empty
+// them.
+func (f *copyFlags) prepareDownload(g *globals, o *transfer.Options, from, dir string) error {
 	o.Sources = []transfer.Source{{Tree: transfer.NewRemote(g.client(), f.Volume, from).Resolved(g.ctx)}}
 	if _, err := o.Sources[0].Root(g.ctx); err != nil { // before anything is made
 		return err
@@ -220,7 +222,8 @@ func (f *copyFlags) outOf(g *globals, o *transfer.Options, from, dir string) err
 // errDeleteWanted ends a run whose user has agreed to run it again with --delete.
 var errDeleteWanted = errors.New("leftovers are to be deleted")
 
-// run copies and verifies, shows how it goes, and prints what came of it. What could not be copied, or differs, makes it fail.
+// run copies and verifies with a progress bar, and prints the report. It fails if a file could not be copied or
+// differs.
 func (f *copyFlags) run(g *globals, o transfer.Options) error {
 	if f.DryRun && !g.JSON {
 		o.Say = func(action, path string) { inert.Fprintf(g.out.w, "%s %s\n", action, path) }
@@ -238,10 +241,10 @@ func (f *copyFlags) run(g *globals, o transfer.Options) error {
 		}
 	}
 	rep := reportOf(run, f.DryRun, start)
-	if n := len(rep.paths(transfer.Leftover)); n > 0 && !o.DryRun && attended(g) {
+	if n := len(rep.paths(transfer.Leftover)); n > 0 && !o.DryRun && interactive(g) {
 		rep.print(os.Stderr)
 		listPaths(os.Stderr, "no longer in the source", rep.paths(transfer.Leftover))
-		if agrees(g, fmt.Sprintf("Move %s that earlier runs brought to the trash?", number(int64(n), "name"))) {
+		if askYesNo(g, fmt.Sprintf("Move %s that earlier runs brought to the trash?", number(int64(n), "name"))) {
 			return errDeleteWanted
 		}
 	}

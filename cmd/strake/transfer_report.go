@@ -18,7 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// transferReport is what a copy did, for programs. Bytes.
+// transferReport is the result of migrate or sync, and their JSON output.
 type transferReport struct {
 	DryRun    bool              `json:"dry_run,omitempty"`
 	Files     int64             `json:"files"`
@@ -91,7 +91,8 @@ func (r *transferReport) paths(kind transfer.Kind) (list []string) {
 	return list
 }
 
-// lacks names what a copy without failures does not have of its source.
+// lacks lists the parts of the source that the copy lacks even without failures: excluded names, and attributes
+// that the destination cannot store.
 func (r *transferReport) lacks() (list []string) {
 	if r.Excluded > 0 {
 		list = append(list, number(r.Excluded, "excluded name"))
@@ -104,7 +105,8 @@ func (r *transferReport) lacks() (list []string) {
 	return list
 }
 
-// judge gives the verdict after a verification. inUse are directories in the source that the server needs.
+// judge decides after a verification whether the source can be erased. inUse are directories in the source that
+// the server needs.
 func (r *transferReport) judge(inUse []string) {
 	r.Erasable = new(false)
 	switch lacks, extra := r.lacks(), len(r.paths(transfer.Extra)); {
@@ -116,7 +118,7 @@ func (r *transferReport) judge(inUse []string) {
 		r.Verdict = "Do not erase the source as a whole: that would destroy the copy, which is stored or mounted in " + strings.Join(inUse, " and ") + ". The rest has been copied."
 	case len(lacks) > 0:
 		r.Verdict = "The copy is right, but erase the source only if you can do without: " + strings.Join(lacks, ", ") + "."
-	case extra > 0: // one may be left from a copy that this run knows nothing of
+	case extra > 0: // an extra name may be a stale file from an unrecorded earlier copy
 		r.Verdict = "The copy has all that the source has, and " + number(int64(extra), "name") + " more. Erase the source only when you have checked that these belong there."
 	default:
 		r.Erasable, r.Verdict = new(true), "The copy is the same as the source: the source can be erased."
@@ -176,17 +178,17 @@ func (r *transferReport) printNotes(w io.Writer) {
 
 // listPaths prints the first paths, each after a label.
 func listPaths(w io.Writer, label string, paths []string) {
-	const most = 100
-	for _, p := range paths[:min(len(paths), most)] {
+	const limit = 100
+	for _, p := range paths[:min(len(paths), limit)] {
 		inert.Fprintf(w, "%s: %s\n", label, p)
 	}
-	if len(paths) > most {
-		fmt.Fprintf(w, "%s: %d more, which --json lists\n", label, len(paths)-most)
+	if len(paths) > limit {
+		fmt.Fprintf(w, "%s: %d more, which --json lists\n", label, len(paths)-limit)
 	}
 }
 
-// withProgress calls do, and shows on a terminal how much of what the sources hold is done, at what rate, and when it
-// will end. counts returns the files done, the bytes moved, and the bytes passed over.
+// withProgress calls do while it shows the progress, rate and remaining time on a terminal. counts returns the
+// files done, the bytes transferred, and the bytes skipped as unchanged.
 func withProgress(g *globals, o transfer.Options, do func(context.Context) error, counts func() (files, bytes, passed int64)) error {
 	bar := newProgress(g)
 	if !bar.live || o.Say != nil {

@@ -23,16 +23,16 @@ type trashCmd struct {
 }
 
 type trashListCmd struct {
-	What    string `arg:"" optional:"" in:"volume,inode,deleted" help:"Show what was deleted from this directory, deleted itself or not: a path, or an inode number as listed."`
+	What    string `arg:"" optional:"" in:"volume,inode,deleted" help:"List only files deleted from this directory, which may itself be deleted: a path, or an inode number from the list."`
 	Volume  string `help:"Volume." short:"V"`
 	Limit   int    `help:"Maximum entries to list." default:"1000"`
 	Reverse bool   `help:"The oldest first." short:"r"`
-	All     bool   `help:"Each deleted file by itself, oldest first, as --json lists them." short:"a"`
+	All     bool   `help:"List each deleted file separately, oldest first, as --json does." short:"a"`
 }
 
 func (c *trashListCmd) Run(g *globals) error {
 	req := api.TrashList{Volume: c.Volume, Limit: c.Limit}
-	req.Ino, req.Path = deleted(c.What)
+	req.Ino, req.Path = parseTrashRef(c.What)
 	req.Trees = c.What != "" || !c.All && !g.JSON
 	l, err := client.Invoke(g.ctx, g.client(), apiv1.ListTrash, req)
 	if err != nil {
@@ -61,15 +61,16 @@ func (c *trashListCmd) Run(g *globals) error {
 	})
 }
 
-// deleted reads an inode number, as lists of the trash have it, or a path.
-func deleted(what string) (ino uint64, path string) {
+// parseTrashRef interprets an argument as an inode number from 'trash list' if it is a positive integer, and
+// otherwise as a path.
+func parseTrashRef(what string) (ino uint64, path string) {
 	if ino, err := strconv.ParseUint(what, 10, 64); err == nil && ino > 0 {
 		return ino, ""
 	}
 	return 0, what
 }
 
-// userName is a uid for people; nil: it is not known.
+// userName returns the local name of a uid, its number if it has no name, or "-" for nil.
 func userName(uid *uint32) string {
 	if uid == nil {
 		return "-"
@@ -82,11 +83,11 @@ func userName(uid *uint32) string {
 }
 
 type trashRestoreCmd struct {
-	What      string        `arg:"" in:"volume,inode,deleted" help:"Original path, of which the last deletion is restored; or an inode number, as listed."`
+	What      string        `arg:"" in:"volume,inode,deleted" help:"Original path, to restore its latest deletion; or an inode number from 'strake trash list'."`
 	To        string        `arg:"" optional:"" in:"volume" help:"Path to restore to (default: where it was)."`
 	Volume    string        `help:"Volume." short:"V"`
 	OlderThan time.Duration `help:"Choose what was deleted longer ago than this."`
-	All       bool          `help:"With a directory, also what had been deleted from it long before." short:"a"`
+	All       bool          `help:"For a directory, also restore the files that were deleted from it at earlier times." short:"a"`
 }
 
 func (c *trashRestoreCmd) Help() string {
@@ -100,7 +101,7 @@ What is in the way is never overwritten. Where the directory is still there, it 
 
 func (c *trashRestoreCmd) Run(g *globals) error {
 	req := api.TrashRestore{Volume: c.Volume, To: c.To, All: c.All}
-	req.Ino, req.Path = deleted(c.What)
+	req.Ino, req.Path = parseTrashRef(c.What)
 	if c.OlderThan > 0 {
 		req.Before = time.Now().Add(-c.OlderThan)
 	}
@@ -117,7 +118,7 @@ func (c *trashRestoreCmd) Run(g *globals) error {
 }
 
 type trashEmptyCmd struct {
-	Path      string        `arg:"" optional:"" in:"volume,deleted" help:"Only what was deleted at this path last, with all in it."`
+	Path      string        `arg:"" optional:"" in:"volume,deleted" help:"Only the latest deletion at this path, with its contents."`
 	Volume    string        `help:"Volume." short:"V"`
 	OlderThan time.Duration `help:"Only what was deleted longer ago than this."`
 	Ino       uint64        `help:"Only this inode." placeholder:"N"`

@@ -16,7 +16,8 @@ import (
 	"github.com/strakefs/strake/internal/core/units"
 )
 
-// joinUnits makes one argument of a number and its unit, as in --quota 1,5 GB. It is for a command line that is not valid as it is.
+// joinUnits merges a number and its unit into one argument, as in --quota 1,5 GB. It is applied only after the
+// command line has failed to parse.
 func joinUnits(args []string) (joined []string) {
 	number := regexp.MustCompile(`^(--[a-z-]+=)?\d[\d.,]*$`)
 	for i, a := range args {
@@ -29,17 +30,18 @@ func joinUnits(args []string) (joined []string) {
 	return joined
 }
 
-// confirmDoubts warns of values that are probably slips. A person is asked whether to use them; a script goes on.
-func confirmDoubts(g *globals, k *kong.Context) error {
-	printWarning(strings.Join(g.doubts, "\n"))
+// confirmValues warns about values that are probably typos. It asks an interactive user whether to continue; a
+// script continues.
+func confirmValues(g *globals, k *kong.Context) error {
+	printWarning(strings.Join(g.valueWarnings, "\n"))
 	yes := slices.ContainsFunc(k.Flags(), func(f *kong.Flag) bool { return f.Name == "yes" && !f.Target.IsZero() })
-	if len(g.doubts) > 0 && !yes && attended(g) && !agrees(g, "Use it anyway?") {
+	if len(g.valueWarnings) > 0 && !yes && interactive(g) && !askYesNo(g, "Use it anyway?") {
 		return errors.New("nothing was changed")
 	}
 	return nil
 }
 
-// nameLists are the paths of the routes that list things, by the command or flag that takes one of their names.
+// nameLists maps a command or flag that takes a name to the path of the route that lists such names.
 var nameLists = map[string]string{
 	"volume": apiv1.ListVolumes.Path, "drive": apiv1.ListDrives.Path, "token": apiv1.ListTokens.Path,
 	"group": apiv1.ListUserGroups.Path, "no-group": apiv1.ListUserGroups.Path,

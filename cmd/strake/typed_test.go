@@ -38,9 +38,9 @@ func TestBadValuesOfAllCommands(t *testing.T) {
 				}
 			}
 			switch reflect.Indirect(v.Target).Interface().(type) {
-			case sizeFlag, rateFlag, flow:
-				if c.doubts = nil; read("1,5\u00a0GB") != nil || read("50") != nil || len(c.doubts) != 1 {
-					t.Errorf("%s %s: doubts are %q", command.Path(), v.ShortSummary(), c.doubts)
+			case sizeFlag, rateFlag, fractionalRate:
+				if c.valueWarnings = nil; read("1,5\u00a0GB") != nil || read("50") != nil || len(c.valueWarnings) != 1 {
+					t.Errorf("%s %s: doubts are %q", command.Path(), v.ShortSummary(), c.valueWarnings)
 				}
 			}
 		}

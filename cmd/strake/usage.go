@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// otherNames are what commands are called elsewhere.
+// otherNames maps the command names of other tools to Strake's, for suggestions.
 var otherNames = map[string]string{
 	"copy": "cp", "move": "mv", "rename": "mv", "delete": "rm", "remove": "rm", "del": "rm", "unlink": "rm", "rmdir": "rm -r", "purge": "rm -r",
 	"list": "ls", "dir": "ls", "lsf": "ls", "lsd": "ls", "tree": "ls", "md": "mkdir", "upload": "put", "import": "put", "download": "get", "export": "get", "copyto": "put",
@@ -33,18 +33,18 @@ const backupAdvice = `A backup is a copy that outlives this machine and its disk
   strake drill             tries a recovery, as with --without machine
 A snapshot is no backup: it undoes mistakes, but is lost with the drives that hold it.`
 
-// unknownCommand names the command that was meant, as far as that can be told. words are those typed after the command
-// above; the first is unknown.
+// unknownCommand returns the error for an unknown command, with a suggestion if there is one. at is the parent
+// command, and above its name. words are the arguments after it, starting with the unknown one.
 func unknownCommand(at *kong.Node, above string, words []string) error {
 	name := words[0]
-	said := command("strake", above, name)
+	typed := command("strake", above, name)
 	if name == "backup" && above == "" {
-		return fsapi.Errorf(fsapi.Invalid, "there is no command %s. %s", said, inert.Lines(backupAdvice))
+		return fsapi.Errorf(fsapi.Invalid, "there is no command %s. %s", typed, inert.Lines(backupAdvice))
 	}
 	if meant := suggestion(at, above, words); meant != "" {
-		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean strake %s?", said, meant)
+		return fsapi.Errorf(fsapi.Invalid, "there is no command %s: did you mean strake %s?", typed, meant)
 	}
-	return fsapi.Errorf(fsapi.Invalid, "there is no command %s: %s lists the commands", said, command("strake help", cmp.Or(above, "--all")))
+	return fsapi.Errorf(fsapi.Invalid, "there is no command %s: %s lists the commands", typed, command("strake help", cmp.Or(above, "--all")))
 }
 
 // suggestion returns the command that words below at are likely to mean, or "".
@@ -97,7 +97,7 @@ func nearest(at *kong.Node, above, name string) (meant string) {
 		distance = 2
 	}
 	try := func(word, current string) {
-		if d := edits(name, word); d < distance && d < max(len(name), len(word)) {
+		if d := editDistance(name, word); d < distance && d < max(len(name), len(word)) {
 			meant, distance = current, d
 		}
 	}
@@ -112,13 +112,14 @@ func nearest(at *kong.Node, above, name string) (meant string) {
 	return meant
 }
 
-// command joins the words that there are.
+// command joins the non-empty words with spaces.
 func command(words ...string) string {
 	return strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), " ")
 }
 
-// edits is the number of letters to insert, delete, exchange or swap with the next.
-func edits(a, b string) int {
+// editDistance returns the number of insertions, deletions, substitutions and adjacent transpositions that turn a
+// into b.
+func editDistance(a, b string) int {
 	d := make([][]int, len(a)+1)
 	for i := range d {
 		d[i] = make([]int, len(b)+1)
@@ -142,14 +143,14 @@ func edits(a, b string) int {
 	return d[len(a)][len(b)]
 }
 
-// usage says what is wrong with a command line.
+// usage prints a parse error with a suggestion or an example, and returns exitUsage.
 func usage(w io.Writer, err error) int {
 	if pe, ok := errors.AsType[*kong.ParseError](err); ok && pe.Context != nil {
 		at, path := pe.Context.Model.Node, []string{}
 		if s := pe.Context.Selected(); s != nil {
 			at, path = s, strings.Fields(s.Path())
 		}
-		if p := at.Parent; p != nil && p.DefaultCmd == at { // which takes a mistyped name for its argument
+		if p := at.Parent; p != nil && p.DefaultCmd == at { // a default subcommand takes a mistyped sibling as its argument
 			if words := wordsAfter(pe.Context.Args, len(path)-1); len(words) > 0 && words[0] != at.Name {
 				at, path = p, path[:len(path)-1]
 			}
@@ -207,9 +208,9 @@ func names(n *kong.Node) (list []string) {
 	return list
 }
 
-// habits rewrites what those who know coreutils type: -h beside other flags of ls and
-// du is for people's sizes, and no call for help.
-func habits(args []string) []string {
+// translateShortFlags rewrites flags that users know from other tools. A lone -v means --version. For ls and du,
+// -h means --human-readable as in coreutils, unless it is the only argument.
+func translateShortFlags(args []string) []string {
 	if len(args) == 1 && strings.EqualFold(args[0], "-v") {
 		return []string{"--version"}
 	}

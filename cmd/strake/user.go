@@ -70,7 +70,7 @@ func (c *userCreateCmd) Run(g *globals) error {
 	})
 }
 
-// printSecret shows an access key as it is put into other programs.
+// printSecret prints a new access key with its secret.
 func printSecret(w io.Writer, k api.AccessKey) {
 	fmt.Fprintf(w, "access key  %s\nsecret      %s\nThe secret is not shown again.\n", k.ID, k.Secret)
 }
@@ -81,13 +81,13 @@ func (c *userListCmd) Run(g *globals) error {
 	return report(g, apiv1.ListUsers, api.Empty{}, func(w io.Writer, l api.Users) {
 		var t [][]any
 		for _, u := range l.Users {
-			t = append(t, []any{u.Name, u.UID, u.GID, joined(u.Groups), joined(u.Policies), u.KeyCount, state(u.Disabled)})
+			t = append(t, []any{u.Name, u.UID, u.GID, joined(u.Groups), joined(u.Policies), u.KeyCount, disabledText(u.Disabled)})
 		}
 		rows(w, []any{"USER", "UID", "GID", "GROUPS", "POLICIES", "KEYS", ""}, t)
 	})
 }
 
-// joined is a list in a column of a table.
+// joined formats a list for a table cell.
 func joined(list []string) string {
 	if len(list) == 0 {
 		return "-"
@@ -95,8 +95,7 @@ func joined(list []string) string {
 	return strings.Join(list, " ")
 }
 
-// state is what a table says of somebody or something that may be disabled.
-func state(disabled bool) string {
+func disabledText(disabled bool) string {
 	if disabled {
 		return "disabled"
 	}
@@ -107,10 +106,10 @@ type userShowCmd struct {
 	Name string `arg:"" help:"Name of the user."`
 }
 
-// userShown is a user with access keys.
-type userShown struct {
+// userWithKeys is the JSON output of 'strake user show'.
+type userWithKeys struct {
 	api.User
-	AccessKeys []api.AccessKey `json:"access_keys"` // in the place of their number
+	AccessKeys []api.AccessKey `json:"access_keys"` // replaces the count of keys in api.User
 }
 
 func (c *userShowCmd) Run(g *globals) error {
@@ -122,8 +121,8 @@ func (c *userShowCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.value(userShown{u, k.Keys}, func(w io.Writer) {
-		fmt.Fprintf(w, "user      %s\non files  uid %d, gid %d\ngroups    %s\npolicies  %s\ncreated   %s\n", strings.TrimSpace(u.Name+" "+state(u.Disabled)), u.UID, u.GID, joined(u.Groups), joined(u.Policies), when(u.Created))
+	return g.out.value(userWithKeys{u, k.Keys}, func(w io.Writer) {
+		fmt.Fprintf(w, "user      %s\non files  uid %d, gid %d\ngroups    %s\npolicies  %s\ncreated   %s\n", strings.TrimSpace(u.Name+" "+disabledText(u.Disabled)), u.UID, u.GID, joined(u.Groups), joined(u.Policies), when(u.Created))
 		if u.SecondFactor {
 			fmt.Fprintln(w, "sign-in   password and second factor")
 		}
@@ -136,7 +135,7 @@ type userSetCmd struct {
 	Name     string   `arg:"" help:"Name of the user."`
 	UID      *uint32  `name:"uid" help:"New uid. Existing files keep their owner." placeholder:"N"`
 	GID      *uint32  `name:"gid" help:"New gid." placeholder:"N"`
-	Group    []string `help:"Group to join, besides those there are; may be given several times." placeholder:"GROUP"`
+	Group    []string `help:"Additional group to join; may be given several times." placeholder:"GROUP"`
 	NoGroup  []string `help:"Group to leave; may be given several times." placeholder:"GROUP"`
 	Policy   []string `help:"Access policy to add; may be given several times." placeholder:"POLICY"`
 	NoPolicy []string `help:"Access policy to remove; may be given several times." placeholder:"POLICY"`

@@ -17,7 +17,7 @@ type userImportCmd struct {
 	File           string `arg:"" help:"Zip file of 'mc admin cluster iam export'." type:"path"`
 	DryRun         bool   `help:"Only report what would be done."`
 	Replace        bool   `help:"Update what an earlier import made, where it differs. Strake's own users and groups are never replaced."`
-	RootUser       string `help:"MinIO's root user, who is not in the export: gets the policy readwrite, and their service accounts." placeholder:"NAME"`
+	RootUser       string `help:"Name of MinIO's root user, which the export lacks. The user gets the policy readwrite, and keeps their service accounts." placeholder:"NAME"`
 	RootSecretFile string `help:"File with the root user's password, to keep that access key, too." type:"path" placeholder:"FILE"`
 
 	source string // api.UsersImport.Source; strake migrate sets it
@@ -54,7 +54,8 @@ func (c *userImportCmd) run(g *globals) (int, error) {
 		}
 	}
 	out, err := client.Invoke(g.ctx, g.client(), apiv1.ImportUsers, req)
-	if errors.Is(err, fsapi.Invalid) && strings.Contains(err.Error(), `"source"`) { // a server before 0.14.0 reports changes, and does not follow them
+	// A server before 0.14.0 refuses the field. It only reports changes at the source, and does not apply them.
+	if errors.Is(err, fsapi.Invalid) && strings.Contains(err.Error(), `"source"`) {
 		req.Source = ""
 		out, err = client.Invoke(g.ctx, g.client(), apiv1.ImportUsers, req)
 	}

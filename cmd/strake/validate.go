@@ -12,7 +12,7 @@ import (
 )
 
 type validateCmd struct {
-	Dir     string        `arg:"" type:"path" help:"Directory on the mount. Everything happens in strake-validate in it; nothing else is touched."`
+	Dir     string        `arg:"" type:"path" help:"Directory on the mount. The test uses only its subdirectory strake-validate."`
 	For     time.Duration `help:"For how long, such as 1h." default:"1m"`
 	Resume  bool          `help:"Only check the files of an earlier run that was interrupted or crashed. Without this flag that is done first."`
 	Size    sizeFlag      `help:"Maximum bytes that the files have together." default:"256M"`

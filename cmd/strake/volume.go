@@ -45,7 +45,7 @@ func (c *volumeCreateCmd) Run(g *globals) error {
 	})
 }
 
-// warnHidden says so if a bucket has the name of a volume.
+// warnHidden warns if an S3 bucket of the same name hides the volume from S3 clients.
 func warnHidden(w io.Writer, v *api.Volume) {
 	if v.ShadowedInS3 {
 		fmt.Fprintf(w, "warning: the bucket %s exists already, as a directory of the default volume, and S3 serves it in place of this volume: rename the directory with 'strake mv', or the volume with %s\n", v.Name, shell.Inline("strake volume set %s --rename NEW", v.Name))
@@ -60,7 +60,7 @@ func (c *volumeListCmd) Run(g *globals) error {
 		return err
 	}
 	if !g.JSON {
-		atRoot(g, l.Volumes)
+		useRootPolicies(g, l.Volumes)
 	}
 	return g.out.value(l, func(w io.Writer) {
 		printVolumes(w, l.Volumes)
@@ -68,17 +68,17 @@ func (c *volumeListCmd) Run(g *globals) error {
 	})
 }
 
-// atRoot replaces the policies of volumes by what holds at their roots, which may have
-// policies of their own, without what is as it is by default.
-func atRoot(g *globals, vs []api.Volume) {
+// useRootPolicies replaces each volume's policy, for display, by the effective policy of its root directory, which
+// may override it. It omits keys that have their default value, except copies.
+func useRootPolicies(g *globals, vs []api.Volume) {
 	usual := strings.Fields(policy.Default().String())
 	for i := range vs {
 		v := &vs[i]
 		if v.Error != "" {
-			continue // its group would not say it either
+			continue // the request to its group would fail, too
 		}
 		if p, err := client.Invoke(g.ctx, g.client(), apiv1.ShowPolicy, api.PathReq{Volume: v.Name, Path: "/"}); err == nil {
-			v.Policy = p.Effective // else that of the volume is the best there is
+			v.Policy = p.Effective // after an error, the volume's own policy is shown
 		}
 		v.Policy = strings.Join(slices.DeleteFunc(strings.Fields(v.Policy), func(key string) bool {
 			return slices.Contains(usual, key) && !strings.HasPrefix(key, "copies=")

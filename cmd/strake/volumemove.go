@@ -22,8 +22,8 @@ type volumeMoveCmd struct {
 	Cancel         bool    `help:"Cancel the move."`
 }
 
-// moveLook is how often --wait looks how far a move is.
-const moveLook = 300 * time.Millisecond
+// movePoll is the polling interval of --wait.
+const movePoll = 300 * time.Millisecond
 
 func (c *volumeMoveCmd) Run(g *globals) error {
 	if c.Cancel {
@@ -52,13 +52,13 @@ func (c *volumeMoveCmd) Run(g *globals) error {
 			waits = v.Moving.BlockedBy
 			fmt.Fprintln(os.Stderr, moveLine(v.Moving))
 		}
-		if clock.Sleep(g.ctx, clock.Real, moveLook) != nil {
+		if clock.Sleep(g.ctx, clock.Real, movePoll) != nil {
 			return fsapi.Errorf(fsapi.Interrupted, "volume %s is still moving: %s cancels the move", c.Name, shell.Inline("strake volume move %s --cancel", c.Name))
 		}
 	}
 }
 
-// printMoves tells of the volumes that are moving.
+// printMoves prints a line for each volume that is being moved.
 func printMoves(w io.Writer, vs []api.Volume) {
 	for _, v := range vs {
 		if m := v.Moving; m != nil {

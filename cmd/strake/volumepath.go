@@ -17,17 +17,19 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// pathArg is a word of the command line that names a path in a volume. Its argument or flag has the tag in:"volume", which
-// TestPathsAreDeclared demands. Options may follow, after commas:
+// pathArg is a command-line word that names a path in a volume. Before a command runs, such words are resolved in
+// place, so that a user may also give a local path inside a mount. The argument or flag must have the tag
+// in:"volume", which TestPathsAreDeclared enforces. Options may follow, separated by commas:
 //
-//	last, first  of a list only the last word, or all but that
-//	marked       only with strake: in front
-//	url          strake: may stand in front, and a bucket's URL is no path
-//	inode        a number is no path
-//	deleted      the path may be that of a deleted file
-//	pattern      a pattern for names is no path
-//	echo         print the full path unless that was typed, as the command's output lacks it
-//	serverless   the command cannot ask a server
+//	last        only the last word of a list is a path in the volume
+//	first       all words of a list but the last are
+//	marked      the word is one only if it has the prefix strake:
+//	url         the prefix strake: is optional, and an S3 URL is left alone
+//	inode       an inode number is left alone
+//	pattern     a glob without a slash is left alone
+//	deleted     the path may be that of a deleted file
+//	echo        print the full path unless it was typed, because the command's output lacks it
+//	serverless  the command has no server to resolve the path with
 type pathArg struct {
 	word    *string
 	options []string
@@ -35,11 +37,11 @@ type pathArg struct {
 
 func (a pathArg) has(option string) bool { return slices.Contains(a.options, option) }
 
-// path returns the end of the word that is the path; "" if it has none.
+// path returns the word without its strake: prefix, or "" if the word is not a path in a volume.
 func (a pathArg) path() string {
 	word := *a.word
 	rest, marked := strings.CutPrefix(word, remoteMark)
-	switch ino, _ := deleted(word); {
+	switch ino, _ := parseTrashRef(word); {
 	case marked && (a.has("marked") || a.has("url")):
 		return rest
 	case a.has("marked"), a.has("url") && isBucketURL(word), a.has("inode") && ino != 0,
@@ -96,7 +98,8 @@ func volumePaths(g *globals, n *kong.Node) error {
 	return err
 }
 
-// resolvePaths replaces each word by the path that the server takes, and volume by the one that has them all.
+// resolvePaths rewrites each argument to a path in the volume, and sets volume to the one that contains them. It
+// fails if they are in different volumes.
 func (g *globals) resolvePaths(volume *string, args ...pathArg) error {
 	r, previous := volumepath.New(g.client, *volume, mountinfo.Table("self"), printWarning), ""
 	for _, a := range args {
@@ -122,15 +125,16 @@ func (g *globals) resolvePaths(volume *string, args ...pathArg) error {
 	return nil
 }
 
-// confirmOmitted asks a person in a folder of a mount who gave no path, and may have meant only that folder.
+// confirmOmitted asks for confirmation if an interactive user omits the path while in a folder of a mount. The
+// command then acts on the whole volume, but the user may have meant only that folder.
 func (g *globals) confirmOmitted(volume, typed, question string) error {
-	if typed != "" || !attended(g) {
+	if typed != "" || !interactive(g) {
 		return nil
 	}
 	top, here := volumepath.Target{Volume: volume, Path: "/"}, volumepath.Target{Volume: volume, Path: "."}
 	if err := g.resolvePaths(&here.Volume, pathArg{word: &here.Path}); err != nil || here != top {
 		printWarning("without a path, this command acts on " + top.String() + ", whatever the current directory is")
-		if !agrees(g, question) {
+		if !askYesNo(g, question) {
 			return errors.New("nothing was changed")
 		}
 	}
@@ -144,7 +148,7 @@ func (g *globals) announce(action, volume, p string) {
 	}
 }
 
-// realPath is a path of this machine without symlinks, as far as it exists.
+// realPath resolves the symlinks in the longest existing prefix of a local path.
 func realPath(p string) string {
 	for dir, rest := filepath.Clean(p), ""; ; dir, rest = filepath.Dir(dir), filepath.Join(filepath.Base(dir), rest) {
 		if _, err := os.Lstat(dir); err == nil || dir == "/" {

@@ -13,10 +13,9 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 )
 
-// A program that is built with the tag wrongclock is for tests of clocks that jump. Its clock is as many
-// seconds ahead as the first eight bytes of the file say that this variable of the environment names: a signed
-// integer in the order of the machine. What measures how long things take goes on as before, as in a
-// machine whose clock is set.
+// The build tag wrongclock is for tests of clock jumps. aheadEnv names a file whose first eight bytes hold the
+// offset of the wall clock in seconds, as a signed integer in native byte order. The file is mapped, so a test can
+// change the offset at any time. The monotonic clock is unaffected, as when a machine's clock is set.
 const aheadEnv = "STRAKE_CLOCK_AHEAD"
 
 var ahead = sync.OnceValue(func() *int64 {
@@ -37,8 +36,8 @@ func init() { clock.Real = wrongClock{clock.Real} }
 
 type wrongClock struct{ clock.Clock }
 
-// Now changes what Time.wall says, which has the seconds from its 30th bit on. Time.Add would change the monotonic
-// reading, too.
+// Now adds the offset directly to the field Time.wall, whose seconds start at bit 30. Time.Add would shift the
+// monotonic reading, too.
 func (wrongClock) Now() time.Time {
 	t := time.Now()
 	*(*uint64)(unsafe.Pointer(&t)) += uint64(atomic.LoadInt64(ahead())) << 30

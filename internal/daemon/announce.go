@@ -12,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// announce prints where everything is. Its last line starts with "ready".
+// announce prints the start-up banner with the server's paths and addresses. Its last line starts with "ready".
 func (s *server) announce(out io.Writer, secret string) error {
 	p := &banner.Printer{Out: out}
 	p.Line("data    %s", s.store.Dir.Path)
@@ -40,7 +40,7 @@ func (s *server) announce(out io.Writer, secret string) error {
 	return p.Err
 }
 
-// announceCredentials prints what the first start has made. A log gets only the names of the files.
+// announceCredentials prints the token and access key of the first start. A log gets only their file names.
 func (s *server) announceCredentials(p *banner.Printer, token string) {
 	dir, key := s.store.Dir, &s.first
 	switch {
@@ -59,8 +59,8 @@ func (s *server) announceCredentials(p *banner.Printer, token string) {
 	}
 }
 
-// announceLink prints the link of the first start, set apart from the lines that scripts read. Whoever reads a log
-// must not become an administrator, so a log gets the command that prints a link.
+// announceLink prints the sign-in link at the first start, set apart from the lines that scripts read. Readers of
+// a log must not become administrators, so a log gets only the command that creates a link.
 func (s *server) announceLink(p *banner.Printer) {
 	link, err := s.pages.links.Local()
 	if err != nil { // there is no console

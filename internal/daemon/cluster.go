@@ -99,10 +99,10 @@ func openClusterDoor(_ context.Context, s *server, _ *config.Config) (door, erro
 	return s.cluster, s.cluster.Start()
 }
 
-// listenFor opens the port of a door; nil if its section of the configuration wants none.
+// listenFor opens the port of a door. It returns nil if the door's configuration section turns it off.
 func (s *server) listenFor(section string, c *config.Config) (net.Listener, error) {
 	return s.gates.Listen(section, c, func() []string {
-		now := &s.live.Now().TLS // which changes while the door is open
+		now := &s.live.Now().TLS // may change while the door is open
 		return slices.Concat(s.stack.nodes.Hosts(), now.Names, now.Domains)
 	})
 }
@@ -115,8 +115,7 @@ func (s *server) newCertificates() *certs.Set {
 	})
 }
 
-// tlsDoor is the certificates. They are a door themselves, because an ACME authority may send its challenge
-// over HTTP.
+// tlsDoor manages the certificates as a door, because they may need a listener for ACME HTTP challenges.
 type tlsDoor struct{ *certs.Set }
 
 // openTLS loads the certificates for the doors after it.
@@ -128,7 +127,7 @@ func (d tlsDoor) adjust(ctx context.Context, _, _ *config.Config) (bool, error) 
 	return true, d.Load(ctx)
 }
 
-// certificates returns what the doors serve, by name; nothing while doors may still add theirs.
+// certificates returns the certificates in use, by name. It returns none until all doors are open.
 func (s *server) certificates() map[string]*x509.Certificate {
 	if !s.ready.Load() {
 		return map[string]*x509.Certificate{}

@@ -11,10 +11,10 @@ import (
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// announcement tells the local network of the REST door, until it is called.
+// announcement is the multicast DNS announcement of the REST door. Calling it withdraws the announcement.
 type announcement context.CancelFunc
 
-// openDiscovery announces the REST door where that is wanted and of use.
+// openDiscovery announces the REST door if that is configured and other machines can reach it.
 func openDiscovery(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	c := &cfg.Discovery
 	scheme, listen := s.restAddress()
@@ -22,7 +22,7 @@ func openDiscovery(ctx context.Context, s *server, cfg *config.Config) (door, er
 		s.log.Warn("discovery.announce is set, but the REST door is not reached from other machines: nothing is announced", "listen", listen)
 	}
 	if !c.Announce || !discovery.Beyond(listen) {
-		return nil, nil //nolint:nilnil // as opener has it
+		return nil, nil //nolint:nilnil // the door is off
 	}
 	host, _ := os.Hostname() // "" on an error
 	svc := discovery.Service{Name: cmp.Or(c.Name, host, "strake"), Address: listen, Version: api.Version(), TLS: scheme == "https"}

@@ -7,16 +7,16 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 )
 
-// door serves the volumes by some protocol, from when it is opened until Shutdown.
+// door is a protocol frontend, or another service that opens and closes with the frontends.
 type door interface {
-	// Shutdown takes no more requests, and waits for those under way until ctx ends.
+	// Shutdown refuses new requests, and waits for running ones until ctx ends.
 	Shutdown(ctx context.Context) error
-	// Announce prints where people find the door, a line each.
+	// Announce adds the door's addresses to the start-up banner.
 	Announce(p *banner.Printer)
 }
 
-// opener opens a door as the configuration c wants it; nil where that wants none. What it
-// returns is shut down also where there is an error.
+// opener opens a door with the configuration c, or returns nil if c turns it off. A door that is returned together
+// with an error is still shut down.
 type opener func(ctx context.Context, s *server, c *config.Config) (door, error)
 
 // addDoor adds a door after all others. section is as for doorSet.add.
@@ -24,7 +24,7 @@ func (s *server) addDoor(section string, open opener) {
 	s.doors.add(section, func(ctx context.Context, c *config.Config) (door, error) { return open(ctx, s, c) })
 }
 
-// addDoors adds the doors there are, in the order of opening.
+// addDoors registers all doors in the order in which they open. They close in reverse.
 func (s *server) addDoors() {
 	s.addDoor("tls", openTLS)
 	s.addDoor("", openRestSocket)

@@ -11,9 +11,9 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 )
 
-// adjuster is a door that follows some changes of the configuration while it runs.
+// adjuster is a door that can apply some configuration changes without being reopened.
 type adjuster interface {
-	// adjust is called at each change. done says that the door need not be opened again.
+	// adjust is called at each change. It returns true if the door need not be reopened.
 	adjust(ctx context.Context, was, now *config.Config) (done bool, err error)
 }
 
@@ -26,8 +26,8 @@ type retirer interface {
 // retireGrace is how long the requests of a retired door may go on.
 const retireGrace = time.Minute
 
-// doorSet opens doors in order, and opens each again when the configuration that it has read changes. After
-// open it is safe for concurrent use.
+// doorSet opens doors in order, and reopens a door when its section of the configuration changes. It is safe for
+// concurrent use once open has returned.
 type doorSet struct {
 	log      *slog.Logger
 	slots    []*doorSlot
@@ -40,24 +40,24 @@ type doorSet struct {
 	mu sync.Mutex // guards the doors of the slots
 }
 
-// doorSlot is the place of one door in a doorSet.
+// doorSlot holds the state of one door across reopenings.
 type doorSlot struct {
 	section string // one of config.Doors, tls or discovery; "": the door never reopens
 	open    func(context.Context, *config.Config) (door, error)
 
 	door   door           // nil: closed
-	with   *config.Config // that it follows; nil: it failed to open
+	cfg    *config.Config // the configuration in effect; nil if the slot must be opened again
 	failed string         // the last error that was logged
 }
 
-// add adds a door. open returns nil if the configuration wants none; what it returns with an error is shut
-// down. It may be called again after Shutdown.
+// add registers a door. open has the contract of an opener, and is called again for each reopening.
 func (ds *doorSet) add(section string, open func(context.Context, *config.Config) (door, error)) {
 	ds.slots = append(ds.slots, &doorSlot{section: section, open: open})
 }
 
-// open opens all doors, and has them follow the configuration until shut. A door that a shared setting keeps
-// from opening is left to live.Trouble, and tried again.
+// open opens all doors, and applies configuration changes until shut. If a door fails because of a shared setting
+// (one from 'strake config set'), the server still starts: live.Trouble reports the error, and the door is
+// retried.
 func (ds *doorSet) open(ctx context.Context, live *config.Live) error {
 	ds.ending, ds.endRetired = context.WithCancel(context.Background())
 	c := live.Now()
@@ -66,7 +66,7 @@ func (ds *doorSet) open(ctx context.Context, live *config.Live) error {
 			return err
 		}
 	}
-	ds.unfollow = live.Follow(func(_ context.Context, now *config.Config) error { return ds.follow(ctx, now) })
+	ds.unfollow = live.Follow(func(_ context.Context, now *config.Config) error { return ds.reconfigure(ctx, now) })
 	return nil
 }
 
@@ -77,40 +77,41 @@ func (ds *doorSet) openSlot(ctx context.Context, s *doorSlot, c *config.Config) 
 	}
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	if s.door, s.with = d, c; err != nil {
-		s.with = nil
+	if s.door, s.cfg = d, c; err != nil {
+		s.cfg = nil
 	}
 	return err
 }
 
-// follow closes the doors whose configuration has changed, and then opens them: one may get the port of another.
-func (ds *doorSet) follow(ctx context.Context, now *config.Config) error {
+// reconfigure closes all doors whose configuration has changed before it reopens any, because one door may take
+// over the port of another.
+func (ds *doorSet) reconfigure(ctx context.Context, now *config.Config) error {
 	var errs []error
 	for _, s := range ds.slots {
 		done, err := false, error(nil)
 		if a, ok := s.door.(adjuster); ok {
-			done, err = a.adjust(ctx, s.with, now)
+			done, err = a.adjust(ctx, s.cfg, now)
 		}
 		switch {
-		case s.with == nil || s.section == "":
-		case !done && config.Reopens(s.section, s.with, now):
+		case s.cfg == nil || s.section == "":
+		case !done && config.Reopens(s.section, s.cfg, now):
 			ds.closeSlot(s)
 		case err == nil:
-			s.with = now
+			s.cfg = now
 		default:
-			errs = append(errs, ds.note(s, err))
+			errs = append(errs, ds.logOnce(s, err))
 		}
 	}
 	for _, s := range ds.slots {
-		if s.with == nil && ctx.Err() == nil {
-			errs = append(errs, ds.note(s, ds.openSlot(ctx, s, now)))
+		if s.cfg == nil && ctx.Err() == nil {
+			errs = append(errs, ds.logOnce(s, ds.openSlot(ctx, s, now)))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// note logs an error of a door once, and returns it.
-func (ds *doorSet) note(s *doorSlot, err error) error {
+// logOnce logs a door's error unless it repeats the previous one, and returns it.
+func (ds *doorSet) logOnce(s *doorSlot, err error) error {
 	switch {
 	case err == nil:
 		s.failed = ""
@@ -124,7 +125,7 @@ func (ds *doorSet) note(s *doorSlot, err error) error {
 func (ds *doorSet) closeSlot(s *doorSlot) {
 	ds.mu.Lock()
 	d := s.door
-	s.door, s.with = nil, nil
+	s.door, s.cfg = nil, nil
 	ds.mu.Unlock()
 	end := func() {
 		if err := shutDoor(d); err != nil {
@@ -164,10 +165,10 @@ func (ds *doorSet) list() (open []door) {
 	return open
 }
 
-// shut shuts down the doors, the last first. All of them have the time grace for requests
-// under way, and each has at least least: one with files that stay open must not use up the time
-// of the others, whose clients would be cut off.
-func (ds *doorSet) shut(grace, least time.Duration) (errs []error) {
+// shut shuts the doors down in reverse order. They share the time grace for running requests, but each gets at
+// least minGrace. Otherwise a door with open files could use up the time, and the other doors' clients would be
+// cut off.
+func (ds *doorSet) shut(grace, minGrace time.Duration) (errs []error) {
 	if ds.unfollow != nil {
 		ds.unfollow()
 	}
@@ -176,7 +177,7 @@ func (ds *doorSet) shut(grace, least time.Duration) (errs []error) {
 	}
 	end := time.Now().Add(grace)
 	for _, d := range slices.Backward(ds.list()) {
-		ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(end), least))
+		ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(end), minGrace))
 		errs = append(errs, d.Shutdown(ctx))
 		cancel()
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// exportsOf are those of a configuration.
+// exportsOf converts the configured NFS and 9P exports.
 func exportsOf(c *config.Config) (list []export.Export) {
 	for _, e := range c.Exports {
 		list = append(list, export.Export{
@@ -24,12 +24,13 @@ func exportsOf(c *config.Config) (list []export.Export) {
 	return list
 }
 
-// groupsOf finds the groups of the users whom NFS and 9P clients name.
+// groupsOf returns the resolver for the group ids of NFS and 9P users.
 func groupsOf(users *iam.Table) *export.Groups {
 	return &export.Groups{Own: users.GidsByUid(uint32(os.Geteuid())), Host: export.HostGroups, Clock: clock.Real}
 }
 
-// markExports marks the directories of exports when the settings change, and every minute for those that are created later.
+// markExports marks the exported directories, so that they keep their options when renamed. It runs when the
+// settings change, and every minute for directories that are created later.
 func (s *server) markExports(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	defer s.live.Follow(func(context.Context, *config.Config) error {
@@ -53,8 +54,8 @@ func (s *server) markExports(ctx context.Context) error {
 	}
 }
 
-// warnOfExports logs which exports clients cannot mount. That does not keep the server from
-// starting: what is not there yet can be made while it runs.
+// warnOfExports logs the exports that clients cannot mount. These do not prevent the start, since a missing
+// directory can be created while the server runs.
 func (s *server) warnOfExports(ctx context.Context, c *config.Config) {
 	if c.Group != 0 { // its volumes are served by the doors of group 0
 		return

@@ -13,9 +13,8 @@ import (
 // firstUserName is the user that a store has from its first start.
 const firstUserName = "admin"
 
-// firstUser makes an administrator where there is no user, with an access key that is
-// kept in a file that only the owner can read. On files he is who runs the
-// server, to whom the volume's root belongs.
+// firstUser creates an administrator if the store has no user, and writes an access key to a file that only its
+// owner can read. The user has the uid and gid of the server process, which owns the volume's root.
 func (s *server) firstUser(ctx context.Context) (k iam.AccessKey, err error) {
 	n := s.store
 	if !n.Users.Empty() || n.Follower != nil {

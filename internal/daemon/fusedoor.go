@@ -30,21 +30,22 @@ func (s *server) localVolume(name string) (vfs.FS, string, error) {
 	return s.store.Volumes.Volume(name)
 }
 
-// awaitsVoters reports whether this server will restart as a voter by itself, which its own mounts would not survive.
+// awaitsVoters reports whether this server will restart as a voter once enough nodes have joined. Mounts inside
+// the server would not survive that, so the process serves them instead.
 func (s *server) awaitsVoters() bool {
-	return s.term == nil && s.lasting != nil && s.writes() && s.stack.nodes.Table.Rules().Automatic
+	return s.term == nil && s.processMounts != nil && s.writes() && s.stack.nodes.Table.Rules().Automatic
 }
 
 func (s *server) handOverMounts() []string {
 	if !s.awaitsVoters() {
 		return nil
 	}
-	return s.lasting.TakeOver(s.mounts)
+	return s.processMounts.TakeOver(s.mounts)
 }
 
 func openMounts(ctx context.Context, s *server, _ *config.Config) (door, error) {
 	if s.awaitsVoters() {
-		if err := s.lasting.MountConfigured(ctx); err != nil {
+		if err := s.processMounts.MountConfigured(ctx); err != nil {
 			return s.mounts, err
 		}
 	}

@@ -35,7 +35,7 @@ func (s *stack) newGroupParts() {
 	s.routes = route.New(route.Options{
 		Meta: st.Meta, Volumes: st.Volumes, Access: st.Access, Trace: st.Trace, Dir: st.Dir, DefaultVolume: st.Config.Volume.Name,
 		Started: st.Started, Clock: st.Clock, Log: st.Log, Background: st.Context, Sessions: st.Sessions.Load, Groups: s.groups.AllRecords,
-		Yield: s.guests.Yield, Scale: st.Config.Scale(), Loads: s.groups.Loads,
+		Yield: s.writers.Yield, Scale: st.Config.Scale(), Loads: s.groups.Loads,
 		Await:    func(id fsapi.VolumeID) { s.moves.Await(id) },
 		Reserved: func(group uint32) []string { return s.moves.Reserved(group) },
 	})

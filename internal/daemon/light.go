@@ -7,8 +7,8 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring"
 )
 
-// A program that is built with the tag light is for tests only, which start it thousands of times. It lacks the client
-// of TiKV, whose packages take half of each start to initialize, and it does not stretch new passwords.
+// The build tag light is only for tests, which start the program thousands of times. It omits the TiKV client,
+// whose initialization takes half of each start, and makes password hashing cheap.
 func init() {
 	keyring.DefaultParams = keyring.GeneratedParams()
 	iam.HashMemoryKiB = 64

@@ -27,7 +27,7 @@ type nbdDoor struct {
 	port   atomic.Pointer[nbdPort]
 }
 
-// nbdPort is where the NBD door is on the network.
+// nbdPort describes the NBD door's TCP listener.
 type nbdPort struct {
 	listen string // "": nowhere
 	secure bool
@@ -36,9 +36,9 @@ type nbdPort struct {
 func openNBD(_ context.Context, s *server, cfg *config.Config) (door, error) {
 	c := &cfg.NBD
 	if !c.Socket && c.Listen == "off" {
-		return nil, nil //nolint:nilnil // nobody wants it
+		return nil, nil //nolint:nilnil // the door is off
 	}
-	d := &nbdDoor{Door: nbd.New(nbd.Options{Volumes: s.store.Volumes, Exclusive: c.Exclusive, Scale: cfg.Scale(), Writers: &s.stack.guests, Log: s.log}), s: s}
+	d := &nbdDoor{Door: nbd.New(nbd.Options{Volumes: s.store.Volumes, Exclusive: c.Exclusive, Scale: cfg.Scale(), Writers: &s.stack.writers, Log: s.log}), s: s}
 	d.port.Store(&nbdPort{})
 	if c.Socket {
 		d.socket = nbdSocket(&s.store.Node)
@@ -51,7 +51,8 @@ func openNBD(_ context.Context, s *server, cfg *config.Config) (door, error) {
 	return d, d.open(cfg)
 }
 
-// adjust spares the devices on the socket while the door is not on the network, and when it is opened to it.
+// adjust implements adjuster. A door without a TCP listener can gain one without disconnecting the devices on its
+// socket.
 func (d *nbdDoor) adjust(_ context.Context, was, now *config.Config) (bool, error) {
 	if d.port.Load().listen != "" || was.NBD.Exclusive != now.NBD.Exclusive {
 		return false, nil
@@ -59,7 +60,7 @@ func (d *nbdDoor) adjust(_ context.Context, was, now *config.Config) (bool, erro
 	return true, d.open(now)
 }
 
-// nbdSocket is where the NBD door serves this machine; "": nowhere.
+// nbdSocket returns the path of the NBD door's Unix socket, or "" if that is off.
 func nbdSocket(n *datadir.Node) string {
 	if !n.Config.NBD.Socket {
 		return ""
@@ -67,7 +68,7 @@ func nbdSocket(n *datadir.Node) string {
 	return filepath.Join(filepath.Dir(n.Dir.Socket()), "nbd.sock")
 }
 
-// open listens on the network, if the configuration wants that.
+// open starts the TCP listener, if one is configured.
 func (d *nbdDoor) open(cfg *config.Config) error {
 	s, c := d.s, &cfg.NBD
 	if c.Listen == "off" {
@@ -95,7 +96,7 @@ func (d *nbdDoor) open(cfg *config.Config) error {
 	return nil
 }
 
-// nbdTLS is what the NBD door wants of clients on the network; nil: no TLS.
+// nbdTLS returns the TLS configuration of the TCP listener, or nil without TLS.
 func (s *server) nbdTLS(c *config.NBD) (*tls.Config, error) {
 	t, err := s.certs.ForDoor("nbd", c.TLSCert, c.TLSKey)
 	if err != nil {
@@ -104,7 +105,7 @@ func (s *server) nbdTLS(c *config.NBD) (*tls.Config, error) {
 	return t, requireClientCerts(t, c)
 }
 
-// requireClientCerts has t ask for certificates, if the configuration does. t may be nil.
+// requireClientCerts makes t require client certificates if nbd.client_ca is set. t may be nil.
 func requireClientCerts(t *tls.Config, c *config.NBD) error {
 	if t == nil || c.ClientCA == "" {
 		return nil

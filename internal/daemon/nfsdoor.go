@@ -33,7 +33,7 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	if l == nil || err != nil {
 		return nil, err
 	}
-	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Groups: groupsOf(s.store.Users), Key: filehandleKey(s.store.Keys.StoreKey()), Writers: &s.stack.guests, Log: s.log}
+	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Groups: groupsOf(s.store.Users), Key: filehandleKey(s.store.Keys.StoreKey()), Writers: &s.stack.writers, Log: s.log}
 	if o.V4 = nfs4Options(cfg, 0, s.store.Volumes.Numbers.Original, s.volumeNames); o.V4 != nil {
 		_, o.V4.Cluster = s.stack.nodes.Table.Leader()
 	}
@@ -64,7 +64,7 @@ func (s *server) volumeNames() (names []string) {
 	return names
 }
 
-// nfs4Options is nil if version 4 is off.
+// nfs4Options returns nil if NFSv4 is off.
 func nfs4Options(c *config.Config, host vfs.HostID, original func(fsapi.VolumeID) fsapi.VolumeID, names func() []string) *compound.Options {
 	if !c.NFS.V4 {
 		return nil
@@ -75,7 +75,7 @@ func nfs4Options(c *config.Config, host vfs.HostID, original func(fsapi.VolumeID
 	}
 }
 
-// filehandleKey is the same on all nodes, and so are the filehandles.
+// filehandleKey derives the key for NFS filehandles from the store key, so that they are valid on all nodes.
 func filehandleKey(storeKey []byte) []byte {
 	key := hmac.New(sha256.New, storeKey)
 	key.Write([]byte("NFS filehandles"))
@@ -88,8 +88,7 @@ func newNFSServer(c *config.Config, programs []oncrpc.Program, log *slog.Logger)
 	})
 }
 
-// Shutdown ends the calls under way, and makes durable what clients wrote and which locks they
-// have.
+// Shutdown ends the running calls, and makes the clients' writes and locks durable.
 func (d *nfsDoor) Shutdown(ctx context.Context) error {
 	d.locks.ports.Withdraw()
 	return errors.Join(d.Server.Shutdown(ctx), d.locks.close(ctx), d.door.Close())

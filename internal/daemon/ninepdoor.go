@@ -32,7 +32,7 @@ type ninepDoor struct {
 func openNineP(_ context.Context, s *server, cfg *config.Config) (door, error) {
 	c := &cfg.NineP
 	if !c.Socket && c.Listen == "off" {
-		return nil, nil //nolint:nilnil // nobody wants it
+		return nil, nil //nolint:nilnil // the door is off
 	}
 	served, err := newNineP(s.store.Volumes, groupsOf(s.store.Users), cfg, s.log)
 	if err != nil {
@@ -50,7 +50,7 @@ func openNineP(_ context.Context, s *server, cfg *config.Config) (door, error) {
 	return d, d.open(cfg)
 }
 
-// open listens on the network, if the configuration wants that.
+// open starts the TCP listener, if one is configured.
 func (d *ninepDoor) open(cfg *config.Config) error {
 	l, err := d.s.listenFor("ninep", cfg)
 	if l == nil || err != nil {
@@ -63,13 +63,13 @@ func (d *ninepDoor) open(cfg *config.Config) error {
 	return nil
 }
 
-// address is where the door listens on the network; "": nowhere.
+// address returns the address of the TCP listener, or "".
 func (d *ninepDoor) address() string {
 	at, _ := d.listen.Load().(string)
 	return at
 }
 
-// adjust spares the mounts on the socket when exports change, or the door is opened to the network.
+// adjust implements adjuster. Changing exports or adding a TCP listener keeps the mounts on the socket.
 func (d *ninepDoor) adjust(_ context.Context, was, now *config.Config) (bool, error) {
 	same := was.NineP
 	same.Listen = now.NineP.Listen
@@ -85,10 +85,10 @@ func newNineP(volumes export.Volumes, groups *export.Groups, cfg *config.Config,
 	if err != nil {
 		return nil, err
 	}
-	return ninep.New(ninep.Options{Volumes: volumes, Exports: exportsOf(cfg), Groups: groups, Token: token, User: userNamed, Connections: c.Connections, Memory: cfg.MemorySizes().NineP, Log: log})
+	return ninep.New(ninep.Options{Volumes: volumes, Exports: exportsOf(cfg), Groups: groups, Token: token, User: lookupUID, Connections: c.Connections, Memory: cfg.MemorySizes().NineP, Log: log})
 }
 
-// ninepToken is what clients on the network must name; "": nothing.
+// ninepToken reads the token that TCP clients must present. It returns "" if none is configured.
 func ninepToken(file string) (string, error) {
 	if file == "" {
 		return "", nil
@@ -131,8 +131,8 @@ func ninepState(d *ninep.Door) api.Door {
 	return out
 }
 
-// userNamed is the number of a user of this machine.
-func userNamed(name string) (uid uint32, ok bool) {
+// lookupUID returns the uid of a local user.
+func lookupUID(name string) (uid uint32, ok bool) {
 	u, err := user.Lookup(name)
 	if err != nil {
 		return 0, false

@@ -19,19 +19,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// nfsLocks is what clients of the NFS door need besides it: locks, and a way to find the ports.
+// nfsLocks runs the side protocols of NFSv3: the lock manager (NLM), the status monitor (NSM) and rpcbind.
 type nfsLocks struct {
 	s         *server
 	c         *config.NFS
 	nfs       *nfs.Door
 	door      *nlm.Door      // nil: clients cannot lock files
-	datagrams *oncrpc.Server // of the small programs, on the port of NFS; nil: none
-	relayed   *oncrpc.Server // of the calls that other nodes pass on; nil: none
+	datagrams *oncrpc.Server // serves MOUNT, NLM and NSM over UDP; may be nil
+	relayed   *oncrpc.Server // serves the NLM and NSM calls that other nodes forward; may be nil
 	ports     *forward.PortMapper
 }
 
-// openNFSLocks reserves the locks that clients had when the server ended. Doors that lock files
-// are to be opened after it.
+// openNFSLocks reserves the locks that clients held when the server stopped, so that they can reclaim them. It
+// must run before other doors that lock files open.
 func (s *server) openNFSLocks(d *nfs.Door, c *config.NFS) (*nfsLocks, error) {
 	x := &nfsLocks{s: s, c: c, nfs: d}
 	if !c.Locks {
@@ -49,7 +49,8 @@ func (s *server) openNFSLocks(d *nfs.Door, c *config.NFS) (*nfsLocks, error) {
 	return x, err
 }
 
-// find is of nlm.Options. A client has the number that its volume had when it was mounted, and locks must know a volume by one.
+// find implements nlm.Options.Find. A filehandle has the id that its volume had at mount time, which a move
+// changes. Locks need one id per volume, so find returns the original one.
 func (x *nfsLocks) find(ctx context.Context, r *oncrpc.Request, filehandle []byte) (vfs.FS, fsapi.VolumeID, fsapi.Ino, error) {
 	fs, id, ino, err := x.nfs.Find(ctx, r, filehandle)
 	return fs, x.s.store.Volumes.Numbers.Original(id), ino, err
@@ -62,8 +63,8 @@ func (x *nfsLocks) programs() []oncrpc.Program {
 	return x.door.Programs()
 }
 
-// start lets clients find the programs, once NFS listens at an address. Without it they can
-// still mount, if they know the port: what fails is only logged.
+// start registers the programs with rpcbind once NFS listens, and starts the lock manager. Failures are only
+// logged, because clients that know the port can still mount.
 func (x *nfsLocks) start(ctx context.Context, nfsAddr net.Addr) {
 	at := netip.MustParseAddrPort(nfsAddr.String())
 	c := x.c
@@ -77,7 +78,7 @@ func (x *nfsLocks) start(ctx context.Context, nfsAddr net.Addr) {
 		var taken map[uint32]func(netip.AddrPort)
 		if x.door != nil {
 			taken = map[uint32]func(netip.AddrPort){
-				wire.MonitorProgram: x.door.UseMonitor, // the machine's own does what the door's would
+				wire.MonitorProgram: x.door.UseMonitor, // use the host's status monitor instead of the door's
 				wire.Program:        x.displaced,
 			}
 		}
@@ -93,8 +94,7 @@ func (x *nfsLocks) start(ctx context.Context, nfsAddr net.Addr) {
 	}
 }
 
-// openDatagrams serves the small programs by UDP, too: status monitors use nothing else. NFS
-// itself is better off without.
+// openDatagrams serves MOUNT, NLM and NSM over UDP, which status monitors require. NFS itself stays on TCP.
 func (x *nfsLocks) openDatagrams(at netip.AddrPort) (netip.AddrPort, bool) {
 	c, err := net.ListenPacket("udp", at.String())
 	if err != nil { // the port is taken: any other will do
@@ -114,7 +114,7 @@ func (x *nfsLocks) openDatagrams(at netip.AddrPort) (netip.AddrPort, bool) {
 	x.datagrams.ServePacket(c)
 	udp := netip.MustParseAddrPort(c.LocalAddr().String())
 	if x.door != nil && !udp.Addr().IsUnspecified() && !udp.Addr().IsLoopback() {
-		// The machine's status monitor calls nowhere else.
+		// The host's status monitor sends its callbacks only to the loopback address.
 		loopback := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), udp.Port())
 		if c, err = net.ListenPacket("udp", loopback.String()); err == nil {
 			x.datagrams.ServePacket(c)
@@ -125,8 +125,8 @@ func (x *nfsLocks) openDatagrams(at netip.AddrPort) (netip.AddrPort, bool) {
 	return udp, true
 }
 
-// displaced says that clients find another lock manager of this machine, or that they do not any
-// more. A kernel has one while it has NFS mounted with locks.
+// displaced logs that another lock manager has taken the NLM registration or, if by is invalid, has released it.
+// The kernel runs one while it has an NFS mount with locking.
 func (x *nfsLocks) displaced(by netip.AddrPort) {
 	if by.IsValid() {
 		x.s.log.Warn("clients of NFS cannot lock files: this machine has another lock manager. If that is its kernel's, unmount what it has mounted by NFS, or mount that with nolock", "at", by)
@@ -135,7 +135,7 @@ func (x *nfsLocks) displaced(by netip.AddrPort) {
 	x.s.log.Info("clients of NFS can lock files again")
 }
 
-// close ends the programs, and notes which locks clients have.
+// close stops the programs, and records the clients' locks.
 func (x *nfsLocks) close(ctx context.Context) error {
 	errs := []error{x.ports.Close(ctx)}
 	for _, srv := range []*oncrpc.Server{x.datagrams, x.relayed} {

@@ -27,9 +27,9 @@ import (
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
-// doorHost is what a door needs of the server that runs it: the leader of a term, or any node.
+// doorHost holds the dependencies of a door, so that the leader and other nodes open doors with the same code.
 type doorHost struct {
-	cfg      *config.Config // that the door opens with
+	cfg      *config.Config // the configuration at the time of opening
 	live     *config.Live
 	log      *slog.Logger
 	clock    clock.Clock
@@ -42,7 +42,7 @@ type doorHost struct {
 	node     *gateway.Node // nil: the volumes are local
 
 	certs *certs.Set
-	// ports opens the port of a door; nil if its section of the configuration wants none.
+	// ports opens the port of a door. It returns nil if the door is off.
 	ports func(section string, c *config.Config) (net.Listener, error)
 }
 
@@ -63,8 +63,8 @@ func (s *server) host(c *config.Config) *doorHost {
 	}
 }
 
-// listenWeb opens the port of an HTTP door; l is nil if the door is off. urls tells where clients reach it at the
-// time of the call, the best first and without a path.
+// listenWeb opens the port of an HTTP door; l is nil if the door is off. urls returns the door's current base
+// URLs, the preferred one first.
 func (h *doorHost) listenWeb(section, certFile, keyFile string) (l net.Listener, secure *tls.Config, urls func() []string, err error) {
 	if l, err = h.listen(section); l == nil || err != nil {
 		h.certs.Forget(section)
@@ -87,7 +87,7 @@ type nodeOpener struct {
 	open    func(context.Context, *doorHost) (door, error)
 }
 
-// nodeOpeners are the doors that every trusted node runs. The proxy forwards the clients of one that fails.
+// nodeOpeners lists the doors of every trusted node. If one fails to open, its clients are proxied to the leader.
 func nodeOpeners() []nodeOpener {
 	return []nodeOpener{
 		{"rest", openNodeRest}, {"s3", openNodeS3}, {"webdav", openNodeWebDAV},
@@ -99,7 +99,7 @@ func nodeOpeners() []nodeOpener {
 func serveNode(ctx context.Context, l *agent.Agent) {
 	gateway.Run(ctx, gateway.Options{
 		Number: l.Number(), Name: l.Name(), Config: l.Settings.Live.Now, Dir: l.Dir, Proxy: l.Proxy(), Reads: l.Reads, Ready: l.Ready,
-		Trusted: l.Trusted, StoreKey: l.StoreKey, DialSession: l.DialSession, Patient: patient, Clock: l.Clock, Log: l.Log,
+		Trusted: l.Trusted, StoreKey: l.StoreKey, DialSession: l.DialSession, Patient: mustWaitForLeader, Clock: l.Clock, Log: l.Log,
 		Open: func(ctx context.Context, n *gateway.Node) gateway.Doors { return openNodeDoors(ctx, l, n) },
 	})
 }
@@ -112,7 +112,7 @@ func openNodeDoors(ctx context.Context, l *agent.Agent, n *gateway.Node) gateway
 				cfg: c, live: l.Settings.Live, log: l.Log, clock: l.Clock, storeKey: n.StoreKey, volumes: n.Volumes,
 				users: n.Users, tokens: n.Tokens, access: n.Access, audit: n.Audit, node: n, ports: n.Listen, certs: l.Settings.Certificates,
 			})
-			if err == nil || c.Shares(o.section) && !errors.Is(err, fsapi.NotSupported) { // which is a problem, and is tried again
+			if err == nil || c.Shares(o.section) && !errors.Is(err, fsapi.NotSupported) { // doorSet reports and retries this error
 				return d, err
 			}
 			l.Log.Warn("this node forwards the clients of a door to the leader", "door", o.section, "err", err)
@@ -138,7 +138,7 @@ type webDoor struct{ *httpdoor.Server }
 
 func (webDoor) Announce(*banner.Printer) {}
 
-// newLeases begins to keep track of the nodes that serve clients. The stack's loops must be running.
+// newLeases starts tracking the nodes that serve clients. The stack's loops must be running.
 func (s *server) newLeases() {
 	if s.term == nil {
 		return
@@ -154,10 +154,10 @@ func (s *server) newLeases() {
 	s.stack.nodes.Serving.Set(s.leases.Serving)
 }
 
-// openCatalog lets nodes ask for their leases.
+// openCatalog opens the endpoint at which other nodes obtain their leases to serve clients.
 func openCatalog(_ context.Context, s *server, _ *config.Config) (door, error) {
 	if s.leases == nil {
-		return nil, nil //nolint:nilnil // as opener has it
+		return nil, nil //nolint:nilnil // the door is off
 	}
 	return webDoor{s.leases.Serve(s.gates.Add(gateway.Gate, forward.NewForwardedGate(&net.TCPAddr{})), s.log)}, nil
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The NFS, NBD and 9P doors of a node serve its TCP ports. The leader's own doors keep the sockets in the data directory, the
-// lock manager, and what NFS serves by UDP.
+// The NFS, NBD and 9P doors of a cluster node serve its TCP ports. The sockets in the data directory, the lock
+// manager and the UDP services of NFS stay with the leader's own doors.
 
-// nlmGate is where nodes pass the calls of NLM and NSM to the leader.
+// nlmGate names the listener to which nodes forward NLM and NSM calls on the leader.
 const nlmGate = forward.NodeGate + "nlm"
 
-// patient is gateway.Options.Patient. NBD and 9P have no answer that has a client try again, and a file system on a
-// disk that returns an error goes read-only.
-func patient(ctx context.Context) bool {
+// mustWaitForLeader reports whether a call must block instead of failing while there is no leader. NBD and 9P have
+// no "try again" reply, and a file system whose block device returns an error goes read-only.
+func mustWaitForLeader(ctx context.Context) bool {
 	door := vfs.CallerOf(ctx).Door
 	return door == "nbd" || door == "9p"
 }
@@ -59,7 +59,7 @@ func openNodeNFS(_ context.Context, h *doorHost) (door, error) {
 	return &nodeNFS{srv, d, locks}, nil
 }
 
-// Shutdown ends the calls under way, and makes durable what clients wrote.
+// Shutdown ends the running calls, and makes the clients' writes durable.
 func (d *nodeNFS) Shutdown(ctx context.Context) error {
 	defer d.locks.Close()
 	return errors.Join(d.Server.Shutdown(ctx), d.door.Close())

@@ -17,8 +17,8 @@ import (
 )
 
 // OpenOffline implements recovery.Opener.
-func OpenOffline(ctx context.Context, cfg config.Config, log *slog.Logger, asked keyring.KEK) (*store.Store, func(context.Context) error, error) {
-	s, err := openStack(ctx, nil, cfg, log, datadir.OpenExisting, asked)
+func OpenOffline(ctx context.Context, cfg config.Config, log *slog.Logger, prompt keyring.KEK) (*store.Store, func(context.Context) error, error) {
+	s, err := openStack(ctx, nil, cfg, log, datadir.OpenExisting, prompt)
 	if err != nil {
 		return nil, nil, err
 	}

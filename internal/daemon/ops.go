@@ -24,7 +24,7 @@ import (
 	"github.com/strakefs/strake/internal/store/recovery"
 )
 
-// newMonitors makes the parts of health that the store's hooks refer to before it is open.
+// newMonitors allocates the metrics and notices early, because the store's hooks refer to them before it opens.
 func (s *stack) newMonitors() { s.metrics, s.notices = new(health.Metrics), new(health.Notices) }
 
 // openOps wires administration, drills and metrics. It is the last step of opening a stack.

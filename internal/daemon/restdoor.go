@@ -45,7 +45,7 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 	s.background("binding of links", s.store.Shares.BindAll)
 	s.background("links that follow saves", s.store.Shares.FollowSaves)
 	s.background("links in further groups", s.store.Shares.FollowGroups(&s.stack.routes.Feeds))
-	own, err := s.listenOwn()
+	own, err := s.listenSocket()
 	if err != nil {
 		return nil, err
 	}
@@ -80,9 +80,9 @@ func openNodeRest(_ context.Context, h *doorHost) (door, error) {
 	return webDoor{d.Serve(l, false, secure)}, nil
 }
 
-// listenOwn is where this machine's administrator comes.
-func (s *server) listenOwn() (*forward.Gate, error) {
-	if s.term != nil { // the node listens
+// listenSocket returns the listener for the administrative socket in the data directory.
+func (s *server) listenSocket() (*forward.Gate, error) {
+	if s.term != nil { // the agent owns the socket, and forwards its connections
 		return forward.NewForwardedGate(&net.UnixAddr{Net: "unix", Name: s.store.Dir.Socket()}), nil
 	}
 	l, err := stream.ListenSocket(s.store.Dir.Socket())
@@ -112,8 +112,8 @@ func openRest(_ context.Context, s *server, c *config.Config) (door, error) {
 	case discovery.Beyond(d.listen):
 		s.log.Warn("the REST door listens beyond this machine without TLS: whoever is on the way can read tokens and data (tls.mode)", "listen", d.listen)
 	}
-	if s.pages.console.Load() == nil || s.pages.with != c.Console {
-		s.pages.with = c.Console
+	if s.pages.console.Load() == nil || s.pages.cfg != c.Console {
+		s.pages.cfg = c.Console
 		s.pages.console.Store(s.newConsole(&c.Console))
 	}
 	d.Server = s.rest.Serve(tcp, false, secure)
@@ -127,7 +127,7 @@ func (d *restDoor) Announce(p *banner.Printer) {
 	p.Line("rest    %s/v1 (described at /v1/openapi.json, metrics at /metrics)", d.url)
 }
 
-// restAddress is that of the REST door on the network; listen is "" while there is none.
+// restAddress returns the scheme and address of the REST door's TCP listener, or empty strings without one.
 func (s *server) restAddress() (scheme, listen string) {
 	for _, d := range s.doors.list() {
 		if d, ok := d.(*restDoor); ok {
@@ -146,10 +146,10 @@ func (s *server) restURLs() []string {
 	return discovery.URLs(scheme, listen, s.certs.Names("rest")...)
 }
 
-// pages are the web console of the REST door, which its settings replace.
+// pages implements rest.Console by delegating to the current web console, which a change of settings replaces.
 type pages struct {
 	console atomic.Pointer[admin.Console] // nil: the door was never on the network
-	with    config.Console                // belongs to openRest
+	cfg     config.Console                // the console's settings; used only by openRest
 	links   *admin.SignInLinks
 
 	thumbnails *thumbnail.Maker

@@ -25,10 +25,10 @@ import (
 
 // s3Door is the S3 door with its address.
 type s3Door struct {
-	server   *s3.Server // not embedded: no successor may serve while this door has requests, so it is no retirer
+	server   *s3.Server // not embedded, to hide Retire: no successor may serve while requests still run here
 	urls     func() []string
 	listen   string
-	endLoops func() // and waits for them, unless the store is about to
+	endLoops func() // cancels the lifecycle and webhook loops; waits for them unless the server is stopping
 }
 
 func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
@@ -46,7 +46,7 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	o := h.s3Options()
-	o.VolumeNames, o.RemoteBuckets, o.SetRetention, o.IsEncrypted = vols.otherVolumes, vols.away, vols.retain, vols.encrypted
+	o.VolumeNames, o.RemoteBuckets, o.SetRetention, o.IsEncrypted = vols.otherVolumes, vols.remoteBuckets, vols.retain, vols.encrypted
 	o.Tiers, o.WebIdentity, o.Groups, o.BucketVolumes = s.stack.admin.Tiers, s.stack.admin.SignIn.Session, &s.stack.routes.Feeds, s.stack.admin.Buckets
 	o.Webhooks, o.Feed, o.Cursors, o.Replicated = hooks, s.store.Volumes.Feed(), s.store.Meta, s.term != nil
 	o.Health = func(ctx context.Context, p httpdoor.Probe) error {
@@ -64,7 +64,8 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 	}
 	s.background("loops of S3", func(context.Context) error { loops.Wait(); return nil })
 	return &s3Door{d.Serve(l, secure), urls, l.Addr().String(), func() {
-		// At a stop they may be waiting for mounts to come back, until the session door closes after this one.
+		// At a stop, the loops may be waiting for mounts to reconnect, until the session door closes after this one. The
+		// store waits for them then.
 		if cancel(); s.ready.Load() {
 			loops.Wait()
 		}
@@ -104,7 +105,7 @@ func (d *s3Door) Announce(p *banner.Printer) {
 	p.Line("s3      %s (path-style; buckets are the directories at the root)", d.urls()[0])
 }
 
-// bucketVolumes answers what the S3 door asks of volumes beyond their files.
+// bucketVolumes implements the S3 door's callbacks about volumes, including those in other metadata groups.
 type bucketVolumes struct {
 	cfg     *config.Config
 	keys    *keyring.Keyring
@@ -113,7 +114,7 @@ type bucketVolumes struct {
 	moves   *move.Mover
 }
 
-// hooks are the webhooks of the configuration.
+// hooks returns the configured webhooks with their tokens.
 func (n *bucketVolumes) hooks() (map[string]s3.Webhook, error) {
 	hooks := map[string]s3.Webhook{}
 	for _, w := range n.cfg.Webhooks {
@@ -130,7 +131,7 @@ func (n *bucketVolumes) hooks() (map[string]s3.Webhook, error) {
 	return hooks, nil
 }
 
-// otherVolumes are the names of all volumes but the default one.
+// otherVolumes lists the local volumes, except the default one and those that are still being moved here.
 func (n *bucketVolumes) otherVolumes() (names []string) {
 	for _, v := range n.volumes.All() {
 		if name := v.Name(); name != "" && name != n.cfg.Volume.Name && !n.moves.Incoming(name) {
@@ -140,7 +141,7 @@ func (n *bucketVolumes) otherVolumes() (names []string) {
 	return names
 }
 
-// retain sets what holds a file of a volume.
+// retain sets a file's retention and legal hold.
 func (n *bucketVolumes) retain(ctx context.Context, volume string, ino fsapi.Ino, r policy.Retained, override policy.Override) error {
 	if l := n.routes.Named(volume); l != nil {
 		return l.Retain(ctx, ino, r, override)
@@ -165,8 +166,9 @@ func (n *bucketVolumes) encrypted(volume string) bool {
 	return err == nil && c != fsapi.CipherNone
 }
 
-// away is of s3.Options. Of a group that does not answer the buckets are listed as they were made.
-func (n *bucketVolumes) away(ctx context.Context) (list []s3.RemoteBucket) {
+// remoteBuckets implements s3.Options.RemoteBuckets. If a group is unreachable, its buckets are listed as they
+// were at their creation.
+func (n *bucketVolumes) remoteBuckets(ctx context.Context) (list []s3.RemoteBucket) {
 	if n.routes.Empty() {
 		return nil
 	}

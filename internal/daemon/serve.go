@@ -43,41 +43,41 @@ const doorGrace = 2 * time.Second
 type server struct {
 	stack *stack
 	store *store.Store                // of stack
-	cfg   *config.Config              // of store: the server's own, without the shared settings
-	live  *config.Live                // with them
+	cfg   *config.Config              // the local configuration, without the shared settings
+	live  *config.Live                // the effective configuration, with the shared settings
 	open  atomic.Pointer[store.Store] // store, for goroutines that may run before it is open
 	log   *slog.Logger
 	term  *agent.Term // nil: no other node can lead
 
 	part *agent.Part // nil: see newStack
 
-	restarting  chan struct{} // closed when the server is to end, and the process to start again in its new role
+	restarting  chan struct{} // closed to stop this server and start another in the node's new role
 	restartOnce sync.Once
 
-	mounts   *mounts.Table
-	remount  []mounts.Request // of the server that this one restarts
-	lasting  *agent.Mounts    // of the process, which survive this server
-	doors    doorSet
-	gates    *forward.Gates // of the doors
-	audit    *audit.Log     // nil: off
-	certs    *certs.Set     // of all doors
-	cluster  *leader.Server
-	leases   *gateway.Leases // of the nodes that serve clients; nil without a term
-	dav      *webdav.Door
-	commands *leader.Commands // nil: none are recorded
-	rest     *rest.Door
-	pages    pages
-	first    iam.AccessKey // that was made at this start; its Secret is empty otherwise
-	ready    atomic.Bool
-	served   atomic.Bool // it was ready once
-	ended    atomic.Bool // everything is closed
+	mounts        *mounts.Table
+	remount       []mounts.Request // mounts to restore from before a restart
+	processMounts *agent.Mounts    // mounts that outlive this server
+	doors         doorSet
+	gates         *forward.Gates // the doors' listeners
+	audit         *audit.Log     // nil: off
+	certs         *certs.Set     // shared by all doors
+	cluster       *leader.Server
+	leases        *gateway.Leases // of the nodes that serve clients; nil without a term
+	dav           *webdav.Door
+	commands      *leader.Commands // nil: none are recorded
+	rest          *rest.Door
+	pages         pages
+	first         iam.AccessKey // zero unless this start has created the first user
+	ready         atomic.Bool
+	served        atomic.Bool // the server has been ready at least once
+	ended         atomic.Bool // everything is closed
 }
 
-// Serve runs the server until ctx ends, which is a clean stop: it waits until all is
-// stored, however long, and says what it waits for. again gets a value whenever a
-// person asks for the end once more. Where that person was told what would be lost, the
-// error says what is lost; the process must end then, as nothing has been closed. Serve
-// prints to out what a person needs, ending with one line that starts with "ready".
+// Serve runs the server until ctx ends, and then stops cleanly: it waits without limit until all writes are
+// stored, and logs what it waits for. It prints a banner to out, whose last line starts with "ready".
+//
+// again receives a value for each further Ctrl-C. If one arrives after the unsaved data has been reported, Serve
+// gives up and returns an error that describes the loss. The process must then exit, as nothing has been closed.
 func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io.Writer) error {
 	log, err := telemetry.NewLogger(os.Stderr, cfg.Log.Level, cfg.Log.Format)
 	if err != nil {
@@ -88,15 +88,15 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 
 	defer client.EndRestart(cfg.Data.Dir)
 	memory.PaceGC(ctx)
-	if cfg.Scale() >= 1 { // each slot keeps buffers of its own
+	if cfg.Scale() >= 1 { // not on a small machine: each extra processor keeps its own buffers
 		host.AddSpareProcs()
 	}
 	var remount []mounts.Request
-	lasting := agent.NewMounts(&cfg, log, again)
-	return lasting.During(ctx, func(ctx context.Context) error {
+	processMounts := agent.NewMounts(&cfg, log, again)
+	return processMounts.During(ctx, func(ctx context.Context) error {
 		for {
 			node := agent.NewHost(cfg, log, servePart)
-			err := serveOnce(ctx, again, cfg, log, out, node.Part(0), lasting, &remount)
+			err := serveOnce(ctx, again, cfg, log, out, node.Part(0), processMounts, &remount)
 			if !errors.Is(err, datadir.ErrRestart) {
 				return errors.Join(err, node.Exit())
 			}
@@ -109,16 +109,16 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 
 // servePart implements agent.ServePart.
 func servePart(ctx context.Context, cfg config.Config, log *slog.Logger, p *agent.Part) error {
-	lasting := agent.NewMounts(&cfg, log, nil)
-	return lasting.During(ctx, func(ctx context.Context) error {
-		return serveOnce(ctx, nil, cfg, log, io.Discard, p, lasting, new([]mounts.Request))
+	processMounts := agent.NewMounts(&cfg, log, nil)
+	return processMounts.During(ctx, func(ctx context.Context) error {
+		return serveOnce(ctx, nil, cfg, log, io.Discard, p, processMounts, new([]mounts.Request))
 	})
 }
 
-// serveOnce serves as what the data directory says that this process is. remount are the mounts to
-// bring back, and then those for the next call.
+// serveOnce runs in the role that the data directory records: as a cluster agent, or as a standalone server. It
+// restores the mounts in *remount. With datadir.ErrRestart, it leaves there the mounts for the next call.
 func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer,
-	p *agent.Part, lasting *agent.Mounts, remount *[]mounts.Request) error {
+	p *agent.Part, processMounts *agent.Mounts, remount *[]mounts.Request) error {
 	if l, err := agent.New(cfg, log, p); l != nil || err != nil {
 		if err != nil {
 			return err
@@ -126,7 +126,7 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 		if cfg.Group == 0 {
 			l.Doors = func(ctx context.Context) { serveNode(ctx, l) }
 		}
-		l.Mounts = lasting
+		l.Mounts = processMounts
 		return l.Run(ctx, again, out, func(ctx context.Context, p *agent.Part) (closed bool, err error) {
 			s := newServer(log, p)
 			err = s.serve(ctx, again, cfg, out)
@@ -134,12 +134,12 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 		})
 	}
 	s := newServer(log, p)
-	s.remount, s.lasting = *remount, lasting
+	s.remount, s.processMounts = *remount, processMounts
 	err := s.serve(ctx, again, cfg, out)
 	if s.ended.Load() {
 		defer s.cluster.Close()
 	}
-	if cfg.Group == 0 && s.ended.Load() { // after the doors, which save to further groups
+	if cfg.Group == 0 && s.ended.Load() { // other groups stop after the doors, which flush writes to them
 		if lost := p.Host.Stop(again); lost != nil {
 			return lost
 		}
@@ -167,8 +167,8 @@ func (s *server) background(name string, loop func(context.Context) error) {
 	s.store.Run(s.store.Context(), name, loop)
 }
 
-// restart ends the server, after the caller has got its answer, and has the process start again in
-// the role that the data directory now calls for.
+// restart stops the server after a delay that lets the current request be answered. Serve then starts again in the
+// role that the data directory now records.
 func (s *server) restart() {
 	s.restartOnce.Do(func() {
 		if s.term == nil { // a voter keeps its socket
@@ -178,7 +178,7 @@ func (s *server) restart() {
 	})
 }
 
-// serve runs the server, and lets people end it before all is saved.
+// serve calls run under a shutdownWatch, which lets the user abandon a stop that cannot finish.
 func (s *server) serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io.Writer) error {
 	stopped := make(chan error, 1)
 	go func() {
@@ -189,7 +189,7 @@ func (s *server) serve(ctx context.Context, again <-chan struct{}, cfg config.Co
 	return (&shutdownWatch{log: s.log, unsaved: s.unsaved, giveUp: s.giveUp}).wait(ctx, stopped, again)
 }
 
-// run is Serve without its end before all is saved.
+// run opens the stack and serves until a stop, a restart or the end of the term. It then shuts down cleanly.
 func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err error) {
 	mode := datadir.OpenOrCreate
 	if cfg.Engine.ReadOnly {
@@ -206,9 +206,9 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 	s.stack.nodes.OnStepDown(s.restart)
 	s.store.Drives.Guard.OnRestart(s.restart)
 	s.mounts = s.newMounts()
-	life, end := context.WithCancel(ctx) // of what goes on until the shutdown
+	runCtx, end := context.WithCancel(ctx) // for work that must end before the shutdown
 	defer end()
-	if err := s.start(life, out); err != nil {
+	if err := s.start(runCtx, out); err != nil {
 		end()
 		return errors.Join(err, s.shutdown())
 	}
@@ -224,14 +224,14 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 		}
 	case <-s.restarting:
 		err = datadir.ErrRestart
-	case <-over: // clients have what was not stored, and bring it to the next leader
+	case <-over: // clients replay their unsynced writes to the next leader
 		s.log.Warn("stepping down as leader")
 	}
 	end()
 	return errors.Join(err, s.shutdown())
 }
 
-// start starts the loops, then the doors, then says that all is ready.
+// start starts the loops, opens the doors, and reports readiness.
 func (s *server) start(ctx context.Context, out io.Writer) error {
 	if err := s.stack.start(ctx); err != nil {
 		return err
@@ -265,7 +265,8 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	if err := s.doors.open(ctx, s.live); err != nil {
 		return err
 	}
-	s.background("look at exports", func(ctx context.Context) error { s.warnOfExports(ctx, s.live.Now()); return nil }) // it waits for mounts to come back
+	// The check runs in the background, because its lookups block until mounts have reconnected.
+	s.background("look at exports", func(ctx context.Context) error { s.warnOfExports(ctx, s.live.Now()); return nil })
 	if s.writes() && s.live.Now().Group == 0 {
 		s.background("mark exports", s.markExports)
 	}
@@ -294,7 +295,7 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// ownsProcess reports whether the server runs below neither an agent nor another group.
+// ownsProcess reports whether this is the top-level server: that of group 0, and not run by a cluster agent.
 func (s *server) ownsProcess() bool { return s.term == nil && s.cfg.Group == 0 }
 
 // writes reports whether the server may change its store.
@@ -303,11 +304,11 @@ func (s *server) writes() bool {
 	return s.store.Follower == nil && !g.ReadOnly() && g.Hold() == nil
 }
 
-// openAudit opens the log of what people do; nil where there is to be none.
+// openAudit opens the audit log. It returns nil if auditing is off.
 func (s *server) openAudit() (*audit.Log, error) {
 	c := &s.cfg.Users
 	if c.Audit == "off" {
-		return nil, nil //nolint:nilnil // nil keeps nothing
+		return nil, nil //nolint:nilnil // a nil log discards events
 	}
 	if u := s.stack.uplink; u != nil {
 		return audit.Forwarding(audit.Options{Clock: s.store.Clock}, u.Audit), nil
@@ -331,7 +332,8 @@ func (s *server) firstToken(ctx context.Context) (string, error) {
 	return t.Secret, s.store.Meta.Sync(ctx)
 }
 
-// mayServe is isReady for those who send clients elsewhere: also while changes are refused.
+// mayServe is the readiness check for load balancers. Unlike isReady, it also fails while changes are refused, or
+// while a door or another metadata group is not ready.
 func (s *server) mayServe() error {
 	if err := s.storeServes(); err != nil || s.cfg.Group != 0 {
 		return err
@@ -339,7 +341,7 @@ func (s *server) mayServe() error {
 	return cmp.Or(s.live.Trouble(), s.stack.part.Host.Ready(), s.stack.groups.Ready())
 }
 
-// storeServes is mayServe without the doors of this node.
+// storeServes checks that the server is ready, and that its metadata is writable and undamaged.
 func (s *server) storeServes() error {
 	if err := s.isReady(); err != nil {
 		return err
@@ -363,9 +365,8 @@ func (s *server) isReady() error {
 	return s.mounts.Check()
 }
 
-// feedWatchdog sends keep-alives to the service manager for as long as the metadata engine, the
-// doors and the HTTP server answer. None of them waits for a drive or a client to do so, and an
-// error is an answer, too.
+// feedWatchdog sends keep-alives to the service manager as long as the metadata engine, the doors and the HTTP
+// server respond. The probes detect only hangs: none waits for a drive or a client, and their errors are ignored.
 func (s *server) feedWatchdog(ctx context.Context) {
 	own := client.Dial("", "", s.store.Dir.Path)
 	sdnotify.FeedWatchdog(ctx, s.log, func(ctx context.Context) {

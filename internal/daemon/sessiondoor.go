@@ -29,15 +29,14 @@ import (
 // leader, which no longer answers.
 const failoverGrace = 2 * session.ReclaimTimeout
 
-// openSessions makes the server of clients that have a volume mounted on other machines. Those that
-// were connected before a restart are still in it.
+// openSessions creates the session server for remote mounts, and loads the sessions from before the restart.
 func (s *server) openSessions(ctx context.Context) error {
 	n := s.store
 	key := hmac.New(sha256.New, n.Keys.StoreKey())
 	key.Write([]byte("tickets of sessions"))
 	o := session.Options{
 		Volume: n.Volumes.ForSession, VolumeByID: n.Volumes.ForSessionOf, Records: n.Meta, Key: key.Sum(nil), Version: api.Version(), OnGraceEnd: n.Volumes.EndGrace,
-		VolumeName: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.guests.Yield, MemoryScale: n.Config.Scale(), Clock: n.Clock, Log: n.Log,
+		VolumeName: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.writers.Yield, MemoryScale: n.Config.Scale(), Clock: n.Clock, Log: n.Log,
 	}
 	if s.term != nil {
 		o.ConfirmLeadership, o.ReclaimTimeout, o.Staging = s.term.Engine.BeginRequest, failoverGrace, s.stack.staging
@@ -51,18 +50,17 @@ func (s *server) openSessions(ctx context.Context) error {
 	return nil
 }
 
-// sessionDoor is the door of clients that have a volume mounted by `strake mount --server`. They come through the REST
-// door.
+// sessionDoor serves the mounts of 'strake mount --server'. Their connections are HTTP upgrades at the REST door.
 type sessionDoor struct {
 	s   *server
 	srv *session.Server
 }
 
-// openSessionDoor lets clients come back, before any other door shows the volumes.
+// openSessionDoor lets clients reclaim their sessions. It runs before the other file protocols open.
 func openSessionDoor(_ context.Context, s *server, _ *config.Config) (door, error) {
 	srv := s.store.Sessions.Load()
 	if srv == nil {
-		return nil, nil //nolint:nilnil // as opener has it
+		return nil, nil //nolint:nilnil // a read-only follower has no sessions
 	}
 	srv.Begin()
 	return &sessionDoor{s, srv}, nil
@@ -108,14 +106,14 @@ func (d *sessionDoor) FreeLocks(client string) (int, bool) {
 	return locks, d.srv.Disconnect(host) > 0
 }
 
-// sessionEndpoints are where clients connect.
+// sessionEndpoints returns the routes that open and list mount sessions.
 func (s *server) sessionEndpoints() []rest.Endpoint {
 	list := rest.JSON(apiv1.ListClients, rest.RoleRead, s.listClients)
 	return slices.Concat(tokenMountEndpoints(s.store.Tokens, s.serveMount), []rest.Endpoint{list},
 		userMountEndpoints(s.store.Users, func() (api.Cluster, error) { return s.stack.nodes.Describe() }, s.serveMount))
 }
 
-// tokenMountEndpoints are where mounts with a token connect. take takes a connection over.
+// tokenMountEndpoints returns the routes for mounts that use a token. take becomes the owner of each connection.
 func tokenMountEndpoints(t *tokens.Table, take func(context.Context, net.Conn, *access.Principal, bool)) []rest.Endpoint {
 	serve := func(readOnly bool) func(context.Context, net.Conn) error {
 		return func(ctx context.Context, conn net.Conn) error {
@@ -130,7 +128,7 @@ func tokenMountEndpoints(t *tokens.Table, take func(context.Context, net.Conn, *
 	}
 }
 
-// serveMount takes over the connection of a mount, and returns at once. who is session.Client.Principal.
+// serveMount takes over the connection of a mount, and returns at once. who is nil on the local socket.
 func (s *server) serveMount(ctx context.Context, conn net.Conn, who *access.Principal, readOnly bool) {
 	srv := s.store.Sessions.Load()
 	if srv == nil {
@@ -148,7 +146,7 @@ func (s *server) serveMount(ctx context.Context, conn net.Conn, who *access.Prin
 	}()
 }
 
-// listClients lists who uses the volumes from where.
+// listClients lists the mounts of all doors and metadata groups.
 func (s *server) listClients(ctx context.Context, _ api.Empty) (api.Clients, error) {
 	out := api.Clients{Clients: []api.Client{}}
 	if srv := s.store.Sessions.Load(); srv != nil {
@@ -176,7 +174,7 @@ func (s *server) listClients(ctx context.Context, _ api.Empty) (api.Clients, err
 	return out, nil
 }
 
-// refuseConnected protects a volume that clients have mounted (fsapi.Busy).
+// refuseConnected returns fsapi.Busy if a remote client has the volume mounted.
 func (s *server) refuseConnected(ctx context.Context, volume string) error {
 	srv := s.store.Sessions.Load()
 	v, err := s.store.Volumes.Get(volume)
@@ -190,12 +188,13 @@ func (s *server) refuseConnected(ctx context.Context, volume string) error {
 	return nil
 }
 
-// mountToken returns a function that notes the token of a request that the REST door has admitted. A request without one came by the local socket.
+// mountToken returns a hook that stores the principal of an authorized request's token in the context. A request
+// without a token has come through the local socket.
 func mountToken(t *tokens.Table) func(*http.Request) (context.Context, error) {
 	return func(r *http.Request) (context.Context, error) {
 		ctx := r.Context()
 		_, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-		if token == "" && len(r.Header["Cookie"]) == 0 { // a session of the console does not mount
+		if token == "" && len(r.Header["Cookie"]) == 0 { // a console cookie must not pass as the local socket
 			return ctx, nil
 		}
 		c, err := t.Authenticate(ctx, strings.TrimSpace(token))

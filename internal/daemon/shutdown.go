@@ -21,18 +21,17 @@ import (
 // firstReport is when a shutdown first logs what it waits for.
 const firstReport = 3 * time.Second
 
-// shutdownWatch logs what a shutdown waits for, and decides when a person may end it although
-// data is unsaved: only by asking again after having been told what would be lost.
+// shutdownWatch logs what a shutdown waits for, and decides when the user may abandon it. Unsaved data is given up
+// only on a Ctrl-C that comes at least agent.ConfirmDelay after the first report.
 type shutdownWatch struct {
-	log     *slog.Logger
-	unsaved func() health.Unsaved
-	giveUp  func() error
-	told    time.Time // when the loss was first logged; zero: not yet
+	log      *slog.Logger
+	unsaved  func() health.Unsaved
+	giveUp   func() error
+	warnedAt time.Time // when the first report was logged; zero before that
 }
 
-// wait returns when the server has stopped, with its error, or when a person gives
-// up what is not saved. again has a value for each time that somebody asks, after
-// the first.
+// wait returns the server's error once it has stopped, or the error of giveUp if the user abandons the stop. again
+// receives a value for each Ctrl-C after the stop began.
 func (p *shutdownWatch) wait(ctx context.Context, stopped <-chan error, again <-chan struct{}) error {
 	select {
 	case err := <-stopped:
@@ -45,7 +44,7 @@ func (p *shutdownWatch) wait(ctx context.Context, stopped <-chan error, again <-
 		case err := <-stopped:
 			return err
 		case <-again:
-			if !p.told.IsZero() && clock.Real.Now().Sub(p.told) >= agent.ConfirmDelay {
+			if !p.warnedAt.IsZero() && clock.Real.Now().Sub(p.warnedAt) >= agent.ConfirmDelay {
 				return p.giveUp()
 			}
 		case <-next:
@@ -55,7 +54,7 @@ func (p *shutdownWatch) wait(ctx context.Context, stopped <-chan error, again <-
 	}
 }
 
-// report logs what the stop waits for. A person was told only if it could be written.
+// report logs what the stop waits for. The user counts as warned only if the log write succeeded.
 func (p *shutdownWatch) report() {
 	now := clock.Real.Now()
 	r := slog.NewRecord(now, slog.LevelWarn, "", 0)
@@ -71,15 +70,15 @@ func (p *shutdownWatch) report() {
 	if u.Why != nil {
 		r.Add("why", problem.OneLine(u.Why))
 	}
-	if p.log.Handler().Handle(context.Background(), r) == nil && p.told.IsZero() {
-		p.told = now
+	if p.log.Handler().Handle(context.Background(), r) == nil && p.warnedAt.IsZero() {
+		p.warnedAt = now
 	}
 }
 
-// namedFiles is how many unsaved files are named, at most.
+// namedFiles is the maximum number of unsaved files that a report names.
 const namedFiles = 5
 
-// unsaved is what the end of this process would lose now.
+// unsaved returns the data that would be lost if the process exited now.
 func (s *server) unsaved() (u health.Unsaved) {
 	n := s.open.Load()
 	if n == nil || n.Follower != nil {
@@ -93,7 +92,7 @@ func (s *server) unsaved() (u health.Unsaved) {
 		u.Failed = errors.Join(u.Failed, found.Err)
 	}
 	u.Why = u.Failed
-	if n.IsShared() { // else the batches are the operating system's, which outlives this process
+	if n.IsShared() { // a local engine's batches are in the page cache, which survives the process
 		u.Batches = uint64(n.Engine.LastSeq() - n.Engine.DurableSeq())
 		u.Why = errors.Join(u.Why, n.SharedEngine.Outage())
 	}
@@ -103,7 +102,7 @@ func (s *server) unsaved() (u health.Unsaved) {
 	return u
 }
 
-// giveUp is the error of a server that ends before all is saved.
+// giveUp returns the error that describes the loss from an abandoned stop.
 func (s *server) giveUp() error {
 	if s.open.Load() == nil {
 		return fsapi.Errorf(fsapi.IO, "ended before it had started: nothing is lost")
@@ -125,9 +124,8 @@ const (
 	lastSavePause  = 10 * time.Second
 )
 
-// save stores what was written to the volumes, however often that fails: a drive may
-// come back, and room be made. Nobody writes any more. The error is of what can never
-// be stored, as another server has taken over.
+// save flushes all volumes after the doors have closed. It retries without limit, because a drive may return or
+// space may be freed. It fails only if another server has taken over, so that the data can never be stored.
 func (s *server) save() error {
 	n := s.store
 	for pause := firstSavePause; ; pause = min(2*pause, lastSavePause) {
@@ -143,10 +141,11 @@ func (s *server) save() error {
 	}
 }
 
-// shutdown stops the doors, then the node, in the order that loses nothing.
+// shutdown closes the doors, flushes the volumes, and only then closes the stack, so that no write is lost.
 func (s *server) shutdown() error {
 	s.ready.Store(false)
-	// Doors wait for requests that wait for the grace period, whose end cannot be stored after the term.
+	// A door may wait for requests that are blocked by the sessions' grace period. After the term, the end of that
+	// period can no longer be committed, so the session server is closed to release them.
 	defer time.AfterFunc(stream.ShutdownGrace+doorGrace, func() {
 		if srv := s.store.Sessions.Load(); srv != nil && s.term != nil && s.term.Over() {
 			srv.Close()
@@ -155,8 +154,7 @@ func (s *server) shutdown() error {
 	s.stack.admin.HandOverLocks()
 	errs := append(s.doors.shut(stream.ShutdownGrace, doorGrace), s.audit.Close())
 	s.dav.Close()
-	// Writing back may take longer than the grace for requests: what was
-	// written is not given up for it.
+	// The flush has no deadline: written data is not given up when the grace for requests runs out.
 	errs = append(errs, s.save(), s.stack.close(context.Background()))
 	if s.store.Drives.Closing.Skipped() {
 		s.stack.part.Host.LeaveFilesOpen()

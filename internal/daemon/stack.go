@@ -37,7 +37,7 @@ type stack struct {
 	part  *agent.Part
 	term  *agent.Term // nil: no other node can lead
 
-	settings *settings.Node // of the process
+	settings *settings.Node // shared by the whole process
 
 	nodes   *leader.Nodes
 	staging *leader.Staging
@@ -45,7 +45,7 @@ type stack struct {
 	sites   *site.Replicas
 	routes  *route.Table
 	moves   *move.Mover
-	guests  roam.Table // of the doors
+	writers roam.Table // the NFS and NBD connections that modify volumes on this node
 
 	admin    *admin.API
 	drills   *admin.Drills
@@ -57,10 +57,11 @@ type stack struct {
 	uplink   *health.Uplink   // nil in group 0
 }
 
-// openStack opens every layer without starting loops. p and asked may be nil. After an error nothing is open.
-func openStack(ctx context.Context, p *agent.Part, cfg config.Config, log *slog.Logger, mode datadir.Mode, asked keyring.KEK) (*stack, error) {
+// openStack opens every layer without starting loops. prompt asks for the password; it and p may be nil. After an
+// error nothing is open. On drives.ErrReopen it commits the restored metadata and starts over.
+func openStack(ctx context.Context, p *agent.Part, cfg config.Config, log *slog.Logger, mode datadir.Mode, prompt keyring.KEK) (*stack, error) {
 	for {
-		s := newStack(p, cfg, log, asked)
+		s := newStack(p, cfg, log, prompt)
 		err := s.open(ctx, mode)
 		if err == nil {
 			return s, nil
@@ -75,7 +76,7 @@ func openStack(ctx context.Context, p *agent.Part, cfg config.Config, log *slog.
 }
 
 // newStack returns a stack with nothing open. p is nil for a tool, which runs no further groups.
-func newStack(p *agent.Part, cfg config.Config, log *slog.Logger, asked keyring.KEK) *stack {
+func newStack(p *agent.Part, cfg config.Config, log *slog.Logger, prompt keyring.KEK) *stack {
 	if p == nil {
 		p = agent.NewHost(cfg, log, nil).Part(cfg.Group)
 	}
@@ -83,7 +84,7 @@ func newStack(p *agent.Part, cfg config.Config, log *slog.Logger, asked keyring.
 	s.newMonitors()
 	s.newStaging()
 	s.store = store.New(store.Options{
-		Config: cfg, Log: log, Asked: asked, Leader: s.storeLeader(), RollForward: recovery.RollForward, CheckDismiss: recovery.CheckDismiss, Repaired: s.notices.Repaired,
+		Config: cfg, Log: log, Asked: prompt, Leader: s.storeLeader(), RollForward: recovery.RollForward, CheckDismiss: recovery.CheckDismiss, Repaired: s.notices.Repaired,
 		OnOpen:    s.configureVolume,
 		OnDelete:  func(ctx context.Context, v *volumes.Volume) error { return s.sites.Forget(ctx, v) },
 		OnReclaim: func(ctx context.Context, id fsapi.VolumeID) error { return replica.ForgetAll(ctx, s.store.Meta, id) },
@@ -146,7 +147,7 @@ func (s *stack) start(ctx context.Context) error {
 	s.newRecorder()
 	st.Run(ctx, "history", s.recorder.Run)
 	st.Run(ctx, "redundancy", st.Tally.Run)
-	if st.Drives.Guard.Hold() != nil { // nothing that deletes, or that calls other machines
+	if st.Drives.Guard.Hold() != nil { // held read-only: start no loop that deletes or calls other machines
 		st.Run(ctx, "awaited drives", st.Drives.Guard.Await)
 		return nil
 	}
@@ -187,7 +188,7 @@ func (s *stack) start(ctx context.Context) error {
 	return nil
 }
 
-// quiesce is admin.AllGroups.Quiesce, after which the notices are current, too. It needs start.
+// quiesce waits until background work is at rest in all groups, and updates the notices. The stack must be started.
 func (s *stack) quiesce(ctx context.Context, req apiv1.QuiesceRequest) (api.Empty, error) {
 	err := s.admin.All.Quiesce(ctx, req)
 	if err == nil && !s.routes.Empty() {

@@ -16,10 +16,10 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
-// principalKey is where the context of a request has the token or user that mounts.
+// principalKey is the context key for the *access.Principal of a mount request.
 type principalKey struct{}
 
-// admitUser returns a function that notes the user whose secret a request has.
+// admitUser returns a hook that authenticates a request's user, and stores the principal in the context.
 func admitUser(users *iam.Table) func(*http.Request) (context.Context, error) {
 	return func(r *http.Request) (context.Context, error) {
 		who, err := signInToMount(r, users)
@@ -27,7 +27,7 @@ func admitUser(users *iam.Table) func(*http.Request) (context.Context, error) {
 	}
 }
 
-// userUpgrades are where users connect. serve takes a connection over.
+// userUpgrades returns the routes for mounts that sign in as a user. serve becomes the owner of each connection.
 func userUpgrades(users *iam.Table, serve func(context.Context, net.Conn, *access.Principal, bool)) []rest.Endpoint {
 	upgrade := func(readOnly bool) rest.Endpoint {
 		return rest.Upgrade(apiv1.UserSessionFor(readOnly), rest.RoleNone, api.SessionProtocol, func(ctx context.Context, conn net.Conn) error {
@@ -38,7 +38,7 @@ func userUpgrades(users *iam.Table, serve func(context.Context, net.Conn, *acces
 	return []rest.Endpoint{upgrade(false), upgrade(true)}
 }
 
-// userMountEndpoints are userUpgrades, and the list of nodes for their clients.
+// userMountEndpoints returns userUpgrades, and the route from which those mounts learn the nodes' addresses.
 func userMountEndpoints(users *iam.Table, cluster func() (api.Cluster, error), serve func(context.Context, net.Conn, *access.Principal, bool)) []rest.Endpoint {
 	servers := func(context.Context, api.Empty) (out api.Cluster, err error) {
 		all, err := cluster()
@@ -52,7 +52,7 @@ func userMountEndpoints(users *iam.Table, cluster func() (api.Cluster, error), s
 		rest.JSON(apiv1.UserMountServers, rest.RoleNone, servers).WithAuth(admitUser(users)))
 }
 
-// signInToMount is the user whose secret a request has. Wrong ones go through the password brake.
+// signInToMount authenticates a request by HTTP Basic credentials. Failed attempts are rate-limited.
 func signInToMount(r *http.Request, users *iam.Table) (*access.Principal, error) {
 	name, secret, ok := r.BasicAuth()
 	if !ok {

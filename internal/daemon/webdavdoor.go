@@ -21,7 +21,7 @@ func (h *doorHost) davOptions() webdav.Options {
 	return webdav.Options{Users: h.users, Tokens: h.tokens, Access: h.access, Clock: h.clock, Log: h.log, Audit: h.audit}
 }
 
-// startWebDAV makes the door's lock table, which lasts while the door is reopened.
+// startWebDAV creates the WebDAV handler. It outlives the listener, so that locks survive a reopening.
 func (s *server) startWebDAV(ctx context.Context) error {
 	o := s.host(s.live.Now()).davOptions()
 	if s.writes() {
@@ -56,7 +56,7 @@ func (h *doorHost) serveDAV(d *webdav.Door) (door, error) {
 	return &webdavDoor{d.Serve(l, secure), urls, l.Addr().String()}, nil
 }
 
-// webdavURLs is restURLs for the WebDAV door.
+// webdavURLs returns the WebDAV door's base URLs, or nil while it is closed.
 func (s *server) webdavURLs() []string {
 	for _, d := range doorsWith[*webdavDoor](s) {
 		return d.urls()

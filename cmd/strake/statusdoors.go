@@ -7,11 +7,10 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 )
 
-// shownMounts is how many mounts of a door status names.
+// shownMounts is the maximum number of mounts that status lists per door.
 const shownMounts = 5
 
-// doorLines say who uses the doors that clients mount; a line each, but for those that
-// nobody uses.
+// doorLines returns a line of status for each door (protocol frontend) that has connections, locks or mounts.
 func doorLines(doors []api.Door) (lines []string) {
 	for _, d := range doors {
 		if d.Connections == 0 && len(d.Mounts) == 0 && d.Locks == 0 {
@@ -36,7 +35,7 @@ func doorLines(doors []api.Door) (lines []string) {
 	return lines
 }
 
-// mountText is who has mounted what.
+// mountText formats a mounted path with its mount point or client.
 func mountText(m api.DoorMount) string {
 	switch {
 	case m.Dir != "":

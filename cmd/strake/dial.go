@@ -21,25 +21,27 @@ import (
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
-// localServer is asked where no server was named or found.
+// localServer is the address to try if no server was named or discovered.
 const localServer = "http://127.0.0.1:7420"
 
-// lookFor is how long a command that was told no server looks for one.
-const lookFor = 1500 * time.Millisecond
+// discoveryTimeout is how long a command searches the network if no server was named.
+const discoveryTimeout = 1500 * time.Millisecond
 
-// client is the server this invocation talks to.
+// client returns the client for this invocation's server, and creates it on first use.
 func (g *globals) client() *client.Client {
-	if g.found == nil {
-		g.found = g.dial()
-		client.ReportWaits(g.found, func(w *api.Waiting) {
+	if g.cachedClient == nil {
+		g.cachedClient = g.dial()
+		client.ReportWaits(g.cachedClient, func(w *api.Waiting) {
 			fmt.Fprintf(os.Stderr, "strake: the server is waiting for storage: %s\nThis command continues when it is back. Press Ctrl-C to give up.\n", w.Reason)
 		})
 	}
-	return g.found
+	return g.cachedClient
 }
 
-// dial chooses the server: the one that was named; else the one on the data directory; else the one that
-// strake connect has saved or, for those who have a token to show, one that they confirm.
+// dial chooses the server, in this order: the one that --server names, the one on the data directory, and the one
+// that 'strake connect' has saved. With a token but no server, it searches the network, and sends the token only
+// to a server that the user has confirmed. After an error it returns a client whose requests all fail with that
+// error.
 func (g *globals) dial() *client.Client {
 	if s, err := g.connected(); err != nil {
 		return client.Refused(err)
@@ -56,12 +58,12 @@ func (g *globals) dial() *client.Client {
 	at := g.Server
 	if at == "" && g.Token != "" && g.group == nil {
 		if _, err := os.Stat(client.Socket(g.Data)); err != nil {
-			if at, err = g.confirmed(); err != nil {
+			if at, err = g.discoverTrusted(); err != nil {
 				return client.Refused(err)
 			}
 		}
 	}
-	if at == "" && !servesHere {
+	if at == "" && !hasServer {
 		return client.Refused(fsapi.Errorf(fsapi.Invalid, "name the server: give --server URL, or set STRAKE_SERVER; or join one with 'strake connect CODE'"))
 	}
 	c := client.Dial(at, g.Token, data)
@@ -72,19 +74,19 @@ func (g *globals) dial() *client.Client {
 	return c
 }
 
-// elsewhere is the server to mount from: the one that was named, or, where none runs on the data directory, one that
-// was found. "": the one on the data directory.
-func (g *globals) elsewhere() (string, error) {
+// remoteServer returns the address to mount from: --server, or a discovered server if there is a token and no
+// local socket. It returns "" for the server on the data directory.
+func (g *globals) remoteServer() (string, error) {
 	if err := g.readToken(); err != nil || g.Server != "" {
 		return g.Server, err
 	}
 	if _, err := os.Stat(client.Socket(g.Data)); err == nil || g.Token == "" {
 		return "", nil
 	}
-	return g.confirmed()
+	return g.discoverTrusted()
 }
 
-// readToken takes the token from the file that was named.
+// readToken loads --token-file into g.Token, once.
 func (g *globals) readToken() error {
 	if g.TokenFile == "" {
 		return nil
@@ -97,19 +99,19 @@ func (g *globals) readToken() error {
 	return nil
 }
 
-// confirmed is the server that was found for those who named none.
-func (g *globals) confirmed() (string, error) {
-	at, name, err := g.lookAround()
+// discoverTrusted discovers a server, and returns its address if the user trusts it.
+func (g *globals) discoverTrusted() (string, error) {
+	at, name, err := g.discoverServer()
 	if err == nil {
-		err = g.consent(at, name)
+		err = g.confirmServer(at, name)
 	}
 	return at, err
 }
 
-// consent asks whether a server that was only found may have the token: whoever
-// listens there would get it.
-func (g *globals) consent(at, name string) error {
-	// Without the token, to see whether anybody is there at all.
+// confirmServer asks whether the token may be sent to a discovered server, since any machine can announce itself.
+// It remembers a yes in trustFile.
+func (g *globals) confirmServer(at, name string) error {
+	// Check that the server is reachable, without sending the token.
 	probe := client.Dial(at, "", "")
 	if g.CA != "" {
 		probe.Trust(g.CA)
@@ -126,20 +128,21 @@ func (g *globals) consent(at, name string) error {
 		return fsapi.Errorf(fsapi.Unauthorized, "no server was named, and the token is not sent to a discovered one: if you trust %s, give --server %s or set STRAKE_SERVER", name, at)
 	}
 	fmt.Fprintf(os.Stderr, "strake: no server was named. Send the token to %s, now and later? [y/N] ", printable(name))
-	answer, _ := bufio.NewReader(os.Stdin).ReadString('\n') // none is no
+	answer, _ := bufio.NewReader(os.Stdin).ReadString('\n') // a read error counts as no
 	if a := strings.ToLower(strings.TrimSpace(answer)); a != "y" && a != "yes" {
 		return fsapi.Errorf(fsapi.Unauthorized, "no server was named: give --server")
 	}
 	return trust(at)
 }
 
-// lookAround finds a server: the only one that announces itself, or this machine's.
-func (g *globals) lookAround() (at, name string, err error) {
+// discoverServer returns the server that announces itself on the network, or localServer if none does. It fails if
+// there are several.
+func (g *globals) discoverServer() (at, name string, err error) {
 	local := "the server at " + localServer
 	if os.Getenv("STRAKE_DISCOVER") == "off" {
 		return localServer, local, nil
 	}
-	list, err := discovery.Find(g.ctx, lookFor)
+	list, err := discovery.Find(g.ctx, discoveryTimeout)
 	switch {
 	case err != nil || len(list) == 0:
 		return localServer, local, nil
@@ -153,7 +156,7 @@ func (g *globals) lookAround() (at, name string, err error) {
 	return "", "", fsapi.Errorf(fsapi.Invalid, "several servers were found (%s): name one with --server", strings.Join(names, ", "))
 }
 
-// trustFile lists the servers that were confirmed, one a line.
+// trustFile returns the path of the file that lists the confirmed servers, one per line.
 func trustFile() (string, error) {
 	dir, err := os.UserConfigDir()
 	return filepath.Join(dir, "strake", "servers"), err
@@ -164,14 +167,14 @@ func trusted() []string {
 	if err != nil {
 		return nil
 	}
-	b, _ := os.ReadFile(name) // none is none
+	b, _ := os.ReadFile(name) // an unreadable file trusts no server
 	return strings.Fields(string(textfile.Decode(b)))
 }
 
 func trust(server string) error {
 	name, err := trustFile()
 	if err != nil {
-		return nil //nolint:nilerr // it is asked again
+		return nil //nolint:nilerr // the user is asked again next time
 	}
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err
@@ -187,8 +190,8 @@ func trust(server string) error {
 	return f.Close()
 }
 
-// withCheck adds to the error of a command whose outcome is unknown how to find that out.
-func withCheck(command *kong.Node, err error) error {
+// withOutcomeHint extends client.ErrUnknownOutcome with a command that shows whether the change was made.
+func withOutcomeHint(command *kong.Node, err error) error {
 	if command == nil || !errors.Is(err, client.ErrUnknownOutcome) {
 		return err
 	}

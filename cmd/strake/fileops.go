@@ -20,13 +20,13 @@ func (r remote) batch(ctx context.Context, ops ...api.BatchOp) error {
 
 func rename(from, to string) api.BatchOp { return api.BatchOp{Op: "rename", Path: from, To: to} }
 
-// sources and their destination, as mv and cp take them.
+// sources holds the arguments of mv and cp: source paths, followed by a destination.
 type sources struct {
 	Paths  []string `arg:"" in:"volume" help:"Source files or directories in the volume, then the destination path or directory."`
 	Volume string   `help:"Volume." short:"V"`
 }
 
-// each calls fn with every source and the path that it gets.
+// each calls fn with every source and its destination path. It creates a missing destination directory.
 func (s *sources) each(ctx context.Context, r remote, fn func(from, to string) error) error {
 	if len(s.Paths) < 2 {
 		return fsapi.Errorf(fsapi.Invalid, "give a source and a destination: FILE... PATH")
@@ -81,8 +81,8 @@ func (c *cpCmd) Run(g *globals) error {
 	return g.out.done(map[string]any{"copied": len(c.Paths) - 1}, "copied %s", strings.Join(c.Paths[:len(c.Paths)-1], ", "))
 }
 
-// copyWithin makes a copy that shares its content. One in the place of a file is made
-// beside it and takes its name when it is whole.
+// copyWithin clones a file or directory inside a volume. It replaces an existing file atomically, by cloning to a
+// temporary name and renaming.
 func copyWithin(ctx context.Context, r remote, from, to string) error {
 	src, err := r.meta(ctx, from)
 	if err != nil {

@@ -18,15 +18,18 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
-// volumeMounts are the directories below dir, not dir itself, at which volumes are
-// mounted on this machine.
+// A local tree may contain a mount of the destination volume, or the server's own data. Copying either into the
+// volume would never end, and deleting it would destroy the copy. This file finds such directories for put, sync
+// and migrate.
+
+// volumeMounts returns the mount points of Strake volumes strictly below dir.
 func volumeMounts(dir string) (below []string) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return nil
 	}
 	dir = realPath(dir)
-	for _, m := range mountinfo.Table("self") { // other systems have none
+	for _, m := range mountinfo.Table("self") { // empty on systems without a mount table
 		if m.Strake() && m.At != dir && strings.HasPrefix(m.At, strings.TrimSuffix(dir, "/")+"/") && !slices.Contains(below, m.At) {
 			below = append(below, m.At)
 		}
@@ -34,10 +37,11 @@ func volumeMounts(dir string) (below []string) {
 	return below
 }
 
-// driveMark is in the directory of every drive.
+// driveMark is the name of an entry that every drive's directory contains.
 const driveMark = ".strake"
 
-// storeDirs are the data directory and the drives of the server, as far as they are on this machine and the caller may know.
+// storeDirs returns the server's data directory and drives that are on this machine. It omits the drives if the
+// user may not list them.
 func storeDirs(g *globals) (dirs []string) {
 	has := func(name string) bool { _, err := os.Stat(name); return err == nil }
 	if data, err := filepath.Abs(g.Data); err == nil && has(client.Socket(data)) {
@@ -63,14 +67,13 @@ func within(dir string, paths []string) (list []string) {
 	return list
 }
 
-// holding are those of the directories in which dest is, by way of a mount: what is
-// copied from them to dest is copied again for ever.
-func holding(ctx context.Context, dirs []string, dest transfer.Tree) (list []string, err error) {
+// containingDirs returns those of the local directories that contain dest, through a mount.
+func containingDirs(ctx context.Context, dirs []string, dest transfer.Tree) (list []string, err error) {
 	if len(dirs) == 0 {
 		return nil, nil
 	}
 	above, err := dest.Ancestors(ctx)
-	for range 10 { // until nobody changes them meanwhile
+	for range 10 { // retry until dest's ancestors did not change during the comparison
 		if err != nil {
 			return nil, err
 		}
@@ -89,7 +92,7 @@ func holding(ctx context.Context, dirs []string, dest transfer.Tree) (list []str
 	return list, err
 }
 
-// nearest is the tree of a path of the volume, or of what is there above it.
+// nearest returns the tree at a path of the volume, or at its closest existing ancestor.
 func (r remote) nearest(ctx context.Context, p string) transfer.Tree {
 	for p = path.Join("/", p); p != "/"; p = path.Dir(p) {
 		if _, err := r.meta(ctx, p); !errors.Is(err, fsapi.NotExist) {
@@ -99,8 +102,7 @@ func (r remote) nearest(ctx context.Context, p string) transfer.Tree {
 	return transfer.NewRemote(r.c, r.volume, p)
 }
 
-// sayLeftOut names the mounts that a copy passes over.
-func sayLeftOut(mounts []string) {
+func printSkippedMounts(mounts []string) {
 	for _, m := range mounts {
 		fmt.Fprintf(os.Stderr, "strake: skipped %s: the volume that is copied to is mounted there\n", printable(m))
 	}

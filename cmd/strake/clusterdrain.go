@@ -56,27 +56,27 @@ func (c *clusterDrainCmd) Run(g *globals) error {
 // failoverTimeout is how long requests may fail while leadership moves.
 const failoverTimeout = 30 * time.Second
 
-// follow shows how much is left on the node until it may be switched off.
+// follow shows the progress of the drain until the node can be switched off.
 func (c *clusterDrainCmd) follow(g *globals) error {
 	bar := newProgress(g)
 	defer bar.clear()
-	var most int64
+	var total int64
 	answered := time.Now()
 	for {
-		n, err := c.look(g)
+		n, err := c.drainingNode(g)
 		if err == nil {
 			answered = time.Now()
 		}
 		switch {
 		case err != nil && time.Since(answered) > failoverTimeout:
 			return err
-		case err != nil: // the leader is on its way to another node
+		case err != nil: // leadership may be moving to another node
 		case n.Drained:
 			bar.clear()
 			return g.out.done(n, "node %s: %s", c.Name, n.Note)
 		case !n.Leader:
-			most = max(most, n.StoredBytes)
-			bar.show("move", most-n.StoredBytes, most, size)
+			total = max(total, n.StoredBytes)
+			bar.show("move", total-n.StoredBytes, total, size)
 		}
 		if clock.Sleep(g.ctx, clock.Real, jobPoll) != nil {
 			bar.clear()
@@ -85,8 +85,8 @@ func (c *clusterDrainCmd) follow(g *globals) error {
 	}
 }
 
-// look finds the node, as the leader sees it.
-func (c *clusterDrainCmd) look(g *globals) (n api.ClusterNode, err error) {
+// drainingNode returns the leader's view of the node, or an error if the drain was cancelled.
+func (c *clusterDrainCmd) drainingNode(g *globals) (n api.ClusterNode, err error) {
 	v, err := client.Invoke(g.ctx, g.client(), apiv1.ShowCluster, api.Empty{})
 	if err != nil {
 		return n, err
