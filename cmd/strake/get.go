@@ -214,15 +214,24 @@ func (w *get) file(ctx context.Context, p, to string, m api.Meta) error {
 	if err := f.Chmod(os.FileMode(m.Mode & 0o777)); err != nil {
 		return err
 	}
+	// Without a sync, a crash could persist the rename but not the content, and lose both versions of the file.
+	if _, err := os.Lstat(to); !errors.Is(err, os.ErrNotExist) {
+		if err := f.Sync(); err != nil {
+			return err
+		}
+	}
 	if err := f.Close(); err != nil {
 		return err
 	}
 	if err := w.keepTime(f.Name(), m); err != nil {
 		return err
 	}
+	if err := os.Rename(f.Name(), to); err != nil {
+		return err
+	}
 	w.files++
 	w.bytes += body.n
-	return os.Rename(f.Name(), to)
+	return nil
 }
 
 // device writes into a special file such as /dev/stdout, which must not be replaced.

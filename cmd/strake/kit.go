@@ -57,7 +57,11 @@ func offerKit(g *globals, file string) error {
 	later := "When it is in a safe place, run: strake kit saved " + k.ID
 	if file == "-" {
 		fmt.Fprintln(os.Stderr, later)
-		return g.out.value(k, func(w io.Writer) { fmt.Fprint(w, k.Text) })
+		if g.out.json {
+			return g.out.value(k, nil)
+		}
+		_, err := fmt.Fprint(g.out.w, k.Text) // a truncated kit must not look like a success
+		return err
 	}
 	file = cmp.Or(file, filepath.Base(k.FileName))
 	if err := writeNew(file, func(w io.Writer) error { _, err := io.WriteString(w, k.Text); return err }); err != nil {

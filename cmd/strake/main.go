@@ -77,7 +77,7 @@ type cli struct {
 	Ls      lsCmd      `cmd:"" group:"files" help:"List a directory."`
 	Find    findCmd    `cmd:"" group:"files" help:"Find files and directories by name."`
 	Cat     catCmd     `cmd:"" group:"files" help:"Print a file."`
-	Put     putCmd     `cmd:"" group:"files" help:"Upload local files and directories."`
+	Put     putCmd     `cmd:"" group:"files" help:"Upload local files and directories. Files and new directories keep their modes, but the owner always gets full access to a directory."`
 	Get     getCmd     `cmd:"" group:"files" help:"Download files and directories."`
 	Sync    syncCmd    `cmd:"" group:"files" help:"Synchronize a directory with a local one, either way."`
 	Migrate migrateCmd `cmd:"" group:"files" help:"Import local trees or S3 buckets with all attributes. The buckets may be those of MinIO or another S3 server. Run it again to copy what has changed."`

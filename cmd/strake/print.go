@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/jedib0t/go-pretty/v6/text"
@@ -69,8 +70,14 @@ func change[Req, Resp any](g *globals, route apiv1.JSON[Req, Resp], req Req, nam
 	return g.out.done(api.Named{Name: name}, format, name)
 }
 
-// rows prints a table with a header. Each row stays one line.
+// maxAlignedCell is the length in characters above which a cell no longer widens its column.
+const maxAlignedCell = 120
+
+// rows prints a table with a header. Each row stays one line. A very long cell is printed in full, but shifts only
+// the rest of its own row: the table is laid out with a placeholder for it.
 func rows(w io.Writer, header []any, rows [][]any) {
+	const placeholder = "\x00" // printable escapes this character in real cells
+	var longCells []string
 	t := table.NewWriter()
 	t.SetStyle(table.StyleLight)
 	t.Style().Options = table.OptionsNoBordersAndSeparators
@@ -80,12 +87,21 @@ func rows(w io.Writer, header []any, rows [][]any) {
 		cells := slices.Clone(r)
 		for i, cell := range cells {
 			if s, ok := cell.(string); ok {
-				cells[i] = printable(s)
+				s = printable(s)
+				if utf8.RuneCountInString(s) > maxAlignedCell {
+					longCells = append(longCells, s)
+					s = placeholder
+				}
+				cells[i] = s
 			}
 		}
 		t.AppendRow(cells)
 	}
 	for line := range strings.Lines(t.Render() + "\n") {
+		for len(longCells) > 0 && strings.Contains(line, placeholder) {
+			line = strings.Replace(line, placeholder, longCells[0], 1)
+			longCells = longCells[1:]
+		}
 		fmt.Fprintln(w, strings.TrimRight(line, " \n"))
 	}
 }

@@ -142,7 +142,9 @@ func (p *put) entry(ctx context.Context, name, dst string, d os.DirEntry) error 
 	}
 	switch {
 	case d.IsDir():
-		if err := p.r.batch(ctx, api.BatchOp{Op: "mkdir", Path: dst, Parents: true}); err != nil {
+		// The owner needs full access to fill the directory, now and in a later put. An existing one keeps its mode.
+		mode := uint32(transfer.Perm(fi)) | 0o700
+		if err := p.r.batch(ctx, api.BatchOp{Op: "mkdir", Path: dst, Mode: &mode, Parents: true}); err != nil {
 			return err
 		}
 		if p.times && dst != "/" {
