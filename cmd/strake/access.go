@@ -72,7 +72,8 @@ func confirmRevocation(g *globals, list []api.Grant, advice string) error {
 	if len(list) == 0 || !term.IsTerminal(int(os.Stdin.Fd())) {
 		return nil
 	}
-	if printGrants(onTerminal(os.Stderr), "These were made with it, and would end, too:", list); !askYesNo(g, advice+" End them?") {
+	printGrants(onTerminal(os.Stderr), "These were made with it, and would end, too:", list)
+	if !askYesNo(g, advice+" End them?") {
 		return fsapi.Errorf(fsapi.Interrupted, "nothing was revoked")
 	}
 	return nil

@@ -137,7 +137,8 @@ func (h *leaderDialer) add(list ...string) {
 		if h.addresses[one] {
 			continue
 		}
-		h.addresses[one], h.clients = true, append(slices.Clip(h.clients), h.client(one))
+		h.addresses[one] = true
+		h.clients = append(slices.Clip(h.clients), h.client(one))
 	}
 }
 
@@ -309,7 +310,8 @@ func (h *leaderDialer) Upgrade(ctx context.Context, path, protocol string) (net.
 				errs = append(errs, a.err)
 				continue
 			}
-			if direct = !client.Detour(a.conn); best != nil {
+			direct = !client.Detour(a.conn)
+			if best != nil {
 				_ = best.Close()
 			}
 			best, late = a.conn, time.After(directWait)

@@ -94,7 +94,8 @@ func (c *clusterRecoverCmd) report(g *globals, survivors *agent.Survivors, v *ag
 		case r.Refused != "":
 			text = problem.Lines(text, fmt.Sprintf("%s, but %s: %s", lost, r.Refused, recoverAdvice(survivors, r.Group)))
 		default:
-			if needed = true; !c.Alone && len(r.Missing) > 0 {
+			needed = true
+			if !c.Alone && len(r.Missing) > 0 {
 				text = problem.Lines(text, lost)
 			}
 		}

@@ -42,7 +42,8 @@ func postConfirmed[Req, T any, P warningReply[T]](g *globals, f yesFlag, route a
 			printWarning(P(&v).Warnings().Warning)
 			return v, err
 		}
-		if printWarning(err.Error()); !askYesNo(g, "Go on?") {
+		printWarning(err.Error())
+		if !askYesNo(g, "Go on?") {
 			return v, errors.New("nothing was changed")
 		}
 	}

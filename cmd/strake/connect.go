@@ -239,7 +239,8 @@ func reconnect(g *globals) error {
 	}
 	if err == nil && s.Dir != "" {
 		awaitMount(g.ctx, s)
-		if uploadStraysNow(g.ctx, s); !attached(s.Dir) {
+		uploadStraysNow(g.ctx, s)
+		if !attached(s.Dir) {
 			err = mountSaved(g, s, false)
 		}
 	}

@@ -50,7 +50,9 @@ func (c *keyPasswdCmd) Run(g *globals) error {
 	if _, err := client.Invoke(g.ctx, g.client(), apiv1.SetKeyringPassword, api.Passwd{Old: old, New: fresh}); err != nil {
 		return err
 	}
-	if b, err := os.ReadFile(generated); err == nil && g.Server == "" && string(textfile.TrimEnd(textfile.Decode(b))) == string(textfile.TrimEnd([]byte(fresh))) {
+	b, err := os.ReadFile(generated)
+	fileUpdated := err == nil && string(textfile.TrimEnd(textfile.Decode(b))) == string(textfile.TrimEnd([]byte(fresh)))
+	if fileUpdated && g.Server == "" {
 		return g.out.done(api.Empty{}, "the password was changed, in %s, too: keep a new copy of that file elsewhere", generated)
 	}
 	if keys, err := client.Invoke(g.ctx, g.client(), apiv1.ListKeys, api.Empty{}); err == nil && keys.Password == api.PasswordInMemory {

@@ -40,8 +40,13 @@ func (c *linkCreateCmd) confirmTop(g *globals) error {
 	m, err := g.client().Stat(g.ctx, c.Volume, c.Path)
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Access) {
 		return nil // the request that creates the link reports this error
-	} else if err != nil || m.Ino != fsapi.RootIno.Serial() && m.Ino != (fsapi.FirstSnapshotIno|fsapi.RootIno).Serial() {
+	}
+	if err != nil {
 		return err
+	}
+	isRoot := m.Ino == fsapi.RootIno.Serial() || m.Ino == (fsapi.FirstSnapshotIno|fsapi.RootIno).Serial()
+	if !isRoot {
+		return nil
 	}
 	if c.UploadOnly {
 		printWarning("anybody who has this link can add files at the top of the volume")

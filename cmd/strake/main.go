@@ -190,7 +190,9 @@ func run(args []string) int {
 	if err := volumePaths(&c.globals, k.Selected()); err != nil {
 		return exitCode(ctx, err)
 	}
-	return exitCode(ctx, withOutcomeHint(k.Selected(), blameEnvironment(k, c.explainLocked(k.Run(&c.globals)))))
+	err = k.Run(&c.globals)
+	err = blameEnvironment(k, c.explainLocked(err))
+	return exitCode(ctx, withOutcomeHint(k.Selected(), err))
 }
 
 func parse(args []string, options ...kong.Option) (*cli, *kong.Context, error) {

@@ -68,7 +68,8 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 	if r.fresh {
 		known.Data.Dir = os.DevNull
 	}
-	from, r.survivors = origins{absolute(from.backups), absolute(from.drives)}, *agent.FindSurvivors(g.ctx, known)
+	from = origins{absolute(from.backups), absolute(from.drives)}
+	r.survivors = *agent.FindSurvivors(g.ctx, known)
 	if g.group != nil {
 		return r.group(node, uint32(*g.group), from, restore)
 	}
@@ -80,7 +81,7 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 			return problems
 		}
 	}
-	r.skips(0)
+	r.skips(0) // only for its note
 	others, failed := g.otherGroups(&known, places...)
 	for _, number := range r.survivors.Groups(others) {
 		if r.skips(number) {

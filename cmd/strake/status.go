@@ -129,17 +129,20 @@ func survivalLines(s *api.Status) (lines []string) {
 	}
 	healthy := s.Health == api.HealthOK // the survival calculation may not account for a current problem
 	// Without a recovery kit, the disk that has the password must not fail.
-	drives := healthy && v.AnyDisk && !slices.ContainsFunc(v.Verdicts, func(k api.Verdict) bool { return k.Failure == api.LossDisk && k.Outcome != api.OutcomeSafe })
+	unsafeDisk := func(k api.Verdict) bool { return k.Failure == api.LossDisk && k.Outcome != api.OutcomeSafe }
+	anyDrive := healthy && v.AnyDisk && !slices.ContainsFunc(v.Verdicts, unsafeDisk)
+	anyNode := healthy && v.AnyNode
 	for i := range v.Verdicts {
 		k := &v.Verdicts[i]
-		if implied := k.Failure == api.LossDisk && drives || k.Failure == api.LossNode && healthy && v.AnyNode; !implied || k.Outcome != api.OutcomeSafe {
+		implied := k.Failure == api.LossDisk && anyDrive || k.Failure == api.LossNode && anyNode
+		if !implied || k.Outcome != api.OutcomeSafe {
 			lines = append(lines, verdictLine(k))
 		}
 	}
-	if healthy && v.AnyNode {
+	if anyNode {
 		lines = slices.Insert(lines, 0, "any one node may fail without loss of data")
 	}
-	if drives {
+	if anyDrive {
 		lines = slices.Insert(lines, 0, "any one drive may fail without loss of data")
 	}
 	return lines
@@ -201,7 +204,7 @@ func printStatus(w io.Writer, s api.Status) {
 	fmt.Fprintf(w, "write  %s dirty, %s in the journal\n", size(s.Write.DirtyBytes), size(s.Write.JournalBytes))
 	copies := append(redundancyLines(&s.Redundancy), survivalLines(&s)...)
 	// Do not print "nothing is pending" while copies are missing that are not queued.
-	if r := &s.Redundancy; s.Backlog.Segments > 0 || r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments+r.Writing.Segments == 0 {
+	if s.Backlog.Segments > 0 || !lacksCopies(&s.Redundancy) {
 		copies = append(copies, backlogLine(s.Backlog)+pendingMetadata(&s))
 	}
 	fmt.Fprintf(w, "copies %s\n", strings.Join(copies, "\n       "))
@@ -226,6 +229,11 @@ func printStatus(w io.Writer, s api.Status) {
 	printVolumes(w, s.Volumes)
 	fmt.Fprintln(w)
 	printDrives(w, s.Drives, true)
+}
+
+// lacksCopies reports whether any segment has fewer usable copies than it should.
+func lacksCopies(r *api.Redundancy) bool {
+	return r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments+r.Writing.Segments > 0
 }
 
 // pendingMetadata returns a suffix for "nothing is pending" while the newest changes are still being copied.
@@ -281,7 +289,7 @@ func redundancyLines(r *api.Redundancy) []string {
 		line += "no segments yet; small data is on the drives with the metadata"
 	case r.State == api.RedundancyFull:
 		line += "all " + size(r.Stored.Bytes) + " have every copy they should have"
-	case r.PendingPaths > 0 && r.Lost.Segments+r.Unverified.Segments+r.Critical.Segments+r.Degraded.Segments+r.Writing.Segments == 0:
+	case r.PendingPaths > 0 && !lacksCopies(r):
 		line += pendingPaths(r.PendingPaths)
 	default:
 		var parts []string

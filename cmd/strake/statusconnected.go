@@ -66,7 +66,9 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 	if g.ctx.Err() != nil {
 		return fsapi.Wrap(fsapi.Interrupted, g.ctx.Err(), "ask for the status")
 	}
-	if st.Server, st.Connected = s.Address(), err == nil; err != nil {
+	st.Server = s.Address()
+	st.Connected = err == nil
+	if err != nil {
 		st.Error, st.refused = err.Error(), errors.Is(err, fsapi.Unauthorized)
 	}
 	both := struct {
@@ -121,15 +123,17 @@ func (st *connectionStatus) awaitSaved(ctx context.Context, askMount func()) {
 
 func (st *connectionStatus) askMount(ctx context.Context, s *connection.Server) {
 	saved, kept, err := mountState(ctx, s)
-	st.Offline, st.Saved, st.MountErr, st.busy = kept, true, "", saved == stillSaving || kept.Away
-	if st.Mounted = !errors.Is(err, fsapi.NotExist); st.Mounted {
-		if st.Saved = saved == allSaved; err != nil {
-			st.MountErr = err.Error()
-		}
+	st.Offline = kept
+	st.busy = saved == stillSaving || kept.Away
+	st.Mounted = !errors.Is(err, fsapi.NotExist)
+	st.MountErr = ""
+	if st.Mounted && err != nil {
+		st.MountErr = err.Error()
 	}
-	if st.Strays = strayDir(s); st.Strays != "" || printUnsent(io.Discard, "", &kept, false) {
-		st.Saved = false
-	}
+	st.Strays = strayDir(s)
+	mountDirty := st.Mounted && saved != allSaved
+	unsent := printUnsent(io.Discard, "", &kept, false)
+	st.Saved = !mountDirty && !unsent && st.Strays == ""
 }
 
 func (st *connectionStatus) print(w io.Writer) {

@@ -62,7 +62,9 @@ func pathsOf(v *kong.Value) (list []pathArg) {
 		return []pathArg{{v.Target.Addr().Interface().(*string), options}}
 	}
 	for i := range words {
-		if a, last := (pathArg{&words[i], options}), i == len(words)-1; last && !a.has("first") || !last && !a.has("last") {
+		a := pathArg{&words[i], options}
+		last := i == len(words)-1
+		if last && !a.has("first") || !last && !a.has("last") {
 			list = append(list, a)
 		}
 	}
@@ -120,7 +122,9 @@ func (g *globals) resolvePaths(volume *string, args ...pathArg) error {
 		if a.has("echo") && (t.Path != typed || !path.IsAbs(typed)) {
 			g.announce(*a.word+" is", t.Volume, t.Path)
 		}
-		*a.word, *volume, previous = strings.TrimSuffix(*a.word, typed)+t.Path, t.Volume, typed
+		*a.word = strings.TrimSuffix(*a.word, typed) + t.Path // keeps a strake: prefix
+		*volume = t.Volume
+		previous = typed
 	}
 	return nil
 }

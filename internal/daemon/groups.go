@@ -64,5 +64,6 @@ func (s *stack) openRoutes(ctx context.Context, _ datadir.Mode) error {
 
 // groupEndpoints are those of site replicas, routes and moves.
 func (s *server) groupEndpoints() []rest.Endpoint {
-	return slices.Concat(s.stack.sites.Endpoints(), s.stack.routes.Feeds.Endpoints(), s.stack.moves.Endpoints(func(volume string) error { return s.mounts.RefuseMounted(volume) }))
+	moves := s.stack.moves.Endpoints(func(volume string) error { return s.mounts.RefuseMounted(volume) })
+	return slices.Concat(s.stack.sites.Endpoints(), s.stack.routes.Feeds.Endpoints(), moves)
 }

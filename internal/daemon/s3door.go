@@ -46,9 +46,12 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	o := h.s3Options()
-	o.VolumeNames, o.RemoteBuckets, o.SetRetention, o.IsEncrypted = vols.otherVolumes, vols.remoteBuckets, vols.retain, vols.encrypted
-	o.Tiers, o.WebIdentity, o.Groups, o.BucketVolumes = s.stack.admin.Tiers, s.stack.admin.SignIn.Session, &s.stack.routes.Feeds, s.stack.admin.Buckets
-	o.Webhooks, o.Feed, o.Cursors, o.Replicated = hooks, s.store.Volumes.Feed(), s.store.Meta, s.term != nil
+	o.VolumeNames, o.RemoteBuckets = vols.otherVolumes, vols.remoteBuckets
+	o.SetRetention, o.IsEncrypted = vols.retain, vols.encrypted
+	o.Tiers, o.WebIdentity = s.stack.admin.Tiers, s.stack.admin.SignIn.Session
+	o.Groups, o.BucketVolumes = &s.stack.routes.Feeds, s.stack.admin.Buckets
+	o.Webhooks, o.Feed, o.Cursors = hooks, s.store.Volumes.Feed(), s.store.Meta
+	o.Replicated = s.term != nil
 	o.Health = func(ctx context.Context, p httpdoor.Probe) error {
 		return leader.Prober{Admin: s.clusterAdmin(), Doors: s.mayServe, Unsaved: func() error { return s.unsaved().Failed }}.Check(ctx, p)
 	}

@@ -119,10 +119,11 @@ func servePart(ctx context.Context, cfg config.Config, log *slog.Logger, p *agen
 // restores the mounts in *remount. With datadir.ErrRestart, it leaves there the mounts for the next call.
 func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer,
 	p *agent.Part, processMounts *agent.Mounts, remount *[]mounts.Request) error {
-	if l, err := agent.New(cfg, log, p); l != nil || err != nil {
-		if err != nil {
-			return err
-		}
+	l, err := agent.New(cfg, log, p)
+	if err != nil {
+		return err
+	}
+	if l != nil {
 		if cfg.Group == 0 {
 			l.Doors = func(ctx context.Context) { serveNode(ctx, l) }
 		}
@@ -135,7 +136,7 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 	}
 	s := newServer(log, p)
 	s.remount, s.processMounts = *remount, processMounts
-	err := s.serve(ctx, again, cfg, out)
+	err = s.serve(ctx, again, cfg, out)
 	if s.ended.Load() {
 		defer s.cluster.Close()
 	}
@@ -147,7 +148,9 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 	if errors.Is(err, datadir.ErrRestart) {
 		*remount = s.mounts.Interrupted()
 	}
-	if (errors.Is(err, fsapi.Corrupt) || fsapi.IsMediaError(err)) && s.ended.Load() && !s.served.Load() && !cfg.Engine.Shared() {
+	damaged := errors.Is(err, fsapi.Corrupt) || fsapi.IsMediaError(err)
+	failedToStart := s.ended.Load() && !s.served.Load()
+	if damaged && failedToStart && !cfg.Engine.Shared() {
 		return recovery.RepairAtStart(ctx, cfg, log, err)
 	}
 	return err
