@@ -21,7 +21,7 @@ type flushCmd struct {
 func (c *flushCmd) Help() string {
 	return `It returns when everything that was written before is durable: through any protocol, and with the copy of the metadata on the drives.
 
-Linux does not pass sync(1), sync(2) and syncfs(2) on to FUSE file systems: they return at once, whatever a mount still holds in memory. fsync(2) of a file does work. Use this command where you would use sync: before a machine is switched off, a disk pulled, or a snapshot taken of the machine below.`
+Linux does not pass sync(1), sync(2) and syncfs(2) on to FUSE file systems: they return at once, whatever a mount still holds in memory. fsync(2) of a file does work. Use this command where you would use sync: before a machine is switched off, a disk pulled, or a snapshot taken of the virtual machine or its disks.`
 }
 
 func (c *flushCmd) Run(g *globals) error {

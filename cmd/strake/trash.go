@@ -96,7 +96,7 @@ func (c *trashRestoreCmd) Help() string {
   strake trash restore /photos /old-photos   the same, to another place
   strake trash restore 4711                  an older one, by its number in strake trash list
 
-What is in the way is never overwritten. Where the directory is still there, it gets back what was deleted from it last.`
+Existing files are never overwritten. If the directory still exists, the files that were last deleted from it are restored.`
 }
 
 func (c *trashRestoreCmd) Run(g *globals) error {

@@ -43,7 +43,7 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	if beyond {
-		s.log.Warn("the NFS door listens beyond this machine: NFS has no passwords, and sends data as it is; the machines that an [[export]] names are believed", "listen", l.Addr())
+		s.log.Warn("the NFS door listens beyond this machine: NFS has no passwords or encryption, and trusts the machines in each [[export]]", "listen", l.Addr())
 	}
 	locks, err := s.openNFSLocks(d, &cfg.NFS)
 	if err != nil {

@@ -57,7 +57,7 @@ func (d *ninepDoor) open(cfg *config.Config) error {
 		return err
 	}
 	if d.listen.Store(l.Addr().String()); discovery.Beyond(d.address()) {
-		d.s.log.Warn("the 9P door listens beyond this machine: 9P has no passwords, and sends data as it is; the machines that an [[export]] names are believed", "listen", d.address())
+		d.s.log.Warn("the 9P door listens beyond this machine: 9P has no passwords or encryption, and trusts the machines in each [[export]]", "listen", d.address())
 	}
 	d.Serve(l)
 	return nil

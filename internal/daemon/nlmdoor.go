@@ -101,7 +101,7 @@ func (x *nfsLocks) openDatagrams(at netip.AddrPort) (netip.AddrPort, bool) {
 		c, err = net.ListenPacket("udp", netip.AddrPortFrom(at.Addr(), 0).String())
 	}
 	if err != nil {
-		x.s.log.Warn("clients of NFS cannot tell that they were restarted: their locks will stay", "err", err)
+		x.s.log.Warn("NFS clients cannot report their restarts, so their old locks will stay", "err", err)
 		return netip.AddrPort{}, false
 	}
 	programs := x.programs()
@@ -119,7 +119,7 @@ func (x *nfsLocks) openDatagrams(at netip.AddrPort) (netip.AddrPort, bool) {
 		if c, err = net.ListenPacket("udp", loopback.String()); err == nil {
 			x.datagrams.ServePacket(c)
 		} else {
-			x.s.log.Warn("a status monitor on this machine cannot tell which clients of NFS were restarted", "err", err)
+			x.s.log.Warn("a status monitor on this machine cannot report restarts of NFS clients", "err", err)
 		}
 	}
 	return udp, true

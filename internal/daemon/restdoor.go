@@ -110,7 +110,7 @@ func openRest(_ context.Context, s *server, c *config.Config) (door, error) {
 	case secure != nil:
 		d.scheme = "https"
 	case discovery.Beyond(d.listen):
-		s.log.Warn("the REST door listens beyond this machine without TLS: whoever is on the way can read tokens and data (tls.mode)", "listen", d.listen)
+		s.log.Warn("the REST door listens beyond this machine without TLS: eavesdroppers can read tokens and data (tls.mode)", "listen", d.listen)
 	}
 	if s.pages.console.Load() == nil || s.pages.cfg != c.Console {
 		s.pages.cfg = c.Console

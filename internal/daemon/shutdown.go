@@ -105,13 +105,13 @@ func (s *server) unsaved() (u health.Unsaved) {
 // giveUp returns the error that describes the loss from an abandoned stop.
 func (s *server) giveUp() error {
 	if s.open.Load() == nil {
-		return fsapi.Errorf(fsapi.IO, "ended before it had started: nothing is lost")
+		return fsapi.Errorf(fsapi.IO, "aborted during start-up: no data was lost")
 	}
 	u := s.unsaved()
 	if u.Nothing() {
-		return fsapi.Errorf(fsapi.IO, "ended before it was through: all that was written is stored, and the next start looks after the rest")
+		return fsapi.Errorf(fsapi.IO, "shutdown aborted: all writes are stored, and the next start finishes the cleanup")
 	}
-	lost := fsapi.Errorf(fsapi.IO, "ended before all was stored: lost are %v, of which no fsync had said that they are durable", &u)
+	lost := fsapi.Errorf(fsapi.IO, "shutdown aborted: lost %v; no fsync had confirmed them", &u)
 	if u.Why != nil {
 		lost = fsapi.Errorf(fsapi.IO, "%w (%s)", lost, problem.OneLine(u.Why))
 	}
