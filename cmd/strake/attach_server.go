@@ -74,7 +74,8 @@ func (c *mountCmd) attach(g *globals, server string) error {
 		name = u.Hostname()
 	}
 	a := mount.Options{
-		Server: name, HasFailover: func() bool { return server == "" || len(at.snapshot()) > 1 }, Volume: c.Volume, Dir: c.Dir, Options: c.Options, AllowOther: mayAllowOther(os.Getuid()),
+		Server: name, HasFailover: func() bool { return server == "" || len(at.snapshot()) > 1 }, Volume: c.Volume,
+		Dir: c.Dir, Options: c.Options, AllowOther: mayAllowOther(os.Getuid()),
 		ServersChanged: at.requestRefresh, Scale: c.limitMemory(),
 		Dial: func(ctx context.Context, readOnly bool) (net.Conn, error) {
 			conn, err := at.Upgrade(client.ForVolume(ctx, c.Volume), apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
@@ -359,7 +360,9 @@ func (c *mountCmd) background(g *globals, server, secret string) error {
 		return err
 	}
 	defer log.Close()
-	cmd := exec.Command(self, "mount", "--foreground", fmt.Sprint("--connected=", c.saved != nil), "--server", server, "--data", g.Data, "--volume", c.Volume, "--user="+c.User, "--options="+c.Options, fmt.Sprint("--memory=", int64(c.Memory)), "--", c.Dir)
+	cmd := exec.Command(self, "mount", "--foreground", fmt.Sprint("--connected=", c.saved != nil), "--server", server,
+		"--data", g.Data, "--volume", c.Volume, "--user="+c.User, "--options="+c.Options,
+		fmt.Sprint("--memory=", int64(c.Memory)), "--", c.Dir)
 	cmd.Env = append(os.Environ(), backgroundEnv+"=1", "STRAKE_TOKEN="+g.Token, "STRAKE_TOKEN_FILE=", "STRAKE_CA="+g.CA, secretEnv+"="+secret)
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

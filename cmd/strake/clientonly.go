@@ -25,7 +25,8 @@ func needsServerBuild(command string) error {
 
 // needsServerFlag returns the error of a command that works in this build only with --server.
 func needsServerFlag(command string) error {
-	return fsapi.Errorf(fsapi.NotSupported, "no server was named: give --server URL, or set STRAKE_SERVER; only on Linux and macOS 'strake %s' works without one", command)
+	return fsapi.Errorf(fsapi.NotSupported,
+		"no server was named: give --server URL, or set STRAKE_SERVER; only on Linux and macOS 'strake %s' works without one", command)
 }
 
 func (c *serveCmd) Run(*globals) error          { return needsServerBuild("serve") }

@@ -58,7 +58,8 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 			part, err = survivors.Recover(in, c.Alone)
 		}
 		if err != nil {
-			failed = errors.Join(failed, fmt.Errorf("group %d was left as it is: repeat the command with --group %[1]d, here or on another voter: %w", number, err))
+			failed = errors.Join(failed,
+				fmt.Errorf("group %d was left as it is: repeat the command with --group %[1]d, here or on another voter: %w", number, err))
 			continue
 		}
 		v.Groups = append(v.Groups, part)

@@ -25,7 +25,9 @@ func (c *completionCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	writers := map[string]func(io.Writer, *kong.Application, []manual.Alias){"bash": manual.BashCompletion, "zsh": manual.ZshCompletion, "fish": manual.FishCompletion}
+	writers := map[string]func(io.Writer, *kong.Application, []manual.Alias){
+		"bash": manual.BashCompletion, "zsh": manual.ZshCompletion, "fish": manual.FishCompletion,
+	}
 	writers[c.Shell](g.out.w, k.Model, aliases)
 	return nil
 }

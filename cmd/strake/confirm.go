@@ -76,7 +76,8 @@ func printSurplus(w io.Writer, list []api.Surplus) {
 		if s.Path != "" {
 			of = s.Path + " in " + of
 		}
-		inert.Fprintf(w, "surplus: the copies %s (on %s) of %s are no longer asked for, and are removed after %s\n", s.Copies, strings.Join(s.Drives, ", "), of, when(s.Until))
+		inert.Fprintf(w, "surplus: the copies %s (on %s) of %s are no longer asked for, and are removed after %s\n",
+			s.Copies, strings.Join(s.Drives, ", "), of, when(s.Until))
 		if s.Undo != "" {
 			inert.Fprintf(w, "  to keep them:        %s\n", s.Undo)
 		}

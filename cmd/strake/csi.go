@@ -62,7 +62,8 @@ Examples:
 func (c *csiCmd) Run(g *globals) error {
 	g.local = true
 	o := csi.Options{
-		Name: c.Name, Version: api.Version(), Endpoint: c.Endpoint, Volume: c.Volume, Protocol: c.Protocol, AlwaysFUSE: c.AlwaysFUSE, ApplyGroup: c.FSGroup, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Name: c.Name, Version: api.Version(), Endpoint: c.Endpoint, Volume: c.Volume, Protocol: c.Protocol, AlwaysFUSE: c.AlwaysFUSE,
+		ApplyGroup: c.FSGroup, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 		Locate: csi.Locator{Files: c.files(g), NBD: (&diskServers{g: g, named: c.NBD}).find},
 	}
 	if slices.Contains(c.Role, roleController) {

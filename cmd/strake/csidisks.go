@@ -49,7 +49,8 @@ func (s *diskServers) query(ctx context.Context) ([]string, error) {
 	}
 	i := slices.IndexFunc(l.Doors, func(d api.Door) bool { return d.Name == "nbd" && d.Listen != "" })
 	if i < 0 {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "the server does not serve disks to other machines: set listen in [nbd] of its configuration, and restart it")
+		return nil, fsapi.Errorf(fsapi.NotSupported,
+			"the server does not serve disks to other machines: set listen in [nbd] of its configuration, and restart it")
 	}
 	servers := strings.Split(s.g.Server, ",")
 	if s.g.Server != "" {

@@ -100,6 +100,7 @@ func (c *debugFrameCmd) Run(g *globals) error {
 		return err
 	}
 	return g.out.value(f, func(w io.Writer) {
-		fmt.Fprintf(w, "chunk %s\noffset %d, %d bytes stored, %d plain\nwritten for inode %d at %d\nverified\n", f.Chunk, f.Offset, f.Length, f.Len, f.Ino, f.FileOff)
+		fmt.Fprintf(w, "chunk %s\noffset %d, %d bytes stored, %d plain\nwritten for inode %d at %d\nverified\n",
+			f.Chunk, f.Offset, f.Length, f.Len, f.Ino, f.FileOff)
 	})
 }

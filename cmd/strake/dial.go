@@ -32,7 +32,9 @@ func (g *globals) client() *client.Client {
 	if g.cachedClient == nil {
 		g.cachedClient = g.dial()
 		client.ReportWaits(g.cachedClient, func(w *api.Waiting) {
-			fmt.Fprintf(os.Stderr, "strake: the server is waiting for storage: %s\nThis command continues when it is back. Press Ctrl-C to give up.\n", w.Reason)
+			fmt.Fprintf(os.Stderr,
+				"strake: the server is waiting for storage: %s\nThis command continues when it is back. Press Ctrl-C to give up.\n",
+				w.Reason)
 		})
 	}
 	return g.cachedClient
@@ -125,7 +127,9 @@ func (g *globals) confirmServer(at, name string) error {
 		return nil
 	}
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
-		return fsapi.Errorf(fsapi.Unauthorized, "no server was named, and the token is not sent to a discovered one: if you trust %s, give --server %s or set STRAKE_SERVER", name, at)
+		return fsapi.Errorf(fsapi.Unauthorized,
+			"no server was named, and the token is not sent to a discovered one: if you trust %s, give --server %s or set STRAKE_SERVER",
+			name, at)
 	}
 	fmt.Fprintf(os.Stderr, "strake: no server was named. Send the token to %s, now and later? [y/N] ", printable(name))
 	answer, _ := bufio.NewReader(os.Stdin).ReadString('\n') // a read error counts as no

@@ -59,7 +59,8 @@ func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 		return reachErr
 	}
 	if reachErr != nil && !refused && !c.Force {
-		return fmt.Errorf("%w\nNothing was changed. 'strake disconnect --force' disconnects without the server, and never sends what is not saved there", reachErr)
+		return fmt.Errorf("%w\nNothing was changed. 'strake disconnect --force' disconnects without the server, "+
+			"and never sends what is not saved there", reachErr)
 	}
 	var made []api.Grant
 	if i := slices.IndexFunc(before.Devices, func(d api.PairedDevice) bool { return d.ID == s.Device.ID }); i >= 0 {
@@ -77,14 +78,16 @@ func (c *disconnectCmd) leave(g *globals, s *connection.Server) error {
 			return err
 		}
 		if _, kept, _ := mountState(g.ctx, s); kept.UnsentFiles > 0 && !refused && !c.Force {
-			return fsapi.Errorf(fsapi.Busy, "the server lacks changes of %s that this computer keeps: run 'strake connect', and wait until 'strake status' says that everything is saved", number(int64(kept.UnsentFiles), "file"))
+			return fsapi.Errorf(fsapi.Busy, "the server lacks changes of %s that this computer keeps: run 'strake connect', "+
+				"and wait until 'strake status' says that everything is saved", number(int64(kept.UnsentFiles), "file"))
 		}
 	}
 	switch {
 	case refused:
 		return nil
 	case reachErr != nil:
-		fmt.Fprintf(onTerminal(os.Stderr), "strake: the server did not answer, and still lists this computer: there, run 'strake client remove %s'\n", s.Device.ID)
+		fmt.Fprintf(onTerminal(os.Stderr),
+			"strake: the server did not answer, and still lists this computer: there, run 'strake client remove %s'\n", s.Device.ID)
 		return nil
 	}
 	own, err := ownDevices(g.ctx, s)

@@ -19,7 +19,8 @@ func (c *discoverCmd) Run(g *globals) error {
 	}
 	return g.out.value(list, func(w io.Writer) {
 		if len(list) == 0 {
-			fmt.Fprintln(w, "no server found on the local network: a server is announced only if discovery.announce is set and it listens on an address that other machines can reach")
+			fmt.Fprintln(w, "no server found on the local network: a server is announced only if discovery.announce is set and it "+
+				"listens on an address that other machines can reach")
 			return
 		}
 		var t [][]any

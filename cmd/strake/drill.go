@@ -237,7 +237,8 @@ func drillOutcome(d *api.DrillSummary) string {
 	case d.LostFiles > 0 && d.LostFiles == d.NewerFiles:
 		return fmt.Sprintf("only the latest changes would be lost: %s (%s)", number(d.LostFiles, "file"), size(d.LostBytes))
 	case d.LostFiles > 0 && len(d.Unreachable) > 0:
-		return fmt.Sprintf("%s (%s) would be lost, not counting copies on %s (unreachable during the drill)", number(d.LostFiles, "file"), size(d.LostBytes), strings.Join(d.Unreachable, " and "))
+		return fmt.Sprintf("%s (%s) would be lost, not counting copies on %s (unreachable during the drill)",
+			number(d.LostFiles, "file"), size(d.LostBytes), strings.Join(d.Unreachable, " and "))
 	case d.LostFiles > 0:
 		return fmt.Sprintf("%s (%s) would be lost", number(d.LostFiles, "file"), size(d.LostBytes))
 	case d.Fault != "":

@@ -70,7 +70,8 @@ func (c *driveAddCmd) Run(g *globals) error {
 	d, err := client.Invoke(g.ctx, g.client(), apiv1.AddDrive, api.DriveAdd{
 		Name: c.Name, Path: path, Keys: keys, Tier: c.Tier, Domain: c.Domain, ReserveBytes: int64(c.Reserve), TakeOver: c.TakeOver,
 		DriveLimits: api.DriveLimits{
-			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls, Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
+			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls,
+			Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),
 		},
 	})
 	if report := api.ReportOf(err); report != nil && g.JSON {
@@ -79,7 +80,8 @@ func (c *driveAddCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	if err := g.out.done(d, "added drive %s at %s with %s available%s%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note), noteText(d.Report.Text())); err != nil {
+	if err := g.out.done(d, "added drive %s at %s with %s available%s%s",
+		d.Name, d.Location, size(d.AvailBytes), noteText(d.Note), noteText(d.Report.Text())); err != nil {
 		return err
 	}
 	return c.mirror(g, &d)
@@ -216,18 +218,24 @@ type driveShowCmd struct {
 
 func (c *driveShowCmd) Run(g *globals) error {
 	return report(g, apiv1.ShowDrive, api.Named{Name: c.Name}, func(w io.Writer, d api.Drive) {
-		fmt.Fprintf(w, "name      %s\nid        %s\nkind      %s\nwhere     %s\ntier      %s\ndomain    %s\nstate     %s\nsegments  %d, %s\ncapacity  %s used of %s, %s available, %s reserved\n",
-			d.Name, d.ID, d.Kind, d.Location, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes), size(d.UsedBytes), size(d.TotalBytes), size(d.AvailBytes), size(d.ReserveBytes))
+		fmt.Fprintf(w, "name      %s\nid        %s\nkind      %s\nwhere     %s\ntier      %s\ndomain    %s\nstate     %s\n"+
+			"segments  %d, %s\ncapacity  %s used of %s, %s available, %s reserved\n",
+			d.Name, d.ID, d.Kind, d.Location, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes),
+			size(d.UsedBytes), size(d.TotalBytes), size(d.AvailBytes), size(d.ReserveBytes))
 		if d.StoredKeys {
 			fmt.Fprintln(w, "keys      stored in the server")
 		}
 		for _, disk := range d.Disks {
-			inert.Fprintf(w, "disk      %s: %s\n", strings.TrimSpace(disk.Device+" "+disk.Model+" "+disk.Serial), strings.TrimSuffix(disk.Condition+", "+disk.Detail, ", "))
+			inert.Fprintf(w, "disk      %s: %s\n",
+				strings.TrimSpace(disk.Device+" "+disk.Model+" "+disk.Serial), strings.TrimSuffix(disk.Condition+", "+disk.Detail, ", "))
 		}
 		if d.Cache > 0 {
 			fmt.Fprintf(w, "cache     %s of %s\n", size(d.CachedBytes), size(d.Cache))
 		}
-		for _, l := range [][2]string{{"latency", latencyText(d.Latency)}, {"limits", limitsText(d.DriveLimits)}, {"schedule", scheduleText(&d)}, {"note", d.Note}} {
+		for _, l := range [][2]string{
+			{"latency", latencyText(d.Latency)}, {"limits", limitsText(d.DriveLimits)},
+			{"schedule", scheduleText(&d)}, {"note", d.Note},
+		} {
 			if l[1] != "" {
 				fmt.Fprintf(w, "%-9s %s\n", l[0], l[1])
 			}
@@ -281,7 +289,8 @@ func (c *driveEvacuateCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return g.out.done(d, "drive %s is %s: a job moves %d segments of %s elsewhere (strake job list)%s", d.Name, d.State, d.Segments, size(d.Bytes), noteText(d.Note))
+	return g.out.done(d, "drive %s is %s: a job moves %d segments of %s elsewhere (strake job list)%s",
+		d.Name, d.State, d.Segments, size(d.Bytes), noteText(d.Note))
 }
 
 type driveRemoveCmd struct {

@@ -157,7 +157,8 @@ func (c *rmCmd) Run(g *globals) error {
 		case path.Join("/", p) == "/":
 			return fsapi.Errorf(fsapi.Invalid, "the root of a volume cannot be removed: name the entries in it (strake ls / lists them)")
 		case errors.Is(err, fsapi.NotEmpty) && c.Recursive:
-			return fsapi.Errorf(fsapi.NotEmpty, "%s is still not empty: delete the old versions of its objects through S3, or, if a program writes there, stop it and try again", p)
+			return fsapi.Errorf(fsapi.NotEmpty, "%s is still not empty: delete the old versions of its objects through S3, or, "+
+				"if a program writes there, stop it and try again", p)
 		case errors.Is(err, fsapi.NotEmpty):
 			return fsapi.Errorf(fsapi.NotEmpty, "%s is a directory that is not empty: -r removes it with its contents", p)
 		case !c.Force || !errors.Is(err, fsapi.NotExist):
@@ -196,7 +197,8 @@ func (c *statCmd) Run(g *globals) error {
 
 func showStat(g *globals, p string, m api.Meta) error {
 	return g.out.value(m, func(w io.Writer) {
-		fmt.Fprintf(w, "path    %s\ntype    %s\ninode   %d\nmode    %s %04o\nowner   %d:%d\nlinks   %d\nsize    %d\nused    %d\n", g.out.name(p), m.Type, m.Ino, modeString(m), m.Mode, m.Uid, m.Gid, m.Nlink, m.Size, m.Used)
+		fmt.Fprintf(w, "path    %s\ntype    %s\ninode   %d\nmode    %s %04o\nowner   %d:%d\nlinks   %d\nsize    %d\nused    %d\n",
+			g.out.name(p), m.Type, m.Ino, modeString(m), m.Mode, m.Uid, m.Gid, m.Nlink, m.Size, m.Used)
 		for _, t := range []struct {
 			name string
 			t    time.Time
@@ -227,7 +229,8 @@ func (c *duCmd) Run(g *globals) error {
 			return err
 		}
 		return g.out.value(d, func(w io.Writer) {
-			inert.Fprintf(w, "%s  %s in %s and %s (%s apparent)\n", d.Path, size(d.Bytes), number(d.Files, "file"), number(d.Dirs, "directory"), size(d.Apparent))
+			inert.Fprintf(w, "%s  %s in %s and %s (%s apparent)\n",
+				d.Path, size(d.Bytes), number(d.Files, "file"), number(d.Dirs, "directory"), size(d.Apparent))
 		})
 	})
 }

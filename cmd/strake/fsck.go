@@ -30,7 +30,8 @@ func (c *fsckCmd) Run(g *globals) error {
 	defer v.bar.clear()
 	if c.Online || g.Server != "" {
 		if c.AcceptLoss {
-			return fsapi.Errorf(fsapi.Invalid, "--accept-loss is for a store that does not start: a running server closes a gap without loss, with 'strake fsck --online --repair'")
+			return fsapi.Errorf(fsapi.Invalid, "--accept-loss is for a store that does not start: "+
+				"a running server closes a gap without loss, with 'strake fsck --online --repair'")
 		}
 		return v.end(client.Stream(g.ctx, g.client(), apiv1.Fsck, c.request(), v.event))
 	}

@@ -19,7 +19,9 @@ type gcCmd struct {
 }
 
 func (c *gcCmd) Run(g *globals) error {
-	return reportConfirmed(g, c.yesFlag, apiv1.GC, api.GC{SkipDelay: c.Now, Unreadable: c.Unreadable, Surplus: c.Surplus, TakeOver: c.TakeOver}, func(w io.Writer, r api.GCReport) {
+	return reportConfirmed(g, c.yesFlag, apiv1.GC, api.GC{
+		SkipDelay: c.Now, Unreadable: c.Unreadable, Surplus: c.Surplus, TakeOver: c.TakeOver,
+	}, func(w io.Writer, r api.GCReport) {
 		fmt.Fprintf(w, "freed %s\n", size(r.FreedBytes))
 		if c.Surplus {
 			fmt.Fprintln(w, "surplus copies are removed in the background: 'strake flush --copies' waits for that")

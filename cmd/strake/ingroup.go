@@ -46,7 +46,8 @@ func (g *globals) groupData() (string, error) {
 	}
 	dir := filepath.Join(g.Data, "groups", fmt.Sprint(*g.group))
 	if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
-		return "", fsapi.Errorf(fsapi.NotExist, "this node has no part in group %d: run the command on a voter. 'strake cluster group list' shows the groups", *g.group)
+		return "", fsapi.Errorf(fsapi.NotExist,
+			"this node has no part in group %d: run the command on a voter. 'strake cluster group list' shows the groups", *g.group)
 	}
 	return dir, nil
 }

@@ -52,7 +52,10 @@ func (c *jobListCmd) Run(g *globals) error {
 		}
 		var t [][]any
 		for _, j := range l.Jobs {
-			t = append(t, []any{j.ID, j.Kind, strings.Join(j.Args, " "), j.State, jobProgress(j), jobRate(j), when(j.Created), strings.TrimSpace(j.Error + " " + j.Note)})
+			t = append(t, []any{
+				j.ID, j.Kind, strings.Join(j.Args, " "), j.State, jobProgress(j), jobRate(j),
+				when(j.Created), strings.TrimSpace(j.Error + " " + j.Note),
+			})
 		}
 		rows(w, []any{"JOB", "KIND", "OF", "STATE", "DONE", "RATE", "CREATED", "NOTE"}, t)
 	})

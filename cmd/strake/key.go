@@ -58,7 +58,8 @@ func (c *keyPasswdCmd) Run(g *globals) error {
 	if keys, err := client.Invoke(g.ctx, g.client(), apiv1.ListKeys, api.Empty{}); err == nil && keys.Password == api.PasswordInMemory {
 		return g.out.done(api.Empty{}, "the password was changed: give the new one after the next boot, and renew a copy that systemd keeps")
 	}
-	return g.out.done(api.Empty{}, "the password was changed: put the new one where the server gets it at its next start (--password-file, data.password_file or STRAKE_PASSWORD)")
+	return g.out.done(api.Empty{}, "the password was changed: put the new one where the server gets it at its next start "+
+		"(--password-file, data.password_file or STRAKE_PASSWORD)")
 }
 
 // passwordOnDisk is the warning for a store that does not use 'strake key protect'.
@@ -143,7 +144,8 @@ func printKeys(w io.Writer, l api.Keys) {
 	}
 	rows(w, []any{"VOLUME", "VERSION", "CIPHER", "CREATED", ""}, t)
 	for _, r := range l.Reencrypt {
-		fmt.Fprintf(w, "\n%s is being re-encrypted for version %d: %s, %s of %s checked, %s encrypted\n", r.Volume, r.To, r.Phase, size(r.Done), size(r.Total), size(r.Moved))
+		fmt.Fprintf(w, "\n%s is being re-encrypted for version %d: %s, %s of %s checked, %s encrypted\n",
+			r.Volume, r.To, r.Phase, size(r.Done), size(r.Total), size(r.Moved))
 		if r.BlockedBy != "" {
 			fmt.Fprintf(w, "old versions are needed by: %s\n", r.BlockedBy)
 		}

@@ -115,12 +115,14 @@ func (c *migrateCmd) bucketOptions(g *globals) (o s3migrate.Options, err error) 
 		return o, fsapi.Errorf(fsapi.Invalid, "--replace and --root-user are for the users of --iam FILE; --overwrite replaces objects and settings")
 	}
 	if c.Volume != "" || c.Checksum || c.Journal != "" || c.VerifyOnly || len(c.Exclude)+len(c.ExcludeFrom) > 0 {
-		return o, fsapi.Errorf(fsapi.Invalid, "--volume, --checksum, --journal, --verify-only and --exclude are for local directories; a bucket goes to the volume of its name, if there is one")
+		return o, fsapi.Errorf(fsapi.Invalid, "--volume, --checksum, --journal, --verify-only and --exclude are for local directories; "+
+			"a bucket goes to the volume of its name, if there is one")
 	}
 	for _, p := range c.Paths {
 		name := strings.TrimSuffix(strings.TrimPrefix(p, bucketScheme), "/")
 		if !isBucketURL(p) || strings.ContainsAny(name, "/:@") || name == "" && len(c.Paths) > 1 {
-			return o, fsapi.Errorf(fsapi.Invalid, "name whole buckets as s3://BUCKET, or all as s3://, and their server with --alias or --from; they keep their names")
+			return o, fsapi.Errorf(fsapi.Invalid,
+				"name whole buckets as s3://BUCKET, or all as s3://, and their server with --alias or --from; they keep their names")
 		}
 		if name != "" {
 			o.Buckets = append(o.Buckets, name)

@@ -71,7 +71,8 @@ func (r *bucketReport) judge(failures int64, all, users bool) {
 	case all:
 		r.verdict = fmt.Sprintf("Strake has all that the source lists for this access key, in %s: the source can be erased.", number(r.Buckets, "bucket"))
 	default:
-		r.verdict = fmt.Sprintf("Strake has all that the source lists in the %s that you named: that part of the source can be erased.", number(r.Buckets, "bucket"))
+		r.verdict = fmt.Sprintf("Strake has all that the source lists in the %s that you named: that part of the source can be erased.",
+			number(r.Buckets, "bucket"))
 	}
 	if *r.Erasable && all && !users {
 		r.verdict += " Its users were not compared."

@@ -113,9 +113,11 @@ func otherMounts(system, server string) string {
 	dav := "https://" + host + ":7422/"
 	switch system {
 	case "windows":
-		return `By SMB, after 'strake samba enable' on the server: net use S: \\` + host + `\strake /user:NAME *. By WebDAV, for files up to 50 MB: net use S: ` + dav + " /user:ACCESS_KEY *"
+		return `By SMB, after 'strake samba enable' on the server: net use S: \\` + host +
+			`\strake /user:NAME *. By WebDAV, for files up to 50 MB: net use S: ` + dav + " /user:ACCESS_KEY *"
 	case "darwin":
-		return "In Finder, Go, Connect to Server: smb://" + host + "/strake after 'strake samba enable' on the server, or " + dav + ". By NFS: sudo strake mount --via nfs --server " + host + " /Volumes/strake"
+		return "In Finder, Go, Connect to Server: smb://" + host + "/strake after 'strake samba enable' on the server, or " +
+			dav + ". By NFS: sudo strake mount --via nfs --server " + host + " /Volumes/strake"
 	}
 	return "By WebDAV: " + dav + ". By the kernel: --via nfs or --via 9p, with --server " + host
 }

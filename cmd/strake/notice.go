@@ -35,7 +35,8 @@ func (c *noticeListCmd) Run(g *globals) error {
 	if !c.Since.IsZero() {
 		since = c.Since.Format(time.RFC3339Nano)
 	}
-	return report(g, apiv1.ListNotices, api.NoticesReq{Since: since, Limit: c.Limit, OnlyActive: c.Open}, func(w io.Writer, l api.Notices) { printNotices(w, l.Notices, c.Open) })
+	return report(g, apiv1.ListNotices, api.NoticesReq{Since: since, Limit: c.Limit, OnlyActive: c.Open},
+		func(w io.Writer, l api.Notices) { printNotices(w, l.Notices, c.Open) })
 }
 
 func printNotices(w io.Writer, list []api.Notice, open bool) {

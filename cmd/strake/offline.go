@@ -65,7 +65,8 @@ func printUnsent(w io.Writer, dir string, s *api.OfflineStatus, refused bool) bo
 		inert.Fprintf(w, "some changes were not saved, and may be lost: read %q, check your files, and then delete that report\n", name)
 	}
 	for _, name := range s.Conflicts {
-		inert.Fprintf(w, "a file was changed on the server meanwhile, so this computer's changes are in %q. Check it: if only a part of a large file was written here, the rest is the server's\n", filepath.Join(dir, name))
+		inert.Fprintf(w, "a file was changed on the server meanwhile, so this computer's changes are in %q. Check it: "+
+			"if only a part of a large file was written here, the rest is the server's\n", filepath.Join(dir, name))
 	}
 	return s.UnsentFiles+len(s.Refused)+len(s.Lost) > 0 || s.UnsentError != ""
 }

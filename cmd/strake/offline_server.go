@@ -64,7 +64,8 @@ func forgetOffline(s *connection.Server) {
 		fmt.Fprintln(onTerminal(os.Stderr), "strake:", err)
 	}
 	if left != "" {
-		inert.Fprintf(os.Stderr, "strake: what the server does not have stays in %q. Check each file: a large one has zeros in place of what the server has\n", left)
+		inert.Fprintf(os.Stderr, "strake: what the server does not have stays in %q. Check each file: "+
+			"a large one has zeros in place of what the server has\n", left)
 	}
 }
 

@@ -39,7 +39,8 @@ func deviceUser(g *globals, named, how string) string {
 		inert.Fprintf(os.Stderr, "strake: this is for %s. For somebody else, add %sNAME\n", first, how)
 		return first
 	}
-	inert.Fprintf(os.Stderr, "strake: warning: no user was named, so the device acts as %s and can change all files and settings. For a person's device, add their name: %s%s\n", firstUser, how, first)
+	inert.Fprintf(os.Stderr, "strake: warning: no user was named, so the device acts as %s and can change all files and settings. "+
+		"For a person's device, add their name: %s%s\n", firstUser, how, first)
 	return ""
 }
 
@@ -69,13 +70,17 @@ Phone:     in an app that speaks WebDAV, add a server with these three values
 `
 
 func (c *appPasswordCmd) Run(g *globals) error {
-	return report(g, apiv1.CreateAppPassword, api.AppPasswordCreate{User: deviceUser(g, c.User, "--user "), Name: c.Device, AllRights: c.AllRights}, func(w io.Writer, p api.AppPassword) {
+	return report(g, apiv1.CreateAppPassword, api.AppPasswordCreate{
+		User: deviceUser(g, c.User, "--user "), Name: c.Device, AllRights: c.AllRights,
+	}, func(w io.Writer, p api.AppPassword) {
 		if _, ok := w.(terminal); ok {
 			printQR(g.out.raw, p.QR)
 		}
 		inert.Fprintf(w, "address   %s\nuser      %s\npassword  %s (shown once)\n", p.Address, p.Device.User, p.Password)
 		if p.Authority != "" {
-			inert.Fprintf(w, "\nFirst install the server's certificate authority on the device, from %s\nIts SHA-256 fingerprint is %s\n", p.Authority, p.Fingerprint)
+			inert.Fprintf(w,
+				"\nFirst install the server's certificate authority on the device, from %s\nIts SHA-256 fingerprint is %s\n",
+				p.Authority, p.Fingerprint)
 		}
 		fmt.Fprint(w, webdavSteps)
 		if p.Warning != "" {

@@ -57,7 +57,9 @@ func (c *quotaSetCmd) Run(g *globals) error {
 		return fsapi.Errorf(fsapi.Invalid, "give a limit for %s: --bytes, --inodes or both", c.Path+c.User+c.Group)
 	}
 	if c.Path == "" {
-		return callOwnerQuota(g, apiv1.SetOwnerQuota, api.OwnerQuotaSet{Volume: c.Volume, User: c.User, Group: c.Group, Bytes: (*int64)(c.Bytes), Inodes: c.Inodes})
+		return callOwnerQuota(g, apiv1.SetOwnerQuota, api.OwnerQuotaSet{
+			Volume: c.Volume, User: c.User, Group: c.Group, Bytes: (*int64)(c.Bytes), Inodes: c.Inodes,
+		})
 	}
 	is, err := c.directory(g)
 	if err != nil {

@@ -105,7 +105,10 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *checkPrinter, vet r
 	if err != nil {
 		return nil, err
 	}
-	req := recovery.KitRequest{Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone, Say: func(text string) { v.emit(recoverEvent{Note: text}, text) }}
+	req := recovery.KitRequest{
+		Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone,
+		Say: func(text string) { v.emit(recoverEvent{Note: text}, text) },
+	}
 	req.Confirm = func(risks []string) error {
 		v.emit(recoverEvent{Risks: risks}, risks...)
 		if c.Yes || c.AcceptLoss || askYesNo(g, "Go on?") {

@@ -120,7 +120,8 @@ func (r *restorer) group(node config.Config, number uint32, from origins, restor
 		return err
 	}
 	if r.survivors.HasLog(number) && !r.dryRun {
-		return fsapi.Errorf(fsapi.Exist, "%s holds a voter of a cluster with the log of group %d, and nothing was changed: run 'strake cluster recover', or give another directory with --data", node.Data.Dir, number)
+		return fsapi.Errorf(fsapi.Exist, "%s holds a voter of a cluster with the log of group %d, and nothing was changed: "+
+			"run 'strake cluster recover', or give another directory with --data", node.Data.Dir, number)
 	}
 	if number == 0 {
 		return restore(node, from)

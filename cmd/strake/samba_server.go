@@ -58,14 +58,17 @@ func (c *sambaEnableCmd) shares() samba.Shares {
 
 func (c *sambaEnableCmd) Run(g *globals) error {
 	if c.TimeMachine != 0 && c.TimeMachine < minTimeMachine {
-		return fsapi.Errorf(fsapi.Invalid, "--time-machine %s is too small for a backup: give about twice the size of a Mac's disk, as in 1TiB", size(int64(c.TimeMachine)))
+		return fsapi.Errorf(fsapi.Invalid,
+			"--time-machine %s is too small for a backup: give about twice the size of a Mac's disk, as in 1TiB",
+			size(int64(c.TimeMachine)))
 	}
 	s, err := c.open(g)
 	if err != nil {
 		return err
 	}
 	if !c.Foreground && !samba.HasSystemd() {
-		return fsapi.Errorf(fsapi.NotSupported, "this machine has no systemd to keep the users in step: have its service manager run 'strake samba enable --foreground'")
+		return fsapi.Errorf(fsapi.NotSupported,
+			"this machine has no systemd to keep the users in step: have its service manager run 'strake samba enable --foreground'")
 	}
 	block, err := s.Plan(g.ctx, c.shares())
 	if err != nil {
@@ -82,7 +85,8 @@ func (c *sambaEnableCmd) Run(g *globals) error {
 		return err
 	}
 	if c.TimeMachine == 0 && s.OffersTimeMachine() {
-		fmt.Fprintln(os.Stderr, "warning: the share for Time Machine is removed, so Macs no longer back up. Their backups stay: run this again with --time-machine SIZE to offer them")
+		fmt.Fprintln(os.Stderr, "warning: the share for Time Machine is removed, so Macs no longer back up. Their backups stay: "+
+			"run this again with --time-machine SIZE to offer them")
 	}
 	if err := s.Configure(g.ctx, block); err != nil {
 		return err

@@ -42,7 +42,8 @@ type service struct {
 // user, who owns the data directory and the mount.
 func findService() (service, error) {
 	if runtime.GOOS != "darwin" {
-		return service{}, fsapi.Errorf(fsapi.NotSupported, "'strake service' is for launchd on macOS. On Linux, install the package, and run: sudo systemctl enable --now strake")
+		return service{}, fsapi.Errorf(fsapi.NotSupported,
+			"'strake service' is for launchd on macOS. On Linux, install the package, and run: sudo systemctl enable --now strake")
 	}
 	uid := os.Getuid()
 	id := strconv.Itoa(uid)
@@ -106,7 +107,8 @@ func (c *serviceInstallCmd) Run(g *globals) error {
 	}
 	job := c.job(s, ownProgram(), data)
 	if _, err := client.Invoke(g.ctx, client.Dial("", "", data), apiv1.ListDoors, api.Empty{}); err == nil && !s.domain.Loaded(g.ctx, serviceLabel) {
-		return fsapi.Errorf(fsapi.Busy, "a server runs on %s already: stop it first, with Ctrl-C, or with 'strake service remove' as it was installed, with or without sudo", data)
+		return fsapi.Errorf(fsapi.Busy, "a server runs on %s already: stop it first, with Ctrl-C, "+
+			"or with 'strake service remove' as it was installed, with or without sudo", data)
 	}
 	if err := s.createLog(job.Log); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "create the log")

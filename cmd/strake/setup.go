@@ -92,7 +92,10 @@ func (c *setupCmd) steps(s *setupSteps) (steps []func() error, err error) {
 	for i, path := range slices.Concat(c.Disk, c.NAS) {
 		add(true, func() error { return s.folder(path, i >= len(c.Disk)) })
 	}
-	bucket := api.SetupBucket{Provider: c.Provider, Endpoint: c.Endpoint, Region: c.Region, Account: c.Account, Bucket: c.Bucket, Prefix: c.Prefix, AccessKey: c.AccessKey}
+	bucket := api.SetupBucket{
+		Provider: c.Provider, Endpoint: c.Endpoint, Region: c.Region, Account: c.Account,
+		Bucket: c.Bucket, Prefix: c.Prefix, AccessKey: c.AccessKey,
+	}
 	if bucket != (api.SetupBucket{}) || c.SecretKeyFile != "" {
 		if c.Provider == "" || c.Bucket == "" {
 			return nil, fsapi.Errorf(fsapi.Invalid, "a bucket needs --provider and --bucket ('strake help setup' lists the providers)")
@@ -105,7 +108,8 @@ func (c *setupCmd) steps(s *setupSteps) (steps []func() error, err error) {
 	choice := api.ProposalChoice{ID: c.Copies, KeepSystemDisk: c.KeepSystemDisk}
 	snapshots := c.Snapshots != nil && *c.Snapshots
 	if c.Snapshots != nil && !snapshots && c.Copies == "" {
-		return nil, fsapi.Errorf(fsapi.Invalid, "--no-snapshots goes with --copies: 'strake snapshot schedule unset' ends a schedule, and --decline snapshots the reminder")
+		return nil, fsapi.Errorf(fsapi.Invalid,
+			"--no-snapshots goes with --copies: 'strake snapshot schedule unset' ends a schedule, and --decline snapshots the reminder")
 	}
 	if c.Snapshots != nil || slices.Contains(c.Decline, api.RemindSnapshots) {
 		choice.Snapshots = new(false) // they are a step of their own, or unwanted

@@ -44,7 +44,10 @@ func (d *setupDialog) run() error {
 		return d.link()
 	}
 	printSetupDrives(d.w, &st)
-	steps := []func() error{d.askDisks, d.askNAS, func() error { return d.askBucket(&st) }, d.askCopies, d.askSnapshots, d.askNetwork, d.askPeople, d.askAlerts, func() error { return d.askKit(&st) }}
+	steps := []func() error{
+		d.askDisks, d.askNAS, func() error { return d.askBucket(&st) }, d.askCopies,
+		d.askSnapshots, d.askNetwork, d.askPeople, d.askAlerts, func() error { return d.askKit(&st) },
+	}
 	if st.UnavailableReason != "" {
 		d.printLine("%s", st.UnavailableReason)
 		// Skip the disks, the NAS and the copies.
@@ -227,7 +230,8 @@ func (d *setupDialog) fillBucket(p *api.Provider) bool {
 	d.printLine("%s", p.Hint)
 	req := api.SetupBucket{Provider: p.ID}
 	values := map[string]*string{
-		"endpoint": &req.Endpoint, "region": &req.Region, "account": &req.Account, "bucket": &req.Bucket, "prefix": &req.Prefix, "access_key": &req.AccessKey, "secret_key": &req.SecretKey,
+		"endpoint": &req.Endpoint, "region": &req.Region, "account": &req.Account, "bucket": &req.Bucket,
+		"prefix": &req.Prefix, "access_key": &req.AccessKey, "secret_key": &req.SecretKey,
 	}
 	for fields := p.Fields; len(fields) > 0; {
 		for _, f := range fields {

@@ -168,7 +168,8 @@ func (c *snapshotRestoreCmd) Run(g *globals) error {
 
 // followCopy runs a restore or clone, and prints its progress and result. undo formats the command that reverts
 // it, and is called only if the server has taken an undo snapshot.
-func followCopy[Req any](g *globals, run func(context.Context, Req, func(api.CopyEvent) error) (api.CopyEvent, error), req Req, undo func(*api.CopyEvent) string) error {
+func followCopy[Req any](g *globals, run func(context.Context, Req, func(api.CopyEvent) error) (api.CopyEvent, error),
+	req Req, undo func(*api.CopyEvent) string) error {
 	bar := newProgress(g)
 	defer bar.clear()
 	last, err := run(g.ctx, req, func(e api.CopyEvent) error {
@@ -259,7 +260,10 @@ func (c *scheduleSetCmd) Run(g *globals) error {
 	case none:
 		return fsapi.Errorf(fsapi.Invalid, "give how many to keep, as in --hourly 24 --daily 7; 'strake snapshot schedule unset' ends a schedule")
 	}
-	return setSchedule(g, c.yesFlag, api.ScheduleSet{Volume: c.Volume, Hourly: c.Hourly, Daily: c.Daily, Weekly: c.Weekly, Monthly: c.Monthly, Protected: c.Protect, GivesWay: c.GiveWay})
+	return setSchedule(g, c.yesFlag, api.ScheduleSet{
+		Volume: c.Volume, Hourly: c.Hourly, Daily: c.Daily, Weekly: c.Weekly,
+		Monthly: c.Monthly, Protected: c.Protect, GivesWay: c.GiveWay,
+	})
 }
 
 func (c *scheduleSetCmd) inherit(g *globals) error {
@@ -267,7 +271,10 @@ func (c *scheduleSetCmd) inherit(g *globals) error {
 	if err != nil {
 		return err
 	}
-	same := api.ScheduleSet{Volume: c.Volume, Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly, Protected: &s.Protected, GivesWay: &s.GivesWay}
+	same := api.ScheduleSet{
+		Volume: c.Volume, Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly,
+		Protected: &s.Protected, GivesWay: &s.GivesWay,
+	}
 	if s, err = postConfirmed(g, c.yesFlag, apiv1.SetSchedule, same); err != nil {
 		return err
 	}

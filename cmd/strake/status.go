@@ -214,7 +214,8 @@ func printStatus(w io.Writer, s api.Status) {
 		size(s.Trash.Bytes), number(s.Trash.Count, "entry"), size(s.Snapshots.Bytes), number(s.Snapshots.Count, "snapshot"))
 	fmt.Fprintf(w, "cache  %s, %d hits, %d misses\n", size(s.Cache.Bytes), s.Cache.Hits, s.Cache.Misses)
 	if m := s.Memory; m != nil && m.Limit != 0 && m.Origin != string(config.FromDefault) {
-		fmt.Fprintf(w, "memory limit %s (%s): up to %s for chunks, %s for metadata, %s dirty\n", size(m.Limit), m.Origin, size(m.Chunks), size(m.Metadata), size(m.Dirty))
+		fmt.Fprintf(w, "memory limit %s (%s): up to %s for chunks, %s for metadata, %s dirty\n",
+			size(m.Limit), m.Origin, size(m.Chunks), size(m.Metadata), size(m.Dirty))
 	}
 	printOverhead(w, s.Overhead)
 	printBuckets(w, s.Buckets)

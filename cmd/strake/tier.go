@@ -42,7 +42,8 @@ func (c *warmupCmd) Run(g *globals) error {
 		return err
 	}
 	if err := g.out.value(last, func(w io.Writer) {
-		fmt.Fprintf(w, "%s in %s: %s promoted, %s cached\n", number(last.Files, "file"), number(last.Segments, "segment"), size(last.PromotedBytes), size(last.CachedBytes))
+		fmt.Fprintf(w, "%s in %s: %s promoted, %s cached\n",
+			number(last.Files, "file"), number(last.Segments, "segment"), size(last.PromotedBytes), size(last.CachedBytes))
 	}); err != nil {
 		return err
 	}

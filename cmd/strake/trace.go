@@ -150,7 +150,8 @@ func (t *tracePrinter) print(e *api.TraceEvent) error {
 	if e.Operation == "" {
 		return nil
 	}
-	_, err := fmt.Fprintf(t.g.out.w, "%s %8s %-10s %s\n", e.Time.Local().Format("15:04:05.000000"), topscreen.Duration(e.Took), e.Operation, strings.Join(traceParts(e), "  "))
+	_, err := fmt.Fprintf(t.g.out.w, "%s %8s %-10s %s\n",
+		e.Time.Local().Format("15:04:05.000000"), topscreen.Duration(e.Took), e.Operation, strings.Join(traceParts(e), "  "))
 	return err
 }
 
@@ -192,7 +193,11 @@ func (t *tracePrinter) summary() error {
 	})
 	took := time.Since(t.start)
 	if t.g.JSON {
-		return json.NewEncoder(t.g.out.w).Encode(map[string]any{"summary": map[string]any{"seconds": took.Seconds(), "calls": t.calls, "missed": t.missed, "operations": append([]*traceSum{}, all...)}})
+		return json.NewEncoder(t.g.out.w).Encode(map[string]any{
+			"summary": map[string]any{
+				"seconds": took.Seconds(), "calls": t.calls, "missed": t.missed, "operations": append([]*traceSum{}, all...),
+			},
+		})
 	}
 	w := t.g.out.w
 	_, err := fmt.Fprintf(w, "\n%s in %s", number(int64(t.calls), "call"), topscreen.Duration(took))
@@ -209,7 +214,10 @@ func (t *tracePrinter) summary() error {
 func traceTable(w io.Writer, all []*traceSum) {
 	var t [][]any
 	for _, s := range all {
-		t = append(t, []any{s.Layer, s.Operation, s.Calls, s.Errors, size(s.Bytes), topscreen.Duration(s.Took / time.Duration(s.Calls)), topscreen.Duration(s.Slowest)})
+		t = append(t, []any{
+			s.Layer, s.Operation, s.Calls, s.Errors, size(s.Bytes), topscreen.Duration(s.Took / time.Duration(s.Calls)),
+			topscreen.Duration(s.Slowest),
+		})
 	}
 	rows(w, []any{"LAYER", "OPERATION", "CALLS", "ERRORS", "BYTES", "MEAN", "SLOWEST"}, t)
 }

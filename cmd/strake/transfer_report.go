@@ -115,7 +115,8 @@ func (r *transferReport) judge(inUse []string) {
 	case r.Verified == 0 && r.Excluded == 0 && len(inUse) == 0:
 		r.Verdict = "The source is empty, so nothing was compared. Is it mounted?"
 	case len(inUse) > 0:
-		r.Verdict = "Do not erase the source as a whole: that would destroy the copy, which is stored or mounted in " + strings.Join(inUse, " and ") + ". The rest has been copied"
+		r.Verdict = "Do not erase the source as a whole: that would destroy the copy, which is stored or mounted in " +
+			strings.Join(inUse, " and ") + ". The rest has been copied"
 		if len(lacks) > 0 {
 			r.Verdict += ", except for: " + strings.Join(lacks, ", ")
 		}
@@ -123,7 +124,8 @@ func (r *transferReport) judge(inUse []string) {
 	case len(lacks) > 0:
 		r.Verdict = "The copy is right, but erase the source only if you can do without: " + strings.Join(lacks, ", ") + "."
 	case extra > 0: // an extra name may be a stale file from an unrecorded earlier copy
-		r.Verdict = "The copy has all that the source has, and " + number(int64(extra), "name") + " more. Erase the source only when you have checked that these belong there."
+		r.Verdict = "The copy has all that the source has, and " + number(int64(extra), "name") +
+			" more. Erase the source only when you have checked that these belong there."
 	default:
 		r.Erasable, r.Verdict = new(true), "The copy is the same as the source: the source can be erased."
 	}

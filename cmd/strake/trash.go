@@ -112,7 +112,8 @@ func (c *trashRestoreCmd) Run(g *globals) error {
 		}
 		fmt.Fprintln(w)
 		if r.Skipped > 0 {
-			inert.Fprintf(w, "%d stay in the trash because their names are taken: %s\n", r.Skipped, g.advice("strake trash list %s --volume %s", r.Path, c.Volume))
+			inert.Fprintf(w, "%d stay in the trash because their names are taken: %s\n",
+				r.Skipped, g.advice("strake trash list %s --volume %s", r.Path, c.Volume))
 		}
 	})
 }

@@ -17,10 +17,14 @@ import (
 // otherNames maps the command names of other tools to Strake's, for suggestions.
 var otherNames = map[string]string{
 	"copy": "cp", "move": "mv", "rename": "mv", "delete": "rm", "remove": "rm", "del": "rm", "unlink": "rm", "rmdir": "rm -r", "purge": "rm -r",
-	"list": "ls", "dir": "ls", "lsf": "ls", "lsd": "ls", "tree": "ls", "md": "mkdir", "upload": "put", "import": "put", "download": "get", "export": "get", "copyto": "put",
-	"unmount": "umount", "start": "serve", "server": "serve", "run": "serve", "daemon": "serve", "format": "init", "create": "init", "df": "status", "size": "du", "usage": "du",
-	"check": "fsck", "verify": "fsck", "scrub": "job start scrub", "repair": "fsck", "prune": "gc", "forget": "snapshot remove", "snapshots": "snapshot list", "snap": "snapshot",
-	"restore": "snapshot restore", "undelete": "trash restore", "passwd": "key passwd", "rsync": "sync", "login": "token", "about": "status", "ln": "cp", "fsync": "flush",
+	"list": "ls", "dir": "ls", "lsf": "ls", "lsd": "ls", "tree": "ls", "md": "mkdir", "upload": "put",
+	"import": "put", "download": "get", "export": "get", "copyto": "put",
+	"unmount": "umount", "start": "serve", "server": "serve", "run": "serve", "daemon": "serve", "format": "init",
+	"create": "init", "df": "status", "size": "du", "usage": "du",
+	"check": "fsck", "verify": "fsck", "scrub": "job start scrub", "repair": "fsck", "prune": "gc",
+	"forget": "snapshot remove", "snapshots": "snapshot list", "snap": "snapshot",
+	"restore": "snapshot restore", "undelete": "trash restore", "passwd": "key passwd", "rsync": "sync",
+	"login": "token", "about": "status", "ln": "cp", "fsync": "flush",
 	"all": "help --all", "disk": "drive", "disks": "drive list", "node": "cluster", "nodes": "cluster status", "mounts": "client mounts", "people": "user list",
 	"log": "notice list", "logs": "notice list", "policies": "policy",
 }

@@ -122,7 +122,8 @@ func (c *userShowCmd) Run(g *globals) error {
 		return err
 	}
 	return g.out.value(userWithKeys{u, k.Keys}, func(w io.Writer) {
-		fmt.Fprintf(w, "user      %s\non files  uid %d, gid %d\ngroups    %s\npolicies  %s\ncreated   %s\n", strings.TrimSpace(u.Name+" "+disabledText(u.Disabled)), u.UID, u.GID, joined(u.Groups), joined(u.Policies), when(u.Created))
+		fmt.Fprintf(w, "user      %s\non files  uid %d, gid %d\ngroups    %s\npolicies  %s\ncreated   %s\n",
+			strings.TrimSpace(u.Name+" "+disabledText(u.Disabled)), u.UID, u.GID, joined(u.Groups), joined(u.Policies), when(u.Created))
 		if u.SecondFactor {
 			fmt.Fprintln(w, "sign-in   password and second factor")
 		}

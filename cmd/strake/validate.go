@@ -51,9 +51,10 @@ func (c *validateCmd) Run(g *globals) error {
 		o.For = 0
 	}
 	r, err := validate.Run(g.ctx, o, func(r validate.Report) {
-		bar.show(fmt.Sprintf("%s written, %s read, %s; time", size(r.Written), size(r.Read), number(r.Found, "fault")), int64(r.Took), int64(o.For), func(n int64) string {
-			return time.Duration(n).Round(time.Second).String()
-		})
+		bar.show(fmt.Sprintf("%s written, %s read, %s; time", size(r.Written), size(r.Read), number(r.Found, "fault")),
+			int64(r.Took), int64(o.For), func(n int64) string {
+				return time.Duration(n).Round(time.Second).String()
+			})
 	})
 	bar.clear()
 	if r.Dir != "" {

@@ -48,7 +48,9 @@ func (c *volumeCreateCmd) Run(g *globals) error {
 // warnHidden warns if an S3 bucket of the same name hides the volume from S3 clients.
 func warnHidden(w io.Writer, v *api.Volume) {
 	if v.ShadowedInS3 {
-		fmt.Fprintf(w, "warning: the bucket %s exists already, as a directory of the default volume, and S3 serves it in place of this volume: rename the directory with 'strake mv', or the volume with %s\n", v.Name, shell.Inline("strake volume set %s --rename NEW", v.Name))
+		fmt.Fprintf(w, "warning: the bucket %s exists already, as a directory of the default volume, "+
+			"and S3 serves it in place of this volume: rename the directory with 'strake mv', or the volume with %s\n",
+			v.Name, shell.Inline("strake volume set %s --rename NEW", v.Name))
 	}
 }
 
@@ -178,7 +180,8 @@ func (c *volumeSetCmd) Run(g *globals) error {
 		fmt.Fprintf(w, "changed volume %s\n", v.Name)
 		warnHidden(w, &v)
 		if c.Policy != nil && err == nil && root.Explicit != "" {
-			fmt.Fprintf(w, "its top directory has a policy of its own, which wins: %s; %s removes it\n", root.Explicit, shell.Inline("strake policy unset / --volume %s", v.Name))
+			fmt.Fprintf(w, "its top directory has a policy of its own, which wins: %s; %s removes it\n",
+				root.Explicit, shell.Inline("strake policy unset / --volume %s", v.Name))
 		}
 	})
 }
@@ -194,7 +197,9 @@ func (c *volumeRemoveCmd) Run(g *globals) error {
 		if err != nil {
 			return err
 		}
-		return fsapi.Errorf(fsapi.Invalid, "this permanently deletes volume %s with its %s, bypassing the trash: repeat the name with --confirm to proceed", v.Name, size(v.Bytes))
+		return fsapi.Errorf(fsapi.Invalid,
+			"this permanently deletes volume %s with its %s, bypassing the trash: repeat the name with --confirm to proceed",
+			v.Name, size(v.Bytes))
 	}
 	return change(g, apiv1.DeleteVolume, api.VolumeDelete{Name: c.Name, Confirm: c.Confirm}, c.Name, "volume %s is being deleted")
 }

@@ -53,7 +53,8 @@ func (c *volumeMoveCmd) Run(g *globals) error {
 			fmt.Fprintln(os.Stderr, moveLine(v.Moving))
 		}
 		if clock.Sleep(g.ctx, clock.Real, movePoll) != nil {
-			return fsapi.Errorf(fsapi.Interrupted, "volume %s is still moving: %s cancels the move", c.Name, shell.Inline("strake volume move %s --cancel", c.Name))
+			return fsapi.Errorf(fsapi.Interrupted, "volume %s is still moving: %s cancels the move",
+				c.Name, shell.Inline("strake volume move %s --cancel", c.Name))
 		}
 	}
 }

@@ -117,7 +117,8 @@ func (g *globals) resolvePaths(volume *string, args ...pathArg) error {
 			return err
 		}
 		if previous != "" && t.Volume != *volume {
-			return fsapi.Errorf(fsapi.Invalid, "%s and %s are in different volumes, and a command works in one: give both by their paths in one mount, or name the volume with --volume", previous, typed)
+			return fsapi.Errorf(fsapi.Invalid, "%s and %s are in different volumes, and a command works in one: "+
+				"give both by their paths in one mount, or name the volume with --volume", previous, typed)
 		}
 		if a.has("echo") && (t.Path != typed || !path.IsAbs(typed)) {
 			g.announce(*a.word+" is", t.Volume, t.Path)

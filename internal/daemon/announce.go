@@ -53,7 +53,8 @@ func (s *server) announceCredentials(p *banner.Printer, token string) {
 	switch {
 	case key.Secret == "":
 	case p.Private():
-		p.Line("user    %s signs in to S3 and WebDAV with access key %s and secret %s (shown once; also in %s)", key.User, key.ID, key.Secret, dir.Credentials())
+		p.Line("user    %s signs in to S3 and WebDAV with access key %s and secret %s (shown once; also in %s)",
+			key.User, key.ID, key.Secret, dir.Credentials())
 	default:
 		p.Line("user    %s signs in to S3 and WebDAV with the access key in %s", key.User, dir.Credentials())
 	}

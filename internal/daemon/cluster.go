@@ -139,6 +139,7 @@ func (s *server) topEndpoints() []rest.Endpoint {
 	st := s.store
 	return top.New(top.Options{
 		Hub: st.Trace.Hub(), Meta: st.Meta, Blob: st.Blob, Drives: st.Drives, Volumes: st.Volumes, Budget: st.Budget, Clock: st.Clock,
-		Jobs: st.Upkeep.Runner.Jobs, DescribeJob: s.stack.admin.Jobs.Describe, Routes: s.stack.routes, AdoptJob: s.stack.admin.All.AdoptJob, FindUser: st.Users.Find,
+		Jobs: st.Upkeep.Runner.Jobs, DescribeJob: s.stack.admin.Jobs.Describe, Routes: s.stack.routes,
+		AdoptJob: s.stack.admin.All.AdoptJob, FindUser: st.Users.Find,
 	}).Endpoints()
 }

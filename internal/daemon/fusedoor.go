@@ -25,7 +25,8 @@ func (s *server) newMounts() *mounts.Table {
 // localVolume opens a volume of this metadata group.
 func (s *server) localVolume(name string) (vfs.FS, string, error) {
 	if r := s.stack.routes.Named(name); r != nil {
-		return nil, "", fsapi.Errorf(fsapi.NotSupported, "group %d keeps volume %s: %s mounts it", r.Record().Group, name, shell.Inline("strake mount DIR --volume %s", name))
+		return nil, "", fsapi.Errorf(fsapi.NotSupported, "group %d keeps volume %s: %s mounts it",
+			r.Record().Group, name, shell.Inline("strake mount DIR --volume %s", name))
 	}
 	return s.store.Volumes.Volume(name)
 }

@@ -88,7 +88,8 @@ func (d *nbdDoor) open(cfg *config.Config) error {
 	switch {
 	case !discovery.Beyond(listen):
 	case secure == nil:
-		s.log.Warn("the NBD door listens beyond this machine without TLS: whoever reaches it can read and change every device (nbd.tls_cert, nbd.client_ca)", "listen", listen)
+		s.log.Warn("the NBD door listens beyond this machine without TLS: "+
+			"whoever reaches it can read and change every device (nbd.tls_cert, nbd.client_ca)", "listen", listen)
 	case c.ClientCA == "":
 		s.log.Warn("the NBD door asks for no certificates of clients: whoever reaches it can read and change every device (nbd.client_ca)", "listen", listen)
 	}

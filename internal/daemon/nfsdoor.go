@@ -33,7 +33,10 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	if l == nil || err != nil {
 		return nil, err
 	}
-	o := nfs.Options{Volumes: s.store.Volumes, Exports: exportsOf(cfg), Groups: groupsOf(s.store.Users), Key: filehandleKey(s.store.Keys.StoreKey()), Writers: &s.stack.writers, Log: s.log}
+	o := nfs.Options{
+		Volumes: s.store.Volumes, Exports: exportsOf(cfg), Groups: groupsOf(s.store.Users),
+		Key: filehandleKey(s.store.Keys.StoreKey()), Writers: &s.stack.writers, Log: s.log,
+	}
 	if o.V4 = nfs4Options(cfg, 0, s.store.Volumes.Numbers.Original, s.volumeNames); o.V4 != nil {
 		_, o.V4.Cluster = s.stack.nodes.Table.Leader()
 	}
@@ -43,7 +46,8 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	if beyond {
-		s.log.Warn("the NFS door listens beyond this machine: NFS has no passwords or encryption, and trusts the machines in each [[export]]", "listen", l.Addr())
+		s.log.Warn("the NFS door listens beyond this machine: NFS has no passwords or encryption, and trusts the machines in each [[export]]",
+			"listen", l.Addr())
 	}
 	locks, err := s.openNFSLocks(d, &cfg.NFS)
 	if err != nil {

@@ -57,7 +57,8 @@ func (d *ninepDoor) open(cfg *config.Config) error {
 		return err
 	}
 	if d.listen.Store(l.Addr().String()); discovery.Beyond(d.address()) {
-		d.s.log.Warn("the 9P door listens beyond this machine: 9P has no passwords or encryption, and trusts the machines in each [[export]]", "listen", d.address())
+		d.s.log.Warn("the 9P door listens beyond this machine: 9P has no passwords or encryption, and trusts the machines in each [[export]]",
+			"listen", d.address())
 	}
 	d.Serve(l)
 	return nil
@@ -85,7 +86,10 @@ func newNineP(volumes export.Volumes, groups *export.Groups, cfg *config.Config,
 	if err != nil {
 		return nil, err
 	}
-	return ninep.New(ninep.Options{Volumes: volumes, Exports: exportsOf(cfg), Groups: groups, Token: token, User: lookupUID, Connections: c.Connections, Memory: cfg.MemorySizes().NineP, Log: log})
+	return ninep.New(ninep.Options{
+		Volumes: volumes, Exports: exportsOf(cfg), Groups: groups, Token: token, User: lookupUID,
+		Connections: c.Connections, Memory: cfg.MemorySizes().NineP, Log: log,
+	})
 }
 
 // ninepToken reads the token that TCP clients must present. It returns "" if none is configured.

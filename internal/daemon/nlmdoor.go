@@ -41,7 +41,10 @@ func (s *server) openNFSLocks(d *nfs.Door, c *config.NFS) (*nfsLocks, error) {
 	if err != nil {
 		name = "strake"
 	}
-	o := nlm.Options{Find: x.find, Reserve: s.store.Volumes.ReserveLocks, Grace: c.Grace, Name: name, Elsewhere: s.stack.nodes.CallbackDialer, Clock: s.store.Clock, Log: s.log}
+	o := nlm.Options{
+		Find: x.find, Reserve: s.store.Volumes.ReserveLocks, Grace: c.Grace, Name: name,
+		Elsewhere: s.stack.nodes.CallbackDialer, Clock: s.store.Clock, Log: s.log,
+	}
 	if s.store.Follower == nil {
 		o.Records = s.store.Meta
 	}
@@ -87,7 +90,8 @@ func (x *nfsLocks) start(ctx context.Context, nfsAddr net.Addr) {
 	}
 	if x.door != nil {
 		x.relayed = oncrpc.NewServer(oncrpc.Options{
-			Name: "NLM of nodes", Programs: []oncrpc.Program{oncrpc.Relayed(x.programs())}, MaxRecord: 2 * oncrpc.MaxRelayed, MaxConnections: c.Connections, Log: x.s.log,
+			Name: "NLM of nodes", Programs: []oncrpc.Program{oncrpc.Relayed(x.programs())},
+			MaxRecord: 2 * oncrpc.MaxRelayed, MaxConnections: c.Connections, Log: x.s.log,
 		})
 		x.relayed.Serve(x.s.gates.Add(nlmGate, forward.NewForwardedGate(nfsAddr)))
 		x.door.Start()
@@ -129,7 +133,8 @@ func (x *nfsLocks) openDatagrams(at netip.AddrPort) (netip.AddrPort, bool) {
 // The kernel runs one while it has an NFS mount with locking.
 func (x *nfsLocks) displaced(by netip.AddrPort) {
 	if by.IsValid() {
-		x.s.log.Warn("clients of NFS cannot lock files: this machine has another lock manager. If that is its kernel's, unmount what it has mounted by NFS, or mount that with nolock", "at", by)
+		x.s.log.Warn("clients of NFS cannot lock files: this machine has another lock manager. If that is its kernel's, "+
+			"unmount what it has mounted by NFS, or mount that with nolock", "at", by)
 		return
 	}
 	x.s.log.Info("clients of NFS can lock files again")

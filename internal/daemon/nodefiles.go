@@ -43,7 +43,8 @@ func openNodeNFS(_ context.Context, h *doorHost) (door, error) {
 		return nil, err
 	}
 	d, err := nfs.New(nfs.Options{
-		Volumes: h.volumes, Exports: exportsOf(h.cfg), Groups: groupsOf(h.users), Key: filehandleKey(h.storeKey), Writers: &h.node.Guests, Remote: true, Log: h.log,
+		Volumes: h.volumes, Exports: exportsOf(h.cfg), Groups: groupsOf(h.users), Key: filehandleKey(h.storeKey),
+		Writers: &h.node.Guests, Remote: true, Log: h.log,
 		V4: nfs4Options(h.cfg, vfs.HostID(h.node.Number()), h.node.Volumes.Original, h.node.Volumes.AllNames),
 	})
 	if err != nil {

@@ -127,12 +127,14 @@ func (s *server) checker() *health.Checker {
 			Meta: st.Meta, Drives: st.Drives, Volumes: st.Volumes, Backups: st.Backups, Jobs: k.admin.Jobs,
 		},
 		Others: func(ctx context.Context) ([]problem.Problem, error) {
-			own := slices.Concat(health.FullVolumes(ctx, st.Drives, st.Volumes, s.cfg.MemorySizes().Segment, s.term != nil), st.Volumes.HiddenProblems(ctx), k.drills.Problems())
+			own := slices.Concat(health.FullVolumes(ctx, st.Drives, st.Volumes, s.cfg.MemorySizes().Segment, s.term != nil),
+				st.Volumes.HiddenProblems(ctx), k.drills.Problems())
 			sites, err := k.sites.Problems(ctx)
 			if err != nil {
 				return own, err
 			}
-			return slices.Concat(own, sites, certs.Problems(s.certificates(), st.Clock.Now()), k.routes.Problems(), k.admin.Buckets.Problems(), k.notices.Problems()), nil
+			return slices.Concat(own, sites, certs.Problems(s.certificates(), st.Clock.Now()), k.routes.Problems(),
+				k.admin.Buckets.Problems(), k.notices.Problems()), nil
 		},
 	}
 }
@@ -175,7 +177,11 @@ func (s *server) endpoints() []rest.Endpoint {
 	authority := func(ctx context.Context, req api.Empty, w io.Writer) error { return s.certs.AuthorityPEM(ctx, req, w) }
 	network := &admin.Network{Settings: s.live, Nodes: k.nodes, Certs: s.certs, URLs: s.restURLs, Doors: s.doorHealth().States}
 	return st.RefuseChanges(k.admin.GuardSnapshots(slices.Concat(
-		network.Endpoints(), []rest.Endpoint{s.pages.links.Endpoint(), s.commands.Endpoint(), k.metrics.Endpoint(), health.UplinkEndpoint(k.notices, k.recorder, s.audit, k.admin.All)},
+		network.Endpoints(),
+		[]rest.Endpoint{
+			s.pages.links.Endpoint(), s.commands.Endpoint(), k.metrics.Endpoint(),
+			health.UplinkEndpoint(k.notices, k.recorder, s.audit, k.admin.All),
+		},
 		s.topEndpoints(), k.notices.Endpoints(), k.recorder.Endpoints(), s.sessionEndpoints(), s.pairedEndpoints(),
 		admin.SambaEndpoints(st.Users, s.serveMount),
 		k.groups.Endpoints(), s.clusterEndpoints(), s.groupEndpoints(), k.drills.Endpoints(), k.setup.Endpoints(), k.admin.Endpoints(doors),

@@ -36,8 +36,10 @@ func openRestSocket(_ context.Context, s *server, _ *config.Config) (door, error
 	history := &admin.History{Local: volumes.History{Volumes: s.store.Volumes}, Routes: s.stack.routes}
 	s.rest = rest.New(rest.Options{
 		Console: &s.pages,
-		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access, Feed: s.store.Volumes.Feed().Durable(), Groups: &s.stack.routes.Feeds, Endpoints: append(s.endpoints(), s.store.RefuseChanges([]rest.Endpoint{history.Endpoint()})...),
-		Tiers: s.store.Volumes.Tiers, Snapshots: history, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.pages.thumbnails,
+		Volumes: s.store.Volumes, Tokens: s.store.Tokens, Users: s.store.Users, Access: s.store.Access,
+		Feed: s.store.Volumes.Feed().Durable(), Groups: &s.stack.routes.Feeds,
+		Endpoints: append(s.endpoints(), s.store.RefuseChanges([]rest.Endpoint{history.Endpoint()})...),
+		Tiers:     s.store.Volumes.Tiers, Snapshots: history, UpstreamOf: s.stack.routes.Elsewhere, Thumbnails: s.pages.thumbnails,
 		Metrics: s.store.Metrics.Handler(), Ready: s.mayServe, Log: s.log, Version: api.Version(), Audit: s.audit,
 		Publish: s.leases.Publish, StoreID: s.store.Owner().Store.String(), BeginCommand: s.commands.Begin,
 		SteppingDown: func() bool { return s.term != nil && s.served.Load() && (!s.ready.Load() || s.term.Over()) },

@@ -35,7 +35,8 @@ func (s *server) openSessions(ctx context.Context) error {
 	key := hmac.New(sha256.New, n.Keys.StoreKey())
 	key.Write([]byte("tickets of sessions"))
 	o := session.Options{
-		Volume: n.Volumes.ForSession, VolumeByID: n.Volumes.ForSessionOf, Records: n.Meta, Key: key.Sum(nil), Version: api.Version(), OnGraceEnd: n.Volumes.EndGrace,
+		Volume: n.Volumes.ForSession, VolumeByID: n.Volumes.ForSessionOf, Records: n.Meta, Key: key.Sum(nil),
+		Version: api.Version(), OnGraceEnd: n.Volumes.EndGrace,
 		VolumeName: n.Volumes.NameOf, Access: n.Access, Yield: s.stack.writers.Yield, MemoryScale: n.Config.Scale(), Clock: n.Clock, Log: n.Log,
 	}
 	if s.term != nil {
@@ -183,7 +184,9 @@ func (s *server) refuseConnected(ctx context.Context, volume string) error {
 	}
 	if list := slices.DeleteFunc(srv.MoveCandidates(ctx, v.ID), func(u session.MoveCandidate) bool { return u.IsNode }); len(list) > 0 {
 		c := &list[0]
-		return fsapi.Errorf(fsapi.Busy, "volume %s is mounted at %s of %s: unmount it there first. If that machine is gone for good, %s ends its session", volume, c.Dir, c.Host, shell.Inline("strake lock release %s", c.Host))
+		return fsapi.Errorf(fsapi.Busy,
+			"volume %s is mounted at %s of %s: unmount it there first. If that machine is gone for good, %s ends its session",
+			volume, c.Dir, c.Host, shell.Inline("strake lock release %s", c.Host))
 	}
 	return nil
 }
