@@ -150,7 +150,10 @@ func Resize(ctx context.Context, fs vfs.FS, name string, size int64, force bool)
 // with fsapi.Busy unless force is set.
 func Remove(ctx context.Context, fs vfs.FS, name string, force bool) error {
 	return withExclusiveLock(ctx, fs, name, func(*fsapi.Attr) bool { return force }, func(dir fsapi.Attr, _ vfs.File) error {
-		return fs.Unlink(ctx, cred, dir.Ino, name)
+		if err := fs.Unlink(ctx, cred, dir.Ino, name); err != nil {
+			return err
+		}
+		return vfs.SyncDir(ctx, fs, cred, dir.Ino)
 	})
 }
 

@@ -1,6 +1,7 @@
 package webdav
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -47,6 +48,9 @@ func (q *request) proppatch() error {
 		return err
 	}
 	failed := q.apply(p, patches)
+	if err := p.fs.SyncDir(q.ctx, cred, cmp.Or(p.dir.Ino, p.attr.Ino)); err != nil { // the root has no parent
+		return err
+	}
 	q.w.Header().Set("Content-Type", xmlType)
 	q.w.WriteHeader(http.StatusMultiStatus)
 	x := &writer{w: q.w}
