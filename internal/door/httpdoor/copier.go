@@ -20,6 +20,25 @@ type Copier struct {
 
 	// Admit, unless nil, may refuse the version of a file that is about to be copied.
 	Admit func(*fsapi.Attr) error
+
+	copied map[fsapi.Ino]int64 // the content stamp of each source inode; only with Move
+}
+
+func (c *Copier) noteCopied(a *fsapi.Attr) {
+	if !c.Move {
+		return
+	}
+	if c.copied == nil {
+		c.copied = map[fsapi.Ino]int64{}
+	}
+	c.copied[a.Ino] = a.ContentStamp()
+}
+
+// HasCopied reports whether a successful Copy with Move has copied the source inode a, with its present content.
+// It says nothing about the entries of a directory.
+func (c *Copier) HasCopied(a *fsapi.Attr) bool {
+	stamp, ok := c.copied[a.Ino]
+	return ok && (a.Type != fsapi.TypeRegular || a.HasContent(stamp))
 }
 
 // Copy copies the entry e of the directory from to name in dir. The results are those of vfs.ReadEntry.
@@ -28,9 +47,11 @@ func (c *Copier) Copy(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, dir 
 	case fsapi.TypeRegular:
 		return c.file(ctx, from, e, dir, name)
 	case fsapi.TypeDirectory:
+		c.noteCopied(a)
 		return false, c.directory(ctx, a, dir, name)
 	case fsapi.TypeSymlink:
 		return vfs.ReadEntry(ctx, c.From, c.Cred, from, e, func(a *fsapi.Attr) error {
+			c.noteCopied(a)
 			target, err := c.From.Readlink(ctx, a.Ino)
 			if err == nil {
 				_, err = c.To.Mknod(ctx, c.Cred, dir, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: target})
@@ -38,6 +59,7 @@ func (c *Copier) Copy(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, dir 
 			return err
 		})
 	default:
+		c.noteCopied(a)
 		_, err = c.To.Mknod(ctx, c.Cred, dir, name, vfs.NewNode{Type: a.Type, Mode: a.Mode & 0o777, Rdev: a.Rdev})
 		return false, err
 	}
@@ -105,6 +127,7 @@ func (c *Copier) file(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, dir 
 		if err != nil {
 			return err
 		}
+		c.noteCopied(&a)
 		return c.fill(ctx, src, &a, dst)
 	})
 	if dst == nil {

@@ -24,7 +24,7 @@ type failure struct {
 // remover deletes a tree. It continues after errors, and collects them for the multistatus response.
 type remover struct {
 	q        *request
-	copied   bool // the tree is the source of a MOVE: keep the names reserved for S3, which were not copied
+	copier   *httpdoor.Copier // set if the tree is the source of a MOVE: everything that it has not copied stays
 	failures []failure
 	failed   int
 }
@@ -42,11 +42,18 @@ func (r *remover) record(href string, err error) bool {
 
 // remove deletes p and its descendants, and reports whether p is gone.
 func (r *remover) remove(p *resource) bool {
-	if r.copied && httpdoor.OfS3(p.name) {
+	if r.copier != nil && httpdoor.OfS3(p.name) {
 		return true // removing its directory will fail, and the response reports that
 	}
+	if copier := r.copier; copier != nil && vfs.IsUploadTemp(p.name) { // unfinished, so it is deleted without a copy
+		r.copier = nil
+		defer func() { r.copier = copier }()
+	}
 	if !p.isDir() {
-		return r.record(p.href, p.fs.Unlink(r.q.ctx, cred, p.dir.Ino, p.name))
+		return r.record(p.href, r.unlink(p))
+	}
+	if r.copier != nil && !r.copier.HasCopied(&p.attr) {
+		return r.record(p.responseHref(), errChangedDuringMove(p.name))
 	}
 	empty := true
 	err := httpdoor.EachEntry(r.q.ctx, p.fs, cred, p.attr.Ino, func(e *fsapi.Dirent) error {
@@ -62,6 +69,28 @@ func (r *remover) remove(p *resource) bool {
 		return r.record(p.responseHref(), err)
 	}
 	return r.record(p.responseHref(), p.fs.Rmdir(r.q.ctx, cred, p.dir.Ino, p.name))
+}
+
+// unlink deletes a non-directory. In a MOVE it deletes only the version that was copied.
+func (r *remover) unlink(p *resource) error {
+	ctx := r.q.ctx
+	if r.copier == nil {
+		return p.fs.Unlink(ctx, cred, p.dir.Ino, p.name)
+	}
+	a, err := p.fs.Lookup(ctx, cred, p.dir.Ino, p.name) // deleting another hard link has outdated p.attr.Change
+	switch {
+	case err != nil:
+		return err
+	case !r.copier.HasCopied(&a):
+		return errChangedDuringMove(p.name)
+	case len(p.href) >= maxFailureHref: // a conditional deletion needs the whole path
+		return p.fs.Unlink(ctx, cred, p.dir.Ino, p.name)
+	}
+	_, err = p.fs.Batch(ctx, cred, []vfs.Op{{Kind: vfs.OpRemove, Path: p.path, IfIno: a.Ino, IfChange: a.Change}})
+	if errors.Is(err, fsapi.Precondition) {
+		return errChangedDuringMove(p.name)
+	}
+	return err
 }
 
 // maxFailureHref bounds the paths that a removal builds, in bytes. It holds one path per level, so without a

@@ -18,6 +18,7 @@ type transfer struct {
 	move     bool
 	flat     bool // Depth: 0, which copies a collection without its members
 	src, dst *resource
+	copier   *httpdoor.Copier // nil for a rename
 }
 
 func (q *request) copy() error { return (&transfer{request: q}).run() }
@@ -25,8 +26,8 @@ func (q *request) move() error { return (&transfer{request: q, move: true}).run(
 
 // run validates and performs the transfer. A MOVE within a volume is a rename. Otherwise the source is copied
 // to a temporary name, synced and renamed, so readers see either the old destination or the complete new one. A
-// MOVE between volumes deletes its source only after that. As with mv(1), this also deletes changes that other
-// clients made to the source after it was copied.
+// MOVE between volumes deletes its source only after that. Files that other clients have created or written since
+// they were copied stay in the source, and the response reports them.
 func (t *transfer) run() (err error) {
 	if t.src, err = t.existingTarget(!t.move); err != nil {
 		return err
@@ -186,9 +187,13 @@ func (t *transfer) copyAndPublish() error {
 			return t.checkPreconditions(t.src)
 		}
 	}
+	t.copier = c
 	_, err := c.Copy(t.ctx, t.src.dir.Ino, t.src.entry(), dst.dir.Ino, tmp)
 	if err == nil && t.src.isDir() {
 		err = dst.fs.Syncfs(t.ctx)
+	}
+	if err == nil && t.move && t.src.isDir() {
+		err = t.checkAllCopied(t.src.attr.Ino)
 	}
 	if err == nil {
 		err = t.publish(dst.dir.Ino, tmp, parentOf(dst.path)+"/"+tmp)
@@ -197,6 +202,25 @@ func (t *transfer) copyAndPublish() error {
 		t.discard(tmp)
 	}
 	return err
+}
+
+// checkAllCopied fails with 409 if the tree at dir has content that the copy lacks. Failing before the copy is
+// published keeps the tree in one piece, so that the client can simply repeat the MOVE.
+func (t *transfer) checkAllCopied(dir fsapi.Ino) error {
+	return httpdoor.EachEntry(t.ctx, t.src.fs, cred, dir, func(e *fsapi.Dirent) error {
+		switch {
+		case httpdoor.OfS3(e.Name) || vfs.IsUploadTemp(e.Name):
+		case !t.copier.HasCopied(&e.Attr):
+			return errChangedDuringMove(e.Name)
+		case e.Attr.Type == fsapi.TypeDirectory:
+			return t.checkAllCopied(e.Attr.Ino)
+		}
+		return nil
+	})
+}
+
+func errChangedDuringMove(name string) error {
+	return refuse(http.StatusConflict, "another client has written %q during the move, so it stays where it was: move it again", name)
 }
 
 // discard deletes a temporary tree in the destination's directory, even if the request was cancelled.
@@ -248,7 +272,7 @@ func (t *transfer) publish(dir fsapi.Ino, name, path string) error {
 func (t *transfer) finishMove() (bool, error) {
 	src := t.src
 	if src.fs != t.dst.fs || src.attr.Ino == t.dst.attr.Ino { // rename(2) between hard links of one file leaves both
-		r := &remover{q: t.request, copied: true}
+		r := &remover{q: t.request, copier: t.copier}
 		if !r.remove(src) {
 			return false, t.reportRemoval(src, r)
 		}
