@@ -130,8 +130,10 @@ func (z *zipper) entry(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
 // file adds one consistent version of a file, unless it has been removed or the caller may not read it.
 func (z *zipper) file(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
 	var failed error // after the entry was begun
+	var opened bool  // after the open, fsapi.Access is a failure of the read, and no reason to omit the file
 	removed, err := vfs.ReadEntry(z.ctx, z.fs, z.cred, dir, e, func(found *fsapi.Attr) error {
 		f, a, err := OpenContent(z.ctx, z.fs, z.cred, found.Ino, vfs.OpenRead)
+		opened = err == nil
 		if err != nil {
 			return err
 		}
@@ -148,7 +150,7 @@ func (z *zipper) file(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
 		}
 		return nil
 	})
-	if removed || fsapi.KindOf(err) == fsapi.Access {
+	if removed || !opened && fsapi.KindOf(err) == fsapi.Access {
 		return nil
 	}
 	return cmp.Or(err, failed)

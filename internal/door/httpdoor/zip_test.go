@@ -96,3 +96,33 @@ func TestUnzip(t *testing.T) {
 		}
 	}
 }
+
+// failingReads is a volume whose files open, but cannot be read.
+type failingReads struct {
+	vfs.FS
+	err error
+}
+
+type unreadableFile struct {
+	vfs.File
+	err error
+}
+
+func (f unreadableFile) ReadAt(context.Context, []byte, int64) (int, error) { return 0, f.err }
+
+func (fs failingReads) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+	f, err := fs.FS.Open(ctx, c, ino, flags)
+	return unreadableFile{f, fs.err}, err
+}
+
+func TestZipFailsOnReadError(t *testing.T) {
+	fs := model.New(model.Options{})
+	if _, err := fs.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpPut, Path: "/f", Data: []byte("x")}}); err != nil {
+		t.Fatal(err)
+	}
+	for _, err := range []error{fsapi.IO, fsapi.Corrupt, fsapi.Access} {
+		if Zip(t.Context(), new(bytes.Buffer), failingReads{fs, err}, fsapi.Root, fsapi.RootIno, "d") == nil {
+			t.Errorf("a file was left out after the read error %q", err)
+		}
+	}
+}
