@@ -210,6 +210,11 @@ func clears(now, then *api.DrillResult) bool {
 	same := func(a, b []string) bool {
 		return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 	}
+	for _, name := range now.Unreachable {
+		if !slices.Contains(then.Unreachable, name) { // the fault may be there (D28)
+			return false
+		}
+	}
 	woke := !now.Scheduled || then.Scheduled || now.SkippedBytes == 0
 	return now.Error == "" && !now.Limited && woke && same(now.Failed, then.Failed) && same(now.Spared, then.Spared) && now.OnlyNamed == then.OnlyNamed
 }

@@ -141,3 +141,15 @@ func TestDeepTreeTakesLittleMemory(t *testing.T) {
 		t.Errorf("%d files were checked, or the first has the wrong path", out.LostFiles)
 	}
 }
+
+func TestUnreachableDriveDoesNotClearFault(t *testing.T) {
+	without := func(names ...string) *api.DrillResult {
+		return &api.DrillResult{DrillSummary: api.DrillSummary{Unreachable: names}}
+	}
+	if clears(without("a", "b"), without("a")) {
+		t.Error("a drill that could not read drive b cleared the fault")
+	}
+	if !clears(without("a"), without("a")) || !clears(without(), without("a")) {
+		t.Error("a drill that read the same drives, or more, did not clear the fault")
+	}
+}
