@@ -160,6 +160,7 @@ func TestMoveIn(t *testing.T) {
 	nas.run(p.sh("5. Take over the port"))
 	nas.run(p.sh("6. Check, and start the clients"), "is ready")
 
+	nas.run("strake network", "other machines reach s3 at ")
 	const breaks = "clients that use http:// stop working"
 	nas.answer("! strake network open", []string{"n"}, breaks, "nothing was changed")
 

@@ -41,7 +41,7 @@ func (n *Network) show(ctx context.Context, _ api.Empty) (api.Network, error) {
 	return n.describe(ctx, now.TLS.Mode == "own")
 }
 
-// describe reports the present state; with own, the fingerprints of the store's authority too.
+// describe reports the current state. If own is set, it includes the fingerprints of the store's own authority.
 func (n *Network) describe(ctx context.Context, own bool) (out api.Network, err error) {
 	now, nodes := n.Settings.Now(), n.Nodes.SettingsReports()
 	plan := settings.PlanOpen(now, nodes, func(string) string { return "0" })
@@ -51,6 +51,7 @@ func (n *Network) describe(ctx context.Context, own bool) (out api.Network, err 
 	} else if discovery.Beyond(now.Rest.Listen) {
 		out.Notes = append(out.Notes, "other machines reach the server already, but without HTTPS")
 	}
+	out.Notes = append(out.Notes, n.plainDoors()...)
 	out.Notes = append(out.Notes, n.plainS3Losses()...)
 	out.Obstacles = append([]string{}, plan.Obstacles...)
 	if own && now.Rest.TLSCert == "" {
@@ -85,30 +86,46 @@ func (n *Network) change(ctx context.Context, req api.NetworkChange) (api.Networ
 	if err != nil {
 		return api.Network{}, err
 	}
-	out, err := n.show(context.WithoutCancel(ctx), api.Empty{}) // the caller's door has been replaced
+	out, err := n.show(context.WithoutCancel(ctx), api.Empty{}) // the change has restarted this request's listener
 	if !req.Open {
 		out.Notes = append([]string{}, plan.Notes...)
 	}
 	for _, note := range changed.Notes {
-		if !strings.Contains(note, settings.KeepsOwn) { // the plan has said that
+		if !strings.Contains(note, settings.KeepsOwn) { // already among the plan's notes
 			out.Notes = append(out.Notes, note)
 		}
 	}
 	return out, err
 }
 
-// plainS3Losses warns of what opening does to the clients on other machines that use S3 without HTTPS.
+// plainDoors returns a note for each of S3 and WebDAV that listens on the network without HTTPS. api.Network.Open
+// describes only the REST door.
+func (n *Network) plainDoors() (notes []string) {
+	for _, d := range n.Doors() {
+		if (d.Name == "s3" || d.Name == "webdav") && servesPlainHTTP(&d) {
+			notes = append(notes, "other machines reach "+d.Name+" at "+d.Listen+" without HTTPS")
+		}
+	}
+	return notes
+}
+
+// servesPlainHTTP reports whether other machines can reach a door without HTTPS.
+func servesPlainHTTP(d *api.Door) bool {
+	return discovery.Beyond(d.Listen) && strings.HasPrefix(d.URL, "http://")
+}
+
+// plainS3Losses warns that opening the network breaks remote S3 clients that use plain HTTP.
 func (n *Network) plainS3Losses() (losses []string) {
 	for _, d := range n.Doors() {
-		if d.Name == "s3" && discovery.Beyond(d.Listen) && strings.HasPrefix(d.URL, "http://") {
+		if d.Name == "s3" && servesPlainHTTP(&d) {
 			losses = append(losses, "Opening the network switches S3 at "+d.Listen+" to HTTPS: its clients that use http:// stop working.")
 		}
 	}
 	return losses
 }
 
-// port returns the port that a door is to have on the network: the one that it has now, if that was asked for. A
-// door that had to take any free port gets another such.
+// port returns the port on which a door should listen once the network is open: its configured or default port.
+// If the door had to fall back to an arbitrary port, port picks another free one.
 func (n *Network) port(door string) string {
 	want := forward.UsualPort(door)
 	if _, port, err := net.SplitHostPort(n.Settings.Now().ListenOf(door)); err == nil {
