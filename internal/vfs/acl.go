@@ -64,7 +64,8 @@ func ParseACL(b []byte) (ACL, error) {
 	return a, a.validate()
 }
 
-// validate is Linux's posix_acl_valid.
+// validate checks the order and completeness of the entries, like Linux's posix_acl_valid. want is the next section
+// of the list, or 0 after the last. mask is set while a named user or group still requires a mask entry.
 func (a ACL) validate() error {
 	want, mask := ACLUserObj, false
 	for _, e := range a {

@@ -8,8 +8,8 @@ import (
 )
 
 // Combiner is an FS that can save a round trip by adding a second step to a call. The second step is optional: the
-// result tells whether it was done, and its failure is no error. Use the functions of the same names, which work with
-// any FS; a decorator that is no Combiner only costs the round trip.
+// result tells whether it was done, and its failure does not fail the call. Callers use the functions of the same
+// names, which work with any FS. A decorator that does not implement Combiner only costs the extra round trip.
 type Combiner interface {
 	// LookupXattrs is FS.Lookup that may also read extended attributes of the inode, as the superuser.
 	LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (fsapi.Attr, Xattrs, error)
@@ -53,7 +53,7 @@ type Xattrs struct {
 	Values []*[]byte // of a prefix of Names; nil for a missing attribute
 }
 
-// Get is FS.Getxattr, as of the lookup if that has brought the attribute.
+// Get returns the value that the lookup has read, or calls FS.Getxattr if it has not read this attribute.
 func (x *Xattrs) Get(ctx context.Context, fs FS, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
 	i := slices.Index(x.Names, name)
 	switch {
@@ -71,13 +71,13 @@ type DirSync struct {
 	Done bool // the last batch has synced Dir
 }
 
-// Batch is FS.Batch.
+// Batch runs ops, and records in Done whether the same call has synced Dir.
 func (s *DirSync) Batch(ctx context.Context, fs FS, c *fsapi.Cred, ops []Op) (attrs []fsapi.Attr, err error) {
 	attrs, s.Done, err = BatchAndSync(ctx, fs, c, ops, s.Dir)
 	return attrs, err
 }
 
-// Wait is SyncDir, unless the batch has done that.
+// Wait syncs Dir, unless the last batch has done so.
 func (s *DirSync) Wait(ctx context.Context, fs FS) error {
 	if s.Done {
 		return nil

@@ -39,7 +39,8 @@ type StagedRange struct {
 	Off, N  int64 // in the file
 	DataOff int64 // offset of the range in Bytes
 	Bytes   StagedData
-	// More says that the file goes on after this, its last range in a flush. An incomplete last chunk may then be left out.
+	// More is set on a file's last range in a flush if more data follows. The flush may then omit an incomplete last
+	// chunk.
 	More bool
 }
 

@@ -6,12 +6,14 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Cacheable reports whether a cache may give c the result of another caller's Lookup. Two results are excluded because
-// of S3 versioning: a miss, for the S3 door, which alone sees deleted directories; and a directory that is marked in
-// Rdev or holds noncurrent versions, which can move without a Change.
+// Cacheable reports whether a cache may answer c's Lookup of name with another caller's result, a or err.
 //
-// HTTP doors get only directories from a cache. Another node may already show a change whose invalidation is still on
-// its way here, and a client's next request must not go back behind it.
+// The S3 door (RoleVersionOwner), REST and WebDAV get only directories from a cache. Their clients may already have
+// seen a change at another node while its invalidation is still on the way here, and must not see older state
+// afterwards. A cached miss is also wrong for the S3 door because it alone sees deleted directories.
+//
+// S3 versioning can move two kinds of directories without a Change, so no caller gets them from a cache:
+// VersionsName, and a deleted directory that is kept for its noncurrent versions, which has a nonzero Rdev.
 func Cacheable(c *fsapi.Cred, name string, a *fsapi.Attr, err error) bool {
 	if err != nil || a.Type != fsapi.TypeDirectory {
 		return c.Door.Role != fsapi.RoleVersionOwner && c.Door.Name != "rest" && c.Door.Name != "webdav"

@@ -18,7 +18,7 @@ import (
 // the caller again when the call returns. Implementations pass vfstest.
 //
 // Every call checks permissions by POSIX.1-2017 and acl(5) unless c.KernelChecked.
-// Errors are of fsapi kinds as errno(3) of the system call of the same name.
+// An error has the fsapi kind that matches the errno of the corresponding system call.
 //
 // The arguments decide what a call does; c also has the caller's role (Cred.Door) and the identity of the change
 // (Cred.Call). The context carries tracing (Caller), hints that an FS may ignore (hints.go, Lookahead), and two scopes
@@ -69,16 +69,18 @@ type FS interface {
 	// CachedResult looks a request up in the volume's duplicate request cache, and changes nothing. It returns the
 	// result once that is durable, or ErrNotExecuted.
 	//
-	// Mknod, Link, Unlink, Rmdir, Rename, Setattr, Setxattr and Removexattr store c.Call.Request with their change, unless they
-	// fail. If it is stored already, they return the cached result, whatever their arguments: so they happen once, also across a
-	// crash or failover. Other calls ignore it, and so does a session that is not a node's. Setattr may have made some of its
-	// changes if it fails; it stores the request last, after writing a file back whose size or times it sets.
+	// Mknod, Link, Unlink, Rmdir, Rename, Setattr, Setxattr and Removexattr store c.Call.Request with a successful
+	// change. If the request is already stored, they return the cached result and ignore their arguments. So each takes
+	// effect once, even across a crash or failover. Other calls ignore the request, and so do sessions other than those
+	// of nodes. A failed Setattr may have made some of its changes: it stores the request last, after it has flushed a
+	// file whose size or times it sets.
 	//
 	// The result of Mknod, Link and Setattr is the inode's current attributes; if it is gone, only Ino and Type (after
 	// Link and Setattr always TypeRegular).
 	//
-	// A volume keeps requests for an hour, or for five minutes if they have no Slot, and for an hour after a start. Beyond 65,536
-	// it evicts the oldest of the more common kind. A leader of an earlier release fails every CachedResult.
+	// A volume keeps a request for an hour, or for five minutes if it has no Slot. After a start it keeps them for an
+	// hour. Beyond 65,536 requests it evicts the oldest of the more common kind (with or without a Slot). A leader of an
+	// earlier release fails every CachedResult.
 	CachedResult(ctx context.Context, r fsapi.RequestID) (fsapi.Attr, error)
 	// Syncfs is syncfs(2): everything written before the call is durable.
 	Syncfs(ctx context.Context) error
@@ -102,8 +104,8 @@ type File interface {
 	WriteAt(ctx context.Context, p []byte, off int64) (int, error)
 	// Truncate is ftruncate(2).
 	Truncate(ctx context.Context, size int64) error
-	// Flush is what close(2) of one descriptor does: POSIX locks of owner end,
-	// and a write-back error not reported yet is returned, once.
+	// Flush handles close(2) of one descriptor. It releases the POSIX locks of owner, and returns any write-back error
+	// that has not been reported yet.
 	Flush(ctx context.Context, owner LockOwner) error
 	// Sync is fsync(2), or fdatasync(2) with dataOnly. It waits as the ack policy requires (D2), and reports lost writes (D6).
 	Sync(ctx context.Context, dataOnly bool) error
@@ -126,10 +128,8 @@ type File interface {
 
 // Dir is an open directory. One reader at a time.
 type Dir interface {
-	// Read calls fn for the entries after cookie (0: from the start, with
-	// "." and ".." first), in order, until fn returns false. An entry there
-	// the whole time between two reads is seen exactly once. attrs asks for
-	// Dirent.Attr.
+	// Read calls fn for the entries after cookie, in order, until fn returns false. Cookie 0 starts with "." and "..".
+	// An entry that exists throughout a listing is returned exactly once. attrs requests Dirent.Attr.
 	Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi.Dirent) bool) error
 	// ReadNames calls fn for the entries whose names are greater than after, in byte order and without "." and "..",
 	// until fn returns false. fn gets each entry's attributes, and owns the value of its extended attribute xattr,
@@ -182,8 +182,8 @@ const (
 	// OpenReplaced refuses a file without a name (fsapi.Stale), unless a rename replaced it within Options.Linger. It is
 	// for doors whose clients keep file handles, which must not reach deleted files.
 	OpenReplaced OpenFlags = 1 << 10
-	// OpenSuperseded declares that the file is removed once it is copied, so CopyRange from it is not charged to the quotas that it
-	// already counts to. It works only for the server and administrators; a door must not let clients choose it.
+	// OpenSuperseded declares that the file will be removed once it is copied, so CopyRange from it does not charge the
+	// same quotas twice. It works only for the server and administrators; a door must not let clients choose it.
 	OpenSuperseded OpenFlags = 1 << 11
 	// OpenScan marks background reads, such as for a thumbnail: they do not count for tiering, and ignore share
 	// reservations and delegations.
@@ -245,9 +245,8 @@ type LockOwner struct {
 	Owner uint64
 }
 
-// Lock is a byte-range lock (fcntl(2)) or, with Flock, a whole-file lock
-// (flock(2)). Both live side by side and do not see each other, but for BothKinds. End is the
-// last byte, inclusive; 1<<63-1 is to the end.
+// Lock is a byte-range lock (fcntl(2)) or, with Flock, a whole-file lock (flock(2)). The two kinds do not conflict,
+// except as BothKinds describes. End is the last byte, inclusive; 1<<63-1 means the end of the file.
 type Lock struct {
 	Owner LockOwner
 	Flock bool
@@ -260,14 +259,14 @@ type Lock struct {
 	Reclaim bool
 }
 
-// BothKinds, as the Start of a lock with Flock, makes it conflict with byte-range locks as well. WebDAV locks are
-// such. A server of an earlier release takes it for a plain flock.
+// BothKinds, as the Start of a lock with Flock, makes it conflict with byte-range locks as well. WebDAV locks use
+// this. A server of an earlier release treats the lock as a plain flock.
 const BothKinds = -1
 
 // OfBothKinds reports whether l conflicts with flocks and byte-range locks alike.
 func (l *Lock) OfBothKinds() bool { return l.Flock && l.Start == BothKinds }
 
-// AsRange returns l as the byte-range lock that a lock of both kinds is to those who ask for one.
+// AsRange converts a BothKinds lock to a byte-range lock of the whole file, to check and report conflicts.
 func (l *Lock) AsRange() Lock {
 	return Lock{Owner: l.Owner, Type: l.Type, End: 1<<63 - 1, Pid: l.Pid}
 }
@@ -319,15 +318,15 @@ type Op struct {
 	Rdev    uint32
 	Parents bool
 	Set     SetAttr
-	// MayMoveRetained lets an OpRename move a file under retention, which stays as it is: for doors
-	// that keep versions, never for what a client asks for.
+	// MayMoveRetained lets an OpRename move a file under retention, without changing it. A door may set it to keep a
+	// version, but never for a rename that a client has requested.
 	MayMoveRetained bool
 	// WithContentStamp prefixes the value of an OpXattr with the file's fsapi.Attr.ContentStamp in decimal and a space, so that
 	// a reader can detect later changes of the content.
 	WithContentStamp bool
-	// IfChange and IfIno, where not 0, are the Change and number the inode at
-	// Path must have (fsapi.Precondition); IfAbsent asks that Path does not
-	// exist. An OpSetattr with nothing in Set only checks.
+	// IfChange and IfIno, unless 0, must match the change counter and number of the inode at Path, or the batch fails
+	// with fsapi.Precondition. IfAbsent requires that Path does not exist. An OpSetattr with an empty Set only checks
+	// these conditions.
 	IfChange uint64
 	IfIno    fsapi.Ino
 	IfAbsent bool
@@ -337,8 +336,8 @@ type Op struct {
 // replaces, as when an upload is resumed. That one then does not go to the trash. Earlier releases ignore it.
 const RenameContinues = "continues"
 
-// ParentMode is the mode of the missing directories that Parents makes: 0755, or the permission bits
-// of Set.Mode in an operation that has no other use for it.
+// ParentMode returns the mode of the directories that Parents creates: the permission bits of Set.Mode, or 0755 if
+// that is nil or the operation is OpSetattr.
 func (op *Op) ParentMode() uint32 {
 	if op.Kind == OpSetattr || op.Set.Mode == nil {
 		return 0o755

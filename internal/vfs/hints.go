@@ -26,7 +26,7 @@ func WithReadEnd(ctx context.Context, end int64) context.Context {
 	return context.WithValue(ctx, readEndKey{}, end)
 }
 
-// ReadEnd is the offset that WithReadEnd was given, if any.
+// ReadEnd returns the hint of WithReadEnd, if there is one.
 func ReadEnd(ctx context.Context) (end int64, ok bool) {
 	end, ok = ctx.Value(readEndKey{}).(int64)
 	return end, ok
@@ -40,7 +40,7 @@ func WithWriteEnd(ctx context.Context, end int64) context.Context {
 	return context.WithValue(ctx, writeEndKey{}, end)
 }
 
-// WriteEnd is the offset that WithWriteEnd was given, or 0.
+// WriteEnd returns the hint of WithWriteEnd, or 0.
 func WriteEnd(ctx context.Context) int64 {
 	end, _ := ctx.Value(writeEndKey{}).(int64)
 	return end

@@ -37,6 +37,6 @@ type NewEntry struct {
 	Dir  fsapi.Ino
 	Name string
 	Node NewNode
-	// Mode, Uid and Gid, where set, are what the holder has changed these to since.
+	// Mode, Uid and Gid are set if the holder has changed them since the creation.
 	Mode, Uid, Gid *uint32
 }

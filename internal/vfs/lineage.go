@@ -6,9 +6,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// FileVersion identifies one state of a regular file. The change counter orders the states within one history of the store.
-// A store that has gone back, by a recovery or with an image of its machine, may repeat a counter, and the content
-// version tells the two histories apart. The zero value is unknown. A laptop stores it.
+// FileVersion identifies one state of a regular file. The change counter orders the states within one history of the
+// store. After a rollback (a recovery, or a restored machine image) a counter may repeat, and the content version
+// then distinguishes the two histories. The zero value means unknown. Package offline stores this type on disk.
 type FileVersion struct {
 	Change  uint64
 	Content fsapi.ContentVersion
@@ -20,21 +20,24 @@ func VersionOf(a *fsapi.Attr) FileVersion {
 	return FileVersion{Change: a.Change, Content: a.ContentVersion(), Size: a.Size}
 }
 
-// PartialContentVersion returns the content version that a partial flush with the change counter c stores. It is far from
-// v, the version of the complete content, so that no caller has seen it. Only its low 31 bits count.
+// PartialContentVersion returns the content version to store when a flush, with the change counter c, covers only
+// part of a file's dirty data. The result is far from v, the version of the complete content, so it matches no
+// version that a caller has seen. Only its low 31 bits count.
 func PartialContentVersion(v fsapi.ContentVersion, c uint64) fsapi.ContentVersion {
 	return v + 1<<30 + fsapi.ContentVersion(c%(1<<29))
 }
 
-// Lineage has the versions through which one client's unsaved writes have taken a file. It decides whether they may be
-// applied again, and no order of times plays a part in that (D29). A laptop stores it.
+// Lineage records the versions that one client's unsynced writes have given a file. The writes may be replayed in
+// place only if the server's file still has one of these versions. The decision never depends on the order of
+// timestamps (D29). Package offline stores this type on disk.
 type Lineage struct {
-	Base    FileVersion            // that the first write was made against
+	Base    FileVersion            // the version before the first write
 	Written []fsapi.ContentVersion // after each write
 	Change  uint64                 // the highest change counter that the client has caused
 }
 
-// Includes reports whether the file of a has the content of Base, with none, some or all of the writes, and nobody else's.
+// Includes reports whether the file with the attributes a has the content of Base plus none, some or all of the
+// client's writes, and no writes of other clients.
 func (l *Lineage) Includes(a *fsapi.Attr) bool {
 	if l.Base.Change != 0 && (a.ContentVersion() == l.Base.Content || a.Size == 0 && l.Base.Size == 0) {
 		return true
@@ -44,5 +47,5 @@ func (l *Lineage) Includes(a *fsapi.Attr) bool {
 	})
 }
 
-// WentBack reports whether the file of a is older than Base, so that the server has lost content which the writes rely on.
+// WentBack reports whether the file is older than Base: the server has lost content that the writes build on.
 func (l *Lineage) WentBack(a *fsapi.Attr) bool { return a.Change < l.Base.Change && !l.Includes(a) }

@@ -11,10 +11,10 @@ import (
 // MaxLookahead is how many further names one lookup resolves.
 const MaxLookahead = 16
 
-// Lookahead tells a remote FS which path is about to be looked up name by name, so that one call resolves all of it.
-// Between Begin and End a lookup may be answered as of an earlier lookup of the path, but never as of a time before
-// Begin; the caller changes nothing meanwhile. It is a prefetch hint in the context. A nil Lookahead does nothing.
-// Safe for concurrent use.
+// Lookahead is a prefetch hint in the context. It tells a remote FS which path is about to be looked up name by
+// name, so that one round trip resolves all of it. Between Begin and End a lookup may return a prefetched result,
+// which is never older than Begin. The caller must make no changes meanwhile. A nil Lookahead does nothing. Safe for
+// concurrent use.
 type Lookahead struct {
 	mu    sync.Mutex
 	path  PathAhead    // the remaining names; guarded by mu
@@ -23,9 +23,9 @@ type Lookahead struct {
 
 // PathAhead is the components of a path that will be looked up in order.
 type PathAhead struct {
-	Cred   *fsapi.Cred // of the lookups; those of fsapi.Root may come first
+	Cred   *fsapi.Cred // for the lookups; leading names may be looked up as fsapi.Root
 	Names  []string
-	Xattrs []string // wanted of the last name: see Xattrs
+	Xattrs []string // to read from the last name: see Xattrs
 }
 
 // LookupStep is the prefetched result of a lookup.
@@ -45,7 +45,7 @@ func WithLookahead(ctx context.Context, l *Lookahead) context.Context {
 	return context.WithValue(ctx, lookaheadKey{}, l)
 }
 
-// LookaheadOf is the Lookahead of a context, or nil.
+// LookaheadOf returns the Lookahead of a context, or nil.
 func LookaheadOf(ctx context.Context) *Lookahead {
 	l, _ := ctx.Value(lookaheadKey{}).(*Lookahead)
 	return l
@@ -92,7 +92,7 @@ func (l *Lookahead) Store(steps []LookupStep) {
 	l.steps = steps
 }
 
-// Take returns the answer to a lookup, once, if it is the one that was expected next.
+// Take consumes the next prefetched result if it matches this lookup. A mismatch discards all prefetched results.
 func (l *Lookahead) Take(fs FS, c *fsapi.Cred, dir fsapi.Ino, name string) (s LookupStep, ok bool) {
 	if l == nil {
 		return s, false

@@ -26,17 +26,17 @@ const KeepsXattr = "trusted.strake.keeps"
 // PathXattrPrefix begins the attributes that tell where a directory was: see PathAt. They are not listed.
 const PathXattrPrefix = "trusted.strake.path"
 
-// pathAtXattr and a time in Unix nanoseconds are the attribute that has the path of that time.
+// pathAtXattr is followed by a time in Unix nanoseconds. The attribute's value is the directory's path at that time.
 const pathAtXattr = PathXattrPrefix + "@"
 
-// PathAt is the path that a live or trashed directory had at a time: /a/b, or "" for the root. A name that is a NUL
-// stands for those that the volume no longer knows. It returns fsapi.NoAttr from a leader of an earlier release.
+// PathAt returns the path that a live or trashed directory had at time t: /a/b, or "" for the root. A NUL component
+// replaces names that the volume no longer knows. A leader of an earlier release returns fsapi.NoAttr.
 func PathAt(ctx context.Context, fs FS, dir fsapi.Ino, t time.Time) (string, error) {
 	path, err := fs.Getxattr(ctx, fsapi.Root, dir, pathAtXattr+strconv.FormatInt(t.UnixNano(), 10))
 	return string(path), err
 }
 
-// ParsePathAt is the time in the name of the attribute that PathAt reads; ok is false for other names.
+// ParsePathAt extracts the time from the name of the attribute that PathAt reads. ok is false for other names.
 func ParsePathAt(xattr string) (t time.Time, ok bool) {
 	text, ok := strings.CutPrefix(xattr, pathAtXattr)
 	if !ok {

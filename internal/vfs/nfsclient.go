@@ -7,8 +7,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Clients of NFSv4 hold locks, share reservations and delegations that must outlast their door: when it is lost, they
-// reclaim them at the next one (RFC 8881, 8.4.2). This file has what such a door needs of a volume's lock service.
+// NFSv4 clients hold locks, share reservations and delegations that must survive the loss of their door: they
+// reclaim them at the next one (RFC 8881, 8.4.2). This file defines the interface between such a door and a volume's
+// lock service.
 
 // HostID names a door that serves such clients. It is the same after a restart: the number of a cluster node, or 0 for the
 // door of a single server or of the leader.
@@ -25,21 +26,22 @@ type Enrollment struct {
 	// Session is the fsapi.Call.Session of the door's calls; package door/session sets it. Calls of the client through
 	// another door recall its delegations, as it has another cache there.
 	Session fsapi.SessionID
-	// Recovering says that the client has not finished reclaiming. If it has no right to reclaim now, it gets none by a
-	// further restart either, until ReclaimComplete.
+	// Recovering means that the client has not finished reclaiming. If it may not reclaim now, another restart before
+	// ReclaimComplete does not give it that right.
 	Recovering bool
 	// Name is the client's address, for people.
 	Name string
 	// Grace is how long the client has to reclaim after its door was lost.
 	Grace time.Duration
-	// OnConflict is called when another client waits for, or was refused because of, a lock, share reservation or
-	// delegation that this one has of an inode. It must not block. It may be called concurrently and repeatedly.
+	// OnConflict is called when this client's lock, share reservation or delegation of ino blocks or refuses another
+	// client. It must not block. It may be called concurrently and repeatedly.
 	OnConflict func(ino fsapi.Ino)
 	// Evict is called when the client has switched to another door, or the volume has revoked all its state. The NFSClient is
 	// unusable then. Evict returns when the door has released the client's locks in this volume. It may call the FS.
 	Evict func()
-	// CancelCalls is called before Evict if others may have the client's locks already, as its door's session has ended. It cancels the
-	// contexts of the client's calls, those to come included. It must return at once, and not call the FS. It may be nil.
+	// CancelCalls is called before Evict if the door's session has ended, so that others may already hold the client's
+	// locks. It cancels the contexts of the client's current and future calls. It must return at once, and must not call
+	// the FS. It may be nil.
 	CancelCalls func()
 }
 
@@ -57,17 +59,17 @@ type Enroller interface {
 
 // Claim is a client's share reservation and delegation of one regular file. The zero Claim has neither.
 type Claim struct {
-	// Deny is its share reservation: the ways in which others may not open the file, of OpenRead and OpenWrite.
+	// Deny is the share reservation: the access (OpenRead, OpenWrite) that other clients are denied.
 	Deny OpenFlags
-	// Delegation is LockRead if nobody else changes the file, and LockWrite if nobody else opens it either.
+	// Delegation is LockRead to exclude changes by other clients, and LockWrite to exclude their opens too.
 	Delegation LockType
 }
 
 // NFSClient is an enrolled client in one volume. It takes byte-range locks through files that it has opened with its
 // fsapi.Cred.Client. Safe for concurrent use.
 type NFSClient interface {
-	// Reclaiming reports whether the client may reclaim: nobody can have got what it had before Enroll. It is false after
-	// ReclaimComplete, and after Enrollment.Grace.
+	// Reclaiming reports whether the client may reclaim, because no other client can have acquired the state that it
+	// held before Enroll. It is false after ReclaimComplete, and once Enrollment.Grace has passed.
 	Reclaiming() bool
 	// Claim replaces the client's claim of a file, without waiting for other clients. A claim that adds nothing always
 	// succeeds. Otherwise it returns
@@ -79,8 +81,8 @@ type NFSClient interface {
 	//
 	// Only other claims can refuse a reclaim. If others merely have the file open, it is granted and OnConflict is called.
 	Claim(ctx context.Context, ino fsapi.Ino, c Claim, reclaim bool) error
-	// Withdraw deletes the record, and then releases the claims. A door that takes byte-range locks from a client releases
-	// them afterwards: else the client could reclaim them after a crash, although another has had them.
+	// Withdraw deletes the record, and then releases the claims. A door that revokes a client's byte-range locks must
+	// call it first. Otherwise the client could reclaim them after a crash, although another has held them since.
 	Withdraw(ctx context.Context) error
 	// Abandon starts the client's grace period, and then releases the claims. A door that stops calls it before it releases
 	// the client's byte-range locks.
@@ -107,7 +109,7 @@ func Enroll(ctx context.Context, fs FS, e Enrollment) (NFSClient, error) {
 	return nil, fsapi.Errorf(fsapi.NotSupported, "this volume keeps no locks for clients of NFSv4")
 }
 
-// ReclaimComplete is Enroller.ReclaimComplete. It does nothing if fs is no Enroller.
+// ReclaimComplete calls Enroller.ReclaimComplete. It does nothing if fs is not an Enroller.
 func ReclaimComplete(ctx context.Context, fs FS, e Enrollment) error {
 	if to, ok := fs.(Enroller); ok {
 		return to.ReclaimComplete(ctx, e)

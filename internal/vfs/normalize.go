@@ -48,8 +48,9 @@ func HasUnicodeVariants(name string) bool {
 	return utf8.ValidString(name) && (!norm.NFC.IsNormalString(name) || !norm.NFD.IsNormalString(name))
 }
 
-// NormalizedName is the name that a door uses in dir for one that a client sent. With NormalizeNFC it is the first
-// that exists of the name itself, its NFC and its NFD form, or else the NFC form. fs must reach the volume's root.
+// NormalizedName returns the name that a door must use in dir for a name from a client. With NormalizeNFC it tries
+// the name itself, its NFC form and its NFD form, and returns the first that exists, or else the NFC form. fs must
+// give access to the volume's root.
 func NormalizedName(ctx context.Context, fs FS, dir fsapi.Ino, name string) (string, error) {
 	if !HasUnicodeVariants(name) {
 		return name, nil

@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// AfterDots is the cookie of "..", which every directory has second.
+// AfterDots is the cookie of "..", the second entry of every directory.
 const AfterDots = 2
 
 // ResumeDir is Dir.Read for a kernel's client. Read fails with fsapi.NotExist if the name at the cookie was removed

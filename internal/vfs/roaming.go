@@ -32,7 +32,7 @@ type Arriver interface {
 	Arrive(ctx context.Context, a Arrival) (Admission, error)
 }
 
-// Arrive is Arriver.Arrive. It returns at once if fs is no Arriver.
+// Arrive calls Arriver.Arrive. It returns at once if fs is not an Arriver.
 func Arrive(ctx context.Context, fs FS, a Arrival) (Admission, error) {
 	if to, ok := fs.(Arriver); ok {
 		return to.Arrive(ctx, a)
@@ -40,8 +40,8 @@ func Arrive(ctx context.Context, fs FS, a Arrival) (Admission, error) {
 	return Admission{}, nil
 }
 
-// SessionFenceKey is the context key of the Admission.Session that a connection has arrived in. Like a deadline, it
-// limits until when the context's changes may be made, also those through handles that connections share.
+// SessionFenceKey is the context key of a connection's Admission.Session. Once that session has ended, changes with
+// this context are refused, even through handles that other connections share.
 type SessionFenceKey struct{}
 
 // SessionFence returns the only session in which a context's changes may be made, or 0 for any.

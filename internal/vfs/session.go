@@ -19,7 +19,8 @@ const (
 // Mutation is a session's change of an open file.
 type Mutation struct {
 	Kind MutationKind
-	// Call identifies it: a write or truncation by Write, an allocation by Slot and Seq. The session is the opener's.
+	// Call identifies the change: Call.Write for a write or truncation, and Call.Slot and Call.Seq for an allocation.
+	// The change belongs to the session that opened the file.
 	Call   fsapi.Call
 	Data   []byte
 	Off, N int64
@@ -33,8 +34,8 @@ type SessionFile interface {
 	Mutate(ctx context.Context, m *Mutation) (n int, off int64, err error)
 }
 
-// Mutate calls SessionFile.Mutate. Any other file, such as one of a snapshot, is fsapi.ReadOnly: a change that is not
-// recorded could be applied twice.
+// Mutate calls SessionFile.Mutate. For any other file, such as one in a snapshot, it returns fsapi.ReadOnly, because
+// an unrecorded change could be applied twice.
 func Mutate(ctx context.Context, f File, m *Mutation) (n int, off int64, err error) {
 	if to, ok := f.(SessionFile); ok {
 		return to.Mutate(ctx, m)

@@ -18,18 +18,18 @@ func SameContent(a, b *fsapi.Attr) bool {
 	return a.Size == b.Size && a.ContentVersion() == b.ContentVersion()
 }
 
-// Bounds of ReadCurrent. To lose the race between lookup and open is cheap; a read that is thrown away may not be.
+// These limit the retries of ReadCurrent. Repeating a lookup is cheap, but repeating a read may be expensive.
 const (
 	maxLookups = 1000
 	maxRereads = 16
 )
 
-// ReadCurrent calls read for the inode that find resolves a name to, and repeats both if read failed because the
-// file was replaced or changed meanwhile. So read must return nil once it has passed anything on, and report
-// later errors by other means. A file that changes at every attempt is ErrChanged.
+// ReadCurrent resolves a name with find, and calls read for the inode. It repeats both if read fails because the
+// file was replaced or changed meanwhile. So once read has produced any output, it must return nil and report later
+// errors by other means. ReadCurrent returns ErrChanged if the file changes at every attempt.
 func ReadCurrent(ctx context.Context, find func() (fsapi.Attr, error), read func(*fsapi.Attr) error) error {
 	var last fsapi.Attr
-	var denied error // for last
+	var denied error // the access error for last; final if the name still leads to that inode
 	for lookups, rereads := 1, 0; ; lookups++ {
 		a, err := find()
 		found := err == nil

@@ -120,7 +120,7 @@ func Interrupted(ctx context.Context) error {
 	return nil
 }
 
-// SyncDir makes everything durable that was done to a directory before.
+// SyncDir makes all earlier changes of a directory durable.
 func SyncDir(ctx context.Context, fs FS, c *fsapi.Cred, dir fsapi.Ino) error {
 	d, err := fs.OpenDir(ctx, c, dir)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 // another node. A client accepts callbacks only from the address that it mounted.
 const CallbackPort = "call"
 
-// ReceiveCallback connects the leader to an NFS client of this node. It is a node's
-// member.ServerOptions.AcceptForwarded.
+// ReceiveCallback connects the leader to an NFS client of this node. It does not check its caller: Proxy.Receive
+// must pass it only the leader's requests.
 func ReceiveCallback(_ member.Caller, v *member.ForwardedClient) (accept func(net.Conn), err error) {
 	if v.Door != CallbackPort {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is not the leader")

@@ -11,8 +11,8 @@ type Cluster struct {
 	ID    string        `json:"id"`
 	Self  string        `json:"self"` // the responding node
 	Nodes []ClusterNode `json:"nodes"`
-	// Authority is the SHA-256 of the certificate of the cluster's authority, in hexadecimal. Mounts recognize the nodes
-	// by it at new addresses.
+	// Authority is the SHA-256 of the cluster's CA certificate, in hexadecimal. Mounts use it to recognize nodes whose
+	// addresses have changed.
 	Authority string `json:"authority,omitempty"`
 	// Automatic means that voters and a second copy are configured automatically when the third node joins.
 	Automatic bool `json:"automatic,omitempty"`
@@ -42,13 +42,13 @@ type FoundNode struct {
 	Error   string `json:"error,omitempty"`
 }
 
-// ClusterInit makes a cluster. Manual: the administrator names its voters, and sets its copies.
+// ClusterInit creates a cluster. With Manual, the administrator chooses the voters and the copies.
 type ClusterInit struct {
 	Manual bool `json:"manual,omitempty"`
 }
 
-// ClusterAuto has Strake choose voters and copies. Names are the storage nodes that may get the keys; none: all
-// that were not invited with the role storage.
+// ClusterAuto lets Strake choose the voters and the copies. Names lists the storage nodes that may receive the keys.
+// By default all may, except those that were explicitly invited with the role storage.
 type ClusterAuto struct {
 	Names  []string `json:"names,omitempty"`
 	DryRun bool     `json:"dry_run,omitempty"`
@@ -81,7 +81,7 @@ type ClusterNode struct {
 	Role    string `json:"role,omitempty"`    // full, storage, gateway or witness
 	Address string `json:"address"`
 	HTTP    string `json:"http,omitempty"` // its URL while it leads; empty if other machines cannot reach it or it cannot lead
-	// URLs is HTTP at each of the node's interfaces, such as that of a VPN; empty for the leader.
+	// URLs has the HTTP URL for each of the node's interfaces, such as a VPN. It is empty for the leader.
 	URLs  []string `json:"urls,omitempty"`
 	Site  string   `json:"site,omitempty"`
 	Rack  string   `json:"rack,omitempty"`
@@ -156,7 +156,7 @@ type ClusterLeft struct {
 	Warned
 }
 
-// ClusterCheck says what the next failure would cost a cluster.
+// ClusterCheck reports how the next failure would affect a cluster.
 type ClusterCheck struct {
 	// Health is HealthOK if any one machine can fail without outage or loss, and all copies could be rebuilt. It is
 	// HealthLost if some data is unreadable now.
@@ -172,7 +172,7 @@ const (
 	LossSite = "site"
 )
 
-// ClusterLoss is what the loss of a node, a rack or a site would cost.
+// ClusterLoss describes the effect of losing a node, a rack or a site.
 type ClusterLoss struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`

@@ -9,7 +9,7 @@ type ShareCreate struct {
 	Expires time.Time `json:"expires"`
 	// Password is asked of every visitor; empty: none.
 	Password string `json:"password,omitempty"`
-	// Upload lets visitors add files to the directory. With UploadOnly they also see nothing of it.
+	// Upload lets visitors add files to the directory. UploadOnly also hides its content from them.
 	Upload     bool `json:"upload,omitempty"`
 	UploadOnly bool `json:"upload_only,omitempty"`
 	// MaxBytes and MaxFiles bound all uploads together; 0: 10 GiB and 1000 files.
@@ -35,13 +35,14 @@ type Share struct {
 	Created time.Time `json:"created"`
 	Expires time.Time `json:"expires"`
 	Link    string    `json:"link,omitempty"`
-	// Address is Link on the server's own address, where it listens on the network.
+	// Address is the full URL of Link, if the server listens on the network.
 	Address string `json:"address,omitempty"`
 	// User made the link; empty if a token or the local socket did.
 	User      string        `json:"user,omitempty"`
 	Protected bool          `json:"protected,omitempty"` // by a password
 	Uploads   *ShareUploads `json:"uploads,omitempty"`   // nil: it accepts none
-	// Missing says that it leads to nothing now: its target is deleted, or where it does not follow. Path is then the first one.
+	// Missing means that the target was deleted, or moved to a place where the link does not follow it. Path is then the
+	// original path.
 	Missing bool `json:"missing,omitempty"`
 }
 
@@ -117,13 +118,13 @@ type SettingsChange struct {
 // SettingsChanged is the result of a SettingsChange.
 type SettingsChanged struct {
 	Changed []string `json:"changed"`         // keys whose shared value changed
-	Nodes   []string `json:"nodes,omitempty"` // that have taken the change; empty without a cluster
+	Nodes   []string `json:"nodes,omitempty"` // nodes that have applied the change; empty without a cluster
 	Notes   []string `json:"notes,omitempty"` // where the change does not apply, and what clients must do
 	Warned
 }
 
-// Settings are all keys, in the order of the reference.
+// Settings lists all configuration keys, in the order of the reference manual.
 type Settings struct {
-	File     string    `json:"file,omitempty"` // they were read from
+	File     string    `json:"file,omitempty"` // the configuration file
 	Settings []Setting `json:"settings"`
 }

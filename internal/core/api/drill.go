@@ -85,12 +85,12 @@ type DrillSummary struct {
 	Files     int64 `json:"files"`      // whose records were checked, directories not counted
 	Bytes     int64 `json:"bytes"`      // of their content
 	ReadBytes int64 `json:"read_bytes"` // of these, read back and verified
-	// SkippedBytes were to be read, but are only on drives that sleep or in an archive class.
+	// SkippedBytes were selected but not read, because they are only on spun-down drives or in an archive class.
 	SkippedBytes int64 `json:"skipped_bytes,omitempty"`
 	LostFiles    int64 `json:"lost_files"`
 	LostBytes    int64 `json:"lost_bytes"`  // sizes of the lost files
 	NewerFiles   int64 `json:"newer_files"` // of LostFiles, those of reason DrillNewer
-	// UncheckedBytes were to be read, but their drives were unavailable or refused. Error says why.
+	// UncheckedBytes were selected but not read, because their drives were unavailable or refused. Error says why.
 	UncheckedBytes int64 `json:"unchecked_bytes,omitempty"`
 	// Unreachable names the drives and backups that were taken as lost only because they were unreachable.
 	Unreachable []string `json:"unreachable,omitempty"`
@@ -98,7 +98,7 @@ type DrillSummary struct {
 	Limited bool `json:"limited,omitempty"`
 	// Fault describes data that is recorded as stored, and so counted by status, but could not be read.
 	Fault string `json:"fault,omitempty"`
-	// Verdict is what status said of this failure when the drill began; nil if status judges none like it.
+	// Verdict is the status report's prediction for this failure when the drill began, or nil if it had none.
 	Verdict *Verdict `json:"verdict,omitempty"`
 	// Error explains why a drill did not finish.
 	Error string `json:"error,omitempty"`
@@ -110,7 +110,7 @@ type DrillResult struct {
 	DrillPlan
 	Keyring  string     `json:"keyring,omitempty"` // which keyring was opened with what, for people
 	Metadata string     `json:"metadata"`          // which metadata was used, for people
-	AsOf     *time.Time `json:"as_of,omitempty"`   // of the last change in it, where it is a copy
+	AsOf     *time.Time `json:"as_of,omitempty"`   // time of the newest change, if that metadata is a backup
 	Notes    []string   `json:"notes"`             // limits of the drill, and other findings
 	// Losses are the first 100 lost files. 'strake drill --json' lists all.
 	Losses []DrillFile `json:"losses"`

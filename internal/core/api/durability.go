@@ -7,8 +7,8 @@ type DurabilityReq struct {
 	AFR         *float64 `json:"afr,omitempty"`          // probability that a drive fails
 	Latent      *float64 `json:"latent,omitempty"`       // bad blocks in 10^12 bytes
 	DomainLoss  *float64 `json:"domain_loss,omitempty"`  // probability that a failure domain is lost for good
-	SiteLoss    *float64 `json:"site_loss,omitempty"`    // the same of this machine with all its drives
-	BucketNines *float64 `json:"bucket_nines,omitempty"` // of an object, as its provider states: 11
+	SiteLoss    *float64 `json:"site_loss,omitempty"`    // probability that this machine is lost with all its drives
+	BucketNines *float64 `json:"bucket_nines,omitempty"` // object durability that the provider states, such as 11
 	BucketLoss  *float64 `json:"bucket_loss,omitempty"`  // probability that the whole bucket is lost
 	Ingest      *float64 `json:"ingest,omitempty"`       // bytes per second that are written
 	Brief       bool     `json:"brief,omitempty"`        // leave out Durability.Policies, which takes reading every segment record
@@ -51,7 +51,7 @@ type DurabilityOf struct {
 // DurabilityTerm is one way to lose data.
 type DurabilityTerm struct {
 	Share float64 `json:"share"` // of all losses
-	Rate  float64 `json:"rate"`  // a year
+	Rate  float64 `json:"rate"`  // per year
 	Text  string  `json:"text"`
 }
 

@@ -31,9 +31,8 @@ type Meta struct {
 	RawName   []byte `json:"raw_name,omitempty"`
 	RawPath   []byte `json:"raw_path,omitempty"`
 	RawTarget []byte `json:"raw_target,omitempty"`
-	// Tiers, only of /v1/meta and of regular files that are in no snapshot, has a bit for each tier on
-	// which all bytes of the file can be read: 1 hot, 2 warm, 4 cold. Bytes kept
-	// with the metadata count as hot; bytes not stored yet are on no tier.
+	// Tiers has a bit for each tier that holds the whole file: 1 hot, 2 warm, 4 cold. Bytes kept with the metadata count
+	// as hot, and dirty bytes are on no tier. Only /v1/meta sets it, for regular files outside snapshots.
 	Tiers *uint8 `json:"tiers,omitempty"`
 }
 
@@ -42,8 +41,8 @@ type Meta struct {
 type Listing struct {
 	Entries []Meta `json:"entries"`
 	Next    string `json:"next,omitempty"`
-	// Order, if natural order was asked for, is the order that the pages have. Total is then the number of
-	// names in all of them, unless the order is OrderName.
+	// Order is the actual order of the pages, and is set if natural order was requested. Total then counts the names on
+	// all pages, unless Order is OrderName.
 	Order string `json:"order,omitempty"`
 	Total int    `json:"total,omitempty"`
 }

@@ -4,16 +4,16 @@ package api
 type DuReq struct {
 	Volume string `json:"volume,omitempty"`
 	Path   string `json:"path"`
-	// Savings asks for Du.Savings, which takes reading the extents of every file.
+	// Savings requests Du.Savings, for which the server reads the extents of every file.
 	Savings bool `json:"savings,omitempty"`
 }
 
-// Savings is what deduplication and compression take off Du.Bytes, for one copy of a subtree by itself. Holes, further
-// names of a file, and content shared with other folders, snapshots or the trash are no savings.
+// Savings counts the bytes that deduplication and compression save within one copy of a subtree. Holes, hard links,
+// and content shared with other folders, snapshots or the trash do not count as savings.
 type Savings struct {
 	Deduplication int64 `json:"deduplication_bytes"`
 	Compression   int64 `json:"compression_bytes"`
-	Stored        int64 `json:"stored_bytes"`        // Du.Bytes less both
+	Stored        int64 `json:"stored_bytes"`        // Du.Bytes minus both savings
 	Estimated     bool  `json:"estimated,omitempty"` // from a sample of the chunks
 }
 
@@ -29,7 +29,7 @@ type ProtectionReq struct {
 // InheritedProposal follows the parent folder.
 type Protection struct {
 	Choices []Proposal `json:"choices"`
-	Note    string     `json:"note,omitempty"` // what they assume, or why there are none
+	Note    string     `json:"note,omitempty"` // the assumptions behind Choices, or why there are none
 }
 
 // InheritedProposal is the Proposal.ID that removes the copies from a path's own policy.

@@ -1,6 +1,6 @@
 package api
 
-// GrantKind says what gives access.
+// GrantKind is the mechanism through which a Grant gives access.
 type GrantKind string
 
 // The kinds of grants.
@@ -15,23 +15,23 @@ const (
 	GrantPublic   GrantKind = "public"    // everybody, by a bucket's policy or ACL
 	GrantProvider GrantKind = "provider"  // people who sign in with the OpenID Connect provider
 	GrantExport   GrantKind = "export"    // clients of NFS and 9P
-	GrantHardLink GrantKind = "hard-link" // whoever reaches another name of the file
+	GrantHardLink GrantKind = "hard-link" // users with access to another hard link of the file
 )
 
-// Grant is one right, with where it came from.
+// Grant describes one access right and its origin.
 type Grant struct {
 	Kind GrantKind `json:"kind"`
 	ID   string    `json:"id,omitempty"`   // of a key or a link
 	Name string    `json:"name,omitempty"` // of a user, device or token; the recipient of a share; the clients of an export
-	User string    `json:"user,omitempty"` // whose key or link it is; the member who shared
-	// Volume and Path are what a share, a link, an export or a token for one directory leads to.
+	User string    `json:"user,omitempty"` // the owner of a key or link, or the member who created a share
+	// Volume and Path are the target of a share, a link, an export or a token that is limited to a directory.
 	Volume string `json:"volume,omitempty"`
 	Path   string `json:"path,omitempty"`
 	Access string `json:"access,omitempty" doc:"read, write, upload (write only), or partly (below the path, or under conditions)."`
 	Why    string `json:"why,omitempty" doc:"For people: the policy that allows it, or the credential that made it."`
 }
 
-// Grants lists what gives access to a path, or to something below it.
+// Grants lists the grants that give access to a path or to its descendants.
 type Grants struct {
 	Volume string  `json:"volume"`
 	Path   string  `json:"path"`
@@ -44,12 +44,12 @@ type Revoke struct {
 	Keep bool   `json:"keep,omitempty" doc:"What was made with it keeps working, as if the caller had made it. Not after a theft."`
 }
 
-// Revoked is the answer to a change that may take rights away.
+// Revoked is the response to a change that may revoke rights.
 type Revoked struct {
 	Ended []Grant `json:"ended,omitempty"` // the other rights that no longer work
 }
 
-// MadeWithReq names a user, an access key by its id, or a token.
+// MadeWithReq asks for the grants that were created by a user, or with an access key (given by its id) or a token.
 type MadeWithReq struct {
 	User  string `json:"user,omitempty"`
 	Key   string `json:"key,omitempty"`

@@ -9,10 +9,10 @@ type GroupLoad struct {
 	CPUPercent     int   `json:"cpu_percent"`      // of all processors that its process may use
 	// Saturated means that calls kept its processors busy throughout.
 	Saturated bool `json:"saturated,omitempty"`
-	// Busiest is the group's name for the volume with the most calls, of which it had BusiestPercent.
+	// Busiest is the volume with the most calls, by its name in the group. BusiestPercent is its share of the calls.
 	Busiest        string `json:"busiest,omitempty"`
 	BusiestPercent int    `json:"busiest_percent,omitempty"`
-	// Movable is Busiest without regard to the default volume.
+	// Movable is the busiest volume other than the default one.
 	Movable string `json:"movable,omitempty"`
 }
 

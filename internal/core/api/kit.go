@@ -7,11 +7,11 @@ import "time"
 const (
 	KitNone     = "none"     // no kit opens the keyring
 	KitUnsaved  = "unsaved"  // a kit exists, but has not been confirmed as saved
-	KitOutdated = "outdated" // each saved one lacks something that a recovery needs now
+	KitOutdated = "outdated" // every saved kit lacks information that a recovery now needs
 	KitSaved    = "saved"
 )
 
-// KitReminder says whether a recovery kit is saved. It has no part in Status.Health.
+// KitReminder says whether a recovery kit is saved. It does not affect Status.Health.
 type KitReminder struct {
 	State    string `json:"state"`
 	Reminder string `json:"reminder,omitempty"` // a sentence; empty with KitSaved
@@ -43,7 +43,7 @@ type Kit struct {
 	FileName string `json:"file_name"`
 	Outlook  string `json:"outlook"`
 	Complete bool   `json:"whole"`
-	// Notes are sentences on what the kit lacks, and on a kit that was revoked to make room.
+	// Notes describe gaps in the kit, and name an older kit that was revoked to make room.
 	Notes []string `json:"notes,omitempty"`
 }
 

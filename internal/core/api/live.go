@@ -108,8 +108,8 @@ type CacheRate struct {
 type TraceReq struct {
 	Layers     string `json:"layers,omitempty"`     // of file, drive and bucket, separated by commas; empty: all
 	Operations string `json:"operations,omitempty"` // separated by commas; empty: all
-	// Path is a file, or a directory with all in it, or a pattern with * ? [] for the whole
-	// path or, without a slash, for the last name.
+	// Path is a file, a directory tree, or a glob pattern (* ? []). A pattern with a slash matches the whole path, and
+	// one without matches the base name.
 	Path             string `json:"path,omitempty"`
 	Volume           string `json:"volume,omitempty"`
 	User             string `json:"user,omitempty"`   // uid or user name
@@ -130,7 +130,7 @@ type TraceEvent struct {
 	Layer     string        `json:"layer,omitempty"` // file, drive or bucket
 	Operation string        `json:"operation,omitempty"`
 	Volume    string        `json:"volume,omitempty"`
-	Path      string        `json:"path,omitempty"` // empty: it was deleted, or the call is of no file
+	Path      string        `json:"path,omitempty"` // empty if the file was deleted, or the call concerns no file
 	RawPath   []byte        `json:"raw_path,omitempty"`
 	To        string        `json:"to,omitempty"` // of a rename
 	RawTo     []byte        `json:"raw_to,omitempty"`

@@ -14,14 +14,14 @@ type DriveOnlyReq struct {
 	Limit int    `json:"limit,omitempty"` // files; 0: LostFilesLimit
 }
 
-// LostFiles are segments that are or would be unreadable, and the files with data in them.
+// LostFiles lists the segments that are or would be unreadable, and the files with data in them.
 type LostFiles struct {
 	OnlyHere
-	Files []LostFile `json:"files"`          // those of snapshots last
+	Files []LostFile `json:"files"`          // files in snapshots come last
 	More  bool       `json:"more,omitempty"` // there are more files than the limit
 }
 
-// LostFile is one name of such a file.
+// LostFile is one path of a file that has data in an unreadable segment.
 type LostFile struct {
 	Volume string `json:"volume"`
 	// Path is below /.strake/snapshots for a file in a snapshot. For one in the trash, it is

@@ -133,6 +133,6 @@ type ReplicationSnapshot struct {
 	Newest  uint32    `json:"newest,omitempty"` // the highest number of a snapshot at the source
 }
 
-// EventGroupHeader, in the answer to GET /v1/events, is the metadata group in whose log Event.Seq counts, unless
-// that is 0. A move changes it.
+// EventGroupHeader, in the response to GET /v1/events, names the metadata group whose log Event.Seq refers to. It is
+// absent for group 0, and changes when the volume moves.
 const EventGroupHeader = "Strake-Event-Group"

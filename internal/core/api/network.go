@@ -2,7 +2,7 @@ package api
 
 import "time"
 
-// Network says whether other machines reach the server.
+// Network reports whether other machines can reach the server.
 type Network struct {
 	// Open says that the console, REST, WebDAV and S3 listen beyond this machine, with HTTPS.
 	Open    bool     `json:"open"`
@@ -11,8 +11,7 @@ type Network struct {
 	// certificate which browsers show in their warning. Both are empty where no such authority is used.
 	Fingerprint string `json:"fingerprint,omitempty"`
 	Certificate string `json:"certificate,omitempty"`
-	// Obstacles are the flags and keys of a file that keep the server from being opened, or, if it is open,
-	// from being closed. Each says what to do.
+	// Obstacles lists the flags and configuration file keys that prevent a change of Open, each with a remedy.
 	Obstacles []string `json:"obstacles"`
 	Notes     []string `json:"notes"`
 	Warned
@@ -25,7 +24,7 @@ type NetworkChange struct {
 	Prepare bool `json:"prepare,omitempty"`
 }
 
-// ConsoleLink signs in to the console once, as an administrator.
+// ConsoleLink is a single-use URL that signs in to the console as an administrator.
 type ConsoleLink struct {
 	URL       string    `json:"url"`
 	OtherURLs []string  `json:"others"` // the same link at the server's other addresses

@@ -2,7 +2,7 @@ package api
 
 import "time"
 
-// OfflineStatus says what a connected computer keeps on its own disk.
+// OfflineStatus describes the unsent changes and offline folders that a mount keeps on its local disk.
 type OfflineStatus struct {
 	// Away means that the running mount has lost the server, so only offline folders can be read.
 	Away bool `json:"away,omitempty"`
@@ -10,7 +10,7 @@ type OfflineStatus struct {
 	UnsentFiles int    `json:"unsent_files"`
 	UnsentBytes int64  `json:"unsent_bytes"`
 	UnsentError string `json:"unsent_error,omitempty"` // why the last attempt to send them failed
-	DiskError   string `json:"disk_error,omitempty"`   // why some are only in the memory of the mount
+	DiskError   string `json:"disk_error,omitempty"`   // why some unsent changes are only in memory
 	// Conflicts are the paths, in the volume, of the conflict copies that the running mount has made.
 	Conflicts []string `json:"conflicts,omitempty"`
 	// Refused are the local paths of unsent files that the server would not take.
@@ -28,6 +28,6 @@ type OfflineFolder struct {
 	Path    string `json:"path"`  // in the volume
 	Files   int    `json:"files"` // in the cache
 	Bytes   int64  `json:"bytes"`
-	Missing int    `json:"missing"`           // files and directories that are not
-	Problem string `json:"problem,omitempty"` // why the first of them is not
+	Missing int    `json:"missing"`           // files and directories that are not cached
+	Problem string `json:"problem,omitempty"` // why the first of them is not cached
 }

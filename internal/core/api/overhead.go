@@ -5,7 +5,7 @@ import "time"
 // Overhead is space that Strake uses for purposes other than file data.
 type Overhead struct {
 	Kind  string `json:"kind"`            // one of the Overhead constants
-	Drive string `json:"drive,omitempty"` // that it is on, or of; empty: the data directory
+	Drive string `json:"drive,omitempty"` // the drive that holds it or that it belongs to; empty: the data directory
 	Bytes int64  `json:"bytes"`
 	Limit int64  `json:"limit,omitempty"` // bytes; 0: there is no fixed one
 	// Since is set for OverheadOldCopies: the earliest time to which the drive can restore the metadata.

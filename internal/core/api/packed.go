@@ -18,7 +18,7 @@ func (l *Listing) Pack() []byte {
 	return p.b
 }
 
-// UnpackListing decodes a PackedListing: fsapi.Corrupt.
+// UnpackListing decodes a PackedListing. It returns fsapi.Corrupt if b is malformed.
 func UnpackListing(b []byte) (l Listing, err error) {
 	p := packer{b: b, unpacking: true}
 	if p.listing(&l); p.broken || len(p.b) > 0 {
@@ -27,7 +27,8 @@ func UnpackListing(b []byte) (l Listing, err error) {
 	return l, nil
 }
 
-// packer appends values to b, or consumes them from it. One function for both directions keeps them alike.
+// packer appends values to b, or consumes them from it. Each method serves both directions, so that encoding and
+// decoding cannot disagree.
 type packer struct {
 	b                 []byte
 	unpacking, broken bool

@@ -8,7 +8,7 @@ const (
 	DeviceApp      = "app"      // signs in with an app password
 )
 
-// PairingCreate asks for a pairing code. An empty User is the caller; for a token, the user admin.
+// PairingCreate requests a pairing code. User defaults to the caller, or to "admin" if the caller uses a token.
 type PairingCreate struct {
 	User string `json:"user,omitempty"`
 }
@@ -27,7 +27,8 @@ type PairingCode struct {
 // ServerIdentity tells a client how to authenticate a server. It is untrusted until a pairing code confirms it.
 type ServerIdentity struct {
 	Store string `json:"store"` // as in StoreHeader
-	// Authority is a certificate in PEM that the server's chain leads to. Without Names it signs for this server alone.
+	// Authority is the CA certificate of the server's chain, in PEM. If Names is empty, that CA signs only for this
+	// server.
 	Authority string `json:"authority,omitempty"`
 	// Names, if set, requires the server's certificate to have one of them, and also admits the client's system CAs.
 	// Without Authority and Names the server has no TLS.
@@ -47,7 +48,7 @@ type Pairing struct {
 	URLs   []string     `json:"urls"` // of the server, and of the other nodes of its cluster
 }
 
-// ServerAddresses are where a device may reach the server now.
+// ServerAddresses lists the server's current URLs for a paired device.
 type ServerAddresses struct {
 	URLs []string `json:"urls"` // as in Pairing
 }
@@ -61,8 +62,9 @@ type PairedDevice struct {
 	Created   time.Time `json:"created"`
 	Disabled  bool      `json:"disabled,omitempty"`
 	Mounted   bool      `json:"mounted,omitempty"`    // it has a session of strake mount now, in metadata group 0
-	FilesOnly bool      `json:"files_only,omitempty"` // it neither administers nor makes links, shares or devices
-	// Made is what was made with it, and ends with it. In the answer to a revocation that is Ended.
+	FilesOnly bool      `json:"files_only,omitempty"` // the key cannot administer, or create links, shares or devices
+	// Made lists the grants that were created with this key, and are revoked with it. The response to a revocation lists
+	// them in Ended instead.
 	Made  []Grant `json:"made,omitempty"`
 	Ended []Grant `json:"ended,omitempty"`
 }
@@ -77,10 +79,10 @@ type PairedDevicesReq struct {
 	User string `json:"user,omitempty"`
 }
 
-// PairedRevoke names a device by the id of its access key, or by a name that only one has.
+// PairedRevoke revokes a device, given by the id of its access key or by an unambiguous name.
 type PairedRevoke struct {
 	Name string `json:"name"`
-	User string `json:"user,omitempty"` // only among this user's
+	User string `json:"user,omitempty"` // limits the search to this user's devices
 	Keep bool   `json:"keep,omitempty" doc:"What was made with it keeps working, as if the caller had made it. Not after a theft."`
 }
 
@@ -91,7 +93,7 @@ type AppPasswordCreate struct {
 	AllRights bool   `json:"all_rights,omitempty" doc:"It may do all that its user may. Default: it reaches files only."`
 }
 
-// AppPassword is what a WebDAV client needs. Password is shown once.
+// AppPassword holds the address and credentials for a WebDAV client. Password is shown once.
 type AppPassword struct {
 	Device   PairedDevice `json:"device"`
 	Address  string       `json:"address"` // URL of the WebDAV door

@@ -32,12 +32,12 @@ type Me struct {
 	HomeDir     string        `json:"home,omitempty"` // the private folder, in the default volume
 	HasPassword bool          `json:"has_password"`
 	Guest       bool          `json:"guest,omitempty"` // signed in with another service, and has no user here
-	Volumes     []string      `json:"volumes"`         // that the caller reaches, the default one first
-	Shared      []FolderShare `json:"shared"`          // with the caller
+	Volumes     []string      `json:"volumes"`         // volumes that the caller can access, the default one first
+	Shared      []FolderShare `json:"shared"`          // folders that are shared with the caller
 	Gids        []uint32      `json:"gids,omitempty"`  // the groups that a user with a uid may give files to
 
 	SecondFactor  bool `json:"second_factor,omitempty"`
-	RecoveryCodes int  `json:"recovery_codes,omitempty"` // that are unused
+	RecoveryCodes int  `json:"recovery_codes,omitempty"` // number of unused codes
 }
 
 // Rights lists the caller's permissions on a file, or on the content of a folder.
@@ -46,11 +46,11 @@ type Rights struct {
 	Read   bool `json:"read"`
 	Write  bool `json:"write"`
 	Delete bool `json:"delete"`
-	// Keeps is where a file that is deleted or replaced there goes: trash, versions or nothing. Empty: unknown.
+	// Keeps says where deleted or replaced files are kept: "trash", "versions" or "nothing". It is empty if unknown.
 	Keeps string `json:"keeps,omitempty"`
 }
 
-// FolderAccess is what a shared folder allows.
+// FolderAccess is the level of access to a shared folder.
 type FolderAccess string
 
 // The kinds of access to a shared folder.
@@ -69,10 +69,10 @@ type FolderShare struct {
 	Everybody bool         `json:"everybody,omitempty"`
 	Access    FolderAccess `json:"access"`
 	From      string       `json:"from,omitempty"`    // the member who shared it; empty: an administrator
-	Missing   bool         `json:"missing,omitempty"` // its folder is gone, or where the share does not follow
+	Missing   bool         `json:"missing,omitempty"` // the folder was deleted, or moved to where the share does not follow it
 	// ByPath marks a share of an earlier release. It does not follow its folder, and applies to a new one at its path.
 	ByPath bool `json:"by_path,omitempty"`
-	// Suspended says that it allows nothing now, because who made it is disabled or no longer administers.
+	// Suspended means that the share gives no access now, because its creator is disabled or no longer an administrator.
 	Suspended bool    `json:"suspended,omitempty"`
 	Ended     []Grant `json:"ended,omitempty"` // in the answer to a change: the links that no longer work
 }
@@ -104,14 +104,14 @@ type FileVersion struct {
 	Mtime    time.Time `json:"mtime"`
 }
 
-// FileVersions are those of one file, the newest first.
+// FileVersions lists the versions of one file, newest first.
 type FileVersions struct {
 	Versions []FileVersion `json:"versions"`
 	// Folder has the earlier states of the path if it is a folder, the newest first.
 	Folder []FolderVersion `json:"folder,omitempty"`
 }
 
-// FolderVersion is a folder as a snapshot has it.
+// FolderVersion is the state of a folder in one snapshot.
 type FolderVersion struct {
 	ID    string    `json:"id"`
 	Taken time.Time `json:"taken"`

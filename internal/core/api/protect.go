@@ -2,44 +2,45 @@ package api
 
 import "time"
 
-// ConfirmHeader is the request header with which a client has a person confirm a change that lowers protection (D25).
-// With the value ConfirmAsk, such a change is not made: the answer is an Error whose Field is ConfirmHeader, and whose
-// message says what would be lost. The client then repeats the request without the header.
+// ConfirmHeader lets a client ask its user before a change lowers protection (D25). If a request has this header
+// with the value ConfirmAsk, the server refuses such a change with an Error whose Field is ConfirmHeader and whose
+// message describes the loss. Once the user agrees, the client repeats the request without the header.
 const (
 	ConfirmHeader = "Strake-Confirm"
 	ConfirmAsk    = "ask"
 )
 
-// Warned is part of the answer to a change that may lower protection.
+// Warned is embedded in the response to a change that may lower protection.
 type Warned struct {
-	// Warning says what the change has given up, one line for each loss. Empty: nothing.
+	// Warning has one line for each protection that the change has removed. It is empty if there is none.
 	Warning string `json:"warning,omitempty"`
 }
 
 // Warnings returns the Warned of an answer that embeds it.
 func (w *Warned) Warnings() *Warned { return w }
 
-// Surplus is the copies that a changed storage policy no longer asks for, and that stay for a grace period.
+// Surplus describes copies that a changed storage policy no longer requires. They are kept for a grace period.
 type Surplus struct {
 	Volume string `json:"volume"`
-	// Path is where the policy was changed. Empty: in the volume's own settings.
+	// Path is where the policy was changed. It is empty for the volume's own policy.
 	Path   string    `json:"path,omitempty"`
 	Copies string    `json:"copies"` // as in a policy
-	Drives []string  `json:"drives"` // of their tiers
+	Drives []string  `json:"drives"` // the drives of those copies' tiers
 	Until  time.Time `json:"until"`
-	// Policy is the change of policy that undoes it, and Undo the command. Both are empty for the entry that stands
-	// for all changes of a volume beyond the first hundred.
+	// Policy is the policy text that reverts the change, and Undo the command that applies it. A volume's changes beyond
+	// the first hundred share one entry, in which both are empty.
 	Policy string `json:"policy,omitempty"`
 	Undo   string `json:"undo,omitempty"`
 }
 
-// MirrorReq asks for a second copy of a volume's files on a tier, beside all copies that they have.
+// MirrorReq requests a second copy of a volume's files on a tier, in addition to their existing copies.
 type MirrorReq struct {
 	Volume string `json:"volume,omitempty"`
-	Tier   string `json:"tier,omitempty"` // empty: that of the first permanent copy
+	Tier   string `json:"tier,omitempty"` // default: the tier of the first permanent copy
 }
 
-// Mirror is the copies at the root of a volume before and after a MirrorReq. They are equal if the tier is redundant already.
+// Mirror holds the copies setting of a volume's root before and after a MirrorReq. The two are equal if the tier is
+// already redundant.
 type Mirror struct {
 	Before string `json:"before"`
 	Copies string `json:"copies"`

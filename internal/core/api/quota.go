@@ -1,6 +1,6 @@
 package api
 
-// OwnerQuotaReq names a user or a group in a volume: one of them, by name or by number.
+// OwnerQuotaReq selects either a user or a user group in a volume, by name or by numeric id.
 type OwnerQuotaReq struct {
 	Volume string `json:"volume,omitempty"`
 	User   string `json:"user,omitempty"`
@@ -34,7 +34,7 @@ type QuotasReq struct {
 	Volume string `json:"volume,omitempty"`
 }
 
-// Quotas are all quotas of a volume. That of the path / is the volume's own.
+// Quotas lists all quotas of a volume. The entry for the path / is the volume's own quota.
 type Quotas struct {
 	Directories []Quota      `json:"directories"`
 	Owners      []OwnerQuota `json:"owners"`

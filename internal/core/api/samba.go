@@ -6,23 +6,23 @@ import (
 	"strings"
 )
 
-// SambaSet says whether the server keeps the NT hashes of passwords, which SMB needs.
+// SambaSet sets whether the server stores the NT hashes of passwords, which SMB needs.
 type SambaSet struct {
 	Enabled bool `json:"enabled"`
 }
 
-// SambaUser is an enabled user as Samba needs to know them.
+// SambaUser holds the credentials of an enabled user for Samba.
 type SambaUser struct {
 	Name string `json:"name"`
-	// ID differs from that of any earlier or later user of the name.
+	// ID distinguishes the user from any earlier or later user with the same name.
 	ID string `json:"id"`
 	// NTHash is MD4 of the password in UTF-16, as 32 hexadecimal digits; empty while it is not known.
 	NTHash string `json:"nt_hash,omitempty"`
-	// SecondFactor says that NTHash is that of the user's app password named SMB.
+	// SecondFactor means that NTHash is the hash of the user's app password named SMB, not of the main password.
 	SecondFactor bool `json:"second_factor,omitempty"`
 }
 
-// SambaUsers is a list of such users, the oldest first. It is empty unless Enabled.
+// SambaUsers lists the users for Samba, oldest first. Users is empty unless Enabled is set.
 type SambaUsers struct {
 	Enabled bool        `json:"enabled"`
 	Users   []SambaUser `json:"users"`

@@ -24,7 +24,7 @@ type SecondFactorChange struct {
 	Password string `json:"password"`
 }
 
-// RecoveryCodes each sign in once, in place of a code from the app. They are shown once.
+// RecoveryCodes holds single-use codes that replace a code from the authenticator app. They are shown once.
 type RecoveryCodes struct {
 	Codes []string `json:"codes"`
 }

@@ -28,18 +28,18 @@ type Setup struct {
 	Show      bool     `json:"show"`
 	Finished  bool     `json:"finished"`
 	DoneSteps []string `json:"done"`
-	// UnavailableReason says why disks and copies are not set up by the guide here, and what to use instead.
+	// UnavailableReason explains why the guide cannot set up disks and copies on this server, and names the alternative.
 	UnavailableReason string `json:"refused,omitempty"`
 	// SystemDiskWarning is a warning, if files are stored on the disk of the operating system.
 	SystemDiskWarning string       `json:"system_disk,omitempty"`
 	Copies            string       `json:"copies"` // of the default volume
 	Drives            []SetupDrive `json:"drives"`
 	Providers         []Provider   `json:"providers"`
-	// Schedule is that of the default volume's snapshots, if it has one.
+	// Schedule is the default volume's snapshot schedule, if it has one.
 	Schedule *Schedule `json:"schedule,omitempty"`
 	// Alerts names the receivers of notices.
 	Alerts []string `json:"alerts,omitempty"`
-	// People are the enabled users with a private folder, the first one added first.
+	// People lists the enabled users with a private folder, oldest first.
 	People []string `json:"people,omitempty"`
 	// Declined are the kinds of Reminder that the owner does not want.
 	Declined []string `json:"declined,omitempty"`
@@ -57,7 +57,7 @@ type SetupDone struct {
 	Note string `json:"note"` // sentences; empty if there was nothing to do
 }
 
-// SetupAlerts asks to send a test message to a webhook or by e-mail, and to keep that receiver if it takes the message.
+// SetupAlerts sends a test message to a webhook or by e-mail, and saves the receiver if the delivery succeeds.
 type SetupAlerts struct {
 	URL    string `json:"url,omitempty" doc:"Of a webhook. It replaces the one that is named after the same host."`
 	Format string `json:"format,omitempty" doc:"json, ntfy or slack. Default: what the host suggests."`
@@ -136,8 +136,8 @@ type Disks struct {
 	Disks []Disk `json:"disks"`
 }
 
-// SetupFolder asks to store files in a folder. If it is a mount point or holds other files, a folder
-// strake in it is used.
+// SetupFolder adds a folder as a drive. If it is a mount point or holds other files, the drive uses the subfolder
+// "strake".
 type SetupFolder struct {
 	Path string `json:"path"`
 	NAS  bool   `json:"nas,omitempty"`  // refuse it unless it is on a network mount
@@ -158,9 +158,9 @@ type SetupBucket struct {
 	TestOnly  bool   `json:"test_only,omitempty"`
 }
 
-// ProposalsReq asks for the copies that the present drives allow.
+// ProposalsReq requests the redundancy schemes that the current drives allow.
 type ProposalsReq struct {
-	// KeepSystemDisk counts the first drive in, although it is on the system disk and there are others.
+	// KeepSystemDisk includes the first drive even if it is on the system disk and other drives exist.
 	KeepSystemDisk bool `json:"keep_system_disk,omitempty"`
 }
 
@@ -202,8 +202,8 @@ const RecommendedProposal = "recommended"
 type ProposalChoice struct {
 	ID             string `json:"id"` // or "recommended"
 	KeepSystemDisk bool   `json:"keep_system_disk,omitempty"`
-	// Snapshots gives the default volume the recommended schedule, unless it has one. Default: with the ID
-	// "recommended", unless snapshots were declined.
+	// Snapshots gives the default volume the recommended schedule, unless it has one. It defaults to true if ID is
+	// "recommended" and the owner has not declined snapshots.
 	Snapshots *bool `json:"snapshots,omitempty"`
 }
 

@@ -12,12 +12,12 @@ type Status struct {
 	URLs     []string  `json:"urls,omitempty"` // at which clients reach it, the best first
 	Ready    bool      `json:"ready"`
 	Problems []string  `json:"problems"` // what needs the operator's attention, empty when all is well
-	// Advice says what to do about those Problems, its keys, that do not say so themselves.
+	// Advice maps an entry of Problems to its remedy, if the entry does not include one.
 	Advice map[string]string `json:"advice,omitempty"`
-	// Summary is the precise result of Summarize. It is missing from an earlier release.
+	// Summary is the second result of Summarize. Servers of earlier releases omit it.
 	Summary string `json:"summary,omitempty"`
-	// Health is ok; attention where there are problems or copies are missing; lost
-	// where data cannot be read now, or the server is not ready.
+	// Health is HealthLost if data is unreadable now or the server is not ready, HealthAttention if there are problems
+	// or missing copies, and otherwise HealthOK.
 	Health   string   `json:"health"`
 	Volumes  []Volume `json:"volumes"`
 	Drives   []Drive  `json:"drives"`
@@ -39,9 +39,9 @@ type Status struct {
 	Buckets []BucketUse `json:"buckets,omitempty"`
 	// Kit is nil from a server of an earlier release, and from one that is read-only.
 	Kit *KitReminder `json:"kit,omitempty"`
-	// Reminders name the protection that the store lacks. They have no part in Health.
+	// Reminders lists the protections that are not set up. They do not affect Health.
 	Reminders []Reminder `json:"reminders,omitempty"`
-	// Drill is the last drill, where there was one.
+	// Drill is the last simulated recovery, if there was one.
 	Drill *DrillSummary `json:"drill,omitempty"`
 	// Trash and Snapshots count the space retained by deleted files and by snapshots.
 	Trash     Kept  `json:"trash"`
@@ -51,27 +51,27 @@ type Status struct {
 	Memory *Memory `json:"memory,omitempty"`
 	// Overhead is the space that Strake takes for itself.
 	Overhead []Overhead `json:"overhead,omitempty"`
-	// Doors are those that clients mount.
+	// Doors lists the protocol frontends that clients mount.
 	Doors []Door `json:"doors"`
 	// Replicas are volumes that follow those of other servers.
 	Replicas []VolumeReplica `json:"replicas,omitempty"`
 	// Nodes is set in a cluster.
 	Nodes *NodeCount `json:"nodes,omitempty"`
-	// Layouts has the stored bytes by the copies that they have now. Only a further metadata group reports it.
+	// Layouts groups the stored bytes by their current copies. Only a further metadata group reports it.
 	Layouts []LayoutUse `json:"layouts,omitempty"`
 	// StorageNode is set if the server has no store and only serves its drives to a cluster.
 	StorageNode *Lending `json:"lends,omitempty"`
 }
 
-// LayoutUse is the data that has K data and M further parts on each tier, from hot to cold. K is 1 for replicas, and 0
-// where it has no copy.
+// LayoutUse counts the bytes that are stored with one layout. K and M are indexed by tier, from hot to cold, and
+// count the data parts and the redundant parts. K is 1 for replicas, and 0 if the tier has no copy.
 type LayoutUse struct {
 	K     []int `json:"k"`
 	M     []int `json:"m"`
 	Bytes int64 `json:"bytes"`
 }
 
-// VolumeSpace is what df shows of a volume, in bytes.
+// VolumeSpace is a volume's space in bytes, as df reports it.
 type VolumeSpace struct {
 	Used int64 `json:"used"`
 	Free int64 `json:"free"`
@@ -105,7 +105,7 @@ type Door struct {
 	Address string `json:"address,omitempty"` // HOST:PORT at which clients reach Listen
 	Socket  string `json:"socket,omitempty"`  // path of its socket on the server's machine
 	URL     string `json:"url,omitempty"`     // of a door that speaks HTTP: Address with its scheme
-	// Connections there are now. A client may have several.
+	// Connections counts the open connections. A client may have several.
 	Connections int         `json:"connections"`
 	Mounts      []DoorMount `json:"mounts"`
 	Locks       int         `json:"locks"` // held now through this door
@@ -134,8 +134,7 @@ type Metadata struct {
 	// DiskTotal and DiskAvail are of the file system that the metadata is on.
 	DiskTotal int64 `json:"disk_total"`
 	DiskAvail int64 `json:"disk_avail"`
-	// BackupSeq is the newest batch that every drive's checkpoint and batches
-	// hold.
+	// BackupSeq is the newest batch that the metadata backup on every drive includes.
 	BackupSeq uint64 `json:"backup_seq"`
 }
 
@@ -155,15 +154,15 @@ type Waiting struct {
 	Reason string    `json:"reason"`
 }
 
-// Cache is the state of the cache of chunks. Bytes and counts since start.
+// Cache holds the size of the chunk cache, and its hits and misses since the server started.
 type Cache struct {
 	Bytes  int64 `json:"bytes"`
 	Hits   int64 `json:"hits"`
 	Misses int64 `json:"misses"`
 }
 
-// Memory is the memory limit of the server, in a cluster that of the leader, and the largest sizes that follow from
-// it, in bytes.
+// Memory holds the memory limit of the server (in a cluster, of the leader), and the cache and buffer limits that
+// derive from it, in bytes.
 type Memory struct {
 	Limit    int64  `json:"limit"`  // 0: none
 	Origin   string `json:"origin"` // of the limit: default, file, machine or cgroup
@@ -211,8 +210,8 @@ type Redundancy struct {
 	Critical Amount `json:"one_failure_from_loss"` // one more failure loses it, contrary to its policy
 	Degraded Amount `json:"fewer_copies"`          // lacks copies, but survives one more failure
 	Writing  Amount `json:"being_written"`         // new: the rest of its copies is being written
-	// Unverified is only on drives that do not count until they are reconciled, as after they were
-	// restored from an older image. What is found missing there is in Lost.
+	// Unverified is data that is only on drives which await reconciliation, for example after they were restored from an
+	// older image. Data that turns out to be missing there counts as Lost.
 	Unverified Amount `json:"unverified,omitzero"`
 	// LocalOnly is readable data without a copy in a bucket. It would be lost with this machine and its drives.
 	LocalOnly Amount `json:"only_on_this_machine"`
@@ -236,25 +235,25 @@ type Scrub struct {
 	Bytes    int64     `json:"bytes"`    // of the segments checked
 	Bad      int64     `json:"bad"`      // replicas and shards missing or damaged
 	Repaired int64     `json:"repaired"` // of these
-	// Buckets are those of which a scheduled deep scrub did not read everything. Bytes counts only what it read.
+	// Buckets lists the buckets that a scheduled deep scrub did not read completely. Bytes excludes the unread data.
 	Buckets []ScrubbedBucket `json:"buckets,omitempty"`
 }
 
-// ScrubbedBucket says what a scheduled deep scrub has proved of a bucket drive or backup place. Of the bytes that it
-// neither read nor compared, it checked the names and sizes.
+// ScrubbedBucket reports how much of a bucket drive or backup location a scheduled deep scrub has verified. For
+// objects that it neither read nor compared, it checked only names and sizes.
 type ScrubbedBucket struct {
 	Drive    string `json:"drive"`
 	Bytes    int64  `json:"bytes"`    // of the segments there
 	Read     int64  `json:"read"`     // of these: downloaded and verified
-	Compared int64  `json:"compared"` // of the others: the provider's checksum is that of a verified copy on a disk
+	Compared int64  `json:"compared"` // not downloaded, but the provider's checksum matches a verified copy on a disk
 	// Unreachable means that the bucket did not answer for a time, so that some of it was not checked at all.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// MetadataSkipped means that the bucket's copy of the metadata did not fit into the download budget.
 	MetadataSkipped bool   `json:"metadata_skipped,omitempty"`
-	Text            string `json:"text"` // the same for people
+	Text            string `json:"text"` // display text
 }
 
-// BucketUse is what the store has asked of one bucket in a calendar month (UTC): its drives, metadata and backups there.
+// BucketUse is the store's usage of one bucket in a calendar month (UTC), summed over drives, metadata and backups.
 type BucketUse struct {
 	Bucket string    `json:"bucket"` // its URL, without prefix
 	Drives []string  `json:"drives"`
@@ -295,7 +294,7 @@ type BucketCost struct {
 	Downloads float64 `json:"downloads"`
 	Requests  float64 `json:"requests"`
 	Currency  string  `json:"currency"` // ISO 4217
-	Prices    string  `json:"prices"`   // whose they are, and of when
+	Prices    string  `json:"prices"`   // the source and date of the prices
 }
 
 // Kept counts deleted or overwritten data that is still retained.
@@ -309,16 +308,15 @@ type Survival struct {
 	// Known is false while the copies are being counted, or a metadata group does not answer.
 	// Nothing is called survivable then.
 	Known bool `json:"known"`
-	// AnyDisk says that any one disk may fail without loss: of stored data, of metadata, and of
-	// what any policy would write. AnyNode says so of the nodes of a cluster, and that the others
-	// would go on serving.
+	// AnyDisk means that the failure of any one disk would lose no stored data, no metadata, and no future writes under
+	// any storage policy. AnyNode means the same for a cluster's nodes, and that the others would keep serving.
 	AnyDisk    bool              `json:"any_disk"`
 	AnyNode    bool              `json:"any_node"`
 	Failures   []SurvivalFailure `json:"failures"`
 	Weaknesses []Weakness        `json:"weaknesses"`
-	// Verdicts has the worst verdict of each kind of failure but racks. It is missing from an earlier release.
+	// Verdicts has the worst verdict for each kind of failure except racks. Servers of earlier releases omit it.
 	Verdicts []Verdict `json:"verdicts,omitempty"`
-	// Scenarios are Verdicts for people: a bucket whose loss would lose data has an entry of its own, apart from the disks.
+	// Scenarios is Verdicts for display: a bucket whose loss would lose data is listed separately from the disks.
 	Scenarios []Verdict `json:"scenarios,omitempty"`
 	// Assumptions lists conditions that the result assumes although they do not hold.
 	Assumptions []string `json:"assumptions,omitempty"`
@@ -327,17 +325,17 @@ type Survival struct {
 // Kinds of SurvivalFailure, beside those of ClusterLoss.
 const (
 	LossDisk    = "disk"    // or a bucket, or a failure domain; in a cluster, all disks of another node
-	LossMachine = "machine" // that of a store which is in no cluster
+	LossMachine = "machine" // the machine of a standalone server
 	LossBucket  = "bucket"  // only in Survival.Scenarios
 )
 
-// SurvivalFailure is what one failure would do to the data that is stored now.
+// SurvivalFailure describes the effect of one failure on the data that is stored now.
 type SurvivalFailure struct {
 	Kind         string   `json:"kind"`
 	Name         string   `json:"name"`
 	Drives       []string `json:"drives"`   // that fail with it
 	LosesDataDir bool     `json:"data_dir"` // the data directory of the server, or of the leader, goes with it
-	// Bucket says that a failure of the kind LossDisk takes only buckets.
+	// Bucket means that this LossDisk failure affects only buckets.
 	Bucket bool `json:"bucket,omitempty"`
 	// Survives means that no synced data would be lost.
 	Survives bool `json:"survives"`
@@ -352,7 +350,7 @@ type SurvivalFailure struct {
 // Outcome is how a failure would end.
 type Outcome string
 
-// The outcomes, from the best.
+// The outcomes, from best to worst.
 const (
 	OutcomeSafe     Outcome = "safe"      // nothing is lost
 	OutcomePending  Outcome = "pending"   // only what is still being copied is lost
@@ -361,9 +359,9 @@ const (
 	OutcomeLoss     Outcome = "loss" // files are lost or out of reach, or will be once they are written
 )
 
-// Verdict is the answer to "what if this fails?", which every interface shows as it is.
+// Verdict describes the outcome of one failure. Every user interface shows its texts unchanged.
 type Verdict struct {
-	Failure string  `json:"failure"` // LossDisk and its like
+	Failure string  `json:"failure"` // one of the Loss constants
 	Outcome Outcome `json:"outcome"`
 	If      string  `json:"if"`            // as in "this machine is lost"
 	Answer  string  `json:"answer"`        // as in "nothing is lost"
@@ -388,8 +386,8 @@ const (
 	WeakSharedDisk     = "shared_disk"    // the replicas or shards of a policy must share a disk
 	WeakCopiesTogether = "copies_apart"   // they cannot be kept apart for another reason
 	WeakMetadata       = "metadata_alone" // the metadata depends on one disk or node
-	WeakData           = "data_alone"     // stored data does, although the policies do not
-	WeakUnknownDisks   = "disks_unknown"  // copies are apart only if disks that cannot be determined are
+	WeakData           = "data_alone"     // stored data depends on one disk or node, despite its policy
+	WeakUnknownDisks   = "disks_unknown"  // the physical disks are unknown, so copies may share one
 	WeakTakeover       = "takeover"       // the next leader would lack keys, nodes or drives
 )
 
@@ -400,6 +398,6 @@ type Weakness struct {
 	Subject string `json:"subject,omitempty"` // the copies of the policy
 	Text    string `json:"text"`
 	Remedy  string `json:"todo"`
-	// Bucket says that it takes the loss of a bucket: no disk's failure is enough.
+	// Bucket means that only the loss of a bucket exposes the weakness, and no disk failure does.
 	Bucket bool `json:"bucket,omitempty"`
 }

@@ -5,8 +5,8 @@ import "slices"
 // AllWell begins the summary of a store that has no problem, and survives the failure of any one disk.
 const AllWell = "all is well"
 
-// Summarize says in a few words whether all is well. plain is one of the fixed phrases that scripts match. precise, which
-// is for people, also names a condition that it rests on.
+// Summarize describes the store's health in a few words. plain is one of the fixed phrases that scripts match.
+// precise is for display, and may add a condition, such as the need for a recovery kit.
 func (s *Status) Summarize() (plain, precise string) {
 	both := func(text string) (string, string) { return text, text }
 	v := s.Survival
@@ -39,7 +39,8 @@ func (s *Status) Summarize() (plain, precise string) {
 	return plain, precise
 }
 
-// isSurvivable reports whether the files outlast a failure. The disk of the data directory alone does not count.
+// isSurvivable reports whether the files survive a failure. It is false for a disk that holds only the data
+// directory, since surviving its loss says nothing about the redundancy of file data.
 func isSurvivable(f SurvivalFailure) bool {
 	if f.Kind == LossDisk && len(f.Drives) == 0 {
 		return false

@@ -175,10 +175,10 @@ type AccessPolicyStored struct {
 type UsersImport struct {
 	Export []byte `json:"export"` // the zip file of 'mc admin cluster iam export'
 	DryRun bool   `json:"dry_run,omitempty"`
-	// Replace updates what an earlier import made, where it differs.
+	// Replace overwrites the items of an earlier import that differ from the export.
 	Replace bool `json:"replace,omitempty"`
-	// Source names the MinIO. With it, what earlier imports made follows the export unless it was changed here,
-	// and users and keys that are no longer in the export are disabled.
+	// Source identifies the MinIO server. If it is set, items from earlier imports are updated unless they were changed
+	// locally, and users and keys that are no longer in the export are disabled.
 	Source string `json:"source,omitempty"`
 	// RootUser is MinIO's root user, who is not in the export. With RootSecret, that user's key is made, too.
 	RootUser   string `json:"root_user,omitempty"`
@@ -188,7 +188,7 @@ type UsersImport struct {
 // UsersImported reports the result of an import or dry run. It contains no secrets.
 type UsersImported struct {
 	Items   []ImportedItem `json:"items"`
-	LeftOut int            `json:"left_out"` // how many of them
+	LeftOut int            `json:"left_out"` // number of Items that could not be imported
 	DryRun  bool           `json:"dry_run,omitempty"`
 }
 

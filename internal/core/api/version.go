@@ -11,9 +11,8 @@ import (
 //go:embed VERSION
 var release string
 
-// Version is the version of this program and, where the build recorded it, its commit:
-// "v0.8.0 6d73e42a1b2c". It is for people and for tests of equality; member.Level decides
-// which nodes can work together.
+// Version returns the version of this program, with its commit if the build recorded one: "v0.8.0 6d73e42a1b2c". Use
+// it only for display and equality; member.Level decides which nodes can work together.
 func Version() string {
 	info, _ := debug.ReadBuildInfo()
 	return version(info)

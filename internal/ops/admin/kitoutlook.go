@@ -59,16 +59,17 @@ func offMachine(d *drives.Entry) bool {
 	return d.Share != "" || d.Kind == drives.KindBucket && drives.IsOffMachine(&d.DriveRecord)
 }
 
-// outlook describes how much a kit would recover if all machines and their disks were lost now (D16). holders are
-// the drives that have the metadata. complete reports whether that is everything but the latest changes.
+// outlook describes how much a recovery kit would restore if all machines and their disks were lost now (D16). It
+// counts only on off-machine drives that are available. holders are the drives that have the metadata. complete
+// reports whether everything but the latest changes would be restored.
 func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text string, complete bool, err error) {
-	list, places, left := h.drives.List(), h.drives.Places(), map[fsapi.DriveID]bool{}
+	list, places, surviving := h.drives.List(), h.drives.Places(), map[fsapi.DriveID]bool{}
 	var names []string
 	engine := &h.node.Config.Engine
 	hasMetadata := engine.Shared() && !strings.HasPrefix(engine.URL, "file:")
 	for i := range list {
 		if d := &list[i]; offMachine(d) && places[d.ID].Available {
-			left[d.ID], names = true, append(names, d.Name)
+			surviving[d.ID], names = true, append(names, d.Name)
 			hasMetadata = hasMetadata || !engine.Shared() && slices.Contains(holders, d.ID)
 		}
 	}
@@ -80,11 +81,11 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 		return when + "nothing comes back: no bucket or NAS that answers has a copy. " +
 			"The kit helps only if a disk survives. Add a bucket or NAS, and choose copies that use it.", false, nil
 	}
-	short, err := h.unprotectedPaths(ctx, list, left)
+	unprotected, err := h.unprotectedPaths(ctx, list, surviving)
 	if err != nil {
 		return "", false, err
 	}
-	gone := tolerance.Gone(func(id fsapi.DriveID) bool { return !left[id] })
+	gone := tolerance.Gone(func(id fsapi.DriveID) bool { return !surviving[id] })
 	damaged, err := h.keys.upkeep.Damage().Segments(ctx)
 	if err != nil {
 		return "", false, err
@@ -94,8 +95,8 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 		return "", false, err
 	}
 	switch {
-	case short != "":
-		text = "people, settings and the names of files come back, but not the content of files in " + short +
+	case unprotected != "":
+		text = "people, settings and the names of files come back, but not the content of files in " + unprotected +
 			": their storage policy keeps no copy in a bucket or on a NAS."
 	case lost > 0:
 		text = fmt.Sprintf("files, people and settings come back from %s, except %s that have not been copied there yet.",
@@ -118,14 +119,14 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 	return when + text, complete, nil
 }
 
-// unprotectedPaths names the paths whose storage policy guarantees no copy on the drives in left, or returns "".
-func (h *Kits) unprotectedPaths(ctx context.Context, list []drives.Entry, left map[fsapi.DriveID]bool) (string, error) {
+// unprotectedPaths names the paths whose storage policy guarantees no copy on the surviving drives, or returns "".
+func (h *Kits) unprotectedPaths(ctx context.Context, list []drives.Entry, surviving map[fsapi.DriveID]bool) (string, error) {
 	policies, err := h.Policies(ctx)
 	places := h.drives.Places()
 	var writable []tolerance.Drive
 	for i := range list {
 		if d := &list[i]; drives.WantedState(d.DriveRecord).Writable() {
-			writable = append(writable, tolerance.Drive{Tier: d.Tier, Disk: d.Disk, Node: places[d.ID].UnitNames[redundancy.Machine], Fails: !left[d.ID]})
+			writable = append(writable, tolerance.Drive{Tier: d.Tier, Disk: d.Disk, Node: places[d.ID].UnitNames[redundancy.Machine], Fails: !surviving[d.ID]})
 		}
 	}
 	var paths []string

@@ -110,8 +110,13 @@ func (n *node) removeWriter() {
 	n.writers--
 }
 
-// setattrInSteps applies a Setattr that has passed its checks. Only the last step may record the caller's request, or a
-// retransmission after a crash would skip the others. If that step is no transaction, requestCache.runOnce records it.
+// setattrInSteps applies a Setattr that has passed its checks. For a regular file, it commits the mode and owner,
+// buffers the size and times, and applies the default retention if the file becomes read-only.
+//
+// finalCred may carry a request for the duplicate request cache. Only the last step may record it, or a
+// retransmission after a crash would skip the others, so earlier steps use c, which lacks it. For the same reason
+// buffered changes are flushed first. If the last step is not a transaction, requestCache.runOnce records the
+// request.
 func (fs *FS) setattrInSteps(ctx context.Context, finalCred *fsapi.Cred, n *node, g *versionGuard, s *vfs.SetAttr) (err error) {
 	c, committed, isFile := finalCred, *s, n.typ == fsapi.TypeRegular
 	if isFile {
@@ -119,7 +124,7 @@ func (fs *FS) setattrInSteps(ctx context.Context, finalCred *fsapi.Cred, n *node
 	}
 	commits := setsModeOrOwner(s) || !isFile && setsTimes(s)
 	buffersTimes := isFile && setsTimes(s)
-	// If there is no step at all, the caller has changed the size through a handle.
+	// An empty s also flushes: the caller has already changed the size through a handle.
 	flush := finalCred.Call.Record != nil && isFile && (s.Size != nil || buffersTimes || !commits)
 	if flush || finalCred.Call.Record != nil && isFile && makesReadOnly(s) {
 		c = withoutRequest(finalCred)
@@ -191,7 +196,7 @@ func setsMoreThanAtime(s *vfs.SetAttr) bool {
 // makesReadOnly reports whether s takes the last write permission away.
 func makesReadOnly(s *vfs.SetAttr) bool { return s.Mode != nil && *s.Mode&0o222 == 0 }
 
-// mayChown is Linux's chown_ok and chgrp_ok.
+// mayChown checks a change of owner or group, like Linux's chown_ok and chgrp_ok.
 func mayChown(c *fsapi.Cred, in *fsapi.Attr, s *vfs.SetAttr) error {
 	if c.KernelChecked || c.Uid == 0 {
 		return nil

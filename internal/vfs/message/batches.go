@@ -9,20 +9,20 @@ const OpBatches uint16 = 94
 // Limits of an OpBatches.
 const (
 	MaxBatches = 128
-	// MaxJournaledBatchBytes is how many bytes of content go to the leader, which stores them in its journal. More stay
-	// on the client's node.
+	// MaxJournaledBatchBytes limits the content that is sent to the leader, which stores it in its journal. Larger
+	// content is staged on the client's node.
 	MaxJournaledBatchBytes = 448 << 10
 )
 
 // Batches is the request of OpBatches. The data of the call is the content of all its batches, in order.
 type Batches struct {
 	List []BlindBatch
-	// Node has that data in its staging buffer as StagedID, unless that is 0.
+	// If StagedID is not 0, it identifies that data in the staging buffer of Node.
 	Node     uint32
 	StagedID uint64
 }
 
-// BlindBatch is a Batch whose first OpPut lacks its PutBytes of content.
+// BlindBatch is a Batch whose first OpPut takes its content, PutBytes long, from the data of the call.
 type BlindBatch struct {
 	Batch
 	PutBytes uint32
@@ -61,7 +61,7 @@ type BatchResult struct {
 	Err   *BatchError
 }
 
-// BatchError is what crosses the wire of a fsapi.Error.
+// BatchError is the wire form of a fsapi.Error.
 type BatchError struct {
 	Kind fsapi.Kind
 	Code fsapi.Code

@@ -121,8 +121,8 @@ type Hello struct {
 	// RightsPreserved means that no server has forwarded a token's connection without adding ForwardedRights, as older
 	// ones do.
 	RightsPreserved bool
-	// ForwardedRights is set by a server that passes the connection on: the client's rights, by access.Delegate. It
-	// counts only on the local socket, where it can only take rights away.
+	// ForwardedRights holds the client's rights, encoded by access.Delegate. A server sets it when it forwards the
+	// connection. It is honoured only on the local socket, where it can only reduce rights.
 	ForwardedRights []byte
 	// HasRoamingClients says that the client has made an OpArrive, and so must get NoticeArrived.
 	HasRoamingClients bool
@@ -159,7 +159,7 @@ func (m *Hello) Fields(c *Coder) {
 	flag(c, &m.SelectiveNotices)
 }
 
-// State is what a server knows of the session that a client names.
+// State says how much of a client's session the server still has.
 type State uint8
 
 // The states.
@@ -184,11 +184,12 @@ type Welcome struct {
 	VolumeID fsapi.VolumeID
 	// Forwarded means that the server has forwarded the connection to another store, with other drives and nodes.
 	Forwarded bool
-	// VolumeCreated is when the root of the volume was made. That is the same in all stores that have the volume, unlike its number.
+	// VolumeCreated is the creation time of the volume's root. Unlike VolumeID, it is the same in every store that has
+	// the volume.
 	VolumeCreated time.Time
 	// Confined says that the client may use a part of the volume only. A listing may then lack names that can be looked up.
 	Confined bool
-	// User replaces the credentials of all calls; nil: they count as sent.
+	// User, if set, replaces the credentials of all calls.
 	User *fsapi.Cred
 }
 
@@ -315,7 +316,7 @@ func (m *Setattr) Fields(c *Coder) {
 	cred(c, &m.Cred)
 	num(c, &m.Ino)
 	setAttr(c, &m.Set)
-	dataCall(c, &m.Data)
+	writeSeq(c, &m.Data)
 	request(c, &m.Request)
 	credTail(c, &m.Cred)
 }
@@ -382,7 +383,8 @@ type Opened struct {
 	Existed bool
 	// NoXattrs says that it has no extended attributes.
 	NoXattrs bool
-	// FirstRead says where the bytes of Open.ReadN are; Attr was read after it. A relay adds the bytes as the answer's data.
+	// FirstRead locates the range that Open.ReadN requested; Attr was read afterwards. A relay adds the bytes to the
+	// reply.
 	FirstRead *Located
 	// Stable says that the server has honoured vfs.OpenStable.
 	Stable bool
@@ -444,8 +446,8 @@ func (m *Rename) Fields(c *Coder) {
 	credTail(c, &m.Cred)
 }
 
-// Open is a call, also for directories. The client chooses the number of the handle. Data numbers
-// the truncation that Flags ask for.
+// Open is the request of OpOpen and OpOpenDir. The client chooses the handle's number. If Flags truncate the file,
+// Data identifies that change for replay.
 type Open struct {
 	Head
 	Cred   fsapi.Cred
@@ -464,13 +466,13 @@ func (m *Open) Fields(c *Coder) {
 	num(c, &m.Ino)
 	num(c, &m.Flags)
 	num(c, &m.Handle)
-	dataCall(c, &m.Data)
+	writeSeq(c, &m.Data)
 	signed(c, &m.ReadOff)
 	signed(c, &m.ReadN)
 	credTail(c, &m.Cred)
 }
 
-// Xattr is a call about an extended attribute, or about all of an inode.
+// Xattr is the request of OpGetxattr, OpSetxattr, OpListxattr and OpRemovexattr.
 type Xattr struct {
 	Head
 	Cred    fsapi.Cred
@@ -546,8 +548,8 @@ func (m *DirName) Fields(c *Coder) {
 	text(c, &m.Name)
 }
 
-// Range is a call about a range of an open file, or about its handle alone: FileAttr, Read,
-// Truncate (Off), Seek, Close. Data is Truncate's.
+// Range is the request of OpFileAttr, OpRead, OpTruncate, OpSeek and OpClose. For OpTruncate, Off is the new size
+// and Data identifies the change for replay.
 type Range struct {
 	Head
 	Handle uint64
@@ -563,10 +565,11 @@ func (m *Range) Fields(c *Coder) {
 	signed(c, &m.Off)
 	signed(c, &m.N)
 	flag(c, &m.Hole)
-	dataCall(c, &m.Data)
+	writeSeq(c, &m.Data)
 }
 
-// Write is a call; the bytes are its data.
+// Write is the request of OpWrite. The bytes travel as the call's data; the field Data identifies the write for
+// replay.
 type Write struct {
 	Head
 	Handle uint64
@@ -582,7 +585,7 @@ func (m *Write) Fields(c *Coder) {
 	m.head(c)
 	num(c, &m.Handle)
 	signed(c, &m.Off)
-	dataCall(c, &m.Data)
+	writeSeq(c, &m.Data)
 	flag(c, &m.Append)
 	flag(c, &m.WantLease)
 }
@@ -694,8 +697,8 @@ func (m *Lock) Fields(c *Coder) {
 	c.noWait = m.NoWait
 }
 
-// ReadDir is a call: the entries after Cookie, or, of ReadNames, those whose names come after
-// After, with the value of an extended attribute.
+// ReadDir is the request of OpReadDir, which continues after Cookie, and of OpReadNames, which continues after the
+// name After and also returns the extended attribute Xattr.
 type ReadDir struct {
 	Handle    uint64
 	Cookie    uint64
@@ -752,10 +755,10 @@ type ReopenToken struct {
 	IsDir        bool
 	Flags        vfs.OpenFlags
 	Cred         fsapi.Cred
-	CredentialID string // alone may use the token; "" unless the session is confined to a user or directory
+	CredentialID string // the only credential that may use the token; "" unless the session is confined
 	Path         string // of the file at the open, for a confined session
 
-	// Btime tells the file from one that got its number after the store went back. Zero: unknown.
+	// Btime distinguishes the file from one that reuses its number after a rollback of the store. It is zero if unknown.
 	Btime time.Time
 }
 
@@ -772,14 +775,14 @@ func (m *ReopenToken) Fields(c *Coder) {
 	timestamp(c, &m.Btime)
 }
 
-// Changes is NoticeChanges.
+// Changes is the message of NoticeChanges.
 type Changes struct {
 	List       []fsapi.Change
 	NoticeID   uint64       // to acknowledge with Invalidated; 0: not needed
 	DropLeases bool         // all cache leases are revoked
 	Own        []bool       // parallel to List: this client made the change
 	Dirs       []fsapi.Attr // current attributes of the directories that it changed
-	// RevokedReason says why the credential of the session has ended; "": it has not. The client does not connect again.
+	// RevokedReason, if set, says why the session's credential is no longer valid. The client does not reconnect.
 	RevokedReason string
 }
 
@@ -793,12 +796,12 @@ func (m *Changes) Fields(c *Coder) {
 	text(c, &m.RevokedReason)
 }
 
-// Invalidated is NoticeInvalidated.
+// Invalidated is the message of NoticeInvalidated.
 type Invalidated struct {
 	NoticeID uint64
-	// KernelBlocked means that only the client's kernel has yet to apply the notice, and may need a reply to one of the
-	// client's mutations first. It releases the mutations that wait now, and is repeated until the final acknowledgement.
-	// An older server takes it as final.
+	// KernelBlocked marks a provisional acknowledgement: only the client's kernel has yet to apply the notice, and it
+	// may be waiting for the reply to one of the client's mutations. The server releases the mutations that are waiting
+	// now. The client repeats this until the final acknowledgement. An older server treats it as final.
 	KernelBlocked bool
 }
 
@@ -808,7 +811,7 @@ func (m *Invalidated) Fields(c *Coder) {
 	flag(c, &m.KernelBlocked)
 }
 
-// Committed is NoticeCommitted.
+// Committed is the message of NoticeCommitted.
 type Committed struct{ Files []CommittedFile }
 
 // CommittedFile promises that the writes to Ino with numbers below Below will not be replayed.

@@ -11,7 +11,7 @@ type LookupReply struct {
 	Prefetched []Resolved
 }
 
-// PathAhead is a vfs.PathAhead.
+// PathAhead is the wire form of vfs.PathAhead.
 type PathAhead struct {
 	Cred   fsapi.Cred
 	Names  []string

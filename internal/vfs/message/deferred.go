@@ -114,14 +114,14 @@ func deferredChange(c *Coder, p *DeferredChange) {
 	setAttr(c, &p.Set)
 	signed(c, &p.Off)
 	octets(c, &p.Bytes)
-	dataCall(c, &p.Data)
+	writeSeq(c, &p.Data)
 }
 
 // Deferred is a batch of changes to apply in order. A client has one in flight at a time, and resends it unchanged.
 type Deferred struct {
 	Head
 	Changes []DeferredChange
-	Ranges  []InoRange // that have the numbers of the new inodes
+	Ranges  []InoRange // the grants that cover the new inodes' numbers
 	// Release gives the lease back. Such a batch has no changes.
 	Release bool
 }

@@ -6,9 +6,10 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// RequestID is the Slot and ID of a fsapi.RequestID; empty: none. Without a Slot it is the ID, as earlier releases send it. With
-// one it is the Slot's length in a byte, the Slot, zeros up to fsapi.MaxRequestIDLen, and the ID: so a server of an earlier
-// release, which takes it all for an ID, tells slots apart.
+// RequestID is the wire form of a fsapi.RequestID, or empty for none. Without a Slot it is just the ID, as earlier
+// releases send it. Otherwise it is one byte with the Slot's length, the Slot padded with zeros to
+// fsapi.MaxRequestIDLen, and the ID. An older server treats the whole string as the ID, and so still distinguishes
+// slots.
 type RequestID string
 
 // EncodeRequestID encodes a request.

@@ -7,8 +7,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// retriesTimeout is the timeout of a call that stands for vfs.Caller.Retries. Unlike a flag, it passes through the relays of
-// every release, and does no harm at an older server.
+// retriesTimeout is a sentinel: a call with this RPC timeout has vfs.Caller.Retries set. Unlike a new flag, a
+// timeout passes through the relays of every release, and is harmless at an older server.
 const retriesTimeout = 40 * 24 * time.Hour
 
 type retriesContext struct{ context.Context }

@@ -7,8 +7,8 @@ import (
 
 // This file codes the types of fsapi and vfs. They occur in the middle of messages, so their encodings can never grow.
 
-// unprivileged, as the last of the groups, stands for Cred.Unprivileged: credentials are in the middle
-// of messages, where no field can be added. It is no valid gid, so older servers ignore it.
+// unprivileged is appended to the groups to encode Cred.Unprivileged, since a credential cannot gain a field. It is
+// not a valid gid, so older servers ignore it.
 const unprivileged = ^uint32(0)
 
 func cred(c *Coder, p *fsapi.Cred) {
@@ -47,7 +47,7 @@ func attr(c *Coder, p *fsapi.Attr) {
 	num(c, &p.Uid)
 	num(c, &p.Gid)
 	num(c, &p.Nlink)
-	if p.Type == fsapi.TypeRegular { // it has no device number, so earlier releases ignore what is there
+	if p.Type == fsapi.TypeRegular { // Skew reuses the place of Rdev, which earlier releases ignore for regular files
 		num(c, &p.Skew)
 	} else {
 		num(c, &p.Rdev)
@@ -153,7 +153,7 @@ func op(c *Coder, p *vfs.Op) {
 	flag(c, &p.IfAbsent)
 }
 
-func dataCall(c *Coder, p *fsapi.WriteSeq) {
+func writeSeq(c *Coder, p *fsapi.WriteSeq) {
 	num(c, &p.Seq)
 	num(c, &p.AckedBelow)
 	timestamp(c, &p.AckedAt)

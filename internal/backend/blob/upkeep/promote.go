@@ -7,8 +7,11 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// promoteCandidates promotes frequently read segments to a hotter tier. A segment that does not fit gets a second attempt
-// after the next eviction: a tier in use stays above its low watermark. Later reads make it a candidate again.
+// promoteCandidates promotes frequently read segments to a hotter tier.
+//
+// Promotion needs room below the low watermark, but eviction normally stops at that mark. So a segment that does not
+// fit is added to promoteBytes, which makes the next eviction free extra room, and gets one more attempt. If that
+// fails too, only further reads make it a candidate again.
 func (tm *tierManager) promoteCandidates(ctx context.Context, r *TierReport) error {
 	again := tm.state.promoteAgain
 	tm.state.promoteAgain, tm.state.promoteBytes = nil, map[string]int64{}
@@ -45,14 +48,15 @@ func (tm *tierManager) PromoteIfSpace(ctx context.Context, id fsapi.SegmentID, t
 	if w == nil {
 		return 0, nil
 	}
-	high, low := tm.splitByLowMark(ctx, w.Tier, seg.Size)
-	if low < w.Width() {
-		return 0, fsapi.Errorf(fsapi.NoSpace, "segment %v would need %d drives of tier %s below their low watermark: there are %d", id, w.Width(), w.Tier, low)
+	full, withRoom := tm.splitByLowMark(ctx, w.Tier, seg.Size)
+	if withRoom < w.Width() {
+		return 0, fsapi.Errorf(fsapi.NoSpace, "segment %v would need %d drives of tier %s below their low watermark: there are %d",
+			id, w.Width(), w.Tier, withRoom)
 	}
 	if err := tm.promoteLimiter.Wait(ctx, seg.Size); err != nil {
 		return 0, err
 	}
-	if err := tm.copies.fillCopy(ctx, &seg, *w, high...); err != nil {
+	if err := tm.copies.fillCopy(ctx, &seg, *w, full...); err != nil {
 		return 0, err
 	}
 	tm.counters.promoted.Add(1)
@@ -83,9 +87,9 @@ func missingEvictable(seg *fsapi.Segment, tier string) *fsapi.CopySpec {
 	return &seg.Want[best]
 }
 
-// splitByLowMark counts the writable drives of a tier that would stay below their low watermark with size more bytes,
-// and lists the others in high.
-func (tm *tierManager) splitByLowMark(ctx context.Context, tier string, size int64) (high []fsapi.DriveID, low int) {
+// splitByLowMark counts the writable drives of a tier that would stay below their low watermark with size more
+// bytes, and lists the others in full.
+func (tm *tierManager) splitByLowMark(ctx context.Context, tier string, size int64) (full []fsapi.DriveID, withRoom int) {
 	for _, d := range tm.o.Drives.All() {
 		i := d.Info()
 		if i.Tier != tier || !tm.o.Drives.State(i.ID).Writable() {
@@ -93,10 +97,10 @@ func (tm *tierManager) splitByLowMark(ctx context.Context, tier string, size int
 		}
 		c, err := tm.o.Drives.Capacity(ctx, i.ID)
 		if err == nil && bytesAbove(c, tm.o.Tiering.watermarksFor(tier).Low)+size <= 0 {
-			low++
+			withRoom++
 		} else {
-			high = append(high, i.ID)
+			full = append(full, i.ID)
 		}
 	}
-	return high, low
+	return full, withRoom
 }

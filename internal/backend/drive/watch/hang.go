@@ -15,7 +15,8 @@ const (
 	hangProbePause = 30 * time.Second
 )
 
-// hangDetector tells a bucket that hangs from one that is slow. The calls themselves take a minute to show that.
+// hangDetector distinguishes a hung bucket from a slow one, sooner than the minute that calls take to time out. It
+// keeps at most one probe in flight, and any response from the drive restarts the wait of hangAfter.
 type hangDetector struct {
 	reads     atomic.Int64 // in flight, by clients that have no other copy
 	responses atomic.Int64 // counts the calls that were answered or made progress
@@ -27,12 +28,14 @@ type hangDetector struct {
 	nextProbe   time.Time
 }
 
-// Hangs reports whether the calls in flight are waiting in vain: the drive is unreachable, or is Metered and has answered
-// nothing for ten seconds, not even a probe. With reads, it is false unless a client's read depends on the drive. It starts that
-// probe and does not block, so call it repeatedly, and only while a call is overdue.
-func (d *Drive) Hangs(reads bool) bool {
+// Hangs reports whether the calls in flight are waiting in vain. That is so if the drive is unreachable, or if it
+// has Options.Metered and has answered nothing for hangAfter, not even a probe. If onlyForReads is set, Hangs
+// returns false unless a client's read depends on the drive.
+//
+// Hangs starts the probe and does not block, so call it repeatedly, and only while a call is overdue.
+func (d *Drive) Hangs(onlyForReads bool) bool {
 	h := &d.hang
-	if reads && h.reads.Load() == 0 {
+	if onlyForReads && h.reads.Load() == 0 {
 		return false
 	}
 	if s := d.Status(); s.State != Online {

@@ -101,7 +101,8 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	}
 	b.s.count(int64(n))
 	b.s.uplink.charge(b.s, int64(n))
-	// After the count, so that a body that awaitResponse has seen incomplete is never completed.
+	// Check for cancellation only after counting. If awaitResponse has found bytes left and dropped the request, the
+	// last bytes must not be sent: the provider could store the part after its upload was aborted, and bill for it.
 	if ended := b.s.ctx.Err(); ended != nil && n > 0 {
 		return 0, ended
 	}
