@@ -69,14 +69,13 @@ func concurrentExclusive(e *env) {
 }
 
 func concurrentRename(e *env) {
-	for round := range 20 {
+	for range 20 {
 		f := e.file(root, "f", 0o644)
 		e.wantOneWinner(fsapi.NotExist, func(i int) error { return e.rename(root, "f", root, fmt.Sprint("to", i), 0) })
 		names := e.names(root)
 		e.equal("names", len(names), 1)
 		e.equal("number", e.lookup(root, names[0]), f)
 		e.unlink(root, names[0])
-		e.equal("round", round, round)
 	}
 }
 

@@ -43,14 +43,14 @@ func (e *env) watch() *watcher {
 	return w
 }
 
-// awaitChange waits for a change that matches want, and discards it and all earlier ones. A change of content
-// matches if its range covers that of want.
-func (w *watcher) awaitChange(want fsapi.Change) {
+// awaitChange waits for a change that matches want, and removes and returns it with all earlier ones. A change
+// of content matches if its range covers that of want.
+func (w *watcher) awaitChange(want fsapi.Change) []fsapi.Change {
 	w.Helper()
 	timeout := time.After(waitTimeout)
 	for {
-		if w.take(want) {
-			return
+		if taken := w.take(want); len(taken) > 0 {
+			return taken
 		}
 		select {
 		case <-w.wake:
@@ -62,20 +62,16 @@ func (w *watcher) awaitChange(want fsapi.Change) {
 	}
 }
 
-func (w *watcher) take(want fsapi.Change) bool {
+func (w *watcher) take(want fsapi.Change) []fsapi.Change {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for i, c := range w.got {
-		if matches(c, want) {
-			w.got = w.got[i+1:]
-			return true
-		}
+	i := slices.IndexFunc(w.got, func(c fsapi.Change) bool { return matches(c, want) })
+	if i < 0 { // if notifications were lost, want may have been among them
+		i = slices.IndexFunc(w.got, func(c fsapi.Change) bool { return c.Kind == fsapi.ChangeUnknown })
 	}
-	missed := slices.IndexFunc(w.got, func(c fsapi.Change) bool { return c.Kind == fsapi.ChangeUnknown })
-	if missed >= 0 { // notifications were lost, and want may have been among them
-		w.got = w.got[missed+1:]
-	}
-	return missed >= 0
+	taken := w.got[:i+1]
+	w.got = w.got[i+1:]
+	return taken
 }
 
 func matches(c, want fsapi.Change) bool {
@@ -127,10 +123,7 @@ func watchDoor(e *env) {
 	e.ok(e.fs.Unlink(e.ctx, c, root, "f"))
 	w2 := e.watch()
 	g := e.fileAs(&fsapi.Cred{Door: fsapi.ParseDoor("mine")}, root, "g", 0o644)
-	w2.mu.Lock()
-	got := append([]fsapi.Change(nil), w2.got...)
-	w2.mu.Unlock()
-	w2.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: g, Dir: root, Name: "g"})
+	got := w2.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: g, Dir: root, Name: "g"})
 	for _, ch := range got {
 		if ch.Kind == fsapi.ChangeUnknown { // reports a lost connection, and so names no door
 			continue
@@ -177,17 +170,11 @@ func watchFailures(e *env) {
 	e.fails(fsapi.NotDir, e.fs.Rmdir(e.ctx, fsapi.Root, root, "f"))
 	e.batchFails(fsapi.NotExist, put("g", "x"), vfs.Op{Kind: vfs.OpRemove, Path: "nothing"})
 	last := e.file(root, "last", 0o644)
-	w.mu.Lock()
-	n := 0
-	for i := range w.got {
-		if w.got[i].Kind != fsapi.ChangeUnknown { // a connection was lost
-			n++
+	for _, c := range w.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: last, Dir: root, Name: "last"}) {
+		succeeded := c.Kind == fsapi.ChangeCreate && (c.Name == "f" || c.Name == "last")
+		if !succeeded && c.Kind != fsapi.ChangeUnknown {
+			e.Fatalf("change %+v was reported for a failed call", c)
 		}
-	}
-	w.mu.Unlock()
-	w.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: last, Dir: root, Name: "last"})
-	if n > 1 {
-		e.Fatalf("%d changes were reported for failed calls", n-1)
 	}
 }
 
