@@ -42,12 +42,20 @@ func (s *sources) each(ctx context.Context, r remote, fn func(from, to string) e
 			return err
 		}
 	}
+	sourceOf := map[string]string{}
 	return eachArg(ctx, from, func(f string) error {
 		to := dest
 		if into {
 			to = path.Join(dest, path.Base(path.Join("/", f)))
 		}
-		return fn(f, to)
+		if first, ok := sourceOf[to]; ok && first != f {
+			return fsapi.Errorf(fsapi.Exist, "%s would replace %s, which just came from %s: give it another destination", f, to, first)
+		}
+		if err := fn(f, to); err != nil {
+			return err
+		}
+		sourceOf[to] = f
+		return nil
 	})
 }
 

@@ -33,6 +33,9 @@ func (c *fsckCmd) Run(g *globals) error {
 			return fsapi.Errorf(fsapi.Invalid, "--accept-loss is for a store that does not start: "+
 				"a running server closes a gap without loss, with 'strake fsck --online --repair'")
 		}
+		if c.Rebuild {
+			return fsapi.Errorf(fsapi.Invalid, "--rebuild does not work with --online or --server: stop the server, and run it on that machine")
+		}
 		return v.end(client.Stream(g.ctx, g.client(), apiv1.Fsck, c.request(), v.event))
 	}
 	return c.runOffline(g, v)

@@ -194,10 +194,13 @@ func showJob(g *globals, id uint64) (api.Job, error) {
 }
 
 func jobFailure(j *api.Job) error {
-	if j.State != "failed" {
-		return nil
+	switch j.State {
+	case "failed":
+		return fsapi.Errorf(fsapi.Other, "job %d failed: %s", j.ID, j.Error)
+	case "cancelled":
+		return fsapi.Errorf(fsapi.Other, "job %d was cancelled before it finished: start it again", j.ID)
 	}
-	return fsapi.Errorf(fsapi.Other, "job %d failed: %s", j.ID, j.Error)
+	return nil
 }
 
 type jobPauseCmd struct {

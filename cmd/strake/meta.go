@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -169,9 +170,10 @@ func writeNew(path string, write func(io.Writer) error) error {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
-		err = errors.Join(err, os.Remove(path))
+		return errors.Join(err, os.Remove(path))
 	}
-	return err
+	_ = osfs.OS{}.SyncDir(filepath.Dir(path)) // Windows and some network file systems cannot
+	return nil
 }
 
 type metaLoadCmd struct {

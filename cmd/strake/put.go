@@ -142,9 +142,13 @@ func (p *put) entry(ctx context.Context, name, dst string, d os.DirEntry) error 
 	}
 	switch {
 	case d.IsDir():
-		// The owner needs full access to fill the directory, now and in a later put. An existing one keeps its mode.
-		mode := uint32(transfer.Perm(fi)) | 0o700
-		if err := p.r.batch(ctx, api.BatchOp{Op: "mkdir", Path: dst, Mode: &mode, Parents: true}); err != nil {
+		mkdir := api.BatchOp{Op: "mkdir", Path: dst, Parents: true}
+		if mode := uint32(transfer.Perm(fi)); mode&0o007 == 0 {
+			// A private directory stays private. Its owner needs full access to fill it.
+			mode |= 0o700
+			mkdir.Mode = &mode
+		}
+		if err := p.r.batch(ctx, mkdir); err != nil {
 			return err
 		}
 		if p.times && dst != "/" {

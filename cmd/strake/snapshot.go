@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
@@ -143,6 +145,8 @@ type snapshotRestoreCmd struct {
 
 	RemoveMissing bool `help:"Remove the path if the snapshot does not have it."`
 }
+
+func (*snapshotRestoreCmd) Validate(k *kong.Context) error { return refuseEmptyPath(k) }
 
 func (c *snapshotRestoreCmd) Run(g *globals) error {
 	req := api.SnapshotRestore{Volume: c.Volume, Name: c.Name, Path: c.Path, To: c.To, RemoveMissing: c.RemoveMissing}

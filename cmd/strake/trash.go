@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
@@ -124,6 +126,8 @@ type trashEmptyCmd struct {
 	OlderThan time.Duration `help:"Only what was deleted longer ago than this."`
 	Ino       uint64        `help:"Only this inode." placeholder:"N"`
 }
+
+func (*trashEmptyCmd) Validate(k *kong.Context) error { return refuseEmptyPath(k) }
 
 func (c *trashEmptyCmd) Run(g *globals) error {
 	if c.Path != "" && (c.OlderThan > 0 || c.Ino != 0) {

@@ -41,6 +41,17 @@ func confirmValues(g *globals, k *kong.Context) error {
 	return nil
 }
 
+// refuseEmptyPath returns an error if the argument "path" was given and is empty. Commands that act on everything when
+// it is omitted must not do so for a script's unset variable.
+func refuseEmptyPath(k *kong.Context) error {
+	for _, p := range k.Path {
+		if p.Positional != nil && p.Positional.Name == "path" && p.Positional.Target.IsZero() {
+			return errors.New("the path is empty: name one, or leave it out to mean the whole volume")
+		}
+	}
+	return nil
+}
+
 // nameLists maps a command or flag that takes a name to the path of the route that lists such names.
 var nameLists = map[string]string{
 	"volume": apiv1.ListVolumes.Path, "drive": apiv1.ListDrives.Path, "token": apiv1.ListTokens.Path,
