@@ -149,9 +149,8 @@ type passwordFile struct {
 	cache *KeyCache // may be nil
 }
 
-// PasswordFile returns the KEK for the password in a file. Opening a keyring with it completes or rolls back an
-// interrupted ChangePasswordFile, depending on which password fits. Wrapping uses DefaultParams. cache may be
-// nil.
+// PasswordFile returns the KEK for the password in a file. After an interrupted ChangePasswordFile it tries
+// both passwords, and OpenWith completes the change. Wrapping uses DefaultParams. cache may be nil.
 func PasswordFile(fsys osfs.FS, path string, cache *KeyCache) KEK {
 	return &passwordFile{fsys, path, cache}
 }
@@ -168,28 +167,47 @@ func (w *passwordFile) seal(ctx context.Context, seed, aad []byte) (params, seal
 	return Password(text, DefaultParams).seal(ctx, seed, aad)
 }
 
+// open changes neither file, because the wrapping may be that of an older copy of the keyring.
 func (w *passwordFile) open(ctx context.Context, params, sealed, aad []byte) ([]byte, error) {
 	seed, err := w.openFrom(ctx, w.path, params, sealed, aad)
 	next := w.path + nextSuffix
-	if _, serr := w.fs.Stat(next); serr != nil {
-		return seed, err
+	if _, serr := w.fs.Stat(next); serr == nil && wrongOrMissing(err) {
+		return w.openFrom(ctx, next, params, sealed, aad)
 	}
-	switch {
-	case err == nil:
-		err = w.fs.Remove(next)
-	case errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fs.ErrNotExist):
-		if seed, err = w.openFrom(ctx, next, params, sealed, aad); err != nil {
-			return nil, err
-		}
-		err = rename(w.fs, next, w.path)
-	default:
-		return nil, err
+	return seed, err
+}
+
+// wrongOrMissing reports whether err means that a password file does not hold the right password.
+func wrongOrMissing(err error) bool {
+	return errors.Is(err, fsapi.Unauthorized) || errors.Is(err, fsapi.Invalid) || errors.Is(err, fs.ErrNotExist)
+}
+
+// finishChange completes an interrupted ChangePasswordFile if only the new password opens wraps, which must be
+// the wrappings in the keyring's own file. A new password that does not fit is kept until the next change,
+// because a copy of the keyring may need it.
+func (w *passwordFile) finishChange(ctx context.Context, wraps []*wrapping) error {
+	next := w.path + nextSuffix
+	i := find(wraps, w.Name())
+	if _, err := w.fs.Stat(next); i < 0 || errors.Is(err, fs.ErrNotExist) {
+		return nil
 	}
-	if err != nil {
+	try := func(path string) error {
+		seed, err := w.openFrom(ctx, path, wraps[i].params, wraps[i].sealed, wraps[i].aad())
 		clear(seed)
-		return nil, wrapIO(err, "finish the change of the password file "+w.path)
+		return err
 	}
-	return seed, nil
+	if err := try(w.path); !wrongOrMissing(err) {
+		return err
+	}
+	if err := try(next); wrongOrMissing(err) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := rename(w.fs, next, w.path); err != nil {
+		return wrapIO(err, "finish the change of the password file "+w.path)
+	}
+	return nil
 }
 
 func (w *passwordFile) openFrom(ctx context.Context, path string, params, sealed, aad []byte) ([]byte, error) {

@@ -107,6 +107,13 @@ func OpenWith(ctx context.Context, fsys osfs.FS, path string, keks ...KEK) (*Key
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, path)
 	}
 	k.fs, k.path = fsys, path
+	for _, kek := range keks {
+		if file, ok := kek.(*passwordFile); ok {
+			if err := file.finishChange(ctx, k.envelope.wraps); err != nil {
+				return nil, errors.Join(err, k.Close())
+			}
+		}
+	}
 	return k, nil
 }
 

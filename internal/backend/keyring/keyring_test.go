@@ -516,3 +516,42 @@ func Create(fsys osfs.FS, path string, password []byte, p Params) (*Keyring, err
 func Open(fsys osfs.FS, path string, password []byte) (*Keyring, error) {
 	return OpenWith(context.Background(), fsys, path, Password(password, Params{}))
 }
+
+// Wherever a change of the password fails, neither opening a copy of the keyring nor another attempt discards
+// the password that the keyring file needs.
+func TestFailedPasswordChangeKeepsPassword(t *testing.T) {
+	for _, then := range []string{"open a copy", "repeat", "mistype"} {
+		for n := 1; ; n++ {
+			m := osfstest.NewMem(osfstest.MemOptions{})
+			k := create(t, m)
+			must(t, replace(m, "password", right))
+			older, calls := k.Bytes(), 0
+			k.fs = hookFS{m, func() error {
+				if calls++; calls == n {
+					return syscall.EIO
+				}
+				return nil
+			}}
+			_ = k.ChangePasswordFile(k.fs, "password", right, []byte("new"), cheap)
+			if calls < n {
+				break
+			}
+			switch then { // whether these succeed depends on n
+			case "open a copy":
+				_, _ = ParseWith(t.Context(), older, PasswordFile(m, "password", nil))
+			case "repeat":
+				_ = k.ChangePasswordFile(m, "password", right, []byte("new"), cheap)
+			case "mistype":
+				_ = k.ChangePasswordFile(m, "password", []byte("wrong"), []byte("other"), cheap)
+			}
+			if _, err := OpenWithFile(m, "keyring", "password"); err != nil {
+				t.Errorf("call %d fails, then %s: %v", n, then, err)
+				continue
+			}
+			saved, err := PasswordFrom(Sources{FS: m, File: "password"})
+			must(t, err)
+			_, err = Open(m, "keyring", saved)
+			must(t, err)
+		}
+	}
+}

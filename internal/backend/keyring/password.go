@@ -2,6 +2,7 @@ package keyring
 
 import (
 	"bytes"
+	"context"
 	"encoding/base32"
 	"errors"
 	"fmt"
@@ -153,6 +154,11 @@ const nextSuffix = ".next"
 // at any point, PasswordFile finds the right password in one of the two.
 func (k *Keyring) ChangePasswordFile(fsys osfs.FS, file string, old, password []byte, p Params) error {
 	next := file + nextSuffix
+	if _, err := fsys.Stat(next); !errors.Is(err, fs.ErrNotExist) {
+		if err := k.resolveFailedChange(&passwordFile{fs: fsys, path: file}); err != nil {
+			return err
+		}
+	}
 	if err := replace(fsys, next, append(bytes.Clone(password), '\n')); err != nil {
 		return wrapIO(err, "write password file "+next)
 	}
@@ -163,9 +169,22 @@ func (k *Keyring) ChangePasswordFile(fsys osfs.FS, file string, old, password []
 		return err // the keyring may need either password, so both files stay
 	}
 	if err := rename(fsys, next, file); err != nil {
-		return wrapIO(err, "replace password file "+file)
+		return wrapIO(err, "the new password is in effect, but could not be moved from "+next+" to "+file)
 	}
 	return nil
+}
+
+// resolveFailedChange makes the keyring file independent of the second password file, which an earlier
+// ChangePasswordFile has left behind. A failed write may have reached the keyring file, so it first writes the
+// wrappings that are in effect.
+func (k *Keyring) resolveFailedChange(file *passwordFile) error {
+	k.change.Lock()
+	defer k.change.Unlock()
+	current := *k.state.Load()
+	if err := k.commit(&current, k.envelope); err != nil {
+		return err
+	}
+	return file.finishChange(context.Background(), k.envelope.wraps)
 }
 
 // normalizePassword returns a saved password as the user would type it: in UTF-8, without a byte-order mark or

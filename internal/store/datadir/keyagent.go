@@ -202,7 +202,7 @@ func opens(ctx context.Context, at Layout, keks ...keyring.KEK) bool {
 }
 
 // savedPasswords returns the password of a directory, and the next one if a change is under way or was interrupted.
-// keyring.PasswordFile would finish or undo that change, which is up to the directory's own group.
+// keyring.PasswordFile would finish that change, which is up to the directory's own group.
 func savedPasswords(n *Node, at Layout) (keks []keyring.KEK) {
 	for _, path := range []string{at.Password(), at.Password() + ".next"} {
 		if text, err := keyring.PasswordFrom(keyring.Sources{FS: n.FS, File: path}); err == nil {
