@@ -29,6 +29,8 @@ type Identity struct {
 	proof   proof
 	state   *state    // the table state from which the identity was built
 	recheck time.Time // when the issuer of one of shares expires; zero: never
+
+	joined map[string]time.Time // see User.Joined
 }
 
 // LimitedKey reports whether the identity is that of an access key with a policy of its own, such as an app password

@@ -336,6 +336,7 @@ func (s *state) ownIdentity(u *User) *Identity {
 	who := &Identity{
 		Name: u.Name, Cred: &fsapi.Cred{Uid: u.Uid, Gid: u.Gid},
 		account: s.account(u.Name), since: s.deletedUsers[u.Name].Deleted, proof: proof{created: u.Created}, state: s,
+		joined: u.Joined,
 	}
 	add := func(policies []string) {
 		for _, p := range policies {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -79,4 +80,29 @@ func TestSharesArePortable(t *testing.T) {
 	r.ok(err)
 	r.ok(there.May(&iam.Request{Action: "s3:GetObject", Resource: "v/d/a.jpg"}, nil, false))
 	r.fails(fsapi.Access, there.May(&iam.Request{Action: "s3:GetObject", Resource: "v/d/a.txt"}, nil, false))
+}
+
+func TestPortableKeepsCreationAndJoinTimes(t *testing.T) {
+	r := newRig(t)
+	r.ok(r.CreateGroup(t.Context(), iam.Group{Name: "team"}))
+	r.ok(r.Shares().Put(t.Context(), iam.Share{Folder: iam.Folder{Bucket: "v", Key: "d"}, To: iam.Recipient{Group: "team"}}))
+	start := r.clock.Now()
+	r.clock.Advance(time.Hour)
+	r.user("bob")
+	r.clock.Advance(time.Hour)
+	r.ok(r.SetUser(t.Context(), "bob", func(u *iam.User) { u.Groups = []string{"team"} }))
+	bob, err := r.Identity("bob")
+	r.ok(err)
+	text, err := json.Marshal(bob.Portable())
+	r.ok(err)
+	var p iam.Portable
+	r.ok(json.Unmarshal(text, &p))
+	there, err := p.Identity()
+	r.ok(err)
+	for hour := range 3 {
+		then, existed := there.AsOf(start.Add(time.Duration(hour)*time.Hour + time.Minute))
+		if existed != (hour >= 1) || then.HasShares() != (hour >= 2) {
+			t.Errorf("hour %d: existed %v, has the share %v", hour, existed, then.HasShares())
+		}
+	}
 }

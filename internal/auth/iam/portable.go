@@ -20,6 +20,10 @@ type Portable struct {
 	Policies [][]byte        `json:"policies,omitempty"`
 	Session  []byte          `json:"session,omitempty"` // the policy of temporary credentials
 	Shares   []portableShare `json:"shares,omitempty"`
+
+	// Created and Joined are the inputs of Identity.AsOf. An earlier release neither sends nor reads them.
+	Created time.Time            `json:"created,omitzero"`
+	Joined  map[string]time.Time `json:"joined,omitempty"` // only the groups that Shares name
 }
 
 // portableShare is the serializable form of a receivedShare.
@@ -36,6 +40,7 @@ func (who *Identity) Portable() *Portable {
 	p := &Portable{
 		Name: who.Name, Account: who.account, Key: who.Key, IsDevice: who.IsDevice, Since: who.since,
 		Uid: who.Cred.Uid, Gid: who.Cred.Gid, Groups: who.Cred.Groups,
+		Created: who.proof.created, Joined: map[string]time.Time{},
 	}
 	for _, d := range who.policies {
 		if d != nil {
@@ -48,6 +53,9 @@ func (who *Identity) Portable() *Portable {
 			one.By = sh.by.Portable()
 		}
 		p.Shares = append(p.Shares, one)
+		if at, ok := who.joined[sh.To.Group]; ok {
+			p.Joined[sh.To.Group] = at
+		}
 	}
 	if who.sessionPolicy != nil {
 		p.Session = who.sessionPolicy.text
@@ -60,7 +68,8 @@ func (who *Identity) Portable() *Portable {
 func (p *Portable) Identity() (who *Identity, err error) {
 	who = &Identity{
 		Name: p.Name, account: p.Account, Key: p.Key, IsDevice: p.IsDevice, since: p.Since,
-		Cred: &fsapi.Cred{Uid: p.Uid, Gid: p.Gid, Groups: p.Groups},
+		Cred:  &fsapi.Cred{Uid: p.Uid, Gid: p.Gid, Groups: p.Groups},
+		proof: proof{created: p.Created}, joined: p.Joined,
 	}
 	for _, text := range p.Policies {
 		d, err := ParseIdentity(text)

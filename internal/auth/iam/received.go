@@ -120,10 +120,6 @@ func (who *Identity) Locate(find func(*Share) (f Folder, ok bool, err error)) (*
 // that the user already had then. ok is false if the user did not exist yet, so that they cannot see the data
 // of an earlier user of the name.
 func (who *Identity) AsOf(t time.Time) (then *Identity, ok bool) {
-	var joined map[string]time.Time
-	if who.state != nil {
-		joined = who.state.users[who.Name].Joined
-	}
-	then = who.Only(func(sh *Share) bool { return !t.Before(sh.Created) && !t.Before(joined[sh.To.Group]) })
+	then = who.Only(func(sh *Share) bool { return !t.Before(sh.Created) && !t.Before(who.joined[sh.To.Group]) })
 	return then, !t.Before(who.proof.created) && !t.Before(who.since) // a guest has no time of creation
 }
