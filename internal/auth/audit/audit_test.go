@@ -11,12 +11,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
 const fileBytes = 64 << 10
@@ -208,5 +210,25 @@ func TestAppendMany(t *testing.T) {
 	}
 	if st, err := os.Stat(r.path + ".1"); err != nil || st.Size() > fileBytes {
 		t.Errorf("the full file: %v, %v", st, err)
+	}
+}
+
+func TestEventAfterTornWrite(t *testing.T) {
+	disk := osfstest.NewFault(osfs.OS{}, nil)
+	l, err := audit.Open(audit.Options{
+		FS: disk, Path: filepath.Join(t.TempDir(), "audit.log"), Clock: clock.Real, Log: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for _, written := range []int{10, 0} {
+		disk.SetRule(func(osfstest.Call) osfstest.Outcome { return osfstest.Outcome{Err: syscall.ENOSPC, Short: written} })
+		l.Append(audit.Event{Action: "lost"})
+	}
+	disk.SetRule(nil)
+	l.Append(audit.Event{Action: "next"})
+	if list, err := l.Last(audit.Query{Limit: 10}); err != nil || len(list) != 1 || list[0].Action != "next" {
+		t.Errorf("got %+v, %v; want the last event", list, err)
 	}
 }

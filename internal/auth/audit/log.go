@@ -74,6 +74,7 @@ type Log struct {
 	written int64     // bytes since Open; guarded by mu
 	file    osfs.File // nil: could not be opened; guarded by mu
 	size    int64     // guarded by mu
+	torn    bool      // a crash or a full disk has truncated the file's last line; guarded by mu
 	failing bool      // the last write failed, and that was logged; guarded by mu
 }
 
@@ -109,12 +110,27 @@ func (l *Log) open() error {
 		return errors.Join(fsapi.Wrap(fsapi.IO, err, "read the size of the audit log"), f.Close())
 	}
 	l.file, l.size = f, st.Size()
-	if !l.endsWithNewline() { // terminate a line that a crash or a full disk truncated, to keep the next one readable
-		n, err := f.Write([]byte("\n"))
-		l.size, l.written = l.size+int64(n), l.written+int64(n)
-		return fsapi.Wrap(fsapi.IO, err, "continue the audit log")
+	l.torn = !l.endsWithNewline()
+	return l.endTornLine()
+}
+
+// endTornLine terminates a truncated line, to keep the next one readable. REQUIRES mu, except during Open.
+func (l *Log) endTornLine() error {
+	if !l.torn {
+		return nil
 	}
-	return nil
+	return fsapi.Wrap(fsapi.IO, l.writeFile([]byte("\n")), "continue the audit log")
+}
+
+// writeFile appends b to the open file, and accounts for a partial write. REQUIRES mu, except during Open.
+func (l *Log) writeFile(b []byte) error {
+	n, err := l.file.Write(b)
+	if n > 0 {
+		l.size += int64(n)
+		l.written += int64(n)
+		l.torn = b[n-1] != '\n'
+	}
+	return err
 }
 
 // endsWithNewline reports whether the file's last line is complete. REQUIRES mu, except during Open.
@@ -219,8 +235,10 @@ func (l *Log) write(line []byte) error {
 			return err
 		}
 	}
-	n, err := l.file.Write(line)
-	l.size, l.written = l.size+int64(n), l.written+int64(n)
+	if err := l.endTornLine(); err != nil {
+		return err
+	}
+	err := l.writeFile(line)
 	l.grown.Notify()
 	return err
 }
