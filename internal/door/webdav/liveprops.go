@@ -80,8 +80,9 @@ func liveProps() []liveProp {
 			return true, nil
 		}},
 		{name: name{davNS, "lockdiscovery"}, all: true, write: func(q *request, x *writer, p *resource) (bool, error) {
+			now := q.d.o.Clock.Now()
 			for _, l := range q.d.locks.covering(p.key()) {
-				x.lock(&l)
+				x.lock(&l, l.expires.Sub(now))
 			}
 			return true, nil
 		}},

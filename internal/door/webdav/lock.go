@@ -218,13 +218,13 @@ func (q *request) sendLock(code int, l *lock) error {
 	q.w.WriteHeader(code)
 	x := &writer{w: q.w}
 	x.raw(xmlHead + `<D:prop xmlns:D="DAV:"><D:lockdiscovery>`)
-	x.lock(l)
+	x.lock(l, l.timeout)
 	x.raw("</D:lockdiscovery></D:prop>")
 	return abortResponse(x.err)
 }
 
-// lock writes l as an activelock element.
-func (x *writer) lock(l *lock) {
+// lock writes l as an activelock element, whose timeout is the time left, rounded up to seconds.
+func (x *writer) lock(l *lock, left time.Duration) {
 	scope, depth := "exclusive", "0"
 	if l.shared {
 		scope = "shared"
@@ -237,7 +237,8 @@ func (x *writer) lock(l *lock) {
 	if l.owner != nil {
 		x.tree(l.owner, map[string]string{"D": davNS})
 	}
-	x.element("timeout", "Second-"+strconv.FormatInt(int64(l.timeout/time.Second), 10))
+	seconds := int64((left + time.Second - 1) / time.Second)
+	x.element("timeout", "Second-"+strconv.FormatInt(seconds, 10))
 	x.raw("<D:locktoken>")
 	x.element("href", l.token)
 	x.raw("</D:locktoken><D:lockroot>")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
@@ -206,9 +207,13 @@ func orOther(err error) error {
 
 func TestLockDiscovery(t *testing.T) {
 	r := newRig(t)
+	now := clocktest.NewManual(time.Now())
+	r.options.Clock = now
+	r.start(&httpdoor.Network{})
 	token := strings.Trim(r.locked("/f", "shared", "Depth: 0"), "<>")
+	now.Advance(10 * time.Minute)
 	text := r.want(207, "PROPFIND", "/f", `<propfind xmlns="DAV:"><prop><lockdiscovery/></prop></propfind>`, "Depth: 0")
-	if !regexp.MustCompile(`(?s)<D:shared/>.*<D:depth>0<.*Second-3600.*` + token + `.*<D:lockroot><D:href>/f<`).MatchString(text) {
+	if !regexp.MustCompile(`(?s)<D:shared/>.*<D:depth>0<.*Second-3000.*` + token + `.*<D:lockroot><D:href>/f<`).MatchString(text) {
 		t.Error(text)
 	}
 }
