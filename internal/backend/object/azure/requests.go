@@ -128,8 +128,12 @@ func metadata(o provider.PutOptions) map[string]*string {
 
 // Put implements provider.API.
 func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o provider.PutOptions) (object.Version, error) {
+	sum, err := contentMD5(body)
+	if err != nil {
+		return "", err
+	}
 	out, err := b.client.NewBlockBlobClient(key).Upload(ctx, streaming.NopCloser(body), &blockblob.UploadOptions{
-		Metadata: metadata(o), Tier: tier(o), AccessConditions: conditions(o.Cond),
+		Metadata: metadata(o), Tier: tier(o), AccessConditions: conditions(o.Cond), TransactionalValidation: sum,
 	})
 	if err != nil {
 		return "", classifyWrite(err, o.Cond)

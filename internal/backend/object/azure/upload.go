@@ -2,6 +2,7 @@ package azure
 
 import (
 	"context"
+	"crypto/md5" //nolint:gosec // detects corruption in transit
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/streaming"
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blob"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blockblob"
 
 	"github.com/strakefs/strake/internal/backend/object"
@@ -41,7 +43,12 @@ func (u *upload) id(n int) string {
 
 // Part implements provider.Upload.
 func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error {
-	_, err := u.b.client.NewBlockBlobClient(u.key).StageBlock(ctx, u.id(n), streaming.NopCloser(body), nil)
+	sum, err := contentMD5(body)
+	if err != nil {
+		return err
+	}
+	o := &blockblob.StageBlockOptions{TransactionalValidation: sum}
+	_, err = u.b.client.NewBlockBlobClient(u.key).StageBlock(ctx, u.id(n), streaming.NopCloser(body), o)
 	return classifyWrite(err, object.Condition{})
 }
 
@@ -62,3 +69,13 @@ func (u *upload) Complete(ctx context.Context, n int) (object.Version, error) {
 
 // Abort implements provider.Upload.
 func (u *upload) Abort(context.Context) error { return nil }
+
+// contentMD5 returns the Content-MD5 of body, which Azure verifies before it stores a blob or a block. It does
+// not move the body's offset.
+func contentMD5(body *io.SectionReader) (blob.TransferValidationTypeMD5, error) {
+	h := md5.New() //nolint:gosec // detects corruption in transit
+	if _, err := io.Copy(h, io.NewSectionReader(body, 0, body.Size())); err != nil {
+		return nil, fsapi.Errorf(fsapi.Invalid, "read the body: %v", err)
+	}
+	return h.Sum(nil), nil
+}
