@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 )
 
 // verifyingBody is a request body that returns an error instead of io.EOF if it does not match its checksum headers.
@@ -77,5 +78,22 @@ func checkDigests(r *http.Request, wholeFile bool) error {
 	if len(d.digests) > 0 {
 		r.Body = d
 	}
+	return nil
+}
+
+// verifySmallBody reads ahead in a body that checkDigests has wrapped, so that one of up to smallPutBytes is
+// verified before any of it is written.
+func verifySmallBody(r *http.Request) error {
+	if _, ok := r.Body.(*verifyingBody); !ok {
+		return nil
+	}
+	head, err := io.ReadAll(io.LimitReader(r.Body, smallPutBytes+1))
+	if err != nil {
+		return httpdoor.Unfinished(err)
+	}
+	r.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(head), r.Body), r.Body}
 	return nil
 }

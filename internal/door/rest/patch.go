@@ -58,6 +58,9 @@ func (d *Door) servePatch(w http.ResponseWriter, r *http.Request, q apiv1.PatchQ
 		return err
 	}
 	defer closeFile(f)
+	if err := verifySmallBody(r); err != nil {
+		return err
+	}
 	if err := p.copyBody(f, into.first); err != nil {
 		return err
 	}

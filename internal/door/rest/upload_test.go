@@ -236,7 +236,21 @@ func TestDigests(t *testing.T) {
 			}
 		}
 	}
+	r.want(200, "PUT", "/v1/files/f", "old")
 	r.want(400, "PATCH", "/v1/files/f", "x", "Content-MD5: AAAAAAAAAAAAAAAAAAAAAA==")
+	r.want(400, "PATCH", "/v1/files/f", strings.Repeat("x", smallPutBytes), "Content-MD5: AAAAAAAAAAAAAAAAAAAAAA==")
+	if got := r.want(200, "GET", "/v1/files/f", ""); got != "old" {
+		t.Errorf("a refused PATCH left %.9q", got)
+	}
+	for _, size := range []int{3, smallPutBytes, smallPutBytes + 1, 2 * smallPutBytes} {
+		body := strings.Repeat("p", size)
+		sum := md5.Sum([]byte(body))
+		r.want(200, "PATCH", "/v1/files/f", body, "Content-MD5: "+base64.StdEncoding.EncodeToString(sum[:]))
+		if got := r.want(200, "GET", "/v1/files/f", ""); got != body {
+			t.Errorf("a PATCH of %d bytes left %d: %.9q", size, len(got), got)
+		}
+		r.want(400, "PATCH", "/v1/files/f", body, "Content-MD5: AAAAAAAAAAAAAAAAAAAAAA==")
+	}
 }
 
 // What would be stored as something else than is meant is refused.
