@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -201,12 +202,25 @@ func (c *Client) Put(ctx context.Context, volume, path string, body io.Reader, u
 }
 
 // Remove removes a file or an empty directory or, if recursive is set, any tree. It goes to the trash if its
-// policy has one. A retrying client retries after a failover, and may then remove a file that another client has
-// created there meanwhile. Batch does not have that race.
+// policy has one. After a failover, a retrying client sends it again only if it never started, so that it cannot
+// remove a file that another client has created there meanwhile.
 func (c *Client) Remove(ctx context.Context, volume, path string, recursive bool) error {
-	resp, err := Send(ctx, c, apiv1.DeleteFile, path, apiv1.DeleteQuery{Volume: volume, Recursive: recursive}, nil, nil)
-	if err != nil {
-		return err
+	route, q := apiv1.DeleteFile, query(apiv1.DeleteQuery{Volume: volume, Recursive: recursive})
+	wasInterrupted := false
+	err := c.exchangeWith(ctx, retryUnlessBegun, func(id string) (*http.Response, error) {
+		header := http.Header{}
+		if id != "" {
+			header.Set(api.CommandHeader, id)
+		}
+		resp, err := c.do(ctx, route.Method, FilePath(route.Root(), path), q, header, nil)
+		if wasInterrupted && errors.Is(err, fsapi.NotExist) { // a leader of an earlier release removes it without a record
+			return nil, errAnswerLost
+		}
+		wasInterrupted = wasInterrupted || interrupted(err)
+		return resp, err
+	}, func(*http.Response) (bool, error) { return false, nil })
+	if errors.Is(err, errAnswerLost) {
+		return nil
 	}
-	return resp.Body.Close()
+	return err
 }

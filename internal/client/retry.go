@@ -20,8 +20,9 @@ import (
 )
 
 // A failover interrupts requests, and leaves open whether they took effect. A retrying client (see EnableRetries)
-// retries an idempotent request. It sends any other POST with a random id in api.CommandHeader, which the leader
-// records before it starts. After an interruption, the client asks the next leader about that id:
+// retries an idempotent request. It sends any other POST, and the DELETE of a file, with a random id in
+// api.CommandHeader, which the leader records before it starts. After an interruption, the client asks the next
+// leader about that id:
 //
 //   - If a response was recorded, the client uses it.
 //   - If the command never started, the id is refused from then on, and the client retries with a new one.
@@ -35,7 +36,7 @@ var ErrNoAnswer = errors.New("closed the connection without an answer")
 // ErrUnknownOutcome is wrapped by the error of an interrupted change that cannot be retried safely.
 var ErrUnknownOutcome = errors.New("the command may or may not have been carried out")
 
-// errAnswerLost is the error of an interrupted change whose answer was too long to be recorded.
+// errAnswerLost is the error of an interrupted change whose answer was empty, or too long to be recorded.
 var errAnswerLost = fsapi.Errorf(fsapi.IO, "the command was carried out, but its answer was lost when the leader changed")
 
 // isDisconnect reports whether an error of net/http means that the connection was lost.
@@ -119,14 +120,35 @@ func unknownOutcome(err error) error {
 // exchange sends a request and passes the response to read. A retrying client may retry both. read reports
 // whether it made progress, which resets the count of retries.
 func (c *Client) exchange(ctx context.Context, method, path string, req any, read func(*http.Response) (progress bool, err error)) error {
-	repeatable := idempotent(method, path)
-	recorded := c.retries && !repeatable && method == http.MethodPost
+	mode := retryNever
+	if idempotent(method, path) {
+		mode = retryAlways
+	} else if method == http.MethodPost {
+		mode = retryUnlessBegun
+	}
+	return c.exchangeWith(ctx, mode, func(id string) (*http.Response, error) { return c.send(ctx, method, path, id, req) }, read)
+}
+
+// retryMode selects when an interrupted request is sent again.
+type retryMode int
+
+const (
+	retryNever retryMode = iota
+	retryAlways
+	retryUnlessBegun // according to the leader's record of its id
+)
+
+// exchangeWith implements exchange. send makes one attempt, with id as its api.CommandHeader unless that is empty.
+func (c *Client) exchangeWith(ctx context.Context, mode retryMode, send func(id string) (*http.Response, error),
+	read func(*http.Response) (progress bool, err error),
+) error {
+	recorded := c.retries && mode == retryUnlessBegun
 	for a := newRetrier(); ; {
 		id, sent := "", time.Now()
 		if recorded {
 			id = rand.Text()
 		}
-		resp, err := c.send(ctx, method, path, id, req)
+		resp, err := send(id)
 		if err == nil {
 			var progress bool
 			if progress, err = read(resp); progress {
@@ -142,7 +164,7 @@ func (c *Client) exchange(ctx context.Context, method, path string, req any, rea
 			continue
 		case !c.retries || !interrupted(err):
 			return err
-		case !repeatable && !recorded:
+		case mode != retryAlways && !recorded:
 			return unknownOutcome(err)
 		case recorded:
 			o, oerr := Invoke(ctx, c, apiv1.CommandOutcome, api.CommandOutcomeReq{Command: id})

@@ -107,3 +107,36 @@ func TestOnlyTheMountedStoreRefuses(t *testing.T) {
 		}
 	}
 }
+
+// A second DELETE could remove a file that another client has created since the first.
+func TestInterruptedRemove(t *testing.T) {
+	for name, c := range map[string]struct {
+		outcome api.CommandOutcome
+		sent    int32
+		err     error
+	}{
+		"not begun": {api.CommandOutcome{Covers: time.Hour}, 2, nil},
+		"done":      {api.CommandOutcome{Begun: true, Status: http.StatusNoContent}, 1, nil},
+		"begun":     {api.CommandOutcome{Begun: true, Covers: time.Hour}, 1, ErrUnknownOutcome},
+	} {
+		var sent atomic.Int32
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.Method != http.MethodDelete:
+				_ = json.NewEncoder(w).Encode(c.outcome)
+			case r.Header.Get(api.CommandHeader) == "":
+				t.Errorf("%s: the DELETE has no id", name)
+			case sent.Add(1) == 1:
+				panic(http.ErrAbortHandler)
+			default:
+				w.WriteHeader(http.StatusNoContent)
+			}
+		}))
+		client := Dial(server.URL, "", "")
+		client.EnableRetries()
+		if err := client.Remove(t.Context(), "", "/f", false); !errors.Is(err, c.err) || sent.Load() != c.sent {
+			t.Errorf("%s: sent %d times: %v", name, sent.Load(), err)
+		}
+		server.Close()
+	}
+}

@@ -216,7 +216,12 @@ func TestCommandsOutlastLeaders(t *testing.T) {
 	short, long, late := rand.Text(), rand.Text(), rand.Text()
 	answer := command(short, "/v1/admin/tokens", `{"name":"once","role":"read"}`)
 	command(long, "/v1/batch", `{"ops":[`+strings.Repeat(`{"op":"put","path":"/again"},`, 50)+`{"op":"mkdir","path":"/once"}]}`)
+	removal := rand.Text()
+	post("/v1/files/again", "-X", "DELETE", "-H", api.CommandHeader+": "+removal)
 	all[2].moveLeader()
+	if o := outcome(removal); o.Status != 204 {
+		t.Errorf("a DELETE: %+v", o)
+	}
 	if o := outcome(short); o.Status != 200 || o.Body != answer {
 		t.Errorf("%+v; want %s", o, answer)
 	}

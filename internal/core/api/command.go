@@ -2,7 +2,7 @@ package api
 
 import "time"
 
-// CommandHeader carries a secret, random id of a POST. The leader of a cluster records under it that the command has
+// CommandHeader carries a secret, random id of a POST or DELETE. The leader of a cluster records under it that the command has
 // begun, and its answer, for CommandOutcome. An error with this Field says that nothing was recorded and nothing done.
 const CommandHeader = "Strake-Command"
 

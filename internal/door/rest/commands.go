@@ -14,7 +14,7 @@ import (
 
 // BeginCommand records the start of a request with an api.CommandHeader, so that the next leader can tell the
 // client its outcome after a failover. The door calls finish once, with the response. status is 0 if the outcome
-// is unknown, and body is empty if a successful response is too long to record.
+// is unknown, and body is empty if a successful response has none or is too long to record.
 type BeginCommand func(ctx context.Context, id string) (finish func(status int, body []byte), err error)
 
 // maxRecordedResponse bounds the recorded response of a command, in bytes.
@@ -29,7 +29,8 @@ const commandGrace = time.Second
 // serveCommand calls serve. If the request has an api.CommandHeader, it records its start and its response.
 func (d *Door) serveCommand(w http.ResponseWriter, r *http.Request, e *Endpoint, serve http.HandlerFunc) {
 	id := r.Header.Get(api.CommandHeader)
-	if id == "" || d.o.BeginCommand == nil || r.Method != http.MethodPost || e.Role == RoleNone {
+	recordable := r.Method == http.MethodPost || r.Method == http.MethodDelete
+	if id == "" || d.o.BeginCommand == nil || !recordable || e.Role == RoleNone {
 		serve(w, r)
 		return
 	}
@@ -64,7 +65,7 @@ func (d *Door) serveCommand(w http.ResponseWriter, r *http.Request, e *Endpoint,
 	switch {
 	case completed && len(resp.body) > 0 && len(resp.body) <= maxRecordedResponse:
 		knownStatus = resp.status
-	case succeeded && len(resp.body) > maxRecordedResponse:
+	case succeeded && len(resp.body) > maxRecordedResponse, resp.status == http.StatusNoContent:
 		knownStatus, resp.body = resp.status, nil
 	}
 }
