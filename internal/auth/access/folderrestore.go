@@ -81,7 +81,8 @@ type FolderRestored struct {
 	// retention. For Denied paths the principal lacks a right, the file type is not restored, or the file was
 	// written during the restore.
 	Retained, Denied []string
-	Undo             string // the name of the snapshot from TakeUndo; empty: nothing was changed
+	Written          []string // the paths in Denied that were written during the restore
+	Undo             string   // the name of the snapshot from TakeUndo; empty: nothing was changed
 }
 
 const maxSkipped = 100
@@ -207,6 +208,9 @@ func (r *folderRestore) skip(e *folderEntry, err error) error {
 	}
 	if path := r.top + e.rel; len(*list) < maxSkipped && !slices.Contains(*list, path) {
 		*list = append(*list, path)
+		if errors.Is(err, errWritten) {
+			r.done.Written = append(r.done.Written, path)
+		}
 	}
 	return nil
 }
@@ -257,7 +261,7 @@ func (r *folderRestore) mayDiscard(e *folderEntry, action string) error {
 	}
 	saved, err := r.v.fs.Getattr(r.ctx, inSnapshot(&r.undo, e.live.Ino))
 	if unlessMissing(err) == nil && (err != nil || saved.Type == fsapi.TypeRegular && !saved.HasContent(e.live.ContentStamp())) {
-		return r.errWritten(e)
+		return errWritten
 	}
 	return err
 }
@@ -426,14 +430,12 @@ func (r *folderRestore) put(e *folderEntry) error {
 func (r *folderRestore) checkUnchanged(e *folderEntry) error {
 	now, err := r.v.fs.Lookup(r.ctx, fsapi.Root, e.dir, e.name)
 	if err == nil && !sameContent(&e.live, &now) {
-		return r.errWritten(e)
+		return errWritten
 	}
 	return unlessMissing(err)
 }
 
-func (r *folderRestore) errWritten(e *folderEntry) error {
-	return fsapi.Errorf(fsapi.NotPermitted, "%s was written during the restore", r.top+e.rel)
-}
+var errWritten = fsapi.Errorf(fsapi.NotPermitted, "the file was written during the restore")
 
 func (r *folderRestore) build(d *decision, e *folderEntry, temp string) error {
 	fs, c := r.v.fs, d.cred(r.c)

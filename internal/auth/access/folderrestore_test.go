@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -58,10 +59,37 @@ func TestFolderRestoreKeepsConcurrentWrite(t *testing.T) {
 		},
 	})
 	r.ok(err)
-	if done.Changed != 1 || !slices.Equal(done.Denied, []string{"/b/busy"}) {
+	if done.Changed != 1 || !slices.Equal(done.Denied, []string{"/b/busy"}) || !slices.Equal(done.Written, done.Denied) {
 		t.Errorf("got %+v, want idle restored and busy skipped", done)
 	}
 	if busy, idle := stat("/b/busy").Size, stat("/b/idle").Size; busy != int64(len(newest)) || idle != 0 {
 		t.Errorf("busy has %d bytes and idle %d, want %d and 0", busy, idle, len(newest))
+	}
+}
+
+// Tag editors and encrypted containers change a file's content, and keep its size and mtime.
+func TestVersionsWithEqualSizeAndMtime(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	fs := stack.Start(t, stack.Options{Engine: stack.Mem}).Local
+	a, f, err := fs.Create(ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o644}, vfs.OpenWrite)
+	r.ok(err)
+	var snapshots []vfs.Snapshot
+	for _, text := range []string{"one", "two", "now"} {
+		_, err = f.WriteAt(ctx, []byte(text), 0)
+		r.ok(err)
+		_, err = fs.Setattr(ctx, fsapi.Root, a.Ino, vfs.SetAttr{Mtime: new(time.Unix(1e9, 0))})
+		r.ok(err)
+		for _, name := range []string{text + "-duplicate", text} {
+			s, err := fs.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: name})
+			r.ok(err)
+			snapshots = append(snapshots, s)
+		}
+	}
+	r.ok(f.Close())
+	reader := &access.Principal{Credential: access.Fixed(access.Grant{Role: access.RoleRead})}
+	list, err := access.Alone(reader, fs, "main").Versions(ctx, fsapi.Root, "/f", snapshots)
+	r.ok(err)
+	if len(list) != 2 || list[0].Snapshot != "two" || list[1].Snapshot != "one" {
+		t.Errorf("got %+v, want the versions two and one", list)
 	}
 }

@@ -69,7 +69,7 @@ func recentSnapshots(snapshots []vfs.Snapshot) (list []vfs.Snapshot) {
 // requires s3:GetObjectVersion. snapshots are the volume's, oldest first.
 //
 // In snapshots it follows renames of the file and of its ancestors, but no symbolic links. A version with the
-// size and mtime of the live file or of another version is omitted.
+// size, mtime and fsapi.ContentVersion of the live file or of another version is omitted.
 func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapshots []vfs.Snapshot) ([]Version, error) {
 	d, path, err := v.beginVersions(ctx, path)
 	if err != nil {
@@ -82,10 +82,14 @@ func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapsho
 	for _, s := range recentSnapshots(snapshots) {
 		ids = append(ids, snapshotID+s.Name)
 	}
-	type content struct{ size, mtime int64 }
+	type content struct {
+		size, mtime int64
+		version     fsapi.ContentVersion // a program can change the content and set the mtime back
+	}
+	contentOf := func(a *fsapi.Attr) content { return content{a.Size, a.Mtime.UnixNano(), a.ContentVersion()} }
 	seen := map[content]bool{}
 	if _, a, err := d.resolve(d.cred(c), path); err == nil {
-		seen[content{a.Size, a.Mtime.UnixNano()}] = true
+		seen[contentOf(&a)] = true
 	}
 	var found, list []Version
 	for _, id := range ids {
@@ -101,7 +105,7 @@ func (v *View) Versions(ctx context.Context, c *fsapi.Cred, path string, snapsho
 		return nil, err
 	}
 	for _, one := range append(found, moved...) {
-		if key := (content{one.Attr.Size, one.Attr.Mtime.UnixNano()}); !seen[key] {
+		if key := contentOf(&one.Attr); !seen[key] {
 			list, seen[key] = append(list, one), true
 		}
 	}

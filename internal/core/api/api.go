@@ -801,7 +801,8 @@ type CopyEvent struct {
 	Skipped      []string `json:"kept,omitempty"`        // left unchanged because of retention
 	UndoSnapshot string   `json:"before,omitempty"`      // snapshot of the state before the restore
 	WasMissing   bool     `json:"was_missing,omitempty"` // UndoSnapshot lacks the path: the undo needs RemoveMissing
-	Denied       []string `json:"denied,omitempty"`      // left unchanged for lack of a right
+	Denied       []string `json:"denied,omitempty"`      // left unchanged for lack of a right, or listed in Written
+	Written      []string `json:"written,omitempty"`     // the paths in Denied that were written during the restore
 	End          bool     `json:"end,omitempty"`
 	Error        string   `json:"error,omitempty"`
 	Code         int      `json:"code,omitempty"` // of Error, as in the type Error

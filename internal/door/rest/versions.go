@@ -135,5 +135,6 @@ func (d *Door) restoreFolder(ctx context.Context, req api.FileVersionReq, emit f
 	}
 	last := event(&done)
 	last.Skipped, last.Denied, last.End = done.Retained, done.Denied, true
+	last.Written = done.Written
 	return emit(last)
 }

@@ -122,9 +122,12 @@ async function restoreFolder(here, path, states) {
   })
   if (!end) return undo !== undefined
   const left = [...(end.denied || []), ...(end.kept || [])]
-  const unchanged = left.length
-    ? ` You cannot restore or remove these, so they are unchanged: ${left.slice(0, 10).join(', ')}${left.length > 10 ? ', and more' : ''}.`
-    : ''
+  const written = end.written || []
+  const refused = left.filter(p => !written.includes(p))
+  const explain = (why, paths) => (paths.length ? ` ${why}: ${paths.slice(0, 10).join(', ')}${paths.length > 10 ? ', and more' : ''}.` : '')
+  const unchanged =
+    explain('You cannot restore or remove these, so they are unchanged', refused) +
+    explain('These were saved during the restore, so they keep their new content', written)
   if (!undo) {
     toast('Nothing was changed.' + unchanged, left.length > 0)
     return false
