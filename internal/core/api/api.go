@@ -2,6 +2,10 @@
 //
 // It owns: the JSON shapes, which are stable within /v1. So are the type names, which are the schema names of the
 // OpenAPI document. It must not know how any request is executed.
+//
+// Sizes are in bytes unless a field says otherwise. A doc tag describes its field in the OpenAPI document. A "door"
+// is a protocol frontend, and a "member" is a user who is not an administrator. A cluster may spread its volumes
+// over several metadata groups: group 0 is the "first" one, and the others are "further" groups.
 package api
 
 import (
@@ -22,8 +26,8 @@ type MetaBackup struct {
 // MetaBackedUp describes a finished backup, as verified by reading it back.
 type MetaBackedUp struct {
 	Location string    `json:"place"`
-	AsOf     time.Time `json:"as_of"` // of the newest change in it
-	Seq      uint64    `json:"seq"`   // its batch
+	AsOf     time.Time `json:"as_of"` // time of the newest change in the backup
+	Seq      uint64    `json:"seq"`   // sequence number of that change's metadata batch
 	// Groups lists the further metadata groups. The leader of each wrote a backup below Location.
 	Groups []uint32 `json:"groups,omitempty"`
 }
@@ -168,12 +172,13 @@ type Drive struct {
 	Disks []DiskHealth `json:"disks,omitempty"`
 }
 
-// DiskHealth is what SMART last said of a disk.
+// DiskHealth is the result of a disk's last SMART check.
 type DiskHealth struct {
 	Device string `json:"device"` // on the drive's machine, such as /dev/sda
 	Model  string `json:"model,omitempty"`
 	Serial string `json:"serial,omitempty"`
-	// Condition is good, degraded, failing, unchecked (not yet, as while it sleeps) or unwatched (it cannot be asked).
+	// Condition is good, degraded, failing, unchecked (not queried yet, for example because the disk is spun down) or
+	// unwatched (it cannot be queried).
 	Condition string    `json:"condition"`
 	Detail    string    `json:"detail,omitempty"` // why it is not good
 	Checked   time.Time `json:"checked,omitzero"` // when the disk last answered
@@ -199,7 +204,7 @@ type DriveAdd struct {
 	Tier         string `json:"tier,omitempty"`
 	Domain       string `json:"domain,omitempty"`
 	ReserveBytes int64  `json:"reserve,omitempty" unit:"bytes"`
-	// Keys of a bucket are tested, and stored. Without them the server looks in its environment.
+	// Keys are a bucket's credentials, which the server tests and stores. By default it uses those of its environment.
 	Keys *BucketKeys `json:"keys,omitempty"`
 	// TakeOver claims a location that belongs to another store, or to a copy of this one.
 	TakeOver bool `json:"take_over,omitempty"`
@@ -258,7 +263,7 @@ type DriveSet struct {
 	Path   *string `json:"path,omitempty"` // new location, as after a disk was mounted elsewhere
 	State  *string `json:"state,omitempty"`
 	DriveSettings
-	// Keys of a bucket are tested, and replace the stored ones. Empty keys remove those.
+	// Keys are tested, and replace the bucket's stored credentials. Empty keys delete the stored ones.
 	Keys *BucketKeys `json:"keys,omitempty"`
 	// TakeOver reclaims the location from another store, or from a copy of this one.
 	TakeOver bool `json:"take_over,omitempty"`
@@ -313,7 +318,8 @@ type Quota struct {
 	Inodes     int64  `json:"inodes"`
 	UsedBytes  int64  `json:"used_bytes"`
 	UsedInodes int64  `json:"used_inodes"`
-	// Uncounted says that the two zeros above mean nothing: use is counted only under a quota and at the root. See Du.
+	// Uncounted means that UsedBytes and UsedInodes are unknown: usage is tracked only under a quota and at the root.
+	// See Du.
 	Uncounted bool `json:"uncounted,omitempty"`
 }
 
@@ -380,9 +386,8 @@ type Rekeying struct {
 	BlockedBy string `json:"needed,omitempty"` // why old key versions were still needed at the last check
 }
 
-// KeyWrap adds a key that opens the keyring: password, file, or the name of a
-// KMS in the configuration. Password is for the first only; empty: the
-// configured or generated one.
+// KeyWrap adds a key that opens the keyring. Name is "password", "file", or the name of a configured KMS. Password
+// applies only to "password", and defaults to the configured or generated one.
 type KeyWrap struct {
 	Name     string `json:"name"`
 	Password string `json:"password,omitempty"`
@@ -443,7 +448,7 @@ type EvictReport struct {
 	Evictable bool `json:"evictable,omitempty"`
 }
 
-// Warmup is POST /v1/admin/warmup. Tier "": the hottest that the policy names.
+// Warmup is POST /v1/admin/warmup. Tier defaults to the hottest one in the storage policy.
 type Warmup struct {
 	Volume string `json:"volume,omitempty"`
 	Path   string `json:"path"`
@@ -561,7 +566,7 @@ type Pending struct {
 	Missing     []string  `json:"owed"` // copies to be written
 	Surplus     []string  `json:"surplus,omitempty"`
 	Since       time.Time `json:"since"`
-	Attempts    int       `json:"attempts"` // that failed
+	Attempts    int       `json:"attempts"` // failed attempts so far
 	NextAttempt time.Time `json:"next"`
 	Error       string    `json:"error,omitempty"` // of the last attempt
 	BlockedBy   string    `json:"waits,omitempty"` // current reason for waiting
@@ -592,7 +597,7 @@ type DriveTrouble struct {
 	Name      string     `json:"name"`
 	Tier      string     `json:"tier"`
 	State     string     `json:"state"`           // as in Drive
-	Since     *time.Time `json:"since,omitempty"` // of a state that was observed
+	Since     *time.Time `json:"since,omitempty"` // when an observed state began
 	Error     string     `json:"error,omitempty"` // the last one
 	NextProbe *time.Time `json:"next,omitempty"`  // nil if an administrator set the state
 }
@@ -601,9 +606,9 @@ type DriveTrouble struct {
 type Backlog struct {
 	Segments int64      `json:"segments"`
 	Bytes    int64      `json:"bytes"`
-	Failing  int64      `json:"failing"` // whose last attempt failed
+	Failing  int64      `json:"failing"` // segments whose last attempt failed
 	Oldest   *time.Time `json:"oldest,omitempty"`
-	Error    string     `json:"error,omitempty"` // of one that is failing
+	Error    string     `json:"error,omitempty"` // the error of one such segment
 	// Paths counts, up to 10,000, the files and directories whose storage policy changed and whose data is not in
 	// Segments yet. PathError explains why one of them is blocked.
 	Paths     int64  `json:"paths,omitempty"`
@@ -777,8 +782,8 @@ type SnapshotRestore struct {
 	Name   string `json:"name"`
 	Path   string `json:"path,omitempty"`
 	To     string `json:"to,omitempty"`
-	// RemoveMissing removes Path if the snapshot lacks it, with the directories above it that the snapshot lacks and that
-	// are empty then.
+	// RemoveMissing removes Path if it is not in the snapshot. It also removes the ancestors that this leaves empty,
+	// unless they are in the snapshot.
 	RemoveMissing bool `json:"remove_missing,omitempty"`
 }
 
@@ -820,7 +825,7 @@ type Schedule struct {
 	Daily   int    `json:"daily"`
 	Weekly  int    `json:"weekly"`
 	Monthly int    `json:"monthly"`
-	// Protected says that only a command on the server itself deletes its snapshots, or keeps fewer of them.
+	// Protected means that only a command on the server's machine may delete these snapshots or lower their number.
 	Protected bool `json:"protected,omitempty"`
 	// GivesWay says that its older snapshots are deleted early when space runs short.
 	GivesWay bool `json:"gives_way,omitempty"`
