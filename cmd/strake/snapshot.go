@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -198,7 +199,11 @@ func followCopy[Req any](g *globals, run func(context.Context, Req, func(api.Cop
 		inert.Fprintf(g.out.w, "under retention, left unchanged: %s\n", p)
 	}
 	for _, p := range last.Denied {
-		inert.Fprintf(g.out.w, "not allowed, left unchanged: %s\n", p)
+		why := "not allowed"
+		if slices.Contains(last.Written, p) {
+			why = "written during the restore"
+		}
+		inert.Fprintf(g.out.w, "%s, left unchanged: %s\n", why, p)
 	}
 	return nil
 }
