@@ -13,7 +13,6 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -172,7 +171,10 @@ func writeNew(path string, write func(io.Writer) error) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
-	_ = osfs.OS{}.SyncDir(filepath.Dir(path)) // Windows and some network file systems cannot
+	if dir, err := os.Open(filepath.Dir(path)); err == nil {
+		defer dir.Close()
+		_ = dir.Sync() // Windows and some network file systems cannot sync a directory
+	}
 	return nil
 }
 
