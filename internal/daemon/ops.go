@@ -65,6 +65,8 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	return nil
 }
 
+// newRecorder creates the recorder of the metrics history, and the uplink through which a further metadata group
+// sends its events to group 0.
 func (s *stack) newRecorder() {
 	st := s.store
 	s.uplink = health.NewUplink(&st.Node)
@@ -74,7 +76,8 @@ func (s *stack) newRecorder() {
 	})
 }
 
-// startOps shares revocations and registers the metrics. The stack's loops must be running.
+// startOps makes revocations of credentials reach read-only followers, and registers the metrics. The stack's
+// loops must be running.
 func (s *server) startOps() {
 	st := s.store
 	var bucket kv.Engine

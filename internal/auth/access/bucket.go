@@ -228,7 +228,7 @@ func (c *Checker) bucketIn(ctx context.Context, in, name string) (*Bucket, error
 	}
 	// All volume roots have the same inode number, so the birth time is needed to detect a recreated volume.
 	current := known != nil && b.Root.Ino == root.Ino && b.Root.Change == root.Change && b.Root.Btime.Equal(root.Btime)
-	b.Name, b.Volume, b.FS, b.Root, b.checker = name, volume, c.masked(fs), root, c
+	b.Name, b.Volume, b.FS, b.Root, b.checker = name, volume, c.withUmask(fs), root, c
 	b.folders = &locator{ctx: ctx, checker: c, fs: fs, volume: volume}
 	if current {
 		return &b, nil

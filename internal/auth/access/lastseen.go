@@ -30,7 +30,7 @@ func (c *Checker) LastSeen(ctx context.Context, name string) *Bucket {
 		return nil
 	}
 	b := *known
-	b.FS, b.folders = c.masked(fs), &locator{ctx: ctx, checker: c, fs: fs, volume: volume}
+	b.FS, b.folders = c.withUmask(fs), &locator{ctx: ctx, checker: c, fs: fs, volume: volume}
 	return &b
 }
 

@@ -21,8 +21,8 @@ func (c *Checker) FileMode() uint32 { return 0o666 &^ c.umask }
 // DirMode returns the mode of a new directory for which the client specifies none.
 func (c *Checker) DirMode() uint32 { return 0o777 &^ c.umask }
 
-// masked wraps fs so that its batches default to FileMode and DirMode.
-func (c *Checker) masked(fs vfs.FS) vfs.FS {
+// withUmask wraps fs so that its batches default to FileMode and DirMode.
+func (c *Checker) withUmask(fs vfs.FS) vfs.FS {
 	if c.umask == defaultUmask {
 		return fs
 	}

@@ -49,13 +49,13 @@ func (c *Checker) Open(who *Principal, volume string) (*View, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.fs, v.volume = c.masked(fs), resolved
+	v.fs, v.volume = c.withUmask(fs), resolved
 	return v, nil
 }
 
 // View is like Open, for a volume that the caller has already looked up. volume is its resolved name.
 func (c *Checker) View(who *Principal, fs vfs.FS, volume string) *View {
-	return &View{checker: c, who: who, fs: c.masked(fs), volume: volume}
+	return &View{checker: c, who: who, fs: c.withUmask(fs), volume: volume}
 }
 
 // Volume returns the resolved name of the volume.

@@ -41,13 +41,14 @@ func ledgerKey(b []byte, vol fsapi.VolumeID, kind byte, id uint64) []byte {
 // ledgerState describes a volume's ledger. It changes only under the exclusive volume lock.
 type ledgerState struct {
 	countedBelow   fsapi.Ino // the counters cover the inodes below it; 0: they are invalid
-	hasOwnerQuotas bool      // a user or group has a quota, so all are counted
+	hasOwnerQuotas bool      // some user or group has a quota, so the usage of every owner is counted
 }
 
 const allCounted = fsapi.Ino(math.MaxUint64) // wraps to 0 in markCounted
 
-// readLedger reads the ledger's state. It treats the counters as invalid if an older release has changed the volume:
-// every process reserves numbers before its first change, and only putReserved advances the seal with them.
+// readLedger reads the ledger's state. It treats the counters as invalid if an older release has changed the
+// volume. The seal detects that: every process reserves a block of inode numbers before its first change, and an
+// older release does so without copying the new limit into the seal, as putReserved does.
 func readLedger(r kv.Reader, vol fsapi.VolumeID) (l ledgerState, err error) {
 	if l.hasOwnerQuotas, err = hasOwnerQuotas(r, vol); err != nil {
 		return l, err
@@ -90,6 +91,7 @@ func setCounter(w kv.Tx, key []byte, n int64) {
 	}
 }
 
+// readLedgerState returns the cached state in a write transaction, and reads it in a read-only one.
 func (a *accountant) readLedgerState() (ledgerState, error) {
 	if a.w != nil {
 		return a.volume.ledger, nil
@@ -191,6 +193,7 @@ func (a *accountant) accountInode(in *Inode, now accountedState) {
 	}
 }
 
+// applyLedgerChange subtracts an inode's old state from the counters, and adds its new one.
 func (a *accountant) applyLedgerChange(in *Inode, was, now accountedState) error {
 	samePlace := was.exists == now.exists && was.linked == now.linked && was.dir == now.dir
 	if !a.volume.ledger.hasOwnerQuotas && samePlace && fsapi.FreeAttrBytes(was.used) == fsapi.FreeAttrBytes(now.used) {

@@ -1,8 +1,8 @@
 // Package metascrub finds damage in the metadata and in its copies on drives, and repairs
 // each from the other. With them it checks the small objects that open a store.
 //
-// It owns: when the metadata is verified, and when a repair is tried again. It must not know
-// what keys mean, nor how an engine replaces its files. It starts no goroutine.
+// It decides when the metadata is verified and when a repair is retried. It must not know what keys mean, or how
+// an engine replaces its files. It starts no goroutine.
 package metascrub
 
 import (
@@ -21,16 +21,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Options of New. All fields are required.
+// Options configure New. All fields are required.
 type Options struct {
 	Engine kv.Engine
-	// Drives are the drives and backup places that hold copies and answer now.
+	// Drives returns the reachable drives and backup locations that hold copies of the metadata.
 	Drives func() []drive.Drive
 	// Key is the store key.
 	Key []byte
-	// ValidKeyring reports whether a copy of the keyring is whole.
+	// ValidKeyring reports whether a copy of the keyring is intact.
 	ValidKeyring func([]byte) bool
-	// Shipped is how far the copies were written.
+	// Shipped returns how much of the metadata log has been copied to each drive.
 	Shipped func() checkpoint.Status
 	// Flush brings the copies up to date.
 	Flush func(context.Context) error
@@ -38,7 +38,7 @@ type Options struct {
 	Rewrite func(ctx context.Context, why string) error
 	// Checks cover the small objects that are needed to find and open the store. May be empty.
 	Checks []Check
-	// Repaired is told of damage that is gone: in the copy on a drive, or with "" in the engine.
+	// Repaired is called after a repair with the name of the drive, or with "" for the engine.
 	Repaired func(drive string)
 	Clock    clock.Clock
 	Log      *slog.Logger
@@ -54,7 +54,7 @@ type Scrubber struct {
 // New makes a Scrubber. It does no I/O.
 func New(o Options) *Scrubber { return &Scrubber{o: o} }
 
-// Pauses of Run. After a repair that failed the pause doubles: each attempt reads all metadata.
+// Run polls every pollInterval. Each failed repair doubles the pause, because an attempt reads all metadata.
 const (
 	pollInterval = time.Second
 	maxRetry     = 10 * time.Minute
@@ -74,7 +74,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 	}
 }
 
-// Failure is why the last repair of the engine failed; nil: none did, or a later one worked.
+// Failure returns the error of the last repair of the engine, or nil if the engine has been found intact since.
 func (s *Scrubber) Failure() error {
 	if err := s.failure.Load(); err != nil {
 		return *err
@@ -82,13 +82,13 @@ func (s *Scrubber) Failure() error {
 	return nil
 }
 
-// Scope says how far a Scrub goes.
+// Scope selects what Scrub reads and repairs.
 type Scope struct {
 	// Deep reads large objects too. Otherwise only their presence and size are checked.
 	Deep bool
 	// Repair lets the Checks repair. With Deep, the engine is verified and repaired too.
 	Repair bool
-	// KeepCopies leaves damaged copies of the metadata as they are, for when the engine's is in doubt.
+	// KeepCopies prevents the rewriting of damaged copies. Set it if the engine's own content may be wrong.
 	KeepCopies bool
 	// Wake includes the drives that spin down.
 	Wake bool
@@ -103,12 +103,13 @@ type Finding struct {
 	Repaired bool
 }
 
-// Check verifies small objects. Its error is for those that it could not read, since an outage is not damage (D28).
+// Check verifies small objects. It returns an error, not a Finding, for an object that it could not read, since an
+// outage is not damage (D28).
 type Check func(context.Context, Scope) ([]Finding, error)
 
-// Scrub verifies the engine, the small objects and the copy on each drive that answers, and returns the damage that it found
-// outside the engine. The error is of an engine that is damaged or cannot be read, or of a failed repair of a copy.
-// Otherwise it has fsapi.CodeOutage if an object or a copy could not be read.
+// Scrub verifies the engine, the small objects and the copy on each reachable drive, and returns the damage that
+// it found outside the engine. It fails if the engine stays damaged or unreadable, or if a copy cannot be
+// repaired. Otherwise it returns fsapi.CodeOutage if an object or a copy could not be read.
 func (s *Scrubber) Scrub(ctx context.Context, sc Scope) (found []Finding, err error) {
 	var unchecked []error
 	for _, check := range s.o.Checks {
@@ -129,6 +130,8 @@ func (s *Scrubber) Scrub(ctx context.Context, sc Scope) (found []Finding, err er
 	return found, err
 }
 
+// scrubCopies verifies the copies on the drives, and appends read errors to unchecked. It rewrites damaged copies
+// only from an engine that it has just verified.
 func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope, unchecked *[]error) (found []Finding, err error) {
 	var damaged []drive.Drive
 	shipped := s.o.Shipped()
@@ -144,13 +147,13 @@ func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope, unchecked *[]error
 		}
 	}
 	rewrite := len(damaged) > 0 && !sc.KeepCopies
-	if rewrite || sc.Deep && sc.Repair { // a damaged engine needs the copies that a rewrite ends
+	if rewrite || sc.Deep && sc.Repair { // first, because a rewrite replaces the copies that could repair the engine
 		err = s.scrubEngine(ctx)
 	}
 	if err != nil || !rewrite {
 		return found, cmp.Or(err, ctx.Err())
 	}
-	// An error of another drive does not matter here, so each is checked again.
+	// Rewrite may fail because of an unrelated drive, so each damaged drive is judged by verifying it again.
 	failure := s.o.Rewrite(ctx, "a copy is damaged")
 	for i, d := range damaged {
 		bad := s.verify(ctx, d, sc.Deep)
@@ -184,7 +187,7 @@ func (s *Scrubber) scrubEngine(ctx context.Context) error {
 		return damage
 	}
 	err := Repair(ctx, s.o.Engine, s.o.Drives(), s.o.Key)
-	if errors.Is(err, fsapi.Stale) { // only the shipper may still have the batches after the copies
+	if errors.Is(err, fsapi.Stale) { // the copies lag, but the shipper may still have the missing batches
 		flushing, cancel := context.WithTimeout(ctx, flushTimeout)
 		_ = s.o.Flush(flushing) // one current drive is enough
 		cancel()
@@ -202,8 +205,8 @@ func (s *Scrubber) scrubEngine(ctx context.Context) error {
 	return nil
 }
 
-// Repair replaces the files of an engine from the copies on drives, if that loses no batch.
-// Errors as kv.Engine.Repair and checkpoint.Restore.
+// Repair rebuilds an engine's files from the copies on drives, provided that no batch is lost. It returns the
+// errors of kv.Engine.Repair and checkpoint.Restore.
 func Repair(ctx context.Context, e kv.Engine, drives []drive.Drive, storeKey []byte) error {
 	return e.Repair(ctx, func(ctx context.Context, apply func(kv.Batch) error) error {
 		_, err := checkpoint.Restore(ctx, drives, storeKey, apply)
@@ -211,8 +214,7 @@ func Repair(ctx context.Context, e kv.Engine, drives []drive.Drive, storeKey []b
 	})
 }
 
-// When Periodically scrubs: soon after the start, since a machine may never run for a whole
-// interval.
+// Periodically first scrubs soon after the start, since a machine may never run for a whole interval.
 const (
 	firstScrub    = 10 * time.Minute
 	scrubInterval = 24 * time.Hour

@@ -25,7 +25,7 @@ const maxFileSize = 64 << 20
 type List struct {
 	rules []rule
 
-	// Warn, if set, is called by AddFrom for each line that is valid but probably a slip. Lines count from 1.
+	// Warn, if set, is called by AddFrom for each line that is valid but probably a mistake. Lines count from 1.
 	Warn func(line int, text string)
 }
 

@@ -1,7 +1,9 @@
-// Package mountpoint looks after the directory at which a connected computer mounts its server, so that the mount
-// hides no file.
+// Package mountpoint manages the directory at which 'strake connect' mounts a server, so that the mount never
+// hides a local file.
 //
-// It owns: the mode of that directory, which refuses files while nothing is mounted, and the files that get there all
-// the same, as root's do. Those strays are moved to a directory beside it, where they are seen, and from there to the
-// server. It must not know how a volume is mounted. It builds on Linux and macOS.
+// The directory is read-only while nothing is mounted. Files that are saved there anyway, for example by root, are
+// called strays. They are moved to a visible directory next to the mount point, and uploaded from there. A stray
+// is deleted locally only after the server has it.
+//
+// The package must not know how a volume is mounted. It builds on Linux and macOS.
 package mountpoint

@@ -13,9 +13,9 @@ import (
 func inUse(name string, fi fs.FileInfo) bool {
 	f, err := os.Open(name)
 	if err != nil {
-		return false // nor can it be sent
+		return false // the upload will fail, too
 	}
-	defer f.Close() // which ends the lease
+	defer f.Close() // releases the lease
 	_, err = unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK)
 	return errors.Is(err, unix.EAGAIN) || err != nil && recent(fi)
 }

@@ -18,14 +18,15 @@ import (
 	"github.com/strakefs/strake/internal/door/localmount"
 )
 
-// Point is an open mount point. It reaches the directory itself, also beneath a mount. Not safe for concurrent use.
+// Point is an open mount point. Its descriptor refers to the underlying directory even while a mount covers it.
+// Not safe for concurrent use.
 type Point struct {
 	path string
 	dir  *os.File
 }
 
-// Open makes the directory if it is missing, and unmounts what a dead process left there. fsapi.Busy: something is
-// mounted there.
+// Open opens a mount point. It creates a missing directory, and removes a stale mount of a dead process. It
+// returns fsapi.Busy if a file system is mounted there.
 func Open(path string) (*Point, error) {
 	if err := localmount.Prepare(path); err != nil {
 		return nil, err
@@ -49,23 +50,23 @@ func isMounted(path string) bool {
 	return ok
 }
 
-// Close leaves the directory as it is.
+// Close closes the descriptor, without restoring the directory's mode.
 func (p *Point) Close() { _ = p.dir.Close() }
 
-// Seal makes the directory refuse new files. That outlasts the mount, however it ends. It does not bind root, and does
-// nothing to a directory of another owner.
+// Seal removes the directory's write permissions, so that it refuses new files even after the mount has crashed.
+// It does not stop root, and has no effect on another user's directory.
 func (p *Point) Seal() { p.chmod(0o222, 0) }
 
-// Unseal lets the owner write, which fusermount3(1) demands of whoever mounts.
+// Unseal restores the owner's write permission, which fusermount3(1) requires.
 func (p *Point) Unseal() { p.chmod(0, 0o200) }
 
 func (p *Point) chmod(remove, add fs.FileMode) {
 	if fi, err := p.dir.Stat(); err == nil {
-		_ = p.dir.Chmod(fi.Mode()&^remove | add) // where that fails, SetAside finds what gets in
+		_ = p.dir.Chmod(fi.Mode()&^remove | add) // if this fails, SetAside later finds the files saved here
 	}
 }
 
-// Release gives the directory back with the permissions that it had, or, if these are 0, writable for its owner.
+// Release restores the directory's original permissions, perm. If perm is 0, it only calls Unseal.
 func (p *Point) Release(perm fs.FileMode) {
 	if perm == 0 {
 		p.Unseal()
@@ -74,8 +75,8 @@ func (p *Point) Release(perm fs.FileMode) {
 	}
 }
 
-// SetAside moves everything in the directory to Aside, and reports whether there was anything. Programs that have such
-// a file open keep it. If there was, the directory is sealed afterwards.
+// SetAside moves all entries of the directory to Aside, and reports whether it found any. If so, it leaves the
+// directory sealed. The files are renamed, so open descriptors stay valid.
 func (p *Point) SetAside() (found bool, err error) {
 	var names []string
 	if _, err = p.dir.Seek(0, io.SeekStart); err == nil {
@@ -100,12 +101,14 @@ func (p *Point) SetAside() (found bool, err error) {
 	}
 	if err != nil {
 		_ = os.Remove(aside) // if it is empty
-		return true, fsapi.Errorf(fsapi.Exist, "%s has files, which the mount would hide, and they cannot be moved to %q (%v): run 'chmod u+w' on it, move them elsewhere, and run 'strake connect'", p.path, aside, err)
+		return true, fsapi.Errorf(fsapi.Exist,
+			"%s has files, which the mount would hide, and they cannot be moved to %q (%v): run 'chmod u+w' on it, move them elsewhere, and run 'strake connect'",
+			p.path, aside, err)
 	}
 	return true, nil
 }
 
-// move renames an entry into a directory, where it replaces nothing.
+// move renames an entry into the directory to. If the name is taken there, it adds a number.
 func (p *Point) move(name, to string) error {
 	for n := 0; ; n++ {
 		target := filepath.Join(to, name)
@@ -120,8 +123,8 @@ func (p *Point) move(name, to string) error {
 	}
 }
 
-// Aside is the directory in which the strays of a mount point wait for the server. It exists only while there are any.
-// It is beside the mount point, or in the home directory if the user cannot write there.
+// Aside returns the directory in which the strays of a mount point wait for their upload. It exists only while
+// there are strays. It is next to the mount point, or in the home directory if the user cannot write there.
 func Aside(path string) string {
 	parent := filepath.Dir(path)
 	if home, err := os.UserHomeDir(); err == nil && unix.Access(parent, unix.W_OK) != nil {

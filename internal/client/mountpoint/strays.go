@@ -31,14 +31,14 @@ import (
 type Strays struct {
 	Dir    string         // the mount point
 	Client *client.Client // of the server
-	Volume string         // that is mounted; "": the default one
+	Volume string         // the mounted volume; "": the default one
 	// Sent is called for each file that is durable on the server and gone from this computer. Both paths are those
 	// below Dir: where it was saved, and where it is now.
 	Sent func(from, to string)
 }
 
-// maxNamesakes bounds the names that are tried for a file whose own is taken.
-const maxNamesakes = 100
+// maxNameAttempts is how many names are tried for a file whose name is taken on the server.
+const maxNameAttempts = 100
 
 // Send moves the strays to the server, each to the path at which it was saved, or else into the user's private folder.
 // It replaces nothing: a file whose name is taken gets another. A file that is open, or that the server refuses, stays
@@ -59,41 +59,43 @@ func (s *Strays) Send(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r := sending{Strays: s, aside: aside, roots: []string{"/"}}
+	r := uploader{Strays: s, aside: aside, roots: []string{"/"}}
 	if me.HomeDir != "" && s.Volume == "" {
 		r.roots = append(r.roots, me.HomeDir)
 	}
-	return r.directory(ctx, ".")
+	return r.sendDir(ctx, ".")
 }
 
-// sending is one call of Send. Its methods take paths relative to aside.
-type sending struct {
+// uploader holds the state of one call of Send. Its methods take paths relative to aside.
+type uploader struct {
 	*Strays
 	aside string
 	roots []string // directories of the volume to try, in order
 }
 
-func (r *sending) directory(ctx context.Context, rel string) error {
+// sendDir uploads a tree, and removes it if all of it was uploaded. It continues after the failure of a single
+// file.
+func (r *uploader) sendDir(ctx context.Context, rel string) error {
 	local := filepath.Join(r.aside, rel)
 	if isMounted(local) {
 		return fsapi.Errorf(fsapi.Busy, "another file system is mounted at %s", local)
 	}
 	if fi, err := os.Lstat(local); err == nil && fi.Mode()&0o700 != 0o700 {
-		_ = os.Chmod(local, fi.Mode()|0o700) // Access judges
+		_ = os.Chmod(local, fi.Mode()|0o700) // unix.Access below detects a failure
 	}
 	entries, failed := os.ReadDir(local)
 	if err := unix.Access(local, unix.W_OK); err != nil && len(entries) > 0 { // each attempt would send them again
 		return fsapi.Errorf(fsapi.Access, "you cannot remove files from %s: make yourself its owner", local)
 	}
 	if failed == nil && len(entries) == 0 && rel != "." {
-		_, failed = r.place(rel, func(to string) error {
+		_, failed = r.createUnderFreeName(rel, func(to string) error {
 			return r.Client.Batch(ctx, r.Volume, api.BatchOp{Op: "mkdir", Path: to, Parents: true})
 		})
 	}
 	for _, e := range entries {
-		send := r.file
+		send := r.sendFile
 		if e.IsDir() {
-			send = r.directory
+			send = r.sendDir
 		}
 		err := send(ctx, filepath.Join(rel, e.Name()))
 		if ctx.Err() != nil || errors.Is(err, client.ErrNoServer) || errors.Is(err, fsapi.Unauthorized) {
@@ -109,7 +111,8 @@ func (r *sending) directory(ctx context.Context, rel string) error {
 	return os.Remove(local)
 }
 
-func (r *sending) file(ctx context.Context, rel string) error {
+// sendFile uploads a file or symlink. It removes the local one only if that has not changed and is not open.
+func (r *uploader) sendFile(ctx context.Context, rel string) error {
 	local := filepath.Join(r.aside, rel)
 	before, err := os.Lstat(local)
 	if err != nil {
@@ -129,7 +132,7 @@ func (r *sending) file(ctx context.Context, rel string) error {
 	case inUse(local, before):
 		return busy
 	}
-	to, err := r.place(rel, create)
+	to, err := r.createUnderFreeName(rel, create)
 	if err == nil && len(xattrs) > 0 {
 		if err = r.setXattrs(ctx, to, xattrs, before.Mode().Perm()); err != nil {
 			_ = r.Client.Batch(ctx, r.Volume, api.BatchOp{Op: "remove", Path: to}) // else the next attempt takes another name
@@ -142,7 +145,8 @@ func (r *sending) file(ctx context.Context, rel string) error {
 	if err != nil {
 		return err
 	}
-	if !os.SameFile(before, after) || !after.ModTime().Equal(before.ModTime()) || after.Size() != before.Size() || after.Mode().IsRegular() && inUse(local, after) {
+	if !os.SameFile(before, after) || !after.ModTime().Equal(before.ModTime()) ||
+		after.Size() != before.Size() || after.Mode().IsRegular() && inUse(local, after) {
 		return busy // its next version is sent under another name
 	}
 	if err := os.Remove(local); err != nil {
@@ -152,10 +156,10 @@ func (r *sending) file(ctx context.Context, rel string) error {
 	return nil
 }
 
-// place calls create with paths of the volume until one is neither refused nor taken, and returns that.
-func (r *sending) place(rel string, create func(to string) error) (to string, err error) {
+// createUnderFreeName calls create with alternative names under each root until one succeeds, and returns that path.
+func (r *uploader) createUnderFreeName(rel string, create func(to string) error) (to string, err error) {
 	for _, root := range r.roots {
-		for n := range maxNamesakes {
+		for n := range maxNameAttempts {
 			name := path.Base(rel)
 			if n == 1 {
 				name = namesake.Mark(name, "saved while unmounted")
@@ -184,7 +188,7 @@ func isAny(err error, kinds ...fsapi.Kind) bool {
 }
 
 // upload creates a file, which is durable when it returns. writable lets its owner write, whatever its mode.
-func (r *sending) upload(ctx context.Context, local string, fi fs.FileInfo, to string, writable bool) error {
+func (r *uploader) upload(ctx context.Context, local string, fi fs.FileInfo, to string, writable bool) error {
 	f, err := os.Open(local)
 	if err != nil {
 		return err
@@ -199,7 +203,7 @@ func (r *sending) upload(ctx context.Context, local string, fi fs.FileInfo, to s
 	return err
 }
 
-func (r *sending) setXattr(ctx context.Context, to, name string, value []byte) error {
+func (r *uploader) setXattr(ctx context.Context, to, name string, value []byte) error {
 	q := apiv1.XattrQuery{Volume: r.Volume, Name: name}
 	resp, err := client.Send(ctx, r.Client, apiv1.SetXattr, to, q, nil, bytes.NewReader(value))
 	if err != nil {
@@ -219,7 +223,7 @@ func userXattrs(ctx context.Context, local string) (map[string][]byte, error) {
 }
 
 // setXattrs gives a writable file on the server extended attributes, and then its mode.
-func (r *sending) setXattrs(ctx context.Context, to string, xattrs map[string][]byte, perm fs.FileMode) error {
+func (r *uploader) setXattrs(ctx context.Context, to string, xattrs map[string][]byte, perm fs.FileMode) error {
 	for name, value := range xattrs {
 		if err := r.setXattr(ctx, to, name, value); err != nil {
 			return err
@@ -231,7 +235,7 @@ func (r *sending) setXattrs(ctx context.Context, to string, xattrs map[string][]
 	return r.Client.Batch(ctx, r.Volume, api.BatchOp{Op: "setattr", Path: to, Mode: new(uint32(perm))})
 }
 
-func (r *sending) symlink(ctx context.Context, local, to string) error {
+func (r *uploader) symlink(ctx context.Context, local, to string) error {
 	target, err := os.Readlink(local)
 	if err != nil {
 		return err
@@ -239,5 +243,5 @@ func (r *sending) symlink(ctx context.Context, local, to string) error {
 	return r.Client.Batch(ctx, r.Volume, api.BatchOp{Op: "mkdir", Path: path.Dir(to), Parents: true}, api.BatchOp{Op: "symlink", Path: to, Target: target})
 }
 
-// recent reports whether a file was written so lately that its program may not be done with it.
+// recent reports whether a file was modified so recently that a program may still be writing it.
 func recent(fi fs.FileInfo) bool { return time.Since(fi.ModTime()).Abs() < 10*time.Minute }

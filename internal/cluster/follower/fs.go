@@ -21,6 +21,8 @@ var (
 	_ vfs.Combiner = (*FS)(nil)
 )
 
+// view returns the request's view of this volume. It is nil outside Reads.Begin, which sends every call to the
+// leader. If view.try returns ok, the replica has answered, and its error is final.
 func (fs *FS) view(ctx context.Context) *view { return viewOf(ctx, fs.Location()) }
 
 // Lookup implements vfs.FS.
@@ -31,7 +33,7 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	return fs.FS.Lookup(ctx, c, dir, name)
 }
 
-// LookupXattrs implements vfs.Combiner.
+// LookupXattrs implements vfs.Combiner. A local lookup prefetches no xattrs: vfs.Xattrs.Get reads them on demand.
 func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, xattrs []string) (a fsapi.Attr, x vfs.Xattrs, err error) {
 	if ok, err := fs.view(ctx).try(dir, func(s *pinned) (err error) { a, err = s.lookup(ctx, c, dir, name); return err }); ok {
 		return a, x, err

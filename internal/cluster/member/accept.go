@@ -25,7 +25,9 @@ type Grant struct {
 
 // ErrNodeRunning returns the error for an attempt to replace a live node.
 func ErrNodeRunning(m *Member) error {
-	return fsapi.Errorf(fsapi.Busy, "node %s is running at %s, and only a dead node can be replaced: stop its server first, or add the new machine with 'strake cluster invite'", m.Name, m.Address)
+	return fsapi.Errorf(fsapi.Busy,
+		"node %s is running at %s, and only a dead node can be replaced: stop its server first, or add the new machine with 'strake cluster invite'",
+		m.Name, m.Address)
 }
 
 // checkInvite returns the request's invite, or fsapi.Unauthorized if it is unknown, expired or was used with another key.
@@ -37,9 +39,11 @@ func (r *tableRecord) checkInvite(req *joinRequest, key string, now time.Time) (
 	invite := &r.Invites[i]
 	switch {
 	case now.After(invite.Expires):
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the invite expired at %s: create a new one with 'strake cluster invite'", invite.Expires.Format(time.RFC3339))
+		return nil, fsapi.Errorf(fsapi.Unauthorized, "the invite expired at %s: create a new one with 'strake cluster invite'",
+			invite.Expires.Format(time.RFC3339))
 	case invite.UsedBy != 0 && invite.KeyFingerprint != key:
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "the invite was used already, by node %d, and lets one machine in: make a new one with 'strake cluster invite'", invite.UsedBy)
+		return nil, fsapi.Errorf(fsapi.Unauthorized,
+			"the invite was used already, by node %d, and lets one machine in: make a new one with 'strake cluster invite'", invite.UsedBy)
 	}
 	return invite, nil
 }
@@ -63,7 +67,7 @@ func (t *Table) acceptJoin(ctx context.Context, req *joinRequest, key string, pu
 	if err := config.CheckNodeName(req.Name); err != nil {
 		return nil, err
 	}
-	if !req.NFS4 { // before 0.10.0. A later release cannot be asked until it listens, and is refused then
+	if !req.NFS4 { // a release before 0.10.0; other old releases are refused once they listen
 		return nil, fsapi.Errorf(fsapi.Invalid, "this machine cannot join: %w", &TooOldError{Node: req.Name})
 	}
 	now := t.clock.Now()
@@ -97,7 +101,9 @@ func (t *Table) acceptJoin(ctx context.Context, req *joinRequest, key string, pu
 // assignMember returns the member that a joining machine becomes, and removes the one that it replaces. A new key
 // always gets a new number.
 func (r *tableRecord) assignMember(invite *inviteRecord, req *joinRequest, key string, now time.Time) (m Member, err error) {
-	m = Member{NodeID: r.LastNodeID + 1, Name: req.Name, KeyFingerprint: key, Role: invite.Role, Keyless: invite.Keyless, Joined: now.UTC().Truncate(time.Second)}
+	m = Member{
+		NodeID: r.LastNodeID + 1, Name: req.Name, KeyFingerprint: key, Role: invite.Role, Keyless: invite.Keyless, Joined: now.UTC().Truncate(time.Second),
+	}
 	if i := slices.IndexFunc(r.Members, func(o Member) bool { return o.KeyFingerprint == key }); i >= 0 {
 		// It rejoins because its certificate expired or the reply was lost. An invite never changes a node's role.
 		m = r.Members[i]
@@ -129,7 +135,9 @@ func (r *tableRecord) assignMember(invite *inviteRecord, req *joinRequest, key s
 // putMember adds a member, or changes the one with its number.
 func (r *tableRecord) putMember(m Member) error {
 	if i := slices.IndexFunc(r.Members, func(o Member) bool { return o.Name == m.Name && o.NodeID != m.NodeID }); i >= 0 {
-		return fsapi.Errorf(fsapi.Exist, "there is a node named %s already. If this machine is to take its place, as after a reinstallation, join with an invite of 'strake cluster invite --replace %[1]s'. Otherwise give it another name with --name or cluster.name", m.Name)
+		return fsapi.Errorf(fsapi.Exist,
+			"there is a node named %s already. If this machine is to take its place, as after a reinstallation, join with an invite of 'strake cluster invite --replace %[1]s'. Otherwise give it another name with --name or cluster.name",
+			m.Name)
 	}
 	if i := r.indexOf(m.NodeID); i >= 0 {
 		r.Members[i] = m

@@ -24,7 +24,9 @@ const dialTimeout = 5 * time.Second
 
 // dialService connects to a service at address. leaf is set once the peer is authenticated, even if it then refuses the
 // service.
-func dialService(ctx context.Context, address string, conf *tls.Config, q hello, c clock.Clock) (cl *rpc.Client, leaf *x509.Certificate, peer hello, err error) {
+func dialService(
+	ctx context.Context, address string, conf *tls.Config, q hello, c clock.Clock,
+) (cl *rpc.Client, leaf *x509.Certificate, peer hello, err error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
@@ -56,7 +58,7 @@ func dialService(ctx context.Context, address string, conf *tls.Config, q hello,
 	return cl, leaf, peer, nil
 }
 
-// CallJSON sends a request as JSON, and decodes the reply: fsapi.Invalid if that fails.
+// CallJSON sends a request as JSON and decodes the reply. It returns fsapi.Invalid for a malformed reply.
 func CallJSON(ctx context.Context, c *rpc.Client, op uint16, request, reply any) error {
 	head, err := json.Marshal(request)
 	if err == nil {
@@ -85,7 +87,8 @@ func explainDialError(address string, err error) error {
 	case errors.As(err, &unknown):
 		return fsapi.Errorf(fsapi.NoDevice, "the server at %s is not a member of this cluster", address)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return fsapi.Errorf(fsapi.NoDevice, "the certificate of the node at %s has expired, or a clock is wrong: if the clocks are right, join the node again with a new invite", address)
+		return fsapi.Errorf(fsapi.NoDevice,
+			"the certificate of the node at %s has expired, or a clock is wrong: if the clocks are right, join the node again with a new invite", address)
 	case errors.Is(err, context.Canceled):
 		return fsapi.Wrap(fsapi.Interrupted, err, "connect to "+address)
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -185,6 +188,7 @@ func (l *Link) getOrDial(ctx context.Context, c *lazyConn) (*rpc.Client, error) 
 	return cl, nil
 }
 
+// dial tries the peer's addresses with staggered starts, and returns the first connection that succeeds.
 func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 	addresses, n := l.o.Target()
 	i := l.o.Identity
@@ -195,7 +199,8 @@ func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 	} else if l.o.KeyFingerprint != "" {
 		conf.VerifyConnection = func(s tls.ConnectionState) error {
 			if key, err := fingerprint(s.PeerCertificates[0].PublicKey); err != nil || key != l.o.KeyFingerprint {
-				return fsapi.Errorf(fsapi.NoDevice, "the node has another key than when it joined: join it again, with an invite of 'strake cluster invite --replace NAME'")
+				return fsapi.Errorf(fsapi.NoDevice,
+					"the node has another key than when it joined: join it again, with an invite of 'strake cluster invite --replace NAME'")
 			}
 			return nil
 		}

@@ -21,7 +21,7 @@ func (i *Identity) CAFingerprint() string {
 // DialAny connects to a service of whichever node of this cluster is at address. peer is set once the node is
 // authenticated, even if it then refuses the service.
 func (i *Identity) DialAny(ctx context.Context, address, service string) (_ *rpc.Client, peer Caller, err error) {
-	conf := i.clientTLS(i.NodeID)  // as for any node but the leader
+	conf := i.clientTLS(i.NodeID)  // any node ID but 0, which means the leader
 	conf.InsecureSkipVerify = true // no name is expected: VerifyConnection checks the rest
 	conf.VerifyConnection = func(s tls.ConnectionState) error {
 		if _, err := i.authenticate(s.PeerCertificates); err != nil {
@@ -31,12 +31,12 @@ func (i *Identity) DialAny(ctx context.Context, address, service string) (_ *rpc
 	}
 	cl, leaf, _, err := dialService(ctx, address, conf, hello{Service: service}, i.clock)
 	if leaf != nil {
-		peer, _ = i.authenticate([]*x509.Certificate{leaf}) // as above
+		peer, _ = i.authenticate([]*x509.Certificate{leaf}) // VerifyConnection has checked it
 	}
 	return cl, peer, err
 }
 
-// DialPinned is DialAny for a machine that is not a member, and knows only the hash from Identity.CAFingerprint.
+// DialPinned is like DialAny, for a machine that is not a member and knows only Identity.CAFingerprint.
 func DialPinned(ctx context.Context, address, service, authority string) (*rpc.Client, error) {
 	pin, err := hex.DecodeString(authority)
 	if err != nil || len(pin) != sha256.Size {
@@ -57,5 +57,6 @@ func DialPinned(ctx context.Context, address, service, authority string) (*rpc.C
 // detection, D17).
 func ErrClone(name, address string) error {
 	return fsapi.Errorf(fsapi.Exist, "node %s is running at %s, and this machine has a copy of its data directory. Stop this server. "+
-		"To add this machine as a new node, empty its data directory and run 'strake cluster join'. To replace %[1]s, stop that one and restart this one", name, address)
+		"To add this machine as a new node, empty its data directory and run 'strake cluster join'. To replace %[1]s, stop that one and restart this one",
+		name, address)
 }

@@ -22,10 +22,11 @@
 //
 // # Further metadata groups
 //
-// A further group uses the certificates and ports of the nodes. The server name of the TLS handshake selects the group:
-// "group-2", or "home.group-2" for its leader. Both ends check each other against the Roster. The leader of such a group
-// has no certificate of its own, since it must take over while group 0 cannot sign one: it says in its hello that it
-// leads, and is believed if it has the keys anyway. Terms fence a former leader, as in group 0.
+// A further group is any metadata group but group 0. It uses the certificates and ports of the nodes. The server
+// name of the TLS handshake selects the group: "group-2", or "home.group-2" for its leader. Both ends check each
+// other against the Roster. The leader of such a group has no certificate of its own, since it must be able to
+// take over while group 0 cannot sign one. It claims leadership in its hello, and the peer accepts the claim from
+// a node that is trusted with the keys. Terms fence a former leader, as in group 0.
 //
 // # Invites
 //

@@ -11,7 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// ReadJSON reads one of a node's small files: fsapi.NotExist, fsapi.Corrupt if it cannot be decoded, or fsapi.IO.
+// ReadJSON decodes one of a node's small files into v. It returns fsapi.NotExist for a missing file, fsapi.Corrupt
+// for a malformed one, and fsapi.IO if the read fails.
 func ReadJSON(fsys osfs.FS, path string, v any) error {
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if errors.Is(err, os.ErrNotExist) {
@@ -28,7 +29,7 @@ func ReadJSON(fsys osfs.FS, path string, v any) error {
 	return fsapi.Wrap(fsapi.Corrupt, json.Unmarshal(text, v), "read "+path)
 }
 
-// WriteJSON is WriteFile of v, encoded as JSON.
+// WriteJSON encodes v as JSON and calls WriteFile.
 func WriteJSON(fsys osfs.FS, path string, v any) error {
 	text, err := json.Marshal(v)
 	if err != nil {
@@ -37,7 +38,7 @@ func WriteJSON(fsys osfs.FS, path string, v any) error {
 	return WriteFile(fsys, path, text)
 }
 
-// WriteFile durably replaces a file that only its owner may read, and makes its directory: fsapi.IO.
+// WriteFile durably replaces a file with mode 0600, and creates its directory if needed. Its errors are fsapi.IO.
 func WriteFile(fsys osfs.FS, path string, data []byte) error {
 	err := osfs.MkdirSynced(fsys, filepath.Dir(path), 0o700)
 	if err == nil {

@@ -28,7 +28,7 @@ type ForwardedClient struct {
 
 	// Security is the TLS that the node's configuration demands at this door, as in config.Security.
 	Security uint8 `json:"security,omitempty"`
-	// UsesStoreCA says that it wants a certificate of the store's own authority.
+	// UsesStoreCA is set if the node's door is configured to use a certificate from the store's own CA.
 	UsesStoreCA bool `json:"own_tls,omitempty"`
 	// Proxies are the node's trusted proxies, if the client is one of them.
 	Proxies []netip.Prefix `json:"proxies,omitempty"`

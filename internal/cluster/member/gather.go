@@ -13,22 +13,22 @@ const (
 	gatherBytes = 64 << 10 // of plain text in a system call
 )
 
-// gatheringClient is a TLS client that sends several records in one system call. crypto/tls makes one for each, which
-// is most of what it costs to send log entries and segments. Safe for concurrent use.
+// gatheringClient is a TLS client that sends several records in one system call. crypto/tls makes a call for each
+// record, which dominates the cost of sending log entries and segments. Safe for concurrent use.
 type gatheringClient struct {
 	*tls.Conn
-	socket *heldSocket
+	socket *corkedSocket
 
 	writing sync.Mutex
 }
 
 func newGatheringClient(raw net.Conn, conf *tls.Config) *gatheringClient {
-	s := &heldSocket{Conn: raw}
+	s := &corkedSocket{Conn: raw}
 	return &gatheringClient{Conn: tls.Client(s, conf), socket: s}
 }
 
-// Write implements net.Conn. The last record of each part takes the others along. So it blocks only inside
-// tls.Conn.Write, where Close interrupts it at once.
+// Write implements net.Conn. It buffers all records of a part but the last, whose write flushes the buffer. It
+// therefore blocks only inside tls.Conn.Write, where Close interrupts it at once.
 func (c *gatheringClient) Write(p []byte) (n int, err error) {
 	c.writing.Lock()
 	defer c.writing.Unlock()
@@ -50,15 +50,16 @@ func (c *gatheringClient) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// heldSocket keeps what is written while hold is set, and sends it with the next write. tls.Conn serializes its writes.
-type heldSocket struct {
+// corkedSocket buffers writes while hold is set, like TCP_CORK, and sends them with the first write after that. It
+// needs no lock, because tls.Conn serializes its writes.
+type corkedSocket struct {
 	net.Conn
 	hold atomic.Bool
 	held []byte
 }
 
 // Write implements net.Conn.
-func (s *heldSocket) Write(p []byte) (int, error) {
+func (s *corkedSocket) Write(p []byte) (int, error) {
 	hold := s.hold.Load()
 	if !hold && len(s.held) == 0 {
 		return s.Conn.Write(p)

@@ -13,13 +13,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Roster looks a node up in the latest cluster map, and says whether it may lead the further group that asks. It returns
-// the zero Member for a node that is not in the cluster. It must not block.
+// Roster looks a node up in the latest cluster map, and reports whether it may lead the Roster's metadata group.
+// It returns the zero Member for a node that is not in the cluster. It must not block.
 type Roster func(NodeID) (m Member, mayLead bool)
 
 // InGroup returns this node's membership as a further group uses it. It has the node's certificate, and stores nothing.
 func (m *Membership) InGroup(group uint32, roster Roster, leaderAddresses []string) *Membership {
-	in := &Membership{key: m.key, Identity: &Identity{Cluster: m.Cluster, NodeID: m.NodeID, root: m.root, clock: m.clock, group: group, node: m.Identity, roster: roster}}
+	in := &Membership{
+		key:      m.key,
+		Identity: &Identity{Cluster: m.Cluster, NodeID: m.NodeID, root: m.root, clock: m.clock, group: group, node: m.Identity, roster: roster},
+	}
 	in.rec.Store(&memberRecord{Name: m.Name(), Role: m.Role(), LeaderAddresses: leaderAddresses})
 	return in
 }
@@ -27,7 +30,8 @@ func (m *Membership) InGroup(group uint32, roster Roster, leaderAddresses []stri
 // Node returns the identity of this node in group 0.
 func (i *Identity) Node() *Identity { return cmp.Or(i.node, i) }
 
-// admit returns fsapi.Unauthorized, in a further group, for a peer that the roster does not have.
+// admit checks a peer of a further group against the roster, and returns fsapi.Unauthorized unless its number and
+// key match. In group 0 it accepts every peer.
 func (i *Identity) admit(c Caller) (mayLead bool, err error) {
 	if i.group == 0 {
 		return c.IsLeader, nil
@@ -39,7 +43,8 @@ func (i *Identity) admit(c Caller) (mayLead bool, err error) {
 	return mayLead, nil
 }
 
-// identify authenticates and admits a peer. leads is what the peer says of itself in a further group.
+// identify authenticates and admits a peer. leads is the peer's claim to lead a further group, which counts only
+// if the roster allows it.
 func (i *Identity) identify(chain []*x509.Certificate, leads bool) (Caller, error) {
 	c, err := i.authenticate(chain)
 	if err != nil || i.group == 0 {
@@ -77,7 +82,7 @@ func groupName(group uint32, leader bool) string {
 	return fmt.Sprint("group-", group)
 }
 
-// parseGroupName is the inverse of groupName. Any other name is of group 0.
+// parseGroupName is the inverse of groupName. It returns group 0 for any other name.
 func parseGroupName(name string) (group uint32, leader bool) {
 	name, leader = strings.CutPrefix(name, leaderPrefix)
 	_, _ = fmt.Sscanf(name, "group-%d", &group)
@@ -94,7 +99,8 @@ func (s *Server) route(name string) *Server {
 	return s
 }
 
-// identify is Identity.identify for a caller. It returns fsapi.NoDevice if this is not the server that was asked for.
+// identify authenticates a caller. It returns fsapi.NoDevice if the caller has dialled another group, or the
+// leader of a further group that this node does not lead.
 func (s *Server) identify(state tls.ConnectionState, leads bool) (Caller, error) {
 	i := s.o.Identity
 	switch group, leader := parseGroupName(state.ServerName); {
@@ -106,21 +112,22 @@ func (s *Server) identify(state tls.ConnectionState, leads bool) (Caller, error)
 	return i.identify(state.PeerCertificates, leads)
 }
 
-// Renumber converts the members of a group that had a cluster of its own: each becomes the node of its name, and keeps
-// its Raft ID. It leaves out those that are no nodes.
+// Renumber converts the members of a group that numbered its nodes itself, as releases before 0.23.0 did. Each
+// member of own takes the identity of the cluster node with the same name, and keeps its Raft ID. Members without
+// such a node are dropped.
 func Renumber(own, nodes []Member) (list []Member) {
 	for _, m := range own {
 		if i := slices.IndexFunc(nodes, func(n Member) bool { return n.Name == m.Name }); i >= 0 {
 			m.Replica = cmp.Or(m.Replica, m.NodeID)
-			list = append(list, m.as(&nodes[i]))
+			list = append(list, m.withNode(&nodes[i]))
 		}
 	}
 	return list
 }
 
-// as returns a member of a further group with all that group 0 decides about its node. The group learns a change of site
-// or rack from the node, because it must reopen drives for that.
-func (m Member) as(node *Member) Member {
+// withNode returns m, a member of a further group, with the fields that group 0 owns copied from node. Site and rack are
+// not copied: the group learns them from the node itself, because a change makes it reopen drives.
+func (m Member) withNode(node *Member) Member {
 	m.NodeID, m.Name, m.Address, m.KeyFingerprint, m.Joined = node.NodeID, node.Name, node.Address, node.KeyFingerprint, node.Joined
 	m.Role, m.Keyless, m.AdminState, m.NFS4 = node.Role, node.Keyless, node.AdminState, true
 	return m
@@ -137,10 +144,12 @@ func (v MapVersion) Before(w MapVersion) bool {
 	return v.Term < w.Term || v.Term == w.Term && v.Seq < w.Seq
 }
 
-// Follow makes the table of a further group list the nodes of the cluster, with self, from Membership.InGroup, as the
-// leader. Only the votes are the group's own. It creates a missing table, and converts one that has its own authority.
-// It returns fsapi.NotExist if self is not among nodes. If an earlier leader has followed a newer map than v, only the
-// leader changes, and it returns fsapi.Stale. A zero v is followed in any case.
+// Follow updates a further group's table from version v of the cluster map, and records self, which comes from
+// Membership.InGroup, as the leader. The group keeps its own choice of voters. Follow creates a missing table, and
+// converts one that still has its own CA.
+//
+// It returns fsapi.NotExist if self is not among nodes. If the table already reflects a newer map, it changes only
+// the leader and returns fsapi.Stale. A zero v is never stale.
 func (t *Table) Follow(ctx context.Context, self *Identity, v MapVersion, nodes []Member, oneCopy OneCopy) (stale error) {
 	t.updateMu.Lock()
 	defer t.updateMu.Unlock()
@@ -151,7 +160,7 @@ func (t *Table) Follow(ctx context.Context, self *Identity, v MapVersion, nodes 
 		if err := t.sealAuthority(&next, a); err != nil {
 			return err
 		}
-	} else if v != (MapVersion{}) && v.Before(was.Map) { // it would drop voters, and reuse their Raft IDs later
+	} else if v != (MapVersion{}) && v.Before(was.Map) { // an older map would drop voters, whose Raft IDs would then be reused
 		v, nodes, oneCopy, stale = was.Map, own, was.Rules.OneCopy, fsapi.Errorf(fsapi.Stale, "its leader waits for the current cluster map")
 	}
 	next.Map, next.Members, next.Rules = v, nil, Rules{OneCopy: oneCopy}
@@ -163,7 +172,7 @@ func (t *Table) Follow(ctx context.Context, self *Identity, v MapVersion, nodes 
 			m.Replaces = own[i].NodeID
 		}
 		m.Leader = node.NodeID == self.NodeID
-		next.Members = append(next.Members, m.as(&node))
+		next.Members = append(next.Members, m.withNode(&node))
 	}
 	if !slices.ContainsFunc(next.Members, isLeader) {
 		return fsapi.Errorf(fsapi.NotExist, "this node is not in the cluster map")
@@ -181,9 +190,10 @@ func (t *Table) Follow(ctx context.Context, self *Identity, v MapVersion, nodes 
 	return stale
 }
 
-// CatchUp adds to a restored table the nodes of a cluster map that have joined since, without their votes. Each displaces
-// an older node of its name, except for the leader. Any other node up to last that the map lacks was removed: it is
-// refused, but stays in the table, because the restored metadata still counts on its drives.
+// CatchUp updates a table that was restored from a backup with a newer cluster map, whose highest node number is
+// last. Nodes that have joined since are added as non-voters, and replace any older node of the same name except
+// the leader. Nodes that were removed since have their keys revoked. They stay in the table, because the restored
+// metadata still refers to their drives.
 func (t *Table) CatchUp(ctx context.Context, nodes []Member, last NodeID) error {
 	err := t.updateRecord(ctx, func(r *tableRecord) error {
 		for i, m := range r.Members {
@@ -200,5 +210,5 @@ func (t *Table) CatchUp(ctx context.Context, nodes []Member, last NodeID) error 
 		r.LastNodeID = max(r.LastNodeID, last)
 		return nil
 	})
-	return cmp.Or(err, t.RaiseLevel(ctx, OneClusterLevel, nil, ownRelease())) // the map proves it, also of the nodes that are lost
+	return cmp.Or(err, t.RaiseLevel(ctx, OneClusterLevel, nil, ownRelease())) // a map exists only if all nodes, even lost ones, support this level
 }

@@ -111,7 +111,8 @@ func (i *Identity) authenticate(chain []*x509.Certificate) (c Caller, err error)
 	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return c, fsapi.Errorf(fsapi.Unauthorized, "the certificate of this node is valid from %s to %s, and it is %s here: correct the clock that is wrong; if the certificate has expired, join again with a new invite",
+		return c, fsapi.Errorf(fsapi.Unauthorized,
+			"the certificate of this node is valid from %s to %s, and it is %s here: correct the clock that is wrong; if the certificate has expired, join again with a new invite",
 			leaf.NotBefore.Format(time.DateOnly), leaf.NotAfter.Format(time.DateOnly), now.UTC().Format(time.RFC3339))
 	case err != nil:
 		return c, fsapi.Errorf(fsapi.Unauthorized, "this node belongs to another cluster: its certificate was not issued by cluster %s", i.Cluster)

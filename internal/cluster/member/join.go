@@ -29,12 +29,12 @@ const (
 // maxSkew is the largest clock difference with which a machine may join.
 const maxSkew = 5 * time.Minute
 
-// joinRequest asks to be let in, as JSON.
+// joinRequest is a machine's request to join, sent as JSON.
 type joinRequest struct {
 	Invite    [8]byte  `json:"invite"`
 	Secret    [16]byte `json:"secret"`
 	CSR       []byte   `json:"csr"`  // PKCS #10 (RFC 2986), of the node's key
-	Name      string   `json:"name"` // that the node wants
+	Name      string   `json:"name"` // the requested node name
 	Address   string   `json:"address"`
 	Site      string   `json:"site,omitempty"`
 	Rack      string   `json:"rack,omitempty"`
@@ -59,8 +59,7 @@ type JoinOptions struct {
 	Dir    string // where to store the Membership
 	Invite *Invite
 	Name   string
-	// Address is where the leader reaches it: HOST:PORT, or :PORT for the address from which it
-	// calls now.
+	// Address is where the leader can reach this node: HOST:PORT, or :PORT for the source address of the request.
 	Address    string
 	Site, Rack string
 	HasDrives  bool // its configuration lists drives
@@ -89,7 +88,10 @@ func Join(ctx context.Context, o JoinOptions) (*Membership, error) {
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Other, err, "ask for a certificate")
 	}
-	req := &joinRequest{Invite: o.Invite.ID, Secret: o.Invite.Secret, CSR: csr, Name: o.Name, Address: o.Address, Site: o.Site, Rack: o.Rack, Level: NewestLevel, HasDrives: o.HasDrives, NFS4: true}
+	req := &joinRequest{
+		Invite: o.Invite.ID, Secret: o.Invite.Secret, CSR: csr, Name: o.Name, Address: o.Address,
+		Site: o.Site, Rack: o.Rack, Level: NewestLevel, HasDrives: o.HasDrives, NFS4: true,
+	}
 	var errs []error
 	for _, at := range o.Invite.Addresses {
 		a, root, err := sendJoinRequest(ctx, at, req, o)
@@ -100,7 +102,8 @@ func Join(ctx context.Context, o JoinOptions) (*Membership, error) {
 		if err != nil {
 			return nil, err
 		}
-		rec.Cluster, rec.NodeID, rec.Name, rec.Authority, rec.Certificate, rec.LeaderAddresses = a.Cluster, a.NodeID, cmp.Or(a.Name, o.Name), root.Raw, a.Certificate, o.Invite.Addresses
+		rec.Cluster, rec.NodeID, rec.Name = a.Cluster, a.NodeID, cmp.Or(a.Name, o.Name)
+		rec.Authority, rec.Certificate, rec.LeaderAddresses = root.Raw, a.Certificate, o.Invite.Addresses
 		rec.Role = a.Role
 		m, err := newMembership(o.FS, o.Dir, rec, key, o.Clock)
 		if err != nil {
@@ -108,7 +111,9 @@ func Join(ctx context.Context, o JoinOptions) (*Membership, error) {
 		}
 		return m, writeMember(o.FS, o.Dir, &rec)
 	}
-	return nil, fsapi.Errorf(fsapi.NoDevice, "the cluster cannot be reached from here:\n%w\nIf the leader has another address, make an invite there with 'strake cluster invite --address HOST:%d'", errors.Join(errs...), DefaultPort)
+	return nil, fsapi.Errorf(fsapi.NoDevice,
+		"the cluster cannot be reached from here:\n%w\nIf the leader has another address, make an invite there with 'strake cluster invite --address HOST:%d'",
+		errors.Join(errs...), DefaultPort)
 }
 
 // sendJoinRequest calls the leader at address. It sends the secret only after verifying the server against the invite's
@@ -120,7 +125,9 @@ func sendJoinRequest(ctx context.Context, address string, req *joinRequest, o Jo
 		VerifyConnection: func(s tls.ConnectionState) error {
 			root, err = verifyPinnedCA(s.PeerCertificates, o.Invite.CAHash, o.Clock.Now())
 			if err != nil {
-				return fsapi.Errorf(fsapi.Unauthorized, "the server at %s is not in the cluster that the invite is for: nothing was sent to it. Check that the invite is the right one (%w)", address, err)
+				return fsapi.Errorf(fsapi.Unauthorized,
+					"the server at %s is not in the cluster that the invite is for: nothing was sent to it. Check that the invite is the right one (%w)",
+					address, err)
 			}
 			return nil
 		},
@@ -151,7 +158,9 @@ func checkClockSkew(ahead time.Duration) error {
 	if ahead < 0 {
 		word = "behind"
 	}
-	return fsapi.Errorf(fsapi.Invalid, "the clock of this machine is %v %s that of the cluster: set it, as with 'timedatectl set-ntp true', and join again with the same invite", ahead.Abs().Round(time.Second), word)
+	return fsapi.Errorf(fsapi.Invalid,
+		"the clock of this machine is %v %s that of the cluster: set it, as with 'timedatectl set-ntp true', and join again with the same invite",
+		ahead.Abs().Round(time.Second), word)
 }
 
 // verifyPinnedCA returns the certificate in chain whose hash is pin, after verifying the leaf against it.

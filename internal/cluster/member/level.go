@@ -24,7 +24,7 @@ const (
 	// OneClusterLevel lets further metadata groups use the cluster map, and the certificates and ports of their nodes.
 	OneClusterLevel Level = 8
 
-	NewestLevel = OneClusterLevel // that this release knows
+	NewestLevel = OneClusterLevel // the highest that this release supports
 )
 
 // levelSetting names the stored levelRecord. It is separate from the table, which an older leader rewrites without

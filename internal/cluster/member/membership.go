@@ -23,7 +23,7 @@ const memberFile = "member"
 type memberRecord struct {
 	FormatVersion int    `json:"form"` // 1
 	Key           []byte `json:"key"`  // PKCS #8
-	// The rest is there once the node has joined.
+	// The remaining fields are set once the node has joined.
 	Cluster         ClusterID `json:"cluster"`
 	NodeID          NodeID    `json:"number,omitempty"`
 	Name            string    `json:"name,omitempty"`
@@ -82,7 +82,8 @@ func readMember(fsys osfs.FS, dir string) (rec memberRecord, key *ecdsa.PrivateK
 	case err != nil:
 		return rec, nil, fsapi.Wrap(fsapi.IO, errors.Unwrap(err), "read the membership of this node")
 	case rec.FormatVersion != recordVersion:
-		return rec, nil, fsapi.Errorf(fsapi.NotSupported, "%s has format version %d, which this release does not know; use a newer one", name, rec.FormatVersion)
+		return rec, nil, fsapi.Errorf(fsapi.NotSupported,
+			"%s has format version %d, which this release does not know; use a newer one", name, rec.FormatVersion)
 	}
 	k, err := x509.ParsePKCS8PrivateKey(rec.Key)
 	key, ok := k.(*ecdsa.PrivateKey)

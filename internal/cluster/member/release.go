@@ -40,9 +40,9 @@ func (e *TooOldError) Error() string { return e.Cause() + ". " + UpgradeAdvice }
 
 var ownRelease = sync.OnceValue(api.Version)
 
-// CheckRelease returns a *TooOldError if release, as api.Version, is before OldestRelease or is no release. Its kind is
-// fsapi.NoDevice, so that both ends treat the other as unreachable and keep trying. On other kinds an old node gives up,
-// falls back, or deletes its metadata.
+// CheckRelease returns a *TooOldError if release, in the format of api.Version, is malformed or before
+// OldestRelease. The error's kind is fsapi.NoDevice, so that both ends treat the other as unreachable and keep
+// trying. Other kinds would make an old node give up, fall back, or delete its metadata.
 func CheckRelease(node, release string) error {
 	if slices.Compare(parseRelease(release), parseRelease(OldestRelease)) >= 0 {
 		return nil
@@ -73,7 +73,7 @@ const (
 	callbackRetry   = time.Second
 )
 
-// checkServer checks the release that the node at address has named in a handshake, or else asks for it.
+// checkServer checks the release of the node at address. If the handshake gave none, it asks the node.
 func (i *Identity) checkServer(ctx context.Context, address, release string) error {
 	if release != "" {
 		return CheckRelease("at "+address, release)

@@ -40,7 +40,9 @@ func (r Role) HasDrives() bool { return r == RoleStorage || r == RoleFull }
 
 // ErrNoDrives refuses a drive on a node whose role has none.
 func ErrNoDrives(name string, r Role) error {
-	return fsapi.Errorf(fsapi.Invalid, "node %s is a %s, and holds no data: give it no [[drive]] and no --drive. For a node with drives, join with an invite of 'strake cluster invite --role full' or '--role storage'", name, r.Name())
+	return fsapi.Errorf(fsapi.Invalid,
+		"node %s is a %s, and holds no data: give it no [[drive]] and no --drive. For a node with drives, join with an invite of 'strake cluster invite --role full' or '--role storage'",
+		name, r.Name())
 }
 
 // Trusted reports whether the node may have the store's keys, and so serve clients itself.

@@ -9,9 +9,9 @@ import (
 
 // Rules are what the administrator has decided for the whole cluster.
 type Rules struct {
-	// Automatic: invites are for full nodes, and the third node brings voters and a second copy.
+	// Automatic makes invites default to full nodes. When the third node joins, Strake adds voters and a second copy.
 	Automatic bool `json:"automatic,omitempty"`
-	// NamedVoters: the administrator has named the voters of an automatic cluster, and Strake leaves them alone.
+	// NamedVoters is set if the administrator has chosen the voters of an automatic cluster. Strake then keeps them.
 	NamedVoters bool    `json:"named_voters,omitempty"`
 	OneCopy     OneCopy `json:"one_copy,omitempty"`
 }
@@ -49,8 +49,8 @@ func (t *Table) ChangeRules(ctx context.Context, fn func(*Rules)) error {
 	})
 }
 
-// MakeAutomatic has Strake choose voters and copies, and makes full nodes of the storage nodes that have the keys
-// already or are listed in trust.
+// MakeAutomatic lets Strake choose voters and copies. Storage nodes that already have the keys, or are listed in
+// trust, become full nodes.
 func (t *Table) MakeAutomatic(ctx context.Context, trust []NodeID) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
 		r.Rules.Automatic, r.Rules.NamedVoters = true, false

@@ -35,7 +35,7 @@ type hello struct {
 	Service string `json:"service"`
 	Now     int64  `json:"now"`               // its clock: milliseconds since the Unix epoch
 	Release string `json:"release,omitempty"` // as api.Version; absent up to 0.17.0
-	Leads   bool   `json:"leads,omitempty"`   // the caller leads the further group that it calls in
+	Leads   bool   `json:"leads,omitempty"`   // the caller claims to lead the further group that it has dialled
 }
 
 // Callers selects which peers may use a service.
@@ -73,7 +73,7 @@ func (callFunc) Notice(uint16, []byte)                                      {}
 // ServerOptions configure NewServer.
 type ServerOptions struct {
 	Identity *Identity
-	// Port joins the servers of a node's metadata groups. It is required in a further group, and may be nil otherwise.
+	// Port lets the servers of a node's groups share one listener. It is required in a further group, else optional.
 	Port *Port
 	// Admit returns an error unless the caller is a current member. If it is nil, MembersOnly services are refused.
 	Admit    func(Caller) error
@@ -97,15 +97,15 @@ type Server struct {
 	leader  atomic.Pointer[ServerOptions] // additional services while this node leads; otherwise nil
 	tls     *tls.Config
 	pool    *rpc.Pool
-	clients *stream.Server[*serverConn] // of all groups, if it listens
+	clients *stream.Server[*serverConn] // the connections of all groups; nil in a further group
 
 	mu    sync.Mutex
-	conns map[*serverConn]struct{} // that it answers; nil after Withdraw; guarded by mu
+	conns map[*serverConn]struct{} // the connections of this group; nil after Withdraw; guarded by mu
 }
 
 // serverConn is an accepted connection.
 type serverConn struct {
-	s        *Server // that has accepted it, and after the TLS handshake that of its group
+	s        *Server // the listening server until the TLS handshake, then the server of the dialled group
 	raw      *stream.Conn
 	ctx      context.Context        // ends with Serve
 	caller   atomic.Pointer[Caller] // nil until the handshake
@@ -134,7 +134,8 @@ func (c *limitedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// NewServer makes a server that listens nowhere yet. That of a further group needs no listener: it answers on its Port.
+// NewServer returns a server that does not listen until Serve. The server of a further group needs no listener: it
+// gets its connections through the Port at once.
 func NewServer(o ServerOptions) *Server {
 	s := &Server{o: o, conns: map[*serverConn]struct{}{}}
 	if o.Identity.group != 0 {
@@ -192,7 +193,7 @@ func (s *Server) track(sc *serverConn, open bool) bool {
 	return s.conns != nil
 }
 
-// Withdraw is Shutdown, except that the listener stays open for the other groups.
+// Withdraw is like Shutdown, but leaves the listener open for the other groups.
 func (s *Server) Withdraw(ctx context.Context) error {
 	if g := s.o.Identity.group; g != 0 {
 		s.o.Port.servers.CompareAndDelete(g, s)

@@ -55,7 +55,7 @@ type tableRecord struct {
 	Removed       []Member       `json:"gone,omitempty"` // newest last; kept to give them a clear error
 	Invites       []inviteRecord `json:"invites,omitempty"`
 	Rules         Rules          `json:"rules,omitzero"`
-	Map           MapVersion     `json:"map,omitzero"` // that a further group has followed last
+	Map           MapVersion     `json:"map,omitzero"` // in a further group: the last cluster map applied
 }
 
 const recordVersion = 1
@@ -74,7 +74,7 @@ type Member struct {
 	Role           Role       `json:"role,omitempty"`
 	Keyless        bool       `json:"keyless,omitempty"` // it was invited as a storage node, and cannot be named as a voter
 	AdminState     AdminState `json:"duty,omitempty"`
-	// Replaces is the node whose name this one took, until the drives that did not survive that node are forgotten.
+	// Replaces is the dead node that this one has replaced. It is cleared once that node's lost drives are forgotten.
 	Replaces NodeID `json:"replaces,omitempty"`
 	// Replica, unless it is 0, stands for the node in Raft IDs. Groups of releases before 0.23.0 numbered their nodes
 	// themselves, and their logs keep those numbers.
@@ -150,7 +150,8 @@ func OpenTable(ctx context.Context, r Records, storeKey []byte, c clock.Clock) (
 		return t, nil
 	}
 	if rec.FormatVersion != recordVersion {
-		return nil, fsapi.Errorf(fsapi.NotSupported, "the table of the cluster has format version %d, which this release does not know; use a newer one", rec.FormatVersion)
+		return nil, fsapi.Errorf(fsapi.NotSupported,
+			"the table of the cluster has format version %d, which this release does not know; use a newer one", rec.FormatVersion)
 	}
 	a, err := t.unsealAuthority(&rec)
 	if err != nil {
@@ -364,7 +365,9 @@ func (t *Table) Remove(ctx context.Context, n NodeID) error {
 		case r.Members[i].Leader:
 			return fsapi.Errorf(fsapi.Invalid, "%s has the metadata of the cluster, and cannot be removed from it", r.Members[i].Name)
 		case r.Members[i].Voter:
-			return fsapi.Errorf(fsapi.Invalid, "%s is a voter: first choose other voters with 'strake cluster voters'. To put a reinstalled or new machine in its place instead, run 'strake cluster invite --replace %[1]s'", r.Members[i].Name)
+			return fsapi.Errorf(fsapi.Invalid,
+				"%s is a voter: first choose other voters with 'strake cluster voters'. To put a reinstalled or new machine in its place instead, run 'strake cluster invite --replace %[1]s'",
+				r.Members[i].Name)
 		}
 		r.remove(i)
 		return nil

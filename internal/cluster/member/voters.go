@@ -100,7 +100,10 @@ func (t *Table) writeLeaderMembership(ctx context.Context, fsys osfs.FS, dir str
 	if err != nil {
 		return err
 	}
-	rec := memberRecord{FormatVersion: recordVersion, Cluster: t.Identity().Cluster, NodeID: leader.NodeID, Name: leader.Name, Role: leader.Role, Authority: t.ca.Load().cert.Raw, LeaderAddresses: []string{leader.Address}}
+	rec := memberRecord{
+		FormatVersion: recordVersion, Cluster: t.Identity().Cluster, NodeID: leader.NodeID, Name: leader.Name,
+		Role: leader.Role, Authority: t.ca.Load().cert.Raw, LeaderAddresses: []string{leader.Address},
+	}
 	if rec.Key, err = x509.MarshalPKCS8PrivateKey(key); err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode the key of this node")
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
-// Endpoints are the calls that carry sessions to another group, and the administrator's commands. refuseMounted returns
-// an error while the server itself has mounted the volume.
+// Endpoints returns the administrator's commands, and the internal calls that transfer sessions between groups.
+// refuseMounted returns an error while the server itself has mounted the volume.
 func (mv *Mover) Endpoints(refuseMounted func(volume string) error) []rest.Endpoint {
 	return append(sessionMover{&mv.o, refuseMounted}.endpoints(),
 		rest.JSON(apiv1.LocateVolume, rest.RoleRead, mv.o.Volumes.Place),
@@ -45,9 +45,10 @@ func (mv *Mover) newRecord(req *api.VolumeMove) (rec record, err error) {
 	return rec, nil
 }
 
+// begin starts a move, and returns without waiting for the copy. Repeating the request is harmless.
 func (mv *Mover) begin(ctx context.Context, req api.VolumeMove) (api.Moving, error) {
-	mv.beginning.Lock()
-	defer mv.beginning.Unlock()
+	mv.beginMu.Lock()
+	defer mv.beginMu.Unlock()
 	rec, err := mv.newRecord(&req)
 	if err != nil {
 		return api.Moving{}, err
@@ -92,10 +93,12 @@ func (m *move) repeat(ctx context.Context, req *api.VolumeMove) (api.Moving, err
 	m.step.Lock()
 	defer m.step.Unlock()
 	if m.record().State == api.MoveCancelling {
-		return api.Moving{}, fsapi.Errorf(fsapi.Busy, "an earlier move of volume %s is being ended: try again when 'strake volume list' does not show it any more", req.Name)
+		return api.Moving{}, fsapi.Errorf(fsapi.Busy,
+			"an earlier move of volume %s is being ended: try again when 'strake volume list' does not show it any more", req.Name)
 	}
 	if to := m.record().To; to != req.Group {
-		return api.Moving{}, fsapi.Errorf(fsapi.Busy, "volume %s is moving to group %d: end that first with %s", req.Name, to, shell.Inline("strake volume move %s --cancel", req.Name))
+		return api.Moving{}, fsapi.Errorf(fsapi.Busy, "volume %s is moving to group %d: end that first with %s",
+			req.Name, to, shell.Inline("strake volume move %s --cancel", req.Name))
 	}
 	if req.WithoutHistory {
 		if err := m.change(ctx, func(r *record) { r.WithoutHistory = true }); err != nil {
@@ -106,6 +109,7 @@ func (m *move) repeat(ctx context.Context, req *api.VolumeMove) (api.Moving, err
 	return m.status(), nil
 }
 
+// cancel abandons a move. It fails once the route may point to the target.
 func (mv *Mover) cancel(ctx context.Context, req api.Named) (api.Empty, error) {
 	id, err := mv.o.Volumes.Number(req.Name)
 	if err != nil {
@@ -131,15 +135,16 @@ func (mv *Mover) cancel(ctx context.Context, req api.Named) (api.Empty, error) {
 // checkMove refuses a volume that cannot move, before anything changes.
 func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record) error {
 	o := &mv.o
-	here, _, err := o.Routes.Groups(ctx)
+	eligible, _, err := o.Routes.Groups(ctx)
 	switch {
 	case err != nil:
 		return err
 	case rec.ID != 0 && rec.From == rec.To:
 		return fsapi.Errorf(fsapi.Exist, "group %d keeps volume %s already", rec.To, req.Name)
 	case rec.From == 0 && rec.Source == o.DefaultVolume:
-		return fsapi.Errorf(fsapi.NotSupported, "%s is the default volume, which stays in the first group: make another volume in group %d, and copy the files", rec.Source, rec.To)
-	case rec.To != 0 && !slices.Contains(here, rec.To):
+		return fsapi.Errorf(fsapi.NotSupported,
+			"%s is the default volume, which stays in the first group: make another volume in group %d, and copy the files", rec.Source, rec.To)
+	case rec.To != 0 && !slices.Contains(eligible, rec.To):
 		return fsapi.Errorf(fsapi.NotExist, "there is no group %d that can take a volume now: 'strake cluster group list' shows them", rec.To)
 	}
 	if rec.To != 0 {
@@ -147,7 +152,7 @@ func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record
 			return fsapi.Errorf(fsapi.NoDevice, "group %d does not answer: try again later (%w)", rec.To, err)
 		}
 	}
-	from, _ := mv.places(rec)
+	from, _ := mv.sides(rec)
 	list, err := call(ctx, from, apiv1.ListReplicas, api.Empty{})
 	if err != nil {
 		return err
@@ -156,9 +161,11 @@ func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record
 		return fsapi.Errorf(fsapi.NotSupported, "volume %s is a replica, and stays in its group: make another replica in group %d", req.Name, rec.To)
 	}
 	if i := slices.IndexFunc(list.Standbys, func(s api.Standby) bool { return s.Volume == rec.Source }); i >= 0 {
-		return fsapi.Errorf(fsapi.NotSupported, "replica %s follows volume %s, and would lose it: delete that replica first, and make it again after the move", list.Standbys[i].ReplicaName, req.Name)
+		return fsapi.Errorf(fsapi.NotSupported,
+			"replica %s follows volume %s, and would lose it: delete that replica first, and make it again after the move",
+			list.Standbys[i].ReplicaName, req.Name)
 	}
-	if err := mv.checkSource(ctx, rec); err != nil && !errors.Is(err, fsapi.WouldBlock) { // the switch waits for that
+	if err := mv.checkSource(ctx, rec); err != nil && !errors.Is(err, fsapi.WouldBlock) { // a temporary obstacle only delays the switch
 		return err
 	}
 	return nil
@@ -168,8 +175,8 @@ func (mv *Mover) checkMove(ctx context.Context, req *api.VolumeMove, rec *record
 // switch.
 func (mv *Mover) checkSource(ctx context.Context, rec *record) error {
 	name := mv.o.Volumes.NameOf(rec.ID)
-	from, _ := mv.places(rec)
-	own, err := from.own(ctx, true)
+	from, _ := mv.sides(rec)
+	own, err := from.localState(ctx, true)
 	if err != nil {
 		return err
 	}
@@ -190,7 +197,7 @@ func (mv *Mover) checkSource(ctx context.Context, rec *record) error {
 }
 
 // refuseHistory refuses a move that would lose snapshots or trash.
-func (p place) refuseHistory(ctx context.Context, name string, rec *record) error {
+func (p side) refuseHistory(ctx context.Context, name string, rec *record) error {
 	snaps, err := call(ctx, p, apiv1.ListSnapshots, api.VolumeReq{Volume: p.volume})
 	if err != nil {
 		return err
@@ -209,6 +216,7 @@ func (p place) refuseHistory(ctx context.Context, name string, rec *record) erro
 	if len(what) == 0 {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NotEmpty, "volume %s has %s, which a move that an earlier release began leaves out: cancel it, and move the volume again. To give them up: %s",
+	return fsapi.Errorf(fsapi.NotEmpty,
+		"volume %s has %s, which a move that an earlier release began leaves out: cancel it, and move the volume again. To give them up: %s",
 		name, strings.Join(what, " and "), shell.Command("strake volume move %s --group %d --without-history", name, rec.To))
 }

@@ -1,8 +1,9 @@
 // Package move moves a volume to another metadata group while it is in use.
 //
-// The target group creates a replica of the volume, with its snapshots and trash. When that has nearly caught up, doors wait, the source is frozen,
-// and the replica receives the last changes and the sessions and is promoted. Then the volume's route changes in one
-// transaction, and the source is deleted.
+// The target group creates a replica of the volume, with its snapshots and trash. When the replica has nearly
+// caught up, the switch begins: doors pause, the source is frozen, and the replica receives the last changes, is
+// promoted and takes over the sessions. Then the volume's route changes in one transaction, and the source is
+// deleted.
 //
 // The leader of the first group drives all moves and stores a record of each. Every step can be repeated: a crash leaves
 // at most one writable copy. The package reaches both copies only through their groups' REST endpoints, and leaves

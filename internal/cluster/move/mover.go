@@ -47,8 +47,8 @@ type record struct {
 	WithoutHistory bool `json:"without_history,omitempty"`
 }
 
-// as is the name that the source knows the replica by.
-func (r *record) as() string { return fmt.Sprint(site.MovingAs, r.To) }
+// replicaName returns the name under which the source knows the replica.
+func (r *record) replicaName() string { return fmt.Sprint(site.MovingAs, r.To) }
 
 func (r *record) route() route.Move {
 	return route.Move{ID: r.ID, From: r.From, To: r.To, Source: r.Source, Target: r.Target}
@@ -62,7 +62,8 @@ type move struct {
 	step sync.Mutex // held during a step; taken before Mover.mu
 	// decided is set once the route may have changed, so that there is no way back. Guarded by step.
 	decided bool
-	// lastBatch is a batch of the source's group by which the source had all its changes; 0: not asked yet. Guarded by step.
+	// lastBatch is a sequence number in the source group's log at or after the source's last change, or 0 until
+	// awaitWebhooks has fetched it. Guarded by step.
 	lastBatch uint64
 
 	rec         record                        // guarded by Mover.mu
@@ -93,10 +94,10 @@ type Options struct {
 type Mover struct {
 	o Options
 
-	beginning sync.Mutex     // held while a move begins
-	renewing  sync.Mutex     // held while a fence token is issued
-	held      atomic.Int32   // number of moves that doors wait for
-	self      *client.Client // reaches this server the way that further groups are reached
+	beginMu sync.Mutex     // held while a move begins
+	fenceMu sync.Mutex     // held while a fence token is issued
+	held    atomic.Int32   // number of moves that doors wait for
+	self    *client.Client // reaches this server the way that further groups are reached
 
 	mu    sync.Mutex
 	byID  map[fsapi.VolumeID]*move // guarded by mu
@@ -109,7 +110,8 @@ func New(o Options) *Mover {
 	return &Mover{o: o, self: client.Dial("", "", o.Dir.Path), byID: map[fsapi.VolumeID]*move{}}
 }
 
-// Load reads the stored moves. Call it before the route table runs, which would adopt their volumes.
+// Load reads the stored moves. Call it before the route table runs, or its repair would create routes for the
+// second copies of the moving volumes.
 func (mv *Mover) Load(ctx context.Context) error {
 	list, err := group.ReadSettings[record](ctx, mv.o.Meta, recordSetting)
 	for _, rec := range list {
@@ -153,7 +155,8 @@ func (mv *Mover) start(m *move) {
 	}
 }
 
-// get returns the move of a volume; nil if it is not moving.
+// get returns the move of a volume, or nil. It also accepts the new number of a volume that has moved into group
+// 0.
 func (mv *Mover) get(id fsapi.VolumeID) *move {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
@@ -232,7 +235,8 @@ func (mv *Mover) Refuse(name string) error {
 	if err != nil || mv.get(id) == nil {
 		return nil //nolint:nilerr // the caller's own lookup reports it
 	}
-	return fsapi.Errorf(fsapi.Busy, "volume %s is moving to another group: wait, or end that with %s", name, shell.Inline("strake volume move %s --cancel", name))
+	return fsapi.Errorf(fsapi.Busy, "volume %s is moving to another group: wait, or end that with %s",
+		name, shell.Inline("strake volume move %s --cancel", name))
 }
 
 func (m *move) record() record {
@@ -283,9 +287,9 @@ func (m *move) drop() {
 
 func (m *move) wake() { chans.Wake(m.wakeup) }
 
-// places returns the source and the target of a move.
-func (mv *Mover) places(rec *record) (from, to place) {
-	return place{mv.client(rec.From), rec.Source, rec.Fence}, place{mv.client(rec.To), rec.Target, rec.Fence}
+// sides returns the source and the target of a move.
+func (mv *Mover) sides(rec *record) (from, to side) {
+	return side{mv.client(rec.From), rec.Source, rec.Fence}, side{mv.client(rec.To), rec.Target, rec.Fence}
 }
 
 func (mv *Mover) client(group uint32) *client.Client {

@@ -15,15 +15,16 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// Sessions move with their volume, including open files and locks. Every 'strake mount' in a cluster has one. The doors
-// of the first group have one only while a further group has the volume.
+// Sessions move with their volume, including their open files, locks and replay records, which the API calls
+// notes. Every 'strake mount' in a cluster has a session. The doors of the first group have one only while a
+// further group has the volume.
 
 const (
 	notesPerRequest = 4000
 	sessionWorkers  = 16 // sessions copied in parallel, to share log flushes
 )
 
-// requestsID stands for a session whose notes are the volume's stored requests (fsapi.RequestID). No session has it.
+// requestsID is a pseudo session ID under which the volume's stored requests (fsapi.RequestID) are transferred.
 const requestsID = 0
 
 // sessionMover serves the calls that move the sessions of this store's volumes.
@@ -38,13 +39,13 @@ func (u sessionMover) endpoints() []rest.Endpoint {
 		rest.JSON(apiv1.ReplicationUsers, admin, u.check),
 		rest.JSON(apiv1.ReplicationSessions, admin, u.export),
 		rest.JSON(apiv1.ReplicationNotes, admin, u.notes),
-		rest.JSON(apiv1.ReplicationExpect, admin, u.expect),
-		rest.JSON(apiv1.ReplicationDismiss, admin, u.dismiss),
+		rest.JSON(apiv1.ReplicationExpect, admin, u.importSession),
+		rest.JSON(apiv1.ReplicationDismiss, admin, u.endSessions),
 	}
 }
 
-// of returns a volume and the server of its sessions.
-func (u sessionMover) of(name string) (*volumes.Volume, *session.Server, error) {
+// lookup returns a volume and the server of its sessions.
+func (u sessionMover) lookup(name string) (*volumes.Volume, *session.Server, error) {
 	srv := u.o.Sessions()
 	if srv == nil {
 		return nil, nil, fsapi.Errorf(fsapi.NotSupported, "this server only reads: ask the one that writes")
@@ -55,7 +56,7 @@ func (u sessionMover) of(name string) (*volumes.Volume, *session.Server, error) 
 
 // check returns an error while a client would lose a lock or an open file in the move.
 func (u sessionMover) check(ctx context.Context, req api.ReplicationUsers) (out api.Empty, err error) {
-	v, srv, err := u.of(req.Volume)
+	v, srv, err := u.lookup(req.Volume)
 	if err != nil {
 		return out, err
 	}
@@ -65,8 +66,9 @@ func (u sessionMover) check(ctx context.Context, req api.ReplicationUsers) (out 
 	return out, v.RefuseUsers(ctx, srv, req.To)
 }
 
+// export returns the sessions that move with a frozen source.
 func (u sessionMover) export(ctx context.Context, req api.ReplicationUsers) (out api.ReplicationSessions, err error) {
-	v, srv, err := u.of(req.Volume)
+	v, srv, err := u.lookup(req.Volume)
 	if err != nil {
 		return out, err
 	}
@@ -85,6 +87,7 @@ func (u sessionMover) export(ctx context.Context, req api.ReplicationUsers) (out
 	return out, err
 }
 
+// notes returns one page of replay records from the source.
 func (u sessionMover) notes(ctx context.Context, req api.ReplicationSession) (api.ReplicationSession, error) {
 	list, err := u.page(ctx, &req)
 	out := api.ReplicationSession{ID: req.ID}
@@ -94,20 +97,22 @@ func (u sessionMover) notes(ctx context.Context, req api.ReplicationSession) (ap
 	return out, err
 }
 
-// page reads the next notes of a session, or the next requests of a volume.
+// page reads the next replay records of a session or, for requestsID, of the volume.
 func (u sessionMover) page(ctx context.Context, req *api.ReplicationSession) ([]meta.ReplayRecord, error) {
 	if req.ID != requestsID {
 		return u.o.Meta.SessionRecords(ctx, fsapi.SessionID(req.ID), req.After, notesPerRequest)
 	}
-	v, _, err := u.of(req.Volume)
+	v, _, err := u.lookup(req.Volume)
 	if err != nil {
 		return nil, err
 	}
 	return u.o.Meta.RequestRecords(ctx, v.ID, req.After, notesPerRequest)
 }
 
-func (u sessionMover) expect(ctx context.Context, req api.ReplicationSession) (out api.Empty, err error) {
-	v, srv, err := u.of(req.Volume)
+// importSession stores one page of replay records at the target. The first page also creates the session, so that its
+// client can reconnect.
+func (u sessionMover) importSession(ctx context.Context, req api.ReplicationSession) (out api.Empty, err error) {
+	v, srv, err := u.lookup(req.Volume)
 	if err != nil {
 		return out, err
 	}
@@ -132,8 +137,9 @@ func (u sessionMover) expect(ctx context.Context, req api.ReplicationSession) (o
 	})
 }
 
-func (u sessionMover) dismiss(ctx context.Context, req api.ReplicationUsers) (out api.Empty, err error) {
-	v, srv, err := u.of(req.Volume)
+// endSessions ends the sessions that an earlier attempt has left at the target.
+func (u sessionMover) endSessions(ctx context.Context, req api.ReplicationUsers) (out api.Empty, err error) {
+	v, srv, err := u.lookup(req.Volume)
 	if err != nil {
 		return out, err
 	}
@@ -141,7 +147,7 @@ func (u sessionMover) dismiss(ctx context.Context, req api.ReplicationUsers) (ou
 }
 
 // copySessions copies the sessions of a frozen source to this volume, which is in the given group.
-func (p place) copySessions(ctx context.Context, from place, group uint32) error {
+func (p side) copySessions(ctx context.Context, from side, group uint32) error {
 	list, err := call(ctx, from, apiv1.ReplicationSessions, api.ReplicationUsers{Volume: from.volume, To: group})
 	if err != nil {
 		return err
@@ -155,7 +161,7 @@ func (p place) copySessions(ctx context.Context, from place, group uint32) error
 	return all.Wait()
 }
 
-func (p place) copySession(ctx context.Context, from place, id uint64, state []byte) error {
+func (p side) copySession(ctx context.Context, from side, id uint64, state []byte) error {
 	for after := []byte(nil); ; state = nil {
 		part, err := call(ctx, from, apiv1.ReplicationNotes, api.ReplicationSession{Volume: from.volume, ID: id, After: after})
 		if err != nil || len(part.Notes) == 0 && state == nil {

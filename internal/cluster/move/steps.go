@@ -22,7 +22,12 @@ const (
 	switchTimeout = 20 * time.Second
 )
 
-// run takes steps until the move has ended.
+// run takes steps until the move has ended. The stored state selects the step, and a failed step is retried:
+//
+//	MoveCopying     copy, until the replica has nearly caught up
+//	MoveSwitching   switchOver; a failure before the route changes leads back to MoveCopying
+//	MoveLeaving     deleteSource
+//	MoveCancelling  deleteTarget
 func (m *move) run(ctx context.Context) {
 	for ctx.Err() == nil && m.mover.get(m.record().ID) == m {
 		pause, err := m.next(ctx)
@@ -64,8 +69,8 @@ func (m *move) next(ctx context.Context) (pause time.Duration, err error) {
 	} else if rec.State == api.MoveCancelling {
 		return 0, m.deleteTarget(ctx, &rec)
 	}
-	level, err := m.copy(ctx)
-	if err != nil || !level {
+	caughtUp, err := m.copy(ctx)
+	if err != nil || !caughtUp {
 		return pollInterval, err
 	}
 	return 0, m.change(ctx, func(r *record) { r.State = api.MoveSwitching })
@@ -73,21 +78,21 @@ func (m *move) next(ctx context.Context) (pause time.Duration, err error) {
 
 // thaw makes the source writable again if it is frozen for this move.
 func (m *move) thaw(ctx context.Context, rec *record) error {
-	from, _ := m.mover.places(rec)
-	own, err := from.own(ctx, true)
-	if err != nil || own.FrozenFor != rec.as() {
+	from, _ := m.mover.sides(rec)
+	own, err := from.localState(ctx, true)
+	if err != nil || own.FrozenFor != rec.replicaName() {
 		return err
 	}
-	if err := m.renew(ctx, rec); err != nil {
+	if err := m.renewFence(ctx, rec); err != nil {
 		return err
 	}
-	return do(ctx, from, apiv1.ReplicationFreeze, api.ReplicationFreeze{Volume: from.volume, ReplicaName: rec.as(), Unfreeze: true, Fence: rec.Fence})
+	return do(ctx, from, apiv1.ReplicationFreeze, api.ReplicationFreeze{Volume: from.volume, ReplicaName: rec.replicaName(), Unfreeze: true, Fence: rec.Fence})
 }
 
-// copy makes sure that the replica follows. level reports that it is close enough for the switch.
-func (m *move) copy(ctx context.Context) (level bool, err error) {
+// copy makes sure that the replica exists and follows. caughtUp reports whether the switch can begin.
+func (m *move) copy(ctx context.Context) (caughtUp bool, err error) {
 	rec := m.record()
-	from, to := m.mover.places(&rec)
+	from, to := m.mover.sides(&rec)
 	if err := m.thaw(ctx, &rec); err != nil { // a switch may have been interrupted
 		return false, err
 	}
@@ -96,7 +101,7 @@ func (m *move) copy(ctx context.Context) (level bool, err error) {
 		return false, err
 	}
 	if r == nil {
-		if err := to.follow(ctx, from, rec.From, rec.as(), rec.History); err != nil {
+		if err := to.follow(ctx, from, rec.From, rec.replicaName(), rec.History); err != nil {
 			return false, err
 		}
 		return false, to.copySettings(ctx, from, true)
@@ -108,7 +113,7 @@ func (m *move) copy(ctx context.Context) (level bool, err error) {
 	case r.State == api.ReplicaPromoting: // finish the promotion; the next step follows again
 		return false, do(ctx, to, apiv1.PromoteReplica, api.ReplicaPromote{Volume: rec.Target, Force: true})
 	case rec.History && !r.WithHistory: // a leader of an earlier release left the trash out
-		return false, errors.Join(to.delete(ctx), from.forget(ctx, rec.as()))
+		return false, errors.Join(to.delete(ctx), from.forget(ctx, rec.replicaName()))
 	case r.Error != "":
 		return false, fsapi.Errorf(fsapi.NoDevice, "%s", r.Error)
 	case r.LagSeconds == nil || *r.LagSeconds > maxSwitchLag:
@@ -142,20 +147,20 @@ func (m *move) switchOver(ctx context.Context, rec *record) error {
 
 // handOver freezes the source, and gives the target its last changes, settings and sessions.
 func (m *move) handOver(ctx context.Context, rec *record) error {
-	if err := m.renew(ctx, rec); err != nil {
+	if err := m.renewFence(ctx, rec); err != nil {
 		return err
 	}
-	from, to := m.mover.places(rec)
+	from, to := m.mover.sides(rec)
 	ctx, cancel := context.WithTimeout(ctx, switchTimeout)
 	defer cancel()
-	// Both places get the new token first.
+	// Both sides get the new fencing token first.
 	if err := do(ctx, from, apiv1.ReplicationUsers, api.ReplicationUsers{Volume: from.volume, To: rec.To, Fence: rec.Fence}); err != nil {
 		return err
 	}
 	if err := do(ctx, to, apiv1.ReplicationDismiss, api.ReplicationUsers{Volume: to.volume, Fence: rec.Fence}); err != nil {
 		return err
 	}
-	if err := to.promote(ctx, from, rec.as()); err != nil {
+	if err := to.promote(ctx, from, rec.replicaName()); err != nil {
 		return err
 	}
 	if rec.History && !rec.WithoutHistory {
@@ -181,10 +186,10 @@ func (m *move) rollBack(ctx context.Context, rec *record) error {
 	return m.thaw(ctx, rec)
 }
 
-// deleteSource deletes the source.
+// deleteSource deletes the source after the route has changed, and ends the move.
 func (m *move) deleteSource(ctx context.Context, rec *record) error {
 	o := &m.mover.o
-	from, to := m.mover.places(rec)
+	from, to := m.mover.sides(rec)
 	if rec.To == 0 {
 		to.volume = o.Volumes.NameOf(rec.ID)
 	}
@@ -194,7 +199,7 @@ func (m *move) deleteSource(ctx context.Context, rec *record) error {
 		}
 		defer o.Routes.Hold(rec.From)()
 		// A change that reached the source despite the freeze must not be lost.
-		if err := volumes.IgnoreNotExist(to.verify(ctx, from, rec.as())); err != nil {
+		if err := volumes.IgnoreNotExist(to.verify(ctx, from, rec.replicaName())); err != nil {
 			return fsapi.Errorf(fsapi.KindOf(err), "the old place in group %d, %s, is kept: %w", rec.From, rec.Source, err)
 		}
 		if err := from.delete(ctx); err != nil { // before releaseSource: verify needs that snapshot
@@ -211,8 +216,8 @@ func (m *move) deleteSource(ctx context.Context, rec *record) error {
 	return m.end(ctx)
 }
 
-// awaitWebhooks returns an error until the webhooks of the volume's bucket have the events of the source. Once that is
-// deleted, a new leader could not tell whose changes they are.
+// awaitWebhooks returns an error until the webhooks of the volume's S3 bucket have received all events of the
+// source. Once the source is deleted, a new leader could not map its changes to the bucket.
 func (m *move) awaitWebhooks(ctx context.Context, rec *record) error {
 	o := &m.mover.o
 	c := o.Settings.Now()
@@ -249,7 +254,7 @@ func (m *move) awaitWebhooks(ctx context.Context, rec *record) error {
 
 // deleteTarget deletes the target of a cancelled move.
 func (m *move) deleteTarget(ctx context.Context, rec *record) error {
-	from, to := m.mover.places(rec)
+	from, to := m.mover.sides(rec)
 	if err := m.thaw(ctx, rec); err != nil {
 		return err
 	}
@@ -262,17 +267,17 @@ func (m *move) deleteTarget(ctx context.Context, rec *record) error {
 	if err := m.thaw(ctx, rec); err != nil { // a promotion may have been under way there
 		return err
 	}
-	if err := from.forget(ctx, rec.as()); err != nil {
+	if err := from.forget(ctx, rec.replicaName()); err != nil {
 		return err
 	}
 	return m.end(ctx)
 }
 
-// renew gives the move a fence token above all earlier ones. Only the current leader can store one. REQUIRES step.
-func (m *move) renew(ctx context.Context, rec *record) error {
+// renewFence gives the move a fence token above all earlier ones. Only the current leader can store one. REQUIRES step.
+func (m *move) renewFence(ctx context.Context, rec *record) error {
 	o := &m.mover.o
-	m.mover.renewing.Lock()
-	defer m.mover.renewing.Unlock()
+	m.mover.fenceMu.Lock()
+	defer m.mover.fenceMu.Unlock()
 	last, err := volumes.ReadFence(ctx, o.Meta, volumes.FenceSetting)
 	if err != nil {
 		return err

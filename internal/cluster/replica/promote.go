@@ -54,6 +54,7 @@ func (f *Follower) demote(ctx context.Context, common []string) error {
 	if err != nil {
 		return err
 	}
+	// Save the directory quotas, so that Promote can set them again.
 	if s.Quotas, err = f.o.Meta.Quotas(ctx, s.Volume); err != nil {
 		return err
 	}
@@ -61,7 +62,7 @@ func (f *Follower) demote(ctx context.Context, common []string) error {
 		f.o.Log.Warn("dropping directory quotas: there are too many to keep for later", "count", len(s.Quotas))
 		s.Quotas = nil
 	}
-	// What is under retention here cannot be lost, whatever the source has.
+	// The snapshot that preserves local changes must last as long as any retained file, whatever the source has.
 	until, err := f.o.Meta.RetainedUntil(ctx, s.Volume)
 	if err != nil {
 		return err
@@ -76,6 +77,7 @@ func (f *Follower) demote(ctx context.Context, common []string) error {
 	}
 	name := snap.Name
 	if len(s.SyncPoints) == 0 {
+		// There is nothing to roll back to. Readers see this snapshot until the first pass completes.
 		if s.InitialSnapshot, s.InitialSnapshotName = snap.ID, name; !empty {
 			s.DivergedSnapshot = name
 		}
@@ -88,10 +90,12 @@ func (f *Follower) demote(ctx context.Context, common []string) error {
 	}
 	switch {
 	case next == nil && len(list) == 0:
+		// Nothing has changed since the sync point.
 		s.Rollback.SnapshotToDrop = name
 	case until.IsZero():
 		s.DivergedSnapshot = name
 	default:
+		// snap has no retention, so a second snapshot preserves the changes.
 		s.Rollback.SnapshotToDrop, s.DivergedSnapshot = name, name+"-retained"
 		_, err = f.o.Meta.CreateSnapshot(ctx, s.Volume, meta.Snapshot{Name: s.DivergedSnapshot, Auto: true, Until: until})
 	}
@@ -167,7 +171,8 @@ func (f *Follower) runRollback(ctx context.Context) error {
 	}
 	for {
 		b := *f.state.Rollback
-		list, next, err := f.o.Meta.ReplicationEntries(ctx, f.state.Volume, meta.SnapshotRange{From: b.From, To: b.To, WithTrash: f.state.WithHistory}, b.Cursor, pageBytes)
+		list, next, err := f.o.Meta.ReplicationEntries(ctx, f.state.Volume,
+			meta.SnapshotRange{From: b.From, To: b.To, WithTrash: f.state.WithHistory}, b.Cursor, pageBytes)
 		if err != nil {
 			return err
 		}

@@ -89,6 +89,8 @@ func (f File) Load() State { return f.load(true) }
 // LoadFirst reads the second copy only if the first is damaged. So it does not notice an older version of the first.
 func (f File) LoadFirst() State { return f.load(false) }
 
+// load chooses the copy to use, and notes which one needs repair. fsapi.IsDamage is true for a missing or corrupt
+// copy, and false for an outage.
 func (f File) load(both bool) State {
 	s := State{file: f, Source: f.Name}
 	if s.Data, s.Err = f.read(f.Name); s.Err == nil && !both || s.Err != nil && !fsapi.IsDamage(s.Err) {
@@ -98,6 +100,7 @@ func (f File) load(both bool) State {
 	second, err := f.read(name)
 	switch {
 	case s.Err != nil && err != nil:
+		// Neither is usable. Report an outage rather than corruption, and corruption rather than absence.
 		if !Missing(err) && (Missing(s.Err) || !fsapi.IsDamage(err)) {
 			s.Err = err
 		}
@@ -187,6 +190,7 @@ func (s State) Check(repair bool) []Finding {
 
 func (s State) repair() error {
 	if s.file.sealed && serialOf(s.Data) == 0 {
+		// The good copy has no checksum yet. Write adds one to both.
 		return s.file.Write(s.Data)
 	}
 	return s.file.Store.Write(s.bad, s.Data)

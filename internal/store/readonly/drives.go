@@ -24,11 +24,11 @@ type readOnlyDrive struct {
 	read func(bytes int)
 
 	mu    sync.Mutex
-	found string // the blob that was last seen under its name; guarded by mu
+	found string // the last blob that Stat has found; guarded by mu
 }
 
-// ReadAt implements drive.Drive. A directory keeps files open, and would still give the
-// bytes of one that was deleted: so the name is looked up, too.
+// ReadAt implements drive.Drive. It also checks that the blob exists, because a directory drive caches open files
+// and would still read a deleted one.
 func (d *readOnlyDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	ctx = drive.Background(drive.Uncached(ctx))
 	d.mu.Lock()
@@ -87,7 +87,7 @@ func (s Drives) State(id fsapi.DriveID) drive.State {
 	return drive.Online
 }
 
-// Holds reports whether the drives are recorded to have enough of a segment to read it.
+// Holds reports whether, according to its record, a segment has a replica or enough shards on these drives.
 func (s Drives) Holds(seg *fsapi.Segment) bool {
 	for i := range seg.Copies {
 		n := 0
@@ -107,7 +107,7 @@ func (s Drives) Holds(seg *fsapi.Segment) bool {
 // blob.Options.OnBadPart. The caller closes the store.
 func (s Drives) Blobs(index blob.Index, keys blob.Keys, onBad func(blob.BadPart)) (*blob.Store, error) {
 	return blob.New(blob.Options{
-		Index: leftIndex{index, s}, Keys: keys, Drives: s, CacheBytes: 16 << 20, Workers: ParallelReads, PrefetchBytes: -1,
+		Index: availableIndex{index, s}, Keys: keys, Drives: s, CacheBytes: 16 << 20, Workers: ParallelReads, PrefetchBytes: -1,
 		ReportToLeader: func(blob.PartRef) {}, OnBadPart: onBad,
 	})
 }
@@ -115,22 +115,21 @@ func (s Drives) Blobs(index blob.Index, keys blob.Keys, onBad func(blob.BadPart)
 // ParallelReads is how many concurrent reads a store of Blobs is sized for.
 const ParallelReads = 4
 
-// leftIndex is an index without the copies on other drives, so that the error of a read
-// is of a copy that would be left.
-type leftIndex struct {
+// availableIndex hides the parts that are not on drives, so that a failed read reports the error of an available copy.
+type availableIndex struct {
 	blob.Index
 	drives Drives
 }
 
 // Segment implements blob.Index.
-func (x leftIndex) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error) {
+func (x availableIndex) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error) {
 	seg, err := x.Index.Segment(ctx, id)
 	seg.Copies = fsapi.CloneCopies(seg.Copies)
 	for i := range seg.Copies {
 		c := &seg.Copies[i]
 		for n, on := range c.Drives {
 			if x.drives[on] == nil {
-				c.Drives[n] = 0 // of shards, one that is not there
+				c.Drives[n] = 0 // marks a missing shard
 			}
 		}
 		if !c.Sharded() {

@@ -8,8 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 )
 
-// Frozen is an engine whose views all show one snapshot. Views take turns, and must not
-// be nested.
+// Frozen is a read-only engine whose views all read one snapshot. Views are serialized, and must not be nested.
 type Frozen struct {
 	kv.Engine
 	mu   sync.Mutex

@@ -37,7 +37,7 @@ func (s *Scratch) Close() (err error) {
 	return errors.Join(err, fsapi.Wrap(fsapi.IO, s.FS.RemoveAll(s.Dir), "remove "+s.Dir))
 }
 
-// Reset is Close before a new use. fsapi.NoSpace: the disk is too full for that.
+// Reset calls Close to prepare for reuse. It returns fsapi.NoSpace if the disk is too full.
 func (s *Scratch) Reset() error {
 	if err := s.Close(); err != nil {
 		return err
@@ -52,7 +52,8 @@ func (s *Scratch) checkSpace(bytes int64) error {
 		return fsapi.Wrap(fsapi.IO, err, "measure the disk of "+s.Dir)
 	}
 	if c.Avail-bytes < min(s.Spare, c.Total/10) {
-		return fsapi.Errorf(fsapi.NoSpace, "%s needs room for a second copy of the metadata in %s, whose disk has only %s left: free some space there", s.User, s.Dir, units.Size(c.Avail).Short())
+		return fsapi.Errorf(fsapi.NoSpace, "%s needs room for a second copy of the metadata in %s, whose disk has only %s left: free some space there",
+			s.User, s.Dir, units.Size(c.Avail).Short())
 	}
 	return nil
 }
@@ -106,15 +107,16 @@ type Restore struct {
 // Restored is the result of the last attempt of a Restore.
 type Restored struct {
 	checkpoint.Restored
-	Engine kv.Engine // belongs to Restore.Into; nil without that, and with Damage
+	Engine kv.Engine // belongs to Restore.Into; nil if Into is nil or Damage is set
 	Damage error     // why the copies cannot be used at all
 }
 
-// restoreAttempts is how often copies are read that had problems: a server merges and
-// deletes their blobs meanwhile.
+// restoreAttempts bounds the attempts of a restore. One may fail merely because a running server has merged and
+// deleted the blobs that it was reading.
 const restoreAttempts = 3
 
-// Run restores the newest metadata. Its error is not about the copies: see Restored.Damage.
+// Run restores the newest metadata. It reports unusable copies in Restored.Damage, and returns an error only for
+// other failures, such as a full scratch disk.
 func (r *Restore) Run(ctx context.Context) (res Restored, err error) {
 	restore := checkpoint.RestoreInOnePass
 	for range restoreAttempts {

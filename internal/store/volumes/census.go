@@ -15,25 +15,29 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// A file's size says little about the space that deleting it frees: it may be compressed, on another tier, or share its chunks.
-// So a census counts chunks, and only those whose references are all expendable. It records the bytes of each segment that
-// are still needed, a figure that stays right when the trash expires or is emptied.
+// This file counts the space that deleting the trash and the spare snapshots would free. Their references to
+// chunks are called expendable.
 //
-// New entries of the trash are added when somebody asks. Other changes, such as a restore, show after a recount, which
-// runs for at most 1/trashShare of the time. Nothing is counted unless somebody asks (D26), and nothing is deleted on the
-// strength of an old count.
+// A file's size is a poor measure: it may be compressed, on another tier, or share its chunks. So a census counts
+// chunks, and only those whose references are all expendable. It records the bytes of each segment that are still
+// needed, which stays correct when the trash expires or is emptied.
+//
+// Counting happens only on demand (D26). Each query adds the new trash entries. Other changes, such as a restore,
+// show after a recount, which runs for at most 1/trashShare of the time. The census never selects data for
+// deletion, so a stale one cannot lose any.
 
 const (
 	// countTimeout is how long statfs waits for a count. It waits longer on a store that is short of space, where a
 	// program may delete files because of a low figure.
 	countTimeout, shortCountTimeout = 500 * time.Millisecond, 5 * time.Second
-	// quickRecount is how long a recount may take for statfs to wait for it, and how long recounts may run without a pause.
+	// quickRecount is the longest recount that statfs waits for. It is also how long recounts may run without a pause.
 	quickRecount = 100 * time.Millisecond
 	// maxSharedChunks bounds the memory of a census to about 30 MB. Further shared chunks count as needed.
 	maxSharedChunks = 1 << 17
 )
 
-// holder is what must be deleted to end a reference: an entry of the trash, a range of snapshots, or both.
+// holder identifies the owner of an expendable reference: a trash entry, a range of snapshots, or both. Deleting
+// the holder drops the reference.
 type holder struct {
 	v              *Volume
 	ino            fsapi.Ino
@@ -49,10 +53,11 @@ type sharedChunk struct {
 	holders    []holder
 }
 
-// see returns the holders of a chunk if r is its last reference, and otherwise nil.
-func (m sharedChunks) see(r meta.ExpendableRef, h holder) []holder {
+// addRef counts one reference. Once it has counted all references of the chunk it returns their holders, and until
+// then nil.
+func (m sharedChunks) addRef(r meta.ExpendableRef, h holder) []holder {
 	c := m[r.Loc]
-	if c == nil || c.refs != r.Refs { // those that were seen may have ended
+	if c == nil || c.refs != r.Refs { // start over if the count has changed: earlier references may be gone
 		c = &sharedChunk{refs: r.Refs}
 	}
 	if c.seen++; len(c.holders) == 0 || c.holders[len(c.holders)-1] != h {
@@ -72,12 +77,12 @@ func (m sharedChunks) see(r meta.ExpendableRef, h holder) []holder {
 type trashCursor struct {
 	meta.Expendable
 	v     *Volume
-	page  []meta.TrashEntry // read ahead; its user removes the first
+	page  []meta.TrashEntry // unread entries; the caller consumes them from the front
 	last  *meta.TrashEntry
 	inUse []meta.TrashEntry // passed over, because they were open or dirty
 }
 
-// fill reports whether page has an entry.
+// fill reads the next page if the current one is used up. It returns false at the end of the trash.
 func (c *trashCursor) fill(ctx context.Context) (ok bool, err error) {
 	if len(c.page) == 0 {
 		if c.page, err = c.Trash(ctx, c.last); len(c.page) > 0 {
@@ -108,14 +113,14 @@ func (c *trashCursor) readRest(ctx context.Context, fn func(meta.ExpendableRef))
 // census is one count of the expendable data. Not for concurrent use.
 type census struct {
 	shared          sharedChunks
-	needed, changed map[fsapi.SegmentID]int64 // changed is what upkeep has not been told
+	needed, changed map[fsapi.SegmentID]int64 // needed bytes by segment; changed has the entries not yet passed to upkeep
 	trash           map[*Volume]*trashCursor
 	trashWrites     uint64 // meta.Trackers.TrashWrites before the cursors last reached the end
 	surplus         upkeep.DriveBytes
 }
 
 func (c *census) add(r meta.ExpendableRef) {
-	if c.shared.see(r, holder{}) == nil {
+	if c.shared.addRef(r, holder{}) == nil {
 		return
 	}
 	id, needed := r.Loc.Segment, r.SegmentLive
@@ -179,7 +184,8 @@ func (c *spaceCounter) trashOf(vol fsapi.VolumeID) int64 {
 	return max(c.trashBase[vol]+c.s.o.Meta.Trackers().Volume(vol).TrashBytes.Load(), 0)
 }
 
-// recount replaces the census, if that is due.
+// recount replaces the census if a recount is due. It schedules the next one like a token bucket: idle time earns
+// credit for up to quickRecount of counting.
 func (c *spaceCounter) recount(ctx context.Context) (err error) {
 	if due, _ := c.isRecountDue(); !due {
 		return nil
@@ -190,7 +196,7 @@ func (c *spaceCounter) recount(ctx context.Context) (err error) {
 	}
 	seq, begun, base := o.Engine.LastSeq(), o.Clock.Now(), map[fsapi.VolumeID]int64{}
 	n := &census{shared: sharedChunks{}, needed: map[fsapi.SegmentID]int64{}, changed: map[fsapi.SegmentID]int64{}, trash: map[*Volume]*trashCursor{}}
-	for _, v := range c.s.changeable() {
+	for _, v := range c.s.unfrozenVolumes() {
 		spare, failed := c.s.volumes.scheduled.spare(ctx, v)
 		if failed == nil {
 			n.trash[v], base[v.ID], failed = c.s.eachExpendable(ctx, v, spare, n.add)
@@ -221,7 +227,7 @@ func (c *spaceCounter) recount(ctx context.Context) (err error) {
 
 // update counts the deletions since its last call.
 func (c *spaceCounter) update(ctx context.Context) error {
-	o, vols, removed := c.s.o, c.s.changeable(), false
+	o, vols, removed := c.s.o, c.s.unfrozenVolumes(), false
 	for _, v := range vols {
 		local.Deleted{FS: v.Local}.CommitTruncations()
 		if n := o.Meta.Trackers().Volume(v.ID).Removals.Load(); n != c.released[v.ID] {
@@ -229,7 +235,8 @@ func (c *spaceCounter) update(ctx context.Context) error {
 			c.released[v.ID], removed = n, true
 		}
 	}
-	// Not through upkeep, whose lock is held while it waits for drives. If the metadata takes no changes, the rest still counts.
+	// Sweep directly, because upkeep holds its lock while it waits for drives. Ignore errors, so that the count works
+	// even while the metadata refuses changes.
 	for more, err := removed, error(nil); more && err == nil; {
 		_, more, err = o.Meta.SweepChunks(ctx, 1<<16)
 	}

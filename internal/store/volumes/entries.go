@@ -10,7 +10,7 @@ import (
 // Entry describes a volume of any metadata group to a node that serves doors.
 type Entry struct {
 	Name       string
-	Numbers    []fsapi.VolumeID // all that it has had, the present one first
+	Numbers    []fsapi.VolumeID // its current number, then its former ones
 	Group      uint32           // 0: this one
 	RemoteName string           // its name in another group
 	Encrypted  bool

@@ -24,7 +24,7 @@ const (
 	// KeptDays is how many daily snapshots never give way. Ransomware that rewrites every file fills the store just as
 	// new files do, and must not push out the last good state. A failed write can be repeated; a lost file cannot.
 	KeptDays = 7
-	// shortDivisor says when space is short: less than this part of it is free.
+	// Space counts as short when less than 1/shortDivisor of it is free.
 	shortDivisor = 10
 	// gaveWayShown is how long status reports that snapshots or files were deleted early.
 	gaveWayShown = 24 * time.Hour
@@ -48,8 +48,8 @@ func (g *gaveWay) add(now time.Time, count int, bytes int64) {
 	*g = gaveWay{now, g.Count + count, g.Bytes + bytes}
 }
 
-// changeable returns the volumes from which something can be deleted.
-func (s *Space) changeable() []*Volume {
+// unfrozenVolumes returns the volumes that are not frozen.
+func (s *Space) unfrozenVolumes() []*Volume {
 	return slices.DeleteFunc(s.volumes.All(), func(v *Volume) bool { return local.Deleted{FS: v.Local}.IsFrozen() })
 }
 
@@ -57,8 +57,8 @@ func (s *Space) trashCursor(v *Volume) *trashCursor {
 	return &trashCursor{Expendable: meta.Expendable{Store: s.o.Meta, Volume: v.ID}, v: v}
 }
 
-// eachExpendable calls fn for the references that end with the spare snapshots of a volume, and with its trash if that gives
-// way. It returns the end of the trash, and the bytes that its files use.
+// eachExpendable calls fn for each chunk reference of a volume's spare snapshots, and of its trash if that gives
+// way. It returns a cursor at the end of the trash, and the bytes that the trashed files use.
 func (s *Space) eachExpendable(ctx context.Context, v *Volume, spare []vfs.Snapshot, fn func(meta.ExpendableRef)) (c *trashCursor, trash int64, err error) {
 	c = s.trashCursor(v)
 	for i := range spare {
@@ -75,19 +75,20 @@ func (s *Space) eachExpendable(ctx context.Context, v *Volume, spare []vfs.Snaps
 	return c, trash, err
 }
 
-// gain is the bytes of a segment that die with all of some holders.
+// gain is a number of bytes in a segment that become garbage if all of holders are deleted.
 type gain struct {
 	segment fsapi.SegmentID
 	bytes   int64
 	holders []holder
 }
 
-// deletionPlan selects the holders whose deletion frees space on the drives of a shortage.
+// deletionPlan selects the holders to delete in a shortage. It chooses a holder only if that frees space on a
+// drive that lacks it, so that no data is deleted to no effect.
 type deletionPlan struct {
 	s        *Space
 	sh       *shortage
 	shared   sharedChunks
-	gains    []gain // not weighed yet
+	gains    []gain // not yet processed by choose
 	segments map[fsapi.SegmentID]*plannedSegment
 	chosen   map[holder]bool
 }
@@ -95,15 +96,16 @@ type deletionPlan struct {
 type plannedSegment struct {
 	fsapi.Segment
 	live    int64    // bytes that remain
-	waiting []holder // they free too little of it so far
+	waiting []holder // not chosen yet, because they free too little of the segment
 }
 
 func (s *Space) newPlan(sh *shortage) *deletionPlan {
 	return &deletionPlan{s: s, sh: sh, shared: sharedChunks{}, segments: map[fsapi.SegmentID]*plannedSegment{}, chosen: map[holder]bool{}}
 }
 
-func (p *deletionPlan) see(r meta.ExpendableRef, h holder) {
-	holders := p.shared.see(r, h)
+// addRef counts a reference, and queues a gain if it was the last one of its chunk.
+func (p *deletionPlan) addRef(r meta.ExpendableRef, h holder) {
+	holders := p.shared.addRef(r, h)
 	if n := len(p.gains) - 1; n >= 0 && p.gains[n].segment == r.Loc.Segment && slices.Equal(p.gains[n].holders, holders) {
 		p.gains[n].bytes += int64(r.Loc.Length)
 	} else if holders != nil {
@@ -111,8 +113,9 @@ func (p *deletionPlan) see(r meta.ExpendableRef, h holder) {
 	}
 }
 
-// weigh takes the gains in their order, and reports whether more would be of no use.
-func (p *deletionPlan) weigh(ctx context.Context) (met bool, err error) {
+// choose consumes the queued gains in order, and adds the holders of the useful ones to p.chosen. It returns true
+// once further deletions would not help.
+func (p *deletionPlan) choose(ctx context.Context) (met bool, err error) {
 	for ; len(p.gains) > 0 && !met; p.gains = p.gains[1:] {
 		g, freer := p.gains[0], p.s.o.Upkeep.Space
 		seg := p.segments[g.segment]
@@ -143,7 +146,7 @@ func (s *Space) freeTrash(ctx context.Context, sh *shortage) (freed bool, err er
 		return false, nil
 	}
 	var cursors []*trashCursor
-	for _, v := range s.changeable() {
+	for _, v := range s.unfrozenVolumes() {
 		cursors = append(cursors, s.trashCursor(v))
 	}
 	p := s.newPlan(sh)
@@ -162,8 +165,8 @@ func (s *Space) freeTrash(ctx context.Context, sh *shortage) (freed bool, err er
 		if open, _ := (local.Deleted{FS: c.v.Local}).InUse(h.ino); open {
 			continue
 		}
-		if _, err = c.OfTrashed(ctx, h.ino, func(r meta.ExpendableRef) { p.see(r, h) }); err == nil {
-			met, err = p.weigh(ctx)
+		if _, err = c.OfTrashed(ctx, h.ino, func(r meta.ExpendableRef) { p.addRef(r, h) }); err == nil {
+			met, err = p.choose(ctx)
 		}
 	}
 	if err != nil || !sh.helps() {
@@ -187,8 +190,8 @@ type quotaPurger struct {
 	s      *Space
 	vol    fsapi.VolumeID
 	inodes bool // all amounts are numbers of files with content, instead of bytes
-	// The trash had less than tooMany, unless 0, when meta.Trackers.TrashWrites was writes. That spares each refused
-	// write a scan. Owned by s.freeing.
+	// The last full scan found less than tooMany in the trash, when meta.Trackers.TrashWrites equalled writes. Caching
+	// that saves a scan for each refused write. tooMany is 0 before such a scan. Owned by s.freeing.
 	tooMany int64
 	writes  uint64
 }
@@ -213,7 +216,8 @@ func (q *quotaPurger) purge(ctx context.Context, amount, limit int64, dryRun boo
 	return err == nil, err
 }
 
-// oldest returns the first closed files of the trash that use an amount, and if possible margin more, or else errExhausted.
+// oldest returns the oldest closed files in the trash that together use amount, plus margin if possible. It
+// returns errExhausted if they use less than amount.
 func (q *quotaPurger) oldest(ctx context.Context, v *Volume, amount, margin int64) (list []local.TrashEntry, _ error) {
 	writes := q.s.o.Meta.Trackers().TrashWrites()
 	if q.tooMany > 0 && amount >= q.tooMany && writes == q.writes {
@@ -280,20 +284,21 @@ func (s *Space) trashProblems(v *Volume) []problem.Problem {
 // freeSnapshots deletes spare snapshots, in the order of splitSpare. It keeps those whose space would not help.
 func (s *Space) freeSnapshots(ctx context.Context, sh *shortage) (freed bool, err error) {
 	sc, p, spare := &s.volumes.scheduled, s.newPlan(sh), map[*Volume][]vfs.Snapshot{}
-	for _, v := range s.changeable() {
+	for _, v := range s.unfrozenVolumes() {
 		if spare[v], err = sc.spare(ctx, v); len(spare[v]) > 0 {
-			_, _, err = s.eachExpendable(ctx, v, spare[v], func(r meta.ExpendableRef) { p.see(r, holder{v: v, oldest: r.Oldest, newest: r.Newest}) })
+			_, _, err = s.eachExpendable(ctx, v, spare[v], func(r meta.ExpendableRef) { p.addRef(r, holder{v: v, oldest: r.Oldest, newest: r.Newest}) })
 		}
 		if err != nil {
 			return false, err
 		}
 	}
-	// A gain ranks as the newest scheduled snapshot that it costs. One that costs no snapshot was weighed by freeTrash.
+	// Gains are ranked by the newest snapshot that they require deleting. Those that require none have rank 0 and are
+	// skipped, because freeTrash has considered them.
 	rank := func(g gain) (at int64) {
 		for _, h := range g.holders {
 			for _, snap := range spare[h.v] {
 				if h.has(snap) && snap.IsUndo() {
-					at = max(at, snap.Created.Unix()) // below all scheduled ones
+					at = max(at, snap.Created.Unix()) // in seconds, so that undo snapshots rank before all scheduled ones
 				} else if h.has(snap) {
 					at = max(at, snap.Created.UnixNano())
 				}
@@ -311,7 +316,7 @@ func (s *Space) freeSnapshots(ctx context.Context, sh *shortage) (freed bool, er
 	for _, at := range slices.Sorted(maps.Keys(byRank)) {
 		p.gains = append(p.gains, byRank[at]...)
 	}
-	if _, err := p.weigh(ctx); err != nil || !sh.helps() {
+	if _, err := p.choose(ctx); err != nil || !sh.helps() {
 		return false, err
 	}
 	for h := range p.chosen {
@@ -334,7 +339,8 @@ func (sc *scheduler) spare(ctx context.Context, v *Volume) ([]vfs.Snapshot, erro
 	return slices.DeleteFunc(spare, func(s vfs.Snapshot) bool { return now.Before(s.Until) }), err
 }
 
-// snapshotProblems reports that snapshots of a volume have given way, or hold space that is short and do not.
+// snapshotProblems warns if snapshots of a volume were deleted early, or if space is short and the snapshots that
+// never give way hold a significant amount.
 func (s *Space) snapshotProblems(ctx context.Context, v *Volume, schedule *Schedule) (found []problem.Problem, err error) {
 	if !schedule.GivesWay {
 		return nil, nil
@@ -346,20 +352,24 @@ func (s *Space) snapshotProblems(ctx context.Context, v *Volume, schedule *Sched
 		list, err = v.Local.Snapshots(ctx)
 		if _, kept := splitSpare(list, s.o.Meta.Ages().Earliest()); held(kept) > free/shortDivisor {
 			found = append(found, problem.New("snapshots_hold_space", problem.Warning, name,
-				"volume %s has %s left, and its last daily snapshots hold %s that it no longer has. They are not deleted for space", name, units.FormatSize(free), units.FormatSize(held(kept))).
+				"volume %s has %s left, and its last daily snapshots hold %s that it no longer has. They are not deleted for space",
+				name, units.FormatSize(free), units.FormatSize(held(kept))).
 				WithAdvice("If you did not change or delete that much, suspect ransomware: %s lists the changes. Otherwise add a drive, or run %s on the server.",
-					shell.Inline("strake snapshot diff %s --volume %s", kept[0].Name, name), shell.Inline("strake snapshot remove %s --volume %s", kept[0].Name, name)))
+					shell.Inline("strake snapshot diff %s --volume %s", kept[0].Name, name),
+					shell.Inline("strake snapshot remove %s --volume %s", kept[0].Name, name)))
 		}
 	}
 	if g := schedule.GaveWay; g.isShown(s.o.Clock.Now()) {
 		found = append(found, problem.New("snapshots_gave_way", problem.Warning, name,
 			"space ran short, so the oldest scheduled snapshots of volume %s were deleted early: %d with %s", name, g.Count, units.FormatSize(g.Bytes)).
-			WithAdvice("If you did not write that much, suspect ransomware: the last %d daily snapshots are kept. Otherwise add a drive, or delete files.", KeptDays))
+			WithAdvice("If you did not write that much, suspect ransomware: the last %d daily snapshots are kept. Otherwise add a drive, or delete files.",
+				KeptDays))
 	}
 	return found, err
 }
 
-// isShort reports whether a volume is short of space, and then the bytes that still fit. Unreachable drives are no shortage.
+// isShort reports whether a volume is short of space and, if so, how many bytes still fit. It returns false if a
+// drive is unreachable.
 func (s *Space) isShort(ctx context.Context, v *Volume) (free int64, short bool, err error) {
 	ds := s.o.Drives
 	_, p, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)

@@ -71,7 +71,9 @@ func (vs *Table) finishCreate(ctx context.Context, rec meta.Volume, cipher strin
 		return err
 	}
 	if u.Inodes > 1 {
-		return fsapi.Errorf(fsapi.Corrupt, "the keyring has no keys of volume %s, which holds %d inodes: put the right keyring file back (each drive has a copy at meta/keyring)", rec.Name, u.Inodes)
+		return fsapi.Errorf(fsapi.Corrupt,
+			"the keyring has no keys of volume %s, which holds %d inodes: put the right keyring file back (each drive has a copy at meta/keyring)",
+			rec.Name, u.Inodes)
 	}
 	c := fsapi.CipherNone
 	if rec.Encrypted {
@@ -127,7 +129,8 @@ func (vs *Table) EnsureKeySpace(ctx context.Context) error {
 	if err := vs.o.Meta.ChangeSettings(ctx, notes); err != nil || !vs.o.Keys.Full() {
 		return err
 	}
-	return fsapi.Errorf(fsapi.NoSpace, "the keyring is full with the keys of %d volumes: make the volume in another group, or delete some. A deleted volume counts until backup.keep (%v) has passed",
+	return fsapi.Errorf(fsapi.NoSpace,
+		"the keyring is full with the keys of %d volumes: make the volume in another group, or delete some. A deleted volume counts until backup.keep (%v) has passed",
 		len(vs.o.Keys.Volumes()), vs.o.Config.Backup.Keep)
 }
 

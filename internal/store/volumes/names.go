@@ -24,7 +24,8 @@ func (vs *Table) Hidden(ctx context.Context, name string) bool {
 func (vs *Table) HiddenProblems(ctx context.Context) (out []problem.Problem) {
 	for _, name := range vs.Names() {
 		if vs.Hidden(ctx, name) {
-			out = append(out, problem.New("volume_hidden", problem.Warning, name, "volume %s is hidden from S3 by the directory /%s of the default volume: rename one of them", name, name).
+			out = append(out, problem.New("volume_hidden", problem.Warning, name,
+				"volume %s is hidden from S3 by the directory /%s of the default volume: rename one of them", name, name).
 				WithAdvice("Rename the directory with 'strake mv', or the volume with %s.", shell.Inline("strake volume set %s --rename NEW", name)))
 		}
 	}

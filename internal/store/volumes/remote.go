@@ -34,9 +34,9 @@ type remoteWait struct {
 	err  error
 }
 
-// wait returns when a bucket has the data that w names, and then the metadata with the frames in its journal. While the
-// bucket is unreachable it waits until ctx ends or the store closes. It fails at once if none of w.Copies is sure to be in
-// a bucket.
+// wait blocks until a bucket has the data that w selects, and then the metadata, which includes the journal's
+// frames. While the bucket is unreachable it waits until ctx ends or the store closes. It fails at once if none of
+// w.Copies is sure to be in a bucket.
 func (r *RemoteAck) wait(ctx context.Context, w local.BucketWait) error {
 	if err := r.o.Drives.CheckRemoteAck(w.Copies); err != nil {
 		return err
@@ -45,7 +45,7 @@ func (r *RemoteAck) wait(ctx context.Context, w local.BucketWait) error {
 	if w.DataOnly || err != nil && !errors.Is(err, fsapi.Lost) {
 		return err
 	}
-	return cmp.Or(r.join(ctx), err)
+	return cmp.Or(r.awaitMetadata(ctx), err)
 }
 
 func (r *RemoteAck) startUploads(segs []fsapi.Segment) { upkeep.SkipGathering(r.o.Upkeep, segs) }
@@ -68,8 +68,9 @@ func (r *RemoteAck) awaitData(ctx context.Context, w local.BucketWait) error {
 	return upkeep.AwaitFiles(ctx, r.o.Upkeep, w.Volume, w.Files, tiers, w.Shared)
 }
 
-// Flush is the part of a flush that keeps ack=remote. If any policy of a volume has that class, it waits as a syncfs there
-// does, until ctx ends. It does nothing where no upload can happen: on a read-only server, and if every bucket drive is retired.
+// Flush waits, like syncfs, until a bucket has the data and metadata of every volume that uses ack=remote in any
+// policy, or until ctx ends. It does nothing if no upload can happen: on a read-only server, or if every bucket
+// drive is retired.
 func (r *RemoteAck) Flush(ctx context.Context) error {
 	if r.o.Drives.Guard.ReadOnly() {
 		return nil
@@ -94,11 +95,11 @@ func (r *RemoteAck) Flush(ctx context.Context) error {
 	if !promised {
 		return err
 	}
-	return r.join(ctx)
+	return r.awaitMetadata(ctx)
 }
 
-// join waits for an upload that begins after the call.
-func (r *RemoteAck) join(ctx context.Context) error {
+// awaitMetadata waits for an upload of the metadata that begins after the call.
+func (r *RemoteAck) awaitMetadata(ctx context.Context) error {
 	r.mu.Lock()
 	w := r.next
 	if w == nil {
@@ -140,7 +141,7 @@ const (
 
 // upload copies the metadata to a bucket.
 func (r *RemoteAck) upload(ctx context.Context) error {
-	seq := r.o.Engine.LastSeq() // only this metadata names the uploaded copies
+	seq := r.o.Engine.LastSeq() // includes the records of the uploaded data
 	if !r.o.Shared {
 		if err := r.o.Engine.Sync(ctx); err != nil {
 			return err
@@ -159,8 +160,8 @@ func (r *RemoteAck) upload(ctx context.Context) error {
 	}
 }
 
-// flushUntilInBucket updates the copies of the metadata. It stops waiting for the other drives, of which one may hang, once
-// a bucket has a batch.
+// flushUntilInBucket updates the copies of the metadata. It returns as soon as a bucket has batch seq, because
+// another drive may hang.
 func (r *RemoteAck) flushUntilInBucket(ctx context.Context, seq kv.Seq) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup

@@ -36,13 +36,15 @@ func (s *Schedule) keepsLess(was *Schedule) bool {
 		was.Protected && !s.Protected || s.GivesWay && !was.GivesWay
 }
 
-// RequireServer fails with fsapi.Access unless the request of ctx is rest.FromServer. what is the refused change to the
-// protected snapshots of a volume.
+// RequireServer returns fsapi.Access unless the request comes from the server itself (rest.FromServer). what
+// describes the attempted change to the volume's protected snapshots, for the message.
 func RequireServer(ctx context.Context, volume, what string) error {
 	if rest.FromServer(ctx) {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Access, "the snapshots of volume %s are protected, so only the server itself may %s: run the command there, or sign in with the link that 'strake console' prints there", volume, what)
+	return fsapi.Errorf(fsapi.Access,
+		"the snapshots of volume %s are protected, so only the server itself may %s: run the command there, or sign in with the link that 'strake console' prints there",
+		volume, what)
 }
 
 // CheckSnapshotName fails with fsapi.Access if the caller may not delete or take the snapshot of this name, because the
@@ -81,7 +83,7 @@ const scheduleInterval = time.Minute
 func (vs *Table) RunSchedules(ctx context.Context) error {
 	_ = vs.Space.freeing.run(ctx, nil, func(ctx context.Context) error { return vs.Space.noteTrash(ctx, nil, 0) }) // only a notice depends on it
 	for {
-		vs.Space.serveCopies(ctx)
+		vs.Space.freeForPendingCopy(ctx)
 		for _, v := range vs.All() {
 			err := errors.Join(expireUndoSnapshots(ctx, v, vs.o.Meta.Ages()), vs.applySchedule(ctx, v))
 			if ctx.Err() != nil {
@@ -107,7 +109,8 @@ func (vs *Table) applySchedule(ctx context.Context, v *Volume) error {
 		err = errors.Join(short, vs.scheduled.rotate(ctx, v, s.Schedule))
 	}
 	if err != nil {
-		found = append(found, problem.New("schedule_failed", problem.Warning, v.Name(), "snapshots of volume %s could not be taken as scheduled: %s", v.Name(), problem.OneLine(err)).
+		found = append(found, problem.New("schedule_failed", problem.Warning, v.Name(),
+			"snapshots of volume %s could not be taken as scheduled: %s", v.Name(), problem.OneLine(err)).
 			WithAdvice("Strake tries again every minute. 'strake snapshot schedule list' shows the schedules."))
 	}
 	vs.scheduled.set(v.ID, found)
@@ -135,11 +138,13 @@ func (sc *scheduler) rotate(ctx context.Context, v *Volume, s policy.Schedule) e
 		}
 	}
 	if due {
-		if _, err := v.Local.CreateSnapshot(vfs.WithRetries(ctx), Admin, vfs.Snapshot{Name: policy.SlotName(slot), Auto: true}); err != nil && !errors.Is(err, fsapi.Exist) {
+		_, err := v.Local.CreateSnapshot(vfs.WithRetries(ctx), Admin, vfs.Snapshot{Name: policy.SlotName(slot), Auto: true})
+		if err != nil && !errors.Is(err, fsapi.Exist) {
 			return err
 		}
 	}
-	// Snapshots with a date that is not trusted yet displace only each other.
+	// The clock may have jumped ahead. Snapshots dated after the trusted time are thinned out separately, so that they
+	// cannot expire older ones.
 	untrusted := slices.DeleteFunc(slices.Clone(taken), func(t time.Time) bool { return !t.After(now.Trusted) })
 	for _, t := range append(s.Surplus(taken, now.Trusted), s.Surplus(untrusted, now.Latest())...) {
 		if err := v.Local.DeleteSnapshot(ctx, Admin, policy.SlotName(t)); err != nil && !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.Immutable) {

@@ -14,15 +14,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs/trace"
 )
 
-// sessionKeeper traces the I/O of remote mounts on reopened files, staged writes, located reads and batches of new files.
-type sessionKeeper struct {
+// tracedBackend adds tracing to the calls of remote mounts that bypass vfs.FS: reopens, staged writes, located
+// reads and batches of new files.
+type tracedBackend struct {
 	session.Backend
 	traced *trace.FS
 	volume *Volume
 }
 
 // KeepLocks is called by package session before a session loses locks.
-func (k *sessionKeeper) KeepLocks(lost func(fsapi.Ino, vfs.LockOwner) bool) { k.volume.KeepLocks(lost) }
+func (k *tracedBackend) KeepLocks(lost func(fsapi.Ino, vfs.LockOwner) bool) { k.volume.KeepLocks(lost) }
 
 // KeepLocks starts a grace period for the NLM and WebDAV locks that the leader of group 0 holds in a volume of a further
 // group, so that they can be reclaimed through the next leader. lost selects among them.
@@ -33,7 +34,7 @@ func (v *Volume) KeepLocks(lost func(fsapi.Ino, vfs.LockOwner) bool) {
 }
 
 // Reopen implements session.Backend.
-func (k *sessionKeeper) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+func (k *tracedBackend) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	f, err := k.Backend.Reopen(ctx, c, ino, flags)
 	if err != nil {
 		return nil, err
@@ -42,7 +43,7 @@ func (k *sessionKeeper) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino
 }
 
 // StageWrite implements session.Backend.
-func (k *sessionKeeper) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error) {
+func (k *tracedBackend) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error) {
 	start := time.Now()
 	if off, ok, err = k.Backend.StageWrite(ctx, c, ino, appends, p); ok || err != nil {
 		err = k.traced.Wrote(ctx, start, c, ino, p.Off, p.N, err)
@@ -51,7 +52,7 @@ func (k *sessionKeeper) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi
 }
 
 // Locate implements session.Backend.
-func (k *sessionKeeper) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error) {
+func (k *tracedBackend) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error) {
 	start := time.Now()
 	if l, ok, err = k.Backend.Locate(ctx, c, ino, flags, q); ok {
 		k.traced.Located(ctx, start, c, ino, q.Off, l.N)
@@ -60,7 +61,7 @@ func (k *sessionKeeper) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino
 }
 
 // MakeAll implements session.Backend.
-func (k *sessionKeeper) MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry) bool {
+func (k *tracedBackend) MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry) bool {
 	start := time.Now()
 	ok := k.Backend.MakeAll(ctx, call, list)
 	if ok {
@@ -93,16 +94,16 @@ func (vs *Table) ForSessionOf(id fsapi.VolumeID) (session.Volume, error) {
 
 // ForSession returns the volume for a remote mount, under a name.
 func (v *Volume) ForSession(name string) session.Volume {
-	return session.Volume{ID: v.ID, Name: name, FS: v.traced, Local: &sessionKeeper{v.Local, v.traced, v}, ResumeNFSClient: v.Local.NFSClients().Resume}
+	return session.Volume{ID: v.ID, Name: name, FS: v.traced, Local: &tracedBackend{v.Local, v.traced, v}, ResumeNFSClient: v.Local.NFSClients().Resume}
 }
 
-// ImportRequests is local.ImportRequests.
+// ImportRequests calls local.ImportRequests for this volume.
 func (v *Volume) ImportRequests(ctx context.Context, notes []meta.ReplayRecord) error {
 	return local.ImportRequests(ctx, v.Local, notes)
 }
 
-// lockWanted is local.Options.OnLockConflict.
-func (vs *Table) lockWanted(holder vfs.LockOwner, ino fsapi.Ino) {
+// onLockConflict implements local.Options.OnLockConflict.
+func (vs *Table) onLockConflict(holder vfs.LockOwner, ino fsapi.Ino) {
 	if srv := vs.o.Sessions(); srv != nil {
 		srv.NoteLockContention(holder, ino)
 	}

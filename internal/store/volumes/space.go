@@ -19,16 +19,17 @@ import (
 )
 
 const (
-	// Space is given up for a write and a margin, so that writers seldom wait and share the cost of a round. The margin is
-	// this part of the store, up to local.MaxSpaceMargin. A round starts when half of it is used.
+	// A round frees a margin beyond what the write needs, so that writers seldom wait and share its cost. The margin
+	// is 1/marginDivisor of the store, up to local.MaxSpaceMargin. A round starts when half of it is used.
 	marginDivisor = 32
 	// blockedTimeout is how long writers wait for space that cannot be given up right now.
 	blockedTimeout = time.Minute
 	// settleTimeout is how long a file system may take to show deleted files as free space. ZFS takes 5 seconds.
 	settleTimeout = 10 * time.Second
-	// After so many rounds in which it has not, nothing precious is given up for a while.
+	// After maxUnseen rounds in a row whose deletions did not show as free space, precious sources are spared for
+	// unseenPause.
 	maxUnseen, unseenPause = 3, 10 * time.Minute
-	// spacePoll is the interval of both waits.
+	// spacePoll is the polling interval during blockedTimeout and settleTimeout.
 	spacePoll = 250 * time.Millisecond
 	// A round that frees nothing is repeated for at most 1/futileShare of the time.
 	futileShare = 10
@@ -36,7 +37,11 @@ const (
 
 var errExhausted = fsapi.Errorf(fsapi.NoSpace, "no more space can be given up")
 
-// Space counts the space that the store would give up for a write, and gives it up (D30). Safe for concurrent use.
+// Space frees space for writes when the drives are full, and counts how much it could free, so that statfs can
+// report that as available (D30).
+//
+// It works in rounds, one at a time. A round measures the drives and frees space from the first of its sources
+// that has any, so garbage and cached copies always go before trash and snapshots. Safe for concurrent use.
 type Space struct {
 	o       *Options
 	volumes *Table
@@ -54,7 +59,7 @@ type Space struct {
 type spaceSource struct {
 	// free works as the methods of upkeep.SpaceFreer do.
 	free func(context.Context, *shortage) (freed bool, err error)
-	// precious says that an owner may miss it. It is never given up while a drive is unreachable.
+	// precious marks data that a user may miss. It is never deleted while a drive is unreachable.
 	precious bool
 }
 
@@ -83,9 +88,9 @@ type shortage struct {
 // roundFailure describes the rounds that have freed nothing since the last success.
 type roundFailure struct {
 	err         error
-	since, last time.Time // of the first and the last with such an error
+	since, last time.Time // when a writer first waited, and when the last round failed
 	took        time.Duration
-	removals    uint64 // Space.removals before the last
+	removals    uint64 // Space.removals before the last round
 }
 
 func newSpace(vs *Table) *Space {
@@ -172,9 +177,11 @@ func (s *Space) makeRoom(ctx context.Context, copies []policy.Copy, need int64, 
 	return err
 }
 
-// roundUnlessFutile runs a round, unless one has just failed. It returns fsapi.CodeOutage if the space depends on a drive's
-// return, fsapi.Busy while waiting may help for another reason, and otherwise fsapi.NoSpace.
-// urgent says that a write fails otherwise.
+// roundUnlessFutile runs a round, or reuses the error of one that has just failed. urgent means that a write fails
+// without the space. An urgent call retries at once if the last round was quick or files were deleted since.
+//
+// It returns fsapi.CodeOutage if the space depends on an unreachable drive, fsapi.Busy while waiting may help for
+// another reason, and otherwise fsapi.NoSpace.
 func (s *Space) roundUnlessFutile(ctx context.Context, copies []policy.Copy, need int64, urgent bool) error {
 	key, now, removals := policy.Copies(copies).String(), s.o.Clock.Now(), s.removals()
 	f := s.failures[key]
@@ -211,7 +218,7 @@ func isBlocked(err error) bool {
 	return !errors.Is(err, errExhausted) && !errors.Is(err, fsapi.CodeOutage)
 }
 
-// removals grows with each deletion.
+// removals returns a counter that grows with each deletion.
 func (s *Space) removals() uint64 {
 	n := s.o.Meta.Trackers().TrashWrites()
 	for _, v := range s.volumes.All() {
@@ -220,8 +227,9 @@ func (s *Space) removals() uint64 {
 	return n
 }
 
-// round gives up space from the first source that has any. It returns nil if it has, or if need bytes and half the margin are
-// free; errExhausted if no source has any; and otherwise the reason why it cannot be had now.
+// round frees space from the first source that has any. It returns nil if it has freed some, or if need bytes and
+// half the margin are free already. It returns errExhausted if no source has any. Other errors mean that space
+// cannot be freed right now.
 func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) error {
 	f, err := s.measure(ctx, copies)
 	free, margin := f.With(ctx, nil, false).AllCopies, min(f.Size(ctx)/marginDivisor, local.MaxSpaceMargin)
@@ -237,7 +245,7 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	sh.helps = func() bool { return f.With(ctx, sh.Planned, false).AllCopies > free }
 	_ = s.volumes.ReclaimDeleted(ctx) // RunReclaim reports the error
 	for _, v := range s.volumes.All() {
-		if d := (local.Deleted{FS: v.Local}); free >= need { // the margin is no reason to take replaced files from their readers
+		if d := (local.Deleted{FS: v.Local}); free >= need { // only the margin is missing: readers keep their replaced files
 			d.Release()
 			d.ReleaseSnapshots()
 		} else {
@@ -254,7 +262,8 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 			if sh.Planned = s.counter.current(ctx, shortCountTimeout); !sh.helps() {
 				return errExhausted
 			}
-			return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "space is short, and the trash and snapshots do not give way while drive %s is unreachable", unreachable)
+			return fsapi.Codef(fsapi.IO, fsapi.CodeOutage,
+				"space is short, and the trash and snapshots do not give way while drive %s is unreachable", unreachable)
 		}
 		if source.precious && s.unseen >= maxUnseen && s.o.Clock.Now().Sub(time.Unix(0, s.freedAt.Load())).Abs() < unseenPause {
 			return fsapi.Errorf(fsapi.Busy, "deleting frees no space on the drives: see whether their file system keeps snapshots, or another program fills it")
@@ -273,8 +282,8 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	return errExhausted
 }
 
-// awaitFreed waits until drives show that segments were deleted, or the next round would give up as much again. reported
-// and recorded are their drives.Forecast.Usage before.
+// awaitFreed waits until the drives report the space of the deleted segments as free. Otherwise the next round
+// would delete as much again. reported and recorded are the results of drives.Forecast.Usage before the deletion.
 func (s *Space) awaitFreed(ctx context.Context, copies []policy.Copy, ids []fsapi.DriveID, reported, recorded int64) error {
 	for waited := time.Duration(0); ; waited += spacePoll {
 		for _, c := range copies {
@@ -298,8 +307,9 @@ func (s *Space) awaitFreed(ctx context.Context, copies []policy.Copy, ids []fsap
 	}
 }
 
-// serveCopies gives up space for a pending copy that has failed. No writer may come to ask for it.
-func (s *Space) serveCopies(ctx context.Context) {
+// freeForPendingCopy frees space for the first pending copy that has failed. On an idle store, no write would trigger
+// that.
+func (s *Space) freeForPendingCopy(ctx context.Context) {
 	var failed meta.Pending
 	left := trashPage
 	_ = s.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool { // upkeep reports such an error
@@ -325,7 +335,7 @@ func (s *Space) serveCopies(ctx context.Context) {
 	})
 }
 
-// soloTask runs one function at a time in the store's background, so that a caller who gives up does not undo its work.
+// soloTask runs one function at a time under the store's context, so that a cancelled caller does not abort it.
 type soloTask struct {
 	o    *Options
 	busy chan struct{} // a semaphore
@@ -333,7 +343,8 @@ type soloTask struct {
 
 func newSoloTask(o *Options) soloTask { return soloTask{o, make(chan struct{}, 1)} }
 
-// run waits for its turn and then for fn, but not beyond ctx or timeout, which may be nil.
+// run starts fn once no other function runs, and returns its result. It stops waiting when ctx ends or timeout,
+// which may be nil, fires.
 func (t soloTask) run(ctx context.Context, timeout <-chan time.Time, fn func(context.Context) error) error {
 	var result <-chan error
 	for turn := t.busy; ; {

@@ -18,11 +18,11 @@ import (
 const (
 	// writebackTimeout is how long write-back waits for a round, which may need the locks that it holds.
 	writebackTimeout = time.Second
-	// justFreed is how long after space was freed a write-back is worth another attempt.
+	// A failed write-back is retried if space was freed within the last justFreed.
 	justFreed = 2 * time.Second
 )
 
-// spaceBlob is a local.Blob whose batches make room when they find none.
+// spaceBlob is a local.Blob whose batches try to free space when they fail with fsapi.NoSpace.
 type spaceBlob struct {
 	local.Blob
 	s *Space
@@ -63,7 +63,8 @@ func (b *spaceBatch) delayIfFull(ctx context.Context, err error) error {
 	if err == nil || !errors.Is(err, fsapi.NoSpace) || !s.isActive() {
 		return err
 	}
-	// The free space may be spread so that no drive has enough for a segment. None is started with less than 1 MiB.
+	// Free space may be spread so thinly that no drive can take a segment, so ask for one on every drive of the tier.
+	// Starting a segment takes at least 1 MiB.
 	c, size := b.copies[0], min(b.Size(), s.o.Config.MemorySizes().Segment)+1<<20
 	onTier := len(s.o.Drives.FreeOn(c.Tier, func(fsapi.DriveID) int64 { return 0 }, nil))
 	need := max(s.o.Budget.Used()+1<<20, size*int64((onTier+c.Width()-1)/c.Width()))
@@ -82,8 +83,8 @@ func (b *spaceBatch) delayIfFull(ctx context.Context, err error) error {
 	return err
 }
 
-// evictFor makes room on the tiers of evictable copies, and reports whether it has. Writes are admitted to that space, but a
-// round looks only at the tiers of permanent copies.
+// evictFor frees space on the tiers of evictable copies, and reports whether it freed any. Writes may use those
+// tiers, but a round considers only the tiers of permanent copies.
 func (s *Space) evictFor(ctx context.Context, copies []policy.Copy, need int64) bool {
 	f, err := s.measure(ctx, copies)
 	sh := &upkeep.Shortage{Lacks: f.Caches(need), Planned: upkeep.DriveBytes{}}

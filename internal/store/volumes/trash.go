@@ -25,13 +25,13 @@ type TrashUsage struct {
 	o       *Options
 	volumes *Table
 
-	mu     sync.Mutex
-	last   api.Kept      // guarded by mu
-	full   []string      // see Volumes; guarded by mu
-	next   time.Time     // earliest start of the next scan; guarded by mu
-	seen   trashState    // before the last complete scan; guarded by mu
-	seenAt time.Time     // guarded by mu
-	busy   chan struct{} // closed when the running scan ends; nil: none runs; guarded by mu
+	mu       sync.Mutex
+	last     api.Kept      // guarded by mu
+	nonEmpty []string      // see Volumes; guarded by mu
+	next     time.Time     // earliest start of the next scan; guarded by mu
+	seen     trashState    // before the last complete scan; guarded by mu
+	seenAt   time.Time     // guarded by mu
+	busy     chan struct{} // closed when the running scan ends; nil: none runs; guarded by mu
 }
 
 // trashState changes with the entries of the trash, and with the volumes.
@@ -60,7 +60,7 @@ func (t *TrashUsage) Cached() api.Kept {
 func (t *TrashUsage) Volumes() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.full
+	return t.nonEmpty
 }
 
 // refresh starts a scan if one is due. It returns a channel that closes when the running scan ends, or nil.
@@ -68,7 +68,7 @@ func (t *TrashUsage) refresh() chan struct{} {
 	state, now := t.state(), t.o.Clock.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	current := state == t.seen && now.Sub(t.seenAt).Abs() < trashMaxAge && !t.o.Follower // which sees no writes
+	current := state == t.seen && now.Sub(t.seenAt).Abs() < trashMaxAge && !t.o.Follower // a follower does not count trash writes
 	if t.busy == nil && t.o.Context() != nil && !now.Before(t.next) && !current {
 		busy := make(chan struct{})
 		t.busy = busy
@@ -77,7 +77,7 @@ func (t *TrashUsage) refresh() chan struct{} {
 	return t.busy
 }
 
-// Current is Cached, but waits briefly for a running scan.
+// Current is like Cached, but waits briefly for a running scan.
 func (t *TrashUsage) Current(ctx context.Context) api.Kept {
 	if busy := t.refresh(); busy != nil {
 		select {
@@ -97,7 +97,7 @@ func (t *TrashUsage) count(ctx context.Context, state trashState, busy chan stru
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err == nil {
-		t.last, t.full, t.seen, t.seenAt = sum, full, state, begun
+		t.last, t.nonEmpty, t.seen, t.seenAt = sum, full, state, begun
 	} else if ctx.Err() == nil {
 		t.o.Log.Warn("cannot measure the trash", "err", err)
 	}

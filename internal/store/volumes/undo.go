@@ -13,13 +13,14 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A user who restores a folder causes a snapshot of the whole volume, named undo-TIME-USER. These bounds keep such
-// snapshots from crowding out the others. None is deleted on its first day, so that no restore loses its undo to the next.
+// Before a user restores a folder, the whole volume gets a snapshot named undo-TIME-USER. These bounds keep such
+// snapshots from crowding out the others. None is deleted on its first day, so a restore can be undone for that
+// long.
 const (
 	undoKeep       = 7 * 24 * time.Hour
 	undoProtected  = 24 * time.Hour
 	undosPerUser   = 20
-	undosForUndo   = 5   // on top of those, so that the last restores can be undone
+	undosForUndo   = 5   // extra allowance for restores from an undo snapshot
 	undosPerVolume = 500 // of meta.MaxSnapshots
 	undoTimeLayout = "2006-01-02T15:04:05.000Z"
 )
@@ -31,7 +32,7 @@ type History struct {
 	mu sync.Mutex // serializes TakeUndoSnapshot
 }
 
-// Snapshots are those of a volume of this metadata group, the oldest first.
+// Snapshots returns the snapshots of a volume of this metadata group, oldest first.
 func (h *History) Snapshots(ctx context.Context, volume string) ([]vfs.Snapshot, error) {
 	v, err := h.Volumes.Get(volume)
 	if err != nil {
@@ -74,7 +75,8 @@ func (h *History) TakeUndoSnapshot(ctx context.Context, volume, user string, sou
 	}
 	for _, s := range full {
 		if left := undoProtected - h.Volumes.o.Meta.Ages().Since(s.Created); left > 0 {
-			return vfs.Snapshot{}, fsapi.Errorf(fsapi.Busy, "too many folders were restored in the last 24 hours: try again in %s, or ask an administrator", left.Round(time.Minute))
+			return vfs.Snapshot{}, fsapi.Errorf(fsapi.Busy,
+				"too many folders were restored in the last 24 hours: try again in %s, or ask an administrator", left.Round(time.Minute))
 		}
 		if s.ID == source.ID { // it is being read, and expires later
 			continue
@@ -91,7 +93,7 @@ func (h *History) TakeUndoSnapshot(ctx context.Context, volume, user string, sou
 	}
 }
 
-// undoOwner is a user's name as it can stand in that of a snapshot.
+// undoOwner shortens and sanitizes a user's name for use in a snapshot name.
 func undoOwner(user string) string {
 	return strings.ToValidUTF8(strings.ReplaceAll(user[:min(len(user), 128)], "/", "_"), "")
 }

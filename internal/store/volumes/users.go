@@ -11,19 +11,22 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// RefuseUsers returns fsapi.Busy if a session or lock cannot move with the volume to a group, and
-// fsapi.WouldBlock for an obstacle that usually passes by itself.
+// RefuseUsers checks that the volume's clients can follow it to group to. It returns fsapi.Busy if a session or
+// lock cannot move, and fsapi.WouldBlock for an obstacle that is usually temporary.
 func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32) error {
 	for _, c := range srv.MoveCandidates(ctx, v.ID) {
 		switch {
 		case c.IsNode || strings.HasPrefix(c.Host, DoorsHost):
 			if slices.Contains(c.UnlinkedOpenBy, "9p") { // NFS keeps deleted files open for a while without a user
-				return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open by 9P, which cannot go along: 'strake status' shows the clients, and 'lsof +L1' there the program")
+				return fsapi.Errorf(fsapi.WouldBlock,
+					"a program has a deleted file open by 9P, which cannot go along: 'strake status' shows the clients, and 'lsof +L1' there the program")
 			}
 		case !c.CanFollowMove:
-			return fsapi.Errorf(fsapi.Busy, "the volume is mounted at %s of %s by an older version, which cannot follow it: unmount it until it has moved", c.Dir, c.Host)
+			return fsapi.Errorf(fsapi.Busy,
+				"the volume is mounted at %s of %s by an older version, which cannot follow it: unmount it until it has moved", c.Dir, c.Host)
 		case len(c.UnlinkedOpenBy) > 0:
-			return fsapi.Errorf(fsapi.WouldBlock, "a program has a deleted file open at %s of %s, which cannot go along: 'lsof +L1' there shows it", c.Dir, c.Host)
+			return fsapi.Errorf(fsapi.WouldBlock,
+				"a program has a deleted file open at %s of %s, which cannot go along: 'lsof +L1' there shows it", c.Dir, c.Host)
 		}
 	}
 	if v.Local.Locks().HasReservations() {
@@ -40,15 +43,16 @@ func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32
 	return v.refuseClaims(ctx)
 }
 
-// refuseClaims is RefuseUsers for the share reservations and delegations of the leader's own NFS door, which has no session
-// that could take them along. It recalls the delegations.
+// refuseClaims refuses a move while the leader's own NFS door has share reservations or delegations, because that
+// door has no session in which they could move. It recalls the delegations.
 func (v *Volume) refuseClaims(ctx context.Context) (err error) {
 	for _, c := range v.Local.NFSClients().Claims() {
 		switch {
 		case c.Host != 0:
 		case c.Deny != 0:
 			path, _ := vfs.PathOf(ctx, v.Local, c.Ino) // it may have none
-			return fsapi.Errorf(fsapi.Busy, "the NFS client %s has a share reservation of %s, and would lose it: 'strake lock list' shows all", c.ClientName, path)
+			return fsapi.Errorf(fsapi.Busy, "the NFS client %s has a share reservation of %s, and would lose it: 'strake lock list' shows all",
+				c.ClientName, path)
 		default:
 			c.Recall()
 			err = fsapi.Errorf(fsapi.WouldBlock, "the NFS client %s has not returned its delegations yet", c.ClientName)

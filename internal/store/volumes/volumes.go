@@ -212,14 +212,14 @@ func (vs *Table) Open(ctx context.Context, mode datadir.Mode) error {
 	if err != nil {
 		return err
 	}
-	there, err := vs.o.Meta.Sessions(ctx)
+	sessions, err := vs.o.Meta.Sessions(ctx)
 	if err != nil {
 		return err
 	}
-	if err := vs.forgetHolders(ctx, recs); err != nil {
+	if err := vs.deleteStaleNFSClients(ctx, recs); err != nil {
 		vs.o.Log.Warn("cannot delete the records of NFSv4 clients in deleted volumes; the next start tries again", "err", err)
 	}
-	vs.expectClients = len(there) > 0 && !vs.o.Follower
+	vs.expectClients = len(sessions) > 0 && !vs.o.Follower
 	hash, err := vs.o.chooseHash("")
 	if err != nil { // the format is raised only after the volumes are open
 		hash = chunkid.SHA256
@@ -329,12 +329,14 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 	v := &Volume{ID: rec.ID, lockGrace: vs.o.Config.NFS.Grace}
 	sizes := vs.o.Config.MemorySizes()
 	o := local.Options{
-		StartInGrace: vs.expectClients && vs.o.Sessions() == nil, OnLockConflict: vs.lockWanted, OpenVolumes: vs.locals, Linger: local.DefaultLinger,
+		StartInGrace: vs.expectClients && vs.o.Sessions() == nil, OnLockConflict: vs.onLockConflict, OpenVolumes: vs.locals, Linger: local.DefaultLinger,
 		StartUploads:    vs.Remote.startUploads,
 		OnCopiesChanged: func(ino fsapi.Ino) { vs.copiesChanged(rec.ID, ino) },
 		Meta:            vs.o.Meta, Blob: local.AdaptBlobStore(vs.o.Blob), Volume: rec.ID, Budget: vs.o.Budget, Outages: vs.o.Outages,
-		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAheadBytes: readAhead(sizes.Ahead), CachedInodes: sizes.Inodes, MaxInlineBytes: int(vs.o.Config.Write.Inline),
-		SegmentBytes: sizes.Segment, FreeSpace: vs.o.Drives.Available, IsLocal: vs.o.Drives.Set.IsLocal, AwaitBucket: vs.Remote.wait, ValidatePolicy: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
+		FlushAge: vs.o.Config.Write.FlushAge, Flushers: vs.o.Config.Write.Flushers, ReadAheadBytes: readAhead(sizes.Ahead),
+		CachedInodes: sizes.Inodes, MaxInlineBytes: int(vs.o.Config.Write.Inline),
+		SegmentBytes: sizes.Segment, FreeSpace: vs.o.Drives.Available, IsLocal: vs.o.Drives.Set.IsLocal,
+		AwaitBucket: vs.Remote.wait, ValidatePolicy: vs.o.Drives.CheckPolicy, Clock: vs.o.Clock, Log: vs.o.Log,
 	}
 	vs.Space.configure(&o)
 	if err := vs.o.OnOpen(context.Background(), &o); err != nil {
@@ -351,7 +353,7 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 	return v, nil
 }
 
-// locals is local.Options.OpenVolumes.
+// locals implements local.Options.OpenVolumes.
 func (vs *Table) locals() []*local.FS {
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
@@ -362,8 +364,8 @@ func (vs *Table) locals() []*local.FS {
 	return list
 }
 
-// forgetHolders deletes the records of NFSv4 clients in volumes that an earlier release has deleted.
-func (vs *Table) forgetHolders(ctx context.Context, recs []meta.Volume) error {
+// deleteStaleNFSClients deletes the records of NFSv4 clients in volumes that an earlier release has deleted.
+func (vs *Table) deleteStaleNFSClients(ctx context.Context, recs []meta.Volume) error {
 	if vs.o.Follower {
 		return nil
 	}

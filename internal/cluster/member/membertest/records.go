@@ -1,6 +1,6 @@
-// Package membertest is for tests of clusters.
+// Package membertest provides in-memory storage for a member.Table in tests.
 //
-// It owns: a store of the cluster's table that is in memory. It must not know what the table says.
+// It must not know the content of the table.
 package membertest
 
 import (

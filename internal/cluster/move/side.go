@@ -16,32 +16,34 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
-// place is a volume in a group, reached through that group's leader.
-type place struct {
+// side is the source or the target of a move: a volume in a group, reached through that group's leader.
+type side struct {
 	c      *client.Client
 	volume string
 	fence  uint64 // lets the group refuse requests of an older attempt
 }
 
-// call makes a request to the leader of a place.
-func call[Req, Resp any](ctx context.Context, p place, r apiv1.JSON[Req, Resp], req Req) (Resp, error) {
+// call makes a request to the leader of p's group.
+func call[Req, Resp any](ctx context.Context, p side, r apiv1.JSON[Req, Resp], req Req) (Resp, error) {
 	ctx, cancel := context.WithTimeout(ctx, route.ChangeTimeout)
 	defer cancel()
 	return client.Invoke(ctx, p.c, r, req)
 }
 
-// do is call for a request whose response is not needed.
-func do[Req, Resp any](ctx context.Context, p place, r apiv1.JSON[Req, Resp], req Req) error {
+// do is like call, but discards the response.
+func do[Req, Resp any](ctx context.Context, p side, r apiv1.JSON[Req, Resp], req Req) error {
 	_, err := call(ctx, p, r, req)
 	return err
 }
 
-func (p place) own(ctx context.Context, brief bool) (api.ReplicationOwned, error) {
+// localState returns the state of the volume that replication does not copy, such as its rules and whether it is frozen.
+// A rule is the storage policy and quota of one inode. brief omits the rules.
+func (p side) localState(ctx context.Context, brief bool) (api.ReplicationOwned, error) {
 	return call(ctx, p, apiv1.ReplicationOwn, api.ReplicationOwn{Volume: p.volume, Brief: brief})
 }
 
-// replica returns the volume's state as a replica; nil if it is none, or does not exist.
-func (p place) replica(ctx context.Context) (*api.VolumeReplica, error) {
+// replica returns the volume's replication state, or nil if it is not a replica or does not exist.
+func (p side) replica(ctx context.Context) (*api.VolumeReplica, error) {
 	list, err := call(ctx, p, apiv1.ListReplicas, api.Empty{})
 	if err != nil {
 		return nil, err
@@ -49,22 +51,22 @@ func (p place) replica(ctx context.Context) (*api.VolumeReplica, error) {
 	if i := slices.IndexFunc(list.Replicas, func(r api.VolumeReplica) bool { return r.Volume == p.volume }); i >= 0 {
 		return &list.Replicas[i], nil
 	}
-	return nil, nil //nolint:nilnil // it is none
+	return nil, nil //nolint:nilnil // not a replica
 }
 
 // delete deletes the volume with everything in it.
-func (p place) delete(ctx context.Context) error {
+func (p side) delete(ctx context.Context) error {
 	return volumes.IgnoreNotExist(do(ctx, p, apiv1.DeleteVolume, api.VolumeDelete{Name: p.volume, Confirm: p.volume}))
 }
 
 // forget drops the snapshots that are kept for a replica.
-func (p place) forget(ctx context.Context, as string) error {
-	return volumes.IgnoreNotExist(do(ctx, p, apiv1.ReplicationForget, api.ReplicaForget{Volume: p.volume, ReplicaName: as}))
+func (p side) forget(ctx context.Context, replicaName string) error {
+	return volumes.IgnoreNotExist(do(ctx, p, apiv1.ReplicationForget, api.ReplicaForget{Volume: p.volume, ReplicaName: replicaName}))
 }
 
 // follow creates the volume as a replica of from, or makes it follow from again.
-func (p place) follow(ctx context.Context, from place, group uint32, as string, history bool) error {
-	req := api.ReplicaCreate{Volume: p.volume, Group: &group, Source: from.volume, ReplicaName: as, Fence: p.fence, WithHistory: history}
+func (p side) follow(ctx context.Context, from side, group uint32, replicaName string, history bool) error {
+	req := api.ReplicaCreate{Volume: p.volume, Group: &group, Source: from.volume, ReplicaName: replicaName, Fence: p.fence, WithHistory: history}
 	_, err := call(ctx, p, apiv1.CreateReplica, req)
 	if errors.Is(err, fsapi.Exist) {
 		req.DemoteExisting = true
@@ -81,12 +83,12 @@ const rulesPerRequest = 1000
 
 // copySettings gives the volume the policies, quotas and snapshot schedule of from. With check it only tests that they
 // are possible, and sets the policy for new data.
-func (p place) copySettings(ctx context.Context, from place, check bool) error {
+func (p side) copySettings(ctx context.Context, from side, check bool) error {
 	v, err := call(ctx, from, apiv1.ShowVolume, api.Named{Name: from.volume})
 	if err != nil {
 		return err
 	}
-	own, err := from.own(ctx, false)
+	own, err := from.localState(ctx, false)
 	if err != nil {
 		return err
 	}
@@ -99,7 +101,7 @@ func (p place) copySettings(ctx context.Context, from place, check bool) error {
 			own.Rules, err = p.withRemovedRules(ctx, own.Rules)
 		}
 		if err == nil {
-			whole.OwnerQuotas, err = p.replacingOwners(ctx, own.OwnerQuotas)
+			whole.OwnerQuotas, err = p.ownerQuotasToSet(ctx, own.OwnerQuotas)
 		}
 	}
 	if err != nil {
@@ -113,10 +115,10 @@ func (p place) copySettings(ctx context.Context, from place, check bool) error {
 	return do(ctx, p, apiv1.ReplicationRules, whole)
 }
 
-// withRemovedRules adds an empty rule for each inode that has one here but none in rules: a failed attempt may have set a rule
-// that was removed at the source since.
-func (p place) withRemovedRules(ctx context.Context, rules []api.ReplicationRule) ([]api.ReplicationRule, error) {
-	has, err := p.own(ctx, false)
+// withRemovedRules appends an empty rule, which deletes, for each inode that has a rule in p but none in rules. A
+// failed attempt may have copied a rule that was removed at the source since.
+func (p side) withRemovedRules(ctx context.Context, rules []api.ReplicationRule) ([]api.ReplicationRule, error) {
+	has, err := p.localState(ctx, false)
 	if err != nil {
 		return nil, err
 	}
@@ -132,9 +134,9 @@ func (p place) withRemovedRules(ctx context.Context, rules []api.ReplicationRule
 	return rules, nil
 }
 
-// replacingOwners is the quotas of users and groups to send; nil where neither place has any.
-func (p place) replacingOwners(ctx context.Context, owners []api.OwnerQuota) (*[]api.OwnerQuota, error) {
-	has, err := p.own(ctx, true)
+// ownerQuotasToSet returns the user and group quotas that replace those of p, or nil if neither side has any.
+func (p side) ownerQuotasToSet(ctx context.Context, owners []api.OwnerQuota) (*[]api.OwnerQuota, error) {
+	has, err := p.localState(ctx, true)
 	if err != nil || len(owners)+len(has.OwnerQuotas) == 0 {
 		return nil, err
 	}
@@ -143,7 +145,7 @@ func (p place) replacingOwners(ctx context.Context, owners []api.OwnerQuota) (*[
 }
 
 // schedule returns the request that gives another volume the snapshot schedule of this one, even an empty one.
-func (p place) schedule(ctx context.Context) (*api.ScheduleSet, error) {
+func (p side) schedule(ctx context.Context) (*api.ScheduleSet, error) {
 	list, err := call(ctx, p, apiv1.ListSchedules, api.Empty{})
 	var s api.Schedule
 	if i := slices.IndexFunc(list.Schedules, func(s api.Schedule) bool { return s.Volume == p.volume }); i >= 0 {
@@ -168,7 +170,7 @@ func policyAtRoot(volume string, rules []api.ReplicationRule) (string, error) {
 }
 
 // promote freezes the source, promotes the volume and verifies that it is complete.
-func (p place) promote(ctx context.Context, from place, as string) error {
+func (p side) promote(ctx context.Context, from side, replicaName string) error {
 	r, err := p.replica(ctx)
 	if err == nil && r != nil {
 		_, err = call(ctx, p, apiv1.PromoteReplica, api.ReplicaPromote{Volume: p.volume, Switchover: true})
@@ -176,17 +178,17 @@ func (p place) promote(ctx context.Context, from place, as string) error {
 	if err != nil {
 		return err
 	}
-	return p.verify(ctx, from, as)
+	return p.verify(ctx, from, replicaName)
 }
 
 // verify returns an error unless the volume was promoted with all data of its source. An earlier attempt may have
 // promoted it, and the source may have changed since.
-func (p place) verify(ctx context.Context, from place, as string) error {
-	own, err := p.own(ctx, true)
+func (p side) verify(ctx context.Context, from side, replicaName string) error {
+	own, err := p.localState(ctx, true)
 	if err != nil {
 		return err
 	}
-	is, err := call(ctx, from, apiv1.ReplicationSame, api.ReplicationSame{Volume: from.volume, ReplicaName: as, SyncPoint: own.SyncPoint})
+	is, err := call(ctx, from, apiv1.ReplicationSame, api.ReplicationSame{Volume: from.volume, ReplicaName: replicaName, SyncPoint: own.SyncPoint})
 	if err == nil && !is.Unchanged {
 		err = fsapi.Errorf(fsapi.Busy, "the volume has changed since it was copied: copying the difference")
 	}
@@ -194,7 +196,7 @@ func (p place) verify(ctx context.Context, from place, as string) error {
 }
 
 // requireSnapshots returns an error unless the volume has every snapshot of from, and from may be deleted.
-func (p place) requireSnapshots(ctx context.Context, from place) error {
+func (p side) requireSnapshots(ctx context.Context, from side) error {
 	want, err := call(ctx, from, apiv1.ListSnapshots, api.VolumeReq{Volume: from.volume})
 	if err != nil {
 		return err
@@ -209,7 +211,7 @@ func (p place) requireSnapshots(ctx context.Context, from place) error {
 			return fsapi.Errorf(fsapi.Busy, "snapshot %s is new: copying it", s.Name)
 		}
 	}
-	own, err := from.own(ctx, true)
+	own, err := from.localState(ctx, true)
 	if err == nil && own.Undeletable != "" { // the copy of a snapshot does not get its protection
 		err = fsapi.Errorf(fsapi.Immutable, "the volume cannot move while files in it must be kept: %s", own.Undeletable)
 	}
@@ -217,4 +219,4 @@ func (p place) requireSnapshots(ctx context.Context, from place) error {
 }
 
 // releaseSource drops the snapshot that the volume kept for its former source.
-func (p place) releaseSource(ctx context.Context) error { return p.forget(ctx, replica.FormerSource) }
+func (p side) releaseSource(ctx context.Context) error { return p.forget(ctx, replica.FormerSource) }

@@ -18,7 +18,7 @@ import (
 )
 
 // servePlaces serves two volumes until the test ends. Both have the directory /d, with the same inode number.
-func servePlaces(t *testing.T) (from, to place) {
+func servePlaces(t *testing.T) (from, to side) {
 	t.Helper()
 	ctx, dir := t.Context(), t.TempDir()
 	data, config := filepath.Join(dir, "data"), filepath.Join(dir, "strake.toml")
@@ -27,8 +27,8 @@ func servePlaces(t *testing.T) (from, to place) {
 	}
 	harness.ServeUntilEnd(t, exec.Command(harness.Program(t), "serve", "--data", data, "--config", config))
 	c := client.Dial("", "", data)
-	from, to = place{c: c, volume: "from"}, place{c: c, volume: "to"}
-	for _, p := range []place{from, to} {
+	from, to = side{c: c, volume: "from"}, side{c: c, volume: "to"}
+	for _, p := range []side{from, to} {
 		if err := do(ctx, p, apiv1.CreateVolume, api.VolumeCreate{Name: p.volume}); err != nil {
 			t.Fatal(err)
 		}
@@ -68,9 +68,9 @@ func TestCopySettings(t *testing.T) {
 		quota int64
 		daily int
 	}
-	of := func(p place) settings {
+	of := func(p side) settings {
 		t.Helper()
-		own, err := p.own(ctx, false)
+		own, err := p.localState(ctx, false)
 		ok(err)
 		v, err := call(ctx, p, apiv1.ShowVolume, api.Named{Name: p.volume})
 		ok(err)
