@@ -217,7 +217,7 @@ func (ns *Nodes) updateLocation(ctx context.Context, m member.Member, status pee
 		return
 	}
 	for _, rec := range ns.o.Drives().Table.OnNode(m.Name) {
-		if err := ns.o.Drives().Reopen(ctx, rec); err != nil {
+		if err := ns.o.Drives().Reopen(ctx, rec.ID); err != nil {
 			ns.n.Log.Warn("cannot reopen a drive after its node changed site or rack", "drive", rec.Name, "err", err)
 		}
 	}

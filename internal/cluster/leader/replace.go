@@ -51,7 +51,7 @@ func (r replacer) settle(ctx context.Context, m member.Member, offers []remote.O
 			gone = append(gone, rec)
 		}
 		if back { // it may be open on the old node's connection
-			_ = ds.Reopen(ctx, rec) // the drive's state shows a failure, and it is tried again
+			_ = ds.Reopen(ctx, rec.ID) // the drive's state shows a failure, and it is tried again
 		}
 	}
 	if len(gone) == 0 {

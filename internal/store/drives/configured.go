@@ -300,6 +300,9 @@ func (c *configReconciler) retry(ctx context.Context) {
 		if failed && err == nil {
 			err = c.applyOne(ctx, d, known, false)
 		}
+		if failed && err != nil {
+			c.fail(d.Name, err)
+		}
 	}
 	if err != nil && ctx.Err() == nil {
 		c.m.n.Log.Error("the drives of "+c.file+" cannot be added", "err", err)

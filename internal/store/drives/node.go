@@ -163,10 +163,14 @@ func (m *Manager) ProbeNode(ctx context.Context, name string) {
 }
 
 // Reopen closes a drive and opens it again, after a setting has changed that is fixed while it is
-// open.
-func (m *Manager) Reopen(ctx context.Context, rec meta.DriveRecord) error {
+// open. It does nothing if the drive has been removed.
+func (m *Manager) Reopen(ctx context.Context, id fsapi.DriveID) error {
 	m.changing.Lock()
 	defer m.changing.Unlock()
+	rec, ok := m.Table.Record(id)
+	if !ok {
+		return nil
+	}
 	if err := m.drop(rec.ID); err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
@@ -174,10 +178,14 @@ func (m *Manager) Reopen(ctx context.Context, rec meta.DriveRecord) error {
 	return m.startWithin(ctx, rec, OpenTimeout)
 }
 
-// Relocate records that the disk of a drive is now at where, on a node.
+// Relocate records that the disk of a drive is now at where, on a node. It does nothing if the drive has been
+// changed or removed since the caller read rec, because the reason for the move may no longer hold.
 func (m *Manager) Relocate(ctx context.Context, rec meta.DriveRecord, where string) error {
 	m.changing.Lock()
 	defer m.changing.Unlock()
+	if current, _ := m.Table.Record(rec.ID); current != rec {
+		return nil
+	}
 	next := rec
 	next.Where, next.Kind = where, KindNode
 	return m.apply(ctx, rec, next)

@@ -165,12 +165,11 @@ func watchReplaced(path string) func() bool {
 
 // reopen admits a drive again that changed while it was open.
 func (g *Guard) reopen(ctx context.Context, id fsapi.DriveID) {
-	rec, ok := g.t.Record(id)
-	if !ok {
+	if !g.t.Recorded(id) {
 		return
 	}
 	g.t.renewIncarnation(id)
-	_ = g.m.Reopen(ctx, rec) // the table of drives says why it is not open
+	_ = g.m.Reopen(ctx, id) // the table of drives says why it is not open
 }
 
 // verify implements rollback.Options.Verify.
