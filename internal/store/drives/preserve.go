@@ -26,6 +26,7 @@ import (
 // Unadopted is the value of an upkeep.UnadoptedSetting, stored as JSON.
 type Unadopted struct {
 	Dismissed bool `json:"dismissed,omitempty"` // the drive's other history was given up
+	Pending   bool `json:"pending,omitempty"`   // a recovery has yet to finish adopting the drive's segments
 }
 
 // Preserved reports whether a drive is left unchanged because it has newer metadata than the store

@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
@@ -23,56 +24,111 @@ func (r *rebuild) adopt(ctx context.Context, n *store.Store) error {
 	if err := r.moveDrives(ctx, n); err != nil {
 		return err
 	}
-	present, err := findParts(ctx, n.Drives.Guard.Claimed())
-	if err != nil {
+	claimed := n.Drives.Guard.Claimed()
+	present, listErr := findParts(ctx, claimed)
+	if listErr != nil {
 		if ctx.Err() != nil {
-			return err
+			return listErr
 		}
-		if err := errors.Join(postponeAdoption(ctx, n), r.skipDrive("that cannot be listed", err)); err != nil {
+		if err := errors.Join(postponeAdoption(ctx, n), r.skipDrive("that cannot be listed", listErr)); err != nil {
 			return err
 		}
 	}
-	if err := adoptUnknown(ctx, n, present, r.emit); err != nil || r.gap == nil {
+	postponed, err := adoptUnknown(ctx, n, present, r.emit)
+	switch {
+	case err != nil:
+	case postponed:
+		err = r.problem("some segments that are newer than the restored metadata could not be read, and are kept: " +
+			"check the drives, and the next start of the server tries again")
+	case listErr == nil && !n.Drives.Guard.ReadOnly():
+		err = markAdopted(ctx, n.Meta, claimed)
+	}
+	if err != nil || r.gap == nil {
 		return err
 	}
 	return restoreLate(ctx, n, r.gap.Later(n.Drives.Guard.Claimed(), n.Keys.StoreKey()), r.notify)
 }
 
 // adoptUnknown records the segments that have no record, and the copies that a record lacks and needs.
-func adoptUnknown(ctx context.Context, n *store.Store, present map[fsapi.SegmentID]*foundParts, emit func(api.FsckEvent) error) error {
+// postponed reports that some could not be read for now, and are left to adoptReturned.
+func adoptUnknown(
+	ctx context.Context, n *store.Store, present map[fsapi.SegmentID]*foundParts, emit func(api.FsckEvent) error,
+) (postponed bool, err error) {
 	a := newAdoption(n, present, func(text string) error { return emit(api.FsckEvent{Problem: text}) })
 	done := int64(0)
 	for id, on := range present {
 		done++
 		if err := emit(api.FsckEvent{Phase: "read segments' directories", Done: done, Total: int64(len(present))}); err != nil {
-			return err
+			return false, err
 		}
 		if err := a.record(ctx, id, on); err != nil {
-			return err
+			return false, err
 		}
 	}
 	if a.unfinished {
 		if err := postponeAdoption(ctx, n); err != nil {
-			return err
+			return false, err
 		}
 	}
-	return n.Meta.Sync(ctx)
+	return a.unfinished, n.Meta.Sync(ctx)
 }
 
 // postponeAdoption stops the orphan sweep until adoptReturned succeeds at a later start. The sweep would
 // otherwise delete the segments that an outage kept from being adopted, as soon as it can read them.
 func postponeAdoption(ctx context.Context, n *store.Store) error {
 	for _, d := range n.Drives.Guard.Claimed() {
-		name := upkeep.UnadoptedSetting + d.Info().ID.String()
-		_, err := n.Meta.Setting(ctx, name)
-		if errors.Is(err, fsapi.NotExist) { // an existing one may have Dismissed set
-			err = n.Meta.PutSettingJSON(ctx, name, drives.Unadopted{})
-		}
-		if err != nil {
+		if err := markPending(ctx, n.Meta, d.Info().ID); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// markPending stops the orphan sweep, whenever the drive is open, until its segments have been adopted.
+func markPending(ctx context.Context, m *meta.Store, id fsapi.DriveID) error {
+	name := upkeep.UnadoptedSetting + id.String()
+	var u drives.Unadopted // an existing one may have Dismissed set
+	if _, err := m.SettingJSON(ctx, name, "the record of a missing drive", &u); err != nil {
+		return err
+	}
+	u.Pending = true
+	return m.PutSettingJSON(ctx, name, u)
+}
+
+// markLocalPending calls markPending for the drives that a recovery can reach without other nodes. It runs before
+// the restored metadata is committed, so that the next start completes an interrupted adoption.
+func markLocalPending(ctx context.Context, m *meta.Store) error {
+	recs, err := m.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	for _, rec := range recs {
+		if rec.Kind == drives.KindNode || drives.WantedState(rec) == drive.Retired {
+			continue
+		}
+		if err := markPending(ctx, m, rec.ID); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// markAdopted undoes markPending for drives whose segments have all been examined.
+func markAdopted(ctx context.Context, m *meta.Store, examined []drive.Drive) error {
+	for _, d := range examined {
+		if err := m.DeleteSetting(ctx, upkeep.UnadoptedSetting+d.Info().ID.String()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+type ownAdoptionKey struct{}
+
+// withOwnAdoption returns the context for opening a store on which rebuild.adopt will run. adoptReturned would
+// otherwise get ahead of it: before all drives are attached, and without showing progress or damage to the user.
+func withOwnAdoption(ctx context.Context) context.Context {
+	return context.WithValue(ctx, ownAdoptionKey{}, true)
 }
 
 // record adopts a segment that was found, or the copies that its record lacks and needs.

@@ -161,7 +161,9 @@ func testAdoptionResumes(t *testing.T, damagedReplica bool) {
 		}
 		present, err := findParts(ctx, []drive.Drive{nas, stalledDrive{disk}})
 		r.must(err)
-		r.must(adoptUnknown(ctx, n, present, func(api.FsckEvent) error { return nil }))
+		if postponed, err := adoptUnknown(ctx, n, present, func(api.FsckEvent) error { return nil }); err != nil || !postponed {
+			t.Fatalf("adoptUnknown: got %v, %v, want it postponed", postponed, err)
+		}
 		if _, err := n.Meta.Segment(ctx, id); !errors.Is(err, fsapi.NotExist) {
 			t.Fatalf("record of the unreadable segment: got %v, want NotExist", err)
 		}

@@ -58,7 +58,8 @@ func TestSourcesOfAMergedUploadGoAway(t *testing.T) {
 		r.must(err)
 		present, err := findParts(ctx, []drive.Drive{nas})
 		r.must(err)
-		r.must(adoptUnknown(ctx, n, present, func(api.FsckEvent) error { return nil }))
+		_, err = adoptUnknown(ctx, n, present, func(api.FsckEvent) error { return nil })
+		r.must(err)
 		if s, err := n.Meta.Segment(ctx, merged.Loc.Segment); err != nil || s.Condemned.IsZero() {
 			t.Errorf("the emptied segment is still in use: %+v, %v", s, err)
 		}

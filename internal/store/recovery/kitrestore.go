@@ -52,6 +52,9 @@ func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Confi
 			return err
 		}
 	}
+	if !r.run.Config.Engine.Shared() {
+		ctx = withOwnAdoption(ctx)
+	}
 	n, closeStore, err := open(ctx, r.run.Config, r.run.Log, nil)
 	if err != nil {
 		return err

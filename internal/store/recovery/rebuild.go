@@ -105,6 +105,9 @@ func (r *rebuild) bare() *datadir.Node {
 
 // finish opens the restored store, optionally adopts what only the drives know, and checks it.
 func (r *rebuild) finish(ctx context.Context, open Opener, deep, adopt bool) error {
+	if adopt {
+		ctx = withOwnAdoption(ctx)
+	}
 	n, closeStore, err := open(ctx, r.Config, r.Log, r.Asked)
 	if err != nil {
 		return err
@@ -291,7 +294,7 @@ func unknownDrive(id fsapi.DriveID) meta.DriveRecord {
 }
 
 // relocate records in restored metadata where its drives are now, so that the store does not look for them at
-// their former places. It then calls inspect, unless that is nil.
+// their former places, and protects their later segments. It then calls inspect, unless that is nil.
 func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(context.Context, *meta.Store) error) error {
 	m, err := meta.Open(ctx, e, meta.Options{})
 	if err != nil {
@@ -320,6 +323,9 @@ func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(contex
 		if err := protectLateData(ctx, m, &r.Node); err != nil {
 			return err
 		}
+	}
+	if err := markLocalPending(ctx, m); err != nil {
+		return err
 	}
 	if inspect == nil {
 		return nil

@@ -18,27 +18,35 @@ import (
 // that was written after the restored metadata goes to lost+found. Until it has succeeded, upkeep deletes no
 // orphans.
 //
-// Among voters it runs only after an operator has dismissed a drive's history, because a failover must not be
-// delayed. It does nothing while a preserved drive is open, which may have shards of the same segments.
+// It delays a failover, so among voters it runs only to complete an operator's command: a recovery, or the
+// dismissal of a drive's history.
+//
+// It does nothing while a preserved drive is open, which may have shards of the same segments.
 func adoptReturned(ctx context.Context, n *store.Store) error {
 	if n.Drives.Guard.ReadOnly() || n.Drives.Guard.PreservesOpen() {
 		return nil
 	}
 	var back []fsapi.DriveID
-	dismissed := false
+	var dismissed, pending bool
 	err := n.Meta.Settings(ctx, upkeep.UnadoptedSetting, func(name string, value []byte) bool {
 		id, _ := fsapi.ParseDriveID(strings.TrimPrefix(name, upkeep.UnadoptedSetting)) // no drive has the id 0
 		if _, err := n.Drives.Set.Drive(id); err == nil {
 			var u drives.Unadopted
-			if json.Unmarshal(value, &u) == nil && u.Dismissed {
-				dismissed = true
+			if json.Unmarshal(value, &u) == nil {
+				dismissed = dismissed || u.Dismissed
+				pending = pending || u.Pending
 			}
 			back = append(back, id)
 		}
 		return true
 	})
-	if err != nil || len(back) == 0 || n.HasVoters() && !dismissed {
+	if err != nil || len(back) == 0 {
 		return err
+	}
+	switch {
+	case dismissed: // only this function checks the keys of the other history
+	case ctx.Value(ownAdoptionKey{}) != nil, n.HasVoters() && !pending:
+		return nil
 	}
 	present, err := findParts(ctx, n.Drives.Guard.Claimed())
 	if err != nil {

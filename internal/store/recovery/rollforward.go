@@ -105,11 +105,12 @@ func AdoptAccepted(ctx context.Context, n *store.Store) error {
 		if err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, "look for content that the accepted metadata does not know")
 		}
-		return adoptUnknown(ctx, n, present, func(e api.FsckEvent) error {
+		_, err = adoptUnknown(ctx, n, present, func(e api.FsckEvent) error {
 			if e.Problem != "" {
 				n.Log.Warn("cannot move content to lost+found", "problem", e.Problem)
 			}
 			return nil
 		})
+		return err
 	})
 }
