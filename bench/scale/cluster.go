@@ -17,8 +17,8 @@ var clusterSteps = []step{
 	{name: "list", unit: "volume", run: (*measure).listVolumes},
 	{name: "idle", unit: "idle second", run: (*measure).idle},
 	{name: "write", unit: "file, each in another volume", always: true, run: (*measure).writeVolumes},
-	{name: "status", unit: "strake status", run: atHome((*measure).status)},
-	{name: "metrics", unit: "metrics scrape", run: atHome((*measure).metrics)},
+	{name: "status", unit: "strake status", run: atLeader((*measure).status)},
+	{name: "metrics", unit: "metrics scrape", run: atLeader((*measure).metrics)},
 	{name: "move", unit: "move of a volume to another group", run: (*measure).moveVolume},
 	{name: "failover", unit: "kill -9 of the leader's node, until all groups serve", run: (*measure).failover},
 	{name: "start", unit: "kill -9 of all nodes, until all groups serve", run: (*measure).startNodes},
@@ -60,8 +60,8 @@ func (m *measure) served() error {
 	return until(m.ctx, func() error { return m.read(3 * m.o.groups) })
 }
 
-// home is the index of the node that leads the first group.
-func (m *measure) home() (int, error) {
+// leaderIndex returns the index of the node that leads the first group.
+func (m *measure) leaderIndex() (int, error) {
 	c, err := client.Call[api.Cluster](m.ctx, m.s.client, "GET", "/v1/cluster", nil)
 	i := slices.IndexFunc(m.s.nodes, func(n *node) bool {
 		return slices.ContainsFunc(c.Nodes, func(o api.ClusterNode) bool { return o.Leader && o.Name == n.name })
@@ -72,10 +72,10 @@ func (m *measure) home() (int, error) {
 	return i, err
 }
 
-// atHome does a step there: other nodes say only how they are themselves.
-func atHome(run func(*measure) (int, error)) func(*measure) (int, error) {
+// atLeader runs a step on the leader, because other nodes report only their own state.
+func atLeader(run func(*measure) (int, error)) func(*measure) (int, error) {
 	return func(m *measure) (int, error) {
-		i, err := m.home()
+		i, err := m.leaderIndex()
 		if err != nil {
 			return 0, err
 		}
@@ -85,7 +85,7 @@ func atHome(run func(*measure) (int, error)) func(*measure) (int, error) {
 }
 
 func (m *measure) failover() (int, error) {
-	i, err := m.home()
+	i, err := m.leaderIndex()
 	if err != nil {
 		return 0, err
 	}

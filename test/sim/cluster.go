@@ -29,10 +29,10 @@ type clusterOptions struct {
 	clients  int
 	think    time.Duration // between the operations of a client, on average
 	lasts    time.Duration // each event of a day
-	small    bool          // sizes and times of the home are such that all it ever does happens within a day
+	small    bool          // shrink the leader's sizes and intervals, so that all its jobs run within a day
 }
 
-// cluster is machines that keep the metadata and are the home in turn, drives, and clients.
+// cluster simulates drives, clients, and the machines that keep the metadata and take turns as leader.
 type cluster struct {
 	o     clusterOptions
 	r     *rand.Rand // of the one who breaks things
@@ -42,9 +42,9 @@ type cluster struct {
 	work  sync.WaitGroup
 
 	slow     atomic.Int64 // how much longer the network takes, in nanoseconds
-	rounds   atomic.Int64 // syncs of the home's log
+	rounds   atomic.Int64 // syncs of the leader's log
 	messages atomic.Int64 // between machines
-	bytes    atomic.Int64 // between clients and the home
+	bytes    atomic.Int64 // between clients and the leader
 
 	mu       sync.Mutex
 	machines []*machine   // by number; guarded by mu
@@ -117,11 +117,11 @@ func (c *cluster) between(a, b, n int) time.Duration {
 	return d + time.Duration(float64(n)/c.o.hardware.network*float64(time.Second))
 }
 
-// home is the machine that is the home, as far as others know; nil: none is.
-func (c *cluster) home() *machine {
+// leader returns the live machine that leads in the newest term, or nil.
+func (c *cluster) leader() *machine {
 	var newest *machine
 	for _, m := range c.all() {
-		if h := m.home.Load(); h != nil && !m.dead.Load() && (newest == nil || h.engine.Term() > newest.home.Load().engine.Term()) {
+		if l := m.leader.Load(); l != nil && !m.dead.Load() && (newest == nil || l.engine.Term() > newest.leader.Load().engine.Term()) {
 			newest = m
 		}
 	}
@@ -141,9 +141,9 @@ func (w way) reset() bool               { return w.m.off.Load() && w.m.c.at(w.m.
 // unanswered is how long a client waits for who does not answer.
 const unanswered = time.Second
 
-// dial connects a client at a site to the home.
+// dial connects a client at a site to the leader.
 func (c *cluster) dial(ctx context.Context, from int) (net.Conn, error) {
-	m := c.home()
+	m := c.leader()
 	wait := unanswered
 	if m != nil && !c.parted(from, m.site) {
 		wait = 2 * c.between(from, m.site, 0)
@@ -156,21 +156,21 @@ func (c *cluster) dial(ctx context.Context, from int) (net.Conn, error) {
 	if m == nil || m.dead.Load() || c.parted(from, m.site) {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "no machine is the home")
 	}
-	h := m.home.Load()
-	if h == nil {
+	l := m.leader.Load()
+	if l == nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "machine %d is the home no more", m.id)
 	}
 	there, here := lay(way{m, from}, &c.bytes)
 	m.mu.Lock()
-	if m.home.Load() != h { // it has hung up
+	if m.leader.Load() != l { // it has hung up
 		m.mu.Unlock()
 		return nil, fsapi.Errorf(fsapi.NoDevice, "machine %d is the home no more", m.id)
 	}
 	m.cables[here] = true
-	h.calls.Add(1)
+	l.calls.Add(1)
 	m.mu.Unlock()
 	c.work.Go(func() {
-		h.serve(here)
+		l.serve(here)
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		delete(m.cables, here)
@@ -184,7 +184,7 @@ func (c *cluster) close() error {
 	for _, m := range c.all() {
 		m.stop()
 	}
-	time.Sleep(time.Minute) // homes end
+	time.Sleep(time.Minute) // let the leaders shut down
 	for _, m := range c.all() {
 		errs = append(errs, m.node.Close())
 	}

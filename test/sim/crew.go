@@ -85,7 +85,7 @@ func (d *disk) Grant(context.Context, drive.BlobAccess) (drive.Grant, func(bool)
 	return drive.Grant{Drive: d.Info().ID}, func(bool) {}, d.away()
 }
 
-// seenFrom is a disk for another node than the home.
+// seenFrom is a disk as a node other than the leader uses it.
 type seenFrom struct {
 	*disk
 	user *card

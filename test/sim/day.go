@@ -43,10 +43,10 @@ type outcome struct {
 	calls       int           // that ended meanwhile
 	refused     int           // that were told that they may not have taken place
 	mean, worst time.Duration // that one took
-	rounds      int64         // syncs of the home's log
-	bytes       int64         // between clients and the home
+	rounds      int64         // syncs of the leader's log
+	bytes       int64         // between clients and the leader
 	took        time.Duration
-	processor   time.Duration // that the whole simulation used: clients, home and voters
+	processor   time.Duration // that the whole simulation used: clients, leader and voters
 }
 
 func (o outcome) String() string {
@@ -125,26 +125,26 @@ func (d *day) whole(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		h := m.home.Load()
-		if h == nil {
+		l := m.leader.Load()
+		if l == nil {
 			continue
 		}
-		st, err := lookAt(ctx, h.meta, h.set, 1<<62)
+		st, err := lookAt(ctx, l.meta, l.set, 1<<62)
 		if err == nil && st.lacking == 0 {
 			d.c.say("all %d segments are whole", st.all)
 			return nil
 		}
 		if waited > 60 {
-			return fmt.Errorf("%d of %d segments lack copies half an hour after all is well, %d of them cannot be read: %w", st.lacking, st.all, st.lost, errors.Join(err, h.upkeep.AwaitCopies(ctx)))
+			return fmt.Errorf("%d of %d segments lack copies half an hour after all is well, %d of them cannot be read: %w", st.lacking, st.all, st.lost, errors.Join(err, l.upkeep.AwaitCopies(ctx)))
 		}
 		time.Sleep(30 * time.Second)
 	}
 }
 
-// leader waits for the home.
+// leader waits until a machine leads, and returns it.
 func (d *day) leader() (*machine, error) {
 	for range 600 {
-		if m := d.c.home(); m != nil {
+		if m := d.c.leader(); m != nil {
 			return m, nil
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -152,7 +152,7 @@ func (d *day) leader() (*machine, error) {
 	return nil, errors.New("no machine is the home after a minute")
 }
 
-// powerCut takes the power from the home's site for a time.
+// powerCut turns off the leader's site for a time.
 func (d *day) powerCut(ctx context.Context) error {
 	m, err := d.leader()
 	if err != nil {
@@ -161,7 +161,7 @@ func (d *day) powerCut(ctx context.Context) error {
 	return d.dark(ctx, []int{m.site}, d.c.o.lasts)
 }
 
-// cutOff has nothing pass between the home's site and others for a time. Clients there reach a home that must
+// cutOff isolates the leader's site from the others for a time. Clients there reach a leader that must
 // not answer them.
 func (d *day) cutOff(context.Context) error {
 	m, err := d.leader()
@@ -177,7 +177,7 @@ func (d *day) cutOff(context.Context) error {
 	return nil
 }
 
-// darkness takes the power from all sites for a time.
+// darkness turns off all sites for a time.
 func (d *day) darkness(ctx context.Context) error {
 	var all []int
 	for s := range d.c.o.fleet.sites {
@@ -186,7 +186,7 @@ func (d *day) darkness(ctx context.Context) error {
 	return d.dark(ctx, all, d.c.o.lasts)
 }
 
-// dark takes the power from sites: from machines, drives and clients.
+// dark turns off sites: from machines, drives and clients.
 func (d *day) dark(ctx context.Context, sites []int, lasts time.Duration) error {
 	off := map[int]bool{}
 	for _, s := range sites {
@@ -244,8 +244,8 @@ func (d *day) slowNetwork(context.Context) error {
 	return nil
 }
 
-// badVersion gives the home's machine a program that ends by itself five seconds after it became the
-// home, and is started again each time.
+// badVersion gives the leader's machine a program that crashes five seconds after it became the
+// leader, and is started again each time.
 func (d *day) badVersion(context.Context) error {
 	m, err := d.leader()
 	if err != nil {
@@ -253,7 +253,7 @@ func (d *day) badVersion(context.Context) error {
 	}
 	crashes := 0
 	for end := time.Now().Add(d.c.o.lasts); time.Now().Before(end); {
-		if m.home.Load() == nil {
+		if m.leader.Load() == nil {
 			time.Sleep(100 * time.Millisecond)
 			continue
 		}

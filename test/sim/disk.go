@@ -58,7 +58,7 @@ type disk struct {
 	moves  lane
 	card   *card // of its node
 	broken atomic.Bool
-	term   atomic.Uint64 // of the newest home that has changed it
+	term   atomic.Uint64 // of the newest leader that has changed it
 }
 
 // disks are all of them, with what they share.
@@ -68,13 +68,13 @@ type disks struct {
 	// segment is as many real ones.
 	weight, calls float64
 	instant       atomic.Bool // nothing takes time
-	home          *card
+	leaderCard    *card
 	written       atomic.Int64 // stored bytes
 	list          []*disk
 }
 
 func newDisks(f fleet, h hardware, weight, calls float64, capacity int64) *disks {
-	ds := &disks{hardware: h, weight: weight, calls: calls, home: newCard(h.network)}
+	ds := &disks{hardware: h, weight: weight, calls: calls, leaderCard: newCard(h.network)}
 	var c *card
 	for i := range f.count() {
 		if i%f.drives == 0 {
@@ -125,7 +125,7 @@ func (d *disk) move(ctx context.Context, n int, from, to *card) error {
 
 // ReadAt implements drive.Drive.
 func (d *disk) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
-	return d.read(ctx, d.fleet.home, name, off, p)
+	return d.read(ctx, d.fleet.leaderCard, name, off, p)
 }
 
 func (d *disk) read(ctx context.Context, user *card, name string, off int64, p []byte) (int, error) {
@@ -162,7 +162,7 @@ func (d *disk) Capacity(ctx context.Context) (drive.Capacity, error) {
 
 // Create implements drive.Drive.
 func (d *disk) Create(ctx context.Context, name string, _ int64) (drive.Writer, error) {
-	return d.create(ctx, d.fleet.home, name)
+	return d.create(ctx, d.fleet.leaderCard, name)
 }
 
 func (d *disk) create(ctx context.Context, user *card, name string) (drive.Writer, error) {

@@ -7,11 +7,11 @@
 //
 // There are three simulations.
 //
-//	store      one home over many drives, which break. Real placement, metadata, upkeep and tasks: how long until
+//	store      one leader over many drives, which break. Real placement, metadata, upkeep and tasks: how long until
 //	           every segment is whole again?
 //	years      drives and racks that fail for as long as it takes to lose a segment. Real placement: does
 //	           internal/store/durability say the same?
-//	cluster    machines that are the home in turn, and clients that work there while sites lose their power, the
+//	cluster    machines that take turns as leader, and clients that work there while sites lose their power, the
 //	           network is slow, and a version crashes. All of the above is real, with Raft, sessions and package
 //	           vfs/remote: how long do clients wait, and is there all that they were told is saved?
 //

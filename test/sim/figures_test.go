@@ -92,7 +92,7 @@ func ordinary(clients int) clusterOptions {
 	}
 }
 
-// loadFigures: what more clients mean for the home.
+// loadFigures: what more clients mean for the leader.
 func loadFigures(t *testing.T) {
 	fmt.Print("| clients | operations a second | on average | at worst | log rounds each | bytes each | processor each |\n|---|---|---|---|---|---|---|\n")
 	rows := []int{30, 300, 1000, 3000}

@@ -19,16 +19,16 @@ import (
 
 // machine is a node that keeps the metadata, from one start of its program to the next.
 type machine struct {
-	c    *cluster
-	id   raft.NodeID
-	site int
-	disk *osfstest.Mem
-	node *raft.Node
-	home atomic.Pointer[home] // nil: it is not the home, or not yet
-	dead atomic.Bool          // the program has ended, or the machine has no power
-	off  atomic.Bool          // it has no power: nobody hears that connections have ended
-	stop context.CancelFunc
-	luck *chance
+	c      *cluster
+	id     raft.NodeID
+	site   int
+	disk   *osfstest.Mem
+	node   *raft.Node
+	leader atomic.Pointer[leader] // nil: it is not the leader, or not yet
+	dead   atomic.Bool            // the program has ended, or the machine has no power
+	off    atomic.Bool            // it has no power: nobody hears that connections have ended
+	stop   context.CancelFunc
+	luck   *chance
 
 	mu     sync.Mutex
 	cables map[*cable]bool // its ends of connections; guarded by mu
@@ -52,7 +52,7 @@ func (m *machine) rule(call osfstest.Call) (o osfstest.Outcome) {
 	}
 	if call.Op == osfstest.OpSync && !strings.Contains(call.Name, "/tables-") {
 		o.Delay = m.c.o.sync
-		if m.home.Load() != nil {
+		if m.leader.Load() != nil {
 			m.c.rounds.Add(1)
 		}
 	}
@@ -89,28 +89,28 @@ func (c *cluster) start(id raft.NodeID, disk *osfstest.Mem) (*machine, error) {
 	return m, nil
 }
 
-// lead makes the machine the home in each of its terms.
+// lead makes the machine the leader in each of its terms.
 func (m *machine) lead(ctx context.Context) {
 	for ctx.Err() == nil {
 		e, err := m.node.AwaitLeadership(ctx)
 		if err != nil {
 			return
 		}
-		h, err := m.c.open(m, e)
+		l, err := m.c.open(m, e)
 		if err != nil {
 			m.c.say("machine %d cannot be the home: %v", m.id, err)
 			_ = e.Close() // others may be
 			continue
 		}
 		m.c.say("machine %d is the home", m.id)
-		m.home.Store(h)
+		m.leader.Store(l)
 		select {
 		case <-e.Done():
 		case <-ctx.Done():
 		}
-		m.home.Store(nil)
+		m.leader.Store(nil)
 		m.hangUp()
-		h.close()
+		l.close()
 		_ = e.Close() // the term has ended, or does now
 	}
 }

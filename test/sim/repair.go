@@ -25,13 +25,13 @@ func losses(f fleet) []loss {
 
 // repaired is what a repair took.
 type repaired struct {
-	what     string
-	drives   int
-	segments int           // that lacked something
-	safe     time.Duration // until none of them would have been lost with one drive more
-	whole    time.Duration // until all was as before
-	written  float64       // bytes, to all disks
-	home     float64       // bytes that the home took and gave
+	what        string
+	drives      int
+	segments    int           // that lacked something
+	safe        time.Duration // until none of them would have been lost with one drive more
+	whole       time.Duration // until all was as before
+	written     float64       // bytes, to all disks
+	leaderBytes float64       // bytes that the leader received and sent
 }
 
 func (r repaired) String() string {
@@ -41,8 +41,8 @@ func (r repaired) String() string {
 
 // repair breaks drives and waits until every segment is whole.
 func (s *store) repair(ctx context.Context, l loss) (r repaired, err error) {
-	home := func() float64 { return s.disks.home.in.passed() + s.disks.home.out.passed() }
-	begun, passed, written := time.Now(), home(), s.disks.written.Load()
+	leaderBytes := func() float64 { return s.disks.leaderCard.in.passed() + s.disks.leaderCard.out.passed() }
+	begun, passed, written := time.Now(), leaderBytes(), s.disks.written.Load()
 	r.what, r.drives = l.what, s.lose(l.has)
 	st, err := s.look(ctx, 1<<62)
 	if r.segments = st.lacking; err != nil {
@@ -73,6 +73,6 @@ func (s *store) repair(ctx context.Context, l loss) (r repaired, err error) {
 	if what, err := s.crowded(ctx); err != nil || what != "" {
 		return r, errors.Join(err, fmt.Errorf("after the loss of %s: %s", l.what, what))
 	}
-	r.home, r.written = home()-passed, float64(s.disks.written.Load()-written)*s.disks.weight
+	r.leaderBytes, r.written = leaderBytes()-passed, float64(s.disks.written.Load()-written)*s.disks.weight
 	return r, nil
 }

@@ -28,7 +28,7 @@ const chunkBytes = policy.MinChunk
 // realSegment is how large segments are by default.
 const realSegment = 64 << 20
 
-// store is the real metadata, blobs and upkeep of a home over simulated disks.
+// store is the real metadata, blobs and upkeep of a leader over simulated disks.
 type store struct {
 	fleet  fleet
 	disks  *disks
@@ -208,7 +208,7 @@ func (s *store) write(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
-// lose breaks drives for good. The home hears of it as it does of drives that do not answer.
+// lose breaks drives for good. The leader sees them as drives that do not answer.
 func (s *store) lose(lost func(i int) bool) (n int) {
 	for i, d := range s.disks.list {
 		if lost(i) {

@@ -19,9 +19,9 @@ import (
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// home is what a machine runs in a term in which it leads: every layer from the metadata up to the
+// leader is what a machine runs in a term in which it leads: every layer from the metadata up to the
 // sessions of clients, in the order in which a daemon opens them.
-type home struct {
+type leader struct {
 	m      *machine
 	engine *raft.Leader
 	meta   *meta.Store
@@ -38,110 +38,110 @@ type home struct {
 // volumeName is that of the only volume.
 const volumeName = "v"
 
-func (c *cluster) open(m *machine, e *raft.Leader) (h *home, err error) {
+func (c *cluster) open(m *machine, e *raft.Leader) (l *leader, err error) {
 	ctx, stop := context.WithCancel(context.Background())
-	h = &home{m: m, engine: e, stop: stop}
+	l = &leader{m: m, engine: e, stop: stop}
 	log := slog.New(slog.DiscardHandler)
-	if h.meta, err = meta.Open(ctx, e, meta.Options{Clock: m}); err != nil {
+	if l.meta, err = meta.Open(ctx, e, meta.Options{Clock: m}); err != nil {
 		return nil, err
 	}
-	vol, err := h.meta.VolumeByName(ctx, volumeName)
+	vol, err := l.meta.VolumeByName(ctx, volumeName)
 	if fsapi.KindOf(err) == fsapi.NotExist {
 		p := policy.Default()
 		p.Copies, p.Trash = []policy.Copy{c.o.copies}, policy.TrashOff
-		vol, err = h.meta.CreateVolume(ctx, meta.Volume{Name: volumeName, Policy: p})
+		vol, err = l.meta.CreateVolume(ctx, meta.Volume{Name: volumeName, Policy: p})
 	}
 	if err != nil {
 		return nil, err
 	}
-	h.set = blob.NewDriveSet()
-	h.set.SetRandom(m.luck.luck)
+	l.set = blob.NewDriveSet()
+	l.set.SetRandom(m.luck.luck)
 	for i, d := range c.disks.list {
 		site, _, _, _ := c.o.fleet.at(i)
-		if err := h.set.Add(&fenced{Drive: d, disk: d, site: site, m: m, term: e.Term()}); err != nil {
+		if err := l.set.Add(&fenced{Drive: d, disk: d, site: site, m: m, term: e.Term()}); err != nil {
 			return nil, err
 		}
 	}
 	apart := (len(c.machines)-1)/2 + 1
 	b := blob.Options{
-		Index: h.meta, Keys: blobtest.Keys{}, Drives: h.set, Clock: m, Log: log, CacheBytes: 8 << 20, Workers: 1,
+		Index: l.meta, Keys: blobtest.Keys{}, Drives: l.set, Clock: m, Log: log, CacheBytes: 8 << 20, Workers: 1,
 		MinNodes:   func(string) int { return apart },
-		AdmitWrite: func(ctx context.Context) error { return h.upkeep.AdmitWrite(ctx) },
+		AdmitWrite: func(ctx context.Context) error { return l.upkeep.AdmitWrite(ctx) },
 	}
-	u := upkeep.Options{Meta: h.meta, Drives: h.set, Clock: m, Log: log, Rand: m.luck.below}
+	u := upkeep.Options{Meta: l.meta, Drives: l.set, Clock: m, Log: log, Rand: m.luck.below}
 	if c.o.small {
 		b.JournalMaxBytes, b.SegmentBytes = 8<<10, 64<<10
 		u.JournalMaxBytes, u.JournalAge, u.GCEvery, u.DeleteDelay, u.RepairAfter = 32<<10, 5*time.Second, 5*time.Second, time.Minute, 10*time.Second
 		u.ScrubEvery, u.DeepScrubEvery, u.SpreadEvery = 20*time.Second, time.Minute, 30*time.Second
 	}
-	if h.blob, err = blob.New(b); err != nil {
+	if l.blob, err = blob.New(b); err != nil {
 		return nil, err
 	}
-	u.Store = h.blob
-	if h.upkeep, err = upkeep.New(u); err != nil {
+	u.Store = l.blob
+	if l.upkeep, err = upkeep.New(u); err != nil {
 		return nil, err
 	}
-	there, err := h.meta.Sessions(ctx)
+	there, err := l.meta.Sessions(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if h.local, err = local.New(local.Options{
-		Meta: h.meta, Blob: local.AdaptBlobStore(h.blob), Volume: vol.ID, Outages: &local.Outages{}, StartInGrace: len(there) > 0, Clock: m, Log: log,
-		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { h.srv.NoteLockContention(o, ino) },
+	if l.local, err = local.New(local.Options{
+		Meta: l.meta, Blob: local.AdaptBlobStore(l.blob), Volume: vol.ID, Outages: &local.Outages{}, StartInGrace: len(there) > 0, Clock: m, Log: log,
+		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { l.srv.NoteLockContention(o, ino) },
 	}); err != nil {
 		return nil, err
 	}
-	if h.srv, err = session.New(ctx, session.Options{
+	if l.srv, err = session.New(ctx, session.Options{
 		Volume: func(string) (session.Volume, error) {
-			return session.Volume{ID: vol.ID, Name: volumeName, FS: h.local, Local: h.local}, nil
+			return session.Volume{ID: vol.ID, Name: volumeName, FS: l.local, Local: l.local}, nil
 		},
-		Records: h.meta, Key: []byte("key"), OnGraceEnd: h.local.EndGrace, ConfirmLeadership: e.BeginRequest, ReclaimTimeout: 2 * session.ReclaimTimeout, Clock: m, Log: log,
+		Records: l.meta, Key: []byte("key"), OnGraceEnd: l.local.EndGrace, ConfirmLeadership: e.BeginRequest, ReclaimTimeout: 2 * session.ReclaimTimeout, Clock: m, Log: log,
 	}); err != nil {
 		return nil, err
 	}
-	h.srv.Begin()
-	h.work.Go(func() { h.upkeep.Run(ctx) })
-	h.work.Go(func() { h.mind(ctx) })
-	return h, nil
+	l.srv.Begin()
+	l.work.Go(func() { l.upkeep.Run(ctx) })
+	l.work.Go(func() { l.monitor(ctx) })
+	return l, nil
 }
 
-// mind tells upkeep of drives that answer no more, or again, and makes names durable that nobody syncs.
-func (h *home) mind(ctx context.Context) {
+// monitor tells upkeep when a drive goes offline or returns, and syncs the metadata log every second.
+func (l *leader) monitor(ctx context.Context) {
 	known := map[fsapi.DriveID]drive.State{}
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-h.m.After(time.Second):
+		case <-l.m.After(time.Second):
 		}
-		for _, d := range h.set.All() {
+		for _, d := range l.set.All() {
 			id, now := d.Info().ID, drive.Online
 			if d.(*fenced).away() != nil {
 				now = drive.Offline
 			}
 			if known[id] != now {
 				known[id] = now
-				_ = h.set.SetState(id, now) // it is there
-				h.upkeep.DriveChanged(id, now)
+				_ = l.set.SetState(id, now) // it is there
+				l.upkeep.DriveChanged(id, now)
 			}
 		}
-		if h.engine.DurableSeq() < h.engine.LastSeq() {
-			_ = h.engine.Sync(ctx) // or the term is over
+		if l.engine.DurableSeq() < l.engine.LastSeq() {
+			_ = l.engine.Sync(ctx) // or the term is over
 		}
 	}
 }
 
-// close ends the home as a daemon does, after its connections. What is not stored then, clients have.
-func (h *home) close() {
-	h.calls.Wait() // a session ends with a lock, under which no time passes for calls that wait for drives
-	h.srv.Close()
-	_ = h.local.Close(context.Background())
-	h.stop()
-	h.work.Wait()
-	_ = h.blob.Close()
+// close shuts the leader down as a daemon does, after its connections. Clients still hold any unstored data.
+func (l *leader) close() {
+	l.calls.Wait() // a session ends with a lock, under which no time passes for calls that wait for drives
+	l.srv.Close()
+	_ = l.local.Close(context.Background())
+	l.stop()
+	l.work.Wait()
+	_ = l.blob.Close()
 }
 
-// fenced is a drive as the home of a term has it: the drive's node refuses who is of an older one (D7).
+// fenced is a drive as the leader of one term sees it. It refuses changes once it has seen a newer term (D7).
 type fenced struct {
 	drive.Drive
 	disk *disk
@@ -150,7 +150,7 @@ type fenced struct {
 	term uint64
 }
 
-// away is why the home cannot ask the drive anything.
+// away returns an error if the leader cannot reach the drive.
 func (f *fenced) away() error {
 	if f.m.dead.Load() || f.m.c.parted(f.m.site, f.site) {
 		return fsapi.Errorf(fsapi.NoDevice, "drive %s cannot be reached", f.Info().Name)
@@ -158,7 +158,7 @@ func (f *fenced) away() error {
 	return f.disk.away()
 }
 
-// check is away, and why the home may change nothing there.
+// check returns an error if the drive is unreachable or has seen a newer term. Otherwise it records this term.
 func (f *fenced) check() error {
 	if err := f.away(); err != nil {
 		return err
@@ -230,7 +230,7 @@ func (w *fencedWriter) Commit(ctx context.Context) error {
 }
 
 // serve serves a client.
-func (h *home) serve(c *cable) {
-	defer h.calls.Done()
-	_ = h.srv.Serve(c, session.Client{})
+func (l *leader) serve(c *cable) {
+	defer l.calls.Done()
+	_ = l.srv.Serve(c, session.Client{})
 }
