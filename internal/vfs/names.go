@@ -23,7 +23,7 @@ const QuotaXattr = "trusted.strake.quota"
 // or replaces it: "trash", "versions" or "nothing". It is not listed.
 const KeepsXattr = "trusted.strake.keeps"
 
-// PathXattrPrefix begins the attributes that tell where a directory was: see PathAt. They are not listed.
+// PathXattrPrefix begins the attributes that tell where a directory (see PathAt) or a file was. They are not listed.
 const PathXattrPrefix = "trusted.strake.path"
 
 // pathAtXattr is followed by a time in Unix nanoseconds. The attribute's value is the directory's path at that time.

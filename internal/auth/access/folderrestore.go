@@ -45,7 +45,7 @@ func (f Folders) Versions(ctx context.Context, c *fsapi.Cred, path string, snaps
 	}
 	for _, s := range recentSnapshots(snapshots) {
 		one := FolderVersion{ID: snapshotID + s.Name, Snapshot: s}
-		if one.path, err = t.back(&s); err == nil {
+		if one.path, err = t.stepBack(&s); err == nil {
 			one.ino = t.attr.Ino
 			one.then, err = d.asOf(s.Created)
 		}
@@ -308,7 +308,7 @@ func (r *folderRestore) arrange(p folderPair) error {
 
 // moveBack gives the inode of a missing entry its old name, if it is elsewhere in the folder and can be moved.
 func (r *folderRestore) moveBack(e *folderEntry) error {
-	ino := e.old.Ino & originalIno
+	ino := e.old.Ino & liveInoMask
 	path, err := r.v.pathOf(r.ctx, ino)
 	if err != nil || !below(path, r.top) || path == r.top || hidden(path) || e.old.Type != fsapi.TypeDirectory && e.old.Nlink > 1 {
 		return unlessMissing(err)
@@ -393,7 +393,7 @@ func (r *folderRestore) fill(p folderPair) error {
 // sameContent reports whether a live inode is certainly what it was in a snapshot. Equal sizes and times do not
 // prove that: a program can set the time back.
 func sameContent(old, live *fsapi.Attr) bool {
-	return old.Ino&originalIno == live.Ino && old.Size == live.Size && (old.Type != fsapi.TypeRegular || live.HasContent(old.ContentStamp()))
+	return old.Ino&liveInoMask == live.Ino && old.Size == live.Size && (old.Type != fsapi.TypeRegular || live.HasContent(old.ContentStamp()))
 }
 
 // put builds a file or symbolic link under a temporary name, and renames it into place.

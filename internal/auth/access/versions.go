@@ -124,7 +124,7 @@ func (d *decision) movedVersions(c *fsapi.Cred, path string, snapshots []vfs.Sna
 		return nil, err
 	}
 	for _, s := range recentSnapshots(snapshots) {
-		was, err := t.back(&s)
+		was, err := t.stepBack(&s)
 		if err == nil && was != path {
 			var one Version
 			if one, err = d.version(c, was, snapshotID+s.Name, []vfs.Snapshot{s}); err == nil {

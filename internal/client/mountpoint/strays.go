@@ -187,7 +187,8 @@ func isAny(err error, kinds ...fsapi.Kind) bool {
 	return false
 }
 
-// upload creates a file, which is durable when it returns. writable lets its owner write, whatever its mode.
+// upload creates a file, which is durable when it returns. writable lets its owner write, whatever its mode,
+// which setXattrs needs.
 func (r *uploader) upload(ctx context.Context, local string, fi fs.FileInfo, to string, writable bool) error {
 	f, err := os.Open(local)
 	if err != nil {

@@ -458,10 +458,10 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 		return err
 	}
 	l.refused.Store(&err)
-	l.direct.expel()
+	l.direct.onRemoved()
 	l.part.Host.each(func(_ uint32, p *runningPart) {
 		if p.agent != nil && l.Config.Group == 0 {
-			p.agent.direct.expel()
+			p.agent.direct.onRemoved()
 		}
 	})
 	if l.replica != nil && l.replica.isLearner() && !l.replica.state.Ended() {

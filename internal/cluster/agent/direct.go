@@ -17,7 +17,7 @@ import (
 )
 
 // directIO is the direct I/O path of the sessions on this node: it reads from drives and writes to them. The
-// leader says where the bytes are and go, but they do not pass through it. Safe for concurrent use.
+// leader locates and places the data, which does not pass through it. Safe for concurrent use.
 type directIO struct {
 	node        *datadir.Node
 	member      *member.Membership
@@ -58,24 +58,24 @@ func (x *directIO) relayOptions(dial func(context.Context) (net.Conn, error)) re
 
 // onHeartbeat updates the roster, and replaces the termStore when the term or this node's trust changes. No
 // cached state may outlive a term: after a restore or a lost quorum, the same volume ID may have different keys.
-func (x *directIO) onHeartbeat(g *peer.Heartbeat) {
-	if !x.roster.note(g) {
+func (x *directIO) onHeartbeat(hb *peer.Heartbeat) {
+	if !x.roster.acceptHeartbeat(hb) {
 		return
 	}
-	x.staged.Lead(g.Term)
+	x.staged.Lead(hb.Term) // drops expired writes, and those of earlier terms
 	self := x.roster.member(x.member.NodeID)
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.current != nil && (x.current.term != g.Term || !self.Trusted()) {
+	if x.current != nil && (x.current.term != hb.Term || !self.Trusted()) {
 		x.dropLocked()
 	}
 	if x.current == nil && self.Trusted() && !x.closed {
-		x.current = newTermStore(x, g.Term)
+		x.current = newTermStore(x, hb.Term)
 	}
 }
 
-// expel drops the in-memory keys and cached data after this node was removed from its cluster.
-func (x *directIO) expel() {
+// onRemoved drops the in-memory keys and cached data after this node was removed from its cluster.
+func (x *directIO) onRemoved() {
 	x.roster.clear()
 	x.mu.Lock()
 	defer x.mu.Unlock()

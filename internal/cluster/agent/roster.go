@@ -18,14 +18,14 @@ type roster struct {
 	at      time.Time       // of the heartbeat; guarded by mu
 }
 
-// note records a heartbeat and returns true, unless heartbeats from a later term are still arriving.
-func (r *roster) note(g *peer.Heartbeat) bool {
+// acceptHeartbeat records a heartbeat and returns true, unless heartbeats from a later term are still arriving.
+func (r *roster) acceptHeartbeat(hb *peer.Heartbeat) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if g.Term < r.term && time.Since(r.at) < heartbeatTimeout {
+	if hb.Term < r.term && time.Since(r.at) < heartbeatTimeout {
 		return false
 	}
-	r.term, r.members, r.at = g.Term, g.Members, time.Now()
+	r.term, r.members, r.at = hb.Term, hb.Members, time.Now()
 	return true
 }
 

@@ -17,7 +17,7 @@ const maxFindingText = 1000
 
 // fsckFindings are the problems that the last check left in the metadata and the journal.
 type fsckFindings struct {
-	Present   findings `json:"present,omitzero"`
+	Present   findings `json:"present,omitzero"`   // in the live volumes and the journal
 	Snapshots findings `json:"snapshots,omitzero"` // only a deep check looks at them
 }
 

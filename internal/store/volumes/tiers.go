@@ -86,7 +86,7 @@ func (vs *Table) Tiers(ctx context.Context, name string, ino fsapi.Ino) (mask ui
 	case err != nil || dirty > 0:
 		return 0, err
 	case inMeta > 0 || !found:
-		mask &= 1
+		mask &= 1 // hot only
 	}
 	return mask, nil
 }
@@ -95,13 +95,13 @@ func (vs *Table) Tiers(ctx context.Context, name string, ino fsapi.Ino) (mask ui
 func (vs *Table) tierMask(s *fsapi.Segment) (mask uint8) {
 	for i := range s.Copies {
 		c := &s.Copies[i]
-		there := 0
+		readable := 0
 		for _, d := range c.Drives {
 			if d != 0 && vs.o.Drives.Set.State(d).Readable() {
-				there++
+				readable++
 			}
 		}
-		if r := fsapi.TierRank(c.Tier); r >= 0 && there >= max(1, c.K) {
+		if r := fsapi.TierRank(c.Tier); r >= 0 && readable >= max(1, c.K) {
 			mask |= 1 << r
 		}
 	}

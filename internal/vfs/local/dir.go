@@ -275,8 +275,8 @@ func (h *dirHandle) nameAt(ctx context.Context, cookie uint64) (name string, err
 }
 
 // viewEntries reads stored entries, and then waits for a mutation of the directory that may have committed them but
-// not yet updated their nodes (M1). Otherwise a listed file could still report its former name. The lock is not held
-// during the read, which would delay writers.
+// not yet updated their nodes (M1 in mutation.go). Otherwise a listed file could still report its former name. The lock
+// is not held during the read, which would delay writers.
 func (h *dirHandle) viewEntries(ctx context.Context, read func(*meta.Tx) error) error {
 	err := h.fs.view(ctx, read)
 	h.n.ns.RLock()

@@ -57,7 +57,7 @@ const (
 	OpReadDir   uint16 = 50
 	OpReadNames uint16 = 51
 	OpSyncDir   uint16 = 52
-	OpArrive    uint16 = 53 // a client of a node's door is about to change the volume
+	OpArrive    uint16 = 53 // wait until other nodes have finished a client's changes: see vfs.Arriver
 	OpHardLinks uint16 = 54 // all names of an Inode
 
 	OpReopen       uint16 = 60 // restore a handle after a server restart
@@ -67,7 +67,7 @@ const (
 	OpRenew        uint16 = 64 // renew the cache leases
 	OpCommits      uint16 = 66 // OpCommit for several files
 	OpReadSmall    uint16 = 65 // attributes and bytes of a small file, which stays closed
-	OpTrimRecords  uint16 = 67 // the client will not replay writes with numbers below a Number
+	OpTrimRecords  uint16 = 67 // delete the records of writes below Number.N, which will not be replayed
 	OpCachedResult uint16 = 68 // the stored result of a fsapi.RequestID
 
 	NoticeChanges     uint16 = 70 // from the server: changes of the volume
@@ -102,9 +102,9 @@ type Hello struct {
 	Session fsapi.SessionID // 0: a new one is wanted
 	Bulk    bool            // this is the session's connection for file data, not its control connection
 	Volume  string          // empty: the default one
-	Host    string          // of the client, for people
-	Dir     string          // where it is mounted there, for people
-	Version string          // of the program, for people
+	Host    string          // of the client, for display
+	Dir     string          // where it is mounted there, for display
+	Version string          // of the program, for display
 	// QuietDoor names a door of the client that needs no notices of its own changes.
 	QuietDoor string
 	// RevocableLocks says that the client can lose single locks (Welcome.Losses), not only the whole session.
@@ -118,8 +118,9 @@ type Hello struct {
 	// CanFollowMove means that the client can follow its volume to another store.
 	CanFollowMove bool
 	VolumeCreated time.Time // from an earlier Welcome
-	// RightsPreserved means that no server has forwarded a token's connection without adding ForwardedRights, as older
-	// ones do.
+	// RightsPreserved is set by the client, and cleared by a server that forwards a connection with a credential. Older
+	// servers drop the field, and add no ForwardedRights. So a session without a credential is recorded as the local
+	// administrator's only if this is set.
 	RightsPreserved bool
 	// ForwardedRights holds the client's rights, encoded by access.Delegate. A server sets it when it forwards the
 	// connection. It is honoured only on the local socket, where it can only reduce rights.
@@ -175,7 +176,7 @@ type Welcome struct {
 	State    State
 	Volume   string     // its name
 	ReadOnly bool       // the client may change nothing
-	Version  string     // of the server, for people
+	Version  string     // of the server, for display
 	Losses   []LockLoss // not yet acknowledged, in order
 	// LeaseMillis is the duration of cache leases; 0: none are granted. It runs from the start of the last call that
 	// got a reply on the control connection.
@@ -554,7 +555,7 @@ type Range struct {
 	Head
 	Handle uint64
 	Off, N int64
-	Hole   bool
+	Hole   bool // OpSeek looks for a hole, not for data
 	Data   fsapi.WriteSeq
 }
 
@@ -694,7 +695,7 @@ func (m *Lock) Fields(c *Coder) {
 	lock(c, &m.Lock)
 	flag(c, &m.Wait)
 	flag(c, &m.NoWait)
-	c.noWait = m.NoWait
+	c.noWait = m.NoWait // for the function NoWait
 }
 
 // ReadDir is the request of OpReadDir, which continues after Cookie, and of OpReadNames, which continues after the

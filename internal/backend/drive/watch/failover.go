@@ -50,11 +50,11 @@ func failoverOf(ctx context.Context) *Failover {
 }
 
 const (
-	pollInterval = 250 * time.Millisecond // at which a waiting call checks for progress
-	delayedAfter = time.Second
-	longestStall = 30 * time.Second
-	peakTimes    = 3           // a drive has stalled after so many times its longest recent gap
-	peakHalfLife = time.Minute // after which such a gap counts half
+	pollInterval  = 250 * time.Millisecond // at which a waiting call checks for progress
+	delayedAfter  = time.Second
+	maxStallLimit = 30 * time.Second
+	stallFactor   = 3           // a drive has stalled after this many times its longest recent gap
+	peakHalfLife  = time.Minute // after which such a gap counts half
 	// commitRate is the bytes per second at which a busy hard disk syncs: a commit gets that long before it can stall.
 	commitRate = 16 << 20
 )
@@ -62,13 +62,14 @@ const (
 // Latencies remembers how quickly a drive has lately responded. The zero value is ready. Safe for concurrent use.
 type Latencies struct{ read, write, capacity lane }
 
-// lane follows the progress of one class of calls.
+// lane detects stalls in one class of calls. A gap is a time in which a call waited and no call made progress. The
+// stall limit is stallFactor times the longest recent gap, so raising the gap to d/stallFactor raises the limit to d.
 type lane struct {
 	mu sync.Mutex
 	// All below is guarded by mu.
 	progressAt   time.Time
-	gap          peak      // times without progress while a call waited
-	latency      peak      // times for which calls have waited, and not in vain
+	gap          peak      // the longest recent gap
+	latency      peak      // the longest recent wait of a call that then made progress
 	stalledSince time.Time // the start of the stall; zero if there is none
 	recheckAt    time.Time // see Drive.recheck
 }
@@ -96,7 +97,7 @@ func (l *lane) advance(start, now time.Time) {
 	if waited := now.Sub(start); waited > pollInterval/2 {
 		l.latency.raise(now, waited)
 		// At most double the limit: one outage must not delay the detection of the next.
-		l.gap.raise(now, min(waited, now.Sub(l.progressAt), 2*max(l.gap.get(now), time.Second/peakTimes)))
+		l.gap.raise(now, min(waited, now.Sub(l.progressAt), 2*max(l.gap.get(now), time.Second/stallFactor)))
 	}
 	l.progressAt, l.stalledSince = now, time.Time{}
 }
@@ -105,29 +106,31 @@ func (l *lane) advance(start, now time.Time) {
 func (l *lane) stallLimit(now time.Time, least time.Duration) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return max(least, min(peakTimes*l.gap.get(now), longestStall))
+	return max(least, min(stallFactor*l.gap.get(now), maxStallLimit))
 }
 
-// overdue reports whether the drive has made no progress for limit while c waited. So is a read that has waited far longer
-// than any other: a hung NAS still serves its page cache, and one dead connection leaves the others working.
+// overdue reports whether the drive has made no progress for limit while c waited. A read is also overdue if it has
+// waited far longer than any recent one, even while others progress: a hung NAS still serves its page cache, and one
+// dead connection leaves the others working.
 func (l *lane) overdue(c *driveCall, now time.Time, limit time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	waited := now.Sub(c.start) - c.grace
-	return min(waited, now.Sub(l.progressAt)) >= limit || c.op == Read && waited >= max(limit, 2*time.Second, peakTimes*l.latency.get(now))
+	return min(waited, now.Sub(l.progressAt)) >= limit || c.op == Read && waited >= max(limit, 2*time.Second, stallFactor*l.latency.get(now))
 }
 
-// stall records that c was given up after limit. Later calls get longer, since the link may just be slow.
+// stall records that c was given up after limit. It raises the limit, since the link may just be slow: to at least a
+// second for reads, and to twice the old limit for other calls.
 func (l *lane) stall(c *driveCall, now time.Time, limit time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.stalledSince.IsZero() {
 		l.stalledSince = now.Add(-limit)
 	}
-	if c.op == Read { // Drive.recheck measures whether they need more
-		l.gap.raise(now, time.Second/peakTimes)
+	if c.op == Read { // Drive.recheck measures whether reads need a higher limit
+		l.gap.raise(now, time.Second/stallFactor)
 	} else {
-		l.gap.raise(now, 2*limit/peakTimes)
+		l.gap.raise(now, 2*limit/stallFactor)
 	}
 }
 
