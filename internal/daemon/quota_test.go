@@ -158,6 +158,23 @@ func TestMemberTrash(t *testing.T) {
 	f.wantsTrash("/home/ben/his")
 }
 
+func TestEmptyTrashRefusesCombinedSelectors(t *testing.T) {
+	t.Parallel()
+	f := newFamily(t)
+	f.as("anna", 201, "", "PUT /v1/files/home/anna/new", "new")
+	f.as("anna", 204, "", "DELETE /v1/files/home/anna/new", "")
+	var list api.Trash
+	f.must(json.Unmarshal([]byte(f.as("", 200, "new", "GET /v1/admin/trash", "")), &list))
+	const path, before = `"path": "/home/anna/new"`, `"before": "2020-01-01T00:00:00Z"`
+	ino := fmt.Sprintf(`"ino": %d`, list.Entries[0].Ino)
+	for _, who := range []string{"", "anna"} {
+		for _, fields := range []string{ino + "," + before, path + "," + before, path + `, "ino": 99999`} {
+			f.as(who, 400, "only one of", "POST /v1/admin/trash/empty", "{"+fields+"}")
+		}
+	}
+	f.wantsTrash("/home/anna/new")
+}
+
 func TestMembersListOwnUploads(t *testing.T) {
 	t.Parallel()
 	f := newFamily(t)

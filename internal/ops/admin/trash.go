@@ -198,6 +198,11 @@ func (h *trashAdmin) undelete(ctx context.Context, v *volumes.Volume, c *fsapi.C
 }
 
 func (h *trashAdmin) emptyTrash(ctx context.Context, req api.TrashEmpty) (api.Count, error) {
+	// Only one selector takes effect, so a combination would delete entries that another one excludes.
+	byIno, byPath, byAge := req.Ino != 0, req.Path != "", !req.Before.IsZero()
+	if byIno && byPath || byAge && (byIno || byPath) {
+		return api.Count{}, fsapi.Errorf(fsapi.Invalid, "nothing was deleted: give only one of a path, an inode (--ino) and an age (--older-than)")
+	}
 	if rest.IsNonAdminUser(ctx) {
 		return h.emptyOwn(ctx, req)
 	}
@@ -227,7 +232,7 @@ func (h *trashAdmin) emptyOwn(ctx context.Context, req api.TrashEmpty) (api.Coun
 		return access.TrashOf(view).MayPurge(ctx, deleted(ctx, v, e)) == nil
 	}}
 	if req.Path != "" {
-		q.Ino, q.Path = 0, path.Clean("/"+req.Path)
+		q.Path = path.Clean("/" + req.Path)
 	}
 	// Reject a caller who may not purge anything there, before the expensive scan of the trash.
 	if err := access.TrashOf(view).MayPurgeAt(ctx, cmp.Or(q.Path, homePath(rest.UserOf(ctx).Name)+"/*"), false); err != nil {
