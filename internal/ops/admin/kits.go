@@ -244,13 +244,17 @@ func (h *Kits) create(ctx context.Context, _ api.Empty) (api.Kit, error) {
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 		defer cancel()
 		_ = h.remove(undo, key.ID()) // a leftover wrapping is harmless, since its key was never disclosed
+		for _, note := range notes { // the revocation cannot be undone
+			err = fsapi.Errorf(fsapi.KindOf(err), "%w\n%s", err, note)
+		}
 		return api.Kit{}, fsapi.Wrap(fsapi.KindOf(err), err, "no recovery kit was made")
 	}
 	out.Notes = append(out.Notes, notes...)
 	return out, nil
 }
 
-// makeRoom revokes the oldest kit that was not saved, if there are too many.
+// makeRoom revokes the oldest kit that was not saved, if there are too many. It runs before issue, which then
+// carries the revocation to all groups and drives.
 func (h *Kits) makeRoom(ctx context.Context) (notes []string, err error) {
 	list, err := h.list(ctx)
 	if err != nil || len(list) < maxKits {
