@@ -100,7 +100,7 @@ type API struct {
 // New returns the handlers. It does no I/O.
 func New(o Options) *API {
 	cfg, clk, log, table := &o.Node.Config, o.Node.Clock, o.Node.Log, o.Drives.Table
-	jobs := &Jobs{node: o.Node, drives: table, volumes: o.Volumes, upkeep: o.Upkeep, tally: o.Tally, clock: clk}
+	jobs := &Jobs{node: o.Node, drives: table, volumes: o.Volumes, upkeep: o.Upkeep, tally: o.Tally}
 	devices := &Devices{routes: o.Routes, config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
 	rights := grants.New(grants.Options{Users: o.Users, Tokens: o.Tokens, Links: o.Shares, Access: o.Access, Volumes: o.Volumes, Config: o.Settings.Now})
 	snapshots := &snapshotAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, routes: o.Routes}

@@ -13,7 +13,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -28,7 +27,6 @@ type Jobs struct {
 	volumes *volumes.Table
 	upkeep  *upkeep.Upkeep
 	tally   *redundancy.Tally
-	clock   clock.Clock
 }
 
 // jobUsage overrides upkeep's usage text where the command line takes names and paths.
@@ -245,9 +243,6 @@ func (h *Jobs) Name(j job.Job) string {
 	return strings.Join(words, " ")
 }
 
-// reportFailureFor is how long a failed evacuation is reported after the operator has called it off.
-const reportFailureFor = time.Hour
-
 // Failed returns the jobs whose last run failed, and whose work is still needed.
 func (h *Jobs) Failed() (failed []job.Job, err error) {
 	jobs, err := h.latest()
@@ -308,7 +303,7 @@ func (h *Jobs) stillMatters(j job.Job) bool {
 	case j.Kind == upkeep.JobReplace: // another disk may have taken its place since
 		return h.drives.Successor(id).String() == j.Args[1]
 	case j.Kind == upkeep.JobEvacuate:
-		return h.drives.Wanted(rec).Leaving() || h.clock.Now().Sub(j.Ended) < reportFailureFor
+		return h.drives.Wanted(rec).Leaving()
 	}
 	return true
 }
@@ -325,8 +320,8 @@ func (h *Jobs) reencryptPending(volume, version string) bool {
 	return err != nil || uint64(c.To) < to || uint64(c.To) == to && c.Phase != upkeep.PhaseWaiting
 }
 
-// holds reports whether any data is on record on a drive.
+// holds reports whether any data is on record on a drive. While that is unknown, it assumes so.
 func (h *Jobs) holds(id fsapi.DriveID) bool {
 	s, err := h.tally.Summary(context.Background())
-	return err != nil || s.Drives[id].Parts.Segments > 0
+	return err != nil || !s.Ready || s.Drives[id].Parts.Segments > 0
 }

@@ -6,14 +6,17 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -57,7 +60,7 @@ func openStore(t *testing.T, cfg config.Config, root string, names ...string) *s
 func TestFailedJobsThatStillMatter(t *testing.T) {
 	root := t.TempDir()
 	n := openStore(t, config.Default(), root, "there", "away", "leaving", "replaced", "new")
-	jobs := &Jobs{drives: n.Drives, volumes: n.Volumes, upkeep: n.Upkeep, tally: n.Tally, clock: n.Clock}
+	jobs := &Jobs{drives: n.Drives, volumes: n.Volumes, upkeep: n.Upkeep, tally: n.Tally}
 	id := func(name string) string { return n.Drives.ByName(name).String() }
 	for _, name := range []string{"leaving", "replaced"} {
 		if err := n.DriveManager.SetState(t.Context(), n.Drives.ByName(name), drive.Draining); err != nil {
@@ -100,11 +103,32 @@ func TestFailedJobsThatStillMatter(t *testing.T) {
 	matters("a drive that is away, and held nothing", false, upkeep.JobRepair, 0, id("away"))
 	matters("a drive that is back", false, upkeep.JobRepair, 0, id("there"))
 	matters("a drive that was removed", false, upkeep.JobRepair, 0, gone)
-	matters("a drive that is leaving", true, upkeep.JobEvacuate, 2*reportFailureFor, id("leaving"))
-	matters("an evacuation that was taken back lately", true, upkeep.JobEvacuate, reportFailureFor/2, id("there"))
-	matters("and long ago", false, upkeep.JobEvacuate, 2*reportFailureFor, id("there"))
+	matters("a drive that is leaving", true, upkeep.JobEvacuate, 2*time.Hour, id("leaving"))
+	matters("an evacuation that was taken back lately", false, upkeep.JobEvacuate, 0, id("there"))
+	matters("and long ago", false, upkeep.JobEvacuate, 2*time.Hour, id("there"))
 	matters("a replacement", true, upkeep.JobReplace, 0, id("replaced"), id("new"))
 	matters("a replacement by a disk that was replaced itself", false, upkeep.JobReplace, 0, id("replaced"), gone)
 	matters("a replacement that was undone", false, upkeep.JobReplace, 0, id("there"), id("new"))
 	matters("what is for no drive", true, upkeep.JobOrphans, 0)
+}
+
+// endlessScan is metadata whose segments take for ever to count.
+type endlessScan struct{}
+
+func (endlessScan) WatchSegments(func(meta.SegmentChange)) {}
+func (endlessScan) EachSegmentState(ctx context.Context, _ func(kv.Seq), _ func(*meta.SegmentState) error) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// A failed repair must stay in the status during the first count after a start.
+func TestUncountedDriveMayHoldData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tally := redundancy.New(redundancy.Options{Meta: endlessScan{}, Drives: func() map[fsapi.DriveID]redundancy.DriveStatus { return nil }})
+		go func() { _ = tally.Run(t.Context()) }()
+		synctest.Wait()
+		if jobs := (&Jobs{tally: tally}); !jobs.holds(drives.NewID()) {
+			t.Error("a drive that was not counted yet is taken for empty")
+		}
+	})
 }
