@@ -11,7 +11,9 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/vfs"
@@ -32,7 +34,7 @@ func (h *pathAdmin) surplus(ctx context.Context) (out []api.Surplus, err error) 
 			if g.Held = policy.Uncovered(g.Held, effective.Copies); err != nil || len(g.Held) == 0 {
 				continue // deleted, or another policy asks for the copies again
 			}
-			s.Policy = "copies=" + cmp.Or(g.Undo, policy.Inherit)
+			s.Policy = "copies=" + copiesToKeep(ctx, h.meta, &g, effective.Copies)
 		}
 		if g.Scope == meta.GraceInode {
 			if s.Path, err = vfs.PathOf(ctx, v.Local, g.Ino); err != nil {
@@ -47,6 +49,30 @@ func (h *pathAdmin) surplus(ctx context.Context) (out []api.Surplus, err error) 
 		out = append(out, s)
 	}
 	return out, err
+}
+
+// copiesToKeep returns the value of "copies" that asks for the surplus copies of g again. That is the former value,
+// unless it lacks one of them or one of the current copies, as after a further change. Then it is the union of both.
+func copiesToKeep(ctx context.Context, m *meta.Store, g *meta.Grace, current []fsapi.CopySpec) string {
+	var former policy.Policy
+	var err error
+	if g.Undo != "" {
+		former, err = policy.Parse("copies=" + g.Undo)
+	} else {
+		err = m.View(ctx, g.Volume, func(tx *meta.Tx) error {
+			in, err := tx.Inode(g.Ino)
+			if err == nil {
+				former, err = meta.PolicyAbove(tx, in)
+			}
+			return err
+		})
+	}
+	all := fsapi.JoinCopies(current, g.Held)
+	if err == nil && len(policy.Uncovered(all, former.Or(policy.Default()).Copies)) == 0 {
+		return cmp.Or(g.Undo, policy.Inherit)
+	}
+	slices.SortFunc(all, func(a, b fsapi.CopySpec) int { return cmp.Compare(fsapi.TierRank(a.Tier), fsapi.TierRank(b.Tier)) })
+	return policy.Copies(all).String()
 }
 
 // Surplus lists the copies that are in their grace period: those of the first group, and of the further groups whose
@@ -79,15 +105,19 @@ func (h *AllGroups) Surplus(ctx context.Context, groups map[uint32]*api.Status) 
 // endGraces asks for confirmation to drop the surplus copies of all groups, and ends the grace periods in this
 // one.
 func (h *AllGroups) endGraces(ctx context.Context) error {
+	var losses []string
 	groups := map[uint32]*api.Status{}
 	for _, a := range route.CallEach(ctx, h.routes, apiv1.Status, api.Empty{}) {
+		if a.Err != nil { // the group may be back when it is told to collect
+			losses = append(losses, fmt.Sprintf("Surplus copies that cannot be listed now may be removed, too (%s).", problem.OneLine(a.Err)))
+			continue
+		}
 		groups[a.Group] = &a.Value
 	}
 	list, err := h.Surplus(ctx, groups)
 	if err != nil {
 		return err
 	}
-	var losses []string
 	for _, s := range list {
 		losses = append(losses, fmt.Sprintf("The surplus copies %s of %s in volume %s are removed from %s. Asking for them again then copies all data.",
 			s.Copies, cmp.Or(s.Path, "the files"), s.Volume, strings.Join(s.Drives, ", ")))
