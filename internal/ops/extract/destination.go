@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 const dirFlags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_NOFOLLOW | unix.O_CLOEXEC
@@ -50,6 +51,20 @@ func openAt(dir int, name string, flags int) (f *os.File, err error) {
 		return err
 	})
 	return f, err
+}
+
+// syncDir makes the names in a directory durable, if its file system can.
+func syncDir(dir int) error {
+	fd, err := unix.FcntlInt(uintptr(dir), unix.F_DUPFD_CLOEXEC, 0) // its final mode may forbid opening it again
+	if err != nil {
+		return err
+	}
+	f := os.NewFile(uintptr(fd), "directory") // unlike fsync(2), File.Sync flushes the disk's cache on macOS
+	defer f.Close()
+	if err := f.Sync(); !osfs.Unsupported(err) && !errors.Is(err, unix.EINVAL) {
+		return err
+	}
+	return nil
 }
 
 // eachName calls fn for the names in a directory.
@@ -156,11 +171,14 @@ func openDestination(name string, sources []string) (*destination, error) {
 	return d, nil
 }
 
-// close cleans up the staging directory, and makes the new names durable where syncFS is supported. keepPartial
-// leaves unfinished files for the next run.
+// close cleans up the staging directory, and makes the new names durable. Without syncFS it syncs only the
+// root, since finish has synced the other directories. keepPartial leaves unfinished files for the next run.
 func (d *destination) close(keepPartial bool) error {
 	err := d.stage.close(d.fds[0], keepPartial)
-	_, serr := syncFS(d.fds[0])
+	synced, serr := syncFS(d.fds[0])
+	if !synced {
+		serr = syncDir(d.fds[0])
+	}
 	for _, fd := range d.fds {
 		closeDir(fd)
 	}

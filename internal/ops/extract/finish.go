@@ -25,6 +25,9 @@ func (c *copier) finish(ctx context.Context, f *file) {
 		var fd int
 		if fd, err = c.dest.dir(c.pathOf(&f.entry)); err == nil {
 			c.setAttrs(f, dirTarget(fd), &in)
+			if !canSyncFS(fd) {
+				err = syncDir(fd)
+			}
 		}
 	case f.writeErr != nil:
 		err = f.writeErr

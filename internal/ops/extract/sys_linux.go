@@ -7,10 +7,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// canSyncFS reports whether syncfs(2) works for fd. The kernel does not forward it to FUSE servers.
+func canSyncFS(fd int) bool {
+	var st unix.Statfs_t
+	return unix.Fstatfs(fd, &st) == nil && st.Type != unix.FUSE_SUPER_MAGIC
+}
+
 // syncFS calls syncfs(2) on the file system of fd. If supported is false, the caller must sync each file.
 func syncFS(fd int) (supported bool, err error) {
-	var st unix.Statfs_t
-	if unix.Fstatfs(fd, &st) != nil || st.Type == unix.FUSE_SUPER_MAGIC { // the kernel does not forward syncfs to FUSE servers
+	if !canSyncFS(fd) {
 		return false, nil
 	}
 	return true, retry(func() error { return unix.Syncfs(fd) })

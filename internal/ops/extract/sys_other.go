@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 )
 
+func canSyncFS(int) bool { return false }
+
 // syncFS reports that files must be synced one by one.
 func syncFS(int) (supported bool, err error) { return false, nil }
 
