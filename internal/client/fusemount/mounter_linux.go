@@ -47,7 +47,7 @@ type Mounter struct {
 	repairMu    sync.Mutex  // taken before mu
 
 	mu     sync.Mutex           // serializes mounts, bind mounts and unmounts
-	copied bool                 // copySelf has run; guarded by mu
+	copied bool                 // copySelf has succeeded; guarded by mu
 	idle   map[string]time.Time // when each mount point became unused; guarded by mu
 }
 
@@ -187,8 +187,9 @@ func (m *Mounter) copySelf() error {
 	if err := to.Close(); err != nil {
 		return err
 	}
-	m.copied = true
-	return os.Rename(name+".new", name)
+	err = os.Rename(name+".new", name)
+	m.copied = err == nil
+	return err
 }
 
 // sameFile reports whether two files are readable and have the same content.
