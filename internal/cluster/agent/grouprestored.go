@@ -19,7 +19,7 @@ import (
 func HasGroup(dataDir string, number uint32) bool {
 	at := datadir.Layout{Path: dataDir}.Group(number)
 	names, err := os.ReadDir(at.Meta())
-	return len(names) > 0 || err != nil && !errors.Is(err, os.ErrNotExist) || isFile(at.FS(), at.Voter())
+	return len(names) > 0 || err != nil && !errors.Is(err, os.ErrNotExist) || mayExist(at.FS(), at.Voter())
 }
 
 // GroupPlaces returns GroupPlace for each of places, omitting directories that are known to be missing or empty.
@@ -44,8 +44,11 @@ func GroupPlaces(places []string, number uint32) (list []string, err error) {
 // node's configuration.
 func RecordRestored(cfg config.Config, number uint32) error {
 	h := NewHost(cfg, slog.New(slog.DiscardHandler), nil)
-	if !HasGroup(cfg.Data.Dir, number) || isFile(h.node.FS, h.node.Dir.Group(number).Voter()) {
+	if !HasGroup(cfg.Data.Dir, number) {
 		return nil
+	}
+	if _, err := h.node.FS.Stat(h.node.Dir.Group(number).Voter()); !errors.Is(err, os.ErrNotExist) {
+		return err // nil for a voter
 	}
 	return h.record(number, &partRecord{First: true, Made: true, Restored: true, Found: h.records[number].Found})
 }

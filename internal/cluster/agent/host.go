@@ -308,7 +308,7 @@ func (h *Host) Client(number uint32) *client.Client {
 // the group reports the missing directory itself.
 func (h *Host) makeGroupDirs(path string) {
 	for number, state := range h.States() {
-		if groupDir := drives.GroupDir(path, number); state.Ready && !isFile(h.node.FS, groupDir) {
+		if groupDir := drives.GroupDir(path, number); state.Ready && !mayExist(h.node.FS, groupDir) {
 			if err := osfs.MkdirSynced(h.node.FS, groupDir, 0o700); err != nil {
 				h.node.Log.Debug("cannot create a group's directory on a drive", "group", number, "path", path, "err", err)
 			}

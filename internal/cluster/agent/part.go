@@ -119,7 +119,7 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 	if m := h.member.Load(); m != nil {
 		name = m.Name()
 	}
-	if made && rec.Restored && !isFile(n.FS, at.Voter()) {
+	if made && rec.Restored && !mayExist(n.FS, at.Voter()) {
 		dirs = nil // the restored metadata already lists the drives
 	}
 	if err != nil {

@@ -90,7 +90,7 @@ func FindSurvivors(ctx context.Context, cfg config.Config) *Survivors {
 		if number != 0 {
 			at = at.Group(number)
 		}
-		if isFile(h.node.FS, at.Voter()) {
+		if mayExist(h.node.FS, at.Voter()) {
 			own[number] = storedHolding(at, s.self)
 		}
 	}

@@ -173,12 +173,16 @@ func (v *replica) retire(why string, aside bool) {
 // "before" instead. The voter state is removed last, so that an interrupted call is repeated at the next start.
 func forgetMetadata(n *datadir.Node, aside bool) error {
 	before := filepath.Join(n.Dir.Path, "before")
+	paths := []string{n.Dir.Raft(), n.Dir.Meta(), n.Dir.Keyring(), n.Dir.TLS(), n.Dir.Token(), n.Dir.Credentials(), n.Dir.Voter()}
 	if aside {
+		if err := keepEarlierRetirement(n, before, paths); err != nil {
+			return fsapi.Wrap(fsapi.IO, err, "put "+before+" aside")
+		}
 		if err := errors.Join(osfs.MkdirSynced(n.FS, before, 0o700), datadir.CopyPassword(n, before)); err != nil {
 			return fsapi.Wrap(fsapi.IO, err, "make "+before)
 		}
 	}
-	for _, path := range []string{n.Dir.Raft(), n.Dir.Meta(), n.Dir.Keyring(), n.Dir.TLS(), n.Dir.Token(), n.Dir.Credentials(), n.Dir.Voter()} {
+	for _, path := range paths {
 		var err error
 		if aside && path != n.Dir.Voter() {
 			err = moveInto(n.FS, path, before)
@@ -195,18 +199,25 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 	return nil
 }
 
-// moveInto moves path into dir, replacing an earlier copy there. It does nothing if path does not exist.
+// keepEarlierRetirement renames dir to dir-TIME if moving paths into it would replace a file. The files that an
+// interrupted forgetMetadata has moved are gone from paths, so its repetition continues in the same directory.
+func keepEarlierRetirement(n *datadir.Node, dir string, paths []string) error {
+	for _, path := range paths {
+		if mayExist(n.FS, path) && mayExist(n.FS, filepath.Join(dir, filepath.Base(path))) {
+			return errors.Join(n.FS.Rename(dir, dir+"-"+datadir.Timestamp(n.Clock.Now())), n.FS.SyncDir(n.Dir.Path))
+		}
+	}
+	return nil
+}
+
+// moveInto moves path into dir. It does nothing if path does not exist.
 func moveInto(fsys osfs.FS, path, dir string) error {
 	if _, err := fsys.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	to := filepath.Join(dir, filepath.Base(path))
-	if err := fsys.RemoveAll(to); err != nil {
-		return err
-	}
-	if err := fsys.Rename(path, to); err != nil {
+	if err := fsys.Rename(path, filepath.Join(dir, filepath.Base(path))); err != nil {
 		return err
 	}
 	return fsys.SyncDir(dir)

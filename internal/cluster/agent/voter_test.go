@@ -86,3 +86,47 @@ func TestSettingAsideSurvivesAFailedStat(t *testing.T) {
 		t.Errorf("the log was not kept: %v", err)
 	}
 }
+
+// Each retirement keeps its log and its keyring together, even if it is interrupted between them.
+func TestSecondRetirementKeepsTheFirst(t *testing.T) {
+	dir := datadir.Layout{Path: t.TempDir()}
+	n := &datadir.Node{Dir: dir, Clock: clock.Real, KeyAgent: new(datadir.KeyAgent)}
+	for _, era := range []string{"first", "second"} {
+		err := errors.Join(os.MkdirAll(filepath.Join(dir.Raft(), era), 0o700), os.MkdirAll(dir.Cluster(), 0o700),
+			os.WriteFile(dir.Keyring(), []byte(era), 0o600))
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.FS = statFails{dir.FS(), dir.Meta()}
+		if forgetMetadata(n, true) == nil {
+			t.Fatal("the retirement was not interrupted")
+		}
+		n.FS = dir.FS()
+		if err := forgetMetadata(n, true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for era, pattern := range map[string]string{"first": "before-*", "second": "before"} {
+		found, _ := filepath.Glob(filepath.Join(dir.Path, pattern))
+		if len(found) != 1 {
+			t.Fatalf("%s matches %q, want one directory", pattern, found)
+		}
+		kept := datadir.Layout{Path: found[0]}
+		keys, _ := os.ReadFile(kept.Keyring())
+		if _, err := os.Stat(filepath.Join(kept.Raft(), era)); err != nil || string(keys) != era {
+			t.Errorf("%s retirement: keyring %q, log: %v", era, keys, err)
+		}
+	}
+}
+
+// A machine that rejoins under a new number must not vote with its former replicas.
+func TestGroupsAreSetAsideDespiteAFailedStat(t *testing.T) {
+	dir := datadir.Layout{Path: t.TempDir()}
+	n := &datadir.Node{Dir: dir, FS: statFails{dir.FS(), dir.Groups()}, Clock: clock.Real}
+	if err := errors.Join(os.MkdirAll(dir.Groups(), 0o700), setGroupsAside(n)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(dir.Groups()); err == nil {
+		t.Error("the former groups are still in place")
+	}
+}
