@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/replica"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
@@ -253,8 +254,11 @@ func (r *Replicas) prepareSource(ctx context.Context, f *replica.Follower, s *re
 	case err != nil && replica.IsRefusal(err):
 		return fsapi.Errorf(fsapi.Busy, "the source %s refuses the request, but is running and may still take writes. "+
 			"If nobody changes it any more, give --anyway: %w", s.SourceLabel, err)
-	case err != nil:
+	case client.Unavailable(err):
 		return nil // the source is lost
+	case err != nil:
+		return fsapi.Errorf(fsapi.Busy, "the source %s answers with an error, and may still take writes. "+
+			"If nobody changes it any more, give --anyway: %w", s.SourceLabel, err)
 	case !req.Switchover:
 		return fsapi.Errorf(fsapi.Busy, "the source %s answers, and would keep taking writes. "+
 			"%s makes it read-only and brings its last changes; --anyway leaves it as it is", s.SourceLabel,
