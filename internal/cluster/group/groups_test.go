@@ -98,3 +98,13 @@ type oneClient struct {
 func (h oneClient) Client(uint32) *client.Client { return h.c }
 
 func (oneClient) Map() (*peer.Map, <-chan struct{}) { return nil, nil }
+
+func TestUnreadableRecordsAreAProblem(t *testing.T) {
+	gs := newGroups(t)
+	if err := gs.o.Meta.PutSettingJSON(t.Context(), recordSetting+"1", "no record"); err != nil {
+		t.Fatal(err)
+	}
+	if list := leader.FoldGroups(gs.Problems(t.Context())); len(list) != 1 {
+		t.Errorf("got the problems %v, want one", list)
+	}
+}

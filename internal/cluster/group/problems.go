@@ -22,8 +22,13 @@ var machineKinds = []string{"node_away", "node_clock", "node_starved", "metadata
 // Problems returns the problems of the groups at the last poll.
 func (gs *Groups) Problems(ctx context.Context) (out []problem.Problem) {
 	list, err := gs.List(ctx)
-	if err != nil || gs.o.Config.Group != 0 { // only the first group knows where there is room
+	if gs.o.Config.Group != 0 { // only the first group knows where there is room
 		return nil
+	}
+	if err != nil && ctx.Err() == nil {
+		return []problem.Problem{problem.New(leader.KindGroup+"away", problem.Warning, "",
+			"the state of the metadata groups is unknown, because their records cannot be read: %s", problem.OneLine(err)).
+			WithAdvice("If this lasts, check the metadata with 'strake fsck'.")}
 	}
 	out = saturation(gs.Loads(), gs.o.Localize)
 	for i := range list {
