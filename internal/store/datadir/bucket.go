@@ -180,6 +180,8 @@ func (n *Node) refuseOwnStore() error {
 func (n *Node) refuseCache() error {
 	if _, err := n.FS.Stat(n.Dir.bucket()); err == nil {
 		return fsapi.Errorf(fsapi.Exist, "%s is a cache of a bucket, which holds the store: name the bucket with --bucket", n.Dir.Path)
+	} else if !errors.Is(err, os.ErrNotExist) {
+		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+n.Dir.Path)
 	}
 	return nil
 }

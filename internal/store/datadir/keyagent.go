@@ -153,7 +153,16 @@ func (a *KeyAgent) ForgetPassword(l Layout) (err error) {
 	a.files.Lock()
 	defer a.files.Unlock()
 	for _, at := range []Layout{l, l.First()} {
-		if fs := l.FS(); at.hasPassword() && !at.hasKeys() && len(at.groupsWithKeys()) == 0 {
+		if !at.hasPassword() || at.hasKeys() {
+			continue
+		}
+		numbers, listErr := GroupNumbers(at.Groups())
+		if listErr != nil { // a group may still need the password
+			err = errors.Join(err, listErr)
+			continue
+		}
+		if !slices.ContainsFunc(numbers, func(number uint32) bool { return at.Group(number).hasKeys() }) {
+			fs := l.FS()
 			err = errors.Join(err, at.Unprotect(fs), fs.RemoveAll(at.diskPassword()), fs.SyncDir(at.Path))
 		}
 	}

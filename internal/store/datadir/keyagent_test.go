@@ -55,3 +55,13 @@ func TestConvertGroupKeys(t *testing.T) {
 		t.Error("a node without a vote keeps the password")
 	}
 }
+
+func TestPasswordStaysIfGroupsCannotBeListed(t *testing.T) {
+	l := Layout{t.TempDir()}
+	if err := errors.Join(l.WritePassword(l.FS(), StoredPassword{Disk: []byte("needed")}), os.Symlink(l.Groups(), l.Groups())); err != nil {
+		t.Fatal(err)
+	}
+	if err := new(KeyAgent).ForgetPassword(l); err == nil || !l.hasPassword() {
+		t.Errorf("error: %v; the password was kept: %t", err, l.hasPassword())
+	}
+}

@@ -96,6 +96,8 @@ func (n *Node) openDir(ctx context.Context, mode Mode) error {
 			"%s belongs to a voter of a cluster, and only its running server can do this: "+
 				"start it, and give the command to the leader. "+
 				"To recover a store whose nodes are lost, give another directory with --data", n.Dir.Path)
+	} else if !errors.Is(err, os.ErrNotExist) {
+		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+n.Dir.Path)
 	}
 	if err := n.refuseRecovering(mode); err != nil {
 		return err

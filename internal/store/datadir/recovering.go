@@ -29,8 +29,13 @@ func (l Layout) EndRecovery(fs osfs.FS) error {
 // refuseRecovering keeps a server from starting on half a recovery: it would delete content that has not been
 // adopted yet, or make a new store.
 func (n *Node) refuseRecovering(mode Mode) error {
-	if _, err := n.FS.Stat(n.Dir.Recovering()); err == nil && mode != OpenExisting {
+	if mode == OpenExisting {
+		return nil
+	}
+	if _, err := n.FS.Stat(n.Dir.Recovering()); err == nil {
 		return fsapi.Errorf(fsapi.Busy, "a recovery into %s has not finished: run 'strake recover' with the kit again", n.Dir.Path)
+	} else if !errors.Is(err, os.ErrNotExist) {
+		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+n.Dir.Path)
 	}
 	return nil
 }
