@@ -195,6 +195,15 @@ func (p side) verify(ctx context.Context, from side, replicaName string) error {
 	return err
 }
 
+// verifyUnlessDeleted is like verify, but succeeds if an earlier attempt has deleted from. Otherwise a missing target
+// is an error: its group may have been restored from an older backup, which leaves from as the only copy.
+func (p side) verifyUnlessDeleted(ctx context.Context, from side, replicaName string) error {
+	if _, err := from.localState(ctx, true); err != nil {
+		return volumes.IgnoreNotExist(err)
+	}
+	return p.verify(ctx, from, replicaName)
+}
+
 // requireSnapshots returns an error unless the volume has every snapshot of from, and from may be deleted.
 func (p side) requireSnapshots(ctx context.Context, from side) error {
 	want, err := call(ctx, from, apiv1.ListSnapshots, api.VolumeReq{Volume: from.volume})

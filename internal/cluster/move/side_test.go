@@ -107,3 +107,19 @@ func TestCopySettings(t *testing.T) {
 	ok(to.copySettings(ctx, from, false))
 	has("after all was removed at the old place", settings{})
 }
+
+// A source may be deleted again, but not while the target is missing.
+func TestVerifyUnlessDeleted(t *testing.T) {
+	harness.Slow(t) // it builds the program
+	ctx := t.Context()
+	present, missing := servePlaces(t)
+	if err := missing.delete(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if err := missing.verifyUnlessDeleted(ctx, present, "move"); !errors.Is(err, fsapi.NotExist) {
+		t.Errorf("without the target: %v, want NotExist", err)
+	}
+	if err := present.verifyUnlessDeleted(ctx, missing, "move"); err != nil {
+		t.Errorf("without the source: %v", err)
+	}
+}

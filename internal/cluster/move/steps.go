@@ -199,7 +199,7 @@ func (m *move) deleteSource(ctx context.Context, rec *record) error {
 		}
 		defer o.Routes.Hold(rec.From)()
 		// A change that reached the source despite the freeze must not be lost.
-		if err := volumes.IgnoreNotExist(to.verify(ctx, from, rec.replicaName())); err != nil {
+		if err := to.verifyUnlessDeleted(ctx, from, rec.replicaName()); err != nil {
 			return fsapi.Errorf(fsapi.KindOf(err), "the old place in group %d, %s, is kept: %w", rec.From, rec.Source, err)
 		}
 		if err := from.delete(ctx); err != nil { // before releaseSource: verify needs that snapshot
