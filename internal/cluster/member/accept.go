@@ -30,7 +30,8 @@ func ErrNodeRunning(m *Member) error {
 		m.Name, m.Address)
 }
 
-// checkInvite returns the request's invite, or fsapi.Unauthorized if it is unknown, expired or was used with another key.
+// checkInvite returns the request's invite, or fsapi.Unauthorized if it is unknown, expired, or was used with another
+// key or by a node that is no longer a member.
 func (r *tableRecord) checkInvite(req *joinRequest, key string, now time.Time) (*inviteRecord, error) {
 	i := slices.IndexFunc(r.Invites, func(i inviteRecord) bool { return i.ID == hex.EncodeToString(req.Invite[:]) })
 	if i < 0 || subtle.ConstantTimeCompare([]byte(r.Invites[i].SecretHash), []byte(hashSecret(req.Secret))) != 1 {
@@ -44,6 +45,9 @@ func (r *tableRecord) checkInvite(req *joinRequest, key string, now time.Time) (
 	case invite.UsedBy != 0 && invite.KeyFingerprint != key:
 		return nil, fsapi.Errorf(fsapi.Unauthorized,
 			"the invite was used already, by node %d, and lets one machine in: make a new one with 'strake cluster invite'", invite.UsedBy)
+	case invite.UsedBy != 0 && r.indexOf(invite.UsedBy) < 0:
+		return nil, fsapi.Errorf(fsapi.Unauthorized,
+			"this node was removed from the cluster after it used the invite: make a new one with 'strake cluster invite'")
 	}
 	return invite, nil
 }

@@ -221,6 +221,9 @@ func TestRemove(t *testing.T) {
 	if _, err := l.Control(ctx); fsapi.KindOf(err) != fsapi.Unauthorized || !strings.Contains(err.Error(), "was removed") {
 		t.Errorf("a removed node: %v", err)
 	}
+	if _, err := Join(ctx, o); fsapi.KindOf(err) != fsapi.Unauthorized || !strings.Contains(err.Error(), "was removed") {
+		t.Errorf("a removed node with its used invite: %v", err)
+	}
 	o.Invite = h.invite()
 	again, err := Join(ctx, o)
 	if err != nil || again.NodeID != 3 {

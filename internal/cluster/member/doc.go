@@ -39,7 +39,8 @@
 //	-4   4  CRC-32C of all bytes before, to detect an incomplete copy
 //
 // The joining machine checks the CA certificate of the handshake against the invite before it sends the secret. An invite admits
-// one machine. Until it expires, that machine may use it again with the same key, in case the first reply was lost.
+// one machine. Until it expires or the node is removed, that machine may use it again with the same key,
+// in case the first reply was lost.
 //
 // What an invite grants (a Role, or replacing a dead node) is in the leader's table, so the joining machine cannot
 // alter it. A replacement inherits the name, role and vote under a new number. The old node is thus refused if it
