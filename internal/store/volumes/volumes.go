@@ -392,7 +392,8 @@ func (vs *Table) Rename(from, to string) {
 	}
 }
 
-// Delete closes a volume and marks it as deleted. RunReclaim removes its records later.
+// Delete closes a volume and marks it as deleted. RunReclaim removes its records later. A volume that cannot
+// be marked is opened again.
 func (vs *Table) Delete(ctx context.Context, name string) error {
 	v, err := vs.Get(name)
 	if err != nil {
@@ -412,10 +413,21 @@ func (vs *Table) Delete(ctx context.Context, name string) error {
 	}
 	vs.remove(name)
 	v.Local.NFSClients().EvictAll()
-	if err := v.Local.Close(ctx); err != nil {
-		return err
+	ctx = context.WithoutCancel(ctx) // a cancelled call must not leave a record without a volume
+	closeErr := v.Local.Close(ctx)   // data that it could not store matters only if the volume stays
+	if err := vs.o.Meta.DeleteVolume(ctx, v.ID); err != nil {
+		return errors.Join(err, closeErr, vs.reopen(ctx, v.ID))
 	}
-	return vs.o.Meta.DeleteVolume(ctx, v.ID)
+	return nil
+}
+
+// reopen puts a closed volume back on the table, unless its record is marked as deleted.
+func (vs *Table) reopen(ctx context.Context, id fsapi.VolumeID) error {
+	rec, err := vs.o.Meta.Volume(ctx, id)
+	if err != nil || rec.Deleting {
+		return IgnoreNotExist(err)
+	}
+	return vs.Add(rec)
 }
 
 // CloseMoved closes the source of a volume that has moved. Its record is already marked as deleted.
