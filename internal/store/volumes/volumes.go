@@ -415,19 +415,14 @@ func (vs *Table) Delete(ctx context.Context, name string) error {
 	v.Local.NFSClients().EvictAll()
 	ctx = context.WithoutCancel(ctx) // a cancelled call must not leave a record without a volume
 	closeErr := v.Local.Close(ctx)   // data that it could not store matters only if the volume stays
-	if err := vs.o.Meta.DeleteVolume(ctx, v.ID); err != nil {
-		return errors.Join(err, closeErr, vs.reopen(ctx, v.ID))
+	if err = vs.o.Meta.DeleteVolume(ctx, v.ID); err == nil {
+		return nil
 	}
-	return nil
-}
-
-// reopen puts a closed volume back on the table, unless its record is marked as deleted.
-func (vs *Table) reopen(ctx context.Context, id fsapi.VolumeID) error {
-	rec, err := vs.o.Meta.Volume(ctx, id)
-	if err != nil || rec.Deleting {
-		return IgnoreNotExist(err)
+	rec, openErr := vs.o.Meta.Volume(ctx, v.ID)
+	if openErr == nil && !rec.Deleting { // it is marked if only the sync failed
+		openErr = vs.Add(rec)
 	}
-	return vs.Add(rec)
+	return errors.Join(err, closeErr, IgnoreNotExist(openErr))
 }
 
 // CloseMoved closes the source of a volume that has moved. Its record is already marked as deleted.
