@@ -13,8 +13,8 @@ import (
 //go:embed debian.sh
 var debianScript string
 
-// oldRelease is the commit whose package TestDebian upgrades: 0.10.0, with an older stored format.
-const oldRelease = "5ae419e9"
+// oldRelease is the commit whose package TestDebian upgrades: 0.17.0, with an older stored format.
+const oldRelease = "29713188"
 
 // A life of the Debian package, under systemd: an old release is installed, configured and filled; then
 // it is upgraded, hung, removed and purged. It runs in a virtual machine, on a copy of this one's files.
