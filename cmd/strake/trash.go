@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os/user"
@@ -127,7 +128,14 @@ type trashEmptyCmd struct {
 	Ino       uint64        `help:"Only this inode." placeholder:"N"`
 }
 
-func (*trashEmptyCmd) Validate(k *kong.Context) error { return refuseEmptyPath(k) }
+func (*trashEmptyCmd) Validate(k *kong.Context) error {
+	for _, p := range k.Path {
+		if p.Flag != nil && p.Flag.Name == "ino" && p.Flag.Target.IsZero() {
+			return errors.New("there is no inode 0: name one from 'strake trash list', or leave out --ino to mean the whole volume")
+		}
+	}
+	return refuseEmptyPath(k)
+}
 
 func (c *trashEmptyCmd) Run(g *globals) error {
 	if c.Path != "" && (c.OlderThan > 0 || c.Ino != 0) {
