@@ -151,20 +151,20 @@ func (c *cluster) dial(ctx context.Context, from int) (net.Conn, error) {
 	select {
 	case <-time.After(wait):
 	case <-ctx.Done():
-		return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "find the home")
+		return nil, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "find the leader")
 	}
 	if m == nil || m.dead.Load() || c.parted(from, m.site) {
-		return nil, fsapi.Errorf(fsapi.NoDevice, "no machine is the home")
+		return nil, fsapi.Errorf(fsapi.NoDevice, "no machine is the leader")
 	}
 	l := m.leader.Load()
 	if l == nil {
-		return nil, fsapi.Errorf(fsapi.NoDevice, "machine %d is the home no more", m.id)
+		return nil, fsapi.Errorf(fsapi.NoDevice, "machine %d is the leader no more", m.id)
 	}
 	there, here := lay(way{m, from}, &c.bytes)
 	m.mu.Lock()
 	if m.leader.Load() != l { // it has hung up
 		m.mu.Unlock()
-		return nil, fsapi.Errorf(fsapi.NoDevice, "machine %d is the home no more", m.id)
+		return nil, fsapi.Errorf(fsapi.NoDevice, "machine %d is the leader no more", m.id)
 	}
 	m.cables[here] = true
 	l.calls.Add(1)

@@ -20,11 +20,11 @@ type event struct {
 // events are those of a bad day, in order.
 var events = []event{
 	{"nothing", func(d *day, _ context.Context) error { time.Sleep(d.c.o.lasts); return nil }},
-	{"power cut of the home's site", (*day).powerCut},
+	{"power cut of the leader's site", (*day).powerCut},
 	{"network 100 times slower", (*day).slowNetwork},
 	{"a version that crashes", (*day).badVersion},
 	{"power cut everywhere", (*day).darkness},
-	{"the home's site cut off", (*day).cutOff},
+	{"the leader's site cut off", (*day).cutOff},
 }
 
 // day is clients at work while things go wrong.
@@ -149,7 +149,7 @@ func (d *day) leader() (*machine, error) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	return nil, errors.New("no machine is the home after a minute")
+	return nil, errors.New("no machine is the leader after a minute")
 }
 
 // powerCut turns off the leader's site for a time.

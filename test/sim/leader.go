@@ -166,7 +166,7 @@ func (f *fenced) check() error {
 	for {
 		newest := f.disk.term.Load()
 		if newest > f.term {
-			return fsapi.Errorf(fsapi.Fenced, "drive %s belongs to the home of term %d", f.Info().Name, newest)
+			return fsapi.Errorf(fsapi.Fenced, "drive %s belongs to the leader of term %d", f.Info().Name, newest)
 		}
 		if f.disk.term.CompareAndSwap(newest, f.term) {
 			return nil

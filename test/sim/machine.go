@@ -98,11 +98,11 @@ func (m *machine) lead(ctx context.Context) {
 		}
 		l, err := m.c.open(m, e)
 		if err != nil {
-			m.c.say("machine %d cannot be the home: %v", m.id, err)
+			m.c.say("machine %d cannot be the leader: %v", m.id, err)
 			_ = e.Close() // others may be
 			continue
 		}
-		m.c.say("machine %d is the home", m.id)
+		m.c.say("machine %d is the leader", m.id)
 		m.leader.Store(l)
 		select {
 		case <-e.Done():

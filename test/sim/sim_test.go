@@ -85,7 +85,7 @@ func TestRepair(t *testing.T) {
 	for _, r := range rs {
 		t.Log(r)
 		if r.leaderBytes > r.written/100 {
-			t.Errorf("%s: %.0f bytes passed the home, to write %.0f", r.what, r.leaderBytes, r.written)
+			t.Errorf("%s: %.0f bytes passed the leader, to write %.0f", r.what, r.leaderBytes, r.written)
 		}
 		// An hour passes until a drive is given up. Then it is faster than by way of one network card: one segment after the other
 		// would take another hour for a drive.
