@@ -27,16 +27,18 @@ func (d *Door) servePut(w http.ResponseWriter, r *http.Request, q apiv1.PutQuery
 		return fsapi.Errorf(fsapi.Invalid, "%s ends in a slash, as directories do: leave it out to write a file", t.path)
 	}
 	p := &upload{target: t, ctx: r.Context(), r: r, modeParam: q.Mode, mode: d.o.Access.FileMode()}
-	if err := p.prepare(); err != nil {
+	if err := p.prepare(&d.unfinished); err != nil {
 		if p.part != nil && errors.Is(err, fsapi.Range) { // tell the client where to resume
 			w.Header().Set("Content-Range", "bytes */"+strconv.FormatInt(p.old.Size, 10))
 		}
 		return err
 	}
+	succeeded := d.unfinished.begin(p)
 	a, err := p.store()
 	if err != nil {
 		return err
 	}
+	succeeded()
 	w.Header().Set("ETag", httpdoor.ETag(&a))
 	status := http.StatusOK
 	if !p.replaces {
@@ -66,7 +68,7 @@ const smallPutBytes = 256 << 10
 
 // prepare parses the request, creates missing parents, and checks the preconditions before the body is read. The
 // transaction checks them again.
-func (u *upload) prepare() (err error) {
+func (u *upload) prepare(unfinished *unfinishedPuts) (err error) {
 	if err := refuseEncoded(u.r); err != nil {
 		return err
 	}
@@ -97,10 +99,13 @@ func (u *upload) prepare() (err error) {
 	if err := u.checkExisting(); err != nil {
 		return err
 	}
-	if u.part != nil {
-		return u.part.checkFileSize(u.path, u.old.Size)
+	if u.part == nil {
+		return nil
 	}
-	return nil
+	if err := unfinished.refuseResume(u); err != nil {
+		return err
+	}
+	return u.part.checkFileSize(u.path, u.old.Size)
 }
 
 // checkExisting looks up the file to replace and checks the preconditions against it.

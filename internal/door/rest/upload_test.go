@@ -187,7 +187,7 @@ func TestConditionalWritesLoseNothing(t *testing.T) {
 func TestChunkedBodyBreaksOff(t *testing.T) {
 	r := newRig(t)
 	r.want(201, "PUT", "/v1/files/f", "old")
-	for _, head := range []string{"PUT /v1/files/f HTTP/1.1", "PUT /v1/files/g HTTP/1.1", "PUT /v1/files/f HTTP/1.1\r\nContent-Range: bytes 3-9999/10000", "PATCH /v1/files/f HTTP/1.1\r\nIf-Match: *"} {
+	for _, head := range []string{"PUT /v1/files/f HTTP/1.1\r\nContent-Range: bytes 3-9999/10000", "PUT /v1/files/f HTTP/1.1", "PUT /v1/files/g HTTP/1.1", "PATCH /v1/files/f HTTP/1.1\r\nIf-Match: *"} {
 		for _, sent := range []int{10, 3 << 20} {
 			c, err := net.Dial("tcp", strings.TrimPrefix(r.base, "http://"))
 			if err != nil {
@@ -284,5 +284,36 @@ func TestConditionalPatchKeepsLinks(t *testing.T) {
 	r.want(200, "PATCH", "/v1/files/f", "new", "If-Match: *")
 	if got := r.want(200, "GET", "/v1/files/g", ""); got != "new" {
 		t.Errorf("its other name has %q", got)
+	}
+}
+
+// An interrupted PUT stores nothing, so its remainder must not be joined to the file that it was to replace.
+func TestResumeOfInterruptedPut(t *testing.T) {
+	r := newRig(t)
+	for i, framing := range []string{"Content-Length: 6", "Transfer-Encoding: chunked"} {
+		file := fmt.Sprint("/v1/files/f", i)
+		r.want(201, "PUT", file, "old")
+		c, err := net.Dial("tcp", strings.TrimPrefix(r.base, "http://"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		fmt.Fprintf(c, "PUT %s HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer w\r\n%s\r\nExpect: 100-continue\r\n\r\n", file, framing)
+		const proceed = "HTTP/1.1 100"
+		got, err := io.ReadAll(io.LimitReader(c, int64(len(proceed))))
+		_ = c.Close()
+		if string(got) != proceed {
+			t.Fatalf("the server does not ask for the body: %q, %v", got, err)
+		}
+		for _, from := range []int{2, 3, 4} { // within the old content, at its end, and beyond it
+			r.want(409, "PUT", file, "ABCDEF"[from:], fmt.Sprintf("Content-Range: bytes %d-5/6", from))
+		}
+		if got := r.want(200, "GET", file, ""); got != "old" {
+			t.Errorf("after the refusals the file is %q", got)
+		}
+		r.want(200, "PUT", file, "ABCD", "Content-Range: bytes 0-3/6")
+		r.want(200, "PUT", file, "EF", "Content-Range: bytes 4-5/6")
+		if got := r.want(200, "GET", file, ""); got != "ABCDEF" {
+			t.Errorf("after an upload in parts the file is %q", got)
+		}
 	}
 }
