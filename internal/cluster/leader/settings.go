@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
 // settingsTimeout is how long a node may take to check shared settings, or to reopen its doors.
@@ -249,6 +250,11 @@ func (s *sharedSettings) describe(out *api.SettingsChanged, after []settingsRepl
 			out.Nodes = append(out.Nodes, a.Name)
 		}
 		out.Notes = append(out.Notes, a.Overridden(s.forMember(&a.Member, values).Values, set)...)
+	}
+	nbdChanged := slices.Contains(out.Changed, "nbd.listen") || slices.Contains(out.Changed, "nbd.client_ca")
+	if nbdChanged && discovery.Beyond(values["nbd.listen"]) && s.node.Live.Now().NBD.ClientCA == "" {
+		out.Notes = append(out.Notes, "NBD has no authentication, so every machine that reaches nbd.listen can read and change all disks: "+
+			"require client certificates with nbd.tls_cert, nbd.tls_key and nbd.client_ca")
 	}
 	if slices.Contains(out.Changed, "tls.mode") {
 		note := "clients must use https:// now"
