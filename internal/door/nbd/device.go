@@ -3,6 +3,8 @@ package nbd
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
+	"path"
 	"slices"
 	"strings"
 
@@ -175,11 +177,60 @@ func withExclusiveLock(ctx context.Context, fs vfs.FS, name string,
 	if errors.Is(err, fsapi.WouldBlock) {
 		err = nil
 		if !okInUse(&a) {
-			err = fsapi.Errorf(fsapi.Busy, "device %s is in use: detach it first, or repeat this with --force", name)
+			err = fsapi.Errorf(fsapi.Busy, "disk %s is in use: detach it first, or repeat this with --force", name)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	return do(dir, f)
+}
+
+// LockForRestore locks the devices at or below target, a path in the volume, so that no client can attach them until
+// unlock is called. It returns fsapi.Busy if one is attached: its client caches blocks, so a restore would corrupt the
+// file system on the device.
+func LockForRestore(ctx context.Context, fs vfs.FS, target string) (unlock func(), err error) {
+	var files []vfs.File
+	unlock = func() {
+		for _, f := range files {
+			_ = f.Close() // nothing was written
+		}
+	}
+	target = path.Join("/", target)
+	all := target == "/" || target == "/"+Dir
+	if !all && path.Dir(target) != "/"+Dir {
+		return unlock, nil
+	}
+	list, err := List(ctx, fs)
+	if err != nil {
+		return nil, err
+	}
+	owner := rand.Uint64() // differs from that of any connection or other restore
+	for _, d := range list {
+		if !all && d.Name != path.Base(target) {
+			continue
+		}
+		f, err := fs.Open(ctx, cred, d.Attr.Ino, vfs.OpenRead|vfs.OpenNoAtime)
+		if err == nil {
+			files = append(files, f)
+			err = lockDetached(ctx, f, owner, d.Name)
+		}
+		if err != nil {
+			unlock()
+			return nil, err
+		}
+	}
+	return unlock, nil
+}
+
+// lockDetached locks a device exclusively. It waits for up to lockTimeout, because a client's disconnect returns
+// before the server has released its lock.
+func lockDetached(ctx context.Context, f vfs.File, owner uint64, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
+	defer cancel()
+	err := f.SetLock(ctx, wholeFile(owner, vfs.LockWrite), true)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fsapi.Errorf(fsapi.Busy, "disk %s is in use, and a restore would corrupt it: detach it first, or restore a copy with --to", name)
+	}
+	return err
 }

@@ -31,3 +31,22 @@ func TestRemoveSyncs(t *testing.T) {
 		t.Errorf("got %v, want the error of the sync", err)
 	}
 }
+
+func TestLockForRestore(t *testing.T) {
+	r := newRig(t, nil)
+	for target, want := range map[string]vfs.LockType{
+		"": vfs.LockWrite, "/": vfs.LockWrite, ".nbd/": vfs.LockWrite, "/a/../.nbd/disk": vfs.LockWrite,
+		"/disk": vfs.LockNone, "/.nbd/other": vfs.LockNone,
+	} {
+		unlock, err := LockForRestore(t.Context(), r.main, target)
+		r.ok(err)
+		if d, err := Describe(t.Context(), r.main, "disk"); err != nil || d.Use != want {
+			t.Errorf("during a restore of %q the disk has lock %v, want %v: %v", target, d.Use, want, err)
+		}
+		unlock()
+	}
+	r.attach("disk", true)
+	if _, err := LockForRestore(t.Context(), r.main, "/"); !errors.Is(err, fsapi.Busy) {
+		t.Errorf("with the disk attached: %v", err)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/nbd"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
@@ -117,10 +118,17 @@ func (h *snapshotAdmin) restoreSnapshot(ctx context.Context, req api.SnapshotRes
 	if err != nil {
 		return err
 	}
+	unlock := func() {}
+	if req.To == "" {
+		if unlock, err = nbd.LockForRestore(ctx, v.Local, req.Path); err != nil {
+			return err
+		}
+	}
 	ctx, cancel, progress := follow(ctx, emit)
 	defer cancel()
 	restore := local.RestoreRequest{Snapshot: req.Name, Path: req.Path, To: req.To, RemoveMissing: req.RemoveMissing}
 	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, restore, progress)
+	unlock()
 	v.Served.Publish(ctx, volumes.Admin.Door.Name)
 	if err != nil && done.SafetySnapshot != "" {
 		return fsapi.Errorf(fsapi.KindOf(err), "%w; the restore may be incomplete, and snapshot %s has the state before it", err, done.SafetySnapshot)
