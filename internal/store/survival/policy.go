@@ -47,9 +47,12 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 			continue
 		}
 		w.Text = fmt.Sprintf("copies=%s (%s) cannot be kept apart: its data is lost if %s fails", name, where, which)
-		w.Remedy = fmt.Sprintf("Bring back the unreachable drives, or add one on another %s with 'strake drive add'.", kind)
+		w.Remedy = "Add a drive on another disk with 'strake drive add'."
 		if kind == api.LossNode {
-			w.Remedy = "Bring back the unreachable drives, or give other nodes more drives of that tier."
+			w.Remedy = "Give other nodes more drives of that tier."
+		}
+		if s.Unreachable > 0 {
+			w.Remedy = "Bring back the unreachable drives, or " + strings.ToLower(w.Remedy)
 		}
 		if shared := s.sharedDisk(lasting); shared != "" {
 			w.Kind, w.Text = api.WeakSharedDisk, w.Text+"; drives "+shared+" are on one disk"
@@ -111,5 +114,18 @@ func (s *Store) exposed(copies []fsapi.CopySpec, f *Failure) bool {
 			writable = append(writable, tolerance.Drive{Tier: d.Tier, Disk: d.Disk, Node: d.Node, Fails: f.takes(d.Place)})
 		}
 	}
-	return tolerance.AtWorst(copies, writable) == tolerance.Lost
+	return tolerance.AtWorst(s.asWritten(copies), writable) == tolerance.Lost
+}
+
+// asWritten returns the copies that new data gets. If a tier has drives for the data shards but for no parity, package
+// blob writes two replicas instead. It does so only for the copy that it writes first, which is not known here if
+// there are several.
+func (s *Store) asWritten(copies []fsapi.CopySpec) []fsapi.CopySpec {
+	if len(copies) != 1 {
+		return copies
+	}
+	if c := copies[0]; c.K > 1 && c.M > 0 && c.Min == 0 && len(s.writable(c.Tier)) == c.K {
+		return []fsapi.CopySpec{{Tier: c.Tier, Replicas: 2}}
+	}
+	return copies
 }

@@ -69,6 +69,9 @@ func TestPolicies(t *testing.T) {
 		{"hot:1,cold:1", "hot/./1 cold//s3", "", true, false},
 		{"hot:1,cold:1", "hot/./1 cold/./1 warm/./2", "copies_apart/disk", false, false},
 		{"hot:1:evictable,cold:1", "hot/./1 cold//s3", "one_copy/disk", false, false},
+		{"hot:4+2", "hot/./1 hot/./2 hot/./3 hot/./4", "", true, false}, // written as two replicas
+		{"hot:4+2:min=5", "hot/./1 hot/./2 hot/./3 hot/./4", "copies_apart/disk", false, false},
+		{"hot:2+1", "hot/./1 hot/./1 warm/./2", "shared_disk/disk", false, false},
 		{"hot:1", "hot/n1/1 hot/n2/1 hot/n3/1", "one_copy/node", false, false},
 		{"hot:2", "hot/n1/1 hot/n2/1 hot/n3/1", "", true, true},
 		{"warm:2", "hot/n1/1 warm/n2/1 warm/n2/2 hot/n3/1", "copies_apart/node", false, false},
@@ -251,3 +254,22 @@ func TestMissingMetadataDoesNotBlameThePolicy(t *testing.T) {
 }
 
 func verbatim(_ uint32, words string) string { return words }
+
+// Replicas stand in only for new data: shards that have lost their parity are still at risk.
+func TestStoredShardsWithoutParity(t *testing.T) {
+	s := store(t, "hot:2+1", "hot/./1", "hot/./2")
+	s.Failures[1].Unreadable = api.Amount{Segments: 1, Bytes: 100}
+	if v := survival.Judge(s); v.AnyDisk || kinds(v) != "data_alone/disk" {
+		t.Errorf("%+v", v)
+	}
+}
+
+func TestRemedyMentionsUnreachableDrives(t *testing.T) {
+	for unreachable, want := range []string{"Add a drive", "Bring back the unreachable drives, or add a drive"} {
+		s := store(t, "hot:2", "hot/./1", "warm/./2")
+		s.Unreachable = unreachable
+		if got := survival.Judge(s).Weaknesses[0].Remedy; !strings.HasPrefix(got, want) {
+			t.Errorf("with %d unreachable drives: %q", unreachable, got)
+		}
+	}
+}
