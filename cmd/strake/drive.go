@@ -218,10 +218,14 @@ type driveShowCmd struct {
 
 func (c *driveShowCmd) Run(g *globals) error {
 	return report(g, apiv1.ShowDrive, api.Named{Name: c.Name}, func(w io.Writer, d api.Drive) {
+		reserve := size(d.ReserveBytes)
+		if d.ReserveBytes == 0 && d.Kind != "bucket" {
+			reserve = "the default amount"
+		}
 		fmt.Fprintf(w, "name      %s\nid        %s\nkind      %s\nwhere     %s\ntier      %s\ndomain    %s\nstate     %s\n"+
 			"segments  %d, %s\ncapacity  %s used of %s, %s available, %s reserved\n",
 			d.Name, d.ID, d.Kind, d.Location, d.Tier, d.Domain, strings.TrimSpace(d.State+" "+d.Error), d.Segments, size(d.Bytes),
-			size(d.UsedBytes), size(d.TotalBytes), size(d.AvailBytes), size(d.ReserveBytes))
+			size(d.UsedBytes), size(d.TotalBytes), size(d.AvailBytes), reserve)
 		if d.StoredKeys {
 			fmt.Fprintln(w, "keys      stored in the server")
 		}

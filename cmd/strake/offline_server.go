@@ -76,7 +76,7 @@ func (c *offlineAddCmd) Run(g *globals) error {
 		for _, name := range c.Folders {
 			at := pathInMount(s, name)
 			if _, err := os.Lstat(filepath.Join(s.Dir, at)); at == "" || errors.Is(err, fs.ErrNotExist) {
-				return fsapi.Errorf(fsapi.NotExist, "%s is no folder or file in %s", name, s.Dir)
+				return fsapi.Errorf(fsapi.NotExist, "there is no file or folder %s in %s", name, s.Dir)
 			}
 			if !utf8.ValidString(at) {
 				return fsapi.Errorf(fsapi.Invalid, "the name of %q is not UTF-8: rename it, or add the folder above it", name)

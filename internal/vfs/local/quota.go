@@ -472,7 +472,9 @@ func (s *freeSpaceCache) reserveFree(ctx context.Context, fs *admission, n *node
 		}
 	}
 	if err == nil && m.freeAfter(b, grow) < 0 {
-		return m, fsapi.Errorf(fsapi.NoSpace, "the drives have room for %d bytes, %d of them promised: delete something, or add a drive", m.MinCopies, b.spaceReserved.Load()-m.base)
+		return m, fsapi.Errorf(fsapi.NoSpace,
+			"the drives have room for only %d bytes, of which buffered writes need %d: delete something, or add a drive",
+			m.MinCopies, b.spaceReserved.Load()-m.base)
 	}
 	b.spaceReserved.Add(grow)
 	return m, nil // if the drives cannot be measured, write-back reports the failure
