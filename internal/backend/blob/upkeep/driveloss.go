@@ -2,6 +2,7 @@ package upkeep
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -87,10 +88,16 @@ func (m *copyManager) unrecordDrive(ctx context.Context, id fsapi.DriveID, match
 		return 0, 0, err
 	}
 	for _, s := range list {
-		_, err := m.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
+		left, err := m.o.Meta.ChangeSegment(ctx, s.ID, func(seg *fsapi.Segment) error {
 			seg.Copies = fsapi.SurvivingCopies(seg.Copies, func(d fsapi.DriveID) bool { return d == id })
 			return nil
 		})
+		if err == nil && s.LiveBytes == 0 && !tolerance.Readable(left.Copies, nil) {
+			// Status would count the segment as lost data until the next GC condemns it.
+			if err = m.o.Meta.Condemn(ctx, s.ID); errors.Is(err, fsapi.Busy) {
+				err = nil // it is live again
+			}
+		}
 		if err := ignoreNotExist(err); err != nil {
 			return segments, bytes, err
 		}

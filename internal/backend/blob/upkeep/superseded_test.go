@@ -32,6 +32,20 @@ func (r *rig) giveUp(d *blobtest.Drive) {
 	}
 }
 
+// Deleted data that leaves with a drive is condemned at once, so that status does not report it as lost.
+func TestDeadSegmentIsNotLost(t *testing.T) {
+	r := recordedRig(t, "hot:1")
+	r.write("f", blob.Segment, random(1, 50_000))
+	id := r.segment().Copies[0].Drives[0]
+	r.remove("f")
+	_, err := r.up.Sweep(t.Context())
+	r.must(err)
+	r.must(r.up.UnrecordDeadParts(t.Context(), id))
+	if s := r.segment(); s.Condemned.IsZero() || len(r.pending()) > 0 {
+		t.Errorf("%+v, pending %v", s, r.pending())
+	}
+}
+
 // D21: a duplicate of lost data can be read, and repairs the file that was lost.
 func TestDuplicateRepairsLostData(t *testing.T) {
 	losses := map[string]func(r *rig, d *blobtest.Drive){
