@@ -114,7 +114,8 @@ func (g *Guide) addFolder(ctx context.Context, req api.SetupFolder) (api.Drive, 
 		switch {
 		case e.Where == f.path:
 			d, err := g.o.Admin.ShowDrive(ctx, api.Named{Name: e.Name})
-			if err == nil && d.State == "offline" { // as with a new disk at the old place, after a recovery
+			absent := d.State == "offline" || d.State == "retired" && d.Error != ""
+			if err == nil && absent { // as with a new disk at the old place, after a recovery
 				return api.Drive{}, invalid("path", "drive %s belongs at %s, but is not there. "+
 					"Mount its disk, or if that is gone for good, run: %s",
 					d.Name, f.path, shell.Command("strake drive replace %s %s", d.Name, f.path))

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/diskcache"
 	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -29,6 +30,12 @@ func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.Dri
 	}
 	d, err := t.Set.Drive(id)
 	if err != nil {
+		if WantedState(rec) == drive.Retired { // the set calls every drive offline that is not open
+			out.State = drive.Retired.String()
+			if rec.Kind == KindNode { // its node has usually been removed, which is no fault
+				return out
+			}
+		}
 		if openErr != nil {
 			out.Error = watch.Cause(openErr).Error()
 		}
@@ -83,6 +90,11 @@ func latencies(w *watch.Drive) map[string]time.Duration {
 
 // ThisMachine is the machine name of a store outside a cluster. It is not a valid node name.
 const ThisMachine = "."
+
+// MachineName returns the name of this machine in its cluster, or ThisMachine.
+func MachineName(t *Table) string {
+	return t.o.Nodes.Within(&meta.DriveRecord{Kind: KindDir})[redundancy.Machine]
+}
 
 // ThisSite is the site name of a store outside a cluster.
 const ThisSite = "."

@@ -94,8 +94,7 @@ func unitsLocked(t *Table, rec *meta.DriveRecord) [redundancy.UnitCount]string {
 		if in[redundancy.Site] = ThisSite; r != nil && r.share != "" && !strings.HasPrefix(rec.Where, t.n.Dir.First().Path+"/") {
 			in[redundancy.Machine] = ""
 		}
-	case rec.Kind == KindBucket && in[redundancy.Machine] == "" && Nearby(rec.Where) &&
-		t.o.Nodes.Within(&meta.DriveRecord{Kind: KindDir})[redundancy.Machine] == ThisMachine:
+	case rec.Kind == KindBucket && in[redundancy.Machine] == "" && Nearby(rec.Where) && MachineName(t) == ThisMachine:
 		in[redundancy.Site] = ThisSite
 	}
 	return in
