@@ -5,8 +5,39 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 )
+
+// TestRecoverFromFollower: the recovered machine has the leader's name, so it is told to remove that node's drive, not the node.
+func TestRecoverFromFollower(t *testing.T) {
+	n := newNetwork(t)
+	all := n.trio("hot:3", 0)
+	if n.group != 0 {
+		t.Skip("the name comes from group 0")
+	}
+	leader, _ := n.home(all...)
+	follower := all[slices.IndexFunc(all, func(m *machine) bool { return m != leader })]
+	kit := filepath.Join(t.TempDir(), "kit")
+	leader.run("kit", "new", "-o", kit)
+	leader.run("debug", "quiesce")
+	follower.kill() // first, so that its drive sees no other leader
+	for _, m := range slices.Concat(all, n.bystanders) {
+		if m != follower {
+			m.kill()
+		}
+	}
+	if err := os.RemoveAll(leader.data); err != nil { // the recovery would find its drive
+		t.Fatal(err)
+	}
+	m := n.machine()
+	m.config(door)
+	out := m.run("recover", kit, "--yes", "--drive", filepath.Join(follower.data, "drives", "main"))
+	if !strings.Contains(out, "this machine is now node "+leader.host+":") || strings.Contains(out, "cluster remove "+leader.host) ||
+		!strings.Contains(out, "gone for good: strake drive remove") {
+		t.Error(out)
+	}
+}
 
 // TestRecoveredClusterGrows: keys and passwords from after a recovery survive new voters, a failover and a
 // second recovery with the same kit (D22).

@@ -371,6 +371,9 @@ func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
 	if err := makeWritable(ctx, n, r.req.Say); err != nil {
 		return err
 	}
+	if name := drives.MachineName(n.Drives); name != drives.ThisMachine && r.run.Config.Group == 0 {
+		r.req.Say("this machine is now node " + name + ": it takes the name of the cluster's last leader")
+	}
 	for _, d := range n.Drives.List() {
 		if d.Err == nil || drives.WantedState(d.DriveRecord) == drive.Retired {
 			continue
@@ -389,11 +392,12 @@ func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
 
 // commandForLost returns the command that deals with a drive which is gone for good.
 func commandForLost(ctx context.Context, n *store.Store, rec meta.DriveRecord) (string, error) {
-	if node, _, onNode := drives.SplitNodePath(rec.Where); onNode {
+	node, _, onNode := drives.SplitNodePath(rec.Where)
+	if onNode && node != drives.MachineName(n.Drives) { // this machine has the lost leader's name, and cannot remove itself
 		return "strake cluster remove " + node, nil
 	}
 	remove := shell.Command("strake drive remove %s", rec.Name)
-	if drives.WantedState(rec).Leaving() {
+	if onNode || drives.WantedState(rec).Leaving() {
 		return remove, nil
 	}
 	if rec.Name != drives.MainDrive || rec.Kind != drives.KindDir {
