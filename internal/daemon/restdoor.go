@@ -132,7 +132,7 @@ func (d *restDoor) Announce(p *banner.Printer) {
 // restAddress returns the scheme and address of the REST door's TCP listener, or empty strings without one.
 func (s *server) restAddress() (scheme, listen string) {
 	for _, d := range s.doors.list() {
-		if d, ok := d.(*restDoor); ok {
+		if d, ok := d.(*restDoor); ok && s.gates.HasPort("rest") {
 			return d.scheme, d.listen
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -272,7 +273,51 @@ func TestMostAreLost(t *testing.T) {
 	for _, lost := range []*machine{home, other} {
 		survivor.run("cluster", "remove", lost.host)
 	}
+	for _, d := range told[api.Drives](survivor, "drive", "list").Drives {
+		if strings.HasPrefix(d.Location, other.host+":") && (d.State != "retired" || d.Error != "") {
+			t.Errorf("drive %s of a removed node is %s: %s", d.Name, d.State, d.Error)
+		}
+	}
 	survivor.holds("/more", file)
+}
+
+// TestLeaderWithoutPort: a voter leads although another program has the port of its door. One that cannot serve at all
+// says why, and leaves the lead to the others.
+func TestLeaderWithoutPort(t *testing.T) {
+	n := newNetwork(t)
+	all := n.trio("hot:3", 0)
+	if n.group != 0 {
+		t.Skip("only group 0 has doors")
+	}
+	first, _ := n.home(all...)
+	followers := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == first })
+	next, broken := followers[0], followers[1]
+	next.stop()
+	var taken net.Listener
+	if err := next.ns.Do(func() (err error) { taken, err = net.Listen("tcp", ":7420"); return err }); err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	next.start()
+	n.voters(3, all...)
+	first.run("cluster", "move", next.host)
+	n.home(next)
+	token := told[api.Token](first, "token", "create", "test", "--role", "admin").Secret
+	first.prints(next.host, "cluster", "status", "--server", "http://"+first.address+":7420", "--token", token) // only the leader's door answers
+	first.prints("another program has it", "status")
+
+	broken.stop()
+	broken.config(strings.Replace(door, "[s3]", "tls_cert = \"/missing\"\ntls_key = \"/missing\"\n[s3]", 1))
+	broken.start()
+	n.voters(3, all...)
+	next.try("cluster", "move", broken.host) // its outcome depends on who leads afterwards
+	n.until("the node says why it cannot lead", func() string {
+		if text, err := os.ReadFile(broken.log.Name()); !strings.Contains(string(text), "cannot serve as leader") {
+			return fmt.Sprint("not logged: ", err)
+		}
+		return ""
+	})
+	n.home(first, next)
 }
 
 // appender appends numbered lines to a file, each durable before the next.

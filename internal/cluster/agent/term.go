@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv/raft"
@@ -34,6 +35,7 @@ type Term struct {
 	finder    *locate.Finder
 	successor func() member.NodeID // nil before the store is open
 	begun     time.Time
+	resigned  atomic.Bool // Leave was called while the node still led
 }
 
 // Number is this node's number in the cluster.
@@ -90,6 +92,9 @@ const transferTimeout = 3 * time.Second
 
 // Leave ends the term, after transferring leadership to the successor if there is one.
 func (t *Term) Leave() error {
+	if !t.Over() {
+		t.resigned.Store(true)
+	}
 	if !t.Over() && t.successor != nil {
 		if to := t.successor(); to != 0 {
 			ctx, cancel := context.WithTimeout(context.Background(), transferTimeout)
@@ -182,6 +187,10 @@ func (v *replica) stepAside(why error, begun time.Time, hadRoom bool) bool {
 	}
 	return true
 }
+
+// deposed reports whether the term was taken from this node. A server that fails to start also ends its term, when it
+// closes the store, but was not deposed.
+func (t *Term) deposed() bool { return t.Over() && !t.resigned.Load() }
 
 // Over reports whether the node has lost the leadership.
 func (t *Term) Over() bool { return chans.IsClosed(t.Engine.Done()) }

@@ -105,16 +105,16 @@ func (v *replica) lead(ctx context.Context, serve func(*Term) error) error {
 			continue
 		}
 		v.node.Log.Info("this node is the leader now", "term", e.Term())
-		if err := serve(&Term{v: v, raft: r, begun: time.Now(), Engine: e}); ctx.Err() != nil {
+		term := &Term{v: v, raft: r, begun: time.Now(), Engine: e}
+		if err := serve(term); ctx.Err() != nil {
 			return err
 		} else if errors.Is(err, datadir.ErrLocked) {
 			v.node.Log.Warn("this node cannot lead until it, or another voter, is unlocked", "err", problem.OneLine(err))
 			v.locked.Store(true)
 		} else if err != nil && !errors.Is(err, datadir.ErrRestart) {
-			select {
-			case <-e.Done(): // clients still have the writes that were not stored, and replay them
+			if term.deposed() { // clients still have the writes that were not stored, and replay them
 				v.node.Log.Info("this node is no longer the leader", "err", problem.OneLine(err))
-			default:
+			} else {
 				v.node.Log.Error("this node cannot serve as leader: another voter may", "err", problem.OneLine(err))
 				v.backedOff.Store(new(time.Now()))
 			}

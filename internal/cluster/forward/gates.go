@@ -124,6 +124,18 @@ func (gs *Gates) Has(section string) bool {
 	return !chans.IsClosed(g.closed)
 }
 
+// HasPort reports whether clients reach an open door at its address. That is false while the Proxy cannot open the
+// port, which may then belong to another program.
+func (gs *Gates) HasPort(section string) bool {
+	if gs.proxy == nil {
+		return true
+	}
+	gs.proxy.mu.Lock()
+	defer gs.proxy.mu.Unlock()
+	_, open := gs.proxy.ports[section]
+	return open
+}
+
 // Listen opens the port of a door as its section of c says; nil if the door is off. hosts returns the
 // names of the cluster's nodes, which HTTP doors accept in the Host header.
 func (gs *Gates) Listen(section string, c *config.Config, hosts func() []string) (net.Listener, error) {
@@ -148,7 +160,7 @@ func (gs *Gates) Listen(section string, c *config.Config, hosts func() []string)
 // open returns a gate for the port of a door; nil if the door is off.
 func (gs *Gates) open(section string, c *config.Config) (*Gate, error) {
 	if gs.proxy != nil {
-		at, err := gs.proxy.open(section)
+		at, err := gs.proxy.doorAddress(section)
 		if at == nil || err != nil {
 			return nil, err
 		}

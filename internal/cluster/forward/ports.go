@@ -118,6 +118,24 @@ func (x *Proxy) applyConfig(_ context.Context, now *config.Config) error {
 	return errors.Join(errs...)
 }
 
+// doorAddress is open for a door on this node, whether or not the node leads. If the port cannot be opened, it
+// returns the configured address: the door still serves the clients that other nodes forward, and only applyConfig
+// reports the port. An error here would end each term that this node wins.
+func (x *Proxy) doorAddress(door string) (net.Addr, error) {
+	at, err := x.open(door)
+	if err == nil || x.ctx.Err() != nil {
+		return at, err
+	}
+	configured, invalid := net.ResolveTCPAddr("tcp", x.o.Config.Now().ListenOf(door))
+	if invalid != nil {
+		return nil, err
+	}
+	if configured.IP == nil { // as a listener reports it
+		configured.IP = net.IPv6unspecified
+	}
+	return configured, nil
+}
+
 // open opens the port of a door unless it is open as configured. The address is nil if the door is off.
 func (x *Proxy) open(door string) (net.Addr, error) {
 	x.mu.Lock()
