@@ -49,7 +49,11 @@ func printPolicy(w io.Writer, p api.Policy) {
 		if note != "" {
 			note = ": " + note
 		}
-		inert.Fprintf(w, "to come  relayout of %s, %s, %s (job %d)%s\n", j.Args[1], j.State, jobProgress(j), j.ID, note)
+		state := j.State
+		if progress := jobProgress(j); progress != "0" {
+			state += ", " + progress
+		}
+		inert.Fprintf(w, "to come  relayout of %s, %s (job %d)%s\n", j.Args[1], state, j.ID, note)
 	}
 	switch {
 	case p.Backlog.Segments > 0 || p.Backlog.Paths > 0 && len(p.Relayouts) == 0:

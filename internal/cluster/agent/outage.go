@@ -104,7 +104,7 @@ func isLeaderUnavailable(err error) bool {
 func (o *outage) finding(l *Agent) api.ClusterFinding {
 	self := l.member.Name()
 	f := api.ClusterFinding{Kind: kindNoLeader, Level: string(problem.Critical)}
-	f.Text = "the leader of the cluster cannot be reached from node " + self + ", so that nobody here knows how the whole store is: " + problem.OneLine(o.err)
+	f.Text = "the leader of the cluster cannot be reached from node " + self + ", so the store's health is unknown: " + problem.OneLine(o.err)
 	switch _, voters := o.survey.Votes(); {
 	case o.survey.Leader != "":
 		f.Remedy = "The leader runs at " + o.survey.Leader + ", and may be starting: try again soon, or read its log."

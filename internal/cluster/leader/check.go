@@ -357,7 +357,7 @@ func (a *Admin) versionFindings() []problem.Problem {
 	}
 	var texts []string
 	for version, names := range by {
-		texts = append(texts, strings.Join(names, ", ")+" has "+version)
+		texts = append(texts, version+" on "+strings.Join(names, ", "))
 	}
 	slices.Sort(texts)
 	return []problem.Problem{problem.New("versions", problem.Info, "", "the nodes have different releases: %s", strings.Join(texts, "; ")).

@@ -78,7 +78,7 @@ func (a *Admin) transferLeadership(ctx context.Context, req api.Named) (out api.
 	}
 	a.term.SetSuccessor(func() member.NodeID { return m.NodeID })
 	a.ns.stepDown()
-	out.Note = "everything that was written is stored first, then " + m.Name + " is the leader"
+	out.Note = m.Name + " becomes the leader once all pending writes are stored"
 	return out, nil
 }
 

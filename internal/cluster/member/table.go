@@ -363,7 +363,8 @@ func (t *Table) Remove(ctx context.Context, n NodeID) error {
 		case i < 0:
 			return fsapi.Errorf(fsapi.NotExist, "node %d is not a member", n)
 		case r.Members[i].Leader:
-			return fsapi.Errorf(fsapi.Invalid, "%s has the metadata of the cluster, and cannot be removed from it", r.Members[i].Name)
+			return fsapi.Errorf(fsapi.Invalid, "%s is the leader, and cannot be removed: if there are other voters, "+
+				"first hand over to one with 'strake cluster move NAME'", r.Members[i].Name)
 		case r.Members[i].Voter:
 			return fsapi.Errorf(fsapi.Invalid,
 				"%s is a voter: first choose other voters with 'strake cluster voters'. To put a reinstalled or new machine in its place instead, run 'strake cluster invite --replace %[1]s'",

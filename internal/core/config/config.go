@@ -81,7 +81,7 @@ type Data struct {
 	Dir          string `toml:"dir" doc:"Data directory. The flag --data overrides it."`
 	PasswordFile string `toml:"password_file" doc:"File that holds the password. If empty, Strake uses the environment variable named by password_env, or else the file 'password' that the first start generates in the data directory."`
 	PasswordEnv  string `toml:"password_env" doc:"Name of the environment variable that may hold the password."`
-	MaxFormat    int    `toml:"max_format" doc:"14 keeps the store in the format that Strake 0.19 reads, so that you can go back to it. It cannot lower the format of a store. 0: the newest. See docs/guides/upgrade.md."`
+	MaxFormat    int    `toml:"max_format" doc:"14 keeps the store in the format that Strake 0.19 reads, and 15 in that of 0.20 to 0.22, so that you can go back. It cannot lower the format of a store. 0: the newest. See docs/guides/upgrade.md."`
 }
 
 // Engine is [engine].
@@ -337,7 +337,7 @@ type Write struct {
 	FlushAge time.Duration `toml:"flush_age" doc:"Age at which written data is stored without an fsync. Younger data may be stored along with it."`
 	Flushers int           `toml:"flushers" doc:"Number of flushes that run in parallel in each volume."`
 	Workers  int           `toml:"workers" doc:"Threads that hash, compress and encrypt. 0: one for each processor, or fewer under a low memory.limit."`
-	Inline   Size          `toml:"inline" doc:"Files up to this size, after compression and encryption, are stored within the metadata. 0: none."`
+	Inline   Size          `toml:"inline" doc:"Files up to this size, after compression and encryption, may be stored within the metadata. Some are not, such as those that strake sync uploads. 0: none."`
 }
 
 // Journal is [journal].
