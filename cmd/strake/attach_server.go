@@ -254,7 +254,7 @@ func (h *leaderDialer) search(ctx context.Context) {
 	var doors []*url.URL
 	for _, at := range known {
 		base, _ := client.Base(at) // "" on an error, which is skipped below
-		if u, err := url.Parse(base); err == nil && discovery.Beyond(u.Host) {
+		if u, err := url.Parse(base); err == nil && discovery.IsNonLoopback(u.Host) {
 			doors = append(doors, u)
 		}
 	}

@@ -45,7 +45,7 @@ func (c *migrateCmd) buckets(g *globals) error {
 	var spool findingSpool
 	defer spool.close()
 	if o.Report = spool.add; !g.JSON {
-		o.Report, o.Say = screen.finding, func(action, what string) { screen.line(g.out.w, action+" "+what) }
+		o.Report, o.OnChange = screen.finding, func(action, what string) { screen.line(g.out.w, action+" "+what) }
 	}
 	run, err := s3migrate.Open(g.ctx, o)
 	if err != nil {

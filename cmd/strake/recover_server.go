@@ -107,7 +107,7 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *checkPrinter, vet r
 	}
 	req := recovery.KitRequest{
 		Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone,
-		Say: func(text string) { v.emit(recoverEvent{Note: text}, text) },
+		Notify: func(text string) { v.emit(recoverEvent{Note: text}, text) },
 	}
 	req.Confirm = func(risks []string) error {
 		v.emit(recoverEvent{Risks: risks}, risks...)

@@ -181,7 +181,7 @@ func printStatus(w io.Writer, s api.Status) {
 	if s.Mount != "" {
 		fmt.Fprintf(w, "mount  %s\n", s.Mount)
 	}
-	if discovery.Beyond(s.Rest) && len(s.URLs) > 0 {
+	if discovery.IsNonLoopback(s.Rest) && len(s.URLs) > 0 {
 		fmt.Fprintf(w, "rest   %s\n", s.URLs[0])
 	} else if s.Rest != "" {
 		fmt.Fprintf(w, "rest   %s\n", s.Rest)

@@ -226,7 +226,7 @@ var errDeleteWanted = errors.New("leftovers are to be deleted")
 // differs.
 func (f *copyFlags) run(g *globals, o transfer.Options) error {
 	if f.DryRun && !g.JSON {
-		o.Say = func(action, path string) { inert.Fprintf(g.out.w, "%s %s\n", action, path) }
+		o.OnChange = func(action, path string) { inert.Fprintf(g.out.w, "%s %s\n", action, path) }
 	}
 	run, err := transfer.New(g.ctx, o)
 	if err != nil {

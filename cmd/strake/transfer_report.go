@@ -197,7 +197,7 @@ func listPaths(w io.Writer, label string, paths []string) {
 // files done, the bytes transferred, and the bytes skipped as unchanged.
 func withProgress(g *globals, o transfer.Options, do func(context.Context) error, counts func() (files, bytes, passed int64)) error {
 	bar := newProgress(g)
-	if !bar.live || o.Say != nil {
+	if !bar.live || o.OnChange != nil {
 		return do(g.ctx)
 	}
 	ctx, cancel := context.WithCancel(g.ctx)

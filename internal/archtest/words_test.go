@@ -10,13 +10,6 @@ import (
 	"testing"
 )
 
-// plainPackages must name things in the terms of the field. The patterns are as in layers.
-const plainPackages = `
-	backend/blob backend/blob/* backend/blob/upkeep/job backend/checkpoint backend/kv backend/kv/* backend/meta
-	backend/drive backend/drive/identity backend/drive/remote backend/drive/watch
-	client cluster/member cluster/replica core/api core/apiv1 door/rest door/s3 door/session transport/fuseconn transport/rpc
-	vfs vfs/local vfs/message vfs/objectmeta vfs/remote`
-
 // retiredWords maps words that mean nothing to a storage engineer to the usual terms. Words that also have a technical
 // meaning, such as held, place or round, are left to review.
 var retiredWords = map[string]string{
@@ -82,12 +75,12 @@ func declaredBy(n ast.Node) (names []*ast.Ident) {
 	return names
 }
 
-// retiredNames reports the names with a retired word that product code in plainPackages declares.
+// retiredNames reports the names with a retired word that product code declares.
 func retiredNames(t *tree) (problems []string) {
 	word := regexp.MustCompile(`[A-Z]?[a-z]+`)
 	for _, f := range t.files {
 		pkg := short(f.dir())
-		if l, _ := find(pkg); f.test || l.support || !match(plainPackages, pkg) {
+		if l, _ := find(pkg); f.test || l.support || !strings.HasPrefix(f.path, "internal/") && !strings.HasPrefix(f.path, "cmd/") {
 			continue
 		}
 		for n := range ast.Preorder(f.ast) {
@@ -114,6 +107,6 @@ func (crew) tellAll(wish int) {
 	heard := other.Say()
 	for _, vain := range heard {}
 }`
-	tr := sample(t, "internal/vfs/a.go", text, "internal/vfs/a_test.go", text, "internal/backend/kv/kvtest/a.go", text, "cmd/x/a.go", text)
+	tr := sample(t, "internal/vfs/a.go", text, "internal/vfs/a_test.go", text, "internal/backend/kv/kvtest/a.go", text, "bench/a.go", text)
 	expect(t, retiredNames(tr), "a.go:2:7: RPCPatience", "crew", "errands", "tellAll", "wish", "heard", "vain")
 }

@@ -73,7 +73,7 @@ func (s *server) announceLink(p *banner.Printer) {
 	}
 	lines := []string{"Open this link in a browser to set up Strake:", "", "    " + link.URL, "",
 		fmt.Sprintf("It signs in once, within %.0f minutes. 'strake console' prints a new one.", admin.SignInLinkLife.Minutes())}
-	if _, listen := s.restAddress(); !discovery.Beyond(listen) {
+	if _, listen := s.restAddress(); !discovery.IsNonLoopback(listen) {
 		lines = append(lines, "No browser on this machine? Run 'strake network open', then 'strake console'.")
 	}
 	p.Box(lines...)

@@ -135,7 +135,7 @@ func TestConsoleOIDC(t *testing.T) {
 	answer = b.visit()
 	issuer.Register(oidctest.Client{Redirect: "https://nas.example/", Secret: secret})
 	b.finish(answer, "register the redirect URI "+r.rest+"/console/oidc/callback")
-	issuer.Away(true)
+	issuer.SetDown(true)
 	b.finish(answer, "try again later")
 	configure(map[string]string{"oidc.scopes": "email"})
 	r.expect(504, "does not answer", "POST", r.rest+"/console/oidc/begin", "", "Origin: "+r.rest)

@@ -18,10 +18,10 @@ type announcement context.CancelFunc
 func openDiscovery(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	c := &cfg.Discovery
 	scheme, listen := s.restAddress()
-	if c.Announce && !discovery.Beyond(listen) {
+	if c.Announce && !discovery.IsNonLoopback(listen) {
 		s.log.Warn("discovery.announce is set, but the REST door is not reached from other machines: nothing is announced", "listen", listen)
 	}
-	if !c.Announce || !discovery.Beyond(listen) {
+	if !c.Announce || !discovery.IsNonLoopback(listen) {
 		return nil, nil //nolint:nilnil // the door is off
 	}
 	host, _ := os.Hostname() // "" on an error

@@ -60,7 +60,7 @@ func (s *server) warnOfExports(ctx context.Context, c *config.Config) {
 	if c.Group != 0 { // its volumes are served by the doors of group 0
 		return
 	}
-	beyond := discovery.Beyond(c.NFS.Listen) || discovery.Beyond(c.NineP.Listen)
+	beyond := discovery.IsNonLoopback(c.NFS.Listen) || discovery.IsNonLoopback(c.NineP.Listen)
 	if beyond && len(c.Exports) == 0 {
 		s.log.Warn("other machines can mount nothing: there is no [[export]] that names them")
 	}

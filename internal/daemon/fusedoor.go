@@ -13,7 +13,7 @@ import (
 
 func (s *server) newMounts() *mounts.Table {
 	o := mounts.Options{
-		Config: s.cfg, DataDir: s.store.Dir.Path, Log: s.log, Volume: s.localVolume, Watched: s.store.Trace.Hub().Wanted,
+		Config: s.cfg, DataDir: s.store.Dir.Path, Log: s.log, Volume: s.localVolume, Watched: s.store.Trace.Hub().HasObservers,
 		Restarting: s.store.Drives.Guard.Restarting, Failover: s.term != nil, SkipConfigured: s.awaitsVoters(),
 	}
 	if s.store.Follower != nil {

@@ -86,7 +86,7 @@ func (d *nbdDoor) open(cfg *config.Config) error {
 	listen := l.Addr().String()
 	d.port.Store(&nbdPort{listen, secure != nil})
 	switch {
-	case !discovery.Beyond(listen):
+	case !discovery.IsNonLoopback(listen):
 	case secure == nil:
 		s.log.Warn("the NBD door listens beyond this machine without TLS: "+
 			"whoever reaches it can read and change every device (nbd.tls_cert, nbd.client_ca)", "listen", listen)

@@ -40,7 +40,7 @@ func openNFS(ctx context.Context, s *server, cfg *config.Config) (door, error) {
 	if o.V4 = nfs4Options(cfg, 0, s.store.Volumes.Numbers.Original, s.volumeNames); o.V4 != nil {
 		_, o.V4.Cluster = s.stack.nodes.Table.Leader()
 	}
-	beyond := discovery.Beyond(l.Addr().String())
+	beyond := discovery.IsNonLoopback(l.Addr().String())
 	d, err := nfs.New(o)
 	if err != nil {
 		return nil, errors.Join(err, l.Close())

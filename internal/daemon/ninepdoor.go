@@ -56,7 +56,7 @@ func (d *ninepDoor) open(cfg *config.Config) error {
 	if l == nil || err != nil {
 		return err
 	}
-	if d.listen.Store(l.Addr().String()); discovery.Beyond(d.address()) {
+	if d.listen.Store(l.Addr().String()); discovery.IsNonLoopback(d.address()) {
 		d.s.log.Warn("the 9P door listens beyond this machine: 9P has no passwords or encryption, and trusts the machines in each [[export]]",
 			"listen", d.address())
 	}

@@ -99,7 +99,7 @@ func nodeOpeners() []nodeOpener {
 func serveNode(ctx context.Context, l *agent.Agent) {
 	gateway.Run(ctx, gateway.Options{
 		Number: l.Number(), Name: l.Name(), Config: l.Settings.Live.Now, Dir: l.Dir, Proxy: l.Proxy(), Reads: l.Reads, Ready: l.Ready,
-		Trusted: l.Trusted, StoreKey: l.StoreKey, DialSession: l.DialSession, Patient: mustWaitForLeader, Clock: l.Clock, Log: l.Log,
+		Trusted: l.Trusted, StoreKey: l.StoreKey, DialSession: l.DialSession, NoTimeout: mustWaitForLeader, Clock: l.Clock, Log: l.Log,
 		Open: func(ctx context.Context, n *gateway.Node) gateway.Doors { return openNodeDoors(ctx, l, n) },
 	})
 }

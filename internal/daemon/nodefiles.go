@@ -44,7 +44,7 @@ func openNodeNFS(_ context.Context, h *doorHost) (door, error) {
 	}
 	d, err := nfs.New(nfs.Options{
 		Volumes: h.volumes, Exports: exportsOf(h.cfg), Groups: groupsOf(h.users), Key: filehandleKey(h.storeKey),
-		Writers: &h.node.Guests, Remote: true, Log: h.log,
+		Writers: &h.node.Writers, Remote: true, Log: h.log,
 		V4: nfs4Options(h.cfg, vfs.HostID(h.node.Number()), h.node.Volumes.Original, h.node.Volumes.AllNames),
 	})
 	if err != nil {
@@ -92,7 +92,7 @@ func openNodeNBD(_ context.Context, h *doorHost) (door, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	d := nbd.New(nbd.Options{Volumes: h.volumes, Exclusive: c.Exclusive, Scale: h.cfg.Scale(), Writers: &h.node.Guests, Log: h.log})
+	d := nbd.New(nbd.Options{Volumes: h.volumes, Exclusive: c.Exclusive, Scale: h.cfg.Scale(), Writers: &h.node.Writers, Log: h.log})
 	d.Serve(l, secure)
 	return nodeNBD{d}, nil
 }

@@ -111,7 +111,7 @@ func openRest(_ context.Context, s *server, c *config.Config) (door, error) {
 	switch {
 	case secure != nil:
 		d.scheme = "https"
-	case discovery.Beyond(d.listen):
+	case discovery.IsNonLoopback(d.listen):
 		s.log.Warn("the REST door listens beyond this machine without TLS: eavesdroppers can read tokens and data (tls.mode)", "listen", d.listen)
 	}
 	if s.pages.console.Load() == nil || s.pages.cfg != c.Console {

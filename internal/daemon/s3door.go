@@ -37,7 +37,7 @@ func openS3(_ context.Context, s *server, c *config.Config) (door, error) {
 	if l == nil {
 		return nil, err
 	}
-	if addr := l.Addr().String(); secure == nil && discovery.Beyond(addr) {
+	if addr := l.Addr().String(); secure == nil && discovery.IsNonLoopback(addr) {
 		s.log.Warn("the S3 door listens beyond this machine without TLS: eavesdroppers can read data (s3.tls_cert)", "listen", addr)
 	}
 	vols := &bucketVolumes{cfg: c, keys: s.store.Keys, volumes: s.store.Volumes, routes: s.stack.routes, moves: s.stack.moves}

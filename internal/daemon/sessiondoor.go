@@ -41,7 +41,7 @@ func (s *server) openSessions(ctx context.Context) error {
 	}
 	if s.term != nil {
 		o.ConfirmLeadership, o.ReclaimTimeout, o.Staging = s.term.Engine.BeginRequest, failoverGrace, s.stack.staging
-		o.Unreachable = func(node string) bool { return leader.Away(s.stack.nodes, node) }
+		o.Unreachable = func(node string) bool { return leader.IsUnreachable(s.stack.nodes, node) }
 	}
 	srv, err := session.New(ctx, o)
 	if err != nil {

@@ -138,7 +138,7 @@ func New(o Options) *Store {
 		o: o, Node: datadir.New(o.Config, o.Log), Started: time.Now(), Incarnation: identity.NewIncarnation(),
 		Trace: trace.NewLog(), Metrics: telemetry.NewRegistry(), Budget: local.NewBudget(o.Config.MemorySizes().Dirty),
 	}
-	n.Asked, n.Outages = o.Asked, newOutages(n)
+	n.PasswordPrompt, n.Outages = o.Asked, newOutages(n)
 	if o.Leader != nil {
 		n.Clock = o.Leader.Clock
 	}
@@ -277,8 +277,8 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	if l := n.o.Leader; l != nil {
 		o.MinNodes, o.Node, backups.Term = l.Apart, l.Position(), l.Term
 	}
-	if cluster, ok := nodes.(interface{ Crew() blob.WorkerPool }); ok {
-		o.WorkerPool = cluster.Crew()
+	if cluster, ok := nodes.(interface{ WorkerPool() blob.WorkerPool }); ok {
+		o.WorkerPool = cluster.WorkerPool()
 	}
 	if n.Blob, err = blob.New(o); err != nil {
 		return err

@@ -137,7 +137,7 @@ func (h *home) dial(context.Context) (net.Conn, error) {
 
 // dialNear connects by way of a machine that keeps what is written.
 func (h *home) dialNear(context.Context) (net.Conn, error) {
-	o := relay.Options{Pool: h.pool, Dial: h.dial, Silence: rpc.IdleTimeout, Staging: h.node.StagingBuffer, HoldLeast: 1}
+	o := relay.Options{Pool: h.pool, Dial: h.dial, IdleTimeout: rpc.IdleTimeout, Staging: h.node.StagingBuffer, MinStagedWrite: 1}
 	near, far := net.Pipe()
 	go func() { _ = relay.Serve(context.Background(), far, o) }()
 	return near, nil

@@ -86,7 +86,7 @@ func (d NFS) ReadDir(dir string) (list []Entry, err error) {
 	if err != nil {
 		return nil, err
 	}
-	args := nfs3.ReaddirArgs{Dir: fh, Names: nfsTransfer, Most: nfsTransfer}
+	args := nfs3.ReaddirArgs{Dir: fh, DirCount: nfsTransfer, MaxCount: nfsTransfer}
 	results, err := d.call(nfs3.Program, nfs3.ProcReaddirplus, args.Append(nil, true))
 	if err != nil {
 		return nil, err

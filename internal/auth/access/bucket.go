@@ -84,7 +84,7 @@ func (b *Bucket) OwnedBy(who *iam.Identity) bool {
 	case uid == 0 || uid != who.Cred.Uid || c == nil || c.users == nil || uid == c.serverUid:
 		return false
 	default:
-		return c.users.Named(uid) == who.Account()
+		return c.users.AccountOfUid(uid) == who.Account()
 	}
 }
 

@@ -8,10 +8,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Shown filters a change event for the principal, and returns false if the event must be withheld. A rename
+// FilterChange filters a change event for the principal, and returns false if the event must be withheld. A rename
 // with only one visible side becomes a creation or a removal. Visibility depends on the current path of the
 // event's directory.
-func (v *View) Shown(ctx context.Context, c fsapi.Change) (fsapi.Change, bool) {
+func (v *View) FilterChange(ctx context.Context, c fsapi.Change) (fsapi.Change, bool) {
 	if c.Dir == 0 {
 		a, err := v.Getattr(ctx, c.Ino)
 		return c, err == nil && a.Nlink > 0

@@ -75,9 +75,9 @@ func (c *Checker) HoldAsIs(ctx context.Context, who *Principal, g *Grant, volume
 	})
 }
 
-// Alone returns a view for a caller that has no Checker. If the grant has a user, the volume must not be the
+// StandaloneView returns a view for a caller that has no Checker. If the grant has a user, the volume must not be the
 // default one.
-func Alone(who *Principal, fs vfs.FS, volume string) *View {
+func StandaloneView(who *Principal, fs vfs.FS, volume string) *View {
 	return New(oneVolume{fs, volume}, "").View(who, fs, volume)
 }
 

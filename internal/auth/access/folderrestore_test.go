@@ -51,7 +51,7 @@ func TestFolderRestoreKeepsConcurrentWrite(t *testing.T) {
 
 	const newest = "the only copy"
 	writer := &access.Principal{Credential: access.Fixed(access.Grant{Role: access.RoleWrite})}
-	view := access.Alone(writer, beforeCreate{fs, sync.OnceFunc(func() { write("/b/busy", newest) })}, "main")
+	view := access.StandaloneView(writer, beforeCreate{fs, sync.OnceFunc(func() { write("/b/busy", newest) })}, "main")
 	done, err := access.FoldersOf(view).Restore(ctx, fsapi.Root, access.FolderRestore{
 		Path: "/b", ID: "snapshot/old", Snapshots: []vfs.Snapshot{old}, Progress: func(*access.FolderRestored) {},
 		TakeUndo: func(ctx context.Context, _ *vfs.Snapshot) (vfs.Snapshot, error) {
@@ -87,7 +87,7 @@ func TestVersionsWithEqualSizeAndMtime(t *testing.T) {
 	}
 	r.ok(f.Close())
 	reader := &access.Principal{Credential: access.Fixed(access.Grant{Role: access.RoleRead})}
-	list, err := access.Alone(reader, fs, "main").Versions(ctx, fsapi.Root, "/f", snapshots)
+	list, err := access.StandaloneView(reader, fs, "main").Versions(ctx, fsapi.Root, "/f", snapshots)
 	r.ok(err)
 	if len(list) != 2 || list[0].Snapshot != "two" || list[1].Snapshot != "one" {
 		t.Errorf("got %+v, want the versions two and one", list)

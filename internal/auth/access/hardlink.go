@@ -23,7 +23,7 @@ func (d *decision) crossesShare(from, to string, dir bool) (bool, error) {
 		return false, err
 	}
 	a, b := d.v.checker.Folder(d.v.volume, from), d.v.checker.Folder(d.v.volume, to)
-	if !slices.ContainsFunc(who.Shared(), func(sh iam.Share) bool { return sh.Holds(a) != sh.Holds(b) }) {
+	if !slices.ContainsFunc(who.Shared(), func(sh iam.Share) bool { return sh.Contains(a) != sh.Contains(b) }) {
 		return false, nil
 	}
 	own := d.as(d.User.Own())

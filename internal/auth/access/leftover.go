@@ -10,10 +10,10 @@ import (
 	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// Recorded reports whether any bucket of the default volume names account as its owner or in its ACL. This
+// ReferencesAccount reports whether any bucket of the default volume names account as its owner or in its ACL. This
 // detects rights left behind by guests and by users whom an earlier release deleted, which a new user of the
 // same name must not inherit. It scans the whole root directory.
-func (c *Checker) Recorded(ctx context.Context, account string) (found bool, err error) {
+func (c *Checker) ReferencesAccount(ctx context.Context, account string) (found bool, err error) {
 	fs, _, err := c.volumes.Volume("")
 	if err != nil {
 		return false, err

@@ -8,9 +8,9 @@ import (
 	"github.com/strakefs/strake/internal/auth/iam"
 )
 
-// Way returns a substitute listing for a user who may not list prefix: the sorted prefixes one level down that
+// NavigablePrefixes returns a substitute listing for a user who may not list prefix: the sorted prefixes one level down that
 // lead to their private folder or to folders shared with them. prefix is empty or ends in a slash.
-func (b *Bucket) Way(who *iam.Identity, prefix string, conditions map[string][]string) (next []string) {
+func (b *Bucket) NavigablePrefixes(who *iam.Identity, prefix string, conditions map[string][]string) (next []string) {
 	if located, err := b.Locate(who); err == nil { // else May refuses them
 		who = located
 	}

@@ -108,7 +108,7 @@ func (c *Checker) Folder(volume, path string) iam.Folder {
 func (c *Checker) Intrudes(was, is iam.Folder, maker string) bool {
 	name, _, _ := strings.Cut(is.Key, "/")
 	home := iam.Folder{Bucket: iam.HomeBucket, Key: name}
-	return c.users != nil && home.Holds(is) && !home.Holds(was) && name != maker && iam.HasHome(c.users, name)
+	return c.users != nil && home.Contains(is) && !home.Contains(was) && name != maker && iam.HasHome(c.users, name)
 }
 
 // SharedFolder returns the current location of a share's folder. ok is false if the folder was moved to where

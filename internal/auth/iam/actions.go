@@ -58,9 +58,9 @@ func Covers(pattern, action string) bool {
 	return wildcardMatch(strings.ToLower(pattern), strings.ToLower(action))
 }
 
-// KnownActions returns fsapi.Invalid if the policy names an unknown S3 action. A misspelled action would
+// CheckActions returns fsapi.Invalid if the policy names an unknown S3 action. A misspelled action would
 // silently have no effect, even in a Deny. Policies that are already stored are not checked.
-func (d *Document) KnownActions() error {
+func (d *Document) CheckActions() error {
 	known := strings.Fields(strings.ToLower(s3Actions + minioActions))
 	for i := range d.statements {
 		for _, pattern := range d.statements[i].actions.list {

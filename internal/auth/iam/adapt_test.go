@@ -46,7 +46,7 @@ func TestSubjects(t *testing.T) {
 	r := newRig(t)
 	r.ok(r.PutPolicy(t.Context(), "home", []byte(document(`{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::home/${aws:username}/*"}`))))
 	issue := func(subject string) (iam.Temporary, error) {
-		return r.Issue(iam.SessionFor{Name: subject, Life: time.Hour, Guest: &iam.Guest{Policies: []string{"home"}}})
+		return r.Issue(iam.SessionRequest{Name: subject, Life: time.Hour, Guest: &iam.Guest{Policies: []string{"home"}}})
 	}
 	var all []*iam.Identity
 	for _, subject := range []string{

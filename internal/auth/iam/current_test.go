@@ -40,7 +40,7 @@ func TestDerivedCredentialsEndWithTheirKey(t *testing.T) {
 			r.user("ann", document(all)) // with a key that stays
 			laptop := r.key("laptop", r.clock.Now().Add(5*time.Minute))
 			// The second names no key, as those of earlier releases.
-			temporary := []iam.Temporary{r.issue(iam.SessionFor{Name: "ann", By: laptop}), r.issue(iam.SessionFor{Name: "ann"})}
+			temporary := []iam.Temporary{r.issue(iam.SessionRequest{Name: "ann", By: laptop}), r.issue(iam.SessionRequest{Name: "ann"})}
 			signedIn := []*iam.Identity{laptop}
 			for _, k := range temporary {
 				_, who, err := r.Session(k.Token, k.ID)
@@ -64,12 +64,12 @@ func TestDerivedCredentialsEndWithTheirKey(t *testing.T) {
 
 func TestSessionOutlivesOtherKeys(t *testing.T) {
 	r := newRig(t)
-	k := r.issue(iam.SessionFor{Name: "ann", By: r.user("ann", document(all))})
+	k := r.issue(iam.SessionRequest{Name: "ann", By: r.user("ann", document(all))})
 	r.key("laptop", time.Time{})
 	r.ok(r.DeleteKey(t.Context(), "laptop"))
 	_, who, err := r.Session(k.Token, k.ID)
 	r.ok(err)
-	_, err = r.Issue(iam.SessionFor{Name: "ann", By: who, Life: time.Hour})
+	_, err = r.Issue(iam.SessionRequest{Name: "ann", By: who, Life: time.Hour})
 	r.fails(fsapi.Access, err) // no chains
 }
 
@@ -104,16 +104,16 @@ func TestNewUserInheritsNothing(t *testing.T) {
 	old := r.user("ann")
 	r.clock.Advance(time.Second)
 	r.user("aaron") // the same uid
-	if old.Account() != "ann" || old.ID() != iam.CanonicalID("ann") || r.Named(1000) != "ann" {
-		t.Fatalf("recorded owners do not match: account %q, owner of the uid %q", old.Account(), r.Named(1000))
+	if old.Account() != "ann" || old.ID() != iam.CanonicalID("ann") || r.AccountOfUid(1000) != "ann" {
+		t.Fatalf("recorded owners do not match: account %q, owner of the uid %q", old.Account(), r.AccountOfUid(1000))
 	}
 	before := r.clock.Now()
 	r.ok(r.DeleteUser(t.Context(), "ann"))
 	r.clock.Advance(time.Second)
 	r.open()
 	ann := r.user("ann", document(getB))
-	if ann.Account() == old.Account() || ann.ID() == old.ID() || iam.AccountName(ann.Account()) != "ann" || r.Named(1000) != "" {
-		t.Errorf("account %q, owner of the uid %q", ann.Account(), r.Named(1000))
+	if ann.Account() == old.Account() || ann.ID() == old.ID() || iam.AccountName(ann.Account()) != "ann" || r.AccountOfUid(1000) != "" {
+		t.Errorf("account %q, owner of the uid %q", ann.Account(), r.AccountOfUid(1000))
 	}
 	_, err := r.ByOrigin(old.Origin())
 	r.fails(fsapi.Unauthorized, err)

@@ -181,8 +181,8 @@ func (g *Guard) Passed(from string) {
 	}
 }
 
-// Braked reports whether the next wrong guess from an address will be delayed.
-func (g *Guard) Braked(from string) bool {
+// Throttled reports whether the next wrong guess from an address will be delayed.
+func (g *Guard) Throttled(from string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	s := g.guesses.find(from, g.clock.Now())

@@ -91,10 +91,10 @@ func describeResource(resource string) string {
 	return resource
 }
 
-// Named returns the account that owns the buckets that have this uid and no recorded owner. It picks the oldest
+// AccountOfUid returns the account that owns the buckets that have this uid and no recorded owner. It picks the oldest
 // user with the uid, so that a new user cannot take them over. It returns "" if no user has the uid, or if that
 // owner was deleted.
-func (t *Table) Named(uid uint32) string { return t.state().accountOfUid(uid) }
+func (t *Table) AccountOfUid(uid uint32) string { return t.state().accountOfUid(uid) }
 
 func (s *state) accountOfUid(uid uint32) string {
 	for _, gone := range s.deletedUsers {

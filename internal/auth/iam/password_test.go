@@ -39,7 +39,7 @@ func TestPassword(t *testing.T) {
 		_, err = r.SignIn(ctx, "ann", "guess "+strconv.Itoa(i), "192.0.2.2")
 		r.fails(fsapi.Unauthorized, err)
 	}
-	if !r.Guard().Braked("192.0.2.2") {
+	if !r.Guard().Throttled("192.0.2.2") {
 		t.Error("guessing is not slowed")
 	}
 	r.ok(r.SetPassword(ctx, "ann", "second password"))

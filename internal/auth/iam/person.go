@@ -63,8 +63,8 @@ func PersonName(typed string) (string, error) {
 	}
 }
 
-// Meant returns the user name that a typed name refers to. The user need not exist.
-func (t *Table) Meant(typed string) string { return t.state().resolveName(typed) }
+// ResolveName returns the user name that a typed name refers to. The user need not exist.
+func (t *Table) ResolveName(typed string) string { return t.state().resolveName(typed) }
 
 // Find is like ResolveName, but returns typed unchanged if there is no such user, for the caller's error
 // message.
@@ -89,8 +89,8 @@ func (s *state) resolveName(typed string) string {
 	return normalizeName(typed)
 }
 
-// FreeName returns fsapi.Exist if name is the id of an access key or, ignoring case, the name of a user.
-func (t *Table) FreeName(name string) error {
+// CheckNameFree returns fsapi.Exist if name is the id of an access key or, ignoring case, the name of a user.
+func (t *Table) CheckNameFree(name string) error {
 	s := t.state()
 	for taken := range s.users {
 		if strings.EqualFold(taken, name) {
@@ -119,7 +119,7 @@ func (t *Table) CreatePerson(ctx context.Context, u User, password string) error
 	if err := checkName("user", u.Name); err != nil {
 		return err
 	}
-	if err := t.FreeName(u.Name); err != nil {
+	if err := t.CheckNameFree(u.Name); err != nil {
 		return err
 	}
 	if t.state().policies[PrivateFolder] == nil {

@@ -72,7 +72,7 @@ func (t *Table) PutPolicy(ctx context.Context, name string, text []byte) error {
 	}
 	d, err := ParseIdentity(text)
 	if err == nil {
-		err = d.KnownActions()
+		err = d.CheckActions()
 	}
 	if err != nil {
 		return err

@@ -35,8 +35,8 @@ type Guest struct {
 	Uid, Gid uint32   // for checks of file permissions
 }
 
-// SessionFor holds the arguments of Table.Issue.
-type SessionFor struct {
+// SessionRequest holds the arguments of Table.Issue.
+type SessionRequest struct {
 	Name string // a user name, or a guest's subject (see GuestName)
 	// By is the user, authenticated with the access key whose revocation ends the credentials. If it is nil,
 	// revoking any of the user's keys ends them. It is nil for a guest.
@@ -68,7 +68,7 @@ type session struct {
 }
 
 // prepare refuses a limited key, and converts the name and the policy to their form in the token.
-func (f *SessionFor) prepare() (err error) {
+func (f *SessionRequest) prepare() (err error) {
 	if f.By != nil && f.By.LimitedKey() {
 		return fsapi.Errorf(fsapi.Access, "the access key %s has a policy of its own, and gives no temporary credentials: sign with another key", f.By.Key)
 	}
@@ -83,7 +83,7 @@ func (f *SessionFor) prepare() (err error) {
 
 // Issue creates temporary credentials. Their rights are evaluated at each use, so they follow changes of
 // policies, and stop working when the user is disabled or deleted.
-func (t *Table) Issue(f SessionFor) (Temporary, error) {
+func (t *Table) Issue(f SessionRequest) (Temporary, error) {
 	if f.Life < MinSession || f.Life > MaxSession {
 		return Temporary{}, fsapi.Errorf(fsapi.Invalid, "temporary credentials for %v: give %v to %v", f.Life, MinSession, MaxSession)
 	}

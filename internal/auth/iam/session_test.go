@@ -9,7 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-func (r *rig) issue(f iam.SessionFor) iam.Temporary {
+func (r *rig) issue(f iam.SessionRequest) iam.Temporary {
 	r.Helper()
 	if f.Life == 0 {
 		f.Life = time.Hour
@@ -29,7 +29,7 @@ func (r *rig) refuses(k iam.Temporary) {
 func TestSession(t *testing.T) {
 	r := newRig(t)
 	r.user("ann", document(all))
-	k := r.issue(iam.SessionFor{Name: "ann"})
+	k := r.issue(iam.SessionRequest{Name: "ann"})
 	r.open()
 	secret, who, err := r.Session(k.Token, k.ID)
 	r.ok(err)
@@ -41,7 +41,7 @@ func TestSession(t *testing.T) {
 		t.Error("the token can be read")
 	}
 
-	other := r.issue(iam.SessionFor{Name: "ann"})
+	other := r.issue(iam.SessionRequest{Name: "ann"})
 	_, _, err = r.Session(k.Token, other.ID)
 	r.fails(fsapi.Unauthorized, err)
 	for _, token := range []string{"", "x", k.Token[1:], k.Token[:len(k.Token)-1] + "!", strings.Repeat("a", 100), strings.Repeat("a", 100_000)} {
@@ -56,7 +56,7 @@ func TestSession(t *testing.T) {
 func TestSessionPolicy(t *testing.T) {
 	r := newRig(t)
 	r.user("ann", document(getB))
-	k := r.issue(iam.SessionFor{Name: "ann", Policy: []byte(document(`{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::b/x/*"}`))})
+	k := r.issue(iam.SessionRequest{Name: "ann", Policy: []byte(document(`{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::b/x/*"}`))})
 	_, who, err := r.Session(k.Token, k.ID)
 	r.ok(err)
 	r.ok(who.May(&iam.Request{Action: "s3:GetObject", Resource: "b/x/1"}, nil, false))
@@ -72,7 +72,7 @@ func TestSessionPolicy(t *testing.T) {
 func TestSessionOfChangedUser(t *testing.T) {
 	r := newRig(t)
 	r.user("ann", document(all))
-	k := r.issue(iam.SessionFor{Name: "ann"})
+	k := r.issue(iam.SessionRequest{Name: "ann"})
 	r.ok(r.SetUser(t.Context(), "ann", func(u *iam.User) { u.Disabled = true }))
 	r.refuses(k)
 	r.ok(r.SetUser(t.Context(), "ann", func(u *iam.User) { u.Disabled = false }))
@@ -88,7 +88,7 @@ func TestSessionOfChangedUser(t *testing.T) {
 func TestGuest(t *testing.T) {
 	r := newRig(t)
 	r.user("ann")
-	k := r.issue(iam.SessionFor{Name: "bob", Guest: &iam.Guest{Policies: []string{"readonly", "nothing"}, Uid: 7, Gid: 8}})
+	k := r.issue(iam.SessionRequest{Name: "bob", Guest: &iam.Guest{Policies: []string{"readonly", "nothing"}, Uid: 7, Gid: 8}})
 	_, who, err := r.Session(k.Token, k.ID)
 	r.ok(err)
 	if who.Name != "bob" || who.Cred.Uid != 7 || who.Cred.Gid != 8 {
@@ -104,17 +104,17 @@ func TestWrongSessions(t *testing.T) {
 	r := newRig(t)
 	r.user("ann")
 	for _, c := range []struct {
-		f    iam.SessionFor
+		f    iam.SessionRequest
 		want fsapi.Kind
 	}{
-		{iam.SessionFor{Name: "ann", Life: time.Minute}, fsapi.Invalid},
-		{iam.SessionFor{Name: "ann", Life: 24 * time.Hour}, fsapi.Invalid},
-		{iam.SessionFor{Name: "eve", Life: time.Hour}, fsapi.Unauthorized},
-		{iam.SessionFor{Name: strings.Repeat("a", 256), Life: time.Hour, Guest: &iam.Guest{Policies: []string{"readonly"}}}, fsapi.Invalid},
-		{iam.SessionFor{Name: "ann", Life: time.Hour, Guest: &iam.Guest{Policies: []string{"readonly"}}}, fsapi.Unauthorized},
-		{iam.SessionFor{Name: "eve", Life: time.Hour, Guest: &iam.Guest{Policies: []string{"nothing"}}}, fsapi.Unauthorized},
-		{iam.SessionFor{Name: "ann", Life: time.Hour, Policy: []byte("{")}, fsapi.Invalid},
-		{iam.SessionFor{Name: "ann", Life: time.Hour, Policy: []byte(document(strings.Repeat(all+",", 50) + all))}, fsapi.Invalid},
+		{iam.SessionRequest{Name: "ann", Life: time.Minute}, fsapi.Invalid},
+		{iam.SessionRequest{Name: "ann", Life: 24 * time.Hour}, fsapi.Invalid},
+		{iam.SessionRequest{Name: "eve", Life: time.Hour}, fsapi.Unauthorized},
+		{iam.SessionRequest{Name: strings.Repeat("a", 256), Life: time.Hour, Guest: &iam.Guest{Policies: []string{"readonly"}}}, fsapi.Invalid},
+		{iam.SessionRequest{Name: "ann", Life: time.Hour, Guest: &iam.Guest{Policies: []string{"readonly"}}}, fsapi.Unauthorized},
+		{iam.SessionRequest{Name: "eve", Life: time.Hour, Guest: &iam.Guest{Policies: []string{"nothing"}}}, fsapi.Unauthorized},
+		{iam.SessionRequest{Name: "ann", Life: time.Hour, Policy: []byte("{")}, fsapi.Invalid},
+		{iam.SessionRequest{Name: "ann", Life: time.Hour, Policy: []byte(document(strings.Repeat(all+",", 50) + all))}, fsapi.Invalid},
 	} {
 		_, err := r.Issue(c.f)
 		r.fails(c.want, err)

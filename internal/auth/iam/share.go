@@ -26,8 +26,8 @@ type Folder struct {
 // Prefix returns the common prefix of the keys in the folder.
 func (f Folder) Prefix() string { return strings.TrimPrefix(f.Key+"/", "/") }
 
-// Holds reports whether other is the folder, or lies in it.
-func (f Folder) Holds(other Folder) bool {
+// Contains reports whether other is the folder, or lies in it.
+func (f Folder) Contains(other Folder) bool {
 	return f.Bucket == other.Bucket && strings.HasPrefix(other.Prefix(), f.Prefix())
 }
 

@@ -210,7 +210,7 @@ func TestLimitedKey(t *testing.T) {
 			t.Errorf("the way to %s is shown: %v", prefix, possible)
 		}
 	}
-	if _, err := table.Issue(iam.SessionFor{Name: "alice", By: who, Life: time.Hour}); !errors.Is(err, fsapi.Access) {
+	if _, err := table.Issue(iam.SessionRequest{Name: "alice", By: who, Life: time.Hour}); !errors.Is(err, fsapi.Access) {
 		t.Errorf("temporary credentials: %v", err)
 	}
 	if _, err := table.ByOrigin(who.Origin()); !errors.Is(err, fsapi.Unauthorized) {

@@ -35,9 +35,9 @@ func (l Login) matches(purpose, value string) bool {
 	return l.Secret != "" && subtle.ConstantTimeCompare([]byte(l.derive(purpose)), []byte(value)) == 1
 }
 
-// Answer holds the parameters of the authentication response, with which the provider redirects the browser
+// AuthResponse holds the parameters of the authentication response, with which the provider redirects the browser
 // back (3.1.2.5 and 3.1.2.6).
-type Answer struct {
+type AuthResponse struct {
 	State, Code        string
 	Error, Description string
 }
@@ -97,7 +97,7 @@ func (v *Verifier) LoginURL(ctx context.Context, l Login) (string, error) {
 
 // Finish checks the state, exchanges the authorization code, validates the ID token, and returns its user. It
 // returns the same errors as Verify.
-func (v *Verifier) Finish(ctx context.Context, l Login, a Answer) (Person, error) {
+func (v *Verifier) Finish(ctx context.Context, l Login, a AuthResponse) (Person, error) {
 	switch {
 	case !l.matches("state", a.State):
 		return Person{}, fsapi.Errorf(fsapi.Unauthorized, "this sign-in has expired, or was begun in another browser or at another address: sign in again")

@@ -73,11 +73,11 @@ func TestTokensNotBelieved(t *testing.T) {
 func TestIssuerAway(t *testing.T) {
 	i := oidctest.Start(t)
 	v, c := verifier(i)
-	i.Away(true)
+	i.SetDown(true)
 	if _, err := v.Verify(t.Context(), token(i, nil)); !errors.Is(err, fsapi.TimedOut) || !strings.Contains(err.Error(), i.URL) {
 		t.Errorf("%v", err)
 	}
-	i.Away(false)
+	i.SetDown(false)
 	if _, err := v.Verify(t.Context(), token(i, nil)); !errors.Is(err, fsapi.TimedOut) {
 		t.Errorf("asked again at once: %v", err)
 	}

@@ -121,7 +121,7 @@ func browse(t *testing.T, v *oidc.Verifier, submit func(*http.Client, *http.Resp
 	if err != nil {
 		t.Fatalf("%s: %s", page.Request.URL, page.Status)
 	}
-	return v.Finish(t.Context(), login, oidc.Answer{State: back.Query().Get("state"), Code: back.Query().Get("code")})
+	return v.Finish(t.Context(), login, oidc.AuthResponse{State: back.Query().Get("state"), Code: back.Query().Get("code")})
 }
 
 // idToken is that of the last sign-in.

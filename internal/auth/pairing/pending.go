@@ -11,8 +11,8 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Life is how long a code works.
-const Life = 10 * time.Minute
+// Lifetime is how long a code works.
+const Lifetime = 10 * time.Minute
 
 // maxPerUser bounds the unused codes of one user. A further code replaces the oldest.
 const maxPerUser = 5
@@ -45,7 +45,7 @@ func NewPending(clk clock.Clock) *Pending { return &Pending{clock: clk} }
 
 // Add creates a code for an offer. id is this server's identity.
 func (p *Pending) Add(id *api.ServerIdentity, o Offer) (c Code, expires time.Time) {
-	c, expires = NewCode(id), p.clock.Now().Add(Life).Round(0) // by the wall clock, which goes on while the machine sleeps
+	c, expires = NewCode(id), p.clock.Now().Add(Lifetime).Round(0) // by the wall clock, which goes on while the machine sleeps
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.expire()

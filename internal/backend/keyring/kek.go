@@ -230,9 +230,9 @@ type passwordPrompt struct {
 // maxPrompts is the number of attempts that the user gets.
 const maxPrompts = 3
 
-// Asked returns a KEK that calls ask when it needs the password, up to three times if it is wrong. The KEK
+// Prompted returns a KEK that calls ask when it needs the password, up to three times if it is wrong. The KEK
 // remembers the correct password. It can open a keyring, but not wrap one.
-func Asked(ask func() ([]byte, error)) KEK { return &passwordPrompt{ask: ask} }
+func Prompted(ask func() ([]byte, error)) KEK { return &passwordPrompt{ask: ask} }
 
 func (w *passwordPrompt) Name() string { return KindPassword.String() }
 func (w *passwordPrompt) kind() Kind   { return KindPassword }

@@ -20,7 +20,7 @@ func TestAsked(t *testing.T) {
 	asks := 0
 	answers := func(texts ...string) KEK {
 		asks = 0
-		return Asked(func() ([]byte, error) {
+		return Prompted(func() ([]byte, error) {
 			if asks++; asks > len(texts) {
 				return nil, errors.New("nobody is there any more")
 			}

@@ -104,9 +104,9 @@ type retryWrapper struct {
 	wait  func(err error, d time.Duration)
 }
 
-// Patient returns a Wrapper whose Unwrap retries transient errors for up to limit, because at boot the KMS may
+// WithRetry returns a Wrapper whose Unwrap retries transient errors for up to limit, because at boot the KMS may
 // still be starting. wait is called with each such error and the pause that follows it.
-func Patient(w Wrapper, c clock.Clock, limit time.Duration, wait func(err error, pause time.Duration)) Wrapper {
+func WithRetry(w Wrapper, c clock.Clock, limit time.Duration, wait func(err error, pause time.Duration)) Wrapper {
 	return &retryWrapper{w, c, limit, wait}
 }
 

@@ -232,7 +232,7 @@ func TestPatient(t *testing.T) {
 	})
 	away := fsapi.Errorf(fsapi.TimedOut, "away")
 	told := 0
-	p := Patient(v, c, time.Minute, func(err error, _ time.Duration) {
+	p := WithRetry(v, c, time.Minute, func(err error, _ time.Duration) {
 		if told++; told == 5 {
 			v.fail = nil
 		}

@@ -2,9 +2,9 @@ package object
 
 import "context"
 
-// ProbeRoom tests whether a full store has free space again, by uploading and deleting an object of size
+// ProbeFreeSpace tests whether a full store has free space again, by uploading and deleting an object of size
 // bytes, but at least 4 KiB.
-func ProbeRoom(ctx context.Context, s Store, size int64) error {
+func ProbeFreeSpace(ctx context.Context, s Store, size int64) error {
 	const key = ProbePrefix + "room"
 	if _, err := s.Put(ctx, key, zeros{}, max(size, 4<<10), Condition{}); err != nil {
 		return err

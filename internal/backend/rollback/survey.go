@@ -13,8 +13,8 @@ import (
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
-// Sighting describes a drive as a starting server finds it, before any drive is claimed.
-type Sighting struct {
+// DriveState describes a drive as a starting server finds it, before any drive is claimed.
+type DriveState struct {
 	ID          fsapi.DriveID
 	Name, Where string
 	Drive       drive.Drive // opened read-only; nil if unreachable, and then its state is unknown
@@ -40,7 +40,7 @@ const (
 // Hold describes why a server is held read-only.
 type Hold struct {
 	Reason Reason
-	Drives []Sighting      // the drives concerned; at least one
+	Drives []DriveState    // the drives concerned; at least one
 	AsOf   time.Time       // of the metadata that is served
 	Err    error           // with Failed
 	Older  []fsapi.DriveID // drives that were rolled back, and cannot be reconciled during the hold
@@ -62,7 +62,7 @@ type Survey struct {
 	Ledger *Ledger
 	Dir    string      // Process.Dir of this server
 	AsOf   clock.Stamp // of the metadata: Run.AsOf, or else its last batch before this start
-	Drives []Sighting
+	Drives []DriveState
 	// Newest returns the stamp of the newest metadata on the drives, or 0 if they have none.
 	Newest func(ctx context.Context, drives []drive.Drive) (clock.Stamp, error)
 	// Unknown reports whether d has a segment that is newer than after and unknown to the metadata.
@@ -74,15 +74,15 @@ const uploadTime = 4 * time.Hour
 
 // Plan decides how the server starts. It changes nothing.
 func (s *Survey) Plan(ctx context.Context) Plan {
-	if used := s.where(func(d Sighting) bool { return d.InUse }); len(used) > 0 {
+	if used := s.where(func(d DriveState) bool { return d.InUse }); len(used) > 0 {
 		return s.hold(InUse, used, nil)
 	}
 	run := s.Ledger.Run()
-	newer := s.where(func(d Sighting) bool { return d.Age == Newer })
+	newer := s.where(func(d DriveState) bool { return d.Age == Newer })
 	if len(newer) > 0 && !s.continued(newer) {
 		return s.hold(Diverged, newer, nil)
 	}
-	reachable := s.where(func(d Sighting) bool { return d.Drive != nil })
+	reachable := s.where(func(d DriveState) bool { return d.Drive != nil })
 	// A copy of a running server's metadata may lack changes that no generation covers yet.
 	copied := run.ID != "" && !run.Clean && (run.Restored || run.Dir != s.Dir)
 	if len(reachable) > 0 && (len(newer) > 0 || copied || run.ID == "") {
@@ -102,7 +102,7 @@ func (s *Survey) Plan(ctx context.Context) Plan {
 	if len(newer) > 0 {
 		return s.hold(Incomplete, newer, nil)
 	}
-	if unreachable := s.where(func(d Sighting) bool { return d.Drive == nil && (copied || d.ID == run.Conflict) }); len(unreachable) > 0 {
+	if unreachable := s.where(func(d DriveState) bool { return d.Drive == nil && (copied || d.ID == run.Conflict) }); len(unreachable) > 0 {
 		return s.hold(Waiting, unreachable, nil)
 	}
 	if !copied {
@@ -114,9 +114,9 @@ func (s *Survey) Plan(ctx context.Context) Plan {
 		}
 		switch unknown, err := s.Unknown(ctx, d.Drive, s.AsOf.Time().Add(-uploadTime)); {
 		case err != nil:
-			return s.hold(Failed, []Sighting{d}, err)
+			return s.hold(Failed, []DriveState{d}, err)
 		case unknown:
-			return s.hold(Incomplete, []Sighting{d}, nil)
+			return s.hold(Incomplete, []DriveState{d}, nil)
 		}
 	}
 	return Plan{Uncertain: true}
@@ -125,27 +125,27 @@ func (s *Survey) Plan(ctx context.Context) Plan {
 // continued reports whether the history on the newer drives descends from the local metadata, so that rolling
 // forward loses nothing. That is so if the last local run used one of them and saw no conflict, and none has
 // been claimed by force since.
-func (s *Survey) continued(newer []Sighting) bool {
+func (s *Survey) continued(newer []DriveState) bool {
 	run := s.Ledger.Run()
 	return run.Conflict == 0 &&
-		slices.ContainsFunc(newer, func(d Sighting) bool { return s.Ledger.Record(d.ID).Run == run.ID }) &&
-		!slices.ContainsFunc(newer, func(d Sighting) bool { return s.Ledger.Record(d.ID).Lineage != d.Mark.Lineage })
+		slices.ContainsFunc(newer, func(d DriveState) bool { return s.Ledger.Record(d.ID).Run == run.ID }) &&
+		!slices.ContainsFunc(newer, func(d DriveState) bool { return s.Ledger.Record(d.ID).Lineage != d.Mark.Lineage })
 }
 
-func (s *Survey) where(is func(Sighting) bool) []Sighting {
-	return slices.DeleteFunc(slices.Clone(s.Drives), func(d Sighting) bool { return !is(d) })
+func (s *Survey) where(is func(DriveState) bool) []DriveState {
+	return slices.DeleteFunc(slices.Clone(s.Drives), func(d DriveState) bool { return !is(d) })
 }
 
-func (s *Survey) hold(r Reason, drives []Sighting, err error) Plan {
+func (s *Survey) hold(r Reason, drives []DriveState, err error) Plan {
 	h := &Hold{Reason: r, Drives: drives, AsOf: s.AsOf.Time(), Err: err}
-	for _, d := range s.where(func(d Sighting) bool { return d.Age == Older }) {
+	for _, d := range s.where(func(d DriveState) bool { return d.Age == Older }) {
 		h.Older = append(h.Older, d.ID)
 	}
 	return Plan{Hold: h}
 }
 
 // Drives returns the reachable drives in seen.
-func Drives(seen []Sighting) (list []drive.Drive) {
+func Drives(seen []DriveState) (list []drive.Drive) {
 	for _, d := range seen {
 		if d.Drive != nil {
 			list = append(list, d.Drive)

@@ -32,9 +32,9 @@ type Options struct {
 	Delete    bool // remove the imported objects of buckets that the source has deleted
 
 	Quotas Quotas // nil: quotas are not read
-	// Report gets each finding, and Say each action of a dry run. They are not called concurrently. Both may be nil.
-	Report func(Finding)
-	Say    func(action, what string)
+	// Report gets each finding, and OnChange each action of a dry run. They are not called concurrently. Both may be nil.
+	Report   func(Finding)
+	OnChange func(action, what string)
 }
 
 // Finding is an error, a remaining difference between the source and Strake, or a note for the user.
@@ -80,7 +80,7 @@ type Run struct {
 	buckets []*sourceBucket
 	missing map[string]error // the source's error for each of Options.Buckets that it lacks
 
-	mu    sync.Mutex // serializes Report and Say
+	mu    sync.Mutex // serializes Report and OnChange
 	noted sync.Map
 }
 
@@ -205,8 +205,8 @@ func (r *Run) noteOnce(text string) {
 func (r *Run) announce(action, what string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.o.Say != nil {
-		r.o.Say(action, what)
+	if r.o.OnChange != nil {
+		r.o.OnChange(action, what)
 	}
 }
 

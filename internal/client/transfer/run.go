@@ -44,8 +44,8 @@ type Options struct {
 	Exclude  *exclude.List // by path in the destination: neither copied, compared nor deleted; may be nil
 	Workers  int           // default: 8
 	Journal  *Journal      // may be nil
-	// Say is called for each action, including those that a DryRun skips. Calls are serialized. May be nil.
-	Say func(action, path string)
+	// OnChange is called for each action, including those that a DryRun skips. Calls are serialized. May be nil.
+	OnChange func(action, path string)
 }
 
 // Counts holds the progress of a Run.
@@ -236,9 +236,9 @@ func (r *Run) noteReplaced(to string, imported bool) {
 }
 
 func (r *Run) announce(action, p string) {
-	if r.o.Say != nil {
+	if r.o.OnChange != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.o.Say(action, p)
+		r.o.OnChange(action, p)
 	}
 }

@@ -467,7 +467,7 @@ func TestResume(t *testing.T) {
 	j := journal()
 	ctx, cancel := context.WithCancel(t.Context())
 	said := 0
-	r, err := transfer.New(ctx, transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: remote, Journal: j, Workers: 1, Say: func(action, path string) {
+	r, err := transfer.New(ctx, transfer.Options{Sources: source(transfer.NewLocal(from)), Dest: remote, Journal: j, Workers: 1, OnChange: func(action, path string) {
 		if said++; said == 20 {
 			cancel()
 		}

@@ -51,8 +51,8 @@ func newDirectIO(l *Agent) *directIO {
 // relayOptions returns the relay's options for one session connection.
 func (x *directIO) relayOptions(dial func(context.Context) (net.Conn, error)) relay.Options {
 	return relay.Options{
-		Pool: x.pool, Dial: dial, Silence: mount.FailoverTimeout, Open: x.reader, Ahead: min(x.node.Config.MemorySizes().Ahead, maxDirectAhead),
-		Staging: x.staged, Node: uint32(x.member.NodeID), HoldLeast: relay.HoldLeast,
+		Pool: x.pool, Dial: dial, IdleTimeout: mount.FailoverTimeout, Open: x.reader, Ahead: min(x.node.Config.MemorySizes().Ahead, maxDirectAhead),
+		Staging: x.staged, Node: uint32(x.member.NodeID), MinStagedWrite: relay.MinStagedWrite,
 	}
 }
 
@@ -62,7 +62,7 @@ func (x *directIO) onHeartbeat(hb *peer.Heartbeat) {
 	if !x.roster.acceptHeartbeat(hb) {
 		return
 	}
-	x.staged.Lead(hb.Term) // drops expired writes, and those of earlier terms
+	x.staged.SetTerm(hb.Term) // drops expired writes, and those of earlier terms
 	self := x.roster.member(x.member.NodeID)
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -35,7 +35,7 @@ const MaxSmallCall = 64 << 10
 
 // PublishesNFS reports whether an NFS server that listens at an address should be published.
 func PublishesNFS(c *config.NFS, at netip.AddrPort) bool {
-	return c.PortMap == "on" || c.PortMap == "auto" && discovery.Beyond(at.String())
+	return c.PortMap == "on" || c.PortMap == "auto" && discovery.IsNonLoopback(at.String())
 }
 
 // NFSServices returns the RPC programs that answer over TCP.

@@ -190,7 +190,7 @@ func TestRetainOldVersion(t *testing.T) {
 // TestPatientCallsAtClosing: a call that waits for the lease learns that the doors close, and not that the disk has failed.
 func TestPatientCallsAtClosing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNode(Options{Proxy: &rig{}, Config: defaultConfig, Patient: func(context.Context) bool { return true }}, "")
+		n := newNode(Options{Proxy: &rig{}, Config: defaultConfig, NoTimeout: func(context.Context) bool { return true }}, "")
 		time.AfterFunc(time.Hour, func() { n.lease.end(errStopping) })
 		if err := newVolumes(n, "main").confirm(t.Context()); fsapi.KindOf(err) != fsapi.Closed {
 			t.Errorf("after an hour without a leader: %v", err)

@@ -31,7 +31,7 @@ type Node struct {
 	Access   *access.Checker
 	Audit    *audit.Log // nil: off
 	StoreKey []byte
-	Guests   roam.Table // of the NFS and NBD doors
+	Writers  roam.Table // of the NFS and NBD doors
 
 	o       Options
 	process string
@@ -182,7 +182,7 @@ func (n *Node) Listen(section string, c *config.Config) (net.Listener, error) {
 // front wraps the handler of an HTTP door. It serves a request with own if anywhere allows that and the lease is
 // valid, and forwards leader-only requests.
 func (n *Node) front(section string, own http.Handler, anywhere func(*http.Request) bool) http.Handler {
-	leader := httpdoor.PassOn(func(ctx context.Context) (net.Conn, error) { return n.Dial(ctx, forward.NodeGate+section) }, n.o.Log)
+	leader := httpdoor.LeaderProxy(func(ctx context.Context) (net.Conn, error) { return n.Dial(ctx, forward.NodeGate+section) }, n.o.Log)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if n.o.Proxy.Leads() && r.Header.Get("Upgrade") == "" {
 			w.Header().Set("Connection", "close") // the client's next connection reaches the leader's own door
@@ -196,7 +196,7 @@ func (n *Node) front(section string, own http.Handler, anywhere func(*http.Reque
 		}
 		// An address that is throttled for guessing secrets goes to the leader, so that one limit covers all
 		// nodes.
-		if !anywhere(r) && !n.takesMount(section, r) || n.Users.Guard().Braked(audit.ClientAddress(r)) {
+		if !anywhere(r) && !n.takesMount(section, r) || n.Users.Guard().Throttled(audit.ClientAddress(r)) {
 			leader.ServeHTTP(w, r)
 			return
 		}

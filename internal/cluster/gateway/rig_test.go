@@ -175,7 +175,7 @@ func (r *rig) start() {
 	running.Go(func() {
 		Run(ctx, Options{
 			Number: 2, Name: "two", Config: r.nodeCfg.Load, Proxy: r, Trusted: func() bool { return true }, Open: r.open,
-			Patient:     func(context.Context) bool { return false },
+			NoTimeout:   func(context.Context) bool { return false },
 			StoreKey:    func(context.Context) ([]byte, error) { return storeKey, nil },
 			Ready:       func() error { return nil },
 			DialSession: r.dialSession, Reads: follower.NewReads(noReplica{}, func(uint32) *follower.Reads { return nil }, slog.New(slog.DiscardHandler)),
@@ -187,7 +187,7 @@ func (r *rig) start() {
 // dialSession connects to the leader by way of a relay that reads from the drives.
 func (r *rig) dialSession(context.Context, bool) (net.Conn, error) {
 	o := relay.Options{
-		Pool: rpc.NewPool(16 << 20), Silence: time.Minute,
+		Pool: rpc.NewPool(16 << 20), IdleTimeout: time.Minute,
 		Open: func(context.Context, *vfs.Layout) (relay.Reader, error) { return r.drives, nil },
 		Dial: func(context.Context) (net.Conn, error) {
 			near, far := net.Pipe()
@@ -196,7 +196,7 @@ func (r *rig) dialSession(context.Context, bool) (net.Conn, error) {
 		},
 	}
 	if r.stages {
-		o.Staging, o.HoldLeast = r.staging.StagingBuffer, relay.HoldLeast
+		o.Staging, o.MinStagedWrite = r.staging.StagingBuffer, relay.MinStagedWrite
 	}
 	near, far := net.Pipe()
 	go func() { _ = relay.Serve(context.Background(), far, o) }()

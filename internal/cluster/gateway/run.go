@@ -35,9 +35,9 @@ type Options struct {
 	StoreKey func(context.Context) ([]byte, error)
 	// DialSession connects a session to the leader, with an administrator's rights.
 	DialSession func(ctx context.Context, readOnly bool) (net.Conn, error)
-	// Patient reports whether a call must wait for a leader until its context ends, because its client would treat
+	// NoTimeout reports whether a call must wait for a leader until its context ends, because its client would treat
 	// an error as final. Other calls wait for forward.LeaderWait.
-	Patient func(context.Context) bool
+	NoTimeout func(context.Context) bool
 	// Open opens the doors.
 	Open  func(context.Context, *Node) Doors
 	Clock clock.Clock

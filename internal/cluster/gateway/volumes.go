@@ -70,9 +70,9 @@ func (vs *Volumes) update(list []volume) {
 		v := was[now.original()]
 		if v == nil {
 			v = &nodeVolume{vs: vs}
-			v.fs = ondemand.New(ondemand.Options{Open: v.open, Timeout: forward.LeaderWait, Patient: vs.n.o.Patient})
+			v.fs = ondemand.New(ondemand.Options{Open: v.open, Timeout: forward.LeaderWait, NoTimeout: vs.n.o.NoTimeout})
 			// A download must not go on from caches while the node misses revocations.
-			v.served = trace.Wrap(&follower.FS{FS: v.fs, Location: v.location}, vs.trace).Confirming(vs.confirm)
+			v.served = trace.Wrap(&follower.FS{FS: v.fs, Location: v.location}, vs.trace).WithConfirm(vs.confirm)
 		}
 		v.now.Store(now)
 		vs.byName[string(now.Name)] = v
@@ -89,7 +89,7 @@ func (vs *Volumes) update(list []volume) {
 
 // confirm returns nil when the node may answer a call.
 func (vs *Volumes) confirm(ctx context.Context) error {
-	if l := vs.n.lease; l.valid() || !vs.n.o.Patient(ctx) {
+	if l := vs.n.lease; l.valid() || !vs.n.o.NoTimeout(ctx) {
 		return l.await(ctx)
 	}
 	err := vs.n.lease.awaitUntil(ctx, nil)
@@ -211,7 +211,7 @@ func (vs *Volumes) closeIdle(ctx context.Context) {
 		}
 		for _, v := range vs.all() {
 			if vs.n.lease.valid() { // without a lease the close would not reach the leader
-				_, _ = v.fs.Rest(ctx, unused) // it has nothing to save
+				_, _ = v.fs.CloseIfIdle(ctx, unused) // it has nothing to save
 			}
 		}
 	}
@@ -249,7 +249,7 @@ func (v *nodeVolume) open(ctx context.Context) (ondemand.Volume, error) {
 		Dial:        func(ctx context.Context) (net.Conn, error) { return v.dial(ctx, false) },
 		IdleTimeout: func() time.Duration { return mount.FailoverTimeout },
 		Volume:      v.name(), Host: session.NodeHostPrefix + n.o.Name, Dir: n.process, Version: api.Version(), ClosedWithVolume: true,
-		Yield: n.Guests.Yield, ReplayBudget: v.vs.memory, MemoryScale: n.o.Config().Scale(), Timeout: forward.LeaderWait, NoTimeout: n.o.Patient,
+		Yield: n.Writers.Yield, ReplayBudget: v.vs.memory, MemoryScale: n.o.Config().Scale(), Timeout: forward.LeaderWait, NoTimeout: n.o.NoTimeout,
 		SinceBoot: n.o.sinceBoot, Clock: n.o.Clock, Log: n.o.Log.With("volume", v.name()),
 	})
 	if err != nil {

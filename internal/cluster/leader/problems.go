@@ -160,7 +160,7 @@ func (ns *Nodes) togetherProblems(ctx context.Context) (out []problem.Problem) {
 // drive needs no report of its own.
 func (ns *Nodes) ReportsUnreachable(where string) bool {
 	name, _, ok := drives.SplitNodePath(where)
-	return ok && Away(ns, name)
+	return ok && IsUnreachable(ns, name)
 }
 
 // Kinds of problems with the voters.

@@ -22,8 +22,8 @@ func (s *Serving) hostsFor(m member.Member) []member.DoorHost {
 	return nil
 }
 
-// Away reports whether the last heartbeat to the named node failed.
-func Away(ns *Nodes, name string) bool {
+// IsUnreachable reports whether the last heartbeat to the named node failed.
+func IsUnreachable(ns *Nodes, name string) bool {
 	p, _, err := ns.peerByName(name)
 	return err == nil && p.Unreachable() != nil
 }

@@ -252,7 +252,7 @@ func (s *sharedSettings) describe(out *api.SettingsChanged, after []settingsRepl
 		out.Notes = append(out.Notes, a.Overridden(s.forMember(&a.Member, values).Values, set)...)
 	}
 	nbdChanged := slices.Contains(out.Changed, "nbd.listen") || slices.Contains(out.Changed, "nbd.client_ca")
-	if nbdChanged && discovery.Beyond(values["nbd.listen"]) && s.node.Live.Now().NBD.ClientCA == "" {
+	if nbdChanged && discovery.IsNonLoopback(values["nbd.listen"]) && s.node.Live.Now().NBD.ClientCA == "" {
 		out.Notes = append(out.Notes, "NBD has no authentication, so every machine that reaches nbd.listen can read and change all disks: "+
 			"require client certificates with nbd.tls_cert, nbd.tls_key and nbd.client_ca")
 	}

@@ -13,8 +13,8 @@ import (
 // workerPool implements blob.WorkerPool by sending upkeep tasks to the cluster's nodes.
 type workerPool struct{ ns *Nodes }
 
-// Crew returns the nodes for blob.Options.WorkerPool.
-func (ns *Nodes) Crew() blob.WorkerPool { return workerPool{ns} }
+// WorkerPool returns the nodes for blob.Options.WorkerPool.
+func (ns *Nodes) WorkerPool() blob.WorkerPool { return workerPool{ns} }
 
 // Workers implements blob.WorkerPool. It returns the reachable nodes that serve drives. HasKeys comes from the
 // member table, never from the node itself; in a cluster without voters no node has the keys.

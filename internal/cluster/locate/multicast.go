@@ -71,7 +71,7 @@ func NewBeacon(c *config.Cluster, clk clock.Clock, log *slog.Logger) *Beacon {
 // not answer. It does nothing and returns false if multicast is disabled, or if this node's listener or all
 // missing addresses are confined to this machine.
 func (b *Beacon) Announce(missing ...string) bool {
-	if !b.config.Multicast || !discovery.Beyond(b.config.Listen) || !slices.ContainsFunc(missing, discovery.Beyond) {
+	if !b.config.Multicast || !discovery.IsNonLoopback(b.config.Listen) || !slices.ContainsFunc(missing, discovery.IsNonLoopback) {
 		return false
 	}
 	b.until.Store(new(b.clock.Now().Add(linger)))

@@ -150,7 +150,7 @@ func NewServer(o ServerOptions) *Server {
 		}
 		return s.route(q.ServerName).o.Identity.Certificate()
 	}
-	s.clients = stream.New(stream.Options[*serverConn]{Name: "cluster", Most: maxConnections, Log: o.Log})
+	s.clients = stream.New(stream.Options[*serverConn]{Name: "cluster", MaxConns: maxConnections, Log: o.Log})
 	return s
 }
 

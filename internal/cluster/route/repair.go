@@ -45,7 +45,7 @@ func (t *Table) Run(ctx context.Context) error {
 func (t *Table) closeIdle(ctx context.Context, unused time.Duration) {
 	for _, rt := range t.matching((*Route).isOpen) {
 		closeCtx, cancel := context.WithTimeout(ctx, queryTimeout)
-		if _, err := rt.fs.Rest(closeCtx, unused); err != nil && ctx.Err() == nil {
+		if _, err := rt.fs.CloseIfIdle(closeCtx, unused); err != nil && ctx.Err() == nil {
 			t.o.Log.Warn("a volume of another group was not closed cleanly", "volume", rt.Record().Name, "err", err)
 		}
 		cancel()

@@ -36,7 +36,7 @@ func (r *Report) value(key string) string {
 }
 
 // open reports whether other machines reach a door of the node.
-func (r *Report) open(door string) bool { return discovery.Beyond(r.value(door + ".listen")) }
+func (r *Report) open(door string) bool { return discovery.IsNonLoopback(r.value(door + ".listen")) }
 
 // byFlag reports whether a flag, and not the file, gives a key that the node owns.
 func (r *Report) byFlag(key string) bool {

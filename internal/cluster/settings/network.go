@@ -24,7 +24,7 @@ type NetworkPlan struct {
 // IsOpen reports whether other machines reach the console and REST, with HTTPS.
 func IsOpen(c *config.Config) bool {
 	level, _ := c.SecurityOf("rest")
-	return discovery.Beyond(c.Rest.Listen) && level >= config.ServerTLS
+	return discovery.IsNonLoopback(c.Rest.Listen) && level >= config.ServerTLS
 }
 
 // PlanOpen plans to have REST, WebDAV and S3 listen on all addresses, with TLS, and to announce the server. now
@@ -79,7 +79,7 @@ func PlanClose(now *config.Config, nodes []Report) NetworkPlan {
 	p := NetworkPlan{Change: api.SettingsChange{Set: map[string]string{}, Unset: []string{"discovery.announce"}}}
 	for _, door := range webDoors() {
 		key := door + ".listen"
-		if _, port, _ := net.SplitHostPort(now.Text(key)); discovery.Beyond(now.Text(key)) {
+		if _, port, _ := net.SplitHostPort(now.Text(key)); discovery.IsNonLoopback(now.Text(key)) {
 			p.Change.Set[key] = net.JoinHostPort("127.0.0.1", port)
 		}
 	}

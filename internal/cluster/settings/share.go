@@ -61,5 +61,5 @@ func Adopt(own *config.Config) (set map[string]string, notes []string) {
 // onlyHere reports whether address names a specific host, rather than a wildcard or loopback address.
 func onlyHere(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
-	return discovery.Beyond(address) && host != "" && !net.ParseIP(host).IsUnspecified()
+	return discovery.IsNonLoopback(address) && host != "" && !net.ParseIP(host).IsUnspecified()
 }

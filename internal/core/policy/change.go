@@ -80,10 +80,10 @@ func (c Change) Apply(p Policy) Policy {
 	return c.set.Or(p)
 }
 
-// Asks returns the keys that the store must be able to satisfy before it accepts the change. own is the policy
+// Requirements returns the keys that the store must be able to satisfy before it accepts the change. own is the policy
 // after the change, and holds is own with its inherited keys. If the change clears keys, the result includes the
 // effective Ack, since the remaining copies may no longer support it.
-func (c Change) Asks(own, holds Policy) Policy {
+func (c Change) Requirements(own, holds Policy) Policy {
 	p := c.set
 	if len(c.cleared) > 0 && !own.IsZero() {
 		p.Ack = holds.Ack

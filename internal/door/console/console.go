@@ -34,9 +34,9 @@ type Options struct {
 	// SignIn authenticates credentials. It returns fsapi.Unauthorized if they are wrong, and fsapi.Busy after
 	// too many failures. from is the client's address without its port.
 	SignIn func(ctx context.Context, from string, c Credentials) (Who, error)
-	// Still is called on every request, and returns the current rights of a signed-in user. The error
+	// Revalidate is called on every request, and returns the current rights of a signed-in user. The error
 	// fsapi.Unauthorized ends the session.
-	Still func(ctx context.Context, who Who) (Who, error)
+	Revalidate func(ctx context.Context, who Who) (Who, error)
 	// Idle is the inactivity timeout of a session, and Life its maximum lifetime.
 	Idle, Life time.Duration
 	// Cookie is the name of the cookie. Browsers send cookies to all ports of a host, so
@@ -64,7 +64,7 @@ type file struct {
 func New(o Options) *Console {
 	return &Console{
 		o: o, files: readFiles(), crossOrigin: http.NewCrossOriginProtection(),
-		sessions: sessions{revalidate: o.Still, idle: o.Idle, life: o.Life, clock: o.Clock, byHash: map[[sha256.Size]byte]*session{}},
+		sessions: sessions{revalidate: o.Revalidate, idle: o.Idle, life: o.Life, clock: o.Clock, byHash: map[[sha256.Size]byte]*session{}},
 	}
 }
 

@@ -34,7 +34,7 @@ func newRig(t *testing.T) *rig {
 			}
 			return Who{Name: "token first", Account: "token/first", Role: "admin", Credential: "x"}, nil
 		},
-		Still: func(_ context.Context, who Who) (Who, error) {
+		Revalidate: func(_ context.Context, who Who) (Who, error) {
 			if r.gone {
 				return who, fsapi.Errorf(fsapi.Unauthorized, "it was deleted")
 			}

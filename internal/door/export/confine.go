@@ -76,7 +76,7 @@ func (x *Rule) confine(key viewKey, fs vfs.FS, top fsapi.Ino) vfs.FS {
 		// The grant serves only to confine the view. Rule.As determines the user, and makes a client's root
 		// unprivileged.
 		who := &access.Principal{Credential: access.Fixed(access.Grant{Role: access.RoleAdmin, Dir: top})}
-		c = &confined{View: access.Alone(who, fs, ""), whole: fs, top: top}
+		c = &confined{View: access.StandaloneView(who, fs, ""), whole: fs, top: top}
 		x.views[key] = c
 	}
 	return c.served()

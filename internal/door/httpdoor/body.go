@@ -20,9 +20,9 @@ func Fill(r io.Reader, buf []byte) (n int, err error) {
 	return n, err
 }
 
-// Unfinished returns the error to report when Fill returned err instead of the expected io.EOF. A nil err means
+// BodyError returns the error to report when Fill returned err instead of the expected io.EOF. A nil err means
 // that the body is longer than announced.
-func Unfinished(err error) error {
+func BodyError(err error) error {
 	switch {
 	case err == nil:
 		return fsapi.Errorf(fsapi.Invalid, "the body is longer than Content-Length says")
@@ -68,7 +68,7 @@ func Receive(ctx context.Context, f vfs.File, off int64, body io.Reader, length 
 		case errors.Is(err, io.EOF):
 			return n, nil
 		case err != nil:
-			return n, Unfinished(err)
+			return n, BodyError(err)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func (c *Copier) directory(ctx context.Context, a *fsapi.Attr, dir fsapi.Ino, na
 	made, err := c.To.Mknod(ctx, c.Cred, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700})
 	if err == nil && !c.Flat {
 		err = EachEntry(ctx, c.From, c.Cred, a.Ino, func(e *fsapi.Dirent) error {
-			if OfS3(e.Name) || vfs.IsUploadTemp(e.Name) { // old versions stay with the original object
+			if ReservedForS3(e.Name) || vfs.IsUploadTemp(e.Name) { // old versions stay with the original object
 				return nil
 			}
 			if ctx.Err() != nil {
@@ -152,9 +152,9 @@ func (c *Copier) fill(ctx context.Context, src vfs.File, a *fsapi.Attr, dst vfs.
 	return c.finish(ctx, a, dst.Ino())
 }
 
-// OfS3 reports whether name is reserved for the S3 door, which uses such names for old versions and for keys
+// ReservedForS3 reports whether name is reserved for the S3 door, which uses such names for old versions and for keys
 // that are not valid paths. They are hidden from file managers, even if the credential allows access.
-func OfS3(name string) bool { return strings.HasPrefix(name, ".s3~") }
+func ReservedForS3(name string) bool { return strings.HasPrefix(name, ".s3~") }
 
 // EachEntry calls fn for each entry of dir except "." and "..", and stops at the first error. fn may modify the
 // directory. Entries added or removed during the listing may be missed.

@@ -25,9 +25,9 @@ const (
 	forwardedPrefix = "Passed-"
 )
 
-// PassOn returns a handler that forwards requests to the leader. dial must connect to the leader's
+// LeaderProxy returns a handler that forwards requests to the leader. dial must connect to the leader's
 // Listener.Passed. If forwarding fails, the client's connection is aborted.
-func PassOn(dial func(context.Context) (net.Conn, error), log *slog.Logger) http.Handler {
+func LeaderProxy(dial func(context.Context) (net.Conn, error), log *slog.Logger) http.Handler {
 	return WithSmallBodyRead(&httputil.ReverseProxy{
 		Rewrite: wrapRequest,
 		Transport: &http.Transport{

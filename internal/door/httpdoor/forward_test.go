@@ -27,7 +27,7 @@ func TestPassOn(t *testing.T) {
 		fmt.Fprintln(w, Client(r), r.Host, r.URL.RequestURI(), r.Header["X-Forwarded-For"], r.Header["Te"], string(body))
 	})})
 	defer func() { _ = leader.Shutdown(t.Context()) }()
-	node := PassOn(func(ctx context.Context) (net.Conn, error) {
+	node := LeaderProxy(func(ctx context.Context) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "tcp", passed.Addr().String())
 	}, slog.New(slog.DiscardHandler))
 

@@ -61,8 +61,10 @@ type zipper struct {
 	top  fsapi.Ino
 }
 
-// Own reports whether ino is a virtual inode that the server synthesizes, such as .strake.
-func Own(ino fsapi.Ino) bool { return ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno }
+// IsVirtual reports whether ino is a virtual inode that the server synthesizes, such as .strake.
+func IsVirtual(ino fsapi.Ino) bool {
+	return ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno
+}
 
 // Temporary reports whether a name is that of an upload or a copy that is still being written.
 func Temporary(name string) bool { return strings.HasPrefix(name, fsapi.TempPrefix) }
@@ -118,7 +120,7 @@ func (z *zipper) directory(a *fsapi.Attr, path string) error {
 // entry adds an entry of dir, if it belongs in a zip file.
 func (z *zipper) entry(dir fsapi.Ino, e *fsapi.Dirent, path string) error {
 	switch {
-	case e.Name == "." || e.Name == ".." || Own(e.Attr.Ino) || Temporary(e.Name) || vfs.IsUploadTemp(e.Name):
+	case e.Name == "." || e.Name == ".." || IsVirtual(e.Attr.Ino) || Temporary(e.Name) || vfs.IsUploadTemp(e.Name):
 	case e.Attr.Type == fsapi.TypeDirectory:
 		return z.directory(&e.Attr, path+"/")
 	case e.Attr.Type == fsapi.TypeRegular:

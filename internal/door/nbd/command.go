@@ -85,7 +85,7 @@ func (r *request) write() error {
 	for at := int64(0); at < int64(r.Length); {
 		p := r.s.window.Take(int(int64(r.Length) - at))
 		if _, err := io.ReadFull(r.s.c.in, p.Buf); err != nil {
-			r.s.window.Give(p)
+			r.s.window.Put(p)
 			return err
 		}
 		off := r.off() + at
@@ -97,7 +97,7 @@ func (r *request) write() error {
 		r.s.do(func() {
 			_, err := r.s.dev.file.WriteAt(r.s.c.ctx, p.Buf, off)
 			writes.Done()
-			r.s.window.Give(p)
+			r.s.window.Put(p)
 			r.pieceDone(err)
 		})
 	}

@@ -33,14 +33,14 @@ type conn struct {
 
 // Serve runs the connection until the client disconnects or an error ends it.
 func (c *conn) Serve() error {
-	c.Within(handshakeTimeout)
+	c.SetReadTimeout(handshakeTimeout)
 	_ = c.SetWriteDeadline(time.Now().Add(handshakeTimeout))
 	dev, err := c.negotiate()
 	if err != nil || dev == nil {
 		return err
 	}
 	defer func() { _ = dev.file.Close() }()
-	c.Within(0)
+	c.SetReadTimeout(0)
 	_ = c.SetWriteDeadline(time.Time{})
 	c.d.o.Log.Info("nbd: device attached", "device", c.deviceName(), "client", c.Name())
 	defer c.d.o.Log.Info("nbd: device detached", "device", c.deviceName(), "client", c.Name())

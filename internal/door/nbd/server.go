@@ -52,7 +52,7 @@ const poolBytes = 64 << 20
 type Door struct {
 	o       Options
 	pool    *window.Pool
-	workers *stream.Crew
+	workers *stream.WorkerPool
 	net     *stream.Server[*conn]
 	ctx     context.Context // for vfs calls
 }
@@ -61,9 +61,9 @@ type Door struct {
 func New(o Options) *Door {
 	d := &Door{
 		o:       o,
-		workers: stream.NewCrew(),
+		workers: stream.NewWorkerPool(),
 		pool:    window.NewPool(int(cmp.Or(o.Scale, 1).Buffer(poolBytes, 8<<20))),
-		net:     stream.New(stream.Options[*conn]{Name: "NBD", Most: maxConnections, Log: o.Log}),
+		net:     stream.New(stream.Options[*conn]{Name: "NBD", MaxConns: maxConnections, Log: o.Log}),
 	}
 	d.ctx = d.net.Context()
 	return d
@@ -83,6 +83,6 @@ func (d *Door) Serve(l net.Listener, secure *tls.Config) {
 // Shutdown stops reading requests, waits for those in flight until ctx is done, and closes all connections. It
 // leaves unflushed writes for vfs to store.
 func (d *Door) Shutdown(ctx context.Context) error {
-	defer d.workers.End()
+	defer d.workers.Close()
 	return d.net.Shutdown(ctx)
 }

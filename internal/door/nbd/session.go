@@ -200,7 +200,7 @@ func (r *request) start() error {
 	r.s.do(func() {
 		defer r.s.window.Leave()
 		if p != nil {
-			defer r.s.window.Give(p)
+			defer r.s.window.Put(p)
 		}
 		c.run(r, p)
 	})

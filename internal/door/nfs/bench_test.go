@@ -40,7 +40,7 @@ func BenchmarkProcedures(b *testing.B) {
 		{"write 4KiB", 4096, nfs3.ProcWrite, func(int) []byte { return (&nfs3.WriteArgs{Handle: f, Data: data[:4096]}).Append(nil) }},
 		{"write 1MiB", MaxTransfer, nfs3.ProcWrite, func(int) []byte { return (&nfs3.WriteArgs{Handle: f, Data: data}).Append(nil) }},
 		{"readdirplus of 1000", 0, nfs3.ProcReaddirplus, func(int) []byte {
-			return (&nfs3.ReaddirArgs{Dir: dir, Names: MaxTransfer, Most: MaxTransfer}).Append(nil, true)
+			return (&nfs3.ReaddirArgs{Dir: dir, DirCount: MaxTransfer, MaxCount: MaxTransfer}).Append(nil, true)
 		}},
 		{"create", 0, nfs3.ProcCreate, func(i int) []byte { return (&nfs3.CreateArgs{Name: name(i)}).Append(nil) }},
 		{"remove", 0, nfs3.ProcRemove, func(i int) []byte { return name(i).Append(nil) }},

@@ -63,17 +63,17 @@ func procedures() [nfs3.ProcCommit + 1]procedure {
 
 var table = procedures()
 
-// weigh implements oncrpc.Program.Weigh: it estimates the size of the results in bytes.
-func weigh(r *oncrpc.Request) int {
+// maxResultSize implements oncrpc.Program.MaxResultSize: it estimates the size of the results in bytes.
+func maxResultSize(r *oncrpc.Request) int {
 	if r.Version == nfs4.Version {
-		return compound.Weigh(r)
+		return compound.MaxResultSize(r)
 	}
 	args := r.Args // decode a copy, to leave the arguments for the procedure
 	switch r.Procedure {
 	case nfs3.ProcRead:
 		return readHeader + int(min(nfs3.ReadRead(&args).Count, MaxTransfer))
 	case nfs3.ProcReaddir, nfs3.ProcReaddirplus:
-		return int(min(nfs3.ReadReaddir(&args, r.Procedure == nfs3.ProcReaddirplus).Most, MaxTransfer))
+		return int(min(nfs3.ReadReaddir(&args, r.Procedure == nfs3.ProcReaddirplus).MaxCount, MaxTransfer))
 	}
 	return 1 << 10
 }
@@ -206,9 +206,9 @@ func (c *call) appendWcc(t *fsal.Target, changes uint64) {
 		return
 	}
 	n := attrOf(t.Volume, after)
-	var b *nfs3.Before
+	var b *nfs3.WccAttr
 	if changes == 0 && after.Change == t.Attrs.Change || changes == 1 && fsal.ChangedOnce(t.Attrs.Change, after) {
-		b = &nfs3.Before{Size: uint64(t.Attrs.Size), Mtime: nfs3.TimeOf(t.Attrs.Mtime), Ctime: nfs3.TimeOf(t.Attrs.Ctime)}
+		b = &nfs3.WccAttr{Size: uint64(t.Attrs.Size), Mtime: nfs3.TimeOf(t.Attrs.Mtime), Ctime: nfs3.TimeOf(t.Attrs.Ctime)}
 	}
 	c.r.Results = nfs3.AppendWcc(c.r.Results, b, &n)
 }

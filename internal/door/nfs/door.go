@@ -85,7 +85,7 @@ func (d *Door) Programs() []oncrpc.Program {
 		highest = nfs4.Version
 	}
 	return []oncrpc.Program{
-		{Number: nfs3.Program, Lowest: nfs3.Version, Highest: highest, Serve: d.serve, Weigh: weigh, Ended: d.layer.Ended},
+		{Number: nfs3.Program, Lowest: nfs3.Version, Highest: highest, Serve: d.serve, MaxResultSize: maxResultSize, Ended: d.layer.Ended},
 		{Number: nfs3.MountProgram, Lowest: 1, Highest: nfs3.MountVersion, Serve: d.serveMount},
 	}
 }

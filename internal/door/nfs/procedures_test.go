@@ -420,7 +420,7 @@ func TestGarbage(t *testing.T) {
 		(&nfs3.CreateArgs{Name: name}).Append(nil), (&nfs3.MkdirArgs{Name: name}).Append(nil), (&nfs3.SymlinkArgs{Name: name}).Append(nil),
 		(&nfs3.RenameArgs{From: name, To: name}).Append(nil), (&nfs3.WriteArgs{Handle: p.root, Data: []byte("x")}).Append(nil),
 		(&nfs3.ReadArgs{Handle: p.root, Offset: 1<<64 - 1, Count: 1<<32 - 1}).Append(nil),
-		(&nfs3.ReaddirArgs{Dir: p.root, Cookie: 1<<64 - 1, Most: 1<<32 - 1}).Append(nil, true),
+		(&nfs3.ReaddirArgs{Dir: p.root, Cookie: 1<<64 - 1, MaxCount: 1<<32 - 1}).Append(nil, true),
 		(&nfs3.SetattrArgs{Handle: p.root, Set: nfs3.SetAttr{Size: at(uint64(1<<64 - 1))}}).Append(nil),
 	}
 	for _, program := range []uint32{nfs3.Program, nfs3.MountProgram} {

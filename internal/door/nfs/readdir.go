@@ -45,7 +45,7 @@ const (
 
 // appendEntries appends a successful result with as many entries as the client's limits allow.
 func (c *call) appendEntries(t *fsal.Target, args *nfs3.ReaddirArgs, plus bool) error {
-	start, maxCount := len(c.r.Results), int(min(args.Most, MaxTransfer))
+	start, maxCount := len(c.r.Results), int(min(args.MaxCount, MaxTransfer))
 	c.appendStatus(nil)
 	c.appendPostOp(t, t.CurrentAttrs(c))
 	c.r.Results = xdr.AppendFixed(c.r.Results, args.Verf[:])
@@ -58,7 +58,7 @@ func (c *call) appendEntries(t *fsal.Target, args *nfs3.ReaddirArgs, plus bool) 
 			size += plusSize
 		}
 		overMaxCount := len(c.r.Results)-start+size+listEnd > maxCount
-		overDirCount := plus && nonEmpty && dirBytes > int(args.Names)
+		overDirCount := plus && nonEmpty && dirBytes > int(args.DirCount)
 		if overMaxCount || overDirCount {
 			eof = false
 			return false

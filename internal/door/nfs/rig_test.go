@@ -160,7 +160,7 @@ func (p *peer) mnt(path string) (nfs3.Status, []byte) {
 
 // wcc is what a reply says of a directory or file before and after a call.
 type wcc struct {
-	before *nfs3.Before
+	before *nfs3.WccAttr
 	after  *nfs3.Attr
 }
 
@@ -363,7 +363,7 @@ type entry struct {
 
 func (p *peer) readdir(dir []byte, cookie uint64, most uint32, plus bool) (status nfs3.Status, list []entry, eof bool) {
 	p.Helper()
-	a := nfs3.ReaddirArgs{Dir: dir, Cookie: cookie, Names: most, Most: most}
+	a := nfs3.ReaddirArgs{Dir: dir, Cookie: cookie, DirCount: most, MaxCount: most}
 	proc := nfs3.ProcReaddir
 	if plus {
 		proc = nfs3.ProcReaddirplus

@@ -67,7 +67,7 @@ func (c *conn) Serve() error {
 	if t, ok := c.Conn.Conn.(*net.TCPConn); ok {
 		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: clientTimeout / 5, Interval: clientTimeout / 10, Count: 8})
 	}
-	c.Within(clientTimeout)
+	c.SetReadTimeout(clientTimeout)
 	var err error
 	for err == nil {
 		err = c.readRequest()
@@ -112,8 +112,8 @@ func (c *conn) readRequest() error {
 	}
 	rest := int(h.Size) - ninep.HeaderSize
 	if c.in.Buffered() < rest {
-		c.Within(clientTimeout)
-		defer c.Within(0)
+		c.SetReadTimeout(clientTimeout)
+		defer c.SetReadTimeout(0)
 	}
 	if h.Type == ninep.TypeTwrite {
 		return c.readTwrite(h, rest)
@@ -166,7 +166,7 @@ func (c *conn) start(r *request) {
 // version implements Tversion, which aborts any current session and starts a new one.
 func (c *conn) version(tag uint16, m *ninep.Tversion) error {
 	c.reset(func(*request) bool { return true })
-	c.Within(0)
+	c.SetReadTimeout(0)
 	if m.Msize < minMessage {
 		c.msize = 0
 		return c.sendError(tag, ninep.EINVAL)

@@ -47,7 +47,7 @@ type Door struct {
 	checker *export.Checker
 	pool    *window.Pool
 	fids    atomic.Int64 // number of fids across all connections
-	workers *stream.Crew
+	workers *stream.WorkerPool
 	net     *stream.Server[*conn]
 }
 
@@ -58,8 +58,8 @@ func New(o Options) (*Door, error) {
 		o:       o,
 		checker: export.NewChecker(o.Volumes, o.Groups),
 		pool:    window.NewPool(o.Memory),
-		workers: stream.NewCrew(),
-		net:     stream.New(stream.Options[*conn]{Name: "9P", Most: cmp.Or(o.Connections, 512), Log: o.Log}),
+		workers: stream.NewWorkerPool(),
+		net:     stream.New(stream.Options[*conn]{Name: "9P", MaxConns: cmp.Or(o.Connections, 512), Log: o.Log}),
 	}
 	exports, err := export.Check(o.Exports)
 	if err != nil {
@@ -96,7 +96,7 @@ func (d *Door) Serve(l net.Listener) {
 // Shutdown stops accepting requests, waits for those in flight until ctx is done, and closes all connections.
 // Storing unsynced writes is left to vfs.
 func (d *Door) Shutdown(ctx context.Context) error {
-	defer d.workers.End()
+	defer d.workers.Close()
 	return d.net.Shutdown(ctx)
 }
 

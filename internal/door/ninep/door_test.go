@@ -437,7 +437,7 @@ func TestFullPool(t *testing.T) {
 	for r.door.pool.Used() < 60<<20 { // others have it
 		w := r.door.pool.Window()
 		b := w.Take(4 << 20)
-		defer w.Give(b)
+		defer w.Put(b)
 	}
 	want := bytes.Repeat([]byte("0123456789abcdef-"), 400_000)
 	w := &ninep.Rwrite{}

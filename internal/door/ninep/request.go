@@ -111,7 +111,7 @@ func (r *request) finish(out ninep.Message, err error) {
 // free returns the request's buffer and its slot to the window.
 func (r *request) free() {
 	if r.buffer != nil {
-		r.c.window.Give(r.buffer)
+		r.c.window.Put(r.buffer)
 	}
 	if !r.leftWindow {
 		r.c.window.Leave()

@@ -89,7 +89,7 @@ func verifySmallBody(r *http.Request) error {
 	}
 	head, err := io.ReadAll(io.LimitReader(r.Body, smallPutBytes+1))
 	if err != nil {
-		return httpdoor.Unfinished(err)
+		return httpdoor.BodyError(err)
 	}
 	r.Body = struct {
 		io.Reader

@@ -187,7 +187,7 @@ func (d *Door) shownChange(ctx context.Context, only string, c fsapi.Change) (fs
 	if err != nil || volume == "" { // a deleted volume has no name, and is not the default one
 		return c, false
 	}
-	return view.Shown(ctx, c)
+	return view.FilterChange(ctx, c)
 }
 
 // firstPosition returns where a stream begins: at the event with an id, or for "" at the present. An id that is one

@@ -58,7 +58,7 @@ func (d *Door) transferHandler(move bool) func(context.Context, apiv1.TransferRe
 			if err != nil {
 				return err
 			}
-			if httpdoor.Own(a.Ino) {
+			if httpdoor.IsVirtual(a.Ino) {
 				return fsapi.Errorf(fsapi.NotSupported, "%q is not a stored file: choose files in a snapshot instead", name)
 			}
 			if inside, err := t.contains(ctx, &a, to); err != nil || inside {
@@ -113,7 +113,7 @@ func (t *transfer) merge(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, i
 		}
 	}
 	err := httpdoor.EachEntry(ctx, t.fs, cred, e.Attr.Ino, func(child *fsapi.Dirent) error {
-		if err := vfs.Interrupted(ctx); err != nil || httpdoor.OfS3(child.Name) || vfs.IsUploadTemp(child.Name) {
+		if err := vfs.Interrupted(ctx); err != nil || httpdoor.ReservedForS3(child.Name) || vfs.IsUploadTemp(child.Name) {
 			return err
 		}
 		return t.entry(ctx, e.Attr.Ino, child, into.Ino, child.Name)

@@ -196,7 +196,7 @@ func (u *upload) store() (fsapi.Attr, error) {
 func (u *upload) storeSmall(n int64) (fsapi.Attr, error) {
 	data := make([]byte, n+1) // one more byte, to read up to io.EOF
 	if _, err := httpdoor.Fill(u.r.Body, data); !errors.Is(err, io.EOF) {
-		return fsapi.Attr{}, httpdoor.Unfinished(err)
+		return fsapi.Attr{}, httpdoor.BodyError(err)
 	}
 	return u.commit(vfs.Op{Kind: vfs.OpPut, Path: u.path, Data: data[:n], Mode: u.mode, IfAbsent: u.isExclusiveCreate()})
 }

@@ -26,7 +26,7 @@ func (m mapper) serve(_ context.Context, r *oncrpc.Request) rpcmsg.AcceptStat {
 	v2 := r.Version == rpcbind.Version2
 	read := rpcbind.ReadMapping
 	if v2 {
-		read = rpcbind.ReadOld
+		read = rpcbind.ReadV2
 	}
 	// Send lists only over TCP or loopback. With a spoofed UDP source, they would amplify an attack.
 	mayList := r.Conn != 0 || r.Client.Addr().IsLoopback()

@@ -67,7 +67,7 @@ func TestMapper(t *testing.T) {
 		"no such thing here": {rpcbind.Mapping{Program: 100003, Version: 3, Netid: "sctp"}, 0, ""},
 	} {
 		for _, network := range []string{"tcp", "udp"} {
-			old, _ := c.m.AppendOld(nil)
+			old, _ := c.m.AppendV2(nil)
 			d, err := call(t, network, at, 2, rpcbind.ProcGet, old)
 			if port := d.Uint32(); err != nil || d.End() != nil || port != c.port {
 				t.Errorf("%s: port %d, %v", name, port, err)

@@ -332,7 +332,7 @@ func (q *request) bucketOwner(b *bucket) string {
 	if b.settings.Owner != "" {
 		return b.settings.Owner
 	}
-	return q.opts.Users.Named(b.root.Uid)
+	return q.opts.Users.AccountOfUid(b.root.Uid)
 }
 
 func (q *request) headBucket() error {
@@ -419,7 +419,7 @@ func (q *request) listBuckets() error {
 		}
 		if !b.authorizer.OwnedBy(user) &&
 			user.May(&iam.Request{Action: "s3:ListBucket", Resource: name, Context: q.conditionKeys()}, nil, false) != nil &&
-			len(b.authorizer.Way(q.user, "", q.conditionKeys())) == 0 {
+			len(b.authorizer.NavigablePrefixes(q.user, "", q.conditionKeys())) == 0 {
 			continue
 		}
 		if region := q.query.Get("bucket-region"); region != "" && region != q.opts.regionOf(&b.settings) {

@@ -135,7 +135,7 @@ func (q *request) authenticateForm(f *uploadForm) error {
 		return apiErrorf("InvalidArgument", "Bucket POST must contain a field named 'policy' and one with the access key")
 	}
 	user, err := signer(q.ctx, q.opts.Users, audit.ClientAddress(q.r), id, f.fields["x-amz-security-token"], func(secret string) (err error) {
-		want, got := sigv4.OldPolicySignature(secret, policy), f.fields["signature"]
+		want, got := sigv4.SignV2(secret, policy), f.fields["signature"]
 		if !sigV2 {
 			if want, err = sigv4.PolicySignature(secret, credential, policy); err != nil {
 				return err

@@ -111,7 +111,7 @@ func TestLockRule(t *testing.T) {
 func TestPresignedHeaders(t *testing.T) {
 	r := newRig(t)
 	end := fmt.Sprint(time.Now().Add(time.Minute).Unix())
-	sign := sigv4.OldPolicySignature(r.admin.Secret, "PUT\n\n\n"+end+"\nx-amz-meta-a:b\n/box/f")
+	sign := sigv4.SignV2(r.admin.Secret, "PUT\n\n\n"+end+"\nx-amz-meta-a:b\n/box/f")
 	resp, answer := r.do("PUT", "/box/f?x-amz-meta-a=b&AWSAccessKeyId="+r.admin.ID+"&Expires="+end+"&Signature="+url.QueryEscape(sign), "hello")
 	if resp.StatusCode != http.StatusOK {
 		t.Fatalf("%s: %s", resp.Status, answer)

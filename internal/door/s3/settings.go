@@ -76,7 +76,7 @@ func (q *request) putPolicy() error {
 	text, _ = iam.Adapt(text, q.bucket.name)
 	policy, err := iam.ParseBucket(text, q.bucket.name)
 	if err == nil {
-		err = policy.KnownActions()
+		err = policy.CheckActions()
 	}
 	if err != nil {
 		return apiErrorf("MalformedPolicy", "%v", err)

@@ -17,7 +17,7 @@ func (q *request) limitToSharedFolders(op *operation, refusal error) bool {
 	}
 	prefix := q.query.Get("prefix")
 	if q.r.Method == http.MethodHead || q.query.Get("delimiter") == "/" && (prefix == "" || strings.HasSuffix(prefix, "/")) {
-		q.visiblePrefixes = q.bucket.authorizer.Way(q.user, prefix, q.conditionKeys())
+		q.visiblePrefixes = q.bucket.authorizer.NavigablePrefixes(q.user, prefix, q.conditionKeys())
 	}
 	return len(q.visiblePrefixes) > 0
 }

@@ -38,7 +38,7 @@ func TestStaleCredentialsLockNobodyOut(t *testing.T) {
 		status(gone, aws.Credentials{AccessKeyID: r.admin.ID, SecretAccessKey: "former secret"})
 		status(gone, aws.Credentials{AccessKeyID: "guessed", SecretAccessKey: "former secret"})
 	}
-	if !r.users.Guard().Braked("192.0.2.1") {
+	if !r.users.Guard().Throttled("192.0.2.1") {
 		t.Error("wrong signatures for a chosen secret do not count as guesses")
 	}
 	for _, c := range []aws.Credentials{neighbour, {AccessKeyID: r.admin.ID, SecretAccessKey: r.admin.Secret}} {

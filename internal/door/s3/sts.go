@@ -89,7 +89,7 @@ func (q *request) serveSTS() error {
 		err = apiErrorf("AccessDenied", "Temporary credentials give no others: sign with the access key of a user")
 	default:
 		name = q.user.Name
-		k, err = q.opts.Users.Issue(iam.SessionFor{Name: name, By: q.user, Policy: policy, Life: lifetime})
+		k, err = q.opts.Users.Issue(iam.SessionRequest{Name: name, By: q.user, Policy: policy, Life: lifetime})
 	}
 	if err != nil {
 		return q.replySTSError(err)

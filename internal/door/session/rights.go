@@ -98,7 +98,7 @@ func (srv *Server) rightsForVolume(r rights, vol *Volume) (*rights, error) {
 	case r.principal == nil:
 		return &r, nil
 	case r.forwarded:
-		r.view = access.Alone(r.principal, vol.FS, r.volume)
+		r.view = access.StandaloneView(r.principal, vol.FS, r.volume)
 	case r.grant.Within != nil:
 		if err := r.grant.Within(srv.currentName(vol)); err != nil {
 			return nil, err

@@ -116,7 +116,7 @@ func (q *request) propfind() error {
 // list writes a response element for each member of dir.
 func (q *request) list(x *writer, dir *resource, a *propQuery) error {
 	return httpdoor.EachEntry(q.ctx, dir.fs, cred, dir.attr.Ino, func(e *fsapi.Dirent) error {
-		if x.err != nil || httpdoor.OfS3(e.Name) {
+		if x.err != nil || httpdoor.ReservedForS3(e.Name) {
 			return x.err
 		}
 		m := dir.member(e)

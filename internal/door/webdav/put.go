@@ -150,7 +150,7 @@ func (u *upload) store() (fsapi.Attr, error) {
 func (u *upload) storeBuffered(n int64) (fsapi.Attr, error) {
 	data := make([]byte, n+1) // the extra byte lets Fill reach io.EOF
 	if _, err := httpdoor.Fill(u.body, data); !errors.Is(err, io.EOF) {
-		return fsapi.Attr{}, httpdoor.Unfinished(err)
+		return fsapi.Attr{}, httpdoor.BodyError(err)
 	}
 	if err := u.verifyBody(n); err != nil {
 		return fsapi.Attr{}, err

@@ -42,7 +42,7 @@ func (r *remover) record(href string, err error) bool {
 
 // remove deletes p and its descendants, and reports whether p is gone.
 func (r *remover) remove(p *resource) bool {
-	if r.copier != nil && httpdoor.OfS3(p.name) {
+	if r.copier != nil && httpdoor.ReservedForS3(p.name) {
 		return true // removing its directory will fail, and the response reports that
 	}
 	if copier := r.copier; copier != nil && vfs.IsUploadTemp(p.name) { // unfinished, so it is deleted without a copy

@@ -233,7 +233,7 @@ func (w *walk) lookup(name string) (fsapi.Attr, error) {
 	if len(w.names) == 0 && name == vfs.VirtualName {
 		return at, fsapi.Errorf(fsapi.NotPermitted, "%s is not reachable over WebDAV", name)
 	}
-	if httpdoor.OfS3(name) {
+	if httpdoor.ReservedForS3(name) {
 		return at, fsapi.Errorf(fsapi.NotPermitted, "%s is not reachable over WebDAV: it is reserved for S3", name)
 	}
 	return w.p.fs.Lookup(w.ctx, cred, at.Ino, name)

@@ -209,7 +209,7 @@ func (t *transfer) copyAndPublish() error {
 func (t *transfer) checkAllCopied(dir fsapi.Ino) error {
 	return httpdoor.EachEntry(t.ctx, t.src.fs, cred, dir, func(e *fsapi.Dirent) error {
 		switch {
-		case httpdoor.OfS3(e.Name) || vfs.IsUploadTemp(e.Name):
+		case httpdoor.ReservedForS3(e.Name) || vfs.IsUploadTemp(e.Name):
 		case !t.copier.HasCopied(&e.Attr):
 			return errChangedDuringMove(e.Name)
 		case e.Attr.Type == fsapi.TypeDirectory:

@@ -92,7 +92,7 @@ func (q *request) body() (*element, error) {
 		return nil, err
 	}
 	if err != nil {
-		return nil, httpdoor.Unfinished(err)
+		return nil, httpdoor.BodyError(err)
 	}
 	if len(bytes.TrimSpace(b)) == 0 {
 		return nil, nil //nolint:nilnil // an empty body is not an error

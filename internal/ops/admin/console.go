@@ -55,7 +55,7 @@ type ConsoleOptions struct {
 func NewConsole(o ConsoleOptions) *Console {
 	w := &Console{users: o.Users, tokens: o.Tokens, signIns: o.SignInLinks, enabled: o.Config.Enabled, links: o.Links}
 	w.console = console.New(console.Options{
-		SignIn: w.signIn, Still: withRole, Idle: o.Config.Idle, Life: o.Config.Life, Clock: o.Clock, Cookie: o.Cookie,
+		SignIn: w.signIn, Revalidate: withRole, Idle: o.Config.Idle, Life: o.Config.Life, Clock: o.Clock, Cookie: o.Cookie,
 	})
 	if o.Before != nil && w.enabled {
 		w.console.Inherit(o.Before.console)

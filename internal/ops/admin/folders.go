@@ -77,7 +77,7 @@ func manages(ctx context.Context, sh *locatedShare) bool {
 	}
 	who := rest.UserOf(ctx)
 	home, ok := who.Home()
-	return ok && !who.LimitedKey() && sh.Volume == "" && home.Holds(sh.at)
+	return ok && !who.LimitedKey() && sh.Volume == "" && home.Contains(sh.at)
 }
 
 // redactForCaller reports whether the caller may see a share. If a member's shared folder was moved out of their

@@ -146,7 +146,7 @@ func (h *pathAdmin) confirmAt(ctx context.Context, p resolvedPath, change policy
 		return err
 	}
 	next := change.Apply(own)
-	if err := h.drives.CheckPolicy(change.Asks(next, next.Or(above)), next.Or(above)); err != nil { // reject an invalid policy before asking for confirmation
+	if err := h.drives.CheckPolicy(change.Requirements(next, next.Or(above)), next.Or(above)); err != nil { // reject an invalid policy before asking for confirmation
 		return err
 	}
 	where := "in " + p.path

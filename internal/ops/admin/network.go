@@ -48,7 +48,7 @@ func (n *Network) describe(ctx context.Context, own bool) (out api.Network, err 
 	out = api.Network{Open: settings.IsOpen(now), Console: append([]string{}, n.URLs()...), Notes: append([]string{}, plan.Notes...)}
 	if out.Open {
 		plan = settings.PlanClose(now, nodes)
-	} else if discovery.Beyond(now.Rest.Listen) {
+	} else if discovery.IsNonLoopback(now.Rest.Listen) {
 		out.Notes = append(out.Notes, "other machines reach the server already, but without HTTPS")
 	}
 	out.Notes = append(out.Notes, n.plainDoors()...)
@@ -111,7 +111,7 @@ func (n *Network) plainDoors() (notes []string) {
 
 // servesPlainHTTP reports whether other machines can reach a door without HTTPS.
 func servesPlainHTTP(d *api.Door) bool {
-	return discovery.Beyond(d.Listen) && strings.HasPrefix(d.URL, "http://")
+	return discovery.IsNonLoopback(d.Listen) && strings.HasPrefix(d.URL, "http://")
 }
 
 // plainS3Losses warns that opening the network breaks remote S3 clients that use plain HTTP.

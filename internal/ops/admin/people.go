@@ -73,7 +73,7 @@ func (h *peopleAdmin) add(ctx context.Context, req api.PersonAdd) (api.Person, e
 func (h *peopleAdmin) checkPerson(ctx context.Context, req *api.PersonAdd) (string, error) {
 	name, err := iam.PersonName(req.Name)
 	if err == nil {
-		err = h.users.FreeName(name)
+		err = h.users.CheckNameFree(name)
 	}
 	if err != nil {
 		return "", fsapi.InField("name", err)
@@ -190,7 +190,7 @@ func (h *peopleAdmin) createOwner(ctx context.Context, name string, req *api.Per
 	}
 	if !req.ReuseFolder { // shares of an earlier folder at this path would expose the new one
 		home := iam.Folder{Bucket: iam.HomeBucket, Key: name}
-		old, err := h.findShares(ctx, func(sh *locatedShare) bool { return sh.Volume == "" && home.Holds(sh.at) })
+		old, err := h.findShares(ctx, func(sh *locatedShare) bool { return sh.Volume == "" && home.Contains(sh.at) })
 		if err == nil {
 			_, err = h.deleteShares(ctx, old)
 		}
@@ -209,7 +209,7 @@ func (h *peopleAdmin) createOwner(ctx context.Context, name string, req *api.Per
 }
 
 func (h *peopleAdmin) setPassword(ctx context.Context, req api.PasswordChange) (api.Empty, error) {
-	name, err := rest.TargetUser(ctx, h.users.Meant(req.User))
+	name, err := rest.TargetUser(ctx, h.users.ResolveName(req.User))
 	if err != nil {
 		return api.Empty{}, fsapi.InField("user", err)
 	}

@@ -140,5 +140,5 @@ func (h factorAdmin) reset(ctx context.Context, req api.Named) (api.Empty, error
 	if !rest.OnSocket(ctx) {
 		return api.Empty{}, fsapi.Errorf(fsapi.Access, "a second factor is reset on the server's own machine only: run the command there, without --server")
 	}
-	return api.Empty{}, h.access.Revoke(ctx, func() error { return iam.SecondFactorsOf(h.users).Remove(ctx, h.users.Meant(req.Name)) })
+	return api.Empty{}, h.access.Revoke(ctx, func() error { return iam.SecondFactorsOf(h.users).Remove(ctx, h.users.ResolveName(req.Name)) })
 }

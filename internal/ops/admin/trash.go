@@ -72,7 +72,7 @@ func (h *trashAdmin) ownVolume(ctx context.Context, name string) (*volumes.Volum
 		if err != nil {
 			return nil, nil, err
 		}
-		return v, access.Alone(rest.PrincipalOf(ctx), v.Served, as), nil
+		return v, access.StandaloneView(rest.PrincipalOf(ctx), v.Served, as), nil
 	}
 	view, err := h.access.Open(rest.PrincipalOf(ctx), name)
 	if err != nil {

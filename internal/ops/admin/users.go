@@ -117,7 +117,7 @@ func (h *userAdmin) createUser(ctx context.Context, req api.UserCreate) (out api
 
 // retireLeftovers keeps a new user from inheriting buckets that are recorded under their name.
 func retireLeftovers(ctx context.Context, users *iam.Table, checker *access.Checker, name string) error {
-	recorded, err := checker.Recorded(ctx, users.Account(name))
+	recorded, err := checker.ReferencesAccount(ctx, users.Account(name))
 	if err != nil || !recorded {
 		return err
 	}

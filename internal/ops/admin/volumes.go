@@ -224,7 +224,7 @@ func (h *Volumes) changeVolume(ctx context.Context, req api.VolumeSet) (api.Volu
 			return api.Volume{}, err
 		}
 		next := change.Apply(rec.Policy).Or(policy.Default())
-		if err := h.drives.CheckPolicy(change.Asks(next, next), next); err != nil {
+		if err := h.drives.CheckPolicy(change.Requirements(next, next), next); err != nil {
 			return api.Volume{}, err
 		}
 		if err := h.confirmVolume(ctx, &rec, next); err != nil {

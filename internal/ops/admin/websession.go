@@ -86,7 +86,7 @@ func (w *WebSignIn) issue(
 		return k, "", fsapi.Errorf(fsapi.Unauthorized, "%s has no access policy here: "+
 			"an administrator must set oidc.policies, or have the provider name one in the claim %q", p.Name, c.PolicyClaim)
 	}
-	k, err = users.Issue(iam.SessionFor{
+	k, err = users.Issue(iam.SessionRequest{
 		Name: p.Name, Policy: policy, Life: life,
 		Guest: &iam.Guest{Policies: p.Policies, Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid())},
 	})
@@ -133,7 +133,7 @@ func (p consoleProvider) Finish(ctx context.Context, from string, l console.Logi
 		if err := p.users.Guard().Admit(attempt); err != nil {
 			return oidc.Person{}, err
 		}
-		person, err := v.Finish(ctx, oidc.Login(l), oidc.Answer(a))
+		person, err := v.Finish(ctx, oidc.Login(l), oidc.AuthResponse(a))
 		if fsapi.KindOf(err) == fsapi.Unauthorized {
 			err = p.users.Guard().Failed(ctx, attempt, err)
 		}

@@ -116,7 +116,7 @@ func Run(ctx context.Context, req Request, emit func(Event) error) (Result, erro
 	if err != nil {
 		return Result{}, err
 	}
-	r.Source.Scratch, r.Source.Say = scratch.Name(), r.note
+	r.Source.Scratch, r.Source.Notify = scratch.Name(), r.note
 	r.Source.Progress = func(bytes int64) error { return emit(Event{Phase: "read the metadata", Done: bytes}) }
 	err = r.do(ctx)
 	err = cmp.Or(context.Cause(ctx), err)

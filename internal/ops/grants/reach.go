@@ -70,7 +70,7 @@ func (r *Registry) newReport(ctx context.Context, req api.PathReq) (*report, err
 	}
 	q.Path, q.isDefault, q.Grants.Grants = path.Clean("/"+q.Path), q.Volume == r.o.Config().Volume.Name, []api.Grant{}
 	if who := rest.UserOf(ctx); rest.IsNonAdminUser(ctx) {
-		if home, ok := who.Home(); !ok || who.LimitedKey() || !q.isDefault || !home.Holds(r.o.Access.Folder(q.Volume, q.Path)) {
+		if home, ok := who.Home(); !ok || who.LimitedKey() || !q.isDefault || !home.Contains(r.o.Access.Folder(q.Volume, q.Path)) {
 			return nil, fsapi.Errorf(fsapi.Access,
 				"you can see who has access only within your private folder, and not with an app password for files: ask an administrator")
 		}

@@ -29,7 +29,7 @@ func preferredURL(door string, urls []string) (u *url.URL, warning string, err e
 	switch u, err = url.Parse(urls[0]); {
 	case err != nil:
 		return nil, "", fsapi.Wrap(fsapi.Other, err, "read the address of the "+door+" door")
-	case !discovery.Beyond(u.Host):
+	case !discovery.IsNonLoopback(u.Host):
 		return u, "Only the server's own machine reaches it so far: " + openAdvice + ".", nil
 	case u.Scheme != "https":
 		return nil, "", fsapi.Errorf(fsapi.NotSupported,

@@ -197,7 +197,7 @@ func TestCodeWorksOnceAndForAWhile(t *testing.T) {
 		t.Errorf("%d joined: %v", joined.Load(), s.api.devices(""))
 	}
 	code = s.code("anna", "")
-	s.clock.SetOffset(pairing.Life)
+	s.clock.SetOffset(pairing.Lifetime)
 	_, err = join(t, code, s.url)
 	refused(t, "an old code", err, fsapi.Unauthorized)
 }

@@ -198,7 +198,7 @@ func rate(s *live.Sum, took time.Duration) api.Rate {
 	return api.Rate{Calls: each(s.Calls), Errors: each(s.Errors), Read: each(s.Read), Written: each(s.Written), Latency: s.Mean()}
 }
 
-func spreadRate(s *live.Spread, took time.Duration) api.Rate {
+func spreadRate(s *live.Histogram, took time.Duration) api.Rate {
 	r := rate(&s.Sum, took)
 	r.P99 = s.Quantile(0.99)
 	return r

@@ -77,7 +77,7 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 	data, err := n.loadWithRetry(ctx, mode, keys.Load)
 	if err == nil || errors.Is(err, fsapi.NotExist) {
 		var merr error
-		if n.finishedLoad, merr = RefusePart(ctx, store, n.Config.Engine.URL, err == nil); merr != nil {
+		if n.finishedLoad, merr = RefusePartialLoad(ctx, store, n.Config.Engine.URL, err == nil); merr != nil {
 			return merr
 		}
 		if merr = refuseDamagedBucket(ctx, n, err == nil); merr != nil {
@@ -199,7 +199,7 @@ func (n *Node) dropCache() error {
 // the wrapped keyring in data.
 func (n *Node) requirePassword(data []byte) error {
 	given, err := n.GivenPassword()
-	if err != nil || given != nil || n.Asked != nil || n.Config.Keys.File != "" || len(n.Config.KMS) > 0 {
+	if err != nil || given != nil || n.PasswordPrompt != nil || n.Config.Keys.File != "" || len(n.Config.KMS) > 0 {
 		return err
 	}
 	if _, err := n.FS.Stat(n.Dir.Password()); err == nil {

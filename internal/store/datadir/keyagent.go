@@ -239,8 +239,8 @@ func withMaster(n *Node, keks []keyring.KEK) []keyring.KEK {
 	}
 	stored := keyring.MasterFunc(func(ctx context.Context) *keyring.Master {
 		first, own := n.Dir.First(), savedPasswords(n, n.Dir.First())
-		if len(own) == 0 && n.Asked != nil {
-			own = append(own, n.Asked)
+		if len(own) == 0 && n.PasswordPrompt != nil {
+			own = append(own, n.PasswordPrompt)
 		}
 		own, _ = wrappingKEKs(n, own, func(w keyring.Wrapper) keyring.Wrapper { return w }) // making keks has not failed
 		keys, err := keyring.OpenWith(ctx, n.FS, first.Keyring(), own...)
@@ -250,7 +250,7 @@ func withMaster(n *Node, keks []keyring.KEK) []keyring.KEK {
 		defer func() { _ = keys.Close() }() // it only wipes
 		return keys.Master()
 	})
-	if n.Asked != nil { // prompt for the current password, which is group 0's
+	if n.PasswordPrompt != nil { // prompt for the current password, which is group 0's
 		return append([]keyring.KEK{stored}, keks...)
 	}
 	return append(keks, stored)

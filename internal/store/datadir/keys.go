@@ -154,7 +154,7 @@ func UnlockCopy(ctx context.Context, n *Node, data []byte) (*keyring.Keyring, er
 
 func unlock(n *Node, open func([]keyring.KEK) (*keyring.Keyring, error)) (*keyring.Keyring, error) {
 	keks, err := n.KEKs(func(w keyring.Wrapper) keyring.Wrapper {
-		return keyring.Patient(w, n.Clock, n.Config.Keys.Wait, func(err error, pause time.Duration) {
+		return keyring.WithRetry(w, n.Clock, n.Config.Keys.Wait, func(err error, pause time.Duration) {
 			n.Log.Warn("waiting for a key that opens the keyring", "kms", w.Identity().Name, "again_in", pause, "err", err)
 		})
 	})
@@ -190,8 +190,8 @@ func passwords(n *Node) []keyring.KEK {
 	shared := nodePasswords(n)
 	if _, err := n.FS.Stat(n.Dir.Password()); errors.Is(err, os.ErrNotExist) && len(shared) > 0 {
 		return shared
-	} else if errors.Is(err, os.ErrNotExist) && n.Asked != nil {
-		return []keyring.KEK{n.Asked}
+	} else if errors.Is(err, os.ErrNotExist) && n.PasswordPrompt != nil {
+		return []keyring.KEK{n.PasswordPrompt}
 	}
 	return append([]keyring.KEK{keyring.PasswordFile(n.FS, n.Dir.Password(), n.KeyCache)}, shared...)
 }

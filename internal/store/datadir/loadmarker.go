@@ -86,9 +86,9 @@ func (l *LoadMark) Begin(ctx context.Context, host string, now time.Time) (fresh
 	return fresh, l.write(ctx)
 }
 
-// Whole records that everything except the keyring has been loaded. It returns fsapi.Busy if another load has
+// MarkComplete records that everything except the keyring has been loaded. It returns fsapi.Busy if another load has
 // taken over.
-func (l *LoadMark) Whole(ctx context.Context) error {
+func (l *LoadMark) MarkComplete(ctx context.Context) error {
 	l.mine.Whole = true
 	return l.write(ctx)
 }
@@ -132,10 +132,10 @@ func (l *LoadMark) End(ctx context.Context) error {
 	return l.store.Delete(ctx, LoadObject)
 }
 
-// RefusePart returns fsapi.Conflict if the bucket at the URL at holds a partial load. keyring is true if the
+// RefusePartialLoad returns fsapi.Conflict if the bucket at the URL at holds a partial load. keyring is true if the
 // bucket has a keyring. If a load completed but left its marker behind, the result is a handle with which the
 // caller can remove it.
-func RefusePart(ctx context.Context, store object.Store, at string, keyring bool) (left *LoadMark, err error) {
+func RefusePartialLoad(ctx context.Context, store object.Store, at string, keyring bool) (left *LoadMark, err error) {
 	l := &LoadMark{store: store}
 	m, err := l.Read(ctx)
 	switch {

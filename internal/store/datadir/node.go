@@ -31,15 +31,15 @@ type Node struct {
 	Clock  clock.Clock
 	Meter  *billing.Meter // counts the requests to all buckets
 
-	Part     PartOpener        // for a store in a bucket
-	Cluster  ClusterOpener     // for metadata in TiKV
-	KeyFS    osfs.FS           // for the keyring's file
-	Held     bool              // the creator of this Node has already locked the data directory
-	Asked    keyring.KEK       // prompts for the password; nil if that is not possible
-	KeyCache *keyring.KeyCache // for the password; nil: each open runs Argon2id
-	KeyAgent *KeyAgent         // of the process; nil in some tools
-	Keys     *keyring.Keyring  // nil: not open yet
-	Shared   *BucketKeyring    // nil: the store is on this machine
+	Part           PartOpener        // for a store in a bucket
+	Cluster        ClusterOpener     // for metadata in TiKV
+	KeyFS          osfs.FS           // for the keyring's file
+	Held           bool              // the creator of this Node has already locked the data directory
+	PasswordPrompt keyring.KEK       // prompts for the password; nil if that is not possible
+	KeyCache       *keyring.KeyCache // for the password; nil: each open runs Argon2id
+	KeyAgent       *KeyAgent         // of the process; nil in some tools
+	Keys           *keyring.Keyring  // nil: not open yet
+	Shared         *BucketKeyring    // nil: the store is on this machine
 
 	damage       *ditto.Log     // of the vital files
 	tikv         *tikvClient    // nil: not connected

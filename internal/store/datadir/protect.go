@@ -273,7 +273,7 @@ func prepareProtected(ctx context.Context, n *Node, wait bool) error {
 		return nil
 	}
 	switch {
-	case n.Asked != nil:
+	case n.PasswordPrompt != nil:
 		return nil
 	case err != nil:
 		return err

@@ -72,13 +72,13 @@ func (g *Guard) readMark(ctx context.Context, rec meta.DriveRecord) (rollback.Ma
 var errNotOurs = errors.New("the drive does not belong to this store")
 
 // survey reads the owner and the age of a drive. The caller closes the sighting's drive.
-func (g *Guard) survey(ctx context.Context, rec meta.DriveRecord, timeout time.Duration) (rollback.Sighting, identity.Owner, error) {
+func (g *Guard) survey(ctx context.Context, rec meta.DriveRecord, timeout time.Duration) (rollback.DriveState, identity.Owner, error) {
 	type found struct {
 		d     drive.Drive
 		owner identity.Owner
 		mark  rollback.Mark
 	}
-	s := rollback.Sighting{ID: rec.ID, Name: rec.Name, Where: rec.Where, Remote: rec.Kind == KindNode}
+	s := rollback.DriveState{ID: rec.ID, Name: rec.Name, Where: rec.Where, Remote: rec.Kind == KindNode}
 	store := g.n.Owner().Store
 	f, err := within(ctx, g.n.Clock, timeout, func() (f found, err error) {
 		d, owner, err := g.inspect(ctx, rec)

@@ -138,7 +138,7 @@ func (t *Table) Counters() map[fsapi.DriveID]Counters {
 func traceCalls(log *trace.Log, name string) func(context.Context, watch.Call) {
 	return func(ctx context.Context, c watch.Call) {
 		hub := log.Hub()
-		if !hub.Wanted() {
+		if !hub.HasObservers() {
 			return
 		}
 		x := live.Call{Layer: live.Drive, Op: c.Op.String(), Start: c.Start, Took: c.Took, Err: c.Err, Place: name, Key: c.Name}
@@ -147,7 +147,7 @@ func traceCalls(log *trace.Log, name string) func(context.Context, watch.Call) {
 		} else {
 			x.Written = int64(c.Bytes)
 		}
-		hub.Tell(ctx, &x)
+		hub.Notify(ctx, &x)
 	}
 }
 
@@ -156,7 +156,7 @@ func traceCalls(log *trace.Log, name string) func(context.Context, watch.Call) {
 func traceRequests(log *trace.Log, name string) func(context.Context, provider.Request) {
 	return func(ctx context.Context, r provider.Request) {
 		hub := log.Hub()
-		if !hub.Wanted() {
+		if !hub.HasObservers() {
 			return
 		}
 		x := live.Call{Layer: live.Bucket, Op: r.Op, Start: r.Start, Took: r.Took, Err: r.Err, Place: name, Key: r.Key}
@@ -165,6 +165,6 @@ func traceRequests(log *trace.Log, name string) func(context.Context, provider.R
 		} else {
 			x.Written = r.Bytes
 		}
-		hub.Tell(ctx, &x)
+		hub.Notify(ctx, &x)
 	}
 }

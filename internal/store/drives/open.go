@@ -204,7 +204,7 @@ func (m *Manager) bucket(ctx context.Context, rec *meta.DriveRecord) (object.Sto
 // pacedBucket is bucket with the bodies of requests paced by a line, which may be nil.
 func (m *Manager) pacedBucket(ctx context.Context, rec *meta.DriveRecord, line *limit.Line) (object.Store, error) {
 	part := m.n.Config.NodeBuffer(provider.DefaultPartSize, 5<<20)
-	o := provider.Options{PartSize: part, Hold: m.uploads, Counts: m.n.Meter.Counts(rec.Where), Tell: traceRequests(m.o.Trace, rec.Name)}
+	o := provider.Options{PartSize: part, Hold: m.uploads, Counts: m.n.Meter.Counts(rec.Where), OnRequest: traceRequests(m.o.Trace, rec.Name)}
 	if line != nil {
 		o.Send, o.Receive = line.Write, line.Read
 	}

@@ -32,12 +32,12 @@ const surveyTimeout = 2 * time.Second
 
 // surveyAll surveys all drives concurrently. Those of another store, preserved ones, and those that
 // restored metadata may claim anyway, are left out. The caller closes the drives.
-func (g *Guard) surveyAll(ctx context.Context, recs []meta.DriveRecord) []rollback.Sighting {
+func (g *Guard) surveyAll(ctx context.Context, recs []meta.DriveRecord) []rollback.DriveState {
 	timeout := surveyTimeout
 	if r := g.ledger.Run(); r.Conflict != 0 || r.Accepted || r.AsOf != 0 || r.ID != "" && r.Dir != g.self.Dir {
 		timeout = OpenTimeout
 	}
-	seen := make([]rollback.Sighting, len(recs))
+	seen := make([]rollback.DriveState, len(recs))
 	var all sync.WaitGroup
 	for i, rec := range recs {
 		restored, _ := g.m.claims.takesAny(ctx, rec.ID) // in doubt the drive is surveyed
@@ -61,7 +61,7 @@ func (g *Guard) surveyAll(ctx context.Context, recs []meta.DriveRecord) []rollba
 		})
 	}
 	all.Wait()
-	return slices.DeleteFunc(seen, func(s rollback.Sighting) bool { return s.ID == 0 })
+	return slices.DeleteFunc(seen, func(s rollback.DriveState) bool { return s.ID == 0 })
 }
 
 // locked reports whether a server holds the lock of a directory. The lock alone is no proof: a tool
@@ -257,7 +257,7 @@ func (g *Guard) Refusal() error {
 
 // claimAll allows the reachable drives to be claimed, whichever copy had them. An unreachable one
 // is compared when it returns: its segments cannot be adopted now, and would be deleted as orphans.
-func (g *Guard) claimAll(ctx context.Context, seen []rollback.Sighting) error {
+func (g *Guard) claimAll(ctx context.Context, seen []rollback.DriveState) error {
 	n := g.n
 	if err := MergeKeyring(ctx, n, rollback.Drives(seen), datadir.OwnMetadata); err != nil {
 		n.Log.Warn("the keyring of the data directory replaces a newer one on the drives", "err", err)

@@ -51,7 +51,7 @@ func TestSourcesOfAMergedUploadGoAway(t *testing.T) {
 		disk := n.Drives.ByName("disk")
 		var said []string
 		k := &kitRebuild{KitRecovery: &KitRecovery{}, missing: []meta.DriveRecord{{ID: disk}}}
-		k.req.Say = func(text string) { said = append(said, text) }
+		k.req.Notify = func(text string) { said = append(said, text) }
 		k.lost, err = drives.UnreadableWithout(ctx, n.Meta, func(id fsapi.DriveID) bool { return id == disk })
 		r.must(err)
 		nas, err := n.Drives.Set.Drive(n.Drives.ByName("nas"))

@@ -164,7 +164,7 @@ func (r *kitRebuild) clear() error {
 	if err := r.moveAside(left, aside); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "move what is in "+r.run.Dir.Path+" aside")
 	}
-	r.req.Say("what was in the data directory is now in " + aside + "; delete it when all is well")
+	r.req.Notify("what was in the data directory is now in " + aside + "; delete it when all is well")
 	return nil
 }
 

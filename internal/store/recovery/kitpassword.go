@@ -51,7 +51,7 @@ func (k *KitRecovery) ResetPassword(ctx context.Context, groups []uint32) (done 
 			continue // the server reseals it
 		}
 		if err := k.setPassword(ctx, n.FS, n.Dir.Group(number), password, generated); errors.Is(err, fsapi.Unauthorized) {
-			k.req.Say(fmt.Sprintf("metadata group %d is newer than the kit, and keeps the old password", number))
+			k.req.Notify(fmt.Sprintf("metadata group %d is newer than the kit, and keeps the old password", number))
 		} else if err != nil && !errors.Is(err, fsapi.NotExist) {
 			return false, err
 		}
@@ -112,8 +112,8 @@ func (k *KitRecovery) setPassword(ctx context.Context, fsys osfs.FS, at datadir.
 
 func (k *KitRecovery) announcePassword(n *datadir.Node) {
 	if given, _ := n.GivenPassword(); given != nil { // it was read before
-		k.req.Say("the password that you gave is the store's from now on; the kit stays valid")
+		k.req.Notify("the password that you gave is the store's from now on; the kit stays valid")
 	} else {
-		k.req.Say("the store has a new password, in " + n.Dir.Password() + "; the kit stays valid")
+		k.req.Notify("the store has a new password, in " + n.Dir.Password() + "; the kit stays valid")
 	}
 }

@@ -37,9 +37,9 @@ type KitRequest struct {
 	ServerGone bool
 	// Confirm receives the risks of the recovery, as sentences, before anything is changed. An error aborts it.
 	Confirm func(risks []string) error
-	// Say shows a progress message to the user.
-	Say func(text string)
-	Vet Vet
+	// Notify shows a progress message to the user.
+	Notify func(text string)
+	Vet    Vet
 }
 
 // KitRecovery brings a store back with its recovery kit: it finds the drives, rebuilds each metadata group from
@@ -138,7 +138,7 @@ func (k *KitRecovery) locate(ctx context.Context) error {
 
 func (k *KitRecovery) announce() {
 	k.places = k.finder.places()
-	k.finder.announce(k.req.Say)
+	k.finder.announce(k.req.Notify)
 }
 
 // missingKitDrives names the drives of the kit that are not where they were.
@@ -168,11 +168,11 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	}
 	if recs == nil { // prefer the records: the kit may name drives that were replaced since
 		for _, text := range k.missingKitDrives() {
-			k.req.Say(text)
+			k.req.Notify(text)
 		}
 	}
 	for _, rec := range k.finder.missing(recs) {
-		k.req.Say("drive " + k.finder.notFound(rec))
+		k.req.Notify("drive " + k.finder.notFound(rec))
 	}
 	if err == nil && r.journalGap != nil {
 		err = fsapi.Errorf(fsapi.Corrupt,
@@ -195,7 +195,7 @@ func (k *KitRecovery) TryGroup(ctx context.Context, cfg config.Config, from []st
 
 // newRun returns the rebuild of one group. It logs nothing: the log would only repeat that drives are missing.
 func (k *KitRecovery) newRun(cfg config.Config, emit func(api.FsckEvent) error) *rebuild {
-	r := &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, notify: k.req.Say, vet: k.req.Vet, finder: k.finder}
+	r := &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, notify: k.req.Notify, vet: k.req.Vet, finder: k.finder}
 	if cfg.Group != 0 {
 		r.finder = newFinder(r.FS)
 		r.finder.parent, r.finder.unowned = k.finder, true
@@ -239,7 +239,7 @@ func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 		return err
 	}
 	if err = (bucketJournal{r}).check(ctx); err != nil && !errors.Is(err, fsapi.Corrupt) && ctx.Err() == nil { // the store may open all the same
-		k.req.Say("the metadata in the bucket was not checked beforehand: " + problem.OneLine(err))
+		k.req.Notify("the metadata in the bucket was not checked beforehand: " + problem.OneLine(err))
 		return nil
 	}
 	return err
@@ -265,7 +265,7 @@ func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte)
 // (D17). A drive that cannot be checked is treated as absent.
 func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
 	text := "waiting up to 25 seconds to see whether the old server still runs"
-	waiting := sync.OnceFunc(func() { k.req.Say(text) })
+	waiting := sync.OnceFunc(func() { k.req.Notify(text) })
 	var probes []func() error
 	timeout := 2 * openTimeout
 	for _, s := range r.finder.found {

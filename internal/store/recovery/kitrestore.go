@@ -141,7 +141,7 @@ func (r *kitRebuild) reportFailed(places []string) error {
 		switch err := r.run.finder.absenceError(where); {
 		case err == nil, errors.Is(err, fsapi.NotExist) && r.run.Config.Group != 0: // a group need not use every bucket
 		case r.diskFailed(where, err):
-			r.req.Say("the drive at " + where + " cannot be used: " + problem.OneLine(err))
+			r.req.Notify("the drive at " + where + " cannot be used: " + problem.OneLine(err))
 		default:
 			return fsapi.Errorf(fsapi.KindOf(err), "open drive %s: %w", where, err)
 		}
@@ -343,7 +343,7 @@ func (r *kitRebuild) reviewMissing(ctx context.Context, m *meta.Store) error {
 	}
 	lost, err := drives.UnreadableWithout(ctx, m, missing)
 	if err == nil && lost < r.lost {
-		r.req.Say(units.Size(r.lost-lost).Short() + " of files were found in the newer data of the other drives")
+		r.req.Notify(units.Size(r.lost-lost).Short() + " of files were found in the newer data of the other drives")
 	}
 	return err
 }
@@ -368,11 +368,11 @@ func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
 			return err
 		}
 	}
-	if err := makeWritable(ctx, n, r.req.Say); err != nil {
+	if err := makeWritable(ctx, n, r.req.Notify); err != nil {
 		return err
 	}
 	if name := drives.MachineName(n.Drives); name != drives.ThisMachine && r.run.Config.Group == 0 {
-		r.req.Say("this machine is now node " + name + ": it takes the name of the cluster's last leader")
+		r.req.Notify("this machine is now node " + name + ": it takes the name of the cluster's last leader")
 	}
 	for _, d := range n.Drives.List() {
 		if d.Err == nil || drives.WantedState(d.DriveRecord) == drive.Retired {
@@ -382,10 +382,10 @@ func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
 		if err != nil {
 			return err
 		}
-		r.req.Say("drive " + d.Name + " is missing, and is used again if it comes back. If it is gone for good: " + command)
+		r.req.Notify("drive " + d.Name + " is missing, and is used again if it comes back. If it is gone for good: " + command)
 	}
 	for _, p := range n.Drives.Guard.PreservedProblems() {
-		r.req.Say(p.Line)
+		r.req.Notify(p.Line)
 	}
 	return n.Meta.Sync(ctx)
 }

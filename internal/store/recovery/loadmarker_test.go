@@ -328,13 +328,13 @@ func TestLoadTwice(t *testing.T) {
 	if fresh, err := two.Begin(t.Context(), "two", time.Unix(3, 0)); err != nil || fresh {
 		t.Fatal(fresh, err)
 	}
-	if err := one.Whole(t.Context()); !errors.Is(err, fsapi.Busy) {
+	if err := one.MarkComplete(t.Context()); !errors.Is(err, fsapi.Busy) {
 		t.Errorf("the first goes on: %v", err)
 	}
 	if err := one.End(t.Context()); !errors.Is(err, fsapi.Busy) {
 		t.Errorf("the first removes the other's marker: %v", err)
 	}
-	if err := two.Whole(t.Context()); err != nil {
+	if err := two.MarkComplete(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	three := mark()
@@ -342,7 +342,7 @@ func TestLoadTwice(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The second writes its keyring now, too late.
-	if _, err := datadir.RefusePart(t.Context(), keys, "there", true); !errors.Is(err, fsapi.Conflict) || !strings.Contains(err.Error(), "1970-01-01T00:00:04Z on three") {
+	if _, err := datadir.RefusePartialLoad(t.Context(), keys, "there", true); !errors.Is(err, fsapi.Conflict) || !strings.Contains(err.Error(), "1970-01-01T00:00:04Z on three") {
 		t.Errorf("what the third has begun to remove is served: %v", err)
 	}
 	if err := two.End(t.Context()); !errors.Is(err, fsapi.Busy) {
@@ -380,7 +380,7 @@ func TestLoadBeginsTooLate(t *testing.T) {
 			t.Fatal(err)
 		}
 		if whole {
-			if err := m.Whole(t.Context()); err != nil {
+			if err := m.MarkComplete(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -38,9 +38,9 @@ type RebuildRequest struct {
 	AcceptLoss bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask func() ([]byte, error)
-	// Say shows a progress message to the user. It may be nil.
-	Say func(text string)
-	Vet Vet
+	// Notify shows a progress message to the user. It may be nil.
+	Notify func(text string)
+	Vet    Vet
 }
 
 // Vet may refuse to restore group 0, before anything is changed. m has at least the settings of the cluster. It may be called
@@ -55,8 +55,8 @@ func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildReq
 	if err != nil {
 		return err
 	}
-	if r.vet = req.Vet; req.Say != nil {
-		r.notify = req.Say
+	if r.vet = req.Vet; req.Notify != nil {
+		r.notify = req.Notify
 	}
 	if err := errors.Join(r.restore(ctx, req), r.CloseLayers()); err != nil {
 		return err
@@ -92,7 +92,7 @@ func newRebuild(cfg config.Config, ask func() ([]byte, error), emit func(api.Fsc
 	}
 	r := &rebuild{Node: datadir.New(cfg, log), emit: emit, notify: func(text string) { log.Error(text) }}
 	if ask != nil {
-		r.Asked = keyring.Asked(ask)
+		r.PasswordPrompt = keyring.Prompted(ask)
 	}
 	return r, nil
 }
@@ -108,7 +108,7 @@ func (r *rebuild) finish(ctx context.Context, open Opener, deep, adopt bool) err
 	if adopt {
 		ctx = withOwnAdoption(ctx)
 	}
-	n, closeStore, err := open(ctx, r.Config, r.Log, r.Asked)
+	n, closeStore, err := open(ctx, r.Config, r.Log, r.PasswordPrompt)
 	if err != nil {
 		return err
 	}

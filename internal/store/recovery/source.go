@@ -42,8 +42,8 @@ type SourceRequest struct {
 	Ask func() ([]byte, error)
 	// Scratch is a private directory. It gets a copy of the metadata that only this process can decrypt.
 	Scratch string
-	// Say shows a progress message to the user.
-	Say func(text string)
+	// Notify shows a progress message to the user.
+	Notify func(text string)
 	// Progress gets the bytes of metadata that were read. Its error ends the opening.
 	Progress func(bytes int64) error
 }
@@ -81,7 +81,7 @@ func OpenSource(ctx context.Context, req SourceRequest) (*Source, error) {
 		ask = func() ([]byte, error) { return nil, fsapi.Errorf(fsapi.Unauthorized, "no password was given") }
 	}
 	n := datadir.New(req.Config, slog.New(slog.DiscardHandler))
-	n.Asked = keyring.Asked(ask)
+	n.PasswordPrompt = keyring.Prompted(ask)
 	keks, err := n.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
 	if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func openSource(ctx context.Context, s *Source, likely []string) (*Source, error
 	}
 	err := s.open(ctx, likely)
 	for _, p := range s.damaged {
-		s.req.Say("metadata copies: " + p)
+		s.req.Notify("metadata copies: " + p)
 	}
 	if err != nil {
 		return nil, errors.Join(cmp.Or(ctx.Err(), err), s.Close())
@@ -162,7 +162,7 @@ func (s *Source) open(ctx context.Context, likely []string) error {
 			return err
 		}
 		more := !s.req.NoSearch && s.finder.follow(ctx, recs, s.Keys.StoreKey(), true)
-		s.finder.announce(s.req.Say)
+		s.finder.announce(s.req.Notify)
 		s.Missing = s.finder.missing(recs)
 		if stale = more && s.outdated(ctx); !stale {
 			break
@@ -173,7 +173,7 @@ func (s *Source) open(ctx context.Context, likely []string) error {
 		s.Drives[d.Info().ID] = readonly.Drive(d, nil)
 	}
 	for _, rec := range s.Missing {
-		s.req.Say("drive " + s.finder.notFound(rec))
+		s.req.Notify("drive " + s.finder.notFound(rec))
 	}
 	return ctx.Err()
 }

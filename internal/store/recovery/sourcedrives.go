@@ -71,12 +71,12 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 			}
 			absent += fmt.Sprintf("; %s: %s", where, problem.OneLine(err))
 		case errors.Is(err, fsapi.Corrupt) || fsapi.IsMediaError(err): // the others may suffice
-			s.req.Say("the drive at " + where + " is damaged, and is left out: " + problem.OneLine(err))
+			s.req.Notify("the drive at " + where + " is damaged, and is left out: " + problem.OneLine(err))
 		default:
 			return fsapi.Errorf(fsapi.KindOf(err), "--drive %s: %w%s", where, err, placeAdvice(where, err))
 		}
 	}
-	if f.announce(s.req.Say); len(f.found) == 0 && s.history == nil && !s.inBucket() {
+	if f.announce(s.req.Notify); len(f.found) == 0 && s.history == nil && !s.inBucket() {
 		return fsapi.Errorf(fsapi.NotExist, "no drive of the store was found%s%s", absent, advice)
 	}
 	return nil

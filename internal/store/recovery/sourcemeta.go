@@ -148,7 +148,7 @@ func (s *Source) bucketKeyring(ctx context.Context) (data []byte, _ *api.BucketK
 			data, err = n.KeyringIn(ctx, objects).Load()
 		}
 		if err == nil {
-			_, err = datadir.RefusePart(ctx, objects, s.engine.Where, true)
+			_, err = datadir.RefusePartialLoad(ctx, objects, s.engine.Where, true)
 			return data, keys, err
 		}
 		first = cmp.Or(first, err)

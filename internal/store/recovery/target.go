@@ -194,7 +194,7 @@ func (r *rebuild) empty(ctx context.Context, e kv.Engine) error {
 
 // commit implements target.
 func (t *sharedTarget) commit(ctx context.Context) (string, error) {
-	if err := t.mark.Whole(ctx); err != nil {
+	if err := t.mark.MarkComplete(ctx); err != nil {
 		return "", err
 	}
 	if err := t.keys.Save(t.r.Keys.Bytes()); err != nil {

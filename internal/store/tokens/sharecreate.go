@@ -118,7 +118,7 @@ func (s *Shares) resolveTarget(ctx context.Context, who *access.Principal, req *
 	switch {
 	case a.Type != fsapi.TypeRegular && !dir:
 		return fsapi.Errorf(fsapi.Invalid, "%s is neither a file nor a directory", req.Path)
-	case httpdoor.Own(a.Ino):
+	case httpdoor.IsVirtual(a.Ino):
 		return fsapi.Errorf(fsapi.Invalid, "%s belongs to Strake itself: only users' files and directories, and their snapshots, can be shared", req.Path)
 	case strings.Contains(r.Path, "/"+vfs.S3Prefix) || a.Nlink == 0:
 		return fsapi.Errorf(fsapi.Invalid, "%s is deleted, or an old version: restore it, and share that", req.Path)

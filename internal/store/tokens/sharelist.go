@@ -110,7 +110,7 @@ func (s *Shares) Delete(ctx context.Context, req api.ShareID) (api.Empty, error)
 		if err != nil {
 			return api.Empty{}, err
 		}
-		if home, ok := g.User.Home(); !ok || g.User.LimitedKey() || !home.Holds(s.o.Access.Folder("", path)) {
+		if home, ok := g.User.Home(); !ok || g.User.LimitedKey() || !home.Contains(s.o.Access.Folder("", path)) {
 			r = nil
 		}
 	}

@@ -236,7 +236,7 @@ func (s *Shares) checkLocation(ctx context.Context, r *shareRecord, path string)
 		if !r.uses(&sh) {
 			continue
 		}
-		if f, ok, err := c.SharedFolder(ctx, &sh); err != nil || ok && f.Holds(is) {
+		if f, ok, err := c.SharedFolder(ctx, &sh); err != nil || ok && f.Contains(is) {
 			return err
 		}
 	}

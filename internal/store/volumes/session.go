@@ -39,14 +39,14 @@ func (k *tracedBackend) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino
 	if err != nil {
 		return nil, err
 	}
-	return k.traced.Opened(f, c), nil
+	return k.traced.WrapFile(f, c), nil
 }
 
 // StageWrite implements session.Backend.
 func (k *tracedBackend) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error) {
 	start := time.Now()
 	if off, ok, err = k.Backend.StageWrite(ctx, c, ino, appends, p); ok || err != nil {
-		err = k.traced.Wrote(ctx, start, c, ino, p.Off, p.N, err)
+		err = k.traced.TraceWrite(ctx, start, c, ino, p.Off, p.N, err)
 	}
 	return off, ok, err
 }
@@ -55,7 +55,7 @@ func (k *tracedBackend) StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi
 func (k *tracedBackend) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error) {
 	start := time.Now()
 	if l, ok, err = k.Backend.Locate(ctx, c, ino, flags, q); ok {
-		k.traced.Located(ctx, start, c, ino, q.Off, l.N)
+		k.traced.TraceRead(ctx, start, c, ino, q.Off, l.N)
 	}
 	return l, ok, err
 }
@@ -65,7 +65,7 @@ func (k *tracedBackend) MakeAll(ctx context.Context, call fsapi.Call, list []vfs
 	start := time.Now()
 	ok := k.Backend.MakeAll(ctx, call, list)
 	if ok {
-		k.traced.Made(ctx, start, list)
+		k.traced.TraceCreated(ctx, start, list)
 	}
 	return ok
 }

@@ -347,8 +347,8 @@ func (vs *Table) openVolume(rec meta.Volume) (*Volume, error) {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "open volume "+rec.Name)
 	}
 	v.Local, v.traced = local, trace.Wrap(local, vs.o.Trace)
-	if v.Served = v.traced.Settling(vs.awaitInvalidation).ArrivingAt(arrivals{vs, v.ID}); vs.o.Confirm != nil {
-		v.Served = v.Served.Confirming(vs.o.Confirm)
+	if v.Served = v.traced.WithInvalidationWait(vs.awaitInvalidation).WithArriver(arrivals{vs, v.ID}); vs.o.Confirm != nil {
+		v.Served = v.Served.WithConfirm(vs.o.Confirm)
 	}
 	return v, nil
 }

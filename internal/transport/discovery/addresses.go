@@ -18,7 +18,7 @@ const maxAddresses = 8
 // door's certificate, come first unless the door listens on loopback. Reachability is not tested.
 func Addresses(listen string, names ...string) []string {
 	host, port, err := net.SplitHostPort(listen)
-	if err != nil || !Beyond(listen) {
+	if err != nil || !IsNonLoopback(listen) {
 		return []string{listen}
 	}
 	hosts := []string{host}
@@ -28,7 +28,7 @@ func Addresses(listen string, names ...string) []string {
 	var list []string
 	for _, h := range slices.Concat(names, hosts) {
 		at := net.JoinHostPort(h, port)
-		if Beyond(at) && !strings.Contains(h, "*") && !net.ParseIP(h).IsUnspecified() && !slices.Contains(list, at) {
+		if IsNonLoopback(at) && !strings.Contains(h, "*") && !net.ParseIP(h).IsUnspecified() && !slices.Contains(list, at) {
 			list = append(list, at)
 		}
 	}

@@ -53,8 +53,8 @@ func (s *Server) URL() string {
 	return "http://" + s.Address
 }
 
-// Beyond reports whether address is a valid HOST:PORT whose host is neither a loopback address nor localhost.
-func Beyond(address string) bool {
+// IsNonLoopback reports whether address is a valid HOST:PORT whose host is neither a loopback address nor localhost.
+func IsNonLoopback(address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil || host == "localhost" {
 		return false
@@ -92,7 +92,7 @@ func Announce(ctx context.Context, s Service) error {
 // announce runs a responder for c until ctx is done. It takes the port and the interfaces from address.
 func announce(ctx context.Context, address string, c dnssd.Config) error {
 	host, portText, err := net.SplitHostPort(address)
-	if err != nil || !Beyond(address) {
+	if err != nil || !IsNonLoopback(address) {
 		return fsapi.Errorf(fsapi.Invalid, "a server that listens at %q is not reached from other machines: it is not announced", address)
 	}
 	if c.Port, err = strconv.Atoi(portText); err != nil {

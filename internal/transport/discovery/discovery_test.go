@@ -23,7 +23,7 @@ func TestBeyond(t *testing.T) {
 		"127.0.0.1:7420": false, "[::1]:7420": false, "localhost:1": false, "nonsense": false,
 		"0.0.0.0:7420": true, "[::]:7420": true, "10.1.2.3:1": true, ":7420": true,
 	} {
-		if Beyond(address) != want {
+		if IsNonLoopback(address) != want {
 			t.Errorf("%s: %v", address, !want)
 		}
 	}

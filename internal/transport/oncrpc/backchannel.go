@@ -12,9 +12,9 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
 )
 
-// Back is a connection's backchannel: it sends calls to the client that opened the connection (RFC 8167). It is
+// Backchannel is a connection's backchannel: it sends calls to the client that opened the connection (RFC 8167). It is
 // safe for concurrent use.
-type Back struct {
+type Backchannel struct {
 	conn   *conn
 	closed chan struct{}
 
@@ -24,12 +24,12 @@ type Back struct {
 }
 
 // Closed reports whether the connection has ended.
-func (b *Back) Closed() bool { return chans.IsClosed(b.closed) }
+func (b *Backchannel) Closed() bool { return chans.IsClosed(b.closed) }
 
 // Call sends a call with a new XID, without retransmitting, and waits for the reply. It returns a
 // *rpcmsg.ReplyError, xdr.ErrFormat, fsapi.Closed if the connection ends, or fsapi.TimedOut if ctx is done. The
 // client may still receive a call that has timed out.
-func (b *Back) Call(ctx context.Context, c rpcmsg.Call, args []byte) (xdr.Decoder, error) {
+func (b *Backchannel) Call(ctx context.Context, c rpcmsg.Call, args []byte) (xdr.Decoder, error) {
 	reply := make(chan []byte, 1)
 	b.mu.Lock()
 	if b.waiting == nil {
@@ -65,7 +65,7 @@ func (b *Back) Call(ctx context.Context, c rpcmsg.Call, args []byte) (xdr.Decode
 }
 
 // deliver passes a copy of a reply to the waiting Call, if any. A reply before the first call is an error.
-func (b *Back) deliver(xid uint32, message []byte) error {
+func (b *Backchannel) deliver(xid uint32, message []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.waiting == nil {

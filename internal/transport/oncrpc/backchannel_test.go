@@ -17,12 +17,12 @@ import (
 type callee struct {
 	*testing.T
 	link net.Conn
-	back *Back
+	back *Backchannel
 }
 
 func newCallee(t *testing.T) *callee {
 	t.Helper()
-	backs := make(chan *Back, 1)
+	backs := make(chan *Backchannel, 1)
 	r := newRig(t, func(o *Options) {
 		o.Programs[0].Serve = func(_ context.Context, q *Request) rpcmsg.AcceptStat {
 			backs <- q.Back

@@ -25,7 +25,7 @@ type conn struct {
 	limiter  *limiter
 	lastUsed atomic.Int64 // arrival of the latest record, in Unix nanoseconds
 	calls    sync.WaitGroup
-	back     Back
+	back     Backchannel
 
 	out sync.Mutex // held while a reply is sent
 }
@@ -73,8 +73,8 @@ func (c *conn) dispatchNext() error {
 	}
 	p := c.s.program(r.Program)
 	size := 512
-	if p != nil && p.Weigh != nil {
-		size = max(size, headerSize+p.Weigh(r))
+	if p != nil && p.MaxResultSize != nil {
+		size = max(size, headerSize+p.MaxResultSize(r))
 	}
 	leave := c.limiter.enter(cap(*b) + window.Capacity(size))
 	c.calls.Add(1)
@@ -93,7 +93,7 @@ func (c *conn) dispatchNext() error {
 // pool only later, which is safe because a connection reads one record at a time.
 func (c *conn) readRecord() (b *[]byte, n int, err error) {
 	if c.in.Buffered() == 0 {
-		c.Within(0)
+		c.SetReadTimeout(0)
 	}
 	for last := false; !last; {
 		var more int
@@ -101,7 +101,7 @@ func (c *conn) readRecord() (b *[]byte, n int, err error) {
 			return nil, 0, err
 		}
 		if n == 0 {
-			c.Within(ioTimeout)
+			c.SetReadTimeout(ioTimeout)
 		}
 		if more > c.s.o.MaxRecord-n {
 			return nil, 0, fsapi.Errorf(fsapi.TooBig, "a call of more than %d bytes", c.s.o.MaxRecord)

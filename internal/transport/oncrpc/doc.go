@@ -23,8 +23,8 @@ type Program struct {
 	// Serve executes a call and appends to r.Results, which are sent only if it returns Success. The server
 	// answers the NULL procedure itself. ctx is cancelled when Shutdown stops waiting.
 	Serve func(ctx context.Context, r *Request) rpcmsg.AcceptStat
-	// Weigh returns an upper bound in bytes for the results of r. It may be nil if all results are small.
-	Weigh func(r *Request) int
+	// MaxResultSize returns an upper bound in bytes for the results of r. It may be nil if all results are small.
+	MaxResultSize func(r *Request) int
 	// Ended, if set, is called with Request.Conn after the last call of a connection has returned.
 	Ended func(conn uint64)
 }
@@ -43,7 +43,7 @@ type Request struct {
 	// Link is the connection, which a program may inspect or close. It is nil for datagrams and relayed calls.
 	Link net.Conn
 	// Back is the connection's backchannel. It is nil if Link is nil.
-	Back *Back
+	Back *Backchannel
 	// Size is the length of the call in bytes, without record marks. It is 0 if Link is nil.
 	Size int
 

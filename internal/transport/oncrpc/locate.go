@@ -29,7 +29,7 @@ func (from Caller) Locate(ctx context.Context, network string, host netip.Addr, 
 		a, err := rpcbind.ParseUaddr(text)
 		return netip.AddrPortFrom(host, a.Port()), err
 	}
-	args, _ := m.AppendOld(nil)
+	args, _ := m.AppendV2(nil)
 	res, err := from.Call(ctx, network, mapper, rpcmsg.Call{Program: rpcbind.Program, Version: rpcbind.Version2, Procedure: rpcbind.ProcGet}, args)
 	if err != nil {
 		return netip.AddrPort{}, err

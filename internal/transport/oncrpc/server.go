@@ -27,15 +27,15 @@ type Options struct {
 type Server struct {
 	o       Options
 	pool    *window.Pool
-	workers *stream.Crew
+	workers *stream.WorkerPool
 	net     *stream.Server[*conn]
 }
 
 // NewServer returns a Server without listeners. Call Shutdown to release it.
 func NewServer(o Options) *Server {
 	return &Server{
-		o: o, pool: window.NewPool(o.Memory), workers: stream.NewCrew(),
-		net: stream.New(stream.Options[*conn]{Name: o.Name, Most: o.MaxConnections, Spare: longestIdle, Log: o.Log}),
+		o: o, pool: window.NewPool(o.Memory), workers: stream.NewWorkerPool(),
+		net: stream.New(stream.Options[*conn]{Name: o.Name, MaxConns: o.MaxConnections, Evict: longestIdle, Log: o.Log}),
 	}
 }
 
@@ -68,7 +68,7 @@ func (s *Server) Connections() int { return len(s.net.All()) }
 
 // Shutdown stops reading calls, waits for those in flight until ctx is done, and closes all sockets.
 func (s *Server) Shutdown(ctx context.Context) error {
-	defer s.workers.End()
+	defer s.workers.Close()
 	return s.net.Shutdown(ctx)
 }
 

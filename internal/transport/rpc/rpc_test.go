@@ -258,7 +258,7 @@ func TestSilence(t *testing.T) {
 				time.Sleep(time.Minute)
 				s.Close()
 				s.cancel(ErrBroken)
-				s.workers.End()
+				s.workers.Close()
 			}
 		}()
 		c, _, err := Connect(t.Context(), a, Versions{1, 1}, nil, nil)

@@ -58,7 +58,7 @@ type Server struct {
 	pool    poolShare
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
-	workers *stream.Crew
+	workers *stream.WorkerPool
 
 	mu    sync.Mutex
 	calls map[uint64]context.CancelFunc // guarded by mu
@@ -96,7 +96,7 @@ func Accept(c net.Conn, v Versions, pool *Pool, onHello func(s *Server, hello []
 		}
 		return nil, nil, refuse(fsapi.Errorf(fsapi.NotSupported, "the %s is too old for the other end: install the same version of strake on both (the client speaks versions %d to %d, the server %d to %d)", older, theirs.Min, theirs.Max, v.Min, v.Max))
 	}
-	s := &Server{frames: w, pool: poolShare{p: pool}, workers: stream.NewCrew(), calls: map[uint64]context.CancelFunc{}}
+	s := &Server{frames: w, pool: poolShare{p: pool}, workers: stream.NewWorkerPool(), calls: map[uint64]context.CancelFunc{}}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	h, welcome, err := onHello(s, head[4:])
 	if err == nil {
@@ -138,7 +138,7 @@ func (s *Server) Serve(h Handler) error {
 	if e, ok := h.(DisconnectHandler); ok {
 		e.Disconnected(err)
 	}
-	s.workers.End()
+	s.workers.Close()
 	return err
 }
 

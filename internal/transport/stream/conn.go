@@ -28,9 +28,9 @@ func (c *Conn) Name() string {
 	return "on this machine"
 }
 
-// Within sets the read deadline to d from now, or clears it if d is 0. It does nothing once Shutdown has begun,
+// SetReadTimeout sets the read deadline to d from now, or clears it if d is 0. It does nothing once Shutdown has begun,
 // so that it cannot undo the deadline that stops the connection.
-func (c *Conn) Within(d time.Duration) {
+func (c *Conn) SetReadTimeout(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.stopped {

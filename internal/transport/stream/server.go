@@ -25,11 +25,11 @@ type Client interface {
 // Options configures a Server. All fields except Evict are required.
 type Options[C Client] struct {
 	Name string // protocol name for logs
-	// Most limits the connections per listener.
-	Most int
-	// Spare chooses a connection to close when a listener is at its limit. If it is nil or returns nil, the new
+	// MaxConns limits the connections per listener.
+	MaxConns int
+	// Evict chooses a connection to close when a listener is at its limit. If it is nil or returns nil, the new
 	// connection is refused. It runs under the Server's lock and must not call the Server.
-	Spare func(all []C) *Conn
+	Evict func(all []C) *Conn
 	Log   *slog.Logger
 }
 
@@ -100,7 +100,7 @@ func (s *Server[C]) accept(l net.Listener, begin func(*Conn) C) {
 		started := s.start(l, c, begin)
 		if !started && !full {
 			s.o.Log.Warn("connection limit reached: new connections are refused until others close",
-				"door", s.o.Name, "listen", l.Addr(), "most", s.o.Most)
+				"door", s.o.Name, "listen", l.Addr(), "most", s.o.MaxConns)
 		}
 		full = !started
 	}
@@ -137,13 +137,13 @@ func (s *Server[C]) admit(l net.Listener) bool {
 			all = append(all, client)
 		}
 	}
-	if len(all) < s.o.Most {
+	if len(all) < s.o.MaxConns {
 		return true
 	}
-	if s.o.Spare == nil {
+	if s.o.Evict == nil {
 		return false
 	}
-	victim := s.o.Spare(all)
+	victim := s.o.Evict(all)
 	if victim == nil {
 		return false
 	}

@@ -44,7 +44,7 @@ type rig struct {
 
 func newRig(t *testing.T, spare func([]*echo) *Conn) *rig {
 	return &rig{
-		t, New(Options[*echo]{Name: "echo", Most: 2, Spare: spare, Log: slog.New(slog.DiscardHandler)}),
+		t, New(Options[*echo]{Name: "echo", MaxConns: 2, Evict: spare, Log: slog.New(slog.DiscardHandler)}),
 		make(chan struct{}), make(chan struct{}, 10),
 	}
 }

@@ -8,20 +8,20 @@ import (
 // maxIdle limits the idle goroutines that a WorkerPool keeps.
 const maxIdle = 64
 
-// Crew runs functions concurrently on reusable goroutines. Reuse saves growing a new stack, which is a large
+// WorkerPool runs functions concurrently on reusable goroutines. Reuse saves growing a new stack, which is a large
 // part of the cost of a short request. The pool does not limit concurrency. It is safe for concurrent use.
-type Crew struct {
+type WorkerPool struct {
 	work chan func()
 	idle atomic.Int32
 	all  sync.WaitGroup
 	once sync.Once
 }
 
-// NewCrew returns an empty pool. Call Close to release its goroutines.
-func NewCrew() *Crew { return &Crew{work: make(chan func())} }
+// NewWorkerPool returns an empty pool. Call Close to release its goroutines.
+func NewWorkerPool() *WorkerPool { return &WorkerPool{work: make(chan func())} }
 
 // Do runs f on an idle goroutine, or on a new one. It never blocks, and must not be called after Close.
-func (c *Crew) Do(f func()) {
+func (c *WorkerPool) Do(f func()) {
 	select {
 	case c.work <- f:
 	default:
@@ -29,7 +29,7 @@ func (c *Crew) Do(f func()) {
 	}
 }
 
-func (c *Crew) run(f func()) {
+func (c *WorkerPool) run(f func()) {
 	for more := true; more; {
 		f()
 		if c.idle.Add(1) > maxIdle {
@@ -41,8 +41,8 @@ func (c *Crew) run(f func()) {
 	}
 }
 
-// End stops the idle goroutines and waits for all running functions.
-func (c *Crew) End() {
+// Close stops the idle goroutines and waits for all running functions.
+func (c *WorkerPool) Close() {
 	c.once.Do(func() { close(c.work) })
 	c.all.Wait()
 }

@@ -127,8 +127,8 @@ func (w *Window) Take(n int) *Piece {
 	}
 }
 
-// Give returns a piece to the window. The caller must not use it afterwards.
-func (w *Window) Give(p *Piece) {
+// Put returns a piece to the window. The caller must not use it afterwards.
+func (w *Window) Put(p *Piece) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if size := cap(*p.backing); p.shared {

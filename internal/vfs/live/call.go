@@ -75,11 +75,11 @@ type Hub struct {
 	mu  sync.Mutex                 // serializes updates of all
 }
 
-// Wanted reports whether the hub has an observer. Producers check it before they build a Call.
-func (h *Hub) Wanted() bool { return h.all.Load() != nil }
+// HasObservers reports whether the hub has an observer. Producers check it before they build a Call.
+func (h *Hub) HasObservers() bool { return h.all.Load() != nil }
 
-// Tell passes c to every observer.
-func (h *Hub) Tell(ctx context.Context, c *Call) {
+// Notify passes c to every observer.
+func (h *Hub) Notify(ctx context.Context, c *Call) {
 	if all := h.all.Load(); all != nil {
 		for _, o := range *all {
 			o.Called(ctx, c)

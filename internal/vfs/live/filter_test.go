@@ -29,7 +29,7 @@ func nothing(context.Context, *Call, *Event) {}
 func TestFeedMissed(t *testing.T) {
 	hub := &Hub{}
 	f := NewFeed(hub, Filter{Ops: []string{"get"}}, nothing)
-	tell := func(op string) { hub.Tell(t.Context(), &Call{Layer: Bucket, Op: op}) }
+	tell := func(op string) { hub.Notify(t.Context(), &Call{Layer: Bucket, Op: op}) }
 	for range maxWaiting + 7 {
 		tell("get")
 		tell("put")
@@ -47,7 +47,7 @@ func TestFeedMissed(t *testing.T) {
 		t.Errorf("%d missed since", n)
 	}
 	f.Close()
-	if hub.Wanted() {
+	if hub.HasObservers() {
 		t.Error("it listens after its end")
 	}
 }

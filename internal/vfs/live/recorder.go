@@ -16,8 +16,8 @@ import (
 const (
 	// MaxWindow is the longest period that Last can return.
 	MaxWindow = 30 * time.Second
-	// Patience is how long a Recorder keeps recording after the last call of Listen.
-	Patience = time.Minute
+	// IdleTimeout is how long a Recorder keeps recording after the last call of Listen.
+	IdleTimeout = time.Minute
 
 	maxClients = 256 // per second
 	maxFiles   = 512 // per second
@@ -53,18 +53,18 @@ func (s *Sum) Mean() time.Duration {
 	return s.Took / time.Duration(s.Calls)
 }
 
-// Spread is a Sum with a latency histogram.
-type Spread struct {
+// Histogram is a Sum with a latency histogram.
+type Histogram struct {
 	Sum
 	took [buckets]int64
 }
 
-func (s *Spread) add(o *Sum, bucket int) {
+func (s *Histogram) add(o *Sum, bucket int) {
 	s.Sum.add(o)
 	s.took[bucket] += o.Calls
 }
 
-func (s *Spread) merge(o *Spread) {
+func (s *Histogram) merge(o *Histogram) {
 	s.Sum.add(&o.Sum)
 	for i, n := range o.took {
 		s.took[i] += n
@@ -72,7 +72,7 @@ func (s *Spread) merge(o *Spread) {
 }
 
 // Quantile returns the q-quantile of the latency, for 0 ≤ q < 1, rounded up to a power of two of microseconds.
-func (s *Spread) Quantile(q float64) time.Duration {
+func (s *Histogram) Quantile(q float64) time.Duration {
 	want := int64(q * float64(s.Calls))
 	for i, n := range s.took {
 		if want -= n; want < 0 {
@@ -100,9 +100,9 @@ type Inode struct {
 // Window aggregates the calls of a period: in total, and by operation, door, client and file.
 type Window struct {
 	From, To time.Time
-	All      Spread
-	Ops      map[string]*Spread
-	Doors    map[string]*Spread
+	All      Histogram
+	Ops      map[string]*Histogram
+	Doors    map[string]*Histogram
 	Clients  map[Client]*Sum
 	Files    map[Inode]*Sum
 	// Others sums the calls of the clients that did not fit into Clients.
@@ -110,7 +110,7 @@ type Window struct {
 }
 
 func newWindow() *Window {
-	return &Window{Ops: map[string]*Spread{}, Doors: map[string]*Spread{}, Clients: map[Client]*Sum{}, Files: map[Inode]*Sum{}}
+	return &Window{Ops: map[string]*Histogram{}, Doors: map[string]*Histogram{}, Clients: map[Client]*Sum{}, Files: map[Inode]*Sum{}}
 }
 
 // cell holds the calls that ended in one second.
@@ -165,7 +165,7 @@ func (r *Recorder) Called(_ context.Context, c *Call) {
 	if r.lastListen.IsZero() {
 		return
 	}
-	if end.Sub(r.lastListen) > Patience {
+	if end.Sub(r.lastListen) > IdleTimeout {
 		r.lastListen, r.cells = time.Time{}, [cells]cell{}
 		r.hub.Remove(r)
 		return
@@ -197,14 +197,14 @@ func (r *Recorder) windowLocked(second int64) *Window {
 }
 
 // histogramFor returns m[key], and creates it if necessary. Once m has limit keys, new keys share the entry "other".
-func histogramFor(m map[string]*Spread, key string, limit int) *Spread {
+func histogramFor(m map[string]*Histogram, key string, limit int) *Histogram {
 	s := m[key]
 	if s == nil && len(m) >= limit {
 		key = "other"
 		s = m[key]
 	}
 	if s == nil {
-		s = &Spread{}
+		s = &Histogram{}
 		m[key] = s
 	}
 	return s
@@ -242,7 +242,7 @@ func (r *Recorder) Listen() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.clock.Now()
-	if r.lastListen.IsZero() || now.Sub(r.lastListen) > Patience {
+	if r.lastListen.IsZero() || now.Sub(r.lastListen) > IdleTimeout {
 		r.since, r.cells = now, [cells]cell{}
 		r.hub.Add(r)
 	}

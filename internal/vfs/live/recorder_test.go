@@ -21,17 +21,17 @@ func callAt(start time.Time, op string, ino fsapi.Ino, pid uint32, written int64
 
 func TestRecorder(t *testing.T) {
 	hub, clock, r := newRig()
-	if hub.Wanted() {
+	if hub.HasObservers() {
 		t.Fatal("somebody listens though nobody asked")
 	}
 	r.Listen()
 	for range 3 {
 		for range 10 {
-			hub.Tell(t.Context(), callAt(clock.Now(), "write", 7, 1, 100))
+			hub.Notify(t.Context(), callAt(clock.Now(), "write", 7, 1, 100))
 		}
 		failed := callAt(clock.Now(), "lookup", 1, 2, 0)
 		failed.Err, failed.Name = fsapi.Errorf(fsapi.IO, "no"), "x"
-		hub.Tell(t.Context(), failed)
+		hub.Notify(t.Context(), failed)
 		clock.Advance(time.Second)
 	}
 	w := r.Last(2 * time.Second)
@@ -53,9 +53,9 @@ func TestRecorder(t *testing.T) {
 	if all := r.Last(time.Hour); all.All.Calls != 33 {
 		t.Errorf("all in all %d calls", all.All.Calls)
 	}
-	clock.Advance(Patience + time.Second)
-	hub.Tell(t.Context(), callAt(clock.Now(), "write", 7, 1, 100))
-	if hub.Wanted() {
+	clock.Advance(IdleTimeout + time.Second)
+	hub.Notify(t.Context(), callAt(clock.Now(), "write", 7, 1, 100))
+	if hub.HasObservers() {
 		t.Error("it listens on though nobody has asked for long")
 	}
 	r.Listen()
@@ -70,9 +70,9 @@ func TestRecorderIsBounded(t *testing.T) {
 	r.Listen()
 	const many = 20000
 	for i := range many {
-		hub.Tell(t.Context(), callAt(clock.Now(), "read", fsapi.Ino(100+i), uint32(10+i), 0))
+		hub.Notify(t.Context(), callAt(clock.Now(), "read", fsapi.Ino(100+i), uint32(10+i), 0))
 		if i%10 == 0 {
-			hub.Tell(t.Context(), callAt(clock.Now(), "read", 7, 1, 0))
+			hub.Notify(t.Context(), callAt(clock.Now(), "read", 7, 1, 0))
 		}
 	}
 	clock.Advance(time.Second)

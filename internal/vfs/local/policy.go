@@ -184,7 +184,7 @@ func (fs *FS) checkPolicyFeasible(n *node, change policy.Change) error {
 	}
 	own = change.Apply(own)
 	merged := own.Or(parentPolicy)
-	return fs.o.ValidatePolicy(change.Asks(own, merged), merged)
+	return fs.o.ValidatePolicy(change.Requirements(own, merged), merged)
 }
 
 func (fs *FS) setPolicy(ctx context.Context, c *fsapi.Cred, n *node, change policy.Change) error {

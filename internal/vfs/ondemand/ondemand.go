@@ -28,9 +28,9 @@ type Options struct {
 	Open func(ctx context.Context) (Volume, error)
 	// Timeout is how long a call keeps retrying Open before it fails with fsapi.TimedOut.
 	Timeout time.Duration
-	// Patient reports whether a call is exempt from Timeout. It may be nil.
-	Patient func(context.Context) bool
-	Clock   clock.Clock // defaults to clock.Real
+	// NoTimeout reports whether a call is exempt from Timeout. It may be nil.
+	NoTimeout func(context.Context) bool
+	Clock     clock.Clock // defaults to clock.Real
 }
 
 // The pause between attempts to open the volume, and the time limit of each.
@@ -91,7 +91,7 @@ func (fs *FS) acquire(ctx context.Context) (v Volume, done func(), err error) {
 			continue
 		case isPermanent(t.err):
 			return nil, nil, t.err
-		case fs.o.Clock.Now().Sub(since) >= fs.o.Timeout && (fs.o.Patient == nil || !fs.o.Patient(ctx)):
+		case fs.o.Clock.Now().Sub(since) >= fs.o.Timeout && (fs.o.NoTimeout == nil || !fs.o.NoTimeout(ctx)):
 			return nil, nil, fsapi.Errorf(fsapi.TimedOut, "%w", t.err)
 		}
 		_ = clock.Sleep(ctx, fs.o.Clock, retryDelay)
@@ -159,9 +159,9 @@ func isPermanent(err error) bool {
 	return false
 }
 
-// Rest closes the volume if it is idle, has no watcher, and has had no call for the duration unused. It reports
+// CloseIfIdle closes the volume if it is idle, has no watcher, and has had no call for the duration unused. It reports
 // whether the volume is still open.
-func (fs *FS) Rest(ctx context.Context, unused time.Duration) (open bool, err error) {
+func (fs *FS) CloseIfIdle(ctx context.Context, unused time.Duration) (open bool, err error) {
 	fs.mu.Lock()
 	v := fs.open
 	if v == nil {

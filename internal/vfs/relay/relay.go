@@ -25,12 +25,12 @@ type Options struct {
 	Ahead int64
 	// Staging holds large writes until they are stored. If it is nil, all data is sent to the leader. Node is
 	// this node's number, and MinStagedWrite is the size in bytes from which a write counts as large.
-	Staging   *StagingBuffer
-	Node      uint32
-	HoldLeast int
-	// Silence is how long the leader may send nothing before the control connection is closed, since another
+	Staging        *StagingBuffer
+	Node           uint32
+	MinStagedWrite int
+	// IdleTimeout is how long the leader may send nothing before the control connection is closed, since another
 	// node may have become the leader.
-	Silence time.Duration
+	IdleTimeout time.Duration
 }
 
 // Reader reads extents from drives. blob.Store implements it. It must be safe for concurrent use.
@@ -59,7 +59,7 @@ func Serve(ctx context.Context, mount net.Conn, o Options) error {
 		r.mount = s
 		r.leader = c
 		if err == nil && message.Unmarshal(hello, &q) == nil && !q.Bulk {
-			c.SetIdleTimeout(o.Silence)
+			c.SetIdleTimeout(o.IdleTimeout)
 		}
 		if w := (message.Welcome{}); message.Unmarshal(welcome, &w) == nil && w.Forwarded {
 			r.noLocate.Store(true)

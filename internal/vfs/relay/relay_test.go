@@ -39,7 +39,7 @@ func TestSmallWrites(t *testing.T) {
 	for _, synced := range []bool{true, false} {
 		s, w, stayed := NewStagingBuffer(64<<20), &writer{}, 0
 		for range 1000 {
-			if !w.shouldStage(4096, HoldLeast) {
+			if !w.shouldStage(4096, MinStagedWrite) {
 				continue
 			}
 			stayed++

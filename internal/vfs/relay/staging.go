@@ -100,9 +100,9 @@ func (s *StagingBuffer) dropLocked(id uint64) {
 	}
 }
 
-// Lead records the current leader's term, and must be called periodically. It drops expired items and those of
+// SetTerm records the current leader's term, and must be called periodically. It drops expired items and those of
 // earlier terms, which clients send again to the new leader.
-func (s *StagingBuffer) Lead(term uint64) {
+func (s *StagingBuffer) SetTerm(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.term = max(s.term, term)

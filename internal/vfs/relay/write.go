@@ -10,8 +10,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// HoldLeast is the value of Options.MinStagedWrite that nodes use.
-const HoldLeast = 64 << 10
+// MinStagedWrite is the value of Options.MinStagedWrite that nodes use.
+const MinStagedWrite = 64 << 10
 
 // stageAfter is how many bytes of small writes a handle sends to the leader before one is staged. The following
 // ones are then staged too, unless the file is synced so often that they belong in the journal.
@@ -71,7 +71,7 @@ func (r *relay) write(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
 	}
 	// Only the first transmission of a write that the client retains for replay may be staged.
 	replayable := q.Data.Seq != 0 && !q.IsRetransmit && q.Data.AckedAt.IsZero()
-	if w := r.writers.of(q.Handle); replayable && len(c.Data) > 0 && !q.Append && w.shouldStage(len(c.Data), r.o.HoldLeast) {
+	if w := r.writers.of(q.Handle); replayable && len(c.Data) > 0 && !q.Append && w.shouldStage(len(c.Data), r.o.MinStagedWrite) {
 		if id, ok := r.o.Staging.put(w, c.Data); ok {
 			a, staged, err := r.announceStaged(ctx, c, &q, w, id)
 			if staged {

@@ -33,8 +33,8 @@ func TestRelayed(t *testing.T) {
 		r := newRigWith(t, relaytest.NewNode())
 		t.Cleanup(func() { direct.Add(r.node.Stored.Load()) })
 		o := relay.Options{
-			Staging: r.node.StagingBuffer, HoldLeast: 1,
-			Pool: pool, Dial: r.dial, Silence: rpc.IdleTimeout, Ahead: 1 << 20,
+			Staging: r.node.StagingBuffer, MinStagedWrite: 1,
+			Pool: pool, Dial: r.dial, IdleTimeout: rpc.IdleTimeout, Ahead: 1 << 20,
 			Open: func(context.Context, *vfs.Layout) (relay.Reader, error) {
 				if here.Add(1)%5 == 0 {
 					return nil, fsapi.Errorf(fsapi.IO, "the drive fails")

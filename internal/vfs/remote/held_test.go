@@ -20,7 +20,7 @@ import (
 func newNear(t *testing.T) (*rig, vfs.FS) {
 	r := newRigWith(t, relaytest.NewNode())
 	return r, r.client(by(relay.Options{
-		Staging: r.node.StagingBuffer, HoldLeast: 1, Pool: rpc.NewPool(64 << 20), Dial: r.dial, Silence: rpc.IdleTimeout,
+		Staging: r.node.StagingBuffer, MinStagedWrite: 1, Pool: rpc.NewPool(64 << 20), Dial: r.dial, IdleTimeout: rpc.IdleTimeout,
 	}))
 }
 

@@ -20,7 +20,7 @@ import (
 // onDemand is a client that connects when it is used.
 func (r *rig) onDemand(patience time.Duration) *ondemand.FS {
 	start := time.Now()
-	fs := ondemand.New(ondemand.Options{Timeout: patience, Patient: isPatient, Open: func(ctx context.Context) (ondemand.Volume, error) {
+	fs := ondemand.New(ondemand.Options{Timeout: patience, NoTimeout: isPatient, Open: func(ctx context.Context) (ondemand.Volume, error) {
 		return remote.Open(ctx, remote.Options{Dial: r.dial, Timeout: patience, NoTimeout: isPatient, SinceBoot: func() time.Duration { return time.Hour + time.Since(start) }})
 	}})
 	r.Cleanup(func() {
@@ -92,7 +92,7 @@ func TestOnDemand(t *testing.T) {
 				case <-stop:
 					return
 				case <-time.After(time.Millisecond):
-					if _, err := fs.Rest(context.Background(), 0); err != nil {
+					if _, err := fs.CloseIfIdle(context.Background(), 0); err != nil {
 						t.Errorf("close: %v", err)
 					}
 				}
@@ -144,7 +144,7 @@ func TestWatchedVolumeRests(t *testing.T) {
 		t.Fatal(err)
 	}
 	fs.Watch(func(fsapi.Change) {})()
-	if open, err := fs.Rest(t.Context(), 0); open || err != nil {
+	if open, err := fs.CloseIfIdle(t.Context(), 0); open || err != nil {
 		t.Errorf("open: %v, %v", open, err)
 	}
 }

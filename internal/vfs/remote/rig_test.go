@@ -147,7 +147,7 @@ func (r *rig) start() {
 
 // settled is the volume as a door of the server's machine has it.
 func (r *rig) settled() vfs.FS {
-	return trace.Wrap(r.local, trace.NewLog()).Settling(r.server.AwaitInvalidations)
+	return trace.Wrap(r.local, trace.NewLog()).WithInvalidationWait(r.server.AwaitInvalidations)
 }
 
 // stop ends the server as SIGTERM does.

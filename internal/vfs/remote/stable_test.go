@@ -51,7 +51,7 @@ func TestStableAtAnotherNode(t *testing.T) {
 		r, ctx := newRig(t), t.Context()
 		writer := r.client(nil)
 		for _, fs := range []vfs.FS{r.client(nil), r.client(by(relay.Options{
-			Pool: rpc.NewPool(8 << 20), Dial: r.dial, Silence: rpc.IdleTimeout,
+			Pool: rpc.NewPool(8 << 20), Dial: r.dial, IdleTimeout: rpc.IdleTimeout,
 			Open: func(context.Context, *vfs.Layout) (relay.Reader, error) { return r.blob, nil },
 		}))} {
 			ino, old := r.putRandom(writer, size, 1)

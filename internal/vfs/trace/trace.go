@@ -224,21 +224,21 @@ func (t *FS) record(o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail 
 // calls vfs.Caches.Await on its own, because only it knows which inodes the kernel has locked during the call.
 func (t *FS) Caches() *vfs.Caches { return t.caches }
 
-// Confirming returns a copy of t that calls confirm before each reply. If confirm fails, the call returns that
+// WithConfirm returns a copy of t that calls confirm before each reply. If confirm fails, the call returns that
 // error although it may have been carried out. Writes are exempt: their reply reveals no state, and their data
 // is not durable before a Sync.
-func (t *FS) Confirming(confirm func(ctx context.Context) error) *FS {
+func (t *FS) WithConfirm(confirm func(ctx context.Context) error) *FS {
 	return &FS{t.FS, t.log, confirm, t.awaitInvalidations, t.caches, t.arriver, t.calls}
 }
 
-// Settling returns a copy of t that calls await after each mutation, before the reply. await should block until
+// WithInvalidationWait returns a copy of t that calls await after each mutation, before the reply. await should block until
 // remote clients have invalidated their caches.
-func (t *FS) Settling(await func(ctx context.Context)) *FS {
+func (t *FS) WithInvalidationWait(await func(ctx context.Context)) *FS {
 	return &FS{t.FS, t.log, t.confirm, await, t.caches, t.arriver, t.calls}
 }
 
-// ArrivingAt returns a copy of t that forwards Arrive to a.
-func (t *FS) ArrivingAt(a vfs.Arriver) *FS {
+// WithArriver returns a copy of t that forwards Arrive to a.
+func (t *FS) WithArriver(a vfs.Arriver) *FS {
 	return &FS{t.FS, t.log, t.confirm, t.awaitInvalidations, t.caches, a, t.calls}
 }
 
@@ -316,7 +316,7 @@ var (
 func (t *FS) done(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, detail string, n int, err error) error {
 	err = t.beforeReply(ctx, o, callerOf(c).Door, err)
 	took := t.record(o, start, c, ino, detail, n, err)
-	if t.log.hub.Wanted() {
+	if t.log.hub.HasObservers() {
 		call := live.Call{Caller: callerOf(c)}
 		if o.takesName() {
 			call.Name = detail
@@ -326,15 +326,15 @@ func (t *FS) done(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino
 	return err
 }
 
-// Made traces inodes that were created in bulk, directly on the wrapped FS. No other client can have cached
+// TraceCreated traces inodes that were created in bulk, directly on the wrapped FS. No other client can have cached
 // them yet, so it waits for no invalidation.
-func (t *FS) Made(ctx context.Context, start time.Time, list []vfs.NewEntry) {
+func (t *FS) TraceCreated(ctx context.Context, start time.Time, list []vfs.NewEntry) {
 	for i := range list {
 		e, o := &list[i], opMknod
 		if e.Node.Type == fsapi.TypeRegular {
 			o = opCreate
 		}
-		if took := t.record(o, start, e.Cred, e.Dir, e.Name, 0, nil); t.log.hub.Wanted() {
+		if took := t.record(o, start, e.Cred, e.Dir, e.Name, 0, nil); t.log.hub.HasObservers() {
 			t.notify(ctx, o, start, took, e.Dir, 0, nil, &live.Call{Caller: callerOf(e.Cred), Name: e.Name})
 		}
 	}
@@ -344,7 +344,7 @@ func (t *FS) Made(ctx context.Context, start time.Time, list []vfs.NewEntry) {
 func (t *FS) renameDone(ctx context.Context, start time.Time, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, err error) error {
 	err = t.beforeReply(ctx, opRename, callerOf(c).Door, err)
 	took := t.record(opRename, start, c, fromDir, from, 0, err)
-	if t.log.hub.Wanted() {
+	if t.log.hub.HasObservers() {
 		t.notify(ctx, opRename, start, took, fromDir, 0, err, &live.Call{Caller: callerOf(c), Name: from, ToDir: toDir, To: to})
 	}
 	return err
@@ -387,7 +387,7 @@ func (t *FS) notify(ctx context.Context, o op, start time.Time, took time.Durati
 		who.Uid, who.HasUid = c.Caller.Uid, c.Caller.HasUid
 	}
 	c.Caller = who
-	t.log.hub.Tell(ctx, c)
+	t.log.hub.Notify(ctx, c)
 }
 
 // closeAfterError closes f, if it is not nil, and returns err. An open can succeed and then fail its confirmation.
@@ -580,7 +580,7 @@ func (t *FS) BatchAll(ctx context.Context, calls []*vfs.BatchCall) {
 func (t *FS) batchDone(ctx context.Context, start time.Time, c *fsapi.Cred, ops []vfs.Op, err error) error {
 	err = t.beforeReply(ctx, opBatch, callerOf(c).Door, err)
 	took := t.record(opBatch, start, c, 0, "", len(ops), err)
-	if t.log.hub.Wanted() && len(ops) > 0 {
+	if t.log.hub.HasObservers() && len(ops) > 0 {
 		call := batchCall(ops)
 		call.Caller = callerOf(c)
 		t.notify(ctx, opBatch, start, took, fsapi.RootIno, 0, err, &call)
@@ -643,26 +643,26 @@ type file struct {
 	uid  uint32
 }
 
-// Wrote traces a write that bypassed this FS. It returns err unchanged.
-func (t *FS) Wrote(ctx context.Context, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64, err error) error {
+// TraceWrite traces a write that bypassed this FS. It returns err unchanged.
+func (t *FS) TraceWrite(ctx context.Context, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64, err error) error {
 	t.recordIO(ctx, opWrite, start, c, ino, off, n, err)
 	return err
 }
 
-// Located traces a read that another machine makes directly from the drives.
-func (t *FS) Located(ctx context.Context, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64) {
+// TraceRead traces a read that another machine makes directly from the drives.
+func (t *FS) TraceRead(ctx context.Context, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64) {
 	t.recordIO(ctx, opRead, start, c, ino, off, n, nil)
 }
 
 func (t *FS) recordIO(ctx context.Context, o op, start time.Time, c *fsapi.Cred, ino fsapi.Ino, off, n int64, err error) {
 	took := t.record(o, start, c, ino, "", int(n), err)
-	if t.log.hub.Wanted() {
+	if t.log.hub.HasObservers() {
 		t.notify(ctx, o, start, took, ino, int(n), err, &live.Call{Off: off, Caller: callerOf(c)})
 	}
 }
 
-// Opened adds tracing to a file that was opened directly on the wrapped FS.
-func (t *FS) Opened(f vfs.File, c *fsapi.Cred) vfs.File { return newFile(f, t, c) }
+// WrapFile adds tracing to a file that was opened directly on the wrapped FS.
+func (t *FS) WrapFile(f vfs.File, c *fsapi.Cred) vfs.File { return newFile(f, t, c) }
 
 func newFile(f vfs.File, t *FS, c *fsapi.Cred) *file {
 	who := callerOf(c)
@@ -673,7 +673,7 @@ func newFile(f vfs.File, t *FS, c *fsapi.Cred) *file {
 func (f *file) done(ctx context.Context, o op, start time.Time, off int64, n int, err error) error {
 	err = f.fs.beforeReply(ctx, o, f.door, err)
 	took := f.fs.record(o, start, nil, f.Ino(), "", n, err)
-	if f.fs.log.hub.Wanted() {
+	if f.fs.log.hub.HasObservers() {
 		c := live.Call{Off: off, Caller: vfs.Caller{Door: f.door, Uid: f.uid, HasUid: true}}
 		f.fs.notify(ctx, o, start, took, f.Ino(), n, err, &c)
 	}

@@ -104,8 +104,8 @@ func (i *Issuer) Rotate() {
 	i.key, i.kid = key, i.kid+1
 }
 
-// Away starts or ends a simulated outage, during which the JSON endpoints return status 503.
-func (i *Issuer) Away(down bool) {
+// SetDown starts or ends a simulated outage, during which the JSON endpoints return status 503.
+func (i *Issuer) SetDown(down bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.down = down

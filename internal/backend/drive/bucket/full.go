@@ -64,7 +64,7 @@ func (d *Drive) isFull() bool {
 		c.cancel = cancel
 		c.probes.Go(func() {
 			defer cancel()
-			err := object.ProbeRoom(ctx, d.store, size)
+			err := object.ProbeFreeSpace(ctx, d.store, size)
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if c.tried, c.cancel = d.opts.Clock.Now(), nil; err == nil {
@@ -128,7 +128,7 @@ func (d *Drive) ensureClaimed(ctx context.Context) error {
 	if !d.late.pending.Load() {
 		return nil
 	}
-	err := object.ProbeRoom(ctx, d.store, 0)
+	err := object.ProbeFreeSpace(ctx, d.store, 0)
 	if err == nil {
 		err = d.claim(ctx, d.opts)
 	}

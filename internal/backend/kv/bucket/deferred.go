@@ -95,7 +95,7 @@ func startDeferred(ctx context.Context, s *store, refusal error) (*Engine, error
 func (d *deferredTakeover) run(ctx context.Context, leased *lateLease) error {
 	s := d.s
 	err := s.remote.retry(ctx, func(ctx context.Context) (err error) {
-		if err = object.ProbeRoom(ctx, s.opts.Objects, 0); err == nil {
+		if err = object.ProbeFreeSpace(ctx, s.opts.Objects, 0); err == nil {
 			err = d.checkUnchanged(ctx)
 		}
 		if err != nil {

@@ -55,8 +55,8 @@ type Options struct {
 	LongLived func(key string) bool
 	// Counts takes the store's requests, and Store.Requests returns its totals; nil: the store has its own.
 	Counts *Counts
-	// Tell, if not nil, is called after each request, on the goroutine that made it.
-	Tell func(context.Context, Request)
+	// OnRequest, if not nil, is called after each request, on the goroutine that made it.
+	OnRequest func(context.Context, Request)
 }
 
 func (o *Options) fill(t Traits) {
@@ -108,8 +108,8 @@ func New(api API, o Options) (*Store, error) {
 	t := api.Traits()
 	o.fill(t)
 	versioned, _ := api.(Versioned)
-	if o.Tell != nil {
-		api = observedAPI{api, o.Tell}
+	if o.OnRequest != nil {
+		api = observedAPI{api, o.OnRequest}
 	}
 	s := &Store{
 		api: api, opts: o, traits: t, counts: cmp.Or(o.Counts, &Counts{}), versioned: versioned,

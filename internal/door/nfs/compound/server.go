@@ -94,8 +94,8 @@ func (s *Server) Mounts() []state.Mount { return s.state.Mounts() }
 // smallResult is an upper bound, in bytes, for a result without data, names or an ACL.
 const smallResult = 512
 
-// Weigh implements oncrpc.Program.Weigh: it estimates the size of the reply in bytes.
-func Weigh(r *oncrpc.Request) int {
+// MaxResultSize implements oncrpc.Program.MaxResultSize: it estimates the size of the reply in bytes.
+func MaxResultSize(r *oncrpc.Request) int {
 	m, _ := nfs4.ReadCompound(r.Args, state.MaxOps)
 	size := 2 * smallResult
 	for _, a := range m.Ops {

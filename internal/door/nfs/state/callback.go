@@ -22,7 +22,7 @@ type backChannel struct {
 	usable    bool        // the client accepts AUTH_NONE or AUTH_SYS
 	everBound bool        // the client has bound a connection at least once
 	broken    bool        // client and server disagree about the sequence ID
-	conns     []*oncrpc.Back
+	conns     []*oncrpc.Backchannel
 }
 
 // configure sets the callback program, and picks the first security flavor that the server supports.
@@ -35,10 +35,12 @@ func (b *backChannel) configure(a *nfs4.BackchannelCtlArgs) {
 	}
 }
 
-func (b *backChannel) bind(conn *oncrpc.Back) { b.conns, b.everBound = addConn(b.conns, conn), true }
+func (b *backChannel) bind(conn *oncrpc.Backchannel) {
+	b.conns, b.everBound = addConn(b.conns, conn), true
+}
 
 // conn returns the newest open connection, or nil if callbacks are impossible.
-func (b *backChannel) conn() *oncrpc.Back {
+func (b *backChannel) conn() *oncrpc.Backchannel {
 	for _, conn := range slices.Backward(b.conns) {
 		if b.usable && !b.broken && !conn.Closed() {
 			return conn

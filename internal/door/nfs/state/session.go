@@ -59,8 +59,8 @@ type Session struct {
 	fore   nfs4.Channel
 	back   backChannel
 
-	slots []slot         // guarded by Client.mu
-	conns []*oncrpc.Back // of the fore channel; guarded by Client.mu
+	slots []slot                // guarded by Client.mu
+	conns []*oncrpc.Backchannel // of the fore channel; guarded by Client.mu
 }
 
 // slot is an entry of the reply cache (RFC 8881, 2.10.6.1). It runs one request at a time. A request with the
@@ -102,7 +102,7 @@ func (t *Table) CreateSession(from Caller, minor uint32, a *nfs4.CreateSessionAr
 	for res.Session == (nfs4.SessionID{}) || t.sessions[res.Session] != nil {
 		res.Session = newSessionID(c.key, t.o.Host, kind)
 	}
-	s := &Session{id: res.Session, client: c, fore: res.Fore, slots: make([]slot, res.Fore.Slots), conns: []*oncrpc.Back{from.Back}}
+	s := &Session{id: res.Session, client: c, fore: res.Fore, slots: make([]slot, res.Fore.Slots), conns: []*oncrpc.Backchannel{from.Back}}
 	s.back.minor = minor
 	s.back.configure(&a.Callback)
 	if res.Flags&nfs4.SessionBackChannel != 0 {
@@ -238,18 +238,18 @@ func (t *Table) Bind(from Caller, a *nfs4.BindConnToSessionArgs) (nfs4.Direction
 
 // addConn adds b to conns. It drops closed connections, and the oldest one if there would be more than
 // maxConns.
-func addConn(conns []*oncrpc.Back, b *oncrpc.Back) []*oncrpc.Back {
+func addConn(conns []*oncrpc.Backchannel, b *oncrpc.Backchannel) []*oncrpc.Backchannel {
 	if slices.Contains(conns, b) {
 		return conns
 	}
-	conns = slices.DeleteFunc(conns, (*oncrpc.Back).Closed)
+	conns = slices.DeleteFunc(conns, (*oncrpc.Backchannel).Closed)
 	return append(conns[max(0, len(conns)+1-maxConns):], b)
 }
 
 // Sequence describes a compound that starts with SEQUENCE.
 type Sequence struct {
 	*nfs4.SequenceArgs
-	Back     *oncrpc.Back
+	Back     *oncrpc.Backchannel
 	Size     int    // of the whole call, in bytes
 	Ops      uint32 // number of operations
 	Checksum uint32 // covers the user and the other operations, to detect false retries

@@ -137,7 +137,7 @@ func (t *Table) Mounts() (list []Mount) {
 type Caller struct {
 	Addr netip.AddrPort
 	Uid  uint32 // the principal
-	Back *oncrpc.Back
+	Back *oncrpc.Backchannel
 }
 
 // ownerID hashes a client owner to a non-zero ID. It includes the address, because containers and cloned

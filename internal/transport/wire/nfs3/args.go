@@ -211,20 +211,20 @@ func (a *LinkArgs) Append(b []byte) []byte { return a.To.Append(xdr.AppendOpaque
 
 // ReaddirArgs are the arguments of READDIR and READDIRPLUS.
 type ReaddirArgs struct {
-	Dir    []byte
-	Cookie uint64
-	Verf   Verf
-	Names  uint32 // dircount: maximum bytes of names and cookies; READDIRPLUS only
-	Most   uint32 // count or maxcount: maximum bytes of the results
+	Dir      []byte
+	Cookie   uint64
+	Verf     Verf
+	DirCount uint32 // dircount: maximum bytes of names and cookies; READDIRPLUS only
+	MaxCount uint32 // count or maxcount: maximum bytes of the results
 }
 
 // ReadReaddir decodes the arguments of READDIR, or of READDIRPLUS if plus is set.
 func ReadReaddir(d *xdr.Decoder, plus bool) ReaddirArgs {
 	a := ReaddirArgs{Dir: ReadHandle(d), Cookie: d.Uint64(), Verf: readVerf(d)}
 	if plus {
-		a.Names = d.Uint32()
+		a.DirCount = d.Uint32()
 	}
-	a.Most = d.Uint32()
+	a.MaxCount = d.Uint32()
 	return a
 }
 
@@ -232,9 +232,9 @@ func ReadReaddir(d *xdr.Decoder, plus bool) ReaddirArgs {
 func (a *ReaddirArgs) Append(b []byte, plus bool) []byte {
 	b = xdr.AppendFixed(xdr.AppendUint64(xdr.AppendOpaque(b, a.Dir), a.Cookie), a.Verf[:])
 	if plus {
-		b = xdr.AppendUint32(b, a.Names)
+		b = xdr.AppendUint32(b, a.DirCount)
 	}
-	return xdr.AppendUint32(b, a.Most)
+	return xdr.AppendUint32(b, a.MaxCount)
 }
 
 // AccessArgs are the arguments of ACCESS.

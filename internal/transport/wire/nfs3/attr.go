@@ -87,15 +87,15 @@ func ReadPost(d *xdr.Decoder) *Attr {
 	return &a
 }
 
-// Before is wcc_attr: a file's attributes immediately before an operation. Clients validate their caches
+// WccAttr is wcc_attr: a file's attributes immediately before an operation. Clients validate their caches
 // against it, so no other change may happen between reading it and the operation.
-type Before struct {
+type WccAttr struct {
 	Size         uint64
 	Mtime, Ctime Time
 }
 
 // AppendWcc appends wcc_data, the weak cache consistency data. before and after may be nil if unknown.
-func AppendWcc(b []byte, before *Before, after *Attr) []byte {
+func AppendWcc(b []byte, before *WccAttr, after *Attr) []byte {
 	b = xdr.AppendBool(b, before != nil)
 	if before != nil {
 		b = before.Ctime.append(before.Mtime.append(xdr.AppendUint64(b, before.Size)))
@@ -104,9 +104,9 @@ func AppendWcc(b []byte, before *Before, after *Attr) []byte {
 }
 
 // ReadWcc decodes wcc_data. Omitted attributes are nil.
-func ReadWcc(d *xdr.Decoder) (before *Before, after *Attr) {
+func ReadWcc(d *xdr.Decoder) (before *WccAttr, after *Attr) {
 	if d.Bool() {
-		before = &Before{Size: d.Uint64(), Mtime: readTime(d), Ctime: readTime(d)}
+		before = &WccAttr{Size: d.Uint64(), Mtime: readTime(d), Ctime: readTime(d)}
 	}
 	return before, ReadPost(d)
 }

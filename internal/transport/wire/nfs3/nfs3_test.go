@@ -24,7 +24,7 @@ func messages() []message {
 	name := Name{Dir: []byte("dir"), Name: "name"}
 	set := SetAttr{Mode: at(uint32(0o644)), Gid: at(uint32(7)), Size: at(uint64(8)), Atime: SetTime{Now: true}, Mtime: SetTime{To: &Time{5, 6}}}
 	attr := Attr{Type: Regular, Mode: 0o644, Nlink: 1, Size: 1 << 40, Major: 8, Minor: 1, FSID: 3, FileID: 4, Mtime: Time{1, 2}}
-	before := Before{Size: 9, Mtime: Time{3, 4}}
+	before := WccAttr{Size: 9, Mtime: Time{3, 4}}
 	return []message{
 		{"handle", func(d *xdr.Decoder) (any, []byte) {
 			h := ReadHandle(d)
@@ -81,11 +81,11 @@ func messages() []message {
 		{"READDIR", func(d *xdr.Decoder) (any, []byte) {
 			a := ReadReaddir(d, false)
 			return a, a.Append(nil, false)
-		}, (&ReaddirArgs{Dir: []byte("dir"), Cookie: 1, Verf: Verf{2}, Most: 3}).Append(nil, false)},
+		}, (&ReaddirArgs{Dir: []byte("dir"), Cookie: 1, Verf: Verf{2}, MaxCount: 3}).Append(nil, false)},
 		{"READDIRPLUS", func(d *xdr.Decoder) (any, []byte) {
 			a := ReadReaddir(d, true)
 			return a, a.Append(nil, true)
-		}, (&ReaddirArgs{Dir: []byte("dir"), Cookie: 1, Verf: Verf{2}, Names: 4, Most: 3}).Append(nil, true)},
+		}, (&ReaddirArgs{Dir: []byte("dir"), Cookie: 1, Verf: Verf{2}, DirCount: 4, MaxCount: 3}).Append(nil, true)},
 		{"attributes", func(d *xdr.Decoder) (any, []byte) {
 			a := ReadPost(d)
 			return a, AppendPost(nil, a)

@@ -102,9 +102,9 @@ func (m *Mapping) Append(b []byte) []byte {
 	return xdr.AppendOpaque(xdr.AppendOpaque(b, m.Addr), m.Owner)
 }
 
-// ReadOld decodes a version 2 mapping. That has only a port, so the host in Addr is 0.0.0.0. Netid is empty for
+// ReadV2 decodes a version 2 mapping. That has only a port, so the host in Addr is 0.0.0.0. Netid is empty for
 // a transport other than TCP and UDP.
-func ReadOld(d *xdr.Decoder) Mapping {
+func ReadV2(d *xdr.Decoder) Mapping {
 	m := Mapping{Program: d.Uint32(), Version: d.Uint32()}
 	switch d.Uint32() {
 	case protocolTCP:
@@ -120,8 +120,8 @@ func ReadOld(d *xdr.Decoder) Mapping {
 	return m
 }
 
-// AppendOld appends m as a version 2 mapping. It returns false if version 2 cannot represent m.
-func (m *Mapping) AppendOld(b []byte) ([]byte, bool) {
+// AppendV2 appends m as a version 2 mapping. It returns false if version 2 cannot represent m.
+func (m *Mapping) AppendV2(b []byte) ([]byte, bool) {
 	protocol := map[string]uint32{"tcp": protocolTCP, "udp": protocolUDP}[m.Netid]
 	port := uint32(0)
 	if m.Addr != "" {
@@ -140,7 +140,7 @@ func AppendList(b []byte, version uint32, list []Mapping) []byte {
 	for _, m := range list {
 		if version > Version2 {
 			b = m.Append(xdr.AppendBool(b, true))
-		} else if with, ok := m.AppendOld(xdr.AppendBool(b, true)); ok {
+		} else if with, ok := m.AppendV2(xdr.AppendBool(b, true)); ok {
 			b = with
 		}
 	}
@@ -153,7 +153,7 @@ func ReadList(d *xdr.Decoder, version uint32) (list []Mapping) {
 		if version > Version2 {
 			list = append(list, ReadMapping(d))
 		} else {
-			list = append(list, ReadOld(d))
+			list = append(list, ReadV2(d))
 		}
 	}
 	return list

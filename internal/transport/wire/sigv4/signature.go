@@ -346,8 +346,8 @@ func PolicySignature(secret, credential, policy string) (string, error) {
 	return hex.EncodeToString(mac(deriveKey(secret, s.day, s.region, s.service), policy)), nil
 }
 
-// OldPolicySignature returns the version 2 signature, a Base64 HMAC-SHA1, of a POST policy or string to sign.
-func OldPolicySignature(secret, policy string) string {
+// SignV2 returns the version 2 signature, a Base64 HMAC-SHA1, of a POST policy or string to sign.
+func SignV2(secret, policy string) string {
 	h := hmac.New(sha1.New, []byte(secret))
 	h.Write([]byte(policy))
 	return base64.StdEncoding.EncodeToString(h.Sum(nil))

@@ -55,7 +55,7 @@ func (s *Signature) verifyV2(r *http.Request, secret string, now time.Time) erro
 	if err != nil {
 		return err
 	}
-	if !hmac.Equal([]byte(OldPolicySignature(secret, text)), []byte(s.signature)) {
+	if !hmac.Equal([]byte(SignV2(secret, text)), []byte(s.signature)) {
 		return refuse("SignatureDoesNotMatch",
 			"The request signature we calculated does not match the signature you provided. Check your key and signing method.")
 	}
