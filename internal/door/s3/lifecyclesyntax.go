@@ -129,8 +129,8 @@ func (r *lifecycleRule) readDelMarker(d *delMarkerXML) error {
 	case d.Days == nil:
 	case *d.Days < 1:
 		return apiErrorf("InvalidArgument", "'Days' for DelMarkerExpiration must be a positive integer")
-	case len(r.Tags) > 0:
-		return apiErrorf("InvalidArgument", "A rule with DelMarkerExpiration cannot filter by tags, because delete markers have none")
+	case len(r.Tags) > 0 || r.SizeGreaterThan > 0 || r.SizeLessThan > 0:
+		return apiErrorf("InvalidArgument", "A rule with DelMarkerExpiration cannot filter by tags or size, because delete markers have neither")
 	default:
 		r.DeletedAfterDays = *d.Days
 	}

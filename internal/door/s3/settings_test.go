@@ -82,6 +82,7 @@ func TestNoPartOfASettingIsDropped(t *testing.T) {
 		{"lifecycle", lifecycleOf("<Filter/><Expiration><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>"), "InvalidArgument"},
 		{"lifecycle", lifecycleOf("<Filter/><DelMarkerExpiration><Days>0</Days></DelMarkerExpiration>"), "InvalidArgument"},
 		{"lifecycle", lifecycleOf("<Filter>" + someTag + "</Filter>" + deletedForThreeDays), "InvalidArgument"},
+		{"lifecycle", lifecycleOf("<Filter><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan></Filter>" + deletedForThreeDays), "InvalidArgument"},
 		{"lifecycle", lifecycleOf(keepNewest(0)), "MalformedXML"},
 		{"lifecycle", lifecycleOf(keepNewest(-1)), "MalformedXML"},
 		{"lifecycle", lifecycleOf("<Filters><Prefix>a</Prefix></Filters>" + inThreeDays), "NotImplemented"},
