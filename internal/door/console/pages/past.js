@@ -124,7 +124,9 @@ async function restoreFolder(here, path, states) {
   const left = [...(end.denied || []), ...(end.kept || [])]
   const written = end.written || []
   const refused = left.filter(p => !written.includes(p))
-  const explain = (why, paths) => (paths.length ? ` ${why}: ${paths.slice(0, 10).join(', ')}${paths.length > 10 ? ', and more' : ''}.` : '')
+  /** @type {(why: string, paths: string[]) => string} */
+  const explain = (why, paths) =>
+    paths.length ? ` ${why}: ${paths.slice(0, 10).join(', ')}${paths.length > 10 ? ', and more' : ''}.` : ''
   const unchanged =
     explain('You cannot restore or remove these, so they are unchanged', refused) +
     explain('These were saved during the restore, so they keep their new content', written)
