@@ -53,7 +53,7 @@ func TestWeekendAway(t *testing.T) {
 	for _, name := range []string{"papers/ticket", "film"} {
 		must(t, os.WriteFile(filepath.Join(home, name), []byte(name), 0o644))
 	}
-	laptop.refused("is no folder", "offline", "add", filepath.Join(home, "none"))
+	laptop.refused("there is no file or folder", "offline", "add", filepath.Join(home, "none"))
 	laptop.run("has 1 file", "offline", "add", filepath.Join(home, "papers"))
 	laptop.run("", "umount", dir)
 	mount := login()
