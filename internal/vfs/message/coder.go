@@ -28,7 +28,7 @@ func NoWait(b []byte, m Message) bool {
 	return c.noWait
 }
 
-// Marshal encodes a message.
+// Marshal encodes a message. It does not write to it, so concurrent messages may share values such as a credential.
 func Marshal(m Message) []byte {
 	c := Coder{b: make([]byte, 0, 96)}
 	m.Fields(&c)
@@ -118,7 +118,11 @@ func flag(c *Coder, p *bool) {
 		n = 1
 	}
 	num(c, &n)
-	if *p = n == 1; n > 1 {
+	if !c.decoding {
+		return
+	}
+	*p = n == 1
+	if n > 1 {
 		c.fail()
 	}
 }
