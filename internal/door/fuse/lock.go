@@ -85,7 +85,7 @@ func (r *raw) refresh(f *fileHandle) error {
 		}
 	}
 	r.syncWritable()
-	return r.syncSize(f)
+	return r.syncSize(r.uninterruptible(nil), f)
 }
 
 // writeBack makes the kernel write a file's dirty pages before a write lock on it is released or downgraded.

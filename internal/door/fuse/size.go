@@ -3,6 +3,7 @@
 package fuse
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime"
@@ -53,7 +54,7 @@ func (v *invalidator) takeWritten(i fsapi.Ino) (end int64, unsure bool) {
 }
 
 // syncSize corrects the size that the kernel has of a file, if another door changed the file.
-func (r *raw) syncSize(f *fileHandle) error {
+func (r *raw) syncSize(ctx context.Context, f *fileHandle) error {
 	mu := &r.syncing[uint64(f.ino)%uint64(len(r.syncing))]
 	mu.Lock() // a second caller finds nothing written, and must not return before the first
 	defer mu.Unlock()
@@ -67,8 +68,11 @@ func (r *raw) syncSize(f *fileHandle) error {
 				"another door changed inode %d, and the kernel's size of it cannot be corrected (%v): set writeback = false in [fuse]",
 				f.ino, err)
 		}
-	case end > 0 && errors.Is(r.extend(f, end), fsapi.BadHandle):
-		r.inval.restoreWritten(f.ino, end) // the handle was closed meanwhile, and the file may have others
+	case end > 0:
+		// If the handle was closed meanwhile or the time is up, the next caller tries again.
+		if err := r.extend(ctx, f, end); errors.Is(err, fsapi.BadHandle) || ctx.Err() != nil {
+			r.inval.restoreWritten(f.ino, end)
+		}
 	}
 	return nil
 }
@@ -83,7 +87,7 @@ func (r *raw) syncWritable() {
 	}
 	r.files.each(func(_ uint64, f *fileHandle) {
 		if f.flags&vfs.OpenWrite != 0 && r.inval.isWritten(f.ino) {
-			_ = r.syncSize(f) // it may be closed by now; a lock of the file itself reports the error
+			_ = r.syncSize(r.uninterruptible(nil), f) // it may be closed by now; a lock of the file itself reports the error
 		}
 	})
 }
@@ -94,23 +98,31 @@ func (v *invalidator) isWritten(i fsapi.Ino) bool {
 	return v.written[i] > 0
 }
 
-// sizeOnOpen calls syncSize for a file that is being opened on a writeback mount, where the kernel would
-// otherwise keep its stale size forever. It skips O_TRUNC, for which the kernel sets the size itself and has
-// the inode locked.
+// sizeOnOpen calls syncSize for a file that is being opened. On a writeback mount, the kernel would otherwise keep
+// its stale size forever. On others it asks again before a read, but not before copy_file_range(2), which would
+// silently end at the stale size. O_TRUNC is skipped: the kernel sets the size itself, and has the inode locked.
 func (r *raw) sizeOnOpen(f *fileHandle) {
-	if !r.writeback || !r.inval.sawChange.Load() || f.flags&vfs.OpenTrunc != 0 || !cacheable(f.ino) {
+	if !r.inval.sawChange.Load() || f.flags&vfs.OpenTrunc != 0 || !cacheable(f.ino) {
+		return
+	}
+	if !r.writeback && f.flags&vfs.OpenRead == 0 {
 		return
 	}
 	r.inval.awaitInode(f.ino)
-	if err := r.syncSize(f); err != nil {
+	if !r.writeback && !r.inval.isWritten(f.ino) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.uninterruptible(nil), stuckAfter) // an open must not wait out a drive's outage
+	defer cancel()
+	if err := r.syncSize(ctx, f); err != nil {
 		r.log.Warn("a file is opened with an outdated size", "err", err)
 	}
 }
 
 // extend raises the kernel's size of a file to end, or to the file's size if that is less, by storing the last byte in
 // the page cache. An error need not fail the lock: the kernel still asks for the size by itself.
-func (r *raw) extend(f *fileHandle, end int64) (err error) {
-	ctx, file := r.uninterruptible(nil), f.file
+func (r *raw) extend(ctx context.Context, f *fileHandle, end int64) (err error) {
+	file := f.file
 	if f.flags&vfs.OpenRead == 0 {
 		if file, err = r.fs.Open(ctx, f.cred, f.ino, vfs.OpenRead|vfs.OpenNoAtime|vfs.OpenScan); err != nil {
 			return err
