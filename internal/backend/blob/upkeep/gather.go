@@ -238,18 +238,21 @@ func plainOf(group []heldSegment, id fsapi.SegmentID) int64 {
 	return group[slices.IndexFunc(group, func(h heldSegment) bool { return h.id == id })].plain
 }
 
-// mergeable returns the records of a group's segments. It releases those that have changed since they were held.
+// mergeable returns the records of a group's segments. It releases those that were changed or deleted while they were held.
 func (g *Gatherer) mergeable(ctx context.Context, group []heldSegment) (sources []meta.SegmentUse, err error) {
 	for _, h := range group {
 		st, live, err := g.o.Meta.SegmentState(ctx, h.id)
 		if ignoreNotExist(err) != nil {
 			return nil, err
 		}
-		if s := (meta.SegmentUse{Segment: st.Segment, LiveBytes: live}); err == nil && layoutKey(s) == h.key.layout && awaitsUpload(g.o.Drives, &s.Segment) {
-			sources = append(sources, s)
-		} else {
-			g.copies.gathering.release(g.o.Clock.Now(), h.id)
+		if err == nil {
+			s := meta.SegmentUse{Segment: st.Segment, LiveBytes: live}
+			if layoutKey(s) == h.key.layout && awaitsUpload(g.o.Drives, &s.Segment) {
+				sources = append(sources, s)
+				continue
+			}
 		}
+		g.copies.gathering.release(g.o.Clock.Now(), h.id)
 	}
 	return sources, nil
 }

@@ -387,3 +387,18 @@ func TestMergesLeaveRoomForWriters(t *testing.T) {
 	r.pass(time.Minute)
 	r.inBucket()
 }
+
+func TestHeldSegmentIsDeletedBeforeItsMerge(t *testing.T) {
+	r := newBilledRig(t, "hot:1,cold:1", 1)
+	r.put(5)
+	r.put(5)
+	r.pass(0)
+	r.remove("f0")
+	r.gc(upkeep.GCOptions{SkipDelay: true})
+	r.clock.Advance(time.Minute)
+	if err := r.up.MergeDue(t.Context()); err != nil { // no scan has noticed the deletion yet
+		t.Fatal(err)
+	}
+	r.pass(time.Minute)
+	r.inBucket()
+}
