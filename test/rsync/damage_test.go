@@ -45,9 +45,12 @@ func (r *trial) damages() []damage {
 		must(r.t, create())
 		return os.Lchown(path, int(e.UID), int(e.GID))
 	}
+	comparedDir := func(e entry) bool { // "a/**" keeps each directory a, and excludes all that is put into it
+		return single(dir)(e) && (filepath.Base(e.names[0]) != "a" || !slices.Contains(r.excludes, "--exclude=a/**"))
+	}
 	return []damage{
 		plain("missing", single(file, symlink, fifo, device), func(path string, _ entry) error { return os.Remove(path) }),
-		{"extra", single(dir), func(path string, e entry) []string {
+		{"extra", comparedDir, func(path string, e entry) []string {
 			must(r.t, os.WriteFile(path+"/extra", nil, 0o644))
 			return []string{filepath.Join(e.names[0], "extra")}
 		}},
