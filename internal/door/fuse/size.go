@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"runtime"
 	"strconv"
+	"sync"
+	"sync/atomic"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -53,11 +55,27 @@ func (v *invalidator) takeWritten(i fsapi.Ino) (end int64, unsure bool) {
 	return end, v.forgot
 }
 
+// sizeLock serializes syncSize for a stripe of the inodes.
+type sizeLock struct {
+	sync.Mutex
+	ino atomic.Uint64 // the holder's file, or 0
+}
+
+func (r *raw) sizeLockOf(i fsapi.Ino) *sizeLock { return &r.syncing[uint64(i)%uint64(len(r.syncing))] }
+
+// sizeIsStale reports whether syncSize has work to do for a file, or is still doing it. Unlike syncSize, it does not
+// wait for other files of the stripe.
+func (r *raw) sizeIsStale(i fsapi.Ino) bool {
+	return r.inval.isWritten(i) || r.sizeLockOf(i).ino.Load() == uint64(i)
+}
+
 // syncSize corrects the size that the kernel has of a file, if another door changed the file.
 func (r *raw) syncSize(ctx context.Context, f *fileHandle) error {
-	mu := &r.syncing[uint64(f.ino)%uint64(len(r.syncing))]
+	mu := r.sizeLockOf(f.ino)
 	mu.Lock() // a second caller finds nothing written, and must not return before the first
 	defer mu.Unlock()
+	mu.ino.Store(uint64(f.ino))
+	defer mu.ino.Store(0)
 	end, unsure := r.inval.takeWritten(f.ino)
 	switch {
 	case r.writeback && (end > 0 || unsure):
@@ -86,7 +104,7 @@ func (r *raw) syncWritable() {
 		return
 	}
 	r.files.each(func(_ uint64, f *fileHandle) {
-		if f.flags&vfs.OpenWrite != 0 && r.inval.isWritten(f.ino) {
+		if f.flags&vfs.OpenWrite != 0 && r.sizeIsStale(f.ino) {
 			_ = r.syncSize(r.uninterruptible(nil), f) // it may be closed by now; a lock of the file itself reports the error
 		}
 	})
@@ -109,7 +127,7 @@ func (r *raw) sizeOnOpen(f *fileHandle) {
 		return
 	}
 	r.inval.awaitInode(f.ino)
-	if !r.writeback && !r.inval.isWritten(f.ino) {
+	if !r.writeback && !r.sizeIsStale(f.ino) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.uninterruptible(nil), stuckAfter) // an open must not wait out a drive's outage
