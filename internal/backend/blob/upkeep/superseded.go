@@ -70,9 +70,9 @@ func (sc *successorChecker) movedChunks(ctx context.Context, s *fsapi.Segment, r
 // directoryReads is how many directories restoreFromOld reads at once, to hide the latency of buckets.
 const directoryReads = 32
 
-// RestoreFromOldFrames writes chunks again whose segment became unreadable before it had all its copies, if an older
-// segment still has their frames. While a volume has such a segment, it reads the directory of each of its segments with
-// dead frames. Chunks that cannot be restored are no error.
+// RestoreFromOldFrames writes chunks again whose segment is unreadable, if an older segment still has their frames. While
+// a volume has an unreadable segment, it reads the directory of each of its segments with dead frames. Chunks that cannot
+// be restored are no error.
 func RestoreFromOldFrames(ctx context.Context, u *Upkeep) error {
 	return u.successors.restoreFromOld(ctx)
 }
@@ -82,8 +82,8 @@ func (sc *successorChecker) restoreFromOld(ctx context.Context) error {
 	o := &sc.copies.o
 	readable := func(s *fsapi.Segment) bool { return tolerance.Readable(s.Copies, blob.Unreadable(o.Drives)) }
 	volumes := map[fsapi.VolumeID]bool{}
-	err := o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
-		if s, err := o.Meta.Segment(ctx, p.Segment); err == nil && s.Condemned.IsZero() && !readable(&s) {
+	err := o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		if s.LiveBytes > 0 && !readable(&s.Segment) {
 			volumes[s.Volume] = true
 		}
 		return true

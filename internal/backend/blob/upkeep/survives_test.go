@@ -154,6 +154,23 @@ func TestOldFramesRestoreAnUnreachableSuccessor(t *testing.T) {
 	}
 }
 
+// The duplicate had all its copies, so no record of pending copies leads to it.
+func TestOldFramesRestoreACompleteSuccessor(t *testing.T) {
+	r := copiesRig(t, oneCopy, map[string]int{"hot": 1})
+	data := random(1, 100*4096)
+	r.write("old", blob.Segment, data)
+	plug := r.unplug(r.drives[0])
+	r.addDrive("hot")
+	id := r.write("new", blob.Segment, data).Segments[0].ID
+	plug()
+	r.fulfil()
+	r.unplug(r.drives[1])
+	r.must(upkeep.RestoreFromOldFrames(t.Context(), r.up))
+	if _, live, err := r.meta.SegmentState(t.Context(), id); err != nil || live > 0 {
+		t.Errorf("%d bytes are still in the unreachable segment: %v", live, err)
+	}
+}
+
 func TestRestoredSegmentIsNoLongerReported(t *testing.T) {
 	r := copiesRig(t, oneCopy, map[string]int{"hot": 1})
 	data := random(1, 50_000)
