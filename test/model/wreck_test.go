@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/strakefs/strake/internal/client"
@@ -59,7 +60,7 @@ func loseDrives(w *world, dead []drive) (err error) {
 type damage struct {
 	drives []drive
 	chunks map[string][]string // ids of the chunks that are lost, by the paths of withSnapshots that need any
-	// lingering are paths in chunks that a drill reads all the same: their chunks have moved, and the old segment waits for gc.delay.
+	// lingering are paths in chunks of which a drill finds an old copy, which a read may use until it is deleted.
 	lingering map[string]bool
 	// partial are paths in chunks whose lost segments all keep a data shard. The bytes in that shard can still be read.
 	partial map[string]bool
@@ -123,11 +124,11 @@ func (d damage) checkPredictions(w *world) error {
 	}
 	for p, f := range w.files {
 		// A drill reports a file under one of its names.
-		named := slices.ContainsFunc(w.names(f), func(name string) bool { return slices.Contains(drilled, name) })
-		if named && d.chunks[p] == nil {
-			return violated("lost", "the drill loses %s with %v, but other disks have it", p, driveNames(d.drives))
+		i := slices.IndexFunc(drilled, func(lost api.DrillFile) bool { return slices.Contains(w.names(f), lost.Path) })
+		if lost, named := d.chunks[p] != nil, i >= 0; named != lost {
+			return violated("lost", "is %s lost with %v? The disks say %v, and the drill says %v", p, driveNames(d.drives), lost, named)
 		}
-		d.lingering[p] = !named && d.chunks[p] != nil
+		d.lingering[p] = i >= 0 && strings.Contains(drilled[i].Detail, "old copy")
 	}
 	if len(d.drives) > 1 {
 		return nil
@@ -164,13 +165,13 @@ func (d damage) addSnapshots(w *world, list api.LostFiles) {
 func (d damage) checkReads(w *world, via string) error {
 	files := w.withSnapshots()
 	for _, p := range sorted(files) {
-		if d.chunks[p] == nil || d.lingering[p] {
+		if d.chunks[p] == nil {
 			if err := compare(restDoor{w}, "rest", p, files[p]); err != nil {
 				return err
 			}
 		} else if door := w.doors[via]; door != nil && door.reaches(p) {
 			// A client, or a node that has not restarted, may have the file in its cache, and one in a snapshot may linger.
-			mayRead := isMount(via) || w.kind == cluster || w.files[p] == nil || d.partial[p]
+			mayRead := isMount(via) || w.kind == cluster || w.files[p] == nil || d.partial[p] || d.lingering[p]
 			if data, err := door.read(p); isMissing(err) || err == nil && (!mayRead || !bytes.Equal(data, files[p].data)) {
 				return violated("lost", "%s is lost with %v, but %s reads %s (%v)", p, driveNames(d.drives), via, difference(data, files[p].data), err)
 			}
@@ -179,12 +180,12 @@ func (d damage) checkReads(w *world, via string) error {
 	return nil
 }
 
-// drill returns the paths that a drill would lose with some drives.
-func drill(w *world, without []drive) (paths []string, err error) {
+// drill returns the files that a drill would lose with some drives.
+func drill(w *world, without []drive) (lost []api.DrillFile, err error) {
 	req := api.Drill{DrillLoss: api.DrillLoss{Failed: driveNames(without), OnlyNamed: true}, ReadAll: true}
 	err = client.Follow(context.Background(), w.front.api, http.MethodPost, "/v1/admin/drill", req, func(e api.DrillEvent) error {
 		if e.File != nil && !e.File.Trashed && e.File.Volume == w.primary {
-			paths = append(paths, e.File.Path)
+			lost = append(lost, *e.File)
 		}
 		switch {
 		case e.Error != "":
@@ -194,5 +195,5 @@ func drill(w *world, without []drive) (paths []string, err error) {
 		}
 		return nil
 	})
-	return paths, err
+	return lost, err
 }

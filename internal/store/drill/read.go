@@ -36,12 +36,17 @@ const (
 	reachAwake
 )
 
+// segmentReach is the reach of a segment's chunks.
+type segmentReach struct {
+	reach   reach
+	allLive bool // chunk records point to all its frames
+}
+
 // read is one extent that waits to be read.
 type read struct {
-	file    *file
-	extent  *fsapi.Extent
-	segment fsapi.SegmentID
-	err     error
+	file   *file
+	extent *fsapi.Extent
+	err    error
 }
 
 // reader checks that every extent has a surviving copy on record, and reads a sample of the extents, or all. The
@@ -53,7 +58,7 @@ type reader struct {
 	local            readonly.Drives // awake without the buckets
 	blobs            *blob.Store     // finds chunks by the surviving metadata
 	current          *blob.Store     // finds them by the server's
-	reaches          map[fsapi.SegmentID]reach
+	reaches          map[fsapi.SegmentID]segmentReach
 	queue            []read
 	queuedBytes      int64 // of the chunks in queue
 	unreadBytes      int64 // were chosen, but not read because of Options.Download
@@ -66,7 +71,7 @@ type reader struct {
 }
 
 func newReader(w *walker) (r *reader, err error) {
-	r = &reader{w: w, surviving: readonly.Drives{}, awake: readonly.Drives{}, local: readonly.Drives{}, reaches: map[fsapi.SegmentID]reach{}}
+	r = &reader{w: w, surviving: readonly.Drives{}, awake: readonly.Drives{}, local: readonly.Drives{}, reaches: map[fsapi.SegmentID]segmentReach{}}
 	for _, at := range w.plan.surviving() {
 		if at.Kind != KindDrive {
 			continue
@@ -103,24 +108,24 @@ func (r *reader) open(index blob.Index, keys blob.Keys) (*blob.Store, error) {
 }
 
 // reachOf classifies a segment by its record in s.
-func (r *reader) reachOf(ctx context.Context, s *meta.Store, id fsapi.SegmentID) (reach, error) {
-	if id.IsJournal() {
-		return reachAwake, nil
+func (r *reader) reachOf(ctx context.Context, s *meta.Store, id fsapi.SegmentID) (segmentReach, error) {
+	if id.IsJournal() { // never allLive, since its frames may have been packed
+		return segmentReach{reach: reachAwake}, nil
 	}
 	// The live metadata changes, so a cached reachNone is not trusted for it.
-	if known, ok := r.reaches[id]; ok && s == r.w.surviving && (known != reachNone || s != r.w.o.Meta) {
+	if known, ok := r.reaches[id]; ok && s == r.w.surviving && (known.reach != reachNone || s != r.w.o.Meta) {
 		return known, nil
 	}
-	found := reachNone
-	seg, err := s.Segment(ctx, id)
+	var found segmentReach
+	seg, live, err := s.SegmentState(ctx, id)
 	switch {
 	case gone(err):
 	case err != nil:
 		return found, err
-	case r.awake.Holds(&seg):
-		found = reachAwake
-	case r.surviving.Holds(&seg):
-		found = reachAsleep
+	case r.awake.Holds(&seg.Segment):
+		found = segmentReach{reachAwake, live >= seg.Payload}
+	case r.surviving.Holds(&seg.Segment):
+		found = segmentReach{reachAsleep, live >= seg.Payload}
 	}
 	if s == r.w.surviving {
 		if len(r.reaches) >= maxSegments {
@@ -131,26 +136,27 @@ func (r *reader) reachOf(ctx context.Context, s *meta.Store, id fsapi.SegmentID)
 	return found, nil
 }
 
-// locate finds a chunk's segment as a normal read does: by the extent's location, or else by the chunk's record.
-func (r *reader) locate(ctx context.Context, s *meta.Store, f *file, x *fsapi.Extent) (fsapi.SegmentID, reach, error) {
-	id := x.Loc.Segment
+// locate finds a chunk by its record, as status and the list of lost files do. The extent's location hint may name an
+// old frame, which GC can delete at any time. So the hint saves the lookup only if its segment has no such frames.
+func (r *reader) locate(ctx context.Context, s *meta.Store, f *file, x *fsapi.Extent) (fsapi.Location, reach, error) {
 	if x.Kind == fsapi.ExtentInline {
-		return id, reachAwake, nil
+		return x.Loc, reachAwake, nil
 	}
-	if !id.IsJournal() { // a frame in the journal may have been packed since
-		if found, err := r.reachOf(ctx, s, id); err != nil || found == reachAwake {
-			return id, found, err
-		}
+	hinted, err := r.reachOf(ctx, s, x.Loc.Segment)
+	if err != nil || hinted.allLive {
+		return x.Loc, hinted.reach, err
 	}
 	c, err := s.Chunk(ctx, f.volume.ID, x.Chunk)
 	switch {
+	case gone(err) && !x.Loc.Segment.IsJournal(): // a read has only the hint, too
+		return x.Loc, hinted.reach, nil
 	case gone(err):
-		return id, reachNone, nil
+		return x.Loc, reachNone, nil
 	case err != nil:
-		return id, reachNone, err
+		return x.Loc, reachNone, err
 	}
 	found, err := r.reachOf(ctx, s, c.Loc.Segment)
-	return c.Loc.Segment, found, err
+	return c.Loc, found.reach, err
 }
 
 // check verifies the records of one extent, and queues a read if the extent is in the sample.
@@ -160,7 +166,8 @@ func (r *reader) check(ctx context.Context, f *file, x *fsapi.Extent) error {
 		return nil
 	}
 	w.out.Bytes += x.Len
-	id, found, err := r.locate(ctx, w.surviving, f, x)
+	loc, found, err := r.locate(ctx, w.surviving, f, x)
+	id := loc.Segment
 	switch {
 	case err != nil:
 		return err
@@ -176,8 +183,10 @@ func (r *reader) check(ctx context.Context, f *file, x *fsapi.Extent) error {
 		r.unreadBytes += x.Len
 		return nil
 	}
+	x = new(*x)
+	x.Loc = loc // or an intact old frame would hide damage to the current one
 	r.queuedBytes += int64(x.ChunkLen)
-	if r.queue = append(r.queue, read{file: f, extent: x, segment: id}); len(r.queue) < queuedReads {
+	if r.queue = append(r.queue, read{file: f, extent: x}); len(r.queue) < queuedReads {
 		return nil
 	}
 	return r.drain(ctx)
@@ -211,6 +220,9 @@ func (r *reader) noCopy(ctx context.Context, f *file, x *fsapi.Extent) error {
 	}
 	if r.uncopied == nil {
 		r.uncopied = &read{file: f, extent: x}
+	}
+	if old, err := r.reachOf(ctx, w.surviving, x.Loc.Segment); err == nil && old.reach != reachNone && !x.Loc.Segment.IsJournal() {
+		return w.lose(f, api.DrillNoCopy, "only an old copy would be left, which garbage collection may delete at any time")
 	}
 	return w.lose(f, api.DrillNoCopy, "")
 }
@@ -288,7 +300,7 @@ func (r *reader) recordRead(ctx context.Context, q *read) error {
 			return err
 		}
 		if w.surviving == w.o.Meta || placement(ctx, w.present, f, x) != placement(ctx, w.o.Meta, f, x) {
-			delete(r.reaches, q.segment)
+			delete(r.reaches, x.Loc.Segment)
 			switch _, found, err := r.locate(ctx, w.o.Meta, f, x); {
 			case err != nil:
 				return err
@@ -315,8 +327,8 @@ func (r *reader) recordRead(ctx context.Context, q *read) error {
 		r.outage = q.err
 		return nil
 	}
-	if len(w.failed) < maxSuspects && !q.segment.IsZero() {
-		w.failed[q.segment] = true
+	if len(w.failed) < maxSuspects && !x.Loc.Segment.IsZero() {
+		w.failed[x.Loc.Segment] = true
 	}
 	r.unreadable++
 	return w.lose(f, api.DrillUnreadable, q.err.Error())
