@@ -145,8 +145,9 @@ type invalidator struct {
 	// waiting is set while any invalidation is outstanding, and lost once any was dropped (K3). They let OPEN
 	// avoid mu in the common case.
 	waiting, lost atomic.Bool
-	sawChange     atomic.Bool // set at the first change by another door
-	wrote         atomic.Bool // written has grown since the last raw.syncWritable
+	sawChange     atomic.Bool  // set at the first change by another door
+	wrote         atomic.Bool  // written has grown since the last raw.syncWritable
+	syncing       [64]sizeLock // taken before mu
 
 	mu        sync.Mutex
 	pending   invalidations   // the next batch

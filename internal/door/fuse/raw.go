@@ -36,9 +36,8 @@ type raw struct {
 	dev        atomic.Uint64 // st_dev of the mount; 0: not known yet
 	caches     *vfs.Caches   // of all mounts of the volume in this process; nil: not known
 
-	scanning      sync.Mutex // held by syncWritable; taken before syncing
-	syncing       [64]sizeLock
-	selfTruncates sync.Map // thread id (uint32) to *selfTruncate
+	scanning      sync.Mutex // held by syncWritable; taken before a sizeLock
+	selfTruncates sync.Map   // thread id (uint32) to *selfTruncate
 
 	locks       sync.Mutex
 	writeLocked map[fsapi.Ino]int // with writeback, the handles that may have a write lock; guarded by locks

@@ -61,17 +61,21 @@ type sizeLock struct {
 	ino atomic.Uint64 // the holder's file, or 0
 }
 
-func (r *raw) sizeLockOf(i fsapi.Ino) *sizeLock { return &r.syncing[uint64(i)%uint64(len(r.syncing))] }
+func (v *invalidator) sizeLockOf(i fsapi.Ino) *sizeLock {
+	return &v.syncing[uint64(i)%uint64(len(v.syncing))]
+}
 
 // sizeIsStale reports whether syncSize has work to do for a file, or is still doing it. Unlike syncSize, it does not
 // wait for other files of the stripe.
-func (r *raw) sizeIsStale(i fsapi.Ino) bool {
-	return r.inval.isWritten(i) || r.sizeLockOf(i).ino.Load() == uint64(i)
+func (v *invalidator) sizeIsStale(i fsapi.Ino) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.written[i] > 0 || v.sizeLockOf(i).ino.Load() == uint64(i)
 }
 
 // syncSize corrects the size that the kernel has of a file, if another door changed the file.
 func (r *raw) syncSize(ctx context.Context, f *fileHandle) error {
-	mu := r.sizeLockOf(f.ino)
+	mu := r.inval.sizeLockOf(f.ino)
 	mu.Lock() // a second caller finds nothing written, and must not return before the first
 	defer mu.Unlock()
 	mu.ino.Store(uint64(f.ino))
@@ -104,16 +108,10 @@ func (r *raw) syncWritable() {
 		return
 	}
 	r.files.each(func(_ uint64, f *fileHandle) {
-		if f.flags&vfs.OpenWrite != 0 && r.sizeIsStale(f.ino) {
+		if f.flags&vfs.OpenWrite != 0 && r.inval.sizeIsStale(f.ino) {
 			_ = r.syncSize(r.uninterruptible(nil), f) // it may be closed by now; a lock of the file itself reports the error
 		}
 	})
-}
-
-func (v *invalidator) isWritten(i fsapi.Ino) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.written[i] > 0
 }
 
 // sizeOnOpen calls syncSize for a file that is being opened. On a writeback mount, the kernel would otherwise keep
@@ -127,7 +125,7 @@ func (r *raw) sizeOnOpen(f *fileHandle) {
 		return
 	}
 	r.inval.awaitInode(f.ino)
-	if !r.writeback && !r.sizeIsStale(f.ino) {
+	if !r.writeback && !r.inval.sizeIsStale(f.ino) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.uninterruptible(nil), stuckAfter) // an open must not wait out a drive's outage

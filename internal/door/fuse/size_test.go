@@ -30,12 +30,12 @@ func TestSizeIsStaleUntilCorrected(t *testing.T) {
 		synctest.Wait()
 		go r.sizeOnOpen(&fileHandle{file: file, ino: 7, flags: vfs.OpenRead})
 		synctest.Wait()
-		if own, other := r.sizeIsStale(7), r.sizeIsStale(7+fsapi.Ino(len(r.syncing))); !own || other {
+		if own, other := v.sizeIsStale(7), v.sizeIsStale(7+fsapi.Ino(len(v.syncing))); !own || other {
 			t.Errorf("during the correction, the file is stale: %v, and another of its stripe: %v", own, other)
 		}
 		close(file.resume)
 		synctest.Wait()
-		if r.sizeIsStale(7) {
+		if v.sizeIsStale(7) {
 			t.Error("the size is stale after the correction")
 		}
 	})
