@@ -17,7 +17,9 @@ import (
 // nas mounts an empty directory that the machine's mount table shows as another machine's share.
 func (m *machine) nas(dir string) {
 	m.t.Helper()
-	root, err := fs.NewLoopbackRoot(m.t.TempDir())
+	// The set-up's advice depends on the share's size and free space, so these must not be those of the host's disk.
+	m.run("mkdir /run/share; mount -t tmpfs -o size=64g tmpfs /run/share")
+	root, err := fs.NewLoopbackRoot("/proc/" + m.pid + "/root/run/share")
 	if err != nil {
 		m.t.Fatal(err)
 	}
