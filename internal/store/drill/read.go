@@ -201,7 +201,7 @@ func (r *reader) needsBucket(ctx context.Context, id fsapi.SegmentID, x *fsapi.E
 	return err != nil || !r.local.Holds(&seg)
 }
 
-// noCopy reports a file whose records leave no copy of an extent.
+// noCopy reports a file whose records leave no copy of an extent. If an old frame is left, it only sets needsOldCopy.
 func (r *reader) noCopy(ctx context.Context, f *file, x *fsapi.Extent) error {
 	w := r.w
 	switch {
@@ -222,7 +222,8 @@ func (r *reader) noCopy(ctx context.Context, f *file, x *fsapi.Extent) error {
 		r.uncopied = &read{file: f, extent: x}
 	}
 	if old, err := r.reachOf(ctx, w.surviving, x.Loc.Segment); err == nil && old.reach != reachNone && !x.Loc.Segment.IsJournal() {
-		return w.lose(f, api.DrillNoCopy, "only an old copy would be left, which garbage collection may delete at any time")
+		f.needsOldCopy = true
+		return nil
 	}
 	return w.lose(f, api.DrillNoCopy, "")
 }

@@ -36,6 +36,8 @@ type file struct {
 	name string
 	attr fsapi.Attr
 	lost bool // it was reported
+	// needsOldCopy is reported after the last extent, since another one may have no copy at all.
+	needsOldCopy bool
 	// parent stands for Path until the file is reported: the paths of a deep tree take quadratic space. It may be nil.
 	parent *openDir
 }
@@ -263,6 +265,9 @@ func (w *walker) file(ctx context.Context, f *file) error {
 		if err := w.reader.check(ctx, f, x); err != nil {
 			return err
 		}
+	}
+	if f.needsOldCopy {
+		return w.lose(f, api.DrillNoCopy, "only an old copy would be left, which garbage collection may delete at any time")
 	}
 	return nil
 }
