@@ -60,7 +60,7 @@ func loseDrives(w *world, dead []drive) (err error) {
 type damage struct {
 	drives []drive
 	chunks map[string][]string // ids of the chunks that are lost, by the paths of withSnapshots that need any
-	// lingering are paths in chunks of which a drill finds an old copy, which a read may use until it is deleted.
+	// lingering are paths in chunks of which a drill finds an old copy, which reads must use until it is deleted.
 	lingering map[string]bool
 	// partial are paths in chunks whose lost segments all keep a data shard. The bytes in that shard can still be read.
 	partial map[string]bool
@@ -165,13 +165,13 @@ func (d damage) addSnapshots(w *world, list api.LostFiles) {
 func (d damage) checkReads(w *world, via string) error {
 	files := w.withSnapshots()
 	for _, p := range sorted(files) {
-		if d.chunks[p] == nil {
+		if d.chunks[p] == nil || d.lingering[p] {
 			if err := compare(restDoor{w}, "rest", p, files[p]); err != nil {
 				return err
 			}
 		} else if door := w.doors[via]; door != nil && door.reaches(p) {
 			// A client, or a node that has not restarted, may have the file in its cache, and one in a snapshot may linger.
-			mayRead := isMount(via) || w.kind == cluster || w.files[p] == nil || d.partial[p] || d.lingering[p]
+			mayRead := isMount(via) || w.kind == cluster || w.files[p] == nil || d.partial[p]
 			if data, err := door.read(p); isMissing(err) || err == nil && (!mayRead || !bytes.Equal(data, files[p].data)) {
 				return violated("lost", "%s is lost with %v, but %s reads %s (%v)", p, driveNames(d.drives), via, difference(data, files[p].data), err)
 			}

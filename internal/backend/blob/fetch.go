@@ -303,10 +303,7 @@ func (s *Store) InvalidateLocation(id fsapi.SegmentID) { s.locations.invalidate(
 
 // lookupSegment returns a segment's location from the cache or the index.
 func (s *Store) lookupSegment(ctx context.Context, id fsapi.SegmentID) (*segmentLocation, error) {
-	p := &s.locations
-	p.mu.Lock()
-	at := p.m[id]
-	p.mu.Unlock()
+	at := s.locations.get(id)
 	if at != nil {
 		return at, nil
 	}
@@ -315,8 +312,15 @@ func (s *Store) lookupSegment(ctx context.Context, id fsapi.SegmentID) (*segment
 		return nil, err
 	}
 	at = locationOf(&seg)
-	p.put(id, at)
+	s.locations.put(id, at)
 	return at, nil
+}
+
+// get returns a cached entry, or nil.
+func (c *locationCache) get(id fsapi.SegmentID) *segmentLocation {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.m[id]
 }
 
 func (c *locationCache) put(id fsapi.SegmentID, at *segmentLocation) {

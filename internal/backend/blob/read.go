@@ -125,15 +125,18 @@ func (r *chunkRead) fetchesOwnRange(ctx context.Context, large, inRun bool) bool
 	return plainBlocks || compressed && r.chunk.Loc.Length > frame.MaxBlock
 }
 
-// preferredSource corrects a chunk's Loc, and returns the source that a read would try first, or nil.
+// preferredSource returns the source that a read would try first, or nil. It corrects the chunk's Loc, unless that
+// names a segment which still exists: fetch falls back to the old frame if the new one is unreadable.
 func (s *Store) preferredSource(ctx context.Context, vol fsapi.VolumeID, c *fsapi.Chunk) segmentSource {
 	e := wholeChunk(c)
 	seg, err := s.Locate(ctx, vol, e)
 	if err != nil {
 		return nil
 	}
-	c.Loc = e.Loc
-	if all := sourcesOf(s, &segmentLocation{size: seg.Size, copies: seg.Copies}, *c); len(all) > 0 {
+	if e.Loc != c.Loc && s.locations.get(c.Loc.Segment) == nil { // Locate has just cached it, if it exists
+		c.Loc = e.Loc
+	}
+	if all := sourcesOf(s, &segmentLocation{size: seg.Size, copies: seg.Copies}, chunkOf(e)); len(all) > 0 {
 		return all[0]
 	}
 	return nil
