@@ -9,3 +9,5 @@ import (
 
 // flockExclusive refuses: a lock that may be silently absent is worse than none.
 func flockExclusive(*os.File) error { return errors.ErrUnsupported }
+
+func flockRelease(uintptr) {}

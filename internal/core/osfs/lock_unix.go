@@ -15,3 +15,6 @@ func flockExclusive(f *os.File) error {
 		}
 	}
 }
+
+// flockRelease ignores errors, because the last close releases the lock in any case.
+func flockRelease(fd uintptr) { _ = syscall.Flock(int(fd), syscall.LOCK_UN) }

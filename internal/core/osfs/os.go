@@ -88,7 +88,19 @@ func (OS) Lock(name string) (io.Closer, error) {
 	if err := flockExclusive(f); err != nil {
 		return nil, errors.Join(pathError("lock", name, lockError(err)), f.Close())
 	}
-	return f, nil
+	return fileLock{f}, nil
+}
+
+// fileLock is an open file with a flock on it.
+type fileLock struct{ f *os.File }
+
+// Close unlocks the file before it closes it. A child process shares the open file description between its fork and
+// its exec, so closing alone could leave the lock held, and the next Lock would be refused.
+func (l fileLock) Close() error {
+	if raw, err := l.f.SyscallConn(); err == nil {
+		_ = raw.Control(flockRelease) // fails only for a closed file, which Close reports
+	}
+	return l.f.Close()
 }
 
 // StatFS is statfs(2).
