@@ -3,6 +3,7 @@ package vfstest
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -187,15 +188,13 @@ func watchBatch(e *env) {
 }
 
 func watchStop(e *env) {
-	var mu sync.Mutex
-	n := 0
-	stop := e.fs.Watch(func(fsapi.Change) { mu.Lock(); n++; mu.Unlock() })
+	var n atomic.Int32
+	stop := e.fs.Watch(func(fsapi.Change) { n.Add(1) })
 	other := e.watch()
 	stop()
+	n.Store(0) // a volume that opens on demand may have sent ChangeUnknown before the stop
 	f := e.file(root, "f", 0o644)
 	other.awaitChange(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: f, Dir: root, Name: "f"})
-	mu.Lock()
-	defer mu.Unlock()
-	e.equal("changes after stop", n, 0)
+	e.equal("changes after stop", int(n.Load()), 0)
 	stop()
 }
