@@ -36,6 +36,7 @@ type leasedStore struct {
 	client   *bucketClient
 	duration time.Duration
 	ownerID  []byte // random prefix of the lease object
+	previous []byte // the lease that takeLease found, or nil
 
 	used atomic.Bool // something was written or deleted since the last heartbeat
 
@@ -58,12 +59,12 @@ func takeLease(ctx context.Context, r *bucketClient, o *Options) (*leasedStore, 
 	}
 	id := r.newSalt()
 	l.ownerID = id[:]
-	before, err := l.read(ctx, keyLease)
-	if err != nil {
+	var err error
+	if l.previous, err = l.read(ctx, keyLease); err != nil {
 		return nil, err
 	}
-	if before != nil {
-		if err := l.awaitExpiry(ctx, before); err != nil {
+	if l.previous != nil {
+		if err := l.awaitExpiry(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -83,7 +84,7 @@ func takeLease(ctx context.Context, r *bucketClient, o *Options) (*leasedStore, 
 }
 
 // awaitExpiry waits 1.25 lease durations, and returns fsapi.Busy if the lease or the heartbeat has changed meanwhile.
-func (l *leasedStore) awaitExpiry(ctx context.Context, before []byte) error {
+func (l *leasedStore) awaitExpiry(ctx context.Context) error {
 	beatBefore, err := l.read(ctx, keyHeartbeat)
 	if err != nil {
 		return err
@@ -99,10 +100,14 @@ func (l *leasedStore) awaitExpiry(ctx context.Context, before []byte) error {
 	if err != nil {
 		return err
 	}
-	if now != nil && (!bytes.Equal(now, before) || !bytes.Equal(beat, beatBefore)) {
-		return fsapi.Errorf(fsapi.Busy, "kv: %s is served by another machine, which renews its lease: stop it first", l.Info().URL)
+	if now != nil && (!bytes.Equal(now, l.previous) || !bytes.Equal(beat, beatBefore)) {
+		return l.errHeld()
 	}
 	return nil
+}
+
+func (l *leasedStore) errHeld() error {
+	return fsapi.Errorf(fsapi.Busy, "kv: %s is served by another machine, which renews its lease: stop it first", l.Info().URL)
 }
 
 func (l *leasedStore) sleep(ctx context.Context, d time.Duration) error {
@@ -124,7 +129,7 @@ func (l *leasedStore) read(ctx context.Context, key string) ([]byte, error) {
 	return b, err
 }
 
-// renew rewrites the lease. It returns fsapi.Fenced if another process has taken it.
+// renew rewrites the lease. If another process has it, the first renewal returns fsapi.Busy, and later ones fsapi.Fenced.
 func (l *leasedStore) renew(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -135,6 +140,11 @@ func (l *leasedStore) renew(ctx context.Context) error {
 	current, err := l.read(ctx, keyLease)
 	if err != nil {
 		return err
+	}
+	// Only a lease that has expired may be replaced. Another may have been written since the last read, or that read
+	// may have missed it: a versioned Ceph bucket can answer 404 for an object that is being replaced.
+	if l.renewals == 0 && current != nil && !bytes.Equal(current, l.previous) {
+		return l.errHeld()
 	}
 	if l.renewals > 0 && !bytes.HasPrefix(current, l.ownerID) {
 		l.lostErr = fsapi.Errorf(fsapi.Fenced, "kv: %s: another machine has taken the lease: this process refuses every further write", l.Info().URL)
