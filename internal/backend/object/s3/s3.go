@@ -94,7 +94,8 @@ func newBucket(ctx context.Context, o Options) (*bucket, error) {
 	}
 	return &bucket{client: s3.NewFromConfig(cfg, o.client), name: o.Bucket, traits: provider.Traits{
 		Kind: "s3", URL: "s3://" + o.Bucket, Query: o.query(), Class: o.Class,
-		DeleteBatch: 1000, MinPart: 5 << 20, MaxParts: 10_000, MaxSinglePut: provider.MaxSinglePut,
+		// S3 allows 1000 keys, but a busy Ceph needs longer for that many than a request may take.
+		DeleteBatch: 250, MinPart: 5 << 20, MaxParts: 10_000, MaxSinglePut: provider.MaxSinglePut,
 	}, checksums: checksums{signed: o.SignedPayload}}, nil
 }
 
