@@ -19,7 +19,7 @@ func (r *rig) wantDirty(ino fsapi.Ino, want bool, when string) {
 }
 
 func TestDirtyInodes(t *testing.T) {
-	r := newClaimRig(t, time.Hour)
+	r := newClaimRigWith(t, time.Hour, rigOptions{options: idle})
 	f, err := r.fs.Open(r.ctx, fsapi.Root, r.ino, rw)
 	r.ok(err)
 	for what, change := range map[string]func() error{
@@ -51,7 +51,7 @@ func TestDirtyInodes(t *testing.T) {
 }
 
 func TestManyDirtyInodesTakeFewRanges(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newRig(t, rigOptions{options: idle})
 	old := r.create("old")
 	var dirty []fsapi.Ino
 	for i := range 3000 {
