@@ -3,6 +3,7 @@ package remote_test
 import (
 	"bytes"
 	"context"
+	"io"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -54,18 +55,44 @@ func TestLookahead(t *testing.T) {
 	}
 }
 
-// delayed is a connection on which nothing arrives while until is set and open.
+// delayed is a connection on which nothing arrives while until is set and open. Like a socket, and unlike a
+// net.Pipe, it lets the peer go on writing meanwhile.
 type delayed struct {
 	net.Conn
-	until *atomic.Pointer[chan struct{}]
+	until    *atomic.Pointer[chan struct{}]
+	inFlight chan []byte // closed when the connection has ended
+	unread   []byte
 }
 
-func (c delayed) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if until := c.until.Load(); until != nil {
+func newDelayed(c net.Conn, until *atomic.Pointer[chan struct{}]) *delayed {
+	d := &delayed{Conn: c, until: until, inFlight: make(chan []byte, 64)}
+	go func() {
+		defer close(d.inFlight)
+		for {
+			p := make([]byte, 64<<10)
+			n, err := c.Read(p)
+			if err != nil {
+				return
+			}
+			d.inFlight <- p[:n]
+		}
+	}()
+	return d
+}
+
+func (d *delayed) Read(p []byte) (int, error) {
+	if len(d.unread) == 0 {
+		var open bool
+		if d.unread, open = <-d.inFlight; !open {
+			return 0, io.EOF
+		}
+	}
+	if until := d.until.Load(); until != nil {
 		<-*until
 	}
-	return n, err
+	n := copy(p, d.unread)
+	d.unread = d.unread[n:]
+	return n, nil
 }
 
 // TestFirstReadOvertakesNotice: a file is replaced in place, and the notice of that is delayed. A read
@@ -91,7 +118,7 @@ func TestFirstReadOvertakesNotice(t *testing.T) {
 					o.Dial = func(ctx context.Context) (net.Conn, error) {
 						c, err := r.dial(ctx)
 						if dialed.Add(1) == 1 { // for all but bulk data
-							c = delayed{c, &until}
+							c = newDelayed(c, &until)
 						}
 						return c, err
 					}
@@ -104,7 +131,9 @@ func TestFirstReadOvertakesNotice(t *testing.T) {
 
 				arrive := make(chan struct{})
 				until.Store(&arrive)
-				want := replace('b')
+				replace('b')
+				synctest.Wait() // so that two notices are in flight
+				want := replace('c')
 				if n, err := f.ReadAt(t.Context(), p, 0); err != nil || n != size || p[0] != 'a' {
 					t.Errorf("read %d bytes of %q: %v", n, p[0], err)
 				}
